@@ -239,7 +239,11 @@ func (x *finding) Part(body []byte) error {
 	if err := api.Decode(body, &page); err != nil {
 		return route.BadAnswer(err)
 	}
-	x.docs = append(x.docs, page.Docs...)
+	if x.docs == nil {
+		x.docs = page.Docs
+	} else {
+		x.docs = append(x.docs, page.Docs...)
+	}
 	x.last = page
 	return nil
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -50,16 +51,6 @@ func (s *snapshot) complete(was *groupIndex) bool {
 	return was != nil && (was.built || mutant.On(mutant.IndexUsedEarly)) && (s.at == 0 || s.at >= was.since || mutant.On(mutant.IndexTimeless))
 }
 
-func (s *snapshot) Serves(in int, x *plan.Index) bool {
-	was, now, err := s.indexes(in)
-	if err != nil {
-		return false
-	}
-	id := placement.IndexID(x.Number)
-	is := now.find(id)
-	return is != nil && is.traits == x.Traits && s.complete(was.find(id))
-}
-
 func (s *snapshot) Indexes(in int) (out []plan.Index, docs uint64, err error) {
 	before, now, err := s.indexes(in)
 	if now == nil || err != nil {
@@ -92,26 +83,41 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 		}
 		all = make(mvcc.EntryList, 0, 64)
 	}
-	scan, err := s.scan(in)
+	c, places, err := s.cursor(in, id, &keys, reverse)
 	if err != nil {
 		return err
 	}
-	w := mvcc.Walk{Group: scan.Group, Index: id, From: keys.From, To: keys.To, Reverse: reverse, At: scan.At}
-	if mutant.On(mutant.IndexTimeless) {
-		w.At = 0
-	}
-	err = s.reader.Entries(&w, func(e mvcc.Entry) (more bool, err error) {
+	more, err := c.Next()
+	for ; more; more, err = c.Next() {
 		s.pace()
-		all = gather(all, keys.From, &e)
-		if more = !s.sees(in, scan.Partitions, &e) || fn(e); !more {
+		if all = gather(all, keys.From, &c.Entry); s.sees(in, places, &c.Entry) && !fn(c.Entry) {
 			all = nil
+			break
 		}
-		return more, nil
-	})
-	if err == nil && all != nil {
+	}
+	if err = errors.Join(err, c.Close()); err == nil && all != nil {
 		s.remember(id, keys.From, all)
 	}
 	return err
+}
+
+// cursor stands before the group's entries between two keys. places are the partitions of a range.
+func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, reverse bool) (c *mvcc.EntryCursor, places []placement.PartitionID, err error) {
+	if s.visit == nil {
+		return nil, nil, errClosed
+	}
+	if err = s.open(); err == nil {
+		places, err = s.lies(in)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	w := mvcc.Walk{Group: s.m.group, Index: x, From: keys.From, To: keys.To, Reverse: reverse, At: s.at}
+	if mutant.On(mutant.IndexTimeless) {
+		w.At = 0
+	}
+	c, err = s.reader.Cursor(&w)
+	return c, places, err
 }
 
 // sees says whether an entry is of a document in one of the ranges, which lies in these partitions.

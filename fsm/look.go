@@ -51,7 +51,8 @@ func (s *Seen) addSpan(start, end []byte) {
 // Glance is a Snapshot of what is applied here, whoever leads. It remembers what it reads.
 type Glance struct {
 	snapshot
-	seen Seen
+	seen    Seen
+	planned *indexSet // the indexes that a Joint has told its planner of
 }
 
 // ErrGlance refuses what a first look is not for: it would read, and remember, too much.
@@ -66,7 +67,7 @@ func (m *Machine) Glance(f Footprint) *Glance {
 	g := &Glance{}
 	// Before anything is read: what is read may then be newer than noted, never older.
 	g.seen.Since = m.Applied()
-	g.snapshot = *m.Read(0, f).(*snapshot)
+	g.visit = m.visit(g.seen.Since, 0, f)
 	g.glance = true
 	return g
 }
@@ -144,29 +145,44 @@ func (g *Glance) Entries(in int, x *plan.Index, keys index.Range, reverse bool, 
 	if len(g.seen.spans) >= maxSeen {
 		return ErrGlance
 	}
-	id := placement.IndexID(x.Number)
-	from, to := keys.From, keys.To
+	passed := keys
 	err := g.snapshot.Entries(in, x, keys, reverse, func(e IndexEntry) bool {
 		more := fn(e)
-		switch { // what lies behind the last entry was not looked at
-		case more:
-		case reverse:
-			from = slices.Clone(e.Key)
-		default:
-			to = index.After(e.Key)
+		if !more {
+			passed = upTo(keys, e.Key, reverse)
 		}
 		return more
 	})
+	id := placement.IndexID(x.Number)
+	g.searched(in, indexSpan(id, passed.From, passed.To), seenIndex{id, x.Traits})
+	return err
+}
+
+// upTo are the keys that a search has passed which has ended at a key.
+func upTo(keys index.Range, last []byte, reverse bool) index.Range {
+	if reverse {
+		return index.Range{From: slices.Clone(last), To: keys.To}
+	}
+	return index.Range{From: keys.From, To: index.After(last)}
+}
+
+// indexSpan are an index's entries between two keys, in any group.
+func indexSpan(x placement.IndexID, from, to []byte) keySpan {
+	var room [keyHeader]byte
+	head := mvcc.AppendNumbered(room[:0], 0, mvcc.KindIndex, uint32(x))[groupBytes:]
+	return keySpan{string(head) + string(from), string(head) + string(to)}
+}
+
+// searched remembers that a part of an index was searched.
+func (g *Glance) searched(in int, span keySpan, x seenIndex) {
 	if mutant.On(mutant.LookRangesUnseen) {
-		return err
+		return
 	}
 	g.seen.Collection = g.of.Ranges[in].Collection
-	prefix := mvcc.AppendNumbered(nil, g.m.group, mvcc.KindIndex, uint32(id))
-	g.seen.addSpan(append(slices.Clip(prefix), from...), append(slices.Clip(prefix), to...))
-	if !slices.ContainsFunc(g.seen.indexes, func(o seenIndex) bool { return o.id == id }) {
-		g.seen.indexes = append(g.seen.indexes, seenIndex{id, x.Traits})
+	g.seen.spans = append(g.seen.spans, span)
+	if !slices.ContainsFunc(g.seen.indexes, func(o seenIndex) bool { return o.id == x.id }) {
+		g.seen.indexes = append(g.seen.indexes, x)
 	}
-	return err
 }
 
 // Touching are the prepared transactions that are about to write something that was read, or
@@ -305,16 +321,6 @@ func (s *Seen) Dependence() (ids []string, searches []txn.Range, ok bool) {
 		}
 	}
 	return ids, searches, true
-}
-
-// Join adds what a later look has seen in the same group.
-func (s *Seen) Join(later *Seen) {
-	s.spans = append(s.spans, later.spans...)
-	for _, x := range later.indexes {
-		if !slices.Contains(s.indexes, x) {
-			s.indexes = append(s.indexes, x)
-		}
-	}
 }
 
 // Append appends what was seen, for a leader on another node:

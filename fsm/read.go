@@ -148,9 +148,6 @@ type Snapshot interface {
 	// Indexes are the indexes that have all documents of one of the ranges, by name, and
 	// about how many documents the collection has here.
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
-	// Serves says that an index of another group, as its Indexes told it, is here too and has all
-	// documents of one of the ranges, which have the same traits.
-	Serves(in int, x *plan.Index) bool
 	// Plans remembers which indexes served the group's queries best.
 	Plans() *plan.Cache
 	// Entries calls fn with the documents of one of the ranges that have a key in an
@@ -183,9 +180,13 @@ func (m *Machine) Read(at hlc.Timestamp, f Footprint) Snapshot {
 // ReadResolved is Read for who has had transactions resolved that were prepared when so much was
 // applied. The snapshot refuses partitions that have come since.
 func (m *Machine) ReadResolved(applied uint64, at hlc.Timestamp, f Footprint) Snapshot {
+	return &snapshot{visit: m.visit(applied, at, f)}
+}
+
+func (m *Machine) visit(applied uint64, at hlc.Timestamp, f Footprint) *visit {
 	v := visits.Get().(*visit)
 	v.m, v.resolved, v.at, v.of = m, applied, at, f
-	return &snapshot{visit: v}
+	return v
 }
 
 // ErrIntent refuses a document that a transaction is about to write.

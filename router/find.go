@@ -66,22 +66,22 @@ type finding struct {
 
 // find serves KindFind. Pages but the last go to send; the last is returned.
 func (r *Router) find(ctx context.Context, conn *wire.ConnInfo, req *api.FindRequest, send Send) (*api.FindPage, *api.Error) {
+	start := time.Now()
+	if page := r.smallFind(ctx, req, start); page != nil { // it ends too soon to be listed as running
+		return r.sendFound(req, page, send)
+	}
 	ctx, cancel := inTime(ctx)
 	defer cancel()
 	run := r.begin(conn, req, cancel)
 	defer run.End()
-	page, e := r.findFor(ctx, conn, run, req, send)
+	page, e := r.findFor(ctx, conn, run, req, start, send)
 	if e != nil && run.Ended() {
 		return nil, endedByPeople(run)
 	}
 	return page, e
 }
 
-func (r *Router) findFor(ctx context.Context, conn *wire.ConnInfo, run *running.Query, req *api.FindRequest, send Send) (*api.FindPage, *api.Error) {
-	start := time.Now()
-	if page := r.smallFind(ctx, req, start); page != nil {
-		return (&finding{want: req}).send(page, send)
-	}
+func (r *Router) findFor(ctx context.Context, conn *wire.ConnInfo, run *running.Query, req *api.FindRequest, start time.Time, send Send) (*api.FindPage, *api.Error) {
 	var p patience
 	for asked := false; ; {
 		f := &finding{want: req, run: run}
@@ -101,7 +101,7 @@ func (r *Router) findFor(ctx context.Context, conn *wire.ConnInfo, run *running.
 		if e == nil {
 			r.answered(req, f, page, nil)
 			f.pause(conn, page)
-			return f.send(page, send)
+			return r.sendFound(req, page, send)
 		}
 		if !asked && r.lacksIndex(ctx, f.view, e) {
 			asked = true
@@ -130,11 +130,17 @@ func (r *Router) lacksIndex(ctx context.Context, v *placement.View, e *api.Error
 // inTime ends a little before a request's deadline, so that the client still hears
 // what was waited for.
 func inTime(ctx context.Context) (context.Context, context.CancelFunc) {
-	end, ok := ctx.Deadline()
+	end, ok := inTimeEnd(ctx)
 	if !ok {
 		return context.WithCancel(ctx)
 	}
-	return context.WithDeadline(ctx, end.Add(-min(time.Until(end)/10, 250*time.Millisecond)))
+	return context.WithDeadline(ctx, end)
+}
+
+// inTimeEnd is when inTime ends; ok is false if the request has no deadline.
+func inTimeEnd(ctx context.Context) (end time.Time, ok bool) {
+	end, ok = ctx.Deadline()
+	return end.Add(-min(time.Until(end)/10, 250*time.Millisecond)), ok
 }
 
 // checkParts refuses a request whose parts do not go together.
@@ -687,8 +693,8 @@ func (f *finding) ofDocument(e *api.Error) *api.Error {
 	return e
 }
 
-// send cuts an answer into pages. The last one has all but the other documents.
-func (f *finding) send(last *api.FindPage, send Send) (*api.FindPage, *api.Error) {
+// sendFound cuts an answer into pages. The last one has all but the other documents.
+func (r *Router) sendFound(req *api.FindRequest, last *api.FindPage, send Send) (*api.FindPage, *api.Error) {
 	docs, size := last.Docs, 0
 	from := 0
 	for i := range docs {
@@ -699,7 +705,7 @@ func (f *finding) send(last *api.FindPage, send Send) (*api.FindPage, *api.Error
 			break
 		}
 		if err := send(&api.FindPage{Docs: docs[from : i+1], Shown: last.Shown, Time: last.Time}); err != nil {
-			return nil, f.r.wireReadError(err, subject{collection: f.want.Collection})
+			return nil, r.wireReadError(err, subject{collection: req.Collection})
 		}
 		from, size = i+1, 0
 	}

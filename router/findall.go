@@ -25,7 +25,7 @@ func (q *groupFind) anyOrder(t *terms) bool {
 // throughPartitions looks at all documents of one partition after the other. The next request asks for
 // the partitions that are left. It may follow another plan if this one ends behind a partition; inside
 // a large one it ends too when its time is up. done is false if the plan is another one.
-func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s fsm.Snapshot, f *groupFound) (done bool, err error) {
+func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s source, f *groupFound) (done bool, err error) {
 	if len(w.Walks) > 0 || q.keys != nil || len(q.in.Partitions) < 2 && q.inside == "" || !q.anyOrder(t) {
 		return false, nil
 	}
@@ -70,7 +70,7 @@ func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s f
 // and the order is of no matter. It goes through all of them at once, as a count does: a later
 // request could follow another plan, and that would not know where to go on. done is false if the plan
 // is another one, or if more documents have to be looked up, or more groups or values are found, than one request may.
-func (w *way) throughEntries(ctx context.Context, q *groupFind, t *terms, s fsm.Snapshot, f *groupFound) (done bool, err error) {
+func (w *way) throughEntries(ctx context.Context, q *groupFind, t *terms, s source, f *groupFound) (done bool, err error) {
 	if w.Cover == nil || q.after != "" || !q.anyOrder(t) || w.Walks[0].Index.Traits&(index.Many|index.Wild) != 0 {
 		return false, nil
 	}
@@ -108,7 +108,7 @@ func (w *way) throughEntries(ctx context.Context, q *groupFind, t *terms, s fsm.
 }
 
 // tell is document of an entry that was just met. It makes no ID if nobody reads it.
-func (w *way) tell(q *groupFind, s fsm.Snapshot, e *fsm.IndexEntry) (d api.Document, told bool, err error) {
+func (w *way) tell(q *groupFind, s source, e *fsm.IndexEntry) (d api.Document, told bool, err error) {
 	if !w.Cover.Named() {
 		if d.Body, told = w.Cover.Body(e.Key, e.Stored); told {
 			w.ran.Told++

@@ -52,7 +52,7 @@ func (f *finding) findByValue(ctx context.Context) *api.FindPage {
 		if len(parts) > 0 && !f.lookOnce(ctx, parts, try > 0) {
 			return nil
 		}
-		page := f.smallPage(parts)
+		page := f.smallPage(ctx, parts)
 		if page == nil {
 			return nil
 		}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"math"
 	"slices"
 	"time"
@@ -13,6 +12,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/field"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
@@ -61,8 +62,9 @@ type groupFind struct {
 	allowed allowedIndexes
 
 	terms *terms // the query, if it need not be read
-	plan  *planned
-	late  bool // leave bodies out, if an index tells the rest: who asks looks up those that it needs
+	// Of a look at several groups together (fsm.Joint); 0: it is at one.
+	groups int
+	share  int // of most, what each is likely to give
 }
 
 // groupFound is what a group found, and how far it has come.
@@ -253,40 +255,59 @@ func findIn(ctx context.Context, q *groupFind, snapshot func(fsm.Footprint) (fsm
 	if err != nil {
 		return nil, err
 	}
-	print := fsm.Footprint{Documents: q.keys}
-	if q.keys == nil {
-		print.Ranges = []fsm.Range{q.in}
-	}
-	s, err := snapshot(print)
+	s, err := snapshot(footprintOf(q.keys, q.in))
 	if err != nil || s == nil {
 		return nil, err
 	}
 	defer s.Close()
-	f := q.begin(&t)
-	w, err := q.way(s, &t)
+	return q.find(ctx, s, &t)
+}
+
+// footprintOf is what a find reads: the documents that it names or, if keys is nil, a range.
+func footprintOf(keys []fsm.ReadKey, in fsm.Range) fsm.Footprint {
+	if keys != nil {
+		return fsm.Footprint{Documents: keys}
+	}
+	return fsm.Footprint{Ranges: []fsm.Range{in}}
+}
+
+// source is what a find reads: a snapshot of one group, or a joint look at several. fsm.Snapshot
+// describes the methods.
+type source interface {
+	Get(k fsm.ReadKey, version uint64) (api.Document, error)
+	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
+	ByPartition(in int, after, inside string, fn func(placement.PartitionID, api.Document) (more bool)) error
+	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
+	Plans() *plan.Cache
+	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
+	Cost() fsm.Cost
+}
+
+// find chooses a way to the documents and goes it.
+func (q *groupFind) find(ctx context.Context, s source, t *terms) (*groupFound, error) {
+	f := q.begin(t)
+	w, err := q.way(s, t)
 	if err != nil {
 		return nil, err
-	}
-	if q.late && w.Cover != nil {
-		q.noBody = true
 	}
 	if q.allowed.only {
 		if f.by = w.by(); len(q.keys) > 0 {
 			f.after = q.keys[len(q.keys)-1].ID
 		}
-		return f, w.done(q, &t, f)
+		return f, w.done(q, t, f)
 	}
 	done, err := w.count(ctx, q, s, f)
-	for _, through := range []func(context.Context, *groupFind, *terms, fsm.Snapshot, *groupFound) (bool, error){w.throughEntries, w.throughPartitions} {
-		if !done && err == nil {
-			done, err = through(ctx, q, &t, s, f)
-		}
+	if !done && err == nil {
+		done, err = w.throughEntries(ctx, q, t, s, f)
 	}
 	if !done && err == nil {
-		done, err = w.inOrder(ctx, q, &t, s, f)
+		done, err = w.throughPartitions(ctx, q, t, s, f)
 	}
 	if !done && err == nil {
-		err = f.lookAt(q, &t, func(fn func(api.Document) bool) error {
+		done, err = w.inOrder(ctx, q, t, s, f)
+	}
+	if !done && err == nil {
+		err = f.lookAt(q, t, func(fn func(api.Document) bool) error {
 			return w.each(ctx, q, s, func(d api.Document) bool { return ctx.Err() == nil && fn(d) })
 		})
 		w.end(f)
@@ -295,7 +316,7 @@ func findIn(ctx context.Context, q *groupFind, snapshot func(fsm.Footprint) (fsm
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = w.done(q, &t, f)
+		err = w.done(q, t, f)
 	}
 	if len(q.keys) > 0 && !f.more {
 		f.after = q.keys[len(q.keys)-1].ID // documents that do not exist were looked at too
@@ -351,14 +372,13 @@ func (f *groupFound) lookAt(q *groupFind, t *terms, each func(func(api.Document)
 }
 
 // each calls fn with the documents to look at, in order of ID, until it answers false.
-func (q *groupFind) each(s fsm.Snapshot, fn func(d api.Document) (more bool)) error {
+func (q *groupFind) each(s source, fn func(d api.Document) (more bool)) error {
 	if q.keys == nil {
 		return s.Iterate(0, q.after, false, fn)
 	}
 	for _, k := range q.keys {
 		d, err := s.Get(k, 0)
-		var no *fsm.Error
-		if errors.As(err, &no) && (no.Code == api.CodeNotFound || no.Code == api.CodeVersionNotFound) {
+		if notThere(err) {
 			continue // it was not there then
 		}
 		if err != nil || !fn(d) {

@@ -45,18 +45,18 @@ const (
 	allowOnly    = 1 << 4
 )
 
-// flagsOf are the bits of those that are set.
-func flagsOf(bits map[byte]bool) (flags byte) {
-	for bit, on := range bits {
+// flagsOf has a bit for each of its arguments, the lowest for the first.
+func flagsOf(bits ...bool) (flags byte) {
+	for i, on := range bits {
 		if on {
-			flags |= bit
+			flags |= 1 << i
 		}
 	}
 	return flags
 }
 
 func (a *allowedIndexes) append(b []byte) []byte {
-	flags := flagsOf(map[byte]bool{allowMust: a.must, allowScan: a.scan, allowBare: a.bare, allowExplain: a.explain, allowOnly: a.only})
+	flags := flagsOf(a.must, a.scan, a.bare, a.explain, a.only)
 	b = field.AppendBytes(append(b, flags), a.hint)
 	b = binary.AppendUvarint(b, uint64(len(a.numbers)))
 	for _, n := range a.numbers {
@@ -136,7 +136,7 @@ const (
 )
 
 func (f *foundBy) append(b []byte) []byte {
-	b = append(b, flagsOf(map[byte]bool{foundOrdered: f.ordered, foundCut: f.cut, foundScan: f.scan}))
+	b = append(b, flagsOf(f.ordered, f.cut, f.scan))
 	return binary.AppendUvarint(appendStrings(b, f.names, f.how, string(f.details)), f.spent)
 }
 

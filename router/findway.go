@@ -26,10 +26,10 @@ import (
 // out.
 type way struct {
 	plan.Plan
-	must  bool // it may not be given up
-	late  bool // who asks looks up the documents that the entries name
-	start time.Time
-	ran   plan.Ran
+	must   bool   // it may not be given up
+	groups uint64 // that follow the plan together; it was made for one
+	start  time.Time
+	ran    plan.Ran
 
 	cache *plan.Cache // nil: the plan is none of its
 	shape uint64
@@ -51,7 +51,7 @@ const maxAgreed = 200_000
 // tooMany says that an index that names so many documents costs more than a look at documents
 // in their own order.
 func (w *way) tooMany(n uint64) bool {
-	return !w.must && (n > w.Most || w.Both && n > maxAgreed)
+	return !w.must && (n/w.groups > w.Most || w.Both && n > maxAgreed)
 }
 
 // afford says whether the way may go on; else refused says why not.
@@ -67,9 +67,9 @@ func (w *way) afford() bool {
 func (w *way) spent() float64 { return w.wasted + w.Spent(w.ran.All(), w.ran.Docs) }
 
 // way plans.
-func (q *groupFind) way(s fsm.Snapshot, t *terms) (w way, err error) {
+func (q *groupFind) way(s source, t *terms) (w way, err error) {
 	a := &q.allowed
-	w.start, w.budget, w.late = time.Now(), a.budget, q.late
+	w.start, w.budget, w.groups = time.Now(), a.budget, uint64(max(q.groups, 1))
 	if q.keys != nil {
 		w.IDs = max(1, len(q.keys))
 		return w, nil
@@ -78,9 +78,6 @@ func (q *groupFind) way(s fsm.Snapshot, t *terms) (w way, err error) {
 		return w, nil
 	}
 	w.must = a.must || a.hint != ""
-	if q.plan.serves(&w, s) {
-		return w, nil
-	}
 	indexes, docs, err := s.Indexes(0)
 	if err != nil {
 		return w, err
@@ -100,7 +97,6 @@ func (q *groupFind) way(s fsm.Snapshot, t *terms) (w way, err error) {
 	} else {
 		w.cache, w.shape = s.Plans(), q.shape(t)
 		w.Plan = w.cache.Choose(w.shape, ask, indexes)
-		q.plan.keep(&w)
 	}
 	if q.inside != "" { // only a look at all documents goes on there
 		w.Plan = plan.Plan{Cost: w.Cost, Others: w.Others}
@@ -116,47 +112,21 @@ func (q *groupFind) way(s fsm.Snapshot, t *terms) (w way, err error) {
 	return w, nil
 }
 
-// planned is the plan that one group has made for a small query. Groups have much the same
-// documents, so it serves the others too. nil: each makes its own.
-type planned struct {
-	plan  plan.Plan
-	shape uint64
-}
-
-func (p *planned) keep(w *way) {
-	if p != nil {
-		p.plan, p.shape = w.Plan, w.shape
-	}
-}
-
-// serves takes the plan over for another group, if that has the same indexes. Their traits say
-// where documents can have keys, so they have to be the same too.
-func (p *planned) serves(w *way, s fsm.Snapshot) bool {
-	if p == nil || len(p.plan.Walks) == 0 || slices.ContainsFunc(p.plan.Walks, func(w plan.Walk) bool { return !s.Serves(0, w.Index) }) {
-		return false
-	}
-	w.Plan, w.cache, w.shape = p.plan, s.Plans(), p.shape
-	return true
-}
-
 // question is what the planner is asked.
 func (q *groupFind) question(t *terms) plan.Question {
 	a := &q.allowed
 	ask := plan.Question{Filter: t.filter, Sort: t.sort, Fields: t.fields, Values: t.values, Group: t.group, Hint: a.hint, Must: a.must, Explain: a.explain}
 	ask.Count = q.want == api.WantCount
 	if !ask.Count && t.values == nil && q.want != api.WantGroups {
-		ask.First = uint64(q.most)
+		ask.First = uint64(cmp.Or(q.share, q.most))
 		ask.InOrder = !a.scan && q.after == ""
 	}
 	ask.Bare = ask.Count || t.values != nil || t.group != nil || q.noBody || a.bare && t.fields != nil
-	if q.late {
-		ask.Bare, ask.Fields = true, nil
-	}
 	return ask
 }
 
 // within is how many documents have the prefix that is asked for, about.
-func (q *groupFind) within(s fsm.Snapshot, docs uint64) (n uint64, err error) {
+func (q *groupFind) within(s source, docs uint64) (n uint64, err error) {
 	const most = 50
 	err = s.Iterate(0, "", false, func(api.Document) bool { n++; return n < most })
 	if n == most {
@@ -170,11 +140,25 @@ func (q *groupFind) shape(t *terms) uint64 {
 	a := &q.allowed
 	h := xxhash.New()
 	_, _ = h.WriteString(query.Shape(t.filter.Raw()))
-	for _, part := range [][]byte{q.sort, q.fields, q.values, []byte(a.hint)} {
-		_, _ = h.Write(append(part[:len(part):len(part)], 0))
+	var sort, fields, values []byte
+	if t.sort != nil {
+		sort = t.sort.Raw()
+	}
+	if t.fields != nil {
+		fields = t.fields.Raw()
+	}
+	if t.values != nil {
+		values = t.values.Raw()
+	}
+	if t.group != nil {
+		values = t.group.Raw()
+	}
+	for _, part := range [][]byte{sort, fields, values, []byte(a.hint)} {
+		_, _ = h.Write(part)
+		_, _ = h.Write([]byte{0})
 	}
 	few := bits.Len(uint(q.most)) / 3
-	_, _ = h.Write([]byte{byte(q.want), byte(few), byte(q.in.Collection), byte(q.in.Collection >> 8), flagsOf(map[byte]bool{1: a.must, 2: a.bare, 4: q.noBody || q.late, 8: q.in.Prefix != "", 16: a.scan || q.after != ""})})
+	_, _ = h.Write([]byte{byte(q.want), byte(few), byte(q.in.Collection), byte(q.in.Collection >> 8), flagsOf(a.must, a.bare, q.noBody, q.in.Prefix != "", a.scan || q.after != "")})
 	for _, n := range a.numbers {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})
 	}
@@ -184,9 +168,6 @@ func (q *groupFind) shape(t *terms) uint64 {
 // by tells how the documents were found.
 func (w *way) by() foundBy {
 	by := foundBy{names: strings.Join(w.Names(), ", "), how: w.String(), ordered: w.Ordered}
-	if w.late && w.Cover != nil {
-		by.how = strings.Replace(by.how, "from the entries alone", "then the first documents", 1)
-	}
 	if w.gaveUp != "" {
 		by.how += " (" + w.gaveUp + " named too many)"
 	}
@@ -200,7 +181,7 @@ func (w *way) done(q *groupFind, t *terms, f *groupFound) error {
 		w.ran.Found = uint64(len(f.values))
 	}
 	if w.cache != nil && len(w.Walks) > 0 {
-		w.cache.Ran(w.shape, &w.Plan, w.ran.All(), w.ran.Docs)
+		w.cache.Ran(w.shape, &w.Plan, w.ran.All()/w.groups, w.ran.Docs/w.groups)
 	}
 	f.by.spent = uint64(w.spent())
 	if q.in.Prefix != "" && len(w.Walks) == 0 && q.keys == nil {
@@ -222,7 +203,7 @@ func (w *way) done(q *groupFind, t *terms, f *groupFound) error {
 
 // walk calls fn with the entries that one of the plan's walks names. There may be millions, and whoever
 // asked for them may have gone.
-func (w *way) walk(ctx context.Context, s fsm.Snapshot, i int, fn func(fsm.IndexEntry) (more bool)) (more bool, err error) {
+func (w *way) walk(ctx context.Context, s source, i int, fn func(fsm.IndexEntry) (more bool)) (more bool, err error) {
 	if len(w.ran.Entries) == 0 {
 		w.ran.Entries = make([]uint64, len(w.Walks))
 	}
@@ -250,7 +231,7 @@ func (w *way) walk(ctx context.Context, s fsm.Snapshot, i int, fn func(fsm.Index
 }
 
 // each calls fn with the documents to look at, in order of ID, until it answers false.
-func (w *way) each(ctx context.Context, q *groupFind, s fsm.Snapshot, fn func(api.Document) (more bool)) error {
+func (w *way) each(ctx context.Context, q *groupFind, s source, fn func(api.Document) (more bool)) error {
 	look := func(d api.Document) bool {
 		w.ran.Docs++
 		return w.afford() && fn(d)
@@ -290,6 +271,9 @@ func (w *way) giveUp() {
 	w.Plan, w.ran = plan.Plan{Cost: w.Cost, Others: w.Others}, plan.Ran{}
 }
 
+// fewDocuments is for how many documents a query has room at first.
+const fewDocuments = 12
+
 // candidate is a document that an index names.
 type candidate struct {
 	fsm.ReadKey
@@ -298,7 +282,7 @@ type candidate struct {
 }
 
 // document is the candidate, as its entry tells it or as it is stored.
-func (w *way) document(s fsm.Snapshot, c *candidate) (d api.Document, told bool, err error) {
+func (w *way) document(s source, c *candidate) (d api.Document, told bool, err error) {
 	if c.entry != nil && (len(c.stored) > 0 || !doc.IsTypedID(c.ID)) {
 		if body, ok := w.Cover.Body(c.entry, c.stored); ok {
 			w.ran.Told++
@@ -315,13 +299,16 @@ func metaOf(d *api.Document) doc.Meta {
 }
 
 func notThere(err error) bool {
+	if err == nil {
+		return false
+	}
 	var no *fsm.Error
 	return errors.As(err, &no) && (no.Code == api.CodeNotFound || no.Code == api.CodeVersionNotFound)
 }
 
 // candidates are the first documents behind q.after that the indexes name. ok is false if
 // there are too many.
-func (w *way) candidates(ctx context.Context, q *groupFind, s fsm.Snapshot) (all []candidate, ok bool, err error) {
+func (w *way) candidates(ctx context.Context, q *groupFind, s source) (all []candidate, ok bool, err error) {
 	most := cmp.Or(q.docs, defaultLook)
 	tidy := func() {
 		slices.SortFunc(all, func(a, b candidate) int { return strings.Compare(a.ID, b.ID) })
@@ -331,9 +318,13 @@ func (w *way) candidates(ctx context.Context, q *groupFind, s fsm.Snapshot) (all
 		}
 	}
 	goOn := func() bool { return !w.tooMany(w.ran.All()) && w.afford() }
+	all = make([]candidate, 0, fewDocuments)
 	agreed, walks := map[string]bool(nil), len(w.Walks)
 	for i := range walks {
-		named := make(map[string]bool)
+		var named map[string]bool
+		if w.Both {
+			named = make(map[string]bool)
+		}
 		more, err := w.walk(ctx, s, i, func(e fsm.IndexEntry) bool {
 			id := e.ID()
 			switch {
@@ -378,7 +369,7 @@ func (w *way) end(f *groupFound) {
 }
 
 // count counts entries, if every one is of a document that matches.
-func (w *way) count(ctx context.Context, q *groupFind, s fsm.Snapshot, f *groupFound) (done bool, err error) {
+func (w *way) count(ctx context.Context, q *groupFind, s source, f *groupFound) (done bool, err error) {
 	if q.want != api.WantCount || !w.Exact || len(w.Walks) != 1 || q.after != "" || len(q.except) > 0 {
 		return false, nil
 	}
@@ -389,7 +380,7 @@ func (w *way) count(ctx context.Context, q *groupFind, s fsm.Snapshot, f *groupF
 
 // inOrder looks at documents in the sort's order, until those that are wanted are found. done
 // is false if that would take too long: then nothing was found.
-func (w *way) inOrder(ctx context.Context, q *groupFind, t *terms, s fsm.Snapshot, f *groupFound) (done bool, err error) {
+func (w *way) inOrder(ctx context.Context, q *groupFind, t *terms, s source, f *groupFound) (done bool, err error) {
 	if !w.Ordered || q.after != "" {
 		return false, nil
 	}
@@ -401,7 +392,11 @@ func (w *way) inOrder(ctx context.Context, q *groupFind, t *terms, s fsm.Snapsho
 	for _, r := range w.Behind(q.past.key) {
 		err = s.Entries(0, w.Walks[0].Index, r, w.Reverse, func(e fsm.IndexEntry) bool {
 			w.ran.Entries[0]++
-			next, id := !bytes.Equal(e.Key, same), e.ID()
+			next := !bytes.Equal(e.Key, same)
+			if ended = next && f.full() && w.SortsByKeys(); ended {
+				return false
+			}
+			id := e.ID()
 			if f.full() && !next && (place{key, id}).compare(f.last().place) > 0 {
 				f.left = true // behind those that were found, as others with this key may not be
 				return true

@@ -76,6 +76,9 @@ func (g *gathered) wants(p place) bool { return !g.full() || p.compare(g.last().
 
 // add takes a document that is wanted, and drops those that are not any more.
 func (g *gathered) add(f found) {
+	if g.found == nil {
+		g.found = make([]found, 0, min(g.most, fewDocuments))
+	}
 	if g.size, g.found = g.size+f.size(), append(g.found, f); g.heap {
 		heap.Fix(g, len(g.found)-1)
 	} else if f.compare(g.last().place) > 0 {

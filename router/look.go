@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -37,6 +38,7 @@ const (
 // glimpse is one group's part of a small query.
 type glimpse struct {
 	part
+	// found is nil if the group was looked at together with others: the first of them has what all have found.
 	found *groupFound
 	seen  *fsm.Seen
 	at    Group // the replica here that was looked at; nil: it is elsewhere
@@ -53,7 +55,11 @@ func (r *Router) smallFind(ctx context.Context, req *api.FindRequest, start time
 		req.Limit > lookDocs || req.MaxDocs != 0 && req.Limit > uint64(req.MaxDocs) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, smallTime)
+	end := start.Add(smallTime)
+	if last, ok := inTimeEnd(ctx); ok && last.Before(end) {
+		end = last
+	}
+	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
 	f := &finding{want: req}
 	f.r, f.start = r, start
@@ -94,7 +100,7 @@ func (r *Router) smallFind(ctx context.Context, req *api.FindRequest, start time
 		if !f.lookOnce(ctx, parts, try > 0) {
 			return nil
 		}
-		page := f.smallPage(parts)
+		page := f.smallPage(ctx, parts)
 		if page == nil {
 			return nil
 		}
@@ -108,103 +114,81 @@ func (r *Router) smallFind(ctx context.Context, req *api.FindRequest, start time
 
 // lookOnce makes the first looks: at replicas here or, if leaders is set, at the leaders. False:
 // the query is not small, or fails.
-//
-// Of a limited number of documents each group is first asked for its likely share, and then for
-// more if some may come before those that others have found.
 func (f *finding) lookOnce(ctx context.Context, parts []glimpse, leaders bool) bool {
-	q := groupFind{want: f.want.Want, docs: lookDocs, most: lookDocs, allowed: f.indexes, terms: &f.terms}
-	if !f.want.Explain {
-		q.plan = new(planned)
-	}
-	q.at = f.from.time
-	q.maxBytes = lookBytes
-	limit := int(f.want.Limit)
-	if limit != 0 {
-		q.late = f.terms.sort != nil && f.want.Want == api.WantDocuments && !f.indexes.bare && !f.indexes.only
-		q.most = min(limit, limit/len(parts)+limit/(4*len(parts))+4)
-	}
-	elsewhere := map[placement.NodeID][]int{}
+	q := f.smallAsk()
+	here := make([]*glimpse, 0, len(parts))
+	var elsewhere map[placement.NodeID][]int
 	for i := range parts {
 		p := &parts[i]
 		if p.same && mutant.On(mutant.LookFailedOnly) {
 			continue
 		}
 		*p = glimpse{part: p.part}
-		if group, here := f.r.opts.Groups.Group(p.group); here && !leaders {
+		node := f.r.opts.Self
+		if group, ok := f.r.opts.Groups.Group(p.group); ok && !leaders {
 			p.at = group
-			continue
+		} else {
+			p.at, node = f.r.locate(f.view, p.group, 0)
 		}
-		leader, node := f.r.locate(f.view, p.group, 0)
-		switch p.at = leader; {
-		case leader != nil:
+		switch {
+		case p.at != nil:
+			here = append(here, p)
 		case node == "":
 			return false
+		case elsewhere == nil:
+			elsewhere = map[placement.NodeID][]int{node: {i}}
 		default:
 			elsewhere[node] = append(elsewhere[node], i)
 		}
 	}
-	if len(elsewhere) > 0 {
-		all := q
-		all.late = false
-		if limit != 0 {
-			all.most = limit
-		}
-		if !f.lookElsewhere(ctx, parts, &all, elsewhere) {
-			return false
-		}
+	if len(elsewhere) > 0 && !f.lookElsewhere(ctx, parts, q, elsewhere) {
+		return false
 	}
-	for i := range parts {
-		if parts[i].found == nil && !f.glance(ctx, &parts[i], q) {
-			return false
-		}
-	}
-	for again := limit != 0; again; {
-		again = false
-		all := f.gather(parts)
-		q.most = limit
-		for i := range parts {
-			if p := &parts[i]; p.open(&all) {
-				if again = true; p.at == nil || !f.glance(ctx, p, q) {
-					return false
-				}
-			}
-		}
-	}
-	return !q.late || f.lookUp(ctx, parts, q)
+	return len(here) == 0 || f.glance(ctx, here, q)
 }
 
-// lookUp reads the documents of which an index has told only where they stand, if they are among the
-// first. One that has gone or changed since is left out: then the second look finds the change.
-func (f *finding) lookUp(ctx context.Context, parts []glimpse, q groupFind) bool {
-	all := f.gather(parts)
-	q.late = false
-	for i := range parts {
-		p := &parts[i]
-		var keys []fsm.ReadKey
-		there := p.found.found[:0]
-		for _, one := range p.found.found {
-			switch {
-			case one.doc.Body != nil:
-				there = append(there, one)
-			case one.compare(all.last().place) <= 0 || !all.full():
-				keys = append(keys, fsm.ReadKey{Partition: partitionOf(f.view, f.coll, one.id), Epoch: f.view.Epoch, Collection: f.coll.ID, ID: one.id})
-			}
+// smallAsk is what a small query asks of one group.
+func (f *finding) smallAsk() *groupFind {
+	// One document more than an answer may have shows that the query is not small.
+	q := &groupFind{want: f.want.Want, docs: lookDocs, most: cmp.Or(int(f.want.Limit), lookDocs+1), allowed: f.indexes, terms: &f.terms}
+	q.at, q.maxBytes = f.from.time, lookBytes
+	return q
+}
+
+// glance looks at replicas here, all together.
+func (f *finding) glance(ctx context.Context, here []*glimpse, q *groupFind) bool {
+	first := here[0]
+	q.group, q.in, q.keys = first.group, f.in(first.part), first.keys
+	var err error
+	if len(here) == 1 {
+		first.found, first.seen, err = glanceHere(ctx, first.at, q)
+		return err == nil && !first.found.by.scan
+	}
+	looks := make([]*fsm.Glance, 0, len(here))
+	defer func() {
+		for _, g := range looks {
+			g.Close()
 		}
-		if len(keys) == 0 {
-			p.found.found, p.found.end = there, 0
-			continue
-		}
-		slices.SortFunc(keys, func(a, b fsm.ReadKey) int { return strings.Compare(a.ID, b.ID) })
-		q.group, q.in, q.keys, q.most = p.group, f.in(p.part), keys, len(keys)
-		found, seen, err := glanceHere(ctx, p.at, &q)
-		if err != nil || found.more {
+	}()
+	q.keys = nil
+	for _, p := range here {
+		g, err := beginGlance(ctx, p.at, q.at, footprintOf(p.keys, f.in(p.part)))
+		if err != nil {
 			return false
 		}
-		p.seen.Join(seen)
-		p.found.found, p.found.end = append(there, found.found...), 0
-		p.found.keys, p.found.looked, p.found.bytes = p.found.keys+found.keys, p.found.looked+found.looked, p.found.bytes+found.bytes
+		looks, q.keys = append(looks, g), append(q.keys, p.keys...)
 	}
-	return true
+	slices.SortFunc(q.keys, func(a, b fsm.ReadKey) int { return strings.Compare(a.ID, b.ID) })
+	if q.groups, q.docs = len(here), lookDocs*len(here); f.want.Limit != 0 {
+		q.share = (q.most-1)/len(here) + 1
+	}
+	if first.found, err = q.find(ctx, fsm.Join(looks, f.view.Owners), &f.terms); err != nil {
+		return false
+	}
+	for i, p := range here {
+		p.seen = looks[i].Seen()
+	}
+	return !first.found.by.scan
 }
 
 // open says whether a group may have documents that come before the last one that is wanted.
@@ -224,89 +208,58 @@ func (p *glimpse) open(all *gathered) bool {
 	return last.compare(all.last().place) < 0
 }
 
-// glance looks at a group's next documents.
-func (f *finding) glance(ctx context.Context, p *glimpse, q groupFind) bool {
-	q.group, q.in, q.keys = p.group, f.in(p.part), p.keys
-	before := p.found
-	if before != nil {
-		switch {
-		case before.byID:
-			if q.after = before.after; q.keys != nil {
-				q.keys = slices.DeleteFunc(slices.Clone(q.keys), func(k fsm.ReadKey) bool { return k.ID <= q.after })
-			}
-		case before.by.ordered:
-			q.past = slices.MaxFunc(before.found, func(a, b found) int { return a.compare(b.place) }).place
-		case before.more: // there are more documents than one look has
-			return false
-		default: // it begins again, with room for all
-			before = nil
-		}
-	}
-	found, seen, err := glanceHere(ctx, p.at, &q)
-	if err != nil || found.by.scan || before != nil && before.looked >= lookDocs {
-		return false
-	}
-	if p.found = found; p.seen != nil {
-		p.seen.Join(seen)
-	} else {
-		p.seen = seen
-	}
-	if before != nil {
-		found.found = append(before.found, found.found...)
-		found.count += before.count
-		found.keys, found.looked, found.bytes = found.keys+before.keys, found.looked+before.looked, found.bytes+before.bytes
-	}
-	return true
-}
-
 // gather merges what the groups have found.
-func (f *finding) gather(parts []glimpse) gathered {
-	all := gathered{most: math.MaxInt, room: math.MaxInt, byID: f.terms.sort == nil}
-	if f.want.Limit != 0 {
-		all.most = int(f.want.Limit)
+func (f *finding) gather(parts []glimpse) *gathered {
+	most := cmp.Or(int(f.want.Limit), math.MaxInt)
+	if len(parts) > 0 && parts[0].at != nil && !slices.ContainsFunc(parts[1:], func(p glimpse) bool { return p.found != nil }) {
+		all := &parts[0].found.gathered // one look here has found everything
+		all.most, all.room = most, math.MaxInt
+		return all
 	}
+	all := &gathered{most: most, room: math.MaxInt, byID: f.terms.sort == nil}
 	for i := range parts {
-		_ = all.merge(parts[i].found) // only groups of documents can fail
+		if parts[i].found != nil {
+			_ = all.merge(parts[i].found) // only groups of documents can fail
+		}
 	}
 	return all
 }
 
-// glancing has what is read from a group's snapshot be a first look.
-type glancing struct {
-	Group
-	glance *fsm.Glance
-}
-
-func (g *glancing) Snapshot(ctx context.Context, at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, error) {
+// beginGlance begins a first look at a replica here: at what it has applied or, if at is not 0, at a timestamp.
+func beginGlance(ctx context.Context, g Group, at hlc.Timestamp, of fsm.Footprint) (*fsm.Glance, error) {
 	if at == 0 {
-		g.glance = g.Group.Glance(f)
-		return g.glance, nil
+		return g.Glance(of), nil
 	}
-	s, err := g.Group.Snapshot(ctx, at, f)
+	s, err := g.Snapshot(ctx, at, of)
 	if err != nil {
 		return nil, err
 	}
-	g.glance = fsm.Watch(s)
-	return g.glance, nil
+	return fsm.Watch(s), nil
 }
 
-// glanceHere makes a first look at a replica here.
+// glanceHere makes a first look at one replica here.
 func glanceHere(ctx context.Context, g Group, q *groupFind) (*groupFound, *fsm.Seen, error) {
-	look := &glancing{Group: g}
-	found, err := findHere(ctx, look, q)
+	var look *fsm.Glance
+	found, err := findIn(ctx, q, func(of fsm.Footprint) (_ fsm.Snapshot, err error) {
+		look, err = beginGlance(ctx, g, q.at, of)
+		return look, err
+	})
 	if err != nil {
 		return nil, nil, err
 	}
-	return found, look.glance.Seen(), nil
+	return found, look.Seen(), nil
 }
 
 // smallPage puts together what the groups have found; nil: they have not found all of it.
-func (f *finding) smallPage(parts []glimpse) *api.FindPage {
+func (f *finding) smallPage(ctx context.Context, parts []glimpse) *api.FindPage {
 	all := f.gather(parts)
 	f.cost, f.uses = api.Cost{Groups: uint32(len(parts))}, nil
 	for i := range parts {
 		found := parts[i].found
-		if f.want.Limit == 0 && (found.more || found.by.cut) {
+		if found == nil {
+			continue
+		}
+		if f.want.Limit == 0 && (found.more || found.by.cut) || f.want.Limit != 0 && parts[i].open(all) {
 			return nil
 		}
 		f.cost.Keys += found.keys
@@ -315,6 +268,9 @@ func (f *finding) smallPage(parts []glimpse) *api.FindPage {
 		f.use(uint32(parts[i].group), found)
 	}
 	if all.size > lookBytes || len(all.found) > lookDocs || f.want.MaxDocs != 0 && len(all.found) > int(f.want.MaxDocs) {
+		return nil
+	}
+	if f.want.Explain && !f.explainEach(ctx, parts, all) {
 		return nil
 	}
 	page := &api.FindPage{Shown: f.terms.fields != nil, Uses: f.uses, Named: f.named != nil, IDs: f.named}
@@ -335,6 +291,28 @@ func (f *finding) smallPage(parts []glimpse) *api.FindPage {
 	return page
 }
 
+// explainEach tells the figures of each group where several were looked at together. Each of them
+// repeats its part alone, up to the last document of the answer. False: one of them fails.
+func (f *finding) explainEach(ctx context.Context, parts []glimpse, all *gathered) bool {
+	if !slices.ContainsFunc(parts, func(p glimpse) bool { return p.found == nil }) {
+		return true
+	}
+	f.uses = nil
+	for _, p := range parts {
+		if p.at != nil {
+			q := f.smallAsk()
+			if all.full() {
+				q.until = place{all.last().key, all.last().id + "\x00"}
+			}
+			if !f.glance(ctx, []*glimpse{&p}, q) {
+				return false
+			}
+		}
+		f.use(uint32(p.group), p.found)
+	}
+	return true
+}
+
 // narrow answers a transaction's query, in one look at the leaders: the commit asks whether what it
 // depends on has changed.
 func (f *finding) narrow(ctx context.Context, parts []glimpse) *api.FindPage {
@@ -346,7 +324,7 @@ func (f *finding) narrow(ctx context.Context, parts []glimpse) *api.FindPage {
 	if f.from.time > now.Add(maxAhead) || !f.lookOnce(ctx, parts, true) {
 		return nil
 	}
-	page := f.smallPage(parts)
+	page := f.smallPage(ctx, parts)
 	if page == nil {
 		return nil
 	}

@@ -114,6 +114,8 @@ const (
 	LookTraitsUnread    Name = "look-traits-unread"    // a search for plain values passes over the first array that comes since
 	LookListEndless     Name = "look-list-endless"     // a list that begins later passes for complete
 	KeyRemembered       Name = "key-remembered"        // what is remembered of an index's key stays when documents get or lose it
+	JointTraitsOfFirst  Name = "joint-traits-of-first" // a look at several groups plans by the traits of the first
+	JointUnmerged       Name = "joint-unmerged"        // a look at several groups gives index entries group by group
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
 )
 
@@ -279,6 +281,7 @@ func Names() []Name {
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, LookListEndless, LookFailedOnly, KeyRemembered,
+		JointTraitsOfFirst, JointUnmerged,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,

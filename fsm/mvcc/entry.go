@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -79,24 +77,29 @@ func DecodeEntryKey(rest []byte) (x placement.IndexID, at hlc.Timestamp, err err
 // DecodeEntry takes a version of an entry apart, whose key is without the group. Key and
 // ID are part of rest, and Stored of value.
 func DecodeEntry(rest, value []byte) (e Entry, err error) {
+	err = e.decode(rest, value)
+	return e, err
+}
+
+func (e *Entry) decode(rest, value []byte) (err error) {
 	if e.Index, e.Time, err = DecodeEntryKey(rest); err != nil {
-		return e, err
+		return err
 	}
 	n, gone, stored, err := decodeEntryValue(value)
 	if err != nil {
-		return e, err
+		return err
 	}
 	e.Gone, e.Stored = gone, stored
 	rest = rest[entryHeader-groupBytes : len(rest)-suffixBytes-2]
 	if n == 0 || n+4 > len(rest) {
-		return e, fmt.Errorf("%w: an index entry whose key has %d bytes: %x", ErrDamaged, n, rest)
+		return fmt.Errorf("%w: an index entry whose key has %d bytes: %x", ErrDamaged, n, rest)
 	}
 	e.Key, rest = rest[:n:n], rest[n:]
 	e.Partition = placement.PartitionID(binary.BigEndian.Uint32(rest))
 	if e.id = rest[4:]; bytes.IndexByte(e.id, escape) >= 0 {
 		_, err = decodeID(e.id)
 	}
-	return e, err
+	return err
 }
 
 func decodeEntryValue(b []byte) (keyLen int, gone bool, stored []byte, err error) {
@@ -119,94 +122,9 @@ func IndexSpan(g placement.GroupID, x placement.IndexID) (start, end []byte) {
 	return start, AppendEnd(nil, start)
 }
 
-// Walk says which entries of an index to go through.
-type Walk struct {
-	Group    placement.GroupID
-	Index    placement.IndexID
-	From, To []byte // documents' keys: From <= key < To
-	Reverse  bool
-	At       hlc.Timestamp // 0: the newest versions
-}
-
-// Entries calls fn with the entries that exist at the walk's time, until it answers false.
-// fn may use the reader. The entry is good until fn returns.
-func (r *Reader) Entries(w *Walk, fn func(Entry) (more bool, err error)) (err error) {
-	it, err := r.iterator()
-	if err != nil {
-		return err
-	}
-	defer func() { err = joinClose(err, it) }()
-	at := w.At
-	if at == 0 {
-		at = hlc.Max
-	}
-	lower := append(AppendNumbered(nil, w.Group, KindIndex, uint32(w.Index)), w.From...)
-	upper := append(AppendNumbered(nil, w.Group, KindIndex, uint32(w.Index)), w.To...)
-	var entry, seek []byte
-	ok := false
-	if w.Reverse {
-		ok = it.SeekLT(upper)
-	} else {
-		ok = it.SeekGE(lower)
-	}
-	for ok {
-		r.Keys++
-		key := it.Key()
-		if !w.Reverse && bytes.Compare(key, upper) >= 0 || w.Reverse && bytes.Compare(key, lower) < 0 {
-			return nil
-		}
-		if len(key) < minEntryKey {
-			return fmt.Errorf("%w: not an index entry: %x", errKey, key)
-		}
-		entry = append(entry[:0], key[:len(key)-suffixBytes]...)
-		there := true
-		if w.Reverse || timeOf(key) > at {
-			seek = AppendTime(append(seek[:0], entry...), at)
-			there = it.SeekGE(seek) && isVersion(it.Key(), entry)
-		}
-		if there {
-			value, err := it.ValueAndErr()
-			if err != nil {
-				return err
-			}
-			e, err := DecodeEntry(it.Key()[groupBytes:], value)
-			if err != nil {
-				return err
-			}
-			if !e.Gone {
-				if more, err := fn(e); err != nil || !more {
-					return err
-				}
-			}
-		}
-		if w.Reverse {
-			ok = it.SeekLT(entry)
-			continue
-		}
-		ok = it.Valid()
-		for i := 0; ok && isVersion(it.Key(), entry); i++ {
-			if r.Keys++; i < 3 {
-				ok = it.Next()
-				continue
-			}
-			seek = append(seek[:0], entry...)
-			seek[len(seek)-1]++ // behind all versions
-			ok = it.SeekGE(seek)
-		}
-	}
-	return it.Error()
-}
-
 // isVersion says that a key is of a version of an entry.
 func isVersion(key, entry []byte) bool {
 	return len(key) == len(entry)+suffixBytes && bytes.HasPrefix(key, entry)
-}
-
-func joinClose(err error, it *pebble.Iterator) error {
-	if closed := it.Close(); err == nil {
-		return closed
-	}
-	return err
 }
 
 // EntryAround says what lies around the version of an entry with this full key: whether it

@@ -29,6 +29,7 @@ type Walk struct {
 	last   ranges // of the last field that is bounded
 	prefix []byte // of the keys: those of the single values
 	plain  bool   // a sort that the walk serves has none of the fields with single values
+	whole  bool   // and it has all other fields of the index
 }
 
 // Plan is how documents are found.

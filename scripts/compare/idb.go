@@ -135,7 +135,7 @@ func (p *idb) Query(ctx context.Context, _ int, kind string, r *rand.Rand) (n in
 		opts = []client.ReadOption{client.Sort("score"), client.Limit(20)}
 	case "look":
 		filter = client.D{"owner": fmt.Sprintf("o%d", r.Intn(p.cfg.N/docsPerOwner))}
-		opts = []client.ReadOption{client.Fields("owner", "score")}
+		opts = []client.ReadOption{client.Fields("owner", "score"), client.Bare()}
 	case "agg", "cover":
 		groups, err := p.docs.GroupWhere(ctx, nil, client.D{"_id": "$grp",
 			"n": client.D{"$count": client.D{}}, "age": client.D{"$avg": "$age"}})

@@ -1,0 +1,181 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Joint is the first looks at several groups of one node, as if one group had all their documents.
+// So a small query is planned once, and an index with the sort's order gives the first documents of
+// all groups and no others. Each Glance remembers what the query has read of its group.
+//
+// Every Glance has either documents or one range in its footprint.
+type Joint struct {
+	each   []*Glance
+	owners []placement.GroupID // by partition
+}
+
+// Join makes one look of several. owners is the map that the read was routed by.
+func Join(each []*Glance, owners []placement.GroupID) *Joint { return &Joint{each, owners} }
+
+// Get is Snapshot's.
+func (j *Joint) Get(k ReadKey, version uint64) (api.Document, error) {
+	for _, g := range j.each {
+		if g.visit != nil && g.m.group == j.owners[k.Partition] {
+			return g.Get(k, version)
+		}
+	}
+	return api.Document{}, fmt.Errorf("fsm: the look was not taken to read %q of collection %d in partition %d", k.ID, k.Collection, k.Partition)
+}
+
+// Iterate is refused: a first look reads one partition at most.
+func (j *Joint) Iterate(int, string, bool, func(api.Document) bool) error { return ErrGlance }
+
+// ByPartition is refused, as Iterate is.
+func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, api.Document) bool) error {
+	return ErrGlance
+}
+
+// Indexes are those that are complete in every group, with the traits of all groups together.
+// Groups have much the same documents, so the statistics and the number of documents are the first one's.
+func (j *Joint) Indexes(in int) (indexes []plan.Index, docs uint64, err error) {
+	if indexes, docs, err = j.each[0].Indexes(in); err != nil {
+		return nil, 0, err
+	}
+	for _, g := range j.each {
+		was, now, err := g.indexes(in)
+		if err != nil {
+			return nil, 0, err
+		}
+		g.planned = now
+		indexes = slices.DeleteFunc(indexes, func(x plan.Index) bool {
+			id := placement.IndexID(x.Number)
+			return now.find(id) == nil || !g.complete(was.find(id))
+		})
+		for i := range indexes {
+			if !mutant.On(mutant.JointTraitsOfFirst) {
+				indexes[i].Traits |= now.find(placement.IndexID(indexes[i].Number)).traits
+			}
+		}
+	}
+	return indexes, docs, nil
+}
+
+// Plans are the first group's.
+func (j *Joint) Plans() *plan.Cache { return j.each[0].Plans() }
+
+// Entries is Snapshot's. x is one of Indexes.
+func (j *Joint) Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error {
+	id := placement.IndexID(x.Number)
+	if len(j.each[0].seen.spans) >= maxSeen {
+		return ErrGlance
+	}
+	var err error
+	if keys.Whole { // entries with one key have no order, and memory may know them
+		err = j.oneAfterOther(in, x, keys, fn)
+	} else {
+		keys, err = j.merge(in, id, keys, reverse, fn)
+	}
+	span := indexSpan(id, keys.From, keys.To)
+	for _, g := range j.each {
+		g.searched(in, span, seenIndex{id, g.planned.find(id).traits})
+	}
+	return err
+}
+
+func (j *Joint) oneAfterOther(in int, x *plan.Index, keys index.Range, fn func(IndexEntry) (more bool)) error {
+	more := true
+	for _, g := range j.each {
+		err := g.snapshot.Entries(in, x, keys, false, func(e IndexEntry) bool {
+			more = fn(e)
+			return more
+		})
+		if err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// lane is one group's part of a merge, at its next entry.
+type lane struct {
+	*mvcc.EntryCursor
+	of     *Glance
+	places []placement.PartitionID
+}
+
+// next goes to the next entry of the group's range; false at the end.
+func (l *lane) next(in int) (bool, error) {
+	for {
+		if more, err := l.Next(); !more || l.of.sees(in, l.places, &l.Entry) {
+			return more, err
+		}
+	}
+}
+
+// merge calls fn with the entries of all groups in order of their keys, and answers which keys it has passed.
+func (j *Joint) merge(in int, id placement.IndexID, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) (passed index.Range, err error) {
+	all := make([]lane, 0, len(j.each))
+	defer func() {
+		for _, l := range all {
+			err = errors.Join(err, l.Close())
+		}
+	}()
+	order := func(a, b *lane) int {
+		if reverse {
+			a, b = b, a
+		}
+		return bytes.Compare(a.Entry.Key, b.Entry.Key)
+	}
+	lanes := make([]*lane, 0, len(j.each)) // by their next key
+	for _, g := range j.each {
+		cursor, places, err := g.cursor(in, id, &keys, reverse)
+		if err != nil {
+			return keys, err
+		}
+		all = append(all, lane{cursor, g, places})
+		l := &all[len(all)-1]
+		if more, err := l.next(in); err != nil {
+			return keys, err
+		} else if more {
+			lanes = append(lanes, l)
+		}
+	}
+	slices.SortFunc(lanes, order)
+	for len(lanes) > 0 {
+		l := lanes[0]
+		if !fn(l.Entry) {
+			return upTo(keys, l.Entry.Key, reverse), nil
+		}
+		if more, err := l.next(in); err != nil {
+			return keys, err
+		} else if !more {
+			lanes = lanes[1:]
+			continue
+		}
+		if !mutant.On(mutant.JointUnmerged) {
+			n, _ := slices.BinarySearchFunc(lanes[1:], l, order)
+			copy(lanes, lanes[1:n+1])
+			lanes[n] = l
+		}
+	}
+	return keys, nil
+}
+
+// Cost is that of all groups.
+func (j *Joint) Cost() (sum Cost) {
+	for _, g := range j.each {
+		c := g.Cost()
+		sum.Rows, sum.Skipped, sum.Bytes = sum.Rows+c.Rows, sum.Skipped+c.Skipped, sum.Bytes+c.Bytes
+	}
+	return sum
+}

@@ -1,0 +1,136 @@
+package mvcc
+
+import (
+	"bytes"
+	"fmt"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// Walk says which entries of an index to go through.
+type Walk struct {
+	Group    placement.GroupID
+	Index    placement.IndexID
+	From, To []byte // documents' keys: From <= key < To
+	Reverse  bool
+	At       hlc.Timestamp // 0: the newest versions
+}
+
+// Entries calls fn with the entries that exist at the walk's time, until it answers false.
+// fn may use the reader. The entry is good until fn returns.
+func (r *Reader) Entries(w *Walk, fn func(Entry) (more bool, err error)) (err error) {
+	c, err := r.Cursor(w)
+	if err != nil {
+		return err
+	}
+	more := true
+	for more && err == nil {
+		if more, err = c.Next(); more {
+			more, err = fn(c.Entry)
+		}
+	}
+	if closed := c.Close(); err == nil {
+		return closed
+	}
+	return err
+}
+
+// EntryCursor gives the entries of a walk one by one, so that a caller can merge several walks.
+// It reads its reader's state, and is closed before the reader.
+type EntryCursor struct {
+	// Entry is the one that Next has found. It is good until the next call.
+	Entry Entry
+
+	r            *Reader
+	it           *pebble.Iterator
+	at           hlc.Timestamp
+	reverse      bool
+	lower, upper []byte
+	entry        []byte // the key of Entry without its time; empty: the walk has not begun
+	seek         []byte // scratch
+}
+
+var cursors = sync.Pool{New: func() any { return new(EntryCursor) }}
+
+// Cursor stands before the first entry of a walk.
+func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
+	it, err := r.iterator()
+	if err != nil {
+		return nil, err
+	}
+	c := cursors.Get().(*EntryCursor)
+	c.r, c.it, c.at, c.reverse, c.entry = r, it, w.At, w.Reverse, c.entry[:0]
+	if c.at == 0 {
+		c.at = hlc.Max
+	}
+	c.lower = append(AppendNumbered(c.lower[:0], w.Group, KindIndex, uint32(w.Index)), w.From...)
+	c.upper = append(AppendNumbered(c.upper[:0], w.Group, KindIndex, uint32(w.Index)), w.To...)
+	return c, nil
+}
+
+// Close ends the walk. The cursor must not be used any more.
+func (c *EntryCursor) Close() error {
+	it := c.it
+	c.r, c.it, c.Entry = nil, nil, Entry{}
+	cursors.Put(c)
+	return it.Close()
+}
+
+// Next goes to the next entry that exists at the walk's time; false at the end.
+func (c *EntryCursor) Next() (bool, error) {
+	for c.step() {
+		c.r.Keys++
+		key := c.it.Key()
+		if !c.reverse && bytes.Compare(key, c.upper) >= 0 || c.reverse && bytes.Compare(key, c.lower) < 0 {
+			return false, nil
+		}
+		if len(key) < minEntryKey {
+			return false, fmt.Errorf("%w: not an index entry: %x", errKey, key)
+		}
+		c.entry = append(c.entry[:0], key[:len(key)-suffixBytes]...)
+		if c.reverse || timeOf(key) > c.at {
+			c.seek = AppendTime(append(c.seek[:0], c.entry...), c.at)
+			if !c.it.SeekGE(c.seek) || !isVersion(c.it.Key(), c.entry) {
+				if err := c.it.Error(); err != nil {
+					return false, err
+				}
+				continue
+			}
+		}
+		value, err := c.it.ValueAndErr()
+		if err == nil {
+			err = c.Entry.decode(c.it.Key()[groupBytes:], value)
+		}
+		if err != nil || !c.Entry.Gone {
+			return err == nil, err
+		}
+	}
+	return false, c.it.Error()
+}
+
+// step moves the iterator to a version of the next entry.
+func (c *EntryCursor) step() bool {
+	switch begun := len(c.entry) > 0; {
+	case !begun && c.reverse:
+		return c.it.SeekLT(c.upper)
+	case !begun:
+		return c.it.SeekGE(c.lower)
+	case c.reverse:
+		return c.it.SeekLT(c.entry)
+	}
+	ok := c.it.Valid()
+	for i := 0; ok && isVersion(c.it.Key(), c.entry); i++ {
+		if c.r.Keys++; i < 3 {
+			ok = c.it.Next()
+			continue
+		}
+		c.seek = append(c.seek[:0], c.entry...)
+		c.seek[len(c.seek)-1]++ // behind all versions
+		ok = c.it.SeekGE(c.seek)
+	}
+	return ok
+}
