@@ -577,6 +577,11 @@ func (a *applier) commit() error {
 		}
 		a.forgetKeys()
 	}
+	if a.moved { // with changes that are older than the clock
+		a.m.changed.reset(a.meta.clock)
+	} else {
+		a.m.changed.note(a.dirty, a.meta.clock)
+	}
 	a.m.mu.Lock()
 	a.m.meta, a.m.audit = a.meta, a.audit
 	for k, c := range a.dirty {
@@ -601,11 +606,6 @@ func (a *applier) commit() error {
 	}
 	a.showTail()
 	a.m.publish(&a.meta)
-	if a.moved { // with changes that are older than the clock
-		a.m.changed.reset(a.meta.clock)
-	} else {
-		a.m.changed.note(a.dirty, a.meta.clock)
-	}
 	return a.close()
 }
 

@@ -51,7 +51,15 @@ func (c *changed) reset(clock hlc.Timestamp) {
 	}
 }
 
-// note is called when a batch is readable.
+// after says whether a collection may have a version with a later timestamp.
+func (c *changed) after(of placement.CollectionID, at hlc.Timestamp) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.begun > at || c.last[of] > at
+}
+
+// note is called when a batch is readable, and before anything of it is published: readers of
+// columns ask after they have waited for the batch.
 func (c *changed) note(dirty map[countKey]counts, clock hlc.Timestamp) {
 	if len(dirty) == 0 {
 		return

@@ -319,20 +319,12 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	if err := m.unbroken(v, q, partitions); err != nil {
 		return nil, err
 	}
-	limit, most := cmp.Or(q.Limit, defaultChanges), cmp.Or(q.MaxBytes, defaultChangeBytes)
-	c := changeCollector{q: q, view: v, limit: limit, to: AfterChanges(q.To)}
-	for _, p := range partitions {
-		if err := c.stored(r, m.group, p); err != nil {
-			return nil, err
-		}
-	}
-	if !mutant.On(mutant.ChangesTailUnread) {
-		if err := c.tail(r, m.group, partitions); err != nil {
-			return nil, err
-		}
+	found, cut, err := m.positions(r, v, q, partitions)
+	if err != nil {
+		return nil, err
 	}
 	page = &ChangesPage{From: q.From, Until: q.end()}
-	found, cut := c.first()
+	most := cmp.Or(q.MaxBytes, defaultChangeBytes)
 	size := 0
 	var key []byte
 	for i := range found {
@@ -373,6 +365,23 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	}
 	page.Rows = r.Keys
 	return page, nil
+}
+
+// positions are those of the first changes that are asked for, in order; cut says that there are more.
+func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID) (found []ChangePosition, cut bool, err error) {
+	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
+	for _, p := range partitions {
+		if err := c.stored(r, m.group, p); err != nil {
+			return nil, false, err
+		}
+	}
+	if !mutant.On(mutant.ChangesTailUnread) {
+		if err := c.tail(r, m.group, partitions); err != nil {
+			return nil, false, err
+		}
+	}
+	found, cut = c.first()
+	return found, cut, nil
 }
 
 // unbroken refuses a query whose changes are not all known.

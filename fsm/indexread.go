@@ -87,15 +87,21 @@ func (s *snapshot) Entries(in int, x *plan.Index, keys index.Range, reverse bool
 	if err != nil {
 		return err
 	}
+	fill, err := s.fillingOf(in, x, &keys)
+	if err != nil {
+		return errors.Join(err, c.Close())
+	}
 	more, err := c.Next()
 	for ; more; more, err = c.Next() {
 		s.pace()
+		fill.see(&c.Entry)
 		if all = gather(all, keys.From, &c.Entry); s.sees(in, places, &c.Entry) && !fn(c.Entry) {
 			all = nil
 			break
 		}
 	}
-	if err = errors.Join(err, c.Close()); err == nil && all != nil {
+	err = errors.Join(err, c.Close())
+	if fill.end(err == nil && !more); err == nil && all != nil {
 		s.remember(id, keys.From, all)
 	}
 	return err

@@ -41,9 +41,12 @@ func (j *Joint) Get(k ReadKey, version uint64) (api.Document, error) {
 func (j *Joint) Iterate(int, string, bool, func(api.Document) bool) error { return ErrGlance }
 
 // ByPartition is refused, as Iterate is.
-func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, api.Document) bool) error {
+func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, *api.Document) bool) error {
 	return ErrGlance
 }
+
+// InColumns says no, as each Glance does.
+func (j *Joint) InColumns(int) (bool, error) { return false, nil }
 
 // Indexes are those that are complete in every group, with the traits of all groups together.
 // Groups have much the same documents, so the statistics and the number of documents are the first one's.

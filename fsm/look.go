@@ -136,9 +136,12 @@ func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Docum
 }
 
 // ByPartition is refused: a first look reads one partition at most, which Iterate does.
-func (g *Glance) ByPartition(int, string, string, func(placement.PartitionID, api.Document) bool) error {
+func (g *Glance) ByPartition(int, string, string, func(placement.PartitionID, *api.Document) bool) error {
 	return ErrGlance
 }
+
+// InColumns says no: a first look reads no columns.
+func (g *Glance) InColumns(int) (bool, error) { return false, nil }
 
 // Entries is Snapshot's.
 func (g *Glance) Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error {

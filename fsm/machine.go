@@ -89,6 +89,8 @@ type Machine struct {
 	// the rows are, and before locks is.
 	newest *mvcc.Newest
 
+	columnLife atomic.Uint64 // of the columns that are of this state (columns.go)
+
 	// written are the rows that were written lately: listed after the rows are readable,
 	// and before locks is changed.
 	written writtenRows
@@ -165,6 +167,8 @@ func (m *Machine) load() error {
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
 	}
+	m.columnLife.Store(m.engine.Columns().NewLife())
+	m.changed.reset(mem.meta.clock)
 	if old := m.view.Load(); old != nil { // a snapshot was installed
 		mem.view.came, mem.view.cameLast = maps.Clone(old.came), old.cameLast
 		for p, since := range mem.view.since {
@@ -183,7 +187,6 @@ func (m *Machine) load() error {
 	m.view.Store(mem.view)
 	m.mu.Unlock()
 	m.publish(&mem.meta)
-	m.changed.reset(mem.meta.clock)
 	return nil
 }
 

@@ -73,6 +73,9 @@ type Range struct {
 	Partitions []placement.PartitionID
 	// Epoch is the map that the read was routed by; 0: not checked.
 	Epoch placement.Epoch
+	// Reads, if not nil, says that the reader looks at nothing but IDs and the fields at these paths. At a
+	// timestamp ByPartition may then leave other fields out, and versions and times (columns.go).
+	Reads []string
 }
 
 func (f *Footprint) covers(k *ReadKey) bool {
@@ -140,8 +143,11 @@ type Snapshot interface {
 	// reverse); empty: at the end of the range. fn may use the snapshot.
 	Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error
 	// ByPartition is Iterate with one partition after the other, which costs less. Of the first
-	// partition it gives only what lies beyond a further ID, inside, unless that is empty.
-	ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d api.Document) (more bool)) error
+	// partition it gives only what lies beyond a further ID, inside, unless that is empty. The document
+	// is good until fn returns.
+	ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d *api.Document) (more bool)) error
+	// InColumns says that ByPartition finds all of one of the ranges in memory.
+	InColumns(in int) (bool, error)
 	// Count counts the documents of one of the ranges. Of a whole collection,
 	// without a timestamp, the count is kept, and so are the documents' bytes.
 	Count(in int) (docs, bytes uint64, err error)
@@ -253,6 +259,7 @@ type visit struct {
 	glance   bool                    // of a first look: what is read need not be of one state
 	since    uint64                  // what was applied then
 	places   []placement.PartitionID // of the first range; nil: not looked up yet
+	columns  *columns                // of the range that was read last; nil: not looked up yet
 	key      []byte
 	body     []byte
 	list     []byte
@@ -574,15 +581,28 @@ func (s *snapshot) Iterate(in int, after string, reverse bool, fn func(d api.Doc
 	})
 }
 
-func (s *snapshot) ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d api.Document) (more bool)) error {
+func (s *snapshot) ByPartition(in int, after, inside string, fn func(p placement.PartitionID, d *api.Document) (more bool)) error {
 	scan, err := s.scan(in)
 	if err != nil {
 		return err
 	}
-	scan.After = after
+	if scan.After = after; after == "" {
+		if c, err := s.columnsOf(in); err != nil {
+			return err
+		} else if c != nil {
+			return c.each(*scan, inside, fn)
+		}
+	}
+	return s.byPartition(scan, inside, fn)
+}
+
+// byPartition is ByPartition from the engine.
+func (s *snapshot) byPartition(scan *mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error {
+	var d api.Document
 	return s.reader.ByPartition(scan, inside, func(p placement.PartitionID, id string, row mvcc.Row) bool {
 		s.pace()
-		return fn(p, s.give(id, &row))
+		d = s.give(id, &row)
+		return fn(p, &d)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -18,6 +19,40 @@ func (q *groupFind) anyOrder(t *terms) bool {
 	return q.want == api.WantCount || q.want == api.WantDistinct || q.want == api.WantGroups && t.group.AnyOrder()
 }
 
+// reads are the fields of which memory may keep columns for the query; nil: it needs the documents.
+func (q *groupFind) reads(t *terms) []string {
+	if q.keys != nil || q.after != "" || !q.anyOrder(t) {
+		return nil
+	}
+	all, whole := []string{}, false
+	add := func(paths []string, ok bool) { all, whole = append(all, paths...), whole || !ok }
+	add(t.filter.Reads())
+	if t.values != nil {
+		add(t.values.Reads())
+	}
+	if t.group != nil {
+		add(t.group.Reads())
+	}
+	// A path such as $_version is not the name that the body has.
+	if whole || slices.ContainsFunc(all, func(path string) bool { return strings.HasPrefix(path, "$") }) {
+		return nil
+	}
+	return all
+}
+
+// preferColumns has columns in memory answer a query that would go through all documents, or through all
+// entries of an index.
+func (w *way) preferColumns(q *groupFind, s source) (err error) {
+	all := len(w.Walks) == 0 || len(w.Walks) == 1 && w.Walks[0].Bound == 0 && len(w.Walks[0].Index.Conditions()) == 0 && !w.Walks[0].Index.Spec().Sparse
+	if w.must || q.keys != nil || !all {
+		return nil
+	}
+	if w.columns, err = s.InColumns(0); w.columns {
+		w.Plan = plan.Plan{Cost: w.Cost, Others: w.Others}
+	}
+	return err
+}
+
 // A count, groups and distinct values are mostly the same in whatever order documents are met. Then a
 // group need not go through them in order of their IDs, for which it would have to merge its partitions
 // or to sort what an index names.
@@ -26,12 +61,12 @@ func (q *groupFind) anyOrder(t *terms) bool {
 // the partitions that are left. It may follow another plan if this one ends behind a partition; inside
 // a large one it ends too when its time is up. done is false if the plan is another one.
 func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s source, f *groupFound) (done bool, err error) {
-	if len(w.Walks) > 0 || q.keys != nil || len(q.in.Partitions) < 2 && q.inside == "" || !q.anyOrder(t) {
+	if len(w.Walks) > 0 || q.keys != nil || len(q.in.Partitions) < 2 && q.inside == "" && !w.columns || !q.anyOrder(t) {
 		return false, nil
 	}
 	at, begun, most := placement.PartitionID(0), false, uint64(cmp.Or(q.docs, defaultLook))
 	last := ""
-	walked := s.ByPartition(0, q.after, q.inside, func(p placement.PartitionID, d api.Document) bool {
+	walked := s.ByPartition(0, q.after, q.inside, func(p placement.PartitionID, d *api.Document) bool {
 		if begun && p != at && (f.looked >= most || f.size > maxDistinct || time.Since(w.start) > lookTime) {
 			f.more, f.passed = true, at+1
 			return false
@@ -55,7 +90,7 @@ func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s s
 			return false
 		}
 		if _, own := slices.BinarySearch(q.except, d.ID); !own {
-			err = f.meet(q, t, &d)
+			err = f.meet(q, t, d)
 		}
 		return err == nil
 	})

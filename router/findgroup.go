@@ -255,7 +255,9 @@ func findIn(ctx context.Context, q *groupFind, snapshot func(fsm.Footprint) (fsm
 	if err != nil {
 		return nil, err
 	}
-	s, err := snapshot(footprintOf(q.keys, q.in))
+	in := q.in
+	in.Reads = q.reads(&t)
+	s, err := snapshot(footprintOf(q.keys, in))
 	if err != nil || s == nil {
 		return nil, err
 	}
@@ -276,7 +278,8 @@ func footprintOf(keys []fsm.ReadKey, in fsm.Range) fsm.Footprint {
 type source interface {
 	Get(k fsm.ReadKey, version uint64) (api.Document, error)
 	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
-	ByPartition(in int, after, inside string, fn func(placement.PartitionID, api.Document) (more bool)) error
+	ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error
+	InColumns(in int) (bool, error)
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
@@ -295,6 +298,9 @@ func (q *groupFind) find(ctx context.Context, s source, t *terms) (*groupFound, 
 			f.after = q.keys[len(q.keys)-1].ID
 		}
 		return f, w.done(q, t, f)
+	}
+	if err := w.preferColumns(q, s); err != nil {
+		return nil, err
 	}
 	done, err := w.count(ctx, q, s, f)
 	if !done && err == nil {
@@ -390,8 +396,7 @@ func (q *groupFind) each(s source, fn func(d api.Document) (more bool)) error {
 
 // meet looks at one document.
 func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
-	meta := metaOf(d)
-	ok, position, err := t.filter.MatchAt(d.Body, meta)
+	ok, position, err := t.filter.MatchAt(d.Body, metaOf(d))
 	if err != nil {
 		return queryRefusal(d.ID, "filter", err)
 	}
@@ -399,13 +404,14 @@ func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
 		return nil
 	}
 	if f.groups != nil {
-		if err := f.groups.Add(d.Body, meta); err != nil {
+		if err := f.groups.Add(d.Body, metaOf(d)); err != nil {
 			return queryRefusal(d.ID, "group", err)
 		}
 		f.size = f.groups.Size()
 		f.count++
 		return nil
 	}
+	meta := metaOf(d)
 	if t.values != nil {
 		t.values.Each(d.Body, meta, f.addValue)
 		return nil

@@ -34,6 +34,8 @@ type way struct {
 	cache *plan.Cache // nil: the plan is none of its
 	shape uint64
 
+	columns bool // memory has all that is read
+
 	gaveUp string  // the indexes that were given up; empty: none was
 	wasted float64 // what they have cost, in microseconds
 
@@ -168,6 +170,9 @@ func (q *groupFind) shape(t *terms) uint64 {
 // by tells how the documents were found.
 func (w *way) by() foundBy {
 	by := foundBy{names: strings.Join(w.Names(), ", "), how: w.String(), ordered: w.Ordered}
+	if w.columns {
+		by.how += ", from columns in memory"
+	}
 	if w.gaveUp != "" {
 		by.how += " (" + w.gaveUp + " named too many)"
 	}

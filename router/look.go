@@ -144,6 +144,9 @@ func (f *finding) lookOnce(ctx context.Context, parts []glimpse, leaders bool) b
 	if len(elsewhere) > 0 && !f.lookElsewhere(ctx, parts, q, elsewhere) {
 		return false
 	}
+	if mutant.On(mutant.LookFailedOnly) { // each keeps what it has found
+		return !slices.ContainsFunc(here, func(p *glimpse) bool { return !f.glance(ctx, []*glimpse{p}, q) })
+	}
 	return len(here) == 0 || f.glance(ctx, here, q)
 }
 

@@ -287,6 +287,49 @@ func TestSmallFindLooksUpTheFirst(t *testing.T) {
 	}
 }
 
+// TestSmallFindHasTraitsOfAll: groups that are looked at together have one plan. It finds an array that only
+// one of them has, whose elements each match one of two bounds.
+func TestSmallFindHasTraitsOfAll(t *testing.T) {
+	for _, group := range []placement.GroupID{1, 2, 3} {
+		c := newTestCluster(t, 3, 3)
+		fillItems(t, c, 30)
+		c.createIndex(t, "items", by("n"))
+		v := c.places.View()
+		coll, _ := v.Collection("items")
+		id := "array"
+		for v.Owner(partitionOf(v, coll, id)) != group {
+			id += "s"
+		}
+		c.put("n1", "items", id, m{"n": []any{-5, 1000}})
+		docs, last, err := c.find(t.Context(), "n1", &api.FindRequest{Collection: "items", Filter: value(t, `{"n":{"$gt":500,"$lt":0}}`), NoCursor: true})
+		if err != nil || last.Time != 0 || !slices.Equal(idsOf(docs), []string{id}) {
+			t.Errorf("an array in group %d: found %v at time %d, %v", group, idsOf(docs), last.Time, err)
+		}
+	}
+}
+
+// TestSmallFindExplainsEachGroup: groups that are looked at together have their own figures.
+func TestSmallFindExplainsEachGroup(t *testing.T) {
+	c := newTestCluster(t, 3, 3)
+	for i := range 100 {
+		c.put("n1", "items", fmt.Sprint("d", i), m{"n": i})
+	}
+	c.createIndex(t, "items", by("n"))
+	docs, last, err := c.find(t.Context(), "n1", &api.FindRequest{Collection: "items", Sort: value(t, `{"n":1}`), Limit: 30, NoCursor: true, Explain: true})
+	if err != nil || len(docs) != 30 || last.Time != 0 || len(last.Uses) != 3 {
+		t.Fatalf("%d documents, %+v, %v", len(docs), last, err)
+	}
+	looked := uint64(0)
+	for _, u := range last.Uses {
+		if looked += u.Docs; u.Index != "n_1" || u.Docs == 0 || len(u.Steps) == 0 {
+			t.Errorf("group %d: %+v", u.Group, u)
+		}
+	}
+	if looked < 30 || looked > last.Cost.Docs+3 {
+		t.Errorf("the groups have looked at %d documents, the query at %d", looked, last.Cost.Docs)
+	}
+}
+
 // TestSmallFindSortsAll: the first documents of a sort may be anywhere. Of more than one look has, those
 // that it has not seen count too.
 func TestSmallFindSortsAll(t *testing.T) {

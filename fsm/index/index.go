@@ -36,7 +36,7 @@ type Index struct {
 	order   *collation.Order // of strings; nil: by their bytes
 	wild    *wildcard        // nil: it is by its fields
 	first   *Index           // of a global index: the same by its first field alone
-	stored  []storedField    // nil: entries store nothing
+	stored  Part             // nil: entries store nothing
 }
 
 // New reads a definition. An error says, for people, why there can be no such index.

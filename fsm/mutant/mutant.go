@@ -116,6 +116,10 @@ const (
 	KeyRemembered       Name = "key-remembered"        // what is remembered of an index's key stays when documents get or lose it
 	JointTraitsOfFirst  Name = "joint-traits-of-first" // a look at several groups plans by the traits of the first
 	JointUnmerged       Name = "joint-unmerged"        // a look at several groups gives index entries group by group
+	ColumnsForwardOnly  Name = "columns-forward-only"  // a read takes a later column as it is
+	ColumnsChangesCut   Name = "columns-changes-cut"   // of many changes only the first are brought into columns
+	ColumnOfPart        Name = "column-of-part"        // a read that ends inside a partition leaves a column
+	ColumnOfSome        Name = "column-of-some"        // a sparse or partial index makes columns
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
 )
 
@@ -281,7 +285,7 @@ func Names() []Name {
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, LookListEndless, LookFailedOnly, KeyRemembered,
-		JointTraitsOfFirst, JointUnmerged,
+		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,

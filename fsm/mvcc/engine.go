@@ -59,7 +59,8 @@ type EngineOptions struct {
 
 	// NewestBytes is the memory of newest versions that were written lately, all
 	// groups together; what is found there needs no search in tables. It is used
-	// as far as groups are read here. Zero means 16 MiB, less than zero none.
+	// as far as groups are read here. Columns take up to a quarter as much again.
+	// Zero means 16 MiB, less than zero none.
 	NewestBytes int64
 
 	// InlineValues keeps all bodies beside their keys. Without it, those of a
@@ -135,7 +136,8 @@ type Engine struct {
 	flushes  atomic.Uint64
 	flushErr error // of the last flush; guarded by flushMu
 
-	newest *newestMemory
+	newest  *newestMemory
+	columns *ColumnMemory
 
 	// freed is what was removed in ranges since the last flush for it.
 	freed atomic.Uint64
@@ -153,6 +155,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 		return nil, fmt.Errorf("state engine: %w", err)
 	}
 	e.newest = newNewestMemory(e.opts.NewestBytes)
+	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
 	e.po = e.pebbleOptions()
 	values, err := e.valueFiles()
 	if err == nil {
@@ -402,6 +405,7 @@ type EngineMetrics struct {
 	NewestBytes    int64 // memory of newest versions
 	NewestHits     uint64
 	NewestMisses   uint64 // that asked the engine while their group's were kept
+	Columns        ColumnStats
 	Rows           uint64 // set and deleted by batches since the engine was opened
 	Flushes        int64
 	FlushedBytes   uint64 // written by flushes
@@ -430,6 +434,7 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 		NewestBytes:    e.newest.bytes(),
 		NewestHits:     e.newest.hits.Load(),
 		NewestMisses:   e.newest.misses.Load(),
+		Columns:        e.columns.Stats(),
 		Rows:           e.rows.Load(),
 		Flushes:        m.Flush.Count,
 		FlushedBytes:   m.Levels[0].TableBytesFlushed + m.Levels[0].BlobBytesFlushed,

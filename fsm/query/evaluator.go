@@ -37,7 +37,7 @@ func (e *evaluator) begin(m *matcher, opts *Options) {
 	if cap(e.buf) > keepBuffer {
 		e.buf = nil
 	}
-	e.buf = e.buf[:0]
+	e.buf, e.args, e.vars = e.buf[:0], e.args[:0], e.vars[:0]
 	e.steps = 0
 }
 

@@ -116,8 +116,7 @@ func (g *Groups) Size() int { return g.size }
 // Add takes a document.
 func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
 	m := &g.m
-	m.begin(body, meta, &g.by.opts)
-	defer m.end()
+	m.next(body, &meta, &g.by.opts)
 	id, err := m.eval.run(g.by.id)
 	if err != nil {
 		return err
@@ -128,6 +127,14 @@ func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
 	}
 	for i, a := range g.by.fields {
 		t := one.tallies[i]
+		if sum, ok := t.(*sumTally); ok { // most are, and their size is fixed
+			v, err := m.eval.run(a.of)
+			if err != nil {
+				return err
+			}
+			sum.addNumber(v)
+			continue
+		}
 		before := t.size()
 		if err := a.take(m, t); err != nil {
 			return err

@@ -18,15 +18,20 @@ type sumTally struct {
 }
 
 func (t *sumTally) add(_ *evaluator, _ *Accumulator, v doc.Raw, _ []byte) error {
+	t.addNumber(v)
+	return nil
+}
+
+// addNumber adds a value if it is a number.
+func (t *sumTally) addNumber(v doc.Raw) {
 	n, ok := numberOf(v)
 	if !ok {
-		return nil
+		return
 	}
 	if t.mean && n.width == widthLong { // counts with the digits of a double
 		n = number{width: widthFloat, f: float64(n.i)}
 	}
 	t.total.add(n)
-	return nil
 }
 
 // state is [type, numbers, ints, whether some ints are in the doubles, doubles high and

@@ -4,7 +4,7 @@
 #   compare.sh                     documents: etcd and idb, takes about four minutes
 #   compare.sh transfers           transactions: etcd, PostgreSQL and idb, its leaders
 #                                  spread and then together, about eight
-#   compare.sh groups              a count and an average by group: PostgreSQL and idb, three
+#   compare.sh groups              a count and an average by group, and joins: PostgreSQL and idb, six
 #   compare.sh queries             small queries by an index, and updates with two indexes:
 #                                  PostgreSQL and idb with its leaders together, three
 #   DUR=20s ROUNDS=3 compare.sh    longer
@@ -72,8 +72,13 @@ transfers() { # peer
 groups() { # peer
   load "$1" preload 16
   load "$1" Qagg 1
+  load "$1" Qfirst 1
   load "$1" index 1 -mode cover
   load "$1" Qcover 1
+  load "$1" Qhint 1
+  load "$1" cities 1
+  load "$1" Qjoin 1
+  load "$1" Qpairs 1
 }
 queries() { # peer
   load "$1" preload 16

@@ -55,7 +55,7 @@ func (p *idb) AppendDoc(b []byte, i int, r *rand.Rand, size int) []byte {
 	str("street", "Main St")
 	str("zip", "12345")
 	num("age", 18+i%70)
-	str("city", fmt.Sprintf("city-%d", i%997))
+	str("city", fmt.Sprintf("city-%d", i%cities))
 	str("email", key(i)+"@example.org")
 	str("grp", fmt.Sprintf("g%d", i%groups))
 	str("id", key(i))
@@ -136,10 +136,20 @@ func (p *idb) Query(ctx context.Context, _ int, kind string, r *rand.Rand) (n in
 	case "look":
 		filter = client.D{"owner": fmt.Sprintf("o%d", r.Intn(p.cfg.N/docsPerOwner))}
 		opts = []client.ReadOption{client.Fields("owner", "score"), client.Bare()}
-	case "agg", "cover":
-		groups, err := p.docs.GroupWhere(ctx, nil, client.D{"_id": "$grp",
-			"n": client.D{"$count": client.D{}}, "age": client.D{"$avg": "$age"}})
+	case "agg", "cover", "first", "hint":
+		group := client.D{"_id": "$grp", "n": client.D{"$count": client.D{}}, "age": client.D{"$avg": "$age"}}
+		if kind == "first" { // memory has no columns with a field that no query has named before
+			group["none"] = client.D{"$sum": fmt.Sprint("$none", r.Int63())}
+		}
+		if kind == "hint" {
+			opts = append(opts, client.Hint("cover"))
+		}
+		groups, err := p.docs.GroupWhere(ctx, nil, group, opts...)
 		return len(groups), err
+	case "join":
+		return p.join(ctx, client.D{"$group": client.D{"_id": "$of.region", "n": client.D{"$count": client.D{}}, "age": client.D{"$avg": "$age"}}})
+	case "pairs":
+		return p.join(ctx, client.D{"$project": client.D{"age": 1, "region": "$of.region"}})
 	default:
 		return 0, fmt.Errorf("no query of the kind %s", kind)
 	}
@@ -158,11 +168,33 @@ func (p *idb) Query(ctx context.Context, _ int, kind string, r *rand.Rand) (n in
 	return n, nil
 }
 
+// join gives each document its city, and counts what a last stage makes of the pairs.
+func (p *idb) join(ctx context.Context, last client.D) (n int, err error) {
+	stages := []client.D{{"$lookup": client.D{"from": "cities", "localField": "city", "foreignField": "_id", "as": "of"}}, {"$unwind": "$of"}, last}
+	for _, err := range p.docs.Aggregate(ctx, stages) {
+		if err != nil {
+			return n, err
+		}
+		n++
+	}
+	return n, nil
+}
+
+// SetupCities is Joiner's.
+func (p *idb) SetupCities(ctx context.Context) error {
+	b := p.db.Bulk()
+	for i := range cities {
+		b.Put(p.db.Collection("cities"), fmt.Sprint("city-", i), client.D{"region": fmt.Sprint("r", i%regions), "text": strings.Repeat("x", cityText)})
+	}
+	_, err := b.Do(ctx)
+	return err
+}
+
 // CreateIndexes has the indexes that the queries use, and waits until they are built.
 func (p *idb) CreateIndexes(ctx context.Context) error {
 	indexes := []client.Index{{Fields: []string{"owner"}}, {Fields: []string{"score"}}}
 	if p.cfg.Mode == "cover" {
-		indexes = []client.Index{{Fields: []string{"grp"}, Include: []string{"age"}}}
+		indexes = []client.Index{{Name: "cover", Fields: []string{"grp"}, Include: []string{"age"}}}
 	}
 	if p.cfg.Mode == "look" {
 		indexes = []client.Index{{Name: "look", Fields: []string{"owner"}, Include: []string{"score"}}}

@@ -7,9 +7,18 @@
 //
 // Workloads: preload, W (update), R (linearizable read), RS (stale read), A
 // (50/50), B (95/5), F (read-modify-write by compare-and-swap), I (insert), T
-// (transfers of one unit between two of -accounts, which -dist chooses), Qeq, Qrange, Qagg (queries), Qcover
-// (Qagg with the index of "index -mode cover"), Qlook (two fields, by the index of "index -mode look"), accounts, index, leader, failover,
-// ready, probe (limits of the machine), table (what compare.sh measured).
+// (transfers of one unit between two of -accounts, which -dist chooses), accounts,
+// index, cities, leader, failover, ready, probe (limits of the machine), table (what
+// compare.sh measured), and these queries:
+//
+//	Qeq, Qrange  ten documents by a value; the first twenty of a range
+//	Qlook        two fields of ten documents, by the index of "index -mode look"
+//	Qagg         a count and an average by group
+//	Qfirst       Qagg with a field that no query has read before
+//	Qcover       Qagg with the index of "index -mode cover"
+//	Qhint        Qcover, from the index's entries every time
+//	Qpairs       every document with its city, after "cities"
+//	Qjoin        a count and an average of these pairs by region
 package main
 
 import (
@@ -88,6 +97,10 @@ func main() {
 			log.Fatal(err)
 		}
 		fmt.Printf("index %s built in %.1fs\n", *fPeer, time.Since(t).Seconds())
+	case "cities":
+		if err := need[Joiner](p).SetupCities(ctx); err != nil {
+			log.Fatal(err)
+		}
 	case "leader":
 		i, err := need[Leaderer](p).Leader(ctx)
 		if err != nil {

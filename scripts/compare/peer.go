@@ -50,7 +50,10 @@ type (
 		Transfer(ctx context.Context, w, from, to int, amount int64) (aborts int, err error)
 		Total(ctx context.Context, n int) (int64, error)
 	}
-	Queryer interface { // kind: eq, range, agg; returns rows
+	Joiner interface { // writes the cities that documents name
+		SetupCities(ctx context.Context) error
+	}
+	Queryer interface { // kind: a workload's name without its Q; returns rows
 		Query(ctx context.Context, w int, kind string, r *rand.Rand) (int, error)
 	}
 	Indexer  interface{ CreateIndexes(context.Context) error }

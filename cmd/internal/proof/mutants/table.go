@@ -116,6 +116,7 @@ var (
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router", run: "^TestSmallFind", seconds: 10}
+	columns         = catcher{ring: "unit", pkg: "router", run: "^TestColumns", seconds: 10}
 	indexUse        = catcher{ring: "unit", pkg: "router", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
 
@@ -190,6 +191,12 @@ var table = []row{
 	{mutant.LookTraitsUnread, "a search for plain values passes over the first array that comes since", smallFinds, `while other is written`, 3},
 	{mutant.KeyRemembered, "what is remembered of an index's key stays when documents get or lose it", smallFinds, `in two looks`, 3},
 	{mutant.LookFailedOnly, "only the groups where something has changed are asked again", smallFinds, `became 1, then`, 3},
+	{mutant.JointTraitsOfFirst, "a look at several groups plans by the traits of the first", smallFinds, `an array in group`, 3},
+	{mutant.JointUnmerged, "a look at several groups gives index entries group by group", smallFinds, `sorted by`, 3},
+	{mutant.ColumnsForwardOnly, "a read takes a later column as it is", columns, `the sums are`, 3},
+	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columns, `the sums are`, 3},
+	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columns, `the sums are`, 3},
+	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columns, `the sums are`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
 	{mutant.ApplyReadsClock, "Apply takes the time from this node", ruleShard, `the model says`, 1000},

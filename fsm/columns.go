@@ -1,0 +1,302 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sort"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/placement"
+)
+
+// A read of a few fields of all documents leaves them in memory, as one column for each partition
+// (mvcc.Column). A column is as of that read's timestamp. The timestamp is closed, so the column is
+// true for ever, and Apply knows nothing of it. A read at another timestamp takes the column, and reads
+// only the documents that the changes in order name between the two.
+
+// Looking a document up costs as much as a scan of some dozen. So columns are made anew if more than
+// one of so many documents has changed, and more than fewChanges.
+const (
+	docsPerChange = 16
+	fewChanges    = 64
+)
+
+// columns are those of a range as of the snapshot.
+type columns struct {
+	s      *snapshot
+	in     int
+	key    mvcc.ColumnKey // but for the partition
+	since  map[placement.PartitionID]placement.Epoch
+	part   index.Part
+	places []placement.PartitionID
+	of     []*mvcc.Column // of places; nil: memory has none
+	body   []byte         // scratch
+}
+
+// columnsOf is nil if a range is not read from columns.
+func (s *snapshot) columnsOf(in int) (*columns, error) {
+	if s.visit == nil {
+		return nil, errClosed
+	}
+	r := &s.of.Ranges[in]
+	if r.Reads == nil || r.Prefix != "" || s.at == 0 {
+		return nil, nil
+	}
+	if s.columns != nil && s.columns.in == in {
+		return s.columns, nil
+	}
+	life := s.m.columnLife.Load()
+	scan, err := s.scan(in)
+	if err != nil {
+		return nil, err
+	}
+	paths := slices.Compact(slices.Sorted(slices.Values(r.Reads)))
+	c := &columns{s: s, in: in, since: s.m.view.Load().since, part: index.PartOf(paths), places: scan.Partitions}
+	c.key = mvcc.ColumnKey{Life: life, Collection: r.Collection, Fields: strings.Join(paths, "\x00")}
+	for i := range c.places {
+		c.of = append(c.of, c.memory().Get(c.keyOf(i)))
+	}
+	if err := c.update(); err != nil {
+		return nil, err
+	}
+	s.columns = c
+	return c, nil
+}
+
+func (c *columns) memory() *mvcc.ColumnMemory { return c.s.m.engine.Columns() }
+
+func (c *columns) keyOf(i int) mvcc.ColumnKey {
+	k := c.key
+	k.Partition, k.Since = c.places[i], c.since[c.places[i]]
+	return k
+}
+
+// update brings the columns to the snapshot's timestamp, or lets go of them.
+func (c *columns) update() error {
+	at := c.s.at
+	from, to, docs := at, at, 0
+	for _, column := range c.of {
+		if column != nil {
+			from, to, docs = min(from, column.At), max(to, column.At), docs+column.Len()
+		}
+	}
+	if mutant.On(mutant.ColumnsForwardOnly) {
+		to = at
+	}
+	if from == to {
+		return nil
+	}
+	q := ChangesQuery{Partitions: c.places, Collection: c.key.Collection, From: AfterChanges(from), To: to, Limit: max(docs/docsPerChange, fewChanges)}
+	changed, known, err := c.s.m.changedIDs(&q, c.since)
+	if err != nil {
+		return err
+	}
+	for i, old := range c.of {
+		if old == nil {
+			continue
+		}
+		if c.of[i] = nil; known {
+			if c.of[i], err = c.patched(old, c.places[i], changed[c.places[i]]); err != nil {
+				return err
+			}
+		}
+		if c.of[i] != nil {
+			c.memory().Keep(c.keyOf(i), c.of[i])
+		} else if old.At < at { // the next read would find it as useless
+			c.memory().Forget(c.keyOf(i))
+		}
+	}
+	return nil
+}
+
+// changedIDs are the documents that have changed in a span of time, in order. known is false if they
+// are more than the limit, if the changes are not kept, or if a partition has moved after its epoch in since.
+func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]placement.Epoch) (ids map[placement.PartitionID][]string, known bool, err error) {
+	if !m.changed.after(q.Collection, q.From.Time) {
+		return nil, true, nil
+	}
+	// A snapshot's reader may be older than a column, and lack changes that the column has.
+	r, err := m.reader()
+	if err != nil {
+		return nil, false, err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	v := m.view.Load() // after the reader: horizons rise before rows go
+	moved := func(p placement.PartitionID) bool { return !v.check(p, since[p]) }
+	if m.unbroken(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
+		return nil, false, nil
+	}
+	found, cut, err := m.positions(r, v, q, q.Partitions)
+	if err != nil || cut && !mutant.On(mutant.ColumnsChangesCut) {
+		return nil, false, err
+	}
+	ids = map[placement.PartitionID][]string{}
+	for _, change := range found {
+		ids[change.Partition] = append(ids[change.Partition], change.ID)
+	}
+	for p := range ids {
+		slices.Sort(ids[p])
+		ids[p] = slices.Compact(ids[p])
+	}
+	return ids, true, nil
+}
+
+// patched is a column with some documents as the snapshot has them; nil: memory has no room for it.
+func (c *columns) patched(old *mvcc.Column, p placement.PartitionID, changed []string) (*mvcc.Column, error) {
+	s := c.s
+	if len(changed) == 0 {
+		same := *old
+		same.At = s.at
+		return &same, nil
+	}
+	b := c.memory().Builder(c.key)
+	defer b.Discard()
+	next := 0
+	for _, id := range changed {
+		for ; next < old.Len(); next++ {
+			other, body := old.Row(next)
+			if other > id {
+				break
+			}
+			if other < id {
+				b.Add(other, body)
+			}
+		}
+		s.pace()
+		s.key = mvcc.AppendDocument(s.key[:0], s.m.group, p, c.key.Collection, id)
+		row, found, err := s.reader.AtTime(s.key, s.at)
+		if err != nil {
+			return nil, err
+		}
+		if found && !row.Deleted {
+			c.add(b, id, row.Body)
+		}
+	}
+	for ; next < old.Len(); next++ {
+		b.Add(old.Row(next))
+	}
+	return b.Column(s.at), nil
+}
+
+// add gives a builder the fields of a document. False: there will be no column.
+func (c *columns) add(b *mvcc.ColumnBuilder, id string, body []byte) bool {
+	c.body = c.part.Append(c.body[:0], body)
+	return b.Add(id, c.body)
+}
+
+// keep ends a builder that has all documents of a partition.
+func (c *columns) keep(i int, b *mvcc.ColumnBuilder) {
+	if c.of[i] = b.Column(c.s.at); c.of[i] != nil {
+		c.memory().Keep(c.keyOf(i), c.of[i])
+	}
+}
+
+func (s *snapshot) InColumns(in int) (bool, error) {
+	c, err := s.columnsOf(in)
+	return c != nil && !slices.Contains(c.of, nil), err
+}
+
+// each is Snapshot.ByPartition. It makes columns of the partitions that it reads whole from the engine.
+func (c *columns) each(scan mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (err error) {
+	more := true
+	for i := 0; i < len(c.places) && more && err == nil; i, inside = i+1, "" {
+		if c.of[i] != nil {
+			more = c.fromMemory(i, inside, fn)
+		} else {
+			scan.Partitions = c.places[i : i+1]
+			more, err = c.fromEngine(i, &scan, inside, fn)
+		}
+	}
+	return err
+}
+
+func (c *columns) fromMemory(i int, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (more bool) {
+	s, p, column := c.s, c.places[i], c.of[i]
+	first := sort.Search(column.Len(), func(n int) bool { id, _ := column.Row(n); return id > inside })
+	var d api.Document
+	for n := first; n < column.Len(); n++ {
+		d.ID, d.Body = column.Row(n)
+		s.pace()
+		s.recent, s.given, s.bytes = s.recent+1, s.given+1, s.bytes+uint64(len(d.Body))
+		if !fn(p, &d) {
+			return false
+		}
+	}
+	return true
+}
+
+func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (more bool, err error) {
+	b := c.memory().Builder(c.key)
+	defer b.Discard()
+	more, whole := true, inside == ""
+	err = c.s.byPartition(scan, inside, func(p placement.PartitionID, d *api.Document) bool {
+		whole = whole && c.add(b, d.ID, d.Body)
+		more = fn(p, d)
+		return more
+	})
+	if err == nil && whole && (more || mutant.On(mutant.ColumnOfPart)) {
+		c.keep(i, b)
+	}
+	return more, err
+}
+
+// filling makes columns of the entries of an index, for the partitions that have none. Nil makes none.
+type filling struct {
+	*columns
+	builders []*mvcc.ColumnBuilder // of places; nil: there will be no new column
+}
+
+// fillingOf is nil unless a search meets every document once, and its entries store all that is read.
+func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling, error) {
+	reads := s.of.Ranges[in].Reads
+	if reads == nil || !bytes.Equal(keys.From, index.All.From) || !bytes.Equal(keys.To, index.All.To) ||
+		x.Traits&(index.Many|index.Wild) != 0 || (x.Spec().Sparse || len(x.Conditions()) > 0) && !mutant.On(mutant.ColumnOfSome) ||
+		len(x.Spec().Include) == 0 || slices.ContainsFunc(reads, func(path string) bool { return !x.Stores(path) }) {
+		return nil, nil
+	}
+	c, err := s.columnsOf(in)
+	if c == nil {
+		return nil, err
+	}
+	f := &filling{c, make([]*mvcc.ColumnBuilder, len(c.places))}
+	for i := range f.builders {
+		if c.of[i] == nil {
+			f.builders[i] = c.memory().Builder(c.key)
+		}
+	}
+	return f, nil
+}
+
+func (f *filling) see(e *IndexEntry) {
+	if f == nil {
+		return
+	}
+	i, ok := slices.BinarySearch(f.places, e.Partition)
+	if !ok || f.builders[i] == nil {
+		return
+	}
+	if len(e.Stored) == 0 || !f.add(f.builders[i], e.ID(), e.Stored) { // the fields are too long for an entry, or for memory
+		f.builders[i].Discard()
+		f.builders[i] = nil
+	}
+}
+
+// end keeps the columns if all entries were seen.
+func (f *filling) end(all bool) {
+	if f == nil {
+		return
+	}
+	for i, b := range f.builders {
+		if b != nil && all {
+			f.keep(i, b)
+		} else if b != nil {
+			b.Discard()
+		}
+	}
+}

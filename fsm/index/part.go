@@ -1,0 +1,85 @@
+package index
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// Part is some fields of documents, and _id where a body has it. A query that reads only these
+// fields finds in a document's part what the document would tell.
+type Part []partField
+
+// partField is a field of a Part, and what the part has of its value.
+type partField struct {
+	name string
+	all  bool // the whole value
+	in   Part // else these fields of a map; a value of another kind is there whole
+}
+
+// PartOf is the part with the fields at these paths.
+func PartOf(paths []string) (p Part) {
+	p.add([]string{doc.FieldID}) // as its writer wrote it
+	for _, path := range paths {
+		p.add(strings.Split(path, "."))
+	}
+	return p
+}
+
+func (p *Part) add(path []string) {
+	i := slices.IndexFunc(*p, func(f partField) bool { return f.name == path[0] })
+	if i < 0 {
+		i, *p = len(*p), append(*p, partField{name: path[0]})
+	}
+	f := &(*p)[i]
+	if f.all = f.all || len(path) == 1; !f.all {
+		f.in.add(path[1:])
+	}
+}
+
+// Has says whether the part has the field at a path.
+func (p Part) Has(path string) bool {
+	for name := range strings.SplitSeq(path, ".") {
+		f := p.find([]byte(name))
+		if f == nil || f.all {
+			return f != nil
+		}
+		p = f.in
+	}
+	return false
+}
+
+func (p Part) find(name []byte) *partField {
+	for i := range p {
+		if p[i].name == string(name) {
+			return &p[i]
+		}
+	}
+	return nil
+}
+
+// Append appends the part of a map: its fields in the map's order, and as the map has them.
+func (p Part) Append(dst []byte, v doc.Raw) []byte {
+	n := 0
+	for it := v.Iter(); n < len(p) && it.Next(); {
+		if p.find(it.Key()) != nil {
+			n++
+		}
+	}
+	dst = doc.AppendMapHead(dst, n)
+	for it := v.Iter(); n > 0 && it.Next(); {
+		f := p.find(it.Key())
+		if f == nil {
+			continue
+		}
+		n--
+		if value := it.Value(); !f.all && value.Kind() == doc.KindMap {
+			dst = append(dst, v[it.Start():it.End()-len(value)]...)
+			dst = f.in.Append(dst, value)
+		} else {
+			dst = append(dst, v[it.Start():it.End()]...)
+		}
+	}
+	return dst
+}

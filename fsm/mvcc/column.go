@@ -1,0 +1,262 @@
+package mvcc
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// Column is some fields of all documents that a collection had in one partition at a closed
+// timestamp, in order of their IDs. Nobody changes it. It has no pointer for each document, so the
+// garbage collector passes over it.
+type Column struct {
+	At hlc.Timestamp
+	columnRows
+}
+
+type columnRows struct {
+	ids    string
+	bodies []byte
+	ends   []columnEnd
+}
+
+// columnEnd is where a document's ID and body end.
+type columnEnd struct{ id, body uint32 }
+
+const (
+	// columnRowBytes and columnBytes are what a document and a column take beside IDs and bodies.
+	columnRowBytes = 8
+	columnBytes    = 256
+	// maxColumnBytes bounds one column.
+	maxColumnBytes = 1 << 30
+)
+
+// Len is the number of documents.
+func (c *columnRows) Len() int { return len(c.ends) }
+
+// Row is a document's ID and its fields.
+func (c *columnRows) Row(i int) (id string, body []byte) {
+	var from columnEnd
+	if i > 0 {
+		from = c.ends[i-1]
+	}
+	to := c.ends[i]
+	return c.ids[from.id:to.id], c.bodies[from.body:to.body:to.body]
+}
+
+func (c *columnRows) bytes() int64 {
+	return int64(columnBytes + len(c.ids) + len(c.bodies) + columnRowBytes*len(c.ends))
+}
+
+// ColumnKey names a column.
+type ColumnKey struct {
+	Life       uint64 // of the group's state on this node; see ColumnMemory.NewLife
+	Partition  placement.PartitionID
+	Since      placement.Epoch // from when the group owns the partition
+	Collection placement.CollectionID
+	Fields     string
+}
+
+// sameRead says that two columns are for the same reads, in whichever partitions.
+func (k *ColumnKey) sameRead(o *ColumnKey) bool {
+	return k.Collection == o.Collection && k.Fields == o.Fields
+}
+
+// ColumnMemory has the columns of all groups of an engine. When it is full, it drops columns that no
+// read has used for a minute, and those of other reads that were never used. It keeps the rest: a
+// collection that does not fit would push each column out before the next read needs it. It is safe
+// for concurrent use.
+type ColumnMemory struct {
+	most int64
+
+	mu    sync.Mutex
+	all   map[ColumnKey]*keptColumn // guarded by mu
+	used  int64                     // guarded by mu; by columns, and by those that are being made
+	full  time.Time                 // guarded by mu; when dropping columns last made too little room
+	life  uint64                    // guarded by mu
+	stats ColumnStats               // guarded by mu
+}
+
+type keptColumn struct {
+	*Column
+	last time.Time // when it was made or used
+	used bool
+}
+
+// ColumnStats are the figures of a ColumnMemory.
+type ColumnStats struct {
+	Bytes        int64
+	Hits, Misses uint64 // columns that were asked for
+}
+
+// columnIdle is after how long an unused column gives way to another one.
+const columnIdle = time.Minute
+
+// Columns is the engine's memory of columns.
+func (e *Engine) Columns() *ColumnMemory { return e.columns }
+
+// Stats says how much the memory has, and how often it has helped.
+func (m *ColumnMemory) Stats() ColumnStats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stats.Bytes = m.used
+	return m.stats
+}
+
+// NewLife is a number that no column has yet.
+func (m *ColumnMemory) NewLife() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.life++
+	return m.life
+}
+
+// Get finds a column; nil: there is none.
+func (m *ColumnMemory) Get(k ColumnKey) *Column {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := m.all[k]
+	if c == nil {
+		m.stats.Misses++
+		return nil
+	}
+	m.stats.Hits++
+	c.last, c.used = time.Now(), true
+	return c.Column
+}
+
+// Keep remembers a column, unless the memory has a later one or no room.
+func (m *ColumnMemory) Keep(k ColumnKey, c *Column) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	old := m.all[k]
+	if old != nil && old.At > c.At {
+		return
+	}
+	m.forgetLocked(k)
+	if m.reserveLocked(&k, c.bytes()) {
+		m.all[k] = &keptColumn{c, time.Now(), old != nil}
+	}
+}
+
+// Forget drops a column.
+func (m *ColumnMemory) Forget(k ColumnKey) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.forgetLocked(k)
+}
+
+func (m *ColumnMemory) forgetLocked(k ColumnKey) {
+	if old := m.all[k]; old != nil {
+		m.used -= old.bytes()
+		delete(m.all, k)
+	}
+}
+
+// reserve takes room for a column, or gives it back if bytes is below zero. False: there is not so much.
+func (m *ColumnMemory) reserve(of *ColumnKey, bytes int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reserveLocked(of, bytes)
+}
+
+func (m *ColumnMemory) reserveLocked(of *ColumnKey, bytes int64) bool {
+	fits := func() bool { return bytes <= 0 || m.used+bytes <= m.most }
+	if !fits() && time.Since(m.full) > time.Second {
+		for k, c := range m.all {
+			if time.Since(c.last) > columnIdle || !c.used && !k.sameRead(of) {
+				m.forgetLocked(k)
+			}
+		}
+		if !fits() {
+			m.full = time.Now()
+		}
+	}
+	if !fits() {
+		return false
+	}
+	m.used += bytes
+	return true
+}
+
+// ColumnBuilder makes a column. What it has collected counts as used memory until Column or Discard.
+type ColumnBuilder struct {
+	of       *ColumnMemory
+	key      ColumnKey
+	reserved int64
+	failed   bool
+
+	ids      strings.Builder
+	rows     columnRows
+	unsorted bool
+}
+
+// Builder begins a column.
+func (m *ColumnMemory) Builder(k ColumnKey) *ColumnBuilder { return &ColumnBuilder{of: m, key: k} }
+
+// Add takes a document, in any order. False: the memory has no room, and there will be no column.
+func (b *ColumnBuilder) Add(id string, body []byte) bool {
+	if b.failed {
+		return false
+	}
+	if need := b.rows.bytes() + int64(len(id)+len(body)+columnRowBytes); need > b.reserved {
+		more := need + need/4 - b.reserved
+		if need > maxColumnBytes || !b.of.reserve(&b.key, more) {
+			b.Discard()
+			return false
+		}
+		b.reserved += more
+	}
+	if n := b.rows.Len(); n > 0 {
+		last, _ := b.rows.Row(n - 1)
+		b.unsorted = b.unsorted || id < last
+	}
+	b.ids.WriteString(id)
+	b.rows.ids, b.rows.bodies = b.ids.String(), append(b.rows.bodies, body...)
+	b.rows.ends = append(b.rows.ends, columnEnd{uint32(len(b.rows.ids)), uint32(len(b.rows.bodies))})
+	return true
+}
+
+// Column ends the builder, and is its documents as of a time. Nil: the memory had no room.
+func (b *ColumnBuilder) Column(at hlc.Timestamp) *Column {
+	if b.failed {
+		return nil
+	}
+	defer b.Discard()
+	from := &b.rows
+	order := make([]int, from.Len())
+	for i := range order {
+		order[i] = i
+	}
+	if b.unsorted {
+		slices.SortFunc(order, func(i, j int) int {
+			x, _ := from.Row(i)
+			y, _ := from.Row(j)
+			return strings.Compare(x, y)
+		})
+	}
+	// The copy has no room to spare.
+	c := &Column{at, columnRows{bodies: make([]byte, 0, len(from.bodies)), ends: make([]columnEnd, 0, len(order))}}
+	var ids strings.Builder
+	ids.Grow(len(from.ids))
+	for _, i := range order {
+		id, body := from.Row(i)
+		ids.WriteString(id)
+		c.bodies = append(c.bodies, body...)
+		c.ends = append(c.ends, columnEnd{uint32(ids.Len()), uint32(len(c.bodies))})
+	}
+	c.ids = ids.String()
+	return c
+}
+
+// Discard ends the builder without a column. It may be called again.
+func (b *ColumnBuilder) Discard() {
+	if b.reserved > 0 {
+		b.of.reserve(&b.key, -b.reserved)
+	}
+	*b = ColumnBuilder{failed: true}
+}
