@@ -236,7 +236,9 @@ func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(plac
 	defer b.Discard()
 	more, whole := true, inside == ""
 	err = c.s.byPartition(scan, inside, func(p placement.PartitionID, d *api.Document) bool {
-		whole = whole && c.add(b, d.ID, d.Body)
+		if whole = whole && c.add(b, d.ID, d.Body); whole {
+			d.Body = c.body // fn finds the fields sooner there
+		}
 		more = fn(p, d)
 		return more
 	})

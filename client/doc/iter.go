@@ -33,8 +33,12 @@ func (it *Iter) Next() bool {
 	i := it.at
 	it.start = i
 	if it.isMap {
-		kind, head, n := scan(it.b, i)
-		if kind != KindString {
+		head, n := 1, 0
+		if b := it.b; i < len(b) && b[i]&^0x1f == fixStr && int(b[i]&0x1f) < len(b)-i {
+			n = int(b[i] & 0x1f) // as most names are
+		} else if kind, size, length := scan(b, i); kind == KindString {
+			head, n = size, length
+		} else {
 			return it.end()
 		}
 		i += head

@@ -20,7 +20,7 @@ type partField struct {
 
 // PartOf is the part with the fields at these paths.
 func PartOf(paths []string) (p Part) {
-	p.add([]string{doc.FieldID}) // as its writer wrote it
+	p.add([]string{doc.FieldID}) // as its writer wrote it; Append expects it first
 	for _, path := range paths {
 		p.add(strings.Split(path, "."))
 	}
@@ -59,27 +59,30 @@ func (p Part) find(name []byte) *partField {
 	return nil
 }
 
-// Append appends the part of a map: its fields in the map's order, and as the map has them.
-func (p Part) Append(dst []byte, v doc.Raw) []byte {
-	n := 0
-	for it := v.Iter(); n < len(p) && it.Next(); {
-		if p.find(it.Key()) != nil {
-			n++
-		}
+// Append appends the part of a document's body: its fields in the body's order, and as the body has them.
+func (p Part) Append(dst []byte, body doc.Raw) []byte {
+	if _, ok := doc.BodyID(body); !ok {
+		p = p[1:] // _id would be the first field, so the search may end sooner
 	}
-	dst = doc.AppendMapHead(dst, n)
-	for it := v.Iter(); n > 0 && it.Next(); {
+	return p.appendMap(dst, body)
+}
+
+func (p Part) appendMap(dst []byte, v doc.Raw) []byte {
+	start, n := len(dst), 0
+	dst = append(dst, 0) // the head of a small map
+	for it := v.Iter(); n < len(p) && it.Next(); {
 		f := p.find(it.Key())
 		if f == nil {
 			continue
 		}
-		n--
+		n++
 		if value := it.Value(); !f.all && value.Kind() == doc.KindMap {
 			dst = append(dst, v[it.Start():it.End()-len(value)]...)
-			dst = f.in.Append(dst, value)
+			dst = f.in.appendMap(dst, value)
 		} else {
 			dst = append(dst, v[it.Start():it.End()]...)
 		}
 	}
-	return dst
+	var room [5]byte
+	return slices.Replace(dst, start, start+1, doc.AppendMapHead(room[:0], n)...)
 }

@@ -17,7 +17,8 @@ type Projection struct {
 	opts     Options
 	stage    bool // of a pipeline's $project
 	sets     bool // of a pipeline's $set
-	plain    bool // it shows some fields as they are, and nothing that the database keeps beside the body
+	plain    bool // it shows some fields as they are, and nothing that the database keeps beside the body but the ID
+	showsID  bool // of a plain one
 }
 
 // treatment is what becomes of a field.
@@ -141,7 +142,7 @@ func parseProjection(top *place, raw doc.Raw, opts Options, stage bool) (*Projec
 	}
 	out.root.mark()
 	_, paths := out.Paths()
-	out.plain = paths && b.id == treatExclude
+	out.plain, out.showsID = paths, b.id != treatExclude
 	return out, nil
 }
 

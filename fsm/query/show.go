@@ -35,6 +35,9 @@ func (p *Projection) Show(dst []byte, body doc.Raw, meta doc.Meta, position int)
 		}
 		return dst, w.err
 	}
+	if p.plain && p.showsID {
+		return doc.AppendForeign(dst, meta.ID, v), nil
+	}
 	return append(dst, v...), nil
 }
 

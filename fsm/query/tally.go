@@ -40,13 +40,21 @@ func (t *sumTally) state(dst []byte) []byte {
 	s := &t.total
 	dst = doc.AppendInt(doc.AppendInt(doc.AppendInt(doc.AppendArrayHead(dst, 7), int64(s.widest)), int64(s.count)), s.ints)
 	dst = doc.AppendFloat(doc.AppendFloat(doc.AppendBool(dst, s.overflow), s.floats.high), s.floats.low)
+	if s.widest != widthDecimal {
+		return doc.AppendDecimal(dst, zeroDecimal)
+	}
 	return doc.AppendDecimal(dst, fromAPD(&s.decimal))
 }
 
+var zeroDecimal = doc.DecimalFromBits(decimalBias<<49, 0)
+
 func (t *sumTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
-	parts := items(state)
-	if len(parts) != 7 {
+	var parts [7]doc.Raw
+	if state.Len() != len(parts) {
 		return a.damaged()
+	}
+	for i, it := 0, state.Iter(); it.Next(); i++ {
+		parts[i] = it.Value()
 	}
 	widest, _ := parts[0].Int()
 	count, _ := parts[1].Int()
