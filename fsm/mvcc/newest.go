@@ -253,10 +253,18 @@ func (n *newestMemory) shard(hash uint64) *newestShard { return &n.shards[hash>>
 // Invariant: of the rows of a document in both generations at most one is not
 // gone.
 type newestTable struct {
-	slots []uint32 // open addressing, at most half full: where in rows, plus one
-	rows  []byte   // | updated, version, created u64 | life, body length, room u32 | key length u16 | flags u8 | key | room for the body |
-	count int      // slots in use
+	slots []newestSlot // open addressing, at most half full
+	rows  []byte       // | updated, version, created u64 | life, body length, room u32 | key length u16 | flags u8 | key | room for the body |
+	count int          // slots in use
 }
+
+// newestSlot has a part of the key's hash, so that a search seldom reads the row of another key.
+type newestSlot struct {
+	hash uint32
+	row  uint32 // where in rows, plus one; 0: the slot is free
+}
+
+func slotHash(hash uint64) uint32 { return uint32(hash >> 28) }
 
 const (
 	newestFlags   = 3*8 + 3*4 + 2
@@ -278,7 +286,7 @@ type newestHead struct {
 	gone bool
 }
 
-func (t *newestTable) bytes() int64 { return int64(cap(t.rows) + 4*cap(t.slots)) }
+func (t *newestTable) bytes() int64 { return int64(cap(t.rows) + 8*cap(t.slots)) }
 
 func (t *newestTable) clear() {
 	clear(t.slots)
@@ -318,13 +326,17 @@ func (t *newestTable) find(hash uint64, key []byte) int {
 	if t.count == 0 {
 		return -1
 	}
+	return int(t.slot(hash, key).row) - 1
+}
+
+// slot is the key's slot, or the free one where it would be.
+func (t *newestTable) slot(hash uint64, key []byte) *newestSlot {
 	mask := uint64(len(t.slots) - 1)
-	for s := hash & mask; t.slots[s] != 0; s = (s + 1) & mask {
-		if i := int(t.slots[s] - 1); string(t.keyAt(i)) == string(key) {
-			return i
+	for i := hash & mask; ; i = (i + 1) & mask {
+		if s := &t.slots[i]; s.row == 0 || s.hash == slotHash(hash) && string(t.keyAt(int(s.row-1))) == string(key) {
+			return s
 		}
 	}
-	return -1
 }
 
 func (t *newestTable) remove(i int) { t.rows[i+newestFlags] |= newestGone }
@@ -351,16 +363,11 @@ func (t *newestTable) add(n *newestMemory, hash uint64, key []byte, room int) in
 	binary.LittleEndian.PutUint32(b[32:], uint32(room))
 	binary.LittleEndian.PutUint16(b[36:], uint16(len(key)))
 	copy(b[newestFixed:], key)
-	mask := uint64(len(t.slots) - 1)
-	s := hash & mask
-	for ; t.slots[s] != 0; s = (s + 1) & mask {
-		if old := int(t.slots[s] - 1); string(t.keyAt(old)) == string(key) {
-			t.slots[s] = uint32(i) + 1
-			return i
-		}
+	s := t.slot(hash, key)
+	if s.row == 0 {
+		t.count++
 	}
-	t.slots[s] = uint32(i) + 1
-	t.count++
+	*s = newestSlot{slotHash(hash), uint32(i) + 1}
 	return i
 }
 
@@ -373,14 +380,10 @@ func (t *newestTable) grow(n *newestMemory) {
 	for size < 4*(live+1) {
 		size *= 2
 	}
-	t.slots, t.count = make([]uint32, size), live
-	mask := uint64(size - 1)
+	t.slots, t.count = make([]newestSlot, size), live
 	t.each(func(i int) {
-		s := maphash.Bytes(n.seed, t.keyAt(i)) & mask
-		for t.slots[s] != 0 {
-			s = (s + 1) & mask
-		}
-		t.slots[s] = uint32(i) + 1
+		hash := maphash.Bytes(n.seed, t.keyAt(i))
+		*t.slot(hash, t.keyAt(i)) = newestSlot{slotHash(hash), uint32(i) + 1}
 	})
 }
 
