@@ -1,10 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/route"
 )
 
@@ -18,7 +23,10 @@ import (
 //
 // The pipeline is a slice of documents, a Raw or a json.RawMessage. docs/aggregation.md has
 // the stages. The results are in memory when the first one comes; they may have 64 MiB.
-// Options: Let, Collation, Foreign, AtTime, StagesTo.
+// Options: Let, Collation, Foreign, AtTime, StagesTo, Job.
+//
+// A pipeline that ends with $out or $merge gives no results, and runs when the iteration begins.
+// It writes each result once, also if a node is lost meanwhile.
 func (c *Collection) Aggregate(ctx context.Context, pipeline any, opts ...ReadOption) iter.Seq2[Raw, error] {
 	return func(yield func(Raw, error) bool) {
 		pages, err := c.aggregate(ctx, pipeline, opts)
@@ -74,17 +82,38 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 		}
 		*part.to = raw
 	}
+	mode := route.Read
+	if x.req.Job = r.job; endsWithWrite(x.req.Pipeline) {
+		mode, x.req.Job = route.Write, cmp.Or(r.job, NewID())
+	}
 	ctx, cancel := c.db.bound(ctx)
 	if cancel != nil {
 		defer cancel()
 	}
-	if err := c.db.c.Do(ctx, api.KindAggregate, route.Read, x); err != nil {
-		return nil, ofFailure(err, "aggregate", c.name, "")
+	if err := c.db.c.Do(ctx, api.KindAggregate, mode, x); err != nil {
+		failure := ofFailure(err, "aggregate", c.name, "")
+		if errors.Is(failure, ErrOutcomeUnknown) && !strings.Contains(failure.Error(), x.req.Job) {
+			return nil, fmt.Errorf("%w (the same pipeline goes on as the job %q)", failure, x.req.Job)
+		}
+		return nil, failure
 	}
 	if r.indexes.stages != nil {
 		*r.indexes.stages = append(*r.indexes.stages, x.stages...)
 	}
 	return x.pages, nil
+}
+
+// Job names a pipeline that ends with $out or $merge. For a day, the same pipeline with the same name
+// goes on where the last one has ended, and does nothing if that one was done. Without the option a
+// pipeline gets a random name, which its errors tell.
+func Job(name string) ReadOption { return ReadOption{kind: optJob, text: name} }
+
+// endsWithWrite says that a pipeline ends with $out or $merge.
+func endsWithWrite(pipeline Raw) bool {
+	last, _ := doc.Element(pipeline, pipeline.Len()-1)
+	_, out := doc.Field(last, "$out")
+	_, merge := doc.Field(last, "$merge")
+	return out || merge
 }
 
 // aggregation is the exchange of one pipeline.

@@ -290,6 +290,7 @@ const (
 	optPlanOnly
 	optStages
 	optWithin
+	optJob
 )
 
 // Hint has a query use the index of this name, whatever the servers would choose;

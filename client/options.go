@@ -484,6 +484,7 @@ type reading struct {
 	timeTo            *Timestamp
 	noCursor          bool
 	within            string
+	job               string
 }
 
 func readingOf(opts []ReadOption) reading {
@@ -558,6 +559,8 @@ func readingOf(opts []ReadOption) reading {
 			r.noCursor = true
 		case optWithin:
 			r.within = o.text
+		case optJob:
+			r.job = o.text
 		}
 	}
 	return r

@@ -12,6 +12,9 @@ type AggregateRequest struct {
 	Foreign    bool   // documents are seen as MongoDB's clients see them
 	AtTime     uint64 // 0: now
 	Explain    bool   // tell in Stages how the pipeline ran
+	// Job names a pipeline that ends with $out or $merge, and is empty for others. A request with
+	// the name of an earlier one goes on where that has ended, so no result is written twice.
+	Job string
 }
 
 // AggregatePage is a part of the results.
@@ -40,11 +43,12 @@ type StageRun struct {
 
 // AppendTo appends the encoding.
 func (m *AggregateRequest) AppendTo(dst []byte) []byte {
-	dst = msgp.AppendString(appendArray(dst, 7), m.Collection)
+	dst = msgp.AppendString(appendArray(dst, 8), m.Collection)
 	for _, value := range [][]byte{m.Pipeline, m.Let, m.Collation} {
 		dst = msgp.AppendBytes(dst, value)
 	}
-	return msgp.AppendBool(msgp.AppendUint64(msgp.AppendBool(dst, m.Foreign), m.AtTime), m.Explain)
+	dst = msgp.AppendBool(msgp.AppendUint64(msgp.AppendBool(dst, m.Foreign), m.AtTime), m.Explain)
+	return msgp.AppendString(dst, m.Job)
 }
 
 func (m *AggregateRequest) decodeFrom(body []byte) error {
@@ -62,6 +66,7 @@ func (m *AggregateRequest) decode(r *reader) {
 	m.Collection = r.shared()
 	m.Pipeline, m.Let, m.Collation = r.bytes(), r.bytes(), r.bytes()
 	m.Foreign, m.AtTime, m.Explain = r.bool(), r.uint64(), r.bool()
+	m.Job = r.shared()
 	r.close(outer)
 }
 

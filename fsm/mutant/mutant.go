@@ -118,6 +118,8 @@ const (
 	JointUnmerged       Name = "joint-unmerged"        // a look at several groups gives index entries group by group
 	ColumnsForwardOnly  Name = "columns-forward-only"  // a read takes a later column as it is
 	ColumnsChangesCut   Name = "columns-changes-cut"   // of many changes only the first are brought into columns
+	JobReadsAnew        Name = "job-reads-anew"        // the next attempt of a job reads at another timestamp
+	JobUnguarded        Name = "job-unguarded"         // an attempt of a job writes although another one has gone on
 	ColumnOfPart        Name = "column-of-part"        // a read that ends inside a partition leaves a column
 	ColumnOfSome        Name = "column-of-some"        // a sparse or partial index makes columns
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
@@ -285,7 +287,7 @@ func Names() []Name {
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, LookListEndless, LookFailedOnly, KeyRemembered,
-		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome,
+		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,

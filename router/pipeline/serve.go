@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -14,7 +15,9 @@ import (
 
 // Service serves api.KindAggregate.
 type Service struct {
+	// Connect gives the client of the user that a context names, and the node's own if it names none.
 	Connect func(context.Context) (*client.DB, error)
+	User    func(context.Context) string // that a context names
 	Clock   *hlc.Clock
 	Budget  *Budget
 	Dir     string
@@ -28,10 +31,52 @@ const (
 
 // Serve runs a pipeline. Pages but the last go to send; the last is returned.
 func (s *Service) Serve(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, *api.Error) {
-	page, err := s.run(ctx, run, req, send)
-	if err == nil {
-		return page, nil
+	if req.Job != "" {
+		return s.serveJob(ctx, run, req, send)
 	}
+	page, err := s.run(ctx, req, s.storeOf(run, req), s.Clock.Now().Time(), nil, send)
+	if err != nil {
+		return nil, refusalOf(ctx, req, err)
+	}
+	return page, nil
+}
+
+// serveJob runs a pipeline that writes, from where earlier attempts have left it.
+func (s *Service) serveJob(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, *api.Error) {
+	own, err := s.Connect(WithoutUser(ctx))
+	if err == nil {
+		err = prepareJobs(ctx, own)
+	}
+	if err != nil {
+		return nil, refusalOf(ctx, req, err)
+	}
+	for overtaken := false; ; overtaken = true {
+		j := &job{ClientStore: s.storeOf(run, req), name: req.Job, id: jobID(s.User(ctx), req.Job)}
+		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
+		err := j.resume(ctx)
+		page := &api.AggregatePage{Results: doc.AppendArrayHead(nil, 0), Time: uint64(j.At)}
+		if err == nil && !j.record.Done {
+			page, err = s.run(ctx, req, j.ClientStore, j.record.Now, j, send)
+		}
+		switch {
+		case err == nil:
+			return page, nil
+		case !errors.Is(err, errOvertaken):
+			return nil, j.partly(refusalOf(ctx, req, err), overtaken)
+		}
+	}
+}
+
+// WithoutUser is a context in which the node acts for itself.
+func WithoutUser(ctx context.Context) context.Context { return withoutUser{ctx} }
+
+type withoutUser struct{ context.Context }
+
+// Value hides whom the request is for.
+func (withoutUser) Value(any) any { return nil }
+
+// refusalOf words an error of a pipeline.
+func refusalOf(ctx context.Context, req *api.AggregateRequest, err error) *api.Error {
 	var bad *query.Error
 	var refusal *client.Error
 	var unsent *api.Error // by send
@@ -43,20 +88,25 @@ func (s *Service) Serve(ctx context.Context, run *running.Query, req *api.Aggreg
 	case errors.As(err, &bad):
 		e := api.Refuse(bad.Code, "%s: %v", subject, bad)
 		e.Mongo = uint32(max(bad.Mongo, 0))
-		return nil, e
+		return e
 	case errors.As(err, &refusal):
 		e := api.Refuse(refusal.Code, "%v", refusal)
 		e.Mongo = uint32(max(refusal.Mongo, 0))
-		return nil, e
+		return e
 	case errors.As(err, &unsent):
-		return nil, unsent
+		return unsent
 	case ctx.Err() != nil:
-		return nil, api.Refuse(api.CodeTimeout, "%s: the pipeline was not done in time (give it more, or filter earlier)", subject)
+		return api.Refuse(api.CodeTimeout, "%s: the pipeline was not done in time (give it more, or filter earlier)", subject)
 	}
-	return nil, api.Refuse(api.CodeInternal, "%s: %v", subject, err)
+	return api.Refuse(api.CodeInternal, "%s: %v", subject, err)
 }
 
-func (s *Service) run(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, error) {
+func (s *Service) storeOf(run *running.Query, req *api.AggregateRequest) *ClientStore {
+	return &ClientStore{Connect: s.Connect, Foreign: req.Foreign, Run: run, At: client.Timestamp(req.AtTime)}
+}
+
+// run runs the pipeline once. j is the job that writes through the store; nil: the request names none.
+func (s *Service) run(ctx context.Context, req *api.AggregateRequest, store *ClientStore, now time.Time, j *job, send func(api.Message) error) (*api.AggregatePage, error) {
 	form := doc.Limits{Form: doc.Form2, MaxBytes: doc.Form2.MaxBytes(), MaxDepth: doc.Form2.MaxDepth()}
 	for _, raw := range [][]byte{req.Pipeline, req.Let, req.Collation} {
 		if len(raw) == 0 {
@@ -66,8 +116,7 @@ func (s *Service) run(ctx context.Context, run *running.Query, req *api.Aggregat
 			return nil, bad(9, "the pipeline or one of its options is no canonical value: %v", err)
 		}
 	}
-	options := query.Options{Now: s.Clock.Now().Time(), Foreign: req.Foreign}
-	store := &ClientStore{Connect: s.Connect, Foreign: req.Foreign, Run: run, At: client.Timestamp(req.AtTime)}
+	options := query.Options{Now: now, Foreign: req.Foreign}
 	if req.Foreign {
 		store.Options = append(store.Options, client.Foreign())
 	}
@@ -79,6 +128,9 @@ func (s *Service) run(ctx context.Context, run *running.Query, req *api.Aggregat
 		store.Options = append(store.Options, client.Collation(options.Collation))
 	}
 	env := &Env{Query: options, Store: store, Budget: s.Budget, Dir: s.Dir}
+	if j != nil {
+		env.Store, j.env = j, env
+	}
 	if req.Explain {
 		env.Trace = &Trace{}
 	}
@@ -86,9 +138,8 @@ func (s *Service) run(ctx context.Context, run *running.Query, req *api.Aggregat
 	if err != nil {
 		return nil, err
 	}
-	if p.Writes() {
-		// A client sends a request again whose answer was lost, and the pipeline would run twice.
-		return nil, &query.Error{Code: api.CodeUnsupported, Mongo: 115, Text: "$out and $merge work over the port for MongoDB's clients only"}
+	if p.Writes() != (j != nil) { // without a job, a request that is sent again would write twice
+		return nil, bad(2, "a pipeline that ends with $out or $merge has the name of a job, and no other pipeline has one")
 	}
 	from := store.Keep(p.Open())
 	defer from.Close()
@@ -117,7 +168,7 @@ func (s *Service) run(ctx context.Context, run *running.Query, req *api.Aggregat
 			}
 		}
 		n++
-		run.Gave(1)
+		store.Run.Gave(1)
 		part = append(part, d...)
 		if total += len(d); total > maxResults {
 			return nil, &query.Error{Code: api.CodeQueryTooLarge, Mongo: 10334, Text: "the results have more than 64 MiB (add a $limit, or show fewer fields)"}

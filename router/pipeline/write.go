@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
@@ -38,7 +39,11 @@ func (p *parser) target(v doc.Raw, empty, special, reserved int32) (string, erro
 	case db == "admin" || db == "config" || db == "local":
 		return "", bad(reserved, "the database %s is reserved", db)
 	}
-	return p.env.name(db, name)
+	name, err := p.env.name(db, name)
+	if name == api.SessionRecords {
+		return "", bad(special, "%s is a collection of the system", name)
+	}
+	return name, err
 }
 
 func readOut(p *parser, spec doc.Raw) (stage, error) {

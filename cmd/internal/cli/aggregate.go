@@ -24,11 +24,15 @@ pipeline is a JSON array; docs/aggregation.md has all stages:
 With -o table, csv or parquet every field of the results has a column. --explain says which
 stages the shard groups did and which the node, and what each one took.
 
+A pipeline that ends with $out or $merge writes its results, each once, and prints nothing. If it
+is interrupted, the same command with the same --job goes on behind what is written.
+
 Examples:
   idb aggregate cities '[{"$sortByCount":"$country"},{"$limit":10}]' -o table
   idb aggregate cities '[{"$sample":{"size":1000}}]' -o parquet > some.parquet
   idb aggregate orders '[{"$match":{"open":true}},{"$group":{"_id":"$customer","sum":{"$sum":"$total"}}}]'`,
 		Flags: clientFlags(outputFlag("json"), atFlag(), collationFlag(),
+			&cli.StringFlag{Name: "job", Usage: "`NAME` of a pipeline that writes; for a day it is not done twice", DefaultText: "a random one"},
 			&cli.BoolFlag{Name: "explain", Usage: "say on standard error what each stage took"}),
 		Action: a.aggregate,
 	}
@@ -55,7 +59,7 @@ func (a *app) aggregate(c *cli.Context) error {
 		return err
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		opts = byServers(c, db, opts)
+		opts = append(byServers(c, db, opts), client.Job(c.String("job")))
 		var stages []client.StageRun
 		if c.Bool("explain") {
 			opts = append(opts, client.StagesTo(&stages))

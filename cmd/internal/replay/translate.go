@@ -3,6 +3,8 @@ package replay
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"sync"
 	"time"
 
@@ -154,7 +156,11 @@ func (t *translator) request(ctx context.Context, c *wire.Conn, m api.Message) {
 	case *api.FindRequest:
 		q.Cursor, q.AtTime, q.Seen = t.cursor(q.Cursor), t.moment(q.AtTime), 0
 	case *api.AggregateRequest:
-		q.AtTime = t.moment(q.AtTime)
+		if q.AtTime = t.moment(q.AtTime); q.Job != "" { // a new name for each replay, as for request IDs
+			sum := sha256.Sum256([]byte(q.Job))
+			id := t.id(api.RequestID{Random: [16]byte(sum[:16])})
+			q.Job = hex.EncodeToString(id.Random[:])
+		}
 	case *api.CommitRequest:
 		q.ID, q.Born = t.id(q.ID), 0
 		t.parts(ctx, c, q.Collections)

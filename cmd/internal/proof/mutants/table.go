@@ -117,6 +117,7 @@ var (
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router", run: "^TestSmallFind", seconds: 10}
 	columns         = catcher{ring: "unit", pkg: "router", run: "^TestColumns", seconds: 10}
+	jobs            = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJob", seconds: 30}
 	indexUse        = catcher{ring: "unit", pkg: "router", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
 
@@ -197,6 +198,8 @@ var table = []row{
 	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columns, `the sums are`, 3},
 	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columns, `the sums are`, 3},
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columns, `the sums are`, 3},
+	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobs, `the totals are`, 3},
+	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobs, `the totals are`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
 	{mutant.ApplyReadsClock, "Apply takes the time from this node", ruleShard, `the model says`, 1000},

@@ -15,12 +15,14 @@ import (
 // the first answer.
 type counters struct {
 	*scratch
+	merges   merges
 	counters []*history.Counter
 	read     []history.Output // at rest; nil: not read
 }
 
 func newCounter(o Options) Workload {
-	w := &counters{scratch: newScratch("counter", o, "")}
+	w := &counters{scratch: newScratch("counter", o, "", "merged")}
+	w.merges.scratch = w.scratch
 	for range max(1, o.Documents/2) {
 		w.counters = append(w.counters, history.NewCounter())
 	}
@@ -31,6 +33,9 @@ func counterKey(i int) string { return fmt.Sprint("counter-", i) }
 
 func (w *counters) Client(s Session) Step {
 	return func(ctx context.Context) history.Outcome {
+		if s.Rng.IntN(16) == 0 {
+			return w.merges.step(ctx, s)
+		}
 		i := s.Rng.IntN(len(w.counters))
 		in := history.Input{Key: counterKey(i), Verb: history.AddOrCreate, Add: 1, Value: "counted"}
 		id := s.DB.NewRequestID()
@@ -76,7 +81,7 @@ func (w *counters) Final(ctx context.Context, db *client.DB) error {
 		read = append(read, out)
 	}
 	w.read = read
-	return nil
+	return w.merges.final(ctx, db)
 }
 
 func (w *counters) Judge() []history.Verdict {
@@ -93,5 +98,6 @@ func (w *counters) Judge() []history.Verdict {
 		acknowledged += w.counters[i].Acknowledged()
 	}
 	sum.Judged = fmt.Sprintf("%d increments of %d counters were acknowledged", acknowledged, len(w.counters))
+	w.merges.judge(&sum)
 	return append(checks, sum)
 }
