@@ -65,7 +65,7 @@ var nodeSettingsTable = []setting{
 	{"disk-reserve", "SIZE", "256MiB", "free space to keep: below it writes are refused", size(func(s *nodeSettings, n int64) { s.DiskReserveBytes = uint64(n) })},
 	{"log-size", "SIZE", "512MiB", "disk for the log; followers further behind get a snapshot", size(func(s *nodeSettings, n int64) { s.LogBytes = n })},
 	{"state-cache", "SIZE", "64MiB", "memory for the state engine's block cache", size(func(s *nodeSettings, n int64) { s.StateCacheBytes = n })},
-	{"read-cache", "SIZE", "a 64th of all", "memory for recent documents; columns take 1/4 more; 0: none", sizeOrNone(func(s *nodeSettings, n int64) { s.NewestBytes = n })},
+	{"read-cache", "SIZE", "a 64th of all", "memory for recent documents and for columns; 0: none", sizeOrNone(func(s *nodeSettings, n int64) { s.NewestBytes = n })},
 	{"max-client-conns", "N", "4096", "connections accepted on the client port", number(func(s *nodeSettings, n int) { s.MaxClientConns = n })},
 	{"election-timeout", "DURATION", "500ms", "how long followers wait for a silent leader, 50ms to 1m", duration(func(s *nodeSettings, d time.Duration) { s.ElectionTimeout = d })},
 	{"slow-query", "DURATION", "1s", "log slower queries, without their values; 0s: none", setSlowQuery},
