@@ -25,8 +25,11 @@ import (
 const (
 	// jobPrefix is how the IDs of jobs' records begin, in api.SessionRecords.
 	jobPrefix = "job/"
-	// jobsKept is how long a record is kept after its last write.
+	// jobsKept is how long a record is kept after its last write, at least.
 	jobsKept = 24 * time.Hour
+	// A node deletes up to cleanRecords old records when it begins a job, once in cleanSeconds.
+	cleanRecords = 10_000
+	cleanSeconds = 60
 	// jobBatch is how many results one transaction of a $merge writes.
 	jobBatch = 200
 )
@@ -83,14 +86,31 @@ func requestHash(req *api.AggregateRequest) []byte {
 	return sum[:16]
 }
 
-// prepareJobs creates the collection of records, and deletes old ones. db is the node's own client.
-func prepareJobs(ctx context.Context, db *client.DB) error {
+// prepareJobs creates the collection of records, and now and then deletes old ones.
+func (s *Service) prepareJobs(ctx context.Context) error {
+	db, err := s.Connect(WithoutUser(ctx))
+	if err != nil {
+		return err
+	}
 	if _, err := db.CreateCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
 		return err
 	}
-	old := client.D{"used": client.D{"$lt": db.Now().Time().Add(-jobsKept)}}
-	_, err := db.Collection(api.SessionRecords).DeleteWhere(ctx, old, client.Prefix(jobPrefix), client.InParts())
-	return err
+	now := s.Clock.Now().Time()
+	if last := s.cleaned.Load(); now.Unix()-last < cleanSeconds || !s.cleaned.CompareAndSwap(last, now.Unix()) {
+		return nil
+	}
+	// No transaction: it would depend on the records that other jobs write meanwhile.
+	records, old := db.Collection(api.SessionRecords), db.Bulk()
+	for d, err := range records.Find(ctx, client.D{"used": client.D{"$lt": now.Add(-jobsKept)}}, client.Prefix(jobPrefix), client.Limit(cleanRecords)) {
+		if err != nil {
+			return err
+		}
+		old.Delete(records, d.ID, client.IfVersion(d.Version))
+	}
+	if old.Len() > 0 {
+		_, _ = old.Do(ctx) // a record that stays was used again, or goes next time
+	}
+	return nil
 }
 
 // stored reads the job's record; version is 0 if there is none.

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -21,6 +22,8 @@ type Service struct {
 	Clock   *hlc.Clock
 	Budget  *Budget
 	Dir     string
+
+	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
 }
 
 const (
@@ -43,11 +46,7 @@ func (s *Service) Serve(ctx context.Context, run *running.Query, req *api.Aggreg
 
 // serveJob runs a pipeline that writes, from where earlier attempts have left it.
 func (s *Service) serveJob(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, *api.Error) {
-	own, err := s.Connect(WithoutUser(ctx))
-	if err == nil {
-		err = prepareJobs(ctx, own)
-	}
-	if err != nil {
+	if err := s.prepareJobs(ctx); err != nil {
 		return nil, refusalOf(ctx, req, err)
 	}
 	for overtaken := false; ; overtaken = true {

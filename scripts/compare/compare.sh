@@ -6,10 +6,10 @@
 #                                  spread and then together, about eight
 #   compare.sh groups              a count and an average by group, and joins: PostgreSQL and idb, six
 #   compare.sh queries             small queries by an index, and updates with two indexes:
-#                                  PostgreSQL and idb with its leaders together, three
+#                                  PostgreSQL and idb with its leaders together, seven
 #   DUR=20s ROUNDS=3 compare.sh    longer
 #
-# PEERS, CLIENTS, DUR, WARM, ROUNDS, KEYS, OUT: see README.md. Ratios count, not
+# PEERS, CLIENTS, DUR, WARM, FILL, ROUNDS, KEYS, OUT: see README.md. Ratios count, not
 # rates: the load program runs on the same cores as the servers.
 set -eu
 P=$(cd "$(dirname "$0")" && pwd)
@@ -28,7 +28,7 @@ for peer in $PEERS; do
     idb:*) echo "compare.sh: $peer: idb:spread and idb:together say where leaders are, idb:secured has TLS, a user and an audit of writes" >&2; exit 2 ;;
   esac
 done
-ROUNDS=${ROUNDS:-2} DUR=${DUR:-10s} WARM=${WARM:-3s} KEYS=${KEYS:-100000}
+ROUNDS=${ROUNDS:-2} DUR=${DUR:-10s} WARM=${WARM:-3s} FILL=${FILL:-25s} KEYS=${KEYS:-100000}
 OUT=${OUT:-$W/results.jsonl}
 case " $PEERS " in *" etcd "*) [ -x "$W/bin/etcd" ] || "$P/build.sh" etcd ;; esac
 [ -n "${NOBUILD:-}" ] || "$P/build.sh" load idb # a stale binary measures the wrong code
@@ -83,11 +83,11 @@ groups() { # peer
 queries() { # peer
   load "$1" preload 16
   load "$1" index 1
-  load "$1" Qeq 16
+  load "$1" Qeq 16 -warm "$FILL"
   load "$1" Qrange 16
   load "$1" W 16
   load "$1" index 1 -mode look
-  load "$1" Qlook 16
+  load "$1" Qlook 16 -warm "$FILL"
 }
 cleanup() { for peer in $PEERS; do "$P/peers.sh" "$(server "$peer")" clean; done; }
 trap cleanup EXIT

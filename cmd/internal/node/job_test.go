@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -114,7 +115,7 @@ func TestJobIsOvertaken(t *testing.T) {
 	wantTotals(t, db, 7)
 }
 
-// TestJobOut: $out replaces a collection, once.
+// TestJobOut: $out replaces a collection, once in the day that the job is remembered.
 func TestJobOut(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
@@ -122,13 +123,21 @@ func TestJobOut(t *testing.T) {
 	if _, err := db.Collection("totals").Put(t.Context(), "closed", client.D{"n": 5}); err != nil {
 		t.Fatal(err)
 	}
+	const sums = `[{"$group":{"_id":"$shop","n":{"$sum":"$n"}}},{"$out":"totals"}]`
 	for _, n := range []int{1, 10} {
 		putSales(t, db, n)
-		if err := runJob(t, db, `[{"$group":{"_id":"$shop","n":{"$sum":"$n"}}},{"$out":"totals"}]`, client.Job("monday")); err != nil {
+		if err := runJob(t, db, sums, client.Job("monday")); err != nil {
 			t.Fatal(err)
 		}
 		wantTotals(t, db, 7)
 	}
+	// A day later the job is forgotten.
+	later := hlc.NewClock(func() time.Time { return time.Now().Add(25 * time.Hour) })
+	s := pipeline.Service{Clock: later, User: func(context.Context) string { return "" }, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
+	if _, e := s.Serve(t.Context(), nil, &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, sums), Job: "monday"}, nil); e != nil {
+		t.Fatal(e)
+	}
+	wantTotals(t, db, 70)
 }
 
 // TestJobCopies: $merge writes a result's fields, and not the version and times of the document that it was.
