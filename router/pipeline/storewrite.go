@@ -67,6 +67,9 @@ func (s *ClientStore) replacement(ctx context.Context, collection string, docs S
 		if size += len(body); size > maxFound {
 			return nil, failed(10334, "$out replaces a collection in one step, at most by %d MiB (use $merge for more)", maxFound>>20)
 		}
+		if len(all) == client.MaxTxItems {
+			return nil, failed(10334, "$out replaces a collection in one step, by fewer than %d documents (use $merge for more)", client.MaxTxItems)
+		}
 		all = append(all, one{id, append(doc.Raw(nil), body...)})
 	}
 	db, err := s.Connect(ctx)
