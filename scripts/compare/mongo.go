@@ -9,6 +9,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/x/bsonx/bsoncore"
 )
 
 func init() { peers["mongo"] = func() Peer { return &mongodb{} } }
@@ -43,22 +44,37 @@ func (p *mongodb) Close() { _ = p.client.Disconnect(context.Background()) }
 
 // AppendDoc is appendDoc's document as BSON: a driver encodes structs once, to that.
 func (p *mongodb) AppendDoc(b []byte, i int, r *rand.Rand, size int) []byte {
-	d := bson.D{
-		{Key: "id", Value: key(i)}, {Key: "owner", Value: fmt.Sprintf("o%d", i/docsPerOwner)}, {Key: "score", Value: int32((i * 7919) % scoreMax)},
-		{Key: "grp", Value: fmt.Sprintf("g%d", i%groups)}, {Key: "age", Value: int32(18 + i%70)}, {Key: "ver", Value: int32(r.Intn(1 << 30))},
-		{Key: "city", Value: fmt.Sprintf("city-%d", i%997)}, {Key: "email", Value: key(i) + "@example.org"}, {Key: "active", Value: true},
-		{Key: "tags", Value: bson.A{"red", "green", "blue"}}, {Key: "addr", Value: bson.D{{Key: "street", Value: "Main St"}, {Key: "zip", Value: "12345"}}},
-	}
-	short, err := bson.Marshal(d)
-	if err != nil {
-		panic(err) // strings and numbers
-	}
-	const padField = 1 + len("pad") + 1 + 4 + 1
-	whole, err := bson.Marshal(append(d, bson.E{Key: "pad", Value: string(appendPad(nil, max(0, size-len(short)-padField), r))}))
-	if err != nil {
-		panic(err)
-	}
-	return append(b, whole...)
+	start, b := bsoncore.AppendDocumentStart(b)
+	str := func(k, v string) { b = bsoncore.AppendStringElement(b, k, v) }
+	num := func(k string, v int) { b = bsoncore.AppendInt32Element(b, k, int32(v)) }
+	str("id", key(i))
+	str("owner", fmt.Sprintf("o%d", i/docsPerOwner))
+	num("score", (i*7919)%scoreMax)
+	str("grp", fmt.Sprintf("g%d", i%groups))
+	num("age", 18+i%70)
+	num("ver", r.Intn(1<<30))
+	str("city", fmt.Sprintf("city-%d", i%997))
+	str("email", key(i)+"@example.org")
+	b = bsoncore.AppendBooleanElement(b, "active", true)
+	tags, b := bsoncore.AppendArrayElementStart(b, "tags")
+	str("0", "red")
+	str("1", "green")
+	str("2", "blue")
+	b = closed(b, tags)
+	addr, b := bsoncore.AppendDocumentElementStart(b, "addr")
+	str("street", "Main St")
+	str("zip", "12345")
+	b = bsoncore.AppendHeader(closed(b, addr), bsoncore.TypeString, "pad")
+	const around = 4 + 1 + 1 // the pad's length, its end, and the document's end
+	pad := max(0, size-(len(b)-int(start))-around)
+	b = appendPad(bsoncore.AppendInt32(b, int32(pad+1)), pad, r)
+	return closed(append(b, 0), start)
+}
+
+// closed ends the document or the array that begins at start.
+func closed(b []byte, start int32) []byte {
+	b = append(b, 0)
+	return bsoncore.UpdateLength(b, start, int32(len(b))-start)
 }
 
 func byID(k string) bson.D { return bson.D{{Key: "_id", Value: k}} }

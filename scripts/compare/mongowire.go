@@ -11,6 +11,7 @@ import (
 	"net"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/x/bsonx/bsoncore"
 )
 
 func init() { peers["mongowire"] = func() Peer { return &mongoWire{} } }
@@ -35,9 +36,9 @@ func (p *mongoWire) Open(ctx context.Context, cfg Config) error {
 		}
 		id := make([]byte, 16)
 		binary.LittleEndian.PutUint64(id, rand.Uint64())
-		l := &mongoLine{nc: nc, r: bufio.NewReaderSize(nc, 64<<10), session: bson.D{{Key: "id", Value: bson.Binary{Subtype: 4, Data: id}}}}
+		l := &mongoLine{nc: nc, r: bufio.NewReaderSize(nc, 64<<10), session: bsoncore.NewDocumentBuilder().AppendBinary("id", 4, id).Build()}
 		p.lines = append(p.lines, l)
-		if _, err := l.ask(bson.D{{Key: "hello", Value: 1}, {Key: "$db", Value: "admin"}}); err != nil {
+		if _, err := l.ask(bsoncore.AppendInt32Element(l.begin(), "hello", 1), "admin"); err != nil {
 			return err
 		}
 	}
@@ -56,19 +57,20 @@ type mongoLine struct {
 	nc      net.Conn
 	r       *bufio.Reader
 	out, in []byte
-	session bson.D
+	session bsoncore.Document
 	writes  int64
 }
 
-// ask sends a command and gives its answer, which the next one overwrites.
-func (l *mongoLine) ask(command bson.D) (bson.Raw, error) {
-	const opMsg, before = 2013, 21
-	body, err := bson.Marshal(command)
-	if err != nil {
-		return nil, err
-	}
-	l.out = append(l.out[:0], make([]byte, before)...)
-	l.out = append(l.out, body...)
+// before is how many bytes of a message stand before its document.
+const before = 21
+
+// begin starts a command, whose fields the caller appends.
+func (l *mongoLine) begin() []byte { return append(l.out[:0], make([]byte, before+4)...) }
+
+// ask sends a command to a database and gives its answer, which the next one overwrites.
+func (l *mongoLine) ask(command []byte, db string) (bson.Raw, error) {
+	const opMsg = 2013
+	l.out = closed(bsoncore.AppendStringElement(command, "$db", db), before)
 	binary.LittleEndian.PutUint32(l.out, uint32(len(l.out)))
 	binary.LittleEndian.PutUint32(l.out[12:], opMsg)
 	if _, err := l.nc.Write(l.out); err != nil {
@@ -95,12 +97,19 @@ func (l *mongoLine) ask(command bson.D) (bson.Raw, error) {
 	return answer, nil
 }
 
-func (l *mongoLine) find(filter bson.D, limit int) (bson.Raw, error) {
-	command := bson.D{{Key: "find", Value: "docs"}, {Key: "filter", Value: filter}, {Key: "lsid", Value: l.session}, {Key: "$db", Value: "load"}}
+// appendEquality appends a filter that demands a value of a field.
+func appendEquality(b []byte, name, field, value string) []byte {
+	start, b := bsoncore.AppendDocumentElementStart(b, name)
+	return closed(bsoncore.AppendStringElement(b, field, value), start)
+}
+
+func (l *mongoLine) find(field, value string, limit int) (bson.Raw, error) {
+	b := appendEquality(bsoncore.AppendStringElement(l.begin(), "find", "docs"), "filter", field, value)
+	b = bsoncore.AppendDocumentElement(b, "lsid", l.session)
 	if limit != 0 {
-		command = append(command, bson.E{Key: "limit", Value: int64(limit)}, bson.E{Key: "singleBatch", Value: true})
+		b = bsoncore.AppendBooleanElement(bsoncore.AppendInt64Element(b, "limit", int64(limit)), "singleBatch", true)
 	}
-	answer, err := l.ask(command)
+	answer, err := l.ask(b, "load")
 	if err != nil {
 		return nil, err
 	}
@@ -112,16 +121,18 @@ func (l *mongoLine) find(filter bson.D, limit int) (bson.Raw, error) {
 }
 
 func (p *mongoWire) Get(_ context.Context, w int, k string) ([]byte, error) {
-	return p.lines[w].find(byID(k), 1)
+	return p.lines[w].find("_id", k, 1)
 }
 
 func (p *mongoWire) Put(_ context.Context, w int, k string, v []byte) error {
 	l := p.lines[w]
 	l.writes++
-	answer, err := l.ask(bson.D{
-		{Key: "update", Value: "docs"}, {Key: "updates", Value: bson.A{bson.D{{Key: "q", Value: byID(k)}, {Key: "u", Value: bson.Raw(v)}, {Key: "upsert", Value: true}}}},
-		{Key: "lsid", Value: l.session}, {Key: "txnNumber", Value: l.writes}, {Key: "$db", Value: "load"},
-	})
+	updates, b := bsoncore.AppendArrayElementStart(bsoncore.AppendStringElement(l.begin(), "update", "docs"), "updates")
+	first, b := bsoncore.AppendDocumentElementStart(b, "0")
+	b = bsoncore.AppendDocumentElement(appendEquality(b, "q", "_id", k), "u", v)
+	b = closed(closed(bsoncore.AppendBooleanElement(b, "upsert", true), first), updates)
+	b = bsoncore.AppendInt64Element(bsoncore.AppendDocumentElement(b, "lsid", l.session), "txnNumber", l.writes)
+	answer, err := l.ask(b, "load")
 	if err != nil {
 		return err
 	}
@@ -135,7 +146,7 @@ func (p *mongoWire) Query(_ context.Context, w int, kind string, r *rand.Rand) (
 	if kind != "eq" {
 		return 0, fmt.Errorf("no query of the kind %s", kind)
 	}
-	found, err := p.lines[w].find(bson.D{{Key: "owner", Value: fmt.Sprintf("o%d", r.Intn(p.cfg.N/docsPerOwner))}}, 0)
+	found, err := p.lines[w].find("owner", fmt.Sprintf("o%d", r.Intn(p.cfg.N/docsPerOwner)), 0)
 	if err != nil {
 		return 0, err
 	}
