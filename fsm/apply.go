@@ -79,6 +79,7 @@ type scratch struct {
 	key2     []byte
 	row      []byte
 	old      []byte // body of a version that is replaced
+	body     []byte // body of the version that current has found last
 	keys     []byte // of docs
 	room     keysRoom
 	written  rowKeys // documents and index entries; see Machine.written

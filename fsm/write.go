@@ -357,6 +357,13 @@ func (a *applier) current(op api.WriteOp, p pending, inBatch bool) (row mvcc.Row
 			return mvcc.Row{Version: h.version, Created: h.created, Updated: h.updated, Deleted: h.deleted}, true, int(h.size), nil
 		}
 	}
+	// A move makes the memory of newest versions wrong until its batch is committed.
+	if a.m.newest.Kept() && !a.moved {
+		if row, ok := a.m.newest.Get(a.key, 0, a.body); ok {
+			a.body = row.Body[:0]
+			return row, true, len(row.Body), nil
+		}
+	}
 	reader, err := a.read()
 	if err != nil {
 		return row, false, 0, err
