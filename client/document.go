@@ -80,6 +80,14 @@ func (d *Document) Foreign() Raw {
 	return doc.AppendForeign(nil, d.ID, d.body)
 }
 
+// AppendForeign appends Foreign to dst.
+func (d *Document) AppendForeign(dst []byte) Raw {
+	if d.whole {
+		return append(dst, d.body...)
+	}
+	return doc.AppendForeign(dst, d.ID, d.body)
+}
+
 // Get is the value at a dotted path in the body, without decoding the rest.
 func (d *Document) Get(path string) (Raw, bool) {
 	if strings.HasPrefix(path, "_") || strings.HasPrefix(path, "$") {

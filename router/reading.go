@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // reading is a get on the short way: of the newest version of one document of a
@@ -76,27 +77,96 @@ func (r *Router) StartWire(_ context.Context, req *wire.Request, resp *wire.Resp
 // short finds where to read, if x is fit for the short way.
 func (r *Router) short(x *reading) bool {
 	q := &x.req
-	if len(q.IDs) != 1 || q.AtVersion != 0 || q.AtTime != 0 || q.MaxBytes != 0 || checkID(q.Collection, q.IDs[0]) != nil {
+	if len(q.IDs) != 1 || q.AtVersion != 0 || q.AtTime != 0 || q.MaxBytes != 0 {
 		return false
 	}
-	v := r.opts.Placement.View()
-	c, ok := v.Collection(q.Collection)
-	if v.ClusterID == "" || !ok || c.Audit.Audited&api.AuditReads != 0 {
-		return false
+	x.view = r.opts.Placement.View()
+	x.group, x.key = r.replicaOf(x.view, q.Collection, q.IDs[0])
+	return x.group != nil
+}
+
+// replicaOf finds this node's replica of a document. Nil: there is none, or the read needs ServeWire,
+// which words errors and records audited reads.
+func (r *Router) replicaOf(v *placement.View, collection, id string) (Group, fsm.ReadKey) {
+	c, ok := v.Collection(collection)
+	if v.ClusterID == "" || !ok || c.Audit.Audited&api.AuditReads != 0 || checkID(collection, id) != nil {
+		return nil, fsm.ReadKey{}
 	}
-	p := partitionOf(v, c, q.IDs[0])
+	p := partitionOf(v, c, id)
 	group, ok := r.opts.Groups.Group(v.Owner(p))
 	if !ok {
-		return false
+		return nil, fsm.ReadKey{}
 	}
-	x.view, x.group = v, group
-	x.key = fsm.ReadKey{Partition: p, Epoch: v.Epoch, Collection: c.ID, ID: q.IDs[0]}
-	return true
+	return group, fsm.ReadKey{Partition: p, Epoch: v.Epoch, Collection: c.ID, ID: id}
+}
+
+// confirmed tells a GetHere how its leadership confirmation has ended.
+type confirmed struct {
+	snapshot func([]fsm.ReadKey) fsm.Snapshot
+	err      error
+}
+
+// GetHere is the short way for callers in this process. It reads the newest version of a document for
+// a user, on the caller's goroutine. It calls found if the document exists; the body is valid until found
+// returns. now is this node's clock after the read.
+//
+// A zero now says that the caller has to send a get: another node leads the group, the user has no right
+// on the whole collection, or something else is unusual. The caller then ignores what found has seen.
+func (r *Router) GetHere(ctx context.Context, who *Identity, collection, id string, found func(api.Document)) (now hlc.Timestamp) {
+	v := r.opts.Placement.View()
+	if len(v.Users) > 0 {
+		if u := who.In(v); u == nil || !v.Allowed(u, api.RightRead, collection) {
+			return 0
+		}
+	}
+	group, key := r.replicaOf(v, collection, id)
+	if group == nil {
+		return 0
+	}
+	wait := make(chan confirmed, 1)
+	if !group.Join(wait, answerReadings) {
+		return 0
+	}
+	var c confirmed
+	select {
+	case c = <-wait:
+	case <-ctx.Done():
+		return 0
+	}
+	if c.err != nil {
+		return 0
+	}
+	s := c.snapshot([]fsm.ReadKey{key})
+	defer s.Close()
+	answered := false
+	err := s.Visit(0, func(_ int, d api.Document, err error) {
+		if answered = err == nil || absent(err); err == nil {
+			found(d)
+		}
+	})
+	if err != nil || !answered {
+		return 0
+	}
+	r.loads.served(v, key.Partition, key.Collection, id, r.place(ctx, v), false)
+	return r.opts.Clock.Now()
+}
+
+// absent says that a read has found no document.
+func absent(err error) bool {
+	var none *fsm.Error
+	return errors.As(err, &none) && none.Code == api.CodeNotFound
 }
 
 // answerReadings answers the readings of one confirmation, in one goroutine for
-// every 32 reads (readsAtOnce).
+// every 32 reads (readsAtOnce). Callers of GetHere have goroutines of their own.
 func answerReadings(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
+	reads = slices.DeleteFunc(reads, func(read any) bool {
+		wait, here := read.(chan confirmed)
+		if here {
+			wait <- confirmed{snapshot, err} // it has room for one
+		}
+		return here
+	})
 	for part := range slices.Chunk(reads, readsAtOnce) {
 		first := part[0].(*reading)
 		first.resp.Spawn(func() { read(part, snapshot, err) })
@@ -158,7 +228,6 @@ func (x *reading) reply(out *wire.Replies, d api.Document, err error) bool {
 	reply.Cost = api.Cost{Groups: 1, Keys: 1, WaitMicros: micros(x.start)}
 	results := [1]api.GetResult{}
 	reply.Results = results[:]
-	var none *fsm.Error
 	switch {
 	case err == nil:
 		if x.req.NoBody {
@@ -166,7 +235,7 @@ func (x *reading) reply(out *wire.Replies, d api.Document, err error) bool {
 		}
 		results[0].Doc = d
 		reply.Cost.Docs, reply.Cost.Bytes = 1, uint64(len(d.Body))
-	case errors.As(err, &none) && none.Code == api.CodeNotFound:
+	case absent(err):
 		results[0].Error = x.r.wireReadError(err, subject{x.req.Collection, x.req.IDs[0]})
 	default:
 		return false

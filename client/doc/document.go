@@ -263,6 +263,7 @@ func AppendForeign(dst []byte, id string, body Raw) Raw {
 	if kind != KindMap {
 		head, n, body = 0, 0, nil
 	}
+	dst = slices.Grow(dst, len(body)+len(id)+32)
 	dst = append(AppendString(AppendMapHead(dst, n+1), FieldID), Meta{ID: id}.idValue(nil)...)
 	return append(dst, body[head:]...)
 }

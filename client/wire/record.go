@@ -35,6 +35,9 @@ func (s *Server) Record(wants func(api.Kind) bool, keep func(*Answered)) {
 	s.recording.Store(&recording{wants, keep})
 }
 
+// Recording says whether Record has begun a recording.
+func (s *Server) Recording() bool { return s.recording.Load() != nil }
+
 // tape has one request recorded.
 type tape struct {
 	Answered

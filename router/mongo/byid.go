@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -58,19 +59,47 @@ func (c *call) getByID(ctx context.Context, id string) (*single, error) {
 	if err != nil {
 		return nil, err
 	}
-	var d *client.Document
+	var d stored
 	if t := c.session.txn; t != nil {
-		d, err = t.tx.Collection(coll.Name()).Get(ctx, id)
+		d, err = storedOf(t.tx.Collection(coll.Name()).Get(ctx, id))
 	} else {
-		d, err = coll.Get(ctx, id)
+		d, err = c.newest(ctx, coll, id)
 	}
-	if errors.Is(err, client.ErrNotFound) || noCollection(err) {
-		return &single{}, nil
+	return &single{d.whole}, err
+}
+
+// stored is a version of a document.
+type stored struct {
+	doc.Meta
+	whole doc.Raw // as MongoDB's clients have it; nil: there is no document
+}
+
+// storedOf takes the answer to a get.
+func storedOf(d *client.Document, err error) (stored, error) {
+	switch {
+	case errors.Is(err, client.ErrNotFound) || noCollection(err):
+		return stored{}, nil
+	case err != nil:
+		return stored{}, err
 	}
-	if err != nil {
-		return nil, err
+	return stored{doc.Meta{ID: d.ID, Version: d.Version, Created: d.CreatedAt, Updated: d.UpdatedAt}, d.Foreign()}, nil
+}
+
+// newest reads the newest version of a document of the command's collection.
+func (c *call) newest(ctx context.Context, coll *client.Collection, id string) (stored, error) {
+	if here := c.s.o.GetHere; here != nil {
+		var s stored
+		now := here(ctx, &c.conn.who, coll.Name(), id, func(d api.Document) {
+			s.Meta = doc.Meta{ID: id, Version: d.Version, Created: client.Timestamp(d.CreatedAt), Updated: client.Timestamp(d.UpdatedAt)}
+			s.whole = doc.AppendForeign(nil, id, d.Body)
+		})
+		// The client learns the time from answers only. It asks itself when its clock is behind: the
+		// operationTime of a command is not before its reads.
+		if now != 0 && now.Millis() <= c.own.Now().Millis() {
+			return s, nil
+		}
 	}
-	return &single{d.Foreign()}, nil
+	return storedOf(coll.Get(ctx, id))
 }
 
 func (s *single) Next(context.Context) (d doc.Raw, err error) {
@@ -95,43 +124,40 @@ func (w *change) byID() string {
 // take along all that it has written.
 func (c *call) writeID(ctx context.Context, w *change, coll *client.Collection, tx *client.Tx, id string) (d done, err error) {
 	in := tx.Collection(coll.Name())
-	var old *client.Document
+	var old stored
 	var same []client.WriteOption
 	if c.session.txn == nil {
-		if old, err = coll.Get(ctx, id); err == nil {
-			same = append(same, client.IfVersion(old.Version))
-		}
+		old, err = c.newest(ctx, coll, id)
+		same = append(same, client.IfVersion(old.Version))
 	} else {
 		if w.upsert {
 			err = in.Create(ctx)
 		}
 		if err == nil {
-			old, err = in.Get(ctx, id)
+			old, err = storedOf(in.Get(ctx, id))
 		}
 	}
 	switch {
-	case errors.Is(err, client.ErrNotFound) || noCollection(err):
-		if w.upsert {
-			return w.insertOne(in)
-		}
-		return d, nil
-	case err != nil:
+	case err != nil && !noCollection(err):
 		return d, err
+	case old.whole == nil && w.upsert:
+		return w.insertOne(in)
+	case old.whole == nil:
+		return d, nil
 	}
 	d.matched = 1
-	before := old.Foreign()
 	if w.answers && !w.after {
-		d.value = before
+		d.value = old.whole
 	}
 	if w.update == nil {
 		d.modified = 1
 		return d, in.Delete(id, same...)
 	}
-	_, body, err := doc.SplitForeign(before)
+	_, body, err := doc.SplitForeign(old.whole)
 	if err != nil {
 		return d, err
 	}
-	after, changed, err := w.parsed.Apply(body, doc.Meta{ID: id, Version: old.Version, Created: old.CreatedAt, Updated: old.UpdatedAt})
+	after, changed, err := w.parsed.Apply(body, old.Meta)
 	if err != nil {
 		return d, err
 	}

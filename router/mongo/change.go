@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/running"
 )
 
 // change is a write by a filter.
@@ -21,7 +22,7 @@ type change struct {
 	answers      bool // with the document
 	after        bool // as it is then
 	options      query.Options
-	within       string // the ID of the command, as people see it
+	within       *running.Query // the command, as people see it
 
 	parsed *query.Update // by check; nil: the documents are deleted
 }
@@ -41,24 +42,30 @@ func (d *done) changed() bool { return d.modified > 0 || d.upserted != nil }
 // raw is what a session record says of a statement. Values of the client's are kept as bytes: in the
 // record they would be nested deeper than they are in documents, and perhaps too deep.
 func (d *done) raw(index int) doc.Raw {
-	out := doc.Ordered{{Name: "i", Value: index}, {Name: "n", Value: d.matched}, {Name: "m", Value: d.modified}}
+	b, n := make([]byte, 0, 32), 0
+	name := func(s string) []byte {
+		n++
+		return doc.AppendString(b, s)
+	}
+	b = doc.AppendInt(name("i"), int64(index))
+	b = doc.AppendInt(name("n"), int64(d.matched))
+	b = doc.AppendInt(name("m"), int64(d.modified))
 	if d.upserted != nil {
-		out = append(out, doc.E{Name: "u", Value: []byte(d.upserted)})
+		b = doc.AppendBytes(name("u"), d.upserted)
 	}
 	switch {
 	case len(d.value) > largestKept:
-		out = append(out, doc.E{Name: "lost", Value: true})
+		b = doc.AppendBool(name("lost"), true)
 	case d.value != nil:
-		out = append(out, doc.E{Name: "v", Value: []byte(d.value)})
+		b = doc.AppendBytes(name("v"), d.value)
 	}
 	if len(d.taken) > 0 {
-		out = append(out, doc.E{Name: "taken", Value: d.taken})
+		b = doc.AppendArrayHead(name("taken"), len(d.taken))
+		for _, i := range d.taken {
+			b = doc.AppendInt(b, int64(i))
+		}
 	}
-	raw, err := doc.Form2.Marshal(out)
-	if err != nil { // there are only numbers and bytes
-		raw = doc.EmptyMap()
-	}
-	return raw
+	return append(doc.AppendMapHead(make([]byte, 0, len(b)+1), n), b...)
 }
 
 // doneOf reads what raw has written.
@@ -125,7 +132,7 @@ func (w *change) insertedID() doc.Raw {
 
 // wants are the options that the client takes.
 func (w *change) wants() []client.ReadOption {
-	opts := []client.ReadOption{client.Foreign(), client.Within(w.within)}
+	opts := []client.ReadOption{client.Foreign(), client.Within(w.within.ID())}
 	if w.options.Collation != nil {
 		opts = append(opts, client.Collation(w.options.Collation))
 	}
@@ -154,16 +161,21 @@ func (w *change) wants() []client.ReadOption {
 	return opts
 }
 
+// limited are the options of a write in one transaction.
+func (w *change) limited() []client.ReadOption {
+	if w.one {
+		return append(w.wants(), client.Limit(1))
+	}
+	return w.wants()
+}
+
 // many are the options of a write that may mean many documents. One that is too large for
 // a transaction takes several, as writes of MongoDB's are no transaction at all.
 func (w *change) many() []client.ReadOption {
-	switch {
-	case w.one:
-		return append(w.wants(), client.Limit(1))
-	case !w.upsert:
+	if !w.one && !w.upsert {
 		return append(w.wants(), client.InParts())
 	}
-	return w.wants()
+	return w.limited()
 }
 
 // did is what the client says of a change.
@@ -209,15 +221,11 @@ func (c *call) updateWhere(ctx context.Context, coll *client.Collection, index i
 		did, err := coll.UpdateWhere(ctx, w.filter, w.update, w.many()...)
 		return w.did(did), c.duplicated(ctx, coll, nil, c.changeError(w, err))
 	}
-	opts := w.wants()
-	if w.one {
-		opts = append(opts, client.Limit(1))
-	}
 	d, err := c.do(ctx, coll.Name(), w.target(), index, id != "", func(tx *client.Tx, careful bool) (done, error) {
 		if id != "" && (!careful || c.session.txn != nil) {
 			return c.writeID(ctx, w, coll, tx, id)
 		}
-		did, err := tx.Collection(coll.Name()).UpdateWhere(ctx, w.filter, w.update, opts...)
+		did, err := tx.Collection(coll.Name()).UpdateWhere(ctx, w.filter, w.update, w.limited()...)
 		return w.did(did), missing(err)
 	})
 	return d, c.duplicated(ctx, coll, nil, c.changeError(w, err))
@@ -240,15 +248,11 @@ func (c *call) deleteWhere(ctx context.Context, coll *client.Collection, index i
 		did, err := coll.DeleteWhere(ctx, w.filter, w.many()...)
 		return did.Modified, c.changeError(w, err)
 	}
-	opts := w.wants()
-	if w.one {
-		opts = append(opts, client.Limit(1))
-	}
 	d, err := c.do(ctx, coll.Name(), w.target(), index, id != "", func(tx *client.Tx, careful bool) (done, error) {
 		if id != "" && (!careful || c.session.txn != nil) {
 			return c.writeID(ctx, w, coll, tx, id)
 		}
-		did, err := tx.Collection(coll.Name()).DeleteWhere(ctx, w.filter, opts...)
+		did, err := tx.Collection(coll.Name()).DeleteWhere(ctx, w.filter, w.limited()...)
 		return w.did(did), missing(err)
 	})
 	return d.modified, c.changeError(w, err)

@@ -21,7 +21,9 @@ type conn struct {
 	ctx context.Context // ends when the client leaves or the server closes
 	end context.CancelFunc
 	id  uint64
-	out []byte // memory of answers
+	out reply // memory of answers
+
+	readEnd time.Time // the time limit of reads; zero: there is none
 
 	login *router.Login   // on its way; nil: none
 	who   router.Identity // who has logged in; empty: nobody
@@ -58,16 +60,22 @@ func extended(end time.Time, bytes int) time.Time {
 
 // steady reads a message. Its time limit moves on with what has come.
 type steady struct {
-	r   io.Reader
-	nc  net.Conn
-	end time.Time
+	r io.Reader
+	c *conn
 }
 
-func (s *steady) Read(b []byte) (int, error) {
+func (s steady) Read(b []byte) (int, error) {
 	n, err := s.r.Read(b)
-	s.end = extended(s.end, n)
-	_ = s.nc.SetReadDeadline(s.end)
+	s.c.readBy(extended(s.c.readEnd, n))
 	return n, err
+}
+
+// readBy sets the time limit of reads; zero: there is none.
+func (c *conn) readBy(end time.Time) {
+	if !end.Equal(c.readEnd) {
+		c.readEnd = end
+		_ = c.nc.SetReadDeadline(end) // a closed connection fails its next read
+	}
 }
 
 // write sends a message, whose time limit moves on with what is sent.
@@ -96,7 +104,7 @@ func (c *conn) run() {
 	defer c.end()
 	r := bufio.NewReaderSize(c.nc, 16<<10)
 	w := watch{c: c, r: r, over: make(chan struct{}, 1)}
-	_ = c.nc.SetReadDeadline(time.Now().Add(firstTime))
+	c.readBy(time.Now().Add(firstTime))
 	for {
 		f, err := c.read(r)
 		if f == nil {
@@ -114,7 +122,7 @@ func (c *conn) run() {
 			c.end()
 			_ = c.nc.Close()
 		} else if c.stranger() { // before w.end, which may wait for the next command
-			_ = c.nc.SetReadDeadline(time.Now().Add(c.s.o.StrangerTimeout))
+			c.readBy(time.Now().Add(c.s.o.StrangerTimeout))
 		}
 		w.end()
 		if err != nil {
@@ -166,15 +174,23 @@ func (c *conn) read(r *bufio.Reader) (*incoming, error) {
 	if _, err := r.Peek(1); err != nil { // who has logged in may take as long as it likes
 		return nil, nil
 	}
-	_ = c.nc.SetReadDeadline(time.Now().Add(c.s.o.FrameTimeout))
-	f := &incoming{}
-	var head [frameHead]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
+	if r.Buffered() < frameHead {
+		c.readBy(time.Now().Add(c.s.o.FrameTimeout))
+	}
+	head, err := r.Peek(frameHead)
+	if err != nil {
 		return nil, stalled(err)
 	}
-	size, err := f.head(head[:])
+	f := &incoming{}
+	size, err := f.head(head)
 	if err != nil {
 		return nil, err
+	}
+	_, _ = r.Discard(frameHead) // they are buffered
+	// Most frames come in one piece, and need no timer.
+	slow := r.Buffered() < size
+	if slow {
+		c.readBy(time.Now().Add(c.s.o.FrameTimeout))
 	}
 	whole := 0 // what a packed frame unpacks to
 	if f.op == opCompressed {
@@ -199,13 +215,16 @@ func (c *conn) read(r *bufio.Reader) (*incoming, error) {
 			return nil, nil
 		}
 	}
-	end := time.Now().Add(c.s.o.FrameTimeout)
-	_ = c.nc.SetReadDeadline(end)
-	if err := f.read(&steady{r, c.nc, end}, size); err != nil {
+	var from io.Reader = r
+	if slow {
+		c.readBy(time.Now().Add(c.s.o.FrameTimeout))
+		from = steady{r, c}
+	}
+	if err := f.read(from, size); err != nil {
 		c.s.frames.give(f.held)
 		return nil, stalled(err)
 	}
-	_ = c.nc.SetReadDeadline(time.Time{})
+	c.readBy(time.Time{})
 	if whole > 0 {
 		if err := f.unpack(whole); err != nil {
 			c.s.frames.give(f.held)
@@ -253,7 +272,7 @@ var unpacked = map[string]bool{"hello": true, "isMaster": true, "ismaster": true
 func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 	start := time.Now()
 	id := c.s.ids.Add(1)
-	r := &reply{b: c.out[:0]}
+	r := &reply{b: c.out.b[:0], open: c.out.open[:0]}
 	if m.old {
 		r.b = appendHead(r.b, id, m.id, opReply)
 		r.b = append(r.b, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0) // flags, no cursor, from 0, one document
@@ -291,7 +310,7 @@ func (c *conn) answer(m *message, bad error, size int) (more bool, err error) {
 		c.s.o.Observe(Observation{Command: name, Code: code, Took: time.Since(start), BytesIn: size, BytesOut: len(r.b)})
 	}
 	if cap(r.b) <= keepAnswer {
-		c.out = r.b
+		c.out = *r
 	}
 	if m.silent {
 		return false, nil

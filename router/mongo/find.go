@@ -37,9 +37,10 @@ func (c *call) options() query.Options {
 	return query.Options{Foreign: true, Now: now(), Let: c.get("let"), Collation: c.get("collation")}
 }
 
-// found are the documents of a client's query.
+// found are the documents of a client's query. Each is valid until the next one is asked for.
 type found struct {
 	it    *client.Iterator
+	last  doc.Raw // its memory serves the next one
 	ended bool
 }
 
@@ -48,7 +49,8 @@ func (f *found) Next(ctx context.Context) (doc.Raw, error) {
 		return nil, nil
 	}
 	if f.it.Next(ctx) {
-		return f.it.Document().Foreign(), nil
+		f.last = f.it.Document().AppendForeign(f.last[:0])
+		return f.last, nil
 	}
 	f.ended = true
 	if err := f.it.Err(); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
@@ -58,6 +60,7 @@ func (f *found) Next(ctx context.Context) (doc.Raw, error) {
 }
 
 func (f *found) Held(lean bool) int {
+	f.last = nil // the cursor rests
 	if lean {
 		f.it.Drop()
 	}

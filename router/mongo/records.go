@@ -160,19 +160,25 @@ func readRecord(ctx context.Context, tx *client.Tx, id string) (record, error) {
 func (r *record) write(tx *client.Tx, id string, read bool, at time.Time) error {
 	c := tx.Collection(api.SessionRecords)
 	if !read && !mutant.On(mutant.RetryUnguarded) {
-		if err := c.Upsert(id, client.Inc("guard", math.MaxInt64-r.guard+1)); err != nil {
+		inc := doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(make([]byte, 0, 32), 1), "$inc"), 1)
+		if err := c.Upsert(id, doc.Raw(doc.AppendLong(doc.AppendString(inc, "guard"), math.MaxInt64-r.guard+1))); err != nil {
 			return err
 		}
 	}
-	return c.Put(id, doc.Ordered{{Name: "guard", Value: doc.Long(r.guard)}, {Name: "txn", Value: doc.Long(r.txn)}, {Name: "done", Value: r.done}, {Name: "at", Value: at}})
+	b := doc.AppendMapHead(make([]byte, 0, 96), 4)
+	b = doc.AppendLong(doc.AppendString(b, "guard"), r.guard)
+	b = doc.AppendLong(doc.AppendString(b, "txn"), r.txn)
+	b = doc.AppendArrayHead(doc.AppendString(b, "done"), len(r.done))
+	for _, answer := range r.done {
+		b = append(b, answer...)
+	}
+	return c.Put(id, doc.Raw(doc.AppendTime(doc.AppendString(b, "at"), at)))
 }
 
 // sessionKey names a session in records: drivers of several users may choose one ID.
 func sessionKey(user string, lsid doc.Raw) string {
-	h := sha256.New()
-	h.Write([]byte(user + "\x00"))
-	h.Write(lsid)
-	return hex.EncodeToString(h.Sum(nil)[:16])
+	sum := sha256.Sum256(append(append(append(make([]byte, 0, 64), user...), 0), lsid...))
+	return hex.EncodeToString(sum[:16])
 }
 
 // ofSession says that an ID is that of the record of a session's transaction.

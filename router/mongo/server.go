@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router"
@@ -32,6 +33,8 @@ type Options struct {
 	// Connect gives the client of the user that the context names (router.UserOf). The server
 	// does not close it.
 	Connect func(context.Context) (*client.DB, error)
+	// GetHere reads a document without a client if it can, as router.Router.GetHere does. Nil: it never can.
+	GetHere func(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) (now client.Timestamp)
 	// Logins check passwords. Nil: there are no users.
 	Logins *router.Logins
 	Logger Logger

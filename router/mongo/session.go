@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -127,7 +126,7 @@ func (c *call) once(ctx context.Context, db *client.DB, collection, id string, i
 	if err != nil {
 		return done{}, err
 	}
-	key := fmt.Sprintf("%s/%s/%d", place, c.session.key, index/recordStatements)
+	key := place + "/" + c.session.key + "/" + itoa(index/recordStatements)
 	if c.session.answers == nil {
 		c.session.answers = map[string]*record{}
 	}

@@ -37,9 +37,18 @@ type counters struct {
 }
 
 func (k *counters) count(name string, in, out int) {
-	of := map[string]*atomic.Int64{"insert": &k.insert, "find": &k.query, "update": &k.update, "delete": &k.delete, "getMore": &k.getMore}[name]
-	if of == nil {
-		of = &k.commands
+	of := &k.commands
+	switch name {
+	case "insert":
+		of = &k.insert
+	case "find":
+		of = &k.query
+	case "update":
+		of = &k.update
+	case "delete":
+		of = &k.delete
+	case "getMore":
+		of = &k.getMore
 	}
 	of.Add(1)
 	k.requests.Add(1)

@@ -158,7 +158,7 @@ var errManyRepeated = refuse(codeInvalidOptions, "Cannot use (or request) retrya
 
 // change is what all writes by a filter have in common. f has the collation.
 func (c *call) change(f *fields, filter doc.Raw) *change {
-	w := &change{filter: filter, options: c.options(), within: c.run.ID()}
+	w := &change{filter: filter, options: c.options(), within: c.run}
 	if w.filter == nil {
 		w.filter = doc.EmptyMap()
 	}

@@ -3,8 +3,8 @@ package running
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -89,7 +89,7 @@ func (q *Query) ID() string {
 	return q.idLocked()
 }
 
-func (q *Query) idLocked() string { return fmt.Sprintf("%s:%d", q.set.node, q.number) }
+func (q *Query) idLocked() string { return q.set.node + ":" + strconv.FormatUint(q.number, 10) }
 
 // Looked says at how many documents this request has looked so far.
 func (q *Query) Looked(n uint64) {

@@ -1,13 +1,17 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // serveMongo opens the door for MongoDB's clients, if it has an address. It is a client
@@ -19,6 +23,7 @@ func (n *Node) serveMongo() {
 	log := n.log.Named("mongo")
 	n.mongo = mongo.NewServer(mongo.Options{
 		Connect: n.own.get,
+		GetHere: n.getHere,
 		Admit: func(nc net.Conn) error {
 			if no := n.admit(nc); no != nil {
 				return no
@@ -39,6 +44,14 @@ func (n *Node) serveMongo() {
 			n.die(fmt.Errorf("port for MongoDB's clients failed: %w", err))
 		}
 	})
+}
+
+// getHere reads a document for the door without a request, unless somebody records or traces requests.
+func (n *Node) getHere(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) hlc.Timestamp {
+	if n.clients.Recording() || n.cfg.Traces.To != "" {
+		return 0
+	}
+	return n.router.GetHere(ctx, who, collection, id, found)
 }
 
 // MongoAddr is where MongoDB's clients connect; empty: nowhere.
