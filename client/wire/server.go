@@ -106,6 +106,7 @@ type Observation struct {
 	Kind     api.Kind
 	Code     api.Code
 	Peer     bool
+	Client   string        // the name in the client's hello
 	Took     time.Duration // in the handler
 	BytesIn  int           // of the request's body
 	BytesOut int           // of the answer's bodies

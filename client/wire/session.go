@@ -370,7 +370,7 @@ func (ss *session) begin(r *inFlight) {
 // turnDown refuses one request; the connection goes on.
 func (ss *session) turnDown(f *Frame, refusal *api.Error) error {
 	if ss.server.o.Observe != nil {
-		ss.server.o.Observe(Observation{Kind: f.Kind, Code: refusal.Code, Peer: ss.info.Peer, BytesIn: len(f.Body)})
+		ss.server.o.Observe(Observation{Kind: f.Kind, Code: refusal.Code, Peer: ss.info.Peer, Client: ss.info.Hello.Client, BytesIn: len(f.Body)})
 	}
 	_, err := ss.out.send(&Frame{Kind: f.Kind, Flags: FlagResponse | FlagError, Request: f.Request, Body: refusal.AppendTo(nil)})
 	return err
@@ -403,7 +403,7 @@ func (ss *session) complete(r *inFlight) {
 	}
 	if s.o.Observe != nil {
 		s.o.Observe(Observation{
-			Kind: r.request.Kind, Code: r.responder.code, Peer: ss.info.Peer,
+			Kind: r.request.Kind, Code: r.responder.code, Peer: ss.info.Peer, Client: ss.info.Hello.Client,
 			Took: time.Since(r.started), BytesIn: len(r.request.Body), BytesOut: r.responder.bytes,
 		})
 	}

@@ -159,6 +159,9 @@ func (o *ownClients) close() {
 // do may take hours.
 const ownPatience = 20 * time.Second
 
+// ownName begins the name of a node's own client.
+const ownName = "node "
+
 // dialOwn connects to this node, for a user or, with all, for the node itself.
 func (n *Node) dialOwn(ctx context.Context, who ownClient) (*client.DB, error) {
 	self := n.listeners.client.Addr().String()
@@ -168,7 +171,7 @@ func (n *Node) dialOwn(ctx context.Context, who ownClient) (*client.DB, error) {
 		}
 		return n.cfg.Dial(ctx, addr)
 	}
-	options := []client.Option{client.WithName("node " + n.cfg.ID + who.via), client.WithDialer(dial), client.WithPatience(ownPatience)}
+	options := []client.Option{client.WithName(ownName + n.cfg.ID + who.via), client.WithDialer(dial), client.WithPatience(ownPatience)}
 	if who.password != "" && (who.all || who.user != "") {
 		user, _ := router.UserOf(ctx)
 		options = append(options, client.WithNode(who.password, who.user, user.Claims))

@@ -1,7 +1,10 @@
 package node
 
 import (
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +30,8 @@ type metrics struct {
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	// Children by port, kind and code, so that an answer costs no label look-up.
-	children [2][128]*kindMetrics
+	children [len(portNames)][128]*kindMetrics
+	commands sync.Map // of MongoDB's clients: *kindMetrics by name, from the first answer on
 
 	answered, micros atomic.Uint64 // clients' requests, and the time that they took
 }
@@ -52,18 +56,16 @@ func newMetrics(n *Node) *metrics {
 			Name: "idb_request_bytes_total", Help: "Bytes of request and answer bodies.",
 		}, []string{"port", "kind", "direction"}),
 	}
-	for port, name := range []string{"client", "peer"} {
+	for port, name := range portNames {
 		for k := range m.children[port] {
 			kind := api.Kind(k).String()
 			if kind == strconv.Itoa(k) {
 				continue // a number without a name is no kind
 			}
-			m.children[port][k] = &kindMetrics{
-				seconds: m.seconds.WithLabelValues(name, kind),
-				in:      m.bytes.WithLabelValues(name, kind, "in"),
-				out:     m.bytes.WithLabelValues(name, kind, "out"),
-				ok:      m.requests.WithLabelValues(name, kind, api.CodeOK.String()),
+			if port == portOwn && api.Kind(k).Peer() {
+				continue
 			}
+			m.children[port][k] = m.ofKind(name, kind)
 		}
 	}
 	m.registry.MustRegister(
@@ -75,11 +77,40 @@ func newMetrics(n *Node) *metrics {
 	return m
 }
 
-func portName(peer bool) (int, string) {
-	if peer {
-		return 1, "peer"
+func (m *metrics) ofKind(port, kind string) *kindMetrics {
+	return &kindMetrics{
+		seconds: m.seconds.WithLabelValues(port, kind),
+		in:      m.bytes.WithLabelValues(port, kind, "in"),
+		out:     m.bytes.WithLabelValues(port, kind, "out"),
+		ok:      m.requests.WithLabelValues(port, kind, api.CodeOK.String()),
 	}
-	return 0, "client"
+}
+
+// count notes an answer's time and sizes.
+func (k *kindMetrics) count(took time.Duration, in, out int) {
+	k.seconds.Observe(took.Seconds())
+	k.in.Add(float64(in))
+	k.out.Add(float64(out))
+}
+
+// Requests of the nodes' own clients have a label of their own. They serve commands of MongoDB's clients
+// and pipelines, which are counted where they arrive.
+const (
+	portClient = iota
+	portPeer
+	portOwn
+)
+
+var portNames = [...]string{portClient: "client", portPeer: "peer", portOwn: "own"}
+
+func portOf(o *wire.Observation) int {
+	switch {
+	case o.Peer:
+		return portPeer
+	case strings.HasPrefix(o.Client, ownName):
+		return portOwn
+	}
+	return portClient
 }
 
 // awaits says that requests of a kind wait for news, as long as there are none: how long they take
@@ -94,18 +125,17 @@ func (m *metrics) load(took time.Duration) {
 
 // observe counts one answered request.
 func (m *metrics) observe(o wire.Observation) {
-	if !o.Peer && !awaits(o.Kind) {
+	i := portOf(&o)
+	if i == portClient && !awaits(o.Kind) {
 		m.load(o.Took)
 	}
-	i, port := portName(o.Peer)
+	port := portNames[i]
 	if int(o.Kind) >= len(m.children[i]) || m.children[i][o.Kind] == nil {
 		m.requests.WithLabelValues(port, "unknown", o.Code.String()).Inc()
 		return
 	}
 	c := m.children[i][o.Kind]
-	c.seconds.Observe(o.Took.Seconds())
-	c.in.Add(float64(o.BytesIn))
-	c.out.Add(float64(o.BytesOut))
+	c.count(o.Took, o.BytesIn, o.BytesOut)
 	if o.Code == api.CodeOK {
 		c.ok.Inc()
 		return
@@ -115,28 +145,40 @@ func (m *metrics) observe(o wire.Observation) {
 
 // kinds are the clients' requests by their kind, without those that nobody has sent or that await news.
 func (m *metrics) kinds() (all []api.RequestLoad) {
-	for k, c := range m.children[0] {
-		if c == nil || awaits(api.Kind(k)) {
-			continue
+	for k, c := range m.children[portClient] {
+		if c != nil && !awaits(api.Kind(k)) {
+			all = c.appendLoad(all, api.Kind(k).String())
 		}
-		var now dto.Metric
-		if c.seconds.(prometheus.Metric).Write(&now) != nil || now.Histogram.GetSampleCount() == 0 {
-			continue
-		}
-		h := now.Histogram
-		one := api.RequestLoad{Kind: api.Kind(k).String(), Requests: h.GetSampleCount(), Micros: uint64(h.GetSampleSum() * 1e6)}
-		below := uint64(0)
-		for _, b := range h.Bucket {
-			one.Spread = append(one.Spread, b.GetCumulativeCount()-below)
-			below = b.GetCumulativeCount()
-		}
-		one.Spread = append(one.Spread, one.Requests-min(one.Requests, below))
-		for one.Spread[len(one.Spread)-1] == 0 {
-			one.Spread = one.Spread[:len(one.Spread)-1]
-		}
-		all = append(all, one)
 	}
+	native := len(all)
+	m.commands.Range(func(name, c any) bool {
+		if !commandAwaits(name.(string)) {
+			all = c.(*kindMetrics).appendLoad(all, portMongo+" "+name.(string))
+		}
+		return true
+	})
+	slices.SortFunc(all[native:], func(a, b api.RequestLoad) int { return strings.Compare(a.Kind, b.Kind) })
 	return all
+}
+
+// appendLoad appends the requests of a kind, if there were any.
+func (k *kindMetrics) appendLoad(all []api.RequestLoad, kind string) []api.RequestLoad {
+	var now dto.Metric
+	if k.seconds.(prometheus.Metric).Write(&now) != nil || now.Histogram.GetSampleCount() == 0 {
+		return all
+	}
+	h := now.Histogram
+	one := api.RequestLoad{Kind: kind, Requests: h.GetSampleCount(), Micros: uint64(h.GetSampleSum() * 1e6)}
+	below := uint64(0)
+	for _, b := range h.Bucket {
+		one.Spread = append(one.Spread, b.GetCumulativeCount()-below)
+		below = b.GetCumulativeCount()
+	}
+	one.Spread = append(one.Spread, one.Requests-min(one.Requests, below))
+	for one.Spread[len(one.Spread)-1] == 0 {
+		one.Spread = one.Spread[:len(one.Spread)-1]
+	}
+	return append(all, one)
 }
 
 // gauge is one number that is read at a scrape.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -22,7 +23,35 @@ func TestLoadWithoutWaits(t *testing.T) {
 	if requests, micros := m.answered.Load(), m.micros.Load(); requests != 2 || micros != 5 {
 		t.Errorf("%d requests took %d µs, want 2 and 5", requests, micros)
 	}
-	if all := m.kinds(); len(all) != 1 || all[0].Kind != "get" {
-		t.Errorf("kinds %v, want get", all)
+	if all := m.kinds(); len(all) != 2 || all[0].Kind != "get" || all[1].Kind != "mongo find" {
+		t.Errorf("kinds %v, want get and mongo find", all)
+	}
+}
+
+// TestMongoCountedOnce: a command of MongoDB's clients is one request, however many the door sends for it
+// and to whichever node.
+func TestMongoCountedOnce(t *testing.T) {
+	d := startDev(t, t.TempDir(), 3)
+	defer stopDev(t, d)
+	answered := func() (total uint64) {
+		for _, n := range d.Nodes() {
+			total += n.metrics.answered.Load()
+		}
+		return total
+	}
+	before := answered()
+	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
+		{`{"insert":"c","documents":[{"_id":1}]}`, `{"n":1,`}, {`{"find":"c"}`, `[{"_id":1}]`}, {`{"find":"c","filter":{"_id":1}}`, `[{"_id":1}]`},
+	})
+	total, kinds := answered()-before, ""
+	for _, n := range d.Nodes() {
+		for _, k := range n.metrics.kinds() {
+			if k.Kind != api.KindNodeStatus.String() { // the start has asked for it
+				kinds += fmt.Sprintf("%s %d; ", k.Kind, k.Requests)
+			}
+		}
+	}
+	if want := "mongo find 2; mongo insert 1; "; total != 3 || kinds != want {
+		t.Errorf("%d requests: %q, want 3: %q", total, kinds, want)
 	}
 }

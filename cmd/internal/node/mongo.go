@@ -62,18 +62,28 @@ func (n *Node) MongoAddr() string {
 	return n.listeners.mongo.Addr().String()
 }
 
+// portMongo is the door's label in metrics.
+const portMongo = "mongo"
+
+// commandAwaits says that a command may wait for news.
+func commandAwaits(name string) bool {
+	return name == "hello" || name == "isMaster" || name == "ismaster" || name == "getMore"
+}
+
 // observeMongo counts one answered command.
 func (m *metrics) observeMongo(o mongo.Observation) {
-	const port = "mongo"
-	outcome := "ok"
-	if o.Code != 0 {
-		outcome = mongo.CodeName(o.Code)
-	}
-	if o.Command != "hello" && o.Command != "isMaster" && o.Command != "ismaster" && o.Command != "getMore" { // these may await news
+	if !commandAwaits(o.Command) {
 		m.load(o.Took)
 	}
-	m.requests.WithLabelValues(port, o.Command, outcome).Inc()
-	m.seconds.WithLabelValues(port, o.Command).Observe(o.Took.Seconds())
-	m.bytes.WithLabelValues(port, o.Command, "in").Add(float64(o.BytesIn))
-	m.bytes.WithLabelValues(port, o.Command, "out").Add(float64(o.BytesOut))
+	known, ok := m.commands.Load(o.Command)
+	if !ok {
+		known, _ = m.commands.LoadOrStore(o.Command, m.ofKind(portMongo, o.Command))
+	}
+	c := known.(*kindMetrics)
+	c.count(o.Took, o.BytesIn, o.BytesOut)
+	if o.Code == 0 {
+		c.ok.Inc()
+		return
+	}
+	m.requests.WithLabelValues(portMongo, o.Command, mongo.CodeName(o.Code)).Inc()
 }

@@ -109,7 +109,7 @@ func TestMongoCountOfAll(t *testing.T) {
 		{`{"insert":"c","documents":[{},{},{}]}`, `{"n":3,`}, {`{"count":"c"}`, `{"n":3,`}, {`{"count":"c","query":{},"skip":1}`, `{"n":2,`}, {`{"count":"none"}`, `{"n":0,`},
 	})
 	_, metrics := get(t, "http://"+d.Nodes()[0].HTTPAddr()+"/metrics")
-	if !strings.Contains(metrics, `idb_requests_total{kind="count",outcome="ok",port="client"} 2`) {
+	if !strings.Contains(metrics, `idb_requests_total{kind="count",outcome="ok",port="own"} 2`) {
 		t.Errorf("%s", regexp.MustCompile(`idb_requests_total.*`).FindAllString(metrics, -1))
 	}
 }
@@ -172,7 +172,7 @@ func TestMongoTransactionByIDs(t *testing.T) {
 		}
 	}
 	_, metrics := get(t, "http://"+d.Nodes()[0].HTTPAddr()+"/metrics")
-	if !strings.Contains(metrics, `idb_requests_total{kind="find",outcome="ok",port="client"} 0`) {
+	if !strings.Contains(metrics, `idb_requests_total{kind="find",outcome="ok",port="own"} 0`) {
 		t.Errorf("%s", regexp.MustCompile(`idb_requests_total{kind="find".*`).FindAllString(metrics, -1))
 	}
 	if got := ask(`{"aggregate":"c","pipeline":[{"$project":{"n":1,"s":{"$substrBytes":["$s",0,1]}}}],"cursor":{},"$db":"shop"}`); !strings.Contains(got, `[{"_id":2,"s":"y"},{"_id":3,"n":4,"s":""}]`) {
