@@ -2,6 +2,7 @@ package mongo
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"time"
@@ -55,11 +56,11 @@ type streamEvents struct {
 	full, before string // as the options have them
 	expanded     bool
 
-	until time.Time // how long Next may wait
-	asked bool      // since until was set
-	drop  *client.Event
-	last  []byte // the token of the last document that Next gave
-	over  bool   // nothing follows
+	until time.Time     // how long Next may wait
+	asked bool          // since until was set
+	drop  *client.Event // of the collection, if the invalidate event is still to come
+	last  doc.Raw       // the token of the last document that Next gave
+	over  bool          // nothing follows
 }
 
 // openStream answers an aggregate that begins with $changeStream.
@@ -90,9 +91,12 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	for _, name := range []string{"resumeAfter", "startAfter"} {
 		if o.has(name) {
 			begins++
-			place, err := placeOf(o.get(name), name == "startAfter")
+			place, drop, err := placeOf(o.get(name), name == "startAfter")
 			if err != nil {
 				return err
+			}
+			if drop != nil && !isNumber(c.list[0].value) {
+				s.drop, s.last = drop, tokenOf(tokenDrop, drop)
 			}
 			options = append(options, client.ResumeFrom(place))
 		}
@@ -193,7 +197,7 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 	if s.until, s.asked = (time.Time{}), false; wait > 0 {
 		s.until = time.Now().Add(wait)
 	}
-	token := s.feed.Token()
+	token := s.token()
 	for n := 0; most < 0 || n < most; n++ {
 		if c.waiting == nil {
 			d, err := c.from.Next(ctx)
@@ -201,13 +205,10 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 				return streamError(err)
 			}
 			if d == nil {
-				token = s.feed.Token()
-				if s.over {
-					token = s.last
-				}
+				token = s.token()
 				break
 			}
-			if !fieldOf(d, doc.FieldID).Equal(tokenOf(s.last, s.over)) {
+			if !fieldOf(d, doc.FieldID).Equal(s.last) {
 				return &Error{Code: codeStreamFatal, Labels: []string{labelNotResumable},
 					Text: "the pipeline changes or removes the _id of events, by which drivers resume (leave it as it is)"}
 			}
@@ -235,10 +236,18 @@ func (c *cursor) streamBatch(ctx context.Context, r *reply, name string, most in
 	if c.ended {
 		c.from.Close()
 	}
-	if err := r.value("postBatchResumeToken", tokenOf(token, s.over && s.drop == nil)); err != nil {
+	if err := r.value("postBatchResumeToken", token); err != nil {
 		return wordOf(err)
 	}
 	return nil
+}
+
+// token is the place behind all events that Next has gone through.
+func (s *streamEvents) token() doc.Raw {
+	if s.over || s.drop != nil {
+		return s.last
+	}
+	return tokenOf(tokenPlace, &client.Event{Token: s.feed.Token()})
 }
 
 // streamError tells drivers whether another try can help.
@@ -257,9 +266,8 @@ func streamError(err error) error {
 func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 	if s.drop != nil { // the stream ends with what it was of
 		e := s.drop
-		s.drop = nil
-		s.over, s.last = true, e.Token
-		return s.head(e, "invalidate", 4, true), nil
+		s.drop, s.over = nil, true
+		return s.head(e, "invalidate", 4), nil
 	}
 	for !s.over {
 		// There may always be another event that the pipeline leaves out.
@@ -275,7 +283,6 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 		e := s.feed.Event()
 		d, err := s.document(e)
 		if d != nil || err != nil {
-			s.last = e.Token
 			return d, err
 		}
 	}
@@ -297,10 +304,17 @@ func (s *streamEvents) Close() {
 	})
 }
 
-// head begins an event: the fields that all have, of so many.
-func (s *streamEvents) head(e *client.Event, what string, fields int, ended bool) doc.Raw {
+// head begins an event: the fields that all have, of so many. It notes the token.
+func (s *streamEvents) head(e *client.Event, what string, fields int) doc.Raw {
+	kind := tokenPlace
+	if s.over {
+		kind = tokenEnd
+	} else if s.drop != nil {
+		kind = tokenDrop
+	}
+	s.last = tokenOf(kind, e)
 	d := doc.AppendMapHead(nil, fields)
-	d = append(doc.AppendString(d, "_id"), tokenOf(e.Token, ended)...)
+	d = append(doc.AppendString(d, "_id"), s.last...)
 	d = doc.AppendString(doc.AppendString(d, "operationType"), what)
 	d = doc.AppendMongoTime(doc.AppendString(d, "clusterTime"), toMongoTime(e.Time))
 	return doc.AppendTime(doc.AppendString(d, "wallTime"), e.Time.Time())
@@ -319,18 +333,18 @@ func (s *streamEvents) document(e *client.Event) (doc.Raw, error) {
 		if !s.expanded {
 			return nil, nil
 		}
-		d := append(doc.AppendString(s.head(e, "create", 6, false), "ns"), ns...)
+		d := append(doc.AppendString(s.head(e, "create", 6), "ns"), ns...)
 		return append(doc.AppendString(d, "operationDescription"), doc.EmptyMap()...), nil
 	case client.EventAltered:
 		if !s.expanded {
 			return nil, nil
 		}
-		return append(doc.AppendString(s.head(e, "modify", 5, false), "ns"), ns...), nil
+		return append(doc.AppendString(s.head(e, "modify", 5), "ns"), ns...), nil
 	case client.EventDropped:
 		if s.one {
 			s.drop = e
 		}
-		return append(doc.AppendString(s.head(e, "drop", 5, false), "ns"), ns...), nil
+		return append(doc.AppendString(s.head(e, "drop", 5), "ns"), ns...), nil
 	}
 	named := e.Document // a deletion has no body, which would say how the _id was written
 	if e.Document.Deleted && e.Before != nil {
@@ -365,34 +379,45 @@ func (s *streamEvents) document(e *client.Event) (doc.Raw, error) {
 		}
 		parts = append(parts, part{"fullDocumentBeforeChange", was})
 	}
-	d := s.head(e, what, 4+len(parts), false)
+	d := s.head(e, what, 4+len(parts))
 	for _, p := range parts {
 		d = append(doc.AppendString(d, p.name), p.value...)
 	}
 	return d, nil
 }
 
-// A resume token is a feed's place as hexadecimal digits, behind a byte that says whether the stream
-// has ended there.
-func tokenOf(place []byte, ended bool) doc.Raw {
-	kind := "01"
-	if ended {
-		kind = "02"
+// A resume token is hexadecimal digits:
+//
+//	kind u8 | of tokenDrop only: the time of the drop u64 | a feed's place
+const (
+	tokenPlace byte = 1 // the stream goes on
+	tokenEnd   byte = 2 // of the invalidate event
+	tokenDrop  byte = 3 // the stream's collection was dropped, and the invalidate event follows
+)
+
+func tokenOf(kind byte, e *client.Event) doc.Raw {
+	b := []byte{kind}
+	if kind == tokenDrop {
+		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
 	}
-	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), kind+hex.EncodeToString(place))
+	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), hex.EncodeToString(append(b, e.Token...)))
 }
 
-func placeOf(token doc.Raw, afterEnd bool) ([]byte, error) {
+// placeOf reads a resume token. drop is the event of a tokenDrop.
+func placeOf(token doc.Raw, afterEnd bool) (place []byte, drop *client.Event, err error) {
 	v, _ := doc.Field(token, "_data")
 	text, ok := v.Str()
 	b, err := hex.DecodeString(text)
 	switch {
-	case !ok || err != nil || len(b) < 2 || b[0] != 1 && b[0] != 2:
-		return nil, refuse(codeInvalidToken, "the resume token was not made by this cluster")
-	case b[0] == 2 && !afterEnd:
-		return nil, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
+	case !ok || err != nil || len(b) < 2:
+	case b[0] == tokenEnd && !afterEnd:
+		return nil, nil, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
+	case b[0] == tokenPlace, b[0] == tokenEnd:
+		return b[1:], nil, nil
+	case b[0] == tokenDrop && len(b) > 9:
+		return b[9:], &client.Event{Time: client.Timestamp(binary.BigEndian.Uint64(b[1:])), Token: b[9:]}, nil
 	}
-	return b[1:], nil
+	return nil, nil, refuse(codeInvalidToken, "the resume token was not made by this cluster")
 }
 
 // toMongoTime and fromMongoTime keep all of a timestamp: milliseconds and counter are in the
