@@ -307,6 +307,19 @@ func (db *DB) Knows(name string) bool {
 	return v != nil && v.Collection(name) != nil
 }
 
+// Refresh fetches the catalog and the placement map now. Without it this client hears of others'
+// changes a moment after them.
+func (db *DB) Refresh(ctx context.Context) error {
+	ctx, cancel := db.bound(ctx)
+	if cancel != nil {
+		defer cancel()
+	}
+	if err := db.c.Refresh(ctx); err != nil {
+		return ofFailure(err, "refresh", "", "")
+	}
+	return nil
+}
+
 // CreateCollection creates a collection. It is done as well if one with the
 // same options exists; with other options it is an ErrConflict. However often
 // it has to be sent, it is done once: if others drop the collection while an

@@ -283,6 +283,9 @@ func As(ctx context.Context, who Identity) context.Context {
 	return context.WithValue(ctx, userKey{}, who)
 }
 
+// Itself says in a context that this node acts for itself, whomever the context has named.
+func Itself(ctx context.Context) context.Context { return context.WithValue(ctx, userKey{}, nil) }
+
 type userKey struct{}
 
 // UserOf is the user that a context names; all: it names none, and the node acts for itself.

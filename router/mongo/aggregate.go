@@ -114,7 +114,11 @@ func (c *call) parse(ctx context.Context, steps doc.Raw, collection string) (*pi
 // pipelineEnv is what a pipeline of this command runs in.
 func (c *call) pipelineEnv(ctx context.Context, more ...client.ReadOption) *pipeline.Env {
 	views := &viewStore{named: map[string]*namedView{}}
-	c.store = &pipeline.ClientStore{Connect: c.s.o.Connect, Run: c.run, At: c.at, Options: append(c.collated(), more...), Foreign: true, Stored: func(d doc.Raw) (string, doc.Raw, error) {
+	connect := c.s.o.Connect
+	if c.administers() {
+		connect = c.s.o.Administer
+	}
+	c.store = &pipeline.ClientStore{Connect: connect, Run: c.run, At: c.at, Options: append(c.collated(), more...), Foreign: true, Stored: func(d doc.Raw) (string, doc.Raw, error) {
 		in, err := newInsertion(0, d)
 		return in.id, in.whole, err
 	}}

@@ -209,6 +209,11 @@ func (c *call) updateWhere(ctx context.Context, coll *client.Collection, index i
 	if err := w.check(); err != nil {
 		return done{}, err
 	}
+	if w.upsert {
+		if err := c.create(ctx, coll.Name()); err != nil {
+			return done{}, err
+		}
+	}
 	id := w.byID()
 	if !c.inTxn() && id == "" {
 		if w.upsert && !w.one { // what matches may be too much for a transaction
@@ -262,6 +267,11 @@ func (c *call) deleteWhere(ctx context.Context, coll *client.Collection, index i
 func (c *call) findAndChange(ctx context.Context, coll *client.Collection, w *change) (done, error) {
 	if err := w.check(); err != nil {
 		return done{}, err
+	}
+	if w.upsert {
+		if err := c.create(ctx, coll.Name()); err != nil {
+			return done{}, err
+		}
 	}
 	w.answers = true
 	id := w.byID()

@@ -41,6 +41,62 @@ func (c *call) connect(ctx context.Context) (db *client.DB, err error) {
 	return c.own, err
 }
 
+// administering are the commands that change the catalog, or others' work.
+var administering = map[string]bool{
+	"create": true, "collMod": true, "drop": true, "dropDatabase": true, "createIndexes": true, "dropIndexes": true, "deleteIndexes": true, "killOp": true,
+}
+
+// administers says that the command may change the catalog, other than by a first write.
+func (c *call) administers() bool {
+	return administering[c.of] || c.of == "aggregate" && writesOut(c.get("pipeline"))
+}
+
+// administer has the command go on with the client that the audit log knows the address of. The returned
+// function ends that: it shows the usual client the new catalog, which the user's next command expects.
+func (c *call) administer(ctx context.Context) (end func(), err error) {
+	usual, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	db, err := c.s.o.Administer(ctx)
+	if err != nil || db == usual {
+		return func() {}, err
+	}
+	// A client whose refresh fails hears of the catalog a moment later.
+	_ = db.Refresh(ctx)
+	c.own = db
+	return func() {
+		c.own = usual
+		_ = usual.Refresh(ctx)
+	}, nil
+}
+
+// create makes the collection of a write if there is none, as the write itself would.
+func (c *call) create(ctx context.Context, name string) error {
+	db, err := c.connect(ctx)
+	if err != nil || db.Knows(name) {
+		return err
+	}
+	end, err := c.administer(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return c.own.Begin().Collection(name).Create(ctx)
+}
+
+// perform runs a command with the client that it needs.
+func (c *call) perform(ctx context.Context, cmd *command, r *reply) error {
+	if c.administers() {
+		end, err := c.administer(ctx)
+		if err != nil {
+			return err
+		}
+		defer end()
+	}
+	return cmd.run(ctx, c, r)
+}
+
 // command is what there is under one name.
 type command struct {
 	fields shapes // the first one has the command's own name
@@ -175,7 +231,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		err = c.readPast(ctx)
 	}
 	if err == nil {
-		err = cmd.run(ctx, c, r)
+		err = c.perform(ctx, cmd, r)
 	}
 	if err == nil {
 		c.token(r)

@@ -176,6 +176,11 @@ func (c *call) insertAll(ctx context.Context, coll *client.Collection, documents
 // insert writes documents, many in one transaction. If something is in the way, that is found by
 // smaller and smaller transactions, and those grow again behind it.
 func (c *call) insert(ctx context.Context, coll *client.Collection, all []insertion) (n int, failed []writeError, err error) {
+	if len(all) > 0 {
+		if err := c.create(ctx, coll.Name()); hopeless(ctx, err) { // the write meets any other error itself
+			return 0, nil, err
+		}
+	}
 	looks := true // whether an _id is taken; in a client's transaction that is one more document
 	if t := c.session.txn; t != nil {
 		items, room, _, _ := t.tx.Size()

@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 )
 
 // A driver repeats a write whose answer was lost, perhaps at another node, under the same session
@@ -62,7 +63,7 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	if known != nil {
 		return known, nil
 	}
-	db, err := rs.connect(withoutUser{ctx})
+	db, err := rs.connect(router.Itself(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -86,12 +87,6 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	rs.mu.Unlock()
 	return places, nil
 }
-
-// withoutUser is a context in which the node acts for itself.
-type withoutUser struct{ context.Context }
-
-// Value hides whom the command is for.
-func (withoutUser) Value(any) any { return nil }
 
 // place is where the record of a write lies: beside the document with an ID, or, without one, where
 // the session's own place is. It has to be the same in every attempt.

@@ -33,6 +33,9 @@ type Options struct {
 	// Connect gives the client of the user that the context names (router.UserOf). The server
 	// does not close it.
 	Connect func(context.Context) (*client.DB, error)
+	// Administer is Connect for commands that change the catalog. Its client tells the audit log where the
+	// user is connected. Nil: Connect.
+	Administer func(context.Context) (*client.DB, error)
 	// GetHere reads a document without a client if it can, as router.Router.GetHere does. Nil: it never can.
 	GetHere func(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) (now client.Timestamp)
 	// Logins check passwords. Nil: there are no users.
@@ -83,6 +86,9 @@ type Observation struct {
 }
 
 func (o Options) withDefaults() Options {
+	if o.Administer == nil {
+		o.Administer = o.Connect
+	}
 	if o.MaxConns <= 0 {
 		o.MaxConns = 4096
 	}
@@ -154,7 +160,7 @@ func NewServer(o Options) *Server {
 		o: o, process: doc.NewObjectID(),
 		frames:  newBudget(o.MaxMemory),
 		cursors: newCursors(o.MaxCursors, int(o.MaxMemory), o.CursorTimeout),
-		records: records{connect: o.Connect}, transactions: transactions{room: o.MaxMemory, of: make(map[string]*transaction)},
+		records: records{connect: o.Administer}, transactions: transactions{room: o.MaxMemory, of: make(map[string]*transaction)},
 		conns: make(map[*conn]struct{}), leaving: make(chan struct{}),
 	}
 	s.counters.began = time.Now()

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -46,12 +47,13 @@ func (c *call) findView(ctx context.Context, name string) (*view, error) {
 	if err != nil || db.Knows(name) {
 		return nil, err
 	}
-	if db, err = c.s.o.Connect(withoutUser{ctx}); err != nil { // users have no right to see definitions
+	node, err := c.s.o.Connect(router.Itself(ctx)) // users have no right to see definitions
+	if err != nil {
 		return nil, err
 	}
 	var v *view
 	for depth := 0; !db.Knows(name); depth++ {
-		d, err := db.Collection(keptViews).Get(ctx, name)
+		d, err := node.Collection(keptViews).Get(ctx, name)
 		if errors.Is(err, client.ErrNotFound) || noCollection(err) {
 			break
 		}
@@ -405,7 +407,7 @@ func (c *call) dropViews(ctx context.Context) error {
 
 // views lists a database's views as listCollections does: of those that the user may not read, the names.
 func (c *call) views(ctx context.Context, nameOnly bool) (out []doc.Ordered, err error) {
-	db, err := c.s.o.Connect(withoutUser{ctx})
+	db, err := c.s.o.Connect(router.Itself(ctx))
 	if err != nil {
 		return nil, err
 	}

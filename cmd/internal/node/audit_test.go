@@ -241,3 +241,37 @@ func TestAuditedDashboard(t *testing.T) {
 	}
 	t.Error("the new collection is not in the log")
 }
+
+// TestAuditedMongoAdministration: the log says from where a client of MongoDB's has changed the catalog,
+// also by a first write and while no collection is audited.
+func TestAuditedMongoAdministration(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	ask := mongoClient(t, d.MongoAddrs()[0])
+	mongoAnswers(t, ask, []answer{
+		{`{"create":"made"}`, `"ok":1.0`},
+		{`{"insert":"inserted","documents":[{"_id":1}]}`, `{"n":1,`},
+		{`{"update":"upserted","updates":[{"q":{"a":1},"u":{"b":1},"upsert":true}]}`, `{"n":1,`},
+		{`{"findAndModify":"modified","query":{"_id":1},"update":{"b":1},"upsert":true}`, `{"n":1,`},
+		{`{"aggregate":"inserted","pipeline":[{"$out":"out"}],"cursor":{}}`, `"ok":1.0`},
+		{`{"createIndexes":"made","indexes":[{"key":{"a":1},"name":"a"}]}`, `"ok":1.0`},
+		{`{"dropIndexes":"made","index":"a"}`, `"ok":1.0`},
+		{`{"drop":"made"}`, `"ok":1.0`},
+		{`{"create":"made","viewOn":"inserted","pipeline":[]}`, `"ok":1.0`},
+		{`{"find":"made"}`, `[{"_id":1}]`},
+	})
+	ask(session(`{"insert":"inserted","documents":[{"_id":2}]}`, "shop", `,"txnNumber":{"$numberLong":"1"}`))
+	missing := []string{"shop.made", "shop.inserted", "shop.upserted", "shop.modified", "shop.out", "system.sessions"}
+	for _, s := range auditLog(t, dial(t, d)) {
+		if s.Collection == "" || s.By == "" { // the node builds indexes by itself
+			continue
+		}
+		if got := s.By.Address() + " " + s.By.Protocol(); got != "127.0.0.1 mongodb" {
+			t.Errorf("%s of %s was done by %q", s.Action, s.Collection, got)
+		}
+		missing = slices.DeleteFunc(missing, func(name string) bool { return name == s.Collection })
+	}
+	if len(missing) > 0 {
+		t.Errorf("the log has nothing of %s", missing)
+	}
+}

@@ -22,8 +22,9 @@ func (n *Node) serveMongo() {
 	}
 	log := n.log.Named("mongo")
 	n.mongo = mongo.NewServer(mongo.Options{
-		Connect: n.own.get,
-		GetHere: n.getHere,
+		Connect:    n.own.get,
+		Administer: n.own.administer,
+		GetHere:    n.getHere,
 		Admit: func(nc net.Conn) error {
 			if no := n.admit(nc); no != nil {
 				return no
