@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	mathrand "math/rand/v2"
@@ -31,6 +32,7 @@ type txConfig struct {
 	from     Timestamp
 	timeout  time.Duration
 	priority int
+	born     Timestamp
 }
 
 // ReadOnly promises that nothing is written. Such a transaction takes no lock
@@ -56,6 +58,10 @@ func TxTimeout(d time.Duration) TxOption { return func(c *txConfig) { c.timeout 
 // TxPriority makes the transaction older by so many seconds in the eyes of
 // others that wait for the same documents; a negative one makes it younger.
 func TxPriority(seconds int) TxOption { return func(c *txConfig) { c.priority = seconds } }
+
+// TxAsOldAs gives the transaction the age of another one. It then waits for what the other one still
+// holds, where a younger one would step back. It is for transactions that follow each other.
+func TxAsOldAs(other *Tx) TxOption { return func(c *txConfig) { c.born = other.born } }
 
 // Tx is a transaction. It reads at one timestamp and sees its own writes, which
 // are kept here and sent with Commit: conditions of writes are looked at then.
@@ -126,7 +132,7 @@ func (db *DB) begin(born Timestamp, attempt uint32, opts []TxOption) *Tx {
 	}
 	tx.id = db.NewRequestID()
 	tx.at = max(tx.cfg.at, tx.cfg.from)
-	if tx.born = born; born == 0 {
+	if tx.born = cmp.Or(born, tx.cfg.born); tx.born == 0 {
 		tx.born = Timestamp(tx.id.Time).Add(-time.Duration(tx.cfg.priority) * time.Second)
 	}
 	tx.deadline = time.Now().Add(tx.cfg.timeout)
@@ -249,6 +255,16 @@ func (tx *Tx) Size() (items, maxItems, bytes, maxBytes int) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	return tx.items, MaxTxItems, tx.bytes, MaxTxBytes
+}
+
+// Written is how many documents the transaction writes or deletes.
+func (tx *Tx) Written() (n int) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	for c := range tx.colls.values() {
+		n += c.writes.len()
+	}
+	return n
 }
 
 // CommitResult is what a commit did.

@@ -40,29 +40,31 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 		}
 		spaces = append(spaces, f.text("ns"))
 	}
-	all := make([]bulkOp, 0, ops.Len()) // what is wrong with one is found before the first is done
+	all := make([]statement, 0, ops.Len()) // what is wrong with one is found before the first is done
+	kinds := make([]string, 0, ops.Len())
 	for it := ops.Iter(); it.Next(); {
 		op, err := c.bulkOp(len(all), it.Value(), spaces)
 		if err != nil {
 			return err
 		}
-		all = append(all, op)
+		all, kinds = append(all, c.bulkStatement(len(all), &op)), append(kinds, op.kind)
+	}
+	out, err := c.writeAll(ctx, all)
+	if err != nil {
+		return err
 	}
 	var total bulkTotals
 	var results []doc.Raw
-	for i := range all {
-		result, err := c.bulkOne(ctx, i, &all[i], &total)
+	for i := range out {
+		result, err := doc.Form2.Marshal(total.add(i, kinds[i], &out[i]))
 		if err != nil {
 			return err
 		}
-		failed := total.errors > 0 && !truthOf(result, "ok")
-		if failed || !c.flag("errorsOnly") {
+		if out[i].failure != nil || !c.flag("errorsOnly") {
 			results = append(results, result)
 		}
-		if failed && (c.ordered() || c.session.txn != nil) {
-			break
-		}
 	}
+	c.session.failed = total.errors > 0
 	if err := c.answer(ctx, r, "admin.$cmd.bulkWrite", pipeline.List(results), most, false); err != nil {
 		return err
 	}
@@ -73,11 +75,6 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 	r.count("nUpserted", total.upserted)
 	r.count("nDeleted", total.deleted)
 	return nil
-}
-
-func truthOf(d doc.Raw, name string) bool {
-	v, _ := doc.Field(d, name)
-	return truth(v)
 }
 
 // bulkOp is one write of a bulkWrite.
@@ -125,73 +122,75 @@ func (c *call) commandOf(op *bulkOp) call {
 	return one
 }
 
-// bulkOne does one write. What it answers with is for the client; an error ends the command.
-func (c *call) bulkOne(ctx context.Context, index int, op *bulkOp, total *bulkTotals) (doc.Raw, error) {
-	one := c.commandOf(op)
-	one.session.statement = index
+// bulkStatement makes a statement of one write.
+func (c *call) bulkStatement(index int, op *bulkOp) statement {
+	db, name, _ := strings.Cut(op.space, ".")
+	collection, _ := collectionName(db, name) // the write reports the error
+	s := statement{collection: collection, id: onlyID(op.get("filter")), inserts: op.kind == "insert", many: op.flag("multi")}
+	s.write = func(ctx context.Context) (done, error) {
+		one := c.commandOf(op)
+		one.session.statement = index
+		if err := one.refuseView(ctx); err != nil {
+			return done{}, err
+		}
+		switch op.kind {
+		case "insert":
+			return one.bulkInsert(ctx, &op.fields)
+		case "update":
+			return one.updateOne(ctx, 0, &op.fields, bulkUpdate)
+		}
+		return one.deleteOne(ctx, 0, &op.fields, "filter", !s.many)
+	}
+	return s
+}
+
+// add counts what became of one write, and words it for the client.
+func (t *bulkTotals) add(index int, kind string, o *outcome) doc.Ordered {
 	result := doc.Ordered{{Name: "ok", Value: 1.0}, {Name: "idx", Value: index}}
 	count := func(name string, n uint64) { result = append(result, doc.E{Name: name, Value: n}) }
-	err := one.refuseView(ctx)
-	switch {
-	case err != nil:
-	case op.kind == "insert":
-		err = one.bulkInsert(ctx, &op.fields)
-		if err == nil {
-			total.inserted++
-			count("n", 1)
-		}
-	case op.kind == "update":
-		var d done
-		if d, err = one.updateOne(ctx, 0, &op.fields, bulkUpdate); err == nil {
-			total.matched += d.matched
-			total.modified += d.modified
-			n := d.matched
-			if d.upserted != nil {
-				total.upserted++
-				n++
-			}
-			count("n", n)
-			count("nModified", d.modified)
-			if d.upserted != nil {
-				result = append(result, doc.E{Name: "upserted", Value: doc.Ordered{{Name: doc.FieldID, Value: d.upserted}}})
-			}
-		}
-	case op.kind == "delete":
-		var n uint64
-		if n, err = one.deleteOne(ctx, 0, &op.fields, "filter", !op.flag("multi")); err == nil {
-			total.deleted += n
-			count("n", n)
-		}
-	}
-	c.session.answers = one.session.answers
-	if err != nil {
-		if ctx.Err() != nil || c.passing(err) {
-			return nil, err
-		}
-		total.errors++
-		c.session.failed = true
-		e := wordOf(err)
-		result = doc.Ordered{{Name: "ok", Value: 0.0}, {Name: "idx", Value: index}, {Name: "code", Value: e.Code}, {Name: "errmsg", Value: e.Text}}
+	switch e := o.failure; {
+	case e != nil:
+		t.errors++
+		result[0].Value = 0.0
+		result = append(result, doc.E{Name: "code", Value: e.Code}, doc.E{Name: "errmsg", Value: e.Text})
 		if e.duplicate != nil {
 			result = append(result, doc.E{Name: "keyPattern", Value: e.duplicate.pattern}, doc.E{Name: "keyValue", Value: e.duplicate.value})
 		}
-		result = append(result, doc.E{Name: "n", Value: 0})
-		if op.kind == "update" {
-			result = append(result, doc.E{Name: "nModified", Value: 0})
+		if count("n", 0); kind == "update" {
+			count("nModified", 0)
+		}
+	case kind == "insert":
+		t.inserted++
+		count("n", 1)
+	case kind == "delete":
+		t.deleted += o.modified
+		count("n", o.modified)
+	default:
+		t.matched += o.matched
+		t.modified += o.modified
+		n := o.matched
+		if o.upserted != nil {
+			t.upserted++
+			n++
+		}
+		count("n", n)
+		count("nModified", o.modified)
+		if o.upserted != nil {
+			result = append(result, doc.E{Name: "upserted", Value: doc.Ordered{{Name: doc.FieldID, Value: o.upserted}}})
 		}
 	}
-	return doc.Form2.Marshal(result)
+	return result
 }
 
 // bulkInsert inserts the document of one operation.
-func (c *call) bulkInsert(ctx context.Context, f *fields) error {
+func (c *call) bulkInsert(ctx context.Context, f *fields) (done, error) {
 	coll, err := c.collection(ctx)
 	if err != nil {
-		return err
+		return done{}, err
 	}
-	_, failed, err := c.insertAll(ctx, coll, append(doc.AppendArrayHead(nil, 1), f.get("document")...))
+	n, failed, err := c.insertAll(ctx, coll, append(doc.AppendArrayHead(nil, 1), f.get("document")...))
 	if err == nil && len(failed) > 0 {
-		return failed[0].Error
+		err = failed[0].Error
 	}
-	return err
+	return done{matched: uint64(n), modified: uint64(n)}, err
 }

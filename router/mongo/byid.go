@@ -120,13 +120,13 @@ func (w *change) byID() string {
 }
 
 // writeID does a change of the document with an ID. The commit fails if the document is not the one that
-// was read any more. In a client's transaction that is the one that the transaction sees: a query would
+// was read any more. In a shared transaction that is the one that the transaction sees: a query would
 // take along all that it has written.
 func (c *call) writeID(ctx context.Context, w *change, coll *client.Collection, tx *client.Tx, id string) (d done, err error) {
 	in := tx.Collection(coll.Name())
 	var old stored
 	var same []client.WriteOption
-	if c.session.txn == nil {
+	if c.tx() == nil {
 		old, err = c.newest(ctx, coll, id)
 		same = append(same, client.IfVersion(old.Version))
 	} else {

@@ -193,9 +193,9 @@ func (w *change) did(c client.Changed) done {
 	return d
 }
 
-// inTxn is whether a change is a part of a transaction: the client's, or the one that leaves its
+// inTxn is whether a change is a part of a transaction: the client's, a run, or the one that leaves its
 // answer for a retry. Others may be too large for one.
-func (c *call) inTxn() bool { return c.session.txn != nil || c.session.repeats }
+func (c *call) inTxn() bool { return c.tx() != nil || c.session.repeats }
 
 // target is the document that a change names by its _id.
 func (w *change) target() string {
@@ -244,14 +244,14 @@ func missing(err error) error {
 	return err
 }
 
-func (c *call) deleteWhere(ctx context.Context, coll *client.Collection, index int, w *change) (uint64, error) {
+func (c *call) deleteWhere(ctx context.Context, coll *client.Collection, index int, w *change) (done, error) {
 	if err := w.check(); err != nil {
-		return 0, err
+		return done{}, err
 	}
 	id := w.byID()
 	if !c.inTxn() && id == "" {
 		did, err := coll.DeleteWhere(ctx, w.filter, w.many()...)
-		return did.Modified, c.changeError(w, err)
+		return done{matched: did.Matched, modified: did.Modified}, c.changeError(w, err)
 	}
 	d, err := c.do(ctx, coll.Name(), w.target(), index, id != "", func(tx *client.Tx, careful bool) (done, error) {
 		if id != "" && (!careful || c.session.txn != nil) {
@@ -260,7 +260,10 @@ func (c *call) deleteWhere(ctx context.Context, coll *client.Collection, index i
 		did, err := tx.Collection(coll.Name()).DeleteWhere(ctx, w.filter, w.limited()...)
 		return w.did(did), missing(err)
 	})
-	return d.modified, c.changeError(w, err)
+	if err != nil {
+		return done{}, c.changeError(w, err)
+	}
+	return d, nil
 }
 
 // findAndChange answers with the document in value.

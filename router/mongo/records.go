@@ -30,8 +30,8 @@ import (
 //	done  [{i: 0, n: 1}]     the answers to its statements
 //	at    date               of the write: records of ended sessions are deleted by it
 //
-// A write and its record share a partition, so they are one entry of one log. There is no read
-// before a first attempt: the record's update fails by itself if the record is not older.
+// A write that is a command's only one shares a partition with its record, so they are one entry of one
+// log. There is no read before a first attempt: the record's update fails by itself if the record is not older.
 
 const (
 	// sessionMinutes is how long drivers keep a session that they do not use.
@@ -150,13 +150,21 @@ func readRecord(ctx context.Context, tx *client.Tx, id string) (record, error) {
 	return r, nil
 }
 
-// write has a transaction write the record. Unless the record was read, the commit fails if the
-// stored one is not older: adding so much to its guard leaves the 64-bit integers then.
-func (r *record) write(tx *client.Tx, id string, read bool, at time.Time) error {
-	c := tx.Collection(api.SessionRecords)
-	if !read && !mutant.On(mutant.RetryUnguarded) {
-		inc := doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(make([]byte, 0, 32), 1), "$inc"), 1)
-		if err := c.Upsert(id, doc.Raw(doc.AppendLong(doc.AppendString(inc, "guard"), math.MaxInt64-r.guard+1))); err != nil {
+// demandOlder has the commit fail if the stored record's guard is not smaller than this one: adding so
+// much to it leaves the 64-bit integers then.
+func demandOlder(tx *client.Tx, id string, guard int64) error {
+	if mutant.On(mutant.RetryUnguarded) {
+		return nil
+	}
+	inc := doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(make([]byte, 0, 32), 1), "$inc"), 1)
+	return tx.Collection(api.SessionRecords).Upsert(id, doc.Raw(doc.AppendLong(doc.AppendString(inc, "guard"), math.MaxInt64-guard+1)))
+}
+
+// write has a transaction write the record. Unless the transaction depends on the stored one already,
+// the commit fails if that is not older.
+func (r *record) write(tx *client.Tx, id string, depends bool, at time.Time) error {
+	if !depends {
+		if err := demandOlder(tx, id, r.guard); err != nil {
 			return err
 		}
 	}
@@ -167,7 +175,7 @@ func (r *record) write(tx *client.Tx, id string, read bool, at time.Time) error 
 	for _, answer := range r.done {
 		b = append(b, answer...)
 	}
-	return c.Put(id, doc.Raw(doc.AppendTime(doc.AppendString(b, "at"), at)))
+	return tx.Collection(api.SessionRecords).Put(id, doc.Raw(doc.AppendTime(doc.AppendString(b, "at"), at)))
 }
 
 // sessionKey names a session in records: drivers of several users may choose one ID.

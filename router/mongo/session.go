@@ -19,8 +19,13 @@ type session struct {
 	txn       *transaction
 	answers   map[string]*record // of this command's statements so far, by record
 	statement int                // how many statements other parts of the command had before
+	eldest    *client.Tx         // gives its age to the transactions of several statements; nil: the command has one
+	run       *run               // that the statement is a part of; nil: it runs alone
 	failed    bool               // a statement of the transaction has failed, which ends it
 }
+
+// guard orders a statement among all of its session.
+func (s *session) guard(index int) int64 { return s.number<<statementBits + int64(index) + 1 }
 
 // repeatable are the writes that drivers repeat.
 var repeatable = map[string]bool{"insert": true, "update": true, "delete": true, "findAndModify": true, "findandmodify": true, "bulkWrite": true}
@@ -83,8 +88,8 @@ func hopeless(ctx context.Context, err error) bool {
 	return errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrUnavailable) || ctx.Err() != nil
 }
 
-// do runs a statement: in the client's transaction if there is one, else in its own, and once also
-// if the driver repeats it. id is that of the document that is written; empty: it is not known.
+// do runs a statement: in the client's transaction or in a run if there is one, else in its own, and once
+// also if the driver repeats it. id is that of the document that is written; empty: it is not known.
 // again says that a careful attempt may do what the first could not.
 func (c *call) do(ctx context.Context, collection, id string, index int, again bool, write wrote) (done, error) {
 	if c.session.txn != nil {
@@ -92,6 +97,11 @@ func (c *call) do(ctx context.Context, collection, id string, index int, again b
 			return done{}, err
 		}
 		return write(c.session.txn.tx, true)
+	}
+	if r := c.session.run; r != nil {
+		d, err := write(r.tx, false)
+		r.answers = append(r.answers, d.raw(index+c.session.statement))
+		return d, err
 	}
 	db, err := c.connect(ctx)
 	if err != nil {
@@ -120,23 +130,40 @@ func (c *call) do(ctx context.Context, collection, id string, index int, again b
 	return d, err
 }
 
-// once runs a statement that the driver may repeat.
-func (c *call) once(ctx context.Context, db *client.DB, collection, id string, index int, again bool, write wrote) (done, error) {
+// recordOf gives the ID of a statement's session record, and what the command knows of it.
+func (c *call) recordOf(ctx context.Context, collection, id string, index int) (key string, have *record, err error) {
+	if c.session.eldest != nil {
+		id = ""
+	}
 	place, err := c.s.records.place(ctx, c.session.key, collection, id)
 	if err != nil {
-		return done{}, err
+		return "", nil, err
 	}
-	key := place + "/" + c.session.key + "/" + itoa(index/recordStatements)
+	key = place + "/" + c.session.key + "/" + itoa(index/recordStatements)
 	if c.session.answers == nil {
 		c.session.answers = map[string]*record{}
 	}
-	have := c.session.answers[key]
-	if have == nil {
+	if have = c.session.answers[key]; have == nil {
 		have = &record{txn: c.session.number}
 		c.session.answers[key] = have
 	}
+	return key, have, nil
+}
+
+// once runs a statement that the driver may repeat.
+func (c *call) once(ctx context.Context, db *client.DB, collection, id string, index int, again bool, write wrote) (done, error) {
+	key, have, err := c.recordOf(ctx, collection, id, index)
+	if err != nil {
+		return done{}, err
+	}
+	if a := have.answer(index); a != nil && c.session.eldest != nil { // a statement before has read it
+		return doneOf(a), nil
+	}
 	var d done
-	guard := c.session.number<<statementBits + int64(index) + 1
+	guard, opts := c.session.guard(index), []client.TxOption{lasting}
+	if eldest := c.session.eldest; eldest != nil {
+		opts = append(opts, client.TxAsOldAs(eldest))
+	}
 	attempt := func(read bool) error {
 		var next record
 		apart := false
@@ -171,7 +198,7 @@ func (c *call) once(ctx context.Context, db *client.DB, collection, id string, i
 				return errApart
 			}
 			return next.write(tx, key, read, db.Now().Time())
-		}, lasting)
+		}, opts...)
 		if apart && errors.Is(err, errApart) {
 			err = db.Transact(ctx, func(tx *client.Tx) error { return next.write(tx, key, false, db.Now().Time()) })
 		}

@@ -159,7 +159,7 @@ func runGetParameter(_ context.Context, c *call, r *reply) error {
 	name, _ := asked.Str()
 	all := name == "*"
 	if asked.Kind() == doc.KindMap {
-		all = truthOf(asked, "allParameters")
+		all = truth(fieldOf(asked, "allParameters"))
 	}
 	found := false
 	for _, p := range parameters() {

@@ -27,43 +27,57 @@ func init() {
 	}, "findandmodify")
 }
 
-// statements runs those of a command one after the other. Each has its own error. What check refuses is
-// no statement: then none runs.
-func (c *call) statements(ctx context.Context, name string, known shapes, check func(f *fields) error, run func(i int, f *fields) error) ([]writeError, error) {
+// statements does those of an update or a delete. Each has its own error. What check refuses is
+// no statement: then none runs. check also says whether one may write many documents.
+func (c *call) statements(ctx context.Context, name string, known shapes, check func(f *fields) (many bool, err error), write func(ctx context.Context, i int, f *fields) (done, error)) ([]outcome, []writeError, error) {
 	list := c.get(name)
 	if n := list.Len(); n == 0 || n > maxWriteBatch {
-		return nil, refuse(codeInvalidLength, "Write batch sizes must be between 1 and %d. Got %d operations.", maxWriteBatch, n)
+		return nil, nil, refuse(codeInvalidLength, "Write batch sizes must be between 1 and %d. Got %d operations.", maxWriteBatch, n)
 	}
-	all := make([]fields, 0, list.Len())
+	collection, _ := c.target() // refuseView has checked it
+	all := make([]statement, 0, list.Len())
 	for it := list.Iter(); it.Next(); {
 		f, err := fieldsOf(c.of+"."+name, it.Value(), known)
-		if err == nil {
-			err = check(&f)
-		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		all = append(all, f)
+		many, err := check(&f)
+		if err != nil {
+			return nil, nil, err
+		}
+		i := len(all)
+		all = append(all, statement{
+			collection: collection, id: onlyID(f.get("q")), many: many,
+			write: func(ctx context.Context) (done, error) { return write(ctx, i, &f) },
+		})
 	}
+	out, err := c.writeAll(ctx, all)
 	var failed []writeError
-	for i := range all {
-		err := run(i, &all[i])
-		if err == nil {
-			continue
-		}
-		if ctx.Err() != nil || c.passing(err) {
-			return failed, err
-		}
-		failed = append(failed, writeError{index: i, Error: wordOf(err)})
-		if c.ordered() || c.session.txn != nil {
-			break
+	for i := range out {
+		if e := out[i].failure; e != nil {
+			failed = append(failed, writeError{index: i, Error: e})
 		}
 	}
-	return failed, nil
+	return out, failed, err
 }
+
+var (
+	updateShapes = shapes{
+		"q": object | required, "u": anything | required, "c": object, "multi": flag, "upsert": flag, "upsertSupplied": flag, "collation": object,
+		"arrayFilters": array, "hint": anything, "sort": object, "includeQueryStatsMetricsForOpId": anything,
+	}
+	deleteShapes = shapes{"q": object | required, "limit": whole | required, "collation": object, "hint": anything}
+)
 
 func runUpdate(ctx context.Context, c *call, r *reply) error {
 	if err := c.refuseView(ctx); err != nil {
+		return err
+	}
+	check := func(f *fields) (bool, error) { return f.flag("multi"), checkUpdate(f.get("u")) }
+	out, failed, err := c.statements(ctx, "updates", updateShapes, check, func(ctx context.Context, i int, f *fields) (done, error) {
+		return c.updateOne(ctx, i, f, plainUpdate)
+	})
+	if err != nil {
 		return err
 	}
 	type upserted struct {
@@ -72,26 +86,16 @@ func runUpdate(ctx context.Context, c *call, r *reply) error {
 	}
 	var made []upserted
 	var n, modified uint64
-	known := shapes{
-		"q": object | required, "u": anything | required, "c": object, "multi": flag, "upsert": flag, "upsertSupplied": flag, "collation": object,
-		"arrayFilters": array, "hint": anything, "sort": object, "includeQueryStatsMetricsForOpId": anything,
-	}
-	check := func(f *fields) error { return checkUpdate(f.get("u")) }
-	failed, err := c.statements(ctx, "updates", known, check, func(i int, f *fields) error {
-		done, err := c.updateOne(ctx, i, f, plainUpdate)
-		if err != nil {
-			return err
+	for i, o := range out {
+		if o.failure != nil {
+			continue
 		}
-		n += done.matched
-		modified += done.modified
-		if done.upserted != nil {
+		n += o.matched
+		modified += o.modified
+		if o.upserted != nil {
 			n++
-			made = append(made, upserted{i, done.upserted})
+			made = append(made, upserted{i, o.upserted})
 		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 	r.count("n", n)
 	if len(made) > 0 {
@@ -181,38 +185,39 @@ func runDelete(ctx context.Context, c *call, r *reply) error {
 	if err := c.refuseView(ctx); err != nil {
 		return err
 	}
-	n := uint64(0)
-	known := shapes{"q": object | required, "limit": whole | required, "collation": object, "hint": anything}
-	check := func(f *fields) error {
-		if limit := f.number("limit"); limit != 0 && limit != 1 {
-			return refuse(codeFailedToParse, "The limit field in delete objects must be 0 or 1. Got %d", limit)
+	check := func(f *fields) (bool, error) {
+		limit := f.number("limit")
+		if limit != 0 && limit != 1 {
+			return false, refuse(codeFailedToParse, "The limit field in delete objects must be 0 or 1. Got %d", limit)
 		}
-		return nil
+		return limit == 0, nil
 	}
-	failed, err := c.statements(ctx, "deletes", known, check, func(i int, f *fields) error {
-		done, err := c.deleteOne(ctx, i, f, "q", f.number("limit") == 1)
-		n += done
-		return err
+	out, failed, err := c.statements(ctx, "deletes", deleteShapes, check, func(ctx context.Context, i int, f *fields) (done, error) {
+		return c.deleteOne(ctx, i, f, "q", f.number("limit") == 1)
 	})
 	if err != nil {
 		return err
+	}
+	n := uint64(0)
+	for _, o := range out {
+		n += o.modified // one that takes several transactions may fail after some
 	}
 	r.count("n", n)
 	return c.appendWriteErrors(r, failed)
 }
 
 // deleteOne is one statement of the command's collection.
-func (c *call) deleteOne(ctx context.Context, i int, f *fields, filter string, one bool) (uint64, error) {
+func (c *call) deleteOne(ctx context.Context, i int, f *fields, filter string, one bool) (done, error) {
 	coll, err := c.collection(ctx)
 	if err != nil {
-		return 0, err
+		return done{}, err
 	}
 	w := c.change(f, f.get(filter))
 	if w.one = one; !one && c.session.repeats {
-		return 0, errManyRepeated
+		return done{}, errManyRepeated
 	}
 	if err := c.hintChange(ctx, f.get("hint"), coll.Name(), w); err != nil {
-		return 0, err
+		return done{}, err
 	}
 	return c.deleteWhere(ctx, coll, i, w)
 }

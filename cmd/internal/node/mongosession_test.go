@@ -50,6 +50,7 @@ func TestMongoRetries(t *testing.T) {
 	if got := other(`{"find":"c","$db":"shop"}`); got != want {
 		t.Errorf("the collection has\n     %s\nwant %s", got, want)
 	}
+	one(session(`{"update":"c","updates":[{"q":{"_id":1},"u":{"$set":{"n":1}}}]}`, "shop", `,"txnNumber":{"$numberLong":"10"}`))
 	if got := other(session(`{"delete":"c","deletes":[{"q":{"_id":1},"limit":1}]}`, "shop", `,"txnNumber":{"$numberLong":"1"}`)); !strings.Contains(got, "TransactionTooOld") && !strings.Contains(got, `"code":225`) {
 		t.Errorf("an old number: %s", got)
 	}

@@ -6,6 +6,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // openStream opens a change stream of shop.c, and gives what asks for its next batch.
@@ -177,5 +182,136 @@ func TestMongoTransactionByIDs(t *testing.T) {
 	}
 	if got := ask(`{"aggregate":"c","pipeline":[{"$project":{"n":1,"s":{"$substrBytes":["$s",0,1]}}}],"cursor":{},"$db":"shop"}`); !strings.Contains(got, `[{"_id":2,"s":"y"},{"_id":3,"n":4,"s":""}]`) {
 		t.Error(got)
+	}
+}
+
+// TestChangeStreamAfterDrop: a stream that is resumed from the drop of its collection ends with invalidate.
+func TestChangeStreamAfterDrop(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	ask := mongoClient(t, d.MongoAddrs()[0])
+	ask(`{"create":"c","$db":"shop"}`)
+	more := openStream(t, ask, `{"$match":{}}`)
+	ask(`{"drop":"c","$db":"shop"}`)
+	ask(`{"insert":"c","documents":[{"_id":1}],"$db":"shop"}`)
+	events := regexp.MustCompile(`\{"_id":(\{"_data":"\w+"\}),"operationType":"drop",.*(\{"_id":(\{"_data":"\w+"\}),"operationType":"invalidate",.*?)\],`)
+	first := more(time.Minute)
+	found := events.FindStringSubmatch(first)
+	if found == nil {
+		t.Fatal(first)
+	}
+	drop, invalidate, end := found[1], found[2], found[3]
+	from := func(option, token, cursor string) string {
+		return `{"aggregate":"c","pipeline":[{"$changeStream":{"` + option + `":` + token + `}}],"cursor":` + cursor + `}`
+	}
+	ended := `"firstBatch":[` + invalidate + `],"postBatchResumeToken":` + end + `,"id":0,`
+	mongoAnswers(t, ask, []answer{
+		{from("resumeAfter", drop, `{}`), ended},
+		{from("startAfter", drop, `{}`), ended},
+		{from("resumeAfter", drop, `{"batchSize":0}`), `"firstBatch":[],"postBatchResumeToken":` + drop},
+		{from("resumeAfter", end, `{}`), `"code":260`},
+		{from("resumeAfter", `{"_data":"030000"}`, `{}`), `"code":260`},
+	})
+	if got := ask(strings.TrimSuffix(from("startAfter", end, `{}`), "}") + `,"$db":"shop"}`); strings.Contains(got, "invalidate") || strings.Contains(got, `"id":0,`) {
+		t.Errorf("behind the invalidate event: %s", got)
+	}
+}
+
+// requests is how many of a kind the nodes' own clients have sent.
+func requests(t *testing.T, d *Dev, kind api.Kind) (n int) {
+	t.Helper()
+	for _, node := range d.Nodes() {
+		var now dto.Metric
+		if err := node.metrics.children[portOwn][kind].seconds.(prometheus.Metric).Write(&now); err != nil {
+			t.Fatal(err)
+		}
+		n += int(now.Histogram.GetSampleCount())
+	}
+	return n
+}
+
+// TestMongoReadsHere: the door sends no request for a document whose group its node leads.
+func TestMongoReadsHere(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	ask := mongoClient(t, d.MongoAddrs()[0])
+	ask(`{"insert":"c","documents":[{"_id":1,"n":0}],"$db":"shop"}`)
+	const rounds = 50
+	for n := 1; n <= rounds; n++ {
+		mongoAnswers(t, ask, []answer{
+			{`{"update":"c","updates":[{"q":{"_id":1},"u":{"$inc":{"n":1}}}]}`, `{"n":1,"nModified":1,`},
+			{`{"find":"c","filter":{"_id":1}}`, fmt.Sprintf(`[{"_id":1,"n":%d}]`, n)},
+			{`{"find":"c","filter":{"_id":2}}`, `"firstBatch":[]`},
+		})
+	}
+	if n := requests(t, d, api.KindGet); n > rounds { // some tell the client the time
+		t.Errorf("%d gets for %d reads", n, 3*rounds)
+	}
+}
+
+// list joins what a format makes of the numbers from first to last.
+func list(format string, first, last int) string {
+	var all []string
+	for i := first; i <= last; i++ {
+		all = append(all, fmt.Sprintf(format, i))
+	}
+	return strings.Join(all, ",")
+}
+
+// TestMongoRuns: the statements of a command share transactions. Each has its own answer and its own
+// error, and its effect once if the driver repeats the command.
+func TestMongoRuns(t *testing.T) {
+	d := startDev(t, t.TempDir(), 3)
+	defer stopDev(t, d)
+	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
+	one(`{"insert":"c","documents":[{"_id":"text","n":"a"},` + list(`{"_id":%[1]d,"k":%[1]d,"n":0}`, 1, 600) + `],"$db":"shop"}`)
+	one(`{"createIndexes":"c","indexes":[{"key":{"u":1},"name":"u","unique":true,"sparse":true}],"$db":"shop"}`)
+	inc := func(first, last int) string { return list(`{"q":{"_id":%d},"u":{"$inc":{"n":1}}}`, first, last) }
+	const bad = `{"q":{"_id":"text"},"u":{"$inc":{"n":1}}}`
+	for i, tc := range []struct {
+		ask, want string
+		commits   int // at most
+	}{
+		{`{"update":"c","updates":[` + inc(1, 610) + `]}`, `^{"n":600,"nModified":600,"ok"`, 40},
+		{`{"update":"c","updates":[` + inc(1, 40) + `,` + bad + `,` + inc(41, 80) + `]}`, `^{"n":40,"nModified":40,"writeErrors":\[{"index":40,"code":14,[^}]*}\]`, 20},
+		{`{"update":"c","ordered":false,"updates":[` + inc(1, 40) + `,` + bad + `,` + inc(41, 80) + `]}`, `^{"n":80,"nModified":80,"writeErrors":\[{"index":40,"code":14,[^}]*}\]`, 30},
+		{`{"update":"c","ordered":false,"updates":[` + list(`{"q":{"k":%d},"u":{"$inc":{"n":1}}}`, 1, 100) + `]}`, `^{"n":100,"nModified":100,"ok"`, 30},
+		{`{"update":"c","updates":[` + list(`{"q":{"_id":%d},"u":{"$set":{"u":1}}}`, 1, 5) + `]}`, `^{"n":1,"nModified":1,"writeErrors":\[{"index":1,"code":11000,`, 20},
+		{`{"update":"c","updates":[{"q":{"_id":1},"u":{"$set":{"u":1}}},{"q":{"_id":700},"u":{"$inc":{"n":1}},"upsert":true},{"q":{"_id":701},"u":{"n":0}}]}`, `^{"n":2,"upserted":\[{"index":1,"_id":700}\],"nModified":0,"ok"`, 20},
+		{`{"delete":"c","deletes":[` + list(`{"q":{"_id":%d},"limit":1}`, 501, 650) + `]}`, `^{"n":100,"ok"`, 30},
+		{`{"bulkWrite":1,"errorsOnly":true,"nsInfo":[{"ns":"shop.c"}],"ops":[` + list(`{"insert":0,"document":{"n":1,"new":%d}},{"update":0,"filter":{"_id":%[1]d},"updateMods":{"$inc":{"n":1}}}`, 1, 100) + `]}`,
+			`"nErrors":0,"nInserted":100,"nMatched":100,"nModified":100,`, 30},
+	} {
+		db := "shop"
+		if strings.HasPrefix(tc.ask, `{"bulkWrite"`) {
+			db = "admin"
+		}
+		command := session(tc.ask, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"}`, i+1))
+		for attempt, ask := range []func(string) string{one, other, one} {
+			before := requests(t, d, api.KindCommit)
+			if got := operationTime.ReplaceAllString(ask(command), ""); !regexp.MustCompile(tc.want).MatchString(got) {
+				t.Errorf("attempt %d of command %d\n got  %.300s\n want %s", attempt+1, i, got, tc.want)
+			}
+			if n := requests(t, d, api.KindCommit) - before; n > tc.commits {
+				t.Errorf("attempt %d of command %d took %d commits, want %d at most", attempt+1, i, n, tc.commits)
+			}
+		}
+	}
+	mongoAnswers(t, other, []answer{
+		{`{"aggregate":"c","pipeline":[{"$group":{"_id":0,"n":{"$sum":"$n"}}}],"cursor":{}}`, fmt.Sprintf(`{"_id":0,"n":%d}`, 500+40+80+100+1+200)},
+		{`{"update":"c","updates":[` + inc(1, 50) + `]}`, `{"n":50,"nModified":50,`}, // without a session
+	})
+}
+
+// TestMongoRunsKeepVersions: each statement that writes a document leaves a version of it.
+func TestMongoRunsKeepVersions(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
+		{`{"insert":"c","documents":[{"_id":"a","n":0}]}`, `{"n":1,`},
+		{`{"update":"c","updates":[` + list(`{"q":{"_id":"a"},"u":{"$inc":{"n":1}}},{"q":{"n":{"$gt":%d}},"u":{"$inc":{"n":1}}}`, -9, 0) + `]}`, `{"n":20,"nModified":20,`},
+	})
+	if got, err := dial(t, d).Collection("shop.c").Get(t.Context(), "a"); err != nil || got.Version != 21 {
+		t.Errorf("%v, %v; want version 21", got, err)
 	}
 }
