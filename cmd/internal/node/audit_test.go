@@ -147,6 +147,7 @@ func TestAuditedPeople(t *testing.T) {
 	}
 	ask := mongoClient(t, d.MongoAddrs()[0])
 	ask(`{"update":"secret","updates":[{"q":{"_id":"a"},"u":{"$inc":{"n":1}}}],"$db":"shop"}`)
+	ask(`{"find":"secret","filter":{"_id":"b"},"$db":"shop"}`)
 	if err := db.CreateUser(ctx, "admin", "p", "admin"); err != nil {
 		t.Fatal(err)
 	}
@@ -182,6 +183,7 @@ func TestAuditedPeople(t *testing.T) {
 		t.Fatal("a wrong password is right")
 	}
 	want := []string{
+		" 127.0.0.1 mongodb: get shop.secret/b ok",
 		" 127.0.0.1 mongodb: update shop.secret/a ok",
 		"admin 127.0.0.1 idb: create user / ok",
 		"eve 127.0.0.1 idb: login / ok",

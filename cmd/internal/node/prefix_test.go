@@ -261,6 +261,11 @@ func TestPrefixes(t *testing.T) {
 	if got := do(`{"find":"orders","$db":"idb"}`); strings.Contains(got, "DE/") || !strings.Contains(got, "US/0") {
 		t.Errorf("MongoDB's find: %s", got)
 	}
+	for id, found := range map[string]bool{"US/0": true, "DE/1": false} {
+		if got := do(`{"find":"orders","filter":{"_id":"` + id + `"},"$db":"idb"}`); strings.Contains(got, `"_id":"`+id) != found {
+			t.Errorf("MongoDB's find of %s: %s", id, got)
+		}
+	}
 	if got := do(`{"update":"orders","updates":[{"q":{},"u":{"$set":{"seen":true}},"multi":true}],"$db":"idb"}`); !strings.Contains(got, `"n":4,`) {
 		t.Errorf("MongoDB's update of all: %s", got)
 	}
