@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 )
 
 // A driver repeats a write whose answer was lost, perhaps at another node, under the same session
@@ -29,8 +30,8 @@ import (
 //	done  [{i: 0, n: 1}]     the answers to its statements
 //	at    date               of the write: records of ended sessions are deleted by it
 //
-// A write and its record share a partition, so they are one entry of one log. There is no read
-// before a first attempt: the record's update fails by itself if the record is not older.
+// A write that is a command's only one shares a partition with its record, so they are one entry of one
+// log. There is no read before a first attempt: the record's update fails by itself if the record is not older.
 
 const (
 	// sessionMinutes is how long drivers keep a session that they do not use.
@@ -62,7 +63,7 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	if known != nil {
 		return known, nil
 	}
-	db, err := rs.connect(withoutUser{ctx})
+	db, err := rs.connect(router.Itself(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -86,12 +87,6 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	rs.mu.Unlock()
 	return places, nil
 }
-
-// withoutUser is a context in which the node acts for itself.
-type withoutUser struct{ context.Context }
-
-// Value hides whom the command is for.
-func (withoutUser) Value(any) any { return nil }
 
 // place is where the record of a write lies: beside the document with an ID, or, without one, where
 // the session's own place is. It has to be the same in every attempt.
@@ -155,24 +150,38 @@ func readRecord(ctx context.Context, tx *client.Tx, id string) (record, error) {
 	return r, nil
 }
 
-// write has a transaction write the record. Unless the record was read, the commit fails if the
-// stored one is not older: adding so much to its guard leaves the 64-bit integers then.
-func (r *record) write(tx *client.Tx, id string, read bool, at time.Time) error {
-	c := tx.Collection(api.SessionRecords)
-	if !read && !mutant.On(mutant.RetryUnguarded) {
-		if err := c.Upsert(id, client.Inc("guard", math.MaxInt64-r.guard+1)); err != nil {
+// demandOlder has the commit fail if the stored record's guard is not smaller than this one: adding so
+// much to it leaves the 64-bit integers then.
+func demandOlder(tx *client.Tx, id string, guard int64) error {
+	if mutant.On(mutant.RetryUnguarded) {
+		return nil
+	}
+	inc := doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(make([]byte, 0, 32), 1), "$inc"), 1)
+	return tx.Collection(api.SessionRecords).Upsert(id, doc.Raw(doc.AppendLong(doc.AppendString(inc, "guard"), math.MaxInt64-guard+1)))
+}
+
+// write has a transaction write the record. Unless the transaction depends on the stored one already,
+// the commit fails if that is not older.
+func (r *record) write(tx *client.Tx, id string, depends bool, at time.Time) error {
+	if !depends {
+		if err := demandOlder(tx, id, r.guard); err != nil {
 			return err
 		}
 	}
-	return c.Put(id, doc.Ordered{{Name: "guard", Value: doc.Long(r.guard)}, {Name: "txn", Value: doc.Long(r.txn)}, {Name: "done", Value: r.done}, {Name: "at", Value: at}})
+	b := doc.AppendMapHead(make([]byte, 0, 96), 4)
+	b = doc.AppendLong(doc.AppendString(b, "guard"), r.guard)
+	b = doc.AppendLong(doc.AppendString(b, "txn"), r.txn)
+	b = doc.AppendArrayHead(doc.AppendString(b, "done"), len(r.done))
+	for _, answer := range r.done {
+		b = append(b, answer...)
+	}
+	return tx.Collection(api.SessionRecords).Put(id, doc.Raw(doc.AppendTime(doc.AppendString(b, "at"), at)))
 }
 
 // sessionKey names a session in records: drivers of several users may choose one ID.
 func sessionKey(user string, lsid doc.Raw) string {
-	h := sha256.New()
-	h.Write([]byte(user + "\x00"))
-	h.Write(lsid)
-	return hex.EncodeToString(h.Sum(nil)[:16])
+	sum := sha256.Sum256(append(append(append(make([]byte, 0, 64), user...), 0), lsid...))
+	return hex.EncodeToString(sum[:16])
 }
 
 // ofSession says that an ID is that of the record of a session's transaction.

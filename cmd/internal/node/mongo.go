@@ -1,13 +1,17 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"path/filepath"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // serveMongo opens the door for MongoDB's clients, if it has an address. It is a client
@@ -18,7 +22,9 @@ func (n *Node) serveMongo() {
 	}
 	log := n.log.Named("mongo")
 	n.mongo = mongo.NewServer(mongo.Options{
-		Connect: n.own.get,
+		Connect:    n.own.get,
+		Administer: n.own.administer,
+		GetHere:    n.getHere,
 		Admit: func(nc net.Conn) error {
 			if no := n.admit(nc); no != nil {
 				return no
@@ -41,6 +47,14 @@ func (n *Node) serveMongo() {
 	})
 }
 
+// getHere reads a document for the door without a request, unless somebody records or traces requests.
+func (n *Node) getHere(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) hlc.Timestamp {
+	if n.clients.Recording() || n.cfg.Traces.To != "" {
+		return 0
+	}
+	return n.router.GetHere(ctx, who, collection, id, found)
+}
+
 // MongoAddr is where MongoDB's clients connect; empty: nowhere.
 func (n *Node) MongoAddr() string {
 	if n.listeners.mongo == nil {
@@ -49,18 +63,28 @@ func (n *Node) MongoAddr() string {
 	return n.listeners.mongo.Addr().String()
 }
 
+// portMongo is the door's label in metrics.
+const portMongo = "mongo"
+
+// commandAwaits says that a command may wait for news.
+func commandAwaits(name string) bool {
+	return name == "hello" || name == "isMaster" || name == "ismaster" || name == "getMore"
+}
+
 // observeMongo counts one answered command.
 func (m *metrics) observeMongo(o mongo.Observation) {
-	const port = "mongo"
-	outcome := "ok"
-	if o.Code != 0 {
-		outcome = mongo.CodeName(o.Code)
-	}
-	if o.Command != "hello" && o.Command != "isMaster" && o.Command != "ismaster" && o.Command != "getMore" { // these may await news
+	if !commandAwaits(o.Command) {
 		m.load(o.Took)
 	}
-	m.requests.WithLabelValues(port, o.Command, outcome).Inc()
-	m.seconds.WithLabelValues(port, o.Command).Observe(o.Took.Seconds())
-	m.bytes.WithLabelValues(port, o.Command, "in").Add(float64(o.BytesIn))
-	m.bytes.WithLabelValues(port, o.Command, "out").Add(float64(o.BytesOut))
+	known, ok := m.commands.Load(o.Command)
+	if !ok {
+		known, _ = m.commands.LoadOrStore(o.Command, m.ofKind(portMongo, o.Command))
+	}
+	c := known.(*kindMetrics)
+	c.count(o.Took, o.BytesIn, o.BytesOut)
+	if o.Code == 0 {
+		c.ok.Inc()
+		return
+	}
+	m.requests.WithLabelValues(portMongo, o.Command, mongo.CodeName(o.Code)).Inc()
 }
