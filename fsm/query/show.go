@@ -1,8 +1,6 @@
 package query
 
 import (
-	"slices"
-
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
@@ -38,7 +36,7 @@ func (p *Projection) Show(dst []byte, body doc.Raw, meta doc.Meta, position int)
 		return dst, w.err
 	}
 	if p.plain && p.showsID {
-		return doc.AppendForeign(slices.Grow(dst, len(v)+len(meta.ID)+8), meta.ID, v), nil
+		return doc.AppendForeign(dst, meta.ID, v), nil
 	}
 	return append(dst, v...), nil
 }

@@ -67,7 +67,7 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := db.CreateCollection(ctx, api.SessionRecords, client.CollectionOptions{Separator: "/", RetentionSeconds: 60}); err != nil {
+	if _, err := db.CreateCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
 		return nil, err
 	}
 	t, err := db.Topology(ctx)

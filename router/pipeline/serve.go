@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -18,7 +19,6 @@ import (
 type Service struct {
 	// Connect gives the client of the user that a context names, and the node's own if it names none.
 	Connect func(context.Context) (*client.DB, error)
-	User    func(context.Context) string // that a context names
 	Clock   *hlc.Clock
 	Budget  *Budget
 	Dir     string
@@ -49,8 +49,9 @@ func (s *Service) serveJob(ctx context.Context, run *running.Query, req *api.Agg
 	if err := s.prepareJobs(ctx); err != nil {
 		return nil, refusalOf(ctx, req, err)
 	}
+	who, _ := router.UserOf(ctx)
 	for overtaken := false; ; overtaken = true {
-		j := &job{ClientStore: s.storeOf(run, req), name: req.Job, id: jobID(s.User(ctx), req.Job)}
+		j := &job{ClientStore: s.storeOf(run, req), name: req.Job, id: jobID(who.User, req.Job)}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
 		err := j.resume(ctx)
 		page := &api.AggregatePage{Results: doc.AppendArrayHead(nil, 0), Time: uint64(j.At)}
@@ -65,14 +66,6 @@ func (s *Service) serveJob(ctx context.Context, run *running.Query, req *api.Agg
 		}
 	}
 }
-
-// WithoutUser is a context in which the node acts for itself.
-func WithoutUser(ctx context.Context) context.Context { return withoutUser{ctx} }
-
-type withoutUser struct{ context.Context }
-
-// Value hides whom the request is for.
-func (withoutUser) Value(any) any { return nil }
 
 // refusalOf words an error of a pipeline.
 func refusalOf(ctx context.Context, req *api.AggregateRequest, err error) *api.Error {

@@ -2,8 +2,10 @@ package pipeline
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -14,6 +16,17 @@ func TestOutTwice(t *testing.T) {
 	err := (&ClientStore{}).Replace(t.Context(), "c", List([]doc.Raw{one, one}))
 	if want := "two documents have the _id :5"; err == nil || err.Error() != want {
 		t.Errorf("got the error %q, want %q", err, want)
+	}
+}
+
+// $out says when its results are more than a transaction holds.
+func TestOutTooMany(t *testing.T) {
+	var all []doc.Raw
+	for i := range client.MaxTxItems + 1 {
+		all = append(all, object(doc.FieldID, int64(i)))
+	}
+	if err := (&ClientStore{}).Replace(t.Context(), "c", List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {
+		t.Errorf("got the error %v", err)
 	}
 }
 

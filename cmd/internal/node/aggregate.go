@@ -18,12 +18,6 @@ import (
 // pipelineMemory is how many bytes all pipelines of a node gather together in memory.
 const pipelineMemory = 256 << 20
 
-// userName is that of the user that a context names; empty: it names none.
-func userName(ctx context.Context) string {
-	who, _ := router.UserOf(ctx)
-	return who.User
-}
-
 // ownClients are clients of the cluster for what this node does as its users' clients would:
 // pipelines, and what comes through the port for MongoDB's clients. There is one for each user. It
 // dials when it is needed first.

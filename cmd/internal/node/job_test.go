@@ -62,7 +62,7 @@ func runJob(t *testing.T, db *client.DB, text string, opts ...client.ReadOption)
 func attempt(t *testing.T, db *client.DB, between func() error) *api.Error {
 	t.Helper()
 	steps := 0
-	s := pipeline.Service{Clock: hlc.NewClock(nil), Dir: t.TempDir(), User: func(context.Context) string { return "" }}
+	s := pipeline.Service{Clock: hlc.NewClock(nil), Dir: t.TempDir()}
 	s.Connect = func(ctx context.Context) (*client.DB, error) {
 		// After its first commit the attempt reads its record; then it begins the second one.
 		if n, _ := db.Collection("totals").Count(ctx); n > 0 {
@@ -133,7 +133,7 @@ func TestJobOut(t *testing.T) {
 	}
 	// A day later the job is forgotten.
 	later := hlc.NewClock(func() time.Time { return time.Now().Add(25 * time.Hour) })
-	s := pipeline.Service{Clock: later, User: func(context.Context) string { return "" }, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
+	s := pipeline.Service{Clock: later, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
 	if _, e := s.Serve(t.Context(), nil, &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, sums), Job: "monday"}, nil); e != nil {
 		t.Fatal(e)
 	}

@@ -281,7 +281,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 			return n.init.Init(ctx, req)
 		},
 		Logins:    n.logins,
-		Aggregate: (&pipeline.Service{Connect: n.own.get, User: userName, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)}).Serve,
+		Aggregate: (&pipeline.Service{Connect: n.own.get, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)}).Serve,
 		Running:   n.running,
 		Support:   support{n},
 		Members:   admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
