@@ -41,6 +41,16 @@ func TestExplain(t *testing.T) {
 	if !strings.Contains(whys[""], "times as much") || whys["tags_1"] != "the filter does not bound tags" {
 		t.Errorf("why others lost: %q", whys)
 	}
+	for want, first := range map[api.Want]string{api.WantDocuments: "match the filter", api.WantCount: "count entries"} {
+		q := api.FindRequest{Collection: "items", Want: want, Filter: value(t, `{"city":"Atlantis"}`), Explain: true}
+		if want == api.WantDocuments { // the entries alone would tell them
+			q.Fields, q.Bare = value(t, `{"city":1}`), true
+		}
+		_, _, uses := c.all(t, &q)
+		if got := uses[0].Steps[0].What; got != first {
+			t.Errorf("a query that finds nothing ends with the step %q, want %q", got, first)
+		}
+	}
 }
 
 // TestMaxCost: a query that would cost too much is refused before it begins, and one that turns

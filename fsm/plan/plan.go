@@ -45,6 +45,8 @@ type Plan struct {
 	Ordered, Reverse bool
 	// Exact: every document that is found matches, and is found once.
 	Exact bool
+	// counts: only the number of documents is wanted.
+	counts bool
 	// Cover, if not nil, answers from the one walk's entries alone.
 	Cover *Cover
 
@@ -210,7 +212,7 @@ func (r *reckoning) walks() (out []Walk) {
 
 // single plans with one index.
 func (r *reckoning) single(w *Walk) {
-	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && !w.Index.Unordered() && r.told(w), Cover: r.cover(w.Index)}
+	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && !w.Index.Unordered() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
 	if w.Bound > 0 || p.Cover != nil && !r.Must || r.Hint != "" {
 		r.consider(p)
 	}

@@ -45,7 +45,7 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 	if sorted && !p.Ordered {
 		what += AndSort
 	}
-	if p.Exact && p.Cost.Docs == 0 && r.Docs == 0 && r.Told == 0 {
+	if p.Exact && p.counts && r.Docs == 0 && r.Told == 0 {
 		add(0, CountEntries, "", p.Cost.Found, r.Found)
 	} else {
 		add(0, what, "", p.Cost.Found, r.Found)
