@@ -17,6 +17,9 @@ RULES ?= 50000
 # Random queries of `make queries`.
 QUERIES ?= 200000
 
+# Writes a second of `make growth`.
+RATE ?= 400
+
 .PHONY: build
 build: ## build bin/idb
 	@mkdir -p bin
@@ -85,6 +88,14 @@ bench: ## benchmarks of the packages (scripts/compare races the whole against ot
 .PHONY: copies
 copies: ## what a copy of 1 GB costs under full write load (about ten minutes on two cores)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 1h -run TestCopyCost -copied 1000 -pairs 3
+
+.PHONY: growth
+growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard groups and from 3 to 5 nodes (RATE writes a second; a minute)
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)
+
+.PHONY: idle
+idle: ## the CPU of 5 idle nodes with 64 shard groups, beside the last release's (a minute)
+	@bash scripts/upgrade.sh -run '^TestIdleCost$$' -idle 30s
 
 .PHONY: check
 check: ## gofmt, vet, staticcheck, known vulnerabilities

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the last release from this repository's history, and has its nodes
-# killed under load and started again with the present build.
+# killed under load and started again with the present build. Arguments go to go test:
+# another -run takes the place of these tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -12,7 +12,7 @@ import (
 )
 
 // released is the idb command of the last release; scripts/upgrade.sh builds it.
-var released = flag.String("released", "", "the idb command of the last release, for TestUpgrade")
+var released = flag.String("released", "", "the idb command of the last release, for TestUpgrade and TestIdleCost")
 
 // TestUpgrade kills all nodes of the last release under load, starts them with
 // this build, and judges what the clients were told from the first operation to
