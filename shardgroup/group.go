@@ -110,6 +110,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 
 		HeartbeatEvery: h.cfg.Timing.heartbeatEvery(),
 
+		MayRest:  g.mayRest,
 		Receiver: g.snaps,
 		Room:     g.awaitMachine,
 		Durable: func(index uint64, cancel <-chan struct{}) error {
@@ -121,6 +122,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 	if err != nil {
 		return nil, err
 	}
+	g.logs.stored = g.trans.Stored
 	if h.critical.Load() {
 		g.trans.RefuseEntries(errCritical)
 	}

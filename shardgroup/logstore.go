@@ -47,6 +47,8 @@ type logStore struct {
 	// ahead says whether these entries may go to the followers while they are
 	// written here; nil: never.
 	ahead func([]*raft.Log) bool
+	// stored is told where the log ends after each append, and must not block; nil: nobody is.
+	stored func(last uint64)
 
 	// bytes counts what was stored since the last snapshot, for its trigger.
 	bytes atomic.Int64
@@ -204,6 +206,9 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	for _, l := range logs {
 		s.cacheLocked(l)
 		s.last = max(s.last, l.Index)
+	}
+	if s.stored != nil {
+		s.stored(s.last)
 	}
 	return nil
 }

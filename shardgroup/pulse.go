@@ -16,6 +16,7 @@ type pulse struct {
 	news  chan struct{} // of capacity 1; something was applied after a rest
 	asked chan struct{} // of capacity 1; full while applied is to tell news
 
+	clock   *stopwatch // the node's
 	applied *watermark
 	seen    uint64
 }
@@ -23,7 +24,7 @@ type pulse struct {
 func (r *replica) newPulse(every time.Duration) *pulse {
 	return &pulse{
 		every: every, idle: max(every, min(idlePulse, r.host.cfg.SweepInterval)), timer: time.NewTimer(every), applied: &r.applied, seen: r.applied.load(),
-		news: make(chan struct{}, 1), asked: make(chan struct{}, 1),
+		news: make(chan struct{}, 1), asked: make(chan struct{}, 1), clock: r.host.clock,
 	}
 }
 
@@ -36,7 +37,8 @@ func (p *pulse) rest(busy bool) {
 		p.timer.Reset(p.every)
 		return
 	}
-	p.timer.Reset(p.idle)
+	// All idle loops of the node come round at the same moment: waking the process costs more than their work.
+	p.timer.Reset(p.idle - time.Duration(p.clock.now())%p.idle)
 	select {
 	case p.asked <- struct{}{}:
 		p.applied.when(now+1, func(reached bool) {

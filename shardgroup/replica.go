@@ -492,6 +492,14 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 	}
 }
 
+// mayRest says whether the replications may rest while the group is idle. After an offer of
+// leadership they go on for the rest of the term: the next offer waits for their messages.
+func (r *replica) mayRest() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.offers) == 0
+}
+
 // mayLead says whether a member votes and follows.
 func (r *replica) mayLead(n placement.NodeID) bool {
 	s, err := r.member(n)

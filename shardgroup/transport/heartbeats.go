@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,7 +26,8 @@ import (
 // follower's raft takes and answers it, as if it had come alone. So nothing
 // stands for a group whose leader is gone, and followers notice that as ever.
 // One that is accepted goes once more, with the next message, before raft gets the
-// answer. So raft asks half as often, and each time wakes the node.
+// answer. So raft asks half as often, and each time wakes the node. Raft gets the
+// answers of a group's followers at alternating beats (rest.go).
 // A follower whose main loop does not answer soon keeps nobody waiting: its
 // heartbeat goes again, alone.
 //
@@ -62,8 +64,8 @@ type heartbeat struct {
 	answer chan heartbeatAnswer // of capacity 1
 
 	// again is told of an answer before it is given to raft, and says whether the
-	// heartbeat goes once more first.
-	again func(*heartbeatAnswer) bool
+	// heartbeat goes once more first. beat numbers the moment at which it went.
+	again func(a *heartbeatAnswer, beat int) bool
 }
 
 // heartbeatAnswer is what a follower's raft says to a heartbeat. Commit is up to
@@ -92,12 +94,16 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 	b := &heartbeat{group: t.group, term: args.Term, answer: make(chan heartbeatAnswer, 1)}
 	begun, timeout := time.Now(), t.o.Timeout
 	send := func() { t.peers.sendHeartbeats(conn, t.o.HeartbeatEvery, timeout) }
-	b.again = func(a *heartbeatAnswer) bool {
+	place := slices.Index(t.otherVoters(), id)
+	b.again = func(a *heartbeatAnswer, beat int) bool {
 		if a.err != nil || a.flags&flagTaken == 0 {
 			return false
 		}
 		t.progressed(id, args.Term, a)
 		if t.ctx.Err() != nil || a.flags&flagSuccess == 0 || a.term != args.Term || time.Since(begun) > t.o.HeartbeatEvery {
+			return false
+		}
+		if place >= 0 && (beat+place)%2 == 0 {
 			return false
 		}
 		conn.heartbeats.add(b, send)
@@ -127,8 +133,8 @@ func (h *heartbeats) add(b *heartbeat, send func()) {
 func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 	h := &conn.heartbeats
 	h.mu.Lock()
-	sent := h.waiting
-	h.waiting, h.next = nil, time.Now().Add(every)
+	sent, now := h.waiting, time.Now()
+	h.waiting, h.next = nil, p.nextBeat(now, every)
 	h.mu.Unlock()
 	var ended atomic.Bool
 	end := func(body []byte, err error) {
@@ -147,7 +153,7 @@ func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 			if err == nil {
 				a = answers[i]
 			}
-			if !b.again(&a) {
+			if !b.again(&a, int(now.Sub(p.made)/every)) {
 				b.answer <- a
 			}
 		}
@@ -160,6 +166,12 @@ func (p *Peers) sendHeartbeats(conn *peerConn, every, timeout time.Duration) {
 		late.Stop()
 		end(nil, errors.New("transport: the connection has failed"))
 	}
+}
+
+// nextBeat is when the next message may go, at most every after now. The messages to all nodes
+// go at the same moments, so that they wake this node once.
+func (p *Peers) nextBeat(now time.Time, every time.Duration) time.Time {
+	return now.Add(every - now.Sub(p.made)%every)
 }
 
 func encodeHeartbeats(bs []*heartbeat) []byte {

@@ -96,6 +96,7 @@ type Peers struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	bg     sync.WaitGroup // the accept loop
+	made   time.Time      // heartbeats go at multiples of their interval after it
 
 	mu       sync.RWMutex
 	handlers map[api.Kind]Handler                 // guarded by mu
@@ -158,6 +159,7 @@ func New(o Options) (*Peers, error) {
 		o.DialTimeout = time.Second
 	}
 	p := &Peers{
+		made:     time.Now(),
 		o:        o,
 		log:      o.Logger.Named("peers"),
 		handlers: make(map[api.Kind]Handler),

@@ -90,6 +90,8 @@ type RaftTransport struct {
 	mu       sync.Mutex
 	streams  map[streamKey]*stream      // guarded by mu; snapshots being received
 	progress map[raft.ServerID]Progress // guarded by mu
+	stored   uint64                     // guarded by mu; where the log ends, see Stored
+	news     chan struct{}              // guarded by mu; closed by Stored; nil: no replication rests
 }
 
 // Progress is what a follower's last answer told.
@@ -137,6 +139,9 @@ type RaftOptions struct {
 	// MayVote says whether this replica may give votes and be told to lead. Nil: it
 	// may.
 	MayVote func() bool
+	// MayRest says whether the replications of an idle group may rest (rest.go). Whoever sets it
+	// calls Stored for every entry. Nil: they never rest.
+	MayRest func() bool
 	// Receiver takes snapshots. Nil: they are received into memory, which is
 	// for small machines only (at most 64 MiB).
 	Receiver SnapshotReceiver
@@ -291,9 +296,11 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, ar
 			*resp = appendResponse(id, a.answer)
 			return nil
 		}
-	} else if len(args.Entries) == 0 && t.spare(id, args) {
-		*resp = appendResponse(id, answer{term: args.Term, last: args.PrevLogEntry, flags: flagSuccess})
-		return nil
+	} else if len(args.Entries) == 0 {
+		if t.rest(id, args); t.spare(id, args) {
+			*resp = appendResponse(id, answer{term: args.Term, last: args.PrevLogEntry, flags: flagSuccess})
+			return nil
+		}
 	}
 	buf := getBuffer(appendSize(args))
 	defer putBuffer(buf)

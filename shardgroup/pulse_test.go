@@ -1,0 +1,22 @@
+package shardgroup
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// The idle loops of a node come round together, whenever each began to rest.
+func TestIdlePulsesComeTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &Host{cfg: Config{}.withDefaults(), clock: newStopwatch()}
+		first, second := (&replica{host: h}).newPulse(100*time.Millisecond), (&replica{host: h}).newPulse(300*time.Millisecond)
+		<-first.timer.C
+		first.rest(false)
+		<-second.timer.C
+		second.rest(false)
+		if a, b := <-first.timer.C, <-second.timer.C; !a.Equal(b) {
+			t.Errorf("the loops came round %v apart", b.Sub(a))
+		}
+	})
+}
