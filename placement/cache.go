@@ -1,10 +1,12 @@
 package placement
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -21,6 +23,10 @@ import (
 // maxCacheBytes bounds what is read back: the limits of the state allow less.
 const maxCacheBytes = 32 << 20
 
+// cacheRest is the pause after a write of the file while partitions move. Each move changes the
+// state three times, and the syncs of a new file delay those of the node's log.
+const cacheRest = 200 * time.Millisecond
+
 // cacheLoop writes the file whenever a state newer than the one written was
 // published. Publications that come during a write are covered by the next one.
 func (s *Service) cacheLoop(written uint64) {
@@ -35,6 +41,12 @@ func (s *Service) cacheLoop(written uint64) {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
 			written = v.Applied
+			if len(v.Moves) > 0 && s.ctx.Err() == nil {
+				rest, cancel := context.WithTimeout(s.ctx, cacheRest)
+				_, _ = s.WaitFor(rest, func(v *View) bool { return len(v.Moves) == 0 })
+				cancel()
+				continue // also when the service closes: the file gets the last state
+			}
 		}
 		select {
 		case <-changed:

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -603,6 +604,38 @@ func TestCache(t *testing.T) {
 	if v := open().View(); v.ClusterID != "" {
 		t.Error("a cut cache is shown")
 	}
+}
+
+// While partitions move the file is written only now and then. It gets the last state all the same.
+func TestCacheRestsWhilePartitionsMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := pebblevfs.NewMem()
+		s := NewService(Options{Self: "n9", FS: fs, Path: "TOPOLOGY"})
+		defer s.Close()
+		moving := *newTestNet(t, 1, 0).services["n1"].View().State
+		moving.Level, moving.Moves = Level2, []Move{{Number: 1, Partition: 0, From: 1, To: 2, Phase: MoveCopying}}
+		publish := func() uint64 {
+			moving.Applied++
+			next := moving
+			s.publish(NewView(&next))
+			synctest.Wait()
+			return next.Applied
+		}
+		cached := func(when string, want uint64) {
+			t.Helper()
+			st, err := readCache(fs, "TOPOLOGY")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if st.Applied != want {
+				t.Errorf("%s the file has entry %d, want %d", when, st.Applied, want)
+			}
+		}
+		first, last := publish(), publish()
+		cached("during the rest", first)
+		s.Close()
+		cached("after Close", last)
+	})
 }
 
 // The placement group goes on from an earlier entry than a node has heard of. The node takes the state that
