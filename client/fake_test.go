@@ -54,6 +54,8 @@ type cluster struct {
 	// behind: nodes have not heard of the newest collection, unless they are
 	// asked for what is there now.
 	behind atomic.Bool
+	// deaf: polls of the topology bring no news.
+	deaf atomic.Bool
 
 	forgotten atomic.Pointer[api.Error] // why a feed cannot go on
 
@@ -165,6 +167,9 @@ type listener struct {
 	mu      sync.Mutex
 	conns   map[string]net.Conn
 	stopped chan struct{} // not nil: nothing is read or written until it is closed
+
+	// lose, if set, is shown what arrives, and says whether the server is never to read it.
+	lose atomic.Pointer[func([]byte) bool]
 }
 
 type conn struct {
@@ -219,6 +224,9 @@ func (l *listener) cut(remote string) {
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.l.wait()
+	if lose := c.l.lose.Load(); lose != nil && err == nil && (*lose)(b[:n]) {
+		return c.Read(b)
+	}
 	return n, err
 }
 
@@ -436,7 +444,7 @@ func (n *server) topology(ctx context.Context, r *wire.Request, w *wire.Responde
 		if n.c.behind.Load() && !ask.Fresh && len(t.Collections) > 0 {
 			t.Collections = t.Collections[:len(t.Collections)-1]
 		}
-		if t.Epoch > ask.HaveEpoch || t.Catalog > ask.HaveCatalog || ask.WaitMillis == 0 {
+		if (t.Epoch > ask.HaveEpoch || t.Catalog > ask.HaveCatalog) && !n.c.deaf.Load() || ask.WaitMillis == 0 {
 			_ = w.ReplyMessage(&t)
 			return
 		}

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -1009,4 +1010,66 @@ func TestManyContested(t *testing.T) {
 	if n := locks.Load(); err != nil || commits.Load() != 2 || n < 50 || n > size/2 {
 		t.Errorf("%v after %d commits and %d locks", err, commits.Load(), n)
 	}
+}
+
+// A node stops while a write is on its way to it, and the collection has been made anew. The node
+// says that it has not begun the write. So the write is not in doubt, and goes to the new collection.
+func TestStoppingNodeLeavesNoDoubt(t *testing.T) {
+	c := newCluster(t, 2, 1)
+	db := c.dial(t)
+	docs := db.Collection("docs")
+	must(docs.Put(t.Context(), "a", client.D{}))(t)
+	c.mu.Lock() // not change: the client keeps the old number
+	c.catalog++
+	c.collections[0].ID = uint32(c.catalog)
+	c.mu.Unlock()
+
+	n := c.nodes[0]
+	var stopping sync.WaitGroup
+	defer stopping.Wait()
+	var once sync.Once
+	hold := func(arrived []byte) (lost bool) {
+		if !bytes.Contains(arrived, []byte("on its way")) {
+			return false
+		}
+		once.Do(func() {
+			c.lead(1, "n2")
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			stopping.Go(func() {
+				defer cancel()
+				_ = n.srv.Drain(ctx) // it may wait in vain for the poll of the topology
+				_ = n.srv.Dismiss(t.Context())
+				n.kill()
+			})
+		})
+		return true
+	}
+	n.l.lose.Store(&hold)
+	if _, err := docs.Insert(t.Context(), "on its way", client.D{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A node that does not lead tells the epoch of its map. A client with an older one fetches the
+// topology, and does not wait for its poll: the new leader may be on a node that it does not know.
+func TestLeaderOnNewNode(t *testing.T) {
+	c := newCluster(t, 2, 1)
+	db := c.dial(t)
+	docs := db.Collection("docs")
+	must(docs.Put(t.Context(), "a", client.D{}))(t)
+	n3 := &server{c: c, id: "n3"}
+	n3.start(t, "127.0.0.1:0")
+	c.faults(func(n *server, r *wire.Request) fault {
+		if n == n3 {
+			return fault{}
+		}
+		return fault{refuse: &api.Error{Code: api.CodeNotLeader, Leader: "n3", Epoch: 2, Message: "n3 leads"}}
+	})
+	c.deaf.Store(true)
+	c.mu.Lock()
+	c.epoch, c.nodes, c.leaders[1] = 2, append(c.nodes, n3), "n3"
+	c.mu.Unlock()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	must(docs.Put(ctx, "a", client.D{}))(t)
 }

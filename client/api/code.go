@@ -98,7 +98,7 @@ type Error struct {
 	Leader string
 	// Version is the document's version (VersionConflict, AlreadyExists).
 	Version uint64
-	// Epoch is the map epoch of whoever refused (StaleEpoch).
+	// Epoch is the map epoch of whoever refused (StaleEpoch, NotLeader); 0: not told.
 	Epoch uint64
 	// RetryAfterMillis is how long to wait before trying again; 0: no advice.
 	RetryAfterMillis uint32

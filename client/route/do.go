@@ -222,6 +222,10 @@ func (c *Cluster) settle(ctx context.Context, p place, err error, t *try) (time.
 		if p.group != nil {
 			p.group.refused(p.node, refusal.Leader)
 		}
+		// A newer map may have other groups and nodes, and the watch is slow while maps change often.
+		if v := c.view.Load(); v != nil && v.Topology.Epoch < refusal.Epoch {
+			c.hurry(ctx, p.node, refusal.Epoch)
+		}
 		if t.hops++; refusal.Leader != "" && refusal.Leader != p.node.id && t.hops%3 != 0 && c.known(refusal.Leader) {
 			return 0, nil
 		}

@@ -276,9 +276,18 @@ func (c *Conn) call(ctx context.Context, f outgoing) ([]byte, error) {
 		}
 	}
 	if w.failed {
-		return nil, &api.ConnError{Sent: c.out.sent(begin), Err: c.Err()}
+		return nil, c.unanswered(begin)
 	}
 	return w.body, w.err
+}
+
+// unanswered is the error of a call whose connection has failed. begin is where its frame begins
+// in what was sent. A server that dismisses its clients has not begun the request (Server.Dismiss).
+func (c *Conn) unanswered(begin uint64) *api.ConnError {
+	e := &api.ConnError{Err: c.Err()}
+	last := e.Refusal()
+	e.Sent = c.out.sent(begin) && (last == nil || last.Code != api.CodeShuttingDown)
+	return e
 }
 
 // Ask is Call without waiting: then is called once with the answer, or with why
@@ -339,7 +348,7 @@ func (c *Conn) Stream(ctx context.Context, kind api.Kind, body []byte, each func
 		}
 		switch {
 		case failed:
-			return &api.ConnError{Sent: c.out.sent(begin), Err: c.Err()}
+			return c.unanswered(begin)
 		case last:
 			return err
 		}

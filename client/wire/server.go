@@ -296,6 +296,35 @@ func (s *Server) Drain(ctx context.Context) error {
 	return nil
 }
 
+// Dismiss ends the connections so that every client knows what became of its requests. It
+// cancels those that are still in service, and waits for their answers. Then it sends
+// ShuttingDown with request ID 0: no request without an answer was begun. It returns when the
+// clients have closed their connections, or when ctx ends. Call it between Drain and Close.
+//
+// Close alone leaves a client in doubt about the requests that were on their way.
+func (s *Server) Dismiss(ctx context.Context) error {
+	for _, ss := range s.open() {
+		ss.cancelAll()
+	}
+	if err := s.Drain(ctx); err != nil {
+		return err
+	}
+	last := api.Refuse(api.CodeShuttingDown, "this node is shutting down, and has begun no request that it has not answered (ask another one)").AppendTo(nil)
+	told := slices.DeleteFunc(s.open(), func(ss *session) bool { return !ss.greeted.Load() })
+	for _, ss := range told {
+		_, _ = ss.out.send(&Frame{Flags: FlagResponse | FlagError, Body: last}) // a failure ends the session
+	}
+	// Closing a socket with unread requests would reset it, and the client could miss the frame.
+	for _, ss := range told {
+		select {
+		case <-ss.gone:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
 // open lists the sessions.
 func (s *Server) open() []*session {
 	s.mu.Lock()

@@ -344,6 +344,36 @@ func TestDrain(t *testing.T) {
 	}
 }
 
+// Dismiss answers the requests in service before it tells the client that it has begun no others.
+// So a request that the server has begun stays in doubt.
+func TestDismiss(t *testing.T) {
+	noLeaks(t)
+	arrived := make(chan struct{})
+	s, addr := listen(t, ServerOptions{Handler: HandlerFunc(func(ctx context.Context, _ *Request, _ *Responder) {
+		close(arrived)
+		<-ctx.Done()
+	})})
+	c := dial(t, addr, ConnOptions{})
+	answered := make(chan error, 1)
+	go func() {
+		_, err := c.Call(context.Background(), api.KindWrite, nil)
+		answered <- err
+	}()
+	<-arrived
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if err := s.Dismiss(ctx); err != nil {
+		t.Fatal(err)
+	}
+	var answer *api.Error
+	if err := <-answered; !errors.As(err, &answer) || answer.Code != api.CodeOutcomeUnknown {
+		t.Errorf("the request in service: %v", err)
+	}
+	if last := (&api.ConnError{Err: c.Err()}).Refusal(); last == nil || last.Code != api.CodeShuttingDown {
+		t.Errorf("the connection ended with %v", c.Err())
+	}
+}
+
 func nil2(t *testing.T) net.Conn {
 	near, far := net.Pipe()
 	t.Cleanup(func() { _ = near.Close() })

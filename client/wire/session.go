@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -558,6 +560,16 @@ func (ss *session) cancel(id uint64) {
 	r := ss.open[id]
 	ss.mu.Unlock()
 	if r != nil {
+		r.lifetime.end(context.Canceled)
+	}
+}
+
+// cancelAll cancels the requests in service. Each still gets its answer.
+func (ss *session) cancelAll() {
+	ss.mu.Lock()
+	open := slices.Collect(maps.Values(ss.open))
+	ss.mu.Unlock()
+	for _, r := range open {
 		r.lifetime.end(context.Canceled)
 	}
 }

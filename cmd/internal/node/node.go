@@ -517,6 +517,9 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 		drain, cancel := context.WithTimeout(ctx, 2*time.Second)
 		_ = n.clients.Drain(drain)
 		cancel()
+		dismiss, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+		_ = n.clients.Dismiss(dismiss) // a client that misses it repeats its requests
+		cancel()
 		err = errors.Join(err, n.clients.Close())
 	}
 	if n.http != nil {
