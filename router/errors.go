@@ -313,6 +313,14 @@ func notLeaderHere(g placement.GroupID, leader placement.NodeID, s subject) *api
 	return e
 }
 
+// notLeaderBy is notLeaderHere with the epoch of the map that chose the group. A client with an
+// older map may know neither the group nor its leader's node, and fetches the topology.
+func notLeaderBy(v *placement.View, g placement.GroupID, leader placement.NodeID, s subject) *api.Error {
+	e := notLeaderHere(g, leader, s)
+	e.Epoch = uint64(v.Epoch)
+	return e
+}
+
 // joinNodes is "n1, n2 and n3".
 func joinNodes(nodes []placement.NodeID) string {
 	var b strings.Builder

@@ -33,8 +33,8 @@ const (
 	// moveBytes is how many bytes of rows travel together.
 	moveBytes = 256 << 10
 	// moveRest is how long a move rests after each step, as a multiple of the time that the step
-	// took: writes of clients come first.
-	moveRest = 1
+	// took. Three replicas apply each step, and all nodes may move partitions at once.
+	moveRest = 3
 	// moveLag is how many bytes of changes may be left when the partition is fenced: they are
 	// sent while its clients wait.
 	moveLag = 64 << 10
@@ -57,6 +57,8 @@ type movers struct {
 	running map[string]struct{} // guarded by mu
 	carried map[uint64]struct{} // guarded by mu; moves that this node carries
 	bg      sync.WaitGroup
+
+	turns chan struct{} // turn.node
 }
 
 // do runs a task, unless it runs already.
@@ -99,7 +101,7 @@ func (m *movers) carries(number uint64) bool {
 
 // MovePartitions does this node's part in the moves of partitions, until ctx ends.
 func (r *Router) MovePartitions(ctx context.Context) {
-	var tasks movers
+	tasks := movers{turns: make(chan struct{}, 1)}
 	defer tasks.bg.Wait()
 	seen := uint64(0)
 	for {
@@ -132,12 +134,12 @@ func (r *Router) moveOn(ctx context.Context, tasks *movers, m *placement.Move) {
 		case !ok || slices.Contains(m.Done, id):
 		case m.Phase != placement.MoveCopying:
 			tasks.do(fmt.Sprint("end ", m.Number, id), func() {
-				if err := r.settleMove(ctx, g, machine, id, m); err != nil && ctx.Err() == nil {
+				if err := r.settleMove(ctx, &turn{node: tasks.turns}, g, machine, id, m); err != nil && ctx.Err() == nil {
 					r.log.Debug("the end of a partition's move is not settled yet", "partition", m.Partition, "group", id, "error", err)
 				}
 			})
 		case id == m.From:
-			c := carrier{r: r, g: g, machine: machine, m: m}
+			c := carrier{r: r, g: g, machine: machine, m: m, turn: turn{node: tasks.turns}}
 			if phase, number := machine.Moving(m.Partition); phase == fsm.MoveFenced && number == m.Number && !tasks.carries(number) {
 				// Who has fenced it does not lead any more, and nobody serves the partition.
 				tasks.do(fmt.Sprint("abort ", m.Number), func() { c.abort(ctx, errMoveOver) })
@@ -165,7 +167,7 @@ func machineOf(g Group) (*fsm.Machine, bool) {
 }
 
 // settleMove does in one group what follows from a move's end.
-func (r *Router) settleMove(ctx context.Context, g Group, machine *fsm.Machine, id placement.GroupID, m *placement.Move) error {
+func (r *Router) settleMove(ctx context.Context, t *turn, g Group, machine *fsm.Machine, id placement.GroupID, m *placement.Move) error {
 	committed := m.Phase == placement.MoveCommitted
 	step := func(x fsm.Move) error {
 		x.Partition, x.Number = m.Partition, m.Number
@@ -179,15 +181,13 @@ func (r *Router) settleMove(ctx context.Context, g Group, machine *fsm.Machine, 
 		err = step(fsm.Move{Unfence: &fsm.MoveUnfence{}})
 	default:
 		for {
-			begin := time.Now()
-			if err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}}); err != nil {
-				break
-			}
-			if phase, number := machine.Moving(m.Partition); phase == fsm.MoveOver && number >= m.Number {
-				break
-			}
-			if !pause(ctx, moveRest*time.Since(begin)) {
+			if !t.take(ctx) {
 				return ctx.Err()
+			}
+			err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
+			t.rest(ctx)
+			if phase, number := machine.Moving(m.Partition); err != nil || phase == fsm.MoveOver && number >= m.Number {
+				break
 			}
 		}
 	}
@@ -226,6 +226,7 @@ type carrier struct {
 	g       Group
 	machine *fsm.Machine
 	m       *placement.Move
+	turn    turn
 
 	out      *fsm.Departure
 	seq, sum uint64
@@ -234,15 +235,17 @@ type carrier struct {
 
 // run carries the move to its end, or aborts it.
 func (c *carrier) run(ctx context.Context) {
-	if !pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) {
+	if !pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) || !c.turn.take(ctx) {
 		return
 	}
 	begin := time.Now()
 	gap, err := c.carry(ctx)
 	if err == nil {
 		c.r.log.Info("partition moved", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To, "took", time.Since(begin).Round(time.Millisecond), "gap", gap.Round(time.Microsecond), "bytes", c.bytes)
+		c.turn.rest(ctx)
 		return
 	}
+	c.turn.give()
 	c.abort(ctx, err)
 }
 
@@ -283,13 +286,15 @@ func (c *carrier) carry(ctx context.Context) (gap time.Duration, err error) {
 func (c *carrier) catchUp(ctx context.Context) error {
 	for b := (backlog{}); ; {
 		begin := time.Now()
-		if _, walked := c.out.Lag(); walked && b.ends(c.out.Backlog()) {
+		_, walked := c.out.Lag()
+		if walked && b.ends(c.out.Backlog()) {
 			return nil
 		}
 		if _, err := c.rows(ctx, nil); err != nil {
 			return err
 		}
-		if !pause(ctx, moveRest*time.Since(begin)) {
+		// Changes have to go faster than clients make them. So they wait for no other move, and rest less.
+		if walked && !pause(ctx, time.Since(begin)) || !walked && !c.turn.next(ctx) {
 			return ctx.Err()
 		}
 	}
@@ -326,7 +331,8 @@ func (c *carrier) awaitTarget(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if time.Since(begin) > moveWait || !pause(ctx, moveTick) {
+		c.turn.give()
+		if time.Since(begin) > moveWait || !pause(ctx, moveTick) || !c.turn.take(ctx) {
 			return err
 		}
 		if err := c.catchUp(ctx); err != nil { // what changes meanwhile
@@ -508,6 +514,7 @@ func (r *Router) serveMove(ctx context.Context, body []byte) ([]byte, error) {
 		err = errors.New("they are none of a move")
 	}
 	return r.atLeader(id, malformed(err, "steps"), func(g Group) ([]byte, error) {
+		r.learnMap(ctx, commands)
 		refusal, err := stepsHere(ctx, g, only, commands)
 		if err != nil {
 			return nil, err
@@ -519,6 +526,18 @@ func (r *Router) serveMove(ctx context.Context, body []byte) ([]byte, error) {
 		}
 		return answer, nil
 	})
+}
+
+// learnMap fetches the map that an activation names, if this node lacks it. A follower of the
+// placement group hears of a commit only with the next entry. Until then this node would send
+// the partition's clients back to the source.
+func (r *Router) learnMap(ctx context.Context, commands []fsm.Command) {
+	known := r.opts.Placement.View().Epoch
+	if slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Move.Activate != nil && c.Move.Activate.Epoch > known }) {
+		ctx, cancel := context.WithTimeout(ctx, moveGap)
+		defer cancel()
+		_, _ = r.opts.Placement.Refresh(ctx) // the activation does not depend on it
+	}
 }
 
 // moveGap is how long a request waits for a newer map before it is routed again.
@@ -537,10 +556,28 @@ func (r *Router) newer(ctx context.Context, than placement.Epoch) (*placement.Vi
 	return v, nil
 }
 
-// awaitNewer keeps the refusal of a request back whose client routes it itself: with the next
+// awaitMoves takes the placement group's view, for a request that a group has refused as routed
+// by an old map. If one of the request's partitions is being handed over, it waits for the end
+// of that move, for moveGap at most. A move that is committed keeps nobody waiting: no newer map
+// will come, and the target takes the partition over with its next entry.
+func (r *Router) awaitMoves(ctx context.Context, partitions []placement.PartitionID) error {
+	if _, err := r.opts.Placement.Refresh(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveGap)
+	defer cancel()
+	_, _ = r.opts.Placement.WaitFor(ctx, func(v *placement.View) bool { // the request is routed again in any case
+		return !slices.ContainsFunc(v.Moves, func(m placement.Move) bool {
+			return m.Phase == placement.MoveCopying && slices.Contains(partitions, m.Partition)
+		})
+	})
+	return nil
+}
+
+// holdRefusal keeps the refusal of a request back whose client routes it itself: with the next
 // map the client gets on at once.
-func (r *Router) awaitNewer(ctx context.Context, than placement.Epoch) {
+func (r *Router) holdRefusal(ctx context.Context, partitions []placement.PartitionID) {
 	if len(r.opts.Placement.View().Moves) > 0 {
-		_, _ = r.newer(ctx, than)
+		_ = r.awaitMoves(ctx, partitions)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -59,6 +60,111 @@ func TestFenceWaitsForBytes(t *testing.T) {
 	bg.Wait()
 	if steps < 10 || fenced > 2 { // the last rows with the end, and the new owner's beginning
 		t.Errorf("%d of %d requests were sent while nobody served the partition", fenced, steps)
+	}
+}
+
+// The moves of a node take turns: each waits for the step of another and for the rest after it.
+// A step that hangs keeps the others waiting for longestTurn.
+func TestMovesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := make(chan struct{}, 1)
+		for step, want := range map[time.Duration]time.Duration{10 * time.Millisecond: (1 + moveRest) * 10 * time.Millisecond, time.Minute: longestTurn} {
+			first, second := turn{node: node}, turn{node: node}
+			first.take(t.Context())
+			var bg sync.WaitGroup
+			bg.Go(func() {
+				pause(t.Context(), step)
+				first.rest(t.Context())
+			})
+			began := time.Now()
+			if second.take(t.Context()); time.Since(began) != want {
+				t.Errorf("beside a step of %v a move waited %v, want %v", step, time.Since(began), want)
+			}
+			second.give()
+			bg.Wait()
+		}
+	})
+}
+
+// A refused request waits for the move of its own partition while that is not committed, and for no other.
+func TestRequestWaitsForItsMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, 1, 2)
+		r, v := c.nodes["n1"].router, c.places.View()
+		c.place(placement.Command{StartMoves: &placement.StartMoves{Request: c.requestID(), Moves: []placement.MoveOrder{
+			{Partition: 0, To: 3 - v.Owner(0)}, {Partition: 1, To: 3 - v.Owner(1)},
+		}}})
+		commit := func(p placement.PartitionID, after time.Duration) {
+			time.AfterFunc(after, func() {
+				c.place(placement.Command{EndMove: &placement.EndMove{Number: c.places.View().MoveOf(p).Number, Commit: true}})
+			})
+		}
+		waits := func(what string, p placement.PartitionID, want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			if err := r.awaitMoves(t.Context(), []placement.PartitionID{p}); err != nil || time.Since(began) != want {
+				t.Errorf("%s: the request waited %v, want %v: %v", what, time.Since(began), want, err)
+			}
+		}
+		waits("the partition stays", 2, 0)
+		waits("its move does not end", 0, moveGap)
+		commit(1, time.Millisecond)
+		commit(0, 5*time.Millisecond)
+		waits("another move ends first", 0, 5*time.Millisecond)
+		waits("its move is committed", 0, 0)
+	})
+}
+
+// The target's node has the new map when the partition is activated there, although its replica
+// of the placement group has not heard of the commit.
+func TestTargetLearnsTheMap(t *testing.T) {
+	c := newTestCluster(t, 2, 2)
+	to := 3 - c.places.View().Owner(0)
+	c.groups[to].setLeader("n2")
+	c.place(placement.Command{StartMoves: &placement.StartMoves{Request: c.requestID(), Moves: []placement.MoveOrder{{Partition: 0, To: to}}}})
+	behind := placement.NewMachine()
+	state, err := c.places.Snapshot()
+	if err == nil {
+		err = behind.Restore(state)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	target := c.nodes["n2"]
+	o := target.router.opts
+	o.Placement = placement.NewService(placement.Options{Self: "n2", Peers: target})
+	defer o.Placement.Close()
+	o.Placement.StartMember(testLog{c, "n2"}, behind)
+	target.router = New(o)
+
+	c.place(placement.Command{EndMove: &placement.EndMove{Number: c.places.View().MoveOf(0).Number, Commit: true}})
+	source := carrier{r: c.nodes["n1"].router, m: c.places.View().MoveOf(0)}
+	_ = source.send(t.Context(), &fsm.Move{Activate: &fsm.MoveActivate{Epoch: source.m.Epoch}}) // the group refuses: it has got no rows
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	if _, err := o.Placement.WaitFor(ctx, func(v *placement.View) bool { return v.Owner(0) == to }); err != nil {
+		t.Errorf("the target's node has the old map: %v", err)
+	}
+}
+
+// A node that does not lead tells a client by which map it has routed the request.
+func TestNotLeaderTellsTheEpoch(t *testing.T) {
+	c := newTestCluster(t, 2, 1)
+	c.groups[1].setLeader("n2")
+	c.put("n1", "users", "a", m{})
+	epoch := uint64(c.places.View().Epoch)
+	wrote, err := c.write("n1", &api.WriteRequest{Collection: "users", Direct: true, Items: []api.WriteItem{{Op: api.OpDelete, ID: "a", RequestID: c.requestID()}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := c.get("n1", &api.GetRequest{Collection: "users", Direct: true, IDs: []string{"a"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, e := range []*api.Error{wrote.Results[0].Error, got.Results[0].Error} {
+		if e == nil || e.Code != api.CodeNotLeader || e.Epoch != epoch {
+			t.Errorf("the refusal is %+v, want NotLeader with epoch %d", e, epoch)
+		}
 	}
 }
 

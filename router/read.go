@@ -154,11 +154,14 @@ func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
 	for turn := 0; len(todo) > 0; turn++ {
 		groups = max(groups, l.attempt(ctx, todo, turn))
 		again := todo[:0:0]
-		stale, gone := false, false
+		var stale []placement.PartitionID
+		gone := false
 		for _, i := range todo {
 			if e := l.results[i].Error; e != nil && (passing(e.Code) || e.Code == api.CodeCollectionNotFound) {
 				again = append(again, i)
-				stale = stale || e.Code == api.CodeStaleEpoch
+				if e.Code == api.CodeStaleEpoch {
+					stale = append(stale, partitionOf(l.view, l.coll, l.req.IDs[i]))
+				}
 				gone = gone || e.Code == api.CodeCollectionNotFound
 			}
 		}
@@ -173,13 +176,13 @@ func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
 			continue
 		}
 		todo = again
-		if l.req.Direct && stale {
-			l.r.awaitNewer(ctx, l.view.Epoch)
+		if l.req.Direct && len(stale) > 0 {
+			l.r.holdRefusal(ctx, stale)
 		}
 		if len(todo) == 0 || l.req.Direct && !gone || !p.wait(ctx, l.r.opts.Patience) {
 			break
 		}
-		if e := l.reroute(ctx, stale || gone); e != nil && !passing(e.Code) {
+		if e := l.reroute(ctx, stale, gone); e != nil && !passing(e.Code) {
 			for _, i := range todo {
 				l.results[i].Error = e
 			}
@@ -217,10 +220,11 @@ func (l *lookup) document() int64 {
 	return min(most, usualBytes)
 }
 
-// reroute takes a newer view.
-func (l *lookup) reroute(ctx context.Context, stale bool) *api.Error {
-	if stale {
-		if _, err := l.r.newer(ctx, l.view.Epoch); err != nil {
+// reroute takes a newer view. It asks the placement leader if partitions were routed by an old
+// map, or a group says that the collection is gone.
+func (l *lookup) reroute(ctx context.Context, stale []placement.PartitionID, gone bool) *api.Error {
+	if len(stale) > 0 || gone {
+		if err := l.r.awaitMoves(ctx, stale); err != nil {
 			return l.r.wireReadError(err, subject{collection: l.req.Collection})
 		}
 	}
@@ -306,7 +310,7 @@ func (l *lookup) carry(ctx context.Context, p *lookupPart) {
 		l.read(ctx, p)
 	case l.req.Direct || p.node == "":
 		for _, i := range p.items {
-			l.results[i] = api.GetResult{Error: notLeaderHere(p.id, p.node, l.subject(i))}
+			l.results[i] = api.GetResult{Error: notLeaderBy(l.view, p.id, p.node, l.subject(i))}
 		}
 	default:
 		l.forward(ctx, p.id, p.node, p.items)
@@ -485,7 +489,7 @@ func (r *Router) onLeader(ctx context.Context, v *placement.View, id placement.G
 				e = r.wireReadError(err, s)
 			}
 		case direct || node == "":
-			e = notLeaderHere(id, node, s)
+			e = notLeaderBy(v, id, node, s)
 		default:
 			err := there(ctx, node)
 			if err != nil {

@@ -75,7 +75,7 @@ func (r *Router) writeFor(ctx context.Context, conn *wire.ConnInfo, req *api.Wri
 		if e := checkNumber(req.Collection, req.Number); e != nil {
 			return nil, e
 		}
-		if e := b.resolve(ctx, false); e != nil {
+		if e := b.resolve(ctx, nil); e != nil {
 			return nil, e
 		}
 		if req.Ordered {
@@ -111,13 +111,13 @@ func (b *batch) notAttempted(failed int) {
 }
 
 // resolve takes a view and finds the collection in it: the one that the request
-// names by its number, and no other, in every attempt. fresh asks the placement
-// leader first.
-func (b *batch) resolve(ctx context.Context, fresh bool) *api.Error {
+// names by its number, and no other, in every attempt. With stale partitions it
+// asks the placement leader first.
+func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api.Error {
 	p := b.r.opts.Placement
 	s := subject{collection: b.req.Collection}
-	if fresh {
-		if _, err := b.r.newer(ctx, b.view.Epoch); err != nil {
+	if len(stale) > 0 {
+		if err := b.r.awaitMoves(ctx, stale); err != nil {
 			return b.r.wireReadError(err, s)
 		}
 	}
@@ -144,8 +144,8 @@ func (b *batch) unordered(ctx context.Context, todo []int) {
 		if len(todo) == 0 {
 			return
 		}
-		if b.req.Direct && b.stale(todo) {
-			b.r.awaitNewer(ctx, b.view.Epoch)
+		if stale := b.stale(todo); b.req.Direct && len(stale) > 0 {
+			b.r.holdRefusal(ctx, stale)
 		}
 		if b.req.Direct || !p.wait(ctx, b.r.opts.Patience) || !b.reroute(ctx, todo) {
 			b.giveUp(todo)
@@ -316,7 +316,7 @@ func (b *batch) carrySome(ctx context.Context, id placement.GroupID, items []int
 		b.propose(ctx, group, items)
 	case b.req.Direct || node == "":
 		for _, i := range items {
-			b.results[i] = api.WriteResult{Error: notLeaderHere(id, node, b.subject(i))}
+			b.results[i] = api.WriteResult{Error: notLeaderBy(b.view, id, node, b.subject(i))}
 		}
 	default:
 		b.forward(ctx, id, node, items)
@@ -499,9 +499,15 @@ func (b *batch) doubt(i int) {
 	}
 }
 
-// stale says that some items were routed by an old map.
-func (b *batch) stale(todo []int) bool {
-	return slices.ContainsFunc(todo, func(i int) bool { return b.results[i].Error.Code == api.CodeStaleEpoch })
+// stale are the partitions of the items that were routed by an old map.
+func (b *batch) stale(todo []int) (partitions []placement.PartitionID) {
+	for _, i := range todo {
+		if b.results[i].Error.Code == api.CodeStaleEpoch {
+			partitions = append(partitions, partitionOf(b.view, b.coll, b.req.Items[i].ID))
+		}
+	}
+	slices.Sort(partitions)
+	return slices.Compact(partitions)
 }
 
 // reroute takes a newer view before the next attempt, if the last one was
