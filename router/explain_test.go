@@ -41,11 +41,10 @@ func TestExplain(t *testing.T) {
 	if !strings.Contains(whys[""], "times as much") || whys["tags_1"] != "the filter does not bound tags" {
 		t.Errorf("why others lost: %q", whys)
 	}
+	c.put("n1", "empty", "only", m{"n": 1})
+	c.createIndex(t, "empty", api.IndexSpec{Fields: by("city").Fields, Sparse: true})
 	for want, first := range map[api.Want]string{api.WantDocuments: "match the filter", api.WantCount: "count entries"} {
-		q := api.FindRequest{Collection: "items", Want: want, Filter: value(t, `{"city":"Atlantis"}`), Explain: true}
-		if want == api.WantDocuments { // the entries alone would tell them
-			q.Fields, q.Bare = value(t, `{"city":1}`), true
-		}
+		q := api.FindRequest{Collection: "empty", Want: want, Filter: value(t, `{"city":"Zurich"}`), Explain: true}
 		_, _, uses := c.all(t, &q)
 		if got := uses[0].Steps[0].What; got != first {
 			t.Errorf("a query that finds nothing ends with the step %q, want %q", got, first)
