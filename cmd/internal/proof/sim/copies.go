@@ -212,7 +212,8 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		return []error{fmt.Errorf("%d copies: %w", len(all), err)}
 	}
 	for _, r := range x.recoveries { // copies from before may have what the cluster has lost
-		all = slices.DeleteFunc(all, func(c *backup.Copy) bool { return !c.Time.Time().After(r.over) })
+		// Not by their timestamps, which wrong clocks drive ahead.
+		all = slices.DeleteFunc(all, func(c *backup.Copy) bool { return !c.Began.After(r.over) })
 	}
 	var wrong []error
 	for _, c := range all {
