@@ -162,8 +162,12 @@ func aggregate(ctx context.Context, db *client.DB, q *queryAsk, pipeline client.
 	if q.At != 0 {
 		options = append(options, client.AtTime(time.UnixMilli(q.At)))
 	}
+	stages, err := limited(pipeline, q.Limit+1)
+	if err != nil {
+		return err
+	}
 	size := 0
-	for result, err := range db.Collection(q.Collection).Aggregate(ctx, limited(pipeline, q.Limit+1), options...) {
+	for result, err := range db.Collection(q.Collection).Aggregate(ctx, stages, options...) {
 		if err != nil {
 			return err
 		}
@@ -180,7 +184,7 @@ func aggregate(ctx context.Context, db *client.DB, q *queryAsk, pipeline client.
 
 // limited has the servers give no more results of a pipeline than that. Without a limit they give up
 // where the results are large, however few are shown.
-func limited(pipeline client.Raw, most int) (stages []any) {
+func limited(pipeline client.Raw, most int) (stages []any, err error) {
 	last := ""
 	for it := pipeline.Iter(); it.Next(); {
 		stages, last = append(stages, it.Value()), ""
@@ -188,10 +192,10 @@ func limited(pipeline client.Raw, most int) (stages []any) {
 			last = string(one.Key())
 		}
 	}
-	if last == "$out" || last == "$merge" { // these have to be the last ones, and are refused for what they are
-		return stages
+	if last == "$out" || last == "$merge" { // the page runs a query again for each look at it
+		return nil, api.Refuse(api.CodeBadQuery, "queries on this page only read (idb aggregate runs a pipeline with %s)", last)
 	}
-	return append(stages, client.D{"$limit": most})
+	return append(stages, client.D{"$limit": most}), nil
 }
 
 // documentAsk names a document, perhaps an old version. IDs are as doc.FormatID writes them.

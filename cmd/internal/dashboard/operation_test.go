@@ -202,7 +202,7 @@ func TestLargeAnswers(t *testing.T) {
 	}
 	// These results are larger than the cluster gives at once, and few of them are shown.
 	s.ask("query", `{"Collection":"large","Text":"[{\"$set\":{\"i\":{\"$range\":[0,10]}}},{\"$unwind\":\"$i\"},{\"$project\":{\"text\":1}}]","Limit":2}`, `"more":true`)
-	s.ask("query", `{"Collection":"large","Text":"[{\"$out\":\"others\"}]","Limit":2}`, `MongoDB's clients`)
+	s.ask("query", `{"Collection":"large","Text":"[{\"$out\":\"others\"}]","Limit":2}`, `only read`)
 	s.ask("query", `{"Collection":"large","Text":"[7]"}`, `a stage is a document`)
 	var sample struct{ OK struct{ Samples int } }
 	if err := json.Unmarshal([]byte(s.ask("fields", `{"Collection":"large"}`, `"path":"text"`)), &sample); err != nil || sample.OK.Samples == 0 || sample.OK.Samples == documents {

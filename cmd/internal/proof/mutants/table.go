@@ -116,8 +116,11 @@ var (
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router", run: "^TestSmallFind", seconds: 10}
-	columns         = catcher{ring: "unit", pkg: "router", run: "^TestColumns", seconds: 10}
-	jobs            = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJob", seconds: 30}
+	columnChanges   = catcher{ring: "unit", pkg: "router", run: "^TestColumnsFollowChanges$", seconds: 10}
+	columnParts     = catcher{ring: "unit", pkg: "router", run: "^TestColumnsOfLargePartitions$", seconds: 10}
+	columnIndexes   = catcher{ring: "unit", pkg: "router", run: "^TestColumnsFromIndex$", seconds: 10}
+	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
+	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
 	indexUse        = catcher{ring: "unit", pkg: "router", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
 
@@ -194,12 +197,12 @@ var table = []row{
 	{mutant.LookFailedOnly, "only the groups where something has changed are asked again", smallFinds, `became 1, then`, 3},
 	{mutant.JointTraitsOfFirst, "a look at several groups plans by the traits of the first", smallFinds, `an array in group`, 3},
 	{mutant.JointUnmerged, "a look at several groups gives index entries group by group", smallFinds, `sorted by`, 3},
-	{mutant.ColumnsForwardOnly, "a read takes a later column as it is", columns, `the sums are`, 3},
-	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columns, `the sums are`, 3},
-	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columns, `the sums are`, 3},
-	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columns, `the sums are`, 3},
-	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobs, `the totals are`, 3},
-	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobs, `the totals are`, 3},
+	{mutant.ColumnsForwardOnly, "a read takes a later column as it is", columnChanges, `the sums are`, 3},
+	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columnChanges, `the sums are`, 3},
+	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columnParts, `the sums are`, 3},
+	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
+	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `the totals are`, 3},
+	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
 	{mutant.ApplyReadsClock, "Apply takes the time from this node", ruleShard, `the model says`, 1000},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
 
@@ -149,6 +150,8 @@ func TestHealthy(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range left {
-		t.Errorf("%s is left behind", c.Name)
+		if c.Name != api.SessionRecords { // the nodes' own, with the records of jobs
+			t.Errorf("%s is left behind", c.Name)
+		}
 	}
 }
