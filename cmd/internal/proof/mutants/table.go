@@ -201,7 +201,7 @@ var table = []row{
 	{mutant.ColumnsChangesCut, "of many changes only the first are brought into columns", columnChanges, `the sums are`, 3},
 	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columnParts, `the sums are`, 3},
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
-	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `the totals are`, 3},
+	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
