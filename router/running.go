@@ -56,6 +56,10 @@ func (r *Router) aggregate(ctx context.Context, conn *wire.ConnInfo, req *api.Ag
 	if r.opts.Aggregate == nil {
 		return nil, refuse(api.CodeUnsupported, "this node runs no pipelines")
 	}
+	// A node of an earlier version would refuse the next attempt, and the client would take the job for not done.
+	if v := r.opts.Placement.View(); req.Job != "" && v.ClusterID != "" && v.Level < placement.Level3 {
+		return nil, refuse(api.CodeUnsupported, "$out and $merge come with cluster level %d (when all nodes run the new version: idb cluster finalize)", placement.Level3)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	run := r.opts.Running.Begin(running.Info{

@@ -74,6 +74,8 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 	idb("idb cluster finalize enables", false, "cluster", "status")
+	const job = `[{"$documents":[{"_id":"a"}]},{"$merge":"merged"}]`
+	idb("idb cluster finalize", true, "aggregate", "merged", job)
 	idb("the cluster is at level", false, "cluster", "finalize")
 	db := dial(t, c)
 	for {

@@ -51,8 +51,8 @@ func (w *merges) run(ctx context.Context, db *client.DB, name string) history.Ou
 	stages := []client.D{{"$documents": ones}, {"$merge": client.D{"into": w.full("merged"), "whenMatched": add}}}
 	for _, err := range db.Collection("").Aggregate(ctx, stages, client.Job(name)) {
 		var e *client.Error
-		if errors.As(err, &e) && e.Code == api.CodeUnsupported { // by a node of an earlier build, perhaps after a lost answer
-			return history.Unknown
+		if errors.As(err, &e) && e.Code == api.CodeUnsupported { // an upgrade is not finalized yet
+			return history.Refused
 		}
 		return w.outcome("merge", err)
 	}
