@@ -29,9 +29,11 @@ const (
 	// Below Level3 nobody asks for a move, since builds that run side by side may carry it
 	// out differently.
 	Level3 Level = 3
+	// Level4: the catalog accepts index definitions and settings that older builds cannot apply.
+	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
-	LatestLevel = Level3
+	LatestLevel = Level4
 )
 
 // Brings is what a cluster can do from this level on, for people.
@@ -41,6 +43,8 @@ func (l Level) Brings() string {
 		return "queries, indexes, typed IDs, copies and feeds"
 	case Level3:
 		return "partitions that move, more or fewer shard groups"
+	case Level4:
+		return "more forms of indexes and new settings"
 	}
 	return "what only newer builds know"
 }
