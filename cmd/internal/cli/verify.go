@@ -51,10 +51,11 @@ Workloads:
 With --protocol mongo the clients use the driver of MongoDB's makers:
 ` + workloadHelp(workload.MongoNames()) + `
 With --local it starts a cluster of its own, real processes of this program, and
-breaks it on purpose while clients work: kill -9, pauses, partitions, full disks,
-clocks that jump. In network namespaces where the system permits them, else on
-plain loopback without partitions and full disks; it says which. At the end
-replicas are compared as idb check does, and everything is removed.
+breaks it on purpose while clients work: kill -9, graceful restarts, pauses,
+partitions, full disks, clocks that jump. In network namespaces where the system
+permits them, else on plain loopback without partitions and full disks; it says
+which. At the end replicas are compared as idb check does, and everything is
+removed.
 
 Exit code 0: no anomaly. 1: anomalies, named.
 

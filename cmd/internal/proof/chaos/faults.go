@@ -23,6 +23,7 @@ type Fault struct {
 // a network, disks and clocks that can be hurt.
 const (
 	Kill      = "kill"
+	Restart   = "restart"
 	PauseKind = "pause"
 	Partition = "partition"
 	Disk      = "disk"
@@ -30,7 +31,7 @@ const (
 )
 
 // Kinds are all of them.
-var Kinds = []string{Kill, PauseKind, Partition, Disk, ClockKind, Replace, Move}
+var Kinds = []string{Kill, Restart, PauseKind, Partition, Disk, ClockKind, Replace, Move}
 
 // Can says whether a cluster can be hurt in this way, and why not.
 func (c *Cluster) Can(kind string) (bool, string) {
@@ -167,5 +168,38 @@ var StopOne = Fault{"stop one", Kill, func(ctx context.Context, c *Cluster, rng 
 	return n.ID, n.WaitReady(ctx)
 }}
 
+// RestartOne sends SIGTERM to a random node while requests are in flight, and starts the
+// node again as soon as it has exited.
+var RestartOne = Fault{"graceful restart", Restart, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
+	n := c.victim(rng)
+	return n.ID, n.restart(ctx)
+}}
+
+// RestartAll restarts every node gracefully, one after the other.
+var RestartAll = Fault{"rolling restart", Restart, func(ctx context.Context, c *Cluster, rng *rand.Rand, _ Progress) (string, error) {
+	for _, i := range rng.Perm(len(c.Nodes)) {
+		if n := c.Nodes[i]; n != c.Spared {
+			if err := n.restart(ctx); err != nil {
+				return n.ID, err
+			}
+		}
+	}
+	return "all", nil
+}}
+
+// restart shuts the node down gracefully, starts it and waits until it is ready. The end
+// of ctx does not turn the shutdown into a kill.
+func (n *Node) restart(ctx context.Context) error {
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	if err := n.Stop(bounded); err != nil {
+		return err
+	}
+	if err := n.Start(); err != nil {
+		return err
+	}
+	return n.WaitReady(ctx)
+}
+
 // Faults are those that any cluster can bear.
-var Faults = []Fault{KillOne, KillRestart, PauseOne, PauseTwo, Stutter, KillAll, StopOne, LoseDisk, MoveSome}
+var Faults = []Fault{KillOne, KillRestart, PauseOne, PauseTwo, Stutter, KillAll, StopOne, RestartOne, RestartAll, LoseDisk, MoveSome}

@@ -45,6 +45,7 @@ type verb struct {
 var verbs = map[string]verb{
 	"kill":      {1, nil, "kill -9", each(func(x *stage, n *Node) { n.Kill() })},
 	"stop":      {1, nil, "an orderly shutdown", each(func(x *stage, n *Node) { n.Stop() })},
+	"restart":   {1, nil, "a graceful shutdown with requests in flight; the process starts again a second after its exit", each(func(x *stage, n *Node) { n.Restart() })},
 	"start":     {1, nil, "boot, start the process", each(func(x *stage, n *Node) { n.Start() })},
 	"power off": {1, []string{"keep"}, "lose power; of what was not synced the share keep is left", powerOff},
 	"pause":     {1, nil, "SIGSTOP", each(func(x *stage, n *Node) { n.Pause() })},

@@ -200,6 +200,18 @@ func (n *Node) Stop() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.held = true
+	n.shutDownLocked()
+}
+
+// Restart shuts the process down gracefully; the init system starts it again after its
+// exit. A machine that is down stays down.
+func (n *Node) Restart() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.shutDownLocked()
+}
+
+func (n *Node) shutDownLocked() {
 	if l := n.life; l != nil && !l.stopping {
 		l.stopping = true
 		close(l.stop)

@@ -245,11 +245,14 @@ func RandomPlan(seed uint64, workloads []string, moves bool) *Plan {
 	if p.Nodes >= 3 && rng.IntN(16) == 0 && !moving { // see docs/operations.md, a lost majority
 		n.majority()
 	}
-	slices.SortStableFunc(p.Events, func(a, b Event) int { return int(a.At - b.At) })
-	// Drawn last, so that the rest of a seed's plan does not depend on it.
+	// Drawn last, so that the rest of a seed's plan does not depend on them.
 	if mongo := workload.MongoNames(); slices.Equal(workloads, workload.Names()) && rng.IntN(6) == 0 {
 		p.Load = append(p.Load, mongo[rng.IntN(len(mongo))])
 	}
+	if rng.IntN(3) == 0 && !p.has("recover without") {
+		n.restarts()
+	}
+	slices.SortStableFunc(p.Events, func(a, b Event) int { return int(a.At - b.At) })
 	return p
 }
 
@@ -315,6 +318,13 @@ func (n *nemesis) sides() (string, string) {
 		return "n1", "clients"
 	}
 	return strings.Join(a, " "), strings.Join(b, " ")
+}
+
+// restarts adds graceful restarts. The last shutdown ends before the load does.
+func (n *nemesis) restarts() {
+	for range 1 + n.rng.IntN(4) {
+		n.add(n.between(500*time.Millisecond, n.p.Lasts-4*time.Second), "restart %s", n.pick("leader", "placement", "any", "any"))
+	}
 }
 
 // operator changes his mind about where leaders should be.
