@@ -154,7 +154,9 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	}
 	id := int64(0)
 	if !cur.ended {
-		id = c.s.cursors.keep(cur)
+		if id, err = c.s.cursors.keep(cur); err != nil {
+			return err
+		}
 	}
 	r.int64("id", id)
 	r.string("ns", ns)

@@ -28,6 +28,10 @@ type cursor struct {
 	txn     *transaction // in which it was opened; nil: in none
 	lasts   bool         // as long as its session (noCursorTimeout)
 	left    int64        // documents that its limit leaves; 0: it has none
+	request int          // bytes of the command, which the source refers to
+
+	// maxTimeMS limits the time of all batches together; spent is what they have taken.
+	limit, spent time.Duration
 
 	from    pipeline.Source // these three belong to the command that uses it
 	waiting []byte          // the next document as BSON: it did not fit the last answer
@@ -38,8 +42,12 @@ type cursor struct {
 	// Guarded by cursors.mu.
 	used  time.Time
 	busy  bool
-	bytes int // that it holds between two commands
+	bytes int  // that it holds between two commands
+	lean  bool // it has released all the memory that it can
 }
+
+// codeMemoryLimit is MongoDB's ExceededMemoryLimit.
+const codeMemoryLimit = 146
 
 // Sizes of batches.
 const (
@@ -49,6 +57,7 @@ const (
 
 // batch writes up to most documents (0: none, less than 0: any number) as an array.
 func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) error {
+	defer func(began time.Time) { c.spent += time.Since(began) }(time.Now())
 	r.array(name)
 	start := len(r.b)
 	for n := 0; (most < 0 || n < most) && !c.ended; n++ {
@@ -60,6 +69,9 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 			if d == nil {
 				c.finish()
 				break
+			}
+			if len(d) > api.MaxFrameBytes { // its BSON may be ten times as large
+				return refuse(codeTooLarge, "a result has %d bytes, the limit is %d (return fewer fields)", len(d), api.MaxDocumentBytes)
 			}
 			c.run.Gave(1)
 			before := r.mark()
@@ -91,8 +103,9 @@ func (c *cursor) finish() {
 	c.from.Close()
 }
 
-// cursors are the open ones of a server. Past a size the longest unused ones drop the documents that
-// they can read again. If that is not enough, or past a number, they are closed.
+// cursors are the open ones of a server. No cursor is closed to make room for another. Past the memory
+// limit the least recently used ones drop the documents that they can read again, or spill them to
+// files. If that is not enough, or past the limit on their number, the command that needs more fails.
 type cursors struct {
 	most    int
 	room    int
@@ -113,68 +126,66 @@ func (cs *cursors) len() int {
 	return len(cs.all)
 }
 
-// keep names a cursor, for getMore.
-func (cs *cursors) keep(c *cursor) int64 {
+// keep names a cursor, for getMore. It closes a cursor that it rejects.
+func (cs *cursors) keep(c *cursor) (int64, error) {
 	var b [8]byte
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if len(cs.all) >= cs.most {
+		c.from.Close()
+		return 0, refuse(codeMemoryLimit, "this node has %d open cursors, which is the limit (close unused cursors, or read them to the end)", cs.most)
+	}
 	for c.id == 0 || cs.all[c.id] != nil {
 		_, _ = rand.Read(b[:]) // never fails
 		c.id = int64(binary.LittleEndian.Uint64(b[:]) >> 1)
 	}
 	cs.all[c.id] = c
-	c.busy = true
-	cs.restLocked(c)
-	return c.id
+	return c.id, cs.restLocked(c)
 }
 
-// restLocked notes that a cursor is not in use.
-func (cs *cursors) restLocked(c *cursor) {
-	c.used = time.Now()
+// smallCursor is how many bytes a cursor may hold even if others have used up the memory.
+const smallCursor = 2 << 10
+
+// restLocked notes that a cursor is not in use. If it has grown beyond the memory that is left, it is closed.
+func (cs *cursors) restLocked(c *cursor) error {
+	before := c.bytes
+	c.used, c.busy = time.Now(), false
 	cs.countLocked(c, false)
-	for cs.relieveLocked() {
+	for cs.bytes > cs.room && cs.relieveLocked() {
 	}
-	c.busy = false
+	if cs.bytes > cs.room && c.bytes > max(before, smallCursor) {
+		cs.forgetLocked(c)
+		return refuse(codeMemoryLimit, "the open cursors of this node hold more than %d MiB (close unused cursors, or read them to the end)", cs.room>>20)
+	}
+	return nil
 }
 
 // countLocked notes what a cursor holds.
 func (cs *cursors) countLocked(c *cursor, lean bool) {
 	cs.bytes -= c.bytes
-	c.bytes = c.from.Held(lean) + len(c.waiting)
+	c.bytes, c.lean = c.from.Held(lean)+len(c.waiting)+c.request, lean
 	cs.bytes += c.bytes
 }
 
-// forgetLocked closes a cursor that is not in use.
+// forgetLocked closes a cursor that no command uses.
 func (cs *cursors) forgetLocked(c *cursor) {
 	delete(cs.all, c.id)
 	cs.bytes -= c.bytes
 	c.from.Close()
 }
 
-// relieveLocked makes room at the cost of the longest unused cursor. false: there is enough, or nobody
-// to take it from.
+// relieveLocked has the least recently used cursor release what memory it can. false: all have done so.
 func (cs *cursors) relieveLocked() bool {
-	crowded := len(cs.all) > cs.most
-	if !crowded && cs.bytes <= cs.room {
-		return false
-	}
 	var oldest *cursor
 	for _, c := range cs.all {
-		if !c.busy && (crowded || c.bytes > 0) && (oldest == nil || cmp.Or(c.used.Compare(oldest.used), cmp.Compare(c.id, oldest.id)) < 0) {
+		if !c.busy && !c.lean && c.bytes > c.request && (oldest == nil || cmp.Or(c.used.Compare(oldest.used), cmp.Compare(c.id, oldest.id)) < 0) {
 			oldest = c
 		}
 	}
-	if oldest == nil {
-		return false
-	}
-	before := oldest.bytes
-	if !crowded {
+	if oldest != nil {
 		cs.countLocked(oldest, true)
 	}
-	if oldest.bytes == before {
-		cs.forgetLocked(oldest)
-	}
-	return true
+	return oldest != nil
 }
 
 // take gives a cursor to one command, which gives it back.
@@ -189,21 +200,18 @@ func (cs *cursors) take(id int64) (*cursor, error) {
 		return nil, refuse(codeCursorInUse, "cursor id %d is already in use", id)
 	}
 	c.busy = true
-	cs.bytes -= c.bytes
-	c.bytes = 0
 	return c, nil
 }
 
 // back takes a cursor back, and forgets it if it has ended.
-func (cs *cursors) back(c *cursor, ended bool) {
+func (cs *cursors) back(c *cursor, ended bool) error {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if ended || cs.all[c.id] != c { // killed meanwhile
-		delete(cs.all, c.id)
-		c.from.Close()
-		return
+		cs.forgetLocked(c)
+		return nil
 	}
-	cs.restLocked(c)
+	return cs.restLocked(c)
 }
 
 // kill closes a user's cursor, if there is one; one that is in use closes when it is given back.
@@ -260,7 +268,10 @@ func (cs *cursors) close() {
 // answer writes the first batch, and keeps the cursor if there is more and the client
 // will ask for it.
 func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.Source, most int, single bool) error {
-	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run}
+	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
+	for _, f := range c.list {
+		cur.request += len(f.value)
+	}
 	if c.of == "find" {
 		cur.left = c.number("limit")
 	}
@@ -275,7 +286,10 @@ func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.So
 	case single:
 		cur.finish()
 	default:
-		id = c.s.cursors.keep(cur)
+		var err error
+		if id, err = c.s.cursors.keep(cur); err != nil {
+			return err
+		}
 	}
 	r.int64("id", id)
 	r.string("ns", ns)
@@ -294,7 +308,7 @@ func init() {
 	register("killCursors", command{fields: shapes{"killCursors": anything, "cursors": array | required}, run: runKillCursors})
 }
 
-func runGetMore(ctx context.Context, c *call, r *reply) error {
+func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	if v := c.get("getMore"); v.Kind() != doc.KindInt || v.IntBits() != 64 {
 		return refuse(codeTypeMismatch, "BSON field 'getMore.getMore' is the wrong type '%s', expected type 'long'", typeName(v))
 	}
@@ -306,7 +320,7 @@ func runGetMore(ctx context.Context, c *call, r *reply) error {
 		return err
 	}
 	ended := true
-	defer func() { c.s.cursors.back(cur, ended) }()
+	defer func() { err = cmp.Or(c.s.cursors.back(cur, ended), err) }()
 	if ns := c.db + "." + c.text("collection"); ns != cur.ns {
 		ended = false
 		return refuse(codeUnauthorized, "Requested getMore on namespace '%s', but cursor belongs to a different namespace %s", ns, cur.ns)
@@ -327,6 +341,11 @@ func runGetMore(ctx context.Context, c *call, r *reply) error {
 	if cur.run != nil {
 		cur.run.Again(c.run)
 		c.run = cur.run
+	}
+	if c.limit = cur.limit; c.limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, cur.limit-cur.spent)
+		defer cancel()
 	}
 	most := -1
 	if n := c.number("batchSize"); n > 0 {

@@ -57,8 +57,8 @@ type Options struct {
 	Dir       string
 	// Running has the queries that this node answers; nil: nobody sees those of this server.
 	Running *running.Set
-	// MaxCursors is how many cursors may be open; for one more the longest unused one is
-	// closed. Zero means 10,000.
+	// MaxCursors is how many cursors may be open; a command that needs one more is
+	// rejected. Zero means 100,000.
 	MaxCursors int
 	// CursorTimeout closes cursors that nobody has asked for so long. Too short ends
 	// the loops of slow programs. Zero means 10 minutes.
@@ -99,7 +99,7 @@ func (o Options) withDefaults() Options {
 		o.Pipelines = pipeline.NewBudget(o.MaxMemory)
 	}
 	if o.MaxCursors <= 0 {
-		o.MaxCursors = 10_000
+		o.MaxCursors = 100_000
 	}
 	if o.CursorTimeout <= 0 {
 		o.CursorTimeout = 10 * time.Minute

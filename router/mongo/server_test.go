@@ -100,10 +100,10 @@ func TestCursors(t *testing.T) {
 	if got := more(id, ""); !strings.Contains(got, gone) {
 		t.Errorf("a cursor that has ended: %s", got)
 	}
-	// One too many closes the oldest.
-	first, second, third := open(), open(), open()
-	if got := more(first, ""); !strings.Contains(got, gone) {
-		t.Errorf("the oldest of three: %s", got)
+	// One too many is rejected, and the others stay.
+	second, third := open(), open()
+	if got := k.ask(`{"aggregate":1,"pipeline":[{"$documents":[{},{}]}],"cursor":{"batchSize":1},"$db":"d"}`); !strings.Contains(got, "ExceededMemoryLimit") {
+		t.Errorf("the third of two: %s", got)
 	}
 	if got, want := k.ask(`{"killCursors":"$cmd.aggregate","cursors":[{"$numberLong":"`+second+`"},{"$numberLong":"9"}],"$db":"d"}`), `{"cursorsKilled":[`+second+`],"cursorsNotFound":[9],"cursorsAlive":[],"cursorsUnknown":[],"ok":1.0}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -128,25 +128,58 @@ func (l *large) Held(lean bool) int {
 	return l.held
 }
 
-// TestLargeCursors: a cursor is closed for its size only if it cannot drop what it holds.
+// TestLargeCursors: open cursors release memory for a new one. If they cannot, the one that grows fails.
 func TestLargeCursors(t *testing.T) {
-	cs := newCursors(10, 100, time.Hour)
-	var ids []int64
-	for _, keeps := range []bool{false, true, false, false, true} {
-		ids = append(ids, cs.keep(&cursor{from: &large{Source: pipeline.List(nil), held: 40, keeps: keeps}}))
-	}
-	for i, open := range []bool{true, false, true, true, true} {
-		if _, err := cs.take(ids[i]); (err == nil) != open {
+	const size = 4 * smallCursor
+	cs := newCursors(10, 2*size, time.Hour)
+	var open []*cursor
+	for i, tc := range []struct {
+		held        int
+		keeps, fits bool
+	}{{size, false, true}, {size, true, true}, {size, false, true}, {size, true, true}, {size, true, false}, {size, false, true}, {10, true, true}} {
+		c := &cursor{from: &large{Source: pipeline.List(nil), held: tc.held, keeps: tc.keeps}}
+		if _, err := cs.keep(c); (err == nil) != tc.fits {
 			t.Errorf("cursor %d: %v", i, err)
+		} else if err == nil {
+			open = append(open, c)
 		}
+	}
+	for i, c := range open {
+		if _, err := cs.take(c.id); err != nil {
+			t.Fatalf("cursor %d: %v", i, err)
+		}
+		grows := i == len(open)-1
+		if grows {
+			c.from.(*large).held = size
+		}
+		if err := cs.back(c, false); (err != nil) != grows {
+			t.Errorf("cursor %d after a batch: %v", i, err)
+		}
+	}
+	if cs.close(); cs.bytes != 0 {
+		t.Errorf("%d bytes are counted without cursors", cs.bytes)
+	}
+}
+
+// TestCursorTimeLimit: the maxTimeMS of a query also limits its later batches.
+func TestCursorTimeLimit(t *testing.T) {
+	_, addr := serve(t, Options{})
+	k := dial(t, addr)
+	const wide = `{"$set":{"a":{"$range":[0,2000]}}},{"$unwind":"$a"},`
+	got := k.ask(`{"aggregate":1,"pipeline":[{"$documents":[{}]},` + strings.Repeat(wide, 3) + `{"$count":"n"}],"cursor":{"batchSize":0},"maxTimeMS":50,"$db":"d"}`)
+	if id := regexp.MustCompile(`"id":(\d+)`).FindStringSubmatch(got); id != nil {
+		got = k.ask(`{"getMore":{"$numberLong":"` + id[1] + `"},"collection":"$cmd.aggregate","$db":"d"}`)
+	}
+	if !strings.Contains(got, "MaxTimeMSExpired") {
+		t.Errorf("got %s", got)
 	}
 }
 
 // TestLastingCursors: a cursor without a timeout lasts as long as its session.
 func TestLastingCursors(t *testing.T) {
 	cs, now := newCursors(10, 100, time.Minute), time.Now()
-	cs.keep(&cursor{from: pipeline.List(nil), session: "s"})
-	cs.keep(&cursor{from: pipeline.List(nil), session: "s", lasts: true})
+	_, _ = cs.keep(&cursor{from: pipeline.List(nil), session: "s"})
+	_, _ = cs.keep(&cursor{from: pipeline.List(nil), session: "s", lasts: true})
 	cs.refresh("s", now.Add(20*time.Minute))
 	for _, tc := range []struct {
 		after time.Duration
