@@ -1,6 +1,8 @@
 package query
 
 import (
+	"cmp"
+	"context"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -36,7 +38,7 @@ type tally interface {
 	// documents counts, its documents come behind the other's.
 	state(dst []byte) []byte
 	merge(e *evaluator, a *Accumulator, state doc.Raw) error
-	value(e *evaluator, a *Accumulator) doc.Raw
+	value(dst []byte, e *evaluator, a *Accumulator) []byte
 	size() int // in bytes, about
 }
 
@@ -248,7 +250,11 @@ func (a *Accumulator) tally(id doc.Raw) (tally, error) {
 	}
 	m := newMatcher(id, doc.Meta{}, &a.opts)
 	defer m.done()
+	m.eval.limit = tiers[0].above // the caller's evaluation may hold slots, and must not wait for more
 	v, err := m.eval.run(a.n)
+	if err == errNotConstant {
+		err = a.at.failed(codeMemory, "n takes more than %d MiB to compute", m.eval.limit>>20)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -261,6 +267,9 @@ func (a *Accumulator) tally(id doc.Raw) (tally, error) {
 
 // take adds a document to a tally.
 func (a *Accumulator) take(m *matcher, t tally) error {
+	if first, ok := t.(*endTally); ok && first.met && !first.last {
+		return nil
+	}
 	v, err := m.eval.run(a.of)
 	if err != nil {
 		return err
@@ -271,7 +280,7 @@ func (a *Accumulator) take(m *matcher, t tally) error {
 			return err
 		}
 	}
-	return t.add(&m.eval, a, v, key)
+	return cmp.Or(t.add(&m.eval, a, v, key), m.eval.err)
 }
 
 // ParseAccumulator reads an accumulator by itself: its name, and its argument.
@@ -299,9 +308,10 @@ func (a *Accumulator) Begin() (*Sum, error) {
 }
 
 // Add takes a document.
-func (s *Sum) Add(body doc.Raw) error {
+func (s *Sum) Add(ctx context.Context, body doc.Raw) error {
 	m := newMatcher(body, doc.Meta{}, &s.of.opts)
 	defer m.done()
+	m.eval.ctx = ctx
 	return s.of.take(m, s.t)
 }
 
@@ -318,9 +328,12 @@ func (s *Sum) Merge(state doc.Raw) error {
 	return s.t.merge(&m.eval, s.of, state)
 }
 
-// Value is the result. More documents may be added after it.
-func (s *Sum) Value() doc.Raw {
+// Size is about how many bytes it holds.
+func (s *Sum) Size() int { return s.t.size() }
+
+// AppendValue appends the result. More documents may be added after it.
+func (s *Sum) AppendValue(dst []byte) doc.Raw {
 	m := newMatcher(doc.EmptyMap(), doc.Meta{}, &s.of.opts)
 	defer m.done()
-	return append(doc.Raw(nil), s.t.value(&m.eval, s.of)...)
+	return s.t.value(dst, &m.eval, s.of)
 }

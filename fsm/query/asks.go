@@ -48,6 +48,11 @@ var askKinds = map[op]AskKind{
 
 func (n *node) ask() (ask Ask, whole bool) {
 	switch n.op {
+	case opExpr:
+		if len(n.implied) > 0 {
+			ask, _ = (&node{op: opAnd, kids: n.implied}).ask()
+		}
+		return ask, false
 	case opAnd, opOr:
 		ask, whole = Ask{Kind: AskAll, Of: make([]Ask, 0, len(n.kids))}, true
 		if n.op == opOr {

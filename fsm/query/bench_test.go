@@ -84,7 +84,8 @@ func BenchmarkSortKey(b *testing.B) {
 }
 
 func BenchmarkShow(b *testing.B) {
-	for _, projection := range []string{`{"name":1,"age":1}`, `{"notes":0}`, `{"name":1,"next":{"$add":["$age",1]}}`} {
+	for _, projection := range []string{`{"name":1,"age":1}`, `{"notes":0}`, `{"name":1,"next":{"$add":["$age",1]}}`,
+		`{"orders.n":1}`, `{"n":{"$sum":"$orders.n"}}`, `{"t":{"$map":{"input":"$tags","in":{"$concat":["#","$$this"]}}}}`} {
 		b.Run(projection, func(b *testing.B) {
 			raw, err := doc.FromExtendedJSON([]byte(projection), false)
 			if err != nil {

@@ -34,11 +34,3 @@ func (e *evaluator) collated(v doc.Raw) doc.Raw {
 	e.buf = e.collator.Append(e.buf, v)
 	return e.since(start)
 }
-
-// order is Compare with the query's collation.
-func (e *evaluator) order(a, b doc.Raw) int {
-	if e.collator == nil {
-		return doc.CompareOrdered(a, b)
-	}
-	return doc.CompareOrdered(e.collated(a), e.collated(b))
-}

@@ -9,28 +9,23 @@ import (
 )
 
 // evaluator computes expressions for one document. A value that is missing is nil.
-// Values that it makes lie in buf, and are good until the evaluator begins anew.
+// Values that it makes are good until it begins anew. Every allocation that can be
+// large is charged to its meter first (limits.go).
 type evaluator struct {
+	meter
 	m    *matcher // nil: there is no document, and none is needed
 	now  time.Time
-	buf  []byte
+	buf  []byte    // has the small values
 	args []doc.Raw // of the calls that are being computed
 	vars []doc.Raw // by slot
 
-	steps    int
 	collator *collation.Order // nil: strings compare by their bytes
+
+	// See element.go.
+	loops   int // how many are running
+	fields  map[*expr]doc.Raw
+	offsets map[*byte][]int // by the array's first byte
 }
-
-// What an expression may take for one document.
-const (
-	maxSteps = 5_000_000 // parts that are computed, those of $map and the like each time
-	maxWork  = 128 << 20 // bytes of all values that it makes on its way
-
-	maxString = 16 << 20 // bytes that no string reaches
-)
-
-// keepBuffer is the largest buffer that is kept for the next document.
-const keepBuffer = 64 << 10
 
 func (e *evaluator) begin(m *matcher, opts *Options) {
 	e.m, e.now, e.collator = m, opts.Now, opts.collator
@@ -38,13 +33,17 @@ func (e *evaluator) begin(m *matcher, opts *Options) {
 		e.buf = nil
 	}
 	e.buf, e.args, e.vars = e.buf[:0], e.args[:0], e.vars[:0]
-	e.steps = 0
+	e.meter, e.loops, e.fields, e.offsets = meter{}, 0, nil, nil
 }
 
 func (e *evaluator) end() {
+	if cap(e.args) > keepBuffer/itemBytes {
+		e.args = nil
+	}
 	clear(e.args[:cap(e.args)])
 	clear(e.vars[:cap(e.vars)])
-	e.args, e.vars = e.args[:0], e.vars[:0]
+	e.args, e.vars, e.fields, e.offsets = e.args[:0], e.vars[:0], nil, nil
+	e.leave()
 }
 
 // since is the value that was appended to buf from an offset on.
@@ -69,9 +68,11 @@ func (e *evaluator) float(f float64) doc.Raw {
 }
 
 func (e *evaluator) string(s string) doc.Raw {
-	start := len(e.buf)
-	e.buf = doc.AppendString(e.buf, s)
-	return e.since(start)
+	out := e.alloc(headBytes + len(s))
+	if out == nil {
+		return null
+	}
+	return doc.AppendString(out, s)
 }
 
 func (e *evaluator) bool(b bool) doc.Raw {
@@ -83,57 +84,96 @@ func (e *evaluator) bool(b bool) doc.Raw {
 
 // array makes an array; what is missing becomes null.
 func (e *evaluator) array(items []doc.Raw) doc.Raw {
-	start := len(e.buf)
-	e.buf = doc.AppendArrayHead(e.buf, len(items))
+	size := headBytes
 	for _, v := range items {
-		if v == nil {
-			v = null
-		}
-		e.buf = append(e.buf, v...)
+		size += max(len(v), len(null))
 	}
-	return e.since(start)
+	out := e.alloc(size)
+	if out == nil {
+		return null
+	}
+	return appendArray(out, items)
+}
+
+func appendArray(dst []byte, items []doc.Raw) []byte {
+	dst = doc.AppendArrayHead(dst, len(items))
+	for _, v := range items {
+		dst = append(dst, orNull(v)...)
+	}
+	return dst
 }
 
 // object makes a map; what is missing is left out.
 func (e *evaluator) object(names []string, values []doc.Raw) doc.Raw {
-	n := 0
-	for _, v := range values {
-		if v != nil {
-			n++
-		}
-	}
-	start := len(e.buf)
-	e.buf = doc.AppendMapHead(e.buf, n)
+	n, size := 0, headBytes
 	for i, v := range values {
 		if v != nil {
-			e.buf = append(doc.AppendString(e.buf, names[i]), v...)
+			n, size = n+1, size+headBytes+len(names[i])+len(v)
 		}
 	}
-	return e.since(start)
+	out := e.alloc(size)
+	if out == nil {
+		return null
+	}
+	out = doc.AppendMapHead(out, n)
+	for i, v := range values {
+		if v != nil {
+			out = append(doc.AppendString(out, names[i]), v...)
+		}
+	}
+	return out
+}
+
+// order is Compare with the query's collation. After a failure all values are equal, which ends a sort soon.
+func (e *evaluator) order(a, b doc.Raw) int {
+	if e.collator == nil {
+		if !e.spend(stepWork/8 + min(len(a), len(b))) {
+			return 0
+		}
+		return doc.CompareOrdered(a, b)
+	}
+	if !e.spend(stepWork + 16*(len(a)+len(b))) {
+		return 0
+	}
+	defer e.release(e.mark())
+	return doc.CompareOrdered(e.collated(a), e.collated(b))
 }
 
 // run computes a part of an expression.
-func (e *evaluator) run(x *expr) (doc.Raw, error) {
+func (e *evaluator) run(x *expr) (v doc.Raw, err error) {
 	switch x.shape {
 	case shapeValue:
 		return x.value, nil
 	case shapeField:
-		return e.field(x)
+		v, err = e.field(x)
 	case shapeVariable:
-		v := e.variable(x.slot)
-		if x.path.names == nil {
-			return v, nil
+		if v = e.variable(x.slot); x.path.names != nil && e.spend(len(v)) {
+			v, err = e.descend(v, x.path.names)
 		}
-		return e.descend(v, x.path.names)
+	default:
+		v, err = e.call(x)
 	}
+	if e.err != nil { // whatever else went wrong follows from it
+		if bad, ok := e.err.(*Error); ok && bad.Path == "" {
+			bad.Path = x.at.String()
+		}
+		return nil, e.err
+	}
+	return v, err
+}
+
+// call computes an operator, an array or a map.
+func (e *evaluator) call(x *expr) (doc.Raw, error) {
 	if e.steps++; e.steps > maxSteps {
 		return nil, x.at.failed(codeMemory, "the expression takes more than %d steps for one document", maxSteps)
 	}
 	if x.shape == shapeCall && x.op.lazy != nil {
+		if !e.spend(stepWork * len(x.args)) {
+			return nil, e.err
+		}
 		return x.op.lazy(e, x)
 	}
-	first := len(e.args)
-	size := len(e.buf)
+	first, size := len(e.args), 0
 	for _, arg := range x.args {
 		var v doc.Raw
 		if arg != nil {
@@ -145,11 +185,11 @@ func (e *evaluator) run(x *expr) (doc.Raw, error) {
 		e.args = append(e.args, v)
 		size += len(v)
 	}
-	if size > maxWork {
-		return nil, x.at.failed(codeMemory, "the expression takes more than %d MiB for one document", maxWork>>20)
-	}
 	args := e.args[first:]
-	if size-len(e.buf) > maxString {
+	if !e.spend(stepWork*(1+len(args)) + size) {
+		return nil, e.err
+	}
+	if size > maxString {
 		for _, arg := range args {
 			if err := checkString(x, arg); err != nil {
 				return nil, err
@@ -164,9 +204,13 @@ func (e *evaluator) run(x *expr) (doc.Raw, error) {
 	case shapeArray:
 		v = e.array(args)
 	default:
-		if v, err = x.op.run(e, x, args); err == nil {
+		v, err = x.op.run(e, x, args)
+		if e.repay(); err == nil {
 			err = checkString(x, v)
 		}
+	}
+	if size > keepBuffer {
+		clear(args) // a loop may release them
 	}
 	e.args = e.args[:first]
 	return v, err
@@ -176,16 +220,30 @@ func (e *evaluator) run(x *expr) (doc.Raw, error) {
 func checkString(x *expr, v doc.Raw) error {
 	if len(v) > maxString && v.Kind() == doc.KindString {
 		if text, _ := v.Text(); len(text) >= maxString {
-			return x.at.failed(16493, "a string has less than %d MiB, this one has %d bytes", maxString>>20, len(text))
+			return longString(x, len(text))
 		}
 	}
 	return nil
+}
+
+func longString(x *expr, size int) error {
+	return x.at.failed(16493, "a string has less than %d MiB, this one has %d bytes", maxString>>20, size)
 }
 
 // field is a field of the document.
 func (e *evaluator) field(x *expr) (doc.Raw, error) {
 	if e.m == nil {
 		return nil, nil
+	}
+	if e.loops > 0 && len(e.m.body) > smallValue {
+		return e.loopField(x)
+	}
+	return e.readField(x)
+}
+
+func (e *evaluator) readField(x *expr) (doc.Raw, error) {
+	if !e.spend(len(e.m.body)) {
+		return nil, e.err
 	}
 	names := x.path.names
 	if x.path.kept == keptNothing {
@@ -199,9 +257,11 @@ func (e *evaluator) field(x *expr) (doc.Raw, error) {
 	if !ok {
 		return nil, nil
 	}
-	start := len(e.buf)
-	e.buf = append(e.buf, v...)
-	v = e.since(start)
+	out := e.alloc(len(v))
+	if out == nil {
+		return nil, e.err
+	}
+	v = append(out, v...)
 	if len(names) == 1 {
 		return v, nil
 	}
@@ -251,22 +311,21 @@ func (e *evaluator) below(v doc.Raw, names []string) (doc.Raw, error) {
 	if v.Kind() != doc.KindArray {
 		return nil, nil
 	}
-	first := len(e.args)
+	var out arrayBuilder
 	for it := v.Iter(); it.Next(); {
 		if it.Value().Kind() != doc.KindMap {
 			continue
 		}
+		before := e.mark()
 		found, err := e.descend(it.Value(), names)
 		if err != nil {
 			return nil, err
 		}
-		if found != nil {
-			e.args = append(e.args, found)
+		if e.release(before); found != nil && !e.push(&out, found) {
+			return nil, e.err
 		}
 	}
-	out := e.array(e.args[first:])
-	e.args = e.args[:first]
-	return out, nil
+	return out.array(), nil
 }
 
 func itoa(n int) string { return strconv.Itoa(n) }

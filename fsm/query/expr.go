@@ -1,6 +1,8 @@
 package query
 
 import (
+	"bytes"
+	"context"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -81,13 +83,35 @@ func ParseExpression(raw doc.Raw, opts Options) (*Expression, error) {
 
 // Eval computes the value for a document; nil: it has none.
 func (x *Expression) Eval(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
+	return x.EvalContext(context.Background(), body, meta)
+}
+
+// EvalContext is Eval that ends with the context's error when the context ends.
+func (x *Expression) EvalContext(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	m := newMatcher(body, meta, &x.opts)
+	defer m.done()
+	m.eval.ctx = ctx
 	v, err := m.eval.run(x.root)
 	if v != nil {
 		v = append(doc.Raw(nil), v...)
 	}
-	m.done()
 	return v, err
+}
+
+// isLiteral says that a value means itself as an expression.
+func isLiteral(v doc.Raw, depth int) bool {
+	switch v.Kind() {
+	case doc.KindString:
+		text, _ := v.Text()
+		return len(text) == 0 || text[0] != '$'
+	case doc.KindArray, doc.KindMap:
+		for it := v.Iter(); it.Next(); {
+			if depth >= maxDepth || bytes.ContainsAny(it.Key(), "$.\x00") || !isLiteral(it.Value(), depth+1) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 func constant(v doc.Raw) *expr { return &expr{shape: shapeValue, value: v} }
@@ -105,6 +129,9 @@ func (p *parser) expression(at *place, v doc.Raw, depth int) (*expr, error) {
 			return p.reference(at, text)
 		}
 	case doc.KindArray:
+		if isLiteral(v, depth) { // its elements do not count as parts of the query
+			break
+		}
 		x := &expr{shape: shapeArray, at: at}
 		fixed := true
 		for it, i := v.Iter(), 0; it.Next(); i++ {
@@ -219,10 +246,12 @@ func (p *parser) below(at *place, of *expr, text string) (*expr, error) {
 	if err != nil {
 		return nil, err
 	}
-	var e evaluator
-	v, err := e.descend(of.value, path.names)
-	return constant(v), err
+	return p.fold(&expr{shape: shapeCall, op: &pathOperator, args: []*expr{of}, path: path, at: at})
 }
+
+var pathOperator = operator{name: "a path", run: func(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
+	return e.descend(args[0], x.path.names)
+}}
 
 // fieldPath reads the path of a field in an expression.
 func (p *parser) fieldPath(at *place, text string, top bool) (path, error) {
@@ -302,12 +331,17 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	return p.fold(x)
 }
 
-// members are the keys of what a constant array has; nil: it is short, or no constant.
+// members are the keys of what a constant array has; nil: it is short, too long, or no constant.
 func (p *parser) members(x *expr) map[string]struct{} {
 	const short = 16
 	if !x.isConstant() || x.value.Kind() != doc.KindArray || x.value.Len() < short {
 		return nil
 	}
+	cost := x.value.Len() + len(x.value)/entryBytes
+	if cost > p.allowance.members {
+		return nil
+	}
+	p.allowance.members -= cost
 	e := evaluator{collator: p.collator}
 	out := make(map[string]struct{}, x.value.Len())
 	for it := x.value.Iter(); it.Next(); {
@@ -395,12 +429,15 @@ func (w parameters) names() string {
 	return strings.Join(names, ", ")
 }
 
-// fold computes what is the same for every document.
+// fold computes what is the same for every document. What is too large for the request's allowance is
+// left to the evaluation, which has limits and can be cancelled.
 func (p *parser) fold(x *expr) (*expr, error) {
 	var e evaluator
 	e.now, e.collator = p.Now, p.collator
+	e.limit = max(p.allowance.constants, smallValue/4)
 	v, err := e.run(x)
-	if err != nil && p.late > 0 {
+	p.allowance.constants -= min(e.used, e.limit)
+	if err == errNotConstant || err != nil && p.late > 0 {
 		return x, nil
 	}
 	if err != nil {

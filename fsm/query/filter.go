@@ -66,6 +66,8 @@ type node struct {
 	bits   *bitMask
 	expr   *Expression
 	check  *schema
+	// implied are the conditions of a $expr that an index can serve.
+	implied []*node
 }
 
 // ParseFilter reads a filter: a map in canonical bytes (Form2).
@@ -118,6 +120,8 @@ func (n *node) ids() ([]doc.Raw, bool) {
 		return []doc.Raw{n.value}, true
 	case n.op == opIn && isID && !n.list.hasNull && len(n.list.patterns) == 0:
 		return n.list.values, true
+	case n.op == opExpr:
+		return (&node{op: opAnd, kids: n.implied}).ids()
 	case n.op == opAnd:
 		for _, kid := range n.kids {
 			if ids, ok := kid.ids(); ok {
@@ -187,7 +191,7 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 		if err != nil {
 			return nil, err
 		}
-		return &node{op: opExpr, expr: &Expression{root: x}}, nil
+		return &node{op: opExpr, expr: &Expression{root: x}, implied: p.implied(x)}, nil
 	case "$jsonSchema":
 		s, err := p.schema(at, v, depth+1)
 		if err != nil {
@@ -231,7 +235,7 @@ func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, e
 		}
 		n.kids = append(n.kids, kid)
 	}
-	return simplify(n), nil
+	return asList(simplify(n)), nil
 }
 
 // field reads what is asked of a path.

@@ -296,7 +296,7 @@ func TestFilterErrors(t *testing.T) {
 		{`{"$expr":{"$foo":1}}`, 168, `$expr.$foo: $foo is no operator of expressions that is supported`},
 		{`{"$jsonSchema":{"properties":{"a":{"minimum":"x"}}}}`, 14, `$jsonSchema.properties.a.minimum: minimum wants a number, not a string`},
 		{deep, 15, `the query is nested deeper than 100`},
-		{`{"a":{"$in":[` + strings.Repeat("1,", maxNodes) + `1]}}`, 2, `a.$in: the query has more than 100000 operators, fields and values`},
+		{`{"a":{"$in":[` + strings.Repeat("1,", maxValues) + `1]}}`, 2, `a.$in: the lists of the query have more than 2000000 values`},
 	} {
 		// The text has no limit of depth that matters here, so it is built as JSON.
 		raw, err := doc.FromExtendedJSON([]byte(tc.filter), false)

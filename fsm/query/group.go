@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -89,6 +90,13 @@ type Groups struct {
 	// written has places by _ids as documents have them, which saves making their keys. It has
 	// the first maxWritten short ones.
 	written map[string]int
+	// pushed has the bytes that large lists of $push and $concatArrays had when they were flushed.
+	pushed map[pushedList]int
+}
+
+type pushedList struct {
+	key   string
+	field int
 }
 
 const (
@@ -115,8 +123,22 @@ func (g *Groups) Size() int { return g.size }
 
 // Add takes a document.
 func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
+	return g.AddContext(context.Background(), body, meta)
+}
+
+// AddContext is Add that ends with the context's error when the context ends.
+func (g *Groups) AddContext(ctx context.Context, body doc.Raw, meta doc.Meta) error {
 	m := &g.m
 	m.next(body, &meta, &g.by.opts)
+	m.eval.ctx = ctx
+	err := g.add(m)
+	if m.eval.tier > 0 || len(body) > keepBuffer {
+		m.end()
+	}
+	return err
+}
+
+func (g *Groups) add(m *matcher) error {
 	id, err := m.eval.run(g.by.id)
 	if err != nil {
 		return err
@@ -135,12 +157,40 @@ func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
 			sum.addNumber(v)
 			continue
 		}
-		before := t.size()
+		before, start := t.size(), m.eval.mark()
 		if err := a.take(m, t); err != nil {
 			return err
 		}
-		g.size += t.size() - before
+		m.eval.release(start)
+		grown := t.size() - before
+		// The caller accounts for the groups after each document, which many accumulators may copy.
+		if g.size += grown; !m.eval.charge(max(grown, 0)) {
+			return m.eval.err
+		}
 	}
+	return nil
+}
+
+// Flush forgets the groups, after the caller has stored their partials to merge them later. It fails
+// if the merged value of a group is already certain to be too large.
+func (g *Groups) Flush() error {
+	for _, one := range g.all {
+		for i, t := range one.tallies {
+			list, ok := t.(*listTally)
+			if !ok || len(list.all) < keepBuffer {
+				continue
+			}
+			if g.pushed == nil {
+				g.pushed = map[pushedList]int{}
+			}
+			at := pushedList{one.key, i}
+			g.pushed[at] += len(list.all)
+			if err := g.by.fields[i].tooLarge(g.pushed[at]); err != nil {
+				return err
+			}
+		}
+	}
+	g.all, g.size, g.place, g.written = nil, 0, map[string]int{}, map[string]int{}
 	return nil
 }
 
@@ -261,7 +311,7 @@ func (g *Groups) Result(i int) doc.Raw {
 	defer m.done()
 	out := append(doc.AppendString(doc.AppendMapHead(nil, 1+len(g.by.names)), doc.FieldID), one.id...)
 	for k, a := range g.by.fields {
-		out = append(doc.AppendString(out, g.by.names[k]), one.tallies[k].value(&m.eval, a)...)
+		out = one.tallies[k].value(doc.AppendString(out, g.by.names[k]), &m.eval, a)
 	}
 	return out
 }

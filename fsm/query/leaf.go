@@ -17,18 +17,21 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 	if v.Kind() != doc.KindArray {
 		return nil, at.bad(codeBadValue, "%s wants an array, not %s", name, v.Kind().Phrase())
 	}
-	l := &list{values: make([]doc.Raw, 0, min(v.Len(), maxNodes))}
+	if p.values += v.Len(); p.values > maxValues {
+		return nil, at.bad(codeBadValue, "the lists of the query have more than %d values", maxValues)
+	}
+	l := &list{values: make([]doc.Raw, 0, v.Len())}
 	for it, i := v.Iter(), 0; it.Next(); i++ {
 		v := it.Value()
-		if err := p.enter(at, 0); err != nil {
-			return nil, err
-		}
 		switch kind := v.Kind(); {
 		case isOperators(v, false):
 			return nil, at.element(i).bad(codeBadValue, "%s takes values, not operators such as %s", name, firstName(v))
 		case kind == doc.KindUndefined:
 			return nil, at.element(i).bad(codeBadValue, "nothing can be compared with undefined")
 		case kind == doc.KindRegex:
+			if err := p.enter(at, 0); err != nil {
+				return nil, err
+			}
 			n, err := p.regexValue(at.element(i), where, v)
 			if err != nil {
 				return nil, err
@@ -51,7 +54,7 @@ func (l *list) has(m *matcher, v doc.Raw) bool {
 		return true
 	}
 	for _, re := range l.patterns {
-		if re.matchesValue(m, v) {
+		if m.eval.poll() && re.matchesValue(m, v) {
 			return true
 		}
 	}

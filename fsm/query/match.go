@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"context"
 	"sync"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -53,6 +54,9 @@ func (m *matcher) end() {
 	if cap(m.whole) > keepBuffer {
 		m.whole = nil
 	}
+	if cap(m.pairs) > keepBuffer/itemBytes {
+		m.pairs = nil
+	}
 	clear(m.pairs[:cap(m.pairs)])
 	m.eval.end()
 }
@@ -68,17 +72,31 @@ func (f *Filter) Match(body doc.Raw, meta doc.Meta) (bool, error) {
 // MatchAt also answers the index of the array's element that matched, which the
 // positional projection and updates use; -1 if no condition met an array.
 func (f *Filter) MatchAt(body doc.Raw, meta doc.Meta) (ok bool, position int, err error) {
+	return f.MatchContext(context.Background(), body, meta)
+}
+
+// MatchContext is MatchAt that ends with the context's error when the context ends.
+func (f *Filter) MatchContext(ctx context.Context, body doc.Raw, meta doc.Meta) (ok bool, position int, err error) {
 	if f.All() {
 		return true, -1, nil
 	}
 	m := newMatcher(body, meta, &f.opts)
+	m.eval.ctx = ctx
 	ok = m.match(f.root, body)
-	position, err = m.position, m.err
+	position, err = m.position, m.failure()
 	m.done()
 	if err != nil || !ok {
 		return false, -1, err
 	}
 	return true, position, nil
+}
+
+// failure is the error that has ended the match, if any.
+func (m *matcher) failure() error {
+	if m.eval.err != nil {
+		return m.eval.err
+	}
+	return m.err
 }
 
 // kept is a value that the database keeps beside the body. It is valid until the
@@ -175,19 +193,29 @@ func (m *matcher) match(n *node, v doc.Raw) bool {
 	case opNever:
 		return false
 	case opExpr:
+		before := m.eval.mark()
 		result, err := m.eval.run(n.expr.root)
-		if err != nil {
+		if m.eval.release(before); err != nil {
 			m.err = err
 			return false
 		}
 		return truth(result)
-	case opSchema:
-		return n.check.matches(m, v)
 	}
-	if len(n.path.names) == 0 {
-		return m.test(n, v) // of an element itself
+	if !m.eval.spend(stepWork/8 + len(v)) {
+		return false
 	}
-	return m.follow(n, v, 0)
+	var ok bool
+	keys := len(m.eval.buf) // of a collation
+	switch {
+	case n.op == opSchema:
+		ok = n.check.matches(m, v)
+	case len(n.path.names) == 0:
+		ok = m.test(n, v) // of an element itself
+	default:
+		ok = m.follow(n, v, 0)
+	}
+	m.eval.buf = m.eval.buf[:keys]
+	return ok
 }
 
 // follow tests what the names of the path from part on lead to in a map. A name
@@ -274,7 +302,7 @@ func (m *matcher) test(n *node, v doc.Raw) bool {
 	case opIn:
 		return n.list.has(m, v)
 	case opRegex:
-		return n.re.matchesValue(m, v)
+		return m.err == nil && m.eval.poll() && n.re.matchesValue(m, v)
 	case opExists:
 		return v != nil
 	case opType:

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"iter"
 	"math"
 	"slices"
 
@@ -31,11 +32,16 @@ func init() {
 
 // spread are the values that an accumulator looks at: those of the only argument,
 // if that is an array.
-func spread(args []doc.Raw) []doc.Raw {
-	if len(args) == 1 && args[0].Kind() == doc.KindArray {
-		return items(args[0])
+func spread(args []doc.Raw) iter.Seq[doc.Raw] {
+	return func(yield func(doc.Raw) bool) {
+		if len(args) == 1 && args[0].Kind() == doc.KindArray {
+			for it := args[0].Iter(); it.Next() && yield(it.Value()); {
+			}
+			return
+		}
+		for i := 0; i < len(args) && yield(args[i]); i++ {
+		}
 	}
-	return args
 }
 
 // newTotal is a sum that counts doubles among decimals with all their digits.
@@ -45,7 +51,7 @@ func newTotal() total {
 
 func opSum(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
 	t := newTotal()
-	for _, v := range spread(args) {
+	for v := range spread(args) {
 		if n, ok := numberOf(v); ok {
 			t.add(n)
 		}
@@ -55,7 +61,7 @@ func opSum(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
 
 func opAvg(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
 	t := newTotal()
-	for _, v := range spread(args) {
+	for v := range spread(args) {
 		if n, ok := numberOf(v); ok {
 			if n.width == widthLong { // counts with the digits of a double
 				n = number{width: widthFloat, f: float64(n.i)}
@@ -69,7 +75,7 @@ func opAvg(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
 // opExtreme is $min and $max.
 func opExtreme(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	var found doc.Raw
-	for _, v := range spread(args) {
+	for v := range spread(args) {
 		if nullish(v) {
 			continue
 		}
@@ -87,7 +93,7 @@ func opExtreme(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 
 func opStdDev(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	n, mean, squares := 0.0, 0.0, 0.0 // Welford's way
-	for _, v := range spread(args) {
+	for v := range spread(args) {
 		if value, ok := numberOf(v); ok {
 			n++
 			delta := value.float() - mean
@@ -133,8 +139,11 @@ func parsePercentile(p *parser, at *place, v doc.Raw, depth int) (*expr, error) 
 
 // opPercentile is $percentile and $median.
 func opPercentile(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
+	if !e.borrow(16 * args[0].Len()) {
+		return nil, e.err
+	}
 	var all []float64
-	for _, v := range spread(args[:1]) {
+	for v := range spread(args[:1]) {
 		if n, ok := numberOf(v); ok && !isNaN(v) {
 			all = append(all, n.float())
 		}

@@ -54,8 +54,7 @@ func opArrayElemAt(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if i < 0 {
 		i += int64(array.Len())
 	}
-	v, _ := doc.Element(array, int(i))
-	return v, nil
+	return e.element(array, int(i)), nil
 }
 
 // opEnd is $first and $last.
@@ -83,7 +82,6 @@ func items(v doc.Raw) []doc.Raw {
 }
 
 func opConcatArrays(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	var all []doc.Raw
 	for _, v := range args {
 		switch {
 		case nullish(v):
@@ -91,9 +89,26 @@ func opConcatArrays(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		case v.Kind() != doc.KindArray:
 			return nil, x.at.failed(28664, "$concatArrays takes arrays, not %s", v.Kind().Phrase())
 		}
-		all = append(all, items(v)...)
 	}
-	return e.array(all), nil
+	return e.concat(args), nil
+}
+
+// concat makes one array of the elements of several.
+func (e *evaluator) concat(arrays []doc.Raw) doc.Raw {
+	n, size := 0, headBytes
+	for _, v := range arrays {
+		n, size = n+v.Len(), size+len(v)
+	}
+	out := e.alloc(size)
+	if out == nil {
+		return null
+	}
+	out = doc.AppendArrayHead(out, n)
+	for _, v := range arrays {
+		it := v.Iter()
+		out = append(out, v[it.End():]...)
+	}
+	return out
 }
 
 func opArraySize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
@@ -127,7 +142,7 @@ func opInArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return no, nil
 	}
 	for it := args[1].Iter(); it.Next(); {
-		if e.compare(args[0], it.Value()) == 0 {
+		if e.compare(args[0], it.Value()) == 0 { // also after a failure
 			return yes, nil
 		}
 	}
@@ -193,7 +208,7 @@ func opReverse(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case args[0].Kind() != doc.KindArray:
 		return nil, x.at.failed(34435, "$reverseArray takes an array, not %s", args[0].Kind().Phrase())
 	}
-	all := items(args[0])
+	all := e.items(args[0])
 	slices.Reverse(all)
 	return e.array(all), nil
 }
@@ -260,13 +275,18 @@ func opRange(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if count > maxRange {
 		return nil, x.at.failed(codeMemory, "$range would make %d numbers, at most %d are allowed", count, maxRange)
 	}
-	start := len(e.buf)
-	e.buf = doc.AppendArrayHead(e.buf, int(count))
+	e.steps += int(count) / 4
+	const intBytes = 5 // of 32 bits
+	out := e.alloc(headBytes + int(count)*intBytes)
+	if out == nil || !e.spend(int(count)*intBytes) {
+		return nil, e.err
+	}
+	out = doc.AppendArrayHead(out, int(count))
 	for range count {
-		e.buf = doc.AppendInt(e.buf, from)
+		out = doc.AppendInt(out, from)
 		from += step
 	}
-	return e.since(start), nil
+	return out, nil
 }
 
 func opArrayToObject(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
@@ -276,6 +296,9 @@ func opArrayToObject(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return null, nil
 	case array.Kind() != doc.KindArray:
 		return nil, x.at.failed(40386, "$arrayToObject takes an array, not %s", array.Kind().Phrase())
+	}
+	if !e.borrow(entryBytes * array.Len()) {
+		return nil, e.err
 	}
 	var out fieldList
 	var first doc.Kind
@@ -427,14 +450,17 @@ func opSortArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case args[0].Kind() != doc.KindArray:
 		return nil, x.at.failed(2942504, "$sortArray takes an array, not %s", args[0].Kind().Phrase())
 	}
-	return e.array(e.sorted(x.extra.(*Sort), items(args[0]))), nil
+	return e.array(e.sorted(x.extra.(*Sort), e.items(args[0]))), nil
 }
 
-// sorted puts values in order. Unlike a query's sort, it compares arrays as a whole.
+// sorted puts values in order, in place. Unlike a query's sort, it compares arrays as a whole.
 func (e *evaluator) sorted(by *Sort, values []doc.Raw) []doc.Raw {
 	type entry struct {
 		key   []byte
 		value doc.Raw
+	}
+	if !e.borrow(2 * itemBytes * len(values)) {
+		return values
 	}
 	entries := make([]entry, len(values))
 	for i, value := range values {
@@ -444,15 +470,23 @@ func (e *evaluator) sorted(by *Sort, values []doc.Raw) []doc.Raw {
 			for _, name := range by.keys[j].path.names {
 				v, _ = doc.Field(v, name)
 			}
+			before, size := e.mark(), len(entries[i].key)
 			entries[i].key = by.keys[j].append(entries[i].key, e.collated(v))
+			if e.release(before); !e.borrow(len(entries[i].key)-size) || !e.spend(stepWork+len(value)) {
+				return values
+			}
 		}
 	}
-	slices.SortStableFunc(entries, func(a, b entry) int { return bytes.Compare(a.key, b.key) })
-	out := make([]doc.Raw, len(entries))
+	slices.SortStableFunc(entries, func(a, b entry) int {
+		if !e.spend(stepWork/8 + len(a.key)) {
+			return 0
+		}
+		return bytes.Compare(a.key, b.key)
+	})
 	for i, entry := range entries {
-		out[i] = entry.value
+		values[i] = entry.value
 	}
-	return out
+	return values
 }
 
 func parseZip(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -486,7 +520,7 @@ func parseZip(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	longest := truth(args[2])
 	defaults := items(args[1])
-	var inputs [][]doc.Raw
+	var inputs []doc.Iter
 	most, least := 0, int(^uint(0)>>1)
 	for it := args[0].Iter(); it.Next(); {
 		if nullish(it.Value()) {
@@ -495,7 +529,7 @@ func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		if it.Value().Kind() != doc.KindArray {
 			return nil, x.at.failed(34468, "$zip takes arrays, not %s", it.Value().Kind().Phrase())
 		}
-		inputs = append(inputs, items(it.Value()))
+		inputs = append(inputs, it.Value().Iter())
 		most, least = max(most, it.Value().Len()), min(least, it.Value().Len())
 	}
 	if !longest {
@@ -504,22 +538,25 @@ func opZip(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if most*len(inputs) > maxRange {
 		return nil, x.at.failed(codeMemory, "$zip would make %d values, at most %d are allowed", most*len(inputs), maxRange)
 	}
-	rows := make([]doc.Raw, most)
+	var rows arrayBuilder
+	var room []byte
 	row := make([]doc.Raw, len(inputs))
-	for i := range rows {
-		for j, input := range inputs {
+	for range most {
+		for j := range inputs {
 			switch {
-			case i < len(input):
-				row[j] = input[i]
+			case inputs[j].Next():
+				row[j] = inputs[j].Value()
 			case len(defaults) > 0:
 				row[j] = defaults[j]
 			default:
 				row[j] = null
 			}
 		}
-		rows[i] = e.array(row)
+		if room = appendArray(room[:0], row); !e.push(&rows, room) {
+			return nil, e.err
+		}
 	}
-	return e.array(rows), nil
+	return rows.array(), nil
 }
 
 func parseN(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -546,7 +583,7 @@ func opN(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case "$lastN":
 		return e.part(args[1], max(0, size-n), size), nil
 	}
-	all := slices.DeleteFunc(items(args[1]), nullish)
+	all := slices.DeleteFunc(e.items(args[1]), nullish)
 	slices.SortStableFunc(all, func(a, b doc.Raw) int {
 		if x.op.name == "$maxN" {
 			a, b = b, a

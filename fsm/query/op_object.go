@@ -31,7 +31,7 @@ func init() {
 func opMergeObjects(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	var out fieldList
 	if len(args) == 1 && args[0].Kind() == doc.KindArray {
-		args = items(args[0])
+		args = e.items(args[0])
 	}
 	for _, v := range args {
 		switch {
@@ -41,7 +41,11 @@ func opMergeObjects(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			return nil, x.at.failed(40400, "$mergeObjects takes documents, not %s", v.Kind().Phrase())
 		}
 		for it := v.Iter(); it.Next(); {
+			known := len(out.pairs)
 			out.set(it.Key(), it.Value())
+			if !e.borrow((len(out.pairs)-known)*entryBytes) || !e.spend(stepWork+len(it.Value())) {
+				return nil, e.err
+			}
 		}
 	}
 	return out.make(e), nil
@@ -54,12 +58,15 @@ func opObjectToArray(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case args[0].Kind() != doc.KindMap:
 		return nil, x.at.failed(40390, "$objectToArray takes a document, not %s", args[0].Kind().Phrase())
 	}
-	var out []doc.Raw
-	names := []string{"k", "v"}
+	var out arrayBuilder
+	var entry []byte
 	for it := args[0].Iter(); it.Next(); {
-		out = append(out, e.object(names, []doc.Raw{e.string(string(it.Key())), it.Value()}))
+		entry = doc.AppendText(doc.AppendString(doc.AppendMapHead(entry[:0], 2), "k"), it.Key())
+		if entry = append(doc.AppendString(entry, "v"), it.Value()...); !e.push(&out, entry) {
+			return nil, e.err
+		}
 	}
-	return e.array(out), nil
+	return out.array(), nil
 }
 
 func parseGetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -150,6 +157,9 @@ func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case input.Kind() != doc.KindMap:
 		return nil, x.at.failed(4161105, "%s takes a document, not %s", x.op.name, input.Kind().Phrase())
 	}
+	if !e.borrow(entryBytes * input.Len()) {
+		return nil, e.err
+	}
 	var out fieldList
 	for it := input.Iter(); it.Next(); {
 		out.pairs = append(out.pairs, pair{it.Key(), it.Value()})
@@ -165,7 +175,7 @@ func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 
 // asSet is an array's elements in order, each once.
 func (e *evaluator) asSet(v doc.Raw) []doc.Raw {
-	all := items(v)
+	all := e.items(v)
 	slices.SortStableFunc(all, e.order)
 	return slices.CompactFunc(all, func(a, b doc.Raw) bool { return e.order(a, b) == 0 })
 }
@@ -176,7 +186,6 @@ func (e *evaluator) inSet(set []doc.Raw, v doc.Raw) bool {
 }
 
 func opSetUnion(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	var all []doc.Raw
 	for _, v := range args {
 		switch {
 		case nullish(v):
@@ -184,9 +193,8 @@ func opSetUnion(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		case v.Kind() != doc.KindArray:
 			return nil, x.at.failed(17043, "$setUnion takes arrays, not %s", v.Kind().Phrase())
 		}
-		all = append(all, items(v)...)
 	}
-	return e.array(e.asSet(e.array(all))), nil
+	return e.array(e.asSet(e.concat(args))), nil
 }
 
 func opSetIntersection(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
@@ -218,16 +226,17 @@ func opSetDifference(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		}
 	}
 	without := e.asSet(args[1])
-	var out []doc.Raw // in the order of the first
+	var out arrayBuilder // in the order of the first
 	seen := make(map[string]bool)
-	for it := args[0].Iter(); it.Next(); {
+	for it := args[0].Iter(); it.Next() && e.spend(stepWork); {
+		before := e.mark()
 		key := string(doc.AppendOrderedKey(nil, e.collated(it.Value())))
-		if !seen[key] && !e.inSet(without, it.Value()) {
+		if e.release(before); !seen[key] && !e.inSet(without, it.Value()) && e.borrow(entryBytes/2+len(key)) {
 			seen[key] = true
-			out = append(out, it.Value())
+			e.push(&out, it.Value())
 		}
 	}
-	return e.array(out), nil
+	return out.array(), nil
 }
 
 func parseSetEquals(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -299,11 +308,11 @@ func opBSONSize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case args[0].Kind() != doc.KindMap:
 		return nil, x.at.failed(31393, "$bsonSize takes a document, not %s", args[0].Kind().Phrase())
 	}
-	out, err := bson.Append(nil, args[0], bson.Options{CutTimes: true})
+	size, err := bson.Size(args[0], bson.Options{CutTimes: true})
 	if err != nil {
 		return nil, x.at.failed(codeBadValue, "%v", err)
 	}
-	return e.int(int64(len(out))), nil
+	return e.int(int64(size)), nil
 }
 
 func opBinarySize(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {

@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math"
 	"strconv"
 	"strings"
@@ -48,18 +49,47 @@ func textOf(v doc.Raw) (string, bool) {
 }
 
 func opConcat(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	var sb strings.Builder
-	for _, v := range args {
-		text, ok := textOf(v)
+	size := 0
+	for i, v := range args {
+		if v.Kind() == doc.KindSymbol {
+			text, _ := textOf(v)
+			args[i] = e.string(text)
+		}
+		text, ok := args[i].Text()
 		switch {
-		case nullish(v):
+		case nullish(args[i]):
 			return null, nil
 		case !ok:
 			return nil, x.at.failed(16702, "$concat takes strings, not %s", v.Kind().Phrase())
 		}
-		sb.WriteString(text)
+		size += len(text)
 	}
-	return e.string(sb.String()), nil
+	if size >= maxString {
+		return nil, longString(x, size)
+	}
+	out := e.alloc(headBytes + size)
+	if out == nil {
+		return nil, e.err
+	}
+	out = appendStringHead(out, size)
+	for _, v := range args {
+		text, _ := v.Text()
+		out = append(out, text...)
+	}
+	return out, nil
+}
+
+// appendStringHead begins a string of n bytes, as doc.AppendString does.
+func appendStringHead(dst []byte, n int) []byte {
+	switch {
+	case n < 1<<5:
+		return append(dst, 0xa0|byte(n))
+	case n < 1<<8:
+		return append(dst, 0xd9, byte(n))
+	case n < 1<<16:
+		return binary.BigEndian.AppendUint16(append(dst, 0xda), uint16(n))
+	}
+	return binary.BigEndian.AppendUint32(append(dst, 0xdb), uint32(n))
 }
 
 // coerced is a value as text, for operators that are not strict.
@@ -346,11 +376,14 @@ func opSplit(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	case by == "":
 		return nil, x.at.failed(40087, "the separator cannot be empty")
 	}
-	var parts []doc.Raw
+	var parts arrayBuilder
+	var room []byte
 	for part := range strings.SplitSeq(text, by) {
-		parts = append(parts, e.string(part))
+		if room = doc.AppendString(room[:0], part); !e.push(&parts, room) {
+			return nil, e.err
+		}
 	}
-	return e.array(parts), nil
+	return parts.array(), nil
 }
 
 func parseTrim(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -377,11 +410,12 @@ func opTrim(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			return nil, x.at.failed(50700, "chars must be a string, not %s", args[1].Kind().Phrase())
 		}
 	}
+	trimmed := func(r rune) bool { return e.spend(len(chars)) && strings.ContainsRune(chars, r) }
 	if x.op.name != "$rtrim" {
-		text = strings.TrimLeft(text, chars)
+		text = strings.TrimLeftFunc(text, trimmed)
 	}
 	if x.op.name != "$ltrim" {
-		text = strings.TrimRight(text, chars)
+		text = strings.TrimRightFunc(text, trimmed)
 	}
 	return e.string(text), nil
 }
@@ -404,8 +438,8 @@ func opReplace(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	n := 1
 	if x.op.name == "$replaceAll" {
 		n = -1
-		if strings.Count(text[0], text[1])*len(text[2]) > maxWork {
-			return nil, x.at.failed(codeMemory, "the result has more than %d MiB", maxWork>>20)
+		if size := len(text[0]) + strings.Count(text[0], text[1])*(len(text[2])-len(text[1])); size >= maxString {
+			return nil, longString(x, size)
 		}
 	}
 	return e.string(strings.Replace(text[0], text[1], text[2], n)), nil
@@ -479,6 +513,9 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	if !ok && !nullish(args[0]) {
 		return nil, x.at.failed(51104, "input must be a string, not %s", args[0].Kind().Phrase())
 	}
+	if !e.poll() { // a match can take long, however short the text
+		return nil, e.err
+	}
 	re, fixed := x.extra.(*pattern)
 	if !fixed {
 		var err error
@@ -504,9 +541,9 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		}
 		return e.found(text, at, utf8.RuneCountInString(text[:at[0]])), nil
 	}
-	var all []doc.Raw
+	var all arrayBuilder
 	characters, counted := 0, 0 // of the text up to counted
-	for from := 0; !nothing && from <= len(text); {
+	for from := 0; !nothing && from <= len(text) && e.poll(); {
 		at, err := re.find(text, from)
 		if err != nil {
 			return nil, err
@@ -518,7 +555,10 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			characters += utf8.RuneCountInString(text[counted:at[0]])
 			counted = at[0]
 		}
-		all = append(all, e.found(text, at, characters))
+		before := e.mark()
+		found := e.found(text, at, characters)
+		e.release(before)
+		e.push(&all, found)
 		if from = at[1]; at[1] <= at[0] {
 			_, size := utf8.DecodeRuneInString(text[from:])
 			from += max(size, 1)
@@ -527,7 +567,7 @@ func opRegexCall(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			break
 		}
 	}
-	return e.array(all), nil
+	return all.array(), nil
 }
 
 // found is one match with its place, counted in characters, and its groups.

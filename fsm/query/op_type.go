@@ -351,9 +351,11 @@ func (c conversion) order() binary.ByteOrder {
 }
 
 func (e *evaluator) binary(subtype int64, data []byte) doc.Raw {
-	start := len(e.buf)
-	e.buf = doc.AppendBinary(e.buf, byte(subtype), data)
-	return e.since(start)
+	out := e.alloc(2*headBytes + len(data))
+	if out == nil {
+		return null
+	}
+	return doc.AppendBinary(out, byte(subtype), data)
 }
 
 // toBool is truth, but that a string or anything else that is there counts.

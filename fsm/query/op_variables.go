@@ -1,6 +1,7 @@
 package query
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -158,15 +159,20 @@ func parseFilterArray(p *parser, at *place, v doc.Raw, depth int) (*expr, error)
 	return p.parseEach(at, v, depth, parameters{notMap: 28646, unknown: 28647, list: []parameter{{"input", 28648}, {"cond", 28650}, {"limit", 0}, {"as", 0}, {"arrayIndexAs", 0}}}, "cond")
 }
 
-// each binds every element of the input in turn.
-func (e *evaluator) each(x *expr, input doc.Raw, f func(element doc.Raw) (more bool, err error)) error {
+// each computes the body of a $map or $filter for every element of the input in turn, and releases what
+// that has made. f must not make values.
+func (e *evaluator) each(x *expr, input doc.Raw, f func(element, result doc.Raw) (more bool)) error {
+	e.loops++
+	defer func() { e.loops-- }()
 	i := 0
 	for it := input.Iter(); it.Next(); i++ {
+		before := e.mark()
 		e.set(x.slot, it.Value())
 		if x.extra != nil {
 			e.set(x.slot+1, e.int(int64(i)))
 		}
-		if more, err := f(it.Value()); err != nil || !more {
+		v, err := e.run(x.args[1])
+		if e.release(before); err != nil || !e.spend(stepWork) || !f(it.Value(), v) {
 			return err
 		}
 	}
@@ -183,16 +189,11 @@ func opMap(e *evaluator, x *expr) (doc.Raw, error) {
 	case input.Kind() != doc.KindArray:
 		return nil, x.at.failed(16883, "$map takes an array, not %s", input.Kind().Phrase())
 	}
-	out := make([]doc.Raw, 0, input.Len())
-	err = e.each(x, input, func(doc.Raw) (bool, error) {
-		v, err := e.run(x.args[1])
-		out = append(out, v)
-		return true, err
-	})
-	if err != nil {
+	var out arrayBuilder
+	if err := e.each(x, input, func(_, v doc.Raw) bool { return e.push(&out, v) }); err != nil {
 		return nil, err
 	}
-	return e.array(out), nil
+	return out.array(), nil
 }
 
 func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
@@ -218,18 +219,12 @@ func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
 	case input.Kind() != doc.KindArray:
 		return nil, x.at.failed(28651, "$filter takes an array, not %s", input.Kind().Phrase())
 	}
-	var out []doc.Raw
-	err = e.each(x, input, func(element doc.Raw) (bool, error) {
-		v, err := e.run(x.args[1])
-		if truth(v) {
-			out = append(out, element)
-		}
-		return int64(len(out)) < limit, err
-	})
+	var out arrayBuilder
+	err = e.each(x, input, func(element, v doc.Raw) bool { return !truth(v) || e.push(&out, element) && int64(out.n) < limit })
 	if err != nil {
 		return nil, err
 	}
-	return e.array(out), nil
+	return out.array(), nil
 }
 
 func parseReduce(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
@@ -283,10 +278,22 @@ func opReduce(e *evaluator, x *expr) (doc.Raw, error) {
 		return nil, x.at.failed(40080, "$reduce takes an array, not %s", input.Kind().Phrase())
 	}
 	value, err := e.run(x.args[1])
-	for it := input.Iter(); err == nil && it.Next(); {
+	e.loops++
+	defer func() { e.loops-- }()
+	start := e.mark()
+	for it, i := input.Iter(), 1; err == nil && e.spend(stepWork) && it.Next(); i++ {
 		e.set(x.slot, it.Value())
 		e.set(x.slot+1, value)
 		value, err = e.run(x.args[2])
+		// Only the latest value is needed. It is moved when the others take more memory than it does.
+		if made := e.used - start.used + len(e.buf) - start.buf; made > 2*len(value)+keepBuffer/4 {
+			value = bytes.Clone(value)
+			e.release(start)
+			e.charge(len(value))
+		}
+		if (i&(i-1) == 0 || it.Left() == 0) && len(value) > maxNesting && e.mark() != start && doc.Depth(value) > maxNesting {
+			return nil, x.at.failed(codeOverflow, "the value is nested deeper than %d", maxNesting)
+		}
 	}
 	return value, err
 }

@@ -9,10 +9,11 @@ import (
 
 // Bounds of a query. Past them parsing answers CodeBadQuery.
 const (
-	maxDepth   = 100      // operators and documents within each other
-	maxNodes   = 100_000  // operators, fields and values of lists, all together
-	maxPattern = 16 << 10 // bytes of a regular expression, as in MongoDB
-	maxParts   = 200      // names in a path
+	maxDepth   = 100       // operators and documents within each other
+	maxNodes   = 100_000   // operators and fields, all together
+	maxValues  = 2_000_000 // values of $in and $nin, all together: more than 16 MiB of BSON can hold
+	maxPattern = 16 << 10  // bytes of a regular expression, as in MongoDB
+	maxParts   = 200       // names in a path
 )
 
 // Options are what a query means beside its own text. Who sends a query to other
@@ -29,14 +30,16 @@ type Options struct {
 	// "strength": 2}. nil: by their bytes.
 	Collation doc.Raw
 
-	collator *collation.Order // Collation, parsed
+	collator  *collation.Order // Collation, parsed
+	allowance *allowance       // see Shared
 }
 
 // parser holds what all parts of one query share.
 type parser struct {
 	Options
-	nodes int
-	vars  []string // names of variables, by their place in evaluator.vars
+	nodes  int
+	values int
+	vars   []string // names of variables, by their place in evaluator.vars
 	// inner is above 0 inside $elemMatch, where names are those of an element.
 	inner int
 	// noExpr: the filter is one of an update, for an array's elements.
@@ -47,6 +50,9 @@ type parser struct {
 }
 
 func newParser(opts Options) (*parser, error) {
+	if opts.allowance == nil {
+		opts = opts.Shared()
+	}
 	var err error
 	opts.collator, err = newCollator(opts.Collation)
 	return &parser{Options: opts}, err
@@ -61,7 +67,7 @@ func (p *parser) collated(v doc.Raw) doc.Raw {
 // enter counts a part of the query at a depth.
 func (p *parser) enter(at *place, depth int) error {
 	if p.nodes++; p.nodes > maxNodes {
-		return at.bad(codeBadValue, "the query has more than %d operators, fields and values", maxNodes)
+		return at.bad(codeBadValue, "the query has more than %d operators and fields", maxNodes)
 	}
 	if depth > maxDepth {
 		return at.bad(codeOverflow, "the query is nested deeper than %d", maxDepth)

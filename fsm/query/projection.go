@@ -1,6 +1,7 @@
 package query
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -39,7 +40,8 @@ type shown struct {
 	name     string
 	treat    treatment
 	kids     []*shown
-	computes bool // it, or something below it, is computed
+	index    map[string]int // of kids, if they are many
+	computes bool           // it, or something below it, is computed
 	expr     *expr
 	match    *node
 	skip     int64 // $slice: from the end if below 0
@@ -138,12 +140,27 @@ func parseProjection(top *place, raw doc.Raw, opts Options, stage bool) (*Projec
 		out.exclude = b.id != treatInclude && !out.elements
 	}
 	if !out.exclude && b.id == 0 {
-		out.root.kids = append(out.root.kids, &shown{name: doc.FieldID, treat: treatInclude})
+		out.root.adopt(&shown{name: doc.FieldID, treat: treatInclude})
 	}
 	out.root.mark()
 	_, paths := out.Paths()
 	out.plain, out.showsID = paths, b.id != treatExclude
 	return out, nil
+}
+
+// manyFields is from how many fields on a projection finds them by an index.
+const manyFields = 32
+
+// adopt adds a field.
+func (s *shown) adopt(kid *shown) {
+	if s.kids = append(s.kids, kid); len(s.kids) == manyFields {
+		s.index = map[string]int{}
+		for i, kid := range slices.Backward(s.kids) {
+			s.index[kid.name] = i
+		}
+	} else if _, known := s.index[kid.name]; s.index != nil && !known {
+		s.index[kid.name] = len(s.kids) - 1
+	}
 }
 
 // mark notes where something is computed.
@@ -266,19 +283,14 @@ func (b *projectionParser) add(at *place, where path, leaf *shown) (*shown, erro
 	last := len(names) - 1
 	for i, name := range names {
 		leaf.name = name
-		var found *shown
-		for _, kid := range s.kids {
-			if kid.name == leaf.name {
-				found = kid
-			}
-		}
+		found := s.find([]byte(name))
 		switch {
 		case found == nil && i == last:
-			s.kids = append(s.kids, leaf)
+			s.adopt(leaf)
 			return leaf, nil
 		case found == nil:
 			found = &shown{name: leaf.name, treat: treatInside}
-			s.kids = append(s.kids, found)
+			s.adopt(found)
 		case i == last && found.treat == treatPosition && leaf.treat == treatSlice:
 			return nil, at.bad(28667, "a field cannot have both a positional $ and a $slice")
 		case i == last:

@@ -1,6 +1,8 @@
 package query
 
 import (
+	"context"
+
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
@@ -14,9 +16,14 @@ func (p *Projection) Positional() bool { return p.position.names != nil }
 // Show appends a document as the projection shows it. position is that of
 // Filter.MatchAt, and matters to a positional $ only.
 func (p *Projection) Show(dst []byte, body doc.Raw, meta doc.Meta, position int) (doc.Raw, error) {
+	return p.ShowContext(context.Background(), dst, body, meta, position)
+}
+
+// ShowContext is Show that ends with the context's error when the context ends.
+func (p *Projection) ShowContext(ctx context.Context, dst []byte, body doc.Raw, meta doc.Meta, position int) (doc.Raw, error) {
 	m := newMatcher(body, meta, &p.opts)
 	defer m.done()
-	m.position = position
+	m.position, m.eval.ctx = position, ctx
 	w := projector{Projection: p, m: m, e: &m.eval, pairs: m.pairs[:0]}
 	defer func() { m.pairs = w.pairs[:0] }()
 	v := m.body
@@ -29,14 +36,17 @@ func (p *Projection) Show(dst []byte, body doc.Raw, meta doc.Meta, position int)
 	if w.err == nil && p.root.computes {
 		v = w.compute(p.root, v)
 	}
-	if w.err != nil || m.err != nil {
-		if w.err == nil {
-			w.err = m.err
-		}
+	if w.err == nil {
+		w.err = m.failure()
+	}
+	if w.err != nil {
 		return dst, w.err
 	}
 	if p.plain && p.showsID {
 		return doc.AppendForeign(dst, meta.ID, v), nil
+	}
+	if dst == nil && len(v) > keepBuffer && (p.root.computes || !p.sets) {
+		return v, nil // close has allocated it
 	}
 	return append(dst, v...), nil
 }
@@ -57,24 +67,34 @@ type pair struct {
 
 // close makes a map of the pairs from first on.
 func (w *projector) close(first int) doc.Raw {
-	n := 0
-	for _, f := range w.pairs[first:] {
-		if f.value != nil {
-			n++
-		}
-	}
-	start := len(w.e.buf)
-	w.e.buf = doc.AppendMapHead(w.e.buf, n)
-	for _, f := range w.pairs[first:] {
-		if f.value != nil {
-			w.e.buf = append(doc.AppendText(w.e.buf, f.name), f.value...)
-		}
-	}
+	pairs := w.pairs[first:]
 	w.pairs = w.pairs[:first]
-	return w.e.since(start)
+	n, size := 0, headBytes
+	for _, f := range pairs {
+		if f.value != nil {
+			n, size = n+1, size+headBytes+len(f.name)+len(f.value)
+		}
+	}
+	out := w.e.alloc(size)
+	if out == nil {
+		return null
+	}
+	out = doc.AppendMapHead(out, n)
+	for _, f := range pairs {
+		if f.value != nil {
+			out = append(doc.AppendText(out, f.name), f.value...)
+		}
+	}
+	return out
 }
 
 func (s *shown) find(name []byte) *shown {
+	if s.index != nil {
+		if i, ok := s.index[string(name)]; ok {
+			return s.kids[i]
+		}
+		return nil
+	}
 	for _, kid := range s.kids {
 		if kid.name == string(name) {
 			return kid
@@ -87,15 +107,10 @@ func (s *shown) find(name []byte) *shown {
 func (w *projector) project(s *shown, v doc.Raw) doc.Raw {
 	switch v.Kind() {
 	case doc.KindArray:
-		first := len(w.e.args)
-		for it := v.Iter(); it.Next(); {
-			if element := w.project(s, it.Value()); element != nil || s.computes {
-				w.e.args = append(w.e.args, element)
-			}
-		}
-		v = w.e.array(w.e.args[first:])
-		w.e.args = w.e.args[:first]
-		return v
+		return w.elements(v, func(v doc.Raw) (doc.Raw, bool) {
+			v = w.project(s, v)
+			return v, v != nil || s.computes
+		})
 	case doc.KindMap:
 	default:
 		if w.exclude || mutant.On(mutant.QueryShowsMore) {
@@ -142,18 +157,19 @@ func (w *projector) slice(s *shown, v doc.Raw) doc.Raw {
 	return w.e.part(v, min(from, n), min(from+s.most, n))
 }
 
-// part is an array's elements from one index up to another.
-func (e *evaluator) part(v doc.Raw, from, to int64) doc.Raw {
-	first := len(e.args)
-	i := int64(0)
-	for it := v.Iter(); it.Next() && i < to; i++ {
-		if i >= from {
-			e.args = append(e.args, it.Value())
+// elements makes an array of what f makes of each element and wants to keep.
+func (w *projector) elements(array doc.Raw, f func(doc.Raw) (v doc.Raw, keep bool)) doc.Raw {
+	w.e.loops++
+	var out arrayBuilder
+	for it := array.Iter(); w.err == nil && w.e.err == nil && it.Next(); {
+		before := w.e.mark()
+		v, keep := f(it.Value())
+		if w.e.release(before); keep {
+			w.e.push(&out, v)
 		}
 	}
-	out := e.array(e.args[first:])
-	e.args = e.args[:first]
-	return out
+	w.e.loops--
+	return out.array()
 }
 
 func (w *projector) positioned(v doc.Raw) doc.Raw {
@@ -176,27 +192,35 @@ func (w *projector) positioned(v doc.Raw) doc.Raw {
 // compute adds what expressions make to what was projected.
 func (w *projector) compute(s *shown, v doc.Raw) doc.Raw {
 	if v.Kind() == doc.KindArray {
-		first := len(w.e.args)
-		for it := v.Iter(); it.Next(); {
-			w.e.args = append(w.e.args, w.compute(s, it.Value()))
-		}
-		v = w.e.array(w.e.args[first:])
-		w.e.args = w.e.args[:first]
-		return v
+		return w.elements(v, func(v doc.Raw) (doc.Raw, bool) { return w.compute(s, v), true })
 	}
 	first := len(w.pairs)
 	for it := v.Iter(); v.Kind() == doc.KindMap && it.Next(); {
 		w.pairs = append(w.pairs, pair{it.Key(), it.Value()})
 	}
+	had := len(w.pairs)
+	var places map[string]int // of the fields that were there, if both they and the kids are many
+	if s.index != nil && had-first >= manyFields {
+		places = make(map[string]int, had-first)
+		for i := had - 1; i >= first; i-- {
+			places[string(w.pairs[i].name)] = i
+		}
+	}
 	for _, kid := range s.kids {
 		if !kid.computes || w.err != nil {
 			continue
 		}
-		at := first
-		for at < len(w.pairs) && string(w.pairs[at].name) != kid.name {
+		at, ok := places[kid.name]
+		if !ok {
+			if at = first; places != nil {
+				at = had
+			}
+		}
+		for at < had && string(w.pairs[at].name) != kid.name {
 			at++
 		}
-		if at == len(w.pairs) {
+		if at == had {
+			at = len(w.pairs)
 			w.pairs = append(w.pairs, pair{name: []byte(kid.name)})
 		}
 		var value doc.Raw

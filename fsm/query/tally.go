@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"math"
 	"slices"
-	"sort"
 
 	"github.com/cockroachdb/apd/v3"
 
@@ -75,11 +74,11 @@ func (t *sumTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
 	return nil
 }
 
-func (t *sumTally) value(e *evaluator, _ *Accumulator) doc.Raw {
+func (t *sumTally) value(dst []byte, e *evaluator, _ *Accumulator) []byte {
 	if t.mean {
-		return e.mean(&t.total)
+		return append(dst, e.mean(&t.total)...)
 	}
-	return e.number(t.total.number())
+	return append(dst, e.number(t.total.number())...)
 }
 
 func (t *sumTally) size() int { return 160 }
@@ -122,8 +121,11 @@ func (t *extremeTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error 
 	return t.add(e, a, optional(state), nil)
 }
 
-func (t *extremeTally) value(*evaluator, *Accumulator) doc.Raw { return orNull(t.best) }
-func (t *extremeTally) size() int                              { return 48 + len(t.best) }
+func (t *extremeTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte {
+	return append(dst, orNull(t.best)...)
+}
+
+func (t *extremeTally) size() int { return 48 + len(t.best) }
 
 // appendOptional appends an array of a value, or of none.
 func appendOptional(dst []byte, v doc.Raw) []byte {
@@ -173,8 +175,11 @@ func (t *endTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	return t.add(e, a, optional(state), nil)
 }
 
-func (t *endTally) value(*evaluator, *Accumulator) doc.Raw { return orNull(t.v) }
-func (t *endTally) size() int                              { return 48 + len(t.v) }
+func (t *endTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte {
+	return append(dst, orNull(t.v)...)
+}
+
+func (t *endTally) size() int { return 48 + len(t.v) }
 
 // listTally is $push and $concatArrays.
 type listTally struct {
@@ -187,34 +192,36 @@ func (t *listTally) add(_ *evaluator, a *Accumulator, v doc.Raw, _ []byte) error
 	switch {
 	case v == nil:
 	case !t.spread:
-		t.n++
-		t.all = append(t.all, v...)
+		return t.extend(a, 1, v)
 	case v.Kind() != doc.KindArray:
 		return a.at.failed(codeTypeMismatch, "%s takes arrays, not %s", a.op.name, phrase(v))
 	default:
-		t.n += v.Len()
-		for it := v.Iter(); it.Next(); {
-			t.all = append(t.all, it.Value()...)
-		}
+		return t.merge(nil, a, v)
 	}
-	return a.tooLarge(len(t.all))
+	return nil
+}
+
+// extend appends n values.
+func (t *listTally) extend(a *Accumulator, n int, values []byte) error {
+	size := len(t.all) + len(values)
+	if err := a.tooLarge(size); err != nil {
+		return err
+	}
+	if size > cap(t.all) && size > keepBuffer { // append would copy a large list twenty times
+		t.all = append(make([]byte, 0, min(size+size/2, maxTally)), t.all...)
+	}
+	t.n, t.all = t.n+n, append(t.all, values...)
+	return nil
 }
 
 func (t *listTally) state(dst []byte) []byte { return append(doc.AppendArrayHead(dst, t.n), t.all...) }
 
 func (t *listTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
-	for it := state.Iter(); it.Next(); {
-		t.n++
-		t.all = append(t.all, it.Value()...)
-	}
-	return a.tooLarge(len(t.all))
+	it := state.Iter()
+	return t.extend(a, state.Len(), state[it.End():])
 }
 
-func (t *listTally) value(e *evaluator, _ *Accumulator) doc.Raw {
-	start := len(e.buf)
-	e.buf = t.state(e.buf)
-	return e.since(start)
-}
+func (t *listTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }
 
 func (t *listTally) size() int { return 48 + cap(t.all) }
 
@@ -239,7 +246,11 @@ func (t *setTally) add(e *evaluator, a *Accumulator, v doc.Raw, _ []byte) error 
 }
 
 func (t *setTally) one(e *evaluator, a *Accumulator, v doc.Raw) error {
+	before := e.mark()
 	key := doc.AppendOrderedKey(nil, e.collated(v))
+	if e.release(before); !e.spend(stepWork + len(key)) {
+		return e.err
+	}
 	if _, there := t.keys[string(key)]; there {
 		return nil
 	}
@@ -248,6 +259,9 @@ func (t *setTally) one(e *evaluator, a *Accumulator, v doc.Raw) error {
 	}
 	t.keys[string(key)] = struct{}{}
 	t.bytes += len(key) + 40
+	if err := a.tooLarge(t.bytes); err != nil {
+		return err
+	}
 	return t.list.add(e, a, v, nil)
 }
 
@@ -262,8 +276,8 @@ func (t *setTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	return nil
 }
 
-func (t *setTally) value(e *evaluator, a *Accumulator) doc.Raw { return t.list.value(e, a) }
-func (t *setTally) size() int                                  { return t.bytes + t.list.size() }
+func (t *setTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }
+func (t *setTally) size() int                                             { return t.bytes + t.list.size() }
 
 // mergeTally is $mergeObjects.
 type mergeTally struct {
@@ -309,8 +323,8 @@ func (t *mergeTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	return t.add(e, a, state, nil)
 }
 
-func (t *mergeTally) value(e *evaluator, _ *Accumulator) doc.Raw { return e.object(t.names, t.values) }
-func (t *mergeTally) size() int                                  { return 64 + t.bytes }
+func (t *mergeTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }
+func (t *mergeTally) size() int                                             { return 64 + t.bytes }
 
 // deviationTally is $stdDevPop and $stdDevSamp, by Welford's way.
 type deviationTally struct {
@@ -353,11 +367,11 @@ func (t *deviationTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) erro
 	return nil
 }
 
-func (t *deviationTally) value(e *evaluator, _ *Accumulator) doc.Raw {
+func (t *deviationTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte {
 	if t.n <= t.less {
-		return null
+		return doc.AppendNull(dst)
 	}
-	return e.float(math.Sqrt(t.squares / (t.n - t.less)))
+	return doc.AppendFloat(dst, math.Sqrt(t.squares/(t.n-t.less)))
 }
 
 func (t *deviationTally) size() int { return 48 }
@@ -389,7 +403,7 @@ func (t *rankTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	return nil
 }
 
-func (t *rankTally) value(e *evaluator, a *Accumulator) doc.Raw {
+func (t *rankTally) value(dst []byte, e *evaluator, a *Accumulator) []byte {
 	slices.Sort(t.all)
 	out := make([]doc.Raw, len(a.p))
 	for i, p := range a.p {
@@ -398,9 +412,9 @@ func (t *rankTally) value(e *evaluator, a *Accumulator) doc.Raw {
 		}
 	}
 	if a.op.name == "$median" {
-		return out[0]
+		return append(dst, out[0]...)
 	}
-	return e.array(out)
+	return appendArray(dst, out)
 }
 
 func (t *rankTally) size() int { return 48 + 8*cap(t.all) }
@@ -443,8 +457,8 @@ func (t *someTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	return nil
 }
 
-func (t *someTally) value(e *evaluator, _ *Accumulator) doc.Raw { return e.array(t.all) }
-func (t *someTally) size() int                                  { return 64 + t.bytes }
+func (t *someTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }
+func (t *someTally) size() int                                             { return 64 + t.bytes }
 
 // bestTally is $minN and $maxN, $topN and $bottomN: the least or greatest by a key. Of
 // equal ones the first documents stay.
@@ -452,7 +466,8 @@ type bestTally struct {
 	most  int
 	sign  int // 1: the least stay
 	one   bool
-	all   []ranked // in order; at most twice as many as are wanted
+	all   []ranked // at most twice as many as are wanted
+	tidy  int      // so many of them, the first ones, are in order
 	bytes int
 }
 
@@ -472,21 +487,32 @@ func (t *bestTally) add(e *evaluator, a *Accumulator, v doc.Raw, key []byte) err
 }
 
 func (t *bestTally) put(a *Accumulator, r ranked) error {
-	at := sort.Search(len(t.all), func(i int) bool { return bytes.Compare(t.all[i].key, r.key)*t.sign > 0 })
-	if at == t.most {
+	if t.tidy == t.most && bytes.Compare(r.key, t.all[t.most-1].key)*t.sign >= 0 {
 		return nil
 	}
-	t.all = slices.Insert(t.all, at, r)
+	t.all = append(t.all, r)
 	t.bytes += len(r.key) + len(r.v) + 48
-	if len(t.all) > t.most {
-		last := t.all[t.most]
-		t.bytes -= len(last.key) + len(last.v) + 48
-		t.all = t.all[:t.most]
+	if len(t.all) >= 2*t.most || t.bytes > maxTally {
+		t.sort()
 	}
 	return a.tooLarge(t.bytes)
 }
 
+// sort puts the values in order, and drops those that are not wanted.
+func (t *bestTally) sort() {
+	if t.tidy == len(t.all) {
+		return
+	}
+	slices.SortStableFunc(t.all, func(a, b ranked) int { return bytes.Compare(a.key, b.key) * t.sign })
+	t.tidy = min(len(t.all), t.most)
+	for _, r := range t.all[t.tidy:] {
+		t.bytes -= len(r.key) + len(r.v) + 48
+	}
+	t.all = slices.Delete(t.all, t.tidy, len(t.all))
+}
+
 func (t *bestTally) state(dst []byte) []byte {
+	t.sort()
 	dst = doc.AppendArrayHead(dst, 2*len(t.all))
 	for _, r := range t.all {
 		dst = append(doc.AppendBytes(dst, r.key), r.v...)
@@ -505,12 +531,12 @@ func (t *bestTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
 	return nil
 }
 
-func (t *bestTally) value(e *evaluator, a *Accumulator) doc.Raw {
-	if t.one {
+func (t *bestTally) value(dst []byte, _ *evaluator, a *Accumulator) []byte {
+	if t.sort(); t.one {
 		if len(t.all) == 0 {
-			return null
+			return doc.AppendNull(dst)
 		}
-		return t.all[0].v
+		return append(dst, t.all[0].v...)
 	}
 	out := make([]doc.Raw, len(t.all))
 	for i, r := range t.all {
@@ -519,7 +545,7 @@ func (t *bestTally) value(e *evaluator, a *Accumulator) doc.Raw {
 	if a.op.name == "$bottomN" { // in the order of the sort, as $topN
 		slices.Reverse(out)
 	}
-	return e.array(out)
+	return appendArray(dst, out)
 }
 
 func (t *bestTally) size() int { return 64 + t.bytes }

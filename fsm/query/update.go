@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"context"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -91,13 +92,18 @@ func (u *Update) Replaces() bool { return u.replacement != nil }
 // it, which must have an ID; the answer is to be stored under the same ID. It is the
 // old body itself if nothing changes, and may share memory with the update.
 func (u *Update) Apply(body doc.Raw, meta doc.Meta) (after doc.Raw, changed bool, err error) {
+	return u.ApplyContext(context.Background(), body, meta)
+}
+
+// ApplyContext is Apply that ends with the context's error when the context ends.
+func (u *Update) ApplyContext(ctx context.Context, body doc.Raw, meta doc.Meta) (after doc.Raw, changed bool, err error) {
 	switch {
 	case u.replacement != nil:
 		after, err = u.sameID(u.id, u.replacement, body, meta)
 	case u.pipeline != nil:
-		after, err = u.runPipeline(body, meta)
+		after, err = u.runPipeline(ctx, body, meta)
 	default:
-		after, err = u.operate(body, meta)
+		after, err = u.operate(ctx, body, meta)
 	}
 	if err == nil && !bytes.Equal(after, body) {
 		if err = checkResult(after); err == nil {
@@ -127,20 +133,20 @@ func (p *place) tooLarge(size int) *Error {
 }
 
 // operate applies operators to a stored document.
-func (u *Update) operate(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
+func (u *Update) operate(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	if len(u.changes) == 0 {
 		return body, nil
 	}
 	position := -1
 	if u.positional && u.filter != nil {
 		var err error
-		if _, position, err = u.filter.MatchAt(body, meta); err != nil {
+		if _, position, err = u.filter.MatchContext(ctx, body, meta); err != nil {
 			return nil, err
 		}
 	}
 	m := newMatcher(body, meta, &u.opts)
 	defer m.done()
-	if !u.touchesID {
+	if m.eval.ctx = ctx; !u.touchesID {
 		w := updater{Update: u, m: m, before: body, position: position}
 		return w.run()
 	}

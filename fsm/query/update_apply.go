@@ -172,13 +172,18 @@ func (w *updater) leaf(c *change, old doc.Raw, inArray bool) (bool, error) {
 	if inArray && c.op == renameTo {
 		return false, intoArray(c)
 	}
-	start := len(w.m.eval.buf)
+	e := &w.m.eval
+	before := e.mark()
 	v, err := c.op.run(w, c, old)
+	if !e.spend(stepWork + len(old) + len(c.value)) {
+		err = e.err
+	}
 	if err != nil {
 		return false, err
 	}
 	w.dst = append(w.dst, v...)
-	w.m.eval.buf = w.m.eval.buf[:start]
+	e.repay()
+	e.release(before)
 	if len(w.dst) > doc.Form2.MaxBytes() {
 		return false, c.at.tooLarge(len(w.dst))
 	}
@@ -428,5 +433,5 @@ func (m *matcher) matchNamed(n *node, name string, v doc.Raw) (bool, error) {
 	m.eval.buf = append(doc.AppendString(doc.AppendMapHead(m.eval.buf, 1), name), v...)
 	ok := m.match(n, m.eval.since(start))
 	m.eval.buf = m.eval.buf[:start]
-	return ok, m.err
+	return ok, m.failure()
 }

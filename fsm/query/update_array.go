@@ -265,7 +265,7 @@ func runPull(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
 	}
 	with := c.extra.(*condition)
 	e := &w.m.eval
-	keep := make([]doc.Raw, 0, old.Len())
+	var keep arrayBuilder
 	for it := old.Iter(); it.Next(); {
 		v := it.Value()
 		gone := false
@@ -281,10 +281,10 @@ func runPull(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
 			return nil, w.m.err
 		}
 		if !gone {
-			keep = append(keep, v)
+			e.push(&keep, v)
 		}
 	}
-	return e.array(keep), nil
+	return keep.array(), nil
 }
 
 func parsePullAll(b *updateParser, c *change) error {
@@ -305,7 +305,7 @@ func runPullAll(w *updater, c *change, old doc.Raw) (doc.Raw, error) {
 		return nil, err
 	}
 	e := &w.m.eval
-	keep := slices.DeleteFunc(items(old), func(v doc.Raw) bool {
+	keep := slices.DeleteFunc(e.items(old), func(v doc.Raw) bool {
 		_, gone := slices.BinarySearchFunc(c.extra.([]doc.Raw), e.collated(v), doc.CompareOrdered)
 		return gone
 	})

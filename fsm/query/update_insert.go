@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"context"
 	"slices"
 	"strings"
 
@@ -19,7 +20,10 @@ const (
 // fields that the filter says are equal to a value, as the update changes them,
 // $setOnInsert included. id is the document's _id, nil if neither says one; body is
 // what is stored beside it.
-func (u *Update) Insert() (id, body doc.Raw, err error) {
+func (u *Update) Insert() (id, body doc.Raw, err error) { return u.InsertContext(context.Background()) }
+
+// InsertContext is Insert that ends with the context's error when the context ends.
+func (u *Update) InsertContext(ctx context.Context) (id, body doc.Raw, err error) {
 	start := doc.EmptyMap()
 	if u.filter != nil {
 		if start, err = u.start(); err != nil {
@@ -31,7 +35,7 @@ func (u *Update) Insert() (id, body doc.Raw, err error) {
 	case u.replacement != nil:
 		id, body = u.id, u.replacement
 	case u.pipeline != nil:
-		id, body, err = u.runStages(start, doc.Meta{})
+		id, body, err = u.runStages(ctx, start, doc.Meta{})
 	default:
 		m := newMatcher(start, doc.Meta{}, &u.opts)
 		defer m.done()

@@ -1,6 +1,8 @@
 package query
 
 import (
+	"context"
+
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -122,11 +124,11 @@ func unsetFields(at *place, v doc.Raw) (doc.Raw, error) {
 }
 
 // run answers the whole document that a stage makes, as people see it.
-func (s *stage) run(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
+func (s *stage) run(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	if s.project != nil {
-		return s.project.Show(nil, body, meta, -1)
+		return s.project.ShowContext(ctx, nil, body, meta, -1)
 	}
-	v, err := s.replace.Eval(body, meta)
+	v, err := s.replace.EvalContext(ctx, body, meta)
 	if err == nil && v.Kind() != doc.KindMap {
 		err = s.at.failed(40228, "a document can be replaced by a document only, not by %s", phrase(v))
 	}
@@ -134,11 +136,11 @@ func (s *stage) run(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 }
 
 // runPipeline answers the body that a pipeline makes of a stored document.
-func (u *Update) runPipeline(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
+func (u *Update) runPipeline(ctx context.Context, body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 	if len(u.pipeline) == 0 {
 		return body, nil
 	}
-	id, after, err := u.runStages(body, meta)
+	id, after, err := u.runStages(ctx, body, meta)
 	if err != nil {
 		return nil, err
 	}
@@ -146,13 +148,16 @@ func (u *Update) runPipeline(body doc.Raw, meta doc.Meta) (doc.Raw, error) {
 }
 
 // runStages answers a new body, and _id if the new document has one.
-func (u *Update) runStages(body doc.Raw, meta doc.Meta) (id, after doc.Raw, err error) {
+func (u *Update) runStages(ctx context.Context, body doc.Raw, meta doc.Meta) (id, after doc.Raw, err error) {
 	if u.opts.Foreign {
 		body, meta = doc.AppendForeign(nil, meta.ID, body), doc.Meta{}
 	}
 	for i := range u.pipeline {
 		s := &u.pipeline[i]
-		whole, err := s.run(body, meta)
+		whole, err := s.run(ctx, body, meta)
+		if err == nil && len(whole) > keepBuffer { // there may be very many stages
+			err = ctx.Err()
+		}
 		if err != nil {
 			return nil, nil, err
 		}

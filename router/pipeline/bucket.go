@@ -2,10 +2,12 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"math"
 	"sort"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -43,6 +45,9 @@ func readBucket(p *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(40198, "it needs groupBy and boundaries")
 	}
 	list := elements(bounds)
+	if len(list)*len(by) > api.MaxDocumentBytes { // each bucket gets a copy of the expression
+		return nil, bad(codeMemoryLimit, "groupBy is too long for %d boundaries (compute it in a $set before)", len(list))
+	}
 	lowest, highest := list[0], list[len(list)-1]
 	if other != nil && sameType(other, lowest) && query.Compare(other, lowest) >= 0 && query.Compare(other, highest) < 0 {
 		return nil, bad(40199, "default lies within the boundaries: %s", show(other))
@@ -221,7 +226,7 @@ func (b *buckets) Next(ctx context.Context) (doc.Raw, error) {
 		b.Close()
 		return nil, nil
 	}
-	return b.fill()
+	return b.fill(ctx)
 }
 
 func (b *buckets) gather(ctx context.Context) error {
@@ -233,7 +238,7 @@ func (b *buckets) gather(ctx context.Context) error {
 		if d == nil {
 			break
 		}
-		v, err := b.of.by.Eval(d, doc.Meta{})
+		v, err := b.of.by.EvalContext(ctx, d, doc.Meta{})
 		if err != nil {
 			return err
 		}
@@ -274,14 +279,16 @@ func (b *buckets) advance() error {
 	return err
 }
 
-func (b *buckets) fill() (doc.Raw, error) {
+func (b *buckets) fill(ctx context.Context) (doc.Raw, error) {
 	b.number++
 	size := max(1, int64(math.Round(float64(b.count)/float64(b.of.buckets))))
 	groups := b.of.group.Begin()
 	least, most := b.next.value, b.next.value
+	memory := memory{env: b.sorter.memory.env}
+	defer memory.free()
 	take := func() error {
 		most = b.next.value
-		if err := groups.Add(b.next.doc, doc.Meta{}); err != nil {
+		if err := cmp.Or(groups.AddContext(ctx, b.next.doc, doc.Meta{}), memory.reserve(groups.Size()), ctx.Err()); err != nil {
 			return err
 		}
 		return b.advance()
@@ -316,7 +323,7 @@ func (b *buckets) fill() (doc.Raw, error) {
 	return setPath(groups.Result(0), []string{doc.FieldID}, object("min", least, "max", upper)), nil
 }
 
-func (b *buckets) Held(lean bool) int { return b.from.Held(lean) }
+func (b *buckets) Held(lean bool) int { return b.from.Held(lean) + b.sorter.held(lean) }
 
 func (b *buckets) Close() {
 	b.from.Close()

@@ -72,7 +72,7 @@ func (f *faceted) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	for i, one := range f.of {
 		t := f.trace.step(i, one.name)
-		results, err := gather(ctx, t.watch(one.over(t, t.step(0, "").watch(f.input.open()))), len(out), maxFacets)
+		results, err := gather(ctx, f.input.memory.env, t.watch(one.over(t, t.step(0, "").watch(f.input.open()))), len(out), maxFacets)
 		if err != nil {
 			return nil, err
 		}
@@ -91,22 +91,35 @@ func (f *faceted) Close() {
 
 // gather makes an array of all documents, and closes the source. Together with others it may have most
 // bytes, of which these have some already.
-func gather(ctx context.Context, from Source, some, most int) (doc.Raw, error) {
+func gather(ctx context.Context, env *Env, from Source, some, most int) (doc.Raw, error) {
 	defer from.Close()
-	n := 0
-	var all []byte
+	memory := memory{env: env}
+	defer memory.free()
+	const head = 5 // bytes that an array's head has at most
+	n, all := 0, make([]byte, head)
 	for {
 		d, err := from.Next(ctx)
 		if err != nil {
 			return nil, err
 		}
 		if d == nil {
-			return append(doc.AppendArrayHead(make([]byte, 0, len(all)+5), n), all...), nil
+			h := doc.AppendArrayHead(nil, n)
+			all = all[head-len(h):]
+			copy(all, h)
+			return all, nil
 		}
-		n++
-		if all = append(all, d...); some+len(all) > most {
+		size := len(all) + len(d)
+		if some+size-head > most {
 			return nil, failed(10334, "the documents that are gathered in one array have more than %d MiB (filter them, or add a $limit)", most>>20)
 		}
+		if size > cap(all) {
+			size = min(2*size, most+head)
+			if err := memory.reserve(size); err != nil {
+				return nil, err
+			}
+			all = append(make([]byte, 0, size), all...)
+		}
+		n, all = n+1, append(all, d...)
 	}
 }
 

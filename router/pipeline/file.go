@@ -16,15 +16,16 @@ import (
 //
 //	record: length of the key, of the document uvarint | key | document
 type file struct {
-	f    *os.File
-	w    *bufio.Writer
-	gone bool // the name is removed
-	size int64
+	f       *os.File
+	w       *bufio.Writer // nil: all is written
+	gone    bool          // the name is removed
+	size    int64
+	largest int // of the records
 
 	spilled *uint64 // if not nil, counts the bytes of all files of a stage
 }
 
-const fileBuffer = 256 << 10
+const fileBuffer = 32 << 10
 
 func newFile(dir string) (*file, error) {
 	if dir != "" {
@@ -36,10 +37,13 @@ func newFile(dir string) (*file, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a stage of the pipeline needs a temporary file: %w", err)
 	}
-	return &file{f: f, w: bufio.NewWriterSize(f, fileBuffer), gone: os.Remove(f.Name()) == nil}, nil
+	return &file{f: f, gone: os.Remove(f.Name()) == nil}, nil
 }
 
 func (f *file) add(key []byte, d doc.Raw) error {
+	if f.w == nil {
+		f.w = bufio.NewWriterSize(f.f, 8*fileBuffer)
+	}
 	var head [2 * binary.MaxVarintLen64]byte
 	h := binary.AppendUvarint(binary.AppendUvarint(head[:0], uint64(len(key))), uint64(len(d)))
 	_, err := f.w.Write(h)
@@ -50,7 +54,7 @@ func (f *file) add(key []byte, d doc.Raw) error {
 		_, err = f.w.Write(d)
 	}
 	size := len(h) + len(key) + len(d)
-	f.size += int64(size)
+	f.size, f.largest = f.size+int64(size), max(f.largest, size)
 	if f.spilled != nil {
 		*f.spilled += uint64(size)
 	}
@@ -70,9 +74,13 @@ func (f *file) at(offset int64, size int) (doc.Raw, error) {
 }
 
 func (f *file) flush() error {
+	if f.w == nil {
+		return nil
+	}
 	if err := f.w.Flush(); err != nil {
 		return fmt.Errorf("a temporary file of the pipeline: %w", err)
 	}
+	f.w = nil
 	return nil
 }
 

@@ -217,7 +217,7 @@ func (s *dense) gather(ctx context.Context) error {
 		}
 		part := []byte{}
 		if s.of.by != nil {
-			v, err := s.of.by.Eval(d, doc.Meta{})
+			v, err := s.of.by.EvalContext(ctx, d, doc.Meta{})
 			if err != nil {
 				return err
 			}
@@ -340,7 +340,7 @@ func (s *dense) make() (doc.Raw, error) {
 	return d, s.step()
 }
 
-func (s *dense) Held(lean bool) int { return s.from.Held(lean) }
+func (s *dense) Held(lean bool) int { return s.from.Held(lean) + s.sorter.held(lean) }
 
 func (s *dense) Close() {
 	s.from.Close()

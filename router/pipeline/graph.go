@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 
@@ -97,30 +98,41 @@ func (f *followed) Next(ctx context.Context) (doc.Raw, error) {
 		return nil, err
 	}
 	d = bytes.Clone(d)
-	found, err := f.follow(ctx, d)
-	return setPath(d, f.of.as, found), err
+	memory := memory{env: f.env}
+	defer memory.free()
+	found, err := f.follow(ctx, d, &memory)
+	if err != nil {
+		return nil, err
+	}
+	return setPath(d, f.of.as, found), nil
 }
 
 // follow finds all documents that one leads to, step by step.
-func (f *followed) follow(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+func (f *followed) follow(ctx context.Context, d doc.Raw, memory *memory) (doc.Raw, error) {
 	g := f.of
-	v, err := g.start.Eval(d, doc.Meta{})
+	v, err := g.start.EvalContext(ctx, d, doc.Meta{})
 	if err != nil {
 		return nil, err
 	}
 	asked, met := map[string]bool{}, map[string]bool{}
 	var next, all []doc.Raw
+	size, keys := 0, 0 // bytes of all, and of the maps
+	var full error
 	want := func(v doc.Raw) {
+		if full != nil {
+			return
+		}
 		if key := string(g.keys.Append(nil, v)); !asked[key] {
 			asked[key] = true
 			next = append(next, bytes.Clone(v))
+			keys += 2 * (keyBytes + len(key))
+			full = memory.reserve(2*size + keys)
 		}
 	}
 	if v != nil {
 		eachLocal(v, nil, want)
 	}
-	size := 0
-	for depth := int64(0); len(next) > 0 && (g.most < 0 || depth <= g.most); depth++ {
+	for depth := int64(0); full == nil && len(next) > 0 && (g.most < 0 || depth <= g.most); depth++ {
 		wanted := next
 		next = nil
 		for some := range slices.Chunk(wanted, maxWanted) {
@@ -138,14 +150,14 @@ func (f *followed) follow(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 				if size += len(one); size > maxFound {
 					return failed(40099, "one document leads to more than %d MiB (restrict the search, or its depth)", maxFound>>20)
 				}
-				all = append(all, bytes.Clone(one))
-				return nil
+				all, keys = append(all, bytes.Clone(one)), keys+keyBytes+len(key)
+				return cmp.Or(full, memory.reserve(2*size+keys)) // the result is a copy
 			}); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return array(all), nil
+	return array(all), full
 }
 
 // step calls fn with the documents that have one of some values.

@@ -2,7 +2,7 @@ package pipeline
 
 import (
 	"bytes"
-	"container/heap"
+	"cmp"
 	"context"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -45,7 +45,7 @@ func (s *storeGroups) Next(ctx context.Context) (doc.Raw, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s.from = List(docs); !ok {
+		if s.from = queued(p.env, docs); !ok {
 			env := *p.env
 			env.Trace = s.trace
 			parts, err := s.parts(ctx)
@@ -130,9 +130,13 @@ type grouped struct {
 	more   item // the first group of the next key; no key: there is none
 	ready  bool
 	at     int
+	rest   Source // the results that Held has spilled; nil: none
 }
 
 func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
+	if g.rest != nil {
+		return g.rest.Next(ctx)
+	}
 	for !g.ready {
 		d, err := g.from.Next(ctx)
 		if err != nil {
@@ -148,19 +152,17 @@ func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
 		if g.parts {
 			err = g.groups.Merge(d)
 		} else {
-			err = g.groups.Add(d, doc.Meta{})
+			err = g.groups.AddContext(ctx, d, doc.Meta{})
+		}
+		if err == nil && !g.memory.fits(g.groups.Size()) {
+			err = g.overflow()
 		}
 		if err != nil {
 			return nil, err
 		}
-		if !g.memory.fits(g.groups.Size()) {
-			if err := g.spill(); err != nil {
-				return nil, err
-			}
-		}
 	}
 	if g.at == g.groups.Len() && len(g.files) > 0 {
-		if err := g.gather(); err != nil {
+		if err := g.gather(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -172,6 +174,16 @@ func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
 	return g.groups.Result(g.at - 1), nil
 }
 
+// overflow spills the groups. A single large one stays: it has to fit into memory in the end.
+func (g *grouped) overflow() error {
+	size := g.groups.Size()
+	if err := g.memory.reserve(g.memory.unbudgeted(size)); err != nil || g.groups.Len() == 1 && size > leastMemory {
+		return err
+	}
+	defer g.memory.release()
+	return g.spill()
+}
+
 func (g *grouped) spill() error {
 	f, err := g.memory.newFile()
 	if err != nil {
@@ -179,14 +191,14 @@ func (g *grouped) spill() error {
 	}
 	g.files = append(g.files, f)
 	g.groups.Sort()
+	var one doc.Raw
 	for i := range g.groups.Len() {
-		one := doc.Raw(g.groups.Partial(nil, i))
+		one = g.groups.Partial(one[:0], i)
 		if err := f.add(query.PartialKey(one), one); err != nil {
 			return err
 		}
 	}
-	g.groups = g.by.Begin()
-	return nil
+	return cmp.Or(g.groups.Flush(), f.flush())
 }
 
 func (g *grouped) end() error {
@@ -199,16 +211,9 @@ func (g *grouped) end() error {
 			return err
 		}
 	}
-	for i, f := range g.files {
-		r, err := f.records()
-		if err != nil {
-			return err
-		}
-		if err := g.merge.open(r, i); err != nil {
-			return err
-		}
+	if err := g.merge.open(&g.memory, g.files); err != nil {
+		return err
 	}
-	heap.Init(&g.merge)
 	return g.advance()
 }
 
@@ -222,11 +227,11 @@ func (g *grouped) advance() error {
 }
 
 // gather merges all parts of the next group.
-func (g *grouped) gather() error {
+func (g *grouped) gather(ctx context.Context) error {
 	g.groups, g.at = g.by.Begin(), 0
-	key := g.more.key
+	key, merging := g.more.key, mergeBytesOf(g.files)
 	for key != nil && bytes.Equal(key, g.more.key) {
-		if err := g.groups.Merge(g.more.doc); err != nil {
+		if err := cmp.Or(g.groups.Merge(g.more.doc), g.memory.reserve(merging+g.groups.Size()), ctx.Err()); err != nil {
 			return err
 		}
 		if err := g.advance(); err != nil {
@@ -236,11 +241,27 @@ func (g *grouped) gather() error {
 	return nil
 }
 
-func (g *grouped) Held(lean bool) int { return g.from.Held(lean) }
+func (g *grouped) Held(lean bool) int {
+	if lean && g.ready && len(g.files) == 0 && g.groups.Size() > 2*fileBuffer {
+		var docs []doc.Raw
+		for i := g.at; i < g.groups.Len(); i++ {
+			docs = append(docs, g.groups.Result(i))
+		}
+		g.Close()
+		g.rest = queued(g.memory.env, docs)
+	}
+	if g.rest != nil {
+		return g.rest.Held(lean)
+	}
+	return g.from.Held(lean) + max(g.memory.unbudgeted(g.groups.Size()), g.memory.reserved)
+}
 
 func (g *grouped) Close() {
 	g.from.Close()
 	g.memory.free()
+	if g.rest != nil {
+		g.rest.Close()
+	}
 	for _, f := range g.files {
 		f.close()
 	}

@@ -225,7 +225,7 @@ func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs S
 
 // key orders results by their targets. Results that get a new _id come last, in an order that their
 // contents decide.
-func (m *Merging) key(d doc.Raw) ([]byte, error) {
+func (m *Merging) key(_ context.Context, d doc.Raw) ([]byte, error) {
 	if _, ok := doc.Field(d, doc.FieldID); !ok && m.On[0] == doc.FieldID {
 		sum := sha256.Sum256(d)
 		return append([]byte{1}, sum[:]...), nil

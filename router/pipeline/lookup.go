@@ -102,7 +102,7 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		}
 	}
 	return func(env *Env, from Source) Source {
-		return &joined{of: j, env: env, from: from, table: table{memory: memory{env: env}}}
+		return &joined{of: j, env: env, from: from, input: memory{env: env}, output: memory{env: env}, table: table{memory: memory{env: env}}}
 	}, nil
 }
 
@@ -209,6 +209,7 @@ type joined struct {
 	costs          struct{ batch, all time.Duration } // of looking up one batch, and of the whole collection
 	table          table
 	fixed          doc.Raw // the results of a pipeline that is the same for all; nil: it has not run
+	input, output  memory  // for ready and waiting; for what one document finds
 }
 
 func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
@@ -218,7 +219,7 @@ func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
 			return nil, err
 		}
 		found, err := j.run(ctx, d)
-		return setPath(d, j.of.as, found), err
+		return j.with(d, found, err)
 	}
 	for len(j.ready) == 0 && (len(j.waiting) > 0 || !j.ended) {
 		if err := j.fill(ctx); err != nil {
@@ -230,9 +231,36 @@ func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
 		return nil, nil
 	}
 	d := j.ready[0]
-	j.ready = j.ready[1:]
-	found, err := j.table.find(j.of, j.of.wants(d))
-	return setPath(d, j.of.as, found), err
+	j.ready[0], j.ready = nil, j.ready[1:]
+	found, err := j.table.find(ctx, j.of, j.of.wants(d), &j.output)
+	return j.with(d, found, err)
+}
+
+// with is a document with what it has found.
+func (j *joined) with(d, found doc.Raw, err error) (doc.Raw, error) {
+	if err == nil {
+		err = j.output.reserve(len(d) + 2*len(found))
+	}
+	if err != nil {
+		return nil, err
+	}
+	d = setPath(d, j.of.as, found)
+	return d, j.output.reserve(len(j.fixed))
+}
+
+// evaluateAll computes variables for a document.
+func evaluateAll(ctx context.Context, let []variable, d doc.Raw) ([]doc.Raw, error) {
+	values, size := make([]doc.Raw, len(let), len(let)+1), 0
+	for i, v := range let {
+		var err error
+		if values[i], err = v.x.EvalContext(ctx, d, doc.Meta{}); err != nil {
+			return nil, err
+		}
+		if size += len(values[i]); size > maxFound {
+			return nil, failed(codeMemoryLimit, "the variables have more than %d MiB", maxFound>>20)
+		}
+	}
+	return values, nil
 }
 
 // run runs the pipeline for one document.
@@ -240,19 +268,21 @@ func (j *joined) run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 	if j.of.own != nil {
 		var err error
 		if j.fixed == nil {
-			j.fixed, err = gather(ctx, j.of.own.open(j.env.Trace), 0, maxFound)
+			j.fixed, err = gather(ctx, j.env, j.of.own.open(j.env.Trace), 0, maxFound)
 		}
 		return j.fixed, err
 	}
 	d = bytes.Clone(d) // the source may be asked again meanwhile
-	values := make([]doc.Raw, len(j.of.let))
-	for i, v := range j.of.let {
-		var err error
-		if values[i], err = v.x.Eval(d, doc.Meta{}); err != nil {
-			return nil, err
-		}
+	values, err := evaluateAll(ctx, j.of.let, d)
+	if err != nil {
+		return nil, err
 	}
-	steps, env := j.of.steps, j.env.with(j.of.let, values)
+	own := *j.env.with(j.of.let, values)
+	own.Query = own.Query.Shared()
+	steps, env := j.of.steps, &own
+	if err := j.output.reserve(len(d) + 2*len(env.Query.Let) + j.of.wantBytes(d)); err != nil {
+		return nil, err
+	}
 	if j.of.local != nil {
 		wants := j.of.distinct(j.of.wants(d))
 		if len(wants) > maxWanted && j.of.collection != "" {
@@ -260,7 +290,7 @@ func (j *joined) run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 			if err != nil {
 				return nil, err
 			}
-			return gather(ctx, p.Over(j.partners(wants, j.env.Trace.uses())), 0, maxFound)
+			return gather(ctx, j.env, p.Over(j.partners(wants, j.env.Trace.uses())), 0, maxFound)
 		}
 		steps = array(append([]doc.Raw{object("$match", j.of.equal(wants))}, elements(steps)...))
 	}
@@ -268,7 +298,7 @@ func (j *joined) run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 	if err != nil {
 		return nil, err
 	}
-	return gather(ctx, p.Open(), 0, maxFound)
+	return gather(ctx, j.env, p.Open(), 0, maxFound)
 }
 
 // distinct has each value once.
@@ -359,6 +389,17 @@ func (j *joining) wants(d doc.Raw) (values []doc.Raw) {
 	return values
 }
 
+// wantBytes is about the memory that it takes to look for a document's values.
+func (j *joining) wantBytes(d doc.Raw) (bytes int) {
+	if j.local != nil {
+		eachLocal(d, j.local, func(v doc.Raw) { bytes += keyBytes + len(v) })
+	}
+	return bytes
+}
+
+// keyBytes is what an entry of a map takes beside its key.
+const keyBytes = 64
+
 // eachLocal calls fn with the values at a path, an array's one by one.
 func eachLocal(v doc.Raw, path []string, fn func(doc.Raw)) {
 	if v.Kind() == doc.KindArray {
@@ -445,7 +486,10 @@ func (j *joined) gather(ctx context.Context) error {
 			j.ended = true
 			return nil
 		}
-		size += len(d)
+		size += len(d) + j.of.wantBytes(d)
+		if err := j.input.reserve(size); err != nil {
+			return err
+		}
 		j.waiting = append(j.waiting, bytes.Clone(d))
 	}
 	return nil
@@ -522,15 +566,13 @@ func (j *joined) look(ctx context.Context, wants [][]doc.Raw) error {
 }
 
 func (j *joined) Held(lean bool) int {
-	n := j.from.Held(lean)
-	for _, d := range slices.Concat(j.ready, j.waiting) {
-		n += len(d)
-	}
-	return n
+	return j.from.Held(lean) + j.input.reserved + j.output.reserved + j.table.memory.reserved
 }
 
 func (j *joined) Close() {
 	j.from.Close()
+	j.input.free()
+	j.output.free()
 	j.table.memory.free()
 	j.table.clear()
 	j.ready, j.waiting, j.ended, j.fixed = nil, nil, true, nil
@@ -561,6 +603,7 @@ func (t *table) clear() {
 		t.file.close()
 	}
 	t.tooMuch = false
+	t.memory.release()
 	t.whole, t.docs, t.file, t.rest, t.by, t.null, t.size = false, nil, nil, nil, nil, nil, 0
 }
 
@@ -570,6 +613,7 @@ func (t *table) load(ctx context.Context, j *joining, from Source, must bool) er
 	defer from.Close()
 	t.clear()
 	t.by = map[string][]int{}
+	indexBytes := 0
 	for {
 		d, err := from.Next(ctx)
 		if err != nil {
@@ -613,9 +657,22 @@ func (t *table) load(ctx context.Context, j *joining, from Source, must bool) er
 		eachForeign(d, j.foreign, func(v doc.Raw) {
 			key := string(j.keys.Append(nil, v))
 			if list := t.by[key]; len(list) == 0 || list[len(list)-1] != n {
+				if indexBytes += 8; len(list) == 0 {
+					indexBytes += keyBytes + len(key)
+				}
 				t.by[key] = append(list, n)
 			}
 		})
+		if must {
+			if err := t.memory.reserve(t.size + indexBytes); err != nil {
+				t.tooMuch = true
+				return err
+			}
+		} else if t.memory.reserve(indexBytes) != nil {
+			t.clear()
+			t.tooLarge = true
+			return nil
+		}
 	}
 }
 
@@ -629,7 +686,10 @@ func (t *table) at(i int) (doc.Raw, error) {
 }
 
 // find is an array of the documents that have one of the values.
-func (t *table) find(j *joining, values []doc.Raw) (doc.Raw, error) {
+func (t *table) find(ctx context.Context, j *joining, values []doc.Raw, output *memory) (doc.Raw, error) {
+	if len(values) > 1 {
+		values = j.distinct(values)
+	}
 	var places []int
 	for _, v := range values {
 		if !isNull(v) {
@@ -643,7 +703,7 @@ func (t *table) find(j *joining, values []doc.Raw) (doc.Raw, error) {
 				if err != nil {
 					return nil, err
 				}
-				ok, err := j.missing.Match(d, doc.Meta{})
+				ok, _, err := j.missing.MatchContext(ctx, d, doc.Meta{})
 				if err != nil {
 					return nil, err
 				}
@@ -667,6 +727,9 @@ func (t *table) find(j *joining, values []doc.Raw) (doc.Raw, error) {
 		if size += len(found[i]); size > maxFound {
 			return nil, failed(10334, "one document finds more than %d MiB in %s (use a pipeline with a $limit)", maxFound>>20, j.collection)
 		}
+	}
+	if err := output.reserve(size); err != nil {
+		return nil, err
 	}
 	return array(found), nil
 }

@@ -198,7 +198,7 @@ func run(t testing.TB, env *Env, collection, pipeline string) ([]doc.Raw, error)
 
 // If other pipelines hold the whole budget, a stage writes large files, and not one for each document.
 func TestBudgetTaken(t *testing.T) {
-	env := &Env{Budget: NewBudget(0), Dir: t.TempDir()}
+	env := &Env{Budget: NewBudget(0), Dir: t.TempDir(), account: &account{}}
 	const docs = 20_000
 	d := object("_id", int64(1), "text", strings.Repeat("x", 1000))
 	s := sorter{memory: memory{env: env}}

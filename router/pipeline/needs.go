@@ -15,6 +15,9 @@ type needs struct {
 	all   bool // whole documents, or what is not known
 }
 
+// maxNeeded is how many fields are named at most.
+const maxNeeded = 500
+
 // needsOf reads stages up to one whose results have nothing but what it names, as $group.
 func needsOf(steps []doc.Raw, opts query.Options) (n needs) {
 	for _, step := range steps {
@@ -64,6 +67,8 @@ func (n *needs) path(path string) {
 	case name == "":
 	case strings.HasPrefix(name, "_") && name != doc.FieldID:
 		n.all = true // the database keeps it
+	case len(n.names) > maxNeeded:
+		n.all = true
 	case !slices.Contains(n.names, name):
 		n.names = append(n.names, name)
 	}

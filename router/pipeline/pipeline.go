@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,6 +67,8 @@ type Env struct {
 	// Collection is the name in the Store of a collection that a stage names. An empty db
 	// is the pipeline's own.
 	Collection func(db, name string) (string, error)
+
+	account *account // set by Parse
 }
 
 // Pipeline is a parsed one. It may be opened several times.
@@ -171,6 +174,9 @@ func init() {
 // Parse reads the stages of a pipeline over a collection. An empty name: over none, and it
 // begins with documents of its own.
 func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
+	if env.Query = env.Query.Shared(); env.account == nil {
+		env.account = &account{}
+	}
 	p, err := parse(steps, env, collection, nil, onTop)
 	if err != nil || collection == "" {
 		return p, err
@@ -324,6 +330,7 @@ func (p *Pipeline) Over(from Source) Source { return p.over(p.env.Trace, from) }
 
 // over runs the stages that the store does not do over documents from elsewhere.
 func (p *Pipeline) over(t *Trace, from Source) Source {
+	transit := &memory{env: p.env}
 	for i, s := range p.stages {
 		env, step := p.env, t.step(i+1, s.name)
 		if step != nil {
@@ -331,20 +338,39 @@ func (p *Pipeline) over(t *Trace, from Source) Source {
 			own.Trace = step
 			env = &own
 		}
-		from = step.watch(s.make(env, &lasting{from}))
+		from = step.watch(s.make(env, &boundary{from, transit}))
 	}
-	return from
+	return &boundary{from, transit}
 }
 
-// lasting ends with the context. The sources that read collections do, too, but a stage can make
-// any number of documents of what it has.
-type lasting struct{ Source }
+// boundary follows every stage. It ends with the context, because a stage can make any number of documents
+// of what it has, and it accounts for a large document that passes from one stage to the next.
+type boundary struct {
+	Source
+	transit *memory // of all boundaries of the pipeline: one document is in transit at a time
+}
 
-func (l *lasting) Next(ctx context.Context) (doc.Raw, error) {
+func (b *boundary) Next(ctx context.Context) (doc.Raw, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return l.Source.Next(ctx)
+	d, err := b.Source.Next(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(d) <= api.MaxDocumentBytes { // every query has room for one stored document
+		b.transit.release()
+		return d, nil
+	}
+	if err := cmp.Or(checkDocument(len(d)), b.transit.reserve(len(d))); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+func (b *boundary) Close() {
+	b.transit.release()
+	b.Source.Close()
 }
 
 // counting is a document with the number of others, which the store counts; none if there

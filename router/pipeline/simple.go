@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"strings"
@@ -12,7 +13,7 @@ import (
 // each is a source that makes of a document another one, or none.
 type each struct {
 	Source
-	make func(doc.Raw) (doc.Raw, error)
+	make func(context.Context, doc.Raw) (doc.Raw, error)
 }
 
 func (e *each) Next(ctx context.Context) (doc.Raw, error) {
@@ -21,14 +22,14 @@ func (e *each) Next(ctx context.Context) (doc.Raw, error) {
 		if d == nil || err != nil {
 			return nil, err
 		}
-		if d, err = e.make(d); d != nil || err != nil {
+		if d, err = e.make(ctx, d); d != nil || err != nil {
 			return d, err
 		}
 	}
 }
 
 // making is the stage of a function for one document.
-func making(f func(doc.Raw) (doc.Raw, error)) stage {
+func making(f func(context.Context, doc.Raw) (doc.Raw, error)) stage {
 	return func(_ *Env, from Source) Source { return &each{from, f} }
 }
 
@@ -44,8 +45,8 @@ func readMatch(p *parser, spec doc.Raw) (stage, error) {
 		p.ask.Filter = spec
 		return nil, nil
 	}
-	return making(func(d doc.Raw) (doc.Raw, error) {
-		if ok, err := f.Match(d, doc.Meta{}); !ok || err != nil {
+	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+		if ok, _, err := f.MatchContext(ctx, d, doc.Meta{}); !ok || err != nil {
 			return nil, err
 		}
 		return d, nil
@@ -56,7 +57,9 @@ func showing(p *query.Projection, err error) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return making(func(d doc.Raw) (doc.Raw, error) { return p.Show(nil, d, doc.Meta{}, -1) }), nil
+	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+		return p.ShowContext(ctx, nil, d, doc.Meta{}, -1)
+	}), nil
 }
 
 func readProject(p *parser, spec doc.Raw) (stage, error) {
@@ -108,8 +111,8 @@ func readReplaceWith(p *parser, spec doc.Raw) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return making(func(d doc.Raw) (doc.Raw, error) {
-		v, err := x.Eval(d, doc.Meta{})
+	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+		v, err := x.EvalContext(ctx, d, doc.Meta{})
 		if err == nil && v.Kind() != doc.KindMap {
 			err = failed(40228, "a document can be replaced by a document only, not by %s", show(v))
 		}
@@ -237,20 +240,49 @@ func readDocuments(p *parser, spec doc.Raw) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := x.Eval(doc.EmptyMap(), doc.Meta{})
-	if err != nil {
-		return nil, err
+	if v, ok := x.Constant(); ok {
+		p.start = func() Source { return listOf(v) }
+		return nil, checkDocuments(v)
 	}
+	env := p.env
+	p.start = func() Source { return &computed{list: &list{}, x: x, memory: memory{env: env}} }
+	return nil, nil
+}
+
+func checkDocuments(v doc.Raw) error {
 	if v.Kind() != doc.KindArray {
-		return nil, bad(5858203, "expected an array of documents, not %s", show(v))
+		return bad(5858203, "expected an array of documents, not %s", show(v))
 	}
 	for it := v.Iter(); it.Next(); {
 		if it.Value().Kind() != doc.KindMap {
-			return nil, bad(40228, "expected an array of documents, one of which is %s", show(it.Value()))
+			return bad(40228, "expected an array of documents, one of which is %s", show(it.Value()))
 		}
 	}
-	p.start = func() Source { return listOf(v) }
-	return nil, nil
+	return nil
+}
+
+// computed are the documents of an expression, which the first Next evaluates.
+type computed struct {
+	*list
+	x      *query.Expression // nil: it was evaluated
+	memory memory
+}
+
+func (c *computed) Next(ctx context.Context) (doc.Raw, error) {
+	if c.x != nil {
+		v, err := c.x.EvalContext(ctx, doc.EmptyMap(), doc.Meta{})
+		if err = cmp.Or(err, checkDocuments(v), c.memory.reserve(len(v))); err != nil {
+			return nil, err
+		}
+		c.x, c.list = nil, &list{it: v.Iter(), size: len(v)}
+	}
+	return c.list.Next(ctx)
+}
+
+func (c *computed) Close() {
+	c.x = nil
+	c.list.Close()
+	c.memory.free()
 }
 
 // List are the documents of a slice.
@@ -287,13 +319,13 @@ func readRedact(p *parser, spec doc.Raw) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return making(func(d doc.Raw) (doc.Raw, error) { return redact(x, d) }), nil
+	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) { return redact(ctx, x, d) }), nil
 }
 
 // redact is what a document shows; nil: nothing.
-func redact(x *query.Expression, d doc.Raw) (doc.Raw, error) {
-	v, err := x.Eval(d, doc.Meta{})
-	if err != nil {
+func redact(ctx context.Context, x *query.Expression, d doc.Raw) (doc.Raw, error) {
+	v, err := x.EvalContext(ctx, d, doc.Meta{})
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}
 	switch verdict, _ := v.Str(); verdict {
@@ -308,7 +340,7 @@ func redact(x *query.Expression, d doc.Raw) (doc.Raw, error) {
 	n := 0
 	var out []byte
 	for it := d.Iter(); it.Next(); {
-		v, err := redactValue(x, it.Value())
+		v, err := redactValue(ctx, x, it.Value())
 		if err != nil {
 			return nil, err
 		}
@@ -320,14 +352,14 @@ func redact(x *query.Expression, d doc.Raw) (doc.Raw, error) {
 	return append(doc.AppendMapHead(nil, n), out...), nil
 }
 
-func redactValue(x *query.Expression, v doc.Raw) (doc.Raw, error) {
+func redactValue(ctx context.Context, x *query.Expression, v doc.Raw) (doc.Raw, error) {
 	switch v.Kind() {
 	case doc.KindMap:
-		return redact(x, v)
+		return redact(ctx, x, v)
 	case doc.KindArray:
 		var kept []doc.Raw
 		for it := v.Iter(); it.Next(); {
-			e, err := redactValue(x, it.Value())
+			e, err := redactValue(ctx, x, it.Value())
 			if err != nil {
 				return nil, err
 			}
@@ -359,7 +391,7 @@ func readSample(_ *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(28747, "size must be above 0, not %s", show(size))
 	}
 	return func(env *Env, from Source) Source {
-		return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: n}, key: func(doc.Raw) ([]byte, error) {
+		return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
 			var b [8]byte
 			for i := range b {
 				b[i] = byte(rand.IntN(256))

@@ -34,7 +34,7 @@ func readSort(p *parser, spec doc.Raw) (stage, error) {
 }
 
 func sortedBy(env *Env, from Source, by *query.Sort, most int64) Source {
-	return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: most}, key: func(d doc.Raw) ([]byte, error) {
+	return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: most}, key: func(_ context.Context, d doc.Raw) ([]byte, error) {
 		return by.AppendKey(nil, d, doc.Meta{})
 	}}
 }
@@ -98,7 +98,7 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 // sorted gathers all documents to put them in the order of keys.
 type sorted struct {
 	from   Source
-	key    func(doc.Raw) ([]byte, error)
+	key    func(context.Context, doc.Raw) ([]byte, error)
 	sorter sorter
 	ready  bool
 }
@@ -123,7 +123,7 @@ func (s *sorted) item(ctx context.Context) (item, error) {
 			s.ready = true
 			break
 		}
-		key, err := s.key(d)
+		key, err := s.key(ctx, d)
 		if err == nil {
 			err = s.sorter.add(key, bytes.Clone(d))
 		}
@@ -139,7 +139,17 @@ func (s *sorted) item(ctx context.Context) (item, error) {
 	return x, nil
 }
 
-func (s *sorted) Held(lean bool) int { return s.from.Held(lean) }
+func (s *sorted) Held(lean bool) int { return s.from.Held(lean) + s.sorter.held(lean) }
+
+// queued gives results that are ready, and can spill them while a cursor is idle.
+func queued(env *Env, docs []doc.Raw) *sorted {
+	s := &sorted{from: List(nil), ready: true, sorter: sorter{memory: memory{env: env}, sorted: true, items: make([]item, len(docs))}}
+	for i, d := range docs {
+		s.sorter.items[i].doc = d
+		s.sorter.size += len(d) + 64
+	}
+	return s
+}
 
 func (s *sorted) Close() {
 	s.from.Close()

@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"container/heap"
 	"slices"
 
@@ -17,8 +18,10 @@ type sorter struct {
 	size   int
 	files  []*file
 
-	merge merge // after sort
-	at    int
+	merge  merge // after sort
+	at     int
+	sorted bool
+	err    error // of held, for next
 }
 
 type item struct {
@@ -53,12 +56,16 @@ func (s *sorter) spill() error {
 	if err != nil {
 		return err
 	}
-	s.files = append(s.files, f)
-	for _, x := range s.items {
-		if err := f.add(x.key, x.doc); err != nil {
-			return err
+	for i, x := range s.items {
+		if err == nil && (s.most == 0 || int64(i) < s.most) {
+			err = f.add(x.key, x.doc)
 		}
 	}
+	if err = cmp.Or(err, f.flush(), s.memory.reserve(mergeBytesOf(append(s.files, f)))); err != nil {
+		f.close()
+		return err
+	}
+	s.files = append(s.files, f)
 	clear(s.items)
 	s.items, s.size = s.items[:0], 0
 	return nil
@@ -66,7 +73,7 @@ func (s *sorter) spill() error {
 
 // sort ends the adding.
 func (s *sorter) sort() error {
-	if len(s.files) == 0 {
+	if s.sorted = true; len(s.files) == 0 {
 		s.order()
 		return nil
 	}
@@ -75,24 +82,23 @@ func (s *sorter) sort() error {
 			return err
 		}
 	}
-	for i, f := range s.files {
-		r, err := f.records()
-		if err != nil {
-			return err
-		}
-		if err := s.merge.open(r, i); err != nil {
-			return err
-		}
+	s.items = nil
+	return s.merge.open(&s.memory, s.files)
+}
+
+// held is Source.Held. lean: results that wait in memory go to a file.
+func (s *sorter) held(lean bool) int {
+	if lean && s.sorted && len(s.files) == 0 && s.size > 2*fileBuffer && s.spill() == nil { // else they stay
+		s.items, s.err = nil, s.merge.open(&s.memory, s.files)
 	}
-	heap.Init(&s.merge)
-	return nil
+	return s.memory.unbudgeted(s.size) + s.memory.reserved
 }
 
 // next gives the next document with its key; false: there is none. Both are valid until the
 // next call.
 func (s *sorter) next() (item, bool, error) {
-	if s.most > 0 && int64(s.at) == s.most {
-		return item{}, false, nil
+	if s.err != nil || s.most > 0 && int64(s.at) == s.most {
+		return item{}, false, s.err
 	}
 	s.at++
 	if len(s.files) == 0 {
@@ -101,7 +107,7 @@ func (s *sorter) next() (item, bool, error) {
 		}
 		x := s.items[0]
 		s.items[0] = item{}
-		s.items = s.items[1:]
+		s.items, s.size = s.items[1:], s.size-len(x.key)-len(x.doc)-64
 		return x, true, nil
 	}
 	return s.merge.next()
@@ -112,7 +118,7 @@ func (s *sorter) close() {
 	for _, f := range s.files {
 		f.close()
 	}
-	s.items, s.files, s.merge = nil, nil, merge{}
+	s.items, s.size, s.files, s.merge = nil, 0, nil, merge{}
 }
 
 // merge reads several files that are in order as one.
@@ -126,12 +132,33 @@ type head struct {
 	number int
 }
 
-func (m *merge) open(r *records, number int) error {
-	ok, err := r.next()
-	if ok {
-		m.heads = append(m.heads, head{r, number})
+// mergeBytesOf is the memory that a merge of files needs: a buffer and a record of each.
+func mergeBytesOf(files []*file) (bytes int) {
+	for _, f := range files {
+		bytes += fileBuffer + f.largest
 	}
-	return err
+	return bytes
+}
+
+// open begins the merge. The stage's memory holds nothing else afterwards.
+func (m *merge) open(memory *memory, files []*file) error {
+	memory.free()
+	if err := memory.reserve(mergeBytesOf(files)); err != nil {
+		return err
+	}
+	for i, f := range files {
+		r, err := f.records()
+		if err != nil {
+			return err
+		}
+		if ok, err := r.next(); err != nil {
+			return err
+		} else if ok {
+			m.heads = append(m.heads, head{r, i})
+		}
+	}
+	heap.Init(m)
+	return nil
 }
 
 func (m *merge) next() (item, bool, error) {

@@ -236,7 +236,7 @@ func (s *ClientStore) mergeOne(ctx context.Context, c updater, how *Merging, d d
 	case "merge":
 		update = array([]doc.Raw{object("$replaceWith", object("$mergeObjects", []doc.Raw{doc.AppendString(nil, "$$ROOT"), object("$literal", d)}))})
 	case "pipeline":
-		let, err := how.Variables(d)
+		let, err := how.Variables(ctx, d)
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -65,25 +66,26 @@ func readUnwind(_ *parser, spec doc.Raw) (stage, error) {
 	if u.path, err = fieldPath(text[1:]); err != nil {
 		return nil, err
 	}
-	return func(_ *Env, from Source) Source { return &unwound{Source: from, how: u} }, nil
+	return func(env *Env, from Source) Source { return &unwound{Source: from, how: u, memory: memory{env: env}} }, nil
 }
 
-// unwound gives a document for every element of an array in it.
+// unwound gives a document for every element of an array in it. It replaces the element in place, so the
+// other fields are not parsed again, and not copied while the elements are of one size.
 type unwound struct {
 	Source
-	how   *unwinding
-	whole doc.Raw // the document whose array is walked, with null in the array's place; nil: none
-	it    doc.Iter
-	at    int64
+	how    *unwinding
+	memory memory
+
+	it         doc.Iter // of the array; at its end if there is none
+	at         int64
+	out        doc.Raw // the last document
+	start, end int     // of the element in out
 }
 
 func (u *unwound) Next(ctx context.Context) (doc.Raw, error) {
-	for {
-		if u.whole != nil && u.it.Next() {
-			u.at++
-			return u.with(u.whole, u.it.Value(), doc.AppendLong(nil, u.at-1)), nil
-		}
-		u.whole = nil
+	for !u.it.Next() {
+		u.it, u.out = doc.Iter{}, nil
+		u.memory.release()
 		d, err := u.Source.Next(ctx)
 		if d == nil || err != nil {
 			return nil, err
@@ -91,9 +93,14 @@ func (u *unwound) Next(ctx context.Context) (doc.Raw, error) {
 		v := valueAt(d, u.how.path)
 		switch {
 		case v.Kind() == doc.KindArray && v.Len() > 0:
-			// Without the array, which may be large, so that a document for an element is made fast.
-			u.whole, u.at = setPath(d, u.how.path, doc.AppendNull(nil)), 0
-			u.it = doc.Raw(bytes.Clone(v)).Iter()
+			if err := u.memory.reserve(len(d)); err != nil {
+				return nil, err
+			}
+			u.it, u.at = doc.Raw(bytes.Clone(v)).Iter(), 0
+			if u.out = setPath(d, u.how.path, doc.AppendNull(nil)); len(v) > fileBuffer {
+				u.out = bytes.Clone(u.out) // without room for the array
+			}
+			u.start, u.end = locate(u.out, u.how.path)
 		case v.Kind() == doc.KindArray:
 			if u.how.keep {
 				return u.with(d, nil, doc.AppendNull(nil)), nil
@@ -102,6 +109,24 @@ func (u *unwound) Next(ctx context.Context) (doc.Raw, error) {
 			return u.with(d, v, doc.AppendNull(nil)), nil
 		}
 	}
+	element := u.it.Value()
+	if len(element) == u.end-u.start {
+		copy(u.out[u.start:], element)
+	} else {
+		u.out, u.end = slices.Replace(u.out, u.start, u.end, element...), u.start+len(element)
+	}
+	if u.at++; u.how.index != nil {
+		return setPath(u.out, u.how.index, doc.AppendLong(nil, u.at-1)), nil
+	}
+	return u.out[:len(u.out):len(u.out)], nil
+}
+
+func (u *unwound) Held(lean bool) int { return u.Source.Held(lean) + u.memory.reserved }
+
+func (u *unwound) Close() {
+	u.it, u.out = doc.Iter{}, nil
+	u.memory.free()
+	u.Source.Close()
 }
 
 func (u *unwound) with(d, element, index doc.Raw) doc.Raw {

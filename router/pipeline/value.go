@@ -68,8 +68,10 @@ func show(v doc.Raw) string {
 	if v == nil {
 		return "nothing"
 	}
-	if text := string(doc.Form2.AppendJSON(nil, v)); len(text) <= 60 {
-		return text
+	if len(v) <= 240 {
+		if text := string(doc.Form2.AppendJSON(nil, v)); len(text) <= 60 {
+			return text
+		}
 	}
 	return v.Kind().Phrase()
 }
@@ -103,7 +105,11 @@ func object(pairs ...any) doc.Raw {
 }
 
 func array(values []doc.Raw) doc.Raw {
-	out := doc.AppendArrayHead(nil, len(values))
+	size := 5
+	for _, v := range values {
+		size += len(v)
+	}
+	out := doc.AppendArrayHead(make([]byte, 0, size), len(values))
 	for _, v := range values {
 		out = append(out, v...)
 	}
@@ -144,7 +150,10 @@ func SetField(d doc.Raw, name string, v doc.Raw) doc.Raw { return setPath(d, []s
 
 // setPath is a map with another value at a path; nil: without the field. Maps that are
 // missing on the way are made; what is no map on the way gives place to one.
-func setPath(d doc.Raw, path []string, v doc.Raw) doc.Raw {
+func setPath(d doc.Raw, path []string, v doc.Raw) doc.Raw { return setPathIn(nil, d, path, v) }
+
+// setPathIn is setPath that may overwrite room, in which neither d nor v lies.
+func setPathIn(room []byte, d doc.Raw, path []string, v doc.Raw) doc.Raw {
 	name := path[0]
 	old, there := doc.Field(d, name)
 	if len(path) > 1 {
@@ -166,7 +175,10 @@ func setPath(d doc.Raw, path []string, v doc.Raw) doc.Raw {
 	case !there && v != nil:
 		n++
 	}
-	out := doc.AppendMapHead(make(doc.Raw, 0, len(d)+len(v)+len(name)+8), n)
+	if size := len(d) + len(v) + len(name) + 8; size > cap(room) {
+		room = make([]byte, 0, max(size, min(2*cap(room), maxDocument)))
+	}
+	out := doc.AppendMapHead(room[:0], n)
 	for it := d.Iter(); it.Next(); {
 		if string(it.Key()) != name {
 			out = append(doc.AppendText(out, it.Key()), it.Value()...)
@@ -195,6 +207,34 @@ func setEach(d doc.Raw, path []string, v doc.Raw) doc.Raw {
 		v = setEach(inner, path[1:], v)
 	}
 	return setPath(d, path[:1], v)
+}
+
+// targets is how many times setEach sets its value.
+func targets(d doc.Raw, path []string) (n int) {
+	switch {
+	case d.Kind() == doc.KindArray:
+		for it := d.Iter(); it.Next(); {
+			n += targets(it.Value(), path)
+		}
+		return n
+	case len(path) > 1:
+		inner, _ := doc.Field(d, path[0])
+		return targets(inner, path[1:])
+	}
+	return 1
+}
+
+// locate is where the value at a path of maps lies in a document that has it.
+func locate(d doc.Raw, path []string) (start, end int) {
+	end = len(d)
+	for _, name := range path {
+		it := d[start:end].Iter()
+		for it.Next() && string(it.Key()) != name {
+		}
+		end = start + it.End()
+		start = end - len(it.Value())
+	}
+	return start, end
 }
 
 // valueAt follows a path through maps only.

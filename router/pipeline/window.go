@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"math"
 
@@ -22,7 +23,9 @@ type windows struct {
 
 type windowed struct {
 	path   []string
-	values column
+	values column // nil: it is an accumulator
+	sum    *query.Accumulator
+	frame  frame
 }
 
 // column computes a value for each document of a partition. What takes long for large partitions ends
@@ -34,7 +37,19 @@ type partition struct {
 	docs  []doc.Raw
 	order [][]byte // by their sort
 	axis  []string
+
+	memory *memory
+	bytes  int // of the documents, and of what was computed from them
 }
+
+// charge accounts for more bytes, or for fewer.
+func (p *partition) charge(bytes int) error {
+	p.bytes += bytes
+	return p.memory.reserve(p.bytes)
+}
+
+// valueBytes is what a value in a slice takes beside its own bytes.
+const valueBytes = 32
 
 func (p *partition) at(i int) doc.Raw { return valueAt(p.docs[i], p.axis) }
 
@@ -79,10 +94,11 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 		if err != nil {
 			return nil, err
 		}
-		one := windowed{path: path}
-		if one.values, err = w.function(p, it.Value()); err != nil {
+		one, err := w.function(p, it.Value())
+		if err != nil {
 			return nil, err
 		}
+		one.path = path
 		w.output = append(w.output, one)
 	}
 	if w.keys, err = query.NewKeys(p.env.Query); err != nil {
@@ -92,12 +108,12 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 }
 
 func (w *windows) stage(env *Env, from Source) Source {
-	s := &windowing{of: w}
-	s.sorted = &sorted{from: from, sorter: sorter{memory: memory{env: env}}, key: func(d doc.Raw) ([]byte, error) {
+	s := &windowing{of: w, memory: memory{env: env}}
+	s.sorted = &sorted{from: from, sorter: sorter{memory: memory{env: env}}, key: func(ctx context.Context, d doc.Raw) ([]byte, error) {
 		v := doc.Raw(nil)
 		if w.partition != nil {
 			var err error
-			if v, err = w.partition.Eval(d, doc.Meta{}); err != nil {
+			if v, err = w.partition.EvalContext(ctx, d, doc.Meta{}); err != nil {
 				return nil, err
 			}
 			if v.Kind() == doc.KindArray {
@@ -114,14 +130,22 @@ func (w *windows) stage(env *Env, from Source) Source {
 	return s
 }
 
-// windowing works on one partition at a time.
+// windowing works on one partition at a time. It makes each result when that is asked for: together
+// they can be far larger than the partition.
 type windowing struct {
 	*sorted
-	of    *windows
-	ready []doc.Raw
-	next  item // the first document of the next partition
-	begun bool
+	of     *windows
+	memory memory
+	part   *partition // nil: none is open
+	fields []field    // one for each output
+	at     int        // the next document of part
+	room   [2][]byte  // for results
+	next   item       // the first document of the next partition
+	begun  bool
 }
+
+// field gives an output's value for each document of a partition in turn. It is valid until the next call.
+type field func(ctx context.Context, i int) (doc.Raw, error)
 
 // maxPartition is how many bytes the documents of one partition may have.
 const maxPartition = 100 << 20
@@ -133,7 +157,7 @@ func (s *windowing) Next(ctx context.Context) (doc.Raw, error) {
 			return nil, err
 		}
 	}
-	if len(s.ready) == 0 {
+	if s.part == nil || s.at == len(s.part.docs) {
 		if s.next.doc == nil {
 			s.Close()
 			return nil, nil
@@ -142,8 +166,31 @@ func (s *windowing) Next(ctx context.Context) (doc.Raw, error) {
 			return nil, err
 		}
 	}
-	d := s.ready[0]
-	s.ready = s.ready[1:]
+	d := s.part.docs[s.at]
+	for k, one := range s.of.output {
+		v, err := s.fields[k](ctx, s.at)
+		if err != nil {
+			return nil, err
+		}
+		if v == nil {
+			v = doc.AppendNull(nil)
+		}
+		if err := cmp.Or(checkDocument(len(d)+len(v)*targets(d, one.path)), ctx.Err()); err != nil {
+			return nil, err
+		}
+		if len(one.path) > 1 {
+			d = setEach(d, one.path, v)
+			continue
+		}
+		room := &s.room[k%2] // not the one of the output before
+		before := cap(*room)
+		d = setPathIn(*room, d, one.path, v)
+		*room = d
+		if err := s.part.charge(cap(d) - before); err != nil {
+			return nil, err
+		}
+	}
+	s.at++
 	return d, nil
 }
 
@@ -159,48 +206,50 @@ func partitionOf(key []byte) []byte {
 }
 
 func (s *windowing) gather(ctx context.Context) error {
-	p := &partition{axis: s.of.axis}
+	p := &partition{axis: s.of.axis, memory: &s.memory}
+	s.part, s.fields, s.at, s.room = nil, make([]field, len(s.of.output)), 0, [2][]byte{}
 	part, size := partitionOf(s.next.key), 0
 	for s.next.doc != nil && bytes.Equal(partitionOf(s.next.key), part) {
 		if size += len(s.next.doc); size > maxPartition {
 			return failed(5414201, "one partition has more than %d MiB (divide by something narrower)", maxPartition>>20)
 		}
 		p.docs, p.order = append(p.docs, s.next.doc), append(p.order, s.next.key[len(part):])
-		if err := s.advance(ctx); err != nil {
+		if err := cmp.Or(p.charge(len(s.next.doc)+len(s.next.key)+2*valueBytes), s.advance(ctx), ctx.Err()); err != nil {
 			return err
 		}
 	}
-	columns := make([][]doc.Raw, len(s.of.output))
 	for i, one := range s.of.output {
 		var err error
-		if columns[i], err = one.values(ctx, p); err != nil {
+		if s.fields[i], err = one.begin(ctx, p); err != nil {
 			return err
 		}
 	}
-	for k, one := range s.of.output {
-		for i := range p.docs {
-			v := columns[k][i]
-			if v == nil {
-				v = doc.AppendNull(nil)
-			}
-			p.docs[i] = setEach(p.docs[i], one.path, v)
-		}
-	}
-	s.ready = p.docs
+	s.part = p
 	return nil
 }
 
-func (s *windowing) Held(lean bool) int {
-	n := s.sorted.Held(lean)
-	for _, d := range s.ready {
-		n += len(d)
+// begin prepares an output for a partition.
+func (w *windowed) begin(ctx context.Context, p *partition) (field, error) {
+	if err := cmp.Or(p.charge(len(p.docs)*valueBytes), ctx.Err()); err != nil {
+		return nil, err
 	}
-	return n
+	if w.sum == nil {
+		values, err := w.values(ctx, p)
+		return func(_ context.Context, i int) (doc.Raw, error) { return values[i], nil }, err
+	}
+	around, err := w.frame.windows(p)
+	if w.sum.IsSmall() && !math.IsInf(w.frame.bounds[0].by, -1) {
+		return slide(w.sum, p, around), err
+	}
+	return accumulate(w.sum, p, around), err
 }
+
+func (s *windowing) Held(lean bool) int { return s.sorted.Held(lean) + s.memory.reserved }
 
 func (s *windowing) Close() {
 	s.sorted.Close()
-	s.ready, s.next, s.begun = nil, item{}, true
+	s.memory.free()
+	s.part, s.fields, s.room, s.next, s.begun = nil, nil, [2][]byte{}, item{}, true
 }
 
 // frame says which neighbours of a document count.
@@ -345,9 +394,9 @@ func addTime(t doc.Raw, unit string, amount doc.Raw) (doc.Raw, error) {
 }
 
 // function reads {"$sum": "$total", "window": {…}}.
-func (w *windows) function(p *parser, v doc.Raw) (column, error) {
+func (w *windows) function(p *parser, v doc.Raw) (out windowed, err error) {
 	if v.Kind() != doc.KindMap || v.Len() == 0 {
-		return nil, bad(9, `expected a function such as {"$sum": "$total"}, not %s`, show(v))
+		return out, bad(9, `expected a function such as {"$sum": "$total"}, not %s`, show(v))
 	}
 	f, bounded := everything, false
 	var name string
@@ -356,50 +405,44 @@ func (w *windows) function(p *parser, v doc.Raw) (column, error) {
 		key := string(it.Key())
 		switch {
 		case key == "window":
-			var err error
 			if f, err = w.frame(it.Value()); err != nil {
-				return nil, err
+				return out, err
 			}
 			bounded = true
 		case name == "" && key != "" && key[0] == '$':
 			name, arg = key, it.Value()
 		default:
-			return nil, bad(9, "a field has one function and a window, and not %q", key)
+			return out, bad(9, "a field has one function and a window, and not %q", key)
 		}
 	}
 	if read := windowFunctions[name]; read != nil {
-		return read(w, p, name, arg, f, bounded)
+		out.values, err = read(w, p, name, arg, f, bounded)
+		return out, err
 	}
 	if !query.IsAccumulator(name) {
-		return nil, bad(9, "%q is no function of windows that is supported", name)
+		return out, bad(9, "%q is no function of windows that is supported", name)
 	}
-	a, err := query.ParseAccumulator(name, arg, p.env.Query)
-	if err != nil {
-		return nil, err
-	}
-	return func(ctx context.Context, p *partition) ([]doc.Raw, error) { return accumulate(ctx, a, p, f) }, nil
+	out.frame = f
+	out.sum, err = query.ParseAccumulator(name, arg, p.env.Query)
+	return out, err
 }
 
 // accumulate computes one accumulator for every document's window. A window that only grows
-// is not read anew, nor is one that moves, if the accumulator is small.
-func accumulate(ctx context.Context, a *query.Accumulator, p *partition, f frame) ([]doc.Raw, error) {
-	around, err := f.windows(p)
-	if err != nil {
-		return nil, err
-	}
-	if a.IsSmall() && !math.IsInf(f.bounds[0].by, -1) {
-		return slide(ctx, a, p, around)
-	}
-	out := make([]doc.Raw, len(around))
+// is not read anew.
+func accumulate(a *query.Accumulator, p *partition, around []window) field {
 	var sum *query.Sum
 	var done window
-	for i, w := range around {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
+	var value doc.Raw
+	charged := 0
+	charge := func() error {
+		before := charged
+		charged = sum.Size() + cap(value)
+		return p.charge(charged - before)
+	}
+	return func(ctx context.Context, i int) (_ doc.Raw, err error) {
+		w := around[i]
 		if i > 0 && w == done {
-			out[i] = out[i-1]
-			continue
+			return value, nil
 		}
 		if sum == nil || w.from != done.from {
 			if sum, err = a.Begin(); err != nil {
@@ -408,13 +451,13 @@ func accumulate(ctx context.Context, a *query.Accumulator, p *partition, f frame
 			done = window{w.from, w.from}
 		}
 		for ; done.to < w.to; done.to++ {
-			if err := sum.Add(p.docs[done.to]); err != nil {
+			if err := cmp.Or(sum.Add(ctx, p.docs[done.to]), charge(), ctx.Err()); err != nil {
 				return nil, err
 			}
 		}
-		out[i] = sum.Value()
+		value = sum.AppendValue(value[:0])
+		return value, charge()
 	}
-	return out, nil
 }
 
 // slide is accumulate for windows that move. It adds every document twice at most, however large the
@@ -424,66 +467,63 @@ func accumulate(ctx context.Context, a *query.Accumulator, p *partition, f frame
 //	from ──►           to ──►
 //	  │ front[from-begin]  │ back  │
 //	begin                 mid     done
-func slide(ctx context.Context, a *query.Accumulator, p *partition, around []window) ([]doc.Raw, error) {
-	out := make([]doc.Raw, len(around))
+func slide(a *query.Accumulator, p *partition, around []window) field {
 	var front []doc.Raw
+	var back *query.Sum
+	var value doc.Raw
 	begin, mid, done := 0, 0, 0
-	back, err := a.Begin()
-	if err != nil {
-		return nil, err
+	frontBytes, backBytes := 0, 0
+	renew := func(ctx context.Context, w window) (err error) {
+		front, begin, mid, done = make([]doc.Raw, w.to-w.from), w.from, w.to, w.to
+		p.bytes, frontBytes = p.bytes-frontBytes, 0
+		for k := len(front) - 1; k >= 0; k-- {
+			sum, err := a.Begin()
+			if err == nil {
+				err = sum.Add(ctx, p.docs[begin+k])
+			}
+			if err == nil && k+1 < len(front) {
+				err = sum.Merge(front[k+1])
+			}
+			if err != nil {
+				return err
+			}
+			front[k] = sum.State()
+			frontBytes += len(front[k]) + valueBytes
+			if err := cmp.Or(p.charge(len(front[k])+valueBytes), ctx.Err()); err != nil {
+				return err
+			}
+		}
+		back, err = a.Begin()
+		return err
 	}
-	for i, w := range around {
+	return func(ctx context.Context, i int) (doc.Raw, error) {
+		w := around[i]
 		if i > 0 && w == around[i-1] {
-			out[i] = out[i-1]
-			continue
+			return value, nil
 		}
 		if w.from >= mid { // the front is used up
-			front, begin, mid, done = make([]doc.Raw, w.to-w.from), w.from, w.to, w.to
-			for k := len(front) - 1; k >= 0; k-- {
-				if err := ctx.Err(); err != nil {
-					return nil, err
-				}
-				sum, err := a.Begin()
-				if err != nil {
-					return nil, err
-				}
-				if err := sum.Add(p.docs[begin+k]); err != nil {
-					return nil, err
-				}
-				if k+1 < len(front) {
-					if err := sum.Merge(front[k+1]); err != nil {
-						return nil, err
-					}
-				}
-				front[k] = sum.State()
-			}
-			if back, err = a.Begin(); err != nil {
+			if err := renew(ctx, w); err != nil {
 				return nil, err
 			}
 		}
 		for ; done < w.to; done++ {
-			if err := back.Add(p.docs[done]); err != nil {
+			if err := cmp.Or(back.Add(ctx, p.docs[done]), ctx.Err()); err != nil {
 				return nil, err
 			}
 		}
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
 		sum, err := a.Begin()
+		if err == nil && w.from < mid {
+			err = sum.Merge(front[w.from-begin])
+		}
+		if err == nil && done > mid {
+			err = sum.Merge(back.State())
+		}
 		if err != nil {
 			return nil, err
 		}
-		if w.from < mid {
-			if err := sum.Merge(front[w.from-begin]); err != nil {
-				return nil, err
-			}
-		}
-		if done > mid {
-			if err := sum.Merge(back.State()); err != nil {
-				return nil, err
-			}
-		}
-		out[i] = sum.Value()
+		before := backBytes
+		value = sum.AppendValue(value[:0])
+		backBytes = back.Size() + cap(value)
+		return value, p.charge(backBytes - before)
 	}
-	return out, nil
 }

@@ -51,12 +51,12 @@ func TestWindowsSlide(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, one := range docs[low:high] {
-					if err := sum.Add(one); err != nil {
+					if err := sum.Add(t.Context(), one); err != nil {
 						t.Fatal(err)
 					}
 				}
-				if x, _ := doc.Field(d, "x"); query.Compare(x, sum.Value()) != 0 {
-					t.Fatalf("%s over %s, document %d: %s, want %s", function, window, i, show(x), show(sum.Value()))
+				if x, _ := doc.Field(d, "x"); query.Compare(x, sum.AppendValue(nil)) != 0 {
+					t.Fatalf("%s over %s, document %d: %s, want %s", function, window, i, show(x), show(sum.AppendValue(nil)))
 				}
 			}
 		}

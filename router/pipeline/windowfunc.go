@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -48,11 +49,14 @@ func readRank(w *windows, _ *parser, name string, arg doc.Raw, _ frame, bounded 
 }
 
 // evaluate computes an expression for every document.
-func evaluate(x *query.Expression, p *partition) ([]doc.Raw, error) {
+func evaluate(ctx context.Context, x *query.Expression, p *partition) ([]doc.Raw, error) {
 	out := make([]doc.Raw, len(p.docs))
 	for i, d := range p.docs {
 		var err error
-		if out[i], err = x.Eval(d, doc.Meta{}); err != nil {
+		if out[i], err = x.EvalContext(ctx, d, doc.Meta{}); err != nil {
+			return nil, err
+		}
+		if err := cmp.Or(p.charge(len(out[i])), ctx.Err()); err != nil {
 			return nil, err
 		}
 	}
@@ -89,8 +93,8 @@ func readShift(w *windows, p *parser, name string, arg doc.Raw, _ frame, bounded
 	if x == nil || !ok || n != int64(int32(n)) {
 		return nil, bad(9, "%s needs output, and by: a whole number", name)
 	}
-	return func(_ context.Context, p *partition) ([]doc.Raw, error) {
-		values, err := evaluate(x, p)
+	return func(ctx context.Context, p *partition) ([]doc.Raw, error) {
+		values, err := evaluate(ctx, x, p)
 		out := make([]doc.Raw, len(values))
 		for i := range out {
 			if out[i] = other; i+int(n) >= 0 && i+int(n) < len(values) {
@@ -144,8 +148,8 @@ func readMoving(w *windows, p *parser, name string, arg doc.Raw, _ frame, bounde
 	if x == nil || given != 1 {
 		return nil, bad(9, "%s needs input, and either N or alpha", name)
 	}
-	return func(_ context.Context, p *partition) ([]doc.Raw, error) {
-		values, err := evaluate(x, p)
+	return func(ctx context.Context, p *partition) ([]doc.Raw, error) {
+		values, err := evaluate(ctx, x, p)
 		if err != nil {
 			return nil, err
 		}
@@ -212,7 +216,7 @@ func readSlope(w *windows, p *parser, name string, arg doc.Raw, f frame, bounded
 		return object("x", p.at(i), "y", values[i], "unit", int64(max(1, unit)))
 	}
 	return func(ctx context.Context, p *partition) ([]doc.Raw, error) {
-		values, err := evaluate(x, p)
+		values, err := evaluate(ctx, x, p)
 		if err != nil {
 			return nil, err
 		}
@@ -268,7 +272,7 @@ func readCovariance(_ *windows, p *parser, name string, arg doc.Raw, f frame, _ 
 		return nil, err
 	}
 	return func(ctx context.Context, p *partition) ([]doc.Raw, error) {
-		values, err := evaluate(pair, p)
+		values, err := evaluate(ctx, pair, p)
 		if err != nil {
 			return nil, err
 		}
@@ -318,8 +322,8 @@ func readFilling(w *windows, p *parser, name string, arg doc.Raw, _ frame, bound
 	if err != nil {
 		return nil, err
 	}
-	return func(_ context.Context, p *partition) ([]doc.Raw, error) {
-		values, err := evaluate(x, p)
+	return func(ctx context.Context, p *partition) ([]doc.Raw, error) {
+		values, err := evaluate(ctx, x, p)
 		if err != nil {
 			return nil, err
 		}

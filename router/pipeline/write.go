@@ -18,7 +18,7 @@ type Merging struct {
 	Matched, Missing string
 	// Update is the pipeline; Variables gives its variables for a document.
 	Update    doc.Raw
-	Variables func(d doc.Raw) (doc.Raw, error)
+	Variables func(ctx context.Context, d doc.Raw) (doc.Raw, error)
 }
 
 // target reads where a stage writes to.
@@ -137,14 +137,12 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 			}
 		}
 		env := p.env
-		m.Variables = func(d doc.Raw) (doc.Raw, error) {
-			values := make([]doc.Raw, len(let)+1)
-			for i, v := range let {
-				if values[i], err = v.x.Eval(d, doc.Meta{}); err != nil {
-					return nil, err
-				}
+		m.Variables = func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+			values, err := evaluateAll(ctx, let, d)
+			if err != nil {
+				return nil, err
 			}
-			values[len(let)] = d
+			values = append(values, d)
 			return env.with(append(let[:len(let):len(let)], variable{name: "new"}), values).Query.Let, nil
 		}
 		o := p.env.with(append(let[:len(let):len(let)], variable{name: "new"}), nil).Query

@@ -187,6 +187,9 @@ func TestRandomDocuments(t *testing.T) {
 		if err != nil || len(out) != len(in) {
 			t.Fatalf("seed %d: %x becomes %x, %v", seed, in, out, err)
 		}
+		if size, err := Size(r, Options{}); err != nil || size != len(out) {
+			t.Fatalf("seed %d: %x has the size %d, %v", seed, out, size, err)
+		}
 		// −0, NaNs and decimals' spare bits apart, the judge prints the same.
 		before, err1 := judge.MarshalExtJSON(judge.Raw(in), true, false)
 		after, err2 := judge.MarshalExtJSON(judge.Raw(out), true, false)

@@ -27,6 +27,37 @@ func Append(dst []byte, r doc.Raw, how Options) ([]byte, error) {
 	return w.dst, nil
 }
 
+// Size is the length of what Append appends, which can be ten times that of the map. It needs
+// memory for the largest scalar only.
+func Size(r doc.Raw, how Options) (int, error) {
+	if r.Kind() != doc.KindMap {
+		return 0, (&writer{}).document(r, 0)
+	}
+	w := writer{how: how}
+	size, top := 0, true
+	for walk := r.Walk(); walk.Next(); top = false {
+		if walk.Ended() {
+			size++
+			continue
+		}
+		if !top {
+			if w.dst = append(w.dst[:0], walk.Name()...); walk.Name() == nil {
+				w.dst = strconv.AppendInt(w.dst, int64(walk.Index()), 10)
+			} else if bytes.IndexByte(w.dst, 0) >= 0 {
+				return 0, refuse(string(w.dst), "BSON has no field names with a zero byte")
+			}
+			if _, err := w.value(walk, 0); err != nil {
+				return 0, err
+			}
+			size += 2 + len(w.dst) // with the type, and the end of the name
+		}
+		if kind := walk.Kind(); kind == doc.KindMap || kind == doc.KindArray {
+			size += 4
+		}
+	}
+	return size, nil
+}
+
 // maxScopes bounds the recursion into scopes of code in bytes nobody checked.
 const maxScopes = 200
 
