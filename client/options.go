@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -141,7 +142,17 @@ func WithSilence(d time.Duration) Option {
 func parse(target string) (config, error) {
 	cfg := config{timeout: DefaultTimeout, connectTimeout: DefaultConnectTimeout}
 	bad := func(format string, args ...any) (config, error) {
-		return cfg, fmt.Errorf("client: address %q: %s (want idb://host:port,host:port/?timeout=10s)", target, fmt.Sprintf(format, args...))
+		// Errors end up in logs. Options may be secrets, and a password may contain any separator, so
+		// no part of the text before the last @ is safe to repeat.
+		shown, problem := target, fmt.Sprintf(format, args...)
+		if at := strings.LastIndexByte(target, '@'); at >= 0 && hasPassword(target[:at]) {
+			shown, problem = "…"+target[at:], "a password does not belong in an address, where others can see it: use password_file"
+			if !strings.HasPrefix(target, "idb://") {
+				problem += ", and the scheme idb"
+			}
+		}
+		shown, _, _ = strings.Cut(shown, "?")
+		return cfg, fmt.Errorf("client: address %q: %s (want idb://host:port,host:port/?timeout=10s)", shown, problem)
 	}
 	rest := target
 	if scheme, after, ok := strings.Cut(target, "://"); ok {
@@ -158,7 +169,7 @@ func parse(target string) (config, error) {
 	if user, others, ok := strings.Cut(hosts, "@"); ok {
 		name, err := url.PathUnescape(user)
 		if err != nil || strings.Contains(name, ":") {
-			return bad("a password does not belong in an address, where others see it: name its file with password_file")
+			return bad("the user name is malformed")
 		}
 		cfg.user, hosts = name, others
 	}
@@ -223,6 +234,15 @@ func parse(target string) (config, error) {
 	}
 	cfg.encrypted = cfg.encrypted || !cfg.certs.None()
 	return cfg, nil
+}
+
+// urlScheme matches the beginning of a URL.
+var urlScheme = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*://`)
+
+// hasPassword reports whether the text before an @ has the form [scheme://]user:password.
+func hasPassword(text string) bool {
+	text = urlScheme.ReplaceAllString(text, "")
+	return strings.Contains(text, ":") || strings.Contains(strings.ToUpper(text), "%3A")
 }
 
 // readPassword reads a file that has a password, and perhaps the end of a line.

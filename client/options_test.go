@@ -9,6 +9,19 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 )
 
+// TestAddressErrorsHaveNoPassword: whatever characters the password has, and whatever else is wrong.
+func TestAddressErrorsHaveNoPassword(t *testing.T) {
+	for _, target := range []string{
+		"idb://ada:SECRET@a", "ada:SECRET@a:1", "mongodb://ada:SECRET@a/db", "mongodb+srv://ada:SECRET@a/?w=1", "idb://ada:x/SECRET@a",
+		"idb://ada:x?SECRET@a", "idb://ada:x@SECRET@a", "idb://ada:SECRET,x@a", "idb://ada@corp.com:SECRET@a", "idb://ada%3ASECRET@a",
+		"ada:SECRET://x@a", "idb://ada@a/?password=SECRET", "idb://a:0/?token=SECRET", "mongodb://a/?tlsCertificateKeyFilePassword=SECRET",
+	} {
+		if _, err := parse(target); err == nil || strings.Contains(err.Error(), "SECRET") {
+			t.Errorf("%s: %v", target, err)
+		}
+	}
+}
+
 func TestParse(t *testing.T) {
 	for _, tc := range []struct {
 		target string

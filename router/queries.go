@@ -55,11 +55,12 @@ func shapeOf(q *api.FindRequest) string {
 		shape = q.Field + " of " + shape
 	}
 	for _, part := range []struct {
-		name string
-		raw  []byte
-	}{{" sort ", q.Sort}, {" fields ", q.Fields}, {" update ", q.Update}, {" group ", q.Group}} {
+		name  string
+		raw   []byte
+		shape func(doc.Raw) string
+	}{{" sort ", q.Sort, query.ShapeOfFields}, {" fields ", q.Fields, query.ShapeOfFields}, {" update ", q.Update, query.ShapeOfUpdate}, {" group ", q.Group, query.ShapeOfExpression}} {
 		if len(part.raw) > 0 {
-			shape += part.name + query.ShapeOfFields(part.raw)
+			shape += part.name + part.shape(part.raw)
 		}
 	}
 	if q.Limit > 0 {

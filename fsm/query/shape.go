@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -18,6 +19,33 @@ func Shape(filter doc.Raw) string { return shapeOf(filter, (*shaper).filter) }
 
 // ShapeOfFields is the same of a sort or a projection: {"name":1,"sum":{"$add":["$a",?]}}.
 func ShapeOfFields(fields doc.Raw) string { return shapeOf(fields, (*shaper).fields) }
+
+// ShapeOfExpression is the same of an expression or a $group: {"_id":"$a","n":{"$sum":?}}.
+func ShapeOfExpression(x doc.Raw) string { return shapeOf(x, (*shaper).expression) }
+
+// ShapeOfUpdate is the same of an update: {"$set":{"a":?}}. Operators and replacements have no
+// expressions, so everything below a field's name is a value.
+func ShapeOfUpdate(update doc.Raw) string {
+	if len(update) > 0 && update.Kind() == doc.KindArray {
+		return ShapeOfPipeline(update)
+	}
+	return shapeOf(update, (*shaper).update)
+}
+
+func (s *shaper) update(v doc.Raw, depth int) {
+	if v.Kind() != doc.KindMap {
+		s.value()
+		return
+	}
+	s.each(v, func(name string, v doc.Raw) bool {
+		if depth == 0 && strings.HasPrefix(name, "$") {
+			s.update(v, 1)
+		} else {
+			s.value()
+		}
+		return true
+	})
+}
 
 // ShapeOfPipeline is the same of a pipeline: [{"$match":{"a":?}},{"$group":{"_id":"$b"}}].
 func ShapeOfPipeline(stages doc.Raw) string {
@@ -39,13 +67,10 @@ func (s *shaper) stage(v doc.Raw, depth int) {
 		return
 	}
 	s.each(v, func(name string, v doc.Raw) bool {
-		switch name {
-		case "$match":
-			s.filter(v, depth+1)
-		case "$sort", "$project":
+		if name == "$sort" || name == "$project" {
 			s.fields(v, depth+1)
-		default:
-			s.expression(v, depth+1)
+		} else {
+			s.operand(name, v, depth+1)
 		}
 		return true
 	})
@@ -157,7 +182,7 @@ func (s *shaper) fields(v doc.Raw, depth int) {
 		return
 	}
 	s.each(v, func(_ string, v doc.Raw) bool {
-		if isNumber(v) || v.Kind() == doc.KindBool {
+		if n, whole := wholeNumber(v); whole && n >= -1 && n <= 1 || v.Kind() == doc.KindBool {
 			s.b = doc.Form2.AppendJSON(s.b, v)
 		} else {
 			s.expression(v, depth+1)
@@ -166,19 +191,32 @@ func (s *shaper) fields(v doc.Raw, depth int) {
 	})
 }
 
+// operand writes what stands under a name in an expression or a stage. Some names introduce literals or
+// filters, in which a string that begins with a dollar sign is no path.
+func (s *shaper) operand(name string, v doc.Raw, depth int) {
+	switch name {
+	case "$literal", "$const", "$documents":
+		s.value()
+	case "$match", "$elemMatch", "restrictSearchWithMatch", "query":
+		s.filter(v, depth)
+	default:
+		s.expression(v, depth)
+	}
+}
+
+// plainPath matches the field paths and variables that a shape shows. Other strings that begin with a
+// dollar sign are mostly values that lack a $literal: password hashes, prices.
+var plainPath = regexp.MustCompile(`^\$\$?[\pL_][\pL\pN_.-]*$`)
+
 // expression keeps operators and the paths of fields.
 func (s *shaper) expression(v doc.Raw, depth int) {
 	text, isText := v.Str()
 	switch kind := v.Kind(); {
-	case isText && strings.HasPrefix(text, "$"):
+	case isText && plainPath.MatchString(text):
 		s.b = strconv.AppendQuote(s.b, text)
 	case kind == doc.KindMap && depth < maxDepth:
 		s.each(v, func(name string, v doc.Raw) bool {
-			if name == "$literal" {
-				s.value()
-			} else {
-				s.expression(v, depth+1)
-			}
+			s.operand(name, v, depth+1)
 			return true
 		})
 	case kind == doc.KindArray && depth < maxDepth:

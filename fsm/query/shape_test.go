@@ -35,6 +35,28 @@ func TestShape(t *testing.T) {
 	}
 }
 
+// TestShapeHidesLiterals: text that begins with a dollar sign, and numbers, are values too.
+func TestShapeHidesLiterals(t *testing.T) {
+	for _, tc := range []struct {
+		shape      func(doc.Raw) string
+		text, want string
+	}{
+		{ShapeOfUpdate, `{"$set":{"pw":"$secret","a":{"secret":1}},"$inc":{"n":1}}`, `{"$set":{"pw":?,"a":?},"$inc":{"n":?}}`},
+		{ShapeOfUpdate, `{"pw":"$secret","salary":987654,"ill":true,"a":{"secret":1}}`, `{"pw":?,"salary":?,"ill":?,"a":?}`},
+		{ShapeOfUpdate, `[{"$set":{"pw":"$2b$12$secret","n":{"$add":["$n",5]}}}]`, `[{"$set":{"pw":?,"n":{"$add":["$n",?]}}}]`},
+		{Shape, `{"$expr":{"$in":["$$ROOT.a_b.0",["$argon2id$v=19$secret","$100","$ 5",{"$const":"$secret"}]]}}`, `{"$expr":{"$in":["$$ROOT.a_b.0",[?,{"$const":?}]]}}`},
+		{ShapeOfFields, `{"a":987654,"b":0,"c":true,"d":{"$elemMatch":{"pw":"$secret"}}}`, `{"a":?,"b":0,"c":true,"d":{"$elemMatch":{"pw":?}}}`},
+		{ShapeOfExpression, `{"_id":1,"n":{"$sum":"$größe"}}`, `{"_id":?,"n":{"$sum":"$größe"}}`},
+		{ShapeOfPipeline, `[{"$lookup":{"from":"b","pipeline":[{"$match":{"pw":"$secret"}}]}}]`, `[{"$lookup":{"from":?,"pipeline":[{"$match":{"pw":?}}]}}]`},
+		{ShapeOfPipeline, `[{"$facet":{"x":[{"$match":{"pw":{"$in":["$secret"]}}}]}}]`, `[{"$facet":{"x":[{"$match":{"pw":{"$in":?}}}]}}]`},
+		{ShapeOfPipeline, `[{"$graphLookup":{"restrictSearchWithMatch":{"pw":"$secret"}}},{"$documents":[{"pw":"$secret"}]}]`, `[{"$graphLookup":{"restrictSearchWithMatch":{"pw":?}}},{"$documents":?}]`},
+	} {
+		if got := tc.shape(rawOf(t, tc.text)); got != tc.want {
+			t.Errorf("%s: %s, want %s", tc.text, got, tc.want)
+		}
+	}
+}
+
 // TestIDPrefix: what a filter says of the beginning of IDs.
 func TestIDPrefix(t *testing.T) {
 	for filter, want := range map[string]string{

@@ -16,6 +16,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -42,22 +43,52 @@ const (
 	patience = 5 * time.Second
 	// maxBatch is how many spans are sent at once.
 	maxBatch = 2000
+	// firstRetry is the pause before the first retry. It doubles.
+	firstRetry = 100 * time.Millisecond
+
+	tracesPath = "/v1/traces"
 )
 
 // Check says what is wrong with a collector's URL.
 func Check(address string) error {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return fmt.Errorf("%q is not the URL of a collector (for example http://127.0.0.1:4318)", address)
+		return fmt.Errorf("%q is not the URL of a collector (for example http://127.0.0.1:4318)", Redact(address))
 	}
 	return nil
+}
+
+// Redact returns a collector's URL without the parts that may hold a key, for logs and reports.
+func Redact(address string) string {
+	const hidden = "xxxxx"
+	u, err := url.Parse(address)
+	if err != nil || u.Host == "" {
+		if strings.ContainsAny(address, "@/?#") {
+			return hidden
+		}
+		return address
+	}
+	shown := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
+	if _, ok := u.User.Password(); ok {
+		shown.User = url.UserPassword(u.User.Username(), hidden)
+	} else if u.User != nil {
+		shown.User = url.User(hidden)
+	}
+	if strings.Trim(u.Path, "/") != "" && u.Path != tracesPath {
+		shown.Path = "/" + hidden
+	}
+	if u.RawQuery != "" {
+		shown.RawQuery = hidden
+	}
+	return shown.String()
 }
 
 // Run sends spans until ctx ends, and then what is left.
 func (e *Exporter) Run(ctx context.Context, t *trace.Tracer) {
 	address := e.URL
 	if u, err := url.Parse(e.URL); err == nil && strings.Trim(u.Path, "/") == "" {
-		address = strings.TrimSuffix(e.URL, "/") + "/v1/traces"
+		u.Path = tracesPath
+		address = u.String()
 	}
 	limit := cmp.Or(e.patience, patience)
 	// Who ends this waits for it, however many batches are left.
@@ -86,6 +117,7 @@ func (e *Exporter) Run(ctx context.Context, t *trace.Tracer) {
 	}
 }
 
+// send posts a batch. It retries the responses that the specification calls retryable, within the limit.
 func (e *Exporter) send(ctx context.Context, limit time.Duration, address string, spans []trace.Finished) error {
 	body, err := json.Marshal(e.request(spans))
 	if err != nil {
@@ -93,21 +125,48 @@ func (e *Exporter) send(ctx context.Context, limit time.Duration, address string
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	for backoff := firstRetry; ; backoff *= 2 {
+		resp, err := post(ctx, address, body)
+		if err != nil {
+			var named *url.Error // it repeats the URL
+			if errors.As(err, &named) {
+				err = named.Err
+			}
+			return fmt.Errorf("%s: %w", Redact(address), err)
+		}
+		if resp.StatusCode/100 == 2 {
+			return nil
+		}
+		// The response's body may repeat the request.
+		err = fmt.Errorf("%s: the collector responds with %d %s", Redact(address), resp.StatusCode, http.StatusText(resp.StatusCode))
+		if !slices.Contains(retryable, resp.StatusCode) {
+			return err
+		}
+		seconds, _ := strconv.ParseInt(resp.Header.Get("Retry-After"), 10, 32) // 0 if there is none
+		select {
+		case <-time.After(max(backoff, time.Duration(seconds)*time.Second)):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+var retryable = []int{http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}
+
+// post returns a response whose body is closed.
+func post(ctx context.Context, address string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer resp.Body.Close()
-	answer, _ := io.ReadAll(io.LimitReader(resp.Body, 500))
-	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("the collector answers %s: %s", resp.Status, strings.TrimSpace(string(answer)))
-	}
-	return nil
+	_, _ = io.CopyN(io.Discard, resp.Body, 4<<10) // so that the connection is reused
+	_ = resp.Body.Close()
+	return resp, nil
 }
 
 // The JSON of an ExportTraceServiceRequest. IDs are hexadecimal, and 64-bit numbers are strings.
