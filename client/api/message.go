@@ -740,6 +740,8 @@ const (
 	ProblemTimestamps = "timestamps" // the cluster's timestamps are ahead of true time
 	ProblemLeaderless = "leaderless" // groups find no leader, perhaps because members cannot be reached
 	ProblemOpen       = "open"       // strangers on the network can read connections, or do everything
+
+	ProblemCertificate = "certificate" // changed certificate files cannot be used
 )
 
 // GroupStatus is one replica of one group.

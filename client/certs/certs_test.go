@@ -194,7 +194,7 @@ func TestBadFiles(t *testing.T) {
 		f    Files
 		want string
 	}{
-		{Files{Cert: good.Cert}, "go together"},
+		{Files{Cert: good.Cert}, "needs its key"},
 		{Files{CA: filepath.Join(dir, "none.pem")}, "no such file"},
 		{Files{CA: good.Key}, "has no certificate"},
 		{Files{Cert: good.Cert, Key: key}, "private key does not match"},

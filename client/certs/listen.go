@@ -58,16 +58,28 @@ func (c *accepted) begin() error {
 			in.plain = true
 			return
 		}
-		now := c.store.content()
-		c.secure = tls.Server(c.stream, &tls.Config{
-			MinVersion: tls.VersionTLS13, Certificates: now.own, ClientCAs: now.pool, ClientAuth: tls.VerifyClientCertIfGiven,
-		})
+		c.secure = tls.Server(c.stream, c.store.serverConfig())
 		c.stream = c.secure
 		late := time.AfterFunc(handshakeTime, func() { _ = c.Conn.Close() })
 		c.err = c.secure.Handshake()
 		late.Stop()
 	})
 	return c.err
+}
+
+// tls12Suites are the cipher suites of TLS 1.2 with forward secrecy and authenticated encryption.
+var tls12Suites = []uint16{
+	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
+	tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+}
+
+func (s *Store) serverConfig() *tls.Config {
+	now := s.content()
+	c := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: now.own, ClientCAs: now.pool, ClientAuth: tls.VerifyClientCertIfGiven}
+	if s.tls12 {
+		c.MinVersion, c.CipherSuites = tls.VersionTLS12, tls12Suites
+	}
+	return c
 }
 
 func (c *accepted) Read(p []byte) (int, error) {

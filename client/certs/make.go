@@ -72,6 +72,23 @@ func (authority Pair) NewNode(node string, hosts []string, valid time.Duration) 
 	return sign(c, valid, &authority)
 }
 
+// Hosts returns the host names and IP addresses of the certificate.
+func (p Pair) Hosts() ([]string, error) {
+	block, _ := pem.Decode(p.Cert)
+	if block == nil {
+		return nil, errors.New("not a PEM certificate")
+	}
+	c, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, err
+	}
+	hosts := c.DNSNames
+	for _, ip := range c.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts, nil
+}
+
 // NewClient makes a client's certificate.
 func (authority Pair) NewClient(name string, valid time.Duration) (Pair, error) {
 	return sign(authority.leaf(clientPart, name, x509.ExtKeyUsageClientAuth), valid, &authority)
@@ -101,10 +118,10 @@ func sign(c *x509.Certificate, valid time.Duration, by *Pair) (Pair, error) {
 	if by != nil {
 		authority, err := tls.X509KeyPair(by.Cert, by.Key)
 		if err != nil {
-			return Pair{}, fmt.Errorf("the authority: %w", plain(err))
+			return Pair{}, fmt.Errorf("the certificate authority: %w", plain(err))
 		}
 		if parent, signer = authority.Leaf, authority.PrivateKey; !parent.IsCA {
-			return Pair{}, errors.New("the authority's certificate is not one of an authority")
+			return Pair{}, errors.New("the CA certificate is not a certificate authority")
 		}
 		if c.NotAfter.After(parent.NotAfter) {
 			c.NotAfter = parent.NotAfter

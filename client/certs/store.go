@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"time"
 )
 
 // Files name the certificate files of one party, all PEM.
@@ -24,11 +25,15 @@ func (f Files) None() bool { return f == Files{} }
 
 // Store keeps what the files say. It is safe for concurrent use.
 type Store struct {
-	files Files
+	files  Files
+	tls12  bool
+	pinned bool
 
-	mu   sync.Mutex
-	seen [3]fs.FileInfo // guarded by mu; of the files when they were read
-	now  *content       // guarded by mu
+	mu     sync.Mutex
+	seen   [3]fs.FileInfo // guarded by mu; of the files when they were read
+	now    *content       // guarded by mu
+	failed error          // guarded by mu; of the last reload
+	report func(error)    // guarded by mu
 }
 
 // content is what the files say. It is never changed.
@@ -40,7 +45,7 @@ type content struct {
 // Open reads the files.
 func Open(f Files) (*Store, error) {
 	if (f.Cert == "") != (f.Key == "") {
-		return nil, errors.New("a certificate and its key go together: name both files")
+		return nil, errors.New("a certificate needs its key: specify both files")
 	}
 	s := &Store{files: f, now: &content{}}
 	return s, s.reload()
@@ -54,19 +59,46 @@ func (s *Store) Own() Identity {
 	return Identity{}
 }
 
-// content gives what the files say now. While they cannot be read, in the middle of a renewal
-// perhaps, what they said last goes on to hold.
+// AllowTLS12 makes listeners accept TLS 1.2 as well as 1.3. Call it before Listen.
+func (s *Store) AllowTLS12() { s.tls12 = true }
+
+// Pin makes reloads reject a certificate of another identity, or one that is not valid now. Call it before
+// the Store is used.
+func (s *Store) Pin() { s.pinned = true }
+
+// OnReload sets a function that is called with the error of a failed reload, once for each distinct error,
+// and with nil after a successful one. It must not use the Store.
+func (s *Store) OnReload(report func(error)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.report = report
+}
+
+// Err reloads files that have changed, and returns why they are not in use, or nil if they are.
+func (s *Store) Err() error {
+	s.content()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failed
+}
+
+// content gives what the files say now. While they cannot be used, in the middle of a renewal
+// perhaps, the previous content stays in use.
 func (s *Store) content() *content {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	changed := s.failed != nil
 	for i, name := range s.names() {
-		if name == "" {
-			continue
+		if name != "" && !changed {
+			info, err := os.Stat(name)
+			changed = err != nil || !same(info, s.seen[i])
 		}
-		info, err := os.Stat(name)
-		if err == nil && !same(info, s.seen[i]) {
-			_ = s.reloadLocked()
-			break
+	}
+	if changed {
+		before := s.failed
+		s.failed = s.reloadLocked()
+		if repeated := before != nil && s.failed != nil && before.Error() == s.failed.Error(); s.report != nil && !repeated {
+			s.report(s.failed)
 		}
 	}
 	return s.now
@@ -112,9 +144,25 @@ func (s *Store) reloadLocked() error {
 		if err != nil {
 			return fmt.Errorf("%s and %s: %w", s.files.Cert, s.files.Key, plain(err))
 		}
+		if s.pinned && len(s.now.own) > 0 {
+			if err := checkRenewal(s.now.own[0].Leaf, own.Leaf); err != nil {
+				return fmt.Errorf("%s: %w", s.files.Cert, err)
+			}
+		}
 		now.own = append(now.own, own)
 	}
 	s.seen, s.now = seen, now
+	return nil
+}
+
+// checkRenewal rejects a replacement certificate that every peer would reject.
+func checkRenewal(old, next *x509.Certificate) error {
+	if was, is := identityOf(old), identityOf(next); was != is {
+		return fmt.Errorf("the certificate identifies %s, not %s", is, was)
+	}
+	if now := time.Now(); !next.Equal(old) && (now.Before(next.NotBefore) || now.After(next.NotAfter)) {
+		return fmt.Errorf("the certificate is valid only from %s to %s", next.NotBefore.Format(time.RFC3339), next.NotAfter.Format(time.RFC3339))
+	}
 	return nil
 }
 

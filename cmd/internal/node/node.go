@@ -154,6 +154,7 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		pipelines: pipeline.NewBudget(pipelineMemory), running: running.New(cfg.ID),
 	}
 	n.inside = newInside()
+	cfg.TLS.logReloads(n.log)
 	n.own.dial, n.own.view = n.dialOwn, func() *placement.View { return n.places.View() }
 	n.clocks = newClocks(n, cfg.Now)
 	n.clock = hlc.NewClockOver(n.clocks.agreed.Now, n.clocks.elapsed)

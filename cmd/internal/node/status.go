@@ -59,7 +59,7 @@ func (n *Node) load() api.NodeLoad {
 
 // problems are what this node knows to be wrong with itself.
 func (n *Node) problems() []api.NodeProblem {
-	out := n.clocks.problems()
+	out := append(n.clocks.problems(), n.cfg.TLS.problems()...)
 	if r := n.reconciler.Load(); r != nil {
 		if text := r.Leaderless(); text != "" {
 			out = append(out, api.NodeProblem{Kind: api.ProblemLeaderless, Text: text})

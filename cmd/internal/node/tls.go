@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/placement"
@@ -19,6 +21,11 @@ type TLS struct {
 	Mode TLSMode
 	// Clients says which certificates clients have to show. Empty: none.
 	Clients TLSClients
+	// MinVersion is the oldest protocol version that the node accepts: "1.2" or "1.3". Empty means 1.3.
+	// Nodes and idb's own clients always use 1.3.
+	MinVersion string
+
+	store *certs.Store // nil: TLS is off
 }
 
 // TLSMode is a step on the way of a cluster from plain to encrypted connections.
@@ -51,10 +58,16 @@ func (t TLS) mode() TLSMode {
 }
 
 func (t TLS) validate() error {
+	if t.MinVersion != "" && t.MinVersion != "1.2" && t.MinVersion != "1.3" {
+		return fmt.Errorf("--tls-min-version %q: choose 1.2 or 1.3", t.MinVersion)
+	}
 	switch t.mode() {
 	case TLSOff:
 		if t.Mode == "" && t.Clients == TLSCertified {
 			return errors.New("clients can only show certificates to a node that has one (give --tls-cert, --tls-key and --tls-ca too)")
+		}
+		if t.Mode == "" && t.MinVersion != "" {
+			return errors.New("--tls-min-version needs TLS (give --tls-cert, --tls-key and --tls-ca too)")
 		}
 		return nil
 	case TLSAccept, TLSRequire:
@@ -82,6 +95,11 @@ func (c *Config) encrypt() error {
 	if own := store.Own(); own.Node != c.ID {
 		return fmt.Errorf("%s is not the certificate of node %s: it should have the URI idb:node:%[2]s, and has %s (idb cert node %[2]s makes one)", c.TLS.Cert, c.ID, own)
 	}
+	c.TLS.store = store
+	store.Pin()
+	if c.TLS.MinVersion == "1.2" {
+		store.AllowTLS12()
+	}
 	listen := c.Listen
 	c.Listen = func(addr string) (net.Listener, error) {
 		l, err := listen(addr)
@@ -92,6 +110,32 @@ func (c *Config) encrypt() error {
 	}
 	c.Dial = store.Dial(c.Dial, c.TLS.mode() == TLSAccept)
 	return nil
+}
+
+// logReloads logs when changed certificate files are put to use, or cannot be.
+func (t TLS) logReloads(log hclog.Logger) {
+	if t.store == nil {
+		return
+	}
+	t.store.OnReload(func(err error) {
+		if err != nil {
+			log.Error("certificate reload failed; the previous certificates stay in use", "error", err)
+			return
+		}
+		log.Info("certificates reloaded", "cert", t.Cert)
+	})
+}
+
+// problems reports certificate files that the node cannot use.
+func (t TLS) problems() []api.NodeProblem {
+	if t.store == nil {
+		return nil
+	}
+	err := t.store.Err()
+	if err == nil {
+		return nil
+	}
+	return []api.NodeProblem{{Kind: api.ProblemCertificate, Text: fmt.Sprintf("reload failed, and the previous certificates stay in use: %v (fix the files before the node restarts)", err)}}
 }
 
 // admitNode refuses a connection between nodes whose certificate is not the other node's.

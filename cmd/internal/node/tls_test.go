@@ -2,10 +2,12 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -51,6 +53,8 @@ func TestTLSSettings(t *testing.T) {
 		{TLS{Files: certs.Files{Cert: n1.Cert, Key: n1.Key}}, "give --tls-cert, --tls-key and --tls-ca"},
 		{TLS{Clients: TLSCertified}, "give --tls-cert"},
 		{TLS{Files: n1, Clients: "some"}, "choose anybody or certified"},
+		{TLS{Files: n1, MinVersion: "1.1"}, "choose 1.2 or 1.3"},
+		{TLS{MinVersion: "1.2"}, "give --tls-cert"},
 		{TLS{Files: files["n2"]}, "is not the certificate of node n1: it should have the URI idb:node:n1, and has node n2"},
 		{TLS{Files: files["reports"]}, "and has client reports"},
 		{TLS{Files: certs.Files{CA: n1.CA, Cert: n1.Cert, Key: n1.Key + "x"}}, "no such file"},
@@ -63,6 +67,40 @@ func TestTLSSettings(t *testing.T) {
 		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%+v: %v, want %q", tc.tls, err, tc.want)
 		}
+	}
+}
+
+// TestTLSMinVersion: TLS 1.2 is accepted only if the setting allows it, and nothing older ever.
+func TestTLSMinVersion(t *testing.T) {
+	files := certified(t)
+	for setting, oldest := range map[string]uint16{"": tls.VersionTLS13, "1.3": tls.VersionTLS13, "1.2": tls.VersionTLS12} {
+		server := Config{ID: "n1", DataDir: "d", TLS: TLS{Files: files["n1"], MinVersion: setting}}.withDefaults()
+		if err := server.encrypt(); err != nil {
+			t.Fatal(err)
+		}
+		l, err := server.Listen("127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, version := range []uint16{tls.VersionTLS11, tls.VersionTLS12, tls.VersionTLS13} {
+			var dialed sync.WaitGroup
+			dialed.Go(func() {
+				if c, err := tls.Dial("tcp", l.Addr().String(), &tls.Config{MinVersion: version, MaxVersion: version, InsecureSkipVerify: true}); err == nil {
+					_, _ = c.Read(make([]byte, 1)) // until the server closes
+					_ = c.Close()
+				}
+			})
+			nc, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, encrypted := certs.Of(nc); encrypted != (version >= oldest) {
+				t.Errorf("setting %q, %s: accepted: %t", setting, tls.VersionName(version), encrypted)
+			}
+			_ = nc.Close()
+			dialed.Wait()
+		}
+		_ = l.Close()
 	}
 }
 
