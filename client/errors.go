@@ -250,6 +250,10 @@ func ofRefusal(r *api.Error, op, collection, id string) *Error {
 // ofFailure is the error of a request that ended as err.
 func ofFailure(err error, op, collection, id string) *Error {
 	var f *route.Failure
+	if e, ok := err.(*Error); ok && (e.Code == api.CodeNotAllowed || e.Code == api.CodeNotLoggedIn) {
+		denied := *e // of a request that this one depends on
+		return &denied
+	}
 	if !errors.As(err, &f) {
 		e := refused(api.CodeUnavailable, op, collection, id, "%v", err)
 		e.causes = []error{err}

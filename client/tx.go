@@ -367,7 +367,11 @@ func (tx *Tx) readUniqueLocked(ctx context.Context, req *api.CommitRequest) erro
 				ids = append(ids, p.id)
 			}
 		}
-		if err := tx.readLocked(ctx, k, ids); err != nil {
+		err := tx.readLocked(ctx, k, ids)
+		if e, ok := asError(err); ok && e.Code == api.CodeNotAllowed && onlyInserts(req, k.name, ids) {
+			continue // the user may write only, and an insert gives up no values
+		}
+		if err != nil {
 			return err
 		}
 		missing = missing || len(ids) > 0
@@ -377,6 +381,17 @@ func (tx *Tx) readUniqueLocked(ctx context.Context, req *api.CommitRequest) erro
 	}
 	*req = tx.requestLocked()
 	return tx.bindLocked(ctx, req)
+}
+
+// onlyInserts reports whether a commit does nothing but insert some documents of a collection.
+func onlyInserts(req *api.CommitRequest, collection string, ids []string) bool {
+	ids = slices.Sorted(slices.Values(ids))
+	return !slices.ContainsFunc(req.Collections, func(c api.TxnCollection) bool {
+		return c.Name == collection && slices.ContainsFunc(c.Writes, func(w api.WriteItem) bool {
+			_, named := slices.BinarySearch(ids, w.ID)
+			return named && w.Op != api.OpInsert
+		})
+	})
 }
 
 // readLocked reads documents at the transaction's timestamp.

@@ -1,12 +1,14 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -115,11 +117,16 @@ type need struct {
 func (c *caller) keepsRecords(req api.Message) bool {
 	switch req.(type) {
 	case *api.GetRequest, *api.CommitRequest:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.node
+		return c.isNode()
 	}
 	return false
+}
+
+// isNode reports whether the connection is a node's own client.
+func (c *caller) isNode() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.node
 }
 
 // needs lists what a request needs, after api.NeedOf, which has every kind of request.
@@ -129,6 +136,9 @@ func needs(kind api.Kind, req api.Message) (all []need, known bool) {
 	case api.OnCluster:
 		if q, ok := req.(*api.RunningRequest); ok && q.Cancel != "" {
 			n.Rights = api.RightOperate
+		}
+		if q, ok := req.(*api.HoldRequest); ok && q.Seconds == 0 {
+			return nil, known // it ends a lease of this user
 		}
 		return []need{{n.Rights, ""}}, known
 	case api.OfUsers, api.OfAnybody:
@@ -248,7 +258,7 @@ func (r *Router) allow(conn *wire.ConnInfo, kind api.Kind, req api.Message) *api
 	}
 	all, known := needs(kind, req)
 	if !known {
-		return refuse(api.CodeNotAllowed, "requests of kind %d are not for users", kind)
+		return refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
 	}
 	for _, n := range all {
 		of, _, entries := unique.Named(n.on) // the entries of unique values are the collection's
@@ -267,16 +277,57 @@ func (r *Router) allow(conn *wire.ConnInfo, kind api.Kind, req api.Message) *api
 			}
 			continue
 		}
-		right := strings.ReplaceAll(n.rights.String(), ",", " or ")
-		if n.on == "" {
-			return refuse(api.CodeNotAllowed, "user %s has not the right %q on the cluster (idb role grant gives it)", u.Name, right)
-		}
-		return refuse(api.CodeNotAllowed, "user %s has not the right %q on %s (idb role grant gives it)", u.Name, right, n.on)
+		return Denial(u.Name, n.rights, n.on)
 	}
 	return nil
 }
 
-var errNotLoggedIn = refuse(api.CodeNotLoggedIn, "the cluster has users: log in as one (IDB_USER and IDB_PASSWORD_FILE for commands, user@ in the address or WithUser for programs)")
+// Denial is the error for a user who has none of some permissions on a collection, or on the cluster if
+// the name is empty.
+func Denial(user string, rights api.Rights, on string) *api.Error {
+	return refuse(api.CodeNotAllowed, "permission denied: user %s lacks the %s permission on %s (grant it with idb role grant)",
+		user, strings.ReplaceAll(rights.String(), ",", " or "), cmp.Or(on, "the cluster"))
+}
+
+var errNotLoggedIn = refuse(api.CodeNotLoggedIn, "authentication required: log in as a user (CLI: IDB_USER and IDB_PASSWORD_FILE; programs: user@ in the address, or WithUser)")
+
+// allowSettings denies a shorter retention of the audit log to a user who lacks the audit permission.
+func (r *Router) allowSettings(ctx context.Context, conn *wire.ConnInfo, next *api.Settings) *api.Error {
+	return r.allowChange(ctx, conn, api.RightAudit, "shortening the retention of the audit log", func(v *placement.View) bool {
+		size, age := v.Settings.AuditLimits()
+		return next.AuditBytes != 0 && next.AuditBytes < size || next.AuditSeconds != 0 && next.AuditSeconds < uint64(age/time.Second)
+	})
+}
+
+// allowSchedule denies new unencrypted backups to a user who may not read all documents. Encrypted backups
+// disclose nothing: nodes encrypt only for the key in their own backup-key-file.
+func (r *Router) allowSchedule(ctx context.Context, conn *wire.ConnInfo, next *api.CopySchedule) *api.Error {
+	return r.allowChange(ctx, conn, api.RightRead, "scheduling unencrypted backups", func(v *placement.View) bool {
+		now := &v.Copies.Schedule
+		return next.Destination != "" && next.Key == "" && (next.Destination != now.Destination || now.Key != "")
+	})
+}
+
+// allowChange requires one more permission on the cluster if a change is sensitive in the newest state.
+func (r *Router) allowChange(ctx context.Context, conn *wire.ConnInfo, right api.Rights, what string, sensitive func(*placement.View) bool) *api.Error {
+	s := r.scopeOf(conn)
+	switch {
+	case s.has(right, ""):
+		return nil
+	case s.user == nil:
+		return errNotLoggedIn
+	}
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	v, err := r.opts.Placement.Refresh(ctx)
+	if err != nil {
+		return r.wireReadError(err, subject{})
+	}
+	if sensitive(v) {
+		return refuse(api.CodeNotAllowed, "permission denied: %s needs the %s permission on the cluster, which user %s lacks (grant it with idb role grant)", what, right, s.user.Name)
+	}
+	return nil
+}
 
 // As says in a context for whom this node does something as its own client.
 func As(ctx context.Context, who Identity) context.Context {
@@ -341,7 +392,7 @@ func (r *Router) access(ctx context.Context, conn *wire.ConnInfo, req *api.Acces
 	if req.Change != api.AccessList && req.Change != api.AccessExport {
 		for _, name := range []string{req.User.Name, req.Role.Name, req.Provider.Name} { // the cluster remembers them with its answer
 			if len(name) > placement.MaxAccessName {
-				return nil, refuse(api.CodeBadRequest, "no user, role or provider is called %.40q…: a name has at most %d bytes", name, placement.MaxAccessName)
+				return nil, refuse(api.CodeBadRequest, "invalid name %.40q…: the name of a user, role or provider has at most %d bytes", name, placement.MaxAccessName)
 			}
 		}
 		nodes, err := newNodeLogin()

@@ -1,11 +1,13 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -15,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // What is recorded, and where:
@@ -80,7 +83,20 @@ func (r *Router) signed(ctx context.Context, conn *wire.ConnInfo, kind api.Kind)
 	if conn == nil || !kind.Mutates() || kind == api.KindWrite || kind == api.KindCommit && !r.opts.Placement.View().Audits() {
 		return ctx
 	}
-	return audit.With(ctx, r.by(conn), uint64(r.opts.Clock.Now()))
+	return audit.With(ctx, r.by(conn), r.auditTime())
+}
+
+// auditTime is the time of an audit record. A node has no agreed time of day before it belongs to a cluster
+// and just after a restart, so it uses its wall clock then.
+func (r *Router) auditTime() uint64 {
+	select {
+	case <-r.opts.Settled:
+	default:
+		if r.opts.Settled != nil {
+			return uint64(hlc.FromTime(time.Now()))
+		}
+	}
+	return uint64(r.opts.Clock.Now())
 }
 
 // by is who writes, if the collection's writes are recorded. A request between nodes says it.
@@ -329,11 +345,19 @@ func (r *Router) setAudit(ctx context.Context, req *api.SetAuditRequest) (*api.C
 	return &info, nil
 }
 
-// refused records that a request was refused for want of a right.
-func (r *Router) refused(conn *wire.ConnInfo, kind api.Kind, req api.Message, no *api.Error) {
-	rec := audit.Record{Kind: audit.Refusal, By: r.by(conn), Action: kind.String(), Code: no.Code}
-	if all, _ := needs(kind, req); len(all) > 0 {
-		rec.Collection, rec.Detail = all[0].on, all[0].rights.String()
+// refused records that a request was denied. An empty detail stands for the permission that it needs.
+//
+// A node's own client mostly does not know where its user is connected. The request that caused its
+// work fails too, and is recorded instead. Only the dashboard leaves the record to this client.
+func (r *Router) refused(conn *wire.ConnInfo, kind api.Kind, req api.Message, no *api.Error, detail string) {
+	rec := audit.Record{Kind: audit.Refusal, By: r.by(conn), Action: kind.String(), Code: no.Code, Detail: detail}
+	if c, ok := callerOf(conn); ok && c.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) {
+		return
+	}
+	if q, ok := req.(*api.AggregateRequest); ok {
+		rec.Collection = q.Collection
+	} else if all, _ := needs(kind, req); len(all) > 0 {
+		rec.Collection, rec.Detail = all[0].on, cmp.Or(detail, all[0].rights.String())
 	}
 	r.event(rec)
 }
@@ -415,16 +439,4 @@ func (r *Router) Certified(user, address string) {
 	if _, ok := r.opts.Placement.View().User(user); ok {
 		r.event(audit.Record{Kind: audit.Login, By: audit.NewBy(user, hostOf(address), "idb"), Action: "login", Detail: "by certificate"})
 	}
-}
-
-// loggedIn records a login, or that one has failed.
-func (r *Router) loggedIn(user, address, protocol string, no *api.Error) {
-	if user == api.NodeUser && no == nil {
-		return
-	}
-	rec := audit.Record{Kind: audit.Login, By: audit.NewBy(user, address, protocol), Action: "login"}
-	if no != nil {
-		rec.Code = no.Code
-	}
-	r.event(rec)
 }

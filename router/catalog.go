@@ -146,6 +146,9 @@ func (r *Router) settings(ctx context.Context, conn *wire.ConnInfo, req *api.Set
 	if req.Settings.OpenPorts == api.OpenPortsRefused && conn != nil && conn.Conn != nil && !certs.Private(conn.Conn) {
 		return nil, refuse(api.CodeNotTrusted, "this connection is not encrypted and would be refused itself (connect with the cluster's authority in IDB_TLS_CA first)")
 	}
+	if e := r.allowSettings(ctx, conn, &req.Settings); e != nil {
+		return nil, e
+	}
 	c := placement.Command{SetSettings: &placement.SetSettings{Request: req.RequestID, Settings: req.Settings}}
 	if _, e := r.decide(ctx, subject{}, req.RequestID, only(c)); e != nil {
 		return nil, e
@@ -155,7 +158,10 @@ func (r *Router) settings(ctx context.Context, conn *wire.ConnInfo, req *api.Set
 }
 
 // copies serves KindCopies.
-func (r *Router) copies(ctx context.Context, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
+func (r *Router) copies(ctx context.Context, conn *wire.ConnInfo, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
+	if e := r.allowSchedule(ctx, conn, &req.Schedule); e != nil {
+		return nil, e
+	}
 	c := placement.Command{SetCopies: &placement.SetCopies{Request: req.RequestID, Schedule: req.Schedule}}
 	if _, e := r.decide(ctx, subject{}, req.RequestID, only(c)); e != nil {
 		return nil, e

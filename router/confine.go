@@ -11,7 +11,6 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm/query"
-	"github.com/impossibledb/idb/fsm/unique"
 )
 
 // A role can have rights on the documents whose IDs begin with a prefix. Requests for single documents
@@ -25,7 +24,7 @@ func confine(req api.Message, n need, prefixes []string) *api.Error {
 		if beginsWithOne(id, prefixes) {
 			return nil
 		}
-		return refuse(api.CodeNotAllowed, "the right %q on %s is only for IDs that begin with %s (idb role grant gives more)", n.rights, n.on, strings.Join(prefixes, " or "))
+		return refuse(api.CodeNotAllowed, "permission denied: the %s permission on %s covers only IDs that begin with %s (extend it with idb role grant)", n.rights, n.on, strings.Join(prefixes, " or "))
 	}
 	// narrow makes a query's prefix the one that the caller may read of it. If there are several, it
 	// answers them, and they are left to whoever reads.
@@ -171,50 +170,42 @@ func common(prefixes []string) string {
 }
 
 // onlyIDs is a filter that also demands one of some prefixes of the ID. Patterns compare bytes,
-// whatever the query's collation is.
+// whatever the query's collation is:
+//
+//	{$and: [{$and: [{}, {$or: [{_id: /^prefix/}, ...]}]}, filter]}
+//
+// A filter evaluates its $and conditions first, in order. The inner $and therefore keeps the user's filter
+// away from other documents, on which it could fail.
 func onlyIDs(filter []byte, prefixes []string) []byte {
-	b := doc.AppendString(doc.AppendMapHead(nil, 1), "$and")
-	if len(filter) == 0 {
-		filter = doc.AppendMapHead(nil, 0)
+	and := func(b []byte) []byte {
+		return doc.AppendArrayHead(doc.AppendString(doc.AppendMapHead(b, 1), "$and"), 2)
 	}
-	b = append(doc.AppendArrayHead(b, 2), filter...)
+	b := doc.AppendMapHead(and(and(nil)), 0)
 	b = doc.AppendArrayHead(doc.AppendString(doc.AppendMapHead(b, 1), "$or"), len(prefixes))
 	for _, p := range prefixes {
 		b = doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(b, 1), "_id"), 1)
 		b = doc.AppendString(doc.AppendString(b, "$regex"), "^"+regexp.QuoteMeta(p))
 	}
-	return b
+	if len(filter) == 0 {
+		return doc.AppendMapHead(b, 0)
+	}
+	return append(b, filter...)
 }
 
 // mayRead is what a connection's client may read of the documents with a prefix: those whose IDs begin
 // with one of others, or (nil) all. allow has let the request pass; the client's rights may have changed
 // since.
 func (r *Router) mayRead(conn *wire.ConnInfo, collection, prefix string) ([]string, *api.Error) {
-	c, ok := callerOf(conn)
-	if !ok {
-		return nil, nil
-	}
-	v := r.opts.Placement.View()
-	if len(v.Users) == 0 {
-		return nil, nil
-	}
-	u, itself := c.user(v)
-	if itself {
-		return nil, nil
-	}
-	if u == nil {
+	s := r.scopeOf(conn)
+	if !s.all && s.user == nil {
 		return nil, errNotLoggedIn
 	}
-	of, _, _ := unique.Named(collection)
-	if v.Allowed(u, api.RightRead, of) {
-		return nil, nil
-	}
-	prefixes := overlap(prefix, v.Prefixes(u, api.RightRead, of))
+	prefixes := overlap(prefix, s.readable(collection))
 	switch {
 	case len(prefixes) == 1 && prefixes[0] == prefix:
 		return nil, nil
 	case len(prefixes) == 0:
-		return nil, refuse(api.CodeNotAllowed, "user %s has not the right %q on %s (idb role grant gives it)", u.Name, api.RightRead, of)
+		return nil, Denial(s.user.Name, api.RightRead, collection)
 	}
 	return prefixes, nil
 }
@@ -241,13 +232,35 @@ func (r *Router) countFor(ctx context.Context, conn *wire.ConnInfo, req *api.Cou
 	return r.count(ctx, req, within)
 }
 
-// watchFor serves KindWatch, without the changes of documents that the client may not read.
+// watchFor serves KindWatch, without the changes of documents that the client may not read. If the
+// client's permissions change while the request waits, it reads the same changes again.
 func (r *Router) watchFor(ctx context.Context, conn *wire.ConnInfo, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
 	within, e := r.mayRead(conn, req.Collection, "")
 	if e != nil {
 		return nil, e
 	}
-	return r.watch(ctx, req, within)
+	q := *req
+	q.Hold = r.scopeOf(conn).leaseID(req.Hold)
+	for {
+		if q.Filter = req.Filter; within != nil && len(req.Filter) > 0 {
+			q.Filter = onlyIDs(req.Filter, within)
+		}
+		page, e := r.watch(ctx, &q, within)
+		now, denied := r.mayRead(conn, req.Collection, "")
+		switch {
+		case denied != nil:
+			return nil, denied
+		case !slices.Equal(now, within):
+			if within = now; e == nil {
+				q.From, q.WaitMillis = page.From, 0
+			}
+		case e != nil || within == nil:
+			return page, e
+		default:
+			page.Until, page.Cost = redactToken(page.Until, within), redactCost(page.Cost)
+			return page, nil
+		}
+	}
 }
 
 // changesFor serves KindChanges in the same way.
@@ -262,6 +275,7 @@ func (r *Router) changesFor(ctx context.Context, conn *wire.ConnInfo, req *api.C
 	}
 	docs, collections := page.Docs, page.Collections
 	page.Docs, page.Collections = nil, nil
+	page.Until, page.Cost = redactToken(page.Until, within), redactCost(page.Cost)
 	for i := range docs {
 		if beginsWithOne(docs[i].ID, within) {
 			page.Docs, page.Collections = append(page.Docs, docs[i]), append(page.Collections, collections[i])

@@ -18,6 +18,9 @@ import (
 type events struct {
 	send func(ctx context.Context, records []audit.Record) error
 	now  func() uint64 // hlc timestamp
+	// settled is closed when now knows the time of day; nil: it always does. An earlier batch would be
+	// dated 1970, and dropped as a repetition.
+	settled <-chan struct{}
 
 	mu      sync.Mutex
 	seen    map[audit.Record]*eventCount // guarded by mu; by the event without time and document
@@ -71,6 +74,13 @@ func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 
 // run sends events until there are none.
 func (e *events) run(ctx context.Context) {
+	if e.settled != nil {
+		select {
+		case <-e.settled:
+		case <-ctx.Done():
+			return
+		}
+	}
 	for {
 		records, next := e.due(time.Now())
 		for len(records) > 0 && e.send(ctx, records) != nil { // a full disk, perhaps

@@ -3,11 +3,13 @@ package router
 import (
 	"context"
 	"crypto/subtle"
+	"math"
 	"time"
 
 	"github.com/xdg-go/scram"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -20,12 +22,14 @@ type Identity struct {
 	Key []byte
 	// Claims are what the token of a provider's user says.
 	Claims api.Claims
+
+	signer *signingKey // of the token; nil: there is none, or another node has checked it
 }
 
 // In finds the user in a state of the cluster. Nil: the login has ended, or nobody has logged in.
 func (i *Identity) In(v *placement.View) *placement.User {
 	if i.Claims.Until != 0 {
-		if uint64(time.Now().Unix()) >= i.Claims.Until {
+		if uint64(time.Now().Unix()) >= i.Claims.Until || i.signer != nil && i.signer.withdrawn.Load() {
 			return nil
 		}
 		return v.Claimed(i.User, i.Claims.Groups)
@@ -35,6 +39,15 @@ func (i *Identity) In(v *placement.View) *placement.User {
 		return nil
 	}
 	return u
+}
+
+// Unexpiring returns the identity without the expiry of its token. Work that was accepted while the token
+// was valid goes on under it; the gateway checks the current token before it accepts more.
+func (i Identity) Unexpiring() Identity {
+	if i.Claims.Until != 0 {
+		i.Claims.Until = math.MaxInt64
+	}
+	return i
 }
 
 // Needed says that the cluster has users, so that others may do little.
@@ -54,9 +67,17 @@ func (l *Logins) May(who *Identity, rights api.Rights, collection string) bool {
 	return u != nil && len(v.Prefixes(u, rights, collection)) > 0
 }
 
-// Certified says that there is a user whom a client's certificate can name.
-func (l *Logins) Certified(name string) bool {
+// Certificate logs in the user that a client certificate names, and reports whether there is one.
+// address and protocol are for the audit log.
+func (l *Logins) Certificate(name, address, protocol string) bool {
 	_, ok := l.view().User(name)
+	rec := audit.Record{Kind: audit.Login, By: audit.NewBy(name, hostOf(address), protocol), Action: "login", Detail: "by certificate"}
+	if !ok {
+		rec.Code = api.CodeNotLoggedIn
+	}
+	if l.record != nil {
+		l.record(rec)
+	}
 	return ok
 }
 

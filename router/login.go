@@ -9,11 +9,13 @@ import (
 	"net"
 	"sync"
 	"time"
+	"unicode/utf8"
 
-	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/xdg-go/scram"
+	"github.com/xdg-go/stringprep"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/placement"
@@ -25,11 +27,11 @@ type Logins struct {
 	checks chan struct{} // as many as are hashed at once
 	secret []byte        // of this process, for names that no user has
 
-	mu        sync.Mutex
-	failed    map[string]failures       // guarded by mu; by user and address
-	providers map[string]*oidc.Provider // guarded by mu; by issuer
+	mu     sync.Mutex
+	failed map[string]failures  // guarded by mu; by user and address
+	keys   map[string]*keyCache // guarded by mu; by issuer
 
-	noted func(user, address, protocol string, no *api.Error) // hears of every login; nil: nobody does
+	record func(audit.Record) // adds logins and denials to the audit log; nil: there is none
 }
 
 // failures of one user from one address.
@@ -49,7 +51,7 @@ const (
 
 // NewLogins makes them; view is the newest state of the cluster.
 func NewLogins(view func() *placement.View) *Logins {
-	return &Logins{view: view, failed: map[string]failures{}, providers: map[string]*oidc.Provider{}, checks: make(chan struct{}, hashedAtOnce), secret: []byte(rand.Text())}
+	return &Logins{view: view, failed: map[string]failures{}, keys: map[string]*keyCache{}, checks: make(chan struct{}, hashedAtOnce), secret: []byte(rand.Text())}
 }
 
 // credentials are what a user's password is checked with. Those of a name that no user has look the
@@ -79,7 +81,7 @@ func hostOf(addr string) string {
 }
 
 // errWrongPassword says the same of a user that there is not.
-var errWrongPassword = refuse(api.CodeNotLoggedIn, "the name or the password is wrong")
+var errWrongPassword = refuse(api.CodeNotLoggedIn, "authentication failed: wrong user name or password")
 
 // Login is a conversation of SCRAM-SHA-256 with one client.
 type Login struct {
@@ -88,6 +90,7 @@ type Login struct {
 	from string // address
 	// Protocol is how the client connects, for the audit log; empty: the cluster's own.
 	Protocol string
+	user     string // as it is stored
 	key      []byte // of the credentials
 }
 
@@ -95,7 +98,8 @@ type Login struct {
 func (l *Logins) Begin(from string) (*Login, error) {
 	one := &Login{all: l, from: hostOf(from)}
 	server, err := scram.SHA256.NewServer(func(name string) (scram.StoredCredentials, error) {
-		c := l.credentials(name)
+		one.user = l.storedName(name)
+		c := l.credentials(one.user)
 		one.key = c.StoredKey
 		return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey}, nil
 	})
@@ -129,18 +133,49 @@ func (l *Login) Step(ctx context.Context, message string) (answer string, done b
 }
 
 func (l *Login) note(no *api.Error) {
-	l.all.note(l.talk.Username(), l.from, cmp.Or(l.Protocol, "idb"), no)
+	l.all.note(l.user, l.from, cmp.Or(l.Protocol, "idb"), no)
 }
 
 // note tells the audit log of a login, or that it was refused.
 func (l *Logins) note(user, address, protocol string, no *api.Error) {
-	if l.noted != nil {
-		l.noted(user, address, protocol, no)
+	if l.record == nil || user == api.NodeUser && no == nil {
+		return
+	}
+	rec := audit.Record{Kind: audit.Login, By: audit.NewBy(user, address, protocol), Action: "login"}
+	if no != nil {
+		rec.Code = no.Code
+	}
+	l.record(rec)
+}
+
+// Denied records a request that another protocol has denied. Callers set Action, Code and, if they know
+// them, Collection and Detail.
+func (l *Logins) Denied(user, address, protocol string, rec audit.Record) {
+	if l != nil && l.record != nil {
+		rec.Kind, rec.By = audit.Refusal, audit.NewBy(user, hostOf(address), protocol)
+		l.record(rec)
 	}
 }
 
+// storedName returns the name of the user that a SCRAM client means. Some clients normalize a name
+// (SASLprep) before they send it.
+func (l *Logins) storedName(sent string) string {
+	v := l.view()
+	if _, ok := v.User(sent); ok || sent == api.NodeUser {
+		return sent
+	}
+	for i := range v.Users {
+		if name := v.Users[i].Name; utf8.RuneCountInString(name) != len(name) {
+			if prepared, err := stringprep.SASLprep.Prepare(name); err == nil && prepared == sent {
+				return name
+			}
+		}
+	}
+	return sent
+}
+
 // Who is who has logged in.
-func (l *Login) Who() Identity { return Identity{User: l.talk.Username(), Key: l.key} }
+func (l *Login) Who() Identity { return Identity{User: l.user, Key: l.key} }
 
 // wait is how long the next attempt has to wait.
 func (l *Logins) wait(who string) time.Duration {
@@ -172,7 +207,7 @@ func (l *Logins) right(who string) {
 func (r *Router) login(ctx context.Context, conn *wire.ConnInfo, req *api.LoginRequest) (*api.LoginReply, *api.Error) {
 	c, ok := callerOf(conn)
 	if !ok {
-		return nil, refuse(api.CodeUnsupported, "this connection has no logins")
+		return nil, refuse(api.CodeUnsupported, "this connection does not support authentication")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,7 +216,7 @@ func (r *Router) login(ctx context.Context, conn *wire.ConnInfo, req *api.LoginR
 	case api.LoginToken:
 		return r.tokenLogin(ctx, c, conn.Remote, req)
 	default:
-		return nil, refuse(api.CodeUnsupported, "%q is no way to log in here: %s and %s are", req.Mechanism, api.LoginSCRAM, api.LoginToken)
+		return nil, refuse(api.CodeUnsupported, "unsupported authentication mechanism %q (use %s or %s)", req.Mechanism, api.LoginSCRAM, api.LoginToken)
 	}
 	var err error
 	if c.login == nil {

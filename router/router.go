@@ -156,8 +156,9 @@ func New(o Options) *Router {
 	r.cuts.lanes = make(map[string]*cutLane)
 	r.txns.ctx, r.txns.cancel = context.WithCancel(context.Background())
 	r.events.send, r.events.now = r.sendEvents, func() uint64 { return uint64(o.Clock.Now()) }
+	r.events.settled = o.Settled
 	if o.Logins != nil {
-		o.Logins.noted = r.loggedIn
+		o.Logins.record = r.event
 	}
 	return r
 }
@@ -181,13 +182,17 @@ func (r *Router) serve(ctx context.Context, conn *wire.ConnInfo, kind api.Kind, 
 	case api.KindGet:
 		return on(r, conn, kind, body, func(req *api.GetRequest) (api.Message, error) { return answer(r.get(ctx, req)) })
 	case api.KindScan:
-		return on(r, conn, kind, body, func(req *api.ScanRequest) (api.Message, error) { return answer(r.scanFor(ctx, conn, req, send)) })
+		return streamed(r, conn, kind, body, send, func(req *api.ScanRequest, send Send) (api.Message, error) {
+			return answer(r.scanFor(ctx, conn, req, send))
+		})
 	case api.KindCount:
 		return on(r, conn, kind, body, func(req *api.CountRequest) (api.Message, error) { return answer(r.countFor(ctx, conn, req)) })
 	case api.KindFind:
-		return on(r, conn, kind, body, func(req *api.FindRequest) (api.Message, error) { return answer(r.find(ctx, conn, req, send)) })
+		return streamed(r, conn, kind, body, send, func(req *api.FindRequest, send Send) (api.Message, error) {
+			return answer(r.find(ctx, conn, req, send))
+		})
 	case api.KindAggregate:
-		return on(r, conn, kind, body, func(req *api.AggregateRequest) (api.Message, error) {
+		return streamed(r, conn, kind, body, send, func(req *api.AggregateRequest, send Send) (api.Message, error) {
 			return answer(r.aggregate(r.asCaller(ctx, conn), conn, req, send))
 		})
 	case api.KindChanges:
@@ -197,7 +202,7 @@ func (r *Router) serve(ctx context.Context, conn *wire.ConnInfo, kind api.Kind, 
 	case api.KindWatch:
 		return on(r, conn, kind, body, func(req *api.WatchRequest) (api.Message, error) { return answer(r.watchFor(ctx, conn, req)) })
 	case api.KindHold:
-		return on(r, conn, kind, body, func(req *api.HoldRequest) (api.Message, error) { return answer(r.hold(ctx, req)) })
+		return on(r, conn, kind, body, func(req *api.HoldRequest) (api.Message, error) { return answer(r.holdFor(ctx, conn, req)) })
 	case api.KindHistory:
 		return on(r, conn, kind, body, func(req *api.HistoryRequest) (api.Message, error) { return answer(r.history(ctx, req)) })
 	case api.KindTopology:
@@ -221,7 +226,7 @@ func (r *Router) serve(ctx context.Context, conn *wire.ConnInfo, kind api.Kind, 
 	case api.KindMembers:
 		return on(r, conn, kind, body, func(req *api.MembersRequest) (api.Message, error) { return answer(r.members(ctx, req)) })
 	case api.KindCopies:
-		return on(r, conn, kind, body, func(req *api.CopiesRequest) (api.Message, error) { return answer(r.copies(ctx, req)) })
+		return on(r, conn, kind, body, func(req *api.CopiesRequest) (api.Message, error) { return answer(r.copies(ctx, conn, req)) })
 	case api.KindJoin:
 		return on(r, conn, kind, body, func(req *api.JoinRequest) (api.Message, error) { return answer(r.join(ctx, req)) })
 	case api.KindCheck:
@@ -259,6 +264,7 @@ func (r *Router) serve(ctx context.Context, conn *wire.ConnInfo, kind api.Kind, 
 		return on(r, conn, kind, body, func(req *api.LoginRequest) (api.Message, error) { return answer(r.login(ctx, conn, req)) })
 	case api.KindClusterStatus:
 		if no := r.allow(conn, kind, nil); no != nil {
+			r.refused(conn, kind, nil, no, "")
 			return nil, no
 		}
 		s := r.clusterStatus(ctx)
@@ -319,14 +325,25 @@ func on[M any, P interface {
 		return nil, err
 	}
 	if no := r.allow(conn, kind, req); no != nil {
-		r.refused(conn, kind, req, no)
+		r.refused(conn, kind, req, no, "")
 		return nil, no
 	}
 	r.meddled(conn, req)
 	if no := r.recordRead(conn, kind, req); no != nil {
 		return nil, no
 	}
-	return serve(req)
+	reply, err := serve(req)
+	if conn == nil {
+		return reply, err
+	}
+	if e, ok := err.(*api.Error); ok {
+		if e.Code == api.CodeNotAllowed {
+			r.refused(conn, kind, req, e, e.Message)
+		}
+		return nil, r.redactError(conn, req, e)
+	}
+	r.redactReply(conn, req, reply)
+	return reply, err
 }
 
 // answer makes a message and a refusal what Serve returns: a nil *api.Error

@@ -31,7 +31,7 @@ func (r *Router) report(ctx context.Context, req *api.ReportRequest) (*api.Repor
 	}
 	length := time.Duration(req.Millis) * time.Millisecond
 	if length > maxProfile {
-		return nil, refuse(api.CodeBadRequest, "a profile of %v was asked for, at most %v are possible", length, maxProfile)
+		return nil, refuse(api.CodeBadRequest, "a profile of %v was requested; the limit is %v", length, maxProfile)
 	}
 	data, e := r.opts.Support.Report(ctx, req.Part, length)
 	if e != nil {
@@ -57,7 +57,7 @@ func (r *Router) atNode(ctx context.Context, node string, kind api.Kind, req, re
 	id := placement.NodeID(node)
 	if node == "" || id == r.opts.Self {
 		if r.opts.Support == nil {
-			return false, refuse(api.CodeUnsupported, "node %s tells nothing of itself", r.opts.Self)
+			return false, refuse(api.CodeUnsupported, "node %s does not support debug reports", r.opts.Self)
 		}
 		return true, nil
 	}
@@ -75,5 +75,5 @@ func (r *Router) atNode(ctx context.Context, node string, kind api.Kind, req, re
 	case errors.As(err, &refusal):
 		return false, refusal
 	}
-	return false, refuse(api.CodeUnavailable, "node %s does not answer: %v", node, err)
+	return false, refuse(api.CodeUnavailable, "node %s does not respond: %v", node, err)
 }

@@ -3,31 +3,25 @@ package router
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
-	"net/http"
 	"strings"
-	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 
 	"github.com/impossibledb/idb/client/api"
 )
 
-// Tokens of OpenID Connect providers are logins. A node fetches a provider's keys when it sees its
-// first token, and again when a token is signed with a new key.
+// Tokens of OpenID Connect providers are logins. signingkeys.go caches the providers' keys.
 
 const (
-	maxToken        = 16 << 10        // bytes
-	providerTimeout = 5 * time.Second // for an answer of a provider
-	maxProviderBody = 1 << 20         // bytes of such an answer
-	maxProviders    = 10_000          // whose keys are remembered
+	maxToken     = 16 << 10 // bytes
+	maxProviders = 10_000   // whose keys are cached
 )
 
-var errBadToken = refuse(api.CodeNotLoggedIn, "the token is none that this cluster takes (idb provider list has the providers; it may be past its time, or for somebody else)")
+var errBadToken = refuse(api.CodeNotLoggedIn, "invalid token: it has expired, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
 
 // Token logs in the user of a provider, from an address. protocol is for the audit log.
 func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Identity, error) {
@@ -51,15 +45,20 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 	if !ok {
 		return nil, errBadToken
 	}
-	for _, p := range l.view().Providers {
+	v := l.view()
+	for _, p := range v.Providers {
 		if p.Issuer != issuer {
 			continue
 		}
-		keys, err := l.provider(ctx, issuer)
+		key, err := l.keysOf(issuer).verify(ctx, token, v.Catalog)
 		if err != nil {
-			return nil, refuse(api.CodeUnavailable, "the provider %s cannot be asked for its keys: %v (retry)", p.Name, err)
+			return nil, refuse(api.CodeUnavailable, "cannot fetch the signing keys of provider %s: %v (retry)", p.Name, err)
 		}
-		checked, err := keys.Verifier(&oidc.Config{ClientID: p.Audience}).Verify(ctx, token)
+		if key == nil {
+			return nil, errBadToken
+		}
+		keys := &oidc.StaticKeySet{PublicKeys: []crypto.PublicKey{key.Key}}
+		checked, err := oidc.NewVerifier(issuer, keys, &oidc.Config{ClientID: p.Audience, SupportedSigningAlgs: signingAlgorithms}).Verify(ctx, token)
 		if err != nil {
 			continue // perhaps it is for another audience
 		}
@@ -69,9 +68,13 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 		}
 		name, _ := claims[cmp.Or(p.User, "sub")].(string)
 		if name == "" || len(name) > 512 {
-			return nil, refuse(api.CodeNotLoggedIn, "the token has no claim %s that names its user (idb provider set --user chooses another)", cmp.Or(p.User, "sub"))
+			return nil, refuse(api.CodeNotLoggedIn, "the token lacks the claim %s, which names its user (idb provider set --user selects another claim)", cmp.Or(p.User, "sub"))
 		}
-		return &Identity{User: p.Name + ":" + name, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1))}}, nil
+		// Anybody may enter any address at a provider (OpenID Connect Core, sections 5.1 and 5.7).
+		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
+			return nil, refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
+		}
+		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1))}}, nil
 	}
 	return nil, errBadToken
 }
@@ -104,46 +107,17 @@ func issuerOf(token string) (string, bool) {
 	return claims.Issuer, err == nil && json.Unmarshal(text, &claims) == nil && claims.Issuer != ""
 }
 
-// provider gives what a provider says of itself. It is asked once.
-func (l *Logins) provider(ctx context.Context, issuer string) (*oidc.Provider, error) {
-	l.mu.Lock()
-	p := l.providers[issuer]
-	l.mu.Unlock()
-	if p != nil {
-		return p, nil
-	}
-	// The provider keeps the context, for fetching keys later: it may not end with the request.
-	long := oidc.ClientContext(context.WithoutCancel(ctx), &http.Client{Timeout: providerTimeout, Transport: bounded{http.DefaultTransport}})
-	p, err := oidc.NewProvider(long, issuer)
-	if err != nil {
-		return nil, err
-	}
+// keysOf returns the key cache of an issuer.
+func (l *Logins) keysOf(issuer string) *keyCache {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.providers) >= maxProviders {
-		clear(l.providers)
+	if l.keys[issuer] == nil {
+		if len(l.keys) >= maxProviders {
+			clear(l.keys)
+		}
+		l.keys[issuer] = &keyCache{issuer: issuer}
 	}
-	l.providers[issuer] = p
-	return p, nil
-}
-
-// bounded bounds what is read of answers.
-type bounded struct{ next http.RoundTripper }
-
-func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := b.next.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	if answer.ContentLength > maxProviderBody {
-		_ = answer.Body.Close()
-		return nil, fmt.Errorf("%s answers with %d bytes", r.URL.Host, answer.ContentLength)
-	}
-	answer.Body = struct {
-		io.Reader
-		io.Closer
-	}{io.LimitReader(answer.Body, maxProviderBody), answer.Body}
-	return answer, nil
+	return l.keys[issuer]
 }
 
 // tokenLogin serves a login by a token.

@@ -64,6 +64,7 @@ func (t *transaction) uniqueDocs(v *placement.View, coll *placement.Collection, 
 		}
 		seen[id] = true
 		at, read := reads[id]
+		read = read || c.Writes[i].Op == api.OpInsert // it fails unless there was no document
 		if older || !read && len(coll.Options.Unique) == 0 {
 			t.no = refuse(api.CodeTxnConflict, "%s: the collection got a unique or global index, so a transaction has to begin after that and read what it writes (run the transaction again; the client library of this version reads it)", subject{c.Name, id})
 			return nil, nil

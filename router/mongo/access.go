@@ -1,10 +1,9 @@
 package mongo
 
 import (
-	"cmp"
-	"strings"
-
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/router"
 )
 
 // changing has the commands that change something, and the right that they need on their collection.
@@ -30,13 +29,14 @@ var strangers = map[string]bool{
 // server, and almost every command of somebody who is not logged in.
 func (c *call) permit(name string) error {
 	l, who := c.s.o.Logins, &c.conn.who
+	c.scope = l.Scope(who)
 	switch {
 	case !l.Needed() || strangers[name]:
 		return nil
 	case who.User == "":
 		return refuse(codeUnauthorized, "Command %s requires authentication", name)
 	case !l.Hold(who):
-		return refuse(codeReauthenticate, "the login of user %q has ended, with its token, or because the user or the password has changed (log in again)", who.User)
+		return refuse(codeReauthenticate, "the login of user %q is no longer valid: its token has expired, or the user or password has changed (authenticate again)", who.User)
 	case watching[name]:
 		return c.needs(api.RightMonitor|api.RightOperate, "")
 	}
@@ -56,6 +56,47 @@ func (c *call) needs(rights api.Rights, on string) error {
 	if c.s.o.Logins.May(&c.conn.who, rights, on) {
 		return nil
 	}
-	right := strings.ReplaceAll(rights.String(), ",", " or ")
-	return refuse(codeUnauthorized, "user %q has not the right %q on %s (idb role grant gives it)", c.conn.who.User, right, cmp.Or(on, "the cluster"))
+	return refuse(codeUnauthorized, "%s", router.Denial(c.conn.who.User, rights, on).Message)
+}
+
+// mayDeliver denies a batch of a cursor whose user has lost a read permission since the cursor was opened.
+// A token that expires during a command does not end it.
+func (c *call) mayDeliver(cur *cursor) error {
+	who := c.conn.who.Unexpiring()
+	now := c.s.o.Logins.Scope(&who)
+	for _, on := range cur.reads {
+		if e := now.Covers(cur.scope, on); e != nil {
+			return refuse(codes[e.Code].code, "%s", e.Message)
+		}
+	}
+	return nil
+}
+
+// auditDenial records a command or one of its statements in the audit log, if it was denied.
+func (c *call) auditDenial(err error) {
+	e, ok := err.(*Error)
+	if !ok || e == nil || e.Code != codeUnauthorized && e.Code != codeReauthenticate || !c.s.o.Logins.Needed() {
+		return
+	}
+	rec := audit.Record{Action: c.of, Code: api.CodeNotAllowed, Detail: e.Text}
+	if e.Code == codeReauthenticate || c.conn.who.User == "" {
+		rec.Code = api.CodeNotLoggedIn
+	}
+	rec.Collection, _ = c.target() // some commands have none
+	c.s.o.Logins.Denied(c.conn.who.User, c.conn.at, "mongodb", rec)
+}
+
+// killSessions closes a user's cursors of one session, or of all sessions if the key is empty.
+func (cs *cursors) killSessions(user, key string) {
+	var ids []int64
+	cs.mu.Lock()
+	for id, c := range cs.all {
+		if c.session != "" && (key == "" || c.session == key) {
+			ids = append(ids, id)
+		}
+	}
+	cs.mu.Unlock()
+	for _, id := range ids {
+		cs.kill(id, user)
+	}
 }

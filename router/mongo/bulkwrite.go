@@ -56,6 +56,7 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 	var total bulkTotals
 	var results []doc.Raw
 	for i := range out {
+		c.auditDenial(out[i].failure)
 		result, err := doc.Form2.Marshal(total.add(i, kinds[i], &out[i]))
 		if err != nil {
 			return err

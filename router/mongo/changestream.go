@@ -146,7 +146,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if err != nil {
 		return streamError(err)
 	}
-	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: []string{on}, from: p.Over(s), run: c.run, stream: s}
+	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: []string{on}, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
 	r.document("cursor")
 	if err := cur.streamBatch(ctx, r, "firstBatch", most, 0); err != nil {
 		cur.from.Close()

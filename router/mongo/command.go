@@ -25,7 +25,8 @@ type call struct {
 	more  bool           // the client reads another answer after this one
 	run   *running.Query // as people see the command
 
-	own     *client.DB // of who asks; nil: not needed yet
+	scope   router.Scope // the user's permissions when the command began
+	own     *client.DB   // of who asks; nil: not needed yet
 	session session
 	at      client.Timestamp // at which the command reads; 0: the newest
 	reads   []string         // the collections that its cursor reads; an empty name stands for all
@@ -183,6 +184,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if c.fields, err = checkFields(name, m.fields, cmd.fields, everywhere); err != nil {
 		return name, false, err
 	}
+	defer func() { c.auditDenial(err) }()
 	switch {
 	case m.db == "" && !m.old:
 		return name, false, refuse(codeMissingField, "BSON field '%s.$db' is missing but a required field", name)

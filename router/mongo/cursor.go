@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -23,6 +24,7 @@ type cursor struct {
 	user string // who has opened it
 	// reads are the collections that it reads; an empty name stands for all. Each batch needs the right again.
 	reads []string
+	scope router.Scope // the user's permissions when it was opened
 
 	session string       // in which it was opened, as in records; empty: in none
 	txn     *transaction // in which it was opened; nil: in none
@@ -268,7 +270,7 @@ func (cs *cursors) close() {
 // answer writes the first batch, and keeps the cursor if there is more and the client
 // will ask for it.
 func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.Source, most int, single bool) error {
-	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
+	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, scope: c.scope, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
 	for _, f := range c.list {
 		cur.request += len(f.value)
 	}
@@ -333,10 +335,8 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 		ended = false
 		return err
 	}
-	for _, on := range cur.reads {
-		if err := c.needs(api.RightRead, on); err != nil {
-			return err
-		}
+	if err := c.mayDeliver(cur); err != nil {
+		return err
 	}
 	if cur.run != nil {
 		cur.run.Again(c.run)
@@ -356,6 +356,9 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 		err = cur.streamBatch(ctx, r, "nextBatch", most, c.streamWait())
 	} else {
 		err = cur.batch(ctx, r, "nextBatch", most)
+	}
+	if err == nil {
+		err = c.mayDeliver(cur) // the batch may have waited
 	}
 	if err != nil {
 		return err

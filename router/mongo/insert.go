@@ -31,6 +31,7 @@ func (c *call) appendWriteErrors(r *reply, list []writeError) error {
 	r.array("writeErrors")
 	start := len(r.b)
 	for i, e := range list {
+		c.auditDenial(e.Error)
 		r.document(itoa(i))
 		r.int32("index", e.index)
 		r.int32("code", int(e.Code))
@@ -236,7 +237,8 @@ func (c *call) insertIn(ctx context.Context, in *client.TxCollection, some []ins
 		for i := range some {
 			ids[i] = some[i].id
 		}
-		if there, err = in.GetMany(ctx, ids); err != nil && !noCollection(err) {
+		// A user who may only write learns of a taken _id from the commit.
+		if there, err = in.GetMany(ctx, ids); err != nil && !noCollection(err) && wordOf(err).Code != codeUnauthorized {
 			return d, err
 		}
 	}

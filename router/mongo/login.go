@@ -29,7 +29,7 @@ func init() {
 // runAuthenticate logs in whom the connection's certificate names (MONGODB-X509).
 func runAuthenticate(_ context.Context, c *call, r *reply) error {
 	who, _ := certs.Of(c.conn.nc)
-	if mechanism, _ := c.get("mechanism").Str(); mechanism != "MONGODB-X509" || who.Client == "" || c.s.o.Logins == nil || !c.s.o.Logins.Certified(who.Client) {
+	if mechanism, _ := c.get("mechanism").Str(); mechanism != "MONGODB-X509" || who.Client == "" || c.s.o.Logins == nil || !c.s.o.Logins.Certificate(who.Client, c.conn.at, "mongodb") {
 		return refuse(codeAuthentication, "Authentication failed.")
 	}
 	c.conn.who = router.Identity{User: who.Client}
@@ -47,7 +47,7 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 	case loginOIDC:
 		return c.tokenStep(ctx, r)
 	default:
-		return refuse(codeAuthentication, "%s is no way to log in here: %s and %s are", mechanism, api.LoginSCRAM, loginOIDC)
+		return refuse(codeAuthentication, "unsupported authentication mechanism %s (use %s or %s)", mechanism, api.LoginSCRAM, loginOIDC)
 	}
 	login, err := c.s.o.Logins.Begin(c.conn.nc.RemoteAddr().String())
 	if err != nil {
@@ -66,7 +66,7 @@ func (c *call) tokenStep(ctx context.Context, r *reply) error {
 		JWT string `idb:"jwt"`
 	}
 	if raw, err := bson.Read(c.payload()); err != nil || raw.Decode(&message) != nil || message.JWT == "" {
-		return refuse(codeAuthentication, "this server takes tokens, and names no provider that gives them (have the driver get one: OIDC_CALLBACK)")
+		return refuse(codeAuthentication, "this server accepts tokens but does not advertise a provider (have the driver supply one: OIDC_CALLBACK)")
 	}
 	who, err := c.s.o.Logins.Token(ctx, message.JWT, c.conn.nc.RemoteAddr().String(), "mongodb")
 	if err != nil {
@@ -93,7 +93,7 @@ func (c *call) payload() (message []byte) {
 
 func runSaslContinue(ctx context.Context, c *call, r *reply) error {
 	if c.conn.login == nil {
-		return refuse(codeAuthentication, "no login has begun")
+		return refuse(codeAuthentication, "no SASL conversation is in progress")
 	}
 	return c.saslStep(ctx, r)
 }

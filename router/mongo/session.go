@@ -254,6 +254,9 @@ func init() {
 
 // runSessions rolls back the transactions of sessions that end, and keeps the cursors of others.
 func runSessions(ctx context.Context, c *call, _ *reply) error {
+	if c.of == "killSessions" && c.list[0].value.Len() == 0 {
+		c.s.cursors.killSessions(c.conn.who.User, "")
+	}
 	for it := c.list[0].value.Iter(); it.Next(); {
 		id, ok := doc.Field(it.Value(), "id")
 		if !ok {
@@ -263,6 +266,9 @@ func runSessions(ctx context.Context, c *call, _ *reply) error {
 			c.s.cursors.refresh(key, time.Now())
 		} else {
 			c.s.transactions.drop(ctx, key)
+			if c.of == "killSessions" {
+				c.s.cursors.killSessions(c.conn.who.User, key)
+			}
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
@@ -86,7 +87,11 @@ func (g *Gate) identify(r *http.Request, v *placement.View) (*router.Identity, e
 	if who := g.openSession(r, v); who != nil {
 		return who, nil
 	}
-	return &router.Identity{User: g.o.Certified(r)}, nil
+	name := g.o.Certified(r)
+	if _, ok := v.User(name); ok { // a certificate without a user only admits the connection
+		g.o.Logins.Certificate(name, r.RemoteAddr, "http")
+	}
+	return &router.Identity{User: name}, nil
 }
 
 // confidential refuses passwords and tokens that others on the network could read.
@@ -136,10 +141,11 @@ func (g *Gate) need(rights api.Rights, next http.Handler, own bool) http.Handler
 			http.Error(w, "while the cluster has no users, this machine's own pages have the host localhost or 127.0.0.1 (idb user create makes users)", http.StatusForbidden)
 			return
 		case !c.Open && c.User == "":
-			challenge(w, r, "the cluster has users: log in as one")
+			challenge(w, r, "authentication required: log in as a user")
 			return
 		case rights != 0 && !c.May(rights, ""):
-			http.Error(w, "user "+c.User+" has not the right "+strings.ReplaceAll(rights.String(), ",", " or ")+" on the cluster (idb role grant gives it)", http.StatusForbidden)
+			g.o.Logins.Denied(c.User, r.RemoteAddr, "http", audit.Record{Action: audit.Clean(r.Method, 16) + " " + r.Pattern, Code: api.CodeNotAllowed, Detail: rights.String()})
+			http.Error(w, router.Denial(c.User, rights, "").Message, http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r.WithContext(c.As(r.Context())))

@@ -65,7 +65,7 @@ var decisions = map[api.Kind]struct {
 	api.KindCopies:           {&api.CopiesRequest{}, "operate"},
 	api.KindChanges:          {&api.ChangesRequest{Collection: "secret"}, "read"},
 	api.KindWatch:            {&api.WatchRequest{Collection: "secret"}, "read"},
-	api.KindHold:             {&api.HoldRequest{}, "read"},
+	api.KindHold:             {&api.HoldRequest{Seconds: 1}, "read"},
 	api.KindCreateIndex:      {&api.CreateIndexRequest{Collection: "secret"}, "manage"},
 	api.KindChangeIndex:      {&api.ChangeIndexRequest{Collection: "secret"}, "manage"},
 	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read"},
@@ -393,7 +393,7 @@ func TestLogins(t *testing.T) {
 	for _, password := range []string{"", "wrong", "p"} {
 		err := login.Do(ctx, stranger, "nobody", password)
 		var refusal *api.Error
-		if !errors.As(err, &refusal) || refusal.Message != "the name or the password is wrong" {
+		if !errors.As(err, &refusal) || refusal.Message != "authentication failed: wrong user name or password" {
 			t.Errorf("nobody logs in with %q: %v", password, err)
 		}
 	}

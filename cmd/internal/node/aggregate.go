@@ -42,7 +42,6 @@ type ownClient struct {
 	all      bool   // it is for the node itself
 	password string // of nodes when it dialed; empty: there were no users
 	claims   string // the groups in the token of a provider's user, as text
-	until    uint64 // Unix seconds: when that token ends; 0: there is none
 	via      string // where the user is connected, if the audit log wants to know (router.ViaOf)
 }
 
@@ -65,7 +64,7 @@ func (o *ownClients) from(ctx context.Context, wanted bool) (*client.DB, error) 
 	v := o.view()
 	who.user, who.all, who.password = user.User, all, v.NodeLogin.Password
 	if c := user.Claims; c.Until != 0 {
-		who.claims, who.until = fmt.Sprintf("%q", c.Groups), c.Until
+		who.claims = fmt.Sprintf("%q", c.Groups)
 	}
 	if wanted {
 		who.via = router.ViaOf(ctx)
@@ -115,8 +114,8 @@ const (
 	ownLook = time.Minute
 )
 
-// rest closes the clients that nobody uses any more. Each has connections to all nodes, and every
-// token of a provider's user makes another one: their ports would take no more clients some day.
+// rest closes the clients that nobody uses any more. Each has connections to all nodes, whose
+// ports accept a limited number.
 func (o *ownClients) rest(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -124,8 +123,8 @@ func (o *ownClients) rest(now time.Time) {
 		if n := c.Stats().Requests; n != c.requests {
 			c.requests, c.used = n, now
 		}
-		if now.Sub(c.used) > ownIdle || who.until != 0 && uint64(now.Unix()) >= who.until {
-			_ = c.Close() // nobody uses it, or nobody may
+		if now.Sub(c.used) > ownIdle {
+			_ = c.Close() // nobody uses it
 			delete(o.open, who)
 		}
 	}
@@ -174,7 +173,8 @@ func (n *Node) dialOwn(ctx context.Context, who ownClient) (*client.DB, error) {
 	options := []client.Option{client.WithName(ownName + n.cfg.ID + who.via), client.WithDialer(dial), client.WithPatience(ownPatience)}
 	if who.password != "" && (who.all || who.user != "") {
 		user, _ := router.UserOf(ctx)
-		options = append(options, client.WithNode(who.password, who.user, user.Claims))
+		// Cursors and transactions outlast the token with which they began.
+		options = append(options, client.WithNode(who.password, who.user, user.Unexpiring().Claims))
 	}
 	return client.Dial(ctx, self, options...)
 }

@@ -21,7 +21,7 @@ func (n *Node) dashboard(gate *web.Gate) http.Handler {
 			case err != nil:
 				return nil, "", api.Refuse(api.CodeNotLoggedIn, "%v", err)
 			case !c.Open && c.User == "":
-				return nil, "", api.Refuse(api.CodeNotLoggedIn, "the cluster has users: log in as one")
+				return nil, "", api.Refuse(api.CodeNotLoggedIn, "authentication required: log in as a user")
 			}
 			return router.Via(c.As(r.Context()), "http", r.RemoteAddr), c.User, nil
 		},

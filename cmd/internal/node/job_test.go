@@ -202,7 +202,7 @@ func TestJobRefused(t *testing.T) {
 		{`[{"$merge":"totals"}]`, "monday", api.CodeBadQuery, `the job "monday" was begun with another pipeline`},
 		{`[{"$count":"n"}]`, "tuesday", api.CodeBadQuery, "no other pipeline has one"},
 		{`[{"$merge":{"into":{"db":"system","coll":"sessions"}}}]`, "", api.CodeBadQuery, "a collection of the system"},
-		{`[{"$set":{"n":2}},{"$merge":"sales"}]`, "", api.CodeNotAllowed, "user ada has not the right"},
+		{`[{"$set":{"n":2}},{"$merge":"sales"}]`, "", api.CodeNotAllowed, "user ada lacks the"},
 		{`[{"$project":{"_id":"$shop"}},{"$merge":{"into":"totals","whenMatched":"fail"}}]`, "", api.CodeQueryFailed, "exists"},
 	} {
 		var e *client.Error

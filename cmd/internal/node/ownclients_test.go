@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// TestOwnClientsRest: clients of users who have gone, and of tokens that have ended, do not stay connected.
+// TestOwnClientsRest: clients of users who have gone do not stay connected.
 func TestOwnClientsRest(t *testing.T) {
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1}, nil)
 	if err != nil {
@@ -19,7 +19,7 @@ func TestOwnClientsRest(t *testing.T) {
 	var own ownClients
 	now := time.Now()
 	open := map[string]*client.DB{}
-	for _, who := range []ownClient{{user: "idle"}, {user: "busy"}, {user: "corp:ended", until: uint64(now.Unix())}, {user: "corp:here", until: uint64(now.Add(24 * time.Hour).Unix())}} {
+	for _, who := range []ownClient{{user: "idle"}, {user: "busy"}, {user: "corp:here"}} {
 		db, err := client.Dial(t.Context(), d.Addrs()[0])
 		if err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestOwnClientsRest(t *testing.T) {
 		}
 	}
 	own.rest(now)
-	check(map[string]bool{"busy": true, "corp:here": true, "corp:ended": false})
+	check(map[string]bool{"busy": true, "corp:here": true})
 	own.rest(now.Add(ownIdle + time.Minute)) // busy has worked without being asked for again, as a long pipeline does
 	check(map[string]bool{"busy": true, "corp:here": true, "idle": false})
 	if len(own.open) != 2 {

@@ -131,7 +131,7 @@ func TestTokens(t *testing.T) {
 	for what, token := range map[string]string{
 		"for others": tokenOf(t, issuer, "others", "test-user2"), "changed": one[:len(one)-20] + strings.Repeat("A", 20), "no token": "x", "another's name": swapped(one, two),
 	} {
-		if _, err := with(token); err == nil || !strings.Contains(err.Error(), "none that this cluster takes") {
+		if _, err := with(token); err == nil || !strings.Contains(err.Error(), "invalid token") {
 			t.Errorf("a token %s: %v", what, err)
 		}
 	}
