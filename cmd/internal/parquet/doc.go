@@ -1,7 +1,8 @@
-// Package parquet writes documents as Parquet files, which programs for tables and statistics read.
+// Package parquet converts between documents and Parquet files.
 //
-// It owns the schema that it finds in documents, and the file format as far as it is needed to
-// write: optional columns, plain values, pages packed by Zstandard. It reads nothing.
+// It owns the mapping of types, and the schema that it derives from documents. The file format belongs to
+// github.com/parquet-go/parquet-go.
 //
-// Life of a file: Schema.Add with every document, NewWriter, Write with every document again, Close.
+// To write a file: Schema.Add with every document, NewWriter, Write with every document again, Close.
+// To read one: NewReader, Next until io.EOF, Close.
 package parquet

@@ -21,7 +21,7 @@ func fromJSON(t *testing.T, text string) doc.Raw {
 	return raw
 }
 
-// readBack reads a file with another program's library.
+// readBack returns the physical values of a file.
 func readBack(t *testing.T, file []byte) (schema string, rows []string) {
 	t.Helper()
 	f, err := parquet.OpenFile(bytes.NewReader(file), int64(len(file)))
@@ -78,7 +78,7 @@ func write(t *testing.T, docs []doc.Raw) []byte {
 	return b.Bytes()
 }
 
-// TestReadBack: another reader finds the types and the values of documents.
+// TestReadBack: the file has the types and the values of documents.
 func TestReadBack(t *testing.T) {
 	var docs []doc.Raw
 	for _, text := range []string{

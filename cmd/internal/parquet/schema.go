@@ -2,7 +2,9 @@ package parquet
 
 import (
 	"encoding/hex"
-	"math/bits"
+	"reflect"
+
+	"github.com/parquet-go/parquet-go"
 
 	"github.com/impossibledb/idb/client/doc"
 )
@@ -43,7 +45,9 @@ type field struct {
 	inner []*field // in the order in which they were met
 	by    map[string]*field
 
-	column *column // nil: it is a group
+	// Set for a column, not for a group.
+	column int
+	value  func(doc.Raw) parquet.Value
 }
 
 // Add learns of a document.
@@ -112,59 +116,77 @@ func kindOf(v doc.Raw) kind {
 // group says that the field is a group of columns.
 func (f *field) group() bool { return f.kinds == isMap && len(f.inner) > 0 }
 
-// columns makes the columns below a field. depth is how many fields on the way may be missing.
-func (f *field) columns(path []string, depth int) (all []*column) {
-	if f.group() {
-		for _, one := range f.inner {
-			all = append(all, one.columns(append(path[:len(path):len(path)], one.name), depth+1)...)
+// orderedGroup is a parquet.Group whose fields keep their order.
+type orderedGroup struct {
+	parquet.Group
+	fields []parquet.Field
+}
+
+func (g orderedGroup) Fields() []parquet.Field { return g.fields }
+
+type namedNode struct {
+	parquet.Node
+	name string
+}
+
+func (n namedNode) Name() string                    { return n.name }
+func (namedNode) Value(reflect.Value) reflect.Value { return reflect.Value{} } // rows are not written by reflection
+
+// node returns the schema of a group, and numbers its columns. It appends the stringType of each to types.
+func (f *field) node(types *[]stringType) parquet.Node {
+	g := orderedGroup{Group: parquet.Group{}}
+	for _, one := range f.inner {
+		var n parquet.Node
+		if one.group() {
+			n = one.node(types)
+		} else {
+			n, one.value = leafOf(one.kinds)
+			one.column = len(*types)
+			*types = append(*types, stringTypes[one.kinds])
 		}
-		return all
+		g.Group[one.name] = parquet.Optional(n)
+		g.fields = append(g.fields, namedNode{g.Group[one.name], one.name})
 	}
-	f.column = &column{path: path, depth: depth, width: bits.Len(uint(depth)), form: formOf(f.kinds)}
-	return []*column{f.column}
+	return g
 }
 
-// form is how a column's values are written.
-type form struct {
-	physical  int64 // type in the file
-	converted int64 // what readers make of it; -1: nothing
-	add       func(c *column, v doc.Raw)
-}
+// stringType is the type of values that a column has as strings. The file's metadata has a JSON array of them
+// under typesKey, one for each column, so that an import restores the types.
+type stringType string
 
-// Types of the format.
-const (
-	typeBool, typeInt64, typeDouble, typeBytes    = 0, 2, 5, 6
-	plainly, asText, asTime, asJSON               = -1, 0, 10, 19
-	optional, encodingPlain, encodingRLE, packing = 1, 0, 3, 6 // packing: by Zstandard
-)
+const typesKey = "idb.types"
 
-func formOf(kinds kind) form {
+var stringTypes = map[kind]stringType{isObjectID: "objectid", isUUID: "uuid", isDecimal: "decimal"}
+
+// leafOf returns the type of a column, and the conversion of its values.
+func leafOf(kinds kind) (parquet.Node, func(doc.Raw) parquet.Value) {
+	text := func(s string) parquet.Value { return parquet.ByteArrayValue([]byte(s)) }
 	switch kinds {
 	case isBool:
-		return form{typeBool, plainly, func(c *column, v doc.Raw) { b, _ := v.Bool(); c.addBool(b) }}
+		return parquet.Leaf(parquet.BooleanType), func(v doc.Raw) parquet.Value { b, _ := v.Bool(); return parquet.BooleanValue(b) }
 	case isInt, isInt | isLarge:
-		return form{typeInt64, plainly, func(c *column, v doc.Raw) { n, _ := v.Int(); c.addInt(n) }}
+		return parquet.Leaf(parquet.Int64Type), func(v doc.Raw) parquet.Value { n, _ := v.Int(); return parquet.Int64Value(n) }
 	case isFloat, isFloat | isInt:
-		return form{typeDouble, plainly, func(c *column, v doc.Raw) {
+		return parquet.Leaf(parquet.DoubleType), func(v doc.Raw) parquet.Value {
 			x, ok := v.Float()
 			if !ok {
 				n, _ := v.Int()
 				x = float64(n)
 			}
-			c.addFloat(x)
-		}}
+			return parquet.DoubleValue(x)
+		}
 	case isText:
-		return form{typeBytes, asText, func(c *column, v doc.Raw) { s, _ := v.Str(); c.addBytes([]byte(s)) }}
+		return parquet.String(), func(v doc.Raw) parquet.Value { p, _ := v.Text(); return parquet.ByteArrayValue(p) }
 	case isTime:
-		return form{typeInt64, asTime, func(c *column, v doc.Raw) { t, _ := v.Time(); c.addInt(t.UnixMicro()) }}
+		return parquet.Timestamp(parquet.Microsecond), func(v doc.Raw) parquet.Value { t, _ := v.Time(); return parquet.Int64Value(t.UnixMicro()) }
 	case isBytes:
-		return form{typeBytes, plainly, func(c *column, v doc.Raw) { p, _ := v.Bytes(); c.addBytes(p) }}
+		return parquet.Leaf(parquet.ByteArrayType), func(v doc.Raw) parquet.Value { p, _ := v.Bytes(); return parquet.ByteArrayValue(p) }
 	case isObjectID:
-		return form{typeBytes, asText, func(c *column, v doc.Raw) { id, _ := v.ObjectID(); c.addBytes(hex.AppendEncode(nil, id[:])) }}
+		return parquet.String(), func(v doc.Raw) parquet.Value { id, _ := v.ObjectID(); return text(hex.EncodeToString(id[:])) }
 	case isUUID:
-		return form{typeBytes, asText, func(c *column, v doc.Raw) { _, p, _ := v.Binary(); c.addBytes([]byte(doc.UUID(p).String())) }}
+		return parquet.String(), func(v doc.Raw) parquet.Value { _, p, _ := v.Binary(); return text(doc.UUID(p).String()) }
 	case isDecimal:
-		return form{typeBytes, asText, func(c *column, v doc.Raw) { d, _ := v.Decimal(); c.addBytes([]byte(d.String())) }}
+		return parquet.String(), func(v doc.Raw) parquet.Value { d, _ := v.Decimal(); return text(d.String()) }
 	}
-	return form{typeBytes, asJSON, func(c *column, v doc.Raw) { c.addBytes(doc.Form2.AppendJSON(nil, v)) }}
+	return parquet.JSON(), func(v doc.Raw) parquet.Value { return parquet.ByteArrayValue(doc.Form2.AppendJSON(nil, v)) }
 }

@@ -1,0 +1,107 @@
+package parquet
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// read returns the rows of a file as JSON, with "!" for a bad one.
+func read(file []byte) (rows []string, err error) {
+	r, err := NewReader(bytes.NewReader(file), int64(len(file)))
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	for len(rows) < 1000 {
+		d, err := r.Next()
+		switch {
+		case err == io.EOF:
+			return rows, nil
+		case errors.As(err, new(ValueError)):
+			rows = append(rows, "!")
+		case err != nil:
+			return rows, err
+		case doc.Check(d, doc.Limits{Form: doc.Form2}) != nil:
+			rows = append(rows, "invalid")
+		default:
+			rows = append(rows, string(doc.Form2.AppendJSON(nil, d)))
+		}
+	}
+	return rows, nil
+}
+
+func TestExportRoundTrip(t *testing.T) {
+	want := []string{
+		`{"_id":{"$oid":"507f1f77bcf86cd799439011"},"z":1,"price":{"$numberDecimal":"1.10"},"home":{"city":"Rome"},"tags":["x",{"a":null}],"at":{"$date":"2026-01-02T03:04:05.678Z"}}`,
+		`{"_id":{"$oid":"507f1f77bcf86cd799439012"},"home":{}}`,
+	}
+	got, err := read(write(t, []doc.Raw{fromJSON(t, want[0]), fromJSON(t, want[1])}))
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+type foreignItem struct {
+	Name *string `parquet:"name"`
+	Tags []int32 `parquet:"tags,list"`
+}
+
+type foreignRow struct {
+	Items  []foreignItem    `parquet:"items,list"`
+	Bare   []int64          `parquet:"bare"`
+	Names  map[string]int32 `parquet:"names"`
+	Codes  map[int32]string `parquet:"codes"`
+	Large  uint64           `parquet:"large"`
+	Price  int64            `parquet:"price,decimal(2:18)"`
+	Day    int32            `parquet:"day,date"`
+	At     time.Time        `parquet:"at,timestamp(nanosecond)"`
+	Nested *foreignItem     `parquet:"nested"`
+	JSON   string           `parquet:"json,json"`
+}
+
+func foreignFile(t testing.TB, codec compress.Codec) []byte {
+	name, at := "a", time.Unix(1, 5)
+	var b bytes.Buffer
+	err := parquet.Write(&b, []foreignRow{
+		{[]foreignItem{{&name, []int32{1, 2}}, {}, {Tags: []int32{3}}}, []int64{4, 5}, map[string]int32{"k": 1}, map[int32]string{7: "x"}, 1 << 63, -110, -1, at, &foreignItem{}, `{"a":1}`},
+		{At: at, JSON: "{"},
+		{At: at, JSON: "1"},
+	}, parquet.Compression(codec), parquet.MaxRowsPerRowGroup(2))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func TestReadNestedAndLogicalTypes(t *testing.T) {
+	want := []string{
+		`{"items":[{"name":"a","tags":[1,2]},{"name":null,"tags":[]},{"name":null,"tags":[3]}],"bare":[4,5],"names":{"k":1},"codes":[{"key":7,"value":"x"}],` +
+			`"large":{"$numberDecimal":"9223372036854775808"},"price":{"$numberDecimal":"-1.10"},"day":{"$date":"1969-12-31T00:00:00.000Z"},"at":{"$date":"1970-01-01T00:00:01.000000005Z"},"nested":{"name":null,"tags":[]},"json":{"a":1}}`,
+		"!",
+		`{"items":[],"bare":[],"names":{},"codes":[],"large":0,"price":{"$numberDecimal":"0.00"},"day":{"$date":"1970-01-01T00:00:00.000Z"},"at":{"$date":"1970-01-01T00:00:01.000000005Z"},"nested":null,"json":1}`,
+	}
+	for _, codec := range []compress.Codec{&parquet.Uncompressed, &parquet.Snappy, &parquet.Gzip, &parquet.Zstd, &parquet.Brotli, &parquet.Lz4Raw} {
+		if got, err := read(foreignFile(t, codec)); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got %s, %v", codec, got, err)
+		}
+	}
+	file := foreignFile(t, &parquet.Snappy)
+	if _, err := read(file[:len(file)-20]); err == nil {
+		t.Error("a truncated file is read")
+	}
+}
+
+// FuzzReader checks that no file causes a panic.
+func FuzzReader(f *testing.F) {
+	f.Add(foreignFile(f, &parquet.Uncompressed))
+	f.Fuzz(func(t *testing.T, file []byte) { _, _ = read(file) })
+}
