@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
 )
 
@@ -30,9 +31,10 @@ type block struct {
 type record struct {
 	line   int
 	json   []byte
-	blanks []byte // behind it, see copied.go
-	bson   []byte // in place of json
-	err    error  // why it is none; json is its text
+	blanks []byte  // behind it, see copied.go
+	bson   []byte  // in place of json
+	value  doc.Raw // in place of json
+	err    error   // why it is none; json is its text
 }
 
 // blockSource gives the blocks of one file, and io.EOF at its end.
@@ -96,14 +98,14 @@ func (b *recordReader) next() (block, error) {
 	}
 	for size := 0; b.err == nil && size < blockBytes && len(out.records) < importBatchDocs; {
 		rec, err := b.r.Next()
-		r := record{line: rec.Line, json: keep(rec.JSON), blanks: keep(rec.Blanks), bson: keep(rec.BSON)}
+		r := record{line: rec.Line, json: keep(rec.JSON), blanks: keep(rec.Blanks), bson: keep(rec.BSON), value: keep(rec.Document)}
 		if bad := (*dataset.RowError)(nil); errors.As(err, &bad) {
 			r = record{line: bad.Line, json: []byte(bad.Text), err: bad.Err}
 		} else if err != nil {
 			b.err = err
 			break
 		}
-		size += len(r.json) + len(r.bson)
+		size += len(r.json) + len(r.bson) + len(r.value)
 		out.records = append(out.records, r)
 	}
 	if len(out.records) == 0 {

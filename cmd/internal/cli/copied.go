@@ -142,20 +142,20 @@ func createLike(ctx context.Context, db catalog, name string, want client.Collec
 	info, err := db.DescribeCollection(ctx, name)
 	if hasCode(err, api.CodeCollectionNotFound) {
 		if bad != nil {
-			return refusedf("the file's options of the collection %w; idb collection create %s, with the options it should have, then import again", bad, name)
+			return refusedf("the collection options in the file %w; run idb collection create %s with the options it should have, then import again", bad, name)
 		}
 		var settings client.Settings
 		if settings, err = db.Settings(ctx); err != nil {
 			return err
 		}
 		if settings.ExplicitCollections {
-			return withCode(exitNotFound, fmt.Errorf("collection %s does not exist, and the cluster's settings let no import create it; to have it as it was exported: %s", name, createCommand(name, want)))
+			return withCode(exitNotFound, fmt.Errorf("collection %s does not exist, and the cluster requires collections to be created explicitly; to create it with the exported options: %s", name, createCommand(name, want)))
 		}
 		if info, err = db.CreateCollection(ctx, name, want); err == nil {
 			if want.Equal(client.CollectionOptions{}) {
 				return nil
 			}
-			report("%s: created as it was exported, with %s", name, optionsText(want))
+			report("%s: created with the exported options: %s", name, optionsText(want))
 			return nil
 		}
 		if !hasCode(err, api.CodeCollectionExists) {
@@ -167,9 +167,9 @@ func createLike(ctx context.Context, db catalog, name string, want client.Collec
 	case err != nil:
 		return err
 	case bad != nil:
-		report("%s: the file's options of the collection %v; it keeps those it has, %s", name, bad, optionsText(info.Options))
+		report("%s: the collection options in the file %v; the collection keeps its own: %s", name, bad, optionsText(info.Options))
 	case !info.Options.Equal(want):
-		report("%s exists with other options than the exported collection had, and keeps them: %s", name, differingOptions(info.Options, want))
+		report("%s keeps its options, which differ from the exported ones: %s", name, differingOptions(info.Options, want))
 	}
 	return nil
 }

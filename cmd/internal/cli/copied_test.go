@@ -65,7 +65,7 @@ func TestCopiedOptions(t *testing.T) {
 func TestStrayOptions(t *testing.T) {
 	blanks := string(appendCopied(nil, client.CollectionOptions{Separator: "/"}))
 	_, lines, err := importText(t, newMemoryStore(), `{"_id":"a"}`+blanks+"\n"+`{"_id":"b"}`+blanks+"\n"+`{"_id":"c"}`+strings.Repeat(" ", 80)+"\n", nil)
-	if want := "f:2: options of a collection (separator /) are not applied: they are not behind the first document"; err != nil || len(lines) != 1 || lines[0] != want {
+	if want := "f:2: collection options (separator /) were not applied: they do not follow the first document"; err != nil || len(lines) != 1 || lines[0] != want {
 		t.Errorf("%v, %q; want %s", err, lines, want)
 	}
 }
@@ -99,7 +99,7 @@ func TestRestoreOptionsRace(t *testing.T) {
 	err := restoreOptions(t.Context(), &racedCatalog{has: client.CollectionOptions{Separator: "|"}}, "c", line, func(format string, args ...any) {
 		said = append(said, fmt.Sprintf(format, args...))
 	})
-	if want := "c exists with other options than the exported collection had, and keeps them: separator: '|', was /"; err != nil || len(said) != 1 || said[0] != want {
+	if want := "c keeps its options, which differ from the exported ones: separator: '|', was /"; err != nil || len(said) != 1 || said[0] != want {
 		t.Errorf("%v, %q; want %s", err, said, want)
 	}
 }
@@ -158,7 +158,7 @@ func TestCopyKeepsOptions(t *testing.T) {
 		if got := options("accts"); !equalJSON(t, got, want) {
 			t.Errorf("%s: the copy has %+v, the original had %+v", name, got, want)
 		}
-		if !strings.Contains(errOut, "accts: created as it was exported, with unique email, unique a,b, separator /, retention 720h, keep-versions 3\n") {
+		if !strings.Contains(errOut, "accts: created with the exported options: unique email, unique a,b, separator /, retention 720h, keep-versions 3\n") {
 			t.Errorf("%s: the import does not say what it created: %s", name, errOut)
 		}
 		if name == "empty" {
@@ -169,7 +169,7 @@ func TestCopyKeepsOptions(t *testing.T) {
 
 	run(exitOK, "collection", "create", "other", "--unique", "email", "--separator", " ")
 	_, errOut := run(exitOK, "import", "other", filepath.Join(dir, "plain"))
-	if want := "other exists with other options than the exported collection had, and keeps them: unique: email, was email a,b; separator: ' ', was /; retention: none, was 720h; keep-versions: none, was 3\n"; !strings.HasPrefix(errOut, want) {
+	if want := "other keeps its options, which differ from the exported ones: unique: email, was email a,b; separator: ' ', was /; retention: none, was 720h; keep-versions: none, was 3\n"; !strings.HasPrefix(errOut, want) {
 		t.Errorf("got  %swant %s", errOut, want)
 	}
 	if _, errOut = run(exitOK, "import", "accts", filepath.Join(dir, "plain")); strings.Contains(errOut, "options") {
@@ -179,11 +179,11 @@ func TestCopyKeepsOptions(t *testing.T) {
 	end := strings.Index(full, "\n") - 40 // among the blanks
 	damaged := save("damaged", full[:end]+strings.Replace(full[end:], " \t", "\t ", 1))
 	_, errOut = run(exitRefused, "import", "fresh", damaged)
-	if want := "idb: the file's options of the collection are damaged; idb collection create fresh, with the options it should have, then import again\n"; errOut != want {
+	if want := "idb: the collection options in the file are damaged; run idb collection create fresh with the options it should have, then import again\n"; errOut != want {
 		t.Errorf("got  %swant %s", errOut, want)
 	}
 	run(exitNotFound, "count", "fresh")
-	if _, errOut = run(exitOK, "import", "accts", damaged); !strings.HasPrefix(errOut, "accts: the file's options of the collection are damaged; it keeps those it has, unique email") {
+	if _, errOut = run(exitOK, "import", "accts", damaged); !strings.HasPrefix(errOut, "accts: the collection options in the file are damaged; the collection keeps its own: unique email") {
 		t.Errorf("a damaged record and a collection that exists: %s", errOut)
 	}
 

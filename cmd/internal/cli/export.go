@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +24,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/dataset"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
@@ -33,25 +36,23 @@ func (a *app) exportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Category: "Collections", ArgsUsage: "[COLLECTION...]",
 		UsageText: "idb export COLLECTION [flags]\nidb export --folder FOLDER [COLLECTION...] [flags]",
-		Usage:     "write collections as JSON, CSV or BSON",
-		Description: `Writes all documents in the order of their IDs, as they were at one instant, to
-standard output or to a file (packed, if it ends in .gz). A file appears under
-its name, or replaces the old one, when it is complete. A pipe or a device gets
-the documents as they come. idb import reads it back.
+		Usage:     "export collections as JSON, CSV, BSON or Parquet",
+		Description: `Writes a consistent snapshot of a collection, in ID order, to standard output or
+to a file (compressed, if its name ends in .gz). A file appears, or replaces the
+old one, only when it is complete. idb import reads every format back.
 
-It writes one JSON document a line, or what --format says: MongoDB's Extended
-JSON (extjson, or extjson-canonical, which keeps every type), CSV with the fields
-that --fields names, BSON, which mongorestore reads, or Parquet, for which it reads
-the collection twice, first to find the columns. idb import does not read Parquet.
+The default format is one JSON document per line. The others are MongoDB Extended
+JSON (extjson, or extjson-canonical, which keeps every type), CSV with the columns
+that --fields names, BSON for mongorestore, and Parquet, which reads the collection
+twice. In CSV, a string that a spreadsheet would run as a formula gets a leading
+apostrophe, which idb import removes.
 
-With --folder it writes every collection, or those that are named, into a file of
-its own, laid out as by mongodump. Each is as it was at an instant of its own; with
---at 1s all are as they were at the same one.
+--folder exports all collections and views, or the named ones, in the layout of
+mongodump. Each collection has its own snapshot; with --at 1s they share one.
 
-The collection's options (--unique, --separator, retention) come along: in JSON
-as blanks behind the first document, which other programs skip; with --folder, and
-beside Extended JSON and BSON, in a file NAME.metadata.json. idb import creates
-the collection with them.
+With --folder, and for Extended JSON and BSON files, NAME.metadata.json gets the
+collection's options and indexes. A single JSON lines file has the options only,
+as trailing whitespace after the first document, which other programs ignore.
 
 --metadata adds _version, _createdAt and _updatedAt; import ignores them.
 
@@ -63,12 +64,12 @@ Examples:
   idb export --folder backup
   idb export --folder dump --format bson && mongorestore dump`,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: write to it"},
-			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: write a file for each collection into it"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: output file"},
+			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: output folder, with one file per collection"},
 			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(exportFormats, ", "), Value: "jsonl"},
-			&cli.StringFlag{Name: "fields", Usage: "`FIELD,...`: the columns of CSV, such as _id,address.city"},
+			&cli.StringFlag{Name: "fields", Usage: "`FIELD,...`: CSV columns, such as _id,address.city"},
 			prefixFlag(), atFlag(),
-			&cli.BoolFlag{Name: "metadata", Usage: "write versions and times too"},
+			&cli.BoolFlag{Name: "metadata", Usage: "include versions and timestamps"},
 		),
 		Action: a.export,
 	}
@@ -101,9 +102,9 @@ func (a *app) export(c *cli.Context) error {
 	case len(names) == 0 && folder == "":
 		return usagef("idb export: COLLECTION is missing (usage: idb export COLLECTION, or idb export --folder FOLDER for all)")
 	case len(names) > 1 && folder == "":
-		return usagef("idb export: %q is one word too many (usage: idb export COLLECTION; several collections need --folder)", names[1])
+		return usagef("idb export: unexpected argument %q (usage: idb export COLLECTION; several collections need --folder)", names[1])
 	case folder != "" && c.String("file") != "":
-		return usagef("idb export: --file and --folder exclude each other")
+		return usagef("idb export: --file and --folder are mutually exclusive")
 	case e.format == formatCSV && len(e.fields) == 0:
 		return usagef("idb export: --format csv needs the columns: --fields _id,name,address.city")
 	case e.format != formatCSV && len(e.fields) > 0:
@@ -111,7 +112,7 @@ func (a *app) export(c *cli.Context) error {
 	case e.metadata && e.format != formatLines:
 		return usagef("idb export: --metadata is for --format jsonl (in CSV name _version, _createdAt or _updatedAt in --fields)")
 	}
-	e.beside = e.format != formatParquet && (folder != "" || e.format != formatLines && e.format != formatCSV)
+	e.beside = folder != "" || !slices.Contains([]string{formatLines, formatCSV, formatParquet}, e.format)
 	opts, err := readOptions(c)
 	if err != nil {
 		return err
@@ -121,44 +122,75 @@ func (a *app) export(c *cli.Context) error {
 		if folder == "" {
 			return e.export(ctx, names[0], c.String("file"))
 		}
-		all := len(names) == 0
-		if all {
-			infos, err := db.Collections(ctx)
-			if err != nil {
-				return err
-			}
-			for _, info := range infos {
-				if !info.Dropping && info.Name != mongodb.KeptIndexes && info.Name != liveStates && !backup.LeftOut(info.Name) {
-					names = append(names, info.Name)
-				}
-			}
-			slices.Sort(names)
-		}
-		written := map[string]string{} // files and their collections
-		files := newFolderNames(folder)
-		for _, name := range names {
-			path, err := files.path(name, exportEndings[e.format])
-			if err != nil {
-				return err
-			}
-			if other, ok := written[path]; ok {
-				return refusedf("%s and %s would have one file, %s: export one of them with --file", other, name, path)
-			}
-			written[path] = name
-			if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
-				return refusedf("%s cannot be made: %w", filepath.Dir(path), bare(err))
-			}
-			err = e.export(ctx, name, path)
-			if all && hasCode(err, api.CodeCollectionNotFound) {
-				a.say("%s was dropped meanwhile, and is left out", name)
-				continue
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
+		return e.exportFolder(ctx, folder, names)
 	})
+}
+
+// exportFolder writes the named collections and views, or all of them.
+func (e *exporter) exportFolder(ctx context.Context, folder string, names []string) (incomplete error) {
+	all := len(names) == 0
+	views, err := mongodb.Views(ctx, e.db)
+	if hasCode(err, api.CodeNotAllowed) {
+		if all {
+			incomplete = withCode(exitIncomplete, fmt.Errorf("views were not exported (name the collections to export only those): %w", err))
+		}
+	} else if err != nil {
+		return err
+	}
+	if all {
+		infos, err := e.db.Collections(ctx)
+		if err != nil {
+			return err
+		}
+		names = slices.Collect(maps.Keys(views))
+		for _, info := range infos {
+			if !info.Dropping && !slices.Contains([]string{mongodb.KeptIndexes, mongodb.KeptViews, liveStates}, info.Name) && !backup.LeftOut(info.Name) {
+				names = append(names, info.Name)
+			}
+		}
+		slices.Sort(names)
+		names = slices.Compact(names)
+	}
+	written := map[string]string{} // files and their collections
+	files := newFolderNames(folder)
+	for _, name := range names {
+		view := views[name]
+		if view != nil { // a collection of the same name hides the view
+			if _, err := e.db.DescribeCollection(ctx, name); err == nil {
+				view = nil
+			} else if !hasCode(err, api.CodeCollectionNotFound) {
+				return err
+			}
+		}
+		ending := exportEndings[e.format]
+		if view != nil {
+			ending = metadataEnding
+		}
+		path, err := files.path(name, ending)
+		if err != nil {
+			return err
+		}
+		if other, ok := written[path]; ok {
+			return refusedf("%s and %s would share the file %s: export one of them with --file", other, name, path)
+		}
+		written[path] = name
+		if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+			return refusedf("%s cannot be created: %w", filepath.Dir(path), bare(err))
+		}
+		if view != nil {
+			if err = writeMetadataFile(ctx, path, metadataFile{Type: "view"}, name, view, nil); err == nil {
+				e.say("%s: view exported to %s", name, path)
+			}
+		} else {
+			err = e.export(ctx, name, path)
+		}
+		if all && hasCode(err, api.CodeCollectionNotFound) {
+			e.say("%s was dropped during the export, and is skipped", name)
+		} else if err != nil {
+			return err
+		}
+	}
+	return incomplete
 }
 
 // exporter writes collections.
@@ -217,31 +249,58 @@ func (e *exporter) export(ctx context.Context, collection, path string) error {
 	return nil
 }
 
-// writeMetadata writes the options of a collection beside its file, where
-// mongorestore and idb import look for them. A pipe or a device has no beside.
+// writeMetadata writes a collection's options and indexes next to its data file, where mongorestore and
+// idb import look for them. A pipe or a device gets none.
 func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.CollectionOptions) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
 	collection := e.coll.Name()
-	var indexes []doc.Raw
+	var infos []client.IndexInfo
+	var stored []doc.Raw
 	err := e.ask(ctx, func() (err error) {
-		indexes, err = mongodb.Indexes(ctx, e.db, collection)
+		if infos, err = e.coll.Indexes(ctx); err != nil {
+			return err
+		}
+		if stored, err = mongodb.Indexes(ctx, e.db, collection); hasCode(err, api.CodeNotAllowed) {
+			e.report("%s: indexes are exported as native ones, without text and geospatial definitions: %s", collection, oneLine(err))
+			return nil
+		}
 		return err
 	})
-	if hasCode(err, api.CodeNotAllowed) {
-		e.say("%s: indexes that MongoDB's clients have made are left out: %s", collection, oneLine(err))
-	} else if err != nil {
+	if err != nil {
+		return err
+	}
+	var actual []client.IndexInfo
+	for _, x := range infos {
+		if x.Failed != "" {
+			e.report("%s: index %s is skipped because its build failed", collection, x.Name)
+			continue
+		}
+		actual = append(actual, x)
+	}
+	// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
+	stored = slices.DeleteFunc(stored, func(index doc.Raw) bool {
+		return slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) })
+	})
+	defined, native, err := mongodb.ExportIndexes(stored, actual)
+	if err != nil {
+		return err
+	}
+	own := copiedOf(o)
+	file := metadataFile{Type: "collection", Own: &own}
+	for _, x := range native {
+		file.Native = append(file.Native, nativeIndexOf(x.Index))
+	}
+	unique, err := uniqueFieldIndexes(o.Unique, defined)
+	if err != nil {
 		return err
 	}
 	name := metadataPath(path)
 	if strings.HasSuffix(path, ".gz") {
 		name += ".gz"
 	}
-	return writeTarget(ctx, name, func(w io.Writer) error {
-		_, err := w.Write(metadataJSON(collection, o, indexes))
-		return err
-	})
+	return writeMetadataFile(ctx, name, file, collection, doc.EmptyMap(), append(unique, defined...))
 }
 
 // exportRun is one collection on its way.
@@ -257,7 +316,7 @@ type exportRun struct {
 // sayCut says what MongoDB's formats have no room for.
 func (e *exportRun) sayCut() {
 	if e.cut > 0 {
-		e.say("%s: timestamps of %s were cut to the millisecond, which is all that MongoDB has", e.coll.Name(), plural(e.cut, "document"))
+		e.say("%s: timestamps of %s were truncated to milliseconds, the precision of BSON", e.coll.Name(), plural(e.cut, "document"))
 	}
 }
 
@@ -271,7 +330,11 @@ func (e *exportRun) write(ctx context.Context, w io.Writer) (size int64, err err
 		return bare(err)
 	}
 	if e.format == formatCSV {
-		if err := flush(csvRow(nil, e.fields)); err != nil {
+		header := make([]string, len(e.fields))
+		for i, name := range e.fields {
+			header[i] = dataset.EscapeCell(name)
+		}
+		if err := flush(csvRow(nil, header)); err != nil {
 			return size, err
 		}
 	}
@@ -377,7 +440,11 @@ func cellText(v doc.Raw) string {
 		return ""
 	case doc.KindString:
 		s, _ := v.Str()
-		return s
+		return dataset.EscapeCell(s)
+	case doc.KindFloat:
+		if f, _ := v.Float(); math.IsNaN(f) || math.IsInf(f, 0) {
+			return strings.TrimPrefix(fmt.Sprint(f), "+")
+		}
 	case doc.KindInt:
 		n, _ := v.Int()
 		return fmt.Sprint(n)

@@ -42,11 +42,28 @@ func TestExportOutlastsRestart(t *testing.T) {
 		b, _ := io.ReadAll(in)
 		read <- string(first) + string(b)
 	}()
-	exporting.waitFor(t, "the export waits")
+	exporting.waitFor(t, "retrying for up to")
 	db = run()
 	text := <-read
 	if code := <-exporting.code; code != exitOK || strings.Count(text, "\n") != documents || !strings.Contains(text, `{"_id":"d4999",`) {
 		t.Errorf("exit code %d, %d lines\n%s", code, strings.Count(text, "\n"), exporting.errOut)
 	}
 	db.end(t)
+}
+
+// Strings that a spreadsheet would run as formulas are escaped in CSV, and return unchanged.
+func TestExportCSVFormulas(t *testing.T) {
+	_, addr := devCluster(t)
+	m := &migration{T: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}}
+	m.idb(exitOK, []string{"put", "a", "+1", `{"@h":"=SUM(A1)","n":-5,"s":"-5","q":"'=x"}`})
+	file := t.TempDir() + "/a.csv"
+	export := []string{"export", "a", "--format", "csv", "--fields", "_id,@h,n,s,q"}
+	if got, want := m.idb(exitOK, export), "_id,'@h,n,s,q\n'+1,'=SUM(A1),-5,'-5,''=x\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	m.idb(exitOK, append(export, "--file", file))
+	m.idb(exitOK, []string{"import", "b", file}, "4 cells such as")
+	if a, b := m.idb(exitOK, []string{"export", "a"}), m.idb(exitOK, []string{"export", "b"}); a != b {
+		t.Errorf("exported %s, imported %s", a, b)
+	}
 }

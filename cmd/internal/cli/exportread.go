@@ -78,14 +78,14 @@ func (e *exportRun) ask(ctx context.Context, fn func() error) error {
 		case err == nil:
 			e.answered = true
 			if !silent.IsZero() {
-				e.report("%s: the export goes on", e.coll.Name())
+				e.report("%s: the export has resumed", e.coll.Name())
 			}
 			return nil
 		case !e.answered || !errors.Is(err, client.ErrUnavailable) || ctx.Err() != nil:
 			return err
 		case silent.IsZero():
 			silent = time.Now()
-			e.report("%s: the export waits, for up to %s: %s", e.coll.Name(), shortDuration(exportPatience), oneLine(err))
+			e.report("%s: retrying for up to %s: %s", e.coll.Name(), shortDuration(exportPatience), oneLine(err))
 		case time.Since(silent) > exportPatience:
 			return err
 		}

@@ -138,7 +138,7 @@ func TestFolderWithTimeSeries(t *testing.T) {
 		}
 	}
 	code, _, errOut := runCLI(t, "", nil, "import", "--folder", folder)
-	if code != exitIncomplete || !strings.Contains(errOut, "system.buckets.weather.bson is left out: it is a time series") || !strings.Contains(errOut, "1 file not imported") {
+	if code != exitIncomplete || !strings.Contains(errOut, "system.buckets.weather.bson was skipped: it is a time series") || !strings.Contains(errOut, "1 file not imported") {
 		t.Errorf("exit code %d\n%s", code, errOut)
 	}
 }
@@ -156,7 +156,7 @@ func TestImportBuildsIndexes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=1s"}, "import", "orders", file); code != exitOK || strings.Contains(errOut, "is not here") {
+	if code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=1s"}, "import", "orders", file); code != exitOK || strings.Contains(errOut, "was not created") {
 		t.Errorf("exit code %d\n%s", code, errOut)
 	}
 }
@@ -173,10 +173,7 @@ func TestFolderKeepsNames(t *testing.T) {
 	}
 	for _, format := range exportFormats {
 		args := []string{"export", "--format", format, "--folder", t.TempDir()}
-		switch format {
-		case formatParquet:
-			continue
-		case formatCSV:
+		if format == formatCSV {
 			args = append(args, "--fields", "_id")
 		}
 		for range 2 { // the second time into the same files

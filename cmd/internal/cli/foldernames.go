@@ -51,7 +51,7 @@ func (f *folderNames) name(folder, name, ending string) (string, error) {
 			known[e.Name()] = true
 		}
 	}
-	if whole := name + ending; noDocuments(whole) || !known[whole] && f.exists(filepath.Join(folder, whole)) {
+	if whole := name + ending; noDocuments(whole) && ending != metadataEnding || !known[whole] && f.exists(filepath.Join(folder, whole)) {
 		name = escapeLetters(name)
 	}
 	known[name+ending] = true

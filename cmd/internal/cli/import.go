@@ -99,7 +99,7 @@ const (
 )
 
 // errStopped ends a run after a refused line with --stop-on-error.
-var errStopped = errors.New("stopped at the first refused line (--stop-on-error)")
+var errStopped = errors.New("stopped at the first rejected line (--stop-on-error)")
 
 // run reads all of r with some workers. It answers an error that ended it
 // early; refused lines are counted, not answered.
@@ -223,7 +223,7 @@ func (m *importRun) identify(ctx context.Context, b block) error {
 	var start []byte
 	_ = b.each(func(r record) error {
 		if start == nil {
-			start = append(append(start, r.json...), r.bson...)
+			start = slices.Concat(r.json, r.bson, r.value)
 		}
 		if item, err := m.document(r); err == nil && item.made {
 			items = append(items, item)
@@ -263,7 +263,7 @@ func (m *importRun) refuse(count *atomic.Int64, line int, text []byte, err error
 	case m.shown <= shownBadLines:
 		m.report("%s:%d: %s", m.source, line, oneLine(err))
 	case m.shown == shownBadLines+1:
-		m.report("%s: more refused lines are counted, not shown (--rejects FILE writes them all)", m.source)
+		m.report("%s: further rejected records are counted but not shown (--rejects FILE writes them all)", m.source)
 	}
 	if m.rejects != nil {
 		fields := map[string]any{"line": line, "error": oneLine(err), "text": string(text)}
@@ -291,6 +291,8 @@ type importWorker struct {
 	// fits is how many stored documents have about importBatchBytes, as far as was seen. They may be much larger
 	// than the lines.
 	fits int
+	// onReject, if not nil, handles the items that the cluster rejects.
+	onReject func(importItem, error) error
 }
 
 func (w *importWorker) block(ctx context.Context, b block) error {
@@ -298,7 +300,7 @@ func (w *importWorker) block(ctx context.Context, b block) error {
 		if r.line > w.firstLine && len(r.blanks) >= 8*copiedOverhead {
 			w.strayOptions(r.line, r.blanks)
 		}
-		if len(r.json)+len(r.bson) == 0 && r.err == nil {
+		if len(r.json)+len(r.bson)+len(r.value) == 0 && r.err == nil {
 			return nil
 		}
 		item, err := w.document(r)
@@ -323,7 +325,7 @@ func (w *importWorker) strayOptions(line int, text []byte) {
 	if !found || err != nil {
 		return
 	}
-	w.report("%s:%d: options of a collection (%s) are not applied: they are not behind the first document", w.source, line, optionsText(o))
+	w.report("%s:%d: collection options (%s) were not applied: they do not follow the first document", w.source, line, optionsText(o))
 }
 
 // advance moves the progress forward; blocks end in any order.
@@ -526,9 +528,13 @@ func (w *importWorker) settleDiffering(ctx context.Context, items []importItem) 
 func (w *importWorker) settleError(item importItem, err error) error {
 	switch exitCode(err) {
 	case exitRefused, exitConflict, exitLimit:
-		if !hasCode(err, api.CodeBadCollection) {
-			return w.refuse(&w.bad, item.line, w.itemText(item), err)
+		if hasCode(err, api.CodeBadCollection) {
+			break
 		}
+		if w.onReject != nil {
+			return w.onReject(item, err)
+		}
+		return w.refuse(&w.bad, item.line, w.itemText(item), err)
 	}
 	return err
 }

@@ -547,8 +547,8 @@ func TestOpenSource(t *testing.T) {
 		{path: "gz.ndjson", text: "{}\n"},
 		{path: "padded.gz", text: "{}\n"},
 		{path: "-", stdin: append(slices.Clone(zip), zip...), text: "{}\n{}\n"},
-		{path: "-", stdin: zip[:5], err: "standard input: the packed file ends early (is the download complete?)"},
-		{path: "empty.gz", err: "DIR/empty.gz is empty, which no packed file is (is the download complete?)"},
+		{path: "-", stdin: zip[:5], err: "standard input: the compressed file ends early (is the download complete?)"},
+		{path: "empty.gz", err: "DIR/empty.gz is empty, but a compressed file cannot be (is the download complete?)"},
 		{path: "none", err: "DIR/none cannot be read: no such file or directory"},
 		{path: ".", err: "DIR is a directory: name the files in it, or load them all with --folder"},
 	} {
@@ -584,7 +584,7 @@ func TestOpenSource(t *testing.T) {
 	defer r.close()
 	m := &importRun{store: newMemoryStore(), source: "cut.gz", patience: time.Minute, report: t.Logf}
 	err = m.run(t.Context(), r, 2)
-	if err == nil || !strings.Contains(err.Error(), "the packed file ends early") {
+	if err == nil || !strings.Contains(err.Error(), "the compressed file ends early") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -23,68 +23,75 @@ func (a *app) importCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Category: "Collections", ArgsUsage: "[COLLECTION] [FILE...]",
 		UsageText: "idb import COLLECTION FILE... [flags]\nidb import --folder FOLDER [COLLECTION...] [flags]\nidb import --from mongodb://HOST:PORT/[DATABASE] [COLLECTION...] [flags]",
-		Usage:     "load files of documents, or copy a MongoDB server",
-		Description: `Reads each FILE (- is standard input) and inserts every document that is not there
-yet. It finds out what a file is, and says so if that is not one JSON document a
-line: JSON in any layout, MongoDB's Extended JSON, CSV and TSV, BSON as mongodump
-writes it; packed with gzip, zstd or bzip2; in UTF-8, UTF-16 or, with --encoding,
-a code page. Where a file leaves something open, the error names the flag.
+		Usage:     "import files of documents, or migrate a running MongoDB deployment",
+		Description: `Reads each FILE (- is standard input) and inserts the documents that do not exist
+yet. The format is detected: JSON in any layout, MongoDB Extended JSON, BSON from
+mongodump, CSV, TSV, Excel (.xlsx) or Parquet; compressed with gzip, zstd or bzip2;
+in UTF-8, UTF-16 or the code page that --encoding names. If a file is ambiguous,
+the error names the line, the value and the flag that decides.
 
-In a table, each column is text, numbers, booleans or dates, as its first cells
-show. Dates without a zone are in UTC. Empty cells are no fields, and a column
-address.city becomes a field of the map address.
+In CSV, the first rows determine each column's type: text, number, boolean or date.
+Numbers that a double would change, such as 1.10, become decimals. Dates without a
+time zone are UTC. Empty cells are omitted; n/a and similar markers are omitted and
+counted. A column address.city becomes a field of the object address. The cells of
+a workbook and the columns of a Parquet file keep their own types. --types sets a
+column to text, number, double, decimal, boolean, date, dmy, mdy or objectid.
 
-With --folder it loads all files of a folder that mongodump or idb export made,
-or those of some collections. A file in a folder shop goes to shop.NAME.
+--folder imports a folder written by mongodump or idb export, with its indexes and
+views. A file in the subfolder shop goes to the collection shop.NAME.
 
-With --from it copies a MongoDB server that goes on working: its collections, then
-every change since, until Ctrl-C, or with --once until all is here that was there.
-The same command goes on where it was. Collections that are here already have to be
-empty, or --replace makes them equal to the server's.
+--from migrates a running replica set or sharded cluster. It copies collections,
+indexes and views, compares both sides, and follows changes until Ctrl-C. To cut
+over, stop the application and run the same command with --once: it applies the
+last changes, compares both sides, activates TTL indexes and exits. Every run
+resumes the previous one and retries the rejected documents. Target collections
+must be empty, or --replace makes them equal to the source. The password can come
+from --from-password-file, IDB_FROM_PASSWORD_FILE or IDB_FROM_PASSWORD.
 
-The collection is created if it does not exist, with the options of the one that
-idb export or mongodump wrote the file from. One that exists keeps its own, and
-import says what differs.
+A missing collection is created, with the options recorded by idb export. An
+existing collection keeps its options, and the differences are reported.
 
-A document's _id is its ID, or the field that --id names. Without one it gets an
-ID made from the file's name and folder, the line number and the content, the same
-in every run.
+A document's ID is its _id, or the field that --id names. Without one, the ID is
+derived from the file's name and folder, the line number and the content.
 
-Running the same import again resumes it: documents that are there with the
-same content are left alone and counted, so an interrupted import may simply be
-repeated. A document that is there with other content is reported and left
-alone, or what --on-conflict says.
+Running the same import again resumes it: identical documents are counted and left
+unchanged. --on-conflict decides about a document that exists with other content.
 
-A bad row is reported with its line number and counted, and the others are
-loaded; the exit code is then 9. --stop-on-error ends at the first one. --dry-run
-writes nothing: it shows each field with its types, and what would be refused.
+An invalid row is reported with its line number, and the other rows are imported.
+The exit code is 9 if any row, index, view or option was not imported. --dry-run
+writes nothing and shows each field's types and the rows that would be rejected.
 
 Examples:
   idb import cities testdata/cities.ndjson.gz
   idb import products products.csv --id sku --dry-run
   idb import products products.csv --id sku --types zip=text,added=dmy
   idb import sales q1.csv q2.csv --encoding windows-1252 --decimal ,
+  idb import sales report.xlsx --sheet 2024
+  idb import trips trips.parquet
   idb import users users.ndjson --on-conflict merge --rejects bad.ndjson
   zcat events.ndjson.gz | idb import events -
   idb import --folder dump
-  idb import --from mongodb://db1:27017/shop`,
+  idb import --from mongodb://ann@db1:27017/shop --from-password-file ann.txt`,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: load the collections in it"},
-			&cli.StringFlag{Name: "from", Usage: "`URI`: of a MongoDB server to copy, mongodb://HOST:PORT/"},
-			&cli.BoolFlag{Name: "once", Usage: "with --from: end when everything is copied"},
-			&cli.StringFlag{Name: "id", Usage: "`FIELD`: its value is the document's ID", DefaultText: "_id"},
-			&cli.StringFlag{Name: "on-conflict", Usage: "`WHAT`: if a document has other content: fail, skip, replace or merge", DefaultText: "fail"},
+			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: import the collections and views in it"},
+			&cli.StringFlag{Name: "from", Usage: "`URI`: connection string of the source, mongodb://HOST:PORT/"},
+			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE`: has the password of the user in --from; - is standard input"},
+			&cli.BoolFlag{Name: "once", Usage: "with --from: catch up, compare, activate TTL indexes and exit"},
+			&cli.BoolFlag{Name: "skip-compare", Usage: "with --from: do not compare both sides"},
+			&cli.StringFlag{Name: "id", Usage: "`FIELD`: use its value as the document's ID", DefaultText: "_id"},
+			&cli.StringFlag{Name: "on-conflict", Usage: "`ACTION`: for a changed document: fail, skip, replace or merge", DefaultText: "fail"},
 			&cli.BoolFlag{Name: "replace", Usage: "the same as --on-conflict replace"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "write nothing; show the fields, and what would be refused"},
-			&cli.BoolFlag{Name: "stop-on-error", Usage: "end at the first row that is refused"},
-			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: gets every refused row, its line number and the reason, as JSON"},
-			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, ", "), DefaultText: "by the content"},
-			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: of the text, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},
-			&cli.StringFlag{Name: "delimiter", Usage: "`CHARACTER`: between the cells of a table; tab is one"},
-			&cli.StringFlag{Name: "header", Usage: "`ROW`: of a table with its column names: a number, none, or the names: sku,name"},
-			&cli.StringFlag{Name: "decimal", Usage: "`MARK`: of a table's numbers: . or ,"},
-			&cli.StringSliceFlag{Name: "types", Usage: "`COLUMN=TYPE,...`: of a table: text, number, boolean, date, dmy, mdy or objectid"},
-			&cli.IntFlag{Name: "parallel", Usage: "`N`: bulk writes at a time", Value: importWorkers},
+			&cli.BoolFlag{Name: "dry-run", Usage: "write nothing; show the fields and rejected rows"},
+			&cli.BoolFlag{Name: "stop-on-error", Usage: "stop at the first rejected row"},
+			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: write rejected rows with line and reason, as JSON"},
+			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, ", "), DefaultText: "detected"},
+			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: text encoding, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},
+			&cli.StringFlag{Name: "delimiter", Usage: "`CHARACTER`: cell delimiter of CSV, or tab"},
+			&cli.StringFlag{Name: "sheet", Usage: "`SHEET`: name or number of the worksheet"},
+			&cli.StringFlag{Name: "header", Usage: "`ROW`: number of the header row, none, or the column names: sku,name"},
+			&cli.StringFlag{Name: "decimal", Usage: "`MARK`: decimal separator, . or ,"},
+			&cli.StringSliceFlag{Name: "types", Usage: "`COLUMN=TYPE,...`: column types, such as zip=text"},
+			&cli.IntFlag{Name: "parallel", Usage: "`N`: concurrent bulk writes", Value: importWorkers},
 			outputFlag("none"),
 		),
 		Action: a.importAction,
@@ -103,6 +110,7 @@ type importSummary struct {
 	Skipped    int64         `json:"skipped,omitempty"`
 	Conflicts  int64         `json:"conflicts"`
 	Bad        int64         `json:"bad"`
+	Omitted    int           `json:"omittedValues,omitempty"` // cells such as n/a
 	Seconds    float64       `json:"seconds"`
 	Fields     []surveyField `json:"fields,omitempty"` // of a dry run
 }
@@ -140,8 +148,8 @@ func (s importSummary) String() string {
 		n    int64
 		what string
 	}{
-		{s.Replaced, "replaced"}, {s.Merged, "merged"}, {s.Unchanged, "already there"}, {s.Skipped, "skipped"},
-		{s.Conflicts, "there with other content"}, {s.Bad, "refused"},
+		{s.Replaced, "replaced"}, {s.Merged, "merged"}, {s.Unchanged, "unchanged"}, {s.Skipped, "skipped"},
+		{s.Conflicts, "in conflict"}, {s.Bad, "rejected"},
 	} {
 		if n.n > 0 {
 			fmt.Fprintf(&b, ", %s %s", thousands(n.n), n.what)
@@ -158,6 +166,7 @@ func (s importSummary) String() string {
 // importJob is one file and where it goes.
 type importJob struct {
 	collection, path string
+	skip             string // if not empty, why the file cannot be imported
 }
 
 // importJobs are the files that the words and --folder name.
@@ -175,7 +184,7 @@ func importJobs(c *cli.Context) ([]importJob, error) {
 	}
 	var jobs []importJob
 	for _, path := range words[1:] {
-		jobs = append(jobs, importJob{words[0], path})
+		jobs = append(jobs, importJob{collection: words[0], path: path})
 	}
 	return jobs, nil
 }
@@ -208,7 +217,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	m.json = format == "json"
 	switch {
 	case c.Bool("replace") && m.onConflict != "" && m.onConflict != conflictReplace:
-		return usagef("idb import: --replace and --on-conflict %s exclude each other", m.onConflict)
+		return usagef("idb import: --replace and --on-conflict %s are mutually exclusive", m.onConflict)
 	case c.Bool("replace"):
 		m.onConflict = conflictReplace
 	case !slices.Contains([]conflict{"", conflictFail, conflictSkip, conflictReplace, conflictMerge}, m.onConflict):
@@ -217,11 +226,18 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	if m.patience, err = a.timeout(c, importPatience); err != nil {
 		return err
 	}
+	for _, word := range append(c.Args().Slice(), c.String("folder")) {
+		if strings.HasPrefix(word, "mongodb://") || strings.HasPrefix(word, "mongodb+srv://") { // other errors would print its password
+			return usagef("idb import: a connection string must follow --from")
+		}
+	}
 	if c.String("from") != "" {
 		return a.liveImport(c, &m)
 	}
-	if c.Bool("once") {
-		return usagef("idb import: --once belongs to --from")
+	for _, flag := range []string{"once", "skip-compare", "from-password-file"} {
+		if c.IsSet(flag) {
+			return usagef("idb import: --%s requires --from", flag)
+		}
 	}
 	if m.importOptions, err = importOptionsOf(c); err != nil {
 		return err
@@ -232,7 +248,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	}
 	var incomplete error // of the files so far: some of it was refused
 	if c.String("folder") != "" {
-		if jobs, incomplete = a.nameable(jobs); len(jobs) == 0 {
+		if jobs, incomplete = a.importable(jobs); len(jobs) == 0 {
 			return incomplete
 		}
 	}
@@ -306,6 +322,13 @@ func (m *importer) open(c *cli.Context) (closing func() error, err error) {
 
 // load imports one file.
 func (m *importer) load(ctx context.Context, job importJob, src *source) error {
+	meta, err := readDumpMetadata(job.path)
+	if err != nil {
+		return err
+	}
+	if meta != nil && meta.view != nil && (isMetadata(job.path) || !hasContent(job.path)) {
+		return m.loadView(ctx, job.collection, meta.view)
+	}
 	run := &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}, dialect: m.dialect, idField: m.idField},
 		source:         sourceName(job.path), place: placeOf(job.path), onConflict: m.onConflict, stopOnError: m.stop, patience: m.patience, rejects: m.rejects,
@@ -319,10 +342,6 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 	if m.dryRun {
 		run.survey, run.store = new(survey), &dryStore{clientStore: store}
 		workers = 1 // so that fields come in the order of the file
-	}
-	meta, err := readDumpMetadata(job.path)
-	if err != nil {
-		return err
 	}
 
 	started := time.Now()
@@ -348,23 +367,20 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 		}
 		return notBegun
 	}
+	var missing []string // options and indexes
 	if meta != nil {
-		for _, note := range meta.notes {
-			bar.line("%s: %s", job.collection, note)
-		}
 		if err := create(ctx, func(ctx context.Context) error {
 			return createLike(ctx, m.db, job.collection, meta.options, nil, bar.line)
 		}); err != nil {
 			return err
 		}
-		if !m.dryRun { // a large collection's indexes take longer than a write may
-			problems, err := mongodb.AddIndexes(ctx, m.db, job.collection, meta.indexes)
-			for _, problem := range problems {
-				bar.line("%s: %s", job.collection, oneLine(problem))
-			}
-			if err != nil {
-				return err
-			}
+		// Not through create: building the indexes of a large collection takes longer than a write may.
+		missing, err = meta.apply(ctx, m.db, job.collection, m.dryRun)
+		for _, text := range missing {
+			bar.line("%s: %s", job.collection, text)
+		}
+		if err != nil {
+			return err
 		}
 	} else {
 		run.begin = func(ctx context.Context, blanks []byte) error {
@@ -377,12 +393,18 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 	for _, note := range run.notes() {
 		bar.line("%s: %s", run.source, note)
 	}
-	if line := src.total(); line > 0 {
-		bar.line("%s:%d: this row has the total of those above it, and was taken for a document", run.source, line)
-	}
 	sum := run.summary(job.collection, time.Since(started))
+	if src.reader != nil {
+		for _, note := range src.reader.Notes() {
+			bar.line("%s: %s", run.source, note)
+		}
+		if line := src.reader.Total(); line > 0 {
+			bar.line("%s:%d: this row looks like the total of the rows above it, and was imported as a document", run.source, line)
+		}
+		sum.Omitted = src.reader.Omitted()
+	}
 	if run.wrapped != "" && sum.rows() == 1 {
-		bar.line("%s: the whole file is one document; if those in its field %s are meant, take them out first: jq '.[%q][]'", run.source, run.wrapped, run.wrapped)
+		bar.line("%s: the file was imported as one document; to import the documents in its field %s, extract them first: jq '.[%q][]'", run.source, run.wrapped, run.wrapped)
 	}
 	bar.Close()
 	m.wrote = m.wrote || !m.dryRun && sum.Inserted+sum.Replaced+sum.Merged > 0
@@ -406,15 +428,32 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 	switch {
 	case runErr != nil && ctx.Err() != nil:
 		// What was under way may have been written or not: the next run settles it.
-		return withCode(exitInterrupted, errors.New("interrupted; run the same command again to go on"))
+		return withCode(exitInterrupted, errors.New("interrupted; run the same command again to resume"))
 	case errors.Is(runErr, errStopped):
 		return withCode(exitIncomplete, runErr)
 	case errors.As(runErr, new(*cutError)):
-		return fmt.Errorf("%w (what stands before that was loaded; with a whole file, run the same command again)", runErr)
+		return fmt.Errorf("%w (the preceding records were imported; run the same command again with a complete file)", runErr)
 	case runErr != nil:
-		return fmt.Errorf("import of %s did not finish; run the same command again to go on: %w", run.source, runErr)
+		return fmt.Errorf("import of %s did not finish; run the same command again to resume: %w", run.source, runErr)
 	case sum.Bad > 0 || sum.Conflicts > 0:
 		return withCode(exitIncomplete, fmt.Errorf("%s: %s not imported", run.source, plural(int(sum.Bad+sum.Conflicts), "line")))
+	case len(missing) > 0:
+		return withCode(exitIncomplete, fmt.Errorf("%s: %s not imported", job.collection, plural(len(missing), "definition")))
 	}
 	return nil
+}
+
+// loadView creates a view of a dump.
+func (m *importer) loadView(ctx context.Context, name string, options doc.Raw) error {
+	if m.dryRun {
+		m.say("%s: view would be created", name)
+		return nil
+	}
+	err := mongodb.SetView(ctx, m.db, name, options, m.onConflict == conflictReplace)
+	if err == nil {
+		m.say("%s: view created", name)
+	} else if ctx.Err() == nil {
+		err = withCode(exitIncomplete, fmt.Errorf("view %s was not created: %w", name, err))
+	}
+	return err
 }

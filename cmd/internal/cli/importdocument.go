@@ -41,10 +41,10 @@ type documentReader struct {
 // notes are lines on what may have been meant otherwise.
 func (d *documentReader) notes() (out []string) {
 	if d.ownIDs.Load() {
-		out = append(out, "the documents' own _id was left out: --id names another field")
+		out = append(out, "the documents' own _id was omitted: --id names another field")
 	}
 	if d.oldRegexes.Load() {
-		out = append(out, `{"$regex": …, "$options": …} was taken for a map; if version 1 of Extended JSON is meant, --format extjson1 makes it a regular expression`)
+		out = append(out, `{"$regex": …, "$options": …} was read as an object; --format extjson1 reads it as a regular expression`)
 	}
 	return out
 }
@@ -67,14 +67,14 @@ func (d *documentReader) document(r record) (importItem, error) {
 			chosen, ok = doc.Get(raw, d.idField)
 		}
 		if !ok {
-			return item, fmt.Errorf("there is no field %s, which is to be the ID", d.idField)
+			return item, fmt.Errorf("the field %s that --id names is missing", d.idField)
 		}
 		n := raw.Len()
 		if raw = without(raw, doc.FieldID); raw.Len() < n {
 			d.ownIDs.Store(true)
 		}
 	}
-	if r.bson == nil && d.dialect == dialectAny && hasMetadata(raw) {
+	if r.json != nil && d.dialect == dialectAny && hasMetadata(raw) {
 		item.id, item.body, err = doc.Form2.SplitMeta(raw)
 	} else {
 		item.id, item.body, err = doc.SplitForeign(raw)
@@ -92,7 +92,7 @@ func (d *documentReader) document(r record) (importItem, error) {
 	}
 	if item.id == "" {
 		if _, ok := doc.Field(raw, doc.FieldID); ok {
-			return item, errors.New("_id is the empty string, which is no ID here (without the field the document gets an ID)")
+			return item, errors.New("_id must not be the empty string (omit the field to get a generated ID)")
 		}
 		item.made = true
 		if d.file != nil {
@@ -106,6 +106,8 @@ func (d *documentReader) document(r record) (importItem, error) {
 
 func (d *documentReader) value(r record) (doc.Raw, error) {
 	switch {
+	case r.value != nil:
+		return r.value, nil
 	case r.bson != nil:
 		return bson.Read(r.bson)
 	case d.dialect == dialectAny:
@@ -226,6 +228,9 @@ func fileMark(place string, first []byte) []byte {
 
 // text is a record for people.
 func (r record) text() []byte {
+	if r.value != nil {
+		return doc.Form2.AppendJSON(nil, r.value)
+	}
 	if r.bson == nil {
 		return r.json
 	}

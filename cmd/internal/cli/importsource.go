@@ -18,7 +18,7 @@ import (
 )
 
 // importFormats are the values of --format.
-var importFormats = []string{"jsonl", "json", "extjson", "extjson1", "csv", "tsv", "bson"}
+var importFormats = []string{"jsonl", "json", "extjson", "extjson1", "csv", "tsv", "bson", "xlsx", "parquet"}
 
 // importOptions are the flags that say what a file is.
 type importOptions struct {
@@ -36,7 +36,7 @@ func importOptionsOf(c *cli.Context) (o importOptions, err error) {
 		o.idField = ""
 	}
 	o.file.Table.ID = or(o.idField, doc.FieldID)
-	o.file.Encoding = c.String("encoding")
+	o.file.Encoding, o.file.Sheet = c.String("encoding"), c.String("sheet")
 	switch f := c.String("format"); f {
 	case "":
 	case "extjson":
@@ -102,21 +102,28 @@ var answers = map[string]string{
 	"decimal":   "--decimal . or --decimal ,",
 	"types":     "--types COLUMN=TYPE",
 	"format":    "--format csv",
+	"sheet":     "--sheet NAME",
 }
 
 // source is one open file of an import.
 type source struct {
 	blockSource
-	info  dataset.Info
-	total func() int // see dataset.Reader.Total
-	size  int64      // 0 where it is not known
-	close func()
+	info   dataset.Info
+	reader *dataset.Reader // nil for the metadata of a view
+	size   int64           // 0 where it is not known
+	close  func()
 }
 
 // openSource opens FILE for reading, "-" is standard input, and finds out what it is.
 func (a *app) openSource(path string, o importOptions) (*source, error) {
 	src := a.In
 	s := &source{close: func() {}}
+	o.file.Name = withoutPacking(path)
+	if isMetadata(path) {
+		if m, err := readDumpMetadata(path); err == nil && m != nil && m.view != nil {
+			return s, nil
+		}
+	}
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -129,17 +136,21 @@ func (a *app) openSource(path string, o importOptions) (*source, error) {
 		}
 		if err == nil && info.Mode().IsRegular() {
 			s.size = info.Size()
+			o.file.File = io.NewSectionReader(f, 0, s.size)
 			if s.size == 0 && slices.Contains(packedEndings, filepath.Ext(path)) {
 				f.Close()
-				return nil, refusedf("%s is empty, which no packed file is (is the download complete?)", path)
+				return nil, refusedf("%s is empty, but a compressed file cannot be (is the download complete?)", path)
 			}
 		}
 		src, s.close = f, func() { f.Close() }
 	}
 	counted := &countingReader{r: src}
 	r, err := dataset.Open(counted, o.file)
+	if closeFile := s.close; err == nil {
+		s.close = func() { r.Close(); closeFile() }
+	}
 	if err == nil && o.dialect != dialectAny && r.Info().Format != dataset.JSON && r.Info().Format != dataset.JSONLines {
-		err = fmt.Errorf("the file is no JSON: it looks like %s", r.Info())
+		err = fmt.Errorf("the file is not JSON: it looks like %s", r.Info())
 	}
 	if err == nil {
 		err = checkColumn(r.Info().Table.Columns, o.idField)
@@ -151,8 +162,11 @@ func (a *app) openSource(path string, o importOptions) (*source, error) {
 		}
 		return nil, refusedf("%s: %w", sourceName(path), bare(err))
 	}
-	s.info, s.total = r.Info(), r.Total
+	s.info, s.reader = r.Info(), r
 	pos := func() int64 { return counted.n }
+	if f := s.info.Format; f == dataset.XLSX || f == dataset.Parquet {
+		s.size = 0 // not read from start to end, so the offset does not show the progress
+	}
 	if lines := r.Lines(); lines != nil {
 		s.blockSource = newBlockReader(lines, pos)
 	} else {
@@ -173,7 +187,7 @@ func checkColumn(columns []dataset.Column, id string) error {
 		return nil
 	case id == "":
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, doc.FieldID) }); i >= 0 {
-			return fmt.Errorf("column %s is not _id: name it so, or say --id %s", names[i], names[i])
+			return fmt.Errorf("column %s is not _id: rename it, or use --id %s", names[i], names[i])
 		}
 		return nil
 	}
@@ -199,7 +213,7 @@ func takenFor(info dataset.Info) string {
 	if info.Format == dataset.JSONLines && strings.EqualFold(info.Encoding, "utf-8") {
 		return ""
 	}
-	text := "taken for " + info.String()
+	text := "read as " + info.String()
 	const shown = 40
 	var columns []string
 	for i, c := range info.Table.Columns {
@@ -207,7 +221,7 @@ func takenFor(info dataset.Info) string {
 			columns = append(columns, fmt.Sprintf("and %d more (--dry-run shows them)", len(info.Table.Columns)-shown))
 			break
 		}
-		columns = append(columns, c.Name+" "+string(c.Type))
+		columns = append(columns, strings.TrimSpace(c.Name+" "+string(c.Type)))
 	}
 	if len(columns) > 0 {
 		text += "; columns: " + strings.Join(columns, ", ")

@@ -19,6 +19,8 @@ import (
 type liveChange struct {
 	part *livePart
 	item importItem // without a body the document is deleted
+	// reread, if not nil, says that the event does not tell the document's state, so the source is queried.
+	reread liveKey
 }
 
 // liveBatch are changes that are written together: of each document the last one.
@@ -32,57 +34,51 @@ func (b *liveBatch) add(c liveChange) {
 		b.of = map[string]liveChange{}
 	}
 	b.of[c.part.name+"\x00"+c.item.id] = c
-	b.size += len(c.item.body)
+	b.size += len(c.item.body) + len(c.reread)
 }
 
-// follow applies changes until ctx ends, or, with once, until everything is here that was there when it
-// began. When the server does not answer, it tries again for as long as m.patience.
-func (m *liveCopy) follow(ctx context.Context) error {
-	until, err := m.from.now(ctx)
+// follow applies changes until ctx ends or, with catchUp, until it has applied all that precede the call.
+// It retries for m.patience while the source is unreachable.
+func (m *liveCopy) follow(ctx context.Context, catchUp bool) error {
+	var until driver.Timestamp
+	err := m.retry(ctx, func(ctx context.Context) (err error) {
+		until, err = m.from.now(ctx)
+		return err
+	})
 	if err != nil {
 		return err
 	}
 	pause := time.Second
-	if m.once {
+	if catchUp {
 		pause /= 10
 	}
 	for failing := (time.Time{}); ; {
 		stream, err := m.from.changes(ctx, m.mark.Token, driver.Timestamp{T: m.mark.Seconds, I: m.mark.Counter}, pause)
 		if err == nil {
 			failing = time.Time{}
-			err = m.take(ctx, stream, until)
+			err = m.take(ctx, stream, until, catchUp)
 			_ = stream.Close(context.WithoutCancel(ctx))
 		}
 		switch {
 		case errors.Is(err, errCaughtUp):
 			return nil
 		case ctx.Err() != nil:
-			return m.stopped(ctx)
+			return ctx.Err()
 		case err == nil: // the stream has ended with its database, and the next one goes on
 			continue
 		}
-		if err := m.again(ctx, err, &failing); err != nil && ctx.Err() == nil {
+		if err := m.again(ctx, err, &failing); err != nil {
 			return err
 		}
 	}
 }
 
-// errCaughtUp ends a copy that is to end.
-var errCaughtUp = errors.New("everything is copied")
+// errCaughtUp ends a stream that has reached the time that it was opened for.
+var errCaughtUp = errors.New("caught up")
 
-// stopped saves the place where the user has ended the copy.
-func (m *liveCopy) stopped(ctx context.Context) error {
-	if !m.complete {
-		return ctx.Err()
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	return m.save(ctx)
-}
-
-// take applies the changes of one stream. It answers nil when the stream has ended.
-func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until driver.Timestamp) error {
-	for {
+// take applies the changes of one stream. It returns nil when the stream has ended.
+func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until driver.Timestamp, catchUp bool) error {
+	for first := true; ; first = false {
 		var batch liveBatch
 		empty := false
 		for batch.size < importBatchBytes && len(batch.of) < importBatchDocs {
@@ -109,8 +105,11 @@ func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until d
 			return err
 		}
 		token := stream.ResumeToken()
-		at, tells := timeOfToken(token)
-		reached := func(t driver.Timestamp) bool { return tells && !at.Before(t) || !tells && empty }
+		at, hasTime := timeOfToken(token)
+		// Any number of events can share a cluster time, so a token of that time does not prove that all have
+		// arrived. Neither does an empty first batch, which mongos returns without waiting for the shards.
+		drained := empty && !first && stream.ID() != 0
+		reached := func(t driver.Timestamp) bool { return hasTime && at.After(t) || drained && (!hasTime || at.Equal(t)) }
 		if len(m.late) > 0 && reached(m.lateUntil) {
 			if err := m.overcome(ctx); err != nil {
 				return err
@@ -128,24 +127,19 @@ func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until d
 				}
 			}
 		}
+		if empty {
+			m.behind.Store(0)
+		}
 		if len(m.late) == 0 && reached(until) {
-			first := !m.complete
+			if catchUp {
+				return errCaughtUp
+			}
 			if err := m.settle(ctx); err != nil {
 				return err
 			}
-			m.complete = true
-			if m.once {
-				return errors.Join(m.save(ctx), errCaughtUp)
-			}
-			if first {
-				m.report("everything is copied, and what changes is from now on; Ctrl-C ends that, and the same command goes on")
-			}
 		}
-		if empty {
-			m.behind.Store(0)
-			if stream.ID() == 0 {
-				return nil
-			}
+		if empty && stream.ID() == 0 {
+			return nil
 		}
 	}
 }
@@ -160,11 +154,8 @@ func (m *liveCopy) event(ctx context.Context, e *liveEvent, batch *liveBatch) er
 		return nil
 	}
 	p := m.parts[name]
-	if p == nil && e.Type != "" && e.Type != "collection" {
+	if e.Type != "" && e.Type != "collection" || e.Details.ViewOn != "" {
 		m.settled = false
-		if e.Type == "view" && e.Kind == "drop" {
-			return mongodb.DropView(ctx, m.db, name)
-		}
 		return nil
 	}
 	switch e.Kind {
@@ -176,26 +167,30 @@ func (m *liveCopy) event(ctx context.Context, e *liveEvent, batch *liveBatch) er
 		}
 		m.changes.Add(1)
 		p.unsettled = p.unsettled || len(p.problems) > 0
-		id, err := idIn(e.Key)
-		if err != nil {
-			return m.refuse(p, e.Key, err)
+		key := keyOfDocument(e.Key)
+		id, _ := key.id()
+		delete(p.differences, id)
+		// A documentKey with a shard key identifies the document on one shard only. When the shard key changes,
+		// the insert on the new shard can precede the delete on the old one, and lookups by the old key fail.
+		if e.Document == nil || len(key) != len(e.Key) {
+			batch.add(liveChange{part: p, item: importItem{id: id}, reread: key})
+			return nil
 		}
-		change := liveChange{part: p, item: importItem{id: id}}
-		if e.Document != nil && e.Kind != "delete" {
-			item, err := p.run.document(record{bson: slices.Clone(e.Document)})
-			if err != nil {
-				return m.refuse(p, e.Document, err)
-			}
-			change.item = item
+		item, ok, err := m.convert(ctx, p, slices.Clone(e.Document))
+		if ok {
+			batch.add(liveChange{part: p, item: item})
+		} else { // an earlier change must not clear the rejection
+			delete(batch.of, p.name+"\x00"+id)
+			delete(m.late, p.name+"\x00"+id)
 		}
-		batch.add(change)
-		return nil
+		return err
 	}
 	// The others are about whole collections, and have to find what came before them.
 	if err := m.apply(ctx, batch); err != nil {
 		return err
 	}
 	*batch = liveBatch{}
+	m.settled = false
 	switch e.Kind {
 	case "create":
 		if p == nil {
@@ -206,6 +201,9 @@ func (m *liveCopy) event(ctx context.Context, e *liveEvent, batch *liveBatch) er
 			p.unsettled = true
 		}
 	case "drop":
+		if p == nil {
+			return m.dropView(ctx, name)
+		}
 		err = m.dropped(ctx, p)
 	case "dropDatabase":
 		for _, p := range m.sorted() {
@@ -248,6 +246,9 @@ func (m *liveCopy) dropped(ctx context.Context, p *livePart) error {
 			delete(m.late, key)
 		}
 	}
+	if err := m.forgetRejections(ctx, p); err != nil {
+		return err
+	}
 	return m.forget(ctx, p.name)
 }
 
@@ -271,8 +272,8 @@ func (m *liveCopy) renamed(ctx context.Context, p *livePart, e *liveEvent) error
 	return m.copyWhole(ctx, next)
 }
 
-// apply writes a batch. A document whose value another one still has in a unique index is late: a change
-// that frees the value comes behind it, because documents come as they are now.
+// apply writes a batch. A document is late if another one still holds its value in a unique index. Documents
+// arrive in their current state, so the change that frees the value can follow later.
 func (m *liveCopy) apply(ctx context.Context, batch *liveBatch) error {
 	was := maps.Clone(m.late)
 	for key, c := range m.late {
@@ -280,77 +281,145 @@ func (m *liveCopy) apply(ctx context.Context, batch *liveBatch) error {
 			batch.add(c)
 		}
 	}
-	clear(m.late)
+	late := map[string]liveChange{}
 	more := false
-	err := m.each(batch.of, func(p *livePart, items []importItem) error {
-		results, err := p.run.write(ctx, items, p.store.apply)
+	for p, changes := range byPart(batch.of) {
+		items, err := m.resolve(ctx, p, changes)
 		if err != nil {
 			return err
 		}
-		w := importWorker{importRun: p.run}
-		for i, err := range results {
-			switch {
-			case hasCode(err, api.CodeDuplicateValue):
-				key := p.name + "\x00" + items[i].id
-				_, before := was[key]
-				more = more || !before
-				m.late[key] = liveChange{p, items[i]}
-			case err != nil:
-				if err := w.settleError(items[i], err); err != nil {
-					return err
-				}
-			}
-		}
-		return nil
-	})
-	if err == nil && more {
-		m.lateUntil, err = m.from.now(ctx)
-	}
-	return err
-}
-
-// each calls do with the changes of one collection after the other.
-func (m *liveCopy) each(changes map[string]liveChange, do func(*livePart, []importItem) error) error {
-	of := map[*livePart][]importItem{}
-	for _, c := range changes {
-		of[c.part] = append(of[c.part], c.item)
-	}
-	for p, items := range of {
-		if err := do(p, items); err != nil {
+		err = m.applyItems(ctx, p, items, func(item importItem) {
+			key := p.name + "\x00" + item.id
+			_, before := was[key]
+			more = more || !before
+			late[key] = liveChange{part: p, item: item}
+		})
+		if err != nil {
 			return err
 		}
+	}
+	if more {
+		until, err := m.from.now(ctx)
+		if err != nil {
+			return err
+		}
+		m.lateUntil = until
+	}
+	m.late = late
+	return nil
+}
+
+func byPart(changes map[string]liveChange) map[*livePart][]liveChange {
+	of := map[*livePart][]liveChange{}
+	for _, c := range changes {
+		of[c.part] = append(of[c.part], c)
+	}
+	return of
+}
+
+// resolve returns the writes for the changes of one collection. It queries the source for those that need it.
+func (m *liveCopy) resolve(ctx context.Context, p *livePart, changes []liveChange) (items []importItem, err error) {
+	var keys []liveKey
+	for _, c := range changes {
+		if c.reread != nil {
+			keys = append(keys, c.reread)
+		} else {
+			items = append(items, c.item)
+		}
+	}
+	if len(keys) == 0 {
+		return items, nil
+	}
+	found := map[string][]driver.Raw{}
+	err = m.from.find(ctx, p.liveCollection, keys, false, func(d driver.Raw) error {
+		id, _ := keyOfDocument(d).id()
+		found[id] = append(found[id], d)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		id, valid := key.id()
+		item, ok := importItem{id: id}, valid
+		switch documents := found[id]; {
+		case len(documents) > 1:
+			ok, err = false, m.reject(ctx, p, key, record{bson: documents[1]}.text(), errDuplicateID)
+		case len(documents) == 1:
+			item, ok, err = m.convert(ctx, p, documents[0])
+		case !valid:
+			err = m.clearRejection(ctx, p, id)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if ok {
+			items = append(items, item)
+		}
+	}
+	return items, nil
+}
+
+// applyItems writes items and updates their rejections. If postpone is not nil, it gets the items that
+// violate a unique index.
+func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importItem, postpone func(importItem)) error {
+	w := m.worker(ctx, p)
+	for len(items) > 0 {
+		n := 1
+		for size := len(items[0].body); n < min(len(items), importBatchDocs) && size < importBatchBytes; n++ {
+			size += len(items[n].body)
+		}
+		results, err := p.run.write(ctx, items[:n], p.store.apply)
+		if err != nil {
+			return err
+		}
+		for i, err := range results {
+			switch {
+			case err == nil:
+				err = m.clearRejection(ctx, p, items[i].id)
+			case postpone != nil && hasCode(err, api.CodeDuplicateValue):
+				postpone(items[i])
+				err = nil
+			default:
+				err = w.settleError(items[i], err)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		items = items[n:]
 	}
 	return nil
 }
 
-// overcome writes the late documents when every change has come that can free their values. Some have exchanged
-// them with each other, so all are taken away first. What is refused then is refused by a document that
-// the server does not have.
+// overcome writes the late documents after every change that can free their values has arrived. It first drops
+// the indexes that the source has dropped. Documents can have exchanged values, so it deletes all of them before
+// it writes them. What the cluster rejects then violates a constraint that the source does not enforce.
 func (m *liveCopy) overcome(ctx context.Context) error {
-	late := m.late
-	m.late = map[string]liveChange{}
-	return m.each(late, func(p *livePart, items []importItem) error {
-		gone := make([]importItem, len(items))
-		for i := range items {
-			gone[i].id = items[i].id
-		}
-		if _, err := p.run.write(ctx, gone, p.store.apply); err != nil {
-			return err
-		}
-		results, err := p.run.write(ctx, items, p.store.apply)
+	for p, changes := range byPart(m.late) {
+		defined, err := m.wantedIndexes(ctx, p)
 		if err != nil {
 			return err
 		}
-		w := importWorker{importRun: p.run}
-		for i, err := range results {
-			if err != nil {
-				if err := w.settleError(items[i], err); err != nil {
-					return err
-				}
+		if err := mongodb.ReduceIndexes(ctx, m.db, p.name, defined); err != nil {
+			return err
+		}
+		p.unsettled = true
+		var items, deletes []importItem
+		for _, c := range changes {
+			items, deletes = append(items, c.item), append(deletes, importItem{id: c.item.id})
+		}
+		for chunk := range slices.Chunk(deletes, importBatchDocs) {
+			if _, err := p.run.write(ctx, chunk, p.store.apply); err != nil {
+				return err
 			}
 		}
-		return nil
-	})
+		if err := m.applyItems(ctx, p, items, nil); err != nil {
+			return err
+		}
+	}
+	clear(m.late)
+	return nil
 }
 
 // apply puts the items that have a body, and deletes the documents of the others.

@@ -10,23 +10,24 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	driver "go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/client/doc/bson"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
 // liveCopy copies what a MongoDB server has while others write there:
 //
-//	note the time ─► copy the collections ─► apply the changes since that time ─► caught up ─► follow
-//	                                                                              └ indexes, views
+//	note the time ─► copy ─► apply the changes since ─► indexes, views ─► compare ─┬─► follow
+//	                                                                               └─► once: activate TTL
 //
 // A document that is copied, and one that comes with a change, is as it was at some moment
 // after the noted time, so documents need not fit each other. Behind the last change they do:
@@ -38,6 +39,7 @@ type liveCopy struct {
 	names    []string // of the collections that are wanted; empty: all
 	once     bool     // end when everything is here that was there at the start
 	replace  bool     // begin anew, and overwrite
+	compares bool     // both sides after catching up
 	workers  int
 	patience time.Duration
 	rejects  io.Writer
@@ -52,17 +54,20 @@ type liveCopy struct {
 	lateUntil driver.Timestamp
 	// settled: the views are as at the server.
 	settled  bool
-	complete bool // the copy has caught up once
+	problems []string // why views, collections or their options were not imported
+	complete bool     // the import has caught up, and has compared both sides
+	cutOver  bool     // TTL indexes may delete documents
 
-	documents, changes atomic.Int64
-	behind             atomic.Int64 // seconds
-	indexing           atomic.Bool
+	documents, changes, compared atomic.Int64
+	behind                       atomic.Int64 // seconds
+	indexing                     atomic.Bool
 }
 
 // liveStates keeps how far copies are, in the cluster that they fill:
 //
 //	system.imports: 5f3a…              a liveMark
 //	system.imports: 5f3a…/shop.orders  a liveState
+//	system.imports: 5f3a…!9c1e…!07b2…  a liveRejection
 const liveStates = "system.imports"
 
 // liveMark is the place among the server's changes up to which they are here.
@@ -72,24 +77,35 @@ type liveMark struct {
 	Seconds uint32 `idb:"seconds"`
 	Counter uint32 `idb:"counter"`
 	Token   []byte `idb:"token,omitempty"` // in place of the time, once there is one
+	// Views are those that the import has created. It drops them when the source does.
+	Views []string `idb:"views,omitempty"`
 }
 
 // liveState is how far a collection is copied.
 type liveState struct {
-	After   []byte `idb:"after,omitempty"` // {"_id": …} of the last document that was copied
-	Copied  bool   `idb:"copied"`
-	Refused int64  `idb:"refused"`
-	Prune   bool   `idb:"prune,omitempty"` // at the end: it may have documents that the server lacks
+	After  []byte `idb:"after,omitempty"` // {"_id": …} of the last document that was copied
+	Copied bool   `idb:"copied"`
+	Prune  bool   `idb:"prune,omitempty"` // at the end: it may have documents that the server lacks
+	// TTL are the target's TTL indexes that have been active since the last comparison.
+	TTL []liveTTL `idb:"ttl,omitempty"`
 }
 
 // livePart is one collection of a copy.
 type livePart struct {
 	liveCollection
-	state     liveState
-	run       *importRun
-	store     *clientStore
-	unsettled bool     // the indexes may differ from the server's
-	problems  []string // why some of them are not here
+	state       liveState
+	run         *importRun
+	store       *clientStore
+	unsettled   bool     // the indexes may differ from the server's
+	deferredTTL bool     // a TTL index waits for the cut-over
+	problems    []string // why some of them are not here
+
+	mu sync.Mutex
+	// rejected has the state IDs of the liveRejections. The value says that this run has reported the document.
+	rejected map[string]bool
+
+	differences map[string]liveDifference // by document ID
+	unlisted    int                       // differences beyond maxDifferences
 }
 
 // run copies and follows. It answers nil when it was told to stop after the copy was complete.
@@ -107,7 +123,76 @@ func (m *liveCopy) run(ctx context.Context) error {
 			}
 		}
 	}
-	return m.follow(ctx)
+	if err := m.converge(ctx); err != nil {
+		return err
+	}
+	m.complete = true
+	if m.once {
+		m.cutOver = true
+		for _, p := range m.parts {
+			p.unsettled = p.unsettled || p.deferredTTL
+		}
+		return errors.Join(m.retry(ctx, m.settle), m.save(ctx))
+	}
+	state := "everything is copied"
+	if err := m.incomplete(); err != nil {
+		state = "caught up, but " + err.Error()
+	}
+	m.report("%s; following changes until Ctrl-C. To cut over, stop the application and run the same command with --once", state)
+	if err := m.follow(ctx, false); ctx.Err() == nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	return m.save(ctx)
+}
+
+// converge applies the changes up to the present, creates indexes and views, and compares both sides.
+func (m *liveCopy) converge(ctx context.Context) error {
+	catchUp := func() error {
+		if err := m.follow(ctx, true); err != nil {
+			return err
+		}
+		return m.retry(ctx, m.settle)
+	}
+	if err := catchUp(); err != nil {
+		return err
+	}
+	if err := m.retry(ctx, m.retryRejected); err != nil {
+		return err
+	}
+	if m.compares {
+		if len(m.late) > 0 { // the comparison would find them missing
+			if err := catchUp(); err != nil {
+				return err
+			}
+		}
+		for _, p := range m.sorted() {
+			if err := m.retry(ctx, func(ctx context.Context) error { return m.compare(ctx, p) }); err != nil {
+				return err
+			}
+		}
+	}
+	// A write at the source during the comparison causes a difference, which its event removes.
+	if len(m.late) > 0 || m.summary(0).Different > 0 {
+		if err := catchUp(); err != nil {
+			return err
+		}
+	}
+	return m.reportDifferences()
+}
+
+// retry calls do until it succeeds, fails for another reason than an unreachable source, or m.patience has passed.
+func (m *liveCopy) retry(ctx context.Context, do func(context.Context) error) error {
+	for failing := (time.Time{}); ; {
+		err := do(ctx)
+		if err == nil {
+			return nil
+		}
+		if err := m.again(ctx, err, &failing); err != nil {
+			return err
+		}
+	}
 }
 
 // copyWhole copies a collection to its end. When the server does not answer, it goes on from the last
@@ -136,7 +221,7 @@ func (m *liveCopy) again(ctx context.Context, err error, failing *time.Time) err
 	}
 	if failing.IsZero() {
 		*failing = time.Now()
-		m.report("%s; trying again for %s", oneLine(err), shortDuration(m.patience))
+		m.report("%s; retrying for up to %s", oneLine(err), shortDuration(m.patience))
 	} else if time.Since(*failing) > m.patience {
 		return err
 	}
@@ -188,12 +273,23 @@ func (m *liveCopy) resume(ctx context.Context) error {
 			}
 			known[d.ID[len(m.id)+1:]] = s
 		}
-		m.report("going on with the copy from %s", m.from.hosts)
+		m.report("resuming the import from %s", m.from.hosts)
 	}
 	if err := m.notItself(ctx); err != nil {
 		return err
 	}
-	return m.plan(ctx, known)
+	if err := m.plan(ctx, known); err != nil {
+		return err
+	}
+	for _, p := range m.sorted() {
+		if err := m.noteTTL(ctx, p); err != nil {
+			return err
+		}
+	}
+	return m.eachRejection(ctx, func(p *livePart, id string, _ liveKey) error {
+		p.rejected[id] = false
+		return nil
+	})
 }
 
 // notItself refuses a copy of this cluster into itself, which would never end.
@@ -204,7 +300,7 @@ func (m *liveCopy) notItself(ctx context.Context) error {
 	}
 	err := m.from.client.Database(db).Collection(name).FindOne(ctx, driver.D{{Key: doc.FieldID, Value: m.id}}).Decode(&there)
 	if err == nil && there.Began == m.mark.Began {
-		return errors.Join(usagef("idb import: --from names the cluster that it is to be copied to (--addr names another one)"), m.forget(ctx, ""))
+		return errors.Join(usagef("idb import: --from names the target cluster itself (use --addr to name another target)"), m.forget(ctx, ""))
 	}
 	return nil // MongoDB has no such document, or does not show it
 }
@@ -218,11 +314,7 @@ func (m *liveCopy) plan(ctx context.Context, known map[string]liveState) error {
 	var there []string
 	for _, c := range list {
 		there = append(there, c.name)
-		if c.kind == "view" { // settle makes it
-			continue
-		}
-		if c.kind == "timeseries" {
-			m.report("%s is a time series, whose changes nobody is told: left out (mongoexport and idb import copy it)", c.name)
+		if c.kind != "collection" { // settle creates views, and reports time series
 			continue
 		}
 		state, begun := known[c.name]
@@ -236,9 +328,9 @@ func (m *liveCopy) plan(ctx context.Context, known map[string]liveState) error {
 		}
 	}
 	for _, name := range m.names {
-		if !slices.Contains(there, name) {
+		if !slices.Contains(there, name) && !slices.Contains(m.mark.Views, name) {
 			if _, was := known[name]; !was {
-				return withCode(exitNotFound, fmt.Errorf("the server %s has no collection %s (write it as DATABASE.COLLECTION)", m.from.hosts, name))
+				return withCode(exitNotFound, fmt.Errorf("the source %s has no collection %s (write it as DATABASE.COLLECTION)", m.from.hosts, name))
 			}
 		}
 	}
@@ -256,7 +348,7 @@ func (m *liveCopy) wanted(name string) bool {
 
 // add makes a part of the copy.
 func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
-	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != ""}
+	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != "", rejected: map[string]bool{}}
 	p.run = &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}},
 		store:          p.store, source: c.name, onConflict: conflictReplace, patience: m.patience, report: m.report, rejects: m.rejects, rejectFile: c.name,
@@ -275,17 +367,13 @@ func (m *liveCopy) takeOver(ctx context.Context, p *livePart) error {
 			if err != nil {
 				return err
 			}
-			return withCode(exitConflict, fmt.Errorf("%s has documents that this copy has not made (--replace makes the collection equal to the server's)", p.name))
+			return withCode(exitConflict, fmt.Errorf("%s already has documents that this import did not write (--replace makes the collection equal to the source)", p.name))
 		}
 	}
-	var names []string
-	if elements, err := p.options.Elements(); err == nil {
-		for _, e := range elements {
-			names = append(names, e.Key())
+	if slices.Contains(m.mark.Views, p.name) {
+		if err := m.dropView(ctx, p.name); err != nil {
+			return err
 		}
-	}
-	if len(names) > 0 {
-		m.report("%s: options of MongoDB that are not taken over: %s", p.name, strings.Join(names, ", "))
 	}
 	if err := createLike(ctx, m.db, p.name, client.CollectionOptions{}, nil, func(string, ...any) {}); err != nil {
 		return err
@@ -309,9 +397,7 @@ func (m *liveCopy) save(ctx context.Context) error {
 }
 
 func (m *liveCopy) savePart(ctx context.Context, p *livePart) error {
-	state := p.state
-	state.Refused += p.run.bad.Load()
-	_, err := m.db.Collection(liveStates).Put(ctx, m.id+"/"+p.name, state)
+	_, err := m.db.Collection(liveStates).Put(ctx, m.id+"/"+p.name, p.state)
 	return err
 }
 
@@ -347,28 +433,20 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 	pieces := make(chan piece, m.workers)
 	g.Go(func() error {
 		defer close(pieces)
+		var last liveKey
 		for {
-			var records []record
-			size := 0
-			for size < importBatchBytes && len(records) < importBatchDocs && cur.Next(inner) {
-				records = append(records, record{line: len(records) + 1, bson: slices.Clone(cur.Current)})
-				size += len(cur.Current)
-			}
-			if len(records) == 0 {
-				return m.from.explain(cur.Err())
-			}
-			last, err := driver.Marshal(driver.D{{Key: doc.FieldID, Value: driver.Raw(records[len(records)-1].bson).Lookup(doc.FieldID)}})
-			if err != nil {
+			documents, err := m.nextDocuments(inner, p, cur, &last)
+			if err != nil || len(documents) == 0 {
 				return err
 			}
-			next := piece{last, make(chan struct{})}
+			next := piece{driver.Raw(last), make(chan struct{})}
 			select {
 			case pieces <- next:
 			case <-inner.Done():
 				return inner.Err()
 			}
 			g.Go(func() error {
-				if err := m.write(inner, p, records); err != nil {
+				if err := m.write(inner, p, documents); err != nil {
 					return err
 				}
 				close(next.done)
@@ -408,14 +486,32 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 	return m.savePart(ctx, p)
 }
 
-// write stores documents as they are at the server.
-func (m *liveCopy) write(ctx context.Context, p *livePart, records []record) error {
-	w := importWorker{importRun: p.run}
-	for _, r := range records {
-		item, err := p.run.document(r)
-		if err != nil {
-			err = m.refuse(p, r.bson, err)
-		} else {
+// nextDocuments returns the next batch of a cursor in _id order, or none at its end. last is the key of the
+// previous document. A sharded source can have one _id on several shards; all but the first are rejected.
+func (m *liveCopy) nextDocuments(ctx context.Context, p *livePart, cur *mongo.Cursor, last *liveKey) (documents []driver.Raw, err error) {
+	previous, _ := last.id()
+	for size := 0; size < importBatchBytes && len(documents) < importBatchDocs && cur.Next(ctx); {
+		*last = keyOfDocument(cur.Current)
+		id, _ := last.id()
+		if id == previous {
+			if err := m.reject(ctx, p, *last, record{bson: cur.Current}.text(), errDuplicateID); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		previous = id
+		documents = append(documents, slices.Clone(cur.Current))
+		size += len(cur.Current)
+	}
+	return documents, m.from.explain(cur.Err())
+}
+
+// write stores documents of the source.
+func (m *liveCopy) write(ctx context.Context, p *livePart, documents []driver.Raw) error {
+	w := m.worker(ctx, p)
+	for _, d := range documents {
+		item, ok, err := m.convert(ctx, p, d)
+		if ok {
 			err = w.add(ctx, item)
 		}
 		if err != nil {
@@ -425,124 +521,18 @@ func (m *liveCopy) write(ctx context.Context, p *livePart, records []record) err
 	if err := w.flush(ctx); err != nil {
 		return err
 	}
-	m.documents.Add(int64(len(records)))
+	m.documents.Add(int64(len(documents)))
 	return nil
 }
 
-// refuse counts a document that cannot be here, and says which one.
-func (m *liveCopy) refuse(p *livePart, document driver.Raw, why error) error {
-	id := "a document"
-	if raw, err := bson.Read(document); err == nil {
-		if v, ok := doc.Field(raw, doc.FieldID); ok {
-			id = string(doc.Form2.AppendJSON(nil, v))
-		}
-	}
-	return p.run.refuse(&p.run.bad, 0, record{bson: document}.text(), fmt.Errorf("_id %s: %w", id, why))
-}
-
-// prune deletes the documents of a collection that the server does not have.
+// prune deletes the documents of a collection that the source does not have.
 func (m *liveCopy) prune(ctx context.Context, p *livePart) error {
-	var ids []string
-	look := func() error {
-		values := doc.AppendArrayHead(nil, len(ids))
-		for _, id := range ids {
-			v, err := doc.IDValue(id)
-			if err != nil {
-				return err
-			}
-			values = append(values, v...)
-		}
-		there, err := m.from.having(ctx, p.liveCollection, values)
-		if err != nil {
-			return err
-		}
+	return m.onlyInTarget(ctx, p, func(ids []string) error {
 		b := m.db.Bulk()
 		for _, id := range ids {
-			if !there[id] {
-				b.Delete(m.store(p), id)
-			}
+			b.Delete(m.store(p), id)
 		}
-		ids = ids[:0]
-		if b.Len() == 0 {
-			return nil
-		}
-		_, err = b.Do(ctx)
+		_, err := b.Do(ctx)
 		return err
-	}
-	for d, err := range m.store(p).Scan(ctx, client.NoBody()) {
-		if err != nil {
-			return err
-		}
-		if ids = append(ids, d.ID); len(ids) == importBatchDocs {
-			if err := look(); err != nil {
-				return err
-			}
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	return look()
-}
-
-// settle makes indexes and views as they are at the server. Before the copy has caught up, documents may have
-// the same value in a unique index.
-func (m *liveCopy) settle(ctx context.Context) error {
-	m.indexing.Store(true)
-	defer m.indexing.Store(false)
-	for _, p := range m.sorted() {
-		if !p.unsettled {
-			continue
-		}
-		defined, err := m.from.indexes(ctx, p.liveCollection)
-		if err != nil {
-			return err
-		}
-		problems, err := mongodb.SetIndexes(ctx, m.db, p.name, defined)
-		if err != nil {
-			return err
-		}
-		p.unsettled = false
-		was := p.problems
-		p.problems = nil
-		for _, problem := range problems {
-			text := oneLine(problem)
-			if p.problems = append(p.problems, text); !slices.Contains(was, text) {
-				m.report("%s: %s", p.name, text)
-			}
-		}
-	}
-	if m.settled {
-		return nil
-	}
-	m.settled = true
-	list, err := m.from.collections(ctx, m.wanted)
-	if err != nil {
-		return err
-	}
-	for _, v := range list {
-		if v.kind != "view" {
-			continue
-		}
-		if err := m.setView(ctx, v); err != nil {
-			m.report("the view %s is not here: %s", v.name, oneLine(err))
-		}
-	}
-	return nil
-}
-
-func (m *liveCopy) setView(ctx context.Context, v liveCollection) error {
-	defined, err := bson.Read(v.options)
-	if err != nil {
-		return err
-	}
-	on, _ := doc.Field(defined, "viewOn")
-	text, _ := on.Str()
-	steps, _ := doc.Field(defined, "pipeline")
-	collation, _ := doc.Field(defined, "collation")
-	name, err := mongodb.CollectionName(v.database, text)
-	if err != nil {
-		return err
-	}
-	return mongodb.SetView(ctx, m.db, v.name, name, steps, collation)
+	})
 }

@@ -19,8 +19,6 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"golang.org/x/sync/errgroup"
-
-	"github.com/impossibledb/idb/client/doc"
 )
 
 // devWithMongo starts idb dev. It answers the addresses for idb's clients and for MongoDB's.
@@ -180,7 +178,7 @@ func TestLiveCopy(t *testing.T) {
 	must(orders.ReplaceOne(ctx, id(8), d{{Key: "code", Value: "new"}}))
 	must(nil, shop.Collection("old").Drop(ctx))
 	must(shop.Collection("young").InsertOne(ctx, id(1)))
-	run(exitOK, "going on with the copy from ", "--once")
+	run(exitOK, "resuming the import from ", "--once")
 	equal("after changes")
 
 	// While the copy follows.
@@ -214,11 +212,11 @@ func TestLiveCopy(t *testing.T) {
 	run(exitOK, "copied in", "--once")
 	equal("after a new copy that was interrupted")
 	run(exitOK, "0 documents and ", "--once", "shop.cheap")
-	run(exitConflict, "shop.items has documents that this copy has not made (--replace", "--once", "shop.items")
+	run(exitConflict, "shop.items already has documents that this import did not write (--replace", "--once", "shop.items")
 	run(exitNotFound, "has no collection shop.none (write it as DATABASE.COLLECTION)", "--once", "shop.none")
 	if os.Getenv("IDB_TEST_MONGOD") != "" { // idb has no such names
 		must(shop.Collection("a#b").InsertOne(ctx, id(1)))
-		run(exitRefused, "(name the other collections behind --from)", "--once")
+		run(exitRefused, "(list the other collections as arguments)", "--once")
 		run(exitOK, "0 documents and ", "--once", "shop.cheap")
 	}
 
@@ -244,11 +242,11 @@ func TestLiveCopyRefuses(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"--from", uri}, exitUsage, "--from names the cluster that it is to be copied to"},
+		{[]string{"--from", uri}, exitUsage, "--from names the target cluster itself"},
 		{[]string{"--from", "mongodb:/a:secret@h/x"}, exitUsage, `--from: error parsing uri: scheme must be "mongodb"`},
-		{[]string{"--from", uri, "--id", "x"}, exitUsage, "--id is about files, and --from names a server"},
-		{[]string{"c", "f", "--once"}, exitUsage, "--once belongs to --from"},
-		{[]string{"--from", "mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=50"}, exitUnavailable, "the server 127.0.0.1:1 does not answer: "},
+		{[]string{"--from", uri, "--id", "x"}, exitUsage, "--id applies to files, not to --from"},
+		{[]string{"c", "f", "--once"}, exitUsage, "--once requires --from"},
+		{[]string{"--from", "mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=50"}, exitUnavailable, "the source 127.0.0.1:1 is unreachable: "},
 	} {
 		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, append([]string{"import"}, tc.args...)...)
 		if code != tc.code || !strings.Contains(errOut, tc.want) || strings.Contains(errOut, "secret") {
@@ -466,12 +464,14 @@ func TestLiveCopyReadsBehindItsTime(t *testing.T) {
 	if err != nil || !cur.Next(t.Context()) {
 		t.Fatalf("no document: %v", err)
 	}
+	key := keyOfDocument(cur.Current)
 	if err := cur.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ids := doc.AppendInt(doc.AppendArrayHead(nil, 1), 1)
-	if there, err := from.having(t.Context(), orders, ids); err != nil || len(there) != 1 {
-		t.Fatalf("%v, %v", there, err)
+	found := 0
+	err = from.find(t.Context(), orders, []liveKey{key}, true, func(driver.Raw) error { found++; return nil })
+	if err != nil || found != 1 {
+		t.Fatalf("%d documents, %v", found, err)
 	}
 	finds := strings.Split(asked.String(), "\x02find\x00")[1:]
 	if len(finds) != 2 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"go.mongodb.org/mongo-driver/v2/mongo/readconcern"
+	"go.mongodb.org/mongo-driver/v2/x/bsonx/bsoncore"
 	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/connstring"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -41,8 +43,8 @@ type liveCollection struct {
 // openLiveSource connects to the server and finds out whether it can be copied.
 func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*liveSource, error) {
 	parsed, err := connstring.ParseAndValidate(uri)
-	if err != nil { // the URI may have a password, and is not shown
-		return nil, usagef("idb import: --from: %v (want mongodb://HOST:PORT/, as an application connects)", err)
+	if err != nil {
+		return nil, usagef("idb import: --from: %s (expected mongodb://[USER@]HOST:PORT/[DATABASE])", uriProblem(uri))
 	}
 	s := &liveSource{hosts: strings.Join(parsed.Hosts, ","), database: parsed.Database}
 	o := options.Client().ApplyURI(uri).SetAppName("idb import").SetReadConcern(readconcern.Majority())
@@ -61,13 +63,62 @@ func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*l
 	}
 	err = s.client.Database("admin").RunCommand(ctx, driver.D{{Key: "hello", Value: 1}}).Decode(&hello)
 	if err == nil && hello.SetName == "" && hello.Message != "isdbgrid" {
-		err = refusedf("the server %s stands alone, and tells nobody what changes: make it a replica set of one (start it with --replSet, then rs.initiate()), or copy a dump with idb import --folder", s.hosts)
+		err = refusedf("the source %s is a standalone server, which has no change streams: convert it to a one-member replica set (start it with --replSet, then run rs.initiate()), or import a dump with idb import --folder", s.hosts)
 	}
 	if err != nil {
 		s.close()
 		return nil, s.explain(err)
 	}
 	return s, nil
+}
+
+// splitCredentials splits a connection string into scheme://, user[:password], and the rest.
+func splitCredentials(uri string) (scheme, credentials, rest string) {
+	rest = uri
+	if before, after, ok := strings.Cut(uri, "://"); ok {
+		scheme, rest = before+"://", after
+	}
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+		credentials, rest = rest[:at], rest[at+1:]
+	}
+	return scheme, credentials, rest
+}
+
+// uriProblem says why a connection string is invalid. The driver's errors quote parts of their input,
+// so the driver parses the string without its credentials.
+func uriProblem(uri string) string {
+	scheme, credentials, rest := splitCredentials(uri)
+	if strings.Contains(credentials, ":") {
+		rest = "user:password@" + rest
+	} else if credentials != "" {
+		rest = "user@" + rest
+	}
+	_, err := connstring.ParseAndValidate(scheme + rest)
+	switch {
+	case err == nil:
+		return "the user name or password has characters that must be percent-encoded; --from-password-file takes a password as it is"
+	case strings.Contains(err.Error(), "invalid host"): // user:password without a host is taken for host:port
+		return "invalid host or port"
+	case strings.Contains(err.Error(), "invalid option"), strings.Contains(err.Error(), "invalid URL escape"): // an option can hold a secret
+		return "an option is not of the form name=value, or is not percent-encoded"
+	}
+	return err.Error()
+}
+
+// withPassword adds a password to a connection string that names a user.
+func withPassword(uri, password string) (string, error) {
+	address, options, _ := strings.Cut(uri, "?")
+	scheme, user, rest := splitCredentials(address)
+	switch {
+	case user == "":
+		return "", usagef("idb import: a password for the source is set, but --from names no user (expected mongodb://USER@HOST:PORT/)")
+	case strings.Contains(user, ":"):
+		return "", usagef("idb import: a password for the source is set, and --from has one too: remove one of them")
+	}
+	if options != "" {
+		rest += "?" + options
+	}
+	return scheme + user + ":" + strings.ReplaceAll(url.QueryEscape(password), "+", "%20") + "@" + rest, nil
 }
 
 func (s *liveSource) close() {
@@ -81,23 +132,24 @@ func (s *liveSource) close() {
 func (s *liveSource) explain(err error) error {
 	const denied, unauthenticated, historyLost, tooOldOplog = 13, 18, 286, 280
 	var refused mongo.CommandError
+	if errors.As(err, &refused) && refused.Code == unauthenticated || err != nil && strings.Contains(err.Error(), "(AuthenticationFailed)") {
+		return refusedf("authentication at the source %s failed (check the user name and the password; authSource=admin may be missing)", s.hosts)
+	}
 	if errors.As(err, &refused) {
 		switch refused.Code {
-		case unauthenticated:
-			return refusedf("the server %s refuses the login: %s (check the name and the password; authSource=admin may be missing)", s.hosts, refused.Message)
 		case denied:
-			return refusedf("the user has too few rights at %s: %s (the role readAnyDatabase is enough, for one database read)", s.hosts, refused.Message)
+			return refusedf("permission denied at the source %s: %s (the role readAnyDatabase is sufficient, or read for one database)", s.hosts, refused.Message)
 		case historyLost, tooOldOplog:
-			return withCode(exitConflict, fmt.Errorf("the server %s has forgotten changes since the copy stopped: %s (copy again with --replace, and give the server a larger oplog if that takes too long)", s.hosts, refused.Message))
+			return withCode(exitConflict, fmt.Errorf("the oplog of the source %s no longer has the changes since the last run: %s (start over with --replace, and enlarge the oplog if this happens again)", s.hosts, refused.Message))
 		}
 	}
 	switch {
 	case err == nil, errors.Is(err, context.Canceled), errors.As(err, new(*exitError)):
 		return err
 	case mongo.IsTimeout(err), mongo.IsNetworkError(err), strings.Contains(err.Error(), "server selection"):
-		return withCode(exitUnavailable, fmt.Errorf("the server %s does not answer: %w (is it up? the same command goes on)", s.hosts, err))
+		return withCode(exitUnavailable, fmt.Errorf("the source %s is unreachable: %w (run the same command again to resume)", s.hosts, err))
 	}
-	return fmt.Errorf("the server %s: %w", s.hosts, err)
+	return fmt.Errorf("source %s: %w", s.hosts, err)
 }
 
 // now is the server's time: a stream from there on has every change that is not done yet.
@@ -109,7 +161,7 @@ func (s *liveSource) now(ctx context.Context) (driver.Timestamp, error) {
 	if t := s.session.OperationTime(); t != nil {
 		return *t, nil
 	}
-	return driver.Timestamp{}, refusedf("the server %s tells no time of its changes, so it cannot be followed; MongoDB does since version 4.0", s.hosts)
+	return driver.Timestamp{}, refusedf("the source %s reports no cluster time; a live import needs MongoDB 4.0 or later", s.hosts)
 }
 
 // collections lists what there is to copy.
@@ -137,7 +189,7 @@ func (s *liveSource) collections(ctx context.Context, wanted func(name string) b
 				continue
 			}
 			if err != nil {
-				return nil, refusedf("%s.%s cannot have its name here: %v (name the other collections behind --from)", db, spec.Name, err)
+				return nil, refusedf("%s.%s is not a valid collection name in idb: %v (list the other collections as arguments)", db, spec.Name, err)
 			}
 			list = append(list, liveCollection{database: db, collection: spec.Name, name: name, kind: spec.Type, options: spec.Options})
 		}
@@ -188,40 +240,75 @@ func (s *liveSource) documents(ctx context.Context, c liveCollection, after driv
 	return cur, s.explain(err)
 }
 
-// having says which of some values are the _id of a document.
-func (s *liveSource) having(ctx context.Context, c liveCollection, ids doc.Raw) (there map[string]bool, err error) {
-	filter, err := doc.Form2.Marshal(doc.Ordered{{Name: doc.FieldID, Value: doc.Ordered{{Name: "$in", Value: ids}}}})
-	if err != nil {
-		return nil, err
+// find calls visit with the current documents that have one of the keys. With keysOnly it returns only their _id.
+func (s *liveSource) find(ctx context.Context, c liveCollection, keys []liveKey, keysOnly bool, visit func(driver.Raw) error) error {
+	if _, err := s.now(ctx); err != nil {
+		return err
 	}
-	asked, err := bson.Append(nil, filter, bson.Options{})
-	if err != nil {
-		return nil, err
+	ids := make(driver.A, len(keys))
+	for i, key := range keys {
+		ids[i] = driver.Raw(key).Lookup(doc.FieldID)
 	}
-	cur, err := s.collection(c).Find(mongo.NewSessionContext(ctx, s.session), driver.Raw(asked), options.Find().SetProjection(driver.D{{Key: doc.FieldID, Value: 1}}))
+	o := options.Find()
+	if keysOnly {
+		o.SetProjection(driver.D{{Key: doc.FieldID, Value: 1}})
+	}
+	cur, err := s.collection(c).Find(mongo.NewSessionContext(ctx, s.session), driver.D{{Key: doc.FieldID, Value: driver.D{{Key: "$in", Value: ids}}}}, o)
 	if err != nil {
-		return nil, s.explain(err)
+		return s.explain(err)
 	}
 	defer cur.Close(ctx)
-	there = map[string]bool{}
 	for cur.Next(ctx) {
-		id, err := idIn(cur.Current)
-		if err != nil {
-			return nil, err
+		if err := visit(slices.Clone(cur.Current)); err != nil {
+			return err
 		}
-		there[id] = true
 	}
-	return there, s.explain(cur.Err())
+	return s.explain(cur.Err())
 }
 
-// idIn is the ID here of a document, or of a key that names one.
-func idIn(document driver.Raw) (string, error) {
-	raw, err := bson.Read(slices.Clone(document))
-	if err != nil {
-		return "", err
+// liveKey is the BSON document {"_id": …}. It also identifies a document whose _id idb cannot store.
+type liveKey []byte
+
+// keyOfDocument extracts the key of a document, or of an event's documentKey.
+func keyOfDocument(document driver.Raw) liveKey {
+	v := document.Lookup(doc.FieldID)
+	if v.IsZero() {
+		v.Type = driver.TypeNull
 	}
-	v, _ := doc.Field(raw, doc.FieldID)
-	return doc.IDOf(v)
+	return bsoncore.BuildDocument(nil, bsoncore.AppendValueElement(nil, doc.FieldID, bsoncore.Value{Type: bsoncore.Type(v.Type), Data: v.Value}))
+}
+
+// keyOfID returns the key of a stored document.
+func keyOfID(id string) (liveKey, error) {
+	return bson.Append(nil, doc.AppendForeign(nil, id, doc.EmptyMap()), bson.Options{CutTimes: true})
+}
+
+// id returns the document's ID in idb. If there can be none, valid is false, and id is a substitute
+// that no stored document has.
+func (k liveKey) id() (id string, valid bool) {
+	raw, err := bson.Read(k)
+	if err == nil {
+		v, _ := doc.Field(raw, doc.FieldID)
+		id, err = doc.IDOf(v)
+	}
+	if err != nil || doc.CheckID(id) != nil {
+		return "\xff\xff" + string(k), false
+	}
+	return id, true
+}
+
+// String returns the _id for a message.
+func (k liveKey) String() string {
+	const limit = 200
+	text := driver.Raw(k).Lookup(doc.FieldID).String()
+	if raw, err := bson.Read(k); err == nil {
+		v, _ := doc.Field(raw, doc.FieldID)
+		text = string(doc.Form2.AppendJSON(nil, v))
+	}
+	if len(text) > limit {
+		text = strings.ToValidUTF8(text[:limit], "") + "…"
+	}
+	return text
 }
 
 // liveEvent is a change at the server.
@@ -231,9 +318,12 @@ type liveEvent struct {
 		Database   string `bson:"db"`
 		Collection string `bson:"coll"`
 	} `bson:"ns"`
-	// Type is collection, view or timeseries; before MongoDB 8.1 it is empty, and the others have no events.
-	Type string `bson:"nsType"`
-	To   struct {
+	// Type is collection, view or timeseries. Only create events have it, and only since MongoDB 8.1.
+	Type    string `bson:"nsType"`
+	Details struct {
+		ViewOn string `bson:"viewOn"`
+	} `bson:"operationDescription"`
+	To struct {
 		Database   string `bson:"db"`
 		Collection string `bson:"coll"`
 	} `bson:"to"`

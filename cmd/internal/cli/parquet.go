@@ -19,7 +19,7 @@ func writeParquet(w io.Writer, all iter.Seq[doc.Raw]) error {
 	}
 	out, err := parquet.NewWriter(w, &s)
 	if err != nil {
-		return refusedf("no table can be made: %w", err)
+		return refusedf("cannot write Parquet: %w", err)
 	}
 	for d := range all {
 		if err := out.Write(d); err != nil {
@@ -69,7 +69,7 @@ func (e *exportRun) writeTable(ctx context.Context, w io.Writer) (int64, error) 
 	size := &counted{Writer: w}
 	out, err := parquet.NewWriter(size, &s)
 	if err != nil {
-		return 0, refusedf("%s: no table can be made: %w", e.coll.Name(), err)
+		return 0, refusedf("%s: cannot write Parquet: %w", e.coll.Name(), err)
 	}
 	read := append(e.read[:len(e.read):len(e.read)], client.AtTimestamp(at))
 	if _, err = e.rows(ctx, read, func(d doc.Raw, _ client.Timestamp) error { e.docs.Add(1); return out.Write(d) }); err == nil {

@@ -32,7 +32,7 @@ func TestFewRights(t *testing.T) {
 	run(exitOK, "", "user", "create", "bob", "--role", "sales", "--password-file", password)
 
 	env = append(env, "IDB_USER=bob")
-	run(exitOK, "shop.orders: indexes that MongoDB's clients have made are left out: ", "export", "shop.orders", "--folder", dir, "--format", "bson")
+	run(exitOK, "shop.orders: indexes are exported as native ones, without text and geospatial definitions: ", "export", "shop.orders", "--folder", dir, "--format", "bson")
 	run(exitOK, "", "import", "--folder", dir, "shop.orders")
 	run(exitOK, "", "collection", "drop", "shop.orders", "--yes")
 

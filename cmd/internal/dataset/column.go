@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -15,8 +14,11 @@ type Type string
 
 // The types of columns.
 const (
-	Text    Type = "text"
+	Text Type = "text"
+	// Number is an integer or a double, or a decimal where a double would change the digits.
 	Number  Type = "number"
+	Double  Type = "double" // rounds
+	Decimal Type = "decimal"
 	Boolean Type = "boolean"
 	Date    Type = "date" // {"$date": …}
 	// ObjectID is 24 hexadecimal digits, or ObjectId(…) around them, as mongoexport
@@ -28,34 +30,33 @@ const (
 )
 
 // types are those that a user may name.
-var types = []Type{Text, Number, Boolean, Date, DayFirst, MonthFirst, ObjectID}
+var types = []Type{Text, Number, Double, Decimal, Boolean, Date, DayFirst, MonthFirst, ObjectID}
+
+func (t Type) numeric() bool { return t == Number || t == Double || t == Decimal }
 
 // Column is one column of a table.
 type Column struct {
 	Name string // with points where it nests: address.city
-	Type Type
+	Type Type   // empty in a workbook: each cell has its own
 
 	cell   int       // its place in a row
 	orders dateOrder // of a Date
+	mark   rune      // the decimal mark of a numeric column; 0: unknown
+	// sureMark says that the mark also decides a cell such as 1,250, which is a number with either one.
+	sureMark bool
+	omitted  tally // markers such as n/a
 }
 
 // typeColumns decides the types that o does not name, and the decimal mark, by
 // the rows of the sample. lines are the rows' numbers.
 func typeColumns(columns []Column, rows [][]string, lines []int, info *TableInfo, o TableOptions) error {
-	for name, t := range o.Types {
-		if !slices.ContainsFunc(columns, func(c Column) bool { return c.Name == name }) {
-			return ask("types", "there is no column %q to be %s", name, t)
-		}
-		if !slices.Contains(types, t) {
-			return ask("types", "column %s: type %q: want one of %v", name, t, types)
-		}
+	if err := checkTypes(columns, o); err != nil {
+		return err
 	}
-	votes := map[rune]string{} // a column that shows the mark
-	var open []int             // columns of numbers that may have either
 	var mixed []string
 	for i := range columns {
 		c := &columns[i]
-		seen := look(c.cell, rows, o.Types[c.Name] == Number)
+		seen := look(c.cell, rows, o.Types[c.Name].numeric())
 		c.Type, c.orders = seen.kind(), seen.orders
 		if named, ok := o.Types[c.Name]; ok {
 			c.Type = named
@@ -66,49 +67,38 @@ func typeColumns(columns []Column, rows [][]string, lines []int, info *TableInfo
 			}
 		} else if objectIDs(c.cell, rows) {
 			c.Type = ObjectID
-		} else if c.Name == o.ID {
+		} else if c.Name == o.ID || seen.escaped {
 			c.Type = Text
 		} else if what, odd := seen.mixed(); c.Type == Text && odd >= 0 {
 			mixed = append(mixed, fmt.Sprintf("%s has %s %q in line %d", c.Name, what, strings.TrimSpace(rows[odd][c.cell]), lines[odd]))
 		}
-		if c.Type != Number {
-			continue
-		}
-		switch {
-		case seen.all&(asPoint|asComma) == asPoint:
-			votes['.'] = c.Name
-		case seen.all&(asPoint|asComma) == asComma:
-			votes[','] = c.Name
-		case seen.some&ambiguous != 0:
-			open = append(open, i)
-		}
 	}
 	if len(mixed) > 0 {
-		return ask("types", "column %s: name its type (text keeps every cell as it is; any other refuses the cells that do not fit)", strings.Join(mixed, "; column "))
+		return ask("types", "column %s: name its type (text keeps every cell as it is; any other rejects the cells that do not fit)", strings.Join(mixed, "; column "))
 	}
 	if err := orderDates(columns, rows, lines); err != nil {
 		return err
 	}
-	switch {
-	case o.Decimal != 0:
-		info.Decimal = o.Decimal
-	case len(votes) == 2:
-		return ask("types", "column %s has decimal points and column %s decimal commas: make one of them text, or write both alike", votes['.'], votes[','])
-	case len(votes) == 1:
-		for mark := range votes {
-			info.Decimal = mark
-		}
-	case info.Delimiter == ',':
-		info.Decimal = '.' // who writes decimal commas needs another delimiter
-	case len(open) > 0:
-		c := columns[open[0]]
-		for i, row := range rows {
-			if c.cell < len(row) && readingOf(row[c.cell])&ambiguous != 0 {
-				cell := strings.TrimSpace(row[c.cell])
-				point, _ := number(cell, '.')
-				comma, _ := number(cell, ',')
-				return ask("decimal", "line %d, column %s: %s is %s with a decimal point and %s with a decimal comma, and no other number tells: name the decimal mark", lines[i], c.Name, cell, point, comma)
+	if err := chooseMarks(columns, rows, lines, info, o); err != nil {
+		return err
+	}
+	for i := range columns {
+		if c := &columns[i]; c.Type == Number {
+			if err := c.choosePrecision(rows, lines, o.Types[c.Name] != ""); err != nil {
+				return err
 			}
+		}
+	}
+	return nil
+}
+
+func checkTypes(columns []Column, o TableOptions) error {
+	for name, t := range o.Types {
+		if !slices.ContainsFunc(columns, func(c Column) bool { return c.Name == name }) {
+			return ask("types", "there is no column %q to be %s", name, t)
+		}
+		if !slices.Contains(types, t) {
+			return ask("types", "column %s: type %q: want one of %v", name, t, types)
 		}
 	}
 	return nil
@@ -137,7 +127,8 @@ type seen struct {
 	amounts, amount                      int // cells with a currency, and the last such row
 	all, some                            reading
 	orders                               dateOrder
-	odd, oddDate                         int // the first row whose cell is no number, or no date, as the ones before it; -1: none
+	escaped                              bool // a cell is marked as text, see EscapeCell
+	odd, oddDate                         int  // the first row whose cell is no number, or no date, as the ones before it; -1: none
 }
 
 // fewCells without a date make a column one that has none.
@@ -148,10 +139,11 @@ const fewCells = 20
 func look(cell int, rows [][]string, numbers bool) seen {
 	s := seen{all: asPoint | asComma | asBool, orders: anyDate, odd: -1, oddDate: -1}
 	for i, row := range rows {
-		if cell >= len(row) || absent(row[cell]) {
+		if cell >= len(row) || absent(row[cell]) || nonFinite(row[cell]) != "" {
 			continue
 		}
 		text := row[cell]
+		s.escaped = s.escaped || unescapeCell(text) != text
 		plain := withoutCurrency(text)
 		if numbers {
 			if text = plain; readingOf(text)&(asPoint|asComma) == 0 {
@@ -220,49 +212,50 @@ func (s *seen) mixed() (what string, row int) {
 	return "", -1
 }
 
-// empty says that a row has nothing in the column.
+// empty says that a row has no value in the column.
 func (c *Column) empty(row []string) bool {
-	return c.cell >= len(row) || row[c.cell] == "" || row[c.cell] == `\N` || c.Type != Text && absent(row[c.cell])
+	if c.cell >= len(row) {
+		return true
+	}
+	cell := row[c.cell]
+	return cell == "" || cell == `\N` || c.Type != Text && absent(cell) && !(c.Type.numeric() && nonFinite(cell) != "")
 }
 
 // value writes a cell as JSON.
-func (c *Column) value(dst []byte, cell string, decimal rune) ([]byte, error) {
+func (c *Column) value(dst []byte, cell string) ([]byte, error) {
 	var s string
 	ok := true
 	switch c.Type {
 	case Date:
 		var t time.Time
 		if t, ok = parseDate(cell, c.orders); ok {
-			return append(t.UTC().AppendFormat(append(dst, `{"$date":"`...), time.RFC3339Nano), `"}`...), nil
+			return appendDate(dst, t), nil
 		}
-	case Number:
-		cell := withoutCurrency(cell)
-		if decimal == 0 && readingOf(cell)&ambiguous != 0 {
-			return dst, fmt.Errorf("column %s: %s is one number with a decimal point and another with a decimal comma: name the decimal mark", c.Name, cell)
-		}
-		if s, ok = number(cell, decimal); !ok && decimal == 0 {
-			s, ok = number(cell, ',')
-		}
-		if !ok { // IDs that count up have a digit more than in the sample
-			n, err := strconv.ParseInt(cell, 10, 64)
-			s = strconv.FormatInt(n, 10)
-			ok = err == nil && s == cell
-		}
+	case Number, Double, Decimal:
+		return c.appendNumber(dst, cell)
 	case Boolean:
 		s, ok = boolean(cell)
 	case ObjectID:
 		digits := objectID.FindStringSubmatch(strings.TrimSpace(cell))
 		if digits == nil {
-			return dst, fmt.Errorf("column %s: %q is no object ID (24 hexadecimal digits)", c.Name, cell)
+			return dst, fmt.Errorf("column %s: %q is not an ObjectId (24 hexadecimal digits)", c.Name, cell)
 		}
 		return append(append(append(dst, `{"$oid":"`...), strings.ToLower(digits[1])...), `"}`...), nil
 	default:
-		return appendString(dst, cell), nil
+		return appendString(dst, unescapeCell(cell)), nil
 	}
 	if !ok {
-		return dst, fmt.Errorf("column %s: %q is no %s, as the column's other values are (make the column text to keep both)", c.Name, cell, c.Type)
+		return dst, c.mismatch(cell)
 	}
 	return append(dst, s...), nil
+}
+
+func (c *Column) mismatch(cell string) error {
+	return fmt.Errorf("column %s: %q is not a %s like the column's other values (make the column text to keep both)", c.Name, cell, c.Type)
+}
+
+func appendDate(dst []byte, t time.Time) []byte {
+	return append(t.UTC().AppendFormat(append(dst, `{"$date":"`...), time.RFC3339Nano), `"}`...)
 }
 
 // appendString writes text as JSON.
@@ -297,7 +290,7 @@ func nest(columns []Column) (*node, error) {
 		at := root
 		for depth, name := range path {
 			if strings.HasPrefix(name, "$") {
-				return nil, fmt.Errorf("column %s: no field's name begins with $", c.Name)
+				return nil, fmt.Errorf("column %s: a field name must not begin with $", c.Name)
 			}
 			last := depth == len(path)-1
 			k := slices.IndexFunc(at.fields, func(n *node) bool { return n.name == name })
@@ -318,31 +311,30 @@ func nest(columns []Column) (*node, error) {
 	return root, nil
 }
 
-// appendTo writes the fields of a row. Empty cells are no fields, and maps
-// without fields are left out.
-func (n *node) appendTo(dst []byte, row []string, decimal rune) ([]byte, error) {
+// appendTo writes the fields of a row. It omits a field for which value appends nothing, and an object
+// without fields.
+func (n *node) appendTo(dst []byte, value func([]byte, *Column) ([]byte, error)) ([]byte, error) {
 	dst = append(dst, '{')
 	empty := len(dst)
 	for _, f := range n.fields {
-		if f.column != nil && f.column.empty(row) {
-			continue
-		}
 		before := len(dst)
 		if before > empty {
 			dst = append(dst, ',')
 		}
 		dst = append(appendString(dst, f.name), ':')
+		nothing := len(dst)
 		var err error
 		if f.column != nil {
-			dst, err = f.column.value(dst, row[f.column.cell], decimal)
+			dst, err = value(dst, f.column)
 		} else {
-			inside := len(dst)
-			if dst, err = f.appendTo(dst, row, decimal); len(dst) == inside+2 {
-				dst = dst[:before]
-			}
+			nothing += len("{}")
+			dst, err = f.appendTo(dst, value)
 		}
 		if err != nil {
 			return dst, err
+		}
+		if len(dst) == nothing {
+			dst = dst[:before]
 		}
 	}
 	return append(dst, '}'), nil

@@ -3,12 +3,15 @@ package dataset
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
+
+	"github.com/impossibledb/idb/client/doc"
 )
 
 // Format is how the records stand in a file.
@@ -21,6 +24,8 @@ const (
 	CSV       Format = "csv"   // a table, with any delimiter
 	TSV       Format = "tsv"   // a table with tabs
 	BSON      Format = "bson"  // documents one after the other, as mongodump writes them
+	XLSX      Format = "xlsx"  // one worksheet of an Excel workbook
+	Parquet   Format = "parquet"
 )
 
 const (
@@ -42,8 +47,15 @@ type Options struct {
 	// MaxRecord bounds the text of one record, in bytes: above it the record is a
 	// bad row, or the end where nothing tells the next one. Zero means 96 MiB.
 	MaxRecord int
-	// Table is for CSV and TSV.
+	// Table is for CSV, TSV and XLSX.
 	Table TableOptions
+	// Sheet is the name of a worksheet, or its number from 1. Empty: the only one with data.
+	Sheet string
+	// Name is the file's name, if it has one. Its extension decides only what the content does not.
+	Name string
+	// File gives random access to the bytes of the input. Without it, XLSX and Parquet go through a
+	// temporary file.
+	File *io.SectionReader
 }
 
 // Info is what a file was taken for.
@@ -51,7 +63,8 @@ type Info struct {
 	Packing  Packing
 	Encoding string // utf-8, utf-16le, …; empty: no text
 	Format   Format
-	Table    TableInfo // of CSV and TSV
+	Table    TableInfo // of CSV, TSV and XLSX
+	Sheet    string
 }
 
 // String is for people: "JSON lines, gzip, utf-16le".
@@ -64,6 +77,10 @@ func (i Info) String() string {
 		parts = append(parts, "JSON")
 	case BSON:
 		parts = append(parts, "BSON")
+	case Parquet:
+		parts = append(parts, "Parquet")
+	case XLSX:
+		parts = append([]string{fmt.Sprintf("Excel workbook, sheet %q", i.Sheet)}, i.Table.describe()[1:]...)
 	default:
 		parts = i.Table.describe()
 	}
@@ -79,13 +96,15 @@ func (i Info) String() string {
 // Record is one record of a file. Its bytes are good until the next call of Next.
 type Record struct {
 	Line int // where it begins, from 1; of BSON the number of the document
-	// JSON is the text of one valid JSON object; nil for BSON.
+	// JSON is the text of one valid JSON object; nil for BSON and Parquet.
 	JSON []byte
 	// Blanks are the spaces and tabs between a record of JSON lines and the end of
 	// its line. `idb export` writes the options of a collection there.
 	Blanks []byte
 	// BSON is one document. Only its length has been looked at.
 	BSON []byte
+	// Document is a row of a Parquet file.
+	Document doc.Raw
 }
 
 // RowError is a record that cannot be read. The next one may be.
@@ -97,7 +116,7 @@ type RowError struct {
 
 // OptionError is a question that the file leaves open. The named option answers it.
 type OptionError struct {
-	Option string // encoding, delimiter, header, decimal, types or format
+	Option string // encoding, delimiter, header, decimal, types, sheet or format
 	Err    error
 }
 
@@ -131,6 +150,32 @@ type Reader struct {
 	// first is what was read to see whether the file is what it seems.
 	first []pending
 	plain io.Reader // see Lines
+	// closers release temporary files.
+	closers []io.Closer
+}
+
+// Close releases what Open has acquired. It does not close the input.
+func (r *Reader) Close() {
+	for _, c := range r.closers {
+		_ = c.Close() // they were only read
+	}
+	r.closers = nil
+}
+
+// Notes describes the cells read so far that were not stored as they are written.
+func (r *Reader) Notes() []string {
+	if t, ok := r.r.(*table); ok {
+		return t.notes()
+	}
+	return nil
+}
+
+// Omitted counts the cells read so far that had a marker such as n/a in place of a value.
+func (r *Reader) Omitted() (n int) {
+	for _, c := range r.info.Table.Columns {
+		n += c.omitted.count
+	}
+	return n
 }
 
 type pending struct {
@@ -190,6 +235,12 @@ func open(raw *bufio.Reader, packing Packing, o Options) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	if format := cmp.Or(o.Format, containerOf(head)); format == XLSX || format == Parquet {
+		return openContainer(raw, Info{Packing: packing, Format: format}, o)
+	}
+	if o.Sheet != "" {
+		return nil, errors.New("a sheet is named, but the file is not an Excel workbook")
+	}
 	if o.Format == BSON || o.Format == "" && isBSON(head) {
 		out := &Reader{info: Info{Packing: packing, Format: BSON}, r: &dump{r: raw, max: o.MaxRecord}}
 		return out, nil
@@ -227,7 +278,7 @@ func open(raw *bufio.Reader, packing Packing, o Options) (*Reader, error) {
 		}
 		out.r = t
 	default:
-		return nil, fmt.Errorf("format %q: want %s, %s, %s, %s or %s", o.Format, JSONLines, JSON, CSV, TSV, BSON)
+		return nil, fmt.Errorf("format %q: want one of %v", o.Format, []Format{JSONLines, JSON, CSV, TSV, BSON, XLSX, Parquet})
 	}
 	if o.Format != "" {
 		return out, nil
@@ -278,7 +329,7 @@ func otherNotation(text string) string {
 	case shellCall.MatchString(text):
 		return "this is the notation of MongoDB's shell, not JSON: write the file with mongoexport, or in the shell with EJSON.stringify"
 	case strings.HasPrefix(strings.TrimLeft(text[1:], " "), "'"):
-		return "names in single quotes are no JSON: write the file with json.dumps in Python, or JSON.stringify in JavaScript"
+		return "names in single quotes are not JSON: write the file with json.dumps in Python, or JSON.stringify in JavaScript"
 	}
 	return ""
 }

@@ -24,6 +24,10 @@ func FuzzOpen(f *testing.F) {
 			if err != nil {
 				return []string{err.Error()}
 			}
+			defer r.Close()
+			if f := r.Info().Format; f != CSV && f != TSV && f != JSON && f != JSONLines {
+				return nil
+			}
 			for range 2*len(file) + 10 {
 				rec, err := r.Next()
 				if row := (*RowError)(nil); errors.As(err, &row) {

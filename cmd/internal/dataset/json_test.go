@@ -22,6 +22,7 @@ func readAll(t testing.TB, file string, o Options) string {
 	if err != nil {
 		return "refused: " + badJSON.ReplaceAllString(err.Error(), "bad JSON") + "\n"
 	}
+	defer r.Close()
 	fmt.Fprintf(&b, "%s\n", r.Info())
 	for {
 		rec, err := r.Next()
@@ -40,6 +41,9 @@ func readAll(t testing.TB, file string, o Options) string {
 			break
 		}
 		fmt.Fprintf(&b, "%d %s\n", rec.Line, rec.JSON)
+	}
+	for _, note := range r.Notes() {
+		fmt.Fprintf(&b, "note: %s\n", note)
 	}
 	if line := r.Total(); line > 0 {
 		fmt.Fprintf(&b, "a total in line %d\n", line)
@@ -70,7 +74,7 @@ func TestJSON(t *testing.T) {
 		{"concatenated", `{"a":1}{"a":2} {"a":3}`, "JSON\n1 {\"a\":1}\n1 {\"a\":2}\n1 {\"a\":3}\n"},
 		{"lines with commas", "{\"a\":1},\n{\"a\":2},\n", "JSON\n1 {\"a\":1}\n2 {\"a\":2}\n"},
 		{"an open string", "{\n\"a\":1}\n{\n\"a\":\"x\n}\n", "JSON\n1 {\n\"a\":1}\nended: line 4: a string is not closed, and nothing tells where the next record begins\n"},
-		{"Python's way", "{'a': 1}\n{'a': 2}\n{'a': 3}\n", "refused: line 1: names in single quotes are no JSON: write the file with json.dumps in Python, or JSON.stringify in JavaScript\n"},
+		{"Python's way", "{'a': 1}\n{'a': 2}\n{'a': 3}\n", "refused: line 1: names in single quotes are not JSON: write the file with json.dumps in Python, or JSON.stringify in JavaScript\n"},
 		{"the way of MongoDB's shell", "{ \"_id\" : ObjectId(\"507f1f77bcf86cd799439011\") }\n", "refused: line 1: this is the notation of MongoDB's shell, not JSON: write the file with mongoexport, or in the shell with EJSON.stringify\n"},
 		{"the same, printed prettily", "[\n  {\n    _id: ObjectId('507f1f77bcf86cd799439011'),\n    n: Long('1')\n  }\n]\n", "refused: line 2: this is the notation of MongoDB's shell, not JSON: write the file with mongoexport, or in the shell with EJSON.stringify\n"},
 		{"names without quotes", "{a: 1}\n", "refused: the file looks like JSON lines and is not: line 1: bad JSON\n"},
@@ -160,10 +164,10 @@ func TestEncodings(t *testing.T) {
 
 func TestOtherKinds(t *testing.T) {
 	for file, want := range map[string]string{
-		"PK\x03\x04\x14\x00":                        "refused: the file is a zip archive or a spreadsheet (xlsx, ods): unpack it, or save the sheet as CSV\n",
+		"PK\x03\x04\x14\x00":                        "refused: the file is not a complete zip archive or workbook (is the download complete?)\n",
 		"\n<!DOCTYPE html><html>404":                "refused: the file is XML or HTML (an error page in place of a download?)\n",
-		strings.Repeat("\x00", 257) + "ustar\x0000": "refused: the file is a tar archive: unpack it\n",
-		"{\"a\":1}\n\x00\x01\x02\x00":               "refused: the file has bytes that no text has (a zero in line 2)\n",
+		strings.Repeat("\x00", 257) + "ustar\x0000": "refused: the file is a tar archive: extract it\n",
+		"{\"a\":1}\n\x00\x01\x02\x00":               "refused: the file is not text: it has a zero byte in line 2\n",
 	} {
 		if got := readAll(t, file, Options{}); got != want {
 			t.Errorf("%.20q: got %swant %s", file, got, want)

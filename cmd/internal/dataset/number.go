@@ -15,6 +15,8 @@ var (
 	plainInteger = regexp.MustCompile(`^-?(0|[1-9][0-9]{0,17})$`)
 	pointNumber  = regexp.MustCompile(`^-?(0|[1-9][0-9]{0,17})?\.[0-9]+([eE][+-]?[0-9]{1,3})?$`) // 1.5E7 is Java's
 	powerNumber  = regexp.MustCompile(`^-?[0-9][eE][+-][0-9]{1,3}$`)
+	// longNumber has any number of digits. Only a column of decimals takes it.
+	longNumber = regexp.MustCompile(`^-?[1-9][0-9]*(\.[0-9]+)?$`)
 	// groupedNumber has thousands apart, by commas; and then a decimal point.
 	groupedNumber = regexp.MustCompile(`^-?[1-9][0-9]{0,2}(,[0-9]{3}){1,5}(\.[0-9]+)?$`)
 	// spacedNumber has them apart by what is no delimiter anywhere.

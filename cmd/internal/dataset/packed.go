@@ -15,9 +15,9 @@ import (
 // Errors of packed input.
 var (
 	// ErrCut: the packed data ends before its end.
-	ErrCut = errors.New("the packed file ends early (is the download complete?)")
+	ErrCut = errors.New("the compressed file ends early (is the download complete?)")
 	// ErrDamaged: the packed data contradicts itself, or something else follows it.
-	ErrDamaged = errors.New("the packed file is damaged")
+	ErrDamaged = errors.New("the compressed file is damaged")
 )
 
 // Packing is how a file is compressed: "gzip", "zstd", "bzip2", or "" for not
@@ -134,7 +134,7 @@ func (s *source) explain(err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return ErrCut
 	case errors.Is(err, zstd.ErrWindowSizeExceeded), errors.Is(err, zstd.ErrDecoderSizeExceeded):
-		return fmt.Errorf("unpacking takes more than %d MiB of memory (unpack it first, with zstd -d --long=31)", maxWindow>>20)
+		return fmt.Errorf("decompression needs more than %d MiB of memory (decompress the file first, with zstd -d --long=31)", maxWindow>>20)
 	}
 	return fmt.Errorf("%w: %v", ErrDamaged, err)
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
+	"regexp"
 	"strings"
 )
 
@@ -244,10 +246,11 @@ func delimit(head []byte, before int, whole bool, o Options) (sampled, error) {
 		if len(other.rows) > 0 {
 			return s, ask("delimiter", "the cells may be separated by %q or by %q: name the delimiter", s.delimiter, other.delimiter)
 		}
-		if len(s.rows) == 0 && o.Format == CSV {
-			s = try(dialect{delimiter: ',', plain: o.Table.PlainQuotes}) // one column
-		} else if len(s.rows) == 0 {
-			return s, ask("format", "the file is neither JSON nor a table: it begins with %q (a table of one column has to be named as CSV)", firstWords(head))
+		if len(s.rows) == 0 {
+			s = try(dialect{delimiter: ',', plain: o.Table.PlainQuotes})
+			if !oneColumn(s, o) {
+				return s, ask("format", "the file is neither JSON nor a table: it begins with %q (if it is a table of one column, name the format)", firstWords(head))
+			}
 		}
 	}
 	if s.delimiter != '\t' && !s.plain && (s.faults > 0 || s.afterSpaces()) {
@@ -263,4 +266,16 @@ func delimit(head []byte, before int, whole bool, o Options) (sampled, error) {
 		}
 	}
 	return s, nil
+}
+
+// columnName is a first line that makes a file without delimiters a table: a few words, and no sentence.
+var columnName = regexp.MustCompile(`^[^\s{}<>:]{1,64}( [^\s{}<>:]{1,30}){0,3}$`)
+
+// oneColumn reports whether text without delimiters is a table of one column.
+func oneColumn(s sampled, o Options) bool {
+	ending := strings.ToLower(filepath.Ext(o.Name))
+	if o.Format == CSV || ending == ".csv" || ending == ".tsv" || o.Table.Header != 0 {
+		return true
+	}
+	return len(s.rows) > 1 && !strings.Contains(ending, "json") && columnName.MatchString(strings.TrimSpace(s.rows[0][0]))
 }

@@ -77,7 +77,7 @@ var delimiters = []rune{',', ';', '\t', '|'}
 // sampleRows is how many rows are looked at, if the sample has so many.
 const sampleRows = 5000
 
-// table reads CSV and TSV.
+// table reads CSV, TSV and worksheets.
 type table struct {
 	textRows
 	rows    rows
@@ -86,6 +86,8 @@ type table struct {
 	width   int
 	unnamed []int // cells without a name, which were empty in the sample
 	totals  totals
+	sheet   *sheetRows // the same as rows, for a worksheet
+	escaped tally      // cells that have lost an apostrophe, see EscapeCell
 	ended   error
 }
 
@@ -128,7 +130,7 @@ func newTable(text textRows, head []byte, o Options, info *TableInfo) (*table, e
 		return nil, err
 	}
 	if len(s.rows) == 0 && s.fault != nil {
-		return nil, fmt.Errorf("the file is no table: %w", s.fault)
+		return nil, fmt.Errorf("the file is not a table: %w", s.fault)
 	}
 	info.Delimiter, info.PlainQuotes, t.width = s.delimiter, s.plain, s.width
 	at, err := t.names(s, o.Table)
@@ -160,6 +162,9 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 		if first, err = headerRow(s); err != nil {
 			return 0, err
 		}
+		if t.sheet == nil && first == 2 && s.width == 2 && len(s.rows[0]) == 1 && s.lines[1] == s.lines[0]+1 && step.MatchString(s.rows[0][0]) {
+			return 0, ask("header", "line %d (%s) may be a title, or the header of one column whose cells contain %q: name the header row; for one column, name a delimiter that the file does not contain", s.lines[0], s.rows[0][0], s.delimiter)
+		}
 	}
 	if first > 0 {
 		header, t.info.Header = s.rows[first-1], s.lines[first-1]
@@ -172,7 +177,9 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 	for cell := range t.width {
 		name := ""
 		if cell < len(header) {
-			name = strings.TrimSpace(header[cell])
+			if name = strings.TrimSpace(header[cell]); t.sheet == nil {
+				name = unescapeCell(name)
+			}
 		}
 		if name == "" {
 			if !slices.ContainsFunc(s.rows[first:], func(row []string) bool { return cell < len(row) && strings.TrimSpace(row[cell]) != "" }) {
@@ -233,7 +240,7 @@ func (t *table) next() (Record, error) {
 			continue
 		}
 		if rec, err := t.row(line, row); err != nil || len(rec.JSON) > len("{}") {
-			if err == nil {
+			if err == nil && len(row) >= t.width {
 				t.totals.add(line, row, t.info)
 			}
 			return rec, err
@@ -265,6 +272,9 @@ func cells(n int) string {
 // row makes a record of one row.
 func (t *table) row(line int, row []string) (Record, error) {
 	text := func() []byte { return t.rowText(row) }
+	for t.sheet != nil && len(row) < t.width {
+		row = append(row, "")
+	}
 	if len(row) != t.width && !(len(row) > t.width && filled(row[t.width:]) == 0) {
 		return Record{}, rowError(line, text(), fmt.Errorf("the row has %s, the header has %d", cells(len(row)), t.width))
 	}
@@ -281,8 +291,63 @@ func (t *table) row(line int, row []string) (Record, error) {
 		}
 	}
 	var err error
-	if t.buf, err = t.fields.appendTo(t.buf[:0], row, t.info.Decimal); err != nil {
+	if t.buf, err = t.fields.appendTo(t.buf[:0], func(dst []byte, c *Column) ([]byte, error) { return t.appendCell(dst, c, row, line) }); err != nil {
 		return Record{}, rowError(line, text(), err)
 	}
 	return Record{Line: line, JSON: t.buf}, nil
+}
+
+// appendCell writes the value of a cell, or nothing if it has none.
+func (t *table) appendCell(dst []byte, c *Column, row []string, line int) ([]byte, error) {
+	if c.cell >= len(row) || row[c.cell] == "" {
+		return dst, nil
+	}
+	cell := row[c.cell]
+	if t.sheet != nil {
+		if out, done, err := t.sheet.appendCell(dst, c, cell, line); done || err != nil {
+			return out, err
+		}
+	}
+	if c.empty(row) {
+		if strings.TrimSpace(cell) != "" {
+			c.omitted.add(cell, line)
+		}
+		return dst, nil
+	}
+	if c.Type == Text && unescapeCell(cell) != cell {
+		t.escaped.add(cell, line)
+	}
+	return c.value(dst, cell)
+}
+
+// tally counts cells of one kind, and keeps the first as an example.
+type tally struct {
+	count, line int
+	example     string
+}
+
+func (t *tally) add(cell string, line int) {
+	if t.count++; t.count == 1 {
+		t.example, t.line = firstWords([]byte(cell)), line
+	}
+}
+
+func (t tally) String() string {
+	if t.count == 1 {
+		return fmt.Sprintf("1 cell, %q in line %d,", t.example, t.line)
+	}
+	return fmt.Sprintf("%d cells such as %q in line %d", t.count, t.example, t.line)
+}
+
+// notes describes the cells that were not stored as they are written.
+func (t *table) notes() (notes []string) {
+	for _, c := range t.info.Columns {
+		if c.omitted.count > 0 {
+			notes = append(notes, fmt.Sprintf("column %s: %s had no value; the field was omitted", c.Name, c.omitted))
+		}
+	}
+	if t.escaped.count > 0 {
+		notes = append(notes, fmt.Sprintf("%s lost the leading apostrophe that marks text in a spreadsheet", t.escaped))
+	}
+	return notes
 }

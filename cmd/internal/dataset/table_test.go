@@ -19,10 +19,10 @@ func TestTables(t *testing.T) {
 		want       string
 	}{
 		{"plain", "id,name,price,ok\n1,Ada,1.50,true\n2,\"Bob \"\"B\"\", Jr.\",-20,FALSE\n3,,,\n", Options{},
-			"CSV\n2 {\"id\":1,\"name\":\"Ada\",\"price\":1.50,\"ok\":true}\n3 {\"id\":2,\"name\":\"Bob \\\"B\\\", Jr.\",\"price\":-20,\"ok\":false}\n4 {\"id\":3}\n"},
+			"CSV\n2 {\"id\":1,\"name\":\"Ada\",\"price\":{\"$numberDecimal\":\"1.50\"},\"ok\":true}\n3 {\"id\":2,\"name\":\"Bob \\\"B\\\", Jr.\",\"price\":{\"$numberDecimal\":\"-20\"},\"ok\":false}\n4 {\"id\":3}\n"},
 		{"a cell of two lines", "a,b\r\n1,\"x\r\ny\"\r\n2,z\r\n", Options{}, "CSV\n2 {\"a\":1,\"b\":\"x\\ny\"}\n4 {\"a\":2,\"b\":\"z\"}\n"},
 		{"semicolons and decimal commas", "Stadt;Fläche;Preis\nBerlin;891,68;1.234,50\nBonn;141;2.000\n", Options{},
-			"CSV, separated by ;, decimal commas\n2 {\"Stadt\":\"Berlin\",\"Fläche\":891.68,\"Preis\":1234.50}\n3 {\"Stadt\":\"Bonn\",\"Fläche\":141,\"Preis\":2000}\n"},
+			"CSV, separated by ;, decimal commas\n2 {\"Stadt\":\"Berlin\",\"Fläche\":891.68,\"Preis\":{\"$numberDecimal\":\"1234.50\"}}\n3 {\"Stadt\":\"Bonn\",\"Fläche\":141,\"Preis\":{\"$numberDecimal\":\"2000\"}}\n"},
 		{"a French spreadsheet", "ville;habitants\nParis;2\u202f102\u202f650\nLyon;522\u00a0250,5\n", Options{},
 			"CSV, separated by ;, decimal commas\n2 {\"ville\":\"Paris\",\"habitants\":2102650}\n3 {\"ville\":\"Lyon\",\"habitants\":522250.5}\n"},
 		{"thousands in quotes", "city,people\nParis,\"2,102,650\"\nLyon,\"522,250\"\n", Options{}, "CSV\n2 {\"city\":\"Paris\",\"people\":2102650}\n3 {\"city\":\"Lyon\",\"people\":522250}\n"},
@@ -30,7 +30,7 @@ func TestTables(t *testing.T) {
 		{"sep=", "sep=|\na|b\n1|x\n", Options{}, "CSV, separated by |, header in line 2\n3 {\"a\":1,\"b\":\"x\"}\n"},
 		{"a title and an empty row", "Sales 2024,,\n,,\nname,city,n\nAda,Bonn,1\nBob,Bern,2\n", Options{}, "CSV, header in line 3\n4 {\"name\":\"Ada\",\"city\":\"Bonn\",\"n\":1}\n5 {\"name\":\"Bob\",\"city\":\"Bern\",\"n\":2}\n"},
 		{"a bank's statement", "Konto: 123\nZeitraum: 01.01.2024 - 31.01.2024\n\nDatum;Text;Betrag EUR\n01.01.2024;\"Miete; Januar\";-800,00\n;;\n02.01.2024;Lohn;2.500,00\n", Options{},
-			"CSV, separated by ;, decimal commas, header in line 4\n5 {\"Datum\":{\"$date\":\"2024-01-01T00:00:00Z\"},\"Text\":\"Miete; Januar\",\"Betrag EUR\":-800.00}\n7 {\"Datum\":{\"$date\":\"2024-01-02T00:00:00Z\"},\"Text\":\"Lohn\",\"Betrag EUR\":2500.00}\n"},
+			"CSV, separated by ;, decimal commas, header in line 4\n5 {\"Datum\":{\"$date\":\"2024-01-01T00:00:00Z\"},\"Text\":\"Miete; Januar\",\"Betrag EUR\":{\"$numberDecimal\":\"-800.00\"}}\n7 {\"Datum\":{\"$date\":\"2024-01-02T00:00:00Z\"},\"Text\":\"Lohn\",\"Betrag EUR\":{\"$numberDecimal\":\"2500.00\"}}\n"},
 		{"a title without delimiters", "Sales 2024\n\nname,city,n\nAda,Bonn,1\nBob,Bern,2\n", Options{}, "CSV, header in line 3\n4 {\"name\":\"Ada\",\"city\":\"Bonn\",\"n\":1}\n5 {\"name\":\"Bob\",\"city\":\"Bern\",\"n\":2}\n"},
 		{"dates as they are written in America", "a,b\n1/31/2024,1/2/2024 3:04 PM\n2/1/2024,\n", Options{},
 			"CSV\n2 {\"a\":{\"$date\":\"2024-01-31T00:00:00Z\"},\"b\":{\"$date\":\"2024-01-02T15:04:00Z\"}}\n3 {\"a\":{\"$date\":\"2024-02-01T00:00:00Z\"}}\n"},
@@ -45,25 +45,26 @@ func TestTables(t *testing.T) {
 		{"short years, as said", "a,b\n2,31.12.29\n3,01.01.30\n", Options{Table: TableOptions{Types: map[string]Type{"b": DayFirst}}},
 			"CSV\n2 {\"a\":2,\"b\":{\"$date\":\"2029-12-31T00:00:00Z\"}}\n3 {\"a\":3,\"b\":{\"$date\":\"1930-01-01T00:00:00Z\"}}\n"},
 		{"words among dates", "a,b\n2,2024-01-31\n3,soon\n4,2024-01-31\n", Options{},
-			"refused: column b has dates, and \"soon\" in line 3: name its type (text keeps every cell as it is; any other refuses the cells that do not fit)\n"},
-		{"negative numbers", "a,b,c,d\n−2.5,\"(1,200.50)\",5-,(1)\n3,5,6,(2)\n", Options{}, "CSV\n2 {\"a\":-2.5,\"b\":-1200.50,\"c\":-5,\"d\":\"(1)\"}\n3 {\"a\":3,\"b\":5,\"c\":6,\"d\":\"(2)\"}\n"},
+			"refused: column b has dates, and \"soon\" in line 3: name its type (text keeps every cell as it is; any other rejects the cells that do not fit)\n"},
+		{"negative numbers", "a,b,c,d\n−2.5,\"(1,200.50)\",5-,(1)\n3,5,6,(2)\n", Options{}, "CSV\n2 {\"a\":-2.5,\"b\":{\"$numberDecimal\":\"-1200.50\"},\"c\":-5,\"d\":\"(1)\"}\n3 {\"a\":3,\"b\":{\"$numberDecimal\":\"5\"},\"c\":6,\"d\":\"(2)\"}\n"},
 		{"money", "a,b\n2,\"$1,200.50\"\n3,-$5\n", Options{},
-			"refused: column b has amounts of money (as numbers they lose the currency), as \"-$5\" in line 3: name its type (text keeps every cell as it is; any other refuses the cells that do not fit)\n"},
-		{"numbers, as said, with decimal commas", "a;b\n1;1,5\n2;?\n3;1.200\n", Options{Table: TableOptions{Types: map[string]Type{"b": Number}}},
-			"CSV, separated by ;, decimal commas\n2 {\"a\":1,\"b\":1.5}\n3! column b: \"?\" is no number, as the column's other values are (make the column text to keep both)\n4 {\"a\":3,\"b\":1200}\n"},
+			"refused: column b has amounts of money (as numbers they lose the currency), as \"-$5\" in line 3: name its type (text keeps every cell as it is; any other rejects the cells that do not fit)\n"},
+		{"numbers, as said, with decimal commas", "a;b\n1;1,5\n2;?\n3;1.200\n", Options{Table: TableOptions{Decimal: ',', Types: map[string]Type{"b": Number}}},
+			"CSV, separated by ;, decimal commas\n2 {\"a\":1,\"b\":1.5}\n3! column b: \"?\" is not a number like the column's other values (make the column text to keep both)\n4 {\"a\":3,\"b\":1200}\n"},
 		{"money, as said", "a;b\n2;1.200,50 €\n3;-5,25 €\n", Options{Table: TableOptions{Types: map[string]Type{"b": Number}}},
-			"CSV, separated by ;, decimal commas\n2 {\"a\":2,\"b\":1200.50}\n3 {\"a\":3,\"b\":-5.25}\n"},
+			"CSV, separated by ;, decimal commas\n2 {\"a\":2,\"b\":{\"$numberDecimal\":\"1200.50\"}}\n3 {\"a\":3,\"b\":{\"$numberDecimal\":\"-5.25\"}}\n"},
 		{"a total", "a,b,c\nx,1,2\ny,2,3\nz,3,1\nTotal,,6\n", Options{}, "CSV\n2 {\"a\":\"x\",\"b\":1,\"c\":2}\n3 {\"a\":\"y\",\"b\":2,\"c\":3}\n4 {\"a\":\"z\",\"b\":3,\"c\":1}\n5 {\"a\":\"Total\",\"c\":6}\na total in line 5\n"},
 		{"codes are text", "zip,phone,card,article,ip\n01234,+49301234,12345678901234567890,1E5,192.168.100.200\n", Options{},
 			"CSV\n2 {\"zip\":\"01234\",\"phone\":\"+49301234\",\"card\":\"12345678901234567890\",\"article\":\"1E5\",\"ip\":\"192.168.100.200\"}\n"},
-		{"missing numbers", "n,m,t\n1,.5,NA\nn/a,1.2E+10,FR\n-,#N/A,\n2,1.5E7,DE\n", Options{}, "CSV\n2 {\"n\":1,\"m\":0.5,\"t\":\"NA\"}\n3 {\"m\":1.2E+10,\"t\":\"FR\"}\n5 {\"n\":2,\"m\":1.5E7,\"t\":\"DE\"}\n"},
+		{"missing numbers", "n,m,t\n1,.5,NA\nn/a,1.2E+10,FR\n-,#N/A,\n2,1.5E7,DE\n", Options{}, "CSV\n2 {\"n\":1,\"m\":0.5,\"t\":\"NA\"}\n3 {\"m\":1.2E+10,\"t\":\"FR\"}\n5 {\"n\":2,\"m\":1.5E7,\"t\":\"DE\"}\n" +
+			"note: column n: 2 cells such as \"n/a\" in line 3 had no value; the field was omitted\nnote: column m: 1 cell, \"#N/A\" in line 4, had no value; the field was omitted\n"},
 		{"codes among numbers", "zip,house,when\n12345,1,2024\n54321,2a,2025\n01234,3,2026-01\n", Options{},
 			"CSV\n2 {\"zip\":\"12345\",\"house\":\"1\",\"when\":\"2024\"}\n3 {\"zip\":\"54321\",\"house\":\"2a\",\"when\":\"2025\"}\n4 {\"zip\":\"01234\",\"house\":\"3\",\"when\":\"2026-01\"}\n"},
 		{"words among numbers", "n,m\n1,1.5\nabout 2,2.5\n3,#DIV/0!\n", Options{},
-			"refused: column n has numbers, and \"about 2\" in line 3; column m has numbers, and \"#DIV/0!\" in line 4: name its type (text keeps every cell as it is; any other refuses the cells that do not fit)\n"},
+			"refused: column n has numbers, and \"about 2\" in line 3; column m has numbers, and \"#DIV/0!\" in line 4: name its type (text keeps every cell as it is; any other rejects the cells that do not fit)\n"},
 		{"words among numbers, as said", "n,m\n1,1.5\nabout 2,2.5\n3,#DIV/0!\n", Options{Table: TableOptions{Types: map[string]Type{"n": Text, "m": Number}}},
-			"CSV\n2 {\"n\":\"1\",\"m\":1.5}\n3 {\"n\":\"about 2\",\"m\":2.5}\n4! column m: \"#DIV/0!\" is no number, as the column's other values are (make the column text to keep both)\n"},
-		{"two marks in a column", "n;m\n1,5;x\n2,5;x\n3.5;x\n", Options{}, "refused: column n has numbers, and \"3.5\" in line 4: name its type (text keeps every cell as it is; any other refuses the cells that do not fit)\n"},
+			"CSV\n2 {\"n\":\"1\",\"m\":1.5}\n3 {\"n\":\"about 2\",\"m\":2.5}\n4! column m: \"#DIV/0!\" is not a number like the column's other values (make the column text to keep both)\n"},
+		{"two marks in a column", "n;m\n1,5;x\n2,5;x\n3.5;x\n", Options{}, "refused: column n has numbers, and \"3.5\" in line 4: name its type (text keeps every cell as it is; any other rejects the cells that do not fit)\n"},
 		{"spaces behind the delimiters", "a, b, c\n1, \"x, y\", 2\n3, z,\n", Options{}, "CSV\n2 {\"a\":1,\"b\":\"x, y\",\"c\":2}\n3 {\"a\":3,\"b\":\"z\"}\n"},
 		{"spaces, but not before quotes", "a, b, c\n1,\"x, y\", 2\n", Options{}, "CSV\n2 {\"a\":1,\"b\":\"x, y\",\"c\":2}\n"},
 		{"inches", "size,what\n5\",pipe\n\"6\" or more\",rod\n", Options{}, "refused: the file looks like CSV and is not: line 2: a quote inside a cell (cells with quotes are written \"like \"\"this\"\"\")\n"},
@@ -79,7 +80,7 @@ func TestTables(t *testing.T) {
 		{"object IDs", "_id,by,code\nObjectId(507f1f77bcf86cd799439011),\"ObjectId(\"\"507F1f77bcf86cd799439012\"\")\",507f1f77bcf86cd799439011\n", Options{Table: TableOptions{ID: "_id"}},
 			"CSV\n2 {\"_id\":{\"$oid\":\"507f1f77bcf86cd799439011\"},\"by\":{\"$oid\":\"507f1f77bcf86cd799439012\"},\"code\":\"507f1f77bcf86cd799439011\"}\n"},
 		{"object IDs, as said", "_id,n\n507f1f77bcf86cd799439011,1\n507f1f77bcf86cd79943901,2\n", Options{Table: TableOptions{ID: "_id", Types: map[string]Type{"_id": ObjectID}}},
-			"CSV\n2 {\"_id\":{\"$oid\":\"507f1f77bcf86cd799439011\"},\"n\":1}\n3! column _id: \"507f1f77bcf86cd79943901\" is no object ID (24 hexadecimal digits)\n"},
+			"CSV\n2 {\"_id\":{\"$oid\":\"507f1f77bcf86cd799439011\"},\"n\":1}\n3! column _id: \"507f1f77bcf86cd79943901\" is not an ObjectId (24 hexadecimal digits)\n"},
 		{"object IDs and text", "a,b\nObjectId(507f1f77bcf86cd799439011),x\nnew,y\n", Options{}, "CSV\n2 {\"a\":\"ObjectId(507f1f77bcf86cd799439011)\",\"b\":\"x\"}\n3 {\"a\":\"new\",\"b\":\"y\"}\n"},
 
 		{"no header", "1,Ada\n2,Bob\n", Options{}, "refused: line 1 may have the columns' names or values (cell 1 is 1): say which row has the names, or that none has\n"},
@@ -87,11 +88,10 @@ func TestTables(t *testing.T) {
 		{"names that are given", "1,Ada\n2,Bob\n", Options{Table: TableOptions{Header: NoHeader, Columns: []string{"_id", "name"}, Types: map[string]Type{"_id": Text}}},
 			"CSV, no header\n1 {\"_id\":\"1\",\"name\":\"Ada\"}\n2 {\"_id\":\"2\",\"name\":\"Bob\"}\n"},
 		{"years as names", "country,2019,2020\nPeru,1,2\n", Options{Table: TableOptions{Header: 1}}, "CSV\n2 {\"country\":\"Peru\",\"2019\":1,\"2020\":2}\n"},
-		{"a number that may be two", "city;n\nBonn;1.234\nBern;2\n", Options{}, "refused: line 2, column n: 1.234 is 1.234 with a decimal point and 1234 with a decimal comma, and no other number tells: name the decimal mark\n"},
+		{"a number that may be two", "city;n\nBonn;1.234\nBern;2\n", Options{}, "refused: line 2, column n: 1.234 is 1.234 with a decimal point and 1234 with a decimal comma: name the decimal mark\n"},
 		{"the decimal mark as said", "city;n\nBonn;1.234\nBern;2\n", Options{Table: TableOptions{Decimal: ','}}, "CSV, separated by ;, decimal commas\n2 {\"city\":\"Bonn\",\"n\":1234}\n3 {\"city\":\"Bern\",\"n\":2}\n"},
-		{"both marks", "a;b\n1,5;1.5\n", Options{}, "refused: column b has decimal points and column a decimal commas: make one of them text, or write both alike\n"},
+		{"both marks", "a;b\n1,5;1.5\n", Options{}, "refused: line 2, column a: 1,5 may have a decimal comma, but column b has decimal points: name the decimal mark; columns with the other mark become text\n"},
 		{"two delimiters", "a,b;c\nd,e;f\n", Options{}, "refused: the cells may be separated by ',' or by ';': name the delimiter\n"},
-		{"one column", "email\na@x\nb@x\n", Options{}, "refused: the file is neither JSON nor a table: it begins with \"email\" (a table of one column has to be named as CSV)\n"},
 		{"one column, as said", "email\na@x\nb@x\n", Options{Format: CSV}, "CSV\n2 {\"email\":\"a@x\"}\n3 {\"email\":\"b@x\"}\n"},
 		{"a name twice", "a,b,a\n1,2,3\n", Options{}, "refused: two columns have the name a\n"},
 		{"a name inside another", "a,a.b\n1,2\n", Options{}, "refused: columns a and a.b: the one would be inside the other\n"},
@@ -129,8 +129,8 @@ func TestThreeLocales(t *testing.T) {
 		}
 		return out
 	}
-	want := `{"sku":"A-1","name":"Café","price":1234.50,"sold":{"$date":"2024-12-31T00:00:00Z"},"new":true,"rate":0.5}
-{"sku":"A-2","name":"Tea, green","price":-7.25,"sold":{"$date":"2025-01-02T00:00:00Z"},"new":false,"rate":12}
+	want := `{"sku":"A-1","name":"Café","price":{"$numberDecimal":"1234.50"},"sold":{"$date":"2024-12-31T00:00:00Z"},"new":true,"rate":0.5}
+{"sku":"A-2","name":"Tea, green","price":{"$numberDecimal":"-7.25"},"sold":{"$date":"2025-01-02T00:00:00Z"},"new":false,"rate":12}
 `
 	for _, file := range []struct {
 		text string
@@ -176,7 +176,7 @@ func TestTableBehindSample(t *testing.T) {
 	}
 	b.WriteString("7,many,\n8,2.5,x\n9,\"3,5\",\n10,4.5,\n")
 	got := readAll(t, b.String(), Options{})
-	want := fmt.Sprintf("%d! column price: \"many\" is no number, as the column's other values are (make the column text to keep both)\n%d! cell 3 has \"x\", and its column has no name\n%d! column price: \"3,5\" is no number, as the column's other values are (make the column text to keep both)\n%d {\"id\":10,\"price\":4.5}\n", n+2, n+3, n+4, n+5)
+	want := fmt.Sprintf("%d! column price: \"many\" is not a number like the column's other values (make the column text to keep both)\n%d! cell 3 has \"x\", and its column has no name\n%d! column price: \"3,5\" is not a number like the column's other values (make the column text to keep both)\n%d {\"id\":10,\"price\":4.5}\n", n+2, n+3, n+4, n+5)
 	if !strings.HasSuffix(got, want) {
 		t.Errorf("got …%s, want %s", got[max(0, len(got)-500):], want)
 	}

@@ -32,19 +32,19 @@ var otherKinds = []struct {
 	magic string
 	what  string
 }{
-	{0, "PK\x03\x04", "a zip archive or a spreadsheet (xlsx, ods): unpack it, or save the sheet as CSV"},
+	{0, "PK\x03\x04", "a zip archive or a workbook (xlsx)"},
 	{0, "PK\x05\x06", "an empty zip archive"},
-	{0, "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an old Excel or Word file: save the sheet as CSV"},
+	{0, "\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an old or password-protected Office file: save it as .xlsx without a password"},
 	{0, "%PDF-", "a PDF"},
-	{0, "PAR1", "a Parquet file: convert it to JSON lines or CSV"},
+	{0, "PAR1", "a Parquet file"},
 	{0, "Obj\x01", "an Avro file: convert it to JSON lines"},
 	{0, "SQLite format 3\x00", "an SQLite database: export its tables as CSV"},
-	{0, "\xfd7zXZ\x00", "packed with xz: unpack it with xz -d"},
-	{0, "7z\xbc\xaf\x27\x1c", "a 7z archive: unpack it"},
-	{0, "Rar!\x1a\x07", "a RAR archive: unpack it"},
-	{0, "\x04\x22\x4d\x18", "packed with lz4: unpack it with lz4 -d"},
-	{0, "\x1f\x9d", "packed with compress: unpack it with gzip -d"},
-	{257, "ustar", "a tar archive: unpack it"},
+	{0, "\xfd7zXZ\x00", "compressed with xz: decompress it with xz -d"},
+	{0, "7z\xbc\xaf\x27\x1c", "a 7z archive: extract it"},
+	{0, "Rar!\x1a\x07", "a RAR archive: extract it"},
+	{0, "\x04\x22\x4d\x18", "compressed with lz4: decompress it with lz4 -d"},
+	{0, "\x1f\x9d", "compressed with compress: decompress it with gzip -d"},
+	{257, "ustar", "a tar archive: extract it"},
 	{0, "\x6d\xe2\x99\x81", "an archive of mongodump: let mongodump write a folder (--out in place of --archive)"},
 }
 
@@ -104,7 +104,7 @@ func decodeText(raw *bufio.Reader, head []byte, name string) (*bufio.Reader, str
 	var t []transform.Transformer
 	if name == utf8Name {
 		if bytes.IndexByte(head, 0) >= 0 {
-			return nil, "", fmt.Errorf("the file has bytes that no text has (a zero in line %d)", lineAt(head, bytes.IndexByte(head, 0)))
+			return nil, "", fmt.Errorf("the file is not text: it has a zero byte in line %d", lineAt(head, bytes.IndexByte(head, 0)))
 		}
 		if err := checkUTF8(head); err != nil {
 			return nil, "", err

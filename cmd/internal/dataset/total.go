@@ -29,9 +29,9 @@ func (t *totals) add(line int, row []string, info *TableInfo) {
 	for i := range info.Columns {
 		c := &info.Columns[i]
 		t.sums[i] += t.last[i]
-		if t.last[i] = 0; c.Type == Number && !c.empty(row) {
-			text, _ := c.value(nil, row[c.cell], info.Decimal)
-			t.last[i], _ = strconv.ParseFloat(string(text), 64)
+		if t.last[i] = 0; (c.Type.numeric() || c.Type == "") && !c.empty(row) {
+			text, _ := c.digits(row[c.cell])
+			t.last[i], _ = strconv.ParseFloat(text, 64)
 		}
 	}
 }

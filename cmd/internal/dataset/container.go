@@ -1,0 +1,99 @@
+package dataset
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/parquet"
+)
+
+// maxSpoolBytes bounds the temporary file of a container that is compressed or comes through a pipe.
+const maxSpoolBytes = 16 << 30
+
+// containerOf recognizes the formats that keep their directory at the end of the file.
+func containerOf(head []byte) Format {
+	switch {
+	case bytes.HasPrefix(head, []byte("PK\x03\x04")):
+		return XLSX
+	case bytes.HasPrefix(head, []byte("PAR1")) && bytes.IndexByte(head, 0) >= 0: // not a CSV header
+		return Parquet
+	}
+	return ""
+}
+
+// openContainer opens a workbook or a Parquet file.
+func openContainer(input io.Reader, info Info, o Options) (_ *Reader, err error) {
+	out := &Reader{info: info}
+	defer func() {
+		if err != nil {
+			out.Close()
+		}
+	}()
+	t := o.Table
+	if o.Encoding != "" || t.Delimiter != 0 {
+		return nil, fmt.Errorf("an encoding or a delimiter does not apply to the format %s", info.Format)
+	}
+	if info.Format == Parquet && (o.Sheet != "" || t.Header != 0 || t.Decimal != 0 || len(t.Types) > 0) {
+		return nil, errors.New("a sheet, a header, a decimal mark or column types do not apply to Parquet, which has a schema")
+	}
+	file := o.File
+	if file == nil || info.Packing != "" {
+		if file, err = out.spool(input); err != nil {
+			return nil, err
+		}
+	}
+	if info.Format == XLSX {
+		return out, out.openWorkbook(file, o)
+	}
+	r, err := parquet.NewReader(file, file.Size())
+	if err != nil {
+		return nil, err
+	}
+	out.r, out.closers = &parquetRows{r: r}, append(out.closers, r)
+	return out, nil
+}
+
+// spool copies the input to a temporary file without a name.
+func (r *Reader) spool(input io.Reader) (*io.SectionReader, error) {
+	f, err := os.CreateTemp("", "idb-import-")
+	if err != nil {
+		return nil, fmt.Errorf("a temporary file is needed: %v", err)
+	}
+	r.closers = append(r.closers, f)
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, err
+	}
+	size, err := io.Copy(f, io.LimitReader(input, maxSpoolBytes))
+	if size == maxSpoolBytes {
+		err = fmt.Errorf("a piped or compressed %s file can have at most %d GiB: name the uncompressed file", r.info.Format, maxSpoolBytes>>30)
+	}
+	return io.NewSectionReader(f, 0, size), err
+}
+
+// parquetRows numbers the rows of a Parquet file.
+type parquetRows struct {
+	r     *parquet.Reader
+	count int
+	ended error
+}
+
+func (p *parquetRows) next() (Record, error) {
+	if p.ended != nil {
+		return Record{}, p.ended
+	}
+	p.count++
+	d, err := p.r.Next()
+	if errors.As(err, new(parquet.ValueError)) {
+		var text []byte
+		if doc.Check(d, doc.Limits{Form: doc.Form2}) == nil {
+			text = doc.Form2.AppendJSON(nil, d)
+		}
+		return Record{}, rowError(p.count, text, err)
+	}
+	p.ended = err
+	return Record{Line: p.count, Document: d}, err
+}
