@@ -236,8 +236,5 @@ func (c Config) joinAddrs() []string {
 	return strings.Split(c.Join, ",")
 }
 
-// Version is the release, set by the linker for a tagged build.
-var Version = "0.1.0-dev"
-
 // serverName is how the node presents itself on the wire.
 func serverName() string { return "idb " + Version + " " + runtime.GOOS + "/" + runtime.GOARCH }
