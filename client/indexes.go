@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -139,7 +140,7 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 // CreateIndex gives the collection an index. It returns at once; the servers build the index
 // in the background, without stopping anybody, and queries use it when it is complete
 // (AwaitIndex). If there is the same index already nothing is done; another one of the same
-// name is an ErrConflict.
+// name is an ErrConflict. A missing collection is created with default options, as by a first write.
 func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error) {
 	spec, err := x.spec()
 	if err != nil {
@@ -148,8 +149,29 @@ func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error
 		return IndexInfo{}, e
 	}
 	var info api.IndexInfo
-	err = c.changeIndex(ctx, "create index", api.KindCreateIndex, &api.CreateIndexRequest{Collection: c.name, Spec: spec, RequestID: c.db.NewRequestID()}, &info)
+	create := func() error {
+		return c.changeIndex(ctx, "create index", api.KindCreateIndex, &api.CreateIndexRequest{Collection: c.name, Spec: spec, RequestID: c.db.NewRequestID()}, &info)
+	}
+	if err = create(); errors.Is(err, ErrCollectionNotFound) {
+		if err = c.createImplicitly(ctx); err == nil {
+			err = create()
+		}
+	}
 	return newIndexInfo(&info), err
+}
+
+// createImplicitly creates the collection under the rules of a first write: it needs the write
+// permission, and the setting ExplicitCollections rejects it.
+func (c *Collection) createImplicitly(ctx context.Context) error {
+	ctx, cancel := c.db.bound(ctx)
+	if cancel != nil {
+		defer cancel()
+	}
+	t := target{db: c.db, name: c.name, creates: true, first: c.db.NewRequestID()}
+	if err := t.ask(ctx); err != nil {
+		return ofFailure(err, "create index", c.name, "")
+	}
+	return nil
 }
 
 // DropIndex takes an index away.

@@ -15,7 +15,8 @@ import (
 var errCount = errors.New("it does not have one result per item")
 
 // Get reads the latest version of a document, or with AtVersion or AtTime an
-// earlier one. A document that does not exist is ErrNotFound.
+// earlier one. A document that does not exist is ErrNotFound. If the collection does
+// not exist, the error matches both ErrNotFound and ErrCollectionNotFound.
 func (c *Collection) Get(ctx context.Context, id string, opts ...ReadOption) (*Document, error) {
 	if e := checkID("get", c.name, id); e != nil {
 		return nil, e
@@ -34,7 +35,11 @@ func (c *Collection) Get(ctx context.Context, id string, opts ...ReadOption) (*D
 	addCost(r.cost, &x.reply.Cost)
 	if err != nil {
 		x.release()
-		return nil, ofFailure(err, "get", c.name, id)
+		e := ofFailure(err, "get", c.name, id)
+		if e.Code == api.CodeCollectionNotFound {
+			e.causes = append(e.causes, ErrNotFound)
+		}
+		return nil, e
 	}
 	d := documentOf(&x.reply.Results[0].Doc)
 	x.release()
@@ -50,7 +55,7 @@ func (c *Collection) GetInto(ctx context.Context, id string, v any, opts ...Read
 	return d.Decode(v)
 }
 
-// Exists says whether there is such a document.
+// Exists reports whether the document exists. It is false if the collection does not.
 func (c *Collection) Exists(ctx context.Context, id string, opts ...ReadOption) (bool, error) {
 	_, err := c.Get(ctx, id, append(opts[:len(opts):len(opts)], NoBody())...)
 	switch {

@@ -252,7 +252,7 @@ func (w *catalog) drop(ctx context.Context, s Session, o *own) history.Outcome {
 		switch {
 		case err == nil:
 			w.anomaly("dropped collection read", "%s was dropped, and e000001 is still there", o.name)
-		case errors.Is(err, client.ErrNotFound):
+		case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrCollectionNotFound):
 			now, _ := s.other().DescribeCollection(ctx, o.name) // 0: gone by now
 			w.anomaly("dropped collection read", "%s was dropped as number %d, and is still a collection, number %d", o.name, was, now.ID)
 		case !errors.Is(err, client.ErrCollectionNotFound):
