@@ -5,7 +5,7 @@
 #
 # DEMO_DIR keeps the data in a directory of your choice (default: a temporary
 # one, removed at the end); DEMO_PORT is the first port (default 7400: the nodes
-# use 7400-7402, 7410-7412 and 7420-7422).
+# use 7400-7403, 7410-7413 and 7420-7423).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -46,7 +46,7 @@ finish() {
         wait 2>/dev/null || true
     fi
     if [ "$code" -gt 0 ] && [ "$code" -lt 129 ]; then
-        echo "demo: something failed; the end of each node's log:" >&2
+        echo "demo: something failed; the last lines of each node's log:" >&2
         tail -n 5 "$dir"/n?.log >&2 || true
         echo "demo: logs and data are kept in $dir" >&2
     elif [ -z "${DEMO_DIR:-}" ]; then
@@ -81,10 +81,10 @@ for n in 1 2 3; do
     set -m # a process group of its own: Ctrl-C is for this script alone
     "$idb" node --id "n$n" --data "$dir/n$n" --zone "z$n" \
         --client-addr "$host:$p" --peer-addr "$host:$((p + 1))" --http-addr "$host:$((p + 2))" \
-        --log-level warn </dev/null >"$dir/n$n.log" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&- &
+        --mongo-addr "$host:$((p + 3))" --log-level warn </dev/null >"$dir/n$n.log" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&- &
     set +m
     pids+=($!)
-    echo "  n$n: clients $host:$p, peers $host:$((p + 1)), the dashboard http://$host:$((p + 2))/"
+    echo "  n$n: clients $host:$p, MongoDB $host:$((p + 3)), dashboard http://$host:$((p + 2))/"
 done
 
 nodes="$(client_addr 1),$(client_addr 2),$(client_addr 3)"
@@ -109,7 +109,7 @@ show update users ada '{"$inc":{"logins":1},"$push":{"langs":"sql"}}'
 show get users ada
 show history users ada
 show get users ada --version 1
-printf '\n(a write that expects an old version is refused)'
+printf '\n(a write that expects an old version is rejected)'
 show put users ada '{"name":"Eve"}' --if-version 1 || echo "(exit code $?)"
 
 if [ "${DEMO_ONCE:-0}" = 1 ]; then
@@ -119,13 +119,17 @@ fi
 
 cat <<END
 
-The cluster is yours until Ctrl-C. See it at http://$host:$((port + 2))/
+The cluster runs until you press Ctrl-C.
+
+  Dashboard:  http://$host:$((port + 2))/
+  MongoDB:    mongodb://$host:$((port + 3)),$host:$((port + 13)),$host:$((port + 23))/
+
 In another terminal, in $PWD:
 
   export IDB_ADDR=$nodes PATH=\$PWD/bin:\$PATH
   idb cluster status
   idb scan cities --prefix IS/
-  kill -9 ${pids[0]}          # kill node n1 and see that everything goes on
+  kill -9 ${pids[0]}          # kill n1; the cluster stays available
   idb --help
 END
 trap 'exit 0' INT # the way to end it
