@@ -242,7 +242,7 @@ func ofRefusal(r *api.Error, op, collection, id string) *Error {
 		Message: r.Message, Version: r.Version, Mongo: int32(r.Mongo),
 	}
 	if e.Message == "" {
-		e.Message = fmt.Sprintf("%s: refused with code %d", what(op, collection, id), r.Code)
+		e.Message = fmt.Sprintf("%s: rejected with code %d", what(op, collection, id), r.Code)
 	}
 	return e
 }
@@ -269,21 +269,21 @@ func ofFailure(err error, op, collection, id string) *Error {
 	b.WriteString(what(op, collection, id))
 	if f.Unknown {
 		e.Code = api.CodeOutcomeUnknown
-		b.WriteString(": outcome unknown: the request may have been carried out")
+		b.WriteString(": outcome unknown: the request may have been applied")
 	} else {
 		e.Code = api.CodeUnavailable
 		if f.Refusal != nil && f.Refusal.Code == api.CodeNotInitialised {
 			e.Code = api.CodeNotInitialised
 		}
-		b.WriteString(": not done")
+		b.WriteString(": not executed")
 	}
 	switch {
 	case errors.Is(f.Ended, ErrClosed):
 		b.WriteString("; the client was closed")
 	case errors.Is(f.Ended, context.Canceled):
-		b.WriteString("; the context was cancelled")
+		b.WriteString("; the context was canceled")
 	case errors.Is(f.Ended, context.DeadlineExceeded):
-		b.WriteString("; the time was up")
+		b.WriteString("; timed out")
 	}
 	if f.Step != "" {
 		b.WriteString(" while " + f.Step + ",")
@@ -294,7 +294,7 @@ func ofFailure(err error, op, collection, id string) *Error {
 	case took == 0:
 		b.WriteString(" before anything was sent")
 	default:
-		fmt.Fprintf(&b, " after %s, before a node could be asked", took)
+		fmt.Fprintf(&b, " after %s, before a node was reached", took)
 	}
 	if cause := f.Cause(); cause != "" {
 		b.WriteString("; last: " + cause)
@@ -302,12 +302,12 @@ func ofFailure(err error, op, collection, id string) *Error {
 	switch {
 	case f.Unknown && f.Ended == nil && f.Refusal != nil && f.Refusal.Code == api.CodeOutcomeExpired:
 		e.causes = append(e.causes, ErrOutcomeExpired)
-		b.WriteString(" (no repeat can tell any more: read to see)")
+		b.WriteString(" (the request ID has expired: read to check)")
 	case f.Unknown:
-		b.WriteString(" (retry under the same request ID, client.RetryOf, or read to see)")
+		b.WriteString(" (retry with the same request ID using client.RetryOf, or read to check)")
 	case errors.Is(f.Ended, ErrClosed):
 	default:
-		b.WriteString(" (safe to repeat)")
+		b.WriteString(" (safe to retry)")
 	}
 	e.Message = b.String()
 	return e

@@ -451,9 +451,9 @@ func TestWhereTheTimeWent(t *testing.T) {
 		time time.Duration
 		want string
 	}{
-		{"look-up", api.KindCollection, 500 * time.Millisecond, "put docs/x: not done; the time was up while its collection was looked up, after 1 attempt and "},
-		{"creation", api.KindCreateCollection, 500 * time.Millisecond, "the time was up while its collection was created, after 1 attempt and "},
-		{"no time", 0, 0, "put docs/x: not done; the time was up while its collection was looked up, before anything was sent (safe to repeat)"},
+		{"look-up", api.KindCollection, 500 * time.Millisecond, "put docs/x: not executed; timed out while its collection was looked up, after 1 attempt and "},
+		{"creation", api.KindCreateCollection, 500 * time.Millisecond, "timed out while its collection was created, after 1 attempt and "},
+		{"no time", 0, 0, "put docs/x: not executed; timed out while its collection was looked up, before anything was sent (safe to retry)"},
 	} {
 		c.faults(func(_ *server, r *wire.Request) fault { return fault{hang: r.Kind == tc.slow} })
 		ctx, cancel := context.WithTimeout(t.Context(), tc.time)

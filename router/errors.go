@@ -26,76 +26,76 @@ type errorRow struct {
 // errorTable has every code, in order. Its sentences are what a client says
 // when a server sent a code without a message.
 var errorTable = []errorRow{
-	{api.CodeOK, "OK", "It was done.", "Nothing."},
+	{api.CodeOK, "OK", "The request succeeded.", "Nothing."},
 
-	{api.CodeBadRequest, "BadRequest", "The message, or one of its fields, is malformed.", "Correct the request; the message names the field."},
-	{api.CodeBadVersion, "BadVersion", "Client and server have no protocol version in common.", "Upgrade the older one."},
-	{api.CodeBadDocument, "BadDocument", "It is not a document, or holds a value that cannot be stored.", "Correct the document; the message names the path."},
-	{api.CodeBadUpdate, "BadUpdate", "The update operators do not parse, or two of them touch the same path.", "Correct the operators; the message names the path."},
-	{api.CodeBadID, "BadID", "The document ID is empty, longer than 512 bytes or not UTF-8.", "Use another ID."},
-	{api.CodeBadCollection, "BadCollection", "The collection's name or options are not allowed.", "Use another name or other options."},
-	{api.CodeBadCursor, "BadCursor", "The cursor was not made by this cluster, is for another scan, or was damaged.", "Start the scan again without a cursor."},
-	{api.CodeBadClusterRequest, "BadClusterRequest", "A cluster cannot be formed or changed as asked.", "Correct the nodes or the numbers; the message says which."},
-	{api.CodeUnsupported, "Unsupported", "The server does not know this kind of request, or not on this port.", "Upgrade the server, or ask another port."},
-	{api.CodeFutureTime, "FutureTime", "A read at a time that neither the server's clock nor that of any group has come near. `Version` is the time now.", "Read at that time, or an earlier one."},
-	{api.CodeBadQuery, "BadQuery", "The filter, sort, projection or expression does not parse.", "Correct it; the message names the place and what was expected."},
-	{api.CodeBadIndex, "BadIndex", "There can be no such index.", "Correct its fields or options; the message names what is wrong."},
+	{api.CodeBadRequest, "BadRequest", "The request or one of its fields is malformed.", "Correct the field that the message names."},
+	{api.CodeBadVersion, "BadVersion", "The client and the server have no protocol version in common.", "Upgrade the older one."},
+	{api.CodeBadDocument, "BadDocument", "The value is not a document, or contains a value that cannot be stored.", "Correct the path that the message names."},
+	{api.CodeBadUpdate, "BadUpdate", "The update operators are invalid, or two of them modify the same path.", "Correct the path that the message names."},
+	{api.CodeBadID, "BadID", "The document ID is empty, longer than 512 bytes, or not valid UTF-8.", "Use a valid ID."},
+	{api.CodeBadCollection, "BadCollection", "The collection name or options are invalid.", "Correct the name or the options."},
+	{api.CodeBadCursor, "BadCursor", "The cursor is corrupt, or belongs to another query or cluster.", "Restart the query without a cursor."},
+	{api.CodeBadClusterRequest, "BadClusterRequest", "The request to initialize or change the cluster is invalid.", "Correct the nodes or counts that the message names."},
+	{api.CodeUnsupported, "Unsupported", "The server does not support this request, or not on this port.", "Upgrade the server, or use another port."},
+	{api.CodeFutureTime, "FutureTime", "The read timestamp is in the future. `Version` is the current time.", "Read at that time or earlier."},
+	{api.CodeBadQuery, "BadQuery", "The filter, sort, projection or expression is invalid.", "Correct the part that the message names."},
+	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
-	{api.CodeNotTrusted, "NotTrusted", "The connection is not encrypted, or the client shows no certificate, and the node demands it.", "Name the cluster's authority, and your certificate if it is asked for; the message says where."},
-	{api.CodeNotLoggedIn, "NotLoggedIn", "The cluster has users, and the connection has not logged in as one of them; or the name or the password is wrong.", "Log in (`IDB_USER`, `user@` in the address, `WithUser` in Go)."},
-	{api.CodeNotAllowed, "NotAllowed", "The user has no role that gives the right; the message names it. Nothing was done.", "Ask whoever administers the users."},
+	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},
+	{api.CodeNotLoggedIn, "NotLoggedIn", "Authentication is required, or the user name or password is wrong.", "Log in with `IDB_USER`, `user@` in the address, or `WithUser` in Go."},
+	{api.CodeNotAllowed, "NotAllowed", "None of the user's roles grants the required permission. Nothing was changed.", "Ask an administrator for the permission that the message names. `idb access why` explains the decision."},
 
-	{api.CodeNotFound, "NotFound", "There is no such document.", "Nothing was done."},
-	{api.CodeCollectionNotFound, "CollectionNotFound", "There is no such collection (the message suggests the nearest name), or the one of that number was dropped.", "Create it, or correct the name; look its number up again."},
-	{api.CodeVersionNotFound, "VersionNotFound", "The document never had that version, or did not exist at that time.", "List its history."},
-	{api.CodeHistoryExpired, "HistoryExpired", "The version existed, but is past the retention window.", "Read a later time; raise the collection's retention for the future. A scan has to start again."},
-	{api.CodeIndexNotFound, "IndexNotFound", "The collection has no index of that name, or the query cannot use it.", "List the indexes; the message says which it was."},
+	{api.CodeNotFound, "NotFound", "The document does not exist.", "Check the ID, or create the document."},
+	{api.CodeCollectionNotFound, "CollectionNotFound", "The collection does not exist or was dropped.", "Create it, or correct the name; the message suggests a similar one."},
+	{api.CodeVersionNotFound, "VersionNotFound", "The document never had that version, or did not exist at that time.", "List its versions with `idb history`."},
+	{api.CodeHistoryExpired, "HistoryExpired", "The version is older than the retention period.", "Read at a later time, or restart the scan. To keep more history, raise the default with `idb cluster settings --retention`. A collection's own retention is fixed at creation."},
+	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 
-	{api.CodeVersionConflict, "VersionConflict", "The document has another version than the write expected. `Version` is the one it has.", "Read the document again, then decide."},
-	{api.CodeAlreadyExists, "AlreadyExists", "The write demanded that the document does not exist, and it does. `Version` is its version.", "Read it, then decide; `put` replaces it."},
-	{api.CodeUpdateFailed, "UpdateFailed", "The operators do not fit the document, as `$inc` of a string.", "Read the document; the message names the path."},
-	{api.CodeCollectionExists, "CollectionExists", "The collection exists with other options.", "Use it as it is, or choose another name."},
-	{api.CodeClusterExists, "ClusterExists", "The nodes form a cluster already, or began to form another one.", "Use it, or complete it; the message says which."},
-	{api.CodeNotAttempted, "NotAttempted", "An earlier item of an ordered bulk write failed; this one was not tried.", "Resolve the earlier one, then send the rest."},
+	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},
+	{api.CodeAlreadyExists, "AlreadyExists", "The write required a new document, but the document exists. `Version` is its version.", "Use another ID, or replace the document with `put`."},
+	{api.CodeUpdateFailed, "UpdateFailed", "The operators cannot be applied to the document, such as `$inc` on a string.", "Check the path that the message names."},
+	{api.CodeCollectionExists, "CollectionExists", "The collection already exists with different options.", "Use the existing collection, or choose another name."},
+	{api.CodeClusterExists, "ClusterExists", "The nodes already belong to a cluster, or have started to initialize another one.", "Use that cluster, or complete its initialization."},
+	{api.CodeNotAttempted, "NotAttempted", "The item was skipped because an earlier item of an ordered bulk write failed.", "Fix the earlier item, then send the rest."},
 
-	{api.CodeTxnConflict, "TxnConflict", "A transaction read what has changed since, or met another that holds what it needs; the message names the document and the other. Nothing was done.", "Run the transaction again from its first read; the client library does."},
-	{api.CodeTxnAborted, "TxnAborted", "A transaction was not decided within its time, or somebody aborted it. Nothing was done.", "Run the transaction again from its first read; the client library does."},
+	{api.CodeTxnConflict, "TxnConflict", "The transaction conflicts with a concurrent write or lock. Nothing was changed.", "Retry the whole transaction. `Transact` does this automatically."},
+	{api.CodeTxnAborted, "TxnAborted", "The transaction timed out or was aborted. Nothing was changed.", "Retry the whole transaction. `Transact` does this automatically."},
 
-	{api.CodeDuplicateValue, "DuplicateValue", "Another document holds the value of a unique field or index; the message names the field, the value and the document. Nothing was done.", "Use another value, or write the document that holds it."},
+	{api.CodeDuplicateValue, "DuplicateValue", "The write violates a unique constraint or unique index. Nothing was changed.", "Use another value, or update the document that the message names."},
 
-	{api.CodeQueryFailed, "QueryFailed", "The query does not fit a document that it met, as `$divide` by zero.", "Correct the expression, or exclude such documents; the message names the operator."},
-	{api.CodeNoMajority, "NoMajority", "The change of nodes or replicas would leave a group without a majority of its replicas; the message names the group. Nothing was done.", "Start the nodes that are down, wait until replicas that are being built are complete, or add a node; then repeat."},
-	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), and has another past than the node's data. Or an upgrade was finalized, and the node runs the version before it.", "Read the message. If it asks for a newer version, start the node with that, and keep its data. Else stop the node and delete its directory; with an empty one it may join as a new node."},
-	{api.CodeIndexExists, "IndexExists", "Another index of the collection has the name, or is the same.", "Use that one, give this one another name, or drop that one."},
-	{api.CodeIndexNeeded, "IndexNeeded", "No index serves the query, and it demands one.", "Create an index for it, or allow it to look at all documents."},
+	{api.CodeQueryFailed, "QueryFailed", "An expression failed on a document, such as `$divide` by zero.", "Correct the expression, or filter out such documents."},
+	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
+	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
+	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},
+	{api.CodeIndexNeeded, "IndexNeeded", "The query requires an index, and none can serve it.", "Create an index, or allow a collection scan."},
 
-	{api.CodeDocumentTooLarge, "DocumentTooLarge", "The document is larger than the cluster accepts.", "Split it."},
-	{api.CodeTooDeep, "TooDeep", "The document's arrays and maps are nested deeper than 100 (64 while nodes of an older version are in the cluster).", "Flatten it."},
-	{api.CodeFrameTooLarge, "FrameTooLarge", "The message is larger than a frame may be.", "Send several smaller requests."},
-	{api.CodeTooManyItems, "TooManyItems", "The request has more items than are allowed.", "Send several smaller requests."},
-	{api.CodeTooManyRequests, "TooManyRequests", "Too many requests are in flight on one connection.", "Wait for answers, or use another connection."},
-	{api.CodeDiskFull, "DiskFull", "Free disk space is below the reserve; writes are refused, reads are served. Nothing was done.", "Free space; the same request may then be sent again."},
-	{api.CodeTooManyConns, "TooManyConns", "The server has as many connections as it accepts.", "Share connections, or ask another node."},
+	{api.CodeDocumentTooLarge, "DocumentTooLarge", "The document exceeds the maximum document size.", "Split it into smaller documents."},
+	{api.CodeTooDeep, "TooDeep", "The document is nested more than 100 levels deep (64 while the cluster has nodes of an older version).", "Flatten the document."},
+	{api.CodeFrameTooLarge, "FrameTooLarge", "The request exceeds the maximum message size.", "Split it into smaller requests."},
+	{api.CodeTooManyItems, "TooManyItems", "The request has too many items.", "Split it into smaller requests."},
+	{api.CodeTooManyRequests, "TooManyRequests", "Too many requests are in flight on one connection.", "Wait for responses, or use another connection."},
+	{api.CodeDiskFull, "DiskFull", "Free disk space is below the reserve, so writes are rejected. Reads still work. Nothing was changed.", "Free disk space, then retry."},
+	{api.CodeTooManyConns, "TooManyConns", "The node has reached its connection limit.", "Reuse connections, connect to another node, or raise `max-client-conns`."},
 
-	{api.CodeQueryTooLarge, "QueryTooLarge", "The query needs more memory than one may have: it sorts too much without a limit, sorts by something too long, or has too many distinct values.", "Give a limit, a narrower filter, or a projection of fewer fields."},
-	{api.CodeCostExceeded, "CostExceeded", "The query would cost more than it may, or has; the message names the cost and the plan.", "Create an index for it, ask for less, or allow more."},
+	{api.CodeQueryTooLarge, "QueryTooLarge", "The query exceeds its memory limit: a large sort without a limit, an oversized sort key, or too many distinct values.", "Add a limit, narrow the filter, or project fewer fields."},
+	{api.CodeCostExceeded, "CostExceeded", "The estimated or actual cost of the query exceeds its limit.", "Create an index, narrow the query, or raise the limit."},
 
-	{api.CodeQueryEnded, "QueryEnded", "Somebody has ended the query, as with `idb query cancel`.", "Ask whoever did it, then query again."},
+	{api.CodeQueryEnded, "QueryEnded", "The query was canceled, for example by `idb query cancel`.", "Find out why it was canceled before you run it again."},
 
-	{api.CodeNotLeader, "NotLeader", "This node does not lead the shard group. `Leader` names the node that does, if it is known. Nothing was done.", "Send the same request there, or without `Direct`."},
-	{api.CodeStaleEpoch, "StaleEpoch", "The request was routed by an old placement map. Nothing was done.", "Fetch the topology, then send the same request again."},
-	{api.CodeUnavailable, "Unavailable", "The shard group has no leader or no majority right now. Nothing was done.", "Send the same request again."},
-	{api.CodeOverloaded, "Overloaded", "The shard group's queue is full. Nothing was done.", "Wait, then send the same request again."},
-	{api.CodeTimeout, "Timeout", "The deadline passed before anything was done.", "Send the same request again, with more time."},
-	{api.CodeNotInitialised, "NotInitialised", "The node belongs to no cluster yet.", "Run `idb cluster init`."},
-	{api.CodeWrongCluster, "WrongCluster", "The node belongs to another cluster, or was wiped.", "Check the address."},
-	{api.CodeShuttingDown, "ShuttingDown", "The node is shutting down. Nothing was done.", "Send the same request to another node."},
-	{api.CodeLocked, "Locked", "A transaction that is about to be decided holds the document; the message names it. Nothing was done.", "Wait, then send the same request again."},
+	{api.CodeNotLeader, "NotLeader", "This node is not the leader of the shard group. `Leader` names the leader if it is known. Nothing was changed.", "Retry on the leader, or without `Direct`."},
+	{api.CodeStaleEpoch, "StaleEpoch", "The request was routed with an outdated placement map. Nothing was changed.", "Refresh the topology, then retry."},
+	{api.CodeUnavailable, "Unavailable", "The shard group has no leader or no quorum. Nothing was changed.", "Retry the request."},
+	{api.CodeOverloaded, "Overloaded", "The shard group's write queue is full. Nothing was changed.", "Back off, then retry."},
+	{api.CodeTimeout, "Timeout", "The deadline passed before the request was executed.", "Retry with a longer timeout."},
+	{api.CodeNotInitialised, "NotInitialised", "The node does not belong to a cluster yet.", "Run `idb cluster init`."},
+	{api.CodeWrongCluster, "WrongCluster", "The node belongs to another cluster, or its data was deleted.", "Check the address."},
+	{api.CodeShuttingDown, "ShuttingDown", "The node is shutting down. Nothing was changed.", "Retry on another node."},
+	{api.CodeLocked, "Locked", "The document is locked by a transaction that is committing. Nothing was changed.", "Back off, then retry."},
 
-	{api.CodeOutcomeUnknown, "OutcomeUnknown", "The write was sent to its shard group and no answer came in time: it may have happened, and may yet happen.", "Send it again under the same request ID: it has the effect of once, and the answer is the first one's."},
-	{api.CodeOutcomeExpired, "OutcomeExpired", "The request ID is older than what the cluster remembers, so whether it was done is not known any more. This attempt did nothing.", "Read the document, or the catalog, to see."},
+	{api.CodeOutcomeUnknown, "OutcomeUnknown", "The write was sent but not acknowledged in time. It may have been applied, or may still be.", "Retry with the same request ID. The write is applied at most once, and the retry returns the original result."},
+	{api.CodeOutcomeExpired, "OutcomeExpired", "The request ID has expired, so the outcome of earlier attempts is unknown. This attempt changed nothing.", "Read the document or the catalog to find out."},
 
-	{api.CodeInternal, "Internal", "A fault of the server.", "Look at the server's log; report it."},
+	{api.CodeInternal, "Internal", "An internal server error occurred.", "Check the node's log, and report the error."},
 }
 
 // rowOf finds a code's row.
@@ -156,22 +156,22 @@ func (r *Router) wireError(err error, s subject) *api.Error {
 	case errors.As(err, &refusal):
 		return r.word(refusal, s, "")
 	case errors.As(err, &notLeader):
-		e := refuse(api.CodeNotLeader, "%s: %s is led by %s (ask it)", s, notLeader.Group, notLeader.Leader)
+		e := refuse(api.CodeNotLeader, "%s: %s is led by %s (retry there)", s, notLeader.Group, notLeader.Leader)
 		if notLeader.Leader == "" {
 			e.Message = fmt.Sprintf("%s: %s has no known leader right now (retry)", s, notLeader.Group)
 		}
 		e.Leader = string(notLeader.Leader)
 		return e
 	case errors.Is(err, shardgroup.ErrOutcomeUnknown):
-		return refuse(api.CodeOutcomeUnknown, "%s: the write was proposed and its outcome is unknown: it may yet happen (retry under the same request ID)", s)
+		return refuse(api.CodeOutcomeUnknown, "%s: outcome unknown: the write was proposed and may still be applied (retry with the same request ID)", s)
 	case errors.As(err, &back):
-		return refuse(api.CodeTxnConflict, "%s: is held by transaction %s, which is older (run the transaction again)", s, back.Rival)
+		return refuse(api.CodeTxnConflict, "%s: locked by the older transaction %s (retry the transaction)", s, back.Rival)
 	case errors.Is(err, shardgroup.ErrOverloaded):
-		e := refuse(api.CodeOverloaded, "%s: too many writes are waiting at its shard group (wait, then retry)", s)
+		e := refuse(api.CodeOverloaded, "%s: the shard group's write queue is full (back off, then retry)", s)
 		e.RetryAfterMillis = 20
 		return e
 	case errors.Is(err, shardgroup.ErrFenceRefused), errors.Is(err, shardgroup.ErrFenceBroken):
-		return refuse(api.CodeUnavailable, "%s: no moment was found to read several shard groups at, others want the same (retry)", s)
+		return refuse(api.CodeUnavailable, "%s: could not take a consistent snapshot because of concurrent readers (retry)", s)
 	case errors.Is(err, shardgroup.ErrDiskFull):
 		what := fmt.Sprintf("the disk of node %s is", r.opts.Self)
 		var full *shardgroup.DiskFullError
@@ -180,24 +180,24 @@ func (r *Router) wireError(err error, s subject) *api.Error {
 		} else if full != nil {
 			what = fmt.Sprintf("the disks of nodes %s are", joinNodes(full.Nodes))
 		}
-		e := refuse(api.CodeDiskFull, "%s: %s full up to its reserve, writes are refused (free space, then retry)", s, what)
+		e := refuse(api.CodeDiskFull, "%s: %s full up to the reserve, so writes are rejected (free disk space, then retry)", s, what)
 		e.RetryAfterMillis = 1000
 		return e
 	case errors.As(err, &halted), errors.Is(err, shardgroup.ErrStopped), errors.Is(err, shardgroup.ErrNoGroup):
-		return refuse(api.CodeUnavailable, "%s: node %s does not serve its shard group now (retry)", s, r.opts.Self)
+		return refuse(api.CodeUnavailable, "%s: node %s is not serving the shard group (retry)", s, r.opts.Self)
 	case errors.As(err, &conn):
 		if conn.Sent {
-			return refuse(api.CodeOutcomeUnknown, "%s: no answer from the leader of its shard group: %v (retry under the same request ID)", s, conn.Err)
+			return refuse(api.CodeOutcomeUnknown, "%s: no response from the shard group's leader: %v (retry with the same request ID)", s, conn.Err)
 		}
-		return refuse(api.CodeUnavailable, "%s: the leader of its shard group cannot be reached: %v (retry)", s, conn.Err)
+		return refuse(api.CodeUnavailable, "%s: the shard group's leader is unreachable: %v (retry)", s, conn.Err)
 	case errors.Is(err, shardgroup.ErrTimeout), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return refuse(api.CodeTimeout, "%s: the time was up before anything was done (retry, with more time)", s)
+		return refuse(api.CodeTimeout, "%s: timed out before the request was executed (retry with a longer timeout)", s)
 	}
 	if e := r.machineError(err, s); e != nil {
 		return e
 	}
 	r.log.Error("request failed", "error", err)
-	return refuse(api.CodeInternal, "%s: a fault of node %s, see its log: %v", s, r.opts.Self, err)
+	return refuse(api.CodeInternal, "%s: internal error on node %s (see its log): %v", s, r.opts.Self, err)
 }
 
 // wireReadError is wireError for what changes nothing: its outcome cannot be
@@ -205,7 +205,7 @@ func (r *Router) wireError(err error, s subject) *api.Error {
 func (r *Router) wireReadError(err error, s subject) *api.Error {
 	e := r.wireError(err, s)
 	if e.Code == api.CodeOutcomeUnknown {
-		return refuse(api.CodeUnavailable, "%s: no answer from its shard group (retry): %v", s, err)
+		return refuse(api.CodeUnavailable, "%s: no response from the shard group (retry): %v", s, err)
 	}
 	return e
 }
@@ -223,21 +223,21 @@ func (r *Router) word(e *api.Error, s subject, detail string) *api.Error {
 	case api.CodeVersionNotFound:
 		worded.Message = fmt.Sprintf("%s: has no such version (list its history)", s)
 	case api.CodeHistoryExpired:
-		worded.Message = fmt.Sprintf("%s: that version is past the retention window and was collected", s)
+		worded.Message = fmt.Sprintf("%s: that version is older than the retention period and was removed", s)
 	case api.CodeAlreadyExists:
-		worded.Message = fmt.Sprintf("%s: exists already, at version %d (put replaces it)", s, e.Version)
+		worded.Message = fmt.Sprintf("%s: already exists at version %d (put replaces it)", s, e.Version)
 	case api.CodeVersionConflict:
 		worded.Message = fmt.Sprintf("%s: version is %d, the write expected another (re-read and retry)", s, e.Version)
 	case api.CodeStaleEpoch:
-		worded.Message = fmt.Sprintf("%s: routed by an old placement map (refresh the map, then retry)", s)
+		worded.Message = fmt.Sprintf("%s: routed with an outdated placement map (refresh the map, then retry)", s)
 	case api.CodeOutcomeExpired:
-		worded.Message = fmt.Sprintf("%s: this request ID is older than what the cluster remembers, nothing was done now (read the document to see what was done then)", s)
+		worded.Message = fmt.Sprintf("%s: the request ID has expired, and this attempt changed nothing (read the document to check earlier attempts)", s)
 	case api.CodeCollectionNotFound:
-		worded.Message = fmt.Sprintf("collection %s does not exist any more", s.collection)
+		worded.Message = fmt.Sprintf("collection %s no longer exists", s.collection)
 	default:
 		row, ok := rowOf(e.Code)
 		if !ok {
-			row.what = fmt.Sprintf("Refused with code %d.", e.Code)
+			row.what = fmt.Sprintf("Rejected with code %d.", e.Code)
 		}
 		worded.Message = fmt.Sprintf("%s: %s", s, sentence(row.what))
 	}
@@ -274,7 +274,7 @@ func (r *Router) wordWrite(e *api.Error, collection string, item *api.WriteItem,
 		return &worded
 	case e.Code == api.CodeHistoryExpired && item.Op == api.OpRestore:
 		worded := *e
-		worded.Message = fmt.Sprintf("%s: version %d is past the retention window and was collected", s, item.RestoreVersion)
+		worded.Message = fmt.Sprintf("%s: version %d is older than the retention period and was removed", s, item.RestoreVersion)
 		return &worded
 	}
 	return r.word(e, s, detail)
@@ -308,7 +308,7 @@ func notLeaderHere(g placement.GroupID, leader placement.NodeID, s subject) *api
 	if leader == "" {
 		e.Message = fmt.Sprintf("%s: %s has no known leader right now (retry)", s, g)
 	} else {
-		e.Message = fmt.Sprintf("%s: %s is led by %s (ask it)", s, g, leader)
+		e.Message = fmt.Sprintf("%s: %s is led by %s (retry there)", s, g, leader)
 	}
 	return e
 }

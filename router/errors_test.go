@@ -99,20 +99,20 @@ func errorDocument() string {
 	var b strings.Builder
 	b.WriteString(`# Errors
 
-Every refusal has a code, which programs decide by, and a message for people that says what was wrong, where, and what to do: ` + "`users/u17: version is 9, the write expected 8 (re-read and retry)`" + `. Codes are part of the protocol and never change meaning. The hundreds tell what may be done next:
+Every error has a numeric code for programs and a message for people, such as ` + "`users/u17: version is 9, the write expected 8 (re-read and retry)`" + `. Codes are part of the protocol and never change meaning. Messages can change between releases, so do not parse them. The first digit of the code tells you whether to retry:
 
-| codes | class | the same request again |
+| codes | class | retry |
 |---|---|---|
-| 1xx | refused: the request is wrong | will be refused again |
-| 2xx | refused: what was asked for is not there | will be refused until it is |
-| 3xx | conflict: it does not fit what is stored | read again, then decide |
-| 4xx | refused by a limit | when the limit allows it |
-| 5xx | not now, nothing was done | may be sent at once, but for 506 |
-| 6xx | unknown: it may have happened | only under the same request ID |
-| 7xx | a fault of the server | |
+| 1xx | invalid request | no; it fails again |
+| 2xx | not found | only after the object is created |
+| 3xx | conflict with the stored data | after you read the current state |
+| 4xx | limit exceeded | when the request is within the limit |
+| 5xx | transient; nothing was changed | yes, except for 506 |
+| 6xx | outcome unknown | only with the same request ID |
+| 7xx | internal server error | check the node's log first |
 
 `)
-	b.WriteString("| code | name | what happened | what to do |\n|---|---|---|---|\n")
+	b.WriteString("| code | name | meaning | action |\n|---|---|---|---|\n")
 	for _, row := range errorTable {
 		fmt.Fprintf(&b, "| %d | %s | %s | %s |\n", row.code, row.name, row.what, row.do)
 	}
@@ -132,21 +132,21 @@ func TestWireErrors(t *testing.T) {
 	}{
 		{&shardgroup.NotLeaderError{Group: 3, Leader: "n2"}, api.CodeNotLeader, "g3 is led by n2"},
 		{&shardgroup.NotLeaderError{Group: 3}, api.CodeNotLeader, "g3 has no known leader"},
-		{shardgroup.ErrOutcomeUnknown, api.CodeOutcomeUnknown, "may yet happen"},
-		{shardgroup.ErrOverloaded, api.CodeOverloaded, "too many writes"},
+		{shardgroup.ErrOutcomeUnknown, api.CodeOutcomeUnknown, "may still be applied"},
+		{shardgroup.ErrOverloaded, api.CodeOverloaded, "write queue is full"},
 		{shardgroup.ErrDiskFull, api.CodeDiskFull, "n1 is full"},
 		{&shardgroup.DiskFullError{Group: 1, Nodes: []placement.NodeID{"n2", "n3"}}, api.CodeDiskFull, "nodes n2 and n3 are full"},
-		{shardgroup.ErrStopped, api.CodeUnavailable, "n1 does not serve"},
-		{shardgroup.ErrNoGroup, api.CodeUnavailable, "n1 does not serve"},
-		{&shardgroup.HaltError{Group: 3, Err: errors.New("x")}, api.CodeUnavailable, "n1 does not serve"},
-		{shardgroup.ErrTimeout, api.CodeTimeout, "time was up"},
-		{context.DeadlineExceeded, api.CodeTimeout, "time was up"},
-		{fmt.Errorf("node n2: %w", &api.ConnError{Sent: true, Err: context.DeadlineExceeded}), api.CodeOutcomeUnknown, "no answer"},
-		{&api.ConnError{Err: errors.New("refused")}, api.CodeUnavailable, "cannot be reached: refused"},
-		{&api.Error{Code: api.CodeStaleEpoch}, api.CodeStaleEpoch, "old placement map"},
+		{shardgroup.ErrStopped, api.CodeUnavailable, "n1 is not serving"},
+		{shardgroup.ErrNoGroup, api.CodeUnavailable, "n1 is not serving"},
+		{&shardgroup.HaltError{Group: 3, Err: errors.New("x")}, api.CodeUnavailable, "n1 is not serving"},
+		{shardgroup.ErrTimeout, api.CodeTimeout, "timed out"},
+		{context.DeadlineExceeded, api.CodeTimeout, "timed out"},
+		{fmt.Errorf("node n2: %w", &api.ConnError{Sent: true, Err: context.DeadlineExceeded}), api.CodeOutcomeUnknown, "no response"},
+		{&api.ConnError{Err: errors.New("refused")}, api.CodeUnavailable, "is unreachable: refused"},
+		{&api.Error{Code: api.CodeStaleEpoch}, api.CodeStaleEpoch, "outdated placement map"},
 		{&api.Error{Code: api.CodeNotFound, Message: "own words"}, api.CodeNotFound, "own words"},
 		{&fsm.Error{Code: api.CodeNotFound}, api.CodeNotFound, "users/u17: does not exist"},
-		{&fsm.Error{Code: api.CodeStaleEpoch, Epoch: 4}, api.CodeStaleEpoch, "old placement map"},
+		{&fsm.Error{Code: api.CodeStaleEpoch, Epoch: 4}, api.CodeStaleEpoch, "outdated placement map"},
 		{errors.New("disk on fire"), api.CodeInternal, "disk on fire"},
 	} {
 		e := r.wireError(fmt.Errorf("wrapped: %w", c.err), s)

@@ -62,8 +62,8 @@ func TestWriteRefusals(t *testing.T) {
 		text string
 	}{
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: doc, IfVersion: 8}, api.CodeVersionConflict, "users/u17: version is 9, the write expected 8 (re-read and retry)"},
-		{api.WriteItem{Op: api.OpInsert, ID: "u17", Body: doc}, api.CodeAlreadyExists, "users/u17: exists already, at version 9 (put replaces it)"},
-		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: doc, Cond: api.CondAbsent}, api.CodeAlreadyExists, "users/u17: exists already, at version 9 (put replaces it)"},
+		{api.WriteItem{Op: api.OpInsert, ID: "u17", Body: doc}, api.CodeAlreadyExists, "users/u17: already exists at version 9 (put replaces it)"},
+		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: doc, Cond: api.CondAbsent}, api.CodeAlreadyExists, "users/u17: already exists at version 9 (put replaces it)"},
 		{api.WriteItem{Op: api.OpPut, ID: "x", Body: doc, Cond: api.CondPresent}, api.CodeNotFound, "users/x: does not exist"},
 		{api.WriteItem{Op: api.OpPut, ID: "x", Body: doc, IfVersion: 3}, api.CodeVersionConflict, "users/x: does not exist, the write expected version 3 (re-read and retry)"},
 		{api.WriteItem{Op: api.OpUpdate, ID: "x", Body: body(t, m{"$set": m{"a": 1}})}, api.CodeNotFound, "users/x: does not exist"},

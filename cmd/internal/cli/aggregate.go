@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -15,25 +17,26 @@ import (
 func (a *app) aggregateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "aggregate", Category: documents, ArgsUsage: "COLLECTION PIPELINE",
-		Usage: "compute an answer about many documents",
-		Description: `Runs a pipeline of MongoDB's stages over a collection, and prints its results. The
-pipeline is a JSON array; docs/aggregation.md has all stages:
+		Usage: "run an aggregation pipeline",
+		Description: `Runs a MongoDB aggregation pipeline on a collection and prints the results. The
+pipeline is a JSON array of stages (see docs/aggregation.md):
 
   $match $project $set $sort $limit $group $bucket $unwind $lookup $facet …
 
-With -o table, csv or parquet every field of the results has a column. --explain says which
-stages the shard groups did and which the node, and what each one took.
+With -o table, csv or parquet, each result field becomes a column. --explain shows
+which stages ran on the shard groups, which ran on the gateway node, and the cost of
+each.
 
-A pipeline that ends with $out or $merge writes its results, each once, and prints nothing. If it
-is interrupted, the same command with the same --job goes on behind what is written.
+A pipeline that ends with $out or $merge writes each result exactly once and prints
+nothing. If it is interrupted, repeat the command with the same --job to resume.
 
 Examples:
   idb aggregate cities '[{"$sortByCount":"$country"},{"$limit":10}]' -o table
   idb aggregate cities '[{"$sample":{"size":1000}}]' -o parquet > some.parquet
   idb aggregate orders '[{"$match":{"open":true}},{"$group":{"_id":"$customer","sum":{"$sum":"$total"}}}]'`,
-		Flags: clientFlags(outputFlag("json"), atFlag(), collationFlag(),
-			&cli.StringFlag{Name: "job", Usage: "`NAME` of a pipeline that writes; for a day it is not done twice", DefaultText: "a random one"},
-			&cli.BoolFlag{Name: "explain", Usage: "say on standard error what each stage took"}),
+		Flags: clientFlags(outputFlag("json", "table", "csv", "parquet"), atFlag(), collationFlag(),
+			&cli.StringFlag{Name: "job", Usage: "`NAME`: job name for $out or $merge; a job is not repeated within a day", DefaultText: "random"},
+			&cli.BoolFlag{Name: "explain", Usage: "report per-stage statistics on standard error"}),
 		Action: a.aggregate,
 	}
 }
@@ -44,11 +47,11 @@ func (a *app) aggregate(c *cli.Context) error {
 		return err
 	}
 	if _, screen := terminal(a.Out); screen && format == "parquet" {
-		return usagef("idb aggregate: a terminal cannot show Parquet (send it to a file: > results.parquet)")
+		return usagef("idb aggregate: cannot write Parquet to a terminal (redirect it: > results.parquet)")
 	}
 	text := strings.TrimSpace(c.Args().Get(1))
 	if !strings.HasPrefix(text, "[") {
-		return refusedf("the pipeline is no JSON array: it begins with %q (want, for example, %s)", firstWord([]byte(text+" ?")), `'[{"$sortByCount":"$country"}]'`)
+		return refusedf("the pipeline is not a JSON array: it starts with %q (example: %s)", firstWord([]byte(text+" ?")), `'[{"$sortByCount":"$country"}]'`)
 	}
 	pipeline, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
@@ -57,6 +60,9 @@ func (a *app) aggregate(c *cli.Context) error {
 	opts, _, err := queryOptions(c)
 	if err != nil {
 		return err
+	}
+	if a.tx != nil {
+		return a.aggregateInTx(c, pipeline, format)
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		opts = append(byServers(c, db, opts), client.Job(c.String("job")))
@@ -71,13 +77,7 @@ func (a *app) aggregate(c *cli.Context) error {
 			if stop(); err != nil {
 				return err
 			}
-			if format != "json" {
-				all = append(all, r)
-				continue
-			}
-			if _, err := a.out.Write(append(doc.Form2.AppendJSON(a.out.AvailableBuffer(), r), '\n')); err != nil {
-				return err
-			}
+			all = append(all, r)
 		}
 		if err := a.columns(format, all); err != nil || !c.Bool("explain") {
 			return err
@@ -90,8 +90,16 @@ func (a *app) aggregate(c *cli.Context) error {
 	})
 }
 
-// columns prints results as a table or as CSV.
+// columns prints results in an output format: json, table, csv or parquet.
 func (a *app) columns(format string, all []client.Raw) error {
+	if format == "json" {
+		for _, r := range all {
+			if _, err := a.out.Write(append(doc.Form2.AppendJSON(a.out.AvailableBuffer(), r), '\n')); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 	if format == "parquet" {
 		return writeParquet(a.out, slices.Values(all))
 	}
@@ -106,7 +114,19 @@ func (a *app) columns(format string, all []client.Raw) error {
 		}
 		return nil
 	}
-	return a.printTable(columnsOf(all, "null"))
+	t := columnsOf(all, "null")
+	if len(t.head) == 0 {
+		a.say("%s without fields", plural(len(all), "result"))
+		return nil
+	}
+	for _, row := range t.lines() {
+		for i, cell := range row {
+			if strings.ContainsFunc(cell, unicode.IsControl) { // it would break the row, or drive the terminal
+				row[i] = strconv.Quote(cell)
+			}
+		}
+	}
+	return a.printTable(t)
 }
 
 // columnsOf has a column for every field that one of the documents has, in the order in which

@@ -32,6 +32,8 @@ type Process struct {
 
 	password string    // of IDB_USER, once it is known; a shell's commands have it from the shell
 	keyboard io.Reader // where a shell's commands, whose In is empty, get answers to their questions
+
+	tx *client.Tx // the shell's open transaction, in which a query runs; nil: none
 }
 
 // answers is where somebody may answer a question.
@@ -56,7 +58,7 @@ func Main(ctx context.Context, p Process) int {
 	a := &app{Process: p, out: bufio.NewWriterSize(p.Out, 64<<10)}
 	err := a.run(ctx)
 	if flushErr := a.out.Flush(); err == nil && flushErr != nil {
-		err = fmt.Errorf("standard output: %w (the command was carried out, and only its output is missing)", bare(flushErr))
+		err = fmt.Errorf("standard output: %w (the command completed, but its output was lost)", bare(flushErr))
 	}
 	code := exitCode(err)
 	saidNothing := code != exitInterrupted || err != nil && err.Error() == context.Canceled.Error()
@@ -99,7 +101,7 @@ func (a *app) run(ctx context.Context) error {
 	case l.help || len(l.path) == 0 && len(a.Args) == 0:
 		return writeHelp(a.out, l)
 	case len(l.cmd.Subcommands) > 0 && l.cmd.Action == nil:
-		return usagef("%s: which command? (%s --help lists them)", l.name(), l.name())
+		return usagef("%s: missing subcommand (see %s --help)", l.name(), l.name())
 	}
 	if err := checkWords(l); err != nil {
 		return err
@@ -115,14 +117,15 @@ func (a *app) root() *cli.App {
 		DisableSliceFlagSeparator: true,
 		Name:                      "idb",
 		Usage:                     "the ImpossibleDB document database",
-		Description: `One binary: nodes, clusters, documents. Start with a database of your own:
+		Description: `idb is the server, the administration tool and the command-line client of a sharded,
+Raft-replicated document database. To try it:
 
-  idb dev                                  a cluster in one process, ready at once
+  idb dev                                  start a local development cluster
   idb put users ada '{"name":"Ada"}'       in another terminal
   idb get users ada
 
-Documents go to standard output, one JSON object a line; everything else goes
-to standard error. Every command explains itself: idb COMMAND --help.`,
+Documents are written to standard output, one JSON object per line. Messages go to
+standard error. Run idb COMMAND --help for details and examples.`,
 		Writer:         io.Discard,
 		ErrWriter:      io.Discard,
 		HideHelp:       true,
@@ -173,7 +176,7 @@ func usageError(c *cli.Context, err error, _ bool) error {
 		if i := strings.LastIndex(why, ": "); i >= 0 {
 			why = why[i+2:]
 		}
-		want := "wrong form"
+		want := "invalid value"
 		for _, f := range c.Command.Flags {
 			if slices.Contains(f.Names(), flag) {
 				want = wantOf(f)
@@ -190,13 +193,13 @@ func usageError(c *cli.Context, err error, _ bool) error {
 func wantOf(f cli.Flag) string {
 	switch f.(type) {
 	case *cli.BoolFlag:
-		return "want true or false"
+		return "expected true or false"
 	case *cli.IntFlag, *cli.Int64Flag, *cli.UintFlag, *cli.Uint64Flag:
-		return "want a whole number"
+		return "expected an integer"
 	case *cli.DurationFlag:
-		return "want a duration, for example 500ms, 10s or 24h"
+		return "expected a duration such as 500ms, 10s or 24h"
 	}
-	return "wrong form"
+	return "invalid value"
 }
 
 // checkWords compares the number of words with the command's ArgsUsage:
@@ -222,7 +225,7 @@ func checkWords(l line) error {
 	case missing != "":
 		return usagef("%s: %s is missing (usage: %s)", l.name(), missing, usage)
 	case len(l.words) > most:
-		return usagef("%s: %q is one word too many (usage: %s; quote a word with spaces)", l.name(), l.words[most], usage)
+		return usagef("%s: unexpected argument %q (usage: %s; quote arguments that contain spaces)", l.name(), l.words[most], usage)
 	}
 	return nil
 }
@@ -260,8 +263,8 @@ const defaultTimeout = 15 * time.Second
 // clientFlags are the flags of every command that talks to a cluster.
 func clientFlags(more ...cli.Flag) []cli.Flag {
 	return append(more,
-		&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more nodes of the cluster (IDB_ADDR)", DefaultText: node.DefaultClientAddr},
-		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: when to give up (IDB_TIMEOUT)", DefaultText: defaultTimeout.String()},
+		&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more cluster nodes (IDB_ADDR)", DefaultText: node.DefaultClientAddr},
+		&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: time limit for the command (IDB_TIMEOUT)", DefaultText: defaultTimeout.String()},
 	)
 }
 
@@ -282,7 +285,7 @@ func (a *app) timeout(c *cli.Context, def time.Duration) (time.Duration, error) 
 		if d := c.Duration("timeout"); d > 0 {
 			return d, nil
 		}
-		return 0, usagef("%s: --timeout %v: want more than 0", c.Command.HelpName, c.Duration("timeout"))
+		return 0, usagef("%s: --timeout %v: must be greater than 0", c.Command.HelpName, c.Duration("timeout"))
 	}
 	if v := a.getenv("IDB_TIMEOUT"); v != "" {
 		d, err := time.ParseDuration(v)
@@ -391,15 +394,15 @@ func (a *app) dialTo(ctx context.Context, c *cli.Context, addr string, opts ...c
 	}
 	switch {
 	case c.String("addr") == "" && a.getenv("IDB_ADDR") == "":
-		err = fmt.Errorf("%w; --addr or IDB_ADDR names another cluster, idb dev starts one here", err)
+		err = fmt.Errorf("%w; set --addr or IDB_ADDR to connect to another cluster, or start a local one with idb dev", err)
 	case !strings.Contains(addr, ","):
-		err = fmt.Errorf("%w; if the cluster has other nodes, name them in --addr or IDB_ADDR too: one that runs is enough", err)
+		err = fmt.Errorf("%w; if the cluster has other nodes, list them in --addr or IDB_ADDR (one reachable node is enough)", err)
 	}
 	return nil, err
 }
 
 func (a *app) version() error {
-	_, err := fmt.Fprintf(a.out, "idb %s %s/%s %s\n", node.Version, runtime.GOOS, runtime.GOARCH, runtime.Version())
+	_, err := fmt.Fprintf(a.out, "idb %s %s/%s %s commit %s\n", node.Version, runtime.GOOS, runtime.GOARCH, runtime.Version(), or(node.Commit, "unknown"))
 	return err
 }
 
@@ -410,7 +413,8 @@ func (a *app) otherCommands() []*cli.Command {
 		{
 			Name: "version", Category: "Other",
 			Usage: "print the version",
-			Description: `Prints the version of this idb, its platform and the Go it was built with.
+			Description: `Prints the version of idb, the commit it was built from, the platform and the Go
+version.
 
 Examples:
   idb version`,

@@ -43,14 +43,14 @@ func arrange(root *cli.Command, args []string) (line, error) {
 			continue
 		}
 		// A flag before its command (idb --addr X get …) is looked up in the
-		// whole tree; whether a flag takes a value is the same everywhere.
+		// whole tree, and the first command that has it decides whether it takes a value.
 		takes, known := takesValue(l.cmd, name)
 		if !known {
 			return l, unknownFlag(l, arg, name)
 		}
 		if takes && !hasValue {
 			if i+1 == len(args) {
-				return l, usagef("%s: flag --%s needs a value", l.name(), name)
+				return l, usagef("%s: flag --%s requires a value", l.name(), name)
 			}
 			i++
 			value, hasValue = args[i], true
@@ -127,7 +127,7 @@ func hasFlag(cmd *cli.Command, name string) bool {
 func hasName(f cli.Flag, name string) bool { return slices.Contains(f.Names(), name) }
 
 // takesValue finds a flag in cmd or anywhere below it and says whether it
-// takes a value. A test keeps that the same for every use of a name.
+// takes a value. A test keeps that the same for every use of a name but --unique.
 func takesValue(cmd *cli.Command, name string) (takes, known bool) {
 	for _, f := range cmd.Flags {
 		if hasName(f, name) {
@@ -153,9 +153,9 @@ func unknownFlag(l line, shown, name string) error {
 		}
 	}
 	if best := nearest(name, names); best != "" {
-		return usagef("%s: unknown flag %s, did you mean --%s? (%s --help lists them; a word that starts with - goes after --)", l.name(), shown, best, l.name())
+		return usagef("%s: unknown flag %s, did you mean --%s? (see %s --help; put arguments that start with - after --)", l.name(), shown, best, l.name())
 	}
-	return usagef("%s: unknown flag %s (%s --help lists them; a word that starts with - goes after --)", l.name(), shown, l.name())
+	return usagef("%s: unknown flag %s (see %s --help; put arguments that start with - after --)", l.name(), shown, l.name())
 }
 
 func unknownCommand(l line) error {
@@ -166,9 +166,9 @@ func unknownCommand(l line) error {
 		}
 	}
 	if best := nearest(l.words[0], names); best != "" {
-		return usagef("%s: unknown command %q, did you mean %s %s? (%s --help lists them)", l.name(), l.words[0], l.name(), best, l.name())
+		return usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
 	}
-	return usagef("%s: unknown command %q (%s --help lists them)", l.name(), l.words[0], l.name())
+	return usagef("%s: unknown command %q (see %s --help)", l.name(), l.words[0], l.name())
 }
 
 // nearest is the candidate within an edit distance worth suggesting, or "".

@@ -34,12 +34,12 @@ func TestArrange(t *testing.T) {
 		{"empty value", "node --id= --data d", "idb node --id= --data=d", ""},
 		{"a value that looks like a flag", "node --id --data", "idb node --id=--data", ""},
 
-		{"unknown command", "gte users u1", "", `idb: unknown command "gte", did you mean idb get? (idb --help lists them)`},
-		{"unknown command, nothing near", "frobnicate", "", `idb: unknown command "frobnicate" (idb --help lists them)`},
-		{"unknown subcommand", "cluster statsu", "", `idb cluster: unknown command "statsu", did you mean idb cluster status? (idb cluster --help lists them)`},
-		{"unknown flag", "get users u1 --adr h:1", "", `idb get: unknown flag --adr, did you mean --addr? (idb get --help lists them; a word that starts with - goes after --)`},
-		{"a flag of another command", "--prefix x get users u1", "", `idb get: unknown flag --prefix (idb get --help lists them; a word that starts with - goes after --)`},
-		{"no value", "get users u1 --addr", "", `idb get: flag --addr needs a value`},
+		{"unknown command", "gte users u1", "", `idb: unknown command "gte", did you mean idb get? (see idb --help)`},
+		{"unknown command, nothing near", "frobnicate", "", `idb: unknown command "frobnicate" (see idb --help)`},
+		{"unknown subcommand", "cluster statsu", "", `idb cluster: unknown command "statsu", did you mean idb cluster status? (see idb cluster --help)`},
+		{"unknown flag", "get users u1 --adr h:1", "", `idb get: unknown flag --adr, did you mean --addr? (see idb get --help; put arguments that start with - after --)`},
+		{"a flag of another command", "--prefix x get users u1", "", `idb get: unknown flag --prefix (see idb get --help; put arguments that start with - after --)`},
+		{"no value", "get users u1 --addr", "", `idb get: flag --addr requires a value`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			l, err := arrange(testTree(), strings.Fields(tc.args))
@@ -87,6 +87,9 @@ func TestFlagsAgree(t *testing.T) {
 	walk = func(path string, c *cli.Command) {
 		for _, f := range c.Flags {
 			for _, n := range f.Names() {
+				if n == "unique" && path == "idb index create" {
+					continue // a switch here; idb collection create takes fields
+				}
 				takes := f.(cli.DocGenerationFlag).TakesValue()
 				if before, ok := first[n]; ok && before != takes {
 					t.Errorf("--%s takes a value: %v in %s, %v in %s", n, before, seen[n], takes, path)
@@ -120,7 +123,7 @@ func TestNearest(t *testing.T) {
 func TestEmptyJSON(t *testing.T) {
 	for _, words := range [][]string{{"put", "users", "ada", ""}, {"update", "users", "ada", ""}, {"update", "users", "--where", "{}", ""}} {
 		code, _, errOut := runCLI(t, `{"$set":{"a":1}}`, nil, append(words, "--addr", "127.0.0.1:1", "--timeout", "1ms")...)
-		if code != exitRefused || !strings.Contains(errOut, "is a variable not set?") {
+		if code != exitRefused || !strings.Contains(errOut, "is a shell variable unset?") {
 			t.Errorf("%q: exit code %d, %s", words, code, errOut)
 		}
 	}
@@ -158,11 +161,11 @@ func TestPlaced(t *testing.T) {
 
 // The reason why nobody answers takes nothing else away: neither the exit code nor what is to be done.
 func TestBecause(t *testing.T) {
-	e := &client.Error{Code: api.CodeUnavailable, Message: "put users/ada: not done; the time was up after 3 attempts and 1s; last: g2 has no leader (safe to repeat)"}
+	e := &client.Error{Code: api.CodeUnavailable, Message: "put users/ada: not executed; timed out after 3 attempts and 1s; last: g2 has no leader (safe to retry)"}
 	const why = "g2 has no majority: n2 and n3 are down"
 	for want, err := range map[string]error{
-		"put users/ada: not done; " + why + "; the time was up after 3 attempts and 1s (safe to repeat)":                  e,
-		"put users/ada: not done; " + why + "; the time was up after 3 attempts and 1s (safe to repeat) (a part is here)": withCode(exitIncomplete, fmt.Errorf("%w (a part is here)", e)),
+		"put users/ada: not executed; " + why + "; timed out after 3 attempts and 1s (safe to retry)":                  e,
+		"put users/ada: not executed; " + why + "; timed out after 3 attempts and 1s (safe to retry) (a part is here)": withCode(exitIncomplete, fmt.Errorf("%w (a part is here)", e)),
 	} {
 		if got := because(err, e, why); got.Error() != want || exitCode(got) != exitCode(err) {
 			t.Errorf("exit code %d, want %d:\n%s\nwant\n%s", exitCode(got), exitCode(err), got, want)

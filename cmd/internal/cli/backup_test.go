@@ -179,7 +179,7 @@ func TestBackupRefuses(t *testing.T) {
 		{"backup restore " + folder + " --key-file " + key, exitConflict, "restore it under another name with --into"},
 		{"backup restore " + folder + " --into x", exitUsage, "--into needs one --collection"},
 		{"backup restore " + folder + " --at 24h", exitNotFound, "the copies have every moment from"},
-		{"backup restore " + folder + " --at noon", exitUsage, "want a time"},
+		{"backup restore " + folder + " --at noon", exitUsage, "a time such as"},
 		{"backup restore " + folder + " --key-file " + key + " --collection nobody", exitNotFound, "there was no collection nobody"},
 		{"backup restore " + folder + " --key-file " + key + " --collection users --into users2", exitOK, "1 collection and 1 document"},
 		{"backup restore " + folder + " --key-file " + key + " --again", exitUsage, "needs --at with the moment"},

@@ -16,24 +16,24 @@ import (
 
 func (a *app) balanceCommand() *cli.Command {
 	return &cli.Command{
-		Name: "balance", ArgsUsage: "[on|off]", Usage: "show what the balancer does, or have it work",
-		Description: `The balancer compares what the shard groups have to do and to store. When they have
-been uneven for half a minute, it moves partitions between them; half a minute after
-that it looks what that has brought, and undoes what did not help. It keeps the
-replicas and leaders even too, where idb cluster leaders wants them.
+		Name: "balance", ArgsUsage: "[on|off]", Usage: "show or control the load balancer",
+		Description: `The balancer compares the load and size of the shard groups. After 30 seconds of
+imbalance, it moves partitions between them. It measures the effect 30 seconds later
+and reverts moves that did not help. It also keeps replicas and leaders evenly
+distributed, following the policy of idb cluster leaders.
 
-It is off in a new cluster: nothing moves that nobody has asked for. With --dry-run it
-says what it would do, and does nothing. Off, moves that are under way come to their
-end (idb cluster move --stop ends them).
+The balancer is off in a new cluster. With --dry-run, it reports proposed moves
+without making them. Turning it off lets moves in progress finish; idb cluster move
+--stop cancels them.
 
-Without arguments, shows the load of each shard group a second, documents that are so
-busy that no move would help, and what the balancer did.
+Without arguments, the command shows each shard group's load per second, hot
+documents that no move can relieve, and the balancer's recent decisions.
 
 Examples:
   idb cluster balance --dry-run
   idb cluster balance
   idb cluster balance on`,
-		Flags: clientFlags(&cli.BoolFlag{Name: "dry-run", Usage: "say what would be done, and do nothing"}, outputFlag("text")),
+		Flags: clientFlags(&cli.BoolFlag{Name: "dry-run", Usage: "report proposed moves without making them"}, outputFlag("text")),
 		Action: func(c *cli.Context) error {
 			format, err := outputFormat(c, "text", "json")
 			if err != nil {
@@ -43,7 +43,7 @@ Examples:
 			if c.Bool("dry-run") && mode == "" {
 				mode = client.BalanceDryRun.String()
 			} else if c.Bool("dry-run") {
-				return usagef("idb cluster balance: --dry-run and %s: choose one", mode)
+				return usagef("idb cluster balance: --dry-run and %s are mutually exclusive", mode)
 			}
 			if c.NArg() > 1 {
 				return usagef("idb cluster balance: choose one of on, off and --dry-run")
@@ -175,7 +175,7 @@ func (v *balanceView) quiet() bool {
 }
 
 func (h hotView) String() string {
-	return fmt.Sprintf("%s/%s has %.0f%% of the reads and writes of %s (no move helps: spread them over several documents)", h.Collection, h.ID, 100*h.Share, h.Group)
+	return fmt.Sprintf("%s/%s receives %.0f%% of the reads and writes of %s (moving it will not help; spread the load over several documents)", h.Collection, h.ID, 100*h.Share, h.Group)
 }
 
 func (p proposalView) String() string {
@@ -188,12 +188,12 @@ func (p proposalView) String() string {
 	}
 	text += ": " + p.Reason
 	if p.Partitions > 0 {
-		text += fmt.Sprintf("; uneven %.0f%%, predicted %.0f%%", 100*p.Before, 100*p.Predicted)
+		text += fmt.Sprintf("; imbalance %.0f%%, predicted %.0f%%", 100*p.Before, 100*p.Predicted)
 	}
 	switch {
 	case p.Number == 0 || p.Verdict == "done":
 	case p.Verdict == "measuring":
-		text += "; what it brings is being measured"
+		text += "; measuring the effect"
 	default:
 		text += fmt.Sprintf("; %s, gained %.0f%%", p.Verdict, 100*p.Gained)
 	}
@@ -219,6 +219,6 @@ func (v *balanceView) write(b *strings.Builder) {
 		}
 	}
 	section("Hot documents", len(v.Hot), func(i int) string { return v.Hot[i].String() })
-	section("It would do", len(v.Would), func(i int) string { return v.Would[i].String() })
+	section("Proposed (dry run)", len(v.Would), func(i int) string { return v.Would[i].String() })
 	section("Proposals", len(v.Proposals), func(i int) string { return v.Proposals[i].String() })
 }

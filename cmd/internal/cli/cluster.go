@@ -28,7 +28,7 @@ const (
 func (a *app) clusterCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "cluster", Category: "Start",
-		Usage: "form a cluster and look at it",
+		Usage: "initialize, inspect and scale a cluster",
 		Description: `Examples:
   idb cluster init --nodes h1:7400,h2:7400,h3:7400
   idb cluster status`,
@@ -36,9 +36,14 @@ func (a *app) clusterCommands() []*cli.Command {
 	}}
 }
 
-// outputFlag is -o; what the plain form is called differs.
-func outputFlag(def string) cli.Flag {
-	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: " + def + " or json", Value: def}
+// outputFlag is -o with its default format and the other ones, which are json if none is given.
+func outputFlag(def string, others ...string) cli.Flag {
+	if len(others) == 0 {
+		others = []string{"json"}
+	}
+	last := len(others) - 1
+	formats := strings.Join(append([]string{def}, others[:last]...), ", ") + " or " + others[last]
+	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: " + formats, Value: def}
 }
 
 func outputFormat(c *cli.Context, allowed ...string) (string, error) {
@@ -61,29 +66,29 @@ func (a *app) printJSON(v any) error {
 func (a *app) clusterInit() *cli.Command {
 	return &cli.Command{
 		Name:  "init",
-		Usage: "form a cluster out of running nodes",
-		Description: `Forms a cluster: gives the nodes a common identity, makes the shard groups and
-spreads their replicas and leaders over the nodes, and cuts the key space into
-partitions. Waits until every node answers.
+		Usage: "initialize a cluster from running nodes",
+		Description: `Initializes a cluster: assigns a cluster ID, creates the shard groups, distributes
+their replicas and leaders across the nodes, and divides the key space into
+partitions. The command waits until every node responds.
 
-It may be interrupted anywhere and repeated: it goes on where it was. A cluster
-that exists is left alone, and that is said.
+If it is interrupted, run it again to resume. An existing cluster is reported and
+left unchanged.
 
-The number of partitions is a prime and can never be changed; the number of
-shard groups is how many leaders share the writes. --nodes are client addresses.
---leaders is explained by idb cluster leaders --help, which changes it later.
+The number of partitions must be prime and cannot be changed later. The number of
+shard groups is the number of leaders that share the writes. --nodes takes client
+addresses. For --leaders, see idb cluster leaders --help.
 
 Examples:
   idb cluster init --nodes 127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
   idb cluster init --nodes h1:7400,h2:7400,h3:7400 --shards 16 --partitions 1021
   idb cluster init --nodes h1:7400,h2:7400,h3:7400 --leaders together`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "nodes", Usage: "`HOST:PORT,...`: all nodes, by their client addresses"},
-			&cli.UintFlag{Name: "shards", Usage: "`N`: shard groups", Value: 8},
-			&cli.UintFlag{Name: "replicas", Usage: "`N`: replicas of every shard group", DefaultText: "3, or the number of nodes if fewer"},
+			&cli.StringFlag{Name: "nodes", Usage: "`HOST:PORT,...`: client addresses of all nodes"},
+			&cli.UintFlag{Name: "shards", Usage: "`N`: number of shard groups", Value: 8},
+			&cli.UintFlag{Name: "replicas", Usage: "`N`: replicas per shard group", DefaultText: "3, or the number of nodes if fewer"},
 			&cli.UintFlag{Name: "partitions", Usage: "`PRIME`: number of partitions", Value: 271},
-			&cli.StringFlag{Name: "leaders", Usage: "`PLACE`: where leaders should be, spread or together", Value: client.LeadersSpread.String()},
-			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: when to give up (IDB_TIMEOUT)", DefaultText: initPatience.String()},
+			&cli.StringFlag{Name: "leaders", Usage: "`POLICY`: leader placement, spread or together", Value: client.LeadersSpread.String()},
+			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: time limit for the command (IDB_TIMEOUT)", DefaultText: initPatience.String()},
 			outputFlag("text"),
 		},
 		Action: a.clusterInitAction,
@@ -138,7 +143,7 @@ func (a *app) clusterInitAction(c *cli.Context) error {
 		if err = a.out.Flush(); err != nil {
 			return err
 		}
-		a.say("commands find it, whichever node is down, after\n  export IDB_ADDR=%s", all)
+		a.say("to connect through any of the nodes, run:\n  export IDB_ADDR=%s", all)
 	}
 	return err
 }
@@ -165,13 +170,13 @@ func addressList(list string) (out []string, err error) {
 		}
 		for _, other := range out {
 			if other == s {
-				return nil, fmt.Errorf("%s is named twice", s)
+				return nil, fmt.Errorf("%s is listed twice", s)
 			}
 		}
 		out = append(out, s)
 	}
 	if len(out) == 0 {
-		return nil, errors.New("name at least one node (HOST:PORT,HOST:PORT,HOST:PORT; client addresses)")
+		return nil, errors.New("list at least one client address (HOST:PORT,HOST:PORT,HOST:PORT)")
 	}
 	return out, nil
 }
@@ -191,14 +196,14 @@ func (a *app) waitForNodes(ctx context.Context, addrs []string) error {
 				break
 			}
 			if ctx.Err() != nil {
-				return withCode(exitUnavailable, fmt.Errorf("node %s does not answer: %s (is it running? is this its client address?)", addr, dialText(err)))
+				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(err)))
 			}
 			if !said {
 				a.say("waiting for %s", addr)
 				said = true
 			}
 			if err := pause(ctx, waitPoll); err != nil {
-				return withCode(exitUnavailable, fmt.Errorf("node %s does not answer: %s (is it running? is this its client address?)", addr, dialText(err)))
+				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(err)))
 			}
 		}
 	}
@@ -231,15 +236,15 @@ func pause(ctx context.Context, d time.Duration) error {
 func (a *app) clusterStatus() *cli.Command {
 	return &cli.Command{
 		Name:  "status",
-		Usage: "show nodes, groups, leaders, lag and documents",
-		Description: `Shows every node and every group: leader, applied log index, partitions,
-documents, and how many log entries each replica is behind. Nodes that do not
-answer within a second are shown as down; the answer comes within two. The JSON
-has more, among it each group's term.
+		Usage: "show nodes, shard groups, leaders and replication lag",
+		Description: `Shows every node and every group: the leader, applied log index, partitions,
+documents, and each replica's lag in log entries. A node that does not respond
+within one second is shown as down, and the command returns within two seconds. The
+JSON output has more detail, such as each group's Raft term.
 
-Nodes that are no cluster yet are exit code 7. So is, with --check, anything
-else that is wrong: a node that is not ready or knows of a problem of its own, a
-group without a leader. With --wait it looks again until nothing is wrong.
+The exit code is 7 if the cluster is not initialized. With --check it is also 7 for
+any other problem, such as a node that is not ready or a group without a leader.
+--wait polls until the cluster is healthy.
 
 Examples:
   idb cluster status
@@ -247,8 +252,8 @@ Examples:
   idb cluster status --check --wait 30s        # in a script, after a start`,
 		Flags: clientFlags(
 			outputFlag("table"),
-			&cli.BoolFlag{Name: "check", Usage: "exit with 7 when something is wrong"},
-			&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: look again until nothing is wrong", DefaultText: "not at all"},
+			&cli.BoolFlag{Name: "check", Usage: "exit with 7 if the cluster has a problem"},
+			&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: poll until the cluster is healthy", DefaultText: "no wait"},
 		),
 		Action: a.clusterStatusAction,
 	}
@@ -330,34 +335,32 @@ func (a *app) statusAt(ctx context.Context, c *cli.Context, addr string) (status
 
 func (a *app) clusterLeaders() *cli.Command {
 	return &cli.Command{
-		Name: "leaders", ArgsUsage: "PLACE",
-		Usage: "change where the leaders of shard groups should be",
-		Description: `PLACE is one of
+		Name: "leaders", ArgsUsage: "POLICY",
+		Usage: "set the placement policy for shard group leaders",
+		Description: `POLICY is one of:
 
-  spread    every node a share of the leaders, as far as replicas allow. Each
-            node carries a part of the reads and writes; one that is lost stops
-            its part of the groups until they have elected others. Transactions
-            over several groups go over the network to their leaders.
-  together  leaders on as few nodes as possible: on one, if it has a replica of
-            every group. Transactions over several groups stay within that node
-            and cost less; but it carries all reads and writes, and if it is
-            lost every group stops until it has elected another leader.
-  auto      each leader in the zone, or the region, where most reads and writes
-            of its group come from, as in the last hour, or as in the hours of
-            the week where that was the better guess; else spread. It takes
-            nodes with --region or --zone, and clients from this release on.
+  spread    Leaders are distributed evenly across the nodes. Each node serves a
+            share of the reads and writes, and a node failure interrupts only
+            its groups. Cross-shard transactions need network round trips.
+  together  Leaders are placed on as few nodes as possible. Cross-shard
+            transactions are cheaper, but that node serves all reads and
+            writes, and its failure interrupts every group until failover.
+  auto      Each leader is placed in the zone or region that sends its group
+            the most requests, predicted from the last hour or from the weekly
+            pattern. Otherwise as spread. Requires nodes with --region or
+            --zone, and clients of version 0.2.0 or later.
 
-Nodes hand leaderships over one after the other, while clients go on working; a
-group that is being handed over takes no writes for that moment. A node that is
-down or behind gets its leaderships when it is back; until then other nodes
-lead, as elections left them. --wait waits for that.
+Leadership is transferred one group at a time while the cluster stays online. A
+group briefly pauses writes during its transfer. A node that is down or lagging
+receives its leaders once it has caught up. --wait blocks until all leaders are in
+place.
 
 Examples:
   idb cluster leaders together
   idb cluster leaders spread --wait 30s`,
 		Flags: clientFlags(
 			outputFlag("text"),
-			&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: until all leaders are there; exit with 7 if they are not", DefaultText: "not at all"},
+			&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the transfers; exit with 7 on timeout", DefaultText: "no wait"},
 		),
 		Action: a.clusterLeadersAction,
 	}
@@ -407,7 +410,7 @@ func (a *app) awaitLeaders(c *cli.Context, place client.Leaders) error {
 			if err != nil {
 				return err
 			}
-			return withCode(exitUnavailable, fmt.Errorf("leaders should be %s now, but after %v %s (they go on moving; idb cluster status shows them)",
+			return withCode(exitUnavailable, fmt.Errorf("leader placement is now %s, but after %v %s (transfers continue; see idb cluster status)",
 				place, c.Duration("wait"), strings.Join(away, ", ")))
 		}
 		if err := pause(c.Context, waitPoll); err != nil {
@@ -437,7 +440,7 @@ func (v leadersView) String() string {
 	for _, n := range slices.Sorted(maps.Keys(v.Preferred)) {
 		shares = append(shares, fmt.Sprintf("%s on %s", plural(len(v.Preferred[n]), "shard group"), n))
 	}
-	return fmt.Sprintf("leaders should be %s now: %s", v.Leaders, strings.Join(shares, ", "))
+	return fmt.Sprintf("leader placement is now %s: %s", v.Leaders, strings.Join(shares, ", "))
 }
 
 // moreSettings reads the flags of settings that are unchanged where nothing is said.
@@ -453,13 +456,13 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 	}
 	if c.IsSet("audit-retention") {
 		if s.AuditSeconds = uint64(c.Duration("audit-retention") / time.Second); s.AuditSeconds == 0 {
-			return s, usagef("idb cluster settings: --audit-retention %v: want 1s or more", c.Duration("audit-retention"))
+			return s, usagef("idb cluster settings: --audit-retention %v: must be at least 1s", c.Duration("audit-retention"))
 		}
 	}
 	if v := c.String("audit-size"); v != "" {
 		bytes, err := parseSize(v)
 		if err != nil || bytes < 1<<20 {
-			return s, usagef("idb cluster settings: --audit-size %q: want a size such as 4GiB, 1MiB or more", v)
+			return s, usagef("idb cluster settings: --audit-size %q: expected a size of at least 1MiB, such as 4GiB", v)
 		}
 		s.AuditBytes = uint64(bytes)
 	}
@@ -469,26 +472,26 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 func (a *app) clusterSettings() *cli.Command {
 	return &cli.Command{
 		Name:  "settings",
-		Usage: "show or change the settings of the whole cluster",
-		Description: `Without flags shows the settings, as JSON. With flags changes them, on every
-node at once, and shows the result.
+		Usage: "show or change cluster-wide settings",
+		Description: `Prints the cluster settings as JSON. With flags, changes them on all nodes and
+prints the result.
 
 Examples:
   idb cluster settings
-  idb cluster settings --explicit-collections     # writes create no collections
-  idb cluster settings --retention 24h            # default for superseded versions
-  idb cluster settings --open-ports refuse        # clients have to encrypt and to log in
+  idb cluster settings --explicit-collections     # no implicit collection creation
+  idb cluster settings --retention 24h            # default history retention
+  idb cluster settings --open-ports refuse        # require TLS and authentication
   idb cluster settings --audit-retention 8760h --audit-size 4GiB`,
 		Flags: clientFlags(
-			&cli.BoolFlag{Name: "explicit-collections", Usage: "refuse writes to collections that were not created"},
-			&cli.DurationFlag{Name: "retention", Usage: "`DURATION`: how long superseded versions are kept by default"},
-			&cli.StringFlag{Name: "open-ports", Usage: "`WHAT` to do about clients that do not encrypt: allow or refuse"},
-			&cli.DurationFlag{Name: "audit-retention", Usage: "`DURATION`: how long audit records are kept (2160h at first)"},
-			&cli.StringFlag{Name: "audit-size", Usage: "`SIZE`: of the audit records of each shard group; past it the oldest go (1GiB at first)"},
+			&cli.BoolFlag{Name: "explicit-collections", Usage: "reject writes to collections that do not exist"},
+			&cli.DurationFlag{Name: "retention", Usage: "`DURATION`: default retention of earlier document versions"},
+			&cli.StringFlag{Name: "open-ports", Usage: "`POLICY`: allow or refuse unencrypted client connections"},
+			&cli.DurationFlag{Name: "audit-retention", Usage: "`DURATION`: retention of audit records (initially 2160h)"},
+			&cli.StringFlag{Name: "audit-size", Usage: "`SIZE`: audit log size limit per shard group (initially 1GiB)"},
 		),
 		Action: func(c *cli.Context) error {
 			if c.IsSet("retention") && c.Duration("retention") < time.Second {
-				return usagef("idb cluster settings: --retention %v: want 1s or more", c.Duration("retention"))
+				return usagef("idb cluster settings: --retention %v: must be at least 1s", c.Duration("retention"))
 			}
 			more, err := moreSettings(c)
 			if err != nil {

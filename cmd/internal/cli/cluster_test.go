@@ -58,7 +58,7 @@ func TestLifeOfThreeNodes(t *testing.T) {
 	first := strings.Split(addrs, ",")
 	for _, args := range [][]string{{"get", "users", "ada"}, {"put", "users", "ada", "{}"}, {"collection", "list"}} {
 		code, _, errOut := runCLI(t, "", env, append(args, "--timeout", "2s")...)
-		want := fmt.Sprintf("not done; no leader for placement, g1, g2 and 6 others: n1 (%s) and n2 (%s) do not answer; the time was up", first[0], first[1])
+		want := fmt.Sprintf("not executed; no leader for placement, g1, g2 and 6 others: n1 (%s) and n2 (%s) are not responding; timed out", first[0], first[1])
 		if code != exitUnavailable || !strings.Contains(errOut, want) || strings.Contains(errOut, "last:") {
 			t.Errorf("%v: exit code %d, %q, want %q", args, code, errOut, want)
 		}

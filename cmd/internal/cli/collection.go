@@ -21,8 +21,8 @@ func (a *app) collectionCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "collection", Category: "Collections",
 		Usage: "create, list, show and drop collections",
-		Description: `A collection is created by the first write to it, with default options, or
-explicitly, with options of your own.
+		Description: `The first write to a collection, or its first index, creates it with default
+options. Create it explicitly to set other options.
 
 Examples:
   idb collection create orders --separator / --retention 720h
@@ -32,18 +32,20 @@ Examples:
 			{
 				Name: "create", ArgsUsage: "COLLECTION",
 				Usage: "create a collection with options",
-				Description: `Creates a collection. Options are fixed for its life. Creating one that exists
-with the same options is done already; with other options it is a conflict.
+				Description: `Creates a collection. Its options cannot be changed later. The command succeeds if
+the collection already exists with the same options; different options are a
+conflict.
 
-With --separator a document is placed by the part of its ID before the
-separator, so that acme/order-1 and acme/order-2 share a shard.
+With --separator, the part of the ID before the separator is the shard key, so
+acme/order-1 and acme/order-2 are stored in the same partition.
 
-Superseded versions of documents are kept for the cluster's retention, or as
---retention and --keep-versions say: a version goes when neither keeps it.
+Earlier versions of documents are kept for the cluster's retention period, unless
+--retention or --keep-versions is given. A version is removed once neither option
+retains it.
 
-With --unique no two documents of the collection have the same value in a field,
-or, with commas, in all of several fields together. It may be given up to 8
-times. A document without any of the fields is not concerned; null is a value.
+--unique adds a unique constraint on one field or on a comma-separated combination,
+and can be given up to 8 times. Documents that have none of the fields are exempt;
+null counts as a value.
 
 Examples:
   idb collection create users
@@ -52,18 +54,17 @@ Examples:
   idb collection create ledger --retention forever
   idb collection create drafts --retention 24h --keep-versions 10`,
 				Flags: clientFlags(
-					&cli.StringSliceFlag{Name: "unique", Usage: "`FIELDS`: no two documents have the same values in them (may be repeated)"},
-					&cli.StringFlag{Name: "separator", Usage: "`TEXT`: ends the part of an ID that decides its shard"},
-					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long superseded versions are kept, or forever", DefaultText: "the cluster's"},
-					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: superseded versions that are kept, however old"},
+					&cli.StringSliceFlag{Name: "unique", Usage: "`FIELDS`: add a unique constraint on these fields (repeatable)"},
+					&cli.StringFlag{Name: "separator", Usage: "`TEXT`: separator that ends the shard key within an ID"},
+					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long to keep earlier versions, or forever", DefaultText: "from the cluster"},
+					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
 				),
 				Action: a.collectionCreate,
 			},
 			{
 				Name:  "list",
 				Usage: "list the collections",
-				Description: `Prints one collection a line, with how many documents it has, how large they
-are, and the options that it was created with.
+				Description: `Lists the collections with their document count, size and options.
 
 Examples:
   idb collection list
@@ -73,9 +74,8 @@ Examples:
 			},
 			{
 				Name: "show", ArgsUsage: "COLLECTION",
-				Usage: "describe a collection: options, documents, size",
-				Description: `Prints a collection as JSON: its options, when it was created, how many documents
-it has and how large they are.
+				Usage: "show the options, document count and size of a collection",
+				Description: `Prints the options, creation time, document count and size of a collection as JSON.
 
 Examples:
   idb collection show users`,
@@ -84,14 +84,14 @@ Examples:
 			},
 			{
 				Name: "drop", ArgsUsage: "COLLECTION",
-				Usage: "remove a collection with all its documents and history",
-				Description: `Removes a collection, its documents and their history. It cannot be undone. On a
-terminal it asks for the name again; --yes does not ask.
+				Usage: "drop a collection with its documents and history",
+				Description: `Drops a collection with its documents and their history. This cannot be undone. On a
+terminal, you confirm by typing the name, unless --yes is given.
 
 Examples:
   idb collection drop drafts
   idb collection drop drafts --yes`,
-				Flags:  clientFlags(&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}),
+				Flags:  clientFlags(&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"}),
 				Action: a.collectionDrop,
 			},
 		},
@@ -108,7 +108,7 @@ func (a *app) collectionCreate(c *cli.Context) error {
 	} else if v != "" {
 		d, err := time.ParseDuration(v)
 		if err != nil || d < time.Second {
-			return usagef("idb collection create: --retention %q: want a duration of 1s or more, for example 720h, or forever", v)
+			return usagef("idb collection create: --retention %q: expected forever or a duration of at least 1s, such as 720h", v)
 		}
 		opts.RetentionSeconds = uint64(d / time.Second)
 	}
@@ -250,7 +250,7 @@ func (a *app) sizes(ctx context.Context, db *client.DB, infos []client.Collectio
 		}
 	}
 	if missing > 0 {
-		a.say("documents of %s were not counted: %s", plural(missing, "collection"), oneLine(last))
+		a.say("could not count the documents of %s: %s", plural(missing, "collection"), oneLine(last))
 	}
 	return views
 }
@@ -302,7 +302,7 @@ func (a *app) collectionShow(c *cli.Context) error {
 func (a *app) collectionDrop(c *cli.Context) error {
 	name := c.Args().First()
 	if _, asks := terminal(a.answers()); asks && !c.Bool("yes") {
-		fmt.Fprintf(a.Err, "drop %s with all its documents and history? type its name: ", name)
+		fmt.Fprintf(a.Err, "drop %s with all its documents and history? Type its name to confirm: ", name)
 		var typed string
 		_, _ = fmt.Fscanln(a.answers(), &typed)
 		if typed != name {

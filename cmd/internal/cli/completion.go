@@ -83,7 +83,7 @@ func (a *app) candidates(ctx context.Context, l line, open, cur, addr string, on
 			row := flagRow(f)
 			out = append(out, [2]string{"--" + f.Names()[0], row[1]})
 		}
-		return append(out, [2]string{"--help", "explain this command"})
+		return append(out, [2]string{"--help", "show help for this command"})
 	case len(l.cmd.Subcommands) > 0:
 		for _, c := range l.cmd.Subcommands {
 			if !c.Hidden {
@@ -94,9 +94,9 @@ func (a *app) candidates(ctx context.Context, l line, open, cur, addr string, on
 	case l.cmd.Name == "completion" && len(l.words) == 0:
 		return [][2]string{{"bash", ""}, {"zsh", ""}, {"fish", ""}}
 	case l.cmd.Name == "leaders" && len(l.words) == 0:
-		return [][2]string{{"spread", "every node a share"}, {"together", "on as few nodes as possible"}, {"auto", "where the load comes from"}}
+		return [][2]string{{"spread", "evenly across the nodes"}, {"together", "on as few nodes as possible"}, {"auto", "near the clients"}}
 	case l.cmd.Name == "balance" && len(l.words) == 0:
-		return [][2]string{{"on", "keep shard groups even"}, {"off", "move nothing"}}
+		return [][2]string{{"on", "balance the shard groups"}, {"off", "stop balancing"}}
 	case len(l.words) == 0 && strings.HasPrefix(strings.TrimPrefix(l.cmd.ArgsUsage, "["), "COLLECTION"):
 		ctx, cancel := context.WithTimeout(ctx, completionPatience)
 		defer cancel()
@@ -142,8 +142,8 @@ func (a *app) completionCommand() *cli.Command {
 	return &cli.Command{
 		Name: "completion", Category: "Other", ArgsUsage: "SHELL",
 		Usage: "print a completion script for bash, zsh or fish",
-		Description: `Prints a script that completes commands, flags and the names of collections
-(asked of the cluster that --addr or IDB_ADDR names).
+		Description: `Prints a script that completes commands, flags and collection names. Collection
+names come from the cluster given by --addr or IDB_ADDR.
 
 Examples:
   source <(idb completion bash)                    # this shell; or in ~/.bashrc

@@ -66,7 +66,7 @@ func TestDocsCommands(t *testing.T) {
 			if err == nil && i < len(blocks) && l.cmd.Action != nil && !l.help {
 				err = checkWords(l)
 			}
-			if err != nil && i >= len(blocks) && strings.Contains(err.Error(), "needs a value") {
+			if err != nil && i >= len(blocks) && strings.Contains(err.Error(), "requires a value") {
 				err = nil // the text is about the flag
 			}
 			if err != nil {

@@ -84,7 +84,7 @@ func TestDoctor(t *testing.T) {
 	if code != exitFault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "vulnerabilities of this build were not looked at") {
 		t.Errorf("%d, %q", code, errOut)
 	}
-	for _, want := range []string{"there are no users", "connections that are not encrypted", "no copies of itself", "    idb user create NAME --role admin\n"} {
+	for _, want := range []string{"there are no users", "connections that are not encrypted", "no backups are scheduled", "    idb user create NAME --role admin\n"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("%s\nsays nothing of %q", out, want)
 		}

@@ -22,80 +22,81 @@ import (
 const documents = "Documents"
 
 func (a *app) documentCommands() []*cli.Command {
-	ifVersion := &cli.Uint64Flag{Name: "if-version", Usage: "`N`: write only if the document has this version"}
-	returned := &cli.BoolFlag{Name: "return", Usage: "print the document as written, not only its version"}
-	file := &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the JSON from it (- is standard input)"}
+	ifVersion := &cli.Uint64Flag{Name: "if-version", Usage: "`N`: write only if the document is at this version"}
+	returned := &cli.BoolFlag{Name: "return", Usage: "print the full document after the write"}
+	file := &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the JSON from a file (- for standard input)"}
 	at := []cli.Flag{
 		&cli.Uint64Flag{Name: "version", Usage: "`N`: read this version"},
 		atFlag(),
 	}
-	noBody := &cli.BoolFlag{Name: "no-body", Usage: "print IDs, versions and times only"}
+	noBody := &cli.BoolFlag{Name: "no-body", Usage: "print IDs, versions and timestamps only"}
 	return []*cli.Command{
 		{
 			Name: "put", Category: documents, ArgsUsage: "COLLECTION [ID] [DOCUMENT]",
 			Usage: "create or replace a document",
-			Description: `Writes a document, JSON, and prints its ID and version. The document is the last
-word, or a file, or standard input; its ID is a word or its _id, or a new one is
-made. Metadata that was read along (_version, _createdAt, _updatedAt) is ignored.
+			Description: `Writes a JSON document and prints its ID and version. The document comes from the
+last argument, --file or standard input. Its ID comes from the ID argument or the
+_id field; if neither is given, idb generates one. The metadata fields _version,
+_createdAt and _updatedAt are ignored on input.
 
-Bytes are written as {"$bytes":"base64"} and timestamps as {"$date":"RFC 3339"}.
+Write binary data as {"$bytes":"base64"} and dates as {"$date":"RFC 3339"}.
 
 Examples:
   idb put users u17 '{"name":"Ada","langs":["go"]}'
   idb put users '{"_id":"u17","name":"Ada"}'
-  idb put users '{"name":"Ada"}'                        # makes an ID and prints it
-  idb get users u17 | idb put backup u17
+  idb put users '{"name":"Ada"}'                        # generates an ID
+  idb get users u17 | idb put archive u17
   idb put users u17 '{"name":"Ada"}' --if-absent        # exit code 5 if it exists
   idb put users u17 '{"name":"Ada L."}' --if-version 3  # exit code 5 if it changed`,
 			Flags: clientFlags(
 				file, ifVersion,
-				&cli.BoolFlag{Name: "if-absent", Usage: "write only if there is no such document"},
-				&cli.BoolFlag{Name: "if-present", Usage: "write only if there is such a document"},
+				&cli.BoolFlag{Name: "if-absent", Usage: "write only if the document does not exist"},
+				&cli.BoolFlag{Name: "if-present", Usage: "write only if the document exists"},
 				returned,
 			),
 			Action: a.put,
 		},
 		{
 			Name: "get", Category: documents, ArgsUsage: "COLLECTION ID...",
-			Usage: "read documents",
-			Description: `Prints documents, one a line, in the order asked for. Those that are not there
-are named on standard error, and the exit code is 4.
+			Usage: "read documents by ID",
+			Description: `Prints the documents, one per line, in the order of the arguments. Missing documents
+are reported on standard error, and the exit code is 4.
 
 Examples:
   idb get users u17
   idb get users u17 u18 u19
   idb get users u17 --version 2
-  idb get users u17 --at 10m                    # as it was ten minutes ago
+  idb get users u17 --at 10m                    # as of ten minutes ago
   idb get users u17 --at 2026-05-01T12:00:00Z
-  idb get users u17 --no-body                   # is it there, which version?`,
+  idb get users u17 --no-body                   # check existence and version`,
 			Flags:  clientFlags(append(at, noBody)...),
 			Action: a.get,
 		},
 		{
 			Name: "update", Category: documents, ArgsUsage: "COLLECTION [ID] [OPERATORS]",
-			Usage: "change parts of a document, or of all that match a filter",
-			Description: `Applies update operators, JSON, to a document and prints its new version. The
-operators are the last word, or a file, or standard input:
+			Usage: "update one document, or all documents that match a filter",
+			Description: `Applies update operators to a document and prints its new version. The operators are
+JSON and come from the last argument, --file or standard input:
 
   $set $unset $inc $mul $min $max $rename $currentDate
   $push (with $each $position $slice $sort) $addToSet $pull $pop
 
-Paths may be nested, "address.city", and name array elements, "tags.0".
-docs/update-operators.md has all of them.
+Use dot notation for nested fields ("address.city") and array elements ("tags.0").
+See docs/update-operators.md.
 
-With --where FILTER all documents that match are changed, at one instant. The update
-may then be what MongoDB's can be: operators, a whole document, or a pipeline
-(docs/query.md).
+With --where FILTER, all matching documents are updated atomically. The update can
+then take any form that MongoDB accepts: operators, a replacement document or a
+pipeline (see docs/query.md).
 
 Examples:
   idb update users u17 '{"$set":{"address.city":"London"},"$inc":{"logins":1}}'
   idb update users u17 '{"$push":{"log":{"$each":["in"],"$slice":-10}}}'
-  idb update counters hits '{"$inc":{"n":1}}' --upsert  # from nothing, if need be
+  idb update counters hits '{"$inc":{"n":1}}' --upsert  # creates it if missing
   idb update users --where '{"city":"Paris"}' '{"$set":{"country":"FR"}}'`,
 			Flags: clientFlags(append(whereFlags(),
 				file, ifVersion,
-				&cli.BoolFlag{Name: "upsert", Usage: "create the document if it is not there"},
-				&cli.StringFlag{Name: "array-filters", Usage: "`JSON`: which elements $[name] means, such as [{\"low.grade\":{\"$lt\":50}}]"},
+				&cli.BoolFlag{Name: "upsert", Usage: "create the document if it does not exist"},
+				&cli.StringFlag{Name: "array-filters", Usage: "`JSON`: filters for $[name] elements, such as [{\"low.grade\":{\"$lt\":50}}]"},
 				returned,
 			)...),
 			Action: a.update,
@@ -103,9 +104,9 @@ Examples:
 		{
 			Name: "delete", Category: documents, ArgsUsage: "COLLECTION [ID...]",
 			Usage: "delete documents",
-			Description: `Deletes documents. Deleting what is not there is an error, exit code 4; the
-others are deleted all the same. Old versions stay readable for the retention.
-With --where FILTER all documents that match are deleted, at one instant.
+			Description: `Deletes documents by ID. If one does not exist, the others are still deleted and the
+exit code is 4. Earlier versions remain readable for the retention period. With
+--where FILTER, all matching documents are deleted atomically.
 
 Examples:
   idb delete users u17
@@ -117,9 +118,9 @@ Examples:
 		},
 		{
 			Name: "restore", Category: documents, ArgsUsage: "COLLECTION ID VERSION",
-			Usage: "write an old version again, as the newest",
-			Description: `Writes an old version of a document again, as its newest. It also brings a
-deleted document back.
+			Usage: "restore an earlier version of a document",
+			Description: `Writes an earlier version of a document as its new current version. This also
+recovers a deleted document. To restore a backup, see idb backup restore.
 
 Examples:
   idb history users u17
@@ -130,21 +131,21 @@ Examples:
 		{
 			Name: "history", Category: documents, ArgsUsage: "COLLECTION ID",
 			Usage: "list the versions of a document, newest first",
-			Description: `Prints the versions of a document that are still kept, newest first, one a line.
-A deletion is a line with "_deleted":true.
+			Description: `Prints the retained versions of a document, newest first, one per line. A deletion
+appears as a version with "_deleted":true.
 
 Examples:
   idb history users u17
   idb history users u17 --limit 3 --no-body`,
-			Flags:  clientFlags(limitFlag(), noBody, &cli.Uint64Flag{Name: "before", Usage: "`N`: only versions below this one"}),
+			Flags:  clientFlags(limitFlag(), noBody, &cli.Uint64Flag{Name: "before", Usage: "`N`: list only versions older than this one"}),
 			Action: a.history,
 		},
 		{
 			Name: "scan", Category: documents, ArgsUsage: "COLLECTION",
-			Usage: "print documents in the order of their IDs",
-			Description: `Prints documents in the order of their IDs, as they were at one instant. When
---limit ends a scan early, a cursor is printed on standard error; the scan goes
-on from it, over the same snapshot, also after restarts.
+			Usage: "print documents in ID order",
+			Description: `Prints documents in ID order from a consistent snapshot. If --limit ends the scan
+early, a cursor is printed on standard error. Pass it to --cursor to continue from
+the same snapshot, even after nodes have restarted.
 
 Examples:
   idb scan users
@@ -154,17 +155,18 @@ Examples:
   idb scan users --at 1h | jq .name`,
 			Flags: clientFlags(
 				prefixFlag(), limitFlag(),
-				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: go on from it"},
-				&cli.BoolFlag{Name: "reverse", Usage: "from the last ID to the first"},
+				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: resume from this cursor"},
+				&cli.BoolFlag{Name: "reverse", Usage: "scan in descending ID order"},
 				atFlag(), noBody,
 			),
 			Action: a.scan,
 		},
 		{
 			Name: "count", Category: documents, ArgsUsage: "COLLECTION [FILTER]",
-			Usage: "print the number of documents",
-			Description: `Prints a bare number. The number of all documents is kept and costs nothing; with
---prefix, or a filter as of idb find, they are counted.
+			Usage: "count documents",
+			Description: `Prints the number of documents. The total for a collection is stored, so reading it
+needs no scan. With --prefix or a filter (see idb find), the matching documents are
+counted.
 
 Examples:
   idb count cities
@@ -177,15 +179,15 @@ Examples:
 }
 
 func atFlag() cli.Flag {
-	return &cli.StringFlag{Name: "at", Usage: "`TIME`: read as of then: RFC 3339, or how long ago (90s, 2h)"}
+	return &cli.StringFlag{Name: "at", Usage: "`TIME`: read as of an RFC 3339 time, or a duration ago (90s, 2h)"}
 }
 
 func limitFlag() cli.Flag {
-	return &cli.UintFlag{Name: "limit", Usage: "`N`: at most so many", DefaultText: "all"}
+	return &cli.UintFlag{Name: "limit", Usage: "`N`: maximum number of results", DefaultText: "all"}
 }
 
 func prefixFlag() cli.Flag {
-	return &cli.StringFlag{Name: "prefix", Usage: "`TEXT`: only IDs that begin so"}
+	return &cli.StringFlag{Name: "prefix", Usage: "`TEXT`: include only IDs with this prefix"}
 }
 
 // readTime reads --at: a time, or how long ago.
@@ -205,7 +207,7 @@ func readTimeOf(c *cli.Context, flag string, now time.Time) (t time.Time, set bo
 	if t, err := time.Parse(time.RFC3339Nano, v); err == nil {
 		return t, true, nil
 	}
-	return t, false, usagef("%s: --%s %q: want a time such as 2026-05-01T12:00:00Z, or how long ago, such as 10m", c.Command.HelpName, flag, v)
+	return t, false, usagef("%s: --%s %q: expected a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, flag, v)
 }
 
 // longAgo is a flag's time as how long ago, if it is one.
@@ -232,7 +234,7 @@ func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
 	var name string
 	switch {
 	case word != "" && file != "":
-		return nil, usagef("%s: the JSON is given twice, as a word and as --file", c.Command.HelpName)
+		return nil, usagef("%s: the JSON was given both as an argument and with --file", c.Command.HelpName)
 	case word != "" && word != "-":
 		text, name = []byte(word), "the JSON"
 	case file != "" && file != "-":
@@ -247,10 +249,10 @@ func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
 		name = file
 	default:
 		if last := c.Args().Get(c.NArg() - 1); last == "" && file == "" {
-			return nil, refusedf("the JSON is an empty word (is a variable not set?)")
+			return nil, refusedf("the JSON argument is empty (is a shell variable unset?)")
 		}
 		if _, isTerminal := terminal(a.In); isTerminal && word == "" && file == "" {
-			return nil, usagef("%s: the JSON is missing (give it as the last word, with --file, or on standard input; usage: %s %s)", c.Command.HelpName, c.Command.HelpName, c.Command.ArgsUsage)
+			return nil, usagef("%s: missing JSON (pass it as the last argument, with --file, or on standard input; usage: %s %s)", c.Command.HelpName, c.Command.HelpName, c.Command.ArgsUsage)
 		}
 		var err error
 		if text, err = readAll(a.In); err != nil {
@@ -259,7 +261,7 @@ func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
 		name = "standard input"
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
-		return nil, refusedf("%s is empty: want a JSON object", name)
+		return nil, refusedf("%s is empty: expected a JSON object", name)
 	}
 	raw, err := doc.Form2.FromJSON(text)
 	if err != nil && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
@@ -267,7 +269,7 @@ func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
 		if c.Command.Name == "update" {
 			example = `'{"$set":{"name":"Ada"}}'`
 		}
-		return nil, refusedf("%s is no JSON object: it begins with %q (want, for example, %s)", name, firstWord(text), example)
+		return nil, refusedf("%s is not a JSON object: it starts with %q (example: %s)", name, firstWord(text), example)
 	}
 	if err != nil {
 		return nil, withCode(docExit(err), fmt.Errorf("%s: %w", name, err))
@@ -298,12 +300,12 @@ func readAll(r io.Reader) ([]byte, error) {
 func conditions(c *cli.Context) (opts []client.WriteOption, err error) {
 	if c.IsSet("if-version") {
 		if c.Uint64("if-version") == 0 {
-			return nil, usagef("%s: --if-version 0: versions begin at 1 (--if-absent asks for none)", c.Command.HelpName)
+			return nil, usagef("%s: --if-version 0: versions start at 1 (use --if-absent to require a new document)", c.Command.HelpName)
 		}
 		opts = append(opts, client.IfVersion(c.Uint64("if-version")))
 	}
 	if c.Bool("if-absent") && (c.Bool("if-present") || c.IsSet("if-version")) {
-		return nil, usagef("%s: --if-absent goes with no other condition", c.Command.HelpName)
+		return nil, usagef("%s: --if-absent cannot be combined with another condition", c.Command.HelpName)
 	}
 	if c.Bool("if-absent") {
 		opts = append(opts, client.IfAbsent())
@@ -320,7 +322,7 @@ func conditions(c *cli.Context) (opts []client.WriteOption, err error) {
 // readID reads an ID as people write it.
 func readID(text string) (string, error) {
 	if text == "" {
-		return "", refusedf("the ID is an empty word (is a variable not set?)")
+		return "", refusedf("the ID argument is empty (is a shell variable unset?)")
 	}
 	id, err := doc.ParseID(text)
 	if err != nil {
@@ -363,13 +365,13 @@ func (a *app) put(c *cli.Context) error {
 	made := id == "" && own == ""
 	switch {
 	case made && (c.IsSet("if-version") || c.Bool("if-present")):
-		return usagef("idb put: the document has no ID, so there is no version of it yet (give its ID as a word before the document, or as _id in it)")
+		return usagef("idb put: --if-version and --if-present require an ID (pass it before the document, or as _id)")
 	case made:
 		id = client.NewID()
 	case id == "":
 		id = own
 	case own != "" && own != id:
-		return refusedf("the document's _id is %s and it is put as %s (leave one out, or make them equal)", doc.FormatID(own), doc.FormatID(id))
+		return refusedf("the document's _id %s does not match the ID argument %s (omit one, or make them equal)", doc.FormatID(own), doc.FormatID(id))
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		do := db.Collection(c.Args().First()).Put
@@ -392,7 +394,7 @@ func (a *app) update(c *cli.Context) error {
 		return err
 	}
 	if c.Args().Len() < 2 {
-		return usagef("%s: ID is missing (usage: %s COLLECTION ID [OPERATORS], or with --where FILTER in place of the ID)", c.Command.HelpName, c.Command.HelpName)
+		return usagef("%s: ID is missing (usage: %s COLLECTION ID [OPERATORS], or --where FILTER instead of the ID)", c.Command.HelpName, c.Command.HelpName)
 	}
 	collection := c.Args().Get(0)
 	id, err := readID(c.Args().Get(1))
@@ -428,7 +430,7 @@ func (a *app) restore(c *cli.Context) error {
 	}
 	version, err := strconv.ParseUint(c.Args().Get(2), 10, 64)
 	if err != nil || version == 0 {
-		return usagef("idb restore: version %q: want a number, 1 or above (idb history %s %s lists them)", c.Args().Get(2), collection, c.Args().Get(1))
+		return usagef("idb restore: version %q: expected an integer of at least 1 (idb history %s %s lists the versions)", c.Args().Get(2), collection, c.Args().Get(1))
 	}
 	opts, err := conditions(c)
 	if err != nil {
@@ -451,7 +453,7 @@ func (a *app) delete(c *cli.Context) error {
 		return err
 	}
 	if c.Args().Len() < 2 {
-		return usagef("%s: ID is missing (usage: %s COLLECTION ID..., or with --where FILTER in place of IDs)", c.Command.HelpName, c.Command.HelpName)
+		return usagef("%s: ID is missing (usage: %s COLLECTION ID..., or --where FILTER instead of IDs)", c.Command.HelpName, c.Command.HelpName)
 	}
 	ids, err := readIDs(c.Args().Slice()[1:])
 	if err != nil {
@@ -462,7 +464,7 @@ func (a *app) delete(c *cli.Context) error {
 		return err
 	}
 	if len(ids) > 1 && c.IsSet("if-version") {
-		return usagef("idb delete: --if-version goes with one ID")
+		return usagef("idb delete: --if-version requires exactly one ID")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		coll := db.Collection(c.Args().First())
@@ -562,10 +564,10 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	}
 	if c.IsSet("version") {
 		if set {
-			return nil, usagef("%s: --version and --at exclude each other", c.Command.HelpName)
+			return nil, usagef("%s: --version and --at are mutually exclusive", c.Command.HelpName)
 		}
 		if c.Uint64("version") == 0 {
-			return nil, usagef("%s: --version 0: versions begin at 1", c.Command.HelpName)
+			return nil, usagef("%s: --version 0: versions start at 1", c.Command.HelpName)
 		}
 		opts = append(opts, client.AtVersion(c.Uint64("version")))
 	}
@@ -574,7 +576,7 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	}
 	if c.IsSet("limit") {
 		if c.Uint("limit") == 0 {
-			return nil, usagef("%s: --limit 0: want 1 or more", c.Command.HelpName)
+			return nil, usagef("%s: --limit 0: must be at least 1", c.Command.HelpName)
 		}
 		opts = append(opts, client.Limit(int(min(c.Uint("limit"), 1<<31-1))))
 	}
@@ -590,7 +592,7 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	if v := c.String("cursor"); v != "" {
 		raw, err := base64.RawURLEncoding.DecodeString(v)
 		if err != nil {
-			return nil, refusedf("--cursor: this is not a cursor (take the one that a scan printed, whole)")
+			return nil, refusedf("--cursor: invalid cursor (pass the complete cursor that the previous command printed)")
 		}
 		opts = append(opts, client.FromCursor(raw))
 	}
@@ -688,6 +690,9 @@ func (a *app) count(c *cli.Context) error {
 	filter, err := filterWord(c, 1)
 	if err != nil {
 		return err
+	}
+	if a.tx != nil {
+		return a.countInTx(c, filter, opts)
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		opts = append(byServers(c, db, opts), a.indexOptions(c)...)

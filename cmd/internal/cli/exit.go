@@ -36,18 +36,18 @@ var exitTable = []struct {
 	code int
 	text string
 }{
-	{exitOK, "done"},
-	{exitFault, "a fault: of the server, or of reading and writing on this machine; check and verify: they found one"},
-	{exitUsage, "usage: unknown command, flag, setting or argument"},
-	{exitRefused, "refused: the input is not valid (JSON, document, update, ID, name, cursor)"},
-	{exitNotFound, "not found: no such document, version or collection"},
-	{exitConflict, "conflict: version, existence or type does not fit what is stored"},
-	{exitLimit, "limit: too large, too deep, too many, or the disk is full"},
-	{exitUnavailable, "unavailable: nothing was done; the same command may be tried again"},
-	{exitUnknown, "unknown: the write may or may not have happened; read before you repeat it"},
-	{exitIncomplete, "incomplete: some items were done and some were not"},
-	{exitStart, "the node could not start"},
-	{exitStopped, "the node stopped because something failed (disk, replica)"},
+	{exitOK, "success"},
+	{exitFault, "server error or local I/O error; for check and verify, a fault was found"},
+	{exitUsage, "usage error: unknown command, flag, setting or argument"},
+	{exitRefused, "rejected: invalid input (JSON, document, update, ID, name or cursor)"},
+	{exitNotFound, "not found: the document, version or collection does not exist"},
+	{exitConflict, "conflict: a version, existence or type condition was not met"},
+	{exitLimit, "limit exceeded: size, nesting depth, item count or disk space"},
+	{exitUnavailable, "unavailable: nothing was changed, and the command can be retried"},
+	{exitUnknown, "outcome unknown: the write may have been applied; check before you retry"},
+	{exitIncomplete, "incomplete: only some items were processed"},
+	{exitStart, "the node failed to start"},
+	{exitStopped, "the node stopped after a disk or replica failure"},
 	{exitInterrupted, "interrupted"},
 }
 
@@ -180,7 +180,7 @@ func (e *wordedError) Unwrap() error { return e.err }
 func oneLine(err error) string {
 	s := strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
 	if e := (*client.Error)(nil); errors.As(err, &e) && e.Unknown() {
-		s = strings.Replace(s, "retry under the same request ID, client.RetryOf, or read to see", "read the document to see", 1)
+		s = strings.Replace(s, "retry with the same request ID using client.RetryOf, or read to check", "read the document to check", 1)
 	}
 	return s
 }

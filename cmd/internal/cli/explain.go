@@ -19,19 +19,19 @@ func planFlags() []cli.Flag {
 }
 
 func hintFlag() cli.Flag {
-	return &cli.StringFlag{Name: "hint", Usage: "`INDEX` to use; $natural: none", DefaultText: "the servers choose"}
+	return &cli.StringFlag{Name: "hint", Usage: "`INDEX`: force this index; $natural forces a collection scan", DefaultText: "automatic"}
 }
 
 func requireIndexFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "require-index", Usage: "refuse to look at all documents"}
+	return &cli.BoolFlag{Name: "require-index", Usage: "reject the query if it needs a collection scan"}
 }
 
 func maxCostFlag() cli.Flag {
-	return &cli.DurationFlag{Name: "max-cost", Usage: "`DURATION`: refuse a query that takes more of the servers' time", DefaultText: "no limit"}
+	return &cli.DurationFlag{Name: "max-cost", Usage: "`DURATION`: reject the query if it needs more server time", DefaultText: "no limit"}
 }
 
 func explainFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "explain", Usage: "say on standard error how the documents were found, and why so"}
+	return &cli.BoolFlag{Name: "explain", Usage: "print the query plan and its statistics on standard error"}
 }
 
 // indexOptions are the read options of a query's flags about indexes.
@@ -68,7 +68,7 @@ func (a *app) tellIndexes(c *cli.Context) error {
 // carried out as a tree, and the plans that were not.
 func explained(uses []client.IndexUse) string {
 	if len(uses) == 0 {
-		return "no document was looked for\n"
+		return "no documents were examined\n"
 	}
 	var groups, plans []client.IndexUse
 	of := map[string][]string{} // which groups had a plan
@@ -80,7 +80,7 @@ func explained(uses []client.IndexUse) string {
 		}
 	}
 	slices.SortStableFunc(groups, func(a, b client.IndexUse) int { return cmp.Compare(a.Group, b.Group) })
-	t := table{head: []string{"GROUP", "ROWS", "DOCUMENTS", "FOUND", "BYTES", "TIME", "INDEX"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true}}
+	t := table{head: []string{"GROUP", "KEYS", "DOCUMENTS", "FOUND", "BYTES", "TIME", "INDEX"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true}}
 	for _, u := range groups {
 		t.rows = append(t.rows, []string{
 			fmt.Sprintf("g%d", u.Group), thousands(int64(u.Keys)), thousands(int64(u.Docs)), thousands(int64(u.Found)),
@@ -94,8 +94,8 @@ func explained(uses []client.IndexUse) string {
 		if len(u.Steps) == 0 {
 			continue
 		}
-		fmt.Fprintf(&b, "\n%s: %s\nexpected to take %s\n", strings.Join(of[u.Index+u.How], ", "), u.How, microsText(u.Cost))
-		steps := table{head: []string{"EXPECTED", "CAME", "STEP"}, right: map[int]bool{0: true, 1: true}}
+		fmt.Fprintf(&b, "\n%s: %s\nestimated cost %s\n", strings.Join(of[u.Index+u.How], ", "), u.How, microsText(u.Cost))
+		steps := table{head: []string{"ESTIMATED", "ACTUAL", "STEP"}, right: map[int]bool{0: true, 1: true}}
 		for _, s := range u.Steps {
 			what := strings.Repeat("· ", int(min(s.Depth, 20))) + s.What
 			if s.Index != "" {
@@ -106,7 +106,7 @@ func explained(uses []client.IndexUse) string {
 		steps.write(&b)
 		for j, o := range u.Others {
 			if j == 0 {
-				fmt.Fprintf(&b, "\nNot taken by %s:\n", of[u.Index+u.How][0])
+				fmt.Fprintf(&b, "\nPlans rejected by %s:\n", of[u.Index+u.How][0])
 			}
 			b.WriteString("  " + otherText(&o) + "\n")
 		}
@@ -117,7 +117,7 @@ func explained(uses []client.IndexUse) string {
 // stagesText draws a pipeline as it ran: a line for each stage, in the order in which documents
 // flow through them, and then how the shard groups found documents.
 func stagesText(stages []client.StageRun) string {
-	t := table{head: []string{"WHERE", "IN", "OUT", "BYTES", "TIME", "IN FILES", "STAGE"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true}}
+	t := table{head: []string{"WHERE", "IN", "OUT", "BYTES", "TIME", "SPILLED", "STAGE"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true}}
 	for i := range stages {
 		s := &stages[i]
 		where, spilled, name := "node", "-", s.Stage

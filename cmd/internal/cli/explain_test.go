@@ -22,19 +22,19 @@ func TestExplained(t *testing.T) {
 		}
 	}
 	scan := client.IndexUse{Group: 3, How: "all documents", Keys: 9, Docs: 9, Micros: 90}
-	want := `GROUP  ROWS  DOCUMENTS  FOUND    BYTES    TIME  INDEX
+	want := `GROUP  KEYS  DOCUMENTS  FOUND    BYTES    TIME  INDEX
 g1       80         40     39  3.9 KiB  0.8 ms  country_1
 g2      100         50     48  4.9 KiB  1.0 ms  country_1
 g3        9          9      0      0 B   90 µs  -
 
 g2, g1: one country (1 range)
-expected to take 1.4 ms
-EXPECTED  CAME  STEP
-      90    87  match the filter, sort
-      90    90  · look documents up
-      93    90  · · country_1: one country (1 range)
+estimated cost 1.4 ms
+ESTIMATED  ACTUAL  STEP
+       90      87  match the filter, sort
+       90      90  · look documents up
+       93      90  · · country_1: one country (1 range)
 
-Not taken by g2:
+Plans rejected by g2:
   all documents: costs 88 times as much, 53 ms
   name_1: the filter does not bound name
 `
@@ -85,16 +85,15 @@ func TestStagesText(t *testing.T) {
 		{Stage: "countries: $match", Shards: true, Depth: 1, In: 200, Out: 200, Bytes: 9000, Micros: 900},
 		{Stage: "$sort", In: 17343, Out: 10, Bytes: 500, Micros: 30_000, Spilled: 2 << 20},
 	}
-	want := `WHERE        IN     OUT    BYTES    TIME  IN FILES  STAGE
-shards  171,075  17,343  1.0 MiB  250 ms         -  cities: $match
-node     17,343  17,343  3.0 MiB   90 ms         -  $lookup (read countries
-                                                    once)
-shards      200     200  8.8 KiB  0.9 ms         -  · countries: $match
-node     17,343      10    500 B   30 ms   2.0 MiB  $sort
+	want := `WHERE        IN     OUT    BYTES    TIME  SPILLED  STAGE
+shards  171,075  17,343  1.0 MiB  250 ms        -  cities: $match
+node     17,343  17,343  3.0 MiB   90 ms        -  $lookup (read countries once)
+shards      200     200  8.8 KiB  0.9 ms        -  · countries: $match
+node     17,343      10    500 B   30 ms  2.0 MiB  $sort
 
 cities: $match
 
-GROUP     ROWS  DOCUMENTS   FOUND  BYTES  TIME  INDEX
+GROUP     KEYS  DOCUMENTS   FOUND  BYTES  TIME  INDEX
 g1     171,075    171,075  17,343    0 B  0 µs  -
 `
 	got := stagesText(stages)
@@ -112,10 +111,9 @@ func TestRunningText(t *testing.T) {
 		{ID: "n2:17", Client: ownName + " at 10.0.0.7:50122", Collection: "orders", What: "aggregate", Shape: `[{"$match":{"total":{"$gt":?}}}]`, Micros: 12_400_000, Docs: 4_310_000},
 		{ID: "n2:18", Client: "shop at 10.0.0.8:50100", Collection: "orders", What: "find", Shape: "{}", Micros: 900, Docs: 5000, Found: 5000, Waiting: true},
 	}}}
-	want := `ID        FOR  LOOKED AT  FOUND  CLIENT
+	want := `ID       TIME   EXAMINED  FOUND  CLIENT
 n2:17    12 s  4,310,000      0  CLI at 10.0.0.7:50122
-n2:18  0.9 ms      5,000  5,000  shop at 10.0.0.8:50100 (has not asked for more
-                                 yet)
+n2:18  0.9 ms      5,000  5,000  shop at 10.0.0.8:50100 (idle cursor)
 
 n2:17  aggregate orders [{"$match":{"total":{"$gt":?}}}]
 
@@ -127,7 +125,7 @@ n2:18  find orders {}
 	if n := lookedBy(nodes, ownName); n != 4_310_000 {
 		t.Errorf("this process has looked at %d documents", n)
 	}
-	if got := runningText(nodes[:1]); got != "no queries run\n" {
+	if got := runningText(nodes[:1]); got != "no running queries\n" {
 		t.Error(got)
 	}
 }

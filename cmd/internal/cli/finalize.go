@@ -16,12 +16,12 @@ import (
 
 func (a *app) clusterFinalize() *cli.Command {
 	return &cli.Command{
-		Name: "finalize", Usage: "end an upgrade: enable what the new version brings",
-		Description: `Raises the cluster level to the newest that all nodes read. idb cluster status shows
-what that enables. Until then every node can go back to the version that it had;
-afterwards older versions are refused.
+		Name: "finalize", Usage: "finalize an upgrade and enable the new version's features",
+		Description: `Raises the cluster level to the highest level that all nodes support. idb cluster
+status shows which features this enables. Until you finalize, any node can be
+downgraded to its previous version. Afterwards, older versions cannot join.
 
-It is refused while a node runs an older version.
+The request is rejected while any node runs an older version.
 
 Examples:
   idb cluster status
@@ -29,7 +29,7 @@ Examples:
 		Flags: clientFlags(outputFlag("text")),
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 {
-				return usagef("idb cluster finalize: it takes no arguments")
+				return usagef("idb cluster finalize: unexpected argument")
 			}
 			// Whoever answers may be of the older version, and not know of this.
 			err := a.withDB(c, func(ctx context.Context, db *client.DB) error {
@@ -108,7 +108,7 @@ func (v levelView) unready() error {
 		return nil
 	}
 	return &api.Error{Code: api.CodeBadClusterRequest, Message: fmt.Sprintf(
-		"%s: an older version runs there (start it with the new one, then repeat; idb cluster status shows the versions)", strings.Join(v.Behind, ", "))}
+		"%s: still running an older version (upgrade, then retry; idb cluster status shows the versions)", strings.Join(v.Behind, ", "))}
 }
 
 func (v levelView) facts() []fact {
@@ -123,9 +123,9 @@ func (v levelView) facts() []fact {
 	if v.Next == 0 {
 		return out
 	}
-	text := fmt.Sprintf("idb cluster finalize enables %s; until then nodes can go back to the version that they had", strings.Join(v.Brings, "; "))
+	text := fmt.Sprintf("idb cluster finalize enables %s; until then, nodes can be downgraded", strings.Join(v.Brings, "; "))
 	if len(v.Behind) > 0 {
-		text = fmt.Sprintf("when %s too can read cluster level %d, %s", strings.Join(v.Behind, ", "), v.Next, text)
+		text = fmt.Sprintf("after upgrading %s to support cluster level %d, %s", strings.Join(v.Behind, ", "), v.Next, text)
 	}
 	return append(out, fact{"UPGRADE", text})
 }

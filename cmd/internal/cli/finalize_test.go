@@ -15,7 +15,7 @@ func TestUpgradeFacts(t *testing.T) {
 		registered uint32
 		reads      uint32
 	}
-	const brings = "idb cluster finalize enables partitions that move, more or fewer shard groups; until then nodes can go back to the version that they had"
+	const brings = "idb cluster finalize enables partitions that move, more or fewer shard groups; until then, nodes can be downgraded"
 	for _, c := range []struct {
 		level uint32
 		nodes []node
@@ -23,8 +23,8 @@ func TestUpgradeFacts(t *testing.T) {
 	}{
 		{3, []node{{"0.2", 3, 3}, {"0.2", 3, 3}}, []fact{{"version", "0.2; cluster level 3"}}},
 		{2, []node{{"0.1", 2, 2}, {"0.1", 2, 2}}, []fact{{"version", "0.1; cluster level 2"}}},
-		{2, []node{{"0.2", 3, 3}, {"0.1", 2, 2}, {"0.2", 3, 3}}, []fact{{"version", "0.2 on n1, n3; 0.1 on n2; cluster level 2"}, {"UPGRADE", "when n2 too can read cluster level 3, " + brings}}},
-		{2, []node{{"0.2", 3, 3}, {"0.1", 3, 2}}, []fact{{"version", "0.2 on n1; 0.1 on n2; cluster level 2"}, {"UPGRADE", "when n2 too can read cluster level 3, " + brings}}},
+		{2, []node{{"0.2", 3, 3}, {"0.1", 2, 2}, {"0.2", 3, 3}}, []fact{{"version", "0.2 on n1, n3; 0.1 on n2; cluster level 2"}, {"UPGRADE", "after upgrading n2 to support cluster level 3, " + brings}}},
+		{2, []node{{"0.2", 3, 3}, {"0.1", 3, 2}}, []fact{{"version", "0.2 on n1; 0.1 on n2; cluster level 2"}, {"UPGRADE", "after upgrading n2 to support cluster level 3, " + brings}}},
 		{2, []node{{"0.2", 3, 3}, {"", 3, 0}}, []fact{{"version", "0.2; cluster level 2"}, {"UPGRADE", brings}}},
 	} {
 		s := api.ClusterStatus{Topology: api.Topology{ClusterID: "c", Level: c.level}}

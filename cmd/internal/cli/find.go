@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -17,30 +19,33 @@ func (a *app) queryCommands() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "find", Category: documents, ArgsUsage: "COLLECTION [FILTER]",
-			Usage: "print the documents that match a filter",
-			Description: `Prints the documents that match a filter, JSON, as they were at one instant. The
-filter is MongoDB's; docs/query.md has all of it:
+			Usage: "query documents with a filter",
+			Description: `Prints the documents that match a JSON filter, from a consistent snapshot. Filters
+use MongoDB's query language (see docs/query.md):
 
   {"age":{"$gte":21}}   $eq $ne $gt $gte $lt $lte $in $nin $exists $type $regex …
   {"$or":[…,…]}         $and $or $nor $not
 
---sort orders by fields, "-" before a name for descending; without it the order is
-that of IDs. --fields prints _id and these fields, or all but those with a "-".
-When --limit ends a query early, a cursor is printed on standard error: the same
-command goes on from it, over the same snapshot.
+Results are in ID order unless --sort is given; prefix a field with "-" for
+descending order. --fields projects _id and the listed fields, or excludes fields
+prefixed with "-". -o table prints one column per top-level field.
+
+If --limit ends the query early, a cursor is printed on standard error. Repeat the
+command with --cursor to continue from the same snapshot.
 
 Examples:
   idb find users '{"age":{"$gt":21}}' --sort -age --fields name --limit 10
   idb find cities '{"country":"NZ","name":{"$regex":"^Wai"}}' --sort region,name
+  idb find cities '{"country":"IS"}' --fields name,region -o table
   idb find users '{"address.city":"London"}' --fields -notes
   idb find orders '{"total":{"$gte":100}}' --at 1h --cost`,
 			Flags: clientFlags(
-				&cli.StringFlag{Name: "sort", Usage: "`FIELDS`: the order, such as country,-age", DefaultText: "by ID"},
-				&cli.StringFlag{Name: "fields", Usage: "`FIELDS`: print these only, such as name,address.city", DefaultText: "all"},
-				&cli.UintFlag{Name: "skip", Usage: "`N`: leave out the first so many"},
+				&cli.StringFlag{Name: "sort", Usage: "`FIELDS`: sort order, such as country,-age", DefaultText: "by ID"},
+				&cli.StringFlag{Name: "fields", Usage: "`FIELDS`: projection, such as name,address.city", DefaultText: "all"},
+				&cli.UintFlag{Name: "skip", Usage: "`N`: number of results to skip"},
 				limitFlag(), prefixFlag(),
-				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: go on from it"},
-				atFlag(), snapshotFlag(), staleFlag(), collation, cost,
+				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: resume from this cursor"},
+				outputFlag("json", "table"), atFlag(), snapshotFlag(), staleFlag(), collation, cost,
 				hintFlag(), requireIndexFlag(), maxCostFlag(), explainFlag(),
 			),
 			Action: a.find,
@@ -48,9 +53,9 @@ Examples:
 		a.queryTop(),
 		{
 			Name: "distinct", Category: documents, ArgsUsage: "COLLECTION FIELD [FILTER]",
-			Usage: "print the different values of a field",
-			Description: `Prints the different values that a field has in the documents that match a filter,
-as JSON, one a line, in their order. Of an array its elements count.
+			Usage: "print the distinct values of a field",
+			Description: `Prints the distinct values of a field among the documents that match a filter, as
+sorted JSON, one per line. Each element of an array counts as a value.
 
 Examples:
   idb distinct cities country
@@ -64,19 +69,19 @@ Examples:
 }
 
 func costFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "cost", Usage: "say on standard error how many documents were looked at"}
+	return &cli.BoolFlag{Name: "cost", Usage: "report the number of documents examined on standard error"}
 }
 
 func snapshotFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "snapshot", Usage: "perhaps without what others wrote a moment ago; cheaper"}
+	return &cli.BoolFlag{Name: "snapshot", Usage: "use a cheaper snapshot read, which may miss the latest writes"}
 }
 
 func staleFlag() cli.Flag {
-	return &cli.DurationFlag{Name: "stale", Usage: "`TIME`: as of any moment in the last so long, such as 5s"}
+	return &cli.DurationFlag{Name: "stale", Usage: "`DURATION`: accept data up to this old, such as 5s"}
 }
 
 func collationFlag() cli.Flag {
-	return &cli.StringFlag{Name: "collation", Usage: "`JSON`: how strings compare, such as {\"locale\":\"en\",\"strength\":1}", DefaultText: "by their bytes"}
+	return &cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation, such as {\"locale\":\"en\",\"strength\":1}", DefaultText: "binary"}
 }
 
 // filterWord reads a filter from the command line; nil: there is none.
@@ -89,7 +94,7 @@ func queryWord(text, what, example string) (any, error) {
 		return nil, nil
 	}
 	if !strings.HasPrefix(strings.TrimSpace(text), "{") {
-		return nil, refusedf("%s is no JSON object: it begins with %q (want, for example, %s)", what, firstWord([]byte(text+" ?")), example)
+		return nil, refusedf("%s is not a JSON object: it starts with %q (example: %s)", what, firstWord([]byte(text+" ?")), example)
 	}
 	raw, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
@@ -114,9 +119,9 @@ func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 	}
 	switch most := c.Duration("stale"); {
 	case c.Bool("snapshot") && c.IsSet("stale"), (c.Bool("snapshot") || c.IsSet("stale")) && c.String("at") != "":
-		return nil, nil, usagef("%s: --at, --snapshot and --stale exclude each other", c.Command.HelpName)
+		return nil, nil, usagef("%s: --at, --snapshot and --stale are mutually exclusive", c.Command.HelpName)
 	case c.IsSet("stale") && most <= 0:
-		return nil, nil, usagef("%s: --stale %s: want a time above 0, such as 5s", c.Command.HelpName, most)
+		return nil, nil, usagef("%s: --stale %s: expected a positive duration such as 5s", c.Command.HelpName, most)
 	case c.IsSet("stale"):
 		opts = append(opts, client.Stale(most))
 	case c.Bool("snapshot"):
@@ -144,11 +149,15 @@ func (a *app) tellCost(c *cli.Context, cost *client.Cost) error {
 	if err := a.out.Flush(); err != nil {
 		return err
 	}
-	a.say("looked at %s documents with %s", thousands(int64(cost.Docs)), bytesText(cost.Bytes))
+	a.say("examined %s documents (%s)", thousands(int64(cost.Docs)), bytesText(cost.Bytes))
 	return nil
 }
 
 func (a *app) find(c *cli.Context) error {
+	format, err := outputFormat(c, "json", "table")
+	if err != nil {
+		return err
+	}
 	filter, err := filterWord(c, 1)
 	if err != nil {
 		return err
@@ -156,6 +165,10 @@ func (a *app) find(c *cli.Context) error {
 	opts, cost, err := queryOptions(c)
 	if err != nil {
 		return err
+	}
+	results := &documentPrinter{app: a, asTable: format == "table"}
+	if a.tx != nil {
+		return a.findInTx(c, filter, opts, cost, results)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		opts = append(byServers(c, db, opts), a.indexOptions(c)...)
@@ -170,21 +183,62 @@ func (a *app) find(c *cli.Context) error {
 			if screen {
 				stop()
 			}
-			if err := a.print(it.Document()); err != nil {
+			if err := results.print(it.Document()); err != nil {
 				return err
 			}
 		}
-		if stop(); it.Err() != nil {
-			return it.Err()
-		}
-		if err := a.tellCost(c, cost); err != nil {
+		stop()
+		if err := cmp.Or(it.Err(), results.flush()); err != nil {
 			return err
 		}
-		if err := a.tellIndexes(c); err != nil {
+		if err := a.reportQuery(c, cost); err != nil {
 			return err
 		}
 		return a.tellCursor(it)
 	})
+}
+
+// reportQuery prints what --cost and --explain ask for.
+func (a *app) reportQuery(c *cli.Context, cost *client.Cost) error {
+	if err := a.tellCost(c, cost); err != nil {
+		return err
+	}
+	return a.tellIndexes(c)
+}
+
+// tableRows bounds the documents that are buffered for one table. Further ones start a new table.
+const tableRows = 1000
+
+// documentPrinter prints query results as JSON lines or as tables.
+type documentPrinter struct {
+	app     *app
+	asTable bool
+	rows    []client.Raw
+	printed bool // a table
+}
+
+func (p *documentPrinter) print(d *client.Document) error {
+	if !p.asTable {
+		return p.app.print(d)
+	}
+	// Without the metadata fields, the document's own fit on a terminal.
+	if p.rows = append(p.rows, slices.Clone(d.Foreign())); len(p.rows) < tableRows {
+		return nil
+	}
+	return p.flush()
+}
+
+// flush prints the buffered table.
+func (p *documentPrinter) flush() error {
+	if len(p.rows) == 0 {
+		return nil
+	}
+	if p.printed {
+		fmt.Fprintln(p.app.out)
+	}
+	rows := p.rows
+	p.rows, p.printed = nil, true
+	return p.app.columns("table", rows)
 }
 
 // tellCursor says where a scan or a query that ended at its limit goes on.
@@ -209,6 +263,9 @@ func (a *app) distinct(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if a.tx != nil {
+		return a.distinctInTx(c, filter, opts, cost)
+	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		opts = append(byServers(c, db, opts), a.indexOptions(c)...)
 		stop := a.follow(ctx, db)
@@ -222,9 +279,6 @@ func (a *app) distinct(c *cli.Context) error {
 				return err
 			}
 		}
-		if err := a.tellCost(c, cost); err != nil {
-			return err
-		}
-		return a.tellIndexes(c)
+		return a.reportQuery(c, cost)
 	})
 }

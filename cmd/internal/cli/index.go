@@ -17,8 +17,8 @@ func (a *app) indexCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "index", Category: "Collections",
 		Usage: "create, list, hide and drop indexes",
-		Description: `An index finds the documents that a query asks for without a look at all others.
-docs/indexes.md says which queries an index serves; idb find --explain tells what
+		Description: `An index lets a query find documents without a collection scan. docs/indexes.md
+explains which queries an index supports, and idb find --explain shows the plan that
 a query used.
 
 Examples:
@@ -29,23 +29,21 @@ Examples:
 			{
 				Name: "create", ArgsUsage: "COLLECTION FIELDS",
 				Usage: "create an index",
-				Description: `Gives a collection an index by one field or several, with commas between them and a
-"-" before those in descending order. The servers build it in the background, and
-nobody waits for that; queries use it when it is complete. --wait returns then.
+				Description: `Creates an index on one or more comma-separated fields. Prefix a field with "-" for
+descending order. The collection is created if it does not exist. The index is built
+in the background without blocking reads or writes, and queries use it once it is
+complete. --wait blocks until then.
 
-With --global a query for one value of the first field asks one shard group which
-documents have it, and not all groups. Writes that change a value cost more.
-
-With --no-duplicates no two documents have the same value; the index fails if some do already.
-With --expire-after documents are deleted that long after the date in the field. A field
-with ":hashed" behind it finds equal values only. $** indexes all paths, or those below
-another one. Queries use an index with a --collation if theirs is the same.
-
-With --include the index also stores other fields. A query or a group that needs no more
-than these and the index's own reads no documents.
-
-With --where only documents that match a filter are in the index. It compares
-fields with constants: $eq $gt $gte $lt $lte {"$exists":true} $and.
+  --unique      rejects duplicate values; the build fails if duplicates exist
+  --ttl         deletes a document this long after the date in the indexed field
+  --global      routes a lookup of the first field to one shard group instead
+                of all; writes that change the value cost more
+  --include     stores extra fields, so that covered queries read no documents
+  --where       creates a partial index; the filter compares fields with
+                constants: $eq $gt $gte $lt $lte {"$exists":true} $and
+  --collation   applies only to queries that use the same collation
+  FIELD:hashed  creates a hashed index, which supports only equality
+  $**           creates a wildcard index on all paths, or on those below a field
 
 Examples:
   idb index create cities country,-population
@@ -53,31 +51,31 @@ Examples:
   idb index create orders due --where '{"status":"open"}'
   idb index create cities country --include population,region
   idb index create users phone --sparse
-  idb index create users email --no-duplicates --sparse --wait 5m
+  idb index create users email --unique --sparse --wait 5m
   idb index create orders customer,-created --global
-  idb index create sessions seen --expire-after 30m
+  idb index create sessions seen --ttl 30m
   idb index create users name --collation '{"locale":"en","strength":2}'
   idb index create users token:hashed
   idb index create products 'specs.$**'`,
 				Flags: clientFlags(
-					&cli.StringFlag{Name: "name", Usage: "`NAME` of the index", DefaultText: "made of the fields"},
-					&cli.StringFlag{Name: "include", Usage: "`FIELDS`: store them in the index too, with commas between them", DefaultText: "none"},
-					&cli.BoolFlag{Name: "sparse", Usage: "leave out documents that have none of the fields"},
-					&cli.StringFlag{Name: "where", Usage: "`FILTER`: index only documents that match it, JSON"},
-					&cli.BoolFlag{Name: "no-duplicates", Usage: "make it unique: no two documents have the same value; a missing one is null"},
-					&cli.BoolFlag{Name: "global", Usage: "find a value of the first field through one shard group"},
-					&cli.DurationFlag{Name: "expire-after", Usage: "`DURATION`: delete documents that long after the date in the field", DefaultText: "never"},
-					&cli.StringFlag{Name: "collation", Usage: "`ORDER` of strings, JSON", DefaultText: "by their bytes"},
-					&cli.StringFlag{Name: "project", Usage: "`PATHS` that an index by $** has, JSON", DefaultText: "all"},
-					&cli.BoolFlag{Name: "hidden", Usage: "keep the index, and have no query use it"},
-					&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: until it is complete; exit with 7 if it is not", DefaultText: "not at all"},
+					&cli.StringFlag{Name: "name", Usage: "`NAME` of the index", DefaultText: "derived from the fields"},
+					&cli.StringFlag{Name: "include", Usage: "`FIELDS`: additional comma-separated fields to store in the index", DefaultText: "none"},
+					&cli.BoolFlag{Name: "sparse", Usage: "omit documents that have none of the indexed fields"},
+					&cli.StringFlag{Name: "where", Usage: "`FILTER`: index only the documents that match this JSON filter"},
+					&cli.BoolFlag{Name: "unique", Aliases: []string{"no-duplicates"}, Usage: "reject duplicate values; a missing field counts as null"},
+					&cli.BoolFlag{Name: "global", Usage: "partition the index by its first field"},
+					&cli.DurationFlag{Name: "ttl", Aliases: []string{"expire-after"}, Usage: "`DURATION`: delete documents this long after the date in the field", DefaultText: "never"},
+					&cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation", DefaultText: "binary"},
+					&cli.StringFlag{Name: "project", Usage: "`JSON`: paths that a wildcard index includes or excludes", DefaultText: "all"},
+					&cli.BoolFlag{Name: "hidden", Usage: "maintain the index, but hide it from the query planner"},
+					&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the build; exit with 7 on timeout", DefaultText: "no wait"},
 				),
 				Action: a.indexCreate,
 			},
 			{
 				Name: "list", ArgsUsage: "COLLECTION",
 				Usage: "list the indexes of a collection",
-				Description: `Prints the collection's indexes, or with -o json each as one line.
+				Description: `Lists the indexes of a collection. With -o json, prints one index per line.
 
 Examples:
   idb index list cities`,
@@ -86,10 +84,10 @@ Examples:
 			},
 			{
 				Name: "status", ArgsUsage: "COLLECTION",
-				Usage: "show how far the indexes are built",
-				Description: `Prints how many documents of each shard group an index has. An index that says
-"arrays", "long values" or "many values" does not serve sorts there: a document has
-several entries, or they do not tell its whole value.
+				Usage: "show index build progress",
+				Description: `Shows how many documents each index covers in each shard group. An index that is
+marked "arrays", "long values" or "many values" cannot be used for sorting in that
+group, because a document has several entries or a truncated key.
 
 Examples:
   idb index status cities`,
@@ -98,21 +96,22 @@ Examples:
 			},
 			{
 				Name: "hide", ArgsUsage: "COLLECTION INDEX",
-				Usage: "keep queries from using an index",
-				Description: `Hides an index from queries. It is kept up to date, so that it is back at once with
---off. So you find out what would be slower without it.
+				Usage: "hide an index from the query planner",
+				Description: `Hides an index from the query planner, so that you can measure the effect of
+dropping it. The index is still maintained, and --off makes it available again
+immediately.
 
 Examples:
   idb index hide cities country_1
   idb index hide cities country_1 --off`,
-				Flags:  clientFlags(&cli.BoolFlag{Name: "off", Usage: "show it again"}),
+				Flags:  clientFlags(&cli.BoolFlag{Name: "off", Usage: "unhide the index"}),
 				Action: a.indexHide,
 			},
 			{
 				Name: "expire", ArgsUsage: "COLLECTION INDEX DURATION",
-				Usage: "change how long documents live",
-				Description: `Documents are deleted when so much time has passed since the date in the index's
-field. An index by which none expired becomes one by which they do.
+				Usage: "set the TTL of an index",
+				Description: `Sets how long after the date in the indexed field a document is deleted. A regular
+index becomes a TTL index.
 
 Examples:
   idb index expire sessions seen_1 2h`,
@@ -121,8 +120,8 @@ Examples:
 			},
 			{
 				Name: "drop", ArgsUsage: "COLLECTION INDEX",
-				Usage: "remove an index",
-				Description: `Removes an index. The documents stay.
+				Usage: "drop an index",
+				Description: `Drops an index. The documents are not affected.
 
 Examples:
   idb index drop cities country_1`,
@@ -148,7 +147,7 @@ func (a *app) indexCreate(c *cli.Context) error {
 	}
 	x := client.Index{
 		Name: c.String("name"), Fields: strings.Split(c.Args().Get(1), ","), Sparse: c.Bool("sparse"), Where: where, Hidden: c.Bool("hidden"),
-		Unique: c.Bool("no-duplicates"), Global: c.Bool("global"), Expire: c.IsSet("expire-after"), ExpireAfter: c.Duration("expire-after"), Collation: collation, Project: project,
+		Unique: c.Bool("unique"), Global: c.Bool("global"), Expire: c.IsSet("ttl"), ExpireAfter: c.Duration("ttl"), Collation: collation, Project: project,
 	}
 	if c.IsSet("include") {
 		x.Include = strings.Split(c.String("include"), ",")
@@ -171,7 +170,7 @@ func (a *app) indexCreate(c *cli.Context) error {
 			}
 			info.Building = 0
 		} else if info.Building > 0 {
-			a.say("it is being built: idb index status %s", c.Args().First())
+			a.say("the index is building in the background (see idb index status %s)", c.Args().First())
 		}
 		return a.line(newIndexView(&info))
 	})
@@ -233,13 +232,13 @@ func (v *indexView) optionsText() string {
 		out = append(out, "--include "+strings.Join(v.Include, ","))
 	}
 	if v.Unique {
-		out = append(out, "--no-duplicates")
+		out = append(out, "--unique")
 	}
 	if v.Global {
 		out = append(out, "--global")
 	}
 	if v.Expires != "" {
-		out = append(out, "--expire-after "+v.Expires)
+		out = append(out, "--ttl "+v.Expires)
 	}
 	if v.Collation != nil {
 		out = append(out, "--collation "+string(v.Collation))
@@ -314,7 +313,7 @@ func (a *app) indexStatus(c *cli.Context) error {
 }
 
 func progressTable(views []indexView) table {
-	t := table{head: []string{"NAME", "GROUP", "STATE", "DOCUMENTS", "HAS"}, right: map[int]bool{3: true}}
+	t := table{head: []string{"NAME", "GROUP", "STATE", "DOCUMENTS", "NOTES"}, right: map[int]bool{3: true}}
 	for i := range views {
 		for _, g := range views[i].progress {
 			state, documents := "complete", thousands(int64(g.Documents))
@@ -348,9 +347,9 @@ func (a *app) indexHide(c *cli.Context) error {
 			return err
 		}
 		if hidden {
-			a.say("no query uses %s any more; it is kept up to date", name)
+			a.say("index %s is hidden from queries and is still maintained", name)
 		} else {
-			a.say("queries use %s again", name)
+			a.say("index %s is visible to queries", name)
 		}
 		return nil
 	})
@@ -359,13 +358,13 @@ func (a *app) indexHide(c *cli.Context) error {
 func (a *app) indexExpire(c *cli.Context) error {
 	after, err := time.ParseDuration(c.Args().Get(2))
 	if err != nil {
-		return usagef("%q is no duration (use one such as 30m)", c.Args().Get(2))
+		return usagef("%q is not a duration (example: 30m)", c.Args().Get(2))
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		if err := db.Collection(c.Args().First()).ExpireIndex(ctx, c.Args().Get(1), after); err != nil {
 			return err
 		}
-		a.say("documents are deleted %v after the date in the index %s", after, c.Args().Get(1))
+		a.say("documents now expire %v after the date in index %s", after, c.Args().Get(1))
 		return nil
 	})
 }
@@ -375,7 +374,7 @@ func (a *app) indexDrop(c *cli.Context) error {
 		if err := db.Collection(c.Args().First()).DropIndex(ctx, c.Args().Get(1)); err != nil {
 			return err
 		}
-		a.say("dropped the index %s", c.Args().Get(1))
+		a.say("dropped index %s", c.Args().Get(1))
 		return nil
 	})
 }

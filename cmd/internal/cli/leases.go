@@ -81,11 +81,11 @@ func writeLeases(b *strings.Builder, views []leaseView) {
 	if len(views) == 0 {
 		return
 	}
-	t := table{head: []string{"LONG READ BY", "OF", "SINCE", "KEEPS", "ENDS"}, right: map[int]bool{2: true, 3: true}}
+	t := table{head: []string{"HISTORY HELD BY", "COLLECTION", "AGE", "SIZE", "EXPIRES"}, right: map[int]bool{2: true, 3: true}}
 	for _, v := range views {
 		ends := "in " + secondsText(v.Ends.Sub(v.now)) + " if not renewed"
 		if v.Ended != "" {
-			ends = "has ended"
+			ends = "expired"
 		}
 		t.rows = append(t.rows, []string{v.Owner, v.Collection, secondsText(v.now.Sub(v.Placed)), bytesText(v.Bytes), ends})
 	}

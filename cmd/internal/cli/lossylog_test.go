@@ -40,7 +40,7 @@ func TestLogThatNobodyReads(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(line, "lines of the log were lost") {
+		if strings.Contains(line, "log lines were dropped") {
 			break
 		}
 	}

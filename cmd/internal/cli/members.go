@@ -17,55 +17,54 @@ import (
 
 // memberCommands are those of idb cluster that change nodes and replicas.
 func (a *app) memberCommands() []*cli.Command {
-	group := &cli.StringFlag{Name: "group", Usage: "`GROUP`: this shard group's replica, whether it has stopped or not"}
-	with := &cli.StringFlag{Name: "with", Usage: "`NODE`: another node takes the place", DefaultText: "the node itself"}
+	group := &cli.StringFlag{Name: "group", Usage: "`GROUP`: rebuild the replica of this shard group even if it is running"}
+	with := &cli.StringFlag{Name: "with", Usage: "`NODE`: the replacement node", DefaultText: "the node itself"}
 	return []*cli.Command{
-		a.memberCommand("repair", "[NODE]", "rebuild replicas that have stopped from the others", `Rebuilds replicas from the other replicas of their group: those that have stopped,
-on NODE or on all nodes. With --group and NODE it rebuilds that replica, although
-it runs: for one in which idb check has found a difference. What the replica has
-on disk is thrown away. The node goes on; its other replicas are not touched.
+		a.memberCommand("repair", "[NODE]", "rebuild failed replicas from healthy ones", `Rebuilds stopped replicas, on NODE or on all nodes, from the other replicas of their
+groups. With --group and NODE, it rebuilds that replica even if it is running; use
+this when idb check reports a mismatch. The replica's data on disk is discarded. The
+node and its other replicas keep running.
 
-A group is refused that would have no majority of whole replicas meanwhile.
+The request is rejected if the group would lose its quorum during the rebuild.
 
 Examples:
   idb cluster repair
   idb cluster repair n3 --group g2 --wait 10m`, group),
-		a.memberCommand("replace", "NODE", "replace a node that has lost its disk", `Gives the replicas of NODE to a node with an empty disk: to NODE itself, or with
---with to another one. Start that node first, with an empty data directory and
---join:
+		a.memberCommand("replace", "NODE", "replace a node that has lost its disk", `Rebuilds the replicas of NODE on a node with an empty disk: NODE itself, or the node
+given by --with. Start that node first, with an empty data directory and --join:
 
   idb node --id n3 --data /var/lib/idb --join 10.0.0.1:7400
   idb cluster replace n3
 
-Its replicas are built from the others, beside the clients' work, and vote when
-they have everything. idb cluster status shows how far they are. The old node can
-never vote again. With --with it leaves the cluster.
+The replicas are rebuilt online and become voters once they have caught up. idb
+cluster status shows the progress. The old data directory can never vote again. With
+--with, the old node is removed from the cluster.
 
 Examples:
   idb cluster replace n3 --wait 1h
   idb cluster replace n3 --with n4`, with),
-		a.memberCommand("add", "[NODE...]", "take nodes into the cluster", `Takes nodes into the cluster that were started with an empty data directory and
---join; without NODE all that wait. Replicas and leaders are spread over all nodes
-again. Shard groups that had a replica on every node get up to three: a cluster of
-one node that grows to three has three replicas.
+		a.memberCommand("add", "[NODE...]", "add nodes to the cluster", `Adds nodes that were started with --join and an empty data directory. Without NODE,
+adds all waiting nodes. Replicas and leaders are then rebalanced. Shard groups that
+had a replica on every node grow to at most three replicas, so a single-node cluster
+that grows to three nodes becomes fault tolerant.
 
-A drained node gets replicas again.
+Adding a drained node makes it eligible for replicas again.
 
 Examples:
   idb cluster add
   idb cluster add n2 n3 --wait 10m`),
-		a.memberCommand("drain", "NODE...", "move all replicas away from a node", `Builds the node's replicas on other nodes and then ends them. The node stays in
-the cluster and serves clients; idb cluster add gives it replicas again.
+		a.memberCommand("drain", "NODE...", "move all replicas off a node", `Rebuilds the node's replicas on other nodes and then removes them from the node. The
+node stays in the cluster and keeps serving clients. idb cluster add reverses this.
 
-It is refused if a shard group would have no majority that runs. In a cluster
-without spare nodes the groups have one replica fewer afterwards.
+The request is rejected if a shard group would lose its quorum. If there is no spare
+node, the groups are left with one replica fewer.
 
 Examples:
   idb cluster drain n2
   idb cluster drain n2 --wait 10m`),
-		a.memberCommand("remove", "NODE...", "move all replicas away from a node and forget it", `Does what idb cluster drain does; when its last replica is gone the node leaves the
-cluster. Stop it then, and delete its directory. Also for a node that is lost and
-will not be replaced.
+		a.memberCommand("remove", "NODE...", "drain a node and remove it from the cluster", `Drains the node and removes it from the cluster once its last replica has moved.
+Then stop the node and delete its data directory. This also removes a failed node
+that you do not plan to replace.
 
 Examples:
   idb cluster remove n2
@@ -89,7 +88,7 @@ var memberActs = map[string]struct {
 
 func (a *app) memberCommand(name, args, usage, description string, flags ...cli.Flag) *cli.Command {
 	flags = append(flags, outputFlag("text"),
-		&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: until no replica moves any more; exit with 7 if some do", DefaultText: "not at all"})
+		&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the replica changes; exit with 7 on timeout", DefaultText: "no wait"})
 	return &cli.Command{
 		Name: name, ArgsUsage: args, Usage: usage, Description: description,
 		Flags: clientFlags(flags...),
@@ -104,12 +103,12 @@ func (a *app) changeMembers(c *cli.Context, name string) error {
 	req := known.act
 	req.Nodes = c.Args().Slice()
 	if n := len(req.Nodes); n < known.least || known.most > 0 && n > known.most {
-		return usagef("idb cluster %s: %d nodes are named, it wants %s (idb cluster status lists them)", name, n, c.Command.ArgsUsage)
+		return usagef("idb cluster %s: got %d nodes, expected %s (idb cluster status lists the nodes)", name, n, c.Command.ArgsUsage)
 	}
 	req.With = c.String("with")
 	if g := c.String("group"); g != "" {
 		if _, err := fmt.Sscanf(g, "g%d", &req.Group); err != nil || placement.GroupID(req.Group).String() != g {
-			return usagef("idb cluster %s: --group %q: want a shard group, such as g2", name, g)
+			return usagef("idb cluster %s: --group %q: expected a shard group such as g2", name, g)
 		}
 	}
 	return a.sendMembers(c, req, "replica", func(v statusView) (int, []string) { return len(v.Moving), v.movingForEyes() })
@@ -161,7 +160,7 @@ func (a *app) awaitMoves(c *cli.Context, catalog uint64, kind string, moving fun
 			if err == nil {
 				err = errors.New(strings.Join(each, "; "))
 			}
-			return withCode(exitUnavailable, fmt.Errorf("after %v %ss still move: %w (they go on; idb cluster status shows them)", c.Duration("wait"), kind, err))
+			return withCode(exitUnavailable, fmt.Errorf("after %v, %ss are still moving: %w (the moves continue; see idb cluster status)", c.Duration("wait"), kind, err))
 		}
 		if left > 0 && time.Since(told) > 5*time.Second {
 			told = time.Now()

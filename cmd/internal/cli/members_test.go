@@ -39,7 +39,7 @@ func TestMovingReplicas(t *testing.T) {
 		t.Errorf("%q\nwant %q", got, want)
 	}
 	var out strings.Builder
-	if err := v.writeTable(&out); err != nil || !strings.Contains(out.String(), "\nNodes that wait to join: n4 (h4:7400) (idb cluster add") {
+	if err := v.writeTable(&out); err != nil || !strings.Contains(out.String(), "\nNodes waiting to join: n4 (h4:7400) (use idb cluster add") {
 		t.Errorf("%v\n%s", err, out.String())
 	}
 }

@@ -25,13 +25,13 @@ func (a *app) nodeCommands() []*cli.Command {
 		{
 			Name: "node", Category: "Start",
 			Usage: "run one node of a cluster",
-			Description: `Runs a node until SIGTERM or Ctrl-C, which hand its leaderships over and close;
-killing it is always safe. A new node waits for idb cluster init; one that
-belongs to a cluster takes its place in it again.
+			Description: `Runs a node until SIGTERM or Ctrl-C. It then transfers its leaderships and shuts
+down gracefully. Killing the process is also safe. A new node waits for idb cluster
+init; an existing member rejoins its cluster.
 
-Every flag is also a key of the settings file (--config) and a variable: zone,
---zone, IDB_ZONE. A flag wins over a variable, a variable over the file; an
-unknown key is an error. docs/configuration.md has more.
+Every flag can also be set in the configuration file (--config) or the environment:
+--zone, zone, IDB_ZONE. Flags override the environment, which overrides the file.
+Unknown keys are errors. See docs/configuration.md.
 
 Examples:
   idb node --id n1 --data /var/lib/idb --zone a
@@ -43,18 +43,18 @@ Examples:
 		},
 		{
 			Name: "dev", Category: "Start",
-			Usage: "run a cluster in one process, for development",
-			Description: `Runs a cluster in this process, formed and ready: one node, or three of which
-each is real, with its own directory, log and ports. Every feature works.
+			Usage: "run a development cluster in one process",
+			Description: `Runs an initialized cluster of one or three nodes in this process. Each node has its
+own directory, log and ports, and all features are available.
 
-Without --data the data is temporary and removed at the end. With --data it
-stays, and the same command goes on with it.
+Without --data, the data is deleted on exit. With --data, it is kept for the next
+run.
 
-With --secure connections are encrypted, and only users get in: it makes
-certificates and a user admin, and prints the address that has all of it.
+--secure enables TLS and authentication. It generates certificates and an admin
+user, and prints a connection string that includes them.
 
-Settings of idb node count here too, from a file, IDB_ variables or flags; those
-that make no sense in one process, such as addresses, are refused by name.
+The settings of idb node also apply, from a file, IDB_ variables or flags. Settings
+that do not apply to a single process, such as addresses, are rejected.
 
 Examples:
   idb dev
@@ -77,7 +77,7 @@ func (a *app) newLogger(level hclog.Level, asJSON bool) (hclog.Logger, *recentLo
 		TimeFormat: "2006-01-02T15:04:05.000Z07:00",
 	})
 	out.resumed = func(lines int64) {
-		log.Warn("lines of the log were lost: whoever reads it stood still", "lines", lines)
+		log.Warn("log lines were dropped because the log output was blocked", "lines", lines)
 	}
 	return log, recent
 }
@@ -90,7 +90,7 @@ func (a *app) node(c *cli.Context) error {
 	log, recent := a.newLogger(s.logLevel, s.logJSON)
 	s.RecentLog = recent.Bytes
 	if path := a.getenv(node.ClockVariable); path != "" {
-		log.Warn("this node's clock is moved on purpose: it is part of a test", "by", path)
+		log.Warn("this node's clock is offset for a test", "by", path)
 		s.Now = node.ClockFile(path)
 	}
 	s.FitMemory(1, log)
@@ -105,7 +105,7 @@ func (a *app) node(c *cli.Context) error {
 	case err := <-n.Fatal():
 		// No orderly end: what failed may fail it too, and a late write must
 		// not land.
-		return withCode(exitStopped, fmt.Errorf("node %s stops: %w", s.ID, err))
+		return withCode(exitStopped, fmt.Errorf("node %s stopped: %w", s.ID, err))
 	}
 }
 
@@ -145,9 +145,9 @@ func (a *app) dev(c *cli.Context) (err error) {
 	}
 	dir, kept := s.DataDir, "kept"
 	if dir == "" {
-		kept = "temporary, removed at the end"
+		kept = "temporary, deleted on exit"
 		if dir, err = os.MkdirTemp("", "idb-dev."); err != nil {
-			return withCode(exitStart, fmt.Errorf("no temporary directory: %w (give --data DIR)", bare(err)))
+			return withCode(exitStart, fmt.Errorf("cannot create a temporary directory: %w (use --data DIR)", bare(err)))
 		}
 		defer os.RemoveAll(dir)
 	}
@@ -172,8 +172,8 @@ func (a *app) dev(c *cli.Context) (err error) {
 		a.say("  export IDB_ADDR=%s", addrs)
 	}
 	a.say(`  idb put users ada '{"name":"Ada"}'     in another terminal; clients connect to %s`, addrs)
-	a.say("  %s     for MongoDB's clients", d.MongoURL())
-	a.say("  %s     in a browser: the dashboard", d.DashboardURL())
+	a.say("  %s     for MongoDB drivers and mongosh", d.MongoURL())
+	a.say("  %s     the dashboard", d.DashboardURL())
 	a.say("  Ctrl-C ends it")
 	select {
 	case <-c.Context.Done():

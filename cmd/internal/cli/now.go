@@ -17,23 +17,22 @@ import (
 func (a *app) topCommand() *cli.Command {
 	return &cli.Command{
 		Name: "top", Category: operating,
-		Usage: "show what the cluster does now, and who waits for whom",
-		Description: `Shows what the nodes have done since the last look: requests by kind with their
-latencies, and the queries that took most of the time. Below it is what runs now:
-the longest queries, replicas and partitions that move, problems, and transactions
-that wait for others. On a terminal the picture is drawn again every --every, until
-Ctrl-C. Elsewhere it is printed once.
+		Usage: "show live cluster activity and lock waits",
+		Description: `Shows the activity since the previous sample: request rates and latencies by type,
+and the most expensive queries. Below that, it lists running queries, replica and
+partition moves, problems and lock waits. On a terminal, the display refreshes every
+--every until Ctrl-C. Otherwise it is printed once.
 
-With -o json each look is an object on a line of its own. Latencies are upper bounds:
-half of the requests took at most p50Micros, 99 of 100 at most p99Micros.
+With -o json, each sample is one line. p50Micros and p99Micros are upper bounds on
+the median and the 99th percentile.
 
 Examples:
   idb top
   idb top --once
   idb top -o json --every 10s >> load.ndjson`,
 		Flags: clientFlags(
-			&cli.BoolFlag{Name: "once", Usage: "one look, and end"},
-			&cli.DurationFlag{Name: "every", Usage: "`DURATION`: from one look to the next", Value: 2 * time.Second},
+			&cli.BoolFlag{Name: "once", Usage: "print one sample and exit"},
+			&cli.DurationFlag{Name: "every", Usage: "`DURATION`: sampling interval", Value: 2 * time.Second},
 			outputFlag("table"),
 		),
 		Action: a.showNow,
@@ -106,7 +105,7 @@ func (a *app) showNow(c *cli.Context) error {
 	}
 	every := c.Duration("every")
 	if every < 100*time.Millisecond {
-		return usagef("idb top: --every %v: want 100ms or more", every)
+		return usagef("idb top: --every %v: must be at least 100ms", every)
 	}
 	_, onTerminal := terminal(a.Out)
 	once := c.Bool("once") || format == "table" && !onTerminal
@@ -154,7 +153,7 @@ func newNowView(before, now *look) *nowView {
 		v.Jobs = []string{}
 	}
 	for _, l := range status.LongReads {
-		v.Jobs = append(v.Jobs, fmt.Sprintf("%s reads %s since %s, which keeps %s of old versions", l.Owner, l.Collection, secondsText(l.now.Sub(l.Placed)), bytesText(l.Bytes)))
+		v.Jobs = append(v.Jobs, fmt.Sprintf("%s has been reading %s for %s and retains %s of history", l.Owner, l.Collection, secondsText(l.now.Sub(l.Placed)), bytesText(l.Bytes)))
 	}
 	v.addLoad(before.status, &status, took)
 	v.Shapes = append(v.Shapes, topOf(sinceThen(before.queries, now.queries), false, topOrders["total"], 8)...)
@@ -295,7 +294,7 @@ func (v *nowView) String() string {
 	fmt.Fprintf(&b, "%s   %s requests/s in the last %.0f s\n\n", v.Time.Format(time.TimeOnly), rate(requests), v.Seconds)
 	nodes.write(&b)
 	if len(v.Requests) > 0 {
-		t := table{head: []string{"REQUEST", "PER SECOND", "MEAN", "HALF WITHIN", "99% WITHIN"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true}}
+		t := table{head: []string{"REQUEST", "PER SECOND", "MEAN", "P50", "P99"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true}}
 		for _, k := range v.Requests[:min(len(v.Requests), 8)] {
 			t.rows = append(t.rows, []string{k.Kind, rate(k.PerSecond), microsText(k.Mean), microsText(k.P50), microsText(k.P99)})
 		}
@@ -303,7 +302,7 @@ func (v *nowView) String() string {
 		t.write(&b)
 	}
 	if len(v.Shapes) > 0 {
-		t := table{head: []string{"CALLS", "TIME", "MEAN", "LOOKED AT", "FOUND", "QUERY"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true}}
+		t := table{head: []string{"CALLS", "TIME", "MEAN", "EXAMINED", "FOUND", "QUERY"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true}}
 		for _, q := range v.Shapes {
 			t.rows = append(t.rows, []string{thousands(int64(q.Calls)), microsText(q.Micros), microsText(q.mean()), thousands(int64(q.Documents)), thousands(int64(q.Found)), q.What + " " + q.Collection + " " + q.Query})
 		}
@@ -324,16 +323,16 @@ func (v *nowView) String() string {
 	}
 	var queries, waits []string
 	for _, q := range v.Queries {
-		queries = append(queries, fmt.Sprintf("%s for %s, %s documents looked at: %s %s %s", q.ID, microsText(q.Micros), thousands(int64(q.Documents)), q.What, q.Collection, q.Query))
+		queries = append(queries, fmt.Sprintf("%s for %s, %s documents examined: %s %s %s", q.ID, microsText(q.Micros), thousands(int64(q.Documents)), q.What, q.Collection, q.Query))
 	}
 	for i := range v.Waits {
 		waits = append(waits, v.Waits[i].String())
 	}
-	section("Queries that run (idb query cancel ID ends one)", queries)
-	section("Moves and long reads", v.Jobs)
-	section("Waits (idb txn show ID tells more)", waits)
+	section("Running queries (cancel with idb query cancel ID)", queries)
+	section("Moves and long-running reads", v.Jobs)
+	section("Lock waits (see idb txn show ID)", waits)
 	section("Problems", v.Problems)
-	section("Not seen", v.Silent)
+	section("Not responding", v.Silent)
 	return b.String()
 }
 

@@ -40,7 +40,7 @@ func TestTop(t *testing.T) {
 	text := v.String()
 	for _, want := range []string{
 		"15:00:02   110 requests/s in the last 2 s", "n1    ready             100  1.0 ms  0.50", "n2    disk full          10",
-		`find users {"n":?}`, "n1:7 for 2.0 s, 1,000 documents looked at: find users {}", "has waited 1.5s for", ": users/ada\n", "the replica of g2 on n2 has stopped",
+		`find users {"n":?}`, "n1:7 for 2.0 s, 1,000 documents examined: find users {}", "has waited 1.5s for", ": users/ada\n", "the replica of g2 on n2 has stopped",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)

@@ -2,7 +2,7 @@ package cli
 
 import "github.com/urfave/cli/v2"
 
-const operating = "Running it"
+const operating = "Operations"
 
 // operateCommands are those for who runs a cluster: what it does, and what support needs.
 func (a *app) operateCommands() []*cli.Command {

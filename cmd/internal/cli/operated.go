@@ -50,9 +50,9 @@ func viewOfCopies(c api.CopiesInfo, now time.Time) *copiesView {
 func (v *copiesView) String() string {
 	text := fmt.Sprintf("%s every %s, ", v.Destination, upText(v.EverySeconds))
 	if v.Last == nil {
-		return text + "none was made yet"
+		return text + "no backup yet"
 	}
-	return text + fmt.Sprintf("the last one of %s, %s ago", v.Last.Format(time.RFC3339), secondsText(v.now.Sub(*v.Last)))
+	return text + fmt.Sprintf("last backup %s, %s ago", v.Last.Format(time.RFC3339), secondsText(v.now.Sub(*v.Last)))
 }
 
 // recoveryView is a time when the cluster went on without a majority.
@@ -87,5 +87,5 @@ func (v recoveryView) String() string {
 	for i, g := range v.Groups {
 		names[i] = g.Name
 	}
-	return fmt.Sprintf("on %s without %s: the last writes before may be missing in %s", v.Time.Format(time.RFC3339), strings.Join(v.Lost, ", "), strings.Join(names, ", "))
+	return fmt.Sprintf("on %s without %s: writes shortly before then may be missing from %s", v.Time.Format(time.RFC3339), strings.Join(v.Lost, ", "), strings.Join(names, ", "))
 }

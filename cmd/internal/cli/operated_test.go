@@ -30,7 +30,7 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 	n := top.Nodes[0]
 	lost := admin.Member{ID: placement.NodeID(n.ID), Incarnation: n.Incarnation, ClientAddr: n.ClientAddr}
-	if err := stillThere(t.Context(), certs.TCP, []admin.Member{lost}, t.Logf); err == nil || !strings.Contains(err.Error(), "n1 is not lost: it answers at "+n.ClientAddr) {
+	if err := stillThere(t.Context(), certs.TCP, []admin.Member{lost}, t.Logf); err == nil || !strings.Contains(err.Error(), "n1 is not lost: it responds at "+n.ClientAddr) {
 		t.Errorf("a node that runs: %v", err)
 	}
 	lost.Incarnation = "another"
@@ -54,7 +54,7 @@ func TestRecoverRefuses(t *testing.T) {
 	lost.ClientAddr = l.Addr().String()
 	said := ""
 	err = stillThere(t.Context(), certs.TCP, []admin.Member{lost}, func(format string, args ...any) { said += fmt.Sprintf(format, args...) })
-	if err != nil || !strings.Contains(said, "is n1 really lost? Something takes connections at "+lost.ClientAddr) {
+	if err != nil || !strings.Contains(said, "is n1 really lost? An unidentified server accepts connections at "+lost.ClientAddr) {
 		t.Errorf("somebody at the lost node's address: %v, said %q", err, said)
 	}
 	dir := t.TempDir()
@@ -69,9 +69,9 @@ func TestRecoverRefuses(t *testing.T) {
 	}{
 		{"cluster recover", exitUsage, "DIR is missing"},
 		{"cluster recover " + dir + " --lost n2", exitStart, "is not the data directory of a node"},
-		{"cluster recover " + report, exitUsage, "--lost is missing: the nodes that never come back; the cluster has n1, n2"},
+		{"cluster recover " + report, exitUsage, "--lost is required: list the permanently lost nodes; the cluster has n1, n2"},
 		{"cluster recover " + report + " --lost n3", exitRefused, "n3 is no node of this cluster"},
-		{"cluster recover " + report + " --lost n2", exitConflict, "no group has lost its majority"},
+		{"cluster recover " + report + " --lost n2", exitConflict, "no group has a loss of quorum"},
 	} {
 		code, out, errOut := runCLI(t, "", nil, strings.Fields(x.line)...)
 		if code != x.code || !strings.Contains(out+errOut, x.says) {
@@ -99,12 +99,12 @@ func TestStatusOperated(t *testing.T) {
 	}
 	text := show()
 	for _, want := range []string{
-		"\nRECOVERY on 2026-12-23T14:00:00Z without n3: the last writes before may be missing in placement, g2\n",
-		"\ncopies   /backup/shop every 1h0m, the last one of 2026-12-23T13:00:00Z, 2h0m ago\n",
+		"\nRECOVERY on 2026-12-23T14:00:00Z without n3: writes shortly before then may be missing from placement, g2\n",
+		"\nbackups  /backup/shop every 1h0m, last backup 2026-12-23T13:00:00Z, 2h0m ago\n",
 		"\nn3    lost",
-		"node n3 was declared lost: its replicas are missing; idb cluster add, or remove, does without it (idb cluster replace n3 --with NODE",
-		"a copy to /backup/shop is overdue",
-		"the copy of 2026-12-23T14:59:00Z failed on n2: no room",
+		"node n3 was declared lost: its replicas are missing; replace it, or run idb cluster add or idb cluster remove (idb cluster replace n3 --with NODE",
+		"the backup to /backup/shop is overdue",
+		"the backup at 2026-12-23T14:59:00Z failed on n2: no room",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)

@@ -12,53 +12,53 @@ import (
 
 // partitionCommands are those of idb cluster that move partitions between shard groups.
 func (a *app) partitionCommands() []*cli.Command {
-	wait := &cli.DurationFlag{Name: "wait", Usage: "`DURATION`: until no partition moves any more; exit with 7 if some do", DefaultText: "not at all"}
+	wait := &cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the partition moves; exit with 7 on timeout", DefaultText: "no wait"}
 	return []*cli.Command{{
 		Name: "groups", Usage: "change the number of shard groups",
-		Description: `Makes new shard groups, or takes some away, while clients work. The fewest partitions
-move after which the groups have about as many each.
+		Description: `Adds or removes shard groups while the cluster stays online. It moves the fewest
+partitions needed to distribute them evenly.
 
 Examples:
   idb cluster groups --set 12
   idb cluster groups --set 6 --wait 1h`,
-		Flags: clientFlags(&cli.UintFlag{Name: "set", Usage: "`N`: how many there are to be", DefaultText: "none"}, wait, outputFlag("text")),
+		Flags: clientFlags(&cli.UintFlag{Name: "set", Usage: "`N`: the new number of shard groups", DefaultText: "none"}, wait, outputFlag("text")),
 		Action: func(c *cli.Context) error {
 			if c.NArg() > 0 || c.Uint("set") == 0 {
-				return usagef("idb cluster groups: want --set with a number above 0, and no arguments")
+				return usagef("idb cluster groups: expected --set with a positive number, and no arguments")
 			}
 			return a.movePartitions(c, client.MembersRequest{Act: client.ActGroups, Group: uint32(c.Uint("set"))})
 		},
 	}, {
 		Name: "move", ArgsUsage: "PARTITION... [GROUP]", Usage: "move partitions to another shard group",
-		Description: `Moves partitions with all that belongs to them: documents, history, transactions that
-are under way. Clients go on; requests wait a moment when the group changes. A move
-that fails begins anew by itself. idb cluster status shows what is on its way.
+		Description: `Moves partitions with their documents, history and in-flight transactions while the
+cluster stays online. Requests pause briefly at the cutover. A failed move restarts
+automatically. idb cluster status shows the progress.
 
-With --stop, partitions that are moving stay where they are.
+--stop cancels the moves of the given partitions.
 
 Examples:
   idb cluster move 17 g3
   idb cluster move 17 18 19 g3 --wait 10m
   idb cluster move --stop 17`,
-		Flags: clientFlags(&cli.BoolFlag{Name: "stop", Usage: "end moves that are under way"}, wait, outputFlag("text")),
+		Flags: clientFlags(&cli.BoolFlag{Name: "stop", Usage: "cancel moves in progress"}, wait, outputFlag("text")),
 		Action: func(c *cli.Context) error {
 			args := c.Args().Slice()
 			req := client.MembersRequest{Act: client.ActStay}
 			if !c.Bool("stop") {
 				req.Act = client.ActMove
 				if len(args) < 2 {
-					return usagef("idb cluster move: name one partition or more, and the shard group that they are to go to, such as 17 g3")
+					return usagef("idb cluster move: expected one or more partitions and the target shard group, such as 17 g3")
 				}
 				g := args[len(args)-1]
 				args = args[:len(args)-1]
 				if _, err := fmt.Sscanf(g, "g%d", &req.Group); err != nil || placement.GroupID(req.Group).String() != g {
-					return usagef("idb cluster move: %q: want a shard group at the end, such as g3 (idb cluster status lists them)", g)
+					return usagef("idb cluster move: %q: the last argument must be a shard group such as g3 (idb cluster status lists them)", g)
 				}
 			}
 			for _, arg := range args {
 				p, err := strconv.ParseUint(arg, 10, 16)
 				if err != nil {
-					return usagef("idb cluster move: %q: want the number of a partition, from 0 on", arg)
+					return usagef("idb cluster move: %q: expected a partition number (0 or greater)", arg)
 				}
 				req.Partitions = append(req.Partitions, uint32(p))
 			}
@@ -98,7 +98,7 @@ func (v statusView) partitionsForEyes() (out []string) {
 		}
 		line := fmt.Sprintf("partition %d from %s to %s: %s", p.Partition, p.From, p.To, p.State)
 		if p.Tries > 0 {
-			line += fmt.Sprintf(", %s came to nothing: %s", plural(int(p.Tries), "try"), p.Reason)
+			line += fmt.Sprintf(", %s failed: %s", plural(int(p.Tries), "attempt"), p.Reason)
 		}
 		out = append(out, line)
 	}

@@ -20,23 +20,24 @@ import (
 func (a *app) recordCommand() *cli.Command {
 	return &cli.Command{
 		Name: "record", ArgsUsage: "FILE", Category: operating,
-		Usage: "write down what clients send to the cluster, and what they get",
-		Description: `Records the requests for documents that all clients send, with their answers, until
---for or --max is reached, or until Ctrl-C. idb replay plays them against another
-cluster. Clients do not wait for the recording: what comes too fast is left out, and
-counted. The audit log has who recorded.
+		Usage: "record client requests and responses for replay",
+		Description: `Records the document requests of all clients, with their responses, until --for or
+--max is reached, or until Ctrl-C. idb replay runs the recording against another
+cluster. Recording never slows clients down: requests that arrive too fast are
+dropped from the recording and counted.
 
-The file has documents, as clients wrote and read them. It has no logins. Only who has
-the right users may record. docs/operations.md has the file's format.
+The file contains document contents but no credentials. Recording requires the users
+permission and is written to the audit log.
 
-Take a copy first (idb backup create), and restore it where you want to replay.
+Take a backup first (idb backup create), and restore it on the cluster where you
+will replay.
 
 Examples:
   idb record monday.idbrec --for 10m
   idb record monday.idbrec --max 1GiB`,
 		Flags: clientFlags(
-			&cli.DurationFlag{Name: "for", Usage: "`DURATION`: how long", Value: time.Minute},
-			&cli.StringFlag{Name: "max", Usage: "`SIZE`: how many bytes of requests and answers, before they are packed", Value: "256MiB"},
+			&cli.DurationFlag{Name: "for", Usage: "`DURATION`: how long to record", Value: time.Minute},
+			&cli.StringFlag{Name: "max", Usage: "`SIZE`: maximum uncompressed size of the recording", Value: "256MiB"},
 		),
 		Action: a.record,
 	}
@@ -48,11 +49,11 @@ func (a *app) record(c *cli.Context) error {
 		return usagef("idb record: --max: %w", err)
 	}
 	if most > maxReplayed {
-		return usagef("idb record: --max %s: a replay holds up to %s in memory", c.String("max"), bytesText(maxReplayed))
+		return usagef("idb record: --max %s: a replay can load at most %s into memory", c.String("max"), bytesText(maxReplayed))
 	}
 	length := c.Duration("for")
 	if length <= 0 || length > 24*time.Hour {
-		return usagef("idb record: --for %v: want up to 24h", length)
+		return usagef("idb record: --for %v: must be positive and at most 24h", length)
 	}
 	path := c.Args().First()
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
@@ -73,7 +74,7 @@ func (a *app) record(c *cli.Context) error {
 			return errors.Join(err, f.Close())
 		}
 		lost, took, err := replay.Capture(ctx, db, head.Nodes, w, replay.Limits{For: length, Bytes: most, Begun: func() {
-			a.say("recording %s for %v, Ctrl-C ends it", plural(len(head.Nodes), "node"), length)
+			a.say("recording %s for %v; press Ctrl-C to stop", plural(len(head.Nodes), "node"), length)
 		}})
 		end, closing := w.Close(lost, took)
 		if err = errors.Join(err, closing, f.Close()); err != nil {
@@ -82,9 +83,9 @@ func (a *app) record(c *cli.Context) error {
 			}
 			return err
 		}
-		a.say("%s has %s in %s", path, plural(int(end.Requests), "request"), secondsText(took))
+		a.say("%s: recorded %s in %s", path, plural(int(end.Requests), "request"), secondsText(took))
 		if lost > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("%s is not whole: %s came too fast, or were beyond --max", path, plural(int(lost), "request")))
+			return withCode(exitIncomplete, fmt.Errorf("%s is incomplete: %s arrived too fast or exceeded --max", path, plural(int(lost), "request")))
 		}
 		return nil
 	})
@@ -93,30 +94,30 @@ func (a *app) record(c *cli.Context) error {
 func (a *app) replayCommand() *cli.Command {
 	return &cli.Command{
 		Name: "replay", ArgsUsage: "FILE", Category: operating,
-		Usage: "play recorded requests against another cluster, and compare",
-		Description: `Sends the requests of a recording to a cluster, in the order in which they came,
-and compares answers and latencies. It changes documents there. So it refuses the
-cluster that was recorded, unless --into-origin is given.
+		Usage: "replay recorded requests against another cluster and compare",
+		Description: `Sends the requests of a recording to a cluster in their original order, and compares
+responses and latencies. A replay modifies documents, so the recorded cluster is
+rejected as a target unless --into-origin is given.
 
-For equal answers the cluster has to begin as the recorded one did: restore a copy
-that was made right before. Requests that ran at the same time may come in another
-order, which is a difference that means nothing.
+For the responses to match, the target must start from the same state: restore a
+backup taken just before the recording. Concurrent requests can be reordered, which
+causes harmless differences.
 
-Recorded latencies were measured in the nodes, those of a replay at the client. To
-compare two versions, replay against the first one with --save, and play what it has
-saved against the second.
+Recorded latencies are measured on the servers, and replayed latencies at the
+client. To compare two versions, replay against the first with --save, then replay
+the saved file against the second.
 
-Exit code 0: all answers are the same. 1: some are not.
+The exit code is 0 if all responses match, and 1 otherwise.
 
 Examples:
   idb replay monday.idbrec --addr 127.0.0.1:17400
   idb replay monday.idbrec --speed 0 --save old.idbrec
   idb replay old.idbrec --speed 0 --addr 127.0.0.1:27400 -o json`,
 		Flags: clientFlags(
-			&cli.Float64Flag{Name: "speed", Usage: "`FACTOR`: 2 is twice as fast as recorded; 0: as fast as answers come", Value: 1},
-			&cli.StringFlag{Name: "save", Usage: "`FILE`: record this replay too"},
-			&cli.UintFlag{Name: "show", Usage: "`N`: show so many differences", Value: 20},
-			&cli.BoolFlag{Name: "into-origin", Usage: "play into the recorded cluster too"},
+			&cli.Float64Flag{Name: "speed", Usage: "`FACTOR`: replay speed; 2 is twice as fast, 0 is unthrottled", Value: 1},
+			&cli.StringFlag{Name: "save", Usage: "`FILE`: save this replay as a new recording"},
+			&cli.UintFlag{Name: "show", Usage: "`N`: maximum number of differences to show", Value: 20},
+			&cli.BoolFlag{Name: "into-origin", Usage: "allow replaying against the recorded cluster"},
 			outputFlag("table"),
 		),
 		Action: a.replay,
@@ -137,7 +138,7 @@ func (a *app) replay(c *cli.Context) error {
 		return err
 	}
 	if s := c.Float64("speed"); s < 0 || s != s {
-		return usagef("idb replay: --speed %v: want 0 or more", s)
+		return usagef("idb replay: --speed %v: must be 0 or greater", s)
 	}
 	path := c.Args().First()
 	f, err := os.Open(path)
@@ -150,7 +151,7 @@ func (a *app) replay(c *cli.Context) error {
 		return withCode(exitRefused, fmt.Errorf("%s: %w", path, err))
 	}
 	if !rec.Whole {
-		a.say("%s has no end: the recording was interrupted", path)
+		a.say("%s is truncated: the recording was interrupted", path)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) (err error) {
 		t, err := db.Topology(ctx)
@@ -158,7 +159,7 @@ func (a *app) replay(c *cli.Context) error {
 			return err
 		}
 		if t.ClusterID == rec.Head.Cluster && !c.Bool("into-origin") {
-			return usagef("idb replay: this is the cluster that was recorded, and its documents would change (--addr names another one; --into-origin does it all the same)")
+			return usagef("idb replay: this is the recorded cluster, and a replay would modify its documents (use --addr for another cluster, or --into-origin to proceed)")
 		}
 		o := replay.Options{Connect: db.Connect, Now: func() uint64 { return uint64(db.Now()) }, Speed: c.Float64("speed")}
 		show := uint64(c.Uint("show"))
@@ -216,7 +217,7 @@ func (a *app) saveReplay(path string, t *client.Topology, o *replay.Options) (en
 }
 
 func replayText(r *replay.Report) string {
-	t := table{head: []string{"REQUEST", "COUNT", "DIFFERENT", "MEAN BEFORE", "NOW", "HALF WITHIN", "NOW", "99% WITHIN", "NOW"}, right: map[int]bool{}}
+	t := table{head: []string{"REQUEST", "COUNT", "DIFFERENT", "MEAN BEFORE", "NOW", "P50 BEFORE", "NOW", "P99 BEFORE", "NOW"}, right: map[int]bool{}}
 	for i := range t.head[1:] {
 		t.right[i+1] = true
 	}
@@ -229,9 +230,9 @@ func replayText(r *replay.Report) string {
 		b.WriteByte('\n')
 	}
 	t.write(b)
-	fmt.Fprintf(b, "\n%s in %.1f s, %s of the answers differ", plural(int(r.Requests), "request"), r.Seconds, thousands(int64(r.Different)))
+	fmt.Fprintf(b, "\n%s in %.1f s, %s of the responses differ", plural(int(r.Requests), "request"), r.Seconds, thousands(int64(r.Different)))
 	if r.LeftOut > 0 {
-		fmt.Fprintf(b, "; %s left out that had been refused for the moment", plural(int(r.LeftOut), "request"))
+		fmt.Fprintf(b, "; skipped %s that had failed with a transient error", plural(int(r.LeftOut), "request"))
 	}
 	b.WriteByte('\n')
 	return b.String()

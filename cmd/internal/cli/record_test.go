@@ -43,13 +43,13 @@ func TestRecordAndReplay(t *testing.T) {
 		t.Errorf("others may read the recording: %v, %v", info.Mode(), err)
 	}
 
-	if out := run(from, exitUsage, "record", filepath.Join(dir, "c.idbrec"), "--for", "1s", "--max", "5GiB"); !strings.Contains(out, "a replay holds up to 4.0 GiB") {
+	if out := run(from, exitUsage, "record", filepath.Join(dir, "c.idbrec"), "--for", "1s", "--max", "5GiB"); !strings.Contains(out, "a replay can load at most 4.0 GiB") {
 		t.Errorf("more than can be played: %s", out)
 	}
-	if out := run(from, exitUsage, "replay", file); !strings.Contains(out, "this is the cluster that was recorded") {
+	if out := run(from, exitUsage, "replay", file); !strings.Contains(out, "this is the recorded cluster") {
 		t.Errorf("into its origin: %s", out)
 	}
-	if out := run(to, exitOK, "replay", file, "--speed", "0", "--save", saved); !strings.Contains(out, " 0 of the answers differ") {
+	if out := run(to, exitOK, "replay", file, "--speed", "0", "--save", saved); !strings.Contains(out, " 0 of the responses differ") {
 		t.Errorf("into an empty cluster: %s", out)
 	}
 	if got, want := run(to, exitOK, "find", "users", `{"name":"Ada"}`, "--fields", "n,rich"), run(from, exitOK, "find", "users", `{"name":"Ada"}`, "--fields", "n,rich"); got != want {

@@ -22,26 +22,26 @@ import (
 func (a *app) clusterRecover() *cli.Command {
 	return &cli.Command{
 		Name: "recover", ArgsUsage: "DIR...",
-		Usage: "go on after most replicas of some groups were lost for ever",
-		Description: `For a cluster that has lost so many nodes for ever that shard groups, or the
-placement group, have no majority any more. It works on the data directories of the
-nodes that are left, while these are stopped.
+		Usage: "recover from a permanent loss of quorum",
+		Description: `Recovers a cluster in which shard groups, or the placement group, have permanently
+lost a majority of their replicas. It works on the data directories of the surviving
+nodes, which must be stopped.
 
-WRITES THAT WERE ACKNOWLEDGED CAN BE LOST. A copy that is young may be better: see
-idb backup restore. If the nodes can be started again with their disks, start them:
-then nothing is lost.
+ACKNOWLEDGED WRITES CAN BE LOST. Restoring a recent backup may be the better choice
+(see idb backup restore). If the failed nodes can be restarted with their disks, do
+that instead: no data is lost.
 
-Without --confirm it changes nothing. It says which groups go on with whose replica,
-and how far that replica goes. Then it prints a code. With that code it makes the
-replica the only one of its group. The lost nodes can never take part again with
-their data, and idb cluster status shows for ever that the cluster was recovered.
+Without --confirm, nothing is changed. The command prints which replica each group
+would keep, that replica's last log entry, and a confirmation code. With the code,
+it makes that replica the only member of its group. The lost nodes can never rejoin
+with their old data, and idb cluster status permanently records the recovery.
 
-If several nodes are left, it needs all those that have replicas of the groups: it
-takes the replica that has most. Where they are on several machines, write a report
-of each with --report, and give the reports in place of directories. Then confirm on
-every machine, with its own directory and the others' reports.
+If several nodes survive, the command needs all that hold replicas of the affected
+groups, and picks the most up-to-date replica. If they are on different machines,
+write a report on each with --report and pass the reports instead of directories.
+Then confirm on every machine, with its own directory and the other reports.
 
-Afterwards start the nodes, and give the groups new replicas: idb cluster add.
+Afterwards, start the nodes and restore redundancy with idb cluster add.
 
 Examples:
   idb cluster recover /var/lib/idb --lost n2,n3
@@ -49,9 +49,9 @@ Examples:
   idb cluster recover /var/lib/idb --report n1.json
   idb cluster recover /var/lib/idb n4.json --lost n2,n3,n5`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "lost", Usage: "`NODE,...`: the nodes that never come back"},
-			&cli.StringFlag{Name: "confirm", Usage: "`CODE`: do it; the code is what the command printed before"},
-			&cli.StringFlag{Name: "report", Usage: "`FILE`: only write what this node has, for other machines"},
+			&cli.StringFlag{Name: "lost", Usage: "`NODE,...`: the nodes that are permanently lost"},
+			&cli.StringFlag{Name: "confirm", Usage: "`CODE`: perform the recovery; a run without --confirm prints the code"},
+			&cli.StringFlag{Name: "report", Usage: "`FILE`: only write this node's report, for use on other machines"},
 		},
 		Action: a.clusterRecoverAction,
 	}
@@ -97,7 +97,7 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 	}
 	if path := c.String("report"); path != "" {
 		if len(here) != 1 || len(reports) != 1 {
-			return usagef("idb cluster recover: --report is about one data directory")
+			return usagef("idb cluster recover: --report requires exactly one data directory")
 		}
 		b, err := here[0].report.Encode()
 		if err == nil {
@@ -106,7 +106,7 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		if err != nil {
 			return refusedf("%s cannot be written: %w", path, bare(err))
 		}
-		a.say("%s: what %s has (idb cluster recover takes it in place of a directory)", path, here[0].report.Node)
+		a.say("%s: wrote the report of %s (pass it to idb cluster recover instead of a directory)", path, here[0].report.Node)
 		return nil
 	}
 	var lost []placement.NodeID
@@ -116,7 +116,7 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		}
 	}
 	if len(lost) == 0 {
-		return usagef("idb cluster recover: --lost is missing: the nodes that never come back; the cluster has %s", knownNodes(reports))
+		return usagef("idb cluster recover: --lost is required: list the permanently lost nodes; the cluster has %s", knownNodes(reports))
 	}
 	plan, err := admin.PlanRecovery(reports, lost)
 	if err != nil {
@@ -130,14 +130,14 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		return withCode(exitConflict, err)
 	}
 	if len(plan.Groups) == 0 {
-		return withCode(exitConflict, fmt.Errorf("no group has lost its majority in a way that this can mend: start the nodes that are left%s", nothingLeft(plan.Gone)))
+		return withCode(exitConflict, fmt.Errorf("no group has a loss of quorum that recovery can fix: start the surviving nodes%s", nothingLeft(plan.Gone)))
 	}
 	if code := c.String("confirm"); code != "" && code != plan.Code {
-		return withCode(exitConflict, fmt.Errorf("--confirm %s is not the code for this data and these nodes (give the command without --confirm, and read what it says)", code))
+		return withCode(exitConflict, fmt.Errorf("--confirm %s does not match this data and these nodes (run the command without --confirm and review the plan)", code))
 	}
 	if c.String("confirm") == "" {
 		a.writeRecovery(plan)
-		fmt.Fprintf(a.out, "\nNothing was changed. To do this, repeat the command with --confirm %s\n", plan.Code)
+		fmt.Fprintf(a.out, "\nNothing was changed. To proceed, repeat the command with --confirm %s\n", plan.Code)
 		return nil
 	}
 	why := plan.Recovery(time.Now())
@@ -145,17 +145,17 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		if err := n.TakeOver(plan.KeptBy(n.report.Node), why); err != nil {
 			return err
 		}
-		fmt.Fprintf(a.out, "%s: %s goes on without %s (start it, then give the groups new replicas: idb cluster add)\n", n.dir, n.report.Node, lostNames(plan.Lost))
+		fmt.Fprintf(a.out, "%s: %s was recovered without %s (start it, then restore redundancy with idb cluster add)\n", n.dir, n.report.Node, lostNames(plan.Lost))
 	}
 	if len(here) == 0 {
-		return usagef("idb cluster recover: there are only reports: confirm with the data directory of each machine")
+		return usagef("idb cluster recover: only reports were given: confirm on each machine with its data directory")
 	}
 	return nil
 }
 
 // writeRecovery says what a recovery would do.
 func (a *app) writeRecovery(p *admin.RecoveryPlan) {
-	fmt.Fprintf(a.out, "Without %s these groups have no majority. Each would go on with one replica:\n\n", lostNames(p.Lost))
+	fmt.Fprintf(a.out, "Without %s, these groups have no quorum. Each would keep one replica:\n\n", lostNames(p.Lost))
 	t := table{head: []string{"GROUP", "REPLICA", "LAST ENTRY", "WRITTEN", "NOTE"}, right: map[int]bool{2: true}}
 	prepared := 0
 	for _, g := range p.Groups {
@@ -164,26 +164,26 @@ func (a *app) writeRecovery(p *admin.RecoveryPlan) {
 			written = g.Written.UTC().Format("2006-01-02T15:04:05.000Z")
 		}
 		if !g.Whole {
-			note = "was being built, and lacks more"
+			note = "incomplete: it was still being rebuilt"
 		}
 		prepared += g.Prepared
-		t.rows = append(t.rows, []string{g.Group.String(), "of " + string(g.Keeper), strconv.FormatUint(g.Index, 10), written, note})
+		t.rows = append(t.rows, []string{g.Group.String(), "on " + string(g.Keeper), strconv.FormatUint(g.Index, 10), written, note})
 	}
 	var b strings.Builder
 	t.write(&b)
 	fmt.Fprintf(a.out, `%s
 What would be lost:
-  Writes that were acknowledged after the last entry of their group.
-  Parts of transactions over several groups that were committed then.
+  Writes acknowledged after the last entry of their group.
+  Parts of cross-shard transactions committed after that entry.
 `, b.String())
 	if prepared > 0 {
-		fmt.Fprintf(a.out, "  The outcome of up to %s that wait for it.\n", plural(prepared, "transaction"))
+		fmt.Fprintf(a.out, "  The outcome of up to %s in the prepared state.\n", plural(prepared, "transaction"))
 	}
 	if len(p.Gone) > 0 {
-		fmt.Fprintf(a.out, "  All documents of %s: no replica is left. Restore them from a copy.\n", groupNames(p.Gone))
+		fmt.Fprintf(a.out, "  All documents of %s, because no replica survives. Restore them from a backup.\n", groupNames(p.Gone))
 	}
 	if len(p.Served) > 0 {
-		fmt.Fprintf(a.out, "Nothing of %s, which keep their majority.\n", groupNames(p.Served))
+		fmt.Fprintf(a.out, "Not affected, because they keep their quorum: %s.\n", groupNames(p.Served))
 	}
 }
 
@@ -199,7 +199,7 @@ func nothingLeft(gone []placement.GroupID) string {
 	if len(gone) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; of %s no replica is left, and only a copy has the documents (idb backup restore)", groupNames(gone))
+	return fmt.Sprintf("; no replica of %s survives, so restore its documents from a backup (idb backup restore)", groupNames(gone))
 }
 
 func lostNames(lost []admin.Member) string {
@@ -232,7 +232,7 @@ func stillThere(ctx context.Context, dial certs.Dialer, lost []admin.Member, say
 		all.Go(func() {
 			s, err := admin.StatusAt(ctx, dial, m.ClientAddr, clientName)
 			if err == nil && s.Node.Incarnation == m.Incarnation {
-				errs[i] = fmt.Errorf("%s is not lost: it answers at %s with its data (start the other nodes, then nothing is lost; if it has to go, stop it first)", m.ID, m.ClientAddr)
+				errs[i] = fmt.Errorf("%s is not lost: it responds at %s with its data (start the other nodes to avoid data loss, or stop it first)", m.ID, m.ClientAddr)
 			}
 			if err == nil {
 				return
@@ -246,7 +246,7 @@ func stillThere(ctx context.Context, dial certs.Dialer, lost []admin.Member, say
 	all.Wait()
 	for i, m := range lost {
 		if doubts[i] != nil {
-			say("is %s really lost? Something takes connections at %s, and does not say what it is: %s (if nodes encrypt, IDB_TLS_CA names their authority; a node that runs on makes two clusters of one)", m.ID, m.ClientAddr, oneLine(doubts[i]))
+			say("is %s really lost? An unidentified server accepts connections at %s: %s (if the nodes use TLS, set IDB_TLS_CA; recovering while the node runs causes split brain)", m.ID, m.ClientAddr, oneLine(doubts[i]))
 		}
 	}
 	return errors.Join(errs...)

@@ -18,11 +18,11 @@ import (
 func (a *app) runningCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name:  "list",
-		Usage: "list the queries that run now, on any node",
-		Description: `Lists the queries that the nodes are answering, the oldest first: for how long, for
-whom, at how many documents they have looked, how many they have found, and what they
-are, with ? in place of their values. One whose client does not ask for more is listed
-for 10 seconds. Exit code 9: a node did not answer.
+		Usage: "list the running queries on all nodes",
+		Description: `Lists the running queries, oldest first, with their duration, client, documents
+examined and documents returned. Literal values are replaced by ?. A query with an
+idle cursor stays listed for 10 seconds. The exit code is 9 if a node did not
+respond.
 
 Examples:
   idb query list
@@ -31,9 +31,9 @@ Examples:
 		Action: a.runningList,
 	}, {
 		Name: "cancel", ArgsUsage: "ID",
-		Usage: "end a query that runs",
-		Description: `Ends a query that idb query list shows, wherever it runs. Who asked for it gets error
-409 QueryEnded. Exit code 4: no such query runs.
+		Usage: "cancel a running query",
+		Description: `Cancels a query listed by idb query list, on any node. Its client receives error 409
+QueryEnded. The exit code is 4 if the query is not running.
 
 Examples:
   idb query cancel n1:17`,
@@ -86,7 +86,7 @@ func (a *app) runningList(c *cli.Context) error {
 			}
 		}
 		if missing != nil {
-			return withCode(exitIncomplete, errors.New("these nodes told nothing: "+strings.Join(missing, ", ")))
+			return withCode(exitIncomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
 		}
 		return nil
 	})
@@ -94,20 +94,20 @@ func (a *app) runningList(c *cli.Context) error {
 
 // runningText has two lines for each query: how far it is, and what it is.
 func runningText(nodes []client.NodeRunning) string {
-	t := table{head: []string{"ID", "FOR", "LOOKED AT", "FOUND", "CLIENT"}, right: map[int]bool{1: true, 2: true, 3: true}}
+	t := table{head: []string{"ID", "TIME", "EXAMINED", "FOUND", "CLIENT"}, right: map[int]bool{1: true, 2: true, 3: true}}
 	var what strings.Builder
 	for _, n := range nodes {
 		for _, q := range n.Queries {
 			who := q.Client
 			if q.Waiting {
-				who += " (has not asked for more yet)"
+				who += " (idle cursor)"
 			}
 			t.rows = append(t.rows, []string{q.ID, microsText(q.Micros), thousands(int64(q.Docs)), thousands(int64(q.Found)), who})
 			fmt.Fprintf(&what, "\n%s  %s %s %s\n", q.ID, q.What, q.Collection, q.Shape)
 		}
 	}
 	if len(t.rows) == 0 {
-		return "no queries run\n"
+		return "no running queries\n"
 	}
 	var b strings.Builder
 	t.write(&b)
@@ -122,9 +122,9 @@ func (a *app) runningCancel(c *cli.Context) error {
 			return err
 		}
 		if q == nil {
-			return withCode(exitNotFound, fmt.Errorf("no query %s runs (idb query list names those that do)", id))
+			return withCode(exitNotFound, fmt.Errorf("query %s is not running (see idb query list)", id))
 		}
-		a.say("%s ends: %s %s %s, after %s", q.ID, q.What, q.Collection, q.Shape, microsText(q.Micros))
+		a.say("canceled %s: %s %s %s, after %s", q.ID, q.What, q.Collection, q.Shape, microsText(q.Micros))
 		return nil
 	})
 }
@@ -165,7 +165,7 @@ func (a *app) follow(ctx context.Context, db *client.DB) (stop func()) {
 		if looked.Load() == 0 { // or this user may not see what runs
 			return fmt.Sprintf("%.0f s", took.Seconds())
 		}
-		return fmt.Sprintf("%s documents looked at   %s/s   %.0f s", thousands(int64(looked.Load())), thousands(int64(float64(looked.Load())/took.Seconds())), took.Seconds())
+		return fmt.Sprintf("%s documents examined   %s/s   %.0f s", thousands(int64(looked.Load())), thousands(int64(float64(looked.Load())/took.Seconds())), took.Seconds())
 	})
 	return func() {
 		cancel()

@@ -415,7 +415,7 @@ func TestThreeNodes(t *testing.T) {
 	for _, place := range []string{"together", "spread"} {
 		env := []string{"IDB_ADDR=" + last, "IDB_TIMEOUT=20s"}
 		code, out, errOut = runCLI(t, "", env, "cluster", "leaders", place, "--wait", "30s")
-		if code != exitOK || !strings.HasPrefix(out, "leaders should be "+place+" now: ") {
+		if code != exitOK || !strings.HasPrefix(out, "leader placement is now "+place+": ") {
 			t.Errorf("cluster leaders %s: exit code %d, %q, %q", place, code, out, errOut)
 		}
 		_, out, _ = runCLI(t, "", env, "cluster", "status", "-o", "json")

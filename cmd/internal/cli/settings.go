@@ -41,36 +41,36 @@ type setting struct {
 // nodeSettingsTable is the one list of settings; flags, variables, file keys,
 // help and docs/configuration.md follow it.
 var nodeSettingsTable = []setting{
-	{"id", "NAME", "", "this node's name in its cluster, for ever: 1 to 32 of a-z, 0-9 and -", text(func(s *nodeSettings) *string { return &s.ID })},
-	{"data", "DIR", "", "data directory; one process at a time", text(func(s *nodeSettings) *string { return &s.DataDir })},
-	{"client-addr", "HOST:PORT", node.DefaultClientAddr, "where clients connect", text(func(s *nodeSettings) *string { return &s.ClientAddr })},
-	{"peer-addr", "HOST:PORT", node.DefaultPeerAddr, "where other nodes connect", text(func(s *nodeSettings) *string { return &s.PeerAddr })},
-	{"http-addr", "HOST:PORT", node.DefaultHTTPAddr, "the dashboard; /healthz /readyz /metrics", text(func(s *nodeSettings) *string { return &s.HTTPAddr })},
-	{"mongo-addr", "HOST:PORT", "", "where MongoDB's clients connect; empty: nowhere", text(func(s *nodeSettings) *string { return &s.MongoAddr })},
-	{"advertise-client-addr", "HOST:PORT", "client-addr", "what clients are told to connect to", text(func(s *nodeSettings) *string { return &s.AdvertiseClientAddr })},
-	{"advertise-peer-addr", "HOST:PORT", "peer-addr", "what other nodes are told to connect to", text(func(s *nodeSettings) *string { return &s.AdvertisePeerAddr })},
-	{"advertise-http-addr", "HOST:PORT", "http-addr", "what status shows as the HTTP address", text(func(s *nodeSettings) *string { return &s.AdvertiseHTTPAddr })},
-	{"peers", "NAME=HOST:PORT,...", "", "peer addresses of all nodes, for when all have moved", setPeers},
-	{"join", "HOST:PORT,...", "", "client addresses of nodes whose cluster a new node is to join", text(func(s *nodeSettings) *string { return &s.Join })},
-	{"tls", "MODE", "require if tls-cert is set", "off, accept (plain ones too) or require", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Mode) })},
-	{"tls-ca", "FILE", "", "certificate of the cluster's authority (idb cert authority)", text(func(s *nodeSettings) *string { return &s.TLS.CA })},
+	{"id", "NAME", "", "permanent node name: 1 to 32 characters from a-z, 0-9 and -", text(func(s *nodeSettings) *string { return &s.ID })},
+	{"data", "DIR", "", "data directory; only one process can use it at a time", text(func(s *nodeSettings) *string { return &s.DataDir })},
+	{"client-addr", "HOST:PORT", node.DefaultClientAddr, "listen address for clients", text(func(s *nodeSettings) *string { return &s.ClientAddr })},
+	{"peer-addr", "HOST:PORT", node.DefaultPeerAddr, "listen address for other nodes", text(func(s *nodeSettings) *string { return &s.PeerAddr })},
+	{"http-addr", "HOST:PORT", node.DefaultHTTPAddr, "listen address for the dashboard, probes and metrics", text(func(s *nodeSettings) *string { return &s.HTTPAddr })},
+	{"mongo-addr", "HOST:PORT", "", "listen address for MongoDB clients; disabled if empty", text(func(s *nodeSettings) *string { return &s.MongoAddr })},
+	{"advertise-client-addr", "HOST:PORT", "client-addr", "address advertised to clients", text(func(s *nodeSettings) *string { return &s.AdvertiseClientAddr })},
+	{"advertise-peer-addr", "HOST:PORT", "peer-addr", "address advertised to other nodes", text(func(s *nodeSettings) *string { return &s.AdvertisePeerAddr })},
+	{"advertise-http-addr", "HOST:PORT", "http-addr", "HTTP address shown in the cluster status", text(func(s *nodeSettings) *string { return &s.AdvertiseHTTPAddr })},
+	{"peers", "NAME=HOST:PORT,...", "", "peer addresses of all nodes, if all of them have changed", setPeers},
+	{"join", "HOST:PORT,...", "", "client addresses of the cluster that a new node joins", text(func(s *nodeSettings) *string { return &s.Join })},
+	{"tls", "MODE", "require if tls-cert is set", "off, accept (TLS or plaintext) or require", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Mode) })},
+	{"tls-ca", "FILE", "", "CA certificate of the cluster (idb cert authority)", text(func(s *nodeSettings) *string { return &s.TLS.CA })},
 	{"tls-cert", "FILE", "", "this node's certificate (idb cert node)", text(func(s *nodeSettings) *string { return &s.TLS.Cert })},
-	{"tls-key", "FILE", "", "the key of tls-cert", text(func(s *nodeSettings) *string { return &s.TLS.Key })},
-	{"tls-clients", "WHO", "anybody", "anybody, or certified: who has a certificate of tls-ca", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Clients) })},
-	{"rebuild-rate", "SIZE", "64MiB", "bytes a second for building replicas on other nodes", size(func(s *nodeSettings, n int64) { s.RebuildRate = n })},
-	{"backup-key-file", "FILE", "", "key for the copies that the cluster makes by itself (idb backup schedule)", text(func(s *nodeSettings) *string { return &s.BackupKeyFile })},
-	{"region", "NAME", "", "region label; replicas are spread over regions", text(func(s *nodeSettings) *string { return &s.Region })},
-	{"zone", "NAME", "", "zone label; replicas are spread over zones", text(func(s *nodeSettings) *string { return &s.Zone })},
-	{"max-document", "SIZE", "16MiB", "largest document accepted, 1KiB to 16MiB; equal on every node", size(func(s *nodeSettings, n int64) { s.MaxDocumentBytes = int(n) })},
-	{"disk-reserve", "SIZE", "256MiB", "free space to keep: below it writes are refused", size(func(s *nodeSettings, n int64) { s.DiskReserveBytes = uint64(n) })},
-	{"log-size", "SIZE", "512MiB", "disk for the log; followers further behind get a snapshot", size(func(s *nodeSettings, n int64) { s.LogBytes = n })},
-	{"state-cache", "SIZE", "64MiB", "memory for the state engine's block cache", size(func(s *nodeSettings, n int64) { s.StateCacheBytes = n })},
-	{"read-cache", "SIZE", "a 64th of all", "memory for recent documents and for columns; 0: none", sizeOrNone(func(s *nodeSettings, n int64) { s.NewestBytes = n })},
-	{"max-client-conns", "N", "4096", "connections accepted on the client port", number(func(s *nodeSettings, n int) { s.MaxClientConns = n })},
-	{"election-timeout", "DURATION", "500ms", "how long followers wait for a silent leader, 50ms to 1m", duration(func(s *nodeSettings, d time.Duration) { s.ElectionTimeout = d })},
-	{"slow-query", "DURATION", "1s", "log slower queries, without their values; 0s: none", setSlowQuery},
-	{"trace-to", "URL", "", "collector of OpenTelemetry (OTLP over HTTP) for traces", text(func(s *nodeSettings) *string { return &s.Traces.To })},
-	{"trace-share", "SHARE", "0", "part of the requests that are traced unasked, 0 to 1", setTraceShare},
+	{"tls-key", "FILE", "", "private key for tls-cert", text(func(s *nodeSettings) *string { return &s.TLS.Key })},
+	{"tls-clients", "POLICY", "anybody", "anybody, or certified to require a client certificate", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Clients) })},
+	{"rebuild-rate", "SIZE", "64MiB", "rate limit for rebuilding replicas, in bytes per second", size(func(s *nodeSettings, n int64) { s.RebuildRate = n })},
+	{"backup-key-file", "FILE", "", "encryption key for scheduled backups (idb backup schedule)", text(func(s *nodeSettings) *string { return &s.BackupKeyFile })},
+	{"region", "NAME", "", "region label; replicas are spread across regions", text(func(s *nodeSettings) *string { return &s.Region })},
+	{"zone", "NAME", "", "zone label; replicas are spread across zones", text(func(s *nodeSettings) *string { return &s.Zone })},
+	{"max-document", "SIZE", "16MiB", "maximum document size, 1KiB to 16MiB; must match on all nodes", size(func(s *nodeSettings, n int64) { s.MaxDocumentBytes = int(n) })},
+	{"disk-reserve", "SIZE", "256MiB", "minimum free disk space; below it, writes are rejected", size(func(s *nodeSettings, n int64) { s.DiskReserveBytes = uint64(n) })},
+	{"log-size", "SIZE", "512MiB", "Raft log size; followers that lag further get a snapshot", size(func(s *nodeSettings, n int64) { s.LogBytes = n })},
+	{"state-cache", "SIZE", "64MiB", "size of the storage engine's block cache", size(func(s *nodeSettings, n int64) { s.StateCacheBytes = n })},
+	{"read-cache", "SIZE", "1/64 of memory", "size of the document and column cache; 0 disables it", sizeOrNone(func(s *nodeSettings, n int64) { s.NewestBytes = n })},
+	{"max-client-conns", "N", "4096", "maximum number of client connections", number(func(s *nodeSettings, n int) { s.MaxClientConns = n })},
+	{"election-timeout", "DURATION", "500ms", "Raft election timeout, 50ms to 1m", duration(func(s *nodeSettings, d time.Duration) { s.ElectionTimeout = d })},
+	{"slow-query", "DURATION", "1s", "slow query log threshold; 0s disables the log", setSlowQuery},
+	{"trace-to", "URL", "", "OpenTelemetry collector for traces (OTLP over HTTP)", text(func(s *nodeSettings) *string { return &s.Traces.To })},
+	{"trace-share", "RATIO", "0", "fraction of requests sampled for tracing, 0 to 1", setTraceShare},
 	{"log-level", "LEVEL", "info", "trace, debug, info, warn or error", setLogLevel},
 	{"log-format", "FORMAT", "text", "text or json", setLogFormat},
 }
@@ -86,7 +86,7 @@ var notForDev = map[string]string{
 	"advertise-peer-addr":   devPorts,
 	"advertise-http-addr":   devPorts,
 	"peers":                 devPorts,
-	"join":                  "idb dev forms a cluster of its own",
+	"join":                  "idb dev initializes its own cluster",
 	"tls":                   devPlain,
 	"tls-ca":                devPlain,
 	"tls-cert":              devPlain,
@@ -97,9 +97,9 @@ var notForDev = map[string]string{
 }
 
 const (
-	devPorts = "idb dev listens on 127.0.0.1 only, and --port chooses its ports"
-	devPlain = "idb dev listens on 127.0.0.1 only, without encryption"
-	devPlace = "all nodes of idb dev are in one process"
+	devPorts = "idb dev listens only on 127.0.0.1; use --port to choose the ports"
+	devPlain = "idb dev listens only on 127.0.0.1; use --secure for TLS"
+	devPlace = "all nodes of idb dev run in one process"
 )
 
 // settingsSource is where the values of one run come from.
@@ -149,7 +149,7 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 			if where == variableName(k.key) && slices.Contains(clientVariables, where) {
 				continue // it is for clients, of another cluster perhaps
 			}
-			return s, usagef("%s does not go with idb dev: %s", where, why)
+			return s, usagef("%s is not supported by idb dev: %s", where, why)
 		}
 		if err := k.set(&s, value); err != nil {
 			return s, usagef("%s: %w", where, err)
@@ -163,10 +163,10 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 		return s, nil
 	}
 	if s.ID == "" {
-		return s, usagef("the node has no name (give --id NAME, for example --id n1)")
+		return s, usagef("a node name is required (use --id NAME, for example --id n1)")
 	}
 	if s.DataDir == "" {
-		return s, usagef("the node has no data directory (give --data DIR)")
+		return s, usagef("a data directory is required (use --data DIR)")
 	}
 	return s, nil
 }
@@ -253,10 +253,10 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 	case errors.Is(err, io.EOF):
 		return out, nil // empty, or comments only
 	case err != nil:
-		return nil, usagef("settings file %s is not YAML: %w", path, trimPrefix(err, "yaml: "))
+		return nil, usagef("settings file %s is not valid YAML: %w", path, trimPrefix(err, "yaml: "))
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, usagef("settings file %s holds more than one YAML document: keep the first", path)
+		return nil, usagef("settings file %s contains more than one YAML document", path)
 	}
 	var keys []string
 	for _, k := range nodeSettingsTable {
@@ -267,7 +267,7 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 		return out, nil
 	}
 	if top.Kind != yaml.MappingNode {
-		return nil, usagef("%s:%d: want lines of the form setting: value", path, top.Line)
+		return nil, usagef("%s:%d: expected lines of the form setting: value", path, top.Line)
 	}
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		key, value := top.Content[i], top.Content[i+1]
@@ -278,7 +278,7 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 			return nil, usagef("%s:%d: unknown setting %q (known: %s)", path, key.Line, key.Value, strings.Join(keys, ", "))
 		}
 		if value.Kind != yaml.ScalarNode {
-			return nil, usagef("%s:%d: %s: want one value, not a list or a mapping", path, value.Line, key.Value)
+			return nil, usagef("%s:%d: %s: expected a single value, not a list or a mapping", path, value.Line, key.Value)
 		}
 		if first, twice := out[key.Value]; twice {
 			return nil, usagef("%s:%d: %s is set twice (first in line %d)", path, key.Line, key.Value, first.line)
@@ -295,7 +295,7 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 func nodeFlags() []cli.Flag { return settingFlags(func(string) bool { return true }) }
 
 func settingFlags(has func(key string) bool) []cli.Flag {
-	flags := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "`FILE`: settings, YAML; flags and IDB_ variables win over it"}}
+	flags := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "`FILE`: YAML configuration file; flags and IDB_ variables override it"}}
 	for _, k := range nodeSettingsTable {
 		if has(k.key) {
 			flags = append(flags, &cli.StringFlag{Name: k.key, Usage: "`" + k.arg + "`: " + k.usage, DefaultText: k.def})
@@ -307,10 +307,10 @@ func settingFlags(has func(key string) bool) []cli.Flag {
 // devFlags are the flags of `idb dev`: its own, and the settings that it takes.
 func devFlags() []cli.Flag {
 	own := []cli.Flag{
-		&cli.StringFlag{Name: "data", Usage: "`DIR`: where the data is", DefaultText: "a temporary one"},
-		&cli.IntFlag{Name: "nodes", Usage: "`N`: nodes, 1 or 3", DefaultText: "1, or as many as DIR was made with"},
-		&cli.IntFlag{Name: "port", Usage: "`PORT`: first port (peers +1, HTTP +2, next node +10); 0: free ones", Value: 7400},
-		&cli.BoolFlag{Name: "secure", Usage: "encrypt connections and make a user admin"},
+		&cli.StringFlag{Name: "data", Usage: "`DIR`: data directory", DefaultText: "temporary"},
+		&cli.IntFlag{Name: "nodes", Usage: "`N`: number of nodes, 1 or 3", DefaultText: "1, or the number already in DIR"},
+		&cli.IntFlag{Name: "port", Usage: "`PORT`: first port (peer +1, HTTP +2, next node +10); 0 picks free ports", Value: 7400},
+		&cli.BoolFlag{Name: "secure", Usage: "enable TLS and create an admin user"},
 		&cli.StringFlag{Name: "log-level", Usage: "`LEVEL`: trace, debug, info, warn or error", DefaultText: "error"},
 	}
 	return append(own, settingFlags(func(key string) bool { return notForDev[key] == "" && key != "data" && key != "log-level" })...)
@@ -340,10 +340,10 @@ func setPeers(s *nodeSettings, v string) error {
 	for _, p := range strings.Split(v, ",") {
 		id, addr, ok := strings.Cut(strings.TrimSpace(p), "=")
 		if !ok {
-			return fmt.Errorf("%q: want NAME=HOST:PORT,..., for example n1=10.0.0.1:7401,n2=10.0.0.2:7401", p)
+			return fmt.Errorf("%q: expected NAME=HOST:PORT,..., for example n1=10.0.0.1:7401,n2=10.0.0.2:7401", p)
 		}
 		if _, twice := s.Peers[id]; twice {
-			return fmt.Errorf("node %s is there twice: give one address for each", id)
+			return fmt.Errorf("node %s is listed twice", id)
 		}
 		s.Peers[id] = addr
 	}
@@ -375,7 +375,7 @@ func number(set func(*nodeSettings, int)) func(*nodeSettings, string) error {
 	return func(s *nodeSettings, v string) error {
 		n, err := strconv.Atoi(v)
 		if err != nil || n <= 0 {
-			return fmt.Errorf("%q is not a number above 0", v)
+			return fmt.Errorf("%q is not a positive integer", v)
 		}
 		set(s, n)
 		return nil
@@ -396,7 +396,7 @@ func duration(set func(*nodeSettings, time.Duration)) func(*nodeSettings, string
 func setSlowQuery(s *nodeSettings, v string) error {
 	d, err := time.ParseDuration(v)
 	if err != nil || d < 0 {
-		return fmt.Errorf("%q is not a duration (for example 300ms or 2s; 0s logs no query)", v)
+		return fmt.Errorf("%q is not a duration (for example 300ms or 2s; 0s disables the log)", v)
 	}
 	s.SlowQuery = cmp.Or(d, -1)
 	return nil
@@ -405,7 +405,7 @@ func setSlowQuery(s *nodeSettings, v string) error {
 func setTraceShare(s *nodeSettings, v string) error {
 	share, err := strconv.ParseFloat(v, 64)
 	if err != nil || !(share >= 0 && share <= 1) {
-		return fmt.Errorf("%q is not a share from 0 to 1 (for example 0.01)", v)
+		return fmt.Errorf("%q is not a fraction from 0 to 1 (for example 0.01)", v)
 	}
 	s.Traces.Share = share
 	return nil
@@ -449,7 +449,7 @@ func parseSize(v string) (int64, error) {
 		n *= unit
 	}
 	if n == 0 {
-		return 0, fmt.Errorf("%q: want more than 0", v)
+		return 0, fmt.Errorf("%q: must be greater than 0", v)
 	}
 	return n, nil
 }

@@ -75,7 +75,7 @@ func TestSettingsPeers(t *testing.T) {
 		t.Errorf("%v, %v", s.Peers, err)
 	}
 	for v, want := range map[string]string{
-		"10.0.0.1:7401": "want NAME=HOST:PORT", "n1=a:1,": "want NAME=HOST:PORT", "n1=a:1,n1=b:1": "node n1 is there twice",
+		"10.0.0.1:7401": "expected NAME=HOST:PORT", "n1=a:1,": "expected NAME=HOST:PORT", "n1=a:1,n1=b:1": "node n1 is listed twice",
 	} {
 		if _, err := load(v); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "IDB_PEERS") {
 			t.Errorf("%s: %v", v, err)
@@ -86,7 +86,7 @@ func TestSettingsPeers(t *testing.T) {
 // TestSettingsEveryKey sets every key of the table in each source alone and
 // sees that it arrives: a key that is listed and not wired cannot pass.
 func TestSettingsEveryKey(t *testing.T) {
-	values := map[string]string{"SIZE": "5MiB", "N": "7", "DURATION": "5s", "LEVEL": "error", "FORMAT": "json", "MODE": "accept", "WHO": "certified", "HOST:PORT": "127.0.0.9:1", "HOST:PORT,...": "127.0.0.9:1", "NAME": "name-x", "DIR": "/dir-x", "FILE": "/file-x", "NAME=HOST:PORT,...": "n2=127.0.0.9:1", "URL": "http://127.0.0.9:1", "SHARE": "0.5"}
+	values := map[string]string{"SIZE": "5MiB", "N": "7", "DURATION": "5s", "LEVEL": "error", "FORMAT": "json", "MODE": "accept", "POLICY": "certified", "HOST:PORT": "127.0.0.9:1", "HOST:PORT,...": "127.0.0.9:1", "NAME": "name-x", "DIR": "/dir-x", "FILE": "/file-x", "NAME=HOST:PORT,...": "n2=127.0.0.9:1", "URL": "http://127.0.0.9:1", "RATIO": "0.5"}
 	base, err := loadNodeSettings(settingsSource{flags: map[string]string{"id": "n1", "data": "d"}})
 	if err != nil {
 		t.Fatal(err)
@@ -131,16 +131,16 @@ func TestSettingsRefused(t *testing.T) {
 		{"unknown variable", "", []string{"IDB_ZOEN=z"}, node, `environment: unknown setting IDB_ZOEN, did you mean IDB_ZONE?`},
 		{"unknown variable, nothing near", "", []string{"IDB_FROBNICATE=z"}, node, `environment: unknown setting IDB_FROBNICATE (unset it; idb node --help lists the settings)`},
 		{"twice in the file", "zone: a\nzone: b\n", nil, node, `FILE:2: zone is set twice (first in line 1)`},
-		{"a list", "zone: [a, b]\n", nil, node, `FILE:1: zone: want one value, not a list or a mapping`},
-		{"not a mapping", "- a\n- b\n", nil, node, `FILE:1: want lines of the form setting: value`},
-		{"not YAML", "zone: a: b: c\n", nil, node, `settings file FILE is not YAML: mapping values are not allowed in this context`},
-		{"two documents", "zone: a\n---\nzone: b\n", nil, node, `settings file FILE holds more than one YAML document: keep the first`},
+		{"a list", "zone: [a, b]\n", nil, node, `FILE:1: zone: expected a single value, not a list or a mapping`},
+		{"not a mapping", "- a\n- b\n", nil, node, `FILE:1: expected lines of the form setting: value`},
+		{"not YAML", "zone: a: b: c\n", nil, node, `settings file FILE is not valid YAML: mapping values are not allowed in this context`},
+		{"two documents", "zone: a\n---\nzone: b\n", nil, node, `settings file FILE contains more than one YAML document`},
 		{"bad size in the file", "\nmax-document: many\n", nil, node, `FILE:2: max-document: "many" is not a size (for example 4096, 64KiB or 1GiB)`},
 		{"bad size in a variable", "", []string{"IDB_DISK_RESERVE=-1"}, node, `IDB_DISK_RESERVE: "-1" is not a size (for example 4096, 64KiB or 1GiB)`},
 		{"bad duration in a flag", "", nil, map[string]string{"id": "n1", "data": "d", "election-timeout": "5"}, `--election-timeout: "5" is not a duration (for example 300ms or 2s)`},
 		{"bad level", "", []string{"IDB_LOG_LEVEL=loud"}, node, `IDB_LOG_LEVEL: "loud" is not a log level (trace, debug, info, warn, error)`},
-		{"no name", "", nil, map[string]string{"data": "d"}, `the node has no name (give --id NAME, for example --id n1)`},
-		{"no directory", "", nil, map[string]string{"id": "n1"}, `the node has no data directory (give --data DIR)`},
+		{"no name", "", nil, map[string]string{"data": "d"}, `a node name is required (use --id NAME, for example --id n1)`},
+		{"no directory", "", nil, map[string]string{"id": "n1"}, `a data directory is required (use --data DIR)`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			src := settingsSource{environ: tc.environ, flags: tc.flags}
@@ -226,7 +226,7 @@ func TestDevSettings(t *testing.T) {
 		}
 		for where, src := range map[string]settingsSource{
 			variableName(k.key):              {environ: []string{variableName(k.key) + "=x"}},
-			"idb.yaml:1: " + k.key + " does": {file: writeFile(t, "idb.yaml", k.key+": x\n")},
+			"idb.yaml:1: " + k.key + " is": {file: writeFile(t, "idb.yaml", k.key+": x\n")},
 		} {
 			src.dev = true
 			_, err := loadNodeSettings(src)

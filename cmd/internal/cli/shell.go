@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -23,23 +24,28 @@ import (
 func (a *app) shellCommand() *cli.Command {
 	return &cli.Command{
 		Name: "shell", Category: "Other",
-		Usage: "type commands one after the other",
-		Description: `Reads commands and runs them: a line is what stands behind idb on a command line.
-JSON needs no quotes, and may go over several lines. Tab completes commands,
-collections, and in JSON the fields of real documents and the operators.
+		Usage: "start an interactive shell",
+		Description: `Runs idb commands interactively, without the "idb" prefix. JSON needs no shell
+quoting and can span lines. Field names need no quotes, strings can use single
+quotes, and trailing commas are allowed. Tab completes commands, collections, field
+names and operators.
 
-  begin, commit, rollback   a transaction; idb txn --help lists its operations
-  \explain COMMAND          how the documents were found
-  \watch 2s COMMAND         again and again, until Ctrl-C
-  \history COLLECTION ID    the versions of a document
-  \q, or Ctrl-D             leave
+  begin, commit, rollback   control a transaction
+  \explain COMMAND          show the query plan
+  \watch 2s COMMAND         repeat a command until Ctrl-C
+  \history COLLECTION ID    list the versions of a document
+  exit, quit, \q, Ctrl-D    leave the shell; an open transaction is rolled back
 
-Lines may also come on standard input; the first one that fails ends the shell.
+Inside a transaction, use the operations listed by idb txn --help, and the queries
+find, count, distinct and aggregate. Queries see the transaction's own writes.
+
+The shell also reads commands from standard input, and then stops at the first
+error.
 
 Examples:
   idb shell
-  idb> find cities {"country":"NZ"} --sort name --limit 3
-  idb> aggregate cities [{"$sortByCount":"$country"}] -o table`,
+  idb> find cities {country: "NZ"} --sort name --limit 3
+  idb> aggregate cities [{$sortByCount: "$country"}] -o table`,
 		Flags:  clientFlags(),
 		Action: a.shell,
 	}
@@ -107,7 +113,8 @@ func (s *shell) read(next func(more bool) (string, error), run func(text string)
 		text := lines.String()
 		lines.Reset()
 		begun = ""
-		if strings.TrimSpace(text) == `\q` {
+		switch strings.TrimSuffix(strings.TrimSpace(text), ";") {
+		case `\q`, "exit", "quit", "exit()", "quit()":
 			return nil
 		}
 		if err := run(text); err != nil {
@@ -116,7 +123,7 @@ func (s *shell) read(next func(more bool) (string, error), run func(text string)
 	}
 }
 
-// shellWords takes a command apart. JSON objects and arrays are words as they stand, and so
+// shellWords takes a command apart. JSON objects and arrays are words, made strict JSON, and so
 // is what stands between quotes. whole is false if it goes on in the next line.
 func shellWords(text string) (words []string, whole bool, err error) {
 	for {
@@ -136,11 +143,13 @@ func shellWords(text string) (words []string, whole bool, err error) {
 					plain = word[1 : end-1]
 				}
 				word = plain
+			} else {
+				word = strictJSON(word)
 			}
 			words = append(words, word)
 		case '\'':
 			if end = strings.IndexByte(text[1:], '\''); end < 0 {
-				return words, false, refusedf("%w", &openError{"'", "a quote is not closed: " + firstLine(text)})
+				return words, false, refusedf("%w", &openError{"'", "unterminated quote: " + firstLine(text)})
 			}
 			words = append(words, text[1:1+end])
 			end += 2
@@ -160,13 +169,16 @@ func (s *shell) run(ctx context.Context, text string) error {
 	if err != nil || len(words) == 0 {
 		return err
 	}
+	if words[0] == "idb" && len(words) > 1 { // pasted from a command line
+		words, text = words[1:], strings.TrimPrefix(strings.TrimSpace(text), "idb")
+	}
 	switch words[0] {
 	case "begin":
 		return s.begin(ctx)
 	case "commit", "rollback":
 		return s.decide(ctx, words[0] == "commit")
 	case "shell":
-		return usagef("this is the shell already")
+		return usagef("already in the shell")
 	case `\explain`:
 		words = append(words[1:], "--explain")
 	case `\history`:
@@ -174,19 +186,25 @@ func (s *shell) run(ctx context.Context, text string) error {
 	case `\watch`:
 		return s.watch(ctx, words[1:])
 	}
-	if s.tx != nil {
+	if s.tx != nil && !slices.Contains(transactionalCommands, words[0]) {
 		return s.operate(ctx, text)
 	}
-	if words[0] == "idb" { // as it was typed elsewhere
+	if words[0] == "idb" {
 		words = words[1:]
 	}
 	return s.command(ctx, words)
 }
 
+// transactionalCommands are the commands that work inside a transaction, besides the operations of a script.
+var transactionalCommands = []string{"find", "count", "distinct", "aggregate", "help"}
+
 func (s *shell) command(ctx context.Context, words []string) error {
 	p := s.app.Process
 	p.Args, p.In, p.Out, p.keyboard = words, strings.NewReader(""), s.screen, p.In
 	p.Environ = append(p.Environ[:len(p.Environ):len(p.Environ)], "IDB_ADDR="+s.addr)
+	if s.tx != nil {
+		p.tx = s.tx.tx
+	}
 	if code := Main(ctx, p); code != 0 {
 		return &saidError{code}
 	}
@@ -195,11 +213,11 @@ func (s *shell) command(ctx context.Context, words []string) error {
 
 func (s *shell) watch(ctx context.Context, words []string) error {
 	if len(words) < 2 {
-		return usagef(`\watch: want a duration and a command, as in \watch 2s count cities`)
+		return usagef(`\watch: expected a duration and a command, as in \watch 2s count cities`)
 	}
 	every, err := time.ParseDuration(words[0])
 	if err != nil || every <= 0 {
-		return usagef(`\watch %s: want a duration, for example 2s`, words[0])
+		return usagef(`\watch %s: expected a duration such as 2s`, words[0])
 	}
 	for ctx.Err() == nil {
 		if err := s.command(ctx, words[1:]); err != nil && ctx.Err() == nil {
@@ -215,7 +233,7 @@ func (s *shell) watch(ctx context.Context, words []string) error {
 
 func (s *shell) begin(ctx context.Context) error {
 	if s.tx != nil {
-		return usagef("a transaction is open (commit, or rollback)")
+		return usagef("a transaction is already open (use commit or rollback)")
 	}
 	db, err := s.app.connect(ctx, s.addr)
 	if err != nil {
@@ -227,7 +245,7 @@ func (s *shell) begin(ctx context.Context) error {
 
 // operate runs operations of the open transaction, and prints what they read.
 func (s *shell) operate(ctx context.Context, text string) error {
-	ops, err := parseScript(text, true)
+	ops, err := (&scriptReader{rest: text, line: 1, counted: true, relaxed: true}).parse()
 	if err != nil {
 		return err
 	}
@@ -247,7 +265,7 @@ func (s *shell) operate(ctx context.Context, text string) error {
 
 func (s *shell) decide(ctx context.Context, commit bool) error {
 	if s.tx == nil {
-		return usagef("no transaction is open (begin)")
+		return usagef("no transaction is open (use begin)")
 	}
 	tx := s.tx.tx
 	s.tx = nil
@@ -270,7 +288,7 @@ func (s *shell) end(ctx context.Context) {
 func (s *shell) talk(ctx context.Context) error {
 	in, ok := s.app.In.(*os.File)
 	if !ok {
-		return errors.New("standard input is no terminal")
+		return errors.New("standard input is not a terminal")
 	}
 	// Ctrl-C ends a command, not the shell.
 	signal.Ignore(os.Interrupt)
@@ -286,7 +304,7 @@ func (s *shell) talk(ctx context.Context) error {
 		}
 		return s.complete(ctx, t, line, pos)
 	}
-	fmt.Fprintf(s.app.Out, "idb at %s. A line is a command: help lists them, \\q leaves.\n", s.addr)
+	fmt.Fprintf(s.app.Out, "idb at %s. Type help to list the commands, or exit to leave.\n", s.addr)
 	return s.read(func(more bool) (string, error) {
 		switch {
 		case more:

@@ -45,7 +45,7 @@ func TestShellAsks(t *testing.T) {
 	}
 	var out, said strings.Builder
 	s := &shell{app: &app{Process: Process{Environ: env, In: tty, Err: &said}}, addr: addr, screen: &out}
-	if err := s.run(t.Context(), "collection drop orders"); err == nil || !strings.Contains(said.String(), "type its name") {
+	if err := s.run(t.Context(), "collection drop orders"); err == nil || !strings.Contains(said.String(), "Type its name") {
 		t.Errorf("an answer that is not its name: %v, %s", err, said.String())
 	}
 	if err := s.run(t.Context(), "count orders"); err != nil || out.String() != "1\n" {

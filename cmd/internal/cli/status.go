@@ -107,7 +107,7 @@ func (v statusView) away() (out []string) {
 		case g.Leader == "":
 			out = append(out, fmt.Sprintf("%s has no leader", g.Name))
 		default:
-			out = append(out, fmt.Sprintf("%s is led by %s and not by %s", g.Name, g.Leader, g.Preferred))
+			out = append(out, fmt.Sprintf("%s is led by %s instead of %s", g.Name, g.Leader, g.Preferred))
 		}
 	}
 	return out
@@ -128,7 +128,7 @@ func (v statusView) facts() []fact {
 		out = append(out, fact{"balance", v.Balance.String()})
 	}
 	if v.Copies != nil {
-		out = append(out, fact{"copies", v.Copies.String()})
+		out = append(out, fact{"backups", v.Copies.String()})
 	}
 	for _, r := range v.Recoveries {
 		out = append(out, fact{"RECOVERY", r.String()})
@@ -147,13 +147,13 @@ func (v statusView) writeTable(w io.Writer) error {
 	b.WriteByte('\n')
 	v.groupTable().write(&b)
 	if len(v.Moving) > 0 {
-		b.WriteString("\nReplicas on their way:\n")
+		b.WriteString("\nReplica changes in progress:\n")
 		for _, m := range v.movingForEyes() {
 			fmt.Fprintf(&b, "  %s\n", m)
 		}
 	}
 	if len(v.Partitioned) > 0 {
-		b.WriteString("\nPartitions on their way:\n")
+		b.WriteString("\nPartition moves in progress:\n")
 		for _, p := range v.partitionsForEyes() {
 			fmt.Fprintf(&b, "  %s\n", p)
 		}
@@ -165,7 +165,7 @@ func (v statusView) writeTable(w io.Writer) error {
 		}
 	}
 	if len(v.Waiting) > 0 {
-		fmt.Fprintf(&b, "\nNodes that wait to join: %s (idb cluster add, or idb cluster replace)\n", strings.Join(v.Waiting, ", "))
+		fmt.Fprintf(&b, "\nNodes waiting to join: %s (use idb cluster add or idb cluster replace)\n", strings.Join(v.Waiting, ", "))
 	}
 	writeLeases(&b, v.LongReads)
 	if len(v.Problems) > 0 {
@@ -175,7 +175,7 @@ func (v statusView) writeTable(w io.Writer) error {
 		}
 	}
 	if len(v.Open) > 0 {
-		b.WriteString("\nOpen to strangers:\n")
+		b.WriteString("\nSecurity warnings:\n")
 		for _, p := range v.Open {
 			fmt.Fprintf(&b, "  %s\n", p)
 		}

@@ -68,7 +68,7 @@ func TestStatusJSON(t *testing.T) {
 // A group that is not led by who should lead it is named.
 func TestLeadersAway(t *testing.T) {
 	v := newStatusView(threeNodes())
-	if got := strings.Join(v.away(), ", "); got != "g1 is led by n1 and not by n3, g2 has no leader" {
+	if got := strings.Join(v.away(), ", "); got != "g1 is led by n1 instead of n3, g2 has no leader" {
 		t.Errorf("away: %q", got)
 	}
 	v.Groups[1].Leader, v.Groups[2].Leader = "n3", "n3"
@@ -110,7 +110,7 @@ func TestStatusBeforeInit(t *testing.T) {
 	env := []string{"IDB_ADDR=" + at(0), "IDB_TIMEOUT=20s"}
 	for _, args := range [][]string{{"cluster", "status"}, {"cluster", "status", "--check"}, {"cluster", "status", "-o", "json"}} {
 		code, out, errOut := runCLI(t, "", env, args...)
-		if code != exitUnavailable || !strings.HasPrefix(errOut, "idb: there is no cluster yet: node n1 at "+at(0)) || !strings.Contains(errOut, "idb cluster init") {
+		if code != exitUnavailable || !strings.HasPrefix(errOut, "idb: the cluster is not initialized: node n1 at "+at(0)) || !strings.Contains(errOut, "idb cluster init") {
 			t.Errorf("%v: exit code %d, %q", args, code, errOut)
 		}
 		if args[len(args)-1] != "json" {
@@ -197,9 +197,9 @@ func TestStatusLongReads(t *testing.T) {
 	var b strings.Builder
 	writeLeases(&b, newLeaseViews(s))
 	want := `
-LONG READ BY    OF        SINCE    KEEPS  ENDS
-idb-cli on db7  users      1m0s  6.0 MiB  in 20s if not renewed
-backup          number 9    50s      0 B  has ended
+HISTORY HELD BY  COLLECTION   AGE     SIZE  EXPIRES
+idb-cli on db7   users       1m0s  6.0 MiB  in 20s if not renewed
+backup           number 9     50s      0 B  expired
 backup lost the history of number 9: its reader paused for longer than it lasted
 `
 	if b.String() != want {

@@ -17,9 +17,10 @@ import (
 func (a *app) queryTop() *cli.Command {
 	return &cli.Command{
 		Name: "query", Category: documents,
-		Usage: "see which queries run, and which are slow or frequent",
-		Description: `Every node remembers what the queries took that it has answered. idb find --explain
-tells how one query is answered, and docs/indexes.md what an index does for it.
+		Usage: "list and cancel running queries, and find slow ones",
+		Description: `Each node keeps statistics on the queries that it has served. idb find --explain
+shows the plan of a single query, and docs/indexes.md explains how an index can
+speed it up.
 
 Examples:
   idb query list
@@ -27,14 +28,14 @@ Examples:
   idb query top --by looked`,
 		Subcommands: append(a.runningCommands(), &cli.Command{
 			Name:  "top",
-			Usage: "list the queries that took most, by their shape",
-			Description: `Lists the queries that the nodes have answered, those together that differ in their
-values only, with ? in place of these. A node remembers the 1,000 shapes that were
-asked last, since its start.
+			Usage: "list the most expensive query shapes",
+			Description: `Lists query statistics by shape. Queries that differ only in their literal values
+have the same shape, shown with ? for each value. Each node keeps its 1,000 most
+recently used shapes until it restarts.
 
---by sorts by total (the time of all calls together), calls, mean, max, or looked (the
-documents that were looked at for each one that was found: an index may be missing).
-Exit code 9: a node did not answer.
+--by sorts by total (total time), calls, mean, max or looked (documents examined per
+document returned; a high ratio suggests a missing index). The exit code is 9 if a
+node did not respond.
 
 Examples:
   idb query top
@@ -42,8 +43,8 @@ Examples:
   idb query top --per-node -o json | jq .query`,
 			Flags: clientFlags(
 				&cli.StringFlag{Name: "by", Usage: "`ORDER`: total, calls, mean, max or looked", DefaultText: "total"},
-				&cli.UintFlag{Name: "limit", Usage: "`N`: at most so many", DefaultText: "10"},
-				&cli.BoolFlag{Name: "per-node", Usage: "each node apart, not all together"},
+				&cli.UintFlag{Name: "limit", Usage: "`N`: maximum number of results", DefaultText: "10"},
+				&cli.BoolFlag{Name: "per-node", Usage: "list each node separately"},
 				outputFlag("table"),
 			),
 			Action: a.top,
@@ -121,7 +122,7 @@ func (a *app) top(c *cli.Context) error {
 	}
 	by, ok := topOrders[cmp.Or(c.String("by"), "total")]
 	if !ok {
-		return usagef("idb query top: --by %s: want total, calls, mean, max or looked", c.String("by"))
+		return usagef("idb query top: --by %s: expected total, calls, mean, max or looked", c.String("by"))
 	}
 	most := 10
 	if c.IsSet("limit") {
@@ -149,7 +150,7 @@ func (a *app) top(c *cli.Context) error {
 			}
 		}
 		if missing != nil {
-			return withCode(exitIncomplete, errors.New("these nodes told nothing: "+strings.Join(missing, ", ")))
+			return withCode(exitIncomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
 		}
 		return nil
 	})
@@ -160,7 +161,7 @@ func topText(all []*topView) string {
 	if len(all) == 0 {
 		return "no queries yet\n"
 	}
-	t := table{head: []string{"", "CALLS", "TOTAL", "MEAN", "MAX", "LOOKED AT", "FOUND"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true, 5: true, 6: true}}
+	t := table{head: []string{"", "CALLS", "TOTAL", "MEAN", "MAX", "EXAMINED", "FOUND"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true, 5: true, 6: true}}
 	for i, v := range all {
 		t.rows = append(t.rows, []string{fmt.Sprint(i + 1), thousands(int64(v.Calls)), microsText(v.Micros), microsText(v.mean()), microsText(v.MaxMicros), thousands(int64(v.Documents)), thousands(int64(v.Found))})
 	}

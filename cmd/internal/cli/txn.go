@@ -21,19 +21,19 @@ const transactions = "Transactions"
 func (a *app) txnList() *cli.Command {
 	return &cli.Command{
 		Name:  "list",
-		Usage: "list the transactions that hold something or wait, and who waits for whom",
-		Description: `Asks the leaders of all groups which transactions they know that are not over:
+		Usage: "list active transactions and lock waits",
+		Description: `Lists the unfinished transactions known to the leaders of all shard groups:
 
-  open       not committing yet, or waiting to; it may hold locks taken up front
-  prepared   its partitions have voted yes, and its home has not decided yet
-  committed  decided, and not all partitions know it yet
+  open       not yet committing; it may hold locks
+  prepared   its participants have voted, and the outcome is not yet decided
+  committed  decided, but not yet resolved on all participants
 
-and who waits for a lock, for whom, since when. The home is the partition that
-decides. Past its deadline a transaction is aborted by whoever meets it. Single
-operations hold nothing; they are listed where they wait.
+It also lists lock waits: who waits, for which transaction, and for how long. A
+transaction that is past its deadline is aborted by the next operation that it
+blocks. Single-document operations hold no locks and appear only as waiters.
 
-It is a look: every leader is asked at another moment. Groups that do not answer
-within two seconds are named, and the exit code is 9.
+The list is not a consistent snapshot, because each leader is queried separately.
+Groups that do not respond within two seconds are reported, and the exit code is 9.
 
 Examples:
   idb txn list
@@ -67,13 +67,13 @@ Examples:
 func (a *app) txnShow() *cli.Command {
 	return &cli.Command{
 		Name: "show", ArgsUsage: "ID",
-		Usage: "show one transaction: its votes, what it holds, who waits for it",
-		Description: `Shows what is known of one transaction, by the ID that errors and idb txn list
-name: its home and what that has decided, the vote of every participant, what it
-holds (at most 1,000 documents in a group), its deadline, and who waits for it.
+		Usage: "show the votes, locks and waiters of a transaction",
+		Description: `Shows one transaction by the ID from an error message or from idb txn list: its
+coordinator partition and outcome, each participant's vote, its locks (up to 1,000
+documents per group), its deadline and its waiters.
 
-What became of a transaction that is over is remembered for as long as request
-IDs are, some minutes at least. Exit code 4: nobody knows it.
+The outcome of a finished transaction is retained as long as request IDs are, which
+is at least a few minutes. The exit code is 4 if the transaction is unknown.
 
 Examples:
   idb txn show 19a3de1230000-5f0c9a1b2c3d
@@ -93,9 +93,9 @@ Examples:
 				v := newTxnListView(list)
 				if len(list.Txns) == 0 {
 					if err := v.incomplete(); err != nil {
-						return withCode(exitUnavailable, fmt.Errorf("transaction %s is not known, but %w", id, err))
+						return withCode(exitUnavailable, fmt.Errorf("transaction %s was not found, but %w", id, err))
 					}
-					return withCode(exitNotFound, fmt.Errorf("transaction %s is not known: it was never begun, has left nothing, or is over for longer than is remembered", id))
+					return withCode(exitNotFound, fmt.Errorf("transaction %s was not found: it never started, left no record, or its record has expired", id))
 				}
 				if format == "json" {
 					err = a.printJSON(struct {
@@ -118,14 +118,15 @@ Examples:
 func (a *app) txnAbort() *cli.Command {
 	return &cli.Command{
 		Name: "abort", ArgsUsage: "ID",
-		Usage: "abort a transaction that is not decided, and let go of what it holds",
-		Description: `Has the transaction's home abort it if it is not decided, and tells every
-participant. The outcome is printed. Exit codes: 0 it is aborted, or was before;
-5 it was committed before (what it still held is resolved); 4 nobody knows it.
-Its client hears ErrTxAborted, and Transact runs it again.
+		Usage: "abort an undecided transaction and release its locks",
+		Description: `Aborts a transaction unless it is already decided, notifies its participants and
+prints the outcome. The client receives ErrTxAborted, and Transact retries it.
 
-A transaction that has only locked documents up front and not begun to commit is
-known to no home: its locks are let go, and it may still be committed.
+The exit code is 0 if the transaction is aborted, 5 if it had already committed (its
+remaining locks are resolved), and 4 if it is unknown.
+
+A transaction that holds locks but has not started to commit has no coordinator
+partition yet. Its locks are released, but it can still commit.
 
 Examples:
   idb txn list
@@ -304,7 +305,7 @@ func (v *txnListView) incomplete() error {
 	for i := range names {
 		names[i] = v.Missing[i].Group
 	}
-	return withCode(exitIncomplete, fmt.Errorf("%s did not answer, what is held there is not seen", strings.Join(names, ", ")))
+	return withCode(exitIncomplete, fmt.Errorf("%s did not respond, so the list is incomplete", strings.Join(names, ", ")))
 }
 
 // span is a duration in milliseconds, for eyes.
@@ -353,7 +354,7 @@ func holdsText(writes, reads, locks uint32) string {
 func (v *txnListView) writeTable(w io.Writer) error {
 	var b strings.Builder
 	if len(v.Transactions) == 0 {
-		b.WriteString("no transaction holds anything\n")
+		b.WriteString("no active transactions\n")
 	} else {
 		t := table{head: []string{"ID", "STATE", "AGE", "DEADLINE", "HOLDS"}, right: map[int]bool{2: true}}
 		for i := range v.Transactions {
@@ -364,7 +365,7 @@ func (v *txnListView) writeTable(w io.Writer) error {
 	}
 	v.writeWaits(&b)
 	if v.LeftOut > 0 {
-		fmt.Fprintf(&b, "\nand %s more that are not listed\n", thousands(int64(v.LeftOut)))
+		fmt.Fprintf(&b, "\nand %s more (not listed)\n", thousands(int64(v.LeftOut)))
 	}
 	v.writeMissing(&b)
 	_, err := io.WriteString(w, b.String())
@@ -393,7 +394,7 @@ func (v *txnListView) writeMissing(b *strings.Builder) {
 	if len(v.Missing) == 0 {
 		return
 	}
-	b.WriteString("\nNot seen:\n")
+	b.WriteString("\nNot responding:\n")
 	for _, m := range v.Missing {
 		fmt.Fprintf(b, "  %s: %s\n", m.Group, m.Error)
 	}
@@ -403,15 +404,15 @@ func (v *txnListView) writeMissing(b *strings.Builder) {
 func (t *txnView) stateText() string {
 	switch t.State {
 	case "open":
-		return "open: it is not committing yet, or waits to"
+		return "open: not yet committing"
 	case "prepared":
-		return "prepared: its home has not decided"
+		return "prepared: the outcome is not yet decided"
 	case "committed":
 		return "committed at " + t.Committed + fmt.Sprintf(" (timestamp %d)", t.Timestamp)
 	case "resolved":
-		return "over: nothing is held, what it came to is not known here"
+		return "finished: it holds no locks, and its outcome is not recorded here"
 	case "expired":
-		return "older than what is remembered: it was not committed since"
+		return "expired: its record is no longer retained, and it has not committed since"
 	}
 	return t.State
 }
@@ -430,7 +431,7 @@ func (v *txnListView) writeOne(w io.Writer) error {
 	if x.Client != "" {
 		row("client", x.Client)
 	}
-	row("home", x.homeText())
+	row("coordinator", x.homeText())
 	row("deadline", x.deadlineText())
 	row("holds", holdsText(x.Writes, x.Reads, x.Locks))
 	if len(x.Parts) > 0 {
@@ -445,7 +446,7 @@ func (v *txnListView) writeOne(w io.Writer) error {
 			fmt.Fprintf(&b, "and %d more\n", n)
 		}
 	}
-	t := table{head: []string{"HOW", "DOCUMENT", "GROUP", "PARTITION"}, right: map[int]bool{3: true}}
+	t := table{head: []string{"TYPE", "DOCUMENT", "GROUP", "PARTITION"}, right: map[int]bool{3: true}}
 	for i := range x.Parts {
 		p := &x.Parts[i]
 		for _, d := range p.Documents {
@@ -505,30 +506,30 @@ func (v *abortView) sentence() string {
 	switch v.State {
 	case "aborted":
 		if v.Already {
-			s += " was aborted before"
+			s += " was already aborted"
 		} else {
 			s += " is aborted"
 		}
 	case "committed":
-		s += " was committed before, at " + v.Committed
+		s += " had already committed at " + v.Committed
 	case "expired":
-		s += " is older than what is remembered; it was not committed since, and will not be"
+		s += " has expired: its record is no longer retained, and it can no longer commit"
 	case "open":
-		s += " has not begun to commit, and may still be"
+		s += " has not started to commit and can still commit"
 	case "resolved":
-		s += " is over, what it came to is not known here"
+		s += " has finished; its outcome is not recorded here"
 	default:
-		return s + " is not known: it was never begun, has left nothing, or is over for longer than is remembered"
+		return s + " was not found: it never started, left no record, or its record has expired"
 	}
 	var more []string
 	if v.Resolved > 0 {
 		more = append(more, plural(int(v.Resolved), "partition")+" resolved")
 	}
 	if v.Unlocked > 0 {
-		more = append(more, plural(int(v.Unlocked), "lock")+" let go")
+		more = append(more, plural(int(v.Unlocked), "lock")+" released")
 	}
 	for _, m := range v.Missing {
-		more = append(more, m.Group+" did not answer")
+		more = append(more, m.Group+" did not respond")
 	}
 	if len(more) > 0 {
 		s += ": " + strings.Join(more, ", ")

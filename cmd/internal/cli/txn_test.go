@@ -82,7 +82,7 @@ func TestTxnTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	golden(t, "txn-json", string(j)+"\n")
-	if err := v.incomplete(); exitCode(err) != exitIncomplete || !strings.HasPrefix(err.Error(), "g5 did not answer") {
+	if err := v.incomplete(); exitCode(err) != exitIncomplete || !strings.HasPrefix(err.Error(), "g5 did not respond") {
 		t.Errorf("a list without g5 ends with %v", err)
 	}
 }
@@ -95,11 +95,11 @@ func (noSpace) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 // Who cannot read the output hears that the write was done, and does not do it again.
 func TestOutputIntoFullDisk(t *testing.T) {
 	_, addr := devCluster(t)
-	const done = "no space left on device (the command was carried out, and only its output is missing)"
+	const done = "no space left on device (the command completed, but its output was lost)"
 	for _, c := range []struct{ want, line string }{
 		{done, `update hits a {"$inc":{"n":1}} --upsert`},
 		{done, `txn -o json -e`},
-		{"the transaction is committed, and its output cannot be written: no space left on device", `txn -e`},
+		{"the transaction committed, but its output could not be written: no space left on device", `txn -e`},
 	} {
 		args := strings.Fields(c.line)
 		if args[0] == "txn" {

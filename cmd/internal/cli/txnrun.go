@@ -22,11 +22,11 @@ import (
 // until it is committed.
 const maxScriptOutput = 64 << 20
 
-const txnHelp = `Runs operations as one transaction: all of them take effect at one instant, or
-none does. One operation a line, or several with ";" between them:
+const txnHelp = `Runs a script as one atomic transaction. Write one operation per line, or separate
+operations with ";":
 
   get COLLECTION ID...               read and print documents
-  get-for-update COLLECTION ID...    the same, locked until the end
+  get-for-update COLLECTION ID...    read and lock until the transaction ends
   scan COLLECTION [PREFIX] [limit N] [reverse]
   require COLLECTION ID exists       or absent, or version N
   require COLLECTION ID PATH >= 5    = != < <= > >=, or exists, or absent
@@ -34,13 +34,13 @@ none does. One operation a line, or several with ";" between them:
   insert COLLECTION [ID] DOCUMENT    update, upsert COLLECTION ID OPERATORS
   delete COLLECTION ID...            restore COLLECTION ID VERSION
 
-Documents and operators are JSON and may go over several lines; an ID with white
-space, ";" or a quote in it is written as a JSON string. "#" begins a comment.
-Reads see what the script has written above them. A get of what is not there, or
-a require that does not hold, ends the script, and nothing is done.
+Documents and operators are JSON and can span lines. Write an ID that contains
+whitespace, ";" or a quote as a JSON string. "#" starts a comment. Reads see the
+script's earlier writes. If a get finds no document or a require fails, the
+transaction is rolled back.
 
-What a script reads is printed once it is committed, one document a line. Where
-it meets another transaction it runs again. Every error names its line.
+The documents that the script reads are printed after the commit, one per line. The
+script is retried on a conflict. Errors include the line number.
 
 Examples:
   idb txn -e 'update accounts ada {"$inc":{"balance":-5}};
@@ -54,15 +54,15 @@ Examples:
 func (a *app) txnCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "txn", Category: transactions,
-		Usage:       "run a transaction; list, show and abort those that run",
+		Usage:       "run a transaction, or list, show and abort active transactions",
 		UsageText:   "idb txn [flags] < SCRIPT\nidb txn list|show|abort",
 		Description: txnHelp,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the script from it (- is standard input)"},
-			&cli.StringFlag{Name: "execute", Aliases: []string{"e"}, Usage: "`SCRIPT`: this is the script"},
-			&cli.BoolFlag{Name: "read-only", Usage: "write nothing: takes no lock, and is in nobody's way"},
+			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the script from a file (- for standard input)"},
+			&cli.StringFlag{Name: "execute", Aliases: []string{"e"}, Usage: "`SCRIPT`: run this script"},
+			&cli.BoolFlag{Name: "read-only", Usage: "run a read-only transaction, which takes no locks"},
 			atFlag(),
-			&cli.BoolFlag{Name: "lock", Usage: "lock every document that is named before the first operation"},
+			&cli.BoolFlag{Name: "lock", Usage: "lock all documents that the script names before it starts"},
 			outputFlag("text"),
 		),
 		Action:      a.txnRun,
@@ -76,7 +76,7 @@ func (a *app) scriptText(c *cli.Context) (text string, numbered bool, err error)
 	file := c.String("file")
 	switch {
 	case c.IsSet("execute") && file != "":
-		return "", false, usagef("idb txn: the script is given twice, as --execute and as --file")
+		return "", false, usagef("idb txn: the script was given with both --execute and --file")
 	case c.IsSet("execute"):
 		return c.String("execute"), !strings.Contains(strings.TrimSpace(c.String("execute")), "\n"), nil
 	case file != "" && file != "-":
@@ -89,7 +89,7 @@ func (a *app) scriptText(c *cli.Context) (text string, numbered bool, err error)
 		return text, false, wrapRefused(file, err)
 	}
 	if _, isTerminal := terminal(a.In); isTerminal && file == "" {
-		return "", false, usagef("idb txn: the script is missing (give it with --execute, with --file, or on standard input; idb txn --help explains it)")
+		return "", false, usagef("idb txn: missing script (pass it with --execute, with --file, or on standard input; see idb txn --help)")
 	}
 	text, err = readScript(a.In)
 	return text, false, wrapRefused("standard input", err)
@@ -137,11 +137,11 @@ func (a *app) txnRun(c *cli.Context) error {
 	}
 	if past || c.Bool("read-only") {
 		if c.Bool("lock") {
-			return usagef("idb txn: --lock goes with a transaction that writes")
+			return usagef("idb txn: --lock cannot be used in a read-only transaction")
 		}
 		for i := range ops {
 			if op := &ops[i]; op.writes() || op.verb == "get-for-update" {
-				return op.refusef("%s in a transaction that is read-only", op.verb)
+				return op.refusef("%s is not allowed in a read-only transaction", op.verb)
 			}
 		}
 	}
@@ -176,7 +176,7 @@ func (a *app) txnRun(c *cli.Context) error {
 			return placed(err, ops)
 		}
 		if err = a.writeScript(format, run, attempts, id); err != nil && run.tx.Result().Timestamp != 0 {
-			err = fmt.Errorf("the transaction is committed, and its output cannot be written: %w", bare(err))
+			err = fmt.Errorf("the transaction committed, but its output could not be written: %w", bare(err))
 		}
 		return err
 	})
@@ -262,7 +262,7 @@ func (r *scriptRun) do(ctx context.Context, op *scriptOp) error {
 	c := r.tx.Collection(op.collection)
 	keep := func(d *client.Document) error {
 		if r.bytes += len(d.Body()) + len(d.ID) + 100; r.bytes > maxScriptOutput {
-			return withCode(exitLimit, fmt.Errorf("the script prints more than %s", bytesText(maxScriptOutput)))
+			return withCode(exitLimit, fmt.Errorf("the script's output exceeds %s", bytesText(maxScriptOutput)))
 		}
 		res.Documents = append(res.Documents, d)
 		return nil
@@ -352,35 +352,35 @@ func (op *scriptOp) hold(ctx context.Context, c *client.TxCollection) error {
 	}
 	name := op.collection + "/" + doc.FormatID(op.ids[0])
 	not := func(format string, args ...any) error {
-		return withCode(exitConflict, fmt.Errorf("%s: %s (nothing was done)", name, fmt.Sprintf(format, args...)))
+		return withCode(exitConflict, fmt.Errorf("%s: %s (nothing was changed)", name, fmt.Sprintf(format, args...)))
 	}
 	if op.path == "" {
 		switch {
 		case op.test == "absent" && !missing:
-			return not("exists, and is required to be absent")
+			return not("exists, but must be absent")
 		case op.test != "absent" && missing:
-			return not("does not exist, and is required to")
+			return not("does not exist, but must exist")
 		case op.test == "version" && d.Version != op.version:
-			return not("version is %d, and is required to be %d", d.Version, op.version)
+			return not("version is %d, but must be %d", d.Version, op.version)
 		}
 		return nil
 	}
 	if missing {
-		return not("does not exist, %s is required of it", op.demand())
+		return not("does not exist, but %s is required", op.demand())
 	}
 	v, there := d.Get(op.path)
 	switch {
 	case op.test == "absent" && there:
-		return not("has %s, and is required not to", op.path)
+		return not("has %s, which must be absent", op.path)
 	case op.test == "absent":
 		return nil
 	case !there:
-		return not("has no %s, %s is required", op.path, op.demand())
+		return not("has no %s, but %s is required", op.path, op.demand())
 	case op.test == "exists":
 		return nil
 	}
 	if !doc.SameClass(v, op.value) && op.test != "!=" {
-		return not("%s is %s, %s is required", op.path, v.Kind().Phrase(), op.demand())
+		return not("%s is %s, but %s is required", op.path, v.Kind().Phrase(), op.demand())
 	}
 	order, holds := doc.Compare(v, op.value), false
 	switch op.test {
@@ -398,7 +398,7 @@ func (op *scriptOp) hold(ctx context.Context, c *client.TxCollection) error {
 		holds = order >= 0
 	}
 	if !holds {
-		return not("%s is %s, %s is required", op.path, firstLine(v.String()), op.demand())
+		return not("%s is %s, but %s is required", op.path, firstLine(v.String()), op.demand())
 	}
 	return nil
 }

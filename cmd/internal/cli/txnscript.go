@@ -94,10 +94,14 @@ func (op *scriptOp) refusef(format string, args ...any) error {
 // parseScript reads a script. numbered says that operations are counted, where
 // lines mean nothing: on a command line.
 func parseScript(text string, numbered bool) ([]scriptOp, error) {
-	if !utf8.ValidString(text) {
-		return nil, refusedf("the script is not UTF-8")
+	return (&scriptReader{rest: text, line: 1, counted: numbered}).parse()
+}
+
+// parse reads all operations.
+func (s *scriptReader) parse() ([]scriptOp, error) {
+	if !utf8.ValidString(s.rest) {
+		return nil, refusedf("the script is not valid UTF-8")
 	}
-	s := &scriptReader{rest: text, line: 1, counted: numbered}
 	var ops []scriptOp
 	for {
 		words, line, err := s.operation()
@@ -108,7 +112,7 @@ func parseScript(text string, numbered bool) ([]scriptOp, error) {
 			break
 		}
 		op := scriptOp{line: line, where: s.place(line, len(ops)+1)}
-		if numbered {
+		if s.counted {
 			op.line = len(ops) + 1
 		}
 		if err := op.parse(words); err != nil {
@@ -119,7 +123,7 @@ func parseScript(text string, numbered bool) ([]scriptOp, error) {
 		}
 	}
 	if len(ops) == 0 {
-		return nil, refusedf("the script has no operation (for example: get accounts ada)")
+		return nil, refusedf("the script is empty (example: get accounts ada)")
 	}
 	return ops, nil
 }
@@ -129,6 +133,7 @@ type scriptReader struct {
 	rest    string
 	line    int
 	counted bool
+	relaxed bool // accept the JSON that strictJSON accepts
 	seen    int
 }
 
@@ -188,11 +193,14 @@ func (s *scriptReader) word(r rune) (scriptWord, error) {
 		s.rest = s.rest[end:]
 		s.line += strings.Count(text, "\n")
 		if r != '"' {
+			if s.relaxed {
+				text = strictJSON(text)
+			}
 			return scriptWord{text: text, json: true}, nil
 		}
 		var plain string
 		if err := json.Unmarshal([]byte(text), &plain); err != nil {
-			return scriptWord{}, fmt.Errorf("%s is no JSON string: %w", text, err)
+			return scriptWord{}, fmt.Errorf("%s is not a valid JSON string: %w", text, err)
 		}
 		return scriptWord{text: plain, quoted: true}, nil
 	}
@@ -208,12 +216,13 @@ func (s *scriptReader) word(r rune) (scriptWord, error) {
 // jsonEnd is where the JSON string, object or array ends that s begins with. What
 // is wrong inside is for the reader of JSON to say.
 func jsonEnd(s string) (int, error) {
-	depth, inString := 0, false
+	depth, inString, quote := 0, false, byte(0)
 	for i := 0; i < len(s); i++ {
 		switch c := s[i]; {
 		case inString && c == '\\':
 			i++
-		case c == '"':
+		case inString && c == quote, !inString && (c == '"' || c == '\''):
+			quote = c
 			if inString = !inString; !inString && depth == 0 {
 				return i + 1, nil
 			}
@@ -231,11 +240,11 @@ func jsonEnd(s string) (int, error) {
 	if inString {
 		return 0, fmt.Errorf("%w: %s", errOpenQuote, firstLine(s))
 	}
-	what := "a brace"
+	what := "brace"
 	if s[0] == '[' {
-		what = "a bracket"
+		what = "bracket"
 	}
-	return 0, &openError{strings.Repeat("[", depth), fmt.Sprintf("%s is not closed: %s", what, firstLine(s))}
+	return 0, &openError{strings.Repeat("[", depth), fmt.Sprintf("unclosed %s: %s", what, firstLine(s))}
 }
 
 // openError says that a text ends within something that further lines may close.
@@ -247,7 +256,7 @@ type openError struct {
 func (e *openError) Error() string { return e.text }
 
 // errOpenQuote is what no further line mends.
-var errOpenQuote = errors.New("a quote is not closed")
+var errOpenQuote = errors.New("unterminated quote")
 
 func firstLine(s string) string {
 	const most = 60
@@ -272,7 +281,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 		if best := nearest(op.verb, names); best != "" {
 			return op.refusef("unknown operation %q, did you mean %s?", firstLine(op.verb), best)
 		}
-		return op.refusef("unknown operation %q (there are %s)", firstLine(op.verb), strings.Join(names, ", "))
+		return op.refusef("unknown operation %q (valid operations: %s)", firstLine(op.verb), strings.Join(names, ", "))
 	}
 	usage := scriptVerbs[known].usage
 	left := words[1:]
@@ -290,12 +299,12 @@ func (op *scriptOp) parse(words []scriptWord) error {
 	}
 	var ok bool
 	if op.collection, ok = next(); !ok {
-		return bad("%s names no collection", op.verb)
+		return bad("%s requires a collection", op.verb)
 	}
 	needID := func() error {
 		id, ok := next()
 		if !ok {
-			return bad("%s names no document", op.verb)
+			return bad("%s requires a document ID", op.verb)
 		}
 		id, err := doc.ParseID(id)
 		if err != nil {
@@ -326,7 +335,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 			what = "operators"
 		}
 		if len(left) == 0 || !left[0].json || left[0].text[0] != '{' {
-			return bad("the %s of %s is missing: a JSON object", what, op.verb)
+			return bad("missing %s for %s: expected a JSON object", what, op.verb)
 		}
 		if op.raw, err = doc.Form2.FromJSON([]byte(left[0].text)); err != nil {
 			return withCode(docExit(err), fmt.Errorf("%s: the %s: %w", op.where, what, err))
@@ -335,7 +344,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 		if what == "document" {
 			err = op.ownID()
 		} else if len(op.ids) == 0 {
-			return bad("%s names no document", op.verb)
+			return bad("%s requires a document ID", op.verb)
 		}
 		if err != nil {
 			return err
@@ -346,7 +355,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 		}
 		v, _ := next()
 		if op.version, err = strconv.ParseUint(v, 10, 64); err != nil || op.version == 0 {
-			return bad("version %q: want a number, 1 or above", v)
+			return bad("version %q: expected an integer of at least 1", v)
 		}
 	case "scan":
 		if len(left) > 0 && !left[0].json && !left[0].is("limit") && !left[0].is("reverse") {
@@ -357,12 +366,12 @@ func (op *scriptOp) parse(words []scriptWord) error {
 			case "limit":
 				n, _ := next()
 				if op.limit, err = strconv.Atoi(n); err != nil || op.limit < 1 {
-					return bad("limit %q: want a number, 1 or above", n)
+					return bad("limit %q: expected an integer of at least 1", n)
 				}
 			case "reverse":
 				op.reverse = true
 			default:
-				return bad("%q has no meaning after a scan's prefix", w)
+				return bad("unexpected argument %q after the scan prefix", w)
 			}
 		}
 	case "require":
@@ -379,18 +388,18 @@ func (op *scriptOp) parse(words []scriptWord) error {
 		case op.cond == "if-version":
 			v, _ := next()
 			if op.version, err = strconv.ParseUint(v, 10, 64); err != nil || op.version == 0 {
-				return bad("if-version %q: want a number, 1 or above", v)
+				return bad("if-version %q: expected an integer of at least 1", v)
 			}
 			if len(op.ids) > 1 {
-				return bad("if-version goes with one ID")
+				return bad("if-version requires exactly one ID")
 			}
 		case op.verb == "put" && (op.cond == "if-absent" || op.cond == "if-present"):
 		default:
-			return bad("%s has no condition %s", op.verb, op.cond)
+			return bad("%s does not support the condition %s", op.verb, op.cond)
 		}
 	}
 	if len(left) > 0 {
-		return bad("%q is one word too many", firstLine(left[0].text))
+		return bad("unexpected argument %q", firstLine(left[0].text))
 	}
 	return nil
 }
@@ -402,11 +411,11 @@ func (op *scriptOp) ownID() error {
 	case err != nil:
 		return withCode(docExit(err), fmt.Errorf("%s: the document: %w", op.where, err))
 	case len(op.ids) == 0 && own == "":
-		return op.refusef("the document has no ID (give it as a word before the document, or as _id in it)")
+		return op.refusef("the document has no ID (pass it before the document, or as _id)")
 	case len(op.ids) == 0:
 		op.ids = []string{own}
 	case own != "" && own != op.ids[0]:
-		return op.refusef("the document's _id is %s and it is to be %s (leave one out, or make them equal)", doc.FormatID(own), doc.FormatID(op.ids[0]))
+		return op.refusef("the document's _id %s does not match the ID argument %s (omit one, or make them equal)", doc.FormatID(own), doc.FormatID(op.ids[0]))
 	}
 	return nil
 }
@@ -415,7 +424,7 @@ func (op *scriptOp) ownID() error {
 func (op *scriptOp) parseTest(left *[]scriptWord, bad func(string, ...any) error) error {
 	words := *left
 	if len(words) == 0 {
-		return bad("what is required of the document is missing")
+		return bad("missing condition")
 	}
 	take := func() scriptWord {
 		w := words[0]
@@ -425,7 +434,7 @@ func (op *scriptOp) parseTest(left *[]scriptWord, bad func(string, ...any) error
 	defer func() { *left = words }()
 	switch first := take(); {
 	case first.json:
-		return bad("%s stands where a path should", firstLine(first.text))
+		return bad("expected a field path, found %s", firstLine(first.text))
 	case (first.is("exists") || first.is("absent")) && len(words) == 0:
 		op.test = first.text
 		return nil
@@ -442,15 +451,15 @@ func (op *scriptOp) parseTest(left *[]scriptWord, bad func(string, ...any) error
 		op.path = first.text
 	}
 	if len(words) == 0 {
-		return bad("what is required of %s is missing", op.path)
+		return bad("missing condition for %s", op.path)
 	}
 	switch op.test = take().text; {
 	case op.test == "exists" || op.test == "absent":
 		return nil
 	case !slices.Contains(comparisons, op.test):
-		return bad("%q is no comparison (there are %s, exists and absent)", firstLine(op.test), strings.Join(comparisons, " "))
+		return bad("%q is not a comparison (use %s, exists or absent)", firstLine(op.test), strings.Join(comparisons, " "))
 	case len(words) == 0:
-		return bad("the value that %s is compared with is missing", op.path)
+		return bad("missing value to compare %s with", op.path)
 	}
 	w := take()
 	var err error

@@ -18,22 +18,23 @@ import (
 func (a *app) upgradeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "upgrade-check", ArgsUsage: "[DIR...]", Category: operating,
-		Usage: "say whether this idb can take over from the one that runs",
-		Description: `Run it with the new idb, before you stop a node. It says whether this build can open
-the data directories DIR, what it would change there, and whether it can take part in
-the cluster. Without DIR it asks the cluster only. It changes nothing; the nodes may run.
+		Usage: "check that this build can replace the running version",
+		Description: `Run this with the new binary before you stop a node. It checks that this build can
+open the data directories DIR and join the cluster, and reports any format change.
+Without DIR, it checks only the cluster. It changes nothing and is safe while nodes
+are running.
 
-With --config it also reads a node's settings file as this build would.
+With --config, it also validates a node's configuration file.
 
-Exit code 0: go ahead. 3: this build cannot take over. 7: not now, as the cluster would
-lose a majority or a node is not ready.
+The exit code is 0 if you can proceed, 3 if this build is incompatible, and 7 if you
+must wait because a node is not ready or the cluster would lose its quorum.
 
 Examples:
   ./idb-new upgrade-check /var/lib/idb --config /etc/idb.yaml
   ./idb-new upgrade-check --addr 10.0.0.1:7400`,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "config", Usage: "`FILE`: settings of the node, to be read too"},
-			&cli.BoolFlag{Name: "offline", Usage: "do not ask the cluster"},
+			&cli.StringFlag{Name: "config", Usage: "`FILE`: also validate this node configuration file"},
+			&cli.BoolFlag{Name: "offline", Usage: "do not contact the cluster"},
 			outputFlag("text"),
 		),
 		Action: a.upgradeCheck,
@@ -86,7 +87,7 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("%w (--offline asks no cluster)", err)
+			return fmt.Errorf("%w (--offline skips the cluster check)", err)
 		}
 	}
 	if format == "json" {
@@ -98,9 +99,9 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 	case err != nil:
 		return err
 	case len(v.Refused) > 0:
-		return withCode(exitRefused, fmt.Errorf("idb %s cannot take over: %s", v.Version, strings.Join(v.Refused, "; ")))
+		return withCode(exitRefused, fmt.Errorf("cannot upgrade to idb %s: %s", v.Version, strings.Join(v.Refused, "; ")))
 	case len(v.NotNow) > 0:
-		return withCode(exitUnavailable, fmt.Errorf("not now: %s", strings.Join(v.NotNow, "; ")))
+		return withCode(exitUnavailable, fmt.Errorf("not safe to upgrade now: %s", strings.Join(v.NotNow, "; ")))
 	}
 	return nil
 }
@@ -109,7 +110,7 @@ func (v *upgradeView) look(s *client.ClusterStatus) {
 	level := max(s.Topology.Level, uint32(placement.Level1))
 	v.Cluster = &clusterUpgrade{Level: level, Becomes: max(level, uint32(placement.LatestLevel)), Nodes: map[string]string{}}
 	if level > uint32(placement.LatestLevel) {
-		v.Refused = append(v.Refused, fmt.Sprintf("the cluster has level %d, and this idb reads up to %d (use a newer one)", level, placement.LatestLevel))
+		v.Refused = append(v.Refused, fmt.Sprintf("the cluster is at level %d, but this build supports only up to %d (use a newer build)", level, placement.LatestLevel))
 	}
 	for _, n := range s.Nodes {
 		if n.Error == "" {
@@ -130,19 +131,19 @@ func (v *upgradeView) text(dirs []string) string {
 		switch {
 		case u.Refused != "":
 		case u.Becomes > u.Format:
-			fmt.Fprintf(&b, "  The first start makes it format %d. From then on an idb that reads format %d only cannot open it.\n", u.Becomes, u.Format)
+			fmt.Fprintf(&b, "  The first start upgrades it to format %d. Versions that support only format %d can then no longer open it.\n", u.Becomes, u.Format)
 		default:
-			b.WriteString("  It stays as it is.\n")
+			b.WriteString("  No format change is needed.\n")
 		}
 	}
 	if c := v.Cluster; c != nil {
 		fmt.Fprintf(&b, "cluster: level %d, nodes run %s\n", c.Level, strings.Join(versionsOf(c.Nodes), ", "))
 		if c.Becomes > c.Level {
-			fmt.Fprintf(&b, "  When all nodes run this idb, idb cluster finalize raises it to level %d. From then on an idb that reads level %d only cannot take part.\n", c.Becomes, c.Level)
+			fmt.Fprintf(&b, "  Once all nodes run this build, idb cluster finalize raises it to level %d. Versions that support only level %d can then no longer join.\n", c.Becomes, c.Level)
 		}
 	}
 	if len(v.Refused) == 0 && len(v.NotNow) == 0 {
-		fmt.Fprintf(&b, "idb %s can take over. Restart one node at a time, and wait between them: idb cluster status --check --wait 60s\n", v.Version)
+		fmt.Fprintf(&b, "Ready to upgrade to idb %s. Restart one node at a time, and after each run: idb cluster status --check --wait 60s\n", v.Version)
 	}
 	return b.String()
 }

@@ -31,9 +31,9 @@ func TestUpgradeCheck(t *testing.T) {
 		code  int
 		says  string
 	}{
-		{[]string{filepath.Join(dir, "n1")}, exitOK, "It stays as it is."},
-		{[]string{filepath.Join(dir, "n1")}, exitOK, "can take over. Restart one node at a time"},
-		{[]string{"--offline", fake(`{"format":7,"node":"n3","incarnation":"x"}`)}, exitOK, "The first start makes it format 8."},
+		{[]string{filepath.Join(dir, "n1")}, exitOK, "No format change is needed."},
+		{[]string{filepath.Join(dir, "n1")}, exitOK, ". Restart one node at a time"},
+		{[]string{"--offline", fake(`{"format":7,"node":"n3","incarnation":"x"}`)}, exitOK, "The first start upgrades it to format 8."},
 		{[]string{"--offline", fake(`{"format":6,"node":"n3","incarnation":"x"}`)}, exitRefused, "this idb reads from 7 on"},
 		{[]string{"--offline", fake(`{"format":99,"node":"n3","incarnation":"x"}`)}, exitRefused, "a newer idb wrote the directory"},
 		{[]string{"--offline", "--config", settings}, exitRefused, `unknown setting "warp-speed"`},

@@ -103,9 +103,9 @@ func vulnerabilities(file string, build []module) (all []finding, err error) {
 				if fixed, yes := v.affects(m); yes {
 					do := "upgrade idb to a build with " + m.name + " " + fixed + " or later"
 					if fixed == "" {
-						do = "look whether a later build of idb does without " + m.name
+						do = "check whether a later build of idb removes " + m.name
 					}
-					all = append(all, finding{fmt.Sprintf("this build has %s %s, with the known vulnerability %s: %s", m.name, m.version, v.ID, v.Summary), do})
+					all = append(all, finding{fmt.Sprintf("this build contains %s %s, which has the known vulnerability %s: %s", m.name, m.version, v.ID, v.Summary), do})
 				}
 			}
 		}
@@ -131,11 +131,11 @@ func vulnerabilities(file string, build []module) (all []finding, err error) {
 		}
 		defer f.Close()
 		if err := look(f); err != nil {
-			return nil, refusedf("%s: %w (want OSV entries as JSON, or a zip file of them)", file, err)
+			return nil, refusedf("%s: %w (expected OSV entries as JSON, or a zip file of them)", file, err)
 		}
 	}
 	if seen == 0 {
-		return nil, refusedf("%s has no vulnerabilities (want OSV entries as JSON, or a zip file of them)", file)
+		return nil, refusedf("%s lists no vulnerabilities (expected OSV entries as JSON, or a zip file of them)", file)
 	}
 	slices.SortFunc(all, func(a, b finding) int { return strings.Compare(a.What, b.What) })
 	return all, nil

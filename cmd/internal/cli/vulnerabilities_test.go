@@ -40,7 +40,7 @@ func TestVulnerabilities(t *testing.T) {
 	for _, tc := range []struct{ module, goes, want string }{
 		{"v1.1.9", "go1.25.3", "example.org/m 1.2.0 or later"},
 		{"v1.2.0", "go1.25.3", ""},
-		{"v1.3.9", "go1.26.0 X:some", "later build of idb does without stdlib"},
+		{"v1.3.9", "go1.26.0 X:some", "later build of idb removes stdlib"},
 		{"v1.5.0", "go1.25.3", "example.org/m 1.5.1 or later"},
 		{"v1.5.1", "go1.25.3", ""},
 	} {

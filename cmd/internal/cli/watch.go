@@ -15,37 +15,37 @@ import (
 func (a *app) watchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "watch", Category: documents, ArgsUsage: "[COLLECTION]",
-		Usage: "print changes as they are committed",
-		Description: `Prints one line of JSON for every change, in the order of commits, until Ctrl-C or
---limit. Without a collection it prints the changes of all of them. It goes on
-through elections and while nodes are down, and leaves nothing out.
+		Usage: "stream changes as they are committed",
+		Description: `Opens a change stream and prints one line of JSON per change, in commit order, until
+Ctrl-C or --limit. Without a collection, it watches all collections. The stream
+resumes after elections and node failures without missing a change.
 
   event       insert, update, delete, create, alter or drop
-  collection  its name
-  time        of the commit
-  document    as it is afterwards; of a deletion, its ID and version
-  before      as it was, with --previous
-  cut         true: before is left out, as both together are too large
-  more        true: the next change was committed at the same time
-  token       --from goes on behind this change
+  collection  the collection name
+  time        the commit time
+  document    the document after the change; for a delete, its ID and version
+  before      the document before the change, with --previous
+  cut         true if before was omitted because the event is too large
+  more        true if the next change has the same commit time
+  token       the resume token; --from resumes after this change
 
---filter prints only changes of documents that match, or did before the change.
+--filter selects changes whose document matches before or after the change.
 
---consumer has the servers keep the history for a reader that comes and goes: for
---keep after it was last here. Come back with the same name and --from.
+--consumer names a durable reader. The cluster retains its unread changes for --keep
+after it disconnects. Reconnect with the same name and --from.
 
 Examples:
   idb watch users
   idb watch orders --from 10m --filter '{"total":{"$gte":100}}'
   idb watch --from "$TOKEN" --consumer billing --keep 72h`,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "from", Usage: "`PLACE`: begin behind a token, or at a time: RFC 3339, or how long ago (90s, 2h)", DefaultText: "now"},
-			&cli.StringFlag{Name: "filter", Usage: "`JSON`: only documents that match"},
-			&cli.BoolFlag{Name: "previous", Usage: "also print documents as they were before"},
-			&cli.BoolFlag{Name: "no-body", Usage: "print IDs, versions and times only"},
-			&cli.StringFlag{Name: "database", Usage: "`NAME`: the collections that MongoDB's clients see in this database"},
-			&cli.StringFlag{Name: "consumer", Usage: "`NAME`: keep the history for this reader"},
-			&cli.DurationFlag{Name: "keep", Value: 24 * time.Hour, Usage: "`TIME`: with --consumer: for so long"},
+			&cli.StringFlag{Name: "from", Usage: "`POSITION`: a resume token, an RFC 3339 time, or a duration ago (90s, 2h)", DefaultText: "now"},
+			&cli.StringFlag{Name: "filter", Usage: "`JSON`: include only matching documents"},
+			&cli.BoolFlag{Name: "previous", Usage: "include each document as it was before the change"},
+			&cli.BoolFlag{Name: "no-body", Usage: "print only IDs, versions and timestamps"},
+			&cli.StringFlag{Name: "database", Usage: "`NAME`: watch the collections of this MongoDB database"},
+			&cli.StringFlag{Name: "consumer", Usage: "`NAME`: retain unread changes for this consumer"},
+			&cli.DurationFlag{Name: "keep", Value: 24 * time.Hour, Usage: "`DURATION`: how long to retain changes for --consumer"},
 			limitFlag(),
 		),
 		Action: a.watch,
@@ -60,7 +60,7 @@ func (a *app) watch(c *cli.Context) error {
 		opts, err = append(opts, client.ResumeFrom(token)), nil
 	}
 	if err != nil {
-		return usagef("%s: --from %q: want the token of a change, a time such as 2026-05-01T12:00:00Z, or how long ago, such as 10m", c.Command.HelpName, place)
+		return usagef("%s: --from %q: expected a resume token, a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, place)
 	}
 	filter, err := queryWord(c.String("filter"), "--filter", `'{"age":{"$gt":21}}'`)
 	if err != nil {
@@ -77,13 +77,13 @@ func (a *app) watch(c *cli.Context) error {
 	}
 	if name := c.String("database"); name != "" {
 		if c.Args().Present() {
-			return usagef("%s: --database and a collection exclude each other", c.Command.HelpName)
+			return usagef("%s: --database and a collection are mutually exclusive", c.Command.HelpName)
 		}
 		opts = append(opts, client.InDatabase(name))
 	}
 	if name := c.String("consumer"); name != "" {
 		if c.Duration("keep") < time.Second {
-			return usagef("%s: --keep %s: want a second or more, such as 24h", c.Command.HelpName, c.Duration("keep"))
+			return usagef("%s: --keep %s: expected a duration of at least 1s, such as 24h", c.Command.HelpName, c.Duration("keep"))
 		}
 		opts = append(opts, client.AsConsumer(name, c.Duration("keep"), 0))
 	}
@@ -99,7 +99,7 @@ func (a *app) watch(c *cli.Context) error {
 		}
 		if name := c.Args().First(); name != "" {
 			if _, err := db.DescribeCollection(ctx, name); errors.Is(err, client.ErrCollectionNotFound) {
-				a.say("there is no collection %s yet: waiting for it", name)
+				a.say("collection %s does not exist yet; waiting for it", name)
 			}
 			return a.printFeed(ctx, c.Uint("limit"))(db.Collection(name).Watch(ctx, opts...))
 		}

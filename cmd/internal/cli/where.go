@@ -12,10 +12,10 @@ import (
 // whereFlags are those of writes by a filter. limit stands for any so many documents.
 func whereFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "where", Usage: "`FILTER`: all documents that match, instead of one ID"},
+		&cli.StringFlag{Name: "where", Usage: "`FILTER`: apply to all matching documents instead of one ID"},
 		limitFlag(), prefixFlag(), collationFlag(), costFlag(),
-		&cli.BoolFlag{Name: "in-parts", Usage: "take several transactions where one cannot hold all documents"},
-		&cli.StringFlag{Name: "after", Usage: "`ID`: only documents behind it, to go on with --in-parts"},
+		&cli.BoolFlag{Name: "in-parts", Usage: "split the write into several transactions if it is too large for one"},
+		&cli.StringFlag{Name: "after", Usage: "`ID`: resume an --in-parts write after this ID"},
 	}
 }
 
@@ -24,14 +24,14 @@ func byWhere(c *cli.Context, others ...string) (bool, error) {
 	if !c.IsSet("where") {
 		for _, name := range []string{"limit", "prefix", "collation", "cost", "in-parts", "after", "array-filters"} {
 			if c.IsSet(name) {
-				return false, usagef("%s: --%s goes with --where", c.Command.HelpName, name)
+				return false, usagef("%s: --%s requires --where", c.Command.HelpName, name)
 			}
 		}
 		return false, nil
 	}
 	for _, name := range others {
 		if c.IsSet(name) {
-			return false, usagef("%s: --%s does not go with --where", c.Command.HelpName, name)
+			return false, usagef("%s: --%s cannot be combined with --where", c.Command.HelpName, name)
 		}
 	}
 	return true, nil
@@ -43,7 +43,7 @@ func whereOptions(c *cli.Context) (filter any, opts []client.ReadOption, cost *c
 		return nil, nil, nil, err
 	}
 	if filter == nil {
-		return nil, nil, nil, usagef(`%s: --where is empty (--where '{}' means all documents)`, c.Command.HelpName)
+		return nil, nil, nil, usagef(`%s: --where is empty (use --where '{}' to match all documents)`, c.Command.HelpName)
 	}
 	if opts, cost, err = queryOptions(c); err != nil {
 		return nil, nil, nil, err
@@ -63,7 +63,7 @@ func whereOptions(c *cli.Context) (filter any, opts []client.ReadOption, cost *c
 
 func (a *app) updateWhere(c *cli.Context) error {
 	if c.Args().Len() > 2 {
-		return usagef("%s: an ID does not go with --where (usage: %s COLLECTION --where FILTER [UPDATE])", c.Command.HelpName, c.Command.HelpName)
+		return usagef("%s: an ID cannot be combined with --where (usage: %s COLLECTION --where FILTER [UPDATE])", c.Command.HelpName, c.Command.HelpName)
 	}
 	filter, opts, cost, err := whereOptions(c)
 	if err != nil {
@@ -76,7 +76,7 @@ func (a *app) updateWhere(c *cli.Context) error {
 	if text := c.String("array-filters"); text != "" {
 		filters, err := doc.Form2.FromJSON([]byte(text))
 		if err != nil || filters.Kind() != doc.KindArray {
-			return refusedf(`--array-filters: want a JSON array, such as '[{"low.grade":{"$lt":50}}]'`)
+			return refusedf(`--array-filters: expected a JSON array such as '[{"low.grade":{"$lt":50}}]'`)
 		}
 		opts = append(opts, client.ArrayFilters(filters))
 	}
@@ -91,7 +91,7 @@ func (a *app) updateWhere(c *cli.Context) error {
 
 func (a *app) deleteWhere(c *cli.Context) error {
 	if c.Args().Len() > 1 {
-		return usagef("%s: an ID does not go with --where", c.Command.HelpName)
+		return usagef("%s: an ID cannot be combined with --where", c.Command.HelpName)
 	}
 	filter, opts, cost, err := whereOptions(c)
 	if err != nil {
@@ -125,7 +125,7 @@ func (a *app) writtenWhere(c *cli.Context, done client.Changed, cost *client.Cos
 	}
 	if failed != nil {
 		if done.Next != "" {
-			a.say("the documents up to %s are done: --after %s goes on", doc.FormatID(done.Next), doc.FormatID(done.Next))
+			a.say("documents up to %s were processed; resume with --after %s", doc.FormatID(done.Next), doc.FormatID(done.Next))
 		}
 		return partly(failed, done.Modified > 0)
 	}

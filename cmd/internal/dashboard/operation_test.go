@@ -145,8 +145,8 @@ func TestOperations(t *testing.T) {
 		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"write","On":"shop.*","Prefix":"US/"}`, `{"ok":{}}`)
 		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"all","On":"shop.*"}`, `is no right`)
 		s.ask("access", `{}`, `{"name":"shop","grants":[{"rights":"read","on":"shop.*"},{"rights":"write","on":"shop.*","prefix":"US/"}]}`)
-		s.ask("why", `{"User":"ada","Operation":"read"}`, `everybody may do everything`)
-		s.ask("why", `{"User":"ada","Operation":"fly"}`, `there is no operation`)
+		s.ask("why", `{"User":"ada","Operation":"read"}`, `access control is disabled`)
+		s.ask("why", `{"User":"ada","Operation":"fly"}`, `unknown operation`)
 		s.ask("audit", `{"Kind":"admin","Since":3600}`, `"more":false`)
 		// From here on the cluster has users, and these requests are nobody's.
 		s.ask("user", `{"Change":"create","Name":"ada","Password":"a long one","Roles":["admin"]}`, `{"ok":{}}`)

@@ -36,51 +36,51 @@ func TestProblems(t *testing.T) {
 	}{
 		"nothing": {func(*api.ClusterStatus) {}, ``},
 		"no copies": {func(s *api.ClusterStatus) { s.Topology.Copies = api.CopiesInfo{} },
-			`2 the cluster makes no copies of itself: replicas protect from lost machines, not from a mistaken drop (idb backup schedule FOLDER --every 1h)`},
+			`2 no backups are scheduled: replication protects against node failures, but not against accidental deletion (idb backup schedule FOLDER --every 1h)`},
 		"a late copy": {func(s *api.ClusterStatus) {
 			s.Nodes[1].Status.Now = uint64(5*time.Hour/time.Millisecond) << 16
 			s.Topology.Copies.FailedAt, s.Topology.Copies.Failure, s.Topology.Copies.Node = 60_000, "no room", "n2"
-		}, `1 the copy of 1970-01-01T00:01:00Z failed on n2: no room (idb backup create /copies)
-1 a copy to /copies is overdue: the last good one is of 1970-01-01T00:00:00Z (idb backup create /copies)`},
+		}, `1 the backup at 1970-01-01T00:01:00Z failed on n2: no room (idb backup create /copies)
+1 the backup to /copies is overdue: the last successful backup was at 1970-01-01T00:00:00Z (idb backup create /copies)`},
 		"a node down": {func(s *api.ClusterStatus) { down(s, 2) },
-			`1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)`},
+			`1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)`},
 		"its name and address once": {func(s *api.ClusterStatus) {
 			s.Nodes[2] = api.NodeAnswer{ID: "n3", Error: "transport: node n3 at h3:7401: connect: connection refused"}
-		}, `1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)`},
+		}, `1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)`},
 		"a majority down": {func(s *api.ClusterStatus) {
 			down(s, 0)
 			down(s, 2)
-		}, `0 collections, settings and leaders cannot be changed: placement has no leader: n1 (h1:7400) and n3 (h3:7400) do not answer; start the missing nodes, and if they are lost for ever, recover (idb cluster recover --help)
-0 documents of g1 cannot be read or written: g1 has no leader: n1 (h1:7400) and n3 (h3:7400) do not answer; start the missing nodes, and if they are lost for ever, recover (idb cluster recover --help)
-1 node n1 (h1:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n1 --with NODE)
-1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)`},
+		}, `0 no documents can be read or written: g1 has no leader: n1 (h1:7400) and n3 (h3:7400) are not responding, so there is no quorum; restart the missing nodes, or recover the cluster if they are permanently lost (idb cluster recover --help)
+0 collections, settings and leaders cannot be changed: placement has no leader: n1 (h1:7400) and n3 (h3:7400) are not responding, so there is no quorum; restart the missing nodes, or recover the cluster if they are permanently lost (idb cluster recover --help)
+1 node n1 (h1:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n1 --with NODE)
+1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)`},
 		"an election": {func(s *api.ClusterStatus) { s.Nodes[0].Status.Groups[1].State = "candidate" },
-			`0 documents of g1 cannot be read or written: g1 has no leader: an election is under way, or the nodes do not reach each other (idb cluster status --wait 60s)`},
+			`0 no documents can be read or written: g1 has no leader: an election is in progress, or the nodes cannot reach each other (idb cluster status --wait 60s)`},
 		"an election while a node is down": {func(s *api.ClusterStatus) {
 			down(s, 2)
 			s.Nodes[0].Status.Groups[1].State = "candidate"
-		}, `0 documents of g1 cannot be read or written: g1 has no leader: an election is under way, or the nodes do not reach each other (idb cluster status --wait 60s)
-1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)`},
+		}, `0 no documents can be read or written: g1 has no leader: an election is in progress, or the nodes cannot reach each other (idb cluster status --wait 60s)
+1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)`},
 		"a node down, and a replica stopped": {func(s *api.ClusterStatus) {
 			down(s, 2)
 			s.Nodes[0].Status.Groups[1] = api.GroupStatus{ID: 1, State: "stopped", Error: "digest differs"}
-		}, `0 the replica of g1 on n1 has stopped: digest differs (idb cluster repair n1)
-0 documents of g1 cannot be read or written: g1 has no leader: n3 (h3:7400) does not answer; start the missing nodes, and if they are lost for ever, recover (idb cluster recover --help)
-1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)`},
+		}, `0 no documents can be read or written: g1 has no leader: n3 (h3:7400) is not responding, so there is no quorum; restart the missing nodes, or recover the cluster if they are permanently lost (idb cluster recover --help)
+0 the replica of g1 on n1 has stopped: digest differs (idb cluster repair n1)
+1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)`},
 		"a stopped replica": {func(s *api.ClusterStatus) { s.Nodes[1].Status.Groups[1].Error = "digest differs" },
 			`0 the replica of g1 on n2 has stopped: digest differs (idb cluster repair n2)`},
 		"a full disk": {func(s *api.ClusterStatus) {
 			s.Nodes[1].Status.DiskFull, s.Nodes[1].Status.DiskFreeBytes = true, 30<<20
-		}, `0 node n2 refuses writes: 30 MiB are left on its disk; free some, or move its replicas away (idb cluster drain n2)`},
+		}, `0 node n2 is rejecting writes: 30 MiB of disk space are left; free some space or drain the node (idb cluster drain n2)`},
 		"a disk without inodes": {func(s *api.ClusterStatus) {
 			s.Nodes[1].Status.DiskFull, s.Nodes[1].Status.Reason = true, "the disk has hardly any inodes left"
-		}, `0 node n2 refuses writes: the disk has hardly any inodes left, and 5120 MiB are free; make room, or move its replicas away (idb cluster drain n2)`},
+		}, `0 node n2 is rejecting writes: the disk has hardly any inodes left, and 5120 MiB are free; free some space or drain the node (idb cluster drain n2)`},
 		"encrypted copies": {func(s *api.ClusterStatus) {
 			s.Topology.Copies.Schedule.Key, s.Topology.Copies.FailedAt, s.Topology.Copies.Failure, s.Topology.Copies.Node = "public", 60_000, "node n2 has no key", "n2"
-		}, `1 the copy of 1970-01-01T00:01:00Z failed on n2: node n2 has no key (idb backup create /copies --key-file KEY)`},
+		}, `1 the backup at 1970-01-01T00:01:00Z failed on n2: node n2 has no key (idb backup create /copies --key-file KEY)`},
 		"a node is drained, and no other could take its replicas": {func(s *api.ClusterStatus) {
 			s.Topology.Drained, s.Topology.Groups[0].Replicas = []string{"n3"}, []string{"n1", "n2"}
-		}, `2 groups have 2 replicas while n3 is drained: no other node could take those of n3; if one more node fails, documents cannot be read or written (idb cluster add n3)`},
+		}, `2 groups have 2 replicas while n3 is drained: no other node could take the replicas of n3; one more node failure will make documents unavailable (idb cluster add n3)`},
 		"a node is drained in a cluster with one replica of each group": {func(s *api.ClusterStatus) {
 			s.Topology.Drained, s.Topology.Groups[0].Replicas = []string{"n3"}, []string{"n1"}
 		}, ``},
@@ -94,17 +94,17 @@ func TestProblems(t *testing.T) {
 			s.Topology.Waiting = []api.NodeInfo{{ID: "n4"}}
 		}, `1 node n1: clock: an hour ahead
 1 node n2 is not ready: replica of g1 is being built
-2 node n1 is open to strangers: anybody may read
-2 node n4 waits to join: an operator has to admit it (idb cluster add n4)`},
+2 node n1 is not secured: anybody may read
+2 node n4 is waiting to join: an operator must add it (idb cluster add n4)`},
 		"a node with an empty disk": {func(s *api.ClusterStatus) {
 			down(s, 2)
 			s.Topology.Waiting = []api.NodeInfo{{ID: "n3", Incarnation: "new"}}
-		}, `1 node n3 (h3:7400) does not answer: connection refused; start it again, or replace it if it is lost for good (idb cluster replace n3 --with NODE)
-1 node n3 is back without its data: it waits to build its replicas from the others (idb cluster replace n3)`},
+		}, `1 node n3 (h3:7400) is not responding: connection refused; restart it, or replace it if it is permanently lost (idb cluster replace n3 --with NODE)
+1 node n3 restarted without its data: it is waiting to rebuild its replicas (idb cluster replace n3)`},
 		"two nodes of one name": {func(s *api.ClusterStatus) { s.Topology.Waiting = []api.NodeInfo{{ID: "n3", Incarnation: "new"}} },
-			`1 another node called n3 waits to join: stop it, or start it with a name of its own`},
+			`1 another node named n3 is waiting to join: stop it, or restart it with a unique name`},
 		"no cluster": {func(s *api.ClusterStatus) { s.Topology, s.Nodes = api.Topology{}, s.Nodes[:1] },
-			`0 there is no cluster yet: node n1 at h1:7400 runs and belongs to none (idb cluster init --nodes HOST:PORT,HOST:PORT,HOST:PORT)`},
+			`0 the cluster is not initialized: node n1 at h1:7400 is running but belongs to no cluster (idb cluster init --nodes HOST:PORT,HOST:PORT,HOST:PORT)`},
 	} {
 		s := three()
 		tc.change(s)

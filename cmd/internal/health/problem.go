@@ -26,6 +26,7 @@ type Problem struct {
 	Why      string // its cause; may be empty
 	Command  string // that mends it; empty if none of idb does
 	Open     bool   // strangers can do something
+	Outage   bool   // some or all documents are unavailable; it is the first problem
 }
 
 // String is "node n3 does not answer: connection refused (idb cluster replace n3 --with NODE)".
@@ -46,7 +47,7 @@ func notFormed(s *api.ClusterStatus) *Problem {
 	if s.Topology.ClusterID != "" || len(s.Topology.Nodes) > 0 {
 		return nil
 	}
-	p := &Problem{Severity: Bad, What: "there is no cluster yet", Command: "idb cluster init --nodes HOST:PORT,HOST:PORT,HOST:PORT"}
+	p := &Problem{Severity: Bad, What: "the cluster is not initialized", Command: "idb cluster init --nodes HOST:PORT,HOST:PORT,HOST:PORT"}
 	if len(s.Nodes) == 0 {
 		return p
 	}
@@ -54,7 +55,7 @@ func notFormed(s *api.ClusterStatus) *Problem {
 	if n.ClusterID != "" {
 		return &Problem{What: n.Reason}
 	}
-	p.Why = fmt.Sprintf("node %s at %s runs and belongs to none", n.Node.ID, n.Node.ClientAddr)
+	p.Why = fmt.Sprintf("node %s at %s is running but belongs to no cluster", n.Node.ID, n.Node.ClientAddr)
 	return p
 }
 
@@ -69,13 +70,13 @@ func (c *Cluster) findProblems(s *api.ClusterStatus) {
 	for _, n := range s.Topology.Waiting {
 		if i := slices.IndexFunc(c.Nodes, func(m Node) bool { return m.ID == n.ID }); i >= 0 {
 			if m := &c.Nodes[i]; m.Status != nil && m.Status.Node.Incarnation == m.Incarnation {
-				c.found(Warning, "another node called "+n.ID+" waits to join", "stop it, or start it with a name of its own", "")
+				c.found(Warning, "another node named "+n.ID+" is waiting to join", "stop it, or restart it with a unique name", "")
 			} else {
-				c.found(Warning, "node "+n.ID+" is back without its data", "it waits to build its replicas from the others", "idb cluster replace "+n.ID)
+				c.found(Warning, "node "+n.ID+" restarted without its data", "it is waiting to rebuild its replicas", "idb cluster replace "+n.ID)
 			}
 			continue
 		}
-		c.found(Advice, "node "+n.ID+" waits to join", "an operator has to admit it", "idb cluster add "+n.ID)
+		c.found(Advice, "node "+n.ID+" is waiting to join", "an operator must add it", "idb cluster add "+n.ID)
 	}
 	slices.SortStableFunc(c.Problems, func(a, b Problem) int { return cmp.Compare(a.Severity, b.Severity) })
 }
@@ -90,7 +91,7 @@ func (c *Cluster) groupProblems() {
 		switch {
 		case g.Leader != "":
 		case g.ID == 0:
-			c.leaderless("collections, settings and leaders cannot be changed", []Group{g})
+			c.Problems = append(c.Problems, c.leaderless("collections, settings and leaders cannot be changed", []Group{g}))
 		default:
 			leaderless = append(leaderless, g)
 		}
@@ -100,18 +101,25 @@ func (c *Cluster) groupProblems() {
 			}
 		}
 	}
-	if len(leaderless) > 0 {
-		c.leaderless("documents of "+names(namesOf(leaderless))+" cannot be read or written", leaderless)
+	if len(leaderless) == 0 {
+		return
 	}
+	what := "documents of " + names(namesOf(leaderless)) + " cannot be read or written"
+	if len(leaderless) == len(c.Groups)-1 { // all but the placement group
+		what = "no documents can be read or written"
+	}
+	outage := c.leaderless(what, leaderless)
+	outage.Outage = true
+	c.Problems = slices.Insert(c.Problems, 0, outage)
 }
 
-func (c *Cluster) leaderless(what string, groups []Group) {
+func (c *Cluster) leaderless(what string, groups []Group) Problem {
 	why, command := c.whyLeaderless(groups), "idb cluster status --wait 60s"
 	if len(c.silent(groups)) > 0 {
-		why += "; start the missing nodes, and if they are lost for ever, recover"
+		why += ", so there is no quorum; restart the missing nodes, or recover the cluster if they are permanently lost"
 		command = "idb cluster recover --help"
 	}
-	c.found(Bad, what, names(namesOf(groups))+" "+plural(len(groups), "has", "have")+" no leader: "+why, command)
+	return Problem{Severity: Bad, What: what, Why: names(namesOf(groups)) + " " + plural(len(groups), "has", "have") + " no leader: " + why, Command: command}
 }
 
 // silent are the nodes without which some of the groups have no majority.
@@ -157,9 +165,9 @@ func namesOf(groups []Group) (out []string) {
 
 func (c *Cluster) whyLeaderless(groups []Group) string {
 	if silent := c.silent(groups); len(silent) > 0 {
-		return fmt.Sprintf("%s %s not answer", names(silent), plural(len(silent), "does", "do"))
+		return fmt.Sprintf("%s %s not responding", names(silent), plural(len(silent), "is", "are"))
 	}
-	return "an election is under way, or the nodes do not reach each other"
+	return "an election is in progress, or the nodes cannot reach each other"
 }
 
 // Leaderless says in one sentence which groups have no leader and why; nothing if all have one.
@@ -180,16 +188,16 @@ func (c *Cluster) nodeProblems(n *Node) {
 	name := "node " + n.ID
 	switch n.State {
 	case Lost:
-		c.found(Warning, name+" was declared lost", "its replicas are missing; idb cluster add, or remove, does without it", "idb cluster replace "+n.ID+" --with NODE")
+		c.found(Warning, name+" was declared lost", "its replicas are missing; replace it, or run idb cluster add or idb cluster remove", "idb cluster replace "+n.ID+" --with NODE")
 	case Down:
-		why := strings.TrimPrefix(n.Reason+"; start it again, or replace it if it is lost for good", "; ")
-		c.found(Warning, fmt.Sprintf("%s (%s) does not answer", name, n.ClientAddr), why, "idb cluster replace "+n.ID+" --with NODE")
+		why := strings.TrimPrefix(n.Reason+"; restart it, or replace it if it is permanently lost", "; ")
+		c.found(Warning, fmt.Sprintf("%s (%s) is not responding", name, n.ClientAddr), why, "idb cluster replace "+n.ID+" --with NODE")
 	case DiskFull:
-		why := fmt.Sprintf("%d MiB are left on its disk; free some, or move its replicas away", n.Status.DiskFreeBytes>>20)
+		why := fmt.Sprintf("%d MiB of disk space are left; free some space or drain the node", n.Status.DiskFreeBytes>>20)
 		if n.Status.Ready && n.Reason != "" { // inodes or a quota may be used up instead
-			why = fmt.Sprintf("%s, and %d MiB are free; make room, or move its replicas away", n.Reason, n.Status.DiskFreeBytes>>20)
+			why = fmt.Sprintf("%s, and %d MiB are free; free some space or drain the node", n.Reason, n.Status.DiskFreeBytes>>20)
 		}
-		c.found(Bad, name+" refuses writes", why, "idb cluster drain "+n.ID)
+		c.found(Bad, name+" is rejecting writes", why, "idb cluster drain "+n.ID)
 	case Starting:
 		c.found(Warning, name+" is not ready", n.Reason, "")
 	}
@@ -198,7 +206,7 @@ func (c *Cluster) nodeProblems(n *Node) {
 	}
 	for _, p := range n.Status.Problems {
 		if p.Kind == api.ProblemOpen {
-			c.Problems = append(c.Problems, Problem{Severity: Advice, What: name + " is open to strangers", Why: p.Text, Open: true})
+			c.Problems = append(c.Problems, Problem{Severity: Advice, What: name + " is not secured", Why: p.Text, Open: true})
 			continue
 		}
 		c.found(Warning, name+": "+p.Kind, p.Text, "")
@@ -225,13 +233,13 @@ func (c *Cluster) drainProblems(t *api.Topology) {
 		return
 	}
 	c.found(Advice, fmt.Sprintf("groups have %d %s while %s %s drained", usable, plural(usable, "replica", "replicas"), names(idle), plural(len(idle), "is", "are")),
-		"no other node could take those of "+names(idle)+"; if one more node fails, documents cannot be read or written", "idb cluster add "+strings.Join(idle, " "))
+		"no other node could take the replicas of "+names(idle)+"; one more node failure will make documents unavailable", "idb cluster add "+strings.Join(idle, " "))
 }
 
 func (c *Cluster) copyProblems(info *api.CopiesInfo) {
 	to := info.Schedule.Destination
 	if to == "" {
-		c.found(Advice, "the cluster makes no copies of itself", "replicas protect from lost machines, not from a mistaken drop", "idb backup schedule FOLDER --every 1h")
+		c.found(Advice, "no backups are scheduled", "replication protects against node failures, but not against accidental deletion", "idb backup schedule FOLDER --every 1h")
 		return
 	}
 	create := "idb backup create " + to
@@ -240,14 +248,14 @@ func (c *Cluster) copyProblems(info *api.CopiesInfo) {
 	}
 	at := func(millis uint64) string { return time.UnixMilli(int64(millis)).UTC().Format(time.RFC3339) }
 	if info.FailedAt != 0 {
-		c.found(Warning, fmt.Sprintf("the copy of %s failed on %s", at(info.FailedAt), info.Node), info.Failure, create)
+		c.found(Warning, fmt.Sprintf("the backup at %s failed on %s", at(info.FailedAt), info.Node), info.Failure, create)
 	}
 	if info.Late(c.Now) {
-		why := "none was made yet"
+		why := "no backup has completed yet"
 		if info.LastAt != 0 {
-			why = "the last good one is of " + at(info.LastAt)
+			why = "the last successful backup was at " + at(info.LastAt)
 		}
-		c.found(Warning, "a copy to "+to+" is overdue", why, create)
+		c.found(Warning, "the backup to "+to+" is overdue", why, create)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrOpen: nobody's rights can be explained.
-var ErrOpen = errors.New("the cluster has no users: everybody may do everything")
+var ErrOpen = errors.New("the cluster has no users, so access control is disabled")
 
 // CheckOperation says what is wrong with the name of an operation: a right, or a kind of requests.
 func CheckOperation(operation string) error {
@@ -35,7 +35,7 @@ func Why(known *api.AccessReply, name string, groups []string, operation, collec
 		user = &placement.User{User: known.Users[i]}
 	}
 	if user == nil {
-		return false, "", fmt.Errorf("there is no user %s, or you may ask only about yourself (that needs the right users)", name)
+		return false, "", fmt.Errorf("user %s does not exist, or you lack the users permission needed to inspect other users", name)
 	}
 	allowed, text = why(&state, user, need, operation, collection, id)
 	return allowed, text, nil
@@ -61,13 +61,13 @@ func neededFor(operation string) (api.Need, error) {
 		names = append(names, k.String())
 	}
 	slices.Sort(names)
-	return api.Need{}, fmt.Errorf("there is no operation %q: there are the rights read, write, manage, operate, users, monitor and audit, and %s", operation, strings.Join(names, ", "))
+	return api.Need{}, fmt.Errorf("unknown operation %q: use a permission (read, write, manage, operate, users, monitor, audit) or one of %s", operation, strings.Join(names, ", "))
 }
 
 // why says whether a user may do something, and because of what.
 func why(s *placement.State, u *placement.User, need api.Need, operation, collection, id string) (allowed bool, text string) {
 	if need.Scope == api.OfAnybody || need.Scope == api.OfUsers {
-		return true, fmt.Sprintf("yes: every user may send %s", operation)
+		return true, fmt.Sprintf("yes: every user can send %s", operation)
 	}
 	if need.Scope == api.OnCluster {
 		collection, id = "", ""
@@ -83,9 +83,9 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 			continue
 		}
 		for _, g := range r.Grants {
-			grant := fmt.Sprintf("role %s gives %s on %s", name, g.Rights, g.On)
+			grant := fmt.Sprintf("role %s grants %s on %s", name, g.Rights, g.On)
 			if g.Prefix != "" {
-				grant += fmt.Sprintf(" for IDs that begin with %s", g.Prefix)
+				grant += fmt.Sprintf(" for IDs with the prefix %s", g.Prefix)
 			}
 			has = append(has, grant)
 			if g.Rights&need.Rights == 0 || !g.Covers(collection) {
@@ -100,16 +100,16 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 		}
 	}
 	if len(partly) > 0 {
-		return true, "yes, in part: " + strings.Join(partly, "; ")
+		return true, "yes, partially: " + strings.Join(partly, "; ")
 	}
 	right := strings.ReplaceAll(need.Rights.String(), ",", " or ")
 	if len(has) == 0 {
-		has = []string{"the user has no rights at all"}
+		has = []string{"the user has no permissions"}
 	}
 	star := collection
 	if star == "" {
 		star = "'*'"
 	}
 	first, _, _ := strings.Cut(need.Rights.String(), ",")
-	return false, fmt.Sprintf("no: that needs the right %s on %s, and %s\n    idb role grant ROLE %s --on %s, then idb user roles %s ROLE...", right, on, strings.Join(has, "; "), first, star, u.Name)
+	return false, fmt.Sprintf("no: this requires the %s permission on %s, and %s\n    idb role grant ROLE %s --on %s, then idb user roles %s ROLE...", right, on, strings.Join(has, "; "), first, star, u.Name)
 }

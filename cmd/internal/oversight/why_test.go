@@ -16,14 +16,14 @@ func TestAccessWhy(t *testing.T) {
 	}}
 	u := &placement.User{User: api.User{Name: "ada", Roles: []string{"us", "shop", "monitor"}}}
 	for _, tc := range []struct{ operation, collection, id, want string }{
-		{"find", "orders", "", "yes, in part: role us gives read,write on orders for IDs that begin with US/"},
+		{"find", "orders", "", "yes, partially: role us grants read,write on orders for IDs with the prefix US/"},
 		{"get", "orders", "US/1", "yes: role us"},
-		{"write", "orders", "DE/1", "no: that needs the right write on orders, and role us"},
-		{"create_index", "shop.cart", "", "yes: role shop gives manage on shop.*"},
+		{"write", "orders", "DE/1", "no: this requires the write permission on orders, and role us"},
+		{"create_index", "shop.cart", "", "yes: role shop grants manage on shop.*"},
 		{"create_index", "orders", "", "idb role grant ROLE manage --on orders, then idb user roles ada"},
-		{"running", "", "", "yes: role monitor gives monitor on *"},
-		{"settings", "orders", "", "no: that needs the right operate on the cluster"},
-		{"aggregate", "others", "", "no: that needs the right read on others"},
+		{"running", "", "", "yes: role monitor grants monitor on *"},
+		{"settings", "orders", "", "no: this requires the operate permission on the cluster"},
+		{"aggregate", "others", "", "no: this requires the read permission on others"},
 		{"topology", "", "", "yes: every user"},
 	} {
 		need, err := neededFor(tc.operation)

@@ -71,7 +71,7 @@ func (n *Node) Join(c *Cluster) {
 func (c *Cluster) AwaitJoining(ctx context.Context, n *Node) error {
 	for {
 		out, err := c.Command(ctx, "cluster", "status")
-		if err == nil && strings.Contains(out, "wait to join") && strings.Contains(out, n.ID+" ("+n.ClientAddr+")") {
+		if err == nil && strings.Contains(out, " to join: ") && strings.Contains(out, n.ID+" ("+n.ClientAddr+")") {
 			return nil
 		}
 		if ctx.Err() != nil {
