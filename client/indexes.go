@@ -22,12 +22,13 @@ type Index struct {
 	Name string // empty: made of the fields
 	// Fields are paths as in a filter, with a "-" in front for descending order, or with
 	// ":hashed" behind for a hash of the value, which finds equal ones only. "$**" stands for
-	// all paths, and "specs.$**" for all in specs.
+	// all paths, and "specs.$**" for all in specs. A dot escapes these marks: ".-a" is the field
+	// "-a", and "a:hashed." the field "a:hashed". "_id" may be one of several fields.
 	Fields []string
 	// Sparse leaves out documents that have none of the fields.
 	Sparse bool
 	// Where is a filter; only documents that match it are in the index. It compares fields
-	// with constants. nil: all documents are.
+	// with constants, by $eq, $gt, $gte, $lt, $lte, $in, $type, {$exists: true}, $and and $or. nil: all documents are.
 	Where any
 	// Hidden: the index is kept, and no query uses it.
 	Hidden bool
@@ -51,6 +52,9 @@ type Index struct {
 	// Include are fields that the index stores beside its own. It finds nothing by them; a query
 	// that needs no others reads the index alone, and no documents.
 	Include []string
+	// Version is that of the rules by which documents get their index keys; 0: the latest that the
+	// cluster level allows. A restore sets it, so that the index accepts the same documents.
+	Version uint32
 }
 
 // IndexInfo is an index of a collection.
@@ -78,14 +82,38 @@ type IndexProgress = api.IndexProgress
 // hashedField stands behind a field whose hash is indexed.
 const hashedField = ":hashed"
 
+// IndexFieldName writes a field as Index.Fields has it.
+func IndexFieldName(f api.IndexField) string {
+	name := f.Path
+	switch {
+	case f.Descending:
+		name = "-" + name
+	case strings.HasPrefix(name, "-"):
+		name = "." + name
+	}
+	switch {
+	case f.Hashed:
+		name += hashedField
+	case strings.HasSuffix(name, hashedField):
+		name += "."
+	}
+	return name
+}
+
 func (x *Index) spec() (api.IndexSpec, error) {
 	s := api.IndexSpec{
 		Name: x.Name, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global,
-		Expires: x.Expire, ExpireAfter: uint64(max(x.ExpireAfter, 0) / time.Second), Include: x.Include,
+		Expires: x.Expire, ExpireAfter: uint64(max(x.ExpireAfter, 0) / time.Second), Include: x.Include, Version: x.Version,
 	}
 	for _, f := range x.Fields {
 		path, down := strings.CutPrefix(f, "-")
 		path, hashed := strings.CutSuffix(path, hashedField)
+		if strings.HasPrefix(path, ".-") {
+			path = path[1:]
+		}
+		if strings.HasSuffix(path, hashedField+".") {
+			path = path[:len(path)-1]
+		}
 		s.Fields = append(s.Fields, api.IndexField{Path: path, Descending: down, Hashed: hashed})
 	}
 	if x.ExpireAfter < 0 || x.ExpireAfter%time.Second != 0 {
@@ -113,17 +141,12 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 		Index: Index{
 			Name: i.Spec.Name, Sparse: i.Spec.Sparse, Hidden: i.Spec.Hidden, Unique: i.Spec.Unique, Global: i.Spec.Global,
 			Expire: i.Spec.Expires, ExpireAfter: time.Duration(i.Spec.ExpireAfter) * time.Second, Include: i.Spec.Include,
+			Version: max(1, i.Spec.Version),
 		},
 		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, wire: *i,
 	}
 	for _, f := range i.Spec.Fields {
-		if f.Descending {
-			f.Path = "-" + f.Path
-		}
-		if f.Hashed {
-			f.Path += hashedField
-		}
-		x.Fields = append(x.Fields, f.Path)
+		x.Fields = append(x.Fields, IndexFieldName(f))
 	}
 	if len(i.Spec.Partial) > 0 {
 		x.Where = doc.Raw(i.Spec.Partial)

@@ -258,7 +258,7 @@ type filling struct {
 func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling, error) {
 	reads := s.of.Ranges[in].Reads
 	if reads == nil || !bytes.Equal(keys.From, index.All.From) || !bytes.Equal(keys.To, index.All.To) ||
-		x.Traits&(index.Many|index.Wild) != 0 || (x.Spec().Sparse || len(x.Conditions()) > 0) && !mutant.On(mutant.ColumnOfSome) ||
+		x.Traits&(index.Many|index.Wild) != 0 || (x.Spec().Sparse || x.Partial()) && !mutant.On(mutant.ColumnOfSome) ||
 		len(x.Spec().Include) == 0 || slices.ContainsFunc(reads, func(path string) bool { return !x.Stores(path) }) {
 		return nil, nil
 	}

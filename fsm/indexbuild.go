@@ -53,7 +53,7 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			}
 			docs++
 			size += len(row.Body)
-			x.KeysOf(keys, row.Body)
+			x.KeysOf(keys, id, row.Body)
 			next.traits |= keys.Traits
 			if a.level() >= placement.Level3 { // a small document may have a megabyte of entries
 				for _, key := range keys.List() {

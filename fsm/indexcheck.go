@@ -19,7 +19,7 @@ func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvc
 		if !x.covers(doc) {
 			continue
 		}
-		x.KeysOf(&r.keys, row.Body)
+		x.KeysOf(&r.keys, k.ID, row.Body)
 		for _, key := range r.keys.List() {
 			has, stored, err := r.get.HasEntry(mvcc.AppendEntry(nil, r.m.group, x.id, key, p, k.ID))
 			if err != nil {
@@ -52,7 +52,7 @@ func (r *run) entryFaults(e *mvcc.Entry) error {
 	if err != nil {
 		return err
 	}
-	x.KeysOf(&r.keys, row.Body)
+	x.KeysOf(&r.keys, e.ID(), row.Body)
 	if !found || !slices.ContainsFunc(r.keys.List(), func(key []byte) bool { return bytes.Equal(key, e.Key) }) {
 		r.fault(e.Partition, c, e.ID(), "the index %s has the document under the key %x, which it has not", x.Spec().Name, e.Key)
 	}

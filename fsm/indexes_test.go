@@ -133,7 +133,7 @@ func (r *replica) keysByDocuments(c placement.CollectionID, x *groupIndex, at hl
 	defer s.Close()
 	var keys index.Keys
 	err := s.Iterate(0, "", false, func(d api.Document) bool {
-		x.KeysOf(&keys, d.Body)
+		x.KeysOf(&keys, d.ID, d.Body)
 		for _, key := range keys.List() {
 			all = append(all, fmt.Sprintf("%x %q stores %x", key, d.ID, []byte(keys.Stored)))
 		}

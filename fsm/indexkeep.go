@@ -32,8 +32,8 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 			}
 			looked = true
 		}
-		x.KeysOf(&a.room.old, old)
-		x.KeysOf(&a.room.now, next.Body)
+		x.KeysOf(&a.room.old, id, old)
+		x.KeysOf(&a.room.now, id, next.Body)
 		if was.late {
 			lower(a.late, x.id, next.Updated)
 		}

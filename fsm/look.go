@@ -265,7 +265,7 @@ func (l *touching) entries(p placement.PartitionID, id string, body []byte) bool
 		if x == nil {
 			return true // Unchanged refuses it
 		}
-		x.KeysOf(&l.keys, body)
+		x.KeysOf(&l.keys, id, body)
 		if l.keys.Traits&^s.traits != 0 {
 			return true
 		}

@@ -644,7 +644,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 		}
 		size += len(row.Body)
 		for _, x := range set.list {
-			x.KeysOf(keys, row.Body)
+			x.KeysOf(keys, k.ID, row.Body)
 			for _, key := range keys.List() {
 				from := mvcc.AppendEntry(nil, a.m.group, x.id, key, p, k.ID)
 				if bounded {

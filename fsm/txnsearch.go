@@ -19,8 +19,8 @@ import (
 
 // keyedIn says whether a version of a document has a key in the range, or may have been left out
 // by the plan that has searched it.
-func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, body doc.Raw) bool {
-	x.KeysOf(keys, body)
+func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw) bool {
+	x.KeysOf(keys, id, body)
 	return keys.Traits&^index.Traits(r.Traits) != 0 ||
 		slices.ContainsFunc(keys.List(), func(key []byte) bool { return string(key) >= r.From && string(key) < r.To })
 }
@@ -102,11 +102,11 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 			if n.Collection != r.Collection || n.Nothing {
 				continue
 			}
-			if keyedIn(x, r, &a.room.now, n.Body) {
+			if keyedIn(x, r, &a.room.now, n.ID, n.Body) {
 				return h, n.ID, nil
 			}
 			old, err := a.storedBody(h.partition, n.Collection, n.ID)
-			if err != nil || keyedIn(x, r, &a.room.old, old) {
+			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old) {
 				return h, n.ID, err
 			}
 		}
@@ -124,7 +124,7 @@ func (a *applier) storedBody(p placement.PartitionID, c placement.CollectionID, 
 
 // searcher is another transaction that is prepared and has searched where a write would change the
 // keys of the document at a.key.
-func (a *applier) searcher(c placement.CollectionID, was *prior, next doc.Raw, self txn.ID) (*held, error) {
+func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, self txn.ID) (*held, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
 	}
@@ -147,7 +147,7 @@ func (a *applier) searcher(c placement.CollectionID, was *prior, next doc.Raw, s
 				}
 				looked = true
 			}
-			if keyedIn(x, r, &a.room.old, old) || keyedIn(x, r, &a.room.now, next) {
+			if keyedIn(x, r, &a.room.old, id, old) || keyedIn(x, r, &a.room.now, id, next) {
 				return h, nil
 			}
 		}
@@ -164,7 +164,7 @@ func (a *applier) searcherOf(p placement.PartitionID, w *txn.Write, next doc.Raw
 	if err != nil {
 		return nil, err
 	}
-	return a.searcher(w.Collection, &prior{live: len(old) > 0, body: old}, next, self)
+	return a.searcher(w.Collection, w.ID, &prior{live: len(old) > 0, body: old}, next, self)
 }
 
 // heldRefusal refuses a single write until the transaction that holds the part has ended.

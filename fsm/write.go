@@ -246,7 +246,7 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	if item.Op != api.OpRestore { // which has read other versions since
 		was.body = current.Body
 	}
-	if h, err := a.searcher(w.Collection, &was, next.Body, txn.ID{}); h != nil || err != nil {
+	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, txn.ID{}); h != nil || err != nil {
 		return heldRefusal(h), err
 	}
 

@@ -193,7 +193,7 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 	}
 	for j := range kept {
 		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped {
-			if same.Name = spec.Name; same.Equal(&spec) {
+			if same.Name = spec.Name; same.Equal(&spec) && !replaces(&spec, &same) {
 				return refuse(api.CodeIndexExists, "%s: index %s is the same under another name", c.Collection, kept[j].Spec.Name)
 			}
 		}
@@ -215,6 +215,12 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		x.parse()
 	}
 	return s.changeIndexes(i, append(kept, x), true)
+}
+
+// replaces reports whether an index corrects the same one of an older version. Both may exist for
+// a while, so that a unique constraint has no gap.
+func replaces(spec, old *api.IndexSpec) bool {
+	return spec.Version >= index.Version2 && index.Outdated(old) != ""
 }
 
 // IndexOf is an index as a client was told of it.

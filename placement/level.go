@@ -3,6 +3,7 @@ package placement
 import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 )
 
 // Level is a cluster level: it says what an entry of a replicated log means.
@@ -30,6 +31,7 @@ const (
 	// out differently.
 	Level3 Level = 3
 	// Level4: the catalog accepts index definitions and settings that older builds cannot apply.
+	// New indexes have version 2 (package fsm/index).
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
@@ -57,6 +59,8 @@ func (c *Command) Requires() Level {
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:
 		return Level3
+	case c.CreateIndex != nil && c.CreateIndex.Spec.Version >= index.Version2:
+		return Level4
 	}
 	return Level1
 }

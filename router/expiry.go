@@ -227,7 +227,7 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 		if err != nil {
 			return nil, err
 		}
-		if x.Expired(d.Body, by) {
+		if x.Expired(d.ID, d.Body, by) {
 			item := api.WriteItem{Op: api.OpDelete, ID: d.ID, IfVersion: d.Version, RequestID: e.r.newRequestID()}
 			if mutant.On(mutant.ExpiryUnchecked) {
 				item.IfVersion = 0

@@ -43,7 +43,7 @@ func (q *groupFind) reads(t *terms) []string {
 // preferColumns has columns in memory answer a query that would go through all documents, or through all
 // entries of an index.
 func (w *way) preferColumns(q *groupFind, s source) (err error) {
-	all := len(w.Walks) == 0 || len(w.Walks) == 1 && w.Walks[0].Bound == 0 && len(w.Walks[0].Index.Conditions()) == 0 && !w.Walks[0].Index.Spec().Sparse
+	all := len(w.Walks) == 0 || len(w.Walks) == 1 && w.Walks[0].Bound == 0 && !w.Walks[0].Index.Partial() && !w.Walks[0].Index.Spec().Sparse
 	if w.must || q.keys != nil || !all {
 		return nil
 	}

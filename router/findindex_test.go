@@ -93,7 +93,7 @@ func (r anything) document() string {
 		fields = append(fields, fmt.Sprintf(`"in":{"a":%s}`, r.of("1", "2", "null", `"x"`, "2.5")))
 	}
 	if r.IntN(2) == 0 {
-		fields = append(fields, fmt.Sprintf(`"tags":%s`, r.of(`[]`, `["a"]`, `["a","b"]`, `["c",1,["a"]]`, `"a"`, `[{"x":1},{"x":2}]`)))
+		fields = append(fields, fmt.Sprintf(`"tags":%s`, r.of(`[]`, `["a"]`, `["a","b"]`, `["c",1,["a"]]`, `"a"`, `[{"x":1,"y":2},{"x":2,"y":1}]`)))
 	}
 	return "{" + strings.Join(fields, ",") + "}"
 }
@@ -109,6 +109,7 @@ func (r anything) filter(depth int) string {
 		fmt.Sprintf(`{"city":"Rome","n":{"$gt":%d}}`, r.IntN(10)),
 		fmt.Sprintf(`{"n":{"$in":[%d,%d,100]}}`, r.IntN(12), r.IntN(12)),
 		`{"in.a":{"$gte":2}}`, `{"in.a":null}`, `{"in.a":"x"}`, `{"tags":"a"}`, `{"tags":{"$gt":"a"}}`, `{"tags.x":2}`, `{"tags":["a","b"]}`, `{"tags":"A"}`, `{"_id":{"$gte":"b"},"n":{"$gt":3}}`, `{"_id":{"$regex":"^b"},"n":{"$gt":3}}`, `{"city":{"$ne":"Rome"},"n":{"$gt":3}}`, `{"tags":{"x":1}}`, `{"in":{"a":1}}`, `{"tags.0":"a"}`, `{"in":{"$gt":{}}}`,
+		`{"tags.x":1,"tags.y":1}`, `{"tags":{"$elemMatch":{"x":1,"y":2}}}`, `{"city":"Rome","_id":{"$lt":"b050"}}`,
 		`{"city":{"$regex":"^Ro"}}`, `{"city":{"$ne":"Rome"}}`, `{}`,
 	)
 }
@@ -122,6 +123,9 @@ var randomIndexes = []api.IndexSpec{
 	{Name: "stored", Fields: by("city").Fields, Include: []string{"n", "tags"}}, {Name: "stored n", Fields: by("-n", "in.a").Fields, Include: []string{"city"}},
 	{Name: "stored tags", Fields: by("tags").Fields, Include: []string{"city", "in", "n"}}, {Name: "stored all", Fields: []api.IndexField{{Path: "n", Hashed: true}}, Include: []string{"city", "n", "in.a", "tags"}},
 	{Name: "collated rome", Fields: by("n").Fields, Collation: anyCase, Partial: romeOnly}, {Name: "collated all", Fields: by("$**").Fields, Collation: anyCase},
+	by("city", "-_id"), by("-n", "-_id"), by("_id", "n"), by("tags.x", "tags.y"),
+	{Name: "in", Fields: by("n").Fields, Partial: fromJSON(`{"city":{"$in":["Rome","Oslo"]}}`)}, {Name: "type", Fields: by("in.a").Fields, Partial: fromJSON(`{"in.a":{"$type":["int","string"]}}`)},
+	{Name: "or", Fields: by("city").Fields, Partial: fromJSON(`{"$or":[{"n":{"$gt":3}},{"city":"Oslo"},{"_id":{"$gte":"b"}}]}`)},
 }
 
 var anyCase = fromJSON(`{"locale":"en","strength":2}`)
@@ -193,7 +197,7 @@ func TestFindByIndex(t *testing.T) {
 			lookTime = 0 // a group that is slow answers in parts
 		}
 		q := api.FindRequest{Collection: "items", Filter: value(t, r.filter(0)), Explain: true, MaxDocs: uint32(r.IntN(2) * (1 + r.IntN(40)))}
-		q.Sort = value(t, r.of("", "", `{"n":1}`, `{"n":-1}`, `{"city":1}`, `{"city":-1}`, `{"city":1,"n":-1}`, `{"city":-1,"n":1}`, `{"tags":1}`, `{"in.a":-1}`))
+		q.Sort = value(t, r.of("", "", `{"n":1}`, `{"n":-1}`, `{"city":1}`, `{"city":-1}`, `{"city":1,"n":-1}`, `{"city":-1,"n":1}`, `{"tags":1}`, `{"in.a":-1}`, `{"_id":-1}`, `{"n":1,"_id":1}`))
 		if r.IntN(3) == 0 {
 			q.Collation = anyCase
 		}
@@ -465,7 +469,7 @@ func TestIndexRefused(t *testing.T) {
 		code api.Code
 		text string
 	}{
-		{create(by()), api.CodeBadIndex, "1 to 16 fields"},
+		{create(by()), api.CodeBadIndex, "1 to 32 fields"},
 		{create(named("$x", by("n"))), api.CodeBadIndex, "begins with '$'"},
 		{create(named("city_1", by("n"))), api.CodeIndexExists, "another name"},
 		{create(named("other", by("city"))), api.CodeIndexExists, "index city_1 is the same"},

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -26,12 +28,39 @@ func (r *Router) serveIndexes(ctx context.Context, conn *wire.ConnInfo, kind api
 // createIndex serves KindCreateIndex. It answers when the catalog has the index.
 func (r *Router) createIndex(ctx context.Context, req *api.CreateIndexRequest) (*api.IndexInfo, *api.Error) {
 	spec := req.Spec
+	spec.Version = cmp.Or(spec.Version, index.Version)
 	if err := placement.CheckIndex(&spec); err != nil {
 		return nil, refuse(api.CodeBadIndex, "%s: %v", subject{collection: req.Collection}, err)
+	}
+	if req.Spec.Version == 0 {
+		if e := r.fitIndexToLevel(ctx, req.Collection, &spec); e != nil {
+			return nil, e
+		}
 	}
 	return r.proposeIndex(ctx, req.Collection, spec.Name, req.RequestID, placement.Command{CreateIndex: &placement.CreateIndex{
 		Request: req.RequestID, Collection: req.Collection, Spec: spec, Time: uint64(r.opts.Clock.Now()),
 	}})
+}
+
+// fitIndexToLevel gives an index version 1 until an upgrade is finalized. A definition that needs a
+// later version keeps it, and the catalog rejects it.
+func (r *Router) fitIndexToLevel(ctx context.Context, collection string, spec *api.IndexSpec) *api.Error {
+	v, e := r.ready()
+	if e != nil || v.Level >= placement.Level4 {
+		return e
+	}
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	v, err := r.opts.Placement.Refresh(ctx)
+	if err != nil {
+		return r.wireReadError(err, subject{collection: collection})
+	}
+	old := *spec
+	old.Version = index.Version1
+	if v.Level < placement.Level4 && placement.CheckIndex(&old) == nil {
+		*spec = old
+	}
+	return nil
 }
 
 // changeIndex serves KindChangeIndex.

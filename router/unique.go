@@ -140,7 +140,7 @@ func (w *uniqueWrite) attempt(ctx context.Context, first bool) (o shardgroup.Out
 		op = txn.Op{Op: api.OpDelete}
 	}
 	home.Writes = append(home.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: uint32(w.b.r.limits(w.b.view).MaxBytes), Ops: []txn.Op{op}})
-	if no := w.set.Check(body); no != "" {
+	if no := w.set.Check(w.key.ID, body); no != "" {
 		return w.refuse(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: no})
 	}
 	gives, takes := difference(w.set, w.key.ID, old.Body, body)

@@ -230,7 +230,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 		var value unique.Held
 		for i := range docs {
 			d := &docs[i]
-			if no := set.Check(d.body); no != "" {
+			if no := set.Check(d.id, d.body); no != "" {
 				return showID(d.id) + ": " + no, nil
 			}
 			part := t.part(partitionOf(v, b.c, d.id))

@@ -181,7 +181,7 @@ func (t *transaction) difference(ctx context.Context, d *uniqueDoc) *api.Error {
 	if len(d.takes) > 0 {
 		d.values = body
 	}
-	if no := d.set.Check(body); no != "" {
+	if no := d.set.Check(d.id, body); no != "" {
 		d.no = refuse(api.CodeTooManyItems, "%s: %s", s, no)
 	}
 	return nil

@@ -12,10 +12,10 @@ import (
 // Limits of indexes.
 const (
 	MaxIndexes         = 64  // of one collection
-	MaxIndexFields     = 16  // of one index
+	MaxIndexFields     = 16  // of one index of version 1; later ones have 32
 	MaxIndexNameBytes  = 127 // of an index's name
 	MaxIndexPathsBytes = 1024
-	MaxPartialBytes    = 1024
+	MaxPartialBytes    = 1024 // in version 1; later ones have 16 KiB
 	MaxExpireSeconds   = 1<<31 - 1
 	MaxIncluded        = 32 // fields that entries store beside those of the index
 )
@@ -60,6 +60,9 @@ type IndexSpec struct {
 	// Include are paths of fields that the index stores with each entry, beside its own. It
 	// finds nothing by them; a query that needs no other fields reads no documents.
 	Include []string
+	// Version is that of the rules by which documents get their keys (package fsm/index). In a
+	// request 0 is the latest that the cluster level allows; in an existing index it is 1.
+	Version uint32
 }
 
 // DefaultName is the name of an index that was given none.
@@ -87,7 +90,7 @@ func (s *IndexSpec) DefaultName() string {
 func (s *IndexSpec) ByValue() bool { return s.Unique || s.Global }
 
 // Equal says whether two specifications are the same in all but whether the index is
-// hidden, which can be changed.
+// hidden, which can be changed, and their versions.
 func (s *IndexSpec) Equal(o *IndexSpec) bool {
 	if s.Name != o.Name || s.Sparse != o.Sparse || string(s.Partial) != string(o.Partial) || string(s.Collation) != string(o.Collation) || len(s.Fields) != len(o.Fields) {
 		return false
@@ -252,7 +255,7 @@ func (m *IndexField) fields(f *fields) {
 }
 
 func (m *IndexSpec) fields(f *fields) {
-	f.array(12, func() {
+	f.array(13, func() {
 		f.string(&m.Name)
 		list(f, "fields", &m.Fields, func(x *IndexField) { x.fields(f) })
 		f.bool(&m.Sparse)
@@ -265,6 +268,7 @@ func (m *IndexSpec) fields(f *fields) {
 		f.bytes(&m.Projection)
 		f.bool(&m.Global)
 		list(f, "included fields", &m.Include, f.string)
+		f.uint32(&m.Version)
 	})
 }
 

@@ -6,7 +6,7 @@
 //
 // Indexes store the keys, and every replica computes them while it applies the log. So
 // they never change: they come from tables of golang.org/x/text/collate that have been the
-// same since Unicode 6.2, and TestKeysStay holds them.
+// same since Unicode 6.2, and TestKeysStay holds them. A correction is a new version (version.go).
 package collation
 
 import (
@@ -24,11 +24,29 @@ import (
 // Order is one way to compare strings. It is safe for concurrent use. nil compares by
 // bytes.
 type Order struct {
-	name string    // of the language and the options
+	tag language.Tag // of the language and the options
+	options
 	pool sync.Pool // of *state, which one goroutine uses at a time
 }
 
+// options are those for which the versions of keys differ (version.go).
+type options struct{ numeric, shifted, identical, version1 bool }
+
+func newOrder(tag language.Tag, opts options) *Order {
+	o := &Order{tag: tag, options: opts}
+	o.pool.New = func() any {
+		t := tag
+		if opts.numeric && opts.shifted && !opts.version1 {
+			t, _ = t.SetTypeForKey("kn", "false") // see withCounts
+		}
+		return &state{options: opts, by: collate.New(t, collate.OptionsFromTag(t))}
+	}
+	return o
+}
+
 type state struct {
+	options
+	key []byte
 	by  *collate.Collator
 	buf collate.Buffer
 }
@@ -145,9 +163,7 @@ func New(raw doc.Raw) (*Order, error) {
 			return nil, &Error{"", badValue, err.Error()}
 		}
 	}
-	o := &Order{name: tag.String()}
-	o.pool.New = func() any { return &state{by: collate.New(tag, collate.OptionsFromTag(tag))} }
-	return o, nil
+	return newOrder(tag, options{numeric: numeric, shifted: shifted, identical: strength == 5}), nil
 }
 
 func short(s string) string {
@@ -162,7 +178,7 @@ func (o *Order) Same(p *Order) bool {
 	if o == nil || p == nil {
 		return o == p
 	}
-	return o.name == p.name
+	return o.tag.String() == p.tag.String() && o.options == p.options
 }
 
 // HasText says whether a value may have strings, which compare by the order.
@@ -208,5 +224,18 @@ func (s *state) append(dst []byte, v doc.Raw) []byte {
 
 func (s *state) text(dst, text []byte) []byte {
 	s.buf.Reset()
-	return doc.AppendText(dst, s.by.Key(&s.buf, text))
+	switch {
+	case s.version1 || !s.numeric && !s.identical:
+		return doc.AppendText(dst, s.by.Key(&s.buf, text))
+	case !s.numeric:
+		s.key = append(s.key[:0], s.by.Key(&s.buf, text)...)
+	case s.shifted:
+		s.key = append(s.key[:0], s.by.Key(&s.buf, withCounts(text))...)
+	default:
+		s.key = appendWithZeros(s.key[:0], s.by.Key(&s.buf, text))
+	}
+	if s.identical {
+		s.key = appendIdentical(s.key, text)
+	}
+	return doc.AppendText(dst, s.key)
 }

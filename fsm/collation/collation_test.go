@@ -60,3 +60,42 @@ func TestNew(t *testing.T) {
 		t.Error("collations are the same by what they mean")
 	}
 }
+
+// TestOrder has the order of MongoDB 8.3. Strings in one group are equal.
+func TestOrder(t *testing.T) {
+	for of, want := range map[string]string{
+		`{"locale":"en","numericOrdering":true}`:                       "0=00 0.5 0a 1 v v0=v00 v0.0.1 v0.9=v00.09 v0.10 v0a v1.0 v1.0.1 v1.1.0 v9 v10.0 v100 va",
+		`{"locale":"en","numericOrdering":true,"alternate":"shifted"}`: "a0 a0-1 a0b a1=a-01 a1.2 a9 a10 a12 a100 ab",
+		`{"locale":"en","strength":5}`:                                 "a a\x01 A e\u0301=é",
+		`{"locale":"en","strength":5,"numericOrdering":true}`:          "0.5 01 1 2",
+	} {
+		order, err := New(raw(t, of))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var last doc.Raw
+		for group := range strings.FieldsSeq(want) {
+			for i, text := range strings.Split(group, "=") {
+				key := doc.Raw(order.Append(nil, doc.AppendString(nil, text)))
+				if c := doc.CompareOrdered(key, last); last != nil && (c < 0 || (c == 0) != (i > 0)) {
+					t.Errorf("%s: %q compares as %d with the string before it", of, text, c)
+				}
+				last = key
+			}
+		}
+	}
+}
+
+// TestVersion1Keys: the keys of released indexes stay, and those of a query convert to them.
+func TestVersion1Keys(t *testing.T) {
+	order, _ := New(raw(t, `{"locale":"en","numericOrdering":true,"strength":1}`))
+	text := doc.AppendString(nil, "a0a0")
+	old := doc.Raw(order.Version1().Append(nil, text))
+	if key, _ := old.Text(); hex.EncodeToString(key) != "15ef14f015ef14f0" {
+		t.Errorf("version 1 has the key %x", key)
+	}
+	now := doc.Raw(order.Append(nil, text))
+	if key, _ := now.Text(); hex.EncodeToString(key) != "15ef14f0000114e615ef14f0" || !order.Version1().Downgrade(now).Equal(old) {
+		t.Errorf("the current key is %x", key)
+	}
+}

@@ -11,7 +11,7 @@ import (
 
 // A definition in logs and on disks:
 //
-//	version u8 = 1 | flags u8 | name | number of fields, (flags u8, path) … | partial filter |
+//	version u8, that of the index | flags u8 | name | number of fields, (flags u8, path) … | partial filter |
 //	collation, if it has one | after how many seconds documents expire, if they do | projection, if it has one |
 //	number of included fields, paths, if there are any
 //
@@ -32,7 +32,7 @@ const (
 
 // AppendSpec appends a definition.
 func AppendSpec(dst []byte, s *api.IndexSpec) []byte {
-	dst = append(dst, Version, flag(s.Sparse, specSparse)|flag(s.Hidden, specHidden)|flag(s.Unique, specUnique)|
+	dst = append(dst, byte(max(s.Version, Version1)), flag(s.Sparse, specSparse)|flag(s.Hidden, specHidden)|flag(s.Unique, specUnique)|
 		flag(len(s.Collation) > 0, specCollated)|flag(s.Expires, specExpires)|flag(len(s.Projection) > 0, specProjected)|flag(s.Global, specGlobal)|flag(len(s.Include) > 0, specIncludes))
 	dst = append(field.AppendBytes(dst, s.Name), byte(len(s.Fields)))
 	for _, f := range s.Fields {
@@ -75,6 +75,10 @@ func ReadSpec(r *field.Reader) (s api.IndexSpec) {
 		r.Fail(errors.New("an index without a version"))
 		return s
 	}
+	if version > Version1 {
+		s.Version = uint32(version)
+	}
+	_, maxPart := limits(s.Version)
 	s.Sparse, s.Hidden, s.Unique, s.Expires = flags&specSparse != 0, flags&specHidden != 0, flags&specUnique != 0, flags&specExpires != 0
 	s.Global = flags&specGlobal != 0
 	options := flags
@@ -90,7 +94,7 @@ func ReadSpec(r *field.Reader) (s api.IndexSpec) {
 		}
 	}
 	part := func() []byte {
-		if b := r.Bytes(api.MaxPartialBytes); len(b) > 0 {
+		if b := r.Bytes(maxPart); len(b) > 0 {
 			return bytes.Clone(b) // the record may change
 		}
 		return nil

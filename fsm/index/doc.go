@@ -12,6 +12,8 @@
 //	                     {city: "Rome"}                     Rome,null
 //	                     {city: "Rome", tags: []}           Rome,undefined
 //
+// Since Version2, fields that lead through one array are combined per element (multikey.go).
+//
 // A path is followed as a filter follows it, into the elements of arrays. Whoever looks
 // a value up finds at least the documents that a filter finds, and applies the filter to
 // them. Three things make a key tell less than the document:

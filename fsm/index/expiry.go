@@ -14,11 +14,14 @@ func (x *Index) Dates(to time.Time) Range {
 
 // Expired says whether a document has a date in the index's field that is not after one: with
 // several, the earliest counts. A document that a partial index does not have never expires.
-func (x *Index) Expired(body doc.Raw, by time.Time) (expired bool) {
-	for i := range x.partial {
-		if !x.partial[i].holds(body) {
-			return false
-		}
+func (x *Index) Expired(id string, body doc.Raw, by time.Time) (expired bool) {
+	if x.byID {
+		body = doc.AppendForeign(nil, id, body)
+	}
+	exact := *x
+	exact.exact = true
+	if !exact.holds(&x.partial, body) {
+		return false
 	}
 	x.fields[0].each(body, func(v doc.Raw) {
 		at, ok := v.Time()

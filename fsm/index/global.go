@@ -21,10 +21,10 @@ func (x *Index) byFirst() *Index {
 // Entries are a document's keys in a global index. A document whose first field is null or missing
 // has none, for there are many such documents, and no query finds them by an entry. ok is false if
 // the document has more than MaxKeys.
-func (x *Index) Entries(body doc.Raw) (all []Entry, ok bool) {
+func (x *Index) Entries(id string, body doc.Raw) (all []Entry, ok bool) {
 	var keys, firsts Keys
-	x.KeysOf(&keys, body)
-	x.first.KeysOf(&firsts, body)
+	x.KeysOf(&keys, id, body)
+	x.first.KeysOf(&firsts, id, body)
 	if keys.Traits&Wild != 0 {
 		return nil, false
 	}

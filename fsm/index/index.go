@@ -10,10 +10,6 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 )
 
-// Version is that of the rules by which documents get their keys. A change of any rule
-// is a new version: indexes that exist keep theirs.
-const Version = 1
-
 const (
 	// MaxKeyBytes is how long a key is at most, all fields together.
 	MaxKeyBytes = 1024
@@ -31,18 +27,28 @@ var Any = []byte{0}
 type Index struct {
 	spec    api.IndexSpec
 	fields  []path
-	partial []condition
+	partial Condition
 	share   int              // how long one field's key is at most
 	order   *collation.Order // of strings; nil: by their bytes
 	wild    *wildcard        // nil: it is by its fields
 	first   *Index           // of a global index: the same by its first field alone
 	stored  Part             // nil: entries store nothing
+	byID    bool             // a field or the filter reads _id
+	// exact: the keys are those that a unique index compares. Otherwise a document may have more, so
+	// that queries find it.
+	exact bool
 }
 
 // New reads a definition. An error says, for people, why there can be no such index.
 func New(spec *api.IndexSpec) (*Index, error) {
-	if len(spec.Fields) == 0 || len(spec.Fields) > api.MaxIndexFields {
-		return nil, fmt.Errorf("an index has 1 to %d fields, not %d", api.MaxIndexFields, len(spec.Fields))
+	maxFields, maxPartial := limits(spec.Version)
+	switch {
+	case spec.Version > Version:
+		return nil, fmt.Errorf("the index has version %d, and this server supports up to %d (upgrade it)", spec.Version, Version)
+	case len(spec.Fields) == 0 || len(spec.Fields) > maxFields:
+		return nil, fmt.Errorf("an index has 1 to %d fields, not %d", maxFields, len(spec.Fields))
+	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID:
+		return nil, CheckPath(doc.FieldID)
 	}
 	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields)}
 	if err := x.readKind(); err != nil {
@@ -54,7 +60,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 			size = len(f.Path)
 			break
 		}
-		if err := CheckPath(f.Path); err != nil {
+		if err := x.checkField(f.Path); err != nil {
 			return nil, err
 		}
 		if slices.ContainsFunc(spec.Fields[:i], func(o api.IndexField) bool { return o.Path == f.Path }) {
@@ -69,17 +75,16 @@ func New(spec *api.IndexSpec) (*Index, error) {
 	if err := x.readStored(); err != nil {
 		return nil, err
 	}
-	if len(spec.Partial) > api.MaxPartialBytes {
-		return nil, fmt.Errorf("the partial index's filter has %d bytes, at most %d are possible", len(spec.Partial), api.MaxPartialBytes)
+	if len(spec.Partial) > maxPartial {
+		return nil, fmt.Errorf("the partial index's filter has %d bytes, at most %d are possible", len(spec.Partial), maxPartial)
 	}
 	if len(spec.Partial) > 0 {
-		limits := doc.Limits{Form: doc.Form2, MaxBytes: api.MaxPartialBytes, MaxDepth: doc.Form2.MaxDepth()}
-		err := doc.Check(spec.Partial, limits)
+		err := checkPart(spec, spec.Partial, doc.Form2.MaxDepth())
 		if err == nil {
-			x.partial, err = x.readPartial(spec.Partial, 0)
+			x.partial.Of, err = x.readPartial(spec.Partial, 0)
 		}
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%s: %w", partialForm, err)
 		}
 	}
 	if spec.Global {
@@ -91,14 +96,11 @@ func New(spec *api.IndexSpec) (*Index, error) {
 // Spec is what the index was made of.
 func (x *Index) Spec() *api.IndexSpec { return &x.spec }
 
-// Conditions are what all documents of a partial index satisfy.
-func (x *Index) Conditions() []Condition {
-	out := make([]Condition, len(x.partial))
-	for i := range x.partial {
-		out[i] = x.partial[i].Condition
-	}
-	return out
-}
+// Filter is what all documents of a partial index satisfy.
+func (x *Index) Filter() *Condition { return &x.partial }
+
+// Partial reports whether the index's filter may leave documents out.
+func (x *Index) Partial() bool { return len(x.partial.Of) > 0 }
 
 // Traits say what an index's keys do not tell; see the package.
 type Traits uint8
@@ -121,6 +123,7 @@ type Keys struct {
 	buf    []byte
 	list   [][]byte
 	part   []byte // memory of Stored
+	whole  []byte // memory of the body with its _id
 }
 
 // List is the keys. It is valid until the next call of KeysOf.
@@ -128,20 +131,22 @@ func (k *Keys) List() [][]byte { return k.list }
 
 // KeysOf finds a document's keys, and what its entries store. An empty body is no document,
 // and has none.
-func (x *Index) KeysOf(k *Keys, body doc.Raw) {
-	x.keysOf(k, body)
+func (x *Index) KeysOf(k *Keys, id string, body doc.Raw) {
+	x.keysOf(k, id, body)
 	x.storeOf(k, body)
 }
 
-func (x *Index) keysOf(k *Keys, body doc.Raw) {
+func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 	k.Traits, k.Stored, k.buf, k.list = 0, nil, k.buf[:0], k.list[:0]
 	if len(body) == 0 {
 		return
 	}
-	for i := range x.partial {
-		if !x.partial[i].holds(body) {
-			return
-		}
+	if x.byID {
+		k.whole = doc.AppendForeign(k.whole[:0], id, body)
+		body = k.whole
+	}
+	if !x.holds(&x.partial, body) {
+		return
 	}
 	if x.wild != nil {
 		x.wildKeys(k, body)
@@ -150,8 +155,12 @@ func (x *Index) keysOf(k *Keys, body doc.Raw) {
 	there := false
 	for i := range x.fields {
 		v, array := x.fields[i].plain(body)
-		if array {
+		if array && x.version1() {
 			x.arrayKeys(k, body)
+			return
+		}
+		if array {
+			x.elementKeys(k, body)
 			return
 		}
 		there = there || v != nil
@@ -187,8 +196,8 @@ func (x *Index) appendField(dst []byte, field int, v doc.Raw, t *Traits) []byte 
 	return dst
 }
 
-// arrayKeys finds the keys of a document with arrays: one for each combination of its
-// fields' values.
+// arrayKeys finds the keys of a document with arrays in Version1: one for each combination of
+// its fields' values.
 func (x *Index) arrayKeys(k *Keys, body doc.Raw) {
 	k.Traits, k.list = Many, k.list[:0]
 	there, combinations := false, 1

@@ -91,7 +91,7 @@ func TestKeysStay(t *testing.T) {
 			t.Fatal(err)
 		}
 		var k Keys
-		x.KeysOf(&k, raw(t, c.body))
+		x.KeysOf(&k, "x", raw(t, c.body))
 		var got []string
 		for _, key := range k.List() {
 			got = append(got, hex.EncodeToString(key))
@@ -188,8 +188,8 @@ func TestStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		var k Keys
-		x.KeysOf(&k, raw(t, `{"a":7,"b":1,"c":3}`)) // which leaves nothing behind
-		x.KeysOf(&k, raw(t, c.body))
+		x.KeysOf(&k, "x", raw(t, `{"a":7,"b":1,"c":3}`)) // which leaves nothing behind
+		x.KeysOf(&k, "x", raw(t, c.body))
 		var want doc.Raw
 		if c.want != "" {
 			want = raw(t, c.want)
@@ -204,7 +204,7 @@ func TestStored(t *testing.T) {
 		t.Fatal(err)
 	}
 	var k Keys
-	if x.KeysOf(&k, raw(t, body)); string(k.Stored) != string(raw(t, body)) {
+	if x.KeysOf(&k, "x", raw(t, body)); string(k.Stored) != string(raw(t, body)) {
 		t.Errorf("a body with an ID stores %x", []byte(k.Stored))
 	}
 	for path, want := range map[string]bool{"a": true, "a.x": true, "b": false, "b.c": true, "b.c.d": true, "b.x": false, "d": true, "e": false, "e.f": true, "z": false} {
@@ -216,7 +216,7 @@ func TestStored(t *testing.T) {
 	for i := range many {
 		many[i] = fmt.Sprint(i)
 	}
-	if x.KeysOf(&k, raw(t, `{"a":[`+strings.Join(many, ",")+`]}`)); len(k.List()) != 500 || k.Stored != nil {
+	if x.KeysOf(&k, "x", raw(t, `{"a":[`+strings.Join(many, ",")+`]}`)); len(k.List()) != 500 || k.Stored != nil {
 		t.Errorf("%d entries store %d bytes each", len(k.List()), len(k.Stored))
 	}
 }

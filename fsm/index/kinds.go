@@ -18,11 +18,14 @@ import (
 func (x *Index) readKind() (err error) {
 	s := &x.spec
 	if len(s.Collation) > 0 {
-		if err = doc.Check(s.Collation, doc.Limits{Form: doc.Form2, MaxBytes: api.MaxPartialBytes, MaxDepth: 2}); err == nil {
+		if err = checkPart(s, s.Collation, 2); err == nil {
 			x.order, err = collation.New(s.Collation)
 		}
 		if err != nil {
 			return err
+		}
+		if x.version1() {
+			x.order = x.order.Version1()
 		}
 	}
 	if x.wild, err = readWildcard(s); err != nil {
@@ -74,13 +77,15 @@ func (x *Index) Unordered() bool {
 func (x *Index) Names() (names []string) {
 	add := func(path string) {
 		name, _, _ := strings.Cut(path, ".")
-		names = append(names, name)
+		if names = append(names, name); BodyPath(name) != name {
+			names = append(names, BodyPath(name))
+		}
 	}
 	for _, f := range x.spec.Fields {
 		add(f.Path)
 	}
-	for i := range x.partial {
-		add(x.partial[i].Path)
+	for _, path := range x.partial.Paths() {
+		add(path)
 	}
 	return names
 }
@@ -108,10 +113,10 @@ func appendHash(dst, key []byte) []byte {
 
 // Values are what a document holds of a unique index: its keys, none of them cut. ok is false
 // if it has more than MaxKeys or MaxValuesBytes.
-func (x *Index) Values(k *Keys, body doc.Raw) (ok bool) {
+func (x *Index) Values(k *Keys, id string, body doc.Raw) (ok bool) {
 	whole := *x
-	whole.share = math.MaxInt
-	whole.keysOf(k, body)
+	whole.share, whole.exact = math.MaxInt, true
+	whole.keysOf(k, id, body)
 	return k.Traits&Wild == 0
 }
 
@@ -150,7 +155,7 @@ func readWildcard(s *api.IndexSpec) (*wildcard, error) {
 	if len(s.Projection) == 0 {
 		return w, nil
 	}
-	if err := doc.Check(s.Projection, doc.Limits{Form: doc.Form2, MaxBytes: api.MaxPartialBytes, MaxDepth: doc.Form2.MaxDepth()}); err != nil {
+	if err := checkPart(s, s.Projection, doc.Form2.MaxDepth()); err != nil {
 		return nil, err
 	}
 	return w, w.project(s.Projection, "")
@@ -220,7 +225,7 @@ func (w *wildcard) leads(path string) bool {
 // Covers says whether an index by all paths finds documents by a comparison at this path. A
 // number in a path may be an array's place, and arrays are in the index without their places.
 func (x *Index) Covers(path string) bool {
-	if x.wild == nil || path == "" || !x.wild.has(path) || within(path, doc.FieldID) {
+	if path = BodyPath(path); x.wild == nil || path == "" || !x.wild.has(path) || within(path, doc.FieldID) {
 		return false
 	}
 	for name := range strings.SplitSeq(path, ".") {
@@ -242,7 +247,7 @@ func appendPath(dst []byte, path string) []byte {
 
 // AtPath is the range of values at a path, in an index by all paths.
 func (x *Index) AtPath(path string, r Range) Range {
-	before := appendPath(nil, path)
+	before := appendPath(nil, BodyPath(path))
 	if len(before) > maxWildPath {
 		return Range{From: All.To, To: All.To} // such documents have the key Any
 	}

@@ -26,7 +26,7 @@ func TestLongArray(t *testing.T) {
 		}
 		var k Keys
 		begin := time.Now()
-		x.KeysOf(&k, body)
+		x.KeysOf(&k, "x", body)
 		if took := time.Since(begin); took > 5*time.Second {
 			t.Errorf("%d elements with %d values took %v", elements, tc.values, took)
 		}

@@ -15,7 +15,7 @@ type path struct {
 }
 
 func newPath(text string) path {
-	p := path{names: strings.Split(text, ".")}
+	p := path{names: strings.Split(BodyPath(text), ".")}
 	p.index = make([]int, len(p.names))
 	for i, name := range p.names {
 		index, ok := doc.ParseIndex(name)
@@ -39,7 +39,7 @@ func CheckPath(text string) error {
 		return fmt.Errorf("the field %.40q begins with '$'", text)
 	case first == doc.FieldID:
 		return fmt.Errorf("the field %.40q is found by its value without an index (leave it out)", text)
-	case first == doc.FieldVersion || first == doc.FieldCreatedAt || first == doc.FieldUpdatedAt:
+	case isMetadata(first):
 		return fmt.Errorf("the field %.40q is the database's, and there is no index by it", text)
 	}
 	for name := range strings.SplitSeq(text, ".") {
@@ -134,5 +134,49 @@ func (p *path) elements(array doc.Raw, part int, fn func(doc.Raw)) {
 		case kind == doc.KindMap:
 			p.follow(v, part+1, fn)
 		}
+	}
+}
+
+// compared calls fn with the values that a query's comparison looks at, from a part of the path on:
+// with nil for a missing one, and with an array at the end as well as its elements.
+func (p *path) compared(v doc.Raw, part int, fn func(doc.Raw)) {
+	v, _ = doc.Field(v, p.names[part])
+	p.comparedIn(v, part+1, fn)
+}
+
+// comparedIn is compared for a value that the names before part have led to.
+func (p *path) comparedIn(v doc.Raw, part int, fn func(doc.Raw)) {
+	end := part == len(p.names)
+	switch {
+	case v.Kind() == doc.KindArray:
+	case end:
+		fn(v)
+		return
+	case v.Kind() == doc.KindMap:
+		p.compared(v, part, fn)
+		return
+	default:
+		fn(nil)
+		return
+	}
+	for it, i := v.Iter(), 0; it.Next(); i++ {
+		element := it.Value()
+		if end {
+			fn(element)
+			continue
+		}
+		if element.Kind() == doc.KindMap {
+			p.compared(element, part, fn)
+		}
+		switch {
+		case i != p.index[part]:
+		case part+1 == len(p.names):
+			fn(element)
+		case element.Kind() == doc.KindMap || element.Kind() == doc.KindArray:
+			p.comparedIn(element, part+1, fn)
+		}
+	}
+	if end {
+		fn(v)
 	}
 }

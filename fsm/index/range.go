@@ -68,19 +68,22 @@ func Compared(op Op, v doc.Raw) (r Range, ok bool) {
 		}
 		class.From = leastNumber
 	}
+	return comparedIn(op, key, class), op >= Equal && op <= GreaterOrEqual
+}
+
+// comparedIn are the keys of a class for which a comparison with a key holds.
+func comparedIn(op Op, key []byte, class Range) Range {
 	switch op {
-	case Equal:
-		return PointOf(key), true
 	case Less:
-		return Range{From: class.From, To: key}, true
+		return Range{From: class.From, To: key}
 	case LessOrEqual:
-		return Range{From: class.From, To: After(key)}, true
+		return Range{From: class.From, To: After(key)}
 	case Greater:
-		return Range{From: After(key), To: class.To}, true
+		return Range{From: After(key), To: class.To}
 	case GreaterOrEqual:
-		return Range{From: key, To: class.To}, true
+		return Range{From: key, To: class.To}
 	}
-	return Range{}, false
+	return PointOf(key)
 }
 
 // leastNumber is behind the key of NaN.

@@ -36,7 +36,7 @@ func (x *Index) readStored() error {
 	var paths []string
 	for _, f := range s.Fields {
 		if !f.Hashed {
-			paths = append(paths, f.Path)
+			paths = append(paths, BodyPath(f.Path))
 		}
 		size += len(f.Path)
 	}

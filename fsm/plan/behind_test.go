@@ -41,7 +41,7 @@ func TestBehind(t *testing.T) {
 		}
 		for n := range 100 {
 			var keys index.Keys
-			x.KeysOf(&keys, raw(t, fmt.Sprintf(test.entry, n+1)))
+			x.KeysOf(&keys, "x", raw(t, fmt.Sprintf(test.entry, n+1)))
 			passed := false
 			for _, r := range p.Behind(past) {
 				passed = passed || r.Has(keys.List()[0])

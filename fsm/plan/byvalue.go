@@ -29,7 +29,7 @@ func ByValue(f *query.Filter, x *index.Index, most int) (values []Value, ok bool
 	if !ok || w.Fixed == 0 || len(w.Keys) == 0 || len(w.Keys) > most {
 		return nil, false
 	}
-	firsts, _ := same[0].bounded(all, 0)
+	firsts, _ := same[0].bounded(same[0].combinable(same[0].collatable(all)), 0)
 	for i := range w.Keys {
 		keys := &w.Keys[i]
 		at := slices.IndexFunc(firsts, func(r index.Range) bool {

@@ -49,7 +49,9 @@ func (q *Question) cover(x *Index) *Cover {
 			return nil
 		}
 		for _, f := range by {
-			looked = append(looked, f.Path)
+			if !isID(f.Path) {
+				looked = append(looked, f.Path)
+			}
 		}
 	}
 	var shown []string
@@ -79,7 +81,7 @@ func (q *Question) cover(x *Index) *Cover {
 	all = slices.Compact(all)
 	for i, path := range all {
 		field := x.field(path)
-		if field < 0 || slices.ContainsFunc(all[:i], func(o string) bool { return strings.HasPrefix(path, o+".") }) {
+		if field < 0 || index.BodyPath(path) != path || slices.ContainsFunc(all[:i], func(o string) bool { return strings.HasPrefix(path, o+".") }) {
 			return nil
 		}
 		if slices.Contains(shown, path) {

@@ -94,7 +94,7 @@ func (p *pool) known(t testing.TB) (out []Index) {
 		var keys [][]byte
 		var k index.Keys
 		for _, body := range docs {
-			x.KeysOf(&k, body)
+			x.KeysOf(&k, "x", body)
 			one.Traits |= k.Traits
 			for _, key := range k.List() {
 				keys = append(keys, bytes.Clone(key))

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -45,6 +46,9 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 			none *= 1 - r.fraction(&a.Of[i])
 		}
 		return 1 - none
+	}
+	if a.Path == doc.FieldID { // a range of IDs may have narrowed the documents already
+		return guessOther
 	}
 	some, _, ok := rangesOf(a)
 	if !ok || a.Kind == query.AskExists {

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -14,7 +15,7 @@ import (
 // documents that match.
 func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Index) {
 	order := q.Filter.Order()
-	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Same(order) })
+	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Serves(order) })
 	for i := range same {
 		if same[i].Unordered() {
 			same[i].Stats = nil // they are about values, which these keys are not
@@ -40,6 +41,28 @@ func withoutPatterns(a *query.Ask) {
 	for i := range a.Of {
 		withoutPatterns(&a.Of[i])
 	}
+}
+
+// collatable are the comparisons as an index with outdated collation keys serves them: it finds
+// equal strings, and its order of strings is not the query's.
+func (x *Index) collatable(all []query.Ask) []query.Ask {
+	if !x.Order().Outdated() {
+		return all
+	}
+	out := slices.Clone(all)
+	for i := range out {
+		a := &out[i]
+		a.Of, a.In = x.collatable(a.Of), slices.Clone(a.In)
+		for j, v := range a.In {
+			if v.Kind() == doc.KindString && (a.Kind == query.AskEqual || a.Kind == query.AskIn) {
+				a.In[j] = x.Order().Downgrade(v)
+			} else if collation.HasText(v) {
+				*a = query.Ask{}
+				break
+			}
+		}
+	}
+	return out
 }
 
 // bounded are the keys that the comparisons leave to one of the index's fields, as bounds. A

@@ -306,8 +306,8 @@ func (w *Walk) meets(o *Walk) bool {
 
 // within says that a partial index has a condition for one of the fields that bound another.
 func (w *Walk) within(o *Walk) bool {
-	return slices.ContainsFunc(w.Index.Conditions(), func(c index.Condition) bool {
-		i := o.Index.field(c.Path)
+	return slices.ContainsFunc(w.Index.Filter().Paths(), func(path string) bool {
+		i := o.Index.field(path)
 		return i >= 0 && i < o.Bound
 	})
 }

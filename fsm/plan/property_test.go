@@ -28,7 +28,7 @@ type some struct{ *rand.Rand }
 func (r some) of(words ...string) string { return words[r.IntN(len(words))] }
 
 func (r some) path() string {
-	return r.of("a", "a", "a", "b", "b", "c", "a.b", "a.c", "b.a", "a.0", "c.1.a")
+	return r.of("a", "a", "a", "b", "b", "c", "a.b", "a.c", "b.a", "a.0", "c.1.a", "a.b", "a.c", "a.b.c", "_id", "$_version")
 }
 
 func (r some) scalar() string {
@@ -46,7 +46,9 @@ func (r some) value(depth int) string {
 	case n < 8:
 		elements := make([]string, r.IntN(4))
 		for i := range elements {
-			elements[i] = r.value(depth + 1)
+			if elements[i] = r.value(depth + 1); depth == 0 && n == 7 {
+				elements[i] = r.document(2)
+			}
 		}
 		return "[" + strings.Join(elements, ",") + "]"
 	}
@@ -55,8 +57,8 @@ func (r some) value(depth int) string {
 
 func (r some) document(depth int) string {
 	var fields []string
-	for _, name := range []string{"a", "b", "c"} {
-		if r.IntN(4) > 0 {
+	for _, name := range []string{"a", "b", "c", "_version"} {
+		if r.IntN(4) > 0 && (name != "_version" || depth == 0) {
 			fields = append(fields, fmt.Sprintf("%q:%s", name, r.value(depth)))
 		}
 	}
@@ -80,7 +82,7 @@ func (r some) filter(depth int) string {
 		return fmt.Sprintf(`{%q:[%s]}`, r.of("$and", "$or", "$or", "$or", "$nor"), strings.Join(parts, ","))
 	}
 	one := func() string {
-		path, op := r.path(), r.of("$eq", "$eq", "$eq", "$eq", "$lt", "$lte", "$gt", "$gte", "$in", "$in", "$ne", "$exists", "$type", "$expr", "$regex", "$elemMatch", "between", "between")
+		path, op := r.path(), r.of("$eq", "$eq", "$eq", "$eq", "$lt", "$lte", "$gt", "$gte", "$in", "$in", "$ne", "$exists", "$type", "$expr", "$regex", "$elemMatch", "$elemMatch", "between", "between")
 		switch op {
 		case "between": // also where only an array has values on both sides
 			return fmt.Sprintf(`{%q:{%q:%s,%q:%s}}`, path, r.of("$gt", "$gte"), r.of("1", "2", "2.5"), r.of("$lt", "$lte"), r.of("1", "2.5", "3"))
@@ -95,7 +97,8 @@ func (r some) filter(depth int) string {
 		case "$regex":
 			return fmt.Sprintf(`{%q:{"$regex":"^x"}}`, path)
 		case "$elemMatch":
-			return fmt.Sprintf(`{%q:{"$elemMatch":{"$gte":1}}}`, path)
+			inner := r.of(`{"$gte":1}`, `{"$gt":1,"$lt":3}`, `{"b":1,"c":{"$gte":2}}`, `{"b":{"$elemMatch":{"c":1}}}`, fmt.Sprintf(`{"b":%s,"c":%s}`, r.scalarAsked(), r.scalarAsked()), `{"b.c":{"$lte":2},"c":2}`)
+			return fmt.Sprintf(`{%q:{"$elemMatch":%s}}`, r.of(path, "a"), inner)
 		}
 		return fmt.Sprintf(`{%q:{%q:%s}}`, path, op, r.asked())
 	}
@@ -128,10 +131,23 @@ func raw(t testing.TB, json string) doc.Raw {
 	return v
 }
 
-func (r some) index(t testing.TB) *index.Index {
+// partial is a filter that partial indexes may have.
+func (r some) partial(depth int) string {
+	if depth < 2 && r.IntN(3) == 0 {
+		return fmt.Sprintf(`{%q:[%s,%s]}`, r.of("$and", "$or", "$or"), r.partial(depth+1), r.partial(depth+1))
+	}
+	return fmt.Sprintf(`{%q:%s}`, r.path(), r.of(`{"$exists":true}`, `{"$in":[1,2,`+r.scalarAsked()+`]}`,
+		`{"$type":`+r.of(`"int"`, `"number"`, `"null"`, `"array"`, `["string",3]`)+`}`, fmt.Sprintf(`{%q:%s}`, r.of("$eq", "$lt", "$lte", "$gt", "$gte"), r.asked())))
+}
+
+// index makes an index, whose filter is often the one given.
+func (r some) index(t testing.TB, partial string) *index.Index {
 	for {
-		s := api.IndexSpec{Sparse: r.IntN(4) == 0}
-		for i := range 1 + r.IntN(3) {
+		s := api.IndexSpec{Sparse: r.IntN(4) == 0, Version: uint32(min(1+r.IntN(4), index.Version))}
+		if r.IntN(6) == 0 {
+			s.Fields = []api.IndexField{{Path: r.of("a.b", "a.b.c")}, {Path: "a.c"}}
+		}
+		for i := range 1 + r.IntN(3) - min(1, len(s.Fields)) {
 			if r.IntN(2) == 0 {
 				s.Fields = append(s.Fields, api.IndexField{Path: []string{"a", "b", "c"}[i], Descending: r.IntN(3) == 0})
 				continue
@@ -139,7 +155,7 @@ func (r some) index(t testing.TB) *index.Index {
 			s.Fields = append(s.Fields, api.IndexField{Path: r.path(), Descending: r.IntN(3) == 0})
 		}
 		if r.IntN(4) == 0 {
-			s.Partial = raw(t, r.of(`{"a":{"$exists":true}}`, `{"b":{"$gte":2}}`, `{"a":1}`, `{"$and":[{"a":{"$gt":1}},{"c":"x"}]}`))
+			s.Partial = raw(t, r.of(`{"a":{"$exists":true}}`, `{"b":{"$gte":2}}`, `{"a":1}`, `{"$and":[{"a":{"$gt":1}},{"c":"x"}]}`, r.partial(0), partial, partial, partial))
 		}
 		for r.IntN(3) == 0 {
 			s.Include = append(s.Include, r.path())
@@ -162,9 +178,18 @@ type entry struct {
 	doc         int
 }
 
+// metaOf gives a document an ID: a string or a number.
+func metaOf(n int) doc.Meta {
+	id, _ := doc.IDOf(doc.AppendInt(nil, int64(n/2)))
+	if n%2 == 0 {
+		id = fmt.Sprint("x", n)
+	}
+	return doc.Meta{ID: id}
+}
+
 func (x *indexed) add(n int, body doc.Raw) {
 	var k index.Keys
-	x.KeysOf(&k, body)
+	x.KeysOf(&k, metaOf(n).ID, body)
 	x.Traits |= k.Traits
 	for _, key := range k.List() {
 		x.entries = append(x.entries, entry{bytes.Clone(key), bytes.Clone(k.Stored), n})
@@ -233,7 +258,7 @@ func (c *trial) entries(p *Plan) (got []entry) {
 func (c *trial) check(p *Plan) (matches int) {
 	got := c.entries(p)
 	for d, body := range c.docs {
-		ok, err := c.q.Filter.Match(body, doc.Meta{})
+		ok, err := c.q.Filter.Match(body, metaOf(d))
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -253,7 +278,7 @@ func (c *trial) check(p *Plan) (matches int) {
 		}
 		var last []byte
 		for _, e := range got {
-			key := c.sortKey(c.docs[e.doc])
+			key := c.sortKey(e.doc)
 			if bytes.Compare(key, last) < 0 {
 				c.fail(p, "an ordered plan has document %d behind others", e.doc)
 			}
@@ -268,11 +293,11 @@ func (c *trial) check(p *Plan) (matches int) {
 	return matches
 }
 
-func (c *trial) sortKey(body doc.Raw) []byte {
+func (c *trial) sortKey(n int) []byte {
 	if c.q.Sort == nil {
 		return nil
 	}
-	key, err := c.q.Sort.AppendKey(nil, body, doc.Meta{})
+	key, err := c.q.Sort.AppendKey(nil, c.docs[n], metaOf(n))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -288,7 +313,7 @@ func (c *trial) cover(p *Plan, e entry) {
 	if p.Cover.stored {
 		c.stored++
 	}
-	meta := doc.Meta{ID: "x"}
+	meta := metaOf(e.doc)
 	seen := func(body doc.Raw) string {
 		ok, err := c.q.Filter.Match(body, meta)
 		if err != nil {
@@ -329,7 +354,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 	q := Question{Filter: filter, InOrder: r.IntN(2) == 0, Bare: r.IntN(2) == 0, First: uint64(r.IntN(20)), Documents: uint64(r.IntN(100_000)), Explain: true}
 	var err error
 	if r.IntN(2) == 0 {
-		if q.Sort, err = query.ParseSort(raw(t, fmt.Sprintf(`{%q:%s%s}`, r.of("a", "a", "c", "a.b"), r.of("1", "-1"), r.of("", "", `,"b":1`, `,"b":-1`))), query.Options{}); err != nil {
+		if q.Sort, err = query.ParseSort(raw(t, fmt.Sprintf(`{%q:%s%s}`, r.of("a", "a", "c", "a.b"), r.of("1", "-1"), r.of("", "", `,"b":1`, `,"b":-1`, `,"_id":1`))), query.Options{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -338,6 +363,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 		q.Count = true
 	case 3:
 		text := fmt.Sprintf(`{"_id":"$%s","n":{"$sum":"$%s"},"is":{"$push":%s}}`, r.path(), r.path(), r.expression())
+		text = strings.ReplaceAll(text, "$$_version", "$b") // which would be a variable
 		if q.Group, err = query.ParseGrouping(raw(t, text), query.Options{}); err != nil {
 			t.Fatal(err)
 		}
@@ -346,7 +372,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 			t.Fatal(err)
 		}
 	case 2:
-		if q.Fields, err = query.ParseProjection(raw(t, fmt.Sprintf(`{%q:1%s}`, r.path(), r.of("", "", `,"_id":0`, `,"q":1`))), query.Options{}); err != nil {
+		if q.Fields, err = query.ParseProjection(raw(t, fmt.Sprintf(`{%q:1%s}`, strings.Replace(r.path(), "_id", "c", 1), r.of("", "", `,"_id":0`, `,"q":1`))), query.Options{}); err != nil {
 			q.Fields = nil // the path was there twice
 		}
 	}
@@ -358,6 +384,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 // sort's order, and what entries tell of documents is what they are.
 func TestPlansFindWhatMatches(t *testing.T) {
 	used, exact, ordered, unions, both, covered, stored, found := 0, 0, 0, 0, 0, 0, 0, 0
+	partials, elements := 0, 0
 	for n := range *queries {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		plain := r.IntN(2) == 0 // documents without arrays
@@ -369,8 +396,9 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		}
 		c.all = make([]indexed, 1+r.IntN(5))
 		var given []Index
+		partial := r.partial(0)
 		for i := range c.all {
-			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t)}
+			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t, partial)}
 			for d, body := range c.docs {
 				c.all[i].add(d, body)
 			}
@@ -381,9 +409,15 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			given = append(given, c.all[i].Index)
 		}
 		text := r.filter(0)
+		if r.IntN(4) == 0 {
+			text = fmt.Sprintf(`{"$and":[%s,%s]}`, text, partial)
+		}
 		filter, err := query.ParseFilter(raw(t, text), query.Options{})
 		if err != nil {
 			continue // no such comparison
+		}
+		if _, byID := filter.IDs(); byID {
+			continue // no index is asked
 		}
 		c.q, c.name = r.question(t, filter), fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
 		all := reckon(&c.q, given, nil).others
@@ -394,7 +428,8 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			}
 			used++
 			found += c.check(p)
-			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil} {
+			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil,
+				&partials: p.Walks[0].Index.Partial(), &elements: p.Walks[0].Bound > 1 && p.Walks[0].Index.field("a.c") == 1 && p.Walks[0].Index.Traits&index.Many != 0 && p.Walks[0].Index.PerElement()} {
 				if is {
 					*of++
 				}
@@ -403,7 +438,8 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		stored += c.stored
 	}
 	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", *queries, used, exact, ordered, unions, both, covered, stored, found)
-	if *queries >= 4_000 && (exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
+	t.Logf("%d used a partial index, and %d two fields of a multikey index", partials, elements)
+	if *queries >= 4_000 && (partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
 		t.Error("too few of one kind: the test does not look at what it should")
 	}
 }
@@ -464,5 +500,62 @@ func TestListsByIndex(t *testing.T) {
 	}
 	if p := Choose(Question{Filter: filter, Documents: 1_000_000}, users.known(t)); len(p.Walks) != 1 || len(p.Walks[0].Keys) != len(values) {
 		t.Errorf("%d values of a million: %s", len(values), &p)
+	}
+}
+
+// TestPartialFilterMatchesAsAQuery: a unique index constrains exactly the documents that its filter
+// matches, and a query with the same filter can use the index.
+func TestPartialFilterMatchesAsAQuery(t *testing.T) {
+	for n := range *queries {
+		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
+		text := r.partial(0)
+		x, err := index.New(&api.IndexSpec{Fields: []api.IndexField{{Path: "q"}}, Partial: raw(t, text), Version: index.Version2})
+		if err != nil {
+			if !strings.Contains(text, "$regularExpression") {
+				t.Fatalf("%s: %v", text, err)
+			}
+			continue
+		}
+		filter, err := query.ParseFilter(raw(t, text), query.Options{})
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		if ask, _ := filter.Ask(); !implied(&Index{Index: x}, conjunction(nil, &ask)) {
+			t.Fatalf("seed %d: %s does not imply itself", *seed, text)
+		}
+		var k index.Keys
+		for d := range 8 {
+			body := r.document(0)
+			want, _ := filter.Match(raw(t, body), metaOf(d))
+			if x.Values(&k, metaOf(d).ID, raw(t, body)); (len(k.List()) > 0) != want {
+				t.Fatalf("seed %d: %s matches %s: %v, and the index disagrees", *seed, text, body, want)
+			}
+		}
+	}
+}
+
+// TestOutdatedCollation: an index with the first collation keys finds equal strings, and serves no range.
+func TestOutdatedCollation(t *testing.T) {
+	versions := []string{"v0.9", "v1.0", "v00.9", "v10.0", "v0", "V0.9"}
+	for _, collation := range []string{`{"locale":"en","numericOrdering":true}`, `{"locale":"en","numericOrdering":true,"strength":5}`} {
+		x, err := index.New(&api.IndexSpec{Name: "v", Fields: []api.IndexField{{Path: "v"}}, Collation: raw(t, collation)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := trial{t: t, all: []indexed{{Index: Index{Index: x}}}}
+		for d, v := range versions {
+			c.docs = append(c.docs, raw(t, `{"v":"`+v+`"}`))
+			c.all[0].add(d, c.docs[d])
+		}
+		for text, served := range map[string]bool{`{"v":"v0.9"}`: true, `{"v":{"$in":["v0","v10.0"]}}`: true, `{"v":{"$lt":"v1.0"}}`: false} {
+			filter, err := query.ParseFilter(raw(t, text), query.Options{Collation: raw(t, collation)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.q, c.name = Question{Filter: filter, Must: true}, text
+			if p := Choose(c.q, []Index{c.all[0].Index}); (len(p.Walks) > 0) != served || served && c.check(&p) == 0 {
+				t.Errorf("%s with %s: %s", text, collation, &p)
+			}
+		}
 	}
 }

@@ -24,6 +24,8 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 	switch a.Kind {
 	case query.AskExists:
 		return ranges{index.All}, false, true
+	case query.AskType:
+		return nil, false, false
 	case query.AskPrefix:
 		key := doc.AppendOrderedKey(nil, a.In[0])
 		key = key[:len(key)-2] // without its end

@@ -12,6 +12,7 @@ import (
 // walk finds the keys that documents have which satisfy all comparisons. ok is false if the
 // index may lack some of the documents.
 func walk(x *Index, all []query.Ask) (w Walk, ok bool) {
+	all = x.collatable(all)
 	if x.Wildcard() {
 		return x.byPath(all)
 	}
@@ -19,7 +20,7 @@ func walk(x *Index, all []query.Ask) (w Walk, ok bool) {
 	if spec.Sparse && !present(x, all) || !implied(x, all) {
 		return w, false
 	}
-	w.Index = x
+	w.Index, all = x, x.combinable(all)
 	keys, most := []index.Range{index.All}, maxList
 	for i := range spec.Fields {
 		some, _ := x.bounded(all, i)
@@ -99,22 +100,6 @@ func present(x *Index, all []query.Ask) bool {
 		some, _, ok := rangesOf(&a)
 		return a.Kind == query.AskExists || ok && some.within(&index.Something)
 	})
-}
-
-// implied says that whatever satisfies the comparisons satisfies a partial index's filter.
-func implied(x *Index, all []query.Ask) bool {
-	for _, c := range x.Conditions() {
-		if !slices.ContainsFunc(all, func(a query.Ask) bool {
-			if a.Path != c.Path || a.Kind == query.AskExists {
-				return false
-			}
-			some, _, ok := rangesOf(&a)
-			return ok && some.within(&c.Range)
-		}) {
-			return false
-		}
-	}
-	return true
 }
 
 // sorts says whether the walk has the documents in a sort's order, or in the reverse of

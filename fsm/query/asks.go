@@ -1,14 +1,27 @@
 package query
 
-import "github.com/impossibledb/idb/client/doc"
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/doc"
+)
 
 // Ask is what a filter asks of a document, as far as indexes can help with it. A
 // document that matches the filter satisfies it; the reverse does not hold.
 type Ask struct {
 	Kind AskKind
-	Path string    // of a comparison, as it stands in the filter
+	Path string    // of a comparison, as an index has it (indexed)
 	In   []doc.Raw // what the path is compared with: one value, but for AskIn
 	Of   []Ask     // of AskAll and AskAny
+	// Element is shared by the comparisons of one $elemMatch; nil: the comparison is in none.
+	Element *Element
+}
+
+// Element is an element of an array that satisfies several comparisons.
+type Element struct {
+	Path  string   // of the array
+	Paths []string // of the comparisons
 }
 
 // AskKind is what an Ask is.
@@ -27,6 +40,7 @@ const (
 	AskIn     // the path has one of the values
 	AskExists // the path leads somewhere
 	AskPrefix // a string there begins with the value, or a regular expression is there
+	AskType   // the path has a value of one of the named types
 )
 
 // Ask is what the filter asks. whole says that nothing else is asked: a document that
@@ -43,7 +57,7 @@ func (f *Filter) Ask() (ask Ask, whole bool) {
 func (f *Filter) AskCollated() (ask Ask, whole bool) { return f.root.ask() }
 
 var askKinds = map[op]AskKind{
-	opEq: AskEqual, opLt: AskLess, opLte: AskLessOrEqual, opGt: AskGreater, opGte: AskGreaterOrEqual, opIn: AskIn, opExists: AskExists,
+	opEq: AskEqual, opLt: AskLess, opLte: AskLessOrEqual, opGt: AskGreater, opGte: AskGreaterOrEqual, opIn: AskIn, opExists: AskExists, opType: AskType,
 }
 
 func (n *node) ask() (ask Ask, whole bool) {
@@ -64,16 +78,99 @@ func (n *node) ask() (ask Ask, whole bool) {
 			ask.Of = append(ask.Of, one)
 		}
 		return ask, whole
+	case opElemObject, opElemValue:
+		return n.askElement(""), false
 	}
+	if len(n.path.names) == 0 {
+		return Ask{}, false
+	}
+	return n.askLeaf()
+}
+
+// askElement is what an $elemMatch asks of the paths in an array, which lies below prefix. It leaves
+// out null, and paths with numbers: an index looks into other elements for those.
+func (n *node) askElement(prefix string) Ask {
+	ask := Ask{Kind: AskAll}
+	array, ok := n.path.indexedBelow(prefix)
+	if !ok {
+		return ask
+	}
+	element := &Element{Path: array}
+	for tests := slices.Clone(n.kids); len(tests) > 0; tests = tests[1:] {
+		switch kid := tests[0]; kid.op {
+		case opAnd:
+			tests = append(tests, kid.kids...)
+		case opElemObject, opElemValue:
+			if len(kid.path.names) > 0 {
+				ask.Of = append(ask.Of, kid.askElement(array))
+			}
+		case opEq, opLt, opLte, opGt, opGte, opIn, opRegex:
+			one, _ := kid.askLeaf()
+			one.Path, ok = kid.path.indexedBelow(array)
+			if ok && one.Kind != AskNothing && !slices.ContainsFunc(one.In, isUnbounded) {
+				one.Element, element.Paths = element, append(element.Paths, one.Path)
+				ask.Of = append(ask.Of, one)
+			}
+		}
+	}
+	return ask
+}
+
+// isUnbounded reports whether a comparison with a value may hold for a missing field or a whole array.
+func isUnbounded(v doc.Raw) bool {
+	kind := v.Kind()
+	return kind == doc.KindNull || kind == doc.KindMinKey || kind == doc.KindMaxKey || kind == doc.KindArray
+}
+
+// indexedBelow is the path below a prefix, as an index has it. ok is false if it has a number.
+func (p *path) indexedBelow(prefix string) (text string, ok bool) {
+	switch {
+	case len(p.names) == 0:
+		return prefix, prefix != ""
+	case slices.Max(p.index) >= 0:
+		return "", false
+	case prefix == "":
+		return p.indexed()
+	}
+	return prefix + "." + p.text, true
+}
+
+// indexed is the path as the definition of an index has it, where a document's own _version is
+// $_version. ok is false for metadata, which no index has.
+func (p *path) indexed() (text string, ok bool) {
+	if p.kept != keptNothing {
+		return p.text, p.kept == keptID
+	}
+	switch name := p.names[0]; {
+	case name == doc.FieldVersion || name == doc.FieldCreatedAt || name == doc.FieldUpdatedAt:
+		return "$" + strings.TrimPrefix(p.text, "$"), true
+	case strings.HasPrefix(name, "$_"): // a field of that very name
+		return "", false
+	}
+	return p.text, true
+}
+
+// askLeaf is ask of a comparison. One of an element itself has no path.
+func (n *node) askLeaf() (ask Ask, whole bool) {
 	kind := askKinds[n.op]
 	if n.op == opRegex && len(n.re.prefix) > 0 {
 		kind = AskPrefix
 	}
-	if kind == AskNothing || len(n.path.names) == 0 || n.path.kept != keptNothing {
+	ask, ok := Ask{Kind: kind}, true
+	if len(n.path.names) > 0 {
+		ask.Path, ok = n.path.indexed()
+	}
+	if kind == AskNothing || !ok {
 		return Ask{}, false
 	}
-	ask = Ask{Kind: kind, Path: n.path.text}
 	switch kind {
+	case AskType:
+		for i := range typeNames {
+			if n.types&(1<<i) != 0 {
+				ask.In = append(ask.In, doc.AppendString(nil, typeNames[i].name))
+			}
+		}
+		return ask, false
 	case AskExists:
 		return ask, false
 	case AskPrefix:
@@ -103,10 +200,11 @@ func (s *Sort) Fields() (fields []SortField, ok bool) {
 		return nil, false
 	}
 	for i := range s.keys {
-		if s.keys[i].path.kept != keptNothing {
+		text, ok := s.keys[i].path.indexed()
+		if !ok {
 			return nil, false
 		}
-		fields = append(fields, SortField{s.keys[i].path.text, s.keys[i].down})
+		fields = append(fields, SortField{text, s.keys[i].down})
 	}
 	return fields, true
 }

@@ -39,7 +39,7 @@ func globalEntry(e *index.Entry, id string) string {
 // global appends what a document has in a global index. Keys that are cut may have one entry.
 func (s *Set) global(held []Held, constraint int, id string, body doc.Raw) []Held {
 	x := s.index(constraint)
-	entries, _ := x.Keys().Entries(body)
+	entries, _ := x.Keys().Entries(id, body)
 	for i := range entries {
 		h := Held{constraint, IndexEntries(x.ID), globalEntry(&entries[i], id)}
 		if last := len(held) - 1; last < 0 || held[last] != h {

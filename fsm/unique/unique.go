@@ -189,7 +189,7 @@ func (s *Set) Values(id string, body doc.Raw) []Held {
 			held = s.global(held, len(s.fields)+i, id, body)
 			continue
 		}
-		x.Keys().Values(&keys, body)
+		x.Keys().Values(&keys, id, body)
 		for _, key := range keys.List() {
 			sum := sha256.Sum256(key)
 			held = append(held, Held{len(s.fields) + i, IndexEntries(x.ID), base64.RawURLEncoding.EncodeToString(sum[:])})
@@ -199,14 +199,14 @@ func (s *Set) Values(id string, body doc.Raw) []Held {
 }
 
 // Check says why a document cannot be in a unique index; empty: it can.
-func (s *Set) Check(body doc.Raw) string {
+func (s *Set) Check(id string, body doc.Raw) string {
 	var keys index.Keys
 	for _, x := range s.indexes {
 		if x.Spec.Global {
-			if _, ok := x.Keys().Entries(body); !ok {
+			if _, ok := x.Keys().Entries(id, body); !ok {
 				return fmt.Sprintf("the document has more than %d values in the global index %s", index.MaxKeys, x.Spec.Name)
 			}
-		} else if !x.Keys().Values(&keys, body) {
+		} else if !x.Keys().Values(&keys, id, body) {
 			return fmt.Sprintf("the document has more than %d values, or more than %d MiB of them, in the unique index %s", index.MaxKeys, index.MaxValuesBytes>>20, x.Spec.Name)
 		}
 	}
@@ -250,7 +250,7 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 	var paths []string
 	if x := s.index(constraint); x != nil {
 		for _, f := range x.Spec.Fields {
-			paths = append(paths, f.Path)
+			paths = append(paths, index.BodyPath(f.Path))
 		}
 	} else {
 		paths = s.fields[constraint].Fields

@@ -155,18 +155,18 @@ func TestLongCombinations(t *testing.T) {
 	for i := range tags {
 		tags[i] = i
 	}
-	if no := set.Check(raw(t, doc.D{"text": strings.Repeat("x", 10_000), "tags": tags})); no != "" {
+	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 10_000), "tags": tags})); no != "" {
 		t.Error(no)
 	}
 	long := raw(t, doc.D{"text": strings.Repeat("x", 300_000), "tags": tags})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	no := set.Check(long)
+	no := set.Check("x", long)
 	runtime.ReadMemStats(&after)
 	if used := after.TotalAlloc - before.TotalAlloc; used > 64<<20 || no == "" {
 		t.Errorf("%d MiB for a document of %d bytes: %q", used>>20, len(long), no)
 	}
-	if no := set.Check(raw(t, doc.D{"text": strings.Repeat("x", 15<<20)})); no != "" {
+	if no := set.Check("x", raw(t, doc.D{"text": strings.Repeat("x", 15<<20)})); no != "" {
 		t.Error(no)
 	}
 }

@@ -1,12 +1,16 @@
 package mongo
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	keys "github.com/impossibledb/idb/fsm/index"
 )
 
 // duplicateKey is what MongoDB's clients learn of a value that another document has.
@@ -115,11 +119,16 @@ func shellKey(values doc.Raw) string {
 // other document has too.
 func keyValue(key, document, other doc.Raw) doc.Raw {
 	var out doc.Ordered
+	shared := sharedKey(key, document, other)
 	for it := key.Iter(); it.Next(); {
 		path := string(it.Key())
+		inKey, rest, err := doc.DecodeOrderedKey(shared)
+		if shared = rest; err != nil {
+			inKey = doc.AppendNull(nil)
+		}
 		v, ok := doc.Get(document, path)
-		if !ok {
-			v = doc.AppendNull(nil)
+		if !ok { // it is missing, or inside an array
+			v = inKey
 		}
 		if v.Kind() == doc.KindArray && v.Len() > 0 {
 			with, _ := doc.Get(other, path)
@@ -132,6 +141,26 @@ func keyValue(key, document, other doc.Raw) doc.Raw {
 		return doc.EmptyMap()
 	}
 	return raw
+}
+
+// sharedKey is an index key that two documents have, or else the first one of document.
+func sharedKey(key, document, other doc.Raw) []byte {
+	spec := api.IndexSpec{Version: keys.Version}
+	for it := key.Iter(); it.Next(); {
+		spec.Fields = append(spec.Fields, api.IndexField{Path: keys.QueryPath(string(it.Key()))})
+	}
+	var mine, others keys.Keys
+	x, err := keys.New(&spec)
+	if err != nil || !x.Values(&mine, "", document) || len(mine.List()) == 0 {
+		return nil
+	}
+	x.Values(&others, "", other)
+	for _, k := range mine.List() {
+		if _, both := slices.BinarySearchFunc(others.List(), k, bytes.Compare); both {
+			return k
+		}
+	}
+	return mine.List()[0]
 }
 
 func sharedElement(array, with doc.Raw) doc.Raw {

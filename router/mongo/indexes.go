@@ -46,11 +46,32 @@ func indexesOf(ctx context.Context, db *client.DB, collection string) ([]doc.Raw
 	if err != nil {
 		return nil, err
 	}
+	list, err := definitionsOf(ctx, db, collection)
+	if err != nil {
+		return nil, err
+	}
+	if len(list) == 0 {
+		return []doc.Raw{first}, nil
+	}
+	// Others than MongoDB's clients drop collections and indexes too, and leave the definitions.
+	there, err := db.Collection(collection).Indexes(ctx)
+	if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+		return nil, err
+	}
+	list = slices.DeleteFunc(list, func(index doc.Raw) bool {
+		x, _ := servingIndex(index)
+		return acts(x) && !slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name })
+	})
+	return append([]doc.Raw{first}, list...), nil
+}
+
+// definitionsOf are the stored definitions of a collection's indexes, the oldest first.
+func definitionsOf(ctx context.Context, db *client.DB, collection string) ([]doc.Raw, error) {
 	type made struct {
 		at    client.Timestamp
 		index doc.Raw
 	}
-	list := []made{{0, first}}
+	var list []made
 	for d, err := range db.Collection(KeptIndexes).Scan(ctx, client.Prefix(collection+"/")) {
 		if errors.Is(err, client.ErrCollectionNotFound) {
 			break
@@ -71,24 +92,20 @@ func indexesOf(ctx context.Context, db *client.DB, collection string) ([]doc.Raw
 		}
 		list = append(list, made{d.CreatedAt, raw})
 	}
-	if len(list) == 1 {
-		return []doc.Raw{first}, nil
-	}
-	// Others than MongoDB's clients drop collections and indexes too, and leave the definitions.
-	there, err := db.Collection(collection).Indexes(ctx)
-	if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
-		return nil, err
-	}
-	list = slices.DeleteFunc(list, func(m made) bool {
-		x, _ := servingIndex(m.index)
-		return acts(x) && !slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name })
-	})
 	slices.SortStableFunc(list, func(a, b made) int { return cmp.Compare(a.at, b.at) })
 	out := make([]doc.Raw, len(list))
 	for i := range list {
 		out[i] = list[i].index
 	}
 	return out, nil
+}
+
+// definitionID is the ID of an index's definition in KeptIndexes. It has no slash after that of the collection.
+func definitionID(collection, name string) string {
+	if strings.Contains(name, "/") {
+		name = hashedName(strings.ReplaceAll(name, "/", "_"), name)
+	}
+	return collection + "/" + name
 }
 
 // isIndexOf tells the definitions of shop.a from those of shop.a/b.
@@ -103,13 +120,22 @@ func indexName(index doc.Raw) string {
 }
 
 // ownName is the name here of an index of MongoDB's: drivers make names of all fields, and those may be
-// longer than idb's.
+// longer than idb's. idb's also have one line, and do not begin with "$".
 func ownName(name string) string {
-	if len(name) <= api.MaxIndexNameBytes {
+	valid := strings.ReplaceAll(name, "\n", "_")
+	if strings.HasPrefix(valid, "$") && !strings.HasPrefix(valid, wildcardPath) {
+		valid = "_" + valid[1:]
+	}
+	if valid == name && len(name) <= api.MaxIndexNameBytes {
 		return name
 	}
+	return hashedName(valid, name)
+}
+
+// hashedName is a readable stand-in for a name, made unique by the name's hash.
+func hashedName(readable, name string) string {
 	sum := sha256.Sum256([]byte(name))
-	return strings.ToValidUTF8(name[:api.MaxIndexNameBytes-33], "") + "~" + hex.EncodeToString(sum[:16])
+	return strings.ToValidUTF8(readable[:min(len(readable), api.MaxIndexNameBytes-33)], "") + "~" + hex.EncodeToString(sum[:16])
 }
 
 func indexKey(index doc.Raw) doc.Raw {
@@ -122,7 +148,7 @@ func dropIndex(ctx context.Context, db *client.DB, collection, name string) erro
 	if err := db.Collection(collection).DropIndex(ctx, ownName(name)); err != nil && !errors.Is(err, client.ErrIndexNotFound) {
 		return err
 	}
-	if _, err := db.Collection(KeptIndexes).Delete(ctx, collection+"/"+name); err != nil && !errors.Is(err, client.ErrNotFound) {
+	if _, err := db.Collection(KeptIndexes).Delete(ctx, definitionID(collection, name)); err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
 	return nil
@@ -215,23 +241,32 @@ func keepIndex(ctx context.Context, db *client.DB, collection string, index doc.
 	if err != nil {
 		return refuse(codeCannotCreateIndex, "%v", err)
 	}
-	_, err = db.Collection(KeptIndexes).Put(ctx, collection+"/"+indexName(index), keptIndex{string(text)})
+	_, err = db.Collection(KeptIndexes).Put(ctx, definitionID(collection, indexName(index)), keptIndex{string(text)})
 	return err
 }
 
 // makeIndex makes the index that serves a definition and returns when queries use it, as MongoDB
-// does. What idb cannot index, or has under another name, stays a definition; but not what is
-// to hold writes, or to delete documents.
+// does. An index that only serves queries stays a definition if idb has it under another name, or
+// can build it only after an upgrade is finalized.
 func makeIndex(ctx context.Context, coll *client.Collection, index doc.Raw) error {
 	x, ok := servingIndex(index)
 	if !ok {
 		return nil
 	}
-	if _, err := coll.CreateIndex(ctx, x); errors.Is(err, client.ErrBadRequest) && acts(x) {
-		return refuse(codeCannotCreateIndex, "%v", err)
-	} else if (errors.Is(err, client.ErrBadRequest) || errors.Is(err, client.ErrConflict)) && !acts(x) {
+	var e *client.Error
+	switch _, err := coll.CreateIndex(ctx, x); {
+	case err == nil:
+	case !acts(x) && errors.As(err, &e) && e.Code == api.CodeBadClusterRequest:
 		return nil
-	} else if err != nil {
+	case !acts(x) && errors.Is(err, client.ErrConflict):
+		there, err := coll.Indexes(ctx)
+		if slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name && !slices.Equal(i.Fields, x.Fields) }) {
+			return refuse(codeIndexKeysConflict, "An existing index has the same name as the requested index (%s) and other fields", x.Name)
+		}
+		return err
+	case errors.Is(err, client.ErrBadRequest):
+		return refuse(codeCannotCreateIndex, "%v", err)
+	default:
 		return err
 	}
 	err := patiently(ctx, func(ctx context.Context) error { return coll.AwaitIndex(ctx, x.Name) })

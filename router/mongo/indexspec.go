@@ -7,8 +7,10 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
+	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -99,7 +101,7 @@ func (s *indexSpec) checkKey() error {
 		last := len(names) - 1
 		wild := names[last] == wildcardPath
 		for i, name := range names {
-			if name == "" || strings.HasPrefix(name, "$") && !(wild && i == last) {
+			if name == "" || strings.HasPrefix(name, "$") && !(wild && i == last) && !(i > 0 && slices.Contains([]string{"$id", "$ref", "$db"}, name)) {
 				return cannot("Index key contains an illegal field name: field name '%s' has an empty part, or one that starts with '$'.", path)
 			}
 		}
@@ -120,6 +122,11 @@ func (s *indexSpec) checkKey() error {
 }
 
 func (s *indexSpec) is(kind string) bool { return slices.Contains(s.kinds, kind) }
+
+// searches reports whether the index is a text or geospatial one.
+func (s *indexSpec) searches() bool {
+	return slices.ContainsFunc(s.kinds, func(kind string) bool { return kind != "" && kind != "hashed" })
+}
 
 // byID says that the index is that of _id alone.
 func (s *indexSpec) byID() bool {
@@ -145,6 +152,9 @@ func (s *indexSpec) checkOptions() error {
 				return refuse(197, "The field '%s' is not valid for an _id index specification. Specification: %s", option, shown(s.key))
 			}
 		}
+		if order, _ := collation.New(s.get("collation")); order != nil {
+			return refuse(codeBadValue, "The _id index must have the same collation as the collection, which is the simple one")
+		}
 	} else if name == "_id_" {
 		return refuse(codeBadValue, "The index name '_id_' is reserved for the _id index, which must have key pattern {_id: 1}, found key: %s", shown(s.key))
 	}
@@ -153,8 +163,14 @@ func (s *indexSpec) checkOptions() error {
 		return cannot("index names cannot be empty")
 	case name == "*": // dropIndexes would mean all
 		return refuse(codeBadValue, "The index name '*' is not valid.")
-	case strings.ContainsAny(name, "/\x00"):
-		return cannot("index names cannot have a slash here")
+	case strings.Contains(name, "\x00"):
+		return cannot("index names cannot contain a zero byte")
+	case s.flag("unique") && s.searches():
+		return cannot("a text or geospatial index cannot be unique (create a separate unique index)")
+	case s.has("expireAfterSeconds") && (s.searches() || hashed > 0):
+		return cannot("a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
+	case s.flag("prepareUnique") || s.flag("clustered"):
+		return cannot("the index options prepareUnique and clustered are not supported")
 	case s.wild > 1:
 		return refuse(7246201, "A compound wildcard index can have one wildcard field only")
 	case hashed > 1:
@@ -476,24 +492,24 @@ func kindsOf(index doc.Raw) (kinds []string) {
 }
 
 // servingIndex is the index of idb that serves the queries of MongoDB's; not ok: there is
-// none. Text and geometry have no such index.
+// none. Text and geometry have no such index, and _id needs none. A compound wildcard index is
+// served by one on its wildcard field.
 func servingIndex(index doc.Raw) (x client.Index, ok bool) {
+	var wild []string
 	for it := indexKey(index).Iter(); it.Next(); {
 		path := string(it.Key())
 		kind, _ := it.Value().Str()
-		wild := path == wildcardPath || strings.HasSuffix(path, "."+wildcardPath)
-		switch {
-		case kind != "" && kind != "hashed" || strings.HasPrefix(path, "-") || wild && indexKey(index).Len() > 1:
+		if kind != "" && kind != "hashed" || path == doc.FieldID && indexKey(index).Len() == 1 {
 			return x, false
-		case kind == "hashed":
-			path += ":hashed"
-		case !wild && doc.Compare(it.Value(), doc.AppendInt(nil, 0)) < 0:
-			path = "-" + path
 		}
-		x.Fields = append(x.Fields, path)
+		if path == wildcardPath || strings.HasSuffix(path, "."+wildcardPath) {
+			wild = []string{client.IndexFieldName(api.IndexField{Path: path})}
+		}
+		down := kind == "" && doc.Compare(it.Value(), doc.AppendInt(nil, 0)) < 0
+		x.Fields = append(x.Fields, client.IndexFieldName(api.IndexField{Path: keys.QueryPath(path), Descending: down, Hashed: kind == "hashed"}))
 	}
-	if len(x.Fields) == 1 && strings.TrimPrefix(x.Fields[0], "-") == doc.FieldID {
-		return x, false
+	if wild != nil {
+		x.Fields = wild
 	}
 	is := func(name string) bool { v, _ := doc.Field(index, name); return truth(v) }
 	x.Name, x.Sparse, x.Hidden, x.Unique = ownName(indexName(index)), is("sparse"), is("hidden"), is("unique")
@@ -502,9 +518,30 @@ func servingIndex(index doc.Raw) (x client.Index, ok bool) {
 			*to = v
 		}
 	}
+	if filter, there := x.Where.(doc.Raw); there {
+		x.Where = doc.Raw(appendNativeFilter(nil, filter))
+	}
 	if v, there := doc.Field(index, "expireAfterSeconds"); there {
 		seconds, _ := expiryOf(v)
 		x.Expire, x.ExpireAfter = true, secondsOf(seconds)
 	}
 	return x, true
+}
+
+// appendNativeFilter appends a partial filter with its paths as idb's own queries write them.
+func appendNativeFilter(dst []byte, filter doc.Raw) []byte {
+	dst = doc.AppendMapHead(dst, filter.Len())
+	for it := filter.Iter(); it.Next(); {
+		name, v := string(it.Key()), it.Value()
+		dst = doc.AppendString(dst, keys.QueryPath(name))
+		if name != "$and" && name != "$or" {
+			dst = append(dst, v...)
+			continue
+		}
+		dst = doc.AppendArrayHead(dst, v.Len())
+		for parts := v.Iter(); parts.Next(); {
+			dst = appendNativeFilter(dst, parts.Value())
+		}
+	}
+	return dst
 }

@@ -24,6 +24,7 @@ type Index struct {
 	Project       []byte   `json:"project,omitempty"`
 	Global        bool     `json:"global,omitempty"`
 	Include       []string `json:"include,omitempty"`
+	Version       uint32   `json:"version,omitempty"` // absent: 1
 }
 
 // indexesOf leaves out those that could not be: two documents had the same value.
@@ -36,7 +37,7 @@ func indexesOf(all []client.IndexInfo) (out []Index) {
 			Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 			Expires: x.Expire, ExpireSeconds: uint64(x.ExpireAfter / time.Second),
 			Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project),
-			Global: x.Global, Include: x.Include,
+			Global: x.Global, Include: x.Include, Version: x.Version,
 		})
 	}
 	return out
@@ -52,7 +53,7 @@ func (x *Index) Client() client.Index {
 	out := client.Index{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 		Expire: x.Expires, ExpireAfter: time.Duration(x.ExpireSeconds) * time.Second,
-		Global: x.Global, Include: x.Include,
+		Global: x.Global, Include: x.Include, Version: max(1, x.Version),
 	}
 	for _, part := range []struct {
 		from []byte

@@ -24,7 +24,8 @@ func (a *app) doctorCommand() *cli.Command {
 		Usage: "look for what may go wrong, and say what to do",
 		Description: `Looks at a running cluster: problems that its nodes know of, ports that anybody may
 use, files that others on a machine may read, certificates that end soon, rights that
-nobody uses or that are wider than needed, and copies that are missing. Each finding
+nobody uses or that are wider than needed, indexes that have no effect or should be
+rebuilt, and copies that are missing. Each finding
 comes with the command that mends it. It changes nothing.
 
 This program knows what it was built from, but not what was found wrong in it since.
@@ -86,6 +87,11 @@ func (a *app) doctor(c *cli.Context) error {
 			all = append(all, f)
 		}
 		all = append(all, a.openPorts(ctx, status.Topology.Nodes)...)
+		indexes, err := checkIndexes(ctx, db, status.Topology.Collections)
+		if err != nil {
+			indexes = []finding{{What: "indexes were not checked: " + err.Error()}}
+		}
+		all = append(all, indexes...)
 		access, err := db.ExportAccess(ctx)
 		if no := (*client.Error)(nil); errors.As(err, &no) && no.Code == api.CodeNotAllowed {
 			all = append(all, finding{"users and roles were not looked at: " + err.Error(), ""})

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/index"
+	mongodb "github.com/impossibledb/idb/router/mongo"
+)
+
+// checkIndexes finds indexes that have no effect, and those that a rebuild corrects.
+func checkIndexes(ctx context.Context, db *client.DB, collections []client.CollectionInfo) (all []finding, err error) {
+	denied := 0
+	for _, c := range collections {
+		if c.Dropping || strings.HasPrefix(c.Name, "system.") {
+			continue
+		}
+		built, err := db.Collection(c.Name).Indexes(ctx)
+		var unbuilt []mongodb.UnbuiltIndex
+		if err == nil {
+			unbuilt, err = mongodb.UnbuiltIndexes(ctx, db, c.Name, built)
+		}
+		if e := (*client.Error)(nil); errors.As(err, &e) && e.Code == api.CodeNotAllowed {
+			denied++
+		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+			return nil, err
+		}
+		all = append(all, judgeIndexes(c.Name, built, unbuilt)...)
+	}
+	if denied > 0 {
+		all = append(all, finding{What: fmt.Sprintf("the indexes of %d of the collections were not fully checked: permission denied", denied)})
+	}
+	return all, nil
+}
+
+func judgeIndexes(collection string, built []client.IndexInfo, unbuilt []mongodb.UnbuiltIndex) (all []finding) {
+	for i := range built {
+		spec := built[i].Wire().Spec
+		if why := index.Outdated(&spec); why != "" && built[i].Failed == "" {
+			all = append(all, finding{
+				fmt.Sprintf("index %s of %s should be rebuilt: %s", spec.Name, collection, why),
+				fmt.Sprintf("after idb cluster finalize: idb index drop %s %s, then create it again", shellWord(collection), shellWord(spec.Name)),
+			})
+		}
+	}
+	for _, x := range unbuilt {
+		f := finding{
+			fmt.Sprintf("index %s of %s is defined but not built", x.Name, collection),
+			"after idb cluster finalize, run its createIndexes command again, or remove it with dropIndexes",
+		}
+		switch {
+		case x.Unique:
+			f.What += ": it does not reject duplicates"
+		case x.Expires:
+			f.What += ": documents do not expire"
+		}
+		if !x.Buildable {
+			f.Do = "remove it with dropIndexes, and create one without text, geospatial or hashed fields"
+		}
+		all = append(all, f)
+	}
+	return all
+}

@@ -1,0 +1,194 @@
+package index
+
+import (
+	"slices"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// In Version2, fields that lead through one array take their values from the same element:
+//
+//	{l.a: 1, l.b: 1}   {l: [{a: 1, b: 2}, {a: 3}]}   1,2  3,null
+
+// tuple is a key under construction.
+type tuple struct {
+	parts [][]byte // by field; nil: another branch of the document has the field
+	found bool     // one of the fields exists
+}
+
+// cursor is a field of the index, and how many names of its path were followed.
+type cursor struct{ field, part int }
+
+// expansion computes the keys of one document that has arrays.
+type expansion struct {
+	*Index
+	traits   *Traits
+	combined int  // tuples made by combining two arrays, duplicates included
+	overflow bool // the document has too many keys
+}
+
+// maxCombined bounds the work for a document whose nested arrays repeat the same combinations.
+const maxCombined = 100 * MaxKeys
+
+// elementKeys is arrayKeys for Version2.
+func (x *Index) elementKeys(k *Keys, body doc.Raw) {
+	k.Traits, k.list = Many, k.list[:0]
+	all := make([]cursor, len(x.fields))
+	for i := range all {
+		all[i].field = i
+	}
+	e := expansion{Index: x, traits: &k.Traits}
+	tuples := e.members(body, all)
+	if e.overflow {
+		k.Traits |= Wild
+		k.list = append(k.list, Any)
+		return
+	}
+	if x.spec.Sparse && !slices.ContainsFunc(tuples, func(t tuple) bool { return t.found }) {
+		return
+	}
+	for _, t := range tuples {
+		if t.found || !x.spec.Sparse || !x.exact {
+			k.list = append(k.list, slices.Concat(t.parts...))
+		}
+	}
+	k.list = distinct(k.list)
+}
+
+// rest are the names that a cursor has yet to follow.
+func (e *expansion) rest(c cursor) []string { return e.fields[c.field].names[c.part:] }
+
+// value are the tuples of a value that the cursors have reached; nil is a missing one.
+func (e *expansion) value(v doc.Raw, at []cursor) []tuple {
+	if v.Kind() == doc.KindArray {
+		return e.array(v, at)
+	}
+	return e.members(v, at)
+}
+
+// members is value without expanding v itself.
+func (e *expansion) members(v doc.Raw, at []cursor) []tuple {
+	out := []tuple{{parts: make([][]byte, len(e.fields))}}
+	var deeper []cursor
+	for _, c := range at {
+		switch {
+		case len(e.rest(c)) == 0:
+			out[0].parts[c.field] = e.appendField(nil, c.field, v, e.traits)
+			out[0].found = out[0].found || v != nil
+		case v.Kind() != doc.KindMap:
+			out[0].parts[c.field] = e.appendField(nil, c.field, nil, e.traits)
+		default:
+			deeper = append(deeper, c)
+		}
+	}
+	for len(deeper) > 0 && !e.overflow {
+		child, _ := doc.Field(v, e.rest(deeper[0])[0])
+		var same []cursor
+		same, deeper = e.advance(deeper)
+		out = e.product(out, e.value(child, same))
+	}
+	return out
+}
+
+// advance moves on the cursors whose next name is that of the first one, and returns the others unchanged.
+func (e *expansion) advance(at []cursor) (same, others []cursor) {
+	for _, c := range at {
+		if e.rest(c)[0] == e.rest(at[0])[0] {
+			same = append(same, cursor{c.field, c.part + 1})
+		} else {
+			others = append(others, c)
+		}
+	}
+	return same, others
+}
+
+// array are the tuples of an array's elements. A name that is a number selects one element.
+func (e *expansion) array(array doc.Raw, at []cursor) []tuple {
+	var each, selecting []cursor
+	out := e.members(nil, nil)
+	for _, c := range at {
+		p := &e.fields[c.field]
+		switch {
+		case c.part == len(p.names) || p.index[c.part] < 0 || e.exact && p.index[c.part] >= array.Len():
+			each = append(each, c)
+		case !e.exact: // a filter also looks for a field of that name in every element
+			var u union
+			end := []cursor{{c.field, len(p.names)}}
+			p.elements(array, c.part, func(v doc.Raw) { e.add(&u, e.members(v, end)) })
+			if len(u.tuples) == 0 {
+				e.add(&u, e.members(nil, end))
+			}
+			out = e.product(out, u.tuples)
+		case c.part+1 == len(p.names):
+			v, _ := doc.Element(array, p.index[c.part])
+			out = e.product(out, e.members(v, []cursor{{c.field, c.part + 1}}))
+		default:
+			selecting = append(selecting, c)
+		}
+	}
+	for len(selecting) > 0 {
+		v, _ := doc.Element(array, e.fields[selecting[0].field].index[selecting[0].part])
+		var same []cursor
+		same, selecting = e.advance(selecting)
+		out = e.product(out, e.value(v, same))
+	}
+	if array.Len() == 0 {
+		return e.product(out, e.members(undefined, each))
+	}
+	var u union
+	for it := array.Iter(); it.Next() && !e.overflow; {
+		e.add(&u, e.members(it.Value(), each))
+	}
+	return e.product(out, u.tuples)
+}
+
+// union is a set of tuples of the same fields.
+type union struct {
+	tuples []tuple
+	place  map[string]int // in tuples, by key
+	size   int
+}
+
+func (e *expansion) add(u *union, tuples []tuple) {
+	if u.place == nil {
+		u.place = map[string]int{}
+	}
+	for _, t := range tuples {
+		if e.overflow {
+			return
+		}
+		key := string(slices.Concat(t.parts...))
+		if i, again := u.place[key]; again {
+			u.tuples[i].found = u.tuples[i].found || t.found
+			continue
+		}
+		u.place[key] = len(u.tuples)
+		u.tuples, u.size = append(u.tuples, t), u.size+len(key)
+		e.overflow = len(u.tuples) > MaxKeys || u.size > MaxValuesBytes
+	}
+}
+
+// product combines each tuple of a with each of b, which has other fields.
+func (e *expansion) product(a, b []tuple) []tuple {
+	if len(a) > 1 && len(b) > 1 {
+		e.combined += len(a) * len(b)
+	}
+	if e.overflow = e.overflow || len(a)*len(b) > MaxKeys || e.combined > maxCombined; e.overflow {
+		return nil
+	}
+	out, size := make([]tuple, 0, len(a)*len(b)), 0
+	for _, s := range a {
+		for _, t := range b {
+			both := tuple{slices.Clone(s.parts), s.found || t.found}
+			for i, part := range t.parts {
+				if part != nil {
+					both.parts[i] = part
+				}
+				size += len(both.parts[i])
+			}
+			out = append(out, both)
+		}
+	}
+	e.overflow = size > MaxValuesBytes
+	return out
+}

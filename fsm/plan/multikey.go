@@ -1,0 +1,76 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/query"
+)
+
+// combinable are the comparisons that may bound an index together. {"l.a": 1, "l.b": 2} also
+// matches if two elements of l have one value each, and then no key has both. So of fields that
+// may lead through one array only the first is bounded, unless one $elemMatch compares them.
+func (x *Index) combinable(all []query.Ask) []query.Ask {
+	if x.Traits&index.Many == 0 || !x.PerElement() {
+		return all
+	}
+	fields := x.Spec().Fields
+	for i := range fields {
+		var related []string // the field, and those after it that begin with the same name
+		for _, f := range fields[i:] {
+			if firstName(f.Path) == firstName(fields[i].Path) {
+				related = append(related, f.Path)
+			}
+		}
+		if len(related) == 1 || x.leader(fields[i].Path) != i {
+			continue
+		}
+		element, together := sharedElement(all, related)
+		all = slices.DeleteFunc(slices.Clone(all), func(a query.Ask) bool {
+			at := slices.Index(related, a.Path)
+			return at >= together || at >= 0 && element != nil && a.Element != element
+		})
+	}
+	return all
+}
+
+func firstName(path string) string {
+	name, _, _ := strings.Cut(path, ".")
+	return name
+}
+
+// leader is the first field that begins with the same name as a path.
+func (x *Index) leader(path string) int {
+	for i, f := range x.Spec().Fields {
+		if firstName(f.Path) == firstName(path) {
+			return i
+		}
+	}
+	return -1
+}
+
+// sharedElement finds the $elemMatch that compares the most of the first paths, and how many these
+// are. It is nil and 1 if none compares two. The paths must part right inside the element, or
+// they might lead through another array there.
+func sharedElement(all []query.Ask, paths []string) (element *query.Element, most int) {
+	most = 1
+	for _, a := range all {
+		if a.Element == nil || a.Path != paths[0] {
+			continue
+		}
+		var names []string
+		for _, path := range paths {
+			inner, inside := strings.CutPrefix(path, a.Element.Path+".")
+			if !inside || slices.Contains(names, firstName(inner)) ||
+				!slices.Contains(a.Element.Paths, path) {
+				break
+			}
+			names = append(names, firstName(inner))
+		}
+		if len(names) > most {
+			element, most = a.Element, len(names)
+		}
+	}
+	return element, most
+}
