@@ -1,7 +1,7 @@
 # A node in a container, which this machine reaches at the usual ports:
 #
 #   docker build -f scripts/deploy/Dockerfile -t idb .
-#   docker run -d --name idb --network host --read-only -v idb:/data idb node --id n1 --data /data/n1
+#   docker run -d --name idb --network host --read-only --tmpfs /tmp -v idb:/data idb node --id n1 --data /data/n1
 #   docker exec idb idb cluster init --nodes 127.0.0.1:7400
 #
 FROM golang:1.26-bookworm AS build
@@ -13,6 +13,8 @@ RUN go build -trimpath -tags netgo,osusergo \
     -o /image/usr/local/bin/idb ./cmd/idb
 # Certificates are for buckets, identity providers and collectors of traces.
 RUN mkdir -p /data /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/
+# Restores, exports and idb dev write temporary files.
+RUN mkdir -m 1777 /image/tmp
 
 FROM scratch
 COPY --from=build /image /

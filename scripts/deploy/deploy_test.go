@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -160,6 +161,91 @@ func TestChart(t *testing.T) {
 	for _, want := range []string{`"--log-size=1073741824"`, `"--trace-share=0.01"`, `"--zone=a"`} {
 		if !bytes.Contains(out, []byte(want)) {
 			t.Errorf("%s is missing in\n%s", want, out)
+		}
+	}
+}
+
+// The init job runs beside the pods, and only during the installation. Backup settings reach the nodes.
+func TestChartInitAndBackups(t *testing.T) {
+	helm, err := exec.LookPath("helm")
+	if err != nil {
+		t.Skip("helm is not installed")
+	}
+	render := func(args ...string) []byte {
+		out, err := exec.Command(helm, append([]string{"template", "idb", "helm"}, args...)...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		return out
+	}
+	const job = "kind: Job"
+	if !bytes.Contains(render("--no-hooks"), []byte(job)) {
+		t.Error("the init job is a hook, which helm install --wait runs only when the pods are ready")
+	}
+	if bytes.Contains(render("--is-upgrade"), []byte(job)) {
+		t.Error("an upgrade would change the init job, which is immutable")
+	}
+	out := render("--show-only", "templates/idb.yaml", "--set", "tls=certs,backup.credentialsSecret=s3,backup.keySecret=key,backup.volumeClaim=nfs")
+	var set appsv1.StatefulSet
+	for part := range bytes.SplitSeq(out, []byte("\n---\n")) {
+		if bytes.Contains(part, []byte("kind: StatefulSet")) {
+			if err := strict.UnmarshalStrict(part, &set); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	node, mounted := set.Spec.Template.Spec.Containers[0], map[string]corev1.Volume{}
+	for _, m := range node.VolumeMounts {
+		for _, v := range set.Spec.Template.Spec.Volumes {
+			if v.Name == m.Name {
+				mounted[m.MountPath] = v
+			}
+		}
+	}
+	if len(node.EnvFrom) != 1 || node.EnvFrom[0].SecretRef.Name != "s3" {
+		t.Errorf("the credentials are not in the environment: %+v", node.EnvFrom)
+	}
+	if key := mounted["/backup-key"].Secret; key == nil || key.SecretName != "key" || !slices.Contains(node.Args, "--backup-key-file=/backup-key/backup.key") {
+		t.Errorf("the key is not used: %+v, %q", key, node.Args)
+	}
+	if mounted["/backup"].PersistentVolumeClaim == nil || mounted["/tmp"].EmptyDir == nil || mounted["/tls"].Secret == nil {
+		t.Errorf("mounted are %+v", mounted)
+	}
+}
+
+// The unit's user is one that sysusers creates. It may write the backup folder and read the key folder.
+func TestSystemdUser(t *testing.T) {
+	for _, tool := range []string{"systemd-sysusers", "systemd-tmpfiles"} {
+		if _, err := exec.LookPath(tool); err != nil || os.Geteuid() != 0 {
+			t.Skipf("it needs root and %s", tool)
+		}
+	}
+	root := t.TempDir()
+	if err := os.Mkdir(filepath.Join(root, "etc"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"systemd-sysusers", "idb.sysusers"}, {"systemd-tmpfiles", "idb.tmpfiles", "--create"}} {
+		config, err := os.Open(args[1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer config.Close()
+		cmd := exec.Command(args[0], append(args[2:], "--root", root, "-")...)
+		cmd.Stdin = config
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", args[0], err, out)
+		}
+	}
+	passwd, _ := os.ReadFile(filepath.Join(root, "etc", "passwd"))
+	owners, err := exec.Command("stat", "-c", "%u:%g %a", filepath.Join(root, "var/backups/idb"), filepath.Join(root, "etc/idb")).Output()
+	user := strings.Split(string(passwd), ":")
+	if err != nil || user[0] != "idb" || string(owners) != user[2]+":"+user[3]+" 700\n0:"+user[3]+" 750\n" {
+		t.Errorf("the user is %s and the folders are\n%s%v", passwd, owners, err)
+	}
+	unit, _ := os.ReadFile("idb.service")
+	for _, line := range []string{"User=idb", "Group=idb", "ReadWritePaths=-/var/backups/idb", "EnvironmentFile=-/etc/idb/environment"} {
+		if !bytes.Contains(unit, []byte("\n"+line)) {
+			t.Errorf("the unit lacks %s", line)
 		}
 	}
 }

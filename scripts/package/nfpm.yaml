@@ -15,6 +15,12 @@ contents:
   - src: idb.service
     dst: /usr/lib/systemd/system/idb.service
     file_info: {mode: 0644}
+  - src: idb.sysusers
+    dst: /usr/lib/sysusers.d/idb.conf
+    file_info: {mode: 0644}
+  - src: idb.tmpfiles
+    dst: /usr/lib/tmpfiles.d/idb.conf
+    file_info: {mode: 0644}
   - src: idb.yaml
     dst: /etc/idb.yaml
     type: config|noreplace

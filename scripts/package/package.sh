@@ -34,7 +34,7 @@ dist=$root/dist
 rm -rf "$dist"
 mkdir -p "$dist"
 tar -C "$STAGE" --owner=0 --group=0 -czf "$dist/idb_${VERSION}_linux_$ARCH.tar.gz" idb
-cp -r nfpm.yaml idb.yaml reload.sh "$root/LICENSE" "$root/docs" "$STAGE"
+cp -r nfpm.yaml idb.yaml reload.sh ../deploy/idb.sysusers ../deploy/idb.tmpfiles "$root/LICENSE" "$root/docs" "$STAGE"
 for kind in deb rpm; do
     (cd "$STAGE" && $go run "$nfpm" package --packager $kind --target "$dist/")
 done

@@ -20,6 +20,9 @@ dpkg-deb --extract "$1" "$dir"
 unit=$dir/usr/lib/systemd/system/idb.service
 exec=$(sed -n 's/^ExecStart=//p' "$unit")
 [ "${exec%% *}" = /usr/bin/idb ] || fail "the unit starts ${exec%% *}"
+for kind in sysusers tmpfiles; do
+    [ -s "$dir/usr/lib/$kind.d/idb.conf" ] || fail "$kind.d/idb.conf is missing"
+done
 ! ldd "$dir/usr/bin/idb" >/dev/null 2>&1 || fail "the program is not static"
 port=$((20000 + RANDOM % 12000))
 while (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || (exec 3<>"/dev/tcp/127.0.0.1/$((port + 1))") 2>/dev/null || (exec 3<>"/dev/tcp/127.0.0.1/$((port + 2))") 2>/dev/null; do

@@ -2,4 +2,4 @@ apiVersion: v2
 name: idb
 description: ImpossibleDB, a distributed document database
 type: application
-version: 0.1.0
+version: 0.2.0

@@ -4,7 +4,7 @@ nodes: 3
 image: idb:latest # scripts/deploy/Dockerfile
 imagePullSecrets: []
 
-# Forms the cluster after the installation. Without it: idb cluster init.
+# Runs a job that initializes the cluster during the installation. Without it: idb cluster init.
 init: true
 
 # Settings of every node (docs/configuration.md), for example zone or slow-query.
@@ -17,6 +17,16 @@ mongo: false
 # idb-0.pem and idb-0.key (idb cert cluster idb-0 idb-1 idb-2 --client admin makes them,
 # and admin.pem and admin.key, with which the cluster is formed).
 tls: ""
+
+# What scheduled backups need on every node (idb backup schedule).
+backup:
+  # The name of a secret with AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+  # optionally AWS_REGION, for a destination s3://BUCKET/FOLDER.
+  credentialsSecret: ""
+  # The name of a secret with backup.key (idb backup key), for encrypted backups.
+  keySecret: ""
+  # The name of a ReadWriteMany claim that is mounted at /backup, for a destination in a folder.
+  volumeClaim: ""
 
 # The node fits its caches and Go's memory into the limit.
 resources:

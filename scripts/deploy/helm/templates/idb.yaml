@@ -1,5 +1,6 @@
 {{- $name := .Release.Name }}
 {{- $labels := dict "app" $name }}
+{{- $backup := .Values.backup | default dict }}
 {{- if lt (int .Values.nodes) 1 }}{{ fail "nodes: want 1 or more" }}{{ end }}
 # The names of the pods. Nodes find each other before they are ready, and have to.
 apiVersion: v1
@@ -107,6 +108,9 @@ spec:
             - --tls-cert=/tls/$(POD).pem
             - --tls-key=/tls/$(POD).key
             {{- end }}
+            {{- if $backup.keySecret }}
+            - --backup-key-file=/backup-key/backup.key
+            {{- end }}
             {{- range $key, $value := .Values.settings }}
             - {{ printf "--%s=%s" $key (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
             {{- end }}
@@ -115,6 +119,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          {{- with $backup.credentialsSecret }}
+          envFrom:
+            - secretRef: {name: {{ . | quote }}}
+          {{- end }}
           ports:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
@@ -138,11 +146,27 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+            {{- if $backup.keySecret }}
+            - {name: backup-key, mountPath: /backup-key, readOnly: true}
+            {{- end }}
+            {{- if $backup.volumeClaim }}
+            - {name: backup, mountPath: /backup}
+            {{- end }}
             {{- if .Values.tls }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
-      {{- if .Values.tls }}
       volumes:
+        - {name: tmp, emptyDir: {}}
+      {{- with $backup.keySecret }}
+        - name: backup-key
+          secret: {secretName: {{ . | quote }}, defaultMode: 0440}
+      {{- end }}
+      {{- with $backup.volumeClaim }}
+        - name: backup
+          persistentVolumeClaim: {claimName: {{ . | quote }}}
+      {{- end }}
+      {{- if .Values.tls }}
         - name: tls
           secret: {secretName: {{ .Values.tls | quote }}, defaultMode: 0440}
       {{- end }}

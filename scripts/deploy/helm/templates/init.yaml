@@ -1,16 +1,15 @@
-{{- if .Values.init }}
+{{- if and .Values.init .Release.IsInstall }}
 {{- $name := .Release.Name }}
-# Forms the cluster once. If it is interrupted, it completes what it has begun.
+# Initializes the cluster once, and resumes if it is interrupted. It is not a hook: helm install --wait
+# runs post-install hooks only when the pods are ready, and they become ready only through this job.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ $name }}-init
   labels: {app: {{ $name }}-init}
-  annotations:
-    helm.sh/hook: post-install
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 20
+  ttlSecondsAfterFinished: 3600
   template:
     metadata:
       labels: {app: {{ $name }}-init}
@@ -20,6 +19,12 @@ spec:
       automountServiceAccountToken: false
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{ toJson . }}
       {{- end }}
       securityContext:
         runAsNonRoot: true
