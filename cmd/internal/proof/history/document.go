@@ -152,4 +152,6 @@ var model = porcupine.Model{
 	},
 	DescribeOperation: func(in, out any) string { return describe(in.(Input), out.(Output)) },
 	DescribeState:     func(state any) string { return state.(document).String() },
+
+	DescribeOperationMetadata: func(client any) string { return fmt.Sprint("client ", client) },
 }

@@ -101,16 +101,20 @@ func illegalFrom(start document, ops []Operation, timeout time.Duration) bool {
 	return porcupine.CheckOperationsTimeout(m, porcupineHistory(ops), timeout) == porcupine.Illegal
 }
 
-// porcupineHistory is ops, which are in order of call, for porcupine.
+// porcupineHistory is ops, which are in order of call, for porcupine. Its page has a row for every
+// number up to the largest client's, so clients are renumbered; the metadata has their own numbers.
 func porcupineHistory(ops []Operation) []porcupine.Operation {
-	history := make([]porcupine.Operation, len(ops))
+	history, rows := make([]porcupine.Operation, len(ops)), map[int]int{}
 	for i, op := range ops {
+		if _, seen := rows[op.Client]; !seen {
+			rows[op.Client] = len(rows)
+		}
 		end := int64(op.Return)
 		if op.Output.Outcome == Unknown {
 			end = math.MaxInt64
 		}
 		history[i] = porcupine.Operation{
-			ClientId: op.Client, Input: op.Input, Output: op.Output, Call: int64(op.Call), Return: end,
+			ClientId: rows[op.Client], Metadata: op.Client, Input: op.Input, Output: op.Output, Call: int64(op.Call), Return: end,
 		}
 	}
 	return history
@@ -139,7 +143,7 @@ func explain(b *strings.Builder, ops []Operation, info porcupine.LinearizationIn
 	fmt.Fprintf(b, "; an order explains %d of %d operations, ending with", len(longest), len(ops))
 	for _, op := range longest[max(0, len(longest)-shown):] {
 		fmt.Fprintf(b, "\n  %s", Operation{
-			Client: op.ClientId, Input: op.Input.(Input), Output: op.Output.(Output),
+			Client: op.Metadata.(int), Input: op.Input.(Input), Output: op.Output.(Output),
 			Call: time.Duration(op.Call), Return: time.Duration(op.Return),
 		})
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"html/template"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
@@ -96,7 +97,7 @@ func (r *Report) WriteHTML(w io.Writer) error {
 					pa.Reasons = append(pa.Reasons, fmt.Sprintf("T%d before T%d (%s): %s", e.From+1, e.To+1, e.Kind, e.Why))
 				}
 				if len(a.Page) > 0 && len(a.Page) <= mostPageBytes && pages < mostPages {
-					pa.Porcupine = string(a.Page)
+					pa.Porcupine = drawWhenShown(string(a.Page))
 					pages++
 				}
 				p.Found = append(p.Found, pa)
@@ -118,6 +119,17 @@ func (r *Report) WriteHTML(w io.Writer) error {
 		p.Rate = grouped(int64(float64(answered) / s))
 	}
 	return pageTemplate.Execute(w, p)
+}
+
+// drawWhenShown makes porcupine's page wait until its frame has a size. It measures its texts, and
+// in a closed section they all have a width of zero.
+func drawWhenShown(page string) string {
+	const call = "render(data)"
+	i := strings.LastIndex(page, call)
+	if i < 0 {
+		return page
+	}
+	return page[:i] + `new ResizeObserver((_, o) => { if (innerWidth > 0) { o.disconnect(); render(data) } }).observe(document.documentElement)` + page[i+len(call):]
 }
 
 func checksOf(checks []history.Verdict) []pageCheck {

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"html"
 	"math/rand"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -81,7 +83,7 @@ func sample(t testing.TB, operations int, anomalies bool) *Report {
 		ops := []history.Operation{
 			doc(1, 31000*ms, 31020*ms, history.Input{Key: "d0-1", Verb: history.Put, Value: "c1-7"}, history.Output{Version: 7}),
 			doc(1, 31200*ms, 31260*ms, history.Input{Key: "d0-1", Verb: history.Put, Value: "c1-8"}, history.Output{Version: 8}),
-			doc(4, 31300*ms, 31340*ms, history.Input{Key: "d0-1", Verb: history.Get}, history.Output{Version: 7, Document: true, Value: "c1-7"}),
+			doc(1<<20, 31300*ms, 31340*ms, history.Input{Key: "d0-1", Verb: history.Get}, history.Output{Version: 7, Document: true, Value: "c1-7"}),
 		}
 		for v := range uint64(6) {
 			at := time.Duration(v) * 10 * ms
@@ -139,7 +141,7 @@ func TestPage(t *testing.T) {
 	}{
 		{"passed", 1500, false, 1 << 20, []string{"✓ passed", "kill n1, 8s to 12s", "replicas", "8 groups on 3 nodes"}},
 		{"failed", 1500, true, 4 << 20, []string{
-			"✗ failed", "not linearizable", "stale read", "causal reverse", "T1 before T2", "real time", "The whole history of the document", `class="bad"`,
+			"✗ failed", "not linearizable", "stale read", "causal reverse", "T1 before T2", "real time", "The whole history of the document", `class="bad"`, "ResizeObserver",
 		}},
 		{"long", 100_000, true, 5 << 20, []string{"✗ failed", "stale read"}},
 	} {
@@ -171,6 +173,21 @@ func TestPage(t *testing.T) {
 				t.Error("a coordinate is no number")
 			}
 		})
+	}
+}
+
+// Porcupine's page draws a row for every number up to the largest client's, and the final reader of a
+// workload is client 1<<20. A browser would never finish that.
+func TestHistoryHasFewRows(t *testing.T) {
+	page := html.UnescapeString(htmlOf(t, sample(t, 1500, true)))
+	rows := regexp.MustCompile(`"ClientId":(\d+)`).FindAllStringSubmatch(page, -1)
+	for _, row := range rows {
+		if n, _ := strconv.Atoi(row[1]); n > 2 {
+			t.Errorf("a history of three clients has the row %d", n)
+		}
+	}
+	if len(rows) == 0 || !strings.Contains(page, "client 1048576") {
+		t.Errorf("%d operations are drawn, or they do not name their clients", len(rows))
 	}
 }
 
