@@ -113,6 +113,8 @@ func apply(item *api.WriteItem, opts []WriteOption) (repeat bool) {
 			item.Cond |= api.CondPresent
 		case optReturnDoc:
 			item.ReturnDoc = true
+		case optRestored:
+			item.RestoreVersion, item.RestoreCreatedAt = o.version, uint64(o.createdAt)
 		case optRequestID:
 			item.RequestID = o.id
 		case optRepeat:

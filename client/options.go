@@ -261,6 +261,8 @@ type WriteOption struct {
 	version uint64
 	id      RequestID
 	number  uint32 // of the collection that it was sent to
+
+	createdAt Timestamp
 }
 
 type writeOption uint8
@@ -272,6 +274,7 @@ const (
 	optReturnDoc
 	optRequestID
 	optRepeat
+	optRestored
 )
 
 // IfVersion writes only if the document has this version.

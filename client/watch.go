@@ -293,19 +293,20 @@ func (f *Feed) step() bool {
 	}
 	e := &f.page.Events[f.next]
 	f.next++
-	f.now, f.done = eventOf(e), e.Place
+	f.now, f.done = eventOf(e, f.ask.Before), e.Place
 	return true
 }
 
-func eventOf(e *api.FeedEvent) *Event {
+// eventOf converts an event. withBefore says that the previous version was requested.
+func eventOf(e *api.FeedEvent, withBefore bool) *Event {
 	out := &Event{Time: Timestamp(e.Time), Collection: e.Collection, Number: e.Number, More: e.More, Token: e.Place}
 	switch {
 	case e.What == 0:
 		out.Document = documentOf(&e.Doc)
 		if out.Kind = EventUpdated; e.Doc.Deleted {
 			out.Kind = EventDeleted
-		} else if e.Doc.CreatedAt == e.Doc.UpdatedAt {
-			out.Kind = EventInserted
+		} else if e.Doc.CreatedAt == e.Doc.UpdatedAt || e.Doc.Version == 1 || withBefore && e.Was.Version == 0 {
+			out.Kind = EventInserted // a restored document is inserted with an earlier creation time
 		}
 		if out.Cut = e.Cut; e.Was.Version != 0 && !e.Cut {
 			out.Before = documentOf(&e.Was)

@@ -32,6 +32,15 @@ func (a *applier) drop(d *Drop) error {
 		if a.level() >= placement.Level3 && a.m.held.writes(d.Collection) {
 			at = max(at, a.meta.ceiling) // prepared writes have no timestamp yet
 		}
+		if a.level() >= placement.Level4 {
+			// A group without writes since a hold began keeps the collection too. So a reader can tell
+			// "no changes" from "changes are lost".
+			for id, l := range a.view.leases {
+				if id.Collection == 0 && l.Ended == LeaseLive {
+					at = max(at, l.At+1)
+				}
+			}
+		}
 	}
 	keep := a.view.holds(at) && !mutant.On(mutant.DropUnheld)
 	if kept && keep {

@@ -121,6 +121,7 @@ const (
 	flagPresent   = api.CondPresent
 	flagReturnDoc = 1 << 7
 	flagBy        = 1 << 6 // it says who writes
+	flagRestored  = 1 << 5 // it has a creation time; from cluster level 4 on
 	condFlags     = flagAbsent | flagPresent
 
 	flagMarkState = 1 << 0
@@ -186,7 +187,7 @@ func (c *Command) EncodedLen() int {
 	const varints = 10
 	switch {
 	case c.Write != nil:
-		return minWrite + 9*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By)
+		return minWrite + 10*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By)
 	case c.Own != nil:
 		return commandHead + 2*varints + 5*len(c.Own.Partitions)
 	case c.Promise != nil:
@@ -241,6 +242,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		if w.By != "" {
 			flags |= flagBy
 		}
+		if w.Item.RestoreCreatedAt != 0 {
+			flags |= flagRestored
+		}
 		dst = binary.AppendUvarint(dst, uint64(w.Partition))
 		dst = binary.AppendUvarint(dst, uint64(w.Epoch))
 		dst = binary.AppendUvarint(dst, uint64(w.Collection))
@@ -254,6 +258,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		dst = field.AppendBytes(dst, w.Item.Body)
 		if w.By != "" {
 			dst = field.AppendBytes(dst, w.By)
+		}
+		if w.Item.RestoreCreatedAt != 0 {
+			dst = binary.AppendUvarint(dst, w.Item.RestoreCreatedAt)
 		}
 	case c.Own != nil:
 		head(kindOwn)
@@ -489,7 +496,7 @@ func (d *entryDecoder) write(w *Write) {
 	w.Collection = placement.CollectionID(d.Uvarint32())
 	w.MaxBytes = d.Uvarint32()
 	op, flags := d.U8(), d.U8()
-	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy) != 0 {
+	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy|flagRestored) != 0 {
 		d.Stop(fmt.Errorf("write with operation %d and flags %#x: %w", op, flags, ErrNewer))
 		return
 	}
@@ -502,6 +509,11 @@ func (d *entryDecoder) write(w *Write) {
 	if flags&flagBy != 0 {
 		if w.By = audit.By(d.Text(audit.MaxBy)); w.By == "" {
 			d.Fail(errors.New("a writer without a name"))
+		}
+	}
+	if flags&flagRestored != 0 {
+		if w.Item.RestoreCreatedAt = d.Uvarint(); w.Item.RestoreCreatedAt == 0 {
+			d.Fail(errors.New("a restored document without a creation time"))
 		}
 	}
 }

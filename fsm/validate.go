@@ -306,6 +306,9 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, ts hlc.Timestamp
 		return txn.Intent{Collection: w.Collection, ID: w.ID, Nothing: true}, nil, nil
 	}
 	n.Version, n.Body = current.Version+1, body
+	if o := &w.Ops[len(w.Ops)-1]; o.RestoreCreatedAt != 0 {
+		n.Version, n.Created = max(n.Version, o.RestoreVersion), min(hlc.Timestamp(o.RestoreCreatedAt), ts)
+	}
 	n.Deleted = !live
 	if n.Nothing = !live && !was; n.Nothing {
 		n.Version, n.Deleted = 0, false

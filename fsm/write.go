@@ -261,6 +261,9 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	if live {
 		next.Created = current.Created
 	}
+	if item.RestoreCreatedAt != 0 {
+		next.Version, next.Created = max(next.Version, item.RestoreVersion), min(hlc.Timestamp(item.RestoreCreatedAt), ts)
+	}
 
 	if err := a.install(countKey{w.Partition, w.Collection}, item.ID, &next, was); err != nil {
 		return nil, err

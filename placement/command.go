@@ -555,6 +555,7 @@ func encodeState(s *State) []byte {
 		e.access(s)
 		e.audits(s)
 	}
+	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
 	e.balance(&s.Balance)
@@ -607,6 +608,7 @@ func decodeState(b []byte) (*State, error) {
 		d.access(s)
 		d.audits(s)
 	}
+	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)
 	d.balance(&s.Balance)

@@ -32,6 +32,8 @@ const (
 	Level3 Level = 3
 	// Level4: the catalog accepts index definitions and settings that older builds cannot apply.
 	// New indexes have version 2 (package fsm/index).
+	// The catalog keeps its history, and a restored document keeps its version and creation time.
+	// Every shard group keeps a dropped collection for the holds that exist at the drop.
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.

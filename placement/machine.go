@@ -108,7 +108,9 @@ func (m *Machine) step(s *State, c *Command) *Result {
 		m.audit.grow(c.AgeAudit, &s.Settings)
 		return &Result{}
 	}
+	before := *s
 	r := s.within(*c)
+	s.revise(&before, c)
 	m.record(s, c, r)
 	return r
 }

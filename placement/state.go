@@ -174,6 +174,7 @@ type State struct {
 	Removed    []NodeID       // those among them that leave the cluster then
 	// Journal is how the catalog came to be what it is.
 	Journal   Journal
+	History   History // see revisions.go
 	NextIndex IndexID // the last one given; never used again
 
 	Recoveries []Recovery     // in the order of time, for ever; see recovery.go

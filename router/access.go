@@ -169,6 +169,9 @@ func needs(kind api.Kind, req api.Message) (all []need, known bool) {
 	}
 	on, ok := collectionOf(req)
 	all = []need{{n.Rights, on}}
+	if q, ok := req.(*api.WriteRequest); ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 }) {
+		all = append(all, need{api.RightManage, on}) // it sets fields that the database keeps
+	}
 	if answersWritten(req) {
 		all = append(all, need{api.RightRead, on})
 	}
@@ -421,6 +424,9 @@ func (r *Router) access(ctx context.Context, conn *wire.ConnInfo, req *api.Acces
 		}
 	}
 	reply := &api.AccessReply{Roles: v.Roles, Providers: v.Providers}
+	if req.Change == api.AccessExport {
+		reply.Revisions = v.Revisions(0, true)
+	}
 	for i := range v.Users {
 		reply.Users = append(reply.Users, v.Users[i].User)
 		if req.Change == api.AccessExport {

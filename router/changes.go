@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"math"
 	"slices"
 	"time"
 
@@ -46,6 +47,9 @@ func (r *Router) changes(ctx context.Context, req *api.ChangesRequest) (*api.Cha
 			page.Cost.WaitMicros = micros(start)
 			return page, nil
 		}
+		if e.Code == api.CodeCollectionNotFound && req.Number != 0 {
+			return nil, e
+		}
 		if e.Code == api.CodeCollectionNotFound && req.Collection != "" {
 			if _, _, gone := r.readable(ctx, req.Collection); gone != nil {
 				return nil, gone // this is no matter of an old map
@@ -64,7 +68,12 @@ func (r *Router) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 		return nil, e
 	}
 	q := fsm.ChangesQuery{Epoch: v.Epoch, From: from, To: hlc.Timestamp(req.To), NoBody: req.NoBody}
-	if req.Collection != "" {
+	if req.Number != 0 {
+		if v, e = r.everNamed(ctx, v, req.Collection, req.Number); e != nil {
+			return nil, e
+		}
+		q.Epoch, q.Collection = v.Epoch, placement.CollectionID(req.Number)
+	} else if req.Collection != "" {
 		var c *placement.Collection
 		if v, c, e = r.readable(ctx, req.Collection); e != nil {
 			return nil, e
@@ -94,6 +103,28 @@ func (r *Router) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 		return nil, refuse(e.Code, "%s: some changes after %s are not known: %s (read the documents by a scan, and go on after its time)", subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 	}
 	return nil, e
+}
+
+// everNamed returns a view in which the collection with this ID has this name, or had it until it was
+// dropped. Permissions were checked for the name.
+func (r *Router) everNamed(ctx context.Context, v *placement.View, name string, id uint32) (*placement.View, *api.Error) {
+	named := func(v *placement.View) bool {
+		if c, ok := v.CollectionByID(placement.CollectionID(id)); ok {
+			return c.Name == name
+		}
+		return slices.ContainsFunc(v.Journal.Changes, func(c api.CatalogChange) bool { return c.Collection.ID == id && c.Collection.Name == name })
+	}
+	if named(v) {
+		return v, nil
+	}
+	v, err := r.opts.Placement.Refresh(ctx)
+	if err != nil {
+		return nil, r.wireReadError(err, subject{collection: name})
+	}
+	if !named(v) {
+		return nil, refuse(api.CodeCollectionNotFound, "%s: there is no collection of this name with the ID %d", subject{collection: name}, id)
+	}
+	return v, nil
 }
 
 // groupChanges asks every group for its next changes.
@@ -461,6 +492,7 @@ func (r *Router) hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 	if req.Since != 0 {
 		reply.Catalog = v.Journal.Since(req.Since)
 	}
+	reply.Revisions = v.Revisions(cmp.Or(req.Since, math.MaxUint64), false)
 	return reply, nil
 }
 

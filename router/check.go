@@ -34,15 +34,26 @@ func checkName(name string) *api.Error {
 
 // checkItem refuses a write that is wrong whatever is stored.
 func (r *Router) checkItem(ctx context.Context, v *placement.View, collection string, it *api.WriteItem) *api.Error {
-	e := checkWrite(collection, it, r.limits(v))
+	e := r.checkItemAt(v, collection, it)
 	if e == nil || v.Level >= placement.LatestLevel {
 		return e
 	}
 	// The cluster level may have risen, and the node that forwards this knows.
 	if newer, err := r.opts.Placement.Refresh(ctx); err == nil && newer.Level > v.Level {
-		return checkWrite(collection, it, r.limits(newer))
+		return r.checkItemAt(newer, collection, it)
 	}
 	return e
+}
+
+func (r *Router) checkItemAt(v *placement.View, collection string, it *api.WriteItem) *api.Error {
+	switch s := (subject{collection, it.ID}); {
+	case it.RestoreCreatedAt == 0:
+	case v.Level < placement.Level4:
+		return refuse(api.CodeUnsupported, "%s: restoring a document's version needs cluster level 4 (idb cluster finalize)", s)
+	case it.Op != api.OpPut && it.Op != api.OpInsert || it.RestoreVersion == 0 || it.RestoreVersion > api.MaxRestoreVersion:
+		return refuse(api.CodeBadRequest, "%s: a restored document is written by a put or an insert, with a version from 1 to %d", s, uint64(api.MaxRestoreVersion))
+	}
+	return checkWrite(collection, it, r.limits(v))
 }
 
 func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error {
@@ -100,7 +111,7 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 	default:
 		return refuse(api.CodeBadRequest, "%s: unknown write operation %d", s, it.Op)
 	}
-	if it.Op != api.OpRestore && it.RestoreVersion != 0 {
+	if it.Op != api.OpRestore && it.RestoreVersion != 0 && it.RestoreCreatedAt == 0 {
 		return refuse(api.CodeBadRequest, "%s: only a restore names a version to restore", s)
 	}
 	return nil

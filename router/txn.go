@@ -352,7 +352,7 @@ func (t *transaction) build(ctx context.Context) *api.Error {
 			if e := r.checkItem(ctx, v, c.Name, &check); e != nil {
 				return e
 			}
-			if w.Op == api.OpRestore {
+			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 {
 				return refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", subject{c.Name, w.ID})
 			}
 			p := partitionOf(v, coll, w.ID)

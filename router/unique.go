@@ -136,6 +136,9 @@ func (w *uniqueWrite) attempt(ctx context.Context, first bool) (o shardgroup.Out
 	home := t.part(t.home)
 	home.Reads = append(home.Reads, read)
 	op := txn.Op{Op: api.OpPut, Body: body}
+	if w.item.RestoreCreatedAt != 0 {
+		op.RestoreVersion, op.RestoreCreatedAt = w.item.RestoreVersion, w.item.RestoreCreatedAt
+	}
 	if body == nil {
 		op = txn.Op{Op: api.OpDelete}
 	}

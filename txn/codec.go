@@ -45,9 +45,16 @@ func AppendPart(dst []byte, p *Part) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(w.Ops)))
 		for j := range w.Ops {
 			o := &w.Ops[j]
-			dst = append(dst, byte(o.Op), o.Cond)
+			flags := o.Cond
+			if o.RestoreCreatedAt != 0 {
+				flags |= flagRestored
+			}
+			dst = append(dst, byte(o.Op), flags)
 			dst = binary.AppendUvarint(dst, o.IfVersion)
 			dst = field.AppendBytes(dst, o.Body)
+			if o.RestoreCreatedAt != 0 {
+				dst = binary.AppendUvarint(binary.AppendUvarint(dst, o.RestoreVersion), o.RestoreCreatedAt)
+			}
 		}
 	}
 	return dst
@@ -68,10 +75,16 @@ func PartLen(p *Part) int {
 		n += 5 + 3 + len(w.ID) + 5 + 3
 		for j := range w.Ops {
 			n += 2 + 10 + 5 + len(w.Ops[j].Body)
+			if w.Ops[j].RestoreCreatedAt != 0 {
+				n += 2 * 10
+			}
 		}
 	}
 	return n
 }
+
+// flagRestored, among the conditions of an operation, says that a version and a creation time follow its body.
+const flagRestored = 1 << 5
 
 // byMark stands where the number of reads would: there are never so many.
 const byMark = MaxItems + 1
@@ -236,6 +249,12 @@ func (r *Reader) Part() (p Part) {
 		w.Ops = make([]Op, 0, ops)
 		for range ops {
 			o := Op{Op: api.WriteOp(r.U8()), Cond: r.U8(), IfVersion: r.Uvarint(), Body: r.Bytes(api.MaxFrameBytes)}
+			if o.Cond&flagRestored != 0 {
+				o.Cond &^= flagRestored
+				if o.RestoreVersion, o.RestoreCreatedAt = r.Uvarint(), r.Uvarint(); o.RestoreCreatedAt == 0 {
+					r.Fail(errors.New("a restored document without a creation time"))
+				}
+			}
 			if o.Op == 0 || o.Op > api.OpDelete || o.Cond&^(api.CondAbsent|api.CondPresent) != 0 {
 				r.Stop(fmt.Errorf("operation %d with conditions %#x: %w", o.Op, o.Cond, ErrNewer))
 			}

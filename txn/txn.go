@@ -74,6 +74,9 @@ type Op struct {
 	Cond      uint8
 	IfVersion uint64
 	Body      []byte
+
+	// As in api.WriteItem, of the last operation on a document; from cluster level 4 on.
+	RestoreVersion, RestoreCreatedAt uint64
 }
 
 // Write is what is done to one document, one operation after the other.

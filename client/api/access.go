@@ -231,14 +231,16 @@ type AccessReply struct {
 	Roles       []Role
 	Providers   []Provider
 	Credentials []Credentials // of Users, if an AccessExport asked for them
+	Revisions   Revisions     // of users, roles and providers, likewise
 }
 
 func (m *AccessReply) fields(f *fields) {
-	f.array(4, func() {
+	f.array(5, func() {
 		list(f, "users", &m.Users, func(u *User) { u.fields(f) })
 		list(f, "roles", &m.Roles, func(r *Role) { r.fields(f) })
 		list(f, "providers", &m.Providers, func(p *Provider) { p.fields(f) })
 		list(f, "credentials", &m.Credentials, func(c *Credentials) { c.fields(f) })
+		m.Revisions.fields(f)
 	})
 }
 

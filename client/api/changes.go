@@ -16,6 +16,9 @@ type ChangesRequest struct {
 	MaxChanges uint32
 	MaxBytes   uint32
 	NoBody     bool
+	// Number is the ID that Collection must have; 0: any. With it the changes of a dropped collection
+	// can be read, while a hold from before the drop keeps them. Nodes below cluster level 4 may ignore it.
+	Number uint32
 }
 
 // ChangesPage has all changes behind From up to Until, Until included.
@@ -49,6 +52,8 @@ type HoldReply struct {
 	Catalog     []CatalogChange // later than Since, in order
 	// CatalogFrom is from when on all changes of the catalog are known.
 	CatalogFrom uint64
+	// Revisions are those after Since, without users, roles and providers.
+	Revisions Revisions
 }
 
 // CatalogChange is one change of the catalog, with its place among the changes of
@@ -74,14 +79,18 @@ const (
 
 // AppendTo appends the encoding.
 func (m *ChangesRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 7)
+	dst = appendArray(dst, 7+min(int(m.Number), 1))
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendBytes(dst, m.From)
 	dst = msgp.AppendUint64(dst, m.After)
 	dst = msgp.AppendUint64(dst, m.To)
 	dst = msgp.AppendUint64(dst, uint64(m.MaxChanges))
 	dst = msgp.AppendUint64(dst, uint64(m.MaxBytes))
-	return msgp.AppendBool(dst, m.NoBody)
+	dst = msgp.AppendBool(dst, m.NoBody)
+	if m.Number != 0 {
+		dst = msgp.AppendUint64(dst, uint64(m.Number))
+	}
+	return dst
 }
 
 func (m *ChangesRequest) decodeFrom(body []byte) error {
@@ -91,7 +100,7 @@ func (m *ChangesRequest) decodeFrom(body []byte) error {
 		m.Collection, m.From = r.shared(), r.bytes()
 		m.After, m.To = r.uint64(), r.uint64()
 		m.MaxChanges, m.MaxBytes = r.uint32(), r.uint32()
-		m.NoBody = r.bool()
+		m.NoBody, m.Number = r.bool(), r.uint32()
 		r.close(outer)
 	}
 	return r.err
@@ -141,12 +150,13 @@ func (m *HoldRequest) fields(f *fields) {
 }
 
 func (m *HoldReply) fields(f *fields) {
-	f.array(5, func() {
+	f.array(6, func() {
 		f.uint64(&m.Time)
 		list(f, "collections", &m.Collections, func(c *CollectionInfo) { c.fields(f) })
 		m.Settings.fields(f)
 		list(f, "changes", &m.Catalog, func(c *CatalogChange) { c.fields(f) })
 		f.uint64(&m.CatalogFrom)
+		m.Revisions.fields(f)
 	})
 }
 

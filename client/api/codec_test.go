@@ -128,6 +128,12 @@ func TestMessagesComeBackAsTheyWere(t *testing.T) {
 // field that a coder forgets cannot hide.
 func TestEveryFieldIsCoded(t *testing.T) {
 	for _, m := range everyMessage() {
+		switch m := m.(type) { // a last field that is left out when it is zero
+		case *WriteItem:
+			m.RestoreCreatedAt = 1
+		case *ChangesRequest:
+			m.Number = 1
+		}
 		n, _, err := msgp.ReadArrayHeaderBytes(Append(nil, m))
 		if err != nil || int(n) != reflect.TypeOf(m).Elem().NumField() {
 			t.Errorf("%s: %d values coded (%v), it has %d fields", nameOf(m), n, err, reflect.TypeOf(m).Elem().NumField())

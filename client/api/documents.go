@@ -101,7 +101,7 @@ func (m *RequestID) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *WriteItem) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	dst = appendArray(dst, 8+int(min(m.RestoreCreatedAt, 1)))
 	dst = m.RequestID.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, uint64(m.Op))
 	dst = appendID(dst, m.ID)
@@ -109,7 +109,11 @@ func (m *WriteItem) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, m.IfVersion)
 	dst = msgp.AppendUint64(dst, uint64(m.Cond))
 	dst = msgp.AppendUint64(dst, m.RestoreVersion)
-	return msgp.AppendBool(dst, m.ReturnDoc)
+	dst = msgp.AppendBool(dst, m.ReturnDoc)
+	if m.RestoreCreatedAt != 0 {
+		dst = msgp.AppendUint64(dst, m.RestoreCreatedAt)
+	}
+	return dst
 }
 
 func (m *WriteItem) decodeFrom(body []byte) error {
@@ -132,6 +136,7 @@ func (m *WriteItem) decode(r *reader) {
 	m.Cond = r.uint8()
 	m.RestoreVersion = r.uint64()
 	m.ReturnDoc = r.bool()
+	m.RestoreCreatedAt = r.uint64()
 	r.close(outer)
 }
 

@@ -28,7 +28,8 @@ const (
 	MaxElements         = 4 << 20  // entries of all lists of one message; those in documents do not count
 	MaxIDBytes          = 512
 	MaxCollectionBytes  = 255
-	MaxInFlight         = 1024 // requests of one connection
+	MaxRestoreVersion   = 1 << 53 // of a restored document; larger numbers are not exact in JSON
+	MaxInFlight         = 1024    // requests of one connection
 )
 
 // Hello opens a connection.
@@ -95,6 +96,9 @@ type WriteItem struct {
 	Cond           uint8
 	RestoreVersion uint64
 	ReturnDoc      bool // answer with the document as written
+	// RestoreCreatedAt, if it is not 0, marks a put or an insert of a document from a backup. It keeps this
+	// creation time, and gets RestoreVersion unless the ID has already reached that version.
+	RestoreCreatedAt uint64
 }
 
 // WriteRequest is one or many writes to one collection. Each item stands
