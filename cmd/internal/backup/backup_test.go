@@ -38,7 +38,9 @@ type world struct {
 	holds    map[api.RequestID]uint64
 	access   api.AccessState
 	recovery string
-	fail     int // calls until the next one fails; 0: never
+	indexes  []client.IndexInfo // of every collection
+	level4   bool               // it keeps the changes of dropped collections
+	fail     int                // calls until the next one fails; 0: never
 }
 
 type worldColl struct {
@@ -67,6 +69,10 @@ func (w *world) tick() error {
 }
 
 func (w *world) ExportAccess(context.Context) (*api.AccessState, error) { return &w.access, nil }
+
+func (w *world) AccessRevisions(context.Context) (api.Revisions, error) { return api.Revisions{}, nil }
+
+func (w *world) Topology(context.Context) (*client.Topology, error) { return &client.Topology{}, nil }
 
 func (w *world) live(name string) *worldColl {
 	for _, c := range w.colls {
@@ -149,6 +155,9 @@ func (w *world) Hold(_ context.Context, h client.HoldRequest) (*client.Held, err
 	}
 	w.holds[h.Hold] = at
 	held := &client.Held{Time: at, Settings: w.settings, CatalogFrom: w.known}
+	if w.level4 {
+		held.Revisions.From = 1
+	}
 	for _, c := range w.colls {
 		if c.dropped == 0 {
 			held.Collections = append(held.Collections, c.info)
@@ -170,6 +179,9 @@ func (w *world) document(c *worldColl, i int) *client.Document {
 
 func (w *world) Changes(_ context.Context, q client.ChangesQuery) (*client.ChangesPage, error) {
 	c := w.live(q.Collection)
+	if q.Number != 0 {
+		c = w.colls[q.Number-1]
+	}
 	switch {
 	case c == nil:
 		return nil, client.ErrCollectionNotFound
@@ -191,7 +203,7 @@ func (w *world) Changes(_ context.Context, q client.ChangesQuery) (*client.Chang
 	return page, w.tick()
 }
 
-func (w *world) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
+func (w *world) Indexes(context.Context, string) ([]client.IndexInfo, error) { return w.indexes, nil }
 
 func (w *world) Scan(_ context.Context, name string, t client.Timestamp, cursor []byte) iter.Seq2[Page, error] {
 	return func(yield func(Page, error) bool) {
@@ -240,6 +252,7 @@ type target struct {
 	docs    map[string]map[string]string
 	options map[string]client.CollectionOptions
 	puts    int
+	indexes []string
 	access  *api.AccessState
 
 	settings client.Settings
@@ -285,7 +298,24 @@ func (x *target) SetSettings(_ context.Context, s client.Settings) (client.Setti
 	return s, nil
 }
 
-func (x *target) CreateIndex(context.Context, string, client.Index) error { return nil }
+func (x *target) CreateIndex(_ context.Context, _ string, index client.Index) error {
+	x.indexes = append(x.indexes, index.Name)
+	return nil
+}
+
+func (x *target) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
+
+func (x *target) ForgetDefinitions(context.Context, string) error { return nil }
+
+func (x *target) SetBalance(context.Context, client.Balance) error { return nil }
+
+func (x *target) SetLeaders(ctx context.Context, _ client.Leaders) (*client.Topology, error) {
+	return x.Topology(ctx)
+}
+
+func (x *target) Topology(context.Context) (*client.Topology, error) {
+	return &client.Topology{Level: 4, Settings: x.settings}, nil
+}
 
 func (x *target) RestoreAccess(_ context.Context, all *api.AccessState) error {
 	x.access = all
@@ -294,7 +324,7 @@ func (x *target) RestoreAccess(_ context.Context, all *api.AccessState) error {
 
 func (x *target) AwaitIndex(context.Context, string, string) error { return nil }
 
-func (x *target) Put(_ context.Context, name string, records []*Record) error {
+func (x *target) Put(_ context.Context, name string, records []*Record, _ bool) error {
 	for _, r := range records {
 		id, body, err := doc.Form2.SplitMeta(r.Body)
 		if _, twice := x.docs[name][r.ID]; err != nil || id != r.ID || twice {
@@ -322,7 +352,7 @@ func TestEveryMoment(t *testing.T) {
 	met := map[string]int{}
 	large, many := fileBytes, filesAtOnce
 	defer func() { fileBytes, filesAtOnce = large, many }()
-	for seed := range uint64(16) {
+	for seed := range uint64(24) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		if fileBytes, filesAtOnce = large, many; seed%4 == 1 {
 			fileBytes, filesAtOnce = 60, 12
@@ -332,6 +362,7 @@ func TestEveryMoment(t *testing.T) {
 		if seed%3 == 0 {
 			key, _ = NewKey()
 		}
+		w.level4 = seed%2 == 0
 		w.create("users")
 		moments := []uint64{}
 		for range 6 {
@@ -393,6 +424,9 @@ func TestEveryMoment(t *testing.T) {
 			}
 			want := w.as(at)
 			if strings.Contains(said, "dropped") {
+				if w.level4 {
+					t.Fatalf("seed %d: the cluster kept the changes of dropped collections, and the restore says: %s", seed, said)
+				}
 				met["dropped between"]++
 				delete(got, "more")
 				delete(want, "more")
@@ -515,7 +549,7 @@ func TestRestoreNamesItsMoment(t *testing.T) {
 	if _, err := Create(t.Context(), w, s, CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	at, err := time.Parse("restoring the moment "+time.RFC3339Nano, moment)
+	at, err := time.Parse("restoring as of "+time.RFC3339Nano, moment)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -928,7 +962,7 @@ func TestInterruptedFullCopy(t *testing.T) {
 	if _, err := Create(t.Context(), w, &full{s, 1}, o); !errors.Is(err, errCut) {
 		t.Fatal(err)
 	}
-	if _, err := Create(t.Context(), w, s, o); err != nil || !strings.Contains(said, "going on with the copy") {
+	if _, err := Create(t.Context(), w, s, o); err != nil || !strings.Contains(said, "resuming the interrupted backup") {
 		t.Errorf("%v; it said %q", err, said)
 	}
 }
@@ -1066,14 +1100,14 @@ type busy struct {
 	silent atomic.Int32
 }
 
-func (x *busy) Put(ctx context.Context, name string, records []*Record) error {
+func (x *busy) Put(ctx context.Context, name string, records []*Record, _ bool) error {
 	switch x.silent.Add(-1) {
 	case 1:
 		return client.ErrUnavailable
 	case 0:
 		return fmt.Errorf("%s: %w", name, client.ErrOutcomeUnknown)
 	}
-	return x.target.Put(ctx, name, records)
+	return x.target.Put(ctx, name, records, true)
 }
 
 // A restore of hours does not end with a write that servers did not answer in time.

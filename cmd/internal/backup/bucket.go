@@ -2,8 +2,8 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -21,9 +21,12 @@ import (
 
 // Bucket is a Store in a bucket of a server that speaks S3.
 type Bucket struct {
-	client         *minio.Client
 	bucket, prefix string
 	beat           time.Duration // between two renewals of the lock
+
+	mu       sync.Mutex
+	client   *minio.Client // guarded by mu
+	fallback *minio.Client // guarded by mu; nil once the region is settled
 }
 
 // bucketScheme begins the destinations that are buckets: s3://BUCKET/FOLDER.
@@ -49,18 +52,41 @@ func Open(destination string, getenv func(string) string) (Store, error) {
 	if err != nil || server.Host == "" || server.Scheme != "http" && server.Scheme != "https" || strings.Trim(server.Path, "/") != "" {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL %s is not the address of a server (such as https://s3.eu-central-1.amazonaws.com)", getenv("AWS_ENDPOINT_URL"))
 	}
-	region := getenv("AWS_REGION")
-	if region == "" {
-		region = "us-east-1" // what servers of one region answer to
+	connect := func(region string) (*minio.Client, error) {
+		return minio.New(server.Host, &minio.Options{
+			Creds:  credentials.NewStaticV4(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN")),
+			Secure: server.Scheme == "https", Region: region,
+		})
 	}
-	client, err := minio.New(server.Host, &minio.Options{
-		Creds:  credentials.NewStaticV4(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN")),
-		Secure: server.Scheme == "https", Region: region,
-	})
+	b := &Bucket{bucket: bucket, prefix: prefix, beat: 20 * time.Second}
+	if b.client, err = connect(getenv("AWS_REGION")); err == nil {
+		b.fallback, err = connect(cmp.Or(getenv("AWS_DEFAULT_REGION"), "us-east-1"))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", destination, err)
 	}
-	return &Bucket{client: client, bucket: bucket, prefix: prefix, beat: 20 * time.Second}, nil
+	return b, nil
+}
+
+// api returns the client that signs for the bucket's region. Without AWS_REGION the region comes from
+// the endpoint's name or from the server; the fallback is for servers that cannot tell it.
+func (b *Bucket) api(ctx context.Context) *minio.Client {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.fallback != nil {
+		_, err := b.client.GetBucketLocation(ctx, b.bucket) // no request if the region is known
+		var unreachable *url.Error
+		status := minio.ToErrorResponse(err).StatusCode
+		switch {
+		case err == nil:
+			b.fallback = nil
+		case ctx.Err() != nil, errors.As(err, &unreachable), status == http.StatusTooManyRequests, status >= 500 && status != http.StatusNotImplemented:
+			// Transient: the next call asks again.
+		default:
+			b.client, b.fallback = b.fallback, nil
+		}
+	}
+	return b.client
 }
 
 func (b *Bucket) String() string {
@@ -68,7 +94,7 @@ func (b *Bucket) String() string {
 }
 
 // Put implements Store. An object appears as a whole. Its size has to be known, so it is
-// gathered first: a copy's files are small enough.
+// buffered first: the files of a backup are small enough.
 func (b *Bucket) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	var whole bytes.Buffer
 	if err := write(&whole); err != nil {
@@ -79,8 +105,10 @@ func (b *Bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 }
 
 func (b *Bucket) put(ctx context.Context, name string, content []byte, o minio.PutObjectOptions) (etag string, err error) {
-	o.ContentType = "application/octet-stream"
-	info, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(content), int64(len(content)), o)
+	// The server verifies Content-MD5, and buckets with Object Lock require it. A single PUT takes up
+	// to 5 GiB, and leaves no parts behind when it is interrupted.
+	o.ContentType, o.SendContentMd5, o.DisableMultipart = "application/octet-stream", true, true
+	info, err := b.api(ctx).PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(content), int64(len(content)), o)
 	return info.ETag, err
 }
 
@@ -97,7 +125,7 @@ func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 var errBusy = errors.New("the server is busy")
 
 func (b *Bucket) open(ctx context.Context, name string) (o *minio.Object, etag string, err error) {
-	if o, err = b.client.GetObject(ctx, b.bucket, b.prefix+name, minio.GetObjectOptions{}); err != nil {
+	if o, err = b.api(ctx).GetObject(ctx, b.bucket, b.prefix+name, minio.GetObjectOptions{}); err != nil {
 		return nil, "", err
 	}
 	info, err := o.Stat() // the first that asks the server
@@ -159,7 +187,7 @@ func (b *Bucket) List(ctx context.Context, folder string) (names []string, err e
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for o := range b.client.ListObjects(ctx, b.bucket, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true}) {
+	for o := range b.api(ctx).ListObjects(ctx, b.bucket, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true}) {
 		if o.Err != nil {
 			return nil, o.Err
 		}
@@ -172,127 +200,23 @@ func (b *Bucket) List(ctx context.Context, folder string) (names []string, err e
 // Remove implements Store.
 func (b *Bucket) Remove(ctx context.Context, names ...string) error {
 	for _, name := range names {
-		if err := b.client.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{}); err != nil {
+		if err := b.api(ctx).RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Lock implements Store. The lock is an object that its holder writes anew every beat.
-// If it stays the same for three beats, its holder is gone, and the lock is taken over.
-// No clock is compared.
-func (b *Bucket) Lock(ctx context.Context) (held context.Context, unlock func() error, err error) {
-	var o minio.PutObjectOptions
-	o.SetMatchETagExcept("*")
-	holder := rand.Text()
-	etag, err := b.mark(ctx, holder, o)
-	if refused(err) {
-		last, waited := "", time.Duration(0)
-		for ; waited <= 3*b.beat; waited += b.beat / 4 {
-			info, err := b.client.StatObject(ctx, b.bucket, b.prefix+lockName, minio.StatObjectOptions{})
-			if minio.ToErrorResponse(err).Code == minio.NoSuchKey {
-				return b.Lock(ctx)
-			}
-			if err != nil {
-				return nil, nil, err
-			}
-			if last != "" && info.ETag != last {
-				return nil, nil, ErrInUse
-			}
-			last = info.ETag
-			select {
-			case <-time.After(b.beat / 4):
-			case <-ctx.Done():
-				return nil, nil, ctx.Err()
-			}
-		}
-		o = minio.PutObjectOptions{}
-		o.SetMatchETag(last)
-		if etag, err = b.mark(ctx, holder, o); refused(err) {
-			return nil, nil, ErrInUse
+// abortUploads aborts the multipart uploads of data files that earlier releases left unfinished, which
+// the server would store and bill for ever. The caller holds the lock. Errors are ignored, because
+// backups need neither the feature nor its permissions.
+func (b *Bucket) abortUploads(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	core := minio.Core{Client: b.api(ctx)}
+	for u := range core.ListIncompleteUploads(ctx, b.bucket, b.prefix+"data/", true) {
+		if name, ok := strings.CutPrefix(u.Key, b.prefix); ok && u.Err == nil && backupOf(name) != "" {
+			_ = core.AbortMultipartUpload(ctx, b.bucket, u.Key, u.UploadID)
 		}
 	}
-	if err != nil {
-		return nil, nil, err
-	}
-	renew := func() error {
-		var o minio.PutObjectOptions
-		o.SetMatchETag(etag)
-		// It is not cut short by the end: the mark might be there, and pass for another's.
-		one, stop := context.WithTimeout(context.WithoutCancel(ctx), b.beat)
-		defer stop()
-		next, err := b.mark(one, holder, o)
-		if refused(err) {
-			return fmt.Errorf("%s: the lock was taken over, as this process had not renewed it (idb backup verify): %w", b, ErrInUse)
-		}
-		if err == nil {
-			etag = next
-		}
-		return err
-	}
-	held, end := context.WithCancel(ctx)
-	var keeping sync.WaitGroup
-	keeping.Go(func() {
-		for {
-			select {
-			case <-held.Done():
-				return
-			case <-time.After(b.beat):
-			}
-			if errors.Is(renew(), ErrInUse) {
-				end()
-			}
-		}
-	})
-	return held, func() error {
-		end()
-		keeping.Wait()
-		if err := renew(); err != nil {
-			return err
-		}
-		last, stop := context.WithTimeout(context.WithoutCancel(ctx), b.beat)
-		defer stop()
-		return b.Remove(last, lockName)
-	}, nil
-}
-
-const lockName = "LOCK"
-
-// mark writes the lock with a content that no other has.
-func (b *Bucket) mark(ctx context.Context, holder string, o minio.PutObjectOptions) (etag string, err error) {
-	etag, err = b.put(ctx, lockName, []byte(holder+rand.Text()), o)
-	if !refused(err) {
-		return etag, err
-	}
-	// If the answer to an earlier mark was lost, it is that one which stands in the way.
-	content, etag, unread := b.marked(ctx)
-	switch {
-	case unread != nil && !refused(unread):
-		return "", unread
-	case unread == nil && strings.HasPrefix(content, holder):
-		return etag, nil
-	}
-	return "", err
-}
-
-// marked is what the lock has.
-func (b *Bucket) marked(ctx context.Context) (content, etag string, err error) {
-	o, err := b.client.GetObject(ctx, b.bucket, b.prefix+lockName, minio.GetObjectOptions{})
-	if err != nil {
-		return "", "", err
-	}
-	defer o.Close()
-	info, err := o.Stat()
-	if err != nil {
-		return "", "", err
-	}
-	text, err := io.ReadAll(io.LimitReader(o, 1<<10))
-	return string(text), info.ETag, err
-}
-
-// refused says that a condition on the object did not hold: it is another one, or gone.
-func refused(err error) bool {
-	code := minio.ToErrorResponse(err).Code
-	return err != nil && (code == minio.PreconditionFailed || code == minio.NoSuchKey || code == "ConditionalRequestConflict")
 }

@@ -99,7 +99,7 @@ func TestStores(t *testing.T) {
 // A process that ended without unlocking keeps others away for three beats only.
 func TestBucketLockOfTheDead(t *testing.T) {
 	b := openBucket(t)
-	if err := writeAll(t.Context(), b, lockName, []byte("somebody's")); err != nil {
+	if err := writeAll(t.Context(), b, lockName, []byte(strings.Repeat("A", 52))); err != nil {
 		t.Fatal(err)
 	}
 	_, unlock, err := b.Lock(t.Context())

@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/doc"
 )
 
-// Cluster is a cluster as copies need it: a Source and a Target.
+// Cluster is a cluster as backups need it: a Source and a Target.
 type Cluster struct{ *client.DB }
 
 // Cluster implements Source.
@@ -133,15 +134,75 @@ func (c Cluster) AwaitIndex(ctx context.Context, collection, name string) error 
 	return c.Collection(collection).AwaitIndex(ctx, name)
 }
 
-// Put implements Target.
-func (c Cluster) Put(ctx context.Context, collection string, records []*Record) error {
-	b, to := c.Bulk(), c.Collection(collection)
-	for _, r := range records {
-		b.Put(to, r.ID, r.Body)
+// SetBalance implements Target.
+func (c Cluster) SetBalance(ctx context.Context, mode client.Balance) error {
+	_, err := c.ChangeMembers(ctx, client.MembersRequest{Act: client.ActBalance, Group: uint32(mode)})
+	return err
+}
+
+// ForgetDefinitions implements Target.
+func (c Cluster) ForgetDefinitions(ctx context.Context, collection string) error {
+	definitions := c.Collection(indexDefinitions)
+	for d, err := range definitions.Scan(ctx, client.Prefix(collection+"/"), client.NoBody()) {
+		if err == nil {
+			if of, _ := splitDefinition(d.ID); of == collection {
+				_, err = definitions.Delete(ctx, d.ID)
+			}
+		}
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
 	}
-	_, err := b.Do(ctx)
-	if failed := (*client.BulkError)(nil); errors.As(err, &failed) {
-		return failed.Err
+	return nil
+}
+
+// Put implements Target. A document that is already there unchanged is not written again, so a
+// repeated restore does not raise its version.
+func (c Cluster) Put(ctx context.Context, collection string, records []*Record, keepVersions bool) error {
+	to := c.Collection(collection)
+	existing, err := c.write(ctx, to, records, keepVersions, client.IfAbsent())
+	if err != nil || len(existing) == 0 {
+		return err
+	}
+	ids := make([]string, len(existing))
+	for i, r := range existing {
+		ids[i] = r.ID
+	}
+	stored, err := to.GetMany(ctx, ids)
+	if err != nil {
+		return err
+	}
+	var changed []*Record
+	for i, r := range existing {
+		version, _ := r.origin()
+		_, body, _ := doc.Form2.SplitMeta(r.Body)
+		if d := stored[i]; d == nil || keepVersions && d.Version < version || !d.Body().Equal(doc.Shown(body)) {
+			changed = append(changed, r)
+		}
+	}
+	if len(changed) > 0 {
+		_, err = c.write(ctx, to, changed, keepVersions, client.WriteOption{})
 	}
 	return err
+}
+
+// write puts documents under a condition, and returns those that exist already.
+func (c Cluster) write(ctx context.Context, to *client.Collection, records []*Record, keepVersions bool, condition client.WriteOption) (existing []*Record, err error) {
+	b := c.Bulk()
+	for _, r := range records {
+		var origin client.WriteOption
+		if version, createdAt := r.origin(); keepVersions && version != 0 {
+			origin = client.Restored(version, createdAt)
+		}
+		b.Put(to, r.ID, r.Body, condition, origin)
+	}
+	result, _ := b.Do(ctx) // every item has its own error
+	for i, item := range result.Items {
+		if errors.Is(item.Err, client.ErrAlreadyExists) && !errors.Is(item.Err, client.ErrDuplicate) {
+			existing = append(existing, records[i])
+		} else if item.Err != nil {
+			return nil, item.Err
+		}
+	}
+	return existing, nil
 }

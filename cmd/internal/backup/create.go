@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +29,8 @@ type Source interface {
 	NewRequestID() api.RequestID
 	// ExportAccess gives users, roles and providers, to who may administer them.
 	ExportAccess(ctx context.Context) (*api.AccessState, error)
+	AccessRevisions(ctx context.Context) (api.Revisions, error)
+	Topology(ctx context.Context) (*client.Topology, error)
 	Hold(ctx context.Context, h client.HoldRequest) (*client.Held, error)
 	Changes(ctx context.Context, q client.ChangesQuery) (*client.ChangesPage, error)
 	// Scan reads a collection as of a time, from a cursor on, in any order.
@@ -44,11 +48,14 @@ type Progress struct {
 	Records, Bytes atomic.Int64
 }
 
-// CreateOptions say how a copy is made.
+// CreateOptions say how a backup is made.
 type CreateOptions struct {
 	Key  *Key
 	Full bool          // all documents, though the changes would do
 	Keep time.Duration // how long the cluster keeps the changes for the next copy; 0: as long as its retention
+	// DefaultKeep sets Keep to the shortest retention of any collection, at most an hour. That retains no
+	// additional history, except the last changes of collections that are dropped meanwhile.
+	DefaultKeep bool
 	// Progress counts documents and bytes; Say tells what somebody should know. Both
 	// may be nil.
 	Progress *Progress
@@ -98,7 +105,7 @@ type creating struct {
 	writing chan error
 }
 
-// Create makes a copy, as of one timestamp, while the cluster works. It has all
+// Create makes a backup, as of one timestamp, while the cluster works. It has all
 // documents, or what has changed since the last copy. A copy that was interrupted is
 // finished first, if the cluster still has what it was of.
 func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Copy, err error) {
@@ -125,11 +132,11 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 	if len(all) > 0 {
 		last = all[len(all)-1]
 		if last.Cluster != cluster {
-			return nil, fmt.Errorf("%s has copies of cluster %s, and this is %s (give another destination)", s, last.Cluster, cluster)
+			return nil, fmt.Errorf("%s has backups of cluster %s, and this is cluster %s (choose another destination)", s, last.Cluster, cluster)
 		}
 	}
 	c := &creating{CreateOptions: o, src: src, store: s}
-	again, err := c.resume(ctx, cluster, recovery, last)
+	again, err := c.resume(ctx, cluster, recovery, all, last)
 	if err != nil {
 		return nil, err
 	}
@@ -141,7 +148,7 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 	err = c.run(ctx)
 	if again && errors.Is(err, client.ErrHistoryExpired) {
 		// It was interrupted for too long.
-		if err := c.discard(ctx, "the cluster does not know its moment any more"); err != nil {
+		if err := c.discard(ctx, "its snapshot is no longer retained"); err != nil {
 			return nil, err
 		}
 		if err := c.begin(ctx, cluster, recovery, last); err != nil {
@@ -157,7 +164,7 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 
 // hold keeps the history from the copy's beginning on, and that since the last copy.
 func (c *creating) hold(ctx context.Context, at client.Timestamp, seconds time.Duration) (*client.Held, error) {
-	return c.src.Hold(ctx, client.HoldRequest{Hold: c.state.Hold, At: uint64(at), Seconds: uint32(seconds / time.Second), Owner: "idb backup", Since: uint64(c.state.After)})
+	return c.src.Hold(ctx, client.HoldRequest{Hold: c.state.Hold, At: uint64(at), Seconds: uint32(seconds / time.Second), Owner: "idb backup", Since: uint64(max(c.state.After, 1))})
 }
 
 // begin fixes the copy's time and what it is to have.
@@ -176,7 +183,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		}
 		now = c.src.NewRequestID()
 	}
-	held, err := c.src.Hold(ctx, client.HoldRequest{Hold: now, Seconds: uint32(holdTime / time.Second), Owner: "idb backup", Since: uint64(st.After)})
+	held, err := c.src.Hold(ctx, client.HoldRequest{Hold: now, Seconds: uint32(holdTime / time.Second), Owner: "idb backup", Since: uint64(max(st.After, 1))})
 	if err != nil {
 		return err
 	}
@@ -187,27 +194,33 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	}
 	t := client.Timestamp(held.Time)
 	if last != nil && copyID(t) <= last.ID {
-		return fmt.Errorf("the cluster's time, %s, is not after that of the last copy, %s (retry)", copyID(t), last.ID)
+		return fmt.Errorf("the cluster's time, %s, is not after that of the last backup, %s (retry)", copyID(t), last.ID)
 	}
 	m := &c.state.Copy
 	*m = Copy{
 		Format: copyFormat, ID: copyID(t), Cluster: cluster, Recovery: recovery, Time: t, Clock: t.Time().UTC(), Began: time.Now().UTC(), Key: c.Key.Public(),
 		Settings: held.Settings, CatalogFrom: client.Timestamp(held.CatalogFrom),
+		RevisionsFrom: client.Timestamp(held.Revisions.From),
 	}
+	topology, err := c.src.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	m.Operations = &Operations{Leaders: topology.Leaders, Balance: topology.Balance.Balance, Schedule: topology.Copies.Schedule}
 	if err := c.access(ctx); err != nil {
 		return err
 	}
 	if last != nil {
-		m.Previous = last.ID
-		m.Catalog = slices.DeleteFunc(held.Catalog, func(x client.CatalogChange) bool { return x.Time > held.Time })
+		m.Previous, m.Revisions = last.ID, append(m.Revisions, held.Revisions.List...)
+		m.Catalog = slices.DeleteFunc(slices.Clone(held.Catalog), func(x client.CatalogChange) bool { return x.Time > held.Time })
 	}
 	anew := last != nil && last.Key != c.Key.Public()
 	if anew {
-		c.Say("the last copy has another key, so all documents are copied; no moment in between can be restored")
+		c.Say("the last backup has a different key, so this is a full backup; point-in-time restore is not possible between the two")
 	}
 	if last != nil && last.Recovery != recovery {
 		anew = true // it may have what the cluster has lost
-		c.Say("shard groups were recovered without their majority since the last copy, so all documents are copied; no moment in between can be restored")
+		c.Say("shard groups were recovered without a quorum since the last backup, so this is a full backup; point-in-time restore is not possible between the two")
 	}
 	for _, info := range held.Collections {
 		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), Options: optionsOf(info.Options), Audited: info.Audited, Has: Whole}
@@ -227,25 +240,77 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		x.Indexes = indexesOf(indexes)
 		m.Collections = append(m.Collections, x)
 	}
+	if m.RevisionsFrom == 0 {
+		return c.save(ctx)
+	}
+	if last != nil && !anew {
+		m.Collections = append(m.Collections, droppedSince(last, held)...)
+	}
+	// The indexes were read after the snapshot. Undo what has happened to them since.
+	later, err := c.hold(ctx, cmp.Or(st.After, t), holdTime)
+	if err != nil {
+		return err
+	}
+	for _, r := range slices.Backward(later.Revisions.List) {
+		if r.Kind == api.RevisionCollection && r.Time > held.Time && !slices.ContainsFunc(held.Revisions.List, func(k api.Revision) bool { return k.Time == r.Time }) {
+			m.undo(&r)
+		}
+	}
 	return c.save(ctx)
 }
 
-// access adds users and roles, if the copy can keep a secret.
+// droppedSince returns the collections that were dropped since the last backup. The cluster has
+// their last changes if a history lease covered the drop.
+func droppedSince(last *Copy, held *client.Held) (all []Collection) {
+	for _, change := range held.Catalog {
+		if change.What != api.CatalogDropped {
+			continue
+		}
+		info := &change.Collection
+		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: optionsOf(info.Options), Audited: info.Audited, Has: Lost}
+		switch was := last.collection(info.ID); {
+		case was != nil && was.DroppedAt == 0:
+			x.Has, x.Indexes = Changes, was.Indexes
+		case was == nil && (x.CreatedAt > last.Time || last.RevisionsFrom != 0): // older backups do not list what they left out
+			x.Has = Born
+		}
+		all = append(all, x)
+	}
+	return all
+}
+
+// access adds users, roles and providers to an encrypted backup.
 func (c *creating) access(ctx context.Context) error {
+	m := &c.state.Copy
 	all, err := c.src.ExportAccess(ctx)
-	refused := (*client.Error)(nil)
 	switch {
-	case errors.As(err, &refused) && refused.Code == api.CodeNotAllowed:
-		c.Say("users and roles are not copied, for this user may not see them (the role admin may)")
-		return nil
-	case err != nil || len(all.Users) == 0:
+	case denied(err):
+		m.NoAccess = "its user had no permission to read them (the role admin has)"
+	case err != nil:
 		return err
-	case c.Key == nil:
-		c.Say("users and roles are not copied, for the copy is not encrypted (idb backup key makes a key)")
+	case c.Key == nil && len(all.Users)+len(all.Roles)+len(all.Providers) > 0:
+		m.NoAccess = "it is not encrypted (idb backup key creates a key)"
+	}
+	if m.NoAccess != "" {
+		c.Say("users and roles are not in the backup because %s", m.NoAccess)
+	}
+	if m.NoAccess != "" || c.Key == nil {
 		return nil
 	}
-	c.state.Copy.Access = all
-	return nil
+	if len(all.Users)+len(all.Roles)+len(all.Providers) > 0 {
+		m.Access = all
+	}
+	if m.RevisionsFrom == 0 || c.state.After == 0 {
+		return nil
+	}
+	history, err := c.src.AccessRevisions(ctx)
+	m.RevisionsFrom = max(m.RevisionsFrom, client.Timestamp(history.From))
+	for _, r := range history.List {
+		if r.Time > uint64(c.state.After) {
+			m.Access, m.Revisions = all, append(m.Revisions, r)
+		}
+	}
+	return err
 }
 
 func (c *creating) save(ctx context.Context) error {
@@ -257,10 +322,13 @@ func (c *creating) save(ctx context.Context) error {
 }
 
 // resume takes up a copy that was interrupted. One that cannot go on is removed.
-func (c *creating) resume(ctx context.Context, cluster, recovery string, last *Copy) (bool, error) {
+func (c *creating) resume(ctx context.Context, cluster, recovery string, all []*Copy, last *Copy) (bool, error) {
 	b, err := readAll(ctx, c.store, unfinished)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
+	}
+	if err == nil && !bytes.HasPrefix(b, []byte(sealPrefix)) {
+		err = ErrForeign
 	}
 	if err == nil {
 		err = decodeState(b, c.Key, &c.state)
@@ -272,19 +340,19 @@ func (c *creating) resume(ctx context.Context, cluster, recovery string, last *C
 	why := ""
 	switch previous := m.Previous; {
 	case err != nil:
-		why = "its notes are damaged"
-	case last != nil && m.ID == last.ID:
-		why = "it was finished"
+		why = "its progress file is damaged"
+	case slices.ContainsFunc(all, func(finished *Copy) bool { return finished.ID == m.ID }):
+		return false, c.store.Remove(ctx, unfinished)
 	case last == nil && previous != "" || last != nil && previous != last.ID:
-		why = "other copies were made or removed since"
+		why = "other backups were created or deleted since"
 	case m.Cluster != cluster:
-		why = "it is of another cluster"
+		why = "it belongs to another cluster"
 	case m.Key != c.Key.Public():
-		why = "it has another key"
+		why = "it has a different key"
 	case m.Recovery != recovery:
-		why = "shard groups were recovered without their majority since"
+		why = "shard groups were recovered without a quorum since"
 	case c.Full && !m.All():
-		why = "all documents are wanted now"
+		why = "a full backup was requested"
 	case time.Since(m.Began) > 24*time.Hour:
 		why = "it is too old"
 	default:
@@ -295,27 +363,22 @@ func (c *creating) resume(ctx context.Context, cluster, recovery string, last *C
 		if _, err := c.hold(ctx, from, holdTime); err != nil {
 			return false, err
 		}
-		c.Say("going on with the copy of %s, which was interrupted", m.Clock.Format(time.RFC3339))
+		c.Say("resuming the interrupted backup of %s", m.Clock.Format(time.RFC3339))
 		return true, nil
-	}
-	if why == "it was finished" {
-		return false, c.store.Remove(ctx, unfinished)
 	}
 	return false, c.discard(ctx, why)
 }
 
 // discard removes a copy that was interrupted and cannot go on.
 func (c *creating) discard(ctx context.Context, why string) error {
-	c.Say("a copy that was interrupted is not taken up: %s", why)
-	if id := c.state.Copy.ID; id != "" {
-		names, err := c.store.List(ctx, "data/"+id)
-		if err == nil {
-			half := dataName(id, c.state.Files+1) // which no list has
-			err = c.store.Remove(ctx, append(names, half)...)
-		}
-		if err != nil {
-			return err
-		}
+	c.Say("discarding an interrupted backup: %s", why)
+	id := c.state.Copy.ID
+	if err := removeOrphans(ctx, c.store, func(of string) bool { return of == id }); err != nil {
+		return err
+	}
+	// A listing does not show the file that was being written.
+	if err := c.forget(ctx, []File{{Name: dataName(id, c.state.Files+1)}}); err != nil {
+		return err
 	}
 	return c.store.Remove(ctx, unfinished)
 }
@@ -344,46 +407,17 @@ func (c *creating) renew(ctx context.Context) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// run copies the collections that are left.
+// run backs up the collections that are left.
 func (c *creating) run(ctx context.Context) error {
 	defer c.renew(ctx)()
-	m := &c.state.Copy
-	for ; c.state.Next < len(m.Collections); c.state.Next++ {
+	for m := &c.state.Copy; c.state.Next < len(m.Collections); c.state.Next++ {
 		x := &m.Collections[c.state.Next]
 		var err error
-		if (x.Has != Whole || x.Continues) && !c.state.Whole {
-			err = errors.Join(c.changes(ctx, x), c.wait())
-			if errors.Is(err, client.ErrHistoryExpired) {
-				if err := c.forget(ctx, x.all()); err != nil {
-					return err
-				}
-				x.Has, x.Files, x.Continues, x.Between = Whole, nil, false, nil
-				x.Why = "some changes since the previous copy are not known any more"
-				c.Say("%s: %s, so all of it is copied; no moment in between can be restored", x.Name, x.Why)
-				err = nil
-			}
-			c.state.Cursor = nil
-		}
-		if err == nil && x.Has == Whole && !c.state.Copied {
-			c.state.Whole = true
-			err = errors.Join(c.whole(ctx, x), c.wait())
-		}
-		if err == nil {
-			// The name may have become another collection's meanwhile.
-			var now uint32
-			if now, err = c.src.Number(ctx, x.Name); err == nil && now != x.ID {
-				err = client.ErrCollectionNotFound
-			}
+		if x.Has != Lost {
+			err = c.collection(ctx, x)
 		}
 		if errors.Is(err, client.ErrCollectionNotFound) {
-			if err := c.forget(ctx, x.all()); err != nil {
-				return err
-			}
-			// It was dropped after the copy's time, and its documents are gone.
-			c.Say("%s was dropped while it was copied, and is left out", x.Name)
-			m.Collections = slices.Delete(m.Collections, c.state.Next, c.state.Next+1)
-			c.state.Next--
-			err = nil
+			err = c.abandon(ctx, x)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", x.Name, err)
@@ -393,13 +427,67 @@ func (c *creating) run(ctx context.Context) error {
 	return nil
 }
 
-// forget removes files that the copy is not to have after all.
-func (c *creating) forget(ctx context.Context, files []File) error {
-	names := make([]string, len(files))
-	for i := range files {
-		names[i] = files[i].Name
+// collection backs up one collection. ErrCollectionNotFound: it was dropped, and is not complete.
+func (c *creating) collection(ctx context.Context, x *Collection) error {
+	if (x.Has != Whole || x.Continues) && !c.state.Whole {
+		err := errors.Join(c.changes(ctx, x), c.wait())
+		if errors.Is(err, client.ErrHistoryExpired) {
+			if x.DroppedAt != 0 {
+				return client.ErrCollectionNotFound
+			}
+			if err = c.forget(ctx, x.all()); err != nil {
+				return err
+			}
+			x.Has, x.Files, x.Continues, x.Between = Whole, nil, false, nil
+			x.Why = "some changes since the previous backup are past the retention"
+			c.Say("%s: %s, so it is backed up in full; point-in-time restore is not possible in between", x.Name, x.Why)
+		}
+		if err != nil {
+			return err
+		}
+		c.state.Cursor = nil
 	}
-	return c.store.Remove(ctx, names...)
+	if x.Has != Whole && c.byNumber() {
+		return nil
+	}
+	if x.Has == Whole && !c.state.Copied {
+		c.state.Whole = true
+		if err := errors.Join(c.whole(ctx, x), c.wait()); err != nil {
+			return err
+		}
+	}
+	// The name may have become another collection's meanwhile.
+	now, err := c.src.Number(ctx, x.Name)
+	if err == nil && now != x.ID {
+		return client.ErrCollectionNotFound
+	}
+	return err
+}
+
+// byNumber reports whether every node reads changes by the collection's ID, also after a drop.
+func (c *creating) byNumber() bool { return c.state.Copy.RevisionsFrom != 0 }
+
+// abandon settles a collection that was dropped before the backup had all that it wanted of it.
+func (c *creating) abandon(ctx context.Context, x *Collection) error {
+	if x.Continues && c.state.Whole && c.byNumber() { // its changes are complete, and enough
+		scanned := x.Files
+		x.Has, x.Files, x.Continues, x.Between = Changes, x.Between, false, nil
+		return c.forget(ctx, scanned)
+	}
+	if x.DroppedAt == 0 {
+		x.DroppedAt = c.state.Copy.Time + 1
+		c.Say("%s was dropped during the backup, and is left out", x.Name)
+	} else {
+		c.Say("%s was dropped, and the cluster did not keep its last changes (--keep covers the time until the next backup)", x.Name)
+	}
+	files := x.all()
+	x.Has, x.Files, x.Continues, x.Between = Lost, nil, false, nil
+	return c.forget(ctx, files)
+}
+
+// forget deletes files that the backup does not need after all.
+func (c *creating) forget(ctx context.Context, files []File) error {
+	return c.store.Remove(ctx, namesOf(c.state.Copy.ID, files)...)
 }
 
 // add begins to write a file of a collection, while the caller reads on. all says that the
@@ -507,6 +595,9 @@ func (c *creating) whole(ctx context.Context, x *Collection) error {
 // changes copies what has changed since the previous copy, in the order of commits.
 func (c *creating) changes(ctx context.Context, x *Collection) error {
 	q := client.ChangesQuery{Collection: x.Name, From: c.state.Cursor, After: uint64(c.state.After), To: uint64(c.state.Copy.Time), MaxBytes: changesBytes}
+	if c.byNumber() {
+		q.Number = x.ID
+	}
 	for more := true; more; {
 		var records []Record
 		for size := 0; more && size < fileBytes; {
@@ -515,7 +606,7 @@ func (c *creating) changes(ctx context.Context, x *Collection) error {
 				return err
 			}
 			if !slices.Equal(page.From, q.From) {
-				return fmt.Errorf("the cluster left out changes: asked was for those behind %x, these are behind %x", q.From, page.From)
+				return fmt.Errorf("the cluster skipped changes: requested those after %x, received those after %x", q.From, page.From)
 			}
 			for _, change := range page.Changes {
 				if change.Collection != x.ID {
@@ -544,6 +635,19 @@ func (c *creating) changes(ctx context.Context, x *Collection) error {
 func (c *creating) finish(ctx context.Context, last *Copy) (*Copy, error) {
 	m := &c.state.Copy
 	m.Ended = time.Now().UTC()
+	for _, x := range m.Collections {
+		if x.DroppedAt != 0 {
+			m.Dropped = append(m.Dropped, x)
+		}
+	}
+	m.Collections = slices.DeleteFunc(m.Collections, func(x Collection) bool { return x.DroppedAt != 0 })
+	if c.DefaultKeep && c.byNumber() {
+		seconds := min(m.Settings.RetentionSeconds, 3600)
+		for _, x := range m.Collections {
+			seconds = min(seconds, cmp.Or(x.Options.Retention, seconds))
+		}
+		c.Keep = time.Duration(seconds) * time.Second
+	}
 	if c.state.Later == (api.RequestID{}) { // an earlier version began the copy
 		c.state.Later = c.src.NewRequestID()
 	}

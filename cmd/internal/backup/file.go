@@ -35,7 +35,7 @@ func NewKey() (*Key, error) {
 }
 
 // ErrKey: the file has no key.
-var ErrKey = errors.New("it has no key (idb backup key makes one)")
+var ErrKey = errors.New("it contains no key (idb backup key makes one)")
 
 // ParseKey reads a key file, as String or age-keygen writes it.
 func ParseKey(r io.Reader) (*Key, error) {
@@ -137,7 +137,7 @@ func (f *File) check(ctx context.Context, s Store, progress func(bytes int64)) e
 	if errors.Is(err, io.EOF) {
 		err = nil
 		if size != f.Bytes || hex.EncodeToString(sum.Sum(nil)) != f.SHA256 {
-			err = fmt.Errorf("it is not what was written (%d bytes, there were %d): %w", size, f.Bytes, ErrDamaged)
+			err = fmt.Errorf("its checksum does not match (%d bytes, expected %d): %w", size, f.Bytes, ErrDamaged)
 		}
 	}
 	if err = errors.Join(err, r.Close()); err != nil {

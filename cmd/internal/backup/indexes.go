@@ -3,6 +3,9 @@ package backup
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -27,20 +30,28 @@ type Index struct {
 	Version       uint32   `json:"version,omitempty"` // absent: 1
 }
 
-// indexesOf leaves out those that could not be: two documents had the same value.
+// indexesOf leaves out indexes whose build has failed.
 func indexesOf(all []client.IndexInfo) (out []Index) {
 	for _, x := range all {
-		if x.Failed != "" {
-			continue
+		if x.Failed == "" {
+			out = append(out, indexOf(x.Index))
 		}
-		out = append(out, Index{
-			Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
-			Expires: x.Expire, ExpireSeconds: uint64(x.ExpireAfter / time.Second),
-			Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project),
-			Global: x.Global, Include: x.Include, Version: x.Version,
-		})
 	}
 	return out
+}
+
+func indexOf(x client.Index) Index {
+	return Index{
+		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
+		Expires: x.Expire, ExpireSeconds: uint64(x.ExpireAfter / time.Second),
+		Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project),
+		Global: x.Global, Include: x.Include, Version: x.Version,
+	}
+}
+
+func (x Index) equal(other Index) bool {
+	x.Version, other.Version = max(x.Version, 1), max(other.Version, 1)
+	return sameJSON(x, other)
 }
 
 func rawOf(v any) []byte {
@@ -49,7 +60,7 @@ func rawOf(v any) []byte {
 }
 
 // Client is the index as the client library has it.
-func (x *Index) Client() client.Index {
+func (x Index) Client() client.Index {
 	out := client.Index{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 		Expire: x.Expires, ExpireAfter: time.Duration(x.ExpireSeconds) * time.Second,
@@ -78,16 +89,71 @@ func restoreIndexes(ctx context.Context, to Target, p *part, say func(string, ..
 		x := &p.Indexes[i]
 		err := to.AwaitIndex(ctx, p.Name, x.Name)
 		if errors.Is(err, client.ErrDuplicate) {
-			// The moment is earlier than the index.
-			say("%s: %v", p.Name, err)
-			err = nil
+			// The index was not complete at the restored moment, or was dropped before it.
+			say("%s: not restored: %v", p.Name, err)
+			continue
 		}
 		if err != nil {
 			return err
 		}
 		if x.Expires {
-			say("%s: documents expire by the index %s again, also those that were due since the copy", p.Name, x.Name)
+			say("%s: the TTL index %s is active again, and deletes documents that have expired since (--no-indexes keeps them)", p.Name, x.Name)
 		}
 	}
 	return nil
+}
+
+// IndexConflictError rejects a restore into an existing collection that has an index which the
+// restored one did not have, and which would delete or reject restored documents.
+type IndexConflictError struct{ Collection, Index string }
+
+func (e *IndexConflictError) Error() string {
+	return fmt.Sprintf("%s exists with the index %s, which differs from what is being restored and could delete or reject documents (idb index drop %[1]s %[2]s, or restore under another name with --into)", e.Collection, e.Index)
+}
+
+// checkIndexes compares the indexes of an existing collection with those to be restored.
+func checkIndexes(ctx context.Context, to Target, p *part, o *RestoreOptions) error {
+	have, err := to.Indexes(ctx, p.Name)
+	if err != nil {
+		return err
+	}
+	for _, x := range indexesOf(have) {
+		sameName := slices.ContainsFunc(p.Indexes, func(wanted Index) bool { return wanted.Name == x.Name })
+		switch same := slices.ContainsFunc(p.Indexes, x.equal); {
+		case same && !(x.Expires && o.NoIndexes):
+		case x.Expires || x.Unique || sameName && !o.NoIndexes:
+			return &IndexConflictError{p.Name, x.Name}
+		default:
+			o.Say("%s keeps its index %s, which it did not have at the restored moment", p.Name, x.Name)
+		}
+	}
+	return nil
+}
+
+// indexDefinitions is the collection in which MongoDB's port keeps index definitions, under the
+// IDs COLLECTION/INDEX.
+const indexDefinitions = "system.indexes"
+
+// splitDefinition splits the ID of an index definition.
+func splitDefinition(id string) (collection, index string) {
+	i := strings.LastIndexByte(id, '/')
+	return id[:max(i, 0)], id[i+1:]
+}
+
+// definitionsOf selects the index definitions of some collections, and gives them the name into, if
+// that is not empty.
+func definitionsOf(collections []string, into string) func(*Record) (*Record, error) {
+	return func(r *Record) (*Record, error) {
+		collection, index := splitDefinition(r.ID)
+		if !slices.Contains(collections, collection) {
+			return nil, nil
+		}
+		if into == "" {
+			return r, nil
+		}
+		_, body, err := doc.Form2.SplitMeta(r.Body)
+		meta := doc.Meta{ID: into + "/" + index}
+		meta.Version, meta.Created = r.origin()
+		return &Record{ID: meta.ID, Time: r.Time, Body: doc.Form2.AppendDocument(nil, meta, body)}, err
+	}
 }

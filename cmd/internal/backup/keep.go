@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"slices"
 
 	"github.com/impossibledb/idb/client"
 )
 
-// Verify reads every file of every copy and compares it with its sum. With the key (or
+// Verify reads every file of every backup and compares it with its checksum. With the key (or
 // if there is none) it also reads the documents. damaged is told of each file that is
 // not what was written.
 func Verify(ctx context.Context, s Store, key *Key, p *Progress, damaged func(error)) (copies []*Copy, files int, err error) {
@@ -25,10 +24,10 @@ func Verify(ctx context.Context, s Store, key *Key, p *Progress, damaged func(er
 	for _, c := range all {
 		if c.Previous != "" && !slices.ContainsFunc(all, func(o *Copy) bool { return o.ID == c.Previous }) &&
 			slices.ContainsFunc(c.Collections, func(x Collection) bool { return x.Has == Changes }) {
-			damaged(&FileError{s.String(), copyName(c.Previous), fmt.Errorf("it is missing, and the copy %s continues it: %w", c.ID, ErrDamaged)})
+			damaged(&FileError{s.String(), copyName(c.Previous), fmt.Errorf("it is missing, and the incremental backup %s depends on it: %w", c.ID, ErrDamaged)})
 		}
-		for i := range c.Collections {
-			for _, f := range c.Collections[i].all() {
+		for _, x := range c.every() {
+			for _, f := range x.all() {
 				files++
 				err := f.check(ctx, s, func(n int64) { p.Bytes.Add(n) })
 				if err == nil && key.Public() == c.Key {
@@ -62,7 +61,7 @@ func (f *File) read(ctx context.Context, s Store, key *Key, p *Progress) error {
 	if errors.Is(err, io.EOF) {
 		err = nil
 		if n != f.Records {
-			err = fmt.Errorf("it has %d documents, there were %d: %w", n, f.Records, ErrDamaged)
+			err = fmt.Errorf("it has %d documents instead of %d: %w", n, f.Records, ErrDamaged)
 		}
 	}
 	if err = errors.Join(err, r.Close()); err != nil {
@@ -71,8 +70,8 @@ func (f *File) read(ctx context.Context, s Store, key *Key, p *Progress) error {
 	return nil
 }
 
-// Expire removes the copies that no moment from a time on needs. It never removes the
-// last one.
+// Expire deletes the backups that are not needed to restore any moment from a time on. It never
+// deletes the last one, nor a file that idb did not write.
 func Expire(ctx context.Context, s Store, before client.Timestamp) (gone []*Copy, err error) {
 	ctx, unlock, err := s.Lock(ctx)
 	if err != nil {
@@ -100,28 +99,19 @@ func Expire(ctx context.Context, s Store, before client.Timestamp) (gone []*Copy
 		if needed[c.ID] {
 			continue
 		}
-		// The manifest goes first: without it the files are nobody's.
+		// The manifest goes first, so that no backup is listed without its files.
 		names := []string{copyName(c.ID)}
-		files, err := s.List(ctx, "data/"+c.ID)
-		if err != nil {
-			return gone, err
+		for _, x := range c.every() {
+			names = append(names, namesOf(c.ID, x.all())...)
 		}
-		if err := s.Remove(ctx, append(names, files...)...); err != nil {
+		if err := s.Remove(ctx, names...); err != nil {
 			return gone, err
 		}
 		gone = slices.Insert(gone, 0, c)
 	}
-	// An Expire that was interrupted has left files of nobody. Those of a copy that is not finished
-	// are later than the last one.
-	files, err := s.List(ctx, "data")
-	if err != nil {
-		return gone, err
-	}
-	files = slices.DeleteFunc(files, func(name string) bool {
-		id := path.Base(path.Dir(name))
-		return id >= all[len(all)-1].ID || slices.ContainsFunc(all, func(c *Copy) bool { return c.ID == id })
-	})
-	return gone, s.Remove(ctx, files...)
+	// An interrupted Expire leaves files without a manifest. Those of an unfinished backup are newer
+	// than the last one.
+	return gone, removeOrphans(ctx, s, func(id string) bool { return id < all[len(all)-1].ID && !needed[id] })
 }
 
 // need marks a copy and those that it continues.

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -18,7 +17,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Copy is a copy's manifest: a file copies/ID.json,
+// Copy is a backup's manifest: a file copies/ID.json,
 //
 //	{"sha256": "…", "copy": {…}}
 //
@@ -41,6 +40,16 @@ type Copy struct {
 	Key         string          `json:"key,omitempty"`
 	Settings    client.Settings `json:"settings"`
 	Collections []Collection    `json:"collections"`
+	// Dropped are the collections that were dropped since the previous backup, with their last changes.
+	Dropped []Collection `json:"dropped,omitempty"`
+	// Operations is nil in backups of earlier releases.
+	Operations *Operations `json:"operations,omitempty"`
+	// Revisions lead from this backup's catalog back to that of the previous one. They are complete
+	// after RevisionsFrom; 0: the cluster recorded none.
+	Revisions     []api.Revision   `json:"revisions,omitempty"`
+	RevisionsFrom client.Timestamp `json:"revisionsFrom,omitempty"`
+	// NoAccess is why the cluster's users and roles were left out.
+	NoAccess string `json:"noAccess,omitempty"`
 	// Access has users with what checks their passwords. Only encrypted copies have it.
 	Access *api.AccessState `json:"access,omitempty"`
 	// Catalog is what happened to collections since the previous copy, as far as the
@@ -58,6 +67,7 @@ const (
 	Whole   = "whole"   // all documents
 	Changes = "changes" // those since the previous copy
 	Born    = "born"    // those since the collection was created, after the previous copy
+	Lost    = "lost"    // nothing: the collection was dropped, and the cluster did not keep its last changes
 )
 
 // Collection is a collection in a copy.
@@ -65,6 +75,7 @@ type Collection struct {
 	ID        uint32           `json:"id"`
 	Name      string           `json:"name"`
 	CreatedAt client.Timestamp `json:"createdAt"`
+	DroppedAt client.Timestamp `json:"droppedAt,omitempty"`
 	Options   Options          `json:"options"`
 	Indexes   []Index          `json:"indexes,omitempty"`
 	Audited   client.Audited   `json:"audited,omitempty"`
@@ -107,8 +118,8 @@ func (o Options) Client() client.CollectionOptions {
 
 // Sum is what the copy has written: bytes of all its files, and records.
 func (c *Copy) Sum() (bytes int64, records uint64) {
-	for i := range c.Collections {
-		for _, f := range c.Collections[i].all() {
+	for _, x := range c.every() {
+		for _, f := range x.all() {
 			bytes, records = bytes+f.Bytes, records+f.Records
 		}
 	}
@@ -117,15 +128,20 @@ func (c *Copy) Sum() (bytes int64, records uint64) {
 
 // All says that the copy has all documents, and needs no other copy.
 func (c *Copy) All() bool {
-	return !slices.ContainsFunc(c.Collections, func(x Collection) bool { return x.Has == Changes })
+	return !slices.ContainsFunc(c.Collections, func(x Collection) bool { return x.Has == Changes && x.DroppedAt == 0 })
 }
 
+// every returns the live and the dropped collections.
+func (c *Copy) every() []Collection { return slices.Concat(c.Collections, c.Dropped) }
+
+// collection finds a live or a dropped collection; nil: the backup does not know it.
 func (c *Copy) collection(id uint32) *Collection {
-	i := slices.IndexFunc(c.Collections, func(x Collection) bool { return x.ID == id })
-	if i < 0 {
-		return nil
+	for _, list := range [][]Collection{c.Collections, c.Dropped} {
+		if i := slices.IndexFunc(list, func(x Collection) bool { return x.ID == id }); i >= 0 {
+			return &list[i]
+		}
 	}
-	return &c.Collections[i]
+	return nil
 }
 
 const (
@@ -145,6 +161,8 @@ func copyID(t client.Timestamp) string {
 	return hlc.Timestamp(t).Time().UTC().Format("20060102T150405.000Z")
 }
 
+const sealPrefix = `{"sha256":`
+
 type sealed struct {
 	SHA256 string          `json:"sha256"`
 	Copy   json.RawMessage `json:"copy"`
@@ -160,16 +178,16 @@ func encodeSealed(v any) ([]byte, error) {
 
 func seal(text []byte) []byte {
 	sum := sha256.Sum256(text)
-	return fmt.Appendf(nil, "{\"sha256\":%q,\"copy\":%s}\n", hex.EncodeToString(sum[:]), text)
+	return fmt.Appendf(nil, sealPrefix+"%q,\"copy\":%s}\n", hex.EncodeToString(sum[:]), text)
 }
 
 func decodeSealed(b []byte, v any) error {
 	var s sealed
 	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf("it is no manifest of a copy: %w", ErrDamaged)
+		return fmt.Errorf("it is not a backup manifest: %w", ErrDamaged)
 	}
 	if !bytes.Equal(seal(s.Copy), b) {
-		return fmt.Errorf("it is not what was written: %w", ErrDamaged)
+		return fmt.Errorf("its checksum does not match: %w", ErrDamaged)
 	}
 	var format struct {
 		Format int `json:"format"`
@@ -195,7 +213,7 @@ func List(ctx context.Context, s Store, key *Key) ([]*Copy, error) {
 	}
 	var all []*Copy
 	for _, name := range names {
-		if !strings.HasSuffix(name, ".json") {
+		if !manifestPattern.MatchString(name) {
 			continue
 		}
 		b, err := readAll(ctx, s, name)
@@ -204,7 +222,7 @@ func List(ctx context.Context, s Store, key *Key) ([]*Copy, error) {
 			c, err = decodeCopy(b, key)
 		}
 		if err == nil && copyName(c.ID) != name {
-			err = fmt.Errorf("it is of the copy %s: %w", c.ID, ErrDamaged)
+			err = fmt.Errorf("it is the manifest of the backup %s: %w", c.ID, ErrDamaged)
 		}
 		if err != nil {
 			return nil, &FileError{s.String(), name, err}
@@ -215,5 +233,5 @@ func List(ctx context.Context, s Store, key *Key) ([]*Copy, error) {
 	return all, nil
 }
 
-// ErrNone: there is no copy at the destination.
-var ErrNone = errors.New("there is no copy (idb backup create makes one)")
+// ErrNone: there is no backup at the destination.
+var ErrNone = errors.New("no backups found (idb backup create makes one)")

@@ -35,14 +35,14 @@ func (k *Key) conceal(v any) ([]byte, error) {
 func (k *Key) reveal(b []byte, v any) error {
 	r, err := age.Decrypt(bytes.NewReader(b), k.identity)
 	if err != nil {
-		return fmt.Errorf("its private part: %w: %w", err, ErrDamaged)
+		return fmt.Errorf("its encrypted part: %w: %w", err, ErrDamaged)
 	}
 	text, err := io.ReadAll(r)
 	if err == nil {
 		err = json.Unmarshal(text, v)
 	}
 	if err != nil {
-		return fmt.Errorf("its private part: %w: %w", err, ErrDamaged)
+		return fmt.Errorf("its encrypted part: %w: %w", err, ErrDamaged)
 	}
 	return nil
 }
@@ -55,6 +55,9 @@ func (c *Copy) public() Copy {
 	}
 	for _, x := range c.Collections {
 		out.Collections = append(out.Collections, Collection{ID: x.ID, Has: x.Has, Files: x.Files, Continues: x.Continues, Between: x.Between})
+	}
+	for _, x := range c.Dropped {
+		out.Dropped = append(out.Dropped, Collection{ID: x.ID, Has: x.Has, Files: x.Files})
 	}
 	return out
 }
@@ -83,7 +86,7 @@ func decodeCopy(b []byte, key *Key) (*Copy, error) {
 		return nil, err
 	}
 	if whole.ID != c.ID {
-		return nil, fmt.Errorf("its private part is of the copy %s: %w", whole.ID, ErrDamaged)
+		return nil, fmt.Errorf("its encrypted part belongs to the backup %s: %w", whole.ID, ErrDamaged)
 	}
 	return whole, nil
 }

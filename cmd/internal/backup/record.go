@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // Record is one version of a document in a copy.
@@ -17,6 +18,15 @@ type Record struct {
 	Time    uint64 // when it was written
 	Deleted bool
 	Body    doc.Raw // with _id and the other fields of the database; empty: a deletion
+}
+
+// origin returns the document's _version and _createdAt.
+func (r *Record) origin() (version uint64, createdAt hlc.Timestamp) {
+	v, _ := doc.Field(r.Body, doc.FieldVersion)
+	n, _ := v.Int()
+	v, _ = doc.Field(r.Body, doc.FieldCreatedAt)
+	t, _ := v.Time()
+	return uint64(n), hlc.FromMillis(t.UnixMilli())
 }
 
 // compare orders the records of a file.
@@ -107,7 +117,7 @@ func newRecordReader(r io.Reader) (*recordReader, error) {
 	}
 	switch {
 	case string(head[:len(recordMagic)]) != recordMagic || head[len(recordMagic)] == 0:
-		return nil, fmt.Errorf("it has no documents of a copy: %w", ErrDamaged)
+		return nil, fmt.Errorf("it is not a backup data file: %w", ErrDamaged)
 	case head[len(recordMagic)] > recordVersion:
 		return nil, ErrNewer
 	}
@@ -117,7 +127,7 @@ func newRecordReader(r io.Reader) (*recordReader, error) {
 // short makes a file that ends too soon a damaged one.
 func short(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("it ends too soon: %w", ErrDamaged)
+		return fmt.Errorf("it is truncated: %w", ErrDamaged)
 	}
 	return err
 }

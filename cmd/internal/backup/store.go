@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
-// Store is where copies lie. Names have slashes.
+// Store is a backup destination. Names have slashes.
 type Store interface {
 	// Put writes a file. It appears under its name when all of it is there and
 	// durable, or not at all.
@@ -25,15 +25,15 @@ type Store interface {
 	List(ctx context.Context, folder string) ([]string, error)
 	// Remove deletes files. One that is gone already is no error.
 	Remove(ctx context.Context, names ...string) error
-	// Lock keeps other processes from making or expiring copies here. ErrInUse: one
+	// Lock keeps other processes from creating or expiring backups here. ErrInUse: one
 	// does. held ends when another process has taken the lock over.
 	Lock(ctx context.Context) (held context.Context, unlock func() error, err error)
 	// String is the destination as a person wrote it.
 	String() string
 }
 
-// ErrInUse: another process makes a copy here, or expires some.
-var ErrInUse = errors.New("another idb backup is at work there")
+// ErrInUse: another process is creating or expiring backups here.
+var ErrInUse = errors.New("the destination is locked by another idb backup command")
 
 // Dir is a Store in a folder of this machine.
 type Dir struct {
@@ -109,7 +109,11 @@ func (d *Dir) Open(_ context.Context, name string) (io.ReadCloser, error) {
 
 // List implements Store.
 func (d *Dir) List(_ context.Context, folder string) (names []string, err error) {
-	err = filepath.WalkDir(d.file(folder), func(path string, e fs.DirEntry, err error) error {
+	root := d.file(folder) + string(filepath.Separator) // so that a symbolic link to the folder is followed
+	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrPermission) && path != root {
+			return nil // a folder of another user
+		}
 		if err != nil || e.IsDir() || strings.HasSuffix(path, partEnding) {
 			return err
 		}
@@ -124,7 +128,7 @@ func (d *Dir) List(_ context.Context, folder string) (names []string, err error)
 	return names, err
 }
 
-// Remove implements Store. Folders that are empty then go too.
+// Remove implements Store. A backup's data folder goes with its last file.
 func (d *Dir) Remove(_ context.Context, names ...string) error {
 	for _, name := range names {
 		for _, path := range []string{d.file(name), d.file(name) + partEnding} {
@@ -132,7 +136,9 @@ func (d *Dir) Remove(_ context.Context, names ...string) error {
 				return err
 			}
 		}
-		_ = os.Remove(filepath.Dir(d.file(name))) // fails unless it is empty
+		if backupOf(name) != "" {
+			_ = syscall.Rmdir(filepath.Dir(d.file(name))) // fails unless it is an empty folder
+		}
 	}
 	return nil
 }
@@ -142,7 +148,10 @@ func (d *Dir) Lock(ctx context.Context) (context.Context, func() error, error) {
 	if err := d.make(filepath.Clean(d.path)); err != nil {
 		return nil, nil, err
 	}
-	lock, err := vfs.OS().Lock(filepath.Join(d.path, "LOCK"))
+	if info, err := os.Stat(d.file(lockName)); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+		return nil, nil, &FileError{d.path, lockName, ErrForeign} // locking would truncate it
+	}
+	lock, err := vfs.OS().Lock(d.file(lockName))
 	if failed := (*fs.PathError)(nil); errors.As(err, &failed) || errors.Is(err, syscall.ENOLCK) {
 		return nil, nil, err // the file cannot be written, or its file system has no locks
 	}

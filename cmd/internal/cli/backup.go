@@ -19,68 +19,70 @@ import (
 func (a *app) backupCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "backup", Category: "Collections",
-		Usage: "copy the whole cluster, and restore it as of any moment",
-		Description: `Copies of a cluster lie in a folder. The first one has all documents; those after
-it have what has changed. Together they have every moment from the first to the
-last one, and any of these moments can be restored.
+		Usage: "back up the cluster, and restore it to any point in time",
+		Description: `Backups of a cluster are kept in a folder. The first one is a full backup; later ones
+are incremental and contain the changes. Together they allow a point-in-time restore
+to any moment between the first backup and the last. Files are compressed, and can be
+encrypted.
 
-In place of a folder, s3://BUCKET/FOLDER names a bucket of a server that speaks S3.
-Its address and keys are in the variables AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and
-AWS_SECRET_ACCESS_KEY, and AWS_REGION where it has several.
+In place of a folder, s3://BUCKET/FOLDER names a bucket of an S3-compatible server.
+The variables AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY give its
+address and credentials. The bucket's region is detected unless AWS_REGION is set.
 
 Examples:
   idb backup create /backup/shop
-  idb backup create s3://copies/shop
+  idb backup create s3://backups/shop
   idb backup list /backup/shop
   idb backup restore /backup/shop --addr new-cluster:7400`,
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", ArgsUsage: "FOLDER",
-				Usage: "copy the cluster, or what has changed since the last copy",
-				Description: `Copies all collections, with their options and indexes, and the cluster's settings,
-as they are at one instant. Writes go on meanwhile. In a folder that has a copy
-already it adds what has changed since.
+				Usage: "create a full or an incremental backup",
+				Description: `Backs up all collections, with their options and indexes, and the cluster's settings,
+from one consistent snapshot. Writes continue meanwhile. If the folder already has a
+backup, the new one is incremental.
 
-Changes are known for as long as a collection's retention. If the last copy is
-older, the collection is copied whole again, and the moments in between cannot be
-restored. So copy more often than that, or give --keep: the cluster then keeps
-what the next copy needs for so long.
+The cluster keeps changes for as long as a collection's retention. If the last backup
+is older, the collection is backed up in full, and no point in between can be restored.
+So back up more often than that, or give --keep: the cluster then keeps what the next
+backup needs for that long, including the last changes of dropped collections.
+The default is the shortest retention of any collection, at most 1h.
 
-A copy that was interrupted goes on where it was, if the same command is given
-within 15 minutes.
+An interrupted backup resumes if the same command is run within 15 minutes.
 
 Examples:
   idb backup create /backup/shop
-  idb backup create /backup/shop --keep 26h     # every day, by cron
-  idb backup create /backup/shop --full         # all documents again
+  idb backup create /backup/shop --keep 26h     # every day, from cron
+  idb backup create /backup/shop --full
   idb backup create /backup/shop --key-file key`,
 				Flags: clientFlags(
 					keyFileFlag(),
-					&cli.BoolFlag{Name: "full", Usage: "copy all documents, not only what has changed"},
-					&cli.DurationFlag{Name: "keep", Usage: "`DURATION`: have the cluster keep the changes for the next copy so long, up to 240h"},
+					&cli.BoolFlag{Name: "full", Usage: "create a full backup, not an incremental one"},
+					&cli.DurationFlag{Name: "keep", Usage: "`DURATION`: keep changes for the next backup, up to 240h", DefaultText: "1h or less"},
 				),
 				Action: a.backupCreate,
 			},
 			a.backupSchedule(),
 			{
 				Name: "restore", ArgsUsage: "FOLDER",
-				Usage: "write a copy into a cluster",
-				Description: `Restores all collections, or those that --collection names, as they were at the
-last copy, or at --at, any moment between the first copy and the last. The cluster
-may have any number of nodes, shards and partitions.
+				Usage: "restore a backup, or a point in time, into a cluster",
+				Description: `Restores all collections, or those that --collection names, as of the last backup.
+--at makes it a point-in-time restore, to any moment between the first backup and the
+last. The cluster may have any number of nodes, shards and partitions.
 
-Nothing is overwritten: a collection that has documents is refused. --into gives
-a single collection another name, beside the living one.
+Nothing is overwritten: a collection that has documents is rejected. --into restores
+a single collection under another name, next to the live one.
 
-A restore names its moment when it begins. If it is interrupted, the same command
-with --again and this moment as --at goes on.
+Documents keep their _version and _createdAt. Indexes, views, settings and users are
+those of the restored moment. A TTL index of that moment deletes documents that have
+expired since; --no-indexes keeps them. Every setting that is not restored is named.
+If the backups lack writes of a dropped collection, the exit code is 9.
 
-All files that are needed are checked before anything is written. Documents get
-new versions and times. Collections get their indexes back. If documents expire by
-one, the servers delete those that were due since; --no-indexes keeps them.
+All required files are verified before anything is written. A restore prints its time
+when it begins. To resume an interrupted one, add --again and give that time as --at.
 
-An encrypted copy has the cluster's users and roles too. They are restored last, into
-a cluster that has none: from then on clients log in. --no-users leaves them out.
+An encrypted backup also has the cluster's users and roles. They are restored last, into
+a cluster that has none: from then on clients log in. --no-users skips them.
 
 Examples:
   idb backup restore /backup/shop
@@ -88,19 +90,19 @@ Examples:
   idb backup restore /backup/shop --collection orders --into orders-yesterday --at 24h`,
 				Flags: clientFlags(
 					keyFileFlag(),
-					&cli.StringFlag{Name: "at", Usage: "`TIME`: as of then: RFC 3339, or how long ago (90s, 2h)", DefaultText: "the last copy"},
-					&cli.StringSliceFlag{Name: "collection", Usage: "`NAME`: only this one (may be repeated)"},
-					&cli.StringFlag{Name: "into", Usage: "`NAME`: what the collection is to be called"},
+					&cli.StringFlag{Name: "at", Usage: "`TIME`: restore as of then: RFC 3339, or how long ago (90s, 2h)", DefaultText: "the last backup"},
+					&cli.StringSliceFlag{Name: "collection", Usage: "`NAME`: restore only this collection (may be repeated)"},
+					&cli.StringFlag{Name: "into", Usage: "`NAME`: the new name of the collection"},
 					&cli.BoolFlag{Name: "no-indexes", Usage: "restore documents and options only"},
-					&cli.BoolFlag{Name: "no-users", Usage: "leave users and roles out"},
-					&cli.BoolFlag{Name: "again", Usage: "go on with a restore that was interrupted, with its moment as --at"},
+					&cli.BoolFlag{Name: "no-users", Usage: "do not restore users and roles"},
+					&cli.BoolFlag{Name: "again", Usage: "resume an interrupted restore, with its time as --at"},
 				),
 				Action: a.backupRestore,
 			},
 			{
 				Name: "list", ArgsUsage: "FOLDER",
-				Usage: "list the copies in a folder",
-				Description: `Prints one copy a line: when it was made, what it has, and how large it is.
+				Usage: "list the backups in a folder",
+				Description: `Prints one backup per line: its time, its type, what it contains, and its compressed size.
 
 Examples:
   idb backup list /backup/shop
@@ -110,9 +112,9 @@ Examples:
 			},
 			{
 				Name: "verify", ArgsUsage: "FOLDER",
-				Usage: "read all copies in a folder and compare them with their checksums",
-				Description: `Reads every file. One that is damaged or missing is named, and the exit code is 1.
-Encrypted copies can be checked without their key; with it, their documents are
+				Usage: "verify the checksums of all backups in a folder",
+				Description: `Reads every file. A damaged or missing file is named, and the exit code is 1.
+Encrypted backups can be verified without their key; with it, their documents are
 read too.
 
 Examples:
@@ -123,22 +125,22 @@ Examples:
 			},
 			{
 				Name: "expire", ArgsUsage: "FOLDER",
-				Usage: "remove old copies",
-				Description: `Removes the copies that are not needed for any moment since --before. A copy with
-changes needs those before it, back to one that has all documents. So give idb
-backup create --full now and then: every week, for example.
+				Usage: "delete backups that are past their retention",
+				Description: `Deletes the backups that are not needed to restore any moment since --before. An
+incremental backup needs those before it, back to a full one. So run idb backup create
+--full regularly: every week, for example. Files that idb did not write are never deleted.
 
 Examples:
   idb backup expire /backup/shop --before 720h`,
-				Flags:  []cli.Flag{&cli.StringFlag{Name: "before", Usage: "`TIME`: the first moment that is to stay: RFC 3339, or how long ago (720h)"}},
+				Flags:  []cli.Flag{&cli.StringFlag{Name: "before", Usage: "`TIME`: the earliest point that stays restorable: RFC 3339, or how long ago (720h)"}},
 				Action: a.backupExpire,
 			},
 			{
 				Name: "key", ArgsUsage: "FILE",
-				Usage: "make a key for encrypted copies",
-				Description: `Writes a new key into a file that does not exist yet. Keep it apart from the
-copies, and keep it well: without it an encrypted copy is lost. The file is one of
-age (https://age-encryption.org), whose tools read the copies too.
+				Usage: "generate a key for encrypted backups",
+				Description: `Writes a new key to a file that does not exist yet. Store it safely and apart from the
+backups: an encrypted backup cannot be restored without it. It is an age key
+(https://age-encryption.org), so age's tools can decrypt the backups too.
 
 Examples:
   idb backup key /etc/idb/backup.key`,
@@ -149,7 +151,7 @@ Examples:
 }
 
 func keyFileFlag() cli.Flag {
-	return &cli.StringFlag{Name: "key-file", Usage: "`FILE`: the key that the copies are encrypted with (idb backup key makes one)"}
+	return &cli.StringFlag{Name: "key-file", Usage: "`FILE`: the encryption key of the backups (idb backup key makes one)"}
 }
 
 // backupKeyOf reads --key-file; nil: there is none.
@@ -183,13 +185,14 @@ func (a *app) copies(c *cli.Context) (backup.Store, error) {
 func backupError(err error) error {
 	var moment *backup.MomentError
 	var occupied *backup.OccupiedError
+	var index *backup.IndexConflictError
 	var key *backup.WrongKeyError
 	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &moment), errors.Is(err, backup.ErrNone):
 		return withCode(exitNotFound, err)
-	case errors.As(err, &occupied), errors.Is(err, backup.ErrInUse):
+	case errors.As(err, &occupied), errors.As(err, &index), errors.Is(err, backup.ErrInUse), errors.Is(err, backup.ErrForeign):
 		return withCode(exitConflict, err)
 	case errors.As(err, &key), errors.Is(err, backup.ErrNewer):
 		return withCode(exitRefused, err)
@@ -197,7 +200,7 @@ func backupError(err error) error {
 	return err
 }
 
-// copyProgress shows how far a copy or a restore is.
+// copyProgress shows the progress of a backup or a restore.
 func (a *app) copyProgress(label string, p *backup.Progress) *progress {
 	return startProgress(a.Err, label, 0, func() (int64, int64) { return 0, p.Records.Load() })
 }
@@ -217,20 +220,27 @@ func (a *app) backupCreate(c *cli.Context) error {
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		started, p := time.Now(), new(backup.Progress)
-		bar := a.copyProgress("copy", p)
+		bar := a.copyProgress("backup", p)
 		defer bar.Close()
-		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key, Full: c.Bool("full"), Keep: keep, Progress: p, Say: bar.line})
+		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key, Full: c.Bool("full"), Keep: keep, DefaultKeep: !c.IsSet("keep"), Progress: p, Say: bar.line})
 		bar.Close()
 		if err != nil {
 			return backupError(err)
 		}
 		size, records := made.Sum()
-		a.say("%s: %s as of %s, %s and %s in %.1f s", store, plural(len(made.Collections), "collection"), made.Clock.Format(time.RFC3339Nano), copiedText(made, records), bytesText(uint64(size)), time.Since(started).Seconds())
+		a.say("%s: %s backup of %s as of %s, %s and %s in %.1f s", store, backupType(made), plural(len(made.Collections), "collection"), made.Clock.Format(time.RFC3339Nano), copiedText(made, records), bytesText(uint64(size)), time.Since(started).Seconds())
 		return nil
 	})
 }
 
-// copiedText is "1,200 documents", or "35 changes" of a copy that continues another.
+func backupType(c *backup.Copy) string {
+	if c.All() {
+		return "full"
+	}
+	return "incremental"
+}
+
+// copiedText is "1,200 documents", or "35 changes" of an incremental backup.
 func copiedText(c *backup.Copy, records uint64) string {
 	what := "documents"
 	if slices.ContainsFunc(c.Collections, func(x backup.Collection) bool { return x.Has != backup.Whole }) {
@@ -256,7 +266,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 		return err
 	}
 	if _, ago := longAgo(c, "at"); o.Again && (ago || !set) {
-		return usagef("idb backup restore: --again needs --at with the moment that the interrupted restore has named, such as 2026-12-23T14:59:00.000Z")
+		return usagef("idb backup restore: --again needs --at with the time that the interrupted restore printed, such as 2026-12-23T14:59:00.000Z")
 	}
 	if set {
 		o.At = hlc.EndOf(at)
@@ -274,16 +284,19 @@ func (a *app) backupRestore(c *cli.Context) error {
 		bar.Close()
 		if err != nil {
 			if done != nil && done.Documents > 0 {
-				return withCode(exitIncomplete, fmt.Errorf("%w (a part was restored; the same command with --again --at %s goes on)", err, done.At.Time().Format(time.RFC3339Nano)))
+				return withCode(exitIncomplete, fmt.Errorf("%w (partly restored; resume with the same command and --again --at %s)", err, done.At.Time().Format(time.RFC3339Nano)))
 			}
 			return backupError(err)
 		}
 		a.say("%s: %s and %s restored as of %s in %.1f s", store, plural(done.Collections, "collection"), plural(int(done.Documents), "document"), done.At.Time().UTC().Format(time.RFC3339Nano), time.Since(started).Seconds())
+		if len(done.Incomplete) > 0 {
+			return withCode(exitIncomplete, fmt.Errorf("the backups lack writes to dropped collections: %s (idb backup create --keep preserves them; everything else was restored)", strings.Join(done.Incomplete, ", ")))
+		}
 		return nil
 	})
 }
 
-// copyView is a copy for people and programs.
+// copyView is a backup as idb backup list prints it.
 type copyView struct {
 	ID          string    `json:"id"`
 	Clock       time.Time `json:"clock"`
@@ -326,13 +339,13 @@ func (a *app) backupList(c *cli.Context) error {
 	if format == "json" {
 		return jsonLines(a, views)
 	}
-	t := table{head: []string{"COPY OF", "COLLECTIONS", "HAS", "SIZE", "NOTE"}, right: map[int]bool{1: true, 3: true}}
+	t := table{head: []string{"TIME", "TYPE", "COLLECTIONS", "CONTENTS", "SIZE", "NOTE"}, right: map[int]bool{2: true, 4: true}}
 	for i, v := range views {
 		note := ""
 		if len(v.Whole) > 0 {
-			note = "changes were missing of " + strings.Join(v.Whole, ", ")
+			note = "backed up in full, changes had expired: " + strings.Join(v.Whole, ", ")
 		}
-		t.rows = append(t.rows, []string{v.Clock.Format(time.RFC3339Nano), thousands(int64(v.Collections)), copiedText(all[i], v.Records), bytesText(uint64(v.Bytes)), note})
+		t.rows = append(t.rows, []string{v.Clock.Format(time.RFC3339Nano), backupType(all[i]), thousands(int64(v.Collections)), copiedText(all[i], v.Records), bytesText(uint64(v.Bytes)), note})
 	}
 	return a.printTable(t)
 }
@@ -360,7 +373,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if wrong > 0 {
 		return withCode(exitFault, fmt.Errorf("%s: %d of %s are damaged or missing", store, wrong, plural(files, "file")))
 	}
-	a.say("%s: copies: %d, in %s, as they were written (%s in %.1f s)", store, len(all), plural(files, "file"), bytesText(uint64(p.Bytes.Load())), time.Since(started).Seconds())
+	a.say("%s: %s in %s, all checksums match (%s in %.1f s)", store, plural(len(all), "backup"), plural(files, "file"), bytesText(uint64(p.Bytes.Load())), time.Since(started).Seconds())
 	return nil
 }
 
@@ -370,7 +383,7 @@ func (a *app) backupExpire(c *cli.Context) error {
 		return err
 	}
 	if !set {
-		return usagef("idb backup expire: --before is missing: the first moment that is to stay, for example --before 720h")
+		return usagef("idb backup expire: --before is missing: the earliest point that stays restorable, for example --before 720h")
 	}
 	store, err := a.copies(c)
 	if err != nil {
@@ -381,10 +394,10 @@ func (a *app) backupExpire(c *cli.Context) error {
 		return backupError(err)
 	}
 	for _, m := range gone {
-		a.say("removed the copy of %s", m.Clock.Format(time.RFC3339Nano))
+		a.say("deleted the backup of %s", m.Clock.Format(time.RFC3339Nano))
 	}
 	if len(gone) == 0 {
-		a.say("%s: all copies are needed for moments since %s (idb backup create --full begins anew)", store, before.UTC().Format(time.RFC3339))
+		a.say("%s: all backups are needed to restore the time since %s (idb backup create --full starts a new chain)", store, before.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
@@ -397,7 +410,7 @@ func (a *app) backupKey(c *cli.Context) error {
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, os.ErrExist) {
-		return withCode(exitConflict, fmt.Errorf("%s exists, and may be the only key to a copy (give another name)", path))
+		return withCode(exitConflict, fmt.Errorf("%s exists, and may be the only key to a backup (choose another name)", path))
 	}
 	if err != nil {
 		return refusedf("%s cannot be written: %w", path, bare(err))
@@ -406,6 +419,6 @@ func (a *app) backupKey(c *cli.Context) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	a.say("%s: the key for copies that are encrypted for %s", path, key.Public())
+	a.say("%s: the key for backups that are encrypted for %s", path, key.Public())
 	return nil
 }

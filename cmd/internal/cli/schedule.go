@@ -15,31 +15,32 @@ import (
 func (a *app) backupSchedule() *cli.Command {
 	return &cli.Command{
 		Name: "schedule", ArgsUsage: "[FOLDER]",
-		Usage: "have the cluster copy itself regularly",
-		Description: `Has the nodes do what idb backup create does, every so often. The node that leads the
-placement group makes the copies; if it dies, another one goes on. Without FOLDER
-it shows the schedule. idb cluster status shows the last copy, and lists one that
-is overdue or has failed as a problem.
+		Usage: "schedule regular backups",
+		Description: `Makes the cluster run idb backup create at an interval. The leader of the placement
+group creates the backups; if it fails, the next leader resumes them. Without FOLDER
+the command shows the schedule. idb cluster status shows the last backup, and reports
+an overdue or failed one as a problem.
 
 Every node must reach the same FOLDER: one on a network file system, or a bucket.
 For a bucket every node needs the variables that idb backup --help names. For
-encrypted copies every node needs the key: its setting backup-key-file names the
-file. The cluster stores neither; of the key it stores the public part.
+encrypted backups every node needs the key: its setting backup-key-file names the
+file. The cluster stores only the public part of the key, and no credentials.
 
---full-every copies all documents again when the last such copy is older, so that old
-copies can go. --expire removes copies that no moment in that time needs.
+--full-every creates a full backup when the last one is older, so that earlier backups
+can expire. --expire is the retention: backups that are not needed to restore that
+period are deleted.
 
 Examples:
   idb backup schedule /backup/shop --every 1h --full-every 168h --expire 720h
-  idb backup schedule s3://copies/shop --every 15m --key-file key
+  idb backup schedule s3://backups/shop --every 15m --key-file key
   idb backup schedule
   idb backup schedule --off`,
 		Flags: clientFlags(
 			keyFileFlag(),
-			&cli.DurationFlag{Name: "every", Usage: "`DURATION`: from the beginning of one copy to the next", Value: time.Hour},
-			&cli.DurationFlag{Name: "full-every", Usage: "`DURATION`: when to copy all documents again", DefaultText: "never"},
-			&cli.DurationFlag{Name: "expire", Usage: "`DURATION`: how long copies are kept", DefaultText: "for ever"},
-			&cli.BoolFlag{Name: "off", Usage: "make no more copies; those that are there stay"},
+			&cli.DurationFlag{Name: "every", Usage: "`DURATION`: the interval between the starts of two backups", Value: time.Hour},
+			&cli.DurationFlag{Name: "full-every", Usage: "`DURATION`: the interval between full backups", DefaultText: "never"},
+			&cli.DurationFlag{Name: "expire", Usage: "`DURATION`: the retention of backups", DefaultText: "forever"},
+			&cli.BoolFlag{Name: "off", Usage: "stop scheduled backups; existing ones are kept"},
 			outputFlag("text"),
 		),
 		Action: a.backupScheduleAction,
@@ -55,11 +56,11 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 	set := folder != "" || c.Bool("off")
 	switch {
 	case folder != "" && c.Bool("off"):
-		return usagef("idb backup schedule: --off goes without a folder")
+		return usagef("idb backup schedule: --off takes no folder")
 	case !set && (c.IsSet("every") || c.IsSet("full-every") || c.IsSet("expire") || c.IsSet("key-file")):
 		return usagef("idb backup schedule: FOLDER is missing (usage: idb backup schedule FOLDER --every 1h)")
 	case folder != "" && !strings.HasPrefix(folder, "s3://") && !filepath.IsAbs(folder):
-		return usagef("idb backup schedule: %s: nodes work in other directories: give the whole path, from / on", folder)
+		return usagef("idb backup schedule: %s: give an absolute path, because the nodes have other working directories", folder)
 	}
 	for _, name := range []string{"every", "full-every", "expire"} {
 		if d := c.Duration(name); c.IsSet(name) && d < time.Second {
@@ -95,7 +96,7 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 			return a.printJSON(view)
 		}
 		if view == nil {
-			_, err := fmt.Fprintln(a.out, "the cluster makes no copies by itself")
+			_, err := fmt.Fprintln(a.out, "no backups are scheduled")
 			return err
 		}
 		_, err := fmt.Fprintln(a.out, view)

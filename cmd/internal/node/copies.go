@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// This file makes the copies that the cluster's schedule wants. The node that leads the
+// This file runs the cluster's scheduled backups. The node that leads the
 // placement group makes them, so one node at a time does, and when it dies another goes
 // on where it was. It is a client of its own client port.
 
@@ -92,11 +92,11 @@ func (n *Node) copyNow(ctx context.Context, w api.CopySchedule) error {
 		return errors.Join(err, ctx.Err()) // it is another's turn
 	case err != nil:
 		done.Failure = err.Error()
-		n.log.Error("the copy that the schedule wants was not made", "destination", w.Destination, "error", err)
+		n.log.Error("scheduled backup failed", "destination", w.Destination, "error", err)
 	default:
 		// Timestamps may be ahead of the time of day, by which the next copy is due.
 		done.At = uint64(min(made.Time.Millis(), n.clocks.agreed.Now().UnixMilli()))
-		n.log.Info("the cluster was copied", "destination", w.Destination, "as_of", made.Clock, "took", made.Ended.Sub(made.Began).Round(time.Millisecond))
+		n.log.Info("scheduled backup completed", "destination", w.Destination, "as_of", made.Clock, "took", made.Ended.Sub(made.Began).Round(time.Millisecond))
 	}
 	if _, told := n.places.Propose(ctx, placement.Command{Copied: &done}); told != nil {
 		return told // the copy is there; the next one is made sooner than it has to be
@@ -116,8 +116,8 @@ func (n *Node) expireCopies(ctx context.Context, w api.CopySchedule, done placem
 	if err == nil || ctx.Err() != nil || errors.Is(err, backup.ErrInUse) {
 		return // or after the next copy
 	}
-	n.log.Error("old copies were not removed", "destination", w.Destination, "error", err)
-	done.At, done.Failure = 0, "the copy was made, but old ones cannot be removed: "+err.Error()
+	n.log.Error("expired backups were not deleted", "destination", w.Destination, "error", err)
+	done.At, done.Failure = 0, "the backup was created, but expired ones cannot be deleted: "+err.Error()
 	_, _ = n.places.Propose(ctx, placement.Command{Copied: &done})
 }
 
@@ -149,7 +149,7 @@ func (n *Node) copyOnce(ctx context.Context, w api.CopySchedule) (*backup.Copy, 
 	}
 	return backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
 		Key: key, Full: full, Keep: min(2*every+time.Hour, copyKeep),
-		Say: func(format string, args ...any) { n.log.Info("copy: " + fmt.Sprintf(format, args...)) },
+		Say: func(format string, args ...any) { n.log.Info("backup: " + fmt.Sprintf(format, args...)) },
 	})
 }
 
@@ -159,7 +159,7 @@ func (n *Node) copyKey(public string) (*backup.Key, error) {
 		return nil, nil
 	}
 	if n.cfg.BackupKeyFile == "" {
-		return nil, fmt.Errorf("node %s has no key for copies, which are to be encrypted for %s (set backup-key-file on every node)", n.self, public)
+		return nil, fmt.Errorf("node %s has no backup key, and the schedule encrypts for %s (set backup-key-file on every node)", n.self, public)
 	}
 	f, err := os.Open(n.cfg.BackupKeyFile)
 	if err != nil {
@@ -171,7 +171,7 @@ func (n *Node) copyKey(public string) (*backup.Key, error) {
 		return nil, fmt.Errorf("node %s: backup-key-file: %w", n.self, err)
 	}
 	if key.Public() != public {
-		return nil, fmt.Errorf("node %s: the key in backup-key-file is that of %s, and copies are to be encrypted for %s", n.self, key.Public(), public)
+		return nil, fmt.Errorf("node %s: the key in backup-key-file is for %s, and the schedule encrypts for %s", n.self, key.Public(), public)
 	}
 	return key, nil
 }

@@ -61,7 +61,7 @@ func TestScheduledCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	until("a node without the key says so", func(c api.CopiesInfo) bool {
-		return c.FailedAt != 0 && strings.Contains(c.Failure, "backup-key-file is that of "+key.Public())
+		return c.FailedAt != 0 && strings.Contains(c.Failure, "backup-key-file is for "+key.Public())
 	})
 	w.Key = key.Public()
 	if _, err := db.ScheduleCopies(t.Context(), w); err != nil {

@@ -321,6 +321,25 @@ func (r *restored) SetSettings(_ context.Context, s client.Settings) (client.Set
 	return s, nil
 }
 
+// SetLeaders implements backup.Target.
+func (r *restored) SetLeaders(ctx context.Context, _ client.Leaders) (*client.Topology, error) {
+	return r.Topology(ctx)
+}
+
+// SetBalance implements backup.Target.
+func (r *restored) SetBalance(context.Context, client.Balance) error { return nil }
+
+// Topology implements backup.Target.
+func (r *restored) Topology(context.Context) (*client.Topology, error) {
+	return &client.Topology{}, nil
+}
+
+// Indexes implements backup.Target.
+func (r *restored) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
+
+// ForgetDefinitions implements backup.Target.
+func (r *restored) ForgetDefinitions(context.Context, string) error { return nil }
+
 // CreateIndex implements backup.Target.
 func (r *restored) CreateIndex(context.Context, string, client.Index) error { return nil }
 
@@ -334,7 +353,7 @@ func (r *restored) RestoreAccess(context.Context, *api.AccessState) error { retu
 func (r *restored) SetAudit(context.Context, string, client.Audited) error { return nil }
 
 // Put implements backup.Target.
-func (r *restored) Put(_ context.Context, collection string, records []*backup.Record) error {
+func (r *restored) Put(_ context.Context, collection string, records []*backup.Record, _ bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, d := range records {

@@ -1,0 +1,177 @@
+package backup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+)
+
+// restorePlan is what a moment is made of.
+type restorePlan struct {
+	at         client.Timestamp
+	catalog    *Copy // the first backup at or after that time, with the catalog as of that time
+	parts      []part
+	incomplete []string
+}
+
+// plan finds the files and the catalog of a moment.
+func plan(all []*Copy, o *RestoreOptions) (*restorePlan, error) {
+	if len(all) == 0 {
+		return nil, ErrNone
+	}
+	first, last := all[0], all[len(all)-1]
+	at := cmp.Or(o.At, last.Time)
+	// Users give times in milliseconds at best, and mean the backup of that millisecond.
+	for _, c := range all {
+		if c.Time <= at && c.Time.Millis() == at.Millis() {
+			at = c.Time
+		}
+	}
+	if at < first.Time || at > last.Time {
+		return nil, &MomentError{fmt.Sprintf("the backups cover the time from %s to %s, and not %s (choose --at in that range)", when(first.Time), when(last.Time), when(at))}
+	}
+	i := slices.IndexFunc(all, func(c *Copy) bool { return c.Time >= at })
+	until := all[i]
+	if until.Key != o.Key.Public() { // without it there are no names
+		return nil, &WrongKeyError{until.Key, o.Key.Public()}
+	}
+	by := map[string]*Copy{}
+	for _, c := range all {
+		by[c.ID] = c
+	}
+	wanted := func(x Collection) bool {
+		if len(o.Collections) == 0 {
+			return !LeftOut(x.Name) && !(o.NoIndexes && x.Name == indexDefinitions)
+		}
+		return slices.Contains(o.Collections, x.Name)
+	}
+	before := by[until.Previous]
+	if at < until.Time {
+		if before == nil || before.Key != until.Key {
+			return nil, &MomentError{fmt.Sprintf("no backup has the changes between %s and %s (restore one of these two times)", when(all[i-1].Time), when(until.Time))}
+		}
+		until = until.catalogAt(at, before, o, wanted)
+	}
+	p := &restorePlan{at: at, catalog: until}
+	for _, x := range until.Collections {
+		if x.CreatedAt <= at && wanted(x) {
+			if err := p.collect(by, x, until); err != nil {
+				return nil, err
+			}
+		}
+	}
+	dropped, err := until.droppedAfter(at, before, wanted)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range slices.Backward(dropped) {
+		var was *Collection
+		if at < until.Time {
+			was = before.collection(x.ID)
+		}
+		switch {
+		case p.has(x.Name): // a later collection had the name by then
+		case x.Has != Lost:
+			err = p.collect(by, x, until)
+		case was != nil && was.DroppedAt == 0:
+			o.Say("%s was dropped, and no backup has its last changes: it is restored as of %s", x.Name, when(before.Time))
+			p.incomplete = append(p.incomplete, x.Name)
+			err = p.collect(by, x, before)
+		default:
+			o.Say("%s was dropped before it was backed up, and is not restored", x.Name)
+			if o.At != 0 { // the latest state is the one after the drop
+				p.incomplete = append(p.incomplete, x.Name)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(p.parts, func(a, b part) int { return strings.Compare(a.Name, b.Name) })
+	return p, nil
+}
+
+func (p *restorePlan) has(name string) bool {
+	return slices.ContainsFunc(p.parts, func(x part) bool { return x.Name == name })
+}
+
+// collect adds a collection with its files, from one backup back to the last full one.
+func (p *restorePlan) collect(by map[string]*Copy, x Collection, from *Copy) error {
+	one := part{Collection: x}
+	for c := from; ; c = by[c.Previous] {
+		if c == nil {
+			return fmt.Errorf("%s: an earlier backup that it depends on is missing: %w", x.Name, ErrDamaged)
+		}
+		has := c.collection(x.ID)
+		if has == nil || has.Has == Lost {
+			return fmt.Errorf("%s: the backup %s lacks it, and a later one depends on that: %w", x.Name, c.ID, ErrDamaged)
+		}
+		if has.Has == Whole && c.Time > p.at && has.Continues {
+			one.files = append(one.files, has.Between...)
+			continue
+		}
+		if has.Has == Whole && c.Time > p.at {
+			return &MomentError{fmt.Sprintf("%s: the backups do not have its changes between %s and %s (restore one of these two times, or other collections with --collection)", x.Name, when(by[c.Previous].Time), when(c.Time))}
+		}
+		one.files = append(one.files, has.Files...)
+		if has.Has != Changes {
+			p.parts = append(p.parts, one)
+			return nil
+		}
+	}
+}
+
+// droppedAfter returns the wanted collections that existed at a time and were dropped by the end of
+// this backup. Those that the manifest does not list as dropped are Lost.
+func (c *Copy) droppedAfter(at client.Timestamp, previous *Copy, wanted func(Collection) bool) ([]Collection, error) {
+	all := slices.Clone(c.Dropped)
+	if at < c.Time {
+		drops := map[uint32]client.Timestamp{}
+		for _, change := range c.Catalog {
+			if info := change.Collection; change.What == api.CatalogDropped {
+				drops[info.ID] = client.Timestamp(change.Time)
+				if c.collection(info.ID) == nil && previous.collection(info.ID) == nil {
+					all = append(all, Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: drops[info.ID], Has: Lost})
+				}
+			}
+		}
+		for _, x := range previous.Collections {
+			succeeded := slices.ContainsFunc(c.Collections, func(next Collection) bool { return next.Name == x.Name && next.CreatedAt <= at })
+			if c.collection(x.ID) != nil || !wanted(x) || succeeded {
+				continue
+			}
+			x.Has, x.DroppedAt = Lost, drops[x.ID]
+			switch {
+			case x.DroppedAt != 0:
+			case c.CatalogFrom > previous.Time:
+				return nil, &MomentError{fmt.Sprintf("%s was dropped after %s, and the backups do not record whether it existed at %s (restore the earlier time, or other collections with --collection)", x.Name, when(previous.Time), when(at))}
+			case c.Operations == nil: // earlier releases do not list what was dropped during the backup
+				x.DroppedAt = c.Time
+			}
+			all = append(all, x)
+		}
+	}
+	slices.SortFunc(all, func(a, b Collection) int { return cmp.Compare(a.ID, b.ID) })
+	return slices.DeleteFunc(all, func(x Collection) bool { return x.CreatedAt > at || x.DroppedAt <= at || !wanted(x) }), nil
+}
+
+// definitions returns the part of system.indexes that belongs to the named collections; nil: none.
+func (p *restorePlan) definitions(all []*Copy, o RestoreOptions) (*part, error) {
+	names, into, say := o.Collections, o.Into, o.Say
+	o.Collections, o.At, o.Say = []string{indexDefinitions}, p.at, func(string, ...any) {}
+	own, err := plan(all, &o)
+	if missing := (*MomentError)(nil); errors.As(err, &missing) {
+		say("not restored: the index definitions that MongoDB clients list: %v", err)
+		return nil, nil
+	}
+	if err != nil || len(own.parts) == 0 {
+		return nil, err
+	}
+	own.parts[0].filter = definitionsOf(names, into)
+	return &own.parts[0], nil
+}
