@@ -422,16 +422,23 @@ func (a *applier) horizon(h *Horizon) error {
 			}
 		}
 	}
-	for _, c := range h.History {
+	return a.raiseHistory(h.History, true)
+}
+
+// raiseHistory raises history horizons; with clamp, no further than the leases allow.
+func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error) {
+	for _, c := range horizons {
 		if c.At <= a.view.horizons[c.Collection] {
 			continue
 		}
 		if a.view.isDropped(c.Collection) {
 			continue
 		}
-		at, err := a.leased(c.Collection, c.At)
-		if err != nil {
-			return err
+		at := c.At
+		if clamp {
+			if at, err = a.leased(c.Collection, at); err != nil {
+				return err
+			}
 		}
 		was := a.view.horizons[c.Collection]
 		if at <= was {

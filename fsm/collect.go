@@ -201,12 +201,17 @@ func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.
 	return g, nil
 }
 
-// superseded lists where there may be garbage, from a key on.
+// superseded lists where there may be garbage, from a key on. It leaves out a partition that is
+// being moved: the target needs every tombstone to remove its document from the indexes.
 func (m *Machine) superseded(v *view, from countKey) []countKey {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	var keys []countKey
+	leaving := m.departing.Load()
 	for k, c := range m.counts {
+		if leaving != nil && leaving.p == k.partition {
+			continue
+		}
 		_, owned := v.since[k.partition]
 		horizon := v.horizons[k.collection]
 		if owned && c.rows > c.docs && horizon != 0 && m.ripe[k] <= horizon && k.compare(from) >= 0 {

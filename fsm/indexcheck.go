@@ -42,6 +42,10 @@ func (r *run) entryFaults(e *mvcc.Entry) error {
 		r.fault(StatePartition, 0, e.ID(), "an entry of index %d, which does not exist", e.Index)
 		return nil
 	}
+	switch r.view.moves[e.Partition].phase {
+	case MoveImporting, MoveRemoving:
+		return nil // its rows are incomplete, and the clock rises only when all have arrived
+	}
 	if e.Time > r.meta.clock {
 		r.fault(e.Partition, c, e.ID(), "an entry of the index %s is of %d, above the group's clock %d", x.Spec().Name, e.Time, r.meta.clock)
 	}

@@ -64,8 +64,9 @@ func (a *applier) bodyBefore(was *prior) (doc.Raw, error) {
 	case was.inBatch:
 		return was.pending.newest.Body, nil
 	}
-	// So a replica that nobody reads remembers documents too, if they are in indexes.
-	if row, ok := a.m.newest.Get(a.key, 0, a.old); ok {
+	// So a replica that nobody reads remembers documents too, if they are in indexes. Until a batch
+	// with a move is committed, the cache may have versions from before the partition left.
+	if row, ok := a.m.newest.Get(a.key, 0, a.old); ok && !a.moved {
 		a.old = row.Body[:0]
 		return row.Body, nil
 	}

@@ -373,7 +373,10 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 	if !mutant.On(mutant.MoveRequestsUnseen) {
 		a.m.requests.reset(a.meta.youngest) // what has come was never added
 	}
-	if err := a.horizon(&Horizon{RequestIDs: f.State.Requests, History: f.State.History}); err != nil {
+	if err := a.horizon(&Horizon{RequestIDs: f.State.Requests}); err != nil {
+		return 0, "", err
+	}
+	if err := a.raiseHistory(f.State.History, a.level() < placement.Level4); err != nil { // see lacks
 		return 0, "", err
 	}
 	// A group that has had no partition knows what its first one's source knew.
@@ -416,6 +419,10 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 }
 
 // lacks says why a partition cannot go on in this group, yet; empty: it can.
+//
+// A lease on all collections may be older than the horizon of some of them, as when a feed resumes.
+// Its owner reads every partition, so one group's horizon already denies it that history. From
+// level 4 on such a lease does not delay the move, and the later of the two horizons applies.
 func (v *view) lacks(s *MoveState) string {
 	if v.level != s.Level {
 		return fmt.Sprintf("the cluster level is %d there, and %d here", s.Level, v.level)
@@ -425,9 +432,10 @@ func (v *view) lacks(s *MoveState) string {
 			return fmt.Sprintf("the group has not heard of the indexes of collection %d yet", x.Collection)
 		}
 	}
+	before4 := v.level < placement.Level4
 	for _, h := range s.History {
 		for id, l := range v.leases {
-			if (id.Collection == h.Collection || id.Collection == 0) && l.Ended == LeaseLive && l.At < h.At {
+			if (id.Collection == h.Collection || id.Collection == 0 && before4) && l.Ended == LeaseLive && l.At < h.At {
 				return fmt.Sprintf("%s holds history that the partition has not any more", l.Owner)
 			}
 		}
@@ -435,7 +443,8 @@ func (v *view) lacks(s *MoveState) string {
 	for i := range s.Leases {
 		l := &s.Leases[i]
 		for c, at := range v.horizons {
-			if (c == l.ID.Collection || l.ID.Collection == 0) && l.At < at {
+			// The horizons of a group without partitions have denied nothing so far.
+			if (c == l.ID.Collection || l.ID.Collection == 0 && (before4 || len(v.partitions) == 0)) && l.At < at {
 				return fmt.Sprintf("%s holds history that the group has not any more", l.Owner)
 			}
 		}

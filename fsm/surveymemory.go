@@ -20,13 +20,20 @@ func (r *run) memory(p placement.PartitionID, kept map[countKey]counts) error {
 	return nil
 }
 
+// inMemory reports whether memory describes a partition. It does not if the machine has halted,
+// or if the partition has left since the mark. applyMu is held.
+func (m *Machine) inMemory(p placement.PartitionID) bool {
+	_, owned := m.view.Load().since[p]
+	return owned && m.Err() == nil
+}
+
 // goneMemory compares the versions that new documents count on from with what
 // is stored now.
 func (r *run) goneMemory(p placement.PartitionID) (err error) {
 	m := r.m
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
-	if m.Err() != nil {
+	if !m.inMemory(p) {
 		return nil
 	}
 	now, err := m.reader()
@@ -62,8 +69,8 @@ func (r *run) memoryOf(p placement.PartitionID, keys []countKey) (err error) {
 	m := r.m
 	m.applyMu.Lock()
 	defer m.applyMu.Unlock()
-	if m.Err() != nil {
-		return nil // what a halted machine has in memory is of no use to anyone
+	if !m.inMemory(p) {
+		return nil
 	}
 	now, err := m.reader()
 	if err != nil {

@@ -109,10 +109,15 @@ func (s *Service) target(turn int) (node NodeID, local bool) {
 	return node, false
 }
 
+// attemptTimeout allows for a connection, the request and a commit behind another one.
+func (s *Service) attemptTimeout() time.Duration {
+	return s.opts.RoundTrip.Extend(s.opts.AttemptTimeout, 4)
+}
+
 // try makes one attempt. sent says that the command may have been proposed
 // although err is not nil.
 func (s *Service) try(ctx context.Context, node NodeID, local bool, data []byte) (r *Result, sent bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, s.opts.AttemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.attemptTimeout())
 	defer cancel()
 	if local {
 		log, _ := s.member()
@@ -195,7 +200,7 @@ func (s *Service) Refresh(ctx context.Context) (*View, error) {
 
 // refreshOnce asks the leader, trying for a few attempts' time.
 func (s *Service) refreshOnce(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*s.opts.AttemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 3*s.attemptTimeout())
 	defer cancel()
 	var delay retryDelay
 	var last error
@@ -215,7 +220,7 @@ func (s *Service) refreshOnce(ctx context.Context) error {
 }
 
 func (s *Service) refreshFrom(ctx context.Context, node NodeID, local bool) error {
-	ctx, cancel := context.WithTimeout(ctx, s.opts.AttemptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.attemptTimeout())
 	defer cancel()
 	if local {
 		log, m := s.member()

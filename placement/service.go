@@ -55,6 +55,9 @@ type Options struct {
 	// is moved there gives documents of a new collection later times than its creation has. Nil: nobody.
 	Observe func(time uint64)
 
+	// RoundTrip extends AttemptTimeout between distant nodes.
+	RoundTrip RoundTrip
+
 	// AttemptTimeout bounds one try at one member. Too short gives up on a
 	// slow disk's fsync; too long waits on a dead node. Zero means 2s.
 	AttemptTimeout time.Duration

@@ -101,6 +101,9 @@ type Config struct {
 	// little leaves groups with a replica fewer for longer. Zero means 64 MiB.
 	SnapshotRate int64
 
+	// RoundTrip extends the timeouts of work that involves other nodes.
+	RoundTrip placement.RoundTrip
+
 	// Locate tells where a document belongs, for the comparison of replicas;
 	// false if the collection is not known here. It is called often and must
 	// not block. Nil: that is not checked.

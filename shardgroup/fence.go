@@ -24,7 +24,7 @@ var ErrFenceBroken = errors.New("shardgroup: the fence was broken before the pro
 type Kept struct{ Documents, Bytes uint64 }
 
 // Fence keeps writes into these collections (nil: into any) from getting
-// timestamps, until Redeem or Release, or for half a second. It answers when
+// timestamps, until Redeem or Release, or until leader.Limits.Fence has passed. It answers when
 // everything that has one is applied: how far the machine is, who is about to
 // write there, and the kept counts of the collections in counts. Whether this
 // node led all the time is for Redeem to find out.

@@ -74,7 +74,7 @@ func (s *surveyor) applied(g placement.GroupID, index uint64, k fsm.Mark, pin fu
 	v.pinned, v.err = pin()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || s.known[v.name] != nil { // nobody uses an ID twice
+	if s.closed || s.known[v.name] != nil { // a retry may log a mark twice
 		v.end(nil, ErrStopped)
 		return
 	}
@@ -203,6 +203,9 @@ func (g *Group) Findings(ctx context.Context, id [16]byte, index uint64) (*fsm.F
 		v, news := s.known[name], s.news
 		s.mu.Unlock()
 		switch {
+		case v != nil && v.index != index:
+			// A retry logged the mark twice, and a restart or a snapshot skipped one of them at some replica.
+			return nil, ErrNoSurvey
 		case v != nil:
 			v.ask()
 			select {

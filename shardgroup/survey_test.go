@@ -190,3 +190,20 @@ func TestLongSurvey(t *testing.T) {
 		t.Errorf("nobody asks, and it ended with %v", v.err)
 	}
 }
+
+// A mark is logged twice if its first response is lost. Findings of one entry are not given for the other.
+func TestMarkLoggedTwice(t *testing.T) {
+	c := seeded(t, 1, 1, func(placement.NodeID, *Config) {})
+	id, first := c.mark(1, fsm.Mark{State: true})
+	g := c.leader(1)
+	if _, err := g.Mark(ctxFor(t, 5*time.Second), fsm.Mark{ID: id, State: true}); err != nil {
+		t.Fatal(err)
+	}
+	if f, err := g.Findings(ctxFor(t, 10*time.Second), id, first); err != nil || f.Index != first {
+		t.Errorf("findings of entry %d: %+v, %v", first, f, err)
+	}
+	second := g.Machine().Applied()
+	if f, err := g.Findings(ctxFor(t, 10*time.Second), id, second); !errors.Is(err, ErrNoSurvey) {
+		t.Errorf("findings of entry %d: %+v, %v", second, f, err)
+	}
+}

@@ -209,6 +209,9 @@ const lockPoll = 50 * time.Millisecond
 // more makes callers wait for what is stuck.
 const lockWait = time.Second
 
+// lockTimeout adds the round trips in which the holder of a lock prepares and resolves.
+func (g *Group) lockTimeout() time.Duration { return g.host.cfg.RoundTrip.Extend(lockWait, 6) }
+
 // awaitLocks waits until nobody holds what a command needs, or the time is up:
 // then it is for the machine to say. back says that the command is to step
 // back, from whom. shown is how the wait looks from outside.
@@ -250,7 +253,7 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 			begun.ID, begun.Born, begun.Since = self, born, now
 			w = &begun
 			g.locks.enter(w)
-			timer = time.NewTimer(lockWait)
+			timer = time.NewTimer(g.lockTimeout())
 		}
 		g.locks.reasons(w, holders, fronts)
 		if late {
@@ -299,7 +302,7 @@ func (g *Group) Lock(ctx context.Context, id txn.ID, born hlc.Timestamp, k fsm.R
 	c := fsm.Command{Txn: &fsm.Txn{ID: id, Partition: k.Partition, Prepare: &fsm.Prepare{
 		Part: txn.Part{Writes: []txn.Write{{Collection: k.Collection, ID: k.ID}}},
 	}}}
-	limit := time.Now().Add(lockWait)
+	limit := time.Now().Add(g.lockTimeout())
 	mine := frontLock{id: id, born: born}
 	g.locks.want(key, mine)
 	defer g.locks.unwant(key, id)
@@ -521,7 +524,7 @@ func (k *maintenance) hurryUp() {
 // rescue carries a recovery's messages until it has ended, or a while is over:
 // then it is begun again.
 func (k *maintenance) rescue(ctx context.Context, r Resolver, id txn.ID, rec txn.Recovery, ms []txn.Message) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, k.g.host.cfg.RoundTrip.Extend(2*time.Second, 12))
 	defer cancel()
 	k.g.recovery.rescued.Add(1)
 	for !rec.Ended() && ctx.Err() == nil {

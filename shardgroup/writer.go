@@ -73,7 +73,7 @@ func (e *refusedError) Unwrap() error { return e.err }
 func (w *writer) init(g *Group) {
 	w.g, w.writers = g, &g.host.writers
 	w.cond.L = &w.mu
-	w.sched = leader.NewScheduler(leader.Limits{Queue: g.host.cfg.QueueCommands}, &w.rounds)
+	w.sched = leader.NewScheduler(leader.Limits{Queue: g.host.cfg.QueueCommands, RoundTrip: g.host.cfg.RoundTrip}, &w.rounds)
 }
 
 // step changes the scheduler and tells what that has decided.

@@ -29,7 +29,13 @@ type Limits struct {
 	// Fence is how long a fence lasts whose coordinator is gone. Writes wait that
 	// long then; a read that takes longer fails and is begun again.
 	Fence time.Duration
+	// RoundTrip extends Fence by FenceRoundTrips.
+	RoundTrip placement.RoundTrip
 }
+
+// FenceRoundTrips is how many round trips a consistent snapshot may take: three for the fence and
+// the entries in flight, five for each of two rounds of status requests, and three for the promise.
+const FenceRoundTrips = 16
 
 func (l Limits) withDefaults() Limits {
 	def := func(v *int, d int) {
@@ -313,8 +319,14 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 		size = 0
 	}
 	n := 0
+	builds, moves := false, false
 	for _, p := range s.queue {
 		if len(e.Proposals) > 0 && (len(e.Proposals) == s.limits.Commands || size+p.Size > s.limits.Bytes) {
+			break
+		}
+		// Both read the rows from before their entry, so neither would see what the other does to an index.
+		builds, moves = builds || p.Command.BuildIndex != nil, moves || p.Command.Move != nil
+		if builds && moves {
 			break
 		}
 		e.Proposals = append(e.Proposals, p)
@@ -530,7 +542,7 @@ func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, d
 	if s.starved(now) {
 		return 0, false, false
 	}
-	token, upto, ok := s.memory.Fence(now.Add(s.limits.Fence), collections)
+	token, upto, ok := s.memory.Fence(now.Add(s.limits.RoundTrip.Extend(s.limits.Fence, FenceRoundTrips)), collections)
 	if !ok {
 		return 0, false, false
 	}

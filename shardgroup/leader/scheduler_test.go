@@ -279,3 +279,23 @@ func TestSchedulerFences(t *testing.T) {
 	}
 	b.has(b.next(), "b")
 }
+
+// A step of an index build and a step of a move both read the rows from before their entry. In one
+// entry, the build would miss arriving documents, and a discard the new index entries.
+func TestSchedulerSeparatesBuildsFromMoves(t *testing.T) {
+	build := fsm.Command{BuildIndex: &fsm.BuildIndex{}}
+	rows := fsm.Command{Move: &fsm.Move{Rows: &fsm.MoveRows{}}}
+	discard := fsm.Command{Move: &fsm.Move{Discard: &fsm.MoveDiscard{}}}
+	for _, pair := range [][2]fsm.Command{{rows, build}, {build, rows}, {discard, build}, {build, discard}} {
+		b := newBench(t, Limits{})
+		b.s.Add([]*Proposal{{Command: pair[0]}, b.command("a", 1, 10), {Command: pair[1]}, b.command("b", 1, 10)}, true)
+		for range 2 {
+			e := b.next()
+			if e == nil || len(e.Proposals) != 2 {
+				t.Fatalf("the entry is %+v, want one step and one write", e)
+			}
+			b.s.Land(e, b.now, results(e))
+			b.now = b.now.Add(time.Second)
+		}
+	}
+}

@@ -55,7 +55,8 @@ type Options struct {
 
 	// DialTimeout is how long a connection may take, its hello included. Too
 	// short fails on a busy peer; too long holds up callers while a node is
-	// down. Zero means 1 s.
+	// down. Zero means 1.5 s: TCP, TLS and the hello take three round trips, and
+	// none has been measured before the first connection.
 	DialTimeout time.Duration
 	// MaxConns is how many connections of other nodes are accepted; each node
 	// has four. MaxRefused is wire.ServerOptions'. Zero: that one's defaults.
@@ -156,7 +157,7 @@ func New(o Options) (*Peers, error) {
 		o.Logger = hclog.NewNullLogger()
 	}
 	if o.DialTimeout == 0 {
-		o.DialTimeout = time.Second
+		o.DialTimeout = 1500 * time.Millisecond
 	}
 	p := &Peers{
 		made:     time.Now(),
