@@ -112,6 +112,12 @@ func (c *checking) run(ctx context.Context, from, to uint32) *api.Error {
 			if !slices.Contains(strange, id) {
 				continue // it came and went during the second survey
 			}
+			if x, ofIndex := unique.OfIndex(id); ofIndex && x <= c.view.NextIndex {
+				// The catalog forgets a dropped unique index at once, and the groups remove it afterwards.
+				c.finding(api.CheckFinding{Kind: "orphan", Warning: true, Partition: api.NoPartition, Collection: fmt.Sprintf("#%d", id), Nodes: c.names(all),
+					Text: "the entries of a dropped index have not been removed yet"})
+				continue
+			}
 			c.finding(api.CheckFinding{Kind: "orphan", Partition: api.NoPartition, Collection: fmt.Sprintf("#%d", id), Nodes: c.names(all),
 				Text: "rows of a collection that is not in the catalog"})
 		}
@@ -193,7 +199,7 @@ func (c *checking) faults(all []*replicaFindings) {
 	for _, a := range all {
 		for _, x := range a.found.Faults {
 			if i, ok := at[x]; ok {
-				c.reply.Findings[i].Nodes = append(c.reply.Findings[i].Nodes, string(a.node))
+				c.reply.Findings[i].Nodes = slices.Compact(append(c.reply.Findings[i].Nodes, string(a.node)))
 				continue
 			}
 			if len(c.reply.Findings) < checkFindings {

@@ -14,18 +14,24 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/shardgroup/leader"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
 const (
-	// cutTime is how long one attempt at a cut may take: its fences end then.
+	// cutTime is how long one attempt at a cut may take, besides round trips: its fences end then.
 	cutTime = 500 * time.Millisecond
 	// askBatch is how many homes' commands go into one message.
 	askBatch = 256
 	// maxCutCollections bounds the collections of one fence; with more, all are fenced.
 	maxCutCollections = 256
 )
+
+// txnTimeout is the default time for a commit, which may have to wait for a fence.
+func (r *Router) txnTimeout() time.Duration {
+	return r.opts.RoundTrip.Extend(defaultTxnTimeout, leader.FenceRoundTrips)
+}
 
 // cutter makes cuts (package txn). Those who want one while one is under way
 // share the next: it begins after all of them have come.
@@ -142,7 +148,7 @@ func (r *Router) makeCuts(ctx context.Context, name string, lane *cutLane) {
 
 // makeCut tries until a cut succeeds, or the router's patience is over.
 func (r *Router) makeCut(ctx context.Context, run *cutRun) {
-	ctx, cancel := context.WithTimeout(ctx, r.opts.Patience)
+	ctx, cancel := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(r.opts.Patience, 2*leader.FenceRoundTrips))
 	defer cancel()
 	var p patience
 	for {
@@ -174,7 +180,8 @@ type cutReply struct {
 
 // tryCut makes one attempt.
 func (r *Router) tryCut(ctx context.Context, run *cutRun) *api.Error {
-	attempt, cancel := context.WithTimeout(ctx, cutTime)
+	timeout := r.opts.RoundTrip.Extend(cutTime, leader.FenceRoundTrips)
+	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c := txn.NewCut(run.groups)
 	c.NotBefore(run.least)
@@ -186,7 +193,7 @@ func (r *Router) tryCut(ctx context.Context, run *cutRun) *api.Error {
 			if batch[0].Step == txn.CutRelease {
 				// Whether it arrives does not matter to anybody here.
 				r.txns.start(func(ctx context.Context) {
-					ctx, cancel := context.WithTimeout(ctx, cutTime)
+					ctx, cancel := context.WithTimeout(ctx, timeout)
 					defer cancel()
 					r.carryCut(ctx, run, batch)
 				})

@@ -135,7 +135,7 @@ func (r *Router) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	if !req.Progress || len(c.Indexes) == 0 {
 		return reply, nil
 	}
-	ctx, stop := context.WithTimeout(ctx, progressPatience)
+	ctx, stop := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(progressPatience, 3))
 	defer stop()
 	parts := make([][]api.IndexProgress, len(v.Groups))
 	r.parallel(len(v.Groups), func(i int) {

@@ -94,7 +94,7 @@ const resolvedWait = time.Second
 
 // askResolved asks a group's leader, once.
 func (r *Router) askResolved(ctx context.Context, v *placement.View, id placement.GroupID) (said shardgroup.Resolved, err error) {
-	ctx, cancel := context.WithTimeout(ctx, resolvedWait)
+	ctx, cancel := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(resolvedWait, 3))
 	defer cancel()
 	group, node := r.locate(v, id, 0)
 	switch {

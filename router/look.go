@@ -55,7 +55,7 @@ func (r *Router) smallFind(ctx context.Context, req *api.FindRequest, start time
 		req.Limit > lookDocs || req.MaxDocs != 0 && req.Limit > uint64(req.MaxDocs) {
 		return nil
 	}
-	end := start.Add(smallTime)
+	end := start.Add(r.opts.RoundTrip.Extend(smallTime, 6))
 	if last, ok := inTimeEnd(ctx); ok && last.Before(end) {
 		end = last
 	}

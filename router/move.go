@@ -41,8 +41,10 @@ const (
 	// moveRounds is how often changes are sent, without fewer being left than ever before, until
 	// the partition is fenced all the same.
 	moveRounds = 100
-	// movePatience is how long a partition is fenced before the move is given up.
-	movePatience = time.Second
+	// movePatience is how long a partition is fenced before the move is given up, besides
+	// moveRoundTrips: for the fence, the last rows, the commit and the activation.
+	movePatience   = time.Second
+	moveRoundTrips = 14
 	// moveAgain is the pause before a fence is tried again.
 	moveAgain = 5 * time.Millisecond
 	// moveRetry is the pause before an aborted move begins anew, times the number of tries.
@@ -344,7 +346,7 @@ func (c *carrier) awaitTarget(ctx context.Context) error {
 // handOver fences the partition, sends what is left, and has the move committed.
 func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 	begin := time.Now()
-	fenced, cancel := context.WithTimeout(ctx, movePatience)
+	fenced, cancel := context.WithTimeout(ctx, c.r.opts.RoundTrip.Extend(movePatience, moveRoundTrips))
 	defer cancel()
 	if mutant.On(mutant.MoveCommittedEarly) {
 		if err := c.commit(fenced); err != nil {

@@ -35,6 +35,8 @@ type Options struct {
 	Groups    Groups
 	Peers     Peers
 	Clock     *hlc.Clock
+	// RoundTrip extends the timeouts of requests to other nodes.
+	RoundTrip placement.RoundTrip
 	// Settled is closed when Clock knows the time of day. nil: it always does.
 	Settled <-chan struct{}
 	Logger  hclog.Logger // nil: none
@@ -461,7 +463,8 @@ func pause(ctx context.Context, d time.Duration) bool {
 // process is paused, another leads soon. items is how much is asked of it; a large
 // document takes a second on a slow network.
 func (r *Router) call(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte, items int) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.opts.AttemptTimeout+time.Duration(items)*time.Millisecond+time.Duration(len(body)/8)*time.Microsecond)
+	timeout := r.opts.RoundTrip.Extend(r.opts.AttemptTimeout, 10) // the request may wait for a lock, and commit
+	ctx, cancel := context.WithTimeout(ctx, timeout+time.Duration(items)*time.Millisecond+time.Duration(len(body)/8)*time.Microsecond)
 	defer cancel()
 	answer, err := r.opts.Peers.Call(ctx, node, kind, body)
 	if err == nil {

@@ -61,12 +61,17 @@ func (r *Router) join(ctx context.Context, req *api.JoinRequest) (*api.JoinReply
 	return reply, nil
 }
 
+// statusTimeout allows for a new connection.
+func (r *Router) statusTimeout() time.Duration {
+	return r.opts.RoundTrip.Extend(r.opts.StatusTimeout, 3)
+}
+
 // clusterStatus serves KindClusterStatus: every node's own answer, asked in
 // parallel, and for each that gave none the reason. It takes no longer than
-// StatusTimeout.
+// statusTimeout.
 func (r *Router) clusterStatus(ctx context.Context) *api.ClusterStatus {
 	v := r.opts.Placement.View()
-	ctx, cancel := context.WithTimeout(ctx, r.opts.StatusTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.statusTimeout())
 	defer cancel()
 	status := &api.ClusterStatus{Topology: v.Topology()}
 	if len(v.Nodes) == 0 { // not initialised: this node alone
@@ -112,7 +117,7 @@ func (r *Router) nodeStatus(ctx context.Context, id placement.NodeID) api.NodeAn
 			answer.Status.Reason = fmt.Sprintf("its data directory is not the one that belongs to the cluster: it was emptied or replaced (start the node with the directory that it had; if that is lost, start it with --join and run idb cluster replace %s)", id)
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		answer.Error = "no answer within " + r.opts.StatusTimeout.String()
+		answer.Error = "no answer within " + r.statusTimeout().Truncate(min(r.opts.StatusTimeout, 100*time.Millisecond)).String()
 	default:
 		answer.Error = err.Error()
 	}

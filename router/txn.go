@@ -269,7 +269,7 @@ func (t *transaction) build(ctx context.Context) *api.Error {
 	}
 	timeout := time.Duration(t.req.TimeoutMillis) * time.Millisecond
 	if timeout <= 0 {
-		timeout = defaultTxnTimeout
+		timeout = r.txnTimeout()
 	}
 	t.timeout, t.began = min(timeout, maxTxnTimeout), time.Now()
 	t.deadline = r.opts.Clock.Now().Add(t.timeout)
@@ -688,7 +688,7 @@ func (r *Router) lock(ctx context.Context, conn *wire.ConnInfo, req *api.LockReq
 	}
 	ttl := time.Duration(req.TTLMillis) * time.Millisecond
 	if ttl <= 0 {
-		ttl = defaultTxnTimeout
+		ttl = r.txnTimeout()
 	}
 	ttl = min(ttl, maxTxnTimeout)
 	if conn != nil {

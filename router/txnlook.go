@@ -325,7 +325,7 @@ func (r *Router) listTxns(ctx context.Context, req *api.TxnListRequest) (*api.Tx
 			return nil, r.wireError(err, subject{})
 		}
 	}
-	looking, cancel := context.WithTimeout(ctx, lookPatience)
+	looking, cancel := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(lookPatience, 3))
 	defer cancel()
 	lists := make([]*api.TxnList, len(v.Groups))
 	missing := make([]*api.Error, len(v.Groups))

@@ -114,7 +114,7 @@ func (w *uniqueWrite) attempt(ctx context.Context, first bool) (o shardgroup.Out
 		// It has lost once: now others wait for it, as long as this takes.
 		t.front = true
 		defer w.g.Unlock(t.id)
-		err := w.g.Lock(ctx, t.id, t.born, w.key, defaultTxnTimeout, true)
+		err := w.g.Lock(ctx, t.id, t.born, w.key, t.timeout, true)
 		var back *shardgroup.StepBack
 		if errors.As(err, &back) {
 			return o, true
@@ -203,8 +203,8 @@ func (w *uniqueWrite) transaction() *transaction {
 	r := w.b.r
 	now := r.opts.Clock.Now()
 	t := &transaction{
-		r: r, id: txn.ID{Time: uint64(now)}, born: hlc.Timestamp(w.item.RequestID.Time), deadline: now.Add(defaultTxnTimeout),
-		timeout: defaultTxnTimeout, began: time.Now(),
+		r: r, id: txn.ID{Time: uint64(now)}, born: hlc.Timestamp(w.item.RequestID.Time), deadline: now.Add(r.txnTimeout()),
+		timeout: r.txnTimeout(), began: time.Now(),
 		parts: map[placement.PartitionID]*txn.Part{}, home: w.key.Partition,
 		request: &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && w.item.Op != api.OpPut && w.item.Op != api.OpInsert},
 		built:   w.b.view.Epoch,

@@ -223,9 +223,9 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 		v := b.r.opts.Placement.View()
 		t := &transaction{
 			r: b.r, id: txn.ID(b.r.newRequestID()), parts: map[placement.PartitionID]*txn.Part{},
-			home: partitionOf(v, b.c, docs[0].id), built: v.Epoch, timeout: defaultTxnTimeout, began: time.Now(),
+			home: partitionOf(v, b.c, docs[0].id), built: v.Epoch, timeout: b.r.txnTimeout(), began: time.Now(),
 		}
-		t.born, t.deadline = hlc.Timestamp(t.id.Time), b.r.opts.Clock.Now().Add(defaultTxnTimeout)
+		t.born, t.deadline = hlc.Timestamp(t.id.Time), b.r.opts.Clock.Now().Add(t.timeout)
 		var twice *claimed
 		var value unique.Held
 		for i := range docs {

@@ -20,6 +20,9 @@ const (
 	mongoVersion     = "8.0.0"
 )
 
+// availabilityPoll is how often a waiting hello checks Options.Unavailable.
+const availabilityPoll = time.Second
+
 func isHello(name string) bool { return name == "hello" || name == "isMaster" || name == "ismaster" }
 
 func init() {
@@ -52,36 +55,59 @@ func init() {
 	}})
 }
 
+// unavailable returns the error with which hello sends drivers to other nodes, or nil.
+func (s *Server) unavailable() error {
+	select {
+	case <-s.leaving:
+		return &Error{Code: codeShutdown, Text: "this node is shutting down", topology: &topology{s.process, 1}}
+	default:
+	}
+	if s.o.Unavailable != nil {
+		if err := s.o.Unavailable(); err != nil {
+			// Without a topologyVersion: after a higher one, drivers would ignore the node's recovery.
+			return refuse(codeHostUnreachable, "%v", err)
+		}
+	}
+	return nil
+}
+
+// awaitUnavailable waits for at most d, and returns early if the node becomes unavailable.
+func (s *Server) awaitUnavailable(ctx context.Context, d time.Duration) error {
+	wait, poll := time.NewTimer(d), time.NewTicker(availabilityPoll)
+	defer wait.Stop()
+	defer poll.Stop()
+	for {
+		select {
+		case <-wait.C:
+			return s.unavailable()
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.leaving:
+		case <-poll.C:
+		}
+		if err := s.unavailable(); err != nil {
+			return err
+		}
+	}
+}
+
 // runHello tells drivers what this is: a mongos, for every node takes writes. A driver
-// that repeats its last topologyVersion waits for news; there is one: the node leaves.
+// that repeats its last topologyVersion waits for the one possible change: the node becomes unavailable.
 func runHello(ctx context.Context, c *call, r *reply) error {
 	if client := c.get("client"); client != nil {
 		c.conn.app, _ = fieldOf(fieldOf(client, "application"), "name").Str()
 	}
-	leaving := false
-	select {
-	case <-c.s.leaving:
-		leaving = true
-	default:
+	if err := c.s.unavailable(); err != nil {
+		return err
 	}
-	if version := c.get("topologyVersion"); version != nil && !leaving {
+	if version := c.get("topologyVersion"); version != nil {
 		process, _ := doc.Field(version, "processId")
-		known, _ := process.ObjectID()
-		if known == c.s.process {
-			wait := time.NewTimer(time.Duration(min(c.number("maxAwaitTimeMS"), 60_000)) * time.Millisecond)
-			defer wait.Stop()
-			select {
-			case <-wait.C:
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-c.s.leaving:
-				leaving = true
+		if known, _ := process.ObjectID(); known == c.s.process {
+			if err := c.s.awaitUnavailable(ctx, time.Duration(min(c.number("maxAwaitTimeMS"), 60_000))*time.Millisecond); err != nil {
+				return err
 			}
-			c.more = c.conn.follows && !leaving
+			c.more = c.conn.follows
 		}
-	}
-	if leaving {
-		return &Error{Code: codeShutdown, Text: "this node is shutting down", topology: &topology{c.s.process, 1}}
 	}
 	writable := "isWritablePrimary"
 	if c.list[0].name != "hello" {

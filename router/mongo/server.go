@@ -43,6 +43,9 @@ type Options struct {
 	Logger Logger
 	// Admit refuses a connection for what it shows of itself. Nil: none.
 	Admit func(net.Conn) error
+	// Unavailable returns why the node can serve no request, or nil. Meanwhile hello fails, so that
+	// drivers select another node. Nil: the node is always available.
+	Unavailable func() error
 	// Version is the product's, for buildInfo.
 	Version string
 

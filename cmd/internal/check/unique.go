@@ -89,8 +89,15 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 	c := comparison{u: &u, set: unique.SetOf(of), entries: entries, db: db, bytesPerSecond: float64(rate) * 1024, began: time.Now(), progress: o.Progress}
 	c.global = len(of.Indexes) > 0 && of.Indexes[0].Spec.Global
 	err := c.run(ctx)
-	if errors.Is(err, client.ErrCollectionNotFound) && dropped(ctx, db, info.ID, u.Index) {
-		return all
+	if err != nil || u.Found > 0 {
+		// A drop removes the entries, and another collection or index may have taken the name.
+		switch gone, lookup := dropped(ctx, db, of); {
+		case gone:
+			return all
+		case lookup != nil && u.Found > 0:
+			err = fmt.Errorf("%d differences were found, which a concurrent drop would explain: %w", u.Found, lookup)
+			u.Found, u.Findings = 0, []Finding{}
+		}
 	}
 	if err != nil {
 		u.Error = err.Error()
@@ -98,15 +105,17 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 	return append(all, u)
 }
 
-// dropped says that a collection is gone, or an index of it.
-func dropped(ctx context.Context, db *client.DB, id uint32, index string) bool {
-	list, err := db.Collections(ctx)
-	i := slices.IndexFunc(list, func(c client.CollectionInfo) bool { return c.ID == id })
-	if err != nil || i < 0 || index == "" {
-		return err == nil && i < 0
+// dropped reports whether the collection, or the index that it lists, no longer exists.
+func dropped(ctx context.Context, db *client.DB, of *placement.Collection) (bool, error) {
+	if len(of.Indexes) == 0 {
+		list, err := db.Collections(ctx)
+		return err == nil && !slices.ContainsFunc(list, func(c client.CollectionInfo) bool { return c.ID == uint32(of.ID) }), err
 	}
-	indexes, err := db.Collection(list[i].Name).Indexes(ctx)
-	return err == nil && !slices.ContainsFunc(indexes, func(x client.IndexInfo) bool { return x.Name == index })
+	indexes, err := db.Collection(of.Name).Indexes(ctx)
+	if errors.Is(err, client.ErrCollectionNotFound) {
+		return true, nil
+	}
+	return err == nil && !slices.ContainsFunc(indexes, func(x client.IndexInfo) bool { return x.Wire().ID == uint32(of.Indexes[0].ID) }), err
 }
 
 // comparison is one collection's.

@@ -99,6 +99,7 @@ func (c *clocks) round(ctx context.Context) {
 	defer cancel()
 	nodes := c.n.members(formed)
 	shown := make([]*hlc.Reading, len(nodes))
+	took := make([]time.Duration, len(nodes))
 	var all sync.WaitGroup
 	for i, id := range nodes {
 		if id == c.n.self {
@@ -109,7 +110,7 @@ func (c *clocks) round(ctx context.Context) {
 			b, err := c.n.peers.CallIncarnation(ctx, id, "", api.KindClock, []byte{clockVersion})
 			if answered := c.elapsed(); err == nil && len(b) == 9 && b[0] == clockVersion && answered-asked <= clockPatience {
 				r := hlc.Take(int64(binary.BigEndian.Uint64(b[1:])), asked, answered)
-				shown[i] = &r
+				shown[i], took[i] = &r, answered-asked
 			}
 		})
 	}
@@ -118,12 +119,14 @@ func (c *clocks) round(ctx context.Context) {
 		return // the node is closing
 	}
 	var others []hlc.Reading
-	for _, r := range shown {
+	responded := map[placement.NodeID]time.Duration{}
+	for i, r := range shown {
 		if r != nil {
-			others = append(others, *r)
+			others, responded[nodes[i]] = append(others, *r), took[i]
 		}
 	}
 	c.say(c.agreed.Count(others, len(nodes), c.n.clock.Last()))
+	c.n.observeLinks(nodes, responded)
 }
 
 // say logs when the node's own clock begins or ceases to count, and when that of

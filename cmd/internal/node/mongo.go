@@ -31,14 +31,15 @@ func (n *Node) serveMongo() {
 			}
 			return nil
 		},
-		Logins:    n.logins,
-		Logger:    log,
-		Version:   Version,
-		MaxConns:  n.files.mongo,
-		Pipelines: n.pipelines,
-		Running:   n.running,
-		Dir:       filepath.Join(n.cfg.DataDir, dirScratch),
-		Observe:   n.metrics.observeMongo,
+		Unavailable: n.unavailable,
+		Logins:      n.logins,
+		Logger:      log,
+		Version:     Version,
+		MaxConns:    n.files.mongo,
+		Pipelines:   n.pipelines,
+		Running:     n.running,
+		Dir:         filepath.Join(n.cfg.DataDir, dirScratch),
+		Observe:     n.metrics.observeMongo,
 	})
 	n.bg.Go(func() {
 		if err := n.mongo.Serve(n.listeners.mongo); err != nil && !errors.Is(err, wire.ErrServerClosed) {

@@ -41,6 +41,7 @@ type Node struct {
 	files   files
 	dir     *dataDir
 	clocks  *clocks
+	links   links
 	clock   *hlc.Clock // over the time of day that clocks has
 	metrics *metrics
 
@@ -244,6 +245,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		},
 		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick() },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
+		RoundTrip:     n.links.roundTrip,
 		CacheBytes:    n.cfg.StateCacheBytes,
 		MaxOpenTables: n.files.tables,
 		NewestBytes:   n.cfg.NewestBytes,
@@ -268,13 +270,13 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	}
 	n.recovery = recovery
 	n.places = placement.NewService(placement.Options{
-		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, Logger: log.Named("placement"),
+		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
 		FS: n.cfg.FS, Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) },
 	})
 	n.logins = router.NewLogins(n.places.View)
 	n.router = router.New(router.Options{
-		Self: n.self, Placement: n.places, Groups: router.FromHost(n.host), Peers: n.peers,
+		Self: n.self, Placement: n.places, Groups: router.FromHost(n.host), Peers: n.peers, RoundTrip: n.links.roundTrip,
 		Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log.Named("router"), SlowQuery: max(n.cfg.SlowQuery, 0),
 		MaxDocument: n.cfg.MaxDocumentBytes,
 		Status:      n.status,

@@ -101,22 +101,10 @@ func (n *Node) notReady() error {
 	if n.stopping.Load() {
 		return fmt.Errorf("node %s is stopping", n.self)
 	}
-	if n.identity.Load() == nil && n.cfg.Join != "" {
-		return fmt.Errorf("node %s waits to join the cluster of %s (idb cluster add %s, or idb cluster replace)", n.self, n.cfg.Join, n.self)
-	}
-	if n.identity.Load() == nil {
-		return fmt.Errorf("node %s belongs to no cluster yet (run idb cluster init)", n.self)
+	if err := n.notMember(); err != nil {
+		return err
 	}
 	v := n.places.View()
-	if !v.Ready {
-		return fmt.Errorf("cluster %s is being formed (run idb cluster init again if it was interrupted)", n.clusterID())
-	}
-	switch known, ok := v.Node(n.self); {
-	case !ok:
-		return fmt.Errorf("node %s has left the cluster (stop it; its directory can be deleted)", n.self)
-	case known.Incarnation != n.dir.id.Incarnation:
-		return fmt.Errorf("node %s was replaced by another one of its name, at %s (stop this one; its directory can be deleted)", n.self, known.ClientAddr)
-	}
 	if self := n.Self(); !registered(v, self) {
 		return fmt.Errorf("the cluster has not been told yet that node %s listens at %s for clients and at %s for nodes", n.self, self.ClientAddr, self.PeerAddr)
 	}
@@ -138,6 +126,27 @@ func (n *Node) notReady() error {
 		if s.Leader == "" {
 			return fmt.Errorf("%s has no leader that this node knows", g.ID)
 		}
+	}
+	return nil
+}
+
+// notMember returns why this node is not a member of a formed cluster, or nil.
+func (n *Node) notMember() error {
+	if n.identity.Load() == nil && n.cfg.Join != "" {
+		return fmt.Errorf("node %s waits to join the cluster of %s (idb cluster add %s, or idb cluster replace)", n.self, n.cfg.Join, n.self)
+	}
+	if n.identity.Load() == nil {
+		return fmt.Errorf("node %s belongs to no cluster yet (run idb cluster init)", n.self)
+	}
+	v := n.places.View()
+	if !v.Ready {
+		return fmt.Errorf("cluster %s is being formed (run idb cluster init again if it was interrupted)", n.clusterID())
+	}
+	switch known, ok := v.Node(n.self); {
+	case !ok:
+		return fmt.Errorf("node %s has left the cluster (stop it; its directory can be deleted)", n.self)
+	case known.Incarnation != n.dir.id.Incarnation:
+		return fmt.Errorf("node %s was replaced by another one of its name, at %s (stop this one; its directory can be deleted)", n.self, known.ClientAddr)
 	}
 	return nil
 }
