@@ -115,8 +115,8 @@ mutants: ## break the product in every way of fsm/mutant; the tests have to noti
 	$(GO) run ./cmd/internal/proof/mutants $(if $(MUTANTS),-only $(MUTANTS))
 
 .PHONY: sim
-sim: ## SEEDS random disasters in virtual time, from FIRST on, and all scenarios; SEED=n: that one; LOAD=a,b: only these workloads; MOVES=1: partitions move too
-	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h $(if $(SEED),-run TestSeeds -v -seed $(SEED),-run 'TestSeeds|TestScenarios' -seeds $(SEEDS) -first $(FIRST)) $(if $(LOAD),-load $(LOAD)) $(if $(MOVES),-moves)
+sim: ## SEEDS random disasters in virtual time, from FIRST on, and all scenarios; SEED=n: that one; LOAD=a,b: only these workloads; MOVES=1: partitions move too; MAINTENANCE=1: index builds, restores and idb check
+	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h $(if $(SEED),-run TestSeeds -v -seed $(SEED),-run 'TestSeeds|TestScenarios' -seeds $(SEEDS) -first $(FIRST)) $(if $(LOAD),-load $(LOAD)) $(if $(MOVES),-moves) $(if $(MAINTENANCE),-maintenance)
 
 .PHONY: soak
 soak: ## mixed load and random kills for SOAKTIME, judged by checkers

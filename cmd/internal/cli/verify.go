@@ -63,6 +63,7 @@ Examples:
   idb verify
   idb verify --local --nodes 5 --duration 60s --report verify.html
   idb verify --local --faults kill,partition
+  idb verify --local --maintenance --duration 90s
   idb verify --addr h1:7400 --duration 10m --pace 5ms --report verify.html
   idb verify --workload register,counter -o json
   idb verify --local --protocol mongo
@@ -78,6 +79,7 @@ Examples:
 			&cli.BoolFlag{Name: "local", Usage: "start a throw-away cluster and break it"},
 			&cli.IntFlag{Name: "nodes", Usage: "`N`: of the throw-away cluster, 3 to 9", DefaultText: "5"},
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
+			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: a page with the timeline and every anomaly; FILE.json is written beside it"},
 			&cli.Uint64Flag{Name: "seed", Usage: "`N`: choices of the clients", DefaultText: "from the clock"},
 			&cli.BoolFlag{Name: "clean", Usage: "only remove what interrupted runs have left"},
@@ -107,7 +109,8 @@ type verifyFlags struct {
 	faults []string // kinds
 	asked  bool     // for these and no others
 
-	protocol string
+	protocol    string
+	maintenance bool
 }
 
 func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {

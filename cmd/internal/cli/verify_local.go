@@ -14,11 +14,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/check"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
+	"github.com/impossibledb/idb/cmd/internal/proof/maintenance"
 	"github.com/impossibledb/idb/cmd/internal/proof/report"
 )
 
@@ -33,7 +34,7 @@ const (
 // local reads the flags of a throw-away cluster.
 func (f *verifyFlags) local(c *cli.Context) error {
 	if !c.Bool("local") {
-		for _, name := range []string{"nodes", "faults"} {
+		for _, name := range []string{"nodes", "faults", "maintenance"} {
 			if c.IsSet(name) {
 				return usagef("idb verify: --%s goes with --local", name)
 			}
@@ -70,6 +71,14 @@ func (f *verifyFlags) local(c *cli.Context) error {
 			}
 		}
 	}
+	if f.maintenance = c.Bool("maintenance"); f.maintenance {
+		// These faults wait for their own changes of the topology, which resizing would undo.
+		n := len(f.faults)
+		f.faults = slices.DeleteFunc(f.faults, func(kind string) bool { return kind == chaos.Move || kind == chaos.Replace })
+		if f.asked && len(f.faults) < n {
+			return usagef("idb verify: --faults move and replace cannot be combined with --maintenance, which moves partitions and replicas itself")
+		}
+	}
 	return nil
 }
 
@@ -102,7 +111,7 @@ func (a *app) verifyLocal(ctx context.Context, f verifyFlags) error {
 	keep, err := a.verifyIn(ctx, f, site, dir, why)
 	if keep {
 		_ = os.Remove(filepath.Join(dir, localLock)) // a later run leaves it alone
-		a.say("verify: the nodes' logs are kept in %s", dir)
+		a.say("verify: the nodes' logs and any findings are kept in %s", dir)
 		return err
 	}
 	return errors.Join(err, os.RemoveAll(dir))
@@ -123,7 +132,10 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 	}
 	o := chaos.Options{
 		Binary: self, Dir: dir, Nodes: f.nodes, Shards: localShards, Replicas: 3, Site: site,
-		Clocks: slices.Contains(f.faults, chaos.ClockKind), NodeArgs: []string{"--log-level", "info"}, Mongo: f.protocol == "mongo",
+		Clocks: slices.Contains(f.faults, chaos.ClockKind), NodeArgs: []string{"--log-level", "info"}, Mongo: f.protocol == "mongo" || f.maintenance,
+	}
+	if f.maintenance {
+		o.NodeArgs = append(o.NodeArgs, "--read-cache", "1MiB") // small, so that entries are evicted
 	}
 	if slices.Contains(f.faults, chaos.Disk) {
 		o.SmallDisks = 2
@@ -145,6 +157,24 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 			return true, err
 		}
 		defer closing()
+	}
+	if f.maintenance {
+		own := f // f.Mongo selects the workloads' protocol
+		closing, err := own.dialMongo(ctx, c.MongoURI())
+		if err != nil {
+			return true, err
+		}
+		defer closing()
+		f.Background = func(ctx context.Context, db *client.DB, seed uint64) (func(context.Context) history.Verdict, error) {
+			run, err := maintenance.Start(ctx, maintenance.Options{
+				DB: db, Mongo: own.Mongo, Seed: seed, Resize: true, Store: backup.OpenDir(filepath.Join(dir, "backup")),
+				NewCluster: func(ctx context.Context) (*client.DB, func(), error) { return emptyCluster(ctx, self, dir) },
+			})
+			if err != nil {
+				return nil, err
+			}
+			return run.Stop, nil
+		}
 	}
 	kinds, left, err := a.possible(c, f)
 	if err != nil {
@@ -176,8 +206,34 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		{Name: "Faults", Value: strings.Join(append([]string{faults}, left...), "; ")},
 		{Name: "Program", Value: "idb " + node.Version},
 	}, out.Facts...)
-	err = a.tellVerdict(f, out)
+	if err = a.tellVerdict(f, out); err != nil { // the findings stay with the logs
+		if failed := writeReport(filepath.Join(dir, "report.html"), out); failed != nil {
+			a.say("verify: %v", failed)
+		}
+	}
 	return err != nil, err
+}
+
+// emptyCluster starts a cluster of one node in a new directory under parent.
+func emptyCluster(ctx context.Context, binary, parent string) (db *client.DB, stop func(), err error) {
+	dir, err := os.MkdirTemp(parent, "restore")
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err := chaos.Start(ctx, chaos.Options{Binary: binary, Dir: dir, Nodes: 1, Shards: 2, Replicas: 1})
+	if err == nil {
+		if db, err = client.Dial(ctx, c.Addrs(), client.WithName(clientName)); err != nil {
+			c.Close()
+		}
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return db, func() {
+		_ = db.Close()
+		c.Close()
+		_ = os.RemoveAll(dir) // the parent is removed in the end
+	}, nil
 }
 
 // possible are the kinds of faults that this cluster can be hurt by.
@@ -212,14 +268,7 @@ func atRest(ctx context.Context, db *client.DB) []history.Verdict {
 		versions += g.Versions
 	}
 	v.Judged = fmt.Sprintf("%d groups, %d documents in %d versions, compared row by row", len(r.Groups), documents, versions)
-	for _, f := range r.All() {
-		if f.Kind == api.ProblemClock || f.Kind == api.ProblemTimestamps {
-			continue // true, and done on purpose a moment ago
-		}
-		if !f.Warning {
-			v.Anomalies = append(v.Anomalies, history.Anomaly{Name: f.Kind, Text: f.String()})
-		}
-	}
+	v.Anomalies = maintenance.Anomalies(r)
 	for _, text := range r.Incompletes() {
 		v.Anomalies = append(v.Anomalies, history.Anomaly{Name: "not compared", Text: text})
 	}

@@ -41,6 +41,8 @@ type Plan struct {
 	// Crashes is at how many of a hundred steps by which nodes and replicas come and
 	// go a machine dies.
 	Crashes int
+	// Maintenance runs package maintenance beside the load, and idb check at the end.
+	Maintenance bool
 
 	unhealed bool    // nothing is healed at the end: for tests of the simulator
 	Events   []Event // in order
@@ -122,6 +124,10 @@ func (p *Plan) line(line string) (err error) {
 		return number(&p.Spares)
 	case "crashes":
 		return number(&p.Crashes)
+	case "maintenance":
+		if p.Maintenance = true; rest != "" {
+			return fmt.Errorf("%q: maintenance takes no value", line)
+		}
 	case "load":
 		p.Load = strings.Fields(rest)
 	case "pace":
@@ -189,6 +195,9 @@ func (p *Plan) String() string {
 	}
 	if p.Crashes > 0 {
 		fmt.Fprintf(&b, "crashes %d\n", p.Crashes)
+	}
+	if p.Maintenance {
+		fmt.Fprintln(&b, "maintenance")
 	}
 	fmt.Fprintln(&b)
 	for _, e := range p.Events {

@@ -90,7 +90,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 		dbs = append(dbs, db)
 	}
 	var driver *mongo.Client
-	if slices.ContainsFunc(p.Load, func(name string) bool { return slices.Contains(workload.MongoNames(), name) }) {
+	if p.Maintenance || slices.ContainsFunc(p.Load, func(name string) bool { return slices.Contains(workload.MongoNames(), name) }) {
 		if driver, err = c.DialMongo(clientMachine); err != nil {
 			return nil, err
 		}
@@ -112,6 +112,21 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 		return nil, err
 	}
 	defer load.Stop()
+	stopMaintenance := func() {}
+	if p.Maintenance {
+		work, err := c.startMaintenance(ctx, dbs[1], driver)
+		if err != nil {
+			return nil, err
+		}
+		stopMaintenance = sync.OnceFunc(func() {
+			v := work.Stop(ctx)
+			c.note("maintenance: %s", v.Judged)
+			for _, a := range v.Anomalies {
+				res.State = append(res.State, fmt.Errorf("%s: %s", a.Name, a.Text))
+			}
+		})
+		defer stopMaintenance()
+	}
 	c.note("the load begins")
 
 	stage := &stage{c: c, db: dbs[0], ws: ws, rng: rand.New(rand.NewPCG(seed, 3))}
@@ -149,6 +164,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	}
 	load.Stop()
 	stopWatch()
+	stopMaintenance()
 	stage.bg.Wait()
 	res.State = append(res.State, times.faults()...)
 	res.Answered, res.worked = load.Answered(), time.Since(loadBegun)
@@ -172,6 +188,11 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	res.State = append(res.State, stage.checkRecoveries(reading)...)
 	res.workloads, res.counts = ws, load.Counts()
 	res.State = append(res.State, CheckReads(reading, dbs[0])...)
+	if p.Maintenance {
+		if err := checkConsistency(reading, dbs[0]); err != nil {
+			res.State = append(res.State, err)
+		}
+	}
 	if p.has("copy") {
 		res.State = append(res.State, stage.checkCopies(reading)...)
 	}

@@ -26,6 +26,7 @@ var (
 	seedsFlag = flag.Int("seeds", 50, "how many seeds to run")
 	firstFlag = flag.Uint64("first", 1, "the first of them")
 	movesFlag = flag.Bool("moves", false, "partitions move in half of the runs")
+	maintFlag = flag.Bool("maintenance", false, "run plans with index builds, restores, resizing and idb check")
 	loadFlag  = flag.String("load", "", "workloads to choose from, separated by commas; empty: all")
 	outFlag   = flag.String("out", filepath.Join(os.TempDir(), "idb-sim"), "where the plan and the pictures of a failure go")
 )
@@ -159,6 +160,9 @@ func TestSeeds(t *testing.T) {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
 				t.Parallel()
 				p := RandomPlan(seed, names, *movesFlag)
+				if *maintFlag {
+					p = MaintenancePlan(seed)
+				}
 				res := play(t, p, seed)
 				if res.Err() != nil {
 					fail(t, p, res, again(seed))
@@ -179,6 +183,9 @@ func again(seed uint64) string {
 	}
 	if *movesFlag {
 		s += " MOVES=1"
+	}
+	if *maintFlag {
+		s += " MAINTENANCE=1"
 	}
 	return s
 }

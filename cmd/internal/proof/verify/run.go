@@ -52,6 +52,9 @@ type Options struct {
 	RoundOperations int64
 	// Breaker hurts the cluster. Nil: nobody does.
 	Breaker Breaker
+	// Background starts work that runs beside a round's clients. The round calls stop when the
+	// cluster is healed, and reports its verdict. May be nil.
+	Background func(ctx context.Context, db *client.DB, seed uint64) (stop func(context.Context) history.Verdict, err error)
 	// AtRest judges the cluster as a whole, at the end of each round, when it is
 	// healed and the clients' collections are still there. May be nil.
 	AtRest func(ctx context.Context, db *client.DB) []history.Verdict
@@ -231,6 +234,13 @@ func (r *run) round(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
+	var stopBackground func(context.Context) history.Verdict
+	if r.o.Background != nil {
+		if stopBackground, err = r.o.Background(ctx, r.dbs[0], r.o.Seed+uint64(n)); err != nil {
+			load.Stop()
+			return err
+		}
+	}
 	began := time.Now()
 	tell := func(phase string) {
 		p := Progress{Phase: phase, Worked: r.worked, Counts: r.past, Round: n, Findings: r.out.Anomalies()}
@@ -253,6 +263,9 @@ func (r *run) round(ctx context.Context, n int) error {
 	load.Stop()
 	r.worked += time.Since(began)
 	r.out.Took = r.worked
+	if stopBackground != nil {
+		r.out.Checks = addCheck(r.out.Checks, stopBackground(ctx), n)
+	}
 	for _, c := range load.Counts() {
 		r.past = plus(r.past, c)
 	}
