@@ -19,6 +19,10 @@ var (
 	ErrNotFound = errors.New("client: document not found")
 	// ErrCollectionNotFound: no such collection; the message suggests a name.
 	ErrCollectionNotFound = errors.New("client: collection not found")
+	// ErrCollectionDropped: the collection was dropped during the operation, or
+	// after the time that it reads at, so its result is incomplete. The error
+	// matches ErrCollectionNotFound too.
+	ErrCollectionDropped = errors.New("client: collection dropped")
 	// ErrVersionNotFound: the document never had that version, or did not exist
 	// at that time.
 	ErrVersionNotFound = errors.New("client: version not found")
@@ -79,6 +83,10 @@ var (
 	// ErrWrongCluster: the node belongs to another cluster than expected.
 	ErrWrongCluster = errors.New("client: wrong cluster")
 
+	// ErrPartlyDone: a write in several transactions (InParts) failed after some
+	// had committed; Error.Written counts their documents. Such an error matches
+	// none of the sentinels that permit a retry.
+	ErrPartlyDone = errors.New("client: partly done")
 	// ErrOutcomeUnknown: the write may have happened, or may yet. RetryOf sends
 	// it again under the same request ID and learns which.
 	ErrOutcomeUnknown = errors.New("client: outcome unknown")
@@ -112,6 +120,8 @@ type Error struct {
 	// Mongo is the number that MongoDB gives the same mistake in a query or an
 	// update; 0: none.
 	Mongo int32
+	// Written is how many documents were written before the error (ErrPartlyDone).
+	Written uint64
 
 	causes []error
 	number uint32 // of the collection that the write was sent to; 0: none
@@ -135,7 +145,13 @@ func (e *Error) Is(target error) bool {
 	case ErrBadRequest:
 		return e.Code >= 100 && e.Code < 200
 	case ErrUnavailable:
-		return e.Code.Retryable()
+		return e.Code.Retryable() && e.Written == 0
+	case ErrTxConflict, ErrTxAborted:
+		return sentinel(e.Code) == target && e.Written == 0
+	case ErrPartlyDone:
+		return e.Written > 0
+	case ErrCollectionDropped:
+		return e.Code == api.CodeCollectionNotFound && e.Mongo == api.MongoQueryKilled
 	}
 	s := sentinel(e.Code)
 	return s != nil && s == target
@@ -275,7 +291,7 @@ func ofFailure(err error, op, collection, id string) *Error {
 		if f.Refusal != nil && f.Refusal.Code == api.CodeNotInitialised {
 			e.Code = api.CodeNotInitialised
 		}
-		b.WriteString(": not executed")
+		b.WriteString(api.NotExecuted)
 	}
 	switch {
 	case errors.Is(f.Ended, ErrClosed):
@@ -311,6 +327,22 @@ func ofFailure(err error, op, collection, id string) *Error {
 	}
 	e.Message = b.String()
 	return e
+}
+
+// interrupted is the error of an operation that had returned or written documents before.
+func interrupted(err error, written uint64) error {
+	cause, ok := asError(err)
+	if !ok {
+		return err
+	}
+	e := *cause
+	if e.Code == api.CodeCollectionNotFound {
+		e.Mongo = api.MongoQueryKilled
+	}
+	if e.Written = written; written > 0 {
+		e.Message = api.PartlyDone(written, e.Message)
+	}
+	return &e
 }
 
 func plural(n int, thing string) string {

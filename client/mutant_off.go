@@ -8,4 +8,6 @@ const (
 	retryUnderNewID = false
 	lockTrusted     = false
 	queryUnbound    = false
+	missingUnread   = false
+	dropEndsRead    = false
 )

@@ -8,4 +8,6 @@ var (
 	retryUnderNewID = mutant.On(mutant.RetryUnderNewID)
 	lockTrusted     = mutant.On(mutant.LockTrusted)
 	queryUnbound    = mutant.On(mutant.QueryUnbound)
+	missingUnread   = mutant.On(mutant.MissingUnread)
+	dropEndsRead    = mutant.On(mutant.DropEndsRead)
 )

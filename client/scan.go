@@ -230,7 +230,9 @@ func (it *Iterator) take(a answer) bool {
 	addCost(it.r.cost, &a.cost)
 	it.r.indexes.took(a.uses)
 	if a.err != nil {
-		it.err = a.err
+		if it.err = a.err; it.stamp != 0 && !dropEndsRead {
+			it.err = interrupted(a.err, 0)
+		}
 		return false
 	}
 	it.behind = it.position

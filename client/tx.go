@@ -74,6 +74,7 @@ type Tx struct {
 	born     Timestamp
 	attempt  uint32
 	deadline time.Time
+	latest   bool // it reads at LatestNow, so it misses nothing that was acknowledged before it began
 	careful  bool // documents that there were conflicts about are locked before they are read
 
 	mu    sync.Mutex
@@ -82,6 +83,8 @@ type Tx struct {
 	atCut bool      // at is a cut's: nothing that is read there can have changed
 	at    Timestamp // what is read at; 0: nothing was yet
 	began bool      // something was read at it
+	// byClock: at is from this client's clock, so reads may miss the latest writes of other clients.
+	byClock bool
 	// unproved: a query's answer is strict only if the commit finds that nothing has changed.
 	unproved bool
 	failed   *Error         // what was read could not be noted: it cannot commit
@@ -102,6 +105,7 @@ type txColl struct {
 	searches []api.TxnSearch
 	writes   keyed[*pendingDoc]
 	locked   []string
+	missing  bool // a read found no collection
 	// held are documents that were read when they were locked, before the
 	// transaction had a timestamp, and until when they are known not to have
 	// changed: a lock may be lost. See agreeLocked.
@@ -144,23 +148,33 @@ func (db *DB) begin(born Timestamp, attempt uint32, opts []TxOption) *Tx {
 // deadline, the client's timeout): fn must not keep anything of an earlier run.
 // Documents that were in conflicts lately are locked when fn reads them, as
 // GetForUpdate does, so that transactions that want the same take turns.
-// An error of fn rolls back and is returned. ErrOutcomeUnknown is returned only
-// if ctx ended while the commit was not decided.
+// An error of fn rolls back and is returned; if what fn read was outdated, fn first
+// runs again. ErrOutcomeUnknown is returned only if ctx ended while the commit was
+// not decided.
 func (db *DB) Transact(ctx context.Context, fn func(tx *Tx) error, opts ...TxOption) error {
 	ctx, cancel := db.bound(ctx)
 	if cancel != nil {
 		defer cancel()
 	}
-	var born Timestamp
+	var born, from Timestamp
 	var contested []rival
 	renames := 0
 	for attempt := uint32(1); ; attempt++ {
 		tx := db.begin(born, attempt, opts)
 		born, tx.careful = tx.born, true
+		tx.at, tx.latest, from = cmp.Or(from, tx.at), from != 0, 0
 		err := tx.lockAll(ctx, contested)
 		ran := err == nil
 		if ran {
 			err = fn(tx)
+		}
+		if ran && err != nil && tx.outdated(ctx, err) {
+			at, err := db.LatestNow(ctx)
+			if err != nil {
+				return err
+			}
+			from = at
+			continue
 		}
 		late := false // the commit was refused for its ID, and not done
 		if err == nil {
@@ -188,6 +202,26 @@ func (db *DB) Transact(ctx context.Context, fn func(tx *Tx) error, opts ...TxOpt
 			return err
 		}
 	}
+}
+
+// outdated reports whether the error of a transaction's function may come from reading too early, before
+// writes that were acknowledged to other clients. To find out, it commits the reads alone.
+func (tx *Tx) outdated(ctx context.Context, cause error) bool {
+	tx.mu.Lock()
+	check := (tx.byClock || tx.unproved) && !tx.latest && tx.began && !tx.done && !tx.sent && ctx.Err() == nil &&
+		!errors.Is(cause, ErrTxConflict) && !errors.Is(cause, ErrTxAborted) && !errors.Is(cause, ErrUnavailable) && !errors.Is(cause, ErrTooLarge)
+	if check {
+		tx.home = nil
+		for c := range tx.colls.values() {
+			c.writes = keyed[*pendingDoc]{}
+		}
+	}
+	tx.mu.Unlock()
+	if !check {
+		return false
+	}
+	_, err := tx.Commit(ctx)
+	return errors.Is(err, ErrTxConflict)
 }
 
 // ID names the transaction, as its rivals are told.
@@ -288,6 +322,9 @@ func (tx *Tx) Commit(ctx context.Context) (CommitResult, error) {
 		tx.done = true
 		tx.unlockLocked(ctx)
 		return CommitResult{}, e
+	}
+	if tx.failed == nil && !tx.sent && !tx.atCut {
+		tx.failed, _ = asError(tx.dependOnMissingLocked(ctx))
 	}
 	if tx.failed != nil {
 		tx.done = true

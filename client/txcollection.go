@@ -94,7 +94,7 @@ func (c *TxCollection) GetMany(ctx context.Context, ids []string) ([]*Document, 
 func (tx *Tx) timeLocked() Timestamp {
 	if tx.at == 0 {
 		// The end of the millisecond: what this client was told of is below.
-		tx.at = hlc.EndOf(tx.db.Now().Time())
+		tx.at, tx.byClock = hlc.EndOf(tx.db.Now().Time()), true
 	}
 	return tx.at
 }
@@ -147,10 +147,17 @@ func (db *DB) strictNow(ctx context.Context, id RequestID, attempt uint32) (Time
 // of a node whose clock is far ahead, and asks at the time of the one that
 // refused, which is not below anything that was written. That it is a lower one
 // does no harm while nothing was read: what has changed since is found when it
-// commits.
+// commits. A timestamp from before the collection's drop is moved past it.
 func (tx *Tx) laterLocked(err error) bool {
 	var e *Error
-	if tx.began || tx.cfg.at != 0 || tx.atCut || !errors.As(err, &e) || e.Code != api.CodeFutureTime || e.Version == 0 || Timestamp(e.Version) >= tx.at {
+	if tx.began || tx.cfg.at != 0 || tx.atCut || !errors.As(err, &e) {
+		return false
+	}
+	if e.Is(ErrCollectionDropped) && Timestamp(e.Version) > tx.at {
+		tx.at = Timestamp(e.Version)
+		return true
+	}
+	if e.Code != api.CodeFutureTime || e.Version == 0 || Timestamp(e.Version) >= tx.at {
 		return false
 	}
 	tx.db.c.Clock().Correct(Timestamp(e.Version))
@@ -164,7 +171,7 @@ func (tx *Tx) laterLocked(err error) bool {
 func (tx *Tx) aheadLocked(op, collection string, err error) error {
 	var e *Error
 	if tx.cfg.at != 0 || !errors.As(err, &e) || e.Code != api.CodeFutureTime || e.Version == 0 {
-		return err
+		return tx.missingLocked(op, collection, err)
 	}
 	now := Timestamp(e.Version)
 	tx.db.c.Clock().Correct(now)
@@ -274,7 +281,7 @@ func (c *TxCollection) GetForUpdate(ctx context.Context, id string) (*Document, 
 		return nil, refused(api.CodeBadRequest, "get for update", c.name, id, "the transaction is read-only")
 	}
 	if err := c.lockLocked(ctx, id, max(time.Until(tx.deadline), time.Second)); err != nil {
-		return nil, err
+		return nil, tx.missingLocked("get for update", c.name, err)
 	}
 	d, err := c.seenLocked(ctx, id)
 	if err == nil && d == nil {

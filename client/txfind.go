@@ -184,7 +184,7 @@ func (c *TxCollection) depend(q *query, it *Iterator, last string) error {
 		k := tx.collLocked(c.name)
 		k.searches = append(k.searches, *x)
 	}
-	return it.err
+	return tx.missingLocked(q.op, c.name, it.err)
 }
 
 // unwrittenLocked has the commit depend on documents, which may not exist: nobody is

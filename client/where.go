@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -34,7 +35,7 @@ type Changed struct {
 // Sort the first ones. It is a transaction, and takes effect once or not at all; one
 // that would be too large is refused with ErrTooLarge, and InParts makes several of it.
 // Options: Limit, Sort, Collation, Let, Foreign, Prefix, AfterID, ArrayFilters, Upserting,
-// InParts, CostTo.
+// InParts, CostTo. With InParts, an error after the first commit is ErrPartlyDone.
 func (c *Collection) UpdateWhere(ctx context.Context, filter, update any, opts ...ReadOption) (Changed, error) {
 	return c.inParts(ctx, opts, func(t *TxCollection, opts []ReadOption) (Changed, error) {
 		return t.UpdateWhere(ctx, filter, update, opts...)
@@ -151,6 +152,9 @@ func (c *Collection) inParts(ctx context.Context, opts []ReadOption, write func(
 			size /= 2 // the values of unique and global indexes count, too
 			continue
 		}
+		if err != nil && all.Matched > 0 {
+			return all, interrupted(err, all.Modified)
+		}
 		if err != nil {
 			return all, err
 		}
@@ -239,8 +243,10 @@ func (c *TxCollection) one(ctx context.Context, op, id string, filter any, r rea
 	if err != nil {
 		return nil, err
 	}
-	this := D{doc.FieldID: value}
-	if filter != nil { // a positional projection refers to it
+	this := D{doc.FieldID: D{"$eq": value}}
+	if r.fields == nil {
+		r.collation = nil // it would make the lookup a scan
+	} else if filter != nil && isPositional(r.fields) {
 		raw, err := encode(filter)
 		if err != nil {
 			return nil, err
@@ -252,9 +258,26 @@ func (c *TxCollection) one(ctx context.Context, op, id string, filter any, r rea
 		return nil, err
 	}
 	it := q.iterator(r)
-	it.Next(ctx)
-	d := it.Document()
-	return d, c.depend(q, it, id)
+	for it.Next(ctx) {
+		if d := it.Document(); d.ID == id { // a collation may make other IDs equal to it
+			return d, c.depend(q, it, id)
+		}
+	}
+	if it.err != nil {
+		return nil, c.depend(q, it, "")
+	}
+	return nil, refused(api.CodeTxnConflict, op, c.name, id, "the filter is not deterministic, and did not match a second time (run the transaction again)")
+}
+
+// isPositional reports whether a projection selects the array element that the filter matched.
+func isPositional(projection any) bool {
+	raw, _ := encode(projection) // the query reports an error
+	for it := Raw(raw).Iter(); it.Next(); {
+		if bytes.HasSuffix(it.Key(), []byte(".$")) {
+			return true
+		}
+	}
+	return false
 }
 
 // toWrite are documents that a write by a filter is about to write.

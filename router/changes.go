@@ -35,8 +35,11 @@ func (r *Router) changes(ctx context.Context, req *api.ChangesRequest) (*api.Cha
 	start := time.Now()
 	from := fsm.AfterChanges(hlc.Timestamp(req.After))
 	if len(req.From) > 0 {
-		var e *api.Error
-		if from, e = decodePlace(req.From); e != nil {
+		v, e := r.ready()
+		if e == nil {
+			from, e = decodeToken(v, req.From)
+		}
+		if e != nil {
 			return nil, e
 		}
 	}
@@ -98,7 +101,7 @@ func (r *Router) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 	pages, e := r.groupChanges(ctx, v, &changesQuestion{ChangesQuery: q}, subj)
 	switch {
 	case e == nil:
-		return mergeChanges(pages, req, q, limit), nil
+		return mergeChanges(v, pages, req, q, limit), nil
 	case e.Code == api.CodeHistoryExpired:
 		return nil, refuse(e.Code, "%s: some changes after %s are not known: %s (read the documents by a scan, and go on after its time)", subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 	}
@@ -229,7 +232,7 @@ func matching(page *fsm.ChangesPage, q *changesQuestion) (*fsm.ChangesPage, erro
 }
 
 // mergeChanges puts together what groups have given.
-func mergeChanges(pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.ChangesQuery, limit int) *api.ChangesPage {
+func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.ChangesQuery, limit int) *api.ChangesPage {
 	end := fsm.AfterChanges(q.To)
 	if end.Compare(&q.From) < 0 {
 		end = q.From
@@ -264,7 +267,7 @@ func mergeChanges(pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.Chang
 		out.Cost.Bytes += uint64(len(c.Document.Body))
 	}
 	out.Cost.Docs = uint64(len(all))
-	out.Until, out.More = encodePlace(until), until != end
+	out.Until, out.More = encodeToken(v, until), until != end
 	return out
 }
 

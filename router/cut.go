@@ -66,7 +66,7 @@ type cutRun struct {
 // cut finds a timestamp at which these groups can be read strictly, as far as
 // this collection (0: any) is concerned. counted wants the kept counts too.
 func (r *Router) cut(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, counted bool) (*cutRun, *api.Error) {
-	return r.cutFrom(ctx, v, groups, c, counted, 0)
+	return r.cutFrom(ctx, v, groups, c, counted, lastDrop(v))
 }
 
 // cutFrom is cut at a time or later. A cut is at the time of the last write otherwise,
@@ -318,7 +318,9 @@ func (r *Router) moment(ctx context.Context, v *placement.View, groups []placeme
 			if a.fenced.Clock == 0 { // nothing was ever written: any time will do
 				return r.opts.Clock.Now(), nil
 			}
-			return a.fenced.Clock, nil
+			if a.fenced.Clock >= lastDrop(v) {
+				return a.fenced.Clock, nil
+			}
 		}
 	}
 	run, e := r.cut(ctx, v, groups, c, false)

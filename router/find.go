@@ -367,7 +367,7 @@ func (f *finding) documents(ctx context.Context, page *api.FindPage) *api.Error 
 	if q.Limit != 0 {
 		all.most = int(min(uint64(all.most), q.Limit))
 	}
-	if e := f.pass(ctx, &all, false); e != nil {
+	if e := f.gatherFirst(ctx, &all); e != nil {
 		return e
 	}
 	if e := f.tooMuch(&all); e != nil {

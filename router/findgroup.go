@@ -433,27 +433,36 @@ func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
 		return nil
 	}
 	one := found{at, *d}
-	switch {
-	case q.noBody:
+	if q.noBody {
 		one.doc.Body = nil
+	} else if err := t.evaluate(&one.doc, position, q.allowed.bare); err != nil {
+		return err
+	}
+	f.add(one)
+	return nil
+}
+
+// evaluate replaces the body of a matching document by a copy, updated or projected. position is the
+// array element that the filter matched.
+func (t *terms) evaluate(d *api.Document, position int, bare bool) (err error) {
+	switch meta := metaOf(d); {
 	case t.update != nil:
 		body, changed, err := t.update.Apply(d.Body, meta)
 		if err != nil {
 			return queryRefusal(d.ID, "update", err)
 		}
-		if one.doc.Body = nil; changed {
-			one.doc.Body = bytes.Clone(body)
+		if d.Body = nil; changed {
+			d.Body = bytes.Clone(body)
 		}
 	case t.fields != nil:
-		if one.doc.Body, err = t.fields.Show(nil, d.Body, meta, position); err != nil {
+		if d.Body, err = t.fields.Show(nil, d.Body, meta, position); err != nil {
 			return queryRefusal(d.ID, "projection", err)
 		}
-		if q.allowed.bare { // an index would not tell them
-			one.doc.Version, one.doc.CreatedAt, one.doc.UpdatedAt = 0, 0, 0
+		if bare { // an index would not tell them
+			d.Version, d.CreatedAt, d.UpdatedAt = 0, 0, 0
 		}
 	default:
-		one.doc.Body = bytes.Clone(d.Body)
+		d.Body = bytes.Clone(d.Body)
 	}
-	f.add(one)
 	return nil
 }

@@ -68,7 +68,7 @@ func (r *Router) smallFind(ctx context.Context, req *api.FindRequest, start time
 		return nil
 	}
 	var e *api.Error
-	if f.view, f.coll, e = r.readable(ctx, req.Collection); e != nil {
+	if f.view, f.coll, e = r.readableAt(ctx, req.Collection, req.AtTime); e != nil {
 		return nil
 	}
 	if f.indexes, e = f.allowed(); e != nil {

@@ -112,7 +112,7 @@ func (r *Router) get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *
 	case req.AtVersion != 0 && req.AtTime != 0:
 		return nil, refuse(api.CodeBadRequest, "%s: a get is at a version or at a time, not both", req.Collection)
 	}
-	v, c, e := r.readable(ctx, req.Collection)
+	v, c, e := r.readableAt(ctx, req.Collection, req.AtTime)
 	if e != nil {
 		return nil, e
 	}

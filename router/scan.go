@@ -118,7 +118,7 @@ func (s *scanning) prepare(ctx context.Context) *api.Error {
 		return refuse(api.CodeBadID, "%s: the scan's prefix is longer than %d bytes or not UTF-8", subj, api.MaxIDBytes)
 	}
 	var e *api.Error
-	s.view, s.coll, e = s.r.readable(ctx, req.Collection)
+	s.view, s.coll, e = s.r.readableAt(ctx, req.Collection, req.AtTime)
 	if e != nil {
 		return e
 	}
@@ -160,6 +160,8 @@ func (s *scanning) checkCursor(ctx context.Context) *api.Error {
 	switch {
 	case s.from.collection != s.coll.ID:
 		return refuse(api.CodeBadCursor, "%s: the cursor is of another collection, or of one that was dropped since (start the scan again without one)", subj)
+	case uint64(s.from.time) < s.coll.CreatedAt && s.view.Journal.From == 0: // a restore reuses numbers
+		return refuse(api.CodeBadCursor, "%s: the cursor is older than the collection, so it is from another cluster (start the scan again without one)", subj)
 	case s.from.prefix != s.req.Prefix || s.from.reverse != s.req.Reverse:
 		return refuse(api.CodeBadCursor, "%s: the cursor is of a scan with another prefix or direction (repeat those of the first page)", subj)
 	case s.from.anyOrder && s.within != nil:

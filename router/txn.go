@@ -249,7 +249,7 @@ func (t *transaction) moment(ctx context.Context) (hlc.Timestamp, *api.Error) {
 		if at == 0 { // nothing was ever written
 			at = t.r.opts.Clock.Now()
 		}
-		return at, e
+		return max(at, lastDrop(v)), e
 	}
 	run, e := t.r.cut(ctx, v, groups, 0, false)
 	if e != nil {

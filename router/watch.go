@@ -78,7 +78,10 @@ func (r *Router) watch(ctx context.Context, req *api.WatchRequest, within []stri
 	if e := w.hold(ctx, from); e != nil {
 		return nil, e
 	}
-	page := &api.WatchPage{From: encodePlace(from), Held: uint64(w.held)}
+	page := &api.WatchPage{From: req.From, Held: uint64(w.held)}
+	if len(page.From) == 0 {
+		page.From = w.token(from)
+	}
 	end := start.Add(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWatch))
 	// All groups are closed at a place that is whole. So a feed that has read up to there need not
 	// look before one of them says that there is more.
@@ -106,7 +109,7 @@ func (r *Router) watch(ctx context.Context, req *api.WatchRequest, within []stri
 			break
 		}
 	}
-	page.Until, page.Time = encodePlace(from), uint64(from.Time)
+	page.Until, page.Time = w.token(from), uint64(from.Time)
 	if !from.Whole() {
 		page.Time--
 	}
@@ -142,7 +145,11 @@ func (w *watching) check() *api.Error {
 // the answer, and nothing that was acknowledged before the question.
 func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Error) {
 	if len(w.req.From) > 0 {
-		return decodePlace(w.req.From)
+		v, e := w.r.ready()
+		if e != nil {
+			return from, e
+		}
+		return decodeToken(v, w.req.From)
 	}
 	var p patience
 	for {
@@ -161,6 +168,10 @@ func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.E
 			return from, e
 		}
 	}
+}
+
+func (w *watching) token(p fsm.ChangePosition) []byte {
+	return encodeToken(w.r.opts.Placement.View(), p)
 }
 
 func groupIDs(v *placement.View) []placement.GroupID {
@@ -185,7 +196,7 @@ func (w *watching) hold(ctx context.Context, from fsm.ChangePosition) *api.Error
 	read := readUpTo(from)
 	at := read
 	if len(w.req.Done) > 0 {
-		done, e := decodePlace(w.req.Done)
+		done, e := decodeToken(v, w.req.Done)
 		if e != nil {
 			return e
 		}
@@ -318,7 +329,7 @@ func (w *watching) pages(ctx context.Context, v *placement.View, of *feed.Follow
 }
 
 func (w *watching) event(e *feed.Event) api.FeedEvent {
-	out := api.FeedEvent{Place: encodePlace(e.ChangePosition), Time: uint64(e.Time), Partition: uint32(e.Partition), More: e.More}
+	out := api.FeedEvent{Place: w.token(e.ChangePosition), Time: uint64(e.Time), Partition: uint32(e.Partition), More: e.More}
 	if e.Catalog != nil {
 		out.What, out.Info = e.Catalog.What, e.Catalog.Collection
 		out.Number, out.Collection = out.Info.ID, out.Info.Name

@@ -178,6 +178,13 @@ const (
 	EndUnrecorded   Name = "end-unrecorded"    // a transaction's commit leaves no record for who asks another node
 	CommitLeftOpen  Name = "commit-left-open"  // a commit is said not to be done, and may still be
 	SnapshotByClock Name = "snapshot-by-clock" // a transaction reads at the time of its node's clock, and its reads are not proved
+
+	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
+	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
+	MissingUnread     Name = "missing-unread"       // a commit does not depend on a collection that the transaction found missing
+	FirstWriteByClock Name = "first-write-by-clock" // a transaction that begins with a write reads at the time of its node's clock
+	DropEndsRead      Name = "drop-ends-read"       // a read whose collection is dropped ends without an error
+	TokenOfAnyCluster Name = "token-of-any-cluster" // a resume token of another cluster is accepted
 )
 
 // What the order of changes rests on.
@@ -293,6 +300,7 @@ func Names() []Name {
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
+		PartlyDoneRetried, RecordByNewID, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedTimeCut,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns,

@@ -157,8 +157,13 @@ func (t *bulkTotals) add(index int, kind string, o *outcome) doc.Ordered {
 		if e.duplicate != nil {
 			result = append(result, doc.E{Name: "keyPattern", Value: e.duplicate.pattern}, doc.E{Name: "keyValue", Value: e.duplicate.value})
 		}
-		if count("n", 0); kind == "update" {
-			count("nModified", 0)
+		count("n", o.matched) // a write of many documents may fail after some
+		if kind == "update" {
+			count("nModified", o.modified)
+			t.matched += o.matched
+			t.modified += o.modified
+		} else {
+			t.deleted += o.modified
 		}
 	case kind == "insert":
 		t.inserted++

@@ -34,6 +34,15 @@ type done struct {
 	value             doc.Raw // what findAndModify answers with; nil: no document
 	taken             []int   // of an unordered insert: the documents whose _id another one has
 	lost              bool    // value was too large for a session record
+	rejected          *Error  // of an unordered insert: why its one document failed; nil: it did not
+}
+
+// written is how many documents were written.
+func (d *done) written() uint64 {
+	if d.upserted != nil {
+		return d.modified + 1
+	}
+	return d.modified
 }
 
 // changed is whether anything was written.
@@ -58,6 +67,10 @@ func (d *done) raw(index int) doc.Raw {
 		b = doc.AppendBool(name("lost"), true)
 	case d.value != nil:
 		b = doc.AppendBytes(name("v"), d.value)
+	}
+	if e := d.rejected; e != nil {
+		b = doc.AppendInt(name("code"), int64(e.Code))
+		b = doc.AppendString(name("errmsg"), e.Text)
 	}
 	if len(d.taken) > 0 {
 		b = doc.AppendArrayHead(name("taken"), len(d.taken))
@@ -84,6 +97,9 @@ func doneOf(raw doc.Raw) (d done) {
 			d.upserted = v
 		case "value":
 			d.value = v
+		case "code":
+			text, _ := fieldOf(raw, "errmsg").Str()
+			d.rejected = &Error{Code: int32(wholeOf(v)), Text: text}
 		case "lost":
 			d.lost = true
 		case "taken":

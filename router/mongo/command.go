@@ -242,9 +242,6 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		}
 	} else {
 		r.undo(begun)
-		if c.run.Ended() {
-			err = refuse(codeInterrupted, "operation was interrupted: somebody has ended it")
-		}
 		err = c.labelled(err)
 	}
 	c.tellTime(ctx, r)

@@ -9,7 +9,9 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/pipeline"
 )
 
 // Error is a refusal as MongoDB's clients get it. Programs act on the code.
@@ -117,7 +119,7 @@ var codeNames = map[int32]string{
 	codeViewTooDeep:         "ViewDepthLimitExceeded", codeNotOnView: "CommandNotSupportedOnView", codeOptionNotSupported: "OptionNotSupportedOnView",
 	codeConflictingOperation: "ConflictingOperationInProgress", codeNotInTransaction: "OperationNotSupportedInTransaction",
 	codeInterrupted: "Interrupted", codeOutOfDisk: "OutOfDiskSpace", codeAmbiguousIndex: "AmbiguousIndexKeyPattern",
-	codeReauthenticate: "ReauthenticationRequired",
+	codeReauthenticate: "ReauthenticationRequired", api.MongoQueryKilled: "QueryPlanKilled",
 }
 
 // CodeName is MongoDB's name of a code.
@@ -179,6 +181,12 @@ var codes = map[api.Code]struct {
 
 // wordOf is an error of any package as MongoDB's clients get it.
 func wordOf(err error) *Error {
+	var partial *pipeline.PartialError
+	if errors.As(err, &partial) {
+		e := *wordOf(partial.Err)
+		e.Text, e.Labels = api.PartlyDone(partial.Written, e.Text), nil
+		return &e
+	}
 	var own *Error
 	if errors.As(err, &own) {
 		return own
@@ -221,11 +229,36 @@ func (c *call) passing(err error) bool {
 	return (c.session.repeats || c.session.txn != nil) && wordOf(err).isPassing()
 }
 
-// labelled is an error with the labels that it has for this command.
+// partlyDone is the error of a command that has committed a number of documents. In a client's
+// transaction nothing is committed yet.
+func (c *call) partlyDone(written uint64, err error) error {
+	if c.session.txn != nil || mutant.On(mutant.PartlyDoneRetried) {
+		return err
+	}
+	return pipeline.PartlyDone(written, err)
+}
+
+// labelled is an error with the labels that it has for this command. After a commit, only a retryable
+// write keeps a label: its retry continues from the session records.
 func (c *call) labelled(err error) error {
+	var written uint64
+	var partial *pipeline.PartialError
+	if errors.As(err, &partial) {
+		written, err = partial.Written, partial.Err
+	}
 	e := *wordOf(err)
-	if c.limit > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrOutcomeUnknown) {
+	switch {
+	case c.run.Ended() && errors.Is(err, client.ErrOutcomeUnknown):
+		e = *refuse(codeInterrupted, "operation was interrupted: %v", err)
+	case c.run.Ended():
+		e = *refuse(codeInterrupted, "operation was interrupted: it was killed")
+	case c.limit > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrOutcomeUnknown):
 		e = *refuse(codeTimeExpired, "operation exceeded time limit: %v", err)
+	}
+	if written > 0 {
+		e.Text, e.Labels = api.PartlyDone(written, e.Text), nil
+	} else if c.session.repeats { // an earlier attempt may have committed
+		e.Text = api.WithoutRetryAdvice(e.Text)
 	}
 	if e.fixed {
 		return &e

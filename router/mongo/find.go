@@ -2,7 +2,6 @@ package mongo
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/impossibledb/idb/client"
@@ -53,7 +52,7 @@ func (f *found) Next(ctx context.Context) (doc.Raw, error) {
 		return f.last, nil
 	}
 	f.ended = true
-	if err := f.it.Err(); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+	if err := f.it.Err(); err != nil && !noCollection(err) {
 		return nil, err
 	}
 	return nil, nil
@@ -287,7 +286,7 @@ func (c *call) counted(ctx context.Context, more ...client.ReadOption) (uint64, 
 	} else {
 		n, err = coll.CountWhere(ctx, filter, append(c.wants(), more...)...) // no transaction has a count
 	}
-	if errors.Is(err, client.ErrCollectionNotFound) {
+	if noCollection(err) {
 		n, err = 0, nil
 	}
 	if err != nil {
@@ -358,7 +357,7 @@ func (c *call) distinct(ctx context.Context, more ...client.ReadOption) ([]clien
 		return values, missing(err)
 	}
 	values, err := client.Distinct[client.Raw](ctx, coll, c.text("key"), filter, append(c.wants(), more...)...)
-	if errors.Is(err, client.ErrCollectionNotFound) {
+	if noCollection(err) {
 		err = nil
 	}
 	return values, err

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 func init() {
@@ -61,6 +62,8 @@ type insertion struct {
 	id    string
 	key   doc.Raw // the _id as it was written
 	whole doc.Raw // as the client library takes it
+
+	generated bool // the server chose the _id, so a retry has another one
 }
 
 // newInsertion takes a document of MongoDB's apart.
@@ -76,7 +79,7 @@ func newInsertion(index int, d doc.Raw) (insertion, error) {
 	if err := checkKey(key); err != nil {
 		return in, err
 	}
-	in.key = key
+	in.key, in.generated = key, !ok
 	id, body, err := doc.SplitForeign(d)
 	if err != nil {
 		return in, refuse(codeBadValue, "%v", err)
@@ -142,7 +145,7 @@ func runInsert(ctx context.Context, c *call, r *reply) error {
 	}
 	n, failed, err := c.insertAll(ctx, coll, documents)
 	if err != nil {
-		return err
+		return c.partlyDone(uint64(n), err)
 	}
 	r.count("n", uint64(n))
 	return c.appendWriteErrors(r, failed)
@@ -189,10 +192,21 @@ func (c *call) insert(ctx context.Context, coll *client.Collection, all []insert
 	}
 	for most := maxPortion; len(all) > 0; {
 		some := portion(all, most)
-		d, err := c.do(ctx, coll.Name(), some[0].id, some[0].index, true, func(tx *client.Tx, careful bool) (done, error) {
+		id := some[0].id
+		if some[0].generated && c.session.repeats && !mutant.On(mutant.RecordByNewID) {
+			id = "" // every attempt must look for the session record in the same place
+		}
+		d, err := c.do(ctx, coll.Name(), id, some[0].index, true, func(tx *client.Tx, careful bool) (done, error) {
 			return c.insertIn(ctx, tx.Collection(coll.Name()), some, careful && looks)
 		})
+		if err != nil && len(some) == 1 && len(all) > 1 && c.session.repeats && !c.ordered() && !hopeless(ctx, err) && !c.passing(err) {
+			// The failure is recorded too, or a retry would begin here and insert the later documents again.
+			failure := done{rejected: c.insertError(ctx, coll, some[0], err).Error}
+			d, err = c.do(ctx, coll.Name(), id, some[0].index, true, func(*client.Tx, bool) (done, error) { return failure, nil })
+		}
 		switch {
+		case err == nil && d.rejected != nil:
+			failed, all = append(failed, writeError{some[0].index, d.rejected}), all[1:]
 		case err == nil && len(d.taken) > 0 && slices.Max(d.taken) >= len(some):
 			return n, failed, refuse(codeInvalidOptions, "Transaction number %d has been used by another insert (give each write a number of its own)", c.session.number)
 		case err == nil:

@@ -1,6 +1,7 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -67,7 +68,7 @@ func (c *call) tx() *client.Tx {
 
 // writeAll does statements in their order. It gives an outcome for each up to the one that has ended an
 // ordered command. An error ends the command.
-func (c *call) writeAll(ctx context.Context, all []statement) ([]outcome, error) {
+func (c *call) writeAll(ctx context.Context, all []statement) (_ []outcome, err error) {
 	if len(all) > 1 {
 		db, err := c.connect(ctx)
 		if err != nil {
@@ -78,6 +79,17 @@ func (c *call) writeAll(ctx context.Context, all []statement) ([]outcome, error)
 		c.session.answers = map[string]*record{} // the copies of the call that bulkWrite makes share it
 	}
 	out := make([]outcome, 0, len(all))
+	var unknown error // of a statement that may have committed
+	defer func() {
+		if err == nil {
+			return
+		}
+		written := uint64(0)
+		for i := range out {
+			written += out[i].written()
+		}
+		err = c.partlyDone(written, cmp.Or(unknown, err))
+	}()
 	for most, rest := firstRun, 0; len(out) < len(all); {
 		first := len(out)
 		some, err := c.nextRun(ctx, all, first, most)
@@ -99,13 +111,21 @@ func (c *call) writeAll(ctx context.Context, all []statement) ([]outcome, error)
 		}
 		most, rest = max(most, 2), max(rest-1, 0)
 		d, err := all[first].write(ctx)
+		if err != nil && (!all[first].many || c.session.txn != nil) {
+			d = done{} // it was one transaction, which is rolled back
+		}
 		switch {
 		case err == nil:
 			out = append(out, outcome{done: d})
 		case ctx.Err() != nil || c.passing(err):
+			out = append(out, outcome{done: d})
 			return nil, err
 		default:
-			if out = append(out, outcome{d, wordOf(err)}); c.ordered() || c.session.txn != nil {
+			if errors.Is(err, client.ErrOutcomeUnknown) {
+				unknown = err
+			}
+			out = append(out, outcome{d, wordOf(c.partlyDone(d.written(), err))})
+			if c.ordered() || c.session.txn != nil {
 				return out, nil
 			}
 		}

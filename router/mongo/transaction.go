@@ -96,7 +96,8 @@ func (ts *transactions) begin(ctx context.Context, db *client.DB, c *call, reads
 	ts.mu.Unlock()
 	byClock := mutant.On(mutant.SnapshotByClock)
 	strict := reads && (last != nil && last.overtaken.Load() || byClock)
-	if reads && !byClock {
+	// Writes read too: their responses say what matched.
+	if !byClock && (reads || !mutant.On(mutant.FirstWriteByClock)) {
 		now := db.LatestNow
 		if strict {
 			now = db.StrictNow

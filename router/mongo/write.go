@@ -87,9 +87,6 @@ func runUpdate(ctx context.Context, c *call, r *reply) error {
 	var made []upserted
 	var n, modified uint64
 	for i, o := range out {
-		if o.failure != nil {
-			continue
-		}
 		n += o.matched
 		modified += o.modified
 		if o.upserted != nil {
@@ -278,5 +275,8 @@ func runFindAndModify(ctx context.Context, c *call, r *reply) error {
 	return r.value("value", done.value)
 }
 
-// noCollection is whether an error says that there is no collection, and so no document.
-func noCollection(err error) bool { return errors.Is(err, client.ErrCollectionNotFound) }
+// noCollection is whether an error says that there is no collection, and so no document. That is not
+// so if the collection was dropped during the command.
+func noCollection(err error) bool {
+	return errors.Is(err, client.ErrCollectionNotFound) && !errors.Is(err, client.ErrCollectionDropped)
+}

@@ -295,6 +295,7 @@ func (j *job) partly(e *api.Error, overtaken bool) *api.Error {
 		told.Code = api.CodeOutcomeUnknown
 	}
 	if told.Code == api.CodeOutcomeUnknown || j.record.Written > 0 {
+		told.Message = api.WithoutRetryAdvice(told.Message)
 		told.Message += fmt.Sprintf("; at least %d results are written (the same pipeline goes on behind them as the job %q)", j.record.Written, j.name)
 	}
 	return &told

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router/running"
 )
 
@@ -27,8 +28,9 @@ type ClientStore struct {
 
 	At client.Timestamp // of all reads; 0: the first answer tells it
 
-	cost    client.Cost // of all answers
-	history *history    // nil: none is held
+	cost     client.Cost // of all answers
+	history  *history    // nil: none is held
+	existing []string    // collections that a read has found
 }
 
 // Time is the instant that everything was read at; 0: nothing was read.
@@ -81,7 +83,7 @@ func (s *ClientStore) Count(ctx context.Context, collection string, ask Ask) (ui
 	}
 	at := s.At
 	n, err := db.Collection(collection).CountWhere(ctx, filterOf(ask.Filter), s.options(append(ask.options(), client.TimeTo(&at))...)...)
-	if errors.Is(err, client.ErrCollectionNotFound) {
+	if s.absent(collection, err) {
 		if again, err := s.missed(ctx, db); err != nil || !again {
 			return 0, err
 		}
@@ -92,6 +94,16 @@ func (s *ClientStore) Count(ctx context.Context, collection string, ask Ask) (ui
 	}
 	s.Run.Looked(s.cost.Docs)
 	return n, err
+}
+
+// absent takes the outcome of a read, and reports whether its collection counts as empty: it did not
+// exist at the pipeline's timestamp. For one that was dropped since, the error stands.
+func (s *ClientStore) absent(collection string, err error) bool {
+	existed := slices.Contains(s.existing, collection) && !mutant.On(mutant.DropEndsRead)
+	if err == nil && !existed {
+		s.existing = append(s.existing, collection)
+	}
+	return !existed && errors.Is(err, client.ErrCollectionNotFound) && !errors.Is(err, client.ErrCollectionDropped)
 }
 
 // missed is called when there is no collection. No answer has told a time then, so it fixes one. The
@@ -113,7 +125,7 @@ func (s *ClientStore) Group(ctx context.Context, collection string, ask Ask, gro
 	}
 	at := s.At
 	groups, err := db.Collection(collection).GroupWhere(ctx, filterOf(ask.Filter), group, s.options(append(ask.options(), client.TimeTo(&at))...)...)
-	if errors.Is(err, client.ErrCollectionNotFound) {
+	if s.absent(collection, err) {
 		if again, err := s.missed(ctx, db); err != nil || !again {
 			return nil, true, err
 		}
@@ -208,6 +220,7 @@ type stored struct {
 	collection string
 	ask        Ask
 	it         *client.Iterator
+	found      bool // the store knows that the collection exists
 	ended      bool
 }
 
@@ -270,6 +283,9 @@ func (s *stored) Next(ctx context.Context) (doc.Raw, error) {
 	s.of.history.from(ctx, s.of.At)
 	s.of.Run.Looked(s.of.cost.Docs)
 	if more {
+		if !s.found {
+			s.found = !s.of.absent(s.collection, nil)
+		}
 		if uses := s.ask.Uses; uses != nil && len(*uses) > 200 { // each answer tells all groups again
 			*uses = joinUses(*uses)
 		}
@@ -280,7 +296,7 @@ func (s *stored) Next(ctx context.Context) (doc.Raw, error) {
 		return d, s.it.Decode(&d)
 	}
 	err := s.it.Err()
-	if errors.Is(err, client.ErrCollectionNotFound) {
+	if s.of.absent(s.collection, err) {
 		var db *client.DB
 		if db, err = s.of.Connect(ctx); err == nil {
 			var again bool

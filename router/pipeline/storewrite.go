@@ -108,15 +108,49 @@ const (
 	mergeBytes = 4 << 20
 )
 
+// PartialError is the failure of a write in several transactions, some of which have committed.
+type PartialError struct {
+	Written uint64 // documents
+	Err     error
+}
+
+func (e *PartialError) Error() string { return api.PartlyDone(e.Written, e.Err.Error()) }
+func (e *PartialError) Unwrap() error { return e.Err }
+
+// PartlyDone is err after a number of documents were written. It is nil if err is.
+func PartlyDone(written uint64, err error) error {
+	if err == nil || written == 0 {
+		return err
+	}
+	return &PartialError{written, err}
+}
+
+// mergeTarget is a collection that counts the documents written to it.
+type mergeTarget struct {
+	*client.Collection
+	written uint64
+}
+
+func (c *mergeTarget) UpdateWhere(ctx context.Context, filter, update any, opts ...client.ReadOption) (client.Changed, error) {
+	did, err := c.Collection.UpdateWhere(ctx, filter, update, opts...)
+	c.written += did.Modified
+	return did, err
+}
+
 // Merge is the Store's. Every document is written by itself.
 func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
 	db, err := s.Connect(ctx)
 	if err != nil {
 		return err
 	}
-	c := db.Collection(collection)
+	c := &mergeTarget{Collection: db.Collection(collection)}
+	err = s.mergeInto(ctx, db, c, how, docs)
+	return PartlyDone(c.written, err)
+}
+
+func (s *ClientStore) mergeInto(ctx context.Context, db *client.DB, c *mergeTarget, how *Merging, docs Source) error {
 	if !how.byID() {
-		if err := uniqueBy(ctx, c, how.On); err != nil {
+		if err := uniqueBy(ctx, c.Collection, how.On); err != nil {
 			return err
 		}
 	}
@@ -126,15 +160,20 @@ func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging
 		res, err := bulk.Do(ctx)
 		bulk, size = db.Bulk(), 0
 		clear(there)
-		if err == nil || res == nil {
+		if res == nil {
 			return err
 		}
+		err = nil
 		for i := range res.Items {
-			if e := res.Items[i].Err; e != nil && !(errors.Is(e, client.ErrAlreadyExists) && how.Matched == "keepExisting") {
-				return e
+			switch e := res.Items[i].Err; {
+			case e == nil:
+				c.written++
+			case errors.Is(e, client.ErrAlreadyExists) && how.Matched == "keepExisting":
+			case err == nil, errors.Is(e, client.ErrOutcomeUnknown): // another error would hide that one
+				err = e
 			}
 		}
-		return nil
+		return err
 	}
 	for {
 		d, err := docs.Next(ctx)
@@ -152,7 +191,13 @@ func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging
 			return failed(2, "a document cannot be written: %v", err)
 		}
 		if !plain {
-			insert := func() error { _, err := c.Insert(ctx, id, body); return err }
+			insert := func() error {
+				_, err := c.Insert(ctx, id, body)
+				if err == nil {
+					c.written++
+				}
+				return err
+			}
 			if err := whileOthersAreFaster(func() error { return s.mergeOne(ctx, c, how, d, id, insert) }); err != nil {
 				return err
 			}
@@ -168,9 +213,9 @@ func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging
 		size += len(body)
 		body = append(doc.Raw(nil), body...)
 		if how.Matched == "replace" {
-			bulk.Put(c, id, body)
+			bulk.Put(c.Collection, id, body)
 		} else {
-			bulk.Insert(c, id, body)
+			bulk.Insert(c.Collection, id, body)
 		}
 	}
 }

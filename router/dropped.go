@@ -1,0 +1,42 @@
+package router
+
+import (
+	"context"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// readableAt is readable for a read at a timestamp; 0 means now. A drop removes a collection's history, so
+// a read from before the drop fails, also if the name is in use again: an empty result would be wrong.
+func (r *Router) readableAt(ctx context.Context, name string, at uint64) (*placement.View, *placement.Collection, *api.Error) {
+	v, c, e := r.readable(ctx, name)
+	if at == 0 || e != nil && e.Code != api.CodeCollectionNotFound || mutant.On(mutant.DropEndsRead) {
+		return v, c, e
+	}
+	changes := r.opts.Placement.View().Journal.Changes
+	for i := len(changes) - 1; i >= 0 && changes[i].Time > at; i-- {
+		if x := &changes[i]; x.What == api.CatalogDropped && x.Collection.Name == name && x.Collection.CreatedAt <= at {
+			e = refuse(api.CodeCollectionNotFound, "collection %s was dropped at %s, after the timestamp of this read",
+				name, hlc.Timestamp(x.Time).Time().Format(time.RFC3339Nano))
+			e.Version, e.Mongo = x.Time, api.MongoQueryKilled
+			return nil, nil, e
+		}
+	}
+	return v, c, e
+}
+
+// lastDrop is the timestamp of the latest drop of a collection. A drop does not advance the clocks of
+// shard groups, so a new snapshot must be moved past it.
+func lastDrop(v *placement.View) hlc.Timestamp {
+	changes := v.Journal.Changes
+	for i := len(changes) - 1; i >= 0; i-- {
+		if changes[i].What == api.CatalogDropped {
+			return hlc.Timestamp(changes[i].Time)
+		}
+	}
+	return 0
+}

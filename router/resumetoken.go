@@ -1,0 +1,47 @@
+package router
+
+import (
+	"encoding/binary"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+)
+
+// A resume token is a position in the order of changes, with the cluster that it is valid in:
+//
+//	| version u8 = 2 | xxhash64 of the cluster's ID | the position, as encodePlace writes it |
+//
+// Below cluster level 4 a token is the bare position, because older nodes read no other.
+const (
+	tokenVersion = 2
+	tokenHead    = 1 + 8
+)
+
+func encodeToken(v *placement.View, p fsm.ChangePosition) []byte {
+	if v.Level < placement.Level4 {
+		return encodePlace(p)
+	}
+	return append(binary.BigEndian.AppendUint64([]byte{tokenVersion}, xxhash.Sum64String(v.ClusterID)), encodePlace(p)...)
+}
+
+// decodeToken rejects a token of another cluster, such as the one that this cluster was restored from.
+func decodeToken(v *placement.View, token []byte) (p fsm.ChangePosition, e *api.Error) {
+	var foreign bool
+	if len(token) > tokenHead && token[0] == tokenVersion {
+		p, e = decodePlace(token[tokenHead:])
+		foreign = binary.BigEndian.Uint64(token[1:]) != xxhash.Sum64String(v.ClusterID)
+	} else {
+		// A bare position names no cluster. It is foreign if it is older than this cluster's first collection.
+		p, e = decodePlace(token)
+		j := &v.Journal
+		foreign = v.Level >= placement.Level4 && j.From == 0 && len(j.Changes) > 0 && uint64(p.Time) < j.Changes[0].Time
+	}
+	if e == nil && foreign && !mutant.On(mutant.TokenOfAnyCluster) {
+		e = refuse(api.CodeHistoryExpired, "the resume token is from another cluster, whose changes are not known here (scan the documents, and start a feed after the scan's timestamp)")
+	}
+	return p, e
+}
