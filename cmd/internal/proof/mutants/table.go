@@ -57,6 +57,7 @@ var (
 	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
+	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
 	handedOver      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadsBesideHandOver$", seconds: 30}
@@ -143,6 +144,12 @@ var table = []row{
 	{mutant.EndUnrecorded, "a commit leaves no record for who asks another node", lostAnswers, `refused write took effect|aborted read`, 20},
 	{mutant.CommitLeftOpen, "a commit is said not to be done, and may still be", lostAnswers, `refused write took effect|aborted read`, 20},
 	{mutant.SnapshotByClock, "a transaction of MongoDB's clients reads by its node's clock, and its reads are not proved", simDriver, `wrong total|G-single|stale read|no documents`, 20},
+	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", driverEdges, `refused write took effect`, 5},
+	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
+	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
+	{mutant.FirstWriteByClock, "a transaction that begins with a write reads at the time of its node's clock", driverEdges, `stale read`, 20},
+	{mutant.DropEndsRead, "a read whose collection is dropped ends without an error", driverEdges, `incomplete result`, 5},
+	{mutant.TokenOfAnyCluster, "a resume token of another cluster is accepted", driverEdges, `foreign token`, 5},
 
 	{mutant.PromiseForgotten, "a new leader does not look at the ceiling", ruleShard, `broken promise`, 5000},
 	{mutant.PromiseUnkept, "a leader assigns timestamps below its promise", ruleShard, `broken promise`, 5000},

@@ -180,7 +180,7 @@ func (c *Cluster) DialMongo(name string) (*mongo.Client, error) {
 	for _, n := range c.Nodes {
 		all = append(all, mongoAddr(n.ID))
 	}
-	return mongo.Connect(options.Client().SetHosts(all).SetDialer(dialer{c.Net.Join(name)}).SetServerSelectionTimeout(patience).SetTimeout(2 * patience))
+	return mongo.Connect(options.Client().SetHosts(all).SetDialer(dialer{c.Net.Join(name)}).SetServerSelectionTimeout(patience))
 }
 
 // Form starts every machine and makes a cluster of them.

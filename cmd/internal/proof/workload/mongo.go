@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -103,4 +104,11 @@ func (s *scratch) mongoOutcome(what string, err error) history.Outcome {
 		s.report("%s: %v", what, err)
 	}
 	return history.Unknown
+}
+
+// checked is the verdict of a workload that judges its operations itself, and records no history.
+func (s *scratch) checked(n int, what string) []history.Verdict {
+	v := s.answers()
+	v.Judged = fmt.Sprintf("%d %s; %s", n, what, v.Judged)
+	return []history.Verdict{v}
 }

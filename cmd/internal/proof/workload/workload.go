@@ -130,6 +130,9 @@ var makers = []struct {
 	{"mongo-bank", "transfers and sums in transactions of MongoDB's driver", newMongoBank, true},
 	{"mongo-append", "transactions and retryable writes of MongoDB's driver that append to lists", newMongoAppends, true},
 	{"mongo-feed", "change streams that begin again and again beside writes, by MongoDB's driver", newMongoFeed, true},
+	{"mongo-retry", "commands that fail halfway, and retried inserts without _id", newMongoRetry, true},
+	{"mongo-first", "transactions that begin with a write, or read collections that do not exist", newMongoFirst, true},
+	{"mongo-drop", "reads whose collection is dropped, and resume tokens of another cluster", newMongoDrop, true},
 }
 
 // Names are those of all workloads that speak idb's own protocol.
