@@ -49,7 +49,7 @@ func (r *Router) Expire(ctx context.Context, day TimeOfDay) {
 			return slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return x.Spec.Expires })
 		})
 	}
-	for {
+	for ctx.Err() == nil {
 		if _, err := r.opts.Placement.WaitFor(ctx, expires); err != nil {
 			return
 		}

@@ -212,3 +212,19 @@ func TestExpiryEndsWithGlobalIndex(t *testing.T) {
 		t.Errorf("%d documents expired by an index that was dropped, %v", n, err)
 	}
 }
+
+// The loop that deletes expired documents ends with its context, or a node could not shut down.
+func TestExpireEnds(t *testing.T) {
+	c := newTestCluster(t, 1, 1)
+	c.one("n1", "items", api.WriteItem{Op: api.OpPut, ID: "a", Body: value(t, `{}`)})
+	spec := by("seen")
+	spec.Expires = true
+	c.createIndex(t, "items", spec)
+	for _, node := range c.nodes {
+		ctx, cancel := context.WithCancel(t.Context())
+		node.router.Expire(ctx, func() (time.Time, bool) {
+			cancel() // in the middle of a round
+			return time.Time{}, false
+		})
+	}
+}
