@@ -145,12 +145,15 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 			}
 		})
 	}
-	_, err = d.nodes[0].init.Init(ctx, &api.ClusterInitRequest{
-		Nodes: addrs, Shards: uint32(cfg.Shards), Replicas: uint32(cfg.Nodes), Partitions: uint32(cfg.Partitions),
-	})
-	var refusal *api.Error
-	if err != nil && !(errors.As(err, &refusal) && refusal.Code == api.CodeClusterExists) {
-		return nil, err
+	// A cluster that is formed may have users, and would deny the requests of another init.
+	if !d.nodes[0].places.View().Ready {
+		_, err = d.nodes[0].init.Init(ctx, &api.ClusterInitRequest{
+			Nodes: addrs, Shards: uint32(cfg.Shards), Replicas: uint32(cfg.Nodes), Partitions: uint32(cfg.Partitions),
+		})
+		var refusal *api.Error
+		if err != nil && !(errors.As(err, &refusal) && refusal.Code == api.CodeClusterExists) {
+			return nil, err
+		}
 	}
 	if err := d.awaitReady(ctx); err != nil || !cfg.Secure {
 		return d, err
