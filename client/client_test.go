@@ -774,7 +774,7 @@ func TestTxAtAWrongTime(t *testing.T) {
 		_, err := tx.Collection("users").Get(ctx, "u2")
 		return err
 	}
-	enough := errors.New("enough") // the nodes of this test commit nothing
+	enough := errors.New("enough")
 	for name, second := range map[string]func(*client.Tx) error{"get": get, "scan": scan} {
 		var refusals atomic.Int64
 		c.faults(func(_ *server, r *wire.Request) fault {

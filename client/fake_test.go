@@ -483,7 +483,9 @@ func (n *server) serve(r *wire.Request) (api.Message, *api.Error) {
 		if err := api.Decode(slices.Clone(r.Body), &q); err != nil {
 			panic(err)
 		}
-		c.commits <- q
+		if c.commits != nil {
+			c.commits <- q
+		}
 		return &api.CommitReply{Time: c.store.now()}, nil
 	case api.KindWrite:
 		var q api.WriteRequest

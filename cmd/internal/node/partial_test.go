@@ -50,7 +50,7 @@ func TestPartlyDone(t *testing.T) {
 	cancel()
 	if err != nil { // unless the cancellation came too late
 		text := err.Error()
-		if errors.Is(err, client.ErrUnavailable) || strings.Contains(text, "not done") || !strings.Contains(text, fmt.Sprint(done.Modified, " documents")) {
+		if errors.Is(err, client.ErrUnavailable) || strings.Contains(text, "safe to retry") || !strings.Contains(text, fmt.Sprint(done.Modified, " documents")) {
 			t.Errorf("%d documents were written, and the error is: %v", done.Modified, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
 )
 
@@ -85,7 +86,7 @@ func (w *mongoRetry) update(ctx context.Context, s Session, marker, id string) h
 	case err == nil, strings.Contains(err.Error(), "partly done"):
 		return history.Done
 	case isWriteError(err): // it concerns one statement, perhaps a later one
-	case mongoLabel(err, "RetryableError") && !mongo.IsNetworkError(err), strings.Contains(err.Error(), "not done"):
+	case mongoLabel(err, "RetryableError") && !mongo.IsNetworkError(err), strings.Contains(err.Error(), api.NotExecuted):
 		return history.Refused
 	}
 	return w.mongoOutcome("update", err)
