@@ -39,12 +39,16 @@ quick: ## the tests of every package without the long ones, for everyday work (a
 	GOGC=400 $(GO) test -short ./...
 
 .PHONY: upgrade
-upgrade: ## nodes of the last release, killed under load and started again with this build
+upgrade: ## nodes of each release (or of RELEASES), killed under load and started again with this build
 	@bash scripts/upgrade.sh
 
 .PHONY: rolling
-rolling: ## nodes restarted one by one under load with this build, the one BEFORE, and this one again
+rolling: ## nodes restarted one by one under load with this build, the latest release (or BEFORE), and this one again
 	@bash scripts/rolling.sh
+
+.PHONY: apidiff
+apidiff: ## programs that use the client packages of the latest release still compile
+	@bash scripts/apidiff.sh
 
 .PHONY: mongotools
 mongotools: build ## MongoDB's own tools write what idb imports, and read what it exports
@@ -94,8 +98,8 @@ growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard gr
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)
 
 .PHONY: idle
-idle: ## the CPU of 5 idle nodes with 64 shard groups, beside the last release's (a minute)
-	@bash scripts/upgrade.sh -run '^TestIdleCost$$' -idle 30s
+idle: ## the CPU of 5 idle nodes with 64 shard groups, beside those of release 0.1.0 (a minute)
+	@RELEASES=0.1.0 bash scripts/upgrade.sh -run '^TestIdleCost$$' -idle 30s
 
 .PHONY: check
 check: ## gofmt, vet, staticcheck, known vulnerabilities

@@ -74,8 +74,8 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	}
 	idb("idb cluster finalize enables", false, "cluster", "status")
-	const job = `[{"$documents":[{"_id":"a"}]},{"$merge":"merged"}]`
-	idb("idb cluster finalize", true, "aggregate", "merged", job)
+	idb("", false, "put", "items", "a", "{}")
+	idb("idb cluster finalize", true, "index", "create", "items", "n", "--where", `{"n":{"$in":[1,2]}}`)
 	idb("the cluster is at level", false, "cluster", "finalize")
 	db := dial(t, c)
 	for {

@@ -11,10 +11,13 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// released is the idb command of the last release; scripts/upgrade.sh builds it.
-var released = flag.String("released", "", "the idb command of the last release, for TestUpgrade and TestIdleCost")
+// scripts/upgrade.sh builds the releases, and sets these.
+var (
+	released     = flag.String("released", "", "the idb command of a release, for TestUpgrade and TestIdleCost")
+	firstRelease = flag.Bool("first-release", false, "-released is 0.1.0, which has no queries and no audit log")
+)
 
-// TestUpgrade kills all nodes of the last release under load, starts them with
+// TestUpgrade kills all nodes of a release under load, starts them with
 // this build, and judges what the clients were told from the first operation to
 // the last. Replicas stand at different places when they are killed, so each
 // replays another part of the log. Then the release's own clients judge the
@@ -29,8 +32,10 @@ func TestUpgrade(t *testing.T) {
 	*command = current
 	rng := choices(t)
 	ctx := within(t, 4*time.Minute)
-	known := slices.DeleteFunc(workload.Names(), func(name string) bool { return name == "query" || name == "where" || name == "audit" }) // the release has no queries, and no audit log
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: known, Seed: rng.Uint64(), Pace: time.Millisecond, Released: true})
+	known := slices.DeleteFunc(workload.Names(), func(name string) bool {
+		return *firstRelease && (name == "query" || name == "where" || name == "audit")
+	})
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: known, Seed: rng.Uint64(), Pace: time.Millisecond, Released: *firstRelease})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +64,7 @@ func TestUpgrade(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if status.Topology.Level == uint32(placement.Level2) {
+		if status.Topology.Level >= uint32(placement.Level2) {
 			break
 		}
 		progress(10)
@@ -88,11 +93,11 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestReleasedClient has the last release's commands work in a collection beside
+// TestReleasedClient has the first release's commands work in a collection beside
 // this build's.
 func TestReleasedClient(t *testing.T) {
-	if *released == "" {
-		t.Skip("make upgrade runs it: it needs the command of the last release")
+	if !*firstRelease {
+		t.Skip("make upgrade runs it: it needs the command of the first release")
 	}
 	c := start(t, Options{})
 	ctx := within(t, time.Minute)

@@ -1,0 +1,148 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/impossibledb/idb/cmd/internal/node"
+)
+
+// The files of format 8 are written by testdata/formats/datadir-v8.sh.
+const (
+	formatsDir      = "../../../testdata/formats/"
+	fixturePassword = "fixture-password"
+)
+
+// releasedCluster is a cluster that holds, or is about to hold, the data of format 8.
+type releasedCluster struct {
+	t        *testing.T
+	dev      *node.Dev
+	password string // its file
+}
+
+func unpackFormat(t *testing.T, name string) string {
+	t.Helper()
+	dir := t.TempDir()
+	if out, err := exec.Command("tar", "-xzf", formatsDir+name, "-C", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%s%v", out, err)
+	}
+	return dir
+}
+
+// startReleasedCluster starts nodes whose clocks are just past the time when the files were written.
+func startReleasedCluster(t *testing.T, dir string) *releasedCluster {
+	t.Helper()
+	written, begun := time.Date(2026, 12, 26, 2, 5, 0, 0, time.UTC), time.Now()
+	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: dir, Node: node.Config{
+		Now: func() time.Time { return written.Add(time.Since(begun)) },
+	}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &releasedCluster{t, dev, filepath.Join(t.TempDir(), "password")}
+	if err := os.WriteFile(c.password, []byte(fixturePassword), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := dev.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
+}
+
+// idb runs a command as a user, or as nobody, and expects an exit code.
+func (c *releasedCluster) idb(user string, want int, args ...string) string {
+	c.t.Helper()
+	env := []string{"IDB_ADDR=" + strings.Join(c.dev.Addrs(), ","), "IDB_TIMEOUT=2m"}
+	if user != "" {
+		env = append(env, "IDB_USER="+user, "IDB_PASSWORD_FILE="+c.password)
+	}
+	code, out, errOut := runCLI(c.t, "", env, args...)
+	if code != want {
+		c.t.Errorf("%q: exit code %d, want %d\n%s%s", args, code, want, out, errOut)
+	}
+	return out
+}
+
+// check repeats the commands of the transcript. The output may have more fields than the release's.
+// A restore keeps neither the history nor the times.
+func (c *releasedCluster) check(restored bool) {
+	t := c.t
+	t.Helper()
+	transcript, err := os.ReadFile(formatsDir + "datadir-v8.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for section := range strings.SplitSeq(strings.TrimSpace(string(transcript[2:])), "\n# ") {
+		lines := strings.Split(section, "\n")
+		args, want := strings.Split(lines[0], "\t"), lines[1:]
+		if restored && args[0] == "history" {
+			continue
+		}
+		got := strings.FieldsFunc(c.idb("admin", exitOK, args...), func(r rune) bool { return r == '\n' })
+		if len(got) != len(want) {
+			t.Errorf("%q: %d lines, want %d", args, len(got), len(want))
+			continue
+		}
+		for i := range want {
+			var g, w map[string]any
+			if json.Unmarshal([]byte(got[i]), &g) != nil || json.Unmarshal([]byte(want[i]), &w) != nil {
+				t.Fatalf("%q: not JSON: %s", args, got[i])
+			}
+			for name := range w {
+				if !reflect.DeepEqual(g[name], w[name]) && !(restored && (name == "_updatedAt" || name == "createdAt")) {
+					t.Errorf("%q: %s differs\n got  %s\n want %s", args, name, got[i], want[i])
+				}
+			}
+		}
+	}
+	c.idb("admin", exitConflict, "put", "items", "DE/99", `{"email":"u1@example.org"}`)
+	c.idb("admin", exitConflict, "put", "accounts", "eve", `{"email":"ada@example.org"}`)
+	c.idb("admin", exitOK, "check")
+	c.idb("saga", exitOK, "get", "items", "IS/2")
+	c.idb("saga", exitRefused, "get", "items", "FR/1")
+
+	driver, err := mongo.Connect(options.Client().SetHosts(c.dev.MongoAddrs()).SetAuth(options.Credential{Username: "admin", Password: fixturePassword}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer driver.Disconnect(t.Context())
+	shop := driver.Database("shop")
+	if n, err := shop.Collection("large").CountDocuments(t.Context(), bson.D{}); n != 2 || err != nil {
+		t.Errorf("the view has %d documents: %v", n, err)
+	}
+	if indexes, err := shop.Collection("orders").Indexes().ListSpecifications(t.Context()); len(indexes) != 5 || err != nil {
+		t.Errorf("MongoDB's clients see the indexes %v: %v", indexes, err)
+	}
+}
+
+// The data directories of release 0.2.0 open whole, before and after the upgrade is finalized.
+func TestReleasedDirectoryV8(t *testing.T) {
+	c := startReleasedCluster(t, unpackFormat(t, "datadir-v8.tar.gz"))
+	c.check(false)
+	c.idb("admin", exitOK, "cluster", "finalize")
+	c.check(false)
+
+	// A write removes the index entries that the release made.
+	c.idb("admin", exitOK, "put", "items", "IS/10", `{"email":"other@example.org"}`)
+	c.idb("admin", exitOK, "put", "items", "DE/99", `{"email":"u10@example.org","phone":10}`)
+	c.idb("admin", exitOK, "check")
+}
+
+func TestReleasedBackupV8(t *testing.T) {
+	dir := unpackFormat(t, "backup-v8.tar.gz")
+	c := startReleasedCluster(t, t.TempDir())
+	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
+	c.check(true)
+}

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+)
+
+// commandLines has a line for every spelling of every command and flag. A flag that takes a value ends with =.
+func commandLines(path string, c *cli.Command) (lines []string) {
+	for _, name := range c.Names() {
+		command := strings.TrimSpace(path + " " + name)
+		lines = append(lines, command)
+		for _, f := range c.Flags {
+			value := ""
+			if f, ok := f.(cli.DocGenerationFlag); ok && f.TakesValue() {
+				value = "="
+			}
+			for _, flag := range f.Names() {
+				lines = append(lines, command+" --"+flag+value)
+			}
+		}
+		for _, sub := range c.Subcommands {
+			lines = append(lines, commandLines(command, sub)...)
+		}
+	}
+	return lines
+}
+
+// Every command and flag of a release still exists. For a new release, IDB_TEST_COMMANDS names the file to write.
+func TestReleasedCommands(t *testing.T) {
+	have := commandLines("", testTree())
+	if file := os.Getenv("IDB_TEST_COMMANDS"); file != "" {
+		if err := os.WriteFile(file, []byte(strings.Join(have, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	released, err := os.ReadFile("../../../testdata/formats/commands-v8.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(released)) {
+		if line = strings.TrimSpace(line); !slices.Contains(have, line) {
+			t.Errorf("%s was released, and is gone", line)
+		}
+	}
+}
