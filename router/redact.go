@@ -100,11 +100,12 @@ func redactHolder(e *api.Error, readable []string) *api.Error {
 
 // redactToken returns a resume token that names no document outside the prefixes, which are in order.
 func redactToken(token []byte, prefixes []string) []byte {
-	p, e := decodePlace(token)
+	head, position := splitToken(token)
+	p, e := decodePlace(position)
 	if e != nil || p.ID == "" || beginsWithOne(p.ID, prefixes) {
 		return token
 	}
-	return encodePlace(skipUnreadable(p, prefixes))
+	return slices.Concat(head, encodePlace(skipUnreadable(p, prefixes)))
 }
 
 // skipUnreadable moves the position of an unreadable document forward, to just before the next readable ID.

@@ -28,16 +28,22 @@ func encodeToken(v *placement.View, p fsm.ChangePosition) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{tokenVersion}, xxhash.Sum64String(v.ClusterID)), encodePlace(p)...)
 }
 
-// decodeToken rejects a token of another cluster, such as the one that this cluster was restored from.
-func decodeToken(v *placement.View, token []byte) (p fsm.ChangePosition, e *api.Error) {
-	var foreign bool
+// splitToken separates the head, which a bare position lacks, from the position.
+func splitToken(token []byte) (head, position []byte) {
 	if len(token) > tokenHead && token[0] == tokenVersion {
-		p, e = decodePlace(token[tokenHead:])
-		foreign = binary.BigEndian.Uint64(token[1:]) != xxhash.Sum64String(v.ClusterID)
-	} else {
-		// A bare position names no cluster. It is foreign if it is older than this cluster's first collection.
-		p, e = decodePlace(token)
-		j := &v.Journal
+		return token[:tokenHead], token[tokenHead:]
+	}
+	return nil, token
+}
+
+// decodeToken rejects a token of another cluster, such as the one that this cluster was restored from.
+func decodeToken(v *placement.View, token []byte) (fsm.ChangePosition, *api.Error) {
+	head, position := splitToken(token)
+	p, e := decodePlace(position)
+	var foreign bool
+	if j := &v.Journal; head != nil {
+		foreign = binary.BigEndian.Uint64(head[1:]) != xxhash.Sum64String(v.ClusterID)
+	} else { // it names no cluster, but may be older than this cluster's first collection
 		foreign = v.Level >= placement.Level4 && j.From == 0 && len(j.Changes) > 0 && uint64(p.Time) < j.Changes[0].Time
 	}
 	if e == nil && foreign && !mutant.On(mutant.TokenOfAnyCluster) {
