@@ -41,6 +41,9 @@ func TestTablesKeepValues(t *testing.T) {
 		{"one column", "email\na@x\nb@x\n", Options{}, "CSV\n2 {\"email\":\"a@x\"}\n3 {\"email\":\"b@x\"}\n"},
 		{"one column with a quoted comma", "name\n\"Doe, Jane\"\n", Options{}, `2 {"name":"Doe, Jane"}`},
 		{"one column with unquoted commas", "name\nDoe, Jane\nRoe, Jim\n", Options{}, "refused: line 1 "},
+		{"one column below a title", "Our customers\n\nemail\na@x\n", Options{}, "refused: line 1 (Our customers) may be a title"},
+		{"one column below a comment", "# exported\nemail\na@x\n", Options{}, "refused: line 1 (# exported) may be a title"},
+		{"one column below a title, as said", "Our customers\n\nemail\na@x\n", Options{Table: TableOptions{Header: 2}}, `4 {"email":"a@x"}`},
 		{"escaped formulas", "'=h,n\n'=1+1,'-5\n''@x,7\n'tis,8\n", Options{}, `2 {"=h":"=1+1","n":"-5"}` + "\n" + `3 {"=h":"'@x","n":"7"}` + "\n" + `4 {"=h":"'tis","n":"8"}`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

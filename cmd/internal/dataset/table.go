@@ -162,6 +162,9 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 		if first, err = headerRow(s); err != nil {
 			return 0, err
 		}
+		if s.width == 1 && first == 1 && hasPreamble(s) {
+			return 0, ask("header", "line %d (%s) may be a title or the header of the only column: name the header row", s.lines[0], firstWords([]byte(s.rows[0][0])))
+		}
 		if t.sheet == nil && first == 2 && s.width == 2 && len(s.rows[0]) == 1 && s.lines[1] == s.lines[0]+1 && step.MatchString(s.rows[0][0]) {
 			return 0, ask("header", "line %d (%s) may be a title, or the header of one column whose cells contain %q: name the header row; for one column, name a delimiter that the file does not contain", s.lines[0], s.rows[0][0], s.delimiter)
 		}
@@ -191,6 +194,14 @@ func (t *table) names(s sampled, o TableOptions) (first int, err error) {
 		t.info.Columns = append(t.info.Columns, Column{Name: name, cell: cell})
 	}
 	return first, nil
+}
+
+// hasPreamble reports whether the first row of a table of one column looks like a comment, or is set apart by an
+// empty row. With more columns, the number of cells tells a title.
+func hasPreamble(s sampled) bool {
+	first := s.rows[0][0]
+	return strings.HasPrefix(first, "#") || strings.HasPrefix(first, "```") ||
+		len(s.rows) > 1 && !step.MatchString(first) && (filled(s.rows[1]) == 0 || s.lines[1] > s.lines[0]+1)
 }
 
 // headerRow finds the row with the names, and answers the index of the row

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -97,6 +98,26 @@ func TestReadNestedAndLogicalTypes(t *testing.T) {
 	file := foreignFile(t, &parquet.Snappy)
 	if _, err := read(file[:len(file)-20]); err == nil {
 		t.Error("a truncated file is read")
+	}
+}
+
+// A damaged file causes no panic and no endless read. The checksums of pages catch most changes of values.
+func TestDamagedFiles(t *testing.T) {
+	file := foreignFile(t, &parquet.Snappy)
+	random := rand.New(rand.NewPCG(1, 2))
+	failed := 0
+	for range 500 {
+		damaged := slices.Clone(file)
+		damaged[random.IntN(len(damaged))] ^= 1 << random.IntN(8)
+		rows, err := read(damaged)
+		if err != nil {
+			failed++
+		} else if len(rows) != 3 {
+			t.Errorf("%d rows and no error", len(rows))
+		}
+	}
+	if failed == 0 {
+		t.Error("no damage is detected")
 	}
 }
 
