@@ -463,7 +463,7 @@ func sameOptions(a, b doc.Raw, names ...string) bool {
 func conflicts(have []doc.Raw, index doc.Raw) (exists bool, err error) {
 	isText := func(index doc.Raw) bool { return slices.Contains(kindsOf(index), "text") }
 	for _, old := range have {
-		sameKey, sameName := doc.CompareOrdered(indexKey(old), indexKey(index)) == 0, indexName(old) == indexName(index)
+		sameKey, sameName := sameIndexKey(old, index), indexName(old) == indexName(index)
 		same := sameKey && sameOptions(old, index, signature...)
 		switch {
 		case sameKey && indexName(old) == "_id_":
