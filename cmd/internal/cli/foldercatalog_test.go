@@ -103,7 +103,7 @@ func TestImportDumpCatalog(t *testing.T) {
 		}
 		m.idb(code, []string{"import", "--folder", folder}, want...)
 	}
-	const view = `{"type":"view","options":{"viewOn":"users","pipeline":[{"$project":{"tags":1}}]}}`
+	const view = `{"type":"view","options":{"viewOn":"users","pipeline":[{"$project":{"tags":1,"at":"$$NOW"}}]}}`
 	load(exitOK, map[string]string{
 		"shop/users.json":          `{"_id":1,"tags":["a","b"]}`,
 		"shop/users.metadata.json": `{"indexes":[{"v":2,"key":{"tags":1},"name":"tags_1","unique":true}]}`,

@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
-	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -21,6 +21,16 @@ type liveChange struct {
 	item importItem // without a body the document is deleted
 	// reread, if not nil, says that the event does not tell the document's state, so the source is queried.
 	reread liveKey
+}
+
+// lateChange is a write that failed because another document holds its value in a unique index. Documents arrive
+// in their current state, so the change that frees the value can follow later.
+type lateChange struct {
+	liveChange
+	batch int              // the number of the batch with its event
+	token []byte           // a stream that resumes here delivers the event again
+	until driver.Timestamp // every change that can free the value precedes this time
+	final bool             // if it fails again at until, it is rejected
 }
 
 // liveBatch are changes that are written together: of each document the last one.
@@ -78,6 +88,12 @@ var errCaughtUp = errors.New("caught up")
 
 // take applies the changes of one stream. It returns nil when the stream has ended.
 func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until driver.Timestamp, catchUp bool) error {
+	m.position = m.mark.Token
+	for key, c := range m.late {
+		c.token = m.position
+		m.late[key] = c
+	}
+	lastBatch := math.MaxInt // with an event before until
 	for first := true; ; first = false {
 		var batch liveBatch
 		empty := false
@@ -110,13 +126,26 @@ func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until d
 		// arrived. Neither does an empty first batch, which mongos returns without waiting for the shards.
 		drained := empty && !first && stream.ID() != 0
 		reached := func(t driver.Timestamp) bool { return hasTime && at.After(t) || drained && (!hasTime || at.Equal(t)) }
-		if len(m.late) > 0 && reached(m.lateUntil) {
-			if err := m.overcome(ctx); err != nil {
-				return err
+		if reached(until) {
+			lastBatch = min(lastBatch, m.batches)
+		}
+		m.batches++
+		if err := m.overcome(ctx, reached); err != nil {
+			return err
+		}
+		// A busy source can keep some document late at all times, so progress must not wait for none to be.
+		oldest := lateChange{batch: math.MaxInt}
+		if token != nil {
+			m.position = slices.Clone(token)
+			oldest.token = m.position
+		}
+		for _, c := range m.late {
+			if c.batch < oldest.batch {
+				oldest = c
 			}
 		}
-		if len(m.late) == 0 && token != nil {
-			m.mark.Token = slices.Clone(token)
+		if oldest.token != nil {
+			m.mark.Token = oldest.token
 			pause := time.Second
 			if len(batch.of) == 0 {
 				pause = time.Minute
@@ -130,7 +159,7 @@ func (m *liveCopy) take(ctx context.Context, stream *mongo.ChangeStream, until d
 		if empty {
 			m.behind.Store(0)
 		}
-		if len(m.late) == 0 && reached(until) {
+		if oldest.batch > lastBatch {
 			if catchUp {
 				return errCaughtUp
 			}
@@ -272,49 +301,55 @@ func (m *liveCopy) renamed(ctx context.Context, p *livePart, e *liveEvent) error
 	return m.copyWhole(ctx, next)
 }
 
-// apply writes a batch. A document is late if another one still holds its value in a unique index. Documents
-// arrive in their current state, so the change that frees the value can follow later.
+// apply writes a batch, and retries the late changes that it does not supersede.
 func (m *liveCopy) apply(ctx context.Context, batch *liveBatch) error {
-	was := maps.Clone(m.late)
+	of := map[*livePart][]liveChange{}
+	for _, c := range batch.of {
+		of[c.part] = append(of[c.part], c)
+	}
 	for key, c := range m.late {
 		if _, newer := batch.of[key]; !newer {
-			batch.add(c)
+			of[c.part] = append(of[c.part], c.liveChange)
 		}
 	}
-	late := map[string]liveChange{}
-	more := false
-	for p, changes := range byPart(batch.of) {
+	late := map[string]lateChange{}
+	for p, changes := range of {
 		items, err := m.resolve(ctx, p, changes)
 		if err != nil {
 			return err
 		}
-		err = m.applyItems(ctx, p, items, func(item importItem) {
+		err = m.applyItems(ctx, p, items, func(item importItem) bool {
 			key := p.name + "\x00" + item.id
-			_, before := was[key]
-			more = more || !before
-			late[key] = liveChange{part: p, item: item}
+			late[key] = m.late[key]
+			if _, newer := batch.of[key]; newer {
+				late[key] = lateChange{liveChange: liveChange{part: p, item: item}, batch: m.batches, token: m.position}
+			}
+			return true
 		})
 		if err != nil {
 			return err
 		}
 	}
-	if more {
-		until, err := m.from.now(ctx)
-		if err != nil {
-			return err
+	return m.setLate(ctx, late)
+}
+
+// setLate replaces the late changes. Those without a deadline get the source's current time.
+func (m *liveCopy) setLate(ctx context.Context, late map[string]lateChange) (err error) {
+	var now driver.Timestamp
+	for key, c := range late {
+		if !c.until.IsZero() {
+			continue
 		}
-		m.lateUntil = until
+		if now.IsZero() {
+			if now, err = m.from.now(ctx); err != nil {
+				return err
+			}
+		}
+		c.until = now
+		late[key] = c
 	}
 	m.late = late
 	return nil
-}
-
-func byPart(changes map[string]liveChange) map[*livePart][]liveChange {
-	of := map[*livePart][]liveChange{}
-	for _, c := range changes {
-		of[c.part] = append(of[c.part], c)
-	}
-	return of
 }
 
 // resolve returns the writes for the changes of one collection. It queries the source for those that need it.
@@ -361,8 +396,8 @@ func (m *liveCopy) resolve(ctx context.Context, p *livePart, changes []liveChang
 }
 
 // applyItems writes items and updates their rejections. If postpone is not nil, it gets the items that
-// violate a unique index.
-func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importItem, postpone func(importItem)) error {
+// violate a unique index, and returns false to reject one.
+func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importItem, postpone func(importItem) bool) error {
 	w := m.worker(ctx, p)
 	for len(items) > 0 {
 		n := 1
@@ -377,8 +412,7 @@ func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importIt
 			switch {
 			case err == nil:
 				err = m.clearRejection(ctx, p, items[i].id)
-			case postpone != nil && hasCode(err, api.CodeDuplicateValue):
-				postpone(items[i])
+			case postpone != nil && hasCode(err, api.CodeDuplicateValue) && postpone(items[i]):
 				err = nil
 			default:
 				err = w.settleError(items[i], err)
@@ -392,11 +426,26 @@ func (m *liveCopy) applyItems(ctx context.Context, p *livePart, items []importIt
 	return nil
 }
 
-// overcome writes the late documents after every change that can free their values has arrived. It first drops
-// the indexes that the source has dropped. Documents can have exchanged values, so it deletes all of them before
-// it writes them. What the cluster rejects then violates a constraint that the source does not enforce.
-func (m *liveCopy) overcome(ctx context.Context) error {
-	for p, changes := range byPart(m.late) {
+// overcome writes the late changes of each collection in which one has reached its deadline. It first drops the
+// indexes that the source has dropped. Documents can have exchanged values, so it deletes all of them before it
+// writes them. A change can also fail because it is outdated, so it gets a second deadline, by which its successor
+// has arrived. What fails then violates a constraint that the source does not enforce.
+func (m *liveCopy) overcome(ctx context.Context, reached func(driver.Timestamp) bool) error {
+	due := map[*livePart][]importItem{}
+	for _, c := range m.late {
+		if reached(c.until) {
+			due[c.part] = nil
+		}
+	}
+	late := map[string]lateChange{}
+	for key, c := range m.late {
+		if items, ok := due[c.part]; ok {
+			due[c.part] = append(items, c.item)
+		} else {
+			late[key] = c
+		}
+	}
+	for p, items := range due {
 		defined, err := m.wantedIndexes(ctx, p)
 		if err != nil {
 			return err
@@ -405,21 +454,32 @@ func (m *liveCopy) overcome(ctx context.Context) error {
 			return err
 		}
 		p.unsettled = true
-		var items, deletes []importItem
-		for _, c := range changes {
-			items, deletes = append(items, c.item), append(deletes, importItem{id: c.item.id})
-		}
-		for chunk := range slices.Chunk(deletes, importBatchDocs) {
-			if _, err := p.run.write(ctx, chunk, p.store.apply); err != nil {
+		for chunk := range slices.Chunk(items, importBatchDocs) {
+			deletes := make([]importItem, len(chunk))
+			for i := range chunk {
+				deletes[i].id = chunk[i].id
+			}
+			if _, err := p.run.write(ctx, deletes, p.store.apply); err != nil {
 				return err
 			}
 		}
-		if err := m.applyItems(ctx, p, items, nil); err != nil {
+		err = m.applyItems(ctx, p, items, func(item importItem) bool {
+			key := p.name + "\x00" + item.id
+			c := m.late[key]
+			if reached(c.until) {
+				if c.final {
+					return false
+				}
+				c.until, c.final = driver.Timestamp{}, true
+			}
+			late[key] = c
+			return true
+		})
+		if err != nil {
 			return err
 		}
 	}
-	clear(m.late)
-	return nil
+	return m.setLate(ctx, late)
 }
 
 // apply puts the items that have a body, and deletes the documents of the others.

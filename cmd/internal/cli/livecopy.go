@@ -49,9 +49,10 @@ type liveCopy struct {
 	mark  liveMark
 	saved time.Time // when the mark was
 	parts map[string]*livePart
-	late  map[string]liveChange // see apply
-	// lateUntil is a time of the server at which each value of a late document was its own.
-	lateUntil driver.Timestamp
+	late  map[string]lateChange // by collection and ID
+	// batches counts the applied batches of events, and position is the resume token after the last one.
+	batches  int
+	position []byte
 	// settled: the views are as at the server.
 	settled  bool
 	problems []string // why views, collections or their options were not imported
@@ -110,7 +111,7 @@ type livePart struct {
 
 // run copies and follows. It answers nil when it was told to stop after the copy was complete.
 func (m *liveCopy) run(ctx context.Context) error {
-	m.parts, m.late = map[string]*livePart{}, map[string]liveChange{}
+	m.parts, m.late = map[string]*livePart{}, map[string]lateChange{}
 	sum := sha256.Sum256([]byte(strings.Join(append([]string{m.from.hosts, m.from.database}, m.names...), "\x00")))
 	m.id = hex.EncodeToString(sum[:8])
 	if err := m.resume(ctx); err != nil {

@@ -333,6 +333,9 @@ func TestLiveCopyUnderLoad(t *testing.T) {
 		}
 		code := following.end(t)
 		t.Logf("exit code %d\n%s", code, following.errOut)
+		if i == 3 && code == exitInterrupted {
+			t.Error("the import has not caught up with the writers")
+		}
 	}
 	close(stop)
 	if err := writers.Wait(); err != nil {
