@@ -140,6 +140,11 @@ dashboard-test: build ## the dashboard in a browser, on a real cluster (needs np
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js
 
+.PHONY: site
+site: ## dist/site: the manual as static files, with search
+	rm -rf dist/site
+	$(GO) run ./cmd/internal/dashboard/site dist/site
+
 .PHONY: package
 package: ## dist/: a static program, packages for Debian and Red Hat, and a look whether they work
 	@GO=$(GO) bash scripts/package/package.sh

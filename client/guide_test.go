@@ -42,7 +42,7 @@ func guideStart(ctx context.Context) error {
 	}
 	defer db.Close()
 
-	users := db.Collection("users") // costs nothing, asks nobody
+	users := db.Collection("users") // makes no request
 
 	_, err = users.Put(ctx, "u17", User{Name: "Ada"})
 	if err != nil {
@@ -106,40 +106,13 @@ func guideAggregate(ctx context.Context, users *client.Collection) error {
 	}
 	pipeline := []client.D{
 		{"$group": client.D{"_id": "$address.city", "users": client.D{"$count": client.D{}}}},
-		{"$sort": client.D{"users": -1}},
+		{"$sort": doc.Ordered{{Name: "users", Value: -1}, {Name: "_id", Value: 1}}},
 	}
 	for c, err := range client.Aggregate[perCity](ctx, users, pipeline) {
 		if err != nil {
 			return err
 		}
 		fmt.Println(c.City, c.Users)
-	}
-	return nil
-}
-
-func guideReadme(ctx context.Context) error {
-	db, err := client.Dial(ctx, "idb://127.0.0.1:7410,127.0.0.1:7420,127.0.0.1:7430")
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-
-	users := db.Collection("users")
-	_, err = users.Put(ctx, "ada", User{Name: "Ada"}, client.IfAbsent())
-	if errors.Is(err, client.ErrAlreadyExists) {
-		fmt.Println("she was here before")
-	}
-
-	var u User
-	if err := users.GetInto(ctx, "ada", &u); err != nil {
-		return err
-	}
-
-	for d, err := range db.Collection("cities").Scan(ctx, client.Prefix("NZ/")) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(d.ID, d.JSON())
 	}
 	return nil
 }
@@ -152,7 +125,7 @@ func guideDocument(ctx context.Context, users *client.Collection) error {
 	fmt.Println(d.ID, d.Version, d.CreatedAt.Time(), d.UpdatedAt.Time())
 
 	var u User
-	err = d.Decode(&u)                // a struct, a map, a Raw
+	err = d.Decode(&u)                // into a struct, a map or a Raw
 	city, ok := d.Get("address.city") // one value, without decoding the rest
 	line := d.JSON()
 	_, _, _ = city, ok, line
@@ -178,7 +151,7 @@ func guideIDs(ctx context.Context, orders, users *client.Collection, oid doc.Obj
 	if err != nil {
 		return err
 	}
-	fmt.Println(doc.FormatID(d.ID))            // :4711, as idb's commands write it
+	fmt.Println(doc.FormatID(d.ID))            // :4711, the command-line form
 	_, err = users.Delete(ctx, client.ID(oid)) // a doc.ObjectID
 	return err
 }
@@ -257,15 +230,15 @@ func guideScan(ctx context.Context, users *client.Collection) error {
 	return nil
 }
 
-// page shows the next 100 users and returns where the page after them begins;
-// nil: there is none.
+// page prints the next 100 users and returns the cursor of the following page,
+// or nil after the last one.
 func page(ctx context.Context, users *client.Collection, from []byte) ([]byte, error) {
 	it := users.Iterator(client.Prefix("acme/"), client.Limit(100), client.FromCursor(from))
 	for it.Next(ctx) {
 		fmt.Println(it.Document().ID)
 	}
 	if err := it.Err(); err != nil {
-		return from, err // it.Resume() and Next would try again from here
+		return from, err // it.Resume() and Next would retry from here
 	}
 	if !it.More() {
 		return nil, nil
@@ -307,7 +280,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"README.md": 1, "docs/client.md": 12, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

@@ -348,7 +348,7 @@ func RequireIndex() ReadOption { return ReadOption{kind: optRequireIndex} }
 
 // MaxCost refuses a query that takes more of the servers' CPU time than d, all nodes together,
 // with ErrTooLarge and the code api.CodeCostExceeded. The time is reckoned from what the query
-// reads (docs/indexes.md), so that it does not depend on how busy the servers are.
+// reads (docs/query-planner.md), so that it does not depend on how busy the servers are.
 func MaxCost(d time.Duration) ReadOption {
 	return ReadOption{kind: optMaxCost, n: uint64(max(d, time.Microsecond))}
 }

@@ -31,7 +31,7 @@ type Changed struct {
 //	users.UpdateWhere(ctx, client.D{"city": "Paris"}, client.Set("country", "FR"))
 //
 // The update has operators, or it is a new document, or a pipeline (a slice);
-// docs/query.md has all of it. With Limit any so many documents are changed, and with
+// docs/updates.md has all of it. With Limit any so many documents are changed, and with
 // Sort the first ones. It is a transaction, and takes effect once or not at all; one
 // that would be too large is refused with ErrTooLarge, and InParts makes several of it.
 // Options: Limit, Sort, Collation, Let, Foreign, Prefix, AfterID, ArrayFilters, Upserting,

@@ -9,16 +9,16 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// docs/query.md has every operator, and no other; its examples are true.
+// The reference pages list exactly the operators that exist, and their examples are true.
 func TestDocument(t *testing.T) {
-	text, err := os.ReadFile("../../docs/query.md")
-	if err != nil {
-		t.Fatal(err)
+	page := func(name string) string {
+		text, err := os.ReadFile("../../docs/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
 	}
-	filters, expressions, ok := strings.Cut(string(text), "## Expressions")
-	if !ok {
-		t.Fatal("there is no section on expressions")
-	}
+	filters, expressions := page("query.md"), page("expressions.md")
 
 	table := map[string]bool{}
 	name := regexp.MustCompile("`(\\$[a-zA-Z]\\w*)`")
@@ -38,11 +38,7 @@ func TestDocument(t *testing.T) {
 		}
 	}
 
-	filters, updates, ok := strings.Cut(filters, "## Updates")
-	if !ok {
-		t.Fatal("there is no section on updates")
-	}
-	testUpdateDocument(t, updates)
+	testUpdateDocument(t, page("updates.md"))
 
 	// The parser of filters has its operators as cases.
 	source, err := os.ReadFile("filter.go")
@@ -86,7 +82,7 @@ func TestDocument(t *testing.T) {
 
 // testUpdateDocument looks at the section on updates.
 func testUpdateDocument(t *testing.T, section string) {
-	operators, _, _ := strings.Cut(section, "### Pipelines")
+	operators, _, _ := strings.Cut(section, "## Pipelines")
 	table := map[string]bool{}
 	for line := range strings.Lines(operators) {
 		for _, found := range regexp.MustCompile("`(\\$[a-zA-Z]+)`").FindAllStringSubmatch(firstCell(line), -1) {

@@ -13,45 +13,46 @@ import (
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
-// notes say what is special about a command or a stage.
+// notes are remarks on commands and stages, for the table in the manual.
 var notes = map[string]string{
-	"aggregate":     "see the stages below",
-	"bulkWrite":     "each operation does what its own command would do",
-	"currentOp":     "what runs on any node; an `opid` is a string such as `n1:17`",
-	"delete":        "one that is too large for a transaction takes several",
-	"explain":       "the plan is [idb's own](indexes.md) in MongoDB's words",
-	"getMore":       "also as an exhaust cursor. A cursor belongs to its node",
-	"insert":        "up to 500 documents are one transaction",
-	"update":        "one that is too large for a transaction takes several",
-	"usersInfo":     "the cluster's [users](operations.md#users-and-roles)",
-	"$currentOp":    "the first stage",
-	"$changeStream": "[above](#change-streams); the first stage",
-	"$collStats":    "`count` and `storageStats`; the first stage",
-	"$merge":        "not in a transaction",
-	"createUser":    "`idb user` makes users, and `idb role` their rights",
-	"$search":       "needs MongoDB's search service",
-	"mapReduce":     "use `aggregate`",
-	"$out":          "one transaction, which bounds its size; not in a client's transaction",
-	"$searchMeta":   "needs MongoDB's search service", "$vectorSearch": "needs MongoDB's search service",
+	"aggregate":     "See the stages below.",
+	"bulkWrite":     "Each operation behaves like the corresponding command.",
+	"createUser":    "Use `idb user` and `idb role`.",
+	"currentOp":     "Lists operations on all nodes. An `opid` is a string such as `n1:17`.",
+	"delete":        "A delete that exceeds one transaction uses several.",
+	"explain":       "Shows [idb's plan](query-planner.md) in MongoDB's format.",
+	"getMore":       "Supports exhaust cursors. A cursor exists on one node only.",
+	"insert":        "Up to 500 documents are one transaction.",
+	"mapReduce":     "Use `aggregate`.",
+	"update":        "An update that exceeds one transaction uses several.",
+	"usersInfo":     "Lists the cluster's [users](users.md).",
+	"$changeStream": "First stage only. See the [differences](#change-stream-differences).",
+	"$collStats":    "First stage only. Supports `count` and `storageStats`.",
+	"$currentOp":    "First stage only.",
+	"$merge":        "Not allowed in a transaction.",
+	"$out":          "Limited to the size of one transaction. Not allowed in a transaction.",
+	"$search":       "Requires MongoDB's search service.",
+	"$searchMeta":   "Requires MongoDB's search service.",
+	"$vectorSearch": "Requires MongoDB's search service.",
 }
 
-// gaps say what a command or a stage lacks.
+// gaps describe commands and stages that are partially supported.
 var gaps = map[string]string{
-	"abortTransaction": "collections and indexes that the transaction has created stay",
-	"collMod":          "`hidden` and `expireAfterSeconds` of an index; `changeStreamPreAndPostImages`, which changes nothing",
-	"collStats":        "bytes are those of documents; indexes are not measured",
-	"create":           "collections and views. No capped and time series collections: documents have no order of insertion. No validators: idb's other clients write past them. No collation of a collection",
-	"createIndexes":    "[indexes](indexes.md): unique, sparse, partial, hidden, hashed, wildcard and expiring ones. Of text, geometry and `$**` beside other fields only the definition is kept",
-	"find":             "no `min`, `max`, `returnKey`, `showRecordId` and tailable cursors",
-	"getCmdLineOpts":   "no settings",
-	"getLog":           "no lines: the log is where the node writes it",
-	"validate":         "counts documents; `idb check` compares the replicas row by row",
-	"$indexStats":      "the indexes, without how often they are used; the first stage",
-	"$listSessions":    "sessions that have a transaction at this node; the first stage",
+	"abortTransaction": "Collections and indexes created by the transaction remain.",
+	"collMod":          "Sets `hidden` and `expireAfterSeconds` of an index. `changeStreamPreAndPostImages` has no effect.",
+	"collStats":        "Sizes cover documents, not indexes.",
+	"create":           "Collections and views. No capped or time series collections, validators or default collation.",
+	"createIndexes":    "Unique, sparse, partial, hidden, hashed, wildcard and TTL [indexes](indexes.md). Text and geospatial indexes are stored but not built.",
+	"find":             "No `min`, `max`, `returnKey`, `showRecordId` or tailable cursors.",
+	"getCmdLineOpts":   "Returns no settings.",
+	"getLog":           "Returns no log lines.",
+	"validate":         "Only counts documents. Use `idb check` to compare replicas.",
+	"$indexStats":      "First stage only. Has no usage counts.",
+	"$listSessions":    "First stage only. Lists sessions with a transaction on this node.",
 }
 
-// refused are commands that only say what to do instead.
-var refused = map[string]string{"renameCollection": "a document is placed by its collection's name; write to the new name with `$out`, and drop the old one"}
+// refused are commands whose error names an alternative.
+var refused = map[string]string{"renameCollection": "The collection name determines where documents are stored. Copy with `$out` or `$merge`, then drop the original."}
 
 // manual are MongoDB's commands for applications and tools that a mongos has, without those for
 // shards.
@@ -93,19 +94,18 @@ func TestDocs(t *testing.T) {
 		case refused[name] != "":
 			state, note = "no", refused[name]
 		case gaps[name] != "":
-			state, note = "partly", gaps[name]
+			state, note = "partial", gaps[name]
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", name, state, note)
 	}
 	all := append(Commands(), manual...)
 	slices.Sort(all)
-	b.WriteString("| command | there | |\n|---|---|---|\n")
+	b.WriteString("| Command or stage | Supported | Notes |\n|---|---|---|\n")
 	for _, name := range slices.Compact(all) {
 		if name != "configureFailPoint" {
 			row(name, commands[name] != nil)
 		}
 	}
-	b.WriteString("\n| stage | there | |\n|---|---|---|\n")
 	for _, name := range manualStages {
 		row(name, stageExists(t, name))
 	}

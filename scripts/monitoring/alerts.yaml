@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Name this file under rule_files. docs/operations.md says how to scrape the nodes.
+# Alert rules for Prometheus. Name this file under rule_files. docs/monitoring.md says how to scrape the nodes.
 groups:
   - name: idb
     rules:

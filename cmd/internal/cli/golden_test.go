@@ -106,6 +106,9 @@ func TestReference(t *testing.T) {
 		title, body, _ := strings.Cut(out, "\n")
 		fmt.Fprintf(&commands, "### %s\n\n```\n%s\n```\n\n", strings.Replace(title, " - ", ": ", 1), strings.TrimSpace(body))
 	})
+	// A marker inside a table would end it, so each section includes its table's header.
+	codes.WriteString("\n| Code | Meaning |\n|---|---|\n")
+	settings.WriteString("\n| Setting | Variable | Default | Meaning |\n|---|---|---|---|\n")
 	for _, e := range exitTable {
 		fmt.Fprintf(&codes, "| %d | %s |\n", e.code, e.text)
 	}
@@ -113,8 +116,8 @@ func TestReference(t *testing.T) {
 		fmt.Fprintf(&settings, "| `%s` %s | `%s` | %s | %s |\n", k.key, k.arg, variableName(k.key), orDash(k.def), k.usage)
 	}
 	section(t, "cli.md", "commands", commands.String())
-	section(t, "cli.md", "codes", codes.String())
-	section(t, "configuration.md", "settings", settings.String())
+	section(t, "cli.md", "codes", codes.String()+"\n")
+	section(t, "configuration.md", "settings", settings.String()+"\n")
 }
 
 // section compares, or writes, what lies between <!-- NAME --> and <!-- /NAME -->.

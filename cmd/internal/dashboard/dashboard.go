@@ -3,7 +3,6 @@ package dashboard
 import (
 	"context"
 	"net/http"
-	"sync"
 
 	"github.com/impossibledb/idb/client"
 )
@@ -25,11 +24,8 @@ type Options struct {
 
 // Dashboard is the handler of the pages.
 type Dashboard struct {
-	o     Options
-	mux   *http.ServeMux
-	once  sync.Once
-	pages map[string]*page // of the documentation; set once
-	index []section        // of these; set once
+	o   Options
+	mux *http.ServeMux
 }
 
 // New makes one. It keeps nothing open.

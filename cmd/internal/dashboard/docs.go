@@ -2,77 +2,82 @@ package dashboard
 
 import (
 	"bytes"
+	"cmp"
+	"compress/gzip"
 	_ "embed"
 	"html/template"
+	"io"
 	"net/http"
-	"path"
-	"strconv"
+	"os"
+	"path/filepath"
 	"strings"
-	"unicode"
-
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/ast"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/parser"
-	"github.com/yuin/goldmark/text"
-
-	"github.com/impossibledb/idb/docs"
 )
 
-// page is a page of the documentation.
-type page struct {
-	Name, Title string // Name is that of the file without .md
-	HTML        template.HTML
-	Sections    []section // under headings of the second level
+var (
+	//go:embed docs.html
+	docsLayout string
+	//go:embed docs.js
+	docsScript []byte
+
+	docsPage = template.Must(template.New("docs").Parse(docsLayout))
+)
+
+// docsView is what docs.html renders: a page, or the results of a search.
+type docsView struct {
+	Static bool // the page is a file of WriteSite, and no node serves it
+	Nav    []navGroup
+	Page   *page // nil: search results
+	Query  string
+	Hits   []hit
 }
 
-// section is what a search finds: a heading and the text below it.
-type section struct {
-	Page, Title string // Page is the title of its page
-	Link        string
-	level       int
-	text        string
-	words       string // text and titles in small letters
+// Link is the URL of a page, given as its name with an optional #anchor.
+func (v docsView) Link(target string) string { return pageURL(target, v.Static) }
+
+// Asset is the URL of a file that the manual shares with the dashboard.
+func (v docsView) Asset(name string) string {
+	if v.Static {
+		return name
+	}
+	return "/ui/" + name
 }
 
-// shelves are the pages in the order in which readers need them. Pages that are in none stand on
-// the last one.
-var shelves = []struct {
-	Title string
-	Names []string
-}{
-	{"Use it", []string{"documents", "query", "update-operators", "aggregation", "transactions", "indexes", "feeds"}},
-	{"Connect to it", []string{"cli", "client", "mongodb", "protocol", "errors"}},
-	{"Run it", []string{"operations", "troubleshooting", "configuration", "verify", "benchmarks"}},
-	{"How it works", []string{"overview", "cuts", "glossary"}},
+// pageURL is relative in the static site, so that the site works in any directory.
+func pageURL(target string, static bool) string {
+	name, anchor, found := strings.Cut(target, "#")
+	if found {
+		anchor = "#" + anchor
+	}
+	switch {
+	case static && name == indexPage:
+		return "index.html" + anchor
+	case static:
+		return name + ".html" + anchor
+	case name == indexPage:
+		return "/docs/" + anchor
+	}
+	return "/docs/" + name + anchor
 }
 
-//go:embed docs.html
-var docsLayout string
-
-var docsPage = template.Must(template.New("docs").Parse(docsLayout))
-
-// shelf is a part of the navigation.
-type shelf struct {
-	Title string
-	Pages []*page
-}
-
+// documentation serves /docs/. Search runs on the node, so it needs no JavaScript.
 func (d *Dashboard) documentation(w http.ResponseWriter, r *http.Request) {
-	d.once.Do(d.readDocs)
-	view := struct {
-		Shelves []shelf
-		Page    *page // nil: the start, or what a search has found
-		Query   string
-		Found   []hit
-	}{Shelves: d.shelves(), Query: strings.TrimSpace(r.URL.Query().Get("q"))}
-	if name := strings.TrimPrefix(r.URL.Path, "/docs/"); name != "" {
-		if view.Page = d.pages[strings.TrimSuffix(name, ".md")]; view.Page == nil {
-			http.NotFound(w, r)
-			return
-		}
-	} else if view.Query != "" {
-		view.Found = search(d.index, view.Query)
+	name := strings.TrimSuffix(strings.TrimPrefix(r.URL.Path, "/docs/"), ".md")
+	if name == "docs.js" {
+		w.Header().Set("Content-Type", "text/javascript; charset=utf-8")
+		_, _ = w.Write(docsScript)
+		return
+	}
+	if to, ok := removedPages[name]; ok {
+		http.Redirect(w, r, pageURL(to, false), http.StatusMovedPermanently)
+		return
+	}
+	m := servedManual()
+	view := docsView{Nav: m.nav, Query: strings.TrimSpace(r.URL.Query().Get("q"))}
+	if name == "" && view.Query != "" {
+		view.Hits = m.index.search(view.Query)
+	} else if view.Page = m.pages[cmp.Or(name, indexPage)]; view.Page == nil {
+		http.NotFound(w, r)
+		return
 	}
 	var b bytes.Buffer
 	if err := docsPage.Execute(&b, view); err != nil {
@@ -83,157 +88,54 @@ func (d *Dashboard) documentation(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(b.Bytes())
 }
 
-func (d *Dashboard) shelves() (all []shelf) {
-	placed := map[string]bool{"README": true}
-	for _, s := range shelves {
-		one := shelf{Title: s.Title}
-		for _, name := range s.Names {
-			if p := d.pages[name]; p != nil {
-				one.Pages = append(one.Pages, p)
-				placed[name] = true
-			}
-		}
-		all = append(all, one)
+// WriteSite writes the manual into dir as static files. They need no server: search runs in the
+// browser, also from file:// URLs.
+func WriteSite(dir string) error {
+	m := loadManual(true)
+	index, err := m.index.script()
+	if err != nil {
+		return err
 	}
-	files, _ := docs.Files.ReadDir(".")
-	for _, f := range files {
-		if p := d.pages[strings.TrimSuffix(f.Name(), ".md")]; !placed[p.Name] {
-			all[len(all)-1].Pages = append(all[len(all)-1].Pages, p)
-		}
+	files := map[string][]byte{"docs.js": docsScript, "search-index.js": index}
+	pages := map[string]*page{"search": nil}
+	for name, p := range m.pages {
+		pages[name] = p
 	}
-	return all
-}
-
-// readDocs renders all pages, which takes some ten milliseconds.
-func (d *Dashboard) readDocs() {
-	d.pages = map[string]*page{}
-	md := goldmark.New(goldmark.WithExtensions(extension.GFM), goldmark.WithParserOptions(parser.WithAutoHeadingID()))
-	files, _ := docs.Files.ReadDir(".") // embedded: it is there
-	for _, f := range files {
-		source, _ := docs.Files.ReadFile(f.Name())
-		p := &page{Name: strings.TrimSuffix(f.Name(), ".md")}
-		tree := md.Parser().Parse(text.NewReader(source), parser.WithContext(parser.NewContext(parser.WithIDs(anchors{}))))
-		_ = ast.Walk(tree, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
-			if l, ok := n.(*ast.Link); ok && entering {
-				l.Destination = []byte(linked(string(l.Destination)))
-			}
-			return ast.WalkContinue, nil
-		})
-		all := sectionsOf(tree, source, p)
-		for _, s := range all {
-			if s.level == 2 {
-				p.Sections = append(p.Sections, s)
-			}
-		}
+	for name, to := range removedPages {
+		pages[name] = m.pages[to]
+	}
+	for name, p := range pages {
 		var b bytes.Buffer
-		_ = md.Renderer().Render(&b, source, tree)            // a buffer takes everything
-		p.HTML = template.HTML(reachable.Replace(b.String())) // of this repository, without raw HTML
-		d.pages[p.Name] = p
-		d.index = append(d.index, all...)
+		if err := docsPage.Execute(&b, docsView{Static: true, Nav: m.nav, Page: p}); err != nil {
+			return err
+		}
+		files[pageURL(name, true)] = b.Bytes()
 	}
+	for _, name := range []string{"icon.svg", "theme.css", "theme.js", "docs.css"} {
+		if files[name], err = builtFile(name); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(dir, 0o777); err != nil {
+		return err
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), content, 0o666); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// anchors are the headings' IDs on a page, made as GitHub makes them, for which the links are.
-type anchors map[string]bool
-
-// Generate makes a heading's ID.
-func (a anchors) Generate(title []byte, _ ast.NodeKind) []byte {
-	id := strings.Map(func(r rune) rune {
-		switch {
-		case r == ' ':
-			return '-'
-		case r == '-', r == '_', unicode.IsLetter(r), unicode.IsDigit(r):
-			return unicode.ToLower(r)
-		}
-		return -1
-	}, strings.TrimSpace(string(title)))
-	for i, first := 1, id; a[id]; i++ {
-		id = first + "-" + strconv.Itoa(i)
+// builtFile returns a file of the dashboard, decompressed.
+func builtFile(name string) ([]byte, error) {
+	compressed, err := built.ReadFile("built/" + name + ".gz")
+	if err != nil {
+		return nil, err
 	}
-	a[id] = true
-	return []byte(id)
-}
-
-// Put notes an ID that the text has itself.
-func (a anchors) Put(id []byte) { a[string(id)] = true }
-
-// reachable lets the keyboard scroll what may be wider than the page.
-var reachable = strings.NewReplacer("<pre>", `<pre tabindex="0">`,
-	"<table>", `<div class="wide" tabindex="0" role="region" aria-label="Table"><table>`, "</table>", "</table></div>")
-
-// linked is a link of the documentation as a node serves it. Files that it does not serve are in
-// the repository.
-func linked(to string) string {
-	file, anchor, found := strings.Cut(to, "#")
-	if found {
-		anchor = "#" + anchor
+	z, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, err
 	}
-	switch {
-	case file == "" || strings.Contains(file, "://"):
-		return to
-	case path.Ext(file) == ".md" && !strings.Contains(file, "/"):
-		return "/docs/" + strings.TrimSuffix(file, ".md") + anchor
-	}
-	return "https://github.com/impossibledb/idb/blob/main/" + path.Join("docs", file) + anchor
-}
-
-// sectionsOf cuts a page at its headings, and finds its title.
-func sectionsOf(tree ast.Node, source []byte, p *page) (all []section) {
-	for n := tree.FirstChild(); n != nil; n = n.NextSibling() {
-		h, ok := n.(*ast.Heading)
-		if !ok {
-			if len(all) > 0 {
-				all[len(all)-1].text += " " + plain(n, source)
-			}
-			continue
-		}
-		title := plain(h, source)
-		if p.Title == "" {
-			p.Title = title
-		}
-		s := section{Page: p.Title, Title: title, Link: "/docs/" + p.Name, level: h.Level}
-		if id, ok := h.AttributeString("id"); ok && h.Level > 1 {
-			s.Link += "#" + string(id.([]byte))
-		}
-		all = append(all, s)
-	}
-	above := "" // the heading of the second level that a section stands under
-	for i := range all {
-		s := &all[i]
-		if s.level <= 2 {
-			above = s.Title
-		}
-		s.text = strings.Join(strings.Fields(s.text), " ")
-		s.words = strings.ToLower(strings.Join([]string{s.Page, above, s.Title, s.text}, " "))
-	}
-	return all
-}
-
-// plain is the text of a part of a page.
-func plain(n ast.Node, source []byte) string {
-	var b strings.Builder
-	_ = ast.Walk(n, func(n ast.Node, entering bool) (ast.WalkStatus, error) {
-		if !entering {
-			if n.Type() == ast.TypeBlock {
-				b.WriteByte(' ')
-			}
-			return ast.WalkContinue, nil
-		}
-		switch n := n.(type) {
-		case *ast.Text:
-			b.Write(n.Segment.Value(source))
-			if n.SoftLineBreak() {
-				b.WriteByte(' ')
-			}
-		case *ast.String:
-			b.Write(n.Value)
-		case *ast.CodeBlock, *ast.FencedCodeBlock:
-			for i := range n.Lines().Len() {
-				line := n.Lines().At(i)
-				b.Write(line.Value(source))
-			}
-		}
-		return ast.WalkContinue, nil
-	})
-	return strings.TrimSpace(b.String())
+	return io.ReadAll(z)
 }

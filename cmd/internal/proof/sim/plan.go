@@ -251,7 +251,7 @@ func RandomPlan(seed uint64, workloads []string, moves bool) *Plan {
 	if rng.IntN(4) == 0 {
 		n.add(n.between(100*time.Millisecond, 4*time.Second), "copy, every %ds", 1+n.rng.IntN(3))
 	}
-	if p.Nodes >= 3 && rng.IntN(16) == 0 && !moving { // see docs/operations.md, a lost majority
+	if p.Nodes >= 3 && rng.IntN(16) == 0 && !moving { // see docs/disaster-recovery.md, a lost majority
 		n.majority()
 	}
 	// Drawn last, so that the rest of a seed's plan does not depend on them.
