@@ -77,3 +77,20 @@ func FuzzRevision(f *testing.F) {
 		}
 	})
 }
+
+// A setting that revisions did not record would be reset by a point-in-time restore.
+func TestRevisionHasEverySetting(t *testing.T) {
+	s := emptyState()
+	for _, f := range reflect.ValueOf(&s.Settings).Elem().Fields() {
+		if f.CanUint() {
+			f.SetUint(1)
+		} else {
+			f.SetBool(true)
+		}
+	}
+	for _, record := range s.settingsPart() {
+		if r, err := decodeRevision(revision{1, record}); err != nil || r.Settings != s.Settings {
+			t.Errorf("%+v became %+v, %v", s.Settings, r.Settings, err)
+		}
+	}
+}

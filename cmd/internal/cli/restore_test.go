@@ -15,6 +15,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 )
 
 // restoreRig is a cluster that tests of restores type commands at.
@@ -276,6 +277,52 @@ func TestRestoreKeepsVersions(t *testing.T) {
 }
 
 func errOf[T any](_ T, err error) error { return err }
+
+// A role that may write cannot choose _version and _createdAt, nor read earlier credentials. One that
+// manages a single collection can restore it.
+func TestRestorePermissions(t *testing.T) {
+	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
+	const password = "correct horse battery"
+	addr := strings.TrimPrefix(r.env[0], "IDB_ADDR=")
+	if _, err := r.mongo().Collection("orders").Indexes().CreateOne(ctx, mongo.IndexModel{Keys: bson.M{"n": 1}}); err != nil {
+		t.Fatal(err)
+	}
+	r.run("put shop.orders a {}")
+	r.run("put shop.orders a {}")
+	r.run("backup create %s/b", dir)
+	login := func(user string) *client.DB {
+		db, err := client.Dial(ctx, addr, client.WithUser(user, password))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = db.Close() })
+		return db
+	}
+	r.run("collection create shop.old")
+	if err := errors.Join(os.WriteFile(dir+"/password", []byte(password), 0o600), r.db.CreateUser(ctx, "root", password, "admin")); err != nil {
+		t.Fatal(err)
+	}
+	root := login("root")
+	for name, rights := range map[string]api.Rights{"clerk": api.RightRead | api.RightWrite, "owner": api.RightRead | api.RightWrite | api.RightManage} {
+		role := client.Role{Name: name + "s", Grants: []client.Grant{{Rights: rights, On: "shop.old"}}}
+		if err := errors.Join(root.SetRole(ctx, role), root.CreateUser(ctx, name, password, role.Name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	clerk := login("clerk")
+	_, put := clerk.Collection("shop.old").Put(ctx, "a", client.D{}, client.Restored(9, 1))
+	_, history := clerk.AccessRevisions(ctx)
+	for _, err := range []error{put, history} {
+		if e := (*client.Error)(nil); !errors.As(err, &e) || e.Code != api.CodeNotAllowed {
+			t.Errorf("%v, want a denial", err)
+		}
+	}
+	r.env = append(r.env, "IDB_USER=owner", "IDB_PASSWORD_FILE="+dir+"/password")
+	said := r.run("backup restore %s/b --collection shop.orders --into shop.old", dir)
+	if got := r.run("get shop.old a"); !strings.Contains(got, `"_version":2`) || !strings.Contains(said, "not restored: the index definitions") {
+		t.Errorf("%s\n%s", got, said)
+	}
+}
 
 // A TTL index that has emptied a collection does not get to delete what is restored into it.
 func TestRestoreUnderLaterTTL(t *testing.T) {
