@@ -112,7 +112,16 @@ func (re *pattern) slow() (*regexp2.Regexp, error) {
 
 // usesFast says whether Go's engine gives PCRE's answer for a text.
 func (re *pattern) usesFast(text []byte) bool {
-	return re.fast != nil && !(re.parsed.newline && len(text) > 0 && text[len(text)-1] == '\n')
+	switch {
+	case re.fast == nil:
+		return false
+	case !bytes.HasSuffix(text, []byte("\n")):
+		return true
+	case re.parsed.lineStart && !re.parsed.newline:
+		at := re.fast.FindIndex(text)
+		return at == nil || at[1] < len(text)
+	}
+	return !re.parsed.newline
 }
 
 func (re *pattern) match(text []byte) (bool, error) {
@@ -147,7 +156,7 @@ func (re *pattern) explain(err error) error {
 // find is the first match from an offset on: pairs of offsets of the match and its
 // groups, -1 where a group took no part; nil: none.
 func (re *pattern) find(text string, from int) ([]int, error) {
-	if from == 0 && !re.parsed.emptyLoop && re.usesFast([]byte(text[max(0, len(text)-1):])) {
+	if from == 0 && !re.parsed.emptyLoop && re.usesFast([]byte(text)) {
 		return re.fast.FindStringSubmatchIndex(text), nil
 	}
 	exact, err := re.slow()

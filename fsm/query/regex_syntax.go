@@ -31,6 +31,7 @@ type translation struct {
 
 	backtracks bool // Go's engine cannot run the pattern
 	newline    bool // Go's engine differs for a text that ends with a line break
+	lineStart  bool // it differs only for a match that ends after such a line break
 	emptyLoop  bool // Go's engine may choose another match: something repeated can be empty
 	reset      bool // \K
 }
@@ -240,7 +241,7 @@ func (t *translation) atom() fragment {
 	case r == '.':
 		return fragment{text: `[^\n]`, repeatable: true}
 	case r == '^' && t.mode.multiline: // no line begins after the last line break
-		t.newline = true
+		t.lineStart = true
 		return t.assertion(`(?m:^)`, `(?:\A|(?<=\n)(?!\z))`)
 	case r == '^':
 		return t.assertion(`\A`, `\A`)
