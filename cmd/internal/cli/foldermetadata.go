@@ -46,6 +46,7 @@ type nativeIndex struct {
 	Collation   string   `json:"collation,omitempty"`
 	Project     string   `json:"project,omitempty"`
 	Include     []string `json:"include,omitempty"`
+	Version     uint32   `json:"version,omitempty"` // absent: the latest
 }
 
 func nativeIndexOf(x client.Index) nativeIndex {
@@ -56,7 +57,7 @@ func nativeIndexOf(x client.Index) nativeIndex {
 		return ""
 	}
 	return nativeIndex{
-		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global, Include: x.Include,
+		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global, Include: x.Include, Version: x.Version,
 		Expire: x.Expire, ExpireAfter: int64(x.ExpireAfter / time.Second), Where: text(x.Where), Collation: text(x.Collation), Project: text(x.Project),
 	}
 }
@@ -72,7 +73,7 @@ func (n nativeIndex) create(ctx context.Context, coll *client.Collection) (err e
 		return raw
 	}
 	x := client.Index{
-		Name: n.Name, Fields: n.Fields, Sparse: n.Sparse, Hidden: n.Hidden, Unique: n.Unique, Global: n.Global, Include: n.Include,
+		Name: n.Name, Fields: n.Fields, Sparse: n.Sparse, Hidden: n.Hidden, Unique: n.Unique, Global: n.Global, Include: n.Include, Version: n.Version,
 		Expire: n.Expire, ExpireAfter: time.Duration(n.ExpireAfter) * time.Second, Where: value(n.Where), Collation: value(n.Collation), Project: value(n.Project),
 	}
 	if err == nil {

@@ -40,7 +40,8 @@ complete. --wait blocks until then.
                 of all; writes that change the value cost more
   --include     stores extra fields, so that covered queries read no documents
   --where       creates a partial index; the filter compares fields with
-                constants: $eq $gt $gte $lt $lte {"$exists":true} $and
+                constants: $eq $gt $gte $lt $lte $in $type {"$exists":true}
+                $and $or
   --collation   applies only to queries that use the same collation
   FIELD:hashed  creates a hashed index, which supports only equality
   $**           creates a wildcard index on all paths, or on those below a field
