@@ -22,6 +22,11 @@ import (
 //	}
 //	for r, err := range cities.Aggregate(ctx, perCountry) { … }
 //
+// A Go map has no order, and its keys are sent alphabetically. A $sort or sortBy with several fields
+// therefore needs a doc.Ordered; a map there logs a warning.
+//
+//	{"$sort": doc.Ordered{{Name: "n", Value: -1}, {Name: "_id", Value: 1}}}
+//
 // The pipeline is a slice of documents, a Raw or a json.RawMessage. docs/aggregation.md has
 // the stages. The results are in memory when the first one comes; they may have 64 MiB.
 // Options: Let, Collation, Foreign, AtTime, StagesTo, Job.
@@ -81,6 +86,7 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 			e.causes = []error{err}
 			return nil, e
 		}
+		c.db.sorts.check(part.v, raw)
 		*part.to = raw
 	}
 	mode := route.Read

@@ -26,6 +26,7 @@ type DB struct {
 	timeout time.Duration
 	reader  string // who reads long, for people who look at the cluster
 	rivals  rivals
+	sorts   sortWarnings
 }
 
 // Dial connects to a cluster: "idb://host:port,host:port/?timeout=10s", or the
@@ -90,6 +91,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 		}
 	}
 	db := &DB{c: c, timeout: cfg.timeout, reader: cmp.Or(cfg.route.Name, "idb-go")}
+	db.sorts.log = cfg.route.Logger
 	if host, err := os.Hostname(); err == nil {
 		db.reader += " on " + host
 	}

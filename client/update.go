@@ -84,7 +84,7 @@ type PushOptions struct {
 	Each     []any
 	Position *int // insert before this index; nil: at the end
 	Slice    *int // keep the first n, or the last -n, elements; nil: all
-	Sort     any  // 1, -1, or a map of paths to 1 or -1; nil: not sorted
+	Sort     any  // 1, -1, or a doc.Ordered of paths with 1 or -1; nil: not sorted
 }
 
 // PushWith inserts, sorts and cuts an array.
