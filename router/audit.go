@@ -202,7 +202,7 @@ func (r *Router) recordRead(conn *wire.ConnInfo, kind api.Kind, req api.Message)
 		for len(records) > 0 {
 			n := min(len(records), fsm.MaxCommands)
 			if e := r.propose(ctx, v, g, fsm.Command{Audit: &fsm.Audit{Records: records[:n]}}); e != nil {
-				return refuse(api.CodeUnavailable, "%s: the collection's reads are audited, and this one could not be recorded: %s (retry)", l.collection, e.Message)
+				return refuse(api.CodeUnavailable, "%s: the collection's reads are audited, and recording this one failed: %s (retry)", l.collection, e.Message)
 			}
 			records = records[n:]
 		}
@@ -338,7 +338,7 @@ func (r *Router) setAudit(ctx context.Context, req *api.SetAuditRequest) (*api.C
 		return !ok || left == 0
 	})
 	if err != nil {
-		return nil, refuse(api.CodeOutcomeUnknown, "%s: it is decided, but %s did not confirm it in time (repeat it to wait for the rest)", s, plural(left, "shard group"))
+		return nil, refuse(api.CodeOutcomeUnknown, "%s: the change is committed, but %s did not confirm it in time (repeat it to wait for the rest)", s, plural(left, "shard group"))
 	}
 	info := result.Collection
 	info.Audited = req.Audited

@@ -144,7 +144,7 @@ func (r *Router) dropCollection(ctx context.Context, req *api.DropCollectionRequ
 // settings serves KindSettings.
 func (r *Router) settings(ctx context.Context, conn *wire.ConnInfo, req *api.SettingsRequest) (*api.Settings, *api.Error) {
 	if req.Settings.OpenPorts == api.OpenPortsRefused && conn != nil && conn.Conn != nil && !certs.Private(conn.Conn) {
-		return nil, refuse(api.CodeNotTrusted, "this connection is not encrypted and would be refused itself (connect with the cluster's authority in IDB_TLS_CA first)")
+		return nil, refuse(api.CodeNotTrusted, "this setting would reject the current connection, which does not use TLS (set IDB_TLS_CA to the cluster's CA certificate first)")
 	}
 	if e := r.allowSettings(ctx, conn, &req.Settings); e != nil {
 		return nil, e

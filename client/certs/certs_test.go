@@ -123,11 +123,11 @@ func TestConnections(t *testing.T) {
 		{"a client without a certificate", open(t, Files{CA: node.CA}).Dial(TCP, false), server, "encrypted   hello\n", ""},
 		{"a client with one", open(t, client).Dial(TCP, false), server, "encrypted  reports hello\n", ""},
 		{"a node", open(t, node).Dial(TCP, false), server, "encrypted n1  hello\n", ""},
-		{"a server that does not encrypt", open(t, node).Dial(TCP, false), open1, "", "does not encrypt connections"},
+		{"a server that does not encrypt", open(t, node).Dial(TCP, false), open1, "", "does not use TLS"},
 		{"the same, taken as it is", open(t, node).Dial(TCP, true), open1, "hello\n", ""},
-		{"another authority", open(t, Files{CA: foreign.CA}).Dial(TCP, true), server, "", "an authority that is not trusted here"},
+		{"another authority", open(t, Files{CA: foreign.CA}).Dial(TCP, true), server, "", "an unknown certificate authority"},
 		{"a certificate of another authority", open(t, mixed).Dial(TCP, false), server, "", "certificate"},
-		{"a server past its time", open(t, node).Dial(TCP, true), echo(t, open(t, late)), "", "past its time"},
+		{"a server past its time", open(t, node).Dial(TCP, true), echo(t, open(t, late)), "", "has expired"},
 		{"a client's certificate is no server's", open(t, node).Dial(TCP, true), echo(t, open(t, clientAsNode)), "", "incompatible key usage"},
 	} {
 		got, err := say(tc.dial, tc.addr)

@@ -39,12 +39,12 @@ func (s *Store) Dial(dial Dialer, orPlain bool) Dialer {
 		}
 		_ = nc.Close()
 		if !isPlain(err) {
-			return nil, fmt.Errorf("no encrypted connection to %s: %w", addr, explain(err))
+			return nil, fmt.Errorf("TLS handshake with %s failed: %w", addr, explain(err))
 		}
 		if orPlain {
 			return dial(ctx, addr)
 		}
-		return nil, fmt.Errorf("%s does not encrypt connections (leave the certificates out, or give the node some: --tls-cert)", addr)
+		return nil, fmt.Errorf("%s does not use TLS (connect without certificates, or start the node with --tls-cert)", addr)
 	}
 }
 
@@ -61,9 +61,9 @@ func explain(err error) error {
 	var expired x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &unknown):
-		return errors.New("its certificate is of an authority that is not trusted here (name the cluster's with tls_ca or IDB_TLS_CA)")
+		return errors.New("its certificate is signed by an unknown certificate authority (set tls_ca or IDB_TLS_CA to the cluster's CA certificate)")
 	case errors.As(err, &expired) && expired.Reason == x509.Expired:
-		return fmt.Errorf("its certificate is past its time, or not yet valid: %w", err)
+		return fmt.Errorf("its certificate has expired or is not yet valid: %w", err)
 	}
 	return plain(err)
 }

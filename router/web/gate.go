@@ -99,7 +99,7 @@ func (g *Gate) confidential(r *http.Request) error {
 	if g.o.Encrypted(r) || local(r.RemoteAddr) {
 		return nil
 	}
-	return errors.New("this connection is not encrypted, and others could read the password or token (use https; idb cert makes certificates for the nodes)")
+	return errors.New("passwords and tokens are not accepted over an unencrypted connection (use HTTPS; create node certificates with idb cert)")
 }
 
 // local says that an address is this machine's own.
@@ -129,7 +129,7 @@ func (g *Gate) Scraped(rights api.Rights, next http.Handler) http.Handler {
 func (g *Gate) need(rights api.Rights, next http.Handler, own bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := g.origin.Check(r); err != nil {
-			http.Error(w, "another site's page has sent this request (open this node's own page)", http.StatusForbidden)
+			http.Error(w, "cross-origin request denied (open the dashboard at this node's address)", http.StatusForbidden)
 			return
 		}
 		c, err := g.Caller(r)
@@ -138,7 +138,7 @@ func (g *Gate) need(rights api.Rights, next http.Handler, own bool) http.Handler
 			challenge(w, r, err.Error())
 			return
 		case c.Open && own && local(r.RemoteAddr) && !local(r.Host):
-			http.Error(w, "while the cluster has no users, this machine's own pages have the host localhost or 127.0.0.1 (idb user create makes users)", http.StatusForbidden)
+			http.Error(w, "while the cluster has no users, local requests must use the host localhost or 127.0.0.1 (create a user with idb user create)", http.StatusForbidden)
 			return
 		case !c.Open && c.User == "":
 			challenge(w, r, "authentication required: log in as a user")

@@ -90,7 +90,7 @@ func TestGate(t *testing.T) {
 		{"a wrong one", closed, false, "", "GET", away, "db1", basic("ada", "q"), 401, "wrong"},
 		{"the nodes' name", closed, false, "", "GET", away, "db1", basic(api.NodeUser, "nodes"), 401, "wrong"},
 		{"without the right", closed, false, "", "GET", away, "db1", basic("bob", "p"), 403, "manage"},
-		{"readable on the way", closed, true, "", "GET", away, "db1", basic("ada", "p"), 401, "not encrypted"},
+		{"readable on the way", closed, true, "", "GET", away, "db1", basic("ada", "p"), 401, "unencrypted"},
 		{"plain on this machine", closed, true, "", "GET", here, "localhost:1", basic("ada", "p"), 200, "hello ada"},
 		{"a certificate", closed, false, "ada", "GET", away, "db1", nil, 200, "hello ada"},
 		{"of somebody unknown", closed, false, "eve", "GET", away, "db1", nil, 401, "log in"},
@@ -100,7 +100,7 @@ func TestGate(t *testing.T) {
 		{"a session used by another site", closed, false, "", "POST", away, "db1", func(r *http.Request) {
 			session(good)(r)
 			r.Header.Set("Origin", "http://elsewhere.example")
-		}, 403, "another site"},
+		}, 403, "cross-origin"},
 		{"a cluster without users", open, true, "", "POST", here, "127.0.0.1:1", nil, 200, "hello "},
 		{"from elsewhere", open, true, "", "POST", away, "db1", nil, 200, "hello "},
 		{"a page whose name leads here", open, true, "", "GET", here, "elsewhere.example:1", nil, 403, "localhost"},

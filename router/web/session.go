@@ -92,7 +92,7 @@ func (g *Gate) openSession(r *http.Request, v *placement.View) *router.Identity 
 // JSON. It answers with what WhoAmI does and a session cookie.
 func (g *Gate) Login(w http.ResponseWriter, r *http.Request) {
 	if g.origin.Check(r) != nil {
-		http.Error(w, "another site's page has sent this login", http.StatusForbidden)
+		http.Error(w, "cross-origin login denied", http.StatusForbidden)
 		return
 	}
 	if err := g.confidential(r); err != nil {
@@ -101,14 +101,14 @@ func (g *Gate) Login(w http.ResponseWriter, r *http.Request) {
 	}
 	v := g.o.View()
 	if len(v.Users) == 0 {
-		http.Error(w, "the cluster has no users: everybody may do everything", http.StatusConflict)
+		http.Error(w, "the cluster has no users, so authentication is off", http.StatusConflict)
 		return
 	}
 	r.Body = http.MaxBytesReader(w, r.Body, maxLogin)
 	var ask struct{ User, Password, Token string }
 	if kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); kind == "application/json" {
 		if err := json.NewDecoder(r.Body).Decode(&ask); err != nil {
-			http.Error(w, `want {"user":"…","password":"…"} or {"token":"…"}`, http.StatusBadRequest)
+			http.Error(w, `expected {"user":"…","password":"…"} or {"token":"…"}`, http.StatusBadRequest)
 			return
 		}
 	} else {
@@ -151,7 +151,7 @@ func (g *Gate) cookie(r *http.Request, v *placement.View) *http.Cookie {
 // any more.
 func (g *Gate) Logout(w http.ResponseWriter, r *http.Request) {
 	if g.origin.Check(r) != nil {
-		http.Error(w, "another site's page has sent this request", http.StatusForbidden)
+		http.Error(w, "cross-origin request denied", http.StatusForbidden)
 		return
 	}
 	v := g.o.View()
@@ -160,7 +160,7 @@ func (g *Gate) Logout(w http.ResponseWriter, r *http.Request) {
 	http.SetCookie(w, c)
 	if s := readSession(r, v); s != nil && !v.SessionEnded(s.ended()) {
 		if err := g.o.End(r.Context(), s.ended()); err != nil {
-			http.Error(w, "this browser has forgotten the session, and the cluster could not be told: a copy of its cookie stays valid until "+time.Unix(s.Until, 0).UTC().Format(time.RFC3339)+" (a new password ends it): "+err.Error(), http.StatusServiceUnavailable)
+			http.Error(w, "this browser is logged out, but the cluster could not revoke the session: a copy of its cookie stays valid until "+time.Unix(s.Until, 0).UTC().Format(time.RFC3339)+" (a new password ends it): "+err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 	}

@@ -17,36 +17,38 @@ func (a *app) accessCommands() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "access", Category: "Start",
-			Usage: "explain what users may do",
-			Description: `Explains the rights of users.
+			Usage: "explain the permissions of users",
+			Description: `Explains the permissions of users.
 
 Examples:
   idb access why reports write orders`,
 			Subcommands: []*cli.Command{{
-				Name: "why", ArgsUsage: "USER OPERATION [COLLECTION[/ID]]", Usage: "say which grant allows something, or what is missing",
-				Description: `Says whether a user may do something, and because of which grant; or what is missing.
-OPERATION is a right (read, write, manage, operate, users, monitor), or a request as
-metrics name it: find, scan, create_index, settings, and so on.
+				Name: "why", ArgsUsage: "USER OPERATION [COLLECTION[/ID]]", Usage: "show which grant allows an operation, or what is missing",
+				Description: `Shows whether a user may perform an operation, and which grant allows it or which
+permission is missing. OPERATION is a permission (read, write, manage, operate, users,
+monitor, audit) or a request type as the metrics name it: find, scan, create_index,
+settings and so on.
 
-Everybody may ask about the own user. --group names the groups of a provider's user.
+Any user can check their own permissions. For an OpenID Connect user, pass the token's
+groups with --group.
 
-Exit code 0: the user may. 1: the user may not.
+Exit code 0: allowed. 1: denied.
 
 Examples:
   idb access why reports find orders
   idb access why reports write orders/US/00017
   idb access why corp:ada@example.com settings --group operators`,
-				Flags:  clientFlags(&cli.StringSliceFlag{Name: "group", Usage: "`GROUP`: one that the token of a provider's user names (may be repeated)"}),
+				Flags:  clientFlags(&cli.StringSliceFlag{Name: "group", Usage: "`GROUP`: a group in the OpenID Connect user's token (repeatable)"}),
 				Action: a.accessWhy,
 			}},
 		},
 		{
 			Name: "provider", Category: "Start",
-			Usage: "take tokens of an OpenID Connect provider as logins",
-			Description: `Users of an OpenID Connect provider log in with its tokens: commands with
+			Usage: "manage OpenID Connect (OIDC) identity providers",
+			Description: `Users of an OpenID Connect provider authenticate with its tokens: the CLI with
 IDB_TOKEN_FILE, programs with token_file in the address, HTTP requests with
-"Authorization: Bearer", MongoDB's drivers with MONGODB-OIDC. The cluster calls them
-PROVIDER:USER. What they may do depends on their groups there.
+"Authorization: Bearer", and MongoDB drivers with MONGODB-OIDC. Their user name in the
+cluster is PROVIDER:USER. Their groups at the provider determine their roles.
 
 Examples:
   idb provider set corp --issuer https://login.example.com --audience idb \
@@ -54,12 +56,15 @@ Examples:
   IDB_TOKEN_FILE=token.txt idb find orders '{}'`,
 			Subcommands: []*cli.Command{
 				{
-					Name: "set", ArgsUsage: "NAME", Usage: "make or change a provider",
-					Description: `Makes a provider, or replaces all that was said of it. --role gives a role to the users
-in a group; with the group * to all of the provider's users.
+					Name: "set", ArgsUsage: "NAME", Usage: "create or replace a provider",
+					Description: `Creates a provider, or replaces its whole configuration. --role assigns a role to the
+members of a group. The group * matches all of the provider's users.
 
-Nodes fetch the provider's keys at ISSUER/.well-known/openid-configuration. Its
-certificate has to be of an authority that the nodes' system trusts.
+With --user email, a token must have the claim email_verified set to true.
+
+Nodes find the signing keys through ISSUER/.well-known/openid-configuration and cache
+them for at most 5 minutes. The provider's TLS certificate must be issued by a
+certificate authority that the nodes' operating system trusts.
 
 Examples:
   idb provider set corp --issuer https://login.example.com --audience idb \
@@ -67,17 +72,17 @@ Examples:
   idb provider set ci --issuer https://token.actions.githubusercontent.com \
       --audience idb --groups repository --role acme/shop=writer`,
 					Flags: clientFlags(
-						&cli.StringFlag{Name: "issuer", Usage: "`URL`: the provider's, as its tokens have it", Required: true},
-						&cli.StringFlag{Name: "audience", Usage: "`ID`: whom tokens have to be for; mostly the client ID that the cluster has there", Required: true},
-						&cli.StringFlag{Name: "user", Usage: "`CLAIM`: the one that names the user", Value: "sub"},
-						&cli.StringFlag{Name: "groups", Usage: "`CLAIM`: the one that lists the user's groups", Value: "groups"},
-						&cli.StringSliceFlag{Name: "role", Usage: "`GROUP=ROLE`: what users in a group may do (may be repeated)"},
+						&cli.StringFlag{Name: "issuer", Usage: "`URL`: the issuer, exactly as in the tokens' iss claim", Required: true},
+						&cli.StringFlag{Name: "audience", Usage: "`ID`: required audience of tokens, usually the cluster's client ID", Required: true},
+						&cli.StringFlag{Name: "user", Usage: "`CLAIM`: claim that holds the user name", Value: "sub"},
+						&cli.StringFlag{Name: "groups", Usage: "`CLAIM`: claim that lists the user's groups", Value: "groups"},
+						&cli.StringSliceFlag{Name: "role", Usage: "`GROUP=ROLE`: assign a role to a group's members (repeatable)"},
 					),
 					Action: a.providerSet,
 				},
 				{
-					Name: "list", Usage: "list the providers and the roles that they give",
-					Description: `Prints one role a line.
+					Name: "list", Usage: "list providers and their role mappings",
+					Description: `Prints one role mapping per line.
 
 Examples:
   idb provider list
@@ -86,8 +91,8 @@ Examples:
 					Action: a.providerList,
 				},
 				{
-					Name: "drop", ArgsUsage: "NAME", Usage: "take no tokens of a provider any more",
-					Description: `Removes a provider. Who is logged in with its tokens can do nothing more.
+					Name: "drop", ArgsUsage: "NAME", Usage: "remove a provider",
+					Description: `Removes a provider. Clients that authenticated with its tokens lose access at once.
 
 Examples:
   idb provider drop corp`,
@@ -103,13 +108,13 @@ Examples:
 
 func (a *app) providerSet(c *cli.Context) error {
 	if c.Args().Len() != 1 {
-		return usagef("idb provider set: want one NAME")
+		return usagef("idb provider set: expected one NAME")
 	}
 	p := api.Provider{Name: c.Args().First(), Issuer: c.String("issuer"), Audience: c.String("audience"), User: c.String("user"), Groups: c.String("groups")}
 	for _, r := range c.StringSlice("role") {
 		i := strings.LastIndexByte(r, '=')
 		if i < 1 || i == len(r)-1 {
-			return usagef("--role %q: want GROUP=ROLE", r)
+			return usagef("--role %q: expected GROUP=ROLE", r)
 		}
 		p.Roles = append(p.Roles, api.GroupRole{Group: r[:i], Role: r[i+1:]})
 	}
@@ -151,7 +156,7 @@ func (a *app) providerList(c *cli.Context) error {
 
 func (a *app) accessWhy(c *cli.Context) error {
 	if n := c.Args().Len(); n != 2 && n != 3 {
-		return usagef("idb access why: want USER OPERATION [COLLECTION[/ID]]")
+		return usagef("idb access why: expected USER OPERATION [COLLECTION[/ID]]")
 	}
 	name, operation := c.Args().First(), c.Args().Get(1)
 	collection, id, _ := strings.Cut(c.Args().Get(2), "/")

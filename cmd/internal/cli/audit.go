@@ -21,12 +21,12 @@ import (
 func (a *app) auditCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "audit", Category: proof,
-		Usage: "see who did what, and prove that nobody changed the record of it",
-		Description: `The cluster records logins, refused requests, and what people change: users, roles,
-nodes, settings, collections and indexes. Of a collection it also records writes and
-reads, if idb audit on says so. Records have neither documents nor passwords.
+		Usage: "read, configure and verify the audit log",
+		Description: `The audit log records logins, denied requests, and changes to users, roles, nodes,
+settings, collections and indexes. idb audit on adds the writes and reads of a
+collection. Records contain neither document contents nor passwords.
 
-The right audit is needed, which the roles auditor and admin have.
+These commands need the audit permission, which the roles auditor and admin have.
 
 Examples:
   idb audit on orders
@@ -35,43 +35,43 @@ Examples:
   idb audit verify`,
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list records, the last ones at the end",
-				Description: `Lists the newest records that fit all flags, in the order of time.
+				Name: "list", Usage: "list audit records",
+				Description: `Lists the newest records that match all flags, in chronological order.
 
 Examples:
   idb audit list
   idb audit list --kind write --collection orders --since 1h
   idb audit list --user ada --limit 1000 -o json`,
 				Flags: clientFlags(
-					&cli.StringFlag{Name: "since", Usage: "`TIME`, or how long ago: only later records"},
-					&cli.StringFlag{Name: "until", Usage: "`TIME`, or how long ago: only earlier records"},
-					&cli.StringFlag{Name: "user", Usage: "`NAME`: only what this user did"},
-					&cli.StringFlag{Name: "collection", Usage: "`NAME`: only what was done with this collection"},
-					&cli.StringFlag{Name: "kind", Usage: "`KIND`: login, refusal, admin, read, write or log"},
-					&cli.IntFlag{Name: "limit", Value: 100, Usage: "`N`: at most so many records; 0: all"},
+					&cli.StringFlag{Name: "since", Usage: "`TIME` or duration ago: only records after it"},
+					&cli.StringFlag{Name: "until", Usage: "`TIME` or duration ago: only records before it"},
+					&cli.StringFlag{Name: "user", Usage: "`NAME`: only records of this user"},
+					&cli.StringFlag{Name: "collection", Usage: "`NAME`: only records of this collection"},
+					&cli.StringFlag{Name: "kind", Usage: "`KIND`: login, refusal (denied request), admin, read, write or log"},
+					&cli.IntFlag{Name: "limit", Value: 100, Usage: "`N`: maximum number of records; 0 lists all"},
 					outputFlag("table"),
 				),
 				Action: a.auditList,
 			},
 			{
-				Name: "export", Usage: "write all records to a file that others can keep",
-				Description: `Writes every record that the cluster keeps, one JSON object a line, with the hashes
-that chain them. idb audit verify checks such a file without a cluster.
+				Name: "export", Usage: "export the audit log to a file",
+				Description: `Writes all retained records, one JSON object per line, with their hash chains.
+idb audit verify can check the file offline.
 
 Examples:
   idb audit export --file audit-2026-05.jsonl
   idb audit export --file audit-2026-05.jsonl.gz`,
-				Flags:  clientFlags(&cli.StringFlag{Name: "file", Usage: "`FILE` to write, packed if it ends in .gz", DefaultText: "standard output"}),
+				Flags:  clientFlags(&cli.StringFlag{Name: "file", Usage: "`FILE` to write, compressed if it ends in .gz", DefaultText: "standard output"}),
 				Action: a.auditExport,
 			},
 			{
-				Name: "verify", ArgsUsage: "[FILE]", Usage: "name records that were changed, removed or moved",
-				Description: `Follows the chains of hashes, of the cluster or of an exported file, and prints where
-they end. Keep these lines elsewhere, or an exported file: who can write to the disks of
-all nodes can also write a whole new chain, and only an older hash tells it from the
-first. With --cluster a file is also compared with what the cluster has.
+				Name: "verify", ArgsUsage: "[FILE]", Usage: "detect modified, removed or reordered records",
+				Description: `Verifies the hash chains of the cluster's audit log or of an exported file, and prints
+the last hash of each. Store that output, or an export, outside the cluster: an attacker
+who can write to the disks of all nodes can rewrite a whole chain, and only an earlier
+hash reveals that. --cluster also compares a file with the cluster's log.
 
-Exit code 0: every record is the one that was made. 1: some are not.
+Exit code 0: all records are intact. 1: verification failed.
 
 Examples:
   idb audit verify
@@ -81,20 +81,20 @@ Examples:
 				Action: a.auditVerify,
 			},
 			{
-				Name: "on", ArgsUsage: "COLLECTION", Usage: "record the writes of a collection, or its reads",
-				Description: `Records who writes or reads documents of the collection, from the end of the command on.
-A write and its record are one: neither is there without the other. A read is answered
-when its record is on the disks of a majority, so reads cost as much as writes then.
+				Name: "on", ArgsUsage: "COLLECTION", Usage: "audit a collection's writes, and optionally its reads",
+				Description: `Records who writes or reads the collection's documents, starting when the command
+returns. A write and its record commit atomically. An audited read waits until a
+majority of replicas has stored its record, so it costs as much as a write.
 
 Examples:
   idb audit on orders                   # writes
   idb audit on salaries --reads         # reads and writes`,
-				Flags:  clientFlags(&cli.BoolFlag{Name: "reads", Usage: "record reads too"}),
+				Flags:  clientFlags(&cli.BoolFlag{Name: "reads", Usage: "also audit reads"}),
 				Action: a.auditOn,
 			},
 			{
-				Name: "off", ArgsUsage: "COLLECTION", Usage: "record the uses of a collection no more",
-				Description: `Ends what idb audit on began. The records stay.
+				Name: "off", ArgsUsage: "COLLECTION", Usage: "stop auditing a collection",
+				Description: `Stops auditing the collection's reads and writes. Existing records are kept.
 
 Examples:
   idb audit off orders`,
@@ -115,7 +115,7 @@ func (a *app) auditOn(c *cli.Context) error {
 
 func (a *app) auditSet(c *cli.Context, what client.Audited) error {
 	if c.Args().Len() != 1 {
-		return usagef("idb audit %s: want one COLLECTION", c.Command.Name)
+		return usagef("idb audit %s: expected one COLLECTION", c.Command.Name)
 	}
 	name := c.Args().First()
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
@@ -123,9 +123,9 @@ func (a *app) auditSet(c *cli.Context, what client.Audited) error {
 		switch {
 		case err != nil:
 		case what == 0:
-			a.say("%s: its uses are not recorded any more", name)
+			a.say("%s: auditing is off", name)
 		default:
-			a.say("%s: %s are recorded", name, strings.ReplaceAll(what.String(), ",", " and "))
+			a.say("%s: %s are audited", name, strings.ReplaceAll(what.String(), ",", " and "))
 		}
 		return err
 	})
@@ -158,7 +158,7 @@ func (a *app) auditList(c *cli.Context) error {
 			return err
 		}
 		if more {
-			a.say("these are the newest %d records that fit (--limit gives more)", limit)
+			a.say("showing the newest %d matching records (raise --limit for more)", limit)
 		}
 		return a.printAudit(all, format)
 	})
@@ -265,11 +265,11 @@ func (a *app) auditVerify(c *cli.Context) error {
 		for i := range all {
 			x := &all[i]
 			if x.Cluster != cluster {
-				return refusedf("%s is of cluster %s, this is %s", path, x.Cluster, cluster)
+				return refusedf("%s was exported from cluster %s, but this is cluster %s", path, x.Cluster, cluster)
 			}
 			at := slices.IndexFunc(chains, func(c oversight.Chain) bool { return c.String() == x.Name })
 			if at < 0 {
-				a.say("%s: the cluster has this group no more", x.Name)
+				a.say("%s: this group no longer exists", x.Name)
 				continue
 			}
 			if err := a.compareAudit(ctx, chains[at], x); err != nil {
@@ -278,7 +278,7 @@ func (a *app) auditVerify(c *cli.Context) error {
 		}
 		for _, chain := range chains {
 			if !slices.ContainsFunc(all, func(x audit.Chain) bool { return x.Name == chain.String() }) {
-				a.say("%s: the file has nothing of it: the group is younger than the file, or its lines were taken out", chain)
+				a.say("%s: not in the file: the group was created after the export, or its lines were removed", chain)
 			}
 		}
 		return a.sayAudit(all)
@@ -300,7 +300,7 @@ func (a *app) compareAudit(ctx context.Context, chain oversight.Chain, x *audit.
 	case kept.Number == x.End.Number && kept.Hash != x.End.Hash, kept.Number < x.End.Number && (len(records) == 0 || records[0].Head() != x.End):
 		x.Faults = append(x.Faults, audit.Fault{Chain: x.Name, First: x.End.Number, Last: x.End.Number, What: audit.Replaced})
 	case kept.Number > x.End.Number:
-		a.say("%s: the cluster does not keep record %d any more, so the file is not compared", x.Name, x.End.Number)
+		a.say("%s: the cluster no longer retains record %d, so the file cannot be compared", x.Name, x.End.Number)
 	}
 	return nil
 }
@@ -326,7 +326,7 @@ func (a *app) sayAudit(all []audit.Chain) error {
 	if a.writeAudit(all) > 0 {
 		return &saidError{exitFault}
 	}
-	a.say("every record is the one that was made")
+	a.say("all records are intact")
 	return nil
 }
 

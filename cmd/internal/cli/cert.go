@@ -25,18 +25,18 @@ const (
 func (a *app) certCommands() []*cli.Command {
 	flags := func(days int, more ...cli.Flag) []cli.Flag {
 		return append(more,
-			&cli.StringFlag{Name: "dir", Usage: "`FOLDER`: where the files are", Value: "certs"},
-			&cli.IntFlag{Name: "days", Usage: "`N`: how long it is valid", Value: days},
+			&cli.StringFlag{Name: "dir", Usage: "`FOLDER`: directory of the certificate files", Value: "certs"},
+			&cli.IntFlag{Name: "days", Usage: "`N`: validity in days", Value: days},
 		)
 	}
 	return []*cli.Command{{
 		Name: "cert", Category: "Start",
-		Usage: "make certificates for encrypted connections",
-		Description: `Makes the certificates that encrypt a cluster's connections: one authority for
-the cluster, and what it signs for nodes and clients. Files that another authority
-made serve as well, if a node's certificate has the URI idb:node:NAME.
+		Usage: "create TLS certificates",
+		Description: `Creates the TLS certificates of a cluster: a certificate authority (CA), and node and
+client certificates signed by it. You can use your own CA instead, if each node's
+certificate has the URI idb:node:NAME as a subject alternative name.
 
-Keep ca.key away from the cluster: who has it can make a node.
+Do not store ca.key on the nodes. Anyone who has it can impersonate a node.
 
 Examples:
   idb cert cluster n1 n2 n3 --client ada
@@ -45,19 +45,19 @@ Examples:
   IDB_TLS_CA=certs/ca.pem idb cluster init`,
 		Subcommands: []*cli.Command{
 			{
-				Name: "cluster", ArgsUsage: "NODE...", Usage: "make all that a new cluster needs",
-				Description: `Makes an authority, and certificates for nodes and clients: what idb cert authority,
-node and client do one by one.
+				Name: "cluster", ArgsUsage: "NODE...", Usage: "create all certificates for a new cluster",
+				Description: `Creates a certificate authority (CA) and certificates for nodes and clients. It combines
+idb cert authority, idb cert node and idb cert client.
 
 Examples:
   idb cert cluster n1 n2 n3 --client ada`,
-				Flags:  flags(365, hostFlag(), &cli.StringSliceFlag{Name: "client", Usage: "`NAME`: a client that gets one too (may be repeated)"}),
+				Flags:  flags(365, hostFlag(), &cli.StringSliceFlag{Name: "client", Usage: "`NAME`: also create a certificate for this client (repeatable)"}),
 				Action: a.certCluster,
 			},
 			{
-				Name: "authority", Usage: "make the authority of a new cluster",
-				Description: `Makes ca.pem, which every node and client gets, and ca.key, which signs. An
-authority that is there already is kept, and the command refused.
+				Name: "authority", Usage: "create a certificate authority (CA)",
+				Description: `Creates ca.pem, which every node and client needs, and the signing key ca.key. The
+command fails if the directory already has a CA.
 
 Examples:
   idb cert authority
@@ -66,12 +66,13 @@ Examples:
 				Action: a.certAuthority,
 			},
 			{
-				Name: "node", ArgsUsage: "NAME", Usage: "make a node's certificate",
-				Description: `Makes NAME.pem and NAME.key, or renews them. A node reads new files at the next
-connection; it need not be started again.
+				Name: "node", ArgsUsage: "NAME", Usage: "create or renew a node certificate",
+				Description: `Creates or renews NAME.pem and NAME.key. A node loads changed files at its next
+connection, without a restart. If it cannot use them, it keeps the previous certificate
+and reports the error in its log and in idb cluster status.
 
-Clients of idb know a node by its name. Others, such as browsers and MongoDB's
-drivers, compare the address that they connect to with --host.
+idb's own clients identify a node by its name. Browsers and MongoDB drivers verify the
+host names given with --host. Without --host, a renewal keeps those of NAME.pem.
 
 Examples:
   idb cert node n1
@@ -80,9 +81,9 @@ Examples:
 				Action: a.certNode,
 			},
 			{
-				Name: "client", ArgsUsage: "NAME", Usage: "make a client's certificate",
-				Description: `Makes NAME.pem and NAME.key for a client of nodes that are started with
---tls-clients certified.
+				Name: "client", ArgsUsage: "NAME", Usage: "create or renew a client certificate",
+				Description: `Creates NAME.pem and NAME.key for a client. Nodes started with --tls-clients certified
+require such a certificate. It also authenticates the user NAME, if there is one.
 
 Examples:
   idb cert client reports
@@ -96,7 +97,7 @@ Examples:
 }
 
 func hostFlag() cli.Flag {
-	return &cli.StringFlag{Name: "host", Usage: "`HOST,...`: names and IP addresses by which others reach it", Value: "localhost,127.0.0.1,::1"}
+	return &cli.StringFlag{Name: "host", Usage: "`HOST,...`: host names and IP addresses of the node", Value: "localhost,127.0.0.1,::1"}
 }
 
 // certCluster makes an authority, and certificates of it.
@@ -141,14 +142,14 @@ func (a *app) certAuthority(c *cli.Context) error {
 func (a *app) newAuthority(dir string, valid time.Duration) error {
 	for _, name := range []string{authorityCert, authorityKey} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return withCode(exitConflict, fmt.Errorf("%s is there already, and nodes may trust it (choose another --dir for another cluster)", filepath.Join(dir, name)))
+			return withCode(exitConflict, fmt.Errorf("%s already exists, and nodes may trust it (use another --dir for another cluster)", filepath.Join(dir, name)))
 		}
 	}
 	pair, err := certs.NewAuthority(valid)
 	if err != nil {
 		return err
 	}
-	return a.writePair(dir, "ca", "the authority", pair)
+	return a.writePair(dir, "ca", "the certificate authority", pair)
 }
 
 // signer signs a certificate for a name.
@@ -162,7 +163,19 @@ func nodeSigner(c *cli.Context) signer {
 		}
 	}
 	return func(authority certs.Pair, name string, valid time.Duration) (certs.Pair, error) {
-		return authority.NewNode(name, hosts, valid)
+		file := filepath.Join(c.String("dir"), name+".pem")
+		old, err := os.ReadFile(file)
+		if c.IsSet("host") || errors.Is(err, fs.ErrNotExist) {
+			return authority.NewNode(name, hosts, valid)
+		}
+		var kept []string
+		if err == nil {
+			kept, err = certs.Pair{Cert: old}.Hosts()
+		}
+		if err != nil {
+			return certs.Pair{}, fmt.Errorf("cannot read the host names in %s.pem: %w (set them with --host)", name, bare(err))
+		}
+		return authority.NewNode(name, kept, valid)
 	}
 }
 
@@ -187,7 +200,7 @@ var certName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
 func checkCertName(what, name string) error {
 	if !certName.MatchString(name) || name == "ca" {
-		return usagef("idb cert %s: %q: name it with letters, digits, dots and dashes, and not ca", what, name)
+		return usagef("idb cert %s: invalid name %q (use letters, digits, dots and dashes; ca is reserved)", what, name)
 	}
 	return nil
 }
@@ -199,7 +212,7 @@ func (a *app) certOf(c *cli.Context, what, name string, valid time.Duration, sig
 		authority.Key, err = os.ReadFile(filepath.Join(dir, authorityKey))
 	}
 	if err != nil {
-		return refusedf("the authority cannot be read: %w (idb cert authority makes one; --dir names its folder)", err)
+		return refusedf("cannot read the certificate authority: %w (create one with idb cert authority, or set --dir)", err)
 	}
 	pair, err := sign(authority, name, valid)
 	if err != nil {
@@ -211,7 +224,7 @@ func (a *app) certOf(c *cli.Context, what, name string, valid time.Duration, sig
 func validity(c *cli.Context) (time.Duration, error) {
 	days := c.Int("days")
 	if days < 1 || days > 36500 {
-		return 0, usagef("--days %d: choose 1 to 36500", days)
+		return 0, usagef("--days %d: must be 1 to 36500", days)
 	}
 	return time.Duration(days) * 24 * time.Hour, nil
 }
@@ -219,12 +232,12 @@ func validity(c *cli.Context) (time.Duration, error) {
 // writePair writes a certificate and its key.
 func (a *app) writePair(dir, name, of string, pair certs.Pair) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return refusedf("%s cannot be made: %w", dir, bare(err))
+		return refusedf("cannot create %s: %w", dir, bare(err))
 	}
 	base := filepath.Join(dir, name)
 	if err := pair.Save(base); err != nil {
 		return refusedf("%w", err)
 	}
-	a.say("%s.pem and %s.key are the certificate and the key of %s", base, base, of)
+	a.say("wrote the certificate %s.pem and the key %s.key for %s", base, base, of)
 	return nil
 }

@@ -5,7 +5,31 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/client/certs"
 )
+
+// TestCertRenewalKeepsHosts: unless --host names others.
+func TestCertRenewalKeepsHosts(t *testing.T) {
+	dir := t.TempDir()
+	for _, step := range []struct{ args, want string }{
+		{"cluster n1 --host db1.example.com,10.0.0.1", "db1.example.com,10.0.0.1"},
+		{"node n1", "db1.example.com,10.0.0.1"},
+		{"node n1 --host db2", "db2"},
+		{"node n1", "db2"},
+	} {
+		if code, _, errOut := runCLI(t, "", nil, append(strings.Fields("cert "+step.args), "--dir", dir)...); code != exitOK {
+			t.Fatal(errOut)
+		}
+		cert, err := os.ReadFile(filepath.Join(dir, "n1.pem"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if hosts, err := (certs.Pair{Cert: cert}).Hosts(); err != nil || strings.Join(hosts, ",") != step.want {
+			t.Errorf("after idb cert %s: %q, %v", step.args, hosts, err)
+		}
+	}
+}
 
 // TestCert makes certificates, renews one, and refuses what would hurt.
 func TestCert(t *testing.T) {
@@ -17,26 +41,26 @@ func TestCert(t *testing.T) {
 			t.Errorf("idb cert %s: %d %q; want %d and %q", strings.Join(args, " "), code, errOut, want, says)
 		}
 	}
-	run(exitRefused, "idb cert authority makes one", "node", "n1")
-	run(exitOK, "ca.key are the certificate and the key of the authority", "authority")
-	run(exitConflict, "is there already", "authority")
-	run(exitOK, "of node n1", "node", "n1", "--host", "db1, 10.0.0.1")
+	run(exitRefused, "create one with idb cert authority", "node", "n1")
+	run(exitOK, "ca.key for the certificate authority", "authority")
+	run(exitConflict, "already exists", "authority")
+	run(exitOK, "for node n1", "node", "n1", "--host", "db1, 10.0.0.1")
 	first, err := os.ReadFile(filepath.Join(dir, "n1.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(exitOK, "of node n1", "node", "n1")
+	run(exitOK, "for node n1", "node", "n1")
 	if second, err := os.ReadFile(filepath.Join(dir, "n1.pem")); err != nil || string(second) == string(first) {
 		t.Errorf("the certificate is not renewed: %v", err)
 	}
-	run(exitOK, "of client reports", "client", "reports")
-	run(exitUsage, "name it with letters", "node", "ca")
-	run(exitUsage, "choose 1 to 36500", "client", "x", "--days", "0")
-	run(exitConflict, "is there already", "cluster", "n1")
+	run(exitOK, "for client reports", "client", "reports")
+	run(exitUsage, "use letters", "node", "ca")
+	run(exitUsage, "must be 1 to 36500", "client", "x", "--days", "0")
+	run(exitConflict, "already exists", "cluster", "n1")
 	run(exitUsage, "NODE is missing", "cluster")
 	dir += "2"
-	run(exitUsage, "name it with letters", "cluster", "n1", "a b")
-	run(exitOK, "of client ada", "cluster", "n1", "n2", "--client", "ada")
+	run(exitUsage, "use letters", "cluster", "n1", "a b")
+	run(exitOK, "for client ada", "cluster", "n1", "n2", "--client", "ada")
 	if info, err := os.Stat(filepath.Join(dir, "ca.key")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("ca.key: %v, %v", info.Mode(), err)
 	}

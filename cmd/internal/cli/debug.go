@@ -21,28 +21,27 @@ import (
 func (a *app) debugCommand() *cli.Command {
 	return &cli.Command{
 		Name: "debug", Category: operating,
-		Usage: "collect what explains a cluster's behaviour",
-		Description: `For whoever looks for the cause of something, on the spot or far away.
+		Usage: "collect diagnostics",
+		Description: `Collects diagnostics for troubleshooting or for a bug report.
 
 Examples:
   idb debug bundle`,
 		Subcommands: []*cli.Command{{
 			Name: "bundle", ArgsUsage: "[FILE]",
-			Usage: "put logs, profiles, settings and plans into one file",
-			Description: `Writes a zip file with the state of the cluster, its slow queries with their plans,
-transactions and who waits for whom, and of each node the newest lines of its log, its
-settings, metrics and profiles. --profile says for how long the nodes look at what
-their processors do.
+			Usage: "write logs, profiles, settings and query plans to a zip file",
+			Description: `Writes a zip file with the cluster status, query statistics and plans, open transactions
+and lock waits, and each node's recent log, settings, metrics and profiles. --profile
+sets the duration of the CPU profile.
 
-The file has no documents, no IDs of documents, and no passwords, keys or tokens. It
-has names: of collections, fields, indexes, users, nodes and their addresses.
+The file contains no document values or IDs, and no passwords, keys or tokens. It does
+contain the names of collections, fields, indexes, users and nodes, and their addresses.
 
-The right operate is needed. Exit code 9: a node told only a part.
+The command needs the operate permission. Exit code 9: the bundle is incomplete.
 
 Examples:
   idb debug bundle
   idb debug bundle slow.zip --profile 30s`,
-			Flags:  clientFlags(&cli.DurationFlag{Name: "profile", Usage: "`DURATION`: how long to look at the processors, up to 1m", Value: 5 * time.Second}),
+			Flags:  clientFlags(&cli.DurationFlag{Name: "profile", Usage: "`DURATION`: duration of the CPU profile, up to 1m", Value: 5 * time.Second}),
 			Action: a.debugBundle,
 		}},
 	}
@@ -97,7 +96,7 @@ var nodeParts = []struct{ part, file string }{
 func (a *app) debugBundle(c *cli.Context) error {
 	length := c.Duration("profile")
 	if length < 0 || length > time.Minute {
-		return usagef("idb debug bundle: --profile %v: want 0s to 1m", length)
+		return usagef("idb debug bundle: --profile %v: must be 0s to 1m", length)
 	}
 	limit, err := a.timeout(c, defaultTimeout)
 	if err != nil {
@@ -127,7 +126,7 @@ func (a *app) debugBundle(c *cli.Context) error {
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return usagef("%s cannot be written: %w", path, bare(err))
+		return usagef("cannot write %s: %w", path, bare(err))
 	}
 	b.zip = zip.NewWriter(file)
 	a.say("collecting from %s, for about %v", plural(len(status.Topology.Nodes), "node"), max(length, time.Second))
@@ -137,7 +136,7 @@ func (a *app) debugBundle(c *cli.Context) error {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("%s is not complete: %w", path, bare(err))
+		return fmt.Errorf("%s is incomplete: %w", path, bare(err))
 	}
 	fmt.Fprintln(a.out, path)
 	if len(b.gaps) > 0 {
@@ -166,6 +165,11 @@ func (b *bundle) collect(ctx context.Context, db *client.DB, status *client.Clus
 			}
 		})
 	}
+	for _, n := range status.Nodes {
+		for i := range n.Status.Balancer.Hot {
+			n.Status.Balancer.Hot[i].ID = "?" // an ID may be a name or an address
+		}
+	}
 	view := newStatusView(*status)
 	b.addJSON("status.json", view)
 	var text strings.Builder
@@ -187,7 +191,12 @@ func (b *bundle) collect(ctx context.Context, db *client.DB, status *client.Clus
 	} else {
 		v := newTxnListView(txns)
 		for i := range v.Waits {
-			v.Waits[i].Document = "" // an ID may be a name or an address
+			v.Waits[i].Document = ""
+		}
+		for _, t := range v.Transactions {
+			for i := range t.Parts {
+				t.Parts[i].Documents = nil
+			}
 		}
 		b.addJSON("transactions.json", v)
 	}
@@ -198,17 +207,17 @@ func (b *bundle) collect(ctx context.Context, db *client.DB, status *client.Clus
 	if gaps == "" {
 		gaps = "nothing"
 	}
-	b.add("README.txt", fmt.Appendf(nil, `What explains the behaviour of an ImpossibleDB cluster, collected at %s by idb %s.
+	b.add("README.txt", fmt.Appendf(nil, `Diagnostics of an ImpossibleDB cluster, collected at %s by idb %s.
 
 status.*           nodes, groups, settings, problems
 collections.json   collections and their indexes
-queries.json       what queries took, with their plans; ? stands for their values
-running.json       queries that ran
-transactions.json  transactions that held something, and who waited for whom
-nodes/*            the newest lines of each node's log, its settings, its metrics, and
-                   profiles for go tool pprof
+queries.json       query statistics and plans; ? replaces values
+running.json       running queries
+transactions.json  open transactions and lock waits
+nodes/*            each node's recent log, settings, metrics, and profiles for
+                   go tool pprof
 
-There are no documents, no IDs of documents, and no passwords, keys or tokens in it.
+The bundle contains no document values or IDs, and no passwords, keys or tokens.
 
 Missing:
   %s

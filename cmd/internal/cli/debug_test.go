@@ -5,20 +5,57 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"errors"
 	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 )
+
+// TestDebugBundleHidesHotDocuments: the status in a bundle says that a document is hot, but not which.
+func TestDebugBundleHidesHotDocuments(t *testing.T) {
+	_, addr := devCluster(t)
+	db, err := client.Dial(t.Context(), addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	status, err := db.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	status.Nodes[0].Status.Balancer = api.BalancerInfo{Measuring: true, Hot: []api.HotDocument{{Collection: "hot-users", ID: "ada@example.com", Group: 1, Share: 900}}}
+	var file bytes.Buffer
+	b := &bundle{folder: "b", zip: zip.NewWriter(&file)}
+	b.collect(t.Context(), db, status, 0)
+	if err := errors.Join(b.err, b.zip.Close()); err != nil {
+		t.Fatal(err)
+	}
+	z, err := zip.NewReader(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"b/status.json", "b/status.txt"} {
+		if text, err := fs.ReadFile(z, name); err != nil || !bytes.Contains(text, []byte("hot-users")) || bytes.Contains(text, []byte("ada@")) {
+			t.Errorf("%s: %v\n%s", name, err, text)
+		}
+	}
+}
 
 // TestDebugBundle plants documents and secrets in a cluster that has logs, plans and locks of them,
 // and looks for them in the file.
 func TestDebugBundle(t *testing.T) {
 	const planted = "plantedx7f3a"
-	_, addr := devCluster(t, "--log-level", "trace", "--slow-query", "1ns", "--nodes", "3")
+	collector := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(collector.Close)
+	_, addr := devCluster(t, "--log-level", "trace", "--slow-query", "1ns", "--nodes", "3", "--trace-to", collector.URL+"/"+planted+"?key="+planted, "--trace-share", "1")
 	dir := t.TempDir()
 	password := filepath.Join(dir, "password")
 	if err := os.WriteFile(password, []byte(planted+"-password\n"), 0o600); err != nil {
@@ -48,6 +85,9 @@ func TestDebugBundle(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
+	if _, err := db.Collection("users").UpdateWhere(t.Context(), client.D{"n": 1}, client.D{"$set": client.D{"password": "$" + planted}}); err != nil && !errors.Is(err, client.ErrDuplicate) {
+		t.Fatal(err)
+	}
 	tx := db.Begin()
 	defer tx.Rollback(context.Background())
 	if _, err := tx.Collection("users").GetForUpdate(t.Context(), planted); err != nil {

@@ -18,16 +18,16 @@ import (
 )
 
 func (a *app) userCommands() []*cli.Command {
-	password := &cli.StringFlag{Name: "password-file", Usage: "`FILE`: the password is its first line; -: standard input", DefaultText: "a question"}
+	password := &cli.StringFlag{Name: "password-file", Usage: "`FILE`: read the password from its first line; - is standard input", DefaultText: "prompt"}
 	return []*cli.Command{
 		{
 			Name: "user", Category: "Start",
-			Usage: "make, list and change users",
-			Description: `A cluster without users serves everybody. From the first user on, nobody else gets
-in; the first one has to administer the others.
+			Usage: "create, list and change users",
+			Description: `A cluster without users requires no authentication. Creating the first user turns
+authentication on, so that user must be able to manage users (the role admin).
 
-Commands log in as IDB_USER, with the password in IDB_PASSWORD_FILE, or ask for it.
-Programs name the user in the address, and MongoDB's clients too.
+Commands log in as IDB_USER. They read the password from IDB_PASSWORD_FILE, or prompt
+for it. Programs and MongoDB drivers put the user name in the connection string.
 
 Examples:
   idb user create ada --role admin
@@ -35,19 +35,19 @@ Examples:
   IDB_USER=reports IDB_PASSWORD_FILE=reports.txt idb find orders '{}'`,
 			Subcommands: []*cli.Command{
 				{
-					Name: "create", ArgsUsage: "NAME", Usage: "make a user",
-					Description: `Makes a user with some roles. idb role list has the roles. The password is asked for;
-it never leaves this machine.
+					Name: "create", ArgsUsage: "NAME", Usage: "create a user",
+					Description: `Creates a user with the given roles (see idb role list). The command prompts for the
+password and sends only a salted hash of it to the cluster.
 
 Examples:
   idb user create ada --role admin
   idb user create reports --role reader --password-file reports.txt`,
-					Flags:  clientFlags(&cli.StringSliceFlag{Name: "role", Usage: "`ROLE`: one of the user's roles (may be repeated)"}, password),
+					Flags:  clientFlags(&cli.StringSliceFlag{Name: "role", Usage: "`ROLE`: a role of the user (repeatable)"}, password),
 					Action: a.userCreate,
 				},
 				{
 					Name: "password", ArgsUsage: "NAME", Usage: "change a password",
-					Description: `Changes a user's password. Everybody may change the own one.
+					Description: `Changes a user's password. Any user can change their own password.
 
 Examples:
   idb user password reports`,
@@ -56,7 +56,7 @@ Examples:
 				},
 				{
 					Name: "roles", ArgsUsage: "NAME ROLE...", Usage: "change a user's roles",
-					Description: `Gives a user these roles and no others.
+					Description: `Replaces a user's roles.
 
 Examples:
   idb user roles reports reader shop-writer`,
@@ -64,8 +64,8 @@ Examples:
 					Action: a.userRoles,
 				},
 				{
-					Name: "list", Usage: "list the users and their roles",
-					Description: `Prints one user a line.
+					Name: "list", Usage: "list users and their roles",
+					Description: `Prints one user per line.
 
 Examples:
   idb user list
@@ -75,7 +75,7 @@ Examples:
 				},
 				{
 					Name: "drop", ArgsUsage: "NAME", Usage: "remove a user",
-					Description: `Removes a user. Who is logged in as this user can do nothing more.
+					Description: `Removes a user. The user's connections, cursors and change feeds lose access at once.
 
 Examples:
   idb user drop reports`,
@@ -86,21 +86,30 @@ Examples:
 		},
 		{
 			Name: "role", Category: "Start",
-			Usage: "make, list and change roles",
-			Description: `A role has rights on collections: read, write and manage (create, change and drop
-collections and indexes). Rights on the cluster are operate (nodes, settings,
-copies, others' queries), monitor (only look at them) and users. Some roles are built
-in.
+			Usage: "manage roles and permissions",
+			Description: `A role is a named set of permissions. Some roles are built in (see idb role list).
+
+Permissions on collections:
+  read      read documents, their history and their changes
+  write     insert, update and delete documents
+  manage    create, change and drop collections and indexes
+
+Permissions on the cluster (--on '*'):
+  operate   manage nodes, settings, scheduled backups and other users' queries
+  monitor   view metrics, queries and transactions
+  users     manage users, roles and identity providers
+  audit     read and configure the audit log
 
 Examples:
   idb role grant shop-writer read,write --on 'shop.*'
   idb role list`,
 			Subcommands: []*cli.Command{
 				{
-					Name: "grant", ArgsUsage: "ROLE RIGHT,...", Usage: "give a role rights on a collection",
-					Description: `Adds rights to a role, which is made if there is none. --on names a collection;
-shop.* is all whose names begin so, and * is all and the cluster. With --prefix the
-rights are for documents whose IDs begin so; others do not exist for the role.
+					Name: "grant", ArgsUsage: "ROLE PERMISSION,...", Usage: "grant permissions to a role",
+					Description: `Adds permissions to a role, and creates the role if it does not exist. --on names a
+collection: shop.* matches every collection whose name begins with "shop.", and *
+matches all collections and the cluster. --prefix restricts the grant to documents whose
+IDs begin with the prefix. Other documents are invisible to the role.
 
 Examples:
   idb role grant reports read --on orders
@@ -111,8 +120,8 @@ Examples:
 					Action: a.roleGrant,
 				},
 				{
-					Name: "revoke", ArgsUsage: "ROLE RIGHT,...", Usage: "take rights from a role",
-					Description: `Takes rights on what --on names from a role.
+					Name: "revoke", ArgsUsage: "ROLE PERMISSION,...", Usage: "revoke permissions from a role",
+					Description: `Removes permissions from the grant with the same --on and --prefix.
 
 Examples:
   idb role revoke reports read --on orders`,
@@ -120,8 +129,8 @@ Examples:
 					Action: a.roleRevoke,
 				},
 				{
-					Name: "list", Usage: "list the roles and their rights",
-					Description: `Prints one grant a line, also of the roles that are built in.
+					Name: "list", Usage: "list roles and their permissions",
+					Description: `Prints one grant per line, including those of the built-in roles.
 
 Examples:
   idb role list
@@ -130,7 +139,7 @@ Examples:
 					Action: a.roleList,
 				},
 				{
-					Name: "drop", ArgsUsage: "ROLE", Usage: "remove a role that no user has",
+					Name: "drop", ArgsUsage: "ROLE", Usage: "remove an unused role",
 					Description: `Removes a role.
 
 Examples:
@@ -144,11 +153,11 @@ Examples:
 }
 
 func onFlag() cli.Flag {
-	return &cli.StringFlag{Name: "on", Usage: "`COLLECTION`: its name, shop.* or *", Required: true}
+	return &cli.StringFlag{Name: "on", Usage: "`COLLECTION`: a name, a pattern such as shop.*, or *", Required: true}
 }
 
 func grantedPrefixFlag() cli.Flag {
-	return &cli.StringFlag{Name: "prefix", Usage: "`TEXT`: only documents whose IDs begin so; for read and write"}
+	return &cli.StringFlag{Name: "prefix", Usage: "`TEXT`: restrict read and write to IDs with this prefix"}
 }
 
 func (a *app) userCreate(c *cli.Context) error {
@@ -213,7 +222,7 @@ func (a *app) listAccess(c *cli.Context, head []string, list func([]client.User,
 // changeRole gives a role rights, or takes them.
 func (a *app) changeRole(c *cli.Context, change func(db *client.DB, ctx context.Context, role string, grants ...client.Grant) error) error {
 	if c.Args().Len() != 2 {
-		return usagef("idb role %s: want ROLE and RIGHT,...", c.Command.Name)
+		return usagef("idb role %s: expected ROLE and PERMISSION,...", c.Command.Name)
 	}
 	rights, err := api.ParseRights(c.Args().Get(1))
 	if err != nil {
@@ -233,7 +242,7 @@ func (a *app) roleDrop(c *cli.Context) error {
 }
 
 func (a *app) roleList(c *cli.Context) error {
-	return a.listAccess(c, []string{"ROLE", "RIGHTS", "ON", "PREFIX"}, func(_ []client.User, roles []client.Role) (rows [][]string, lines []any) {
+	return a.listAccess(c, []string{"ROLE", "PERMISSIONS", "ON", "PREFIX"}, func(_ []client.User, roles []client.Role) (rows [][]string, lines []any) {
 		for _, r := range append(client.BuiltInRoles(), roles...) {
 			grants := make([]any, len(r.Grants))
 			for i, g := range r.Grants {
@@ -253,12 +262,12 @@ func (a *app) roleList(c *cli.Context) error {
 // newPassword asks for a password twice, or reads it.
 func (a *app) newPassword(c *cli.Context) (string, error) {
 	if c.Args().Len() != 1 {
-		return "", usagef("idb user %s: want one NAME", c.Command.Name)
+		return "", usagef("idb user %s: expected one NAME", c.Command.Name)
 	}
 	if file := c.String("password-file"); file != "" {
 		password, err := a.readPassword(file)
 		if err == nil && (strings.HasPrefix(password, string(byteOrderMark)) || !utf8.ValidString(password) || strings.Contains(password, "\x00")) {
-			return "", usagef("the first line of %s is no password that anybody could type: save it as UTF-8 without a byte order mark", file)
+			return "", usagef("the first line of %s is not a valid password: save the file as UTF-8 without a byte order mark", file)
 		}
 		return password, err
 	}
@@ -266,12 +275,12 @@ func (a *app) newPassword(c *cli.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	again, err := a.askPassword("once more: ")
+	again, err := a.askPassword("repeat the password: ")
 	if err != nil {
 		return "", err
 	}
 	if first != again {
-		return "", usagef("the two passwords differ")
+		return "", usagef("the passwords do not match")
 	}
 	return first, nil
 }
@@ -284,14 +293,14 @@ func (a *app) readSecret(what, file string) (string, error) {
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return "", usagef("the %s cannot be read: %w", what, bare(err))
+			return "", usagef("cannot read the %s: %w", what, bare(err))
 		}
 		defer f.Close()
 		from = f
 	}
 	line, err := bufio.NewReader(io.LimitReader(from, 16<<10)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", usagef("the %s cannot be read: %w", what, bare(err))
+		return "", usagef("cannot read the %s: %w", what, bare(err))
 	}
 	if line = strings.TrimRight(line, "\r\n"); line == "" {
 		return "", usagef("%s has no %s in its first line", file, what)
@@ -302,7 +311,7 @@ func (a *app) readSecret(what, file string) (string, error) {
 func (a *app) askPassword(question string) (string, error) {
 	f, ok := a.answers().(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
-		return "", usagef("there is no terminal to ask for the password: name a file that has it (--password-file or IDB_PASSWORD_FILE; - is standard input)")
+		return "", usagef("cannot prompt for the password without a terminal (use --password-file or IDB_PASSWORD_FILE; - is standard input)")
 	}
 	fmt.Fprint(a.Err, question)
 	answer, err := term.ReadPassword(int(f.Fd()))
@@ -311,7 +320,7 @@ func (a *app) askPassword(question string) (string, error) {
 		return "", err
 	}
 	if len(answer) == 0 {
-		return "", usagef("no password was given")
+		return "", usagef("the password is empty")
 	}
 	return string(answer), nil
 }
@@ -330,7 +339,7 @@ func (a *app) login() (client.Option, error) {
 		if file := a.getenv("IDB_PASSWORD_FILE"); file != "" {
 			a.password, err = a.readPassword(file)
 		} else {
-			a.password, err = a.askPassword("password of " + user + ": ")
+			a.password, err = a.askPassword("password for " + user + ": ")
 		}
 		if err != nil {
 			return nil, err

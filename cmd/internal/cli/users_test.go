@@ -51,7 +51,7 @@ func TestPasswordFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=127.0.0.1:1"}, "user", "create", "ada", "--role", "admin", "--password-file", file)
-		if code != exitUsage || !strings.Contains(errOut, "save it as UTF-8 without a byte order mark") {
+		if code != exitUsage || !strings.Contains(errOut, "save the file as UTF-8 without a byte order mark") {
 			t.Errorf("%q: exit code %d, %s", text, code, errOut)
 		}
 	}

@@ -64,10 +64,10 @@ func (t TLS) validate() error {
 	switch t.mode() {
 	case TLSOff:
 		if t.Mode == "" && t.Clients == TLSCertified {
-			return errors.New("clients can only show certificates to a node that has one (give --tls-cert, --tls-key and --tls-ca too)")
+			return errors.New("--tls-clients certified needs TLS (set --tls-cert, --tls-key and --tls-ca too)")
 		}
 		if t.Mode == "" && t.MinVersion != "" {
-			return errors.New("--tls-min-version needs TLS (give --tls-cert, --tls-key and --tls-ca too)")
+			return errors.New("--tls-min-version needs TLS (set --tls-cert, --tls-key and --tls-ca too)")
 		}
 		return nil
 	case TLSAccept, TLSRequire:
@@ -75,7 +75,7 @@ func (t TLS) validate() error {
 		return fmt.Errorf("--tls %q: choose off, accept or require", t.Mode)
 	}
 	if t.Cert == "" || t.Key == "" || t.CA == "" {
-		return errors.New("encrypted connections need this node's certificate, its key and the cluster's authority: give --tls-cert, --tls-key and --tls-ca (idb cert makes them)")
+		return errors.New("TLS needs the node's certificate, its key and the cluster's CA certificate: set --tls-cert, --tls-key and --tls-ca (create them with idb cert)")
 	}
 	if t.Clients != "" && t.Clients != TLSAnybody && t.Clients != TLSCertified {
 		return fmt.Errorf("--tls-clients %q: choose anybody or certified", t.Clients)
@@ -93,7 +93,7 @@ func (c *Config) encrypt() error {
 		return err
 	}
 	if own := store.Own(); own.Node != c.ID {
-		return fmt.Errorf("%s is not the certificate of node %s: it should have the URI idb:node:%[2]s, and has %s (idb cert node %[2]s makes one)", c.TLS.Cert, c.ID, own)
+		return fmt.Errorf("%s is not the certificate of node %s: it should have the URI idb:node:%[2]s, but identifies %s (create one with idb cert node %[2]s)", c.TLS.Cert, c.ID, own)
 	}
 	c.TLS.store = store
 	store.Pin()
@@ -148,9 +148,9 @@ func (t TLS) admitNode(nc net.Conn, node placement.NodeID) error {
 	case !encrypted && t.mode() == TLSAccept:
 		return nil
 	case !encrypted:
-		return fmt.Errorf("node %s does not encrypt its connections, as this one demands (start it with --tls-cert)", node)
+		return fmt.Errorf("node %s does not use TLS, which this node requires (start it with --tls-cert)", node)
 	case who.Node != string(node):
-		return fmt.Errorf("a node calls itself %s, and its certificate is of %s (idb cert node %[1]s makes one)", node, who)
+		return fmt.Errorf("a peer claims to be node %s, but its certificate identifies %s (create one with idb cert node %[1]s)", node, who)
 	}
 	return nil
 }
@@ -163,9 +163,9 @@ func (t TLS) admitClient(nc net.Conn) *api.Error {
 	who, encrypted := certs.Of(nc)
 	switch {
 	case !encrypted:
-		return &api.Error{Code: api.CodeNotTrusted, Message: "this node takes encrypted connections only (name the cluster's authority in IDB_TLS_CA, or with tls_ca in the address)"}
+		return &api.Error{Code: api.CodeNotTrusted, Message: "this node requires TLS (set IDB_TLS_CA, or tls_ca in the address, to the cluster's CA certificate)"}
 	case t.Clients == TLSCertified && who == certs.Identity{}:
-		return &api.Error{Code: api.CodeNotTrusted, Message: "this node serves clients that have a certificate of the cluster's authority (idb cert client makes one; name it in IDB_TLS_CERT and IDB_TLS_KEY)"}
+		return &api.Error{Code: api.CodeNotTrusted, Message: "this node requires a client certificate signed by the cluster's CA (create one with idb cert client, and set IDB_TLS_CERT and IDB_TLS_KEY)"}
 	}
 	return nil
 }

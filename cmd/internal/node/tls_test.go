@@ -49,14 +49,14 @@ func TestTLSSettings(t *testing.T) {
 		{TLS{Files: n1}, ""},
 		{TLS{Files: certs.Files{CA: n1.CA}}, ""}, // what clients have in their environment
 		{TLS{Files: n1, Mode: "on"}, "choose off, accept or require"},
-		{TLS{Mode: TLSRequire}, "give --tls-cert"},
-		{TLS{Files: certs.Files{Cert: n1.Cert, Key: n1.Key}}, "give --tls-cert, --tls-key and --tls-ca"},
-		{TLS{Clients: TLSCertified}, "give --tls-cert"},
+		{TLS{Mode: TLSRequire}, "set --tls-cert"},
+		{TLS{Files: certs.Files{Cert: n1.Cert, Key: n1.Key}}, "set --tls-cert, --tls-key and --tls-ca"},
+		{TLS{Clients: TLSCertified}, "set --tls-cert"},
 		{TLS{Files: n1, Clients: "some"}, "choose anybody or certified"},
 		{TLS{Files: n1, MinVersion: "1.1"}, "choose 1.2 or 1.3"},
-		{TLS{MinVersion: "1.2"}, "give --tls-cert"},
-		{TLS{Files: files["n2"]}, "is not the certificate of node n1: it should have the URI idb:node:n1, and has node n2"},
-		{TLS{Files: files["reports"]}, "and has client reports"},
+		{TLS{MinVersion: "1.2"}, "set --tls-cert"},
+		{TLS{Files: files["n2"]}, "is not the certificate of node n1: it should have the URI idb:node:n1, but identifies node n2"},
+		{TLS{Files: files["reports"]}, "but identifies client reports"},
 		{TLS{Files: certs.Files{CA: n1.CA, Cert: n1.Cert, Key: n1.Key + "x"}}, "no such file"},
 	} {
 		c := Config{ID: "n1", DataDir: "d", TLS: tc.tls}.withDefaults()
@@ -123,10 +123,10 @@ func TestTLSAdmission(t *testing.T) {
 		certified      string           // the same, by a node that wants certificates
 	}{
 		{"a node", "n2", "n2", "", "", ""},
-		{"a node under another's name", "n2", "n3", "its certificate is of node n2", "", ""},
-		{"a client", "reports", "n2", "its certificate is of client reports", "", ""},
-		{"without a certificate", "ca", "n2", "its certificate is of nobody", "", "certificate of the cluster's authority"},
-		{"plain", "", "n2", "does not encrypt", "encrypted connections only", "encrypted connections only"},
+		{"a node under another's name", "n2", "n3", "its certificate identifies node n2", "", ""},
+		{"a client", "reports", "n2", "its certificate identifies client reports", "", ""},
+		{"without a certificate", "ca", "n2", "its certificate identifies nobody", "", "signed by the cluster's CA"},
+		{"plain", "", "n2", "does not use TLS", "requires TLS", "requires TLS"},
 	} {
 		dial := certs.TCP
 		if tc.files != "" {

@@ -536,7 +536,7 @@ test('a user logs in, and has no more rights than elsewhere', async () => {
   await page.keyboard.press('Control+A')
   await page.keyboard.insertText('{"name": "Bob was here"}')
   await page.getByRole('button', { name: 'Save' }).click()
-  await page.getByText('user bob has not the right "write" on users').waitFor()
+  await page.getByText('user bob lacks the write permission on users').waitFor()
   await page.close()
 })
 
