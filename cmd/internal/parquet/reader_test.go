@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -48,6 +49,17 @@ func TestExportRoundTrip(t *testing.T) {
 	got, err := read(write(t, []doc.Raw{fromJSON(t, want[0]), fromJSON(t, want[1])}))
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+// TestExportDateOutOfRange: a date that microseconds cannot hold, such as Java's Long.MAX_VALUE, stays what it is.
+func TestExportDateOutOfRange(t *testing.T) {
+	for _, millis := range []int64{math.MaxInt64, math.MinInt64, math.MaxInt64/1000 + 1} {
+		d := doc.AppendMillis(doc.AppendString(doc.AppendMapHead(nil, 1), "until"), millis)
+		got, err := read(write(t, []doc.Raw{d}))
+		if want := string(doc.Form2.AppendJSON(nil, d)); err != nil || !slices.Equal(got, []string{want}) {
+			t.Errorf("got %q, %v; want %s", got, err, want)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package parquet
 import (
 	"encoding/hex"
 	"reflect"
+	"time"
 
 	"github.com/parquet-go/parquet-go"
 
@@ -96,6 +97,9 @@ func kindOf(v doc.Raw) kind {
 	case doc.KindString:
 		return isText
 	case doc.KindTime:
+		if t, _ := v.Time(); !time.UnixMicro(t.UnixMicro()).Equal(t.Truncate(time.Microsecond)) {
+			return isOther // out of the range of a timestamp column
+		}
 		return isTime
 	case doc.KindBytes:
 		return isBytes
