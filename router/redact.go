@@ -54,29 +54,21 @@ func redactCost(c api.Cost) api.Cost {
 	return api.Cost{WaitMicros: c.WaitMicros, ReadVersion: c.ReadVersion}
 }
 
-// redactError removes IDs and values of unreadable documents from the error of a request.
-func (r *Router) redactError(conn *wire.ConnInfo, req api.Message, e *api.Error) *api.Error {
-	switch q := req.(type) {
-	case *api.CommitRequest:
-		for i := range q.Collections {
-			c := &q.Collections[i]
-			about, ok := strings.CutPrefix(e.Message, c.Name+"/")
-			if !ok {
-				continue
-			}
-			readable := r.scopeOf(conn).readable(c.Name)
-			if e.Code == api.CodeDuplicateValue {
-				return redactHolder(e, readable)
-			}
-			written := func(w api.WriteItem) bool { return strings.HasPrefix(about, showID(w.ID)+": ") }
-			if e.Code == api.CodeTxnConflict && !beginsWithOne(about, readable) && !slices.ContainsFunc(c.Writes, written) {
-				return refuse(e.Code, "%s: another transaction has changed a range that this one read (run the transaction again)", c.Name)
-			}
+// redactCommit removes the ID of an unreadable document from the error of a commit.
+func redactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
+	for i := range req.Collections {
+		c := &req.Collections[i]
+		about, ok := strings.CutPrefix(e.Message, c.Name+"/")
+		if !ok {
+			continue
 		}
-	case *api.FindRequest: // a node of the previous release may evaluate the filter before the prefixes
-		about, ok := strings.CutPrefix(e.Message, q.Collection+"/")
-		if readable := r.scopeOf(conn).readable(q.Collection); ok && e.Code == api.CodeQueryFailed && len(readable) > 1 && !beginsWithOne(about, readable) && !strings.HasPrefix(about, "the group: ") {
-			return refuse(e.Code, "%s: the query failed on a document", q.Collection)
+		if e.Code == api.CodeDuplicateValue {
+			return redactHolder(e, s.readable(c.Name))
+		}
+		// A search of an index conflicts with any prepared write in its range.
+		written := func(w api.WriteItem) bool { return strings.HasPrefix(about, showID(w.ID)+": ") }
+		if e.Code == api.CodeTxnConflict && len(c.Searches) > 0 && !beginsWithOne(about, s.readable(c.Name)) && !slices.ContainsFunc(c.Writes, written) {
+			return refuse(e.Code, "%s: another transaction writes in an index range that this one searched (run the transaction again)", c.Name)
 		}
 	}
 	return e

@@ -6,8 +6,24 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
 )
+
+// TestRedactedCommitErrors: a conflict names only a document that the user may read or has written.
+func TestRedactedCommitErrors(t *testing.T) {
+	v := new(placement.View)
+	v.State = &placement.State{Roles: []api.Role{{Name: "us", Grants: []api.Grant{{Rights: api.RightRead, On: "orders", Prefix: "US/"}}}}}
+	s := Scope{view: v, user: &placement.User{User: api.User{Name: "ada", Roles: []string{"us"}}}}
+	req := &api.CommitRequest{Collections: []api.TxnCollection{{Name: "orders", Searches: make([]api.TxnSearch, 1), Writes: []api.WriteItem{{ID: "DE/1"}}}}}
+	for id, named := range map[string]bool{"US/1": true, "DE/1": true, "DE/10": false, "FR/1": false} {
+		e := refuse(api.CodeTxnConflict, "%s: is held by transaction 1", subject{"orders", id})
+		if got := redactCommit(s, req, e); got.Code != e.Code || strings.Contains(got.Message, id) != named {
+			t.Errorf("%s: %v", id, got)
+		}
+	}
+}
 
 // TestRedactedTokens: a redacted token is valid, names no unreadable ID, and has the same readable
 // documents after it as the original.

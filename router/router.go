@@ -342,7 +342,10 @@ func on[M any, P interface {
 		if e.Code == api.CodeNotAllowed {
 			r.refused(conn, kind, req, e, e.Message)
 		}
-		return nil, r.redactError(conn, req, e)
+		if q, ok := any(req).(*api.CommitRequest); ok {
+			e = redactCommit(r.scopeOf(conn), q, e)
+		}
+		return nil, e
 	}
 	r.redactReply(conn, req, reply)
 	return reply, err
