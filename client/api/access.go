@@ -60,7 +60,7 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("%q is no right: read, write, manage, operate, users, monitor and audit are", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor or audit)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}

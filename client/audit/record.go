@@ -41,7 +41,7 @@ func ParseKind(name string) (Kind, error) {
 			return Kind(k), nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no kind of audit record: login, refusal, admin, read, write and log are", name)
+	return 0, fmt.Errorf("unknown kind of audit record %q (use login, refusal, admin, read, write or log)", name)
 }
 
 // By says who did something. The empty one is the cluster itself, as when documents expire.

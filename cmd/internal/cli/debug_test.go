@@ -19,6 +19,24 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
+// TestErrorsHaveNoPasswords: wherever a URL with a password is given instead of an address.
+func TestErrorsHaveNoPasswords(t *testing.T) {
+	const address = "idb://ada:SE/CR@ET@127.0.0.1:1"
+	for _, args := range [][]string{
+		{"get", "c", "a", "--addr", address},
+		{"node", "--id", "n1", "--data", t.TempDir(), "--join", address},
+		{"node", "--id", "n1", "--data", t.TempDir(), "--client-addr", address},
+		{"node", "--id", "n1", "--data", t.TempDir(), "--trace-to", address},
+		{"cluster", "init", "--nodes", address, "--timeout", "1s"},
+		{"shell", address},
+		{address},
+	} {
+		if code, out, errOut := runCLI(t, "", nil, args...); code == exitOK || strings.Contains(out+errOut, "CR@ET") {
+			t.Errorf("idb %s: exit code %d: %s%s", strings.Join(args, " "), code, out, errOut)
+		}
+	}
+}
+
 // TestDebugBundleHidesHotDocuments: the status in a bundle says that a document is hot, but not which.
 func TestDebugBundleHidesHotDocuments(t *testing.T) {
 	_, addr := devCluster(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -182,5 +183,8 @@ func oneLine(err error) string {
 	if e := (*client.Error)(nil); errors.As(err, &e) && e.Unknown() {
 		s = strings.Replace(s, "retry with the same request ID using client.RetryOf, or read to check", "read the document to check", 1)
 	}
-	return s
+	return urlPassword.ReplaceAllString(s, "$1:xxxxx@")
 }
+
+// urlPassword matches a URL up to the end of its password. Errors often repeat the argument that they reject.
+var urlPassword = regexp.MustCompile(`(\w://[^\s:/"]*):[^\s"]*@`)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -19,6 +18,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/impossibledb/idb/cmd/internal/node"
+	"github.com/impossibledb/idb/cmd/internal/otlp"
 )
 
 // nodeSettings is what `idb node` needs to know.
@@ -57,6 +57,7 @@ var nodeSettingsTable = []setting{
 	{"tls-cert", "FILE", "", "this node's certificate (idb cert node)", text(func(s *nodeSettings) *string { return &s.TLS.Cert })},
 	{"tls-key", "FILE", "", "private key for tls-cert", text(func(s *nodeSettings) *string { return &s.TLS.Key })},
 	{"tls-clients", "POLICY", "anybody", "anybody, or certified to require a client certificate", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Clients) })},
+	{"tls-min-version", "VERSION", "1.3", "oldest TLS version accepted: 1.3, or 1.2 for older drivers", text(func(s *nodeSettings) *string { return &s.TLS.MinVersion })},
 	{"rebuild-rate", "SIZE", "64MiB", "rate limit for rebuilding replicas, in bytes per second", size(func(s *nodeSettings, n int64) { s.RebuildRate = n })},
 	{"backup-key-file", "FILE", "", "encryption key for scheduled backups (idb backup schedule)", text(func(s *nodeSettings) *string { return &s.BackupKeyFile })},
 	{"region", "NAME", "", "region label; replicas are spread across regions", text(func(s *nodeSettings) *string { return &s.Region })},
@@ -92,6 +93,7 @@ var notForDev = map[string]string{
 	"tls-cert":              devPlain,
 	"tls-key":               devPlain,
 	"tls-clients":           devPlain,
+	"tls-min-version":       devPlain,
 	"region":                devPlace,
 	"zone":                  devPlace,
 }
@@ -154,8 +156,8 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 		if err := k.set(&s, value); err != nil {
 			return s, usagef("%s: %w", where, err)
 		}
-		if u, err := url.Parse(value); err == nil && u.User != nil {
-			value = u.Redacted() // idb debug bundle has the settings
+		if k.key == "trace-to" {
+			value = otlp.Redact(value) // idb debug bundle has the settings
 		}
 		s.Settings += fmt.Sprintf("%s: %s    # %s\n", k.key, value, where)
 	}

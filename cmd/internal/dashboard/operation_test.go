@@ -143,7 +143,7 @@ func TestOperations(t *testing.T) {
 		s.ask("copies", `{}`, `{"ok":{}}`)
 		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"read","On":"shop.*"}`, `{"ok":{}}`)
 		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"write","On":"shop.*","Prefix":"US/"}`, `{"ok":{}}`)
-		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"all","On":"shop.*"}`, `is no right`)
+		s.ask("role", `{"Change":"grant","Name":"shop","Rights":"all","On":"shop.*"}`, `unknown permission`)
 		s.ask("access", `{}`, `{"name":"shop","grants":[{"rights":"read","on":"shop.*"},{"rights":"write","on":"shop.*","prefix":"US/"}]}`)
 		s.ask("why", `{"User":"ada","Operation":"read"}`, `access control is disabled`)
 		s.ask("why", `{"User":"ada","Operation":"fly"}`, `unknown operation`)
