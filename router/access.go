@@ -169,13 +169,19 @@ func needs(kind api.Kind, req api.Message) (all []need, known bool) {
 	}
 	on, ok := collectionOf(req)
 	all = []need{{n.Rights, on}}
-	if q, ok := req.(*api.WriteRequest); ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 }) {
+	if restores(req) {
 		all = append(all, need{api.RightManage, on}) // it sets fields that the database keeps
 	}
 	if answersWritten(req) {
 		all = append(all, need{api.RightRead, on})
 	}
 	return all, known && ok
+}
+
+// restores reports whether a request writes documents with the creation time that a backup has.
+func restores(req api.Message) bool {
+	q, ok := req.(*api.WriteRequest)
+	return ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 })
 }
 
 // answersWritten says that a request that needs the right to write is answered with documents, and so needs
@@ -244,7 +250,7 @@ func (r *Router) allow(conn *wire.ConnInfo, kind api.Kind, req api.Message) *api
 		return errNotLoggedIn
 	}
 	on, simple := collectionOf(req)
-	simple = simple && !answersWritten(req) // it needs one right
+	simple = simple && !answersWritten(req) && !restores(req) // it needs one right
 	want, _ := api.NeedOf(kind)
 	if last := c.lately(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil

@@ -518,3 +518,18 @@ func TestDecomposedUserName(t *testing.T) {
 	_, err := s.user("zoe\u0308", readGrant("orders", "")).Collection("orders").Get(t.Context(), "a")
 	s.must(err)
 }
+
+// TestRestoringNeedsManageEveryTime: that a connection may write, which it remembers, does not let it set a
+// document's creation time.
+func TestRestoringNeedsManageEveryTime(t *testing.T) {
+	s := startSecured(t)
+	s.put("orders", "a", client.D{})
+	s.user("app", client.Grant{Rights: api.RightWrite, On: "orders"})
+	conn := connect(t, s.Addrs()[0], "app")
+	for attempt := range 2 {
+		req := &api.WriteRequest{Collection: "orders", Items: []api.WriteItem{{Op: api.OpPut, ID: "b", RestoreCreatedAt: 1, RestoreVersion: 7}}}
+		if got := codeOf(conn, api.KindWrite, req); got != api.CodeNotAllowed {
+			t.Errorf("attempt %d: %s", attempt, got)
+		}
+	}
+}
