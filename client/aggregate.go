@@ -86,7 +86,7 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 			e.causes = []error{err}
 			return nil, e
 		}
-		c.db.sorts.check(part.v, raw)
+		c.db.checkSorts(part.v, raw)
 		*part.to = raw
 	}
 	mode := route.Read

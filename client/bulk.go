@@ -130,7 +130,7 @@ func (b *Bulk) document(c *Collection, kind api.WriteOp, op, id string, document
 
 func (b *Bulk) update(c *Collection, kind api.WriteOp, op, id string, update any, opts []WriteOption) {
 	raw, e := operators(update, op, c.name, id)
-	c.db.sorts.check(update, raw)
+	c.db.checkSorts(update, raw)
 	b.add(c, op, api.WriteItem{Op: kind, ID: id, Body: raw}, e, opts)
 }
 

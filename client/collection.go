@@ -94,7 +94,7 @@ func (c *Collection) writeDocument(ctx context.Context, kind api.WriteOp, op, id
 
 func (c *Collection) writeUpdate(ctx context.Context, kind api.WriteOp, op, id string, update any, opts []WriteOption) (Result, error) {
 	raw, e := operators(update, op, c.name, id)
-	c.db.sorts.check(update, raw)
+	c.db.checkSorts(update, raw)
 	if e != nil {
 		return Result{}, e
 	}

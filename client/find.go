@@ -84,7 +84,7 @@ func (c *Collection) groups(ctx context.Context, want api.Want, filter, group an
 	if err != nil && q.bad == nil {
 		q.bad = refused(api.CodeBadQuery, "group", c.name, "", "the group: %v", err)
 	}
-	c.db.sorts.check(group, raw)
+	c.db.checkSorts(group, raw)
 	q.ask.Want, q.ask.Group, q.ask.Cursor = want, raw, cursor
 	page, err := q.once(ctx, r)
 	if r.timeTo != nil {
@@ -154,7 +154,7 @@ func (c *Collection) query(op string, filter any, r *reading) *query {
 			e.causes = []error{err}
 			q.bad = e
 		}
-		c.db.sorts.check(part.v, raw)
+		c.db.checkSorts(part.v, raw)
 		*part.to = raw
 	}
 	switch {

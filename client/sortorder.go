@@ -24,10 +24,10 @@ type sortWarnings struct {
 // maxSortWarnings bounds the log, and the memory of a program that generates its sorts.
 const maxSortWarnings = 100
 
-// check looks into a pipeline, query or update, of which raw is the encoding.
-func (w *sortWarnings) check(v any, raw Raw) {
+// checkSorts looks into a pipeline, query or update, of which raw is the encoding.
+func (db *DB) checkSorts(v any, raw Raw) {
 	if bytes.Contains(raw, []byte("$sort")) || bytes.Contains(raw, []byte("sortBy")) {
-		s := sortSearch{w, 100_000}
+		s := sortSearch{&db.sorts, 100_000}
 		s.walk("", reflect.ValueOf(v), false)
 	}
 }

@@ -415,7 +415,7 @@ func (c *TxCollection) document(kind api.WriteOp, op, id string, document any, o
 
 func (c *TxCollection) update(kind api.WriteOp, op, id string, update any, opts []WriteOption) error {
 	raw, e := operators(update, op, c.name, id)
-	c.tx.db.sorts.check(update, raw)
+	c.tx.db.checkSorts(update, raw)
 	if e != nil {
 		return e
 	}

@@ -295,7 +295,7 @@ func (c *TxCollection) updated(ctx context.Context, op string, filter, update an
 	if spec.Update, err = encode(update); err == nil && r.arrayFilters != nil {
 		spec.ArrayFilters, err = encode(r.arrayFilters)
 	}
-	c.tx.db.sorts.check(update, spec.Update)
+	c.tx.db.checkSorts(update, spec.Update)
 	if err != nil {
 		e := refused(api.CodeBadUpdate, op, c.name, "", "%v", err)
 		e.causes = []error{err}
