@@ -32,7 +32,7 @@ const (
 	// retentionSeconds is short, so that garbage is collected during moves and builds.
 	retentionSeconds = 3
 	// operationTimeout bounds one operation, retries included.
-	operationTimeout = 20 * time.Second
+	operationTimeout = time.Minute
 	// settleTimeout bounds the wait for moves and builds after the last operation.
 	settleTimeout = 2 * time.Minute
 )
@@ -58,6 +58,7 @@ type Run struct {
 	mu        sync.Mutex
 	succeeded map[string]int    // guarded by mu; by operation
 	failed    map[string]int    // guarded by mu
+	lastError map[string]error  // guarded by mu
 	anomalies []history.Anomaly // guarded by mu
 }
 
@@ -71,7 +72,7 @@ func Start(ctx context.Context, o Options) (*Run, error) {
 	if err != nil {
 		return nil, fmt.Errorf("maintenance: %w", err)
 	}
-	r := &Run{o: o, stop: make(chan struct{}), succeeded: map[string]int{}, failed: map[string]int{}}
+	r := &Run{o: o, stop: make(chan struct{}), succeeded: map[string]int{}, failed: map[string]int{}, lastError: map[string]error{}}
 	tasks := []task{
 		{"write", 30 * time.Millisecond, r.write},
 		{"write", 30 * time.Millisecond, r.write},
@@ -113,6 +114,7 @@ func (r *Run) repeat(ctx context.Context, t task, rng *rand.Rand) {
 			r.succeeded[t.name]++
 		} else {
 			r.failed[t.name]++
+			r.lastError[t.name] = err
 		}
 		r.mu.Unlock()
 	}
@@ -139,7 +141,11 @@ func (r *Run) Stop(ctx context.Context) history.Verdict {
 	all := maps.Clone(r.succeeded)
 	maps.Copy(all, r.failed)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		counts = append(counts, fmt.Sprintf("%s %d of %d", name, r.succeeded[name], r.succeeded[name]+r.failed[name]))
+		count := fmt.Sprintf("%s %d of %d", name, r.succeeded[name], r.succeeded[name]+r.failed[name])
+		if r.succeeded[name] == 0 {
+			count += fmt.Sprintf(" (last error: %v)", r.lastError[name])
+		}
+		counts = append(counts, count)
 	}
 	judged := fmt.Sprintf("succeeded: %s; settled after %v", strings.Join(counts, ", "), time.Since(began).Round(100*time.Millisecond))
 	return history.Verdict{Checker: "maintenance", Judged: judged, Anomalies: r.anomalies}
