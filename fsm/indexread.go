@@ -122,6 +122,7 @@ func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, revers
 	if mutant.On(mutant.IndexTimeless) {
 		w.At = 0
 	}
+	s.skipGap(&w)
 	c, err = s.reader.Cursor(&w)
 	return c, places, err
 }

@@ -94,6 +94,7 @@ type Machine struct {
 	// written are the rows that were written lately: listed after the rows are readable,
 	// and before locks is changed.
 	written writtenRows
+	gaps    indexGaps
 
 	// changed wakes who waits for changes: told after the rows are readable.
 	changed changed

@@ -18,6 +18,19 @@ type Walk struct {
 	From, To []byte // documents' keys: From <= key < To
 	Reverse  bool
 	At       hlc.Timestamp // 0: the newest versions
+
+	// Gap, if not nil, is called if the walk begins with many entries whose newest version is a deletion.
+	// A walk from edge skips them: it is a From, or in reverse a To. latest is the last of the deletions.
+	Gap func(edge []byte, latest hlc.Timestamp)
+}
+
+// minGap is how many deleted entries are worth reporting.
+const minGap = 16
+
+// BehindEntry changes the key of an entry without its time into one that follows all its versions.
+func BehindEntry(entry []byte) []byte {
+	entry[len(entry)-1]++
+	return entry
 }
 
 // Entries calls fn with the entries that exist at the walk's time, until it answers false.
@@ -52,6 +65,12 @@ type EntryCursor struct {
 	lower, upper []byte
 	entry        []byte // the key of Entry without its time; empty: the walk has not begun
 	seek         []byte // scratch
+
+	// Of the deleted entries that the walk begins with.
+	report  func([]byte, hlc.Timestamp) // nil: another entry has come, or nobody wants to know
+	deleted int
+	latest  hlc.Timestamp
+	edge    []byte
 }
 
 var cursors = sync.Pool{New: func() any { return new(EntryCursor) }}
@@ -64,6 +83,7 @@ func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 	}
 	c := cursors.Get().(*EntryCursor)
 	c.r, c.it, c.at, c.reverse, c.entry = r, it, w.At, w.Reverse, c.entry[:0]
+	c.report, c.deleted, c.latest = w.Gap, 0, 0
 	if c.at == 0 {
 		c.at = hlc.Max
 	}
@@ -75,13 +95,32 @@ func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 // Close ends the walk. The cursor must not be used any more.
 func (c *EntryCursor) Close() error {
 	it := c.it
-	c.r, c.it, c.Entry = nil, nil, Entry{}
+	c.r, c.it, c.Entry, c.report = nil, nil, Entry{}, nil
 	cursors.Put(c)
 	return it.Close()
 }
 
 // Next goes to the next entry that exists at the walk's time; false at the end.
 func (c *EntryCursor) Next() (bool, error) {
+	more, err := c.next()
+	if err == nil {
+		c.endGap()
+	}
+	return more, err
+}
+
+// endGap reports the deleted entries that the walk has begun with.
+func (c *EntryCursor) endGap() {
+	if c.report != nil && c.deleted >= minGap {
+		if !c.reverse {
+			BehindEntry(c.edge)
+		}
+		c.report(c.edge[entryHeader:], c.latest)
+	}
+	c.report = nil
+}
+
+func (c *EntryCursor) next() (bool, error) {
 	for c.step() {
 		c.r.Keys++
 		key := c.it.Key()
@@ -92,7 +131,14 @@ func (c *EntryCursor) Next() (bool, error) {
 			return false, fmt.Errorf("%w: not an index entry: %x", errKey, key)
 		}
 		c.entry = append(c.entry[:0], key[:len(key)-suffixBytes]...)
-		if c.reverse || timeOf(key) > c.at {
+		newest := !c.reverse
+		if c.reverse && c.report != nil { // a gap depends on the newest versions
+			if newest = c.it.SeekGE(c.entry); newest {
+				key = c.it.Key()
+			}
+		}
+		if !newest || timeOf(key) > c.at {
+			c.endGap()
 			c.seek = AppendTime(append(c.seek[:0], c.entry...), c.at)
 			if !c.it.SeekGE(c.seek) || !isVersion(c.it.Key(), c.entry) {
 				if err := c.it.Error(); err != nil {
@@ -107,6 +153,9 @@ func (c *EntryCursor) Next() (bool, error) {
 		}
 		if err != nil || !c.Entry.Gone {
 			return err == nil, err
+		}
+		if c.report != nil {
+			c.deleted, c.latest, c.edge = c.deleted+1, max(c.latest, c.Entry.Time), append(c.edge[:0], c.entry...)
 		}
 	}
 	return false, c.it.Error()
@@ -128,8 +177,7 @@ func (c *EntryCursor) step() bool {
 			ok = c.it.Next()
 			continue
 		}
-		c.seek = append(c.seek[:0], c.entry...)
-		c.seek[len(c.seek)-1]++ // behind all versions
+		c.seek = BehindEntry(append(c.seek[:0], c.entry...))
 		ok = c.it.SeekGE(c.seek)
 	}
 	return ok
