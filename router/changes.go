@@ -182,7 +182,7 @@ func parseFeedFilter(raw []byte, now hlc.Timestamp) (*query.Filter, *api.Error) 
 func changesHere(ctx context.Context, g Group, q *changesQuestion) (*fsm.ChangesPage, error) {
 	page, err := g.Changes(ctx, &q.ChangesQuery)
 	if err == nil && len(q.match) > 0 {
-		page, err = matching(page, q)
+		page, err = matching(ctx, page, q)
 	}
 	if err != nil {
 		return nil, err
@@ -196,7 +196,7 @@ func changesHere(ctx context.Context, g Group, q *changesQuestion) (*fsm.Changes
 }
 
 // matching leaves the changes of documents that match, or did before.
-func matching(page *fsm.ChangesPage, q *changesQuestion) (*fsm.ChangesPage, error) {
+func matching(ctx context.Context, page *fsm.ChangesPage, q *changesQuestion) (*fsm.ChangesPage, error) {
 	filter, err := q.filter, error(nil)
 	if filter == nil {
 		var e *api.Error
@@ -211,7 +211,9 @@ func matching(page *fsm.ChangesPage, q *changesQuestion) (*fsm.ChangesPage, erro
 			if matches || d.Version == 0 || d.Deleted {
 				continue
 			}
-			if matches, err = filter.Match(d.Body, metaOf(d)); err != nil {
+			if matches, _, err = filter.MatchContext(ctx, d.Body, metaOf(d)); ctx.Err() != nil {
+				return nil, ctx.Err()
+			} else if err != nil {
 				return nil, refuse(api.CodeQueryFailed, "%s: the feed's filter: %v", doc.FormatID(d.ID), err)
 			}
 		}

@@ -30,8 +30,10 @@ const (
 	// maxSorted is how many bytes of documents may be sorted without a Limit. Every
 	// answer reads the collection once, so that a large sort would never end.
 	maxSorted = 256 << 20
-	// maxDistinct is how many bytes of distinct values one answer may have.
+	// maxDistinct is how much memory the groups of one answer may take, and the distinct values that a shard
+	// group sends at a time. maxListed is how many bytes all distinct values may have, as in MongoDB.
 	maxDistinct = 8 << 20
+	maxListed   = 16 << 20
 	// skipDocs and skipBytes are how many documents are left out at a time. They are
 	// known by their places only.
 	skipDocs  = 100_000
@@ -376,7 +378,7 @@ func (f *finding) documents(ctx context.Context, page *api.FindPage) *api.Error 
 	more := all.left || !all.byID && all.count > uint64(len(all.found))
 	if q.Upsert && all.count == 0 && len(q.Cursor) == 0 {
 		f.endLeases(ctx)
-		return f.insert(page)
+		return f.insert(ctx, page)
 	}
 	found := all.sorted()
 	page.Docs = make([]api.Document, len(found))
@@ -398,8 +400,11 @@ func (f *finding) documents(ctx context.Context, page *api.FindPage) *api.Error 
 }
 
 // insert answers with the document that an upsert makes where nothing matches.
-func (f *finding) insert(page *api.FindPage) *api.Error {
-	id, body, err := f.terms.update.Insert()
+func (f *finding) insert(ctx context.Context, page *api.FindPage) *api.Error {
+	id, body, err := f.terms.update.InsertContext(ctx)
+	if ctx.Err() != nil {
+		return f.r.wireReadError(ctx.Err(), subject{collection: f.want.Collection})
+	}
 	if err != nil {
 		code := api.CodeBadQuery
 		var failed *query.Error
@@ -513,7 +518,7 @@ func (f *finding) pass(ctx context.Context, all *gathered, places bool) *api.Err
 				one.keys = l.part.keys[:min(len(l.part.keys), maxLookups)]
 			}
 			if l.own {
-				l.found, l.err = f.lookAtOwn(&one)
+				l.found, l.err = f.lookAtOwn(ctx, &one)
 				return
 			}
 			one.except = behind(f.except[l.part.group], l.after)
@@ -559,8 +564,10 @@ func (f *finding) pass(ctx context.Context, all *gathered, places bool) *api.Err
 		if e := f.overspent(); e != nil {
 			return e
 		}
-		if all.size > maxDistinct && f.want.Want == api.WantDistinct {
-			return refuse(api.CodeQueryTooLarge, "%s: the distinct values of %s have more than %d MiB (narrow the filter)", f.want.Collection, f.want.Field, maxDistinct>>20)
+		if all.listed > maxListed {
+			e := refuse(api.CodeQueryTooLarge, "%s: the distinct values of %s have more than %d MiB (narrow the filter)", f.want.Collection, f.want.Field, maxListed>>20)
+			e.Mongo = 17217
+			return e
 		}
 		if len(moved) == 0 {
 			p = patience{}
@@ -631,6 +638,10 @@ func (f *finding) ask(all *gathered, places bool) groupFind {
 	}
 	q.maxBytes = max(minChunk, findMemory/len(f.groups))
 	q.most = all.most
+	parsed := f.terms // for the groups on this node
+	if q.terms = &parsed; places {
+		parsed.fields = nil
+	}
 	q.filter = f.terms.filter.Append(nil)
 	if f.terms.sort != nil {
 		q.sort = f.terms.sort.Append(nil)

@@ -459,7 +459,7 @@ func TestFindTooLarge(t *testing.T) {
 	}
 	d := api.Document{ID: "long", Body: body(t, m{"a": strings.Repeat("x", maxSortKey)})}
 	f := &groupFound{gathered: gathered{most: 1, room: 1}}
-	if err := f.meet(&groupFind{}, &terms{filter: every, sort: sorted}, &d); codeOf(err) != api.CodeQueryTooLarge {
+	if err := f.meet(t.Context(), &groupFind{}, &terms{filter: every, sort: sorted}, &d); codeOf(err) != api.CodeQueryTooLarge {
 		t.Errorf("sorted by 1 MiB: %v", err)
 	}
 }
@@ -569,7 +569,7 @@ func TestFoundFitsInAFrame(t *testing.T) {
 	q, terms := &groupFind{most: 10}, &terms{filter: every}
 	for i, want := range docs {
 		f := q.begin(terms)
-		err := f.lookAt(q, terms, func(fn func(api.Document) bool) error {
+		err := f.lookAt(t.Context(), q, terms, func(fn func(api.Document) bool) error {
 			for _, d := range docs {
 				if d.ID > q.after && !fn(d) {
 					break

@@ -90,7 +90,7 @@ func (w *way) throughPartitions(ctx context.Context, q *groupFind, t *terms, s s
 			return false
 		}
 		if _, own := slices.BinarySearch(q.except, d.ID); !own {
-			err = f.meet(q, t, d)
+			err = f.meet(ctx, q, t, d)
 		}
 		return err == nil
 	})
@@ -124,9 +124,9 @@ func (w *way) throughEntries(ctx context.Context, q *groupFind, t *terms, s sour
 			f.looked++
 			w.ran.Docs++
 		}
-		if err = f.meet(q, t, &d); err != nil && d.ID == "" {
+		if err = f.meet(ctx, q, t, &d); err != nil && d.ID == "" {
 			d.ID = e.ID()
-			err = f.meet(q, t, &d) // again, for an error that names the document
+			err = f.meet(ctx, q, t, &d) // again, for an error that names the document
 		}
 		return err == nil && f.looked <= most && f.size <= maxDistinct && w.afford()
 	})

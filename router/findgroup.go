@@ -313,7 +313,7 @@ func (q *groupFind) find(ctx context.Context, s source, t *terms) (*groupFound, 
 		done, err = w.inOrder(ctx, q, t, s, f)
 	}
 	if !done && err == nil {
-		err = f.lookAt(q, t, func(fn func(api.Document) bool) error {
+		err = f.lookAt(ctx, q, t, func(fn func(api.Document) bool) error {
 			return w.each(ctx, q, s, func(d api.Document) bool { return ctx.Err() == nil && fn(d) })
 		})
 		w.end(f)
@@ -342,7 +342,7 @@ func (q *groupFind) begin(t *terms) *groupFound {
 
 // lookAt looks at the documents that each calls its argument with, in order of ID and
 // until it answers false.
-func (f *groupFound) lookAt(q *groupFind, t *terms, each func(func(api.Document) bool) error) error {
+func (f *groupFound) lookAt(ctx context.Context, q *groupFind, t *terms, each func(func(api.Document) bool) error) error {
 	docs, room, start := uint64(cmp.Or(q.docs, defaultLook)), cmp.Or(q.maxBytes, defaultChunk), time.Now()
 	except := q.except
 	var failed error
@@ -366,7 +366,7 @@ func (f *groupFound) lookAt(q *groupFind, t *terms, each func(func(api.Document)
 			except = except[1:]
 		}
 		if len(except) == 0 || except[0] != d.ID {
-			failed = f.meet(q, t, &d)
+			failed = f.meet(ctx, q, t, &d)
 		}
 		f.more = f.looked%8 == 0 && time.Since(start) > lookTime // an expression may take milliseconds for each
 		return failed == nil && !f.more
@@ -395,8 +395,8 @@ func (q *groupFind) each(s source, fn func(d api.Document) (more bool)) error {
 }
 
 // meet looks at one document.
-func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
-	ok, position, err := t.filter.MatchAt(d.Body, metaOf(d))
+func (f *groupFound) meet(ctx context.Context, q *groupFind, t *terms, d *api.Document) error {
+	ok, position, err := t.filter.MatchContext(ctx, d.Body, metaOf(d))
 	if err != nil {
 		return queryRefusal(d.ID, "filter", err)
 	}
@@ -404,10 +404,12 @@ func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
 		return nil
 	}
 	if f.groups != nil {
-		if err := f.groups.Add(d.Body, metaOf(d)); err != nil {
+		if err := f.groups.AddContext(ctx, d.Body, metaOf(d)); err != nil {
 			return queryRefusal(d.ID, "group", err)
 		}
-		f.size = f.groups.Size()
+		if f.size = f.groups.Size(); f.size > 2*peerBytes {
+			return refuse(api.CodeQueryTooLarge, "%s: the groups have more than %d MiB (narrow the filter, or group by something coarser)", showID(d.ID), 2*peerBytes>>20)
+		}
 		f.count++
 		return nil
 	}
@@ -435,7 +437,7 @@ func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
 	one := found{at, *d}
 	if q.noBody {
 		one.doc.Body = nil
-	} else if err := t.evaluate(&one.doc, position, q.allowed.bare); err != nil {
+	} else if err := t.evaluate(ctx, &one.doc, position, q.allowed.bare); err != nil {
 		return err
 	}
 	f.add(one)
@@ -444,10 +446,10 @@ func (f *groupFound) meet(q *groupFind, t *terms, d *api.Document) error {
 
 // evaluate replaces the body of a matching document by a copy, updated or projected. position is the
 // array element that the filter matched.
-func (t *terms) evaluate(d *api.Document, position int, bare bool) (err error) {
+func (t *terms) evaluate(ctx context.Context, d *api.Document, position int, bare bool) (err error) {
 	switch meta := metaOf(d); {
 	case t.update != nil:
-		body, changed, err := t.update.Apply(d.Body, meta)
+		body, changed, err := t.update.ApplyContext(ctx, d.Body, meta)
 		if err != nil {
 			return queryRefusal(d.ID, "update", err)
 		}
@@ -455,8 +457,11 @@ func (t *terms) evaluate(d *api.Document, position int, bare bool) (err error) {
 			d.Body = bytes.Clone(body)
 		}
 	case t.fields != nil:
-		if d.Body, err = t.fields.Show(nil, d.Body, meta, position); err != nil {
+		if d.Body, err = t.fields.ShowContext(ctx, nil, d.Body, meta, position); err != nil {
 			return queryRefusal(d.ID, "projection", err)
+		}
+		if len(d.Body) > peerBytes {
+			return refuse(api.CodeDocumentTooLarge, "%s: the projection makes a document of more than %d MiB (show fewer fields)", showID(d.ID), peerBytes>>20)
 		}
 		if bare { // an index would not tell them
 			d.Version, d.CreatedAt, d.UpdatedAt = 0, 0, 0

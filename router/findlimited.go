@@ -29,9 +29,9 @@ func (f *finding) gatherFirst(ctx context.Context, all *gathered) *api.Error {
 			break
 		}
 		d := &all.found[i].doc
-		_, position, err := whole.filter.MatchAt(d.Body, metaOf(d))
+		_, position, err := whole.filter.MatchContext(ctx, d.Body, metaOf(d))
 		if err == nil {
-			err = whole.evaluate(d, position, f.indexes.bare)
+			err = whole.evaluate(ctx, d, position, f.indexes.bare)
 		}
 		if err != nil {
 			return f.ofDocument(f.r.wireReadError(err, subject{collection: f.want.Collection}))

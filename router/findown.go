@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -68,9 +69,9 @@ func behind(ids []string, after string) []string {
 }
 
 // lookAtOwn looks at the reader's documents as a group looks at its own.
-func (f *finding) lookAtOwn(q *groupFind) (*groupFound, *api.Error) {
+func (f *finding) lookAtOwn(ctx context.Context, q *groupFind) (*groupFound, *api.Error) {
 	found := q.begin(&f.terms)
-	err := found.lookAt(q, &f.terms, func(fn func(api.Document) bool) error {
+	err := found.lookAt(ctx, q, &f.terms, func(fn func(api.Document) bool) error {
 		for _, d := range f.own {
 			if d.ID <= q.after || len(d.Body) == 0 || !strings.HasPrefix(d.ID, f.want.Prefix) {
 				continue

@@ -441,7 +441,7 @@ func (w *way) inOrder(ctx context.Context, q *groupFind, t *terms, s source, f *
 					return false
 				}
 			}
-			failed = f.meet(q, t, &d)
+			failed = f.meet(ctx, q, t, &d)
 			f.fit()
 			return failed == nil
 		})

@@ -50,6 +50,7 @@ type gathered struct {
 	left  bool // there are documents behind the last, by ID
 
 	values map[string]doc.Raw // distinct ones, by their keys
+	listed int                // about the bytes of the values as an array in BSON
 
 	groups  *query.Groups // nil: none are wanted
 	partial []doc.Raw     // parts of groups, from another node
@@ -119,7 +120,7 @@ func (g *gathered) addValue(key []byte, value doc.Raw) {
 		g.values = make(map[string]doc.Raw)
 	}
 	if g.values[string(key)] = bytes.Clone(value); !ok {
-		g.size += len(key) + 64
+		g.size, g.listed = g.size+len(key)+64, g.listed+len(value)+7
 	}
 	g.size += len(value) - len(old)
 }
@@ -191,7 +192,7 @@ func (g *gathered) list() doc.Raw {
 		keys = append(keys, key)
 	}
 	slices.Sort(keys)
-	out := doc.AppendArrayHead(make([]byte, 0, g.size), len(keys))
+	out := doc.AppendArrayHead(make([]byte, 0, g.listed), len(keys))
 	for _, key := range keys {
 		out = append(out, g.values[key]...)
 	}

@@ -98,7 +98,9 @@ const (
 	maxList = 10_000
 	maxKeys = 1000
 	// maxParts is how many parts of an $or are served.
-	maxParts = 100
+	maxParts = 1000
+	// maxUnionKeys is how many ranges they have together at most.
+	maxUnionKeys = 100_000
 	// maxBoth is how many walks find documents together.
 	maxBoth = 3
 )
@@ -246,7 +248,7 @@ func (r *reckoning) union(or int) {
 		if best == nil {
 			return
 		}
-		if keys += len(best.Keys); keys > maxParts*maxKeys {
+		if keys += len(best.Keys); keys > maxUnionKeys {
 			return
 		}
 		if mutant.On(mutant.PlanUnionShort) && i > 0 {

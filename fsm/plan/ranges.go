@@ -32,6 +32,9 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 		regexes := doc.AppendOrderedKey(nil, doc.AppendRegex(nil, "", ""))[:1]
 		return ranges{{From: key, To: index.After(key)}, {From: regexes, To: index.After(regexes)}}, false, true
 	}
+	if len(a.In) > maxList { // no index scan takes so many, and every request to a shard group is planned
+		return nil, false, false
+	}
 	exact = true
 	for _, v := range a.In {
 		r, ok := index.Compared(compared[a.Kind], v)

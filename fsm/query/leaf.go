@@ -43,6 +43,7 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 		}
 	}
 	slices.SortFunc(l.values, doc.CompareOrdered)
+	l.values = slices.CompactFunc(l.values, doc.Raw.Equal)
 	return &node{op: opIn, path: where, list: l}, nil
 }
 

@@ -141,7 +141,7 @@ func (c *call) writeID(ctx context.Context, w *change, coll *client.Collection, 
 	case err != nil && !noCollection(err):
 		return d, err
 	case old.whole == nil && w.upsert:
-		return w.insertOne(in)
+		return w.insertOne(ctx, in)
 	case old.whole == nil:
 		return d, nil
 	}
@@ -157,7 +157,7 @@ func (c *call) writeID(ctx context.Context, w *change, coll *client.Collection, 
 	if err != nil {
 		return d, err
 	}
-	after, changed, err := w.parsed.Apply(body, old.Meta)
+	after, changed, err := w.parsed.ApplyContext(ctx, body, old.Meta)
 	if err != nil {
 		return d, err
 	}
@@ -172,8 +172,8 @@ func (c *call) writeID(ctx context.Context, w *change, coll *client.Collection, 
 }
 
 // insertOne creates the document of an upsert.
-func (w *change) insertOne(in *client.TxCollection) (d done, err error) {
-	key, body, err := w.parsed.Insert()
+func (w *change) insertOne(ctx context.Context, in *client.TxCollection) (d done, err error) {
+	key, body, err := w.parsed.InsertContext(ctx)
 	if err != nil {
 		return d, err
 	}

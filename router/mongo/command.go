@@ -229,7 +229,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		return name, false, c.labelled(err)
 	}
 	begun := r.mark()
-	if err = c.evaluateLet(); err == nil && cmd.reads {
+	if err = c.evaluateLet(ctx); err == nil && cmd.reads {
 		err = c.readPast(ctx)
 	}
 	if err == nil {

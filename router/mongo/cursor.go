@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
@@ -72,8 +73,8 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 				c.finish()
 				break
 			}
-			if len(d) > api.MaxFrameBytes { // its BSON may be ten times as large
-				return refuse(codeTooLarge, "a result has %d bytes, the limit is %d (return fewer fields)", len(d), api.MaxDocumentBytes)
+			if err := checkResult(d); err != nil {
+				return err
 			}
 			c.run.Gave(1)
 			before := r.mark()
@@ -97,6 +98,18 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 		}
 	}
 	r.end()
+	return nil
+}
+
+// checkResult rejects a document that no reply can hold, before it is encoded: its BSON may be ten times as large.
+func checkResult(d doc.Raw) error {
+	size := len(d)
+	if size > maxFrameBytes/16 && size <= api.MaxFrameBytes {
+		size, _ = bson.Size(d, bson.Options{CutTimes: true}) // the encoding reports what is wrong
+	}
+	if size > maxFrameBytes || len(d) > api.MaxFrameBytes {
+		return refuse(codeTooLarge, "a result has %d bytes, the limit is %d (return fewer fields)", size, api.MaxDocumentBytes)
+	}
 	return nil
 }
 

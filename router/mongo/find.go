@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -125,7 +126,7 @@ func (c *call) findingIn(ctx context.Context) (pipeline.Source, error) {
 		return c.session.txn.found(ctx, coll.Name(), filter, opts), nil
 	}
 	it, err := c.finding(ctx)
-	return &found{it: it}, err
+	return c.sorted(&found{it: it}), err
 }
 
 // finding is the query of a find, which begins when it is asked for documents.
@@ -204,23 +205,27 @@ func (c *call) refuseOptions() error {
 }
 
 // evaluateLet replaces the command's variables, which are expressions, by their values.
-func (c *call) evaluateLet() error {
+func (c *call) evaluateLet(ctx context.Context) error {
 	let := c.get("let")
 	if let == nil {
 		return nil
 	}
 	var values doc.Ordered
+	size := 0
 	for it := let.Iter(); it.Next(); {
 		x, err := query.ParseExpression(it.Value(), query.Options{Foreign: true, Now: now()})
 		if err != nil {
 			return err
 		}
-		v, err := x.Eval(doc.EmptyMap(), doc.Meta{})
+		v, err := x.EvalContext(ctx, doc.EmptyMap(), doc.Meta{})
 		if err != nil {
 			return err
 		}
 		if v == nil {
 			v = doc.AppendNull(nil)
+		}
+		if size += len(v); size > api.MaxDocumentBytes {
+			return refuse(codeTooLarge, "the variables of let have more than %d MiB", api.MaxDocumentBytes>>20)
 		}
 		values = append(values, doc.E{Name: string(it.Key()), Value: v})
 	}

@@ -287,6 +287,9 @@ func (v *view) count(ctx context.Context, c *call) (uint64, error) {
 	return uint64(wholeOf(fieldOf(d, "n"))), err
 }
 
+// elementBytes is about what BSON adds to an element of an array.
+const elementBytes = 7
+
 // distinct lists the different values that a field has in a view.
 func (v *view) distinct(ctx context.Context, c *call) (values []client.Raw, err error) {
 	field, err := query.ParseValues(c.get("key"), c.options())
@@ -310,7 +313,7 @@ func (v *view) distinct(ctx context.Context, c *call) (values []client.Raw, err 
 		field.Each(d, doc.Meta{}, func(key []byte, value doc.Raw) {
 			if different[string(key)] == nil {
 				different[string(key)] = slices.Clone(value)
-				size += len(key) + len(value)
+				size += len(value) + elementBytes
 			}
 		})
 		if size > maxBatchBytes {

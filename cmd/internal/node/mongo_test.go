@@ -25,22 +25,28 @@ func mongoClient(t *testing.T, addr string) func(command string) string {
 	return mongoClientOver(t, conn)
 }
 
+// mongoFrame is a command as a driver sends it.
+func mongoFrame(t *testing.T, command string) []byte {
+	t.Helper()
+	raw, err := doc.FromExtendedJSON([]byte(command), false)
+	if err != nil {
+		t.Fatalf("%s: %v", command, err)
+	}
+	const opMsg = 2013
+	b := binary.LittleEndian.AppendUint32(make([]byte, 12), opMsg)
+	if b, err = bson.Append(append(b, 0, 0, 0, 0, 0), raw, bson.Options{}); err != nil {
+		t.Fatal(err)
+	}
+	binary.LittleEndian.PutUint32(b, uint32(len(b)))
+	return b
+}
+
 func mongoClientOver(t *testing.T, conn net.Conn) func(command string) string {
 	t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	return func(command string) string {
 		t.Helper()
-		raw, err := doc.FromExtendedJSON([]byte(command), false)
-		if err != nil {
-			t.Fatalf("%s: %v", command, err)
-		}
-		const opMsg = 2013
-		b := binary.LittleEndian.AppendUint32(make([]byte, 12), opMsg)
-		if b, err = bson.Append(append(b, 0, 0, 0, 0, 0), raw, bson.Options{}); err != nil {
-			t.Fatal(err)
-		}
-		binary.LittleEndian.PutUint32(b, uint32(len(b)))
-		if _, err := conn.Write(b); err != nil {
+		if _, err := conn.Write(mongoFrame(t, command)); err != nil {
 			t.Fatal(err)
 		}
 		head := make([]byte, 21)
@@ -51,7 +57,8 @@ func mongoClientOver(t *testing.T, conn net.Conn) func(command string) string {
 		if _, err := io.ReadFull(conn, body); err != nil {
 			t.Fatal(err)
 		}
-		if raw, err = bson.Read(body); err != nil {
+		raw, err := bson.Read(body)
+		if err != nil {
 			t.Fatal(err)
 		}
 		out, err := doc.AppendExtendedJSON(nil, raw, doc.Relaxed)
