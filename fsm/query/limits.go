@@ -10,8 +10,9 @@ import (
 
 // Limits of one evaluation: all expressions of a filter, a projection or a group for one document.
 const (
-	maxSteps = 20_000_000 // operators that are computed and elements that are made, in loops each time
-	maxWork  = 128 << 20  // bytes of the values that are alive at once
+	maxSteps = 20_000_000  // operators that are computed and elements that are made, in loops each time
+	maxWork  = 128 << 20   // bytes of the values that are alive at once
+	maxBuilt = maxWork / 2 // bytes of an array that is built element by element
 
 	maxString = 16 << 20 // bytes that no string reaches
 	// maxNesting is how deep $reduce may nest its value, as in MongoDB. Comparisons recurse.
@@ -21,11 +22,11 @@ const (
 // tiers bound the memory of all evaluations of the process. An evaluation that passes a tier's size
 // waits for one of its slots, and keeps it until it has finished the document. Slots are taken in this
 // order and their holders wait for nothing else, so there is no deadlock, and the load decides when an
-// expression is computed but not its result. Together they have 14 × 16 + 2 × 128 MiB of values at most.
+// expression is computed but not its result. Together they have 6 × 16 + 2 × 128 MiB of values at most.
 var tiers = [...]struct {
 	above int
 	slots chan struct{}
-}{{1 << 20, make(chan struct{}, 16)}, {16 << 20, make(chan struct{}, 2)}}
+}{{1 << 20, make(chan struct{}, 8)}, {16 << 20, make(chan struct{}, 2)}}
 
 // maxWait is how long an evaluation waits for a slot.
 const maxWait = 10 * time.Second
@@ -172,7 +173,11 @@ func (e *evaluator) push(a *arrayBuilder, v doc.Raw) bool {
 		return false
 	}
 	if need := max(len(a.b), headBytes) + len(v); need > cap(a.b) {
-		grown := make([]byte, max(len(a.b), headBytes), max(need, min(2*need+64, maxWork)))
+		if need > maxBuilt {
+			e.err = (*place)(nil).failed(codeMemory, "the expression makes an array of more than %d MiB", maxBuilt>>20)
+			return false
+		}
+		grown := make([]byte, max(len(a.b), headBytes), min(2*need+64, maxBuilt))
 		copy(grown, a.b)
 		a.b = grown
 	}

@@ -188,27 +188,31 @@ type listTally struct {
 	all    []byte
 }
 
-func (t *listTally) add(_ *evaluator, a *Accumulator, v doc.Raw, _ []byte) error {
+func (t *listTally) add(e *evaluator, a *Accumulator, v doc.Raw, _ []byte) error {
 	switch {
 	case v == nil:
 	case !t.spread:
-		return t.extend(a, 1, v)
+		return t.extend(e, a, 1, v)
 	case v.Kind() != doc.KindArray:
 		return a.at.failed(codeTypeMismatch, "%s takes arrays, not %s", a.op.name, phrase(v))
 	default:
-		return t.merge(nil, a, v)
+		return t.merge(e, a, v)
 	}
 	return nil
 }
 
 // extend appends n values.
-func (t *listTally) extend(a *Accumulator, n int, values []byte) error {
+func (t *listTally) extend(e *evaluator, a *Accumulator, n int, values []byte) error {
 	size := len(t.all) + len(values)
 	if err := a.tooLarge(size); err != nil {
 		return err
 	}
 	if size > cap(t.all) && size > keepBuffer { // append would copy a large list twenty times
-		t.all = append(make([]byte, 0, min(size+size/2, maxTally)), t.all...)
+		room := min(size+size/2, maxTally)
+		if !e.charge(room - max(cap(t.all), len(values))) { // the values may be charged already
+			return e.err
+		}
+		t.all = append(make([]byte, 0, room), t.all...)
 	}
 	t.n, t.all = t.n+n, append(t.all, values...)
 	return nil
@@ -216,9 +220,9 @@ func (t *listTally) extend(a *Accumulator, n int, values []byte) error {
 
 func (t *listTally) state(dst []byte) []byte { return append(doc.AppendArrayHead(dst, t.n), t.all...) }
 
-func (t *listTally) merge(_ *evaluator, a *Accumulator, state doc.Raw) error {
+func (t *listTally) merge(e *evaluator, a *Accumulator, state doc.Raw) error {
 	it := state.Iter()
-	return t.extend(a, state.Len(), state[it.End():])
+	return t.extend(e, a, state.Len(), state[it.End():])
 }
 
 func (t *listTally) value(dst []byte, _ *evaluator, _ *Accumulator) []byte { return t.state(dst) }

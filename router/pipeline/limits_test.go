@@ -207,7 +207,7 @@ func TestIdleStagesSpill(t *testing.T) {
 
 // Pipelines share the memory that they cannot spill, and one that needs little always runs.
 func TestPipelinesShareMemory(t *testing.T) {
-	store, budget := amplifiable(t), NewBudget(32<<20)
+	store, budget := amplifiable(t), NewBudget(44<<20)
 	const hog = `[{"$set":{"text":{"$map":{"input":{"$range":[0,30]},"in":"$text"}}}},{"$unwind":"$v"}]`
 	p, err := Parse(fromJSON(t, hog), &Env{Store: store, Budget: budget}, "one")
 	if err != nil {

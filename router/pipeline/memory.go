@@ -3,7 +3,7 @@ package pipeline
 import "sync"
 
 // Budget is memory that all pipelines of a node share, in bytes. Stages that can spill to files use up
-// to its size. Those that cannot may overdraw it by as much again, so a large sort never makes them fail.
+// to its size. Those that cannot may overdraw it by half, so a large sort never makes them fail.
 type Budget struct {
 	mu   sync.Mutex
 	size int64
@@ -19,7 +19,7 @@ func (b *Budget) take(n int64, overdraw bool) bool {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.free < n && (!overdraw || b.free+b.size < n) {
+	if b.free < n && (!overdraw || b.free+b.size/2 < n) {
 		return false
 	}
 	b.free -= n
