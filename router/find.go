@@ -485,6 +485,10 @@ func (f *finding) pass(ctx context.Context, all *gathered, places bool) *api.Err
 		open = append(open, mine)
 	}
 	ask := f.ask(all, places)
+	byKeys := ask.filter // of the requests that name their documents
+	if len(f.ids) > maxLookups {
+		byKeys = f.terms.filter.WithoutIDs().Append(nil)
+	}
 	var p patience
 	for {
 		open = slices.DeleteFunc(open, func(l *lane) bool {
@@ -515,7 +519,7 @@ func (f *finding) pass(ctx context.Context, all *gathered, places bool) *api.Err
 				one.maxBytes = max(minChunk, min(one.maxBytes, f.shareOf(all.room)))
 			}
 			if l.part.keys != nil {
-				one.keys = l.part.keys[:min(len(l.part.keys), maxLookups)]
+				one.keys, one.filter = l.part.keys[:min(len(l.part.keys), maxLookups)], byKeys
 			}
 			if l.own {
 				l.found, l.err = f.lookAtOwn(ctx, &one)

@@ -160,6 +160,9 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 		r.indexes = slices.DeleteFunc(slices.Clone(same), func(x Index) bool { return !slices.Contains(some, x.Number) })
 	}
 	r.all, r.whole = conjunction(nil, &ask), whole
+	if dropLongLists(&ask, r.all) {
+		r.all, r.whole = conjunction(nil, &ask), false
+	}
 	walks := r.walks()
 	r.match = r.docs * r.fraction(&ask)
 	for i := range walks {

@@ -32,9 +32,6 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 		regexes := doc.AppendOrderedKey(nil, doc.AppendRegex(nil, "", ""))[:1]
 		return ranges{{From: key, To: index.After(key)}, {From: regexes, To: index.After(regexes)}}, false, true
 	}
-	if len(a.In) > maxList { // no index scan takes so many, and every request to a shard group is planned
-		return nil, false, false
-	}
 	exact = true
 	for _, v := range a.In {
 		r, ok := index.Compared(compared[a.Kind], v)
@@ -47,6 +44,30 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 		}
 	}
 	return all.tidy(), exact, true
+}
+
+// dropLongLists takes the lists out of a conjunction that are too long for an index scan, and that no other
+// comparison can shorten. Their ranges would be computed in vain for every request to a shard group.
+func dropLongLists(a *query.Ask, all []query.Ask) (dropped bool) {
+	if a.Kind == query.AskAll {
+		for i := range a.Of {
+			dropped = dropLongLists(&a.Of[i], all) || dropped
+		}
+		return dropped
+	}
+	if len(a.In) <= maxList {
+		return false
+	}
+	same := 0
+	for i := range all {
+		if all[i].Path == a.Path {
+			same++
+		}
+	}
+	if same == 1 {
+		*a = query.Ask{}
+	}
+	return same == 1
 }
 
 // tidy puts ranges in order and joins those that overlap.

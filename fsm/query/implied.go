@@ -48,6 +48,29 @@ func (p *parser) implied(x *expr) (all []*node) {
 	return []*node{{op: opIn, path: field.path, list: &list{values: values}}}
 }
 
+// WithoutIDs is a filter that means the same for the documents that IDs names. It lacks the list of
+// {_id: {$in: […]}}, which can be long.
+func (f *Filter) WithoutIDs() *Filter {
+	id, _ := doc.Field(f.raw, doc.FieldID)
+	if _, named := f.IDs(); !named || id.Len() != 1 || firstName(id) != "$in" {
+		return f
+	}
+	raw := doc.AppendMapHead(nil, f.raw.Len()-1)
+	for it := f.raw.Iter(); it.Next(); {
+		if string(it.Key()) != doc.FieldID {
+			raw = append(doc.AppendText(raw, it.Key()), it.Value()...)
+		}
+	}
+	rest, err := ParseFilter(raw, f.opts.Shared())
+	if err != nil {
+		return f
+	}
+	if _, named := rest.IDs(); named { // IDs may be those of another condition
+		return f
+	}
+	return rest
+}
+
 // manyBranches is from how many branches on an $or of equalities on one field becomes an $in.
 const manyBranches = 16
 

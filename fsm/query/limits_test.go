@@ -153,7 +153,7 @@ func TestImpliedConditions(t *testing.T) {
 	}{
 		{`{"$expr":{"$eq":["$k","$$one"]}}`, "k:1 ", 0},
 		{`{"$expr":{"$and":[{"$eq":["a","$k.x"]},{"$gt":["$n",1]},{"$in":["$m",[1,2]]}]}}`, "k.x:1 m:2 ", 0},
-		{`{"$expr":{"$in":["$_id",["a","b"]]}}`, "", 2},
+		{`{"$expr":{"$in":["$_id",["a","b"]]}}`, "_id:2 ", 2},
 		{`{"$expr":{"$eq":["$k",null]}}`, "", 0},
 		{`{"$expr":{"$eq":["$k",[1]]}}`, "", 0},
 		{`{"$expr":{"$in":[1,"$k"]}}`, "", 0},
@@ -185,6 +185,28 @@ func TestImpliedConditions(t *testing.T) {
 					t.Errorf("%s in a long $or matches %s: %v", branch, body, got)
 				}
 			}
+		}
+	}
+}
+
+func TestWithoutIDs(t *testing.T) {
+	for filter, want := range map[string]string{
+		`{"_id":{"$in":[1,2]}}`:                      `{}`,
+		`{"a":1,"_id":{"$in":[1,2]},"b":2}`:          `{"a":1,"b":2}`,
+		`{"_id":{"$in":[1,2],"$ne":1}}`:              ``,
+		`{"_id":{"$in":[1,null]}}`:                   ``,
+		`{"$and":[{"_id":3}],"_id":{"$in":[1,2]}}`:   ``,
+		`{"$and":[{"_id":{"$in":[1,2]}}],"other":1}`: ``,
+	} {
+		f, err := ParseFilter(parse(t, filter), Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if want == "" {
+			want = filter
+		}
+		if got := f.WithoutIDs().Raw(); !got.Equal(parse(t, want)) {
+			t.Errorf("%s becomes %s, want %s", filter, got, want)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func TestLargeRequestsAreServed(t *testing.T) {
 		ask(`{"insert":"c","documents":[` + list(`{"_id":%[1]d,"k":%[1]d,"s":"%04[1]d`+pad+`"}`, first, first+299) + `],"$db":"shop"}`)
 	}
 	values := list("%d", 1000, 150_999)
-	mongoAnswers(t, ask, []answer{
+	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
 		{`{"createIndexes":"c","indexes":[{"key":{"k":1},"name":"k"}]}`, `"ok":1.0`},
 		{`{"count":"c","query":{"_id":{"$in":[` + values + `]}}}`, `{"n":800,`},
 		{`{"count":"c","query":{"k":{"$nin":[` + values + `]}}}`, `{"n":1000,`},
@@ -32,6 +32,7 @@ func TestLargeRequestsAreServed(t *testing.T) {
 		{`{"create":"v","viewOn":"c"}`, `"ok":1.0`},
 	})
 	for _, on := range []string{"c", "v"} {
+		ask := mongoClient(t, d.MongoAddrs()[0]) // each has its time limit
 		if got := ask(`{"distinct":"` + on + `","key":"s","query":{"k":{"$lt":1500}},"$db":"shop"}`); strings.Count(got, pad) != 1500 {
 			t.Errorf("15 MB of distinct values in %s: %.200s", on, got)
 		}
