@@ -218,6 +218,9 @@ func (term *terminal) run(t *testing.T, s step) {
 	t.Logf("%s (%v)\n$ %s\n%s", s.position, time.Since(begun).Round(time.Millisecond), command, printed)
 	term.last, term.lastShown = printed, strings.Join(s.shown, "\n")
 
+	if s.sample && (code == 4 || code == 5) { // not found, conflict
+		return
+	}
 	showsError := len(s.shown) > 0 && strings.HasPrefix(s.shown[0], "idb: ")
 	if showsError && code == 0 || !showsError && code != s.exitCode {
 		t.Fatalf("%s: exit code %d", s.position, code)

@@ -23,6 +23,7 @@ type step struct {
 	shown    []string
 	requires []string
 	exitCode int
+	sample   bool // a help example: the objects that it names may be missing, or exist already
 }
 
 var (
@@ -39,8 +40,8 @@ func parsePage(t *testing.T, path string) (steps []step) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, _, _ := strings.Cut(string(b), "<!-- commands -->") // help texts, which TestDocsCommands parses
-	var next step                                             // what comments say about the next block
+	text, help, _ := strings.Cut(string(b), "<!-- commands -->")
+	var next step // what comments say about the next block
 	skip := false
 	for _, at := range pageElement.FindAllStringSubmatchIndex(text, -1) {
 		group := func(i int) string { return text[max(at[2*i], 0):max(at[2*i+1], 0)] }
@@ -79,6 +80,31 @@ func parsePage(t *testing.T, path string) (steps []step) {
 			t.Errorf("%s: put commands in a block marked sh or console, so that they are tested", next.position)
 		}
 		next, skip = step{}, false
+	}
+	return append(steps, helpExamples(help)...)
+}
+
+var (
+	examples = regexp.MustCompile("(?s)\nExamples:\n(.*?)\n(?:\n|```)")
+	// Help examples that work on any running cluster. The others start servers, change members,
+	// or need particular files or hosts; the guides execute those commands.
+	selfContained = regexp.MustCompile(`^idb (put|get|update|delete|restore|history|scan|count|find|query|distinct|aggregate|txn|collection|index|export|` +
+		`backup (create|list|verify|restore|expire|schedule)|role|access|audit|user (list|roles|drop)|check|version|cluster (status|leaders|balance|finalize|move))\b`)
+	placeholder = regexp.MustCompile(`\.\.\.|://|--key-file|transfer\.txt|mongorestore|access why corp:|--at 20[0-9][0-9]-`)
+)
+
+// helpExamples returns the self-contained examples of the generated command reference.
+func helpExamples(help string) (steps []step) {
+	for _, m := range examples.FindAllStringSubmatch(help, -1) {
+		for _, s := range parseCommands(m[1], false, step{position: "cli.md:0", machine: "n1", sample: true}) {
+			s.text = strings.TrimSpace(s.text)
+			if strings.Contains(s.text, "| jq ") {
+				s.requires = []string{"jq"}
+			}
+			if selfContained.MatchString(s.text) && !placeholder.MatchString(s.text) {
+				steps = append(steps, s)
+			}
+		}
 	}
 	return steps
 }
