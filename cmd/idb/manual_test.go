@@ -234,7 +234,7 @@ func (term *terminal) run(t *testing.T, s step) {
 // text in a line, the width of spaces is ignored, and so is a confirmation code.
 func shows(printed, shown string) bool {
 	for line := range strings.Lines(shown) {
-		if line = strings.TrimSpace(line); line == "…" {
+		if line = strings.TrimSpace(line); line == "…" || line == "" {
 			continue
 		}
 		want := strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*")
