@@ -134,8 +134,8 @@ dashboard: ## build the dashboard's pages from their sources (needs npm)
 	cd $(WEB) && npm ci --ignore-scripts --no-audit --no-fund && npm run build
 
 .PHONY: dashboard-test
-dashboard-test: build ## the dashboard in a browser, on a real cluster (needs npm and Chromium; two minutes)
-	cd $(WEB) && npm ci --ignore-scripts --no-audit --no-fund && OUT=$(CURDIR)/bin/dashboard npm run build
+dashboard-test: build ## type check, lint, and the dashboard in a browser on a real cluster (needs npm and Chromium)
+	cd $(WEB) && npm ci --ignore-scripts --no-audit --no-fund && npm run check && OUT=$(CURDIR)/bin/dashboard npm run build
 	rm -rf bin/built && cp -r cmd/internal/dashboard/built bin/built && gunzip -r bin/dashboard bin/built
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js

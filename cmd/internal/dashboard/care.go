@@ -69,7 +69,7 @@ func changeUser(ctx context.Context, db *client.DB, q struct {
 	case "drop":
 		return nil, db.DropUser(ctx, q.Name)
 	}
-	return nil, api.Refuse(api.CodeBadRequest, "a user can be created and dropped, and given a password and roles, not %q", q.Change)
+	return nil, api.Refuse(api.CodeBadRequest, "unknown user change %q: expected create, password, roles or drop", q.Change)
 }
 
 // changeRole gives a role one grant, or drops the role.
@@ -79,7 +79,7 @@ func changeRole(ctx context.Context, db *client.DB, q struct{ Change, Name, Righ
 		return nil, db.DropRole(ctx, q.Name)
 	case "grant":
 	default:
-		return nil, api.Refuse(api.CodeBadRequest, "a role can be granted rights, and dropped, not %q", q.Change)
+		return nil, api.Refuse(api.CodeBadRequest, "unknown role change %q: expected grant or drop", q.Change)
 	}
 	rights, err := api.ParseRights(q.Rights)
 	if err != nil {
@@ -112,7 +112,7 @@ func members(ctx context.Context, db *client.DB, q struct{ Act, Node, With strin
 			return map[string]string{"text": r.Text}, nil
 		}
 	}
-	return nil, api.Refuse(api.CodeBadRequest, "a node cannot be asked to %q", q.Act)
+	return nil, api.Refuse(api.CodeBadRequest, "unknown node action %q", q.Act)
 }
 
 // copies changes how the cluster copies itself. Times are seconds.
@@ -121,7 +121,7 @@ func copies(ctx context.Context, db *client.DB, q struct {
 	Every, Full, Keep uint64
 }) (any, error) {
 	if q.Destination != "" && !strings.HasPrefix(q.Destination, "s3://") && !filepath.IsAbs(q.Destination) {
-		return nil, api.Refuse(api.CodeBadRequest, "%s: nodes work in other directories: give the whole path, from / on", q.Destination)
+		return nil, api.Refuse(api.CodeBadRequest, "%s: the backup destination must be an absolute path or an s3:// URL", q.Destination)
 	}
 	now, err := db.Topology(ctx)
 	if err != nil {

@@ -13,6 +13,8 @@ type Options struct {
 	Node string
 	// Version is the program's.
 	Version string
+	// Ports describes how clients connect to this node.
+	Ports Ports
 	// Who finds out who sends a request, and names him in the context that Connect gets. Its
 	// error has an api.Code. Every operation passes through it.
 	Who func(*http.Request) (ctx context.Context, user string, err error)
@@ -20,6 +22,13 @@ type Options struct {
 	Connect func(context.Context) (*client.DB, error)
 	// Known says whether a host name that browsers send is one of the cluster's nodes.
 	Known func(host string) bool
+}
+
+// Ports is what connection strings need besides the client addresses in the cluster's status.
+type Ports struct {
+	Mongo             string `json:"mongo"`             // HOST:PORT for MongoDB clients; empty if disabled
+	TLS               bool   `json:"tls"`               // the node accepts TLS
+	ClientCertificate bool   `json:"clientCertificate"` // the node requires one
 }
 
 // Dashboard is the handler of the pages.

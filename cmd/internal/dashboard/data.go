@@ -125,7 +125,7 @@ func find(ctx context.Context, db *client.DB, q *queryAsk, filter client.Raw, ou
 	if q.Cursor != "" {
 		cursor, err := base64.RawURLEncoding.DecodeString(q.Cursor)
 		if err != nil {
-			return api.Refuse(api.CodeBadCursor, "the position is damaged (ask again from the start)")
+			return api.Refuse(api.CodeBadCursor, "invalid cursor (run the query again)")
 		}
 		options = append(options, client.FromCursor(cursor))
 	} else if q.At != 0 {
@@ -193,7 +193,7 @@ func limited(pipeline client.Raw, most int) (stages []any, err error) {
 		}
 	}
 	if last == "$out" || last == "$merge" { // the page runs a query again for each look at it
-		return nil, api.Refuse(api.CodeBadQuery, "queries on this page only read (idb aggregate runs a pipeline with %s)", last)
+		return nil, api.Refuse(api.CodeBadQuery, "the query editor is read-only (use idb aggregate to run a pipeline with %s)", last)
 	}
 	return append(stages, client.D{"$limit": most}), nil
 }
@@ -305,7 +305,7 @@ func importDocuments(ctx context.Context, db *client.DB, q struct{ Collection, T
 	var all []json.RawMessage
 	if text := strings.TrimSpace(q.Text); strings.HasPrefix(text, "[") {
 		if err := json.Unmarshal([]byte(text), &all); err != nil {
-			return nil, api.Refuse(api.CodeBadRequest, "the file is not JSON: %v (idb import reads other formats)", err)
+			return nil, api.Refuse(api.CodeBadRequest, "the file is not valid JSON: %v (use idb import for other formats)", err)
 		}
 	} else {
 		for line := range strings.Lines(text) {

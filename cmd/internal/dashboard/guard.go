@@ -31,10 +31,10 @@ var sameOrigin = http.NewCrossOriginProtection()
 // JSON without asking first, and nobody answers that question. Browsers name the page's origin, too.
 func guard(r *http.Request) error {
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return api.Refuse(api.CodeBadRequest, "an operation is JSON (send it with Content-Type: application/json)")
+		return api.Refuse(api.CodeBadRequest, "the request must be JSON (send it with Content-Type: application/json)")
 	}
 	if sameOrigin.Check(r) != nil {
-		return api.Refuse(api.CodeNotAllowed, "another site's page has sent this request")
+		return api.Refuse(api.CodeNotAllowed, "cross-origin request denied")
 	}
 	return nil
 }
@@ -44,7 +44,7 @@ func guard(r *http.Request) error {
 // is bound to the name that it was made for.
 func (d *Dashboard) guardName(r *http.Request, user string) error {
 	if host := hostOf(r.Host); user == "" && !local(host) && !d.o.Known(host) {
-		return api.Refuse(api.CodeNotAllowed, "this node does not know that it is called %q (open the dashboard by the node's IP address, or name the host in --advertise-http-addr)", host)
+		return api.Refuse(api.CodeNotAllowed, "unknown host name %q (open the dashboard by the node's IP address, or set the name with --advertise-http-addr)", host)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func with[Q any](do func(context.Context, *client.DB, Q) (any, error)) operation
 	return func(ctx context.Context, db *client.DB, ask []byte) (any, error) {
 		var q Q
 		if err := json.Unmarshal(ask, &q); err != nil {
-			return nil, api.Refuse(api.CodeBadRequest, "the request is not what this operation takes: %v", err)
+			return nil, api.Refuse(api.CodeBadRequest, "invalid request: %v", err)
 		}
 		return do(ctx, db, q)
 	}
@@ -99,19 +99,19 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if name == "hello" {
-		reply(w, map[string]any{"user": user, "node": d.o.Node, "version": d.o.Version}, nil)
+		reply(w, map[string]any{"user": user, "node": d.o.Node, "version": d.o.Version, "ports": d.o.Ports}, nil)
 		return
 	}
 	do, ok := operations[name]
 	if !ok {
-		reply(w, nil, api.Refuse(api.CodeBadRequest, "there is no operation %q (reload the page: this node has another version)", name))
+		reply(w, nil, api.Refuse(api.CodeBadRequest, "unknown operation %q (reload the page: this node may run another version)", name))
 		return
 	}
 	// A document may come slowly; a client that sends nothing ends with the server's own limit.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(operationTime))
 	ask, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAsk))
 	if err != nil {
-		reply(w, nil, api.Refuse(api.CodeBadRequest, "the request did not arrive whole: %v", err))
+		reply(w, nil, api.Refuse(api.CodeBadRequest, "incomplete request: %v", err))
 		return
 	}
 	limit := operationTime

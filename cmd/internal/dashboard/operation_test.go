@@ -89,7 +89,7 @@ func TestOperations(t *testing.T) {
 		s.ask("import", `{"Collection":"loaded","Text":"{\"_id\":\"a\"}\n\n{\"_id\":\"b\",\"n\":9007199254740993}\n"}`, `{"inserted":2,"present":0,"refused":0}`)
 		s.ask("import", `{"Collection":"loaded","Text":" [{\"_id\":\"b\"}, {\"_id\":\"c\"}, 7]"}`, `{"inserted":1,"present":1,"refused":1,"error":"`)
 		s.ask("document", `{"Collection":"loaded","ID":"b"}`, `9007199254740993`)
-		s.ask("import", `{"Collection":"loaded","Text":"[{"}`, `"name":"bad_request"`, `idb import reads other formats`)
+		s.ask("import", `{"Collection":"loaded","Text":"[{"}`, `"name":"bad_request"`, `use idb import for other formats`)
 	})
 	t.Run("queries", func(t *testing.T) {
 		s := site{t, s.node, s.dir}
@@ -129,7 +129,7 @@ func TestOperations(t *testing.T) {
 		s.ask("settings", `{"RetentionSeconds":7200}`, `"RetentionSeconds":7200`)
 		s.ask("copies", `{"Destination":"`+s.dir+`/copies","Every":3600}`, `{"ok":{}}`)
 		s.ask("status", `{}`, `"every":3600`)
-		s.ask("copies", `{"Destination":"copies","Every":3600}`, `"name":"bad_request"`, `give the whole path`)
+		s.ask("copies", `{"Destination":"copies","Every":3600}`, `"name":"bad_request"`, `must be an absolute path`)
 		db, err := client.Dial(t.Context(), s.node.ClientAddr())
 		if err != nil {
 			t.Fatal(err)
@@ -202,7 +202,7 @@ func TestLargeAnswers(t *testing.T) {
 	}
 	// These results are larger than the cluster gives at once, and few of them are shown.
 	s.ask("query", `{"Collection":"large","Text":"[{\"$set\":{\"i\":{\"$range\":[0,10]}}},{\"$unwind\":\"$i\"},{\"$project\":{\"text\":1}}]","Limit":2}`, `"more":true`)
-	s.ask("query", `{"Collection":"large","Text":"[{\"$out\":\"others\"}]","Limit":2}`, `only read`)
+	s.ask("query", `{"Collection":"large","Text":"[{\"$out\":\"others\"}]","Limit":2}`, `read-only`)
 	s.ask("query", `{"Collection":"large","Text":"[7]"}`, `a stage is a document`)
 	var sample struct{ OK struct{ Samples int } }
 	if err := json.Unmarshal([]byte(s.ask("fields", `{"Collection":"large"}`, `"path":"text"`)), &sample); err != nil || sample.OK.Samples == 0 || sample.OK.Samples == documents {
@@ -232,7 +232,7 @@ func TestGuard(t *testing.T) {
 			}
 		})
 	}
-	s.ask("none", `{}`, `there is no operation`)
+	s.ask("none", `{}`, `unknown operation`)
 	for _, path := range []string{"/", "/docs/", "/docs/operations", "/docs/?q=restore", "/ui/theme.css"} {
 		status, h, _ := s.send("GET", path, "")
 		if status != http.StatusOK || !strings.Contains(h.Get("Content-Security-Policy"), "default-src 'none'") {

@@ -68,10 +68,11 @@ type problemView struct {
 	What     string `json:"what"`
 	Why      string `json:"why,omitempty"`
 	Command  string `json:"command,omitempty"`
+	Outage   bool   `json:"outage,omitempty"` // documents are unavailable
 }
 
 func newProblemView(p health.Problem) problemView {
-	return problemView{int(p.Severity), capital(p.What), capital(p.Why), p.Command}
+	return problemView{int(p.Severity), capital(p.What), capital(p.Why), p.Command, p.Outage}
 }
 
 // capital begins a sentence, unless its first word is a name such as g1.
@@ -157,13 +158,13 @@ func (v *clusterView) addJobs(t *api.Topology, answers map[string]*api.NodeAnswe
 	for _, r := range t.Replicas {
 		name := placement.GroupID(r.Group).String()
 		if r.Leaving {
-			v.Jobs = append(v.Jobs, jobView{What: "replica of " + name + " leaves " + r.Node})
+			v.Jobs = append(v.Jobs, jobView{What: "Removing the replica of " + name + " from " + r.Node})
 			continue
 		}
 		if !r.Joining {
 			continue
 		}
-		job := jobView{What: "replica of " + name + " is built on " + r.Node, Unit: "bytes"}
+		job := jobView{What: "Building a replica of " + name + " on " + r.Node, Unit: "bytes"}
 		if g := health.ReplicaOf(answers[r.Node], r.Group); g != nil && g.Rebuild.Expected > 0 {
 			job.Done, job.Of = g.Rebuild.Received, g.Rebuild.Expected
 			if job.Done > 0 {
@@ -187,7 +188,7 @@ func (v *clusterView) addJobs(t *api.Topology, answers map[string]*api.NodeAnswe
 				if !ok {
 					i = len(v.Jobs)
 					readers[l.Reader] = i
-					v.Jobs = append(v.Jobs, jobView{What: "old versions are kept for a long read by " + l.Owner, Unit: "bytes"})
+					v.Jobs = append(v.Jobs, jobView{What: "Retaining history for a long read by " + l.Owner, Unit: "bytes"})
 				}
 				v.Jobs[i].Done += l.Bytes
 			}

@@ -152,7 +152,7 @@ func (v *workView) addTransactions(list *client.TransactionList) {
 func cancelQuery(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {
 	ended, err := db.CancelQuery(ctx, q.ID)
 	if err == nil && ended == nil {
-		return nil, api.Refuse(api.CodeNotFound, "no query %s runs any more", q.ID)
+		return nil, api.Refuse(api.CodeNotFound, "query %s is no longer running", q.ID)
 	}
 	return nil, err
 }
@@ -172,7 +172,7 @@ func transaction(ctx context.Context, db *client.DB, q struct{ ID string }) (any
 	for _, t := range list.Txns {
 		for _, part := range t.Parts {
 			for _, d := range part.Documents {
-				how := map[uint8]string{api.HoldWrite: "writes", api.HoldRead: "has read", api.HoldRange: "has read all that begin with", api.HoldFront: "has locked"}[d.How]
+				how := map[uint8]string{api.HoldWrite: "write intent", api.HoldRead: "read lock", api.HoldRange: "range lock", api.HoldFront: "exclusive lock"}[d.How]
 				all = append(all, held{how, d.Collection, doc.FormatID(d.ID)})
 			}
 		}
@@ -195,9 +195,9 @@ func abort(ctx context.Context, db *client.DB, q struct{ ID string }) (any, erro
 func notAborted(r *client.AbortReply) error {
 	switch r.State {
 	case api.TxnCommitted:
-		return api.Refuse(api.CodeTxnConflict, "the transaction was committed before it could be aborted: its writes stay")
+		return api.Refuse(api.CodeTxnConflict, "the transaction committed before it could be aborted, so its writes are applied")
 	case api.TxnUnknown, api.TxnResolved:
-		return api.Refuse(api.CodeNotFound, "the transaction is over, and what became of it is not known here")
+		return api.Refuse(api.CodeNotFound, "the transaction has finished, and its outcome is no longer recorded")
 	}
 	return nil
 }
@@ -263,5 +263,5 @@ func changeIndex(ctx context.Context, db *client.DB, q struct{ Collection, Name,
 	case "hide", "show":
 		return nil, c.HideIndex(ctx, q.Name, q.Change == "hide")
 	}
-	return nil, api.Refuse(api.CodeBadRequest, "an index can be dropped, hidden or shown, not %q", q.Change)
+	return nil, api.Refuse(api.CodeBadRequest, "unknown index change %q: expected drop, hide or show", q.Change)
 }

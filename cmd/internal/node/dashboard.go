@@ -14,7 +14,7 @@ import (
 // dashboard makes the pages of the HTTP port. They are a client of this node's own client port.
 func (n *Node) dashboard(gate *web.Gate) http.Handler {
 	return dashboard.New(dashboard.Options{
-		Node: n.cfg.ID, Version: Version,
+		Node: n.cfg.ID, Version: Version, Ports: n.dashboardPorts(),
 		Who: func(r *http.Request) (context.Context, string, error) {
 			c, err := gate.Caller(r)
 			switch {
@@ -28,6 +28,17 @@ func (n *Node) dashboard(gate *web.Gate) http.Handler {
 		Connect: n.own.administer,
 		Known:   n.knownHost,
 	})
+}
+
+// dashboardPorts describes this node's ports for connection strings.
+func (n *Node) dashboardPorts() dashboard.Ports {
+	ports := dashboard.Ports{Mongo: n.MongoAddr(), TLS: n.cfg.TLS.mode() != TLSOff, ClientCertificate: n.cfg.TLS.Clients == "certified"}
+	// A wildcard address cannot be dialed, so the host is the one that clients are told.
+	if host, port, err := net.SplitHostPort(ports.Mongo); err == nil && net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(n.info().ClientAddr)
+		ports.Mongo = net.JoinHostPort(host, port)
+	}
+	return ports
 }
 
 // DashboardURL is where browsers find the cluster.

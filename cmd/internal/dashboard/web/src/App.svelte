@@ -9,12 +9,15 @@
   const pages = [
     { name: '', title: 'Overview' },
     { name: 'data', title: 'Data' },
-    { name: 'work', title: 'Work' },
-    { name: 'care', title: 'Care' },
+    { name: 'queries', title: 'Queries', was: 'work' },
+    { name: 'backups', title: 'Backups' },
+    { name: 'security', title: 'Security', was: 'care' },
+    { name: 'settings', title: 'Settings' },
   ]
-  const now = $derived(pages.find((p) => p.name === (route.path[0] ?? '')) ?? pages[0])
+  const now = $derived(pages.find((p) => [p.name, p.was].includes(route.path[0] ?? '')) ?? pages[0])
   const problems = $derived([...slow(), ...(cluster.status?.problems ?? [])].filter((p) => p.severity < 2))
   const worst = $derived(Math.min(...problems.map((p) => p.severity)))
+  const outage = $derived(cluster.status?.problems.find((p) => p.outage))
   let theme = $state(localStorage.getItem('theme') ?? '')
 
   onMount(() => {
@@ -37,7 +40,7 @@
   }
 </script>
 
-<a class="skip" href="#content" onclick={(e) => (e.preventDefault(), document.getElementById('content').focus())}>Skip to the content</a>
+<a class="skip" href="#content" onclick={(e) => (e.preventDefault(), document.getElementById('content').focus())}>Skip to content</a>
 <div class="shell">
   <header class="side">
     <a class="brand" href="#/"><img src="/ui/icon.svg" alt="" width="20" height="20" />ImpossibleDB</a>
@@ -54,8 +57,8 @@
     </nav>
     <footer>
       {#if session.user}<span class="row">{session.user} <button class="plain" onclick={logout}>Log out</button></span>{/if}
-      {#if session.node}<span class="wide">node {session.node}, {session.version || 'no version'}</span>{/if}
-      <select aria-label="Colours" bind:value={theme} onchange={choose}>
+      {#if session.node}<span class="wide">node {session.node}, {session.version || 'unknown version'}</span>{/if}
+      <select aria-label="Theme" bind:value={theme} onchange={choose}>
         <option value="">Auto</option>
         <option value="light">Light</option>
         <option value="dark">Dark</option>
@@ -63,16 +66,19 @@
     </footer>
   </header>
   <main class="page" id="content" tabindex="-1">
+    {#if outage && (now.name !== '' || session.wanted)}
+      <p class="failure outage" role="alert"><strong>Outage.</strong> {outage.what}. <a href="#/">See the cause</a></p>
+    {/if}
     {#if session.wanted}
       <Login />
     {:else if now.name === ''}
       <Overview />
     {:else if now.name === 'data'}
       {#await import('./pages/Data.svelte') then page}<page.default />{/await}
-    {:else if now.name === 'work'}
+    {:else if now.name === 'queries'}
       {#await import('./pages/Work.svelte') then page}<page.default />{/await}
     {:else}
-      {#await import('./pages/Care.svelte') then page}<page.default />{/await}
+      {#key now.name}{#await import('./pages/Care.svelte') then page}<page.default section={now.name} />{/await}{/key}
     {/if}
   </main>
 </div>

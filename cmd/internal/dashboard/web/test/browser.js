@@ -1,6 +1,6 @@
 // Headless Chromium, which must ask nobody but the cluster.
 import assert from 'node:assert/strict'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,7 +17,7 @@ export class Browser {
     const args = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking', '--disable-component-update', '--disable-sync']
     if (process.getuid() === 0) args.push('--no-sandbox')
     this.context = await chromium.launchPersistentContext(this.profile, {
-      executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', args, viewport: { width: 1360, height: 860 }, bypassCSP: false,
+      executablePath: process.env.CHROMIUM ?? process.env.PATH.split(':').map((dir) => join(dir, 'chromium')).find(existsSync), args, viewport: { width: 1360, height: 860 }, bypassCSP: false,
     })
     this.context.setDefaultTimeout(30000)
     await this.context.route('**', (route) => {
@@ -48,7 +48,7 @@ export class Browser {
         await page.waitForTimeout(150) // it is drawn anew
         if (shots) {
           mkdirSync(shots, { recursive: true })
-          await page.screenshot({ path: join(shots, `${name}-${colorScheme}-${width}.png`) })
+          await page.screenshot({ path: join(shots, `${name}-${colorScheme}-${width}.png`), fullPage: true })
         }
         const wide = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth)
         assert.ok(wide <= 0, `${name} at ${width} pixels is ${wide} pixels too wide`)

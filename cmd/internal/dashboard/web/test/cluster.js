@@ -34,7 +34,8 @@ export class Cluster {
     const p = this.port + 10 * (i - 1)
     const child = spawn(idb, [
       'node', '--id', `n${i}`, '--data', join(this.dir, `n${i}`), '--zone', `z${i}`, '--log-level', 'error',
-      '--client-addr', `127.0.0.1:${p}`, '--peer-addr', `127.0.0.1:${p + 1}`, '--http-addr', `127.0.0.1:${p + 2}`, ...flags,
+      '--client-addr', `127.0.0.1:${p}`, '--peer-addr', `127.0.0.1:${p + 1}`, '--http-addr', `127.0.0.1:${p + 2}`,
+      '--mongo-addr', `127.0.0.1:${p + 3}`, ...flags,
     ], { stdio: 'ignore' })
     this.nodes[i] = child
     await until(`node ${i} answers`, async () => {

@@ -1,6 +1,6 @@
 // What people do with the dashboard, in a browser, on a cluster of three nodes.
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
@@ -49,7 +49,7 @@ test('a collection is made, and the cities are loaded from a file', async () => 
   await make.getByRole('button', { name: 'New' }).click()
   await page.getByRole('button', { name: 'Import' }).click()
   const dialog = page.getByRole('dialog', { name: 'Import into cities' })
-  await dialog.getByLabel('A file').setInputFiles(repository + 'testdata/cities.ndjson.gz')
+  await dialog.getByLabel('JSON file').setInputFiles(repository + 'testdata/cities.ndjson.gz')
   await dialog.getByText('idb import cities cities.ndjson.gz').waitFor()
   await browser.look(page, 'import')
   await dialog.getByRole('button', { name: 'Import' }).click()
@@ -59,9 +59,13 @@ test('a collection is made, and the cities are loaded from a file', async () => 
 
 test('the overview shows nodes and leaders', async () => {
   const page = await browser.open(cluster.url())
-  await heading(page, 'The cluster is well')
+  await heading(page, 'The cluster is healthy')
   for (const n of ['n1', 'n2', 'n3']) await page.getByRole('row', { name: new RegExp(`^${n} ready`) }).waitFor()
   await page.getByText('4 shard groups', { exact: false }).waitFor()
+  await page.getByText(`mongodb://127.0.0.1:${cluster.port + 3}/`, { exact: true }).waitFor()
+  const native = await page.getByText(/^idb:\/\//).innerText()
+  assert.equal(native, `idb://${cluster.addresses}/`)
+  assert.match(await cluster.idb('collection', 'list', '--addr', native), /cities/)
   await page.waitForTimeout(4500) // for the charts
   await browser.look(page, 'overview')
   await page.close()
@@ -78,10 +82,10 @@ test('cities are found, with help for the fields, and drawn on a map', async () 
   await page.keyboard.type('"IS"')
   await page.keyboard.press('Control+Enter')
   await page.getByRole('cell', { name: 'IS/00001' }).waitFor()
-  await page.getByText('An index by country finds them directly').waitFor()
+  await page.getByText('An index on country would avoid the collection scan').waitFor()
   await browser.look(page, 'query')
-  await page.getByRole('button', { name: 'Plan' }).click()
-  await page.getByText('look at all documents').waitFor()
+  await page.getByRole('button', { name: 'Explain' }).click()
+  await page.getByText('Collection scan', { exact: true }).first().waitFor()
   await page.getByRole('button', { name: 'Map' }).click()
   await page.getByRole('img', { name: /^Map with \d+ documents/ }).waitFor()
   await browser.look(page, 'map')
@@ -91,12 +95,54 @@ test('cities are found, with help for the fields, and drawn on a map', async () 
   await page.getByRole('button', { name: 'Create index' }).click()
   await page.getByRole('dialog').getByText('idb index create cities country').waitFor()
   await page.getByRole('dialog').getByRole('button', { name: 'Create index' }).click()
-  await page.getByText('It is being built').waitFor()
+  await page.getByText('The index is building').waitFor()
   await page.getByRole('button', { name: 'Indexes' }).click()
   await page.getByRole('row', { name: /country_1.*ready/ }).waitFor()
   await browser.look(page, 'indexes')
   await page.getByRole('button', { name: 'Fields' }).click()
   await page.getByRole('cell', { name: 'location.coordinates' }).waitFor()
+  await page.close()
+})
+
+async function exported(page, format) {
+  const download = page.waitForEvent('download')
+  await page.getByRole('button', { name: `Export as ${format}` }).click()
+  return readFileSync(await (await download).path(), 'utf8')
+}
+
+test('a pipeline starts from the filter, and its results are exported', async () => {
+  const page = await browser.open(cluster.url() + '#/data/cities?q=' + encodeURIComponent('{country: "IS"}'))
+  await page.getByRole('button', { name: 'Pipeline' }).click()
+  const editor = page.getByRole('textbox', { name: 'Query' })
+  await editor.getByText('$match').click()
+  assert.match(await editor.innerText(), /\{\$match: \{country: "IS"\}\}/)
+  await page.keyboard.press('Control+End')
+  await page.keyboard.press('ArrowLeft')
+  await page.keyboard.insertText("  {$sortByCount: '$country'},\n")
+  await page.getByRole('button', { name: 'Run' }).click()
+  await page.getByText('1 result').waitFor()
+  await page.getByRole('button', { name: 'Explain' }).click()
+  await browser.look(page, 'pipeline')
+  const count = Number(await cluster.idb('count', 'cities', '{"country":"IS"}'))
+  assert.equal(await exported(page, 'JSON'), `{"_id": "IS", "count": ${count}}\n`)
+  await page.getByRole('button', { name: 'Filter', exact: true }).click()
+  await until('the filter is back', async () => (await editor.innerText()).trim() === '{country: "IS"}')
+  await page.close()
+})
+
+test('exports keep numbers exact, and CSV has no formulas', async () => {
+  await cluster.idb('put', 'sheet', 'a', '{"=name":"=1+1","large":9007199254740993,"n":-5,"text":"say \\"é\\",\\nbye"}')
+  await cluster.idb('put', 'sheet', 'b', '{"=name":" @SUM(A1)","n":"-5","text":{"a":[1.0]},"constructor":"\\t+1"}')
+  const page = await browser.open(cluster.url() + '#/data/sheet')
+  assert.equal(await exported(page, 'CSV'), '\uFEFF' + [
+    `"_id","'=name","large","n","text","constructor"`,
+    `"a","'=1+1",9007199254740993,-5,"say ""é"",\nbye",`,
+    `"b","' @SUM(A1)",,"'-5","{""a"": [1.0]}","'\t+1"`,
+  ].join('\r\n') + '\r\n')
+  const file = join(cluster.dir, 'sheet.ndjson')
+  writeFileSync(file, await exported(page, 'JSON'))
+  await cluster.idb('import', 'sheet2', file)
+  assert.equal(await cluster.idb('find', 'sheet2', '--fields', '-none'), await cluster.idb('find', 'sheet', '--fields', '-none'))
   await page.close()
 })
 
@@ -114,22 +160,22 @@ test('a document is edited; a conflict shows both sides; an old version is resto
   await editor.getByText('9007199254740993').waitFor() // JavaScript would round it
   await type('{"name": "Ada Lovelace", "large": 9007199254740993}')
   await page.getByRole('button', { name: 'Save' }).click()
-  await page.getByText('Version 2 is written.').waitFor()
+  await page.getByText('Saved as version 2.').waitFor()
 
   await cluster.idb('put', 'users', 'ada', '{"name":"Countess"}') // somebody else
   await type('{"name": "Ada King", "large": 9007199254740993}')
   await page.getByRole('button', { name: 'Save' }).click()
-  await heading(page, 'Somebody else has changed this document')
+  await heading(page, 'This document changed while you were editing it')
   await page.getByText('"Countess"').waitFor()
   await browser.look(page, 'conflict')
-  await page.getByRole('button', { name: 'Write mine over it' }).click()
-  await page.getByText('Version 4 is written.').waitFor()
+  await page.getByRole('button', { name: 'Overwrite with mine' }).click()
+  await page.getByText('Saved as version 4.').waitFor()
 
   await page.getByRole('button', { name: 'History' }).click()
   const slider = page.getByRole('slider', { name: 'Version' })
   await slider.focus()
   await slider.press('Home')
-  await page.getByText('The oldest version that is kept').waitFor()
+  await page.getByText('This is the oldest retained version').waitFor()
   await browser.look(page, 'history')
   await page.getByRole('button', { name: 'Restore this version' }).click()
   await page.getByRole('dialog', { name: 'Restore version 1' }).getByRole('button', { name: 'Restore' }).click()
@@ -144,12 +190,12 @@ test('who waits for whom is seen, and the one in the way is aborted', async () =
   await first.locked
   const second = cluster.hold('accounts', 'ada')
   try {
-    const page = await browser.open(cluster.url() + '#/work')
-    await page.getByText('Blocks 1 other').waitFor()
-    await page.getByText(/^waits .* for accounts\/ada/).waitFor()
+    const page = await browser.open(cluster.url() + '#/queries')
+    await page.getByText('Blocks 1 operation').waitFor()
+    await page.getByText(/^waiting .* for accounts\/ada/).waitFor()
     await page.getByText(/by idb-go at 127\.0\.0\.1:/).first().waitFor()
-    await page.getByRole('button', { name: 'Holds' }).first().click()
-    await page.getByText('has locked').waitFor()
+    await page.getByRole('button', { name: 'Locks' }).first().click()
+    await page.getByText('exclusive lock').waitFor()
     await browser.look(page, 'waits')
     await page.getByRole('button', { name: 'Abort' }).first().click()
     await page.getByRole('dialog').getByText('idb txn abort').waitFor()
@@ -165,13 +211,34 @@ test('who waits for whom is seen, and the one in the way is aborted', async () =
 test('a node dies and returns', async () => {
   const page = await browser.open(cluster.url())
   await cluster.kill(3)
-  await heading(page, /^Node n3 .* does not answer/)
+  await heading(page, /^Node n3 .* is not responding/)
   await page.getByText('idb cluster replace n3 --with NODE').waitFor()
   await page.getByRole('row', { name: /^n3 down/ }).waitFor()
   await browser.look(page, 'down')
   await cluster.start(3)
-  await heading(page, 'The cluster is well')
+  await heading(page, 'The cluster is healthy')
   await page.close()
+})
+
+test('with a majority down, every page starts with the outage', async () => {
+  await Promise.all([2, 3].map((i) => cluster.kill(i)))
+  try {
+    const page = await browser.open(cluster.url())
+    await heading(page, 'Outage: no documents can be read or written')
+    assert.match(await page.getByRole('main').innerText(), /^Outage/)
+    await page.getByText('so there is no quorum').first().waitFor()
+    await browser.look(page, 'outage-overview')
+    for (const name of ['Data', 'Queries', 'Backups', 'Security', 'Settings']) {
+      await page.getByRole('navigation').getByRole('link', { name }).click()
+      await page.getByRole('heading', { name, level: 1 }).waitFor()
+      assert.match(await page.getByRole('main').innerText(), /^Outage\. No documents can be read or written/)
+      await browser.look(page, 'outage-' + name.toLowerCase())
+    }
+    await page.close()
+  } finally {
+    await Promise.all([2, 3].map((i) => cluster.start(i)))
+    await cluster.idb('cluster', 'status', '--check', '--wait', '60s')
+  }
 })
 
 test('a node that stalls is named, with the cause', async () => {
@@ -180,7 +247,7 @@ test('a node that stalls is named, with the cause', async () => {
   try {
     // The page asks every two seconds, and some of the questions meet no stall.
     await heading(page, 'Node n2 is slow', 90000)
-    await page.getByText('its process or its network stalls').waitFor()
+    await page.getByText('its process or network is stalling').waitFor()
     await browser.look(page, 'slow')
     // Between its stalls the node is ready, now and then.
     await page.getByRole('row', { name: /^n2 slow/ }).waitFor({ timeout: 60000 })
@@ -196,24 +263,39 @@ test('a node that stalls is named, with the cause', async () => {
 test('a node is added', async () => {
   const page = await browser.open(cluster.url())
   await cluster.start(4, '--join', `127.0.0.1:${cluster.port}`)
-  await page.getByRole('row', { name: /^n4 waits to join/ }).getByRole('button', { name: 'Add' }).click()
+  await page.getByRole('row', { name: /^n4 waiting to join/ }).getByRole('button', { name: 'Add' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Add' }).click()
   await page.getByRole('row', { name: /^n4 ready/ }).waitFor({ timeout: 60000 })
   await page.close()
 })
 
 test('the other pages, and the documentation', async () => {
-  const page = await browser.open(cluster.url() + '#/work')
+  const page = await browser.open(cluster.url() + '#/queries')
   await page.getByRole('button', { name: 'find cities' }).first().waitFor()
-  await browser.look(page, 'work')
-  await page.goto(cluster.url() + '#/care')
-  await page.getByText('There are no users').waitFor()
-  await browser.look(page, 'care')
+  await browser.look(page, 'queries')
+  await page.goto(cluster.url() + '#/security')
+  await page.getByText('Authentication is disabled').waitFor()
+  await browser.look(page, 'security')
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Backups', 'Security', 'Settings', 'Docs'])
+  await page.getByRole('link', { name: 'Backups' }).click()
+  await page.getByText('No backups are scheduled').waitFor()
+  await browser.look(page, 'backups-none')
+  await page.getByRole('button', { name: 'Schedule' }).click()
+  await page.getByRole('dialog').getByLabel('Destination').fill(join(cluster.dir, 'backups'))
+  await page.getByRole('dialog').getByRole('button', { name: 'Schedule' }).click()
+  await heading(page, 'Point-in-time restore')
+  await browser.look(page, 'backups')
+  await page.getByRole('button', { name: 'Stop' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
+  await page.getByText('No backups are scheduled').waitFor()
+  await page.getByRole('link', { name: 'Settings', exact: true }).click()
+  await page.getByText('Leader placement').waitFor()
+  await browser.look(page, 'settings')
   await page.goto(cluster.url() + 'docs/')
   await browser.look(page, 'docs')
-  await page.getByRole('searchbox').fill('restore copies')
+  await page.getByRole('searchbox').fill('restore collection')
   await page.keyboard.press('Enter')
-  await page.getByRole('link', { name: 'Restore one collection' }).click()
+  await page.getByRole('link', { name: 'Restore one collection' }).first().click()
   await heading(page, 'Restore one collection')
   await browser.look(page, 'docs-page')
   await page.close()
@@ -268,7 +350,7 @@ test('a page that was left asks for nothing any more', async () => {
   const work = await count(page, 'work')
   let answered
   work.hold = new Promise((r) => (answered = r))
-  await page.goto(cluster.url() + '#/work')
+  await page.goto(cluster.url() + '#/queries')
   await until('the page asks', () => work.times === 1)
   await page.getByRole('link', { name: 'Overview' }).click()
   await heading(page, 'Nodes')
@@ -299,7 +381,7 @@ test('what is changed begins as it is', async () => {
     ...s, settings: { ...s.settings, ExplicitCollections: true }, leaders: 'auto',
     copies: { destination: '/copies', every: 900, full: 0, keep: 0, encrypted: true, last: 0, failedAt: 0, failure: '' },
   }))
-  await page.goto(cluster.url() + '#/care')
+  await page.goto(cluster.url() + '#/security')
   const says = async (button, command) => {
     await button.click()
     await page.getByRole('dialog').getByText(command, { exact: true }).waitFor()
@@ -307,9 +389,12 @@ test('what is changed begins as it is', async () => {
   }
   await says(page.getByRole('row', { name: /^ada/ }).getByRole('button', { name: 'Roles' }), 'idb user roles ada admin reader')
   await says(page.getByRole('row', { name: /^bob/ }).getByRole('button', { name: 'Roles' }), 'idb user roles bob reader')
-  await says(page.getByRole('button', { name: 'Change' }).first(), 'idb backup schedule /copies --every 15m --key-file KEY')
-  await says(page.getByRole('button', { name: 'Change' }).last(), 'idb cluster settings --explicit-collections=true')
-  await page.getByText('follow the load').waitFor()
+  await page.getByRole('link', { name: 'Backups' }).click()
+  await says(page.getByRole('button', { name: 'Change' }), 'idb backup schedule /copies --every 15m --key-file KEY')
+  await page.getByRole('link', { name: 'Settings', exact: true }).click()
+  await page.getByText('Leader placement').waitFor()
+  await says(page.getByRole('button', { name: 'Change' }), 'idb cluster settings --explicit-collections=true')
+  await page.getByText('automatic, near the clients').waitFor()
   await page.close()
 })
 
@@ -317,10 +402,10 @@ test('lists may have rows alike', async () => {
   const page = await browser.open('about:blank')
   const line = { at: '2026-01-01T00:00:00Z', kind: 'admin', outcome: 'done' }
   await answer(page, 'audit', () => ({ more: false, records: [{ ...line, chain: 'g1', n: 11, action: 'first' }, { ...line, chain: 'g11', n: 1, action: 'second' }] }))
-  await answer(page, 'status', (s) => ({ ...s, jobs: [1, 2].map((done) => ({ what: 'old versions are kept for a long read by idb', done, of: 0, unit: 'bytes', left: 0 })) }))
-  await page.goto(cluster.url() + '#/care')
+  await answer(page, 'status', (s) => ({ ...s, jobs: [1, 2].map((done) => ({ what: 'Retaining history for a long read by idb', done, of: 0, unit: 'bytes', left: 0 })) }))
+  await page.goto(cluster.url() + '#/security')
   for (const action of ['first', 'second']) await page.getByRole('cell', { name: action }).waitFor()
-  await page.goto(cluster.url() + '#/work')
+  await page.goto(cluster.url() + '#/queries')
   await until('both reads are listed', async () => (await page.getByText('a long read by idb').count()) === 2)
   await page.close()
 })
@@ -329,7 +414,7 @@ test('a node without its data takes its own place', async () => {
   const page = await browser.open('about:blank')
   await answer(page, 'status', (s) => ({ ...s, waiting: ['n1'] }))
   await page.goto(cluster.url())
-  await page.getByRole('row', { name: /^n1 waits/ }).getByRole('button', { name: 'Replace' }).click()
+  await page.getByRole('row', { name: /^n1 waiting/ }).getByRole('button', { name: 'Replace' }).click()
   await page.getByRole('dialog').getByText('idb cluster replace n1', { exact: true }).waitFor()
   assert.equal(await page.getByRole('row', { name: /^n1 ready/ }).getByRole('button').count(), 0)
   await page.close()
@@ -346,9 +431,9 @@ test('a long history is shown down to its first version', async () => {
   await page.getByRole('button', { name: 'History' }).click()
   const slider = page.getByRole('slider', { name: 'Version' })
   await slider.press('Home')
-  await page.getByText('What changed since version 5').waitFor()
+  await page.getByText('Changes since version 5').waitFor()
   await slider.press('Home')
-  await page.getByText('The oldest version that is kept').waitFor()
+  await page.getByText('This is the oldest retained version').waitFor()
   await page.getByText('Version 1', { exact: true }).waitFor()
   await page.close()
 })
@@ -357,7 +442,7 @@ test('more documents are those of the query that was asked', async () => {
   const text = Array.from({ length: 60 }, (_, i) => `{"_id":"${i}"}`).join('\n')
   await fetch(cluster.url() + 'ui/api/import', { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ collection: 'many', text }) })
   const page = await browser.open(cluster.url() + '#/data/many')
-  await page.getByText('50 documents, and there are more').waitFor()
+  await page.getByText('50 documents, more available').waitFor()
   await page.getByRole('textbox', { name: 'Query' }).click()
   await page.keyboard.insertText('{"no": 1}')
   await page.getByRole('button', { name: 'Show more' }).click()
@@ -408,19 +493,17 @@ test('a document that was deleted while it was edited is written again', async (
   await page.keyboard.insertText('{"mine": 1}')
   await cluster.idb('delete', 'lost', 'a')
   await page.getByRole('button', { name: 'Save' }).click()
-  await page.getByText('Somebody has deleted this document meanwhile').waitFor()
+  await page.getByText('This document was deleted while you were editing it').waitFor()
   await page.getByText(`idb put lost a '{"mine": 1}' --if-absent`).waitFor()
   await page.getByRole('button', { name: 'Save' }).click()
-  await page.getByText('Version 3 is written.').waitFor()
+  await page.getByText('Saved as version 3.').waitFor()
   await page.close()
 })
 
 test('what people type becomes JSON', () => {
-  for (const [typed, want] of [
-    [String.raw`{a: 'it\'s', 'b': 'say "hi"',}`, { a: "it's", b: 'say "hi"' }],
-    [String.raw`{a: 'one\ntwo', b: '\\d+', c: '\d+', d: '\u00e9', e: '\"'}`, { a: 'one\ntwo', b: '\\d+', c: '\\d+', d: 'é', e: '"' }],
-    ['{"a": "{b: \'c\'}"}', { a: "{b: 'c'}" }],
-  ]) assert.deepEqual(JSON.parse(strict(typed)), want, typed)
+  // The shell's parser is tested against the same cases.
+  const cases = JSON.parse(readFileSync(repository + 'cmd/internal/cli/testdata/relaxed.json', 'utf8'))
+  for (const { typed, value } of cases) assert.deepEqual(JSON.parse(strict(typed)), value, typed)
 })
 
 test('documents of the largest size can be shown and written', () => {
@@ -468,9 +551,9 @@ test('a file that is too large for a page is refused with the reason', async () 
   const page = await browser.open(cluster.url() + '#/data/large')
   await page.getByRole('button', { name: 'Import' }).click()
   const dialog = page.getByRole('dialog', { name: 'Import into large' })
-  await dialog.getByLabel('A file').setInputFiles(file)
+  await dialog.getByLabel('JSON file').setInputFiles(file)
   await dialog.getByRole('button', { name: 'Import' }).click()
-  await dialog.getByText('more than 64 MiB').waitFor()
+  await dialog.getByText('larger than 64 MiB').waitFor()
   await page.close()
 })
 
@@ -484,7 +567,7 @@ test('an import that is cancelled ends', async () => {
   sent.hold = new Promise((r) => (answered = r))
   await page.getByRole('button', { name: 'Import' }).click()
   const dialog = page.getByRole('dialog', { name: 'Import into halted' })
-  await dialog.getByLabel('A file').setInputFiles(file)
+  await dialog.getByLabel('JSON file').setInputFiles(file)
   await dialog.getByRole('button', { name: 'Import' }).click()
   await until('a part is sent', () => sent.times === 1)
   await dialog.getByRole('button', { name: 'Cancel' }).click()
@@ -496,7 +579,7 @@ test('an import that is cancelled ends', async () => {
 
 test('a user logs in, and has no more rights than elsewhere', async () => {
   await cluster.idb('put', 'users', 'ada', '{"name":"Ada"}')
-  const page = await browser.open(cluster.url() + '#/care')
+  const page = await browser.open(cluster.url() + '#/security')
   const make = async (name, role) => {
     await page.getByRole('button', { name: 'New user' }).click()
     const dialog = page.getByRole('dialog', { name: 'New user' })
@@ -517,16 +600,19 @@ test('a user logs in, and has no more rights than elsewhere', async () => {
   await page.getByRole('alert').waitFor()
   await browser.look(page, 'login')
   await login('ada', 'a long password')
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await page.getByText(`mongodb://ada@127.0.0.1:${cluster.port + 3}/`).waitFor()
+  await page.getByRole('link', { name: 'Security' }).click()
   await make('bob', 'reader')
   await page.getByRole('row', { name: /^bob reader/ }).waitFor()
-  await page.getByLabel('May', { exact: true }).fill('bob')
-  await page.getByLabel('do this').fill('write')
-  await page.getByLabel('with', { exact: true }).fill('cities')
-  await page.getByRole('button', { name: 'Why?' }).click()
-  await page.getByText('no: that needs the right write on cities').waitFor()
+  await page.getByPlaceholder('name').fill('bob')
+  await page.getByLabel('Operation').fill('write')
+  await page.getByLabel('Resource').fill('cities')
+  await page.getByRole('button', { name: 'Check' }).click()
+  await page.getByText('no: this requires the write permission on cities').waitFor()
   await page.getByRole('button', { name: 'Show', exact: true }).click()
   await page.getByRole('row', { name: /ada .*create user/ }).first().waitFor()
-  await browser.look(page, 'care-users')
+  await browser.look(page, 'security-users')
   await page.getByRole('button', { name: 'Log out' }).click()
   await login('bob', 'a long password')
   await page.getByRole('row', { name: /^bob reader/ }).waitFor()

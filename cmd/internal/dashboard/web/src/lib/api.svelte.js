@@ -1,7 +1,7 @@
 import { parse } from './json.js'
 
 // session is who uses this page. wanted: the cluster has users, and nobody has logged in.
-export const session = $state({ user: '', node: '', version: '', wanted: false, message: '' })
+export const session = $state({ user: '', node: '', version: '', ports: null, wanted: false, message: '' })
 
 // Failure is what the cluster answers instead.
 export class Failure extends Error {
@@ -18,7 +18,7 @@ const tooLarge = (text) => text.length > largest || (text.length > largest / 3 &
 // ask has the node do an operation with the rights of this page's user.
 export async function ask(operation, request = {}, signal) {
   const body = JSON.stringify(request)
-  if (tooLarge(body)) throw new Failure({ code: 0, name: 'too_large', message: 'This is more than 64 MiB, which a page cannot send. The command line can.' })
+  if (tooLarge(body)) throw new Failure({ code: 0, name: 'too_large', message: 'The request is larger than 64 MiB, the dashboard’s limit. Use the command line instead.' })
   let response, answer
   try {
     response = await fetch('/ui/api/' + operation, {
@@ -30,7 +30,7 @@ export async function ask(operation, request = {}, signal) {
     answer = parse(await response.text())
   } catch (e) {
     if (e.name === 'AbortError') throw e
-    throw new Failure({ code: 0, name: 'unreachable', message: 'This node does not answer. Open the dashboard of another one.' })
+    throw new Failure({ code: 0, name: 'unreachable', message: 'This node is not responding. Open the dashboard on another node.' })
   }
   if (!answer.error) {
     if (session.wanted) {

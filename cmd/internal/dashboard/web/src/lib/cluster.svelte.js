@@ -96,13 +96,13 @@ export function slow() {
   // To move its replicas away helps only where another node can have them.
   const problem = (id, what, look) => {
     const move = cluster.status.nodes.some((n) => n.id === id && n.replicas > 0) && spare(id)
-    return { severity: 1, node: id, what: `Node ${id} is slow`, why: `${what} ${look}${move ? ", or move the node's replicas away" : ''}.`, command: move ? `idb cluster drain ${id}` : '' }
+    return { severity: 1, node: id, what: `Node ${id} is slow`, why: `${what} ${look}${move ? ', or drain the node' : ''}.`, command: move ? `idb cluster drain ${id}` : '' }
   }
   // Where the process stalls, its syncs take long too, whatever the disk does.
   const stalled = odd(order(waits, (values) => typical(values) - Math.min(...values)), 50)
   const disks = odd(order(syncs, typical), 5).filter((n) => !stalled.some((s) => s.id === n.id))
   return [
-    ...stalled.map((n) => problem(n.id, `It keeps other nodes waiting ${n.ms.toFixed(0)} ms: its process or its network stalls.`, 'Look at its machine for a busy CPU, swapping and lost packets')),
-    ...disks.map((n) => problem(n.id, `Its disk takes ${n.ms.toFixed(0)} ms to write and sync the log, that of other nodes ${n.usual.toFixed(1)} ms.`, 'Look for other programs that use the disk')),
+    ...stalled.map((n) => problem(n.id, `It responds ${n.ms.toFixed(0)} ms late, so its process or network is stalling.`, 'Check the machine for CPU saturation, swapping and packet loss')),
+    ...disks.map((n) => problem(n.id, `A log sync takes ${n.ms.toFixed(0)} ms on its disk, compared with ${n.usual.toFixed(1)} ms on other nodes.`, 'Check for other processes that use the disk')),
   ]
 }

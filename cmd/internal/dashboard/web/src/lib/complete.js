@@ -3,14 +3,14 @@
 
 const operators = {
   $eq: 'equal', $ne: 'not equal', $gt: 'greater', $gte: 'greater or equal', $lt: 'less', $lte: 'less or equal',
-  $in: 'one of a list', $nin: 'none of a list', $exists: 'the field is there', $type: 'the type', $regex: 'a pattern',
-  $all: 'an array with all of a list', $elemMatch: 'an element that matches', $size: 'the length of an array', $not: 'the opposite',
+  $in: 'matches any value', $nin: 'matches no value', $exists: 'field exists', $type: 'has a type', $regex: 'regular expression',
+  $all: 'array contains all values', $elemMatch: 'an array element matches', $size: 'array length', $not: 'negation',
 }
-const logic = { $and: 'all of these', $or: 'one of these', $nor: 'none of these', $expr: 'an expression' }
+const logic = { $and: 'all conditions match', $or: 'any condition matches', $nor: 'no condition matches', $expr: 'aggregation expression' }
 const stages = {
-  $match: 'keep what matches', $group: 'put together', $sort: 'order', $limit: 'the first ones', $skip: 'leave some out', $project: 'choose and compute fields',
-  $set: 'add fields', $unset: 'remove fields', $lookup: 'join another collection', $unwind: 'one document for each element', $count: 'count', $sortByCount: 'count values',
-  $sample: 'some at random', $facet: 'several answers', $bucket: 'ranges', $setWindowFields: 'over neighbours', $unionWith: 'add another collection',
+  $match: 'filter documents', $group: 'group and accumulate', $sort: 'sort documents', $limit: 'limit the results', $skip: 'skip results', $project: 'select and compute fields',
+  $set: 'add fields', $unset: 'remove fields', $lookup: 'join another collection', $unwind: 'one document per array element', $count: 'count', $sortByCount: 'count values',
+  $sample: 'random sample', $facet: 'several sub-pipelines', $bucket: 'group into ranges', $setWindowFields: 'window functions', $unionWith: 'append another collection',
 }
 
 const options = (all, type) => Object.entries(all).map(([name, detail]) => ({ label: name, detail, type }))

@@ -71,7 +71,7 @@
       imports++
     }
     const { inserted, present, refused, error } = all
-    if (refused) throw new Error(`${plural(refused, 'document')} of ${count(inserted + present + refused)} refused. The first: ${error}`)
+    if (refused) throw new Error(`${plural(refused, 'document')} of ${count(inserted + present + refused)} rejected. First error: ${error}`)
   }
 
   const recount = () => forget(open)
@@ -97,13 +97,13 @@
         >
           <div class="form">
             <label class="field">Name<input bind:value={name} required /></label>
-            <label class="field">Separator: the part of an ID before it decides where a document is stored<input bind:value={separator} placeholder="none" maxlength="8" /></label>
-            <label class="field">Keep old versions for<input bind:value={retention} placeholder="as the cluster does, such as 1h" /></label>
+            <label class="field">Separator: the part of the ID before it is the shard key<input bind:value={separator} placeholder="none" maxlength="8" /></label>
+            <label class="field">History retention<input bind:value={retention} placeholder="cluster default, or a duration such as 1h" /></label>
           </div>
         </Act>
       </span>
     </div>
-    {#if error}<p class="failure" role="alert">{error}</p>{/if}
+    {#if error}<p class="failure" role="alert">{error}</p>{:else if !all}<p class="empty">Loading…</p>{/if}
     {#if all?.length > 8}<input type="search" placeholder="Filter {count(all.length)} collections" aria-label="Filter collections" bind:value={filter} />{/if}
     <ul>
       {#each listed as c (c.name)}
@@ -114,8 +114,8 @@
         </li>
       {/each}
     </ul>
-    {#if matching.length > shown}<p class="muted small">{count(matching.length - shown)} more: type a part of the name.</p>{/if}
-    {#if all && !all.length}<p class="empty">No collection yet. Make one here, or write the first document: <code>idb put users ada '&#123;"name":"Ada"&#125;'</code></p>{/if}
+    {#if matching.length > shown}<p class="muted small">{count(matching.length - shown)} more. Filter by name to see them.</p>{/if}
+    {#if all && !all.length}<p class="empty">No collections yet. Create one, or write a document: <code>idb put users ada '&#123;"name":"Ada"&#125;'</code></p>{/if}
   </div>
 
   <div class="one">
@@ -131,14 +131,14 @@
             {#each tabs as [t, title] (t)}<button aria-pressed={tab === t} onclick={() => go(['data', open, ...(t === 'documents' ? [] : [t])])}>{title}</button>{/each}
           </span>
           <button onclick={() => go(['data', open], { ...route.query, doc: ':new' })}>New document</button>
-          <Act label="Import" title="Import into {open}" text="Documents that are there already stay as they are. If you cancel, what was imported until then stays." ready={!!files?.length} command={command('import', open, files?.[0]?.name ?? 'FILE')} run={importFile}>
+          <Act label="Import" title="Import into {open}" text="Existing documents are not overwritten. If you cancel, the documents imported so far are kept." ready={!!files?.length} command={command('import', open, files?.[0]?.name ?? 'FILE')} run={importFile}>
             <div class="form">
-              <label class="field">A file of JSON: one document on each line, or an array; also packed (.gz)<input type="file" accept=".json,.jsonl,.ndjson,.gz" bind:files onchange={() => (loaded = null)} /></label>
-              {#if loaded}<p role="status">{plural(loaded.inserted, 'document')} imported{#if loaded.present}, {count(loaded.present)} were there{/if}</p>{/if}
-              <p class="small muted">The command also reads CSV and what mongodump writes.</p>
+              <label class="field">JSON file: one document per line or an array, optionally compressed (.gz)<input type="file" accept=".json,.jsonl,.ndjson,.gz" bind:files onchange={() => (loaded = null)} /></label>
+              {#if loaded}<p role="status">{plural(loaded.inserted, 'document')} imported{#if loaded.present}, {count(loaded.present)} already existed{/if}</p>{/if}
+              <p class="small muted">The command line also imports CSV files and mongodump output.</p>
             </div>
           </Act>
-          <Act small danger label="Drop" title="Drop {open}" text="All its documents and their history go. Only a copy of the cluster has them then." command={command('collection', 'drop', open)} run={drop} />
+          <Act small danger label="Drop" title="Drop {open}" text="This deletes all its documents and their history. They can be recovered only from a backup." command={command('collection', 'drop', open)} run={drop} />
         </span>
       </div>
       {#key `${open} ${imports}`}

@@ -106,7 +106,7 @@
       if (!id || request.delete) close()
       else {
         await load()
-        said = `Version ${r.version} is written.`
+        said = `Saved as version ${r.version}.`
         if (tab === 'history') await show('history')
       }
     } catch (e) {
@@ -122,7 +122,7 @@
   function gone(e) {
     if (e.name === 'not_found') {
       read = { ...read, version: 0 }
-      error = 'Somebody has deleted this document meanwhile. Save writes it again.'
+      error = 'This document was deleted while you were editing it. Save again to recreate it.'
     }
     return null
   }
@@ -157,19 +157,19 @@
       <button aria-pressed={tab === 'history'} onclick={() => show('history')}>History</button>
     </div>
   {:else}
-    <label class="field">ID<input bind:value={newID} placeholder="made by the database if it is empty" /></label>
+    <label class="field">ID<input bind:value={newID} placeholder="generated if empty" /></label>
   {/if}
 
   {#if tab === 'edit'}
     {#if theirs}
       <div class="conflict" role="alert">
-        <h3>Somebody else has changed this document</h3>
-        <p>It has version {theirs.version} now, and you began with {read.version}. Lines with − are theirs, lines with + are yours.</p>
-        <Scroll label="What differs" className="diff"><Diff from={even(theirs.text)} to={even(text)} /></Scroll>
+        <h3>This document changed while you were editing it</h3>
+        <p>You edited version {read.version}, and the current version is {theirs.version}. Lines marked − are the current version, and lines marked + are yours.</p>
+        <Scroll label="Differences" className="diff"><Diff from={even(theirs.text)} to={even(text)} /></Scroll>
         <div class="row">
-          <button onclick={takeTheirs}>Take theirs</button>
-          <button class="main" onclick={keepMine} disabled={busy}>Write mine over it</button>
-          <button onclick={() => ((read = theirs), (theirs = null), (error = ''))}>Edit mine</button>
+          <button onclick={takeTheirs}>Discard mine</button>
+          <button class="main" onclick={keepMine} disabled={busy}>Overwrite with mine</button>
+          <button onclick={() => ((read = theirs), (theirs = null), (error = ''))}>Keep editing</button>
         </div>
       </div>
     {:else if error}<p class="failure" role="alert">{error}</p>{/if}
@@ -180,7 +180,7 @@
         <button class="main" disabled={busy || !edited} onclick={save}>Save</button>
         {#if read}
           <button disabled={!edited} onclick={() => (text = read.text)}>Undo changes</button>
-          <span class="push"><Act danger disabled={!read.version} label="Delete" title="Delete {id}" text="Its history stays for as long as the collection keeps history, and brings it back." command={about('delete', [collection, id], ['--if-version', String(read.version)])} run={() => write({ delete: true, ifVersion: read.version })} /></span>
+          <span class="push"><Act danger disabled={!read.version} label="Delete" title="Delete {id}" text="You can restore it from its history during the retention period." command={about('delete', [collection, id], ['--if-version', String(read.version)])} run={() => write({ delete: true, ifVersion: read.version })} /></span>
         {/if}
       </div>
       {#if edited}<Command text={same} />{/if}
@@ -191,10 +191,10 @@
       <input type="range" min="0" max={Math.max(versions.length - 1, 1)} value={versions.length - 1 - place} disabled={versions.length < 2} oninput={(e) => (place = versions.length - 1 - e.target.value)} aria-label="Version" aria-valuetext="Version {at.version}, {moment(at.updated)}" />
       <span class="ends muted small"><span>version {versions.at(-1).version}</span><span>version {versions[0].version}</span></span>
     </label>
-    <p class="muted small">{older ? `What changed since version ${older.version}${place ? '' : '. Move the slider to an older one to restore it.'}` : whole ? 'The oldest version that is kept' : error || 'Older versions are asked for…'}</p>
-    <Scroll label="What changed" className="diff"><Diff from={older ? older.text : at.text} to={at.text} /></Scroll>
+    <p class="muted small">{older ? `Changes since version ${older.version}${place ? '' : '. Move the slider to an older version to restore it.'}` : whole ? 'This is the oldest retained version' : error || 'Loading older versions…'}</p>
+    <Scroll label="Changes" className="diff"><Diff from={older ? older.text : at.text} to={at.text} /></Scroll>
     {#if place > 0 && !at.deleted}
-      <div><Act label="Restore this version" title="Restore version {at.version}" text="It is written again, as the newest version." command={about('restore', [collection, id, String(at.version)])} run={() => write({ restore: at.version, ifVersion: versions[0].deleted ? 0 : versions[0].version })} /></div>
+      <div><Act label="Restore this version" title="Restore version {at.version}" text="Its content is written as a new version." command={about('restore', [collection, id, String(at.version)])} run={() => write({ restore: at.version, ifVersion: versions[0].deleted ? 0 : versions[0].version })} /></div>
     {/if}
   {:else if error}<p class="failure" role="alert">{error}</p>{/if}
 </dialog>

@@ -11,6 +11,7 @@
   import Act from '../parts/Act.svelte'
   import Command from '../parts/Command.svelte'
   import Editor from '../parts/Editor.svelte'
+  import Export from '../parts/Export.svelte'
   import Json from '../parts/Json.svelte'
   import Plan from '../parts/Plan.svelte'
   import Scroll from '../parts/Scroll.svelte'
@@ -32,10 +33,12 @@
   let error = $state('')
   let fields = []
   let running
+  let otherText
 
   const view = $derived(views.some(([v]) => v === route.query.view) ? route.query.view : 'table')
   const open = $derived(route.query.doc)
   const pipeline = $derived(strict(text).startsWith('['))
+  const aggregated = $derived(asked.request?.text.startsWith('[') ?? false) // the results are a pipeline's, whatever is typed now
   const points = $derived((answer?.documents ?? []).map((d) => ({ at: pointOf(d), name: cell(nameOf(d)), document: d })).filter((p) => p.at))
   const columns = $derived.by(() => {
     const seen = new Set()
@@ -93,8 +96,15 @@
   // The server writes the IDs: a browser puts the keys of an object in another order.
   const ids = $derived(new Map((answer?.ids ?? []).map((id, i) => [answer.documents[i], id])))
   const idOf = (d) => ids.get(d)
-  const pick = (d) => !pipeline && idOf(d) !== undefined && place({ doc: idOf(d) })
+  const pick = (d) => !aggregated && idOf(d) !== undefined && place({ doc: idOf(d) })
   const cell = (v) => (v === undefined ? '' : typeof v === 'string' ? v : compact(v))
+
+  // switchType keeps the text of the other query type. A first pipeline starts from the filter.
+  function switchType() {
+    const next = otherText ?? (pipeline ? '' : `[\n  {$match: ${text.trim() || '{}'}},\n]`)
+    otherText = text
+    text = next.trimStart().startsWith('[') === pipeline ? (pipeline ? '' : '[]') : next
+  }
 
   function done() {
     run()
@@ -103,13 +113,17 @@
 </script>
 
 <form class="ask" onsubmit={(e) => (e.preventDefault(), run())}>
-  <Editor bind:value={text} {run} label="Query: a filter, or a pipeline in brackets" hint={'A filter such as {country: "IS"}, or a pipeline [ … ]. Empty: all documents'} complete={completer(() => fields)} />
+  <Editor bind:value={text} {run} label="Query: a filter or an aggregation pipeline" hint={'A filter such as {country: "IS"}. Leave it empty to match all documents.'} complete={completer(() => fields)} />
   <div class="row">
+    <span class="tabs" role="group" aria-label="Query type">
+      <button type="button" aria-pressed={!pipeline} onclick={() => pipeline && switchType()}>Filter</button>
+      <button type="button" aria-pressed={pipeline} onclick={() => pipeline || switchType()}>Pipeline</button>
+    </span>
     {#if !pipeline}<label class="row small muted">Sort <input bind:value={sort} placeholder="name,-age" size="14" /></label>{/if}
-    <label class="row small muted">At most <input type="number" min="1" max="1000" bind:value={limit} /></label>
+    <label class="row small muted">Limit <input type="number" min="1" max="1000" bind:value={limit} /></label>
     <label class="row small muted">As of <input type="datetime-local" step="1" bind:value={at} /></label>
-    <button class="main" title="Ctrl+Enter">{busy ? 'Asking…' : 'Run'}</button>
-    <button type="button" aria-pressed={explain} onclick={() => (explain = !explain)}>Plan</button>
+    <button class="main" title="Ctrl+Enter">{busy ? 'Running…' : 'Run'}</button>
+    <button type="button" aria-pressed={explain} onclick={() => (explain = !explain)}>Explain</button>
   </div>
 </form>
 
@@ -118,19 +132,20 @@
 {#if answer}
   <div class="head result">
     <span role="status">
-      {plural(answer.documents.length, pipeline ? 'result' : 'document')}{#if answer.more}, and there are more{/if}
-      <span class="muted">in {micros(answer.micros)}{#if answer.cost}, {count(answer.cost.Docs)} looked at{/if}</span>
+      {plural(answer.documents.length, aggregated ? 'result' : 'document')}{#if answer.more}, more available{/if}
+      <span class="muted">in {micros(answer.micros)}{#if answer.cost}, {count(answer.cost.Docs)} examined{/if}</span>
     </span>
-    <span class="push tabs" role="group" aria-label="Show results as">
+    <span class="push"><Export name={collection} documents={answer.documents} omit={aggregated ? [] : kept} partial={!!answer.more} /></span>
+    <span class="tabs" role="group" aria-label="Show results as">
       {#each views as [v, title] (v)}<button aria-pressed={view === v} onclick={() => place({ view: v === 'table' ? '' : v })}>{title}</button>{/each}
     </span>
   </div>
 
   {#if advice}
     <div class="advice">
-      <p>This query looked at {count(answer.cost.Docs)} documents to find {count(answer.documents.length)}. An index by <strong>{advice.join(', ')}</strong> finds them directly.</p>
+      <p>This query examined {count(answer.cost.Docs)} documents to return {count(answer.documents.length)}. An index on <strong>{advice.join(', ')}</strong> would avoid the collection scan.</p>
       {#key answer}
-        <Act label="Create index" then="It is being built. Then this query uses it." title="Create an index" text="The servers build it in the background. Nobody waits for that." command={indexCommand(collection, advice)} run={() => ask('createIndex', { collection, fields: advice.join(',') })} />
+        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index" text="The index is built in the background without blocking reads or writes." command={indexCommand(collection, advice)} run={() => ask('createIndex', { collection, fields: advice.join(',') })} />
       {/key}
     </div>
   {/if}
@@ -153,11 +168,11 @@
         <thead><tr>{#each columns as c (c)}<th>{c}</th>{/each}</tr></thead>
         <tbody>
           {#each answer.documents as d, i (i)}
-            <tr class={[pipeline ? '' : 'pick', !pipeline && open === idOf(d) && 'picked']} onclick={() => pick(d)}>
+            <tr class={[aggregated ? '' : 'pick', !aggregated && open === idOf(d) && 'picked']} onclick={() => pick(d)}>
               {#each columns as c, j (c)}
-                {const v = $derived(d[c])}
+                {const v = $derived(Object.hasOwn(d, c) ? d[c] : undefined)}
                 <td class={['clip', (typeof v === 'number' || v instanceof Num) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : undefined}>
-                  {#if j === 0 && !pipeline}<button class="plain id" onclick={(e) => (e.stopPropagation(), pick(d))}>{cell(v).slice(0, 200)}</button>{:else}{cell(v).slice(0, 200)}{/if}
+                  {#if j === 0 && !aggregated}<button class="plain id" onclick={(e) => (e.stopPropagation(), pick(d))}>{cell(v).slice(0, 200)}</button>{:else}{cell(v).slice(0, 200)}{/if}
                 </td>
               {/each}
             </tr>
@@ -166,7 +181,7 @@
       </table>
     </Scroll>
   {:else}
-    <p class="empty">No document matches.</p>
+    <p class="empty">No documents match.</p>
   {/if}
   {#if answer.more && answer.cursor}<p class="more"><button onclick={() => run(answer.cursor)} disabled={busy}>Show more</button></p>{/if}
   <p class="same"><Command text={same} /></p>

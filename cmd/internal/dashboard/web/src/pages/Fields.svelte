@@ -10,10 +10,10 @@
 
 {#await got then schema}
   {#if schema.fields.length}
-    <p class="muted note">What {count(schema.samples)} documents have, the first and the last ones by their IDs.{#if separator}&nbsp;The part of an ID before “{separator}” decides where a document is stored.{/if}</p>
+    <p class="muted note">Based on a sample of {count(schema.samples)} documents: the first and last by ID.{#if separator}&nbsp;The part of the ID before “{separator}” is the shard key.{/if}</p>
     <Scroll label="Fields">
       <table>
-        <thead><tr><th>Field</th><th>Types</th><th class="num">In</th><th>Examples</th></tr></thead>
+        <thead><tr><th>Field</th><th>Types</th><th class="num">Present in</th><th>Examples</th></tr></thead>
         <tbody>
           {#each schema.fields as f (f.path)}
             <tr>
@@ -26,7 +26,7 @@
         </tbody>
       </table>
     </Scroll>
-  {:else}<p class="empty">The collection has no documents, or they have no fields.</p>{/if}
+  {:else}<p class="empty">The collection is empty, or its documents have no fields.</p>{/if}
 {:catch e}
   <p class="failure" role="alert">{e.message}</p>
 {/await}

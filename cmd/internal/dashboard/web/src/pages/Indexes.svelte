@@ -43,23 +43,23 @@
     fields = ''
     await load()
   }
-  const kinds = (x) => [x.unique && 'no duplicates', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expire !== undefined && `documents expire after ${duration(x.expire)}`, x.include && `with ${x.include.join(', ')}`, x.where && `where ${x.where}`].filter(Boolean)
+  const kinds = (x) => [x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expire !== undefined && `TTL ${duration(x.expire)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${x.where}`].filter(Boolean)
 </script>
 
 {#if error}<p class="failure" role="alert">{error}</p>{/if}
 <div class="row top">
-  <Act label="New index" title="New index on {collection}" ready={fields.trim() !== ''} command={command('index', 'create', collection, fields || 'FIELDS', unique && '--no-duplicates', sparse && '--sparse')} run={create}>
+  <Act label="New index" title="New index on {collection}" ready={fields.trim() !== ''} command={command('index', 'create', collection, fields || 'FIELDS', unique && '--unique', sparse && '--sparse')} run={create}>
     <div class="form">
-      <label class="field">Fields, with “-” before those in descending order<input bind:value={fields} placeholder="country,-population" required /></label>
-      <label class="check"><input type="checkbox" bind:checked={unique} />No two documents have the same value</label>
-      <label class="check"><input type="checkbox" bind:checked={sparse} />Leave out documents without these fields</label>
+      <label class="field">Fields, comma-separated; prefix “-” for descending order<input bind:value={fields} placeholder="country,-population" required /></label>
+      <label class="check"><input type="checkbox" bind:checked={unique} />Unique: reject duplicate values</label>
+      <label class="check"><input type="checkbox" bind:checked={sparse} />Sparse: omit documents that lack these fields</label>
     </div>
   </Act>
 </div>
 {#if all?.length}
   <Scroll label="Indexes">
     <table>
-      <thead><tr><th>Index</th><th>Fields</th><th>Kind</th><th>State</th><th><span class="skip">Actions</span></th></tr></thead>
+      <thead><tr><th>Index</th><th>Fields</th><th>Options</th><th>State</th><th><span class="skip">Actions</span></th></tr></thead>
       <tbody>
         {#each all as x (x.name)}
           <tr>
@@ -68,12 +68,12 @@
             <td>{kinds(x).join(', ') || '–'}</td>
             <td>
               {#if x.failed}<span class="bad">{x.failed}</span>
-              {:else if x.building}<progress max={x.of || 1} value={x.done} aria-label="{x.name} is built"></progress> <span class="muted">{count(x.done)} of {count(x.of)}</span>
+              {:else if x.building}<progress max={x.of || 1} value={x.done} aria-label="Build progress of {x.name}"></progress> <span class="muted">{count(x.done)} of {count(x.of)}</span>
               {:else}<span class="good">ready</span>{/if}
             </td>
             <td class="end">
-              <Act small label={x.hidden ? 'Show' : 'Hide'} title="{x.hidden ? 'Show' : 'Hide'} {x.name}" text={x.hidden ? 'Queries use it again.' : 'No query uses it, and it is kept up to date: so you see what would be slower without it.'} command={command('index', 'hide', collection, x.name, x.hidden && '--off')} run={change(x.name, x.hidden ? 'show' : 'hide')} />
-              <Act small danger label="Drop" title="Drop {x.name}" text="Queries that use it look at all documents from then on." command={command('index', 'drop', collection, x.name)} run={change(x.name, 'drop')} />
+              <Act small label={x.hidden ? 'Unhide' : 'Hide'} title="{x.hidden ? 'Unhide' : 'Hide'} {x.name}" text={x.hidden ? 'Queries can use the index again.' : 'The index is maintained, but queries do not use it. This shows the effect of dropping it.'} command={command('index', 'hide', collection, x.name, x.hidden && '--off')} run={change(x.name, x.hidden ? 'show' : 'hide')} />
+              <Act small danger label="Drop" title="Drop {x.name}" text="Queries that rely on this index may fall back to a collection scan." command={command('index', 'drop', collection, x.name)} run={change(x.name, 'drop')} />
             </td>
           </tr>
         {/each}
@@ -81,7 +81,7 @@
     </table>
   </Scroll>
 {:else if all}
-  <p class="empty">No indexes. Queries find documents by their ID, or look at all of them.</p>
+  <p class="empty">No indexes. Queries use an ID lookup or a collection scan.</p>
 {/if}
 
 <style>

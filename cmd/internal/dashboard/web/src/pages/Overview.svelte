@@ -1,22 +1,24 @@
 <script>
-  import { ask } from '../lib/api.svelte.js'
+  import { ask, session } from '../lib/api.svelte.js'
   import { cluster, colours, loads, refresh, slow, spare } from '../lib/cluster.svelte.js'
   import { ago, bytes, count, duration, plural, rate, span } from '../lib/format.js'
   import Act from '../parts/Act.svelte'
   import Chart from '../parts/Chart.svelte'
   import Command from '../parts/Command.svelte'
+  import Connect from '../parts/Connect.svelte'
   import Scroll from '../parts/Scroll.svelte'
 
   const most = colours.length // nodes that have a line in the charts and a column in the table of groups
   const s = $derived(cluster.status)
   const problems = $derived(s ? [...slow(), ...s.problems].sort((a, b) => a.severity - b.severity) : [])
   const urgent = $derived(problems.filter((p) => p.severity < 2))
+  const outage = $derived(problems.find((p) => p.outage))
   const latest = $derived(loads.rows.at(-1)?.nodes ?? {})
   const busiest = $derived(s ? [...s.nodes].sort((a, b) => b.load.requests - a.load.requests).slice(0, most).map((n) => n.id).sort() : [])
   const zones = $derived(s ? new Set(s.nodes.map((n) => [n.region, n.zone].filter(Boolean).join('/')).filter(Boolean)) : new Set())
   let filter = $state('')
   const nodes = $derived(s ? s.nodes.filter((n) => `${n.id} ${n.region} ${n.zone} ${n.state}`.includes(filter)) : [])
-  const words = ['Now', 'Soon', 'Advice']
+  const words = ['Critical', 'Warning', 'Advice']
 
   const member = (act, node, other) => async () => {
     await ask('members', { act, node, with: other })
@@ -25,17 +27,17 @@
 </script>
 
 {#if !s}
-  <h1>{cluster.error ? 'No answer' : 'Asking the nodes…'}</h1>
+  <h1>{cluster.error ? 'Cluster status unavailable' : 'Loading…'}</h1>
   {#if cluster.error}<p class="failure" role="alert">{cluster.error.message}</p>{/if}
 {:else}
-  <h1>
-    {#if urgent.length === 0}The cluster is well{:else}{plural(urgent.length, 'problem')}{/if}
+  <h1 class={[outage && 'bad']}>
+    {#if outage}Outage: {outage.what[0].toLowerCase() + outage.what.slice(1)}{:else if cluster.error}Cluster status unavailable{:else if urgent.length === 0}The cluster is healthy{:else}{plural(urgent.length, 'problem')}{/if}
   </h1>
   <p class="lead">
     {plural(s.nodes.length, 'node')}{#if zones.size > 1}&nbsp;in {plural(zones.size, 'zone')}{/if}, {plural(Math.max(s.groups.length - 1, 0), 'shard group')},
     {plural(s.documents, 'document')} in {plural(s.collections, 'collection')}, {bytes(s.bytes)}
   </p>
-  {#if cluster.error}<p class="failure stale" role="alert">{cluster.error.message} What you see is older.</p>{/if}
+  {#if cluster.error}<p class="failure stale" role="alert">{cluster.error.message} The status below is out of date.</p>{/if}
 
   {#if problems.length}
     <ul class="problems" aria-label="Problems">
@@ -53,7 +55,7 @@
   {/if}
 
   <section class="part charts" aria-label="Load">
-    <Chart title="Requests" unit="a second" of="requests" nodes={busiest} />
+    <Chart title="Requests" unit="per second" of="requests" nodes={busiest} />
     <Chart title="Latency" unit="ms" of="latency" nodes={busiest} />
     <Chart title="CPU" unit="% of a core" of="cpu" nodes={busiest} />
     <Chart title="Log sync" unit="ms" of="sync" nodes={busiest} />
@@ -68,9 +70,9 @@
       <table>
         <thead>
           <tr>
-            <th>Node</th><th>State</th><th>Zone</th><th class="num" title="Groups that the node leads, of those that it has a replica of">Leads</th><th class="num">Requests/s</th>
-            <th class="num" title="Mean time of the requests that clients sent to this node. They wait for other nodes too.">Latency</th><th class="num">CPU</th>
-            <th class="num" title="Mean time to get writes onto the node's disk">Log sync</th><th class="num">Memory</th><th>Disk</th><th class="num">Up</th><th><span class="skip">Actions</span></th>
+            <th>Node</th><th>State</th><th>Zone</th><th class="num" title="Groups led by this node, out of its replicas">Leaders</th><th class="num">Requests/s</th>
+            <th class="num" title="Mean latency of client requests to this node, including time spent on other nodes">Latency</th><th class="num">CPU</th>
+            <th class="num" title="Mean time to sync the Raft log to disk">Log sync</th><th class="num">Memory</th><th>Disk</th><th class="num">Uptime</th><th><span class="skip">Actions</span></th>
           </tr>
         </thead>
         <tbody>
@@ -100,12 +102,12 @@
               <td class="num">{away ? '–' : span(n.uptime)}</td>
               <td class="end">
                 {#if n.drained}
-                  <Act small label="Use again" title="Give {n.id} replicas again" command="idb cluster add {n.id}" run={member('add', n.id)} />
+                  <Act small label="Undrain" title="Return {n.id} to service" command="idb cluster add {n.id}" run={member('add', n.id)} />
                 {:else if s.waiting.includes(n.id)}<!-- it has a row below -->
                 {:else if away && other}
-                  <Act small label="Replace" title="Replace {n.id} by {other}" text="{n.id} never comes back, and {other} builds its replicas from the others." command="idb cluster replace {n.id} --with {other}" run={member('replace', n.id, other)} />
-                {:else if !away && s.nodes.length > 1}
-                  <Act small label="Drain" title="Drain node {n.id}" text={spare(n.id) ? 'Its replicas move to other nodes, while clients go on. It stays in the cluster.' : 'No other node can take its replicas: groups have one fewer until you use it again, and may stop when the next node fails. Add a node first.'} command="idb cluster drain {n.id}" run={member('drain', n.id)} />
+                  <Act small label="Replace" title="Replace {n.id} with {other}" text="{n.id} is removed permanently, and its replicas are rebuilt on {other}." command="idb cluster replace {n.id} --with {other}" run={member('replace', n.id, other)} />
+                {:else if !away && !outage && s.nodes.length > 1}
+                  <Act small label="Drain" title="Drain node {n.id}" text={spare(n.id) ? 'Its replicas move to other nodes while the cluster stays online. The node remains a member.' : 'No other node can take its replicas. Groups would have one replica fewer and could lose their quorum at the next failure. Add a node first.'} command="idb cluster drain {n.id}" run={member('drain', n.id)} />
                 {/if}
               </td>
             </tr>
@@ -114,11 +116,11 @@
             <tr>
               <td><strong>{id}</strong></td>
               {#if s.nodes.some((n) => n.id === id)}
-                <td class="warn" colspan="10">waits to take its own place, without its data</td>
-                <td class="end"><Act small label="Replace" title="Replace {id} by itself" text="It builds its replicas from the others." command="idb cluster replace {id}" run={member('replace', id)} /></td>
+                <td class="warn" colspan="10">waiting to rejoin without its data</td>
+                <td class="end"><Act small label="Replace" title="Rebuild node {id}" text="Its replicas are rebuilt from the other nodes." command="idb cluster replace {id}" run={member('replace', id)} /></td>
               {:else}
-                <td class="warn" colspan="10">waits to join</td>
-                <td class="end"><Act small label="Add" title="Add node {id}" text="It gets a share of the replicas and of the leaders." command="idb cluster add {id}" run={member('add', id)} /></td>
+                <td class="warn" colspan="10">waiting to join</td>
+                <td class="end"><Act small label="Add" title="Add node {id}" text="Replicas and leaders are rebalanced to include it." command="idb cluster add {id}" run={member('add', id)} /></td>
               {/if}
             </tr>
           {/each}
@@ -127,10 +129,12 @@
     </Scroll>
   </section>
 
+  {#if session.ports}<Connect nodes={s.nodes} node={session.node} user={session.user} ports={session.ports} />{/if}
+
   <section class="part">
     <div class="head">
-      <h2>Groups</h2>
-      <span class="muted small">Each holds a part of the documents. <span class="dot lead-dot"></span> leads, <span class="dot"></span> follows; a number is how many log entries a replica is behind.</span>
+      <h2>Shard groups</h2>
+      <span class="muted small"><span class="dot lead-dot"></span> leader &nbsp;<span class="dot"></span> follower &nbsp;<span class="dot unknown"></span> unreachable. A number is the replication lag in log entries.</span>
     </div>
     <Scroll label="Groups" className="fit">
       <table class="groups">
@@ -166,13 +170,13 @@
   </section>
 
   <section class="part">
-    <h2>Copies</h2>
+    <h2>Backups</h2>
     {#if s.copies}
       <p>
-        {s.copies.last ? `The last good copy is of ${ago(s.copies.last, s.now)}` : 'No copy was made yet'}, in <code>{s.copies.destination}</code>. One is made every {duration(s.copies.every)}.
+        {s.copies.last ? `The last successful backup was ${ago(s.copies.last, s.now)}` : 'No backup has completed yet'}. Backups are written to <code>{s.copies.destination}</code> every {duration(s.copies.every)}.
       </p>
     {:else}
-      <p class="muted">None are scheduled. <a href="#/care">Schedule them</a></p>
+      <p class="muted">No backups are scheduled. <a href="#/backups">Set up a schedule</a></p>
     {/if}
   </section>
 {/if}
@@ -180,7 +184,7 @@
 <style>
   .stale { margin-top: 12px; }
   .problems { list-style: none; padding: 0; margin-top: 18px; border: 1px solid var(--line); border-radius: 8px; background: var(--surface); }
-  .problems li { display: grid; grid-template-columns: 54px minmax(0, 1fr) auto; gap: 4px 12px; align-items: baseline; padding: 10px 14px; }
+  .problems li { display: grid; grid-template-columns: 64px minmax(0, 1fr) auto; gap: 4px 12px; align-items: baseline; padding: 10px 14px; }
   .problems li + li { border-top: 1px solid var(--line); }
   .problems h2 { font-size: 14px; }
   .problems p { color: var(--muted); overflow-wrap: anywhere; }

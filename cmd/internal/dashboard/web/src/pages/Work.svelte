@@ -16,7 +16,7 @@
   let timer
   let left = false
 
-  const orders = { micros: 'Total time', mean: 'Mean time', calls: 'Calls', docs: 'Documents looked at' }
+  const orders = { micros: 'Total time', mean: 'Mean time', calls: 'Calls', docs: 'Documents examined' }
   const value = { micros: (s) => s.micros, mean: (s) => s.micros / s.calls, calls: (s) => s.calls, docs: (s) => s.docs }
   const shapes = $derived(work ? [...work.shapes].sort((a, b) => value[by](b) - value[by](a)).slice(0, 50) : [])
   const key = (s) => `${s.collection} ${s.what} ${s.shape}`
@@ -55,43 +55,43 @@
   }
 </script>
 
-<h1>Work</h1>
-<p class="lead">What the cluster does now, and what took most of its time.</p>
-{#if error}<p class="failure" role="alert">{error}</p>{/if}
+<h1>Queries</h1>
+<p class="lead">Running queries, active transactions and the most expensive query shapes.</p>
+{#if error}<p class="failure" role="alert">{error}</p>{:else if !work}<p class="empty">Loading…</p>{/if}
 
 {#if work}
-  {#if work.silent.length}<p class="warn small">Not everybody has answered: {work.silent.join('; ')}</p>{/if}
+  {#if work.silent.length}<p class="warn small">This page is incomplete. Not responding: {work.silent.join('; ')}</p>{/if}
 
   <section class="part">
     <div class="head"><h2>Running queries</h2></div>
     {#if work.running.length}
       <Scroll label="Running queries">
         <table>
-          <thead><tr><th>Query</th><th class="num">For</th><th class="num">Looked at</th><th class="num">Found</th><th>Client</th><th><span class="skip">Actions</span></th></tr></thead>
+          <thead><tr><th>Query</th><th class="num">Duration</th><th class="num">Examined</th><th class="num">Returned</th><th>Client</th><th><span class="skip">Actions</span></th></tr></thead>
           <tbody>
             {#each work.running as q (q.id)}
               <tr>
                 <td class="shape">{q.what} <strong>{q.collection}</strong> <code>{q.shape}</code></td>
                 <td class="num">{micros(q.micros)}</td><td class="num">{count(q.docs)}</td><td class="num">{count(q.found)}</td>
-                <td>{q.client}{#if q.waiting}<span class="muted">, has not asked for more</span>{/if}</td>
-                <td class="end"><Act small danger label="End" title="End query {q.id}" text="Who asked for it gets an error." command={command('query', 'cancel', q.id)} run={() => cancel(q.id)} /></td>
+                <td>{q.client}{#if q.waiting}<span class="muted">, idle cursor</span>{/if}</td>
+                <td class="end"><Act small danger label="Cancel query" title="Cancel query {q.id}" text="Its client receives an error." command={command('query', 'cancel', q.id)} run={() => cancel(q.id)} /></td>
               </tr>
             {/each}
           </tbody>
         </table>
       </Scroll>
-    {:else}<p class="muted">None at this moment.</p>{/if}
+    {:else}<p class="muted">No queries are running.</p>{/if}
   </section>
 
   <section class="part">
     <div class="head"><h2>Transactions</h2>{#if work.leftOut}<span class="muted">{count(work.leftOut)} more are not shown</span>{/if}</div>
     {#if work.transactions.length || work.waits.length}<Waits transactions={work.transactions} waits={work.waits} done={load} />
-    {:else}<p class="muted">None holds anything, and nobody waits.</p>{/if}
+    {:else}<p class="muted">No active transactions or lock waits.</p>{/if}
   </section>
 
   {#if cluster.status?.jobs.length}
     <section class="part">
-      <div class="head"><h2>In the background</h2></div>
+      <div class="head"><h2>Background jobs</h2></div>
       <ul class="jobs">
         {#each cluster.status.jobs as j, i (i)}
           <li>{j.what}{#if j.of}&nbsp;<progress max={j.of} value={j.done} aria-label={j.what}></progress> <span class="muted">{bytes(j.done)} of {bytes(j.of)}{#if j.left}, about {span(j.left)} left{/if}</span>{:else if j.done}<span class="muted">, {bytes(j.done)}</span>{/if}</li>
@@ -108,7 +108,7 @@
     {#if shapes.length}
       <Scroll label="Top queries">
         <table>
-          <thead><tr><th>Query, without its values</th><th class="num">Calls</th><th class="num">Total</th><th class="num">Mean</th><th class="num">Max</th><th class="num">Looked at, mean</th><th class="num">Found, mean</th></tr></thead>
+          <thead><tr><th>Query shape</th><th class="num">Calls</th><th class="num">Total</th><th class="num">Mean</th><th class="num">Max</th><th class="num">Mean examined</th><th class="num">Mean returned</th></tr></thead>
           <tbody>
             {#each shapes as s (key(s))}
               {const fields = $derived(advice(s))}
@@ -124,11 +124,11 @@
               {#if open === key(s)}
                 <tr>
                   <td colspan="7" class="plan">
-                    <p><span class="muted">The last one looked at</span> {s.plan || 'one document, by its ID'}</p>
+                    <p><span class="muted">Latest plan:</span> {s.plan || 'lookup by ID'}</p>
                     {#if fields}
                       <div class="row">
-                        An index by <strong>{fields.join(', ')}</strong> finds these documents directly.
-                        <Act label="Create index" then="It is being built. Then this query uses it." title="Create an index on {s.collection}" text="The servers build it in the background. Nobody waits for that." command={indexCommand(s.collection, fields)} run={() => ask('createIndex', { collection: s.collection, fields: fields.join(',') })} />
+                        An index on <strong>{fields.join(', ')}</strong> would avoid the collection scan.
+                        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index on {s.collection}" text="The index is built in the background without blocking reads or writes." command={indexCommand(s.collection, fields)} run={() => ask('createIndex', { collection: s.collection, fields: fields.join(',') })} />
                       </div>
                     {/if}
                   </td>

@@ -47,7 +47,7 @@
       <h2>{title}</h2>
       {#if text}<p>{text}</p>{/if}
       {@render children?.()}
-      <p class="same">The same on the command line</p>
+      <p class="same">Equivalent command</p>
       <Command text={command} />
       {#if error}<p class="failure" role="alert">{error}</p>{/if}
       <div class="row end">

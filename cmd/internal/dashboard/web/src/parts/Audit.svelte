@@ -34,13 +34,13 @@
 <form class="ask" onsubmit={load}>
   <label class="field">User<input bind:value={filter.user} placeholder="all" autocomplete="off" /></label>
   <label class="field">Collection<input bind:value={filter.collection} placeholder="all" autocomplete="off" /></label>
-  <label class="field">Kind
+  <label class="field">Type
     <select bind:value={filter.kind}>
       <option value="">all</option>
       {#each ['login', 'refusal', 'admin', 'read', 'write', 'log'] as k (k)}<option>{k}</option>{/each}
     </select>
   </label>
-  <label class="field">In the last<input bind:value={filter.since} placeholder="ever" /></label>
+  <label class="field">In the last<input bind:value={filter.since} placeholder="all time" /></label>
   <button disabled={filter.since !== '' && !seconds(filter.since)}>Show</button>
 </form>
 {#if error}<p class="failure" role="alert">{error}</p>
@@ -48,7 +48,7 @@
   <div class="log">
     <Scroll label="Audit log">
       <table>
-        <thead><tr><th>Time</th><th>User</th><th>From</th><th>What</th><th>Outcome</th></tr></thead>
+        <thead><tr><th>Time</th><th>User</th><th>Client</th><th>Action</th><th>Outcome</th></tr></thead>
         <tbody>
           {#each found.records as r (r.chain + ' ' + r.n)}
             <tr>
@@ -63,8 +63,9 @@
       </table>
     </Scroll>
   </div>
-  {#if found.more}<p class="small muted">These are the newest {plural(found.records.length, 'record')} that fit.</p>{/if}
-{:else if found}<p class="empty">Nothing was recorded. Of a collection, writes are recorded after <code>idb audit on COLLECTION</code>.</p>{/if}
+  {#if found.more}<p class="small muted">Showing the newest {plural(found.records.length, 'matching record')}.</p>{/if}
+{:else if found}<p class="empty">No matching records. To audit the writes to a collection, run <code>idb audit on COLLECTION</code>.</p>
+{:else}<p class="empty">Loading…</p>{/if}
 <Command {text} />
 {/if}
 

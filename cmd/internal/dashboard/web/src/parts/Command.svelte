@@ -1,6 +1,6 @@
 <script>
   // A command line of idb, to copy.
-  let { text } = $props()
+  let { text, label = 'Copy the command' } = $props()
   let copied = $state(false)
 
   async function copy() {
@@ -16,7 +16,7 @@
 
 <span class="command">
   <code>{text}</code>
-  <button class="plain" onclick={copy} type="button" aria-label="Copy the command">{copied ? 'Copied' : 'Copy'}</button>
+  <button class="plain" onclick={copy} type="button" aria-label={label}>{copied ? 'Copied' : 'Copy'}</button>
 </span>
 
 <style>

@@ -15,7 +15,7 @@
       body: JSON.stringify({ user, password }),
     }).catch(() => null)
     if (!r?.ok) {
-      error = r ? (await r.text()).trim() : 'This node does not answer.'
+      error = r ? (await r.text()).trim() : 'This node is not responding.'
       return
     }
     password = ''
@@ -27,7 +27,7 @@
 
 <form onsubmit={login}>
   <h1>Log in</h1>
-  <p class="lead">This cluster has users.</p>
+  <p class="lead">This cluster requires authentication.</p>
   <div class="form">
     <label class="field">User<input bind:value={user} autocomplete="username" required /></label>
     <label class="field">Password<input type="password" bind:value={password} autocomplete="current-password" required /></label>

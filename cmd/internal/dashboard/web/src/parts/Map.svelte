@@ -49,7 +49,7 @@
     bind:this={svg}
     viewBox={view}
     role="img"
-    aria-label="Map with {points.length} documents. The table has the same ones."
+    aria-label="Map with {points.length} documents. The table view lists the same documents."
     onwheel={(e) => (e.preventDefault(), zoom(e.deltaY > 0 ? 1.2 : 1 / 1.2))}
     onpointerdown={(e) => (grip = { ...box, px: e.clientX, py: e.clientY })}
     onpointermove={move}
@@ -68,8 +68,8 @@
     {/if}
   </svg>
   <div class="tools">
-    <button onclick={() => zoom(1 / 1.6)} aria-label="Closer">+</button>
-    <button onclick={() => zoom(1.6)} aria-label="Farther">−</button>
+    <button onclick={() => zoom(1 / 1.6)} aria-label="Zoom in">+</button>
+    <button onclick={() => zoom(1.6)} aria-label="Zoom out">−</button>
   </div>
 </div>
 

@@ -29,7 +29,7 @@
 
 {#each plans as p, i (i)}
   <div class="plan">
-    <p class="head2"><strong>{p.Index ? `Index ${p.Index}` : 'All documents'}</strong> <span class="muted">{p.groups} {p.groups === 1 ? 'shard group' : 'shard groups'}, {micros(p.Micros)}</span></p>
+    <p class="head2"><strong>{p.Index ? `Index ${p.Index}` : 'Collection scan'}</strong> <span class="muted">{p.groups} {p.groups === 1 ? 'shard group' : 'shard groups'}, {micros(p.Micros)}</span></p>
     {#if p.Steps.length}
       {const most = $derived(widest(p.Steps, (s) => s.Rows))}
       <ol>
@@ -37,15 +37,15 @@
           <li style:--depth={s.Depth}>
             <span class="what">{s.What}</span>
             <span class="bar" aria-hidden="true"><span style:width="{part(s.Rows, most)}%"></span></span>
-            <span class="rows">{count(s.Rows)}<span class="skip"> rows</span>{#if s.Expected}<span class="muted">&nbsp;of {count(s.Expected)} expected</span>{/if}</span>
+            <span class="rows">{count(s.Rows)}<span class="skip"> rows</span>{#if s.Expected}<span class="muted">&nbsp;of {count(s.Expected)} estimated</span>{/if}</span>
           </li>
         {/each}
       </ol>
     {:else}<p class="muted">{p.How}</p>{/if}
     {#if p.Others?.length}
       <details>
-        <summary>Why not otherwise</summary>
-        <ul>{#each p.Others as o, i (i)}<li><strong>{o.Index || 'All documents'}</strong>: {o.Why || o.How}</li>{/each}</ul>
+        <summary>Rejected plans</summary>
+        <ul>{#each p.Others as o, i (i)}<li><strong>{o.Index || 'Collection scan'}</strong>: {o.Why || o.How}</li>{/each}</ul>
       </details>
     {/if}
   </div>
@@ -57,7 +57,7 @@
     <ol>
       {#each stages as s, i (i)}
         <li style:--depth={s.Depth}>
-          <span class="what">{s.Stage}{#if s.How}<span class="muted">&nbsp;{s.How}</span>{/if}{#if s.Spilled}<span class="warn">&nbsp;used files</span>{/if}</span>
+          <span class="what">{s.Stage}{#if s.How}<span class="muted">&nbsp;{s.How}</span>{/if}{#if s.Spilled}<span class="warn">&nbsp;spilled to disk</span>{/if}</span>
           <span class="bar" aria-hidden="true"><span style:width="{part(s.Out, most)}%"></span></span>
           <span class="rows">{count(s.In)} → {count(s.Out)}<span class="muted">&nbsp;{micros(s.Micros)}</span></span>
         </li>

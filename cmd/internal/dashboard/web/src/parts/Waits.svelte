@@ -28,12 +28,12 @@
     <span class="muted">{t.state}{#if t.age}&nbsp;for {span(t.age / 1000)}{/if}{#if t.writes}, {plural(t.writes, 'write')}{/if}{#if t.locks}, {plural(t.locks, 'lock')}{/if}{#if t.client}, by <span class="client">{t.client}</span>{/if}</span>
   {/if}
   <span class="acts">
-    <button class="plain" onclick={() => look(id)} aria-expanded={!!held[id]}>Holds</button>
-    <Act small danger label="Abort" title="Abort transaction {id}" text="It lets go of what it holds. Its client hears that it was aborted, and may run it again." command={command('txn', 'abort', id)} run={() => abort(id)} />
+    <button class="plain" onclick={() => look(id)} aria-expanded={!!held[id]}>Locks</button>
+    <Act small danger label="Abort" title="Abort transaction {id}" text="Its locks are released. Its client receives an error and can retry." command={command('txn', 'abort', id)} run={() => abort(id)} />
   </span>
   {#if held[id]}
     <ul class="held">
-      {#each held[id] as h, i (i)}<li><span class="muted">{h.how}</span> <code>{h.collection}/{h.document}</code></li>{:else}<li class="muted">Nothing any more.</li>{/each}
+      {#each held[id] as h, i (i)}<li><span class="muted">{h.how}</span> <code>{h.collection}/{h.document}</code></li>{:else}<li class="muted">No locks.</li>{/each}
     </ul>
   {/if}
 {/snippet}
@@ -43,8 +43,8 @@
     <ul>
       {#each behind as w, i (i)}
         <li>
-          <p>waits {micros(w.micros)} for <code>{w.collection ? `${w.collection}/${w.document}` : w.group}</code>{#if w.more}&nbsp;and {count(w.more)} more{/if}</p>
-          {#if w.id}{@render what(w.id)}{@render tree(w.behind)}{:else}<span>a single write</span>{/if}
+          <p>waiting {micros(w.micros)} for <code>{w.collection ? `${w.collection}/${w.document}` : w.group}</code>{#if w.more}&nbsp;and {count(w.more)} more{/if}</p>
+          {#if w.id}{@render what(w.id)}{@render tree(w.behind)}{:else}<span>a single-document write</span>{/if}
         </li>
       {/each}
     </ul>
@@ -54,7 +54,7 @@
 <div class="waits">
   {#each roots as r (r.id)}
     <div class={['root', r.behind.length && 'blocks']}>
-      {#if r.behind.length}<strong>Blocks {plural(r.behind.length, 'other')}</strong>{/if}
+      {#if r.behind.length}<strong>Blocks {plural(r.behind.length, 'operation')}</strong>{/if}
       {@render what(r.id)}
       {@render tree(r.behind)}
     </div>

@@ -25,12 +25,12 @@
 </script>
 
 <form class="ask" onsubmit={why}>
-  <label class="field">May<input bind:value={user} list="{uid}users" placeholder="a user" autocomplete="off" required /></label>
+  <label class="field">User<input bind:value={user} list="{uid}users" placeholder="name" autocomplete="off" required /></label>
   <datalist id="{uid}users">{#each users as u (u.name)}<option value={u.name}></option>{/each}</datalist>
-  <label class="field">do this<input bind:value={operation} list="{uid}operations" autocomplete="off" required /></label>
+  <label class="field">Operation<input bind:value={operation} list="{uid}operations" autocomplete="off" required /></label>
   <datalist id="{uid}operations">{#each ['read', 'write', 'manage', 'operate', 'users', 'monitor', 'audit', 'find', 'create_index', 'settings'] as o (o)}<option value={o}></option>{/each}</datalist>
-  <label class="field">with<input bind:value={on} placeholder="COLLECTION or COLLECTION/ID" autocomplete="off" /></label>
-  <button>Why?</button>
+  <label class="field">Resource<input bind:value={on} placeholder="COLLECTION or COLLECTION/ID" autocomplete="off" /></label>
+  <button>Check</button>
 </form>
 {#if error}<p class="failure" role="alert">{error}</p>{/if}
 {#if answer}
