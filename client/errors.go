@@ -15,7 +15,8 @@ import (
 // Sentinels for errors.Is. Every error of an operation is an *Error that
 // matches at most a few of them; errors.As gives the details.
 var (
-	// ErrNotFound: no such document. Nothing was done.
+	// ErrNotFound: no such document. Nothing was done. A Get in a collection that
+	// does not exist matches it too.
 	ErrNotFound = errors.New("client: document not found")
 	// ErrCollectionNotFound: no such collection; the message suggests a name.
 	ErrCollectionNotFound = errors.New("client: collection not found")
@@ -148,6 +149,9 @@ func (e *Error) Is(target error) bool {
 		return e.Code.Retryable() && e.Written == 0
 	case ErrTxConflict, ErrTxAborted:
 		return sentinel(e.Code) == target && e.Written == 0
+	case ErrNotFound:
+		isGet := e.Op == "get" || e.Op == "get for update"
+		return e.Code == api.CodeNotFound || isGet && e.Code == api.CodeCollectionNotFound && !e.Is(ErrCollectionDropped)
 	case ErrPartlyDone:
 		return e.Written > 0
 	case ErrCollectionDropped:

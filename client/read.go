@@ -35,11 +35,7 @@ func (c *Collection) Get(ctx context.Context, id string, opts ...ReadOption) (*D
 	addCost(r.cost, &x.reply.Cost)
 	if err != nil {
 		x.release()
-		e := ofFailure(err, "get", c.name, id)
-		if e.Code == api.CodeCollectionNotFound {
-			e.causes = append(e.causes, ErrNotFound)
-		}
-		return nil, e
+		return nil, ofFailure(err, "get", c.name, id)
 	}
 	d := documentOf(&x.reply.Results[0].Doc)
 	x.release()

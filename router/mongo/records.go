@@ -134,7 +134,7 @@ func (r *record) answer(index int) doc.Raw {
 // readRecord reads a record in a transaction, whose commit depends on it.
 func readRecord(ctx context.Context, tx *client.Tx, id string) (record, error) {
 	d, err := tx.Collection(api.SessionRecords).Get(ctx, id)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrCollectionNotFound) {
 		return record{}, nil
 	}
 	if err != nil {

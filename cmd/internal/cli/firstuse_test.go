@@ -45,6 +45,24 @@ func TestFirstUse(t *testing.T) {
 			t.Errorf("Exists: %v, %v", exists, err)
 		}
 		run(t, exitNotFound, "", "get", "missing", "a")
+
+		// Two transactions find a counter missing and create it. Only one may commit.
+		first, second := db.Begin(), db.Begin()
+		for _, tx := range []*client.Tx{first, second} {
+			counters := tx.Collection("counters")
+			if _, err := counters.Get(t.Context(), "a"); !errors.Is(err, client.ErrNotFound) || !errors.Is(err, client.ErrCollectionNotFound) {
+				t.Errorf("Get in a transaction: %v matches only one of ErrNotFound and ErrCollectionNotFound", err)
+			}
+			if err := counters.Put("a", client.D{"n": 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := first.Commit(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := second.Commit(t.Context()); !errors.Is(err, client.ErrTxConflict) {
+			t.Errorf("the second commit: %v", err)
+		}
 	})
 
 	t.Run("index flags", func(t *testing.T) {
@@ -87,6 +105,7 @@ count cities
 distinct cities country
 aggregate cities [{$sortByCount: "$country"}]
 aggregate cities [{$match: {_id: "c"}}, {$lookup: {from: "cities", localField: "country", foreignField: "country", as: "all"}}, {$project: {n: {$size: "$all"}}}]
+aggregate nothing [{$limit: 1}]
 rollback
 distinct cities country
 `, "shell"), `{"_id":"c","country":"IS"}

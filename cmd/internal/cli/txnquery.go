@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -116,8 +117,7 @@ func (a *app) aggregateInTx(c *cli.Context, stages doc.Raw, format string) error
 
 var errWritingPipeline = refusedf("$out and $merge cannot be used in a transaction")
 
-// txStore is a pipeline.Store that reads in a transaction. A missing collection is an error, because
-// a commit cannot validate that it is still missing.
+// txStore is a pipeline.Store that reads in a transaction.
 type txStore struct {
 	tx   *client.Tx
 	opts []client.ReadOption
@@ -150,7 +150,16 @@ func (s *txStore) Find(collection string, ask pipeline.Ask) pipeline.Source {
 
 func (s *txStore) Count(ctx context.Context, collection string, ask pipeline.Ask) (uint64, error) {
 	filter, opts := s.query(&ask)
-	return s.tx.Collection(collection).CountWhere(ctx, filter, opts...)
+	n, err := s.tx.Collection(collection).CountWhere(ctx, filter, opts...)
+	return n, ignoreMissing(err)
+}
+
+// ignoreMissing makes a collection that does not exist an empty one, as pipelines expect.
+func ignoreMissing(err error) error {
+	if errors.Is(err, client.ErrCollectionNotFound) && !errors.Is(err, client.ErrCollectionDropped) {
+		return nil
+	}
+	return err
 }
 
 // Group, GroupParts and Cost leave grouping and join order to the pipeline.
@@ -184,7 +193,7 @@ func (s *txSource) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	d, err, more := s.next()
 	if !more || err != nil {
-		return nil, err
+		return nil, ignoreMissing(err)
 	}
 	var whole doc.Raw
 	err = d.Decode(&whole)
