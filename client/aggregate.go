@@ -100,7 +100,7 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 	if err := c.db.c.Do(ctx, api.KindAggregate, mode, x); err != nil {
 		failure := ofFailure(err, "aggregate", c.name, "")
 		if errors.Is(failure, ErrOutcomeUnknown) && !strings.Contains(failure.Error(), strconv.Quote(x.req.Job)) {
-			return nil, fmt.Errorf("%w (the same pipeline goes on as the job %q)", failure, x.req.Job)
+			return nil, fmt.Errorf("%w (run the same pipeline as job %q to resume)", failure, x.req.Job)
 		}
 		return nil, failure
 	}

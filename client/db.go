@@ -52,7 +52,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 		cfg.route.Login = func(ctx context.Context, c *wire.Conn) error { return login.Token(ctx, c, cfg.token) }
 	case cfg.user != "":
 		if cfg.password == nil {
-			return nil, fmt.Errorf("client: user %s has no password (name its file with password_file, or use WithUser)", cfg.user)
+			return nil, fmt.Errorf("client: user %s has no password (set password_file, or use WithUser)", cfg.user)
 		}
 		password, err := cfg.password()
 		if err != nil {

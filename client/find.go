@@ -162,7 +162,7 @@ func (c *Collection) query(op string, filter any, r *reading) *query {
 	case c.name == "":
 		q.bad = refused(api.CodeBadCollection, op, "", "", "the collection has no name")
 	case r.reverse || r.noBody || r.atVersion != 0:
-		q.bad = refused(api.CodeBadRequest, op, c.name, "", `a query has no Reverse, NoBody or AtVersion (use Sort("-_id") or Fields("_id"))`)
+		q.bad = refused(api.CodeBadRequest, op, c.name, "", `a query does not support Reverse, NoBody or AtVersion (use Sort("-_id") or Fields("_id"))`)
 	}
 	return q
 }

@@ -274,7 +274,7 @@ func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
 		for i := range all {
 			if all[i].Name == name {
 				if found = true; all[i].Failed != "" {
-					return refused(api.CodeDuplicateValue, "await index", c.name, "", "the index %s cannot be: %s (change one of the documents, then create the index again)", name, all[i].Failed)
+					return refused(api.CodeDuplicateValue, "await index", c.name, "", "the build of index %s failed: %s (change one of the documents, then create the index again)", name, all[i].Failed)
 				}
 				if all[i].Building == 0 {
 					return nil
@@ -286,7 +286,7 @@ func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
 		}
 		select {
 		case <-ctx.Done():
-			e := refused(api.CodeTimeout, "await index", c.name, "", "%s is still being built (it goes on; wait again)", name)
+			e := refused(api.CodeTimeout, "await index", c.name, "", "%s is still building (the build continues; wait again)", name)
 			e.causes = []error{ctx.Err()}
 			return e
 		case <-time.After(pause):

@@ -226,7 +226,7 @@ func parse(target string) (config, error) {
 		case "tls_key":
 			cfg.certs.Key = value
 		default:
-			return bad("option %q is not known: timeout, connect_timeout, silence, connections, cluster, name, password_file, token_file, tls, tls_ca, tls_cert and tls_key are", key)
+			return bad("unknown option %q (valid options: timeout, connect_timeout, silence, connections, cluster, name, password_file, token_file, tls, tls_ca, tls_cert, tls_key)", key)
 		}
 		if err != nil {
 			return bad("option %s=%q: %v", key, value, err)

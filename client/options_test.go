@@ -55,7 +55,7 @@ func TestParse(t *testing.T) {
 		{target: "idb://a:x", bad: "port"},
 		{target: "idb://a:70000", bad: "port"},
 		{target: "::1", bad: "::1"},
-		{target: "idb://a/?timout=1s", bad: `"timout" is not known`},
+		{target: "idb://a/?timout=1s", bad: `unknown option "timout"`},
 		{target: "idb://a/?timeout=1", bad: "timeout"},
 		{target: "idb://a/?connections=many", bad: "connections"},
 		{target: "idb://a/?%zz", bad: "%zz"},

@@ -251,11 +251,11 @@ func (tx *Tx) collLocked(name string) *txColl {
 func (tx *Tx) usableLocked(op, collection, id string) *Error {
 	switch {
 	case tx.done || tx.sent && op != "commit":
-		e := refused(api.CodeBadRequest, op, collection, id, "the transaction was committed or rolled back before")
+		e := refused(api.CodeBadRequest, op, collection, id, "the transaction was already committed or rolled back")
 		e.causes = []error{ErrTxDone}
 		return e
 	case !tx.sent && time.Now().After(tx.deadline):
-		return refused(api.CodeTxnAborted, op, collection, id, "the transaction has lasted longer than %s (run it again, or give it more time with TxTimeout)", tx.cfg.timeout)
+		return refused(api.CodeTxnAborted, op, collection, id, "the transaction exceeded its timeout of %s (retry it, or raise TxTimeout)", tx.cfg.timeout)
 	}
 	return nil
 }
@@ -264,7 +264,7 @@ func (tx *Tx) usableLocked(op, collection, id string) *Error {
 // not part of the transaction.
 func (tx *Tx) growLocked(op, collection, id string, bytes int) *Error {
 	if tx.items+1 > MaxTxItems {
-		return refused(api.CodeTooManyItems, op, collection, id, "the transaction has %d documents and ranges already, which is the most (split it)", MaxTxItems)
+		return refused(api.CodeTooManyItems, op, collection, id, "the transaction has reached the limit of %d documents and ranges (split it)", MaxTxItems)
 	}
 	if e := tx.fitsLocked(op, collection, id, bytes); e != nil {
 		return e
@@ -277,7 +277,7 @@ func (tx *Tx) growLocked(op, collection, id string, bytes int) *Error {
 // fitsLocked refuses bytes that are too much.
 func (tx *Tx) fitsLocked(op, collection, id string, bytes int) *Error {
 	if tx.bytes+bytes > MaxTxBytes {
-		return refused(api.CodeFrameTooLarge, op, collection, id, "the transaction would have %d bytes, at most %d are possible (split it)", tx.bytes+bytes, MaxTxBytes)
+		return refused(api.CodeFrameTooLarge, op, collection, id, "the transaction would have %d bytes, and the limit is %d (split it)", tx.bytes+bytes, MaxTxBytes)
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func (c *Collection) inParts(ctx context.Context, opts []ReadOption, write func(
 		return c.inTx(ctx, func(t *TxCollection) (Changed, error) { return write(t, opts) })
 	}
 	if r.limit != 0 || len(r.sort) != 0 || r.upsert {
-		return all, refused(api.CodeBadRequest, "write", c.name, "", "InParts goes with no Limit, Sort or Upserting")
+		return all, refused(api.CodeBadRequest, "write", c.name, "", "InParts cannot be combined with Limit, Sort or Upserting")
 	}
 	size := uint64(partDocs)
 	for all.Next = r.after; ; {
@@ -332,7 +332,7 @@ func (c *TxCollection) Create(ctx context.Context) error {
 // toWrite finds the documents that are to be written. spec has the update; nil: none.
 func (c *TxCollection) toWrite(ctx context.Context, op string, filter any, r *reading, spec *api.FindRequest) (*toWrite, error) {
 	if r.skip != 0 {
-		return nil, refused(api.CodeBadRequest, op, c.name, "", "a write by a filter has no Skip")
+		return nil, refused(api.CodeBadRequest, op, c.name, "", "a write by filter does not support Skip")
 	}
 	q, err := c.query(ctx, op, filter, r)
 	if err != nil {
@@ -400,7 +400,7 @@ func (c *TxCollection) writeFound(op string, found *toWrite) (Changed, error) {
 // tooMuch says of a write that does not fit into a transaction what to do.
 func tooMuch(err error) error {
 	if e, ok := asError(err); ok && errors.Is(e, ErrTooLarge) {
-		e.Message += "; several transactions can: InParts in Go, --in-parts of commands"
+		e.Message += "; to use several transactions, set InParts in Go or --in-parts on the command line"
 	}
 	return err
 }

@@ -27,7 +27,7 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 			return nil, err
 		}
 		if v.Level < need {
-			return refuse(api.CodeBadClusterRequest, "the cluster is at level %d, and this comes with level %d: %s (when all nodes run the new version: idb cluster finalize)", v.Level.orFirst(), need, need.Brings()), nil
+			return refuse(api.CodeBadClusterRequest, "the cluster is at level %d, and this requires level %d: %s (upgrade all nodes, then run idb cluster finalize)", v.Level.orFirst(), need, need.Brings()), nil
 		}
 	}
 	data := c.Encode()
@@ -76,7 +76,7 @@ func (s *Service) gaveUp(maybe bool, last error) error {
 	}
 	if maybe {
 		return &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf(
-			"the placement group was asked but did not answer in time: %s (the change may yet happen; look, then repeat it)", reason)}
+			"the placement group did not respond in time: %s (the change may still be applied; check, then retry)", reason)}
 	}
 	return &api.Error{Code: api.CodeUnavailable, Message: fmt.Sprintf(
 		"the placement group cannot be reached: %s (nothing was done; retry)", reason)}

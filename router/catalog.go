@@ -135,7 +135,7 @@ func (r *Router) dropCollection(ctx context.Context, req *api.DropCollectionRequ
 		if c, ok := v.CollectionByID(placement.CollectionID(info.ID)); ok {
 			left = len(c.Pending)
 		}
-		return nil, refuse(api.CodeOutcomeUnknown, "%s: the drop is decided, but %s did not confirm it in time (repeat it to wait for the rest)", s, plural(left, "shard group"))
+		return nil, refuse(api.CodeOutcomeUnknown, "%s: the drop is committed, but %s did not confirm it in time (repeat the request to wait for the rest)", s, plural(left, "shard group"))
 	}
 	info.Dropping = false
 	return &info, nil

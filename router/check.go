@@ -68,12 +68,12 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 		return refuse(api.CodeBadRequest, "%s: unknown condition bits %#x", s, it.Cond)
 	}
 	if it.Cond&api.CondAbsent != 0 && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
-		return refuse(api.CodeBadRequest, "%s: the conditions contradict each other: the document cannot be absent and also have a version", s)
+		return refuse(api.CodeBadRequest, "%s: contradictory conditions: the document cannot be both absent and at a version", s)
 	}
 	switch it.Op {
 	case api.OpPut, api.OpInsert:
 		if it.Op == api.OpInsert && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
-			return refuse(api.CodeBadRequest, "%s: an insert cannot demand that the document exists (use put)", s)
+			return refuse(api.CodeBadRequest, "%s: an insert cannot require that the document exists (use put)", s)
 		}
 		if len(it.Body) == 0 {
 			return refuse(api.CodeBadDocument, "%s: the write has no document", s)
@@ -88,7 +88,7 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 		}
 	case api.OpUpdate, api.OpUpsert:
 		if it.Op == api.OpUpdate && it.Cond&api.CondAbsent != 0 {
-			return refuse(api.CodeBadRequest, "%s: an update cannot demand that the document is absent (use insert or upsert)", s)
+			return refuse(api.CodeBadRequest, "%s: an update cannot require that the document is absent (use insert or upsert)", s)
 		}
 		if len(it.Body) == 0 {
 			return refuse(api.CodeBadUpdate, "%s: the update has no operators", s)
@@ -96,7 +96,7 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 		return checkUpdate(it.Body, s, lim)
 	case api.OpDelete:
 		if it.Cond&api.CondAbsent != 0 {
-			return refuse(api.CodeBadRequest, "%s: a delete cannot demand that the document is absent", s)
+			return refuse(api.CodeBadRequest, "%s: a delete cannot require that the document is absent", s)
 		}
 		if len(it.Body) != 0 {
 			return refuse(api.CodeBadRequest, "%s: a delete carries no document", s)

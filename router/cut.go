@@ -105,13 +105,13 @@ func (r *Router) cutFrom(ctx context.Context, v *placement.View, groups []placem
 	}
 	k.mu.Unlock()
 	if !started {
-		return nil, refuse(api.CodeOverloaded, "node %s works for as many transactions and queries as it can (wait, then retry)", r.opts.Self)
+		return nil, refuse(api.CodeOverloaded, "node %s has reached its limit of concurrent transactions and queries (back off, then retry)", r.opts.Self)
 	}
 	select {
 	case <-run.done:
 		return run, run.err
 	case <-ctx.Done():
-		return nil, refuse(api.CodeTimeout, "the time was up before a moment was found to read at%s (retry, with more time)", r.leaderless(groups))
+		return nil, refuse(api.CodeTimeout, "timed out while taking a consistent snapshot%s (retry with a longer timeout)", r.leaderless(groups))
 	}
 }
 

@@ -58,7 +58,7 @@ func (r *Router) Expire(ctx context.Context, day TimeOfDay) {
 		unfinished := round.Err() != nil
 		cancel()
 		if err != nil && !unfinished {
-			r.log.Debug("documents have not expired in time", "error", err)
+			r.log.Debug("TTL deletion is behind schedule", "error", err)
 		}
 		if n > 0 {
 			r.log.Debug("documents have expired", "number", n)

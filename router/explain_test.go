@@ -25,7 +25,7 @@ func TestExplain(t *testing.T) {
 	for _, s := range u.Steps {
 		steps = append(steps, fmt.Sprintf("%d %s%s: %d", s.Depth, s.Index, s.What, s.Rows))
 	}
-	want := []string{"0 match the filter, sort: 75", "1 look documents up: 75", "2 city_1one city (1 range): 75"}
+	want := []string{"0 match the filter, sort: 75", "1 fetch documents: 75", "2 city_1one city (1 range): 75"}
 	if len(ids) != 75 || u.Index != "city_1" || u.Cost == 0 || u.Micros == 0 || u.Bytes == 0 || !slices.Equal(steps, want) {
 		t.Errorf("%d documents by %+v, with the steps %q, want %q", len(ids), u, steps, want)
 	}
@@ -59,8 +59,8 @@ func TestMaxCost(t *testing.T) {
 	fillItems(t, c, 400)
 	q := api.FindRequest{Collection: "items", Filter: value(t, `{"city":"Rome"}`), MaxCost: 300}
 	ask := func() error { _, _, err := c.find(t.Context(), "n1", &q); return err }
-	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query would cost") || !strings.Contains(err.Error(), "(all documents), at most 300µs") {
-		t.Errorf("a look at all documents: %v", err)
+	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query would cost") || !strings.Contains(err.Error(), "(all documents), and the limit is 300µs") {
+		t.Errorf("a collection scan: %v", err)
 	}
 	q.MaxCost = 3000
 	if err := ask(); err != nil {
@@ -71,7 +71,7 @@ func TestMaxCost(t *testing.T) {
 		node.router.opts.AnyPlan = 1 // whose promise is not looked at
 	}
 	q.Filter, q.MaxCost = value(t, `{"n":{"$gte":0}}`), 500
-	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query") || !strings.Contains(err.Error(), "at most 500µs") {
+	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query") || !strings.Contains(err.Error(), "the limit is 500µs") {
 		t.Errorf("a query that reads on: %v", err)
 	}
 }

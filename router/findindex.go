@@ -89,7 +89,7 @@ func (f *finding) allowed() (a allowedIndexes, e *api.Error) {
 	a.pick = f.r.opts.AnyPlan
 	if a.hint == noIndex {
 		if a.must {
-			return a, refuse(api.CodeBadRequest, "%s: a query cannot both need an index and use none (leave the hint %s out)", subj, noIndex)
+			return a, refuse(api.CodeBadRequest, "%s: a query cannot both require an index and force a collection scan (omit the hint %s)", subj, noIndex)
 		}
 		return allowedIndexes{bare: a.bare, explain: a.explain, only: a.only}, nil
 	}
@@ -103,11 +103,11 @@ func (f *finding) allowed() (a allowedIndexes, e *api.Error) {
 	}
 	switch x, ok := f.coll.Index(a.hint); {
 	case !ok:
-		return a, refuse(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", subj, a.hint, subj)
+		return a, refuse(api.CodeIndexNotFound, "%s: there is no index %s (see idb index list %s)", subj, a.hint, subj)
 	case x.Spec.Hidden:
-		return a, refuse(api.CodeIndexNotFound, "%s: the index %s is hidden (idb index hide %s %s --off shows it)", subj, a.hint, subj, a.hint)
+		return a, refuse(api.CodeIndexNotFound, "%s: the index %s is hidden (unhide it with idb index hide %s %s --off)", subj, a.hint, subj, a.hint)
 	case !x.Usable():
-		return a, refuse(api.CodeIndexNotFound, "%s: the index %s is still being built (idb index status %s says how far it is)", subj, a.hint, subj)
+		return a, refuse(api.CodeIndexNotFound, "%s: the index %s is still being built (see idb index status %s)", subj, a.hint, subj)
 	}
 	return a, nil
 }
@@ -218,7 +218,7 @@ func (f *finding) overspent() *api.Error {
 }
 
 func tooDear(what string, cost float64, most uint64, plan string) *api.Error {
-	return refuse(api.CodeCostExceeded, "%s %s of the servers' time (%s), at most %s are allowed (create an index for it, ask for less, or allow more)",
+	return refuse(api.CodeCostExceeded, "%s %s of server time (%s), and the limit is %s (create an index, narrow the query, or raise the limit)",
 		what, shortTime(cost), plan, shortTime(float64(most)))
 }
 

@@ -490,7 +490,7 @@ func TestIndexRefused(t *testing.T) {
 			return c.serve("n1", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: "city_1", Change: 9}, new(api.IndexInfo))
 		}, api.CodeUnsupported, "upgrade"},
 		{find(api.FindRequest{Hint: "nn"}), api.CodeIndexNotFound, "there is no index nn"},
-		{find(api.FindRequest{Hint: "$natural", RequireIndex: true}), api.CodeBadRequest, "leave the hint"},
+		{find(api.FindRequest{Hint: "$natural", RequireIndex: true}), api.CodeBadRequest, "omit the hint"},
 		{find(api.FindRequest{Filter: value(t, `{"n":1}`), RequireIndex: true}), api.CodeIndexNeeded, "create an index"},
 		{find(api.FindRequest{Filter: value(t, `{"n":1}`), Hint: "city_1"}), api.CodeOK, ""},
 	} {

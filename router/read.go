@@ -35,7 +35,7 @@ func (r *Router) checkTime(ctx context.Context, v *placement.View, at uint64, s 
 	if now = r.opts.Clock.Now(); hlc.Timestamp(at) <= now.Add(maxAhead) {
 		return nil
 	}
-	future := refuse(api.CodeFutureTime, "%s: the time %s is in the future, now is %s (read at a time that has passed)",
+	future := refuse(api.CodeFutureTime, "%s: the time %s is in the future; the current time is %s (read at an earlier time)",
 		s, hlc.Timestamp(at).Time().Format(time.RFC3339Nano), now.Time().Format(time.RFC3339Nano))
 	future.Version = uint64(now)
 	return future
@@ -389,11 +389,11 @@ func (l *lookup) wordGet(e *api.Error, i int) *api.Error {
 	case e.Code == api.CodeVersionNotFound && l.req.AtVersion != 0:
 		worded.Message = refuse(e.Code, "%s: has no version %d (list its history)", l.subject(i), l.req.AtVersion).Message
 	case e.Code == api.CodeHistoryExpired && l.req.AtVersion != 0:
-		worded.Message = refuse(e.Code, "%s: version %d is past the retention window and was collected", l.subject(i), l.req.AtVersion).Message
+		worded.Message = refuse(e.Code, "%s: version %d is older than the retention period and was removed", l.subject(i), l.req.AtVersion).Message
 	case (e.Code == api.CodeVersionNotFound || e.Code == api.CodeNotFound) && l.req.AtTime != 0:
 		worded.Message = refuse(e.Code, "%s: did not exist at %s", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
 	case e.Code == api.CodeHistoryExpired && l.req.AtTime != 0:
-		worded.Message = refuse(e.Code, "%s: %s is past the retention window", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
+		worded.Message = refuse(e.Code, "%s: %s is older than the retention period", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
 	}
 	return &worded
 }

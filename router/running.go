@@ -48,7 +48,7 @@ func (f *finding) pause(conn *wire.ConnInfo, page *api.FindPage) {
 
 // endedByPeople is the refusal of a query that somebody has ended.
 func endedByPeople(q *running.Query) *api.Error {
-	return refuse(api.CodeQueryEnded, "%s: somebody has ended the query %s", subject{collection: q.Collection}, q.ID())
+	return refuse(api.CodeQueryEnded, "%s: query %s was canceled", subject{collection: q.Collection}, q.ID())
 }
 
 // aggregate serves KindAggregate.
@@ -58,7 +58,7 @@ func (r *Router) aggregate(ctx context.Context, conn *wire.ConnInfo, req *api.Ag
 	}
 	// A node of an earlier version would refuse the next attempt, and the client would take the job for not done.
 	if v := r.opts.Placement.View(); req.Job != "" && v.ClusterID != "" && v.Level < placement.Level3 {
-		return nil, refuse(api.CodeUnsupported, "$out and $merge come with cluster level %d (when all nodes run the new version: idb cluster finalize)", placement.Level3)
+		return nil, refuse(api.CodeUnsupported, "$out and $merge require cluster level %d (upgrade all nodes, then run idb cluster finalize)", placement.Level3)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

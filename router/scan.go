@@ -159,15 +159,15 @@ func (s *scanning) checkCursor(ctx context.Context) *api.Error {
 	subj := subject{collection: s.req.Collection}
 	switch {
 	case s.from.collection != s.coll.ID:
-		return refuse(api.CodeBadCursor, "%s: the cursor is of another collection, or of one that was dropped since (start the scan again without one)", subj)
+		return refuse(api.CodeBadCursor, "%s: the cursor belongs to another collection, or to one that was dropped (restart the scan without a cursor)", subj)
 	case uint64(s.from.time) < s.coll.CreatedAt && s.view.Journal.From == 0: // a restore reuses numbers
 		return refuse(api.CodeBadCursor, "%s: the cursor is older than the collection, so it is from another cluster (start the scan again without one)", subj)
 	case s.from.prefix != s.req.Prefix || s.from.reverse != s.req.Reverse:
-		return refuse(api.CodeBadCursor, "%s: the cursor is of a scan with another prefix or direction (repeat those of the first page)", subj)
+		return refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan with another prefix or direction (use those of the first page)", subj)
 	case s.from.anyOrder && s.within != nil:
-		return refuse(api.CodeBadCursor, "%s: the cursor is of a time when the user had other rights (start the scan again without one)", subj)
+		return refuse(api.CodeBadCursor, "%s: the user's permissions changed after the cursor was created (restart the scan without a cursor)", subj)
 	case s.req.AtTime != 0 && hlc.Timestamp(s.req.AtTime) != s.from.time:
-		return refuse(api.CodeBadCursor, "%s: the cursor is of a scan at another time (leave the time out, the cursor has it)", subj)
+		return refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan at another time (omit the time; the cursor carries it)", subj)
 	}
 	return s.r.checkTime(ctx, s.view, uint64(s.from.time), subj)
 }
@@ -543,10 +543,10 @@ func (s *scanning) fetch(ctx context.Context, req *groupScan) streamChunk {
 		subj := subject{collection: s.req.Collection}
 		switch e.Code {
 		case api.CodeHistoryExpired:
-			chunk.err = refuse(e.Code, "it is past the retention window") // peek asks why
+			chunk.err = refuse(e.Code, "it is older than the retention period") // peek asks why
 		case api.CodeCollectionNotFound:
 			// The group knows collections by number only.
-			chunk.err = refuse(e.Code, "collection %s does not exist any more", subj)
+			chunk.err = refuse(e.Code, "collection %s no longer exists", subj)
 		}
 	}
 	return chunk

@@ -114,7 +114,7 @@ func (r *Router) nodeStatus(ctx context.Context, id placement.NodeID) api.NodeAn
 		if member, ok := r.opts.Placement.View().Node(id); ok && member.Incarnation != answer.Status.Node.Incarnation {
 			// It speaks for itself only: what it says of groups is of no account.
 			answer.Status.Ready, answer.Status.Groups = false, nil
-			answer.Status.Reason = fmt.Sprintf("its data directory is not the one that belongs to the cluster: it was emptied or replaced (start the node with the directory that it had; if that is lost, start it with --join and run idb cluster replace %s)", id)
+			answer.Status.Reason = fmt.Sprintf("its data directory was emptied or replaced (start the node with its original directory; if that is lost, start it with --join and run idb cluster replace %s)", id)
 		}
 	case errors.Is(err, context.DeadlineExceeded):
 		answer.Error = "no answer within " + r.statusTimeout().Truncate(min(r.opts.StatusTimeout, 100*time.Millisecond)).String()

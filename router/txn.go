@@ -444,11 +444,11 @@ func (t *transaction) word(a txn.Answer) *api.Error {
 	case txn.Committed, txn.None:
 		return nil
 	case txn.Expired:
-		return refuse(api.CodeOutcomeExpired, "transaction %s is older than what the cluster remembers, nothing was done now (read to see what was done then)", t.id)
+		return refuse(api.CodeOutcomeExpired, "transaction %s has expired, and this attempt changed nothing (read to check earlier attempts)", t.id)
 	}
 	c := a.Conflict
 	if c == nil {
-		return refuse(api.CodeTxnAborted, "transaction %s was aborted: it was not decided in its time, or somebody aborted it (run it again)", t.id)
+		return refuse(api.CodeTxnAborted, "transaction %s was aborted: it timed out, or an operator aborted it (run it again)", t.id)
 	}
 	return t.conflict(c)
 }
@@ -512,7 +512,7 @@ func (t *transaction) run(ctx context.Context) (txn.Answer, *api.Error) {
 		started = newTxnDriver(t, ps, false, ended).begin()
 	}
 	if !started {
-		return txn.Answer{}, refuse(api.CodeOverloaded, "node %s coordinates as many transactions as it can (wait, then retry)", t.r.opts.Self)
+		return txn.Answer{}, refuse(api.CodeOverloaded, "node %s has reached its limit of concurrent transactions (back off, then retry)", t.r.opts.Self)
 	}
 	select {
 	case x := <-ended:

@@ -422,11 +422,11 @@ func (r *Router) abortTxn(ctx context.Context, req *api.TxnAbortRequest) (*api.T
 			a, err = shardgroup.Inquire(ctx, r, txn.ID(x.ID), placement.PartitionID(x.Home), true, 0, a)
 		}
 		if err != nil {
-			return nil, r.wireReadError(err, subject{collection: fmt.Sprintf("transaction %s, whose home is partition %d", x.ID, x.Home)})
+			return nil, r.wireReadError(err, subject{collection: fmt.Sprintf("transaction %s, whose coordinator is partition %d", x.ID, x.Home)})
 		}
 		state, decided := decidedState(a)
 		if !decided {
-			return nil, refuse(api.CodeInternal, "transaction %s: its home neither aborts it nor says what became of it", x.ID)
+			return nil, refuse(api.CodeInternal, "transaction %s: its coordinator partition neither aborted it nor reported its outcome", x.ID)
 		}
 		reply.State, reply.Time, reply.Already = state, uint64(a.At), a.Duplicate || a.State == txn.Committed
 		reply.Resolved = r.resolveParts(ctx, x, &a)

@@ -99,7 +99,7 @@ func (b *batch) writeUnique(ctx context.Context, g Group, i int, set *unique.Set
 			return
 		}
 		if !p.wait(ctx, b.r.opts.Patience) {
-			b.settle(i, shardgroup.Outcome{Err: refuse(api.CodeLocked, "%s: others write it, or want its unique values, all the time (retry)", b.subject(i))})
+			b.settle(i, shardgroup.Outcome{Err: refuse(api.CodeLocked, "%s: too much contention on the document or its unique values (retry)", b.subject(i))})
 			return
 		}
 	}

@@ -124,7 +124,7 @@ func (w *watching) check() *api.Error {
 			return e
 		}
 		if w.req.Database != "" {
-			return refuse(api.CodeBadRequest, "a feed is of a collection or of a database, not of both (leave one out)")
+			return refuse(api.CodeBadRequest, "a change feed watches a collection or a database, not both")
 		}
 	}
 	if len(w.req.Owner) > maxReader {
@@ -233,7 +233,7 @@ func readUpTo(place fsm.ChangePosition) hlc.Timestamp {
 
 // late says that the feed comes too late.
 func (w *watching) late(from fsm.ChangePosition, e *api.Error) *api.Error {
-	return refuse(api.CodeHistoryExpired, "%s: the changes after %s are not all known any more: %s (read the documents by a scan, and begin a feed after its time)",
+	return refuse(api.CodeHistoryExpired, "%s: the changes after %s are no longer retained: %s (scan the documents, then start a feed after the scan's time)",
 		w.subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 }
 
@@ -348,7 +348,7 @@ func (r *Router) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement
 		return nil, e
 	}
 	if v.Level < placement.Level2 {
-		return nil, refuse(api.CodeUnsupported, "there are no feeds before all nodes run this version (see idb cluster status)")
+		return nil, refuse(api.CodeUnsupported, "change feeds require all nodes to run this version (see idb cluster status)")
 	}
 	if v.Journal.Closed >= uint64(to) {
 		return v, nil

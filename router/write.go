@@ -495,7 +495,7 @@ func (b *batch) unfinished(todo []int) []int {
 func (b *batch) doubt(i int) {
 	if e := b.results[i].Error; b.unknown != nil && b.unknown[i] && !decided(e.Code) {
 		b.results[i].Error = refuse(api.CodeOutcomeUnknown,
-			"%s: an attempt may have happened and no later one got an answer: %s (retry under the same request ID)", b.subject(i), e.Message)
+			"%s: an earlier attempt may have been applied, and no retry got a response: %s (retry with the same request ID)", b.subject(i), e.Message)
 	}
 }
 

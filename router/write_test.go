@@ -399,7 +399,7 @@ func TestDirect(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e := reply.Results[0].Error; e == nil || e.Code != api.CodeNotLeader || e.Leader != "n2" || e.Message != "users/a: g1 is led by n2 (ask it)" {
+	if e := reply.Results[0].Error; e == nil || e.Code != api.CodeNotLeader || e.Leader != "n2" || e.Message != "users/a: g1 is led by n2 (retry there)" {
 		t.Errorf("%+v", e)
 	}
 	if n := c.calls[api.KindWrite]; n != 0 {

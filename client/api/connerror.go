@@ -13,7 +13,7 @@ type ConnError struct {
 // Error says why there is no answer.
 func (e *ConnError) Error() string {
 	if e.Sent {
-		return fmt.Sprintf("no answer, the request may have arrived: %v", e.Err)
+		return fmt.Sprintf("no response, but the request may have arrived: %v", e.Err)
 	}
 	return fmt.Sprintf("the request was not sent: %v", e.Err)
 }

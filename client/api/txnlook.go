@@ -28,7 +28,7 @@ func ParseIDPrefix(s string) (time uint64, random []byte, err error) {
 		random, err = hex.DecodeString(right)
 	}
 	if !ok || err != nil || time == 0 || len(random) < MinIDPrefix || len(random) > len(RequestID{}.Random) {
-		return 0, nil, fmt.Errorf("%q is no transaction's ID (it is hexadecimal, for example %s)", s, RequestID{Time: 0x19a3c0de1230000, Random: [16]byte{0x5f, 0x0c, 0x9a, 0x1b, 0x2c, 0x3d}})
+		return 0, nil, fmt.Errorf("%q is not a transaction ID (expected hexadecimal, for example %s)", s, RequestID{Time: 0x19a3c0de1230000, Random: [16]byte{0x5f, 0x0c, 0x9a, 0x1b, 0x2c, 0x3d}})
 	}
 	return time, random, nil
 }

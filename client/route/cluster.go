@@ -210,7 +210,7 @@ func (c *Cluster) belongs(addr string, hello *api.HelloReply) error {
 	switch {
 	case known == "":
 	case hello.ClusterID == "":
-		return api.Refuse(api.CodeNotInitialised, "node %s at %s belongs to no cluster, others to cluster %s (it is new, or its data directory is not the one that it had)", hello.NodeID, addr, known)
+		return api.Refuse(api.CodeNotInitialised, "node %s at %s belongs to no cluster, but the others belong to cluster %s (it is new, or its data directory was replaced)", hello.NodeID, addr, known)
 	case hello.ClusterID != known:
 		return api.Refuse(api.CodeWrongCluster, "node %s at %s belongs to cluster %s, not %s (give addresses of one cluster only)", hello.NodeID, addr, hello.ClusterID, known)
 	}

@@ -110,7 +110,7 @@ func (e *refusedError) Error() string { return e.refusal.Message }
 func (ss *session) read() error {
 	var f Frame
 	if ss.tooMany {
-		return &refusedError{refusal: api.Refuse(api.CodeTooManyConns, "this node serves %d connections already, which is its limit (try another node, or close some)", ss.server.o.MaxConns)}
+		return &refusedError{refusal: api.Refuse(api.CodeTooManyConns, "this node has reached its limit of %d connections (try another node, or close some)", ss.server.o.MaxConns)}
 	}
 	if err := ss.next(&f); err != nil {
 		return err
@@ -298,11 +298,11 @@ func (ss *session) take(f *Frame) error {
 	ss.server.began(len(f.Body))
 	if ss.server.draining.Load() {
 		ss.finished(len(f.Body))
-		return ss.turnDown(f, api.Refuse(api.CodeShuttingDown, "this node is shutting down (ask another one)"))
+		return ss.turnDown(f, api.Refuse(api.CodeShuttingDown, "this node is shutting down (retry on another node)"))
 	}
 	if ss.server.inFlight.Load() > int64(ss.server.o.MaxRequests) {
 		ss.finished(len(f.Body))
-		return ss.turnDown(f, api.Refuse(api.CodeOverloaded, "this node serves %d requests already, which is its limit (retry, or ask another node)", ss.server.o.MaxRequests))
+		return ss.turnDown(f, api.Refuse(api.CodeOverloaded, "this node has reached its limit of %d concurrent requests (retry, or use another node)", ss.server.o.MaxRequests))
 	}
 	r := &inFlight{session: ss}
 	r.request = Request{Kind: f.Kind, ID: f.Request, Body: f.Body, Conn: &ss.info}
@@ -385,7 +385,7 @@ func (ss *session) serve(r *inFlight) {
 	if !r.responder.answered {
 		refusal := api.Refuse(api.CodeInternal, "request: kind %s got no answer from its handler", r.request.Kind)
 		if r.lifetime.Err() != nil {
-			refusal = api.Refuse(api.CodeOutcomeUnknown, "request: its time was up, or it was cancelled, before there was an answer (retry under the same request ID)")
+			refusal = api.Refuse(api.CodeOutcomeUnknown, "request: timed out or canceled before a response (retry with the same request ID)")
 		}
 		_ = r.responder.Fail(refusal)
 	}

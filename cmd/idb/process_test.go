@@ -326,7 +326,7 @@ func TestConnectionStorm(t *testing.T) {
 	if late, err := client.Dial(short, addrs[1]); err == nil {
 		late.Close()
 		t.Error("a client too many is served")
-	} else if !strings.Contains(err.Error(), "connections already, which is its limit") {
+	} else if !strings.Contains(err.Error(), "has reached its limit of") {
 		t.Errorf("a client too many is told: %v", err)
 	}
 	type dialed struct {

@@ -5,10 +5,10 @@ import "math"
 // What some steps do, for those who draw plans in another way.
 const (
 	CountEntries = "count entries"
-	LookUpIDs    = "look documents up by their IDs"
-	LookAtAll    = "look at all documents"
-	LookUpSome   = "look up documents that their entries do not tell"
-	FoundByEach  = "found by each of"
+	LookUpIDs    = "fetch documents by ID"
+	LookAtAll    = "collection scan"
+	LookUpSome   = "fetch documents not covered by the index"
+	FoundByEach  = "intersection of"
 	AndSort      = ", sort" // behind a step: it also sorts
 )
 
@@ -57,12 +57,12 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 		case p.Cover != nil:
 			add(1, LookUpSome, "", p.Cost.Docs, r.Docs)
 		default:
-			add(1, "look documents up", "", p.Cost.Docs, r.Docs)
+			add(1, "fetch documents", "", p.Cost.Docs, r.Docs)
 		}
 	}
 	depth := len(out)
 	if len(p.Walks) > 1 {
-		what, expected := "found by any of", 0.0
+		what, expected := "union of", 0.0
 		for i := range p.Walks {
 			expected += p.Walks[i].Rows
 		}

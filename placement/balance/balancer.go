@@ -121,13 +121,13 @@ func (b *Balancer) Step(now, clock time.Time, v *placement.View, reports []*Repo
 func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load) (c *placement.Command, state string, would *api.ProposalInfo) {
 	switch {
 	case len(v.Moves) > 0:
-		return nil, fmt.Sprintf("waits for partitions that move: %d", len(v.Moves)), nil
+		return nil, fmt.Sprintf("waiting for partition moves: %d", len(v.Moves)), nil
 	case slices.ContainsFunc(v.Replicas, func(r placement.ReplicaState) bool { return r.Joining || r.Leaving }):
-		return nil, "waits for replicas that join or leave", nil
+		return nil, "waiting for replica changes", nil
 	case len(v.Ending) > 0 && slices.ContainsFunc(v.Owners, func(g placement.GroupID) bool { return slices.Contains(v.Ending, g) }):
-		return nil, "waits for a shard group that is to go and still has partitions (idb cluster move)", nil
+		return nil, "waiting for a shard group that is being removed and still has partitions (idb cluster move)", nil
 	case !b.meter.Led():
-		return nil, "waits for the leaders of some shard groups to say how large their partitions are", nil
+		return nil, "waiting for some shard groups to report their partition sizes", nil
 	case !b.meter.Full():
 		return nil, "measures loads", nil
 	}
@@ -148,7 +148,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 	}
 	x, requests := newProblem(&b.o, v.Staying(), v.Owners, loads)
 	if c, open := b.judge(now, v, x, requests); c != nil || open {
-		return c, "measures what the last proposal has brought", nil
+		return c, "measuring the effect of the last proposal", nil
 	}
 	if plan, why := v.PlanEven(); plan != nil {
 		return propose(placement.Proposal{What: placement.ProposeReplicas, Reason: why, Verdict: placement.Done}, placement.Command{Arrange: plan})
@@ -158,7 +158,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 	why := x.reason()
 	if before < b.o.Uneven || v.BuildsValues() {
 		b.wanted = time.Time{}
-		return nil, fmt.Sprintf("the shard groups are even: %s", why), nil
+		return nil, fmt.Sprintf("the shard groups are balanced: %s", why), nil
 	}
 	moves := x.solve(&b.o, loads, b.regrets(clock, v))
 	_, after := x.uneven()
@@ -170,7 +170,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 		b.wanted = now
 	}
 	if now.Sub(b.wanted) < b.o.Window { // the loads of now are not yet those of the whole window
-		return nil, fmt.Sprintf("looks whether it lasts: %s", why), nil
+		return nil, fmt.Sprintf("checking whether the imbalance persists: %s", why), nil
 	}
 	start := &placement.StartMoves{}
 	for _, m := range moves {

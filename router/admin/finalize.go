@@ -14,7 +14,7 @@ import (
 func (o *Operator) finalize(ctx context.Context, v *placement.View) (*api.MembersReply, error) {
 	before := v.Level
 	if before >= placement.LatestLevel {
-		return &api.MembersReply{Text: fmt.Sprintf("the cluster is at level %d, the newest that its nodes read; nothing was done", before), Topology: v.Topology()}, nil
+		return &api.MembersReply{Text: fmt.Sprintf("the cluster is at level %d, the highest that its nodes support; nothing was changed", before), Topology: v.Topology()}, nil
 	}
 	// The state has what a node registered when it started. Who was started a moment ago
 	// with another build may not have come to that.
@@ -37,5 +37,5 @@ func (o *Operator) finalize(ctx context.Context, v *placement.View) (*api.Member
 			return nil, err
 		}
 	}
-	return &api.MembersReply{Text: fmt.Sprintf("the cluster is at level %d (it was at %d); its nodes cannot go back to older builds any more", v.Level, before), Topology: v.Topology()}, nil
+	return &api.MembersReply{Text: fmt.Sprintf("the cluster is at level %d (previously %d); its nodes can no longer be downgraded", v.Level, before), Topology: v.Topology()}, nil
 }

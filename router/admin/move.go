@@ -28,10 +28,10 @@ func (o *Operator) move(ctx context.Context, v *placement.View, req *api.Members
 		commands = append(commands, placement.Command{StartMoves: c})
 		text = fmt.Sprintf("%s to %s", partitions(len(req.Partitions)-there), placement.GroupID(req.Group))
 		if there == len(req.Partitions) {
-			text = fmt.Sprintf("%s has the partitions already, nothing was done", placement.GroupID(req.Group))
+			text = fmt.Sprintf("%s already owns the partitions; nothing was changed", placement.GroupID(req.Group))
 		}
 	} else {
-		text = "none of the partitions is moving, nothing was done"
+		text = "none of the partitions is moving; nothing was changed"
 		stay, gone := 0, 0
 		for _, m := range v.Moves {
 			if !slices.Contains(req.Partitions, uint32(m.Partition)) {

@@ -33,7 +33,7 @@ func TestStopMoves(t *testing.T) {
 	}{
 		{[]uint32{0}, "1 of the partitions have moved already, nothing was done"},
 		{[]uint32{0, 1, 2}, "1 of the partitions stay where they are, 1 have moved already"},
-		{[]uint32{2}, "none of the partitions is moving, nothing was done"},
+		{[]uint32{2}, "none of the partitions is moving; nothing was changed"},
 	} {
 		reply, err := o.move(t.Context(), service.View(), &api.MembersRequest{Partitions: tc.partitions})
 		if err != nil || !strings.HasPrefix(reply.Text, tc.want) {

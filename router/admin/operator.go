@@ -119,7 +119,7 @@ func (o *Operator) repair(ctx context.Context, v *placement.View, nodes []placem
 		case len(nodes) == 1 && !group.Has(nodes[0]):
 			return nil, "", refuse(api.CodeBadClusterRequest, "%s has no replica of %s; %s have", nodes[0], g, names(group.Replicas))
 		case len(nodes) == 1 && v.ReplicaState(g, nodes[0]).Joining:
-			return nil, fmt.Sprintf("the replica of %s on %s is being rebuilt already", g, nodes[0]), nil
+			return nil, fmt.Sprintf("the replica of %s on %s is already being rebuilt", g, nodes[0]), nil
 		case len(nodes) == 1:
 			return v.PlanRebuild(nodes[0], []placement.GroupID{g}), fmt.Sprintf("the replica of %s on %s is rebuilt from the others", g, nodes[0]), nil
 		}
@@ -168,7 +168,7 @@ func (o *Operator) replace(ctx context.Context, v *placement.View, old, with pla
 		case old != with && isMember && slices.Contains(v.Removed, old):
 			return nil, fmt.Sprintf("%s is taking the place of %s already", with, old), nil
 		case old != with && isMember:
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s is a member of the cluster already and can take nobody's place (to be without %s: idb cluster remove %s)", with, old, old)
+			return nil, "", refuse(api.CodeBadClusterRequest, "%s is already a member and cannot replace another node (to remove %s: idb cluster remove %s)", with, old, old)
 		}
 		if s, err := o.opts.StatusOf(ctx, old); old == with && err == nil && s.Node.Incarnation == known.Incarnation {
 			return nil, fmt.Sprintf("%s runs with the data that the cluster knows, nothing was done", old), nil
@@ -252,17 +252,17 @@ func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placeme
 	if len(todo) == 0 && len(removed) > len(v.Removed) {
 		plan := v.PlanRebuild("", nil) // nothing moves
 		plan.Removed = removed
-		return plan, fmt.Sprintf("%s: forgotten, for it only waited to join (one that still runs asks again: stop it)", names(nodes)), nil
+		return plan, fmt.Sprintf("%s: removed from the nodes waiting to join (stop it, or it will apply again)", names(nodes)), nil
 	}
 	if len(todo) == 0 {
 		return nil, fmt.Sprintf("%s: not in the cluster, nothing was done", names(nodes)), nil
 	}
 	if len(drained) == len(v.Drained) && len(removed) == len(v.Removed) {
-		return nil, fmt.Sprintf("%s: drained already, or on the way (idb cluster status shows what is left)", names(todo)), nil
+		return nil, fmt.Sprintf("%s: already drained or draining (idb cluster status shows the progress)", names(todo)), nil
 	}
 	plan, err := v.PlanSpread(nil, drained, removed)
 	if err != nil {
-		return nil, "", refuse(api.CodeNoMajority, "%s cannot go: %v (add another node first: idb cluster add)", names(todo), err)
+		return nil, "", refuse(api.CodeNoMajority, "%s cannot be removed: %v (add another node first: idb cluster add)", names(todo), err)
 	}
 	if err := stranded(o.running(ctx, v), append(slices.Clone(plan.Groups), placement.Group{Replicas: plan.Members})); err != nil {
 		return nil, "", err

@@ -57,7 +57,7 @@ func (r *Report) Encode() ([]byte, error) {
 func DecodeReport(b []byte) (*Report, error) {
 	r := new(Report)
 	if err := json.Unmarshal(b, r); err != nil || r.Format < 1 || r.Node == "" {
-		return nil, errors.New("it is no report of a node (idb cluster recover DIR --report FILE writes one)")
+		return nil, errors.New("not a recovery report (idb cluster recover DIR --report FILE writes one)")
 	}
 	if r.Format > reportFormat {
 		return nil, fmt.Errorf("it has format %d, and this idb reads up to %d (use the same idb on all nodes)", r.Format, reportFormat)
@@ -86,7 +86,7 @@ type GroupPlan struct {
 // those that never come back.
 func PlanRecovery(reports []*Report, lost []placement.NodeID) (*RecoveryPlan, error) {
 	if len(reports) == 0 {
-		return nil, errors.New("there is no node that is left")
+		return nil, errors.New("no surviving node was given")
 	}
 	first := reports[0]
 	known, groups := map[placement.NodeID]Member{}, map[placement.GroupID]bool{0: true}
@@ -179,7 +179,7 @@ func (p *RecoveryPlan) group(g placement.GroupID, reports []*Report, lost []plac
 		return nil
 	}
 	if len(unheard) > 0 {
-		return fmt.Errorf("%s has lost its majority, and %s may have more of it than %s: stop it and give its directory too, or a report of it (if it is lost as well, name it with --lost)", g, names(unheard), best.node)
+		return fmt.Errorf("%s has lost its quorum, and %s may be more up to date than %s: stop it and pass its directory or report too (if it is also lost, list it in --lost)", g, names(unheard), best.node)
 	}
 	if best.Index == 0 {
 		p.Gone = append(p.Gone, g)

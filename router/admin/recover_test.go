@@ -37,12 +37,12 @@ func TestPlanRecovery(t *testing.T) {
 		{"a whole one before any other", []*Report{left("n1", "9.99?"), left("n2", "1.2")}, "n3 n4 n5", "n2 [n1]"},
 		{"a majority is left", []*Report{left("n1", "4.20")}, "n4 n5", "served"},
 		{"nothing is left", []*Report{left("n1", ""), left("n2", "")}, "n3 n4 n5", "gone"},
-		{"another may have more", []*Report{left("n1", "4.20")}, "n3 n4 n5", "n2 may have more of it than n1"},
+		{"another may have more", []*Report{left("n1", "4.20")}, "n3 n4 n5", "n2 may be more up to date than n1"},
 		{"lost and here", []*Report{left("n1", "4.20")}, "n1", "n1 cannot be lost"},
 		{"a stranger", []*Report{left("n1", "4.20")}, "n9", "n9 is no node of this cluster; there are n1, n2, n3, n4, n5"},
 		{"twice", []*Report{left("n1", "4.20"), left("n1", "4.20")}, "n3", "n1 is there twice"},
 		{"another cluster", []*Report{left("n1", "4.20"), {Cluster: "d", Node: "n2"}}, "n3", "n2 belongs to cluster d"},
-		{"nobody", nil, "n3", "no node that is left"},
+		{"nobody", nil, "n3", "no surviving node"},
 	} {
 		var lost []placement.NodeID
 		for n := range strings.FieldsSeq(c.lost) {

@@ -29,31 +29,33 @@ func (a *app) proofCommands() []*cli.Command {
 func (a *app) checkCommand() *cli.Command {
 	return &cli.Command{
 		Name: "check", Category: proof,
-		Usage: "compare the replicas of a cluster, at rest or under load",
-		Description: `Compares what the replicas of every shard group have stored, row by row, as of
-one entry of the group's log, and names the first differences: group, partition,
-collection, document, replica. Also: kept counts are what is stored, scans find
-what gets find, documents lie in their partitions, every partition has exactly
-one owner, nothing is left of dropped collections, request IDs and history are
-within their horizons. Of all groups together: the entries of unique values and of
-global indexes are what documents hold, at one timestamp. And: what nodes know to
-be wrong with themselves, such as a clock that is off.
+		Usage: "check that replicas and indexes are consistent",
+		Description: `Compares the replicas of every shard group row by row at the same log index, and
+reports the first differences by group, partition, collection, document and replica.
+It also checks that:
 
-It changes nothing and may run while clients work: replicas read at --rate, one
-group at a time on each node. A replica that does not answer is not compared.
+  - stored counts are correct, and scans agree with gets
+  - each document is in its partition, and each partition has one owner
+  - dropped collections have left no data
+  - request IDs and history are within their retention
+  - unique and global index entries match the documents at one timestamp
+  - no node reports a problem of its own, such as clock skew
 
-Exit code 0: all is well. 1: something is wrong. 9: nothing is wrong as far as
-could be seen, but not everything could be compared.
+The check is read-only and can run under load. Replicas read at --rate, one group at
+a time on each node. A replica that does not respond is skipped.
+
+The exit code is 0 if everything is consistent, 1 if a fault was found, and 9 if no
+fault was found but the check was incomplete.
 
 Examples:
   idb check
   idb check --group g3 --rate 8MiB
   idb check -o json | jq '.groups[].findings'`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "group", Usage: "`GROUP,...`: only these, for example g1,g3", DefaultText: "all"},
-			&cli.StringFlag{Name: "rate", Usage: "`SIZE`: what each replica may read a second; a row counts for 512 bytes more", DefaultText: "32MiB"},
-			&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more nodes of the cluster (IDB_ADDR)", DefaultText: "127.0.0.1:7400"},
-			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: for one comparison, besides reading (IDB_TIMEOUT)", DefaultText: checkPatience.String()},
+			&cli.StringFlag{Name: "group", Usage: "`GROUP,...`: groups to check, such as g1,g3", DefaultText: "all"},
+			&cli.StringFlag{Name: "rate", Usage: "`SIZE`: read rate per replica and second; each row counts 512 extra bytes", DefaultText: "32MiB"},
+			&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more cluster nodes (IDB_ADDR)", DefaultText: "127.0.0.1:7400"},
+			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: time limit per comparison, excluding reading (IDB_TIMEOUT)", DefaultText: checkPatience.String()},
 			outputFlag("table"),
 		},
 		Action: a.check,
@@ -130,9 +132,9 @@ func (a *app) runCheck(ctx context.Context, db *client.DB, o check.Options) (*ch
 func checkError(r *check.Report) error {
 	switch r.Verdict() {
 	case check.Wrong:
-		return withCode(exitFault, fmt.Errorf("check: the cluster's state is wrong: %s", firstOf(r)))
+		return withCode(exitFault, fmt.Errorf("check: the cluster is inconsistent: %s", firstOf(r)))
 	case check.Incomplete:
-		return withCode(exitIncomplete, errors.New("check: nothing wrong was found, but not everything could be compared"))
+		return withCode(exitIncomplete, errors.New("check: no fault was found, but not everything could be compared"))
 	}
 	return nil
 }
@@ -151,7 +153,7 @@ func groupList(s string) (ids []uint32, err error) {
 	for w := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' || r == ' ' }) {
 		n, err := strconv.ParseUint(strings.TrimPrefix(w, "g"), 10, 32)
 		if err != nil || n == 0 {
-			return nil, fmt.Errorf("%q is no group (for example g1; idb cluster status lists them)", w)
+			return nil, fmt.Errorf("%q is not a group (for example g1; idb cluster status lists them)", w)
 		}
 		ids = append(ids, uint32(n))
 	}
@@ -220,7 +222,7 @@ func verdictText(r *check.Report) string {
 	case check.Wrong:
 		return "WRONG: see above"
 	case check.Incomplete:
-		return "INCOMPLETE: nothing wrong was found, but not everything could be compared"
+		return "INCOMPLETE: no fault was found, but not everything could be compared"
 	}
-	return "OK: all replicas are equal, and all is as it should be"
+	return "OK: all replicas are equal, and all invariants hold"
 }

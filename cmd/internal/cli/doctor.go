@@ -21,26 +21,25 @@ import (
 func (a *app) doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Category: proof,
-		Usage: "look for what may go wrong, and say what to do",
-		Description: `Looks at a running cluster: problems that its nodes know of, ports that anybody may
-use, files that others on a machine may read, certificates that end soon, rights that
-nobody uses or that are wider than needed, indexes that have no effect or should be
-rebuilt, and copies that are missing. Each finding
-comes with the command that mends it. It changes nothing.
+		Usage: "find configuration and security problems, and suggest fixes",
+		Description: `Inspects a running cluster for problems reported by its nodes, unauthenticated or
+unencrypted ports, files readable by other users, certificates that expire soon,
+unused or excessive permissions, indexes that have no effect or should be rebuilt,
+and missing backups. Each finding includes the command that fixes it. Nothing is
+changed.
 
-This program knows what it was built from, but not what was found wrong in it since.
---vulnerabilities names a list: OSV entries as JSON, or a zip file of them, such as
-https://vuln.go.dev/vulndb.zip. What the list has of a module may be in a part that idb
-never uses.
+--vulnerabilities compares the modules in this build with a vulnerability database:
+OSV entries as JSON, or a zip file of them such as https://vuln.go.dev/vulndb.zip. A
+match may be in code that idb never calls.
 
-Exit code 0: nothing was found. 1: something was.
+The exit code is 0 if there are no findings, and 1 otherwise.
 
 Examples:
   idb doctor
   idb doctor --vulnerabilities vulndb.zip
   idb doctor -o json`,
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "vulnerabilities", Usage: "`FILE`: known ones, to compare this build with", DefaultText: "they are not looked at"},
+			&cli.StringFlag{Name: "vulnerabilities", Usage: "`FILE`: vulnerability database to check this build against", DefaultText: "not checked"},
 			outputFlag("text"),
 		),
 		Action: a.doctor,
@@ -65,7 +64,7 @@ func (a *app) doctor(c *cli.Context) error {
 	if file := c.String("vulnerabilities"); file != "" {
 		info, ok := debug.ReadBuildInfo()
 		if !ok {
-			return errors.New("this program does not say what it was built from")
+			return errors.New("this binary has no build information")
 		}
 		found, err := vulnerabilities(file, modulesOf(info))
 		if err != nil {
@@ -73,7 +72,7 @@ func (a *app) doctor(c *cli.Context) error {
 		}
 		all = append(all, found...)
 	} else {
-		a.say("known vulnerabilities of this build were not looked at (--vulnerabilities names a list of them)")
+		a.say("this build was not checked for known vulnerabilities (pass a database with --vulnerabilities)")
 	}
 	err = a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		status, err := db.Status(ctx)
@@ -94,7 +93,7 @@ func (a *app) doctor(c *cli.Context) error {
 		all = append(all, indexes...)
 		access, err := db.ExportAccess(ctx)
 		if no := (*client.Error)(nil); errors.As(err, &no) && no.Code == api.CodeNotAllowed {
-			all = append(all, finding{"users and roles were not looked at: " + err.Error(), ""})
+			all = append(all, finding{"users and roles were not checked: " + err.Error(), ""})
 			return nil
 		}
 		if err != nil {
@@ -121,7 +120,7 @@ func (a *app) doctor(c *cli.Context) error {
 		}
 	}
 	if len(all) == 0 {
-		a.say("nothing was found")
+		a.say("no problems found")
 		return nil
 	}
 	return &saidError{exitFault}
@@ -129,19 +128,19 @@ func (a *app) doctor(c *cli.Context) error {
 
 func judgeUsers(users []client.User) (all []finding) {
 	if len(users) == 0 {
-		return []finding{{"there are no users: whoever reaches a port may do everything", "idb user create NAME --role admin"}}
+		return []finding{{"there are no users, so anyone who can reach a port has full access", "idb user create NAME --role admin"}}
 	}
 	admins := 0
 	for _, u := range users {
 		if len(u.Roles) == 0 {
-			all = append(all, finding{fmt.Sprintf("user %s has no role and can do nothing", u.Name), "idb user roles " + u.Name + " ROLE..., or idb user drop " + u.Name})
+			all = append(all, finding{fmt.Sprintf("user %s has no role and therefore no permissions", u.Name), "idb user roles " + u.Name + " ROLE..., or idb user drop " + u.Name})
 		}
 		if slices.Contains(u.Roles, "admin") {
 			admins++
 		}
 	}
 	if admins == 1 {
-		all = append(all, finding{"there is one admin: if the password is lost, nobody can change users any more", "idb user create NAME --role admin"})
+		all = append(all, finding{"there is one admin: if that password is lost, users can no longer be managed", "idb user create NAME --role admin"})
 	}
 	return all
 }
@@ -161,7 +160,7 @@ func judgeRoles(users []client.User, roles []client.Role, collections []client.C
 					revoke += " --prefix " + shellWord(g.Prefix)
 				}
 				all = append(all, finding{
-					fmt.Sprintf("the role %s has rights on %s, and there is no such collection: whoever makes one gives them away", r.Name, g.On),
+					fmt.Sprintf("the role %s has permissions on %s, which does not exist: they will apply to any collection created with that name", r.Name, g.On),
 					revoke,
 				})
 			}
@@ -175,7 +174,7 @@ func judgeRoles(users []client.User, roles []client.Role, collections []client.C
 		for _, name := range []string{"writer", "owner"} {
 			if slices.Contains(u.Roles, name) {
 				all = append(all, finding{
-					fmt.Sprintf("user %s may change every collection, also those that there will be, by the built-in role %s", u.Name, name),
+					fmt.Sprintf("user %s can modify every existing and future collection through the built-in role %s", u.Name, name),
 					fmt.Sprintf("idb role grant %s-%s read,write --on COLLECTION, then idb user roles %[1]s %[1]s-%[2]s", u.Name, name),
 				})
 			}
@@ -189,7 +188,7 @@ func (a *app) ownSecrets() (all []finding) {
 	for _, name := range []string{"IDB_PASSWORD_FILE", "IDB_TLS_KEY"} {
 		file := a.getenv(name)
 		if info, err := os.Stat(file); file != "" && err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
-			all = append(all, finding{fmt.Sprintf("others on this machine may read %s (%s)", file, name), "chmod go= " + file})
+			all = append(all, finding{fmt.Sprintf("other local users can read %s (%s)", file, name), "chmod go= " + file})
 		}
 	}
 	return all
@@ -205,13 +204,13 @@ func (a *app) openPorts(ctx context.Context, nodes []api.NodeInfo) (all []findin
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		if hello(ctx, certs.TCP, n.ClientAddr) == nil {
 			all = append(all, finding{
-				fmt.Sprintf("node %s takes connections that are not encrypted: others on the network can read them", n.ID),
+				fmt.Sprintf("node %s accepts connections that are not encrypted", n.ID),
 				fmt.Sprintf("idb cert node %s, then start the node with --tls-ca, --tls-cert and --tls-key", n.ID),
 			})
 		}
 		if nc, err := store.Dial(certs.TCP, false)(ctx, n.ClientAddr); err == nil {
 			if end := certs.Until(nc); time.Until(end) < soon {
-				all = append(all, finding{fmt.Sprintf("the certificate of node %s ends on %s", n.ID, end.Format(time.DateOnly)), "idb cert node " + n.ID})
+				all = append(all, finding{fmt.Sprintf("the certificate of node %s expires on %s", n.ID, end.Format(time.DateOnly)), "idb cert node " + n.ID})
 			}
 			_ = nc.Close()
 		}

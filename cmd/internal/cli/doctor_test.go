@@ -81,7 +81,7 @@ func TestOwnSecrets(t *testing.T) {
 func TestDoctor(t *testing.T) {
 	_, addr := devCluster(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, "doctor")
-	if code != exitFault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "vulnerabilities of this build were not looked at") {
+	if code != exitFault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "not checked for known vulnerabilities") {
 		t.Errorf("%d, %q", code, errOut)
 	}
 	for _, want := range []string{"there are no users", "connections that are not encrypted", "no backups are scheduled", "    idb user create NAME --role admin\n"} {

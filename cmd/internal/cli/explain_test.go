@@ -15,7 +15,7 @@ func TestExplained(t *testing.T) {
 			Group: group, Index: "country_1", How: "one country (1 range)", Keys: 2 * n, Docs: n, Found: n - 1, Bytes: 100 * n, Micros: 20 * n, Cost: 15 * n,
 			Steps: []api.PlanStep{
 				{What: "match the filter, sort", Expected: n, Rows: n - 1},
-				{Depth: 1, What: "look documents up", Expected: n, Rows: n},
+				{Depth: 1, What: "fetch documents", Expected: n, Rows: n},
 				{Depth: 2, What: "one country (1 range)", Index: "country_1", Expected: n + 1, Rows: n},
 			},
 			Others: []api.PlanOther{{How: "all documents", Cost: 53000, Why: "costs 88 times as much"}, {Index: "name_1", Why: "the filter does not bound name"}},
@@ -31,7 +31,7 @@ g2, g1: one country (1 range)
 estimated cost 1.4 ms
 ESTIMATED  ACTUAL  STEP
        90      87  match the filter, sort
-       90      90  · look documents up
+       90      90  · fetch documents
        93      90  · · country_1: one country (1 range)
 
 Plans rejected by g2:

@@ -58,7 +58,7 @@ func TestRecordAndReplay(t *testing.T) {
 	if out := run(from, exitFault, "replay", saved, "--speed", "0", "-o", "json"); !strings.Contains(out, `"what":"ada: version 1, and now `) {
 		t.Errorf("where the documents are already: %s", out)
 	}
-	if out := run(to, exitRefused, "replay", "record_test.go"); !strings.Contains(out, "it is no recording") {
+	if out := run(to, exitRefused, "replay", "record_test.go"); !strings.Contains(out, "not a recording") {
 		t.Error(out)
 	}
 }

@@ -35,29 +35,27 @@ const (
 func (a *app) verifyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "verify", Category: proof,
-		Usage: "work on a cluster and judge every answer",
-		Description: `Runs clients against a cluster, records everything they ask and are told, and
-judges it: every document behaved as one copy that changes at one instant
-(linearizability), every write had its effect once, nothing acknowledged is
-lost, versions and history are true, scans and counts agree, collections come
-and go as told. docs/verify.md explains the verdicts.
+		Usage: "test a cluster's consistency guarantees under load",
+		Description: `Runs concurrent clients against a cluster, records every request and response, and
+checks the history: documents are linearizable, each write is applied exactly once,
+no acknowledged write is lost, and versions, scans, counts and the catalog are
+consistent. docs/verify.md explains the verdicts.
 
-It works in collections of its own, called idb-verify-…, and removes them, also
-after Ctrl-C. Should some be left, the next run says so, and --clean removes
-them. It works as fast as it is answered: give --pace beside production.
+It uses its own collections, named idb-verify-…, and drops them at the end, even
+after Ctrl-C. If any are left behind, the next run reports them and --clean drops
+them. The load is unthrottled, so use --pace on a production cluster.
 
 Workloads:
 ` + workloadHelp(workload.Names()) + `
-With --protocol mongo the clients use the driver of MongoDB's makers:
+With --protocol mongo, the clients use the official MongoDB driver:
 ` + workloadHelp(workload.MongoNames()) + `
-With --local it starts a cluster of its own, real processes of this program, and
-breaks it on purpose while clients work: kill -9, graceful restarts, pauses,
-partitions, full disks, clocks that jump. In network namespaces where the system
-permits them, else on plain loopback without partitions and full disks; it says
-which. At the end replicas are compared as idb check does, and everything is
-removed.
+With --local, it starts a temporary cluster of real processes and injects faults
+while the clients run: kill -9, graceful restarts, pauses, network partitions, full
+disks and clock jumps. Partitions and full disks need network namespaces; without
+them, it uses loopback and reports which faults are skipped. At the end, it compares
+the replicas as idb check does and deletes the cluster.
 
-Exit code 0: no anomaly. 1: anomalies, named.
+The exit code is 0 if no anomaly was found, and 1 otherwise.
 
 Examples:
   idb verify
@@ -69,22 +67,22 @@ Examples:
   idb verify --local --protocol mongo
   idb verify --clean`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more nodes of the cluster (IDB_ADDR)", DefaultText: node.DefaultClientAddr},
-			&cli.DurationFlag{Name: "duration", Usage: "`DURATION`: how long clients work", Value: verifyDuration},
-			&cli.IntFlag{Name: "clients", Usage: "`N`: clients in all", Value: verifyClients},
-			&cli.StringFlag{Name: "workload", Usage: "`NAME,...`: only these", DefaultText: "all"},
-			&cli.StringFlag{Name: "protocol", Usage: "`NAME`: idb, or mongo: the clients use MongoDB's driver for Go", Value: "idb"},
-			&cli.StringFlag{Name: "mongo", Usage: "`URI`: with --protocol mongo, the cluster's ports for it: mongodb://HOST:PORT,.../"},
-			&cli.DurationFlag{Name: "pace", Usage: "`DURATION`: what a client waits between two operations, on average", DefaultText: "nothing"},
-			&cli.BoolFlag{Name: "local", Usage: "start a throw-away cluster and break it"},
-			&cli.IntFlag{Name: "nodes", Usage: "`N`: of the throw-away cluster, 3 to 9", DefaultText: "5"},
+			&cli.StringFlag{Name: "addr", Usage: "`HOST:PORT,...`: one or more cluster nodes (IDB_ADDR)", DefaultText: node.DefaultClientAddr},
+			&cli.DurationFlag{Name: "duration", Usage: "`DURATION`: how long to run the workloads", Value: verifyDuration},
+			&cli.IntFlag{Name: "clients", Usage: "`N`: total number of clients", Value: verifyClients},
+			&cli.StringFlag{Name: "workload", Usage: "`NAME,...`: workloads to run", DefaultText: "all"},
+			&cli.StringFlag{Name: "protocol", Usage: "`NAME`: idb, or mongo to use the MongoDB Go driver", Value: "idb"},
+			&cli.StringFlag{Name: "mongo", Usage: "`URI`: connection string for --protocol mongo: mongodb://HOST:PORT,.../"},
+			&cli.DurationFlag{Name: "pace", Usage: "`DURATION`: mean pause between a client's operations", DefaultText: "none"},
+			&cli.BoolFlag{Name: "local", Usage: "start a temporary cluster and inject faults"},
+			&cli.IntFlag{Name: "nodes", Usage: "`N`: number of nodes with --local, 3 to 9", DefaultText: "5"},
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
 			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
-			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: a page with the timeline and every anomaly; FILE.json is written beside it"},
-			&cli.Uint64Flag{Name: "seed", Usage: "`N`: choices of the clients", DefaultText: "from the clock"},
-			&cli.BoolFlag{Name: "clean", Usage: "only remove what interrupted runs have left"},
-			&cli.BoolFlag{Name: "yes", Usage: "with --clean: also what a run that still goes on may be using"},
-			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: for one operation, retries included (IDB_TIMEOUT)", DefaultText: verifyPatience.String()},
+			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: write a report with the timeline and anomalies, and FILE.json"},
+			&cli.Uint64Flag{Name: "seed", Usage: "`N`: random seed for the clients", DefaultText: "from the clock"},
+			&cli.BoolFlag{Name: "clean", Usage: "only drop the collections that interrupted runs left behind"},
+			&cli.BoolFlag{Name: "yes", Usage: "with --clean: include collections that an active run may be using"},
+			&cli.DurationFlag{Name: "timeout", Usage: "`DURATION`: time limit per operation, including retries (IDB_TIMEOUT)", DefaultText: verifyPatience.String()},
 			outputFlag("text"),
 		},
 		Action: a.verify,
@@ -123,21 +121,21 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	f.Duration, f.Clients, f.Pace, f.Seed = c.Duration("duration"), c.Int("clients"), c.Duration("pace"), c.Uint64("seed")
 	switch {
 	case f.Duration < time.Second:
-		return usage("--duration %v: want 1s or more", f.Duration)
+		return usage("--duration %v: must be at least 1s", f.Duration)
 	case f.Clients < 1 || f.Clients > mostClients:
 		return usage("--clients %d: choose 1 to %d", f.Clients, mostClients)
 	case f.Pace < 0:
-		return usage("--pace %v: want 0 or more", f.Pace)
+		return usage("--pace %v: must be 0 or greater", f.Pace)
 	}
 	names := workload.Names()
 	switch f.protocol = c.String("protocol"); {
 	case f.protocol != "idb" && f.protocol != "mongo":
 		return usage("--protocol %q: choose idb or mongo", f.protocol)
 	case f.protocol == "idb" && c.IsSet("mongo"):
-		return usage("--mongo goes with --protocol mongo")
+		return usage("--mongo requires --protocol mongo")
 	case f.protocol == "idb":
 	case c.Bool("local") == c.IsSet("mongo"):
-		return usage("--protocol mongo needs either --mongo mongodb://HOST:PORT/, which is where the nodes have their --mongo-addr, or --local")
+		return usage("--protocol mongo requires either --local, or --mongo mongodb://HOST:PORT/ with the --mongo-addr of the nodes")
 	default:
 		names = workload.MongoNames()
 	}
@@ -155,7 +153,7 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	}
 	if f.html = c.String("report"); f.html != "" {
 		if ext := filepath.Ext(f.html); ext != ".html" && ext != ".htm" {
-			return usage("--report %q: want a name that ends with .html", f.html)
+			return usage("--report %q: the name must end with .html", f.html)
 		}
 		// Known before an hour of work, not after.
 		if info, err := os.Stat(filepath.Dir(f.html)); err != nil || !info.IsDir() {
@@ -166,7 +164,7 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 		return f, err
 	}
 	if c.Bool("yes") && !c.Bool("clean") {
-		return usage("--yes goes with --clean")
+		return usage("--yes requires --clean")
 	}
 	f.Patience, err = a.timeout(c, verifyPatience)
 	return f, err
@@ -234,7 +232,7 @@ func (f *verifyFlags) dialMongo(ctx context.Context, uri string) (closing func()
 	}
 	if err := f.Mongo.Ping(ctx, nil); err != nil {
 		closing()
-		return nil, withCode(exitUnavailable, fmt.Errorf("verify: no answer at %s: %w (have the nodes a --mongo-addr?)", strings.Join(o.Hosts, ","), err))
+		return nil, withCode(exitUnavailable, fmt.Errorf("verify: no response at %s: %w (were the nodes started with --mongo-addr?)", strings.Join(o.Hosts, ","), err))
 	}
 	return closing, nil
 }
@@ -411,7 +409,7 @@ func (a *app) removeLeftovers(ctx context.Context, db *client.DB, left []verify.
 	}
 	a.say("%s removed", plural(len(names), "collection"))
 	if kept > 0 {
-		a.say("%s younger than a quarter of an hour may belong to a run that still goes on; --yes removes them too", plural(kept, "collection"))
+		a.say("%s created in the last 15 minutes may belong to an active run; --yes removes them too", plural(kept, "collection"))
 	}
 	return nil
 }

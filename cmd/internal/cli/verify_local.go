@@ -36,14 +36,14 @@ func (f *verifyFlags) local(c *cli.Context) error {
 	if !c.Bool("local") {
 		for _, name := range []string{"nodes", "faults", "maintenance"} {
 			if c.IsSet(name) {
-				return usagef("idb verify: --%s goes with --local", name)
+				return usagef("idb verify: --%s requires --local", name)
 			}
 		}
 		return nil
 	}
 	for _, name := range []string{"addr", "clean"} {
 		if c.IsSet(name) {
-			return usagef("idb verify: --%s does not go with --local, which starts a cluster of its own", name)
+			return usagef("idb verify: --%s cannot be combined with --local, which starts its own cluster", name)
 		}
 	}
 	if f.nodes = localNodes; c.IsSet("nodes") {
@@ -98,7 +98,7 @@ func (a *app) verifyLocal(ctx context.Context, f verifyFlags) error {
 	if chaos.Isolated() {
 		n, err := chaos.Namespaces(ctx, f.nodes)
 		if err != nil {
-			return withCode(exitStart, fmt.Errorf("verify: the namespaces' network cannot be made: %w", err))
+			return withCode(exitStart, fmt.Errorf("verify: cannot set up the network namespaces: %w", err))
 		}
 		site = n
 	}
@@ -148,7 +148,7 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		return true, withCode(exitStart, fmt.Errorf("verify: the cluster does not start: %w", err))
+		return true, withCode(exitStart, fmt.Errorf("verify: the cluster failed to start: %w", err))
 	}
 	defer c.Close()
 	if f.protocol == "mongo" {
@@ -201,7 +201,7 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		faults = strings.Join(kinds, ", ")
 	}
 	out.Facts = append([]report.Fact{
-		{Name: "Cluster", Value: fmt.Sprintf("thrown away: %d nodes, %d shard groups of 3 replicas", f.nodes, localShards)},
+		{Name: "Cluster", Value: fmt.Sprintf("temporary: %d nodes, %d shard groups of 3 replicas", f.nodes, localShards)},
 		{Name: "Network", Value: network},
 		{Name: "Faults", Value: strings.Join(append([]string{faults}, left...), "; ")},
 		{Name: "Program", Value: "idb " + node.Version},

@@ -91,7 +91,7 @@ func (m *importRun) progressed(now, began time.Time, done bool, full error) erro
 	if full == nil {
 		if m.flow.waiting {
 			m.flow.waiting = false
-			m.report("writes go on")
+			m.report("writes have resumed")
 		}
 		return nil
 	}
@@ -100,11 +100,11 @@ func (m *importRun) progressed(now, began time.Time, done bool, full error) erro
 		since = m.flow.through
 	}
 	if idle := now.Sub(since); idle >= m.patience {
-		return fmt.Errorf("no write got through for %s: %w", shortDuration(idle.Round(time.Second)), full)
+		return fmt.Errorf("no write succeeded for %s: %w", shortDuration(idle.Round(time.Second)), full)
 	}
 	if now.Sub(began) >= quietWait && !m.flow.waiting {
 		m.flow.waiting = true
-		m.report("writes wait, for up to %s: %s", shortDuration(m.patience), oneLine(full))
+		m.report("writes are paused for up to %s: %s", shortDuration(m.patience), oneLine(full))
 	}
 	return nil
 }

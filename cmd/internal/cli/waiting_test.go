@@ -46,11 +46,11 @@ func TestImportWaitsForSpace(t *testing.T) {
 	}{
 		{name: "a leader that moves away", after: func(i int) time.Duration { return time.Duration(i%3) * 400 * time.Millisecond }},
 		{name: "space after half a minute", after: func(i int) time.Duration { return time.Duration(i%3) * 15 * time.Second },
-			reports: []string{"writes go on", "writes wait, for up to 1m: the disk of node n2 is full"}},
+			reports: []string{"writes have resumed", "writes are paused for up to 1m: the disk of node n2 is full"}},
 		{name: "slow, but always something", after: func(i int) time.Duration { return time.Duration(i/1000) * 40 * time.Second },
-			reports: []string{"writes go on", "writes wait, for up to 1m: the disk of node n2 is full"}},
+			reports: []string{"writes have resumed", "writes are paused for up to 1m: the disk of node n2 is full"}},
 		{name: "one disk for good", after: func(i int) time.Duration { return time.Duration(i%3/2) * 1000 * time.Hour },
-			reports: []string{"writes wait, for up to 1m: the disk of node n2 is full"},
+			reports: []string{"writes are paused for up to 1m: the disk of node n2 is full"},
 			fails:   true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -65,8 +65,8 @@ func TestImportWaitsForSpace(t *testing.T) {
 				}}
 				m, lines, err := importText(t, s, cityLines(n), nil)
 				if tc.fails {
-					if err == nil || !strings.HasPrefix(err.Error(), "no write got through for 1m") || !strings.HasSuffix(err.Error(), ": the disk of node n2 is full") || exitCode(err) != exitLimit {
-						t.Errorf("error %v, want that no write got through for a minute", err)
+					if err == nil || !strings.HasPrefix(err.Error(), "no write succeeded for 1m") || !strings.HasSuffix(err.Error(), ": the disk of node n2 is full") || exitCode(err) != exitLimit {
+						t.Errorf("error %v, want that no write succeeded for a minute", err)
 					}
 					if took := time.Since(began); took > 3*time.Minute {
 						t.Errorf("gave up after %v", took)

@@ -136,16 +136,16 @@ func (c *clocks) say(a hlc.Agreed) {
 		c.jumped.Store(int64(c.elapsed()))
 	}
 	if a.Moved != 0 {
-		c.n.log.Warn("the time of day has jumped: the clocks of a majority of the nodes have", "by", a.Moved.Round(time.Millisecond))
+		c.n.log.Warn("cluster time jumped because the clocks of a majority of the nodes did", "by", a.Moved.Round(time.Millisecond))
 	}
 	if a.Wrong() == c.told.Load() {
 		return
 	}
 	c.told.Store(a.Wrong())
 	if a.Wrong() {
-		c.n.log.Warn("this node's wall clock is wrong and does not count (set it, and run a time service such as chrony)", "off_by", a.Off.Round(time.Millisecond), "nodes_heard", a.Heard, "majority_agrees", a.Majority)
+		c.n.log.Warn("this node's wall clock is skewed and is ignored (correct it, and run an NTP service such as chrony)", "off_by", a.Off.Round(time.Millisecond), "nodes_heard", a.Heard, "majority_agrees", a.Majority)
 	} else {
-		c.n.log.Info("this node's wall clock counts again")
+		c.n.log.Info("this node's wall clock is synchronized again")
 	}
 }
 
@@ -185,7 +185,7 @@ func (c *clocks) problems() (ps []api.NodeProblem) {
 			of = "what the cluster counts on from, and no majority of the clocks agrees"
 		}
 		ps = append(ps, api.NodeProblem{Kind: api.ProblemClock, Text: fmt.Sprintf(
-			"its wall clock is %s of %s; it does not count (set it, and run a time service such as chrony)", direction(a.Off), of)})
+			"its wall clock is %s of %s and is ignored (correct it, and run an NTP service such as chrony)", direction(a.Off), of)})
 	}
 	if ahead := c.ahead(); ahead > 0 {
 		ps = append(ps, api.NodeProblem{Kind: api.ProblemTimestamps, Text: fmt.Sprintf(

@@ -168,13 +168,13 @@ var nodeIDPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
 func (c Config) validate() error {
 	if c.ID == "" {
-		return fmt.Errorf("a node needs a name: give --id, for example --id n1")
+		return fmt.Errorf("a node name is required: use --id, for example --id n1")
 	}
 	if !nodeIDPattern.MatchString(c.ID) {
 		return fmt.Errorf("node ID %q: use 1 to 32 of a-z, 0-9 and -, starting with a letter or digit", c.ID)
 	}
 	if c.DataDir == "" {
-		return fmt.Errorf("a node needs a data directory: give --data DIR")
+		return fmt.Errorf("a data directory is required: use --data DIR")
 	}
 	for _, a := range []struct{ name, listen, advertise string }{
 		{"client-addr", c.ClientAddr, c.AdvertiseClientAddr},
@@ -186,7 +186,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("--%s %q: want HOST:PORT, for example 127.0.0.1:7400", a.name, a.listen)
 		}
 		if ip := net.ParseIP(host); a.advertise == "" && (host == "" || ip != nil && ip.IsUnspecified()) {
-			return fmt.Errorf("--%s %q listens everywhere, and others cannot dial that: give --advertise-%s HOST:PORT too", a.name, a.listen, a.name)
+			return fmt.Errorf("--%s %q is a wildcard address that others cannot dial: also set --advertise-%s HOST:PORT", a.name, a.listen, a.name)
 		}
 	}
 	if c.MongoAddr != "" {

@@ -123,12 +123,12 @@ func TestConfigRefusals(t *testing.T) {
 		edit func(*Config)
 		want string
 	}{
-		{"no ID", func(c *Config) { c.ID = "" }, "give --id"},
+		{"no ID", func(c *Config) { c.ID = "" }, "use --id"},
 		{"bad ID", func(c *Config) { c.ID = "N 1" }, `node ID "N 1"`},
-		{"no directory", func(c *Config) { c.DataDir = "" }, "give --data DIR"},
+		{"no directory", func(c *Config) { c.DataDir = "" }, "use --data DIR"},
 		{"bad address", func(c *Config) { c.PeerAddr = "localhost" }, `--peer-addr "localhost": want HOST:PORT`},
-		{"wildcard", func(c *Config) { c.ClientAddr = "0.0.0.0:1" }, "give --advertise-client-addr"},
-		{"wildcard, empty host", func(c *Config) { c.HTTPAddr = ":1" }, "give --advertise-http-addr"},
+		{"wildcard", func(c *Config) { c.ClientAddr = "0.0.0.0:1" }, "set --advertise-client-addr"},
+		{"wildcard, empty host", func(c *Config) { c.HTTPAddr = ":1" }, "set --advertise-http-addr"},
 		{"peer without a port", func(c *Config) { c.Peers = map[string]string{"n2": "10.0.0.2"} }, `--peers: "10.0.0.2" of node n2: want HOST:PORT`},
 		{"peer without a name", func(c *Config) { c.Peers = map[string]string{"": "10.0.0.2:1"} }, `--peers: "" is no node ID`},
 		{"document limit", func(c *Config) { c.MaxDocumentBytes = 1 << 30 }, "max document size"},

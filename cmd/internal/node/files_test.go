@@ -67,7 +67,7 @@ func TestTooManyHTTPConnections(t *testing.T) {
 			t.Fatalf("%d %s", code, text)
 		}
 	}
-	if code, text := get(third); code != 503 || !strings.Contains(text, "2 HTTP connections already") {
+	if code, text := get(third); code != 503 || !strings.Contains(text, "limit of 2 HTTP connections") {
 		t.Errorf("one too many: %d %s", code, text)
 	}
 	if code, text := get(first); code != 200 {

@@ -153,7 +153,7 @@ func TestDiskIsFullAtOnce(t *testing.T) {
 	}
 	fill(t, ballast)
 	text := refusedForSpace(t, d, db)
-	if !strings.Contains(text, "refuses writes: the disk is nearly full") {
+	if !strings.Contains(text, "is rejecting writes: the disk is nearly full") {
 		t.Errorf("/readyz says %q", text)
 	}
 	close(stop)

@@ -66,7 +66,7 @@ func (p *httpPort) refuse(next http.Handler) http.Handler {
 		if c, ok := r.Context().Value(connKey{}).(*httpConn); ok && c.tooMany {
 			w.Header().Set("Connection", "close")
 			w.Header().Set("Retry-After", "1")
-			http.Error(w, fmt.Sprintf("this node serves %d HTTP connections already, which is its limit (close some)", p.most), http.StatusServiceUnavailable)
+			http.Error(w, fmt.Sprintf("this node has reached its limit of %d HTTP connections (close some)", p.most), http.StatusServiceUnavailable)
 			return
 		}
 		next.ServeHTTP(w, r)

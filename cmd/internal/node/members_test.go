@@ -135,7 +135,7 @@ func TestMembersRefused(t *testing.T) {
 		{client.MembersRequest{Act: client.ActReplace, Nodes: []string{"n9"}}, api.CodeBadClusterRequest, "n9 is no node of this cluster; there are n1, n2, n3", ""},
 		{client.MembersRequest{Act: client.ActReplace, Nodes: []string{"n3"}}, 0, "", "n3 runs with the data that the cluster knows"},
 		{client.MembersRequest{Act: client.ActReplace, Nodes: []string{"n3"}, With: "n4"}, api.CodeBadClusterRequest, "idb node --id n4 --data DIR --join", ""},
-		{client.MembersRequest{Act: client.ActReplace, Nodes: []string{"n3"}, With: "n2"}, api.CodeBadClusterRequest, "n2 is a member of the cluster already", ""},
+		{client.MembersRequest{Act: client.ActReplace, Nodes: []string{"n3"}, With: "n2"}, api.CodeBadClusterRequest, "n2 is already a member", ""},
 		{client.MembersRequest{Act: client.ActReplace}, api.CodeBadRequest, "no node is named", ""},
 		{client.MembersRequest{Act: client.ActAdd}, api.CodeBadClusterRequest, "no node waits to join", ""},
 		{client.MembersRequest{Act: client.ActAdd, Nodes: []string{"n7"}}, api.CodeBadClusterRequest, "no node n7 waits to join", ""},

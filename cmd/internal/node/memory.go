@@ -95,7 +95,7 @@ func (c *Config) fitMemory(nodes int, log hclog.Logger, ask func() (uint64, erro
 	}
 	log.Info("memory is limited", "limit", mebibytes(int64(limit)), "go", mebibytes(goLimit), "state_cache", mebibytes(m.stateCache))
 	if m.tight {
-		log.Warn("the memory limit is small for a node and it may be killed (give it 512MiB or more)", "limit", mebibytes(int64(limit)))
+		log.Warn("the memory limit is low, and the node may be killed (allow 512MiB or more)", "limit", mebibytes(int64(limit)))
 	}
 }
 

@@ -69,7 +69,7 @@ func TestFitMemory(t *testing.T) {
 		{"no limit", "", limit(0, memlimit.ErrNoLimit), math.MaxInt64 >> 20, 0, ""},
 		{"no cgroup", "", limit(0, memlimit.ErrNoCgroup), math.MaxInt64 >> 20, 0, ""},
 		{"unreadable", "", limit(0, errors.New("no permission")), math.MaxInt64 >> 20, 0, "cannot be read"},
-		{"tiny", "", limit(100<<20, nil), 64, 12, "the memory limit is small"},
+		{"tiny", "", limit(100<<20, nil), 64, 12, "the memory limit is low"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			debug.SetMemoryLimit(math.MaxInt64)

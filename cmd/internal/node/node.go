@@ -165,10 +165,10 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		}
 	}()
 	if len(dir.strangers) > 0 {
-		n.log.Warn("files in the data directory that are not the node's are left alone", "files", dir.strangers)
+		n.log.Warn("ignoring unknown files in the data directory", "files", dir.strangers)
 	}
 	if dir.open != nil {
-		n.log.Warn("other users may read the data directory, and this one may not change that (chmod -R go= as its owner)", "error", dir.open)
+		n.log.Warn("the data directory is readable by other users, and its mode could not be changed (run chmod -R go= as its owner)", "error", dir.open)
 	}
 
 	if err := n.readIdentity(); err != nil {
@@ -178,7 +178,7 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		return nil, err
 	}
 	if n.files.clients < cfg.MaxClientConns {
-		n.log.Warn("the limit of open files leaves room for fewer client connections (raise it: LimitNOFILE, ulimit -n)",
+		n.log.Warn("the open file limit reduces the number of client connections (raise LimitNOFILE or ulimit -n)",
 			"open_files", n.files.limit, "connections", n.files.clients, "wanted", cfg.MaxClientConns)
 	}
 	n.httpPort = &httpPort{Listener: n.listeners.http, most: n.files.http}
@@ -241,7 +241,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		Peers: n.peers, Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log,
 		OnFatal: n.die,
 		OnHalt: func(h *shardgroup.HaltError) {
-			n.log.Error("a replica has stopped and does not serve any more", "error", h)
+			n.log.Error("a replica has stopped and is no longer serving", "error", h)
 		},
 		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick() },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
@@ -424,7 +424,7 @@ func (n *Node) hello(info *wire.ConnInfo, h *api.Hello) (api.HelloReply, *api.Er
 	}
 	if h.ClusterID != "" && id == "" {
 		return api.HelloReply{}, &api.Error{Code: api.CodeNotInitialised, Message: fmt.Sprintf(
-			"node %s belongs to no cluster, not to %s (it is new, or its data directory is not the one that it had)", n.self, h.ClusterID)}
+			"node %s belongs to no cluster, not to %s (it is new, or its data directory was replaced)", n.self, h.ClusterID)}
 	}
 	v := n.places.View()
 	reply := api.HelloReply{

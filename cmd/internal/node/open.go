@@ -15,11 +15,11 @@ import (
 // openFiles names secrets that others on this machine may read, and how to end it.
 func (n *Node) openFiles() (open []string) {
 	if n.dir.open != nil {
-		open = append(open, fmt.Sprintf("others on its machine may read its data: %v (chmod -R go= %s, as the owner)", n.dir.open, n.cfg.DataDir))
+		open = append(open, fmt.Sprintf("other local users can read its data: %v (run chmod -R go= %s as the owner)", n.dir.open, n.cfg.DataDir))
 	}
 	for _, file := range []string{n.cfg.TLS.Key, n.cfg.BackupKeyFile} {
 		if info, err := os.Stat(file); file != "" && err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
-			open = append(open, fmt.Sprintf("others on its machine may read the key in %s (chmod go= %[1]s)", file))
+			open = append(open, fmt.Sprintf("other local users can read the key in %s (chmod go= %[1]s)", file))
 		}
 	}
 	return open
@@ -31,10 +31,10 @@ func (n *Node) openPorts() (open []string) {
 		return nil
 	}
 	if n.cfg.TLS.mode() != TLSRequire {
-		open = append(open, "it takes connections that are not encrypted, and others on the network can read them (idb cert makes certificates; start the node with --tls require)")
+		open = append(open, "it accepts connections that are not encrypted (create certificates with idb cert, and start the node with --tls require)")
 	}
 	if v := n.places.View(); v.ClusterID != "" && len(v.Users) == 0 {
-		open = append(open, "there are no users: whoever reaches its client port may do everything (idb user create NAME --role admin)")
+		open = append(open, "there are no users, so anyone who can reach its client port has full access (idb user create NAME --role admin)")
 	}
 	return open
 }
@@ -46,7 +46,7 @@ func (n *Node) warnOpen(ctx context.Context) {
 		return
 	}
 	for _, text := range slices.Concat(n.openPorts(), n.openFiles()) {
-		n.log.Warn("strangers can reach this node", "why", text)
+		n.log.Warn("this node is not secured", "why", text)
 	}
 }
 
@@ -59,7 +59,7 @@ func (n *Node) admit(nc net.Conn) *api.Error {
 		return no
 	}
 	if n.places.View().Settings.OpenPorts == api.OpenPortsRefused && !certs.Private(nc) {
-		return &api.Error{Code: api.CodeNotTrusted, Message: "this cluster takes encrypted connections only (name its authority in IDB_TLS_CA, or with tls_ca in the address; idb cluster settings --open-ports allow changes that)"}
+		return &api.Error{Code: api.CodeNotTrusted, Message: "this cluster requires TLS (set its CA with IDB_TLS_CA or tls_ca in the address; idb cluster settings --open-ports allow permits plaintext)"}
 	}
 	return nil
 }

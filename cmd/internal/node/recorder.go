@@ -57,7 +57,7 @@ func (n support) Record(ctx context.Context, req *api.RecordRequest) (*api.Recor
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.began.IsZero() || req.Number != r.last {
-		return nil, api.Refuse(api.CodeNotFound, "node %s has no recording %d any more: it was not fetched for %v", n.self, req.Number, recordPatience)
+		return nil, api.Refuse(api.CodeNotFound, "node %s discarded recording %d because it was not fetched for %v", n.self, req.Number, recordPatience)
 	}
 	switch req.Act {
 	case api.RecordFetch:
@@ -94,7 +94,7 @@ func (n support) beginRecording() (*api.RecordPage, *api.Error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.began.IsZero() {
-		return nil, api.Refuse(api.CodeUnavailable, "node %s records for somebody already (wait until that has ended)", n.self)
+		return nil, api.Refuse(api.CodeUnavailable, "node %s is already recording for another client (wait until that ends)", n.self)
 	}
 	r.last++
 	number := r.last

@@ -151,7 +151,7 @@ func (n *Node) reassign(ctx context.Context) {
 			case done:
 				agreed = len(v.Recoveries)
 				if len(lost) > 0 {
-					n.log.Error("no shard group has all documents of some partitions since the recovery (restore a copy into a new cluster)", "partitions", lost)
+					n.log.Error("some partitions are incomplete in every shard group after the recovery (restore a backup into a new cluster)", "partitions", lost)
 				}
 			}
 		}
@@ -174,7 +174,7 @@ func (n *Node) lost(id placement.NodeID, incarnation string) string {
 	if r == nil || mutant.On(mutant.LostWelcome) {
 		return ""
 	}
-	return fmt.Sprintf("node %s was declared lost on %s, and the cluster has gone on without its data (stop it and delete its data directory; with an empty one and --join it may become a member again)",
+	return fmt.Sprintf("node %s was declared lost on %s, and the cluster was recovered without it (stop it and delete its data directory; it can then rejoin with --join)",
 		id, time.UnixMilli(int64(r.Time)).UTC().Format(time.RFC3339))
 }
 

@@ -91,7 +91,7 @@ func (n *Node) ready() error {
 		return err
 	}
 	if why := n.host.FullReason(); why != "" {
-		return fmt.Errorf("node %s refuses writes: %s (free space; reads go on, and a restart changes nothing)", n.self, why)
+		return fmt.Errorf("node %s is rejecting writes: %s (free disk space; reads still work, and a restart does not help)", n.self, why)
 	}
 	return nil
 }

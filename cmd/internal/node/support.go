@@ -38,7 +38,7 @@ func (n support) Report(ctx context.Context, part string, length time.Duration) 
 		_ = pprof.Lookup(name).WriteTo(&b, 0)
 	case api.ReportProcessor:
 		if err := pprof.StartCPUProfile(&b); err != nil {
-			return nil, api.Refuse(api.CodeUnavailable, "another profile is being taken (ask again later)")
+			return nil, api.Refuse(api.CodeUnavailable, "another profile is in progress (retry later)")
 		}
 		select {
 		case <-time.After(length):

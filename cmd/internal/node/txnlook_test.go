@@ -214,7 +214,7 @@ func TestLookAtTransactions(t *testing.T) {
 	if a := abort(db.NewRequestID().String()); a.State != api.TxnUnknown {
 		t.Errorf("the abort of one that never was: %+v", a)
 	}
-	if _, err := db.AbortTransaction(ctx, "19a3-zz"); err == nil || !strings.Contains(err.Error(), "is no transaction's ID") {
+	if _, err := db.AbortTransaction(ctx, "19a3-zz"); err == nil || !strings.Contains(err.Error(), "is not a transaction ID") {
 		t.Errorf("an ID that is none: %v", err)
 	}
 

@@ -57,7 +57,7 @@ type End struct {
 
 // Errors of a file. What is in it is not used.
 var (
-	ErrFormat  = errors.New("it is no recording (idb record writes one)")
+	ErrFormat  = errors.New("not a recording (idb record creates one)")
 	ErrNewer   = errors.New("a newer idb wrote it (use that one, or a newer one)")
 	ErrDamaged = errors.New("it is damaged")
 )
@@ -162,7 +162,7 @@ func Read(from io.Reader, most int64) (*Recording, error) {
 			err = api.Decode(body, &one)
 			r.Requests = append(r.Requests, one)
 			if most -= int64(len(body)); most < 0 {
-				return nil, errors.New("it has more requests than memory holds")
+				return nil, errors.New("the recording is too large to load into memory")
 			}
 		}
 		if err == nil && first && kind != partHead {

@@ -69,7 +69,7 @@ func TestRollingUpgrade(t *testing.T) {
 		for i, n := range c.Nodes {
 			restart(n, way)
 			if i == 0 && way == current {
-				idb("n2, n3: an older version runs there", true, "cluster", "finalize")
+				idb("n2, n3: still running an older version", true, "cluster", "finalize")
 			}
 		}
 	}
