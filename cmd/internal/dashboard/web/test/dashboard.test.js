@@ -142,7 +142,8 @@ test('exports keep numbers exact, and CSV has no formulas', async () => {
   const file = join(cluster.dir, 'sheet.ndjson')
   writeFileSync(file, await exported(page, 'JSON'))
   await cluster.idb('import', 'sheet2', file)
-  assert.equal(await cluster.idb('find', 'sheet2', '--fields', '-none'), await cluster.idb('find', 'sheet', '--fields', '-none'))
+  const contents = (collection) => cluster.idb('find', collection, '--fields', '-_createdAt,-_updatedAt')
+  assert.equal(await contents('sheet2'), await contents('sheet'))
   await page.close()
 })
 

@@ -97,6 +97,7 @@
   const ids = $derived(new Map((answer?.ids ?? []).map((id, i) => [answer.documents[i], id])))
   const idOf = (d) => ids.get(d)
   const pick = (d) => !aggregated && idOf(d) !== undefined && place({ doc: idOf(d) })
+  const isNumber = (v) => typeof v === 'number' || v instanceof Num
   const cell = (v) => (v === undefined ? '' : typeof v === 'string' ? v : compact(v))
 
   // switchType keeps the text of the other query type. A first pipeline starts from the filter.
@@ -119,7 +120,7 @@
       <button type="button" aria-pressed={!pipeline} onclick={() => pipeline && switchType()}>Filter</button>
       <button type="button" aria-pressed={pipeline} onclick={() => pipeline || switchType()}>Pipeline</button>
     </span>
-    {#if !pipeline}<label class="row small muted">Sort <input bind:value={sort} placeholder="name,-age" size="14" /></label>{/if}
+    {#if !pipeline}<label class="row small muted">Sort <input bind:value={sort} placeholder="name,-age" size="8" /></label>{/if}
     <label class="row small muted">Limit <input type="number" min="1" max="1000" bind:value={limit} /></label>
     <label class="row small muted">As of <input type="datetime-local" step="1" bind:value={at} /></label>
     <button class="main" title="Ctrl+Enter">{busy ? 'Running…' : 'Run'}</button>
@@ -165,13 +166,13 @@
   {:else if answer.documents.length}
     <Scroll label="Results" className="table">
       <table>
-        <thead><tr>{#each columns as c (c)}<th>{c}</th>{/each}</tr></thead>
+        <thead><tr>{#each columns as c (c)}<th class={[isNumber(answer.documents[0][c]) && 'num']}>{c}</th>{/each}</tr></thead>
         <tbody>
           {#each answer.documents as d, i (i)}
             <tr class={[aggregated ? '' : 'pick', !aggregated && open === idOf(d) && 'picked']} onclick={() => pick(d)}>
               {#each columns as c, j (c)}
                 {const v = $derived(Object.hasOwn(d, c) ? d[c] : undefined)}
-                <td class={['clip', (typeof v === 'number' || v instanceof Num) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : undefined}>
+                <td class={['clip', isNumber(v) && 'num', v === null && 'muted']} title={cell(v).length > 40 ? cell(v).slice(0, 500) : undefined}>
                   {#if j === 0 && !aggregated}<button class="plain id" onclick={(e) => (e.stopPropagation(), pick(d))}>{cell(v).slice(0, 200)}</button>{:else}{cell(v).slice(0, 200)}{/if}
                 </td>
               {/each}
@@ -194,7 +195,8 @@
 <style>
   .ask { display: grid; gap: 8px; }
   .push { margin-left: auto; }
-  input[type='number'] { width: 72px; }
+  input[type='number'] { width: 68px; }
+  input[type='datetime-local'] { width: 228px; }
   input { color: var(--text); font-size: 14px; }
   .failure { margin-top: 12px; white-space: pre-wrap; }
   .result { margin-top: 18px; align-items: center; }

@@ -37,7 +37,7 @@
           <li style:--depth={s.Depth}>
             <span class="what">{s.What}</span>
             <span class="bar" aria-hidden="true"><span style:width="{part(s.Rows, most)}%"></span></span>
-            <span class="rows">{count(s.Rows)}<span class="skip"> rows</span>{#if s.Expected}<span class="muted">&nbsp;of {count(s.Expected)} estimated</span>{/if}</span>
+            <span class="rows">{count(s.Rows)}<span class="skip"> rows</span>{#if s.Expected}<span class="muted">&nbsp;(estimated {count(s.Expected)})</span>{/if}</span>
           </li>
         {/each}
       </ol>
@@ -69,7 +69,7 @@
 <style>
   .plan { border: 1px solid var(--line); border-radius: 8px; background: var(--surface); padding: 10px 14px; margin-top: 8px; }
   ol { list-style: none; padding: 0; margin-top: 6px; }
-  ol li { display: grid; grid-template-columns: minmax(0, 1fr) 130px 190px; gap: 14px; align-items: center; padding: 3px 0 3px calc(var(--depth) * 18px); }
+  ol li { display: grid; grid-template-columns: minmax(0, 1fr) 130px 220px; gap: 14px; align-items: center; padding: 3px 0 3px calc(var(--depth) * 18px); }
   .what { overflow-wrap: anywhere; }
   .bar { height: 7px; background: var(--raised); border-radius: 4px; overflow: hidden; }
   .bar span { display: block; height: 100%; background: var(--accent); }
