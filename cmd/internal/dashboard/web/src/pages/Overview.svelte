@@ -106,7 +106,7 @@
                 {:else if s.waiting.includes(n.id)}<!-- it has a row below -->
                 {:else if away && other}
                   <Act small label="Replace" title="Replace {n.id} with {other}" text="{n.id} is removed permanently, and its replicas are rebuilt on {other}." command="idb cluster replace {n.id} --with {other}" run={member('replace', n.id, other)} />
-                {:else if !away && !outage && s.nodes.length > 1}
+                {:else if !away && s.nodes.length > 1}
                   <Act small label="Drain" title="Drain node {n.id}" text={spare(n.id) ? 'Its replicas move to other nodes while the cluster stays online. The node remains a member.' : 'No other node can take its replicas. Groups would have one replica fewer and could lose their quorum at the next failure. Add a node first.'} command="idb cluster drain {n.id}" run={member('drain', n.id)} />
                 {/if}
               </td>

@@ -59,7 +59,7 @@
         <li style:--depth={s.Depth}>
           <span class="what">{s.Stage}{#if s.How}<span class="muted">&nbsp;{s.How}</span>{/if}{#if s.Spilled}<span class="warn">&nbsp;spilled to disk</span>{/if}</span>
           <span class="bar" aria-hidden="true"><span style:width="{part(s.Out, most)}%"></span></span>
-          <span class="rows">{count(s.In)} → {count(s.Out)}<span class="muted">&nbsp;{micros(s.Micros)}</span></span>
+          <span class="rows">{count(s.In)} → {count(s.Out)}<span class="muted">&nbsp;in {micros(s.Micros)}</span></span>
         </li>
       {/each}
     </ol>
