@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/cmd/internal/proof/verify"
+	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 )
 
 // TestVerify runs against a cluster of one node: it passes, it leaves nothing
@@ -95,7 +96,7 @@ func TestVerify(t *testing.T) {
 func TestVerifyMongo(t *testing.T) {
 	addr, uri := devWithMongo(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, "verify", "--protocol", "mongo", "--mongo", uri, "--duration", "1s", "--clients", "9")
-	if code != exitOK || strings.Count(out, "operations answered") != 4 {
+	if code != exitOK || strings.Count(out, "operations answered") != len(workload.MongoNames())+1 {
 		t.Errorf("exit code %d, %s\n%s", code, errOut, out)
 	}
 }
