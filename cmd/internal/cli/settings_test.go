@@ -225,7 +225,7 @@ func TestDevSettings(t *testing.T) {
 			continue
 		}
 		for where, src := range map[string]settingsSource{
-			variableName(k.key):              {environ: []string{variableName(k.key) + "=x"}},
+			variableName(k.key):            {environ: []string{variableName(k.key) + "=x"}},
 			"idb.yaml:1: " + k.key + " is": {file: writeFile(t, "idb.yaml", k.key+": x\n")},
 		} {
 			src.dev = true
