@@ -37,7 +37,14 @@ func MaintenancePlan(seed uint64) *Plan {
 	if rng.IntN(2) == 0 {
 		n.members()
 	}
-	n.partitions()
+	// Fewer than nemesis.partitions makes: each request polls the status while an index build delays it.
+	for at := time.Second; at < p.Lasts; at += n.between(200*time.Millisecond, 1500*time.Millisecond) {
+		if rng.IntN(4) == 0 {
+			n.add(at, "set groups, to %d", 1+rng.IntN(4))
+		} else {
+			n.add(at, "move partition")
+		}
+	}
 	slices.SortStableFunc(p.Events, func(a, b Event) int { return int(a.At - b.At) })
 	return p
 }
