@@ -53,8 +53,9 @@ type CreateOptions struct {
 	Key  *Key
 	Full bool          // all documents, though the changes would do
 	Keep time.Duration // how long the cluster keeps the changes for the next copy; 0: as long as its retention
-	// DefaultKeep sets Keep to the shortest retention of any collection, at most an hour. That retains no
-	// additional history, except the last changes of collections that are dropped meanwhile.
+	// DefaultKeep takes Keep from the previous backup. If that was given none, Keep is the shortest
+	// retention of any collection, at most an hour. That retains no additional history, except the last
+	// changes of collections that are dropped meanwhile.
 	DefaultKeep bool
 	// Progress counts documents and bytes; Say tells what somebody should know. Both
 	// may be nil.
@@ -641,7 +642,11 @@ func (c *creating) finish(ctx context.Context, last *Copy) (*Copy, error) {
 		}
 	}
 	m.Collections = slices.DeleteFunc(m.Collections, func(x Collection) bool { return x.DroppedAt != 0 })
-	if c.DefaultKeep && c.byNumber() {
+	if c.DefaultKeep && last != nil { // an extra backup must not shorten what the regular ones need
+		c.Keep = time.Duration(last.KeepSeconds) * time.Second
+	}
+	m.KeepSeconds = uint32(c.Keep / time.Second)
+	if c.DefaultKeep && c.Keep == 0 && c.byNumber() {
 		seconds := min(m.Settings.RetentionSeconds, 3600)
 		for _, x := range m.Collections {
 			seconds = min(seconds, cmp.Or(x.Options.Retention, seconds))

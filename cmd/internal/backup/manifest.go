@@ -58,6 +58,8 @@ type Copy struct {
 	CatalogFrom client.Timestamp       `json:"catalogFrom,omitempty"`
 	// Hold keeps the cluster's history for the next copy.
 	Hold *api.RequestID `json:"hold,omitempty"`
+	// KeepSeconds is how long Hold was requested for; 0: the default applied, or there is no hold.
+	KeepSeconds uint32 `json:"keepSeconds,omitempty"`
 	// Private has all of this, encrypted, if there is a key; see private.go.
 	Private []byte `json:"private,omitempty"`
 }

@@ -33,7 +33,11 @@ func plan(all []*Copy, o *RestoreOptions) (*restorePlan, error) {
 		}
 	}
 	if at < first.Time || at > last.Time {
-		return nil, &MomentError{fmt.Sprintf("the backups cover the time from %s to %s, and not %s (choose --at in that range)", when(first.Time), when(last.Time), when(at))}
+		advice := "choose --at in that range"
+		if at > last.Time {
+			advice = "if the cluster still runs, idb backup create extends that range; otherwise " + advice
+		}
+		return nil, &MomentError{fmt.Sprintf("the backups cover the time from %s to %s, and not %s (%s)", when(first.Time), when(last.Time), when(at), advice)}
 	}
 	i := slices.IndexFunc(all, func(c *Copy) bool { return c.Time >= at })
 	until := all[i]

@@ -51,7 +51,7 @@ func (k *Key) reveal(b []byte, v any) error {
 func (c *Copy) public() Copy {
 	out := Copy{
 		Format: privateFormat, ID: c.ID, Cluster: c.Cluster, Time: c.Time, Clock: c.Clock, Previous: c.Previous,
-		Began: c.Began, Ended: c.Ended, Key: c.Key, CatalogFrom: c.CatalogFrom, Hold: c.Hold,
+		Began: c.Began, Ended: c.Ended, Key: c.Key, CatalogFrom: c.CatalogFrom, Hold: c.Hold, KeepSeconds: c.KeepSeconds,
 	}
 	for _, x := range c.Collections {
 		out.Collections = append(out.Collections, Collection{ID: x.ID, Has: x.Has, Files: x.Files, Continues: x.Continues, Between: x.Between})

@@ -393,6 +393,7 @@ func (a *app) dialTo(ctx context.Context, c *cli.Context, addr string, opts ...c
 		return nil, usagef("%s", strings.TrimPrefix(err.Error(), "client: "))
 	}
 	switch {
+	case exitCode(err) != exitUnavailable: // a node has responded, so the address is right
 	case c.String("addr") == "" && a.getenv("IDB_ADDR") == "":
 		err = fmt.Errorf("%w; set --addr or IDB_ADDR to connect to another cluster, or start a local one with idb dev", err)
 	case !strings.Contains(addr, ","):

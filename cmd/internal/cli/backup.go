@@ -46,7 +46,8 @@ The cluster keeps changes for as long as a collection's retention. If the last b
 is older, the collection is backed up in full, and no point in between can be restored.
 So back up more often than that, or give --keep: the cluster then keeps what the next
 backup needs for that long, including the last changes of dropped collections.
-The default is the shortest retention of any collection, at most 1h.
+The default is the --keep of the previous backup, or else the shortest retention of
+any collection, at most 1h.
 
 An interrupted backup resumes if the same command is run within 15 minutes.
 
@@ -58,7 +59,7 @@ Examples:
 				Flags: clientFlags(
 					keyFileFlag(),
 					&cli.BoolFlag{Name: "full", Usage: "create a full backup, not an incremental one"},
-					&cli.DurationFlag{Name: "keep", Usage: "`DURATION`: keep changes for the next backup, up to 240h", DefaultText: "1h or less"},
+					&cli.DurationFlag{Name: "keep", Usage: "`DURATION`: keep changes for the next backup, up to 240h", DefaultText: "as before"},
 				),
 				Action: a.backupCreate,
 			},

@@ -337,3 +337,26 @@ func TestRestoreUnderLaterTTL(t *testing.T) {
 	r.run("index drop events at_1")
 	r.run("backup restore %s", dir)
 }
+
+// A backup without --keep retains changes for as long as the previous one did.
+func TestBackupInheritsKeep(t *testing.T) {
+	r, dir := newRestoreRig(t), t.TempDir()
+	r.run("put orders 1 {}")
+	r.run("backup create %s --keep 26h", dir)
+	for range 2 {
+		r.run("backup create %s", dir)
+	}
+	status, err := r.db.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	longest := time.Duration(0)
+	for _, g := range status.Nodes[0].Status.Groups {
+		for _, l := range g.Leases {
+			longest = max(longest, client.Timestamp(l.Ends).Time().Sub(client.Timestamp(l.Placed).Time()))
+		}
+	}
+	if longest < 25*time.Hour {
+		t.Errorf("changes are retained for %v", longest)
+	}
+}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -40,7 +41,8 @@ func (t table) write(b *strings.Builder) {
 			columns, room = append(columns, next), room-width[next]-2
 		}
 		t.writeColumns(b, columns, width)
-		if next > last {
+		filled := func(row []string) bool { return strings.Join(row[next:], "") != "" }
+		if next > last || !slices.ContainsFunc(t.rows, filled) {
 			return
 		}
 		b.WriteByte('\n')
