@@ -63,7 +63,7 @@ MONGOD ?= mongod
 
 .PHONY: livecopy
 livecopy: ## idb import --from copies a real MongoDB server while it changes (MONGOD=its program)
-	IDB_TEST_MONGOD=$(MONGOD) $(GO) test ./cmd/internal/cli -count 1 -v -run TestLiveCopy
+	IDB_TEST_MONGOD=$(MONGOD) $(GO) test ./cmd/internal/cli -count 1 -v -run 'TestLive(Copy|Import)'
 
 .PHONY: dumps
 dumps: build ## mongodump and mongorestore carry 100,000 documents from a real MongoDB server to idb and back (MONGOD=its program)
