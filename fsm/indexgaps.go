@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -91,6 +92,9 @@ func (s *snapshot) gapAt(start scanStart) (gap, bool) {
 		}
 		return false
 	})
+	if mutant.On(mutant.GapStale) {
+		return gaps.all[start], true
+	}
 	if !known {
 		delete(gaps.all, start)
 		return g, false

@@ -57,6 +57,7 @@ var (
 	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
+	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
@@ -196,6 +197,7 @@ var table = []row{
 
 	{mutant.LookNotedLate, "a first look notes the applied index when it has read", ruleLooks, `no order explains`, 300},
 	{mutant.LookStagedUnread, "what a coordinator partition has prepared does not count for a second look", ruleLooks, `no order explains`, 300},
+	{mutant.GapStale, "an index scan skips deleted entries without checking for new ones among them", indexGaps, `got .*, want`, 1},
 	{mutant.LookListEndless, "a list of written rows that begins later passes for complete", ruleLooks, `no order explains`, 300},
 	{mutant.LookRangesUnseen, "a second look asks only about documents that were found", smallFinds, `while new is written`, 3},
 	{mutant.LookEntriesUnlisted, "index entries that were written since do not count", smallFinds, `while new is written`, 3},
