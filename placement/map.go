@@ -24,9 +24,9 @@ const (
 func CheckPartitions(shards, partitions int) error {
 	switch {
 	case partitions < 2 || partitions > MaxPartitions:
-		return fmt.Errorf("%d partitions are asked for; use a prime from 2 to %d", partitions, MaxPartitions)
+		return fmt.Errorf("%d partitions were requested; use a prime from 2 to %d", partitions, MaxPartitions)
 	case !isPrime(partitions):
-		return fmt.Errorf("%d partitions are asked for, which is no prime; %d is one", partitions, nearestPrime(partitions))
+		return fmt.Errorf("%d partitions were requested, which is no prime; %d is one", partitions, nearestPrime(partitions))
 	case partitions < shards:
 		return fmt.Errorf("%d partitions cannot be spread over %d shard groups; ask for at least %d partitions (a prime)",
 			partitions, shards, nextPrime(shards))

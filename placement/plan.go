@@ -18,11 +18,11 @@ func CheckSpec(nodes, shards, replicas, partitions int) error {
 	case nodes > MaxNodes:
 		return fmt.Errorf("%d nodes are named; a cluster has at most %d", nodes, MaxNodes)
 	case shards < 1 || shards > MaxShards:
-		return fmt.Errorf("%d shard groups are asked for; use 1 to %d", shards, MaxShards)
+		return fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
 	case replicas < 1 || replicas > MaxReplicas:
-		return fmt.Errorf("%d replicas are asked for; use 1 to %d", replicas, MaxReplicas)
+		return fmt.Errorf("%d replicas were requested; use 1 to %d", replicas, MaxReplicas)
 	case replicas > nodes:
-		return fmt.Errorf("%d replicas are asked for but only %s; name more nodes or ask for at most %d",
+		return fmt.Errorf("%d replicas were requested but only %s; name more nodes or request at most %d",
 			replicas, countNodes(nodes), nodes)
 	}
 	return CheckPartitions(shards, partitions)
@@ -56,10 +56,10 @@ func PlanMembers(nodes []Node) []NodeID {
 // leaders as PlanLeaders has them.
 func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Group, error) {
 	if shards < 1 || shards > MaxShards {
-		return nil, fmt.Errorf("%d shard groups are asked for; use 1 to %d", shards, MaxShards)
+		return nil, fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
 	}
 	if replicas < 1 || replicas > len(nodes) || replicas > MaxReplicas {
-		return nil, fmt.Errorf("%d replicas are asked for, with %d nodes and a limit of %d", replicas, len(nodes), MaxReplicas)
+		return nil, fmt.Errorf("%d replicas were requested, with %d nodes and a limit of %d", replicas, len(nodes), MaxReplicas)
 	}
 	nodes = slices.Clone(nodes)
 	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })

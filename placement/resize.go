@@ -23,7 +23,7 @@ type SetGroups struct {
 // have about as many each (ComputeMap). A new group begins on a node that is up.
 func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 	if shards < 1 || shards > MaxShards {
-		return nil, fmt.Errorf("%d shard groups are asked for; use 1 to %d", shards, MaxShards)
+		return nil, fmt.Errorf("%d shard groups were requested; use 1 to %d", shards, MaxShards)
 	}
 	plan := &SetGroups{Epoch: s.Epoch}
 	groups := s.Staying()

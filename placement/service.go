@@ -248,7 +248,7 @@ func (s *Service) WaitFor(ctx context.Context, ok func(*View) bool) (*View, erro
 	}
 }
 
-var errClosed = &api.Error{Code: api.CodeShuttingDown, Message: "this node is shutting down (ask another)"}
+var errClosed = &api.Error{Code: api.CodeShuttingDown, Message: "this node is shutting down (use another node)"}
 
 // Lookup finds a live collection by name. If this node knows none, it first
 // makes sure that it has not missed a creation.

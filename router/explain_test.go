@@ -25,7 +25,7 @@ func TestExplain(t *testing.T) {
 	for _, s := range u.Steps {
 		steps = append(steps, fmt.Sprintf("%d %s%s: %d", s.Depth, s.Index, s.What, s.Rows))
 	}
-	want := []string{"0 match the filter, sort: 75", "1 fetch documents: 75", "2 city_1one city (1 range): 75"}
+	want := []string{"0 match the filter, sort: 75", "1 fetch documents: 75", "2 city_1city = ? (1 range): 75"}
 	if len(ids) != 75 || u.Index != "city_1" || u.Cost == 0 || u.Micros == 0 || u.Bytes == 0 || !slices.Equal(steps, want) {
 		t.Errorf("%d documents by %+v, with the steps %q, want %q", len(ids), u, steps, want)
 	}
@@ -38,7 +38,7 @@ func TestExplain(t *testing.T) {
 	for _, o := range u.Others {
 		whys[o.Index] = o.Why
 	}
-	if !strings.Contains(whys[""], "times as much") || whys["tags_1"] != "the filter does not bound tags" {
+	if !strings.Contains(whys[""], "times as much") || whys["tags_1"] != "the filter has no condition on tags" {
 		t.Errorf("why others lost: %q", whys)
 	}
 	c.put("n1", "empty", "only", m{"n": 1})
@@ -106,7 +106,7 @@ func TestQueryShapes(t *testing.T) {
 		t.Fatalf("%+v", nodes)
 	}
 	q := nodes["n1"].Queries[0]
-	if q.Shape != `{"city":?} limit ?` || q.Calls != 2 || q.Found != 3 || q.Docs < 100 || q.Plan != "all documents" || q.What != "find" || q.MaxMicros > q.Micros {
+	if q.Shape != `{"city":?} limit ?` || q.Calls != 2 || q.Found != 3 || q.Docs < 100 || q.Plan != "collection scan" || q.What != "find" || q.MaxMicros > q.Micros {
 		t.Errorf("%+v", q)
 	}
 	if s := c.nodes["n1"].router.QueryStats(); s.Slow != 2 || s.Plans["scan"] != 2 || s.Found != 3 {

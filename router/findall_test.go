@@ -44,7 +44,7 @@ func TestGroupsFromEntries(t *testing.T) {
 		}
 		docs := uint64(0)
 		for _, u := range uses {
-			if docs += u.Docs; !strings.Contains(u.How, "from the entries alone") {
+			if docs += u.Docs; !strings.Contains(u.How, "index only") {
 				t.Errorf("group %d: %s", u.Group, u.How)
 			}
 		}

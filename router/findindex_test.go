@@ -528,7 +528,7 @@ func TestPagesInIndexOrder(t *testing.T) {
 	c.createIndex(t, "items", by("city"))
 	q := api.FindRequest{Collection: "items", Filter: value(t, `{"city":{"$gte":"Rome"}}`), Sort: value(t, `{"city":1}`), MaxDocs: 1, Explain: true}
 	ids, _, uses := c.all(t, &q)
-	if len(ids) != 100 || !strings.Contains(uses[0].How, "in the sort's order") {
+	if len(ids) != 100 || !strings.Contains(uses[0].How, "in sort order") {
 		t.Errorf("%d documents, want 100, found by %s", len(ids), uses[0].How)
 	}
 }
@@ -551,7 +551,7 @@ func TestSortByIndexStart(t *testing.T) {
 		for _, lookTime = range []time.Duration{time.Hour, 0} {
 			q := api.FindRequest{Collection: "orders", Sort: value(t, `{"status":1}`), MaxDocs: 7, Hint: "status_1_created_1", Explain: true}
 			ids, _, uses := c.all(t, &q)
-			if slices.Sort(ids); len(slices.Compact(ids)) != 120 || !strings.Contains(uses[0].How, "in the sort's order") {
+			if slices.Sort(ids); len(slices.Compact(ids)) != 120 || !strings.Contains(uses[0].How, "in sort order") {
 				t.Errorf("%d groups, IDs rise with the index: %v, time %v: %d documents, want 120, found by %s", shards, rising, lookTime, len(ids), uses[0].How)
 			}
 		}

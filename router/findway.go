@@ -107,7 +107,7 @@ func (q *groupFind) way(s source, t *terms) (w way, err error) {
 	case len(w.Walks) == 0 && a.hint != "":
 		return w, refuse(api.CodeIndexNotFound, "the index %s cannot serve this query: it may lack some of the documents, or was built after the time that is read (leave the hint out)", a.hint)
 	case len(w.Walks) == 0 && a.must:
-		return w, refuse(api.CodeIndexNeeded, "no index serves the query, and it may not look at all documents (create an index by a field that the filter compares)")
+		return w, refuse(api.CodeIndexNeeded, "no index serves the query, and a collection scan is not allowed (create an index on a field of the filter)")
 	case w.budget > 0 && w.Known && w.Cost.Micros > float64(w.budget):
 		return w, tooDear("the query would cost", w.Cost.Micros, w.budget, w.String())
 	}
@@ -190,7 +190,7 @@ func (w *way) done(q *groupFind, t *terms, f *groupFound) error {
 	}
 	f.by.spent = uint64(w.spent())
 	if q.in.Prefix != "" && len(w.Walks) == 0 && q.keys == nil {
-		f.by.how = strings.Replace(f.by.how, "all documents", "all documents with the prefix of IDs", 1)
+		f.by.how = strings.Replace(f.by.how, plan.LookAtAll, "scan of an ID prefix", 1)
 	}
 	if !q.allowed.explain || w.refused != nil {
 		return w.refused
@@ -454,7 +454,7 @@ func (w *way) inOrder(ctx context.Context, q *groupFind, t *terms, s source, f *
 	}
 	if slow && err == nil {
 		again := q.begin(t)
-		again.by = foundBy{how: "an index was given up: it had too many documents to look at", scan: true}
+		again.by = foundBy{how: "collection scan, after an index matched too many documents", scan: true}
 		again.more, again.looked = true, f.looked
 		*f = *again
 		return true, nil

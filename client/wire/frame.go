@@ -132,7 +132,7 @@ func (r *frameReader) next(f *Frame) error {
 	case length+lengthBytes > int64(r.max):
 		return badFrame(api.CodeFrameTooLarge, f.Request, "%d bytes, at most %d are accepted (send less in one request)", length+lengthBytes, r.max)
 	case length+lengthBytes > maxStrange && r.stranger != nil && r.stranger():
-		return badFrame(api.CodeNotLoggedIn, f.Request, "%d bytes from somebody who has not logged in, at most %d are accepted (log in first)", length+lengthBytes, maxStrange)
+		return badFrame(api.CodeNotLoggedIn, f.Request, "%d bytes from a client that has not logged in, at most %d are accepted (log in first)", length+lengthBytes, maxStrange)
 	}
 	r.start += FrameOverhead
 	body, err := r.body(int(length) - headBytes)

@@ -310,7 +310,7 @@ func (s *Server) Dismiss(ctx context.Context) error {
 	if err := s.Drain(ctx); err != nil {
 		return err
 	}
-	last := api.Refuse(api.CodeShuttingDown, "this node is shutting down, and has begun no request that it has not answered (ask another one)").AppendTo(nil)
+	last := api.Refuse(api.CodeShuttingDown, "this node is shutting down, and has responded to every request that it began (use another node)").AppendTo(nil)
 	told := slices.DeleteFunc(s.open(), func(ss *session) bool { return !ss.greeted.Load() })
 	for _, ss := range told {
 		_, _ = ss.out.send(&Frame{Flags: FlagResponse | FlagError, Body: last}) // a failure ends the session

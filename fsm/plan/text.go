@@ -15,7 +15,7 @@ func (p *Plan) String() string {
 	case p.IDs > 0:
 		return "by ID"
 	case len(p.Walks) == 0:
-		return "all documents"
+		return LookAtAll
 	}
 	parts := make([]string, len(p.Walks))
 	for i := range p.Walks {
@@ -24,12 +24,12 @@ func (p *Plan) String() string {
 	text := strings.Join(parts, p.joins())
 	switch {
 	case p.Ordered && p.Reverse:
-		text += ", in the sort's order, from the end"
+		text += ", in sort order, backward"
 	case p.Ordered:
-		text += ", in the sort's order"
+		text += ", in sort order"
 	}
 	if p.Cover != nil {
-		text += ", from the entries alone"
+		text += ", index only"
 	}
 	return text
 }
@@ -45,17 +45,17 @@ func (p *Plan) joins() string {
 func (w *Walk) String() string {
 	var parts []string
 	for i, f := range w.Index.Spec().Fields[:w.Bound] {
-		what := "a range of"
+		what := " in a range"
 		switch {
 		case i < w.One:
-			what = "one"
+			what = " = ?"
 		case i < w.Fixed:
-			what = "some"
+			what = " in a list"
 		}
-		parts = append(parts, what+" "+f.Path)
+		parts = append(parts, f.Path+what)
 	}
 	if len(parts) == 0 {
-		return "all entries"
+		return "full index scan"
 	}
 	ranges := "1 range"
 	if len(w.Keys) != 1 {
@@ -108,9 +108,9 @@ func times(n float64) string {
 func (x *Index) useless(all []query.Ask) string {
 	switch {
 	case !implied(x, all):
-		return "is partial, and the filter asks for documents that it lacks"
+		return "is partial, and the filter can match documents that it lacks"
 	case x.Spec().Sparse && !present(x, all):
-		return "is sparse, and the filter asks for documents that it lacks"
+		return "is sparse, and the filter can match documents that it lacks"
 	}
-	return "the filter does not bound " + x.Spec().Fields[0].Path
+	return "the filter has no condition on " + x.Spec().Fields[0].Path
 }

@@ -29,7 +29,7 @@ func TestFinalize(t *testing.T) {
 	node := func(id placement.NodeID, level placement.Level) placement.Node {
 		return placement.Node{ID: id, Incarnation: "1", Level: level}
 	}
-	old := placement.LatestLevel - 1
+	old := placement.Level2 // the last one without moves
 	if err := propose(placement.Command{InitCluster: &placement.InitCluster{
 		ClusterID: "c", Members: []placement.NodeID{"a"}, Nodes: []placement.Node{node("a", old), node("b", old)},
 		Groups: []placement.Group{{ID: 1, Replicas: []placement.NodeID{"a", "b"}}, {ID: 2, Replicas: []placement.NodeID{"a", "b"}}}, Owners: []placement.GroupID{1, 2},

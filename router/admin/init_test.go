@@ -388,7 +388,7 @@ func TestInitRefusals(t *testing.T) {
 		code   api.Code
 		text   string
 	}{
-		{"too many replicas", func(_ *world, r *api.ClusterInitRequest) { r.Replicas = 4 }, api.CodeBadClusterRequest, "4 replicas are asked for but only 3 nodes"},
+		{"too many replicas", func(_ *world, r *api.ClusterInitRequest) { r.Replicas = 4 }, api.CodeBadClusterRequest, "4 replicas were requested but only 3 nodes"},
 		{"no shards", func(_ *world, r *api.ClusterInitRequest) { r.Shards = 0 }, api.CodeBadClusterRequest, "use 1 to 1024"},
 		{"no prime", func(_ *world, r *api.ClusterInitRequest) { r.Partitions = 30 }, api.CodeBadClusterRequest, "29 is one"},
 		{"too few partitions", func(_ *world, r *api.ClusterInitRequest) { r.Shards = 40 }, api.CodeBadClusterRequest, "ask for at least 41"},

@@ -224,7 +224,7 @@ func (o *Operator) add(v *placement.View, nodes []placement.NodeID) (*placement.
 	if err != nil {
 		return nil, "", refuse(api.CodeBadClusterRequest, "%v", err)
 	}
-	return plan, fmt.Sprintf("%s: in the cluster; %s built there from the others", names(nodes), moves(v, plan)), nil
+	return plan, fmt.Sprintf("%s: added to the cluster; %s copied there", names(nodes), moves(v, plan)), nil
 }
 
 func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placement.NodeID, remove bool) (*placement.Arrange, string, error) {
@@ -271,7 +271,7 @@ func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placeme
 	if remove {
 		then = "leave the cluster when their last replica is gone"
 	}
-	return plan, fmt.Sprintf("%s: %s built on other nodes, then they %s", names(todo), moves(v, plan), then), nil
+	return plan, fmt.Sprintf("%s: %s copied to other nodes, then they %s", names(todo), moves(v, plan), then), nil
 }
 
 // running are the nodes that answer with the data that the cluster knows.

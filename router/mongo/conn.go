@@ -208,7 +208,7 @@ func (c *conn) read(r *bufio.Reader) (*incoming, error) {
 	}
 	if size+whole > largeFrame {
 		if c.stranger() {
-			return nil, errors.New("a large command from somebody who has not logged in")
+			return nil, errors.New("a large command from a client that has not logged in")
 		}
 		f.held = int64(size + whole)
 		if err := c.s.frames.take(c.ctx, f.held); err != nil {

@@ -88,7 +88,7 @@ func TestAudit(t *testing.T) {
 	later := strings.Replace(hash.ReplaceAllString(lines[begin], hash.FindString(lines[begin+1])), `"after":0`, `"after":1`, 1)
 	for want, part := range map[string][]string{
 		"record 1: missing in the file": slices.Concat(lines[:begin], []string{later}, lines[begin+2:]),
-		"not in the file":    slices.Concat(lines[:begin], lines[end+1:]),
+		"not in the file":               slices.Concat(lines[:begin], lines[end+1:]),
 	} {
 		if err := os.WriteFile(file, []byte(strings.Join(part, "")), 0o600); err != nil {
 			t.Fatal(err)

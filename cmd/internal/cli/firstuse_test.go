@@ -71,7 +71,7 @@ func TestFirstUse(t *testing.T) {
 			run(t, exitOK, "", "index", "create", name, "seen", flags[1], "30m")
 			run(t, exitOK, "", "put", name, "a", `{"email":"x"}`)
 			run(t, exitConflict, "", "put", name, "b", `{"email":"x"}`)
-			if list := run(t, exitOK, "", "index", "list", name); !strings.Contains(list, "--unique") || !strings.Contains(list, "--ttl 30m") {
+			if list := run(t, exitOK, "", "index", "list", name); !strings.Contains(list, "--unique") || !strings.Contains(list, "--expire-after 30m") {
 				t.Errorf("%v created\n%s", flags, list)
 			}
 		}

@@ -239,7 +239,7 @@ func (v *indexView) optionsText() string {
 		out = append(out, "--global")
 	}
 	if v.Expires != "" {
-		out = append(out, "--ttl "+v.Expires)
+		out = append(out, "--expire-after "+v.Expires)
 	}
 	if v.Collation != nil {
 		out = append(out, "--collation "+string(v.Collation))

@@ -175,7 +175,9 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		c, name := m.source.Collection("c"), m.source.Name()+".c"
 		m.must(c.Indexes().CreateOne(ctx, mongo.IndexModel{Keys: bsonOf("at", 1), Options: options.Index().SetExpireAfterSeconds(86400)}))
 		m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now().Add(-time.Hour))))
-		expires := func() bool { return strings.Contains(m.idb(exitOK, []string{"index", "list", name, "-o", "json"}), "expireAfter") }
+		expires := func() bool {
+			return strings.Contains(m.idb(exitOK, []string{"index", "list", name, "-o", "json"}), "expireAfter")
+		}
 		for range 2 {
 			following := startEnv(t, m.env, m.args...)
 			following.waitFor(t, "everything is copied")

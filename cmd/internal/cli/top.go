@@ -25,7 +25,7 @@ speed it up.
 Examples:
   idb query list
   idb query cancel n1:17
-  idb query top --by looked`,
+  idb query top --by examined`,
 		Subcommands: append(a.runningCommands(), &cli.Command{
 			Name:  "top",
 			Usage: "list the most expensive query shapes",
@@ -33,16 +33,16 @@ Examples:
 have the same shape, shown with ? for each value. Each node keeps its 1,000 most
 recently used shapes until it restarts.
 
---by sorts by total (total time), calls, mean, max or looked (documents examined per
+--by sorts by total (total time), calls, mean, max or examined (documents examined per
 document returned; a high ratio suggests a missing index). The exit code is 9 if a
 node did not respond.
 
 Examples:
   idb query top
-  idb query top --by looked --limit 5
+  idb query top --by examined --limit 5
   idb query top --per-node -o json | jq .query`,
 			Flags: clientFlags(
-				&cli.StringFlag{Name: "by", Usage: "`ORDER`: total, calls, mean, max or looked", DefaultText: "total"},
+				&cli.StringFlag{Name: "by", Usage: "`ORDER`: total, calls, mean, max or examined", DefaultText: "total"},
 				&cli.UintFlag{Name: "limit", Usage: "`N`: maximum number of results", DefaultText: "10"},
 				&cli.BoolFlag{Name: "per-node", Usage: "list each node separately"},
 				outputFlag("table"),
@@ -83,12 +83,15 @@ func (v *topView) mean() uint64 { return v.Micros / max(v.Calls, 1) }
 
 // topOrders are what --by sorts by, the greatest first.
 var topOrders = map[string]func(*topView) float64{
-	"total":  func(v *topView) float64 { return float64(v.Micros) },
-	"calls":  func(v *topView) float64 { return float64(v.Calls) },
-	"mean":   func(v *topView) float64 { return float64(v.mean()) },
-	"max":    func(v *topView) float64 { return float64(v.MaxMicros) },
-	"looked": func(v *topView) float64 { return float64(v.Documents) / float64(max(v.Found, 1)) },
+	"total":    func(v *topView) float64 { return float64(v.Micros) },
+	"calls":    func(v *topView) float64 { return float64(v.Calls) },
+	"mean":     func(v *topView) float64 { return float64(v.mean()) },
+	"max":      func(v *topView) float64 { return float64(v.MaxMicros) },
+	"examined": examinedPerResult,
+	"looked":   examinedPerResult, // the released spelling
 }
+
+func examinedPerResult(v *topView) float64 { return float64(v.Documents) / float64(max(v.Found, 1)) }
 
 // topOf puts the nodes' shapes together, or lists those of each node.
 func topOf(nodes []client.NodeQueries, apart bool, by func(*topView) float64, most int) []*topView {
@@ -122,7 +125,7 @@ func (a *app) top(c *cli.Context) error {
 	}
 	by, ok := topOrders[cmp.Or(c.String("by"), "total")]
 	if !ok {
-		return usagef("idb query top: --by %s: expected total, calls, mean, max or looked", c.String("by"))
+		return usagef("idb query top: --by %s: expected total, calls, mean, max or examined", c.String("by"))
 	}
 	most := 10
 	if c.IsSet("limit") {

@@ -166,7 +166,11 @@ func (a *app) userCreate(c *cli.Context) error {
 		return err
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		return db.CreateUser(ctx, c.Args().First(), password, c.StringSlice("role")...)
+		err := db.CreateUser(ctx, c.Args().First(), password, c.StringSlice("role")...)
+		if err == nil {
+			a.say("created user %s; all clients must authenticate", c.Args().First())
+		}
+		return err
 	})
 }
 
