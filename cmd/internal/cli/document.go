@@ -86,7 +86,7 @@ See docs/update-operators.md.
 
 With --where FILTER, all matching documents are updated atomically. The update can
 then take any form that MongoDB accepts: operators, a replacement document or a
-pipeline (see docs/query.md).
+pipeline (see docs/updates.md).
 
 Examples:
   idb update users u17 '{"$set":{"address.city":"London"},"$inc":{"logins":1}}'

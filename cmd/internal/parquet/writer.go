@@ -16,7 +16,7 @@ const groupBytes = 32 << 20
 
 // Writer writes a file of optional columns, compressed with Zstandard.
 type Writer struct {
-	w    *parquet.Writer
+	w    *parquet.GenericWriter[any]
 	root *field
 	row  parquet.Row
 	size int // of the row group
@@ -37,7 +37,7 @@ func NewWriter(w io.Writer, s *Schema) (*Writer, error) {
 	var types []stringType
 	schema := parquet.NewSchema("documents", s.root.node(&types))
 	text, _ := json.Marshal(types) // strings: never fails
-	return &Writer{root: &s.root, w: parquet.NewWriter(w, schema,
+	return &Writer{root: &s.root, w: parquet.NewGenericWriter[any](w, schema,
 		parquet.Compression(&parquet.Zstd), parquet.KeyValueMetadata(typesKey, string(text)),
 		// The first version of pages and plain values are what every reader knows.
 		parquet.DataPageVersion(1), parquet.DefaultEncoding(&parquet.Plain),
