@@ -33,7 +33,7 @@ type Store struct {
 	seen   [3]fs.FileInfo // guarded by mu; of the files when they were read
 	now    *content       // guarded by mu
 	failed error          // guarded by mu; of the last reload
-	report func(error)    // guarded by mu
+	report *func(error)   // guarded by mu; a pointer keeps Store comparable
 }
 
 // content is what the files say. It is never changed.
@@ -71,7 +71,7 @@ func (s *Store) Pin() { s.pinned = true }
 func (s *Store) OnReload(report func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.report = report
+	s.report = &report
 }
 
 // Err reloads files that have changed, and returns why they are not in use, or nil if they are.
@@ -98,7 +98,7 @@ func (s *Store) content() *content {
 		before := s.failed
 		s.failed = s.reloadLocked()
 		if repeated := before != nil && s.failed != nil && before.Error() == s.failed.Error(); s.report != nil && !repeated {
-			s.report(s.failed)
+			(*s.report)(s.failed)
 		}
 	}
 	return s.now
