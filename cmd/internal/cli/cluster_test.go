@@ -63,7 +63,7 @@ func TestLifeOfThreeNodes(t *testing.T) {
 			t.Errorf("%v: exit code %d, %q, want %q", args, code, errOut, want)
 		}
 	}
-	want := fmt.Sprintf("placement has no leader: n1 (%s) and n2 (%s) do not answer", first[0], first[1])
+	want := fmt.Sprintf("placement has no leader: n1 (%s) and n2 (%s) are not responding", first[0], first[1])
 	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--check"); code != exitUnavailable || !strings.Contains(errOut, want) || strings.Contains(out, "group g1 has") {
 		t.Errorf("status: exit code %d, %q, want %q\n%s", code, errOut, want, out)
 	}

@@ -124,7 +124,7 @@ func (n *Node) notReady() error {
 			return fmt.Errorf("replica of %s: %s", g.ID, s.Error)
 		}
 		if s.Leader == "" {
-			return fmt.Errorf("%s has no leader that this node knows", g.ID)
+			return fmt.Errorf("no leader of %s is known", g.ID)
 		}
 	}
 	return nil
