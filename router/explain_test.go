@@ -59,7 +59,7 @@ func TestMaxCost(t *testing.T) {
 	fillItems(t, c, 400)
 	q := api.FindRequest{Collection: "items", Filter: value(t, `{"city":"Rome"}`), MaxCost: 300}
 	ask := func() error { _, _, err := c.find(t.Context(), "n1", &q); return err }
-	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query would cost") || !strings.Contains(err.Error(), "(all documents), and the limit is 300µs") {
+	if err := ask(); codeOf(err) != api.CodeCostExceeded || !strings.HasPrefix(err.Error(), "items: the query would cost") || !strings.Contains(err.Error(), "(collection scan), and the limit is 300µs") {
 		t.Errorf("a collection scan: %v", err)
 	}
 	q.MaxCost = 3000

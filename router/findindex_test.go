@@ -242,7 +242,7 @@ func TestFindByIndex(t *testing.T) {
 				if looked += u.Docs; i == 0 && u.Index != "" {
 					used++
 				}
-				for of, word := range map[*int]string{&ordered: "order", &both: " and ", &covered: "alone"} {
+				for of, word := range map[*int]string{&ordered: "order", &both: " and ", &covered: "index only"} {
 					if strings.Contains(u.How, word) {
 						*of++
 					}
