@@ -19,7 +19,9 @@ func (r *Router) readableAt(ctx context.Context, name string, at uint64) (*place
 	}
 	changes := r.opts.Placement.View().Journal.Changes
 	for i := len(changes) - 1; i >= 0 && changes[i].Time > at; i-- {
-		if x := &changes[i]; x.What == api.CatalogDropped && x.Collection.Name == name && x.Collection.CreatedAt <= at {
+		// A drop begins by its client's clock, perhaps before at. Its end is after every read of the collection.
+		x := &changes[i]
+		if (x.What == api.CatalogDropped || x.What == api.CatalogGone && e == nil) && x.Collection.Name == name && x.Collection.CreatedAt <= at {
 			e = refuse(api.CodeCollectionNotFound, "collection %s was dropped at %s, after the timestamp of this read",
 				name, hlc.Timestamp(x.Time).Time().Format(time.RFC3339Nano))
 			e.Version, e.Mongo = x.Time, api.MongoQueryKilled
@@ -34,7 +36,7 @@ func (r *Router) readableAt(ctx context.Context, name string, at uint64) (*place
 func lastDrop(v *placement.View) hlc.Timestamp {
 	changes := v.Journal.Changes
 	for i := len(changes) - 1; i >= 0; i-- {
-		if changes[i].What == api.CatalogDropped {
+		if what := changes[i].What; what == api.CatalogDropped || what == api.CatalogGone {
 			return hlc.Timestamp(changes[i].Time)
 		}
 	}
