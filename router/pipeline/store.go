@@ -103,6 +103,9 @@ func (s *ClientStore) absent(collection string, err error) bool {
 	if err == nil && !existed {
 		s.existing = append(s.existing, collection)
 	}
+	if e := (*client.Error)(nil); existed && errors.As(err, &e) && e.Code == api.CodeCollectionNotFound {
+		e.Mongo = api.MongoQueryKilled
+	}
 	return !existed && errors.Is(err, client.ErrCollectionNotFound) && !errors.Is(err, client.ErrCollectionDropped)
 }
 

@@ -26,11 +26,10 @@ func newMongoDrop(o Options) Workload { return &mongoDrop{scratch: newScratch("m
 
 // MongoDB's codes of a read that cannot be completed.
 const (
-	codeNamespaceNotFound = 26
-	codeCursorNotFound    = 43
-	codeQueryPlanKilled   = 175
-	codeSnapshotTooOld    = 239
-	codeHistoryLost       = 286
+	codeCursorNotFound  = 43
+	codeQueryPlanKilled = 175
+	codeSnapshotTooOld  = 239
+	codeHistoryLost     = 286
 )
 
 func (w *mongoDrop) Client(s Session) Step {
@@ -43,7 +42,7 @@ func (w *mongoDrop) Client(s Session) Step {
 			err = w.readAcrossDrop(ctx, s, fmt.Sprintf("c%d-%d", s.Number, n))
 		}
 		var e mongo.ServerError
-		if err != nil && !(errors.As(err, &e) && (e.HasErrorCode(codeQueryPlanKilled) || e.HasErrorCode(codeNamespaceNotFound) || e.HasErrorCode(codeCursorNotFound) || e.HasErrorCode(codeSnapshotTooOld))) {
+		if err != nil && !(errors.As(err, &e) && (e.HasErrorCode(codeQueryPlanKilled) || e.HasErrorCode(codeCursorNotFound) || e.HasErrorCode(codeSnapshotTooOld))) {
 			return w.mongoOutcome("read", err)
 		}
 		w.checks.Add(1)
