@@ -22,6 +22,7 @@ type call struct {
 	db   string // MongoDB's database
 	fields
 	limit time.Duration  // that the client has set; 0: none
+	began time.Time      // from which limit counts
 	more  bool           // the client reads another answer after this one
 	run   *running.Query // as people see the command
 
@@ -205,7 +206,8 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	}
 	var cancel context.CancelFunc
 	if ctx = router.As(ctx, conn.who); c.limit > 0 {
-		ctx, cancel = context.WithTimeout(ctx, c.limit)
+		c.began = time.Now()
+		ctx, cancel = context.WithDeadline(ctx, c.began.Add(c.limit))
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}

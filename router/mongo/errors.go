@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -198,21 +199,56 @@ func wordOf(err error) *Error {
 		}
 		return refuse(bad.Mongo, "%s", bad.Error())
 	}
-	if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrOutcomeUnknown) {
+	if errors.Is(err, context.DeadlineExceeded) && !hasCode(err, api.CodeOutcomeUnknown) {
 		return refuse(codeHostUnreachable, "%v", err)
 	}
-	var refusal *client.Error
-	if !errors.As(err, &refusal) {
+	e := apiError(err)
+	if e == nil {
 		return refuse(codeInternal, "%v", err)
 	}
-	known, ok := codes[refusal.Code]
-	if !ok {
+	known, ok := codes[e.Code]
+	switch {
+	case !ok && e.Code.Retryable(): // the engine's retry deadline has passed
+		known = codes[api.CodeUnavailable]
+	case !ok:
 		known.code = codeInternal
 	}
-	if refusal.Mongo != 0 {
-		known.code = refusal.Mongo
+	if e.Mongo != 0 {
+		known.code = int32(e.Mongo)
 	}
-	return &Error{Code: known.code, Text: refusal.Error(), Labels: known.labels}
+	return &Error{Code: known.code, Text: e.Message, Labels: known.labels}
+}
+
+// apiError returns the engine's error in the chain of err, or nil.
+func apiError(err error) *api.Error {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		return &api.Error{Code: e.Code, Message: e.Message, Version: e.Version, Mongo: uint32(e.Mongo)}
+	}
+	e, _ := errors.AsType[*api.Error](err)
+	return e
+}
+
+// hasCode reports whether err is an error of the engine with a code.
+func hasCode(err error, code api.Code) bool {
+	e := apiError(err)
+	return e != nil && e.Code == code
+}
+
+// noCollection reports whether err says that there is no collection, and so no document. That is not
+// so if the collection was dropped during the command.
+func noCollection(err error) bool {
+	e := apiError(err)
+	return e != nil && e.Code == api.CodeCollectionNotFound && e.Mongo != api.MongoQueryKilled
+}
+
+// timedOut reports whether err is the result of the command's maxTimeMS. The engine reports a deadline as
+// a retryable error, which does not wrap that of the context.
+func (c *call) timedOut(err error) bool {
+	if c.limit == 0 || hasCode(err, api.CodeOutcomeUnknown) {
+		return false
+	}
+	e := apiError(err)
+	return errors.Is(err, context.DeadlineExceeded) || e != nil && e.Code.Retryable() && time.Since(c.began) >= c.limit
 }
 
 // isPassing says that a write may succeed at another try, perhaps at another node.
@@ -248,11 +284,11 @@ func (c *call) labelled(err error) error {
 	}
 	e := *wordOf(err)
 	switch {
-	case c.run.Ended() && errors.Is(err, client.ErrOutcomeUnknown):
+	case c.run.Ended() && hasCode(err, api.CodeOutcomeUnknown):
 		e = *refuse(codeInterrupted, "operation was interrupted: %v", err)
 	case c.run.Ended():
 		e = *refuse(codeInterrupted, "operation was interrupted: it was killed")
-	case c.limit > 0 && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrOutcomeUnknown):
+	case c.timedOut(err):
 		e = *refuse(codeTimeExpired, "operation exceeded time limit: %v", err)
 	}
 	if written > 0 {
@@ -272,7 +308,7 @@ func (c *call) labelled(err error) error {
 	}
 	commits := len(c.list) > 0 && c.list[0].name == "commitTransaction"
 	switch {
-	case commits && errors.Is(err, client.ErrOutcomeUnknown):
+	case commits && hasCode(err, api.CodeOutcomeUnknown):
 		e.Labels = append(e.Labels, labelRepeat, labelUnknown)
 	case c.has("autocommit") && !commits && e.isPassing() && !slices.Contains(e.Labels, labelTransient):
 		e.Labels = append(e.Labels, labelTransient)

@@ -2,9 +2,7 @@ package mongo
 
 import (
 	"context"
-	"errors"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/pipeline"
 )
@@ -273,10 +271,4 @@ func runFindAndModify(ctx context.Context, c *call, r *reply) error {
 		return nil
 	}
 	return r.value("value", done.value)
-}
-
-// noCollection is whether an error says that there is no collection, and so no document. That is not
-// so if the collection was dropped during the command.
-func noCollection(err error) bool {
-	return errors.Is(err, client.ErrCollectionNotFound) && !errors.Is(err, client.ErrCollectionDropped)
 }
