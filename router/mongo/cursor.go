@@ -357,7 +357,8 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	}
 	if c.limit = cur.limit; c.limit > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, cur.limit-cur.spent)
+		c.began = time.Now().Add(-cur.spent)
+		ctx, cancel = context.WithDeadline(ctx, c.began.Add(c.limit))
 		defer cancel()
 	}
 	most := -1
