@@ -55,6 +55,8 @@ type Index struct {
 	// Version is that of the rules by which documents get their index keys; 0: the latest that the
 	// cluster level allows. A restore sets it, so that the index accepts the same documents.
 	Version uint32
+	// Kind names a kind of index that is registered in the servers. Empty: Fields decide.
+	Kind string
 }
 
 // IndexInfo is an index of a collection.
@@ -103,7 +105,7 @@ func IndexFieldName(f api.IndexField) string {
 func (x *Index) spec() (api.IndexSpec, error) {
 	s := api.IndexSpec{
 		Name: x.Name, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global,
-		Expires: x.Expire, ExpireAfter: uint64(max(x.ExpireAfter, 0) / time.Second), Include: x.Include, Version: x.Version,
+		Expires: x.Expire, ExpireAfter: uint64(max(x.ExpireAfter, 0) / time.Second), Include: x.Include, Version: x.Version, Kind: x.Kind,
 	}
 	for _, f := range x.Fields {
 		path, down := strings.CutPrefix(f, "-")
@@ -141,7 +143,7 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 		Index: Index{
 			Name: i.Spec.Name, Sparse: i.Spec.Sparse, Hidden: i.Spec.Hidden, Unique: i.Spec.Unique, Global: i.Spec.Global,
 			Expire: i.Spec.Expires, ExpireAfter: time.Duration(i.Spec.ExpireAfter) * time.Second, Include: i.Spec.Include,
-			Version: max(1, i.Spec.Version),
+			Version: max(1, i.Spec.Version), Kind: i.Spec.Kind,
 		},
 		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, wire: *i,
 	}

@@ -63,6 +63,9 @@ type IndexSpec struct {
 	// Version is that of the rules by which documents get their keys (package fsm/index). In a
 	// request 0 is the latest that the cluster level allows; in an existing index it is 1.
 	Version uint32
+	// Kind names a registered kind of index that derives its own keys from the fields (package
+	// fsm/index). Empty: an ordered or wildcard index, as Fields says.
+	Kind string
 }
 
 // DefaultName is the name of an index that was given none.
@@ -74,6 +77,8 @@ func (s *IndexSpec) DefaultName() string {
 		}
 		b.WriteString(f.Path)
 		switch {
+		case s.Kind != "":
+			b.WriteString("_" + s.Kind)
 		case f.Hashed:
 			b.WriteString("_hashed")
 		case f.Descending:
@@ -92,7 +97,7 @@ func (s *IndexSpec) ByValue() bool { return s.Unique || s.Global }
 // Equal says whether two specifications are the same in all but whether the index is
 // hidden, which can be changed, and their versions.
 func (s *IndexSpec) Equal(o *IndexSpec) bool {
-	if s.Name != o.Name || s.Sparse != o.Sparse || string(s.Partial) != string(o.Partial) || string(s.Collation) != string(o.Collation) || len(s.Fields) != len(o.Fields) {
+	if s.Name != o.Name || s.Kind != o.Kind || s.Sparse != o.Sparse || string(s.Partial) != string(o.Partial) || string(s.Collation) != string(o.Collation) || len(s.Fields) != len(o.Fields) {
 		return false
 	}
 	if s.Unique != o.Unique || s.Expires != o.Expires || s.ExpireAfter != o.ExpireAfter || string(s.Projection) != string(o.Projection) || s.Global != o.Global || !slices.Equal(s.Include, o.Include) {
@@ -255,7 +260,7 @@ func (m *IndexField) fields(f *fields) {
 }
 
 func (m *IndexSpec) fields(f *fields) {
-	f.array(13, func() {
+	f.array(14, func() {
 		f.string(&m.Name)
 		list(f, "fields", &m.Fields, func(x *IndexField) { x.fields(f) })
 		f.bool(&m.Sparse)
@@ -269,6 +274,7 @@ func (m *IndexSpec) fields(f *fields) {
 		f.bool(&m.Global)
 		list(f, "included fields", &m.Include, f.string)
 		f.uint32(&m.Version)
+		f.string(&m.Kind)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 //
 //	version u8, that of the index | flags u8 | name | number of fields, (flags u8, path) … | partial filter |
 //	collation, if it has one | after how many seconds documents expire, if they do | projection, if it has one |
-//	number of included fields, paths, if there are any
+//	number of included fields, paths, if there are any | kind, if the fields have the flag fieldDerived
 //
 // with lengths before strings.
 const (
@@ -28,6 +28,7 @@ const (
 	specFlags     = 1<<8 - 1
 	fieldDown     = 1 << 0
 	fieldHashed   = 1 << 1
+	fieldDerived  = 1 << 2
 )
 
 // AppendSpec appends a definition.
@@ -36,7 +37,7 @@ func AppendSpec(dst []byte, s *api.IndexSpec) []byte {
 		flag(len(s.Collation) > 0, specCollated)|flag(s.Expires, specExpires)|flag(len(s.Projection) > 0, specProjected)|flag(s.Global, specGlobal)|flag(len(s.Include) > 0, specIncludes))
 	dst = append(field.AppendBytes(dst, s.Name), byte(len(s.Fields)))
 	for _, f := range s.Fields {
-		dst = field.AppendBytes(append(dst, flag(f.Descending, fieldDown)|flag(f.Hashed, fieldHashed)), f.Path)
+		dst = field.AppendBytes(append(dst, flag(f.Descending, fieldDown)|flag(f.Hashed, fieldHashed)|flag(s.Kind != "", fieldDerived)), f.Path)
 	}
 	dst = field.AppendBytes(dst, s.Partial)
 	if len(s.Collation) > 0 {
@@ -53,6 +54,9 @@ func AppendSpec(dst []byte, s *api.IndexSpec) []byte {
 		for _, path := range s.Include {
 			dst = field.AppendBytes(dst, path)
 		}
+	}
+	if s.Kind != "" && len(s.Fields) > 0 {
+		dst = field.AppendBytes(dst, s.Kind)
 	}
 	return dst
 }
@@ -84,7 +88,7 @@ func ReadSpec(r *field.Reader) (s api.IndexSpec) {
 	options := flags
 	s.Name = string(r.Bytes(api.MaxIndexNameBytes))
 	for range r.U8() {
-		if flags = r.U8(); flags&^(fieldDown|fieldHashed) != 0 {
+		if flags = r.U8(); flags&^(fieldDown|fieldHashed|fieldDerived) != 0 {
 			r.Stop(field.ErrNewer)
 			return s
 		}
@@ -115,6 +119,9 @@ func ReadSpec(r *field.Reader) (s api.IndexSpec) {
 				return api.IndexSpec{}
 			}
 		}
+	}
+	if len(s.Fields) > 0 && flags&fieldDerived != 0 {
+		s.Kind = string(r.Bytes(api.MaxIndexNameBytes))
 	}
 	return s
 }

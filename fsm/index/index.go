@@ -26,6 +26,7 @@ var Any = []byte{0}
 // Index is a definition as replicas use it. It is read only and safe for concurrent use.
 type Index struct {
 	spec    api.IndexSpec
+	kind    Kind
 	fields  []path
 	partial Condition
 	share   int              // how long one field's key is at most
@@ -145,13 +146,15 @@ func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 		k.whole = doc.AppendForeign(k.whole[:0], id, body)
 		body = k.whole
 	}
-	if !x.holds(&x.partial, body) {
-		return
+	if x.holds(&x.partial, body) {
+		x.kind.Keys(x, k, body)
 	}
-	if x.wild != nil {
-		x.wildKeys(k, body)
-		return
-	}
+}
+
+// ordered is the kind whose keys are the values of the fields, or their hashes.
+type ordered struct{}
+
+func (ordered) Keys(x *Index, k *Keys, body doc.Raw) {
 	there := false
 	for i := range x.fields {
 		v, array := x.fields[i].plain(body)

@@ -1,9 +1,11 @@
 package index
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
@@ -13,8 +15,61 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 )
 
-// readKind reads what makes an index another one than by the values of its fields, and
-// refuses what does not go together.
+// Kind derives the keys of documents. The planner's half of a kind, which turns predicates into
+// key ranges, is plan.Kind.
+//
+// Keys runs in Apply on every replica. Its result must be the same in every build and on every
+// CPU, so a changed rule needs a new name, and a new name needs a new cluster level.
+type Kind interface {
+	// Keys adds the keys of a document to k, which is empty. See Index.Each and Index.AddKey.
+	Keys(x *Index, k *Keys, body doc.Raw)
+}
+
+// Names of the built-in kinds. A definition does not state them: its fields decide.
+const (
+	Ordered  = ""
+	Wildcard = everything
+)
+
+var kinds = map[string]Kind{Ordered: ordered{}, Wildcard: allPaths{}}
+
+// Register adds a kind. It is called during initialization, by plan.Register.
+func Register(name string, kind Kind) {
+	if kinds[name] != nil {
+		panic("index: the kind " + name + " is registered twice")
+	}
+	kinds[name] = kind
+}
+
+// Kind is the name of the index's kind.
+func (x *Index) Kind() string {
+	if x.wild != nil {
+		return Wildcard
+	}
+	return x.spec.Kind
+}
+
+// Each calls fn with the values of a field, as a filter finds them. nil is a missing value.
+func (x *Index) Each(field int, body doc.Raw, fn func(doc.Raw)) { x.fields[field].each(body, fn) }
+
+// AddKey adds the key of a derived value, such as a word or a cell. AppendRange with field 0 finds it.
+func (x *Index) AddKey(k *Keys, v doc.Raw) {
+	if k.Traits&Wild != 0 {
+		return
+	}
+	key := x.appendField(nil, 0, v, &k.Traits)
+	if i, again := slices.BinarySearchFunc(k.list, key, bytes.Compare); !again {
+		k.list = slices.Insert(k.list, i, key)
+	}
+	if len(k.list) > 1 {
+		k.Traits |= Many
+	}
+	if len(k.list) > MaxKeys {
+		k.Traits, k.list = k.Traits|Wild, append(k.list[:0], Any)
+	}
+}
+
+// readKind finds the kind and the collation, and rejects options that do not go together.
 func (x *Index) readKind() (err error) {
 	s := &x.spec
 	if len(s.Collation) > 0 {
@@ -40,7 +95,15 @@ func (x *Index) readKind() (err error) {
 			return fmt.Errorf("the field %.40q cannot be hashed and in descending order: hashes have no order", f.Path)
 		}
 	}
+	x.kind = kinds[x.Kind()]
 	switch {
+	case x.kind == nil || s.Kind == Wildcard:
+		return fmt.Errorf("this server has no index kind %.40q", s.Kind)
+	case s.Kind != Ordered && x.version1():
+		return fmt.Errorf("an index of the kind %.40q needs index version %d", s.Kind, Version2)
+	case s.Kind != Ordered && (x.wild != nil || s.ByValue() || s.Expires || s.Sparse || len(s.Include) > 0 ||
+		slices.ContainsFunc(s.Fields, func(f api.IndexField) bool { return f.Hashed || f.Descending })):
+		return fmt.Errorf("an index of the kind %.40q has no options but a filter and a collation", s.Kind)
 	case hashed > 1:
 		return fmt.Errorf("an index has one hashed field at most, not %d", hashed)
 	case hashed > 0 && s.Unique:
@@ -60,9 +123,6 @@ func (x *Index) readKind() (err error) {
 // Order is how the index compares strings; nil: by their bytes.
 func (x *Index) Order() *collation.Order { return x.order }
 
-// Wildcard says that the index is by all paths.
-func (x *Index) Wildcard() bool { return x.wild != nil }
-
 // Unordered says that the entries have no order that a sort could use.
 func (x *Index) Unordered() bool {
 	for _, f := range x.spec.Fields {
@@ -70,7 +130,7 @@ func (x *Index) Unordered() bool {
 			return true
 		}
 	}
-	return x.wild != nil || x.order != nil
+	return x.Kind() != Ordered || x.order != nil
 }
 
 // Names are the names at the top of documents on which their keys depend.
@@ -263,10 +323,11 @@ func cutEnd(key []byte, before int) []byte {
 	return key
 }
 
-// wildKeys finds the keys of an index by all paths: one for each path and value there. What an
-// array has is at the array's own path. Arrays within arrays are left out, as no comparison
-// that an index serves finds them.
-func (x *Index) wildKeys(k *Keys, body doc.Raw) {
+// allPaths is the wildcard kind. It has one key for each path and value. The elements of an array
+// are at the array's own path. Nested arrays are omitted, because no indexed comparison finds them.
+type allPaths struct{}
+
+func (allPaths) Keys(x *Index, k *Keys, body doc.Raw) {
 	full := false
 	add := func(path string, v doc.Raw) {
 		if full {

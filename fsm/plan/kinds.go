@@ -9,7 +9,33 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// This file has what is special about indexes by hashes, by all paths, and with a collation.
+// Kind is a kind of index: the keys of a document, and the key ranges of a predicate.
+type Kind interface {
+	index.Kind
+	// Ranges returns ranges that contain a key of every document that satisfies all comparisons.
+	// They may contain more, because the filter is applied afterwards. ok is false if the index
+	// does not help.
+	Ranges(x *index.Index, all []query.Ask) (keys []index.Range, ok bool)
+}
+
+// kinds plans an index scan for each name of index.Kind.
+var kinds = map[string]func(*Index, []query.Ask) (Walk, bool){
+	index.Ordered:  (*Index).byFields,
+	index.Wildcard: (*Index).byPath,
+}
+
+// Register adds a kind of index, which a definition selects by name. Call it during initialization.
+func Register(name string, kind Kind) {
+	index.Register(name, kind)
+	kinds[name] = func(x *Index, all []query.Ask) (Walk, bool) {
+		keys, ok := kind.Ranges(x.Index, all)
+		w := Walk{Index: x, Keys: ranges(keys).tidy(), Bound: 1}
+		if ranges(w.Keys).points() {
+			w.Fixed = 1
+		}
+		return w, ok
+	}
+}
 
 // asks is what the filter asks, and the indexes that compare strings as it does: others may lack
 // documents that match.
@@ -82,9 +108,6 @@ func (x *Index) bounded(all []query.Ask, field int) (some ranges, exact int) {
 // byPath is walk for an index by all paths: it serves the comparisons of one of them. Documents
 // without the field have no key there, so null is not served.
 func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
-	if !implied(x, all) {
-		return w, false
-	}
 	var best ranges
 	path := ""
 	for i := range all {

@@ -13,11 +13,16 @@ import (
 // index may lack some of the documents.
 func walk(x *Index, all []query.Ask) (w Walk, ok bool) {
 	all = x.collatable(all)
-	if x.Wildcard() {
-		return x.byPath(all)
+	if !implied(x, all) {
+		return w, false
 	}
+	return kinds[x.Kind()](x, all)
+}
+
+// byFields is walk for an ordered index.
+func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 	spec := x.Spec()
-	if spec.Sparse && !present(x, all) || !implied(x, all) {
+	if spec.Sparse && !present(x, all) {
 		return w, false
 	}
 	w.Index, all = x, x.combinable(all)
