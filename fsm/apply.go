@@ -85,6 +85,8 @@ type scratch struct {
 	written  rowKeys // documents and index entries; see Machine.written
 	points   rowKeys // the documents' keys in these entries; see memoryOfKeys
 	auditRow []byte  // audit records on their way to a row
+
+	provenance []byte // of the version that is being installed
 }
 
 func (s *scratch) makeMaps() {

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -290,6 +291,8 @@ type Change struct {
 	// Before is the version that this one replaced, if it was asked for. Without a
 	// version there was no document.
 	Before api.Document
+	// Provenance is zero for a version that was written below cluster level 4.
+	Provenance txn.Provenance
 }
 
 // ChangesPage is a part of the order without a gap: all changes behind From up to
@@ -342,6 +345,9 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 			d.Body = bytes.Clone(row.Body)
 		}
 		change := Change{ChangePosition: *at, Document: d}
+		if change.Provenance, err = txn.DecodeProvenance(row.Provenance); err != nil {
+			return nil, err
+		}
 		if q.Before {
 			was, there, err := r.AtTime(key, at.Time-1)
 			if err != nil {
@@ -354,7 +360,7 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 				}
 			}
 		}
-		if size += len(d.ID) + len(d.Body) + len(change.Before.Body); i > 0 && size > most {
+		if size += len(d.ID) + len(d.Body) + len(change.Before.Body) + len(change.Provenance.Paths); i > 0 && size > most {
 			found, cut = found[:i], true
 			break
 		}

@@ -22,7 +22,8 @@ import (
 //
 //	write    partition, epoch, collection, max bytes uvarint | op u8 | flags u8 |
 //	         if-version, restore-version uvarint | request time u64 | random 16 |
-//	         id length uvarint, id | body length uvarint, body | with its flag: who, as length uvarint and text
+//	         id length uvarint, id | body length uvarint, body | with its flag: who, as length uvarint and text |
+//	         with its flag: creation time uvarint | with its flag: paths length uvarint, paths
 //	own      epoch uvarint | n uvarint | partition uvarint ...
 //	ceiling  to u64
 //	promise  to u64 | epoch uvarint | n uvarint | partition uvarint ...
@@ -122,6 +123,7 @@ const (
 	flagReturnDoc = 1 << 7
 	flagBy        = 1 << 6 // it says who writes
 	flagRestored  = 1 << 5 // it has a creation time; from cluster level 4 on
+	flagPaths     = 1 << 4 // from cluster level 4 on
 	condFlags     = flagAbsent | flagPresent
 
 	flagMarkState = 1 << 0
@@ -176,6 +178,8 @@ func (c *Command) Check() error {
 		return c.Move.check()
 	case c.Write != nil && len(c.Write.By) > audit.MaxBy:
 		return fmt.Errorf("a writer's name of %d bytes", len(c.Write.By))
+	case c.Write != nil && len(c.Write.Paths) > api.MaxPathsBytes:
+		return fmt.Errorf("paths of %d bytes", len(c.Write.Paths))
 	case c.Write != nil && len(c.Write.Item.ID) > api.MaxIDBytes:
 		return fmt.Errorf("ID of %d bytes", len(c.Write.Item.ID))
 	}
@@ -187,7 +191,7 @@ func (c *Command) EncodedLen() int {
 	const varints = 10
 	switch {
 	case c.Write != nil:
-		return minWrite + 10*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By)
+		return minWrite + 10*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By) + len(c.Write.Paths)
 	case c.Own != nil:
 		return commandHead + 2*varints + 5*len(c.Own.Partitions)
 	case c.Promise != nil:
@@ -245,6 +249,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		if w.Item.RestoreCreatedAt != 0 {
 			flags |= flagRestored
 		}
+		if w.Paths != "" {
+			flags |= flagPaths
+		}
 		dst = binary.AppendUvarint(dst, uint64(w.Partition))
 		dst = binary.AppendUvarint(dst, uint64(w.Epoch))
 		dst = binary.AppendUvarint(dst, uint64(w.Collection))
@@ -261,6 +268,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		}
 		if w.Item.RestoreCreatedAt != 0 {
 			dst = binary.AppendUvarint(dst, w.Item.RestoreCreatedAt)
+		}
+		if w.Paths != "" {
+			dst = field.AppendBytes(dst, w.Paths)
 		}
 	case c.Own != nil:
 		head(kindOwn)
@@ -496,7 +506,7 @@ func (d *entryDecoder) write(w *Write) {
 	w.Collection = placement.CollectionID(d.Uvarint32())
 	w.MaxBytes = d.Uvarint32()
 	op, flags := d.U8(), d.U8()
-	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy|flagRestored) != 0 {
+	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy|flagRestored|flagPaths) != 0 {
 		d.Stop(fmt.Errorf("write with operation %d and flags %#x: %w", op, flags, ErrNewer))
 		return
 	}
@@ -514,6 +524,11 @@ func (d *entryDecoder) write(w *Write) {
 	if flags&flagRestored != 0 {
 		if w.Item.RestoreCreatedAt = d.Uvarint(); w.Item.RestoreCreatedAt == 0 {
 			d.Fail(errors.New("a restored document without a creation time"))
+		}
+	}
+	if flags&flagPaths != 0 {
+		if w.Paths = d.Text(api.MaxPathsBytes); w.Paths == "" {
+			d.Fail(errors.New("an update without paths"))
 		}
 	}
 }

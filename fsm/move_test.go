@@ -277,7 +277,7 @@ func TestMoves(t *testing.T) {
 		m.works[0].big = seed%2 == 1
 		m.work(60)
 		for i := range m.groups {
-			m.apply(i, Command{Raise: &Raise{To: placement.Level2}})
+			m.apply(i, Command{Raise: &Raise{To: []placement.Level{placement.Level2, placement.Level4}[seed%3/2]}})
 		}
 		m.work(60)
 		for range 12 {

@@ -472,6 +472,9 @@ func (r *run) documents(p placement.PartitionID) error {
 			return nil
 		}
 		row, err := mvcc.DecodeRow(value)
+		if err == nil {
+			_, err = txn.DecodeProvenance(row.Provenance)
+		}
 		if err != nil {
 			r.fault(p, k.Collection, k.ID, "%v", err)
 			return nil

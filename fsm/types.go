@@ -62,6 +62,9 @@ type Write struct {
 	Item     api.WriteItem // ID, operation, body, conditions, request ID
 	// By is who writes, where that is recorded; empty: nobody needs to know, or the cluster itself.
 	By audit.By
+	// Paths is Item.Paths from cluster level 4 on. The log carries only this field, so a proposer below that
+	// level cannot write an entry that older builds reject.
+	Paths string
 }
 
 // Own gives the group partitions, from an epoch on. It is the group's first

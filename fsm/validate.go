@@ -209,7 +209,7 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 		if seen != nil {
 			seen[docRef{p, w.Collection, w.ID}] = struct{}{}
 		}
-		n, no, err := a.intent(p, w, ts)
+		n, no, err := a.intent(p, w, part.Label, ts)
 		if no != nil || err != nil {
 			return nil, no, err
 		}
@@ -226,7 +226,7 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 
 var tooMuchDetail = fmt.Sprintf("the documents that the transaction writes have more than %d MiB together (split it)", maxMade>>20)
 
-func (a *applier) intent(p placement.PartitionID, w *txn.Write, ts hlc.Timestamp) (txn.Intent, *txn.Conflict, error) {
+func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts hlc.Timestamp) (txn.Intent, *txn.Conflict, error) {
 	n := txn.Intent{Collection: w.Collection, ID: w.ID}
 	refuse := func(code api.Code, version uint64, detail string) (txn.Intent, *txn.Conflict, error) {
 		return n, &txn.Conflict{Code: code, Collection: w.Collection, ID: w.ID, Version: version, Detail: KeptDetail(detail)}, nil
@@ -264,6 +264,7 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, ts hlc.Timestamp
 		n.Created = current.Created
 		body = bytes.Clone(current.Body) // the engine's memory
 	}
+	how, recorded := txn.Provenance{Label: label}, a.level() >= placement.Level4 && !unique.IsEntries(w.Collection)
 	for i := range w.Ops {
 		o := &w.Ops[i]
 		if ofIndex && heldAlready(o, live, body) {
@@ -294,6 +295,9 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, ts hlc.Timestamp
 			}
 			body = changed
 		}
+		if recorded {
+			how.Add(o, live)
+		}
 		if live = o.Op != api.OpDelete; !live {
 			body, n.Created = nil, 0
 		}
@@ -312,6 +316,8 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, ts hlc.Timestamp
 	n.Deleted = !live
 	if n.Nothing = !live && !was; n.Nothing {
 		n.Version, n.Deleted = 0, false
+	} else if recorded {
+		n.Provenance = how.Append(nil)
 	}
 	return n, nil, nil
 }
@@ -369,7 +375,7 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		if found && current.Updated >= c {
 			return fmt.Errorf("transaction at %d: partition %d holds a version of %s at %d that its lock should have kept out: %w", c, p, doc.FormatID(n.ID), current.Updated, ErrDamaged)
 		}
-		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body}
+		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body, Provenance: n.Provenance}
 		if next.Created == 0 {
 			next.Created = c
 		}

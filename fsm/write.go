@@ -265,6 +265,12 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		next.Version, next.Created = max(next.Version, item.RestoreVersion), min(hlc.Timestamp(item.RestoreCreatedAt), ts)
 	}
 
+	if a.level() >= placement.Level4 {
+		var how txn.Provenance
+		how.Add(&txn.Op{Op: item.Op, Body: item.Body, Paths: w.Paths}, live)
+		a.provenance = how.Append(a.provenance[:0])
+		next.Provenance = a.provenance
+	}
 	if err := a.install(countKey{w.Partition, w.Collection}, item.ID, &next, was); err != nil {
 		return nil, err
 	}

@@ -35,6 +35,7 @@ const (
 	// The catalog keeps its history, and a restored document keeps its version and creation time.
 	// Every shard group keeps a dropped collection for the holds that exist at the drop.
 	// A history lease on all collections does not delay a move for history that is already gone.
+	// A document's version records how it was written (txn.Provenance).
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.

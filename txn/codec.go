@@ -23,17 +23,18 @@ var (
 // A part of a transaction, inside a command or a record that has the version:
 //
 //	if it says who asked for it: byMark uvarint, by
+//	if it has a label: labelMark uvarint, label
 //	reads uvarint  | (collection uvarint, id, at u64) ...
 //	ranges uvarint | (collection uvarint, prefix, from, to, at u64) ...
 //	                 or, of an index (0, collection, index uvarint, traits u8, from, to, at u64) ...
 //	writes uvarint | (collection uvarint, id, max bytes uvarint, ops uvarint,
-//	                  (op u8, condition u8, if-version uvarint, body) ...) ...
+//	                  (op u8, condition u8, if-version uvarint, body, fields by flag) ...) ...
 //
 // where IDs and bodies are a length uvarint and their bytes.
 
 // AppendPart appends a part.
 func AppendPart(dst []byte, p *Part) []byte {
-	dst = appendBy(dst, p.By)
+	dst = appendMarked(appendMarked(dst, byMark, string(p.By)), labelMark, p.Label)
 	dst = appendReads(dst, p.Reads)
 	dst = appendRanges(dst, p.Ranges)
 	dst = binary.AppendUvarint(dst, uint64(len(p.Writes)))
@@ -49,11 +50,17 @@ func AppendPart(dst []byte, p *Part) []byte {
 			if o.RestoreCreatedAt != 0 {
 				flags |= flagRestored
 			}
+			if o.Order != 0 || o.Paths != "" {
+				flags |= flagStatement
+			}
 			dst = append(dst, byte(o.Op), flags)
 			dst = binary.AppendUvarint(dst, o.IfVersion)
 			dst = field.AppendBytes(dst, o.Body)
 			if o.RestoreCreatedAt != 0 {
 				dst = binary.AppendUvarint(binary.AppendUvarint(dst, o.RestoreVersion), o.RestoreCreatedAt)
+			}
+			if flags&flagStatement != 0 {
+				dst = field.AppendBytes(binary.AppendUvarint(dst, uint64(o.Order)), o.Paths)
 			}
 		}
 	}
@@ -62,7 +69,7 @@ func AppendPart(dst []byte, p *Part) []byte {
 
 // PartLen is at least what AppendPart appends.
 func PartLen(p *Part) int {
-	n := 3*5 + 5 + len(p.By)
+	n := 3*5 + 5 + len(p.By) + 5 + len(p.Label)
 	for i := range p.Reads {
 		n += 5 + 3 + len(p.Reads[i].ID) + 8
 	}
@@ -74,7 +81,7 @@ func PartLen(p *Part) int {
 		w := &p.Writes[i]
 		n += 5 + 3 + len(w.ID) + 5 + 3
 		for j := range w.Ops {
-			n += 2 + 10 + 5 + len(w.Ops[j].Body)
+			n += 2 + 10 + 5 + len(w.Ops[j].Body) + 5 + 2 + len(w.Ops[j].Paths)
 			if w.Ops[j].RestoreCreatedAt != 0 {
 				n += 2 * 10
 			}
@@ -83,25 +90,31 @@ func PartLen(p *Part) int {
 	return n
 }
 
-// flagRestored, among the conditions of an operation, says that a version and a creation time follow its body.
-const flagRestored = 1 << 5
+// Flags among the conditions of an operation say what follows its body.
+const (
+	flagRestored  = 1 << 5 // a version and a creation time
+	flagStatement = 1 << 4 // an order and paths
+)
 
-// byMark stands where the number of reads would: there are never so many.
-const byMark = MaxItems + 1
+// A mark introduces an optional text. It stands where the number of reads would: there are never so many.
+const (
+	byMark    = MaxItems + 1
+	labelMark = MaxItems + 2
+)
 
-func appendBy(dst []byte, by audit.By) []byte {
-	if by == "" {
+func appendMarked(dst []byte, mark uint64, text string) []byte {
+	if text == "" {
 		return dst
 	}
-	return field.AppendBytes(binary.AppendUvarint(dst, byMark), by)
+	return field.AppendBytes(binary.AppendUvarint(dst, mark), text)
 }
 
-func (r *Reader) by() audit.By {
-	if v, n := binary.Uvarint(r.B); n <= 0 || v != byMark {
+func (r *Reader) marked(mark uint64, limit int) string {
+	if v, n := binary.Uvarint(r.B); n <= 0 || v != mark {
 		return ""
 	}
 	r.Uvarint()
-	return audit.By(r.Text(audit.MaxBy))
+	return r.Text(limit)
 }
 
 func appendReads(dst []byte, reads []Read) []byte {
@@ -221,9 +234,15 @@ func (p *Part) Check() error {
 	if n := max(len(p.Reads), len(p.Ranges), len(p.Writes)); n > MaxItems {
 		return fmt.Errorf("a transaction's part has %d documents or ranges, at most %d are possible", n, MaxItems)
 	}
+	if len(p.Label) > api.MaxLabelBytes {
+		return fmt.Errorf("a transaction's label has %d bytes, at most %d are possible", len(p.Label), api.MaxLabelBytes)
+	}
 	for i := range p.Writes {
 		if n := len(p.Writes[i].Ops); n == 0 || n > MaxOps {
 			return fmt.Errorf("a transaction has %d operations on one document or value, 1 to %d are possible", n, MaxOps)
+		}
+		if slices.ContainsFunc(p.Writes[i].Ops, func(o Op) bool { return len(o.Paths) > api.MaxPathsBytes }) {
+			return fmt.Errorf("the paths of an update have more than %d bytes", api.MaxPathsBytes)
 		}
 	}
 	return nil
@@ -231,7 +250,7 @@ func (p *Part) Check() error {
 
 // Part reads a part.
 func (r *Reader) Part() (p Part) {
-	p.By = r.by()
+	p.By, p.Label = audit.By(r.marked(byMark, audit.MaxBy)), r.marked(labelMark, api.MaxLabelBytes)
 	p.Reads = r.reads(nil)
 	p.Ranges = r.ranges()
 	n := r.Count(1+1+1+1, MaxItems)
@@ -253,6 +272,12 @@ func (r *Reader) Part() (p Part) {
 				o.Cond &^= flagRestored
 				if o.RestoreVersion, o.RestoreCreatedAt = r.Uvarint(), r.Uvarint(); o.RestoreCreatedAt == 0 {
 					r.Fail(errors.New("a restored document without a creation time"))
+				}
+			}
+			if o.Cond&flagStatement != 0 {
+				o.Cond &^= flagStatement
+				if o.Order, o.Paths = r.Uvarint32(), r.Text(api.MaxPathsBytes); o.Order == 0 && o.Paths == "" {
+					r.Fail(errors.New("a statement without an order or paths"))
 				}
 			}
 			if o.Op == 0 || o.Op > api.OpDelete || o.Cond&^(api.CondAbsent|api.CondPresent) != 0 {

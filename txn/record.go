@@ -30,12 +30,14 @@ type Intent struct {
 	Version uint64
 	Created hlc.Timestamp // 0: the commit timestamp
 	Body    []byte
+	// Provenance is encoded; it is empty below cluster level 4.
+	Provenance []byte
 }
 
 // PreparedRecord is a participant's yes, with everything it holds.
 //
 //	| format u8 = 1 | home uvarint | prepare timestamp, deadline, born u64 | who asked, as in a part | reads | ranges |
-//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body) ... |
+//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body, with its flag: provenance) ... |
 //
 // Home's own yes has format 2, and after the format: participants uvarint,
 // partition uvarint ...
@@ -54,8 +56,9 @@ type PreparedRecord struct {
 }
 
 const (
-	intentNothing = 1 << 0
-	intentDeleted = 1 << 1
+	intentNothing    = 1 << 0
+	intentDeleted    = 1 << 1
+	intentProvenance = 1 << 2
 )
 
 // Append appends the record.
@@ -69,7 +72,7 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 	for _, t := range [...]hlc.Timestamp{p.At, p.Deadline, p.Born} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t))
 	}
-	dst = appendBy(dst, p.By)
+	dst = appendMarked(dst, byMark, string(p.By))
 	dst = appendReads(dst, p.Reads)
 	dst = appendRanges(dst, p.Ranges)
 	dst = binary.AppendUvarint(dst, uint64(len(p.Intents)))
@@ -82,12 +85,18 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		if n.Deleted {
 			flags |= intentDeleted
 		}
+		if len(n.Provenance) > 0 {
+			flags |= intentProvenance
+		}
 		dst = binary.AppendUvarint(dst, uint64(n.Collection))
 		dst = field.AppendBytes(dst, n.ID)
 		dst = append(dst, flags)
 		dst = binary.AppendUvarint(dst, n.Version)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(n.Created))
 		dst = field.AppendBytes(dst, n.Body)
+		if len(n.Provenance) > 0 {
+			dst = field.AppendBytes(dst, n.Provenance)
+		}
 	}
 	return dst
 }
@@ -113,7 +122,7 @@ func (p *PreparedRecord) Decode(b []byte) error {
 		}
 	}
 	p.Home, p.At, p.Deadline, p.Born = placement.PartitionID(r.Uvarint32()), r.Time(), r.Time(), r.Time()
-	p.By = r.by()
+	p.By = audit.By(r.marked(byMark, audit.MaxBy))
 	p.Reads = r.reads(readRoom)
 	p.Ranges = r.ranges()
 	if n := r.Count(1+1+1+1+8+1, MaxItems); n > 0 {
@@ -121,11 +130,14 @@ func (p *PreparedRecord) Decode(b []byte) error {
 		for range n {
 			t := Intent{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes)}
 			flags := r.U8()
-			if flags&^(intentNothing|intentDeleted) != 0 {
+			if flags&^(intentNothing|intentDeleted|intentProvenance) != 0 {
 				r.Stop(fmt.Errorf("intent with flags %#x: %w", flags, ErrNewer))
 			}
 			t.Nothing, t.Deleted = flags&intentNothing != 0, flags&intentDeleted != 0
 			t.Version, t.Created, t.Body = r.Uvarint(), r.Time(), r.Bytes(api.MaxFrameBytes)
+			if flags&intentProvenance != 0 {
+				t.Provenance = r.Bytes(MaxProvenance)
+			}
 			p.Intents = append(p.Intents, t)
 		}
 	}

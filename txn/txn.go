@@ -77,6 +77,9 @@ type Op struct {
 
 	// As in api.WriteItem, of the last operation on a document; from cluster level 4 on.
 	RestoreVersion, RestoreCreatedAt uint64
+	// As in api.WriteItem; from cluster level 4 on.
+	Paths string
+	Order uint32
 }
 
 // Write is what is done to one document, one operation after the other.
@@ -92,6 +95,7 @@ type Write struct {
 type Part struct {
 	// By is who asked for it, where that is recorded (client/audit); empty: nobody needs to know.
 	By     audit.By
+	Label  string // api.CommitRequest.Label; from cluster level 4 on
 	Reads  []Read
 	Ranges []Range
 	Writes []Write

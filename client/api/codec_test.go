@@ -124,16 +124,23 @@ func TestMessagesComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
+// setOptional sets a last field that is left out when it is zero.
+func setOptional(m Message) {
+	switch m := m.(type) {
+	case *WriteItem:
+		m.Order = 1
+	case *CommitRequest:
+		m.Label = []byte{1}
+	case *ChangesRequest:
+		m.Number = 1
+	}
+}
+
 // The number of values in a message's array is the number of its fields: a
 // field that a coder forgets cannot hide.
 func TestEveryFieldIsCoded(t *testing.T) {
 	for _, m := range everyMessage() {
-		switch m := m.(type) { // a last field that is left out when it is zero
-		case *WriteItem:
-			m.RestoreCreatedAt = 1
-		case *ChangesRequest:
-			m.Number = 1
-		}
+		setOptional(m)
 		n, _, err := msgp.ReadArrayHeaderBytes(Append(nil, m))
 		if err != nil || int(n) != reflect.TypeOf(m).Elem().NumField() {
 			t.Errorf("%s: %d values coded (%v), it has %d fields", nameOf(m), n, err, reflect.TypeOf(m).Elem().NumField())
@@ -196,6 +203,7 @@ func TestFieldsMayBeMissingOrMore(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for _, m := range everyMessage() {
 		fill(r, reflect.ValueOf(m).Elem(), "")
+		setOptional(m)
 		whole := Append(nil, m)
 		n, rest, _ := msgp.ReadArrayHeaderBytes(whole)
 		var fields [][]byte

@@ -101,7 +101,13 @@ func (m *RequestID) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *WriteItem) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8+int(min(m.RestoreCreatedAt, 1)))
+	fields := 8 + int(min(m.RestoreCreatedAt, 1))
+	if m.Order != 0 {
+		fields = 11
+	} else if m.Paths != "" {
+		fields = 10
+	}
+	dst = appendArray(dst, fields)
 	dst = m.RequestID.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, uint64(m.Op))
 	dst = appendID(dst, m.ID)
@@ -110,8 +116,14 @@ func (m *WriteItem) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, uint64(m.Cond))
 	dst = msgp.AppendUint64(dst, m.RestoreVersion)
 	dst = msgp.AppendBool(dst, m.ReturnDoc)
-	if m.RestoreCreatedAt != 0 {
+	if fields > 8 {
 		dst = msgp.AppendUint64(dst, m.RestoreCreatedAt)
+	}
+	if fields > 9 {
+		dst = msgp.AppendString(dst, m.Paths)
+	}
+	if fields > 10 {
+		dst = msgp.AppendUint64(dst, uint64(m.Order))
 	}
 	return dst
 }
@@ -137,6 +149,8 @@ func (m *WriteItem) decode(r *reader) {
 	m.RestoreVersion = r.uint64()
 	m.ReturnDoc = r.bool()
 	m.RestoreCreatedAt = r.uint64()
+	m.Paths = r.shared()
+	m.Order = r.uint32()
 	r.close(outer)
 }
 

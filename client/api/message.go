@@ -99,6 +99,10 @@ type WriteItem struct {
 	// RestoreCreatedAt, if it is not 0, marks a put or an insert of a document from a backup. It keeps this
 	// creation time, and gets RestoreVersion unless the ID has already reached that version.
 	RestoreCreatedAt uint64
+	// Paths marks a put whose body is the result of an update (ChangedPaths). Without it a put is a replacement.
+	Paths string
+	// Order is the position of the write in its transaction, counted over all collections.
+	Order uint32
 }
 
 // WriteRequest is one or many writes to one collection. Each item stands
@@ -259,6 +263,8 @@ type CommitRequest struct {
 	// Locked says that documents were locked up front, for which others wait:
 	// home then decides, which lets go of its own soonest.
 	Locked bool
+	// Label identifies the transaction in its change events; at most MaxLabelBytes.
+	Label []byte
 }
 
 // TxnCollection is a transaction's part in one collection.

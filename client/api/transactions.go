@@ -28,12 +28,16 @@ func eachOf[T any](r *reader, what string, one func(*T, *reader)) []T {
 
 // AppendTo appends the encoding.
 func (m *CommitRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	dst = appendArray(dst, 6+min(len(m.Label), 1))
 	dst = m.ID.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, m.Born)
 	dst = msgp.AppendUint64(dst, uint64(m.Attempt))
 	dst = msgp.AppendUint64(dst, uint64(m.TimeoutMillis))
-	return msgp.AppendBool(appendTxnCollections(dst, m.Collections), m.Locked)
+	dst = msgp.AppendBool(appendTxnCollections(dst, m.Collections), m.Locked)
+	if len(m.Label) > 0 {
+		dst = msgp.AppendBytes(dst, m.Label)
+	}
+	return dst
 }
 
 func appendTxnCollections(dst []byte, all []TxnCollection) []byte {
@@ -58,6 +62,7 @@ func (m *CommitRequest) decode(r *reader) {
 	m.TimeoutMillis = r.uint32()
 	m.Collections = eachOf(r, "collections", (*TxnCollection).decode)
 	m.Locked = r.bool()
+	m.Label = r.bytes()
 	r.close(outer)
 }
 

@@ -18,8 +18,8 @@ func (e *Engine) NewBatch(sizeBytes int) *Batch {
 // SetDocument writes a version and returns the row's bytes as they stand in
 // the batch: valid until the batch is changed again.
 func (b *Batch) SetDocument(key []byte, r *Row) []byte {
-	var head [MaxRowHeader]byte
-	h := AppendRow(head[:0], &Row{Version: r.Version, Created: r.Created, Deleted: r.Deleted})
+	var head [maxTombstone]byte
+	h := appendRowHeader(head[:0], r)
 	op := b.b.SetDeferred(len(key), len(h)+len(r.Body))
 	copy(op.Key, key)
 	copy(op.Value, h)

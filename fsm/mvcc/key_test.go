@@ -193,6 +193,7 @@ func FuzzDecodeDocument(f *testing.F) {
 func FuzzDecodeRow(f *testing.F) {
 	f.Add(AppendRow(nil, &Row{Version: 1, Created: 2, Body: []byte{0x80}}))
 	f.Add(AppendRow(nil, &Row{Version: 300, Created: 2, Deleted: true}))
+	f.Add(AppendRow(nil, &Row{Version: 2, Created: 2, Provenance: []byte{2}, Body: []byte{0x80}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := DecodeRow(b)
 		if err != nil {

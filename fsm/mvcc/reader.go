@@ -271,7 +271,7 @@ func rowAt(it *pebble.Iterator) (Row, error) {
 // tombstoneAt decodes the version that the iterator is at if it is a tombstone; else the row is empty. Tombstones are
 // short. The bodies of others may lie in files of their own, and are not read.
 func tombstoneAt(it *pebble.Iterator) (Row, error) {
-	if v := it.LazyValue(); v.Len() > MaxRowHeader {
+	if v := it.LazyValue(); v.Len() > maxTombstone {
 		return Row{}, nil
 	}
 	row, err := rowAt(it)

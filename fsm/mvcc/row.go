@@ -10,15 +10,19 @@ import (
 
 // A document row:
 //
-//	| format u8 | flags u8 | created u64 | version uvarint | body |
+//	| format u8 = 1 | flags u8 | created u64 | version uvarint | body |
+//	| format u8 = 2 | flags u8 | created u64 | version uvarint | length uvarint, provenance | body |
 //
-// The format is 1. A tombstone has no body. When it was written is in the key.
+// Format 2 is written from cluster level 4 on. A tombstone has no body. When a row was written is in the key.
 const (
-	rowFormat    = 1
-	flagDeleted  = 1 << 0
-	knownFlags   = flagDeleted
-	rowFixed     = 10
-	MaxRowHeader = rowFixed + binary.MaxVarintLen64
+	rowFormat        = 1
+	provenanceFormat = 2
+	flagDeleted      = 1 << 0
+	knownFlags       = flagDeleted
+	rowFixed         = 10
+	MaxRowHeader     = rowFixed + binary.MaxVarintLen64
+	// maxTombstone bounds the row of a deletion, whose provenance has no paths.
+	maxTombstone = 128
 )
 
 // ErrNewer is returned for what a newer version of the program wrote: nothing
@@ -35,26 +39,35 @@ type Row struct {
 	Updated hlc.Timestamp // from the key
 	Deleted bool
 	Body    []byte // may be the engine's memory: see who returned it
+	// Provenance is an encoded txn.Provenance, in the same memory as Body. The caches of newest versions omit it.
+	Provenance []byte
 }
 
 // AppendRow appends the row's bytes.
-func AppendRow(dst []byte, r *Row) []byte {
-	var flags byte
+func AppendRow(dst []byte, r *Row) []byte { return append(appendRowHeader(dst, r), r.Body...) }
+
+func appendRowHeader(dst []byte, r *Row) []byte {
+	format, flags := byte(rowFormat), byte(0)
 	if r.Deleted {
 		flags |= flagDeleted
 	}
-	dst = append(dst, rowFormat, flags)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(r.Created))
+	if len(r.Provenance) > 0 {
+		format = provenanceFormat
+	}
+	dst = binary.BigEndian.AppendUint64(append(dst, format, flags), uint64(r.Created))
 	dst = binary.AppendUvarint(dst, r.Version)
-	return append(dst, r.Body...)
+	if format == provenanceFormat {
+		dst = field.AppendBytes(dst, r.Provenance)
+	}
+	return dst
 }
 
 // DecodeRow reads a row. Body is a part of b.
 func DecodeRow(b []byte) (Row, error) {
-	if len(b) > 0 && b[0] > rowFormat {
+	if len(b) > 0 && b[0] > provenanceFormat {
 		return Row{}, fmt.Errorf("mvcc: row of format %d: %w", b[0], ErrNewer)
 	}
-	if len(b) < rowFixed+1 || b[0] != rowFormat {
+	if len(b) < rowFixed+1 || b[0] == 0 {
 		return Row{}, fmt.Errorf("mvcc: row of %d bytes: %w", len(b), ErrDamaged)
 	}
 	if b[1]&^knownFlags != 0 {
@@ -70,7 +83,14 @@ func DecodeRow(b []byte) (Row, error) {
 		Deleted: b[1]&flagDeleted != 0,
 		Body:    b[rowFixed+n:],
 	}
-	if r.Deleted && len(r.Body) != 0 {
+	if b[0] == provenanceFormat {
+		size, n := binary.Uvarint(r.Body)
+		if n <= 0 || size == 0 || size > uint64(len(r.Body)-n) || r.Body[n-1] == 0 {
+			return Row{}, fmt.Errorf("mvcc: row without its provenance: %w", ErrDamaged)
+		}
+		r.Provenance, r.Body = r.Body[n:n+int(size)], r.Body[n+int(size):]
+	}
+	if r.Deleted && (len(r.Body) != 0 || len(b) > maxTombstone) {
 		return Row{}, fmt.Errorf("mvcc: tombstone with a body: %w", ErrDamaged)
 	}
 	return r, nil
