@@ -81,6 +81,10 @@ race: ## all tests under the race detector (slow)
 fuzz: ## every fuzz target for FUZZTIME each
 	@FUZZTIME=$(FUZZTIME) bash scripts/fuzz.sh
 
+.PHONY: generate
+generate: ## write the protocol's codecs and schema.json anew, from the declarations in client/api
+	$(GO) generate ./client/api
+
 .PHONY: golden
 golden: ## write golden output anew; review the diff
 	@bash scripts/golden.sh

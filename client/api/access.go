@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // This file has users, their roles, and how a connection says who it is.
@@ -82,25 +80,10 @@ func (g *Grant) Covers(collection string) bool {
 	return g.On == collection
 }
 
-func (m *Grant) fields(f *fields) {
-	f.array(3, func() {
-		f.uint32((*uint32)(&m.Rights))
-		f.string(&m.On)
-		f.string(&m.Prefix)
-	})
-}
-
 // Role is a name for grants.
 type Role struct {
 	Name   string
 	Grants []Grant
-}
-
-func (m *Role) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.Name)
-		list(f, "grants", &m.Grants, func(g *Grant) { g.fields(f) })
-	})
 }
 
 // BuiltInRoles are there from the start and cannot be changed.
@@ -123,13 +106,6 @@ type User struct {
 	Roles []string
 }
 
-func (m *User) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.Name)
-		list(f, "roles", &m.Roles, func(s *string) { f.string(s) })
-	})
-}
-
 // Credentials let a server check a password that it does not know: those of SCRAM-SHA-256.
 type Credentials struct {
 	Salt       []byte
@@ -140,15 +116,6 @@ type Credentials struct {
 
 // None says that there are none.
 func (m *Credentials) None() bool { return len(m.StoredKey) == 0 }
-
-func (m *Credentials) fields(f *fields) {
-	f.array(4, func() {
-		f.bytes(&m.Salt)
-		f.uint32(&m.Iterations)
-		f.bytes(&m.StoredKey)
-		f.bytes(&m.ServerKey)
-	})
-}
 
 // AccessChange is what an AccessRequest does.
 type AccessChange uint32
@@ -178,15 +145,6 @@ type AccessState struct {
 	Providers   []Provider
 }
 
-func (m *AccessState) fields(f *fields) {
-	f.array(4, func() {
-		list(f, "users", &m.Users, func(u *User) { u.fields(f) })
-		list(f, "credentials", &m.Credentials, func(c *Credentials) { c.fields(f) })
-		list(f, "roles", &m.Roles, func(r *Role) { r.fields(f) })
-		list(f, "providers", &m.Providers, func(p *Provider) { p.fields(f) })
-	})
-}
-
 // AccessRequest asks for users, roles and providers, after one of them was changed; under one RequestID,
 // once.
 type AccessRequest struct {
@@ -199,31 +157,6 @@ type AccessRequest struct {
 	All         AccessState
 }
 
-func (m *AccessRequest) fields(f *fields) {
-	f.array(7, func() {
-		f.uint32((*uint32)(&m.Change))
-		m.User.fields(f)
-		m.Credentials.fields(f)
-		m.Role.fields(f)
-		f.requestID(&m.RequestID)
-		m.Provider.fields(f)
-		m.All.fields(f)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *AccessRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *AccessRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *AccessRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *AccessRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
-	return decodeDescribedFrom(dec, m)
-}
-
 // AccessReply has users, roles and providers in the order of their names, without the roles that
 // are built in. Who may not administer users gets only what is about the own user.
 type AccessReply struct {
@@ -231,29 +164,8 @@ type AccessReply struct {
 	Roles       []Role
 	Providers   []Provider
 	Credentials []Credentials // of Users, if an AccessExport asked for them
-	Revisions   Revisions     // of users, roles and providers, likewise
+	Revisions   Revisions     `wire:"optional"` // of users, roles and providers, likewise
 }
-
-func (m *AccessReply) fields(f *fields) {
-	f.array(5, func() {
-		list(f, "users", &m.Users, func(u *User) { u.fields(f) })
-		list(f, "roles", &m.Roles, func(r *Role) { r.fields(f) })
-		list(f, "providers", &m.Providers, func(p *Provider) { p.fields(f) })
-		list(f, "credentials", &m.Credentials, func(c *Credentials) { c.fields(f) })
-		m.Revisions.fields(f)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *AccessReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *AccessReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *AccessReply) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *AccessReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
 
 // Ways to log in.
 const (
@@ -272,48 +184,9 @@ type LoginRequest struct {
 	Claims    Claims // of NodeUser: what the token of As says
 }
 
-func (m *LoginRequest) fields(f *fields) {
-	f.array(4, func() {
-		f.string(&m.Mechanism)
-		f.bytes(&m.Payload)
-		f.string(&m.As)
-		m.Claims.fields(f)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *LoginRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *LoginRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *LoginRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *LoginRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
-
 // LoginReply is the server's answer to a step.
 type LoginReply struct {
 	Payload []byte
 	Done    bool   // the connection is the user's
 	Until   uint64 // when the login ends, in Unix seconds; 0: with the connection
 }
-
-func (m *LoginReply) fields(f *fields) {
-	f.array(3, func() {
-		f.bytes(&m.Payload)
-		f.bool(&m.Done)
-		f.uint64(&m.Until)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *LoginReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *LoginReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *LoginReply) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *LoginReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // This file has the audit log's messages and settings. The records are package audit's.
@@ -97,28 +95,6 @@ type AuditRequest struct {
 	Direct   bool   // refuses with NotLeader where the server would forward
 }
 
-func (m *AuditRequest) fields(f *fields) {
-	f.array(4, func() {
-		f.uint32(&m.Group)
-		f.uint64(&m.From)
-		f.uint32(&m.MaxBytes)
-		f.bool(&m.Direct)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *AuditRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *AuditRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *AuditRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *AuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
-	return decodeDescribedFrom(dec, m)
-}
-
 // AuditPage has records as package audit reads them, and where the chain begins and ends.
 type AuditPage struct {
 	Kept     uint64 // the record before the first that is kept
@@ -129,53 +105,10 @@ type AuditPage struct {
 	Records  []byte
 }
 
-func (m *AuditPage) fields(f *fields) {
-	f.array(6, func() {
-		f.uint64(&m.Kept)
-		f.bytes(&m.KeptHash)
-		f.uint64(&m.Last)
-		f.bytes(&m.LastHash)
-		f.uint64(&m.Bytes)
-		f.bytes(&m.Records)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *AuditPage) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *AuditPage) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *AuditPage) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *AuditPage) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
-
 // SetAuditRequest says which uses of a collection are recorded from now on; under one RequestID,
 // once. The answer comes when every shard group knows it.
 type SetAuditRequest struct {
 	Collection string
 	Audited    Audited
 	RequestID  RequestID
-}
-
-func (m *SetAuditRequest) fields(f *fields) {
-	f.array(3, func() {
-		f.string(&m.Collection)
-		f.uint32((*uint32)(&m.Audited))
-		f.requestID(&m.RequestID)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *SetAuditRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *SetAuditRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *SetAuditRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *SetAuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
-	return decodeDescribedFrom(dec, m)
 }

@@ -55,13 +55,6 @@ type BalanceInfo struct {
 	Proposals []ProposalInfo // that were carried out, in the order of time
 }
 
-func (m *BalanceInfo) fields(f *fields) {
-	f.array(2, func() {
-		f.uint32((*uint32)(&m.Balance))
-		list(f, "proposals", &m.Proposals, func(p *ProposalInfo) { p.fields(f) })
-	})
-}
-
 // ProposalInfo is one change that the balancer proposed.
 type ProposalInfo struct {
 	Number     uint64 // 0: it was not carried out
@@ -79,22 +72,6 @@ type ProposalInfo struct {
 	Gained  int64
 }
 
-func (m *ProposalInfo) fields(f *fields) {
-	f.array(9, func() {
-		f.uint64(&m.Number)
-		f.uint64(&m.At)
-		f.string(&m.What)
-		f.string(&m.Reason)
-		f.uint32(&m.Partitions)
-		f.uint32(&m.Before)
-		f.uint32(&m.Predicted)
-		f.string(&m.Verdict)
-		gained := uint64(m.Gained)<<1 ^ uint64(m.Gained>>63)
-		f.uint64(&gained)
-		m.Gained = int64(gained>>1) ^ -int64(gained&1)
-	})
-}
-
 // BalancerInfo is what the node knows that compares the loads.
 type BalancerInfo struct {
 	Measuring bool   // this node does it; the others say nothing here
@@ -105,31 +82,11 @@ type BalancerInfo struct {
 	Would     []ProposalInfo // in a dry run: what it would do now
 }
 
-func (m *BalancerInfo) fields(f *fields) {
-	f.array(6, func() {
-		f.bool(&m.Measuring)
-		f.string(&m.State)
-		f.uint32(&m.Uneven)
-		list(f, "loads", &m.Groups, func(g *GroupLoad) { g.fields(f) })
-		list(f, "hot documents", &m.Hot, func(h *HotDocument) { h.fields(f) })
-		list(f, "proposals", &m.Would, func(p *ProposalInfo) { p.fields(f) })
-	})
-}
-
 // GroupLoad is the load of a shard group.
 type GroupLoad struct {
 	ID               uint32
 	Documents, Bytes uint64
 	Reads, Writes    uint64 // of documents, a minute
-}
-
-func (m *GroupLoad) fields(f *fields) {
-	f.array(5, func() {
-		f.uint32(&m.ID)
-		for _, n := range []*uint64{&m.Documents, &m.Bytes, &m.Reads, &m.Writes} {
-			f.uint64(n)
-		}
-	})
 }
 
 // HotDocument is a document that has a large part of its shard group's load.
@@ -139,14 +96,4 @@ type HotDocument struct {
 	Partition  uint32
 	Group      uint32
 	Share      uint32 // of the group's reads and writes, in thousandths
-}
-
-func (m *HotDocument) fields(f *fields) {
-	f.array(5, func() {
-		f.string(&m.Collection)
-		f.string(&m.ID)
-		f.uint32(&m.Partition)
-		f.uint32(&m.Group)
-		f.uint32(&m.Share)
-	})
 }

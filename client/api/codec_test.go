@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,41 +14,36 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-// everyMessage makes one empty message of each kind there is.
-func everyMessage() []Message {
-	return []Message{
-		new(Error), new(RequestID), new(WriteItem), new(WriteRequest), new(WriteResult), new(WriteReply),
-		new(GetRequest), new(Document), new(GetResult), new(GetReply), new(ScanRequest), new(ScanPage), new(FindRequest), new(FindPage), new(AggregateRequest), new(AggregatePage), new(StageRun),
-		new(CountRequest), new(CountReply), new(HistoryRequest), new(HistoryReply), new(Cost),
-		new(Hello), new(HelloReply), new(CollectionOptions), new(CollectionInfo), new(CreateCollectionRequest),
-		new(DropCollectionRequest), new(CollectionRequest), new(SettingsRequest), new(Settings), new(LeadersRequest), new(TopologyRequest), new(Topology), new(GroupInfo),
-		new(NodeInfo), new(ClusterInitRequest), new(ClusterInitReply), new(NodeStatus), new(NodeProblem), new(GroupStatus),
-		new(ClusterStatus), new(NodeAnswer),
-		new(CheckRequest), new(CheckReply), new(CheckReplica), new(CheckFinding),
-		new(CommitRequest), new(TxnCollection), new(TxnRead), new(TxnRange), new(TxnSearch), new(CommitReply), new(LockRequest), new(LockReply),
-		new(UnlockRequest), new(EvaluateRequest), new(EvaluateReply),
-		new(MembersRequest), new(MembersReply), new(JoinRequest), new(JoinReply), new(CopiesRequest), new(CopiesInfo),
-		new(AuditRequest), new(AuditPage), new(SetAuditRequest),
-		new(TxnListRequest), new(TxnList), new(TxnInfo), new(TxnPart), new(TxnDocument), new(TxnWait), new(TxnMissing), new(TxnAbortRequest), new(TxnAbortReply),
-		new(ChangesRequest), new(ChangesPage), new(HoldRequest), new(HoldReply), new(CatalogChange), new(WatchRequest), new(WatchPage), new(FeedEvent),
-		new(IndexField), new(IndexSpec), new(IndexInfo), new(CreateIndexRequest), new(ChangeIndexRequest), new(IndexesRequest), new(IndexesReply), new(IndexProgress), new(IndexUse), new(PlanStep), new(PlanOther),
-		new(QueriesRequest), new(QueriesReply), new(NodeQueries), new(QueryShape), new(RunningRequest), new(RunningReply), new(NodeRunning), new(RunningQuery),
-		new(AccessRequest), new(AccessReply), new(LoginRequest), new(LoginReply),
-		new(ReportRequest), new(ReportReply), new(RecordRequest), new(RecordPage), new(Recorded),
+// arrayMessages are the messages that are encoded as an array of their fields, which are all but the
+// inline ones.
+func arrayMessages() []Message {
+	return slices.DeleteFunc(everyMessage(), func(m Message) bool { return m.AppendTo(nil)[0] == 0xc4 })
+}
+
+// fillOptional fills m until its encoding has all fields, also the optional ones.
+func fillOptional(r *rand.Rand, m Message) {
+	v := reflect.ValueOf(m).Elem()
+	fill(r, v, "")
+	for last := v.NumField() - 1; last >= 0 && v.Field(last).IsZero(); {
+		fillField(r, v, last)
 	}
 }
 
-// fill puts random values into v. Fields named Body and Doc are documents.
-func fill(r *rand.Rand, v reflect.Value, name string) {
+func fillField(r *rand.Rand, v reflect.Value, i int) {
+	fill(r, v.Field(i), v.Type().Field(i).Tag.Get("wire"))
+}
+
+// fill puts random values into v, which has the given "wire" tag.
+func fill(r *rand.Rand, v reflect.Value, tag string) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			fill(r, v.Field(i), v.Type().Field(i).Name)
+			fillField(r, v, i)
 		}
 	case reflect.Pointer:
 		if r.IntN(2) == 0 {
 			v.Set(reflect.New(v.Type().Elem()))
-			fill(r, v.Elem(), name)
+			fill(r, v.Elem(), tag)
 		}
 	case reflect.Array:
 		for i := range v.Len() {
@@ -59,7 +55,7 @@ func fill(r *rand.Rand, v reflect.Value, name string) {
 			return
 		}
 		if v.Type().Elem().Kind() == reflect.Uint8 {
-			if name == "Body" || name == "Doc" {
+			if strings.Contains(tag, "document") {
 				v.SetBytes(randomDocument(r))
 				return
 			}
@@ -72,7 +68,7 @@ func fill(r *rand.Rand, v reflect.Value, name string) {
 		}
 		s := reflect.MakeSlice(v.Type(), n, n)
 		for i := range n {
-			fill(r, s.Index(i), name)
+			fill(r, s.Index(i), tag)
 		}
 		v.Set(s)
 	case reflect.String:
@@ -124,23 +120,12 @@ func TestMessagesComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// setOptional sets a last field that is left out when it is zero.
-func setOptional(m Message) {
-	switch m := m.(type) {
-	case *WriteItem:
-		m.Order = 1
-	case *CommitRequest:
-		m.Label = []byte{1}
-	case *ChangesRequest:
-		m.Number = 1
-	}
-}
-
 // The number of values in a message's array is the number of its fields: a
 // field that a coder forgets cannot hide.
 func TestEveryFieldIsCoded(t *testing.T) {
-	for _, m := range everyMessage() {
-		setOptional(m)
+	r := rand.New(rand.NewPCG(4, 4))
+	for _, m := range arrayMessages() {
+		fillOptional(r, m)
 		n, _, err := msgp.ReadArrayHeaderBytes(Append(nil, m))
 		if err != nil || int(n) != reflect.TypeOf(m).Elem().NumField() {
 			t.Errorf("%s: %d values coded (%v), it has %d fields", nameOf(m), n, err, reflect.TypeOf(m).Elem().NumField())
@@ -148,7 +133,7 @@ func TestEveryFieldIsCoded(t *testing.T) {
 	}
 }
 
-// Both ways of coding write the shortest form of everything: what another
+// Encoders write the shortest form of everything: what another
 // msgpack library decodes and encodes compactly is the same bytes.
 func TestEncodingIsTheShortest(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 2))
@@ -201,9 +186,8 @@ func TestMessagesInsideMsgpack(t *testing.T) {
 // An older peer sends fewer fields, a newer one more; both are understood.
 func TestFieldsMayBeMissingOrMore(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
-	for _, m := range everyMessage() {
-		fill(r, reflect.ValueOf(m).Elem(), "")
-		setOptional(m)
+	for _, m := range arrayMessages() {
+		fillOptional(r, m)
 		whole := Append(nil, m)
 		n, rest, _ := msgp.ReadArrayHeaderBytes(whole)
 		var fields [][]byte
@@ -293,7 +277,7 @@ func TestFieldsHaveTheirTypes(t *testing.T) {
 		{"more than 32 bits", new(ScanRequest), array("c", "", bin(0), 1<<32), CodeBadRequest, "32 bits"},
 		{"more than 32 control bits", new(TopologyRequest), array(0, 0, 1<<32), CodeBadRequest, "32 bits"},
 		{"more than 8 bits", new(WriteItem), array(array(0, bin(16)), 256), CodeBadRequest, "8 bits"},
-		{"a code beyond 16 bits", new(Error), array(1 << 16), CodeBadRequest, "no code"},
+		{"a code beyond 16 bits", new(Error), array(1 << 16), CodeBadRequest, "16 bits"},
 		{"a request ID of 15 bytes", new(RequestID), array(1, bin(15)), CodeBadRequest, "16 random bytes"},
 		{"a request ID of 17 bytes", new(RequestID), array(1, bin(17)), CodeBadRequest, "16 random bytes"},
 		{"too many items", new(WriteRequest), array("c", 0, false, false, many(MaxItems+1, 0x90)), CodeTooManyItems, "items"},
@@ -439,5 +423,43 @@ func TestSizeHint(t *testing.T) {
 		if hint, size := SizeHint(m), len(Append(nil, m)); hint < size || hint > size+1000 {
 			t.Errorf("%s has %d bytes, the hint is %d", nameOf(m), size, hint)
 		}
+	}
+}
+
+// BenchmarkHotMessages measures the requests and replies of gets, writes, commits and finds.
+func BenchmarkHotMessages(b *testing.B) {
+	body := randomDocument(rand.New(rand.NewPCG(1, 1)))
+	id := RequestID{Time: 1 << 60}
+	d := Document{ID: "user-000017", Version: 3, CreatedAt: 1 << 60, UpdatedAt: 1 << 60, Body: body}
+	item := WriteItem{RequestID: id, Op: OpPut, ID: d.ID, Body: body}
+	cost := Cost{Groups: 1, Keys: 2, Docs: 1, Bytes: 300, WaitMicros: 900}
+	for _, m := range []Message{
+		&GetRequest{Collection: "users", Epoch: 3, Direct: true, IDs: []string{d.ID}},
+		&GetReply{Results: []GetResult{{Doc: d}}, Now: 1 << 60, Cost: cost},
+		&WriteRequest{Collection: "users", Epoch: 3, Direct: true, Items: []WriteItem{item}},
+		&WriteReply{Results: []WriteResult{{Version: 3, Time: 1 << 60, CreatedAt: 1 << 60}}, Now: 1 << 60, Cost: cost},
+		&CommitRequest{ID: id, Collections: []TxnCollection{{Name: "users", Reads: []TxnRead{{d.ID, 1 << 60}}, Writes: []WriteItem{item, item}}}},
+		&CommitReply{Time: 1 << 60, Now: 1 << 60, Cost: cost},
+		&FindRequest{Collection: "users", Filter: body, Limit: 10},
+		&FindPage{Docs: slices.Repeat([]Document{d}, 10), Time: 1 << 60, Cost: cost},
+	} {
+		encoded := Append(nil, m)
+		b.Run(nameOf(m)+"/append", func(b *testing.B) {
+			b.ReportAllocs()
+			var buf []byte
+			for b.Loop() {
+				buf = Append(buf[:0], m)
+			}
+		})
+		b.Run(nameOf(m)+"/decode", func(b *testing.B) {
+			b.ReportAllocs()
+			back := reflect.New(reflect.TypeOf(m).Elem())
+			for b.Loop() {
+				back.Elem().SetZero()
+				if err := Decode(encoded, back.Interface().(Message)); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }

@@ -5,6 +5,8 @@ import "fmt"
 // ConnError says that a request got no answer. If Sent is false nothing was done: it never
 // left this process, or the server said that it did not begin it. If Sent is true the server
 // may have done it, and only a retry under the same request ID tells.
+//
+//wire:skip
 type ConnError struct {
 	Sent bool
 	Err  error // why: the context's error, or what became of the connection

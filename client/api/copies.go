@@ -1,10 +1,6 @@
 package api
 
-import (
-	"time"
-
-	"github.com/vmihailenco/msgpack/v5"
-)
+import "time"
 
 // This file has what a cluster knows of its copies, and of its recoveries.
 
@@ -18,40 +14,10 @@ type CopySchedule struct {
 	Key          string // the public part of the key that copies are encrypted with; empty: they are not
 }
 
-func (m *CopySchedule) fields(f *fields) {
-	f.array(5, func() {
-		f.string(&m.Destination)
-		f.uint64(&m.EverySeconds)
-		f.uint64(&m.FullSeconds)
-		f.uint64(&m.KeepSeconds)
-		f.string(&m.Key)
-	})
-}
-
 // CopiesRequest changes the schedule; under one RequestID, once.
 type CopiesRequest struct {
 	Schedule  CopySchedule
 	RequestID RequestID
-}
-
-func (m *CopiesRequest) fields(f *fields) {
-	f.array(2, func() {
-		m.Schedule.fields(f)
-		f.requestID(&m.RequestID)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *CopiesRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *CopiesRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *CopiesRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *CopiesRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
-	return decodeDescribedFrom(dec, m)
 }
 
 // CopiesInfo is the schedule and what became of it. Times are Unix milliseconds; 0:
@@ -84,28 +50,6 @@ func (m *CopiesInfo) every() time.Duration {
 	return time.Duration(min(m.Schedule.EverySeconds, 1<<32)) * time.Second
 }
 
-func (m *CopiesInfo) fields(f *fields) {
-	f.array(6, func() {
-		m.Schedule.fields(f)
-		f.uint64(&m.SetAt)
-		f.uint64(&m.LastAt)
-		f.uint64(&m.FailedAt)
-		f.string(&m.Failure)
-		f.string(&m.Node)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *CopiesInfo) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *CopiesInfo) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *CopiesInfo) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *CopiesInfo) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
-
 // RecoveryInfo says that the cluster went on after most replicas of some groups were
 // lost for ever. Writes that were acknowledged shortly before may be missing.
 type RecoveryInfo struct {
@@ -115,15 +59,6 @@ type RecoveryInfo struct {
 	Lost   []LostNode
 }
 
-func (m *RecoveryInfo) fields(f *fields) {
-	f.array(4, func() {
-		f.string(&m.ID)
-		f.uint64(&m.Time)
-		list(f, "groups", &m.Groups, func(g *RecoveredGroup) { g.fields(f) })
-		list(f, "lost nodes", &m.Lost, func(n *LostNode) { n.fields(f) })
-	})
-}
-
 // RecoveredGroup is a group that went on with one replica.
 type RecoveredGroup struct {
 	Group uint32 // 0: the placement group
@@ -131,20 +66,5 @@ type RecoveredGroup struct {
 	Index uint64 // the last log entry that this replica had
 }
 
-func (m *RecoveredGroup) fields(f *fields) {
-	f.array(3, func() {
-		f.uint32(&m.Group)
-		f.string(&m.Node)
-		f.uint64(&m.Index)
-	})
-}
-
 // LostNode is a node whose data must not come back.
 type LostNode struct{ Node, Incarnation string }
-
-func (m *LostNode) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.Node)
-		f.string(&m.Incarnation)
-	})
-}

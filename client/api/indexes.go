@@ -1,12 +1,8 @@
 package api
 
 import (
-	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/tinylib/msgp/msgp"
-	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
 // Limits of indexes.
@@ -62,10 +58,10 @@ type IndexSpec struct {
 	Include []string
 	// Version is that of the rules by which documents get their keys (package fsm/index). In a
 	// request 0 is the latest that the cluster level allows; in an existing index it is 1.
-	Version uint32
+	Version uint32 `wire:"optional"`
 	// Kind names a registered kind of index that derives its own keys from the fields (package
 	// fsm/index). Empty: an ordered or wildcard index, as Fields says.
-	Kind string
+	Kind string `wire:"optional"`
 }
 
 // DefaultName is the name of an index that was given none.
@@ -189,8 +185,8 @@ type IndexUse struct {
 	Micros uint64 // that the group took
 	// Cost is the time of a node's CPU, in microseconds, that the plan was expected to take.
 	Cost   uint64
-	Steps  []PlanStep  // of the plan, the last one first
-	Others []PlanOther // that were not taken
+	Steps  []PlanStep  `wire:"items"` // of the plan, the last one first
+	Others []PlanOther `wire:"items"` // that were not taken
 }
 
 // JoinUse adds what a use took to the first one that is the same; if there is none, the use
@@ -227,230 +223,4 @@ type PlanOther struct {
 	How   string
 	Cost  uint64 // as of IndexUse; 0: it cannot serve the query
 	Why   string
-}
-
-func (f *fields) bytes(b *[]byte) {
-	if f.enc != nil {
-		f.fail(f.enc.EncodeBytes(append([]byte{}, *b...)))
-		return
-	}
-	*b = nil
-	if !f.has() {
-		return
-	}
-	c, err := f.dec.PeekCode()
-	if err == nil && !msgpcode.IsBin(c) {
-		err = fmt.Errorf("0x%02x where bytes should be", c)
-	}
-	if err == nil {
-		*b, err = f.dec.DecodeBytes()
-	}
-	if len(*b) == 0 {
-		*b = nil
-	}
-	f.fail(err)
-}
-
-func (m *IndexField) fields(f *fields) {
-	f.array(3, func() {
-		f.string(&m.Path)
-		f.bool(&m.Descending)
-		f.bool(&m.Hashed)
-	})
-}
-
-func (m *IndexSpec) fields(f *fields) {
-	f.array(14, func() {
-		f.string(&m.Name)
-		list(f, "fields", &m.Fields, func(x *IndexField) { x.fields(f) })
-		f.bool(&m.Sparse)
-		f.bytes(&m.Partial)
-		f.bool(&m.Hidden)
-		f.bytes(&m.Collation)
-		f.bool(&m.Unique)
-		f.bool(&m.Expires)
-		f.uint64(&m.ExpireAfter)
-		f.bytes(&m.Projection)
-		f.bool(&m.Global)
-		list(f, "included fields", &m.Include, f.string)
-		f.uint32(&m.Version)
-		f.string(&m.Kind)
-	})
-}
-
-func (m *IndexInfo) fields(f *fields) {
-	f.array(5, func() {
-		f.uint32(&m.ID)
-		m.Spec.fields(f)
-		f.uint64(&m.CreatedAt)
-		list(f, "groups", &m.Building, f.uint32)
-		f.string(&m.Failed)
-	})
-}
-
-func (m *CreateIndexRequest) fields(f *fields) {
-	f.array(3, func() {
-		f.string(&m.Collection)
-		m.Spec.fields(f)
-		f.requestID(&m.RequestID)
-	})
-}
-
-func (m *ChangeIndexRequest) fields(f *fields) {
-	f.array(5, func() {
-		f.string(&m.Collection)
-		f.string(&m.Name)
-		change := uint32(m.Change)
-		if f.uint32(&change); change > 0xff {
-			f.fail(fmt.Errorf("change %d of an index", change))
-		}
-		m.Change = IndexChange(change)
-		f.requestID(&m.RequestID)
-		f.uint64(&m.After)
-	})
-}
-
-func (m *IndexesRequest) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.Collection)
-		f.bool(&m.Progress)
-	})
-}
-
-func (m *IndexesReply) fields(f *fields) {
-	f.array(2, func() {
-		list(f, "indexes", &m.Indexes, func(x *IndexInfo) { x.fields(f) })
-		list(f, "groups", &m.Groups, func(x *IndexProgress) { x.fields(f) })
-	})
-}
-
-func (m *IndexProgress) fields(f *fields) {
-	f.array(7, func() {
-		f.uint32(&m.Index)
-		f.uint32(&m.Group)
-		f.bool(&m.Built)
-		f.uint64(&m.Documents)
-		f.uint64(&m.Done)
-		f.uint32(&m.Traits)
-		f.string(&m.Error)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *IndexField) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexField) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexSpec) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexSpec) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexInfo) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexInfo) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *CreateIndexRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *CreateIndexRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *ChangeIndexRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *ChangeIndexRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexesRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexesRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexesReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexesReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexProgress) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *IndexProgress) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *IndexUse) AppendTo(dst []byte) []byte {
-	dst = msgp.AppendUint64(appendArray(dst, 11), uint64(m.Group))
-	dst = msgp.AppendString(msgp.AppendString(dst, m.Index), m.How)
-	for _, n := range []uint64{m.Keys, m.Docs, m.Found, m.Bytes, m.Micros, m.Cost} {
-		dst = msgp.AppendUint64(dst, n)
-	}
-	dst = appendArray(dst, len(m.Steps))
-	for i := range m.Steps {
-		dst = m.Steps[i].AppendTo(dst)
-	}
-	dst = appendArray(dst, len(m.Others))
-	for i := range m.Others {
-		dst = m.Others[i].AppendTo(dst)
-	}
-	return dst
-}
-
-// AppendTo appends the encoding.
-func (m *PlanStep) AppendTo(dst []byte) []byte {
-	dst = msgp.AppendUint64(appendArray(dst, 5), uint64(m.Depth))
-	dst = msgp.AppendString(msgp.AppendString(dst, m.What), m.Index)
-	return msgp.AppendUint64(msgp.AppendUint64(dst, m.Expected), m.Rows)
-}
-
-func (m *PlanStep) decodeFrom(body []byte) error {
-	r := newReader(body)
-	m.decode(&r)
-	return r.err
-}
-
-func (m *PlanStep) decode(r *reader) {
-	*m = PlanStep{}
-	if outer, ok := r.open(); ok {
-		m.Depth, m.What, m.Index, m.Expected, m.Rows = r.uint32(), r.string(), r.string(), r.uint64(), r.uint64()
-		r.close(outer)
-	}
-}
-
-// AppendTo appends the encoding.
-func (m *PlanOther) AppendTo(dst []byte) []byte {
-	dst = msgp.AppendString(msgp.AppendString(appendArray(dst, 4), m.Index), m.How)
-	return msgp.AppendString(msgp.AppendUint64(dst, m.Cost), m.Why)
-}
-
-func (m *PlanOther) decodeFrom(body []byte) error {
-	r := newReader(body)
-	m.decode(&r)
-	return r.err
-}
-
-func (m *PlanOther) decode(r *reader) {
-	*m = PlanOther{}
-	if outer, ok := r.open(); ok {
-		m.Index, m.How, m.Cost, m.Why = r.string(), r.string(), r.uint64(), r.string()
-		r.close(outer)
-	}
-}
-
-func (m *IndexUse) decodeFrom(body []byte) error {
-	r := newReader(body)
-	m.decode(&r)
-	return r.err
-}
-
-func (m *IndexUse) decode(r *reader) {
-	*m = IndexUse{}
-	outer, ok := r.open()
-	if !ok {
-		return
-	}
-	m.Group, m.Index, m.How = r.uint32(), r.string(), r.string()
-	m.Keys, m.Docs, m.Found = r.uint64(), r.uint64(), r.uint64()
-	m.Bytes, m.Micros, m.Cost = r.uint64(), r.uint64(), r.uint64()
-	m.Steps = eachOf(r, "steps of a plan", func(s *PlanStep, r *reader) { s.decode(r) })
-	m.Others = eachOf(r, "other plans", func(o *PlanOther, r *reader) { o.decode(r) })
-	r.close(outer)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -42,11 +43,67 @@ func TestEveryMessageHasAVector(t *testing.T) {
 	for _, v := range readVectors(t).Messages {
 		kept[v.Message] = true
 	}
+	s := readSchema(t)
 	for _, m := range everyMessage() {
-		if !kept[nameOf(m)] {
-			t.Errorf("no vector of %s in package wire's table of messages", nameOf(m))
+		// A message that only occurs inside others is covered by their vectors.
+		if name := nameOf(m); !kept[name] && s.isBody(name) {
+			t.Errorf("no vector of %s in package wire's table of messages", name)
 		}
 	}
+}
+
+// schema is the part of schema.json that tests here need.
+type schema struct {
+	Kinds    []schemaKind
+	Messages map[string][]schemaField
+}
+
+type schemaKind struct {
+	Number               Kind
+	Name, Request, Reply string
+	Stream, Peer         bool
+}
+
+type schemaField struct {
+	Name, Type     string
+	List, Nullable bool
+}
+
+func readSchema(t testing.TB) (s schema) {
+	t.Helper()
+	b, err := os.ReadFile("schema.json")
+	if err == nil {
+		err = json.Unmarshal(b, &s)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// isBody reports whether the message is the request or the reply of a client kind.
+func (s *schema) isBody(name string) bool {
+	return slices.ContainsFunc(s.Kinds, func(k schemaKind) bool { return !k.Peer && (k.Request == name || k.Reply == name) })
+}
+
+// forClients returns the messages that clients send or receive, the nested ones included.
+func (s *schema) forClients() map[string]bool {
+	found := map[string]bool{}
+	var visit func(name string)
+	visit = func(name string) {
+		if fields, ok := s.Messages[name]; ok && !found[name] {
+			found[name] = true
+			for _, f := range fields {
+				visit(f.Type)
+			}
+		}
+	}
+	for name := range s.Messages {
+		if s.isBody(name) {
+			visit(name)
+		}
+	}
+	return found
 }
 
 func TestCodesAndKindsHaveNames(t *testing.T) {

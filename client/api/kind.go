@@ -23,7 +23,7 @@ const (
 	KindClusterStatus    Kind = 12 // empty → ClusterStatus
 	KindNodeStatus       Kind = 13 // empty → NodeStatus; this node only
 	KindSettings         Kind = 14 // SettingsRequest → Settings; changes the cluster's settings
-	KindCancel           Kind = 15 // empty; stops the request of the same request ID; no answer
+	KindCancel           Kind = 15 // empty → empty: stops the request of the same request ID, and has no reply of its own
 	KindCheck            Kind = 16 // CheckRequest → CheckReply: compares a group's replicas
 	KindCommit           Kind = 17 // CommitRequest → CommitReply: a transaction
 	KindLock             Kind = 18 // LockRequest → LockReply: locks a document for a transaction, and reads it
@@ -128,11 +128,8 @@ const (
 	KindGroupResolved Kind = 86 // up to which timestamp and log entry one group's state is final
 )
 
-// lastClientKind ends the kinds of clients; firstPeerKind and lastKind bound
-// those of nodes.
+// The range of peer kinds.
 const (
-	lastClientKind Kind = KindAggregate
-
 	firstPeerKind Kind = 64
 	lastKind      Kind = 127
 )
@@ -141,9 +138,7 @@ const (
 func (k Kind) Peer() bool { return k >= firstPeerKind && k <= lastKind }
 
 // Known says that the kind is one of clients, or in the range of nodes' kinds.
-func (k Kind) Known() bool {
-	return k > 0 && k <= lastClientKind || k >= KindJoin && k <= KindCopies || k >= KindChanges && k <= KindWatch || k >= KindCreateIndex && k <= KindIndexes || k == KindQueries || k == KindRunning || k == KindAccess || k == KindLogin || k == KindAudit || k == KindSetAudit || k == KindReport || k == KindRecord || k.Peer()
-}
+func (k Kind) Known() bool { return k.Peer() || k < firstPeerKind && kindNames[k] != "" }
 
 // Mutates says that a request of this kind may have changed something when its
 // answer is lost.
@@ -156,89 +151,10 @@ func (k Kind) Mutates() bool {
 	return true
 }
 
-var kindNames = map[Kind]string{
-	KindHello:            "hello",
-	KindPing:             "ping",
-	KindAccess:           "access",
-	KindLogin:            "login",
-	KindAudit:            "audit",
-	KindSetAudit:         "set_audit",
-	KindReport:           "report",
-	KindRecord:           "record",
-	KindTopology:         "topology",
-	KindWrite:            "write",
-	KindGet:              "get",
-	KindScan:             "scan",
-	KindCount:            "count",
-	KindHistory:          "history",
-	KindCreateCollection: "create_collection",
-	KindDropCollection:   "drop_collection",
-	KindClusterInit:      "cluster_init",
-	KindClusterStatus:    "cluster_status",
-	KindNodeStatus:       "node_status",
-	KindSettings:         "settings",
-	KindCancel:           "cancel",
-	KindCheck:            "check",
-	KindCommit:           "commit",
-	KindLock:             "lock",
-	KindUnlock:           "unlock",
-	KindEvaluate:         "evaluate",
-	KindTxnList:          "txn_list",
-	KindTxnAbort:         "txn_abort",
-	KindCollection:       "collection",
-	KindLeaders:          "leaders",
-	KindFind:             "find",
-	KindAggregate:        "aggregate",
-	KindJoin:             "join",
-	KindMembers:          "members",
-	KindReplica:          "replica",
-	KindCreateIndex:      "create_index",
-	KindChangeIndex:      "change_index",
-	KindIndexes:          "indexes",
-	KindGroupIndexes:     "group_indexes",
-	KindQueries:          "queries",
-	KindRunning:          "running",
-	KindGlance:           "glance",
-	KindUnchanged:        "unchanged",
-	KindGroupMove:        "group_move",
-	KindLoad:             "load",
-	KindRaftHeartbeats:   "raft_heartbeats",
-	KindPeerHello:        "peer_hello",
-	KindRaftAppend:       "raft_append",
-	KindRaftVote:         "raft_vote",
-	KindRaftPreVote:      "raft_pre_vote",
-	KindRaftTimeout:      "raft_timeout",
-	KindRaftSnapshot:     "raft_snapshot",
-	KindConfirm:          "confirm",
-	KindPlacement:        "placement",
-	KindPlacementWait:    "placement_wait",
-	KindAdopt:            "adopt",
-	KindGroupScan:        "group_scan",
-	KindGroupCount:       "group_count",
-	KindGroupClock:       "group_clock",
-	KindGroupCommand:     "group_command",
-	KindGroupMark:        "group_mark",
-	KindGroupFindings:    "group_findings",
-	KindGroupTxn:         "group_txn",
-	KindGroupTxnRead:     "group_txn_read",
-	KindGroupCut:         "group_cut",
-	KindGroupResolved:    "group_resolved",
-	KindGroupLease:       "group_lease",
-	KindClock:            "clock",
-	KindGroupFind:        "group_find",
-
-	KindChanges:      "changes",
-	KindHold:         "hold",
-	KindCopies:       "copies",
-	KindGroupChanges: "group_changes",
-	KindWatch:        "watch",
-	KindGroupChanged: "group_changed",
-}
-
 // String is the kind's name, as in metrics, or its number.
 func (k Kind) String() string {
-	if name, ok := kindNames[k]; ok {
-		return name
+	if k <= lastKind && kindNames[k] != "" {
+		return kindNames[k]
 	}
 	return strconv.Itoa(int(k))
 }

@@ -1,10 +1,6 @@
 package api
 
-import (
-	"strconv"
-
-	"github.com/vmihailenco/msgpack/v5"
-)
+import "strconv"
 
 // This file has the messages by which nodes and replicas join and leave.
 
@@ -47,30 +43,6 @@ type MembersRequest struct {
 	Partitions []uint32 // ActMove and ActStay
 }
 
-func (m *MembersRequest) fields(f *fields) {
-	f.array(6, func() {
-		f.uint32((*uint32)(&m.Act))
-		list(f, "nodes", &m.Nodes, f.string)
-		f.string(&m.With)
-		f.uint32(&m.Group)
-		f.requestID(&m.RequestID)
-		list(f, "partitions", &m.Partitions, f.uint32)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *MembersRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *MembersRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *MembersRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *MembersRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
-	return decodeDescribedFrom(dec, m)
-}
-
 // MembersReply says what was decided. Leaders carry it out afterwards; the
 // topology has what is left to do.
 type MembersReply struct {
@@ -78,66 +50,15 @@ type MembersReply struct {
 	Topology Topology
 }
 
-func (m *MembersReply) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.Text)
-		m.Topology.fields(f)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *MembersReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *MembersReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *MembersReply) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *MembersReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
-
 // JoinRequest is sent by a node that belongs to no cluster and wants to join
 // this one. It asks again until it is a member.
 type JoinRequest struct{ Node NodeInfo }
-
-func (m *JoinRequest) fields(f *fields) {
-	f.array(1, func() { m.Node.fields(f) })
-}
-
-// AppendTo appends the encoding.
-func (m *JoinRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *JoinRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *JoinRequest) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *JoinRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
 
 // JoinReply says whether the node is a member.
 type JoinReply struct {
 	ClusterID string
 	Identity  string // what the node keeps of the cluster; empty: an operator has to admit it first
 }
-
-func (m *JoinReply) fields(f *fields) {
-	f.array(2, func() {
-		f.string(&m.ClusterID)
-		f.string(&m.Identity)
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *JoinReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *JoinReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *JoinReply) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *JoinReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
 
 // ReplicaInfo is a replica that moves, or has moved since the cluster was formed.
 type ReplicaInfo struct {
@@ -148,31 +69,12 @@ type ReplicaInfo struct {
 	Joining    bool // it does not vote yet
 }
 
-func (m *ReplicaInfo) fields(f *fields) {
-	f.array(5, func() {
-		f.uint32(&m.Group)
-		f.string(&m.Node)
-		f.uint64(&m.Generation)
-		f.bool(&m.Leaving)
-		f.bool(&m.Joining)
-	})
-}
-
 // Rebuild is how far a replica is that takes a snapshot.
 type Rebuild struct {
 	Building bool   // the replica may lack what its predecessor had
 	Received uint64 // bytes of the snapshot that it is taking
 	Expected uint64 // of them; 0: it takes none
 	Millis   uint64 // since the snapshot began
-}
-
-func (m *Rebuild) fields(f *fields) {
-	f.array(4, func() {
-		f.bool(&m.Building)
-		f.uint64(&m.Received)
-		f.uint64(&m.Expected)
-		f.uint64(&m.Millis)
-	})
 }
 
 // MoveInfo is a partition that is on its way from one shard group to another.
@@ -183,16 +85,4 @@ type MoveInfo struct {
 	Phase     string // "copying", "committed" or "aborted"; after the end its traces are being removed
 	Tries     uint64 // that came to nothing before
 	Reason    string // why the last one did
-}
-
-func (m *MoveInfo) fields(f *fields) {
-	f.array(7, func() {
-		f.uint64(&m.Number)
-		f.uint32(&m.Partition)
-		f.uint32(&m.From)
-		f.uint32(&m.To)
-		f.string(&m.Phase)
-		f.uint64(&m.Tries)
-		f.string(&m.Reason)
-	})
 }

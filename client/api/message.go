@@ -5,14 +5,6 @@ import (
 	"strings"
 )
 
-// Bodies are msgpack arrays of a message's fields in the order below. A reader
-// takes missing trailing fields as zero and ignores extra ones, so a field can
-// be added at the end without a new protocol version. A document is carried as
-// its canonical bytes, spliced in as one msgpack value, never re-encoded.
-//
-// A document's ID is a string, or the bytes that stand for another value
-// (doc.IDOf): the first is written as a msgpack string, the second as bytes.
-//
 // Timestamps are hybrid logical clock values (txn/hlc): milliseconds << 16 | counter.
 
 // Limits of the protocol. A server may lower them and says so in HelloReply.
@@ -90,39 +82,39 @@ const (
 type WriteItem struct {
 	RequestID      RequestID
 	Op             WriteOp
-	ID             string
-	Body           []byte // one canonical msgpack value, or nil
+	ID             string `wire:"id,shared"`
+	Body           []byte `wire:"document"` // one canonical msgpack value, or nil
 	IfVersion      uint64 // 0: any
 	Cond           uint8
 	RestoreVersion uint64
 	ReturnDoc      bool // answer with the document as written
 	// RestoreCreatedAt, if it is not 0, marks a put or an insert of a document from a backup. It keeps this
 	// creation time, and gets RestoreVersion unless the ID has already reached that version.
-	RestoreCreatedAt uint64
+	RestoreCreatedAt uint64 `wire:"optional"`
 	// Paths marks a put whose body is the result of an update (ChangedPaths). Without it a put is a replacement.
-	Paths string
+	Paths string `wire:"shared,optional"`
 	// Order is the position of the write in its transaction, counted over all collections.
-	Order uint32
+	Order uint32 `wire:"optional"`
 }
 
 // WriteRequest is one or many writes to one collection. Each item stands
 // alone: it has a result of its own and there is no atomicity across items.
 // A write creates no collection: see CreateCollectionRequest.Implicit.
 type WriteRequest struct {
-	Collection string
+	Collection string `wire:"shared"`
 	// Epoch is the map that the sender routed by; 0: the server routes.
 	Epoch uint64
 	// Direct refuses with NotLeader where the server would forward.
 	Direct bool
 	// Ordered runs the items one after the other and stops at the first failure.
 	Ordered bool
-	Items   []WriteItem
+	Items   []WriteItem `wire:"items,reuse"`
 	// Number is the collection's, CollectionInfo.ID, the same in every attempt:
 	// a name may be dropped and made anew between two of them, and they would
 	// not know of each other. CollectionNotFound: the number is dropped.
 	Number uint32
 	// By is who writes (package audit), between nodes: what a client says is ignored.
-	By string
+	By string `wire:"shared"`
 }
 
 // WriteResult is what became of one item.
@@ -131,14 +123,14 @@ type WriteResult struct {
 	Version   uint64 // after the write; of a delete: the version it removed plus one
 	Time      uint64 // commit timestamp
 	CreatedAt uint64
-	Created   bool // the document did not exist before
-	Duplicate bool // the effect is of an earlier attempt with this request ID
-	Doc       []byte
+	Created   bool   // the document did not exist before
+	Duplicate bool   // the effect is of an earlier attempt with this request ID
+	Doc       []byte `wire:"document"`
 }
 
 // WriteReply has one result per item, in order.
 type WriteReply struct {
-	Results []WriteResult
+	Results []WriteResult `wire:"items,reuse"`
 	Now     uint64
 	Cost    Cost
 }
@@ -146,10 +138,10 @@ type WriteReply struct {
 // GetRequest reads many documents of one collection, each linearizable on its
 // own. AtVersion and AtTime are exclusive; AtTime is a timestamp.
 type GetRequest struct {
-	Collection string
+	Collection string `wire:"shared"`
 	Epoch      uint64
 	Direct     bool
-	IDs        []string
+	IDs        []string `wire:"id,shared,items,reuse"`
 	AtVersion  uint64
 	AtTime     uint64
 	NoBody     bool // existence and version only
@@ -159,14 +151,15 @@ type GetRequest struct {
 }
 
 // Document is one version of one document. Body has no _id, _version,
-// _createdAt or _updatedAt: those are the fields beside it.
+// _createdAt or _updatedAt: those are the fields beside it. ID is not shared,
+// so that a program that keeps an ID does not keep the whole page alive.
 type Document struct {
-	ID        string
+	ID        string `wire:"id"`
 	Version   uint64
 	CreatedAt uint64
 	UpdatedAt uint64
-	Deleted   bool // history only: a tombstone
-	Body      []byte
+	Deleted   bool   // history only: a tombstone
+	Body      []byte `wire:"document"`
 }
 
 // GetResult is one document, or why not.
@@ -177,7 +170,7 @@ type GetResult struct {
 
 // GetReply has one result per ID, in order.
 type GetReply struct {
-	Results []GetResult
+	Results []GetResult `wire:"items,reuse"`
 	Now     uint64
 	Cost    Cost
 }
@@ -185,9 +178,9 @@ type GetReply struct {
 // ScanRequest reads documents in order of ID. A scan reads one snapshot: the
 // first page fixes its timestamp, the cursor carries it on.
 type ScanRequest struct {
-	Collection string
-	Prefix     string
-	Cursor     []byte // from the last page; empty: from the start
+	Collection string `wire:"shared"`
+	Prefix     string `wire:"shared"`
+	Cursor     []byte `wire:"shared"` // from the last page; empty: from the start
 	Limit      uint32 // documents in all pages of this answer; 0: server's choice
 	MaxBytes   uint32 // bytes in all pages of this answer; 0: server's choice
 	NoBody     bool
@@ -207,16 +200,16 @@ type ScanRequest struct {
 // with the Cursor that goes on behind it. The last one's is empty if the scan
 // is complete.
 type ScanPage struct {
-	Docs   []Document
-	Cursor []byte
-	Time   uint64 // the snapshot's timestamp
+	Docs   []Document `wire:"items,reuse"`
+	Cursor []byte     `wire:"shared"`
+	Time   uint64     // the snapshot's timestamp
 	Cost   Cost
 }
 
 // CountRequest counts documents. Without a prefix the answer is kept, not scanned.
 type CountRequest struct {
-	Collection string
-	Prefix     string
+	Collection string `wire:"shared"`
+	Prefix     string `wire:"shared"`
 }
 
 // CountReply is the number, at a linearizable instant per shard group.
@@ -228,10 +221,10 @@ type CountReply struct {
 
 // HistoryRequest lists versions of a document, newest first.
 type HistoryRequest struct {
-	Collection string
+	Collection string `wire:"shared"`
 	Epoch      uint64
 	Direct     bool
-	ID         string
+	ID         string `wire:"id,shared"`
 	Before     uint64 // only versions below this one; 0: from the newest
 	Limit      uint32 // 0: server's choice
 	NoBody     bool
@@ -239,7 +232,7 @@ type HistoryRequest struct {
 
 // HistoryReply has versions, newest first. More says that older ones are left.
 type HistoryReply struct {
-	Versions []Document
+	Versions []Document `wire:"items,reuse"`
 	More     bool
 	Cost     Cost
 }
@@ -259,40 +252,41 @@ type CommitRequest struct {
 	// TimeoutMillis is how long it may take to be decided; then it is aborted.
 	// 0: the server's choice.
 	TimeoutMillis uint32
-	Collections   []TxnCollection
+	Collections   []TxnCollection `wire:"items"`
 	// Locked says that documents were locked up front, for which others wait:
 	// home then decides, which lets go of its own soonest.
 	Locked bool
 	// Label identifies the transaction in its change events; at most MaxLabelBytes.
-	Label []byte
+	Label []byte `wire:"shared,optional"`
 }
 
 // TxnCollection is a transaction's part in one collection.
 type TxnCollection struct {
-	Name   string
-	Reads  []TxnRead
-	Ranges []TxnRange
+	Name   string     `wire:"shared"`
+	Reads  []TxnRead  `wire:"items"`
+	Ranges []TxnRange `wire:"items"`
 	// Writes have no request IDs of their own, and restore nothing. Several of
 	// one document are done in their order and make one version.
-	Writes []WriteItem
+	Writes []WriteItem `wire:"items"`
 	// Number is the collection's, as WriteRequest.Number. A list of documents
 	// to unlock has none.
 	Number uint32
 
-	Searches []TxnSearch // of indexes
+	Searches []TxnSearch `wire:"items"` // of indexes
 }
 
 // TxnRead is a document that was read: At is its UpdatedAt, 0 if there was none.
 type TxnRead struct {
-	ID string
+	ID string `wire:"id,shared"`
 	At uint64
 }
 
 // TxnRange is what was scanned at At: IDs that begin with Prefix, from From to
 // To, both included; empty is no bound.
 type TxnRange struct {
-	Prefix, From, To string
-	At               uint64
+	Prefix   string `wire:"shared"`
+	From, To string `wire:"id,shared"`
+	At       uint64
 }
 
 // TxnSearch is a part of an index that a transaction has searched at At: the keys from From up to,
@@ -301,7 +295,7 @@ type TxnSearch struct {
 	Index     uint32
 	Traits    uint8 // of the documents that the index had there
 	Partition uint32
-	From, To  []byte
+	From, To  []byte `wire:"shared"`
 	At        uint64
 }
 
@@ -319,8 +313,8 @@ type LockRequest struct {
 	ID         RequestID
 	Born       uint64
 	TTLMillis  uint32
-	Collection string
-	Document   string
+	Collection string `wire:"shared"`
+	Document   string `wire:"id,shared"`
 	Direct     bool
 	// First: the transaction has locked nothing yet, so that it may wait also
 	// for an older one.
@@ -340,20 +334,20 @@ type LockReply struct {
 // UnlockRequest lets go of what a transaction has locked.
 type UnlockRequest struct {
 	ID          RequestID
-	Collections []TxnCollection // Reads name the documents
+	Collections []TxnCollection `wire:"items"` // Reads name the documents
 	Direct      bool
 }
 
 // EvaluateRequest asks what operations make of a document. Nothing is stored.
 type EvaluateRequest struct {
-	Collection string
-	Document   Document // Version 0: there is none
-	Items      []WriteItem
+	Collection string      `wire:"shared"`
+	Document   Document    // Version 0: there is none
+	Items      []WriteItem `wire:"items"`
 }
 
 // EvaluateReply has the body; without one the document does not exist then.
 type EvaluateReply struct {
-	Body []byte
+	Body []byte `wire:"document"`
 	Now  uint64
 }
 
@@ -372,18 +366,18 @@ type TxnListRequest struct {
 	// Time and Random are those of an ID. Of Random its beginning is enough,
 	// MinIDPrefix bytes. Empty: all transactions.
 	Time   uint64
-	Random []byte
+	Random []byte `wire:"shared"`
 }
 
 // TxnList is what they know. It is a look and not a read: each leader was asked
 // at another moment, and nothing is confirmed.
 type TxnList struct {
-	Txns []TxnInfo // oldest first
+	Txns []TxnInfo `wire:"items"` // oldest first
 	// Waits are the edges of the graph of who waits for whom, longest first.
-	Waits   []TxnWait
-	LeftOut uint32 // transactions and waits that are not listed
+	Waits   []TxnWait `wire:"items"`
+	LeftOut uint32    // transactions and waits that are not listed
 	// Missing are the groups whose leader did not answer.
-	Missing []TxnMissing
+	Missing []TxnMissing `wire:"items"`
 	Now     uint64
 }
 
@@ -414,12 +408,12 @@ type TxnInfo struct {
 	Born     uint64
 	// Participants is how many parts there are, Parts those that are listed.
 	Participants uint32
-	Parts        []TxnPart
-	Reads        uint32 // documents and ranges held shared
-	Writes       uint32 // documents that are to be written
-	Locks        uint32 // documents locked up front
-	HomeGroup    uint32 // the group that has Home; 0: not known
-	Client       string // who has locked documents up front, as in a RunningQuery; empty: not known
+	Parts        []TxnPart `wire:"items"`
+	Reads        uint32    // documents and ranges held shared
+	Writes       uint32    // documents that are to be written
+	Locks        uint32    // documents locked up front
+	HomeGroup    uint32    // the group that has Home; 0: not known
+	Client       string    // who has locked documents up front, as in a RunningQuery; empty: not known
 }
 
 // TxnPart is a transaction's part at one partition.
@@ -431,7 +425,7 @@ type TxnPart struct {
 	Reads     uint32
 	Writes    uint32
 	Locks     uint32
-	Documents []TxnDocument // only of a transaction that was asked for
+	Documents []TxnDocument `wire:"items"` // only of a transaction that was asked for
 }
 
 // How a transaction holds a document.
@@ -446,8 +440,8 @@ const (
 type TxnDocument struct {
 	How        uint8
 	Collection string
-	ID         string
-	From, To   string
+	ID         string `wire:"id"`
+	From, To   string `wire:"id"`
 	Expires    uint64 // milliseconds that are left of a lock taken up front
 }
 
@@ -469,7 +463,7 @@ type TxnWait struct {
 	Group      uint32
 	Partition  uint32
 	Collection string // what is waited for
-	Document   string
+	Document   string `wire:"id"`
 }
 
 // TxnMissing is a group whose leader did not answer.
@@ -482,7 +476,7 @@ type TxnMissing struct {
 // wherever it holds something. Time and Random as in TxnListRequest.
 type TxnAbortRequest struct {
 	Time   uint64
-	Random []byte
+	Random []byte `wire:"shared"`
 }
 
 // TxnAbortReply says what has become of it: TxnAborted, TxnCommitted,
@@ -498,7 +492,7 @@ type TxnAbortReply struct {
 	Unlocked uint32 // locks up front that were let go
 	// Missing are the groups that were not reached: what it holds there is
 	// resolved by their leaders.
-	Missing []TxnMissing
+	Missing []TxnMissing `wire:"items"`
 	Now     uint64
 }
 

@@ -12,6 +12,8 @@ const (
 )
 
 // Need says who may send requests of a kind.
+//
+//wire:skip
 type Need struct {
 	Rights Rights // one of them is enough
 	Scope  Scope

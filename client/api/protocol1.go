@@ -141,7 +141,8 @@ func unfit1(id string, req *asked, why string) *Error {
 		var sent LockRequest
 		sent.decode(&r)
 		collection, id = sent.Collection, sent.Document
-	} else if _, ok := r.open(); ok {
+	} else {
+		r.open()
 		collection = r.string() // every other request begins with it
 	}
 	return Refuse(CodeUnsupported, "%s/%s: %s, which this client speaks (update the client: one that speaks protocol 2 reads it)", collection, doc.FormatID(id), why)

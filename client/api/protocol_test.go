@@ -1,11 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -21,32 +21,32 @@ func TestProtocolIsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := string(b)
-	for _, m := range everyMessage() {
-		_, section, found := strings.Cut(text, "\n### "+nameOf(m)+"\n")
+	s := readSchema(t)
+	for name := range s.forClients() {
+		_, section, found := strings.Cut(text, "\n### "+name+"\n")
 		if !found {
-			t.Errorf("%s has no section", nameOf(m))
+			t.Errorf("%s has no section", name)
 			continue
 		}
-		section, _, _ = strings.Cut(section, "\n## ")
-		section, _, _ = strings.Cut(section, "\n### ")
-		fields := reflect.TypeOf(m).Elem()
-		for i := range fields.NumField() {
-			row := fmt.Sprintf("\n| %d | %s | %s |", i, fields.Field(i).Name, documentedType(fields.Field(i)))
-			if !strings.Contains(section, row) {
-				t.Errorf("%s: no row %q", nameOf(m), row[1:])
+		section, _, _ = strings.Cut(section, "\n#")
+		for i, f := range s.Messages[name] {
+			row := fmt.Sprintf(`\n\| %d \| %s \| %s \|`, i, f.Name, documentedType(name, f))
+			if !regexp.MustCompile(row).MatchString(section) {
+				t.Errorf("%s: no row matches %s", name, row)
 			}
 		}
-		if strings.Contains(section, fmt.Sprintf("\n| %d | ", fields.NumField())) {
-			t.Errorf("%s: more rows than fields", nameOf(m))
+		if strings.Contains(section, fmt.Sprintf("\n| %d | ", len(s.Messages[name]))) {
+			t.Errorf("%s: more rows than fields", name)
 		}
 	}
-	for kind := range kindNames {
-		if kind.Peer() {
-			continue
+	for _, k := range s.Kinds {
+		if k.Stream {
+			k.Reply = "a stream of " + k.Reply
 		}
-		name := strings.ReplaceAll(kind.String(), "_", "")
-		if !strings.Contains(strings.ToLower(text), fmt.Sprintf("\n| %d | %s | ", kind, name)) {
-			t.Errorf("kind %d, %s, is not listed", kind, kind)
+		row := fmt.Sprintf(`(?i)\n\| %d \| %s \| %s \| %s \|`, k.Number, strings.ReplaceAll(k.Name, "_", ""),
+			cmp.Or(k.Request, "(empty|nothing)[^|]*"), cmp.Or(k.Reply, "(empty|nothing|none)"))
+		if !k.Peer && !regexp.MustCompile(row).MatchString(text) {
+			t.Errorf("kind %s: no row matches %s", k.Name, row)
 		}
 	}
 	kept := readVectors(t)
@@ -129,28 +129,27 @@ func TestCodesInDocs(t *testing.T) {
 	}
 }
 
-func documentedType(f reflect.StructField) string {
-	if f.Name == "Error" && f.Type.Kind() == reflect.Pointer {
-		return "Error or nil"
+// documentedType returns a pattern for the type column of a field's row.
+func documentedType(message string, f schemaField) string {
+	switch {
+	case f.List && f.Type == "id":
+		return `\[\]string`
+	case f.List:
+		return `\[\]` + f.Type
+	case f.Nullable:
+		return f.Type + " or nil"
+	case f.Type == "id":
+		return "string"
+	case f.Type != "uint64":
+		return f.Type
 	}
 	switch f.Name {
 	case "Now", "Time", "CreatedAt", "UpdatedAt", "AtTime", "Clock":
-		return "time"
-	case "Body", "Doc":
-		if f.Type.Kind() == reflect.Slice {
-			return "document"
+		if message != "RecoveryInfo" { // its Time is in Unix milliseconds
+			return "time"
 		}
 	}
-	switch f.Type.Kind() {
-	case reflect.Slice, reflect.Array:
-		if f.Type.Elem().Kind() == reflect.Uint8 {
-			return "bytes"
-		}
-		return "[]" + f.Type.Elem().Name()
-	case reflect.Uint8, reflect.Uint16, reflect.Uint32:
-		return f.Type.Kind().String()
-	}
-	return f.Type.Name()
+	return "(uint64|time)"
 }
 
 func group3(n int) string {

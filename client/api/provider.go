@@ -19,31 +19,8 @@ type GroupRole struct {
 	Role  string
 }
 
-func (m *Provider) fields(f *fields) {
-	f.array(6, func() {
-		f.string(&m.Name)
-		f.string(&m.Issuer)
-		f.string(&m.Audience)
-		f.string(&m.User)
-		f.string(&m.Groups)
-		list(f, "roles", &m.Roles, func(r *GroupRole) {
-			f.array(2, func() {
-				f.string(&r.Group)
-				f.string(&r.Role)
-			})
-		})
-	})
-}
-
 // Claims are what a provider's token says of its user.
 type Claims struct {
 	Groups []string
 	Until  uint64 // when it ends, in Unix seconds; 0: there is no token
-}
-
-func (m *Claims) fields(f *fields) {
-	f.array(2, func() {
-		list(f, "groups", &m.Groups, func(s *string) { f.string(s) })
-		f.uint64(&m.Until)
-	})
 }

@@ -1,38 +1,36 @@
 package api
 
-import "github.com/tinylib/msgp/msgp"
-
 // FindRequest asks for the documents of a collection that match a filter, or for
 // what is known of them. Like a scan it reads one snapshot: the first answer fixes
 // its timestamp, the cursor carries it on. docs/query.md has the language.
 type FindRequest struct {
-	Collection string
-	Prefix     string // only IDs that begin so
+	Collection string `wire:"shared"`
+	Prefix     string `wire:"shared"` // only IDs that begin so
 	Want       Want
 
 	// Documents in canonical bytes (doc.Form2); empty: none.
-	Filter    []byte
-	Sort      []byte // empty: in order of ID
-	Fields    []byte // the projection
-	Collation []byte
+	Filter    []byte `wire:"shared"`
+	Sort      []byte `wire:"shared"` // empty: in order of ID
+	Fields    []byte `wire:"shared"` // the projection
+	Collation []byte `wire:"shared"`
 
-	Field string // of WantDistinct: whose values
+	Field string `wire:"shared"` // of WantDistinct: whose values
 
 	// Of WantChanged: how the documents change (operators, a replacement or a
 	// pipeline), the filters of its $[name], and whether a document is made if none
 	// matches. Canonical values.
-	Update       []byte
-	ArrayFilters []byte
+	Update       []byte `wire:"shared"`
+	ArrayFilters []byte `wire:"shared"`
 	Upsert       bool
 
 	// Own are documents as the reader's transaction has written them. They stand in
 	// for those with their IDs; one without a body does not exist.
-	Own []Document
+	Own []Document `wire:"items"`
 
 	Skip   uint64 // documents before the first one that is answered; a cursor has them behind it
 	Limit  uint64 // documents that are wanted in all, of this answer and those that follow; 0: all
-	After  string // only documents behind this ID; without a sort
-	Cursor []byte // from the last page; empty: from the start
+	After  string `wire:"id,shared"` // only documents behind this ID; without a sort
+	Cursor []byte `wire:"shared"`    // from the last page; empty: from the start
 	// MaxDocs and MaxBytes end this answer; the cursor goes on. 0: server's choice.
 	MaxDocs  uint32
 	MaxBytes uint32
@@ -40,7 +38,7 @@ type FindRequest struct {
 	Reader   string // as ScanRequest.Reader
 
 	// Let has the variables that expressions find as $$name; empty: none.
-	Let []byte
+	Let []byte `wire:"shared"`
 	// Foreign: documents are seen as MongoDB's clients see them. _version, _createdAt
 	// and _updatedAt are fields of their own, and bodies have them under these names.
 	Foreign bool
@@ -62,7 +60,7 @@ type FindRequest struct {
 	// projection only names fields to show they are 0 then, and an index may answer alone.
 	Bare bool
 
-	Group []byte // of WantGroups: a $group, a document in canonical bytes
+	Group []byte `wire:"shared"` // of WantGroups: a $group, a document in canonical bytes
 
 	// NoCursor: if this answer has all that is wanted, neither a cursor behind it nor the
 	// timestamp is asked for. A small query then needs no consistent snapshot.
@@ -110,147 +108,21 @@ const (
 type FindPage struct {
 	// Docs are documents as in a scan. With Shown their bodies are what the
 	// projection shows, _id and the other fields of the database included.
-	Docs   []Document
+	Docs   []Document `wire:"items,reuse"`
 	Shown  bool
-	Cursor []byte
+	Cursor []byte `wire:"shared"`
 	Time   uint64 // the snapshot's timestamp; 0: there is none (FindRequest.NoCursor)
 	Count  uint64
-	Values []byte // an array in canonical bytes: distinct values in their order, or groups
+	Values []byte `wire:"shared"` // an array in canonical bytes: distinct values in their order, or groups
 	// Named: the filter names IDs, and the answer depends on these documents only.
 	Named bool
-	IDs   []string
+	IDs   []string `wire:"id,shared,items"`
 	// Inserts: nothing matched, and Docs has the one document that an upsert makes.
 	// It has no ID if the filter fixes none.
 	Inserts bool
-	Cost    Cost // Docs and Bytes are of the documents that were looked at
-	Uses    []IndexUse
+	Cost    Cost       // Docs and Bytes are of the documents that were looked at
+	Uses    []IndexUse `wire:"items"`
 	// Searches are what the answer depends on beside IDs, if it is Narrow: their At is Time.
 	Narrow   bool
-	Searches []TxnSearch
-}
-
-// AppendTo appends the encoding.
-func (m *FindRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 36)
-	dst = msgp.AppendString(dst, m.Collection)
-	dst = msgp.AppendString(dst, m.Prefix)
-	dst = msgp.AppendUint64(dst, uint64(m.Want))
-	for _, value := range [][]byte{m.Filter, m.Sort, m.Fields, m.Collation} {
-		dst = msgp.AppendBytes(dst, value)
-	}
-	dst = msgp.AppendString(dst, m.Field)
-	dst = msgp.AppendBytes(msgp.AppendBytes(dst, m.Update), m.ArrayFilters)
-	dst = msgp.AppendBool(dst, m.Upsert)
-	dst = appendDocuments(dst, m.Own)
-	dst = msgp.AppendUint64(dst, m.Skip)
-	dst = msgp.AppendUint64(dst, m.Limit)
-	dst = appendID(dst, m.After)
-	dst = msgp.AppendBytes(dst, m.Cursor)
-	dst = msgp.AppendUint64(dst, uint64(m.MaxDocs))
-	dst = msgp.AppendUint64(dst, uint64(m.MaxBytes))
-	dst = msgp.AppendUint64(dst, m.AtTime)
-	dst = msgp.AppendString(dst, m.Reader)
-	dst = msgp.AppendBytes(dst, m.Let)
-	dst = msgp.AppendBool(dst, m.Foreign)
-	dst = msgp.AppendBool(msgp.AppendBool(msgp.AppendString(dst, m.Hint), m.RequireIndex), m.Explain)
-	dst = msgp.AppendUint64(msgp.AppendUint64(msgp.AppendUint64(dst, uint64(m.Level)), m.MaxStale), m.Seen)
-	dst = msgp.AppendBytes(msgp.AppendBool(msgp.AppendUint64(dst, m.MaxCost), m.Bare), m.Group)
-	dst = msgp.AppendUint64(msgp.AppendBool(msgp.AppendBool(dst, m.NoCursor), m.Narrow), m.NotBefore)
-	return msgp.AppendString(msgp.AppendBool(dst, m.PlanOnly), m.Within)
-}
-
-func (m *FindRequest) decodeFrom(body []byte) error {
-	r := newReader(body)
-	m.decode(&r)
-	return r.err
-}
-
-func (m *FindRequest) decode(r *reader) {
-	*m = FindRequest{}
-	outer, ok := r.open()
-	if !ok {
-		return
-	}
-	m.Collection = r.shared()
-	m.Prefix = r.shared()
-	m.Want = Want(r.uint8())
-	for _, value := range []*[]byte{&m.Filter, &m.Sort, &m.Fields, &m.Collation} {
-		*value = r.bytes()
-	}
-	m.Field = r.shared()
-	m.Update, m.ArrayFilters = r.bytes(), r.bytes()
-	m.Upsert = r.bool()
-	m.Own = r.documents(nil)
-	m.Skip = r.uint64()
-	m.Limit = r.uint64()
-	m.After = r.id()
-	m.Cursor = r.bytes()
-	m.MaxDocs = r.uint32()
-	m.MaxBytes = r.uint32()
-	m.AtTime = r.uint64()
-	m.Reader = r.string()
-	m.Let = r.bytes()
-	m.Foreign = r.bool()
-	m.Hint, m.RequireIndex, m.Explain = r.string(), r.bool(), r.bool()
-	m.Level, m.MaxStale, m.Seen = Level(r.uint8()), r.uint64(), r.uint64()
-	m.MaxCost, m.Bare = r.uint64(), r.bool()
-	m.Group = r.bytes()
-	m.NoCursor, m.Narrow, m.NotBefore = r.bool(), r.bool(), r.uint64()
-	m.PlanOnly, m.Within = r.bool(), r.string()
-	r.close(outer)
-}
-
-// AppendTo appends the encoding.
-func (m *FindPage) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 13)
-	dst = appendDocuments(dst, m.Docs)
-	dst = msgp.AppendBool(dst, m.Shown)
-	dst = msgp.AppendBytes(dst, m.Cursor)
-	dst = msgp.AppendUint64(dst, m.Time)
-	dst = msgp.AppendUint64(dst, m.Count)
-	dst = msgp.AppendBytes(dst, m.Values)
-	dst = msgp.AppendBool(dst, m.Named)
-	dst = appendArray(dst, len(m.IDs))
-	for _, id := range m.IDs {
-		dst = appendID(dst, id)
-	}
-	dst = msgp.AppendBool(dst, m.Inserts)
-	dst = appendArray(m.Cost.AppendTo(dst), len(m.Uses))
-	for i := range m.Uses {
-		dst = m.Uses[i].AppendTo(dst)
-	}
-	dst = appendArray(msgp.AppendBool(dst, m.Narrow), len(m.Searches))
-	for i := range m.Searches {
-		dst = m.Searches[i].AppendTo(dst)
-	}
-	return dst
-}
-
-func (m *FindPage) decodeFrom(body []byte) error {
-	r := newReader(body)
-	m.decode(&r)
-	return r.err
-}
-
-func (m *FindPage) decode(r *reader) {
-	docs := m.Docs
-	*m = FindPage{}
-	outer, ok := r.open()
-	if !ok {
-		return
-	}
-	m.Docs = r.documents(docs)
-	m.Shown = r.bool()
-	m.Cursor = r.bytes()
-	m.Time = r.uint64()
-	m.Count = r.uint64()
-	m.Values = r.bytes()
-	m.Named = r.bool()
-	m.IDs = eachOf(r, "IDs", func(id *string, r *reader) { *id = r.id() })
-	m.Inserts = r.bool()
-	m.Cost.decode(r)
-	m.Uses = eachOf(r, "uses of indexes", func(u *IndexUse, r *reader) { u.decode(r) })
-	m.Narrow = r.bool()
-	m.Searches = eachOf(r, "searches", (*TxnSearch).decode)
-	r.close(outer)
+	Searches []TxnSearch `wire:"items"`
 }

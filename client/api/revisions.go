@@ -43,25 +43,3 @@ type Revisions struct {
 	From uint64
 	List []Revision
 }
-
-func (m *Revisions) fields(f *fields) {
-	f.array(2, func() {
-		f.uint64(&m.From)
-		list(f, "revisions", &m.List, func(r *Revision) { r.fields(f) })
-	})
-}
-
-func (m *Revision) fields(f *fields) {
-	f.array(10, func() {
-		f.uint64(&m.Time)
-		f.uint32((*uint32)(&m.Kind))
-		f.uint32(&m.Collection)
-		list(f, "indexes", &m.Indexes, func(s *IndexSpec) { s.fields(f) })
-		f.uint32((*uint32)(&m.Audited))
-		m.Settings.fields(f)
-		f.uint32((*uint32)(&m.Leaders))
-		f.uint32((*uint32)(&m.Balance))
-		f.string(&m.Name)
-		m.Access.fields(f)
-	})
-}

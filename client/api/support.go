@@ -2,7 +2,6 @@ package api
 
 import (
 	"github.com/tinylib/msgp/msgp"
-	"github.com/vmihailenco/msgpack/v5"
 )
 
 // KindReport asks a node for what explains its behaviour: its log, its settings, profiles.
@@ -68,79 +67,9 @@ type Recorded struct {
 }
 
 // RecordedBody is the body of one frame of an answer.
-type RecordedBody struct{ Bytes []byte }
-
-func (m *ReportRequest) fields(f *fields) {
-	f.array(3, func() {
-		f.string(&m.Node)
-		f.string(&m.Part)
-		f.uint32(&m.Millis)
-	})
+type RecordedBody struct {
+	Bytes []byte `wire:"inline"`
 }
-
-func (m *ReportReply) fields(f *fields) { f.array(1, func() { f.bytes(&m.Data) }) }
-
-func (m *RecordRequest) fields(f *fields) {
-	f.array(3, func() {
-		f.string(&m.Node)
-		act := uint32(m.Act)
-		f.uint32(&act)
-		m.Act = RecordAct(min(act, 255))
-		f.uint64(&m.Number)
-	})
-}
-
-func (m *RecordPage) fields(f *fields) {
-	f.array(4, func() {
-		f.uint64(&m.Number)
-		list(f, "requests", &m.Requests, func(r *Recorded) { r.fields(f) })
-		f.uint64(&m.Lost)
-		f.bool(&m.More)
-	})
-}
-
-func (m *Recorded) fields(f *fields) {
-	f.array(7, func() {
-		f.uint64(&m.Conn)
-		f.uint32(&m.Kind)
-		f.uint32(&m.Code)
-		f.uint64(&m.At)
-		f.uint64(&m.Micros)
-		f.bytes(&m.Request)
-		list(f, "answers", &m.Answers, func(b *RecordedBody) { f.bytes(&b.Bytes) })
-	})
-}
-
-// AppendTo appends the encoding.
-func (m *ReportRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *ReportRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *ReportReply) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *ReportReply) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *RecordRequest) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *RecordRequest) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *RecordPage) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *RecordPage) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// AppendTo appends the encoding.
-func (m *Recorded) AppendTo(dst []byte) []byte { return appendDescribed(dst, m) }
-
-func (m *Recorded) decodeFrom(body []byte) error { return decodeDescribed(body, m) }
-
-// EncodeMsgpack writes the encoding to enc.
-func (m *Recorded) EncodeMsgpack(enc *msgpack.Encoder) error { return encodeDescribed(enc, m) }
-
-// DecodeMsgpack reads the encoding from dec.
-func (m *Recorded) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeDescribedFrom(dec, m) }
 
 // CollectionOf is the name that the body of a request for documents begins with; empty: it has none.
 func CollectionOf(k Kind, body []byte) string {
