@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // What one request of a bulk carries at most: what one entry of a group's log
@@ -32,7 +33,7 @@ type Bulk struct {
 	ops     []bulkOp
 
 	mu      sync.Mutex
-	targets map[string]*target // of Do, by collection; what they point to is guarded by mu
+	targets map[string]*session.Binding // of Do, by collection; what they point to is guarded by mu
 }
 
 // bulkOp is one write of a bulk.
@@ -154,19 +155,19 @@ func (b *Bulk) Do(ctx context.Context) (*BulkResult, error) {
 		defer cancel()
 	}
 	clock := b.db.c.Clock()
-	b.targets = make(map[string]*target)
+	b.targets = make(map[string]*session.Binding)
 	for i := range b.ops {
 		o := &b.ops[i]
 		if o.item.RequestID != (RequestID{}) {
-			o.named = maxRenames // the caller knows it by this one
+			o.named = session.MaxNewIDs // the caller knows it by this one
 		}
 		name(&o.item, clock)
 		if !o.over {
 			o.result.ID = o.item.ID
 		}
 		t := b.targets[o.c.name]
-		if creates := creating(o.item.Op); t == nil || creates && !t.creates {
-			b.targets[o.c.name] = &target{db: b.db, name: o.c.name, creates: creates, first: o.item.RequestID}
+		if creates := session.Creates(o.item.Op); t == nil || creates && !t.Creates {
+			b.targets[o.c.name] = &session.Binding{Name: o.c.name, Creates: creates, First: o.item.RequestID}
 		}
 	}
 	res := &BulkResult{Items: make([]BulkItem, len(b.ops))}
@@ -294,13 +295,13 @@ func (b *Bulk) number(ctx context.Context, name string, was uint32) (uint32, err
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t := b.targets[name]
-	if was != 0 && t.number == was {
-		if err := t.ask(ctx); err != nil {
+	if was != 0 && t.Number == was {
+		if err := t.Resolve(ctx, b.db.backend()); err != nil {
 			return 0, err
 		}
 	}
-	err := t.bind(ctx)
-	return t.number, err
+	err := t.Bind(ctx, b.db.backend())
+	return t.Number, err
 }
 
 // size is about what the write takes in a frame.
@@ -369,7 +370,7 @@ func (x *batch) bind(ctx context.Context) error {
 // missing says that a refusal of a write that is not in doubt means that the
 // collection has another number now.
 func (x *batch) missing(refusal *api.Error) bool {
-	if refusal.Code != api.CodeCollectionNotFound || x.turns >= maxTurns {
+	if refusal.Code != api.CodeCollectionNotFound || x.turns >= session.MaxRebinds {
 		return false
 	}
 	x.absent = refusal
@@ -478,7 +479,7 @@ func (x *batch) Read(body []byte, lost bool) error {
 			if wait == nil {
 				wait = r.Error
 			}
-		case r.Error.Code == api.CodeOutcomeExpired && !doubtful && o.named < maxRenames:
+		case r.Error.Code == api.CodeOutcomeExpired && !doubtful && o.named < session.MaxNewIDs:
 			o.named++
 			rename(&o.item, x.b.db.c.Clock())
 			o.result.ID = o.item.ID

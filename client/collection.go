@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Collection is a handle of a collection. Documents go in as structs, maps, Raw
@@ -143,13 +144,13 @@ func name(item *api.WriteItem, clock *route.Clock) {
 		_, _ = rand.Read(item.RequestID.Random[:]) // never fails
 	}
 	if item.ID == "" {
-		item.ID = idOf(item.RequestID)
+		item.ID = session.DocumentID(item.RequestID)
 	}
 }
 
 // rename gives an item that was not done another request ID.
 func rename(item *api.WriteItem, clock *route.Clock) {
-	if item.ID == idOf(item.RequestID) {
+	if item.ID == session.DocumentID(item.RequestID) {
 		item.ID = ""
 	}
 	item.RequestID = RequestID{}
@@ -166,7 +167,7 @@ func (c *Collection) write(ctx context.Context, op string, item api.WriteItem, o
 	x.clock = c.db.c.Clock()
 	renames := 0
 	if item.RequestID != (RequestID{}) {
-		renames = maxRenames // the caller knows it by this one
+		renames = session.MaxNewIDs // the caller knows it by this one
 	}
 	name(&item, x.clock)
 	x.items[0] = item
@@ -174,30 +175,30 @@ func (c *Collection) write(ctx context.Context, op string, item api.WriteItem, o
 	x.req.Items = x.items[:]
 
 	ctx, cancel := c.db.bound(ctx)
-	t := target{db: c.db, name: c.name, creates: creating(item.Op), first: item.RequestID, number: numberOf(opts)}
-	err := t.bind(ctx)
+	t := session.Binding{Name: c.name, Creates: session.Creates(item.Op), First: item.RequestID, Number: numberOf(opts)}
+	err := t.Bind(ctx, c.db.backend())
 	if err != nil && mode == route.Repeat {
 		err = doubtful(err)
 	}
 	for again := err == nil; again; {
-		x.req.Number = t.number
+		x.req.Number = t.Number
 		if err = c.db.c.Do(ctx, api.KindWrite, mode, x); err == nil {
 			break
 		}
-		if expired(err) && renames < maxRenames {
+		if expired(err) && renames < session.MaxNewIDs {
 			renames++
 			rename(&item, x.clock)
 			x.items[0] = item
 			continue
 		}
-		again, err = t.moved(ctx, err)
+		again, err = t.Rebind(ctx, c.db.backend(), err)
 	}
 	if cancel != nil {
 		cancel()
 	}
 	if err != nil {
 		e := ofFailure(err, op, c.name, item.ID)
-		e.RequestID, e.number = item.RequestID, t.number
+		e.RequestID, e.number = item.RequestID, t.Number
 		x.release()
 		return Result{}, e
 	}

@@ -17,16 +17,17 @@ import (
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // DB is a connection to a cluster. It is safe for concurrent use; one per
 // process is enough.
 type DB struct {
-	c       *route.Cluster
-	timeout time.Duration
-	reader  string // who reads long, for people who look at the cluster
-	rivals  rivals
-	sorts   sortWarnings
+	c          *route.Cluster
+	timeout    time.Duration
+	reader     string // who reads long, for people who look at the cluster
+	contention session.Contention
+	sorts      sortWarnings
 }
 
 // Dial connects to a cluster: "idb://host:port,host:port/?timeout=10s", or the

@@ -37,6 +37,11 @@ func documentAs(d *api.Document) Document {
 	}
 }
 
+// message is the inverse of documentAs.
+func (d *Document) message() api.Document {
+	return api.Document{ID: d.ID, Version: d.Version, CreatedAt: uint64(d.CreatedAt), UpdatedAt: uint64(d.UpdatedAt), Body: d.body}
+}
+
 // Decode reads the document into a pointer to a struct, a map or a Raw. Fields
 // take the names of their `idb` tags, else of their `json` tags, else their
 // own. _id, _version, _createdAt and _updatedAt are fields like others.

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Sentinels for errors.Is. Every error of an operation is an *Error that
@@ -186,8 +187,6 @@ func sentinel(code Code) error {
 		return ErrTxConflict
 	case api.CodeTxnAborted:
 		return ErrTxAborted
-	case api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeFrameTooLarge, api.CodeTooManyItems, api.CodeQueryTooLarge, api.CodeCostExceeded:
-		return ErrTooLarge
 	case api.CodeQueryFailed:
 		return ErrQueryFailed
 	case api.CodeQueryEnded:
@@ -209,28 +208,19 @@ func sentinel(code Code) error {
 	case api.CodeInternal:
 		return ErrInternal
 	}
+	if session.IsTooLarge(code) {
+		return ErrTooLarge
+	}
 	return nil
 }
 
 // what names the target of an operation: "put users/u17".
 func what(op, collection, id string) string {
-	switch {
-	case collection == "":
-		return op
-	case id == "":
-		return op + " " + collection
-	}
-	return op + " " + collection + "/" + clip(id)
+	return session.Op{Name: op, Collection: collection, ID: id}.String()
 }
 
 // clip is an ID in a message, which stays short whatever the ID is.
-func clip(id string) string {
-	id = doc.FormatID(id)
-	if len(id) <= 128 {
-		return id
-	}
-	return strings.ToValidUTF8(id[:128], "") + "…"
-}
+func clip(id string) string { return session.ShortID(id) }
 
 // refused is an error that was found before anything was sent.
 func refused(code Code, op, collection, id, format string, args ...any) *Error {

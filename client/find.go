@@ -175,30 +175,55 @@ func (q *query) fetch(ctx context.Context, it *Iterator, at position) answer {
 	} else if it.stamp != 0 { // after Drop
 		x.req.AtTime, x.req.Level, x.req.MaxStale = it.stamp, api.LevelStrict, 0
 	}
-	switch sorted := len(q.ask.Sort) > 0; {
-	case !sorted && (it.r.page > 0 || q.ask.MaxDocs == 0):
-		x.req.MaxDocs, x.req.MaxBytes = it.r.pageSize()
-	case it.r.page > 0: // each answer of a sorted query takes a look at everything: the servers know how many bytes that is worth
-		x.req.MaxDocs, _ = it.r.pageSize()
-	}
+	it.r.paginate(&x.req, q.c.db.reader)
 	if it.r.limit > 0 {
-		x.req.Limit = it.r.limit - at.taken
-	} else {
-		x.req.Reader = q.c.db.reader
+		x.req.Limit -= at.taken
 	}
 	err := q.do(ctx, &x)
 	if err != nil {
 		return answer{err: err}
 	}
-	return answer{docs: x.docs, cursor: x.last.Cursor, time: x.last.Time, cost: x.last.Cost, on: dependenceOf(&x.last), inserts: x.last.Inserts, uses: x.last.Uses}
+	return answer{docs: x.docs, cursor: x.last.Cursor, time: x.last.Time, cost: x.last.Cost, uses: x.last.Uses}
+}
+
+// paginate sets the limit and the page size of a query for documents.
+func (r *reading) paginate(req *api.FindRequest, reader string) {
+	if req.Limit = r.limit; r.limit == 0 {
+		req.Reader = reader
+	}
+	switch {
+	case len(req.Sort) == 0:
+		req.MaxDocs, req.MaxBytes = r.pageSize()
+	case r.page > 0: // each page of a sorted query reads all matches, so the servers choose its bytes
+		req.MaxDocs, _ = r.pageSize()
+	}
+}
+
+// report passes a response's statistics to CostTo and ExplainTo.
+func (r *reading) report(cost Cost, uses []IndexUse) {
+	addCost(r.cost, &cost)
+	r.indexes.took(uses)
+}
+
+// projected converts a document of a query's result. It may be nil.
+func projected(found *api.Document, req *api.FindRequest) *Document {
+	if found == nil {
+		return nil
+	}
+	d := documentOf(found)
+	if len(req.Fields) > 0 && req.Foreign {
+		d.whole = true
+	} else if len(req.Fields) > 0 {
+		d.shownAs(d.body)
+	}
+	return d
 }
 
 // once asks for what has one answer.
 func (q *query) once(ctx context.Context, r *reading) (api.FindPage, error) {
 	x := finding{req: q.ask}
 	err := q.do(ctx, &x)
-	addCost(r.cost, &x.last.Cost)
-	r.indexes.took(x.last.Uses)
+	r.report(x.last.Cost, x.last.Uses)
 	return x.last, err
 }
 
@@ -206,11 +231,7 @@ func (q *query) do(ctx context.Context, x *finding) error {
 	if q.bad != nil {
 		return q.bad
 	}
-	ctx, cancel := q.c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
-	if err := q.c.db.c.Do(ctx, api.KindFind, route.Read, x); err != nil {
+	if err := q.c.db.backend().do(ctx, api.KindFind, route.Read, x); err != nil {
 		return ofFailure(err, q.op, q.c.name, "")
 	}
 	return nil

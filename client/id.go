@@ -1,15 +1,9 @@
 package client
 
 import (
-	"crypto/rand"
-	"encoding/base32"
-	"encoding/binary"
-	"time"
-
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/txn/session"
 )
-
-var idEncoding = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz").WithPadding(base32.NoPadding)
 
 // NewID makes an ID for a document that has none of its own, 24 characters:
 //
@@ -18,20 +12,7 @@ var idEncoding = base32.NewEncoding("0123456789abcdefghjkmnpqrstvwxyz").WithPadd
 // It begins with this machine's time in milliseconds, so that a scan finds
 // documents about in the order in which they were made; 72 random bits keep two
 // IDs apart.
-func NewID() string {
-	r := RequestID{Time: uint64(time.Now().UnixMilli()) << 16}
-	_, _ = rand.Read(r.Random[:]) // never fails
-	return idOf(r)
-}
-
-// idOf is the ID of a document that was written without one. It follows from the
-// write's request ID, so that a repeat writes the same document.
-func idOf(r RequestID) string {
-	var b [15]byte
-	binary.BigEndian.PutUint64(b[:8], r.Time)
-	copy(b[6:], r.Random[:])
-	return idEncoding.EncodeToString(b[:])
-}
+func NewID() string { return session.NewDocumentID() }
 
 // ID is what every call takes as the ID of the document whose _id is v:
 //

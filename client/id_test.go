@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // A write that was refused because its request ID was too old gets another, and
@@ -19,7 +20,7 @@ func TestRename(t *testing.T) {
 	first := made
 	rename(&made, &clock)
 	rename(&own, &clock)
-	if made.ID == first.ID || made.RequestID == first.RequestID || made.ID != idOf(made.RequestID) || own.ID != "own" {
+	if made.ID == first.ID || made.RequestID == first.RequestID || made.ID != session.DocumentID(made.RequestID) || own.ID != "own" {
 		t.Errorf("%+v became %+v; %+v", first, made, own)
 	}
 }

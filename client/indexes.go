@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Index says what a collection is to be indexed by:
@@ -192,8 +193,8 @@ func (c *Collection) createImplicitly(ctx context.Context) error {
 	if cancel != nil {
 		defer cancel()
 	}
-	t := target{db: c.db, name: c.name, creates: true, first: c.db.NewRequestID()}
-	if err := t.ask(ctx); err != nil {
+	t := session.Binding{Name: c.name, Creates: true, First: c.db.NewRequestID()}
+	if err := t.Resolve(ctx, c.db.backend()); err != nil {
 		return ofFailure(err, "create index", c.name, "")
 	}
 	return nil

@@ -6,8 +6,5 @@ package client
 // library that applications use knows none.
 const (
 	retryUnderNewID = false
-	lockTrusted     = false
-	queryUnbound    = false
-	missingUnread   = false
 	dropEndsRead    = false
 )

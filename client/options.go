@@ -501,7 +501,6 @@ type reading struct {
 	upsert, returnNew bool
 	upsertID          string
 	inParts           bool
-	part              uint64 // how many documents a part has at most; 0: partDocs
 	level             api.Level
 	maxStale          uint64
 	timeTo            *Timestamp
@@ -571,7 +570,7 @@ func readingOf(opts []ReadOption) reading {
 		case optReturnNew:
 			r.returnNew = true
 		case optInParts:
-			r.inParts, r.part = true, o.n
+			r.inParts = true
 		case optTimeTo:
 			r.timeTo = o.any.(*Timestamp)
 		case optSnapshot:
@@ -591,13 +590,7 @@ func readingOf(opts []ReadOption) reading {
 
 // addCost adds more to the sum.
 func addCost(sum *Cost, more *Cost) {
-	if sum == nil {
-		return
+	if sum != nil {
+		sum.Add(*more)
 	}
-	sum.Groups += more.Groups
-	sum.Keys += more.Keys
-	sum.Docs += more.Docs
-	sum.Bytes += more.Bytes
-	sum.WaitMicros += more.WaitMicros
-	sum.ReadVersion = max(sum.ReadVersion, more.ReadVersion)
 }

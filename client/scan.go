@@ -93,10 +93,8 @@ type Iterator struct {
 	current  *Document
 	stamp    uint64 // of the snapshot; 0: not fixed yet
 	position position
-	behind   position   // where the last answer began
-	given    uint64     // documents of the next answer that Next has given before
-	on       dependence // of a query's answers
-	inserts  bool       // the last answer has what an upsert makes
+	behind   position // where the last answer began
+	given    uint64   // documents of the next answer that Next has given before
 	err      error
 }
 
@@ -199,13 +197,10 @@ func (it *Iterator) step() bool {
 		it.current = nil
 		return false
 	}
-	it.current = documentOf(&it.docs[0])
-	if it.q != nil && len(it.q.ask.Fields) > 0 {
-		if it.q.ask.Foreign {
-			it.current.whole = true
-		} else {
-			it.current.shownAs(it.current.body)
-		}
+	if it.q != nil {
+		it.current = projected(&it.docs[0], &it.q.ask)
+	} else {
+		it.current = documentOf(&it.docs[0])
 	}
 	it.docs = it.docs[1:]
 	return true
@@ -219,16 +214,11 @@ type answer struct {
 	cost   Cost
 	uses   []IndexUse
 	err    error
-
-	// Of a query; see api.FindPage.
-	on      dependence
-	inserts bool
 }
 
 // take makes a fetched answer the last one.
 func (it *Iterator) take(a answer) bool {
-	addCost(it.r.cost, &a.cost)
-	it.r.indexes.took(a.uses)
+	it.r.report(a.cost, a.uses)
 	if a.err != nil {
 		if it.err = a.err; it.stamp != 0 && !dropEndsRead {
 			it.err = interrupted(a.err, 0)
@@ -243,7 +233,6 @@ func (it *Iterator) take(a answer) bool {
 	if a.time != 0 {
 		it.stamp = a.time
 	}
-	it.on, it.inserts = a.on, a.inserts
 	it.position = position{
 		cursor: a.cursor,
 		taken:  it.position.taken + uint64(len(it.docs)),

@@ -20,6 +20,7 @@ const module = "github.com/impossibledb/idb"
 var floors = map[string]int{
 	"client":        0, // and client/doc, client/api, client/wire, client/route
 	"txn/hlc":       0,
+	"txn/session":   0,
 	"fsm/field":     0,
 	"fsm/mutant":    0,
 	"fsm/vfs":       0,
@@ -58,7 +59,7 @@ var clientThirdParty = []string{
 // clientOwn are the packages of this module that an application gets with the
 // client: nothing that breaks the product on purpose, and nothing of the servers. fsm/field takes
 // records apart.
-var clientOwn = []string{"client", "txn/hlc", "fsm/field"}
+var clientOwn = []string{"client", "txn/hlc", "txn/session", "fsm/field"}
 
 // replicated are the packages that hold replicated state and decide on it. What
 // they do follows from what they are given, so none of them may reach a network.
@@ -100,7 +101,7 @@ func TestFloorsCatches(t *testing.T) {
 		{"client's luggage", listed{ImportPath: module + "/client/route", Deps: []string{"fmt", "github.com/hashicorp/raft"}},
 			"client/route brings github.com/hashicorp/raft into every application: package client and below depend on encoders and hashes only"},
 		{"client breaks itself", listed{ImportPath: module + "/client", Imports: []string{module + "/fsm/mutant"}, Deps: []string{module + "/fsm/mutant"}},
-			"client brings fsm/mutant into every application: of this module package client and below depend on themselves, txn/hlc and fsm/field only"},
+			"client brings fsm/mutant into every application: of this module package client and below depend on themselves, txn/hlc, txn/session and fsm/field only"},
 		{"allowed", listed{ImportPath: module + "/client", Imports: []string{module + "/client/wire", module + "/txn/hlc", "fmt"}, Deps: []string{"fmt", "github.com/tinylib/msgp/msgp"}}, ""},
 		{"same floor", listed{ImportPath: module + "/fsm", Imports: []string{module + "/fsm/mvcc", module + "/fsm/vfs"}}, ""},
 	} {
@@ -176,7 +177,7 @@ func floorFaults(pkgs []listed) (faults []string) {
 		}
 		for _, dep := range p.Deps {
 			if own, inside := strings.CutPrefix(dep, module+"/"); inside && !slices.ContainsFunc(clientOwn, func(ok string) bool { return strings.HasPrefix(own+"/", ok+"/") }) {
-				faults = append(faults, name+" brings "+own+" into every application: of this module package client and below depend on themselves, txn/hlc and fsm/field only")
+				faults = append(faults, name+" brings "+own+" into every application: of this module package client and below depend on themselves, txn/hlc, txn/session and fsm/field only")
 			}
 			host, _, _ := strings.Cut(dep, "/")
 			thirdParty := strings.Contains(host, ".") && !strings.HasPrefix(dep, module+"/")

@@ -1,4 +1,4 @@
-package client
+package session
 
 import (
 	"fmt"
@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestKeyed: few or many, it is a map that keeps the order.
-func TestKeyed(t *testing.T) {
-	var k keyed[int]
+// TestOrderedMap: few or many, it is a map that keeps the order.
+func TestOrderedMap(t *testing.T) {
+	var k orderedMap[int]
 	var want []int
 	key := func(i int) string { return fmt.Sprint("k", i) }
 	check := func() {

@@ -1,11 +1,10 @@
-package client
+package session
 
 import "iter"
 
-// keyed is a map that keeps the order of its keys. A few are compared one by one:
-// most transactions touch two or three documents, and Go's maps for them took as
-// long as writing the requests.
-type keyed[V any] struct {
+// orderedMap is a map that keeps insertion order. A few keys are searched linearly: most transactions
+// touch two or three documents, for which a Go map costs as much as encoding the request.
+type orderedMap[V any] struct {
 	all []entry[V]
 	at  map[string]int // where a key is in all; nil while there are few
 }
@@ -15,13 +14,13 @@ type entry[V any] struct {
 	value V
 }
 
-// fewKeys is how many are compared one by one.
+// fewKeys is how many keys are searched linearly.
 const fewKeys = 8
 
-func (k *keyed[V]) len() int { return len(k.all) }
+func (k *orderedMap[V]) len() int { return len(k.all) }
 
-// find is where a key is, or negative.
-func (k *keyed[V]) find(key string) int {
+// find returns the position of a key, or -1.
+func (k *orderedMap[V]) find(key string) int {
 	if k.at != nil {
 		if i, ok := k.at[key]; ok {
 			return i
@@ -36,10 +35,10 @@ func (k *keyed[V]) find(key string) int {
 	return -1
 }
 
-func (k *keyed[V]) has(key string) bool { return k.find(key) >= 0 }
+func (k *orderedMap[V]) has(key string) bool { return k.find(key) >= 0 }
 
 // get is a key's value; if there is none, the zero value.
-func (k *keyed[V]) get(key string) (value V, ok bool) {
+func (k *orderedMap[V]) get(key string) (value V, ok bool) {
 	if i := k.find(key); i >= 0 {
 		return k.all[i].value, true
 	}
@@ -47,7 +46,7 @@ func (k *keyed[V]) get(key string) (value V, ok bool) {
 }
 
 // add adds a key that is not there.
-func (k *keyed[V]) add(key string, value V) {
+func (k *orderedMap[V]) add(key string, value V) {
 	k.all = append(k.all, entry[V]{key, value})
 	switch {
 	case k.at != nil:
@@ -60,16 +59,16 @@ func (k *keyed[V]) add(key string, value V) {
 	}
 }
 
-// drop takes the last that was added away.
-func (k *keyed[V]) drop() {
+// drop removes the key that was added last.
+func (k *orderedMap[V]) drop() {
 	last := len(k.all) - 1
 	delete(k.at, k.all[last].key)
 	k.all[last] = entry[V]{}
 	k.all = k.all[:last]
 }
 
-// values are all, in order.
-func (k *keyed[V]) values() iter.Seq[V] {
+// values iterates in insertion order.
+func (k *orderedMap[V]) values() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for i := range k.all {
 			if !yield(k.all[i].value) {

@@ -1,0 +1,61 @@
+package session
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// A transaction that found no collection depends on that collection being empty. Shard groups lock only
+// ranges of collections that exist, so a commit that writes creates the collection and depends on all of
+// it. A commit that writes nothing takes no locks, and only checks that there still is none.
+
+// missingLocked records that a read failed because its collection does not exist. It returns the read's
+// error, or a conflict if the collection was dropped during the transaction.
+func (tx *Tx) missingLocked(op string, c *collection, err error) error {
+	status := tx.backend.Status(err)
+	if status == nil || status.Code != api.CodeCollectionNotFound || tx.opts.At != 0 {
+		return err
+	}
+	if isDropped(status) || c.reads.len()+len(c.ranges)+len(c.searches) > 0 {
+		tx.backend.Clock().Observe(status.Version) // the next attempt reads after the drop
+		return reject(tx.backend, api.CodeTxnConflict, c.op(op, ""), "the collection was dropped during the transaction (run the transaction again)")
+	}
+	c.missing = !missingUnread
+	return err
+}
+
+// dependOnMissingLocked adds the collections that were missing to the read set.
+func (tx *Tx) dependOnMissingLocked(ctx context.Context) error {
+	// A session record is invisible to applications, so it orders the transaction before nothing.
+	writes := tx.coordinator != nil && tx.coordinator.name != api.SessionRecords
+	for c := range tx.collections.values() {
+		if !c.missing {
+			continue
+		}
+		ctx, cancel := tx.backend.Bound(ctx)
+		if cancel != nil {
+			defer cancel()
+		}
+		op := c.op("commit", "")
+		b := Binding{Name: c.name, Creates: writes, First: tx.id}
+		if err := b.Resolve(ctx, tx.backend); codeOf(tx.backend, err) == api.CodeCollectionNotFound && !writes {
+			continue
+		} else if err != nil {
+			return amend(tx.backend, tx.backend.Error(op, nil, err), func(e *api.Error) {
+				if e.Code.Unknown() { // of the creation: the commit was not sent
+					e.Code = api.CodeUnavailable
+				}
+				e.Message = "the transaction read collection " + c.name + ", which does not exist, and cannot lock it: " + e.Message
+			})
+		}
+		for _, err := range tx.backend.Scan(ctx, api.ScanRequest{Collection: c.name, AtTime: uint64(tx.readAtLocked()), Limit: 1, NoBody: true}) {
+			if err == nil || codeOf(tx.backend, err) == api.CodeCollectionNotFound {
+				return reject(tx.backend, api.CodeTxnConflict, op, "the collection was created during the transaction (run the transaction again)")
+			}
+			return tx.readErrorLocked("commit", c, err)
+		}
+		c.binding, c.ranges = b, append(c.ranges, api.TxnRange{At: uint64(tx.readAt)})
+	}
+	return nil
+}

@@ -1,0 +1,11 @@
+//go:build mutants
+
+package session
+
+import "github.com/impossibledb/idb/fsm/mutant"
+
+var (
+	lockTrusted   = mutant.On(mutant.LockTrusted)
+	queryUnbound  = mutant.On(mutant.QueryUnbound)
+	missingUnread = mutant.On(mutant.MissingUnread)
+)

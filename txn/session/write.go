@@ -1,0 +1,127 @@
+package session
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// pendingDoc has the buffered writes of one document.
+type pendingDoc struct {
+	id    string
+	items []api.WriteItem
+	first [1]api.WriteItem // backs items, because most documents are written once
+
+	evaluated bool
+	value     *api.Document // the result of items; nil: the document does not exist
+}
+
+var opNames = map[api.WriteOp]string{api.OpPut: "put", api.OpInsert: "insert", api.OpUpdate: "update", api.OpUpsert: "upsert", api.OpDelete: "delete"}
+
+// Write buffers writes in order. The commit checks their conditions. With an error, n is the index of the
+// item that caused it.
+func (tx *Tx) Write(ctx context.Context, name string, items ...api.WriteItem) (n int, err error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	c := tx.collectionLocked(name)
+	for i := range items {
+		if err := tx.bufferLocked(c, opNames[items[i].Op], items[i]); err != nil {
+			return i, err
+		}
+	}
+	return len(items), nil
+}
+
+func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) error {
+	op := c.op(opName, item.ID)
+	if err := tx.writableLocked(op); err != nil {
+		return err
+	}
+	item.RequestID, item.ReturnDoc = api.RequestID{}, false
+	p, written := c.writes.get(item.ID)
+	if written {
+		if last := &p.items[len(p.items)-1]; isPlainPut(&item) && isPlainPut(last) {
+			err := tx.growLocked(op, 0, len(item.Body)-len(last.Body))
+			if err == nil {
+				*last, p.evaluated = item, false
+			}
+			return err
+		}
+		if len(p.items) == maxOps {
+			return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has %d operations on the document already, which is the most (put the document as it is to be)", maxOps)
+		}
+	}
+	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+32); err != nil {
+		return err
+	}
+	if !written {
+		p = &pendingDoc{id: item.ID}
+		p.items = p.first[:0]
+		c.writes.add(item.ID, p)
+	}
+	if tx.coordinator == nil {
+		tx.coordinator = c
+	}
+	c.binding.Creates = c.binding.Creates || Creates(item.Op)
+	p.items, p.evaluated = append(p.items, item), false
+	return nil
+}
+
+// isPlainPut reports whether a write is an unconditional put.
+func isPlainPut(w *api.WriteItem) bool { return w.Op == api.OpPut && w.IfVersion == 0 && w.Cond == 0 }
+
+// replaces reports whether the document's value is independent of its stored version.
+func (p *pendingDoc) replaces() bool {
+	return slices.ContainsFunc(p.items, func(w api.WriteItem) bool {
+		return w.Op == api.OpPut || w.Op == api.OpInsert || w.Op == api.OpDelete
+	})
+}
+
+// visibleLocked returns a fetched document as the transaction sees it, or nil.
+func (tx *Tx) visibleLocked(ctx context.Context, c *collection, id string) (*api.Document, error) {
+	base, _ := c.reads.get(id)
+	if p, written := c.writes.get(id); written {
+		return tx.valueLocked(ctx, c, p, base)
+	}
+	return base, nil
+}
+
+// valueLocked applies a document's buffered writes to its stored version. The backend evaluates operators.
+func (tx *Tx) valueLocked(ctx context.Context, c *collection, p *pendingDoc, base *api.Document) (*api.Document, error) {
+	if p.evaluated {
+		return p.value, nil
+	}
+	d := &api.Document{ID: p.id, Version: 1, CreatedAt: uint64(tx.readAt), UpdatedAt: uint64(tx.readAt)}
+	if base != nil {
+		d.CreatedAt, d.Version = base.CreatedAt, base.Version+1
+	}
+	switch last := &p.items[len(p.items)-1]; last.Op {
+	case api.OpPut, api.OpInsert:
+		d.Body = last.Body
+	case api.OpDelete:
+		d = nil
+	default:
+		req := api.EvaluateRequest{Collection: c.name, Document: api.Document{ID: p.id}, Items: p.items}
+		for i := range p.items {
+			if op := p.items[i].Op; op == api.OpPut || op == api.OpDelete {
+				req.Items = p.items[i:] // earlier writes do not affect the value
+			}
+		}
+		if base != nil {
+			req.Document.Version = base.Version
+			if op := req.Items[0].Op; op == api.OpUpdate || op == api.OpUpsert {
+				req.Document.Body = base.Body
+			}
+		}
+		reply, err := tx.backend.Evaluate(ctx, &req)
+		if err != nil {
+			return nil, err
+		}
+		if d.Body = reply.Body; d.Body == nil {
+			d = nil
+		}
+	}
+	p.evaluated, p.value = true, d
+	return d, nil
+}
