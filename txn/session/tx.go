@@ -35,6 +35,8 @@ type Options struct {
 	Born hlc.Timestamp
 	// ID is the transaction's ID, for Begin. Zero means a new one.
 	ID api.RequestID
+	// Label identifies the transaction in its change events.
+	Label []byte
 	// CheckUnique reports a duplicate unique value at the write, which fails the transaction.
 	CheckUnique bool
 }
@@ -65,6 +67,7 @@ type Tx struct {
 	collections orderedMap[*collection] // in order of first use
 	coordinator *collection             // the first one written, which has the coordinator partition
 	cursors     []*Cursor               // open ones
+	writeCount  uint32                  // orders the change events
 	items       int
 	bytes       int
 

@@ -159,3 +159,26 @@ func TestCoordinatorFirst(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+// TestWriteOrderAndPaths: the commit request has what change events need, also of puts that were merged.
+func TestWriteOrderAndPaths(t *testing.T) {
+	tx := Begin(offline{}, Options{Label: []byte("l")})
+	for _, w := range [][3]string{
+		{"c", "updated", "a\x00"}, {"d", "replaced", ""}, {"c", "updated", "ba\x00"}, {"c", "updated", "a\x00"},
+		{"d", "replaced", "a\x00"}, {"c", "pipeline", api.UnknownPaths}, {"c", "pipeline", "a\x00"},
+	} {
+		if err := write(tx, w[0], api.WriteItem{Op: api.OpPut, ID: w[1], Paths: w[2]}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	req := tx.requestLocked()
+	got := string(req.Label)
+	for _, c := range req.Collections {
+		for _, w := range c.Writes {
+			got += fmt.Sprintf("; %s %d %q", w.ID, w.Order, w.Paths)
+		}
+	}
+	if want := `l; updated 3 "a\x00ba\x00"; pipeline 6 "\x00"; replaced 4 ""`; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}

@@ -163,7 +163,7 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 			return done, err
 		}
 	}
-	c := tx.collectionLocked(req.Collection)
+	c, paths := tx.collectionLocked(req.Collection), api.ChangedPaths(req.Update)
 	for i := range docs {
 		item := api.WriteItem{Op: api.OpPut, ID: docs[i].ID, Body: docs[i].Body}
 		switch {
@@ -173,6 +173,8 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 			continue
 		case upsert:
 			item.Op = api.OpInsert
+		default:
+			item.Paths = paths
 		}
 		if err := tx.bufferLocked(c, op, item); err != nil {
 			return done, tx.suggestBatches(err)
@@ -197,9 +199,14 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 		return nil, false, err
 	}
 	docs = cur.takePage()
-	for err == nil && !oneBatch && cur.hasNextPage() && len(docs) <= MaxItems {
+	for size := bodyBytes(docs); err == nil && !oneBatch && cur.hasNextPage() && len(docs) <= MaxItems; {
+		if size > MaxBytes {
+			err = tx.suggestBatches(tx.growLocked(cur.c.op(op, ""), 0, size))
+			break
+		}
 		err = cur.fetchLocked(ctx)
-		docs = append(docs, cur.takePage()...)
+		page := cur.takePage()
+		docs, size = append(docs, page...), size+bodyBytes(page)
 	}
 	if len(docs) > MaxItems {
 		err = tx.suggestBatches(reject(tx.backend, api.CodeTooManyItems, cur.c.op(op, ""), "more than %d documents match, which is the most that a transaction can write", MaxItems))
@@ -218,6 +225,13 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 		}
 	}
 	return docs, upsert, cur.closeLocked(err)
+}
+
+func bodyBytes(docs []api.Document) (n int) {
+	for i := range docs {
+		n += len(docs[i].Body)
+	}
+	return n
 }
 
 // projectLocked reads one document with the projection of q. A positional projection needs the filter that

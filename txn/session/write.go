@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -38,11 +39,13 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 	if err := tx.writableLocked(op); err != nil {
 		return err
 	}
-	item.RequestID, item.ReturnDoc = api.RequestID{}, false
+	item.RequestID, item.ReturnDoc, item.Order = api.RequestID{}, false, tx.writeCount
+	tx.writeCount++
 	p, written := c.writes.get(item.ID)
 	if written {
 		if last := &p.items[len(p.items)-1]; isPlainPut(&item) && isPlainPut(last) {
-			err := tx.growLocked(op, 0, len(item.Body)-len(last.Body))
+			item.Paths = joinPaths(last.Paths, item.Paths)
+			err := tx.growLocked(op, 0, len(item.Body)+len(item.Paths)-len(last.Body)-len(last.Paths))
 			if err == nil {
 				*last, p.evaluated = item, false
 			}
@@ -52,7 +55,7 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 			return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has %d operations on the document already, which is the most (put the document as it is to be)", maxOps)
 		}
 	}
-	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+32); err != nil {
+	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+len(item.Paths)+32); err != nil {
 		return err
 	}
 	if !written {
@@ -70,6 +73,21 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 
 // isPlainPut reports whether a write is an unconditional put.
 func isPlainPut(w *api.WriteItem) bool { return w.Op == api.OpPut && w.IfVersion == 0 && w.Cond == 0 }
+
+// joinPaths returns the changed paths of two consecutive puts. If either is a replacement, so is the result.
+func joinPaths(first, second string) string {
+	switch {
+	case first == "" || second == "":
+		return ""
+	case first == api.UnknownPaths || second == api.UnknownPaths:
+		return api.UnknownPaths
+	case strings.Contains("\x00"+first, "\x00"+second):
+		return first
+	case len(first)+len(second) > api.MaxPathsBytes:
+		return api.UnknownPaths
+	}
+	return first + second
+}
 
 // replaces reports whether the document's value is independent of its stored version.
 func (p *pendingDoc) replaces() bool {
