@@ -54,6 +54,7 @@ var movedSections = map[string]map[string]string{
 	"configuration": {"disk-for-the-log": "storage#raft-log", "free-space": "storage#full-disks"},
 	"indexes":       {"documents-that-expire": "ttl", "which-one-is-used": "query-planner", "columns-in-memory": "query-planner#column-cache"},
 	"mongodb":       {"how-to-move": "migrate-from-mongodb", "change-streams": "mongodb#change-stream-differences"},
+	"protocol":      {"requests-and-answers": "protocol#requests-and-responses"},
 	"query":         {"updates": "updates", "expressions": "expressions", "read-levels": "consistency#read-levels", "queries-that-run": "slow-queries#cancel-a-running-query"},
 	"troubleshooting": {
 		"which-node-is-slow-and-why":        "troubleshooting#a-node-is-slow",
