@@ -113,6 +113,7 @@ var (
 	globalEnds      = catcher{ring: "unit", pkg: "router", run: "^TestGlobalIndexEnds$", seconds: 20}
 	expiry          = catcher{ring: "unit", pkg: "router", run: "^TestExpiryLooksAgain$", seconds: 10}
 	plans           = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestPlansFindWhatMatches$", seconds: 30}
+	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
 	planned         = catcher{ring: "unit", pkg: "router", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
@@ -274,7 +275,7 @@ var table = []row{
 	{mutant.GlobalEndsEarly, "writes do not keep a dropped global index while others may read it", globalEnds, `want a and b`, 3},
 	{mutant.PlanUnionShort, "of an $or only the first part is found", plans, `matches and is not found`, 3},
 	{mutant.PlanRangeOpen, "two bounds of an array's field are taken together", plans, `matches and is not found`, 3},
-	{mutant.PlanCoverWrites, "an entry answers though it does not tell how a value is written", plans, `the entry tells`, 3},
+	{mutant.PlanCoverWrites, "an entry answers though it does not tell how a value is written", covers, `the entry tells`, 1},
 	{mutant.PlanOrderCut, "an index's order is taken for the sort's, whatever its traits", plans, `behind others`, 3},
 	{mutant.PlanBothShort, "of indexes that must agree the first is read only as far as documents are wanted", planned, `documents, .* counted, want`, 3},
 	{mutant.IndexUsedEarly, "queries use an index that is still being built", indexUse, `documents, want`, 3},
