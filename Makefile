@@ -116,7 +116,7 @@ rules: ## state machines and leaders stepped over plain logs: RULES seeded runs 
 .PHONY: queries
 queries: ## QUERIES random queries with random indexes: every plan finds what a look at all documents finds
 	$(GO) test ./fsm/plan -count 1 -v -timeout 2h -run 'FindWhatMatches|PartialFilterMatches' -queries $(QUERIES)
-	$(GO) test ./router -count 1 -v -timeout 2h -run FindByIndex -index-queries $$(($(QUERIES) / 20))
+	$(GO) test ./router/exec -count 1 -v -timeout 2h -run FindByIndex -index-queries $$(($(QUERIES) / 20))
 
 .PHONY: mutants
 mutants: ## break the product in every way of fsm/mutant; the tests have to notice (MUTANTS=name,name: those)

@@ -2,236 +2,119 @@ package router
 
 import (
 	"context"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/certs"
-	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// bounded gives a request without a deadline the router's patience.
-func (r *Router) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, r.opts.Patience)
-}
-
-// decide has the placement group change the catalog. It tries again while that group cannot say;
+// ProposeCatalog has the placement group change the catalog. It tries again while that group cannot say;
 // command is made for each attempt. With a refusal comes the group's answer, if there is one.
-func (r *Router) decide(ctx context.Context, s subject, id api.RequestID, command func() placement.Command) (*placement.Result, *api.Error) {
-	if _, e := r.ready(); e != nil {
+func (r *Router) ProposeCatalog(ctx context.Context, s Subject, id api.RequestID, command func() placement.Command) (*placement.Result, *api.Error) {
+	if _, e := r.ReadyView(); e != nil {
 		return nil, e
 	}
-	if e := checkRequestID(id, s); e != nil {
+	if e := CheckRequestID(id, s); e != nil {
 		return nil, e
 	}
-	ctx, cancel := r.bounded(ctx)
+	ctx, cancel := r.WithDeadline(ctx)
 	defer cancel()
-	var p patience
+	var p Backoff
 	for {
-		result, err := r.opts.Placement.Propose(ctx, command())
+		result, err := r.Opts.Placement.Propose(ctx, command())
 		if err == nil {
 			err = result.Err()
 		}
 		if err == nil {
 			return result, nil
 		}
-		if result == nil || result.Code != api.CodeUnavailable || !p.wait(ctx, r.opts.Patience) {
-			return result, r.wireError(err, s)
+		if result == nil || result.Code != api.CodeUnavailable || !p.Wait(ctx, r.Opts.Patience) {
+			return result, r.ToError(err, s)
 		}
 	}
 }
 
-// only makes the same command for each attempt.
-func only(c placement.Command) func() placement.Command {
+// FixedCommand makes the same command for each attempt.
+func FixedCommand(c placement.Command) func() placement.Command {
 	return func() placement.Command { return c }
 }
 
-// checkNumber refuses what does not say which collection it is for.
-func checkNumber(name string, number uint32) *api.Error {
-	if number == 0 {
-		return refuse(api.CodeBadRequest, "%s: the request does not have the collection's number (ask for the collection by its name, or create it, then send the number with every attempt)", subject{collection: name})
+// LastDrop is the timestamp of the latest drop of a collection. A drop does not advance the clocks of
+// shard groups, so a new snapshot must be moved past it.
+func LastDrop(v *placement.View) hlc.Timestamp {
+	changes := v.Journal.Changes
+	for i := len(changes) - 1; i >= 0; i-- {
+		if what := changes[i].What; what == api.CatalogDropped || what == api.CatalogGone {
+			return hlc.Timestamp(changes[i].Time)
+		}
 	}
-	return nil
+	return 0
 }
 
-func checkRequestID(id api.RequestID, s subject) *api.Error {
-	if id == (api.RequestID{}) {
-		return refuse(api.CodeBadRequest, "%s: the request has no request ID (make a fresh one for each request, the same for its retries)", s)
+// LookupCollection finds a collection for reading.
+func (r *Router) LookupCollection(ctx context.Context, name string) (*placement.View, *placement.Collection, *api.Error) {
+	if _, e := r.ReadyView(); e != nil {
+		return nil, nil, e
 	}
-	return nil
-}
-
-// collectionInfo serves KindCollection: what the name stands for at a moment
-// after the question. A node that knows the name may have missed that it was
-// dropped, so the placement leader is always asked.
-func (r *Router) collectionInfo(ctx context.Context, req *api.CollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if _, e := r.ready(); e != nil {
-		return nil, e
-	}
-	if e := checkName(req.Name); e != nil {
-		return nil, e
-	}
-	ctx, cancel := r.bounded(ctx)
-	defer cancel()
-	v, err := r.opts.Placement.Refresh(ctx)
+	v, c, err := r.Opts.Placement.Lookup(ctx, name)
 	if err != nil {
-		return nil, r.wireReadError(err, subject{collection: req.Name})
+		return nil, nil, r.ToReadError(err, Subject{Collection: name})
 	}
-	c, ok := v.Collection(req.Name)
-	if !ok {
-		return nil, placement.NotFound(v, req.Name)
-	}
-	info := c.Info()
-	return &info, nil
+	return v, c, nil
 }
 
-// createCollection serves KindCreateCollection. While the name is still being
-// dropped it waits: the same request is done then.
-func (r *Router) createCollection(ctx context.Context, req *api.CreateCollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if e := checkName(req.Name); e != nil {
-		return nil, e
+// ReadableCollection is collection for what only reads: the entries of unique values can
+// be read as a collection of their own, "users#", to be compared with what
+// documents hold.
+func (r *Router) ReadableCollection(ctx context.Context, name string) (*placement.View, *placement.Collection, *api.Error) {
+	of, number, entries := unique.Named(name)
+	v, c, e := r.LookupCollection(ctx, of)
+	if e != nil || !entries {
+		return v, c, e
 	}
-	s := subject{collection: req.Name}
-	if err := placement.CheckCollectionOptions(req.Options, placement.LatestLevel); err != nil {
-		return nil, refuse(api.CodeBadCollection, "%s: %v", s, err)
+	unheld := !slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return x.ID == number && x.Holds() })
+	if number == 0 && len(c.Options.Unique) == 0 || number != 0 && unheld {
+		return nil, nil, api.Refuse(api.CodeCollectionNotFound, "%s: the collection %s has no such unique fields or index", name, of)
 	}
-	result, e := r.decide(ctx, s, req.RequestID, only(placement.Command{CreateCollection: &placement.CreateCollection{
-		Request: req.RequestID, Name: req.Name, Options: req.Options, Time: uint64(r.opts.Clock.Now()), Implicit: req.Implicit,
-	}}))
-	if e != nil {
-		return nil, e
-	}
-	return &result.Collection, nil
+	return v, EntriesOfIndex(c, number), nil
 }
 
-// dropCollection serves KindDropCollection. It answers when no group serves
-// the collection any more; then the name can be used again.
-func (r *Router) dropCollection(ctx context.Context, req *api.DropCollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if e := checkName(req.Name); e != nil {
-		return nil, e
+// EntriesOfIndex are the entries of an index of the collection as a collection of their own. An index of 0
+// stands for the unique fields.
+func EntriesOfIndex(c *placement.Collection, x placement.IndexID) *placement.Collection {
+	id := unique.Entries(c.ID)
+	if x != 0 {
+		id = unique.IndexEntries(x)
 	}
-	s := subject{collection: req.Name}
-	ctx, cancel := r.bounded(ctx)
-	defer cancel()
-	result, e := r.decide(ctx, s, req.RequestID, only(placement.Command{DropCollection: &placement.DropCollection{Request: req.RequestID, Name: req.Name}}))
-	if result != nil && result.Code == api.CodeCollectionNotFound {
-		return nil, placement.NotFound(r.opts.Placement.View(), req.Name)
+	return &placement.Collection{
+		ID: id, Name: unique.Name(c.Name, 0), Options: api.CollectionOptions{RetentionSeconds: c.Options.RetentionSeconds, Separator: unique.Separator},
 	}
-	if e != nil {
-		return nil, e
-	}
-	v, err := r.opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
-		_, there := v.CollectionByID(placement.CollectionID(result.Collection.ID))
-		return !there
-	})
-	info := result.Collection
-	if err != nil {
-		// The drop is decided and will be done; only the waiting ended. Say
-		// for whom.
-		left := 0
-		if c, ok := v.CollectionByID(placement.CollectionID(info.ID)); ok {
-			left = len(c.Pending)
-		}
-		return nil, refuse(api.CodeOutcomeUnknown, "%s: the drop is committed, but %s did not confirm it in time (repeat the request to wait for the rest)", s, plural(left, "shard group"))
-	}
-	info.Dropping = false
-	return &info, nil
 }
 
-// settings serves KindSettings.
-func (r *Router) settings(ctx context.Context, conn *wire.ConnInfo, req *api.SettingsRequest) (*api.Settings, *api.Error) {
-	if req.Settings.OpenPorts == api.OpenPortsRefused && conn != nil && conn.Conn != nil && !certs.Private(conn.Conn) {
-		return nil, refuse(api.CodeNotTrusted, "this setting would reject the current connection, which does not use TLS (set IDB_TLS_CA to the cluster's CA certificate first)")
-	}
-	if e := r.allowSettings(ctx, conn, &req.Settings); e != nil {
-		return nil, e
-	}
-	c := placement.Command{SetSettings: &placement.SetSettings{Request: req.RequestID, Settings: req.Settings}}
-	if _, e := r.decide(ctx, subject{}, req.RequestID, only(c)); e != nil {
-		return nil, e
-	}
-	now := r.opts.Placement.View().Settings
-	return &now, nil
+// PartitionOf is where a document lives.
+func PartitionOf(v *placement.View, c *placement.Collection, id string) placement.PartitionID {
+	return placement.PartitionID(api.Partition(c.Name, c.Options.Separator, id, v.Partitions()))
 }
 
-// copies serves KindCopies.
-func (r *Router) copies(ctx context.Context, conn *wire.ConnInfo, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
-	if e := r.allowSchedule(ctx, conn, &req.Schedule); e != nil {
-		return nil, e
-	}
-	c := placement.Command{SetCopies: &placement.SetCopies{Request: req.RequestID, Schedule: req.Schedule}}
-	if _, e := r.decide(ctx, subject{}, req.RequestID, only(c)); e != nil {
-		return nil, e
-	}
-	now := r.opts.Placement.View().Copies
-	return &now, nil
-}
+const (
+	// DefaultDatabase has the collections whose names have no dot.
+	DefaultDatabase = "idb"
+	// systemDatabase has the collections that nodes keep for themselves, such as session records.
+	systemDatabase = "system"
+)
 
-// placeLeaders serves KindLeaders. The preferred leaders are planned here, for
-// the groups as this node sees them; if they changed meanwhile, it plans again.
-func (r *Router) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*api.Topology, *api.Error) {
-	if !req.Leaders.Known() {
-		return nil, refuse(api.CodeBadRequest, "leaders: the place %s is not known here: 0 is spread, 1 is together, 2 is auto (upgrade the server for others)", req.Leaders)
+// InDatabase reports whether a collection belongs to a database. The empty database stands for all but the
+// system database.
+func InDatabase(database, collection string) bool {
+	db, _, dotted := strings.Cut(collection, ".")
+	if !dotted {
+		db = DefaultDatabase
 	}
-	_, e := r.decide(ctx, subject{}, req.RequestID, func() placement.Command {
-		return placement.Command{SetLeaders: &placement.SetLeaders{
-			Request: req.RequestID, Leaders: req.Leaders, Preferred: placement.PlanLeaders(r.opts.Placement.View().Groups, req.Leaders),
-		}}
-	})
-	if e != nil {
-		return nil, e
+	if database == "" {
+		return db != systemDatabase
 	}
-	v := r.opts.Placement.View()
-	t := v.Topology()
-	r.fillLeaders(v, &t)
-	return &t, nil
-}
-
-// maxTopologyWait bounds how long a request for news is held.
-const maxTopologyWait = time.Minute
-
-// topology serves KindTopology. There is none before cluster init.
-func (r *Router) topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
-	v := r.opts.Placement.View()
-	if req.Fresh {
-		if _, e := r.ready(); e != nil {
-			return nil, e
-		}
-		var err error
-		if v, err = r.opts.Placement.Refresh(ctx); err != nil {
-			return nil, r.wireReadError(err, subject{collection: "the catalog"})
-		}
-	}
-	if wait := min(time.Duration(req.WaitMillis)*time.Millisecond, maxTopologyWait); wait > 0 {
-		ctx, cancel := context.WithTimeout(ctx, wait)
-		defer cancel()
-		v, _ = r.opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
-			return v.Newer(placement.Epoch(req.HaveEpoch), req.HaveCatalog)
-		})
-	}
-	if _, e := r.ready(); e != nil {
-		return nil, e
-	}
-	t := v.Topology()
-	r.fillLeaders(v, &t)
-	return &t, nil
-}
-
-// fillLeaders adds what this node knows of leaders.
-func (r *Router) fillLeaders(v *placement.View, t *api.Topology) {
-	for i := range t.Groups {
-		id := placement.GroupID(t.Groups[i].ID)
-		if g, ok := r.opts.Groups.Group(id); ok {
-			if leader, term, known := g.Leader(); known {
-				t.Groups[i].Leader, t.Groups[i].Term = string(leader), term
-			}
-			continue
-		}
-		r.mu.RLock()
-		t.Groups[i].Leader = string(r.leaders[id])
-		r.mu.RUnlock()
-	}
+	return db == database
 }

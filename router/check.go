@@ -9,116 +9,116 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// checkID refuses an ID that no document can have.
-func checkID(collection, id string) *api.Error {
+// CheckID refuses an ID that no document can have.
+func CheckID(collection, id string) *api.Error {
 	switch {
 	case id == "":
-		return refuse(api.CodeBadID, "%s: the document ID is empty", collection)
+		return api.Refuse(api.CodeBadID, "%s: the document ID is empty", collection)
 	case len(id) > api.MaxIDBytes:
-		return refuse(api.CodeBadID, "%s: the document ID has %d bytes, at most %d are allowed", subject{collection, id}, len(id), api.MaxIDBytes)
+		return api.Refuse(api.CodeBadID, "%s: the document ID has %d bytes, at most %d are allowed", Subject{collection, id}, len(id), api.MaxIDBytes)
 	case doc.CheckID(id) != nil:
-		return refuse(api.CodeBadID, "%s: the document ID is not UTF-8, nor an ID of another kind", subject{collection, id})
+		return api.Refuse(api.CodeBadID, "%s: the document ID is not UTF-8, nor an ID of another kind", Subject{collection, id})
 	}
 	return nil
 }
 
-// checkName refuses a collection name that none can have. The placement group knows
+// CheckName refuses a collection name that none can have. The placement group knows
 // what the cluster level allows. A good name is
 // common, so it is looked for in the view before this is called.
-func checkName(name string) *api.Error {
+func CheckName(name string) *api.Error {
 	if err := placement.CheckCollectionName(name, placement.LatestLevel); err != nil {
-		return refuse(api.CodeBadCollection, "%v", err)
+		return api.Refuse(api.CodeBadCollection, "%v", err)
 	}
 	return nil
 }
 
-// checkItem refuses a write that is wrong whatever is stored.
-func (r *Router) checkItem(ctx context.Context, v *placement.View, collection string, it *api.WriteItem) *api.Error {
+// CheckItem refuses a write that is wrong whatever is stored.
+func (r *Router) CheckItem(ctx context.Context, v *placement.View, collection string, it *api.WriteItem) *api.Error {
 	e := r.checkItemAt(v, collection, it)
 	if e == nil || v.Level >= placement.LatestLevel {
 		return e
 	}
 	// The cluster level may have risen, and the node that forwards this knows.
-	if newer, err := r.opts.Placement.Refresh(ctx); err == nil && newer.Level > v.Level {
+	if newer, err := r.Opts.Placement.Refresh(ctx); err == nil && newer.Level > v.Level {
 		return r.checkItemAt(newer, collection, it)
 	}
 	return e
 }
 
 func (r *Router) checkItemAt(v *placement.View, collection string, it *api.WriteItem) *api.Error {
-	switch s := (subject{collection, it.ID}); {
+	switch s := (Subject{collection, it.ID}); {
 	case it.RestoreCreatedAt == 0:
 	case v.Level < placement.Level4:
-		return refuse(api.CodeUnsupported, "%s: restoring a document's version needs cluster level 4 (idb cluster finalize)", s)
+		return api.Refuse(api.CodeUnsupported, "%s: restoring a document's version needs cluster level 4 (idb cluster finalize)", s)
 	case it.Op != api.OpPut && it.Op != api.OpInsert || it.RestoreVersion == 0 || it.RestoreVersion > api.MaxRestoreVersion:
-		return refuse(api.CodeBadRequest, "%s: a restored document is written by a put or an insert, with a version from 1 to %d", s, uint64(api.MaxRestoreVersion))
+		return api.Refuse(api.CodeBadRequest, "%s: a restored document is written by a put or an insert, with a version from 1 to %d", s, uint64(api.MaxRestoreVersion))
 	}
-	return checkWrite(collection, it, r.limits(v))
+	return checkWrite(collection, it, r.Limits(v))
 }
 
 func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error {
-	if e := checkID(collection, it.ID); e != nil {
+	if e := CheckID(collection, it.ID); e != nil {
 		return e
 	}
-	s := subject{collection, it.ID}
+	s := Subject{collection, it.ID}
 	if it.RequestID == (api.RequestID{}) {
-		return refuse(api.CodeBadRequest, "%s: the write has no request ID", s)
+		return api.Refuse(api.CodeBadRequest, "%s: the write has no request ID", s)
 	}
 	if it.Cond&^(api.CondAbsent|api.CondPresent) != 0 {
-		return refuse(api.CodeBadRequest, "%s: unknown condition bits %#x", s, it.Cond)
+		return api.Refuse(api.CodeBadRequest, "%s: unknown condition bits %#x", s, it.Cond)
 	}
 	if it.Cond&api.CondAbsent != 0 && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
-		return refuse(api.CodeBadRequest, "%s: contradictory conditions: the document cannot be both absent and at a version", s)
+		return api.Refuse(api.CodeBadRequest, "%s: contradictory conditions: the document cannot be both absent and at a version", s)
 	}
 	switch it.Op {
 	case api.OpPut, api.OpInsert:
 		if it.Op == api.OpInsert && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
-			return refuse(api.CodeBadRequest, "%s: an insert cannot require that the document exists (use put)", s)
+			return api.Refuse(api.CodeBadRequest, "%s: an insert cannot require that the document exists (use put)", s)
 		}
 		if len(it.Body) == 0 {
-			return refuse(api.CodeBadDocument, "%s: the write has no document", s)
+			return api.Refuse(api.CodeBadDocument, "%s: the write has no document", s)
 		}
 		if err := doc.CheckBody(it.Body, lim); err != nil {
 			return docError(err, s)
 		}
 		if own, ok := doc.BodyID(it.Body); ok {
 			if id, err := doc.IDOf(own); err != nil || id != it.ID {
-				return refuse(api.CodeBadDocument, "%s: the document's _id is %s (leave it out, or write to that ID)", s, own)
+				return api.Refuse(api.CodeBadDocument, "%s: the document's _id is %s (leave it out, or write to that ID)", s, own)
 			}
 		}
 	case api.OpUpdate, api.OpUpsert:
 		if it.Op == api.OpUpdate && it.Cond&api.CondAbsent != 0 {
-			return refuse(api.CodeBadRequest, "%s: an update cannot require that the document is absent (use insert or upsert)", s)
+			return api.Refuse(api.CodeBadRequest, "%s: an update cannot require that the document is absent (use insert or upsert)", s)
 		}
 		if len(it.Body) == 0 {
-			return refuse(api.CodeBadUpdate, "%s: the update has no operators", s)
+			return api.Refuse(api.CodeBadUpdate, "%s: the update has no operators", s)
 		}
 		return checkUpdate(it.Body, s, lim)
 	case api.OpDelete:
 		if it.Cond&api.CondAbsent != 0 {
-			return refuse(api.CodeBadRequest, "%s: a delete cannot require that the document is absent", s)
+			return api.Refuse(api.CodeBadRequest, "%s: a delete cannot require that the document is absent", s)
 		}
 		if len(it.Body) != 0 {
-			return refuse(api.CodeBadRequest, "%s: a delete carries no document", s)
+			return api.Refuse(api.CodeBadRequest, "%s: a delete carries no document", s)
 		}
 	case api.OpRestore:
 		if it.RestoreVersion == 0 {
-			return refuse(api.CodeBadRequest, "%s: a restore names the version to restore, from 1", s)
+			return api.Refuse(api.CodeBadRequest, "%s: a restore names the version to restore, from 1", s)
 		}
 		if len(it.Body) != 0 {
-			return refuse(api.CodeBadRequest, "%s: a restore carries no document", s)
+			return api.Refuse(api.CodeBadRequest, "%s: a restore carries no document", s)
 		}
 	default:
-		return refuse(api.CodeBadRequest, "%s: unknown write operation %d", s, it.Op)
+		return api.Refuse(api.CodeBadRequest, "%s: unknown write operation %d", s, it.Op)
 	}
 	if it.Op != api.OpRestore && it.RestoreVersion != 0 && it.RestoreCreatedAt == 0 {
-		return refuse(api.CodeBadRequest, "%s: only a restore names a version to restore", s)
+		return api.Refuse(api.CodeBadRequest, "%s: only a restore names a version to restore", s)
 	}
 	return nil
 }
 
 // docError words what package doc found.
-func docError(err error, s subject) *api.Error {
+func docError(err error, s Subject) *api.Error {
 	code := api.CodeBadDocument
 	switch {
 	case errors.Is(err, doc.ErrTooLarge):
@@ -128,5 +128,20 @@ func docError(err error, s subject) *api.Error {
 	case errors.Is(err, doc.ErrBadID):
 		code = api.CodeBadID
 	}
-	return refuse(code, "%s: %v", s, err)
+	return api.Refuse(code, "%s: %v", s, err)
+}
+
+// CheckNumber refuses what does not say which collection it is for.
+func CheckNumber(name string, number uint32) *api.Error {
+	if number == 0 {
+		return api.Refuse(api.CodeBadRequest, "%s: the request does not have the collection's number (ask for the collection by its name, or create it, then send the number with every attempt)", Subject{Collection: name})
+	}
+	return nil
+}
+
+func CheckRequestID(id api.RequestID, s Subject) *api.Error {
+	if id == (api.RequestID{}) {
+		return api.Refuse(api.CodeBadRequest, "%s: the request has no request ID (make a fresh one for each request, the same for its retries)", s)
+	}
+	return nil
 }

@@ -108,21 +108,21 @@ func rowOf(c api.Code) (errorRow, bool) {
 	return errorRow{}, false
 }
 
-// subject is what a refusal is about: "users/u17", "users", or nothing.
-type subject struct{ collection, id string }
+// Subject is what a refusal is about: "users/u17", "users", or nothing.
+type Subject struct{ Collection, ID string }
 
-func (s subject) String() string {
+func (s Subject) String() string {
 	switch {
-	case s.collection == "":
+	case s.Collection == "":
 		return "the request"
-	case s.id == "":
-		return s.collection
+	case s.ID == "":
+		return s.Collection
 	}
-	return s.collection + "/" + showID(s.id)
+	return s.Collection + "/" + ShowID(s.ID)
 }
 
-// showID prints an ID as people write it where that is readable, else quoted, and cut.
-func showID(id string) string {
+// ShowID prints an ID as people write it where that is readable, else quoted, and cut.
+func ShowID(id string) string {
 	const most = 80
 	if doc.CheckID(id) == nil {
 		id = doc.FormatID(id)
@@ -137,14 +137,14 @@ func showID(id string) string {
 	return short
 }
 
-// refuse makes a refusal.
-func refuse(code api.Code, format string, args ...any) *api.Error {
+// Refuse makes a refusal.
+func Refuse(code api.Code, format string, args ...any) *api.Error {
 	return &api.Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// wireError turns what a lower package answered into a refusal about s.
+// ToError turns what a lower package answered into a refusal about s.
 // Nothing that it does not know is passed on: that is Internal, and logged.
-func (r *Router) wireError(err error, s subject) *api.Error {
+func (r *Router) ToError(err error, s Subject) *api.Error {
 	var (
 		refusal   *api.Error
 		notLeader *shardgroup.NotLeaderError
@@ -154,65 +154,65 @@ func (r *Router) wireError(err error, s subject) *api.Error {
 	)
 	switch {
 	case errors.As(err, &refusal):
-		return r.word(refusal, s, "")
+		return r.Describe(refusal, s, "")
 	case errors.As(err, &notLeader):
-		e := refuse(api.CodeNotLeader, "%s: %s is led by %s (retry there)", s, notLeader.Group, notLeader.Leader)
+		e := api.Refuse(api.CodeNotLeader, "%s: %s is led by %s (retry there)", s, notLeader.Group, notLeader.Leader)
 		if notLeader.Leader == "" {
 			e.Message = fmt.Sprintf("%s: %s has no known leader right now (retry)", s, notLeader.Group)
 		}
 		e.Leader = string(notLeader.Leader)
 		return e
 	case errors.Is(err, shardgroup.ErrOutcomeUnknown):
-		return refuse(api.CodeOutcomeUnknown, "%s: outcome unknown: the write was proposed and may still be applied (retry with the same request ID)", s)
+		return api.Refuse(api.CodeOutcomeUnknown, "%s: outcome unknown: the write was proposed and may still be applied (retry with the same request ID)", s)
 	case errors.As(err, &back):
-		return refuse(api.CodeTxnConflict, "%s: locked by the older transaction %s (retry the transaction)", s, back.Rival)
+		return api.Refuse(api.CodeTxnConflict, "%s: locked by the older transaction %s (retry the transaction)", s, back.Rival)
 	case errors.Is(err, shardgroup.ErrOverloaded):
-		e := refuse(api.CodeOverloaded, "%s: the shard group's write queue is full (back off, then retry)", s)
+		e := api.Refuse(api.CodeOverloaded, "%s: the shard group's write queue is full (back off, then retry)", s)
 		e.RetryAfterMillis = 20
 		return e
 	case errors.Is(err, shardgroup.ErrFenceRefused), errors.Is(err, shardgroup.ErrFenceBroken):
-		return refuse(api.CodeUnavailable, "%s: could not take a consistent snapshot because of concurrent readers (retry)", s)
+		return api.Refuse(api.CodeUnavailable, "%s: could not take a consistent snapshot because of concurrent readers (retry)", s)
 	case errors.Is(err, shardgroup.ErrDiskFull):
-		what := fmt.Sprintf("the disk of node %s is", r.opts.Self)
+		what := fmt.Sprintf("the disk of node %s is", r.Opts.Self)
 		var full *shardgroup.DiskFullError
 		if errors.As(err, &full) && len(full.Nodes) == 1 {
 			what = fmt.Sprintf("the disk of node %s is", full.Nodes[0])
 		} else if full != nil {
 			what = fmt.Sprintf("the disks of nodes %s are", joinNodes(full.Nodes))
 		}
-		e := refuse(api.CodeDiskFull, "%s: %s full up to the reserve, so writes are rejected (free disk space, then retry)", s, what)
+		e := api.Refuse(api.CodeDiskFull, "%s: %s full up to the reserve, so writes are rejected (free disk space, then retry)", s, what)
 		e.RetryAfterMillis = 1000
 		return e
 	case errors.As(err, &halted), errors.Is(err, shardgroup.ErrStopped), errors.Is(err, shardgroup.ErrNoGroup):
-		return refuse(api.CodeUnavailable, "%s: node %s is not serving the shard group (retry)", s, r.opts.Self)
+		return api.Refuse(api.CodeUnavailable, "%s: node %s is not serving the shard group (retry)", s, r.Opts.Self)
 	case errors.As(err, &conn):
 		if conn.Sent {
-			return refuse(api.CodeOutcomeUnknown, "%s: no response from the shard group's leader: %v (retry with the same request ID)", s, conn.Err)
+			return api.Refuse(api.CodeOutcomeUnknown, "%s: no response from the shard group's leader: %v (retry with the same request ID)", s, conn.Err)
 		}
-		return refuse(api.CodeUnavailable, "%s: the shard group's leader is unreachable: %v (retry)", s, conn.Err)
+		return api.Refuse(api.CodeUnavailable, "%s: the shard group's leader is unreachable: %v (retry)", s, conn.Err)
 	case errors.Is(err, shardgroup.ErrTimeout), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return refuse(api.CodeTimeout, "%s: timed out before the request was executed (retry with a longer timeout)", s)
+		return api.Refuse(api.CodeTimeout, "%s: timed out before the request was executed (retry with a longer timeout)", s)
 	}
 	if e := r.machineError(err, s); e != nil {
 		return e
 	}
-	r.log.Error("request failed", "error", err)
-	return refuse(api.CodeInternal, "%s: internal error on node %s (see its log): %v", s, r.opts.Self, err)
+	r.Log.Error("request failed", "error", err)
+	return api.Refuse(api.CodeInternal, "%s: internal error on node %s (see its log): %v", s, r.Opts.Self, err)
 }
 
-// wireReadError is wireError for what changes nothing: its outcome cannot be
+// ToReadError is wireError for what changes nothing: its outcome cannot be
 // unknown, it just was not answered.
-func (r *Router) wireReadError(err error, s subject) *api.Error {
-	e := r.wireError(err, s)
+func (r *Router) ToReadError(err error, s Subject) *api.Error {
+	e := r.ToError(err, s)
 	if e.Code == api.CodeOutcomeUnknown {
-		return refuse(api.CodeUnavailable, "%s: no response from the shard group (retry): %v", s, err)
+		return api.Refuse(api.CodeUnavailable, "%s: no response from the shard group (retry): %v", s, err)
 	}
 	return e
 }
 
-// word gives a refusal that carries only codes and numbers its sentence. One
+// Describe gives a refusal that carries only codes and numbers its sentence. One
 // that has a sentence keeps it.
-func (r *Router) word(e *api.Error, s subject, detail string) *api.Error {
+func (r *Router) Describe(e *api.Error, s Subject, detail string) *api.Error {
 	if e.Message != "" {
 		return e
 	}
@@ -233,7 +233,7 @@ func (r *Router) word(e *api.Error, s subject, detail string) *api.Error {
 	case api.CodeOutcomeExpired:
 		worded.Message = fmt.Sprintf("%s: the request ID has expired, and this attempt changed nothing (read the document to check earlier attempts)", s)
 	case api.CodeCollectionNotFound:
-		worded.Message = fmt.Sprintf("collection %s no longer exists", s.collection)
+		worded.Message = fmt.Sprintf("collection %s no longer exists", s.Collection)
 	default:
 		row, ok := rowOf(e.Code)
 		if !ok {
@@ -253,12 +253,12 @@ func sentence(s string) string {
 	return string(unicode.ToLower(first)) + strings.TrimSuffix(s[size:], ".")
 }
 
-// wordWrite is word with what only the write knows.
-func (r *Router) wordWrite(e *api.Error, collection string, item *api.WriteItem, detail string) *api.Error {
+// DescribeWrite is word with what only the write knows.
+func (r *Router) DescribeWrite(e *api.Error, collection string, item *api.WriteItem, detail string) *api.Error {
 	if e.Message != "" {
 		return e
 	}
-	s := subject{collection, item.ID}
+	s := Subject{collection, item.ID}
 	switch {
 	case e.Code == api.CodeVersionConflict && e.Version == 0 && item.IfVersion != 0:
 		worded := *e
@@ -277,11 +277,11 @@ func (r *Router) wordWrite(e *api.Error, collection string, item *api.WriteItem,
 		worded.Message = fmt.Sprintf("%s: version %d is older than the retention period and was removed", s, item.RestoreVersion)
 		return &worded
 	}
-	return r.word(e, s, detail)
+	return r.Describe(e, s, detail)
 }
 
-// passing says that routing again may help.
-func passing(c api.Code) bool {
+// IsTransient says that routing again may help.
+func IsTransient(c api.Code) bool {
 	switch c {
 	case api.CodeNotLeader, api.CodeStaleEpoch, api.CodeUnavailable, api.CodeShuttingDown, api.CodeLocked:
 		return true
@@ -289,10 +289,10 @@ func passing(c api.Code) bool {
 	return false
 }
 
-// decided says that a write's refusal came from the log, under its request ID,
+// IsFinal says that a write's refusal came from the log, under its request ID,
 // or from what no attempt could change: it is true of earlier attempts too. Any
 // other refusal is of the last attempt alone.
-func decided(c api.Code) bool {
+func IsFinal(c api.Code) bool {
 	switch c {
 	case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired, api.CodeVersionConflict,
 		api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeDuplicateValue, api.CodeDocumentTooLarge, api.CodeTooDeep,
@@ -302,8 +302,8 @@ func decided(c api.Code) bool {
 	return c.Unknown()
 }
 
-// notLeaderHere refuses what this node would have to forward.
-func notLeaderHere(g placement.GroupID, leader placement.NodeID, s subject) *api.Error {
+// NotLeaderHere refuses what this node would have to forward.
+func NotLeaderHere(g placement.GroupID, leader placement.NodeID, s Subject) *api.Error {
 	e := &api.Error{Code: api.CodeNotLeader, Leader: string(leader)}
 	if leader == "" {
 		e.Message = fmt.Sprintf("%s: %s has no known leader right now (retry)", s, g)
@@ -313,10 +313,10 @@ func notLeaderHere(g placement.GroupID, leader placement.NodeID, s subject) *api
 	return e
 }
 
-// notLeaderBy is notLeaderHere with the epoch of the map that chose the group. A client with an
+// NotLeaderBy is notLeaderHere with the epoch of the map that chose the group. A client with an
 // older map may know neither the group nor its leader's node, and fetches the topology.
-func notLeaderBy(v *placement.View, g placement.GroupID, leader placement.NodeID, s subject) *api.Error {
-	e := notLeaderHere(g, leader, s)
+func NotLeaderBy(v *placement.View, g placement.GroupID, leader placement.NodeID, s Subject) *api.Error {
+	e := NotLeaderHere(g, leader, s)
 	e.Epoch = uint64(v.Epoch)
 	return e
 }

@@ -124,7 +124,7 @@ Every error has a numeric code for programs and a message for people, such as ` 
 func TestWireErrors(t *testing.T) {
 	var logged strings.Builder
 	r := New(Options{Self: "n1", Logger: hclog.New(&hclog.LoggerOptions{Output: &logged})})
-	s := subject{"users", "u17"}
+	s := Subject{"users", "u17"}
 	for _, c := range []struct {
 		err  error
 		code api.Code
@@ -149,14 +149,14 @@ func TestWireErrors(t *testing.T) {
 		{&fsm.Error{Code: api.CodeStaleEpoch, Epoch: 4}, api.CodeStaleEpoch, "outdated placement map"},
 		{errors.New("disk on fire"), api.CodeInternal, "disk on fire"},
 	} {
-		e := r.wireError(fmt.Errorf("wrapped: %w", c.err), s)
+		e := r.ToError(fmt.Errorf("wrapped: %w", c.err), s)
 		if e.Code != c.code || !strings.Contains(e.Message, c.text) {
 			t.Errorf("%v: %d %q, want %d %q", c.err, e.Code, e.Message, c.code, c.text)
 		}
 		if c.text != "own words" && !strings.HasPrefix(e.Message, "users/u17: ") {
 			t.Errorf("%v: %q does not say what it is about", c.err, e.Message)
 		}
-		if e := r.wireReadError(c.err, s); e.Code == api.CodeOutcomeUnknown {
+		if e := r.ToReadError(c.err, s); e.Code == api.CodeOutcomeUnknown {
 			t.Errorf("%v: a read is never unknown", c.err)
 		}
 	}
@@ -167,11 +167,11 @@ func TestWireErrors(t *testing.T) {
 		if row.code == api.CodeOK {
 			continue
 		}
-		if e := r.word(&api.Error{Code: row.code, Version: 7}, s, ""); !strings.Contains(e.Message, "u") || strings.HasSuffix(e.Message, ".") {
+		if e := r.Describe(&api.Error{Code: row.code, Version: 7}, s, ""); !strings.Contains(e.Message, "u") || strings.HasSuffix(e.Message, ".") {
 			t.Errorf("%s: %q", row.name, e.Message)
 		}
 	}
-	if e := r.word(&api.Error{Code: 777}, subject{}, ""); e.Message == "" {
+	if e := r.Describe(&api.Error{Code: 777}, Subject{}, ""); e.Message == "" {
 		t.Error("an unknown code has no text")
 	}
 }
@@ -190,7 +190,7 @@ func TestShowID(t *testing.T) {
 		"\xff":                    `"\xff"`,
 		strings.Repeat("\n", 100): `"` + strings.Repeat(`\n`, 80) + `…"`,
 	} {
-		if got := showID(id); got != want {
+		if got := ShowID(id); got != want {
 			t.Errorf("%q is shown as %s, want %s", id, got, want)
 		}
 	}
@@ -199,7 +199,7 @@ func TestShowID(t *testing.T) {
 func TestPassing(t *testing.T) {
 	var got []api.Code
 	for _, row := range errorTable {
-		if passing(row.code) {
+		if IsTransient(row.code) {
 			got = append(got, row.code)
 			if !row.code.Retryable() {
 				t.Errorf("%s is routed again, but may not be sent again", row.name)

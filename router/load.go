@@ -8,17 +8,15 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/placement/balance"
-	"github.com/impossibledb/idb/txn"
 )
 
-// loads counts what groups that are led here serve, by partition, and where requests come from.
+// Loads counts what groups that are led here serve, by partition, and where requests come from.
 // Package balance compares what the nodes have counted.
-type loads struct {
+type Loads struct {
 	start uint64 // this process of the node
 	parts atomic.Pointer[[]atomic.Pointer[partLoad]]
 	where atomic.Pointer[whereabouts]
@@ -41,17 +39,17 @@ type whereabouts struct {
 	of      map[placement.NodeID]uint8 // index in places and 1
 }
 
-// served counts one document that was read or written.
-func (l *loads) served(v *placement.View, p placement.PartitionID, c placement.CollectionID, id string, place uint8, write bool) {
+// Served counts one document that was read or written.
+func (l *Loads) Served(v *placement.View, p placement.PartitionID, c placement.CollectionID, id string, place uint8, write bool) {
 	reads, writes := uint64(1), uint64(0)
 	if write {
 		reads, writes = 0, 1
 	}
-	l.add(v, p, place, reads, writes)
+	l.Add(v, p, place, reads, writes)
 	l.hot.served(p, c, id)
 }
 
-func (l *loads) add(v *placement.View, p placement.PartitionID, place uint8, reads, writes uint64) {
+func (l *Loads) Add(v *placement.View, p placement.PartitionID, place uint8, reads, writes uint64) {
 	parts := l.parts.Load()
 	if parts == nil {
 		made := make([]atomic.Pointer[partLoad], v.Partitions()) // their number never changes
@@ -77,22 +75,22 @@ func (l *loads) add(v *placement.View, p placement.PartitionID, place uint8, rea
 }
 
 // whereabouts are those of a view.
-func (l *loads) whereabouts(v *placement.View) *whereabouts {
+func (l *Loads) whereabouts(v *placement.View) *whereabouts {
 	if w := l.where.Load(); w != nil && w.catalog >= v.Catalog {
 		return w
 	}
 	return l.locate(v)
 }
 
-// placeOf is the place that a connection's requests come from, 0 if it does not matter.
-func (l *loads) placeOf(v *placement.View, conn *wire.ConnInfo) uint8 {
+// LocalityOf is the place that a connection's requests come from, 0 if it does not matter.
+func (l *Loads) LocalityOf(v *placement.View, conn *wire.ConnInfo) uint8 {
 	if w := l.whereabouts(v); w.several {
 		return w.of[nearOf(conn)]
 	}
 	return 0
 }
 
-func (l *loads) locate(v *placement.View) *whereabouts {
+func (l *Loads) locate(v *placement.View) *whereabouts {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w := &whereabouts{catalog: v.Catalog, of: make(map[placement.NodeID]uint8, len(v.Nodes))}
@@ -118,15 +116,15 @@ type nearKey struct{}
 
 // Near notes in a request's context that it comes from another node, or from clients near it.
 func (r *Router) Near(ctx context.Context, n placement.NodeID) context.Context {
-	if !r.loads.whereabouts(r.opts.Placement.View()).several {
+	if !r.Loads.whereabouts(r.Opts.Placement.View()).several {
 		return ctx
 	}
 	return context.WithValue(ctx, nearKey{}, n)
 }
 
-// nearConn is Near for what came over a connection.
-func (r *Router) nearConn(ctx context.Context, conn *wire.ConnInfo) context.Context {
-	if !r.loads.whereabouts(r.opts.Placement.View()).several {
+// WithLocality is Near for what came over a connection.
+func (r *Router) WithLocality(ctx context.Context, conn *wire.ConnInfo) context.Context {
+	if !r.Loads.whereabouts(r.Opts.Placement.View()).several {
 		return ctx
 	}
 	return context.WithValue(ctx, nearKey{}, nearOf(conn))
@@ -145,75 +143,33 @@ func nearOf(conn *wire.ConnInfo) placement.NodeID {
 	return placement.NodeID(conn.Near())
 }
 
-// place is where a request comes from. One without a connection is of this node.
-func (r *Router) place(ctx context.Context, v *placement.View) uint8 {
-	w := r.loads.whereabouts(v)
+// Locality is where a request comes from. One without a connection is of this node.
+func (r *Router) Locality(ctx context.Context, v *placement.View) uint8 {
+	w := r.Loads.whereabouts(v)
 	if !w.several {
 		return 0
 	}
 	n, ok := ctx.Value(nearKey{}).(placement.NodeID)
 	if !ok {
-		n = r.opts.Self
+		n = r.Opts.Self
 	}
 	return w.of[n]
 }
 
-// countSteps counts what transactions write here.
-func (r *Router) countSteps(ctx context.Context, steps []*step) {
-	v := r.opts.Placement.View()
-	place := r.place(ctx, v)
-	count := func(p placement.PartitionID, part *txn.Part) {
-		for i := range part.Writes {
-			r.loads.served(v, p, part.Writes[i].Collection, part.Writes[i].ID, place, true)
-		}
-	}
-	for _, s := range steps {
-		switch x := s.x; {
-		case x.Prepare != nil:
-			count(x.Partition, &x.Prepare.Part)
-		case x.Decide != nil:
-			count(x.Partition, &x.Decide.Part)
-		case x.Commit != nil:
-			for i := range x.Commit.Parts {
-				count(x.Commit.Parts[i].Partition, &x.Commit.Parts[i].Part)
-			}
-		}
-	}
-}
-
-// looksAsRead is how many documents a query looks at for the work of reading one by its ID.
-const looksAsRead = 10
-
-// countFind counts what a query has taken here, if it was about few partitions. What looks at all
-// documents of a group moves with no partition: evening out the documents evens that out.
-func (r *Router) countFind(ctx context.Context, q *groupFind, found *groupFound) {
-	if len(q.keys) == 0 && (len(q.in.Partitions) == 0 || len(q.in.Partitions) > 4) {
-		return
-	}
-	v := r.opts.Placement.View()
-	place := r.place(ctx, v)
-	for i := range q.keys {
-		r.loads.served(v, q.keys[i].Partition, q.keys[i].Collection, q.keys[i].ID, place, false)
-	}
-	for _, p := range q.in.Partitions {
-		r.loads.add(v, p, place, 1+found.looked/looksAsRead/uint64(len(q.in.Partitions)), 0)
-	}
-}
-
 // Load is this node's report for package balance.
 func (r *Router) Load() *balance.Report {
-	l := &r.loads
-	out := &balance.Report{Node: r.opts.Self, Start: l.start}
-	v := r.opts.Placement.View()
+	l := &r.Loads
+	out := &balance.Report{Node: r.Opts.Self, Start: l.start}
+	v := r.Opts.Placement.View()
 	sizes := map[placement.PartitionID]fsm.PartitionSize{}
 	for i := range v.Groups {
 		id := v.Groups[i].ID
-		g, ok := r.opts.Groups.Group(id)
+		g, ok := r.Opts.Groups.Group(id)
 		if !ok {
 			continue
 		}
-		machine, has := machineOf(g)
-		if leader, _, known := g.Leader(); !known || leader != r.opts.Self || !has {
+		machine, has := MachineOf(g)
+		if leader, _, known := g.Leader(); !known || leader != r.Opts.Self || !has {
 			continue
 		}
 		for p, s := range machine.PartitionSizes() {
@@ -322,11 +278,4 @@ func (h *hotDocuments) named() (out []balance.Hot) {
 	}
 	slices.SortFunc(out, func(a, b balance.Hot) int { return int(b.Share) - int(a.Share) })
 	return out[:min(len(out), balance.MaxHot)]
-}
-
-// hideHot leaves out which documents are busy, for users who may not see what others do.
-func (r *Router) hideHot(conn *wire.ConnInfo, s *api.NodeStatus) {
-	if len(s.Balancer.Hot) > 0 && r.allow(conn, api.KindQueries, &api.QueriesRequest{}) != nil {
-		s.Balancer.Hot = nil
-	}
 }

@@ -5,16 +5,16 @@ import (
 	"sync"
 )
 
-// room is the memory that answers in the making may take on this node, all of
+// Room is the memory that answers in the making may take on this node, all of
 // them together. Documents are counted from before they are copied out of the
 // engine, or asked for at another node, until the answer is handed to its
 // connection, which has bounds of its own.
 //
 // Nobody who holds room waits for more, so those who wait always get their turn.
-type room struct {
-	mu      sync.Mutex
-	free    int64       // guarded by mu
-	waiting []*roomWait // guarded by mu; first come, first served
+type Room struct {
+	Mu      sync.Mutex
+	Free    int64       // guarded by mu
+	Waiting []*roomWait // guarded by mu; first come, first served
 }
 
 type roomWait struct {
@@ -22,74 +22,74 @@ type roomWait struct {
 	ready chan struct{} // closed when the bytes were given
 }
 
-func newRoom(bytes int64) *room { return &room{free: bytes} }
+func NewRoom(bytes int64) *Room { return &Room{Free: bytes} }
 
 // try takes bytes if they are there and nobody waits.
-func (m *room) try(bytes int64) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.waiting) > 0 || m.free < bytes {
+func (m *Room) try(bytes int64) bool {
+	m.Mu.Lock()
+	defer m.Mu.Unlock()
+	if len(m.Waiting) > 0 || m.Free < bytes {
 		return false
 	}
-	m.free -= bytes
+	m.Free -= bytes
 	return true
 }
 
 // take waits for bytes; false: ctx has ended first.
-func (m *room) take(ctx context.Context, bytes int64) bool {
-	m.mu.Lock()
-	if len(m.waiting) == 0 && m.free >= bytes {
-		m.free -= bytes
-		m.mu.Unlock()
+func (m *Room) take(ctx context.Context, bytes int64) bool {
+	m.Mu.Lock()
+	if len(m.Waiting) == 0 && m.Free >= bytes {
+		m.Free -= bytes
+		m.Mu.Unlock()
 		return true
 	}
 	w := &roomWait{bytes, make(chan struct{})}
-	m.waiting = append(m.waiting, w)
-	m.mu.Unlock()
+	m.Waiting = append(m.Waiting, w)
+	m.Mu.Unlock()
 	select {
 	case <-w.ready:
 		return true
 	case <-ctx.Done():
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for i, other := range m.waiting {
+	m.Mu.Lock()
+	defer m.Mu.Unlock()
+	for i, other := range m.Waiting {
 		if other == w {
-			m.waiting = append(m.waiting[:i], m.waiting[i+1:]...)
+			m.Waiting = append(m.Waiting[:i], m.Waiting[i+1:]...)
 			m.serveLocked()
 			return false
 		}
 	}
-	m.free += bytes // given at the same moment
+	m.Free += bytes // given at the same moment
 	m.serveLocked()
 	return false
 }
 
-func (m *room) give(bytes int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.free += bytes
+func (m *Room) give(bytes int64) {
+	m.Mu.Lock()
+	defer m.Mu.Unlock()
+	m.Free += bytes
 	m.serveLocked()
 }
 
-func (m *room) serveLocked() {
-	for len(m.waiting) > 0 && m.waiting[0].bytes <= m.free {
-		w := m.waiting[0]
-		m.waiting[0] = nil
-		m.waiting = m.waiting[1:]
-		m.free -= w.bytes
+func (m *Room) serveLocked() {
+	for len(m.Waiting) > 0 && m.Waiting[0].bytes <= m.Free {
+		w := m.Waiting[0]
+		m.Waiting[0] = nil
+		m.Waiting = m.Waiting[1:]
+		m.Free -= w.bytes
 		close(w.ready)
 	}
 }
 
-// share is what one request holds of the room, and of the frame that its answer
+// Share is what one request holds of the room, and of the frame that its answer
 // is to be. It is safe for concurrent use: a request reads in several groups at
 // once.
 //
 // Invariant: used ≤ held, and used ≤ most.
-type share struct {
-	room  *room
-	most  int64      // bytes of documents in the answer
+type Share struct {
+	Room  *Room
+	Most  int64      // bytes of documents in the answer
 	first sync.Mutex // held by the part of the request that waits for all of them
 
 	mu   sync.Mutex
@@ -102,14 +102,14 @@ type share struct {
 const (
 	// stepBytes is how much more is held at once when documents are many.
 	stepBytes = 256 << 10
-	// usualBytes is what a document of unknown size is first taken for. If all were
+	// UsualBytes is what a document of unknown size is first taken for. If all were
 	// counted as the largest possible one, four requests would fill the room.
-	usualBytes = 1 << 20
+	UsualBytes = 1 << 20
 )
 
-// begin waits until the request holds something, bytes to begin with. False:
+// Begin waits until the request holds something, bytes to begin with. False:
 // ctx has ended first.
-func (s *share) begin(ctx context.Context, bytes int64) bool {
+func (s *Share) Begin(ctx context.Context, bytes int64) bool {
 	s.first.Lock()
 	defer s.first.Unlock()
 	s.mu.Lock()
@@ -118,7 +118,7 @@ func (s *share) begin(ctx context.Context, bytes int64) bool {
 	if holds {
 		return true
 	}
-	if !s.room.take(ctx, bytes) {
+	if !s.Room.take(ctx, bytes) {
 		return false
 	}
 	s.mu.Lock()
@@ -127,17 +127,17 @@ func (s *share) begin(ctx context.Context, bytes int64) bool {
 	return true
 }
 
-// use takes a document into the answer; false: it must be left out.
-func (s *share) use(bytes int64) bool {
+// Use takes a document into the answer; false: it must be left out.
+func (s *Share) Use(bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.used+bytes > s.most {
+	if s.used+bytes > s.Most {
 		return false
 	}
 	if lacks := s.used + bytes - s.held; lacks > 0 {
-		more := max(lacks, min(stepBytes, s.most-s.used))
-		if !s.room.try(more) {
-			if more = lacks; !s.room.try(more) {
+		more := max(lacks, min(stepBytes, s.Most-s.used))
+		if !s.Room.try(more) {
+			if more = lacks; !s.Room.try(more) {
 				return false
 			}
 		}
@@ -147,17 +147,17 @@ func (s *share) use(bytes int64) bool {
 	return true
 }
 
-// reserve is use for documents that are yet to come: as many bytes as there is
-// room for, no more than want, and no less than least unless it is nothing.
+// Reserve is use for documents that are yet to come: as many bytes as there is
+// Room for, no more than want, and no less than least unless it is nothing.
 // Other parts of the request may have reserved more than they need; it waits
 // for those. unreserve ends it.
-func (s *share) reserve(want, least int64) int64 {
+func (s *Share) Reserve(want, least int64) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
-		got := min(want, s.most-s.used)
+		got := min(want, s.Most-s.used)
 		if lacks := s.used + got - s.held; lacks > 0 {
-			if s.room.try(lacks) {
+			if s.Room.try(lacks) {
 				s.held += lacks
 			} else {
 				got = s.held - s.used
@@ -178,8 +178,8 @@ func (s *share) reserve(want, least int64) int64 {
 	}
 }
 
-// unreserve gives back what a reservation did not need.
-func (s *share) unreserve(bytes int64) {
+// Unreserve gives back what a reservation did not need.
+func (s *Share) Unreserve(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.used -= bytes
@@ -189,21 +189,21 @@ func (s *share) unreserve(bytes int64) {
 	}
 }
 
-// trim gives back what no document uses: the request is going to wait.
-func (s *share) trim() {
+// Trim gives back what no document uses: the request is going to wait.
+func (s *Share) Trim() {
 	s.mu.Lock()
 	spare := s.held - s.used
 	s.held = s.used
 	s.mu.Unlock()
 	if spare > 0 {
-		s.room.give(spare)
+		s.Room.give(spare)
 	}
 }
 
-// release gives back everything: the answer is its connection's affair now.
-func (s *share) release() {
+// Release gives back everything: the answer is its connection's affair now.
+func (s *Share) Release() {
 	s.mu.Lock()
 	s.used = 0
 	s.mu.Unlock()
-	s.trim()
+	s.Trim()
 }

@@ -1,21 +1,14 @@
-// Package feed puts the changes of all shard groups and those of the catalog into one order.
-//
-//	pages of groups ──┐
-//	                  ├─► Merge ──► a batch: whole up to Until, and no commit is cut if it can be helped
-//	the journal ──────┘
-//
-// It reads nothing and waits for nothing; package router does.
 package feed
 
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -133,26 +126,12 @@ type Scope struct {
 	Database   string // or those of a database; empty: all
 }
 
-// OwnDatabase has the collections whose names have no dot.
-const OwnDatabase = "idb"
-
-// systemDatabase has what nodes note in documents, such as the sessions of MongoDB's drivers. A
-// feed of everything leaves it out.
-const systemDatabase = "system"
-
 // Has says whether a collection of that name is in the scope.
 func (s Scope) Has(name string) bool {
 	if s.Collection != "" {
 		return name == s.Collection
 	}
-	db, _, dotted := strings.Cut(name, ".")
-	if !dotted {
-		db = OwnDatabase
-	}
-	if s.Database == "" {
-		return db != systemDatabase
-	}
-	return db == s.Database
+	return router.InDatabase(s.Database, name)
 }
 
 // Followed are the collections that a feed is of, with their names: also those that were dropped

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -90,7 +91,7 @@ func TestFollow(t *testing.T) {
 		{Scope{}, 10, "map[1:users 2:users 3:users 4:shop.a]"},
 		{Scope{Collection: "users"}, 30, "map[2:users 3:users]"},
 		{Scope{Database: "shop"}, 10, "map[4:shop.a]"},
-		{Scope{Database: OwnDatabase}, 60, "map[3:users]"},
+		{Scope{Database: router.DefaultDatabase}, 60, "map[3:users]"},
 	} {
 		if f := tc.scope.Follow(v, tc.from); fmt.Sprint(f.Names) != tc.want || !f.Whole {
 			t.Errorf("%+v after %d: %v", tc.scope, tc.from, f)

@@ -10,7 +10,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -26,8 +27,9 @@ type call struct {
 	more  bool           // the client reads another answer after this one
 	run   *running.Query // as people see the command
 
-	scope   router.Scope // the user's permissions when the command began
-	own     *client.DB   // of who asks; nil: not needed yet
+	scope   auth.Scope      // the user's permissions when the command began
+	engine  *engine.Session // of the user
+	own     *client.DB      // of who asks; nil: not needed yet
 	session session
 	at      client.Timestamp // at which the command reads; 0: the newest
 	reads   []string         // the collections that its cursor reads; an empty name stands for all
@@ -205,13 +207,14 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		c.limit = 0 // maxTimeMS is how long it waits for events
 	}
 	var cancel context.CancelFunc
-	if ctx = router.As(ctx, conn.who); c.limit > 0 {
+	if ctx = auth.As(ctx, conn.who); c.limit > 0 {
 		c.began = time.Now()
 		ctx, cancel = context.WithDeadline(ctx, c.began.Add(c.limit))
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}
 	defer cancel()
+	c.engine = c.s.o.Engine.SessionOf(ctx)
 	if cmd.reads || cmd.writes || name == "getMore" {
 		c.begin(name, cancel)
 		defer func() { c.run.End() }() // of a cursor it is another one then

@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // conn is one client's connection. Commands are served one after the other, as drivers
@@ -25,9 +25,9 @@ type conn struct {
 
 	readEnd time.Time // the time limit of reads; zero: there is none
 
-	login *router.Login   // on its way; nil: none
-	who   router.Identity // who has logged in; empty: nobody
-	app   string          // the name that the client's program has; empty: it told none
+	login *auth.Login   // on its way; nil: none
+	who   auth.Identity // who has logged in; empty: nobody
+	app   string        // the name that the client's program has; empty: it told none
 
 	follows bool // the client of the command that runs reads several answers
 	packer  byte // the compressor of the command that runs
@@ -49,7 +49,7 @@ const keepAnswer = 64 << 10
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, at: nc.RemoteAddr().String()}
-	c.ctx, c.end = context.WithCancel(router.Via(s.ctx, "mongodb", c.at))
+	c.ctx, c.end = context.WithCancel(auth.Via(s.ctx, "mongodb", c.at))
 	return c
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -25,7 +25,7 @@ type cursor struct {
 	user string // who has opened it
 	// reads are the collections that it reads; an empty name stands for all. Each batch needs the right again.
 	reads []string
-	scope router.Scope // the user's permissions when it was opened
+	scope auth.Scope // the user's permissions when it was opened
 
 	session string       // in which it was opened, as in records; empty: in none
 	txn     *transaction // in which it was opened; nil: in none

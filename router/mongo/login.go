@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 func init() {
@@ -21,7 +21,7 @@ func init() {
 	})
 	register("authenticate", command{fields: shapes{"authenticate": anything, "mechanism": text | required, "user": anything}, run: runAuthenticate})
 	register("logout", command{fields: shapes{"logout": anything}, run: func(_ context.Context, c *call, _ *reply) error {
-		c.conn.login, c.conn.who = nil, router.Identity{}
+		c.conn.login, c.conn.who = nil, auth.Identity{}
 		return nil
 	}})
 }
@@ -32,7 +32,7 @@ func runAuthenticate(_ context.Context, c *call, r *reply) error {
 	if mechanism, _ := c.get("mechanism").Str(); mechanism != "MONGODB-X509" || who.Client == "" || c.s.o.Logins == nil || !c.s.o.Logins.Certificate(who.Client, c.conn.at, "mongodb") {
 		return refuse(codeAuthentication, "Authentication failed.")
 	}
-	c.conn.who = router.Identity{User: who.Client}
+	c.conn.who = auth.Identity{User: who.Client}
 	r.string("dbname", "$external")
 	r.string("user", who.Client)
 	return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // A driver repeats a write whose answer was lost, perhaps at another node, under the same session
@@ -63,7 +63,7 @@ func (rs *records) ready(ctx context.Context) ([]string, error) {
 	if known != nil {
 		return known, nil
 	}
-	db, err := rs.connect(router.Itself(ctx))
+	db, err := rs.connect(auth.Itself(ctx))
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -30,16 +31,18 @@ func (noLogger) Warn(string, ...any)  {}
 
 // Options are the settings of a server.
 type Options struct {
-	// Connect gives the client of the user that the context names (router.UserOf). The server
+	// Engine runs the commands.
+	Engine *engine.Engine
+	// Connect gives the client of the user that the context names (auth.UserOf). The server
 	// does not close it.
 	Connect func(context.Context) (*client.DB, error)
 	// Administer is Connect for commands that change the catalog. Its client tells the audit log where the
 	// user is connected. Nil: Connect.
 	Administer func(context.Context) (*client.DB, error)
 	// GetHere reads a document without a client if it can, as router.Router.GetHere does. Nil: it never can.
-	GetHere func(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) (now client.Timestamp)
+	GetHere func(ctx context.Context, who *auth.Identity, collection, id string, found func(api.Document)) (now client.Timestamp)
 	// Logins check passwords. Nil: there are no users.
-	Logins *router.Logins
+	Logins *auth.Logins
 	Logger Logger
 	// Admit refuses a connection for what it shows of itself. Nil: none.
 	Admit func(net.Conn) error

@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -348,9 +348,9 @@ func TestStalledFrame(t *testing.T) {
 // TestSilentStrangers: where the cluster has users, who does not log in and says nothing more is let
 // go. Without users a client may be silent.
 func TestSilentStrangers(t *testing.T) {
-	logins := func(users ...placement.User) *router.Logins {
+	logins := func(users ...placement.User) *auth.Logins {
 		v := placement.NewView(&placement.State{ClusterID: "0123456789", Users: users})
-		return router.NewLogins(func() *placement.View { return v })
+		return auth.NewLogins(func() *placement.View { return v })
 	}
 	_, open := serve(t, Options{StrangerTimeout: 20 * time.Millisecond, Logins: logins()})
 	s, closed := serve(t, Options{StrangerTimeout: 20 * time.Millisecond, Logins: logins(placement.User{User: api.User{Name: "ada", Roles: []string{"owner"}}})})

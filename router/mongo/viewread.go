@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -39,7 +39,7 @@ func (c *call) findView(ctx context.Context, name string) (*view, error) {
 	if err != nil || db.Knows(name) {
 		return nil, err
 	}
-	node, err := c.s.o.Connect(router.Itself(ctx)) // users have no right to see definitions
+	node, err := c.s.o.Connect(auth.Itself(ctx)) // users have no right to see definitions
 	if err != nil {
 		return nil, err
 	}

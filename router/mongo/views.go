@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -102,7 +102,7 @@ func (c *call) dropViews(ctx context.Context) error {
 
 // views lists a database's views as listCollections does: of those that the user may not read, the names.
 func (c *call) views(ctx context.Context, nameOnly bool) (out []doc.Ordered, err error) {
-	db, err := c.s.o.Connect(router.Itself(ctx))
+	db, err := c.s.o.Connect(auth.Itself(ctx))
 	if err != nil {
 		return nil, err
 	}

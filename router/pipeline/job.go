@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // A job is a pipeline that writes, under a name. A client sends it again if it has lost the answer,
@@ -89,7 +89,7 @@ func requestHash(req *api.AggregateRequest) []byte {
 
 // prepareJobs creates the collection of records, and now and then deletes old ones.
 func (s *Service) prepareJobs(ctx context.Context) error {
-	db, err := s.Connect(router.Itself(ctx))
+	db, err := s.Connect(auth.Itself(ctx))
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -49,7 +49,7 @@ func (s *Service) serveJob(ctx context.Context, run *running.Query, req *api.Agg
 	if err := s.prepareJobs(ctx); err != nil {
 		return nil, refusalOf(ctx, req, err)
 	}
-	who, _ := router.UserOf(ctx)
+	who, _ := auth.UserOf(ctx)
 	for overtaken := false; ; overtaken = true {
 		j := &job{ClientStore: s.storeOf(run, req), name: req.Job, id: jobID(who.User, req.Job)}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}

@@ -5,5 +5,5 @@
 //	scraper ── Basic, certificate ──────┴─► Gate.Need(right) ──► page, with the user in the context
 //
 // A page does what its user asks for through the client that the context's user has
-// (router.As, router.UserOf), and so with the user's rights.
+// (auth.As, auth.UserOf), and so with the user's rights.
 package web

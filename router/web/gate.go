@@ -10,13 +10,13 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // Options of a Gate. All are needed.
 type Options struct {
 	View   func() *placement.View // the newest state of the cluster
-	Logins *router.Logins
+	Logins *auth.Logins
 	// Certified is whom the certificate of a request's connection names; empty: nobody.
 	Certified func(*http.Request) string
 	// Encrypted says whether a request came over an encrypted connection.
@@ -41,11 +41,11 @@ type Caller struct {
 
 	view *placement.View
 	user *placement.User
-	who  router.Identity
+	who  auth.Identity
 }
 
 // As says in a context that something is done for the caller.
-func (c Caller) As(ctx context.Context) context.Context { return router.As(ctx, c.who) }
+func (c Caller) As(ctx context.Context) context.Context { return auth.As(ctx, c.who) }
 
 // May says whether the caller has one of some rights on a collection; empty: on the cluster.
 func (c Caller) May(rights api.Rights, collection string) bool {
@@ -71,7 +71,7 @@ func (g *Gate) Caller(r *http.Request) (Caller, error) {
 
 // identify reads what a request has to prove who sends it. What it names itself wins over the
 // connection's certificate.
-func (g *Gate) identify(r *http.Request, v *placement.View) (*router.Identity, error) {
+func (g *Gate) identify(r *http.Request, v *placement.View) (*auth.Identity, error) {
 	if user, password, ok := r.BasicAuth(); ok {
 		if err := g.confidential(r); err != nil {
 			return nil, err
@@ -91,7 +91,7 @@ func (g *Gate) identify(r *http.Request, v *placement.View) (*router.Identity, e
 	if _, ok := v.User(name); ok { // a certificate without a user only admits the connection
 		g.o.Logins.Certificate(name, r.RemoteAddr, "http")
 	}
-	return &router.Identity{User: name}, nil
+	return &auth.Identity{User: name}, nil
 }
 
 // confidential refuses passwords and tokens that others on the network could read.
@@ -145,7 +145,7 @@ func (g *Gate) need(rights api.Rights, next http.Handler, own bool) http.Handler
 			return
 		case rights != 0 && !c.May(rights, ""):
 			g.o.Logins.Denied(c.User, r.RemoteAddr, "http", audit.Record{Action: audit.Clean(r.Method, 16) + " " + r.Pattern, Code: api.CodeNotAllowed, Detail: rights.String()})
-			http.Error(w, router.Denial(c.User, rights, "").Message, http.StatusForbidden)
+			http.Error(w, auth.Denial(c.User, rights, "").Message, http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r.WithContext(c.As(r.Context())))

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // TestGate: who is let in to a page for those who may manage, from where.
@@ -26,14 +26,14 @@ func TestGate(t *testing.T) {
 	}})
 	corp := placement.NewView(&placement.State{Providers: []api.Provider{{Name: "corp", Roles: []api.GroupRole{{Group: "*", Role: "reader"}}}}})
 	for until, in := range map[uint64]bool{1: false, 1 << 40: true} {
-		if i := (&router.Identity{User: "corp:eve", Claims: api.Claims{Until: until}}); (i.In(corp) != nil) != in || i.In(closed) != nil {
+		if i := (&auth.Identity{User: "corp:eve", Claims: api.Claims{Until: until}}); (i.In(corp) != nil) != in || i.In(closed) != nil {
 			t.Errorf("a token that ends at %d: %+v", until, i.In(corp))
 		}
 	}
 	view, certified, encrypted := closed, "", true
 	now := func() *placement.View { return view }
 	g := NewGate(Options{
-		View: now, Logins: router.NewLogins(now),
+		View: now, Logins: auth.NewLogins(now),
 		Certified: func(*http.Request) string { return certified },
 		Encrypted: func(*http.Request) bool { return encrypted },
 		End: func(_ context.Context, s placement.EndedSession) error {
@@ -44,7 +44,7 @@ func TestGate(t *testing.T) {
 		},
 	})
 	page := g.Need(api.RightManage, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		user, all := router.UserOf(r.Context())
+		user, all := auth.UserOf(r.Context())
 		if all {
 			t.Error("the page acts for the node")
 		}

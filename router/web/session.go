@@ -13,7 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // session is what a browser's cookie says. It is signed with a secret that all nodes know, so that
@@ -73,19 +73,19 @@ func readSession(r *http.Request, v *placement.View) *session {
 }
 
 // openSession is whose session a request's cookie says; nil: nobody's that is open.
-func (g *Gate) openSession(r *http.Request, v *placement.View) *router.Identity {
+func (g *Gate) openSession(r *http.Request, v *placement.View) *auth.Identity {
 	s := readSession(r, v)
 	if s == nil || v.SessionEnded(s.ended()) {
 		return nil
 	}
 	if len(s.Key) == 0 {
-		return &router.Identity{User: s.User, Claims: api.Claims{Groups: s.Groups, Until: uint64(s.Until)}}
+		return &auth.Identity{User: s.User, Claims: api.Claims{Groups: s.Groups, Until: uint64(s.Until)}}
 	}
 	u, ok := v.User(s.User)
 	if !ok || !hmac.Equal(keyHash(u.Credentials.StoredKey), s.Key) {
 		return nil
 	}
-	return &router.Identity{User: s.User}
+	return &auth.Identity{User: s.User}
 }
 
 // Login serves POST /login with user and password, or with a provider's token, as a form's fields or as
@@ -115,7 +115,7 @@ func (g *Gate) Login(w http.ResponseWriter, r *http.Request) {
 		ask.User, ask.Password = r.PostFormValue("user"), r.PostFormValue("password")
 		ask.Token = r.PostFormValue("token")
 	}
-	var who *router.Identity
+	var who *auth.Identity
 	var err error
 	if ask.Token != "" {
 		who, err = g.o.Logins.Token(r.Context(), ask.Token, r.RemoteAddr, "http")

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // pipelineMemory is how many bytes all pipelines of a node gather together in memory.
@@ -42,7 +42,7 @@ type ownClient struct {
 	all      bool   // it is for the node itself
 	password string // of nodes when it dialed; empty: there were no users
 	claims   string // the groups in the token of a provider's user, as text
-	via      string // where the user is connected, if the audit log wants to know (router.ViaOf)
+	via      string // where the user is connected, if the audit log wants to know (auth.ViaOf)
 }
 
 // maxOwnClients is how many are kept; then the one goes that nobody has used for longest.
@@ -60,14 +60,14 @@ func (o *ownClients) administer(ctx context.Context) (*client.DB, error) { retur
 // from gives a user's client. If it is wanted, the client says where the user is.
 func (o *ownClients) from(ctx context.Context, wanted bool) (*client.DB, error) {
 	var who ownClient
-	user, all := router.UserOf(ctx)
+	user, all := auth.UserOf(ctx)
 	v := o.view()
 	who.user, who.all, who.password = user.User, all, v.NodeLogin.Password
 	if c := user.Claims; c.Until != 0 {
 		who.claims = fmt.Sprintf("%q", c.Groups)
 	}
 	if wanted {
-		who.via = router.ViaOf(ctx)
+		who.via = auth.ViaOf(ctx)
 	}
 	db, err := o.have(who, nil)
 	if db != nil || err != nil {
@@ -172,7 +172,7 @@ func (n *Node) dialOwn(ctx context.Context, who ownClient) (*client.DB, error) {
 	}
 	options := []client.Option{client.WithName(ownName + n.cfg.ID + who.via), client.WithDialer(dial), client.WithPatience(ownPatience)}
 	if who.password != "" && (who.all || who.user != "") {
-		user, _ := router.UserOf(ctx)
+		user, _ := auth.UserOf(ctx)
 		// Cursors and transactions outlast the token with which they began.
 		options = append(options, client.WithNode(who.password, who.user, user.Unexpiring().Claims))
 	}

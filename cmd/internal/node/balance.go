@@ -100,7 +100,7 @@ func (n *Node) reports(ctx context.Context) (out []*balance.Report) {
 	for i := range v.Nodes {
 		id := v.Nodes[i].ID
 		if id == n.self {
-			answers <- n.router.Load()
+			answers <- n.engine.Load()
 			continue
 		}
 		asked.Go(func() {

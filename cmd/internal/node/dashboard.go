@@ -7,7 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/dashboard"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/web"
 )
 
@@ -23,7 +23,7 @@ func (n *Node) dashboard(gate *web.Gate) http.Handler {
 			case !c.Open && c.User == "":
 				return nil, "", api.Refuse(api.CodeNotLoggedIn, "authentication required: log in as a user")
 			}
-			return router.Via(c.As(r.Context()), "http", r.RemoteAddr), c.User, nil
+			return auth.Via(c.As(r.Context()), "http", r.RemoteAddr), c.User, nil
 		},
 		Connect: n.own.administer,
 		Known:   n.knownHost,

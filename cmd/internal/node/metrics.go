@@ -17,7 +17,8 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
@@ -329,13 +330,13 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			}
 		}
 	}
-	s := n.router.TxnStats()
+	s := n.engine.Commits.TxnStats()
 	for o, count := range s.Outcomes {
-		c.txns.send(ch, float64(count), router.TxnOutcome(o).String())
+		c.txns.send(ch, float64(count), commit.TxnOutcome(o).String())
 	}
 	c.txnRetries.send(ch, float64(s.Retries))
 	c.txnRunning.send(ch, float64(s.Running))
-	c.query(ch, n.router.QueryStats())
+	c.query(ch, n.engine.Reads.QueryStats())
 	c.log(ch, n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile
 		c.engine(ch, "state", m)
@@ -403,7 +404,7 @@ func (c *collector) group(ch chan<- prometheus.Metric, group string, leads bool,
 }
 
 // query sends what the queries took that this node has answered.
-func (c *collector) query(ch chan<- prometheus.Metric, s router.QueryStats) {
+func (c *collector) query(ch chan<- prometheus.Metric, s exec.QueryStats) {
 	for how, n := range s.Plans {
 		c.queries.send(ch, float64(n), how)
 	}

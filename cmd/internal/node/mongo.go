@@ -9,7 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -22,6 +22,7 @@ func (n *Node) serveMongo() {
 	}
 	log := n.log.Named("mongo")
 	n.mongo = mongo.NewServer(mongo.Options{
+		Engine:     n.engine,
 		Connect:    n.own.get,
 		Administer: n.own.administer,
 		GetHere:    n.getHere,
@@ -49,11 +50,11 @@ func (n *Node) serveMongo() {
 }
 
 // getHere reads a document for the door without a request, unless somebody records or traces requests.
-func (n *Node) getHere(ctx context.Context, who *router.Identity, collection, id string, found func(api.Document)) hlc.Timestamp {
+func (n *Node) getHere(ctx context.Context, who *auth.Identity, collection, id string, found func(api.Document)) hlc.Timestamp {
 	if n.clients.Recording() || n.cfg.Traces.To != "" {
 		return 0
 	}
-	return n.router.GetHere(ctx, who, collection, id, found)
+	return n.native.GetHere(ctx, who, collection, id, found)
 }
 
 // MongoAddr is where MongoDB's clients connect; empty: nowhere.

@@ -22,7 +22,10 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/native"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/shardgroup"
@@ -48,7 +51,8 @@ type Node struct {
 	peers      *transport.Peers
 	host       *shardgroup.Host
 	places     *placement.Service
-	router     *router.Router
+	engine     *engine.Engine
+	native     *native.Server
 	reconciler atomic.Pointer[admin.Reconciler] // nil until in a cluster
 	adopter    *admin.Adopter
 	init       *admin.Initialiser
@@ -61,7 +65,7 @@ type Node struct {
 	running    *running.Set
 	recorder   recorder
 	tracer     trace.Tracer
-	logins     *router.Logins
+	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
 
 	listeners ports
@@ -274,30 +278,33 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		FS: n.cfg.FS, Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) },
 	})
-	n.logins = router.NewLogins(n.places.View)
-	n.router = router.New(router.Options{
-		Self: n.self, Placement: n.places, Groups: router.FromHost(n.host), Peers: n.peers, RoundTrip: n.links.roundTrip,
-		Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log.Named("router"), SlowQuery: max(n.cfg.SlowQuery, 0),
-		MaxDocument: n.cfg.MaxDocumentBytes,
-		Status:      n.status,
-		Init: func(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, error) {
-			return n.init.Init(ctx, req)
+	n.logins = auth.NewLogins(n.places.View)
+	n.engine = engine.New(engine.Options{
+		Router: router.Options{
+			Self: n.self, Placement: n.places, Groups: router.FromHost(n.host), Peers: n.peers, RoundTrip: n.links.roundTrip,
+			Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log.Named("router"), SlowQuery: max(n.cfg.SlowQuery, 0),
+			MaxDocument: n.cfg.MaxDocumentBytes, Status: n.status, Running: n.running,
+		},
+		Admin: admin.ServiceOptions{
+			Init: func(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, error) {
+				return n.init.Init(ctx, req)
+			},
+			Support: support{n},
+			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
 		Logins:    n.logins,
 		Aggregate: (&pipeline.Service{Connect: n.own.get, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)}).Serve,
-		Running:   n.running,
-		Support:   support{n},
-		Members:   admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 	})
-	n.host.SetResolver(n.router)
+	n.native = native.NewServer(n.engine)
+	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
 	n.init = admin.NewInitialiser(admin.InitOptions{
 		Self: n.self, Cluster: reach{n}, Placement: n.places, Logger: log.Named("init"),
 	})
 	n.clients = wire.NewServer(wire.ServerOptions{
-		Handler:  n.router,
+		Handler:  n.native,
 		Hello:    n.hello,
-		Stranger: n.router.Stranger,
+		Stranger: n.native.Stranger,
 		Logger:   log.Named("clients"),
 		MaxConns: n.files.clients, MaxRefused: refused(n.files.clients),
 		Observe: n.metrics.observe, Trace: n.tracing(),
@@ -308,12 +315,12 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.peers.Handle(api.KindAdopt, n.adopter.Handle)
 	n.peers.Handle(api.KindReplica, n.serveReplica)
 	n.peers.HandleAtOnce(api.KindClock, n.clocks.handle)
-	for _, kind := range router.PeerKinds {
+	for kind, handle := range n.engine.PeerHandlers() {
 		n.peers.Handle(kind, func(ctx context.Context, from placement.NodeID, body []byte) ([]byte, error) {
-			return n.router.HandlePeer(n.router.Near(ctx, from), kind, body)
+			return handle(n.engine.Near(ctx, from), body)
 		})
 	}
-	n.peers.HandleClient(n.router)
+	n.peers.HandleClient(n.native)
 	return nil
 }
 
@@ -321,9 +328,9 @@ func (n *Node) serve() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.bg.Go(func() { n.renegotiate(ctx) })
 	n.bg.Go(func() { n.warnOpen(ctx) })
-	n.keepers.Go(func() { n.router.BuildUnique(ctx) })
-	n.keepers.Go(func() { n.router.MovePartitions(ctx) })
-	n.keepers.Go(func() { n.router.Expire(ctx, n.clocks.day) })
+	n.keepers.Go(func() { n.engine.Tasks.BuildUnique(ctx) })
+	n.keepers.Go(func() { n.engine.Tasks.MovePartitions(ctx) })
+	n.keepers.Go(func() { n.engine.Tasks.Expire(ctx, n.clocks.day) })
 	n.bg.Go(func() { n.restOwn(ctx) })
 	n.bg.Go(func() { n.copies(ctx) })
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
@@ -415,8 +422,8 @@ func (n *Node) hello(info *wire.ConnInfo, h *api.Hello) (api.HelloReply, *api.Er
 		return api.HelloReply{}, no
 	}
 	who, _ := certs.Of(info.Conn)
-	info.Identity = router.NewCaller(who.Client)
-	n.router.Certified(who.Client, info.Remote)
+	n.native.Accept(info, who.Client)
+	n.engine.Auth.Certified(who.Client, info.Remote)
 	id := n.clusterID()
 	if h.ClusterID != "" && id != "" && h.ClusterID != id {
 		return api.HelloReply{}, &api.Error{Code: api.CodeWrongCluster, Message: fmt.Sprintf(
@@ -531,8 +538,8 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 		cancel()
 	}
 	n.keepers.Wait()
-	if n.router != nil {
-		n.router.Close()
+	if n.engine != nil {
+		n.engine.Close()
 	}
 	n.bg.Wait()
 	if n.places != nil {

@@ -144,7 +144,7 @@ func (n *Node) reassign(ctx context.Context) {
 			return
 		}
 		if (local{n}).Leads(0) && !n.stopping.Load() {
-			done, lost, err := n.router.Reassign(ctx)
+			done, lost, err := n.engine.Admin.Reassign(ctx)
 			switch {
 			case err != nil:
 				n.log.Debug("the map is not compared with the shard groups yet", "error", err)

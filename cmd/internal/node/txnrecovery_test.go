@@ -29,7 +29,7 @@ func TestLeftBehind(t *testing.T) {
 	if _, err := things.Put(ctx, "seed", map[string]any{"n": 0}); err != nil {
 		t.Fatal(err)
 	}
-	r := d.Nodes()[0].router
+	r := d.Nodes()[0].engine.Commits
 	v, coll, err := d.Nodes()[0].places.Lookup(ctx, "things")
 	if err != nil {
 		t.Fatal(err)

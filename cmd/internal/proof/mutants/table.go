@@ -46,9 +46,9 @@ var (
 	learners        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresLearners$", seconds: 30}
 	heartbeat       = catcher{ring: "cluster", pkg: "shardgroup/transport", run: "^TestHeartbeatCannotDiverge$", seconds: 60}
 	idleGroup       = catcher{ring: "unit", pkg: "shardgroup/transport", run: "^TestIdleGroupSendsNothing$", seconds: 20}
-	scanPages       = catcher{ring: "unit", pkg: "router", run: "^TestScanPages$", seconds: 30}
-	scanSnapshot    = catcher{ring: "unit", pkg: "router", run: "^TestScanSnapshot$", seconds: 30}
-	finds           = catcher{ring: "unit", pkg: "router", run: "^TestFind$", seconds: 30}
+	scanPages       = catcher{ring: "unit", pkg: "router/exec", run: "^TestScanPages$", seconds: 30}
+	scanSnapshot    = catcher{ring: "unit", pkg: "router/exec", run: "^TestScanSnapshot$", seconds: 30}
+	finds           = catcher{ring: "unit", pkg: "router/exec", run: "^TestFind$", seconds: 30}
 	clientFaults    = catcher{ring: "unit", pkg: "client", run: "^TestExactlyOnce$", seconds: 60}
 	simulator       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", seconds: 60}
 	inherited       = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestNewLeaderKnowsWhatItInherited$", seconds: 30}
@@ -66,7 +66,7 @@ var (
 	resolvedBelow   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestResolvedIsBelowPrepared$", seconds: 30}
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
-	findOwn         = catcher{ring: "unit", pkg: "router", run: "^TestFindOwn$", seconds: 30}
+	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
 	lostLocks       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestLostLockShowsOneInstant$", seconds: 60}
 	parts           = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestEveryPartIsMissed$", seconds: 60}
 	offers          = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestTransferToNobody$", seconds: 60}
@@ -100,31 +100,31 @@ var (
 	feedMerged      = catcher{ring: "unit", pkg: "router/feed", run: "^TestMerge$", seconds: 10}
 	journalClosed   = catcher{ring: "unit", pkg: "placement", run: "^TestJournalClosed$", seconds: 10}
 	simFeed         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "feed"}, seconds: 60}
-	changesMerged   = catcher{ring: "unit", pkg: "router", run: "^TestChanges$", seconds: 30}
+	changesMerged   = catcher{ring: "unit", pkg: "router/feed", run: "^TestChanges$", seconds: 30}
 	oldView         = catcher{ring: "unit", pkg: "router/admin", run: "^TestOldViewDiscardsNothing$", seconds: 10}
 	predecessor     = catcher{ring: "unit", pkg: "router/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
 	outcomes        = catcher{ring: "unit", pkg: "shardgroup", run: "^TestProposalErrors$", seconds: 30}
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
-	uniqueBuilt     = catcher{ring: "unit", pkg: "router", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
-	globalFinds     = catcher{ring: "unit", pkg: "router", run: "^TestGlobalIndex$", seconds: 30}
-	globalLooks     = catcher{ring: "unit", pkg: "router", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
-	globalEnds      = catcher{ring: "unit", pkg: "router", run: "^TestGlobalIndexEnds$", seconds: 20}
-	expiry          = catcher{ring: "unit", pkg: "router", run: "^TestExpiryLooksAgain$", seconds: 10}
+	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
+	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
+	globalLooks     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
+	globalEnds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
+	expiry          = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestExpiryLooksAgain$", seconds: 10}
 	plans           = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestPlansFindWhatMatches$", seconds: 30}
 	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
-	planned         = catcher{ring: "unit", pkg: "router", run: "^TestFindByIndex$", seconds: 60}
+	planned         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
-	smallFinds      = catcher{ring: "unit", pkg: "router", run: "^TestSmallFind", seconds: 10}
-	columnChanges   = catcher{ring: "unit", pkg: "router", run: "^TestColumnsFollowChanges$", seconds: 10}
-	columnParts     = catcher{ring: "unit", pkg: "router", run: "^TestColumnsOfLargePartitions$", seconds: 10}
-	columnIndexes   = catcher{ring: "unit", pkg: "router", run: "^TestColumnsFromIndex$", seconds: 10}
+	smallFinds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestSmallFind", seconds: 10}
+	columnChanges   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
+	columnParts     = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
+	columnIndexes   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
-	indexUse        = catcher{ring: "unit", pkg: "router", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
+	indexUse        = catcher{ring: "unit", pkg: "router/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
 
 // table is the proof. A row is one mistake; a mistake without a row fails.

@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs/tasks"
+)
+
+// Reassign has the map and the shard groups agree after a recovery (placement/reassign.go). Each call
+// takes the next steps, and may be repeated by any node. It answers whether nothing is left to do, and
+// the partitions of which no group has all rows.
+func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.PartitionID, err error) {
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return false, nil, err
+	}
+	held := map[placement.GroupID]*placement.Holdings{}
+	for _, id := range router.GroupIDs(v) {
+		if held[id], err = r.holdings(ctx, v, id); err != nil {
+			return false, nil, err
+		}
+	}
+	// What moved meanwhile may look as if two groups had it, or none.
+	after, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil || after.Catalog != v.Catalog || after.Epoch != v.Epoch {
+		return false, nil, err
+	}
+	plan, lost := v.PlanReassign(held)
+	if plan != nil {
+		for _, o := range plan.Owners {
+			r.Log.Warn("the map follows a partition after the recovery", "partition", o.Partition, "from", v.Owners[o.Partition], "to", o.To)
+		}
+		result, err := r.Opts.Placement.Propose(ctx, placement.Command{Reassign: plan})
+		if err == nil {
+			err = result.Err()
+		}
+		return false, nil, err
+	}
+	agreed = true
+	for i, owner := range v.Owners {
+		p := placement.PartitionID(i)
+		if v.MoveOf(p) != nil || slices.Contains(lost, p) {
+			continue // its end settles the rest
+		}
+		for id, h := range held {
+			steps := followMap(v, p, id, h.Partitions[p])
+			if len(steps) == 0 || id != owner && held[owner].Partitions[p].Held != placement.HeldOwned {
+				continue // nobody removes anything before the owner serves
+			}
+			agreed = false
+			if err := tasks.ProposeMoveSteps(ctx, r.Router, id, false, steps); err != nil {
+				return false, nil, err
+			}
+		}
+	}
+	return agreed, lost, nil
+}
+
+// followMap is what a group has to do next about a partition that is not moving.
+func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID, x placement.Holding) []fsm.Command {
+	step := func(m fsm.Move) fsm.Command {
+		m.Partition = p
+		if m.Number == 0 {
+			m.Number = x.Number
+		}
+		return fsm.Command{Move: &m}
+	}
+	discard := &fsm.MoveDiscard{Left: x.Held == placement.HeldFenced, Documents: 500, Bytes: 1 << 20}
+	switch own := v.Owners[p] == id; {
+	case x.Held == placement.HeldNothing, own && x.Held == placement.HeldOwned, own && x.Held == placement.HeldPart:
+		return nil
+	case own && x.Held == placement.HeldFenced:
+		return []fsm.Command{step(fsm.Move{Unfence: &fsm.MoveUnfence{}})}
+	case own:
+		return []fsm.Command{step(fsm.Move{Activate: &fsm.MoveActivate{Epoch: v.Epoch}})}
+	case x.Held == placement.HeldOwned: // since before it gave the partition away, which it does not know any more
+		return []fsm.Command{step(fsm.Move{Number: v.NextMove, Fence: &fsm.MoveFence{To: v.Owners[p]}})}
+	}
+	return []fsm.Command{step(fsm.Move{Discard: discard})}
+}
+
+// holdings asks the leader of a group.
+func (r *Service) holdings(ctx context.Context, v *placement.View, id placement.GroupID) (h *placement.Holdings, err error) {
+	e := r.OnLeader(ctx, v, id, false, router.Subject{},
+		func(ctx context.Context, g router.Group) (err error) {
+			h, err = tasks.HoldingsHere(ctx, g)
+			return err
+		},
+		func(ctx context.Context, node placement.NodeID) error {
+			answer, err := r.Call(ctx, node, api.KindGroupMove, append(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), tasks.AskHoldings), 0)
+			if err == nil {
+				h, err = decodeHoldings(answer)
+			}
+			return err
+		})
+	if e != nil {
+		return nil, e
+	}
+	return h, nil
+}
+
+func decodeHoldings(b []byte) (*placement.Holdings, error) {
+	d := router.ReadPeer(b)
+	h := &placement.Holdings{Epoch: placement.Epoch(d.Uvarint()), LastMove: d.Uvarint(), Partitions: map[placement.PartitionID]placement.Holding{}}
+	for range d.Count(3, placement.MaxPartitions) {
+		p := placement.PartitionID(d.Uvarint32())
+		h.Partitions[p] = placement.Holding{Held: placement.Held(d.U8()), Number: d.Uvarint()}
+	}
+	return h, d.End()
+}

@@ -1,0 +1,144 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// ClusterInit serves KindClusterInit.
+func (r *Service) ClusterInit(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, *api.Error) {
+	if r.opts.Init == nil {
+		return nil, api.Refuse(api.CodeUnsupported, "this node does not form clusters")
+	}
+	reply, err := r.opts.Init(ctx, req)
+	if err != nil {
+		return nil, r.ToError(err, router.Subject{})
+	}
+	return reply, nil
+}
+
+// Members is what changes nodes and replicas. A refusal is an *api.Error.
+type Members interface {
+	Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, error)
+	Join(ctx context.Context, req *api.JoinRequest) (*api.JoinReply, error)
+}
+
+// Members serves KindMembers.
+func (r *Service) Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, *api.Error) {
+	if r.opts.Members == nil {
+		return nil, api.Refuse(api.CodeUnsupported, "this node does not change the members of clusters")
+	}
+	if _, e := r.ReadyView(); e != nil {
+		return nil, e
+	}
+	if e := router.CheckRequestID(req.RequestID, router.Subject{}); e != nil {
+		return nil, e
+	}
+	reply, err := r.opts.Members.Members(ctx, req)
+	if err != nil {
+		return nil, r.ToError(err, router.Subject{})
+	}
+	return reply, nil
+}
+
+// Join serves KindJoin.
+func (r *Service) Join(ctx context.Context, req *api.JoinRequest) (*api.JoinReply, *api.Error) {
+	if r.opts.Members == nil {
+		return nil, api.Refuse(api.CodeUnsupported, "this node does not change the members of clusters")
+	}
+	if _, e := r.ReadyView(); e != nil {
+		return nil, e
+	}
+	reply, err := r.opts.Members.Join(ctx, req)
+	if err != nil {
+		return nil, r.ToError(err, router.Subject{})
+	}
+	return reply, nil
+}
+
+// statusTimeout allows for a new connection.
+func (r *Service) statusTimeout() time.Duration {
+	return r.Opts.RoundTrip.Extend(r.Opts.StatusTimeout, 3)
+}
+
+// ClusterStatus serves KindClusterStatus: every node's own answer, asked in
+// parallel, and for each that gave none the reason. It takes no longer than
+// statusTimeout.
+func (r *Service) ClusterStatus(ctx context.Context) *api.ClusterStatus {
+	v := r.Opts.Placement.View()
+	ctx, cancel := context.WithTimeout(ctx, r.statusTimeout())
+	defer cancel()
+	status := &api.ClusterStatus{Topology: v.Topology()}
+	if len(v.Nodes) == 0 { // not initialised: this node alone
+		status.Nodes = []api.NodeAnswer{{ID: string(r.Opts.Self), Status: r.Opts.Status(ctx)}}
+		return status
+	}
+	type numbered struct {
+		i      int
+		answer api.NodeAnswer
+	}
+	answers := make(chan numbered, len(v.Nodes))
+	for i, n := range v.Nodes {
+		go func() { answers <- numbered{i, r.nodeStatus(ctx, n.ID)} }() // ends with ctx
+	}
+	status.Nodes = make([]api.NodeAnswer, len(v.Nodes))
+	for range v.Nodes {
+		a := <-answers
+		status.Nodes[a.i] = a.answer
+	}
+	r.FillLeaders(v, &status.Topology)
+	leadersFrom(status)
+	return status
+}
+
+// nodeStatus asks one node.
+func (r *Service) nodeStatus(ctx context.Context, id placement.NodeID) api.NodeAnswer {
+	answer := api.NodeAnswer{ID: string(id)}
+	if id == r.Opts.Self {
+		answer.Status = r.Opts.Status(ctx)
+		return answer
+	}
+	asked := time.Now()
+	body, err := r.Opts.Peers.Call(ctx, id, api.KindNodeStatus, nil)
+	answer.Micros = uint64(time.Since(asked).Microseconds())
+	if err == nil {
+		err = api.Decode(body, &answer.Status)
+	}
+	switch {
+	case err == nil:
+		if member, ok := r.Opts.Placement.View().Node(id); ok && member.Incarnation != answer.Status.Node.Incarnation {
+			// It speaks for itself only: what it says of groups is of no account.
+			answer.Status.Ready, answer.Status.Groups = false, nil
+			answer.Status.Reason = fmt.Sprintf("its data directory was emptied or replaced (start the node with its original directory; if that is lost, start it with --join and run idb cluster replace %s)", id)
+		}
+	case errors.Is(err, context.DeadlineExceeded):
+		answer.Error = "no answer within " + r.statusTimeout().Truncate(min(r.Opts.StatusTimeout, 100*time.Millisecond)).String()
+	default:
+		answer.Error = err.Error()
+	}
+	return answer
+}
+
+// leadersFrom takes each group's leader from the node that says it leads, in
+// the highest term: better than what this node has heard.
+func leadersFrom(s *api.ClusterStatus) {
+	for i := range s.Topology.Groups {
+		g := &s.Topology.Groups[i]
+		for _, n := range s.Nodes {
+			if n.Error != "" {
+				continue
+			}
+			for _, replica := range n.Status.Groups {
+				if replica.ID == g.ID && replica.State == "leader" && replica.Term >= g.Term {
+					g.Leader, g.Term = n.ID, replica.Term
+				}
+			}
+		}
+	}
+}

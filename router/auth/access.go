@@ -1,0 +1,318 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// Authorizer checks permissions and writes the audit log. The node that a client is connected to decides
+// what the client may do; nodes that receive a forwarded request trust that node. While the cluster has no
+// users, everything is allowed.
+type Authorizer struct {
+	*router.Router
+	logins *Logins
+	events events
+}
+
+// ShortLeaseSeconds is the longest history lease that a feed gets with the read permission on only its
+// collection.
+const ShortLeaseSeconds = 600
+
+// NewAuthorizer returns the authorizer of a node. Without logins, nobody can log in.
+func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
+	a := &Authorizer{Router: r, logins: logins}
+	a.events.send, a.events.now = a.sendEvents, func() uint64 { return uint64(r.Opts.Clock.Now()) }
+	a.events.settled = r.Opts.Settled
+	if logins != nil {
+		logins.record = a.RecordEvent
+	}
+	r.Handle(api.KindGroupCommand, a.serveAuditCommand)
+	return a
+}
+
+// need is what a request needs on a collection; empty: on the cluster. One of the rights is enough.
+type need struct {
+	rights api.Rights
+	on     string
+}
+
+// needs lists what a request needs, after api.NeedOf, which has every kind of request.
+func needs(kind api.Kind, req api.Message) (all []need, known bool) {
+	n, known := api.NeedOf(kind)
+	switch n.Scope {
+	case api.OnCluster:
+		if q, ok := req.(*api.RunningRequest); ok && q.Cancel != "" {
+			n.Rights = api.RightOperate
+		}
+		if q, ok := req.(*api.HoldRequest); ok && q.Seconds == 0 {
+			return nil, known // it ends a lease of this user
+		}
+		return []need{{n.Rights, ""}}, known
+	case api.OfUsers, api.OfAnybody:
+		return nil, known
+	}
+	switch q := req.(type) {
+	case *api.WatchRequest:
+		if q.Hold != (api.RequestID{}) && q.Seconds > ShortLeaseSeconds { // it keeps history in all collections
+			all = append(all, need{api.RightRead, ""})
+		}
+		return append(all, need{n.Rights, q.Collection}), known // without a collection: everything may be read
+	case *api.CommitRequest:
+		for i := range q.Collections {
+			c := &q.Collections[i]
+			if len(c.Reads)+len(c.Ranges)+len(c.Searches) > 0 {
+				all = append(all, need{api.RightRead, c.Name})
+			}
+			if len(c.Writes) > 0 {
+				all = append(all, need{api.RightWrite, c.Name})
+			}
+		}
+		return all, known
+	case *api.CreateCollectionRequest:
+		if q.Implicit { // a first write
+			return []need{{api.RightWrite, q.Name}}, known
+		}
+		return []need{{n.Rights, q.Name}}, known
+	}
+	on, ok := collectionOf(req)
+	all = []need{{n.Rights, on}}
+	if restores(req) {
+		all = append(all, need{api.RightManage, on}) // it sets fields that the database keeps
+	}
+	if answersWritten(req) {
+		all = append(all, need{api.RightRead, on})
+	}
+	return all, known && ok
+}
+
+// restores reports whether a request writes documents with the creation time that a backup has.
+func restores(req api.Message) bool {
+	q, ok := req.(*api.WriteRequest)
+	return ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 })
+}
+
+// answersWritten says that a request that needs the right to write is answered with documents, and so needs
+// the right to read them too.
+func answersWritten(req api.Message) bool {
+	switch q := req.(type) {
+	case *api.LockRequest:
+		return true
+	case *api.WriteRequest:
+		return slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.ReturnDoc })
+	}
+	return false
+}
+
+// collectionOf is the collection that a request is for. Empty: all of them.
+func collectionOf(req api.Message) (name string, ok bool) {
+	switch q := req.(type) {
+	case *api.WriteRequest:
+		return q.Collection, true
+	case *api.GetRequest:
+		return q.Collection, true
+	case *api.ScanRequest:
+		return q.Collection, true
+	case *api.CountRequest:
+		return q.Collection, true
+	case *api.FindRequest:
+		return q.Collection, true
+	case *api.HistoryRequest:
+		return q.Collection, true
+	case *api.ChangesRequest:
+		return q.Collection, true
+	case *api.IndexesRequest:
+		return q.Collection, true
+	case *api.EvaluateRequest:
+		return q.Collection, true
+	case *api.LockRequest:
+		return q.Collection, true
+	case *api.DropCollectionRequest:
+		return q.Name, true
+	case *api.CreateIndexRequest:
+		return q.Collection, true
+	case *api.ChangeIndexRequest:
+		return q.Collection, true
+	}
+	return "", false
+}
+
+// open says that everybody may send requests of a kind, also who has not logged in.
+func open(kind api.Kind) bool {
+	n, _ := api.NeedOf(kind)
+	return n.Scope == api.OfAnybody
+}
+
+// Authorize refuses a request that its caller has not the rights for. A query by a caller who has them on
+// some of the documents is made one for these.
+func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message) *api.Error {
+	if caller == nil || open(kind) {
+		return nil
+	}
+	v := r.Opts.Placement.View()
+	if len(v.Users) == 0 {
+		return nil
+	}
+	c := caller
+	on, simple := collectionOf(req)
+	simple = simple && !answersWritten(req) && !restores(req) // it needs one right
+	want, _ := api.NeedOf(kind)
+	if last := c.lately(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
+		return nil
+	}
+	u, itself := c.user(v)
+	if itself {
+		return nil
+	}
+	if u == nil {
+		return errNotLoggedIn
+	}
+	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name) {
+		return nil // the list has only the own user
+	}
+	all, known := needs(kind, req)
+	if !known {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
+	}
+	for _, n := range all {
+		of, _, entries := unique.Named(n.on) // the entries of unique values are the collection's
+		if v.Allowed(u, n.rights, of) {
+			if simple {
+				c.remember(u, &allowed{v, n.rights, strings.Clone(n.on)})
+			}
+			continue
+		}
+		if n.on == api.SessionRecords && c.keepsRecords(req) {
+			continue
+		}
+		if prefixes := v.Prefixes(u, n.rights, of); len(prefixes) > 0 && !entries {
+			if e := confine(req, n, prefixes); e != nil {
+				return e
+			}
+			continue
+		}
+		return Denial(u.Name, n.rights, n.on)
+	}
+	return nil
+}
+
+// Denial is the error for a user who has none of some permissions on a collection, or on the cluster if
+// the name is empty.
+func Denial(user string, rights api.Rights, on string) *api.Error {
+	return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lacks the %s permission on %s (grant it with idb role grant)",
+		user, strings.ReplaceAll(rights.String(), ",", " or "), cmp.Or(on, "the cluster"))
+}
+
+var errNotLoggedIn = api.Refuse(api.CodeNotLoggedIn, "authentication required: log in as a user (CLI: IDB_USER and IDB_PASSWORD_FILE; programs: user@ in the address, or WithUser)")
+
+// AllowSettings denies a shorter retention of the audit log to a user who lacks the audit permission.
+func (r *Authorizer) AllowSettings(ctx context.Context, caller *Principal, next *api.Settings) *api.Error {
+	return r.allowChange(ctx, caller, api.RightAudit, "shortening the retention of the audit log", func(v *placement.View) bool {
+		size, age := v.Settings.AuditLimits()
+		return next.AuditBytes != 0 && next.AuditBytes < size || next.AuditSeconds != 0 && next.AuditSeconds < uint64(age/time.Second)
+	})
+}
+
+// AllowSchedule denies new unencrypted backups to a user who may not read all documents. Encrypted backups
+// disclose nothing: nodes encrypt only for the key in their own backup-key-file.
+func (r *Authorizer) AllowSchedule(ctx context.Context, caller *Principal, next *api.CopySchedule) *api.Error {
+	return r.allowChange(ctx, caller, api.RightRead, "scheduling unencrypted backups", func(v *placement.View) bool {
+		now := &v.Copies.Schedule
+		return next.Destination != "" && next.Key == "" && (next.Destination != now.Destination || now.Key != "")
+	})
+}
+
+// allowChange requires one more permission on the cluster if a change is sensitive in the newest state.
+func (r *Authorizer) allowChange(ctx context.Context, caller *Principal, right api.Rights, what string, sensitive func(*placement.View) bool) *api.Error {
+	s := r.ScopeOf(caller)
+	switch {
+	case s.Has(right, ""):
+		return nil
+	case s.user == nil:
+		return errNotLoggedIn
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return r.ToReadError(err, router.Subject{})
+	}
+	if sensitive(v) {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: %s needs the %s permission on the cluster, which user %s lacks (grant it with idb role grant)", what, right, s.user.Name)
+	}
+	return nil
+}
+
+// Stranger says that nobody has logged in on a connection, and that somebody could.
+func (r *Authorizer) Stranger(caller *Principal) bool {
+	return r.Authorize(caller, api.KindClusterStatus, nil) != nil
+}
+
+// newNodeLogin makes a password for nodes.
+func newNodeLogin() (placement.NodeLogin, error) {
+	password := rand.Text()
+	credentials, err := login.Credentials(api.NodeUser, password)
+	return placement.NodeLogin{Password: password, Credentials: credentials}, err
+}
+
+// Access serves KindAccess. Who may not administer users sees only what is about the own one.
+func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.AccessRequest) (*api.AccessReply, *api.Error) {
+	if req.Change != api.AccessList && req.Change != api.AccessExport {
+		for _, name := range []string{req.User.Name, req.Role.Name, req.Provider.Name} { // the cluster remembers them with its answer
+			if len(name) > placement.MaxAccessName {
+				return nil, api.Refuse(api.CodeBadRequest, "invalid name %.40q…: the name of a user, role or provider has at most %d bytes", name, placement.MaxAccessName)
+			}
+		}
+		nodes, err := newNodeLogin()
+		if err != nil {
+			return nil, r.ToError(err, router.Subject{})
+		}
+		c := placement.Command{SetAccess: &placement.SetAccess{AccessRequest: *req, Nodes: nodes}}
+		if _, e := r.ProposeCatalog(ctx, router.Subject{}, req.RequestID, router.FixedCommand(c)); e != nil {
+			return nil, e
+		}
+	}
+	if _, e := r.ReadyView(); e != nil {
+		return nil, e
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return nil, r.ToReadError(err, router.Subject{})
+	}
+	if caller != nil && len(v.Users) > 0 {
+		if u, itself := caller.user(v); u != nil && !v.Allowed(u, api.RightUsers, "") {
+			return v.AccessOf(u), nil
+		} else if u == nil && !itself {
+			return &api.AccessReply{}, nil // the change has ended the login: of a new password, or of the first user
+		}
+	}
+	reply := &api.AccessReply{Roles: v.Roles, Providers: v.Providers}
+	if req.Change == api.AccessExport {
+		reply.Revisions = v.Revisions(0, true)
+	}
+	for i := range v.Users {
+		reply.Users = append(reply.Users, v.Users[i].User)
+		if req.Change == api.AccessExport {
+			reply.Credentials = append(reply.Credentials, v.Users[i].Credentials)
+		}
+	}
+	return reply, nil
+}
+
+// RedactHotDocuments leaves out which documents are busy, for users who may not see what others do.
+func (r *Authorizer) RedactHotDocuments(caller *Principal, s *api.NodeStatus) {
+	if len(s.Balancer.Hot) > 0 && r.Authorize(caller, api.KindQueries, &api.QueriesRequest{}) != nil {
+		s.Balancer.Hot = nil
+	}
+}

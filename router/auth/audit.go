@@ -1,0 +1,400 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// What is recorded, and where:
+//
+//	writes of a document    by the command itself: api.WriteRequest.By, txn.Part.By
+//	refused writes          events.go, by the node that the client asked: there is no version that tells of them
+//	reads                   here, in the document's group (else the collection's), before they are answered
+//	administration          by the placement command: audit.With in the request's context
+//	logins and refusals     events.go
+//
+// Only the node that a client is connected to knows who asks.
+
+// Actor is who sends requests over a connection; empty: another node, or this one for itself.
+func (r *Authorizer) Actor(caller *Principal) audit.By {
+	c := caller
+	if c == nil {
+		return ""
+	}
+	user := ""
+	u, itself := c.user(r.Opts.Placement.View())
+	if itself {
+		return ""
+	}
+	if u != nil {
+		user = u.Name
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.by == "" || c.byUser != user {
+		c.byUser = user
+		from := c.origin
+		if c.conn != nil {
+			from = origin{"idb", hostOf(c.conn.Remote)}
+			// A node's own client says for whom it was made.
+			if _, via, ok := strings.Cut(c.conn.Hello.Client, viaMark); ok && (c.node || user == "" && sameHost(c.conn)) {
+				from.protocol, from.address, _ = strings.Cut(via, " ")
+			}
+		}
+		c.by = audit.NewBy(user, from.address, from.protocol)
+	}
+	return c.by
+}
+
+// viaMark stands in a node's own client's name before the protocol and the address of who asks it.
+const viaMark = " via "
+
+// Via says in a context by which protocol and from where somebody asks this node's own client.
+func Via(ctx context.Context, protocol, address string) context.Context {
+	return context.WithValue(ctx, viaKey{}, origin{protocol, hostOf(address)})
+}
+
+type viaKey struct{}
+
+// origin is the protocol and the address by which a user is connected.
+type origin struct{ protocol, address string }
+
+// ViaOf is what the name of this node's own client has to end with, for what the context says.
+func ViaOf(ctx context.Context) string {
+	from, ok := ctx.Value(viaKey{}).(origin)
+	if !ok {
+		return ""
+	}
+	return viaMark + from.protocol + " " + from.address
+}
+
+func sameHost(conn *wire.ConnInfo) bool {
+	return conn.Conn != nil && conn.Conn.LocalAddr() != nil && hostOf(conn.Conn.LocalAddr().String()) == hostOf(conn.Remote)
+}
+
+// WithActor notes in a request's context who asks, for requests whose record depends on it.
+func (r *Authorizer) WithActor(ctx context.Context, caller *Principal, kind api.Kind) context.Context {
+	if caller == nil || !kind.Mutates() || kind == api.KindWrite || kind == api.KindCommit && !r.Opts.Placement.View().Audits() {
+		return ctx
+	}
+	return audit.With(ctx, r.Actor(caller), r.auditTime())
+}
+
+// auditTime is the time of an audit record. A node has no agreed time of day before it belongs to a cluster
+// and just after a restart, so it uses its wall clock then.
+func (r *Authorizer) auditTime() uint64 {
+	select {
+	case <-r.Opts.Settled:
+	default:
+		if r.Opts.Settled != nil {
+			return uint64(hlc.FromTime(time.Now()))
+		}
+	}
+	return uint64(r.Opts.Clock.Now())
+}
+
+// readAccess is what a request reads of one collection.
+type readAccess struct {
+	collection string
+	ids        []string // empty: it may be any
+	detail     string
+}
+
+// readsOf says what a request reads; empty collection: no documents.
+func readsOf(req api.Message) (l readAccess) {
+	switch q := req.(type) {
+	case *api.GetRequest:
+		return readAccess{q.Collection, q.IDs, ""}
+	case *api.HistoryRequest:
+		return readAccess{q.Collection, []string{q.ID}, ""}
+	case *api.EvaluateRequest:
+		return readAccess{q.Collection, nil, ""}
+	case *api.LockRequest:
+		return readAccess{q.Collection, []string{q.Document}, ""}
+	case *api.ScanRequest:
+		return readAccess{q.Collection, nil, "prefix " + q.Prefix}
+	case *api.CountRequest:
+		return readAccess{q.Collection, nil, "prefix " + q.Prefix}
+	case *api.FindRequest:
+		return readAccess{q.Collection, nil, query.Shape(q.Filter)}
+	case *api.WatchRequest:
+		return readAccess{q.Collection, nil, ""}
+	case *api.WriteRequest:
+		for i := range q.Items {
+			if q.Items[i].ReturnDoc {
+				l.collection, l.ids = q.Collection, append(l.ids, q.Items[i].ID)
+			}
+		}
+	}
+	return l
+}
+
+// RecordRead records what a request of a client reads, if its collection is audited. What cannot be
+// recorded is refused.
+func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Message) *api.Error {
+	if caller == nil {
+		return nil
+	}
+	v := r.Opts.Placement.View()
+	if !v.Audits() {
+		return nil
+	}
+	if q, ok := req.(*api.ChangesRequest); ok {
+		req = &api.WatchRequest{Collection: q.Collection} // which reads the same
+	}
+	if q, ok := req.(*api.WatchRequest); ok && q.Collection == "" { // of several
+		for i := range v.Collections {
+			if name := v.Collections[i].Name; v.Collections[i].Audit.Audited&api.AuditReads != 0 && router.InDatabase(q.Database, name) {
+				if e := r.RecordRead(caller, kind, &api.WatchRequest{Collection: name}); e != nil {
+					return e
+				}
+			}
+		}
+		return nil
+	}
+	l := readsOf(req)
+	name, _, entries := unique.Named(l.collection)
+	if entries { // their IDs have documents' values
+		l.ids, l.detail = nil, "entries of unique values"
+	}
+	c, ok := v.Collection(name)
+	if !ok || c.Audit.Audited&api.AuditReads == 0 {
+		return nil
+	}
+	by := r.Actor(caller)
+	if by == "" {
+		return nil // this node reads for itself
+	}
+	rec := audit.Record{Kind: audit.Read, By: by, Action: kind.String(), Collection: name, Detail: audit.Clean(l.detail, 1000)}
+	groups := map[placement.GroupID][]audit.Record{}
+	if len(l.ids) == 0 {
+		groups[v.Owner(router.PartitionOf(v, c, ""))] = []audit.Record{rec}
+	}
+	for _, id := range l.ids {
+		if router.CheckID(l.collection, id) != nil {
+			continue // it will be refused
+		}
+		g := v.Owner(router.PartitionOf(v, c, id))
+		rec.ID = id
+		groups[g] = append(groups[g], rec)
+	}
+	ctx, cancel := context.WithTimeout(r.Background, r.Opts.Patience)
+	defer cancel()
+	for g, records := range groups {
+		for len(records) > 0 {
+			n := min(len(records), fsm.MaxCommands)
+			if e := r.propose(ctx, v, g, fsm.Command{Audit: &fsm.Audit{Records: records[:n]}}); e != nil {
+				return api.Refuse(api.CodeUnavailable, "%s: the collection's reads are audited, and recording this one failed: %s (retry)", l.collection, e.Message)
+			}
+			records = records[n:]
+		}
+	}
+	return nil
+}
+
+// propose has a group's leader carry out a command, at least once.
+func (r *Authorizer) propose(ctx context.Context, v *placement.View, id placement.GroupID, c fsm.Command) *api.Error {
+	var p router.Backoff
+	for {
+		e := r.OnLeader(ctx, v, id, false, router.Subject{},
+			func(ctx context.Context, g router.Group) error {
+				_, err := g.Propose(ctx, c)
+				return err
+			},
+			func(ctx context.Context, node placement.NodeID) error {
+				body, err := fsm.AppendEntry(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), []fsm.Command{c})
+				if err == nil {
+					_, err = r.Call(ctx, node, api.KindGroupCommand, body, 0)
+				}
+				return err
+			})
+		if e == nil || !e.Code.Unknown() && !router.IsTransient(e.Code) || !p.Wait(ctx, r.Opts.Patience) {
+			return e
+		}
+	}
+}
+
+// serveAuditCommand serves KindGroupCommand.
+func (r *Authorizer) serveAuditCommand(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	id := placement.GroupID(d.Uvarint32())
+	commands, err := fsm.DecodeEntry(d.B)
+	if err == nil && (len(commands) != 1 || commands[0].Audit == nil) {
+		err = errors.New("it is no record of reads")
+	}
+	return r.AtLeader(id, router.Malformed(errors.Join(d.Err(), err), "command"), func(g router.Group) ([]byte, error) {
+		_, err := g.Propose(ctx, commands[0])
+		return nil, err
+	})
+}
+
+const auditPage = 1 << 20
+
+// Audit serves KindAudit: the leader of the chain's group answers.
+func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.AuditPage, *api.Error) {
+	v, e := r.ReadyView()
+	if e != nil {
+		return nil, e
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	most := auditPage
+	if req.MaxBytes > 0 {
+		most = min(most, int(req.MaxBytes))
+	}
+	page := new(api.AuditPage)
+	ask := func(ctx context.Context, node placement.NodeID) error {
+		sub := *req
+		sub.Direct = true
+		body, err := r.Call(ctx, node, api.KindAudit, api.Append(nil, &sub), 0)
+		if err == nil {
+			err = api.Decode(body, page)
+		}
+		return err
+	}
+	if req.Group == 0 {
+		return r.auditPlacement(ctx, v, req, most, page, ask)
+	}
+	if _, ok := v.Group(placement.GroupID(req.Group)); !ok {
+		if placement.GroupID(req.Group) <= v.NextGroup {
+			var none audit.Head // a group goes when it has no records, maybe after its caller has listed it
+			return &api.AuditPage{KeptHash: none.Hash[:], LastHash: none.Hash[:]}, nil
+		}
+		return nil, api.Refuse(api.CodeBadRequest, "there is no shard group g%d", req.Group)
+	}
+	e = r.OnLeader(ctx, v, placement.GroupID(req.Group), req.Direct, router.Subject{}, func(ctx context.Context, g router.Group) error {
+		if _, err := g.Look(ctx, nil); err != nil { // it still leads, and has applied everything
+			return err
+		}
+		p, err := g.AuditRecords(req.From, most)
+		if err == nil {
+			page = &api.AuditPage{Kept: p.Kept.Number, KeptHash: p.Kept.Hash[:], Last: p.Head.Number, LastHash: p.Head.Hash[:], Bytes: p.Bytes, Records: p.Records}
+		}
+		return err
+	}, ask)
+	if e != nil {
+		return nil, e
+	}
+	return page, nil
+}
+
+// auditPlacement asks this node, then the other members.
+func (r *Authorizer) auditPlacement(ctx context.Context, v *placement.View, req *api.AuditRequest, most int, page *api.AuditPage, ask func(context.Context, placement.NodeID) error) (*api.AuditPage, *api.Error) {
+	var p router.Backoff
+	for {
+		here, err := r.Opts.Placement.Audit(ctx, req.From, most)
+		if err == nil {
+			return here, nil
+		}
+		for _, node := range v.Serving() {
+			if req.Direct || node == r.Opts.Self {
+				continue
+			}
+			if err = ask(ctx, node); err == nil {
+				return page, nil
+			}
+		}
+		if req.Direct || !p.Wait(ctx, r.Opts.Patience) {
+			return nil, r.ToReadError(err, router.Subject{Collection: "the audit log"})
+		}
+	}
+}
+
+// SetAudit serves KindSetAudit. It answers when every group knows what it has to record.
+func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*api.CollectionInfo, *api.Error) {
+	if e := router.CheckName(req.Collection); e != nil {
+		return nil, e
+	}
+	s := router.Subject{Collection: req.Collection}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	c := placement.Command{SetAudit: &placement.SetAudit{Request: req.RequestID, Collection: req.Collection, Audit: req.Audited}}
+	result, e := r.ProposeCatalog(ctx, s, req.RequestID, router.FixedCommand(c))
+	if e != nil {
+		return nil, e
+	}
+	left := 0
+	_, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		c, ok := v.CollectionByID(placement.CollectionID(result.Collection.ID))
+		left = len(c.Audit.Unheard)
+		return !ok || left == 0
+	})
+	if err != nil {
+		return nil, api.Refuse(api.CodeOutcomeUnknown, "%s: the change is committed, but %s did not confirm it in time (repeat it to wait for the rest)", s, router.Plural(left, "shard group"))
+	}
+	info := result.Collection
+	info.Audited = req.Audited
+	return &info, nil
+}
+
+// RecordDenial records that a request was denied. An empty detail stands for the permission that it needs.
+//
+// A node's own client mostly does not know where its user is connected. The request that caused its
+// work fails too, and is recorded instead. Only the dashboard leaves the record to this client.
+func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Message, no *api.Error, detail string) {
+	rec := audit.Record{Kind: audit.Refusal, By: r.Actor(caller), Action: kind.String(), Code: no.Code, Detail: detail}
+	if caller != nil && caller.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) {
+		return
+	}
+	if q, ok := req.(*api.AggregateRequest); ok {
+		rec.Collection = q.Collection
+	} else if all, _ := needs(kind, req); len(all) > 0 {
+		rec.Collection, rec.Detail = all[0].on, cmp.Or(detail, all[0].rights.String())
+	}
+	r.RecordEvent(rec)
+}
+
+// RecordRejectedWrite records that a write into a collection whose writes are audited was refused. An answer
+// after which the client tries again refuses nothing yet.
+func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, action string, no *api.Error) {
+	switch {
+	case caller == nil, no.Code >= api.CodeNotLeader, no.Code == api.CodeTxnConflict, no.Code == api.CodeTxnAborted, no.Code == api.CodeNotAttempted:
+		return
+	}
+	c, ok := r.Opts.Placement.View().Collection(collection)
+	if !ok || c.Audit.Audited&api.AuditWrites == 0 {
+		return
+	}
+	if by := r.Actor(caller); by != "" {
+		r.RecordEvent(audit.Record{Kind: audit.Write, By: by, Action: action, Collection: collection, ID: audit.Clean(id, api.MaxIDBytes), Code: no.Code})
+	}
+}
+
+// RecordIntervention records what people do to others' work, which changes no catalog.
+func (r *Authorizer) RecordIntervention(caller *Principal, req api.Message) {
+	rec := audit.Record{Kind: audit.Admin}
+	switch q := req.(type) {
+	case *api.TxnAbortRequest:
+		rec.Action, rec.Detail = "abort transaction", fmt.Sprintf("%x-%x", q.Time, q.Random[:min(len(q.Random), 6)])
+	case *api.RunningRequest:
+		if q.Cancel != "" {
+			rec.Action, rec.Detail = "end query", q.Cancel
+		}
+	}
+	if rec.Action != "" && caller != nil {
+		rec.By = r.Actor(caller)
+		r.RecordEvent(rec)
+	}
+}
+
+// Certified records that a user's certificate has opened a connection.
+func (r *Authorizer) Certified(user, address string) {
+	if _, ok := r.Opts.Placement.View().User(user); ok {
+		r.RecordEvent(audit.Record{Kind: audit.Login, By: audit.NewBy(user, hostOf(address), "idb"), Action: "login", Detail: "by certificate"})
+	}
+}

@@ -1,0 +1,187 @@
+package auth
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Principal is the identity for which requests run. It is safe for concurrent use. A nil Principal is
+// another node, which has already checked the permissions of its own client.
+type Principal struct {
+	conn      *wire.ConnInfo // nil: the requests come from this process
+	origin    origin         // where the user is connected, if conn is nil
+	certified string         // the user that the client certificate names; empty: none
+	delegated bool           // this process acts for who, even if who is anonymous
+
+	mu    sync.Mutex
+	login *Login   // guarded by mu; nil: none has begun
+	who   Identity // guarded by mu; empty: nobody has logged in
+	node  bool     // guarded by mu; a node acts for who, or for itself if who is empty
+
+	by     audit.By // guarded by mu; the last result of Actor
+	byUser string   // guarded by mu; its user
+
+	// allowed caches the last successful checks of a read and of a write. Stored with mu held.
+	allowed [2]atomic.Pointer[allowed]
+}
+
+// NewPrincipal returns the principal of a connection of the native protocol. certified is the user that
+// the client certificate names, if any; that user need not log in.
+func NewPrincipal(conn *wire.ConnInfo, certified string) *Principal {
+	return &Principal{conn: conn, certified: certified}
+}
+
+// PrincipalOf returns the principal that a context names (As, Via), or this node if it names none. The
+// protocol has authenticated the user, and checks the login again before each request. So cursors and
+// transactions of the principal survive the renewal of a token.
+func PrincipalOf(ctx context.Context) *Principal {
+	who, itself := UserOf(ctx)
+	from, _ := ctx.Value(viaKey{}).(origin)
+	return &Principal{origin: from, delegated: !itself, node: true, who: Identity{User: who.User, Claims: who.Unexpiring().Claims}}
+}
+
+// Client is the name of the client program, or of its protocol.
+func (c *Principal) Client() string {
+	if c.conn == nil {
+		return c.origin.protocol
+	}
+	return c.conn.Hello.Client
+}
+
+// Address is the client's network address.
+func (c *Principal) Address() string {
+	if c.conn == nil {
+		return c.origin.address
+	}
+	return c.conn.Remote
+}
+
+// Unencrypted reports whether the client has a connection of the native protocol without TLS.
+func (c *Principal) Unencrypted() bool {
+	return c != nil && c.conn != nil && c.conn.Conn != nil && !certs.Private(c.conn.Conn)
+}
+
+// allowed says that a caller had a right on a collection and all of its documents, in one state of the
+// cluster.
+type allowed struct {
+	view   *placement.View
+	rights api.Rights
+	on     string
+}
+
+func (c *Principal) lately(rights api.Rights) *atomic.Pointer[allowed] {
+	if rights == api.RightWrite {
+		return &c.allowed[1]
+	}
+	return &c.allowed[0]
+}
+
+// remember keeps that a user was allowed something, if the caller is still that user. A token can end
+// at any time.
+func (c *Principal) remember(u *placement.User, a *allowed) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now, _ := c.userLocked(a.view); now == u && c.who.Claims.Until == 0 {
+		c.lately(a.rights).Store(a)
+	}
+}
+
+// isLocked says who is at the other end from now on, and whether a node vouches for that.
+func (c *Principal) isLocked(who Identity, node bool) {
+	c.who, c.node = who, node
+	for i := range c.allowed {
+		c.allowed[i].Store(nil)
+	}
+}
+
+// user is who is at the other end; nil: nobody has logged in.
+func (c *Principal) user(v *placement.View) (u *placement.User, itself bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.userLocked(v)
+}
+
+func (c *Principal) userLocked(v *placement.View) (u *placement.User, itself bool) {
+	if c.node && c.who.User == "" && !c.delegated {
+		return nil, true
+	}
+	if u := c.who.In(v); u != nil {
+		return u, false
+	}
+	return (&Identity{User: c.certified}).In(v), false
+}
+
+// keepsRecords says that a node has sent a request for its user which may keep session records.
+// Queries are not among them: stages of pipelines come from users.
+func (c *Principal) keepsRecords(req api.Message) bool {
+	switch req.(type) {
+	case *api.GetRequest, *api.CommitRequest:
+		return c.isNode()
+	}
+	return false
+}
+
+// isNode reports whether the connection is a node's own client.
+func (c *Principal) isNode() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.node
+}
+
+// As says in a context for whom this node does something as its own client.
+func As(ctx context.Context, who Identity) context.Context {
+	return context.WithValue(ctx, userKey{}, who)
+}
+
+// Itself says in a context that this node acts for itself, whomever the context has named.
+func Itself(ctx context.Context) context.Context { return context.WithValue(ctx, userKey{}, nil) }
+
+type userKey struct{}
+
+// UserOf is the user that a context names; all: it names none, and the node acts for itself.
+func UserOf(ctx context.Context) (who Identity, all bool) {
+	who, ok := ctx.Value(userKey{}).(Identity)
+	return who, !ok
+}
+
+// WithUser names the caller of a request in its context.
+func (r *Authorizer) WithUser(ctx context.Context, caller *Principal) context.Context {
+	if caller == nil {
+		return ctx
+	}
+	c := caller
+	v := r.Opts.Placement.View()
+	u, itself := c.user(v)
+	if by := r.Actor(caller); by != "" {
+		ctx = Via(ctx, by.Protocol(), by.Address())
+	}
+	switch {
+	case itself:
+		return ctx
+	case u == nil:
+		return As(ctx, Identity{})
+	}
+	who := Identity{User: u.Name}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.who.User == u.Name {
+		who = c.who
+	}
+	return As(ctx, who)
+}
+
+// NameOf names who asks.
+func NameOf(caller *Principal) string {
+	if caller == nil {
+		return "another node"
+	}
+	return strings.TrimSpace(caller.Client() + " at " + caller.Address())
+}

@@ -1,0 +1,95 @@
+package auth
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Scope is a user's permissions at one moment. A read that delivers several batches records its scope
+// when it begins, and compares it with the current one before each batch: the batch may hold documents
+// that were fetched earlier. The zero Scope allows nothing.
+type Scope struct {
+	all  bool // the cluster has no users, or a node acts for itself
+	view *placement.View
+	user *placement.User // nil: not logged in
+}
+
+// Scope returns the current permissions of a login.
+func (l *Logins) Scope(who *Identity) Scope {
+	if !l.Needed() {
+		return Scope{all: true}
+	}
+	v := l.view()
+	return Scope{view: v, user: who.In(v)}
+}
+
+// ScopeOf returns the current permissions of a connection. A nil connection is another node's.
+func (r *Authorizer) ScopeOf(caller *Principal) Scope {
+	v := r.Opts.Placement.View()
+	if caller == nil || len(v.Users) == 0 {
+		return Scope{all: true}
+	}
+	u, itself := caller.user(v)
+	return Scope{all: itself, view: v, user: u}
+}
+
+// Has reports whether the scope has a permission on a whole collection, or on the cluster if the name is
+// empty.
+func (s Scope) Has(rights api.Rights, collection string) bool {
+	return s.all || s.user != nil && s.view.Allowed(s.user, rights, collection)
+}
+
+// readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.
+func (s Scope) readable(collection string) []string {
+	switch {
+	case s.all:
+		return []string{""}
+	case s.user == nil:
+		return nil
+	}
+	of, _, _ := unique.Named(collection)
+	return s.view.Prefixes(s.user, api.RightRead, of)
+}
+
+// Covers returns an error unless s may read every document of a collection that before could read. An
+// empty name stands for all collections.
+func (s Scope) Covers(before Scope, collection string) *api.Error {
+	if !s.all && s.user == nil {
+		return errNotLoggedIn
+	}
+	now := s.readable(collection)
+	if slices.ContainsFunc(before.readable(collection), func(p string) bool { return !BeginsWithOne(p, now) }) {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lost read permissions on %s while the query was open (run it again)", s.user.Name, cmp.Or(collection, "the cluster"))
+	}
+	return nil
+}
+
+// StillAllowed returns an error if a connection has lost a permission that a request may have used.
+func (r *Authorizer) StillAllowed(caller *Principal, before Scope, req api.Message) *api.Error {
+	now := r.ScopeOf(caller)
+	if now == before {
+		return nil
+	}
+	q, ok := req.(*api.AggregateRequest)
+	if !ok {
+		name, _ := collectionOf(req)
+		return now.Covers(before, name)
+	}
+	if e := now.Covers(before, q.Collection); e != nil || now.all {
+		return e
+	}
+	// Any string of a pipeline may name a collection that a stage reads.
+	for i := range now.view.Collections {
+		if name := now.view.Collections[i].Name; bytes.Contains(q.Pipeline, []byte(name)) {
+			if e := now.Covers(before, name); e != nil {
+				return e
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package auth
+
+import (
+	"context"
+	"crypto"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"github.com/go-jose/go-jose/v4"
+)
+
+const (
+	providerTimeout = 5 * time.Second // for a response of a provider
+	maxProviderBody = 1 << 20         // bytes of such a response
+	// maxKeyAge is how long a provider's keys are cached, unless its max-age is shorter.
+	maxKeyAge = 5 * time.Minute
+	// maxStaleKeyAge is how long cached keys stay valid while the provider is unreachable, and
+	// refreshRetry the longest pause between two attempts meanwhile.
+	maxStaleKeyAge = time.Hour
+	refreshRetry   = 30 * time.Second
+)
+
+// signingAlgorithms are the asymmetric algorithms of JSON Web Signature.
+var signingAlgorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.EdDSA}
+
+// keyCache holds the signing keys of one issuer. It replaces oidc.RemoteKeySet, which never expires a key.
+type keyCache struct {
+	issuer string
+
+	refreshing sync.Mutex // held during a refresh, so that concurrent logins share it
+	state      atomic.Pointer[keySet]
+}
+
+// keySet is the result of a refresh. It is immutable.
+type keySet struct {
+	keys    map[string]*signingKey // by key ID and thumbprint
+	fetched time.Time              // when keys were fetched
+	maxAge  time.Duration
+	began   time.Time // of the last attempt
+	ended   time.Time
+	catalog uint64 // version at the last attempt: a change of the provider expires its keys
+	err     error  // of the last attempt
+}
+
+// signingKey is one public key. Logins refer to it, and end when it is withdrawn.
+type signingKey struct {
+	jose.JSONWebKey
+	withdrawn atomic.Bool
+}
+
+// verify checks a token's signature and returns the key that made it. It returns a nil key if no valid
+// key did, and an error if the provider's keys are unavailable.
+func (c *keyCache) verify(ctx context.Context, token string, catalog uint64) (*signingKey, error) {
+	algorithms := make([]jose.SignatureAlgorithm, len(signingAlgorithms))
+	for i, name := range signingAlgorithms {
+		algorithms[i] = jose.SignatureAlgorithm(name)
+	}
+	signed, err := jose.ParseSignedCompact(token, algorithms)
+	if err != nil {
+		return nil, nil
+	}
+	now := time.Now()
+	if s := c.state.Load(); s != nil && s.catalog == catalog && s.fresh(now) {
+		if key := s.signerOf(signed); key != nil {
+			return key, nil
+		}
+	}
+	s := c.refresh(ctx, now, catalog) // the keys have expired, or the token has a new one
+	if key := s.signerOf(signed); key != nil {
+		return key, nil
+	}
+	return nil, s.err
+}
+
+func (s *keySet) fresh(now time.Time) bool {
+	if s.err != nil {
+		return now.Sub(s.ended) < min(s.maxAge, refreshRetry)
+	}
+	return now.Sub(s.fetched) < s.maxAge
+}
+
+func (s *keySet) signerOf(signed *jose.JSONWebSignature) *signingKey {
+	id := signed.Signatures[0].Header.KeyID
+	for _, key := range s.keys {
+		if id == "" || id == key.KeyID {
+			if _, err := signed.Verify(&key.JSONWebKey); err == nil {
+				return key
+			}
+		}
+	}
+	return nil
+}
+
+// refresh fetches the keys, unless another login has done so since a time.
+func (c *keyCache) refresh(ctx context.Context, since time.Time, catalog uint64) *keySet {
+	c.refreshing.Lock()
+	defer c.refreshing.Unlock()
+	var old keySet
+	if s := c.state.Load(); s != nil {
+		if s.began.After(since) || s.err != nil && s.ended.After(since) {
+			return s
+		}
+		old = *s
+	}
+	next := keySet{began: time.Now(), catalog: catalog}
+	next.fetched = next.began
+	// Other logins wait for the result, so it does not end with this one.
+	next.keys, next.maxAge, next.err = fetchKeys(context.WithoutCancel(ctx), c.issuer)
+	next.ended = time.Now()
+	switch {
+	case next.err == nil:
+		for id, key := range old.keys {
+			if next.keys[id] != nil {
+				next.keys[id] = key
+			} else {
+				key.withdrawn.Store(true)
+			}
+		}
+	case next.ended.Sub(old.fetched) < maxStaleKeyAge:
+		next.keys, next.fetched, next.maxAge = old.keys, old.fetched, old.maxAge
+	}
+	c.state.Store(&next)
+	return &next
+}
+
+var maxAgeDirective = regexp.MustCompile(`(?i)\bmax-age=(\d{1,9})\b`)
+
+// fetchKeys reads an issuer's discovery document and key set.
+func fetchKeys(ctx context.Context, issuer string) (keys map[string]*signingKey, maxAge time.Duration, err error) {
+	var discovery struct {
+		Issuer string `json:"issuer"`
+		Keys   string `json:"jwks_uri"`
+	}
+	if _, err := getJSON(ctx, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration", &discovery); err != nil {
+		return nil, 0, err
+	}
+	if discovery.Issuer != issuer {
+		return nil, 0, fmt.Errorf("its discovery document names the issuer %q", discovery.Issuer)
+	}
+	var set struct{ Keys []json.RawMessage }
+	header, err := getJSON(ctx, discovery.Keys, &set)
+	if err != nil {
+		return nil, 0, err
+	}
+	if set.Keys == nil {
+		return nil, 0, errors.New("its jwks_uri has no key set")
+	}
+	keys = map[string]*signingKey{}
+	for _, text := range set.Keys {
+		key := new(signingKey)
+		if key.UnmarshalJSON(text) != nil || !key.IsPublic() || key.Use == "enc" {
+			continue // RFC 7517, section 5: keys that are not understood are ignored
+		}
+		thumbprint, err := key.Thumbprint(crypto.SHA256)
+		if err == nil {
+			keys[key.KeyID+string(thumbprint)] = key
+		}
+	}
+	maxAge = maxKeyAge
+	if m := maxAgeDirective.FindStringSubmatch(header.Get("Cache-Control")); m != nil {
+		seconds, _ := strconv.Atoi(m[1]) // at most nine digits
+		maxAge = min(max(time.Duration(seconds), 1)*time.Second, maxKeyAge)
+	}
+	return keys, maxAge, nil
+}
+
+func getJSON(ctx context.Context, url string, into any) (http.Header, error) {
+	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", req.URL.Host, resp.Status)
+	}
+	return resp.Header, json.NewDecoder(io.LimitReader(resp.Body, maxProviderBody)).Decode(into)
+}

@@ -1,0 +1,137 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
+)
+
+// Tokens of OpenID Connect providers are logins. signingkeys.go caches the providers' keys.
+
+const (
+	maxToken     = 16 << 10 // bytes
+	maxProviders = 10_000   // whose keys are cached
+)
+
+var errBadToken = api.Refuse(api.CodeNotLoggedIn, "invalid token: it has expired, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
+
+// Token logs in the user of a provider, from an address. protocol is for the audit log.
+func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Identity, error) {
+	who := "token@" + hostOf(from)
+	if wait := l.wait(who); wait > 0 && !router.Pause(ctx, wait) {
+		return nil, ctx.Err()
+	}
+	one, err := l.token(ctx, token)
+	if err != nil {
+		l.wrong(who)
+		l.note("", hostOf(from), protocol, errBadToken)
+		return nil, err
+	}
+	l.right(who)
+	l.note(one.User, hostOf(from), protocol, nil)
+	return one, nil
+}
+
+func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
+	issuer, ok := issuerOf(token)
+	if !ok {
+		return nil, errBadToken
+	}
+	v := l.view()
+	for _, p := range v.Providers {
+		if p.Issuer != issuer {
+			continue
+		}
+		key, err := l.keysOf(issuer).verify(ctx, token, v.Catalog)
+		if err != nil {
+			return nil, api.Refuse(api.CodeUnavailable, "cannot fetch the signing keys of provider %s: %v (retry)", p.Name, err)
+		}
+		if key == nil {
+			return nil, errBadToken
+		}
+		keys := &oidc.StaticKeySet{PublicKeys: []crypto.PublicKey{key.Key}}
+		checked, err := oidc.NewVerifier(issuer, keys, &oidc.Config{ClientID: p.Audience, SupportedSigningAlgs: signingAlgorithms}).Verify(ctx, token)
+		if err != nil {
+			continue // perhaps it is for another audience
+		}
+		var claims map[string]any
+		if err := checked.Claims(&claims); err != nil {
+			return nil, errBadToken
+		}
+		name, _ := claims[cmp.Or(p.User, "sub")].(string)
+		if name == "" || len(name) > 512 {
+			return nil, api.Refuse(api.CodeNotLoggedIn, "the token lacks the claim %s, which names its user (idb provider set --user selects another claim)", cmp.Or(p.User, "sub"))
+		}
+		// Anybody may enter any address at a provider (OpenID Connect Core, sections 5.1 and 5.7).
+		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
+			return nil, api.Refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
+		}
+		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1))}}, nil
+	}
+	return nil, errBadToken
+}
+
+// namesIn reads a claim that has one text or a list of them.
+func namesIn(v any) (all []string) {
+	switch v := v.(type) {
+	case string:
+		return []string{v}
+	case []any:
+		for _, one := range v {
+			if s, ok := one.(string); ok {
+				all = append(all, s)
+			}
+		}
+	}
+	return all
+}
+
+// issuerOf is whom a token names as its issuer. Nothing is checked yet.
+func issuerOf(token string) (string, bool) {
+	parts := strings.Split(token, ".")
+	if len(token) > maxToken || len(parts) != 3 {
+		return "", false
+	}
+	text, err := base64.RawURLEncoding.DecodeString(parts[1])
+	var claims struct {
+		Issuer string `json:"iss"`
+	}
+	return claims.Issuer, err == nil && json.Unmarshal(text, &claims) == nil && claims.Issuer != ""
+}
+
+// keysOf returns the key cache of an issuer.
+func (l *Logins) keysOf(issuer string) *keyCache {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.keys[issuer] == nil {
+		if len(l.keys) >= maxProviders {
+			clear(l.keys)
+		}
+		l.keys[issuer] = &keyCache{issuer: issuer}
+	}
+	return l.keys[issuer]
+}
+
+// tokenLogin serves a login by a token.
+func (r *Authorizer) tokenLogin(ctx context.Context, c *Principal, from string, req *api.LoginRequest) (*api.LoginReply, *api.Error) {
+	one, err := r.logins.Token(ctx, string(req.Payload), from, "idb")
+	if err != nil {
+		var refusal *api.Error
+		if errors.As(err, &refusal) {
+			return nil, refusal
+		}
+		return nil, r.ToError(err, router.Subject{})
+	}
+	c.isLocked(*one, false)
+	c.login = nil
+	return &api.LoginReply{Done: true, Until: one.Claims.Until}, nil
+}

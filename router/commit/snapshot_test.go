@@ -1,0 +1,287 @@
+package commit
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+)
+
+func cutMessages() []*snapshotRequest {
+	return []*snapshotRequest{
+		{step: lookStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
+		{step: txn.CutFence, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
+		{step: txn.CutPromise, group: 3, term: 4, token: 5, promise: fsm.Promise{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
+		{step: txn.CutRelease, group: 3, term: 4, token: 5},
+	}
+}
+
+// TestCutMessages: what is sent comes back, and cut off anywhere it is refused.
+func TestCutMessages(t *testing.T) {
+	for _, q := range cutMessages() {
+		b := q.encode()
+		got, err := decodeSnapshotRequest(b)
+		if err != nil || !reflect.DeepEqual(got, q) {
+			t.Errorf("%+v came back as %+v, %v", q, got, err)
+		}
+		for n := range b {
+			if _, err := decodeSnapshotRequest(b[:n]); err == nil {
+				t.Errorf("the first %d of %d bytes pass", n, len(b))
+			}
+		}
+		if _, err := decodeSnapshotRequest(append(bytes.Clone(b), 0)); err == nil {
+			t.Error("a byte too much passes")
+		}
+		a := snapshotResponse{}
+		if q.step == lookStep || q.step == txn.CutFence {
+			a.fenced = txn.Fenced{Term: 4, Token: 5, Clock: 6, Undecided: []txn.Open{{ID: txn.ID{Time: 8}, Home: 270}}}
+			a.kept = make([]shardgroup.Kept, len(q.counts))
+			for i := range a.kept {
+				a.kept[i] = shardgroup.Kept{Documents: 300, Bytes: 70_000}
+			}
+			b = a.append([]byte{router.PeerVersion})
+		} else {
+			b = []byte{router.PeerVersion}
+		}
+		back, err := decodeSnapshotResponse(b, q)
+		if err != nil || !reflect.DeepEqual(back, a) {
+			t.Errorf("%+v came back as %+v, %v", a, back, err)
+		}
+		for n := range b {
+			if _, err := decodeSnapshotResponse(b[:n], q); err == nil {
+				t.Errorf("the first %d of %d bytes of an answer pass", n, len(b))
+			}
+		}
+	}
+}
+
+func FuzzCutMessages(f *testing.F) {
+	for _, q := range cutMessages() {
+		f.Add(q.encode())
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		q, err := decodeSnapshotRequest(b)
+		if err != nil {
+			return
+		}
+		if again, err := decodeSnapshotRequest(q.encode()); err != nil || !reflect.DeepEqual(q, again) {
+			t.Fatalf("%+v came back as %+v, %v", q, again, err)
+		}
+		if a, err := decodeSnapshotResponse(b, q); err == nil && len(a.fenced.Undecided) > len(b) {
+			t.Fatal("more transactions than bytes")
+		}
+	})
+}
+
+// TestCutsAreShared: those who come while a cut is under way share the next.
+func TestCutsAreShared(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	for i := range 30 {
+		c.Put("n1", "things", fmt.Sprint("d", i), map[string]int{"n": i})
+	}
+	gate := make(chan struct{})
+	reached := make(chan struct{}, 100)
+	c.Mu.Lock()
+	clear(c.Calls)
+	c.Intercept = func(_, _ placement.NodeID, kind api.Kind) error {
+		if kind == api.KindGroupCut {
+			reached <- struct{}{}
+			<-gate
+		}
+		return nil
+	}
+	c.Mu.Unlock()
+	const scans = 20
+	var all sync.WaitGroup
+	scan := func() {
+		docs, page, err := c.Scan("n1", &api.ScanRequest{Collection: "things"})
+		if err != nil || len(docs) != 30 || page.Time == 0 {
+			t.Errorf("%d documents, %v", len(docs), err)
+		}
+	}
+	all.Go(scan)
+	<-reached // the first cut has begun
+	for range scans {
+		all.Go(scan)
+	}
+	r := c.Nodes["n1"].Router
+	for waiting := false; !waiting; time.Sleep(time.Millisecond) {
+		Component[*Committer](r).snapshots.mu.Lock()
+		for _, lane := range Component[*Committer](r).snapshots.lanes {
+			waiting = lane.next != nil
+		}
+		Component[*Committer](r).snapshots.mu.Unlock()
+	}
+	time.Sleep(20 * time.Millisecond) // the others join; one that comes later only makes a third cut
+	close(gate)
+	all.Wait()
+	c.Mu.Lock()
+	calls := c.Calls[api.KindGroupCut]
+	c.Mu.Unlock()
+	// Two of three groups are led elsewhere; a cut is a fence and a promise.
+	if calls > 4*2*2 {
+		t.Fatalf("%d scans took %d messages of cuts", scans+1, calls)
+	}
+	Component[*Committer](r).snapshots.mu.Lock()
+	defer Component[*Committer](r).snapshots.mu.Unlock()
+	if len(Component[*Committer](r).snapshots.lanes) != 0 {
+		t.Fatal("a lane that nobody waits in is kept")
+	}
+}
+
+// TestCutGroupGone: a group without a leader holds up the others for no longer
+// than it takes to find that out, and the cut is made when it has one again.
+func TestCutGroupGone(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	for i := range 30 {
+		c.Put("n1", "things", fmt.Sprint("d", i), map[string]int{"n": i})
+	}
+	core := c.Groups[2]
+	was := core.Leading()
+	core.SetLeader("")
+	done := make(chan error, 1)
+	go func() {
+		_, _, err := c.Scan("n1", &api.ScanRequest{Collection: "things"})
+		done <- err
+	}()
+	for i := range 5 {
+		if r := c.One("n2", "things", api.WriteItem{Op: api.OpPut, ID: idIn(c, 1, i), Body: Body(t, map[string]int{"n": 1})}); r.Error != nil {
+			t.Fatalf("a write to another group: %v", r.Error)
+		}
+	}
+	core.SetLeader(was)
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+
+	core.SetLeader("")
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+	defer cancel()
+	_, err := c.Nodes["n1"].Router.Serve(ctx, api.KindCount, api.Append(nil, &api.CountRequest{Collection: "things"}), nil)
+	if code := CodeOf(err); code != api.CodeTimeout && code != api.CodeUnavailable && code != api.CodeNotLeader {
+		t.Fatalf("a count without one of the groups: %v", err)
+	}
+	core.SetLeader(was)
+}
+
+// TestGroupRetired: a request by a map from before a group was taken away begins again, and does
+// not wait for the group's leader.
+func TestGroupRetired(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	r := c.Nodes["n1"].Router
+	old := *c.Places.View().State
+	old.Epoch--
+	old.Groups = append(slices.Clone(old.Groups), placement.Group{ID: 9, Replicas: []placement.NodeID{"n1"}})
+	gone := func(context.Context, placement.NodeID) error {
+		return &shardgroup.NotLeaderError{Group: 9}
+	}
+	e := r.OnLeader(t.Context(), placement.NewView(&old), 9, false, router.Subject{}, nil, gone)
+	if e == nil || e.Code != api.CodeStaleEpoch {
+		t.Errorf("a group that is gone: %v", e)
+	}
+}
+
+// idIn is the n-th ID of a document in a group.
+func idIn(c *FakeCluster, g placement.GroupID, n int) string {
+	v := c.Places.View()
+	coll, _ := v.Collection("things")
+	for i := 0; ; i++ {
+		id := fmt.Sprint("x", i)
+		if v.Owner(router.PartitionOf(v, coll, id)) == g {
+			if n--; n < 0 {
+				return id
+			}
+		}
+	}
+}
+
+func TestCountAtACut(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	for i := range 30 {
+		c.Put("n1", "things", fmt.Sprint("d", i), map[string]int{"n": i})
+	}
+	for _, node := range c.Ids {
+		var reply api.CountReply
+		if err := c.Serve(node, api.KindCount, &api.CountRequest{Collection: "things"}, &reply); err != nil || reply.Count != 30 || reply.Bytes == 0 || reply.Cost.ReadVersion == 0 {
+			t.Fatalf("%s: %+v, %v", node, reply, err)
+		}
+		if err := c.Serve(node, api.KindCount, &api.CountRequest{Collection: "things", Prefix: "d1"}, &reply); err != nil || reply.Count != 11 || reply.Bytes != 0 {
+			t.Fatalf("%s: %+v, %v", node, reply, err)
+		}
+	}
+}
+
+// TestCountsInFullCut: a cut counts a limited number of collections. Who asks for another one waits for
+// the next cut.
+func TestCountsInFullCut(t *testing.T) {
+	c := NewFakeCluster(t, 2, 2)
+	FillItems(t, c, 30)
+	r := c.Nodes["n1"].Router
+	v := r.Opts.Placement.View()
+	full := &snapshotRun{view: v, groups: router.GroupIDs(v), done: make(chan struct{})}
+	for i := range maxSnapshotCollections {
+		full.counts = append(full.counts, placement.CollectionID(1000+i))
+	}
+	name, lane := fmt.Sprint(v.Epoch, full.groups), &snapshotQueue{busy: true, next: full}
+	Component[*Committer](r).snapshots.lanes[name] = lane
+	type answer struct {
+		reply api.CountReply
+		err   error
+	}
+	answered := make(chan answer)
+	go func() {
+		var a answer
+		a.err = c.Serve("n1", api.KindCount, &api.CountRequest{Collection: "items"}, &a.reply)
+		answered <- a
+	}()
+	for joined := false; !joined; time.Sleep(time.Millisecond) {
+		Component[*Committer](r).snapshots.mu.Lock()
+		joined = len(full.colls) > 0
+		Component[*Committer](r).snapshots.mu.Unlock()
+	}
+	Component[*Committer](r).runSnapshots(t.Context(), name, lane)
+	if a := <-answered; a.err != nil || a.reply.Count != 30 || a.reply.Bytes == 0 {
+		t.Errorf("%+v, %v", a.reply, a.err)
+	}
+}
+
+// crowded is a group with many prepared transactions, each in many partitions.
+type crowded struct {
+	router.Group
+	transactions, partitions int
+}
+
+func (g crowded) Fence(context.Context, []placement.CollectionID, []placement.CollectionID) (f txn.Fenced, _ []shardgroup.Kept, _ error) {
+	for range g.partitions {
+		for i := range g.transactions {
+			f.Undecided = append(f.Undecided, txn.Open{ID: txn.ID{Time: uint64(i)}})
+		}
+	}
+	return f, nil, nil
+}
+
+// The answer of a group with many transactions can be read.
+func TestFenceOfManyTransactions(t *testing.T) {
+	for _, tc := range []struct{ transactions, partitions, want int }{{300, 90, 300}, {txn.MaxUndecided + 500, 1, txn.MaxUndecided + 1}} {
+		q := &snapshotRequest{step: txn.CutFence}
+		a, err := snapshotLocal(t.Context(), crowded{nil, tc.transactions, tc.partitions}, q)
+		if err == nil {
+			a, err = decodeSnapshotResponse(a.append([]byte{router.PeerVersion}), q)
+		}
+		if n := len(a.fenced.Undecided); err != nil || n != tc.want {
+			t.Errorf("%d transactions in %d partitions are told as %d: %v", tc.transactions, tc.partitions, n, err)
+		}
+	}
+}

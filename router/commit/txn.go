@@ -1,0 +1,833 @@
+package commit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/trace"
+	"github.com/impossibledb/idb/client/workers"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+const (
+	// defaultTxnTimeout is how long a commit may take to be decided, maxTxnTimeout
+	// the longest that can be asked for. Past it others abort it.
+	defaultTxnTimeout = 5 * time.Second
+	maxTxnTimeout     = time.Minute
+	// orderedFrom is the attempt from which on partitions are prepared in order.
+	orderedFrom = 3
+	// cleanupTimeout is how long a coordinator goes on, once its client has its
+	// answer; what is left then is for the leaders to settle.
+	cleanupTimeout = 5 * time.Second
+	// maxStaged is how many partitions besides home may prepare beside it: so many
+	// are asked when somebody meets what is staged.
+	maxStaged = 16
+	// maxSpread bounds the bytes of a transaction's ranges that lie in all partitions, times the partitions:
+	// each partition is sent all of them, and keeps them while the transaction is prepared. rangeBytes
+	// is what a range takes in memory besides its bounds.
+	maxSpread  = 512 << 20
+	rangeBytes = 100
+	// maxCoordinators bounds the transactions that this node coordinates.
+	maxCoordinators = 20_000
+)
+
+// txnDrivers are the coordinators at work, which outlive their requests.
+type txnDrivers struct {
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	tasks  *workers.Pool[func()]
+
+	mu      sync.Mutex
+	closed  bool                    // guarded by mu
+	count   int                     // guarded by mu; goroutines and drivers
+	drivers map[*txnDriver]struct{} // guarded by mu; at work without a goroutine
+	ticks   *time.Timer             // guarded by mu; runs while there are drivers
+	bg      sync.WaitGroup
+}
+
+// driverTick is how often drivers look at the time, and send again what was lost.
+const driverTick = 20 * time.Millisecond
+
+// start runs a coordinator; false if the router is closed or has too many.
+func (d *txnDrivers) start(f func(ctx context.Context)) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed || d.count >= maxCoordinators {
+		return false
+	}
+	d.count++
+	d.bg.Add(1)
+	d.tasks.Run(func() {
+		defer d.bg.Done()
+		f(d.ctx)
+		d.mu.Lock()
+		d.count--
+		d.mu.Unlock()
+	})
+	return true
+}
+
+// enter is start for one that needs no goroutine, until leave.
+func (d *txnDrivers) enter(x *txnDriver) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed || d.count >= maxCoordinators {
+		return false
+	}
+	d.count++
+	d.drivers[x] = struct{}{}
+	if d.ticks == nil {
+		d.ticks = time.AfterFunc(driverTick, d.tick)
+	} else if len(d.drivers) == 1 {
+		d.ticks.Reset(driverTick)
+	}
+	return true
+}
+
+func (d *txnDrivers) leave(x *txnDriver) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.drivers, x)
+	d.count--
+}
+
+// tick has the drivers look at the time.
+func (d *txnDrivers) tick() {
+	d.mu.Lock()
+	if d.closed || len(d.drivers) == 0 {
+		d.mu.Unlock()
+		return
+	}
+	all := slices.Collect(maps.Keys(d.drivers))
+	d.bg.Add(1)
+	d.mu.Unlock()
+	defer d.bg.Done()
+	now := time.Now()
+	for _, x := range all {
+		x.tick(now)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.closed && len(d.drivers) > 0 {
+		d.ticks.Reset(driverTick)
+	}
+}
+
+// spawn runs f for a driver, unless the router is closed.
+func (d *txnDrivers) spawn(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed {
+		return
+	}
+	d.bg.Add(1)
+	d.tasks.Run(func() { defer d.bg.Done(); f() })
+}
+
+// Committer coordinates the commits of transactions, takes pessimistic locks, and takes consistent
+// snapshots across shard groups.
+type Committer struct {
+	*router.Router
+	// Get reads the documents whose unique values a transaction changes. The engine sets it, because the
+	// executor needs the Committer for snapshots.
+	Get func(context.Context, *api.GetRequest) (*api.GetReply, *api.Error)
+
+	txns      txnDrivers
+	counts    txnCounts
+	snapshots snapshotQueues
+	owners    lockOwners
+}
+
+// NewCommitter returns the committer of a node. Coordinators outlive their requests; Close ends them.
+func NewCommitter(r *router.Router) *Committer {
+	c := &Committer{Router: r}
+	c.txns.tasks, c.txns.drivers = r.Workers, map[*txnDriver]struct{}{}
+	c.txns.ctx, c.txns.cancel = context.WithCancel(context.Background())
+	c.snapshots.lanes = map[string]*snapshotQueue{}
+	c.owners.init()
+	r.Handle(api.KindGroupTxn, c.serveSteps)
+	r.Handle(api.KindGroupTxnRead, c.serveTxnRead)
+	r.Handle(api.KindGroupCut, c.serveSnapshot)
+	return c
+}
+
+// Close stops the coordinators, and waits for them. What they leave behind is
+// settled by the leaders.
+func (r *Committer) Close() {
+	d := &r.txns
+	d.mu.Lock()
+	d.closed = true
+	left := slices.Collect(maps.Keys(d.drivers))
+	if d.ticks != nil {
+		d.ticks.Stop()
+	}
+	d.mu.Unlock()
+	d.cancel()
+	for _, x := range left {
+		x.stop()
+	}
+	d.bg.Wait()
+	r.owners.bg.Wait()
+}
+
+// Transaction is one commit request on its way.
+type Transaction struct {
+	r          *Committer
+	span       *trace.Span // nil: nobody traces it
+	req        *api.CommitRequest
+	ID         txn.ID
+	Born       hlc.Timestamp
+	Timeout    time.Duration
+	began      time.Time
+	deadline   hlc.Timestamp // when timeout has passed since began, by this node's clock then
+	Ordered    bool
+	LocksFirst bool         // it has locked something up front
+	Request    *fsm.Request // the write that it carries out; nil: none
+	// built is the map by which its parts were made: groups refuse writes into a collection that
+	// has got a unique index since.
+	built       placement.Epoch
+	names       map[placement.CollectionID]string
+	By          audit.By // who asked, where it may be recorded
+	Parts       map[placement.PartitionID]*txn.Part
+	Coordinator placement.PartitionID
+	writes      int
+	bytes       uint64
+	Groups      int
+
+	items     int                    // documents and ranges read and written
+	entries   map[string]uniqueEntry // of unique values
+	rejection *api.Error             // why its entries cannot be; see unlessCommitted
+}
+
+// NewTransaction returns an empty transaction of this node, with a new ID. born is its age in conflicts;
+// zero means now. built is the epoch of the view from which the caller derives its parts.
+func (r *Committer) NewTransaction(coordinator placement.PartitionID, built placement.Epoch, born hlc.Timestamp) *Transaction {
+	now := r.Opts.Clock.Now()
+	t := &Transaction{
+		r: r, ID: txn.ID{Time: uint64(now)}, Born: cmp.Or(born, now), built: built, Coordinator: coordinator,
+		Timeout: r.TxnTimeout(), began: time.Now(), Parts: map[placement.PartitionID]*txn.Part{},
+	}
+	t.deadline = now.Add(t.Timeout)
+	_, _ = rand.Read(t.ID.Random[:]) // never fails
+	return t
+}
+
+// Commit serves KindCommit.
+func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+	start := time.Now()
+	t := &Transaction{
+		r: r, req: req, ID: txn.ID(req.ID), Born: hlc.Timestamp(req.Born), Ordered: req.Attempt >= orderedFrom,
+		names: map[placement.CollectionID]string{}, Parts: map[placement.PartitionID]*txn.Part{},
+	}
+	t.By, _ = audit.Of(ctx)
+	t.span = trace.Of(ctx)
+	var a txn.Answer
+	e := t.build(ctx)
+	defer func() {
+		t.count(e)
+		if e == nil {
+			r.owners.forget(req.ID)
+		}
+	}()
+	switch {
+	case e != nil:
+	case len(t.Parts) == 0:
+		a.At, e = t.readTimestamp(ctx)
+	case t.rejection != nil:
+		a, e = t.unlessCommitted(ctx, t.rejection)
+	case t.writes == 0:
+		e = t.Verify(ctx)
+	default:
+		a, e = t.Run(ctx)
+		if e == nil && a.Conflict != nil && unique.IsEntries(a.Conflict.Collection) {
+			a, e = t.unlessCommitted(ctx, t.entryConflict(a.Conflict))
+		}
+	}
+	if e == nil {
+		if a.State == txn.Expired {
+			t.ObserveClocks(ctx)
+		}
+		e = t.outcomeError(a)
+	}
+	if e != nil {
+		return nil, e
+	}
+	// A client reads at the largest time it was told, which is not to be below
+	// what it has committed: home's clock may be ahead of this node's.
+	r.Opts.Clock.Observe(a.At)
+	return &api.CommitReply{
+		Time: uint64(a.At), Duplicate: a.Duplicate, Now: uint64(r.Opts.Clock.Now()),
+		Cost: api.Cost{Groups: uint32(t.Groups), Docs: uint64(t.writes), Bytes: t.bytes, WaitMicros: router.Micros(start)},
+	}, nil
+}
+
+// readTimestamp answers a commit of nothing: a timestamp that is not below anything that was acknowledged before. In later
+// attempts it is a cut's, at which everything can be read strictly.
+func (t *Transaction) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Error) {
+	v := t.r.Opts.Placement.View()
+	groups := router.GroupIDs(v)
+	t.Groups = len(groups)
+	if !t.Ordered {
+		at, e := t.r.LargestClock(ctx, v, groups, router.Subject{})
+		if at == 0 { // nothing was ever written
+			at = t.r.Opts.Clock.Now()
+		}
+		return max(at, router.LastDrop(v)), e
+	}
+	run, e := t.r.Snapshot(ctx, v, groups, 0, false)
+	if e != nil {
+		return 0, e
+	}
+	return run.At, nil
+}
+
+// build checks the request and cuts it by partitions.
+func (t *Transaction) build(ctx context.Context) *api.Error {
+	r := t.r
+	if _, e := r.ReadyView(); e != nil {
+		return e
+	}
+	if t.req.ID == (api.RequestID{}) {
+		return api.Refuse(api.CodeBadRequest, "the transaction has no ID")
+	}
+	timeout := time.Duration(t.req.TimeoutMillis) * time.Millisecond
+	if timeout <= 0 {
+		timeout = r.TxnTimeout()
+	}
+	t.Timeout, t.began = min(timeout, maxTxnTimeout), time.Now()
+	t.deadline = r.Opts.Clock.Now().Add(t.Timeout)
+	items, size := 0, 0
+	for i := range t.req.Collections {
+		c := &t.req.Collections[i]
+		items += len(c.Reads) + len(c.Ranges) + len(c.Searches) + len(c.Writes)
+		for j := range c.Reads {
+			size += len(c.Reads[j].ID) + 16
+		}
+		for j := range c.Writes {
+			size += len(c.Writes[j].ID) + len(c.Writes[j].Body) + 32
+		}
+	}
+	switch {
+	case items > txn.MaxItems:
+		return api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents and ranges, at most %d are allowed (split it)", items, txn.MaxItems)
+	case size > txn.MaxBytes:
+		return api.Refuse(api.CodeFrameTooLarge, "the transaction has %d bytes, at most %d are allowed (split it)", size, txn.MaxBytes)
+	}
+	t.items = items
+	homeless := true
+	var docs []*uniqueDoc // with unique values
+	var everywhere []txn.Range
+	partitions, spread := 0, 0 // of everywhere
+	for i := range t.req.Collections {
+		c := &t.req.Collections[i]
+		v, coll, e := t.collection(ctx, c)
+		if e != nil {
+			return e
+		}
+		t.names[coll.ID] = coll.Name
+		if t.built == 0 || v.Epoch < t.built {
+			t.built = v.Epoch
+		}
+		for j := range c.Reads {
+			if e := router.CheckID(c.Name, c.Reads[j].ID); e != nil {
+				return e
+			}
+			part := t.Part(router.PartitionOf(v, coll, c.Reads[j].ID))
+			part.Reads = append(part.Reads, txn.Read{Collection: coll.ID, ID: c.Reads[j].ID, At: hlc.Timestamp(c.Reads[j].At)})
+		}
+		for j := range c.Ranges {
+			g := &c.Ranges[j]
+			if len(g.Prefix) > api.MaxIDBytes || len(g.From) > api.MaxIDBytes || len(g.To) > api.MaxIDBytes || !utf8.ValidString(g.Prefix) {
+				return api.Refuse(api.CodeBadID, "%s: a range's bounds are longer than %d bytes or not UTF-8", c.Name, api.MaxIDBytes)
+			}
+			rg := txn.Range{Collection: coll.ID, Prefix: g.Prefix, From: g.From, To: g.To, At: hlc.Timestamp(g.At)}
+			if g.From == g.To && g.From != "" { // one document, that was not there
+				part := t.Part(router.PartitionOf(v, coll, g.From))
+				part.Ranges = append(part.Ranges, rg)
+				continue
+			}
+			if sep := coll.Options.Separator; sep != "" && strings.Contains(g.Prefix, sep) {
+				part := t.Part(router.PartitionOf(v, coll, g.Prefix))
+				part.Ranges = append(part.Ranges, rg)
+				continue
+			}
+			everywhere, partitions = append(everywhere, rg), len(v.Owners)
+			spread += (rangeBytes + len(g.Prefix) + len(g.From) + len(g.To)) * partitions
+			if spread > maxSpread {
+				return api.Refuse(api.CodeTooManyItems, "%s: the transaction has read %d ranges or more that lie in all %d partitions, which is too much to check (split it, or read ranges within the collection's separator)", c.Name, len(everywhere), partitions)
+			}
+		}
+		for j := range c.Searches {
+			x := &c.Searches[j]
+			if int(x.Partition) >= len(v.Owners) || x.Index == 0 || len(x.From) > txn.MaxIndexKey || len(x.To) > txn.MaxIndexKey {
+				return api.Refuse(api.CodeBadRequest, "%s: the search of index %d in partition %d cannot be", c.Name, x.Index, x.Partition)
+			}
+			part := t.Part(placement.PartitionID(x.Partition))
+			part.Ranges = append(part.Ranges, txn.Range{
+				Collection: coll.ID, Index: placement.IndexID(x.Index), Traits: x.Traits, From: string(x.From), To: string(x.To), At: hlc.Timestamp(x.At),
+			})
+		}
+		at := map[string]int{} // where in its part a document's write is
+		for j := range c.Writes {
+			w := &c.Writes[j]
+			check := *w
+			check.RequestID = t.req.ID
+			if e := r.CheckItem(ctx, v, c.Name, &check); e != nil {
+				return e
+			}
+			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 {
+				return api.Refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", router.Subject{Collection: c.Name, ID: w.ID})
+			}
+			p := router.PartitionOf(v, coll, w.ID)
+			if homeless {
+				t.Coordinator, homeless = p, false
+			}
+			part := t.Part(p)
+			op := txn.Op{Op: w.Op, Cond: w.Cond, IfVersion: w.IfVersion, Body: w.Body}
+			t.bytes += uint64(len(w.Body))
+			if n, again := at[w.ID]; again {
+				if part.Writes[n].Ops = append(part.Writes[n].Ops, op); len(part.Writes[n].Ops) > txn.MaxOps {
+					return api.Refuse(api.CodeTooManyItems, "%s: more than %d operations in one transaction", router.Subject{Collection: c.Name, ID: w.ID}, txn.MaxOps)
+				}
+				continue
+			}
+			at[w.ID] = len(part.Writes)
+			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
+			t.writes++
+		}
+		more, e := t.uniqueDocs(v, coll, c)
+		if e != nil {
+			return e
+		}
+		docs = append(docs, more...)
+	}
+	for p := range partitions {
+		part := t.Part(placement.PartitionID(p))
+		if part.Ranges == nil {
+			part.Ranges = slices.Clip(everywhere) // mostly: so the partitions share the memory
+		} else {
+			part.Ranges = append(part.Ranges, everywhere...)
+		}
+	}
+	return t.addEntries(ctx, docs)
+}
+
+// collection finds a collection by its number, so that a transaction has the
+// same participants in every attempt.
+func (t *Transaction) collection(ctx context.Context, c *api.TxnCollection) (*placement.View, *placement.Collection, *api.Error) {
+	if e := router.CheckName(c.Name); e != nil {
+		return nil, nil, e
+	}
+	if e := router.CheckNumber(c.Name, c.Number); e != nil {
+		return nil, nil, e
+	}
+	v, coll, err := t.r.Opts.Placement.LookupNumber(ctx, c.Name, placement.CollectionID(c.Number))
+	if err != nil {
+		return nil, nil, t.r.ToReadError(err, router.Subject{Collection: c.Name})
+	}
+	return v, coll, nil
+}
+
+func (t *Transaction) Part(p placement.PartitionID) *txn.Part {
+	if t.Parts[p] == nil {
+		t.Parts[p] = &txn.Part{By: t.By}
+	}
+	return t.Parts[p]
+}
+
+// partitions are those that take part, in order.
+func (t *Transaction) partitions() []placement.PartitionID {
+	ps := make([]placement.PartitionID, 0, len(t.Parts))
+	for p := range t.Parts {
+		ps = append(ps, p)
+	}
+	slices.Sort(ps)
+	return ps
+}
+
+// ObserveClocks moves this node's clock up to those of the groups that take part. One of
+// them remembers no request as old as the transaction, and its clock may be far
+// ahead: the client makes its next ID by this node's.
+func (t *Transaction) ObserveClocks(ctx context.Context) {
+	v := t.r.Opts.Placement.View()
+	var groups []placement.GroupID
+	for p := range t.Parts {
+		if g := v.Owner(p); !slices.Contains(groups, g) {
+			groups = append(groups, g)
+		}
+	}
+	if most, e := t.r.LargestClock(ctx, v, groups, router.Subject{}); e == nil {
+		t.r.Opts.Clock.Observe(most)
+	}
+}
+
+// outcomeError says why a transaction was not committed; nil if it was.
+func (t *Transaction) outcomeError(a txn.Answer) *api.Error {
+	switch a.State {
+	case txn.Committed, txn.None:
+		return nil
+	case txn.Expired:
+		return api.Refuse(api.CodeOutcomeExpired, "transaction %s has expired, and this attempt changed nothing (read to check earlier attempts)", t.ID)
+	}
+	c := a.Conflict
+	if c == nil {
+		return api.Refuse(api.CodeTxnAborted, "transaction %s was aborted: it timed out, or an operator aborted it (run it again)", t.ID)
+	}
+	return t.conflict(c)
+}
+
+func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
+	if unique.IsEntries(c.Collection) {
+		return t.entryConflict(c)
+	}
+	name := t.names[c.Collection]
+	if name == "" {
+		name = fmt.Sprintf("collection %d", c.Collection)
+	}
+	s := router.Subject{Collection: name, ID: c.ID}
+	if c.Code == api.CodeStaleEpoch {
+		return api.Refuse(api.CodeTxnConflict, "%s: %s (run the transaction again)", s, c.Detail)
+	}
+	if c.Code != api.CodeTxnConflict {
+		return t.r.Describe(&api.Error{Code: c.Code, Version: c.Version}, s, c.Detail)
+	}
+	why := c.Detail
+	if c.Rival != (txn.ID{}) {
+		why = fmt.Sprintf("is held by transaction %s", c.Rival)
+	}
+	if why == "" {
+		why = "is needed by another transaction"
+	}
+	if c.Range && c.ID == "" {
+		s.ID = ""
+	}
+	return &api.Error{Code: api.CodeTxnConflict, Version: c.Version, Message: fmt.Sprintf("%s: %s (run the transaction again)", s, why)}
+}
+
+// txnEnd is how a transaction ended for its client.
+type txnEnd struct {
+	a txn.Answer
+	e *api.Error
+}
+
+// Run commits, and answers when the outcome is known. What is left to be done
+// then goes on without the client. One group commits in one entry, unless that would be too long.
+func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
+	v := t.r.Opts.Placement.View()
+	ps := t.partitions()
+	groups := map[placement.GroupID]struct{}{}
+	for _, p := range ps {
+		groups[v.Owner(p)] = struct{}{}
+	}
+	t.Groups = len(groups)
+	whole, largest := t.commandBytes(ps)
+	if largest > shardgroup.MaxCommandBytes {
+		return txn.Answer{}, api.Refuse(api.CodeFrameTooLarge, "the transaction reads and writes %d bytes in one partition, ranges included, at most %d are possible (split it)", largest, shardgroup.MaxCommandBytes)
+	}
+	ended := make(chan txnEnd, 1)
+	var started bool
+	if len(groups) == 1 && whole <= shardgroup.MaxCommandBytes {
+		started = t.r.txns.start(func(own context.Context) {
+			a, e := t.oneGroup(own, ps)
+			ended <- txnEnd{a, e}
+		})
+	} else {
+		started = newTxnDriver(t, ps, false, ended).begin()
+	}
+	if !started {
+		return txn.Answer{}, api.Refuse(api.CodeOverloaded, "node %s has reached its limit of concurrent transactions (back off, then retry)", t.r.Opts.Self)
+	}
+	select {
+	case x := <-ended:
+		return x.a, x.e
+	case <-ctx.Done():
+	case <-t.r.txns.ctx.Done():
+	}
+	select {
+	case x := <-ended:
+		return x.a, x.e
+	default:
+		return txn.Answer{}, t.undecided()
+	}
+}
+
+// commandBytes is how long a command with all of the transaction's parts can be, and one with the
+// largest of them. Ranges may be in every part, so all can be far more than the request.
+func (t *Transaction) commandBytes(ps []placement.PartitionID) (whole, largest int) {
+	head := (&fsm.Command{Txn: &fsm.Txn{Request: t.Request, Prepare: &fsm.Prepare{}}}).EncodedLen() + 5*len(ps)
+	for _, p := range ps {
+		n := txn.PartLen(t.Parts[p])
+		whole, largest = whole+n, max(largest, n)
+	}
+	return head + whole, head + largest
+}
+
+func (t *Transaction) undecided() *api.Error {
+	return api.Refuse(api.CodeOutcomeUnknown, "transaction %s is not decided yet, and may yet be committed (send it again under the same ID)", t.ID)
+}
+
+// forgotten is the answer when an attempt was lost and the cluster remembers too little to tell of it.
+func (t *Transaction) forgotten() *api.Error {
+	return api.Refuse(api.CodeOutcomeUnknown, "transaction %s: an attempt may have happened, and is older by now than what the cluster remembers (read to see what was done)", t.ID)
+}
+
+// oneGroup commits in one entry.
+func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) (txn.Answer, *api.Error) {
+	x := &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Commit: &fsm.Commit{}, Request: t.Request}
+	for _, p := range ps {
+		x.Commit.Parts = append(x.Commit.Parts, fsm.PartitionPart{Partition: p, Part: *t.Parts[p]})
+	}
+	ctx, cancel := context.WithTimeout(ctx, t.left()+time.Second)
+	defer cancel()
+	var p router.Backoff
+	unknown := false
+	for turn := 0; ; turn++ {
+		s := step{x: x, born: t.Born, free: !t.LocksFirst, built: t.built}
+		t.r.steps(ctx, t.r.Opts.Placement.View(), []*step{&s}, turn)
+		if s.err == nil {
+			s.answer, s.err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, s.answer)
+		}
+		if s.err == nil && unknown && s.answer.State == txn.Expired {
+			return txn.Answer{}, t.forgotten()
+		}
+		if s.err == nil {
+			return s.answer, nil
+		}
+		e := t.r.ToError(s.err, router.Subject{})
+		unknown = unknown || e.Code.Unknown()
+		if !router.IsTransient(e.Code) && !e.Code.Unknown() && e.Code != api.CodeTimeout && e.Code != api.CodeOverloaded || !p.Wait(ctx, t.left()) {
+			if unknown {
+				e = api.Refuse(api.CodeOutcomeUnknown, "transaction %s: an attempt may have happened and no later one got an answer: %s (send it again under the same ID)", t.ID, e.Message)
+			}
+			return txn.Answer{}, e
+		}
+		t.r.RefreshFor(ctx, e)
+		if v := t.r.Opts.Placement.View(); slices.ContainsFunc(ps, func(p placement.PartitionID) bool { return v.Owner(p) != v.Owner(t.Coordinator) }) {
+			return t.acrossGroups(ctx, ps, unknown) // a partition has moved away
+		}
+	}
+}
+
+// acrossGroups commits in several groups what one group had to commit at first. An earlier attempt
+// may have succeeded: every partition knows how the transaction has ended there.
+func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.PartitionID, unknown bool) (txn.Answer, *api.Error) {
+	ended := make(chan txnEnd, 1)
+	if !newTxnDriver(t, ps, unknown, ended).begin() {
+		return txn.Answer{}, t.undecided()
+	}
+	select {
+	case x := <-ended:
+		return x.a, x.e
+	case <-ctx.Done():
+		return txn.Answer{}, t.undecided()
+	}
+}
+
+// locked says that its client has locked documents up front.
+func (t *Transaction) locked() bool { return t.req != nil && t.req.Locked }
+
+// left is how long the transaction may still take. It is this process's own
+// time that counts: a timestamp's clock can stand still, or jump.
+func (t *Transaction) left() time.Duration {
+	return max(t.Timeout-time.Since(t.began), 10*time.Millisecond)
+}
+
+// now is where the deadline's clock would be if it went evenly.
+func (t *Transaction) now() hlc.Timestamp { return t.deadline.Add(time.Since(t.began) - t.Timeout) }
+
+// Verify asks every group whether what was read is still the newest, when all
+// of it has been read: then there was a moment at which all of it was.
+func (t *Transaction) Verify(ctx context.Context) *api.Error {
+	var p router.Backoff
+	for {
+		v := t.r.Opts.Placement.View()
+		// What is asked of a group may take several requests: ranges may be in every partition's part.
+		type question struct {
+			txnRead
+			bytes int
+		}
+		var asked []*question
+		last := map[placement.GroupID]*question{}
+		for _, p := range t.partitions() {
+			g, part := v.Owner(p), *t.Parts[p]
+			size := txn.PartLen(&part)
+			q := last[g]
+			if q == nil || q.bytes+size > sendBytes {
+				q = &question{txnRead: txnRead{group: g, epoch: v.Epoch}}
+				asked, last[g] = append(asked, q), q
+			}
+			q.verify = append(q.verify, fsm.PartitionPart{Partition: p, Part: part})
+			q.bytes += size
+		}
+		t.Groups = len(last)
+		answers := make([]*txn.Conflict, len(asked))
+		errs := make([]*api.Error, len(asked))
+		t.r.Parallel(len(asked), func(i int) {
+			q := &asked[i].txnRead
+			errs[i] = t.r.OnLeader(ctx, v, q.group, false, router.Subject{},
+				func(ctx context.Context, g router.Group) (err error) {
+					answers[i], err = g.Verify(ctx, q.verify, q.epoch)
+					return err
+				},
+				func(ctx context.Context, node placement.NodeID) error {
+					a, err := t.r.askTxn(ctx, node, q)
+					answers[i] = a.Conflict
+					return err
+				})
+		})
+		var e *api.Error
+		for i := range asked {
+			if answers[i] != nil {
+				return t.conflict(answers[i])
+			}
+			if errs[i] != nil {
+				e = errs[i]
+			}
+		}
+		if e == nil {
+			return nil
+		}
+		if !t.r.RefreshStale(ctx, e, false, &p) {
+			return e
+		}
+	}
+}
+
+// Lock serves KindLock, for a client's connection if caller is not nil.
+func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.LockRequest) (*api.LockReply, *api.Error) {
+	start := time.Now()
+	if e := router.CheckName(req.Collection); e != nil {
+		return nil, e
+	}
+	if e := router.CheckID(req.Collection, req.Document); e != nil && req.Document != "" {
+		return nil, e
+	}
+	ttl := time.Duration(req.TTLMillis) * time.Millisecond
+	if ttl <= 0 {
+		ttl = r.TxnTimeout()
+	}
+	ttl = min(ttl, maxTxnTimeout)
+	if caller != nil {
+		r.owners.locks(caller, req, ttl)
+	}
+	if req.Document == "" {
+		return r.lockCollection(ctx, req, ttl)
+	}
+	s := router.Subject{Collection: req.Collection, ID: req.Document}
+	reply := new(api.LockReply)
+	var p router.Backoff
+	for {
+		v, c, e := r.LookupCollection(ctx, req.Collection)
+		if e != nil {
+			return nil, e
+		}
+		key := fsm.ReadKey{Partition: router.PartitionOf(v, c, req.Document), Epoch: v.Epoch, Collection: c.ID, ID: strings.Clone(req.Document)}
+		e = r.OnLeader(ctx, v, v.Owner(key.Partition), req.Direct, s,
+			func(ctx context.Context, g router.Group) error {
+				if err := g.Lock(ctx, txn.ID(req.ID), hlc.Timestamp(req.Born), key, ttl, req.First); err != nil {
+					return err
+				}
+				// Read at a timestamp: whether this node still leads is not asked. If it
+				// does not, the lock is lost, and the commit finds what has changed.
+				asOf := r.Opts.Clock.Now()
+				snap, err := g.Snapshot(ctx, asOf, fsm.Footprint{Documents: []fsm.ReadKey{key}})
+				if err != nil {
+					return err
+				}
+				defer snap.Close()
+				d, err := snap.Get(key, 0)
+				var none *fsm.Error
+				if errors.As(err, &none) && none.Code == api.CodeVersionNotFound {
+					reply.Result, err = api.GetResult{Error: r.ToReadError(&fsm.Error{Code: api.CodeNotFound}, s)}, nil
+				} else {
+					d.Body = bytes.Clone(d.Body)
+					reply.Result = api.GetResult{Doc: d}
+				}
+				reply.AsOf = uint64(asOf)
+				return err
+			},
+			func(ctx context.Context, node placement.NodeID) error {
+				sub := *req
+				sub.Direct = true
+				body, err := r.Call(ctx, node, api.KindLock, api.Append(nil, &sub), 0)
+				if err == nil {
+					err = api.Decode(body, reply)
+				}
+				return err
+			})
+		if e == nil {
+			reply.Now = uint64(r.Opts.Clock.Now())
+			reply.Cost = api.Cost{Groups: 1, Keys: 1, Docs: 1, WaitMicros: router.Micros(start)}
+			return reply, nil
+		}
+		if !r.RefreshStale(ctx, e, req.Direct, &p) {
+			return nil, e
+		}
+	}
+}
+
+// Unlock serves KindUnlock: as well as it can, for locks expire.
+func (r *Committer) Unlock(ctx context.Context, req *api.UnlockRequest) {
+	r.owners.forget(req.ID)
+	v, e := r.ReadyView()
+	if e != nil {
+		return
+	}
+	whole := func(c api.TxnCollection) bool {
+		return slices.ContainsFunc(c.Reads, func(d api.TxnRead) bool { return d.ID == "" })
+	}
+	if slices.ContainsFunc(req.Collections, whole) {
+		r.unlockCollections(ctx, v, req)
+		return
+	}
+	groups := map[placement.GroupID]*api.UnlockRequest{}
+	for i := range req.Collections {
+		c, ok := v.Collection(req.Collections[i].Name)
+		if !ok {
+			continue
+		}
+		for _, d := range req.Collections[i].Reads {
+			g := v.Owner(router.PartitionOf(v, c, d.ID))
+			if groups[g] == nil {
+				groups[g] = &api.UnlockRequest{ID: req.ID, Direct: true}
+			}
+			groups[g].Collections = append(groups[g].Collections, api.TxnCollection{Name: c.Name, Reads: []api.TxnRead{d}})
+		}
+	}
+	for id, sub := range groups {
+		_ = r.unlockIn(ctx, v, id, sub, req.Direct) // its locks expire
+	}
+}
+
+// unlockIn lets go in one group, once.
+func (r *Committer) unlockIn(ctx context.Context, v *placement.View, id placement.GroupID, sub *api.UnlockRequest, direct bool) error {
+	g, node := r.Locate(v, id, router.LocalAttempts)
+	switch {
+	case g != nil:
+		g.Unlock(txn.ID(sub.ID))
+		return nil
+	case node == "" || direct:
+		return router.NotLeaderHere(id, node, router.Subject{})
+	}
+	_, err := r.Call(ctx, node, api.KindUnlock, api.Append(nil, sub), 0)
+	return err
+}

@@ -1,0 +1,485 @@
+package commit
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// Looking at transactions, and aborting one that is in the way. Every group's
+// leader is asked for what it knows; what they say is put together by ID.
+
+const (
+	// listedParts bounds the parts of each transaction where all are listed.
+	listedParts = 64
+	// lookPatience is how long a group may take to have a leader that answers.
+	lookPatience = 2 * time.Second
+)
+
+// txnTable puts together what is said of transactions.
+type txnTable struct {
+	by     map[api.RequestID]*txnEntry
+	waits  []api.TxnWait
+	left   uint32
+	filter *api.TxnListRequest
+}
+
+type txnEntry struct {
+	api.TxnInfo
+	parts    map[uint32]*api.TxnPart
+	unlisted uint32 // parts that a group has counted and not listed
+	recorded uint32 // participants by home's record of the commit, home included
+}
+
+func newTxnTable(filter *api.TxnListRequest) *txnTable {
+	return &txnTable{by: map[api.RequestID]*txnEntry{}, filter: filter}
+}
+
+// one says that one transaction was asked for.
+func one(q *api.TxnListRequest) bool { return len(q.Random) > 0 }
+
+func (t *txnTable) wants(id txn.ID) bool {
+	return !one(t.filter) || id.Time == t.filter.Time && bytes.HasPrefix(id.Random[:], t.filter.Random)
+}
+
+func (t *txnTable) entry(id api.RequestID) *txnEntry {
+	e := t.by[id]
+	if e == nil {
+		e = &txnEntry{TxnInfo: api.TxnInfo{ID: id, Home: api.NoPartition}, parts: map[uint32]*api.TxnPart{}}
+		t.by[id] = e
+	}
+	return e
+}
+
+// rank orders states by how much they say.
+func rank(s api.TxnState) int {
+	return slices.Index([]api.TxnState{api.TxnUnknown, api.TxnResolved, api.TxnOpen, api.TxnPrepared, api.TxnExpired, api.TxnAborted, api.TxnCommitted}, s)
+}
+
+func (e *txnEntry) know(s api.TxnState, at uint64) {
+	switch {
+	case rank(s) > rank(e.State):
+		e.State, e.Time = s, at
+	case s == e.State:
+		e.Time = max(e.Time, at)
+	}
+}
+
+// add adds a part, or to one.
+func (e *txnEntry) add(p api.TxnPart) {
+	e.Reads += p.Reads
+	e.Writes += p.Writes
+	e.Locks += p.Locks
+	have := e.parts[p.Partition]
+	if have == nil {
+		e.parts[p.Partition] = &p
+		return
+	}
+	if rank(p.State) > rank(have.State) {
+		have.State, have.Time = p.State, p.Time
+	}
+	have.Reads += p.Reads
+	have.Writes += p.Writes
+	have.Locks += p.Locks
+	have.Documents = append(have.Documents, p.Documents...)
+}
+
+// merge takes another group's list.
+func (t *txnTable) merge(l *api.TxnList) {
+	t.waits = append(t.waits, l.Waits...)
+	t.left += l.LeftOut
+	for i := range l.Txns {
+		x := &l.Txns[i]
+		e := t.entry(x.ID)
+		e.know(x.State, x.Time)
+		if x.Home != api.NoPartition {
+			e.Home = x.Home
+		}
+		e.Deadline, e.Born = max(e.Deadline, x.Deadline), max(e.Born, x.Born)
+		e.Client = cmp.Or(e.Client, x.Client)
+		listed := api.TxnInfo{}
+		for j := range x.Parts {
+			e.add(x.Parts[j])
+			listed.Reads += x.Parts[j].Reads
+			listed.Writes += x.Parts[j].Writes
+			listed.Locks += x.Parts[j].Locks
+		}
+		e.Reads += x.Reads - listed.Reads
+		e.Writes += x.Writes - listed.Writes
+		e.Locks += x.Locks - listed.Locks
+		if x.State == api.TxnCommitted {
+			e.recorded = max(e.recorded, x.Participants)
+		} else {
+			e.unlisted += x.Participants - uint32(len(x.Parts))
+		}
+	}
+}
+
+// list is the whole of it, bounded.
+func (t *txnTable) list() *api.TxnList {
+	out := &api.TxnList{LeftOut: t.left, Waits: t.waits}
+	most := listedParts
+	if one(t.filter) {
+		most = api.MaxListedParts
+	}
+	for _, e := range t.by {
+		x := e.TxnInfo
+		for _, p := range e.parts {
+			x.Parts = append(x.Parts, *p)
+		}
+		slices.SortFunc(x.Parts, func(a, b api.TxnPart) int { return cmp.Compare(a.Partition, b.Partition) })
+		x.Participants = max(uint32(len(x.Parts))+e.unlisted, e.recorded)
+		x.Parts = x.Parts[:min(len(x.Parts), most)]
+		out.Txns = append(out.Txns, x)
+	}
+	slices.SortFunc(out.Txns, func(a, b api.TxnInfo) int {
+		return cmp.Or(cmp.Compare(a.ID.Time, b.ID.Time), bytes.Compare(a.ID.Random[:], b.ID.Random[:]))
+	})
+	slices.SortStableFunc(out.Waits, func(a, b api.TxnWait) int { return cmp.Compare(b.Micros, a.Micros) })
+	if n := len(out.Txns) - api.MaxListedTxns; n > 0 {
+		out.Txns, out.LeftOut = out.Txns[:api.MaxListedTxns], out.LeftOut+uint32(n)
+	}
+	if n := len(out.Waits) - api.MaxListedTxns; n > 0 {
+		out.Waits, out.LeftOut = out.Waits[:api.MaxListedTxns], out.LeftOut+uint32(n)
+	}
+	return out
+}
+
+// txnLook is a look at what one group's leader knows of transactions.
+type txnLook struct {
+	*txnTable
+	group     uint32
+	m         router.Transactions
+	names     map[placement.CollectionID]string
+	documents int // that may still be listed; 0 unless one transaction was asked for
+}
+
+// listHere is what one group's leader knows. It is a look, not a read: nothing
+// is confirmed.
+func (r *Committer) listHere(q *txnRead, g router.Group) (*api.TxnList, error) {
+	l := txnLook{txnTable: newTxnTable(q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
+	for _, c := range r.Opts.Placement.View().Collections {
+		l.names[c.ID] = c.Name
+	}
+	if one(q.list) {
+		l.documents = api.MaxListedDocs
+	}
+	l.prepared()
+	l.committed()
+	l.locked()
+	l.waiting()
+	if one(q.list) {
+		if err := l.ended(); err != nil {
+			return nil, err
+		}
+	}
+	for id, e := range l.by {
+		e.Client = r.owners.client(id)
+	}
+	return l.list(), nil
+}
+
+func (l *txnLook) name(c placement.CollectionID) string {
+	if n, ok := l.names[c]; ok {
+		return n
+	}
+	return fmt.Sprintf("collection %d", c)
+}
+
+// prepared are those that hold something until they are decided.
+func (l *txnLook) prepared() {
+	for _, h := range l.m.Holders() {
+		if !l.wants(h.ID) {
+			continue
+		}
+		e := l.entry(api.RequestID(h.ID))
+		e.know(api.TxnPrepared, uint64(h.At))
+		e.Home, e.Deadline, e.Born = uint32(h.Home), uint64(h.Deadline), uint64(h.Born)
+		p := api.TxnPart{Group: l.group, Partition: uint32(h.Partition), State: api.TxnPrepared, Time: uint64(h.At), Reads: uint32(h.Reads), Writes: uint32(h.Writes)}
+		if l.documents > 0 {
+			for _, d := range l.m.Held(h.Partition, h.ID, l.documents) {
+				x := api.TxnDocument{How: api.HoldRead, Collection: l.name(d.Collection), ID: d.ID, From: d.From, To: d.To}
+				switch {
+				case d.Write:
+					x.How = api.HoldWrite
+				case d.Range:
+					x.How = api.HoldRange
+				}
+				p.Documents = append(p.Documents, x)
+			}
+			l.documents -= len(p.Documents)
+		}
+		e.add(p)
+	}
+}
+
+// committed are those of which somebody does not know it yet.
+func (l *txnLook) committed() {
+	for _, u := range l.m.Unfinished(hlc.Max) {
+		if !l.wants(u.ID) {
+			continue
+		}
+		e := l.entry(api.RequestID(u.ID))
+		e.know(api.TxnCommitted, uint64(u.Record.At))
+		e.Home = uint32(u.Home)
+		e.recorded = uint32(len(u.Record.Participants)) + 1
+		e.add(api.TxnPart{Group: l.group, Partition: uint32(u.Home), State: api.TxnCommitted, Time: uint64(u.Record.At)})
+		if one(l.filter) {
+			for _, p := range u.Record.Participants { // what they say themselves says more
+				e.add(api.TxnPart{Partition: uint32(p)})
+			}
+		}
+	}
+}
+
+// locked are those that have locked documents up front.
+func (l *txnLook) locked() {
+	for _, f := range l.m.FrontLocks() {
+		if !l.wants(f.ID) {
+			continue
+		}
+		e := l.entry(api.RequestID(f.ID))
+		e.know(api.TxnOpen, 0)
+		e.Born = max(e.Born, uint64(f.Born))
+		p := api.TxnPart{Group: l.group, Partition: uint32(f.Partition), State: api.TxnOpen, Locks: 1}
+		if l.documents > 0 {
+			l.documents--
+			left := max(time.Until(f.Expires), 0)
+			p.Documents = []api.TxnDocument{{How: api.HoldFront, Collection: l.name(f.Collection), ID: f.Document, Expires: uint64(left.Milliseconds())}}
+		}
+		e.add(p)
+	}
+}
+
+// waiting are those that wait for others, and those that they wait for.
+func (l *txnLook) waiting() {
+	waits := l.m.Waits()
+	for i := range waits {
+		w := &waits[i]
+		mine := w.ID != (txn.ID{}) && l.wants(w.ID)
+		if mine {
+			e := l.entry(api.RequestID(w.ID))
+			e.know(api.TxnOpen, 0)
+			e.Born = max(e.Born, uint64(w.Born))
+			if w.HomeKnown {
+				e.Home = uint32(w.Home)
+			}
+		}
+		for _, f := range w.For {
+			if mine || l.wants(f.ID) {
+				l.waits = append(l.waits, api.TxnWait{
+					ID: api.RequestID(w.ID), For: api.RequestID(f.ID), Micros: uint64(time.Since(w.Since).Microseconds()), What: waitWhat[w.What],
+					Group: l.group, Partition: uint32(f.Partition), Collection: l.name(f.Collection), Document: f.Document,
+				})
+			}
+		}
+	}
+}
+
+// ended is how the one transaction has ended here, as far as the group remembers.
+func (l *txnLook) ended() error {
+	traces, err := l.m.TxnTraces(l.filter.Time, l.filter.Random)
+	for _, x := range traces {
+		e := l.entry(api.RequestID(x.ID))
+		p := api.TxnPart{Group: l.group, Partition: uint32(x.Partition), State: api.TxnResolved, Time: uint64(x.At)}
+		switch x.State {
+		case txn.Committed:
+			p.State = api.TxnCommitted
+		case txn.Aborted:
+			p.State = api.TxnAborted
+		}
+		if p.State != api.TxnResolved {
+			e.Home = p.Partition
+		}
+		e.know(p.State, p.Time)
+		e.add(p)
+	}
+	return err
+}
+
+var waitWhat = [...]uint8{
+	shardgroup.WaitWrite: api.WaitWrite, shardgroup.WaitLock: api.WaitLock, shardgroup.WaitPrepare: api.WaitPrepare,
+	shardgroup.WaitDecide: api.WaitDecide, shardgroup.WaitCommit: api.WaitCommit,
+}
+
+// ListTxns serves KindTxnList. It answers also while groups have no leader,
+// and says which.
+func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api.TxnList, *api.Error) {
+	v, e := r.ReadyView()
+	if e != nil {
+		return nil, e
+	}
+	if req.Time != 0 || one(req) {
+		if err := api.CheckIDPrefix(req.Time, req.Random); err != nil {
+			return nil, r.ToError(err, router.Subject{})
+		}
+	}
+	looking, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(lookPatience, 3))
+	defer cancel()
+	lists := make([]*api.TxnList, len(v.Groups))
+	missing := make([]*api.Error, len(v.Groups))
+	r.Parallel(len(v.Groups), func(i int) {
+		q := &txnRead{group: v.Groups[i].ID, epoch: v.Epoch, list: req}
+		missing[i] = r.OnLeader(looking, v, q.group, false, router.Subject{},
+			func(_ context.Context, g router.Group) (err error) { lists[i], err = r.listHere(q, g); return err },
+			func(ctx context.Context, node placement.NodeID) error {
+				body, err := r.Call(ctx, node, api.KindGroupTxnRead, q.encode(), 0)
+				if err != nil {
+					return err
+				}
+				lists[i] = &api.TxnList{}
+				return api.Decode(body, lists[i])
+			})
+	})
+	t := newTxnTable(req)
+	for i := range lists {
+		if missing[i] == nil {
+			t.merge(lists[i])
+		}
+	}
+	all := t.list()
+	for i := range missing {
+		if missing[i] != nil {
+			all.Missing = append(all.Missing, api.TxnMissing{Group: uint32(v.Groups[i].ID), Error: strings.TrimPrefix(missing[i].Message, router.Subject{}.String()+": ")})
+		}
+	}
+	for i := range all.Txns {
+		x := &all.Txns[i]
+		if x.Home != api.NoPartition {
+			x.HomeGroup = uint32(v.Owner(placement.PartitionID(x.Home)))
+		}
+		for j := range x.Parts {
+			if p := &x.Parts[j]; p.Group == 0 { // named by home only
+				p.Group = uint32(v.Owner(placement.PartitionID(p.Partition)))
+			}
+		}
+		// Of one transaction home itself is asked: participants know less.
+		if one(req) && x.Home != api.NoPartition && x.State != api.TxnCommitted && x.State != api.TxnAborted {
+			a, err := r.Decision(looking, placement.PartitionID(x.Home), txn.ID(x.ID))
+			if s, decided := decidedState(a); err == nil && decided {
+				x.State, x.Time = s, uint64(a.At)
+			}
+		}
+	}
+	all.Now = uint64(r.Opts.Clock.Now())
+	return all, nil
+}
+
+// decidedState is home's decision in the protocol's words.
+func decidedState(a txn.Answer) (api.TxnState, bool) {
+	switch a.State {
+	case txn.Committed:
+		return api.TxnCommitted, true
+	case txn.Aborted:
+		return api.TxnAborted, true
+	case txn.Expired:
+		return api.TxnExpired, true
+	}
+	return api.TxnUnknown, false
+}
+
+// AbortTxn serves KindTxnAbort: home aborts the transaction if it is undecided,
+// and wherever it is known to hold something it is told what home has said.
+// Where nobody answers, the leaders find out by themselves.
+func (r *Committer) AbortTxn(ctx context.Context, req *api.TxnAbortRequest) (*api.TxnAbortReply, *api.Error) {
+	if err := api.CheckIDPrefix(req.Time, req.Random); err != nil {
+		return nil, r.ToError(err, router.Subject{})
+	}
+	list, e := r.ListTxns(ctx, &api.TxnListRequest{Time: req.Time, Random: req.Random})
+	if e != nil {
+		return nil, e
+	}
+	reply := &api.TxnAbortReply{Home: api.NoPartition, Missing: list.Missing}
+	switch len(list.Txns) {
+	case 0:
+		if len(list.Missing) > 0 {
+			return nil, api.Refuse(api.CodeUnavailable, "the transaction is not known, but %s: %s", router.Plural(len(list.Missing), "group")+" did not answer", list.Missing[0].Error)
+		}
+		reply.ID = api.RequestID{Time: req.Time}
+		copy(reply.ID.Random[:], req.Random)
+		reply.Now = list.Now
+		return reply, nil
+	case 1:
+	default:
+		return nil, api.Refuse(api.CodeBadRequest, "%s have IDs that begin so (give more of it)", router.Plural(len(list.Txns), "transaction"))
+	}
+	x := &list.Txns[0]
+	reply.ID, reply.Home, reply.State = x.ID, x.Home, x.State
+	if x.Home != api.NoPartition {
+		a, err := r.Step(ctx, &fsm.Txn{ID: txn.ID(x.ID), Partition: placement.PartitionID(x.Home), Settle: &fsm.Settle{Abort: true}})
+		if err == nil {
+			a, err = shardgroup.Inquire(ctx, r, txn.ID(x.ID), placement.PartitionID(x.Home), true, 0, a)
+		}
+		if err != nil {
+			return nil, r.ToReadError(err, router.Subject{Collection: fmt.Sprintf("transaction %s, whose coordinator is partition %d", x.ID, x.Home)})
+		}
+		state, decided := decidedState(a)
+		if !decided {
+			return nil, api.Refuse(api.CodeInternal, "transaction %s: its coordinator partition neither aborted it nor reported its outcome", x.ID)
+		}
+		reply.State, reply.Time, reply.Already = state, uint64(a.At), a.Duplicate || a.State == txn.Committed
+		reply.Resolved = r.resolveParts(ctx, x, &a)
+	}
+	reply.Unlocked = r.unlockParts(ctx, x)
+	reply.Now = uint64(r.Opts.Clock.Now())
+	return reply, nil
+}
+
+// resolveParts tells those that hold something what home has decided, and
+// counts who has confirmed it.
+func (r *Committer) resolveParts(ctx context.Context, x *api.TxnInfo, a *txn.Answer) (n uint32) {
+	held := slices.DeleteFunc(slices.Clone(x.Parts), func(p api.TxnPart) bool { return p.State != api.TxnPrepared || p.Partition == x.Home })
+	done := make([]bool, len(held))
+	r.Parallel(len(held), func(i int) {
+		m := a.Resolve(placement.PartitionID(held[i].Partition), hlc.Timestamp(held[i].Time))
+		_, err := r.Step(ctx, fsm.MessageTxn(txn.ID(x.ID), m))
+		done[i] = err == nil
+	})
+	for _, ok := range done {
+		if ok {
+			n++
+		}
+	}
+	return n
+}
+
+// unlockParts lets go of what was locked up front, in every group that has
+// said so, and counts what is no longer locked.
+func (r *Committer) unlockParts(ctx context.Context, x *api.TxnInfo) (n uint32) {
+	groups := map[uint32]*api.UnlockRequest{}
+	locks := map[uint32]uint32{}
+	for i := range x.Parts {
+		p := &x.Parts[i]
+		locks[p.Group] += p.Locks
+		for j := range p.Documents {
+			if d := &p.Documents[j]; d.How == api.HoldFront && groups[p.Group] == nil { // one names the group
+				groups[p.Group] = &api.UnlockRequest{ID: x.ID, Direct: true, Collections: []api.TxnCollection{{Name: d.Collection, Reads: []api.TxnRead{{ID: d.ID}}}}}
+			}
+		}
+	}
+	for g, sub := range groups {
+		var p router.Backoff
+		for {
+			if r.unlockIn(ctx, r.Opts.Placement.View(), placement.GroupID(g), sub, false) == nil {
+				n += locks[g]
+				break
+			}
+			if !p.Wait(ctx, r.Opts.AttemptTimeout) {
+				break
+			}
+		}
+	}
+	return n
+}

@@ -1,0 +1,452 @@
+package commit
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/field"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// step is one command of a transaction on its way to the leader of its group.
+type step struct {
+	x      *fsm.Txn
+	born   hlc.Timestamp   // when the transaction's first attempt began: its age
+	free   bool            // the transaction holds nothing elsewhere, so it may wait for any other (Group.ProposeTxn)
+	later  bool            // nobody waits for it
+	built  placement.Epoch // the map by which what it writes was made; 0: it writes nothing
+	answer txn.Answer
+	err    error // no answer; it may have arrived, unless the error says otherwise
+}
+
+// route says by which map the command is sent.
+func (s *step) route(v *placement.View) {
+	if s.x.Epoch = v.Epoch; s.built != 0 {
+		s.x.Epoch = v.Routed(s.built)
+	}
+}
+
+// steps carries commands of one group to its leader, here or there, once.
+func (r *Committer) steps(ctx context.Context, v *placement.View, steps []*step, turn int) {
+	for _, s := range steps {
+		s.route(v)
+	}
+	id := v.Owner(steps[0].x.Partition)
+	group, node := r.Locate(v, id, turn)
+	switch {
+	case group != nil:
+		r.proposeSteps(ctx, group, steps)
+		return
+	case node == "":
+		for _, s := range steps {
+			s.err = router.NotLeaderHere(id, "", router.Subject{})
+		}
+		return
+	}
+	commands := make([]fsm.Command, len(steps))
+	for i, s := range steps {
+		commands[i].Txn = s.x
+	}
+	body := stepsHead(id, steps[0], r.Opts.Clock.Now())
+	fail := func(err error) {
+		for _, s := range steps {
+			s.err = err
+		}
+	}
+	body, err := fsm.AppendEntry(body, commands)
+	if err != nil {
+		fail(err)
+		return
+	}
+	answer, err := r.Call(ctx, node, api.KindGroupTxn, body, len(steps))
+	if err != nil {
+		r.NoteLeaderError(id, err)
+		fail(err)
+		return
+	}
+	if err := decodeSteps(answer, steps); err != nil {
+		fail(&api.ConnError{Sent: true, Err: fmt.Errorf("node %s: %w", node, err)})
+		return
+	}
+	r.NoteLeader(id, node)
+	for _, s := range steps {
+		var no *api.Error
+		if errors.As(s.err, &no) && no.Code == api.CodeNotLeader {
+			r.NoteLeader(id, placement.NodeID(no.Leader))
+		}
+	}
+}
+
+// stepsHead stands before the entry of commands for another node:
+//
+//	| version u8 | group uvarint | flags u8 | born u64 | now u64 | entry |
+func stepsHead(id placement.GroupID, first *step, now hlc.Timestamp) []byte {
+	b := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id))
+	b = binary.BigEndian.AppendUint64(append(b, first.flags()), uint64(first.born))
+	return binary.BigEndian.AppendUint64(b, uint64(now))
+}
+
+// proposeSteps has a group here apply them, side by side.
+func (r *Committer) proposeSteps(ctx context.Context, g router.Group, steps []*step) {
+	r.countSteps(ctx, steps)
+	// Those that can be started are on their way together, the others wait in a
+	// goroutine each, one in this. Who is late when ctx ends writes to a step of
+	// its own.
+	type started struct {
+		own  step
+		done chan struct{}
+	}
+	flying := make([]*started, len(steps))
+	var slow []*step
+	for i, s := range steps {
+		x := &started{own: *s, done: make(chan struct{})}
+		if (s.later || len(steps) > 1) && x.own.start(g, func() { close(x.done) }) {
+			flying[i] = x
+		} else {
+			slow = append(slow, s)
+		}
+	}
+	r.Parallel(len(slow), func(i int) {
+		s := slow[i]
+		s.take(g.ProposeTxn(ctx, fsm.Command{Txn: s.x}, s.born, s.free))
+	})
+	for i, x := range flying {
+		if x == nil {
+			continue
+		}
+		select {
+		case <-x.done:
+			*steps[i] = x.own
+		case <-ctx.Done():
+			steps[i].err = shardgroup.ErrOutcomeUnknown
+		}
+	}
+}
+
+// start has a group here apply the step; done is called when it has its answer,
+// on a goroutine that must not wait. False: it has to wait for something first.
+func (s *step) start(g router.Group, done func()) bool {
+	begin := g.StartTxn
+	if s.later {
+		begin = g.StartLater
+	}
+	return begin(fsm.Command{Txn: s.x}, func(res fsm.Result, err error) {
+		s.take(res, err)
+		done()
+	})
+}
+
+// take notes what became of a command.
+func (s *step) take(res fsm.Result, err error) {
+	switch {
+	case err != nil:
+		s.err = err
+	case res.Wire.Error != nil:
+		e := *res.Wire.Error
+		e.Message = res.Detail
+		s.err = &e
+	case res.Txn == nil:
+		s.err = shardgroup.ErrOutcomeUnknown
+	default:
+		s.answer = *res.Txn
+	}
+}
+
+// The flags of a request, which are those of all its steps.
+const (
+	flagFree  = 1
+	flagLater = 2
+)
+
+func (s *step) flags() (f byte) {
+	if s.free {
+		f |= flagFree
+	}
+	if s.later {
+		f |= flagLater
+	}
+	return f
+}
+
+// serveSteps serves KindGroupTxn. The answers:
+//
+//	| version u8 | for each: kind u8 = 0 answer, 1 refusal (length uvarint, Error), 2 rival 24 |
+func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error) {
+	id, theirs, steps, e := decodeStepsBody(body)
+	if e != nil {
+		return nil, e
+	}
+	g, e := r.LocalLeader(id)
+	if e != nil {
+		return nil, e
+	}
+	for _, s := range steps {
+		if p := s.x.Prepare; p != nil {
+			// The deadline is looked at by this node, whose clock is another one.
+			left := min(max(p.Deadline.Time().Sub(theirs.Time()), 0), maxTxnTimeout)
+			p.Deadline = r.Opts.Clock.Now().Add(left)
+		}
+	}
+	r.proposeSteps(ctx, g, steps)
+	return r.appendSteps([]byte{router.PeerVersion}, steps), nil
+}
+
+// decodeStepsBody reads what steps has sent, and the sender's clock.
+func decodeStepsBody(body []byte) (placement.GroupID, hlc.Timestamp, []*step, *api.Error) {
+	d := router.ReadPeer(body)
+	id := placement.GroupID(d.Uvarint32())
+	flags, born, theirs := d.U8(), d.Time(), d.Time()
+	if d.Err() != nil {
+		return 0, 0, nil, api.Refuse(api.CodeBadRequest, "the commands from another node are malformed, or of another version: %v", d.Err())
+	}
+	commands, err := fsm.DecodeEntry(d.B)
+	if err != nil || slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Txn == nil }) {
+		return 0, 0, nil, api.Refuse(api.CodeBadRequest, "the commands from another node are not a transaction's: %v", err)
+	}
+	steps := make([]*step, len(commands))
+	for i := range commands {
+		steps[i] = &step{x: commands[i].Txn, born: born, free: flags&flagFree != 0, later: flags&flagLater != 0}
+	}
+	return id, theirs, steps, nil
+}
+
+// appendSteps writes what became of steps, for decodeSteps.
+func (r *Committer) appendSteps(out []byte, steps []*step) []byte {
+	for _, s := range steps {
+		var back *shardgroup.StepBack
+		switch {
+		case s.err == nil:
+			out = s.answer.Append(append(out, 0))
+		case errors.As(s.err, &back):
+			out = txn.AppendID(append(out, 2), back.Rival)
+		default:
+			no := api.Append(nil, r.ToError(s.err, router.Subject{}))
+			out = append(binary.AppendUvarint(append(out, 1), uint64(len(no))), no...)
+		}
+	}
+	return out
+}
+
+func decodeSteps(b []byte, steps []*step) error {
+	d := router.ReadPeer(b)
+	for _, s := range steps {
+		switch k := d.U8(); k {
+		case 0:
+			s.answer.Decode(&d)
+		case 1:
+			var no api.Error
+			if err := api.Decode(d.Bytes(64<<10), &no); err != nil {
+				return err
+			}
+			s.err = &no
+		case 2:
+			s.err = &shardgroup.StepBack{Rival: d.ID()}
+		default:
+			d.Fail(fmt.Errorf("answer of kind %d", k))
+		}
+	}
+	return d.End()
+}
+
+// Step carries one command for a leader that settles transactions
+// (shardgroup.Resolver).
+func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
+	var p router.Backoff
+	for turn := 0; ; turn++ {
+		s := step{x: x}
+		r.steps(ctx, r.Opts.Placement.View(), []*step{&s}, turn)
+		if s.err == nil {
+			return s.answer, nil
+		}
+		e := r.ToError(s.err, router.Subject{})
+		if !router.IsTransient(e.Code) && !e.Code.Unknown() || !p.Wait(ctx, r.Opts.AttemptTimeout) {
+			return txn.Answer{}, s.err
+		}
+		r.RefreshFor(ctx, e)
+	}
+}
+
+// Decision asks home what it has decided (shardgroup.Resolver).
+func (r *Committer) Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (a txn.Answer, err error) {
+	v := r.Opts.Placement.View()
+	q := &txnRead{group: v.Owner(home), epoch: v.Epoch, home: home, id: id}
+	e := r.OnLeader(ctx, v, q.group, false, router.Subject{},
+		func(ctx context.Context, g router.Group) (err error) {
+			a, err = g.Decision(ctx, q.home, q.epoch, q.id)
+			return err
+		},
+		func(ctx context.Context, node placement.NodeID) (err error) {
+			a, err = r.askTxn(ctx, node, q)
+			return err
+		})
+	if e != nil {
+		return txn.Answer{}, e
+	}
+	return a, nil
+}
+
+// txnRead is a question to one group's leader: what home has decided, or
+// whether what was read is still the newest, or what is held.
+//
+//	| version u8 | what u8 | group, epoch uvarint | home uvarint, id 24; or n uvarint, (partition uvarint, part) ...;
+//	  or time u64, random (length uvarint, bytes) |
+type txnRead struct {
+	group  placement.GroupID
+	epoch  placement.Epoch
+	home   placement.PartitionID
+	id     txn.ID
+	verify []fsm.PartitionPart // if not nil
+	list   *api.TxnListRequest // if not nil
+}
+
+const (
+	askDecision = 0
+	askVerify   = 1
+	askList     = 2
+)
+
+func (q *txnRead) encode() []byte {
+	what := byte(askDecision)
+	switch {
+	case q.list != nil:
+		what = askList
+	case q.verify != nil:
+		what = askVerify
+	}
+	b := binary.AppendUvarint([]byte{router.PeerVersion, what}, uint64(q.group))
+	b = binary.AppendUvarint(b, uint64(q.epoch))
+	switch what {
+	case askDecision:
+		return txn.AppendID(binary.AppendUvarint(b, uint64(q.home)), q.id)
+	case askVerify:
+		b = binary.AppendUvarint(b, uint64(len(q.verify)))
+		for i := range q.verify {
+			b = binary.AppendUvarint(b, uint64(q.verify[i].Partition))
+			b = txn.AppendPart(b, &q.verify[i].Part)
+		}
+	case askList:
+		b = binary.BigEndian.AppendUint64(b, q.list.Time)
+		b = field.AppendBytes(b, q.list.Random)
+	}
+	return b
+}
+
+func decodeTxnRead(b []byte) (*txnRead, error) {
+	d := router.ReadPeer(b)
+	what := d.U8()
+	q := &txnRead{group: placement.GroupID(d.Uvarint32()), epoch: placement.Epoch(d.Uvarint())}
+	switch what {
+	case askDecision:
+		q.home, q.id = placement.PartitionID(d.Uvarint32()), d.ID()
+	case askVerify:
+		n := d.Count(4, txn.MaxParticipants)
+		q.verify = make([]fsm.PartitionPart, 0, n)
+		for range n {
+			q.verify = append(q.verify, fsm.PartitionPart{Partition: placement.PartitionID(d.Uvarint32()), Part: d.Part()})
+		}
+	case askList:
+		q.list = &api.TxnListRequest{Time: uint64(d.Time()), Random: d.Bytes(len(api.RequestID{}.Random))}
+	default:
+		d.Fail(fmt.Errorf("question %d", what))
+	}
+	return q, d.End()
+}
+
+func (r *Committer) askTxn(ctx context.Context, node placement.NodeID, q *txnRead) (a txn.Answer, err error) {
+	body, err := r.Call(ctx, node, api.KindGroupTxnRead, q.encode(), 0)
+	if err != nil {
+		return a, err
+	}
+	d := txn.NewReader(body)
+	a.Decode(&d)
+	return a, d.End()
+}
+
+// serveTxnRead serves KindGroupTxnRead.
+func (r *Committer) serveTxnRead(ctx context.Context, body []byte) ([]byte, error) {
+	q, err := decodeTxnRead(body)
+	if err != nil {
+		return nil, api.Refuse(api.CodeBadRequest, "the question from another node is malformed, or of another version: %v", err)
+	}
+	return r.AtLeader(q.group, nil, func(g router.Group) ([]byte, error) {
+		var a txn.Answer
+		switch {
+		case q.list != nil:
+			list, err := r.listHere(q, g)
+			if err != nil {
+				return nil, err
+			}
+			return api.Append(nil, list), nil
+		case q.verify != nil:
+			a.Conflict, err = g.Verify(ctx, q.verify, q.epoch)
+		default:
+			a, err = g.Decision(ctx, q.home, q.epoch, q.id)
+		}
+		return a.Append(nil), err
+	})
+}
+
+// Evaluate serves KindEvaluate.
+func (r *Committer) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
+	live, body := req.Document.Version != 0, []byte(nil)
+	if live {
+		body = req.Document.Body
+	}
+	for i := range req.Items {
+		it := &req.Items[i]
+		s := router.Subject{Collection: req.Collection, ID: it.ID}
+		check := *it
+		check.RequestID = api.RequestID{Time: 1}
+		if e := r.CheckItem(ctx, r.Opts.Placement.View(), req.Collection, &check); e != nil {
+			return nil, e
+		}
+		switch it.Op {
+		case api.OpPut, api.OpInsert:
+			body = it.Body
+		case api.OpDelete:
+			body = nil
+		case api.OpUpdate, api.OpUpsert:
+			changed, no := fsm.Evaluate(&api.WriteItem{Op: it.Op, Body: it.Body}, live, req.Document.Version, body, r.Opts.Clock.Now(), r.Limits(r.Opts.Placement.View()))
+			if no != nil {
+				return nil, r.Describe(&api.Error{Code: no.Code}, s, no.Detail)
+			}
+			body = changed
+		default:
+			return nil, api.Refuse(api.CodeBadRequest, "%s: operation %d cannot be evaluated", s, it.Op)
+		}
+		live = body != nil
+	}
+	return &api.EvaluateReply{Now: uint64(r.Opts.Clock.Now()), Body: body}, nil
+}
+
+// countSteps counts what transactions write here.
+func (r *Committer) countSteps(ctx context.Context, steps []*step) {
+	v := r.Opts.Placement.View()
+	place := r.Locality(ctx, v)
+	count := func(p placement.PartitionID, part *txn.Part) {
+		for i := range part.Writes {
+			r.Loads.Served(v, p, part.Writes[i].Collection, part.Writes[i].ID, place, true)
+		}
+	}
+	for _, s := range steps {
+		switch x := s.x; {
+		case x.Prepare != nil:
+			count(x.Partition, &x.Prepare.Part)
+		case x.Decide != nil:
+			count(x.Partition, &x.Decide.Part)
+		case x.Commit != nil:
+			for i := range x.Commit.Parts {
+				count(x.Commit.Parts[i].Partition, &x.Commit.Parts[i].Part)
+			}
+		}
+	}
+}

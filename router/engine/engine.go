@@ -1,0 +1,61 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/jobs/tasks"
+	"github.com/impossibledb/idb/router/mutate"
+	"github.com/impossibledb/idb/router/running"
+)
+
+// Options configure an Engine.
+type Options struct {
+	Router router.Options
+	Admin  admin.ServiceOptions
+	// Logins check passwords. Nil: nobody can log in.
+	Logins *auth.Logins
+	// Aggregate runs a pipeline. Nil: pipelines are rejected.
+	Aggregate func(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, *api.Error)
+}
+
+// Engine is the query and transaction engine of a node. Its components check no permissions: requests of
+// users go through a Session.
+type Engine struct {
+	*router.Router
+	Auth    *auth.Authorizer
+	Commits *commit.Committer
+	Reads   *exec.Executor
+	Writes  *mutate.Writer
+	Feeds   *feed.Reader
+	Tasks   *tasks.Tasks
+	Admin   *admin.Service
+
+	pipelines func(context.Context, *running.Query, *api.AggregateRequest, func(api.Message) error) (*api.AggregatePage, *api.Error)
+}
+
+// New returns an engine. It starts no goroutine.
+func New(o Options) *Engine {
+	r := router.New(o.Router)
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), pipelines: o.Aggregate}
+	e.Reads = exec.NewExecutor(r, e.Commits)
+	e.Commits.Get = e.Reads.Get
+	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
+	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
+	e.Tasks = tasks.New(r, e.Commits, e.Reads, e.Writes)
+	e.Admin = admin.NewService(r, e.Auth, o.Admin)
+	r.Handle(api.KindGroupIndexes, e.serveProgress)
+	return e
+}
+
+// Close ends the work that has outlived its requests, and waits for it.
+func (r *Engine) Close() {
+	r.Commits.Close()
+	r.Router.Close()
+}

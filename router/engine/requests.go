@@ -1,0 +1,117 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
+)
+
+// Get reads documents by ID.
+func (s *Session) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
+	return run(ctx, s, api.KindGet, req, s.e.Reads.Get)
+}
+
+// History lists the versions of a document.
+func (s *Session) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
+	return run(ctx, s, api.KindHistory, req, s.e.Reads.History)
+}
+
+// Scan reads documents in the order of their IDs.
+func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
+	return stream(ctx, s, api.KindScan, req, send, s.e.scanFor)
+}
+
+// Count counts documents.
+func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	return runAs(ctx, s, api.KindCount, req, s.e.countFor)
+}
+
+// Find runs a query, or continues one from its cursor.
+func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
+}
+
+// Aggregate runs a pipeline.
+func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send router.Send) (*api.AggregatePage, *api.Error) {
+	return stream(ctx, s, api.KindAggregate, req, send, s.e.aggregate)
+}
+
+// Write writes documents by ID, each on its own.
+func (s *Session) Write(ctx context.Context, req *api.WriteRequest) (*api.WriteReply, *api.Error) {
+	return runAs(ctx, s, api.KindWrite, req, s.e.writeAudited)
+}
+
+// Commit validates the reads of a transaction and commits its writes.
+func (s *Session) Commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+	return runAs(ctx, s, api.KindCommit, req, s.e.commitAudited)
+}
+
+// Lock takes a pessimistic lock on a document or a collection.
+func (s *Session) Lock(ctx context.Context, req *api.LockRequest) (*api.LockReply, *api.Error) {
+	return runAs(ctx, s, api.KindLock, req, s.e.Commits.Lock)
+}
+
+// Evaluate applies writes to a given document and stores nothing.
+func (s *Session) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
+	return run(ctx, s, api.KindEvaluate, req, s.e.Commits.Evaluate)
+}
+
+// Changes reads changes up to a timestamp.
+func (s *Session) Changes(ctx context.Context, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
+	return runAs(ctx, s, api.KindChanges, req, s.e.changesFor)
+}
+
+// Watch reads the next events of a feed.
+func (s *Session) Watch(ctx context.Context, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
+	return runAs(ctx, s, api.KindWatch, req, s.e.watchFor)
+}
+
+// Hold places, renews or ends a history lease.
+func (s *Session) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply, *api.Error) {
+	return runAs(ctx, s, api.KindHold, req, s.e.holdFor)
+}
+
+// Topology returns the placement map and the catalog.
+func (s *Session) Topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
+	return run(ctx, s, api.KindTopology, req, s.e.topology)
+}
+
+// Collection describes a collection.
+func (s *Session) Collection(ctx context.Context, req *api.CollectionRequest) (*api.CollectionInfo, *api.Error) {
+	return run(ctx, s, api.KindCollection, req, s.e.collectionInfo)
+}
+
+// CreateCollection creates a collection.
+func (s *Session) CreateCollection(ctx context.Context, req *api.CreateCollectionRequest) (*api.CollectionInfo, *api.Error) {
+	return run(ctx, s, api.KindCreateCollection, req, s.e.createCollection)
+}
+
+// DropCollection drops a collection.
+func (s *Session) DropCollection(ctx context.Context, req *api.DropCollectionRequest) (*api.CollectionInfo, *api.Error) {
+	return run(ctx, s, api.KindDropCollection, req, s.e.dropCollection)
+}
+
+// CreateIndex adds an index, which is then built in the background.
+func (s *Session) CreateIndex(ctx context.Context, req *api.CreateIndexRequest) (*api.IndexInfo, *api.Error) {
+	return run(ctx, s, api.KindCreateIndex, req, s.e.createIndex)
+}
+
+// ChangeIndex drops, hides or alters an index.
+func (s *Session) ChangeIndex(ctx context.Context, req *api.ChangeIndexRequest) (*api.IndexInfo, *api.Error) {
+	return run(ctx, s, api.KindChangeIndex, req, s.e.changeIndex)
+}
+
+// Indexes lists the indexes of a collection.
+func (s *Session) Indexes(ctx context.Context, req *api.IndexesRequest) (*api.IndexesReply, *api.Error) {
+	return run(ctx, s, api.KindIndexes, req, s.e.indexes)
+}
+
+// Unlock releases the pessimistic locks of a transaction. Locks that it misses expire.
+func (s *Session) Unlock(ctx context.Context, req *api.UnlockRequest) *api.Error {
+	_, e := run(ctx, s, api.KindUnlock, req, func(ctx context.Context, req *api.UnlockRequest) (*struct{}, *api.Error) {
+		s.e.Commits.Unlock(ctx, req)
+		return nil, nil
+	})
+	return e
+}

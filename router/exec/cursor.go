@@ -1,0 +1,141 @@
+package exec
+
+import (
+	"encoding/binary"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// cursor says where a scan goes on. To clients it is opaque:
+//
+//	version u8 = 2 | flags u8 | collection u32 | time u64 |
+//	prefix length u16, prefix | last ID length u16, last ID |
+//	made u64 | if there are history leases: reader 16, renewed u64, seconds u32 |
+//	first 4 bytes of xxhash64 of the above
+//
+// all big endian. Version 1, of older nodes, ends behind the last ID. The checksum is against mistakes, not malice: everything in
+// a cursor is something its holder may ask for anyway.
+type cursor struct {
+	collection placement.CollectionID
+	prefix     string
+	after      string // the last ID answered
+	reverse    bool
+	anyOrder   bool // partition by partition
+	time       hlc.Timestamp
+	made       hlc.Timestamp // 0: not known, and there are no leases
+	leased     leased
+}
+
+const (
+	cursorVersion = 2
+	cursorReverse = 1 << 0
+	cursorLeased  = 1 << 1
+	cursorAny     = 1 << 2
+
+	cursorHead    = 1 + 1 + 4 + 8
+	cursorSum     = 4
+	cursorLease   = 16 + 8 + 4
+	maxCursorSize = cursorHead + 2 + api.MaxIDBytes + 2 + api.MaxIDBytes + 8 + cursorLease + cursorSum
+)
+
+func (c cursor) encode() []byte {
+	b := make([]byte, 0, cursorHead+4+len(c.prefix)+len(c.after)+8+cursorLease+cursorSum)
+	var flags byte
+	if c.reverse {
+		flags |= cursorReverse
+	}
+	if c.leased.reader != ([16]byte{}) {
+		flags |= cursorLeased
+	}
+	if c.anyOrder {
+		flags |= cursorAny
+	}
+	version := byte(cursorVersion)
+	if c.made == 0 {
+		version = 1
+	}
+	b = append(b, version, flags)
+	b = binary.BigEndian.AppendUint32(b, uint32(c.collection))
+	b = binary.BigEndian.AppendUint64(b, uint64(c.time))
+	for _, s := range []string{c.prefix, c.after} {
+		b = binary.BigEndian.AppendUint16(b, uint16(len(s)))
+		b = append(b, s...)
+	}
+	if version == 1 {
+		return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
+	}
+	b = binary.BigEndian.AppendUint64(b, uint64(c.made))
+	if flags&cursorLeased != 0 {
+		b = append(b, c.leased.reader[:]...)
+		b = binary.BigEndian.AppendUint64(b, uint64(c.leased.renewed))
+		b = binary.BigEndian.AppendUint32(b, uint32(c.leased.lasts/time.Second))
+	}
+	return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
+}
+
+// decodeCursor refuses what encode did not make.
+func decodeCursor(b []byte) (cursor, *api.Error) {
+	bad := func(why string) (cursor, *api.Error) {
+		return cursor{}, api.Refuse(api.CodeBadCursor, "the cursor %s (start the scan again without one)", why)
+	}
+	switch {
+	case len(b) > 0 && b[0] == findCursorMark:
+		return bad("is of a find")
+	case len(b) > maxCursorSize || len(b) < cursorHead+4+cursorSum:
+		return bad("has an impossible length")
+	case b[0] > cursorVersion:
+		return bad("was made by a newer server")
+	case b[0] == 0 || b[1]&^(cursorReverse|cursorLeased|cursorAny) != 0 || b[0] == 1 && b[1]&cursorLeased != 0:
+		return bad("was not made by this cluster")
+	}
+	content, sum := b[:len(b)-cursorSum], binary.BigEndian.Uint32(b[len(b)-cursorSum:])
+	if uint32(xxhash.Sum64(content)>>32) != sum {
+		return bad("is damaged")
+	}
+	c := cursor{
+		reverse:    b[1]&cursorReverse != 0,
+		anyOrder:   b[1]&cursorAny != 0,
+		collection: placement.CollectionID(binary.BigEndian.Uint32(b[2:])),
+		time:       hlc.Timestamp(binary.BigEndian.Uint64(b[6:])),
+	}
+	rest := content[cursorHead:]
+	for i, field := range []*string{&c.prefix, &c.after} {
+		if len(rest) < 2 {
+			return bad("is cut")
+		}
+		n := int(binary.BigEndian.Uint16(rest))
+		if n > api.MaxIDBytes || n > len(rest)-2 || i == 0 && !utf8.Valid(rest[2:2+n]) {
+			return bad("was not made by this cluster")
+		}
+		*field, rest = string(rest[2:2+n]), rest[2+n:]
+	}
+	if b[0] > 1 {
+		if len(rest) < 8 {
+			return bad("is cut")
+		}
+		if c.made, rest = hlc.Timestamp(binary.BigEndian.Uint64(rest)), rest[8:]; c.made == 0 {
+			return bad("was not made by this cluster")
+		}
+	}
+	if b[1]&cursorLeased != 0 && len(rest) >= cursorLease {
+		copy(c.leased.reader[:], rest)
+		c.leased.renewed = hlc.Timestamp(binary.BigEndian.Uint64(rest[16:]))
+		c.leased.lasts = time.Duration(binary.BigEndian.Uint32(rest[24:])) * time.Second
+		rest = rest[cursorLease:]
+		if c.leased.reader == ([16]byte{}) {
+			return bad("was not made by this cluster")
+		}
+	}
+	if len(rest) != 0 || c.time == 0 || c.collection == 0 || c.after != "" && (doc.CheckID(c.after) != nil || !strings.HasPrefix(c.after, c.prefix)) {
+		return bad("was not made by this cluster")
+	}
+	return c, nil
+}

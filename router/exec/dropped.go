@@ -1,0 +1,32 @@
+package exec
+
+import (
+	"context"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// readableAt is readable for a read at a timestamp; 0 means now. A drop removes a collection's history, so
+// a read from before the drop fails, also if the name is in use again: an empty result would be wrong.
+func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*placement.View, *placement.Collection, *api.Error) {
+	v, c, e := r.ReadableCollection(ctx, name)
+	if at == 0 || e != nil && e.Code != api.CodeCollectionNotFound || mutant.On(mutant.DropEndsRead) {
+		return v, c, e
+	}
+	changes := r.Opts.Placement.View().Journal.Changes
+	for i := len(changes) - 1; i >= 0 && changes[i].Time > at; i-- {
+		// A drop begins by its client's clock, perhaps before at. Its end is after every read of the collection.
+		x := &changes[i]
+		if (x.What == api.CatalogDropped || x.What == api.CatalogGone && e == nil) && x.Collection.Name == name && x.Collection.CreatedAt <= at {
+			e = api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped at %s, after the timestamp of this read",
+				name, hlc.Timestamp(x.Time).Time().Format(time.RFC3339Nano))
+			e.Version, e.Mongo = x.Time, api.MongoQueryKilled
+			return nil, nil, e
+		}
+	}
+	return v, c, e
+}

@@ -1,0 +1,195 @@
+package exec
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// A scan reads one timestamp to its end, which may come after the collection's
+// retention. Then it has a history lease in each group that it reads (fsm.Lease),
+// from before its history would expire until its end:
+//
+//	page … page | lease | page … renewed … page | end
+//
+// The cursor names the lease, so any node goes on with it. A client that goes
+// away leaves a lease that ends by itself.
+
+const (
+	// leaseTime is how long a history lease lasts without a renewal, at least. It
+	// lasts longer for a client that takes its time: three times the pause that it
+	// made last, up to maxLeaseTime.
+	leaseTime    = time.Minute
+	maxLeaseTime = time.Hour
+	// leaseQuota is how many bytes of old versions a group keeps for one lease,
+	// beyond what the collection's retention keeps.
+	leaseQuota = 8 << 30
+	// MaxReader is how much of the reader's name is kept.
+	MaxReader = fsm.MaxLeaseOwner
+)
+
+// leased is what a cursor knows of a scan's history leases.
+type leased struct {
+	reader  [16]byte      // zero: there are none
+	renewed hlc.Timestamp // in all groups
+	lasts   time.Duration
+}
+
+// keepHistory places or renews the scan's history leases, if that is due. It is
+// called before a client gets something and is to come back for more. What cannot
+// be placed now may be placed later, as long as the history is there.
+func (s *scanning) keepHistory(ctx context.Context) *api.Error {
+	if !s.leaseDue() {
+		return nil
+	}
+	l := &s.from.leased
+	if l.reader == ([16]byte{}) {
+		_, _ = rand.Read(l.reader[:]) // never fails
+	}
+	now := s.r.Opts.Clock.Now()
+	l.lasts = min(max(leaseTime, 3*s.pause), maxLeaseTime)
+	errs := make([]*api.Error, len(s.groups))
+	s.r.Parallel(len(s.groups), func(i int) { errs[i] = s.placeLease(ctx, s.groups[i].group) })
+	all := true
+	for _, e := range errs {
+		switch {
+		case e == nil:
+		case e.Code == api.CodeHistoryExpired:
+			return s.expired(e)
+		default:
+			all = false
+			s.r.Log.Debug("no history lease", "collection", s.req.Collection, "error", e.Message)
+		}
+	}
+	if s.unleased = !all; all {
+		l.renewed = now
+	}
+	return nil
+}
+
+// leaseDue says whether the history that the scan reads may be gone before its
+// client has come back twice. Nothing is placed before that: most scans are over
+// long before their history expires.
+func (s *scanning) leaseDue() bool {
+	seconds := s.coll.Options.RetentionSeconds
+	if seconds == 0 {
+		seconds = s.view.Settings.RetentionSeconds
+	}
+	if seconds == api.RetainForever || s.view.Level < placement.Level2 || s.unleased {
+		return false
+	}
+	now := s.r.Opts.Clock.Now()
+	if l := &s.from.leased; l.renewed != 0 {
+		age := now.Time().Sub(l.renewed.Time())
+		return age < 0 || age >= l.lasts/3
+	}
+	retention := time.Duration(min(seconds, 100*366*24*3600)) * time.Second
+	early := 2 * max(leaseTime, 3*s.pause)
+	if s.req.Reader == "" {
+		// It may never come back, and short pages must not cost a log entry.
+		early = min(early, retention*3/4)
+	}
+	return now.Time().Sub(s.from.time.Time()) >= retention-early
+}
+
+func (s *scanning) leaseID() fsm.LeaseID {
+	return fsm.LeaseID{Reader: s.from.leased.reader, Collection: s.coll.ID}
+}
+
+func (s *scanning) placeLease(ctx context.Context, id placement.GroupID) *api.Error {
+	owner := s.req.Reader
+	if owner == "" {
+		owner = "a scan"
+	}
+	if len(owner) > MaxReader {
+		owner = strings.ToValidUTF8(owner[:MaxReader], "")
+	}
+	return s.changeLease(ctx, id, fsm.Command{Lease: &fsm.Lease{
+		ID: s.leaseID(), At: s.from.time, Seconds: uint32(s.from.leased.lasts / time.Second), Quota: leaseQuota, Owner: owner,
+	}})
+}
+
+// endLeases is for a scan that has come to its end. What fails ends by itself.
+func (s *scanning) endLeases(ctx context.Context) {
+	if s.from.leased.reader == ([16]byte{}) {
+		return
+	}
+	s.r.Parallel(len(s.groups), func(i int) {
+		_ = s.changeLease(ctx, s.groups[i].group, fsm.Command{EndLease: &fsm.EndLease{ID: s.leaseID(), Why: fsm.LeaseDone}})
+	})
+}
+
+func (s *scanning) changeLease(ctx context.Context, id placement.GroupID, c fsm.Command) *api.Error {
+	return s.r.OnLeader(ctx, s.view, id, false, router.Subject{Collection: s.req.Collection},
+		func(ctx context.Context, g router.Group) error { return LeaseHere(ctx, g, c) },
+		func(ctx context.Context, node placement.NodeID) error { return s.r.AskLease(ctx, node, id, c) })
+}
+
+// expired words that the scan's history is gone, with the reason if a lease on it
+// has ended.
+func (s *scanning) expired(e *api.Error) *api.Error {
+	return api.Refuse(api.CodeHistoryExpired, "%s: the scan's snapshot of %s is gone: %s (start the scan again)",
+		s.req.Collection, s.from.time.Time().Format(time.RFC3339), e.Message)
+}
+
+// whyExpired asks a group, which has no history for the scan any more, why.
+func (s *scanning) whyExpired(ctx context.Context, id placement.GroupID, e *api.Error) *api.Error {
+	if s.from.leased.reader != ([16]byte{}) {
+		if why := s.placeLease(ctx, id); why != nil && why.Code == api.CodeHistoryExpired {
+			e = why
+		}
+	}
+	return s.expired(e)
+}
+
+// LeaseHere proposes a lease, or its end, to a group that this node leads.
+func LeaseHere(ctx context.Context, g router.Group, c fsm.Command) error {
+	r, err := g.Propose(ctx, c)
+	if err != nil {
+		return err
+	}
+	if e := r.Wire.Error; e != nil && e.Code == api.CodeUnsupported {
+		return api.Refuse(api.CodeUnavailable, "%s (it learns the cluster's level; retry)", r.Detail) // a new group, see leaseAll
+	} else if e != nil {
+		return &api.Error{Code: e.Code, Message: r.Detail}
+	}
+	return nil
+}
+
+// AskLease has another node do it. The request is
+//
+//	version u8 = 1 | group uvarint | an entry with the one command (package fsm)
+func (r *Executor) AskLease(ctx context.Context, node placement.NodeID, id placement.GroupID, c fsm.Command) error {
+	body, err := fsm.AppendEntry(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), []fsm.Command{c})
+	if err == nil {
+		_, err = r.Call(ctx, node, api.KindGroupLease, body, 0)
+	}
+	return err
+}
+
+// serveLease serves KindGroupLease.
+func (r *Executor) serveLease(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	id := placement.GroupID(d.Uvarint32())
+	var commands []fsm.Command
+	err := d.Err()
+	if err == nil {
+		commands, err = fsm.DecodeEntry(d.B)
+	}
+	if err == nil && (len(commands) != 1 || commands[0].Lease == nil && commands[0].EndLease == nil) {
+		err = errors.New("it is another command")
+	}
+	if err != nil {
+		return nil, api.Refuse(api.CodeBadRequest, "the history lease from another node is malformed, or of another version: %v", err)
+	}
+	return r.AtLeader(id, nil, func(g router.Group) ([]byte, error) { return nil, LeaseHere(ctx, g, commands[0]) })
+}

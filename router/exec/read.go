@@ -1,0 +1,513 @@
+package exec
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// maxAhead is how far a read's time may be ahead of this node's clock. A read
+// at a time pushes the group's clock there, so it is kept to what clocks may
+// reasonably differ by.
+const maxAhead = 5 * time.Second
+
+// CheckTime refuses times that lie in the future. The time may come from an
+// answer of nodes whose clocks are far ahead of this one's, so the groups are
+// asked for theirs before it is refused.
+func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
+	now := r.Opts.Clock.Now()
+	if hlc.Timestamp(at) <= now.Add(maxAhead) {
+		return nil
+	}
+	groups := router.GroupIDs(v)
+	most, e := r.LargestClock(ctx, v, groups, s)
+	if e != nil {
+		return e
+	}
+	r.Opts.Clock.Observe(most)
+	if now = r.Opts.Clock.Now(); hlc.Timestamp(at) <= now.Add(maxAhead) {
+		return nil
+	}
+	future := api.Refuse(api.CodeFutureTime, "%s: the time %s is in the future; the current time is %s (read at an earlier time)",
+		s, hlc.Timestamp(at).Time().Format(time.RFC3339Nano), now.Time().Format(time.RFC3339Nano))
+	future.Version = uint64(now)
+	return future
+}
+
+// lookup is one get request on its way; the counterpart of batch.
+type lookup struct {
+	r       *Executor
+	req     *api.GetRequest
+	view    *placement.View
+	coll    *placement.Collection
+	results []api.GetResult
+	share   router.Share
+	whole   bool // it has waited for room for the largest document
+}
+
+// maxGetBytes bounds the documents of one answer, which is one frame, and
+// askedBytes those that another node is asked for at once.
+const (
+	maxGetBytes = api.MaxFrameBytes - 2<<20
+	askedBytes  = 4 << 20
+)
+
+// roomForDocuments is how many bytes of documents an answer can carry beside the IDs. There is a
+// result for each ID: a document with it, or a refusal that names it, shortened.
+func roomForDocuments(req *api.GetRequest) int64 {
+	left := int64(api.MaxFrameBytes - 64<<10)
+	for _, id := range req.IDs {
+		left -= int64(max(len(id), len(req.Collection)+min(len(id), 80)+100) + 48)
+	}
+	return min(left, maxGetBytes)
+}
+
+// Get serves KindGet.
+func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
+	start := time.Now()
+	switch {
+	case len(req.IDs) == 0:
+		return nil, api.Refuse(api.CodeBadRequest, "%s: no IDs to get", req.Collection)
+	case len(req.IDs) > api.MaxItems:
+		return nil, api.Refuse(api.CodeTooManyItems, "%s: %d IDs to get, at most %d are allowed (send several requests)", req.Collection, len(req.IDs), api.MaxItems)
+	case req.AtVersion != 0 && req.AtTime != 0:
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a get is at a version or at a time, not both", req.Collection)
+	}
+	v, c, e := r.readableAt(ctx, req.Collection, req.AtTime)
+	if e != nil {
+		return nil, e
+	}
+	if req.AtTime != 0 {
+		if e := r.CheckTime(ctx, v, req.AtTime, router.Subject{Collection: req.Collection}); e != nil {
+			return nil, e
+		}
+	}
+	most := roomForDocuments(req)
+	if req.MaxBytes != 0 {
+		most = min(most, int64(req.MaxBytes))
+	}
+	l := &lookup{r: r, req: req, view: v, coll: c, results: make([]api.GetResult, len(req.IDs)), share: router.Share{Room: r.Room, Most: most}}
+	defer l.share.Release()
+	todo := make([]int, 0, len(req.IDs))
+	for i, id := range req.IDs {
+		if e := router.CheckID(req.Collection, id); e != nil {
+			l.results[i].Error = e
+			continue
+		}
+		todo = append(todo, i)
+	}
+	groups := l.run(ctx, todo)
+	reply := &api.GetReply{Results: l.results, Now: uint64(r.Opts.Clock.Now())}
+	reply.Cost = api.Cost{Groups: uint32(groups), WaitMicros: router.Micros(start), ReadVersion: req.AtTime}
+	for i := range l.results {
+		if l.results[i].Error == nil {
+			reply.Cost.Docs++
+			reply.Cost.Bytes += uint64(len(l.results[i].Doc.Body))
+		}
+	}
+	reply.Cost.Keys = uint64(len(todo))
+	return reply, nil
+}
+
+// run carries the lookups until each is answered or refused for good.
+func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
+	var p router.Backoff
+	for turn := 0; len(todo) > 0; turn++ {
+		groups = max(groups, l.attempt(ctx, todo, turn))
+		again := todo[:0:0]
+		var stale []placement.PartitionID
+		gone := false
+		for _, i := range todo {
+			if e := l.results[i].Error; e != nil && (router.IsTransient(e.Code) || e.Code == api.CodeCollectionNotFound) {
+				again = append(again, i)
+				if e.Code == api.CodeStaleEpoch {
+					stale = append(stale, router.PartitionOf(l.view, l.coll, l.req.IDs[i]))
+				}
+				gone = gone || e.Code == api.CodeCollectionNotFound
+			}
+		}
+		l.share.Trim()
+		if len(again) == 0 && l.starved(ctx) {
+			for _, i := range todo {
+				if e := l.results[i].Error; e != nil && e.Code == api.CodeFrameTooLarge {
+					again = append(again, i)
+				}
+			}
+			todo = again
+			continue
+		}
+		todo = again
+		if l.req.Direct && len(stale) > 0 {
+			l.r.DelayRejection(ctx, stale)
+		}
+		if len(todo) == 0 || l.req.Direct && !gone || !p.Wait(ctx, l.r.Opts.Patience) {
+			break
+		}
+		if e := l.reroute(ctx, stale, gone); e != nil && !router.IsTransient(e.Code) {
+			for _, i := range todo {
+				l.results[i].Error = e
+			}
+			break
+		}
+	}
+	return groups
+}
+
+// starved says that for want of room the answer would have none of the documents.
+// It has then waited for room for the largest one, so that who asks gets on.
+func (l *lookup) starved(ctx context.Context) bool {
+	if l.whole || l.req.MaxBytes != 0 {
+		return false
+	}
+	left := false
+	for i := range l.results {
+		switch e := l.results[i].Error; {
+		case e == nil:
+			return false
+		case e.Code == api.CodeFrameTooLarge:
+			left = true
+		}
+	}
+	l.whole = left
+	return left && l.share.Begin(ctx, l.document())
+}
+
+// document is how large one may be for which there has to be room.
+func (l *lookup) document() int64 {
+	most := min(l.r.MaxDocument(), l.share.Most)
+	if l.whole {
+		return most
+	}
+	return min(most, router.UsualBytes)
+}
+
+// reroute takes a newer view. It asks the placement leader if partitions were routed by an old
+// map, or a group says that the collection is gone.
+func (l *lookup) reroute(ctx context.Context, stale []placement.PartitionID, gone bool) *api.Error {
+	if len(stale) > 0 || gone {
+		if err := l.r.AwaitMoves(ctx, stale); err != nil {
+			return l.r.ToReadError(err, router.Subject{Collection: l.req.Collection})
+		}
+	}
+	v, c, e := l.r.ReadableCollection(ctx, l.req.Collection)
+	if e == nil {
+		l.view, l.coll = v, c
+	}
+	return e
+}
+
+func (l *lookup) owner(i int) placement.GroupID {
+	return l.view.Owner(router.PartitionOf(l.view, l.coll, l.req.IDs[i]))
+}
+
+// lookupPart is what is asked of one group.
+type lookupPart struct {
+	id    placement.GroupID
+	items []int
+	group router.Group     // of this node, which leads it; nil: it does not
+	node  placement.NodeID // the leader, elsewhere; "": none is known
+
+	snapshot func(context.Context) (fsm.Snapshot, error) // that was begun
+}
+
+// readAlone is how many documents of groups that this node leads are read on the
+// request's own goroutine, one group after the other. With more, other
+// processors help.
+const readAlone = 64
+
+// attempt asks each group for its part and says how many groups there are.
+// Groups that this node leads are begun side by side and then read in turn: it
+// is one wait, and it costs less than a goroutine for each.
+func (l *lookup) attempt(ctx context.Context, todo []int, turn int) int {
+	parts := l.divide(todo)
+	here, read := 0, 0
+	for i := range parts {
+		p := &parts[i]
+		if p.group, p.node = l.r.Locate(l.view, p.id, turn); p.group != nil {
+			read += len(p.items)
+			parts[i], parts[here] = parts[here], parts[i]
+			here++
+		}
+	}
+	if here == 0 || here > 1 && read > readAlone {
+		l.r.Parallel(len(parts), func(n int) { l.carry(ctx, &parts[n]) })
+		return len(parts)
+	}
+	mine, theirs := parts[:here], parts[here:]
+	l.r.Parallel(1+len(theirs), func(n int) {
+		if n > 0 {
+			l.carry(ctx, &theirs[n-1])
+			return
+		}
+		for i := range mine {
+			l.begin(&mine[i])
+		}
+		for i := range mine {
+			l.read(ctx, &mine[i])
+		}
+	})
+	return len(parts)
+}
+
+// divide groups documents by who owns them.
+func (l *lookup) divide(todo []int) []lookupPart {
+	parts := make([]lookupPart, 0, min(len(todo), len(l.view.Groups)))
+	for _, i := range todo {
+		g := l.owner(i)
+		n := slices.IndexFunc(parts, func(p lookupPart) bool { return p.id == g })
+		if n < 0 {
+			n = len(parts)
+			parts = append(parts, lookupPart{id: g})
+		}
+		parts[n].items = append(parts[n].items, i)
+	}
+	return parts
+}
+
+func (l *lookup) carry(ctx context.Context, p *lookupPart) {
+	switch {
+	case p.group != nil:
+		l.begin(p)
+		l.read(ctx, p)
+	case l.req.Direct || p.node == "":
+		for _, i := range p.items {
+			l.results[i] = api.GetResult{Error: router.NotLeaderBy(l.view, p.id, p.node, l.subject(i))}
+		}
+	default:
+		l.forward(ctx, p.id, p.node, p.items)
+	}
+}
+
+func (l *lookup) subject(i int) router.Subject {
+	return router.Subject{Collection: l.req.Collection, ID: l.req.IDs[i]}
+}
+
+// begin has the replica here confirm that it may be read.
+func (l *lookup) begin(p *lookupPart) {
+	keys := make([]fsm.ReadKey, len(p.items))
+	for n, i := range p.items {
+		keys[n] = l.key(i)
+	}
+	p.snapshot = p.group.BeginSnapshot(hlc.Timestamp(l.req.AtTime), fsm.Footprint{Documents: keys})
+}
+
+// read answers what was begun from the replica here.
+func (l *lookup) read(ctx context.Context, p *lookupPart) {
+	s, err := p.snapshot(ctx)
+	if err == nil {
+		defer s.Close()
+		place := l.r.Locality(ctx, l.view)
+		for _, i := range p.items {
+			k := l.key(i)
+			l.r.Loads.Served(l.view, k.Partition, k.Collection, k.ID, place, false)
+		}
+		if !l.room(ctx) {
+			err = shardgroup.ErrTimeout
+		} else {
+			err = s.Visit(l.req.AtVersion, func(n int, d api.Document, err error) { l.settle(p.items[n], d, err) })
+		}
+	}
+	if err != nil {
+		for _, i := range p.items {
+			l.settle(i, api.Document{}, err)
+		}
+	}
+}
+
+// room waits until the request may hold a document. False: its time is up.
+func (l *lookup) room(ctx context.Context) bool {
+	return l.req.NoBody || l.share.Begin(ctx, l.document())
+}
+
+func (l *lookup) key(i int) fsm.ReadKey {
+	id := l.req.IDs[i]
+	return fsm.ReadKey{Partition: router.PartitionOf(l.view, l.coll, id), Epoch: l.view.Epoch, Collection: l.coll.ID, ID: id}
+}
+
+func (l *lookup) settle(i int, d api.Document, err error) {
+	if err != nil {
+		l.results[i] = api.GetResult{Error: l.wordGet(l.r.ToReadError(err, l.subject(i)), i)}
+		return
+	}
+	if l.req.NoBody {
+		d.Body = nil
+	}
+	if n := int64(len(d.Body)); n > 0 && !l.share.Use(n) {
+		l.results[i] = api.GetResult{Error: l.leftOut(i)}
+		return
+	}
+	d.Body = bytes.Clone(d.Body) // it was the engine's
+	l.results[i] = api.GetResult{Doc: d}
+}
+
+// leftOut refuses a document for which the answer, or this node, has no room.
+func (l *lookup) leftOut(i int) *api.Error {
+	return api.Refuse(api.CodeFrameTooLarge, "%s: the answer has no room for this document (get it again, with fewer others)", l.subject(i))
+}
+
+// wordGet adds which version or time was asked for.
+func (l *lookup) wordGet(e *api.Error, i int) *api.Error {
+	worded := *e
+	switch {
+	case e.Code == api.CodeVersionNotFound && l.req.AtVersion != 0:
+		worded.Message = api.Refuse(e.Code, "%s: has no version %d (list its history)", l.subject(i), l.req.AtVersion).Message
+	case e.Code == api.CodeHistoryExpired && l.req.AtVersion != 0:
+		worded.Message = api.Refuse(e.Code, "%s: version %d is older than the retention period and was removed", l.subject(i), l.req.AtVersion).Message
+	case (e.Code == api.CodeVersionNotFound || e.Code == api.CodeNotFound) && l.req.AtTime != 0:
+		worded.Message = api.Refuse(e.Code, "%s: did not exist at %s", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
+	case e.Code == api.CodeHistoryExpired && l.req.AtTime != 0:
+		worded.Message = api.Refuse(e.Code, "%s: %s is older than the retention period", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
+	}
+	return &worded
+}
+
+// forward asks the group's leader, which does not forward again: for as many
+// bytes of documents as there is room for, as often as that brings more. One
+// document is asked for without: a node that does not answer would keep the
+// room from those that have something to put there.
+func (l *lookup) forward(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int) {
+	if l.req.NoBody || len(l.req.IDs) == 1 {
+		l.ask(ctx, id, node, items, 0)
+		return
+	}
+	for len(items) > 0 {
+		var most int64
+		if l.room(ctx) {
+			most = l.share.Reserve(max(askedBytes, l.document()), l.document())
+		}
+		if most <= 0 {
+			for _, i := range items {
+				l.results[i] = api.GetResult{Error: l.leftOut(i)}
+			}
+			return
+		}
+		left, used := l.ask(ctx, id, node, items, most)
+		l.share.Unreserve(most - used)
+		if used == 0 {
+			return
+		}
+		items = left
+	}
+}
+
+// ask makes one request to another node, and says what it has left out and how
+// many bytes of documents it has brought. most is how many it may bring; 0: one
+// document.
+func (l *lookup) ask(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int, most int64) (left []int, used int64) {
+	sub := api.GetRequest{
+		Collection: l.req.Collection, Epoch: uint64(l.view.Epoch), Direct: true,
+		AtVersion: l.req.AtVersion, AtTime: l.req.AtTime, NoBody: l.req.NoBody, MaxBytes: uint32(most),
+		IDs: make([]string, len(items)),
+	}
+	for n, i := range items {
+		sub.IDs[n] = l.req.IDs[i]
+	}
+	body, err := l.r.Call(ctx, node, api.KindGet, api.Append(nil, &sub), len(items))
+	var reply api.GetReply
+	if err == nil {
+		if err = api.Decode(body, &reply); err == nil && len(reply.Results) != len(items) {
+			err = api.Refuse(api.CodeInternal, "node %s answered %s to %d", node, router.Plural(len(reply.Results), "result"), len(items))
+		}
+	}
+	if err != nil {
+		l.r.NoteLeaderError(id, err)
+		for _, i := range items {
+			l.results[i] = api.GetResult{Error: l.r.ToReadError(err, l.subject(i))}
+		}
+		return nil, 0
+	}
+	l.r.NoteLeader(id, node)
+	for n, i := range items {
+		r := reply.Results[n]
+		if size := int64(len(r.Doc.Body)); most > 0 && size > 0 {
+			if used += size; used > most {
+				// An older node knows no MaxBytes.
+				used -= size
+				r = api.GetResult{Error: l.leftOut(i)}
+			}
+		}
+		l.results[i] = r
+		switch e := r.Error; {
+		case e == nil:
+		case e.Code == api.CodeNotLeader:
+			l.r.NoteLeader(id, placement.NodeID(e.Leader))
+		case e.Code == api.CodeFrameTooLarge:
+			left = append(left, i)
+		}
+	}
+	return left, used
+}
+
+// defaultVersions is how many versions a history answers with if the request
+// does not say; maxVersions is the most.
+const (
+	defaultVersions = 100
+	maxVersions     = 10_000
+)
+
+// History serves KindHistory.
+func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
+	start := time.Now()
+	if e := router.CheckID(req.Collection, req.ID); e != nil {
+		return nil, e
+	}
+	limit := min(int(req.Limit), maxVersions)
+	if limit == 0 {
+		limit = defaultVersions
+	}
+	s := router.Subject{Collection: req.Collection, ID: req.ID}
+	mine := router.Share{Room: r.Room, Most: router.HistoryBytes + r.MaxDocument()}
+	defer mine.Release()
+	var p router.Backoff
+	for {
+		v, c, e := r.ReadableCollection(ctx, req.Collection)
+		if e != nil {
+			return nil, e
+		}
+		reply := &api.HistoryReply{}
+		partition := router.PartitionOf(v, c, req.ID)
+		id := v.Owner(partition)
+		e = r.OnLeader(ctx, v, id, req.Direct, s,
+			func(ctx context.Context, g router.Group) error {
+				key := fsm.ReadKey{Partition: partition, Epoch: v.Epoch, Collection: c.ID, ID: req.ID}
+				s, err := g.Snapshot(ctx, 0, fsm.Footprint{Documents: []fsm.ReadKey{key}})
+				if err != nil {
+					return err
+				}
+				defer s.Close()
+				if !mine.Begin(ctx, mine.Most) {
+					return shardgroup.ErrTimeout
+				}
+				reply.Versions, reply.More, err = s.History(key, req.Before, limit, req.NoBody)
+				return err
+			},
+			func(ctx context.Context, node placement.NodeID) error {
+				sub := *req
+				sub.Direct, sub.Limit = true, uint32(limit)
+				body, err := r.Call(ctx, node, api.KindHistory, api.Append(nil, &sub), 0)
+				if err == nil {
+					err = api.Decode(body, reply)
+				}
+				return err
+			})
+		if e == nil {
+			reply.Cost = api.Cost{Groups: 1, Docs: uint64(len(reply.Versions)), Keys: uint64(len(reply.Versions)), WaitMicros: router.Micros(start)}
+			for i := range reply.Versions {
+				reply.Cost.Bytes += uint64(len(reply.Versions[i].Body))
+			}
+			return reply, nil
+		}
+		mine.Release()
+		if !r.RefreshStale(ctx, e, req.Direct, &p) {
+			return nil, e
+		}
+	}
+}

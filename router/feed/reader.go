@@ -1,0 +1,23 @@
+package feed
+
+import (
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/exec"
+)
+
+// Reader reads the changes of all shard groups in commit order.
+type Reader struct {
+	*router.Router
+	commits *commit.Committer
+	reads   *exec.Executor
+}
+
+// NewReader returns the change reader of a node, and registers its peer requests.
+func NewReader(r *router.Router, commits *commit.Committer, reads *exec.Executor) *Reader {
+	f := &Reader{Router: r, commits: commits, reads: reads}
+	r.Handle(api.KindGroupChanges, f.serveChanges)
+	r.Handle(api.KindGroupChanged, f.serveChanged)
+	return f
+}

@@ -1,0 +1,516 @@
+package feed
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// A feed gives the changes of documents and of the catalog in one order. The router keeps nothing
+// of it between two requests: the place where it goes on is in the client's hands.
+//
+//	from ──► to = now ──► close the journal at to ──► read the groups up to to ──► feed.Merge ──► events
+//	                 ▲                                                                └─ none: wait
+//	                 └───────────── a group or the catalog may have changed behind to ◄──────┘
+
+const (
+	// maxWatch bounds how long a request waits for a change.
+	maxWatch = time.Minute
+	// watchRound is how long one question to a node waits. After it the leaders are looked up again.
+	watchRound = 2 * time.Second
+	// holdRound is how long a hold stays where it is at most while its feed is read.
+	holdRound = 100 * time.Second
+	// gather is the pause between a signal and the next look: changes come in swarms.
+	gather = 5 * time.Millisecond
+	// journalLead is how far ahead of the present the journal is closed, so that one entry serves
+	// the feeds of some time. What happens to the catalog meanwhile gets a time that lies as far
+	// ahead, and takes the clocks along: so it is less where they are ahead already, down to nothing.
+	journalLead = time.Second
+
+	// restless is how old the place of a feed may be that waits: a feed without changes moves on, too,
+	// or the history would pass it.
+	restless = 30 * time.Second
+
+	defaultWatchEvents = 1000
+	maxWatchEvents     = 10_000
+)
+
+// watching is one request of a feed.
+type watching struct {
+	r      *Reader
+	req    *api.WatchRequest
+	scope  Scope
+	subj   router.Subject
+	filter *query.Filter // nil: all documents
+	within []string      // only documents whose IDs begin with one of these; nil: all
+	held   hlc.Timestamp // when the hold was renewed
+	names  map[placement.CollectionID]string
+	cost   api.Cost
+}
+
+// Watch serves KindWatch. Of documents it tells what is within some prefixes of IDs; nil: everything.
+func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []string) (*api.WatchPage, *api.Error) {
+	start := time.Now()
+	w := &watching{
+		r: r, req: req, within: within, scope: Scope{Collection: req.Collection, Database: req.Database},
+		subj: router.Subject{Collection: cmp.Or(req.Collection, "the feed")}, held: hlc.Timestamp(req.Held),
+	}
+	if e := w.check(); e != nil {
+		return nil, e
+	}
+	from, e := w.begin(ctx)
+	if e != nil {
+		return nil, e
+	}
+	if e := w.hold(ctx, from); e != nil {
+		return nil, e
+	}
+	page := &api.WatchPage{From: req.From, Held: uint64(w.held)}
+	if len(page.From) == 0 {
+		page.From = w.token(from)
+	}
+	end := start.Add(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWatch))
+	// All groups are closed at a place that is whole. So a feed that has read up to there need not
+	// look before one of them says that there is more.
+	known := from.Time
+	if age := r.Opts.Clock.Now().Time().Sub(known.Time()); !from.Whole() || req.WaitMillis == 0 || age > restless || age < 0 {
+		known = 0
+	}
+	for {
+		if known != 0 && !w.await(ctx, known, end) {
+			break
+		}
+		b, to, e := w.look(ctx, from)
+		if e != nil {
+			return nil, e
+		}
+		all := fsm.AfterChanges(to)
+		from, known = b.Until, to
+		if page.More = from.Compare(&all) < 0; page.More {
+			known = 0
+		}
+		for i := range b.Events {
+			page.Events = append(page.Events, w.event(&b.Events[i]))
+		}
+		if len(b.Events) > 0 || !time.Now().Before(end) || ctx.Err() != nil {
+			break
+		}
+	}
+	page.Until, page.Time = w.token(from), uint64(from.Time)
+	if !from.Whole() {
+		page.Time--
+	}
+	page.Cost = w.cost
+	page.Cost.WaitMicros, page.Cost.ReadVersion = router.Micros(start), page.Time
+	return page, nil
+}
+
+func (w *watching) check() *api.Error {
+	if w.req.Collection != "" {
+		if e := router.CheckName(w.req.Collection); e != nil {
+			return e
+		}
+		if w.req.Database != "" {
+			return api.Refuse(api.CodeBadRequest, "a change feed watches a collection or a database, not both")
+		}
+	}
+	if len(w.req.Owner) > exec.MaxReader {
+		return api.Refuse(api.CodeBadRequest, "the owner of a hold has at most %d bytes", exec.MaxReader)
+	}
+	if w.req.Hold != (api.RequestID{}) && (w.req.Seconds == 0 || w.req.Seconds > maxHold) {
+		return api.Refuse(api.CodeBadRequest, "a feed holds its history for 1 to %d seconds, not %d", maxHold, w.req.Seconds)
+	}
+	if len(w.req.Filter) == 0 {
+		return nil
+	}
+	f, e := parseFeedFilter(w.req.Filter, w.r.Opts.Clock.Now())
+	w.filter = f
+	return e
+}
+
+// begin is where the request goes on. A feed from now on has everything that is acknowledged after
+// the answer, and nothing that was acknowledged before the question.
+func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Error) {
+	if len(w.req.From) > 0 {
+		v, e := w.r.ReadyView()
+		if e != nil {
+			return from, e
+		}
+		return decodeToken(v, w.req.From)
+	}
+	var p router.Backoff
+	for {
+		v, e := w.r.ReadyView()
+		if e != nil {
+			return from, e
+		}
+		if w.req.After != 0 {
+			return fsm.AfterChanges(hlc.Timestamp(w.req.After)), w.r.reads.CheckTime(ctx, v, w.req.After, w.subj)
+		}
+		run, e := w.r.commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, w.r.Opts.Clock.Now())
+		if e == nil {
+			return fsm.AfterChanges(run.At), nil
+		}
+		if !w.r.RefreshStale(ctx, e, false, &p) {
+			return from, e
+		}
+	}
+}
+
+func (w *watching) token(p fsm.ChangePosition) []byte {
+	return encodeToken(w.r.Opts.Placement.View(), p)
+}
+
+// hold places or renews the feed's hold, when a third of its time is over, or holdRound.
+func (w *watching) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
+	now := w.r.Opts.Clock.Now()
+	keep := time.Duration(w.req.Seconds) * time.Second
+	if age := now.Time().Sub(w.held.Time()); w.req.Hold == (api.RequestID{}) || w.held != 0 && age >= 0 && age < min(keep/3, holdRound) {
+		return nil
+	}
+	v, e := w.r.ReadyView()
+	if e != nil {
+		return e
+	}
+	read := readUpTo(from)
+	at := read
+	if len(w.req.Done) > 0 {
+		done, e := decodeToken(v, w.req.Done)
+		if e != nil {
+			return e
+		}
+		// A feed without events reads on, and the program has only the token of the last one. Of a feed
+		// that stays so, the history must not grow for ever.
+		at = min(read, max(readUpTo(done), read.Add(-keep)))
+	}
+	lease := func(at hlc.Timestamp) *api.Error {
+		return w.r.leaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{
+			ID: fsm.LeaseID{Reader: w.req.Hold.Random}, At: max(at, 1), Seconds: w.req.Seconds, Quota: w.req.Quota, Owner: cmp.Or(w.req.Owner, "a feed"),
+		}})
+	}
+	if e = lease(at); e != nil && e.Code == api.CodeHistoryExpired && at < read {
+		e = lease(read) // the hold was lost meanwhile, but the feed can go on
+	}
+	switch {
+	case e == nil:
+		w.held = now
+	case e.Code == api.CodeHistoryExpired:
+		return w.late(from, e)
+	case w.req.Must:
+		return e
+	}
+	return nil
+}
+
+// readUpTo is the time whose changes were all given before a place.
+func readUpTo(place fsm.ChangePosition) hlc.Timestamp {
+	if place.Whole() {
+		return place.Time
+	}
+	return place.Time - 1
+}
+
+// late says that the feed comes too late.
+func (w *watching) late(from fsm.ChangePosition, e *api.Error) *api.Error {
+	return api.Refuse(api.CodeHistoryExpired, "%s: the changes after %s are no longer retained: %s (scan the documents, then start a feed after the scan's time)",
+		w.subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
+}
+
+// look reads what there is behind a place.
+func (w *watching) look(ctx context.Context, from fsm.ChangePosition) (b Batch, to hlc.Timestamp, e *api.Error) {
+	var p router.Backoff
+	for {
+		to = max(w.r.Opts.Clock.Now(), from.Time)
+		v, e := w.r.closeJournal(ctx, to)
+		if e == nil {
+			b, e = w.read(ctx, v, from, to)
+		}
+		if e == nil {
+			return b, to, nil
+		}
+		if e.Code == api.CodeHistoryExpired {
+			return b, 0, w.late(from, e)
+		}
+		if !w.r.RefreshStale(ctx, e, false, &p) {
+			return b, 0, e
+		}
+	}
+}
+
+func (w *watching) read(ctx context.Context, v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (Batch, *api.Error) {
+	followed := w.scope.Follow(v, from.Time)
+	if !followed.Whole {
+		return Batch{}, api.Refuse(api.CodeHistoryExpired, "collections were created and dropped since, of which the catalog remembers only the last thousand")
+	}
+	limits := Limits{Events: min(cmp.Or(int(w.req.MaxEvents), defaultWatchEvents), maxWatchEvents), Bytes: min(cmp.Or(int(w.req.MaxBytes), defaultChangeBytes), maxChangeBytes), Most: maxChangeBytes}
+	end := fsm.AfterChanges(to)
+	w.names = followed.Names
+	catalog := w.scope.Catalog(v, from, to)
+	pages, e := w.pages(ctx, v, &followed, from, to, limits.Events, limits.Bytes)
+	if e != nil {
+		return Batch{}, e
+	}
+	b := Merge(pages, catalog, from, end, limits)
+	// Each group gives its share at once, so the end of a commit may be missing. Its reader waits for it.
+	for b.Split {
+		rest, e := w.rest(ctx, v, &followed, b.Until)
+		if e != nil {
+			return Batch{}, e
+		}
+		if n := len(b.Events); n > 0 && len(rest.Events) > 0 {
+			b.Events[n-1].More = true
+			if n+len(rest.Events) > maxWatchEvents || b.Size()+rest.Size() > limits.Most {
+				break
+			}
+		}
+		b.Events = append(b.Events, rest.Events...)
+		b.Until, b.Split = rest.Until, rest.Split
+	}
+	return b, nil
+}
+
+// rest reads more of a time's changes behind a place.
+func (w *watching) rest(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition) (Batch, *api.Error) {
+	limits := Limits{Events: maxWatchEvents, Bytes: defaultChangeBytes, Most: defaultChangeBytes}
+	pages, e := w.pages(ctx, v, of, from, from.Time, defaultWatchEvents, defaultChangeBytes)
+	if e != nil {
+		return Batch{}, e
+	}
+	return Merge(pages, nil, from, fsm.AfterChanges(from.Time), limits), nil
+}
+
+// pages asks every group for its next changes.
+func (w *watching) pages(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition, to hlc.Timestamp, events, bytes int) ([]*fsm.ChangesPage, *api.Error) {
+	if len(of.Names) == 0 {
+		return nil, nil
+	}
+	n := len(v.Groups)
+	q := changesQuestion{
+		ChangesQuery: fsm.ChangesQuery{
+			Epoch: v.Epoch, Of: of.IDs(), From: from, To: to, NoBody: w.req.NoBody && w.filter == nil, Before: w.req.Before || w.filter != nil,
+			Limit: min(events, events/n+events/(4*n)+8), MaxBytes: max(bytes/n, 1),
+		},
+		filter: w.filter, match: w.req.Filter, idOnly: w.req.NoBody, newest: !w.req.Before,
+	}
+	pages, e := w.r.groupChanges(ctx, v, &q, w.subj)
+	w.cost.Groups = uint32(n)
+	for _, p := range pages {
+		if p == nil {
+			continue
+		}
+		w.cost.Keys += p.Rows
+		w.cost.Docs += uint64(len(p.Changes))
+		if w.within != nil {
+			p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return !auth.BeginsWithOne(c.ID, w.within) })
+		}
+	}
+	return pages, e
+}
+
+func (w *watching) event(e *Event) api.FeedEvent {
+	out := api.FeedEvent{Place: w.token(e.ChangePosition), Time: uint64(e.Time), Partition: uint32(e.Partition), More: e.More}
+	if e.Catalog != nil {
+		out.What, out.Info = e.Catalog.What, e.Catalog.Collection
+		out.Number, out.Collection = out.Info.ID, out.Info.Name
+		return out
+	}
+	out.Number, out.Collection, out.Doc, out.Was = uint32(e.Collection), w.names[e.Collection], e.Document, e.Before
+	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // changesHere
+	w.cost.Bytes += uint64(len(e.Document.Body) + len(e.Before.Body))
+	return out
+}
+
+// closeJournal answers with a view that has every change of the catalog up to a time.
+func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement.View, *api.Error) {
+	v, e := r.ReadyView()
+	if e != nil {
+		return nil, e
+	}
+	if v.Level < placement.Level2 {
+		return nil, api.Refuse(api.CodeUnsupported, "change feeds require all nodes to run this version (see idb cluster status)")
+	}
+	if v.Journal.Closed >= uint64(to) {
+		return v, nil
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	lead := max(journalLead-r.Opts.Clock.Ahead(), 0)
+	result, err := r.Opts.Placement.Propose(ctx, placement.Command{CloseJournal: &placement.CloseJournal{To: uint64(to.Add(lead))}})
+	if err == nil {
+		err = result.Err()
+	}
+	if v = r.Opts.Placement.View(); err == nil && v.Journal.Closed < uint64(to) {
+		v, err = r.Opts.Placement.Refresh(ctx)
+	}
+	if err != nil {
+		return nil, r.ToReadError(err, router.Subject{Collection: "the feed"})
+	}
+	return v, nil
+}
+
+// await returns when there may be changes behind a time; false: the request's time is over.
+func (w *watching) await(ctx context.Context, after hlc.Timestamp, end time.Time) bool {
+	for {
+		round := min(time.Until(end), watchRound)
+		if round <= 0 || ctx.Err() != nil {
+			return false
+		}
+		v := w.r.Opts.Placement.View()
+		// What the catalog has of its changes already wakes nobody. Its clock may be ahead.
+		if known := w.scope.Catalog(v, fsm.AfterChanges(after), math.MaxUint64); len(known) > 0 {
+			ahead := hlc.Timestamp(known[0].Time).Time().Sub(w.r.Opts.Clock.Now().Time())
+			router.Pause(ctx, min(max(ahead, gather), time.Until(end)))
+			return true
+		}
+		followed := w.scope.Follow(v, after)
+		if w.r.awaitChanged(ctx, v, followed.IDs(), after, round) {
+			router.Pause(ctx, min(gather, time.Until(end)))
+			return true
+		}
+	}
+}
+
+// awaitChanged asks all leaders to say when collections may have changed after a time, and watches
+// the catalog. A leader that cannot be asked counts as a change: the next look finds its successor.
+func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (changed bool) {
+	ctx, cancel := context.WithTimeout(ctx, round+r.Opts.AttemptTimeout)
+	defer cancel()
+	wake := make(chan struct{}, 1)
+	over := time.NewTimer(round)
+	defer over.Stop()
+	there := map[placement.NodeID][]placement.GroupID{}
+	lost := false
+	for i := range v.Groups {
+		id := v.Groups[i].ID
+		group, node := r.Locate(v, id, 0)
+		switch {
+		case group != nil:
+			defer group.NotifyChanged(of, after, wake)()
+		case node == "":
+			lost = true
+		default:
+			there[node] = append(there[node], id)
+		}
+	}
+	failed := make(chan struct{}, 1)
+	for node, groups := range there {
+		r.Workers.Run(func() {
+			changed, err := r.askChanged(ctx, node, groups, of, after, round)
+			switch {
+			case ctx.Err() != nil:
+			case err != nil:
+				for _, id := range groups {
+					r.NoteLeaderError(id, err)
+				}
+				signal(failed)
+			case changed:
+				signal(wake)
+			}
+		})
+	}
+	if lost {
+		signal(failed)
+	}
+	for {
+		news := r.Opts.Placement.Changed()
+		if now := r.Opts.Placement.View(); now.Catalog != v.Catalog || now.Epoch != v.Epoch {
+			return true
+		}
+		select {
+		case <-wake:
+			return true
+		case <-failed:
+			router.Pause(ctx, min(round, 50*time.Millisecond))
+			return true
+		case <-news:
+		case <-over.C:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// askChanged waits at another node, for some of the groups that it leads. The request is
+//
+//	version u8 = 1 | after u64 | milliseconds uvarint | n uvarint | group uvarint ... | n uvarint | collection uvarint ... |
+//
+// and the answer
+//
+//	version u8 = 1 | changed u8 | clock u64 |
+func (r *Reader) askChanged(ctx context.Context, node placement.NodeID, groups []placement.GroupID, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (bool, error) {
+	b := binary.AppendUvarint(binary.BigEndian.AppendUint64([]byte{router.PeerVersion}, uint64(after)), uint64(round.Milliseconds()))
+	b = binary.AppendUvarint(b, uint64(len(groups)))
+	for _, id := range groups {
+		b = binary.AppendUvarint(b, uint64(id))
+	}
+	b = binary.AppendUvarint(b, uint64(len(of)))
+	for _, c := range of {
+		b = binary.AppendUvarint(b, uint64(c))
+	}
+	answer, err := r.Opts.Peers.Call(ctx, node, api.KindGroupChanged, b)
+	if err != nil {
+		return false, err
+	}
+	d := router.ReadPeer(answer)
+	changed, clock := d.U8() == 1, d.Time()
+	if err := d.End(); err != nil {
+		return false, api.Refuse(api.CodeInternal, "node %s: the answer about changes is damaged: %v", node, err)
+	}
+	r.Opts.Clock.Observe(clock)
+	return changed, nil
+}
+
+// serveChanged serves KindGroupChanged.
+func (r *Reader) serveChanged(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	after, round := d.Time(), time.Duration(min(d.Uvarint(), uint64(maxWatch.Milliseconds())))*time.Millisecond
+	groups := make([]placement.GroupID, d.Count(1, placement.MaxPartitions))
+	for i := range groups {
+		groups[i] = placement.GroupID(d.Uvarint32())
+	}
+	of := make([]placement.CollectionID, d.Count(1, len(d.B)))
+	for i := range of {
+		of[i] = placement.CollectionID(d.Uvarint32())
+	}
+	if e := router.Malformed(d.End(), "question whether something has changed"); e != nil {
+		return nil, e
+	}
+	wake := make(chan struct{}, 1)
+	for _, id := range groups {
+		g, e := r.LocalLeader(id)
+		if e != nil {
+			return nil, e
+		}
+		defer g.NotifyChanged(of, after, wake)()
+	}
+	over := time.NewTimer(round)
+	defer over.Stop()
+	changed := false
+	select {
+	case <-wake:
+		changed = true
+	case <-over.C:
+	case <-ctx.Done():
+	}
+	return binary.BigEndian.AppendUint64([]byte{router.PeerVersion, router.BoolByte(changed)}, uint64(r.Opts.Clock.Last())), nil
+}

@@ -1,0 +1,561 @@
+package tasks
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// The leader of the group that gives a partition away carries the move:
+//
+//	target: MoveBegin, MoveRows … until few changes are left
+//	source: MoveFence                      ┐
+//	target: the last MoveRows, MoveFinish  │ nobody serves the partition, and requests wait
+//	placement: EndMove, Commit             │
+//	target: MoveActivate                   ┘
+//
+// What follows from the end, each group's leader does by itself, as the placement group says.
+// If a step fails, or another node begins to lead, the move is aborted and begins anew: once
+// the placement group has committed it, nobody can.
+
+const (
+	// moveTick is how often a node looks at the moves that are under way.
+	moveTick = 50 * time.Millisecond
+	// moveBytes is how many bytes of rows travel together.
+	moveBytes = 256 << 10
+	// moveRest is how long a move rests after each step, as a multiple of the time that the step
+	// took. Three replicas apply each step, and all nodes may move partitions at once.
+	moveRest = 3
+	// moveLag is how many bytes of changes may be left when the partition is fenced: they are
+	// sent while its clients wait.
+	moveLag = 64 << 10
+	// moveRounds is how often changes are sent, without fewer being left than ever before, until
+	// the partition is fenced all the same.
+	moveRounds = 100
+	// movePatience is how long a partition is fenced before the move is given up, besides
+	// moveRoundTrips: for the fence, the last rows, the commit and the activation.
+	movePatience   = time.Second
+	moveRoundTrips = 14
+	// moveAgain is the pause before a fence is tried again.
+	moveAgain = 5 * time.Millisecond
+	// moveRetry is the pause before an aborted move begins anew, times the number of tries.
+	moveRetry = 100 * time.Millisecond
+	// moveWait is how long a move waits for what the target lacks.
+	moveWait = 30 * time.Second
+)
+
+// movers are the tasks of this node that are under way.
+type movers struct {
+	mu      sync.Mutex
+	running map[string]struct{} // guarded by mu
+	carried map[uint64]struct{} // guarded by mu; moves that this node carries
+	bg      sync.WaitGroup
+
+	turns chan struct{} // turn.node
+}
+
+// do runs a task, unless it runs already.
+func (m *movers) do(name string, f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, busy := m.running[name]; busy {
+		return
+	}
+	if m.running == nil {
+		m.running = map[string]struct{}{}
+	}
+	m.running[name] = struct{}{}
+	m.bg.Go(func() {
+		f()
+		m.mu.Lock()
+		delete(m.running, name)
+		m.mu.Unlock()
+	})
+}
+
+// carry notes that this node carries a move, or not any more.
+func (m *movers) carry(number uint64, on bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.carried == nil {
+		m.carried = map[uint64]struct{}{}
+	}
+	if m.carried[number] = struct{}{}; !on {
+		delete(m.carried, number)
+	}
+}
+
+func (m *movers) carries(number uint64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, on := m.carried[number]
+	return on
+}
+
+// MovePartitions does this node's part in the moves of partitions, until ctx ends.
+func (r *Tasks) MovePartitions(ctx context.Context) {
+	tasks := movers{turns: make(chan struct{}, 1)}
+	defer tasks.bg.Wait()
+	seen := uint64(0)
+	for {
+		v, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool { return len(v.Moves) > 0 })
+		if err != nil {
+			return
+		}
+		seen = v.Applied
+		for i := range v.Moves {
+			r.moveOn(ctx, &tasks, &v.Moves[i])
+		}
+		wait, cancel := context.WithTimeout(ctx, moveTick)
+		_, err = r.Opts.Placement.WaitFor(wait, func(v *placement.View) bool { return v.Applied != seen })
+		closed := err != nil && wait.Err() == nil
+		if cancel(); closed || ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// moveOn begins what is to be done for a move by groups that this node leads.
+func (r *Tasks) moveOn(ctx context.Context, tasks *movers, m *placement.Move) {
+	for _, id := range r.ledHere([]placement.GroupID{m.From, m.To}) {
+		g, ok := r.Opts.Groups.Group(id)
+		if !ok {
+			continue
+		}
+		machine, ok := router.MachineOf(g)
+		switch {
+		case !ok || slices.Contains(m.Done, id):
+		case m.Phase != placement.MoveCopying:
+			tasks.do(fmt.Sprint("end ", m.Number, id), func() {
+				if err := r.settleMove(ctx, &turn{node: tasks.turns}, g, machine, id, m); err != nil && ctx.Err() == nil {
+					r.Log.Debug("the end of a partition's move is not settled yet", "partition", m.Partition, "group", id, "error", err)
+				}
+			})
+		case id == m.From:
+			c := carrier{r: r, g: g, machine: machine, m: m, turn: turn{node: tasks.turns}}
+			if phase, number := machine.Moving(m.Partition); phase == fsm.MoveFenced && number == m.Number && !tasks.carries(number) {
+				// Who has fenced it does not lead any more, and nobody serves the partition.
+				tasks.do(fmt.Sprint("abort ", m.Number), func() { c.abort(ctx, errMoveOver) })
+				continue
+			}
+			if !r.Opts.Placement.View().Takes(m.To) {
+				continue // a new group, whose replicas are being built
+			}
+			tasks.do(fmt.Sprint("copy ", id), func() { // one partition of a group at a time
+				tasks.carry(m.Number, true)
+				defer tasks.carry(m.Number, false)
+				c.run(ctx)
+			})
+		}
+	}
+}
+
+// settleMove does in one group what follows from a move's end.
+func (r *Tasks) settleMove(ctx context.Context, t *turn, g router.Group, machine *fsm.Machine, id placement.GroupID, m *placement.Move) error {
+	committed := m.Phase == placement.MoveCommitted
+	step := func(x fsm.Move) error {
+		x.Partition, x.Number = m.Partition, m.Number
+		return proposeMove(ctx, g, &x)
+	}
+	var err error
+	switch {
+	case committed && id == m.To:
+		err = step(fsm.Move{Activate: &fsm.MoveActivate{Epoch: m.Epoch}})
+	case !committed && id == m.From:
+		err = step(fsm.Move{Unfence: &fsm.MoveUnfence{}})
+	default:
+		for {
+			if !t.take(ctx) {
+				return ctx.Err()
+			}
+			err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
+			t.rest(ctx)
+			if phase, number := machine.Moving(m.Partition); err != nil || phase == fsm.MoveOver && number >= m.Number {
+				break
+			}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	result, err := r.Opts.Placement.Propose(ctx, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
+	if err == nil {
+		err = result.Err()
+	}
+	if err == nil {
+		r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
+	}
+	return err
+}
+
+// proposeMove has a group that is led here take a step.
+func proposeMove(ctx context.Context, g router.Group, x *fsm.Move) error {
+	res, err := g.Propose(ctx, fsm.Command{Move: x})
+	if err == nil {
+		err = moveRefusal(&res)
+	}
+	return err
+}
+
+func moveRefusal(res *fsm.Result) error {
+	if e := res.Wire.Error; e != nil {
+		return &api.Error{Code: e.Code, Message: res.Detail}
+	}
+	return nil
+}
+
+// carrier carries one move as the source's leader.
+type carrier struct {
+	r       *Tasks
+	g       router.Group
+	machine *fsm.Machine
+	m       *placement.Move
+	turn    turn
+
+	out      *fsm.Departure
+	seq, sum uint64
+	bytes    int
+}
+
+// run carries the move to its end, or aborts it.
+func (c *carrier) run(ctx context.Context) {
+	if !router.Pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) || !c.turn.take(ctx) {
+		return
+	}
+	begin := time.Now()
+	gap, err := c.carry(ctx)
+	if err == nil {
+		c.r.Log.Info("partition moved", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To, "took", time.Since(begin).Round(time.Millisecond), "gap", gap.Round(time.Microsecond), "bytes", c.bytes)
+		c.turn.rest(ctx)
+		return
+	}
+	c.turn.give()
+	c.abort(ctx, err)
+}
+
+// abort has the move end and begin anew, unless it was committed.
+func (c *carrier) abort(ctx context.Context, why error) {
+	if ctx.Err() != nil {
+		return // another node goes on
+	}
+	abort := placement.EndMove{Number: c.m.Number, Again: true, Reason: why.Error()}
+	_, err := c.r.Opts.Placement.Propose(ctx, placement.Command{EndMove: &abort})
+	c.r.Log.Debug("partition did not move", "partition", c.m.Partition, "why", why, "error", err)
+}
+
+var errMoveOver = errors.New("another leader of the group carried the move")
+
+// carry moves the partition. gap is how long nobody served it.
+func (c *carrier) carry(ctx context.Context) (gap time.Duration, err error) {
+	if phase, number := c.machine.Moving(c.m.Partition); number == c.m.Number && phase != fsm.MoveOver {
+		return 0, errMoveOver
+	}
+	if c.out, err = c.machine.Depart(c.m.Partition); err != nil {
+		return 0, err
+	}
+	defer c.out.Close()
+	if err := c.send(ctx, &fsm.Move{Begin: &fsm.MoveBegin{From: c.m.From}}); err != nil {
+		return 0, err
+	}
+	if err := c.catchUp(ctx); err != nil {
+		return 0, err
+	}
+	if err := c.awaitTarget(ctx); err != nil {
+		return 0, err
+	}
+	return c.handOver(ctx)
+}
+
+// catchUp sends rows until the partition can be fenced.
+func (c *carrier) catchUp(ctx context.Context) error {
+	for b := (backlog{}); ; {
+		begin := time.Now()
+		_, walked := c.out.Lag()
+		if walked && b.ends(c.out.Backlog()) {
+			return nil
+		}
+		if _, err := c.rows(ctx, nil); err != nil {
+			return err
+		}
+		// Changes have to go faster than clients make them. So they wait for no other move, and rest less.
+		if walked && !router.Pause(ctx, time.Since(begin)) || !walked && !c.turn.next(ctx) {
+			return ctx.Err()
+		}
+	}
+}
+
+// backlog is what a move knows of the changes that were left before each step.
+type backlog struct {
+	least  int // bytes
+	rounds int // steps since it was least
+}
+
+// ends says whether the partition is to be fenced, with so many bytes left. A large backlog takes
+// many steps, and is no reason as long as it shrinks.
+func (b *backlog) ends(left int) bool {
+	if b.rounds++; b.rounds == 1 || left < b.least {
+		b.least, b.rounds = left, 1
+	}
+	return left <= moveLag || b.rounds > moveRounds
+}
+
+// awaitTarget waits until the target could go on with the partition.
+func (c *carrier) awaitTarget(ctx context.Context) error {
+	for begin := time.Now(); ; {
+		state, err := c.machine.MoveState(c.m.Partition)
+		if err != nil {
+			return err
+		}
+		v := c.r.Opts.Placement.View()
+		if v.BuildsValues() {
+			err = api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
+		} else {
+			err = ProposeMoveSteps(ctx, c.r.Router, c.m.To, true, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
+		}
+		if err == nil {
+			return nil
+		}
+		c.turn.give()
+		if time.Since(begin) > moveWait || !router.Pause(ctx, moveTick) || !c.turn.take(ctx) {
+			return err
+		}
+		if err := c.catchUp(ctx); err != nil { // what changes meanwhile
+			return err
+		}
+	}
+}
+
+// handOver fences the partition, sends what is left, and has the move committed.
+func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
+	begin := time.Now()
+	fenced, cancel := context.WithTimeout(ctx, c.r.Opts.RoundTrip.Extend(movePatience, moveRoundTrips))
+	defer cancel()
+	if mutant.On(mutant.MoveCommittedEarly) {
+		if err := c.commit(fenced); err != nil {
+			return 0, err
+		}
+	}
+	x := c.command(&fsm.Move{Fence: &fsm.MoveFence{To: c.m.To}})
+	for {
+		err := proposeMove(fenced, c.g, x.Move)
+		var no *api.Error
+		if err == nil {
+			break
+		}
+		// A transaction has searched an index of the group: its end is near.
+		if !errors.As(err, &no) || no.Code != api.CodeUnavailable || !router.Pause(fenced, moveAgain) {
+			return 0, err
+		}
+		begin = time.Now()
+		if _, err := c.rows(fenced, nil); err != nil {
+			return 0, err
+		}
+	}
+	c.r.Log.Info("partition fenced", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To)
+	state, err := c.machine.MoveState(c.m.Partition)
+	if err != nil {
+		return 0, err
+	}
+	for more := true; more; {
+		if more, err = c.rows(fenced, &state); err != nil {
+			return 0, err
+		}
+	}
+	if err := c.commit(fenced); err != nil {
+		return 0, err
+	}
+	// The target's leader learns it from the placement group too.
+	if m := c.r.Opts.Placement.View().MoveOf(c.m.Partition); m != nil && m.Number == c.m.Number {
+		_ = c.send(fenced, &fsm.Move{Activate: &fsm.MoveActivate{Epoch: m.Epoch}})
+	}
+	return time.Since(begin), nil
+}
+
+func (c *carrier) commit(ctx context.Context) error {
+	result, err := c.r.Opts.Placement.Propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
+	if err != nil {
+		return err
+	}
+	return result.Err()
+}
+
+// rows sends the next rows. With last, the partition is fenced, and the end goes with the last
+// of them; more: they were not the last.
+func (c *carrier) rows(ctx context.Context, last *fsm.MoveState) (more bool, err error) {
+	rows, err := c.out.Next(moveBytes)
+	if err != nil {
+		return false, err
+	}
+	var commands []fsm.Command
+	if rows != nil {
+		c.seq++
+		c.sum = fsm.MoveSum(c.sum, rows)
+		c.bytes += len(rows)
+		commands = append(commands, c.command(&fsm.Move{Rows: &fsm.MoveRows{Seq: c.seq, Rows: rows}}))
+	}
+	lag, _ := c.out.Lag()
+	if more = lag > 0; last != nil && !more {
+		commands = append(commands, c.command(&fsm.Move{Finish: &fsm.MoveFinish{Seq: c.seq, Sum: c.sum, State: *last}}))
+	}
+	if len(commands) == 0 {
+		return more, nil
+	}
+	return more, ProposeMoveSteps(ctx, c.r.Router, c.m.To, false, commands)
+}
+
+func (c *carrier) command(x *fsm.Move) fsm.Command {
+	x.Partition, x.Number = c.m.Partition, c.m.Number
+	return fsm.Command{Move: x}
+}
+
+func (c *carrier) send(ctx context.Context, x *fsm.Move) error {
+	return ProposeMoveSteps(ctx, c.r.Router, c.m.To, false, []fsm.Command{c.command(x)})
+}
+
+// ProposeMoveSteps has the target's leader take steps, here or there. With only, it says whether it could
+// take the one step, MoveFinish.
+//
+//	request | version u8 | group uvarint | only u8 = 0 or 1 | entry of the commands |
+//	answer  | version u8 | refusal, if there is one |
+//
+// With 2 the request ends there, and asks what the group has (reassign.go).
+func ProposeMoveSteps(ctx context.Context, r *router.Router, group placement.GroupID, only bool, commands []fsm.Command) error {
+	v := r.Opts.Placement.View()
+	var refusal error
+	e := r.OnLeader(ctx, v, group, false, router.Subject{},
+		func(ctx context.Context, g router.Group) (err error) {
+			refusal, err = stepsHere(ctx, g, only, commands)
+			return err
+		},
+		func(ctx context.Context, node placement.NodeID) error {
+			body := append(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(group)), router.BoolByte(only))
+			body, err := fsm.AppendEntry(body, commands)
+			if err != nil {
+				return err
+			}
+			answer, err := r.Call(ctx, node, api.KindGroupMove, body, 0)
+			if err != nil {
+				return err
+			}
+			refusal = nil
+			if len(answer) > 1 {
+				var no api.Error
+				if err := api.Decode(answer[1:], &no); err != nil {
+					return err
+				}
+				refusal = &no
+			}
+			return nil
+		})
+	if e != nil {
+		return e
+	}
+	return refusal
+}
+
+// stepsHere takes steps of a move in a group that is led here. A refusal is an answer.
+func stepsHere(ctx context.Context, g router.Group, only bool, commands []fsm.Command) (refusal, err error) {
+	if only {
+		machine, ok := router.MachineOf(g)
+		if !ok || len(commands) != 1 || commands[0].Move == nil || commands[0].Move.Finish == nil {
+			return api.Refuse(api.CodeBadRequest, "no question about a partition's move"), nil
+		}
+		if lacks := machine.Lacks(&commands[0].Move.Finish.State); lacks != "" {
+			return api.Refuse(api.CodeUnavailable, "%s", lacks), nil
+		}
+		return nil, nil
+	}
+	for _, o := range g.ProposeMany(ctx, commands) {
+		if o.Err != nil {
+			return nil, o.Err
+		}
+		if no := moveRefusal(&o.Result); no != nil {
+			return no, nil
+		}
+	}
+	return nil, nil
+}
+
+// serveMove serves KindGroupMove.
+func (r *Tasks) serveMove(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	id, asked := placement.GroupID(d.Uvarint32()), d.U8()
+	if asked == AskHoldings {
+		return r.AtLeader(id, router.Malformed(d.End(), "question for partitions"), func(g router.Group) ([]byte, error) {
+			h, err := HoldingsHere(ctx, g)
+			if err != nil {
+				return nil, err
+			}
+			return appendHoldings([]byte{router.PeerVersion}, h), nil
+		})
+	}
+	only, err := asked == 1, d.Err()
+	var commands []fsm.Command
+	if err == nil {
+		commands, err = fsm.DecodeEntry(d.B)
+	}
+	if err == nil && slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Move == nil }) {
+		err = errors.New("they are none of a move")
+	}
+	return r.AtLeader(id, router.Malformed(err, "steps"), func(g router.Group) ([]byte, error) {
+		r.learnMap(ctx, commands)
+		refusal, err := stepsHere(ctx, g, only, commands)
+		if err != nil {
+			return nil, err
+		}
+		answer := []byte{router.PeerVersion}
+		var no *api.Error
+		if errors.As(refusal, &no) {
+			answer = api.Append(answer, no)
+		}
+		return answer, nil
+	})
+}
+
+// learnMap fetches the map that an activation names, if this node lacks it. A follower of the
+// placement group hears of a commit only with the next entry. Until then this node would send
+// the partition's clients back to the source.
+func (r *Tasks) learnMap(ctx context.Context, commands []fsm.Command) {
+	known := r.Opts.Placement.View().Epoch
+	if slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Move.Activate != nil && c.Move.Activate.Epoch > known }) {
+		ctx, cancel := context.WithTimeout(ctx, router.MoveGap)
+		defer cancel()
+		_, _ = r.Opts.Placement.Refresh(ctx) // the activation does not depend on it
+	}
+}
+
+// AskHoldings is in a request of kind KindGroupMove that asks for a group's holdings. The answer is
+//
+//	version u8 | epoch, last move uvarint | n uvarint | that many: partition uvarint, held u8, number uvarint |
+const AskHoldings = 2
+
+// HoldingsHere is what a group has that is led here.
+func HoldingsHere(ctx context.Context, g router.Group) (*placement.Holdings, error) {
+	machine, ok := router.MachineOf(g)
+	if !ok {
+		return nil, api.Refuse(api.CodeUnavailable, "the group is not here")
+	}
+	if _, err := g.Look(ctx, []placement.CollectionID{}); err != nil { // it leads, and has applied what was answered
+		return nil, err
+	}
+	return machine.Holdings(), nil
+}
+
+func appendHoldings(b []byte, h *placement.Holdings) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(h.Epoch)), h.LastMove)
+	b = binary.AppendUvarint(b, uint64(len(h.Partitions)))
+	for p, x := range h.Partitions {
+		b = binary.AppendUvarint(append(binary.AppendUvarint(b, uint64(p)), byte(x.Held)), x.Number)
+	}
+	return b
+}

@@ -1,0 +1,75 @@
+// Package native serves idb's own protocol. It decodes a request, calls the engine and encodes the
+// response. The same handler serves the requests that other nodes forward.
+package native
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
+)
+
+// Server is the wire.Handler of a node.
+type Server struct {
+	*engine.Engine
+	peer *engine.Session // for requests of other nodes
+}
+
+// NewServer returns the handler of an engine.
+func NewServer(e *engine.Engine) *Server { return &Server{Engine: e, peer: e.NewSession(nil)} }
+
+// Accept starts the session of a client's connection. certified is the user that the client certificate
+// names, if any.
+func (r *Server) Accept(conn *wire.ConnInfo, certified string) {
+	conn.Identity = r.NewSession(auth.NewPrincipal(conn, certified))
+}
+
+// EndWire closes the session of a connection that has ended.
+func (r *Server) EndWire(conn *wire.ConnInfo) {
+	if s, ok := conn.Identity.(*engine.Session); ok {
+		s.Close()
+	}
+}
+
+// Stranger reports whether a connection has not logged in although the cluster has users.
+func (r *Server) Stranger(conn *wire.ConnInfo) bool {
+	return r.Auth.Stranger(r.session(conn).Principal())
+}
+
+func (r *Server) session(conn *wire.ConnInfo) *engine.Session {
+	if conn == nil || conn.Peer {
+		return r.peer
+	}
+	if s, ok := conn.Identity.(*engine.Session); ok {
+		return s
+	}
+	return r.NewSession(auth.NewPrincipal(conn, ""))
+}
+
+// ServeWire serves one request of a connection.
+func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Responder) {
+	send := func(part api.Message) error { return resp.SendMessage(part) }
+	message, err := serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
+	if err != nil {
+		_ = resp.Fail(r.refusal(err)) // a client that is gone needs no response
+		return
+	}
+	_ = resp.ReplyMessage(message)
+}
+
+// Serve serves one request of another node. Parts of a stream go to send, and the last one is returned;
+// nil is an empty response. body must not change while the response is in use.
+func (r *Server) Serve(ctx context.Context, kind api.Kind, body []byte, send router.Send) (api.Message, error) {
+	return serve(ctx, r.peer, kind, body, send)
+}
+
+// refusal adds this node's time to an error. The write that a transaction conflicted with may be newer
+// than the client's clock, and the next attempt has to read after it.
+func (r *Server) refusal(err error) *api.Error {
+	timed := *r.ToError(err, router.Subject{}) // a copy: the error may be shared
+	timed.Now = uint64(r.Opts.Clock.Now())
+	return &timed
+}

@@ -1,0 +1,352 @@
+package routertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/shardgroup/leader"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// FakeGroup is a group's log and machine.
+type FakeGroup struct {
+	ID      placement.GroupID
+	Machine *fsm.Machine
+
+	Mu       sync.Mutex
+	Leader   placement.NodeID // guarded by mu; empty: none
+	Index    uint64           // guarded by mu
+	memory   leader.Memory    // guarded by mu; its fences
+	unfenced sync.Cond        // of mu
+	Fail     []error          // guarded by mu; what the next proposals answer instead
+	Lose     int              // guarded by mu; so many proposals are applied and their answers lost
+
+	// Look, if set, changes what a node's replica answers to a question for findings.
+	Look    func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error)
+	surveys map[[16]byte]*coreSurvey // guarded by mu
+	clock   *hlc.Clock
+
+	resolved atomic.Uint64     // of the replicas that do not lead
+	Looks    func(second bool) // called before each look of a query
+
+	// Changes, if set, carries out the questions for changes.
+	Changes func(read func() (*fsm.ChangesPage, error)) (*fsm.ChangesPage, error)
+}
+
+func (core *FakeGroup) Leading() placement.NodeID {
+	core.Mu.Lock()
+	defer core.Mu.Unlock()
+	return core.Leader
+}
+
+func (core *FakeGroup) SetLeader(n placement.NodeID) {
+	core.Mu.Lock()
+	defer core.Mu.Unlock()
+	core.Leader = n
+}
+
+func (core *FakeGroup) Propose(self placement.NodeID, cmds ...fsm.Command) ([]fsm.Result, error) {
+	core.Mu.Lock()
+	defer core.Mu.Unlock()
+	for slices.ContainsFunc(cmds, func(c fsm.Command) bool { return core.memory.Fenced(&c) }) {
+		core.unfenced.Wait()
+	}
+	if core.Leader != self || self == "" {
+		return nil, &shardgroup.NotLeaderError{Group: core.ID, Leader: core.Leader}
+	}
+	if len(core.Fail) > 0 {
+		err := core.Fail[0]
+		core.Fail = core.Fail[1:]
+		if err != nil {
+			return nil, err
+		}
+	}
+	for i := range cmds {
+		if n := cmds[i].EncodedLen(); n > shardgroup.MaxCommandBytes {
+			return nil, fmt.Errorf("a command of %d bytes cannot be proposed", n)
+		}
+		cmds[i].Time = core.clock.Now()
+	}
+	data, err := fsm.AppendEntry(nil, cmds)
+	if err != nil {
+		return nil, err
+	}
+	core.Index++
+	results, err := core.Machine.Apply([]fsm.Entry{{Index: core.Index, Term: 1, Data: data}})
+	if err != nil {
+		return nil, err
+	}
+	if core.Lose > 0 {
+		core.Lose--
+		return nil, shardgroup.ErrOutcomeUnknown
+	}
+	return results[0], nil
+}
+
+// coreSurvey is a mark that was applied.
+type coreSurvey struct {
+	mark   fsm.Mark
+	index  uint64
+	pinned *fsm.Survey // nil once it has run
+	found  []byte
+}
+
+// survey is what the one machine found at a mark.
+func (core *FakeGroup) survey(id [16]byte) (fsm.Mark, *fsm.Findings, error) {
+	core.Mu.Lock()
+	defer core.Mu.Unlock()
+	s := core.surveys[id]
+	if s == nil {
+		return fsm.Mark{}, nil, shardgroup.ErrNoSurvey
+	}
+	if s.pinned != nil {
+		f, err := s.pinned.Run(context.Background(), func(int) error { return nil })
+		if err = errors.Join(err, s.pinned.Close()); err != nil {
+			return s.mark, nil, err
+		}
+		s.pinned, s.found = nil, f.Append(nil)
+	}
+	f, err := fsm.DecodeFindings(s.found)
+	return s.mark, f, err
+}
+
+// FakeReplica is one node's replica.
+type FakeReplica struct {
+	Core *FakeGroup
+	self placement.NodeID
+}
+
+func (g FakeReplica) Machine() *fsm.Machine { return g.Core.Machine }
+
+func (g FakeReplica) Leader() (placement.NodeID, uint64, bool) {
+	l := g.Core.Leading()
+	return l, 3, l != ""
+}
+
+func (g FakeReplica) Propose(_ context.Context, c fsm.Command) (fsm.Result, error) {
+	rs, err := g.Core.Propose(g.self, c)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	return rs[0], nil
+}
+
+func (g FakeReplica) ProposeMany(_ context.Context, cs []fsm.Command) []shardgroup.Outcome {
+	out := make([]shardgroup.Outcome, len(cs))
+	for i, rest := 0, cs; len(rest) > 0; {
+		n := min(len(rest), 100)
+		rs, err := g.Core.Propose(g.self, rest[:n]...)
+		for k := range n {
+			out[i+k].Err = err
+			if err == nil {
+				out[i+k].Result = rs[k]
+			}
+		}
+		i, rest = i+n, rest[n:]
+	}
+	return out
+}
+
+func (g FakeReplica) confirm() error {
+	if l := g.Core.Leading(); l != g.self {
+		return &shardgroup.NotLeaderError{Group: g.Core.ID, Leader: l}
+	}
+	return nil
+}
+
+func (g FakeReplica) Join(read any, answer shardgroup.Joined) bool {
+	if g.confirm() != nil {
+		return false
+	}
+	answer([]any{read}, g.Core.Machine.TryRead, nil)
+	return true
+}
+
+func (g FakeReplica) Snapshot(ctx context.Context, at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, error) {
+	return g.BeginSnapshot(at, f)(ctx)
+}
+
+func (g FakeReplica) BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error) {
+	err := g.confirm()
+	if err == nil && at != 0 {
+		g.Core.clock.Observe(at) // what is written from now on is later
+	}
+	return func(ctx context.Context) (fsm.Snapshot, error) {
+		if err != nil {
+			return nil, err
+		}
+		for len(g.Core.Machine.Intents(&f)) > 0 { // they are resolved soon after a commit is answered
+			if !router.Pause(ctx, time.Millisecond) {
+				return nil, shardgroup.ErrTimeout
+			}
+		}
+		return g.Core.Machine.Read(at, f), nil
+	}
+}
+
+func (g FakeReplica) Changes(_ context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error) {
+	if err := g.confirm(); err != nil {
+		return nil, err
+	}
+	g.Core.clock.Observe(q.To)
+	read := func() (*fsm.ChangesPage, error) { return g.Core.Machine.Changes(q) }
+	if g.Core.Changes != nil {
+		return g.Core.Changes(read)
+	}
+	return read()
+}
+
+func (g FakeReplica) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) func() {
+	return g.Core.Machine.NotifyChanged(collections, after, wake)
+}
+
+func (g FakeReplica) Look(_ context.Context, collections []placement.CollectionID) (h txn.Fenced, err error) {
+	_, h.Clock = g.Core.Machine.Undecided(collections)
+	return h, g.confirm()
+}
+
+func (g FakeReplica) Verify(_ context.Context, parts []fsm.PartitionPart, epoch placement.Epoch) (*txn.Conflict, error) {
+	if err := g.confirm(); err != nil {
+		return nil, err
+	}
+	return g.Core.Machine.Verify(parts, epoch)
+}
+
+func (g FakeReplica) Decision(_ context.Context, home placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
+	if err := g.confirm(); err != nil {
+		return txn.Answer{}, err
+	}
+	return g.Core.Machine.Decision(home, epoch, id)
+}
+
+func (g FakeReplica) Transactions() router.Transactions {
+	return struct {
+		*fsm.Machine
+		FakeReplica
+	}{g.Core.Machine, g}
+}
+
+func (g FakeReplica) AuditRecords(from uint64, maxBytes int) (*fsm.AuditPage, error) {
+	return g.Core.Machine.AuditRecords(from, maxBytes)
+}
+
+func (g FakeReplica) IndexProgress(c placement.CollectionID, id placement.IndexID) (fsm.IndexProgress, error) {
+	return g.Core.Machine.IndexProgress(c, id)
+}
+
+func (g FakeReplica) Wholly(read func() error) (bool, error) { return true, read() }
+
+func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.CollectionID) (txn.Fenced, []shardgroup.Kept, error) {
+	core := g.Core
+	core.Mu.Lock()
+	defer core.Mu.Unlock()
+	if core.Leader != g.self {
+		return txn.Fenced{}, nil, &shardgroup.NotLeaderError{Group: core.ID, Leader: core.Leader}
+	}
+	token, _, _ := core.memory.Fence(time.Now().Add(time.Minute), collections)
+	h := txn.Fenced{Term: 3, Token: token}
+	_, h.Clock = core.Machine.Undecided(collections)
+	kept := make([]shardgroup.Kept, len(counts))
+	for i, c := range counts {
+		kept[i].Documents, kept[i].Bytes, _ = core.Machine.Count(c)
+	}
+	return h, kept, nil
+}
+
+func (g FakeReplica) Redeem(_ context.Context, term, token uint64, p fsm.Promise) error {
+	core := g.Core
+	core.Mu.Lock()
+	ok := core.Leader == g.self && core.memory.Redeem(term, token, time.Now(), p.To)
+	core.clock.Observe(p.To)
+	core.unfenced.Broadcast()
+	core.Mu.Unlock()
+	if !ok {
+		return shardgroup.ErrFenceBroken
+	}
+	rs, err := core.Propose(g.self, fsm.Command{Promise: &p})
+	if err == nil && rs[0].Wire.Error != nil {
+		err = rs[0].Wire.Error
+	}
+	return err
+}
+
+func (g FakeReplica) Release(term, token uint64) {
+	g.Core.Mu.Lock()
+	defer g.Core.Mu.Unlock()
+	g.Core.memory.Release(term, token)
+	g.Core.unfenced.Broadcast()
+}
+
+func (g FakeReplica) ProposeTxn(ctx context.Context, c fsm.Command, _ hlc.Timestamp, _ bool) (fsm.Result, error) {
+	return g.Propose(ctx, c)
+}
+
+// StartTxn tells the outcome before it returns, as a group does that refuses a
+// command at once.
+func (g FakeReplica) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
+	done(g.Propose(context.Background(), c))
+	return true
+}
+
+func (g FakeReplica) StartLater(c fsm.Command, done func(fsm.Result, error)) bool {
+	return g.StartTxn(c, done)
+}
+
+func (g FakeReplica) AwaitWrite(context.Context, *fsm.Command) {}
+
+func (g FakeReplica) Lock(context.Context, txn.ID, hlc.Timestamp, fsm.ReadKey, time.Duration, bool) error {
+	return g.confirm()
+}
+
+func (g FakeReplica) Unlock(txn.ID) {}
+
+func (g FakeReplica) PassLocks(_, _ txn.ID) {}
+
+func (g FakeReplica) FrontLocks() []shardgroup.FrontLock { return nil }
+
+func (g FakeReplica) Waits() []shardgroup.Waiting { return nil }
+
+func (g FakeReplica) Mark(_ context.Context, k fsm.Mark) (uint64, error) {
+	if _, err := g.Core.Propose(g.self, fsm.Command{Mark: &k}); err != nil {
+		return 0, err
+	}
+	g.Core.Mu.Lock()
+	defer g.Core.Mu.Unlock()
+	return g.Core.surveys[k.ID].index, nil
+}
+
+func (g FakeReplica) Findings(_ context.Context, id [16]byte, index uint64) (*fsm.Findings, error) {
+	k, f, err := g.Core.survey(id)
+	if err == nil && f.Index != index {
+		return nil, fmt.Errorf("a question for index %d, the mark is at %d", index, f.Index)
+	}
+	if err == nil && g.Core.Look != nil {
+		return g.Core.Look(g.self, k, f)
+	}
+	return f, err
+}
+
+func (g FakeReplica) SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
+	if at > g.Resolved() {
+		return nil, false
+	}
+	return g.Core.Machine.Read(at, f), true
+}
+
+func (g FakeReplica) ResolvedNow(context.Context) (shardgroup.Resolved, error) {
+	return shardgroup.Resolved{Time: g.Core.clock.Now()}, g.confirm()
+}
+
+func (g FakeReplica) NoteResolved(said shardgroup.Resolved) { g.Core.resolved.Store(uint64(said.Time)) }
+
+func (g FakeReplica) Resolved() hlc.Timestamp { return hlc.Timestamp(g.Core.resolved.Load()) }
