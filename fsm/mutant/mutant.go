@@ -24,6 +24,12 @@ import (
 // Name is one mistake.
 type Name string
 
+// What the engine does for transactions and sessions.
+const (
+	EngineRetriesUnderNewID Name = "engine-retries-under-new-id" // a commit with an unknown outcome is sent again under another ID
+	EngineForgetsDoubt      Name = "engine-forgets-doubt"        // the rejection of a retry hides that an earlier attempt may have been applied
+)
+
 // What clients do.
 const (
 	RetryUnderNewID  Name = "retry-under-new-id"  // a write is sent again under another request ID
@@ -288,6 +294,7 @@ func Names() []Name {
 	return []Name{
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
+		EngineRetriesUnderNewID, EngineForgetsDoubt,
 		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
 		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,
 		MajorityRebuilt, SettledLate, EmptyVotes, StrangerRefused, PromotedEarly, OldViewTrusted, FormerStays, LostVotes, LostWelcome, LesserKept, CopyNotedEarly, OthersKept, PartReassigned,

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	"github.com/impossibledb/idb/router/mutate"
 	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Options configure an Engine.
@@ -36,6 +37,8 @@ type Engine struct {
 	Feeds   *feed.Reader
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
+
+	contention session.Contention // of the transactions that this node runs
 
 	pipelines func(context.Context, *running.Query, *api.AggregateRequest, func(api.Message) error) (*api.AggregatePage, *api.Error)
 }

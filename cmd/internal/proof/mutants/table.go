@@ -67,6 +67,7 @@ var (
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
 	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
+	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	lostLocks       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestLostLockShowsOneInstant$", seconds: 60}
 	parts           = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestEveryPartIsMissed$", seconds: 60}
 	offers          = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestTransferToNobody$", seconds: 60}
@@ -348,6 +349,8 @@ var table = []row{
 	{mutant.DurabilityUnawaited, "a follower's answer counts before the leader's own disk has the entry", writesAhead, `has committed entry|was answered`, 3},
 	{mutant.FormUnasked, "documents and IDs of the second form are proposed whatever the group's cluster level", ruleShard, `answered .* the model says`, 100},
 	{mutant.OfferedAgain, "leadership is offered again to a member that does not answer", offers, `gave up waiting for a leader|n1 to lead|which leads again`, 3},
+	{mutant.EngineRetriesUnderNewID, "the engine sends a commit with an unknown outcome again under another ID", engineCommits, `applied twice`, 3},
+	{mutant.EngineForgetsDoubt, "the engine reports a commit as rejected although an earlier attempt was lost", engineCommits, `reported as not done`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
