@@ -100,6 +100,11 @@ func (b *backend) Evaluate(ctx context.Context, req *api.EvaluateRequest) (reply
 	return reply, err
 }
 
+func (b *backend) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (reply api.UniqueValuesReply, err error) {
+	err = b.do(ctx, api.KindUniqueValues, route.Read, &control{ask: req, answer: &reply})
+	return reply, err
+}
+
 func (b *backend) Lock(ctx context.Context, req *api.LockRequest) (api.LockReply, error) {
 	x := lockExchange{clock: b.c.Clock(), req: *req}
 	err := b.do(ctx, api.KindLock, route.Read, &x)

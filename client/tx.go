@@ -60,6 +60,12 @@ func TxPriority(seconds int) TxOption { return func(c *txConfig) { c.Priority = 
 // holds, where a younger one would step back. It is for transactions that follow each other.
 func TxAsOldAs(other *Tx) TxOption { return func(c *txConfig) { c.Born = other.s.Born() } }
 
+// TxCheckUnique makes a write return ErrDuplicate if another document holds one of its unique values, and
+// the transaction then cannot commit. A value that an earlier write has released is free. Each write in a
+// collection with unique values then sends a request, under the client's timeout. Without this option only
+// the commit checks, so documents may exchange values.
+func TxCheckUnique() TxOption { return func(c *txConfig) { c.CheckUnique = true } }
+
 // Tx is a transaction. It reads at one timestamp and sees its own writes, which
 // are kept here and sent with Commit: conditions of writes are looked at then.
 // Everything takes effect at one instant if all that was read is still the

@@ -50,6 +50,7 @@ var kindNames = [lastKind + 1]string{
 	KindRunning:          "running",
 	KindAccess:           "access",
 	KindLogin:            "login",
+	KindUniqueValues:     "unique_values",
 	KindAudit:            "audit",
 	KindSetAudit:         "set_audit",
 	KindReport:           "report",
@@ -4854,6 +4855,102 @@ func (m *Unique) decode(r *reader) {
 	if list := openList(r, &m.Fields, nil, "fields", maxListed); m.Fields != nil {
 		for i := range m.Fields {
 			m.Fields[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *UniqueValue) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendUint64(dst, uint64(m.Doc))
+	dst = msgp.AppendString(dst, m.Key)
+	dst = msgp.AppendString(dst, m.Text)
+	dst = msgp.AppendString(dst, m.Index)
+	if m.Error == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Error.AppendTo(dst)
+	}
+	dst = appendID(dst, m.Holder)
+	dst = msgp.AppendUint64(dst, m.Since)
+	return dst
+}
+
+func (m *UniqueValue) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *UniqueValue) decode(r *reader) {
+	outer := r.open()
+	m.Doc = r.uint32()
+	m.Key = strings.Clone(r.string())
+	m.Text = strings.Clone(r.string())
+	m.Index = strings.Clone(r.string())
+	if r.skipNil() {
+		m.Error = nil
+	} else {
+		m.Error = new(Error)
+		m.Error.decode(r)
+	}
+	m.Holder = strings.Clone(r.id())
+	m.Since = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *UniqueValuesReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Values))
+	for i := range m.Values {
+		dst = m.Values[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *UniqueValuesReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *UniqueValuesReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Values, nil, "values", MaxItems); m.Values != nil {
+		for i := range m.Values {
+			m.Values[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *UniqueValuesRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendArray(dst, len(m.Docs))
+	for i := range m.Docs {
+		dst = m.Docs[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *UniqueValuesRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *UniqueValuesRequest) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	if list := openList(r, &m.Docs, nil, "docs", MaxItems); m.Docs != nil {
+		for i := range m.Docs {
+			m.Docs[i].decode(r)
 		}
 		r.close(list)
 	}

@@ -144,7 +144,7 @@ func (k Kind) Known() bool { return k.Peer() || k < firstPeerKind && kindNames[k
 // answer is lost.
 func (k Kind) Mutates() bool {
 	switch k {
-	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
+	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindUniqueValues, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
 		KindChanges, KindHold, KindWatch, KindIndexes, KindQueries, KindRunning, KindLogin, KindAudit, KindReport:
 		return false
 	}

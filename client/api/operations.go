@@ -39,6 +39,7 @@ var needs = [lastKind + 1]Need{
 	KindChanges:          {RightRead, OnCollection},
 	KindWatch:            {RightRead, OnCollection},
 	KindIndexes:          {RightRead, OnCollection},
+	KindUniqueValues:     {RightWrite, OnCollection},
 	KindEvaluate:         {RightRead, OnCollection},
 	KindLock:             {RightWrite, OnCollection},             // and read, for the answer has the document
 	KindCommit:           {RightRead | RightWrite, OnCollection}, // for what it has read, and what it writes

@@ -159,6 +159,9 @@ var messageTable = []struct {
 		{RequestID: requestID(1), Op: api.OpPut, ID: typed(":507f1f77bcf86cd799439011"), Body: written(`{"people":{"$numberLong":"5"},"name":"Berlin"}`)}}}},
 	{"get, protocol 2", "a string, and IDs that are a number, a UUID, bytes, a time, a bool and a map", &api.GetRequest{Collection: "cities", IDs: []string{"DE/1", typed(":5"), typed(":c8edabc3-f738-4ca3-b68d-ab92a91478a3"),
 		typed(`:{"$bytes":"AQI="}`), typed(":2026-01-02T03:04:05.678Z"), typed(":true"), typed(`:{"country":"DE","number":1}`)}}},
+	{"unique values", "who holds the values of a document that a transaction is about to write", &api.UniqueValuesRequest{Collection: "cities", Docs: []api.Document{{ID: "DE/2", Body: berlin()}}}},
+	{"unique values reply", "another document holds one", &api.UniqueValuesReply{Values: []api.UniqueValue{
+		{Key: "k", Text: `name "Berlin"`, Index: "name", Error: &api.Error{Code: api.CodeDuplicateValue, Message: "is held by DE/1"}, Holder: "DE/1", Since: 2}}}},
 	{"get at a version", "", &api.GetRequest{Collection: "cities", IDs: []string{"DE/1"}, AtVersion: 3}},
 	{"get with a bound", "a megabyte of documents", &api.GetRequest{Collection: "cities", IDs: []string{"DE/1", "DE/2"}, MaxBytes: 1 << 20}},
 	{"get at a time", "existence only", &api.GetRequest{Collection: "cities", IDs: []string{"DE/1"}, AtTime: 114967706271645696, NoBody: true}},

@@ -134,6 +134,8 @@ func collectionOf(req api.Message) (name string, ok bool) {
 		return q.Collection, true
 	case *api.EvaluateRequest:
 		return q.Collection, true
+	case *api.UniqueValuesRequest:
+		return q.Collection, true
 	case *api.LockRequest:
 		return q.Collection, true
 	case *api.DropCollectionRequest:

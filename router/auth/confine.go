@@ -58,6 +58,8 @@ func confine(req api.Message, n need, prefixes []string) *api.Error {
 		return nil
 	case *api.GetRequest:
 		return all(len(q.IDs), func(i int) string { return q.IDs[i] })
+	case *api.UniqueValuesRequest:
+		return all(len(q.Docs), func(i int) string { return q.Docs[i].ID })
 	case *api.HistoryRequest:
 		return within(q.ID)
 	case *api.LockRequest:

@@ -25,6 +25,13 @@ func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 				*e = redactHolder(*e, r.ScopeOf(caller).readable(name))
 			}
 		}
+	case *api.UniqueValuesReply:
+		readable := r.ScopeOf(caller).readable(name)
+		for i := range m.Values {
+			if v := &m.Values[i]; v.Error != nil && !BeginsWithOne(v.Holder, readable) {
+				v.Error, v.Holder = redactHolder(v.Error, nil), ""
+			}
+		}
 	case *api.IndexesReply:
 		for i := range m.Indexes {
 			r.RedactReply(caller, req, &m.Indexes[i])

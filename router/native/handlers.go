@@ -21,6 +21,7 @@ var handlers = map[api.Kind]handler{
 	api.KindWrite:            unary((*engine.Session).Write),
 	api.KindCommit:           unary((*engine.Session).Commit),
 	api.KindLock:             unary((*engine.Session).Lock),
+	api.KindUniqueValues:     unary((*engine.Session).UniqueValues),
 	api.KindEvaluate:         unary((*engine.Session).Evaluate),
 	api.KindChanges:          unary((*engine.Session).Changes),
 	api.KindWatch:            unary((*engine.Session).Watch),

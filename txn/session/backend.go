@@ -24,6 +24,7 @@ type Backend interface {
 	// Find returns one response, with its pages joined.
 	Find(ctx context.Context, req *api.FindRequest) (api.FindPage, error)
 	Evaluate(ctx context.Context, req *api.EvaluateRequest) (api.EvaluateReply, error)
+	UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (api.UniqueValuesReply, error)
 	// Lock leaves only CodeNotFound in the reply's result. It returns any other error.
 	Lock(ctx context.Context, req *api.LockRequest) (api.LockReply, error)
 	// Unlock is best effort, because locks expire.

@@ -4,7 +4,8 @@ package session
 
 // Deliberate faults (package fsm/mutant). Applications link this package, so only a test build has them.
 const (
-	lockTrusted   = false
-	queryUnbound  = false
-	missingUnread = false
+	lockTrusted       = false
+	queryUnbound      = false
+	releasedValueHeld = false
+	missingUnread     = false
 )

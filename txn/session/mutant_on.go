@@ -5,7 +5,8 @@ package session
 import "github.com/impossibledb/idb/fsm/mutant"
 
 var (
-	lockTrusted   = mutant.On(mutant.LockTrusted)
-	queryUnbound  = mutant.On(mutant.QueryUnbound)
-	missingUnread = mutant.On(mutant.MissingUnread)
+	lockTrusted       = mutant.On(mutant.LockTrusted)
+	queryUnbound      = mutant.On(mutant.QueryUnbound)
+	releasedValueHeld = mutant.On(mutant.ReleasedValueHeld)
+	missingUnread     = mutant.On(mutant.MissingUnread)
 )

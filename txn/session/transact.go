@@ -87,7 +87,7 @@ func (tx *Tx) readStale(ctx context.Context, cause error) bool {
 	check := (tx.byClock || tx.narrow) && !tx.latest && tx.hasRead && !tx.done && !tx.inDoubt && ctx.Err() == nil &&
 		!isConflict(code) && !code.Retryable() && !IsTooLarge(code)
 	if check {
-		tx.coordinator = nil
+		tx.coordinator, tx.failed = nil, nil
 		for c := range tx.collections.values() {
 			c.writes, c.binding.Creates = orderedMap[*pendingDoc]{}, false
 		}

@@ -83,8 +83,9 @@ type collection struct {
 	ranges   []api.TxnRange
 	searches []api.TxnSearch
 	writes   orderedMap[*pendingDoc]
-	locked   []string // an empty ID is the whole collection
-	missing  bool     // a read found no collection
+	claims   map[string]string // by unique value, the written document that holds it; see unique.go
+	locked   []string          // an empty ID is the whole collection
+	missing  bool              // a read found no collection
 	// unsettled has the documents that were read under a lock and not yet at the read timestamp, each with
 	// the time up to which it is known to be unchanged. See lock.go.
 	unsettled map[string]hlc.Timestamp

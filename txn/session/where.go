@@ -163,7 +163,7 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 			return done, err
 		}
 	}
-	c, paths := tx.collectionLocked(req.Collection), api.ChangedPaths(req.Update)
+	items, paths := make([]api.WriteItem, 0, len(docs)), api.ChangedPaths(req.Update)
 	for i := range docs {
 		item := api.WriteItem{Op: api.OpPut, ID: docs[i].ID, Body: docs[i].Body}
 		switch {
@@ -176,14 +176,16 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 		default:
 			item.Paths = paths
 		}
-		if err := tx.bufferLocked(c, op, item); err != nil {
-			return done, tx.suggestBatches(err)
-		}
-		if upsert {
-			done.UpsertedID = item.ID
-		} else {
-			done.Modified++
-		}
+		items = append(items, item)
+	}
+	n, err := tx.writeLocked(ctx, tx.collectionLocked(req.Collection), op, items)
+	if !upsert {
+		done.Modified = uint64(n)
+	} else if n > 0 {
+		done.UpsertedID = items[0].ID
+	}
+	if err != nil {
+		return done, tx.suggestBatches(err)
 	}
 	if w.Return == ReturnNew {
 		done.Document, err = tx.projectLocked(ctx, op, &w.Query, docs[0].ID, nil)

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ type pendingDoc struct {
 	items []api.WriteItem
 	first [1]api.WriteItem // backs items, because most documents are written once
 
+	claims    []string // its keys in collection.claims
 	evaluated bool
 	value     *api.Document // the result of items; nil: the document does not exist
 }
@@ -25,13 +27,18 @@ var opNames = map[api.WriteOp]string{api.OpPut: "put", api.OpInsert: "insert", a
 func (tx *Tx) Write(ctx context.Context, name string, items ...api.WriteItem) (n int, err error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	c := tx.collectionLocked(name)
-	for i := range items {
-		if err := tx.bufferLocked(c, opNames[items[i].Op], items[i]); err != nil {
-			return i, err
+	return tx.writeLocked(ctx, tx.collectionLocked(name), "", items)
+}
+
+// writeLocked buffers and checks the writes of one statement. Errors name it opName, or else by the item.
+func (tx *Tx) writeLocked(ctx context.Context, c *collection, opName string, items []api.WriteItem) (n int, err error) {
+	for ; n < len(items); n++ {
+		if err = tx.bufferLocked(c, cmp.Or(opName, opNames[items[n].Op]), items[n]); err != nil {
+			break
 		}
 	}
-	return len(items), nil
+	n, duplicate := tx.checkUniqueLocked(ctx, c, items[:n])
+	return n, cmp.Or(duplicate, err)
 }
 
 func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) error {

@@ -68,6 +68,7 @@ var (
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
 	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
+	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
 	lostLocks       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestLostLockShowsOneInstant$", seconds: 60}
 	parts           = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestEveryPartIsMissed$", seconds: 60}
 	offers          = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestTransferToNobody$", seconds: 60}
@@ -351,6 +352,7 @@ var table = []row{
 	{mutant.OfferedAgain, "leadership is offered again to a member that does not answer", offers, `gave up waiting for a leader|n1 to lead|which leads again`, 3},
 	{mutant.EngineRetriesUnderNewID, "the engine sends a commit with an unknown outcome again under another ID", engineCommits, `applied twice`, 3},
 	{mutant.EngineForgetsDoubt, "the engine reports a commit as rejected although an earlier attempt was lost", engineCommits, `reported as not done`, 3},
+	{mutant.ReleasedValueHeld, "a unique value that the transaction has released still counts as a duplicate", uniqueAtWrite, `but the model says`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
