@@ -2,13 +2,11 @@ package router
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -209,12 +207,4 @@ func groupClock(ctx context.Context, g Group, _ *GroupOnly) (*clockResponse, err
 	return &clockResponse{state.Clock}, err
 }
 
-func (c *clockResponse) AppendPeer(dst []byte) []byte {
-	return binary.BigEndian.AppendUint64(dst, uint64(c.now))
-}
-
-func (c *clockResponse) DecodePeer(body []byte) error {
-	d := txn.NewReader(body)
-	c.now = hlc.Timestamp(d.U64())
-	return d.End()
-}
+func (a *clockResponse) Fields(c *Codec) { Fixed64(c, &a.now) }

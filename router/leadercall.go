@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"encoding/binary"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
@@ -16,13 +15,11 @@ type PeerMessage interface {
 
 // GroupRequest is a request for the leader of one shard group. A request that may take longer than
 // Options.AttemptTimeout also has a method ExtraMillis() int.
-type GroupRequest interface {
-	PeerMessage
-	GroupID() placement.GroupID
-}
+type GroupRequest interface{ GroupID() placement.GroupID }
 
 // LeaderCall runs one kind of request at the leader of a shard group. If this node leads the group,
-// nothing is encoded. *A is a PeerMessage or an api.Message, or A is struct{} for an empty response.
+// nothing is encoded. Q and *A are each a Message, a PeerMessage or an api.Message, and A is struct{} for an
+// empty response. A response whose form depends on the request has a method Expect(Q).
 type LeaderCall[Q GroupRequest, A any] struct {
 	r    *Router
 	kind api.Kind
@@ -36,13 +33,13 @@ func NewLeaderCall[M, A any, Q interface {
 }](r *Router, kind api.Kind, run func(context.Context, Group, Q) (*A, error)) *LeaderCall[Q, A] {
 	r.Handle(kind, func(ctx context.Context, body []byte) ([]byte, error) {
 		q := Q(new(M))
-		bad := Malformed(q.DecodePeer(body), kind.String()+" request")
+		bad := Malformed(decodeAny(body, q), kind.String()+" request")
 		return r.AtLeader(q.GroupID(), bad, func(g Group) ([]byte, error) {
 			a, err := run(ctx, g, q)
 			if err != nil {
 				return nil, err
 			}
-			return encodeResponse(a), nil
+			return encodeAny(a)
 		})
 	})
 	return &LeaderCall[Q, A]{r: r, kind: kind, run: run}
@@ -66,35 +63,67 @@ func (c *LeaderCall[Q, A]) Do(ctx context.Context, v *placement.View, s Subject,
 	return a, nil
 }
 
+// Once makes one attempt, at the node that is believed to lead the group.
+func (c *LeaderCall[Q, A]) Once(ctx context.Context, v *placement.View, q Q) (*A, error) {
+	group, node := c.r.Locate(v, q.GroupID(), 0)
+	switch {
+	case group != nil:
+		return c.run(ctx, group, q)
+	case node == "":
+		return nil, NotLeaderHere(q.GroupID(), "", Subject{})
+	}
+	a, err := c.At(ctx, node, q)
+	if err != nil {
+		c.r.NoteLeaderError(q.GroupID(), err)
+		return nil, err
+	}
+	c.r.NoteLeader(q.GroupID(), node)
+	return a, nil
+}
+
 // At sends the request to another node, once.
 func (c *LeaderCall[Q, A]) At(ctx context.Context, node placement.NodeID, q Q) (*A, error) {
 	extra := 0
 	if slow, ok := any(q).(interface{ ExtraMillis() int }); ok {
 		extra = slow.ExtraMillis()
 	}
-	body, err := c.r.Call(ctx, node, c.kind, q.AppendPeer(nil), extra)
+	body, err := encodeAny(q)
+	if err == nil {
+		body, err = c.r.Call(ctx, node, c.kind, body, extra)
+	}
 	if err != nil {
 		return nil, err
 	}
 	a := new(A)
-	switch m := any(a).(type) {
-	case PeerMessage:
-		err = m.DecodePeer(body)
-	case api.Message:
-		err = api.Decode(body, m)
+	if dependent, ok := any(a).(interface{ Expect(Q) }); ok {
+		dependent.Expect(q)
 	}
-	if err != nil {
+	if err := decodeAny(body, a); err != nil {
 		return nil, api.Refuse(api.CodeInternal, "node %s sent a malformed response to a %s request: %v", node, c.kind, err)
 	}
 	return a, nil
 }
 
-func encodeResponse(a any) []byte {
-	switch m := a.(type) {
+func encodeAny(m any) ([]byte, error) {
+	switch m := m.(type) {
+	case Message:
+		return Encode(m)
 	case PeerMessage:
-		return m.AppendPeer(nil)
+		return m.AppendPeer(nil), nil
 	case api.Message:
-		return api.Append(nil, m)
+		return api.Append(nil, m), nil
+	}
+	return nil, nil
+}
+
+func decodeAny(body []byte, m any) error {
+	switch m := m.(type) {
+	case Message:
+		return Decode(body, m)
+	case PeerMessage:
+		return m.DecodePeer(body)
+	case api.Message:
+		return api.Decode(body, m)
 	}
 	return nil
 }
@@ -105,14 +134,8 @@ type GroupOnly struct{ Group placement.GroupID }
 // GroupID implements GroupRequest.
 func (q *GroupOnly) GroupID() placement.GroupID { return q.Group }
 
-// AppendPeer implements PeerMessage.
-func (q *GroupOnly) AppendPeer(dst []byte) []byte {
-	return binary.AppendUvarint(append(dst, PeerVersion), uint64(q.Group))
-}
-
-// DecodePeer implements PeerMessage.
-func (q *GroupOnly) DecodePeer(body []byte) error {
-	d := ReadPeer(body)
-	q.Group = placement.GroupID(d.Uvarint32())
-	return d.End()
+// Fields implements Message.
+func (q *GroupOnly) Fields(c *Codec) {
+	c.Version()
+	Uvarint(c, &q.Group)
 }

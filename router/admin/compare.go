@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -450,19 +449,11 @@ func (c *checking) survey(ctx context.Context, k fsm.Mark) (all []*replicaFindin
 	var p router.Backoff
 	for try := 1; ; try++ {
 		_, _ = rand.Read(k.ID[:]) // never fails
-		var index uint64
-		e := c.r.OnLeader(ctx, c.view, c.group.ID, false, router.Subject{},
-			func(ctx context.Context, g router.Group) (err error) {
-				index, err = markHere(ctx, g, k)
-				return err
-			},
-			func(ctx context.Context, node placement.NodeID) (err error) {
-				index, err = c.r.askMark(ctx, node, c.group.ID, k)
-				return err
-			})
+		mark, e := c.r.markCall.Do(ctx, c.view, router.Subject{}, &markRequest{c.group.ID, k})
 		if e != nil {
 			return nil, e
 		}
+		index := mark.index
 		all = make([]*replicaFindings, len(c.group.Replicas))
 		missed := index == 0
 		if !missed {
@@ -487,14 +478,15 @@ func (c *checking) survey(ctx context.Context, k fsm.Mark) (all []*replicaFindin
 func (c *checking) fetch(ctx context.Context, node placement.NodeID, id [16]byte, index uint64) *replicaFindings {
 	a := &replicaFindings{node: node}
 	var p router.Backoff
-	silent := time.Time{} // since when it does not answer
+	request, _ := router.Encode(&findingsRequest{c.group.ID, id, index}) // it has no commands
+	silent := time.Time{}                                                // since when it does not answer
 	for {
 		var body []byte
 		var err error
 		if node == c.r.Opts.Self {
 			body, err = c.r.findingsHere(ctx, c.group.ID, id, index)
 		} else {
-			body, err = c.r.Call(ctx, node, api.KindGroupFindings, encodeFindingsRequest(c.group.ID, id, index), 0)
+			body, err = c.r.Call(ctx, node, api.KindGroupFindings, request, 0)
 		}
 		if err == nil {
 			done, bad := a.take(body)
@@ -554,15 +546,6 @@ func (a *replicaFindings) take(body []byte) (done bool, err error) {
 	return true, nil
 }
 
-// markHere logs a mark; an index of 0 says that it was of no use.
-func markHere(ctx context.Context, g router.Group, k fsm.Mark) (uint64, error) {
-	index, err := g.Mark(ctx, k)
-	if errors.Is(err, shardgroup.ErrNoSurvey) {
-		return 0, nil
-	}
-	return index, err
-}
-
 // findingsHere waits a while for what this node's replica found.
 func (r *Service) findingsHere(ctx context.Context, group placement.GroupID, id [16]byte, index uint64) ([]byte, error) {
 	g, ok := r.Opts.Groups.Group(group)
@@ -590,60 +573,49 @@ func (r *Service) findingsHere(ctx context.Context, group placement.GroupID, id 
 	return answer, nil
 }
 
-// Between nodes: a mark is
-//
-//	version u8 = 1 | group | id 16 | state, from, to, bucket, rate
-//
-// answered with the index as eight bytes, and a question for findings
-//
-//	version u8 = 1 | group | id 16 | index
-//
-// answered with version u8 = 1, what became of it u8, and findings or a text.
-
-func encodeMark(group placement.GroupID, k fsm.Mark) []byte {
-	b := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(group))
-	b = append(b, k.ID[:]...)
-	state := uint64(0)
-	if k.State {
-		state = 1
-	}
-	for _, n := range []uint64{state, uint64(k.From), uint64(k.To), uint64(k.Bucket), uint64(k.RateKiB)} {
-		b = binary.AppendUvarint(b, n)
-	}
-	return b
+// markRequest has a group's leader log the marker of a consistency check.
+type markRequest struct {
+	group placement.GroupID
+	mark  fsm.Mark
 }
 
-func decodeMark(b []byte) (group placement.GroupID, k fsm.Mark, e *api.Error) {
-	d := router.ReadPeer(b)
-	group = placement.GroupID(d.Uvarint32())
-	copy(k.ID[:], d.Take(len(k.ID)))
-	k.State = d.Uvarint() == 1
-	k.From, k.To = placement.PartitionID(d.Uvarint32()), placement.PartitionID(d.Uvarint32())
-	k.Bucket, k.RateKiB = d.Uvarint32(), d.Uvarint32()
-	return group, k, router.Malformed(d.End(), "mark")
+func (q *markRequest) GroupID() placement.GroupID { return q.group }
+
+func (q *markRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &q.group)
+	router.Array(c, q.mark.ID[:])
+	router.Bool(c, &q.mark.State)
+	router.Uvarint(c, &q.mark.From)
+	router.Uvarint(c, &q.mark.To)
+	router.Uvarint(c, &q.mark.Bucket)
+	router.Uvarint(c, &q.mark.RateKiB)
 }
 
-func encodeFindingsRequest(group placement.GroupID, id [16]byte, index uint64) []byte {
-	b := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(group))
-	b = append(b, id[:]...)
-	return binary.AppendUvarint(b, index)
-}
+// markResponse has the marker's log index, or 0 if the leader is busy with other checks.
+type markResponse struct{ index uint64 }
 
-func decodeFindingsRequest(b []byte) (group placement.GroupID, id [16]byte, index uint64, e *api.Error) {
-	d := router.ReadPeer(b)
-	group = placement.GroupID(d.Uvarint32())
-	copy(id[:], d.Take(len(id)))
-	index = d.Uvarint()
-	return group, id, index, router.Malformed(d.End(), "question for findings")
-}
+func (a *markResponse) Fields(c *router.Codec) { router.Fixed64(c, &a.index) }
 
-func (r *Service) askMark(ctx context.Context, node placement.NodeID, group placement.GroupID, k fsm.Mark) (uint64, error) {
-	body, err := r.Call(ctx, node, api.KindGroupMark, encodeMark(group, k), 0)
-	if err != nil {
-		return 0, err
+func markLocal(ctx context.Context, g router.Group, q *markRequest) (*markResponse, error) {
+	index, err := g.Mark(ctx, q.mark)
+	if errors.Is(err, shardgroup.ErrNoSurvey) {
+		return &markResponse{}, nil
 	}
-	if len(body) != 8 {
-		return 0, api.Refuse(api.CodeInternal, "node %s answered %s as an index", node, router.Plural(len(body), "byte"))
-	}
-	return binary.BigEndian.Uint64(body), nil
+	return &markResponse{index}, err
+}
+
+// findingsRequest fetches what one replica found at a marker. The response is the version, a status
+// byte, and the findings or a text.
+type findingsRequest struct {
+	group placement.GroupID
+	id    [16]byte
+	index uint64
+}
+
+func (q *findingsRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &q.group)
+	router.Array(c, q.id[:])
+	router.Uvarint(c, &q.index)
 }

@@ -311,18 +311,11 @@ func TestCheckWithoutNode(t *testing.T) {
 }
 
 func FuzzPeerMark(f *testing.F) {
-	f.Add(encodeMark(3, fsm.Mark{ID: [16]byte{1, 2}, State: true, From: 1, To: 300, Bucket: 256, RateKiB: 9}))
-	f.Add(encodeFindingsRequest(3, [16]byte{1, 2}, 1<<40))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if g, k, e := decodeMark(b); e == nil {
-			if g2, k2, e := decodeMark(encodeMark(g, k)); e != nil || g2 != g || k2 != k {
-				t.Errorf("%+v came back as %+v", k, k2)
-			}
-		}
-		if g, id, at, e := decodeFindingsRequest(b); e == nil {
-			if g2, id2, at2, e := decodeFindingsRequest(encodeFindingsRequest(g, id, at)); e != nil || g2 != g || id2 != id || at2 != at {
-				t.Errorf("%x came back as another", b)
-			}
-		}
+	FuzzPeerMessage(f, map[string]*markRequest{
+		"0103010200000000000000000000000000000101ac02800209": {3, fsm.Mark{ID: [16]byte{1, 2}, State: true, From: 1, To: 300, Bucket: 256, RateKiB: 9}},
 	})
+}
+
+func FuzzFindingsRequest(f *testing.F) {
+	FuzzPeerMessage(f, map[string]*findingsRequest{"010301020000000000000000000000000000808080808020": {3, [16]byte{1, 2}, 1 << 40}})
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/binary"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
@@ -22,30 +21,24 @@ type Service struct {
 	*router.Router
 	auth *auth.Authorizer
 	opts ServiceOptions
+
+	markCall *router.LeaderCall[*markRequest, markResponse]
 }
 
 // NewService returns the service of a node, and registers its peer requests.
 func NewService(r *router.Router, a *auth.Authorizer, o ServiceOptions) *Service {
 	s := &Service{Router: r, auth: a, opts: o}
-	r.Handle(api.KindGroupMark, s.serveMark)
+	s.markCall = router.NewLeaderCall(r, api.KindGroupMark, markLocal)
 	r.Handle(api.KindGroupFindings, s.serveFindings)
 	return s
 }
 
-func (r *Service) serveMark(ctx context.Context, body []byte) ([]byte, error) {
-	id, k, bad := decodeMark(body)
-	return r.AtLeader(id, bad, func(g router.Group) ([]byte, error) {
-		index, err := markHere(ctx, g, k)
-		return binary.BigEndian.AppendUint64(nil, index), err
-	})
-}
-
 func (r *Service) serveFindings(ctx context.Context, body []byte) ([]byte, error) {
-	group, id, index, e := decodeFindingsRequest(body)
-	if e != nil {
+	var q findingsRequest
+	if e := router.Malformed(router.Decode(body, &q), "request for findings"); e != nil {
 		return nil, e
 	}
-	findings, err := r.findingsHere(ctx, group, id, index)
+	findings, err := r.findingsHere(ctx, q.group, q.id, q.index)
 	if err != nil {
 		return nil, r.ToReadError(err, router.Subject{})
 	}

@@ -22,6 +22,8 @@ type Authorizer struct {
 	*router.Router
 	logins *Logins
 	events events
+
+	auditCall *router.LeaderCall[*auditRequest, struct{}]
 }
 
 // ShortLeaseSeconds is the longest history lease that a feed gets with the read permission on only its
@@ -36,7 +38,7 @@ func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	if logins != nil {
 		logins.record = a.RecordEvent
 	}
-	r.Handle(api.KindGroupCommand, a.serveAuditCommand)
+	a.auditCall = router.NewLeaderCall(r, api.KindGroupCommand, auditLocal)
 	return a
 }
 

@@ -3,8 +3,6 @@ package auth
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -211,36 +209,33 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 func (r *Authorizer) propose(ctx context.Context, v *placement.View, id placement.GroupID, c fsm.Command) *api.Error {
 	var p router.Backoff
 	for {
-		e := r.OnLeader(ctx, v, id, false, router.Subject{},
-			func(ctx context.Context, g router.Group) error {
-				_, err := g.Propose(ctx, c)
-				return err
-			},
-			func(ctx context.Context, node placement.NodeID) error {
-				body, err := fsm.AppendEntry(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), []fsm.Command{c})
-				if err == nil {
-					_, err = r.Call(ctx, node, api.KindGroupCommand, body, 0)
-				}
-				return err
-			})
+		_, e := r.auditCall.Do(ctx, v, router.Subject{}, &auditRequest{id, []fsm.Command{c}})
 		if e == nil || !e.Code.Unknown() && !router.IsTransient(e.Code) || !p.Wait(ctx, r.Opts.Patience) {
 			return e
 		}
 	}
 }
 
-// serveAuditCommand serves KindGroupCommand.
-func (r *Authorizer) serveAuditCommand(ctx context.Context, body []byte) ([]byte, error) {
-	d := router.ReadPeer(body)
-	id := placement.GroupID(d.Uvarint32())
-	commands, err := fsm.DecodeEntry(d.B)
-	if err == nil && (len(commands) != 1 || commands[0].Audit == nil) {
-		err = errors.New("it is no record of reads")
+// auditRequest has a group's leader log one command with audit records.
+type auditRequest struct {
+	group    placement.GroupID
+	commands []fsm.Command
+}
+
+func (q *auditRequest) GroupID() placement.GroupID { return q.group }
+
+func (q *auditRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &q.group)
+	router.Commands(c, &q.commands, func(x fsm.Command) bool { return x.Audit != nil })
+	if len(q.commands) != 1 {
+		c.Reject("%d commands", len(q.commands))
 	}
-	return r.AtLeader(id, router.Malformed(errors.Join(d.Err(), err), "command"), func(g router.Group) ([]byte, error) {
-		_, err := g.Propose(ctx, commands[0])
-		return nil, err
-	})
+}
+
+func auditLocal(ctx context.Context, g router.Group, q *auditRequest) (*struct{}, error) {
+	_, err := g.Propose(ctx, q.commands[0])
+	return nil, err
 }
 
 const auditPage = 1 << 20

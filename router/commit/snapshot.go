@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync"
@@ -293,9 +292,10 @@ func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, 
 	case txn.CutPromise:
 		q.promise = fsm.Promise{To: m.At, Epoch: run.view.Epoch, Partitions: run.view.PartitionsOf(m.Group)}
 	}
-	var answer snapshotResponse
-	answer, x.errs[0] = r.callSnapshot(ctx, run.view, q)
-	x.fenced, x.kept = answer.fenced, answer.kept
+	a, err := r.snapshotCall.Once(ctx, run.view, q)
+	if x.errs[0] = err; err == nil {
+		x.fenced, x.kept = a.fenced, a.kept
+	}
 	return x
 }
 
@@ -305,13 +305,7 @@ func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, 
 func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, s router.Subject) (hlc.Timestamp, *api.Error) {
 	if len(groups) == 1 {
 		q := &snapshotRequest{step: lookStep, group: groups[0], collections: []placement.CollectionID{c}}
-		var a snapshotResponse
-		e := r.OnLeader(ctx, v, groups[0], false, s,
-			func(ctx context.Context, g router.Group) (err error) { a, err = snapshotLocal(ctx, g, q); return err },
-			func(ctx context.Context, node placement.NodeID) (err error) {
-				a, err = r.callCut(ctx, node, q)
-				return err
-			})
+		a, e := r.snapshotCall.Do(ctx, v, s, q)
 		if e != nil {
 			return 0, e
 		}
@@ -335,12 +329,7 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 // undecided. Nothing is fenced.
 const lookStep txn.CutStep = 0
 
-// snapshotRequest is a message of a cut to one group's leader:
-//
-//	| version u8 | step u8 | group uvarint |
-//	look, fence: | all u8 | n uvarint, collection uvarint ... | n uvarint, counted collection uvarint ... |
-//	promise:     | term, token uvarint | to u64 | epoch uvarint | n uvarint, partition uvarint ... |
-//	release:     | term, token uvarint |
+// snapshotRequest is one step of a consistent snapshot, for one group's leader.
 type snapshotRequest struct {
 	step  txn.CutStep
 	group placement.GroupID
@@ -352,141 +341,66 @@ type snapshotRequest struct {
 	promise     fsm.Promise
 }
 
-// snapshotResponse is the answer to a look or a fence:
-//
-//	| version u8 | term, token uvarint | clock u64 | n uvarint, (id 24, home uvarint) ... | n uvarint, (documents, bytes uvarint) ... |
-//
-// The others are answered with the version alone.
-type snapshotResponse struct {
-	fenced txn.Fenced
-	kept   []shardgroup.Kept
-}
+func (q *snapshotRequest) GroupID() placement.GroupID { return q.group }
 
-func (q *snapshotRequest) encode() []byte {
-	b := binary.AppendUvarint([]byte{router.PeerVersion, byte(q.step)}, uint64(q.group))
+// reads reports whether the step returns the group's clock and undecided transactions.
+func (q *snapshotRequest) reads() bool { return q.step == lookStep || q.step == txn.CutFence }
+
+func (q *snapshotRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Byte(c, &q.step)
+	router.Uvarint(c, &q.group)
 	switch q.step {
 	case lookStep, txn.CutFence:
-		b = append(b, router.BoolByte(q.all))
-		for _, list := range [...][]placement.CollectionID{q.collections, q.counts} {
-			b = binary.AppendUvarint(b, uint64(len(list)))
-			for _, c := range list {
-				b = binary.AppendUvarint(b, uint64(c))
-			}
-		}
+		router.Bool(c, &q.all)
+		router.List(c, &q.collections, 1, maxSnapshotCollections, router.Uvarint)
+		router.List(c, &q.counts, 1, maxSnapshotCollections, router.Uvarint)
 	case txn.CutPromise, txn.CutRelease:
-		b = binary.AppendUvarint(binary.AppendUvarint(b, q.term), q.token)
-	}
-	if q.step == txn.CutPromise {
-		b = binary.BigEndian.AppendUint64(b, uint64(q.promise.To))
-		b = binary.AppendUvarint(b, uint64(q.promise.Epoch))
-		b = binary.AppendUvarint(b, uint64(len(q.promise.Partitions)))
-		for _, p := range q.promise.Partitions {
-			b = binary.AppendUvarint(b, uint64(p))
-		}
-	}
-	return b
-}
-
-func decodeSnapshotRequest(b []byte) (*snapshotRequest, error) {
-	d := router.ReadPeer(b)
-	q := &snapshotRequest{step: txn.CutStep(d.U8()), group: placement.GroupID(d.Uvarint32())}
-	switch q.step {
-	case lookStep, txn.CutFence:
-		switch d.U8() {
-		case 0:
-		case 1:
-			q.all = true
-		default:
-			d.Fail(fmt.Errorf("not a truth value"))
-		}
-		for _, list := range [...]*[]placement.CollectionID{&q.collections, &q.counts} {
-			n := d.Count(1, maxSnapshotCollections)
-			*list = make([]placement.CollectionID, 0, n)
-			for range n {
-				*list = append(*list, placement.CollectionID(d.Uvarint32()))
-			}
-		}
-	case txn.CutPromise, txn.CutRelease:
-		q.term, q.token = d.Uvarint(), d.Uvarint()
+		router.Uvarint(c, &q.term)
+		router.Uvarint(c, &q.token)
 	default:
-		d.Fail(fmt.Errorf("step %d", q.step))
+		c.Reject("step %d", q.step)
 	}
 	if q.step == txn.CutPromise {
-		q.promise.To, q.promise.Epoch = d.Time(), placement.Epoch(d.Uvarint())
-		n := d.Count(1, txn.MaxParticipants)
-		q.promise.Partitions = make([]placement.PartitionID, 0, n)
-		for range n {
-			q.promise.Partitions = append(q.promise.Partitions, placement.PartitionID(d.Uvarint32()))
-		}
+		router.Fixed64(c, &q.promise.To)
+		router.Uvarint(c, &q.promise.Epoch)
+		router.List(c, &q.promise.Partitions, 1, txn.MaxParticipants, router.Uvarint)
 	}
-	return q, d.End()
 }
 
-func (a *snapshotResponse) append(b []byte) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, a.fenced.Term), a.fenced.Token)
-	b = binary.BigEndian.AppendUint64(b, uint64(a.fenced.Clock))
-	b = binary.AppendUvarint(b, uint64(len(a.fenced.Undecided)))
-	for _, o := range a.fenced.Undecided {
-		b = binary.AppendUvarint(txn.AppendID(b, o.ID), uint64(o.Home))
-	}
-	b = binary.AppendUvarint(b, uint64(len(a.kept)))
-	for _, k := range a.kept {
-		b = binary.AppendUvarint(binary.AppendUvarint(b, k.Documents), k.Bytes)
-	}
-	return b
+// snapshotResponse is the result of a step. It is empty unless the step reads.
+type snapshotResponse struct {
+	request *snapshotRequest
+	fenced  txn.Fenced
+	kept    []shardgroup.Kept // one for each of request.counts
 }
 
-func decodeSnapshotResponse(b []byte, q *snapshotRequest) (a snapshotResponse, err error) {
-	d := router.ReadPeer(b)
-	if q.step == lookStep || q.step == txn.CutFence {
-		a.fenced.Term, a.fenced.Token, a.fenced.Clock = d.Uvarint(), d.Uvarint(), d.Time()
-		n := d.Count(txn.IDLen+1, txn.MaxUndecided+1)
-		a.fenced.Undecided = make([]txn.Open, 0, n)
-		for range n {
-			a.fenced.Undecided = append(a.fenced.Undecided, txn.Open{ID: d.ID(), Home: placement.PartitionID(d.Uvarint32())})
-		}
-		n = d.Count(2, maxSnapshotCollections)
-		if n != len(q.counts) {
-			d.Fail(fmt.Errorf("%d counts instead of %d", n, len(q.counts)))
-		}
-		a.kept = make([]shardgroup.Kept, 0, n)
-		for range n {
-			a.kept = append(a.kept, shardgroup.Kept{Documents: d.Uvarint(), Bytes: d.Uvarint()})
-		}
+func (a *snapshotResponse) Expect(q *snapshotRequest) { a.request = q }
+
+func (a *snapshotResponse) Fields(c *router.Codec) {
+	c.Version()
+	if !a.request.reads() {
+		return
 	}
-	return a, d.End()
+	router.Uvarint(c, &a.fenced.Term)
+	router.Uvarint(c, &a.fenced.Token)
+	router.Fixed64(c, &a.fenced.Clock)
+	router.List(c, &a.fenced.Undecided, txn.IDLen+1, txn.MaxUndecided+1, func(c *router.Codec, o *txn.Open) {
+		router.TxnID(c, &o.ID)
+		router.Uvarint(c, &o.Home)
+	})
+	router.List(c, &a.kept, 2, maxSnapshotCollections, func(c *router.Codec, k *shardgroup.Kept) {
+		router.Uvarint(c, &k.Documents)
+		router.Uvarint(c, &k.Bytes)
+	})
+	if len(a.kept) != len(a.request.counts) {
+		c.Reject("%d counts instead of %d", len(a.kept), len(a.request.counts))
+	}
 }
 
-// callSnapshot asks a group's leader, here or there, once.
-func (r *Committer) callSnapshot(ctx context.Context, v *placement.View, q *snapshotRequest) (a snapshotResponse, err error) {
-	group, node := r.Locate(v, q.group, 0)
-	switch {
-	case group != nil:
-		return snapshotLocal(ctx, group, q)
-	case node == "":
-		return a, router.NotLeaderHere(q.group, "", router.Subject{})
-	}
-	if a, err = r.callCut(ctx, node, q); err != nil {
-		r.NoteLeaderError(q.group, err)
-		return a, err
-	}
-	r.NoteLeader(q.group, node)
-	return a, nil
-}
-
-func (r *Committer) callCut(ctx context.Context, node placement.NodeID, q *snapshotRequest) (a snapshotResponse, err error) {
-	body, err := r.Call(ctx, node, api.KindGroupCut, q.encode(), 0)
-	if err != nil {
-		return a, err
-	}
-	if a, err = decodeSnapshotResponse(body, q); err != nil {
-		return a, api.Refuse(api.CodeInternal, "node %s: the answer to a message of a cut is damaged: %v", node, err)
-	}
-	return a, nil
-}
-
-// snapshotLocal is one group's leader's part.
-func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a snapshotResponse, err error) {
+// snapshotLocal runs a step at the group's leader.
+func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *snapshotResponse, err error) {
+	a = &snapshotResponse{request: q}
 	collections := q.collections
 	if q.all {
 		collections = nil
@@ -518,20 +432,4 @@ func eachOnce(all []txn.Open) []txn.Open {
 	})
 	all = slices.Compact(all)
 	return all[:min(len(all), txn.MaxUndecided+1)]
-}
-
-// serveSnapshot serves KindGroupCut.
-func (r *Committer) serveSnapshot(ctx context.Context, body []byte) ([]byte, error) {
-	q, err := decodeSnapshotRequest(body)
-	if err != nil {
-		return nil, api.Refuse(api.CodeBadRequest, "the message of a cut from another node is malformed, or of another version: %v", err)
-	}
-	return r.AtLeader(q.group, nil, func(g router.Group) ([]byte, error) {
-		a, err := snapshotLocal(ctx, g, q)
-		out := []byte{router.PeerVersion}
-		if q.step == lookStep || q.step == txn.CutFence {
-			out = a.append(out)
-		}
-		return out, err
-	})
 }

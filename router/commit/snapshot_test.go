@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"reflect"
 	"slices"
 	"sync"
 	"testing"
@@ -19,68 +18,33 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-func cutMessages() []*snapshotRequest {
-	return []*snapshotRequest{
-		{step: lookStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
-		{step: txn.CutFence, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
-		{step: txn.CutPromise, group: 3, term: 4, token: 5, promise: fsm.Promise{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
-		{step: txn.CutRelease, group: 3, term: 4, token: 5},
-	}
+func FuzzSnapshotRequest(f *testing.F) {
+	FuzzPeerMessage(f, map[string]*snapshotRequest{
+		"010003000207ac0200":                   {step: lookStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
+		"01010301000107":                       {step: txn.CutFence, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
+		"010303040511223344556677880902008e02": {step: txn.CutPromise, group: 3, term: 4, token: 5, promise: fsm.Promise{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
+		"0104030405":                           {step: txn.CutRelease, group: 3, term: 4, token: 5},
+	})
 }
 
-// TestCutMessages: what is sent comes back, and cut off anywhere it is refused.
-func TestCutMessages(t *testing.T) {
-	for _, q := range cutMessages() {
-		b := q.encode()
-		got, err := decodeSnapshotRequest(b)
-		if err != nil || !reflect.DeepEqual(got, q) {
-			t.Errorf("%+v came back as %+v, %v", q, got, err)
-		}
-		for n := range b {
-			if _, err := decodeSnapshotRequest(b[:n]); err == nil {
-				t.Errorf("the first %d of %d bytes pass", n, len(b))
-			}
-		}
-		if _, err := decodeSnapshotRequest(append(bytes.Clone(b), 0)); err == nil {
-			t.Error("a byte too much passes")
-		}
-		a := snapshotResponse{}
-		if q.step == lookStep || q.step == txn.CutFence {
-			a.fenced = txn.Fenced{Term: 4, Token: 5, Clock: 6, Undecided: []txn.Open{{ID: txn.ID{Time: 8}, Home: 270}}}
-			a.kept = make([]shardgroup.Kept, len(q.counts))
-			for i := range a.kept {
-				a.kept[i] = shardgroup.Kept{Documents: 300, Bytes: 70_000}
-			}
-			b = a.append([]byte{router.PeerVersion})
-		} else {
-			b = []byte{router.PeerVersion}
-		}
-		back, err := decodeSnapshotResponse(b, q)
-		if err != nil || !reflect.DeepEqual(back, a) {
-			t.Errorf("%+v came back as %+v, %v", a, back, err)
-		}
-		for n := range b {
-			if _, err := decodeSnapshotResponse(b[:n], q); err == nil {
-				t.Errorf("the first %d of %d bytes of an answer pass", n, len(b))
-			}
-		}
+func FuzzSnapshotResponse(f *testing.F) {
+	const released = "0104050000000000000006010000000000000008000000000000000000000000000000008e0201ac02f0a204"
+	fence, release := &snapshotRequest{step: txn.CutFence, counts: []placement.CollectionID{7}}, &snapshotRequest{step: txn.CutRelease}
+	a := &snapshotResponse{fence, txn.Fenced{Term: 4, Token: 5, Clock: 6, Undecided: []txn.Open{{ID: txn.ID{Time: 8}, Home: 270}}}, []shardgroup.Kept{{Documents: 300, Bytes: 70_000}}}
+	CheckPeerMessage(f, a, released, func() *snapshotResponse { return &snapshotResponse{request: fence} })
+	CheckPeerMessage(f, &snapshotResponse{request: release}, "01", func() *snapshotResponse { return &snapshotResponse{request: release} })
+	body, _ := router.Encode(a)
+	if router.Decode(body, &snapshotResponse{request: &snapshotRequest{step: txn.CutFence}}) == nil {
+		f.Error("a count that was not requested is accepted")
 	}
-}
-
-func FuzzCutMessages(f *testing.F) {
-	for _, q := range cutMessages() {
-		f.Add(q.encode())
-	}
+	f.Add(body)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		q, err := decodeSnapshotRequest(b)
-		if err != nil {
+		a := &snapshotResponse{request: fence}
+		if router.Decode(b, a) != nil {
 			return
 		}
-		if again, err := decodeSnapshotRequest(q.encode()); err != nil || !reflect.DeepEqual(q, again) {
-			t.Fatalf("%+v came back as %+v, %v", q, again, err)
-		}
-		if a, err := decodeSnapshotResponse(b, q); err == nil && len(a.fenced.Undecided) > len(b) {
-			t.Fatal("more transactions than bytes")
+		if again, _ := router.Encode(a); !bytes.Equal(again, b) {
+			t.Fatalf("%x is encoded again as %x", b, again)
 		}
 	})
 }
@@ -278,7 +242,9 @@ func TestFenceOfManyTransactions(t *testing.T) {
 		q := &snapshotRequest{step: txn.CutFence}
 		a, err := snapshotLocal(t.Context(), crowded{nil, tc.transactions, tc.partitions}, q)
 		if err == nil {
-			a, err = decodeSnapshotResponse(a.append([]byte{router.PeerVersion}), q)
+			body, _ := router.Encode(a)
+			a = &snapshotResponse{request: q}
+			err = router.Decode(body, a)
 		}
 		if n := len(a.fenced.Undecided); err != nil || n != tc.want {
 			t.Errorf("%d transactions in %d partitions are told as %d: %v", tc.transactions, tc.partitions, n, err)

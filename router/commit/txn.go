@@ -155,6 +155,9 @@ type Committer struct {
 	counts    txnCounts
 	snapshots snapshotQueues
 	owners    lockOwners
+
+	txnReadCall  *router.LeaderCall[*txnRead, txnReadResponse]
+	snapshotCall *router.LeaderCall[*snapshotRequest, snapshotResponse]
 }
 
 // NewCommitter returns the committer of a node. Coordinators outlive their requests; Close ends them.
@@ -165,8 +168,8 @@ func NewCommitter(r *router.Router) *Committer {
 	c.snapshots.lanes = map[string]*snapshotQueue{}
 	c.owners.init()
 	r.Handle(api.KindGroupTxn, c.serveSteps)
-	r.Handle(api.KindGroupTxnRead, c.serveTxnRead)
-	r.Handle(api.KindGroupCut, c.serveSnapshot)
+	c.txnReadCall = router.NewLeaderCall(r, api.KindGroupTxnRead, c.txnReadLocal)
+	c.snapshotCall = router.NewLeaderCall(r, api.KindGroupCut, snapshotLocal)
 	return c
 }
 
@@ -672,35 +675,24 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 			size := txn.PartLen(&part)
 			q := last[g]
 			if q == nil || q.bytes+size > sendBytes {
-				q = &question{txnRead: txnRead{group: g, epoch: v.Epoch}}
+				q = &question{txnRead: txnRead{what: readVerify, group: g, epoch: v.Epoch}}
 				asked, last[g] = append(asked, q), q
 			}
 			q.verify = append(q.verify, fsm.PartitionPart{Partition: p, Part: part})
 			q.bytes += size
 		}
 		t.Groups = len(last)
-		answers := make([]*txn.Conflict, len(asked))
+		answers := make([]*txnReadResponse, len(asked))
 		errs := make([]*api.Error, len(asked))
 		t.r.Parallel(len(asked), func(i int) {
-			q := &asked[i].txnRead
-			errs[i] = t.r.OnLeader(ctx, v, q.group, false, router.Subject{},
-				func(ctx context.Context, g router.Group) (err error) {
-					answers[i], err = g.Verify(ctx, q.verify, q.epoch)
-					return err
-				},
-				func(ctx context.Context, node placement.NodeID) error {
-					a, err := t.r.askTxn(ctx, node, q)
-					answers[i] = a.Conflict
-					return err
-				})
+			answers[i], errs[i] = t.r.txnReadCall.Do(ctx, v, router.Subject{}, &asked[i].txnRead)
 		})
 		var e *api.Error
 		for i := range asked {
-			if answers[i] != nil {
-				return t.conflict(answers[i])
-			}
 			if errs[i] != nil {
 				e = errs[i]
+			} else if conflict := answers[i].Conflict; conflict != nil {
+				return t.conflict(conflict)
 			}
 		}
 		if e == nil {

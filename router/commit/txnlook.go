@@ -169,18 +169,18 @@ type txnLook struct {
 // listHere is what one group's leader knows. It is a look, not a read: nothing
 // is confirmed.
 func (r *Committer) listHere(q *txnRead, g router.Group) (*api.TxnList, error) {
-	l := txnLook{txnTable: newTxnTable(q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
+	l := txnLook{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
 	for _, c := range r.Opts.Placement.View().Collections {
 		l.names[c.ID] = c.Name
 	}
-	if one(q.list) {
+	if one(&q.list) {
 		l.documents = api.MaxListedDocs
 	}
 	l.prepared()
 	l.committed()
 	l.locked()
 	l.waiting()
-	if one(q.list) {
+	if one(&q.list) {
 		if err := l.ended(); err != nil {
 			return nil, err
 		}
@@ -328,25 +328,15 @@ func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api
 	}
 	looking, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(lookPatience, 3))
 	defer cancel()
-	lists := make([]*api.TxnList, len(v.Groups))
+	lists := make([]*txnReadResponse, len(v.Groups))
 	missing := make([]*api.Error, len(v.Groups))
 	r.Parallel(len(v.Groups), func(i int) {
-		q := &txnRead{group: v.Groups[i].ID, epoch: v.Epoch, list: req}
-		missing[i] = r.OnLeader(looking, v, q.group, false, router.Subject{},
-			func(_ context.Context, g router.Group) (err error) { lists[i], err = r.listHere(q, g); return err },
-			func(ctx context.Context, node placement.NodeID) error {
-				body, err := r.Call(ctx, node, api.KindGroupTxnRead, q.encode(), 0)
-				if err != nil {
-					return err
-				}
-				lists[i] = &api.TxnList{}
-				return api.Decode(body, lists[i])
-			})
+		lists[i], missing[i] = r.txnReadCall.Do(looking, v, router.Subject{}, &txnRead{what: readList, group: v.Groups[i].ID, epoch: v.Epoch, list: *req})
 	})
 	t := newTxnTable(req)
 	for i := range lists {
 		if missing[i] == nil {
-			t.merge(lists[i])
+			t.merge(lists[i].list)
 		}
 	}
 	all := t.list()

@@ -9,7 +9,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/shardgroup"
@@ -276,123 +275,91 @@ func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
 }
 
 // Decision asks home what it has decided (shardgroup.Resolver).
-func (r *Committer) Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (a txn.Answer, err error) {
+func (r *Committer) Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (txn.Answer, error) {
 	v := r.Opts.Placement.View()
-	q := &txnRead{group: v.Owner(home), epoch: v.Epoch, home: home, id: id}
-	e := r.OnLeader(ctx, v, q.group, false, router.Subject{},
-		func(ctx context.Context, g router.Group) (err error) {
-			a, err = g.Decision(ctx, q.home, q.epoch, q.id)
-			return err
-		},
-		func(ctx context.Context, node placement.NodeID) (err error) {
-			a, err = r.askTxn(ctx, node, q)
-			return err
-		})
+	a, e := r.txnReadCall.Do(ctx, v, router.Subject{}, &txnRead{what: readDecision, group: v.Owner(home), epoch: v.Epoch, home: home, id: id})
 	if e != nil {
 		return txn.Answer{}, e
 	}
-	return a, nil
+	return a.Answer, nil
 }
 
-// txnRead is a question to one group's leader: what home has decided, or
-// whether what was read is still the newest, or what is held.
-//
-//	| version u8 | what u8 | group, epoch uvarint | home uvarint, id 24; or n uvarint, (partition uvarint, part) ...;
-//	  or time u64, random (length uvarint, bytes) |
+// txnRead reads transaction state at one group's leader.
 type txnRead struct {
-	group  placement.GroupID
-	epoch  placement.Epoch
-	home   placement.PartitionID
-	id     txn.ID
-	verify []fsm.PartitionPart // if not nil
-	list   *api.TxnListRequest // if not nil
+	what  uint8
+	group placement.GroupID
+	epoch placement.Epoch
+
+	home   placement.PartitionID // with readDecision
+	id     txn.ID                // with readDecision
+	verify []fsm.PartitionPart   // with readVerify
+	list   api.TxnListRequest    // with readList
 }
 
 const (
-	askDecision = 0
-	askVerify   = 1
-	askList     = 2
+	readDecision = 0 // the outcome that the coordinator partition has stored
+	readVerify   = 1 // whether a read set is unchanged
+	readList     = 2 // the transactions that hold locks or wait
 )
 
-func (q *txnRead) encode() []byte {
-	what := byte(askDecision)
-	switch {
-	case q.list != nil:
-		what = askList
-	case q.verify != nil:
-		what = askVerify
-	}
-	b := binary.AppendUvarint([]byte{router.PeerVersion, what}, uint64(q.group))
-	b = binary.AppendUvarint(b, uint64(q.epoch))
-	switch what {
-	case askDecision:
-		return txn.AppendID(binary.AppendUvarint(b, uint64(q.home)), q.id)
-	case askVerify:
-		b = binary.AppendUvarint(b, uint64(len(q.verify)))
-		for i := range q.verify {
-			b = binary.AppendUvarint(b, uint64(q.verify[i].Partition))
-			b = txn.AppendPart(b, &q.verify[i].Part)
-		}
-	case askList:
-		b = binary.BigEndian.AppendUint64(b, q.list.Time)
-		b = field.AppendBytes(b, q.list.Random)
-	}
-	return b
-}
+func (q *txnRead) GroupID() placement.GroupID { return q.group }
 
-func decodeTxnRead(b []byte) (*txnRead, error) {
-	d := router.ReadPeer(b)
-	what := d.U8()
-	q := &txnRead{group: placement.GroupID(d.Uvarint32()), epoch: placement.Epoch(d.Uvarint())}
-	switch what {
-	case askDecision:
-		q.home, q.id = placement.PartitionID(d.Uvarint32()), d.ID()
-	case askVerify:
-		n := d.Count(4, txn.MaxParticipants)
-		q.verify = make([]fsm.PartitionPart, 0, n)
-		for range n {
-			q.verify = append(q.verify, fsm.PartitionPart{Partition: placement.PartitionID(d.Uvarint32()), Part: d.Part()})
-		}
-	case askList:
-		q.list = &api.TxnListRequest{Time: uint64(d.Time()), Random: d.Bytes(len(api.RequestID{}.Random))}
+func (q *txnRead) Fields(c *router.Codec) {
+	c.Version()
+	router.Byte(c, &q.what)
+	router.Uvarint(c, &q.group)
+	router.Uvarint(c, &q.epoch)
+	switch q.what {
+	case readDecision:
+		router.Uvarint(c, &q.home)
+		router.TxnID(c, &q.id)
+	case readVerify:
+		router.List(c, &q.verify, 4, txn.MaxParticipants, func(c *router.Codec, p *fsm.PartitionPart) {
+			router.Uvarint(c, &p.Partition)
+			router.Custom(c, &p.Part, txn.AppendPart, (*txn.Reader).Part)
+		})
+	case readList:
+		router.Fixed64(c, &q.list.Time)
+		router.Bytes(c, &q.list.Random, len(api.RequestID{}.Random))
 	default:
-		d.Fail(fmt.Errorf("question %d", what))
+		c.Reject("read %d", q.what)
 	}
-	return q, d.End()
 }
 
-func (r *Committer) askTxn(ctx context.Context, node placement.NodeID, q *txnRead) (a txn.Answer, err error) {
-	body, err := r.Call(ctx, node, api.KindGroupTxnRead, q.encode(), 0)
-	if err != nil {
-		return a, err
-	}
-	d := txn.NewReader(body)
-	a.Decode(&d)
-	return a, d.End()
+// txnReadResponse is a list for readList, and an Answer otherwise.
+type txnReadResponse struct {
+	txn.Answer
+	list *api.TxnList
 }
 
-// serveTxnRead serves KindGroupTxnRead.
-func (r *Committer) serveTxnRead(ctx context.Context, body []byte) ([]byte, error) {
-	q, err := decodeTxnRead(body)
-	if err != nil {
-		return nil, api.Refuse(api.CodeBadRequest, "the question from another node is malformed, or of another version: %v", err)
+func (a *txnReadResponse) Expect(q *txnRead) {
+	if q.what == readList {
+		a.list = new(api.TxnList)
 	}
-	return r.AtLeader(q.group, nil, func(g router.Group) ([]byte, error) {
-		var a txn.Answer
-		switch {
-		case q.list != nil:
-			list, err := r.listHere(q, g)
-			if err != nil {
-				return nil, err
-			}
-			return api.Append(nil, list), nil
-		case q.verify != nil:
-			a.Conflict, err = g.Verify(ctx, q.verify, q.epoch)
-		default:
-			a, err = g.Decision(ctx, q.home, q.epoch, q.id)
-		}
-		return a.Append(nil), err
+}
+
+func (a *txnReadResponse) Fields(c *router.Codec) {
+	if a.list != nil {
+		router.Body(c, a.list)
+		return
+	}
+	router.Custom(c, &a.Answer, func(dst []byte, a *txn.Answer) []byte { return a.Append(dst) }, func(r *txn.Reader) (a txn.Answer) {
+		a.Decode(r)
+		return a
 	})
+}
+
+func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead) (a *txnReadResponse, err error) {
+	a = new(txnReadResponse)
+	switch q.what {
+	case readDecision:
+		a.Answer, err = g.Decision(ctx, q.home, q.epoch, q.id)
+	case readVerify:
+		a.Conflict, err = g.Verify(ctx, q.verify, q.epoch)
+	case readList:
+		a.list, err = r.listHere(q, g)
+	}
+	return a, err
 }
 
 // Evaluate serves KindEvaluate.

@@ -8,38 +8,21 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/router"
+	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn"
 )
 
 var peerTxn = txn.ID{Time: 1 << 40, Random: [16]byte{1, 2, 3, 15: 9}}
 
-// FuzzTxnRead: a question about a transaction comes through whole, and garbage
-// is refused.
 func FuzzTxnRead(f *testing.F) {
-	for _, q := range []txnRead{
-		{group: 3, epoch: 7, home: 270, id: peerTxn},
-		{group: 3, epoch: 7, verify: []fsm.PartitionPart{{Partition: 4, Part: txn.Part{
+	FuzzPeerMessage(f, map[string]*txnRead{
+		"010003078e02000001000000000001020300000000000000000000000009": {what: readDecision, group: 3, epoch: 7, home: 270, id: peerTxn},
+		"0101030702040101016100000000000000050101017002706102707a00000000000000060005000000": {what: readVerify, group: 3, epoch: 7, verify: []fsm.PartitionPart{{Partition: 4, Part: txn.Part{
 			Reads: []txn.Read{{Collection: 1, ID: "a", At: 5}}, Ranges: []txn.Range{{Collection: 1, Prefix: "p", From: "pa", To: "pz", At: 6}},
 		}}, {Partition: 5}}},
-		{group: 1, epoch: 1, list: &api.TxnListRequest{}},
-		{group: 1, epoch: 1, list: &api.TxnListRequest{Time: 9, Random: peerTxn.Random[:6]}},
-	} {
-		f.Add(q.encode())
-		again, err := decodeTxnRead(q.encode())
-		if err != nil || !reflect.DeepEqual(*again, q) {
-			f.Errorf("%+v came back as %+v, %v", q, again, err)
-		}
-	}
-	f.Fuzz(func(t *testing.T, b []byte) {
-		q, err := decodeTxnRead(b)
-		if err != nil {
-			return
-		}
-		again, err := decodeTxnRead(q.encode())
-		if err != nil || !reflect.DeepEqual(again, q) {
-			t.Fatalf("%+v came back as %+v, %v", q, again, err)
-		}
+		"01020101000000000000000000":             {what: readList, group: 1, epoch: 1},
+		"01020101000000000000000906010203000000": {what: readList, group: 1, epoch: 1, list: api.TxnListRequest{Time: 9, Random: peerTxn.Random[:6]}},
 	})
 }
 
