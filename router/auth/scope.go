@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -75,21 +74,6 @@ func (r *Authorizer) StillAllowed(caller *Principal, before Scope, req api.Messa
 	if now == before {
 		return nil
 	}
-	q, ok := req.(*api.AggregateRequest)
-	if !ok {
-		name, _ := collectionOf(req)
-		return now.Covers(before, name)
-	}
-	if e := now.Covers(before, q.Collection); e != nil || now.all {
-		return e
-	}
-	// Any string of a pipeline may name a collection that a stage reads.
-	for i := range now.view.Collections {
-		if name := now.view.Collections[i].Name; bytes.Contains(q.Pipeline, []byte(name)) {
-			if e := now.Covers(before, name); e != nil {
-				return e
-			}
-		}
-	}
-	return nil
+	name, _ := collectionOf(req)
+	return now.Covers(before, name)
 }

@@ -4,12 +4,8 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/fsm/query"
-	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/router/running"
 )
 
 // writeAudited serves KindWrite.
@@ -67,26 +63,4 @@ func (r *Engine) countFor(ctx context.Context, caller *auth.Principal, req *api.
 		return nil, e
 	}
 	return r.Reads.Count(ctx, req, within)
-}
-
-// aggregate serves KindAggregate.
-func (r *Engine) aggregate(ctx context.Context, caller *auth.Principal, req *api.AggregateRequest, send router.Send) (*api.AggregatePage, *api.Error) {
-	if r.pipelines == nil {
-		return nil, api.Refuse(api.CodeUnsupported, "this node runs no pipelines")
-	}
-	// A node of an earlier version would refuse the next attempt, and the client would take the job for not done.
-	if v := r.Opts.Placement.View(); req.Job != "" && v.ClusterID != "" && v.Level < placement.Level3 {
-		return nil, api.Refuse(api.CodeUnsupported, "$out and $merge require cluster level %d (upgrade all nodes, then run idb cluster finalize)", placement.Level3)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	run := r.Opts.Running.Begin(running.Info{
-		Client: auth.NameOf(caller), Collection: req.Collection, What: "aggregate", Shape: func() string { return query.ShapeOfPipeline(req.Pipeline) },
-	}, cancel)
-	defer run.End()
-	page, e := r.pipelines(r.Auth.WithUser(ctx, caller), run, req, send)
-	if e != nil && run.Ended() {
-		return nil, exec.Canceled(run)
-	}
-	return page, e
 }

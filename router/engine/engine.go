@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"context"
-
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
@@ -12,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	"github.com/impossibledb/idb/router/mutate"
-	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -22,8 +20,12 @@ type Options struct {
 	Admin  admin.ServiceOptions
 	// Logins check passwords. Nil: nobody can log in.
 	Logins *auth.Logins
-	// Aggregate runs a pipeline. Nil: pipelines are rejected.
-	Aggregate func(ctx context.Context, run *running.Query, req *api.AggregateRequest, send func(api.Message) error) (*api.AggregatePage, *api.Error)
+	// Pipelines is the memory of pipelines; nil means no bound. ScratchDir has the files of those that need
+	// more; empty means the system's temporary directory.
+	Pipelines  *pipeline.Budget
+	ScratchDir string
+	// Jobs runs the pipelines of the native protocol that write. Nil: they are rejected.
+	Jobs *pipeline.Jobs
 }
 
 // Engine is the query and transaction engine of a node. Its components check no permissions: requests of
@@ -40,13 +42,15 @@ type Engine struct {
 
 	contention session.Contention // of the transactions that this node runs
 
-	pipelines func(context.Context, *running.Query, *api.AggregateRequest, func(api.Message) error) (*api.AggregatePage, *api.Error)
+	pipelines    *pipeline.Budget
+	scratchDir   string
+	pipelineJobs *pipeline.Jobs
 }
 
 // New returns an engine. It starts no goroutine.
 func New(o Options) *Engine {
 	r := router.New(o.Router)
-	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), pipelines: o.Aggregate}
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), pipelines: o.Pipelines, scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)

@@ -29,12 +29,13 @@ func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountR
 
 // Find runs a query, or continues one from its cursor.
 func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+	// A view needs the permissions on its source, which the reads check.
+	if _, ok := s.e.Opts.Placement.View().Collection(req.Collection); !ok && s.e.Auth.Authorize(s.caller, api.KindAggregate, &api.AggregateRequest{}) == nil {
+		if view, _ := s.IsView(ctx, req.Collection); view { // after an error the find says what is wrong
+			return s.findInView(ctx, req, send)
+		}
+	}
 	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
-}
-
-// Aggregate runs a pipeline.
-func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send router.Send) (*api.AggregatePage, *api.Error) {
-	return stream(ctx, s, api.KindAggregate, req, send, s.e.aggregate)
 }
 
 // Write writes documents by ID, each on its own.

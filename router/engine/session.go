@@ -77,8 +77,7 @@ func stream[Q api.Message, A any](ctx context.Context, s *Session, kind api.Kind
 			}
 			return send(part)
 		})
-		// A pipeline that writes returns no documents, and its writes have happened.
-		if q, ok := any(req).(*api.AggregateRequest); e == nil && (!ok || q.Job == "") {
+		if e == nil {
 			denied = s.e.Auth.StillAllowed(s.caller, before, req)
 		}
 		if denied != nil {

@@ -1,10 +1,11 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -48,48 +49,49 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 	if isNumber(target) && wholeOf(target) != 1 {
 		return refuse(codeBadValue, "Invalid command format: the 'aggregate' field must specify a collection name or 1")
 	}
-	ns, collection := c.db+".$cmd.aggregate", ""
-	if !isNumber(target) {
-		coll, err := c.collection(ctx)
-		if err != nil {
-			return err
-		}
-		ns, collection = c.namespace(), coll.Name()
-		if steps, err = c.hintPipeline(ctx, collection, steps); err != nil {
-			return err
-		}
-		v, err := c.viewOf(ctx, collection)
-		if err != nil {
-			return err
-		}
-		if v != nil {
-			var own []doc.Raw
-			for it := steps.Iter(); it.Next(); {
-				own = append(own, it.Value())
-			}
-			steps, collection = v.with(own...), v.on
-		}
-	} else if err := checkDatabase(c.db); err != nil {
+	q, err := c.aggregateQuery(ctx)
+	if err != nil {
 		return err
 	}
 	if level, _ := fieldOf(c.get("readConcern"), "level").Str(); level == "linearizable" && writesOut(steps) {
 		return refuse(codeInvalidOptions, "$out and $merge cannot be used with a 'linearizable' read concern")
 	}
-	steps, told, err := c.told(ctx, steps, collection)
+	cur, err := c.open(ctx, q)
 	if err != nil {
 		return err
 	}
-	if told {
-		collection = ""
-	}
-	p, err := c.parse(ctx, steps, collection)
-	if err != nil {
-		return err
-	}
-	if first, _ := doc.Element(steps, 0); collection == "" && !named(first, "$documents") {
+	if first, _ := doc.Element(q.Pipeline, 0); q.Collection == "" && !named(first, "$documents") {
+		cur.Close()
 		return refuse(codeInvalidNamespace, "{aggregate: 1} is not valid for a pipeline that begins so; a collection is required")
 	}
-	return c.answer(ctx, r, ns, c.open(p), most, false)
+	ns := c.namespace()
+	if isNumber(target) {
+		ns = c.db + ".$cmd.aggregate"
+	}
+	return c.answer(ctx, r, ns, cur, most, false)
+}
+
+// aggregateQuery decodes an aggregate.
+func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) {
+	q = c.query(ctx, "")
+	q.Pipeline = c.get("pipeline")
+	if isNumber(c.list[0].value) {
+		err = checkDatabase(c.db)
+	} else if q.Collection, err = c.target(); err == nil {
+		q.Pipeline, err = c.hintPipeline(ctx, q.Collection, q.Pipeline)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var told bool
+	if q.Pipeline, told, err = c.told(ctx, q.Pipeline, q.Collection); told {
+		q.Collection = ""
+	}
+	q.Writer = &pipeline.ClientWriter{Connect: c.s.o.Administer, Options: c.collated(), Stored: func(d doc.Raw) (string, doc.Raw, error) {
+		in, err := newInsertion(0, d)
+		return in.id, in.whole, err
+	}}
+	return q, err
 }
 
 // writesOut is whether a pipeline ends with a collection.
@@ -103,50 +105,10 @@ func named(v doc.Raw, name string) bool {
 	return ok
 }
 
-// parse reads the command's pipeline over a collection; empty: over none.
-func (c *call) parse(ctx context.Context, steps doc.Raw, collection string) (*pipeline.Pipeline, error) {
-	if collection != "" {
-		c.reads = append(c.reads, collection)
-	}
-	return pipeline.Parse(steps, c.pipelineEnv(ctx), collection)
+// stageCollection returns the collection that a stage names. An empty db is the command's.
+func (c *call) stageCollection(db, name string) (string, error) {
+	return collectionName(cmp.Or(db, c.db), name)
 }
-
-// pipelineEnv is what a pipeline of this command runs in.
-func (c *call) pipelineEnv(ctx context.Context, more ...client.ReadOption) *pipeline.Env {
-	views := &viewStore{named: map[string]*namedView{}}
-	connect := c.s.o.Connect
-	if c.administers() {
-		connect = c.s.o.Administer
-	}
-	c.store = &pipeline.ClientStore{Connect: connect, Run: c.run, At: c.at, Options: append(c.collated(), more...), Foreign: true, Stored: func(d doc.Raw) (string, doc.Raw, error) {
-		in, err := newInsertion(0, d)
-		return in.id, in.whole, err
-	}}
-	env := &pipeline.Env{
-		Query: c.options(), Budget: c.s.o.Pipelines, Dir: c.s.o.Dir, Store: c.store,
-		Collection: func(db, name string) (string, error) {
-			if db == "" {
-				db = c.db
-			}
-			name, err := collectionName(db, name)
-			if err != nil {
-				return "", err
-			}
-			on, err := views.reads(ctx, c, name)
-			c.reads = append(c.reads, on)
-			return name, err
-		},
-	}
-	if c.session.txn != nil {
-		env.Store = &txnStore{ctx: ctx, txn: c.session.txn, opts: c.collated()}
-	}
-	views.Store, views.env = env.Store, env
-	env.Store = views
-	return env
-}
-
-// open begins the pipeline that was parsed last.
-func (c *call) open(p *pipeline.Pipeline) pipeline.Source { return c.store.Keep(p.Open()) }
 
 // cursorOptions reads {"cursor": {"batchSize": n}}.
 func (c *call) cursorOptions() (most int, err error) {

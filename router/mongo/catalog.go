@@ -75,9 +75,9 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 		}
 		return c.createView(ctx, db, name)
 	}
-	if v, err := c.viewOf(ctx, name); err != nil {
+	if view, err := c.engine.IsView(ctx, name); err != nil {
 		return err
-	} else if v != nil {
+	} else if view {
 		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
 	}
 	for _, f := range c.list[1:] {

@@ -12,7 +12,6 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
-	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
 
@@ -33,8 +32,6 @@ type call struct {
 	session session
 	at      client.Timestamp // at which the command reads; 0: the newest
 	reads   []string         // the collections that its cursor reads; an empty name stands for all
-
-	store *pipeline.ClientStore // of the pipeline that was parsed last
 }
 
 // connect gives the client of who asks.

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/pipeline"
 )
 
 // Clients say how safe a write and how fresh a read must be. Here every write is safe and
@@ -133,11 +134,7 @@ func (c *call) hintPipeline(ctx context.Context, collection string, steps doc.Ra
 	if err != nil || has.Equal(filter) {
 		return steps, err
 	}
-	v := view{steps: []doc.Raw{stage("$match", has)}}
-	for it := rest.Iter(); it.Next(); {
-		v.steps = append(v.steps, it.Value())
-	}
-	return v.with(), nil
+	return pipeline.Array(append([]doc.Raw{pipeline.Stage("$match", has)}, pipeline.Elements(rest)...)), nil
 }
 
 // hinted is a filter for the documents that an index has which a hint names, by its name or by the key as

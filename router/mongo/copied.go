@@ -272,7 +272,7 @@ func SetView(ctx context.Context, db *client.DB, name string, options doc.Raw, r
 	if steps == nil {
 		steps = doc.AppendArrayHead(nil, 0)
 	}
-	env := &pipeline.Env{Query: query.Options{Foreign: true, Now: now()}, Store: &pipeline.ClientStore{}, Collection: resolve}
+	env := &pipeline.Env{Query: query.Options{Foreign: true, Now: now()}, Collection: resolve}
 	if _, err := pipeline.Parse(steps, env, on); err != nil {
 		return err
 	}

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -23,22 +23,19 @@ func init() {
 // the words of MongoDB's tools. Nothing is written.
 type explanation struct {
 	only bool // the plan; nothing is looked at
-	uses []client.IndexUse
+	engine.Explanation
 
 	filter, sort doc.Raw
 	top          string             // the stage above the plan; empty: none
 	found        uint64             // documents
 	took         time.Duration      // all together
 	keys         map[string]doc.Raw // of indexes, by their names
-	stages       []client.StageRun  // of a pipeline
-	steps        doc.Raw            // that pipeline
-	on           string             // the collection that is read
 }
 
-// explained are the commands that can be explained. Each runs as far as it only reads.
-var explained = map[string]func(ctx context.Context, c *call, e *explanation) error{
-	"find": explainFind, "count": explainCount, "distinct": explainDistinct, "aggregate": explainAggregate,
-	"update": explainWrite, "delete": explainWrite, "findAndModify": explainWrite, "findandmodify": explainWrite,
+// explained are the commands that can be explained, and the queries by which they read.
+var explained = map[string]func(*call, context.Context) (*engine.Query, error){
+	"find": (*call).findQuery, "count": (*call).countQuery, "distinct": (*call).distinctQuery, "aggregate": (*call).readingStages,
+	"update": (*call).writeQuery, "delete": (*call).writeQuery, "findAndModify": (*call).writeQuery, "findandmodify": (*call).writeQuery,
 }
 
 func runExplain(ctx context.Context, c *call, r *reply) error {
@@ -57,7 +54,7 @@ func runExplain(ctx context.Context, c *call, r *reply) error {
 	if explained[name] == nil {
 		return refuse(codeCommandNotFound, "Explain failed due to unknown command: '%s' (find, count, distinct, aggregate, update, delete and findAndModify can be explained)", name)
 	}
-	inner := &call{s: c.s, conn: c.conn, db: c.db, run: c.run}
+	inner := &call{s: c.s, conn: c.conn, db: c.db, run: c.run, engine: c.engine}
 	var list []field
 	for it := command.Iter(); it.Next(); {
 		list = append(list, field{string(it.Key()), it.Value()})
@@ -73,18 +70,7 @@ func runExplain(ctx context.Context, c *call, r *reply) error {
 func (c *call) explain(ctx context.Context, r *reply, only bool, command doc.Raw) error {
 	e := &explanation{only: only, keys: map[string]doc.Raw{}}
 	start := time.Now()
-	v, err := c.targetView(ctx)
-	if err != nil {
-		return err
-	}
-	if v == nil {
-		e.on, _ = c.target()
-		err = explained[c.list[0].name](ctx, c, e)
-	} else {
-		e.on = v.on
-		err = e.view(ctx, c, v)
-	}
-	if err != nil {
+	if err := e.run(ctx, c); err != nil {
 		return err
 	}
 	e.took = time.Since(start)
@@ -108,57 +94,60 @@ func (c *call) explain(ctx context.Context, r *reply, only bool, command doc.Raw
 	return nil
 }
 
-// options are what the command's query takes besides its own.
-func (e *explanation) options() []client.ReadOption {
-	opts := []client.ReadOption{client.ExplainTo(&e.uses)}
-	if e.only {
-		opts = append(opts, client.PlanOnly())
-	}
-	return opts
-}
-
-func (e *explanation) countAll(ctx context.Context, it *client.Iterator) error {
-	for it.Next(ctx) {
-		e.found++
-	}
-	if noCollection(it.Err()) {
-		return nil
-	}
-	return it.Err()
-}
-
-func explainFind(ctx context.Context, c *call, e *explanation) error {
-	e.filter, e.sort = c.checkedMap("filter"), c.get("sort")
-	it, err := c.finding(ctx, e.options()...)
+// run runs the command as far as it only reads.
+func (e *explanation) run(ctx context.Context, c *call) error {
+	name := c.list[0].name
+	q, err := explained[name](c, ctx)
 	if err != nil {
 		return err
 	}
-	return e.countAll(ctx, it)
+	q.Explain, q.PlanOnly = true, e.only
+	cur, err := c.open(ctx, q)
+	if err != nil {
+		return err
+	}
+	defer cur.Close()
+	for {
+		d, err := cur.Next(ctx)
+		if err != nil {
+			return err
+		}
+		if d == nil {
+			break
+		}
+		if e.found++; q.Want == api.WantDistinct {
+			e.found = uint64(d.Len())
+		}
+	}
+	e.Explanation = cur.Explain()
+	if first, _ := doc.Element(e.Pipeline, 0); e.Pipeline != nil {
+		e.filter = fieldOf(first, "$match")
+		return nil
+	}
+	e.filter, e.sort = q.Filter, q.Sort
+	switch {
+	case name == "count":
+		e.top = "COUNT"
+	case name == "update" || c.has("update"):
+		e.top = "UPDATE"
+	case name != "find" && name != "distinct":
+		e.top = "DELETE"
+	}
+	return nil
 }
 
-func explainCount(ctx context.Context, c *call, e *explanation) error {
-	e.filter, e.top = c.checkedMap("query"), "COUNT"
-	_, err := c.counted(ctx, e.options()...)
-	e.found = 1
-	return err
-}
-
-func explainDistinct(ctx context.Context, c *call, e *explanation) error {
-	e.filter = c.checkedMap("query")
-	values, err := c.distinct(ctx, e.options()...)
-	e.found = uint64(len(values))
-	return err
-}
-
-// explainWrite finds the documents that a write is about.
-func explainWrite(ctx context.Context, c *call, e *explanation) error {
+// writeQuery returns the query for the documents that a write is about.
+func (c *call) writeQuery(ctx context.Context) (*engine.Query, error) {
+	if err := c.refuseView(ctx); err != nil {
+		return nil, err
+	}
 	name := c.list[0].name
 	one := c.fields
 	filter := "query"
 	if name == "update" || name == "delete" {
 		list := c.get(name + "s")
 		if list.Len() != 1 {
-			return refuse(codeInvalidLength, "explained write batches must be of size 1")
+			return nil, refuse(codeInvalidLength, "explained write batches must be of size 1")
 		}
 		one, filter = fields{of: name}, "q"
 		statement, _ := doc.Element(list, 0)
@@ -173,94 +162,41 @@ func explainWrite(ctx context.Context, c *call, e *explanation) error {
 	}
 	w.one = name == "update" && !one.flag("multi") || name == "delete" && one.number("limit") != 0 || filter == "query"
 	if err := w.check(); err != nil {
-		return err
+		return nil, err
 	}
-	coll, err := c.collection(ctx)
+	collection, err := c.target()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if e.filter, err = c.hinted(ctx, one.get("hint"), coll.Name(), w.filter); err != nil {
-		return err
+	q := c.query(ctx, collection)
+	if q.Sort, q.Collation = w.sort, one.get("collation"); w.one {
+		q.Limit = 1
 	}
-	if e.sort, e.top = w.sort, "UPDATE"; w.update == nil {
-		e.top = "DELETE"
-	}
-	opts := append(w.wants(), e.options()...)
-	if w.one {
-		opts = append(opts, client.Limit(1))
-	}
-	return e.countAll(ctx, coll.FindIterator(e.filter, opts...))
+	q.Filter, err = c.hinted(ctx, one.get("hint"), collection, w.filter)
+	return q, err
 }
 
-// view explains what a command reads from a view: a pipeline.
-func (e *explanation) view(ctx context.Context, c *call, v *view) error {
-	var own []doc.Raw
-	switch c.list[0].name {
-	case "find":
-		own = c.findStages()
-	case "count":
-		own = []doc.Raw{stage("$match", c.checkedMap("query")), stage("$count", "n")}
-	case "distinct":
-		own = []doc.Raw{stage("$match", c.checkedMap("query"))}
-	case "aggregate":
-		for it := c.get("pipeline").Iter(); it.Next(); {
-			own = append(own, it.Value())
-		}
-	default:
-		return notOnView(c.namespace())
+// readingStages returns the query of an aggregate without the stage that would write.
+func (c *call) readingStages(ctx context.Context) (*engine.Query, error) {
+	q, err := c.aggregateQuery(ctx)
+	if err != nil || !writesOut(q.Pipeline) {
+		return q, err
 	}
-	return e.pipeline(ctx, c, v.with(own...))
-}
-
-func explainAggregate(ctx context.Context, c *call, e *explanation) error {
-	return e.pipeline(ctx, c, c.get("pipeline"))
-}
-
-// pipeline runs one without the stage that would write.
-func (e *explanation) pipeline(ctx context.Context, c *call, steps doc.Raw) error {
-	e.steps = steps
-	env := c.pipelineEnv(ctx, e.options()[1:]...)
-	env.Trace = &pipeline.Trace{}
-	p, err := pipeline.Parse(e.steps, env, e.on)
+	checked, err := c.open(ctx, q)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if p.Writes() {
-		raw := doc.AppendArrayHead(nil, e.steps.Len()-1)
-		for it := e.steps.Iter(); it.Next() && it.Left() > 0; {
-			raw = append(raw, it.Value()...)
-		}
-		if p, err = pipeline.Parse(raw, env, e.on); err != nil {
-			return err
-		}
-		e.steps = raw
-	}
-	from := c.open(p)
-	defer from.Close()
-	for {
-		d, err := from.Next(ctx)
-		if err != nil {
-			return err
-		}
-		if d == nil {
-			break
-		}
-		e.found++
-	}
-	from.Close()
-	e.stages = env.Trace.Stages()
-	e.uses = e.stages[0].Uses
-	if first, _ := doc.Element(e.steps, 0); named(first, "$match") {
-		e.filter, _ = doc.Field(first, "$match")
-	}
-	return nil
+	checked.Close()
+	stages := pipeline.Elements(q.Pipeline)
+	q.Pipeline = pipeline.Array(stages[:len(stages)-1])
+	return q, nil
 }
 
 // findKeys looks up what the indexes are by.
 func (e *explanation) findKeys(ctx context.Context, c *call) error {
 	used := false
-	for i := range e.uses {
-		used = used || e.uses[i].Index != ""
+	for i := range e.Uses {
+		used = used || e.Uses[i].Index != ""
 	}
 	if !used {
 		return nil
@@ -269,7 +205,7 @@ func (e *explanation) findKeys(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	indexes, err := db.Collection(e.on).Indexes(ctx)
+	indexes, err := db.Collection(e.Collection).Indexes(ctx)
 	if err != nil && !noCollection(err) {
 		return err
 	}
@@ -302,21 +238,21 @@ func (e *explanation) answer(namespace string) doc.Ordered {
 		{Name: "winningPlan", Value: e.tree(false)}, {Name: "rejectedPlans", Value: e.rejected()},
 	}}}
 	found := e.found
-	if len(e.stages) > 0 {
-		found = e.stages[0].Out
+	if len(e.Stages) > 0 {
+		found = e.Stages[0].Out
 	}
 	if !e.only {
 		keys, docs := uint64(0), uint64(0)
-		for i := range e.uses {
-			keys, docs = keys+entriesOf(&e.uses[i]), docs+e.uses[i].Docs
+		for i := range e.Uses {
+			keys, docs = keys+entriesOf(&e.Uses[i]), docs+e.Uses[i].Docs
 		}
 		planned = append(planned, doc.E{Name: "executionStats", Value: doc.Ordered{
 			{Name: "executionSuccess", Value: true}, {Name: "nReturned", Value: found}, {Name: "executionTimeMillis", Value: e.took.Milliseconds()},
 			{Name: "totalKeysExamined", Value: keys}, {Name: "totalDocsExamined", Value: docs}, {Name: "executionStages", Value: e.tree(true)},
 		}})
 	}
-	var own []client.StageRun // that the node runs
-	for _, s := range e.stages {
+	var own []api.StageRun // that the node runs
+	for _, s := range e.Stages {
 		if s.Depth == 0 && !s.Shards {
 			own = append(own, s)
 		}
@@ -326,7 +262,7 @@ func (e *explanation) answer(namespace string) doc.Ordered {
 	}
 	stages := []any{doc.Ordered{{Name: "$cursor", Value: planned}}}
 	for i, s := range own {
-		step, _ := doc.Element(e.steps, e.steps.Len()-len(own)+i)
+		step, _ := doc.Element(e.Pipeline, e.Pipeline.Len()-len(own)+i)
 		spec, _ := doc.Field(step, s.Stage)
 		one := doc.Ordered{{Name: s.Stage, Value: spec}}
 		if !e.only {
@@ -345,7 +281,7 @@ func (e *explanation) filterOr() doc.Raw {
 }
 
 // entriesOf is how many entries of indexes a group has read.
-func entriesOf(u *client.IndexUse) (n uint64) {
+func entriesOf(u *api.IndexUse) (n uint64) {
 	for _, s := range u.Steps {
 		if s.Index != "" {
 			n += s.Rows
@@ -356,9 +292,9 @@ func entriesOf(u *client.IndexUse) (n uint64) {
 
 // tree draws the plans. Shard groups that have chosen the same one share a branch.
 func (e *explanation) tree(stats bool) doc.Ordered {
-	var plans []client.IndexUse
-	for _, u := range e.uses {
-		plans = api.JoinUse(plans, u, func(s client.IndexUse) bool { return s.Index == u.Index && s.How == u.How })
+	var plans []api.IndexUse
+	for _, u := range e.Uses {
+		plans = api.JoinUse(plans, u, func(s api.IndexUse) bool { return s.Index == u.Index && s.How == u.How })
 	}
 	node := func(name string, rows, micros uint64, more ...doc.E) doc.Ordered {
 		n := doc.Ordered{{Name: "stage", Value: name}}
@@ -387,7 +323,7 @@ func (e *explanation) tree(stats bool) doc.Ordered {
 }
 
 // branch is one plan, from its steps.
-func (e *explanation) branch(u *client.IndexUse, node func(name string, rows, micros uint64, more ...doc.E) doc.Ordered) doc.Ordered {
+func (e *explanation) branch(u *api.IndexUse, node func(name string, rows, micros uint64, more ...doc.E) doc.Ordered) doc.Ordered {
 	var scans []any
 	name, sorted, several := "FETCH", false, "OR"
 	for _, s := range u.Steps {
@@ -423,8 +359,8 @@ func (e *explanation) branch(u *client.IndexUse, node func(name string, rows, mi
 // rejected are the plans that were not taken, by the first group that tells them.
 func (e *explanation) rejected() []any {
 	all := []any{}
-	for i := range e.uses {
-		for _, o := range e.uses[i].Others {
+	for i := range e.Uses {
+		for _, o := range e.Uses[i].Others {
 			if o.Cost == 0 {
 				continue // it cannot serve the query
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -37,38 +38,6 @@ func (c *call) options() query.Options {
 	return query.Options{Foreign: true, Now: now(), Let: c.get("let"), Collation: c.get("collation")}
 }
 
-// found are the documents of a client's query. Each is valid until the next one is asked for.
-type found struct {
-	it    *client.Iterator
-	last  doc.Raw // its memory serves the next one
-	ended bool
-}
-
-func (f *found) Next(ctx context.Context) (doc.Raw, error) {
-	if f.ended {
-		return nil, nil
-	}
-	if f.it.Next(ctx) {
-		f.last = f.it.Document().AppendForeign(f.last[:0])
-		return f.last, nil
-	}
-	f.ended = true
-	if err := f.it.Err(); err != nil && !noCollection(err) {
-		return nil, err
-	}
-	return nil, nil
-}
-
-func (f *found) Held(lean bool) int {
-	f.last = nil // the cursor rests
-	if lean {
-		f.it.Drop()
-	}
-	return f.it.Held()
-}
-
-func (f *found) Close() { f.ended = true }
-
 // collated are the options that all queries of a command take.
 func (c *call) collated() []client.ReadOption {
 	opts := []client.ReadOption{client.Foreign(), client.Within(c.run.ID())}
@@ -81,17 +50,56 @@ func (c *call) collated() []client.ReadOption {
 	return opts
 }
 
-// wants are the options that a client's query takes.
-func (c *call) wants() []client.ReadOption {
-	opts := c.collated()
-	if v := c.get("let"); v != nil {
-		opts = append(opts, client.Let(v))
+// query returns what all queries of a command have in common.
+func (c *call) query(ctx context.Context, collection string) *engine.Query {
+	q := &engine.Query{Now: now(), Run: c.run, Name: c.stageCollection}
+	q.Collection, q.Foreign, q.Let, q.Collation, q.AtTime = collection, true, c.get("let"), c.get("collation"), uint64(c.at)
+	if c.session.txn != nil {
+		q.Store = &txnStore{ctx: ctx, txn: c.session.txn, opts: c.collated()}
 	}
-	return opts
+	return q
+}
+
+// filtered returns the query of the command's collection with the filter in a field. What is wrong with the
+// filter is an error also where there is no collection.
+func (c *call) filtered(ctx context.Context, field string) (*engine.Query, error) {
+	name, err := c.target()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := query.ParseFilter(c.checkedMap(field), c.options()); err != nil {
+		return nil, err
+	}
+	q := c.query(ctx, name)
+	q.Filter, err = c.hinted(ctx, c.get("hint"), name, c.checkedMap(field))
+	return q, err
+}
+
+// open returns the cursor of a query.
+func (c *call) open(ctx context.Context, q *engine.Query) (*engine.Cursor, error) {
+	cur, err := c.engine.Query(ctx, q)
+	if err == nil {
+		c.reads = cur.Reads()
+	}
+	return cur, err
+}
+
+// value runs a count or a distinct.
+func (c *call) value(ctx context.Context, decode func(*call, context.Context) (*engine.Query, error)) (doc.Raw, error) {
+	q, err := decode(c, ctx)
+	if err != nil {
+		return nil, err
+	}
+	cur, err := c.open(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	defer cur.Close()
+	return cur.Next(ctx)
 }
 
 func runFind(ctx context.Context, c *call, r *reply) error {
-	from, err := c.findingIn(ctx)
+	from, err := c.find(ctx)
 	if err != nil {
 		return err
 	}
@@ -102,85 +110,67 @@ func runFind(ctx context.Context, c *call, r *reply) error {
 	return c.answer(ctx, r, c.namespace(), from, most, c.flag("singleBatch"))
 }
 
-// findingIn is the query of a find, in its transaction if it has one.
-func (c *call) findingIn(ctx context.Context) (pipeline.Source, error) {
-	if v, err := c.targetView(ctx); err != nil || v != nil {
-		if err == nil {
-			err = c.refuseOptions()
-		}
-		if err != nil {
-			return nil, err
-		}
-		return v.read(ctx, c, c.findStages()...)
-	}
-	name, _ := c.target() // targetView has checked it
-	c.reads = []string{name}
+// find returns the documents of a find.
+func (c *call) find(ctx context.Context) (pipeline.Source, error) {
 	if id := c.findsID(); id != "" {
-		return c.getByID(ctx, id)
-	}
-	if c.session.txn != nil {
-		coll, filter, opts, err := c.asked(ctx)
+		name, err := c.target()
 		if err != nil {
 			return nil, err
 		}
-		return c.session.txn.found(ctx, coll.Name(), filter, opts), nil
+		if view, err := c.engine.IsView(ctx, name); !view && err == nil {
+			c.reads = []string{name}
+			return c.getByID(ctx, id)
+		}
 	}
-	it, err := c.finding(ctx)
-	return c.sorted(&found{it: it}), err
-}
-
-// finding is the query of a find, which begins when it is asked for documents.
-func (c *call) finding(ctx context.Context, more ...client.ReadOption) (*client.Iterator, error) {
-	coll, filter, opts, err := c.asked(ctx)
+	q, err := c.findQuery(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return coll.FindIterator(filter, append(append(opts, client.NoCursor()), more...)...), nil
+	return c.open(ctx, q)
 }
 
-// asked is what a find asks for.
-func (c *call) asked(ctx context.Context) (coll *client.Collection, filter doc.Raw, opts []client.ReadOption, err error) {
-	if coll, err = c.collection(ctx); err != nil {
-		return nil, nil, nil, err
-	}
-	// What is wrong with the query is an error also where there is no collection.
+// findQuery decodes a find.
+func (c *call) findQuery(ctx context.Context) (*engine.Query, error) {
 	o := c.options()
 	if err := checkLet(o); err != nil {
-		return nil, nil, nil, err
+		return nil, err
 	}
-	if _, err := query.ParseFilter(c.checkedMap("filter"), o); err != nil {
-		return nil, nil, nil, err
+	q, err := c.filtered(ctx, "filter")
+	if err != nil {
+		return nil, err
 	}
 	if named(c.get("sort"), "$natural") {
-		return nil, nil, nil, refuse(codeNotSupported, "find: a sort by $natural is not supported: documents have no order of insertion (sort by _id, or by a time)")
+		return nil, refuse(codeNotSupported, "find: a sort by $natural is not supported: documents have no order of insertion (sort by _id, or by a time)")
 	}
 	sort, err := query.ParseSort(c.get("sort"), o)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, err
 	}
-	opts = c.wants()
 	if !sort.Empty() {
-		opts = append(opts, client.SortBy(c.get("sort")))
+		q.Sort = c.get("sort")
 	}
-	if p := c.get("projection"); p != nil && p.Len() > 0 {
+	if p := c.get("projection"); p.Len() > 0 {
 		if _, err := query.ParseProjection(p, o); err != nil {
-			return nil, nil, nil, err
+			return nil, err
 		}
-		opts = append(opts, client.Projection(p), client.Bare())
+		q.Fields, q.Bare = p, true
 	}
-	if err := c.refuseOptions(); err != nil {
-		return nil, nil, nil, err
+	q.Skip, q.Limit = uint64(c.number("skip")), uint64(c.number("limit"))
+	q.NoDisk = c.has("allowDiskUse") && !c.flag("allowDiskUse")
+	return q, c.refuseOptions()
+}
+
+// refuseView rejects a command that needs a collection if it names a view.
+func (c *call) refuseView(ctx context.Context) error {
+	name, err := c.target()
+	if err != nil {
+		return err
 	}
-	if filter, err = c.hinted(ctx, c.get("hint"), coll.Name(), c.checkedMap("filter")); err != nil {
-		return nil, nil, nil, err
+	view, err := c.engine.IsView(ctx, name)
+	if view {
+		return engine.NotOnView(c.namespace())
 	}
-	if n := c.number("limit"); n > 0 {
-		opts = append(opts, client.Limit(int(n)))
-	}
-	if n := c.number("skip"); n > 0 {
-		opts = append(opts, client.Skip(int(n)))
-	}
-	return coll, filter, opts, nil
+	return err
 }
 
 // refuseOptions refuses what would change the answer and is not there.
@@ -254,116 +244,42 @@ func checkLet(o query.Options) error {
 }
 
 func runCount(ctx context.Context, c *call, r *reply) error {
-	v, err := c.targetView(ctx)
-	if err != nil {
-		return err
+	n, err := c.value(ctx, (*call).countQuery)
+	if err == nil {
+		r.count("n", uint64(wholeOf(n)))
 	}
-	var n uint64
-	if v != nil {
-		n, err = v.count(ctx, c)
-		n = c.within(n)
-	} else {
-		n, err = c.counted(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	r.count("n", n)
-	return nil
+	return err
 }
 
-// counted is what a count answers.
-func (c *call) counted(ctx context.Context, more ...client.ReadOption) (uint64, error) {
-	coll, err := c.collection(ctx)
+// countQuery decodes a count.
+func (c *call) countQuery(ctx context.Context) (*engine.Query, error) {
+	q, err := c.filtered(ctx, "query")
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	if _, err := query.ParseFilter(c.checkedMap("query"), c.options()); err != nil {
-		return 0, err
-	}
-	filter, err := c.hinted(ctx, c.get("hint"), coll.Name(), c.checkedMap("query"))
-	if err != nil {
-		return 0, err
-	}
-	var n uint64
-	if filter.Len() == 0 && c.at == 0 && len(more) == 0 { // which the shard groups know
-		n, err = coll.Count(ctx)
-	} else {
-		n, err = coll.CountWhere(ctx, filter, append(c.wants(), more...)...) // no transaction has a count
-	}
-	if noCollection(err) {
-		n, err = 0, nil
-	}
-	if err != nil {
-		return 0, err
-	}
-	return c.within(n), nil
-}
-
-// within is how many of so many documents the command's skip and limit leave.
-func (c *call) within(n uint64) uint64 {
-	n -= min(n, uint64(c.number("skip")))
 	limit := c.number("limit")
-	if limit < 0 {
-		limit = -limit
-	}
-	if limit > 0 {
-		n = min(n, uint64(limit))
-	}
-	return n
+	q.Want, q.Skip, q.Limit = api.WantCount, uint64(c.number("skip")), uint64(max(limit, -limit))
+	return q, nil
 }
 
 func runDistinct(ctx context.Context, c *call, r *reply) error {
-	v, err := c.targetView(ctx)
-	if err != nil {
-		return err
+	values, err := c.value(ctx, (*call).distinctQuery)
+	if err == nil {
+		err = r.value("values", values)
 	}
-	var values []client.Raw
-	if v != nil {
-		values, err = v.distinct(ctx, c)
-	} else {
-		values, err = c.distinct(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	r.array("values")
-	for i, v := range values {
-		if err := r.value(itoa(i), v); err != nil {
-			return err
-		}
-	}
-	r.end()
-	if c.at != 0 {
+	if err == nil && c.at != 0 {
 		r.timestamp("atClusterTime", clusterTime(c.at))
 	}
-	return nil
+	return err
 }
 
-// distinct are the values that a distinct answers.
-func (c *call) distinct(ctx context.Context, more ...client.ReadOption) ([]client.Raw, error) {
-	coll, err := c.collection(ctx)
+// distinctQuery decodes a distinct.
+func (c *call) distinctQuery(ctx context.Context) (*engine.Query, error) {
+	q, err := c.filtered(ctx, "query")
 	if err != nil {
 		return nil, err
 	}
-	o := c.options()
-	if _, err := query.ParseFilter(c.checkedMap("query"), o); err != nil {
-		return nil, err
-	}
-	if _, err := query.ParseValues(c.get("key"), o); err != nil {
-		return nil, err
-	}
-	filter, err := c.hinted(ctx, c.get("hint"), coll.Name(), c.checkedMap("query"))
-	if err != nil {
-		return nil, err
-	}
-	if t := c.session.txn; t != nil {
-		values, err := t.distinct(ctx, coll.Name(), c.text("key"), filter, c.wants())
-		return values, missing(err)
-	}
-	values, err := client.Distinct[client.Raw](ctx, coll, c.text("key"), filter, append(c.wants(), more...)...)
-	if noCollection(err) {
-		err = nil
-	}
-	return values, err
+	q.Want, q.Field = api.WantDistinct, c.text("key")
+	_, err = query.ParseValues(c.get("key"), c.options())
+	return q, err
 }

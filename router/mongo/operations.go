@@ -5,6 +5,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -72,17 +73,13 @@ func namespaceOf(collection, what string) string {
 
 // operations are what runs now on any node, as MongoDB tells it.
 func (c *call) operations(ctx context.Context) ([]any, error) {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	nodes, err := db.Running(ctx)
-	if err != nil {
-		return nil, err
+	running, e := c.engine.Running(ctx, &api.RunningRequest{})
+	if e != nil {
+		return nil, e
 	}
 	kinds := map[string]string{"find": "query", "getMore": "getmore", "update": "update", "delete": "remove", "insert": "insert"}
 	all := []any{}
-	for _, n := range nodes {
+	for _, n := range running.Nodes {
 		for _, q := range n.Queries {
 			kind := kinds[q.What]
 			if kind == "" {
@@ -164,17 +161,19 @@ func runKillOp(ctx context.Context, c *call, r *reply) error {
 	if !ok {
 		return refuse(codeBadValue, "the op is a string such as \"n1:17\", as currentOp tells it, not %s", typeName(c.get("op")))
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	q, err := db.CancelQuery(ctx, id)
-	if err != nil {
-		return err
+	found, e := c.engine.Running(ctx, &api.RunningRequest{Cancel: id})
+	if e != nil {
+		return e
 	}
 	r.string("info", "attempting to kill op")
-	if q == nil {
-		r.string("note", "no operation "+id+" runs")
+	for _, n := range found.Nodes {
+		if n.Error != "" {
+			return api.Refuse(api.CodeUnavailable, "%s: node %s: %s", id, n.Node, n.Error)
+		}
+		if len(n.Queries) > 0 {
+			return nil
+		}
 	}
+	r.string("note", "no operation "+id+" runs")
 	return nil
 }

@@ -57,10 +57,8 @@ type Options struct {
 	// MaxMemory bounds, in bytes, the large commands that are being read and served, and as
 	// much again what cursors hold between two commands. Zero means 256 MiB.
 	MaxMemory int64
-	// Pipelines is the memory for what pipelines gather; nil: as much as MaxMemory. Dir is for
-	// the files of those that gather more; empty: the system's place for temporary files.
+	// Pipelines is the memory for the stages of change streams; nil: as much as MaxMemory.
 	Pipelines *pipeline.Budget
-	Dir       string
 	// Running has the queries that this node answers; nil: nobody sees those of this server.
 	Running *running.Set
 	// MaxCursors is how many cursors may be open; a command that needs one more is

@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -133,10 +135,26 @@ func (s *txnStore) GroupParts(string, pipeline.Ask, doc.Raw) pipeline.Source { r
 
 func (s *txnStore) Cost(context.Context, string, pipeline.Ask) (time.Duration, error) { return 0, nil }
 
-func (s *txnStore) Replace(context.Context, string, pipeline.Source) error {
-	return refuse(codeNotInTransaction, "$out cannot be used in a transaction")
+// Query serves a find or a distinct.
+func (s *txnStore) Query(q *engine.Query) pipeline.Source {
+	opts := s.options(&pipeline.Ask{Let: q.Let, Sort: q.Sort, Skip: int64(q.Skip), Limit: int64(q.Limit)})
+	if q.Want == api.WantDistinct {
+		values, err := s.txn.distinct(s.ctx, q.Collection, q.Field, q.Filter, opts)
+		return &txnValue{pipeline.List([]doc.Raw{pipeline.Array(values)}), missing(err)}
+	}
+	if q.Fields != nil {
+		opts = append(opts, client.Projection(doc.Raw(q.Fields)), client.Bare())
+	}
+	return s.txn.found(s.ctx, q.Collection, q.Filter, opts)
 }
 
-func (s *txnStore) Merge(context.Context, string, *pipeline.Merging, pipeline.Source) error {
-	return refuse(codeNotInTransaction, "$merge cannot be used in a transaction")
+// txnValue is a result, or an error.
+type txnValue struct {
+	pipeline.Source
+	err error
+}
+
+func (v *txnValue) Next(ctx context.Context) (doc.Raw, error) {
+	d, _ := v.Source.Next(ctx)
+	return d, v.err
 }

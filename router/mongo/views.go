@@ -8,7 +8,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/pipeline"
 )
 
 // A view is a pipeline with a name. Its definition is a document:
@@ -33,9 +32,13 @@ func (c *call) createView(ctx context.Context, db *client.DB, name string) error
 			return refuse(codeOptionNotSupported, "The aggregation stage %s in the pipeline is not allowed in a view", first.Key())
 		}
 	}
-	if _, err := pipeline.Parse(steps, c.pipelineEnv(ctx), on); err != nil {
+	q := c.query(ctx, on)
+	q.Pipeline = steps
+	checked, err := c.open(ctx, q)
+	if err != nil {
 		return err
 	}
+	checked.Close()
 	if _, err := db.DescribeCollection(ctx, name); err == nil {
 		return refuse(codeNamespaceExists, "namespace %s already exists", c.namespace())
 	} else if !noCollection(err) {

@@ -56,7 +56,7 @@ func (s *storeGroups) Next(ctx context.Context) (doc.Raw, error) {
 				merged := groupedBy(&env, parts, p.group)
 				merged.parts, s.from = true, merged
 				first, err := merged.Next(ctx)
-				if !tooLarge(err) {
+				if !TooLarge(err) {
 					s.trace.chose("too many groups for one answer: the node that was asked merged them in parts")
 					return first, err
 				}

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -16,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // A job is a pipeline that writes, under a name. A client sends it again if it has lost the answer,
@@ -66,8 +68,9 @@ func (r *jobRecord) count(x item) {
 
 // job is one attempt.
 type job struct {
-	*ClientStore
+	*ClientWriter
 	env     *Env
+	results Results
 	name    string
 	id      string // of the record
 	record  jobRecord
@@ -87,8 +90,68 @@ func requestHash(req *api.AggregateRequest) []byte {
 	return sum[:16]
 }
 
+// Jobs runs the pipelines that write.
+type Jobs struct {
+	// Connect gives the client of the user that a context names, and the node's own if it names none.
+	Connect func(context.Context) (*client.DB, error)
+	Clock   *hlc.Clock
+	Budget  *Budget
+	Dir     string
+
+	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
+}
+
+// Results is an open pipeline.
+type Results interface {
+	Source
+	Time() uint64 // its read timestamp
+}
+
+// Run runs a job from where earlier attempts have left it, and returns its read timestamp. open opens the
+// pipeline at a timestamp, or at a new one if that is 0.
+func (s *Jobs) Run(ctx context.Context, req *api.AggregateRequest, open func(w Writer, at uint64, now time.Time) (Results, error)) (uint64, *api.Error) {
+	failure := func(err error) *api.Error {
+		if e, ok := errors.AsType[*client.Error](err); ok {
+			return &api.Error{Code: e.Code, Message: e.Error(), Mongo: uint32(max(e.Mongo, 0))}
+		}
+		return APIError(ctx, req.Collection, err)
+	}
+	if err := s.prepareJobs(ctx); err != nil {
+		return 0, failure(err)
+	}
+	w := &ClientWriter{Connect: s.Connect}
+	if req.Foreign {
+		w.Options = append(w.Options, client.Foreign())
+	}
+	if len(req.Collation) > 0 {
+		w.Options = append(w.Options, client.Collation(doc.Raw(req.Collation)))
+	}
+	who, _ := auth.UserOf(ctx)
+	for overtaken := false; ; overtaken = true {
+		j := &job{ClientWriter: w, name: req.Job, id: jobID(who.User, req.Job), env: &Env{Budget: s.Budget, Dir: s.Dir, account: &account{}}}
+		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
+		err := j.resume(ctx)
+		if err == nil && !j.record.Done {
+			at := uint64(j.record.At)
+			if mutant.On(mutant.JobReadsAnew) {
+				at = 0
+			}
+			if j.results, err = open(j, at, j.record.Now); err == nil {
+				_, err = j.results.Next(ctx)
+				j.results.Close()
+			}
+		}
+		switch {
+		case err == nil:
+			return uint64(j.record.At), nil
+		case !errors.Is(err, errOvertaken):
+			return 0, j.partly(failure(err), overtaken)
+		}
+	}
+}
+
 // prepareJobs creates the collection of records, and now and then deletes old ones.
-func (s *Service) prepareJobs(ctx context.Context) error {
+func (s *Jobs) prepareJobs(ctx context.Context) error {
 	db, err := s.Connect(auth.Itself(ctx))
 	if err != nil {
 		return err
@@ -140,9 +203,6 @@ func (j *job) resume(ctx context.Context) error {
 		return bad(2, "the job %q was begun with another pipeline (repeat that one, or choose another name)", j.name)
 	}
 	j.record, j.version = r, version
-	if !mutant.On(mutant.JobReadsAnew) {
-		j.At = client.Timestamp(r.At)
-	}
 	return nil
 }
 
@@ -152,7 +212,7 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*client.Tx)
 	if err != nil {
 		return err
 	}
-	next.At, next.Step, next.Used = int64(j.At), j.record.Step+1, db.Now().Time()
+	next.At, next.Step, next.Used = int64(j.results.Time()), j.record.Step+1, db.Now().Time()
 	guard := client.IfVersion(j.version)
 	if j.version == 0 {
 		guard = client.IfAbsent()
@@ -183,7 +243,7 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*client.Tx)
 	}
 }
 
-// Replace is the Store's.
+// Replace implements Writer.
 func (j *job) Replace(ctx context.Context, collection string, docs Source) error {
 	write, err := j.replacement(ctx, collection, docs)
 	if err != nil {
@@ -194,7 +254,7 @@ func (j *job) Replace(ctx context.Context, collection string, docs Source) error
 	return j.commit(ctx, next, write)
 }
 
-// Merge is the Store's. It writes the results in the order of their targets, some in each transaction.
+// Merge implements Writer. It writes the results in the order of their targets, some in each transaction.
 func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
 	db, err := j.Connect(ctx)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
@@ -71,7 +70,7 @@ func (c collections) found(name string, ask Ask) []doc.Raw {
 func (c collections) Find(name string, ask Ask) Source {
 	found := c.found(name, ask)
 	if ask.Sort != nil && (len(found) > 30 && ask.Limit >= pageSize && len(found) < pageSize || c.most > 0 && ask.Limit > c.most) {
-		return tooLargeBehind{List(nil), &client.Error{Code: api.CodeQueryTooLarge}}
+		return tooLargeBehind{List(nil), &api.Error{Code: api.CodeQueryTooLarge}}
 	}
 	return List(found)
 }
@@ -129,7 +128,7 @@ func (c collections) GroupParts(name string, ask Ask, group doc.Raw) Source {
 		}
 	}
 	if len(found) > 30 {
-		return tooLargeBehind{List(parts[:1]), &client.Error{Code: api.CodeQueryTooLarge}}
+		return tooLargeBehind{List(parts[:1]), &api.Error{Code: api.CodeQueryTooLarge}}
 	}
 	return List(parts)
 }
@@ -180,6 +179,7 @@ func fromJSON(t testing.TB, text string) doc.Raw {
 
 func run(t testing.TB, env *Env, collection, pipeline string) ([]doc.Raw, error) {
 	t.Helper()
+	env.Writer, _ = env.Store.(Writer)
 	p, err := Parse(fromJSON(t, pipeline), env, collection)
 	if err != nil {
 		return nil, err
@@ -214,4 +214,11 @@ func TestBudgetTaken(t *testing.T) {
 	if len(s.files) == 0 {
 		t.Error("nothing went to files")
 	}
+}
+
+func filterOf(f doc.Raw) doc.Raw {
+	if f == nil {
+		return doc.EmptyMap()
+	}
+	return f
 }

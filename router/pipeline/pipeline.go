@@ -39,6 +39,10 @@ type Store interface {
 	// Cost is the time of the nodes' CPUs that a Find is expected to take, by the planner's
 	// statistics; 0: it looks up documents by their IDs.
 	Cost(ctx context.Context, collection string, ask Ask) (time.Duration, error)
+}
+
+// Writer stores the results of a pipeline that ends with $out or $merge.
+type Writer interface {
 	// Replace gives a collection these documents and no others, in one step.
 	Replace(ctx context.Context, collection string, docs Source) error
 	// Merge writes documents into a collection.
@@ -59,6 +63,7 @@ type Ask struct {
 type Env struct {
 	Query  query.Options
 	Store  Store
+	Writer Writer
 	Budget *Budget
 	Dir    string // where stages put what memory does not hold; empty: the system's place for temporary files
 	// Memory is how many bytes a stage gathers before it uses files; 0: 64 MiB.
@@ -85,7 +90,7 @@ type Pipeline struct {
 	count       func(n uint64) doc.Raw // makes a document of the number of documents
 	group       *query.Grouping
 
-	writes bool // its last stage writes
+	target string // the collection that its last stage writes; empty: none
 }
 
 // stage makes of a source another one.
@@ -294,7 +299,10 @@ func failed(mongo int32, format string, args ...any) error {
 }
 
 // Writes says that the pipeline ends with $out or $merge.
-func (p *Pipeline) Writes() bool { return p.writes }
+func (p *Pipeline) Writes() bool { return p.target != "" }
+
+// Target returns the collection that the pipeline writes, if it does.
+func (p *Pipeline) Target() string { return p.target }
 
 // Open begins a run.
 func (p *Pipeline) Open() Source { return p.open(p.env.Trace) }

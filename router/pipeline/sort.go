@@ -68,7 +68,7 @@ func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
 	case d != nil:
 		s.given++
 		return d, nil
-	case err == nil && (s.given < pageSize || s.ask.Limit > 0), err != nil && !tooLarge(err):
+	case err == nil && (s.given < pageSize || s.ask.Limit > 0), err != nil && !TooLarge(err):
 		return nil, err
 	}
 	s.Close()

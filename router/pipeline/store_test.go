@@ -13,7 +13,7 @@ import (
 // A message shows an _id as people write it, and not its bytes, which are no text.
 func TestOutTwice(t *testing.T) {
 	one := object(doc.FieldID, int64(5))
-	err := (&ClientStore{}).Replace(t.Context(), "c", List([]doc.Raw{one, one}))
+	err := (&ClientWriter{}).Replace(t.Context(), "c", List([]doc.Raw{one, one}))
 	if want := "two documents have the _id :5"; err == nil || err.Error() != want {
 		t.Errorf("got the error %q, want %q", err, want)
 	}
@@ -25,7 +25,7 @@ func TestOutTooMany(t *testing.T) {
 	for i := range client.MaxTxItems + 1 {
 		all = append(all, object(doc.FieldID, int64(i)))
 	}
-	if err := (&ClientStore{}).Replace(t.Context(), "c", List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {
+	if err := (&ClientWriter{}).Replace(t.Context(), "c", List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {
 		t.Errorf("got the error %v", err)
 	}
 }

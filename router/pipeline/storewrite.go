@@ -11,8 +11,17 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
+// ClientWriter is the Writer of a database client.
+type ClientWriter struct {
+	Connect func(context.Context) (*client.DB, error)
+	Options []client.ReadOption // of all queries; no Let
+	// Stored is an ID and a document as the client library writes them; nil: a document has
+	// its ID in it.
+	Stored func(d doc.Raw) (id string, document doc.Raw, err error)
+}
+
 // parts takes a document apart for a write. One without an _id gets one.
-func (s *ClientStore) parts(d doc.Raw) (string, doc.Raw, error) {
+func (s *ClientWriter) parts(d doc.Raw) (string, doc.Raw, error) {
 	if _, ok := doc.Field(d, doc.FieldID); !ok {
 		d = setPath(d, []string{doc.FieldID}, doc.AppendObjectID(nil, doc.NewObjectID()))
 	}
@@ -27,8 +36,8 @@ func (s *ClientStore) parts(d doc.Raw) (string, doc.Raw, error) {
 	return id, d, err
 }
 
-// Replace is the Store's. It is one transaction, which bounds its size.
-func (s *ClientStore) Replace(ctx context.Context, collection string, docs Source) error {
+// Replace implements Writer. It is one transaction, which bounds its size.
+func (s *ClientWriter) Replace(ctx context.Context, collection string, docs Source) error {
 	write, err := s.replacement(ctx, collection, docs)
 	if err != nil {
 		return err
@@ -41,7 +50,7 @@ func (s *ClientStore) Replace(ctx context.Context, collection string, docs Sourc
 }
 
 // replacement reads all documents, and answers the transaction that gives a collection these and no others.
-func (s *ClientStore) replacement(ctx context.Context, collection string, docs Source) (func(*client.Tx) error, error) {
+func (s *ClientWriter) replacement(ctx context.Context, collection string, docs Source) (func(*client.Tx) error, error) {
 	type one struct {
 		id string
 		d  doc.Raw
@@ -137,8 +146,8 @@ func (c *mergeTarget) UpdateWhere(ctx context.Context, filter, update any, opts 
 	return did, err
 }
 
-// Merge is the Store's. Every document is written by itself.
-func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
+// Merge implements Writer. Every document is written by itself.
+func (s *ClientWriter) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
 	db, err := s.Connect(ctx)
 	if err != nil {
 		return err
@@ -148,7 +157,7 @@ func (s *ClientStore) Merge(ctx context.Context, collection string, how *Merging
 	return PartlyDone(c.written, err)
 }
 
-func (s *ClientStore) mergeInto(ctx context.Context, db *client.DB, c *mergeTarget, how *Merging, docs Source) error {
+func (s *ClientWriter) mergeInto(ctx context.Context, db *client.DB, c *mergeTarget, how *Merging, docs Source) error {
 	if !how.byID() {
 		if err := uniqueBy(ctx, c.Collection, how.On); err != nil {
 			return err
@@ -262,7 +271,7 @@ type updater interface {
 }
 
 // mergeOne changes the document that there is, or does what Missing says.
-func (s *ClientStore) mergeOne(ctx context.Context, c updater, how *Merging, d doc.Raw, id string, insert func() error) error {
+func (s *ClientWriter) mergeOne(ctx context.Context, c updater, how *Merging, d doc.Raw, id string, insert func() error) error {
 	if _, ok := doc.Field(d, doc.FieldID); !ok && how.On[0] == doc.FieldID {
 		v, _ := doc.IDValue(id)
 		d = setPath(d, []string{doc.FieldID}, v)

@@ -123,6 +123,15 @@ func elements(v doc.Raw) (out []doc.Raw) {
 	return out
 }
 
+// Stage returns a stage with its argument.
+func Stage(name string, argument doc.Raw) doc.Raw { return object(name, argument) }
+
+// Array returns the array of some values, such as stages.
+func Array(values []doc.Raw) doc.Raw { return array(values) }
+
+// Elements returns the elements of an array.
+func Elements(v doc.Raw) []doc.Raw { return elements(v) }
+
 // fieldPath checks a path of names, and takes it apart.
 func fieldPath(path string) ([]string, error) {
 	switch {

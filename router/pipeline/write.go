@@ -21,8 +21,8 @@ type Merging struct {
 	Variables func(ctx context.Context, d doc.Raw) (doc.Raw, error)
 }
 
-// target reads where a stage writes to.
-func (p *parser) target(v doc.Raw, empty, special, reserved int32) (string, error) {
+// readTarget reads where a stage writes to.
+func (p *parser) readTarget(v doc.Raw, empty, special, reserved int32) (string, error) {
 	db, name := "", ""
 	if v.Kind() == doc.KindMap {
 		if err := readOptions(v, 40415, map[string]func(doc.Raw) error{"db": text("db", &db, 14), "coll": text("coll", &name, 14)}); err != nil {
@@ -65,13 +65,13 @@ func readOut(p *parser, spec doc.Raw) (stage, error) {
 			}
 		}
 	}
-	name, err := p.target(spec, 73, 17385, 31321)
+	name, err := p.readTarget(spec, 73, 17385, 31321)
 	if err != nil {
 		return nil, err
 	}
-	p.writes = true
+	p.target = name
 	return func(env *Env, from Source) Source {
-		return &writing{from: from, write: func(ctx context.Context) error { return env.Store.Replace(ctx, name, from) }}
+		return &writing{from: from, write: func(ctx context.Context) error { return env.Writer.Replace(ctx, name, from) }}
 	}, nil
 }
 
@@ -123,7 +123,7 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 	if _, ok := doc.Field(into, "coll"); into.Kind() == doc.KindMap && !ok {
 		return nil, bad(5786801, "into needs the field coll")
 	}
-	name, err := p.target(withoutNulls(into), 5786800, 31319, 31320)
+	name, err := p.readTarget(withoutNulls(into), 5786800, 31319, 31320)
 	if err != nil {
 		return nil, err
 	}
@@ -150,9 +150,9 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 			return nil, err
 		}
 	}
-	p.writes = true
+	p.target = name
 	return func(env *Env, from Source) Source {
-		return &writing{from: from, write: func(ctx context.Context) error { return env.Store.Merge(ctx, name, m, from) }}
+		return &writing{from: from, write: func(ctx context.Context) error { return env.Writer.Merge(ctx, name, m, from) }}
 	}, nil
 }
 

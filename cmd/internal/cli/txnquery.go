@@ -171,12 +171,6 @@ func (*txStore) GroupParts(string, pipeline.Ask, doc.Raw) pipeline.Source { retu
 
 func (*txStore) Cost(context.Context, string, pipeline.Ask) (time.Duration, error) { return 0, nil }
 
-func (*txStore) Replace(context.Context, string, pipeline.Source) error { return errWritingPipeline }
-
-func (*txStore) Merge(context.Context, string, *pipeline.Merging, pipeline.Source) error {
-	return errWritingPipeline
-}
-
 // txSource streams one query's documents. The query starts at the first Next.
 type txSource struct {
 	coll   *client.TxCollection

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -58,11 +59,21 @@ func runJob(t *testing.T, db *client.DB, text string, opts ...client.ReadOption)
 	return err
 }
 
+// runMonday runs the job "monday" over sales, and writes through jobs.
+func runMonday(t *testing.T, d *Dev, jobs *pipeline.Jobs, stages string) *api.Error {
+	req := &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, stages), Job: "monday"}
+	_, e := jobs.Run(t.Context(), req, func(w pipeline.Writer, at uint64, now time.Time) (pipeline.Results, error) {
+		q := &engine.Query{FindRequest: api.FindRequest{Collection: req.Collection, AtTime: at}, Pipeline: req.Pipeline, Writer: w, Now: now}
+		return d.nodes[0].engine.NewSession(nil).Query(t.Context(), q)
+	})
+	return e
+}
+
 // attempt runs the job "monday" as a node does, and calls between before the job's second transaction.
-func attempt(t *testing.T, db *client.DB, between func() error) *api.Error {
+func attempt(t *testing.T, d *Dev, db *client.DB, between func() error) *api.Error {
 	t.Helper()
 	steps := 0
-	s := pipeline.Service{Clock: hlc.NewClock(nil), Dir: t.TempDir()}
+	s := &pipeline.Jobs{Clock: hlc.NewClock(nil), Dir: t.TempDir()}
 	s.Connect = func(ctx context.Context) (*client.DB, error) {
 		// After its first commit the attempt reads its record; then it begins the second one.
 		if n, _ := db.Collection("totals").Count(ctx); n > 0 {
@@ -72,7 +83,7 @@ func attempt(t *testing.T, db *client.DB, between func() error) *api.Error {
 		}
 		return db, nil
 	}
-	_, e := s.Serve(t.Context(), nil, &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, addSales), Job: "monday"}, nil)
+	e := runMonday(t, d, s, addSales)
 	if steps < 2 {
 		t.Errorf("the attempt has ended after %d steps: %v", steps, e)
 	}
@@ -86,7 +97,7 @@ func TestJobGoesOn(t *testing.T) {
 	defer stopDev(t, d)
 	db := dial(t, d)
 	putSales(t, db, 1)
-	e := attempt(t, db, func() error { return &client.Error{Code: api.CodeUnavailable} })
+	e := attempt(t, d, db, func() error { return &client.Error{Code: api.CodeUnavailable} })
 	if e == nil || e.Code != api.CodeOutcomeUnknown || !strings.Contains(e.Message, `at least 200 results are written (the same pipeline goes on behind them as the job "monday")`) {
 		t.Errorf("the interrupted attempt: %v", e)
 	}
@@ -109,7 +120,7 @@ func TestJobIsOvertaken(t *testing.T) {
 	defer stopDev(t, d)
 	db := dial(t, d)
 	putSales(t, db, 1)
-	if e := attempt(t, db, func() error { return runJob(t, db, addSales, client.Job("monday")) }); e != nil {
+	if e := attempt(t, d, db, func() error { return runJob(t, db, addSales, client.Job("monday")) }); e != nil {
 		t.Error(e)
 	}
 	wantTotals(t, db, 7)
@@ -133,8 +144,8 @@ func TestJobOut(t *testing.T) {
 	}
 	// A day later the job is forgotten.
 	later := hlc.NewClock(func() time.Time { return time.Now().Add(25 * time.Hour) })
-	s := pipeline.Service{Clock: later, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
-	if _, e := s.Serve(t.Context(), nil, &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, sums), Job: "monday"}, nil); e != nil {
+	s := &pipeline.Jobs{Clock: later, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
+	if e := runMonday(t, d, s, sums); e != nil {
 		t.Fatal(e)
 	}
 	wantTotals(t, db, 70)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"path/filepath"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
@@ -39,7 +38,6 @@ func (n *Node) serveMongo() {
 		MaxConns:    n.files.mongo,
 		Pipelines:   n.pipelines,
 		Running:     n.running,
-		Dir:         filepath.Join(n.cfg.DataDir, dirScratch),
 		Observe:     n.metrics.observeMongo,
 	})
 	n.bg.Go(func() {

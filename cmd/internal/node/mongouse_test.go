@@ -114,8 +114,8 @@ func TestMongoCountOfAll(t *testing.T) {
 		{`{"insert":"c","documents":[{},{},{}]}`, `{"n":3,`}, {`{"count":"c"}`, `{"n":3,`}, {`{"count":"c","query":{},"skip":1}`, `{"n":2,`}, {`{"count":"none"}`, `{"n":0,`},
 	})
 	_, metrics := get(t, "http://"+d.Nodes()[0].HTTPAddr()+"/metrics")
-	if !strings.Contains(metrics, `idb_requests_total{kind="count",outcome="ok",port="own"} 2`) {
-		t.Errorf("%s", regexp.MustCompile(`idb_requests_total.*`).FindAllString(metrics, -1))
+	if queries := regexp.MustCompile(`idb_queries_total\{.*\} [1-9].*`).FindAllString(metrics, -1); len(queries) > 0 || !strings.Contains(metrics, `idb_query_documents_total{what="looked_at"} 0`) {
+		t.Errorf("the counts ran queries: %s", queries)
 	}
 }
 

@@ -293,7 +293,8 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
 		Logins:    n.logins,
-		Aggregate: (&pipeline.Service{Connect: n.own.get, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)}).Serve,
+		Pipelines: n.pipelines, ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
+		Jobs: &pipeline.Jobs{Connect: n.own.get, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)},
 	})
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)

@@ -1,4 +1,4 @@
-package pipeline
+package engine
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 )
 
@@ -19,21 +18,20 @@ func TestHistoryAsked(t *testing.T) {
 		want  int
 	}{
 		{holdAfter / 2, api.CodeOverloaded, 0},
-		{holdAfter + holdTime/2, api.CodeOverloaded, 3},
+		{holdAfter + holdTime/2, api.CodeOverloaded, 4}, // the last one ends it
 		{holdAfter + holdTime/2, api.CodeNotAllowed, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			asked := 0
-			store := &ClientStore{Connect: func(context.Context) (*client.DB, error) {
+			lease := historyLease{hold: func(context.Context, *api.HoldRequest) (*api.HoldReply, *api.Error) {
 				asked++
-				return nil, &client.Error{Code: tc.code}
+				return nil, &api.Error{Code: tc.code}
 			}}
-			from := store.Keep(List(nil))
-			store.readAt(t.Context(), 1)
-			store.readAt(t.Context(), 1)
+			lease.from(t.Context(), 1)
+			lease.from(t.Context(), 1)
 			time.Sleep(tc.lasts)
-			from.Close()
-			from.Close()
+			lease.close()
+			lease.close()
 			time.Sleep(holdTime)
 			if synctest.Wait(); asked != tc.want {
 				t.Errorf("%+v: asked %d times", tc, asked)

@@ -1,0 +1,332 @@
+package engine
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// Query is a find, a count, a distinct or a pipeline, over a collection or a view. A collection that does
+// not exist is empty.
+type Query struct {
+	api.FindRequest         // a count honors Skip and Limit too
+	Pipeline        doc.Raw // an array of stages, which take the place of Filter, Sort and Fields; or nil
+
+	Tx *session.Tx // in which it reads; nil: none
+	// Store, if not nil, serves the reads in a transaction that is no session.Tx.
+	Store interface {
+		pipeline.Store
+		Query(*Query) pipeline.Source
+	}
+	Now    time.Time       // $$NOW of a pipeline; zero means the node's clock
+	Run    *running.Query  // its entry in the list of running queries; may be nil
+	NoDisk bool            // a find leaves its whole sort to the shards
+	Writer pipeline.Writer // of $out and $merge; nil rejects them
+	// Name returns the collection that a stage names, for a protocol with databases. Nil means db.name.
+	Name func(db, name string) (string, error)
+}
+
+// Cursor returns the results of a Query: whole documents, or one integer for a count, or one array for a
+// distinct. It belongs to the principal of its session, and is used by one goroutine at a time.
+type Cursor struct {
+	pipeline.Source
+
+	session  *Session
+	owner    *auth.Principal // receives the results
+	query    Query           // with its views resolved
+	snapshot pipeline.Snapshot
+	history  historyLease
+	scope    auth.Scope      // the permissions when they were last checked
+	checked  *placement.View // against which they were
+	reads    []string        // collections
+	views    map[string]*openView
+	depth    int // of the views that are being parsed
+	uses     []api.IndexUse
+	trace    *pipeline.Trace // of a pipeline with Explain
+	writes   bool
+}
+
+// Query checks a query and returns its cursor, which must be closed. The first Next begins to read.
+// Errors of both are *api.Error, *query.Error, or those of q's functions.
+func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
+	c := &Cursor{session: s, owner: s.caller, query: *q, history: historyLease{hold: s.Hold}, scope: s.e.Auth.ScopeOf(s.caller)}
+	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Once: true, Run: q.Run}
+	if c.snapshot.InTransaction = q.Tx != nil || q.Store != nil; q.Tx != nil {
+		c.snapshot.Reader = txReader{q.Tx}
+	}
+	c.query.Within = q.Run.ID()
+	if err := c.open(ctx); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Cursor) open(ctx context.Context) error {
+	q := &c.query
+	if err := c.inlineView(ctx); err != nil {
+		return err
+	}
+	if q.Pipeline != nil {
+		return c.openPipeline(ctx)
+	}
+	c.reads = []string{q.Collection}
+	if q.Store != nil {
+		c.Source = q.Store.Query(q)
+		return nil
+	}
+	var uses *[]api.IndexUse
+	if q.Explain {
+		uses = &c.uses
+	}
+	switch q.Want {
+	case api.WantCount:
+		c.Source = &singleResult{compute: func(ctx context.Context) (doc.Raw, error) { return c.count(ctx, uses) }}
+	case api.WantDistinct:
+		c.Source = &singleResult{compute: func(ctx context.Context) (doc.Raw, error) {
+			page, err := c.snapshot.Read(ctx, q.FindRequest, uses)
+			if err != nil || len(page.Values) == 0 {
+				return doc.AppendArrayHead(nil, 0), err
+			}
+			return page.Values, nil
+		}}
+	default:
+		c.Source = c.sorted(c.snapshot.Scan(q.FindRequest, uses))
+	}
+	return nil
+}
+
+func (c *Cursor) openPipeline(ctx context.Context) error {
+	q := &c.query
+	env := c.env(ctx, q.Foreign, q.Name)
+	if q.Explain {
+		c.trace = &pipeline.Trace{}
+		env.Trace = c.trace
+	}
+	if q.Collection != "" {
+		if err := c.note(ctx, q.Collection); err != nil {
+			return err
+		}
+	}
+	p, err := pipeline.Parse(q.Pipeline, env, q.Collection)
+	switch {
+	case err != nil:
+		return err
+	case p.Writes() && c.views[p.Target()] != nil:
+		return NotOnView(p.Target())
+	case p.Writes() && q.Writer == nil:
+		return errJobName
+	case p.Writes() && c.snapshot.InTransaction:
+		return mongoError(263, "$out and $merge cannot be used in a transaction")
+	}
+	c.writes, c.Source = p.Writes(), p.Open()
+	switch q.Want {
+	case api.WantCount:
+		c.Source = &singleResult{from: c.Source, compute: c.firstCount(c.Source)}
+	case api.WantDistinct:
+		c.Source = &singleResult{from: c.Source, compute: c.distinct(c.Source, env.Query)}
+	}
+	return nil
+}
+
+// env returns the environment of a pipeline that reads at the cursor's timestamp. Parsing a stage that
+// names a collection tells the cursor so.
+func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name string) (string, error)) *pipeline.Env {
+	q, e := &c.query, c.session.e
+	if q.Now.IsZero() {
+		q.Now = e.Opts.Clock.Now().Time()
+	}
+	c.snapshot.OnRead = c.history.from
+	env := &pipeline.Env{Query: query.Options{Now: q.Now, Foreign: foreign}, Writer: q.Writer, Budget: e.pipelines, Dir: e.scratchDir}
+	if len(q.Let) > 0 {
+		env.Query.Let = q.Let
+	}
+	if len(q.Collation) > 0 {
+		env.Query.Collation = q.Collation
+	}
+	var store pipeline.Store = q.Store
+	if q.Store == nil {
+		store = pipeline.Collections{Snapshot: &c.snapshot, Options: api.FindRequest{
+			Collation: q.Collation, Foreign: foreign, Within: q.Within, PlanOnly: q.PlanOnly,
+			Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
+		}}
+	}
+	env.Store = viewStore{store, c}
+	env.Collection = func(db, collection string) (_ string, err error) {
+		if name != nil {
+			collection, err = name(db, collection)
+		} else if db != "" {
+			collection = db + "." + collection
+		}
+		if err != nil {
+			return "", err
+		}
+		c.snapshot.Once = false
+		return collection, c.note(ctx, collection)
+	}
+	return env
+}
+
+// count counts the documents of a collection.
+func (c *Cursor) count(ctx context.Context, uses *[]api.IndexUse) (doc.Raw, error) {
+	req := c.query.FindRequest
+	req.Skip, req.Limit = 0, 0
+	if doc.Raw(req.Filter).Len() == 0 && req.AtTime == 0 && !req.Explain && !c.snapshot.InTransaction {
+		// The shard groups maintain this number.
+		reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) {
+			return c.session.Count(ctx, &api.CountRequest{Collection: req.Collection, Prefix: req.Prefix})
+		})
+		return c.counted(reply.Count), pipeline.IgnoreMissing(err, false)
+	}
+	page, err := c.snapshot.Read(ctx, req, uses)
+	if err != nil {
+		return nil, err
+	}
+	return c.counted(page.Count), nil
+}
+
+// counted applies Skip and Limit to a count.
+func (c *Cursor) counted(n uint64) doc.Raw {
+	n -= min(n, c.query.Skip)
+	if c.query.Limit > 0 {
+		n = min(n, c.query.Limit)
+	}
+	return doc.AppendInt(nil, int64(n))
+}
+
+// Next returns the next result, or nil at the end. The result is valid until the next call. It may have
+// been read earlier, so Next fails if the principal has lost a read permission since the cursor was opened.
+func (c *Cursor) Next(ctx context.Context) (doc.Raw, error) {
+	d, err := c.Source.Next(ctx)
+	if err != nil || c.writes { // its writes have happened, and it returns nothing
+		return d, err
+	}
+	if v := c.session.e.Opts.Placement.View(); v != c.checked {
+		now := c.session.e.Auth.ScopeOf(c.owner)
+		for _, name := range c.reads {
+			if e := now.Covers(c.scope, name); e != nil {
+				return nil, e
+			}
+		}
+		c.scope, c.checked = now, v
+	}
+	return d, nil
+}
+
+// Close releases the cursor's memory, files and history lease. It may be called more than once.
+func (c *Cursor) Close() {
+	c.Source.Close()
+	c.history.close()
+}
+
+// Time returns the read timestamp, or 0 if no read has fixed one.
+func (c *Cursor) Time() uint64 { return c.snapshot.At }
+
+// Reads returns the collections that the query reads.
+func (c *Cursor) Reads() []string { return c.reads }
+
+// Explanation says how a query with Explain has run so far.
+type Explanation struct {
+	Collection string  // the first that is read
+	Pipeline   doc.Raw // with the stages of views; nil for a find, count or distinct on a collection
+	Stages     []api.StageRun
+	Uses       []api.IndexUse // the plans for Collection
+}
+
+// Explain returns the explanation.
+func (c *Cursor) Explain() Explanation {
+	e := Explanation{Collection: c.query.Collection, Pipeline: c.query.Pipeline, Uses: c.uses}
+	if c.trace != nil {
+		if e.Stages = c.trace.Stages(); len(e.Stages) > 0 {
+			e.Uses = e.Stages[0].Uses
+		}
+	}
+	return e
+}
+
+// singleResult is a source of one result.
+type singleResult struct {
+	compute func(context.Context) (doc.Raw, error) // nil once it has run
+	from    pipeline.Source                        // what compute reads; may be nil
+}
+
+func (s *singleResult) Next(ctx context.Context) (doc.Raw, error) {
+	if s.compute == nil {
+		return nil, nil
+	}
+	defer s.Close()
+	return s.compute(ctx)
+}
+
+func (s *singleResult) Held(bool) int { return 0 }
+
+func (s *singleResult) Close() {
+	if s.compute = nil; s.from != nil {
+		s.from.Close()
+	}
+}
+
+// Documents returns the stored documents that a request finds in a collection, all as of one timestamp.
+func (s *Session) Documents(ctx context.Context, req api.FindRequest) iter.Seq2[*api.Document, error] {
+	return func(yield func(*api.Document, error) bool) {
+		req.NoCursor = true
+		pages := pipeline.Pages{Request: req, Read: func(ctx context.Context, req api.FindRequest) (*api.FindPage, error) {
+			return pageOf((&backend{s: s}).Find(ctx, &req))
+		}}
+		for page := (exec.Batch{}); ; {
+			if err := pages.Next(ctx, &page); err != nil {
+				yield(nil, err)
+				return
+			}
+			if len(page.Docs) == 0 || slices.ContainsFunc(page.Docs, func(d api.Document) bool { return !yield(&d, nil) }) {
+				return
+			}
+		}
+	}
+}
+
+// sessionReader is a session as a pipeline.Reader. It retries transient errors.
+type sessionReader struct{ backend }
+
+func (r *sessionReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
+	return pageOf(r.backend.Find(ctx, req))
+}
+
+func (r *sessionReader) StrictNow(ctx context.Context) (uint64, error) {
+	const snapshotAttempt = 3 // from which on an empty commit takes a consistent snapshot
+	reply, err := r.Commit(ctx, &api.CommitRequest{ID: r.NewRequestID(), Attempt: snapshotAttempt}, false)
+	return reply.Time, err
+}
+
+func pageOf(page api.FindPage, err error) (*api.FindPage, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &page, nil
+}
+
+// txReader is a transaction as a pipeline.Reader.
+type txReader struct{ tx *session.Tx }
+
+func (r txReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
+	return pageOf(r.tx.Query(ctx, *req))
+}
+
+func (r txReader) StrictNow(context.Context) (uint64, error) { return uint64(r.tx.Timestamp()), nil }
+
+// mongoError is a rejected query with the code that MongoDB has for it.
+func mongoError(code uint32, format string, args ...any) *api.Error {
+	e := api.Refuse(api.CodeBadQuery, format, args...)
+	e.Mongo = code
+	return e
+}

@@ -1,0 +1,166 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/pipeline"
+	. "github.com/impossibledb/idb/router/routertest"
+)
+
+func sessionAt(c *FakeCluster, node placement.NodeID) *Session {
+	return Component[*Engine](c.Nodes[node].Router).NewSession(nil)
+}
+
+func rawJSON(t *testing.T, text string) doc.Raw {
+	t.Helper()
+	raw, err := doc.Form2.FromJSON([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return raw
+}
+
+// observedReader calls a function after each request.
+type observedReader struct {
+	pipeline.Reader
+	after func(req *api.FindRequest)
+}
+
+func (r observedReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
+	defer r.after(req)
+	return r.Reader.Find(ctx, req)
+}
+
+// observeQuery returns a query's results as JSON.
+func observeQuery(t *testing.T, s *Session, q *Query, after func(*api.FindRequest)) (results []string) {
+	t.Helper()
+	cur, err := s.Query(t.Context(), q)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cur.Close()
+	cur.snapshot.Reader = observedReader{cur.snapshot.Reader, after}
+	for {
+		d, err := cur.Next(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d == nil {
+			return results
+		}
+		if results = append(results, string(d.JSON())); len(results)%700 == 0 {
+			cur.Held(true) // an idle cursor drops its page
+		}
+	}
+}
+
+func pipelineOver(t *testing.T, collection, stages string) *Query {
+	return &Query{FindRequest: api.FindRequest{Collection: collection, Foreign: true}, Pipeline: rawJSON(t, stages)}
+}
+
+// A document that moves from one collection to another while a pipeline reads them is found in exactly one,
+// also if the first has nothing to find, or does not exist yet.
+func TestPipelineOfOneInstant(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	c.Put("n1", "closed", "other", M{"n": 1})
+	for first, stage := range map[string]string{
+		"closed": `{"$match":{"_id":{"$gt":"a","$lt":"n"}}}`,
+		"find":   `{"$match":{}}`,
+		"count":  `{"$count":"n"}`,
+		"group":  `{"$group":{"_id":"$n"}}`,
+	} {
+		c.Put("n1", "open", "moved", M{"n": 1})
+		reads := 0
+		got := observeQuery(t, sessionAt(c, "n1"), pipelineOver(t, first, `[`+stage+`,{"$unionWith":"open"}]`), func(*api.FindRequest) {
+			if reads++; reads == 1 {
+				c.One("n1", "open", api.WriteItem{Op: api.OpDelete, ID: "moved"})
+				c.Put("n1", first, "moved", M{"n": 1})
+			}
+		})
+		if len(got) != 1 || reads < 2 {
+			t.Errorf("%s: %s after %d reads, want one result", first, got, reads)
+		}
+	}
+}
+
+func TestQuery(t *testing.T) {
+	c := NewFakeCluster(t, 2, 2)
+	const size = 2500
+	for from := 0; from < size; from += 500 {
+		req := &api.WriteRequest{Collection: "c"}
+		for i := from; i < from+500; i++ {
+			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: fmt.Sprintf("%04d", i), RequestID: c.RequestID(), Body: Body(t, M{"n": size - 1 - i, "odd": i % 2})})
+		}
+		if _, err := c.Write("n1", req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := sessionAt(c, "n2")
+
+	t.Run("only a pipeline that reads twice asks for a timestamp", func(t *testing.T) {
+		for stages, once := range map[string]bool{
+			`[{"$match":{"n":1}},{"$group":{"_id":1,"n":{"$sum":1}}}]`:                                      true,
+			`[{"$match":{"n":1}},{"$group":{"_id":"$odd"}}]`:                                                true,
+			`[{"$match":{"n":{"$lt":2}}},{"$skip":1}]`:                                                      true,
+			`[{"$match":{"n":1}},{"$lookup":{"from":"c","localField":"n","foreignField":"n","as":"same"}}]`: false,
+		} {
+			got := observeQuery(t, s, pipelineOver(t, "c", stages), func(req *api.FindRequest) {
+				if req.NoCursor != once || once && req.AtTime != 0 {
+					t.Errorf("%s: NoCursor %v at %d", stages, req.NoCursor, req.AtTime)
+				}
+			})
+			if len(got) != 1 {
+				t.Errorf("%s: %s", stages, got)
+			}
+		}
+	})
+
+	t.Run("pages", func(t *testing.T) {
+		for _, tc := range []struct {
+			sort        string
+			skip, limit uint64
+			first, n    int
+		}{{"", 0, 0, 0, size}, {"", 3, 2100, 3, 2100}, {`{"n":-1}`, 0, 0, 0, size}, {`{"n":-1}`, 7, 2200, 7, 2200}} {
+			q := &Query{FindRequest: api.FindRequest{Collection: "c", Skip: tc.skip, Limit: tc.limit, MaxDocs: 300, Fields: rawJSON(t, `{"_id":1}`)}}
+			if tc.sort != "" {
+				q.Sort = rawJSON(t, tc.sort)
+			}
+			sorts := 0
+			got := observeQuery(t, s, q, func(req *api.FindRequest) {
+				if len(req.Sort) > 0 && !req.PlanOnly {
+					sorts++
+				}
+				c.Put("n1", "c", "0900a", M{"n": 1600}) // too late for the query
+			})
+			c.One("n1", "c", api.WriteItem{Op: api.OpDelete, ID: "0900a"})
+			if len(got) != tc.n || sorts > 1 {
+				t.Fatalf("%+v: %d documents, the shards sorted %d times", tc, len(got), sorts)
+			}
+			for i, d := range got {
+				if want := fmt.Sprintf(`{"_id":"%04d"}`, tc.first+i); d != want {
+					t.Fatalf("%+v: result %d is %s, want %s", tc, i, d, want)
+				}
+			}
+		}
+	})
+
+	t.Run("counts and distinct values", func(t *testing.T) {
+		for want, req := range map[string]api.FindRequest{
+			"2498":  {Collection: "c", Want: api.WantCount, Skip: 2},
+			"4":     {Collection: "c", Want: api.WantCount, Filter: rawJSON(t, `{"odd":1}`), Limit: 4},
+			"0":     {Collection: "missing", Want: api.WantCount},
+			"[0,1]": {Collection: "c", Want: api.WantDistinct, Field: "odd"},
+			"[]":    {Collection: "missing", Want: api.WantDistinct, Field: "odd"},
+		} {
+			if got := observeQuery(t, s, &Query{FindRequest: req}, func(*api.FindRequest) {}); strings.Join(got, " ") != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+	})
+}
