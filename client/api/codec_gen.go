@@ -53,8 +53,14 @@ var kindNames = [lastKind + 1]string{
 	KindUniqueValues:     "unique_values",
 	KindAudit:            "audit",
 	KindSetAudit:         "set_audit",
+	KindSessionBegin:     "session_begin",
+	KindSessionGet:       "session_get",
+	KindSessionQuery:     "session_query",
+	KindSessionWrite:     "session_write",
 	KindReport:           "report",
 	KindRecord:           "record",
+	KindSessionCommit:    "session_commit",
+	KindSessionRollback:  "session_rollback",
 	KindPeerHello:        "peer_hello",
 	KindRaftAppend:       "raft_append",
 	KindRaftVote:         "raft_vote",
@@ -4074,6 +4080,229 @@ func (m *ScanRequest) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *SessionBeginReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = m.Transaction.AppendTo(dst)
+	dst = m.ID.AppendTo(dst)
+	dst = msgp.AppendUint64(dst, m.Born)
+	dst = msgp.AppendUint64(dst, uint64(m.Attempt))
+	return dst
+}
+
+func (m *SessionBeginReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionBeginReply) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.ID.decode(r)
+	m.Born = r.uint64()
+	m.Attempt = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionBeginRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendBool(dst, m.ReadOnly)
+	dst = msgp.AppendUint64(dst, m.AtTime)
+	dst = msgp.AppendUint64(dst, uint64(m.TimeoutMillis))
+	dst = msgp.AppendUint64(dst, uint64(m.IdleMillis))
+	if m.Retry == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Retry.AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *SessionBeginRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionBeginRequest) decode(r *reader) {
+	outer := r.open()
+	m.ReadOnly = r.bool()
+	m.AtTime = r.uint64()
+	m.TimeoutMillis = r.uint32()
+	m.IdleMillis = r.uint32()
+	if r.skipNil() {
+		m.Retry = nil
+	} else {
+		m.Retry = new(SessionBeginReply)
+		m.Retry.decode(r)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionEndRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = m.Transaction.AppendTo(dst)
+	dst = msgp.AppendBytes(dst, m.Token)
+	return dst
+}
+
+func (m *SessionEndRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionEndRequest) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.Token = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionGetRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = m.Transaction.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.ID)
+	dst = msgp.AppendBool(dst, m.ForUpdate)
+	return dst
+}
+
+func (m *SessionGetRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionGetRequest) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.Collection = strings.Clone(r.string())
+	m.ID = strings.Clone(r.id())
+	m.ForUpdate = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionQueryRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = m.Transaction.AppendTo(dst)
+	dst = m.Query.AppendTo(dst)
+	return dst
+}
+
+func (m *SessionQueryRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionQueryRequest) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.Query.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionWriteReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 9)
+	dst = msgp.AppendBytes(dst, m.Token)
+	dst = msgp.AppendUint64(dst, m.Matched)
+	dst = msgp.AppendUint64(dst, m.Modified)
+	dst = appendID(dst, m.UpsertedID)
+	if m.Doc == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Doc.AppendTo(dst)
+	}
+	dst = msgp.AppendUint64(dst, m.Time)
+	if m.Error == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Error.AppendTo(dst)
+	}
+	dst = appendID(dst, m.Next)
+	dst = m.Cost.AppendTo(dst)
+	return dst
+}
+
+func (m *SessionWriteReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionWriteReply) decode(r *reader) {
+	outer := r.open()
+	m.Token = bytes.Clone(r.bytes())
+	m.Matched = r.uint64()
+	m.Modified = r.uint64()
+	m.UpsertedID = strings.Clone(r.id())
+	if r.skipNil() {
+		m.Doc = nil
+	} else {
+		m.Doc = new(Document)
+		m.Doc.decode(r)
+	}
+	m.Time = r.uint64()
+	if r.skipNil() {
+		m.Error = nil
+	} else {
+		m.Error = new(Error)
+		m.Error.decode(r)
+	}
+	m.Next = strings.Clone(r.id())
+	m.Cost.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *SessionWriteRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = m.Transaction.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendArray(dst, len(m.Items))
+	for i := range m.Items {
+		dst = m.Items[i].AppendTo(dst)
+	}
+	if m.Where == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Where.AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *SessionWriteRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SessionWriteRequest) decode(r *reader) {
+	outer := r.open()
+	m.Transaction.decode(r)
+	m.Collection = strings.Clone(r.string())
+	if list := openList(r, &m.Items, nil, "items", MaxItems); m.Items != nil {
+		for i := range m.Items {
+			m.Items[i].decode(r)
+		}
+		r.close(list)
+	}
+	if r.skipNil() {
+		m.Where = nil
+	} else {
+		m.Where = new(WriteWhere)
+		m.Where.decode(r)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *SetAuditRequest) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 3)
 	dst = msgp.AppendString(dst, m.Collection)
@@ -5271,5 +5500,32 @@ func (m *WriteResult) decode(r *reader) {
 	m.Created = r.bool()
 	m.Duplicate = r.bool()
 	m.Doc = r.document()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *WriteWhere) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = m.Query.AppendTo(dst)
+	dst = msgp.AppendBool(dst, m.Delete)
+	dst = appendID(dst, m.UpsertID)
+	dst = msgp.AppendUint64(dst, uint64(m.Return))
+	dst = msgp.AppendBool(dst, m.Batched)
+	return dst
+}
+
+func (m *WriteWhere) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *WriteWhere) decode(r *reader) {
+	outer := r.open()
+	m.Query.decode(r)
+	m.Delete = r.bool()
+	m.UpsertID = strings.Clone(r.id())
+	m.Return = r.uint8()
+	m.Batched = r.bool()
 	r.close(outer)
 }

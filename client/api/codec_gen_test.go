@@ -116,6 +116,13 @@ func everyMessage() []Message {
 		new(RunningRequest),
 		new(ScanPage),
 		new(ScanRequest),
+		new(SessionBeginReply),
+		new(SessionBeginRequest),
+		new(SessionEndRequest),
+		new(SessionGetRequest),
+		new(SessionQueryRequest),
+		new(SessionWriteReply),
+		new(SessionWriteRequest),
 		new(SetAuditRequest),
 		new(Settings),
 		new(SettingsRequest),
@@ -147,5 +154,6 @@ func everyMessage() []Message {
 		new(WriteReply),
 		new(WriteRequest),
 		new(WriteResult),
+		new(WriteWhere),
 	}
 }

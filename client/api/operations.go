@@ -30,6 +30,12 @@ var needs = [lastKind + 1]Need{
 	KindClusterStatus:    {0, OfUsers},
 	KindUnlock:           {0, OfUsers}, // of a transaction whose ID the caller knows
 	KindAggregate:        {0, OfUsers}, // its stages ask for themselves, as the same user
+	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit
+	KindSessionGet:       {0, OfUsers},
+	KindSessionQuery:     {0, OfUsers},
+	KindSessionWrite:     {0, OfUsers},
+	KindSessionCommit:    {0, OfUsers},
+	KindSessionRollback:  {0, OfUsers},
 	KindWrite:            {RightWrite, OnCollection},
 	KindGet:              {RightRead, OnCollection},
 	KindScan:             {RightRead, OnCollection},

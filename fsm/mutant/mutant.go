@@ -28,6 +28,9 @@ type Name string
 const (
 	EngineRetriesUnderNewID Name = "engine-retries-under-new-id" // a commit with an unknown outcome is sent again under another ID
 	EngineForgetsDoubt      Name = "engine-forgets-doubt"        // the rejection of a retry hides that an earlier attempt may have been applied
+	SessionOutcomeAssumed   Name = "session-outcome-assumed"     // a node that does not hold a transaction reports it as aborted
+	SessionKeepsFailedWrite Name = "session-keeps-failed-write"  // a transaction stays open with a part of a failed write
+	SessionOfAnyUser        Name = "session-of-any-user"         // a transaction serves the next user of its connection
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
 
@@ -295,7 +298,7 @@ func Names() []Name {
 	return []Name{
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
-		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld,
+		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser,
 		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
 		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,
 		MajorityRebuilt, SettledLate, EmptyVotes, StrangerRefused, PromotedEarly, OldViewTrusted, FormerStays, LostVotes, LostWelcome, LesserKept, CopyNotedEarly, OthersKept, PartReassigned,

@@ -408,10 +408,7 @@ func (r *Committer) AbortTxn(ctx context.Context, req *api.TxnAbortRequest) (*ap
 	x := &list.Txns[0]
 	reply.ID, reply.Home, reply.State = x.ID, x.Home, x.State
 	if x.Home != api.NoPartition {
-		a, err := r.Step(ctx, &fsm.Txn{ID: txn.ID(x.ID), Partition: placement.PartitionID(x.Home), Settle: &fsm.Settle{Abort: true}})
-		if err == nil {
-			a, err = shardgroup.Inquire(ctx, r, txn.ID(x.ID), placement.PartitionID(x.Home), true, 0, a)
-		}
+		a, err := r.decide(ctx, txn.ID(x.ID), placement.PartitionID(x.Home))
 		if err != nil {
 			return nil, r.ToReadError(err, router.Subject{Collection: fmt.Sprintf("transaction %s, whose coordinator is partition %d", x.ID, x.Home)})
 		}

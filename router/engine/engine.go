@@ -40,6 +40,7 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
+	held       heldTotals
 	contention session.Contention // of the transactions that this node runs
 
 	pipelines    *pipeline.Budget

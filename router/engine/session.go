@@ -17,6 +17,7 @@ import (
 type Session struct {
 	e      *Engine
 	caller *auth.Principal // nil: another node
+	held   heldSet
 }
 
 // NewSession returns a session of a principal. A nil principal is another node, which may do everything.
@@ -29,13 +30,24 @@ func (r *Engine) SessionOf(ctx context.Context) *Session { return r.NewSession(a
 func (s *Session) Principal() *auth.Principal { return s.caller }
 
 // Close releases what the session holds, after its connection has ended.
-func (s *Session) Close() { s.e.Commits.Disconnect(s.caller) }
+func (s *Session) Close() {
+	s.held.close()
+	s.e.Commits.Disconnect(s.caller)
+}
+
+// authorize checks the permissions for a request, and audits a denial.
+func (s *Session) authorize(kind api.Kind, req api.Message) *api.Error {
+	e := s.e.Auth.Authorize(s.caller, kind, req)
+	if e != nil {
+		s.e.Auth.RecordDenial(s.caller, kind, req, e, "")
+	}
+	return e
+}
 
 // run runs a request if the principal may send it.
 func run[Q api.Message, A any](ctx context.Context, s *Session, kind api.Kind, req Q, do func(context.Context, Q) (*A, *api.Error)) (*A, *api.Error) {
 	a := s.e.Auth
-	if e := a.Authorize(s.caller, kind, req); e != nil {
-		a.RecordDenial(s.caller, kind, req, e, "")
+	if e := s.authorize(kind, req); e != nil {
 		return nil, e
 	}
 	a.RecordIntervention(s.caller, req)

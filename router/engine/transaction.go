@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -30,7 +31,10 @@ func (s *Session) WriteWhere(ctx context.Context, w *session.FilterWrite) (sessi
 
 // backend runs the requests of a transaction through a Session, so each is authorized and audited like a
 // client's. Its errors are *api.Error.
-type backend struct{ s *Session }
+type backend struct {
+	s    *Session
+	held *heldTx // pays for the documents that the transaction keeps; may be nil
+}
 
 const (
 	// retryTime is how long a request without a deadline is retried, as while a group elects a leader.
@@ -92,9 +96,12 @@ func (b *backend) Get(ctx context.Context, collection string, ids []string, at h
 		for i := range results {
 			if results[i].Error != nil {
 				docs = append(docs, nil)
-			} else {
-				docs = append(docs, &results[i].Doc)
+				continue
 			}
+			if err := b.held.charge(len(results[i].Doc.Body)); err != nil {
+				return nil, err
+			}
+			docs = append(docs, &results[i].Doc)
 		}
 	}
 	return docs, nil
@@ -167,11 +174,12 @@ func (b *backend) Find(ctx context.Context, req *api.FindRequest) (api.FindPage,
 }
 
 func (b *backend) Evaluate(ctx context.Context, req *api.EvaluateRequest) (api.EvaluateReply, error) {
-	return retryRead(ctx, func() (*api.EvaluateReply, *api.Error) { return b.s.Evaluate(ctx, req) })
+	reply, err := retryRead(ctx, func() (*api.EvaluateReply, *api.Error) { return b.s.Evaluate(ctx, req) })
+	return reply, cmp.Or(err, b.held.charge(len(reply.Body)))
 }
 
 func (b *backend) Lock(ctx context.Context, req *api.LockRequest) (api.LockReply, error) {
-	return retryRead(ctx, func() (*api.LockReply, *api.Error) {
+	reply, err := retryRead(ctx, func() (*api.LockReply, *api.Error) {
 		reply, e := b.s.Lock(ctx, req)
 		if e != nil {
 			return nil, e
@@ -182,6 +190,7 @@ func (b *backend) Lock(ctx context.Context, req *api.LockRequest) (api.LockReply
 		}
 		return reply, nil
 	})
+	return reply, cmp.Or(err, b.held.charge(len(reply.Result.Doc.Body)))
 }
 
 func (b *backend) Unlock(ctx context.Context, req *api.UnlockRequest) {

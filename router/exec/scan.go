@@ -161,7 +161,8 @@ func (s *scanning) checkCursor(ctx context.Context) *api.Error {
 	switch {
 	case s.from.collection != s.coll.ID:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to another collection, or to one that was dropped (restart the scan without a cursor)", subj)
-	case uint64(s.from.time) < s.coll.CreatedAt && s.view.Journal.From == 0: // a restore reuses numbers
+	case uint64(s.from.time) < s.coll.CreatedAt && s.view.Journal.From == 0 && // a restore reuses numbers
+		uint64(s.from.time) != s.req.AtTime: // a transaction may have created the collection
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor is older than the collection, so it is from another cluster (start the scan again without one)", subj)
 	case s.from.prefix != s.req.Prefix || s.from.reverse != s.req.Reverse:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan with another prefix or direction (use those of the first page)", subj)

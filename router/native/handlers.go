@@ -51,13 +51,14 @@ var handlers = map[api.Kind]handler{
 	api.KindSetAudit:         unary((*engine.Session).SetAudit),
 	api.KindLogin:            unary((*engine.Session).Login),
 
-	api.KindUnlock: func(ctx context.Context, s *engine.Session, body []byte, _ router.Send) (api.Message, error) {
-		var req api.UnlockRequest
-		if err := api.Decode(body, &req); err != nil {
-			return nil, err
-		}
-		return response(nil, s.Unlock(ctx, &req))
-	},
+	api.KindSessionBegin:    unary((*engine.Session).SessionBegin),
+	api.KindSessionGet:      unary((*engine.Session).SessionGet),
+	api.KindSessionQuery:    streaming((*engine.Session).SessionQuery),
+	api.KindSessionWrite:    unary((*engine.Session).SessionWrite),
+	api.KindSessionCommit:   unary((*engine.Session).SessionCommit),
+	api.KindSessionRollback: noResult((*engine.Session).SessionRollback),
+
+	api.KindUnlock: noResult((*engine.Session).Unlock),
 	api.KindClusterStatus: func(ctx context.Context, s *engine.Session, _ []byte, _ router.Send) (api.Message, error) {
 		return response(s.ClusterStatus(ctx))
 	},
@@ -85,6 +86,13 @@ type request[M any] interface {
 func unary[M any, Q request[M], A api.Message](method func(*engine.Session, context.Context, Q) (A, *api.Error)) handler {
 	return streaming(func(s *engine.Session, ctx context.Context, req Q, _ router.Send) (A, *api.Error) {
 		return method(s, ctx, req)
+	})
+}
+
+// noResult returns the handler of a method whose response is empty.
+func noResult[M any, Q request[M]](method func(*engine.Session, context.Context, Q) *api.Error) handler {
+	return unary(func(s *engine.Session, ctx context.Context, req Q) (api.Message, *api.Error) {
+		return nil, method(s, ctx, req)
 	})
 }
 

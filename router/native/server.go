@@ -51,6 +51,10 @@ func (r *Server) session(conn *wire.ConnInfo) *engine.Session {
 
 // ServeWire serves one request of a connection.
 func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Responder) {
+	if req.Kind.Session() && req.Conn != nil && req.Conn.Version == 1 {
+		_ = resp.Fail(api.Refuse(api.CodeUnsupported, "session messages need protocol 2")) // the client may be gone
+		return
+	}
 	send := func(part api.Message) error { return resp.SendMessage(part) }
 	message, err := serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
 	if err != nil {

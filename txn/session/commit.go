@@ -45,6 +45,16 @@ func (tx *Tx) Commit(ctx context.Context) (api.CommitReply, error) {
 	return reply, nil
 }
 
+// Coordinator binds the collection of the first write, and returns it with that document's ID. In a
+// transaction from Begin, the partition of this document decides the commit. Something must have been written.
+func (tx *Tx) Coordinator(ctx context.Context) (Binding, string, error) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	c := tx.coordinator
+	err := c.binding.Bind(ctx, tx.backend)
+	return c.binding, c.writes.all[0].key, err
+}
+
 // Result returns the reply of a successful commit, also if Transact committed.
 func (tx *Tx) Result() api.CommitReply {
 	tx.mu.Lock()

@@ -132,7 +132,7 @@ func (cur *Cursor) fetchLocked(ctx context.Context) error {
 	tx, req := cur.tx, cur.req
 	continued := len(cur.page.Cursor) > 0
 	if continued {
-		req.Cursor, req.After = cur.page.Cursor, ""
+		req.Cursor, req.After, req.AtTime = cur.page.Cursor, "", uint64(tx.readAt)
 	}
 	if req.Limit > 0 {
 		req.Limit -= cur.fetched

@@ -35,6 +35,8 @@ type Options struct {
 	Born hlc.Timestamp
 	// ID is the transaction's ID, for Begin. Zero means a new one.
 	ID api.RequestID
+	// Attempt counts from 1 for a caller of Begin that retries by itself. Later attempts avoid conflicts better.
+	Attempt uint32
 	// Label identifies the transaction in its change events.
 	Label []byte
 	// CheckUnique reports a duplicate unique value at the write, which fails the transaction.
@@ -95,7 +97,7 @@ type collection struct {
 func Begin(b Backend, o Options) *Tx {
 	o.Timeout = cmp.Or(max(o.Timeout, 0), DefaultTimeout)
 	o.ReadOnly = o.ReadOnly || o.At != 0
-	tx := &Tx{backend: b, opts: o, id: o.ID, born: o.Born, attempt: 1, readAt: max(o.At, o.From), deadline: time.Now().Add(o.Timeout)}
+	tx := &Tx{backend: b, opts: o, id: o.ID, born: o.Born, attempt: max(o.Attempt, 1), readAt: max(o.At, o.From), deadline: time.Now().Add(o.Timeout)}
 	if tx.id == (api.RequestID{}) {
 		tx.id = b.NewRequestID()
 	}

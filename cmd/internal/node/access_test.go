@@ -59,6 +59,13 @@ var decisions = map[api.Kind]struct {
 	api.KindCollection:       {&api.CollectionRequest{Name: "secret"}, anyUser},
 	api.KindLeaders:          {&api.LeadersRequest{Leaders: 99}, "operate"},
 	api.KindFind:             {&api.FindRequest{Collection: "secret"}, "read"},
+	api.KindUniqueValues:     {&api.UniqueValuesRequest{Collection: "secret"}, "write"},
+	api.KindSessionBegin:     {&api.SessionBeginRequest{}, anyUser},
+	api.KindSessionGet:       {&api.SessionGetRequest{Collection: "secret"}, "read"},
+	api.KindSessionQuery:     {&api.SessionQueryRequest{}, anyUser},                                                                                                  // in a transaction: TestSessionMessages
+	api.KindSessionWrite:     {&api.SessionWriteRequest{Collection: "secret", Where: &api.WriteWhere{Query: api.FindRequest{Prefix: "none"}, Delete: true}}, "read"}, // and write, if a document matches
+	api.KindSessionCommit:    {&api.SessionEndRequest{}, anyUser},
+	api.KindSessionRollback:  {&api.SessionEndRequest{}, anyUser},
 	api.KindAggregate:        {&api.AggregateRequest{Collection: "secret", Pipeline: []byte{0x90}}, "read"},
 	api.KindJoin:             {&api.JoinRequest{}, anybody},
 	api.KindMembers:          {&api.MembersRequest{}, "operate"},

@@ -69,6 +69,7 @@ var (
 	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
+	sessionMessages = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestSessionMessages$", seconds: 60}
 	lostLocks       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestLostLockShowsOneInstant$", seconds: 60}
 	parts           = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestEveryPartIsMissed$", seconds: 60}
 	offers          = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestTransferToNobody$", seconds: 60}
@@ -353,6 +354,9 @@ var table = []row{
 	{mutant.EngineRetriesUnderNewID, "the engine sends a commit with an unknown outcome again under another ID", engineCommits, `applied twice`, 3},
 	{mutant.EngineForgetsDoubt, "the engine reports a commit as rejected although an earlier attempt was lost", engineCommits, `reported as not done`, 3},
 	{mutant.ReleasedValueHeld, "a unique value that the transaction has released still counts as a duplicate", uniqueAtWrite, `but the model says`, 3},
+	{mutant.SessionOutcomeAssumed, "a node that does not hold a transaction reports it as aborted", sessionMessages, `a committed transaction is reported as`, 3},
+	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
+	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
 	{mutant.OwnUnseen, "a transaction's query does not see what the transaction has written", findOwn, `own documents`, 3},
