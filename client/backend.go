@@ -64,15 +64,7 @@ func (b *backend) refresh(ctx context.Context, name string, number uint32) {
 }
 
 func (b *backend) Get(ctx context.Context, collection string, ids []string, at Timestamp) ([]*api.Document, error) {
-	c := Collection{db: b.db(), name: collection}
-	found, err := c.GetMany(ctx, ids, AtTimestamp(at))
-	docs, values := make([]*api.Document, len(found)), make([]api.Document, len(found))
-	for i, d := range found {
-		if d != nil {
-			values[i], docs[i] = d.message(), &values[i]
-		}
-	}
-	return docs, err
+	return b.db().Collection(collection).getMany(ctx, ids, reading{atTime: uint64(at)})
 }
 
 func (b *backend) Scan(ctx context.Context, req api.ScanRequest) iter.Seq2[api.Document, error] {

@@ -113,12 +113,29 @@ func (c *Collection) GetMany(ctx context.Context, ids []string, opts ...ReadOpti
 			return nil, e
 		}
 	}
-	r := readingOf(opts)
+	return documentsOf(c.getMany(ctx, ids, readingOf(opts)))
+}
+
+// documentsOf converts the result of a read by IDs.
+func documentsOf(found []*api.Document, err error) ([]*Document, error) {
+	if err != nil {
+		return nil, err
+	}
+	docs, values := make([]*Document, len(found)), make([]Document, len(found))
+	for i, d := range found {
+		if d != nil {
+			values[i], docs[i] = documentAs(d), &values[i]
+		}
+	}
+	return docs, nil
+}
+
+func (c *Collection) getMany(ctx context.Context, ids []string, r reading) ([]*api.Document, error) {
 	ctx, cancel := c.db.bound(ctx)
 	if cancel != nil {
 		defer cancel()
 	}
-	m := manyGets{c: c, ids: ids, docs: make([]*Document, len(ids)), reading: r}
+	m := manyGets{c: c, ids: ids, docs: make([]*api.Document, len(ids)), reading: r}
 	all := make([]int, len(ids))
 	for i := range all {
 		all[i] = i
@@ -143,7 +160,7 @@ func (c *Collection) GetMany(ctx context.Context, ids []string, opts ...ReadOpti
 type manyGets struct {
 	c       *Collection
 	ids     []string
-	docs    []*Document
+	docs    []*api.Document
 	reading reading
 
 	mu    sync.Mutex
@@ -243,7 +260,7 @@ func (c *Collection) together(parts [][]int, ids []string) [][]int {
 type getMany struct {
 	c     *Collection
 	ids   []string
-	docs  []*Document
+	docs  []*api.Document
 	left  []int // indexes without an answer; if mixed, those of the first's group come first
 	mixed bool
 	first int   // if mixed: how many of left are of the first's group
@@ -313,12 +330,10 @@ func (x *getMany) Read(body []byte, lost bool) error {
 	var wait, room *api.Error
 	left := x.left[:0]
 	asked := len(x.left)
-	read := make([]Document, asked)
 	for k, i := range x.left {
 		r := &x.reply.Results[k]
 		if r.Error == nil {
-			read[k] = documentAs(&r.Doc)
-			x.docs[i] = &read[k]
+			x.docs[i] = &r.Doc
 			continue
 		}
 		others := x.mixed && k >= x.first

@@ -64,17 +64,7 @@ func (c *TxCollection) GetMany(ctx context.Context, ids []string) ([]*Document, 
 			return nil, e
 		}
 	}
-	found, err := c.tx.s.GetMany(ctx, c.name, ids)
-	if err != nil {
-		return nil, err
-	}
-	docs, values := make([]*Document, len(ids)), make([]Document, len(ids))
-	for i, d := range found {
-		if d != nil {
-			values[i], docs[i] = documentAs(d), &values[i]
-		}
-	}
-	return docs, nil
+	return documentsOf(c.tx.s.GetMany(ctx, c.name, ids))
 }
 
 // GetForUpdate reads the newest version of a document and locks it until the
