@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/workers"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -113,10 +114,9 @@ type Router struct {
 	Opts Options
 	Log  hclog.Logger
 
-	Room     *Room // memory for documents that are read
-	Returned *Room // memory for documents that writes return; separate, because writes wait for a log
-	Workers  *workers.Pool[func()]
-	Loads    Loads
+	Memory  memory.Budget
+	Workers *workers.Pool[func()]
+	Loads   Loads
 
 	// Background ends with Close. It is for work that outlives its request.
 	Background context.Context
@@ -134,7 +134,7 @@ type Router struct {
 func New(o Options) *Router {
 	o = o.withDefaults()
 	r := &Router{
-		Opts: o, Log: o.Logger, Room: NewRoom(o.AnswerMemory), Returned: NewRoom(o.AnswerMemory),
+		Opts: o, Log: o.Logger, Memory: memory.NewBudget(o.AnswerMemory),
 		Workers:  workers.New(func(f func()) { f() }),
 		handlers: map[api.Kind]PeerHandler{}, leaders: map[placement.GroupID]placement.NodeID{},
 	}

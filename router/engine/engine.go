@@ -20,9 +20,7 @@ type Options struct {
 	Admin  admin.ServiceOptions
 	// Logins check passwords. Nil: nobody can log in.
 	Logins *auth.Logins
-	// Pipelines is the memory of pipelines; nil means no bound. ScratchDir has the files of those that need
-	// more; empty means the system's temporary directory.
-	Pipelines  *pipeline.Budget
+	// ScratchDir has the files of queries that spill; empty means the system's temporary directory.
 	ScratchDir string
 	// Jobs runs the pipelines of the native protocol that write. Nil: they are rejected.
 	Jobs *pipeline.Jobs
@@ -43,7 +41,6 @@ type Engine struct {
 	held       heldTotals
 	contention session.Contention // of the transactions that this node runs
 
-	pipelines    *pipeline.Budget
 	scratchDir   string
 	pipelineJobs *pipeline.Jobs
 }
@@ -51,13 +48,16 @@ type Engine struct {
 // New returns an engine. It starts no goroutine.
 func New(o Options) *Engine {
 	r := router.New(o.Router)
-	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), pipelines: o.Pipelines, scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
 	e.Tasks = tasks.New(r, e.Commits, e.Reads, e.Writes)
 	e.Admin = admin.NewService(r, e.Auth, o.Admin)
+	if o.Jobs != nil {
+		o.Jobs.Budget, o.Jobs.Dir = r.Memory.Operators, o.ScratchDir
+	}
 	r.Handle(api.KindGroupIndexes, e.serveProgress)
 	return e
 }

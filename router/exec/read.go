@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -49,7 +50,7 @@ type lookup struct {
 	view    *placement.View
 	coll    *placement.Collection
 	results []api.GetResult
-	share   router.Share
+	share   memory.Response
 	whole   bool // it has waited for room for the largest document
 }
 
@@ -94,7 +95,7 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 	if req.MaxBytes != 0 {
 		most = min(most, int64(req.MaxBytes))
 	}
-	l := &lookup{r: r, req: req, view: v, coll: c, results: make([]api.GetResult, len(req.IDs)), share: router.Share{Room: r.Room, Most: most}}
+	l := &lookup{r: r, req: req, view: v, coll: c, results: make([]api.GetResult, len(req.IDs)), share: memory.Response{Pool: r.Memory.Reads, Max: most}}
 	defer l.share.Release()
 	todo := make([]int, 0, len(req.IDs))
 	for i, id := range req.IDs {
@@ -182,11 +183,11 @@ func (l *lookup) starved(ctx context.Context) bool {
 
 // document is how large one may be for which there has to be room.
 func (l *lookup) document() int64 {
-	most := min(l.r.MaxDocument(), l.share.Most)
+	most := min(l.r.MaxDocument(), l.share.Max)
 	if l.whole {
 		return most
 	}
-	return min(most, router.UsualBytes)
+	return min(most, memory.UsualBytes)
 }
 
 // reroute takes a newer view. It asks the placement leader if partitions were routed by an old
@@ -464,7 +465,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 		limit = defaultVersions
 	}
 	s := router.Subject{Collection: req.Collection, ID: req.ID}
-	mine := router.Share{Room: r.Room, Most: router.HistoryBytes + r.MaxDocument()}
+	mine := memory.Response{Pool: r.Memory.Reads, Max: router.HistoryBytes + r.MaxDocument()}
 	defer mine.Release()
 	var p router.Backoff
 	for {
@@ -483,7 +484,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 					return err
 				}
 				defer s.Close()
-				if !mine.Begin(ctx, mine.Most) {
+				if !mine.Begin(ctx, mine.Max) {
 					return shardgroup.ErrTimeout
 				}
 				reply.Versions, reply.More, err = s.History(key, req.Before, limit, req.NoBody)

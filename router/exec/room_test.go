@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/memory"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -175,13 +176,12 @@ func TestAnswerMemory(t *testing.T) {
 				}()
 			}
 			Until(t, "the room to be full", func() bool {
-				room := r.Room
+				room := r.Memory.Reads
 				if x.kind == api.KindWrite {
-					room = r.Returned
+					room = r.Memory.Writes
 				}
-				room.Mu.Lock()
-				defer room.Mu.Unlock()
-				return stopped.Load() > 0 && int(stopped.Load())+len(room.Waiting) >= heavy
+				_, waiting := room.Usage()
+				return stopped.Load() > 0 && int(stopped.Load())+waiting >= heavy
 			})
 			if took := held() - before; took > heavyMemory+heavySlack {
 				t.Errorf("%d requests hold %d MiB, %d are granted", heavy, took>>20, heavyMemory>>20)
@@ -191,9 +191,9 @@ func TestAnswerMemory(t *testing.T) {
 			if answered.Load() != heavy {
 				t.Errorf("%d of %d were answered", answered.Load(), heavy)
 			}
-			for _, room := range []*router.Room{r.Room, r.Returned} {
-				if room.Free != heavyMemory {
-					t.Errorf("%d of %d bytes are free in the end", room.Free, heavyMemory)
+			for _, room := range []*memory.Pool{r.Memory.Reads, r.Memory.Writes} {
+				if used, _ := room.Usage(); used != 0 {
+					t.Errorf("%d of %d bytes are used in the end", used, heavyMemory)
 				}
 			}
 		})
@@ -281,8 +281,8 @@ func TestForwardedAnswerMemory(t *testing.T) {
 	if came != len(ids) {
 		t.Errorf("%d of %d documents came to a request that was alone", came, len(ids))
 	}
-	if r.Room.Free != heavyMemory {
-		t.Errorf("%d of %d bytes are free in the end", r.Room.Free, heavyMemory)
+	if used, _ := r.Memory.Reads.Usage(); used != 0 {
+		t.Errorf("%d of %d bytes are used in the end", used, heavyMemory)
 	}
 }
 

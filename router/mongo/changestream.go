@@ -116,7 +116,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 			return refuse(codeIllegalOperation, "%s is not permitted in a $changeStream pipeline", one.Key())
 		}
 	}
-	p, err := pipeline.Parse(rest, &pipeline.Env{Query: c.options(), Budget: c.s.o.Pipelines}, "")
+	p, err := pipeline.Parse(rest, &pipeline.Env{Query: c.options(), Budget: c.s.o.Engine.Memory.Operators}, "")
 	if err != nil {
 		return err
 	}

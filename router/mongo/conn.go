@@ -117,7 +117,7 @@ func (c *conn) run() {
 		}
 		w.begin()
 		err = c.serve(f)
-		c.s.frames.give(f.held)
+		c.s.frames.Release(f.held)
 		if err != nil {
 			c.end()
 			_ = c.nc.Close()
@@ -211,7 +211,7 @@ func (c *conn) read(r *bufio.Reader) (*incoming, error) {
 			return nil, errors.New("a large command from a client that has not logged in")
 		}
 		f.held = int64(size + whole)
-		if err := c.s.frames.take(c.ctx, f.held); err != nil {
+		if !c.s.frames.Wait(c.ctx, f.held) {
 			return nil, nil
 		}
 	}
@@ -221,13 +221,13 @@ func (c *conn) read(r *bufio.Reader) (*incoming, error) {
 		from = steady{r, c}
 	}
 	if err := f.read(from, size); err != nil {
-		c.s.frames.give(f.held)
+		c.s.frames.Release(f.held)
 		return nil, stalled(err)
 	}
 	c.readBy(time.Time{})
 	if whole > 0 {
 		if err := f.unpack(whole); err != nil {
-			c.s.frames.give(f.held)
+			c.s.frames.Release(f.held)
 			return nil, err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/running"
 )
 
@@ -54,11 +54,9 @@ type Options struct {
 
 	// MaxConns is how many connections there may be; more are closed. Zero means 4096.
 	MaxConns int
-	// MaxMemory bounds, in bytes, the large commands that are being read and served, and as
-	// much again what cursors hold between two commands. Zero means 256 MiB.
+	// MaxMemory bounds, in bytes, what cursors hold between two commands. Without an Engine it also bounds
+	// large commands. Zero means 256 MiB.
 	MaxMemory int64
-	// Pipelines is the memory for the stages of change streams; nil: as much as MaxMemory.
-	Pipelines *pipeline.Budget
 	// Running has the queries that this node answers; nil: nobody sees those of this server.
 	Running *running.Set
 	// MaxCursors is how many cursors may be open; a command that needs one more is
@@ -99,9 +97,6 @@ func (o Options) withDefaults() Options {
 	if o.MaxMemory <= 0 {
 		o.MaxMemory = 256 << 20
 	}
-	if o.Pipelines == nil {
-		o.Pipelines = pipeline.NewBudget(o.MaxMemory)
-	}
 	if o.MaxCursors <= 0 {
 		o.MaxCursors = 100_000
 	}
@@ -130,7 +125,7 @@ func (o Options) withDefaults() Options {
 type Server struct {
 	o       Options
 	process doc.ObjectID // names this process to drivers
-	frames  *budget      // for large commands
+	frames  *memory.Pool // for large commands
 	cursors *cursors
 
 	counters     counters
@@ -160,9 +155,13 @@ type Server struct {
 // NewServer makes a server. It must be closed.
 func NewServer(o Options) *Server {
 	o = o.withDefaults()
+	frames := memory.NewPool(o.MaxMemory)
+	if o.Engine != nil {
+		frames = o.Engine.Memory.Messages
+	}
 	s := &Server{
 		o: o, process: doc.NewObjectID(),
-		frames:  newBudget(o.MaxMemory),
+		frames:  frames,
 		cursors: newCursors(o.MaxCursors, int(o.MaxMemory), o.CursorTimeout),
 		records: records{connect: o.Administer}, transactions: transactions{room: o.MaxMemory, of: make(map[string]*transaction)},
 		conns: make(map[*conn]struct{}), leaving: make(chan struct{}),

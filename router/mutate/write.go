@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -47,7 +48,7 @@ type batch struct {
 	bytes   atomic.Uint64
 	most    atomic.Int64 // groups that one item was about
 
-	share router.Share // of documents returned
+	share memory.Response // of documents returned
 }
 
 // InternalWrite is a write of this node's own.
@@ -68,7 +69,7 @@ func (r *Writer) Write(ctx context.Context, caller *auth.Principal, req *api.Wri
 	if e != nil {
 		return nil, e
 	}
-	b := &batch{r: r, req: req, caller: caller, results: make([]api.WriteResult, len(req.Items)), share: router.Share{Room: r.Returned, Most: MaxReturnedBytes}}
+	b := &batch{r: r, req: req, caller: caller, results: make([]api.WriteResult, len(req.Items)), share: memory.Response{Pool: r.Memory.Writes, Max: MaxReturnedBytes}}
 	defer b.share.Release()
 	todo := make([]int, 0, len(req.Items))
 	for i := range req.Items {
@@ -320,7 +321,7 @@ func (b *batch) returnable(i int) int64 {
 	case it.Op == api.OpPut || it.Op == api.OpInsert:
 		return int64(len(it.Body))
 	}
-	return min(router.UsualBytes, int64(b.r.Limits(b.view).MaxBytes))
+	return min(memory.UsualBytes, int64(b.r.Limits(b.view).MaxBytes))
 }
 
 func (b *batch) sendPart(ctx context.Context, id placement.GroupID, items []int, turn int) {

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/memory"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/shardgroup"
 )
@@ -357,7 +358,7 @@ func TestOrderedThroughMove(t *testing.T) {
 		{Op: api.OpInsert, ID: "there", Body: Body(t, M{}), RequestID: c.RequestID()},
 		{Op: api.OpInsert, ID: next, Body: Body(t, M{}), RequestID: c.RequestID()},
 	}}
-	b := &batch{r: Component[*Writer](n.Router), req: req, view: old, coll: coll, results: make([]api.WriteResult, 2), share: router.Share{Room: n.Router.Returned, Most: MaxReturnedBytes}}
+	b := &batch{r: Component[*Writer](n.Router), req: req, view: old, coll: coll, results: make([]api.WriteResult, 2), share: memory.Response{Pool: n.Router.Memory.Writes, Max: MaxReturnedBytes}}
 	b.ordered(ctx, []int{0, 1})
 	for i, want := range []api.Code{api.CodeAlreadyExists, api.CodeNotAttempted} {
 		if e := b.results[i].Error; e == nil || e.Code != want {

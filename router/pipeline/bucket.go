@@ -197,7 +197,7 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 		return nil, err
 	}
 	return func(env *Env, from Source) Source {
-		return &buckets{of: b, from: from, sorter: sorter{memory: memory{env: env}}}
+		return &buckets{of: b, from: from, sorter: sorter{memory: stageMemory{env: env}}}
 	}, nil
 }
 
@@ -284,7 +284,7 @@ func (b *buckets) fill(ctx context.Context) (doc.Raw, error) {
 	size := max(1, int64(math.Round(float64(b.count)/float64(b.of.buckets))))
 	groups := b.of.group.Begin()
 	least, most := b.next.value, b.next.value
-	memory := memory{env: b.sorter.memory.env}
+	memory := stageMemory{env: b.sorter.memory.env}
 	defer memory.free()
 	take := func() error {
 		most = b.next.value

@@ -47,7 +47,7 @@ func readFacet(p *parser, spec doc.Raw) (stage, error) {
 		all = append(all, facet{name, one})
 	}
 	return func(env *Env, from Source) Source {
-		return &faceted{of: all, trace: env.Trace, input: &spool{from: from, memory: memory{env: env}}}
+		return &faceted{of: all, trace: env.Trace, input: &spool{from: from, memory: stageMemory{env: env}}}
 	}, nil
 }
 
@@ -93,7 +93,7 @@ func (f *faceted) Close() {
 // bytes, of which these have some already.
 func gather(ctx context.Context, env *Env, from Source, some, most int) (doc.Raw, error) {
 	defer from.Close()
-	memory := memory{env: env}
+	memory := stageMemory{env: env}
 	defer memory.free()
 	const head = 5 // bytes that an array's head has at most
 	n, all := 0, make([]byte, head)
@@ -126,7 +126,7 @@ func gather(ctx context.Context, env *Env, from Source, some, most int) (doc.Raw
 // spool keeps documents to be read several times, in memory or in a file.
 type spool struct {
 	from   Source
-	memory memory
+	memory stageMemory
 	docs   []doc.Raw
 	size   int
 	file   *file // has the documents behind docs; nil: there are none

@@ -168,7 +168,7 @@ func readDensify(p *parser, spec doc.Raw) (stage, error) {
 		return nil, err
 	}
 	return func(env *Env, from Source) Source {
-		return &dense{of: d, from: from, sorter: sorter{memory: memory{env: env}}}
+		return &dense{of: d, from: from, sorter: sorter{memory: stageMemory{env: env}}}
 	}, nil
 }
 

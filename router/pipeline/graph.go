@@ -98,7 +98,7 @@ func (f *followed) Next(ctx context.Context) (doc.Raw, error) {
 		return nil, err
 	}
 	d = bytes.Clone(d)
-	memory := memory{env: f.env}
+	memory := stageMemory{env: f.env}
 	defer memory.free()
 	found, err := f.follow(ctx, d, &memory)
 	if err != nil {
@@ -108,7 +108,7 @@ func (f *followed) Next(ctx context.Context) (doc.Raw, error) {
 }
 
 // follow finds all documents that one leads to, step by step.
-func (f *followed) follow(ctx context.Context, d doc.Raw, memory *memory) (doc.Raw, error) {
+func (f *followed) follow(ctx context.Context, d doc.Raw, memory *stageMemory) (doc.Raw, error) {
 	g := f.of
 	v, err := g.start.EvalContext(ctx, d, doc.Meta{})
 	if err != nil {

@@ -26,7 +26,7 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 }
 
 func groupedBy(env *Env, from Source, by *query.Grouping) *grouped {
-	return &grouped{from: from, by: by, groups: by.Begin(), memory: memory{env: env}}
+	return &grouped{from: from, by: by, groups: by.Begin(), memory: stageMemory{env: env}}
 }
 
 // storeGroups are the groups that the store makes. If there are too many, it gives the
@@ -124,7 +124,7 @@ type grouped struct {
 	parts  bool // from gives parts of groups, not documents
 	by     *query.Grouping
 	groups *query.Groups
-	memory memory
+	memory stageMemory
 	files  []*file
 	merge  merge
 	more   item // the first group of the next key; no key: there is none

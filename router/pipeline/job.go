@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -95,7 +96,7 @@ type Jobs struct {
 	// Connect gives the client of the user that a context names, and the node's own if it names none.
 	Connect func(context.Context) (*client.DB, error)
 	Clock   *hlc.Clock
-	Budget  *Budget
+	Budget  *memory.Pool
 	Dir     string
 
 	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
@@ -128,7 +129,7 @@ func (s *Jobs) Run(ctx context.Context, req *api.AggregateRequest, open func(w W
 	}
 	who, _ := auth.UserOf(ctx)
 	for overtaken := false; ; overtaken = true {
-		j := &job{ClientWriter: w, name: req.Job, id: jobID(who.User, req.Job), env: &Env{Budget: s.Budget, Dir: s.Dir, account: &account{}}}
+		j := &job{ClientWriter: w, name: req.Job, id: jobID(who.User, req.Job), env: &Env{Dir: s.Dir, account: newAccount(s.Budget)}}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
 		err := j.resume(ctx)
 		if err == nil && !j.record.Done {
@@ -265,7 +266,7 @@ func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs S
 			return err
 		}
 	}
-	results := &sorted{from: docs, sorter: sorter{memory: memory{env: j.env}}, key: how.key}
+	results := &sorted{from: docs, sorter: sorter{memory: stageMemory{env: j.env}}, key: how.key}
 	defer results.Close()
 	x, err := j.skip(ctx, results)
 	for err == nil && !j.record.Done {

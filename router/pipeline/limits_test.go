@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // amplifiable has small collections of which a pipeline can make gigabytes.
@@ -86,15 +87,15 @@ func TestAmplificationIsRejected(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			const size = 256 << 20
-			env := &Env{Store: store, Budget: NewBudget(size), Dir: t.TempDir()}
+			env := &Env{Store: store, Budget: memory.NewPool(size), Dir: t.TempDir()}
 			var err error
 			used := allocated(func() { _, err = run(t, env, "one", "["+tc.stages+"]") })
 			var got *query.Error
 			if !errors.As(err, &got) || got.Mongo != tc.code && tc.code != 0 {
 				t.Errorf("the error is %v (%+v), want the code %d", err, got, tc.code)
 			}
-			if used > 1200 || env.Budget.free != size {
-				t.Errorf("%d MiB were allocated, and %d bytes of the budget were not given back", used, size-env.Budget.free)
+			if held, _ := env.Budget.Usage(); used > 1200 || held != 0 {
+				t.Errorf("%d MiB were allocated, and %d bytes of the budget were not given back", used, held)
 			}
 		})
 	}
@@ -207,7 +208,7 @@ func TestIdleStagesSpill(t *testing.T) {
 
 // Pipelines share the memory that they cannot spill, and one that needs little always runs.
 func TestPipelinesShareMemory(t *testing.T) {
-	store, budget := amplifiable(t), NewBudget(44<<20)
+	store, budget := amplifiable(t), memory.NewPool(44<<20)
 	const hog = `[{"$set":{"text":{"$map":{"input":{"$range":[0,30]},"in":"$text"}}}},{"$unwind":"$v"}]`
 	p, err := Parse(fromJSON(t, hog), &Env{Store: store, Budget: budget}, "one")
 	if err != nil {

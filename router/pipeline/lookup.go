@@ -102,7 +102,7 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		}
 	}
 	return func(env *Env, from Source) Source {
-		return &joined{of: j, env: env, from: from, input: memory{env: env}, output: memory{env: env}, table: table{memory: memory{env: env}}}
+		return &joined{of: j, env: env, from: from, input: stageMemory{env: env}, output: stageMemory{env: env}, table: table{memory: stageMemory{env: env}}}
 	}, nil
 }
 
@@ -208,8 +208,8 @@ type joined struct {
 	turns          int
 	costs          struct{ batch, all time.Duration } // of looking up one batch, and of the whole collection
 	table          table
-	fixed          doc.Raw // the results of a pipeline that is the same for all; nil: it has not run
-	input, output  memory  // for ready and waiting; for what one document finds
+	fixed          doc.Raw     // the results of a pipeline that is the same for all; nil: it has not run
+	input, output  stageMemory // for ready and waiting; for what one document finds
 }
 
 func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
@@ -580,7 +580,7 @@ func (j *joined) Close() {
 
 // table has documents of the other collection by the values of a field.
 type table struct {
-	memory   memory
+	memory   stageMemory
 	whole    bool // all of the collection's
 	tooLarge bool // even what tells where its documents are does not fit memory
 	tooMuch  bool // what some documents look for is more than one may find
@@ -686,7 +686,7 @@ func (t *table) at(i int) (doc.Raw, error) {
 }
 
 // find is an array of the documents that have one of the values.
-func (t *table) find(ctx context.Context, j *joining, values []doc.Raw, output *memory) (doc.Raw, error) {
+func (t *table) find(ctx context.Context, j *joining, values []doc.Raw, output *stageMemory) (doc.Raw, error) {
 	if len(values) > 1 {
 		values = j.distinct(values)
 	}

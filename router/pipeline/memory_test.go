@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // collections is a Store in memory.
@@ -198,10 +199,10 @@ func run(t testing.TB, env *Env, collection, pipeline string) ([]doc.Raw, error)
 
 // If other pipelines hold the whole budget, a stage writes large files, and not one for each document.
 func TestBudgetTaken(t *testing.T) {
-	env := &Env{Budget: NewBudget(0), Dir: t.TempDir(), account: &account{}}
+	env := &Env{Dir: t.TempDir(), account: newAccount(memory.NewPool(0))}
 	const docs = 20_000
 	d := object("_id", int64(1), "text", strings.Repeat("x", 1000))
-	s := sorter{memory: memory{env: env}}
+	s := sorter{memory: stageMemory{env: env}}
 	defer s.close()
 	for i := range docs {
 		if err := s.add(binary.BigEndian.AppendUint32(nil, uint32(i*7919%docs)), d); err != nil {

@@ -11,13 +11,14 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/memory"
 )
 
 // Source gives documents one by one.
 type Source interface {
 	// Next gives a document; nil at the end. It is valid until the next call.
 	Next(ctx context.Context) (doc.Raw, error)
-	// Held is how many bytes wait for Next, besides what a Budget has counted. lean: the source first
+	// Held is how many bytes wait for Next, besides what the Budget has counted. lean: the source first
 	// drops documents that it can read again.
 	Held(lean bool) int
 	// Close gives back what is held. It may be called more than once.
@@ -64,7 +65,7 @@ type Env struct {
 	Query  query.Options
 	Store  Store
 	Writer Writer
-	Budget *Budget
+	Budget *memory.Pool
 	Dir    string // where stages put what memory does not hold; empty: the system's place for temporary files
 	// Memory is how many bytes a stage gathers before it uses files; 0: 64 MiB.
 	Memory int
@@ -73,7 +74,7 @@ type Env struct {
 	// is the pipeline's own.
 	Collection func(db, name string) (string, error)
 
-	account *account // set by Parse
+	account *memory.Account // set by Parse
 }
 
 // Pipeline is a parsed one. It may be opened several times.
@@ -180,7 +181,7 @@ func init() {
 // begins with documents of its own.
 func Parse(steps doc.Raw, env *Env, collection string) (*Pipeline, error) {
 	if env.Query = env.Query.Shared(); env.account == nil {
-		env.account = &account{}
+		env.account = newAccount(env.Budget)
 	}
 	p, err := parse(steps, env, collection, nil, onTop)
 	if err != nil || collection == "" {
@@ -338,7 +339,7 @@ func (p *Pipeline) Over(from Source) Source { return p.over(p.env.Trace, from) }
 
 // over runs the stages that the store does not do over documents from elsewhere.
 func (p *Pipeline) over(t *Trace, from Source) Source {
-	transit := &memory{env: p.env}
+	transit := &stageMemory{env: p.env}
 	for i, s := range p.stages {
 		env, step := p.env, t.step(i+1, s.name)
 		if step != nil {
@@ -355,7 +356,7 @@ func (p *Pipeline) over(t *Trace, from Source) Source {
 // of what it has, and it accounts for a large document that passes from one stage to the next.
 type boundary struct {
 	Source
-	transit *memory // of all boundaries of the pipeline: one document is in transit at a time
+	transit *stageMemory // of all boundaries of the pipeline: one document is in transit at a time
 }
 
 func (b *boundary) Next(ctx context.Context) (doc.Raw, error) {

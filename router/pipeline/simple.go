@@ -245,7 +245,7 @@ func readDocuments(p *parser, spec doc.Raw) (stage, error) {
 		return nil, checkDocuments(v)
 	}
 	env := p.env
-	p.start = func() Source { return &computed{list: &list{}, x: x, memory: memory{env: env}} }
+	p.start = func() Source { return &computed{list: &list{}, x: x, memory: stageMemory{env: env}} }
 	return nil, nil
 }
 
@@ -265,7 +265,7 @@ func checkDocuments(v doc.Raw) error {
 type computed struct {
 	*list
 	x      *query.Expression // nil: it was evaluated
-	memory memory
+	memory stageMemory
 }
 
 func (c *computed) Next(ctx context.Context) (doc.Raw, error) {
@@ -391,7 +391,7 @@ func readSample(_ *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(28747, "size must be above 0, not %s", show(size))
 	}
 	return func(env *Env, from Source) Source {
-		return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
+		return &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
 			var b [8]byte
 			for i := range b {
 				b[i] = byte(rand.IntN(256))

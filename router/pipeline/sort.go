@@ -34,7 +34,7 @@ func readSort(p *parser, spec doc.Raw) (stage, error) {
 }
 
 func sortedBy(env *Env, from Source, by *query.Sort, most int64) Source {
-	return &sorted{from: from, sorter: sorter{memory: memory{env: env}, most: most}, key: func(_ context.Context, d doc.Raw) ([]byte, error) {
+	return &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}, most: most}, key: func(_ context.Context, d doc.Raw) ([]byte, error) {
 		return by.AppendKey(nil, d, doc.Meta{})
 	}}
 }
@@ -143,7 +143,7 @@ func (s *sorted) Held(lean bool) int { return s.from.Held(lean) + s.sorter.held(
 
 // queued gives results that are ready, and can spill them while a cursor is idle.
 func queued(env *Env, docs []doc.Raw) *sorted {
-	s := &sorted{from: List(nil), ready: true, sorter: sorter{memory: memory{env: env}, sorted: true, items: make([]item, len(docs))}}
+	s := &sorted{from: List(nil), ready: true, sorter: sorter{memory: stageMemory{env: env}, sorted: true, items: make([]item, len(docs))}}
 	for i, d := range docs {
 		s.sorter.items[i].doc = d
 		s.sorter.size += len(d) + 64

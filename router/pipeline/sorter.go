@@ -12,7 +12,7 @@ import (
 // sorter puts documents in the order of their keys. Documents with equal keys stay in the
 // order in which they came. What memory does not hold lies in files, each in order.
 type sorter struct {
-	memory memory
+	memory stageMemory
 	most   int64 // only so many are wanted; 0: all
 	items  []item
 	size   int
@@ -141,9 +141,9 @@ func mergeBytesOf(files []*file) (bytes int) {
 }
 
 // open begins the merge. The stage's memory holds nothing else afterwards.
-func (m *merge) open(memory *memory, files []*file) error {
-	memory.free()
-	if err := memory.reserve(mergeBytesOf(files)); err != nil {
+func (m *merge) open(held *stageMemory, files []*file) error {
+	held.free()
+	if err := held.reserve(mergeBytesOf(files)); err != nil {
 		return err
 	}
 	for i, f := range files {

@@ -66,7 +66,9 @@ func readUnwind(_ *parser, spec doc.Raw) (stage, error) {
 	if u.path, err = fieldPath(text[1:]); err != nil {
 		return nil, err
 	}
-	return func(env *Env, from Source) Source { return &unwound{Source: from, how: u, memory: memory{env: env}} }, nil
+	return func(env *Env, from Source) Source {
+		return &unwound{Source: from, how: u, memory: stageMemory{env: env}}
+	}, nil
 }
 
 // unwound gives a document for every element of an array in it. It replaces the element in place, so the
@@ -74,7 +76,7 @@ func readUnwind(_ *parser, spec doc.Raw) (stage, error) {
 type unwound struct {
 	Source
 	how    *unwinding
-	memory memory
+	memory stageMemory
 
 	it         doc.Iter // of the array; at its end if there is none
 	at         int64

@@ -38,7 +38,7 @@ type partition struct {
 	order [][]byte // by their sort
 	axis  []string
 
-	memory *memory
+	memory *stageMemory
 	bytes  int // of the documents, and of what was computed from them
 }
 
@@ -108,8 +108,8 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 }
 
 func (w *windows) stage(env *Env, from Source) Source {
-	s := &windowing{of: w, memory: memory{env: env}}
-	s.sorted = &sorted{from: from, sorter: sorter{memory: memory{env: env}}, key: func(ctx context.Context, d doc.Raw) ([]byte, error) {
+	s := &windowing{of: w, memory: stageMemory{env: env}}
+	s.sorted = &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}}, key: func(ctx context.Context, d doc.Raw) ([]byte, error) {
 		v := doc.Raw(nil)
 		if w.partition != nil {
 			var err error
@@ -135,7 +135,7 @@ func (w *windows) stage(env *Env, from Source) Source {
 type windowing struct {
 	*sorted
 	of     *windows
-	memory memory
+	memory stageMemory
 	part   *partition // nil: none is open
 	fields []field    // one for each output
 	at     int        // the next document of part

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -84,7 +85,7 @@ func (a *app) distinctInTx(c *cli.Context, filter any, opts []client.ReadOption,
 func (a *app) aggregateInTx(c *cli.Context, stages doc.Raw, format string) error {
 	return a.withTx(c, func(ctx context.Context, coll *client.TxCollection) error {
 		store := &txStore{tx: a.tx}
-		env := &pipeline.Env{Query: query.Options{Now: time.Now()}, Store: store, Budget: pipeline.NewBudget(maxTxPipelineBytes)}
+		env := &pipeline.Env{Query: query.Options{Now: time.Now()}, Store: store, Budget: memory.NewPool(maxTxPipelineBytes)}
 		if collation, _ := queryWord(c.String("collation"), "", ""); collation != nil { // queryOptions has checked it
 			env.Query.Collation, store.opts = collation.(doc.Raw), []client.ReadOption{client.Collation(collation)}
 		}

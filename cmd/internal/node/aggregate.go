@@ -15,9 +15,6 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 )
 
-// pipelineMemory is how many bytes all pipelines of a node gather together in memory.
-const pipelineMemory = 256 << 20
-
 // ownClients are clients of the cluster for what this node does as its users' clients would:
 // pipelines, and what comes through the port for MongoDB's clients. There is one for each user. It
 // dials when it is needed first.

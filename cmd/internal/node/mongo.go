@@ -36,7 +36,6 @@ func (n *Node) serveMongo() {
 		Logger:      log,
 		Version:     Version,
 		MaxConns:    n.files.mongo,
-		Pipelines:   n.pipelines,
 		Running:     n.running,
 		Observe:     n.metrics.observeMongo,
 	})

@@ -61,7 +61,6 @@ type Node struct {
 	own        ownClients
 	inside     *inside // for own
 	balancing  balancing
-	pipelines  *pipeline.Budget
 	running    *running.Set
 	recorder   recorder
 	tracer     trace.Tracer
@@ -156,7 +155,7 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		files: cfg.share(),
 		dir:   dir, fatal: make(chan error, 1),
 		strangers: make(map[placement.NodeID]string),
-		pipelines: pipeline.NewBudget(pipelineMemory), running: running.New(cfg.ID),
+		running:   running.New(cfg.ID),
 	}
 	n.inside = newInside()
 	cfg.TLS.logReloads(n.log)
@@ -292,9 +291,9 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 			Support: support{n},
 			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
-		Logins:    n.logins,
-		Pipelines: n.pipelines, ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
-		Jobs: &pipeline.Jobs{Connect: n.own.get, Clock: n.clock, Budget: n.pipelines, Dir: filepath.Join(n.cfg.DataDir, dirScratch)},
+		Logins:     n.logins,
+		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
+		Jobs:       &pipeline.Jobs{Connect: n.own.get, Clock: n.clock},
 	})
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)

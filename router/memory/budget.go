@@ -1,0 +1,123 @@
+package memory
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// Budget is the memory that requests may use on a node. It is divided, so that one kind of work cannot
+// starve another.
+//
+// A request never waits for a pool of which it holds some, and it waits for pools only in the order below.
+// So no cycle can form. Large expressions wait last of all, for the slots of fsm/query.
+type Budget struct {
+	Messages *Pool // large requests of MongoDB's protocol, from before they are read until they are served
+	Writes   *Pool // documents that writes return
+	Reads    *Pool // documents that gets return
+
+	// No request waits for these.
+	Pages     *Pool // what scans and finds gather for one response
+	Operators *Pool // what sorts, groups, joins and other stages hold
+}
+
+// NewBudget returns a budget with responseBytes for Reads, and as much for Writes.
+func NewBudget(responseBytes int64) Budget {
+	return Budget{
+		Messages: NewPool(256 << 20), Writes: NewPool(responseBytes), Reads: NewPool(responseBytes),
+		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20),
+	}
+}
+
+// Pool is a number of bytes that requests share. It is safe for concurrent use.
+type Pool struct {
+	size int64
+
+	mu      sync.Mutex
+	free    int64     // guarded by mu; negative if it is overdrawn
+	waiters []*waiter // guarded by mu; first come, first served
+}
+
+type waiter struct {
+	bytes int64
+	ready chan struct{} // closed when the bytes are granted
+}
+
+// NewPool returns a pool of size bytes.
+func NewPool(size int64) *Pool { return &Pool{size: size, free: size} }
+
+// Usage returns the bytes that are charged, and how many requests wait.
+func (p *Pool) Usage() (bytes int64, waiters int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.size - p.free, len(p.waiters)
+}
+
+// Try charges bytes if they are free and no request waits.
+func (p *Pool) Try(bytes int64) bool { return p.try(bytes, 0) }
+
+func (p *Pool) try(bytes, overdraft int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.waiters) > 0 || p.free+overdraft < bytes {
+		return false
+	}
+	p.free -= bytes
+	return true
+}
+
+// Grant charges as much of want as is free, but least in any case, and returns the charge.
+func (p *Pool) Grant(want, least int64) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	bytes := min(want, max(p.free, least))
+	p.free -= bytes
+	return bytes
+}
+
+// Wait charges bytes as soon as they are free. It returns false if ctx ends first. The caller must hold
+// nothing of this pool.
+func (p *Pool) Wait(ctx context.Context, bytes int64) bool {
+	if p.Try(bytes) {
+		return true
+	}
+	w := &waiter{bytes, make(chan struct{})}
+	p.mu.Lock()
+	p.waiters = append(p.waiters, w)
+	p.serveLocked()
+	p.mu.Unlock()
+	select {
+	case <-w.ready:
+		return true
+	case <-ctx.Done():
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.Index(p.waiters, w); i >= 0 {
+		p.waiters = slices.Delete(p.waiters, i, i+1)
+	} else {
+		p.free += bytes // granted at the same moment
+	}
+	p.serveLocked()
+	return false
+}
+
+// Release ends a charge.
+func (p *Pool) Release(bytes int64) {
+	if bytes == 0 {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free += bytes
+	p.serveLocked()
+}
+
+func (p *Pool) serveLocked() {
+	for len(p.waiters) > 0 && p.waiters[0].bytes <= p.free {
+		w := p.waiters[0]
+		p.waiters[0], p.waiters = nil, p.waiters[1:]
+		p.free -= w.bytes
+		close(w.ready)
+	}
+}
