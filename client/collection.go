@@ -117,6 +117,8 @@ func apply(item *api.WriteItem, opts []WriteOption) (repeat bool) {
 			item.ReturnDoc = true
 		case optRestored:
 			item.RestoreVersion, item.RestoreCreatedAt = o.version, uint64(o.createdAt)
+		case optUpdateFilters:
+			item.ArrayFilters = []byte(o.filters)
 		case optRequestID:
 			item.RequestID = o.id
 		case optRepeat:

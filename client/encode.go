@@ -62,8 +62,8 @@ func operators(v any, op, collection, id string) (Raw, *Error) {
 		}
 		return nil, e
 	}
-	if raw.Kind() != doc.KindMap {
-		return nil, refused(api.CodeBadUpdate, op, collection, id, `an update is a map of operators, such as {"$set": {"name": "Ada"}}`)
+	if raw.Kind() != doc.KindMap && raw.Kind() != doc.KindArray {
+		return nil, refused(api.CodeBadUpdate, op, collection, id, `an update is a map of operators, such as {"$set": {"name": "Ada"}}, or a pipeline`)
 	}
 	return raw, checkID(op, collection, id)
 }

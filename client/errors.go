@@ -33,7 +33,7 @@ var (
 
 	// ErrConflict: the write does not fit what is stored. Read again, then
 	// decide. It matches every conflict: ErrVersionConflict, ErrAlreadyExists,
-	// ErrUpdateFailed, ErrDuplicate and a collection that exists with other options.
+	// ErrUpdateFailed, ErrDuplicate, ErrWriteRejected and a collection that exists with other options.
 	ErrConflict = errors.New("client: conflict")
 	// ErrVersionConflict: the document has another version than IfVersion
 	// expected; Error.Version is the one it has.
@@ -45,6 +45,8 @@ var (
 	// ErrDuplicate: another document holds the value of a unique field; the
 	// message names it. Nothing was done.
 	ErrDuplicate = errors.New("client: duplicate value")
+	// ErrWriteRejected: a rule of the collection rejected the document. Nothing was done.
+	ErrWriteRejected = errors.New("client: write rejected")
 	// ErrNotAttempted: ordered bulk, an earlier item failed. Nothing was done.
 	ErrNotAttempted = errors.New("client: not attempted")
 
@@ -179,6 +181,8 @@ func sentinel(code Code) error {
 		return ErrAlreadyExists
 	case api.CodeUpdateFailed:
 		return ErrUpdateFailed
+	case api.CodeWriteRejected:
+		return ErrWriteRejected
 	case api.CodeNotAttempted:
 		return ErrNotAttempted
 	case api.CodeDuplicateValue:

@@ -263,6 +263,7 @@ type WriteOption struct {
 	number  uint32 // of the collection that it was sent to
 
 	createdAt Timestamp
+	filters   string // canonical bytes; a string keeps the type comparable
 }
 
 type writeOption uint8
@@ -275,6 +276,7 @@ const (
 	optRequestID
 	optRepeat
 	optRestored
+	optUpdateFilters
 )
 
 // IfVersion writes only if the document has this version.
@@ -288,6 +290,20 @@ func IfPresent() WriteOption { return WriteOption{kind: optIfPresent} }
 
 // ReturnDoc answers with the document as written, in Result.Doc.
 func ReturnDoc() WriteOption { return WriteOption{kind: optReturnDoc} }
+
+// WithArrayFilters gives an update by ID a filter for each $[name] in its paths, as ArrayFilters does for
+// an update by filter. Filters that cannot be encoded fail the write with ErrBadRequest.
+func WithArrayFilters(filters ...any) WriteOption {
+	list := doc.AppendArrayHead(nil, len(filters))
+	for _, f := range filters {
+		raw, err := encode(f)
+		if err != nil {
+			raw = doc.AppendString(nil, err.Error()) // the server rejects a filter that is no object
+		}
+		list = append(list, raw...)
+	}
+	return WriteOption{kind: optUpdateFilters, filters: string(list)}
+}
 
 // WithRequestID writes under a fresh ID of DB.NewRequestID, which the caller
 // keeps so that a later process can repeat the write (Repeat) without doing it

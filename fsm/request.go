@@ -198,6 +198,14 @@ func Evaluate(w *api.WriteItem, live bool, version uint64, body []byte, now hlc.
 	return body, nil
 }
 
+// CheckConditions returns why a write's conditions do not hold for a document, or nil.
+func CheckConditions(w *api.WriteItem, live bool, version uint64) *Refused {
+	if no := conditions(w, live, version); no != nil {
+		return no.exported()
+	}
+	return nil
+}
+
 // isForm1 says whether a stored body is one that released nodes know.
 func isForm1(body []byte) bool {
 	return doc.CheckBody(body, doc.Limits{MaxBytes: api.MaxDocumentBytes}) == nil

@@ -53,7 +53,11 @@ func (r *Router) checkItemAt(v *placement.View, collection string, it *api.Write
 	case it.Op != api.OpPut && it.Op != api.OpInsert || it.RestoreVersion == 0 || it.RestoreVersion > api.MaxRestoreVersion:
 		return api.Refuse(api.CodeBadRequest, "%s: a restored document is written by a put or an insert, with a version from 1 to %d", s, uint64(api.MaxRestoreVersion))
 	}
-	return checkWrite(collection, it, r.Limits(v))
+	e := checkWrite(collection, it, r.Limits(v))
+	if e == nil && it.FullLanguage && v.Level < placement.Level4 {
+		return api.Refuse(api.CodeBadUpdate, "%s: by ID, this update needs cluster level 4 (update by filter, or run idb cluster finalize)", Subject{collection, it.ID})
+	}
+	return e
 }
 
 func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error {
@@ -70,6 +74,12 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 	if it.Cond&api.CondAbsent != 0 && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
 		return api.Refuse(api.CodeBadRequest, "%s: contradictory conditions: the document cannot be both absent and at a version", s)
 	}
+	if n := len(it.Paths); n > api.MaxPathsBytes || n > 0 && (it.Op != api.OpPut || it.Paths[n-1] != 0) {
+		return api.Refuse(api.CodeBadRequest, "%s: only a put has changed paths: at most %d bytes, and each path ends with a zero byte", s, api.MaxPathsBytes)
+	}
+	if it.Op != api.OpUpdate && it.Op != api.OpUpsert && (it.FullLanguage || len(it.ArrayFilters) > 0) {
+		return api.Refuse(api.CodeBadRequest, "%s: only an update has a language and array filters", s)
+	}
 	switch it.Op {
 	case api.OpPut, api.OpInsert:
 		if it.Op == api.OpInsert && (it.Cond&api.CondPresent != 0 || it.IfVersion != 0) {
@@ -78,13 +88,8 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 		if len(it.Body) == 0 {
 			return api.Refuse(api.CodeBadDocument, "%s: the write has no document", s)
 		}
-		if err := doc.CheckBody(it.Body, lim); err != nil {
-			return docError(err, s)
-		}
-		if own, ok := doc.BodyID(it.Body); ok {
-			if id, err := doc.IDOf(own); err != nil || id != it.ID {
-				return api.Refuse(api.CodeBadDocument, "%s: the document's _id is %s (leave it out, or write to that ID)", s, own)
-			}
+		if e := CheckBody(it.ID, it.Body, lim); e != nil {
+			return api.Refuse(e.Code, "%s: %s", s, e.Message)
 		}
 	case api.OpUpdate, api.OpUpsert:
 		if it.Op == api.OpUpdate && it.Cond&api.CondAbsent != 0 {
@@ -93,7 +98,7 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 		if len(it.Body) == 0 {
 			return api.Refuse(api.CodeBadUpdate, "%s: the update has no operators", s)
 		}
-		return checkUpdate(it.Body, s, lim)
+		return checkUpdate(it, s, lim)
 	case api.OpDelete:
 		if it.Cond&api.CondAbsent != 0 {
 			return api.Refuse(api.CodeBadRequest, "%s: a delete cannot require that the document is absent", s)
@@ -117,20 +122,6 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 	return nil
 }
 
-// docError words what package doc found.
-func docError(err error, s Subject) *api.Error {
-	code := api.CodeBadDocument
-	switch {
-	case errors.Is(err, doc.ErrTooLarge):
-		code = api.CodeDocumentTooLarge
-	case errors.Is(err, doc.ErrTooDeep):
-		code = api.CodeTooDeep
-	case errors.Is(err, doc.ErrBadID):
-		code = api.CodeBadID
-	}
-	return api.Refuse(code, "%s: %v", s, err)
-}
-
 // CheckNumber refuses what does not say which collection it is for.
 func CheckNumber(name string, number uint32) *api.Error {
 	if number == 0 {
@@ -142,6 +133,28 @@ func CheckNumber(name string, number uint32) *api.Error {
 func CheckRequestID(id api.RequestID, s Subject) *api.Error {
 	if id == (api.RequestID{}) {
 		return api.Refuse(api.CodeBadRequest, "%s: the request has no request ID (make a fresh one for each request, the same for its retries)", s)
+	}
+	return nil
+}
+
+// CheckBody rejects a body that cannot be stored under an ID. The message has no subject.
+func CheckBody(id string, body doc.Raw, lim doc.Limits) *api.Error {
+	if err := doc.CheckBody(body, lim); err != nil {
+		code := api.CodeBadDocument
+		switch {
+		case errors.Is(err, doc.ErrTooLarge):
+			code = api.CodeDocumentTooLarge
+		case errors.Is(err, doc.ErrTooDeep):
+			code = api.CodeTooDeep
+		case errors.Is(err, doc.ErrBadID):
+			code = api.CodeBadID
+		}
+		return api.Refuse(code, "%v", err)
+	}
+	if own, ok := doc.BodyID(body); ok {
+		if have, err := doc.IDOf(own); err != nil || have != id {
+			return api.Refuse(api.CodeBadDocument, "the document's _id is %s (leave it out, or write to that ID)", own)
+		}
 	}
 	return nil
 }

@@ -64,6 +64,7 @@ var errorTable = []errorRow{
 	{api.CodeDuplicateValue, "DuplicateValue", "The write violates a unique constraint or unique index. Nothing was changed.", "Use another value, or update the document that the message names."},
 
 	{api.CodeQueryFailed, "QueryFailed", "An expression failed on a document, such as `$divide` by zero.", "Correct the expression, or filter out such documents."},
+	{api.CodeWriteRejected, "WriteRejected", "A rule of the collection rejected the document. Nothing was changed.", "Correct the document as the message says."},
 	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},
@@ -295,7 +296,7 @@ func IsTransient(c api.Code) bool {
 func IsFinal(c api.Code) bool {
 	switch c {
 	case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired, api.CodeVersionConflict,
-		api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeDuplicateValue, api.CodeDocumentTooLarge, api.CodeTooDeep,
+		api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeDuplicateValue, api.CodeWriteRejected, api.CodeDocumentTooLarge, api.CodeTooDeep,
 		api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeNotAttempted:
 		return true
 	}

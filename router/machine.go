@@ -6,7 +6,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/update"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -31,23 +30,3 @@ func (r *Router) Limits(v *placement.View) doc.Limits {
 
 // MaxDocument is how large a document may be now.
 func (r *Router) MaxDocument() int64 { return int64(r.Limits(r.Opts.Placement.View()).MaxBytes) }
-
-// checkUpdate refuses operators that do not parse. They are parsed again where
-// they are applied, by every replica; here it is for the answer's sake, before
-// anything is logged.
-func checkUpdate(body []byte, s Subject, lim doc.Limits) *api.Error {
-	// What is larger than a document, operators and paths aside, makes no
-	// document that may be stored.
-	if most := lim.MaxBytes + 64<<10; len(body) > most {
-		return api.Refuse(api.CodeDocumentTooLarge, "%s: the update has %d bytes, at most %d are allowed", s, len(body), most)
-	}
-	if _, err := update.Parse(body, lim.Form); err != nil {
-		code := api.CodeBadUpdate
-		var wrong *update.Error
-		if errors.As(err, &wrong) {
-			code = wrong.Code
-		}
-		return api.Refuse(code, "%s: %v", s, err)
-	}
-	return nil
-}

@@ -50,6 +50,7 @@ const (
 	CodeTxnAborted       Code = 307 // a transaction was aborted past its deadline: run it again
 	CodeDuplicateValue   Code = 308 // another document holds the value of a unique field
 	CodeQueryFailed      Code = 309 // the query does not fit a document ($divide by zero, …)
+	CodeWriteRejected    Code = 310 // a rule of the collection rejected the document
 	CodeIndexExists      Code = 330 // another one has the name
 	CodeIndexNeeded      Code = 331 // a query that must use an index would look at all documents
 

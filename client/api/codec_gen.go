@@ -127,6 +127,7 @@ var codeNames = map[Code]string{
 	CodeTxnAborted:         "txn_aborted",
 	CodeDuplicateValue:     "duplicate_value",
 	CodeQueryFailed:        "query_failed",
+	CodeWriteRejected:      "write_rejected",
 	CodeNoMajority:         "no_majority",
 	CodeNodeLost:           "node_lost",
 	CodeIndexExists:        "index_exists",
@@ -5340,6 +5341,10 @@ func (m *WatchRequest) decode(r *reader) {
 func (m *WriteItem) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case len(m.ArrayFilters) != 0:
+		n = 13
+	case m.FullLanguage:
+		n = 12
 	case m.Order != 0:
 		n = 11
 	case len(m.Paths) != 0:
@@ -5368,6 +5373,14 @@ func (m *WriteItem) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.Order))
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.FullLanguage)
+	if n == 12 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.ArrayFilters)
 	return dst
 }
 
@@ -5390,6 +5403,8 @@ func (m *WriteItem) decode(r *reader) {
 	m.RestoreCreatedAt = r.uint64()
 	m.Paths = r.string()
 	m.Order = r.uint32()
+	m.FullLanguage = r.bool()
+	m.ArrayFilters = r.bytes()
 	r.close(outer)
 }
 

@@ -95,6 +95,11 @@ type WriteItem struct {
 	Paths string `wire:"shared,optional"`
 	// Order is the position of the write in its transaction, counted over all collections.
 	Order uint32 `wire:"optional"`
+	// FullLanguage evaluates an update as an update by filter is evaluated. Without it, the operators of
+	// release 0.2.0 keep their results, and only other updates are evaluated so. It needs cluster level 4.
+	FullLanguage bool `wire:"optional"`
+	// ArrayFilters is an array with a filter for each $[name] of the update. It implies FullLanguage.
+	ArrayFilters []byte `wire:"shared,optional"`
 }
 
 // WriteRequest is one or many writes to one collection. Each item stands

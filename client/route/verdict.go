@@ -27,7 +27,7 @@ func Decisive(code api.Code) bool {
 	case api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeBadID,
 		api.CodeBadCollection, api.CodeBadCursor, api.CodeUnsupported, api.CodeFutureTime, api.CodeBadQuery,
 		api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired,
-		api.CodeVersionConflict, api.CodeAlreadyExists, api.CodeUpdateFailed,
+		api.CodeVersionConflict, api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeWriteRejected,
 		api.CodeCollectionExists, api.CodeNotAttempted, api.CodeTxnConflict, api.CodeTxnAborted, api.CodeDuplicateValue, api.CodeQueryFailed, api.CodeQueryTooLarge, api.CodeCostExceeded, api.CodeQueryEnded,
 		api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems:

@@ -23,6 +23,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -151,6 +152,9 @@ type Committer struct {
 	// executor needs the Committer for snapshots.
 	Get func(context.Context, *api.GetRequest) (*api.GetReply, *api.Error)
 
+	// Hooks run before the writes of the collections that they apply to.
+	Hooks hook.Chain
+
 	txns      txnDrivers
 	counts    txnCounts
 	snapshots snapshotQueues
@@ -161,8 +165,8 @@ type Committer struct {
 }
 
 // NewCommitter returns the committer of a node. Coordinators outlive their requests; Close ends them.
-func NewCommitter(r *router.Router) *Committer {
-	c := &Committer{Router: r}
+func NewCommitter(r *router.Router, hooks hook.Chain) *Committer {
+	c := &Committer{Router: r, Hooks: hooks}
 	c.txns.tasks, c.txns.drivers = r.Workers, map[*txnDriver]struct{}{}
 	c.txns.ctx, c.txns.cancel = context.WithCancel(context.Background())
 	c.snapshots.lanes = map[string]*snapshotQueue{}
@@ -326,7 +330,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			size += len(c.Reads[j].ID) + 16
 		}
 		for j := range c.Writes {
-			size += len(c.Writes[j].ID) + len(c.Writes[j].Body) + 32
+			size += len(c.Writes[j].ID) + len(c.Writes[j].Body) + len(c.Writes[j].Paths) + len(c.Writes[j].ArrayFilters) + 32
 		}
 	}
 	switch {
@@ -335,9 +339,13 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	case size > txn.MaxBytes:
 		return api.Refuse(api.CodeFrameTooLarge, "the transaction has %d bytes, at most %d are allowed (split it)", size, txn.MaxBytes)
 	}
+	if len(t.req.Label) > api.MaxLabelBytes {
+		return api.Refuse(api.CodeBadRequest, "the transaction's label has %d bytes, at most %d are allowed", len(t.req.Label), api.MaxLabelBytes)
+	}
+	label := string(t.req.Label)
 	t.items = items
 	homeless := true
-	var docs []*uniqueDoc // with unique values
+	var docs []*evaluatedDoc
 	var everywhere []txn.Range
 	partitions, spread := 0, 0 // of everywhere
 	for i := range t.req.Collections {
@@ -397,6 +405,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			if e := r.CheckItem(ctx, v, c.Name, &check); e != nil {
 				return e
 			}
+			w.FullLanguage = check.FullLanguage
 			if w.Op == api.OpRestore || w.RestoreCreatedAt != 0 {
 				return api.Refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", router.Subject{Collection: c.Name, ID: w.ID})
 			}
@@ -405,7 +414,10 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				t.Coordinator, homeless = p, false
 			}
 			part := t.Part(p)
-			op := txn.Op{Op: w.Op, Cond: w.Cond, IfVersion: w.IfVersion, Body: w.Body}
+			if v.Level >= placement.Level4 {
+				part.Label = label
+			}
+			op := txn.OpOf(w, v.Level)
 			t.bytes += uint64(len(w.Body))
 			if n, again := at[w.ID]; again {
 				if part.Writes[n].Ops = append(part.Writes[n].Ops, op); len(part.Writes[n].Ops) > txn.MaxOps {
@@ -417,7 +429,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
 			t.writes++
 		}
-		more, e := t.uniqueDocs(v, coll, c)
+		more, e := t.evaluatedDocs(v, coll, c, at)
 		if e != nil {
 			return e
 		}
@@ -431,7 +443,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Ranges = append(part.Ranges, everywhere...)
 		}
 	}
-	return t.addEntries(ctx, docs)
+	return t.evaluateAll(ctx, docs)
 }
 
 // collection finds a collection by its number, so that a transaction has the

@@ -362,38 +362,6 @@ func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead
 	return a, err
 }
 
-// Evaluate serves KindEvaluate.
-func (r *Committer) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
-	live, body := req.Document.Version != 0, []byte(nil)
-	if live {
-		body = req.Document.Body
-	}
-	for i := range req.Items {
-		it := &req.Items[i]
-		s := router.Subject{Collection: req.Collection, ID: it.ID}
-		check := *it
-		check.RequestID = api.RequestID{Time: 1}
-		if e := r.CheckItem(ctx, r.Opts.Placement.View(), req.Collection, &check); e != nil {
-			return nil, e
-		}
-		switch it.Op {
-		case api.OpPut, api.OpInsert:
-			body = it.Body
-		case api.OpDelete:
-			body = nil
-		case api.OpUpdate, api.OpUpsert:
-			changed, no := fsm.Evaluate(&api.WriteItem{Op: it.Op, Body: it.Body}, live, req.Document.Version, body, r.Opts.Clock.Now(), r.Limits(r.Opts.Placement.View()))
-			if no != nil {
-				return nil, r.Describe(&api.Error{Code: no.Code}, s, no.Detail)
-			}
-			body = changed
-		default:
-			return nil, api.Refuse(api.CodeBadRequest, "%s: operation %d cannot be evaluated", s, it.Op)
-		}
-		live = body != nil
-	}
-	return &api.EvaluateReply{Now: uint64(r.Opts.Clock.Now()), Body: body}, nil
-}
 
 // countSteps counts what transactions write here.
 func (r *Committer) countSteps(ctx context.Context, steps []*step) {

@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/hook"
 )
 
 // writeAudited serves KindWrite.
@@ -35,6 +36,9 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 // commitAudited serves KindCommit. A refusal is of the whole transaction: its first document in each
 // collection stands for all.
 func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+	if len(r.Commits.Hooks) > 0 {
+		ctx = hook.WithActor(ctx, r.Auth.Actor(caller))
+	}
 	reply, e := r.Commits.Commit(ctx, req)
 	if e == nil {
 		return reply, nil

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	"github.com/impossibledb/idb/router/mutate"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -18,6 +19,8 @@ import (
 type Options struct {
 	Router router.Options
 	Admin  admin.ServiceOptions
+	// Hooks check or change writes before they are logged.
+	Hooks hook.Chain
 	// Logins check passwords. Nil: nobody can log in.
 	Logins *auth.Logins
 	// ScratchDir has the files of queries that spill; empty means the system's temporary directory.
@@ -48,7 +51,8 @@ type Engine struct {
 // New returns an engine. It starts no goroutine.
 func New(o Options) *Engine {
 	r := router.New(o.Router)
-	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), Commits: commit.NewCommitter(r), scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
+	e.Commits = commit.NewCommitter(r, o.Hooks)
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)

@@ -69,6 +69,7 @@ const (
 	codeShutdown             = 91
 	codeWriteConflict        = 112
 	codeNotSupported         = 115
+	codeValidationFailure    = 121
 	codeNoTransaction        = 251
 	codeSnapshotTooOld       = 239
 	codeNoMemory             = 292
@@ -108,6 +109,7 @@ var codeNames = map[int32]string{
 	40: "ConflictingUpdateOperators", codeCursorNotFound: "CursorNotFound", codeCursorInUse: "CursorInUse", codeNamespaceExists: "NamespaceExists",
 	codeTimeExpired: "MaxTimeMSExpired", codeDollarName: "DollarPrefixedFieldName", codeInvalidID: "InvalidIdField",
 	54: "NotSingleValueField", 56: "EmptyFieldName", codeCommandNotFound: "CommandNotFound", codeImmutableField: "ImmutableField",
+	codeValidationFailure: "DocumentValidationFailure",
 	codeCannotCreateIndex: "CannotCreateIndex", codeInvalidOptions: "InvalidOptions", codeInvalidNamespace: "InvalidNamespace",
 	codeIndexOptionsDiffer: "IndexOptionsConflict", codeIndexKeysConflict: "IndexKeySpecsConflict", codeShutdown: "ShutdownInProgress",
 	codeWriteConflict: "WriteConflict", codeNotSupported: "CommandNotSupported", 146: "ExceededMemoryLimit",
@@ -160,6 +162,7 @@ var codes = map[api.Code]struct {
 	api.CodeHistoryExpired:     {code: codeSnapshotTooOld},
 	api.CodeAlreadyExists:      {code: codeDuplicateKey},
 	api.CodeDuplicateValue:     {code: codeDuplicateKey},
+	api.CodeWriteRejected:      {code: codeValidationFailure},
 	api.CodeUpdateFailed:       {code: codeBadValue},
 	api.CodeQueryFailed:        {code: codeBadValue},
 	api.CodeCollectionExists:   {code: codeNamespaceExists},

@@ -14,8 +14,10 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -24,11 +26,12 @@ type Writer struct {
 	*router.Router
 	auth    *auth.Authorizer
 	commits *commit.Committer
+	latches latches
 }
 
 // NewWriter returns the writer of a node.
 func NewWriter(r *router.Router, a *auth.Authorizer, commits *commit.Committer) *Writer {
-	return &Writer{Router: r, auth: a, commits: commits}
+	return &Writer{Router: r, auth: a, commits: commits, latches: latches{held: map[latchKey]*latch{}}}
 }
 
 // batch is one write request on its way.
@@ -41,6 +44,7 @@ type batch struct {
 	caller  *auth.Principal // the client's; nil: another node's, or none
 	view    *placement.View
 	coll    *placement.Collection
+	hooks   hook.Chain // that apply to coll
 	results []api.WriteResult
 	unknown []bool // items of which some attempt may have happened; nil: none
 	groups  map[uint32]struct{}
@@ -145,7 +149,7 @@ func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api
 			return b.r.ToReadError(err, s)
 		}
 	}
-	b.view, b.coll = v, c
+	b.view, b.coll, b.hooks = v, c, b.r.commits.Hooks.For(c)
 	return nil
 }
 
@@ -345,6 +349,7 @@ func (b *batch) subject(i int) router.Subject {
 func (b *batch) command(i int) fsm.Command {
 	it := &b.req.Items[i]
 	return fsm.Command{Write: &fsm.Write{
+		Paths:     txn.OpOf(it, b.view.Level).Paths,
 		Partition: router.PartitionOf(b.view, b.coll, it.ID), Epoch: b.view.Epoch, Collection: b.coll.ID, MaxBytes: uint32(b.r.Limits(b.view).MaxBytes), Item: *it, By: b.by(),
 	}}
 }
@@ -374,10 +379,8 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 		}
 		return
 	}
-	if set != nil {
-		if items = b.proposeUnique(ctx, g, items, set); len(items) == 0 {
-			return
-		}
+	if items = b.proposeEvaluated(ctx, g, items, set); len(items) == 0 {
+		return
 	}
 	commands := make([]fsm.Command, len(items))
 	for n, i := range items {
@@ -390,8 +393,8 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 
 // proposeOne carries one item to the group's log, here.
 func (b *batch) proposeOne(ctx context.Context, g router.Group, i int, set *unique.Set) {
-	if !commit.KeepsUniqueValues(&b.req.Items[i], set) {
-		b.writeUnique(ctx, g, i, set)
+	if b.needsEvaluation(&b.req.Items[i], set) {
+		b.writeEvaluated(ctx, g, i, set)
 		return
 	}
 	c := b.command(i)
@@ -430,8 +433,11 @@ func (b *batch) finish(i int, o shardgroup.Outcome) {
 // forward again, so a request makes one hop.
 func (b *batch) forward(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int) {
 	sub := api.WriteRequest{
-		Collection: b.req.Collection, Epoch: uint64(b.view.Epoch), Direct: true, Ordered: b.req.Ordered, Number: b.req.Number, By: string(b.by()),
+		Collection: b.req.Collection, Epoch: uint64(b.view.Epoch), Direct: true, Ordered: b.req.Ordered, Number: b.req.Number,
 		Items: make([]api.WriteItem, len(items)),
+	}
+	if sub.By = string(b.by()); len(b.hooks) > 0 {
+		sub.By = string(b.actor())
 	}
 	for n, i := range items {
 		sub.Items[n] = b.req.Items[i]
@@ -541,12 +547,17 @@ func (b *batch) giveUp(todo []int) {
 	}
 }
 
-// by is who writes, if the collection's writes are recorded. A request between nodes says it.
+// by returns the actor if the collection's writes are audited.
 func (b *batch) by() audit.By {
-	switch {
-	case b.coll.Audit.Audited&api.AuditWrites == 0:
+	if b.coll.Audit.Audited&api.AuditWrites == 0 {
 		return ""
-	case b.caller == nil:
+	}
+	return b.actor()
+}
+
+// actor returns who writes. A forwarded request names it.
+func (b *batch) actor() audit.By {
+	if b.caller == nil {
 		return audit.By(b.req.By)
 	}
 	return b.r.auth.Actor(b.caller)

@@ -79,14 +79,13 @@ Examples:
 JSON and come from the last argument, --file or standard input:
 
   $set $unset $inc $mul $min $max $rename $currentDate
-  $push (with $each $position $slice $sort) $addToSet $pull $pop
+  $push (with $each $position $slice $sort) $addToSet $pull $pullAll $pop $bit
 
-Use dot notation for nested fields ("address.city") and array elements ("tags.0").
-See docs/update-operators.md.
+Use dot notation for nested fields ("address.city") and array elements ("tags.0",
+"tags.$[]"). The update can also be a pipeline. See docs/update-operators.md.
 
 With --where FILTER, all matching documents are updated atomically. The update can
-then take any form that MongoDB accepts: operators, a replacement document or a
-pipeline (see docs/updates.md).
+then also be a replacement document (see docs/updates.md).
 
 Examples:
   idb update users u17 '{"$set":{"address.city":"London"},"$inc":{"logins":1}}'
@@ -404,6 +403,13 @@ func (a *app) update(c *cli.Context) error {
 	opts, err := conditions(c)
 	if err != nil {
 		return err
+	}
+	filters, err := arrayFilters(c)
+	if err != nil {
+		return err
+	}
+	if filters != nil {
+		opts = append(opts, client.WithArrayFilters(filters...))
 	}
 	ops, err := a.input(c, c.Args().Get(2))
 	if err != nil {

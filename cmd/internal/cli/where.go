@@ -22,7 +22,7 @@ func whereFlags() []cli.Flag {
 // byWhere says that a write is by a filter, and that only its flags are used.
 func byWhere(c *cli.Context, others ...string) (bool, error) {
 	if !c.IsSet("where") {
-		for _, name := range []string{"limit", "prefix", "collation", "cost", "in-parts", "after", "array-filters"} {
+		for _, name := range []string{"limit", "prefix", "collation", "cost", "in-parts", "after"} {
 			if c.IsSet(name) {
 				return false, usagef("%s: --%s requires --where", c.Command.HelpName, name)
 			}
@@ -73,12 +73,12 @@ func (a *app) updateWhere(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if text := c.String("array-filters"); text != "" {
-		filters, err := doc.Form2.FromJSON([]byte(text))
-		if err != nil || filters.Kind() != doc.KindArray {
-			return refusedf(`--array-filters: expected a JSON array such as '[{"low.grade":{"$lt":50}}]'`)
-		}
-		opts = append(opts, client.ArrayFilters(filters))
+	filters, err := arrayFilters(c)
+	if err != nil {
+		return err
+	}
+	if filters != nil {
+		opts = append(opts, client.ArrayFilters(filters...))
 	}
 	if c.Bool("upsert") {
 		opts = append(opts, client.Upserting(""))
@@ -130,4 +130,20 @@ func (a *app) writtenWhere(c *cli.Context, done client.Changed, cost *client.Cos
 		return partly(failed, done.Modified > 0)
 	}
 	return a.tellCost(c, cost)
+}
+
+// arrayFilters reads --array-filters.
+func arrayFilters(c *cli.Context) (filters []any, err error) {
+	text := c.String("array-filters")
+	if text == "" {
+		return nil, nil
+	}
+	list, err := doc.Form2.FromJSON([]byte(text))
+	if err != nil || list.Kind() != doc.KindArray {
+		return nil, refusedf(`--array-filters: expected a JSON array such as '[{"low.grade":{"$lt":50}}]'`)
+	}
+	for it := list.Iter(); it.Next(); {
+		filters = append(filters, it.Value())
+	}
+	return filters, nil
 }

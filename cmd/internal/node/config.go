@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/otlp"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement/balance"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/shardgroup"
 )
 
@@ -118,6 +119,8 @@ type Config struct {
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	// Host, if not nil, may change what the host of the groups is opened with.
 	Host func(*shardgroup.Config)
+	// Hooks check or change writes. All nodes of a cluster need the same ones.
+	Hooks hook.Chain
 	// Copies opens the destination of the cluster's copies.
 	Copies func(destination string) (backup.Store, error)
 }

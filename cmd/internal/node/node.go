@@ -291,6 +291,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 			Support: support{n},
 			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
+		Hooks:      n.cfg.Hooks,
 		Logins:     n.logins,
 		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
 		Jobs:       &pipeline.Jobs{Connect: n.own.get, Clock: n.clock},

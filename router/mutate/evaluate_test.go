@@ -38,7 +38,7 @@ func TestRefusalOfWhatCameAndWent(t *testing.T) {
 			p := router.PartitionOf(v, users, id)
 			g, _ := r.Opts.Groups.Group(v.Owner(p))
 			b := &batch{r: Component[*Writer](r), view: v, coll: users, req: &api.WriteRequest{Collection: "users"}}
-			w := &uniqueWrite{b: b, g: g, item: &api.WriteItem{ID: id, Op: api.OpPut, RequestID: c.RequestID()}, key: fsm.ReadKey{
+			w := &evaluatedWrite{b: b, g: g, item: &api.WriteItem{ID: id, Op: api.OpPut, RequestID: c.RequestID()}, key: fsm.ReadKey{
 				Partition: p, Epoch: v.Epoch, Collection: users.ID, ID: id,
 			}}
 			seen, since, _, _, err := w.read(t.Context())

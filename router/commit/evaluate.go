@@ -1,0 +1,293 @@
+package commit
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/fsm/update"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// MaxParallelReads is how many documents of one request are evaluated at once. Each holds two versions.
+const MaxParallelReads = 16
+
+// evaluatedDoc is a document whose next version the coordinator computes before the commit: for hooks,
+// for unique values, or because Apply does not know the update's operators. The commit validates the
+// version that was read.
+//
+// Where unique values depend on it, the request names that version. So every coordinator of the
+// transaction derives the same index entries, and with them the same participants.
+type evaluatedDoc struct {
+	view  *placement.View
+	coll  *placement.Collection
+	set   *unique.Set // nil: the writes change no unique value
+	hooks hook.Chain
+	items []*api.WriteItem
+	part  *txn.Part
+	write int // index in part.Writes
+
+	read bool          // the request has read the document
+	at   hlc.Timestamp // of the version that was read; 0: there was none
+	// fetched: the coordinator has read the document instead.
+	fetched bool
+
+	gives, takes []unique.Held
+	values       []byte     // the body that has the values in takes
+	rejection    *api.Error // why the transaction cannot commit
+}
+
+func (d *evaluatedDoc) id() string { return d.items[0].ID }
+
+func (d *evaluatedDoc) subject() router.Subject {
+	return router.Subject{Collection: d.coll.Name, ID: d.id()}
+}
+
+// logsResult reports whether the log must carry the result instead of the operations.
+func (d *evaluatedDoc) logsResult() bool {
+	return len(d.hooks) > 0 || slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return w.FullLanguage })
+}
+
+// evaluatedDocs lists the documents of one collection that have to be evaluated. writes has the index of
+// each document in its part.
+func (t *Transaction) evaluatedDocs(v *placement.View, coll *placement.Collection, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
+	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll)
+	var docs []*evaluatedDoc
+	var byID map[string]*evaluatedDoc
+	for i := range c.Writes {
+		w := &c.Writes[i]
+		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
+		if !changesValues && len(hooks) == 0 && !w.FullLanguage {
+			continue
+		}
+		if byID == nil {
+			byID = map[string]*evaluatedDoc{}
+		}
+		d := byID[w.ID]
+		if d == nil {
+			d = &evaluatedDoc{view: v, coll: coll, hooks: hooks, part: t.Part(router.PartitionOf(v, coll, w.ID)), write: writes[w.ID]}
+			docs, byID[w.ID] = append(docs, d), d
+		}
+		if changesValues {
+			d.set = set
+		}
+	}
+	if len(docs) == 0 {
+		return nil, nil
+	}
+	for i := range c.Writes {
+		if d := byID[c.Writes[i].ID]; d != nil {
+			d.items = append(d.items, &c.Writes[i])
+		}
+	}
+	for _, r := range c.Reads {
+		if d := byID[r.ID]; d != nil {
+			d.read, d.at = true, hlc.Timestamp(r.At)
+		}
+	}
+	// An earlier attempt of a transaction that is older than an index may have committed without entries.
+	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.Holds() && t.ID.Time < x.CreatedAt })
+	for _, d := range docs {
+		known := d.read || d.items[0].Op == api.OpInsert // an insert fails unless there was no document
+		switch {
+		case d.set == nil:
+		case older || !known && len(coll.Options.Unique) == 0:
+			t.rejection = api.Refuse(api.CodeTxnConflict, "%s: the collection got a unique or global index, so a transaction has to begin after that and read what it writes (run the transaction again; the client library of this version reads it)", d.subject())
+			return nil, nil
+		case !known:
+			return nil, api.Refuse(api.CodeBadRequest, "%s: the collection has unique fields, so a transaction has to read what it writes (the client library does it before the commit)", d.subject())
+		case slices.ContainsFunc(d.items, isRandom):
+			return nil, api.Refuse(api.CodeBadUpdate, "%s: in a transaction, an update by ID cannot use $rand if the collection has unique or global indexes (update by filter)", d.subject())
+		}
+	}
+	return docs, nil
+}
+
+// isRandom reports whether two evaluations of an update may differ.
+func isRandom(w *api.WriteItem) bool {
+	return w.FullLanguage && bytes.Contains(w.Body, doc.AppendString(nil, "$rand"))
+}
+
+// evaluateAll evaluates the documents and adds the results to the transaction's parts.
+func (t *Transaction) evaluateAll(ctx context.Context, docs []*evaluatedDoc) *api.Error {
+	if len(docs) == 0 || t.rejection != nil {
+		return nil
+	}
+	errs := make([]*api.Error, len(docs))
+	var next, size atomic.Int64
+	t.r.Parallel(min(len(docs), MaxParallelReads), func(int) {
+		for n := next.Add(1); int(n) <= len(docs); n = next.Add(1) {
+			errs[n-1] = t.evaluate(ctx, docs[n-1], &size)
+		}
+	})
+	for i, d := range docs {
+		if errs[i] != nil || d.rejection != nil {
+			t.rejection = d.rejection
+			return errs[i]
+		}
+	}
+	for _, d := range docs {
+		if d.fetched {
+			d.part.Reads = append(d.part.Reads, txn.Read{Collection: d.coll.ID, ID: d.id(), At: d.at})
+			t.items++
+		}
+	}
+	t.addEntries(docs)
+	return nil
+}
+
+// evaluate computes a document's next version and runs the hooks. size is the total of the results that
+// the log will carry.
+func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomic.Int64) *api.Error {
+	old, e := t.stored(ctx, d)
+	if e != nil || d.rejection != nil {
+		return e
+	}
+	limits, s := t.r.Limits(d.view), d.subject()
+	logsResult := d.logsResult()
+	next := old
+	var how txn.Provenance
+	for _, w := range d.items {
+		op := txn.OpOf(w, d.view.Level)
+		how.Add(&op, next.Body != nil)
+		body, rejection, err := router.Evaluate(ctx, w, &next, hlc.Timestamp(t.ID.Time), limits)
+		if err != nil {
+			return t.r.ToError(err, s)
+		}
+		if rejection != nil {
+			d.rejection = t.r.Describe(&api.Error{Code: rejection.Code, Version: rejection.Version}, s, rejection.Detail)
+			return nil
+		}
+		next.Body, next.Version = body, old.Version+1
+		if d.set != nil && !logsResult && (w.Op == api.OpUpdate || w.Op == api.OpUpsert) {
+			// A unique value that is the current time has to be the one that is evaluated here.
+			u, err := update.Parse(w.Body, doc.Form2)
+			logsResult = err == nil && u.UsesTime() && d.set.Touches(u.Paths())
+		}
+	}
+	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
+		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body}
+		rejection, err := d.hooks.Run(ctx, &change, limits)
+		if err != nil {
+			return t.r.ToError(err, s)
+		}
+		if rejection != nil {
+			d.rejection = api.Refuse(rejection.Code, "%s: %s", s, rejection.Message)
+			return nil
+		}
+		if !bytes.Equal(change.New, next.Body) && how.Kind == txn.Updated {
+			how.Paths = api.UnknownPaths
+		}
+		next.Body = change.New
+	}
+	if logsResult {
+		if size.Add(int64(len(next.Body))) > txn.MaxBytes {
+			d.rejection = api.Refuse(api.CodeFrameTooLarge, "the documents that the transaction writes have more than %d bytes (split it)", txn.MaxBytes)
+			return nil
+		}
+		d.part.Writes[d.write].Ops = d.resultOps(&old, next.Body, &how)
+	}
+	if d.set == nil {
+		return nil
+	}
+	d.gives, d.takes = ValueChanges(d.set, d.id(), old.Body, next.Body)
+	if len(d.takes) > 0 {
+		d.values = next.Body
+	}
+	if why := d.set.Check(d.id(), next.Body); why != "" {
+		d.rejection = api.Refuse(api.CodeTooManyItems, "%s: %s", s, why)
+	}
+	return nil
+}
+
+// resultOps returns the operations that store a result.
+func (d *evaluatedDoc) resultOps(old *api.Document, body []byte, how *txn.Provenance) []txn.Op {
+	op := func(kind api.WriteOp, body []byte, paths string) txn.Op {
+		return txn.OpOf(&api.WriteItem{Op: kind, Body: body, Paths: paths, Order: how.Order}, d.view.Level)
+	}
+	switch {
+	case old.Body == nil && body == nil:
+		return []txn.Op{op(api.OpInsert, doc.EmptyMap(), ""), op(api.OpDelete, nil, "")}
+	case old.Body == nil:
+		return []txn.Op{op(api.OpInsert, body, "")}
+	case body == nil:
+		return []txn.Op{op(api.OpDelete, nil, "")}
+	}
+	return []txn.Op{op(api.OpPut, body, how.Paths)}
+}
+
+// stored returns the version of a document that the writes apply to. Its body is nil if there is none.
+func (t *Transaction) stored(ctx context.Context, d *evaluatedDoc) (api.Document, *api.Error) {
+	d.fetched = !d.read && d.items[0].Op != api.OpInsert
+	if d.at == 0 && !d.fetched {
+		return api.Document{}, nil
+	}
+	get := func(at hlc.Timestamp) (api.GetResult, *api.Error) {
+		reply, e := t.r.Get(ctx, &api.GetRequest{Collection: d.coll.Name, IDs: []string{d.id()}, AtTime: uint64(at)})
+		if e != nil {
+			return api.GetResult{}, e
+		}
+		return reply.Results[0], nil
+	}
+	got, e := get(d.at)
+	if e == nil && got.Error != nil && got.Error.Code == api.CodeHistoryExpired {
+		got, e = get(0) // a version from before the history is the newest one, or is not kept
+	}
+	if e != nil {
+		return api.Document{}, e
+	}
+	if e := got.Error; e != nil && e.Code != api.CodeHistoryExpired && e.Code != api.CodeVersionNotFound && e.Code != api.CodeNotFound {
+		return api.Document{}, e
+	}
+	if got.Error != nil {
+		got.Doc = api.Document{}
+	}
+	if d.fetched {
+		d.at = hlc.Timestamp(got.Doc.UpdatedAt)
+	} else if hlc.Timestamp(got.Doc.UpdatedAt) != d.at {
+		d.rejection = api.Refuse(api.CodeTxnConflict, "%s: was written since it was read, and the version that was read is not kept any more (run the transaction again)", d.subject())
+	}
+	return got.Doc, nil
+}
+
+// Evaluate applies writes to a document that the request brings, and stores nothing. Hooks do not run.
+func (r *Committer) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.EvaluateReply, *api.Error) {
+	v, d := r.Opts.Placement.View(), req.Document
+	if d.Version == 0 {
+		d.Body = nil
+	}
+	for _, it := range req.Items {
+		s := router.Subject{Collection: req.Collection, ID: it.ID}
+		it.RequestID = api.RequestID{Time: 1}
+		if e := r.CheckItem(ctx, v, req.Collection, &it); e != nil {
+			return nil, e
+		}
+		switch it.Op {
+		case api.OpPut, api.OpInsert:
+			d.Body = it.Body
+		case api.OpDelete:
+			d.Body = nil
+		case api.OpUpdate, api.OpUpsert:
+			it.IfVersion, it.Cond = 0, 0 // the commit checks conditions
+			body, rejection, err := router.Evaluate(ctx, &it, &d, r.Opts.Clock.Now(), r.Limits(v))
+			if err != nil {
+				return nil, r.ToError(err, s)
+			}
+			if rejection != nil {
+				return nil, r.Describe(&api.Error{Code: rejection.Code}, s, rejection.Detail)
+			}
+			d.Body = body
+		default:
+			return nil, api.Refuse(api.CodeBadRequest, "%s: operation %d cannot be evaluated", s, it.Op)
+		}
+	}
+	return &api.EvaluateReply{Now: uint64(r.Opts.Clock.Now()), Body: d.Body}, nil
+}

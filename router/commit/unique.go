@@ -1,0 +1,157 @@
+package commit
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/fsm/update"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+)
+
+// uniqueEntry is what a transaction wants of an entry.
+type uniqueEntry struct {
+	id   string // of the document that takes it, or gives it up
+	text string // the field and its value; empty if it is given up
+	of   string // the unique index; empty: a unique field
+}
+
+// addEntries adds the unique index entries that a transaction takes and gives up to its parts. A value
+// may go from one of its documents to another, so the deletions come first.
+func (t *Transaction) addEntries(docs []*evaluatedDoc) {
+	t.entries = map[string]uniqueEntry{}
+	for _, d := range docs {
+		for _, h := range d.gives {
+			t.names[h.In] = d.coll.Name
+			t.entries[entryName(&h)] = uniqueEntry{id: d.id()}
+			t.AddEntry(d.view, d.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(d.id())})
+		}
+	}
+	for _, d := range docs {
+		for _, h := range d.takes {
+			t.names[h.In] = d.coll.Name
+			name := entryName(&h)
+			if other := t.entries[name]; other.text != "" {
+				t.rejection = api.Refuse(api.CodeDuplicateValue, "%s: %s is given to %s by the same transaction", d.subject(), d.set.Text(h.Constraint, d.values), router.ShowID(other.id))
+				return
+			}
+			t.entries[name] = uniqueEntry{d.id(), d.set.Text(h.Constraint, d.values), d.set.Index(h.Constraint)}
+			t.AddEntry(d.view, d.coll, h, txn.Op{Op: d.set.Take(&h), Body: unique.Body(d.id())})
+		}
+	}
+	for _, part := range t.Parts {
+		for i := range part.Writes {
+			if w := &part.Writes[i]; len(w.Ops) > txn.MaxOps {
+				t.rejection = api.Refuse(api.CodeTooManyItems, "%d documents of the transaction have or had the same value in an index without duplicates, at most %d are allowed (split it)", len(w.Ops), txn.MaxOps)
+			}
+		}
+	}
+	if len(t.entries)+t.items > txn.MaxItems {
+		t.rejection = api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents, ranges and unique values, at most %d are allowed (split it)", len(t.entries)+t.items, txn.MaxItems)
+	}
+}
+
+func entryName(h *unique.Held) string { return fmt.Sprint(uint32(h.In), "/", h.Entry) }
+
+// unlessCommitted refuses a transaction for what its entries would be. They follow
+// from the catalog and from what is stored now, and an earlier attempt may have been
+// committed before that, or be the very reason. So home is asked, and aborts the
+// transaction if it is undecided. Of a document that has changed since it was read
+// nothing follows: that is the reason then.
+func (t *Transaction) unlessCommitted(ctx context.Context, no *api.Error) (txn.Answer, *api.Error) {
+	a, err := t.r.Step(ctx, &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Settle: &fsm.Settle{Abort: true}})
+	if err == nil {
+		a, err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, a)
+	}
+	switch {
+	case err != nil:
+		return a, t.r.ToError(err, router.Subject{})
+	case a.State == txn.Aborted:
+		if e := t.Verify(ctx); e != nil {
+			no = e
+		}
+		return a, no
+	}
+	return a, nil
+}
+
+// entryConflict words a conflict about an entry.
+func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
+	e := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
+	s := router.Subject{Collection: t.names[c.Collection], ID: e.id}
+	value := e.text
+	if value == "" {
+		value = "an indexed value"
+	}
+	switch c.Code {
+	case api.CodeTxnConflict:
+		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Rival)
+	case api.CodeDuplicateValue:
+		if e.of != "" {
+			return api.Refuse(c.Code, "%s: %s is held by %s (unique index %s)", s, value, router.ShowID(c.Detail), e.of)
+		}
+		return api.Refuse(c.Code, "%s: %s is held by %s", s, value, router.ShowID(c.Detail))
+	case api.CodeStaleEpoch:
+		return api.Refuse(api.CodeTxnConflict, "%s: a unique or global index came or went meanwhile (run the transaction again)", s)
+	}
+	return t.r.Describe(&api.Error{Code: c.Code}, s, c.Detail)
+}
+
+// KeepsUniqueValues says that a write cannot change a unique value, whatever it finds: it
+// is a write as any other.
+func KeepsUniqueValues(item *api.WriteItem, set *unique.Set) bool {
+	if set == nil {
+		return true
+	}
+	if item.Op != api.OpUpdate && item.Op != api.OpUpsert || item.FullLanguage {
+		return false
+	}
+	if item.Op == api.OpUpsert && len(set.Values(item.ID, doc.EmptyMap())) > 0 {
+		return false // a document that it makes holds that it lacks the field
+	}
+	u, err := update.Parse(item.Body, doc.Form2)
+	return err == nil && !set.Touches(u.Paths())
+}
+
+// ValueChanges is which values a document gives up and which it takes.
+func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []unique.Held) {
+	old, now := set.Values(id, was), set.Values(id, is)
+	has := make(map[unique.Held]bool, len(old)+len(now))
+	for _, h := range now {
+		has[h] = true
+	}
+	for _, h := range old {
+		if !has[h] {
+			gives = append(gives, h)
+		}
+	}
+	clear(has)
+	for _, h := range old {
+		has[h] = true
+	}
+	for _, h := range now {
+		if !has[h] && set.Takes(&h) {
+			takes = append(takes, h)
+		}
+	}
+	return gives, takes
+}
+
+// AddEntry adds an operation on an entry to the part of its partition. Of one
+// entry, what gives it up has to come before what takes it.
+func (t *Transaction) AddEntry(v *placement.View, c *placement.Collection, h unique.Held, op txn.Op) {
+	part := t.Part(unique.Partition(c.Name, h.Entry, v.Partitions()))
+	for i := range part.Writes {
+		if w := &part.Writes[i]; w.Collection == h.In && w.ID == h.Entry {
+			w.Ops = append(w.Ops, op)
+			return
+		}
+	}
+	part.Writes = append(part.Writes, txn.Write{Collection: h.In, ID: h.Entry, Ops: []txn.Op{op}})
+}

@@ -1,0 +1,95 @@
+// Package hook is the extension point of the write path.
+//
+// A hook sees each write of a document before it is logged, and may reject it or change the result. The
+// log then carries the resulting document, and Apply checks only that the document and the collection's
+// descriptor are still at the versions that the hook saw. So a hook need not be deterministic across
+// builds, and no protocol knows about it.
+package hook
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// Hook checks or changes writes. All nodes of a cluster must have the same hooks.
+type Hook interface {
+	// Applies reports whether the hook wants the writes of a collection. It must depend only on the
+	// descriptor. Writes to a collection without hooks need no read and are one log entry.
+	Applies(*placement.Collection) bool
+	// Before runs before a write is logged: at the leader of the document's partition, or at the
+	// coordinator of its transaction. It runs again when the write is retried, and must then make the same
+	// change. An error of Reject is the write's final result; any other error fails only this attempt.
+	Before(context.Context, *Change) error
+}
+
+// Change is the write of one document. The operations of a transaction on one document are one Change.
+type Change struct {
+	Collection *placement.Collection
+	Actor      audit.By // the user, address and protocol; empty: the cluster itself, as for a TTL delete
+	ID         string
+	Old        doc.Raw // the stored body; nil: the document does not exist
+	New        doc.Raw // the next body; nil: a delete. A hook may replace a body, but not modify its bytes
+}
+
+// Reject returns the error with which a hook rejects a write.
+func Reject(format string, args ...any) error {
+	return api.Refuse(api.CodeWriteRejected, format, args...)
+}
+
+type actorKey struct{}
+
+// WithActor names the actor of a transaction in its context.
+func WithActor(ctx context.Context, actor audit.By) context.Context {
+	return context.WithValue(ctx, actorKey{}, actor)
+}
+
+// ActorOf returns what WithActor has set.
+func ActorOf(ctx context.Context) audit.By {
+	actor, _ := ctx.Value(actorKey{}).(audit.By)
+	return actor
+}
+
+// Chain is a list of hooks, which run in order.
+type Chain []Hook
+
+// For returns the hooks that apply to a collection. The system database has none.
+func (c Chain) For(coll *placement.Collection) (applying Chain) {
+	if len(c) == 0 || !router.InDatabase("", coll.Name) {
+		return nil
+	}
+	for _, h := range c {
+		if h.Applies(coll) {
+			applying = append(applying, h)
+		}
+	}
+	return applying
+}
+
+// Run runs the hooks on a change. rejection is final; err is not.
+func (c Chain) Run(ctx context.Context, change *Change, limits doc.Limits) (rejection *api.Error, err error) {
+	proposed := change.New
+	for _, h := range c {
+		err := h.Before(ctx, change)
+		if errors.As(err, &rejection) && rejection.Code == api.CodeWriteRejected {
+			return rejection, nil
+		}
+		if err != nil {
+			return nil, fmt.Errorf("write hook: %w", err)
+		}
+	}
+	switch {
+	case (proposed == nil) != (change.New == nil):
+		return nil, errors.New("write hook: a write cannot become a delete, nor the reverse")
+	case bytes.Equal(proposed, change.New):
+		return nil, nil
+	}
+	return router.CheckBody(change.ID, change.New, limits), nil
+}

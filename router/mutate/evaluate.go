@@ -1,0 +1,334 @@
+package mutate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/shardgroup"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// evaluatedWrite is a write that the leader of the document's partition evaluates before the log: for
+// hooks, for unique values, or because Apply does not know its operators. The leader reads the document
+// and computes the next version. One commit then validates the version that was read, changes the unique
+// index entries, and stores the result.
+//
+//	read, evaluate, hooks ──► commit ──► done
+//	        │                   ├──► conflict: lock the document and start again
+//	        └── rejected ◄──────┘ duplicate value
+//	               └──► commit the rejection, if the document is unchanged
+//
+// Each attempt is a transaction of its own. The attempts share the request ID, under which the result is
+// recorded (fsm.Request). So at most one has an effect, and a retry cannot succeed after a rejection.
+type evaluatedWrite struct {
+	b     *batch
+	g     router.Group
+	i     int
+	item  *api.WriteItem
+	set   *unique.Set // nil: the collection has no unique values
+	hooks hook.Chain
+	key   fsm.ReadKey
+	paths string // that the last attempt has changed: api.ChangedPaths
+}
+
+// hooksFor returns the hooks that see a write. A document from a backup is loaded unchanged.
+func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
+	if item.RestoreCreatedAt != 0 {
+		return nil
+	}
+	return b.hooks
+}
+
+// needsEvaluation reports whether the leader has to compute the result of a write.
+func (b *batch) needsEvaluation(item *api.WriteItem, set *unique.Set) bool {
+	return item.FullLanguage || len(b.hooksFor(item)) > 0 || !commit.KeepsUniqueValues(item, set)
+}
+
+// proposeEvaluated runs the items that need evaluation, in parallel, and returns the others.
+func (b *batch) proposeEvaluated(ctx context.Context, g router.Group, items []int, set *unique.Set) (others []int) {
+	var mine []int
+	for _, i := range items {
+		if b.needsEvaluation(&b.req.Items[i], set) {
+			mine = append(mine, i)
+		} else {
+			others = append(others, i)
+		}
+	}
+	var taken atomic.Int64
+	b.r.Parallel(min(len(mine), commit.MaxParallelReads), func(int) {
+		for n := taken.Add(1); int(n) <= len(mine); n = taken.Add(1) {
+			b.writeEvaluated(ctx, g, mine[n-1], set)
+		}
+	})
+	return others
+}
+
+// writeEvaluated retries one item until it has a final result or its deadline has passed.
+func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *unique.Set) {
+	item := &b.req.Items[i]
+	w := &evaluatedWrite{b: b, g: g, i: i, item: item, set: set, hooks: b.hooksFor(item), key: fsm.ReadKey{
+		Partition: router.PartitionOf(b.view, b.coll, item.ID), Epoch: b.view.Epoch, Collection: b.coll.ID, ID: item.ID,
+	}}
+	waiting, cancel := b.r.WithDeadline(ctx)
+	release := b.r.latches.acquire(waiting, latchKey{b.coll.ID, item.ID})
+	cancel()
+	if release == nil {
+		b.finish(i, shardgroup.Outcome{Err: shardgroup.ErrTimeout})
+		return
+	}
+	defer release()
+	var p router.Backoff
+	for first := true; ; first = false {
+		o, again := w.attempt(ctx, first)
+		if !again {
+			b.finish(i, o)
+			return
+		}
+		if !p.Wait(ctx, b.r.Opts.Patience) {
+			b.finish(i, shardgroup.Outcome{Err: api.Refuse(api.CodeLocked, "%s: too much contention on the document or its unique values (retry)", b.subject(i))})
+			return
+		}
+	}
+}
+
+// attempt is one transaction. again reports a conflict, after which nothing was done.
+func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.Outcome, again bool) {
+	fail := func(err error) (shardgroup.Outcome, bool) { return shardgroup.Outcome{Err: err}, false }
+	t := w.transaction()
+	if !first {
+		// After a conflict, a pessimistic lock keeps other writers out.
+		t.LocksFirst = true
+		defer w.g.Unlock(t.ID)
+		err := w.g.Lock(ctx, t.ID, t.Born, w.key, t.Timeout, true)
+		var back *shardgroup.StepBack
+		if errors.As(err, &back) {
+			return o, true
+		}
+		if err != nil {
+			return fail(err)
+		}
+	}
+	old, since, body, no, err := w.read(ctx)
+	if err != nil {
+		return fail(err)
+	}
+	read := txn.Read{Collection: w.key.Collection, ID: w.key.ID, At: hlc.Timestamp(old.UpdatedAt)}
+	still := w.unchanged(read.At, since)
+	if no != nil {
+		return w.reject(ctx, t, &still, no)
+	}
+
+	home := t.Part(t.Coordinator)
+	home.Reads = append(home.Reads, read)
+	op := txn.OpOf(&api.WriteItem{Op: api.OpPut, Body: body, Paths: w.paths}, w.b.view.Level)
+	if w.item.RestoreCreatedAt != 0 {
+		op.RestoreVersion, op.RestoreCreatedAt = w.item.RestoreVersion, w.item.RestoreCreatedAt
+	}
+	if body == nil {
+		op = txn.Op{Op: api.OpDelete}
+	}
+	home.Writes = append(home.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: uint32(w.b.r.Limits(w.b.view).MaxBytes), Ops: []txn.Op{op}})
+	var gives, takes []unique.Held
+	if w.set != nil {
+		if no := w.set.Check(w.key.ID, body); no != "" {
+			return w.reject(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: no})
+		}
+		gives, takes = commit.ValueChanges(w.set, w.key.ID, old.Body, body)
+	}
+	if mutant.On(mutant.UniqueGivenEarly) && len(gives) > 0 {
+		early := w.transaction()
+		for _, h := range gives {
+			early.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
+			early.Coordinator = unique.Partition(w.b.coll.Name, h.Entry, w.b.view.Partitions())
+		}
+		early.Request = nil
+		if _, e := early.Run(ctx); e == nil {
+			gives = nil
+		}
+	}
+	for _, h := range gives {
+		if !mutant.On(mutant.UniqueKept) {
+			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
+		}
+	}
+	for _, h := range takes {
+		if !mutant.On(mutant.UniqueUntaken) {
+			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: w.set.Take(&h), Body: unique.Body(w.key.ID)})
+		}
+	}
+	// A transaction that holds no lock and needs one other partition cannot deadlock, so it may wait.
+	t.Ordered = !t.LocksFirst && len(t.Parts) <= 2
+	a, e := t.Run(ctx)
+	w.b.noteGroups(t.Groups)
+	if e != nil && e.Code == api.CodeTxnConflict { // it stepped back
+		return o, true
+	}
+	if e != nil {
+		return fail(e)
+	}
+	if a.Write != nil || a.State == txn.Expired || a.Conflict == nil {
+		if a.State == txn.Expired {
+			t.ObserveClocks(ctx)
+		}
+		return w.result(&a)
+	}
+	switch c := a.Conflict; c.Code {
+	case api.CodeTxnConflict:
+		return o, true
+	case api.CodeStaleEpoch: // the descriptor has changed: the write starts again with the new one
+		return fail(&api.Error{Code: c.Code, Message: c.Detail})
+	case api.CodeDuplicateValue:
+		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, body)})
+	case api.CodeCollectionNotFound, api.CodeInternal:
+		return fail(w.b.r.Describe(&api.Error{Code: c.Code}, w.b.subject(w.i), c.Detail))
+	default:
+		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
+	}
+}
+
+// transaction returns an empty transaction for one attempt.
+func (w *evaluatedWrite) transaction() *commit.Transaction {
+	t := w.b.r.commits.NewTransaction(w.key.Partition, w.b.view.Epoch, hlc.Timestamp(w.item.RequestID.Time))
+	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
+	t.By = w.b.by()
+	return t
+}
+
+// read returns the newest version of the document (zero: none), and its next body (nil: a delete) or the
+// reason to reject the write. Any later write has a timestamp above since.
+func (w *evaluatedWrite) read(ctx context.Context) (old api.Document, since hlc.Timestamp, body []byte, no *fsm.Refused, err error) {
+	s, err := w.g.Snapshot(ctx, 0, fsm.Footprint{Documents: []fsm.ReadKey{w.key}})
+	if err != nil {
+		return old, 0, nil, nil, err
+	}
+	since = s.Clock()
+	item := *w.item
+	old, no, err = w.load(s, &item)
+	s.Close()
+	if err == nil && no == nil {
+		body, no, err = w.evaluate(ctx, &item, &old)
+	}
+	return old, since, body, no, err
+}
+
+// load reads the document. It turns a restore into a put of the restored version.
+func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Document, no *fsm.Refused, err error) {
+	var missing *fsm.Error
+	old, err = s.Get(w.key, 0)
+	if errors.As(err, &missing) && missing.Code == api.CodeNotFound {
+		old.Body, err = nil, nil
+	}
+	old.Body = bytes.Clone(old.Body)
+	if err != nil || item.Op != api.OpRestore {
+		return old, nil, err
+	}
+	if no = fsm.CheckConditions(item, old.Body != nil, old.Version); no != nil {
+		return old, no, nil
+	}
+	restored, err := s.Get(w.key, item.RestoreVersion)
+	if errors.As(err, &missing) {
+		switch missing.Code {
+		case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired:
+			return old, &fsm.Refused{Code: missing.Code, Version: missing.Version, Detail: missing.Detail}, nil
+		}
+	}
+	item.Op, item.Body = api.OpPut, bytes.Clone(restored.Body)
+	return old, nil, err
+}
+
+// evaluate computes the next body and runs the hooks.
+func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
+	limits := w.b.r.Limits(w.b.view)
+	body, no, err := router.Evaluate(ctx, item, old, w.b.r.Opts.Clock.Now(), limits)
+	if w.paths = item.Paths; item.Op == api.OpUpdate || item.Op == api.OpUpsert {
+		w.paths = api.ChangedPaths(item.Body)
+	}
+	if no != nil || err != nil || len(w.hooks) == 0 {
+		return body, no, err
+	}
+	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body}
+	rejection, err := w.hooks.Run(ctx, &change, limits)
+	if rejection != nil {
+		return nil, &fsm.Refused{Code: rejection.Code, Detail: rejection.Message}, nil
+	}
+	if w.paths != "" && !bytes.Equal(change.New, body) {
+		w.paths = api.UnknownPaths
+	}
+	return change.New, nil, err
+}
+
+// unchanged validates that the document is still at the version that was read. If there was none (at is
+// zero), it must not have existed at any time after since.
+func (w *evaluatedWrite) unchanged(at, since hlc.Timestamp) txn.Part {
+	if at == 0 {
+		return txn.Part{Ranges: []txn.Range{{Collection: w.key.Collection, From: w.key.ID, To: w.key.ID, At: since}}}
+	}
+	return txn.Part{Reads: []txn.Read{{Collection: w.key.Collection, ID: w.key.ID, At: at}}}
+}
+
+// reject records a rejection under the request ID, if the document is unchanged. The reason and the
+// document's version were then both true at one instant. The rejection takes over the attempt's lock, for
+// which it would wait otherwise.
+func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, no *fsm.Refused) (shardgroup.Outcome, bool) {
+	t := w.transaction()
+	if t.LocksFirst = of.LocksFirst; t.LocksFirst {
+		w.g.PassLocks(of.ID, t.ID)
+		defer w.g.Unlock(t.ID)
+	}
+	t.Request.Refused = &fsm.Refused{Code: no.Code, Version: no.Version, Detail: fsm.KeptDetail(no.Detail)}
+	*t.Part(t.Coordinator) = *still
+	a, e := t.Run(ctx)
+	if e != nil && e.Code == api.CodeTxnConflict { // it stepped back
+		return shardgroup.Outcome{}, true
+	}
+	if e != nil {
+		return shardgroup.Outcome{Err: e}, false
+	}
+	return w.result(&a)
+}
+
+// result returns the recorded result of the request, from this attempt or an earlier one.
+func (w *evaluatedWrite) result(a *txn.Answer) (o shardgroup.Outcome, again bool) {
+	switch {
+	case a.Write != nil:
+		o.Result, o.Err = fsm.RequestAnswer(a)
+		if res := &o.Result.Wire; res.Error == nil && w.item.ReturnDoc && res.Doc == nil && (w.item.Op == api.OpPut || w.item.Op == api.OpInsert) {
+			res.Doc = w.item.Body
+		}
+		return o, false
+	case a.State == txn.Expired:
+		o.Result.Wire.Error = &api.Error{Code: api.CodeOutcomeExpired}
+		return o, false
+	}
+	return o, true // it timed out or had a conflict
+}
+
+// duplicate describes why an entry could not be taken.
+func (w *evaluatedWrite) duplicate(c *txn.Conflict, takes []unique.Held, body []byte) string {
+	for _, h := range takes {
+		if h.Entry == c.ID && h.In == c.Collection {
+			return heldBy(w.set, h.Constraint, body, c.Detail)
+		}
+	}
+	return "a unique value is held by " + router.ShowID(c.Detail)
+}
+
+// heldBy says that another document holds a value.
+func heldBy(set *unique.Set, constraint int, body []byte, holder string) string {
+	text := fmt.Sprintf("%s is held by %s", set.Text(constraint, body), router.ShowID(holder))
+	if name := set.Index(constraint); name != "" {
+		text += " (unique index " + name + ")"
+	}
+	return text
+}
