@@ -220,6 +220,7 @@ const (
 
 // What routers do with unique values.
 const (
+	EvaluatedUnread  Name = "evaluated-unread"   // a commit does not validate the version from which its coordinator computed a write
 	UniqueUntaken    Name = "unique-untaken"     // a document is written without the entry of its value
 	UniqueKept       Name = "unique-kept"        // an entry is not given up with its value
 	UniqueGivenEarly Name = "unique-given-early" // an entry is given up before the write is decided
@@ -316,7 +317,7 @@ func Names() []Name {
 		DropUnheld, JournalOpen, FeedWakeLost, FeedTimeCut,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns,
-		UniqueUntaken, UniqueKept, UniqueGivenEarly,
+		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, GlobalEndsEarly,

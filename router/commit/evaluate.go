@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/fsm/update"
 	"github.com/impossibledb/idb/placement"
@@ -135,7 +136,7 @@ func (t *Transaction) evaluateAll(ctx context.Context, docs []*evaluatedDoc) *ap
 		}
 	}
 	for _, d := range docs {
-		if d.fetched {
+		if d.fetched && !mutant.On(mutant.EvaluatedUnread) {
 			d.part.Reads = append(d.part.Reads, txn.Read{Collection: d.coll.ID, ID: d.id(), At: d.at})
 			t.items++
 		}

@@ -362,7 +362,6 @@ func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead
 	return a, err
 }
 
-
 // countSteps counts what transactions write here.
 func (r *Committer) countSteps(ctx context.Context, steps []*step) {
 	v := r.Opts.Placement.View()

@@ -109,6 +109,7 @@ var (
 	outcomes        = catcher{ring: "unit", pkg: "shardgroup", run: "^TestProposalErrors$", seconds: 30}
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
+	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
@@ -294,6 +295,7 @@ var table = []row{
 	{mutant.UpdateSetBytes, "$addToSet takes 1 and 1.0 for two values", updates, `naive updater`, 3},
 	{mutant.UpdateFirst, "a positional $ is the first element", updates, `naive updater`, 3},
 
+	{mutant.EvaluatedUnread, "a write computed from a replaced version is committed", hooked, `and the document is`, 1},
 	{mutant.UniqueUntaken, "a unique entry is not taken", uniqueRules, `want a duplicate value, got <nil>`, 3},
 	{mutant.UniqueKept, "a unique entry is not given up", uniqueRules, `is held by|has no entry`, 3},
 	{mutant.UniqueGivenEarly, "a unique entry is given up before the decision", simUnique, `duplicate value`, 20},
