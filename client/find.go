@@ -85,7 +85,7 @@ func (c *Collection) groups(ctx context.Context, want api.Want, filter, group an
 		q.bad = refused(api.CodeBadQuery, "group", c.name, "", "the group: %v", err)
 	}
 	c.db.checkSorts(group, raw)
-	q.ask.Want, q.ask.Group, q.ask.Cursor = want, raw, cursor
+	q.ask.Want, q.ask.Group, q.ask.Cursor, q.ask.NoCursor = want, raw, cursor, r.timeTo == nil
 	page, err := q.once(ctx, r)
 	if r.timeTo != nil {
 		*r.timeTo = Timestamp(page.Time)

@@ -37,12 +37,15 @@ func (j *Joint) Get(k ReadKey, version uint64) (api.Document, error) {
 	return api.Document{}, fmt.Errorf("fsm: the look was not taken to read %q of collection %d in partition %d", k.ID, k.Collection, k.Partition)
 }
 
-// Iterate is refused: a first look reads one partition at most.
-func (j *Joint) Iterate(int, string, bool, func(api.Document) bool) error { return ErrGlance }
+// ErrJointScan rejects a collection scan of a Joint. Each group can be scanned separately.
+var ErrJointScan = errors.New("fsm: groups are scanned separately")
 
-// ByPartition is refused, as Iterate is.
+// Iterate is rejected.
+func (j *Joint) Iterate(int, string, bool, func(api.Document) bool) error { return ErrJointScan }
+
+// ByPartition is rejected.
 func (j *Joint) ByPartition(int, string, string, func(placement.PartitionID, *api.Document) bool) error {
-	return ErrGlance
+	return ErrJointScan
 }
 
 // InColumns says no, as each Glance does.

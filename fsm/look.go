@@ -55,8 +55,12 @@ type Glance struct {
 	planned *indexSet // the indexes that a Joint has told its planner of
 }
 
-// ErrGlance refuses what a first look is not for: it would read, and remember, too much.
-var ErrGlance = errors.New("fsm: a first look reads single documents, index entries and one partition at most")
+// ErrGlance rejects a read that is too large for the optimistic protocol.
+var ErrGlance = errors.New("fsm: the read is too large to be validated")
+
+// maxScanned is how many documents an optimistic scan of several partitions examines. It is low,
+// because that work is wasted on every scan of a large collection.
+const maxScanned = 256
 
 // maxSeen is how many places one look has at most: the second one compares each with every row that
 // was written meanwhile.
@@ -116,28 +120,48 @@ func (g *Glance) History(ReadKey, uint64, int, bool) ([]api.Document, bool, erro
 // Count is refused.
 func (g *Glance) Count(int) (docs, bytes uint64, err error) { return 0, 0, ErrGlance }
 
-// Iterate is Snapshot's, within one partition.
+// Iterate is Snapshot's, in ascending order.
 func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error {
-	r := &g.of.Ranges[in]
-	if reverse || len(r.Partitions) != 1 {
+	if reverse {
 		return ErrGlance
 	}
-	last, whole := "", true
-	err := g.snapshot.Iterate(in, after, false, func(d api.Document) bool {
-		last, whole = d.ID, fn(d)
-		return whole
+	last := ""
+	return g.scanned(in, after, &last, func(admit func() bool) error {
+		return g.snapshot.Iterate(in, after, false, func(d api.Document) bool {
+			if !admit() || !fn(d) {
+				last = d.ID
+			}
+			return last == ""
+		})
 	})
-	if whole {
-		last = ""
-	}
-	g.seen.Collection = r.Collection
-	g.seen.addSpan(rangeSpan(g.m.group, r.Partitions[0], &txn.Range{Collection: r.Collection, Prefix: r.Prefix, From: after, To: last}))
-	return err
 }
 
-// ByPartition is refused: a first look reads one partition at most, which Iterate does.
-func (g *Glance) ByPartition(int, string, string, func(placement.PartitionID, *api.Document) bool) error {
-	return ErrGlance
+// ByPartition is Snapshot's.
+func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) bool) error {
+	return g.scanned(in, after, new(string), func(admit func() bool) error {
+		return g.snapshot.ByPartition(in, after, inside, func(p placement.PartitionID, d *api.Document) bool { return admit() && fn(p, d) })
+	})
+}
+
+// scanned runs a scan, which calls admit for each document, and records the IDs from after to last in
+// every partition of the range. A transaction cannot name such ranges, so it scans one partition at most.
+func (g *Glance) scanned(in int, after string, last *string, scan func(admit func() bool) error) error {
+	r := &g.of.Ranges[in]
+	several, left := len(r.Partitions) > 1, maxScanned
+	if len(r.Partitions) == 0 || several && !g.glance || len(g.seen.spans)+len(r.Partitions) > maxSeen {
+		return ErrGlance
+	}
+	err := scan(func() bool { left--; return !several || left >= 0 })
+	if several && left < 0 {
+		return ErrGlance
+	}
+	g.seen.Collection = r.Collection
+	for i, p := range r.Partitions {
+		if i == 0 || !mutant.On(mutant.ScanPartlyValidated) {
+			g.seen.addSpan(rangeSpan(g.m.group, p, &txn.Range{Collection: r.Collection, Prefix: r.Prefix, From: after, To: *last}))
+		}
+	}
+	return err
 }
 
 // InColumns says no: a first look reads no columns.

@@ -45,6 +45,7 @@ const (
 	RefusalForgotten Name = "refusal-not-decided" // a node answers "not done" to what it may have done
 	LockTrusted      Name = "lock-trusted"        // what a transaction has locked is taken to stay as it is
 	QueryUnbound     Name = "query-unbound"       // a commit does not depend on what the transaction's queries have read
+	OwnReadUnbound   Name = "own-read-unbound"    // after a write, a transaction does not depend on the index ranges that it reads
 	OwnUnseen        Name = "own-unseen"          // a transaction's query does not see what the transaction has written
 )
 
@@ -120,6 +121,7 @@ const (
 	LookNotedLate       Name = "look-noted-late"       // a first look notes the applied index when it has read
 	LookStagedUnread    Name = "look-staged-unread"    // what a coordinator partition has prepared does not count
 	LookRangesUnseen    Name = "look-ranges-unseen"    // only documents that were found count, not where others would have been
+	ScanPartlyValidated Name = "scan-partly-validated" // an optimistic scan is validated in its first partition only
 	LookEntriesUnlisted Name = "look-entries-unlisted" // index entries that were written do not count
 	LookTraitsUnread    Name = "look-traits-unread"    // a search for plain values passes over the first array that comes since
 	GapStale            Name = "gap-stale"             // an index scan skips deleted entries without checking for new ones among them
@@ -306,7 +308,7 @@ func Names() []Name {
 		PlanOutdated, AnotherAdmitted, DrainedChosen, LeftEarly, LoneLeft, JoinedEarly, BuiltBeside, DiscardedEarly, DismissedEarly, LeaversUnasked,
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
-		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, LookListEndless, LookFailedOnly, KeyRemembered,
+		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
 		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,

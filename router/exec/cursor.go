@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"bytes"
 	"encoding/binary"
 	"strings"
 	"time"
@@ -137,5 +138,44 @@ func decodeCursor(b []byte) (cursor, *api.Error) {
 	if len(rest) != 0 || c.time == 0 || c.collection == 0 || c.after != "" && (doc.CheckID(c.after) != nil || !strings.HasPrefix(c.after, c.prefix)) {
 		return bad("was not made by this cluster")
 	}
+	return c, nil
+}
+
+// findCursor says where a find goes on:
+//
+//	f1 | hash of the query u64 | key length u32, sort key of the last document | a scan's cursor |
+//	first 4 bytes of xxhash64 of the above
+type findCursor struct {
+	query uint64
+	key   []byte
+	scan  []byte // with the last document's ID
+}
+
+const (
+	findCursorMark = 0xf1
+	findCursorHead = 1 + 8 + 4
+)
+
+func (c findCursor) encode() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{findCursorMark}, c.query)
+	b = append(binary.BigEndian.AppendUint32(b, uint32(len(c.key))), c.key...)
+	b = append(b, c.scan...)
+	return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
+}
+
+func decodeFindCursor(b []byte) (c findCursor, e *api.Error) {
+	bad := func(why string) (findCursor, *api.Error) {
+		return findCursor{}, api.Refuse(api.CodeBadCursor, "the cursor %s (start the query again without one)", why)
+	}
+	if len(b) < findCursorHead+cursorSum || b[0] != findCursorMark {
+		return bad("is not of a find")
+	}
+	content, sum := b[:len(b)-cursorSum], binary.BigEndian.Uint32(b[len(b)-cursorSum:])
+	n := binary.BigEndian.Uint32(b[9:])
+	if uint32(xxhash.Sum64(content)>>32) != sum || uint64(n) > uint64(len(content)-findCursorHead) {
+		return bad("is damaged")
+	}
+	c.query, c.key = binary.BigEndian.Uint64(b[1:]), bytes.Clone(content[findCursorHead:findCursorHead+n])
+	c.scan = content[findCursorHead+n:]
 	return c, nil
 }

@@ -3,8 +3,11 @@ package exec
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
 )
@@ -14,6 +17,11 @@ type Executor struct {
 	*router.Router
 	commits *commit.Committer
 
+	chunks    *router.LeaderCall[*scan.Span, api.ScanPage]
+	counts    *router.LeaderCall[*countRequest, api.CountReply]
+	finds     *router.LeaderCall[*findRequest, scan.Result]
+	resolveds *router.LeaderCall[*router.GroupOnly, resolvedTime]
+
 	queries queryLog
 	parts   atomic.Pointer[mapParts] // nil: no read has needed them
 }
@@ -22,43 +30,71 @@ type Executor struct {
 func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	x := &Executor{Router: r, commits: commits}
 	x.queries.slow = r.Opts.SlowQuery
-	r.Handle(api.KindGroupScan, x.serveScan)
-	r.Handle(api.KindGroupCount, x.serveCount)
-	r.Handle(api.KindGroupFind, x.serveFind)
+	x.chunks = router.NewLeaderCall(r, api.KindGroupScan, serveChunk)
+	x.counts = router.NewLeaderCall(r, api.KindGroupCount, serveCount)
+	x.finds = router.NewLeaderCall(r, api.KindGroupFind, x.serveFind)
+	x.resolveds = router.NewLeaderCall(r, api.KindGroupResolved, serveResolved)
 	r.Handle(api.KindGroupLease, x.serveLease)
-	r.Handle(api.KindGroupResolved, x.serveResolved)
-	r.Handle(api.KindGlance, x.serveGlance)
+	r.Handle(api.KindGlance, x.serveOptimistic)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
 	return x
 }
 
-func (r *Executor) serveScan(ctx context.Context, body []byte) ([]byte, error) {
-	q, bad := decodeGroupScan(body)
-	return r.AtLeader(q.Group, bad, func(g router.Group) ([]byte, error) {
-		page, err := scanHere(ctx, g, q)
-		if err != nil {
-			return nil, err
-		}
-		return api.Append(nil, page), nil
-	})
+// countRequest and findRequest may take a healthy node long, so each attempt gets more time than the last.
+type countRequest struct {
+	scan.Span
+	begun time.Time
 }
 
-func (r *Executor) serveCount(ctx context.Context, body []byte) ([]byte, error) {
-	q, bad := decodeGroupScan(body)
-	return r.AtLeader(q.Group, bad, func(g router.Group) ([]byte, error) {
-		reply, err := countHere(ctx, g, q)
-		return api.Append(nil, &reply), err
-	})
+type findRequest struct {
+	scan.Request
+	begun time.Time
 }
 
-func (r *Executor) serveFind(ctx context.Context, body []byte) ([]byte, error) {
-	q, bad := decodeGroupFind(body)
-	return r.AtLeader(q.Group, bad, func(g router.Group) ([]byte, error) {
-		found, err := findHere(ctx, g, q)
-		if err != nil {
-			return nil, err
-		}
-		r.countFind(ctx, q, found)
-		return found.encode(), nil
-	})
+func (q *countRequest) ExtraMillis() int { return router.ExtraMillis(q.begun) }
+func (q *findRequest) ExtraMillis() int  { return router.ExtraMillis(q.begun) }
+
+func footprint(q *scan.Span) fsm.Footprint { return fsm.Footprint{Ranges: []fsm.Range{q.In}} }
+
+func serveChunk(ctx context.Context, g router.Group, q *scan.Span) (*api.ScanPage, error) {
+	s, err := g.Snapshot(ctx, q.At, footprint(q))
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	return q.Chunk(s)
+}
+
+func serveCount(ctx context.Context, g router.Group, q *countRequest) (*api.CountReply, error) {
+	s, err := g.Snapshot(ctx, q.At, footprint(&q.Span))
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	docs, bytes, err := s.Count(0)
+	return &api.CountReply{Count: docs, Bytes: bytes, Cost: api.Cost{Groups: 1, Keys: s.Cost().Rows, ReadVersion: uint64(q.At)}}, err
+}
+
+// examinedPerRead is how many examined documents count as one read for the balancer.
+const examinedPerRead = 10
+
+func (r *Executor) serveFind(ctx context.Context, g router.Group, q *findRequest) (*scan.Result, error) {
+	s, err := g.Snapshot(ctx, q.At, q.Footprint())
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	res, err := scan.Run(ctx, &q.Request, s)
+	if err != nil || len(q.Keys) == 0 && len(q.In.Partitions) > 4 { // moving a partition would not move that load
+		return res, err
+	}
+	v := r.Opts.Placement.View()
+	locality := r.Locality(ctx, v)
+	for _, k := range q.Keys {
+		r.Loads.Served(v, k.Partition, k.Collection, k.ID, locality, false)
+	}
+	for _, p := range q.In.Partitions {
+		r.Loads.Add(v, p, locality, 1+res.Examined/examinedPerRead/uint64(len(q.In.Partitions)), 0)
+	}
+	return res, nil
 }

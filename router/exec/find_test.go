@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +15,9 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	. "github.com/impossibledb/idb/router/routertest"
@@ -106,7 +107,7 @@ func TestFind(t *testing.T) {
 // documents are read, and no other group is asked.
 func TestFindByID(t *testing.T) {
 	c := NewFakeCluster(t, 3, 4)
-	items := FillItems(t, c, 2*maxLookups*4+100)
+	items := FillItems(t, c, 2*scan.MaxKeys*4+100)
 	all := make([]string, len(items))
 	for i := range items {
 		all[i] = strconv.Quote(items[i].ID)
@@ -341,60 +342,16 @@ func TestFindWithoutLeader(t *testing.T) {
 	}
 }
 
-// What nodes say to each other comes back as it was, and neither cut nor changed
-// bytes do harm.
-func TestFindBetweenNodes(t *testing.T) {
-	q := &groupFind{want: api.WantDistinct, docs: 7, most: 9, past: place{[]byte("k"), "a"}, until: place{[]byte("l"), "b"}, filter: []byte("f"), sort: []byte("s"), fields: []byte("p"), values: []byte("v")}
-	q.Group, q.at, q.after, q.in.Collection, q.in.Partitions = 3, 99, "c", 5, []placement.PartitionID{1, 2}
-	back, bad := decodeGroupFind(q.encode())
-	if bad != nil || !reflect.DeepEqual(back, q) {
-		t.Errorf("%+v came back as %+v, %v", q, back, bad)
-	}
-	f := &groupFound{after: "c", more: true, looked: 4, keys: 5, bytes: 6}
-	f.count, f.found = 7, []found{{place{[]byte("k"), "a"}, api.Document{ID: "a", Version: 1, Body: Value(t, `{"x":1}`)}}}
-	again, err := decodeGroupFound(f.encode(), api.WantDocuments)
-	if err != nil || !reflect.DeepEqual(again, f) {
-		t.Errorf("%+v came back as %+v, %v", f, again, err)
-	}
-	for i := range 2*api.MaxItems + 1 { // more than a message between clients may have
-		f.partial = append(f.partial, doc.AppendInt(nil, int64(i)))
-	}
-	f.groups, f.found = &query.Groups{}, nil
-	if again, err := decodeGroupFound(f.encode(), api.WantGroups); err != nil || !reflect.DeepEqual(again.partial, f.partial) {
-		t.Errorf("%d groups came back as %+v, %v", len(f.partial), again, err)
-	}
-	f.groups, f.partial = nil, nil
-	random := rand.New(rand.NewPCG(7, 8))
-	for _, whole := range [][]byte{q.encode(), f.encode()} {
-		for n := range whole {
-			if _, bad := decodeGroupFind(whole[:n]); bad == nil {
-				t.Errorf("%d bytes of %d are taken for a query", n, len(whole))
-			}
-			if _, err := decodeGroupFound(whole[:n], api.WantDocuments); err == nil {
-				t.Errorf("%d bytes of %d are taken for an answer", n, len(whole))
-			}
-		}
-		for range 20_000 {
-			hostile := slices.Clone(whole)
-			for range 1 + random.IntN(3) {
-				hostile[random.IntN(len(hostile))] = byte(random.Uint32())
-			}
-			_, _ = decodeGroupFind(hostile)
-			_, _ = decodeGroupFound(hostile, api.WantDistinct)
-		}
-	}
-}
-
 func TestFindTooLarge(t *testing.T) {
 	sorted, err := query.ParseSort(Value(t, `{"a":1}`), query.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// A million documents of 1 KiB, of which one answer has some.
-	all := &gathered{count: 1 << 20, found: make([]found, 1000), size: 1000 << 10}
+	all := &scan.Accumulator{Count: 1 << 20, Matches: make([]scan.Match, 1000), Size: 1000 << 10}
 	for limit, refused := range map[uint64]bool{0: true, 1 << 19: true, 1 << 17: false} {
-		f := &finding{want: &api.FindRequest{Collection: "items", Limit: limit}, terms: terms{sort: sorted}}
-		if e := f.tooMuch(all); (e != nil) != refused || refused && e.Code != api.CodeQueryTooLarge {
+		f := &findExecution{want: &api.FindRequest{Collection: "items", Limit: limit}, query: scan.Query{Sort: sorted}}
+		if e := f.checkSortSize(all); (e != nil) != refused || refused && CodeOf(e) != api.CodeQueryTooLarge {
 			t.Errorf("a sort of a GiB with limit %d: %v", limit, e)
 		}
 	}
@@ -402,9 +359,8 @@ func TestFindTooLarge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := api.Document{ID: "long", Body: Body(t, M{"a": strings.Repeat("x", maxSortKey)})}
-	f := &groupFound{gathered: gathered{most: 1, room: 1}}
-	if err := f.meet(t.Context(), &groupFind{}, &terms{filter: every, sort: sorted}, &d); CodeOf(err) != api.CodeQueryTooLarge {
+	d := api.Document{ID: "long", Body: Body(t, M{"a": strings.Repeat("x", 1<<20)})}
+	if _, err := scan.RunOn(t.Context(), &scan.Request{Query: scan.Query{Filter: every, Sort: sorted}}, []api.Document{d}); CodeOf(err) != api.CodeQueryTooLarge {
 		t.Errorf("sorted by 1 MiB: %v", err)
 	}
 }
@@ -459,35 +415,36 @@ func TestIndexIsLeft(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	FillItems(t, c, 5000)
 	c.CreateIndex(t, "items", By("city"))
-	f := &finding{want: &api.FindRequest{Collection: "items", Want: api.WantCount, Filter: Value(t, `{"city":{"$gt":""}}`)}}
-	f.r = Component[*Executor](c.Nodes["n1"].Router)
-	if e := f.prepare(t.Context()); e != nil {
-		t.Fatal(e)
-	}
-	q := f.ask(&gathered{}, false)
-	q.Group, q.in = f.groups[0].group, f.in(f.groups[0])
-	g, _ := f.r.Opts.Groups.Group(q.Group)
-	found, err := findHere(&leaving{t.Context(), 1}, g, &q)
-	if err == nil || found.keys > 5000 { // of 10,000: each entry is met twice
-		t.Errorf("%v, after %d keys: %s", err, found.keys, found.by.how)
+	q, s := firstShard(t, c, &api.FindRequest{Collection: "items", Want: api.WantCount, Filter: Value(t, `{"city":{"$gt":""}}`)})
+	_, err := scan.Run(&leaving{t.Context(), 1}, q, s)
+	if keys := s.Cost().Rows; err == nil || keys > 5000 { // of 10,000: each entry is met twice
+		t.Errorf("%v, after %d keys", err, keys)
 	}
 }
 
-func FuzzGroupFind(f *testing.F) {
-	q := &groupFind{filter: []byte("f")}
-	q.Group, q.in.Partitions = 3, []placement.PartitionID{1, 2}
-	f.Add(q.encode())
-	f.Add((&groupFound{after: "c", more: true}).encode())
+// firstShard is the first group's request of a find, and a snapshot for it.
+func firstShard(t *testing.T, c *FakeCluster, req *api.FindRequest) (*scan.Request, fsm.Snapshot) {
+	t.Helper()
+	f := Component[*Executor](c.Nodes["n1"].Router).newFind(req, time.Now())
+	if e := f.prepare(t.Context(), true); e != nil {
+		t.Fatal(e)
+	}
+	q := f.request(&scan.Request{Query: f.query, Want: req.Want, Access: f.access}, &shardCursor{part: f.groups[0]})
+	g, _ := f.r.Opts.Groups.Group(q.Group)
+	s, err := g.Snapshot(t.Context(), 0, q.Footprint())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return &q, s
+}
+
+func FuzzFindCursor(f *testing.F) {
+	f.Add(findCursor{query: 7, key: []byte("k"), scan: []byte("s")}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if q, bad := decodeGroupFind(b); bad == nil {
-			if again, bad := decodeGroupFind(q.encode()); bad != nil || !reflect.DeepEqual(again, q) {
-				t.Errorf("%+v came back as %+v, %v", q, again, bad)
-			}
-			_, _ = q.read()
+		if c, e := decodeFindCursor(b); e == nil && !slices.Equal(c.encode(), b) {
+			t.Errorf("%x came back as %x", b, c.encode())
 		}
-		_, _ = decodeGroupFound(b, api.WantDocuments)
-		_, _ = decodeGroupFound(b, api.WantDistinct)
-		_, _ = decodeFindCursor(b)
 	})
 }
 
@@ -498,43 +455,4 @@ func mongoOf(err error) uint32 {
 		return 0
 	}
 	return e.Mongo
-}
-
-// What a group has found fits in a frame, although documents may have 16 MiB each: the last one is left
-// for the next request.
-func TestFoundFitsInAFrame(t *testing.T) {
-	every, err := query.ParseFilter(nil, query.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	docs := []api.Document{
-		{ID: "a", Version: 1, Body: Body(t, M{"s": strings.Repeat("x", 4<<20-200)})},
-		{ID: "b", Version: 1, Body: Body(t, M{"s": strings.Repeat("x", 16<<20-100)})},
-	}
-	q, terms := &groupFind{most: 10}, &terms{filter: every}
-	for i, want := range docs {
-		f := q.begin(terms)
-		err := f.lookAt(t.Context(), q, terms, func(fn func(api.Document) bool) error {
-			for _, d := range docs {
-				if d.ID > q.after && !fn(d) {
-					break
-				}
-			}
-			return nil
-		})
-		if n := len(f.encode()); err != nil || len(f.found) != 1 || f.found[0].id != want.ID || f.more != (i == 0) || f.looked != 1 || n > api.MaxFrameBytes-1<<10 {
-			t.Fatalf("request %d found %d documents in %d bytes, after %s, more: %t, %v", i, len(f.found), n, f.after, f.more, err)
-		}
-		q.after = f.after
-	}
-
-	// In the order of an index there is no place to go on from but behind the last that was found.
-	g := gathered{most: 10, room: defaultChunk}
-	for _, d := range docs {
-		g.add(found{place{id: d.ID}, d})
-		g.fit()
-	}
-	if len(g.found) != 1 || g.found[0].id != "a" || !g.left || !g.full() {
-		t.Errorf("%d documents are kept, left: %t, full: %t; want the first", len(g.found), g.left, g.full())
-	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
 	. "github.com/impossibledb/idb/router/routertest"
 )
@@ -98,8 +98,8 @@ func TestGroupsInsidePartitions(t *testing.T) {
 // What a group finds in one partition fits into an answer between nodes. If it is more than a query may
 // have, the router says so.
 func TestManyValuesInOnePartition(t *testing.T) {
-	defer func(was time.Duration) { lookTime = was }(lookTime)
-	lookTime = time.Minute
+	defer func(was time.Duration) { scan.TimeSlice = was }(scan.TimeSlice)
+	scan.TimeSlice = time.Minute
 	c := NewFakeCluster(t, 1, 1)
 	if err := c.Serve("n1", api.KindCreateCollection, &api.CreateCollectionRequest{Name: "items", Options: api.CollectionOptions{Separator: "/"}}, new(api.CollectionInfo)); err != nil {
 		t.Fatal(err)
@@ -113,30 +113,17 @@ func TestManyValuesInOnePartition(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r := c.Nodes["n1"].Router
-	v, coll, e := r.LookupCollection(t.Context(), "items")
-	if e != nil {
-		t.Fatal(e)
-	}
-	group, _ := c.Nodes["n1"].Group(v.Groups[0].ID)
 	for _, ask := range []api.FindRequest{
 		{Collection: "items", Want: api.WantDistinct, Field: "text"},
 		{Collection: "items", Want: api.WantGroups, Group: Value(t, `{"_id":"$text"}`)},
 	} {
-		f := &finding{want: &ask}
-		f.r, f.view, f.coll, f.req = Component[*Executor](r), v, coll, &api.ScanRequest{}
-		if e := f.parse(query.Options{}); e != nil {
-			t.Fatal(e)
-		}
-		f.groups = f.holders()
-		q := f.ask(&gathered{}, false)
-		q.in = f.in(f.groups[0])
-		found, err := findHere(t.Context(), group, &q)
+		q, s := firstShard(t, c, &ask)
+		found, err := scan.Run(t.Context(), q, s)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if size := len(found.encode()); size > api.MaxFrameBytes || !found.more {
-			t.Errorf("%d wanted: an answer has %d bytes, more to come: %v", ask.Want, size, found.more)
+		if size := len(found.AppendPeer(nil)); size > api.MaxFrameBytes || !found.More {
+			t.Errorf("%d wanted: an answer has %d bytes, more to come: %v", ask.Want, size, found.More)
 		}
 		if _, _, err := c.Find(t.Context(), "n1", &ask); CodeOf(err) != api.CodeQueryTooLarge {
 			t.Errorf("%d wanted: %v", ask.Want, err)
@@ -146,8 +133,8 @@ func TestManyValuesInOnePartition(t *testing.T) {
 
 // TestGroupsThatShrink: what two groups find is large by itself and small together. None of it is missing.
 func TestGroupsThatShrink(t *testing.T) {
-	defer func(was time.Duration) { lookTime = was }(lookTime)
-	lookTime = time.Minute
+	defer func(was time.Duration) { scan.TimeSlice = was }(scan.TimeSlice)
+	scan.TimeSlice = time.Minute
 	c := NewFakeCluster(t, 1, 2)
 	if err := c.Serve("n1", api.KindCreateCollection, &api.CreateCollectionRequest{Name: "items", Options: api.CollectionOptions{Separator: "/"}}, new(api.CollectionInfo)); err != nil {
 		t.Fatal(err)

@@ -8,76 +8,60 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
 
-// A small query for a value of a global index's first field does not ask all groups. The entries by
-// value name the documents, and one group has those of one value:
-//
-//	first looks: entries → documents | second looks, at the leaders of both
-//
-// If neither has changed between the looks, both are of one instant, and the entries are those of
-// the documents then. Any other query is served by the entries that each group has beside its
-// documents, as of any index.
+// A validated find for a value of a global index's first field does not read all groups. One group
+// has the entries of that value, which name the documents. Entries and documents are validated
+// together. Any other find uses the entries that each group has beside its documents.
 
 const (
-	// namedByValue is how many documents the entries may name for each group of the cluster. If
-	// there are more, nearly every group has some, and may as well look for itself.
-	namedByValue = 4
-	// valuesAtOnce is for how many values of the first field a query may ask.
-	valuesAtOnce = 10
+	// globalDocsPerGroup bounds the documents that the entries may name, per group of the cluster.
+	// With more, nearly every group has some and may as well use its own entries.
+	globalDocsPerGroup = 4
+	// globalValues is how many values of the first field a find may look up.
+	globalValues = 10
 )
 
-// findByValue answers a small query by the entries of a global index; nil: they do not serve it.
-func (f *finding) findByValue(ctx context.Context) *api.FindPage {
-	if f.ids != nil || len(f.view.Groups) == 1 {
-		return nil
-	}
-	defer func() { f.ids, f.groups = nil, nil }()
-	x, values := f.byValue()
-	for try := 0; x != nil && try < looks; try++ {
-		entries, keys, ok := f.entriesOf(ctx, x, values, try > 0)
-		if !ok {
-			return nil
-		}
-		f.groups = nil
-		if len(f.ids) > 0 {
-			f.groups = f.holders()
-		}
-		parts := make([]glimpse, len(f.groups))
-		for i := range parts {
-			parts[i].part = f.groups[i]
-		}
-		if len(parts) > 0 && !f.lookOnce(ctx, parts, try > 0) {
-			return nil
-		}
-		page := f.smallPage(ctx, parts)
-		if page == nil {
-			return nil
-		}
-		second := append(entries, parts...)
-		if mutant.On(mutant.GlobalLookedOnce) {
-			second = parts
-		}
-		if f.unchanged(ctx, second) {
-			f.tellByValue(page, x, entries, keys)
-			return page
-		}
-	}
-	return nil
+// globalLookup is what a find has read of a global index.
+type globalLookup struct {
+	name    string
+	entries []*shardCursor
 }
 
-// byValue is the global index that serves the query with the narrowest ranges, and what the query
-// asks of it; nil: none does.
-func (f *finding) byValue() (best *placement.Index, values []plan.Value) {
+// lookUpGlobal restricts the find to the documents that a global index names; nil: none helps.
+func (f *findExecution) lookUpGlobal(ctx context.Context) *globalLookup {
+	x, values := f.chooseGlobal()
+	if x == nil {
+		return nil
+	}
+	lookup, ids := f.readGlobal(ctx, x, values)
+	if lookup == nil || mutant.On(mutant.GlobalLookedOnce) {
+		f.optimistic.reads = nil
+	}
+	if lookup != nil {
+		f.ids, f.groups = ids, nil
+		if len(ids) > 0 {
+			f.groups = f.holders()
+		}
+	}
+	return lookup
+}
+
+// chooseGlobal is the global index with the narrowest ranges for the filter.
+func (f *findExecution) chooseGlobal() (best *placement.Index, values []plan.Value) {
+	if f.ids != nil || len(f.view.Groups) == 1 {
+		return nil, nil
+	}
 	for i := range f.coll.Indexes {
 		x := &f.coll.Indexes[i]
-		if !x.Spec.Global || !slices.Contains(f.indexes.numbers, uint32(x.ID)) || f.indexes.hint != "" && f.indexes.hint != x.Spec.Name {
+		if !x.Spec.Global || !slices.Contains(f.access.Indexes, uint32(x.ID)) || f.access.Hint != "" && f.access.Hint != x.Spec.Name {
 			continue
 		}
-		some, ok := plan.ByValue(f.terms.filter, x.Keys(), valuesAtOnce)
+		some, ok := plan.ByValue(f.query.Filter, x.Keys(), globalValues)
 		if ok && (best == nil || values[0].Rest == nil && some[0].Rest != nil) {
 			best, values = x, some
 		}
@@ -85,81 +69,57 @@ func (f *finding) byValue() (best *placement.Index, values []plan.Value) {
 	return best, values
 }
 
-// entriesOf makes the first looks at the entries, and puts the documents that they name into f.ids. ok
-// is false if they name too many.
-func (f *finding) entriesOf(ctx context.Context, x *placement.Index, values []plan.Value, leaders bool) (parts []glimpse, keys uint64, ok bool) {
-	e := finding{want: &api.FindRequest{}}
-	e.r, e.start, e.view, e.coll = f.r, f.start, f.view, router.EntriesOfIndex(f.coll, x.ID)
-	var err error
-	if e.terms.filter, err = query.ParseFilter(nil, query.Options{}); err != nil {
-		return nil, 0, false
+// readGlobal reads the entries of the values, and returns the IDs that they name; nil: there are too many.
+func (f *findExecution) readGlobal(ctx context.Context, x *placement.Index, values []plan.Value) (*globalLookup, []string) {
+	entries := findExecution{want: &api.FindRequest{}, optimistic: f.optimistic}
+	entries.r, entries.view, entries.coll = f.r, f.view, router.EntriesOfIndex(f.coll, x.ID)
+	every, err := query.ParseFilter(nil, query.Options{})
+	if err != nil {
+		return nil, nil
 	}
-	f.ids = []string{}
-	most := min(namedByValue*len(f.view.Groups), lookDocs)
+	lookup, ids := &globalLookup{name: x.Spec.Name}, []string{}
+	most := min(globalDocsPerGroup*len(f.view.Groups), optimisticDocs)
 	for i := range values {
 		span := unique.SpanOf(values[i].First, values[i].Rest)
-		e.req = &api.ScanRequest{Prefix: span.Prefix}
-		p := glimpse{part: e.holders()[0]}
-		q := groupFind{docs: most + 1, most: most + 1, until: place{id: span.Until}, terms: &e.terms}
-		q.after, q.maxBytes = span.After, lookBytes
-		if !e.lookAtEntries(ctx, &p, q, leaders) {
-			return nil, 0, false
+		entries.req = &api.ScanRequest{Prefix: span.Prefix}
+		c := &shardCursor{part: entries.holders()[0], after: span.After}
+		q := &scan.Request{MaxExamined: most + 1, First: most + 1, Until: scan.Position{ID: span.Until}}
+		q.Filter, q.MaxBytes = every, optimisticBytes
+		if entries.readOptimistic(ctx, q, []*shardCursor{c}) != nil || c.result.More && (span.Until == "" || c.result.After < span.Until) {
+			return nil, nil
 		}
-		ended := span.Until != "" && p.found.after >= span.Until
-		if p.found.more && !ended {
-			return nil, 0, false
-		}
-		for j := range p.found.found {
-			id, named := unique.Holder(p.found.found[j].doc.Body)
-			if !named {
-				return nil, 0, false
+		for j := range c.result.Matches {
+			id, ok := unique.Holder(c.result.Matches[j].Doc.Body)
+			if !ok {
+				return nil, nil
 			}
-			f.ids = append(f.ids, id)
+			ids = append(ids, id)
 		}
-		keys += p.found.keys
-		parts = append(parts, p)
+		lookup.entries = append(lookup.entries, c)
 	}
-	slices.Sort(f.ids)
-	f.ids = slices.Compact(f.ids)
-	return parts, keys, len(f.ids) <= most
+	slices.Sort(ids)
+	if ids = slices.Compact(ids); len(ids) > most {
+		return nil, nil
+	}
+	return lookup, ids
 }
 
-// lookAtEntries makes one first look: at a replica here or, if leaders is set, at the leader.
-func (f *finding) lookAtEntries(ctx context.Context, p *glimpse, q groupFind, leaders bool) bool {
-	at, here := f.r.Opts.Groups.Group(p.group)
-	if leaders || !here {
-		leader, node := f.r.Locate(f.view, p.group, 0)
-		if leader == nil {
-			one := []glimpse{*p}
-			ok := node != "" && f.lookElsewhere(ctx, one, &q, map[placement.NodeID][]int{node: {0}})
-			*p = one[0]
-			return ok
-		}
-		at = leader
-	}
-	q.Group, q.in = p.group, f.in(p.part)
-	var err error
-	p.found, p.seen, err = glanceHere(ctx, at, &q)
-	return err == nil
-}
-
-// tellByValue completes the answer with what was read of the index.
-func (f *finding) tellByValue(page *api.FindPage, x *placement.Index, entries []glimpse, keys uint64) {
-	f.byIndex, f.plan = true, x.Spec.Name+": entries by value"
-	page.Cost.Keys += keys
+// describe adds the lookup to the cost and the plans of the response.
+func (l *globalLookup) describe(f *findExecution, page *api.FindPage) {
+	f.byIndex, f.plan = true, l.name+": entries by value"
 	for i := range page.Uses {
-		page.Uses[i].Index = x.Spec.Name
+		page.Uses[i].Index = l.name
 	}
-	for i, p := range entries {
-		if !slices.ContainsFunc(f.groups, func(o part) bool { return o.group == p.group }) {
-			f.groups = append(f.groups, p.part)
+	for i, c := range l.entries {
+		page.Cost.Keys += c.result.Rows
+		if !slices.ContainsFunc(f.groups, func(p part) bool { return p.group == c.group }) {
+			f.groups = append(f.groups, c.part)
 			page.Cost.Groups++
 		}
-		if f.want.Explain {
-			named := uint64(len(p.found.found))
+		if n := uint64(len(c.result.Matches)); f.want.Explain {
 			page.Uses = slices.Insert(page.Uses, i, api.IndexUse{
-				Group: uint32(p.group), Index: x.Spec.Name, How: "entries by value, for all groups", Keys: p.found.keys, Cost: p.found.by.spent,
-				Steps: []api.PlanStep{{What: "find the documents' IDs", Index: x.Spec.Name, Expected: named, Rows: named}},
+				Group: uint32(c.group), Index: l.name, How: "entries by value, for all groups", Keys: c.result.Rows, Cost: c.result.Plan.Spent,
+				Steps: []api.PlanStep{{What: "find the documents' IDs", Index: l.name, Expected: n, Rows: n}},
 			})
 		}
 	}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/unique"
 	. "github.com/impossibledb/idb/router/routertest"
 )
@@ -197,17 +196,22 @@ func TestGlobalIndexEnds(t *testing.T) {
 	old := c.Places.View()
 	find := func() *api.FindPage {
 		req := &api.FindRequest{Collection: "items", Filter: Value(t, `{"v":1}`), NoCursor: true}
-		f := &finding{want: req}
-		f.r, f.view, f.req, f.start = Component[*Executor](c.Nodes["n1"].Router), old, &api.ScanRequest{Collection: "items"}, time.Now()
+		f := Component[*Executor](c.Nodes["n1"].Router).newFind(req, time.Now())
+		f.view = old
 		f.coll, _ = old.Collection("items")
-		if e := f.parse(query.Options{}); e != nil {
+		if e := f.parse(time.Now()); e != nil {
 			t.Fatal(e)
 		}
 		var e *api.Error
-		if f.indexes, e = f.allowed(); e != nil {
+		if f.access, e = f.allowedAccess(); e != nil {
 			t.Fatal(e)
 		}
-		return f.findByValue(t.Context())
+		f.groups = f.holders()
+		page, err := f.readValidated(t.Context(), &optimisticRead{})
+		if err != nil || !strings.HasSuffix(f.plan, "entries by value") {
+			return nil
+		}
+		return page
 	}
 	drop := func() error {
 		return c.Serve("n2", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: "v_1", Change: api.DropIndex}, new(api.IndexInfo))

@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -85,7 +86,7 @@ func fromJSON(text string) []byte {
 // against a loop over the documents; while documents, indexes and sizes of answers change. Each
 // is carried out by the plan that costs least, and by others that can serve it.
 func TestFindByIndex(t *testing.T) {
-	defer func(d time.Duration) { lookTime = d }(lookTime)
+	defer func(d time.Duration) { scan.TimeSlice = d }(scan.TimeSlice)
 	c := NewFakeCluster(t, 3, 4)
 	r := anything{rand.New(rand.NewPCG(*indexSeed, 2))}
 	stored := map[string]doc.Raw{}
@@ -134,8 +135,8 @@ func TestFindByIndex(t *testing.T) {
 		for _, node := range c.Nodes {
 			node.Router.Opts.FindDocs = 5 + r.IntN(200)
 		}
-		if lookTime = time.Hour; r.IntN(8) == 0 {
-			lookTime = 0 // a group that is slow answers in parts
+		if scan.TimeSlice = time.Hour; r.IntN(8) == 0 {
+			scan.TimeSlice = 0 // a group that is slow answers in parts
 		}
 		q := api.FindRequest{Collection: "items", Filter: Value(t, r.filter(0)), Explain: true, MaxDocs: uint32(r.IntN(2) * (1 + r.IntN(40)))}
 		q.Sort = Value(t, r.of("", "", `{"n":1}`, `{"n":-1}`, `{"city":1}`, `{"city":-1}`, `{"city":1,"n":-1}`, `{"city":-1,"n":1}`, `{"tags":1}`, `{"in.a":-1}`, `{"_id":-1}`, `{"n":1,"_id":1}`))
@@ -253,7 +254,7 @@ func naive(t testing.TB, q *api.FindRequest, stored map[string]doc.Raw) (ids []s
 			t.Fatal(err)
 		}
 	}
-	var all []place
+	var all []scan.Position
 	for id, body := range stored {
 		ok, err := filter.Match(body, doc.Meta{ID: id})
 		if err != nil {
@@ -262,9 +263,9 @@ func naive(t testing.TB, q *api.FindRequest, stored map[string]doc.Raw) (ids []s
 		if !ok {
 			continue
 		}
-		at := place{id: id}
+		at := scan.Position{ID: id}
 		if sort != nil {
-			if at.key, err = sort.AppendKey(nil, body, doc.Meta{ID: id}); err != nil {
+			if at.Key, err = sort.AppendKey(nil, body, doc.Meta{ID: id}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -276,10 +277,10 @@ func naive(t testing.TB, q *api.FindRequest, stored map[string]doc.Raw) (ids []s
 	if q.Want == api.WantCount {
 		return nil, uint64(len(all))
 	}
-	slices.SortFunc(all, place.compare)
+	slices.SortFunc(all, scan.Position.Compare)
 	for i, p := range all {
 		if uint64(i) >= q.Skip && (q.Limit == 0 || uint64(len(ids)) < q.Limit) {
-			ids = append(ids, p.id)
+			ids = append(ids, p.ID)
 		}
 	}
 	return ids, 0
@@ -431,7 +432,7 @@ func TestPagesInIndexOrder(t *testing.T) {
 // TestSortByIndexStart: a sort by the first field of a longer index. The index has documents with equal
 // values in another order than the answer, also where a page ends, or a group's time.
 func TestSortByIndexStart(t *testing.T) {
-	defer func(d time.Duration) { lookTime = d }(lookTime)
+	defer func(d time.Duration) { scan.TimeSlice = d }(scan.TimeSlice)
 	for i := range 4 {
 		shards, rising := 1+2*(i/2), i%2 == 0
 		c := NewFakeCluster(t, 3, shards)
@@ -443,11 +444,11 @@ func TestSortByIndexStart(t *testing.T) {
 			c.Put("n1", "orders", fmt.Sprintf("o%03d", n), map[string]any{"status": n / 60, "created": created})
 		}
 		c.CreateIndex(t, "orders", By("status", "created"))
-		for _, lookTime = range []time.Duration{time.Hour, 0} {
+		for _, scan.TimeSlice = range []time.Duration{time.Hour, 0} {
 			q := api.FindRequest{Collection: "orders", Sort: Value(t, `{"status":1}`), MaxDocs: 7, Hint: "status_1_created_1", Explain: true}
 			ids, _, uses := c.All(t, &q)
 			if slices.Sort(ids); len(slices.Compact(ids)) != 120 || !strings.Contains(uses[0].How, "in sort order") {
-				t.Errorf("%d groups, IDs rise with the index: %v, time %v: %d documents, want 120, found by %s", shards, rising, lookTime, len(ids), uses[0].How)
+				t.Errorf("%d groups, IDs rise with the index: %v, time %v: %d documents, want 120, found by %s", shards, rising, scan.TimeSlice, len(ids), uses[0].How)
 			}
 		}
 	}

@@ -47,7 +47,7 @@ type leased struct {
 // keepHistory places or renews the scan's history leases, if that is due. It is
 // called before a client gets something and is to come back for more. What cannot
 // be placed now may be placed later, as long as the history is there.
-func (s *scanning) keepHistory(ctx context.Context) *api.Error {
+func (s *scanExecution) keepHistory(ctx context.Context) *api.Error {
 	if !s.leaseDue() {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (s *scanning) keepHistory(ctx context.Context) *api.Error {
 // leaseDue says whether the history that the scan reads may be gone before its
 // client has come back twice. Nothing is placed before that: most scans are over
 // long before their history expires.
-func (s *scanning) leaseDue() bool {
+func (s *scanExecution) leaseDue() bool {
 	seconds := s.coll.Options.RetentionSeconds
 	if seconds == 0 {
 		seconds = s.view.Settings.RetentionSeconds
@@ -101,11 +101,11 @@ func (s *scanning) leaseDue() bool {
 	return now.Time().Sub(s.from.time.Time()) >= retention-early
 }
 
-func (s *scanning) leaseID() fsm.LeaseID {
+func (s *scanExecution) leaseID() fsm.LeaseID {
 	return fsm.LeaseID{Reader: s.from.leased.reader, Collection: s.coll.ID}
 }
 
-func (s *scanning) placeLease(ctx context.Context, id placement.GroupID) *api.Error {
+func (s *scanExecution) placeLease(ctx context.Context, id placement.GroupID) *api.Error {
 	owner := s.req.Reader
 	if owner == "" {
 		owner = "a scan"
@@ -119,7 +119,7 @@ func (s *scanning) placeLease(ctx context.Context, id placement.GroupID) *api.Er
 }
 
 // endLeases is for a scan that has come to its end. What fails ends by itself.
-func (s *scanning) endLeases(ctx context.Context) {
+func (s *scanExecution) endLeases(ctx context.Context) {
 	if s.from.leased.reader == ([16]byte{}) {
 		return
 	}
@@ -128,7 +128,7 @@ func (s *scanning) endLeases(ctx context.Context) {
 	})
 }
 
-func (s *scanning) changeLease(ctx context.Context, id placement.GroupID, c fsm.Command) *api.Error {
+func (s *scanExecution) changeLease(ctx context.Context, id placement.GroupID, c fsm.Command) *api.Error {
 	return s.r.OnLeader(ctx, s.view, id, false, router.Subject{Collection: s.req.Collection},
 		func(ctx context.Context, g router.Group) error { return LeaseHere(ctx, g, c) },
 		func(ctx context.Context, node placement.NodeID) error { return s.r.AskLease(ctx, node, id, c) })
@@ -136,13 +136,13 @@ func (s *scanning) changeLease(ctx context.Context, id placement.GroupID, c fsm.
 
 // expired words that the scan's history is gone, with the reason if a lease on it
 // has ended.
-func (s *scanning) expired(e *api.Error) *api.Error {
+func (s *scanExecution) expired(e *api.Error) *api.Error {
 	return api.Refuse(api.CodeHistoryExpired, "%s: the scan's snapshot of %s is gone: %s (start the scan again)",
 		s.req.Collection, s.from.time.Time().Format(time.RFC3339), e.Message)
 }
 
 // whyExpired asks a group, which has no history for the scan any more, why.
-func (s *scanning) whyExpired(ctx context.Context, id placement.GroupID, e *api.Error) *api.Error {
+func (s *scanExecution) whyExpired(ctx context.Context, id placement.GroupID, e *api.Error) *api.Error {
 	if s.from.leased.reader != ([16]byte{}) {
 		if why := s.placeLease(ctx, id); why != nil && why.Code == api.CodeHistoryExpired {
 			e = why

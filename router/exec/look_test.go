@@ -314,7 +314,7 @@ func TestSmallFindSortsAll(t *testing.T) {
 	if err := c.Serve("n1", api.KindCreateCollection, &api.CreateCollectionRequest{Name: "items", Options: api.CollectionOptions{Separator: "/"}}, new(api.CollectionInfo)); err != nil {
 		t.Fatal(err)
 	}
-	const docs = 3 * lookDocs / 2
+	const docs = 3 * optimisticDocs / 2
 	for _, place := range []string{"a", "b", "c", "d"} {
 		for from := 0; from < docs; from += 500 {
 			req := &api.WriteRequest{Collection: "items"}

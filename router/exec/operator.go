@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 )
 
 // Operator is a node of a query plan. It pulls batches from its inputs and produces batches.
@@ -26,4 +27,10 @@ type Batch struct {
 func (b *Batch) Reset() {
 	clear(b.Docs)
 	b.Docs = b.Docs[:0]
+}
+
+func (b *Batch) appendBodies(bodies ...doc.Raw) {
+	for _, body := range bodies {
+		b.Docs = append(b.Docs, api.Document{Body: body})
+	}
 }

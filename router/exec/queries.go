@@ -70,7 +70,7 @@ func shapeOf(q *api.FindRequest) string {
 }
 
 // answered notes a query. f has what it took; page is nil if it failed.
-func (r *Executor) answered(q *api.FindRequest, f *finding, page *api.FindPage, e *api.Error) {
+func (r *Executor) answered(q *api.FindRequest, f *findExecution, page *api.FindPage, e *api.Error) {
 	if e != nil && e.Code < 400 && e.Code != api.CodeQueryFailed && e.Code != api.CodeIndexNeeded {
 		return // it was no query, or of no collection
 	}

@@ -22,8 +22,8 @@ func (r *Executor) begin(caller *auth.Principal, req *api.FindRequest, cancel co
 }
 
 // place is where the client of an answer goes on.
-func (f *finding) place(caller *auth.Principal) running.Place {
-	p := running.Place{Query: f.query, Time: uint64(f.from.time)}
+func (f *findExecution) place(caller *auth.Principal) running.Place {
+	p := running.Place{Query: f.hash, Time: uint64(f.from.time)}
 	if caller != nil {
 		p.Client = caller.Client()
 	}
@@ -31,10 +31,10 @@ func (f *finding) place(caller *auth.Principal) running.Place {
 }
 
 // pause keeps a query in the list that the client will ask more of.
-func (f *finding) pause(caller *auth.Principal, page *api.FindPage) {
-	f.run.Gave(len(page.Docs))
+func (f *findExecution) pause(caller *auth.Principal, page *api.FindPage) {
+	f.running.Gave(len(page.Docs))
 	if wanted := f.want.Limit; len(page.Cursor) > 0 && f.want.Within == "" && (wanted == 0 || uint64(len(page.Docs)) < wanted) {
-		f.run.Pause(f.place(caller))
+		f.running.Pause(f.place(caller))
 	}
 }
 

@@ -3,7 +3,6 @@ package exec
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -33,7 +33,7 @@ const (
 	scanMemory = 8 << 20
 	minChunk   = 16 << 10
 	// pageDocs bounds a page by number.
-	pageDocs = 2_000
+	pageDocs = scan.MaxChunkDocs
 )
 
 // Scan serves KindScan. Pages but the last go to send; the last is returned. It reads what is within
@@ -46,26 +46,32 @@ func (r *Executor) Scan(ctx context.Context, req *api.ScanRequest, within []stri
 	}
 	var p router.Backoff
 	for {
-		s := &scanning{r: r, req: req, within: within, start: start}
-		if e := s.prepare(ctx); e != nil {
+		s := &scanExecution{r: r, req: req, within: within, start: start}
+		if e := s.locate(ctx); e != nil {
+			return nil, e
+		}
+		if e := s.fixTimestamp(ctx); e != nil {
 			return nil, e
 		}
 		page, e := s.run(ctx, tell)
 		if e == nil {
 			return page, nil
 		}
-		// The name may stand for another collection than this node knew: the
-		// scan begins again. Once a page is out it is of the collection that it
-		// began with. So it does if its moment has passed the retention already.
-		late := e.Code == api.CodeHistoryExpired && len(req.Cursor) == 0 && req.AtTime == 0
-		if sent || !r.RefreshStale(ctx, e, false, &p) && !(late && p.Wait(ctx, r.Opts.Patience)) {
+		if sent || !s.mayRestart(ctx, e, &p) {
 			return nil, e
 		}
 	}
 }
 
-// scanning is one scan request on its way.
-type scanning struct {
+// mayRestart reports whether a read that has sent nothing should start over: the name may stand for
+// another collection by now, or a new timestamp may be within the retention period.
+func (s *scanExecution) mayRestart(ctx context.Context, e *api.Error, backoff *router.Backoff) bool {
+	expired := e.Code == api.CodeHistoryExpired && len(s.req.Cursor) == 0 && s.req.AtTime == 0
+	return s.r.RefreshStale(ctx, e, false, backoff) || expired && backoff.Wait(ctx, s.r.Opts.Patience)
+}
+
+// scanExecution holds the state of one scan: its range, its shard groups and its read timestamp.
+type scanExecution struct {
 	r     *Executor
 	req   *api.ScanRequest
 	start time.Time
@@ -97,43 +103,35 @@ type part struct {
 }
 
 // in is what the scan looks at in one group.
-func (s *scanning) in(p part) fsm.Range { return s.inside(p, s.req.Prefix) }
+func (s *scanExecution) in(p part) fsm.Range { return s.inside(p, s.req.Prefix) }
 
-func (s *scanning) inside(p part, prefix string) fsm.Range {
+func (s *scanExecution) inside(p part, prefix string) fsm.Range {
 	return fsm.Range{Collection: s.coll.ID, Prefix: prefix, Partitions: p.partitions, Epoch: s.view.Epoch}
 }
 
 // prefixes are those of the IDs of all documents that the scan reads, in order.
-func (s *scanning) prefixes() []string {
+func (s *scanExecution) prefixes() []string {
 	if s.within == nil {
 		return []string{s.req.Prefix}
 	}
 	return slices.Clone(s.within)
 }
 
-// prepare checks the request, finds the groups and fixes the timestamp.
-func (s *scanning) prepare(ctx context.Context) *api.Error {
+// locate finds the collection and the groups to read.
+func (s *scanExecution) locate(ctx context.Context) (e *api.Error) {
+	req := s.req
+	if len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix) {
+		return api.Refuse(api.CodeBadID, "%s: the scan's prefix is longer than %d bytes or not UTF-8", router.Subject{Collection: req.Collection}, api.MaxIDBytes)
+	}
+	if s.view, s.coll, e = s.r.readableAt(ctx, req.Collection, req.AtTime); e == nil {
+		s.groups = s.holders()
+	}
+	return e
+}
+
+// fixTimestamp takes the read timestamp from the cursor or the request, or chooses one.
+func (s *scanExecution) fixTimestamp(ctx context.Context) (e *api.Error) {
 	req, subj := s.req, router.Subject{Collection: s.req.Collection}
-	switch {
-	case len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix):
-		return api.Refuse(api.CodeBadID, "%s: the scan's prefix is longer than %d bytes or not UTF-8", subj, api.MaxIDBytes)
-	}
-	var e *api.Error
-	s.view, s.coll, e = s.r.readableAt(ctx, req.Collection, req.AtTime)
-	if e != nil {
-		return e
-	}
-	s.docsLeft, s.bytesLeft = int(req.Limit), int(req.MaxBytes)
-	if s.docsLeft == 0 {
-		s.docsLeft = defaultScanDocs
-		if s.bytesLeft == 0 {
-			s.bytesLeft = defaultScanBytes
-		}
-	}
-	if s.bytesLeft == 0 || s.bytesLeft > maxScanBytes {
-		s.bytesLeft = maxScanBytes
-	}
-	s.groups = s.holders()
 	if len(req.Cursor) > 0 {
 		s.from, e = decodeCursor(req.Cursor)
 		if e != nil {
@@ -151,12 +149,12 @@ func (s *scanning) prepare(ctx context.Context) *api.Error {
 	if req.AtTime != 0 {
 		return s.r.CheckTime(ctx, s.view, req.AtTime, subj)
 	}
-	s.from.time, e = s.now(ctx)
+	s.from.time, e = s.readTimestamp(ctx)
 	return e
 }
 
 // checkCursor refuses a cursor of another scan.
-func (s *scanning) checkCursor(ctx context.Context) *api.Error {
+func (s *scanExecution) checkCursor(ctx context.Context) *api.Error {
 	subj := router.Subject{Collection: s.req.Collection}
 	switch {
 	case s.from.collection != s.coll.ID:
@@ -176,7 +174,7 @@ func (s *scanning) checkCursor(ctx context.Context) *api.Error {
 
 // holders are the groups that can hold documents with the prefix: one, if the
 // prefix contains all that decides the partition.
-func (s *scanning) holders() []part {
+func (s *scanExecution) holders() []part {
 	if s.ids != nil {
 		return s.holdersOf(s.ids)
 	}
@@ -214,7 +212,7 @@ func (r *Executor) allParts(v *placement.View) []part {
 
 // holdersOf are the groups that can hold certain documents. There is at least one, for
 // a query reads at the timestamp of a group.
-func (s *scanning) holdersOf(ids []string) []part {
+func (s *scanExecution) holdersOf(ids []string) []part {
 	of := make(map[placement.GroupID]*part)
 	for _, id := range ids {
 		if !strings.HasPrefix(id, s.req.Prefix) {
@@ -241,16 +239,7 @@ func (s *scanning) holdersOf(ids []string) []part {
 	return parts
 }
 
-// now is the timestamp that the scan reads at: strictly, as if all of it were
-// read at one moment between the scan's beginning and its first page.
-func (s *scanning) now(ctx context.Context) (hlc.Timestamp, *api.Error) {
-	if s.level != api.LevelStrict {
-		return s.weakMoment(ctx)
-	}
-	return s.r.commits.ReadTimestamp(ctx, s.view, s.groupIDs(), s.coll.ID, router.Subject{Collection: s.req.Collection})
-}
-
-func (s *scanning) groupIDs() []placement.GroupID {
+func (s *scanExecution) groupIDs() []placement.GroupID {
 	groups := make([]placement.GroupID, len(s.groups))
 	for i, p := range s.groups {
 		groups[i] = p.group
@@ -258,427 +247,88 @@ func (s *scanning) groupIDs() []placement.GroupID {
 	return groups
 }
 
-// run merges what the groups answer into pages.
-func (s *scanning) run(ctx context.Context, send router.Send) (*api.ScanPage, *api.Error) {
-	ctx, cancel := context.WithCancel(ctx)
-	if len(s.req.Cursor) > 0 || s.from.anyOrder { // others are mostly short
-		s.askResolved(ctx)
+// run pulls the plan's batches, and sends them in pages.
+func (s *scanExecution) run(ctx context.Context, send router.Send) (*api.ScanPage, *api.Error) {
+	s.docsLeft, s.bytesLeft = int(s.req.Limit), int(min(cmp.Or(s.req.MaxBytes, maxScanBytes), maxScanBytes))
+	if s.req.Limit == 0 {
+		s.docsLeft, s.bytesLeft = defaultScanDocs, int(min(cmp.Or(s.req.MaxBytes, defaultScanBytes), maxScanBytes))
 	}
-	streams := s.streams()
-	merged, later := streams[:s.beside()], streams[s.beside():]
-	for _, f := range merged {
-		f.begin(ctx)
+	if len(s.req.Cursor) > 0 || s.from.anyOrder { // other scans are mostly short
+		s.refreshResolved(ctx)
 	}
-	defer func() { // no fetch outlives the request
-		cancel()
-		for _, f := range streams {
-			f.drain()
+	plan, subj := s.newPlan(ctx), router.Subject{Collection: s.req.Collection}
+	defer plan.Close()
+	page, cost := &api.ScanPage{Time: uint64(s.from.time)}, api.Cost{Groups: uint32(len(s.groups)), ReadVersion: uint64(s.from.time)}
+	var batch Batch
+	var e *api.Error
+	for next, size, after := 0, 0, s.from.after; ; next++ {
+		if next == len(batch.Docs) {
+			if err := plan.Next(ctx, &batch); err != nil {
+				return nil, s.r.ToReadError(err, subj)
+			}
+			next = 0
 		}
-	}()
-
-	page := &api.ScanPage{Time: uint64(s.from.time)}
-	size, total, totalDocs := 0, uint64(0), uint64(0)
-	after := s.from.after
-	more := func() *api.Error { // there is, so the page gets a cursor
-		if e := s.keepHistory(ctx); e != nil {
-			return e
+		if len(batch.Docs) == 0 {
+			s.endLeases(ctx)
+			break
 		}
-		next := s.from
-		next.after, next.made = after, s.r.Opts.Clock.Now()
-		page.Cursor = next.encode()
-		return nil
-	}
-	for {
-		next, e := s.least(ctx, merged)
-		if e != nil {
-			return nil, e
+		d := &batch.Docs[next]
+		if s.docsLeft == 0 || s.bytesLeft <= 0 {
+			if mutant.On(mutant.CursorSkips) {
+				after = d.ID
+			}
+			if page.Cursor, e = s.cursorAfter(ctx, after); e != nil {
+				return nil, e
+			}
+			break
 		}
-		if len(later) > 0 && (next == nil || !next.more) {
-			later[0].begin(ctx)
-		}
-		if next == nil && len(later) > 0 {
-			merged, later = later[:s.beside()], later[s.beside():]
+		n := len(d.ID) + len(d.Body) + 32
+		page.Docs, after, size = append(page.Docs, *d), d.ID, size+n
+		cost.Docs, cost.Bytes = cost.Docs+1, cost.Bytes+uint64(len(d.Body))
+		s.docsLeft, s.bytesLeft = s.docsLeft-1, s.bytesLeft-n
+		if size < pageBytes && len(page.Docs) < pageDocs {
 			continue
 		}
-		ended := next == nil
-		full := s.docsLeft == 0 || s.bytesLeft <= 0
-		if !ended && !full {
-			d := next.take()
-			n := len(d.ID) + len(d.Body) + 32
-			page.Docs = append(page.Docs, d)
-			after = d.ID
-			size += n
-			total += uint64(len(d.Body))
-			totalDocs++
-			s.docsLeft--
-			s.bytesLeft -= n
-			if size < pageBytes && len(page.Docs) < pageDocs {
-				continue
-			}
-		}
-		if ended || full {
-			if !ended {
-				if mutant.On(mutant.CursorSkips) {
-					after = next.head().ID
-				}
-				if e := more(); e != nil {
-					return nil, e
-				}
-			} else {
-				s.endLeases(ctx)
-			}
-			page.Cost = api.Cost{
-				Groups: uint32(len(s.groups)), Keys: s.keys.Load(), Docs: totalDocs, Bytes: total,
-				WaitMicros: router.Micros(s.start), ReadVersion: uint64(s.from.time),
-			}
-			return page, nil
-		}
-		// A page in the middle carries a cursor too: a client whose connection
-		// breaks goes on behind the last page it got.
-		if e := more(); e != nil {
+		// Every page has a cursor, so that a client can resume if its connection breaks.
+		if page.Cursor, e = s.cursorAfter(ctx, after); e != nil {
 			return nil, e
 		}
 		if err := send(page); err != nil {
-			return nil, s.r.ToReadError(err, router.Subject{Collection: s.req.Collection})
+			return nil, s.r.ToReadError(err, subj)
 		}
-		page, size = &api.ScanPage{Time: uint64(s.from.time)}, 0
+		page, size = &api.ScanPage{Time: page.Time}, 0
 	}
+	cost.Keys, cost.WaitMicros = s.keys.Load(), router.Micros(s.start)
+	page.Cost = cost
+	return page, nil
 }
 
-// least finds the stream with the next document, nil if all are at their end.
-func (s *scanning) least(ctx context.Context, streams []*stream) (*stream, *api.Error) {
-	var best *stream
-	for _, f := range streams {
-		d, e := f.peek(ctx)
-		if e != nil {
-			return nil, e
-		}
-		if d == nil {
-			continue
-		}
-		if best == nil || s.from.reverse && d.ID > best.head().ID || !s.from.reverse && d.ID < best.head().ID {
-			best = f
-		}
+// cursorAfter is the cursor that resumes after an ID. It renews the history leases if that is due.
+func (s *scanExecution) cursorAfter(ctx context.Context, id string) ([]byte, *api.Error) {
+	if e := s.keepHistory(ctx); e != nil {
+		return nil, e
 	}
-	return best, nil
+	next := s.from
+	next.after, next.made = id, s.r.Opts.Clock.Now()
+	return next.encode(), nil
 }
 
-// stream is one group's part of a scan, in order. The next chunk is fetched
-// while the present one is merged, so at most two are held.
-type stream struct {
-	s      *scanning
-	part   part
-	prefix string // of the IDs
-	after  string // where the next chunk starts
-
-	docs, bytes int // to ask for in the next chunk
-
-	chunk   []api.Document
-	at      int
-	more    bool             // there is a chunk after this one
-	pending chan streamChunk // a fetch under way; nil: none
+// describe completes a group's error, which may be nil, with what only the gateway knows.
+func (s *scanExecution) describe(ctx context.Context, group placement.GroupID, e *api.Error) *api.Error {
+	switch {
+	case e != nil && e.Code == api.CodeHistoryExpired:
+		return s.whyExpired(ctx, group, api.Refuse(e.Code, "it is older than the retention period"))
+	case e != nil && e.Code == api.CodeCollectionNotFound: // groups know collections by number only
+		return api.Refuse(e.Code, "collection %s no longer exists", router.Subject{Collection: s.req.Collection})
+	}
+	return e
 }
 
-type streamChunk struct {
-	docs  []api.Document
-	bytes int
-	more  bool
-	err   *api.Error
-}
-
-// streams are the parts that an answer is merged of: a group each, for one prefix after the other, or,
-// in any order, one partition after the other.
-func (s *scanning) streams() []*stream {
-	if s.from.anyOrder {
-		return s.partitionStreams()
-	}
-	prefixes, after := s.prefixes(), s.from.after
-	if s.from.reverse {
-		slices.Reverse(prefixes)
-	}
-	streams := make([]*stream, 0, len(prefixes)*len(s.groups))
-	for _, prefix := range prefixes {
-		begins, more := after, true
-		if !strings.HasPrefix(after, prefix) { // the scan has passed it, or comes to it later
-			begins, more = "", after == "" || (after < prefix) != s.from.reverse
-		}
-		for _, p := range s.groups {
-			streams = append(streams, &stream{s: s, part: p, prefix: prefix, after: begins, docs: portion(s.docsLeft, 1, s.beside()), bytes: s.shareOf(s.bytesLeft), more: more})
-		}
-	}
-	return streams
-}
-
-func (s *scanning) partitionStreams() (streams []*stream) {
-	for _, g := range s.groups {
-		for _, p := range g.partitions {
-			one := part{group: g.group, partitions: []placement.PartitionID{p}}
-			streams = append(streams, &stream{s: s, part: one, prefix: s.req.Prefix, docs: portion(s.docsLeft, 1, s.beside()), bytes: s.shareOf(s.bytesLeft), more: true})
-		}
-	}
-	slices.SortFunc(streams, func(a, b *stream) int { return cmp.Compare(a.part.partitions[0], b.part.partitions[0]) })
-	if s.from.after != "" {
-		last := router.PartitionOf(s.view, s.coll, s.from.after)
-		streams = slices.DeleteFunc(streams, func(f *stream) bool { return f.part.partitions[0] < last })
-		streams[0].after = s.from.after
-	}
-	return streams
-}
-
-// beside is how many streams give documents at the same time.
-func (s *scanning) beside() int {
-	if s.from.anyOrder {
-		return 1
-	}
-	return len(s.groups)
-}
-
-// portion is how many of the wanted documents a group is asked for that has so many of all partitions.
-// What is read beyond the answer is read again for the next one, and what is missing takes another
-// request. So it is what the partitions promise, and at most four standard deviations more.
-func portion(wanted, partitions, all int) int {
-	mean := wanted * partitions / all
-	return min(wanted, mean+min(mean/4, 4*int(math.Sqrt(float64(mean))))+8)
-}
-
-// shareOf is a stream's likely share of the bytes that are left to answer, and a little more.
-func (s *scanning) shareOf(bytes int) int { return bytes/s.beside() + bytes/(4*s.beside()) }
-
-// begin starts getting the first chunk, unless that was done.
-func (f *stream) begin(ctx context.Context) {
-	if f.more && f.pending == nil && len(f.chunk) == 0 {
-		f.fetch(ctx)
-	}
-}
-
-// fetch starts getting the next chunk.
-func (f *stream) fetch(ctx context.Context) {
-	c := make(chan streamChunk, 1)
-	f.pending = c
-	most := min(f.s.r.Opts.ScanChunk, scanMemory/2/len(f.s.groups))
-	if f.s.from.anyOrder {
-		most = 4 * f.s.r.Opts.ScanChunk // of one stream, not of all groups
-	}
-	req := groupScan{
-		Group: f.part.group, in: f.s.inside(f.part, f.prefix), at: f.s.from.time, after: f.after, reverse: f.s.from.reverse, noBody: f.s.req.NoBody,
-		limit: min(f.docs, max(f.s.docsLeft, 1), pageDocs), maxBytes: min(most, max(minChunk, f.bytes)),
-	}
-	f.docs, f.bytes = pageDocs, maxScanBytes // whoever is asked twice may have all that is left
-	if mutant.On(mutant.ScanTimesDiffer) {
-		req.at = 0
-	}
-	go func() { c <- f.s.fetch(ctx, &req) }()
-}
-
-// peek is the next document, nil at the end. It waits for a chunk if it must.
-func (f *stream) peek(ctx context.Context) (*api.Document, *api.Error) {
-	for f.at == len(f.chunk) {
-		if !f.more {
-			return nil, nil
-		}
-		if f.pending == nil {
-			f.fetch(ctx)
-		}
-		got := <-f.pending // ends with ctx
-		f.pending = nil
-		if got.err != nil && got.err.Code == api.CodeHistoryExpired {
-			return nil, f.s.whyExpired(ctx, f.part.group, got.err)
-		}
-		if got.err != nil {
-			return nil, got.err
-		}
-		f.chunk, f.at, f.more = got.docs, 0, got.more && len(got.docs) > 0
-		if f.more {
-			f.after = got.docs[len(got.docs)-1].ID
-			if portion(f.s.docsLeft, 1, f.s.beside()) > len(f.chunk) && f.s.shareOf(f.s.bytesLeft) > got.bytes {
-				f.fetch(ctx)
-			}
-		}
-	}
-	return &f.chunk[f.at], nil
-}
-
-func (f *stream) head() *api.Document { return &f.chunk[f.at] }
-
-func (f *stream) take() api.Document {
-	d := f.chunk[f.at]
-	f.chunk[f.at] = api.Document{} // the page holds it now
-	f.at++
-	return d
-}
-
-// drain waits for a fetch that is under way.
-func (f *stream) drain() {
-	if f.pending != nil {
-		<-f.pending
-	}
-}
-
-// fetch gets one chunk: from the replica on this node if that has everything of the scan's
-// timestamp, else from the group's leader.
-func (s *scanning) fetch(ctx context.Context, req *groupScan) streamChunk {
-	var chunk streamChunk
-	take := func(page *api.ScanPage) {
-		chunk.docs, chunk.bytes, chunk.more = page.Docs, int(page.Cost.Bytes), len(page.Cursor) > 0
-		s.keys.Add(page.Cost.Keys)
-	}
-	if page, err := s.fetchHere(req); page != nil && err == nil {
-		take(page)
-		return chunk
-	} // the leader says what is wrong
-	chunk.err = s.r.OnLeader(ctx, s.view, req.Group, false, router.Subject{Collection: s.req.Collection},
-		func(ctx context.Context, g router.Group) error {
-			page, err := scanHere(ctx, g, req)
-			if err == nil {
-				take(page)
-			}
-			return err
-		},
-		func(ctx context.Context, node placement.NodeID) error {
-			page, err := s.r.askScan(ctx, node, req)
-			if err == nil {
-				take(page)
-			}
-			return err
-		})
-	if e := chunk.err; e != nil {
-		subj := router.Subject{Collection: s.req.Collection}
-		switch e.Code {
-		case api.CodeHistoryExpired:
-			chunk.err = api.Refuse(e.Code, "it is older than the retention period") // peek asks why
-		case api.CodeCollectionNotFound:
-			// The group knows collections by number only.
-			chunk.err = api.Refuse(e.Code, "collection %s no longer exists", subj)
-		}
-	}
-	return chunk
-}
-
-// fetchHere reads the replica on this node. nil: there is none, or it may lack something of
-// the scan's timestamp.
-func (s *scanning) fetchHere(req *groupScan) (*api.ScanPage, error) {
-	g, ok := s.r.Opts.Groups.Group(req.Group)
-	if !ok {
-		return nil, nil
-	}
-	return scanIn(req, func(of fsm.Footprint) (fsm.Snapshot, error) {
-		if s, ok := g.SnapshotHere(req.at, of); ok {
-			return s, nil
-		}
-		return nil, nil
-	})
-}
-
-// askResolved asks the leaders how far the replicas on this node are whole, unless they are at
-// the scan's timestamp. After that the scan needs no leader.
-func (s *scanning) askResolved(ctx context.Context) {
+// refreshResolved lets this node's replicas serve the scan's timestamp, so that it needs no leader afterwards.
+func (s *scanExecution) refreshResolved(ctx context.Context) {
 	s.r.Parallel(len(s.groups), func(i int) {
-		g, ok := s.r.Opts.Groups.Group(s.groups[i].group)
-		if !ok || g.Resolved() >= s.from.time {
-			return
-		}
-		if said, err := s.r.askResolved(ctx, s.view, s.groups[i].group); err == nil {
-			g.NoteResolved(said)
+		if g, ok := s.r.Opts.Groups.Group(s.groups[i].group); ok && g.Resolved() < s.from.time {
+			s.r.refreshResolved(ctx, s.view, s.groups[i].group, g)
 		}
 	})
-}
-
-// Count serves KindCount, within some prefixes of IDs as scan is.
-func (r *Executor) Count(ctx context.Context, req *api.CountRequest, within []string) (*api.CountReply, *api.Error) {
-	s := &scanning{r: r, within: within, req: &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix}, start: time.Now()}
-	subj := router.Subject{Collection: req.Collection}
-	if len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix) {
-		return nil, api.Refuse(api.CodeBadID, "%s: the prefix is longer than %d bytes or not UTF-8", subj, api.MaxIDBytes)
-	}
-	var p router.Backoff
-	for {
-		var e *api.Error
-		s.view, s.coll, e = r.ReadableCollection(ctx, req.Collection)
-		if e != nil {
-			return nil, e
-		}
-		s.groups = s.holders()
-		reply, e := s.countAll(ctx, subj)
-		if e == nil {
-			return reply, nil
-		}
-		if !r.RefreshStale(ctx, e, false, &p) {
-			return nil, e
-		}
-	}
-}
-
-// exactCuts is how many cuts a count makes, if transactions are found committed
-// that the kept counts do not have yet, before it counts document by document.
-const exactCuts = 3
-
-// countAll counts at one moment. Kept counts come with a cut's fences, as of its
-// timestamp if no transaction was found committed that they may not have.
-func (s *scanning) countAll(ctx context.Context, subj router.Subject) (*api.CountReply, *api.Error) {
-	reply := &api.CountReply{Cost: api.Cost{Groups: uint32(len(s.groups))}}
-	var at hlc.Timestamp
-	var bytes uint64
-	var e *api.Error
-	prefixes := s.prefixes()
-	switch {
-	case len(s.view.Groups) == 1 && len(prefixes) == 1: // of one group there is nobody elsewhere who could know better
-	case len(prefixes) == 1 && prefixes[0] == "":
-		for try := 0; at == 0 || try < exactCuts; try++ {
-			run, e := s.r.commits.Snapshot(ctx, s.view, s.groupIDs(), s.coll.ID, true)
-			if e != nil {
-				return nil, e
-			}
-			kept, counted := run.Kept[s.coll.ID]
-			if !counted { // others have had so many collections counted that there was no room
-				try--
-				continue
-			}
-			at, bytes = run.At, kept.Bytes
-			if run.Exact {
-				reply.Count, reply.Bytes = kept.Documents, bytes
-				reply.Cost.WaitMicros, reply.Cost.ReadVersion = router.Micros(s.start), uint64(at)
-				return reply, nil
-			}
-		}
-	default:
-		if at, e = s.now(ctx); e != nil {
-			return nil, e
-		}
-	}
-	parts := make([]api.CountReply, len(s.groups)*len(prefixes))
-	errs := make([]*api.Error, len(parts))
-	count := func(i int) {
-		of := s.groups[i%len(s.groups)]
-		ask := groupScan{Group: of.group, in: s.inside(of, prefixes[i/len(s.groups)]), at: at}
-		begun := time.Now()
-		errs[i] = s.r.OnLeader(ctx, s.view, ask.Group, false, subj,
-			func(ctx context.Context, g router.Group) (err error) {
-				parts[i], err = countHere(ctx, g, &ask)
-				return err
-			},
-			func(ctx context.Context, node placement.NodeID) (err error) {
-				parts[i], err = s.r.askCount(ctx, node, &ask, begun)
-				return err
-			})
-	}
-	for n := range prefixes {
-		s.r.Parallel(len(s.groups), func(i int) { count(n*len(s.groups) + i) })
-	}
-	for i := range parts {
-		if errs[i] != nil {
-			return nil, errs[i]
-		}
-		reply.Count += parts[i].Count
-		reply.Bytes += parts[i].Bytes
-		reply.Cost.Keys += parts[i].Cost.Keys
-		reply.Cost.Docs += parts[i].Cost.Docs
-	}
-	reply.Cost.WaitMicros, reply.Cost.ReadVersion = router.Micros(s.start), uint64(at)
-	switch {
-	case len(prefixes) > 1 || prefixes[0] != "":
-		reply.Bytes = 0
-	case at != 0:
-		reply.Bytes = bytes // as kept, just before
-	}
-	return reply, nil
 }

@@ -331,25 +331,6 @@ func TestHostileCursors(t *testing.T) {
 	}
 }
 
-// A chunk request between nodes comes through whole, and garbage is refused.
-func FuzzGroupScan(f *testing.F) {
-	q := groupScan{Group: 3}
-	q.in.Partitions = []placement.PartitionID{1, 2, 270}
-	q.in.Prefix, q.after, q.at, q.limit, q.maxBytes, q.reverse = "p", "pq", 77, 10, 1000, true
-	f.Add(q.encode())
-	f.Add([]byte{1})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		q, e := decodeGroupScan(b)
-		if e != nil {
-			return
-		}
-		again, e := decodeGroupScan(q.encode())
-		if e != nil || fmt.Sprint(again) != fmt.Sprint(q) {
-			t.Fatalf("%+v came back as %+v, %v", q, again, e)
-		}
-	})
-}
-
 // A node that has not heard that a name was dropped scans the collection of
 // that name that there is now, and says so if there is none.
 func TestScanOfDropped(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/exec"
@@ -213,7 +214,7 @@ func matching(ctx context.Context, page *fsm.ChangesPage, q *changesQuestion) (*
 			if matches || d.Version == 0 || d.Deleted {
 				continue
 			}
-			if matches, _, err = filter.MatchContext(ctx, d.Body, exec.MetaOf(d)); ctx.Err() != nil {
+			if matches, _, err = filter.MatchContext(ctx, d.Body, scan.MetaOf(d)); ctx.Err() != nil {
 				return nil, ctx.Err()
 			} else if err != nil {
 				return nil, api.Refuse(api.CodeQueryFailed, "%s: the feed's filter: %v", doc.FormatID(d.ID), err)

@@ -13,10 +13,10 @@ import (
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/exec"
 )
 
 // Documents expire by an index of a date (api.IndexSpec.Expires). The leader of each group looks
@@ -223,7 +223,7 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 	e.at = make(map[string]uint64, len(keys))
 	for _, k := range keys {
 		d, err := s.Get(k, 0)
-		if exec.NotThere(err) {
+		if scan.IsAbsent(err) {
 			continue
 		}
 		if err != nil {

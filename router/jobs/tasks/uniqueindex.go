@@ -13,10 +13,10 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -299,7 +299,7 @@ func (b *uniqueBuild) again(ctx context.Context, set *unique.Set, docs []claimed
 	defer s.Close()
 	for _, k := range f.Documents {
 		d, err := s.Get(k, 0)
-		if exec.NotThere(err) {
+		if scan.IsAbsent(err) {
 			continue
 		}
 		if err != nil {

@@ -122,6 +122,7 @@ var (
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
+	dependencies    = catcher{ring: "unit", pkg: "router/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
 	smallFinds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestSmallFind", seconds: 10}
 	columnChanges   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
 	columnParts     = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
@@ -208,6 +209,8 @@ var table = []row{
 	{mutant.LookEntriesUnlisted, "index entries that were written since do not count", smallFinds, `while new is written`, 3},
 	{mutant.LookTraitsUnread, "a search for plain values passes over the first array that comes since", smallFinds, `while other is written`, 3},
 	{mutant.KeyRemembered, "what is remembered of an index's key stays when documents get or lose it", smallFinds, `in two looks`, 3},
+	{mutant.ScanPartlyValidated, "an optimistic scan is validated in its first partition only", smallFinds, `missed an insert`, 3},
+	{mutant.OwnReadUnbound, "after a write, a transaction does not depend on the index ranges that it reads", dependencies, `moves to Bern`, 3},
 	{mutant.LookFailedOnly, "only the groups where something has changed are asked again", smallFinds, `became 1, then`, 3},
 	{mutant.JointTraitsOfFirst, "a look at several groups plans by the traits of the first", smallFinds, `an array in group`, 3},
 	{mutant.JointUnmerged, "a look at several groups gives index entries group by group", smallFinds, `sorted by`, 3},

@@ -1,0 +1,180 @@
+package scan
+
+import (
+	"bytes"
+	"cmp"
+	"container/heap"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
+)
+
+// Position is a document's place in the order of a find: its sort key, if there is a sort, and its ID.
+type Position struct {
+	Key []byte
+	ID  string
+}
+
+// Compare orders positions.
+func (p Position) Compare(o Position) int {
+	return cmp.Or(bytes.Compare(p.Key, o.Key), strings.Compare(p.ID, o.ID))
+}
+
+// Match is a document that satisfies the filter.
+type Match struct {
+	Position
+	Doc api.Document
+}
+
+// Size is the memory that the match takes, approximately.
+func (m *Match) Size() int { return len(m.Key) + len(m.ID) + len(m.Doc.Body) + 64 }
+
+// Accumulator is the state of a top-k, a count, a distinct or a grouping. A shard group fills one
+// from its documents, and the gateway merges those into another.
+type Accumulator struct {
+	Count uint64 // documents that match
+	Size  int    // memory, in bytes
+
+	// Matches are the first documents in the query's order: at most First, and no more than are
+	// needed to reach MaxBytes. They are in order of arrival until one is dropped, and a max-heap
+	// from then on.
+	Matches         []Match
+	First, MaxBytes int
+	Truncated       bool // other matches may follow the last
+	last            int
+	isHeap          bool
+
+	values     map[string]doc.Raw // distinct ones, by their keys
+	ValueBytes int                // their size as a BSON array, approximately
+
+	Groups  *query.Groups // nil: partial groups are collected in Partial, unmerged
+	Partial []doc.Raw
+}
+
+// Full reports whether a document after the last one would be dropped.
+func (a *Accumulator) Full() bool {
+	return len(a.Matches) > 0 && (len(a.Matches) >= a.First || a.Size >= a.MaxBytes)
+}
+
+// Last is the position of the last match in the query's order.
+func (a *Accumulator) Last() Position { return a.Matches[a.last].Position }
+
+func (a *Accumulator) admits(p Position) bool { return !a.Full() || p.Compare(a.Last()) < 0 }
+
+// add inserts an admitted match, and drops those that it displaces.
+func (a *Accumulator) add(m Match) {
+	if a.Matches == nil {
+		a.Matches = make([]Match, 0, min(a.First, fewDocuments))
+	}
+	a.Size, a.Matches = a.Size+m.Size(), append(a.Matches, m)
+	if a.isHeap {
+		heap.Fix((*maxHeap)(&a.Matches), len(a.Matches)-1)
+	} else if m.Compare(a.Last()) > 0 {
+		a.last = len(a.Matches) - 1
+	}
+	for len(a.Matches) > a.First || a.Size-a.Matches[a.last].Size() >= a.MaxBytes {
+		a.dropLast()
+	}
+}
+
+// fitResponse drops matches until a response can carry the rest. The accumulator is then full,
+// because a later document would take the place of a dropped one that precedes it.
+func (a *Accumulator) fitResponse() {
+	for a.Size > resultBytes && len(a.Matches) > 1 {
+		a.dropLast()
+		a.MaxBytes = a.Size
+	}
+}
+
+func (a *Accumulator) dropLast() {
+	if !a.isHeap {
+		heap.Init((*maxHeap)(&a.Matches))
+		a.isHeap, a.last = true, 0
+	}
+	a.Size, a.Truncated = a.Size-a.Matches[0].Size(), true
+	heap.Pop((*maxHeap)(&a.Matches))
+}
+
+// addValue inserts a distinct value. Of equal values with different encodings, such as 1 and 1.0,
+// it keeps the same one in whatever order they arrive.
+func (a *Accumulator) addValue(key []byte, value doc.Raw) {
+	old, ok := a.values[string(key)]
+	if ok && bytes.Compare(old, value) <= 0 {
+		return
+	}
+	if a.values == nil {
+		a.values = make(map[string]doc.Raw)
+	}
+	a.values[string(key)] = bytes.Clone(value)
+	if !ok {
+		a.Size, a.ValueBytes = a.Size+len(key)+64, a.ValueBytes+len(value)+7
+	}
+	a.Size += len(value) - len(old)
+}
+
+// Merge adds what another accumulator holds. Only merging groups can fail.
+func (a *Accumulator) Merge(from *Accumulator) error {
+	for _, group := range from.partialGroups() {
+		if a.Groups == nil {
+			a.Partial, a.Size = append(a.Partial, group), a.Size+len(group)
+			continue
+		}
+		if err := a.Groups.Merge(group); err != nil {
+			return err
+		}
+		a.Size = a.Groups.Size()
+	}
+	a.Count += from.Count
+	for i := range from.Matches {
+		if m := &from.Matches[i]; a.admits(m.Position) {
+			a.add(*m)
+		} else {
+			a.Truncated = true
+		}
+	}
+	for key, value := range from.values {
+		a.addValue([]byte(key), value)
+	}
+	return nil
+}
+
+func (a *Accumulator) partialGroups() []doc.Raw {
+	if a.Groups == nil {
+		return a.Partial
+	}
+	groups, all := make([]doc.Raw, a.Groups.Len()), []byte(nil)
+	for i := range groups {
+		from := len(all)
+		all = a.Groups.Partial(all, i)
+		groups[i] = all[from:len(all):len(all)]
+	}
+	return groups
+}
+
+// Sorted returns the matches in order. Nothing may be added afterwards.
+func (a *Accumulator) Sorted() []Match {
+	slices.SortFunc(a.Matches, func(a, b Match) int { return a.Compare(b.Position) })
+	a.last = len(a.Matches) - 1
+	return a.Matches
+}
+
+// AppendValues appends the distinct values in their order, each as a body.
+func (a *Accumulator) AppendValues(out []api.Document) []api.Document {
+	for _, key := range slices.Sorted(maps.Keys(a.values)) {
+		out = append(out, api.Document{Body: a.values[key]})
+	}
+	return out
+}
+
+// maxHeap has the last match on top. Matches are appended in place, so Push is not used.
+type maxHeap []Match
+
+func (h maxHeap) Len() int           { return len(h) }
+func (h maxHeap) Less(i, j int) bool { return h[i].Compare(h[j].Position) > 0 }
+func (h maxHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *maxHeap) Push(m any)        { *h = append(*h, m.(Match)) }
+func (h *maxHeap) Pop() any          { *h = slices.Delete(*h, len(*h)-1, len(*h)); return nil }

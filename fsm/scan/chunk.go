@@ -1,0 +1,39 @@
+package scan
+
+import (
+	"cmp"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+)
+
+// slabBytes is how much memory a chunk allocates for bodies at a time.
+const slabBytes = 64 << 10
+
+// Chunk reads the next documents of the span in ID order. The page has a Cursor of one byte if more follow.
+func (q *Span) Chunk(s fsm.Snapshot) (*api.ScanPage, error) {
+	page := &api.ScanPage{Time: uint64(q.At)}
+	limit, maxBytes, size := cmp.Or(q.Limit, 1000), cmp.Or(q.MaxBytes, defaultBytes), 0
+	var slab []byte
+	err := s.Iterate(0, q.After, q.Reverse, func(d api.Document) bool {
+		if len(page.Docs) == limit || size >= maxBytes {
+			page.Cursor = []byte{1}
+			return false
+		}
+		if q.NoBody {
+			d.Body = nil
+		}
+		if n := len(d.Body); n > 0 {
+			if n > cap(slab)-len(slab) {
+				slab = make([]byte, 0, max(n, min(maxBytes-size, slabBytes)))
+			}
+			slab = append(slab, d.Body...)
+			d.Body = slab[len(slab)-n : len(slab) : len(slab)]
+		}
+		size += len(d.ID) + len(d.Body)
+		page.Docs = append(page.Docs, d)
+		return true
+	})
+	page.Cost = api.Cost{Groups: 1, Keys: s.Cost().Rows, Docs: uint64(len(page.Docs)), Bytes: uint64(size), ReadVersion: uint64(q.At)}
+	return page, err
+}

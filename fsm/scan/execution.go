@@ -1,0 +1,289 @@
+package scan
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Storage is what a request reads: an fsm.Snapshot, which describes the methods, or an fsm.Joint.
+type Storage interface {
+	Get(k fsm.ReadKey, version uint64) (api.Document, error)
+	Iterate(in int, after string, reverse bool, fn func(api.Document) (more bool)) error
+	ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) error
+	InColumns(in int) (bool, error)
+	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
+	Plans() *plan.Cache
+	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
+	Cost() fsm.Cost
+}
+
+// execution holds the state of one request: its plan, its operators and its result.
+type execution struct {
+	q       *Request
+	storage Storage
+	start   time.Time
+	out     *Result
+	chain   operator
+	row     row
+
+	plan.Plan
+	ran       plan.Ran
+	forced    bool        // the plan may not be abandoned
+	cache     *plan.Cache // nil: the plan is not from a cache
+	shape     uint64
+	inColumns bool
+	abandoned string  // the indexes of an earlier plan
+	wasted    float64 // its cost in microseconds
+
+	err error // stops the source: an operator failed, ctx ended, or the budget is spent
+}
+
+// Run executes a request on storage that covers its footprint.
+func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
+	x := newExecution(q, s)
+	err := x.choosePlan()
+	if err == nil && !q.Access.PlanOnly {
+		err = x.run(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.report()
+	return x.out, nil
+}
+
+// RunOn executes a request on documents in memory, which are in ID order. One without a body does not exist.
+func RunOn(ctx context.Context, q *Request, docs []api.Document) (*Result, error) {
+	x := newExecution(q, nil)
+	for _, d := range docs {
+		if d.ID > q.After && len(d.Body) > 0 && strings.HasPrefix(d.ID, q.In.Prefix) && !x.pushByID(ctx, d) {
+			break
+		}
+	}
+	return x.out, cmp.Or(x.err, ctx.Err())
+}
+
+func newExecution(q *Request, s Storage) *execution {
+	x := &execution{q: q, storage: s, start: time.Now()}
+	x.reset()
+	return x
+}
+
+// reset discards what was found.
+func (x *execution) reset() {
+	x.out = &Result{Accumulator: Accumulator{First: max(x.q.First, 1), MaxBytes: math.MaxInt}}
+	x.chain = operators(x.q, &x.out.Accumulator)
+}
+
+// run drives the source that carries out the plan.
+func (x *execution) run(ctx context.Context) (err error) {
+	q, indexed := x.q, len(x.Walks) > 0
+	switch {
+	case q.After == "" && q.Want == api.WantCount && x.Exact && len(x.Walks) == 1 && len(q.Except) == 0:
+		err = x.walk(ctx, 0, func(fsm.IndexEntry) bool { x.out.Count++; return x.withinBudget() })
+	case q.After == "" && x.Cover != nil && q.anyOrder() && x.Walks[0].Index.Traits&(index.Many|index.Wild) == 0:
+		err = x.scanEntries(ctx)
+	case q.After == "" && x.Ordered:
+		err = x.scanSorted(ctx)
+	case !indexed && q.Keys == nil && q.anyOrder() && (len(q.In.Partitions) > 1 || q.Inside != "" || x.inColumns):
+		err = x.scanPartitions(ctx)
+	default:
+		err = x.scanByID(ctx)
+	}
+	return cmp.Or(x.err, err, ctx.Err())
+}
+
+// push passes a document to the operators, and reports whether the source may continue.
+func (x *execution) push(ctx context.Context, d *api.Document) bool {
+	x.row.Document = *d
+	x.err = x.chain.push(ctx, &x.row)
+	return x.err == nil
+}
+
+// withinBudget reports whether the source may continue under Access.Budget.
+func (x *execution) withinBudget() bool {
+	if limit := x.q.Access.Budget; limit > 0 && x.err == nil && x.spent() > float64(limit) {
+		x.err = CostExceeded("the query has cost", x.spent(), limit, x.String())
+	}
+	return x.err == nil
+}
+
+func (x *execution) spent() float64 { return x.wasted + x.Spent(x.ran.All(), x.ran.Docs) }
+
+func (x *execution) timeIsUp() bool { return time.Since(x.start) > TimeSlice }
+
+func (x *execution) maxExamined() uint64 { return uint64(cmp.Or(x.q.MaxExamined, defaultExamined)) }
+
+// groups is how many shard groups follow the plan, which was made for one.
+func (x *execution) groups() uint64 { return uint64(max(x.q.Joined, 1)) }
+
+func (x *execution) choosePlan() error {
+	q, a := x.q, &x.q.Access
+	if q.Keys != nil {
+		x.IDs = max(1, len(q.Keys))
+		return nil
+	}
+	if len(a.Indexes) > 0 || a.RequireIndex || a.Explain || a.Budget > 0 {
+		if err := x.planWithIndexes(); err != nil {
+			return err
+		}
+	}
+	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
+	all := len(x.Walks) == 0 || len(x.Walks) == 1 && x.Walks[0].Bound == 0 && !x.Walks[0].Index.Partial() && !x.Walks[0].Index.Spec().Sparse
+	if x.forced || !all || a.PlanOnly {
+		return nil
+	}
+	var err error
+	if x.inColumns, err = x.storage.InColumns(0); x.inColumns {
+		x.useCollectionScan()
+	}
+	return err
+}
+
+func (x *execution) useCollectionScan() { x.Plan = plan.Plan{Cost: x.Cost, Others: x.Others} }
+
+func (x *execution) planWithIndexes() error {
+	q, a := x.q, &x.q.Access
+	x.forced = a.RequireIndex || a.Hint != ""
+	indexes, docs, err := x.storage.Indexes(0)
+	if err != nil {
+		return err
+	}
+	indexes = slices.DeleteFunc(indexes, func(x plan.Index) bool { return !slices.Contains(a.Indexes, x.Number) })
+	question := q.question(docs)
+	if q.In.Prefix != "" && len(indexes) > 0 {
+		question.Prefix = true
+		if question.Documents, err = x.estimatePrefix(docs); err != nil {
+			return err
+		}
+	}
+	if a.Pick == 0 {
+		x.cache, x.shape = x.storage.Plans(), q.shape()
+		x.Plan = x.cache.Choose(x.shape, question, indexes)
+	} else if all := plan.Plans(question, indexes); len(all) > 0 {
+		x.Plan, x.forced = all[a.Pick%uint64(len(all))], true
+	}
+	if q.Inside != "" { // only a collection scan can resume there
+		x.useCollectionScan()
+	}
+	switch {
+	case len(x.Walks) == 0 && a.Hint != "":
+		return api.Refuse(api.CodeIndexNotFound, "the index %s cannot serve this query: it may lack some of the documents, or was built after the time that is read (leave the hint out)", a.Hint)
+	case len(x.Walks) == 0 && a.RequireIndex:
+		return api.Refuse(api.CodeIndexNeeded, "no index serves the query, and a collection scan is not allowed (create an index on a field of the filter)")
+	case a.Budget > 0 && x.Known && x.Cost.Micros > float64(a.Budget):
+		return CostExceeded("the query would cost", x.Cost.Micros, a.Budget, x.String())
+	}
+	return nil
+}
+
+func (q *Request) question(docs uint64) plan.Question {
+	a := &q.Access
+	p := plan.Question{Filter: q.Filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
+		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount}
+	if !q.aggregates() {
+		p.First = uint64(q.First)
+		if q.Joined > 0 { // each group has about its share of the first documents
+			p.First = uint64((q.First-1)/q.Joined + 1)
+		}
+		p.InOrder = !a.Unordered && q.After == ""
+	}
+	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
+	return p
+}
+
+func (q *Request) aggregates() bool {
+	return q.Want == api.WantCount || q.Values != nil || q.Grouping != nil
+}
+
+// estimatePrefix is about how many of docs documents have the request's prefix.
+func (x *execution) estimatePrefix(docs uint64) (n uint64, err error) {
+	const sample = 50
+	err = x.storage.Iterate(0, "", false, func(api.Document) bool { n++; return n < sample })
+	if n == sample {
+		n = max(sample, docs/10)
+	}
+	return n, err
+}
+
+// shape is a hash that is equal for queries with the same best plan.
+func (q *Request) shape() uint64 {
+	a := &q.Access
+	h := xxhash.New()
+	_, _ = h.WriteString(query.Shape(q.Filter.Raw()))
+	var sort, fields, values []byte
+	if q.Sort != nil {
+		sort = q.Sort.Raw()
+	}
+	if q.Fields != nil {
+		fields = q.Fields.Raw()
+	}
+	if q.Values != nil {
+		values = q.Values.Raw()
+	}
+	if q.Grouping != nil {
+		values = q.Grouping.Raw()
+	}
+	for _, part := range [][]byte{sort, fields, values, []byte(a.Hint)} {
+		_, _ = h.Write(part)
+		_, _ = h.Write([]byte{0})
+	}
+	magnitude := bits.Len(uint(q.First)) / 3
+	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered || q.After != "")
+	_, _ = h.Write([]byte{byte(q.Want), byte(magnitude), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
+	for _, n := range a.Indexes {
+		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})
+	}
+	return h.Sum64()
+}
+
+// report completes the result with the plan and its cost, and informs the plan cache.
+func (x *execution) report() {
+	q, out, info := x.q, x.out, &x.out.Plan
+	if len(q.Keys) > 0 && !out.More {
+		out.After = q.Keys[len(q.Keys)-1].ID // including documents that do not exist
+	}
+	cost := x.storage.Cost()
+	out.Rows, out.Bytes = cost.Rows, cost.Bytes
+	x.ran.Docs, x.ran.Found = out.Examined, out.Count+uint64(len(out.values))
+	if x.cache != nil && len(x.Walks) > 0 {
+		x.cache.Ran(x.shape, &x.Plan, x.ran.All()/x.groups(), x.ran.Docs/x.groups())
+	}
+	info.Indexes, info.How, info.Ordered, info.Spent = strings.Join(x.Names(), ", "), x.String(), x.Ordered, uint64(x.spent())
+	switch {
+	case info.Abandoned:
+		info.Indexes, info.How, info.Ordered = "", "collection scan, after an index matched too many documents", false
+	case x.inColumns:
+		info.How += ", from columns in memory"
+	case x.abandoned != "":
+		info.How += " (" + x.abandoned + " named too many)"
+	}
+	if q.In.Prefix != "" && len(x.Walks) == 0 && q.Keys == nil {
+		info.How = strings.Replace(info.How, plan.LookAtAll, "scan of an ID prefix", 1)
+	}
+	if !q.Access.Explain {
+		return
+	}
+	use := api.IndexUse{Micros: uint64(time.Since(x.start).Microseconds()), Cost: uint64(x.Cost.Micros)}
+	for _, s := range x.Steps(&x.ran, q.Sort != nil) {
+		use.Steps = append(use.Steps, api.PlanStep{Depth: uint32(s.Depth), What: s.What, Index: s.Index, Expected: s.Expected, Rows: s.Rows})
+	}
+	for _, o := range x.Others {
+		use.Others = append(use.Others, api.PlanOther{Index: o.Index, How: o.How, Cost: uint64(o.Cost), Why: o.Why})
+	}
+	info.Details = api.Append(nil, &use)
+}

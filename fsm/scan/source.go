@@ -1,0 +1,340 @@
+package scan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Sources differ in the order of their documents, and so in where the next request resumes:
+//
+//	scanByID        ID order               after Result.After, with any plan
+//	scanPartitions  one partition at a time  at Result.Passed; inside a partition, with a collection scan only
+//	scanEntries     index order            nowhere: it finishes, or starts over in ID order
+//	scanSorted      sort order             after the last match
+
+const (
+	// maxIntersected bounds the IDs that an index intersection holds in memory.
+	maxIntersected = 200_000
+	// fewDocuments is the initial capacity for candidates and matches.
+	fewDocuments = 12
+)
+
+// scanByID examines the requested keys, the candidates of an index scan, or all documents.
+func (x *execution) scanByID(ctx context.Context) error {
+	var candidates []candidate
+	for _, k := range x.q.Keys {
+		candidates = append(candidates, candidate{ReadKey: k})
+	}
+	truncated := false
+	if len(x.Walks) > 0 {
+		var err error
+		if candidates, truncated, err = x.candidates(ctx); err != nil || x.err != nil {
+			return err
+		}
+	}
+	if len(x.Walks) == 0 && x.q.Keys == nil {
+		return x.storage.Iterate(0, x.q.After, false, func(d api.Document) bool {
+			x.ran.Docs++
+			return x.withinBudget() && x.pushByID(ctx, d)
+		})
+	}
+	if truncated && x.q.Optimistic && (x.q.Sort != nil || x.q.aggregates()) {
+		return fsm.ErrGlance
+	}
+	for i := range candidates {
+		d, err := x.fetch(&candidates[i])
+		if IsAbsent(err) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if !x.withinBudget() || !x.pushByID(ctx, d) {
+			break
+		}
+	}
+	if truncated && !x.out.More {
+		x.out.More, x.out.After = true, candidates[len(candidates)-1].ID
+	}
+	x.out.Examined -= min(x.out.Examined, x.ran.Told)
+	return nil
+}
+
+// pushByID is push for a source in ID order. It ends the request at its limits.
+func (x *execution) pushByID(ctx context.Context, d api.Document) bool {
+	q, out := x.q, x.out
+	if q.Sort == nil && q.Until.ID != "" && d.ID >= q.Until.ID {
+		out.After, out.More = d.ID, true
+		return false
+	}
+	full := out.Examined >= x.maxExamined() || out.Size >= cmp.Or(q.MaxBytes, defaultBytes) || q.Sort == nil && out.Full()
+	if out.Examined > 0 && full || out.Size > 0 && out.Size+len(d.Body) > resultBytes {
+		out.More = true
+		return false
+	}
+	out.Examined, out.After = out.Examined+1, d.ID
+	if ctx.Err() != nil || !x.omits(d.ID) && !x.push(ctx, &d) {
+		return false
+	}
+	out.More = out.Examined%8 == 0 && x.timeIsUp() // an expression may take milliseconds per document
+	return !out.More
+}
+
+func (x *execution) omits(id string) bool {
+	_, found := slices.BinarySearch(x.q.Except, id)
+	return found
+}
+
+// scanPartitions examines one partition after the other, which saves merging them. It ends between
+// two partitions, unless one is too large.
+func (x *execution) scanPartitions(ctx context.Context) error {
+	out, current, last := x.out, placement.PartitionID(0), ""
+	out.After = x.q.After
+	return x.storage.ByPartition(0, x.q.After, x.q.Inside, func(p placement.PartitionID, d *api.Document) bool {
+		switch {
+		case out.Examined == 0:
+		case p != current && (out.Examined >= x.maxExamined() || out.Size > MaxAggregated || x.timeIsUp()):
+			out.More, out.Passed = true, current+1
+		case p == current && (out.Examined >= 8*x.maxExamined() || out.Size > MaxAggregated || out.Examined%64 == 0 && (x.timeIsUp() || ctx.Err() != nil)):
+			out.More, out.Passed, out.Inside = true, current, last
+		}
+		if out.More {
+			return false
+		}
+		current, last = p, d.ID
+		out.Examined++
+		x.ran.Docs++
+		return x.withinBudget() && (x.omits(d.ID) || x.push(ctx, d))
+	})
+}
+
+// scanEntries serves a covered query from an index with one entry per document. If it has to fetch
+// too many documents, or the result grows too large, it starts over in ID order.
+func (x *execution) scanEntries(ctx context.Context) error {
+	fits := func() bool { return x.ran.Docs <= x.maxExamined() && x.out.Size <= MaxAggregated }
+	err := x.walk(ctx, 0, func(e fsm.IndexEntry) bool {
+		if len(x.q.Except) > 0 && x.omits(e.ID()) {
+			return true
+		}
+		var d api.Document
+		covered := false
+		if !x.Cover.Named() { // saves decoding the ID
+			d.Body, covered = x.Cover.Body(e.Key, e.Stored)
+		}
+		if covered {
+			x.ran.Told++
+		} else if d, x.err = x.fetch(&candidate{x.keyOf(&e), e.Key, e.Stored}); x.err != nil {
+			return false
+		}
+		if !x.push(ctx, &d) && d.ID == "" {
+			d.ID = e.ID()
+			x.push(ctx, &d) // again, for an error that names the document
+		}
+		if x.q.Optimistic && x.q.Grouping != nil && x.ran.Told > x.maxExamined() {
+			x.err = fsm.ErrGlance
+		}
+		return fits() && x.withinBudget()
+	})
+	x.out.Examined = x.ran.Docs
+	if fits() || err != nil || x.err != nil {
+		return err
+	}
+	x.wasted, x.ran = x.spent(), plan.Ran{}
+	x.reset()
+	return x.scanByID(ctx)
+}
+
+// scanSorted examines documents in the order of an index until it has the first ones. If that takes
+// too long, it finds nothing and marks the plan as abandoned.
+func (x *execution) scanSorted(ctx context.Context) (err error) {
+	q, out := x.q, x.out
+	out.MaxBytes = cmp.Or(q.MaxBytes, defaultBytes)
+	x.ran.Entries = make([]uint64, 1)
+	slow, ended, paused := false, false, false
+	var entryKey, sortKey []byte // of the current run of entries with equal keys
+	visit := func(e fsm.IndexEntry) bool {
+		x.ran.Entries[0]++
+		newKey := !bytes.Equal(e.Key, entryKey)
+		if ended = newKey && out.Full() && x.SortsByKeys(); ended {
+			return false
+		}
+		c := candidate{x.keyOf(&e), e.Key, e.Stored}
+		if !newKey && !out.admits(Position{sortKey, c.ID}) {
+			out.Truncated = true
+			return true // entries with equal keys are not in ID order
+		}
+		if x.omits(c.ID) {
+			return true
+		}
+		late := x.timeIsUp()
+		slow = x.tooMany() || !x.forced && late && len(out.Matches) == 0
+		if x.err = ctx.Err(); slow || !x.withinBudget() {
+			return false
+		}
+		var d api.Document
+		if d, x.err = x.fetch(&c); x.err != nil {
+			return false
+		}
+		if newKey {
+			entryKey = append(entryKey[:0], e.Key...)
+			if sortKey, x.err = q.Sort.AppendKey(sortKey[:0], d.Body, MetaOf(&d)); x.err != nil {
+				x.err = failedOn(d.ID, "sort", x.err)
+				return false
+			}
+			// At a larger sort key, all documents up to the last match have been examined.
+			beyond := len(out.Matches) > 0 && bytes.Compare(sortKey, out.Last().Key) > 0
+			ended = out.Full() && beyond || q.Until.ID != "" && bytes.Compare(sortKey, q.Until.Key) > 0
+			if paused = late && beyond && !ended; ended || paused {
+				return false
+			}
+		}
+		more := x.push(ctx, &d)
+		out.fitResponse()
+		return more
+	}
+	for _, r := range x.Behind(q.Past.Key) {
+		err = x.storage.Entries(0, x.Walks[0].Index, r, x.Reverse, visit)
+		if err != nil || x.err != nil || slow || ended || paused {
+			break
+		}
+	}
+	if slow {
+		*out = Result{More: true, Examined: x.ran.Docs, Plan: PlanInfo{Abandoned: true}}
+		return err
+	}
+	out.Plan.Truncated = ended || paused || out.Truncated || out.Count > uint64(len(out.Matches))
+	out.More = len(out.Matches) < out.First && (out.Full() || paused) && out.Plan.Truncated
+	out.Count, out.Examined = uint64(len(out.Matches)), x.ran.Docs
+	return err
+}
+
+// tooMany reports whether the entries read so far cost more than a collection scan.
+func (x *execution) tooMany() bool {
+	n := x.ran.All()
+	return !x.forced && (n/x.groups() > x.Most || x.Both && n > maxIntersected)
+}
+
+// walk calls fn with the entries of one of the plan's index scans, until fn returns false or ctx ends.
+func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (more bool)) (err error) {
+	if len(x.ran.Entries) == 0 {
+		x.ran.Entries = make([]uint64, len(x.Walks))
+	}
+	w, more := &x.Walks[i], true
+	keys := w.Keys
+	if w.Index.Traits&index.Wild != 0 {
+		keys = append([]index.Range{index.PointOf(index.Any)}, keys...)
+	}
+	for n := 0; n < len(keys) && more && err == nil; n++ {
+		err = x.storage.Entries(0, w.Index, keys[n], false, func(e fsm.IndexEntry) bool {
+			x.ran.Entries[i]++
+			if x.ran.Entries[i]%1024 == 0 {
+				x.err = ctx.Err()
+			}
+			more = x.err == nil && fn(e)
+			return more
+		})
+	}
+	return err
+}
+
+// candidate is a document that may match, with its index entry if the plan is covered.
+type candidate struct {
+	fsm.ReadKey
+	entry  []byte
+	stored doc.Raw
+}
+
+func (x *execution) keyOf(e *fsm.IndexEntry) fsm.ReadKey {
+	return fsm.ReadKey{Partition: e.Partition, Epoch: x.q.In.Epoch, Collection: x.q.In.Collection, ID: e.ID()}
+}
+
+// fetch builds the document from its index entry if it can, and reads it otherwise.
+func (x *execution) fetch(c *candidate) (api.Document, error) {
+	if x.Cover != nil && (len(c.stored) > 0 || !doc.IsTypedID(c.ID)) {
+		if body, ok := x.Cover.Body(c.entry, c.stored); ok {
+			x.ran.Told++
+			return api.Document{ID: c.ID, Body: body}, nil
+		}
+	}
+	d, err := x.storage.Get(c.ReadKey, 0)
+	if err == nil {
+		x.ran.Docs++
+	}
+	return d, err
+}
+
+// IsAbsent reports whether a read failed because the document did not exist.
+func IsAbsent(err error) bool {
+	if err == nil {
+		return false
+	}
+	var e *fsm.Error
+	return errors.As(err, &e) && (e.Code == api.CodeNotFound || e.Code == api.CodeVersionNotFound)
+}
+
+// candidates returns the first documents after Request.After that the index scans find, in ID order.
+// If they find too many, it replaces the plan with a collection scan.
+func (x *execution) candidates(ctx context.Context) (all []candidate, truncated bool, err error) {
+	most := int(x.maxExamined())
+	compact := func() {
+		slices.SortFunc(all, func(a, b candidate) int { return strings.Compare(a.ID, b.ID) })
+		all = slices.CompactFunc(all, func(a, b candidate) bool { return a.ID == b.ID })
+		if len(all) > most {
+			all, truncated = all[:most], true
+		}
+	}
+	all = make([]candidate, 0, fewDocuments)
+	var intersection, next map[string]bool
+	for i := range x.Walks {
+		if x.Both {
+			intersection, next = next, make(map[string]bool)
+		}
+		err := x.walk(ctx, i, func(e fsm.IndexEntry) bool {
+			c := candidate{ReadKey: x.keyOf(&e)}
+			switch {
+			case x.tooMany() || !x.withinBudget():
+				return false
+			case c.ID <= x.q.After || x.Both && i > 0 && !intersection[c.ID]:
+				return true
+			case x.Both && i < len(x.Walks)-1:
+				if !mutant.On(mutant.PlanBothShort) || len(next) < x.q.First {
+					next[c.ID] = true
+				}
+				return true
+			case x.Cover != nil:
+				c.entry, c.stored = bytes.Clone(e.Key), bytes.Clone(e.Stored)
+			}
+			all = append(all, c)
+			if len(all) >= 2*most {
+				compact()
+			}
+			return true
+		})
+		if err != nil || x.err != nil {
+			return nil, false, err
+		}
+		if x.tooMany() {
+			if x.cache != nil {
+				x.cache.GiveUp(x.shape)
+			}
+			x.abandoned, x.wasted, x.ran = strings.Join(x.Names(), ", "), x.spent(), plan.Ran{}
+			x.useCollectionScan()
+			return nil, false, nil
+		}
+	}
+	compact()
+	x.ran.Named = uint64(len(all))
+	return all, truncated, nil
+}

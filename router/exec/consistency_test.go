@@ -1,0 +1,160 @@
+package exec
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	. "github.com/impossibledb/idb/router/routertest"
+)
+
+// Every kind of small plan runs without a snapshot, and returns what it returns at a snapshot.
+func TestSmallPlans(t *testing.T) {
+	const seed = 11
+	c := NewFakeCluster(t, 4, 4)
+	r := anything{rand.New(rand.NewPCG(seed, seed))}
+	id := func() string { return fmt.Sprintf("%c%03d", 'a'+r.IntN(3), r.IntN(60)) }
+	for range 200 {
+		c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: id(), Body: Value(t, r.document())})
+	}
+	for _, spec := range []api.IndexSpec{By("n"), By("city", "-n"), By("tags")} {
+		c.CreateIndex(t, "items", spec)
+	}
+	narrow := 0
+	for n := range 300 {
+		q := api.FindRequest{Collection: "items", Filter: Value(t, r.filter(0)), Hint: r.of("", "", "", noIndex), Explain: r.IntN(5) == 0}
+		if r.IntN(8) == 0 {
+			q.Filter = Value(t, fmt.Sprintf(`{"_id":{"$in":[%q,%q,%q,%q]}}`, id(), id(), id(), id()))
+		}
+		switch r.IntN(8) {
+		case 0:
+			q.Want = api.WantCount
+		case 1:
+			q.Want, q.Field = api.WantDistinct, r.of("city", "tags")
+		case 2:
+			q.Want, q.Group = api.WantGroups, Value(t, r.group())
+		case 3:
+			q.Want, q.Update, q.Limit, q.Upsert = api.WantChanged, Value(t, `{"$inc":{"n":1}}`), uint64(r.IntN(3)), r.IntN(2) == 0
+		case 4:
+			q.After, q.Limit = id(), uint64(r.IntN(5))
+		default:
+			q.Skip, q.Limit = uint64(r.IntN(12)), uint64(r.IntN(12))
+			q.Sort, q.Fields = Value(t, r.of("", `{"n":1}`, `{"city":1,"n":-1}`)), Value(t, r.of("", `{"n":1}`))
+		}
+		if r.IntN(2) == 0 {
+			q.Own = []api.Document{{ID: "a" + id()[1:], Body: Value(t, r.document())}, {ID: "b" + id()[1:]}, {ID: "c" + id()[1:], Body: Value(t, r.document())}}
+		}
+		read := func(q api.FindRequest) (string, *api.FindPage) {
+			docs, page, err := c.Find(t.Context(), c.Ids[n%len(c.Ids)], &q)
+			if err != nil {
+				return err.Error(), nil
+			}
+			values := fmt.Sprintf("%x", page.Values)
+			if q.Want == api.WantGroups {
+				values = InOrder(page.Values)
+			}
+			return fmt.Sprint(docs, page.Count, values, page.Inserts), page
+		}
+		want, _ := read(q)
+		q.NoCursor = true
+		if got, page := read(q); got != want || page != nil && page.Time != 0 {
+			t.Fatalf("seed %d, query %d, %+v:\n%s at %+v, want\n%s without a timestamp", seed, n, q, got, page, want)
+		}
+		q.NoCursor, q.Narrow = false, true
+		got, page := read(q)
+		if got != want {
+			t.Fatalf("seed %d, query %d in a transaction, %+v:\n%s, want\n%s", seed, n, q, got, want)
+		}
+		if page != nil && page.Narrow {
+			narrow++
+		}
+	}
+	if narrow < 100 {
+		t.Errorf("only %d queries of a transaction named what they depend on", narrow)
+	}
+}
+
+// A large plan moves to a snapshot, and loses nothing.
+func TestLargePlans(t *testing.T) {
+	c := NewFakeCluster(t, 3, 2)
+	FillItems(t, c, 2400)
+	c.CreateIndex(t, "items", By("n"))
+	sum := Value(t, `{"_id":null,"n":{"$count":{}}}`)
+	for name, q := range map[string]api.FindRequest{
+		"scan":          {Want: api.WantCount, Filter: Value(t, `{"city":"Rome"}`)},
+		"groups":        {Want: api.WantGroups, Group: sum, Hint: "n_1"},
+		"skip":          {Skip: 1500, Limit: 2, Sort: Value(t, `{"n":1}`)},
+		"limit":         {Limit: 1200, Sort: Value(t, `{"n":1}`)},
+		"several pages": {Filter: Value(t, `{"n":3}`), MaxDocs: 2},
+	} {
+		q.Collection = "items"
+		_, wantCount, _, want := c.Read(t, &q)
+		q.NoCursor = true
+		if _, page, err := c.Find(t.Context(), "n1", &q); err != nil || page.Time == 0 {
+			t.Errorf("%s: %+v, %v; want a snapshot", name, page, err)
+		}
+		if _, count, _, got := c.Read(t, &q); got != want || count != wantCount {
+			t.Errorf("%s: the results differ", name)
+		}
+	}
+}
+
+// An optimistic scan notices an insert into any partition.
+func TestSmallFindValidatesScans(t *testing.T) {
+	c := NewFakeCluster(t, 3, 2)
+	FillItems(t, c, 10)
+	for n := range 12 {
+		written := false
+		for _, core := range c.Groups {
+			core.Looks = func(validating bool) {
+				if validating && !written {
+					written = true
+					c.Put("n1", "items", fmt.Sprint("new", n), M{"city": "Bern"})
+				}
+			}
+		}
+		q := api.FindRequest{Collection: "items", Filter: Value(t, `{"city":"Bern"}`), NoCursor: true, Want: api.Want(n % 2)}
+		docs, page, err := c.Find(t.Context(), "n2", &q)
+		if err != nil || page.Time != 0 || len(docs)+int(page.Count) != n+1 {
+			t.Fatalf("the scan missed an insert: %d documents, %+v, %v; want %d", len(docs), page, err, n+1)
+		}
+	}
+}
+
+// After a write, a transaction's query depends on the documents and index ranges that it has read.
+func TestDependenciesAfterAWrite(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	FillItems(t, c, 100)
+	c.CreateIndex(t, "items", By("city"))
+	coll, _ := c.Places.View().Collection("items")
+	mine := api.WriteItem{Op: api.OpPut, ID: "mine", Body: Value(t, `{"city":"Bern"}`)}
+	for name, q := range map[string]api.FindRequest{
+		"find":   {},
+		"skip":   {Skip: 1},
+		"count":  {Want: api.WantCount},
+		"groups": {Want: api.WantGroups, Group: Value(t, `{"_id":null,"n":{"$sum":"$n"}}`)},
+		"upsert": {Want: api.WantChanged, Update: Value(t, `{"$inc":{"n":1}}`), Upsert: true},
+	} {
+		q.Collection, q.Filter, q.Narrow = "items", Value(t, `{"city":"Bern"}`), true
+		q.Own = []api.Document{{ID: mine.ID, Body: mine.Body}}
+		for _, other := range []struct {
+			city string
+			want api.Code
+		}{{"Ulm", api.CodeOK}, {"Bern", api.CodeTxnConflict}, {"Ems", api.CodeTxnConflict}, {"Ulm", api.CodeOK}} {
+			_, page, err := c.Find(t.Context(), "n1", &q)
+			if err != nil || !page.Narrow {
+				t.Fatalf("%s depends on the whole collection: %+v, %v", name, page, err)
+			}
+			c.Put("n2", "items", "other", M{"city": other.city})
+			part := api.TxnCollection{Name: "items", Number: uint32(coll.ID), Searches: page.Searches, Writes: []api.WriteItem{mine}}
+			for _, id := range page.IDs {
+				part.Ranges = append(part.Ranges, api.TxnRange{From: id, To: id, At: page.Time})
+			}
+			err = c.Serve("n1", api.KindCommit, &api.CommitRequest{ID: c.RequestID(), Collections: []api.TxnCollection{part}}, new(api.CommitReply))
+			if CodeOf(err) != other.want {
+				t.Errorf("%s, then another document moves to %s: %v, want code %d", name, other.city, err, other.want)
+			}
+		}
+	}
+}

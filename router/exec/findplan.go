@@ -1,0 +1,252 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// Limits of a find.
+const (
+	findBytes    = 8 << 20  // of one response, unless the request sets fewer
+	skipBytes    = 16 << 20 // of the positions that are skipped in one pass
+	partialBytes = 4 << 20  // of partial groups in one response, unless the request sets them
+	// maxSorted bounds the documents of a sort. Every response reads the whole collection, so a
+	// larger one would take too long.
+	maxSorted = 256 << 20
+)
+
+// newPlan builds the gateway's operators for the find. They run at every level of consistency.
+func (f *findExecution) newPlan() Operator {
+	q := f.want
+	switch {
+	case q.Want == api.WantParts && f.optimistic == nil:
+		return &partialGroups{f: f}
+	case q.Want != api.WantDocuments && q.Want != api.WantChanged:
+		return &aggregate{f: f}
+	}
+	first, maxBytes := uint64(scan.MaxFirst), uint32(findBytes)
+	if f.optimistic != nil {
+		first, maxBytes = optimisticDocs, optimisticBytes
+	}
+	docs := &topK{f: f, query: f.query, maxBytes: int(min(cmp.Or(q.MaxBytes, maxBytes), maxBytes))}
+	docs.first = int(min(first, cmp.Or(uint64(q.MaxDocs), first), cmp.Or(q.Limit, first)))
+	var root Operator = docs
+	if q.Limit != 0 && (f.query.Update != nil || f.query.Fields != nil) {
+		root = &lateProjection{docs}
+	}
+	if q.Skip > 0 && len(q.Cursor) == 0 {
+		positions := &topK{f: f, query: f.query, maxBytes: skipBytes, noBody: true}
+		positions.query.Fields = nil
+		root = &skip{Operator: root, positions: positions, left: q.Skip}
+	}
+	return root
+}
+
+// topK returns the matching documents after the find's position, and advances it. Each batch takes
+// one pass over the shard groups, which return only their first documents.
+type topK struct {
+	f               *findExecution
+	query           scan.Query
+	first, maxBytes int // of a batch
+	noBody          bool
+
+	matches []scan.Match // of the last batch
+	done    bool
+}
+
+func (o *topK) Next(ctx context.Context, out *Batch) error {
+	out.Reset()
+	if o.done {
+		return nil
+	}
+	f, all := o.f, scan.Accumulator{First: o.first, MaxBytes: o.maxBytes}
+	if err := f.gather(ctx, o.query, o.noBody, &all); err != nil {
+		return err
+	}
+	if err := f.checkSortSize(&all); err != nil && !o.noBody {
+		return err
+	}
+	o.emit(out, all.Sorted(), all.Truncated || o.query.Sort != nil && all.Count > uint64(len(all.Matches)))
+	return nil
+}
+
+func (o *topK) emit(out *Batch, matches []scan.Match, more bool) {
+	out.Docs = slices.Grow(out.Docs[:0], len(matches))
+	for i := range matches {
+		out.Docs = append(out.Docs, matches[i].Doc)
+	}
+	if len(matches) > 0 {
+		o.f.past = matches[len(matches)-1].Position
+	}
+	o.matches, o.f.more, o.done = matches, more, !more
+}
+
+func (o *topK) Close() { o.matches, o.done = nil, true }
+
+// checkSortSize estimates the size of a sort from its first batch.
+func (f *findExecution) checkSortSize(all *scan.Accumulator) error {
+	if f.query.Sort == nil || len(f.want.Cursor) > 0 || len(all.Matches) == 0 {
+		return nil
+	}
+	wanted := min(all.Count, cmp.Or(f.want.Limit, all.Count))
+	if bytes := wanted * uint64(all.Size/len(all.Matches)); bytes > maxSorted {
+		return api.Refuse(api.CodeQueryTooLarge, "%s: the sort is of %d documents with about %d MiB, at most %d MiB can be sorted (give a limit, a narrower filter, or a projection of fewer fields)",
+			f.want.Collection, wanted, bytes>>20, maxSorted>>20)
+	}
+	return nil
+}
+
+// skip advances the find's position before its input starts. The shards return no bodies for that.
+type skip struct {
+	Operator
+	positions *topK
+	left      uint64
+}
+
+func (o *skip) Next(ctx context.Context, out *Batch) error {
+	for o.left > 0 && !o.positions.done {
+		o.positions.first = int(min(o.left, scan.MaxFirst))
+		if err := o.positions.Next(ctx, out); err != nil {
+			return err
+		}
+		o.left -= uint64(len(out.Docs))
+	}
+	if o.positions.done {
+		out.Reset()
+		return nil
+	}
+	return o.Operator.Next(ctx, out)
+}
+
+// lateProjection handles a projection or update that fails at a shard. With a limit, the document
+// may not belong to the result, so the gateway fetches the stored documents and projects those.
+type lateProjection struct{ *topK }
+
+func (o lateProjection) Next(ctx context.Context, out *Batch) error {
+	var e *api.Error
+	if err := o.topK.Next(ctx, out); !errors.As(err, &e) || router.IsTransient(e.Code) || ctx.Err() != nil {
+		return err
+	}
+	o.query.Update, o.query.Fields = nil, nil
+	err := o.topK.Next(ctx, out)
+	o.query = o.f.query
+	if err != nil {
+		return err
+	}
+	n := 0
+	for size := 0; n < len(o.matches) && size < o.maxBytes; n++ {
+		if err := o.query.Project(ctx, &o.matches[n].Doc, o.f.access.Bare); err != nil {
+			return o.f.inCollection(err)
+		}
+		size += o.matches[n].Size()
+	}
+	o.emit(out, o.matches[:n], o.f.more || n < len(o.matches))
+	return nil
+}
+
+// aggregate merges the shards' partial aggregates into one batch: a count, distinct values or
+// groups. Groups that are wanted in parts stay unmerged.
+type aggregate struct {
+	f    *findExecution
+	done bool
+}
+
+func (o *aggregate) Next(ctx context.Context, out *Batch) error {
+	out.Reset()
+	if o.done {
+		return nil
+	}
+	o.done = true
+	f := o.f
+	var all scan.Accumulator
+	if f.want.Want == api.WantGroups {
+		all.Groups = f.query.Grouping.Begin()
+	}
+	if err := f.gather(ctx, f.query, false, &all); err != nil {
+		return err
+	}
+	out.Docs = all.AppendValues(out.Docs)
+	out.appendBodies(all.Partial...)
+	if f.want.Want == api.WantCount {
+		out.appendBodies(doc.AppendInt(nil, int64(all.Count)))
+	}
+	for i, size := 0, 0; all.Groups != nil && i < all.Groups.Len(); i++ {
+		out.appendBodies(all.Groups.Result(i))
+		size += len(out.Docs[i].Body)
+		if size > 2*scan.MaxAggregated {
+			return f.groupsTooLarge("the groups", 2*scan.MaxAggregated)
+		}
+	}
+	return nil
+}
+
+func (o *aggregate) Close() { o.done = true }
+
+// partialGroups returns unmerged groups. There may be as many as documents, so a batch covers only
+// some partitions. The key of the find's position is the first partition that is left.
+type partialGroups struct{ f *findExecution }
+
+func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
+	out.Reset()
+	f := o.f
+	if f.access.RequireIndex || f.access.Hint != "" {
+		return api.Refuse(api.CodeQueryTooLarge, "%s: groups in parts are made without an index, and the query demands one", f.want.Collection)
+	}
+	f.access.Indexes = nil // an index is not divided by partition, so every batch would read all of it
+	next, _ := binary.Uvarint(f.past.Key)
+	f.past = scan.Position{}
+	groups, end := f.groups, uint64(len(f.view.Owners))
+	defer func() { f.groups = groups }()
+	var all scan.Accumulator
+	maxBytes := int(cmp.Or(f.want.MaxBytes, partialBytes))
+	for step := uint64(1); next < end && all.Size < maxBytes; {
+		to := end // a lookup by IDs is small
+		if f.ids == nil {
+			to = min(next+step, end)
+			f.groups = between(groups, placement.PartitionID(next), placement.PartitionID(to))
+		}
+		before := all
+		err := f.gather(ctx, f.query, false, &all)
+		var e *api.Error
+		if errors.As(err, &e) && e.Code == api.CodeQueryTooLarge && f.ids == nil && (to > next+1 || before.Size > 0) {
+			// The documents may be in few partitions. Read them one by one, and leave the rest for the next batch.
+			all, step = before, 1
+			if to == next+1 {
+				break
+			}
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		next = to
+		if all.Size < maxBytes/4 {
+			step *= 2
+		}
+	}
+	out.appendBodies(all.Partial...)
+	f.past.Key, f.more = binary.AppendUvarint(nil, next), next < end
+	return nil
+}
+
+func (o *partialGroups) Close() {}
+
+// between restricts parts to the partitions in [from, to).
+func between(parts []part, from, to placement.PartitionID) (out []part) {
+	for _, p := range parts {
+		p.partitions = slices.DeleteFunc(slices.Clone(p.partitions), func(p placement.PartitionID) bool { return p < from || p >= to })
+		if len(p.partitions) > 0 {
+			out = append(out, p)
+		}
+	}
+	return out
+}

@@ -1,0 +1,132 @@
+package exec
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/field"
+	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// An optimistic read sends one request to each node, for all groups that it leads:
+//
+//	KindGlance:    version u8 = 1 | n, scan.Request … → version | (scan.Result, fsm.Seen) …
+//	KindUnchanged: version u8 = 1 | n, (group, fsm.Seen) … → version | unchanged u8 …
+//
+// A node that does not lead one of the groups rejects the request.
+
+// maxPeerGroups bounds the groups of one request.
+const maxPeerGroups = 1 << 12
+
+// readRemote reads at the leaders on other nodes.
+func (f *findExecution) readRemote(ctx context.Context, template *scan.Request, byNode map[placement.NodeID][]*shardCursor) error {
+	nodes := slices.Sorted(maps.Keys(byNode))
+	responses, errs := make([][]byte, len(nodes)), make([]error, len(nodes))
+	f.r.Parallel(len(nodes), func(n int) {
+		body := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(len(byNode[nodes[n]])))
+		for _, c := range byNode[nodes[n]] {
+			q := f.request(template, c)
+			body = field.AppendBytes(body, q.AppendPeer(nil))
+		}
+		responses[n], errs[n] = f.r.Call(ctx, nodes[n], api.KindGlance, body, 0)
+	})
+	err := errors.Join(errs...)
+	for n := 0; n < len(nodes) && err == nil; n++ {
+		d := router.ReadPeer(responses[n])
+		for _, c := range byNode[nodes[n]] {
+			res := &scan.Result{}
+			err = errors.Join(err, res.DecodePeer(d.Bytes(len(d.B))))
+			seen := fsm.ReadSeen(&d.Reader)
+			f.optimistic.add(c, res, &seen)
+		}
+		err = errors.Join(err, d.End())
+	}
+	return err
+}
+
+// serveOptimistic serves KindGlance.
+func (r *Executor) serveOptimistic(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	out := []byte{router.PeerVersion}
+	for range d.Count(2, maxPeerGroups) {
+		var q scan.Request
+		if err := q.DecodePeer(d.Bytes(len(d.B))); err != nil {
+			return nil, router.Malformed(err, "query")
+		}
+		g, e := r.LocalLeader(q.Group)
+		if e != nil {
+			return nil, e
+		}
+		res, seen, err := readTracked(ctx, g, &q)
+		if errors.Is(err, fsm.ErrGlance) {
+			return nil, api.Refuse(api.CodeQueryTooLarge, "%v", err)
+		}
+		if err != nil {
+			return nil, r.ToReadError(err, router.Subject{})
+		}
+		out = seen.Append(field.AppendBytes(out, res.AppendPeer(nil)))
+	}
+	if bad := router.Malformed(d.End(), "query"); bad != nil {
+		return nil, bad
+	}
+	return out, nil
+}
+
+// validateRemote validates at the leaders on other nodes.
+func (f *findExecution) validateRemote(ctx context.Context, by map[placement.NodeID][]*groupRead) {
+	nodes := slices.Sorted(maps.Keys(by))
+	f.r.Parallel(len(nodes), func(n int) {
+		of := by[nodes[n]]
+		body := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(len(of)))
+		for _, p := range of {
+			body = p.seen.Append(binary.AppendUvarint(body, uint64(p.group)))
+		}
+		response, err := f.r.Call(ctx, nodes[n], api.KindUnchanged, body, 0)
+		if err != nil || len(response) != 1+len(of) || response[0] != router.PeerVersion {
+			return
+		}
+		for i, p := range of {
+			p.valid = response[1+i] == 1
+		}
+	})
+}
+
+// serveUnchanged serves KindUnchanged.
+func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, error) {
+	d := router.ReadPeer(body)
+	n := d.Count(5, maxPeerGroups)
+	groups, seen := make([]router.Group, n), make([]fsm.Seen, n)
+	for i := range groups {
+		id := placement.GroupID(d.Uvarint32())
+		if seen[i] = fsm.ReadSeen(&d.Reader); d.Err() != nil {
+			break
+		}
+		var e *api.Error
+		if groups[i], e = r.LocalLeader(id); e != nil {
+			return nil, e
+		}
+	}
+	if bad := router.Malformed(d.End(), "validation request"); bad != nil {
+		return nil, bad
+	}
+	waits := make([]func(context.Context) (bool, error), n)
+	for i, g := range groups {
+		waits[i] = g.BeginUnchanged(&seen[i])
+	}
+	out := append(make([]byte, 0, 1+n), router.PeerVersion)
+	for _, wait := range waits {
+		unchanged, err := wait(ctx)
+		if err != nil {
+			return nil, r.ToReadError(err, router.Subject{})
+		}
+		out = append(out, router.BoolByte(unchanged))
+	}
+	return out, nil
+}
