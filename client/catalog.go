@@ -89,7 +89,7 @@ func otherOptions(refusal error, have CollectionInfo, want CollectionOptions) er
 		return refusal // it was made anew meanwhile
 	}
 	told := *e
-	told.Message = fmt.Sprintf("collection %s exists with other options: %s (they cannot be changed: use it as it is, or choose another name)", have.Name, strings.Join(differ, "; "))
+	told.Message = fmt.Sprintf("collection %s exists with other options: %s (use it as it is, alter its retention, or choose another name)", have.Name, strings.Join(differ, "; "))
 	return &told
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -58,6 +57,10 @@ type Index struct {
 	Version uint32
 	// Kind names a kind of index that is registered in the servers. Empty: Fields decide.
 	Kind string
+	// Definition is MongoDB's definition of the index as it was created; nil: it was created without one.
+	Definition Raw
+	// Unbuilt: only the Definition is kept, as of a text or geospatial index. No query uses it.
+	Unbuilt bool
 }
 
 // IndexInfo is an index of a collection.
@@ -144,21 +147,13 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 		Index: Index{
 			Name: i.Spec.Name, Sparse: i.Spec.Sparse, Hidden: i.Spec.Hidden, Unique: i.Spec.Unique, Global: i.Spec.Global,
 			Expire: i.Spec.Expires, ExpireAfter: time.Duration(i.Spec.ExpireAfter) * time.Second, Include: i.Spec.Include,
-			Version: max(1, i.Spec.Version), Kind: i.Spec.Kind,
+			Version: max(1, i.Spec.Version), Kind: i.Spec.Kind, Definition: i.Definition, Unbuilt: i.Unbuilt,
+			Where: rawOrNil(i.Spec.Partial), Collation: rawOrNil(i.Spec.Collation), Project: rawOrNil(i.Spec.Projection),
 		},
 		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, wire: *i,
 	}
 	for _, f := range i.Spec.Fields {
 		x.Fields = append(x.Fields, IndexFieldName(f))
-	}
-	if len(i.Spec.Partial) > 0 {
-		x.Where = doc.Raw(i.Spec.Partial)
-	}
-	if len(i.Spec.Collation) > 0 {
-		x.Collation = doc.Raw(i.Spec.Collation)
-	}
-	if len(i.Spec.Projection) > 0 {
-		x.Project = doc.Raw(i.Spec.Projection)
 	}
 	return x
 }
@@ -176,6 +171,13 @@ func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error
 	}
 	var info api.IndexInfo
 	create := func() error {
+		if x.Definition != nil || x.Unbuilt { // a server that predates definitions must reject it
+			d, err := c.db.alter(ctx, "create index", api.AlterRequest{Name: c.name, Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: spec, Definition: x.Definition, Unbuilt: x.Unbuilt}})
+			if len(d.Indexes) > 0 {
+				info = d.Indexes[0]
+			}
+			return err
+		}
 		return c.changeIndex(ctx, "create index", api.KindCreateIndex, &api.CreateIndexRequest{Collection: c.name, Spec: spec, RequestID: c.db.NewRequestID()}, &info)
 	}
 	if err = create(); errors.Is(err, ErrCollectionNotFound) {
@@ -239,7 +241,7 @@ func (c *Collection) changeIndex(ctx context.Context, op string, kind api.Kind, 
 	return nil
 }
 
-// Indexes lists the collection's indexes.
+// Indexes lists the collection's indexes, also those that are Unbuilt.
 func (c *Collection) Indexes(ctx context.Context) ([]IndexInfo, error) { return c.indexes(ctx, false) }
 
 // IndexStatus lists the collection's indexes, and how far each shard group has built them.
@@ -249,14 +251,14 @@ func (c *Collection) IndexStatus(ctx context.Context) ([]IndexInfo, error) {
 
 func (c *Collection) indexes(ctx context.Context, progress bool) ([]IndexInfo, error) {
 	var reply api.IndexesReply
-	if err := c.db.controlNamed(ctx, "list indexes", c.name, api.KindIndexes, &api.IndexesRequest{Collection: c.name, Progress: progress}, &reply); err != nil {
+	if err := c.db.controlNamed(ctx, "list indexes", c.name, api.KindIndexes, &api.IndexesRequest{Collection: c.name, Progress: progress, Definitions: true}, &reply); err != nil {
 		return nil, err
 	}
 	all := make([]IndexInfo, len(reply.Indexes))
 	for i := range all {
 		all[i] = newIndexInfo(&reply.Indexes[i])
 		for _, g := range reply.Groups {
-			if g.Index == reply.Indexes[i].ID || g.Index == 0 {
+			if !all[i].Unbuilt && (g.Index == reply.Indexes[i].ID || g.Index == 0) {
 				all[i].Groups = append(all[i].Groups, g)
 			}
 		}

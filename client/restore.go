@@ -21,5 +21,5 @@ func (db *DB) AccessRevisions(ctx context.Context) (api.Revisions, error) {
 	return reply.Revisions, err
 }
 
-// IndexOf converts an index definition of the protocol.
-func IndexOf(spec api.IndexSpec) Index { return newIndexInfo(&api.IndexInfo{Spec: spec}).Index }
+// IndexOf converts an index of the protocol.
+func IndexOf(x api.IndexInfo) Index { return newIndexInfo(&x).Index }

@@ -33,11 +33,6 @@ type SetAudit struct {
 // AuditOf is what the catalog has on a collection's audit.
 type AuditOf struct {
 	Audited api.Audited
-	// Epoch began when writes were to be recorded: groups refuse writes that were routed by an
-	// older map, for they may not say who writes.
-	Epoch Epoch
-	// Unheard are the groups that do not know of the last change yet, ascending.
-	Unheard []GroupID
 }
 
 func (s *State) setAudit(c *SetAudit) *Result {
@@ -50,35 +45,17 @@ func (s *State) setAudit(c *SetAudit) *Result {
 	case c.Audit&^(api.AuditReads|api.AuditWrites) != 0:
 		return refuse(api.CodeUnsupported, "%s: this cluster does not know what to record for %d (upgrade it)", c.Collection, c.Audit)
 	}
-	have := s.Collections[i].Audit
-	if have.Audited == c.Audit {
+	have := s.Collections[i].Audit.Audited
+	if have == c.Audit {
 		return &Result{Collection: s.Collections[i].Info()}
 	}
-	next := AuditOf{Audited: c.Audit, Epoch: have.Epoch, Unheard: make([]GroupID, len(s.Groups))}
-	for g := range s.Groups {
-		next.Unheard[g] = s.Groups[g].ID
-	}
-	if c.Audit&api.AuditWrites&^have.Audited != 0 {
+	changed := s.alter(i)
+	changed.Audit.Audited, changed.IndexesAt, changed.Unheard = c.Audit, s.Catalog, s.groupIDs()
+	if c.Audit&api.AuditWrites&^have != 0 { // writes that were routed earlier may not say who writes
 		s.Epoch++
-		next.Epoch = s.Epoch
+		changed.Epoch = s.Epoch
 	}
-	r := s.changeIndexes(i, s.Collections[i].Indexes, true)
-	s.Collections[i].Audit = next // a copy since changeIndexes
-	r.Collection = s.Collections[i].Info()
-	return r
-}
-
-// auditHeard notes that a group knows what it has to record of a collection.
-func (s *State) auditHeard(c CollectionID, g GroupID) *Result {
-	for i := range s.Collections {
-		if have := s.Collections[i].Audit; s.Collections[i].ID == c && slices.Contains(have.Unheard, g) {
-			have.Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(x GroupID) bool { return x == g })
-			r := s.changeIndexes(i, s.Collections[i].Indexes, false)
-			s.Collections[i].Audit = have
-			return r
-		}
-	}
-	return &Result{} // told before, or it was dropped
+	return &Result{Collection: changed.Info()}
 }
 
 // auditName is the collection's name for groups that have to record its writes.
@@ -250,6 +227,12 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "hide index", c.HideIndex.Collection, fmt.Sprint(c.HideIndex.Name, ", hidden: ", c.HideIndex.Hidden)
 	case c.ExpireIndex != nil:
 		return "expire by index", c.ExpireIndex.Collection, fmt.Sprint(c.ExpireIndex.Name, ", after ", c.ExpireIndex.After, "s")
+	case c.SetOptions != nil:
+		return "alter collection", c.SetOptions.Collection, ""
+	case c.SetView != nil && c.SetView.View.On == "":
+		return "drop view", c.SetView.View.Name, ""
+	case c.SetView != nil:
+		return "define view", c.SetView.View.Name, "on " + c.SetView.View.On
 	case c.SetAudit != nil:
 		return "audit collection", c.SetAudit.Collection, c.SetAudit.Audit.String()
 	case c.SetSettings != nil:
@@ -411,23 +394,24 @@ func (d *decoder) auditLog() (l auditLog) {
 func (e *encoder) audits(s *State) {
 	e.moreSettings(s.Settings)
 	for i := range s.Collections {
-		a := &s.Collections[i].Audit
-		e.uint(uint64(a.Audited))
-		e.uint(uint64(a.Epoch))
-		e.groupIDs(a.Unheard)
+		c := &s.Collections[i]
+		e.uint(uint64(c.Audit.Audited))
+		e.uint(uint64(c.Epoch))
+		e.groupIDs(c.Unheard)
 	}
 }
 
 func (d *decoder) audits(s *State) {
 	d.moreSettings(&s.Settings)
 	for i := range s.Collections {
-		s.Collections[i].Audit = AuditOf{api.Audited(d.Uvarint32()), Epoch(d.Uvarint()), d.groupIDs()}
+		c := &s.Collections[i]
+		c.Audit.Audited, c.Epoch, c.Unheard = api.Audited(d.Uvarint32()), Epoch(d.Uvarint()), d.groupIDs()
 	}
 }
 
 // audited says that there is something for audits to encode.
 func (s *State) audited() bool {
-	return s.Settings.More() || slices.ContainsFunc(s.Collections, func(c Collection) bool { return c.Audit.Audited != 0 || c.Audit.Epoch != 0 || len(c.Audit.Unheard) > 0 })
+	return s.Settings.More() || slices.ContainsFunc(s.Collections, func(c Collection) bool { return c.Audit.Audited != 0 || c.Epoch != 0 || len(c.Unheard) > 0 })
 }
 
 func (e *encoder) moreSettings(s api.Settings) {

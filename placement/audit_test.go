@@ -171,9 +171,9 @@ func TestAuditOfCollections(t *testing.T) {
 		if steps = r.m.View().indexSteps(g, have); len(steps) != 1 || len(steps[0].Heard) != 1 {
 			t.Fatalf("%s has to say %+v", g, steps)
 		}
-		r.do(Command{IndexHeard: &IndexHeard{Collection: 1, Group: g}})
+		r.do(Command{IndexHeard: &IndexHeard{Collection: 1, Group: g, At: steps[0].At}})
 	}
-	if c, _ := r.m.View().Collection("users"); len(c.Audit.Unheard) != 0 || c.Info().Audited != api.AuditWrites {
+	if c, _ := r.m.View().Collection("users"); len(c.Unheard) != 0 || c.Info().Audited != api.AuditWrites {
 		t.Errorf("the collection is %+v", c)
 	}
 	b, err := r.m.Snapshot()

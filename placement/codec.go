@@ -103,6 +103,25 @@ func (d *decoder) count() int { return d.Count(1, len(d.B)) }
 
 func (d *decoder) str() string { return string(d.Bytes(len(d.B))) }
 
+// bytes returns a copy, or nil if the field is empty.
+func (d *decoder) bytes() []byte { return append([]byte(nil), d.Bytes(len(d.B))...) }
+
+func encodeList[T any](e *encoder, list []T, one func(*T)) {
+	e.uint(uint64(len(list)))
+	for i := range list {
+		one(&list[i])
+	}
+}
+
+func decodeList[T any](d *decoder, one func() T) (list []T) {
+	for range d.count() {
+		if list = append(list, one()); d.Err() != nil {
+			return nil
+		}
+	}
+	return list
+}
+
 func (d *decoder) bool() bool {
 	v := d.Uvarint()
 	if v > 1 {

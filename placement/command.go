@@ -35,6 +35,9 @@ type Command struct {
 	ExpireIndex *ExpireIndex
 	IndexFailed *IndexFailed
 	IndexHeard  *IndexHeard
+	SetOptions  *SetOptions
+	SetView     *SetView
+	Fold        *Fold
 	SetAccess   *SetAccess
 	StartMoves  *StartMoves
 	EndMove     *EndMove
@@ -145,6 +148,9 @@ const (
 	kindExpireIndex = 34
 	kindIndexFailed = 35
 	kindIndexHeard  = 36
+	kindSetOptions  = 37
+	kindSetView     = 38
+	kindFold        = 39
 	kindSetAccess   = 40
 	kindStartMoves  = 50
 	kindEndMove     = 51
@@ -290,6 +296,12 @@ func (c Command) Encode() []byte {
 		return c.IndexFailed.encode()
 	case c.IndexHeard != nil:
 		return c.IndexHeard.encode()
+	case c.SetOptions != nil:
+		return c.SetOptions.encode()
+	case c.SetView != nil:
+		return c.SetView.encode()
+	case c.Fold != nil:
+		return c.Fold.encode()
 	case c.SetAccess != nil:
 		return c.SetAccess.encode()
 	case c.StartMoves != nil:
@@ -386,6 +398,15 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Copied = &Copied{Destination: d.str(), Node: NodeID(d.str()), Time: d.Uvarint(), At: d.Uvarint(), Failure: d.str()}
 	case kindCreateIndex:
 		c.CreateIndex = &CreateIndex{Request: d.request(), Collection: d.str(), Spec: d.indexSpec(), Time: d.Uvarint()}
+		if len(d.B) > 0 {
+			c.CreateIndex.Definition, c.CreateIndex.Unbuilt = d.bytes(), d.bool()
+		}
+	case kindSetOptions:
+		c.SetOptions = &SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool()}
+	case kindSetView:
+		c.SetView = &SetView{Request: d.request(), View: d.view(), Replace: d.bool()}
+	case kindFold:
+		c.Fold = d.fold()
 	case kindDropIndex:
 		c.DropIndex = &DropIndex{Request: d.request(), Collection: d.str(), Name: d.str()}
 	case kindHideIndex:
@@ -396,6 +417,9 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.ExpireIndex = &ExpireIndex{Request: d.request(), Collection: d.str(), Name: d.str(), After: d.Uvarint()}
 	case kindIndexHeard:
 		c.IndexHeard = &IndexHeard{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
+		if len(d.B) > 0 {
+			c.IndexHeard.At = d.Uvarint()
+		}
 	case kindIndexFailed:
 		c.IndexFailed = &IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
 	case kindSetAccess:
@@ -555,6 +579,7 @@ func encodeState(s *State) []byte {
 		e.access(s)
 		e.audits(s)
 	}
+	e.descriptors(s)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -608,6 +633,7 @@ func decodeState(b []byte) (*State, error) {
 		d.access(s)
 		d.audits(s)
 	}
+	d.descriptors(s)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)
@@ -664,19 +690,7 @@ func (d *decoder) options() api.CollectionOptions {
 	if d.version == plainVersion {
 		return o
 	}
-	for range d.count() {
-		var u api.Unique
-		for range d.count() {
-			u.Fields = append(u.Fields, d.str())
-			if d.Err() != nil {
-				return api.CollectionOptions{}
-			}
-		}
-		o.Unique = append(o.Unique, u)
-		if d.Err() != nil {
-			return api.CollectionOptions{}
-		}
-	}
+	o.Unique = decodeList(d, func() api.Unique { return api.Unique{Fields: decodeList(d, d.str)} })
 	return o
 }
 
@@ -753,15 +767,7 @@ func (e *encoder) nodes(ns []Node) {
 	}
 }
 
-func (d *decoder) nodes() (out []Node) {
-	for range d.count() {
-		out = append(out, d.node())
-		if d.Err() != nil {
-			return nil
-		}
-	}
-	return out
-}
+func (d *decoder) nodes() []Node { return decodeList(d, d.node) }
 
 func (e *encoder) nodeIDs(ids []NodeID) {
 	e.uint(uint64(len(ids)))
@@ -770,15 +776,7 @@ func (e *encoder) nodeIDs(ids []NodeID) {
 	}
 }
 
-func (d *decoder) nodeIDs() (out []NodeID) {
-	for range d.count() {
-		out = append(out, NodeID(d.str()))
-		if d.Err() != nil {
-			return nil
-		}
-	}
-	return out
-}
+func (d *decoder) nodeIDs() []NodeID { return decodeList(d, func() NodeID { return NodeID(d.str()) }) }
 
 func (e *encoder) groups(gs []Group) {
 	e.uint(uint64(len(gs)))
@@ -789,14 +787,10 @@ func (e *encoder) groups(gs []Group) {
 	}
 }
 
-func (d *decoder) groups() (out []Group) {
-	for range d.count() {
-		out = append(out, Group{ID: GroupID(d.Uvarint32()), Replicas: d.nodeIDs(), Preferred: NodeID(d.str())})
-		if d.Err() != nil {
-			return nil
-		}
-	}
-	return out
+func (d *decoder) groups() []Group {
+	return decodeList(d, func() Group {
+		return Group{ID: GroupID(d.Uvarint32()), Replicas: d.nodeIDs(), Preferred: NodeID(d.str())}
+	})
 }
 
 func (e *encoder) groupIDs(ids []GroupID) {
@@ -806,12 +800,6 @@ func (e *encoder) groupIDs(ids []GroupID) {
 	}
 }
 
-func (d *decoder) groupIDs() (out []GroupID) {
-	for range d.count() {
-		out = append(out, GroupID(d.Uvarint32()))
-		if d.Err() != nil {
-			return nil
-		}
-	}
-	return out
+func (d *decoder) groupIDs() []GroupID {
+	return decodeList(d, func() GroupID { return GroupID(d.Uvarint32()) })
 }

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,6 +43,8 @@ type Index struct {
 	// have removed it, a node that has not heard of its end finds documents by its entries.
 	Dropped bool
 	Failed  string // why there can be no such unique index, for people; empty: it has not failed
+	// Definition is MongoDB's definition as the index was created; nil: it has none.
+	Definition []byte
 
 	keys *index.Index // of one with entries by value
 }
@@ -60,7 +63,7 @@ func (x *Index) Usable() bool {
 
 // Info is the index as clients see it.
 func (x *Index) Info() api.IndexInfo {
-	info := api.IndexInfo{ID: uint32(x.ID), Spec: x.Spec, CreatedAt: x.CreatedAt, Failed: x.Failed}
+	info := api.IndexInfo{ID: uint32(x.ID), Spec: x.Spec, CreatedAt: x.CreatedAt, Failed: x.Failed, Definition: x.Definition}
 	for _, g := range x.Building {
 		info.Building = append(info.Building, uint32(g))
 	}
@@ -83,6 +86,8 @@ type CreateIndex struct {
 	Collection string
 	Spec       api.IndexSpec
 	Time       uint64
+	Definition []byte
+	Unbuilt    bool // only the Definition is kept, with the Name and Hidden of Spec
 }
 
 // DropIndex takes an index away. Under one Request it is done once.
@@ -118,11 +123,12 @@ type IndexFailed struct {
 }
 
 // IndexHeard says that a group knows an index with entries by value, or has removed a Dropped one. With
-// Index 0 it knows what it has to record of the collection.
+// Index 0 it confirms the collection's descriptor.
 type IndexHeard struct {
 	Collection CollectionID
 	Index      IndexID
 	Group      GroupID
+	At         uint64 // with Index 0, from Level4 on: the IndexesAt that the group has
 }
 
 // IndexBuilt says that a group has built an index. Of one with entries by value it also says that
@@ -141,6 +147,11 @@ func CheckIndex(spec *api.IndexSpec) error {
 	if spec.Name == "" {
 		spec.Name = spec.DefaultName()
 	}
+	return CheckIndexName(spec)
+}
+
+// CheckIndexName is the part of CheckIndex that also applies to an unbuilt index.
+func CheckIndexName(spec *api.IndexSpec) error {
 	if len(spec.Name) > api.MaxIndexNameBytes || !utf8.ValidString(spec.Name) || strings.ContainsAny(spec.Name, "\x00\n") {
 		return fmt.Errorf("the index's name %.40q is longer than %d bytes, or no line of UTF-8 (give it a name)", spec.Name, api.MaxIndexNameBytes)
 	}
@@ -153,6 +164,9 @@ func CheckIndex(spec *api.IndexSpec) error {
 // collection is where the live collection of a name is, or why there is none.
 func (s *State) collection(name string) (int, *Result) {
 	i := slices.IndexFunc(s.Collections, func(c Collection) bool { return c.Name == name && !c.Dropping() })
+	if i < 0 && s.ViewNamed(name) != nil {
+		return i, refuse(api.CodeBadCollection, "%s", IsView(name))
+	}
 	if i < 0 {
 		return i, refuse(api.CodeCollectionNotFound, "collection %s does not exist", name)
 	}
@@ -176,6 +190,9 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 	if no != nil {
 		return no
 	}
+	if c.Unbuilt {
+		return s.createUnbuilt(i, c)
+	}
 	spec := c.Spec
 	if err := CheckIndex(&spec); err != nil {
 		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
@@ -186,10 +203,16 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 	have := &s.Collections[i]
 	kept := slices.DeleteFunc(slices.Clone(have.Indexes), func(x Index) bool { return x.Failed != "" && x.Spec.Name == spec.Name })
 	if x, ok := have.Index(spec.Name); ok && x.Failed == "" {
-		if x.Spec.Equal(&spec) {
-			return &Result{Collection: have.Info()}
+		switch {
+		case !x.Spec.Equal(&spec):
+			return c.nameTaken(spec.Name)
+		case x.Definition == nil && c.Definition != nil:
+			return s.alter(i).define(api.IndexInfo{Spec: spec, Definition: c.Definition})
 		}
-		return refuse(api.CodeIndexExists, "%s: there is another index %s (give this one another name, or drop that one first)", c.Collection, spec.Name)
+		return &Result{Collection: have.Info()}
+	}
+	if at := have.unbuilt(spec.Name); at >= 0 && have.Unbuilt[at].Failed == "" && c.Definition == nil {
+		return c.nameTaken(spec.Name)
 	}
 	for j := range kept {
 		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped {
@@ -205,16 +228,36 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Collection)
 	}
 	s.NextIndex++
-	x := Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: make([]GroupID, len(s.Groups))}
-	for g := range s.Groups {
-		x.Building[g] = s.Groups[g].ID
-	}
+	x := Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: s.groupIDs(), Definition: c.Definition}
 	if spec.ByValue() {
 		s.Epoch++
 		x.Epoch, x.Unheard = s.Epoch, slices.Clone(x.Building)
 		x.parse()
 	}
-	return s.changeIndexes(i, append(kept, x), true)
+	changed := s.alter(i)
+	changed.Indexes, changed.Unbuilt, changed.IndexesAt = append(kept, x), have.withoutUnbuilt(spec.Name), s.Catalog
+	return &Result{Collection: changed.Info()}
+}
+
+func (c *CreateIndex) nameTaken(name string) *Result {
+	return refuse(api.CodeIndexExists, "%s: there is another index %s (give this one another name, or drop that one first)", c.Collection, name)
+}
+
+func (s *State) createUnbuilt(i int, c *CreateIndex) *Result {
+	have := &s.Collections[i]
+	for _, x := range have.IndexInfos() {
+		switch {
+		case x.Spec.Name != c.Spec.Name || x.Failed != "":
+		case bytes.Equal(x.Definition, c.Definition):
+			return &Result{Collection: have.Info()}
+		default:
+			return c.nameTaken(x.Spec.Name)
+		}
+	}
+	if len(have.Unbuilt) >= api.MaxIndexes {
+		return refuse(api.CodeBadIndex, "%s: the collection has %d unbuilt indexes, which is the limit (drop one first)", c.Collection, len(have.Unbuilt))
+	}
+	return s.alter(i).define(api.IndexInfo{Spec: c.Spec, CreatedAt: c.Time, Definition: c.Definition, Unbuilt: true})
 }
 
 // replaces reports whether an index corrects the same one of an older version. Both may exist for
@@ -254,22 +297,32 @@ func (s *State) indexOf(collection, name string) (i, at int, no *Result) {
 
 func (s *State) dropIndex(c *DropIndex) *Result {
 	i, at, no := s.indexOf(c.Collection, c.Name)
+	if i >= 0 && s.Collections[i].unbuilt(c.Name) >= 0 {
+		changed := s.alter(i)
+		changed.Unbuilt = changed.withoutUnbuilt(c.Name)
+		return &Result{Collection: changed.Info()}
+	}
 	if no != nil {
 		return no
 	}
 	all := slices.Clone(s.Collections[i].Indexes)
 	if x := &all[at]; x.Spec.Global && x.Failed == "" && len(x.Building) == 0 && !mutant.On(mutant.GlobalEndsEarly) {
-		x.Dropped, x.Unheard = true, make([]GroupID, len(s.Groups))
-		for g := range s.Groups {
-			x.Unheard[g] = s.Groups[g].ID
-		}
-		return s.changeIndexes(i, all, true)
+		x.Dropped, x.Unheard = true, s.groupIDs()
+	} else {
+		all = slices.Delete(all, at, at+1)
 	}
-	return s.changeIndexes(i, slices.Delete(all, at, at+1), true)
+	changed := s.alter(i)
+	changed.Indexes, changed.IndexesAt = all, s.Catalog
+	return s.fence(changed)
 }
 
 func (s *State) hideIndex(c *HideIndex) *Result {
 	i, at, no := s.indexOf(c.Collection, c.Name)
+	if i >= 0 && s.Collections[i].unbuilt(c.Name) >= 0 {
+		x := s.Collections[i].Unbuilt[s.Collections[i].unbuilt(c.Name)]
+		x.Spec.Hidden = c.Hidden
+		return s.alter(i).define(x)
+	}
 	if no != nil {
 		return no
 	}
@@ -277,9 +330,10 @@ func (s *State) hideIndex(c *HideIndex) *Result {
 	if have[at].Spec.Hidden == c.Hidden {
 		return &Result{Collection: s.Collections[i].Info()}
 	}
-	have = slices.Clone(have)
-	have[at].Spec.Hidden = c.Hidden
-	return s.changeIndexes(i, have, false)
+	changed := s.alter(i)
+	changed.Indexes = slices.Clone(have)
+	changed.Indexes[at].Spec.Hidden = c.Hidden
+	return s.fence(changed)
 }
 
 func (s *State) expireIndex(c *ExpireIndex) *Result {
@@ -293,12 +347,14 @@ func (s *State) expireIndex(c *ExpireIndex) *Result {
 	if _, err := index.New(spec); err != nil {
 		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
 	}
-	return s.changeIndexes(i, all, false)
+	changed := s.alter(i)
+	changed.Indexes = all
+	return s.fence(changed)
 }
 
 func (s *State) indexHeard(c *IndexHeard) *Result {
 	if c.Index == 0 {
-		return s.auditHeard(c.Collection, c.Group)
+		return s.descriptorHeard(c)
 	}
 	for i := range s.Collections {
 		all := slices.Clone(s.Collections[i].Indexes)
@@ -367,7 +423,7 @@ type IndexStep struct {
 	Epoch      Epoch // the last of those that they began
 	Indexes    []Index
 	Audited    string    // fsm.SetIndexes.Audited
-	Heard      []IndexID // tell the catalog that the group has heard of these; 0: of what it has to record
+	Heard      []IndexID // tell the catalog that the group has heard of these; 0: of the descriptor
 	Built      []IndexID // tell the catalog that the group has built these
 }
 
@@ -383,7 +439,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep) {
 		}
 		have := r.Indexes[c.ID]
 		if have.At < c.IndexesAt {
-			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Audit.Epoch}
+			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Epoch}
 			for j := range c.Indexes {
 				x := &c.Indexes[j]
 				if x.Failed != "" {
@@ -398,7 +454,10 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep) {
 			continue
 		}
 		step := IndexStep{Group: g, Collection: c.ID}
-		if slices.Contains(c.Audit.Unheard, g) {
+		if v.Level >= Level4 {
+			step.At = have.At
+		}
+		if slices.Contains(c.Unheard, g) {
 			step.Heard = append(step.Heard, 0)
 		}
 		for j := range c.Indexes {
@@ -469,6 +528,10 @@ func (c *CreateIndex) encode() []byte {
 	e.str(c.Collection)
 	e.indexSpec(&c.Spec)
 	e.uint(c.Time)
+	if c.Definition != nil || c.Unbuilt {
+		e.str(string(c.Definition))
+		e.bool(c.Unbuilt)
+	}
 	return e.b
 }
 
@@ -511,6 +574,9 @@ func (c *IndexHeard) encode() []byte {
 	e.uint(uint64(c.Collection))
 	e.uint(uint64(c.Index))
 	e.uint(uint64(c.Group))
+	if c.At != 0 {
+		e.uint(c.At)
+	}
 	return e.b
 }
 

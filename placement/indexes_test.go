@@ -176,7 +176,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	}
 	replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1"}
 	steps := Reconcile(copied.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes
-	if len(steps) != 1 || len(steps[0].Indexes) != 0 || steps[0].Epoch != epoch+1 {
+	if len(steps) != 1 || len(steps[0].Indexes) != 0 || steps[0].Epoch != epoch+2 { // the drop is fenced
 		t.Errorf("a group is to remove the index, and to refuse writes of before it: %+v", steps)
 	}
 	create(4)

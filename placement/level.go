@@ -36,6 +36,7 @@ const (
 	// Every shard group keeps a dropped collection for the holds that exist at the drop.
 	// A history lease on all collections does not delay a move for history that is already gone.
 	// A document's version records how it was written (txn.Provenance).
+	// Descriptors have versions, index definitions and changeable options, and the catalog has views.
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
@@ -63,7 +64,8 @@ func (c *Command) Requires() Level {
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:
 		return Level3
-	case c.CreateIndex != nil && c.CreateIndex.Spec.Version >= index.Version2:
+	case c.CreateIndex != nil && (c.CreateIndex.Spec.Version >= index.Version2 || c.CreateIndex.Definition != nil),
+		c.SetOptions != nil, c.SetView != nil, c.Fold != nil:
 		return Level4
 	}
 	return Level1

@@ -133,7 +133,7 @@ func (s *State) within(c Command) *Result {
 
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
-	return c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil
+	return c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil
 }
 
 // Snapshot is the state's bytes and what was answered to requests.
@@ -219,6 +219,12 @@ func (s *State) step(c Command) *Result {
 		return s.indexFailed(c.IndexFailed)
 	case c.IndexHeard != nil:
 		return s.indexHeard(c.IndexHeard)
+	case c.SetOptions != nil:
+		return s.setOptions(c.SetOptions)
+	case c.SetView != nil:
+		return s.setView(c.SetView)
+	case c.Fold != nil:
+		return s.fold(c.Fold)
 	case c.SetAccess != nil:
 		return s.setAccess(c.SetAccess)
 	case c.StartMoves != nil:
@@ -339,6 +345,9 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 		}
 		return &Result{Collection: have.Info()}
 	}
+	if s.ViewNamed(c.Name) != nil {
+		return refuse(api.CodeBadCollection, "%s", IsView(c.Name))
+	}
 	if c.Implicit && s.Settings.ExplicitCollections {
 		return refuse(api.CodeCollectionNotFound, "collection %s does not exist, and this cluster creates none by writing (create it first: idb collection create %s)", c.Name, c.Name)
 	}
@@ -374,10 +383,7 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 			return &Result{Collection: have.Info()}
 		}
 		dropped := have
-		dropped.Pending = make([]GroupID, len(s.Groups))
-		for g := range s.Groups {
-			dropped.Pending[g] = s.Groups[g].ID
-		}
+		dropped.Pending = s.groupIDs()
 		s.Collections = slices.Clone(s.Collections)
 		s.Collections[i] = dropped
 		s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)

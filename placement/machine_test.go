@@ -478,7 +478,7 @@ func TestAnswersAreBounded(t *testing.T) {
 // panics; what decodes encodes to the same state.
 func FuzzDecode(f *testing.F) {
 	m := NewMachine()
-	for i, c := range sampleCommands() {
+	for i, c := range append(sampleCommands(), descriptorCommands()...) {
 		f.Add(c.Encode())
 		_, _ = m.Apply(uint64(i+1), c.Encode())
 	}

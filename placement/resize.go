@@ -235,7 +235,7 @@ func (s *State) retire() {
 				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g})
 				s.indexBuilt(&IndexBuilt{Collection: c.ID, Index: x.ID, Group: g})
 			}
-			s.auditHeard(c.ID, g)
+			s.descriptorHeard(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections[i].IndexesAt})
 			s.finishDrop(&FinishDrop{Collection: c.ID, Group: g})
 		}
 		is := func(id GroupID) bool { return id == g }

@@ -15,7 +15,7 @@ const (
 	maxRevisionBytes = 512 << 10
 )
 
-// History has the earlier states of indexes, audit flags, settings, users, roles and providers
+// History has the earlier states of options, indexes, views, audit flags, settings, users, roles and providers
 // (api.Revision), from Level4 on. Backups store it, so that a point-in-time restore finds the
 // catalog of its moment.
 type History struct {
@@ -58,8 +58,10 @@ func (s *State) revise(before *State, c *Command) {
 	case c.DropCollection != nil:
 		at = s.Journal.Latest() // the collection keeps its indexes for as long as it exists
 		fallthrough
-	case c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil, c.SetAudit != nil:
+	case c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil, c.SetAudit != nil, c.SetOptions != nil:
 		parts = func(s *State) map[string]string { return s.collectionPart(name) }
+	case c.SetView != nil:
+		parts = func(s *State) map[string]string { return s.viewPart(name) }
 	case c.SetSettings != nil, c.SetLeaders != nil, c.SetBalance != nil:
 		parts = (*State).settingsPart
 	case c.SetAccess != nil:
@@ -93,24 +95,35 @@ func (s *State) revise(before *State, c *Command) {
 // The record of a revision begins with a key that names the part. A key alone says that the part
 // did not exist.
 //
-//	| 1 | collection | audited | n | index definitions |
+//	| 1 | collection | audited | options | n | indexes |
 //	| 2 | settings | leaders | balancer mode |
 //	| 3, 4 or 5 | name | the user, role or provider |
+//	| 6 | name | the view |
 func (s *State) collectionPart(name string) map[string]string {
 	i, missing := s.collection(name)
 	if missing != nil {
 		return nil
 	}
 	c := &s.Collections[i]
-	live := slices.DeleteFunc(slices.Clone(c.Indexes), func(x Index) bool { return x.Dropped || x.Failed != "" })
+	live := slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
 	e := encoder{b: []byte{byte(api.RevisionCollection)}}
 	e.uint(uint64(c.ID))
 	key := string(e.b)
 	e.uint(uint64(c.Audit.Audited))
-	e.uint(uint64(len(live)))
-	for j := range live {
-		e.indexSpec(&live[j].Spec)
+	e.options(c.Options)
+	encodeList(&e, live, e.indexInfo)
+	return map[string]string{key: string(e.b)}
+}
+
+func (s *State) viewPart(name string) map[string]string {
+	v := s.ViewNamed(name)
+	if v == nil {
+		return nil
 	}
+	e := encoder{b: []byte{byte(api.RevisionView)}}
+	e.str(name)
+	key := string(e.b)
+	e.view(v)
 	return map[string]string{key: string(e.b)}
 }
 
@@ -149,7 +162,7 @@ func decodeRevision(stored revision) (api.Revision, error) {
 	d := &decoder{version: codecVersion, size: len(stored.record)}
 	d.B = []byte(stored.record)
 	r := api.Revision{Time: stored.time, Kind: api.RevisionKind(d.U8())}
-	if r.Kind.IsAccess() {
+	if r.Kind.IsAccess() || r.Kind == api.RevisionView {
 		if r.Name = d.str(); len(d.B) == 0 {
 			return r, d.done()
 		}
@@ -157,9 +170,9 @@ func decodeRevision(stored revision) (api.Revision, error) {
 	switch r.Kind {
 	case api.RevisionCollection:
 		r.Collection, r.Audited = d.Uvarint32(), api.Audited(d.Uvarint32())
-		for n := d.count(); n > 0 && d.Err() == nil; n-- {
-			r.Indexes = append(r.Indexes, d.indexSpec())
-		}
+		r.Options, r.Indexes = d.options(), decodeList(d, d.indexInfo)
+	case api.RevisionView:
+		r.View = d.view()
 	case api.RevisionSettings:
 		r.Settings = d.settings()
 		d.moreSettings(&r.Settings)

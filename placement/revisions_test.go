@@ -33,7 +33,7 @@ func TestRevisions(t *testing.T) {
 			case api.RevisionCollection:
 				indexes := []string{}
 				for _, x := range r.Indexes {
-					indexes = append(indexes, fmt.Sprint(x.Name, " ", x.ExpireAfter))
+					indexes = append(indexes, fmt.Sprint(x.Spec.Name, " ", x.Spec.ExpireAfter))
 				}
 				got += fmt.Sprintf("%d:%v ", r.Time, indexes)
 			case api.RevisionSettings:

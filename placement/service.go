@@ -303,10 +303,20 @@ func (s *Service) LookupNumber(ctx context.Context, name string, number Collecti
 // meant.
 func NotFound(v *View, name string) *api.Error {
 	e := &api.Error{Code: api.CodeCollectionNotFound, Message: fmt.Sprintf("collection %s does not exist", name)}
-	if near := v.Nearest(name); near != "" {
+	if v.ViewNamed(name) != nil {
+		e.Message = IsView(name)
+	} else if near := v.Nearest(name); near != "" {
 		e.Message += fmt.Sprintf(" (did you mean %s?)", near)
 	}
 	return e
+}
+
+// MongoIsView is MongoDB's code for IsView.
+const MongoIsView = 166
+
+// IsView is the message for a request that needs a collection and names a view.
+func IsView(name string) string {
+	return name + " is a view, not a collection (only queries and pipelines can read it, and nothing can write to it)"
 }
 
 // Register tells the cluster this node's present addresses, if it does not

@@ -38,7 +38,10 @@ func (s *State) size() int {
 	n := 0
 	for i := range s.Collections {
 		c := &s.Collections[i]
-		n += few + len(c.Name) + len(c.Options.Separator) + each*(len(c.Pending)+len(c.Audit.Unheard))
+		n += few + len(c.Name) + len(c.Options.Separator) + each*(len(c.Pending)+len(c.Unheard))
+		for j := range c.Unbuilt {
+			n += few + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
+		}
 		for _, u := range c.Options.Unique {
 			for _, path := range u.Fields {
 				n += each + len(path)
@@ -46,7 +49,7 @@ func (s *State) size() int {
 		}
 		for j := range c.Indexes {
 			x := &c.Indexes[j]
-			n += few + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Failed) + each*(len(x.Building)+len(x.Unheard))
+			n += few + len(x.Definition) + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Failed) + each*(len(x.Building)+len(x.Unheard))
 			for k := range x.Spec.Fields {
 				n += each + len(x.Spec.Fields[k].Path)
 			}
@@ -54,6 +57,9 @@ func (s *State) size() int {
 				n += each + len(path)
 			}
 		}
+	}
+	for _, v := range s.Views {
+		n += few + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
 	}
 	if s.guarded() {
 		var e encoder
@@ -121,6 +127,11 @@ type Collection struct {
 	Indexes   []Index // by ID; see indexes.go
 	IndexesAt uint64  // Catalog at the last change that groups are to learn of; 0: there was none
 	Audit     AuditOf // see audit.go
+
+	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
+	Version uint64          // counts changes; see descriptor.go
+	Epoch   Epoch           // groups reject writes that were routed by an older one
+	Unheard []GroupID       // groups that have not confirmed the last fenced change, ascending
 }
 
 // Dropping says that the collection was dropped and some group has not
@@ -158,6 +169,7 @@ type State struct {
 	Catalog        uint64 // version of everything below
 	Nodes          []Node
 	Collections    []Collection
+	Views          []api.View   // by name
 	NextCollection CollectionID // the last ID given; IDs are never reused
 	Settings       api.Settings
 	// Leaders is where the preferred leaders of Groups are planned to be. With

@@ -7,7 +7,7 @@ type View struct {
 	live map[string]int // name → index in Collections, without those being dropped
 	gone map[string]int // the same for those being dropped
 
-	values Epoch // the last that a unique or global index began
+	values Epoch // the last that a unique or global index, or a fenced change of a descriptor, began
 	audits bool  // some collection is audited
 }
 
@@ -18,6 +18,9 @@ func NewView(s *State) *View {
 		c := &s.Collections[i]
 		for j := range c.Indexes {
 			v.values = max(v.values, c.Indexes[j].Epoch)
+		}
+		if c.Version != 0 {
+			v.values = max(v.values, c.Epoch)
 		}
 		v.audits = v.audits || c.Audit.Audited != 0
 		if !c.Dropping() {

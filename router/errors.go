@@ -48,7 +48,7 @@ var errorTable = []errorRow{
 	{api.CodeNotFound, "NotFound", "The document does not exist.", "Check the ID, or create the document."},
 	{api.CodeCollectionNotFound, "CollectionNotFound", "The collection does not exist or was dropped.", "Create it, or correct the name; the message suggests a similar one."},
 	{api.CodeVersionNotFound, "VersionNotFound", "The document never had that version, or did not exist at that time.", "List its versions with `idb history`."},
-	{api.CodeHistoryExpired, "HistoryExpired", "The version is older than the retention period.", "Read at a later time, or restart the scan. To keep more history, raise the default with `idb cluster settings --retention`. A collection's own retention is fixed at creation."},
+	{api.CodeHistoryExpired, "HistoryExpired", "The version is older than the retention period.", "Read at a later time, or restart the scan. To keep more history, raise the retention with `idb cluster settings --retention` or `idb collection alter`."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 
 	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},

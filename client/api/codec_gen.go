@@ -46,6 +46,8 @@ var kindNames = [lastKind + 1]string{
 	KindCreateIndex:      "create_index",
 	KindChangeIndex:      "change_index",
 	KindIndexes:          "indexes",
+	KindAlter:            "alter",
+	KindDescribe:         "describe",
 	KindQueries:          "queries",
 	KindRunning:          "running",
 	KindAccess:           "access",
@@ -389,6 +391,39 @@ func (m *AggregateRequest) decode(r *reader) {
 	m.AtTime = r.uint64()
 	m.Explain = r.bool()
 	m.Job = r.string()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *AlterRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = m.RequestID.AppendTo(dst)
+	dst = m.Options.AppendTo(dst)
+	dst = msgp.AppendBool(dst, m.SetRetention)
+	dst = msgp.AppendBool(dst, m.SetVersions)
+	dst = m.Index.AppendTo(dst)
+	dst = m.View.AppendTo(dst)
+	return dst
+}
+
+func (m *AlterRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *AlterRequest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Action = AlterAction(r.uint8())
+	m.RequestID.decode(r)
+	m.Options.decode(r)
+	m.SetRetention = r.bool()
+	m.SetVersions = r.bool()
+	m.Index.decode(r)
+	m.View.decode(r)
 	r.close(outer)
 }
 
@@ -1441,6 +1476,98 @@ func (m *Credentials) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *DescribeReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Descriptors))
+	for i := range m.Descriptors {
+		dst = m.Descriptors[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *DescribeReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DescribeReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Descriptors, nil, "descriptors", maxListed); m.Descriptors != nil {
+		for i := range m.Descriptors {
+			m.Descriptors[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *DescribeRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendBool(dst, m.Indexes)
+	return dst
+}
+
+func (m *DescribeRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DescribeRequest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Indexes = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *Descriptor) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = m.Collection.AppendTo(dst)
+	dst = msgp.AppendUint64(dst, m.Version)
+	dst = appendArray(dst, len(m.Indexes))
+	for i := range m.Indexes {
+		dst = m.Indexes[i].AppendTo(dst)
+	}
+	if m.View == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.View.AppendTo(dst)
+	}
+	dst = msgp.AppendBool(dst, m.Redacted)
+	return dst
+}
+
+func (m *Descriptor) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Descriptor) decode(r *reader) {
+	outer := r.open()
+	m.Collection.decode(r)
+	m.Version = r.uint64()
+	if list := openList(r, &m.Indexes, nil, "indexes", maxListed); m.Indexes != nil {
+		for i := range m.Indexes {
+			m.Indexes[i].decode(r)
+		}
+		r.close(list)
+	}
+	if r.skipNil() {
+		m.View = nil
+	} else {
+		m.View = new(View)
+		m.View.decode(r)
+	}
+	m.Redacted = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *Document) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 6)
 	dst = appendID(dst, m.ID)
@@ -2411,7 +2538,14 @@ func (m *IndexField) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *IndexInfo) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 5)
+	n := 5
+	switch {
+	case m.Unbuilt:
+		n = 7
+	case len(m.Definition) != 0:
+		n = 6
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.ID))
 	dst = m.Spec.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, m.CreatedAt)
@@ -2420,6 +2554,14 @@ func (m *IndexInfo) AppendTo(dst []byte) []byte {
 		dst = msgp.AppendUint64(dst, uint64(m.Building[i]))
 	}
 	dst = msgp.AppendString(dst, m.Failed)
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Definition)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Unbuilt)
 	return dst
 }
 
@@ -2441,6 +2583,8 @@ func (m *IndexInfo) decode(r *reader) {
 		r.close(list)
 	}
 	m.Failed = strings.Clone(r.string())
+	m.Definition = bytes.Clone(r.bytes())
+	m.Unbuilt = r.bool()
 	r.close(outer)
 }
 
@@ -2643,9 +2787,18 @@ func (m *IndexesReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *IndexesRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case m.Definitions:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendBool(dst, m.Progress)
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Definitions)
 	return dst
 }
 
@@ -2659,6 +2812,7 @@ func (m *IndexesRequest) decode(r *reader) {
 	outer := r.open()
 	m.Collection = strings.Clone(r.string())
 	m.Progress = r.bool()
+	m.Definitions = r.bool()
 	r.close(outer)
 }
 
@@ -3824,10 +3978,11 @@ func (m *RequestLoad) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Revision) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 10)
+	dst = appendArray(dst, 12)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = msgp.AppendUint64(dst, uint64(m.Kind))
 	dst = msgp.AppendUint64(dst, uint64(m.Collection))
+	dst = m.Options.AppendTo(dst)
 	dst = appendArray(dst, len(m.Indexes))
 	for i := range m.Indexes {
 		dst = m.Indexes[i].AppendTo(dst)
@@ -3836,6 +3991,7 @@ func (m *Revision) AppendTo(dst []byte) []byte {
 	dst = m.Settings.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, uint64(m.Leaders))
 	dst = msgp.AppendUint64(dst, uint64(m.Balance))
+	dst = m.View.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = m.Access.AppendTo(dst)
 	return dst
@@ -3852,6 +4008,7 @@ func (m *Revision) decode(r *reader) {
 	m.Time = r.uint64()
 	m.Kind = RevisionKind(r.uint32())
 	m.Collection = r.uint32()
+	m.Options.decode(r)
 	if list := openList(r, &m.Indexes, nil, "indexes", maxListed); m.Indexes != nil {
 		for i := range m.Indexes {
 			m.Indexes[i].decode(r)
@@ -3862,6 +4019,7 @@ func (m *Revision) decode(r *reader) {
 	m.Settings.decode(r)
 	m.Leaders = Leaders(r.uint32())
 	m.Balance = Balance(r.uint32())
+	m.View.decode(r)
 	m.Name = strings.Clone(r.string())
 	m.Access.decode(r)
 	r.close(outer)
@@ -5244,6 +5402,31 @@ func (m *User) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *View) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.On)
+	dst = msgp.AppendBytes(dst, m.Pipeline)
+	dst = msgp.AppendBytes(dst, m.Collation)
+	return dst
+}
+
+func (m *View) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *View) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.On = strings.Clone(r.string())
+	m.Pipeline = bytes.Clone(r.bytes())
+	m.Collation = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 

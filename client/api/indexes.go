@@ -117,6 +117,10 @@ type IndexInfo struct {
 	// has too many values for a unique or global index.
 	// It holds no write and serves no query; empty: it has not failed.
 	Failed string
+	// Definition is MongoDB's definition of the index, in canonical bytes; empty: it was created without one.
+	Definition []byte `wire:"optional"`
+	// Unbuilt: the catalog keeps only the Definition, as of a text or geospatial index. The ID is 0.
+	Unbuilt bool `wire:"optional"`
 }
 
 // CreateIndexRequest gives a collection an index; it is done if there is the same one. The
@@ -153,6 +157,8 @@ const (
 type IndexesRequest struct {
 	Collection string
 	Progress   bool // also how far each shard group is
+	// Definitions adds MongoDB's definitions and the unbuilt indexes.
+	Definitions bool `wire:"optional"`
 }
 
 // IndexesReply is the answer.

@@ -511,7 +511,7 @@ type Cost struct {
 	ReadVersion uint64 // timestamp read at; 0: latest
 }
 
-// CollectionOptions are fixed at creation.
+// CollectionOptions are those of a collection. Only the retention can be changed after its creation.
 type CollectionOptions struct {
 	// Separator cuts a document's ID for placement: with "/" the ID
 	// "acme/order-1" is placed as "acme". Empty: by the whole ID.

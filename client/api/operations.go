@@ -44,7 +44,7 @@ var needs = [lastKind + 1]Need{
 	KindHistory:          {RightRead, OnCollection},
 	KindChanges:          {RightRead, OnCollection},
 	KindWatch:            {RightRead, OnCollection},
-	KindIndexes:          {RightRead, OnCollection},
+	KindIndexes:          {RightRead | RightManage, OnCollection},
 	KindUniqueValues:     {RightWrite, OnCollection},
 	KindEvaluate:         {RightRead, OnCollection},
 	KindLock:             {RightWrite, OnCollection},             // and read, for the answer has the document
@@ -53,7 +53,9 @@ var needs = [lastKind + 1]Need{
 	KindDropCollection:   {RightManage, OnCollection},
 	KindCreateIndex:      {RightManage, OnCollection},
 	KindChangeIndex:      {RightManage, OnCollection},
-	KindHold:             {RightRead, OnCluster}, // it keeps history in all collections
+	KindAlter:            {RightManage, OnCollection}, // write, for a first write
+	KindDescribe:         {0, OfUsers},                // indexes and pipelines need read or manage
+	KindHold:             {RightRead, OnCluster},      // it keeps history in all collections
 	KindTxnList:          {RightOperate | RightMonitor, OnCluster},
 	KindQueries:          {RightOperate | RightMonitor, OnCluster},
 	KindRunning:          {RightOperate | RightMonitor, OnCluster}, // operate, to end one

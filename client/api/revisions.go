@@ -9,13 +9,17 @@ type Revision struct {
 
 	// With RevisionCollection.
 	Collection uint32
-	Indexes    []IndexSpec
+	Options    CollectionOptions
+	Indexes    []IndexInfo
 	Audited    Audited
 
 	// With RevisionSettings.
 	Settings Settings
 	Leaders  Leaders
 	Balance  Balance
+
+	// With RevisionView, beside Name. It is empty if there was none.
+	View View
 
 	// With the other kinds: the user, role or provider of this name. Access is empty if there was none.
 	Name   string
@@ -32,6 +36,7 @@ const (
 	RevisionUser       RevisionKind = 3
 	RevisionRole       RevisionKind = 4
 	RevisionProvider   RevisionKind = 5
+	RevisionView       RevisionKind = 6
 )
 
 // IsAccess reports whether the revision is of a user, a role or a provider.

@@ -255,6 +255,9 @@ const (
 	UniqueUnread    Name = "unique-unread"     // a unique index is complete before old documents were looked at
 	ExpiryUnchecked Name = "expiry-unchecked"  // a document expires also if it was written since
 
+	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
+	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
+
 	GlobalUntaken    Name = "global-untaken"     // writes make no entries in global indexes
 	GlobalLookedOnce Name = "global-looked-once" // nobody asks whether the entries of a global index have changed
 	GlobalEndsEarly  Name = "global-ends-early"  // writes do not keep a dropped global index, which others may still read
@@ -322,7 +325,7 @@ func Names() []Name {
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
-		GlobalUntaken, GlobalLookedOnce, GlobalEndsEarly,
+		GlobalUntaken, GlobalLookedOnce, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
 		ReadsUnlocked, ReadsUnvalidated, AbsenceUnvalidated, RangesUnvalidated, SearchesUnvalidated, SearchesUnlocked, AbortUnwritten, LatePrepare,

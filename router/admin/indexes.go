@@ -22,7 +22,7 @@ func (r *Reconciler) indexes(ctx context.Context, steps []placement.IndexStep) {
 			}
 			var tell []placement.Command
 			for _, id := range step.Heard {
-				tell = append(tell, placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group}})
+				tell = append(tell, placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group, At: step.At}})
 			}
 			for _, id := range step.Built {
 				tell = append(tell, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})

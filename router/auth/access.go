@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // Authorizer checks permissions and writes the audit log. The node that a client is connected to decides
@@ -83,6 +84,11 @@ func needs(kind api.Kind, req api.Message) (all []need, known bool) {
 	case *api.CreateCollectionRequest:
 		if q.Implicit { // a first write
 			return []need{{api.RightWrite, q.Name}}, known
+		}
+		return []need{{n.Rights, q.Name}}, known
+	case *api.AlterRequest:
+		if q.Action == api.AlterCreateImplicitly {
+			n.Rights = api.RightWrite
 		}
 		return []need{{n.Rights, q.Name}}, known
 	}
@@ -188,6 +194,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		return api.Refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
 	}
 	for _, n := range all {
+		if n.rights == api.RightWrite && catalog.IsStored(n.on) { // its documents are definitions
+			n.rights = api.RightManage
+		}
 		of, _, entries := unique.Named(n.on) // the entries of unique values are the collection's
 		if v.Allowed(u, n.rights, of) {
 			if simple {

@@ -326,7 +326,7 @@ func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*a
 	left := 0
 	_, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
 		c, ok := v.CollectionByID(placement.CollectionID(result.Collection.ID))
-		left = len(c.Audit.Unheard)
+		left = len(c.Unheard)
 		return !ok || left == 0
 	})
 	if err != nil {

@@ -117,6 +117,10 @@ func confine(req api.Message, n need, prefixes []string) *api.Error {
 	case *api.IndexesRequest:
 		q.Progress = false // which counts all documents
 		return nil
+	case *api.AlterRequest:
+		if n.rights == api.RightWrite { // a first write, which comes next
+			return nil
+		}
 	case *api.ChangesRequest, // and changesFor
 		*api.EvaluateRequest,         // it tells nothing of documents
 		*api.CreateCollectionRequest: // a first write, which comes next

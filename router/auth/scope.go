@@ -43,6 +43,11 @@ func (s Scope) Has(rights api.Rights, collection string) bool {
 	return s.all || s.user != nil && s.view.Allowed(s.user, rights, collection)
 }
 
+// SeesDefinitions reports whether the scope may list the indexes of a collection or the pipeline of a view.
+func (s Scope) SeesDefinitions(name string) bool {
+	return s.Has(api.RightManage, name) || len(s.readable(name)) > 0
+}
+
 // readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.
 func (s Scope) readable(collection string) []string {
 	switch {

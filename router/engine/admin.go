@@ -23,7 +23,11 @@ func (s *Session) InitCluster(ctx context.Context, req *api.ClusterInitRequest) 
 
 // Members changes nodes or replicas.
 func (s *Session) Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, *api.Error) {
-	return run(ctx, s, api.KindMembers, req, s.e.Admin.Members)
+	reply, e := run(ctx, s, api.KindMembers, req, s.e.Admin.Members)
+	if e == nil && req.Act == api.ActFinalize {
+		_, e = s.e.catalogToChange(ctx, "the catalog") // it folds the stored definitions
+	}
+	return reply, e
 }
 
 // Join admits a new node.

@@ -14,76 +14,18 @@ import (
 // after the question. A node that knows the name may have missed that it was
 // dropped, so the placement leader is always asked.
 func (r *Engine) collectionInfo(ctx context.Context, req *api.CollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if _, e := r.ReadyView(); e != nil {
-		return nil, e
-	}
 	if e := router.CheckName(req.Name); e != nil {
 		return nil, e
 	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, r.ToReadError(err, router.Subject{Collection: req.Name})
+	v, e := r.refresh(ctx, req.Name)
+	if e != nil {
+		return nil, e
 	}
 	c, ok := v.Collection(req.Name)
 	if !ok {
 		return nil, placement.NotFound(v, req.Name)
 	}
 	info := c.Info()
-	return &info, nil
-}
-
-// createCollection serves KindCreateCollection. While the name is still being
-// dropped it waits: the same request is done then.
-func (r *Engine) createCollection(ctx context.Context, req *api.CreateCollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if e := router.CheckName(req.Name); e != nil {
-		return nil, e
-	}
-	s := router.Subject{Collection: req.Name}
-	if err := placement.CheckCollectionOptions(req.Options, placement.LatestLevel); err != nil {
-		return nil, api.Refuse(api.CodeBadCollection, "%s: %v", s, err)
-	}
-	result, e := r.ProposeCatalog(ctx, s, req.RequestID, router.FixedCommand(placement.Command{CreateCollection: &placement.CreateCollection{
-		Request: req.RequestID, Name: req.Name, Options: req.Options, Time: uint64(r.Opts.Clock.Now()), Implicit: req.Implicit,
-	}}))
-	if e != nil {
-		return nil, e
-	}
-	return &result.Collection, nil
-}
-
-// dropCollection serves KindDropCollection. It answers when no group serves
-// the collection any more; then the name can be used again.
-func (r *Engine) dropCollection(ctx context.Context, req *api.DropCollectionRequest) (*api.CollectionInfo, *api.Error) {
-	if e := router.CheckName(req.Name); e != nil {
-		return nil, e
-	}
-	s := router.Subject{Collection: req.Name}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	result, e := r.ProposeCatalog(ctx, s, req.RequestID, router.FixedCommand(placement.Command{DropCollection: &placement.DropCollection{Request: req.RequestID, Name: req.Name}}))
-	if result != nil && result.Code == api.CodeCollectionNotFound {
-		return nil, placement.NotFound(r.Opts.Placement.View(), req.Name)
-	}
-	if e != nil {
-		return nil, e
-	}
-	v, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
-		_, there := v.CollectionByID(placement.CollectionID(result.Collection.ID))
-		return !there
-	})
-	info := result.Collection
-	if err != nil {
-		// The drop is decided and will be done; only the waiting ended. Say
-		// for whom.
-		left := 0
-		if c, ok := v.CollectionByID(placement.CollectionID(info.ID)); ok {
-			left = len(c.Pending)
-		}
-		return nil, api.Refuse(api.CodeOutcomeUnknown, "%s: the drop is committed, but %s did not confirm it in time (repeat the request to wait for the rest)", s, router.Plural(left, "shard group"))
-	}
-	info.Dropping = false
 	return &info, nil
 }
 
@@ -143,12 +85,9 @@ const maxTopologyWait = time.Minute
 func (r *Engine) topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
 	v := r.Opts.Placement.View()
 	if req.Fresh {
-		if _, e := r.ReadyView(); e != nil {
+		var e *api.Error
+		if v, e = r.refresh(ctx, "the catalog"); e != nil {
 			return nil, e
-		}
-		var err error
-		if v, err = r.Opts.Placement.Refresh(ctx); err != nil {
-			return nil, r.ToReadError(err, router.Subject{Collection: "the catalog"})
 		}
 	}
 	if wait := min(time.Duration(req.WaitMillis)*time.Millisecond, maxTopologyWait); wait > 0 {

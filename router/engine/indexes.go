@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -9,106 +8,21 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
-
-// createIndex serves KindCreateIndex. It answers when the catalog has the index.
-func (r *Engine) createIndex(ctx context.Context, req *api.CreateIndexRequest) (*api.IndexInfo, *api.Error) {
-	spec := req.Spec
-	spec.Version = cmp.Or(spec.Version, index.Version)
-	if err := placement.CheckIndex(&spec); err != nil {
-		return nil, api.Refuse(api.CodeBadIndex, "%s: %v", router.Subject{Collection: req.Collection}, err)
-	}
-	if req.Spec.Version == 0 {
-		if e := r.fitIndexToLevel(ctx, req.Collection, &spec); e != nil {
-			return nil, e
-		}
-	}
-	return r.proposeIndex(ctx, req.Collection, spec.Name, req.RequestID, placement.Command{CreateIndex: &placement.CreateIndex{
-		Request: req.RequestID, Collection: req.Collection, Spec: spec, Time: uint64(r.Opts.Clock.Now()),
-	}})
-}
-
-// fitIndexToLevel gives an index version 1 until an upgrade is finalized. A definition that needs a
-// later version keeps it, and the catalog rejects it.
-func (r *Engine) fitIndexToLevel(ctx context.Context, collection string, spec *api.IndexSpec) *api.Error {
-	v, e := r.ReadyView()
-	if e != nil || v.Level >= placement.Level4 {
-		return e
-	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return r.ToReadError(err, router.Subject{Collection: collection})
-	}
-	old := *spec
-	old.Version = index.Version1
-	if v.Level < placement.Level4 && placement.CheckIndex(&old) == nil {
-		*spec = old
-	}
-	return nil
-}
-
-// changeIndex serves KindChangeIndex.
-func (r *Engine) changeIndex(ctx context.Context, req *api.ChangeIndexRequest) (*api.IndexInfo, *api.Error) {
-	if len(req.Name) > api.MaxIndexNameBytes {
-		return nil, api.Refuse(api.CodeIndexNotFound, "%s: there is no index %.40q…: its name would be longer than %d bytes", router.Subject{Collection: req.Collection}, req.Name, api.MaxIndexNameBytes)
-	}
-	var c placement.Command
-	switch req.Change {
-	case api.DropIndex:
-		c.DropIndex = &placement.DropIndex{Request: req.RequestID, Collection: req.Collection, Name: req.Name}
-	case api.HideIndex, api.ShowIndex:
-		c.HideIndex = &placement.HideIndex{Request: req.RequestID, Collection: req.Collection, Name: req.Name, Hidden: req.Change == api.HideIndex}
-	case api.ExpireIndex:
-		c.ExpireIndex = &placement.ExpireIndex{Request: req.RequestID, Collection: req.Collection, Name: req.Name, After: req.After}
-	default:
-		return nil, api.Refuse(api.CodeUnsupported, "%s: this server does not know what to do (%d) with the index %s (upgrade it)", router.Subject{Collection: req.Collection}, req.Change, req.Name)
-	}
-	return r.proposeIndex(ctx, req.Collection, req.Name, req.RequestID, c)
-}
-
-// proposeIndex changes the catalog, and answers with the index as it is now; of one that is
-// gone, with its name alone.
-func (r *Engine) proposeIndex(ctx context.Context, collection, name string, id api.RequestID, c placement.Command) (*api.IndexInfo, *api.Error) {
-	if e := router.CheckName(collection); e != nil {
-		return nil, e
-	}
-	result, e := r.ProposeCatalog(ctx, router.Subject{Collection: collection}, id, router.FixedCommand(c))
-	if result != nil && result.Code == api.CodeCollectionNotFound {
-		return nil, placement.NotFound(r.Opts.Placement.View(), collection)
-	}
-	if e != nil {
-		return nil, e
-	}
-	info := &api.IndexInfo{Spec: api.IndexSpec{Name: name}}
-	if have, ok := r.Opts.Placement.View().Collection(collection); ok {
-		if x, ok := have.Index(name); ok {
-			*info = x.Info()
-		}
-	}
-	return info, nil
-}
 
 // progressPatience is how long a list of indexes waits for groups to tell how far they are.
 const progressPatience = 2 * time.Second
 
 // indexes serves KindIndexes.
 func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.IndexesReply, *api.Error) {
-	if _, e := r.ReadyView(); e != nil {
-		return nil, e
-	}
 	if e := router.CheckName(req.Collection); e != nil {
 		return nil, e
 	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, r.ToReadError(err, router.Subject{Collection: req.Collection})
+	v, e := r.currentCatalog(ctx, req.Collection, req.Definitions)
+	if e != nil {
+		return nil, e
 	}
 	c, ok := v.Collection(req.Collection)
 	if !ok {
@@ -118,8 +32,13 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	now.Indexes = slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool { return x.Dropped })
 	c = &now
 	reply := &api.IndexesReply{}
-	for i := range c.Indexes {
-		reply.Indexes = append(reply.Indexes, c.Indexes[i].Info())
+	for _, x := range listedIndexes(c) {
+		if !req.Definitions {
+			x.Definition = nil
+		}
+		if req.Definitions || !x.Unbuilt {
+			reply.Indexes = append(reply.Indexes, x)
+		}
 	}
 	if !req.Progress || len(c.Indexes) == 0 {
 		return reply, nil

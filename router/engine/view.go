@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -29,29 +30,29 @@ func NotOnView(name string) *api.Error {
 
 // IsView reports whether a name is that of a view.
 func (s *Session) IsView(ctx context.Context, name string) (bool, error) {
-	v, err := s.viewDefinition(ctx, name)
+	v, err := s.View(ctx, name)
 	return v != nil, err
 }
 
 // relativeTo resolves the names in the stages of a database's views.
 func relativeTo(database string) func(db, name string) (string, error) {
-	return func(db, name string) (string, error) { return nameIn(cmp.Or(db, database), name), nil }
+	return func(db, name string) (string, error) { return catalog.Name(cmp.Or(db, database), name), nil }
 }
 
 // inlineView turns a query of a view into a pipeline over the view's source, so that the shards run as many
 // stages as they can. A native pipeline names collections differently, and reads the view as a $lookup does.
 func (c *Cursor) inlineView(ctx context.Context) error {
 	q := &c.query
-	database := databaseOf(q.Collection)
+	database, _ := catalog.Namespace(q.Collection)
 	for depth := 0; q.Collection != ""; depth++ {
-		v, err := c.session.viewDefinition(ctx, q.Collection)
+		v, err := c.session.View(ctx, q.Collection)
 		if v == nil || err != nil {
 			return err
 		}
 		if depth == 0 && len(q.Collation) == 0 {
 			q.Collation = v.Collation
 		}
-		if db := databaseOf(q.Collection); db != database || q.Pipeline != nil && q.Name == nil {
+		if db, _ := catalog.Namespace(q.Collection); db != database || q.Pipeline != nil && q.Name == nil {
 			return nil
 		}
 		if depth == maxViews {
@@ -150,7 +151,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 	if c.views[name] != nil || slices.Contains(c.reads, name) {
 		return nil
 	}
-	v, err := c.session.viewDefinition(ctx, name)
+	v, err := c.session.View(ctx, name)
 	switch {
 	case err != nil:
 		return err
@@ -165,7 +166,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 	c.snapshot.Once = false // a large sort reads its input twice
 	c.depth++
 	defer func() { c.depth-- }()
-	database := databaseOf(name)
+	database, _ := catalog.Namespace(name)
 	open := &openView{on: v.On, env: c.env(ctx, true, relativeTo(database))}
 	if err := c.note(ctx, v.On); err != nil {
 		return err

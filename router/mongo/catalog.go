@@ -4,13 +4,16 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"errors"
 	"slices"
 	"strings"
 
-	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -36,28 +39,65 @@ func init() {
 	})
 }
 
-// catalog lists the collections that MongoDB's clients can name; db "": of all databases.
-func (c *call) catalog(ctx context.Context, db string) (list []client.CollectionInfo, err error) {
-	idb, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
+// catalog lists the collections and views that MongoDB's clients can name; db "": of all databases.
+func (c *call) catalog(ctx context.Context, db string) (collections []api.CollectionInfo, views []*api.View, err error) {
+	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{})
+	if e != nil {
+		return nil, nil, e
 	}
-	all, err := idb.Collections(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, info := range all {
-		if of, _, ok := mongoName(info.Name); ok && (db == "" && of != hiddenDatabase || of == db) {
-			list = append(list, info)
+	for _, d := range reply.Descriptors {
+		switch of, _, ok := mongoName(d.Collection.Name); {
+		case !ok || of != db && (db != "" || of == hiddenDatabase):
+		case d.View != nil:
+			views = append(views, d.View)
+		default:
+			collections = append(collections, d.Collection)
 		}
 	}
-	return list, nil
+	return collections, views, nil
+}
+
+// describe returns the descriptor of a collection or a view, or nil if there is none.
+func (c *call) describe(ctx context.Context, name string) (*api.Descriptor, error) {
+	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{Name: name, Indexes: true})
+	switch {
+	case e != nil && e.Code == api.CodeCollectionNotFound:
+		return nil, nil
+	case e != nil:
+		return nil, e
+	case reply.Descriptors[0].Redacted:
+		return nil, auth.Denial(c.conn.who.User, api.RightRead, name)
+	}
+	return &reply.Descriptors[0], nil
+}
+
+// existing describes the command's collection. missing begins the error if there is none.
+func (c *call) existing(ctx context.Context, missing string) (*api.Descriptor, error) {
+	name, err := c.target()
+	if err != nil {
+		return nil, err
+	}
+	d, err := c.describe(ctx, name)
+	switch {
+	case err == nil && d == nil:
+		err = refuse(codeNamespaceNotFound, "%s%s", missing, c.namespace())
+	case err == nil && d.View != nil:
+		err = engine.NotOnView(c.namespace())
+	}
+	return d, err
+}
+
+func (c *call) alter(ctx context.Context, req api.AlterRequest) error {
+	if _, e := c.engine.Alter(ctx, &req); e != nil {
+		return e
+	}
+	return nil
 }
 
 // idKey is {"_id": 1}.
-var idKey = append(doc.AppendString(doc.AppendMapHead(nil, 1), doc.FieldID), doc.AppendInt(nil, 1)...)
+var idKey = indexKey(idIndex)
 
-// hiddenDatabase has what the database keeps for itself, such as definitions of indexes.
+// hiddenDatabase has what the database keeps for itself, such as session records.
 const hiddenDatabase = "system"
 
 func runCreate(ctx context.Context, c *call, _ *reply) error {
@@ -69,16 +109,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 		return refuse(codeInvalidNamespace, "Invalid system namespace: %s", c.namespace())
 	}
 	if c.has("viewOn") {
-		db, err := c.connect(ctx)
-		if err != nil {
-			return err
-		}
-		return c.createView(ctx, db, name)
-	}
-	if view, err := c.engine.IsView(ctx, name); err != nil {
-		return err
-	} else if view {
-		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
+		return c.defineView(ctx, api.AlterCreateView, api.View{Name: name, Collation: c.get("collation")})
 	}
 	for _, f := range c.list[1:] {
 		if f.name == "clusteredIndex" && doc.CompareOrdered(fieldOf(f.value, "key"), idKey) == 0 {
@@ -94,13 +125,25 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if err := c.checkImages(); err != nil {
 		return err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
 	// One that exists with the same options is enough, as for MongoDB.
-	_, err = db.CreateCollection(ctx, name, client.CollectionOptions{})
+	err = c.alter(ctx, api.AlterRequest{Name: name, Action: api.AlterCreate})
+	if hasCode(err, api.CodeBadCollection) && apiError(err).Message == placement.IsView(name) {
+		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
+	}
 	return err
+}
+
+// defineView sets a view, with the source and the pipeline of the command if it has them.
+func (c *call) defineView(ctx context.Context, action api.AlterAction, v api.View) (err error) {
+	if c.has("viewOn") {
+		if v.On, err = collectionName(c.db, c.text("viewOn")); err != nil {
+			return err
+		}
+	}
+	if c.has("pipeline") {
+		v.Pipeline = c.get("pipeline")
+	}
+	return c.alter(ctx, api.AlterRequest{Name: v.Name, Action: action, View: v})
 }
 
 func runDrop(ctx context.Context, c *call, r *reply) error {
@@ -108,42 +151,26 @@ func runDrop(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
+	d, err := c.describe(ctx, name)
+	switch {
+	case d == nil:
 		return err
+	case d.View != nil:
+		err = c.drop(ctx, api.AlterDropView, name)
+	default:
+		err = c.drop(ctx, api.AlterDrop, name)
+		r.int32("nIndexesWas", len(definitionsOf(d.Indexes)))
 	}
-	indexes, err := indexesOf(ctx, db, name)
-	if err != nil {
-		return err
-	}
-	if !db.Knows(name) {
-		if was, err := dropView(ctx, db, name); err != nil || was {
-			r.string("ns", c.namespace())
-			return err
-		}
-	}
-	dropped, err := c.dropOne(ctx, name)
-	if err != nil || !dropped {
-		return err
-	}
-	r.int32("nIndexesWas", len(indexes))
 	r.string("ns", c.namespace())
-	return nil
+	return err
 }
 
-// dropOne drops a collection with the definitions of its indexes. It says whether there
-// was one.
-func (c *call) dropOne(ctx context.Context, name string) (bool, error) {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return false, err
+// drop drops a collection or a view, unless another command was faster.
+func (c *call) drop(ctx context.Context, action api.AlterAction, name string) error {
+	if err := c.alter(ctx, api.AlterRequest{Name: name, Action: action}); !noCollection(err) {
+		return err
 	}
-	if err := db.DropCollection(ctx, name); errors.Is(err, client.ErrCollectionNotFound) {
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
-	return true, ForgetIndexes(ctx, db, name)
+	return nil
 }
 
 func runDropDatabase(ctx context.Context, c *call, r *reply) error {
@@ -153,16 +180,14 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 	if err := checkDatabase(c.db); err != nil {
 		return err
 	}
-	list, err := c.catalog(ctx, c.db)
+	list, views, err := c.catalog(ctx, c.db)
+	for i := 0; i < len(list) && err == nil; i++ {
+		err = c.drop(ctx, api.AlterDrop, list[i].Name)
+	}
+	for i := 0; i < len(views) && err == nil; i++ {
+		err = c.drop(ctx, api.AlterDropView, views[i].Name)
+	}
 	if err != nil {
-		return err
-	}
-	for _, info := range list {
-		if _, err := c.dropOne(ctx, info.Name); err != nil {
-			return err
-		}
-	}
-	if err := c.dropViews(ctx); err != nil {
 		return err
 	}
 	if len(list) > 0 {
@@ -172,7 +197,7 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 }
 
 // databasesOf are the names of the databases of some collections.
-func databasesOf(list []client.CollectionInfo) (names []string) {
+func databasesOf(list []api.CollectionInfo) (names []string) {
 	for _, info := range list {
 		name, _, _ := mongoName(info.Name)
 		names = append(names, name)
@@ -182,7 +207,7 @@ func databasesOf(list []client.CollectionInfo) (names []string) {
 }
 
 // collectionUUID names a collection for ever, as MongoDB's do.
-func collectionUUID(info client.CollectionInfo) (id doc.UUID) {
+func collectionUUID(info api.CollectionInfo) (id doc.UUID) {
 	h := sha256.New()
 	h.Write([]byte(info.Name))
 	h.Write(binary.BigEndian.AppendUint32(nil, info.ID))
@@ -203,34 +228,31 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list, err := c.catalog(ctx, c.db)
+	list, views, err := c.catalog(ctx, c.db)
 	if err != nil {
 		return err
 	}
-	var docs []doc.Raw
+	var all []doc.Ordered
 	for _, info := range list {
-		_, name, _ := mongoName(info.Name)
+		_, name := catalog.Namespace(info.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "collection"}}
 		if !c.flag("nameOnly") {
 			d = append(d, doc.E{Name: "options", Value: doc.Ordered{}},
 				doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(info)}}},
 				doc.E{Name: "idIndex", Value: idIndex})
 		}
-		raw, err := doc.Form2.Marshal(d)
-		if err != nil {
-			return err
-		}
-		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
-		} else if ok {
-			docs = append(docs, raw)
-		}
-	}
-	views, err := c.views(ctx, c.flag("nameOnly"))
-	if err != nil {
-		return err
+		all = append(all, d)
 	}
 	for _, v := range views {
+		_, name := catalog.Namespace(v.Name)
+		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "view"}}
+		if _, on := catalog.Namespace(v.On); !c.flag("nameOnly") && v.On != "" {
+			d = append(d, doc.E{Name: "options", Value: catalog.ViewOptions(on, v.Pipeline, v.Collation)}, doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: true}}})
+		}
+		all = append(all, d)
+	}
+	var docs []doc.Raw
+	for _, v := range all {
 		raw, err := doc.Form2.Marshal(v)
 		if err != nil {
 			return err
@@ -249,7 +271,7 @@ func runListDatabases(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list, err := c.catalog(ctx, "")
+	list, _, err := c.catalog(ctx, "")
 	if err != nil {
 		return err
 	}
@@ -287,4 +309,24 @@ func runListDatabases(ctx context.Context, c *call, r *reply) error {
 		r.int64("totalSizeMb", total>>20)
 	}
 	return nil
+}
+
+// CollectionName is the name here of a collection of MongoDB's.
+func CollectionName(db, name string) (string, error) { return collectionName(db, name) }
+
+// UnsupportedOptions returns the names of the options of a MongoDB collection whose effect idb lacks.
+func UnsupportedOptions(options doc.Raw) (names []string) {
+	for it := options.Iter(); it.Next(); {
+		name, v := string(it.Key()), it.Value()
+		switch name {
+		case "storageEngine", "indexOptionDefaults", "flags", "autoIndexId", "recordIdsReplicated", "temp": // storage details
+		case "changeStreamPreAndPostImages", "clusteredIndex": // true of every collection
+		case "validationLevel", "validationAction", "size", "max": // parameters of validator and capped
+		default:
+			if truth(v) && (v.Kind() != doc.KindMap || v.Len() > 0) && !(name == "collation" && simpleCollation(v)) {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
 }

@@ -2,11 +2,11 @@ package mongo
 
 import (
 	"context"
-	"errors"
-	"time"
+	"math"
 
-	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 func init() {
@@ -14,20 +14,20 @@ func init() {
 		writes: true, fields: shapes{
 			"collMod": anything, "index": object, "validator": object, "validationLevel": text, "validationAction": text, "viewOn": text, "pipeline": array,
 			"expireAfterSeconds": anything, "changeStreamPreAndPostImages": object, "timeseries": object, "cappedSize": anything, "cappedMax": anything, "dryRun": flag,
+			"retentionSeconds": whole, "keepVersions": whole,
 		},
 		run: runCollMod,
 	})
 }
 
-func secondsOf(n int64) time.Duration { return time.Duration(n) * time.Second }
-
-// runCollMod hides an index or shows it again, and changes after how many seconds documents
-// expire. A collection has no other options here that could change.
+// runCollMod changes a view, an index's visibility or TTL, or idb's own options retentionSeconds and
+// keepVersions.
 func runCollMod(ctx context.Context, c *call, r *reply) error {
-	if _, err := c.target(); err != nil {
+	name, err := c.target()
+	if err != nil {
 		return err
 	}
-	for _, option := range []string{"validator", "validationLevel", "validationAction", "viewOn", "pipeline", "expireAfterSeconds", "timeseries", "cappedSize", "cappedMax"} {
+	for _, option := range []string{"validator", "validationLevel", "validationAction", "expireAfterSeconds", "timeseries", "cappedSize", "cappedMax"} {
 		if c.has(option) {
 			return refuse(codeNotSupported, "collMod: the option %s is not supported", option)
 		}
@@ -35,24 +35,34 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 	if err := c.checkImages(); err != nil {
 		return err
 	}
-	db, name, err := c.existing(ctx, "ns does not exist: ")
-	if err != nil {
+	options := api.AlterRequest{Name: name, Action: api.AlterOptions, SetRetention: c.has("retentionSeconds"), SetVersions: c.has("keepVersions")}
+	seconds, versions := c.number("retentionSeconds"), c.number("keepVersions")
+	options.Options = api.CollectionOptions{RetentionSeconds: uint64(seconds), RetentionVersions: uint32(versions)} // -1 is RetainForever
+	ofView, ofOptions := c.has("viewOn") || c.has("pipeline"), options.SetRetention || options.SetVersions
+	d, err := c.describe(ctx, name)
+	switch {
+	case err != nil:
 		return err
+	case d == nil:
+		return refuse(codeNamespaceNotFound, "ns does not exist: %s", c.namespace())
+	case seconds < -1 || versions < 0 || versions > math.MaxUint32:
+		return refuse(codeBadValue, "collMod: retentionSeconds must be at least -1 (forever), and keepVersions from 0 to %d", uint32(math.MaxUint32))
+	case d.View == nil && ofView:
+		return refuse(codeInvalidOptions, "option only supported on a view: viewOn, pipeline")
+	case d.View != nil && (c.has("index") || ofOptions):
+		return refuse(codeInvalidOptions, "option not supported on a view: index, retentionSeconds, keepVersions")
+	case c.flag("dryRun") && (ofView || ofOptions):
+		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
+	case d.View != nil:
+		return c.defineView(ctx, api.AlterReplaceView, *d.View)
 	}
-	if c.get("index") == nil {
-		return nil
+	if c.has("index") {
+		err = c.modifyIndex(ctx, r, d)
 	}
-	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
-		"name": text, "keyPattern": object, "hidden": anything, "expireAfterSeconds": anything, "unique": anything, "prepareUnique": anything,
-	})
-	if err != nil {
-		return err
+	if err == nil && ofOptions {
+		err = c.alter(ctx, options)
 	}
-	index, err := modified(ctx, db, name, &f)
-	if err != nil {
-		return err
-	}
-	return c.modify(ctx, r, db.Collection(name), index, &f)
+	return err
 }
 
 // checkImages checks whether a collection is to keep documents as they were before and after a change, for
@@ -67,7 +77,7 @@ func (c *call) checkImages() error {
 }
 
 // modified is the index that collMod means.
-func modified(ctx context.Context, db *client.DB, collection string, f *fields) (doc.Raw, error) {
+func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	switch {
 	case f.has("name") == f.has("keyPattern"):
 		return nil, refuse(codeInvalidOptions, "Must specify either index name or key pattern, and not both")
@@ -75,10 +85,6 @@ func modified(ctx context.Context, db *client.DB, collection string, f *fields) 
 		return nil, refuse(codeInvalidOptions, "no expireAfterSeconds, hidden, unique, or prepareUnique field")
 	case f.has("unique") || f.has("prepareUnique"):
 		return nil, refuse(codeNotSupported, "collMod: an index cannot become unique (drop it, and create a unique one)")
-	}
-	have, err := indexesOf(ctx, db, collection)
-	if err != nil {
-		return nil, err
 	}
 	var found []doc.Raw
 	for _, index := range have {
@@ -97,86 +103,48 @@ func modified(ctx context.Context, db *client.DB, collection string, f *fields) 
 	return found[0], nil
 }
 
-// modify changes an index with its definition, and answers with what was and what is.
-func (c *call) modify(ctx context.Context, r *reply, coll *client.Collection, index doc.Raw, f *fields) error {
-	hide := func(v doc.Raw) (bool, error) {
-		if isNull(v) {
-			return false, refuse(codeInvalidOptions, "the field 'hidden' must not be null")
-		}
-		if v.Kind() != doc.KindBool && !isNumber(v) {
-			return false, refuse(codeTypeMismatch, "BSON field 'collMod.index.hidden' is the wrong type '%s', expected types '[bool, long, int, decimal, double']", typeName(v))
-		}
-		return truth(v), nil
-	}
-	set := func(name string, value any) (doc.Raw, error) {
-		var changed doc.Ordered
-		for it := index.Iter(); it.Next(); {
-			if string(it.Key()) != name {
-				changed = append(changed, doc.E{Name: string(it.Key()), Value: it.Value()})
-			}
-		}
-		if value != nil {
-			changed = append(changed, doc.E{Name: name, Value: value})
-		}
-		return doc.Form2.Marshal(changed)
-	}
-	db, err := c.connect(ctx)
+// modifyIndex changes an index, and reports the old and the new values.
+func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) error {
+	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
+		"name": text, "keyPattern": object, "hidden": anything, "expireAfterSeconds": anything, "unique": anything, "prepareUnique": anything,
+	})
 	if err != nil {
 		return err
 	}
-	_, served := servingIndex(index)
+	index, err := modified(definitionsOf(d.Indexes), d.Collection.Name, &f)
+	if err != nil {
+		return err
+	}
 	for _, one := range f.list {
+		change := api.AlterRequest{Name: d.Collection.Name, Index: api.IndexInfo{Spec: api.IndexSpec{Name: catalog.IndexName(indexName(index))}}}
 		old, there := doc.Field(index, one.name)
-		switch one.name {
-		case "hidden":
-			hidden, err := hide(one.value)
-			if err != nil {
-				return err
-			}
-			if truth(old) == hidden {
-				continue
-			}
-			if served && !c.flag("dryRun") {
-				if err := coll.HideIndex(ctx, ownName(indexName(index)), hidden); err != nil && !errors.Is(err, client.ErrIndexNotFound) {
-					return err
-				}
-			}
+		seconds, valid := expiryOf(one.value)
+		switch v := one.value; {
+		case one.name == "hidden" && isNull(v):
+			return refuse(codeInvalidOptions, "the field 'hidden' must not be null")
+		case one.name == "hidden" && v.Kind() != doc.KindBool && !isNumber(v):
+			return refuse(codeTypeMismatch, "BSON field 'collMod.index.hidden' is the wrong type '%s', expected types '[bool, long, int, decimal, double']", typeName(v))
+		case one.name == "hidden" && truth(old) != truth(v):
+			change.Action, change.Index.Spec.Hidden = api.AlterHideIndex, truth(v)
 			r.bool("hidden_old", truth(old))
-			r.bool("hidden_new", hidden)
-			value := any(true)
-			if !hidden {
-				value = nil
-			}
-			if index, err = set(one.name, value); err != nil {
-				return err
-			}
-		case "expireAfterSeconds":
-			seconds, ok := expiryOf(one.value)
-			if !ok {
-				return refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
-			}
-			if indexKey(index).Len() != 1 {
-				return refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
-			}
-			if there && doc.Compare(old, doc.AppendInt(nil, seconds)) == 0 {
-				continue
-			}
-			if !c.flag("dryRun") {
-				if err := coll.ExpireIndex(ctx, ownName(indexName(index)), secondsOf(seconds)); err != nil {
-					return err
-				}
-			}
+			r.bool("hidden_new", truth(v))
+		case one.name != "expireAfterSeconds":
+		case !valid:
+			return refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
+		case indexKey(index).Len() != 1:
+			return refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
+		case !there || wholeOf(old) != seconds:
+			change.Action, change.Index.Spec.ExpireAfter = api.AlterExpireIndex, uint64(seconds)
 			if there {
 				r.int64("expireAfterSeconds_old", wholeOf(old))
 			}
 			r.int64("expireAfterSeconds_new", seconds)
-			if index, err = set(one.name, seconds); err != nil {
+		}
+		if change.Action != 0 && !c.flag("dryRun") {
+			if err := c.alter(ctx, change); err != nil {
 				return err
 			}
 		}
 	}
-	if c.flag("dryRun") {
-		return nil
-	}
-	return keepIndex(ctx, db, coll.Name(), index)
+	return nil
 }

@@ -272,23 +272,6 @@ func (c *call) collection(ctx context.Context) (*client.Collection, error) {
 	return db.Collection(name), nil
 }
 
-// existing gives the command's collection, which has to exist; missing begins the error if it does
-// not.
-func (c *call) existing(ctx context.Context, missing string) (db *client.DB, name string, err error) {
-	if name, err = c.target(); err == nil {
-		db, err = c.connect(ctx)
-	}
-	if err == nil {
-		_, err = db.DescribeCollection(ctx, name)
-	}
-	if errors.Is(err, client.ErrCollectionNotFound) {
-		if err = c.refuseView(ctx); err == nil {
-			err = refuse(codeNamespaceNotFound, "%s%s", missing, c.namespace())
-		}
-	}
-	return db, name, err
-}
-
 // target is the name that the command's collection has here.
 func (c *call) target() (string, error) {
 	v := c.list[0].value

@@ -156,18 +156,9 @@ func (c *call) hinted(ctx context.Context, hint doc.Raw, collection string, filt
 			return filter, nil
 		}
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := db.DescribeCollection(ctx, collection); noCollection(err) {
-		return filter, nil
-	} else if err != nil {
-		return nil, err
-	}
-	have, err := indexesOf(ctx, db, collection)
-	if err != nil {
-		return nil, err
+	have, err := c.indexesOf(ctx, collection)
+	if have == nil {
+		return filter, err
 	}
 	name, _ := hint.Str()
 	for _, index := range have {

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	keys "github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // duplicateKey is what MongoDB's clients learn of a value that another document has.
@@ -36,16 +37,12 @@ func (c *call) duplicated(ctx context.Context, coll *client.Collection, document
 		return err // of a unique field
 	}
 	name, _, _ := strings.Cut(text[at+len(of):], ")")
-	db, failed := c.connect(ctx)
-	if failed != nil {
-		return err
-	}
-	have, failed := indexesOf(ctx, db, coll.Name())
+	have, failed := c.indexesOf(ctx, coll.Name())
 	if failed != nil {
 		return err
 	}
 	for _, index := range have {
-		if ownName(indexName(index)) != name {
+		if catalog.IndexName(indexName(index)) != name {
 			continue
 		}
 		other := holder(ctx, coll)(text[from+len(by) : at])

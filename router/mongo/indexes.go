@@ -1,19 +1,15 @@
 package mongo
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
+	"strings"
 )
 
 func init() {
@@ -25,133 +21,62 @@ func init() {
 	register("dropIndexes", command{writes: true, fields: shapes{"dropIndexes": anything, "index": text | object | array | required}, run: runDropIndexes}, "deleteIndexes")
 }
 
-// KeptIndexes has the definitions of indexes, as MongoDB's clients and dumps wrote them:
-//
-//	system.indexes: shop.orders/total_1  {"definition": "{\"key\":{\"total\":1},\"name\":\"total_1\",\"v\":2}"}
-//
-// The definition is text, because the order of its key's fields matters.
-const KeptIndexes = "system.indexes"
-
-type keptIndex struct {
-	Definition string `idb:"definition"`
-}
+// maxIndexes is how many indexes a collection has, that of _id included.
+const maxIndexes = 64
 
 // idIndex is what every collection has.
-var idIndex = doc.Ordered{{Name: "v", Value: 2}, {Name: "key", Value: doc.Ordered{{Name: doc.FieldID, Value: 1}}}, {Name: "name", Value: "_id_"}}
+var idIndex = catalog.Definition(&api.IndexInfo{Spec: api.IndexSpec{Name: "_id_", Fields: []api.IndexField{{Path: doc.FieldID}}}})
 
-// indexesOf are the definitions of a collection's indexes, in the order in which they were
-// made. The first one is that of _id.
-func indexesOf(ctx context.Context, db *client.DB, collection string) ([]doc.Raw, error) {
-	first, err := doc.Form2.Marshal(idIndex)
-	if err != nil {
-		return nil, err
+// definitionsOf lists indexes as MongoDB does: that of _id first, and none whose build has failed.
+func definitionsOf(indexes []api.IndexInfo) []doc.Raw {
+	all := []doc.Raw{idIndex}
+	for i := range indexes {
+		if indexes[i].Failed == "" {
+			all = append(all, catalog.Definition(&indexes[i]))
+		}
 	}
-	list, err := definitionsOf(ctx, db, collection)
-	if err != nil {
-		return nil, err
-	}
-	if len(list) == 0 {
-		return []doc.Raw{first}, nil
-	}
-	// Others than MongoDB's clients drop collections and indexes too, and leave the definitions.
-	there, err := db.Collection(collection).Indexes(ctx)
-	if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
-		return nil, err
-	}
-	list = slices.DeleteFunc(list, func(index doc.Raw) bool {
-		x, _ := servingIndex(index)
-		return acts(x) && !slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name })
-	})
-	return append([]doc.Raw{first}, list...), nil
+	return all
 }
 
-// definitionsOf are the stored definitions of a collection's indexes, the oldest first.
-func definitionsOf(ctx context.Context, db *client.DB, collection string) ([]doc.Raw, error) {
-	type made struct {
-		at    client.Timestamp
-		index doc.Raw
+// indexesOf returns the definitions of a collection's indexes, or nil if there is no such collection.
+func (c *call) indexesOf(ctx context.Context, collection string) ([]doc.Raw, error) {
+	d, err := c.describe(ctx, collection)
+	if d == nil || d.View != nil {
+		return nil, err
 	}
-	var list []made
-	for d, err := range db.Collection(KeptIndexes).Scan(ctx, client.Prefix(collection+"/")) {
-		if errors.Is(err, client.ErrCollectionNotFound) {
-			break
-		}
-		if err != nil {
-			return nil, err
-		}
-		if !isIndexOf(collection, d.ID) {
-			continue
-		}
-		var k keptIndex
-		if err := d.Decode(&k); err != nil {
-			return nil, err
-		}
-		raw, err := doc.FromExtendedJSON([]byte(k.Definition), false)
-		if err != nil {
-			return nil, fmt.Errorf("the definition of index %s is damaged: %w", d.ID, err)
-		}
-		list = append(list, made{d.CreatedAt, raw})
-	}
-	slices.SortStableFunc(list, func(a, b made) int { return cmp.Compare(a.at, b.at) })
-	out := make([]doc.Raw, len(list))
-	for i := range list {
-		out[i] = list[i].index
-	}
-	return out, nil
-}
-
-// definitionID is the ID of an index's definition in KeptIndexes. It has no slash after that of the collection.
-func definitionID(collection, name string) string {
-	if strings.Contains(name, "/") {
-		name = hashedName(strings.ReplaceAll(name, "/", "_"), name)
-	}
-	return collection + "/" + name
-}
-
-// isIndexOf tells the definitions of shop.a from those of shop.a/b.
-func isIndexOf(collection, id string) bool {
-	return !strings.Contains(id[len(collection)+1:], "/")
+	return definitionsOf(d.Indexes), nil
 }
 
 func indexName(index doc.Raw) string {
-	v, _ := doc.Field(index, "name")
-	name, _ := v.Str()
+	name, _ := fieldOf(index, "name").Str()
 	return name
 }
 
-// ownName is the name here of an index of MongoDB's: drivers make names of all fields, and those may be
-// longer than idb's. idb's also have one line, and do not begin with "$".
-func ownName(name string) string {
-	valid := strings.ReplaceAll(name, "\n", "_")
-	if strings.HasPrefix(valid, "$") && !strings.HasPrefix(valid, wildcardPath) {
-		valid = "_" + valid[1:]
-	}
-	if valid == name && len(name) <= api.MaxIndexNameBytes {
-		return name
-	}
-	return hashedName(valid, name)
-}
+func indexKey(index doc.Raw) doc.Raw { return fieldOf(index, "key") }
 
-// hashedName is a readable stand-in for a name, made unique by the name's hash.
-func hashedName(readable, name string) string {
-	sum := sha256.Sum256([]byte(name))
-	return strings.ToValidUTF8(readable[:min(len(readable), api.MaxIndexNameBytes-33)], "") + "~" + hex.EncodeToString(sum[:16])
-}
-
-func indexKey(index doc.Raw) doc.Raw {
-	v, _ := doc.Field(index, "key")
-	return v
-}
-
-// dropIndex drops an index and forgets its definition.
-func dropIndex(ctx context.Context, db *client.DB, collection, name string) error {
-	if err := db.Collection(collection).DropIndex(ctx, ownName(name)); err != nil && !errors.Is(err, client.ErrIndexNotFound) {
-		return err
+// PlanIndex checks a definition against the indexes of a collection. It returns the index to create or to
+// wait for, which is nil for that of _id, and whether it is listed already. lenient drops unknown options.
+func PlanIndex(have []api.IndexInfo, definition doc.Raw, lenient bool) (x *api.IndexInfo, exists bool, err error) {
+	if definition, err = checkIndex(definition, lenient); err != nil {
+		return nil, false, err
 	}
-	if _, err := db.Collection(KeptIndexes).Delete(ctx, definitionID(collection, name)); err != nil && !errors.Is(err, client.ErrNotFound) {
-		return err
+	x = new(catalog.Index(definition))
+	// An index that no MongoDB client has named may serve the definition under another name.
+	named := slices.DeleteFunc(slices.Clone(have), func(h api.IndexInfo) bool { return !catalog.Defined(&h) && h.Spec.Name != x.Spec.Name })
+	if exists, err = conflicts(definitionsOf(named), definition); !exists {
+		return x, false, err
 	}
-	return nil
+	for _, h := range named {
+		switch {
+		case h.Spec.Name != x.Spec.Name || h.Failed != "" || sameIndexKey(idIndex, definition):
+		case h.Unbuilt && !x.Unbuilt: // perhaps it can be built by now
+			x.Definition = h.Definition
+			return x, true, nil
+		default:
+			return &h, true, nil
+		}
+	}
+	return nil, true, nil
 }
 
 func runCreateIndexes(ctx context.Context, c *call, r *reply) error {
@@ -162,163 +87,109 @@ func runCreateIndexes(ctx context.Context, c *call, r *reply) error {
 	if own, _ := c.list[0].value.Str(); strings.HasPrefix(own, "system.") {
 		return refuse(codeInvalidNamespace, "Cannot create indexes in the collection %s", c.namespace())
 	}
-	if err := c.refuseView(ctx); err != nil {
+	d, err := c.describe(ctx, name)
+	created := d == nil
+	switch {
+	case err != nil:
 		return err
+	case created:
+		d = &api.Descriptor{}
+	case d.View != nil:
+		return engine.NotOnView(c.namespace())
 	}
 	wanted := c.get("indexes")
 	if wanted.Len() == 0 {
 		return refuse(codeBadValue, "Must specify at least one index to create")
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	created := false
-	if _, err := db.DescribeCollection(ctx, name); errors.Is(err, client.ErrCollectionNotFound) {
-		created = true
-	} else if err != nil {
-		return err
-	}
-	have, err := indexesOf(ctx, db, name)
-	if err != nil {
-		return err
-	}
-	before := len(have)
-	var defined []doc.Raw // before
+	have, before := d.Indexes, len(definitionsOf(d.Indexes))
+	var planned []api.IndexInfo
 	for it := wanted.Iter(); it.Next(); {
-		index, err := checkIndex(it.Value(), c.flag("ignoreUnknownIndexOptions"))
+		x, exists, err := PlanIndex(have, it.Value(), c.flag("ignoreUnknownIndexOptions"))
 		if err != nil {
 			return err
 		}
-		exists, err := conflicts(have, index)
-		if err != nil {
-			return err
+		if x != nil {
+			planned = append(planned, *x)
 		}
-		if exists {
-			defined = append(defined, index)
-		} else {
-			have = append(have, index)
+		if !exists {
+			have = append(have, *x)
 		}
 	}
-	if len(have) > maxIndexes {
+	added := have[len(d.Indexes):]
+	if before+len(added) > maxIndexes {
 		return refuse(codeCannotCreateIndex, "add index fails, too many indexes for %s: at most %d", c.namespace(), maxIndexes)
 	}
 	if created {
-		if _, err := db.CreateCollection(ctx, name, client.CollectionOptions{}); err != nil {
+		if err := c.alter(ctx, api.AlterRequest{Name: name, Action: api.AlterCreate}); err != nil && !hasCode(err, api.CodeCollectionExists) {
 			return err
 		}
 	}
-	if err := remakeIndexes(ctx, db.Collection(name), defined); err != nil {
-		return err
-	}
-	for i, index := range have[before:] {
-		err := makeIndex(ctx, db.Collection(name), index)
-		if err == nil {
-			err = keepIndex(ctx, db, name, index)
-		}
-		if err != nil {
-			for _, made := range have[before : before+i] { // all or none
-				err = errors.Join(err, dropIndex(ctx, db, name, indexName(made)))
+	for i, x := range planned {
+		if err := c.buildIndex(ctx, name, x); err != nil {
+			for _, made := range planned[:i] { // all or none; after an interruption they stay listed
+				if slices.ContainsFunc(added, func(a api.IndexInfo) bool { return a.Spec.Name == made.Spec.Name }) {
+					_ = c.dropIndex(ctx, name, made.Spec.Name)
+				}
 			}
 			return err
 		}
 	}
 	r.int32("numIndexesBefore", before)
-	r.int32("numIndexesAfter", len(have))
+	r.int32("numIndexesAfter", before+len(added))
 	r.bool("createdCollectionAutomatically", created)
-	if len(have) == before {
+	if len(added) == 0 {
 		r.string("note", "all indexes already exist")
 	}
 	return nil
 }
 
-// maxIndexes is how many indexes a collection has, that of _id included.
-const maxIndexes = 64
-
-// keepIndex keeps an index's definition.
-func keepIndex(ctx context.Context, db *client.DB, collection string, index doc.Raw) error {
-	text, err := doc.AppendExtendedJSON(nil, index, doc.Canonical)
-	if err != nil {
-		return refuse(codeCannotCreateIndex, "%v", err)
+// buildIndex creates an index unless it has a number, and returns when queries use it, as MongoDB does.
+func (c *call) buildIndex(ctx context.Context, collection string, x api.IndexInfo) error {
+	if x.ID == 0 {
+		d, e := c.engine.Alter(ctx, &api.AlterRequest{Name: collection, Action: api.AlterCreateIndex, Index: x})
+		switch {
+		case e == nil && d.Indexes[0].Unbuilt:
+			return nil
+		case e == nil:
+		case e.Code == api.CodeBadIndex || e.Code == api.CodeBadClusterRequest:
+			return cannot("%v", e)
+		case e.Code == api.CodeIndexExists:
+			return refuse(codeIndexKeysConflict, "%v", e)
+		default:
+			return e
+		}
 	}
-	_, err = db.Collection(KeptIndexes).Put(ctx, definitionID(collection, indexName(index)), keptIndex{string(text)})
-	return err
-}
-
-// makeIndex makes the index that serves a definition and returns when queries use it, as MongoDB
-// does. An index that only serves queries stays a definition if idb has it under another name, or
-// can build it only after an upgrade is finalized.
-func makeIndex(ctx context.Context, coll *client.Collection, index doc.Raw) error {
-	x, ok := servingIndex(index)
-	if !ok {
+	built, e := c.engine.AwaitIndex(ctx, collection, x.Spec.Name)
+	if e != nil {
+		return e
+	}
+	if built.Failed == "" {
 		return nil
 	}
-	var e *client.Error
-	switch _, err := coll.CreateIndex(ctx, x); {
-	case err == nil:
-	case !acts(x) && errors.As(err, &e) && e.Code == api.CodeBadClusterRequest:
+	if err := c.dropIndex(ctx, collection, x.Spec.Name); err != nil {
+		return err
+	}
+	why := collection + ": the build of index " + x.Spec.Name + " failed: " + built.Failed + " (change one of the documents, then create the index again)"
+	return refuseUnique(collection, catalog.Definition(&x), why, func(text string) doc.Raw {
+		if id, err := doc.ParseID(text); err == nil {
+			if reply, e := c.engine.Get(ctx, &api.GetRequest{Collection: collection, IDs: []string{id}}); e == nil {
+				return reply.Results[0].Doc.Body
+			}
+		}
 		return nil
-	case !acts(x) && errors.Is(err, client.ErrConflict):
-		there, err := coll.Indexes(ctx)
-		if slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name && !slices.Equal(i.Fields, x.Fields) }) {
-			return refuse(codeIndexKeysConflict, "An existing index has the same name as the requested index (%s) and other fields", x.Name)
-		}
-		return err
-	case errors.Is(err, client.ErrBadRequest):
-		return refuse(codeCannotCreateIndex, "%v", err)
-	default:
-		return err
-	}
-	err := patiently(ctx, func(ctx context.Context) error { return coll.AwaitIndex(ctx, x.Name) })
-	if errors.Is(err, client.ErrDuplicate) {
-		if drop := coll.DropIndex(ctx, x.Name); drop != nil {
-			return drop
-		}
-		return refuseUnique(coll.Name(), index, err.Error(), holder(ctx, coll))
-	}
-	return err
+	})
 }
 
-// buildTries is how many questions about one build may stay unanswered.
-const buildTries = 10
-
-// patiently waits for a build, which may take hours and goes on while nobody answers.
-func patiently(ctx context.Context, wait func(context.Context) error) (err error) {
-	for range buildTries {
-		if err = wait(ctx); !errors.Is(err, client.ErrUnavailable) || ctx.Err() != nil {
-			break
-		}
+func (c *call) dropIndex(ctx context.Context, collection, name string) error {
+	err := c.alter(ctx, api.AlterRequest{Name: collection, Action: api.AlterDropIndex, Index: api.IndexInfo{Spec: api.IndexSpec{Name: name}}})
+	if hasCode(err, api.CodeIndexNotFound) {
+		return nil
 	}
 	return err
 }
-
-// remakeIndexes makes the indexes of definitions that have outlived them: others than MongoDB's clients
-// drop collections, and a node may end between two steps.
-func remakeIndexes(ctx context.Context, coll *client.Collection, defined []doc.Raw) error {
-	if len(defined) == 0 {
-		return nil
-	}
-	there, err := coll.Indexes(ctx)
-	if err != nil {
-		return err
-	}
-	for _, index := range defined {
-		x, _ := servingIndex(index)
-		if slices.ContainsFunc(there, func(i client.IndexInfo) bool { return i.Name == x.Name }) {
-			continue
-		}
-		if err := makeIndex(ctx, coll, index); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// acts says that an index does more than serve queries.
-func acts(x client.Index) bool { return x.Unique || x.Expire }
 
 func runListIndexes(ctx context.Context, c *call, r *reply) error {
-	db, name, err := c.existing(ctx, "ns does not exist: ")
+	d, err := c.existing(ctx, "ns does not exist: ")
 	if err != nil {
 		return err
 	}
@@ -326,10 +197,7 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list, err := indexesOf(ctx, db, name)
-	if err != nil {
-		return err
-	}
+	list := definitionsOf(d.Indexes)
 	if c.flag("includeIndexBuildInfo") {
 		if c.flag("includeBuildUUIDs") {
 			return refuse(codeInvalidOptions, "The includeBuildUUIDs flag and includeIndexBuildInfo flag cannot both be set to true")
@@ -344,20 +212,17 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 }
 
 func runDropIndexes(ctx context.Context, c *call, r *reply) error {
-	db, name, err := c.existing(ctx, "ns not found ")
+	d, err := c.existing(ctx, "ns not found ")
 	if err != nil {
 		return err
 	}
-	have, err := indexesOf(ctx, db, name)
-	if err != nil {
-		return err
-	}
+	have := definitionsOf(d.Indexes)
 	names, err := chosen(have, c.get("index"))
 	if err != nil {
 		return err
 	}
 	for _, one := range names {
-		if err := dropIndex(ctx, db, name, one); err != nil {
+		if err := c.dropIndex(ctx, d.Collection.Name, catalog.IndexName(one)); err != nil {
 			return err
 		}
 	}

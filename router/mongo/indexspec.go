@@ -6,12 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
-	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // indexOptions are the fields of an index's definition.
@@ -29,7 +27,7 @@ var ignoredOptions = []string{"v", "ns", "background", "dropDups"}
 var indexKinds = []string{"hashed", "text", "2d", "2dsphere", "2dsphere_bucket"}
 
 // wildcardPath stands for all paths.
-const wildcardPath = "$**"
+const wildcardPath = catalog.WildcardPath
 
 // indexSpec is an index's definition on its way to being kept.
 type indexSpec struct {
@@ -489,59 +487,4 @@ func kindsOf(index doc.Raw) (kinds []string) {
 		kinds = append(kinds, kind)
 	}
 	return kinds
-}
-
-// servingIndex is the index of idb that serves the queries of MongoDB's; not ok: there is
-// none. Text and geometry have no such index, and _id needs none. A compound wildcard index is
-// served by one on its wildcard field.
-func servingIndex(index doc.Raw) (x client.Index, ok bool) {
-	var wild []string
-	for it := indexKey(index).Iter(); it.Next(); {
-		path := string(it.Key())
-		kind, _ := it.Value().Str()
-		if kind != "" && kind != "hashed" || path == doc.FieldID && indexKey(index).Len() == 1 {
-			return x, false
-		}
-		if path == wildcardPath || strings.HasSuffix(path, "."+wildcardPath) {
-			wild = []string{client.IndexFieldName(api.IndexField{Path: path})}
-		}
-		down := kind == "" && doc.Compare(it.Value(), doc.AppendInt(nil, 0)) < 0
-		x.Fields = append(x.Fields, client.IndexFieldName(api.IndexField{Path: keys.QueryPath(path), Descending: down, Hashed: kind == "hashed"}))
-	}
-	if wild != nil {
-		x.Fields = wild
-	}
-	is := func(name string) bool { v, _ := doc.Field(index, name); return truth(v) }
-	x.Name, x.Sparse, x.Hidden, x.Unique = ownName(indexName(index)), is("sparse"), is("hidden"), is("unique")
-	for name, to := range map[string]*any{"partialFilterExpression": &x.Where, "collation": &x.Collation, "wildcardProjection": &x.Project} {
-		if v, there := doc.Field(index, name); there {
-			*to = v
-		}
-	}
-	if filter, there := x.Where.(doc.Raw); there {
-		x.Where = doc.Raw(appendNativeFilter(nil, filter))
-	}
-	if v, there := doc.Field(index, "expireAfterSeconds"); there {
-		seconds, _ := expiryOf(v)
-		x.Expire, x.ExpireAfter = true, secondsOf(seconds)
-	}
-	return x, true
-}
-
-// appendNativeFilter appends a partial filter with its paths as idb's own queries write them.
-func appendNativeFilter(dst []byte, filter doc.Raw) []byte {
-	dst = doc.AppendMapHead(dst, filter.Len())
-	for it := filter.Iter(); it.Next(); {
-		name, v := string(it.Key()), it.Value()
-		dst = doc.AppendString(dst, keys.QueryPath(name))
-		if name != "$and" && name != "$or" {
-			dst = append(dst, v...)
-			continue
-		}
-		dst = doc.AppendArrayHead(dst, v.Len())
-		for parts := v.Iter(); parts.Next(); {
-			dst = appendNativeFilter(dst, parts.Value())
-		}
-	}
-	return dst
 }

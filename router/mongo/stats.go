@@ -2,7 +2,6 @@ package mongo
 
 import (
 	"context"
-	"errors"
 
 	"golang.org/x/sync/errgroup"
 
@@ -35,7 +34,7 @@ func (c *call) sizeOf(ctx context.Context, db *client.DB, collection string) (s 
 	if err != nil {
 		return s, err
 	}
-	indexes, err := indexesOf(ctx, db, collection)
+	indexes, err := c.indexesOf(ctx, collection)
 	return size{1, stats.Documents, stats.Bytes, uint64(len(indexes))}, err
 }
 
@@ -91,15 +90,11 @@ func runDBStats(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list, err := c.catalog(ctx, c.db)
+	list, views, err := c.catalog(ctx, c.db)
 	if err != nil {
 		return err
 	}
 	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	views, err := c.views(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -138,7 +133,7 @@ func (c *call) collStats(ctx context.Context, collection string, scale int64) (d
 	if err != nil {
 		return nil, err
 	}
-	have, err := indexesOf(ctx, db, collection)
+	have, err := c.indexesOf(ctx, collection)
 	if err != nil || s.collections == 0 {
 		have = nil
 	}
@@ -218,11 +213,15 @@ func runDataSize(ctx context.Context, c *call, r *reply) error {
 // runValidate counts documents. Replicas compare themselves all the time, and idb check does it row
 // by row.
 func runValidate(ctx context.Context, c *call, r *reply) error {
-	db, name, err := c.existing(ctx, "Collection does not exist to validate: ")
+	d, err := c.existing(ctx, "Collection does not exist to validate: ")
 	if err != nil {
 		return err
 	}
-	s, err := c.sizeOf(ctx, db, name)
+	db, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	s, err := c.sizeOf(ctx, db, d.Collection.Name)
 	if err != nil {
 		return err
 	}
@@ -320,17 +319,7 @@ func fieldOf(d doc.Raw, name string) doc.Raw {
 
 // indexStatsStage lists the indexes. How often queries use one is not counted.
 func (c *call) indexStatsStage(ctx context.Context, collection string) (out []any, err error) {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := db.DescribeCollection(ctx, collection); err != nil {
-		if errors.Is(err, client.ErrCollectionNotFound) {
-			err = nil
-		}
-		return nil, err
-	}
-	have, err := indexesOf(ctx, db, collection)
+	have, err := c.indexesOf(ctx, collection)
 	for _, index := range have {
 		out = append(out, doc.Ordered{
 			{Name: "name", Value: indexName(index)}, {Name: "key", Value: indexKey(index)}, {Name: "host", Value: c.conn.nc.LocalAddr().String()},

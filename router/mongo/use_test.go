@@ -88,26 +88,6 @@ func TestManySessions(t *testing.T) {
 	}
 }
 
-// TestLongBuild: a question about a build that nobody answers does not end the wait.
-func TestLongBuild(t *testing.T) {
-	lost, other := &client.Error{Code: 502}, errors.New("other")
-	for _, tc := range []struct {
-		errs []error
-		want error
-	}{{[]error{lost, lost, nil}, nil}, {[]error{lost, other}, other}} {
-		asked := 0
-		err := patiently(t.Context(), func(context.Context) error { asked++; return tc.errs[asked-1] })
-		if err != tc.want || asked != len(tc.errs) {
-			t.Errorf("%v after %d questions", err, asked)
-		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := patiently(ctx, func(context.Context) error { return lost }); err != lost {
-		t.Error(err)
-	}
-}
-
 // TestNamespaces: an operation has the namespace by which MongoDB's clients find its collection.
 func TestNamespaces(t *testing.T) {
 	for collection, want := range map[string]string{"users": "idb.users", "shop.orders": "shop.orders", "": "idb.$cmd.aggregate", "shop.$cmd.aggregate": "shop.$cmd.aggregate"} {

@@ -33,6 +33,8 @@ var handlers = map[api.Kind]handler{
 	api.KindCreateIndex:      unary((*engine.Session).CreateIndex),
 	api.KindChangeIndex:      unary((*engine.Session).ChangeIndex),
 	api.KindIndexes:          unary((*engine.Session).Indexes),
+	api.KindAlter:            unary((*engine.Session).Alter),
+	api.KindDescribe:         unary((*engine.Session).Describe),
 	api.KindSettings:         unary((*engine.Session).Settings),
 	api.KindLeaders:          unary((*engine.Session).Leaders),
 	api.KindClusterInit:      unary((*engine.Session).InitCluster),

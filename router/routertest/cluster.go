@@ -37,7 +37,7 @@ type FakeCluster struct {
 	Mu        sync.Mutex
 	Down      map[placement.NodeID]bool // guarded by mu
 	lead      placement.NodeID          // guarded by mu; of the placement group
-	AutoDrops bool                      // guarded by mu; drops are carried out at once
+	AutoDrops bool                      // guarded by mu; drops are carried out, and other changes confirmed, at once
 	Intercept func(from, to placement.NodeID, kind api.Kind) error
 	Calls     map[api.Kind]int // guarded by mu; between nodes
 }
@@ -65,6 +65,15 @@ func NewSparseCluster(t testing.TB, nodes, shards, apart int) *FakeCluster {
 }
 
 func NewSizedCluster(t testing.TB, nodes, shards, apart int, partitions uint32) *FakeCluster {
+	return newCluster(t, nodes, shards, apart, partitions, placement.LatestLevel)
+}
+
+// NewClusterAtLevel is NewFakeCluster with a placement group at an earlier cluster level.
+func NewClusterAtLevel(t testing.TB, nodes, shards int, level placement.Level) *FakeCluster {
+	return newCluster(t, nodes, shards, 1, FakePartitions, level)
+}
+
+func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level placement.Level) *FakeCluster {
 	t.Helper()
 	c := &FakeCluster{
 		T: t, Clock: hlc.NewClock(nil), Nodes: map[placement.NodeID]*FakeHost{}, Groups: map[placement.GroupID]*FakeGroup{},
@@ -80,7 +89,7 @@ func NewSizedCluster(t testing.TB, nodes, shards, apart int, partitions uint32) 
 	for i := range nodes {
 		id := placement.NodeID(fmt.Sprintf("n%d", i+1))
 		c.Ids = append(c.Ids, id)
-		members = append(members, placement.Node{ID: id, PeerAddr: string(id), Incarnation: "i", Level: placement.LatestLevel})
+		members = append(members, placement.Node{ID: id, PeerAddr: string(id), Incarnation: "i", Level: level})
 	}
 	groups, err := placement.PlanGroups(members, shards, nodes, api.LeadersSpread)
 	if err != nil {
@@ -145,6 +154,12 @@ func (c *FakeCluster) Place(cmd placement.Command) *placement.Result {
 	}
 	if c.AutoDrops && cmd.DropCollection != nil && r.Code == api.CodeOK {
 		c.FinishDropLocked(placement.CollectionID(r.Collection.ID))
+	}
+	if x, ok := c.Places.View().CollectionByID(placement.CollectionID(r.Collection.ID)); ok && c.AutoDrops && cmd.SetAudit == nil {
+		for _, g := range x.Unheard { // the groups get the change at the next ReconcileIndexes
+			c.applied++
+			_, _ = c.Places.Apply(c.applied, placement.Command{IndexHeard: &placement.IndexHeard{Collection: x.ID, Group: g, At: x.IndexesAt}}.Encode())
+		}
 	}
 	return r
 }

@@ -149,7 +149,7 @@ func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 					propose(fsm.Command{SetIndexes: set})
 				}
 				for _, id := range step.Heard {
-					c.Place(placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group}})
+					c.Place(placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group, At: step.At}})
 				}
 				for _, id := range step.Built {
 					c.Place(placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// This file finds the catalog of a moment between two backups: indexes, audit flags, settings,
+// This file finds the catalog of a moment between two backups: options, indexes, views, audit flags, settings,
 // users, roles and providers. The later backup has the catalog of its own time and the revisions
 // that lead back to the earlier one.
 
@@ -36,10 +36,15 @@ func (c *Copy) undo(r *api.Revision) {
 	switch {
 	case r.Kind == api.RevisionCollection:
 		if x := c.collection(r.Collection); x != nil {
-			x.Audited, x.Indexes = r.Audited, nil
-			for _, spec := range r.Indexes {
-				x.Indexes = append(x.Indexes, indexOf(client.IndexOf(spec)))
+			x.Audited, x.Options, x.Indexes = r.Audited, optionsOf(r.Options), nil
+			for _, index := range r.Indexes {
+				x.Indexes = append(x.Indexes, indexOf(client.IndexOf(index)))
 			}
+		}
+	case r.Kind == api.RevisionView:
+		c.Views = slices.DeleteFunc(slices.Clone(c.Views), func(v api.View) bool { return v.Name == r.Name })
+		if r.View.On != "" {
+			c.Views = append(c.Views, r.View)
 		}
 	case r.Kind == api.RevisionSettings && c.Operations != nil:
 		c.Settings = r.Settings
@@ -84,9 +89,9 @@ func (c *Copy) approximate(previous *Copy, o *RestoreOptions, wanted func(Collec
 			source, outcome := was, earlier
 			if was == nil { // created in between
 				was, source, outcome = &Collection{}, x, "restored as in the later backup"
-			} else if x.Audited != was.Audited {
-				unknown(x.Name+": the audit setting", earlier)
-				x.Audited = was.Audited
+			} else if x.Audited != was.Audited || !sameJSON(x.Options, was.Options) {
+				unknown(x.Name+": the audit setting or the retention", earlier)
+				x.Audited, x.Options = was.Audited, was.Options
 			}
 			stable := func(index Index) bool {
 				return slices.ContainsFunc(was.Indexes, index.equal) && slices.ContainsFunc(later, index.equal)
@@ -104,6 +109,10 @@ func (c *Copy) approximate(previous *Copy, o *RestoreOptions, wanted func(Collec
 				named[index.Name] = true
 			}
 		}
+	}
+	if !sameJSON(c.Views, previous.Views) {
+		unknown("the views", earlier)
+		c.Views = previous.Views
 	}
 	if len(o.Collections) > 0 {
 		return

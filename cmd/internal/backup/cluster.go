@@ -140,22 +140,6 @@ func (c Cluster) SetBalance(ctx context.Context, mode client.Balance) error {
 	return err
 }
 
-// ForgetDefinitions implements Target.
-func (c Cluster) ForgetDefinitions(ctx context.Context, collection string) error {
-	definitions := c.Collection(indexDefinitions)
-	for d, err := range definitions.Scan(ctx, client.Prefix(collection+"/"), client.NoBody()) {
-		if err == nil {
-			if of, _ := splitDefinition(d.ID); of == collection {
-				_, err = definitions.Delete(ctx, d.ID)
-			}
-		}
-		if err != nil && !errors.Is(err, client.ErrNotFound) {
-			return err
-		}
-	}
-	return nil
-}
-
 // Put implements Target. A document that is already there unchanged is not written again, so a
 // repeated restore does not raise its version.
 func (c Cluster) Put(ctx context.Context, collection string, records []*Record, keepVersions bool) error {

@@ -26,6 +26,7 @@ type Source interface {
 	Number(ctx context.Context, collection string) (uint32, error)
 	// Indexes are those of the collection with this name now.
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
+	Views(ctx context.Context) ([]client.View, error)
 	NewRequestID() api.RequestID
 	// ExportAccess gives users, roles and providers, to who may administer them.
 	ExportAccess(ctx context.Context) (*api.AccessState, error)
@@ -238,7 +239,8 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		if err != nil && !errors.Is(err, client.ErrCollectionNotFound) { // run finds out too
 			return err
 		}
-		x.Indexes = indexesOf(indexes)
+		// Below level 4 the unbuilt ones are in system.indexes.
+		x.Indexes = slices.DeleteFunc(indexesOf(indexes), func(x Index) bool { return x.Unbuilt && m.RevisionsFrom == 0 })
 		m.Collections = append(m.Collections, x)
 	}
 	if m.RevisionsFrom == 0 {
@@ -247,15 +249,27 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	if last != nil && !anew {
 		m.Collections = append(m.Collections, droppedSince(last, held)...)
 	}
-	// The indexes were read after the snapshot. Undo what has happened to them since.
+	views, err := c.src.Views(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range views {
+		m.Views = append(m.Views, api.View{Name: v.Name, On: v.On, Pipeline: rawOf(v.Pipeline), Collation: rawOf(v.Collation)})
+	}
+	// The indexes and views were read after the snapshot. Undo what has happened to them since.
 	later, err := c.hold(ctx, cmp.Or(st.After, t), holdTime)
 	if err != nil {
 		return err
 	}
 	for _, r := range slices.Backward(later.Revisions.List) {
-		if r.Kind == api.RevisionCollection && r.Time > held.Time && !slices.ContainsFunc(held.Revisions.List, func(k api.Revision) bool { return k.Time == r.Time }) {
+		if r.Kind != api.RevisionSettings && r.Time > held.Time && !slices.ContainsFunc(held.Revisions.List, func(k api.Revision) bool { return k.Time == r.Time }) {
 			m.undo(&r)
 		}
+	}
+	if len(m.Views) > 0 || slices.ContainsFunc(m.Collections, func(x Collection) bool {
+		return slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
+	}) {
+		m.Format = viewsFormat
 	}
 	return c.save(ctx)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -28,6 +27,9 @@ type Index struct {
 	Global        bool     `json:"global,omitempty"`
 	Include       []string `json:"include,omitempty"`
 	Version       uint32   `json:"version,omitempty"` // absent: 1
+	Kind          string   `json:"kind,omitempty"`
+	Definition    []byte   `json:"definition,omitempty"`
+	Unbuilt       bool     `json:"unbuilt,omitempty"`
 }
 
 // indexesOf leaves out indexes whose build has failed.
@@ -41,16 +43,20 @@ func indexesOf(all []client.IndexInfo) (out []Index) {
 }
 
 func indexOf(x client.Index) Index {
+	if x.Unbuilt {
+		return Index{Name: x.Name, Hidden: x.Hidden, Definition: x.Definition, Unbuilt: true}
+	}
 	return Index{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 		Expires: x.Expire, ExpireSeconds: uint64(x.ExpireAfter / time.Second),
 		Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project),
-		Global: x.Global, Include: x.Include, Version: x.Version,
+		Global: x.Global, Include: x.Include, Version: x.Version, Kind: x.Kind, Definition: x.Definition,
 	}
 }
 
 func (x Index) equal(other Index) bool {
 	x.Version, other.Version = max(x.Version, 1), max(other.Version, 1)
+	x.Definition, other.Definition = nil, nil
 	return sameJSON(x, other)
 }
 
@@ -64,7 +70,7 @@ func (x Index) Client() client.Index {
 	out := client.Index{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 		Expire: x.Expires, ExpireAfter: time.Duration(x.ExpireSeconds) * time.Second,
-		Global: x.Global, Include: x.Include, Version: max(1, x.Version),
+		Global: x.Global, Include: x.Include, Version: max(1, x.Version), Kind: x.Kind, Definition: x.Definition, Unbuilt: x.Unbuilt,
 	}
 	for _, part := range []struct {
 		from []byte
@@ -128,32 +134,4 @@ func checkIndexes(ctx context.Context, to Target, p *part, o *RestoreOptions) er
 		}
 	}
 	return nil
-}
-
-// indexDefinitions is the collection in which MongoDB's port keeps index definitions, under the
-// IDs COLLECTION/INDEX.
-const indexDefinitions = "system.indexes"
-
-// splitDefinition splits the ID of an index definition.
-func splitDefinition(id string) (collection, index string) {
-	i := strings.LastIndexByte(id, '/')
-	return id[:max(i, 0)], id[i+1:]
-}
-
-// definitionsOf selects the index definitions of some collections, and gives them the name into, if
-// that is not empty.
-func definitionsOf(collections []string, into string) func(*Record) (*Record, error) {
-	return func(r *Record) (*Record, error) {
-		collection, index := splitDefinition(r.ID)
-		if !slices.Contains(collections, collection) {
-			return nil, nil
-		}
-		if into == "" {
-			return r, nil
-		}
-		_, body, err := doc.Form2.SplitMeta(r.Body)
-		meta := doc.Meta{ID: into + "/" + index}
-		meta.Version, meta.Created = r.origin()
-		return &Record{ID: meta.ID, Time: r.Time, Body: doc.Form2.AppendDocument(nil, meta, body)}, err
-	}
 }

@@ -40,6 +40,8 @@ type Copy struct {
 	Key         string          `json:"key,omitempty"`
 	Settings    client.Settings `json:"settings"`
 	Collections []Collection    `json:"collections"`
+	// Views is empty below cluster level 4, where system.views is among the collections.
+	Views []api.View `json:"views,omitempty"`
 	// Dropped are the collections that were dropped since the previous backup, with their last changes.
 	Dropped []Collection `json:"dropped,omitempty"`
 	// Operations is nil in backups of earlier releases.
@@ -149,6 +151,7 @@ func (c *Copy) collection(id uint32) *Collection {
 const (
 	copyFormat    = 1
 	privateFormat = 2 // with a part that is encrypted
+	viewsFormat   = 3 // with views or unbuilt indexes, which a reader of the others would lose
 	copies        = "copies"
 	unfinished    = "unfinished.json"
 )
@@ -197,7 +200,7 @@ func decodeSealed(b []byte, v any) error {
 	if err := json.Unmarshal(s.Copy, &format); err != nil || format.Format < 1 {
 		return fmt.Errorf("it has no format: %w", ErrDamaged)
 	}
-	if format.Format > privateFormat {
+	if format.Format > viewsFormat {
 		return ErrNewer
 	}
 	if err := json.Unmarshal(s.Copy, v); err != nil {

@@ -2,13 +2,13 @@ package backup
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // restorePlan is what a moment is made of.
@@ -16,6 +16,7 @@ type restorePlan struct {
 	at         client.Timestamp
 	catalog    *Copy // the first backup at or after that time, with the catalog as of that time
 	parts      []part
+	views      []api.View
 	incomplete []string
 }
 
@@ -50,7 +51,7 @@ func plan(all []*Copy, o *RestoreOptions) (*restorePlan, error) {
 	}
 	wanted := func(x Collection) bool {
 		if len(o.Collections) == 0 {
-			return !LeftOut(x.Name) && !(o.NoIndexes && x.Name == indexDefinitions)
+			return !LeftOut(x.Name) && !catalog.IsStored(x.Name)
 		}
 		return slices.Contains(o.Collections, x.Name)
 	}
@@ -61,7 +62,7 @@ func plan(all []*Copy, o *RestoreOptions) (*restorePlan, error) {
 		}
 		until = until.catalogAt(at, before, o, wanted)
 	}
-	p := &restorePlan{at: at, catalog: until}
+	p := &restorePlan{at: at, catalog: until, views: slices.Clone(until.Views)}
 	for _, x := range until.Collections {
 		if x.CreatedAt <= at && wanted(x) {
 			if err := p.collect(by, x, until); err != nil {
@@ -162,20 +163,4 @@ func (c *Copy) droppedAfter(at client.Timestamp, previous *Copy, wanted func(Col
 	}
 	slices.SortFunc(all, func(a, b Collection) int { return cmp.Compare(a.ID, b.ID) })
 	return slices.DeleteFunc(all, func(x Collection) bool { return x.CreatedAt > at || x.DroppedAt <= at || !wanted(x) }), nil
-}
-
-// definitions returns the part of system.indexes that belongs to the named collections; nil: none.
-func (p *restorePlan) definitions(all []*Copy, o RestoreOptions) (*part, error) {
-	names, into, say := o.Collections, o.Into, o.Say
-	o.Collections, o.At, o.Say = []string{indexDefinitions}, p.at, func(string, ...any) {}
-	own, err := plan(all, &o)
-	if missing := (*MomentError)(nil); errors.As(err, &missing) {
-		say("not restored: the index definitions that MongoDB clients list: %v", err)
-		return nil, nil
-	}
-	if err != nil || len(own.parts) == 0 {
-		return nil, err
-	}
-	own.parts[0].filter = definitionsOf(names, into)
-	return &own.parts[0], nil
 }

@@ -50,7 +50,7 @@ func (k *Key) reveal(b []byte, v any) error {
 // public is what anybody may read of an encrypted copy.
 func (c *Copy) public() Copy {
 	out := Copy{
-		Format: privateFormat, ID: c.ID, Cluster: c.Cluster, Time: c.Time, Clock: c.Clock, Previous: c.Previous,
+		Format: max(privateFormat, c.Format), ID: c.ID, Cluster: c.Cluster, Time: c.Time, Clock: c.Clock, Previous: c.Previous,
 		Began: c.Began, Ended: c.Ended, Key: c.Key, CatalogFrom: c.CatalogFrom, Hold: c.Hold, KeepSeconds: c.KeepSeconds,
 	}
 	for _, x := range c.Collections {

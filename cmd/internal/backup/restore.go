@@ -25,8 +25,7 @@ type Target interface {
 	SetBalance(ctx context.Context, mode client.Balance) error
 	Topology(ctx context.Context) (*client.Topology, error)
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
-	// ForgetDefinitions deletes the index definitions that MongoDB's port still has under a collection's name.
-	ForgetDefinitions(ctx context.Context, collection string) error
+	CreateView(ctx context.Context, v client.View) error
 	SetAudit(ctx context.Context, collection string, a client.Audited) error
 	CreateIndex(ctx context.Context, collection string, x client.Index) error
 	// AwaitIndex returns when the index is complete; ErrDuplicate: it cannot be.
@@ -75,8 +74,6 @@ func (e *MomentError) Error() string { return e.text }
 type part struct {
 	Collection
 	files []File
-	// filter maps each record to the one to write, or to nil; nil: all are written as they are.
-	filter func(*Record) (*Record, error)
 }
 
 // notes are the collections of what nodes remember for themselves: the sessions of MongoDB's drivers, and
@@ -112,38 +109,28 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 	if err != nil {
 		return nil, err
 	}
+	if err := p.foldStored(ctx, s, all, o); err != nil {
+		return nil, err
+	}
+	p.views = slices.DeleteFunc(p.views, func(v api.View) bool { // a collection hides a view of its name
+		return p.has(v.Name) || len(o.Collections) > 0 && !slices.Contains(o.Collections, v.Name)
+	})
 	for _, name := range o.Collections {
-		if !p.has(name) {
+		if !p.has(name) && !slices.ContainsFunc(p.views, func(v api.View) bool { return v.Name == name }) {
 			return nil, &MomentError{fmt.Sprintf("the backups have no collection %s as of %s", name, when(p.at))}
 		}
 	}
-	// Index definitions come last, and merge with those that the cluster has for other collections.
-	var definitions *part
-	if i := slices.IndexFunc(p.parts, func(x part) bool { return x.Name == indexDefinitions }); i >= 0 && len(o.Collections) == 0 {
-		definitions = new(p.parts[i])
-		p.parts = slices.Delete(p.parts, i, i+1)
-	} else if i < 0 && len(o.Collections) > 0 && !o.NoIndexes {
-		if definitions, err = p.definitions(all, o); err != nil {
-			return nil, err
-		}
-	}
-	if o.Into != "" {
-		if len(p.parts) != 1 {
-			return nil, fmt.Errorf("only one collection can have the new name %s, not %d", o.Into, len(p.parts))
-		}
+	switch n := len(p.parts) + len(p.views); {
+	case o.Into == "":
+	case n != 1:
+		return nil, fmt.Errorf("only one collection can have the new name %s, not %d", o.Into, n)
+	case len(p.views) == 1:
+		p.views[0].Name = o.Into
+	default:
 		p.parts[0].Name = o.Into
 	}
-	var files []File
-	if definitions != nil {
-		files = slices.Clone(definitions.files)
-	}
-	for i := range p.parts {
-		files = append(files, p.parts[i].files...)
-	}
-	for _, f := range files {
-		if err := f.check(ctx, s, func(int64) {}); err != nil {
-			return nil, err
-		}
+	if err := checkFiles(ctx, s, p.parts); err != nil {
+		return nil, err
 	}
 	r := &restoring{RestoreOptions: o, store: s, to: to, out: &Restored{At: p.at, Incomplete: p.incomplete}, exists: map[string]bool{}}
 	if err := r.prepare(ctx, p); err != nil {
@@ -154,12 +141,23 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
 		}
 	}
-	if definitions != nil {
-		if err := r.definitions(ctx, definitions); err != nil {
-			return r.out, fmt.Errorf("%s: %w", indexDefinitions, err)
+	for _, v := range p.views {
+		if err := to.CreateView(ctx, client.ViewOf(v)); err != nil {
+			return r.out, err
 		}
 	}
 	return r.out, restoreAccess(ctx, to, p.catalog, o)
+}
+
+func checkFiles(ctx context.Context, s Store, parts []part) error {
+	for i := range parts {
+		for _, f := range parts[i].files {
+			if err := f.check(ctx, s, func(int64) {}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // restoring is one run of Restore.
@@ -216,11 +214,6 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 
 // collection restores one collection: options, documents, indexes, auditing.
 func (r *restoring) collection(ctx context.Context, p *part) error {
-	if !r.exists[p.Name] && r.exists[indexDefinitions] {
-		if err := r.to.ForgetDefinitions(ctx, p.Name); err != nil && !denied(err) {
-			return err
-		}
-	}
 	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client()); err != nil {
 		return err
 	}
@@ -234,28 +227,6 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 	}
 	if err == nil {
 		r.out.Collections++
-	}
-	return err
-}
-
-// definitions restores the index definitions that MongoDB's clients list.
-func (r *restoring) definitions(ctx context.Context, p *part) error {
-	if p.filter == nil {
-		return r.collection(ctx, p)
-	}
-	filter, created := p.filter, r.exists[p.Name]
-	p.filter = func(record *Record) (*Record, error) {
-		record, err := filter(record)
-		if err == nil && record != nil && !created {
-			created = true
-			_, err = r.to.CreateCollection(ctx, p.Name, p.Options.Client())
-		}
-		return record, err
-	}
-	_, err := r.documents(ctx, p)
-	if denied(err) {
-		r.Say("not restored: the index definitions that MongoDB clients list: %v", err)
-		return nil
 	}
 	return err
 }
@@ -314,10 +285,7 @@ func (r *restoring) documents(ctx context.Context, p *part) (written int64, err 
 	}
 	for err == nil && ctx.Err() == nil {
 		var record *Record
-		if record, err = m.at(uint64(at)); err == nil && p.filter != nil {
-			record, err = p.filter(record)
-		}
-		if err != nil || record == nil {
+		if record, err = m.at(uint64(at)); err != nil || record == nil {
 			continue
 		}
 		batch = append(batch, record)

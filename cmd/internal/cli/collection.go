@@ -12,15 +12,13 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/api"
-	mongodb "github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
 func (a *app) collectionCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "collection", Category: "Collections",
-		Usage: "create, list, show and drop collections",
+		Usage: "create, alter, list, show and drop collections",
 		Description: `The first write to a collection, or its first index, creates it with default
 options. Create it explicitly to set other options.
 
@@ -32,7 +30,7 @@ Examples:
 			{
 				Name: "create", ArgsUsage: "COLLECTION",
 				Usage: "create a collection with options",
-				Description: `Creates a collection. Its options cannot be changed later. The command succeeds if
+				Description: `Creates a collection. Only the retention can be changed later. The command succeeds if
 the collection already exists with the same options; different options are a
 conflict.
 
@@ -60,6 +58,21 @@ Examples:
 					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
 				),
 				Action: a.collectionCreate,
+			},
+			{
+				Name: "alter", ArgsUsage: "COLLECTION",
+				Usage: "change how long a collection keeps earlier versions",
+				Description: `Changes the given options and keeps the others. A longer retention does not bring
+back versions that have expired.
+
+Examples:
+  idb collection alter drafts --retention 72h --keep-versions 5
+  idb collection alter drafts --retention default`,
+				Flags: clientFlags(
+					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long to keep earlier versions, forever, or default"},
+					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
+				),
+				Action: a.collectionAlter,
 			},
 			{
 				Name:  "list",
@@ -95,7 +108,7 @@ Examples:
 				Action: a.collectionDrop,
 			},
 		},
-	}}
+	}, a.viewCommand()}
 }
 
 func (a *app) collectionCreate(c *cli.Context) error {
@@ -103,17 +116,50 @@ func (a *app) collectionCreate(c *cli.Context) error {
 	for _, fields := range c.StringSlice("unique") {
 		opts.Unique = append(opts.Unique, client.Unique{Fields: strings.Split(fields, ",")})
 	}
-	if v := c.String("retention"); v == "forever" {
-		opts.RetentionSeconds = client.RetainForever
-	} else if v != "" {
-		d, err := time.ParseDuration(v)
-		if err != nil || d < time.Second {
-			return usagef("idb collection create: --retention %q: expected forever or a duration of at least 1s, such as 720h", v)
-		}
-		opts.RetentionSeconds = uint64(d / time.Second)
+	var err error
+	if opts.RetentionSeconds, err = retentionOf(c); err != nil {
+		return err
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		info, err := db.CreateCollection(ctx, c.Args().First(), opts)
+		if err != nil {
+			return err
+		}
+		return a.line(newCollectionView(info))
+	})
+}
+
+// retentionOf returns --retention in seconds; 0 is the cluster's.
+func retentionOf(c *cli.Context) (uint64, error) {
+	v := c.String("retention")
+	switch d, err := time.ParseDuration(v); {
+	case v == "" || v == "default":
+		return 0, nil
+	case v == "forever":
+		return client.RetainForever, nil
+	case err == nil && d >= time.Second:
+		return uint64(d / time.Second), nil
+	}
+	return 0, usagef("idb collection %s: --retention %q: expected forever or a duration of at least 1s, such as 720h", c.Command.Name, v)
+}
+
+func (a *app) collectionAlter(c *cli.Context) error {
+	var changes client.CollectionChanges
+	seconds, err := retentionOf(c)
+	if err != nil {
+		return err
+	}
+	if c.IsSet("retention") {
+		changes.RetentionSeconds = &seconds
+	}
+	if c.IsSet("keep-versions") {
+		changes.RetentionVersions = new(uint32(min(c.Uint("keep-versions"), 1<<32-1)))
+	}
+	if changes == (client.CollectionChanges{}) {
+		return usagef("idb collection alter: give --retention or --keep-versions")
+	}
+	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		info, err := db.AlterCollection(ctx, c.Args().First(), changes)
 		if err != nil {
 			return err
 		}
@@ -311,9 +357,6 @@ func (a *app) collectionDrop(c *cli.Context) error {
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		if err := db.DropCollection(ctx, name); err != nil {
-			return err
-		}
-		if err := mongodb.ForgetIndexes(ctx, db, name); err != nil && !hasCode(err, api.CodeNotAllowed) {
 			return err
 		}
 		a.say("dropped %s", name)

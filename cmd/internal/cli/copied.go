@@ -118,8 +118,8 @@ func parseCopiedJSON(text []byte) (o client.CollectionOptions, err error) {
 	return o, nil
 }
 
-// catalog is what import needs to know and change of collections.
-type catalog interface {
+// collectionCreator is what import needs to know and change of collections.
+type collectionCreator interface {
 	DescribeCollection(ctx context.Context, name string) (client.CollectionInfo, error)
 	CreateCollection(ctx context.Context, name string, o client.CollectionOptions) (client.CollectionInfo, error)
 	Settings(ctx context.Context) (client.Settings, error)
@@ -128,7 +128,7 @@ type catalog interface {
 // restoreOptions gives the collection that an import is about to fill the
 // options of the one that was exported. One that exists keeps its own, and
 // report says what differs.
-func restoreOptions(ctx context.Context, db catalog, name string, firstLine []byte, report func(string, ...any)) error {
+func restoreOptions(ctx context.Context, db collectionCreator, name string, firstLine []byte, report func(string, ...any)) error {
 	want, found, bad := parseCopied(firstLine)
 	if !found {
 		return nil
@@ -138,7 +138,7 @@ func restoreOptions(ctx context.Context, db catalog, name string, firstLine []by
 
 // createLike is restoreOptions with options that are known, or bad, which says
 // why they are not.
-func createLike(ctx context.Context, db catalog, name string, want client.CollectionOptions, bad error, report func(string, ...any)) error {
+func createLike(ctx context.Context, db collectionCreator, name string, want client.CollectionOptions, bad error, report func(string, ...any)) error {
 	info, err := db.DescribeCollection(ctx, name)
 	if hasCode(err, api.CodeCollectionNotFound) {
 		if bad != nil {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // checkIndexes finds indexes that have no effect, and those that a rebuild corrects.
@@ -20,16 +22,12 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 			continue
 		}
 		built, err := db.Collection(c.Name).Indexes(ctx)
-		var unbuilt []mongodb.UnbuiltIndex
-		if err == nil {
-			unbuilt, err = mongodb.UnbuiltIndexes(ctx, db, c.Name, built)
-		}
 		if e := (*client.Error)(nil); errors.As(err, &e) && e.Code == api.CodeNotAllowed {
 			denied++
 		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			return nil, err
 		}
-		all = append(all, judgeIndexes(c.Name, built, unbuilt)...)
+		all = append(all, judgeIndexes(c.Name, built)...)
 	}
 	if denied > 0 {
 		all = append(all, finding{What: fmt.Sprintf("the indexes of %d of the collections were not fully checked: permission denied", denied)})
@@ -37,28 +35,40 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 	return all, nil
 }
 
-func judgeIndexes(collection string, built []client.IndexInfo, unbuilt []mongodb.UnbuiltIndex) (all []finding) {
+func judgeIndexes(collection string, built []client.IndexInfo) (all []finding) {
 	for i := range built {
 		spec := built[i].Wire().Spec
-		if why := index.Outdated(&spec); why != "" && built[i].Failed == "" {
+		if why := index.Outdated(&spec); why != "" && built[i].Failed == "" && !built[i].Unbuilt {
 			all = append(all, finding{
 				fmt.Sprintf("index %s of %s should be rebuilt: %s", spec.Name, collection, why),
 				fmt.Sprintf("after idb cluster finalize: idb index drop %s %s, then create it again", shellWord(collection), shellWord(spec.Name)),
 			})
 		}
 	}
-	for _, x := range unbuilt {
+	for _, x := range built {
+		wanted := catalog.Index(x.Definition)
+		isSet, _ := doc.Field(x.Definition, "unique")
+		unique, _ := isSet.Bool()
+		_, expires := doc.Field(x.Definition, "expireAfterSeconds")
+		served := slices.ContainsFunc(built, func(other client.IndexInfo) bool {
+			twin := other.Wire().Spec
+			twin.Name = wanted.Spec.Name
+			return !other.Unbuilt && twin.Equal(&wanted.Spec)
+		})
+		if !x.Unbuilt || served || wanted.Unbuilt && !unique && !expires { // text and geospatial indexes are never built
+			continue
+		}
 		f := finding{
 			fmt.Sprintf("index %s of %s is defined but not built", x.Name, collection),
-			"after idb cluster finalize, run its createIndexes command again, or remove it with dropIndexes",
+			"after idb cluster finalize, run its createIndexes command again, or remove it with idb index drop",
 		}
 		switch {
-		case x.Unique:
+		case unique:
 			f.What += ": it does not reject duplicates"
-		case x.Expires:
+		case expires:
 			f.What += ": documents do not expire"
 		}
-		if !x.Buildable {
+		if wanted.Unbuilt {
 			f.Do = "remove it with dropIndexes, and create one without text, geospatial or hashed fields"
 		}
 		all = append(all, f)

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // TestDoctorIndexes: the doctor names indexes to rebuild and those without effect. A restore and an
@@ -50,7 +50,7 @@ func TestDoctorIndexes(t *testing.T) {
 			t.Errorf("after %v:\n%s", words, out)
 		}
 	}
-	must(db.Collection(mongodb.KeptIndexes).Put(t.Context(), "shop.c/text", client.D{"definition": `{"v":2,"key":{"t":"text"},"name":"text","unique":true}`}))
+	must(db.Collection(catalog.StoredIndexes).Put(t.Context(), "shop.c/text", client.D{"definition": `{"v":2,"key":{"t":"text"},"name":"text","unique":true}`}))
 	_, out, _ := runCLI(t, "", []string{"IDB_ADDR=" + addr}, "doctor")
 	if !strings.Contains(out, outdated) || !strings.Contains(out, "index text of shop.c is defined but not built: it does not reject duplicates") {
 		t.Error(out)

@@ -25,7 +25,7 @@ import (
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 func (a *app) transferCommands() []*cli.Command {
@@ -129,13 +129,21 @@ func (a *app) export(c *cli.Context) error {
 // exportFolder writes the named collections and views, or all of them.
 func (e *exporter) exportFolder(ctx context.Context, folder string, names []string) (incomplete error) {
 	all := len(names) == 0
-	views, err := mongodb.Views(ctx, e.db)
-	if hasCode(err, api.CodeNotAllowed) {
-		if all {
-			incomplete = withCode(exitIncomplete, fmt.Errorf("views were not exported (name the collections to export only those): %w", err))
-		}
-	} else if err != nil {
+	listed, err := e.db.Views(ctx)
+	if err != nil && !hasCode(err, api.CodeUnsupported) {
 		return err
+	}
+	outdated := err // the server predates descriptors
+	views := map[string]doc.Raw{}
+	for _, v := range listed {
+		_, on := catalog.Namespace(v.On)
+		pipeline, _ := v.Pipeline.(doc.Raw)
+		collation, _ := v.Collation.(doc.Raw)
+		if v.On != "" {
+			views[v.Name] = catalog.ViewOptions(on, pipeline, collation)
+		} else if all || slices.Contains(names, v.Name) {
+			incomplete = withCode(exitIncomplete, fmt.Errorf("the view %s was not exported: permission denied (name the collections to export only those)", v.Name))
+		}
 	}
 	if all {
 		infos, err := e.db.Collections(ctx)
@@ -144,7 +152,10 @@ func (e *exporter) exportFolder(ctx context.Context, folder string, names []stri
 		}
 		names = slices.Collect(maps.Keys(views))
 		for _, info := range infos {
-			if !info.Dropping && !slices.Contains([]string{mongodb.KeptIndexes, mongodb.KeptViews, liveStates}, info.Name) && !backup.LeftOut(info.Name) {
+			if catalog.IsStored(info.Name) && outdated != nil {
+				incomplete = withCode(exitIncomplete, fmt.Errorf("the definitions in %s were not exported: %w", info.Name, outdated))
+			}
+			if !info.Dropping && !catalog.IsStored(info.Name) && info.Name != liveStates && !backup.LeftOut(info.Name) {
 				names = append(names, info.Name)
 			}
 		}
@@ -155,13 +166,6 @@ func (e *exporter) exportFolder(ctx context.Context, folder string, names []stri
 	files := newFolderNames(folder)
 	for _, name := range names {
 		view := views[name]
-		if view != nil { // a collection of the same name hides the view
-			if _, err := e.db.DescribeCollection(ctx, name); err == nil {
-				view = nil
-			} else if !hasCode(err, api.CodeCollectionNotFound) {
-				return err
-			}
-		}
 		ending := exportEndings[e.format]
 		if view != nil {
 			ending = metadataEnding
@@ -257,40 +261,27 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 	}
 	collection := e.coll.Name()
 	var infos []client.IndexInfo
-	var stored []doc.Raw
 	err := e.ask(ctx, func() (err error) {
-		if infos, err = e.coll.Indexes(ctx); err != nil {
-			return err
-		}
-		if stored, err = mongodb.Indexes(ctx, e.db, collection); hasCode(err, api.CodeNotAllowed) {
-			e.report("%s: indexes are exported as native ones, without text and geospatial definitions: %s", collection, oneLine(err))
-			return nil
-		}
+		infos, err = e.coll.Indexes(ctx)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	var actual []client.IndexInfo
+	file := metadataFile{Type: "collection", Own: new(copiedOf(o))}
+	var defined []doc.Raw
 	for _, x := range infos {
 		if x.Failed != "" {
 			e.report("%s: index %s is skipped because its build failed", collection, x.Name)
 			continue
 		}
-		actual = append(actual, x)
-	}
-	// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
-	stored = slices.DeleteFunc(stored, func(index doc.Raw) bool {
-		return slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) })
-	})
-	defined, native, err := mongodb.ExportIndexes(stored, actual)
-	if err != nil {
-		return err
-	}
-	own := copiedOf(o)
-	file := metadataFile{Type: "collection", Own: &own}
-	for _, x := range native {
-		file.Native = append(file.Native, nativeIndexOf(x.Index))
+		wire := x.Wire()
+		index := catalog.Definition(&wire)
+		defined = append(defined, index)
+		// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
+		if !catalog.Defined(&wire) || slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) }) {
+			file.Native = append(file.Native, nativeIndexOf(x.Index))
+		}
 	}
 	unique, err := uniqueFieldIndexes(o.Unique, defined)
 	if err != nil {

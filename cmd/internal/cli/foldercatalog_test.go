@@ -136,7 +136,7 @@ func TestImportDumpCatalog(t *testing.T) {
 func TestNativeIndexHasEveryField(t *testing.T) {
 	for field := range reflect.TypeFor[client.Index]().Fields() {
 		// An import builds an index by the current rules, whatever its version was.
-		if _, ok := reflect.TypeFor[nativeIndex]().FieldByName(field.Name); !ok && field.Name != "Version" {
+		if _, ok := reflect.TypeFor[nativeIndex]().FieldByName(field.Name); !ok && field.Name != "Version" && field.Name != "Definition" && field.Name != "Unbuilt" { // those two are in "indexes"
 			t.Errorf("nativeIndex lacks the field %s", field.Name)
 		}
 	}

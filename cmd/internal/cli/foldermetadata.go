@@ -47,17 +47,13 @@ type nativeIndex struct {
 	Project     string   `json:"project,omitempty"`
 	Include     []string `json:"include,omitempty"`
 	Version     uint32   `json:"version,omitempty"` // absent: the latest
+	Kind        string   `json:"kind,omitempty"`
 }
 
 func nativeIndexOf(x client.Index) nativeIndex {
-	text := func(v any) string {
-		if raw, ok := v.(doc.Raw); ok {
-			return string(doc.Form2.AppendJSON(nil, raw))
-		}
-		return ""
-	}
+	text := func(v any) string { return string(jsonOf(v)) }
 	return nativeIndex{
-		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global, Include: x.Include, Version: x.Version,
+		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global, Include: x.Include, Version: x.Version, Kind: x.Kind,
 		Expire: x.Expire, ExpireAfter: int64(x.ExpireAfter / time.Second), Where: text(x.Where), Collation: text(x.Collation), Project: text(x.Project),
 	}
 }
@@ -73,16 +69,13 @@ func (n nativeIndex) create(ctx context.Context, coll *client.Collection) (err e
 		return raw
 	}
 	x := client.Index{
-		Name: n.Name, Fields: n.Fields, Sparse: n.Sparse, Hidden: n.Hidden, Unique: n.Unique, Global: n.Global, Include: n.Include, Version: n.Version,
+		Name: n.Name, Fields: n.Fields, Sparse: n.Sparse, Hidden: n.Hidden, Unique: n.Unique, Global: n.Global, Include: n.Include, Version: n.Version, Kind: n.Kind,
 		Expire: n.Expire, ExpireAfter: time.Duration(n.ExpireAfter) * time.Second, Where: value(n.Where), Collation: value(n.Collation), Project: value(n.Project),
 	}
-	if err == nil {
-		_, err = coll.CreateIndex(ctx, x)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = coll.AwaitIndex(ctx, x.Name)
-	}
-	return err
+	return buildIndex(ctx, coll, x)
 }
 
 // uniqueFieldIndexes returns the definition of the _id index and of a sparse unique index for each unique field.
@@ -224,9 +217,12 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 		return nil, err
 	}
 	m := &dumpMetadata{}
-	if own, ok := doc.Field(raw, "idb"); ok {
-		m.own = true
-		if m.options, err = parseCopiedJSON(own.JSON()); err != nil {
+	if _, m.own = doc.Field(raw, "idb"); m.own {
+		var exact struct{ IDB json.RawMessage } // a retention of forever is no number of Extended JSON
+		if err := json.Unmarshal(text, &exact); err != nil {
+			return nil, err
+		}
+		if m.options, err = parseCopiedJSON(exact.IDB); err != nil {
 			return nil, fmt.Errorf("the options %w", err)
 		}
 	}
@@ -283,7 +279,7 @@ func (m *dumpMetadata) apply(ctx context.Context, db *client.DB, collection stri
 			missing = append(missing, fmt.Sprintf("index %s was not created: %s", x.Name, oneLine(err)))
 		}
 	}
-	problems, err := mongodb.AddIndexes(ctx, db, collection, m.indexes)
+	problems, err := addIndexes(ctx, db.Collection(collection), m.indexes)
 	for _, problem := range problems {
 		missing = append(missing, oneLine(problem))
 	}

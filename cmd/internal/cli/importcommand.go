@@ -16,7 +16,6 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
 func (a *app) importCommand() *cli.Command {
@@ -449,7 +448,11 @@ func (m *importer) loadView(ctx context.Context, name string, options doc.Raw) e
 		m.say("%s: view would be created", name)
 		return nil
 	}
-	err := mongodb.SetView(ctx, m.db, name, options, m.onConflict == conflictReplace)
+	create := m.db.CreateView
+	if m.onConflict == conflictReplace {
+		create = m.db.ReplaceView
+	}
+	err := create(ctx, importedView(name, options))
 	if err == nil {
 		m.say("%s: view created", name)
 	} else if ctx.Err() == nil {

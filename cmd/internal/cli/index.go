@@ -10,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/doc"
 )
 
 func (a *app) indexCommands() []*cli.Command {
@@ -191,6 +190,7 @@ type indexView struct {
 	Collation json.RawMessage `json:"collation,omitempty"`
 	Project   json.RawMessage `json:"project,omitempty"`
 	Failed    string          `json:"failed,omitempty"`
+	Unbuilt   bool            `json:"unbuilt,omitempty"`
 	CreatedAt string          `json:"createdAt"`
 	Complete  bool            `json:"complete"`
 	Groups    []groupProgress `json:"groups,omitempty"`
@@ -209,21 +209,14 @@ type groupProgress struct {
 }
 
 func newIndexView(i *client.IndexInfo) indexView {
-	v := indexView{Name: i.Name, Fields: i.Fields, Include: i.Include, Sparse: i.Sparse, Hidden: i.Hidden, Unique: i.Unique, Global: i.Global, Failed: i.Failed, CreatedAt: timeText(i.CreatedAt), Complete: i.Building == 0 && i.Failed == "", progress: i.Groups}
+	v := indexView{Name: i.Name, Fields: i.Fields, Include: i.Include, Sparse: i.Sparse, Hidden: i.Hidden, Unique: i.Unique, Global: i.Global, Failed: i.Failed, CreatedAt: timeText(i.CreatedAt), Complete: i.Building == 0 && i.Failed == "" && !i.Unbuilt, progress: i.Groups}
 	for _, g := range i.Groups {
 		v.Groups = append(v.Groups, groupProgress{fmt.Sprintf("g%d", g.Group), g.Built, g.Documents, g.Done, traitsText(g.Traits), g.Error})
 	}
 	if i.Expire {
 		v.Expires = i.ExpireAfter.String()
 	}
-	for _, part := range []struct {
-		from any
-		to   *json.RawMessage
-	}{{i.Where, &v.Where}, {i.Collation, &v.Collation}, {i.Project, &v.Project}} {
-		if raw, ok := part.from.(doc.Raw); ok {
-			*part.to = doc.Form2.AppendJSON(nil, raw)
-		}
-	}
+	v.Where, v.Collation, v.Project, v.Unbuilt = jsonOf(i.Where), jsonOf(i.Collation), jsonOf(i.Project), i.Unbuilt
 	return v
 }
 
@@ -299,6 +292,8 @@ func indexTable(views []indexView) table {
 		switch {
 		case views[i].Failed != "":
 			state = "failed: " + views[i].Failed
+		case views[i].Unbuilt:
+			state = "not built"
 		case !views[i].Complete:
 			state = "building"
 		}

@@ -32,7 +32,10 @@ func (m *liveCopy) settle(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		failures, err := mongodb.SetIndexes(ctx, m.db, p.name, defined)
+		if err := reduceIndexes(ctx, m.db.Collection(p.name), defined); err != nil {
+			return err
+		}
+		failures, err := addIndexes(ctx, m.db.Collection(p.name), defined)
 		if err != nil {
 			return err
 		}
@@ -85,7 +88,7 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 					return err
 				}
 			}
-			if err := mongodb.SetView(ctx, m.db, c.name, options, true); err != nil {
+			if err := m.db.ReplaceView(ctx, importedView(c.name, options)); err != nil {
 				problems = append(problems, fmt.Sprintf("view %s was not created: %s", c.name, oneLine(err)))
 			}
 		case "collection":
@@ -115,7 +118,7 @@ func unsupportedOptionsText(names []string) string {
 }
 
 func (m *liveCopy) dropView(ctx context.Context, name string) error {
-	if err := mongodb.DropView(ctx, m.db, name); err != nil {
+	if err := m.db.DropView(ctx, name); err != nil && !hasCode(err, api.CodeCollectionNotFound) {
 		return err
 	}
 	m.mark.Views = slices.DeleteFunc(m.mark.Views, func(view string) bool { return view == name })
@@ -135,7 +138,7 @@ func (m *liveCopy) wantedIndexes(ctx context.Context, p *livePart) ([]doc.Raw, e
 		if m.once && slices.ContainsFunc(p.state.TTL, func(t liveTTL) bool { return t.Index == indexName(index) }) {
 			continue
 		}
-		defined[i], p.deferredTTL = mongodb.WithoutTTL(index), true
+		defined[i], p.deferredTTL = withoutTTL(index), true
 	}
 	return defined, err
 }

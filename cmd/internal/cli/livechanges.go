@@ -266,9 +266,6 @@ func (m *liveCopy) dropped(ctx context.Context, p *livePart) error {
 	if err := m.db.DropCollection(ctx, p.name); err != nil && !hasCode(err, api.CodeCollectionNotFound) {
 		return err
 	}
-	if err := mongodb.ForgetIndexes(ctx, m.db, p.name); err != nil {
-		return err
-	}
 	delete(m.parts, p.name)
 	for key, c := range m.late {
 		if c.part == p {
@@ -450,7 +447,7 @@ func (m *liveCopy) overcome(ctx context.Context, reached func(driver.Timestamp) 
 		if err != nil {
 			return err
 		}
-		if err := mongodb.ReduceIndexes(ctx, m.db, p.name, defined); err != nil {
+		if err := reduceIndexes(ctx, m.db.Collection(p.name), defined); err != nil {
 			return err
 		}
 		p.unsettled = true

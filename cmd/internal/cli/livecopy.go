@@ -21,7 +21,6 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
 // liveCopy copies what a MongoDB server has while others write there:
@@ -382,7 +381,7 @@ func (m *liveCopy) takeOver(ctx context.Context, p *livePart) error {
 	if m.replace {
 		p.state.Prune = true
 		// Until settle, for documents that go may have unique values of those that come.
-		if _, err := mongodb.SetIndexes(ctx, m.db, p.name, nil); err != nil {
+		if err := reduceIndexes(ctx, m.db.Collection(p.name), nil); err != nil {
 			return err
 		}
 	}

@@ -168,7 +168,7 @@ func TestRestoreDefinitions(t *testing.T) {
 	r.run("backup create %s", dir)
 
 	r.run("backup restore %s --at %s --collection shop.orders --into shop.before", dir, good)
-	r.run("collection drop shop.orders --yes") // which leaves its definitions
+	r.run("collection drop shop.orders --yes")
 	r.run("backup restore %s --at %s --collection shop.orders", dir, good)
 	fresh, bare := newRestoreRig(t), newRestoreRig(t)
 	fresh.run("backup restore %s --at %s", dir, good)
@@ -319,7 +319,7 @@ func TestRestorePermissions(t *testing.T) {
 	}
 	r.env = append(r.env, "IDB_USER=owner", "IDB_PASSWORD_FILE="+dir+"/password")
 	said := r.run("backup restore %s/b --collection shop.orders --into shop.old", dir)
-	if got := r.run("get shop.old a"); !strings.Contains(got, `"_version":2`) || !strings.Contains(said, "not restored: the index definitions") {
+	if got := r.run("get shop.old a"); !strings.Contains(got, `"_version":2`) || strings.Contains(said, "not restored") || !strings.Contains(r.run("index list shop.old"), "n_1") {
 		t.Errorf("%s\n%s", got, said)
 	}
 }

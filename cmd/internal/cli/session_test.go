@@ -344,7 +344,7 @@ func TestSession(t *testing.T) {
 	step("export", "sales")
 	step("export", "shop.orders", "--format", "extjson")
 	step("collection", "show", "shop.orders")
-	step("export", "system.indexes")
+	step("index", "list", "shop.orders")
 
 	note("transactions")
 	step("txn", "list")

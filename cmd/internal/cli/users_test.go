@@ -24,6 +24,7 @@ func TestFewRights(t *testing.T) {
 	}
 	run(exitOK, "", "put", "shop.orders", "a", "{}")
 	run(exitOK, "", "put", "system.indexes", "shop.orders/n_1", `{"definition":"{\"key\":{\"n\":1},\"name\":\"n_1\"}"}`)
+	run(exitOK, "", "put", "other", "a", "{}")
 	run(exitOK, "", "user", "create", "ada", "--role", "admin", "--password-file", password)
 	env = append(env, "IDB_PASSWORD_FILE="+password, "IDB_USER=ada")
 	run(exitOK, "", "role", "grant", "sales", "read,write,manage", "--on", "shop.orders")
@@ -32,13 +33,13 @@ func TestFewRights(t *testing.T) {
 	run(exitOK, "", "user", "create", "bob", "--role", "sales", "--password-file", password)
 
 	env = append(env, "IDB_USER=bob")
-	run(exitOK, "shop.orders: indexes are exported as native ones, without text and geospatial definitions: ", "export", "shop.orders", "--folder", dir, "--format", "bson")
+	run(exitOK, "exported", "export", "shop.orders", "--folder", dir, "--format", "bson")
 	run(exitOK, "", "import", "--folder", dir, "shop.orders")
 	run(exitOK, "", "collection", "drop", "shop.orders", "--yes")
 
 	var said strings.Builder
 	s := &shell{app: &app{Process: Process{Environ: []string{"IDB_USER=ada"}, Err: &said, password: "secret"}}, addr: addr, screen: &said}
-	if err := s.run(t.Context(), "count system.indexes"); err != nil || said.String() != "1\n" {
+	if err := s.run(t.Context(), "count other"); err != nil || said.String() != "1\n" {
 		t.Errorf("a shell whose user has typed the password: %v, %s", err, said.String())
 	}
 }

@@ -75,7 +75,9 @@ var decisions = map[api.Kind]struct {
 	api.KindHold:             {&api.HoldRequest{Seconds: 1}, "read"},
 	api.KindCreateIndex:      {&api.CreateIndexRequest{Collection: "secret"}, "manage"},
 	api.KindChangeIndex:      {&api.ChangeIndexRequest{Collection: "secret"}, "manage"},
-	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read"},
+	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read|manage"},
+	api.KindAlter:            {&api.AlterRequest{Name: "secret"}, "manage"},
+	api.KindDescribe:         {&api.DescribeRequest{}, anyUser}, // definitions: TestOneCatalog
 	api.KindQueries:          {&api.QueriesRequest{}, "operate|monitor"},
 	api.KindRunning:          {&api.RunningRequest{}, "operate|monitor"},
 	api.KindAccess:           {&api.AccessRequest{Change: api.AccessDropUser}, "users"}, // the own list: TestPrefixes

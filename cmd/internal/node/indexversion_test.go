@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/catalog"
 )
 
 // TestIndexVersions: an index keeps the rules of its version, also after a restart, and the current
@@ -69,23 +69,24 @@ func TestUnbuiltIndexes(t *testing.T) {
 	const compound = `{"v":2,"key":{"a":1,"_id":1},"name":"compound"}`
 	mongoAnswers(t, ask, []answer{{`{"createIndexes":"c","indexes":[{"key":{"b":1},"name":"b"},{"key":{"at":"2dsphere"},"name":"geo"}]}`, `"ok":1.0`}})
 	for name, definition := range map[string]string{"compound": compound, "text": `{"v":2,"key":{"t":"text"},"name":"text","unique":true}`} {
-		if _, err := db.Collection(mongo.KeptIndexes).Put(t.Context(), "shop.c/"+name, client.D{"definition": definition}); err != nil {
+		if _, err := db.Collection(catalog.StoredIndexes).Put(t.Context(), "shop.c/"+name, client.D{"definition": definition}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	check := func(want ...mongo.UnbuiltIndex) {
+	check := func(want ...string) {
 		t.Helper()
-		built, err := db.Collection("shop.c").Indexes(t.Context())
-		if err != nil {
-			t.Fatal(err)
+		all, err := db.Collection("shop.c").Indexes(t.Context())
+		var got []string
+		for _, x := range all {
+			if x.Unbuilt {
+				got = append(got, x.Name)
+			}
 		}
-		got, err := mongo.UnbuiltIndexes(t.Context(), db, "shop.c", built)
-		if err != nil || len(got) != len(want) || slices.ContainsFunc(want, func(x mongo.UnbuiltIndex) bool { return !slices.Contains(got, x) }) {
-			t.Errorf("%+v, %v; want %+v", got, err, want)
+		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%q, %v; want %q", got, err, want)
 		}
 	}
-	text := mongo.UnbuiltIndex{Name: "text", Unique: true}
-	check(text, mongo.UnbuiltIndex{Name: "compound", Buildable: true})
+	check("compound", "geo", "text")
 	mongoAnswers(t, ask, []answer{{`{"createIndexes":"c","indexes":[` + compound + `]}`, `"ok":1.0`}})
-	check(text)
+	check("geo", "text")
 }

@@ -110,6 +110,7 @@ var (
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
 	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
+	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
@@ -275,6 +276,8 @@ var table = []row{
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},
 	{mutant.UniqueUnheard, "groups take writes that do not know a unique index", uniqueUnheard, `a write of before`, 3},
+	{mutant.DescriptorUnfenced, "groups take writes that have not seen a change of the descriptor", laggingNode, `before any group has it`, 3},
+	{mutant.DescriptorUnconfirmed, "a change of the descriptor is acknowledged before the groups have it", laggingNode, `before any group has it`, 3},
 	{mutant.UniqueUnread, "a unique index is complete before its documents were looked at", uniqueBuilt, `two documents have one value`, 3},
 	{mutant.ExpiryUnchecked, "a document expires although it was written since", expiry, `which was written in time`, 3},
 	{mutant.GlobalUntaken, "writes make no entries in global indexes", globalFinds, `, want `, 3},

@@ -337,8 +337,8 @@ func (r *restored) Topology(context.Context) (*client.Topology, error) {
 // Indexes implements backup.Target.
 func (r *restored) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
 
-// ForgetDefinitions implements backup.Target.
-func (r *restored) ForgetDefinitions(context.Context, string) error { return nil }
+// CreateView implements backup.Target.
+func (r *restored) CreateView(context.Context, client.View) error { return nil }
 
 // CreateIndex implements backup.Target.
 func (r *restored) CreateIndex(context.Context, string, client.Index) error { return nil }

@@ -1,0 +1,69 @@
+package api
+
+// Kinds of the catalog.
+const (
+	KindAlter    Kind = 43 // AlterRequest → Descriptor: changes a collection, an index or a view
+	KindDescribe Kind = 44 // DescribeRequest → DescribeReply: describes collections and views
+)
+
+// MaxDefinitionBytes bounds MongoDB's definition of an index.
+const MaxDefinitionBytes = 256 << 10
+
+// Descriptor describes a collection or a view.
+type Descriptor struct {
+	Collection CollectionInfo // of a view, only the Name
+	Version    uint64         // counts the changes of options and indexes, from cluster level 4 on
+	Indexes    []IndexInfo    // oldest first
+	View       *View          // nil: it is a collection
+	Redacted   bool           // the user lacks the permission to see its indexes or its pipeline
+}
+
+// View is a named pipeline. Its stages have MongoDB's meaning on every protocol: the collections
+// that they name belong to the view's database.
+type View struct {
+	Name      string
+	On        string // the collection or view that the pipeline reads
+	Pipeline  []byte // an array of stages, in canonical bytes
+	Collation []byte // empty: none
+}
+
+// AlterRequest changes the catalog, once for each RequestID. The response is the new Descriptor,
+// with only the index that the request names.
+type AlterRequest struct {
+	Name      string
+	Action    AlterAction
+	RequestID RequestID
+	Options   CollectionOptions
+	// SetRetention and SetVersions select the Options that AlterOptions changes.
+	SetRetention bool
+	SetVersions  bool
+	Index        IndexInfo // only Spec, Definition and Unbuilt count
+	View         View      // its Name does not count
+}
+
+// AlterAction is what an AlterRequest does.
+type AlterAction uint8
+
+// The actions. Those that create something also succeed if it exists with the same definition.
+const (
+	AlterCreate           AlterAction = 1 // creates a collection with Options
+	AlterCreateImplicitly AlterAction = 2 // creates a collection as a first write does
+	AlterDrop             AlterAction = 3 // drops a collection or a view
+	AlterOptions          AlterAction = 4
+	AlterCreateIndex      AlterAction = 5 // does not wait for the build
+	AlterDropIndex        AlterAction = 6
+	AlterHideIndex        AlterAction = 7 // sets Index.Spec.Hidden
+	AlterExpireIndex      AlterAction = 8 // sets Index.Spec.ExpireAfter
+	AlterCreateView       AlterAction = 9
+	AlterReplaceView      AlterAction = 10 // creates a view or replaces its definition
+	AlterDropView         AlterAction = 11
+)
+
+// DescribeRequest reads the catalog, with every change that was acknowledged before the request.
+type DescribeRequest struct {
+	Name    string // empty: all collections and views
+	Indexes bool   // include the indexes
+}
+
+// DescribeReply lists collections and views by name.
+type DescribeReply struct{ Descriptors []Descriptor }

@@ -1,0 +1,317 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+)
+
+// A Collection is the descriptor of a collection. From Level4 on, every change counts in its Version.
+// A change that writes must observe is also fenced:
+//
+//	the change begins an Epoch, and every group is Unheard
+//	→ a group applies fsm.SetIndexes, and rejects writes that were routed by an older Epoch
+//	→ IndexHeard → no group is Unheard: the change is acknowledged
+//
+// Only shard groups confirm a change, so a node that is down delays nothing.
+
+// SetOptions changes the retention of a collection. Under one Request it is done once.
+type SetOptions struct {
+	Request             api.RequestID
+	Collection          string
+	Options             api.CollectionOptions
+	Retention, Versions bool // which of the Options it sets
+}
+
+// SetView creates a view, or drops it if View.On is empty. Under one Request it is done once.
+type SetView struct {
+	Request api.RequestID
+	View    api.View
+	Replace bool // another definition of that name is no conflict
+}
+
+// Fold adds the definitions that a system collection stored before Level4, and drops that collection
+// in the same entry. It does nothing if Source was dropped, so it can be repeated.
+type Fold struct {
+	Source  CollectionID
+	Request api.RequestID // its Time is that of the drop
+	Indexes []FoldedIndex
+	Views   []api.View
+}
+
+// FoldedIndex is an unbuilt index. If a built one has its name, that one gets the Definition.
+type FoldedIndex struct {
+	Collection string
+	api.IndexInfo
+}
+
+// IndexInfos lists the built and the unbuilt indexes, oldest first.
+func (c *Collection) IndexInfos() (all []api.IndexInfo) {
+	for i := range c.Indexes {
+		if !c.Indexes[i].Dropped {
+			all = append(all, c.Indexes[i].Info())
+		}
+	}
+	for _, x := range c.Unbuilt {
+		all = insertIndex(all, x)
+	}
+	return all
+}
+
+// insertIndex inserts an index before the first one that was created later.
+func insertIndex(all []api.IndexInfo, x api.IndexInfo) []api.IndexInfo {
+	at := slices.IndexFunc(all, func(other api.IndexInfo) bool { return other.CreatedAt > x.CreatedAt })
+	if at < 0 {
+		at = len(all)
+	}
+	return slices.Insert(slices.Clip(all), at, x)
+}
+
+func (c *Collection) unbuilt(name string) int {
+	return slices.IndexFunc(c.Unbuilt, func(x api.IndexInfo) bool { return x.Spec.Name == name })
+}
+
+// Preview returns the catalog as a command would leave it at the latest level, and the result.
+func (v *View) Preview(c Command) (*View, *Result) {
+	s := *v.State
+	s.Level = LatestLevel
+	r := s.step(c)
+	s.Level = v.Level
+	return NewView(&s), r
+}
+
+// alter counts a change of the collection at i, and returns the copy to make it in.
+func (s *State) alter(i int) *Collection {
+	s.Collections = slices.Clone(s.Collections)
+	s.Catalog++
+	if s.Level >= Level4 {
+		s.Collections[i].Version++
+	}
+	return &s.Collections[i]
+}
+
+// fence makes every group reject writes that have not seen the last change of c.
+func (s *State) fence(c *Collection) *Result {
+	if s.Level >= Level4 && !mutant.On(mutant.DescriptorUnfenced) {
+		s.Epoch++
+		c.Epoch, c.IndexesAt, c.Unheard = s.Epoch, s.Catalog, s.groupIDs()
+	}
+	return &Result{Collection: c.Info()}
+}
+
+func (s *State) groupIDs() []GroupID {
+	ids := make([]GroupID, len(s.Groups))
+	for g := range s.Groups {
+		ids[g] = s.Groups[g].ID
+	}
+	return ids
+}
+
+// descriptorHeard notes that a group has the last change of a collection.
+func (s *State) descriptorHeard(c *IndexHeard) *Result {
+	for i := range s.Collections {
+		have := &s.Collections[i]
+		if have.ID == c.Collection && slices.Contains(have.Unheard, c.Group) && (s.Level < Level4 || c.At >= have.IndexesAt) {
+			r := s.changeIndexes(i, have.Indexes, false)
+			s.Collections[i].Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
+			return r
+		}
+	}
+	return &Result{} // confirmed before, changed again, or dropped
+}
+
+func (s *State) setOptions(c *SetOptions) *Result {
+	i, no := s.collection(c.Collection)
+	if no != nil {
+		return no
+	}
+	options := s.Collections[i].Options
+	if c.Retention {
+		options.RetentionSeconds = c.Options.RetentionSeconds
+	}
+	if c.Versions {
+		options.RetentionVersions = c.Options.RetentionVersions
+	}
+	if err := CheckCollectionOptions(options, s.Level); err != nil {
+		return refuse(api.CodeBadCollection, "%s: %v", c.Collection, err)
+	}
+	if options.Equal(s.Collections[i].Options) {
+		return &Result{Collection: s.Collections[i].Info()}
+	}
+	changed := s.alter(i)
+	changed.Options = options
+	return s.fence(changed)
+}
+
+func (s *State) findView(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Views, name, func(v api.View, name string) int { return strings.Compare(v.Name, name) })
+}
+
+// ViewNamed returns the definition of a view, or nil.
+func (s *State) ViewNamed(name string) *api.View {
+	if i, found := s.findView(name); found {
+		return &s.Views[i]
+	}
+	return nil
+}
+
+func (s *State) setView(c *SetView) *Result {
+	v, old := &c.View, s.ViewNamed(c.View.Name)
+	_, missing := s.collection(v.Name)
+	switch {
+	case v.On == "" && old == nil:
+		return refuse(api.CodeCollectionNotFound, "view %s does not exist", v.Name)
+	case v.On == "":
+	case missing == nil:
+		return refuse(api.CodeCollectionExists, "a collection %s exists (choose another name for the view)", v.Name)
+	case old != nil && !c.Replace && (old.On != v.On || !bytes.Equal(old.Pipeline, v.Pipeline) || !bytes.Equal(old.Collation, v.Collation)):
+		return refuse(api.CodeCollectionExists, "a view %s with a different definition exists (drop or replace it)", v.Name)
+	case old == nil && len(s.Views) >= MaxCollections:
+		return refuse(api.CodeBadCollection, "the cluster has %d views, which is the limit (drop one first)", len(s.Views))
+	}
+	s.Views = slices.Clone(s.Views)
+	s.putView(c.View)
+	s.Catalog++
+	return &Result{}
+}
+
+// putView changes s.Views in place.
+func (s *State) putView(v api.View) {
+	i, found := s.findView(v.Name)
+	if found {
+		s.Views = slices.Delete(s.Views, i, i+1)
+	}
+	if v.On != "" {
+		s.Views = slices.Insert(s.Views, i, v)
+	}
+}
+
+func (s *State) fold(c *Fold) *Result {
+	source, ok := s.CollectionByID(c.Source)
+	if !ok || source.Dropping() {
+		return &Result{}
+	}
+	s.Collections, s.Views = slices.Clone(s.Collections), slices.Clone(s.Views)
+	byName := NewView(s)
+	for _, x := range c.Indexes {
+		if collection, ok := byName.Collection(x.Collection); ok {
+			collection.Version++
+			collection.define(x.IndexInfo)
+		}
+	}
+	for _, v := range c.Views {
+		s.putView(v)
+	}
+	return s.dropCollection(&DropCollection{Request: c.Request, Name: source.Name})
+}
+
+// define adds an unbuilt index in place of a failed or unbuilt one, or gives its Definition to the built
+// index of that name.
+func (c *Collection) define(x api.IndexInfo) *Result {
+	c.Indexes = append([]Index(nil), slices.DeleteFunc(slices.Clone(c.Indexes), func(old Index) bool { return old.Spec.Name == x.Spec.Name && old.Failed != "" })...)
+	if built, exists := c.Index(x.Spec.Name); exists {
+		built.Definition = x.Definition
+	} else {
+		c.Unbuilt = insertIndex(c.withoutUnbuilt(x.Spec.Name), x)
+	}
+	return &Result{Collection: c.Info()}
+}
+
+func (c *Collection) withoutUnbuilt(name string) []api.IndexInfo {
+	return append([]api.IndexInfo(nil), slices.DeleteFunc(slices.Clone(c.Unbuilt), func(x api.IndexInfo) bool { return x.Spec.Name == name })...)
+}
+
+func (c *SetOptions) encode() []byte {
+	e := newIndexEncoder(kindSetOptions)
+	e.request(c.Request)
+	e.str(c.Collection)
+	e.options(c.Options)
+	e.bool(c.Retention)
+	e.bool(c.Versions)
+	return e.b
+}
+
+func (c *SetView) encode() []byte {
+	e := newIndexEncoder(kindSetView)
+	e.request(c.Request)
+	e.view(&c.View)
+	e.bool(c.Replace)
+	return e.b
+}
+
+func (c *Fold) encode() []byte {
+	e := newIndexEncoder(kindFold)
+	e.uint(uint64(c.Source))
+	e.request(c.Request)
+	encodeList(e, c.Indexes, func(x *FoldedIndex) { e.str(x.Collection); e.indexInfo(&x.IndexInfo) })
+	encodeList(e, c.Views, e.view)
+	return e.b
+}
+
+func (d *decoder) fold() *Fold {
+	index := func() FoldedIndex { return FoldedIndex{d.str(), d.indexInfo()} }
+	return &Fold{Source: CollectionID(d.Uvarint32()), Request: d.request(), Indexes: decodeList(d, index), Views: decodeList(d, d.view)}
+}
+
+func (e *encoder) view(v *api.View) {
+	for _, part := range []string{v.Name, v.On, string(v.Pipeline), string(v.Collation)} {
+		e.str(part)
+	}
+}
+
+func (d *decoder) view() api.View {
+	return api.View{Name: d.str(), On: d.str(), Pipeline: d.bytes(), Collation: d.bytes()}
+}
+
+// indexInfo encodes an index without its number and the state of its build.
+func (e *encoder) indexInfo(x *api.IndexInfo) {
+	e.indexSpec(&x.Spec)
+	e.uint(x.CreatedAt)
+	e.str(x.Failed)
+	e.str(string(x.Definition))
+	e.bool(x.Unbuilt)
+}
+
+func (d *decoder) indexInfo() api.IndexInfo {
+	return api.IndexInfo{Spec: d.indexSpec(), CreatedAt: d.Uvarint(), Failed: d.str(), Definition: d.bytes(), Unbuilt: d.bool()}
+}
+
+// What Level4 adds to descriptors precedes the history in the record of a state that has any of it:
+//
+//	| 67 | for each collection: version, the definition of each index, unbuilt indexes | views |
+const descriptorsSection = 67
+
+func (e *encoder) descriptors(s *State) {
+	if len(s.Views) == 0 && !slices.ContainsFunc(s.Collections, func(c Collection) bool { return c.Version != 0 }) {
+		return
+	}
+	e.b = append(e.b, descriptorsSection)
+	for i := range s.Collections {
+		c := &s.Collections[i]
+		e.uint(c.Version)
+		for j := range c.Indexes {
+			e.str(string(c.Indexes[j].Definition))
+		}
+		encodeList(e, c.Unbuilt, e.indexInfo)
+	}
+	encodeList(e, s.Views, e.view)
+}
+
+func (d *decoder) descriptors(s *State) {
+	if len(d.B) == 0 || d.B[0] != descriptorsSection {
+		return
+	}
+	d.U8()
+	for i := range s.Collections {
+		c := &s.Collections[i]
+		c.Version = d.Uvarint()
+		for j := range c.Indexes {
+			c.Indexes[j].Definition = d.bytes()
+		}
+		c.Unbuilt = decodeList(d, d.indexInfo)
+	}
+	s.Views = decodeList(d, d.view)
+}

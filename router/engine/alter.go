@@ -1,0 +1,269 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/pipeline"
+)
+
+// Alter changes the catalog, and returns when the shard groups have the change. It does not wait for the
+// build of an index. A request without a RequestID gets a new one.
+func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	if req.RequestID == (api.RequestID{}) {
+		req.RequestID = s.e.catalogRequestID()
+	}
+	return run(ctx, s, api.KindAlter, req, s.e.alter)
+}
+
+func (r *Engine) catalogRequestID() api.RequestID {
+	id := api.RequestID{Time: uint64(r.Opts.Clock.Now())}
+	_, _ = rand.Read(id.Random[:]) // never fails
+	return id
+}
+
+func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	v, e := r.ReadyView()
+	if e = cmp.Or(router.CheckName(req.Name), e, router.CheckRequestID(req.RequestID, router.Subject{Collection: req.Name})); e != nil {
+		return nil, e
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	switch {
+	case catalog.IsStored(req.Name):
+	case req.Action == api.AlterCreateImplicitly:
+		e = r.rejectStoredView(ctx, v, req.Name)
+	default:
+		v, e = r.catalogToChange(ctx, req.Name)
+	}
+	if e != nil {
+		return nil, e
+	}
+	d, e := r.change(ctx, v, req)
+	// MongoDB's definition is kept unbuilt if an equal index has another name, or if the cluster level
+	// does not allow the index yet. That is not enough for a unique or TTL index.
+	x := &req.Index
+	if e != nil && (e.Code == api.CodeIndexExists || e.Code == api.CodeBadClusterRequest) && x.Definition != nil && x.Spec.Version == 0 && !x.Unbuilt && !x.Spec.Unique && !x.Spec.Expires {
+		unbuilt := *req
+		unbuilt.Index.Unbuilt = true
+		unbuilt.RequestID.Random[0]++
+		return r.change(ctx, v, &unbuilt)
+	}
+	return d, e
+}
+
+func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	c := placement.Command{}
+	name, id, spec, now := req.Name, req.RequestID, &req.Index.Spec, uint64(r.Opts.Clock.Now())
+	if req.Action != api.AlterCreateIndex && len(spec.Name) > api.MaxIndexNameBytes {
+		return nil, api.Refuse(api.CodeIndexNotFound, "%s: there is no index %.40q…: its name would be longer than %d bytes", name, spec.Name, api.MaxIndexNameBytes)
+	}
+	if err := placement.CheckCollectionOptions(req.Options, placement.LatestLevel); err != nil {
+		return nil, api.Refuse(api.CodeBadCollection, "%s: %v", name, err)
+	}
+	indexName := spec.Name
+	switch req.Action {
+	case api.AlterCreate, api.AlterCreateImplicitly:
+		c.CreateCollection = &placement.CreateCollection{Request: id, Name: name, Options: req.Options, Time: now, Implicit: req.Action == api.AlterCreateImplicitly}
+	case api.AlterDrop:
+		c.DropCollection = &placement.DropCollection{Request: id, Name: name}
+	case api.AlterOptions:
+		if req.Options.Separator != "" || len(req.Options.Unique) > 0 {
+			return nil, api.Refuse(api.CodeBadCollection, "%s: only the retention can be changed", name)
+		}
+		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions}
+	case api.AlterCreateIndex:
+		x, err := checkIndex(req.Index, v.Level)
+		if err != nil {
+			return nil, api.Refuse(api.CodeBadIndex, "%s: %v", name, err)
+		}
+		indexName = x.Spec.Name
+		c.CreateIndex = &placement.CreateIndex{Request: id, Collection: name, Spec: x.Spec, Time: now, Definition: x.Definition, Unbuilt: x.Unbuilt}
+	case api.AlterDropIndex:
+		c.DropIndex = &placement.DropIndex{Request: id, Collection: name, Name: spec.Name}
+	case api.AlterHideIndex:
+		c.HideIndex = &placement.HideIndex{Request: id, Collection: name, Name: spec.Name, Hidden: spec.Hidden}
+	case api.AlterExpireIndex:
+		c.ExpireIndex = &placement.ExpireIndex{Request: id, Collection: name, Name: spec.Name, After: spec.ExpireAfter}
+	case api.AlterCreateView, api.AlterReplaceView:
+		c.SetView = &placement.SetView{Request: id, View: req.View, Replace: req.Action == api.AlterReplaceView}
+		if e := checkView(name, &c.SetView.View); e != nil {
+			return nil, e
+		}
+	case api.AlterDropView:
+		c.SetView = &placement.SetView{Request: id, View: api.View{Name: name}}
+	default:
+		return nil, api.Refuse(api.CodeUnsupported, "%s: this server does not know the catalog change %d (upgrade it)", name, req.Action)
+	}
+	if v.Level < placement.Level4 && req.Action != api.AlterCreateImplicitly && !catalog.IsStored(name) {
+		return r.changeStored(ctx, v, req, indexName, c)
+	}
+	return r.proposeChange(ctx, req, indexName, c)
+}
+
+// proposeChange commits a change, and waits until the shard groups confirm it.
+func (r *Engine) proposeChange(ctx context.Context, req *api.AlterRequest, indexName string, c placement.Command) (*api.Descriptor, *api.Error) {
+	result, e := r.ProposeCatalog(ctx, router.Subject{Collection: req.Name}, req.RequestID, router.FixedCommand(c))
+	if v := r.Opts.Placement.View(); e != nil && e.Code == api.CodeCollectionNotFound && c.CreateCollection == nil && c.SetView == nil {
+		return nil, placement.NotFound(v, req.Name)
+	} else if e != nil && e.Code == api.CodeBadCollection && v.ViewNamed(req.Name) != nil {
+		e.Mongo = placement.MongoIsView
+	}
+	if e != nil {
+		return nil, e
+	}
+	left := 0
+	v, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		switch now, _ := v.CollectionByID(placement.CollectionID(result.Collection.ID)); {
+		case c.DropCollection != nil:
+			left = len(now.Pending)
+		case c.CreateCollection != nil, c.CreateIndex != nil, now.Dropping(), mutant.On(mutant.DescriptorUnconfirmed):
+			left = 0
+		default:
+			left = len(now.Unheard)
+		}
+		return left == 0
+	})
+	if err != nil {
+		what := "change"
+		if c.DropCollection != nil {
+			what = "drop"
+		}
+		return nil, api.Refuse(api.CodeOutcomeUnknown, "%s: the %s is committed, but %s did not confirm it in time (repeat the request to wait for the rest)", req.Name, what, router.Plural(left, "shard group"))
+	}
+	d := changed(v, req.Name, indexName)
+	if c.SetView == nil {
+		d.Collection, d.Collection.Dropping = result.Collection, false // a retry gets the collection of its first attempt
+	}
+	return d, nil
+}
+
+// changed describes a collection with one of its indexes. An index that is gone has only its name.
+func changed(v *placement.View, name, indexName string) *api.Descriptor {
+	d := &api.Descriptor{Collection: api.CollectionInfo{Name: name}, View: v.ViewNamed(name)}
+	if c, ok := v.Collection(name); ok {
+		d = &api.Descriptor{Collection: c.Info(), Version: c.Version}
+	}
+	if indexName != "" {
+		x, _ := indexNamed(v, name, indexName)
+		d.Indexes = []api.IndexInfo{x}
+	}
+	return d
+}
+
+// checkIndex validates an index and gives it its name and version. Until an upgrade is finalized the version
+// is 1. A definition that needs a later version keeps it, and the catalog rejects it.
+func checkIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
+	if x.Definition != nil || x.Unbuilt {
+		if err := checkValue(x.Definition, api.MaxDefinitionBytes); err != nil {
+			return x, errors.New("the definition is invalid: " + err.Error())
+		}
+		serving := catalog.Index(x.Definition).Spec
+		switch x.Spec.Name = cmp.Or(x.Spec.Name, serving.Name); {
+		case serving.Name == "" || serving.Name != x.Spec.Name || len(catalog.KeyFields(x.Definition)) == 0:
+			return x, errors.New("the definition needs a key and the name of the index")
+		case x.Unbuilt && (serving.Unique || serving.Expires):
+			return x, errors.New("a unique or TTL index cannot be unbuilt")
+		case x.Unbuilt:
+			x = catalog.Unbuilt(x)
+			return x, placement.CheckIndexName(&x.Spec)
+		}
+	}
+	old := x
+	if old.Spec.Version = index.Version1; x.Spec.Version == 0 && level < placement.Level4 && placement.CheckIndex(&old.Spec) == nil {
+		return old, nil
+	}
+	x.Spec.Version = cmp.Or(x.Spec.Version, index.Version)
+	return x, placement.CheckIndex(&x.Spec)
+}
+
+func checkValue(b []byte, maxBytes int) error {
+	return doc.Check(b, doc.Limits{MaxBytes: maxBytes, MaxDepth: doc.Form2.MaxDepth(), Form: doc.Form2})
+}
+
+// checkView validates a view and gives it its name.
+func checkView(name string, v *api.View) *api.Error {
+	if v.Name = name; len(v.Pipeline) == 0 {
+		v.Pipeline = doc.AppendArrayHead(nil, 0)
+	}
+	if e := router.CheckName(v.On); e != nil {
+		return e
+	}
+	database, _ := catalog.Namespace(name)
+	if other, _ := catalog.Namespace(v.On); other != database {
+		return api.Refuse(api.CodeBadCollection, "%s: the source %s is in another database (give the view a name in %s)", name, v.On, other)
+	}
+	err := checkValue(v.Pipeline, api.MaxDocumentBytes)
+	if err == nil && len(v.Collation) > 0 {
+		err = checkValue(v.Collation, api.MaxPartialBytes)
+	}
+	if err == nil {
+		_, err = collation.New(v.Collation)
+	}
+	if err != nil {
+		return api.Refuse(api.CodeBadQuery, "%s: %v", name, err)
+	}
+	for it := doc.Raw(v.Pipeline).Iter(); it.Next(); {
+		if first := it.Value().Iter(); first.Next() && (string(first.Key()) == "$out" || string(first.Key()) == "$merge") {
+			return mongoError(167, "The aggregation stage %s in the pipeline is not allowed in a view", first.Key())
+		}
+	}
+	_, err = pipeline.Parse(v.Pipeline, &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: v.Collation}, Collection: relativeTo(database)}, v.On)
+	if bad, ok := errors.AsType[*query.Error](err); ok {
+		return &api.Error{Code: bad.Code, Mongo: uint32(bad.Mongo), Message: bad.Error()}
+	} else if err != nil {
+		return api.Refuse(api.CodeBadQuery, "%s: %v", name, err)
+	}
+	return nil
+}
+
+// The remaining requests are older forms of AlterRequest.
+
+func (r *Engine) createCollection(ctx context.Context, req *api.CreateCollectionRequest) (*api.CollectionInfo, *api.Error) {
+	change := &api.AlterRequest{Name: req.Name, Action: api.AlterCreate, Options: req.Options, RequestID: req.RequestID}
+	if req.Implicit {
+		change.Action = api.AlterCreateImplicitly
+	}
+	return collectionOf(r.alter(ctx, change))
+}
+
+func (r *Engine) dropCollection(ctx context.Context, req *api.DropCollectionRequest) (*api.CollectionInfo, *api.Error) {
+	return collectionOf(r.alter(ctx, &api.AlterRequest{Name: req.Name, Action: api.AlterDrop, RequestID: req.RequestID}))
+}
+
+func (r *Engine) createIndex(ctx context.Context, req *api.CreateIndexRequest) (*api.IndexInfo, *api.Error) {
+	return indexOf(r.alter(ctx, &api.AlterRequest{Name: req.Collection, Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: req.Spec}, RequestID: req.RequestID}))
+}
+
+func (r *Engine) changeIndex(ctx context.Context, req *api.ChangeIndexRequest) (*api.IndexInfo, *api.Error) {
+	actions := map[api.IndexChange]api.AlterAction{api.DropIndex: api.AlterDropIndex, api.HideIndex: api.AlterHideIndex, api.ShowIndex: api.AlterHideIndex, api.ExpireIndex: api.AlterExpireIndex}
+	spec := api.IndexSpec{Name: req.Name, Hidden: req.Change == api.HideIndex, ExpireAfter: req.After}
+	return indexOf(r.alter(ctx, &api.AlterRequest{Name: req.Collection, Action: actions[req.Change], Index: api.IndexInfo{Spec: spec}, RequestID: req.RequestID}))
+}
+
+func collectionOf(d *api.Descriptor, e *api.Error) (*api.CollectionInfo, *api.Error) {
+	if e != nil {
+		return nil, e
+	}
+	return &d.Collection, nil
+}
+
+func indexOf(d *api.Descriptor, e *api.Error) (*api.IndexInfo, *api.Error) {
+	if e != nil {
+		return nil, e
+	}
+	d.Indexes[0].Definition, d.Indexes[0].Unbuilt = nil, false
+	return &d.Indexes[0], nil
+}

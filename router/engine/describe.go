@@ -1,0 +1,115 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/catalog"
+)
+
+// Describe describes one collection or view, or all. Every user sees the names.
+func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.DescribeReply, *api.Error) {
+	return run(ctx, s, api.KindDescribe, req, func(ctx context.Context, req *api.DescribeRequest) (*api.DescribeReply, *api.Error) {
+		v, e := s.e.currentCatalog(ctx, req.Name, req.Indexes)
+		if e != nil {
+			return nil, e
+		}
+		var all []api.Descriptor
+		scope := s.e.Auth.ScopeOf(s.caller)
+		for i := range v.Collections {
+			if c := &v.Collections[i]; !c.Dropping() && (req.Name == "" || req.Name == c.Name) {
+				d := api.Descriptor{Collection: c.Info(), Version: c.Version, Redacted: !scope.SeesDefinitions(c.Name)}
+				if req.Indexes && !d.Redacted {
+					d.Indexes = listedIndexes(c)
+				}
+				all = append(all, d)
+			}
+		}
+		for _, view := range v.Views {
+			if _, hidden := v.Collection(view.Name); !hidden && (req.Name == "" || req.Name == view.Name) {
+				redacted := !scope.SeesDefinitions(view.Name)
+				if redacted {
+					view = api.View{Name: view.Name}
+				}
+				all = append(all, api.Descriptor{Collection: api.CollectionInfo{Name: view.Name}, View: &view, Redacted: redacted})
+			}
+		}
+		if req.Name != "" && all == nil {
+			return nil, placement.NotFound(v, req.Name)
+		}
+		slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
+		return &api.DescribeReply{Descriptors: all}, nil
+	})
+}
+
+// View returns the current definition of a view, or nil. It checks no permissions, and it contacts no other
+// node if this one knows a collection of that name.
+func (s *Session) View(ctx context.Context, name string) (*api.View, error) {
+	if _, known := s.e.Opts.Placement.View().Collection(name); known || router.CheckName(name) != nil {
+		return nil, nil
+	}
+	v, e := s.e.currentCatalog(ctx, name, false)
+	if e != nil {
+		return nil, e
+	}
+	if _, hidden := v.Collection(name); hidden {
+		return nil, nil
+	}
+	return v.ViewNamed(name), nil
+}
+
+// AwaitIndex waits until the build of an index that this session has just created or listed has ended.
+func (s *Session) AwaitIndex(ctx context.Context, collection, name string) (x api.IndexInfo, e *api.Error) {
+	exists := false
+	_, err := s.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		x, exists = indexNamed(v, collection, name)
+		return len(x.Building) == 0
+	})
+	switch {
+	case err != nil:
+		e = api.Refuse(api.CodeTimeout, "%s: the index %s is still building (the build continues; wait again)", collection, name)
+	case !exists:
+		e = api.Refuse(api.CodeIndexNotFound, "%s: the index %s was dropped during its build", collection, name)
+	}
+	return x, e
+}
+
+// refresh returns a placement view with every change that was acknowledged before the call.
+func (r *Engine) refresh(ctx context.Context, name string) (*placement.View, *api.Error) {
+	if _, e := r.ReadyView(); e != nil {
+		return nil, e
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return nil, r.ToReadError(err, router.Subject{Collection: name})
+	}
+	return v, nil
+}
+
+func listedIndexes(c *placement.Collection) []api.IndexInfo {
+	all := c.IndexInfos()
+	for i := range all {
+		if all[i].Unbuilt {
+			all[i].Spec.Fields = catalog.KeyFields(all[i].Definition)
+		}
+	}
+	return all
+}
+
+// indexNamed finds an index. One that does not exist has only its name.
+func indexNamed(v *placement.View, collection, name string) (api.IndexInfo, bool) {
+	if c, ok := v.Collection(collection); ok {
+		for _, x := range listedIndexes(c) {
+			if x.Spec.Name == name {
+				return x, true
+			}
+		}
+	}
+	return api.IndexInfo{Spec: api.IndexSpec{Name: name}}, false
+}
