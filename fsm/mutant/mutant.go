@@ -217,6 +217,7 @@ const (
 	DropUnheld          Name = "drop-unheld"           // a dropped collection's last changes go although a hold keeps them
 	JournalOpen         Name = "journal-open"          // the catalog may change at a time that a feed has passed
 	FeedWakeLost        Name = "feed-wake-lost"        // who waits for changes begins to wait after it has looked
+	FeedBufferGap       Name = "feed-buffer-gap"       // a subscriber is served from a shared buffer that begins after its position
 	FeedTimeCut         Name = "feed-time-cut"         // a feed goes on behind all changes of a time of which it has given a part
 )
 
@@ -319,7 +320,7 @@ func Names() []Name {
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
 		PartlyDoneRetried, RecordByNewID, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
-		DropUnheld, JournalOpen, FeedWakeLost, FeedTimeCut,
+		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,

@@ -65,7 +65,11 @@ func (s *Session) Changes(ctx context.Context, req *api.ChangesRequest) (*api.Ch
 
 // Watch reads the next events of a feed.
 func (s *Session) Watch(ctx context.Context, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
-	return runAs(ctx, s, api.KindWatch, req, s.e.watchFor)
+	page, e := s.watch(ctx, req)
+	if e != nil {
+		return nil, e
+	}
+	return &page.WatchPage, nil
 }
 
 // Hold places, renews or ends a history lease.

@@ -12,7 +12,7 @@ import (
 
 // watchFor serves KindWatch, without the changes of documents that the client may not read. If the
 // client's permissions change while the request waits, it reads the same changes again.
-func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
+func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.WatchRequest) (*feed.Page, *api.Error) {
 	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, "")
 	if e != nil {
 		return nil, e

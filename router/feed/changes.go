@@ -18,7 +18,6 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -101,7 +100,7 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 	// Each group gives its likely share and a little more: it looks at as many changes as it
 	// is asked for, and what the others have not reached is asked for again.
 	q.Limit, q.MaxBytes = min(limit, limit/len(groups)+limit/(4*len(groups))+8), max(most/len(groups), 1)
-	pages, e := r.groupChanges(ctx, v, &changesQuestion{ChangesQuery: q}, subj)
+	pages, e := r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, subj)
 	switch {
 	case e == nil:
 		return mergeChanges(v, pages, req, q, limit), nil
@@ -133,38 +132,49 @@ func (r *Reader) everNamed(ctx context.Context, v *placement.View, name string, 
 	return v, nil
 }
 
-// groupChanges asks every group for its next changes.
-func (r *Reader) groupChanges(ctx context.Context, v *placement.View, q *changesQuestion, subj router.Subject) ([]*fsm.ChangesPage, *api.Error) {
+// groupChanges reads the next changes of every group.
+func (r *Reader) groupChanges(ctx context.Context, v *placement.View, q *changesRequest, subj router.Subject) ([]*fsm.ChangesPage, *api.Error) {
 	pages := make([]*fsm.ChangesPage, len(v.Groups))
 	errs := make([]*api.Error, len(v.Groups))
 	r.Parallel(len(v.Groups), func(i int) {
-		id, one := v.Groups[i].ID, *q
-		one.Partitions = v.PartitionsOf(id)
-		errs[i] = r.OnLeader(ctx, v, id, false, subj,
-			func(ctx context.Context, g router.Group) (err error) {
-				pages[i], err = changesHere(ctx, g, &one)
-				return err
-			},
-			func(ctx context.Context, node placement.NodeID) (err error) {
-				pages[i], err = r.askChanges(ctx, node, id, &one)
-				return err
-			})
+		one := *q
+		one.group, one.Partitions = v.Groups[i].ID, v.PartitionsOf(v.Groups[i].ID)
+		page, e := r.changes.Do(ctx, v, subj, &one)
+		pages[i], errs[i] = (*fsm.ChangesPage)(page), e
 	})
-	for _, e := range errs {
-		if e != nil {
-			return nil, e
-		}
+	if e := cmp.Or(errs...); e != nil {
+		return nil, e
 	}
 	return pages, nil
 }
 
-// changesQuestion is what a group is asked for. A feed's filter is evaluated where the documents are.
-type changesQuestion struct {
-	fsm.ChangesQuery
-	match  []byte        // only documents that match, or did before; empty: all
-	filter *query.Filter // the same; nil: it is to be read
-	idOnly bool          // with a filter: the documents themselves are not wanted,
-	newest bool          // nor as they were before
+// selection is a subscriber's filter and projection.
+type selection struct {
+	filter   *query.Filter // only documents that match, or did before the change; nil: all
+	noBody   bool
+	noBefore bool
+}
+
+// apply reports whether a change passes the filter, and removes what the subscriber did not request.
+func (s *selection) apply(ctx context.Context, c *fsm.Change) (matches bool, err error) {
+	matches = s.filter == nil
+	for _, d := range [...]*api.Document{&c.Document, &c.Before} {
+		if matches || d.Version == 0 || d.Deleted {
+			continue
+		}
+		if matches, _, err = s.filter.MatchContext(ctx, d.Body, scan.MetaOf(d)); ctx.Err() != nil {
+			return false, ctx.Err()
+		} else if err != nil {
+			return false, api.Refuse(api.CodeQueryFailed, "%s: the feed's filter: %v", doc.FormatID(d.ID), err)
+		}
+	}
+	if s.noBefore {
+		c.Before = api.Document{}
+	}
+	if s.noBody {
+		c.Document.Body, c.Before.Body = nil, nil
+	}
+	return matches, nil
 }
 
 func parseFeedFilter(raw []byte, now hlc.Timestamp) (*query.Filter, *api.Error) {
@@ -182,58 +192,33 @@ func parseFeedFilter(raw []byte, now hlc.Timestamp) (*query.Filter, *api.Error) 
 }
 
 // changesHere reads the changes of a group that this node leads.
-func changesHere(ctx context.Context, g router.Group, q *changesQuestion) (*fsm.ChangesPage, error) {
-	page, err := g.Changes(ctx, &q.ChangesQuery)
-	if err == nil && len(q.match) > 0 {
-		page, err = matching(ctx, page, q)
-	}
-	if err != nil {
-		return nil, err
-	}
-	for i := range page.Changes {
-		if c := &page.Changes[i]; len(c.Document.Body)+len(c.Before.Body) > maxEventBytes {
-			c.Before.Body = nil // its version stays, which says that there was one
-		}
-	}
-	return page, nil
-}
-
-// matching leaves the changes of documents that match, or did before.
-func matching(ctx context.Context, page *fsm.ChangesPage, q *changesQuestion) (*fsm.ChangesPage, error) {
-	filter, err := q.filter, error(nil)
-	if filter == nil {
+func changesHere(ctx context.Context, g router.Group, q *changesRequest) (*changesResponse, error) {
+	if q.filter == nil && len(q.match) > 0 {
 		var e *api.Error
-		if filter, e = parseFeedFilter(q.match, q.To); e != nil {
+		if q.filter, e = parseFeedFilter(q.match, q.To); e != nil {
 			return nil, e
 		}
 	}
+	page, err := g.Changes(ctx, &q.ChangesQuery)
+	if err != nil {
+		return nil, err
+	}
 	kept := page.Changes[:0]
 	for _, c := range page.Changes {
-		matches := false
-		for _, d := range [...]*api.Document{&c.Document, &c.Before} {
-			if matches || d.Version == 0 || d.Deleted {
-				continue
-			}
-			if matches, _, err = filter.MatchContext(ctx, d.Body, scan.MetaOf(d)); ctx.Err() != nil {
-				return nil, ctx.Err()
-			} else if err != nil {
-				return nil, api.Refuse(api.CodeQueryFailed, "%s: the feed's filter: %v", doc.FormatID(d.ID), err)
-			}
+		matches, err := q.apply(ctx, &c)
+		if err != nil {
+			return nil, err
 		}
-		if !matches {
-			continue
+		if len(c.Document.Body)+len(c.Before.Body) > maxEventBytes {
+			c.Before.Body = nil // its version stays, which says that there was one
 		}
-		if q.newest {
-			c.Before = api.Document{}
+		if matches {
+			kept = append(kept, c)
 		}
-		if q.idOnly {
-			c.Document.Body, c.Before.Body = nil, nil
-		}
-		kept = append(kept, c)
 	}
 	clear(page.Changes[len(kept):])
 	page.Changes = kept
-	return page, nil
+	return (*changesResponse)(page), nil
 }
 
 // mergeChanges puts together what groups have given.
@@ -281,15 +266,15 @@ func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesR
 //	| version u8 = 1 | time u64 | partition u32 | collection u32 | ID |
 //
 // The bytes of later places are larger.
-const placeVersion = 1
+const positionVersion = 1
 
-func encodePlace(p fsm.ChangePosition) []byte {
-	b := binary.BigEndian.AppendUint64([]byte{placeVersion}, uint64(p.Time))
+func encodePosition(p fsm.ChangePosition) []byte {
+	b := binary.BigEndian.AppendUint64([]byte{positionVersion}, uint64(p.Time))
 	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, uint32(p.Partition)), uint32(p.Collection))
 	return append(b, p.ID...)
 }
 
-func decodePlace(b []byte) (p fsm.ChangePosition, e *api.Error) {
+func decodePosition(b []byte) (p fsm.ChangePosition, e *api.Error) {
 	bad := func(why string) (fsm.ChangePosition, *api.Error) {
 		return p, api.Refuse(api.CodeBadCursor, "the place in the order of changes %s (begin after a time)", why)
 	}
@@ -297,130 +282,13 @@ func decodePlace(b []byte) (p fsm.ChangePosition, e *api.Error) {
 	version := d.U8()
 	p = fsm.ChangePosition{Time: hlc.Timestamp(d.U64()), Partition: placement.PartitionID(d.U32()), Collection: placement.CollectionID(d.U32())}
 	switch {
-	case version > placeVersion:
+	case version > positionVersion:
 		return bad("was made by a newer server")
-	case version == 0 || d.Err() != nil || len(d.B) > api.MaxIDBytes || len(d.B) > 0 && doc.CheckID(string(d.B)) != nil:
+	case version == 0 || d.Err() != nil || p.Partition == rankMark || len(d.B) > api.MaxIDBytes || len(d.B) > 0 && doc.CheckID(string(d.B)) != nil:
 		return bad("was not made by this cluster")
 	}
 	p.ID = string(d.B)
 	return p, nil
-}
-
-// askChanges asks another node's group. The request is
-//
-//	version u8 = 1 | group, epoch, collection uvarint | place length uvarint, place | to u64 | limit, bytes uvarint |
-//	no body, before, ID only, newest only u8 | n uvarint | partition uvarint ... | some u8, n uvarint | collection uvarint ... | filter length uvarint, filter
-//
-// and the answer
-//
-//	version u8 = 1 | more u8 | place length uvarint, place | rows uvarint | n uvarint | that many:
-//	partition, collection uvarint | ID | that version, the version before
-//
-// where a version is | version uvarint | created, updated u64 | deleted u8 | body |
-func (r *Reader) askChanges(ctx context.Context, node placement.NodeID, id placement.GroupID, q *changesQuestion) (*fsm.ChangesPage, error) {
-	b := []byte{router.PeerVersion}
-	for _, n := range []uint64{uint64(id), uint64(q.Epoch), uint64(q.Collection)} {
-		b = binary.AppendUvarint(b, n)
-	}
-	b = binary.BigEndian.AppendUint64(field.AppendBytes(b, encodePlace(q.From)), uint64(q.To))
-	b = append(binary.AppendUvarint(binary.AppendUvarint(b, uint64(q.Limit)), uint64(q.MaxBytes)), router.BoolByte(q.NoBody), router.BoolByte(q.Before), router.BoolByte(q.idOnly), router.BoolByte(q.newest))
-	b = binary.AppendUvarint(b, uint64(len(q.Partitions)))
-	for _, p := range q.Partitions {
-		b = binary.AppendUvarint(b, uint64(p))
-	}
-	b = binary.AppendUvarint(append(b, router.BoolByte(q.Of != nil)), uint64(len(q.Of)))
-	for _, c := range q.Of {
-		b = binary.AppendUvarint(b, uint64(c))
-	}
-	b = field.AppendBytes(b, q.match)
-	answer, err := r.Call(ctx, node, api.KindGroupChanges, b, q.Limit/8)
-	if err != nil {
-		return nil, err
-	}
-	page, err := decodeChanges(answer, &q.ChangesQuery)
-	if err != nil {
-		return nil, api.Refuse(api.CodeInternal, "node %s: the answer with changes is damaged: %v", node, err)
-	}
-	return page, nil
-}
-
-// serveChanges serves KindGroupChanges.
-func (r *Reader) serveChanges(ctx context.Context, body []byte) ([]byte, error) {
-	d := router.ReadPeer(body)
-	id := placement.GroupID(d.Uvarint32())
-	q := &changesQuestion{ChangesQuery: fsm.ChangesQuery{Epoch: placement.Epoch(d.Uvarint()), Collection: placement.CollectionID(d.Uvarint32())}}
-	readPlace(&d, &q.From)
-	q.To, q.Limit, q.MaxBytes = d.Time(), int(min(d.Uvarint(), api.MaxItems)), int(min(d.Uvarint(), maxChangeBytes))
-	q.NoBody, q.Before, q.idOnly, q.newest = d.U8() == 1, d.U8() == 1, d.U8() == 1, d.U8() == 1
-	q.Partitions = make([]placement.PartitionID, d.Count(1, placement.MaxPartitions)) // never nil, which would mean all
-	for i := range q.Partitions {
-		q.Partitions[i] = placement.PartitionID(d.Uvarint32())
-	}
-	if some, of := d.U8() == 1, make([]placement.CollectionID, d.Count(1, len(d.B))); some {
-		for i := range of {
-			of[i] = placement.CollectionID(d.Uvarint32())
-		}
-		q.Of = of
-	}
-	q.match = d.Bytes(len(d.B))
-	return r.AtLeader(id, router.Malformed(d.End(), "question for changes"), func(g router.Group) ([]byte, error) {
-		page, err := changesHere(ctx, g, q)
-		if err != nil {
-			return nil, err
-		}
-		size := 64 + api.MaxIDBytes
-		for i := range page.Changes {
-			size += 96 + len(page.Changes[i].ID) + len(page.Changes[i].Document.Body) + len(page.Changes[i].Before.Body)
-		}
-		return appendChanges(append(make([]byte, 0, size), router.PeerVersion), page), nil
-	})
-}
-
-func readPlace(d *txn.Reader, p *fsm.ChangePosition) {
-	at, e := decodePlace(d.Bytes(32 + api.MaxIDBytes))
-	if *p = at; e != nil {
-		d.Fail(e)
-	}
-}
-
-func appendChanges(b []byte, page *fsm.ChangesPage) []byte {
-	b = field.AppendBytes(append(b, router.BoolByte(page.More)), encodePlace(page.Until))
-	b = binary.AppendUvarint(binary.AppendUvarint(b, page.Rows), uint64(len(page.Changes)))
-	for i := range page.Changes {
-		c := &page.Changes[i]
-		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Partition)), uint64(c.Collection))
-		b = field.AppendBytes(b, c.ID)
-		for _, d := range [...]*api.Document{&c.Document, &c.Before} {
-			b = binary.AppendUvarint(b, d.Version)
-			b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, d.CreatedAt), d.UpdatedAt)
-			b = field.AppendBytes(append(b, router.BoolByte(d.Deleted)), d.Body)
-		}
-	}
-	return b
-}
-
-func decodeChanges(b []byte, q *fsm.ChangesQuery) (*fsm.ChangesPage, error) {
-	d := router.ReadPeer(b)
-	page := &fsm.ChangesPage{From: q.From, More: d.U8() == 1}
-	readPlace(&d, &page.Until)
-	page.Rows = d.Uvarint()
-	n := d.Count(1+1+1+2*(1+8+8+1+1), api.MaxItems)
-	for range n {
-		c := fsm.Change{ChangePosition: fsm.ChangePosition{Partition: placement.PartitionID(d.Uvarint32()), Collection: placement.CollectionID(d.Uvarint32())}}
-		c.ID = d.Text(api.MaxIDBytes)
-		for _, to := range [...]*api.Document{&c.Document, &c.Before} {
-			*to = api.Document{Version: d.Uvarint(), CreatedAt: d.U64(), UpdatedAt: d.U64(), Deleted: d.U8() == 1}
-			if to.Version != 0 {
-				to.ID = c.ID
-			}
-			if to.Body = d.Bytes(len(d.B)); len(to.Body) == 0 {
-				to.Body = nil
-			}
-		}
-		c.Time = hlc.Timestamp(c.Document.UpdatedAt)
-		page.Changes = append(page.Changes, c)
-	}
-	return page, d.End()
 }
 
 // maxHold is how long a hold lasts at most without a renewal: a copy may be made once

@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -90,7 +91,7 @@ func TestLargeChanges(t *testing.T) {
 		pages = append(pages, &fsm.ChangesPage{Until: end, Changes: []fsm.Change{{ChangePosition: at, Document: api.Document{ID: "a", Body: make([]byte, 7<<20)}}}})
 	}
 	out := mergeChanges(&placement.View{State: &placement.State{}}, pages, &api.ChangesRequest{}, fsm.ChangesQuery{To: 100}, 10)
-	if len(out.Docs) != 1 || !out.More || !bytes.Equal(out.Until, encodePlace(pages[0].Changes[0].ChangePosition)) {
+	if len(out.Docs) != 1 || !out.More || !bytes.Equal(out.Until, encodePosition(pages[0].Changes[0].ChangePosition)) {
 		t.Errorf("%d documents until %x, more %v", len(out.Docs), out.Until, out.More)
 	}
 	for _, p := range pages {
@@ -352,28 +353,30 @@ func TestWatchThroughMove(t *testing.T) {
 	}
 }
 
-func FuzzDecodePlace(f *testing.F) {
-	f.Add(encodePlace(fsm.AfterChanges(7)))
-	f.Add(encodePlace(fsm.ChangePosition{Time: 7, Partition: 270, Collection: 3, ID: "ada"}))
+func FuzzDecodePosition(f *testing.F) {
+	f.Add(encodePosition(fsm.AfterChanges(7)))
+	f.Add(encodePosition(fsm.ChangePosition{Time: 7, Partition: 270, Collection: 3, ID: "ada"}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, e := decodePlace(b); e == nil && !bytes.Equal(encodePlace(p), b) {
-			t.Errorf("%x came back as %x", b, encodePlace(p))
+		if p, e := decodePosition(b); e == nil && !bytes.Equal(encodePosition(p), b) {
+			t.Errorf("%x came back as %x", b, encodePosition(p))
 		}
 	})
 }
 
 func FuzzDecodeGroupChanges(f *testing.F) {
-	page := &fsm.ChangesPage{Until: fsm.AfterChanges(9), More: true, Changes: []fsm.Change{{
+	page := &changesResponse{Until: fsm.AfterChanges(9), More: true, Changes: []fsm.Change{{
 		ChangePosition: fsm.ChangePosition{Time: 8, Partition: 2, Collection: 3, ID: "ada"},
 		Document:       api.Document{ID: "ada", Version: 2, CreatedAt: 1, UpdatedAt: 8, Body: []byte{0x80}},
 	}}}
-	f.Add(appendChanges([]byte{router.PeerVersion}, page))
+	f.Add(page.AppendPeer(nil))
+	page.Changes[0].Provenance = txn.Provenance{Kind: txn.Updated, Order: 1, Label: "t", Paths: "a\x00"}
+	f.Add(page.AppendPeer(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		page, err := decodeChanges(b, &fsm.ChangesQuery{})
-		if err != nil {
+		var page, again changesResponse
+		if page.DecodePeer(b) != nil {
 			return
 		}
-		again, err := decodeChanges(appendChanges([]byte{router.PeerVersion}, page), &fsm.ChangesQuery{})
+		err := again.DecodePeer(page.AppendPeer(nil))
 		if err != nil || len(again.Changes) != len(page.Changes) || again.Until != page.Until {
 			t.Errorf("%x came back as %+v, %v", b, again, err)
 		}

@@ -16,11 +16,12 @@ import (
 type Event struct {
 	fsm.Change
 	Catalog *api.CatalogChange
-	More    bool // the next event is of the same time
+	Name    string // of the document's collection
+	More    bool   // the next event is of the same time
 }
 
 func (e *Event) size() int {
-	return len(e.ID) + len(e.Document.Body) + len(e.Before.Body)
+	return len(e.ID) + len(e.Document.Body) + len(e.Before.Body) + len(e.Provenance.Paths)
 }
 
 // Batch has all events behind the place that it was asked for, up to Until.
@@ -76,13 +77,18 @@ func Merge(pages []*fsm.ChangesPage, catalog []api.CatalogChange, from, end fsm.
 	}
 	b.limit(l)
 	b.Split = !b.Until.Whole()
-	for i := range b.Events {
-		b.Events[i].More = i+1 < len(b.Events) && b.Events[i+1].Time == b.Events[i].Time
-	}
+	b.markCommits()
 	if b.Split && mutant.On(mutant.FeedTimeCut) {
 		b.Until, b.Split = fsm.AfterChanges(b.Until.Time), false
 	}
 	return b
+}
+
+// markCommits sets More.
+func (b *Batch) markCommits() {
+	for i := range b.Events {
+		b.Events[i].More = i+1 < len(b.Events) && b.Events[i+1].Time == b.Events[i].Time
+	}
 }
 
 // trim leaves out what comes behind Until.

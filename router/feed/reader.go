@@ -12,12 +12,14 @@ type Reader struct {
 	*router.Router
 	commits *commit.Committer
 	reads   *exec.Executor
+	changes *router.LeaderCall[*changesRequest, changesResponse]
+	hub     hub
 }
 
 // NewReader returns the change reader of a node, and registers its peer requests.
 func NewReader(r *router.Router, commits *commit.Committer, reads *exec.Executor) *Reader {
 	f := &Reader{Router: r, commits: commits, reads: reads}
-	r.Handle(api.KindGroupChanges, f.serveChanges)
+	f.changes = router.NewLeaderCall(r, api.KindGroupChanges, changesHere)
 	r.Handle(api.KindGroupChanged, f.serveChanged)
 	return f
 }

@@ -28,7 +28,7 @@ func TestRedactedTokens(t *testing.T) {
 			prefixes = prefixes[:1]
 		}
 		was := fsm.ChangePosition{Time: 5, Partition: 3, Collection: 2, ID: word() + "secret"}
-		is, e := decodePlace(RedactToken(encodePlace(was), prefixes))
+		is, e := decodePosition(RedactToken(encodePosition(was), prefixes))
 		if e != nil || is.Compare(&was) < 0 || strings.Contains(is.ID, "secret") != auth.BeginsWithOne(was.ID, prefixes) {
 			t.Fatalf("seed %d: %q with %q becomes %q, %v", seed, was.ID, prefixes, is.ID, e)
 		}

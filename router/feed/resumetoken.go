@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"encoding/binary"
 	"slices"
 	"strings"
@@ -14,11 +15,13 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // A resume token is a position in the order of changes, with the cluster that it is valid in:
 //
-//	| version u8 = 2 | xxhash64 of the cluster's ID | the position, as encodePlace writes it |
+//	| version u8 = 2 | xxhash64 of the cluster's ID | the position, as encodePosition writes it |
 //
 // Below cluster level 4 a token is the bare position, because older nodes read no other.
 const (
@@ -28,9 +31,9 @@ const (
 
 func encodeToken(v *placement.View, p fsm.ChangePosition) []byte {
 	if v.Level < placement.Level4 {
-		return encodePlace(p)
+		return encodePosition(p)
 	}
-	return append(binary.BigEndian.AppendUint64([]byte{tokenVersion}, xxhash.Sum64String(v.ClusterID)), encodePlace(p)...)
+	return append(binary.BigEndian.AppendUint64([]byte{tokenVersion}, xxhash.Sum64String(v.ClusterID)), encodePosition(p)...)
 }
 
 // splitToken separates the head, which a bare position lacks, from the position.
@@ -44,7 +47,7 @@ func splitToken(token []byte) (head, position []byte) {
 // decodeToken rejects a token of another cluster, such as the one that this cluster was restored from.
 func decodeToken(v *placement.View, token []byte) (fsm.ChangePosition, *api.Error) {
 	head, position := splitToken(token)
-	p, e := decodePlace(position)
+	p, e := decodePosition(position)
 	var foreign bool
 	if j := &v.Journal; head != nil {
 		foreign = binary.BigEndian.Uint64(head[1:]) != xxhash.Sum64String(v.ClusterID)
@@ -57,14 +60,57 @@ func decodeToken(v *placement.View, token []byte) (fsm.ChangePosition, *api.Erro
 	return p, e
 }
 
+// A subscription orders the changes of one time by transaction and statement. The token of such a change has
+// a rank between the time and the partition, so tokens still sort as their changes do:
+//
+//	| rankMark u32 | hash of the transaction's label u32 | order u32 |
+const (
+	rankMark  = fsm.StatePartition - 1
+	timeEnd   = 1 + 8 // in an encoded position
+	idsOffset = timeEnd + 4 + 4
+)
+
+// statementToken adds the rank to the token of a change. Changes without one come first.
+func statementToken(token []byte, p *txn.Provenance) []byte {
+	if p.Order == 0 && p.Label == "" {
+		return token
+	}
+	head, position := splitToken(token)
+	rank := binary.BigEndian.AppendUint32(nil, uint32(rankMark))
+	rank = binary.BigEndian.AppendUint64(rank, xxhash.Sum64String(p.Label)<<32|uint64(p.Order))
+	return slices.Concat(head, position[:timeEnd], rank, position[timeEnd:])
+}
+
+// commitStart moves the token of a document's change back to the start of its commit.
+func commitStart(token []byte) []byte {
+	head, position := splitToken(token)
+	if len(position) <= idsOffset || position[0] != positionVersion {
+		return token
+	}
+	return slices.Concat(head, encodePosition(fsm.AfterChanges(hlc.Timestamp(binary.BigEndian.Uint64(position[1:]))-1)))
+}
+
+// endsCommit reports whether a token is after all changes of its time.
+func endsCommit(token []byte) bool {
+	_, position := splitToken(token)
+	p, _ := decodePosition(position)
+	return p.Whole()
+}
+
+func compareTokens(a, b []byte) int {
+	_, a = splitToken(a)
+	_, b = splitToken(b)
+	return bytes.Compare(a, b)
+}
+
 // RedactToken returns a resume token that names no document outside the prefixes, which are in order.
 func RedactToken(token []byte, prefixes []string) []byte {
 	head, position := splitToken(token)
-	p, e := decodePlace(position)
+	p, e := decodePosition(position)
 	if e != nil || p.ID == "" || auth.BeginsWithOne(p.ID, prefixes) {
 		return token
 	}
-	return slices.Concat(head, encodePlace(skipUnreadable(p, prefixes)))
+	return slices.Concat(head, encodePosition(skipUnreadable(p, prefixes)))
 }
 
 // skipUnreadable moves the position of an unreadable document forward, to just before the next readable ID.

@@ -6,11 +6,11 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
@@ -18,12 +18,10 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A feed gives the changes of documents and of the catalog in one order. The router keeps nothing
-// of it between two requests: the place where it goes on is in the client's hands.
+// A watch request returns the changes of documents and of the catalog after its resume token. It takes them
+// from the node's hub if that has them, and otherwise reads them as the hub does:
 //
-//	from ──► to = now ──► close the journal at to ──► read the groups up to to ──► feed.Merge ──► events
-//	                 ▲                                                                └─ none: wait
-//	                 └───────────── a group or the catalog may have changed behind to ◄──────┘
+//	to = now ──► close the journal at to ──► read the groups up to to ──► Merge ──► events
 
 const (
 	// maxWatch bounds how long a request waits for a change.
@@ -39,34 +37,43 @@ const (
 	// ahead, and takes the clocks along: so it is less where they are ahead already, down to nothing.
 	journalLead = time.Second
 
-	// restless is how old the place of a feed may be that waits: a feed without changes moves on, too,
-	// or the history would pass it.
-	restless = 30 * time.Second
+	// maxIdle is how old the position of a waiting feed may get. A feed without changes advances too, or
+	// the history would expire at its position.
+	maxIdle = 30 * time.Second
 
 	defaultWatchEvents = 1000
 	maxWatchEvents     = 10_000
 )
 
-// watching is one request of a feed.
-type watching struct {
+// watch is the state of one watch request.
+type watch struct {
 	r      *Reader
 	req    *api.WatchRequest
 	scope  Scope
 	subj   router.Subject
-	filter *query.Filter // nil: all documents
+	limits Limits
+	selection
 	within []string      // only documents whose IDs begin with one of these; nil: all
-	held   hlc.Timestamp // when the hold was renewed
-	names  map[placement.CollectionID]string
+	held   hlc.Timestamp // when the history lease was renewed
 	cost   api.Cost
 }
 
-// Watch serves KindWatch. Of documents it tells what is within some prefixes of IDs; nil: everything.
-func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []string) (*api.WatchPage, *api.Error) {
-	start := time.Now()
-	w := &watching{
+func (r *Reader) newWatch(req *api.WatchRequest, within []string) *watch {
+	return &watch{
 		r: r, req: req, within: within, scope: Scope{Collection: req.Collection, Database: req.Database},
 		subj: router.Subject{Collection: cmp.Or(req.Collection, "the feed")}, held: hlc.Timestamp(req.Held),
+		selection: selection{noBody: req.NoBody, noBefore: !req.Before},
+		limits: Limits{
+			Events: min(cmp.Or(int(req.MaxEvents), defaultWatchEvents), maxWatchEvents),
+			Bytes:  min(cmp.Or(int(req.MaxBytes), defaultChangeBytes), maxChangeBytes), Most: maxChangeBytes,
+		},
 	}
+}
+
+// Watch serves KindWatch. It returns only documents whose IDs begin with one of the prefixes; nil: all.
+func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []string) (*Page, *api.Error) {
+	start := time.Now()
+	w := r.newWatch(req, within)
 	if e := w.check(); e != nil {
 		return nil, e
 	}
@@ -77,47 +84,86 @@ func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []stri
 	if e := w.hold(ctx, from); e != nil {
 		return nil, e
 	}
-	page := &api.WatchPage{From: req.From, Held: uint64(w.held)}
+	page := &Page{WatchPage: api.WatchPage{From: req.From, Held: uint64(w.held)}}
 	if len(page.From) == 0 {
 		page.From = w.token(from)
 	}
 	end := start.Add(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWatch))
-	// All groups are closed at a place that is whole. So a feed that has read up to there need not
-	// look before one of them says that there is more.
-	known := from.Time
-	if age := r.Opts.Clock.Now().Time().Sub(known.Time()); !from.Whole() || req.WaitMillis == 0 || age > restless || age < 0 {
-		known = 0
-	}
 	for {
-		if known != 0 && !w.await(ctx, known, end) {
-			break
-		}
-		b, to, e := w.look(ctx, from)
-		if e != nil {
+		var b Batch
+		if b, page.More, e = w.next(ctx, from, end); e != nil {
 			return nil, e
 		}
-		all := fsm.AfterChanges(to)
-		from, known = b.Until, to
-		if page.More = from.Compare(&all) < 0; page.More {
-			known = 0
-		}
+		from = b.Until
 		for i := range b.Events {
-			page.Events = append(page.Events, w.event(&b.Events[i]))
+			page.Events, page.Provenance = append(page.Events, w.event(&b.Events[i])), append(page.Provenance, b.Events[i].Provenance)
 		}
 		if len(b.Events) > 0 || !time.Now().Before(end) || ctx.Err() != nil {
 			break
 		}
 	}
-	page.Until, page.Time = w.token(from), uint64(from.Time)
-	if !from.Whole() {
-		page.Time--
-	}
+	page.Until, page.Time = w.token(from), uint64(readUpTo(from))
 	page.Cost = w.cost
 	page.Cost.WaitMicros, page.Cost.ReadVersion = router.Micros(start), page.Time
 	return page, nil
 }
 
-func (w *watching) check() *api.Error {
+// next returns the events after a position, and waits for them until end. more says that others may follow at once.
+func (w *watch) next(ctx context.Context, from fsm.ChangePosition, end time.Time) (b Batch, more bool, e *api.Error) {
+	var fresh hlc.Timestamp // how far the result has to reach even without a change
+	switch now := w.r.Opts.Clock.Now(); {
+	case w.req.WaitMillis > 0:
+		if from.Time < now.Add(-maxIdle) {
+			fresh = now.Add(-maxIdle)
+		}
+	case len(w.req.From) == 0 && w.req.After == 0: // it starts now, and has nothing to read yet
+	case w.req.Held != 0:
+		fresh = now
+	default: // a feed that resumes learns from the shard groups whether its history is retained
+		return w.readOwn(ctx, from)
+	}
+	shared, e := w.r.follow(ctx, w.scope, from, fresh, end)
+	if e != nil {
+		return b, false, e
+	}
+	if shared == nil {
+		return w.readOwn(ctx, from)
+	}
+	return w.selectFrom(ctx, shared, from)
+}
+
+// selectFrom takes the subscriber's events from the shared ones.
+func (w *watch) selectFrom(ctx context.Context, shared *buffered, from fsm.ChangePosition) (b Batch, more bool, e *api.Error) {
+	head, size := fsm.AfterChanges(shared.head), 0
+	if b.Until = head; head.Compare(&from) < 0 {
+		return Batch{Until: from}, false, nil
+	}
+batches:
+	for _, batch := range shared.batches {
+		first := sort.Search(len(batch.Events), func(i int) bool { return batch.Events[i].Compare(&from) > 0 })
+		for _, event := range batch.Events[first:] {
+			if n := len(b.Events); n > 0 && event.Time != b.Events[n-1].Time && (n >= w.limits.Events || size >= w.limits.Bytes) {
+				b.Until = fsm.AfterChanges(b.Events[n-1].Time)
+				break batches
+			}
+			keep, err := event.Catalog != nil, error(nil)
+			if !keep && (w.within == nil || auth.BeginsWithOne(event.ID, w.within)) {
+				w.cost.Docs++
+				if keep, err = w.apply(ctx, &event.Change); err != nil {
+					return b, false, w.r.ToReadError(err, w.subj)
+				}
+			}
+			if keep {
+				b.Events, size = append(b.Events, event), size+event.size()
+			}
+		}
+	}
+	b.limit(w.limits)
+	b.markCommits()
+	return b, shared.behind || b.Until != head, nil
+}
+
+func (w *watch) check() *api.Error {
 	if w.req.Collection != "" {
 		if e := router.CheckName(w.req.Collection); e != nil {
 			return e
@@ -142,7 +188,7 @@ func (w *watching) check() *api.Error {
 
 // begin is where the request goes on. A feed from now on has everything that is acknowledged after
 // the answer, and nothing that was acknowledged before the question.
-func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Error) {
+func (w *watch) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Error) {
 	if len(w.req.From) > 0 {
 		v, e := w.r.ReadyView()
 		if e != nil {
@@ -160,6 +206,9 @@ func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.E
 			return fsm.AfterChanges(hlc.Timestamp(w.req.After)), w.r.reads.CheckTime(ctx, v, w.req.After, w.subj)
 		}
 		run, e := w.r.commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, w.r.Opts.Clock.Now())
+		if e == nil { // later changes of the catalog get later times
+			_, e = w.r.closeJournal(ctx, run.At)
+		}
 		if e == nil {
 			return fsm.AfterChanges(run.At), nil
 		}
@@ -169,12 +218,12 @@ func (w *watching) begin(ctx context.Context) (from fsm.ChangePosition, e *api.E
 	}
 }
 
-func (w *watching) token(p fsm.ChangePosition) []byte {
+func (w *watch) token(p fsm.ChangePosition) []byte {
 	return encodeToken(w.r.Opts.Placement.View(), p)
 }
 
 // hold places or renews the feed's hold, when a third of its time is over, or holdRound.
-func (w *watching) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
+func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 	now := w.r.Opts.Clock.Now()
 	keep := time.Duration(w.req.Seconds) * time.Second
 	if age := now.Time().Sub(w.held.Time()); w.req.Hold == (api.RequestID{}) || w.held != 0 && age >= 0 && age < min(keep/3, holdRound) {
@@ -223,46 +272,43 @@ func readUpTo(place fsm.ChangePosition) hlc.Timestamp {
 }
 
 // late says that the feed comes too late.
-func (w *watching) late(from fsm.ChangePosition, e *api.Error) *api.Error {
+func (w *watch) late(from fsm.ChangePosition, e *api.Error) *api.Error {
 	return api.Refuse(api.CodeHistoryExpired, "%s: the changes after %s are no longer retained: %s (scan the documents, then start a feed after the scan's time)",
 		w.subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 }
 
-// look reads what there is behind a place.
-func (w *watching) look(ctx context.Context, from fsm.ChangePosition) (b Batch, to hlc.Timestamp, e *api.Error) {
+// readOwn reads the events after a position from the shard groups, which evaluate the filter.
+func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b Batch, more bool, e *api.Error) {
 	var p router.Backoff
 	for {
-		to = max(w.r.Opts.Clock.Now(), from.Time)
+		to := max(w.r.Opts.Clock.Now(), from.Time)
 		v, e := w.r.closeJournal(ctx, to)
 		if e == nil {
 			b, e = w.read(ctx, v, from, to)
 		}
 		if e == nil {
-			return b, to, nil
+			return b, b.Until != fsm.AfterChanges(to), nil
 		}
 		if e.Code == api.CodeHistoryExpired {
-			return b, 0, w.late(from, e)
+			return b, false, w.late(from, e)
 		}
 		if !w.r.RefreshStale(ctx, e, false, &p) {
-			return b, 0, e
+			return b, false, e
 		}
 	}
 }
 
-func (w *watching) read(ctx context.Context, v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (Batch, *api.Error) {
+func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (Batch, *api.Error) {
 	followed := w.scope.Follow(v, from.Time)
 	if !followed.Whole {
 		return Batch{}, api.Refuse(api.CodeHistoryExpired, "collections were created and dropped since, of which the catalog remembers only the last thousand")
 	}
-	limits := Limits{Events: min(cmp.Or(int(w.req.MaxEvents), defaultWatchEvents), maxWatchEvents), Bytes: min(cmp.Or(int(w.req.MaxBytes), defaultChangeBytes), maxChangeBytes), Most: maxChangeBytes}
-	end := fsm.AfterChanges(to)
-	w.names = followed.Names
 	catalog := w.scope.Catalog(v, from, to)
-	pages, e := w.pages(ctx, v, &followed, from, to, limits.Events, limits.Bytes)
+	pages, e := w.pages(ctx, v, &followed, from, to, w.limits.Events, w.limits.Bytes)
 	if e != nil {
 		return Batch{}, e
 	}
-	b := Merge(pages, catalog, from, end, limits)
+	b := Merge(pages, catalog, from, fsm.AfterChanges(to), w.limits)
 	// Each group gives its share at once, so the end of a commit may be missing. Its reader waits for it.
 	for b.Split {
 		rest, e := w.rest(ctx, v, &followed, b.Until)
@@ -271,18 +317,21 @@ func (w *watching) read(ctx context.Context, v *placement.View, from fsm.ChangeP
 		}
 		if n := len(b.Events); n > 0 && len(rest.Events) > 0 {
 			b.Events[n-1].More = true
-			if n+len(rest.Events) > maxWatchEvents || b.Size()+rest.Size() > limits.Most {
+			if n+len(rest.Events) > maxWatchEvents || b.Size()+rest.Size() > w.limits.Most {
 				break
 			}
 		}
 		b.Events = append(b.Events, rest.Events...)
 		b.Until, b.Split = rest.Until, rest.Split
 	}
+	for i := range b.Events {
+		b.Events[i].Name = followed.Names[b.Events[i].Collection]
+	}
 	return b, nil
 }
 
 // rest reads more of a time's changes behind a place.
-func (w *watching) rest(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition) (Batch, *api.Error) {
+func (w *watch) rest(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition) (Batch, *api.Error) {
 	limits := Limits{Events: maxWatchEvents, Bytes: defaultChangeBytes, Most: defaultChangeBytes}
 	pages, e := w.pages(ctx, v, of, from, from.Time, defaultWatchEvents, defaultChangeBytes)
 	if e != nil {
@@ -292,17 +341,17 @@ func (w *watching) rest(ctx context.Context, v *placement.View, of *Followed, fr
 }
 
 // pages asks every group for its next changes.
-func (w *watching) pages(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition, to hlc.Timestamp, events, bytes int) ([]*fsm.ChangesPage, *api.Error) {
+func (w *watch) pages(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition, to hlc.Timestamp, events, bytes int) ([]*fsm.ChangesPage, *api.Error) {
 	if len(of.Names) == 0 {
 		return nil, nil
 	}
 	n := len(v.Groups)
-	q := changesQuestion{
+	q := changesRequest{
 		ChangesQuery: fsm.ChangesQuery{
 			Epoch: v.Epoch, Of: of.IDs(), From: from, To: to, NoBody: w.req.NoBody && w.filter == nil, Before: w.req.Before || w.filter != nil,
 			Limit: min(events, events/n+events/(4*n)+8), MaxBytes: max(bytes/n, 1),
 		},
-		filter: w.filter, match: w.req.Filter, idOnly: w.req.NoBody, newest: !w.req.Before,
+		selection: w.selection, match: w.req.Filter,
 	}
 	pages, e := w.r.groupChanges(ctx, v, &q, w.subj)
 	w.cost.Groups = uint32(n)
@@ -319,14 +368,14 @@ func (w *watching) pages(ctx context.Context, v *placement.View, of *Followed, f
 	return pages, e
 }
 
-func (w *watching) event(e *Event) api.FeedEvent {
+func (w *watch) event(e *Event) api.FeedEvent {
 	out := api.FeedEvent{Place: w.token(e.ChangePosition), Time: uint64(e.Time), Partition: uint32(e.Partition), More: e.More}
 	if e.Catalog != nil {
 		out.What, out.Info = e.Catalog.What, e.Catalog.Collection
 		out.Number, out.Collection = out.Info.ID, out.Info.Name
 		return out
 	}
-	out.Number, out.Collection, out.Doc, out.Was = uint32(e.Collection), w.names[e.Collection], e.Document, e.Before
+	out.Number, out.Collection, out.Doc, out.Was = uint32(e.Collection), e.Name, e.Document, e.Before
 	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // changesHere
 	w.cost.Bytes += uint64(len(e.Document.Body) + len(e.Before.Body))
 	return out
@@ -360,24 +409,20 @@ func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement
 	return v, nil
 }
 
-// await returns when there may be changes behind a time; false: the request's time is over.
-func (w *watching) await(ctx context.Context, after hlc.Timestamp, end time.Time) bool {
-	for {
-		round := min(time.Until(end), watchRound)
-		if round <= 0 || ctx.Err() != nil {
-			return false
+// await returns when there may be changes after a time, or when ctx ends. All groups are closed at that
+// time, so a reader needs no other request before one of them reports a change.
+func (r *Reader) await(ctx context.Context, scope Scope, after hlc.Timestamp) {
+	for ctx.Err() == nil {
+		v := r.Opts.Placement.View()
+		// A change that the catalog already has sends no signal. Its time may be ahead of the clock.
+		if known := scope.Catalog(v, fsm.AfterChanges(after), math.MaxUint64); len(known) > 0 {
+			router.Pause(ctx, max(hlc.Timestamp(known[0].Time).Time().Sub(r.Opts.Clock.Now().Time()), gather))
+			return
 		}
-		v := w.r.Opts.Placement.View()
-		// What the catalog has of its changes already wakes nobody. Its clock may be ahead.
-		if known := w.scope.Catalog(v, fsm.AfterChanges(after), math.MaxUint64); len(known) > 0 {
-			ahead := hlc.Timestamp(known[0].Time).Time().Sub(w.r.Opts.Clock.Now().Time())
-			router.Pause(ctx, min(max(ahead, gather), time.Until(end)))
-			return true
-		}
-		followed := w.scope.Follow(v, after)
-		if w.r.awaitChanged(ctx, v, followed.IDs(), after, round) {
-			router.Pause(ctx, min(gather, time.Until(end)))
-			return true
+		followed := scope.Follow(v, after)
+		if r.awaitChanged(ctx, v, followed.IDs(), after, watchRound) {
+			router.Pause(ctx, gather)
+			return
 		}
 	}
 }

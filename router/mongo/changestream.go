@@ -2,22 +2,25 @@ package mongo
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"time"
 
-	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A change stream is a feed of the Go client, whose events are made into MongoDB's documents.
+// A change stream is a subscription of the engine, whose changes are converted to MongoDB's events.
 // Further stages work on these one by one:
 //
-//	client.Feed ──► streamEvents: documents ──► $match, $project, … ──► a batch
-//	                                                                     └ none: getMore waits
+//	Subscription ──► streamEvents: documents ──► $match, $project, … ──► a batch
+//	                                                                      └ none: getMore waits
 const (
 	// streamWait is how long a getMore waits for an event if the client does not say.
 	streamWait = time.Second
@@ -50,17 +53,17 @@ var streamOptions = shapes{
 // streamEvents is a pipeline's source without an end: no document means that there is none now.
 type streamEvents struct {
 	s    *Server
-	feed *client.Feed
+	feed *engine.Subscription
 	one  bool // of a single collection: it ends when that is dropped
 
 	full, before string // as the options have them
 	expanded     bool
 
-	until time.Time     // how long Next may wait
-	asked bool          // since until was set
-	drop  *client.Event // of the collection, if the invalidate event is still to come
-	last  doc.Raw       // the token of the last document that Next gave
-	over  bool          // nothing follows
+	until time.Time    // how long Next may wait
+	asked bool         // since until was set
+	drop  *feed.Change // of the collection, if the invalidate event is still to come
+	last  doc.Raw      // the token of the last document that Next gave
+	over  bool         // nothing follows
 }
 
 // openStream answers an aggregate that begins with $changeStream.
@@ -86,25 +89,24 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	case c.transacts():
 		return refuse(codeIllegalOperation, "a change stream cannot be opened in a transaction")
 	}
-	options := []client.WatchOption{client.WithBefore()}
+	req := api.WatchRequest{Before: true}
 	begins := 0
 	for _, name := range []string{"resumeAfter", "startAfter"} {
 		if o.has(name) {
 			begins++
-			place, drop, err := placeOf(o.get(name), name == "startAfter")
-			if err != nil {
+			var drop *feed.Change
+			if req.From, drop, err = parseToken(o.get(name), name == "startAfter"); err != nil {
 				return err
 			}
 			if drop != nil && !isNumber(c.list[0].value) {
-				s.drop, s.last = drop, tokenOf(tokenDrop, drop)
+				s.drop, s.last = drop, tokenOf(tokenDrop, drop.Time, drop.Place)
 			}
-			options = append(options, client.ResumeFrom(place))
 		}
 	}
 	if o.has("startAtOperationTime") {
 		begins++
 		t, _ := o.get("startAtOperationTime").MongoTime()
-		options = append(options, client.Since(fromMongoTime(t)-1))
+		req.After = uint64(fromMongoTime(t) - 1)
 	}
 	if begins > 1 {
 		return refuse(40674, "Only one type of resume option is allowed, but multiple were found.")
@@ -120,33 +122,25 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if err != nil {
 		return err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	ns, on := c.db+".$cmd.aggregate", "" // all collections
+	ns := c.db + ".$cmd.aggregate"
 	switch whole := o.flag("allChangesForCluster"); {
 	case whole && (c.db != "admin" || !isNumber(c.list[0].value)):
 		return refuse(codeInvalidOptions, "A $changeStream with 'allChangesForCluster:true' may only be opened on the 'admin' database, and with no collection name; found %s", c.namespace())
 	case whole:
-		s.feed, err = db.Watch(ctx, options...)
 	case isNumber(c.list[0].value):
-		if err := checkDatabase(c.db); err != nil {
-			return err
-		}
-		s.feed, err = db.Watch(ctx, append(options, client.InDatabase(c.db))...)
+		req.Database, err = c.db, checkDatabase(c.db)
 	default:
-		coll, bad := c.collection(ctx)
-		if bad != nil {
-			return bad
-		}
-		ns, on, s.one = c.namespace(), coll.Name(), true
-		s.feed, err = coll.Watch(ctx, options...)
+		req.Collection, err = c.target()
+		ns, s.one = c.namespace(), true
 	}
 	if err != nil {
-		return streamError(err)
+		return err
 	}
-	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: []string{on}, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
+	var failed *api.Error
+	if s.feed, failed = c.engine.Subscribe(ctx, req); failed != nil {
+		return streamError(failed)
+	}
+	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: []string{req.Collection}, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
 	r.document("cursor")
 	if err := cur.streamBatch(ctx, r, "firstBatch", most, 0); err != nil {
 		cur.from.Close()
@@ -249,16 +243,16 @@ func (s *streamEvents) token() doc.Raw {
 	if s.over || s.drop != nil {
 		return s.last
 	}
-	return tokenOf(tokenPlace, &client.Event{Token: s.feed.Token()})
+	return tokenOf(tokenPlace, 0, s.feed.Token())
 }
 
 // streamError tells drivers whether another try can help.
 func streamError(err error) error {
 	e := *wordOf(err)
-	switch {
-	case errors.Is(err, client.ErrHistoryExpired):
+	switch cause := apiError(err); {
+	case hasCode(err, api.CodeHistoryExpired):
 		e.Code, e.Labels = codeHistoryLost, []string{labelNotResumable}
-	case errors.Is(err, client.ErrUnavailable), errors.Is(err, context.Canceled):
+	case cause != nil && cause.Code.Retryable(), errors.Is(err, context.Canceled):
 		e.Labels = append(e.Labels, labelResumable)
 	}
 	return &e
@@ -273,16 +267,17 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	for !s.over {
 		// There may always be another event that the pipeline leaves out.
-		if s.feed.Waiting() == 0 && (s.until.IsZero() || s.asked && !time.Now().Before(s.until)) {
+		if s.feed.Buffered() == 0 && (s.until.IsZero() || s.asked && !time.Now().Before(s.until)) {
 			return nil, nil
 		}
 		s.asked = true
-		if !s.feed.TryNext(ctx, time.Until(s.until)) {
-			err := s.feed.Err()
-			s.feed.Resume()
-			return nil, err
+		e, failed := s.feed.Next(ctx, time.Until(s.until))
+		if failed != nil {
+			return nil, failed
 		}
-		e := s.feed.Event()
+		if e == nil {
+			break
+		}
 		d, err := s.document(e)
 		if d != nil || err != nil {
 			return d, err
@@ -292,9 +287,9 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 }
 
 // Held is what the feed has fetched.
-func (s *streamEvents) Held(bool) int { return s.feed.Held() }
+func (s *streamEvents) Held(bool) int { return s.feed.Buffered() }
 
-// Close lets go of the history that the feed holds. Nobody waits for that.
+// Close ends the history lease in the background.
 func (s *streamEvents) Close() {
 	if s.s.ctx.Err() != nil {
 		return // it ends by itself
@@ -307,79 +302,83 @@ func (s *streamEvents) Close() {
 }
 
 // head begins an event: the fields that all have, of so many. It notes the token.
-func (s *streamEvents) head(e *client.Event, what string, fields int) doc.Raw {
+func (s *streamEvents) head(e *feed.Change, what string, fields int) doc.Raw {
 	kind := tokenPlace
 	if s.over {
 		kind = tokenEnd
 	} else if s.drop != nil {
 		kind = tokenDrop
 	}
-	s.last = tokenOf(kind, e)
+	s.last = tokenOf(kind, e.Time, e.Place)
 	d := doc.AppendMapHead(nil, fields)
 	d = append(doc.AppendString(d, "_id"), s.last...)
 	d = doc.AppendString(doc.AppendString(d, "operationType"), what)
-	d = doc.AppendMongoTime(doc.AppendString(d, "clusterTime"), toMongoTime(e.Time))
-	return doc.AppendTime(doc.AppendString(d, "wallTime"), e.Time.Time())
+	d = doc.AppendMongoTime(doc.AppendString(d, "clusterTime"), toMongoTime(hlc.Timestamp(e.Time)))
+	return doc.AppendTime(doc.AppendString(d, "wallTime"), hlc.Timestamp(e.Time).Time())
 }
 
 // document is an event as MongoDB has it; nil: it has none.
-func (s *streamEvents) document(e *client.Event) (doc.Raw, error) {
+func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 	db, name, ok := mongoName(e.Collection)
 	if !ok {
 		return nil, nil // a collection that MongoDB's clients cannot name
 	}
 	ns := doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 2), "db"), db)
 	ns = doc.AppendString(doc.AppendString(ns, "coll"), name)
-	switch e.Kind {
-	case client.EventCreated:
+	switch e.What {
+	case api.CatalogCreated:
 		if !s.expanded {
 			return nil, nil
 		}
 		d := append(doc.AppendString(s.head(e, "create", 6), "ns"), ns...)
 		return append(doc.AppendString(d, "operationDescription"), doc.EmptyMap()...), nil
-	case client.EventAltered:
+	case api.CatalogAltered:
 		if !s.expanded {
 			return nil, nil
 		}
 		return append(doc.AppendString(s.head(e, "modify", 5), "ns"), ns...), nil
-	case client.EventDropped:
+	case api.CatalogGone:
 		if s.one {
 			s.drop = e
 		}
 		return append(doc.AppendString(s.head(e, "drop", 5), "ns"), ns...), nil
 	}
-	named := e.Document // a deletion has no body, which would say how the _id was written
-	if e.Document.Deleted && e.Before != nil {
-		named = e.Before
+	var was, is doc.Raw // nil: there is no document, or the old one is too large
+	if e.Was.Version != 0 && !e.Cut {
+		was = doc.AppendForeign(nil, e.Was.ID, e.Was.Body)
 	}
-	key := append(doc.AppendString(doc.AppendMapHead(nil, 1), "_id"), fieldOf(named.Foreign(), doc.FieldID)...)
+	named := was // a deletion has no body, which would say how the _id was written
+	if !e.Doc.Deleted || was == nil {
+		is = doc.AppendForeign(nil, e.Doc.ID, e.Doc.Body)
+		named = is
+	}
+	key := append(doc.AppendString(doc.AppendMapHead(nil, 1), "_id"), fieldOf(named, doc.FieldID)...)
 	type part struct {
 		name  string
 		value doc.Raw
 	}
 	parts := []part{{"ns", ns}, {"documentKey", key}}
-	null := doc.AppendNull(nil)
-	// What an update has changed cannot be said without the document before. That the new one has taken
-	// its place is true.
-	what, replaced := string(e.Kind), e.Kind == client.EventUpdated && e.Cut
-	if replaced {
-		what = "replace"
-	} else if e.Kind == client.EventUpdated {
-		parts = append(parts, part{"updateDescription", describeUpdate(e, s.expanded)})
+	what := operationType(e)
+	if what == "update" {
+		parts = append(parts, part{"updateDescription", describeUpdate(was, is, e.Paths, s.expanded)})
 	}
-	if e.Kind == client.EventInserted || replaced || e.Kind == client.EventUpdated && s.full != "default" {
-		parts = append(parts, part{"fullDocument", e.Document.Foreign()})
+	if what == "insert" || what == "replace" || what == "update" && s.full != "default" {
+		parts = append(parts, part{"fullDocument", is})
 	}
-	if s.before != "off" && e.Kind != client.EventInserted {
-		was := doc.Raw(null)
-		if e.Before != nil {
-			was = e.Before.Foreign()
-		} else if s.before == "required" && e.Cut {
+	if s.before != "off" && what != "insert" {
+		switch {
+		case was != nil:
+		case s.before == "required" && e.Cut:
 			return nil, refuse(47, "Change stream was configured to require a pre-image for all update, delete and replace events, but the pre-image of an event of %s is too large to stand beside the document (resume with 'whenAvailable')", e.Collection)
-		} else if s.before == "required" {
+		case s.before == "required":
 			return nil, refuse(47, "Change stream was configured to require a pre-image for all update, delete and replace events, but the pre-image was not found for an event of %s", e.Collection)
+		default:
+			was = doc.AppendNull(nil)
 		}
 		parts = append(parts, part{"fullDocumentBeforeChange", was})
+	}
+	if lsid, number := parseTransactionLabel([]byte(e.Label)); lsid != nil {
+		parts = append(parts, part{"txnNumber", doc.AppendLong(nil, number)}, part{"lsid", lsid})
 	}
 	d := s.head(e, what, 4+len(parts))
 	for _, p := range parts {
@@ -388,25 +387,73 @@ func (s *streamEvents) document(e *client.Event) (doc.Raw, error) {
 	return d, nil
 }
 
+// operationType names the change of a document. Without a recorded kind, every change of an existing
+// document is an update. An update whose old version is too large to compare is reported as a replacement.
+func operationType(e *feed.Change) string {
+	switch {
+	case e.Doc.Deleted:
+		return "delete"
+	case e.Was.Version == 0, e.Kind == 0 && e.Doc.CreatedAt == e.Doc.UpdatedAt:
+		return "insert"
+	case e.Cut:
+		return "replace"
+	}
+	return "update"
+}
+
+// labelMongo begins the label of a driver's transaction:
+//
+//	| labelMongo u8 | txnNumber u64 | the session's UUID 16 | if a user is logged in: lsid.uid 32 |
+const (
+	labelMongo  = 'M'
+	labelFixed  = 1 + 8 + 16
+	subtypeUUID = 4
+)
+
+// transactionLabel identifies a driver's transaction in its change events. id is lsid.id.
+func transactionLabel(id doc.Raw, user string, number int64) []byte {
+	_, uuid, _ := id.Binary()
+	if len(uuid) != 16 {
+		return nil
+	}
+	label := append(binary.BigEndian.AppendUint64([]byte{labelMongo}, uint64(number)), uuid...)
+	if user != "" {
+		uid := sha256.Sum256([]byte(user + "@admin"))
+		label = append(label, uid[:]...)
+	}
+	return label
+}
+
+// parseTransactionLabel returns a nil lsid for the label of another protocol.
+func parseTransactionLabel(label []byte) (lsid doc.Raw, number int64) {
+	if len(label) != labelFixed && len(label) != labelFixed+sha256.Size || label[0] != labelMongo {
+		return nil, 0
+	}
+	uid := sha256.Sum256(nil)
+	copy(uid[:], label[labelFixed:])
+	lsid = doc.AppendBinary(doc.AppendString(doc.AppendMapHead(nil, 2), "id"), subtypeUUID, label[9:labelFixed])
+	return doc.AppendBytes(doc.AppendString(lsid, "uid"), uid[:]), int64(binary.BigEndian.Uint64(label[1:]))
+}
+
 // A resume token is hexadecimal digits:
 //
-//	kind u8 | of tokenDrop only: the time of the drop u64 | a feed's place
+//	kind u8 | of tokenDrop only: the time of the drop u64 | a subscription's token
 const (
 	tokenPlace byte = 1 // the stream goes on
 	tokenEnd   byte = 2 // of the invalidate event
 	tokenDrop  byte = 3 // the stream's collection was dropped, and the invalidate event follows
 )
 
-func tokenOf(kind byte, e *client.Event) doc.Raw {
+func tokenOf(kind byte, at uint64, position []byte) doc.Raw {
 	b := []byte{kind}
 	if kind == tokenDrop {
-		b = binary.BigEndian.AppendUint64(b, uint64(e.Time))
+		b = binary.BigEndian.AppendUint64(b, at)
 	}
-	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), hex.EncodeToString(append(b, e.Token...)))
+	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), hex.EncodeToString(append(b, position...)))
 }
 
-// placeOf reads a resume token. drop is the event of a tokenDrop.
-func placeOf(token doc.Raw, afterEnd bool) (place []byte, drop *client.Event, err error) {
+// parseToken reads a resume token. drop is the event of a tokenDrop.
+func parseToken(token doc.Raw, afterEnd bool) (position []byte, drop *feed.Change, err error) {
 	v, _ := doc.Field(token, "_data")
 	text, ok := v.Str()
 	b, err := hex.DecodeString(text)
@@ -417,19 +464,19 @@ func placeOf(token doc.Raw, afterEnd bool) (place []byte, drop *client.Event, er
 	case b[0] == tokenPlace, b[0] == tokenEnd:
 		return b[1:], nil, nil
 	case b[0] == tokenDrop && len(b) > 9:
-		return b[9:], &client.Event{Time: client.Timestamp(binary.BigEndian.Uint64(b[1:])), Token: b[9:]}, nil
+		return b[9:], &feed.Change{FeedEvent: api.FeedEvent{Time: binary.BigEndian.Uint64(b[1:]), Place: b[9:]}}, nil
 	}
 	return nil, nil, refuse(codeInvalidToken, "the resume token was not made by this cluster")
 }
 
 // toMongoTime and fromMongoTime keep all of a timestamp: milliseconds and counter are in the
 // number behind the seconds.
-func toMongoTime(t client.Timestamp) doc.MongoTime {
+func toMongoTime(t hlc.Timestamp) doc.MongoTime {
 	ms := uint64(t.Millis())
 	return doc.MongoTime{Seconds: uint32(ms / 1000), Counter: uint32(ms%1000)<<16 | uint32(uint16(t))}
 }
 
-func fromMongoTime(t doc.MongoTime) client.Timestamp {
+func fromMongoTime(t doc.MongoTime) hlc.Timestamp {
 	ms := int64(t.Seconds)*1000 + min(int64(t.Counter>>16), 999)
-	return hlc.FromMillis(ms) | client.Timestamp(uint16(t.Counter))
+	return hlc.FromMillis(ms) | hlc.Timestamp(uint16(t.Counter))
 }

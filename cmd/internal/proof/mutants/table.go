@@ -101,6 +101,7 @@ var (
 	changesDrop     = catcher{ring: "unit", pkg: "fsm", run: "^TestChangesOfDropped$", seconds: 10}
 	changesWaited   = catcher{ring: "unit", pkg: "fsm", run: "^TestNotifyChanged$", seconds: 10}
 	feedMerged      = catcher{ring: "unit", pkg: "router/feed", run: "^TestMerge$", seconds: 10}
+	feedShared      = catcher{ring: "unit", pkg: "router/feed", run: "^TestSlowSubscriber$", seconds: 30}
 	journalClosed   = catcher{ring: "unit", pkg: "placement", run: "^TestJournalClosed$", seconds: 10}
 	simFeed         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "feed"}, seconds: 60}
 	changesMerged   = catcher{ring: "unit", pkg: "router/feed", run: "^TestChanges$", seconds: 30}
@@ -258,6 +259,7 @@ var table = []row{
 	{mutant.DropUnheld, "a dropped collection's last changes go although a hold keeps them", simFeed, `gap in feed`, 30},
 	{mutant.JournalOpen, "the catalog changes at a time that a feed has passed", journalClosed, `the journal is`, 3},
 	{mutant.FeedWakeLost, "who waits for changes is not told of those that came before", changesWaited, `wakes the wrong one`, 3},
+	{mutant.FeedBufferGap, "a subscriber skips the changes between its position and the shared buffer", feedShared, `gap`, 3},
 	{mutant.FeedTimeCut, "a feed passes over the rest of a commit of which it has given a part", feedMerged, `split`, 3},
 	{mutant.ChangesUntilLast, "changes are read as far as one group has come, not all", changesMerged, `changes of`, 3},
 	{mutant.HorizonUnread, "history below the horizon is answered as it is", ruleShard, `broken promise`, 5000},
