@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"iter"
 	"time"
 
@@ -138,6 +139,8 @@ type Feed struct {
 	now  *Event
 	done []byte // the newest place that the program was given
 	err  error
+
+	affinity uint16 // chooses the node; see watching.Affinity
 }
 
 // Watch begins a feed of the collection: from now on, unless an option says otherwise. Whatever is
@@ -163,6 +166,7 @@ func (db *DB) watch(ctx context.Context, collection string, opts []WatchOption) 
 	for _, o := range opts {
 		o(f)
 	}
+	f.affinity = 1 + uint16(crc32.ChecksumIEEE([]byte(f.ask.Collection+f.ask.Database))>>17)
 	if f.err == nil {
 		f.fetch(ctx, 0)
 	}
@@ -332,10 +336,13 @@ func (f *Feed) fetch(ctx context.Context, wait time.Duration) {
 	if f.ask.Must { // who has no name does not come back
 		f.ask.Done = f.done
 	}
-	x := watching{ask: &f.ask}
+	x := watching{ask: &f.ask, affinity: f.affinity}
 	bounded, cancel := f.db.boundBy(ctx, wait)
 	err := f.db.c.Do(bounded, api.KindWatch, route.Read, &x)
 	cancel()
+	if err != nil || x.attempts > 1 {
+		f.affinity++ // the node may be cut off from the others
+	}
 	if err != nil {
 		f.err = ofFailure(err, "watch", f.ask.Collection, "")
 		return
@@ -354,14 +361,23 @@ func (f *Feed) fetch(ctx context.Context, wait time.Duration) {
 type watching struct {
 	ask  *api.WatchRequest
 	page api.WatchPage
+
+	affinity uint16
+	attempts int
 }
+
+// Affinity sends the feeds of one collection to the same node, where they share a reader.
+func (x *watching) Affinity() uint16 { return x.affinity }
 
 func (x *watching) Place(*route.View) (uint32, bool) { return 0, false }
 
 // Wide has a feed go to the node that leads most groups.
 func (x *watching) Wide() bool { return true }
 
-func (x *watching) Append(dst []byte, _ uint64, _ bool) []byte { return x.ask.AppendTo(dst) }
+func (x *watching) Append(dst []byte, _ uint64, _ bool) []byte {
+	x.attempts++
+	return x.ask.AppendTo(dst)
+}
 
 func (x *watching) Read(body []byte, _ bool) error {
 	return route.BadAnswer(api.Decode(body, &x.page))

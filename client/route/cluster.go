@@ -185,7 +185,7 @@ func (c *Cluster) open(ctx context.Context, addr string, keepAlive time.Duration
 
 // Connect opens a connection of the caller's own to some node, logged in.
 func (c *Cluster) Connect(ctx context.Context) (*wire.Conn, error) {
-	n, err := c.anyNode(ctx, nil)
+	n, err := c.anyNode(ctx, nil, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -338,13 +338,16 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 
 // anyNode is a node to ask what every node can answer: connected ones in turn,
 // leaving out the one that has just failed if there is a choice. When none is
-// up it waits for one.
-func (c *Cluster) anyNode(ctx context.Context, not *node) (*node, error) {
+// up it waits for one. Requests with the same affinity, other than 0, get the same node.
+func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*node, error) {
 	for {
 		changed := c.changed.wait()
 		var up, idle, spare *node
 		c.mu.Lock()
-		skip := int(c.turn.Add(1))
+		skip := int(affinity)
+		if affinity == 0 {
+			skip = int(c.turn.Add(1))
+		}
 		ups := 0
 		for _, n := range c.nodes {
 			if n.is() == nodeUp && n != not {

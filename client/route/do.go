@@ -377,7 +377,11 @@ func (c *Cluster) pick(ctx context.Context, x Exchange, t *try) (place, error) {
 			}
 		}
 	}
-	n, err := c.anyNode(ctx, t.not)
+	var affinity uint16
+	if a, ok := x.(interface{ Affinity() uint16 }); ok {
+		affinity = a.Affinity()
+	}
+	n, err := c.anyNode(ctx, t.not, affinity)
 	return place{node: n}, err
 }
 

@@ -25,7 +25,7 @@ func (c *Cluster) watch() {
 		// Not for ever: the nodes may have moved to addresses that only the
 		// ones we were given can tell.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)
-		n, err := c.anyNode(ctx, not)
+		n, err := c.anyNode(ctx, not, 0)
 		cancel()
 		if err != nil {
 			continue
@@ -97,7 +97,7 @@ func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 	for try := 0; try <= 2*max(1, c.nodeCount()); try++ {
 		n, err := first, error(nil)
 		if n == nil || !n.usable() {
-			if n, err = c.anyNode(ctx, not); err != nil {
+			if n, err = c.anyNode(ctx, not, 0); err != nil {
 				return errors.Join(last, err)
 			}
 		}
