@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/pipeline"
 	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 func sessionAt(c *FakeCluster, node placement.NodeID) *Session {
@@ -161,6 +162,26 @@ func TestQuery(t *testing.T) {
 			if got := observeQuery(t, s, &Query{FindRequest: req}, func(*api.FindRequest) {}); strings.Join(got, " ") != want {
 				t.Errorf("got %s, want %s", got, want)
 			}
+		}
+	})
+
+	t.Run("in a transaction", func(t *testing.T) {
+		tx := s.Begin(session.Options{})
+		if _, err := tx.Write(t.Context(), "c", api.WriteItem{Op: api.OpPut, ID: "0000", Body: Body(t, M{"n": 0, "odd": 2})}); err != nil {
+			t.Fatal(err)
+		}
+		q := pipelineOver(t, "c", `[{"$group":{"_id":"$odd","n":{"$sum":1}}},{"$unionWith":"missing"},{"$sort":{"_id":1}}]`)
+		all := &Query{FindRequest: api.FindRequest{Collection: "c"}}
+		q.Tx, all.Tx = tx, tx
+		if got := strings.Join(observeQuery(t, s, q, func(*api.FindRequest) {}), ""); got != `{"_id":0,"n":1249}{"_id":1,"n":1250}{"_id":2,"n":1}` {
+			t.Errorf("groups with the transaction's write: %s", got)
+		}
+		c.Put("n1", "c", "later", M{"odd": 1})
+		if got := observeQuery(t, s, all, func(*api.FindRequest) {}); len(got) != size || !strings.Contains(got[0], `"odd":2`) {
+			t.Errorf("%d documents, the first is %s", len(got), got[0])
+		}
+		if _, err := tx.Commit(t.Context()); CodeOf(err) != api.CodeTxnConflict {
+			t.Errorf("the commit after a write into what was read: %v", err)
 		}
 	})
 }

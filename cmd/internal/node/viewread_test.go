@@ -7,13 +7,13 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 )
 
 // The Go client queries a view as MongoDB's clients do.
 func TestNativeReadsOfViews(t *testing.T) {
-	d := startDev(t, t.TempDir(), 1)
-	defer stopDev(t, d)
-	ask, db, ctx := mongoClient(t, d.MongoAddrs()[0]), dial(t, d), t.Context()
+	s := startSecured(t)
+	ask, db, ctx := s.mongo("admin"), s.admin, t.Context()
 	for _, command := range []string{
 		`{"insert":"orders","documents":[{"_id":"a","open":true,"by":"u"},{"_id":"b","open":false,"by":"u"},{"_id":"c","open":true,"by":"v"}],"$db":"shop"}`,
 		`{"insert":"users","documents":[{"_id":"u","name":"Uma"},{"_id":"v","name":"Vic"}],"$db":"shop"}`,
@@ -61,6 +61,16 @@ func TestNativeReadsOfViews(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
+	// On both protocols a view needs the permissions on what it reads, and shows no more than they allow.
+	narrow := s.user("narrow", readGrant("shop.orders", "c"), readGrant("shop.users", "")).Collection("shop.names")
+	check(`[{"_id":"c","name":"Vic"}]`)(client.Collect(narrow.Find(ctx, nil)))
+	expect(t, s.mongo("narrow")(`{"find":"names","$db":"shop"}`), `"firstBatch":[{"_id":"c","name":"Vic"}]`)
+	s.setGrants("narrow", readGrant("shop.orders", ""), readGrant("shop.names", ""))
+	if _, err := client.Collect(narrow.Find(ctx, nil)); codeOfClient(err) != api.CodeNotAllowed {
+		t.Errorf("without a permission on shop.users: %v", err)
+	}
+	expect(t, s.mongo("narrow")(`{"find":"names","$db":"shop"}`), `"code":13`)
 }
 
 func second[T any](_ T, err error) error { return err }
