@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -58,7 +59,9 @@ func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.Fi
 	defer cancel()
 	run := r.begin(caller, req, cancel)
 	defer run.End()
-	page, e := r.findAtSnapshot(ctx, caller, run, req, start)
+	charged, shrink := r.chargePage(gatherBytes + int64(min(cmp.Or(req.MaxBytes, findBytes), findBytes)))
+	defer r.Memory.Pages.Release(charged)
+	page, e := r.findAtSnapshot(ctx, caller, run, req, start, shrink)
 	if e == nil {
 		page, e = r.sendFound(req, page, send)
 	}

@@ -47,11 +47,11 @@ type progress struct {
 }
 
 // findAtSnapshot executes a find at one timestamp, and starts over if the catalog was out of date.
-func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, run *running.Query, req *api.FindRequest, start time.Time) (*api.FindPage, *api.Error) {
+func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, run *running.Query, req *api.FindRequest, start time.Time, shrink int) (*api.FindPage, *api.Error) {
 	var backoff router.Backoff
 	for refreshed := false; ; {
 		f := r.newFind(req, start)
-		f.running = run
+		f.running, f.shrink = run, shrink
 		var page *api.FindPage
 		e := f.prepare(ctx, true)
 		if e == nil {

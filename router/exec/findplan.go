@@ -37,14 +37,14 @@ func (f *findExecution) newPlan() Operator {
 	if f.optimistic != nil {
 		first, maxBytes = optimisticDocs, optimisticBytes
 	}
-	docs := &topK{f: f, query: f.query, maxBytes: int(min(cmp.Or(q.MaxBytes, maxBytes), maxBytes))}
+	docs := &topK{f: f, query: f.query, maxBytes: int(min(cmp.Or(q.MaxBytes, maxBytes), maxBytes)-1)>>f.shrink + 1}
 	docs.first = int(min(first, cmp.Or(uint64(q.MaxDocs), first), cmp.Or(q.Limit, first)))
 	var root Operator = docs
 	if q.Limit != 0 && (f.query.Update != nil || f.query.Fields != nil) {
 		root = &lateProjection{docs}
 	}
 	if q.Skip > 0 && len(q.Cursor) == 0 {
-		positions := &topK{f: f, query: f.query, maxBytes: skipBytes, noBody: true}
+		positions := &topK{f: f, query: f.query, maxBytes: skipBytes >> f.shrink, noBody: true}
 		positions.query.Fields = nil
 		root = &skip{Operator: root, positions: positions, left: q.Skip}
 	}

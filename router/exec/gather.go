@@ -168,7 +168,7 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 	f.r.Parallel(len(open), func(i int) {
 		c := open[i]
 		q := &findRequest{Request: f.request(template, c), begun: time.Now()}
-		q.MaxBytes = max(minChunk, gatherBytes/len(f.groups))
+		q.MaxBytes = max(minChunk, gatherBytes>>f.shrink/len(f.groups))
 		if q.Sort == nil && all.First > 0 && c.keys == nil {
 			q.First = portion(missing, len(c.partitions), partitions)
 			q.MaxBytes = max(minChunk, min(q.MaxBytes, f.shareOf(all.MaxBytes)))

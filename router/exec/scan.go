@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"math/bits"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -44,9 +45,11 @@ func (r *Executor) Scan(ctx context.Context, req *api.ScanRequest, within []stri
 		sent = true
 		return send(part)
 	}
+	charged, shrink := r.chargePage(scanMemory)
+	defer r.Memory.Pages.Release(charged)
 	var p router.Backoff
 	for {
-		s := &scanExecution{r: r, req: req, within: within, start: start}
+		s := &scanExecution{r: r, req: req, within: within, start: start, shrink: shrink}
 		if e := s.locate(ctx); e != nil {
 			return nil, e
 		}
@@ -61,6 +64,13 @@ func (r *Executor) Scan(ctx context.Context, req *api.ScanRequest, within []stri
 			return nil, e
 		}
 	}
+}
+
+// chargePage charges the buffers of one response to the node's budget. It does not wait, because a client that
+// reads slowly would block others. If memory is short, the buffers are to be halved shrink times, at most three.
+func (r *Executor) chargePage(bytes int64) (charged int64, shrink int) {
+	charged = r.Memory.Pages.Grant(bytes, max(bytes/8, 1))
+	return charged, min(bits.Len64(uint64((bytes-1)/charged)), 3)
 }
 
 // mayRestart reports whether a read that has sent nothing should start over: the name may stand for
@@ -90,6 +100,8 @@ type scanExecution struct {
 	seen  hlc.Timestamp // the client's clock; a weaker level than strict does not go behind it
 
 	unleased bool // a history lease was refused, and is not asked for again before the next request
+
+	shrink int // see chargePage
 
 	docsLeft, bytesLeft int
 	keys                atomic.Uint64

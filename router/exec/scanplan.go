@@ -206,9 +206,9 @@ func (o *shardScan) prefetch(ctx context.Context) {
 		return
 	}
 	s := o.s
-	most := min(s.r.Opts.ScanChunk, scanMemory/2/len(s.groups))
+	most := min(s.r.Opts.ScanChunk, scanMemory>>s.shrink/2/len(s.groups))
 	if s.from.anyOrder {
-		most = 4 * s.r.Opts.ScanChunk // only one group is read at a time
+		most = 4 * s.r.Opts.ScanChunk >> s.shrink // only one group is read at a time
 	}
 	q := &scan.Span{
 		Group: o.group, In: s.inside(o.part, o.prefix), At: s.from.time, After: o.after, Reverse: s.from.reverse, NoBody: s.req.NoBody,

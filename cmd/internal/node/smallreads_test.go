@@ -67,7 +67,12 @@ func TestSmallReads(t *testing.T) {
 				{"skip", `"firstBatch":[{"_id":"d28"`, mongo(`{"find":"@","filter":{"team":1},"skip":9`)},
 				{"count", `"n":10`, mongo(`{"count":"@","query":{"team":1}`)},
 				{"distinct", `"values":[1]`, mongo(`{"distinct":"@","key":"n","query":{"team":1}`)},
-				//AGG
+				{"countDocuments", `"n":10`, mongo(`{"aggregate":"@","pipeline":[{"$match":{"team":1}},{"$group":{"_id":1,"n":{"$sum":1}}}],"cursor":{}`)},
+				{"$group", `{"_id":"n28","n":1}`, mongo(`{"aggregate":"@","pipeline":[{"$match":{"team":1}},{"$group":{"_id":"$name","n":{"$sum":"$n"}}}],"cursor":{}`)},
+				{"Aggregate", "9 <nil>", func() string {
+					all, err := client.Collect(c.Aggregate(ctx, []client.D{{"$match": team}, {"$sort": client.D{"name": 1}}, {"$skip": 1}}))
+					return fmt.Sprint(len(all), err)
+				}},
 			} {
 				// Maintenance writes an entry now and then, and a busy machine may miss the optimistic deadline.
 				const runs = 6
