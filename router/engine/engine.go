@@ -1,6 +1,8 @@
 package engine
 
 import (
+	"sync/atomic"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
@@ -41,7 +43,7 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
-	held       heldTotals
+	held       atomic.Int64       // how many transactions the sessions hold
 	contention session.Contention // of the transactions that this node runs
 
 	scratchDir   string

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -19,13 +18,9 @@ const (
 	maxHeldPerSession = 1000
 	maxHeldPerNode    = 10_000
 	maxHeldBytes      = 64 << 20 // of one: its requests, and the documents that it has read by ID
-	maxHeldNodeBytes  = 512 << 20
 	maxHeldTime       = 5 * time.Minute
 	maxHeldIdle       = 30 * time.Second
 )
-
-// heldTotals counts the held transactions of a node.
-type heldTotals struct{ count, bytes atomic.Int64 }
 
 // heldSet has the held transactions of a session.
 type heldSet struct {
@@ -61,7 +56,7 @@ func (s *Session) transactionID(ctx context.Context, secret api.RequestID) api.R
 
 // hold begins a transaction and registers it. The caller calls release.
 func (s *Session) hold(o session.Options, idle time.Duration) (*heldTx, *api.Error) {
-	set, totals := &s.held, &s.e.held
+	set := &s.held
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	switch {
@@ -69,8 +64,8 @@ func (s *Session) hold(o session.Options, idle time.Duration) (*heldTx, *api.Err
 		return nil, api.Refuse(api.CodeTxnAborted, "the connection has ended")
 	case len(set.byID) >= maxHeldPerSession:
 		return nil, api.Refuse(api.CodeTooManyRequests, "the connection has %d open transactions, which is the limit (commit or roll back some)", maxHeldPerSession)
-	case totals.count.Add(1) > maxHeldPerNode:
-		totals.count.Add(-1)
+	case s.e.held.Add(1) > maxHeldPerNode:
+		s.e.held.Add(-1)
 		return nil, api.Refuse(api.CodeOverloaded, "node %s has %d open transactions, which is the limit (back off, then retry)", s.e.Opts.Self, maxHeldPerNode)
 	case set.byID == nil:
 		set.byID = map[api.RequestID]*heldTx{}
@@ -141,8 +136,8 @@ func (t *heldTx) forgetLocked() {
 		t.ended = true
 		t.expiry.Stop()
 		delete(t.s.held.byID, t.tx.ID())
-		t.s.e.held.count.Add(-1)
-		t.s.e.held.bytes.Add(-t.bytes)
+		t.s.e.held.Add(-1)
+		t.s.e.Memory.Transactions.Release(t.bytes)
 	}
 }
 
@@ -166,13 +161,12 @@ func (t *heldTx) charge(bytes int) error {
 	if t == nil {
 		return nil
 	}
-	n, total := int64(bytes), &t.s.e.held.bytes
+	n := int64(bytes)
 	if t.bytes+n > maxHeldBytes {
 		return api.Refuse(api.CodeFrameTooLarge, "the transaction would keep more than %d MiB in the node's memory (split it)", maxHeldBytes>>20)
 	}
-	if total.Add(n) > maxHeldNodeBytes {
-		total.Add(-n)
-		return api.Refuse(api.CodeTxnAborted, "open transactions use the %d MiB that node %s has for them (back off, then run the transaction again)", maxHeldNodeBytes>>20, t.s.e.Opts.Self)
+	if !t.s.e.Memory.Transactions.Try(n) {
+		return api.Refuse(api.CodeTxnAborted, "open transactions use all the memory that node %s has for them (back off, then run the transaction again)", t.s.e.Opts.Self)
 	}
 	t.bytes += n
 	return nil

@@ -162,17 +162,23 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 	return nil
 }
 
-// checkItems rejects at the write what the commit would reject whatever is stored.
+// checkItems rejects at the write what the commit would reject whatever is stored. It selects the whole
+// update language where the cluster level has it.
 func (s *Session) checkItems(ctx context.Context, req *api.SessionWriteRequest) *api.Error {
 	if e := cmp.Or(router.CheckName(req.Collection), s.authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: req.Items})); e != nil {
 		return e
 	}
-	for _, item := range req.Items {
+	v := s.e.Opts.Placement.View()
+	for i := range req.Items {
+		item := &req.Items[i]
 		if item.ReturnDoc || item.Op == api.OpRestore || item.RestoreCreatedAt != 0 {
 			return api.Refuse(api.CodeBadRequest, "%s: a write in a transaction returns no document and restores none", router.Subject{Collection: req.Collection, ID: item.ID})
 		}
 		item.RequestID = req.Transaction
-		if e := s.e.CheckItem(ctx, s.e.Opts.Placement.View(), req.Collection, &item); e != nil {
+		if (item.Op == api.OpUpdate || item.Op == api.OpUpsert) && v.Level >= placement.Level4 {
+			item.FullLanguage = true
+		}
+		if e := s.e.CheckItem(ctx, v, req.Collection, item); e != nil {
 			return e
 		}
 	}

@@ -17,15 +17,16 @@ type Budget struct {
 	Reads    *Pool // documents that gets return
 
 	// No request waits for these.
-	Pages     *Pool // what scans and finds gather for one response
-	Operators *Pool // what sorts, groups, joins and other stages hold
+	Pages        *Pool // what scans and finds gather for one response
+	Operators    *Pool // what sorts, groups, joins and other stages hold
+	Transactions *Pool // what open transactions of session messages keep between requests
 }
 
 // NewBudget returns a budget with responseBytes for Reads, and as much for Writes.
 func NewBudget(responseBytes int64) Budget {
 	return Budget{
 		Messages: NewPool(256 << 20), Writes: NewPool(responseBytes), Reads: NewPool(responseBytes),
-		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20),
+		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20), Transactions: NewPool(256 << 20),
 	}
 }
 

@@ -62,7 +62,7 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 			return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has %d operations on the document already, which is the most (put the document as it is to be)", maxOps)
 		}
 	}
-	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+len(item.Paths)+32); err != nil {
+	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+len(item.Paths)+len(item.ArrayFilters)+32); err != nil {
 		return err
 	}
 	if !written {

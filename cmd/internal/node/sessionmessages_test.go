@@ -144,12 +144,18 @@ func TestSessionMessages(t *testing.T) {
 		if r, err := tx.update("own", `{"n":1}`, `{"$unset":{"pad":1},"$inc":{"n":1}}`, api.WriteWhere{}); err != nil || r.Modified != 3 {
 			t.Fatalf("update: %+v, %v", r, err)
 		}
+		ok(t, tx.write(api.OpUpdate, "own", "b", `{"$bit":{"n":{"or":4}}}`))
+		ok(t, tx.write(api.OpUpdate, "own", "b", `{"$set":{"z":1,"y":1}}`))
+		if body, err := tx.get("own", "b", false); body != `{"n":6,"y":1,"z":1}` {
+			t.Errorf("updates by ID: %s, %v", body, err)
+		}
 		ok(t, tx.write(api.OpDelete, "own", "c", ""))
 		_, err := tx.get("own", "c", false)
 		wantCode(t, "a deleted document", err, api.CodeNotFound)
 		stored(t, "own", "a", "")
 		ok(t, tx.commit())
 		stored(t, "own", "a", `{"n":2}`)
+		stored(t, "own", "b", `{"n":6,"y":1,"z":1}`)
 		stored(t, "own", "c", "")
 	})
 
@@ -263,6 +269,11 @@ func TestSessionMessages(t *testing.T) {
 		_, err = alone.update("alone", `{}`, `{"$inc":{"n":1}}`, api.WriteWhere{})
 		wantCode(t, "an increment of a string", err, api.CodeQueryFailed)
 		stored(t, "alone", "d0", `{"n":0}`)
+		r, err = alone.update("alone", `{}`, `{"$inc":{"n":1}}`, api.WriteWhere{Batched: true, Query: api.FindRequest{MaxDocs: 2}})
+		if err != nil || r.Modified == 0 || r.Next != fmt.Sprint("d", r.Modified-1) || !strings.HasPrefix(fmt.Sprint(r.Error), "partly done") {
+			t.Errorf("a batched write that fails late: %+v, %v", r, err)
+		}
+		stored(t, "alone", "d0", `{"n":1}`)
 		wantCode(t, "a write by ID", alone.write(api.OpPut, "alone", "x", `{}`), api.CodeBadRequest)
 	})
 
@@ -306,6 +317,7 @@ func TestSessionMessages(t *testing.T) {
 			return n
 		}
 		s.put("limits", "a", client.D{})
+		ok(t, here.Close())
 		conn := connect(t, s.Addrs()[0], "admin")
 		tx := beginThin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000, IdleMillis: 1000})
 		_, err := tx.get("limits", "a", true)
@@ -327,6 +339,9 @@ func TestSessionMessages(t *testing.T) {
 		}
 		wantCode(t, "too many", conn.Do(context.Background(), api.KindSessionBegin, &plain, &tx.began), api.CodeTooManyRequests)
 		ok(t, conn.Close())
-		pollUntil(t, "the locks of a closed connection to end", func() bool { return locks() == 0 })
+		pollUntil(t, "the locks and the memory of a closed connection to be released", func() bool {
+			bytes, _ := s.nodes[0].engine.Memory.Transactions.Usage()
+			return locks() == 0 && bytes == 0
+		})
 	})
 }
