@@ -21,6 +21,7 @@ type Executor struct {
 	counts    *router.LeaderCall[*countRequest, api.CountReply]
 	finds     *router.LeaderCall[*findRequest, scan.Result]
 	resolveds *router.LeaderCall[*router.GroupOnly, resolvedTime]
+	leases    *router.LeaderCall[*leaseRequest, struct{}]
 
 	queries queryLog
 	parts   atomic.Pointer[mapParts] // nil: no read has needed them
@@ -34,7 +35,7 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	x.counts = router.NewLeaderCall(r, api.KindGroupCount, serveCount)
 	x.finds = router.NewLeaderCall(r, api.KindGroupFind, x.serveFind)
 	x.resolveds = router.NewLeaderCall(r, api.KindGroupResolved, serveResolved)
-	r.Handle(api.KindGroupLease, x.serveLease)
+	x.leases = router.NewLeaderCall(r, api.KindGroupLease, serveLease)
 	r.Handle(api.KindGlance, x.serveOptimistic)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
 	return x

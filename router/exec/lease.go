@@ -3,8 +3,6 @@ package exec
 import (
 	"context"
 	"crypto/rand"
-	"encoding/binary"
-	"errors"
 	"strings"
 	"time"
 
@@ -129,9 +127,7 @@ func (s *scanExecution) endLeases(ctx context.Context) {
 }
 
 func (s *scanExecution) changeLease(ctx context.Context, id placement.GroupID, c fsm.Command) *api.Error {
-	return s.r.OnLeader(ctx, s.view, id, false, router.Subject{Collection: s.req.Collection},
-		func(ctx context.Context, g router.Group) error { return LeaseHere(ctx, g, c) },
-		func(ctx context.Context, node placement.NodeID) error { return s.r.AskLease(ctx, node, id, c) })
+	return s.r.ChangeLease(ctx, s.view, id, router.Subject{Collection: s.req.Collection}, c)
 }
 
 // expired words that the scan's history is gone, with the reason if a lease on it
@@ -151,45 +147,38 @@ func (s *scanExecution) whyExpired(ctx context.Context, id placement.GroupID, e 
 	return s.expired(e)
 }
 
-// LeaseHere proposes a lease, or its end, to a group that this node leads.
-func LeaseHere(ctx context.Context, g router.Group, c fsm.Command) error {
-	r, err := g.Propose(ctx, c)
+// ChangeLease has a group's leader log a history lease, or its end.
+func (r *Executor) ChangeLease(ctx context.Context, v *placement.View, id placement.GroupID, s router.Subject, c fsm.Command) *api.Error {
+	_, e := r.leases.Do(ctx, v, s, &leaseRequest{id, []fsm.Command{c}})
+	return e
+}
+
+// leaseRequest is the request of KindGroupLease. It has one command.
+type leaseRequest struct {
+	group    placement.GroupID
+	commands []fsm.Command
+}
+
+func (q *leaseRequest) GroupID() placement.GroupID { return q.group }
+
+func (q *leaseRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &q.group)
+	router.Commands(c, &q.commands, func(x fsm.Command) bool { return x.Lease != nil || x.EndLease != nil })
+	if len(q.commands) != 1 {
+		c.Reject("%d commands", len(q.commands))
+	}
+}
+
+func serveLease(ctx context.Context, g router.Group, q *leaseRequest) (*struct{}, error) {
+	r, err := g.Propose(ctx, q.commands[0])
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if e := r.Wire.Error; e != nil && e.Code == api.CodeUnsupported {
-		return api.Refuse(api.CodeUnavailable, "%s (it learns the cluster's level; retry)", r.Detail) // a new group, see leaseAll
+		return nil, api.Refuse(api.CodeUnavailable, "%s (it learns the cluster's level; retry)", r.Detail) // a new group, see leaseAll
 	} else if e != nil {
-		return &api.Error{Code: e.Code, Message: r.Detail}
+		return nil, &api.Error{Code: e.Code, Message: r.Detail}
 	}
-	return nil
-}
-
-// AskLease has another node do it. The request is
-//
-//	version u8 = 1 | group uvarint | an entry with the one command (package fsm)
-func (r *Executor) AskLease(ctx context.Context, node placement.NodeID, id placement.GroupID, c fsm.Command) error {
-	body, err := fsm.AppendEntry(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), []fsm.Command{c})
-	if err == nil {
-		_, err = r.Call(ctx, node, api.KindGroupLease, body, 0)
-	}
-	return err
-}
-
-// serveLease serves KindGroupLease.
-func (r *Executor) serveLease(ctx context.Context, body []byte) ([]byte, error) {
-	d := router.ReadPeer(body)
-	id := placement.GroupID(d.Uvarint32())
-	var commands []fsm.Command
-	err := d.Err()
-	if err == nil {
-		commands, err = fsm.DecodeEntry(d.B)
-	}
-	if err == nil && (len(commands) != 1 || commands[0].Lease == nil && commands[0].EndLease == nil) {
-		err = errors.New("it is another command")
-	}
-	if err != nil {
-		return nil, api.Refuse(api.CodeBadRequest, "the history lease from another node is malformed, or of another version: %v", err)
-	}
-	return r.AtLeader(id, nil, func(g router.Group) ([]byte, error) { return nil, LeaseHere(ctx, g, commands[0]) })
+	return nil, nil
 }

@@ -2,7 +2,6 @@ package exec
 
 import (
 	"context"
-	"encoding/binary"
 	"time"
 
 	"github.com/impossibledb/idb/fsm"
@@ -42,19 +41,13 @@ func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []pla
 // than for a leader, and a stale one not at all.
 const resolvedWait = time.Second
 
-// resolvedTime is the response to KindGroupResolved:
-//
-//	version u8 = 1 | time u64 | index uvarint
+// resolvedTime is the response to KindGroupResolved.
 type resolvedTime shardgroup.Resolved
 
-func (t *resolvedTime) AppendPeer(b []byte) []byte {
-	return binary.AppendUvarint(binary.BigEndian.AppendUint64(append(b, router.PeerVersion), uint64(t.Time)), t.Index)
-}
-
-func (t *resolvedTime) DecodePeer(b []byte) error {
-	d := router.ReadPeer(b)
-	t.Time, t.Index = d.Time(), d.Uvarint()
-	return d.End()
+func (t *resolvedTime) Fields(c *router.Codec) {
+	c.Version()
+	router.Fixed64(c, &t.Time)
+	router.Uvarint(c, &t.Index)
 }
 
 func serveResolved(ctx context.Context, g router.Group, _ *router.GroupOnly) (*resolvedTime, error) {
@@ -66,19 +59,7 @@ func serveResolved(ctx context.Context, g router.Group, _ *router.GroupOnly) (*r
 func (r *Executor) refreshResolved(ctx context.Context, v *placement.View, id placement.GroupID, replica router.Group) {
 	ctx, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(resolvedWait, 3))
 	defer cancel()
-	var t *resolvedTime
-	var err error
-	switch leader, node := r.Locate(v, id, 0); {
-	case leader != nil:
-		t, err = serveResolved(ctx, leader, nil)
-	case node == "":
-		return
-	default:
-		if t, err = r.resolveds.At(ctx, node, &router.GroupOnly{Group: id}); err != nil {
-			r.NoteLeaderError(id, err)
-		}
-	}
-	if err == nil {
+	if t, err := r.resolveds.Once(ctx, v, &router.GroupOnly{Group: id}); err == nil {
 		replica.NoteResolved(shardgroup.Resolved(*t))
 	}
 }

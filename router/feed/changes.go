@@ -382,12 +382,7 @@ func (r *Reader) leaseAll(ctx context.Context, v *placement.View, c fsm.Command)
 			return nil
 		}
 		errs := make([]*api.Error, len(left))
-		r.Parallel(len(errs), func(i int) {
-			id := left[i]
-			errs[i] = r.OnLeader(ctx, v, id, false, router.Subject{},
-				func(ctx context.Context, g router.Group) error { return exec.LeaseHere(ctx, g, c) },
-				func(ctx context.Context, node placement.NodeID) error { return r.reads.AskLease(ctx, node, id, c) })
-		})
+		r.Parallel(len(errs), func(i int) { errs[i] = r.reads.ChangeLease(ctx, v, left[i], router.Subject{}, c) })
 		v = r.Opts.Placement.View()
 		for i, e := range errs {
 			if _, there := v.Group(left[i]); e != nil && there {
