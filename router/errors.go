@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup"
 )
@@ -123,20 +122,7 @@ func (s Subject) String() string {
 }
 
 // ShowID prints an ID as people write it where that is readable, else quoted, and cut.
-func ShowID(id string) string {
-	const most = 80
-	if doc.CheckID(id) == nil {
-		id = doc.FormatID(id)
-	}
-	short := id
-	if len(short) > most {
-		short = strings.ToValidUTF8(short[:most], "") + "…"
-	}
-	if !utf8.ValidString(id) || strings.ContainsFunc(short, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return strconv.Quote(short)
-	}
-	return short
-}
+func ShowID(id string) string { return scan.ShowID(id) }
 
 // Refuse makes a refusal.
 func Refuse(code api.Code, format string, args ...any) *api.Error {

@@ -1,11 +1,15 @@
 package exec
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -156,5 +160,30 @@ func TestDependenciesAfterAWrite(t *testing.T) {
 				t.Errorf("%s, then another document moves to %s: %v, want code %d", name, other.city, err, other.want)
 			}
 		}
+	}
+}
+
+// slowPeers fails the requests that would not wait a second for their response.
+type slowPeers struct{ router.Peers }
+
+func (p slowPeers) Call(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
+	if end, _ := ctx.Deadline(); time.Until(end) < time.Second {
+		return nil, &api.ConnError{Sent: true, Err: context.DeadlineExceeded}
+	}
+	return p.Peers.Call(ctx, node, kind, body)
+}
+
+// A slow leader does not make a transaction depend on the whole collection.
+func TestDependenciesWithSlowLeaders(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	FillItems(t, c, 30)
+	c.CreateIndex(t, "items", By("city"))
+	n := c.Nodes["n1"]
+	o := n.Router.Opts
+	o.Peers, o.AttemptTimeout = slowPeers{o.Peers}, time.Minute
+	n.Router = NewFakeNode(o)
+	_, page, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "items", Filter: Value(t, `{"city":"Rome"}`), Narrow: true})
+	if err != nil || !page.Narrow {
+		t.Errorf("%+v, %v", page, err)
 	}
 }

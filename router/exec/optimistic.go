@@ -20,7 +20,7 @@ const (
 	// optimisticDocs and optimisticBytes bound the result, and what each group examines in a pass.
 	optimisticDocs  = 1000
 	optimisticBytes = 1 << 20
-	// optimisticTime bounds all attempts together. The snapshot protocol waits for a node that is down.
+	// optimisticTime bounds the attempts of a validated find. The snapshot protocol waits for a node that is down.
 	optimisticTime = 500 * time.Millisecond
 	// maxDependencies is how many documents and index ranges one query may add to a transaction.
 	maxDependencies = api.MaxItems / 2
@@ -44,7 +44,11 @@ type groupRead struct {
 // findOptimistic executes a small find. A validated one reads this node's replicas first, and
 // after a conflict the leaders.
 func (r *Executor) findOptimistic(ctx context.Context, req *api.FindRequest, mode consistency, start time.Time) (page *api.FindPage, err error) {
-	ctx, cancel := beforeDeadline(ctx, start.Add(r.Opts.RoundTrip.Extend(optimisticTime, 6)))
+	var limit time.Time // a transaction waits, because at a snapshot it would depend on the whole collection
+	if mode == validated {
+		limit = start.Add(r.Opts.RoundTrip.Extend(optimisticTime, 6))
+	}
+	ctx, cancel := beforeDeadline(ctx, limit)
 	defer cancel()
 	f := r.newFind(req, start)
 	if e := f.prepare(ctx, mode == validated); e != nil || len(f.ids) > optimisticDocs {
