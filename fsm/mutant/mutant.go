@@ -194,6 +194,8 @@ const (
 
 	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
 	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
+	RunGuardsLast     Name = "run-guards-last"      // a run requires only that its last statement is newer than the session record
+	RecordNotAwaited  Name = "record-not-awaited"   // a write does not wait for the previous commit of its session
 	MissingUnread     Name = "missing-unread"       // a commit does not depend on a collection that the transaction found missing
 	FirstWriteByClock Name = "first-write-by-clock" // a transaction that begins with a write reads at the time of its node's clock
 	DropEndsRead      Name = "drop-ends-read"       // a read whose collection is dropped ends without an error
@@ -319,8 +321,8 @@ func Names() []Name {
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
-		PartlyDoneRetried, RecordByNewID, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
+		PartlyDoneRetried, RecordByNewID, RunGuardsLast, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,

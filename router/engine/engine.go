@@ -43,8 +43,10 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
-	held       atomic.Int64       // how many transactions the sessions hold
-	contention session.Contention // of the transactions that this node runs
+	held         atomic.Int64       // how many transactions the sessions hold
+	contention   session.Contention // of the transactions that this node runs
+	interactives interactives
+	records      sessionRecords
 
 	scratchDir   string
 	pipelineJobs *pipeline.Jobs

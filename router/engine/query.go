@@ -23,12 +23,7 @@ type Query struct {
 	api.FindRequest         // a count honors Skip and Limit too
 	Pipeline        doc.Raw // an array of stages, which take the place of Filter, Sort and Fields; or nil
 
-	Tx *session.Tx // in which it reads; nil: none
-	// Store, if not nil, serves the reads in a transaction that is no session.Tx.
-	Store interface {
-		pipeline.Store
-		Query(*Query) pipeline.Source
-	}
+	Tx     *session.Tx     // in which it reads; nil: none
 	Now    time.Time       // $$NOW of a pipeline; zero means the node's clock
 	Run    *running.Query  // its entry in the list of running queries; may be nil
 	NoDisk bool            // a find leaves its whole sort to the shards
@@ -62,7 +57,7 @@ type Cursor struct {
 func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 	c := &Cursor{session: s, owner: s.caller, query: *q, history: historyLease{hold: s.Hold}, scope: s.e.Auth.ScopeOf(s.caller)}
 	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Once: true, Run: q.Run}
-	if c.snapshot.InTransaction = q.Tx != nil || q.Store != nil; q.Tx != nil {
+	if c.snapshot.InTransaction = q.Tx != nil; q.Tx != nil {
 		c.snapshot.Reader = txReader{q.Tx}
 	}
 	c.query.Within = q.Run.ID()
@@ -81,10 +76,6 @@ func (c *Cursor) open(ctx context.Context) error {
 		return c.openPipeline(ctx)
 	}
 	c.reads = []string{q.Collection}
-	if q.Store != nil {
-		c.Source = q.Store.Query(q)
-		return nil
-	}
 	var uses *[]api.IndexUse
 	if q.Explain {
 		uses = &c.uses
@@ -154,13 +145,10 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 	if len(q.Collation) > 0 {
 		env.Query.Collation = q.Collation
 	}
-	var store pipeline.Store = q.Store
-	if q.Store == nil {
-		store = pipeline.Collections{Snapshot: &c.snapshot, Options: api.FindRequest{
-			Collation: q.Collation, Foreign: foreign, Within: q.Within, PlanOnly: q.PlanOnly,
-			Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
-		}}
-	}
+	store := pipeline.Collections{Snapshot: &c.snapshot, Options: api.FindRequest{
+		Collation: q.Collation, Foreign: foreign, Within: q.Within, PlanOnly: q.PlanOnly,
+		Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
+	}}
 	env.Store = viewStore{store, c}
 	env.Collection = func(db, collection string) (_ string, err error) {
 		if name != nil {

@@ -63,8 +63,13 @@ func retryRequest[A any](ctx context.Context, mutates, inDoubt bool, attempt fun
 		if e.Code == api.CodeInternal {
 			faults++
 		}
-		if again && faults < maxFaults && e.Code != api.CodeNotInitialised && backoff.Wait(ctx, retryTime) {
-			continue
+		if again && faults < maxFaults && e.Code != api.CodeNotInitialised {
+			if backoff.Wait(ctx, retryTime) {
+				continue
+			}
+			if _, ok := ctx.Deadline(); ok {
+				<-ctx.Done() // it is less than a pause away, and callers tell a timeout by their context
+			}
 		}
 		if inDoubt && !e.Code.Unknown() && !mutant.On(mutant.EngineForgetsDoubt) {
 			e = api.Refuse(api.CodeOutcomeUnknown, "outcome unknown: an earlier attempt may have been applied, and the last one failed: %s", api.WithoutRetryAdvice(e.Message))

@@ -89,7 +89,10 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 	}
 	q.Writer = &pipeline.ClientWriter{Connect: c.s.o.Administer, Options: c.collated(), Stored: func(d doc.Raw) (string, doc.Raw, error) {
 		in, err := newInsertion(0, d)
-		return in.id, in.whole, err
+		if _, own := doc.BodyID(in.Body); own {
+			return in.ID, doc.Form2.AppendDocument(nil, doc.Meta{ID: in.ID}, in.Body), err
+		}
+		return in.ID, doc.Shown(in.Body), err
 	}}
 	return q, err
 }

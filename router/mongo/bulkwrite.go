@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -24,44 +25,46 @@ type bulkTotals struct{ errors, inserted, matched, modified, upserted, deleted u
 // runBulkWrite does writes to several collections, in their order. Each is what the command of its
 // own would do.
 func runBulkWrite(ctx context.Context, c *call, r *reply) error {
-	ops := c.get("ops")
-	if n := ops.Len(); n == 0 || n > maxWriteBatch {
-		return refuse(codeInvalidLength, "Write batch sizes must be between 1 and %d. Got %d operations.", maxWriteBatch, n)
+	ops, err := c.writeBatch("ops")
+	if err != nil {
+		return err
 	}
 	most, err := batchSize(c.get("cursor"), -1)
 	if err != nil {
 		return err
 	}
-	var spaces []string
+	var spaces []bulkNamespace
 	for it := c.get("nsInfo").Iter(); it.Next(); {
 		f, err := fieldsOf("bulkWrite.nsInfo", it.Value(), shapes{"ns": text | required, "collectionUUID": anything, "encryptionInformation": anything})
 		if err != nil {
 			return err
 		}
-		spaces = append(spaces, f.text("ns"))
+		db, name, _ := strings.Cut(f.text("ns"), ".")
+		space := bulkNamespace{call: *c}
+		space.db, space.list = db, []field{{"insert", doc.AppendString(nil, name)}}
+		spaces = append(spaces, space)
 	}
-	all := make([]statement, 0, ops.Len()) // what is wrong with one is found before the first is done
-	kinds := make([]string, 0, ops.Len())
-	for it := ops.Iter(); it.Next(); {
-		op, err := c.bulkOp(len(all), it.Value(), spaces)
-		if err != nil {
+	all := make([]engine.Statement, ops.Len()) // a malformed one is found before the first one runs
+	for i, it := 0, ops.Iter(); it.Next(); i++ {
+		if all[i], err = c.bulkStatement(ctx, i, it.Value(), spaces); err != nil {
 			return err
 		}
-		all, kinds = append(all, c.bulkStatement(len(all), &op)), append(kinds, op.kind)
 	}
-	out, err := c.writeAll(ctx, all)
+	out, err := c.execute(ctx, all...)
 	if err != nil {
 		return err
 	}
 	var total bulkTotals
 	var results []doc.Raw
 	for i := range out {
-		c.auditDenial(out[i].failure)
-		result, err := doc.Form2.Marshal(total.add(i, kinds[i], &out[i]))
+		if out[i].Err != nil {
+			c.auditDenial(wordOf(out[i].Err))
+		}
+		result, err := doc.Form2.Marshal(total.add(i, &all[i], &out[i]))
 		if err != nil {
 			return err
 		}
-		if out[i].failure != nil || !c.flag("errorsOnly") {
+		if out[i].Err != nil || !c.flag("errorsOnly") {
 			results = append(results, result)
 		}
 	}
@@ -78,125 +81,107 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 	return nil
 }
 
-// bulkOp is one write of a bulkWrite.
-type bulkOp struct {
-	kind  string // insert, update or delete
-	space string // "db.collection"
-	fields
+// bulkNamespace is a collection of a bulkWrite.
+type bulkNamespace struct {
+	call // of a write command on it
+
+	checked    bool
+	collection string
+	err        error // of every write to it
 }
 
-// bulkOp checks one write, and that the user may do it.
-func (c *call) bulkOp(index int, raw doc.Raw, spaces []string) (op bulkOp, err error) {
+var bulkShapes = map[string]shapes{
+	"insert": {"insert": whole | required, "document": object | required},
+	"update": {
+		"update": whole | required, "filter": object | required, "updateMods": anything | required, "multi": flag, "upsert": flag, "arrayFilters": array,
+		"collation": object, "hint": anything, "constants": object, "sort": object, "upsertSupplied": flag,
+	},
+	"delete": {"delete": whole | required, "filter": object | required, "multi": flag, "collation": object, "hint": anything},
+}
+
+// bulkStatement parses one write, and checks that the user may do it.
+func (c *call) bulkStatement(ctx context.Context, index int, raw doc.Raw, spaces []bulkNamespace) (st engine.Statement, err error) {
 	it := raw.Iter()
 	if raw.Kind() != doc.KindMap || !it.Next() {
-		return op, refuse(codeFailedToParse, "BSON field 'bulkWrite.ops.%d' has no operation", index)
+		return st, refuse(codeFailedToParse, "BSON field 'bulkWrite.ops.%d' has no operation", index)
 	}
-	op.kind = string(it.Key())
-	known := map[string]shapes{
-		"insert": {"insert": whole | required, "document": object | required},
-		"update": {
-			"update": whole | required, "filter": object | required, "updateMods": anything | required, "multi": flag, "upsert": flag, "arrayFilters": array,
-			"collation": object, "hint": anything, "constants": object, "sort": object, "upsertSupplied": flag,
-		},
-		"delete": {"delete": whole | required, "filter": object | required, "multi": flag, "collation": object, "hint": anything},
-	}[op.kind]
-	if known == nil {
-		return op, refuse(codeFailedToParse, "BSON field 'bulkWrite.ops.%d' begins with '%s', which is no operation", index, op.kind)
+	kind := string(it.Key())
+	if bulkShapes[kind] == nil {
+		return st, refuse(codeFailedToParse, "BSON field 'bulkWrite.ops.%d' begins with '%s', which is no operation", index, kind)
 	}
-	if op.fields, err = fieldsOf("bulkWrite.ops", raw, known); err != nil {
-		return op, err
+	f, err := fieldsOf("bulkWrite.ops", raw, bulkShapes[kind])
+	if err != nil {
+		return st, err
 	}
-	space := op.number(op.kind)
-	if space < 0 || space >= int64(len(spaces)) {
-		return op, refuse(codeBadValue, "BulkWrite ops entry %d has an invalid nsInfo index.", index)
+	n := f.number(kind)
+	if n < 0 || n >= int64(len(spaces)) {
+		return st, refuse(codeBadValue, "BulkWrite ops entry %d has an invalid nsInfo index.", index)
 	}
-	op.space = spaces[space]
-	one := c.commandOf(&op)
-	return op, one.permit(op.kind)
-}
-
-// commandOf is the command that does the same as a write.
-func (c *call) commandOf(op *bulkOp) call {
-	db, name, _ := strings.Cut(op.space, ".")
-	one := *c
-	one.db, one.list = db, append([]field{{op.kind, doc.AppendString(nil, name)}}, c.list[1:]...)
-	return one
-}
-
-// bulkStatement makes a statement of one write.
-func (c *call) bulkStatement(index int, op *bulkOp) statement {
-	db, name, _ := strings.Cut(op.space, ".")
-	collection, _ := collectionName(db, name) // the write reports the error
-	s := statement{collection: collection, id: onlyID(op.get("filter")), inserts: op.kind == "insert", many: op.flag("multi")}
-	s.write = func(ctx context.Context) (done, error) {
-		one := c.commandOf(op)
-		one.session.statement = index
-		if err := one.refuseView(ctx); err != nil {
-			return done{}, err
+	space := &spaces[n]
+	if !space.checked {
+		if err := space.permit(kind); err != nil {
+			return st, err
 		}
-		switch op.kind {
-		case "insert":
-			return one.bulkInsert(ctx, &op.fields)
-		case "update":
-			return one.updateOne(ctx, 0, &op.fields, bulkUpdate)
-		}
-		return one.deleteOne(ctx, 0, &op.fields, "filter", !s.many)
+		space.collection, space.err = space.writeTarget(ctx)
+		space.checked = true
 	}
-	return s
+	switch {
+	case space.err != nil:
+		st.Err = space.err
+	case kind == "insert":
+		in, err := c.insertion(0, f.get("document"))
+		st = engine.Statement{Collection: space.collection, Insert: &in, Err: err}
+	case kind == "update":
+		st = c.updateStatement(ctx, space.collection, &f, "filter", "updateMods", "constants")
+	default:
+		st = c.statement(ctx, space.collection, &f, "filter", f.flag("multi"))
+	}
+	if kind == "update" {
+		st.Update = f.get("updateMods") // the result has other fields than that of a delete
+	}
+	return st, nil
 }
 
 // add counts what became of one write, and words it for the client.
-func (t *bulkTotals) add(index int, kind string, o *outcome) doc.Ordered {
+func (t *bulkTotals) add(index int, st *engine.Statement, o *engine.StatementResult) doc.Ordered {
 	result := doc.Ordered{{Name: "ok", Value: 1.0}, {Name: "idx", Value: index}}
 	count := func(name string, n uint64) { result = append(result, doc.E{Name: name, Value: n}) }
-	switch e := o.failure; {
-	case e != nil:
+	switch {
+	case o.Err != nil:
+		e := wordOf(o.Err)
 		t.errors++
 		result[0].Value = 0.0
 		result = append(result, doc.E{Name: "code", Value: e.Code}, doc.E{Name: "errmsg", Value: e.Text})
 		if e.duplicate != nil {
 			result = append(result, doc.E{Name: "keyPattern", Value: e.duplicate.pattern}, doc.E{Name: "keyValue", Value: e.duplicate.value})
 		}
-		count("n", o.matched) // a write of many documents may fail after some
-		if kind == "update" {
-			count("nModified", o.modified)
-			t.matched += o.matched
-			t.modified += o.modified
+		count("n", o.Matched) // a write of many documents may fail after some
+		if st.Update != nil {
+			count("nModified", o.Modified)
+			t.matched += o.Matched
+			t.modified += o.Modified
 		} else {
-			t.deleted += o.modified
+			t.deleted += o.Modified
 		}
-	case kind == "insert":
+	case st.Insert != nil:
 		t.inserted++
 		count("n", 1)
-	case kind == "delete":
-		t.deleted += o.modified
-		count("n", o.modified)
+	case st.Update == nil:
+		t.deleted += o.Modified
+		count("n", o.Modified)
 	default:
-		t.matched += o.matched
-		t.modified += o.modified
-		n := o.matched
-		if o.upserted != nil {
+		t.matched += o.Matched
+		t.modified += o.Modified
+		n := o.Matched
+		if o.Upserted != nil {
 			t.upserted++
 			n++
 		}
 		count("n", n)
-		count("nModified", o.modified)
-		if o.upserted != nil {
-			result = append(result, doc.E{Name: "upserted", Value: doc.Ordered{{Name: doc.FieldID, Value: o.upserted}}})
+		count("nModified", o.Modified)
+		if o.Upserted != nil {
+			result = append(result, doc.E{Name: "upserted", Value: doc.Ordered{{Name: doc.FieldID, Value: o.Upserted}}})
 		}
 	}
 	return result
-}
-
-// bulkInsert inserts the document of one operation.
-func (c *call) bulkInsert(ctx context.Context, f *fields) (done, error) {
-	coll, err := c.collection(ctx)
-	if err != nil {
-		return done{}, err
-	}
-	n, failed, err := c.insertAll(ctx, coll, append(doc.AppendArrayHead(nil, 1), f.get("document")...))
-	if err == nil && len(failed) > 0 {
-		err = failed[0].Error
-	}
-	return done{matched: uint64(n), modified: uint64(n)}, err
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // patience is how long a test waits for what must happen.
@@ -23,11 +25,11 @@ type talker struct {
 	id   int32
 }
 
-// serve runs a server that has no cluster: it answers all that needs none.
+// serve runs a server on a cluster in memory.
 func serve(t testing.TB, o Options) (*Server, string) {
 	t.Helper()
-	if o.Connect == nil {
-		o.Connect = noCluster
+	if o.Engine == nil {
+		o.Engine = routertest.Component[*engine.Engine](routertest.NewFakeCluster(t, 1, 1).Nodes["n1"].Router)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

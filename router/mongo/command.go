@@ -72,20 +72,6 @@ func (c *call) administer(ctx context.Context) (end func(), err error) {
 	}, nil
 }
 
-// create makes the collection of a write if there is none, as the write itself would.
-func (c *call) create(ctx context.Context, name string) error {
-	db, err := c.connect(ctx)
-	if err != nil || db.Knows(name) {
-		return err
-	}
-	end, err := c.administer(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
-	return c.own.Begin().Collection(name).Create(ctx)
-}
-
 // perform runs a command with the client that it needs.
 func (c *call) perform(ctx context.Context, cmd *command, r *reply) error {
 	if c.administers() {
@@ -223,9 +209,8 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if errors.Is(err, errCloses) {
 		return name, false, err
 	}
-	leave := func(error) {}
 	if err == nil {
-		leave, err = c.join(ctx, name, cmd.reads)
+		err = c.join(ctx, name, cmd.reads)
 	}
 	if err != nil {
 		return name, false, c.labelled(err)
@@ -246,8 +231,8 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		r.undo(begun)
 		err = c.labelled(err)
 	}
-	c.tellTime(ctx, r)
-	leave(err)
+	c.tellTime(r)
+	c.leave(ctx, err)
 	return name, c.more && err == nil, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
@@ -100,26 +101,26 @@ func isNotFinite(v doc.Raw) bool {
 	return false
 }
 
-// hintChange has a change leave out the documents that an index lacks which a hint names.
-func (c *call) hintChange(ctx context.Context, hint doc.Raw, collection string, w *change) error {
-	has, err := c.hinted(ctx, hint, collection, nil)
+// hintStatement has a statement leave out the documents that an index lacks which a hint names.
+func (c *call) hintStatement(ctx context.Context, hint doc.Raw, st *engine.Statement) error {
+	has, err := c.hinted(ctx, hint, st.Collection, nil)
 	if err != nil || has == nil {
 		return err
 	}
 	also := []any{has}
-	if w.upsert { // takes values from a filter, but not from within $nor
+	if st.Upsert { // takes values from a filter, but not from within $nor
 		not := func(v any) any { return doc.Ordered{{Name: "$nor", Value: []any{v}}} }
 		also = []any{not(not(has))}
 	}
 	var filter doc.Ordered // an _id stays where it is: it says where a retry looks
-	for it := w.filter.Iter(); it.Next(); {
+	for it := st.Filter.Iter(); it.Next(); {
 		if e := (doc.E{Name: string(it.Key()), Value: it.Value()}); e.Name == "$and" {
 			also = append(also, doc.Ordered{e})
 		} else {
 			filter = append(filter, e)
 		}
 	}
-	w.filter, err = doc.Form2.Marshal(append(filter, doc.E{Name: "$and", Value: also}))
+	st.Filter, err = doc.Form2.Marshal(append(filter, doc.E{Name: "$and", Value: also}))
 	return err
 }
 

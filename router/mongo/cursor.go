@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -27,11 +28,11 @@ type cursor struct {
 	reads []string
 	scope auth.Scope // the user's permissions when it was opened
 
-	session string       // in which it was opened, as in records; empty: in none
-	txn     *transaction // in which it was opened; nil: in none
-	lasts   bool         // as long as its session (noCursorTimeout)
-	left    int64        // documents that its limit leaves; 0: it has none
-	request int          // bytes of the command, which the source refers to
+	session string              // in which it was opened, as in records; empty: in none
+	txn     *engine.Interactive // in which it was opened; nil: in none
+	lasts   bool                // as long as its session (noCursorTimeout)
+	left    int64               // documents that its limit leaves; 0: it has none
+	request int                 // bytes of the command, which the source refers to
 
 	// maxTimeMS limits the time of all batches together; spent is what they have taken.
 	limit, spent time.Duration

@@ -3,15 +3,14 @@ package mongo
 import (
 	"bytes"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // duplicateKey is what MongoDB's clients learn of a value that another document has.
@@ -26,8 +25,8 @@ func (d *duplicateKey) write(r *reply) error {
 
 // duplicated words that another document has the value of a unique index. document is the one
 // that was to be written; nil: it is not known, and the values are those of the other one.
-func (c *call) duplicated(ctx context.Context, coll *client.Collection, document doc.Raw, err error) error {
-	if !errors.Is(err, client.ErrDuplicate) {
+func (c *call) duplicated(ctx context.Context, collection string, document doc.Raw, err error) error {
+	if !hasCode(err, api.CodeDuplicateValue) {
 		return err
 	}
 	const of, by = " (unique index ", " is held by "
@@ -37,7 +36,7 @@ func (c *call) duplicated(ctx context.Context, coll *client.Collection, document
 		return err // of a unique field
 	}
 	name, _, _ := strings.Cut(text[at+len(of):], ")")
-	have, failed := c.indexesOf(ctx, coll.Name())
+	have, failed := c.indexesOf(ctx, collection)
 	if failed != nil {
 		return err
 	}
@@ -45,25 +44,46 @@ func (c *call) duplicated(ctx context.Context, coll *client.Collection, document
 		if catalog.IndexName(indexName(index)) != name {
 			continue
 		}
-		other := holder(ctx, coll)(text[from+len(by) : at])
+		other := c.holder(ctx, collection)(text[from+len(by) : at])
 		if document == nil {
 			document, other = other, nil
 		}
-		return refuseDuplicate(coll.Name(), index, document, other)
+		return refuseDuplicate(collection, index, document, other)
 	}
 	return err
 }
 
 // holder gives the documents that errors name; nil: there is none.
-func holder(ctx context.Context, coll *client.Collection) func(id string) doc.Raw {
+func (c *call) holder(ctx context.Context, collection string) func(id string) doc.Raw {
 	return func(text string) doc.Raw {
 		if id, bad := doc.ParseID(text); bad == nil {
-			if d, gone := coll.Get(ctx, id); gone == nil {
-				return d.Body()
+			if d, _ := c.document(ctx, collection, id); d != nil {
+				return d.Body
 			}
 		}
 		return nil
 	}
+}
+
+// duplicateID is the error of a document whose _id exists.
+func duplicateID(collection string, id doc.Raw) *Error {
+	db, name, _ := mongoName(collection)
+	e := refuse(codeDuplicateKey, "E11000 duplicate key error collection: %s.%s index: _id_ dup key: { _id: %s }", db, name, shown(id))
+	e.duplicate = &duplicateKey{idKey, append(doc.AppendString(doc.AppendMapHead(nil, 1), doc.FieldID), id...)}
+	return e
+}
+
+// statementError adds the key to the error of a statement that has met a duplicate.
+func (c *call) statementError(ctx context.Context, st *engine.Statement, err error) error {
+	if hasCode(err, api.CodeAlreadyExists) {
+		if id := st.NewID(); id != nil {
+			return duplicateID(st.Collection, id)
+		}
+	}
+	if st.Insert != nil {
+		return c.duplicated(ctx, st.Collection, st.Insert.Body, err)
+	}
+	return c.duplicated(ctx, st.Collection, nil, err)
 }
 
 func refuseDuplicate(in string, index, document, other doc.Raw) *Error {
@@ -88,19 +108,6 @@ func refuseUnique(in string, index doc.Raw, why string, get func(id string) doc.
 	}
 	e.Text = "Index build failed: " + e.Text
 	return e
-}
-
-// duplicatedIn is duplicated for a commit, whose error begins with the document: "shop.users/u17: …".
-func (c *call) duplicatedIn(ctx context.Context, err error) error {
-	if !errors.Is(err, client.ErrDuplicate) {
-		return err
-	}
-	name, _, _ := strings.Cut(err.Error(), "/")
-	db, failed := c.connect(ctx)
-	if failed != nil {
-		return err
-	}
-	return c.duplicated(ctx, db.Collection(name), nil, err)
 }
 
 // shellKey writes values as MongoDB's errors do: { email: "a@x.org" }. Programs look for that.

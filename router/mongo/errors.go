@@ -263,11 +263,6 @@ func (e *Error) isPassing() bool {
 	return false
 }
 
-// passing says that a driver is to repeat the command, which goes on where it was.
-func (c *call) passing(err error) bool {
-	return (c.session.repeats || c.session.txn != nil) && wordOf(err).isPassing()
-}
-
 // partlyDone is the error of a command that has committed a number of documents. In a client's
 // transaction nothing is committed yet.
 func (c *call) partlyDone(written uint64, err error) error {

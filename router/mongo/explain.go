@@ -155,25 +155,19 @@ func (c *call) writeQuery(ctx context.Context) (*engine.Query, error) {
 			one.list = append(one.list, field{string(it.Key()), it.Value()})
 		}
 	}
-	w := c.change(&one, one.get(filter))
-	w.sort, w.arrayFilters, w.upsert = one.get("sort"), one.get("arrayFilters"), one.flag("upsert")
-	if w.update = one.get("update"); name == "update" {
-		w.update = one.get("u")
-	}
-	w.one = name == "update" && !one.flag("multi") || name == "delete" && one.number("limit") != 0 || filter == "query"
-	if err := w.check(); err != nil {
-		return nil, err
-	}
 	collection, err := c.target()
 	if err != nil {
 		return nil, err
 	}
+	st := c.statement(ctx, collection, &one, filter, name == "update" && one.flag("multi") || name == "delete" && one.number("limit") == 0)
+	if st.Update = one.get("update"); name == "update" {
+		st.Update = one.get("u")
+	}
 	q := c.query(ctx, collection)
-	if q.Sort, q.Collation = w.sort, one.get("collation"); w.one {
+	if q.Filter, q.Sort, q.Collation = st.Filter, st.Sort, st.Collation; !st.Multi {
 		q.Limit = 1
 	}
-	q.Filter, err = c.hinted(ctx, one.get("hint"), collection, w.filter)
-	return q, err
+	return q, st.Check()
 }
 
 // readingStages returns the query of an aggregate without the stage that would write.

@@ -55,7 +55,7 @@ func (c *call) query(ctx context.Context, collection string) *engine.Query {
 	q := &engine.Query{Now: now(), Run: c.run, Name: c.stageCollection}
 	q.Collection, q.Foreign, q.Let, q.Collation, q.AtTime = collection, true, c.get("let"), c.get("collation"), uint64(c.at)
 	if c.session.txn != nil {
-		q.Store = &txnStore{ctx: ctx, txn: c.session.txn, opts: c.collated()}
+		q.Tx = c.session.txn.Tx()
 	}
 	return q
 }

@@ -170,14 +170,7 @@ func (c *call) buildIndex(ctx context.Context, collection string, x api.IndexInf
 		return err
 	}
 	why := collection + ": the build of index " + x.Spec.Name + " failed: " + built.Failed + " (change one of the documents, then create the index again)"
-	return refuseUnique(collection, catalog.Definition(&x), why, func(text string) doc.Raw {
-		if id, err := doc.ParseID(text); err == nil {
-			if reply, e := c.engine.Get(ctx, &api.GetRequest{Collection: collection, IDs: []string{id}}); e == nil {
-				return reply.Results[0].Doc.Body
-			}
-		}
-		return nil
-	})
+	return refuseUnique(collection, catalog.Definition(&x), why, c.holder(ctx, collection))
 }
 
 func (c *call) dropIndex(ctx context.Context, collection, name string) error {

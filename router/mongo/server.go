@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router/auth"
@@ -39,8 +38,6 @@ type Options struct {
 	// Administer is Connect for commands that change the catalog. Its client tells the audit log where the
 	// user is connected. Nil: Connect.
 	Administer func(context.Context) (*client.DB, error)
-	// GetHere reads a document without a client if it can, as router.Router.GetHere does. Nil: it never can.
-	GetHere func(ctx context.Context, who *auth.Identity, collection, id string, found func(api.Document)) (now client.Timestamp)
 	// Logins check passwords. Nil: there are no users.
 	Logins *auth.Logins
 	Logger Logger
@@ -128,9 +125,7 @@ type Server struct {
 	frames  *memory.Pool // for large commands
 	cursors *cursors
 
-	counters     counters
-	records      records
-	transactions transactions
+	counters counters
 
 	ids atomic.Int32 // of messages
 
@@ -163,8 +158,7 @@ func NewServer(o Options) *Server {
 		o: o, process: doc.NewObjectID(),
 		frames:  frames,
 		cursors: newCursors(o.MaxCursors, int(o.MaxMemory), o.CursorTimeout),
-		records: records{connect: o.Administer}, transactions: transactions{room: o.MaxMemory, of: make(map[string]*transaction)},
-		conns: make(map[*conn]struct{}), leaving: make(chan struct{}),
+		conns:   make(map[*conn]struct{}), leaving: make(chan struct{}),
 	}
 	s.counters.began = time.Now()
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -175,7 +169,7 @@ func NewServer(o Options) *Server {
 
 // sweep closes cursors that nobody uses.
 func (s *Server) sweep() {
-	ticks := time.NewTicker(max(min(s.o.CursorTimeout/4, transactionLifetime/4), time.Millisecond))
+	ticks := time.NewTicker(max(min(s.o.CursorTimeout/4, engine.InteractiveTimeout/4), time.Millisecond))
 	defer ticks.Stop()
 	for {
 		select {
@@ -183,7 +177,7 @@ func (s *Server) sweep() {
 			return
 		case now := <-ticks.C:
 			s.cursors.expire(now)
-			s.transactions.expire(s.ctx, now)
+			s.o.Engine.ExpireInteractives(s.ctx, now)
 		}
 	}
 }
@@ -191,14 +185,14 @@ func (s *Server) sweep() {
 // cleanRecords deletes old session records now and then. Every node does, so pauses differ.
 func (s *Server) cleanRecords() {
 	for {
-		pause := time.NewTimer(recordsKept/4 + rand.N(recordsKept/4))
+		pause := time.NewTimer(engine.RecordRetention/4 + rand.N(engine.RecordRetention/4))
 		select {
 		case <-s.ctx.Done():
 			pause.Stop()
 			return
 		case <-pause.C:
 		}
-		if err := s.records.clean(s.ctx); err != nil && s.ctx.Err() == nil {
+		if err := s.o.Engine.DeleteOldRecords(s.ctx); err != nil && s.ctx.Err() == nil {
 			s.o.Logger.Warn("old session records were not deleted", "error", err)
 		}
 	}

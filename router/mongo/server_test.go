@@ -1,7 +1,6 @@
 package mongo
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,28 +11,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
-func noCluster(context.Context) (*client.DB, error) {
-	return nil, errors.New("there is no cluster")
-}
-
-func TestCommandsWithoutACluster(t *testing.T) {
+func TestCommandsWithoutData(t *testing.T) {
 	_, addr := serve(t, Options{})
 	k := dial(t, addr)
 	cursors := regexp.MustCompile(`"id":[1-9]\d*`)
+	times := regexp.MustCompile(`"operationTime":.*"keyId":0\}\},`)
 	for _, tc := range []struct{ ask, want string }{
 		{`{"ping":1,"$db":"admin"}`, `{"ok":1.0}`},
 		{`{"ping":1}`, `{"ok":0.0,"errmsg":"BSON field 'ping.$db' is missing but a required field","code":40414,"codeName":"Location40414"}`},
 		{`{"pong":1,"$db":"admin"}`, `{"ok":0.0,"errmsg":"no such command: 'pong'","code":59,"codeName":"CommandNotFound"}`},
 		{`{"createUser":"a","pwd":"b","roles":[],"$db":"admin"}`, `{"ok":0.0,"errmsg":"no such command: 'createUser' (idb user makes and changes users)","code":59,"codeName":"CommandNotFound"}`},
 		{`{"ping":1,"x":2,"$db":"admin"}`, `{"ok":0.0,"errmsg":"BSON field 'ping.x' is an unknown field.","code":40415,"codeName":"Location40415"}`},
-		{`{"ping":1,"lsid":{"id":1},"$clusterTime":{},"comment":"c","$db":"admin"}`, `{"ok":1.0}`},
+		{`{"ping":1,"lsid":{"id":1},"$clusterTime":{},"comment":"c","$db":"admin"}`, `{TIMES"ok":1.0}`},
 		{`{"ping":1,"maxTimeMS":-1,"$db":"admin"}`, `{"ok":0.0,"errmsg":"-1 value for maxTimeMS is out of range [0, 2147483647]","code":2,"codeName":"BadValue"}`},
 		{`{"aggregate":1,"pipeline":[{"$documents":[{"a":[1,2]},{"a":[]},{"a":3}]},{"$unwind":{"path":"$a","includeArrayIndex":"i"}}],"cursor":{},"$db":"d"}`,
 			`{"cursor":{"firstBatch":[{"a":1,"i":0},{"a":2,"i":1},{"a":3,"i":null}],"id":0,"ns":"d.$cmd.aggregate"},"ok":1.0}`},
@@ -48,25 +45,30 @@ func TestCommandsWithoutACluster(t *testing.T) {
 		{`{"aggregate":1,"pipeline":[{"$documents":[{},{},{}]}],"cursor":{"batchSize":1},"$db":"d"}`, `{"cursor":{"firstBatch":[{}],"id":ID,"ns":"d.$cmd.aggregate"},"ok":1.0}`},
 		{`{"getMore":{"$numberLong":"7"},"collection":"c","$db":"d"}`, `{"ok":0.0,"errmsg":"cursor id 7 not found","code":43,"codeName":"CursorNotFound"}`},
 		{`{"endSessions":[{"id":1}],"$db":"admin"}`, `{"ok":1.0}`},
-		{`{"find":"c","$db":"d"}`, `{"ok":0.0,"errmsg":"there is no cluster","code":1,"codeName":"InternalError"}`},
+		{`{"find":"c","$db":"d"}`, `{"cursor":{"firstBatch":[],"id":0,"ns":"d.c"},"ok":1.0}`},
 		{`{"find":"a$b","$db":"d"}`, `{"ok":0.0,"errmsg":"Invalid collection name: a$b","code":73,"codeName":"InvalidNamespace"}`},
 	} {
-		if got := cursors.ReplaceAllString(k.ask(tc.ask), `"id":ID`); got != tc.want {
+		if got := times.ReplaceAllString(cursors.ReplaceAllString(k.ask(tc.ask), `"id":ID`), "TIMES"); got != tc.want {
 			t.Errorf("%s\n got  %s\n want %s", tc.ask, got, tc.want)
 		}
 	}
 }
 
-// TestTimeLimits: only a limit of the client's is its time limit; other ends of patience are for a
-// driver to try again.
+// TestTimeLimits: a command that waits for a leader until its maxTimeMS reports that limit. TestEngineErrors
+// has the errors of commands without one.
 func TestTimeLimits(t *testing.T) {
-	_, addr := serve(t, Options{Connect: func(context.Context) (*client.DB, error) { return nil, context.DeadlineExceeded }})
+	c := routertest.NewFakeCluster(t, 1, 1)
+	c.Put("n1", "d.c", "a", routertest.M{})
+	for _, g := range c.Groups {
+		g.SetLeader("")
+	}
+	_, addr := serve(t, Options{Engine: routertest.Component[*engine.Engine](c.Nodes["n1"].Router)})
 	k := dial(t, addr)
-	for command, want := range map[string]string{
-		`{"find":"c","$db":"d"}`:                  `"code":6,"codeName":"HostUnreachable"}`,
-		`{"find":"c","maxTimeMS":9999,"$db":"d"}`: `"code":50,"codeName":"MaxTimeMSExpired"}`,
-		`{"find":"c","lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"startTransaction":true,"$db":"d"}`: `"code":6,"codeName":"HostUnreachable","errorLabels":["TransientTransactionError"]}`,
-		`{"insert":"c","documents":[{}],"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"$db":"d"}`:                         `"code":6,"codeName":"HostUnreachable","errorLabels":["RetryableWriteError"]}`,
+	const want = `"code":50,"codeName":"MaxTimeMSExpired"}`
+	for _, command := range []string{
+		`{"find":"c","maxTimeMS":30,"$db":"d"}`,
+		`{"find":"c","filter":{"_id":"a"},"maxTimeMS":30,"$db":"d"}`,
+		`{"delete":"c","deletes":[{"q":{},"limit":0}],"maxTimeMS":30,"$db":"d"}`,
 	} {
 		if got := k.ask(command); !strings.HasSuffix(got, want) {
 			t.Errorf("%s\n got  %s\n want %s", command, got, want)
@@ -292,32 +294,6 @@ func TestHostileFrames(t *testing.T) {
 	}
 	if st := s.Stats(); st.Dropped == 0 {
 		t.Errorf("%+v", st)
-	}
-}
-
-// TestForgottenTransactions: a server forgets transactions that ended some time ago, and refuses new
-// ones when it holds too much.
-func TestForgottenTransactions(t *testing.T) {
-	ts := transactions{room: 100, of: map[string]*transaction{}}
-	now := time.Now()
-	old, late := &transaction{mu: newTurn(), number: 1, began: now.Add(-time.Hour), state: txnCommitting}, &transaction{mu: newTurn(), number: 2, began: now}
-	ts.of["old"], ts.of["late"] = old, late
-	if !ts.grow(old, 60) || ts.grow(late, 60) || !ts.grow(late, 50) {
-		t.Errorf("%d bytes of %d", ts.bytes, ts.room)
-	}
-	old.mu.Lock() // a command uses it, and has it grow
-	ts.expire(t.Context(), now)
-	ts.grow(old, 70)
-	old.mu.Unlock()
-	ts.expire(t.Context(), now)
-	if ts.len() != 1 || ts.bytes != 50 {
-		t.Errorf("%d transactions with %d bytes", ts.len(), ts.bytes)
-	}
-	if got, err := ts.find("late", 2); got != late || err != nil {
-		t.Errorf("%v, %v", got, err)
-	}
-	if _, err := ts.find("late", 1); err == nil {
-		t.Error("an older transaction than the latest was found")
 	}
 }
 

@@ -3,29 +3,30 @@ package mongo
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"slices"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // session is what a command says of its session.
 type session struct {
-	key       string // as in records; empty: the command has none
-	number    int64  // of the transaction, or of the write
-	repeats   bool   // the driver repeats the write if its answer is lost
-	txn       *transaction
-	answers   map[string]*record // of this command's statements so far, by record
-	statement int                // how many statements other parts of the command had before
-	eldest    *client.Tx         // gives its age to the transactions of several statements; nil: the command has one
-	run       *run               // that the statement is a part of; nil: it runs alone
-	failed    bool               // a statement of the transaction has failed, which ends it
+	id      doc.Raw
+	key     string // engine.SessionKey; empty: the command has none
+	number  int64  // of the transaction, or of the write
+	repeats bool   // the driver repeats the write if its answer is lost
+	txn     *engine.Interactive
+	failed  bool          // a statement of the transaction has failed, which ends it
+	written hlc.Timestamp // of the command's last commit; 0: it has changed nothing
 }
 
-// guard orders a statement among all of its session.
-func (s *session) guard(index int) int64 { return s.number<<statementBits + int64(index) + 1 }
+// sessionMinutes is how long drivers keep a session that they do not use.
+const sessionMinutes = 30
+
+func (s *session) operation() engine.OperationID {
+	return engine.OperationID{Session: s.id, Key: s.key, Number: s.number}
+}
 
 // repeatable are the writes that drivers repeat.
 var repeatable = map[string]bool{"insert": true, "update": true, "delete": true, "findAndModify": true, "findandmodify": true, "bulkWrite": true}
@@ -52,14 +53,14 @@ func (c *call) readSession(name string) error {
 	if !ok {
 		return refuse(codeMissingField, "BSON field 'OperationSessionInfo.lsid.id' is missing but a required field")
 	}
-	c.session.key = sessionKey(c.conn.who.User, id)
+	c.session.id, c.session.key = id, engine.SessionKey(c.conn.who.User, id)
 	if !numbered {
 		return nil
 	}
 	c.session.number = c.number("txnNumber")
 	switch {
-	case c.session.number < 0 || c.session.number > maxTxnNumber:
-		return refuse(codeBadValue, "Transaction number must be between 0 and %d", int64(maxTxnNumber))
+	case c.session.number < 0 || c.session.number > engine.MaxOperationNumber:
+		return refuse(codeBadValue, "Transaction number must be between 0 and %d", int64(engine.MaxOperationNumber))
 	case inTxn:
 		return nil
 	case !repeatable[name]:
@@ -67,174 +68,6 @@ func (c *call) readSession(name string) error {
 	}
 	c.session.repeats = true
 	return nil
-}
-
-// errKnown ends a transaction whose write an earlier attempt has done.
-var errKnown = errors.New("mongo: the write was done before")
-
-// errApart ends a transaction that has changed nothing: its answer is recorded by itself, so that
-// it depends on nothing that others write.
-var errApart = errors.New("mongo: nothing was written")
-
-// wrote is a write of one statement, as a part of a transaction. careful: an attempt before has
-// failed, or its error has to be known before the commit. It may run several times.
-type wrote func(tx *client.Tx, careful bool) (done, error)
-
-// lasting: the transaction of a statement may take as long as its search for documents.
-var lasting = client.TxTimeout(24 * time.Hour)
-
-// hopeless says that another attempt would fare no better.
-func hopeless(ctx context.Context, err error) bool {
-	return errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrUnavailable) || ctx.Err() != nil
-}
-
-// do runs a statement: in the client's transaction or in a run if there is one, else in its own, and once
-// also if the driver repeats it. id is that of the document that is written; empty: it is not known.
-// again says that a careful attempt may do what the first could not.
-func (c *call) do(ctx context.Context, collection, id string, index int, again bool, write wrote) (done, error) {
-	if c.session.txn != nil {
-		if err := c.session.txn.places(ctx, c, collection, id); err != nil {
-			return done{}, err
-		}
-		return write(c.session.txn.tx, true)
-	}
-	if r := c.session.run; r != nil {
-		d, err := write(r.tx, false)
-		r.answers = append(r.answers, d.raw(index+c.session.statement))
-		return d, err
-	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return done{}, err
-	}
-	if c.session.repeats {
-		return c.once(ctx, db, collection, id, index+c.session.statement, again, write)
-	}
-	var d done
-	for _, careful := range []bool{false, true} {
-		err = db.Transact(ctx, func(tx *client.Tx) (err error) {
-			items, _, _, _ := tx.Size()
-			fresh := items == 0 && tx.Timestamp() == 0
-			if d, err = write(tx, careful); err == nil && fresh && !d.changed() && !tx.Unproved() {
-				return errApart
-			}
-			return err
-		}, lasting)
-		if err == nil || errors.Is(err, errApart) {
-			return d, nil
-		}
-		if hopeless(ctx, err) || !again {
-			break
-		}
-	}
-	return d, err
-}
-
-// recordOf gives the ID of a statement's session record, and what the command knows of it.
-func (c *call) recordOf(ctx context.Context, collection, id string, index int) (key string, have *record, err error) {
-	if c.session.eldest != nil {
-		id = ""
-	}
-	place, err := c.s.records.place(ctx, c.session.key, collection, id)
-	if err != nil {
-		return "", nil, err
-	}
-	key = place + "/" + c.session.key + "/" + itoa(index/recordStatements)
-	if c.session.answers == nil {
-		c.session.answers = map[string]*record{}
-	}
-	if have = c.session.answers[key]; have == nil {
-		have = &record{txn: c.session.number}
-		c.session.answers[key] = have
-	}
-	return key, have, nil
-}
-
-// once runs a statement that the driver may repeat.
-func (c *call) once(ctx context.Context, db *client.DB, collection, id string, index int, again bool, write wrote) (done, error) {
-	key, have, err := c.recordOf(ctx, collection, id, index)
-	if err != nil {
-		return done{}, err
-	}
-	if a := have.answer(index); a != nil && c.session.eldest != nil { // a statement before has read it
-		return doneOf(a), nil
-	}
-	var d done
-	guard, opts := c.session.guard(index), []client.TxOption{lasting}
-	if eldest := c.session.eldest; eldest != nil {
-		opts = append(opts, client.TxAsOldAs(eldest))
-	}
-	attempt := func(read bool) error {
-		var next record
-		apart := false
-		err := db.Transact(ctx, func(tx *client.Tx) (err error) {
-			items, _, _, _ := tx.Size()
-			fresh := items == 0 && tx.Timestamp() == 0
-			next = record{guard: guard, txn: c.session.number, done: slices.Clip(have.done)}
-			if read {
-				was, err := readRecord(ctx, tx, key)
-				switch {
-				case err != nil:
-					return err
-				case was.txn > c.session.number:
-					return refuse(codeTransactionTooOld, "Cannot start transaction %d on session because a newer transaction %d has already started", c.session.number, was.txn)
-				case was.txn == c.session.number:
-					next.guard, next.done = max(guard, was.guard), slices.Clip(was.done)
-					if a := was.answer(index); a != nil {
-						d = doneOf(a)
-						return errKnown
-					}
-				}
-				if was.guard < guard && !again {
-					return errApart // the error was the write's own
-				}
-			}
-			if d, err = write(tx, read); err != nil {
-				return err
-			}
-			next.done = append(next.done, d.raw(index))
-			if fresh && !read && !d.changed() && !tx.Unproved() {
-				apart = true
-				return errApart
-			}
-			return next.write(tx, key, read, db.Now().Time())
-		}, opts...)
-		if apart && errors.Is(err, errApart) {
-			err = db.Transact(ctx, func(tx *client.Tx) error { return next.write(tx, key, false, db.Now().Time()) })
-		}
-		if err == nil || errors.Is(err, errKnown) {
-			*have = next
-		}
-		return err
-	}
-	first := attempt(false)
-	if first == nil || hopeless(ctx, first) {
-		return d, first
-	}
-	switch err := attempt(true); {
-	case err == nil, errors.Is(err, errKnown):
-		if d.lost {
-			return d, refuse(codeIncompleteHistory, "the write was done, and its document was too large to be kept for this retry")
-		}
-		return d, nil
-	case errors.Is(err, errApart):
-		return d, first
-	default:
-		return d, err
-	}
-}
-
-// ofDocument is the ID that a filter names; empty: none, or several.
-func ofDocument(filter doc.Raw) string {
-	v, ok := doc.Field(filter, doc.FieldID)
-	if !ok || v.Kind() == doc.KindMap || v.Kind() == doc.KindRegex || v.Kind() == doc.KindArray {
-		return ""
-	}
-	id, err := doc.IDOf(v)
-	if err != nil {
-		return ""
-	}
-	return id
 }
 
 func init() {
@@ -262,14 +95,24 @@ func runSessions(ctx context.Context, c *call, _ *reply) error {
 		if !ok {
 			continue
 		}
-		if key := sessionKey(c.conn.who.User, id); c.list[0].name == "refreshSessions" {
+		if key := engine.SessionKey(c.conn.who.User, id); c.list[0].name == "refreshSessions" {
 			c.s.cursors.refresh(key, time.Now())
 		} else {
-			c.s.transactions.drop(ctx, key)
+			c.engine.EndSession(ctx, key)
 			if c.of == "killSessions" {
 				c.s.cursors.killSessions(c.conn.who.User, key)
 			}
 		}
 	}
 	return nil
+}
+
+// listSessions returns the user's sessions that have a transaction on this node, as $listSessions does.
+func (c *call) listSessions() (out []any) {
+	for _, t := range c.s.o.Engine.Interactives() {
+		if t.ID.Key == engine.SessionKey(c.conn.who.User, t.ID.Session) {
+			out = append(out, doc.Ordered{{Name: doc.FieldID, Value: doc.Ordered{{Name: "id", Value: t.ID.Session}}}, {Name: "lastUse", Value: t.Began}})
+		}
+	}
+	return out
 }

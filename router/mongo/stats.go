@@ -256,7 +256,7 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 	case name == "$indexStats" && collection != "":
 		docs, err = c.indexStatsStage(ctx, collection)
 	case name == "$listSessions", name == "$listLocalSessions":
-		docs = c.s.transactions.list(c.conn.who.User)
+		docs = c.listSessions()
 	default:
 		return steps, false, nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // What administrators' tools ask of a server: mongosh, Compass, mongostat.
@@ -100,7 +101,7 @@ func runServerStatus(_ context.Context, c *call, r *reply) error {
 	r.bool("persistent", true)
 	r.end()
 	r.document("transactions")
-	r.int64("currentOpen", int64(c.s.transactions.len()))
+	r.int64("currentOpen", int64(len(c.s.o.Engine.Interactives())))
 	r.end()
 	r.document("metrics")
 	r.document("cursor")
@@ -146,7 +147,7 @@ func parameters() doc.Ordered {
 	return doc.Ordered{
 		{Name: "featureCompatibilityVersion", Value: doc.Ordered{{Name: "version", Value: "8.0"}}},
 		{Name: "authenticationMechanisms", Value: []any{api.LoginSCRAM}},
-		{Name: "transactionLifetimeLimitSeconds", Value: int(transactionLifetime.Seconds())},
+		{Name: "engine.InteractiveTimeoutLimitSeconds", Value: int(engine.InteractiveTimeout.Seconds())},
 		{Name: "localLogicalSessionTimeoutMinutes", Value: sessionMinutes},
 		{Name: "cursorTimeoutMillis", Value: 600_000},
 		{Name: "enableTestCommands", Value: hasFailPoints},

@@ -1,12 +1,10 @@
 package mongo
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,14 +12,21 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/router/running"
 )
 
 // TestCommitInDoubt: who cannot find out what became of a commit says so, and the driver asks again.
 func TestCommitInDoubt(t *testing.T) {
-	_, addr := serve(t, Options{Connect: func(context.Context) (*client.DB, error) { return nil, context.DeadlineExceeded }})
-	record := "1/" + sessionKey("", doc.AppendInt(nil, 1)) + "/txn"
-	got := dial(t, addr).ask(`{"commitTransaction":1,"recoveryToken":{"record":"` + record + `"},"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"$db":"admin"}`)
+	c := routertest.NewFakeCluster(t, 1, 1)
+	c.Put("n1", api.SessionRecords, "any", routertest.M{})
+	for _, g := range c.Groups {
+		g.SetLeader("")
+	}
+	_, addr := serve(t, Options{Engine: routertest.Component[*engine.Engine](c.Nodes["n1"].Router)})
+	record := "1/" + engine.SessionKey("", doc.AppendInt(nil, 1)) + "/txn"
+	got := dial(t, addr).ask(`{"commitTransaction":1,"maxTimeMS":50,"recoveryToken":{"record":"` + record + `"},"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"$db":"admin"}`)
 	if want := `"errorLabels":["RetryableWriteError","UnknownTransactionCommitResult"]}`; !strings.HasSuffix(got, want) {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -66,25 +71,6 @@ func TestAnswerTooLarge(t *testing.T) {
 	got := dial(t, addr).ask(`{"aggregate":1,"pipeline":[{"$documents":[{}]},{"$set":{"a":` + fmt.Sprintf(many, fmt.Sprintf(many, "1")) + `}}],"cursor":{},"$db":"d"}`)
 	if !strings.Contains(got, `"codeName":"BSONObjectTooLarge"`) {
 		t.Errorf("%.300s", got)
-	}
-}
-
-// TestManySessions: transactions that have ended keep nobody from beginning one.
-func TestManySessions(t *testing.T) {
-	ts := transactions{room: 1 << 20, of: map[string]*transaction{}}
-	for i := range maxTransactions {
-		ts.of[strconv.Itoa(i)] = &transaction{mu: newTurn(), state: txnCommitted}
-	}
-	open := &transaction{mu: newTurn(), tx: new(client.Tx)}
-	ts.of["0"] = open
-	if ts.fullLocked() || ts.of["0"] != open {
-		t.Errorf("%d transactions that have ended are in the way", ts.len())
-	}
-	for i := range maxTransactions {
-		ts.of[strconv.Itoa(i)] = open
-	}
-	if !ts.fullLocked() {
-		t.Errorf("there is room beside %d open transactions", ts.len())
 	}
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
+	txnsession "github.com/impossibledb/idb/txn/session"
 )
 
 func init() {
@@ -25,38 +27,73 @@ func init() {
 	}, "findandmodify")
 }
 
-// statements does those of an update or a delete. Each has its own error. What check refuses is
-// no statement: then none runs. check also says whether one may write many documents.
-func (c *call) statements(ctx context.Context, name string, known shapes, check func(f *fields) (many bool, err error), write func(ctx context.Context, i int, f *fields) (done, error)) ([]outcome, []writeError, error) {
+// writeTarget is the collection of a write, which must not be a view.
+func (c *call) writeTarget(ctx context.Context) (string, error) {
+	if err := c.refuseView(ctx); err != nil {
+		return "", err
+	}
+	return c.target()
+}
+
+// writeBatch is the field with the documents or the statements of a command.
+func (c *call) writeBatch(name string) (doc.Raw, error) {
 	list := c.get(name)
 	if n := list.Len(); n == 0 || n > maxWriteBatch {
-		return nil, nil, refuse(codeInvalidLength, "Write batch sizes must be between 1 and %d. Got %d operations.", maxWriteBatch, n)
+		return nil, refuse(codeInvalidLength, "Write batch sizes must be between 1 and %d. Got %d operations.", maxWriteBatch, n)
 	}
-	collection, _ := c.target() // refuseView has checked it
-	all := make([]statement, 0, list.Len())
-	for it := list.Iter(); it.Next(); {
+	return list, nil
+}
+
+func (c *call) batchOptions() engine.BatchOptions {
+	o := engine.BatchOptions{Ordered: c.ordered(), Tx: c.session.txn, Within: c.run.ID()}
+	if c.session.repeats {
+		o.Retry = new(c.session.operation())
+	}
+	return o
+}
+
+// execute runs statements. Each result has the error of its statement; the returned error ends the command.
+func (c *call) execute(ctx context.Context, all ...engine.Statement) ([]engine.StatementResult, error) {
+	results, err := c.engine.Execute(ctx, c.batchOptions(), all)
+	var written uint64
+	for i := range results {
+		r := &results[i]
+		written, c.session.written = written+r.Written(), max(c.session.written, r.Timestamp)
+		if r.Err != nil && err == nil {
+			r.Err = c.partlyDone(r.Written(), c.statementError(ctx, &all[i], r.Err))
+		}
+	}
+	return results, c.partlyDone(written, err)
+}
+
+// statements runs those of an update or a delete. If parse returns an error, none of them runs.
+func (c *call) statements(ctx context.Context, name string, known shapes, parse func(collection string, f *fields) (engine.Statement, error)) ([]engine.StatementResult, []writeError, error) {
+	collection, err := c.writeTarget(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	list, err := c.writeBatch(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	all := make([]engine.Statement, list.Len())
+	for i, it := 0, list.Iter(); it.Next(); i++ {
 		f, err := fieldsOf(c.of+"."+name, it.Value(), known)
+		if err == nil {
+			all[i], err = parse(collection, &f)
+		}
 		if err != nil {
 			return nil, nil, err
 		}
-		many, err := check(&f)
-		if err != nil {
-			return nil, nil, err
-		}
-		i := len(all)
-		all = append(all, statement{
-			collection: collection, id: onlyID(f.get("q")), many: many,
-			write: func(ctx context.Context) (done, error) { return write(ctx, i, &f) },
-		})
 	}
-	out, err := c.writeAll(ctx, all)
+	results, err := c.execute(ctx, all...)
 	var failed []writeError
-	for i := range out {
-		if e := out[i].failure; e != nil {
-			failed = append(failed, writeError{index: i, Error: e})
+	for i := range results {
+		if e := results[i].Err; e != nil {
+			failed = append(failed, writeError{i, wordOf(e)})
 		}
 	}
-	return out, failed, err
+	return results, failed, err
 }
 
 var (
@@ -68,12 +105,8 @@ var (
 )
 
 func runUpdate(ctx context.Context, c *call, r *reply) error {
-	if err := c.refuseView(ctx); err != nil {
-		return err
-	}
-	check := func(f *fields) (bool, error) { return f.flag("multi"), checkUpdate(f.get("u")) }
-	out, failed, err := c.statements(ctx, "updates", updateShapes, check, func(ctx context.Context, i int, f *fields) (done, error) {
-		return c.updateOne(ctx, i, f, plainUpdate)
+	out, failed, err := c.statements(ctx, "updates", updateShapes, func(collection string, f *fields) (engine.Statement, error) {
+		return c.updateStatement(ctx, collection, f, "q", "u", "c"), checkUpdate(f.get("u"))
 	})
 	if err != nil {
 		return err
@@ -85,11 +118,11 @@ func runUpdate(ctx context.Context, c *call, r *reply) error {
 	var made []upserted
 	var n, modified uint64
 	for i, o := range out {
-		n += o.matched
-		modified += o.modified
-		if o.upserted != nil {
+		n += o.Matched
+		modified += o.Modified
+		if o.Upserted != nil {
 			n++
-			made = append(made, upserted{i, o.upserted})
+			made = append(made, upserted{i, o.Upserted})
 		}
 	}
 	r.count("n", n)
@@ -117,52 +150,32 @@ func checkUpdate(update doc.Raw) error {
 	return nil
 }
 
-// updateNames are the names that an update's fields have in a command.
-type updateNames struct{ filter, update, constants string }
-
-var (
-	plainUpdate = updateNames{"q", "u", "c"}
-	bulkUpdate  = updateNames{"filter", "updateMods", "constants"}
-)
-
-// updateOne is one statement of the command's collection.
-func (c *call) updateOne(ctx context.Context, i int, f *fields, names updateNames) (done, error) {
-	coll, err := c.collection(ctx)
-	if err != nil {
-		return done{}, err
+// statement has what all writes by a filter have in common. It deletes, until it gets an update.
+func (c *call) statement(ctx context.Context, collection string, f *fields, filter string, multi bool) engine.Statement {
+	st := engine.Statement{
+		Collection: collection, Filter: f.get(filter), Multi: multi, Let: c.get("let"),
+		Collation: f.get("collation"), Sort: f.get("sort"), ArrayFilters: f.get("arrayFilters"), Upsert: f.flag("upsert"),
 	}
-	w := c.change(f, f.get(names.filter))
-	w.update, w.arrayFilters, w.sort = f.get(names.update), f.get("arrayFilters"), f.get("sort")
-	w.one, w.upsert = !f.flag("multi"), f.flag("upsert")
-	if !w.one && c.session.repeats {
-		return done{}, errManyRepeated
+	if st.Filter == nil {
+		st.Filter = doc.EmptyMap()
 	}
-	if constants := f.get(names.constants); constants != nil {
-		if w.update.Kind() != doc.KindArray {
-			return done{}, refuse(51198, "Constant values may only be specified for pipeline updates")
-		}
-		w.options.Let = merge(w.options.Let, constants)
-	}
-	if !w.one && w.sort != nil {
-		return done{}, refuse(codeFailedToParse, "Cannot specify sort with multi=true")
-	}
-	if err := c.hintChange(ctx, f.get("hint"), coll.Name(), w); err != nil {
-		return done{}, err
-	}
-	return c.updateWhere(ctx, coll, i, w)
+	st.Err = c.hintStatement(ctx, f.get("hint"), &st)
+	return st
 }
 
-// errManyRepeated: drivers do not repeat such writes.
-var errManyRepeated = refuse(codeInvalidOptions, "Cannot use (or request) retryable writes with multi=true")
-
-// change is what all writes by a filter have in common. f has the collation.
-func (c *call) change(f *fields, filter doc.Raw) *change {
-	w := &change{filter: filter, options: c.options(), within: c.run}
-	if w.filter == nil {
-		w.filter = doc.EmptyMap()
+// updateStatement parses an update. The last arguments are the names of its fields in this command.
+func (c *call) updateStatement(ctx context.Context, collection string, f *fields, filter, update, constants string) engine.Statement {
+	st := c.statement(ctx, collection, f, filter, f.flag("multi"))
+	st.Update = f.get(update)
+	switch {
+	case f.get(constants) != nil && st.Update.Kind() != doc.KindArray:
+		st.Err = refuse(51198, "Constant values may only be specified for pipeline updates")
+	case st.Multi && st.Sort != nil:
+		st.Err = refuse(codeFailedToParse, "Cannot specify sort with multi=true")
+	case f.get(constants) != nil:
+		st.Let = merge(st.Let, f.get(constants))
 	}
-	w.options.Collation = f.get("collation")
-	return w
+	return st
 }
 
 // merge is a map with the fields of another one.
@@ -177,98 +190,75 @@ func merge(a, b doc.Raw) doc.Raw {
 }
 
 func runDelete(ctx context.Context, c *call, r *reply) error {
-	if err := c.refuseView(ctx); err != nil {
-		return err
-	}
-	check := func(f *fields) (bool, error) {
+	out, failed, err := c.statements(ctx, "deletes", deleteShapes, func(collection string, f *fields) (engine.Statement, error) {
 		limit := f.number("limit")
 		if limit != 0 && limit != 1 {
-			return false, refuse(codeFailedToParse, "The limit field in delete objects must be 0 or 1. Got %d", limit)
+			return engine.Statement{}, refuse(codeFailedToParse, "The limit field in delete objects must be 0 or 1. Got %d", limit)
 		}
-		return limit == 0, nil
-	}
-	out, failed, err := c.statements(ctx, "deletes", deleteShapes, check, func(ctx context.Context, i int, f *fields) (done, error) {
-		return c.deleteOne(ctx, i, f, "q", f.number("limit") == 1)
+		return c.statement(ctx, collection, f, "q", limit == 0), nil
 	})
 	if err != nil {
 		return err
 	}
 	n := uint64(0)
 	for _, o := range out {
-		n += o.modified // one that takes several transactions may fail after some
+		n += o.Modified // one that takes several transactions may fail after some
 	}
 	r.count("n", n)
 	return c.appendWriteErrors(r, failed)
 }
 
-// deleteOne is one statement of the command's collection.
-func (c *call) deleteOne(ctx context.Context, i int, f *fields, filter string, one bool) (done, error) {
-	coll, err := c.collection(ctx)
-	if err != nil {
-		return done{}, err
-	}
-	w := c.change(f, f.get(filter))
-	if w.one = one; !one && c.session.repeats {
-		return done{}, errManyRepeated
-	}
-	if err := c.hintChange(ctx, f.get("hint"), coll.Name(), w); err != nil {
-		return done{}, err
-	}
-	return c.deleteWhere(ctx, coll, i, w)
-}
-
 func runFindAndModify(ctx context.Context, c *call, r *reply) error {
-	if err := c.refuseView(ctx); err != nil {
-		return err
-	}
-	coll, err := c.collection(ctx)
+	collection, err := c.writeTarget(ctx)
 	if err != nil {
 		return err
 	}
-	w := c.change(&c.fields, c.get("query"))
-	w.one, w.sort, w.fields = true, c.get("sort"), c.get("fields")
-	w.update, w.arrayFilters = c.get("update"), c.get("arrayFilters")
-	w.upsert, w.after = c.flag("upsert"), c.flag("new")
-	if err := checkUpdate(w.update); err != nil {
+	st := c.statement(ctx, collection, &c.fields, "query", false)
+	st.Update, st.Fields, st.Return = c.get("update"), c.get("fields"), txnsession.ReturnOld
+	if c.flag("new") {
+		st.Return = txnsession.ReturnNew
+	}
+	if err := checkUpdate(st.Update); err != nil {
 		return err
 	}
 	switch remove := c.flag("remove"); {
-	case !remove && w.update == nil:
+	case !remove && st.Update == nil:
 		return refuse(codeFailedToParse, "Either an update or remove=true must be specified")
-	case remove && w.update != nil:
+	case remove && st.Update != nil:
 		return refuse(codeFailedToParse, "Cannot specify both an update and remove=true")
-	case remove && w.upsert:
+	case remove && st.Upsert:
 		return refuse(codeFailedToParse, "Cannot specify both upsert=true and remove=true")
-	case remove && w.after:
+	case remove && c.flag("new"):
 		return refuse(codeFailedToParse, "Cannot specify both new=true and remove=true; 'remove' always returns the deleted document")
-	case remove && w.arrayFilters != nil:
+	case remove && st.ArrayFilters != nil:
 		return refuse(codeFailedToParse, "Cannot specify arrayFilters and remove=true")
 	}
-	if err := c.hintChange(ctx, c.get("hint"), coll.Name(), w); err != nil {
-		return err
-	}
-	done, err := c.findAndChange(ctx, coll, w)
+	results, err := c.execute(ctx, st)
 	if err != nil {
 		return err
 	}
+	done := &results[0]
+	if done.Err != nil {
+		return done.Err
+	}
 	r.document("lastErrorObject")
-	n := done.matched
-	if done.upserted != nil {
+	n := done.Matched
+	if done.Upserted != nil {
 		n++
 	}
 	r.count("n", n)
-	if w.update != nil {
-		r.bool("updatedExisting", done.matched > 0)
+	if st.Update != nil {
+		r.bool("updatedExisting", done.Matched > 0)
 	}
-	if done.upserted != nil {
-		if err := r.value("upserted", done.upserted); err != nil {
+	if done.Upserted != nil {
+		if err := r.value("upserted", done.Upserted); err != nil {
 			return err
 		}
 	}
 	r.end()
-	if done.value == nil {
+	if done.Document == nil {
 		r.null("value")
 		return nil
 	}
-	return r.value("value", done.value)
+	return r.value("value", done.Document)
 }

@@ -13,8 +13,6 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // fastGet is a get on the short way: of the newest version of one document of a
@@ -102,57 +100,6 @@ func (r *Server) replicaOf(v *placement.View, collection, id string) (router.Gro
 	return group, fsm.ReadKey{Partition: p, Epoch: v.Epoch, Collection: c.ID, ID: id}
 }
 
-// confirmed tells a GetHere how its leadership confirmation has ended.
-type confirmed struct {
-	snapshot func([]fsm.ReadKey) fsm.Snapshot
-	err      error
-}
-
-// GetHere is the short way for callers in this process. It reads the newest version of a document for
-// a user, on the caller's goroutine. It calls found if the document exists; the body is valid until found
-// returns. now is this node's clock after the read.
-//
-// A zero now says that the caller has to send a get: another node leads the group, the user has no right
-// on the whole collection, or something else is unusual. The caller then ignores what found has seen.
-func (r *Server) GetHere(ctx context.Context, who *auth.Identity, collection, id string, found func(api.Document)) (now hlc.Timestamp) {
-	v := r.Opts.Placement.View()
-	if len(v.Users) > 0 {
-		if u := who.In(v); u == nil || !v.Allowed(u, api.RightRead, collection) {
-			return 0
-		}
-	}
-	group, key := r.replicaOf(v, collection, id)
-	if group == nil {
-		return 0
-	}
-	wait := make(chan confirmed, 1)
-	if !group.Join(wait, answerFastGets) {
-		return 0
-	}
-	var c confirmed
-	select {
-	case c = <-wait:
-	case <-ctx.Done():
-		return 0
-	}
-	if c.err != nil {
-		return 0
-	}
-	s := c.snapshot([]fsm.ReadKey{key})
-	defer s.Close()
-	answered := false
-	err := s.Visit(0, func(_ int, d api.Document, err error) {
-		if answered = err == nil || absent(err); err == nil {
-			found(d)
-		}
-	})
-	if err != nil || !answered {
-		return 0
-	}
-	r.Loads.Served(v, key.Partition, key.Collection, id, r.Locality(ctx, v), false)
-	return r.Opts.Clock.Now()
-}
-
 // absent says that a read has found no document.
 func absent(err error) bool {
 	var none *fsm.Error
@@ -160,15 +107,8 @@ func absent(err error) bool {
 }
 
 // answerFastGets answers the readings of one confirmation, in one goroutine for
-// every 32 reads (readsAtOnce). Callers of GetHere have goroutines of their own.
+// every 32 reads (readsAtOnce).
 func answerFastGets(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
-	reads = slices.DeleteFunc(reads, func(read any) bool {
-		wait, here := read.(chan confirmed)
-		if here {
-			wait <- confirmed{snapshot, err} // it has room for one
-		}
-		return here
-	})
 	for part := range slices.Chunk(reads, readsAtOnce) {
 		first := part[0].(*fastGet)
 		first.resp.Spawn(func() { read(part, snapshot, err) })

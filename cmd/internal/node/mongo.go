@@ -1,16 +1,12 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/mongo"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // serveMongo opens the door for MongoDB's clients, if it has an address. It is a client
@@ -24,7 +20,6 @@ func (n *Node) serveMongo() {
 		Engine:     n.engine,
 		Connect:    n.own.get,
 		Administer: n.own.administer,
-		GetHere:    n.getHere,
 		Admit: func(nc net.Conn) error {
 			if no := n.admit(nc); no != nil {
 				return no
@@ -44,14 +39,6 @@ func (n *Node) serveMongo() {
 			n.die(fmt.Errorf("port for MongoDB's clients failed: %w", err))
 		}
 	})
-}
-
-// getHere reads a document for the door without a request, unless somebody records or traces requests.
-func (n *Node) getHere(ctx context.Context, who *auth.Identity, collection, id string, found func(api.Document)) hlc.Timestamp {
-	if n.clients.Recording() || n.cfg.Traces.To != "" {
-		return 0
-	}
-	return n.native.GetHere(ctx, who, collection, id, found)
 }
 
 // MongoAddr is where MongoDB's clients connect; empty: nowhere.

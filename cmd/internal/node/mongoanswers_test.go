@@ -74,9 +74,10 @@ func TestMongoTaken(t *testing.T) {
 		{`{"findAndModify":"c","query":{"_id":1,"v":2},"update":{"$set":{"z":1}},"upsert":true}`, taken},
 		{`{"bulkWrite":1,"ops":[{"insert":0,"document":{"_id":1}}],"nsInfo":[{"ns":"shop.c"}],"$db":"admin"}`, taken},
 		{`{"createIndexes":"c","indexes":[{"key":{"v":1},"name":"v","unique":true}]}`, `"ok":1.0`},
-		{`{"insert":"c","documents":[{"_id":2,"v":1}],"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"startTransaction":true}`, `{"n":1,`},
+		{`{"insert":"c","documents":[{"_id":2,"v":2}],"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"startTransaction":true}`, `{"n":1,`},
+		{`{"insert":"c","documents":[{"_id":3,"v":2}]}`, `{"n":1,`}, // only the commit can find this duplicate
 		{`{"commitTransaction":1,"lsid":{"id":1},"txnNumber":{"$numberLong":"1"},"autocommit":false,"$db":"admin"}`,
-			`"errmsg":"E11000 duplicate key error collection: shop.c index: v dup key: { v: 1 }","code":11000,"codeName":"DuplicateKey","keyPattern":{"v":1},"keyValue":{"v":1}`},
+			`"errmsg":"E11000 duplicate key error collection: shop.c index: v dup key: { v: 2 }","code":11000,"codeName":"DuplicateKey","keyPattern":{"v":1},"keyValue":{"v":2}`},
 	})
 }
 

@@ -230,7 +230,7 @@ func requests(t *testing.T, d *Dev, kind api.Kind) (n int) {
 	return n
 }
 
-// TestMongoReadsHere: the door sends no request for a document whose group its node leads.
+// TestMongoReadsHere: MongoDB's port reads by ID without a request to its own node.
 func TestMongoReadsHere(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
@@ -244,7 +244,7 @@ func TestMongoReadsHere(t *testing.T) {
 			{`{"find":"c","filter":{"_id":2}}`, `"firstBatch":[]`},
 		})
 	}
-	if n := requests(t, d, api.KindGet); n > rounds { // some tell the client the time
+	if n := requests(t, d, api.KindGet); n > 0 {
 		t.Errorf("%d gets for %d reads", n, 3*rounds)
 	}
 }
@@ -288,12 +288,12 @@ func TestMongoRuns(t *testing.T) {
 		}
 		command := session(tc.ask, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"}`, i+1))
 		for attempt, ask := range []func(string) string{one, other, one} {
-			before := requests(t, d, api.KindCommit)
+			before, _ := commits(t, d)
 			if got := operationTime.ReplaceAllString(ask(command), ""); !regexp.MustCompile(tc.want).MatchString(got) {
 				t.Errorf("attempt %d of command %d\n got  %.300s\n want %s", attempt+1, i, got, tc.want)
 			}
-			if n := requests(t, d, api.KindCommit) - before; n > tc.commits {
-				t.Errorf("attempt %d of command %d took %d commits, want %d at most", attempt+1, i, n, tc.commits)
+			if n, _ := commits(t, d); n-before > tc.commits {
+				t.Errorf("attempt %d of command %d took %d commits, want %d at most", attempt+1, i, n-before, tc.commits)
 			}
 		}
 	}

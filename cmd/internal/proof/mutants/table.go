@@ -58,6 +58,8 @@ var (
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$", seconds: 30}
+	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
+	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
@@ -155,6 +157,8 @@ var table = []row{
 	{mutant.SnapshotByClock, "a transaction of MongoDB's clients reads by its node's clock, and its reads are not proved", simDriver, `wrong total|G-single|stale read|no documents`, 20},
 	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", driverEdges, `refused write took effect`, 5},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
+	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
+	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
 	{mutant.FirstWriteByClock, "a transaction that begins with a write reads at the time of its node's clock", driverEdges, `stale read`, 20},
 	{mutant.DropEndsRead, "a read whose collection is dropped ends without an error", driverEdges, `incomplete result`, 5},

@@ -1,0 +1,58 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/routertest"
+)
+
+// Attempts of a retryable batch end at random statements and on random nodes, so they choose different runs.
+// Each statement takes effect once, and every attempt returns the same result for it.
+func TestRetriedBatch(t *testing.T) {
+	const documents = 12
+	c := routertest.NewFakeCluster(t, 2, 1)
+	node := func(i int) *Session { return routertest.Component[*Engine](c.Nodes[c.Ids[i]].Router).NewSession(nil) }
+	want := make([]int64, documents)
+	for i := range documents {
+		c.Put("n1", "c", strconv.Itoa(i), routertest.M{"k": i, "n": 0})
+	}
+	for seed := range uint64(20) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		all := make([]Statement, 3+random.IntN(40))
+		for i := range all {
+			k := random.IntN(documents + 1) // the last one matches nothing
+			filter := []string{`{"_id":"%d"}`, `{"k":%d}`}[random.IntN(2)]
+			all[i] = Statement{Collection: "c", Filter: routertest.Value(t, fmt.Sprintf(filter, k)), Update: routertest.Value(t, `{"$inc":{"n":1}}`)}
+			if k < documents {
+				want[k]++
+			}
+		}
+		options := BatchOptions{Ordered: true, Retry: &OperationID{Key: "session", Number: int64(seed)}}
+		modified := map[int]uint64{}
+		for _, n := range []int{2 + random.IntN(len(all)-1), 2 + random.IntN(len(all)-1), len(all), len(all)} {
+			results, err := node(random.IntN(2)).Execute(t.Context(), options, all[:n])
+			if err != nil || len(results) != n {
+				t.Fatalf("seed %d: %d results of %d: %v", seed, len(results), n, err)
+			}
+			for i, r := range results {
+				if before, seen := modified[i]; r.Err != nil || seen && before != r.Modified {
+					t.Fatalf("seed %d, statement %d: %+v, and %d modified before", seed, i, r, before)
+				}
+				modified[i] = r.Modified
+			}
+		}
+		for k := range documents {
+			d, err := node(0).Document(t.Context(), "c", strconv.Itoa(k))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := intField(d.Body, "n"); got != want[k] {
+				t.Fatalf("seed %d: a statement was lost or applied twice: %s, want n = %d", seed, doc.Raw(d.Body), want[k])
+			}
+		}
+	}
+}

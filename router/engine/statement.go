@@ -1,0 +1,282 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// Statement is one write: an insert, or an update or a delete of the documents that match a filter. It sees
+// documents as api.FindRequest.Foreign describes. In a collection that does not exist, nothing matches.
+type Statement struct {
+	Collection string
+	Insert     *Insertion // if not nil, the fields up to Return are not used
+
+	Filter       doc.Raw
+	Update       doc.Raw // operators, a replacement or a pipeline; nil: the documents are deleted
+	ArrayFilters doc.Raw
+	Sort         doc.Raw // chooses the document, unless Multi
+	Collation    doc.Raw
+	Let          doc.Raw
+	Fields       doc.Raw // the projection of the returned document
+	Multi        bool    // write all matching documents, in several transactions if necessary; not retryable
+	Upsert       bool
+	Return       session.Return
+
+	// Err is why the protocol has rejected the statement. The statement fails with it in its turn.
+	Err error
+}
+
+// StatementResult is what a statement did.
+type StatementResult struct {
+	Matched, Modified uint64        // an inserted document counts as both, an upserted one as neither
+	Upserted          doc.Raw       // the _id of the document that an upsert inserted, or nil
+	Document          doc.Raw       // see Statement.Return; nil: there is none
+	Timestamp         hlc.Timestamp // of the last commit; 0: nothing was written, or not committed yet
+	Err               error         // why it failed; a Multi statement may have committed some documents
+
+	duplicates []int      // of an unordered insert: the documents whose ID exists
+	rejected   *api.Error // of an unordered insert: why its only document failed
+}
+
+// Written is how many documents were written.
+func (r *StatementResult) Written() uint64 {
+	if r.Upserted != nil {
+		return r.Modified + 1
+	}
+	return r.Modified
+}
+
+func (r *StatementResult) committedAt(at hlc.Timestamp) {
+	if r.Written() > 0 {
+		r.Timestamp = at
+	}
+}
+
+// Check returns the error that the statement has whatever is stored, or nil.
+func (st *Statement) Check() error {
+	_, err := st.parse()
+	return err
+}
+
+// parse validates a statement, and returns its update; nil if it has none.
+func (st *Statement) parse() (*query.Update, error) {
+	if st.Err != nil || st.Insert != nil {
+		return nil, st.Err
+	}
+	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond), Let: st.Let, Collation: st.Collation}
+	filter, err := query.ParseFilter(st.Filter, options)
+	if err == nil {
+		_, err = query.ParseSort(st.Sort, options)
+	}
+	if err == nil {
+		_, err = query.ParseProjection(st.Fields, options)
+	}
+	if err != nil || st.Update == nil {
+		return nil, err
+	}
+	update, err := query.ParseUpdate(query.UpdateSpec{Update: st.Update, ArrayFilters: st.ArrayFilters}, filter, options)
+	if err == nil && update.Replaces() && st.Multi {
+		err = api.Refuse(api.CodeBadUpdate, "multi update is not supported for replacement-style update")
+	}
+	return update, err
+}
+
+// NewID returns the _id of the document that the statement inserts, as the client wrote it. It is nil if
+// the statement inserts none, and an upsert that names none returns another one each time.
+func (st *Statement) NewID() doc.Raw {
+	if st.Insert != nil {
+		return st.Insert.Key
+	}
+	update, err := st.parse()
+	if err != nil || update == nil || !st.Upsert {
+		return nil
+	}
+	id, _, _ := update.Insert() // an error counts only if nothing matches
+	return id
+}
+
+// filterID returns the ID of the only document that a filter can match, or "".
+func filterID(filter doc.Raw) string {
+	v, ok := doc.Field(filter, doc.FieldID)
+	if !ok || v.Kind() == doc.KindMap || v.Kind() == doc.KindRegex || v.Kind() == doc.KindArray {
+		return ""
+	}
+	id, err := doc.IDOf(v)
+	if err != nil {
+		return ""
+	}
+	return id
+}
+
+// OnlyID returns the ID that a filter names if it has no other condition, or "".
+func OnlyID(filter doc.Raw) string {
+	if filter.Len() != 1 {
+		return ""
+	}
+	return filterID(filter)
+}
+
+// target returns the ID of the document that every attempt of the statement writes, or "".
+func (st *Statement) target() string {
+	switch {
+	case st.Insert != nil:
+		return st.Insert.target()
+	case st.Multi:
+		return ""
+	}
+	return filterID(st.Filter)
+}
+
+// byID returns the ID of the statement's document if a get can replace the query, or "".
+func (st *Statement) byID() string {
+	if st.Multi || st.Collation != nil || st.Fields.Len() > 0 {
+		return ""
+	}
+	return OnlyID(st.Filter)
+}
+
+// attempt says how a statement reads.
+type attempt int
+
+const (
+	// optimistic reads a document outside the transaction, and the write requires the version that was read.
+	optimistic attempt = iota
+	// shared reads through a transaction that other statements write in.
+	shared
+	// exact follows a failure. It reads all that it depends on, so that an error is the statement's own.
+	exact
+)
+
+// apply runs a statement in a transaction. update is the result of parse.
+func (b *batch) apply(ctx context.Context, tx *session.Tx, st *Statement, update *query.Update, how attempt) (r StatementResult, err error) {
+	if st.Insert != nil {
+		return b.insert(ctx, tx, st.Collection, []Insertion{*st.Insert}, how == exact || b.Tx != nil)
+	}
+	if id := st.byID(); id != "" && how != exact {
+		return b.applyByID(ctx, tx, st, update, id, how)
+	}
+	return st.result(tx.WriteWhere(ctx, b.filterWrite(st)))
+}
+
+func (b *batch) filterWrite(st *Statement) *session.FilterWrite {
+	w := &session.FilterWrite{Delete: st.Update == nil, Return: st.Return, Query: api.FindRequest{
+		Collection: st.Collection, Filter: st.Filter, Update: st.Update, Upsert: st.Upsert,
+		Collation: st.Collation, Let: st.Let, Foreign: true, Within: b.Within,
+	}}
+	if st.Sort.Len() > 0 {
+		w.Query.Sort = st.Sort
+	}
+	if st.Fields.Len() > 0 {
+		w.Query.Fields = st.Fields
+	}
+	if st.ArrayFilters.Len() > 0 {
+		w.Query.ArrayFilters = st.ArrayFilters
+	}
+	if !st.Multi {
+		w.Query.Limit = 1
+	}
+	if st.Upsert {
+		w.UpsertID, _ = doc.IDOf(doc.AppendObjectID(nil, doc.NewObjectID())) // an object ID is valid
+	}
+	return w
+}
+
+// result converts the result of a write by filter.
+func (st *Statement) result(did session.Result, err error) (StatementResult, error) {
+	r := StatementResult{Matched: did.Matched, Modified: did.Modified, Timestamp: did.Timestamp}
+	if err != nil {
+		return r, unlessMissing(err)
+	}
+	if d := did.Document; d != nil && st.Fields.Len() > 0 {
+		r.Document = d.Body
+	} else if d != nil {
+		r.Document = doc.AppendForeign(nil, d.ID, d.Body)
+	}
+	if did.UpsertedID == "" {
+		return r, nil
+	}
+	r.Upserted = st.NewID()
+	if id, err := doc.IDOf(r.Upserted); err != nil || id != did.UpsertedID {
+		if r.Upserted, err = doc.IDValue(did.UpsertedID); err != nil {
+			r.Upserted = doc.AppendString(nil, did.UpsertedID)
+		}
+	}
+	return r, nil
+}
+
+// unlessMissing returns err, or nil if it says that the collection does not exist. A collection that was
+// dropped during the statement remains an error.
+func unlessMissing(err error) error {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.CodeCollectionNotFound && e.Mongo != api.MongoQueryKilled {
+		return nil
+	}
+	return err
+}
+
+// applyByID reads a document with a get and evaluates the update on this node.
+func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, update *query.Update, id string, how attempt) (r StatementResult, err error) {
+	var old *api.Document
+	item := api.WriteItem{Op: api.OpPut, ID: id}
+	if how == optimistic {
+		if old, err = b.s.Document(ctx, st.Collection, id); old != nil {
+			item.IfVersion = old.Version
+		}
+	} else {
+		if st.Upsert {
+			err = tx.Create(ctx, st.Collection)
+		}
+		if err == nil {
+			old, err = tx.Get(ctx, st.Collection, id)
+		}
+	}
+	if err = unlessMissing(err); err != nil || old == nil && !st.Upsert {
+		return r, err
+	}
+	changed := true
+	switch {
+	case old == nil:
+		item.Op = api.OpInsert
+		if r.Upserted, item.Body, err = update.InsertContext(ctx); err == nil {
+			item.ID, err = doc.IDOf(r.Upserted)
+		}
+	case update == nil:
+		item.Op = api.OpDelete
+	default:
+		meta := doc.Meta{ID: id, Version: old.Version, Created: hlc.Timestamp(old.CreatedAt), Updated: hlc.Timestamp(old.UpdatedAt)}
+		item.Body, changed, err = update.ApplyContext(ctx, old.Body, meta)
+	}
+	if err != nil {
+		return r, err
+	}
+	if st.Return == session.ReturnNew {
+		r.Document = doc.AppendForeign(nil, item.ID, item.Body)
+	} else if st.Return == session.ReturnOld && old != nil {
+		r.Document = doc.AppendForeign(nil, id, old.Body)
+	}
+	if old != nil {
+		r.Matched = 1
+	}
+	if changed {
+		if r.Modified = r.Matched; item.Op == api.OpPut {
+			item.Paths = api.ChangedPaths(st.Update)
+		}
+		_, err = tx.Write(ctx, st.Collection, item)
+	}
+	return r, err
+}
+
+// Document returns the newest version of a document, or nil.
+func (s *Session) Document(ctx context.Context, collection, id string) (*api.Document, error) {
+	docs, err := (&backend{s: s}).Get(ctx, collection, []string{id}, 0)
+	if err != nil {
+		return nil, err
+	}
+	return docs[0], nil
+}
