@@ -83,6 +83,16 @@ func (s *Session) runJob(ctx context.Context, q *Query, req *api.AggregateReques
 // Without a job, a request that is sent again would write twice.
 var errJobName = mongoError(2, "a pipeline that ends with $out or $merge has the name of a job, and no other pipeline has one")
 
+// readsView reports whether a request of a principal that may run pipelines names a view. It then needs the
+// permissions on the view's sources, which the reads check.
+func (s *Session) readsView(ctx context.Context, name string) bool {
+	if _, ok := s.e.Opts.Placement.View().Collection(name); ok || s.e.Auth.Authorize(s.caller, api.KindAggregate, &api.AggregateRequest{}) != nil {
+		return false
+	}
+	view, _ := s.IsView(ctx, name) // after an error the request itself says what is wrong
+	return view
+}
+
 // findInView serves a find on a view.
 func (s *Session) findInView(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
 	q := &Query{FindRequest: *req}

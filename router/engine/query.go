@@ -169,18 +169,22 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 func (c *Cursor) count(ctx context.Context, uses *[]api.IndexUse) (doc.Raw, error) {
 	req := c.query.FindRequest
 	req.Skip, req.Limit = 0, 0
-	if doc.Raw(req.Filter).Len() == 0 && req.AtTime == 0 && !req.Explain && !c.snapshot.InTransaction {
-		// The shard groups maintain this number.
-		reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) {
-			return c.session.Count(ctx, &api.CountRequest{Collection: req.Collection, Prefix: req.Prefix})
-		})
-		return c.counted(reply.Count), pipeline.IgnoreMissing(err, false)
+	if doc.Raw(req.Filter).Len() == 0 && req.Prefix == "" && req.AtTime == 0 && !req.Explain && !c.snapshot.InTransaction {
+		size, err := c.session.Size(ctx, req.Collection)
+		return c.counted(size.Count), err
 	}
 	page, err := c.snapshot.Read(ctx, req, uses)
 	if err != nil {
 		return nil, err
 	}
 	return c.counted(page.Count), nil
+}
+
+// Size returns the documents and bytes of a collection, which the shard groups keep count of. Both are 0
+// if it does not exist.
+func (s *Session) Size(ctx context.Context, collection string) (api.CountReply, error) {
+	reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) { return s.Count(ctx, &api.CountRequest{Collection: collection}) })
+	return reply, pipeline.IgnoreMissing(err, false)
 }
 
 // counted applies Skip and Limit to a count.

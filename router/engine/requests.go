@@ -24,16 +24,20 @@ func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Se
 
 // Count counts documents.
 func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	if s.readsView(ctx, req.Collection) {
+		page, e := s.findInView(ctx, &api.FindRequest{Collection: req.Collection, Prefix: req.Prefix, Want: api.WantCount}, nil)
+		if e != nil {
+			return nil, e
+		}
+		return &api.CountReply{Count: page.Count}, nil
+	}
 	return runAs(ctx, s, api.KindCount, req, s.e.countFor)
 }
 
 // Find runs a query, or continues one from its cursor.
 func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
-	// A view needs the permissions on its source, which the reads check.
-	if _, ok := s.e.Opts.Placement.View().Collection(req.Collection); !ok && s.e.Auth.Authorize(s.caller, api.KindAggregate, &api.AggregateRequest{}) == nil {
-		if view, _ := s.IsView(ctx, req.Collection); view { // after an error the find says what is wrong
-			return s.findInView(ctx, req, send)
-		}
+	if s.readsView(ctx, req.Collection) {
+		return s.findInView(ctx, req, send)
 	}
 	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
 }

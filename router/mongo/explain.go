@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 )
@@ -188,38 +190,15 @@ func (c *call) readingStages(ctx context.Context) (*engine.Query, error) {
 
 // findKeys looks up what the indexes are by.
 func (e *explanation) findKeys(ctx context.Context, c *call) error {
-	used := false
-	for i := range e.Uses {
-		used = used || e.Uses[i].Index != ""
-	}
-	if !used {
+	if !slices.ContainsFunc(e.Uses, func(u api.IndexUse) bool { return u.Index != "" }) {
 		return nil
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
+	d, err := c.describe(ctx, e.Collection)
+	if d == nil {
 		return err
 	}
-	indexes, err := db.Collection(e.Collection).Indexes(ctx)
-	if err != nil && !noCollection(err) {
-		return err
-	}
-	for _, x := range indexes {
-		var key doc.Ordered
-		for _, f := range x.Fields {
-			path, down := strings.CutPrefix(f, "-")
-			path, hashed := strings.CutSuffix(path, ":hashed")
-			switch {
-			case hashed:
-				key = append(key, doc.E{Name: path, Value: "hashed"})
-			case down:
-				key = append(key, doc.E{Name: path, Value: -1})
-			default:
-				key = append(key, doc.E{Name: path, Value: 1})
-			}
-		}
-		if e.keys[x.Name], err = doc.Form2.Marshal(key); err != nil {
-			return err
-		}
+	for i := range d.Indexes {
+		e.keys[d.Indexes[i].Spec.Name] = indexKey(catalog.Definition(&d.Indexes[i]))
 	}
 	return nil
 }

@@ -5,9 +5,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/pipeline"
 )
 
 func init() {
@@ -26,25 +26,18 @@ func init() {
 // indexes and old versions, which shard groups store together.
 type size struct{ collections, documents, bytes, indexes uint64 }
 
-func (c *call) sizeOf(ctx context.Context, db *client.DB, collection string) (s size, err error) {
-	stats, err := db.Collection(collection).Stats(ctx)
-	if noCollection(err) {
-		return s, nil
-	}
-	if err != nil {
+func (c *call) sizeOf(ctx context.Context, collection string) (s size, err error) {
+	indexes, err := c.indexesOf(ctx, collection)
+	if indexes == nil || err != nil {
 		return s, err
 	}
-	indexes, err := c.indexesOf(ctx, collection)
-	return size{1, stats.Documents, stats.Bytes, uint64(len(indexes))}, err
+	stats, err := c.engine.Size(ctx, collection)
+	return size{1, stats.Count, stats.Bytes, uint64(len(indexes))}, err
 }
 
 // databaseSizes are the bytes of each database's documents, of those collections that the user may
 // read. Collections that are counted side by side share a consistent snapshot.
-func (c *call) databaseSizes(ctx context.Context, list []client.CollectionInfo) (map[string]int64, error) {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (c *call) databaseSizes(ctx context.Context, list []api.CollectionInfo) (map[string]int64, error) {
 	bytes := make([]uint64, len(list))
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(64)
@@ -53,16 +46,13 @@ func (c *call) databaseSizes(ctx context.Context, list []client.CollectionInfo) 
 			continue
 		}
 		g.Go(func() error {
-			stats, err := db.Collection(info.Name).Stats(inner)
-			if noCollection(err) {
-				return nil
-			}
+			stats, err := c.engine.Size(inner, info.Name)
 			bytes[i] = stats.Bytes
 			return err
 		})
 	}
 	sizes := map[string]int64{}
-	err = g.Wait()
+	err := g.Wait()
 	for i, info := range list {
 		name, _, _ := mongoName(info.Name)
 		sizes[name] += int64(bytes[i])
@@ -94,13 +84,9 @@ func runDBStats(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
 	var all size
 	for _, info := range list {
-		one, err := c.sizeOf(ctx, db, info.Name)
+		one, err := c.sizeOf(ctx, info.Name)
 		if err != nil {
 			return err
 		}
@@ -125,11 +111,7 @@ func runDBStats(ctx context.Context, c *call, r *reply) error {
 
 // collStats are the fields that collStats and $collStats have in common.
 func (c *call) collStats(ctx context.Context, collection string, scale int64) (doc.Ordered, error) {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	s, err := c.sizeOf(ctx, db, collection)
+	s, err := c.sizeOf(ctx, collection)
 	if err != nil {
 		return nil, err
 	}
@@ -196,11 +178,7 @@ func runDataSize(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	own, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	s, err := c.sizeOf(ctx, own, collection)
+	s, err := c.sizeOf(ctx, collection)
 	if err != nil {
 		return err
 	}
@@ -217,11 +195,7 @@ func runValidate(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	s, err := c.sizeOf(ctx, db, d.Collection.Name)
+	s, err := c.sizeOf(ctx, d.Collection.Name)
 	if err != nil {
 		return err
 	}
@@ -276,12 +250,7 @@ func withDocuments(steps doc.Raw, docs []any) (doc.Raw, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := append(doc.AppendArrayHead(nil, steps.Len()), raw...)
-	it := steps.Iter()
-	for it.Next(); it.Next(); {
-		out = append(out, it.Value()...)
-	}
-	return out, nil
+	return pipeline.Array(append([]doc.Raw{raw}, pipeline.Elements(steps)[1:]...)), nil
 }
 
 func (c *call) collStatsStage(ctx context.Context, options doc.Raw, collection string) ([]any, error) {
@@ -289,11 +258,7 @@ func (c *call) collStatsStage(ctx context.Context, options doc.Raw, collection s
 	if err != nil {
 		return nil, err
 	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := db.DescribeCollection(ctx, collection); noCollection(err) {
+	if d, err := c.describe(ctx, collection); d == nil && err == nil {
 		return nil, refuse(codeNamespaceNotFound, "PlanExecutor error during aggregation :: caused by :: Collection [%s] not found.", c.namespace())
 	} else if err != nil {
 		return nil, err

@@ -43,6 +43,7 @@ func TestNativeReadsOfViews(t *testing.T) {
 	check(`[{"_id":"a","name":"Uma"} {"_id":"c","name":"Vic"}]`)(client.Collect(names.Find(ctx, nil)))
 	check(`[{"name":"Uma"}]`)(client.Collect(names.Find(ctx, nil, client.Sort("-name"), client.Skip(1), client.Projection(client.D{"_id": 0}))))
 	check(`1`)(names.CountWhere(ctx, client.D{"name": "Vic"}))
+	check(`2`)(names.Count(ctx))
 	check(`[Uma Vic]`)(names.Distinct(ctx, "name", nil))
 	check(`[{"_id":null,"last":"Vic"}]`)(names.GroupWhere(ctx, nil, stagesOf(t, `{"_id":null,"last":{"$max":"$name"}}`)))
 	// A native pipeline keeps its own names and its own fields.
