@@ -36,7 +36,7 @@ func (c *Copy) undo(r *api.Revision) {
 	switch {
 	case r.Kind == api.RevisionCollection:
 		if x := c.collection(r.Collection); x != nil {
-			x.Audited, x.Options, x.Indexes = r.Audited, optionsOf(r.Options), nil
+			x.Audited, x.Options, x.Indexes = r.Audited, OptionsOf(r.Options), nil
 			for _, index := range r.Indexes {
 				x.Indexes = append(x.Indexes, indexOf(client.IndexOf(index)))
 			}

@@ -225,7 +225,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		c.Say("shard groups were recovered without a quorum since the last backup, so this is a full backup; point-in-time restore is not possible between the two")
 	}
 	for _, info := range held.Collections {
-		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), Options: optionsOf(info.Options), Audited: info.Audited, Has: Whole}
+		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Whole}
 		switch {
 		case last == nil, anew:
 		case last.collection(info.ID) != nil:
@@ -282,7 +282,7 @@ func droppedSince(last *Copy, held *client.Held) (all []Collection) {
 			continue
 		}
 		info := &change.Collection
-		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: optionsOf(info.Options), Audited: info.Audited, Has: Lost}
+		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Lost}
 		switch was := last.collection(info.ID); {
 		case was != nil && was.DroppedAt == 0:
 			x.Has, x.Indexes = Changes, was.Indexes

@@ -103,7 +103,8 @@ type Options struct {
 	Unique       [][]string `json:"unique,omitempty"`
 }
 
-func optionsOf(o client.CollectionOptions) Options {
+// OptionsOf is the inverse of Options.Client.
+func OptionsOf(o client.CollectionOptions) Options {
 	out := Options{Separator: []byte(o.Separator), Retention: o.RetentionSeconds, KeepVersions: o.RetentionVersions}
 	for _, u := range o.Unique {
 		out.Unique = append(out.Unique, u.Fields)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/backup"
 )
 
 // A file of JSON lines has no place for the options of a collection: a line of
@@ -23,7 +24,7 @@ import (
 //
 // A space is a 0 and a tab a 1, eight to a byte, the highest bit first:
 //
-//	| magic 0xdb | version 1 | copiedOptions as JSON | CRC-32 (IEEE) of all before, big-endian |
+//	| magic 0xdb | version 1 | backup.Options as JSON | CRC-32 (IEEE) of all before, big-endian |
 //
 // A collection with default options has no such blanks, and one without
 // documents is a line of blanks only, which readers of JSON skip.
@@ -36,14 +37,6 @@ const (
 	maxCopiedBytes = 16 << 10
 )
 
-// copiedOptions are the options of a collection in a file of its documents.
-type copiedOptions struct {
-	Separator    []byte     `json:"separator,omitempty"` // any bytes, which a JSON string cannot hold
-	Retention    uint64     `json:"retentionSeconds,omitempty"`
-	KeepVersions uint32     `json:"keepVersions,omitempty"`
-	Unique       [][]string `json:"unique,omitempty"`
-}
-
 var (
 	errCopiedNewer   = errors.New("were written by a newer idb")
 	errCopiedDamaged = errors.New("are damaged")
@@ -54,16 +47,8 @@ func appendCopied(dst []byte, o client.CollectionOptions) []byte {
 	if o.Equal(client.CollectionOptions{}) {
 		return dst
 	}
-	text, _ := json.Marshal(copiedOf(o)) // strings and numbers: never fails
+	text, _ := json.Marshal(backup.OptionsOf(o)) // strings and numbers: never fails
 	return appendBlanks(dst, append([]byte{copiedMagic, copiedVersion}, text...))
-}
-
-func copiedOf(o client.CollectionOptions) copiedOptions {
-	c := copiedOptions{Separator: []byte(o.Separator), Retention: o.RetentionSeconds, KeepVersions: o.RetentionVersions}
-	for _, u := range o.Unique {
-		c.Unique = append(c.Unique, u.Fields)
-	}
-	return c
 }
 
 // appendBlanks appends a record and its checksum.
@@ -103,19 +88,15 @@ func parseCopied(line []byte) (o client.CollectionOptions, found bool, err error
 	return o, true, err
 }
 
-// parseCopiedJSON reads copiedOptions. The error is errCopiedNewer.
+// parseCopiedJSON reads backup.Options. The error is errCopiedNewer.
 func parseCopiedJSON(text []byte) (o client.CollectionOptions, err error) {
-	var c copiedOptions
+	var c backup.Options
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields() // an option that this build does not know must not be lost
 	if err := dec.Decode(&c); err != nil {
 		return o, errCopiedNewer
 	}
-	o = client.CollectionOptions{Separator: string(c.Separator), RetentionSeconds: c.Retention, RetentionVersions: c.KeepVersions}
-	for _, fields := range c.Unique {
-		o.Unique = append(o.Unique, client.Unique{Fields: fields})
-	}
-	return o, nil
+	return c.Client(), nil
 }
 
 // collectionCreator is what import needs to know and change of collections.

@@ -268,7 +268,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 	if err != nil {
 		return err
 	}
-	file := metadataFile{Type: "collection", Own: new(copiedOf(o))}
+	file := metadataFile{Type: "collection", Own: new(backup.OptionsOf(o))}
 	var defined []doc.Raw
 	for _, x := range infos {
 		if x.Failed != "" {

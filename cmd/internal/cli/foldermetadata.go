@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
@@ -26,7 +27,7 @@ type metadataFile struct {
 	Indexes []json.RawMessage `json:"indexes"`
 	Name    string            `json:"collectionName"`
 	Type    string            `json:"type"`
-	Own     *copiedOptions    `json:"idb"`
+	Own     *backup.Options   `json:"idb"`
 	// Native are the indexes that no MongoDB client created. idb import prefers them to the definitions of
 	// the same name.
 	Native []nativeIndex `json:"idbIndexes,omitempty"`
@@ -130,7 +131,7 @@ func describesUniqueField(index doc.Raw, u client.Unique) bool {
 func writeMetadataFile(ctx context.Context, path string, file metadataFile, collection string, options doc.Raw, indexes []doc.Raw) (err error) {
 	_, file.Name = splitName(collection)
 	if file.Own == nil {
-		file.Own = new(copiedOptions)
+		file.Own = new(backup.Options)
 	}
 	if file.Options, err = doc.AppendExtendedJSON(nil, options, doc.Canonical); err != nil {
 		return refusedf("the options of %s: %w", collection, err)

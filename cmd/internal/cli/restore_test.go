@@ -165,6 +165,8 @@ func TestRestoreDefinitions(t *testing.T) {
 	check(nil, orders.Indexes().DropOne(ctx, "n_1"))
 	check(orders.Indexes().CreateOne(ctx, mongo.IndexModel{Keys: bson.M{"late": 1}}))
 	check(nil, shop.Collection("early").Drop(ctx))
+	r.run("collection alter shop.orders --keep-versions 3")
+	r.run("view create shop.late shop.orders []")
 	r.run("backup create %s", dir)
 
 	r.run("backup restore %s --at %s --collection shop.orders --into shop.before", dir, good)
@@ -176,6 +178,9 @@ func TestRestoreDefinitions(t *testing.T) {
 	got := []string{listed(shop, "before"), listed(shop, "orders"), listed(shop, "other"), listed(fresh.mongo(), "orders"), listed(bare.mongo(), "other")}
 	if want := "_id_ n_1 |_id_ n_1 |_id_ o_1 |_id_ n_1 |_id_ "; strings.Join(got, "|") != want {
 		t.Errorf("indexes %q, want %q", got, want)
+	}
+	if got := fresh.run("collection show shop.orders") + fresh.run("view list"); strings.Contains(got, "keepVersions") || strings.Contains(got, "shop.late") {
+		t.Errorf("later changes were restored: %s", got)
 	}
 	check(nil, fresh.mongo().Collection("early").FindOne(ctx, bson.M{}).Err())
 }
