@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
@@ -94,7 +93,11 @@ func (r *restoreRig) descriptors(native bool) string {
 		indexes, err = r.db.Collection(c.Name).Indexes(r.t.Context())
 		for _, x := range indexes {
 			wire := x.Wire()
-			line := fmt.Sprint(c.Name, catalog.Definition(&wire), x.Unbuilt, x.Building, x.ExpireAfter/time.Second)
+			options := map[string]string{} // their order means nothing, unlike that of a key
+			for it := catalog.Definition(&wire).Iter(); it.Next(); {
+				options[string(it.Key())] = it.Value().String()
+			}
+			line := fmt.Sprint(c.Name, options, x.Unbuilt, x.Building, x.ExpireAfter)
 			if x.Definition = nil; native {
 				line += fmt.Sprintf(" %+v", x.Index)
 			}

@@ -192,7 +192,7 @@ type indexView struct {
 	Failed    string          `json:"failed,omitempty"`
 	Unbuilt   bool            `json:"unbuilt,omitempty"`
 	CreatedAt string          `json:"createdAt"`
-	Complete  bool            `json:"complete"`
+	Complete  bool            `json:"complete"` // no build is running, and none has failed
 	Groups    []groupProgress `json:"groups,omitempty"`
 
 	progress []client.IndexProgress
@@ -209,7 +209,7 @@ type groupProgress struct {
 }
 
 func newIndexView(i *client.IndexInfo) indexView {
-	v := indexView{Name: i.Name, Fields: i.Fields, Include: i.Include, Sparse: i.Sparse, Hidden: i.Hidden, Unique: i.Unique, Global: i.Global, Failed: i.Failed, CreatedAt: timeText(i.CreatedAt), Complete: i.Building == 0 && i.Failed == "" && !i.Unbuilt, progress: i.Groups}
+	v := indexView{Name: i.Name, Fields: i.Fields, Include: i.Include, Sparse: i.Sparse, Hidden: i.Hidden, Unique: i.Unique, Global: i.Global, Failed: i.Failed, CreatedAt: timeText(i.CreatedAt), Complete: i.Building == 0 && i.Failed == "", progress: i.Groups}
 	for _, g := range i.Groups {
 		v.Groups = append(v.Groups, groupProgress{fmt.Sprintf("g%d", g.Group), g.Built, g.Documents, g.Done, traitsText(g.Traits), g.Error})
 	}

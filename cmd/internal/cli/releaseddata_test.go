@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -91,6 +92,13 @@ func (c *releasedCluster) check(restored bool) {
 			continue
 		}
 		got := strings.FieldsFunc(c.idb("admin", exitOK, args...), func(r rune) bool { return r == '\n' })
+		if lines[0] == "index\tlist\tshop.orders\t-o\tjson" { // the release did not list its text and geospatial definitions
+			all := len(got)
+			got = slices.DeleteFunc(got, func(line string) bool { return strings.Contains(line, `"unbuilt":true`) })
+			if all-len(got) != 2 {
+				t.Errorf("%d unbuilt indexes, want 2", all-len(got))
+			}
+		}
 		if len(got) != len(want) {
 			t.Errorf("%q: %d lines, want %d", args, len(got), len(want))
 			continue
