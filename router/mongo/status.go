@@ -147,7 +147,7 @@ func parameters() doc.Ordered {
 	return doc.Ordered{
 		{Name: "featureCompatibilityVersion", Value: doc.Ordered{{Name: "version", Value: "8.0"}}},
 		{Name: "authenticationMechanisms", Value: []any{api.LoginSCRAM}},
-		{Name: "engine.InteractiveTimeoutLimitSeconds", Value: int(engine.InteractiveTimeout.Seconds())},
+		{Name: "transactionLifetimeLimitSeconds", Value: int(engine.InteractiveTimeout.Seconds())},
 		{Name: "localLogicalSessionTimeoutMinutes", Value: sessionMinutes},
 		{Name: "cursorTimeoutMillis", Value: 600_000},
 		{Name: "enableTestCommands", Value: hasFailPoints},
