@@ -167,10 +167,10 @@ func BenchmarkApply(b *testing.B) {
 // eight groups take turns, in entries of a few commands each, on documents of
 // 1 KiB. It says what the processor had to do for one command: in
 // Apply itself, and with the flushes and compactions that follow from it. At level 2
-// it notes the order of changes, at level 1 it does not.
+// it notes the order of changes, at level 1 it does not. Level 4 also records provenance.
 func BenchmarkUpdates(b *testing.B) {
 	for _, docs := range []int{10_000, 100_000} {
-		for level := placement.Level1; level <= placement.Level2; level++ {
+		for level := placement.Level1; level <= placement.LatestLevel; level++ {
 			b.Run(fmt.Sprintf("of=%d/level=%d", docs, level), func(b *testing.B) { benchUpdates(b, docs, level) })
 		}
 	}
