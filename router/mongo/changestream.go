@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -395,7 +396,7 @@ func operationType(e *feed.Change) string {
 		return "delete"
 	case e.Was.Version == 0, e.Kind == 0 && e.Doc.CreatedAt == e.Doc.UpdatedAt:
 		return "insert"
-	case e.Cut:
+	case e.Cut, e.Kind == txn.Replaced:
 		return "replace"
 	}
 	return "update"
