@@ -22,9 +22,9 @@ func TestCommitRetries(t *testing.T) {
 	s, ctx := nodeSession(c), t.Context()
 	c.Put("n1", "c", "a", routertest.M{"n": 0})
 	for _, g := range c.Groups {
-		g.Lose = 20 // an attempt has time for 16
+		g.Lose = 30 // the coordinator has time for 26 proposals
 	}
-	tx := s.Begin(session.Options{Timeout: time.Second}) // which is also the time of an attempt
+	tx := s.Begin(session.Options{Timeout: time.Second}) // the coordinator tries for a second longer
 	if _, err := tx.Write(ctx, "c", api.WriteItem{Op: api.OpUpdate, ID: "a", Body: routertest.Value(t, `{"$inc":{"n":1}}`)}); err != nil {
 		t.Fatal(err)
 	}
