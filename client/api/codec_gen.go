@@ -4421,7 +4421,7 @@ func (m *SessionWriteReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *SessionWriteRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	dst = appendArray(dst, 5)
 	dst = m.Transaction.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = appendArray(dst, len(m.Items))
@@ -4433,6 +4433,7 @@ func (m *SessionWriteRequest) AppendTo(dst []byte) []byte {
 	} else {
 		dst = m.Where.AppendTo(dst)
 	}
+	dst = m.RequestID.AppendTo(dst)
 	return dst
 }
 
@@ -4458,6 +4459,7 @@ func (m *SessionWriteRequest) decode(r *reader) {
 		m.Where = new(WriteWhere)
 		m.Where.decode(r)
 	}
+	m.RequestID.decode(r)
 	r.close(outer)
 }
 

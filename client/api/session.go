@@ -54,6 +54,8 @@ type SessionWriteRequest struct {
 	Collection  string
 	Items       []WriteItem `wire:"items"`
 	Where       *WriteWhere
+	// RequestID, outside a transaction, makes a retry return the result of the first attempt. Not with Batched.
+	RequestID RequestID
 }
 
 // WriteWhere updates or deletes the documents that match a filter.

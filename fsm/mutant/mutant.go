@@ -30,6 +30,7 @@ const (
 	EngineForgetsDoubt      Name = "engine-forgets-doubt"        // the rejection of a retry hides that an earlier attempt may have been applied
 	SessionOutcomeAssumed   Name = "session-outcome-assumed"     // a node that does not hold a transaction reports it as aborted
 	SessionKeepsFailedWrite Name = "session-keeps-failed-write"  // a transaction stays open with a part of a failed write
+	SessionWriteRepeated    Name = "session-write-repeated"      // the retry of a write by filter ignores its session record
 	SessionOfAnyUser        Name = "session-of-any-user"         // a transaction serves the next user of its connection
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
@@ -307,7 +308,7 @@ func Names() []Name {
 	return []Name{
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
-		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser,
+		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser, SessionWriteRepeated,
 		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
 		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,
 		MajorityRebuilt, SettledLate, EmptyVotes, StrangerRefused, PromotedEarly, OldViewTrusted, FormerStays, LostVotes, LostWelcome, LesserKept, CopyNotedEarly, OthersKept, PartReassigned,

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"hash/crc32"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -153,6 +155,15 @@ func (s *Session) awaitRecord(ctx context.Context, id string, ofSession bool) er
 	}
 	_, err := s.Document(ctx, api.SessionRecords, id)
 	return err
+}
+
+// ExpireRecords calls DeleteOldRecords until ctx ends. Every node does, so the pauses are random.
+func (r *Engine) ExpireRecords(ctx context.Context) {
+	for router.Pause(ctx, RecordRetention/4+rand.N(RecordRetention/4)) {
+		if err := r.DeleteOldRecords(ctx); err != nil && ctx.Err() == nil {
+			r.Log.Warn("old session records were not deleted", "error", err)
+		}
+	}
 }
 
 // DeleteOldRecords deletes the session records that are older than RecordRetention.

@@ -6,9 +6,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -124,6 +126,9 @@ func (s *Session) SessionWrite(ctx context.Context, req *api.SessionWriteRequest
 }
 
 func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply *api.SessionWriteReply) error {
+	if req.RequestID != (api.RequestID{}) {
+		return api.Refuse(api.CodeBadRequest, "%s: a write in a transaction has no request ID", req.Collection)
+	}
 	if err := t.detach(req); err != nil {
 		return err
 	}
@@ -191,6 +196,13 @@ func (s *Session) writeAlone(ctx context.Context, req *api.SessionWriteRequest) 
 	if e != nil {
 		return nil, e
 	}
+	if req.RequestID != (api.RequestID{}) {
+		// A principal that this node has delegated may use session records. run audits a denial for it.
+		return run(ctx, s, api.KindSessionWrite, req, func(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
+			reply, err := s.e.SessionOf(s.e.Auth.WithUser(ctx, s.caller)).writeOnce(ctx, s.transactionID(ctx, req.RequestID), w)
+			return reply, s.toError(err)
+		})
+	}
 	done, err := s.WriteWhere(ctx, w)
 	reply := writeReply(&done)
 	reply.Error = s.toError(err)
@@ -200,12 +212,57 @@ func (s *Session) writeAlone(ctx context.Context, req *api.SessionWriteRequest) 
 	return &reply, nil
 }
 
+// writeOnce commits a write by filter together with a session record of its reply, unless that exists.
+func (s *Session) writeOnce(ctx context.Context, id api.RequestID, w *session.FilterWrite) (*api.SessionWriteReply, error) {
+	now := s.e.Opts.Clock.Now()
+	if now.Time().Sub(hlc.Timestamp(id.Time).Time()).Abs() > RecordRetention/4 {
+		return nil, api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", RecordRetention/4)
+	}
+	key, err := s.recordID(ctx, &OperationID{Key: SessionKey("", id.AppendTo(nil))}, "", "", "write")
+	if err != nil {
+		return nil, err
+	}
+	var reply api.SessionWriteReply
+	var last *session.Tx
+	err = s.Transact(ctx, session.Options{Timeout: maxHeldTime}, func(tx *session.Tx) error {
+		last = tx
+		record, err := readRecord(ctx, tx, key)
+		if err != nil {
+			return err
+		}
+		if len(record.results) > 0 && !mutant.On(mutant.SessionWriteRepeated) {
+			stored, _ := record.results[0].Bytes()
+			err := api.Decode(stored, &reply)
+			reply.Time = uint64(record.updated)
+			return cmp.Or(err, errRollback)
+		}
+		done, err := tx.WriteWhere(ctx, w)
+		if err != nil {
+			return err
+		}
+		reply = writeReply(&done)
+		record.results = []doc.Raw{doc.AppendBytes(nil, api.Append(nil, &reply))}
+		return record.write(ctx, tx, 0, now)
+	})
+	switch {
+	case err == nil:
+		reply.Time = last.Result().Time
+	case !errors.Is(err, errRollback):
+		return nil, err
+	case reply.Doc != nil: // the user may have lost the permission since
+		if e := s.authorize(api.KindGet, &api.GetRequest{Collection: w.Query.Collection, IDs: []string{reply.Doc.ID}}); e != nil {
+			return nil, e
+		}
+	}
+	return &reply, nil
+}
+
 func filterWrite(req *api.SessionWriteRequest) (*session.FilterWrite, *api.Error) {
 	switch w := req.Where; {
 	case w == nil || len(req.Items) > 0:
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a session write has either Items, in a transaction, or Where", req.Collection)
-	case w.Batched && req.Transaction != (api.RequestID{}):
-		return nil, api.Refuse(api.CodeBadRequest, "%s: a write in a transaction cannot be batched", req.Collection)
+	case w.Batched && cmp.Or(req.Transaction, req.RequestID) != (api.RequestID{}):
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a batched write has no transaction and no request ID", req.Collection)
 	case w.Query.Collection != "" || w.Query.Want != 0 || len(w.Query.Cursor) > 0 || w.Query.Explain || w.Return > uint8(session.ReturnNew):
 		return nil, api.Refuse(api.CodeBadRequest, "%s: the query of a write has no Collection, Want, Cursor or Explain, and Return is 0, 1 or 2", req.Collection)
 	}

@@ -2,7 +2,6 @@ package mongo
 
 import (
 	"context"
-	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -163,7 +162,6 @@ func NewServer(o Options) *Server {
 	s.counters.began = time.Now()
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.bg.Go(s.sweep)
-	s.bg.Go(s.cleanRecords)
 	return s
 }
 
@@ -178,22 +176,6 @@ func (s *Server) sweep() {
 		case now := <-ticks.C:
 			s.cursors.expire(now)
 			s.o.Engine.ExpireInteractives(s.ctx, now)
-		}
-	}
-}
-
-// cleanRecords deletes old session records now and then. Every node does, so pauses differ.
-func (s *Server) cleanRecords() {
-	for {
-		pause := time.NewTimer(engine.RecordRetention/4 + rand.N(engine.RecordRetention/4))
-		select {
-		case <-s.ctx.Done():
-			pause.Stop()
-			return
-		case <-pause.C:
-		}
-		if err := s.o.Engine.DeleteOldRecords(s.ctx); err != nil && s.ctx.Err() == nil {
-			s.o.Logger.Warn("old session records were not deleted", "error", err)
 		}
 	}
 }

@@ -337,6 +337,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
 	n.bg.Go(func() { n.balance(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
+	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
 	if n.cfg.Traces.To != "" {
 		n.bg.Go(func() { n.sendTraces(ctx) })
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -275,6 +276,34 @@ func TestSessionMessages(t *testing.T) {
 		}
 		stored(t, "alone", "d0", `{"n":1}`)
 		wantCode(t, "a write by ID", alone.write(api.OpPut, "alone", "x", `{}`), api.CodeBadRequest)
+	})
+
+	t.Run("retried write by filter", func(t *testing.T) {
+		s.put("u", "DE/once", client.D{"k": 500})
+		req := api.SessionWriteRequest{Collection: "u", RequestID: s.admin.NewRequestID(), Where: &api.WriteWhere{
+			Return: 2, Query: api.FindRequest{Filter: rawJSON(t, `{"k":{"$gte":500}}`), Update: rawJSON(t, `{"$inc":{"k":1}}`)},
+		}}
+		var first uint64
+		for _, addr := range s.Addrs() {
+			r, err := (&thinTx{t: t, conn: connect(t, addr, "de")}).send(req)
+			ok(t, err)
+			if first = cmp.Or(first, r.Time); r.Modified != 1 || r.Time != first || doc.Raw(r.Doc.Body).String() != `{"k":501}` {
+				t.Fatalf("the retry returns %+v", r)
+			}
+		}
+		stored(t, "u", "DE/once", `{"k":501}`)
+		_, err := s.admin.Collection("u").Delete(ctx, "DE/once")
+		ok(t, err)
+
+		narrow := &thinTx{t: t, conn: connect(t, s.Addrs()[0], "de")}
+		for _, name := range []string{"alone", api.SessionRecords} {
+			req.Collection, req.RequestID = name, s.admin.NewRequestID()
+			_, err = narrow.send(req)
+			wantCode(t, name, err, api.CodeNotAllowed)
+		}
+		req.Collection, req.RequestID.Time = "u", 1
+		_, err = narrow.send(req)
+		wantCode(t, "an old ID", err, api.CodeOutcomeExpired)
 	})
 
 	t.Run("narrow role", func(t *testing.T) {

@@ -370,6 +370,7 @@ var table = []row{
 	{mutant.ReleasedValueHeld, "a unique value that the transaction has released still counts as a duplicate", uniqueAtWrite, `but the model says`, 3},
 	{mutant.SessionOutcomeAssumed, "a node that does not hold a transaction reports it as aborted", sessionMessages, `a committed transaction is reported as`, 3},
 	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
+	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", sessionMessages, `the retry returns`, 3},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
