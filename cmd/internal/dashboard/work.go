@@ -226,6 +226,9 @@ func indexes(ctx context.Context, db *client.DB, q struct{ Collection string }) 
 	out := make([]indexView, 0, len(all))
 	for _, x := range all {
 		v := indexView{Name: x.Name, Fields: x.Fields, Include: x.Include, Unique: x.Unique, Sparse: x.Sparse, Global: x.Global, Hidden: x.Hidden, Failed: x.Failed, Building: x.Building}
+		if x.Unbuilt && x.Failed == "" {
+			v.Failed = "not built; only its definition is kept"
+		}
 		if x.Expire {
 			seconds := uint64(x.ExpireAfter / time.Second)
 			v.Expire = &seconds
