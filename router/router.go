@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"sync"
 	"time"
@@ -167,6 +168,13 @@ func (r *Router) Close() {
 
 // Send passes on one part of a streamed answer.
 type Send func(part api.Message) error
+
+// NewRequestID names a write that the node makes itself.
+func (r *Router) NewRequestID() (id api.RequestID) {
+	id.Time = uint64(r.Opts.Clock.Now())
+	_, _ = rand.Read(id.Random[:]) // never fails
+	return id
+}
 
 // ReadyView refuses while this node knows no cluster.
 func (r *Router) ReadyView() (*placement.View, *api.Error) {

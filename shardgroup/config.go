@@ -66,6 +66,9 @@ type Config struct {
 	// of another leader of a group. It must not block. May be nil.
 	OnLeader func(group placement.GroupID, leader placement.NodeID, term uint64)
 
+	// BuildRest returns an additional pause after a step of an index build. May be nil.
+	BuildRest func(step time.Duration) time.Duration
+
 	// Timing of elections.
 	Timing Timing
 

@@ -59,8 +59,12 @@ func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool 
 		return false
 	}
 	if !h.cfg.Unpaced && h.elastic.others(time.Now()) {
+		rest := time.Since(begin)
+		if h.cfg.BuildRest != nil {
+			rest += h.cfg.BuildRest(rest)
+		}
 		select {
-		case <-time.After(time.Since(begin)):
+		case <-time.After(rest):
 		case <-ctx.Done():
 		}
 	}

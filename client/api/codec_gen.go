@@ -50,6 +50,7 @@ var kindNames = [lastKind + 1]string{
 	KindDescribe:         "describe",
 	KindQueries:          "queries",
 	KindRunning:          "running",
+	KindJobs:             "jobs",
 	KindAccess:           "access",
 	KindLogin:            "login",
 	KindUniqueValues:     "unique_values",
@@ -2813,6 +2814,142 @@ func (m *IndexesRequest) decode(r *reader) {
 	m.Collection = strings.Clone(r.string())
 	m.Progress = r.bool()
 	m.Definitions = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobInfo) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 10)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.Description)
+	dst = msgp.AppendBool(dst, m.Attached)
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendUint64(dst, m.Done)
+	dst = msgp.AppendUint64(dst, m.Total)
+	dst = appendArray(dst, len(m.Tasks))
+	for i := range m.Tasks {
+		dst = m.Tasks[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *JobInfo) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobInfo) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Kind = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.Description = strings.Clone(r.string())
+	m.Attached = r.bool()
+	m.User = strings.Clone(r.string())
+	m.State = strings.Clone(r.string())
+	m.Done = r.uint64()
+	m.Total = r.uint64()
+	if list := openList(r, &m.Tasks, nil, "tasks", maxListed); m.Tasks != nil {
+		for i := range m.Tasks {
+			m.Tasks[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobTask) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendUint64(dst, uint64(m.Group))
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendUint64(dst, m.Done)
+	dst = msgp.AppendUint64(dst, m.Total)
+	dst = msgp.AppendUint64(dst, m.Micros)
+	dst = msgp.AppendString(dst, m.Error)
+	return dst
+}
+
+func (m *JobTask) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobTask) decode(r *reader) {
+	outer := r.open()
+	m.Node = strings.Clone(r.string())
+	m.Group = r.uint32()
+	m.State = strings.Clone(r.string())
+	m.Done = r.uint64()
+	m.Total = r.uint64()
+	m.Micros = r.uint64()
+	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Jobs))
+	for i := range m.Jobs {
+		dst = m.Jobs[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Unreachable))
+	for i := range m.Unreachable {
+		dst = msgp.AppendString(dst, m.Unreachable[i])
+	}
+	dst = msgp.AppendString(dst, m.Effect)
+	return dst
+}
+
+func (m *JobsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobsReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Jobs, nil, "jobs", maxListed); m.Jobs != nil {
+		for i := range m.Jobs {
+			m.Jobs[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Unreachable, nil, "unreachable", maxListed); m.Unreachable != nil {
+		for i := range m.Unreachable {
+			m.Unreachable[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Effect = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendBool(dst, m.Here)
+	dst = msgp.AppendString(dst, m.Cancel)
+	return dst
+}
+
+func (m *JobsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Here = r.bool()
+	m.Cancel = strings.Clone(r.string())
 	r.close(outer)
 }
 

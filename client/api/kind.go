@@ -145,7 +145,7 @@ func (k Kind) Known() bool { return k.Peer() || k < firstPeerKind && kindNames[k
 func (k Kind) Mutates() bool {
 	switch k {
 	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindUniqueValues, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
-		KindChanges, KindHold, KindWatch, KindIndexes, KindDescribe, KindQueries, KindRunning, KindLogin, KindAudit, KindReport,
+		KindChanges, KindHold, KindWatch, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
 		KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
 		return false
 	}

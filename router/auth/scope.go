@@ -48,6 +48,14 @@ func (s Scope) SeesDefinitions(name string) bool {
 	return s.Has(api.RightManage, name) || len(s.readable(name)) > 0
 }
 
+// User is the user's name. It is empty if the cluster has no users.
+func (s Scope) User() string {
+	if s.user == nil {
+		return ""
+	}
+	return s.user.Name
+}
+
 // readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.
 func (s Scope) readable(collection string) []string {
 	switch {

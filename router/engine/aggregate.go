@@ -59,11 +59,9 @@ func (s *Session) runJob(ctx context.Context, q *Query, req *api.AggregateReques
 	if v := s.e.Opts.Placement.View(); v.ClusterID != "" && v.Level < placement.Level3 {
 		return api.Refuse(api.CodeUnsupported, "$out and $merge require cluster level %d (upgrade all nodes, then run idb cluster finalize)", placement.Level3)
 	}
-	if s.e.pipelineJobs == nil {
-		return api.Refuse(api.CodeUnsupported, "this node runs no pipelines that write")
-	}
 	var cur *Cursor
-	at, e := s.e.pipelineJobs.Run(ctx, req, func(w pipeline.Writer, at uint64, now time.Time) (_ pipeline.Results, err error) {
+	who, _ := auth.UserOf(ctx)
+	at, e := s.e.pipelineJobs.Run(ctx, s.Database(), who.User, req, func(w pipeline.Writer, at uint64, now time.Time) (_ pipeline.Results, err error) {
 		q.Writer, q.AtTime, q.Now = w, at, now
 		if cur, err = s.Query(ctx, q); err == nil && !cur.writes {
 			cur.Close()

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	"github.com/impossibledb/idb/router/mutate"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -23,12 +24,13 @@ type Options struct {
 	Admin  admin.ServiceOptions
 	// Hooks check or change writes before they are logged.
 	Hooks hook.Chain
+	Jobs  jobs.Options
+	// TimeOfDay is the clock of TTL indexes. Nil: documents never expire.
+	TimeOfDay tasks.TimeOfDay
 	// Logins check passwords. Nil: nobody can log in.
 	Logins *auth.Logins
 	// ScratchDir has the files of queries that spill; empty means the system's temporary directory.
 	ScratchDir string
-	// Jobs runs the pipelines of the native protocol that write. Nil: they are rejected.
-	Jobs *pipeline.Jobs
 }
 
 // Engine is the query and transaction engine of a node. Its components check no permissions: requests of
@@ -40,6 +42,7 @@ type Engine struct {
 	Reads   *exec.Executor
 	Writes  *mutate.Writer
 	Feeds   *feed.Reader
+	Jobs    *jobs.Runner
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
@@ -55,17 +58,16 @@ type Engine struct {
 // New returns an engine. It starts no goroutine.
 func New(o Options) *Engine {
 	r := router.New(o.Router)
-	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir, pipelineJobs: o.Jobs}
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
+	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir}
 	e.Commits = commit.NewCommitter(r, o.Hooks)
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
-	e.Tasks = tasks.New(r, e.Commits, e.Reads, e.Writes)
+	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
+	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Reads, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, o.Admin)
-	if o.Jobs != nil {
-		o.Jobs.Budget, o.Jobs.Dir = r.Memory.Operators, o.ScratchDir
-	}
 	r.Handle(api.KindGroupIndexes, e.serveProgress)
 	return e
 }

@@ -3,7 +3,6 @@ package engine
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"iter"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -26,6 +26,9 @@ func (s *Session) Transact(ctx context.Context, o session.Options, fn func(*sess
 
 // WriteWhere executes a write by filter in a transaction of its own, or in several if it is batched.
 func (s *Session) WriteWhere(ctx context.Context, w *session.FilterWrite) (session.Result, error) {
+	if w.Batched {
+		return s.writeBatches(ctx, *w)
+	}
 	return session.WriteWhere(ctx, &backend{s: s}, w)
 }
 
@@ -79,6 +82,10 @@ func retryRequest[A any](ctx context.Context, mutates, inDoubt bool, attempt fun
 }
 
 func (b *backend) Commit(ctx context.Context, req *api.CommitRequest, repeat bool) (api.CommitReply, error) {
+	if jobs.Canceled(ctx) && !repeat {
+		return api.CommitReply{}, api.Refuse(api.CodeQueryEnded, "%v", jobs.ErrCanceled)
+	}
+	ctx = jobs.Uninterrupted(ctx)
 	writes := len(req.Collections) > 0 && len(req.Collections[0].Writes) > 0
 	return retryRequest(ctx, writes, writes && repeat, func() (*api.CommitReply, *api.Error) {
 		reply, e := b.s.Commit(ctx, req)
@@ -221,11 +228,7 @@ func (b *backend) CreateCollection(ctx context.Context, req *api.CreateCollectio
 	return retryRequest(ctx, true, false, func() (*api.CollectionInfo, *api.Error) { return b.s.CreateCollection(ctx, req) })
 }
 
-func (b *backend) NewRequestID() api.RequestID {
-	id := api.RequestID{Time: uint64(b.Now())}
-	_, _ = rand.Read(id.Random[:]) // never fails
-	return id
-}
+func (b *backend) NewRequestID() api.RequestID { return b.s.e.NewRequestID() }
 
 func (b *backend) Status(err error) *api.Error {
 	e, _ := errors.AsType[*api.Error](err)

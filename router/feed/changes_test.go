@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/jobs/tasks"
+	"github.com/impossibledb/idb/router/jobs"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -311,7 +311,7 @@ func TestWatchThroughMove(t *testing.T) {
 	var bg sync.WaitGroup
 	defer bg.Wait()
 	defer cancel()
-	bg.Go(func() { Component[*tasks.Tasks](n.Router).MovePartitions(ctx) })
+	bg.Go(func() { Component[*jobs.Runner](n.Router).Run(ctx) })
 	move := func(to placement.GroupID, all ...placement.PartitionID) {
 		t.Helper()
 		var orders []placement.MoveOrder

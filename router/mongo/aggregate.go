@@ -87,12 +87,9 @@ func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) 
 	if q.Pipeline, told, err = c.told(ctx, q.Pipeline, q.Collection); told {
 		q.Collection = ""
 	}
-	q.Writer = &pipeline.ClientWriter{Connect: c.s.o.Administer, Options: c.collated(), Stored: func(d doc.Raw) (string, doc.Raw, error) {
+	q.Writer = &pipeline.CollectionWriter{DB: c.engine.Database(), Foreign: true, Within: c.run.ID(), Stored: func(d doc.Raw) (string, doc.Raw, error) {
 		in, err := newInsertion(0, d)
-		if _, own := doc.BodyID(in.Body); own {
-			return in.ID, doc.Form2.AppendDocument(nil, doc.Meta{ID: in.ID}, in.Body), err
-		}
-		return in.ID, doc.Shown(in.Body), err
+		return in.ID, in.Body, err
 	}}
 	return q, err
 }

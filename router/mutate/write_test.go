@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/memory"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/shardgroup"
@@ -349,7 +350,7 @@ func TestOrderedThroughMove(t *testing.T) {
 	var bg sync.WaitGroup
 	defer bg.Wait()
 	defer cancel()
-	bg.Go(func() { Component[interface{ MovePartitions(context.Context) }](n.Router).MovePartitions(ctx) })
+	bg.Go(func() { Component[*jobs.Runner](n.Router).Run(ctx) })
 	c.Place(placement.Command{StartMoves: &placement.StartMoves{Request: c.RequestID(), Moves: []placement.MoveOrder{{Partition: goes, To: 3 - from}}}})
 	if _, err := n.Places.WaitFor(ctx, func(v *placement.View) bool { return v.Owner(goes) != from && len(v.Moves) == 0 }); err != nil {
 		t.Fatal(err)

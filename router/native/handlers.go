@@ -45,6 +45,7 @@ var handlers = map[api.Kind]handler{
 	api.KindTxnList:          unary((*engine.Session).Transactions),
 	api.KindTxnAbort:         unary((*engine.Session).AbortTransaction),
 	api.KindQueries:          unary((*engine.Session).QueryStats),
+	api.KindJobs:             unary((*engine.Session).Jobs),
 	api.KindRunning:          unary((*engine.Session).Running),
 	api.KindReport:           unary((*engine.Session).Report),
 	api.KindRecord:           unary((*engine.Session).Record),

@@ -12,13 +12,13 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // A job is a pipeline that writes, under a name. A client sends it again if it has lost the answer,
@@ -27,8 +27,8 @@ import (
 // and goes on behind those that are written.
 
 const (
-	// jobPrefix is how the IDs of jobs' records begin, in api.SessionRecords.
-	jobPrefix = "job/"
+	// JobPrefix is how the IDs of jobs' records begin, in api.SessionRecords.
+	JobPrefix = "job/"
 	// jobsKept is how long a record is kept after its last write, at least.
 	jobsKept = 24 * time.Hour
 	// A node deletes up to cleanRecords old records when it begins a job, once in cleanSeconds.
@@ -43,19 +43,36 @@ var errOvertaken = errors.New("pipeline: another attempt of the job has gone on"
 
 // jobRecord is how far a job has come.
 type jobRecord struct {
-	Request []byte    `idb:"request"` // a hash of the pipeline and its options
-	At      int64     `idb:"readAt"`  // the timestamp that the pipeline reads at
-	Now     time.Time `idb:"now"`     // its $$NOW
-	Step    int64     `idb:"step"`    // how often the record was written
-	Used    time.Time `idb:"used"`    // when last
-	Done    bool      `idb:"done"`
-	Written int64     `idb:"written"` // results
+	Request []byte    // a hash of the pipeline and its options
+	At      int64     // the timestamp that the pipeline reads at
+	Now     time.Time // its $$NOW
+	Step    int64     // how often the record was written
+	Used    time.Time // when last
+	Done    bool
+	Written int64 // results
 
 	// $merge writes its results in the order of their targets. These are the last target, how many
 	// results it has had, and the sum of their hashes.
-	Key  []byte `idb:"key"`
-	Same int64  `idb:"same"`
-	Sum  int64  `idb:"sum"`
+	Key  []byte
+	Same int64
+	Sum  int64
+}
+
+func (r *jobRecord) encode() doc.Raw {
+	return object("request", doc.AppendBytes(nil, r.Request), "readAt", r.At, "now", doc.AppendTime(nil, r.Now), "step", r.Step,
+		"used", doc.AppendTime(nil, r.Used), "done", r.Done, "written", r.Written, "key", doc.AppendBytes(nil, r.Key), "same", r.Same, "sum", r.Sum)
+}
+
+func decodeJobRecord(body doc.Raw) (r jobRecord) {
+	field := func(name string) doc.Raw { v, _ := doc.Field(body, name); return v }
+	for name, to := range map[string]*int64{"readAt": &r.At, "step": &r.Step, "written": &r.Written, "same": &r.Same, "sum": &r.Sum} {
+		*to, _ = field(name).Int()
+	}
+	r.Request, _ = field("request").Bytes()
+	r.Key, _ = field("key").Bytes()
+	r.Now, _ = field("now").Time()
+	r.Done, _ = field("done").Bool()
+	return r
 }
 
 // count notes a result for a target.
@@ -69,7 +86,8 @@ func (r *jobRecord) count(x item) {
 
 // job is one attempt.
 type job struct {
-	*ClientWriter
+	*CollectionWriter
+	clock   *hlc.Clock
 	env     *Env
 	results Results
 	name    string
@@ -82,7 +100,7 @@ type job struct {
 // jobID names a record: several users may choose one name.
 func jobID(user, name string) string {
 	sum := sha256.Sum256([]byte(user + "\x00" + name))
-	return jobPrefix + hex.EncodeToString(sum[:16])
+	return JobPrefix + hex.EncodeToString(sum[:16])
 }
 
 // requestHash tells pipelines apart that cannot be one job.
@@ -93,11 +111,10 @@ func requestHash(req *api.AggregateRequest) []byte {
 
 // Jobs runs the pipelines that write.
 type Jobs struct {
-	// Connect gives the client of the user that a context names, and the node's own if it names none.
-	Connect func(context.Context) (*client.DB, error)
-	Clock   *hlc.Clock
-	Budget  *memory.Pool
-	Dir     string
+	Own    Database // of the node itself
+	Clock  *hlc.Clock
+	Budget *memory.Pool
+	Dir    string
 
 	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
 }
@@ -108,28 +125,15 @@ type Results interface {
 	Time() uint64 // its read timestamp
 }
 
-// Run runs a job from where earlier attempts have left it, and returns its read timestamp. open opens the
-// pipeline at a timestamp, or at a new one if that is 0.
-func (s *Jobs) Run(ctx context.Context, req *api.AggregateRequest, open func(w Writer, at uint64, now time.Time) (Results, error)) (uint64, *api.Error) {
-	failure := func(err error) *api.Error {
-		if e, ok := errors.AsType[*client.Error](err); ok {
-			return &api.Error{Code: e.Code, Message: e.Error(), Mongo: uint32(max(e.Mongo, 0))}
-		}
-		return APIError(ctx, req.Collection, err)
+// Run runs a user's job from where earlier attempts have left it, and returns its read timestamp. open
+// opens the pipeline at a timestamp, or at a new one if that is 0.
+func (s *Jobs) Run(ctx context.Context, db Database, user string, req *api.AggregateRequest, open func(w Writer, at uint64, now time.Time) (Results, error)) (uint64, *api.Error) {
+	if err := s.prepare(ctx); err != nil {
+		return 0, APIError(ctx, req.Collection, err)
 	}
-	if err := s.prepareJobs(ctx); err != nil {
-		return 0, failure(err)
-	}
-	w := &ClientWriter{Connect: s.Connect}
-	if req.Foreign {
-		w.Options = append(w.Options, client.Foreign())
-	}
-	if len(req.Collation) > 0 {
-		w.Options = append(w.Options, client.Collation(doc.Raw(req.Collation)))
-	}
-	who, _ := auth.UserOf(ctx)
+	w := &CollectionWriter{DB: db, Foreign: req.Foreign}
 	for overtaken := false; ; overtaken = true {
-		j := &job{ClientWriter: w, name: req.Job, id: jobID(who.User, req.Job), env: &Env{Dir: s.Dir, account: newAccount(s.Budget)}}
+		j := &job{CollectionWriter: w, clock: s.Clock, name: req.Job, id: jobID(user, req.Job), env: &Env{Dir: s.Dir, account: newAccount(s.Budget)}}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
 		err := j.resume(ctx)
 		if err == nil && !j.record.Done {
@@ -146,18 +150,14 @@ func (s *Jobs) Run(ctx context.Context, req *api.AggregateRequest, open func(w W
 		case err == nil:
 			return uint64(j.record.At), nil
 		case !errors.Is(err, errOvertaken):
-			return 0, j.partly(failure(err), overtaken)
+			return 0, j.partly(APIError(ctx, req.Collection, err), overtaken)
 		}
 	}
 }
 
-// prepareJobs creates the collection of records, and now and then deletes old ones.
-func (s *Jobs) prepareJobs(ctx context.Context) error {
-	db, err := s.Connect(auth.Itself(ctx))
-	if err != nil {
-		return err
-	}
-	if _, err := db.CreateCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
+// prepare creates the collection of records, and now and then deletes old ones.
+func (s *Jobs) prepare(ctx context.Context) error {
+	if err := s.Own.EnsureCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
 		return err
 	}
 	now := s.Clock.Now().Time()
@@ -165,38 +165,32 @@ func (s *Jobs) prepareJobs(ctx context.Context) error {
 		return nil
 	}
 	// No transaction: it would depend on the records that other jobs write meanwhile.
-	records, old := db.Collection(api.SessionRecords), db.Bulk()
-	for d, err := range records.Find(ctx, client.D{"used": client.D{"$lt": now.Add(-jobsKept)}}, client.Prefix(jobPrefix), client.Limit(cleanRecords)) {
+	var deletes []api.WriteItem
+	old := object("used", object("$lt", doc.AppendTime(nil, now.Add(-jobsKept))))
+	for d, err := range s.Own.Documents(ctx, api.FindRequest{Collection: api.SessionRecords, Filter: old, Prefix: JobPrefix, Limit: cleanRecords}) {
 		if err != nil {
 			return err
 		}
-		old.Delete(records, d.ID, client.IfVersion(d.Version))
+		deletes = append(deletes, api.WriteItem{Op: api.OpDelete, ID: d.ID, IfVersion: d.Version})
 	}
-	if old.Len() > 0 {
-		_, _ = old.Do(ctx) // a record that stays was used again, or goes next time
+	if len(deletes) > 0 {
+		_, _ = s.Own.WriteEach(ctx, api.SessionRecords, deletes...) // a record that stays was used again, or goes next time
 	}
 	return nil
 }
 
-// stored reads the job's record; version is 0 if there is none.
-func (j *job) stored(ctx context.Context) (r jobRecord, version uint64, err error) {
-	db, err := j.Connect(ctx)
-	if err != nil {
+// load reads the job's record; version is 0 if there is none.
+func (j *job) load(ctx context.Context) (r jobRecord, version uint64, err error) {
+	d, err := j.DB.Document(ctx, api.SessionRecords, j.id)
+	if d == nil || err != nil {
 		return r, 0, err
 	}
-	d, err := db.Collection(api.SessionRecords).Get(ctx, j.id)
-	if errors.Is(err, client.ErrNotFound) {
-		return r, 0, nil
-	}
-	if err != nil {
-		return r, 0, err
-	}
-	return r, d.Version, d.Decode(&r)
+	return decodeJobRecord(d.Body), d.Version, nil
 }
 
 // resume takes up what an earlier attempt has left.
 func (j *job) resume(ctx context.Context) error {
-	r, version, err := j.stored(ctx)
+	r, version, err := j.load(ctx)
 	if version == 0 || err != nil {
 		return err
 	}
@@ -208,30 +202,27 @@ func (j *job) resume(ctx context.Context) error {
 }
 
 // commit writes something together with the record's next state, unless another attempt has written the record.
-func (j *job) commit(ctx context.Context, next jobRecord, write func(*client.Tx) error) error {
-	db, err := j.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	next.At, next.Step, next.Used = int64(j.results.Time()), j.record.Step+1, db.Now().Time()
-	guard := client.IfVersion(j.version)
+func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx) error) error {
+	next.At, next.Step, next.Used = int64(j.results.Time()), j.record.Step+1, j.clock.Now().Time()
+	record := api.WriteItem{Op: api.OpPut, ID: j.id, Body: next.encode(), IfVersion: j.version}
 	if j.version == 0 {
-		guard = client.IfAbsent()
+		record.Op = api.OpInsert
+	}
+	if mutant.On(mutant.JobUnguarded) {
+		record.Op, record.IfVersion = api.OpPut, 0
 	}
 	j.tried = true
-	failure := db.Transact(ctx, func(tx *client.Tx) error {
+	failure := j.DB.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
 		if err := write(tx); err != nil {
 			return err
 		}
-		if mutant.On(mutant.JobUnguarded) {
-			return tx.Collection(api.SessionRecords).Put(j.id, next)
-		}
-		return tx.Collection(api.SessionRecords).Put(j.id, next, guard)
+		_, err := tx.Write(ctx, api.SessionRecords, record)
+		return err
 	})
 	if failure == nil {
 		j.record = next
 	}
-	switch r, version, err := j.stored(ctx); {
+	switch r, version, err := j.load(ctx); {
 	case err == nil && r.Step != j.record.Step:
 		return errOvertaken
 	case failure != nil:
@@ -246,42 +237,41 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*client.Tx)
 
 // Replace implements Writer.
 func (j *job) Replace(ctx context.Context, collection string, docs Source) error {
-	write, err := j.replacement(ctx, collection, docs)
-	if err != nil {
-		return err
-	}
-	next := j.record
-	next.Done = true
-	return j.commit(ctx, next, write)
+	return j.replace(ctx, collection, docs, func(ctx context.Context, write func(*session.Tx) error) error {
+		next := j.record
+		next.Done = true
+		return j.commit(ctx, next, write)
+	})
 }
 
 // Merge implements Writer. It writes the results in the order of their targets, some in each transaction.
 func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
-	db, err := j.Connect(ctx)
-	if err != nil {
-		return err
-	}
-	if !how.byID() {
-		if err := uniqueBy(ctx, db.Collection(collection), how.On); err != nil {
+	return j.attached(ctx, "merge", collection, func(ctx context.Context, run *jobs.Run) error {
+		m := &merger{CollectionWriter: j.CollectionWriter, collection: collection, how: how}
+		if err := m.checkUnique(ctx); err != nil {
 			return err
 		}
-	}
-	results := &sorted{from: docs, sorter: sorter{memory: stageMemory{env: j.env}}, key: how.key}
-	defer results.Close()
-	x, err := j.skip(ctx, results)
-	for err == nil && !j.record.Done {
-		var batch []doc.Raw
-		next := j.record
-		for size := 0; err == nil && x.doc != nil && len(batch) < jobBatch && (size == 0 || size+len(x.doc) <= mergeBytes); x, err = results.item(ctx) {
-			next.count(x)
-			batch, size = append(batch, bytes.Clone(x.doc)), size+len(x.doc)
+		results := &sorted{from: docs, sorter: sorter{memory: stageMemory{env: j.env}}, key: how.key}
+		defer results.Close()
+		x, err := j.skip(ctx, results)
+		for err == nil && !j.record.Done {
+			run.Progress(uint64(j.record.Written), 0)
+			run.Yield(ctx)
+			var batch []doc.Raw
+			next := j.record
+			for size := 0; err == nil && x.doc != nil && len(batch) < jobBatch && (size == 0 || size+len(x.doc) <= mergeBytes); x, err = results.item(ctx) {
+				next.count(x)
+				batch, size = append(batch, bytes.Clone(x.doc)), size+len(x.doc)
+			}
+			if err == nil {
+				next.Written, next.Done = next.Written+int64(len(batch)), x.doc == nil
+				err = retryDuplicates(func() error {
+					return j.commit(ctx, next, func(tx *session.Tx) error { return m.mergeIn(ctx, tx, batch) })
+				})
+			}
 		}
-		if err == nil {
-			next.Written, next.Done = next.Written+int64(len(batch)), x.doc == nil
-			err = j.mergeBatch(ctx, collection, how, batch, next)
-		}
-	}
-	return err
+		return err
+	})
 }
 
 // key orders results by their targets. Results that get a new _id come last, in an order that their
@@ -318,32 +308,29 @@ func (j *job) skip(ctx context.Context, results *sorted) (item, error) {
 	}
 }
 
-// mergeBatch writes results in one transaction.
-func (j *job) mergeBatch(ctx context.Context, collection string, how *Merging, batch []doc.Raw, next jobRecord) error {
-	write := func(tx *client.Tx) error {
-		c := tx.Collection(collection)
-		if how.Missing == "insert" && len(batch) > 0 {
-			if err := c.Create(ctx); err != nil {
-				return err
-			}
+// mergeIn merges results in a transaction.
+func (m *merger) mergeIn(ctx context.Context, tx *session.Tx, batch []doc.Raw) error {
+	if m.how.Missing == "insert" && len(batch) > 0 {
+		if err := tx.Create(ctx, m.collection); err != nil {
+			return err
 		}
-		for _, d := range batch {
-			id, body, err := j.parts(d)
-			switch {
-			case err != nil:
-				return failed(2, "a document cannot be written: %v", err)
-			case how.byID() && how.Matched == "replace" && how.Missing == "insert":
-				err = c.Put(id, body)
-			default:
-				err = j.mergeOne(ctx, c, how, d, id, func() error { return c.Insert(id, body) })
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return nil
 	}
-	return whileOthersAreFaster(func() error { return j.commit(ctx, next, write) })
+	for _, d := range batch {
+		item, err := m.stored(api.OpInsert, d)
+		write := func() error { _, err := tx.Write(ctx, m.collection, item); return err }
+		switch {
+		case err != nil:
+		case m.how.byID() && m.how.Matched == "replace" && m.how.Missing == "insert":
+			item.Op = api.OpPut
+			err = write()
+		default:
+			err = m.mergeOne(ctx, d, item.ID, tx.WriteWhere, write)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // partly adds to an error what the job has done. overtaken says that an earlier attempt of this request

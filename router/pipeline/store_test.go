@@ -5,15 +5,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // A message shows an _id as people write it, and not its bytes, which are no text.
 func TestOutTwice(t *testing.T) {
 	one := object(doc.FieldID, int64(5))
-	err := (&ClientWriter{}).Replace(t.Context(), "c", List([]doc.Raw{one, one}))
+	_, _, err := (&CollectionWriter{}).readAll(t.Context(), new(jobs.Run), List([]doc.Raw{one, one}))
 	if want := "two documents have the _id :5"; err == nil || err.Error() != want {
 		t.Errorf("got the error %q, want %q", err, want)
 	}
@@ -22,10 +23,10 @@ func TestOutTwice(t *testing.T) {
 // $out says when its results are more than a transaction holds.
 func TestOutTooMany(t *testing.T) {
 	var all []doc.Raw
-	for i := range client.MaxTxItems + 1 {
+	for i := range session.MaxItems + 1 {
 		all = append(all, object(doc.FieldID, int64(i)))
 	}
-	if err := (&ClientWriter{}).Replace(t.Context(), "c", List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {
+	if _, _, err := (&CollectionWriter{}).readAll(t.Context(), new(jobs.Run), List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {
 		t.Errorf("got the error %v", err)
 	}
 }

@@ -24,6 +24,8 @@ type FilterWrite struct {
 	Return Return
 	// Batched commits the write in several transactions, in order of ID. Tx.WriteWhere writes one batch.
 	Batched bool
+	// BetweenBatches is called with the number of documents modified so far. It may be nil.
+	BetweenBatches func(modified uint64)
 }
 
 // Return selects the version of the document that a FilterWrite returns.
@@ -92,6 +94,9 @@ func WriteWhere(ctx context.Context, b Backend, w *FilterWrite) (total Result, e
 		total.Timestamp, total.Next, total.Uses = max(total.Timestamp, done.Timestamp), done.Next, append(total.Uses, done.Uses...)
 		if total.Next == "" {
 			return total, nil
+		}
+		if w.BetweenBatches != nil {
+			w.BetweenBatches(total.Modified)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router/jobs"
 )
 
 // Source is the cluster that is copied. *client.DB is one (ClusterSource).
@@ -62,6 +63,8 @@ type CreateOptions struct {
 	// may be nil.
 	Progress *Progress
 	Say      func(format string, args ...any)
+	// Yield is called after each page that was read, to throttle the backup. It may be nil.
+	Yield func(context.Context)
 }
 
 // fileBytes is about how much a file has before it is packed: what a copy holds in memory,
@@ -71,8 +74,7 @@ var fileBytes = 64 << 20
 const (
 	// holdTime is how long the cluster keeps what a copy reads if the copy stops coming:
 	// so long it may be interrupted, and go on.
-	holdTime   = 15 * time.Minute
-	renewEvery = time.Minute
+	holdTime = 15 * time.Minute
 	// changesBytes is how much one request for changes asks for. Every request waits for its
 	// turn at busy servers, so there should be few.
 	changesBytes = 8 << 20
@@ -116,6 +118,9 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 	}
 	if o.Say == nil {
 		o.Say = func(string, ...any) {}
+	}
+	if o.Yield == nil {
+		o.Yield = func(context.Context) {}
 	}
 	ctx, unlock, err := s.Lock(ctx)
 	if err != nil {
@@ -166,7 +171,11 @@ func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Co
 
 // hold keeps the history from the copy's beginning on, and that since the last copy.
 func (c *creating) hold(ctx context.Context, at client.Timestamp, seconds time.Duration) (*client.Held, error) {
-	return c.src.Hold(ctx, client.HoldRequest{Hold: c.state.Hold, At: uint64(at), Seconds: uint32(seconds / time.Second), Owner: "idb backup", Since: uint64(max(c.state.After, 1))})
+	return c.src.Hold(ctx, c.holdRequest(at, seconds))
+}
+
+func (c *creating) holdRequest(at client.Timestamp, d time.Duration) api.HoldRequest {
+	return api.HoldRequest{Hold: c.state.Hold, At: uint64(at), Seconds: uint32(d / time.Second), Owner: "idb backup", Since: uint64(max(c.state.After, 1))}
 }
 
 // begin fixes the copy's time and what it is to have.
@@ -398,33 +407,10 @@ func (c *creating) discard(ctx context.Context, why string) error {
 	return c.store.Remove(ctx, unfinished)
 }
 
-// renew keeps the hold until stop is called.
-func (c *creating) renew(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	from := c.state.Copy.Time
-	if c.state.After != 0 {
-		from = c.state.After
-	}
-	go func() {
-		defer close(done)
-		tick := time.NewTicker(renewEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-				_, _ = c.hold(ctx, from, holdTime) // if the history is gone, the reading says so
-			}
-		}
-	}()
-	return func() { cancel(); <-done }
-}
-
 // run backs up the collections that are left.
 func (c *creating) run(ctx context.Context) error {
-	defer c.renew(ctx)()
+	hold := func(ctx context.Context, req api.HoldRequest) error { _, err := c.src.Hold(ctx, req); return err }
+	defer jobs.KeepHistory(ctx, hold, c.holdRequest(cmp.Or(c.state.After, c.state.Copy.Time), holdTime), 0).Stop()
 	for m := &c.state.Copy; c.state.Next < len(m.Collections); c.state.Next++ {
 		x := &m.Collections[c.state.Next]
 		var err error
@@ -599,6 +585,7 @@ func (c *creating) whole(ctx context.Context, x *Collection) error {
 				records = append(records, r)
 			}
 			cursor = page.Cursor
+			c.Yield(ctx)
 		}
 		if err := c.add(ctx, x, records, cursor, all); err != nil {
 			return err
@@ -623,6 +610,7 @@ func (c *creating) changes(ctx context.Context, x *Collection) error {
 			if !slices.Equal(page.From, q.From) {
 				return fmt.Errorf("the cluster skipped changes: requested those after %x, received those after %x", q.From, page.From)
 			}
+			c.Yield(ctx)
 			for _, change := range page.Changes {
 				if change.Collection != x.ID {
 					return client.ErrCollectionNotFound // the name is another collection's by now

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/jobs"
 )
 
 // Unique is what was found of one collection's unique fields, or of an index with entries by value.
@@ -35,10 +35,8 @@ const (
 	uniqueAtOnce = 2_000_000
 	// rowCharge is what a document counts for beside its bytes, as on the nodes.
 	rowCharge = 512
-	// holdTime is how long history is held if the check is gone, and holdPatience how long the check
-	// tries to let go of it.
-	holdTime     = 5 * time.Minute
-	holdPatience = 5 * time.Second
+	// holdTime is how long history is held if the check is gone.
+	holdTime = 5 * time.Minute
 )
 
 // UniqueFields compares, for all unique fields and for every unique or global index, the entries of
@@ -169,27 +167,8 @@ func (c *comparison) hold(ctx context.Context) (release func()) {
 		return func() {}
 	}
 	c.u.At, h.At = held.Time, held.Time
-	renewing, stop := context.WithCancel(ctx)
-	var renewal sync.WaitGroup
-	renewal.Go(func() {
-		tick := time.NewTicker(holdTime / 5)
-		defer tick.Stop()
-		for {
-			select {
-			case <-renewing.Done():
-				return
-			case <-tick.C:
-				_, _ = c.db.Hold(renewing, h) // if the history is gone, the reading says so
-			}
-		}
-	})
-	return func() {
-		stop()
-		renewal.Wait()
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdPatience)
-		defer cancel()
-		_, _ = c.db.Hold(last, client.HoldRequest{Hold: h.Hold}) // it ends by itself
-	}
+	hold := func(ctx context.Context, req client.HoldRequest) error { _, err := c.db.Hold(ctx, req); return err }
+	return jobs.KeepHistory(ctx, hold, h, 0).Release
 }
 
 // part compares the entries whose hashes begin with one of some characters.

@@ -54,6 +54,9 @@ var operations = map[string]operation{
 	"createIndex": with(createIndex),
 	"changeIndex": with(changeIndex),
 
+	"jobs":      with(listJobs),
+	"cancelJob": with(cancelJob),
+
 	"work":        with(work),
 	"cancel":      with(cancelQuery),
 	"transaction": with(transaction),

@@ -157,6 +157,15 @@ func cancelQuery(ctx context.Context, db *client.DB, q struct{ ID string }) (any
 	return nil, err
 }
 
+func listJobs(ctx context.Context, db *client.DB, _ struct{}) (any, error) {
+	jobs, unreachable, err := db.Jobs(ctx)
+	return map[string]any{"jobs": jobs, "unreachable": unreachable}, err
+}
+
+func cancelJob(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {
+	return db.CancelJob(ctx, q.ID)
+}
+
 // transaction tells what one transaction holds.
 func transaction(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {
 	type held struct {

@@ -5,55 +5,68 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// This file runs the cluster's scheduled backups. The node that leads the
-// placement group makes them, so one node at a time does, and when it dies another goes
-// on where it was. It is a client of its own client port.
-
 const (
-	copyLook = time.Second
+	// backupCheck is how often the schedule is compared with the time of day, which may jump.
+	backupCheck = time.Second
 	// copyKeep is the most that the cluster keeps changes for the next copy.
 	copyKeep = 240 * time.Hour
-	// copyAgain bounds the time until a failed copy is tried again.
-	copyAgain = 5 * time.Minute
+	// backupRetry bounds the time until a failed backup is attempted again.
+	backupRetry = 5 * time.Minute
 )
 
-// copies runs until ctx ends.
-func (n *Node) copies(ctx context.Context) {
-	tick := time.NewTicker(copyLook)
-	defer tick.Stop()
-	var next time.Time // after a failure of this schedule
-	var failed api.CopySchedule
-	for ctx.Err() == nil {
-		changed := n.places.Changed()
-		c := n.places.View().Copies
-		w := c.Schedule
-		if w.Destination == "" {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-			}
-			continue
-		}
-		if n.copying(w) && copyDue(&c, n.clocks.agreed.Now(), n.clocks.agreed.State().Majority) && (w != failed || !time.Now().Before(next)) {
-			failed = api.CopySchedule{}
-			if err := n.copyNow(ctx, w); err != nil {
-				failed, next = w, time.Now().Add(min(time.Duration(w.EverySeconds)*time.Second, copyAgain))
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-		}
+// backupJob creates the scheduled backups at the placement group's leader, as a client of this node. Its
+// checkpoint is a file at the destination, from which the next leader resumes.
+type backupJob struct {
+	n    *Node
+	info *api.CopiesInfo
+}
+
+func (n *Node) backupJobs(v *placement.View) []jobs.Job {
+	if v.Copies.Schedule.Destination == "" {
+		return nil
 	}
+	return []jobs.Job{backupJob{n, &v.Copies}}
+}
+
+func (j backupJob) Spec() jobs.Spec {
+	w := j.info.Schedule
+	return jobs.Spec{
+		ID: "backup", Description: fmt.Sprintf("back up to %s every %s", w.Destination, copySeconds(w.EverySeconds)),
+		Groups: jobs.Cluster, Revision: fmt.Sprint(w), Interrupt: true,
+	}
+}
+
+func (j backupJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
+	n, w := j.n, j.info.Schedule
+	run.Wait(api.JobIdle, backupCheck)
+	if !(local{n}).Leads(0) || n.stopping.Load() || !copyDue(j.info, n.clocks.agreed.Now(), n.clocks.agreed.State().Majority) {
+		return nil, false, nil
+	}
+	err := n.backUp(ctx, run, w)
+	switch every := copySeconds(w.EverySeconds); {
+	case jobs.Canceled(ctx):
+		run.Wait(api.JobIdle, every)
+		return nil, false, nil
+	case err != nil:
+		run.Wait(api.JobRetrying, min(every, backupRetry))
+	}
+	return nil, false, err
+}
+
+func (j backupJob) Cancel(_ context.Context, info *api.JobInfo) (string, error) {
+	if info.State != api.JobRunning {
+		return "", api.Refuse(api.CodeBadRequest, "no backup is in progress (idb backup schedule --off ends the schedule)")
+	}
+	return "the backup is interrupted, and the schedule continues after one interval", nil
 }
 
 // copyDue says that a copy has to begin. If the last one is later than the time of day, and that is sure, most
@@ -62,31 +75,10 @@ func copyDue(c *api.CopiesInfo, now time.Time, sure bool) bool {
 	return c.Due(now) <= 0 || sure && time.UnixMilli(int64(c.LastAt)).Sub(now) > 2*hlc.Tolerance
 }
 
-// copying says that it is this node's turn to make copies by the schedule.
-func (n *Node) copying(w api.CopySchedule) bool {
-	return local{n}.Leads(0) && n.places.View().Copies.Schedule == w && !n.stopping.Load()
-}
-
-// copyNow makes one copy and tells the cluster what became of it.
-func (n *Node) copyNow(ctx context.Context, w api.CopySchedule) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var turn sync.WaitGroup
-	defer turn.Wait()
-	defer cancel()
-	turn.Go(func() {
-		tick := time.NewTicker(copyLook)
-		defer tick.Stop()
-		for n.copying(w) {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return
-			}
-		}
-		cancel()
-	})
+// backUp creates one backup and records its outcome in the catalog.
+func (n *Node) backUp(ctx context.Context, run *jobs.Run, w api.CopySchedule) error {
 	done := placement.Copied{Destination: w.Destination, Node: n.self, Time: uint64(n.clocks.agreed.Now().UnixMilli())}
-	made, err := n.copyOnce(ctx, w)
+	made, err := n.copyOnce(ctx, run, w)
 	switch {
 	case ctx.Err() != nil, errors.Is(err, backup.ErrInUse):
 		return errors.Join(err, ctx.Err()) // it is another's turn
@@ -123,7 +115,7 @@ func (n *Node) expireCopies(ctx context.Context, w api.CopySchedule, done placem
 
 func copySeconds(s uint64) time.Duration { return time.Duration(min(s, 1<<32)) * time.Second }
 
-func (n *Node) copyOnce(ctx context.Context, w api.CopySchedule) (*backup.Copy, error) {
+func (n *Node) copyOnce(ctx context.Context, run *jobs.Run, w api.CopySchedule) (*backup.Copy, error) {
 	key, err := n.copyKey(w.Key)
 	if err != nil {
 		return nil, err
@@ -147,8 +139,14 @@ func (n *Node) copyOnce(ctx context.Context, w api.CopySchedule) (*backup.Copy, 
 	if err != nil {
 		return nil, err
 	}
+	progress := new(backup.Progress)
 	return backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{
 		Key: key, Full: full, Keep: min(2*every+time.Hour, copyKeep),
+		Progress: progress,
+		Yield: func(ctx context.Context) {
+			run.Progress(uint64(progress.Records.Load()), 0)
+			run.Yield(ctx)
+		},
 		Say: func(format string, args ...any) { n.log.Info("backup: " + fmt.Sprintf(format, args...)) },
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
+	txsession "github.com/impossibledb/idb/txn/session"
 )
 
 // addSales adds each sale's n to its shop's total. 700 sales take four transactions, and the sales of one
@@ -59,31 +60,41 @@ func runJob(t *testing.T, db *client.DB, text string, opts ...client.ReadOption)
 	return err
 }
 
-// runMonday runs the job "monday" over sales, and writes through jobs.
-func runMonday(t *testing.T, d *Dev, jobs *pipeline.Jobs, stages string) *api.Error {
+// runMonday runs the job "monday" over sales, and writes through db.
+func runMonday(t *testing.T, d *Dev, db pipeline.Database, clock *hlc.Clock, stages string) *api.Error {
+	jobs := &pipeline.Jobs{Own: db, Clock: clock, Dir: t.TempDir()}
 	req := &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, stages), Job: "monday"}
-	_, e := jobs.Run(t.Context(), req, func(w pipeline.Writer, at uint64, now time.Time) (pipeline.Results, error) {
+	_, e := jobs.Run(t.Context(), db, "", req, func(w pipeline.Writer, at uint64, now time.Time) (pipeline.Results, error) {
 		q := &engine.Query{FindRequest: api.FindRequest{Collection: req.Collection, AtTime: at}, Pipeline: req.Pipeline, Writer: w, Now: now}
 		return d.nodes[0].engine.NewSession(nil).Query(t.Context(), q)
 	})
 	return e
 }
 
+// hookedDatabase calls before ahead of each transaction.
+type hookedDatabase struct {
+	pipeline.Database
+	before func() error
+}
+
+func (h hookedDatabase) Transact(ctx context.Context, o txsession.Options, fn func(*txsession.Tx) error) error {
+	if err := h.before(); err != nil {
+		return err
+	}
+	return h.Database.Transact(ctx, o, fn)
+}
+
 // attempt runs the job "monday" as a node does, and calls between before the job's second transaction.
-func attempt(t *testing.T, d *Dev, db *client.DB, between func() error) *api.Error {
+func attempt(t *testing.T, d *Dev, between func() error) *api.Error {
 	t.Helper()
 	steps := 0
-	s := &pipeline.Jobs{Clock: hlc.NewClock(nil), Dir: t.TempDir()}
-	s.Connect = func(ctx context.Context) (*client.DB, error) {
-		// After its first commit the attempt reads its record; then it begins the second one.
-		if n, _ := db.Collection("totals").Count(ctx); n > 0 {
-			if steps++; steps == 2 {
-				return db, between()
-			}
+	db := hookedDatabase{d.nodes[0].engine.NewSession(nil).Database(), func() error {
+		if steps++; steps == 2 {
+			return between()
 		}
-		return db, nil
-	}
-	e := runMonday(t, d, s, addSales)
+		return nil
+	}}
+	e := runMonday(t, d, db, hlc.NewClock(nil), addSales)
 	if steps < 2 {
 		t.Errorf("the attempt has ended after %d steps: %v", steps, e)
 	}
@@ -97,7 +108,7 @@ func TestJobGoesOn(t *testing.T) {
 	defer stopDev(t, d)
 	db := dial(t, d)
 	putSales(t, db, 1)
-	e := attempt(t, d, db, func() error { return &client.Error{Code: api.CodeUnavailable} })
+	e := attempt(t, d, func() error { return &api.Error{Code: api.CodeUnavailable} })
 	if e == nil || e.Code != api.CodeOutcomeUnknown || !strings.Contains(e.Message, `at least 200 results are written (the same pipeline goes on behind them as the job "monday")`) {
 		t.Errorf("the interrupted attempt: %v", e)
 	}
@@ -120,8 +131,28 @@ func TestJobIsOvertaken(t *testing.T) {
 	defer stopDev(t, d)
 	db := dial(t, d)
 	putSales(t, db, 1)
-	if e := attempt(t, d, db, func() error { return runJob(t, db, addSales, client.Job("monday")) }); e != nil {
+	if e := attempt(t, d, func() error { return runJob(t, db, addSales, client.Job("monday")) }); e != nil {
 		t.Error(e)
+	}
+	wantTotals(t, db, 7)
+}
+
+// TestJobCanceled: a canceled $merge says how much it has written, and resumes under its name.
+func TestJobCanceled(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	db := dial(t, d)
+	putSales(t, db, 1)
+	e := attempt(t, d, func() error {
+		job := awaitJob(t, db, "merge", func(j client.JobInfo) bool { return j.Collection == "totals" && j.Done == 200 })
+		_, err := db.CancelJob(t.Context(), job.ID)
+		return err
+	})
+	if e == nil || e.Code != api.CodeQueryEnded || !strings.Contains(e.Message, "was canceled; at least 200 results are written") {
+		t.Errorf("the canceled attempt: %v", e)
+	}
+	if err := runJob(t, db, addSales, client.Job("monday")); err != nil {
+		t.Fatal(err)
 	}
 	wantTotals(t, db, 7)
 }
@@ -144,8 +175,7 @@ func TestJobOut(t *testing.T) {
 	}
 	// A day later the job is forgotten.
 	later := hlc.NewClock(func() time.Time { return time.Now().Add(25 * time.Hour) })
-	s := &pipeline.Jobs{Clock: later, Connect: func(context.Context) (*client.DB, error) { return db, nil }}
-	if e := runMonday(t, d, s, sums); e != nil {
+	if e := runMonday(t, d, d.nodes[0].engine.NewSession(nil).Database(), later, sums); e != nil {
 		t.Fatal(e)
 	}
 	wantTotals(t, db, 70)

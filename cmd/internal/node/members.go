@@ -121,6 +121,16 @@ func (l local) led(id placement.GroupID) (led, error) {
 	return nil, errNoReplica
 }
 
+// leadsCluster is Leads(0) from the moment of the election, when Config.OnLeader is called.
+func (n *Node) leadsCluster() bool {
+	p := n.host.Placement()
+	if p == nil {
+		return false
+	}
+	leader, _, _ := p.Leader()
+	return leader == n.self
+}
+
 // Leads says that this node leads a group.
 func (l local) Leads(id placement.GroupID) bool {
 	g, err := l.led(id)

@@ -24,9 +24,9 @@ import (
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/router/native"
-	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/shardgroup/transport"
@@ -82,7 +82,7 @@ type Node struct {
 	ending   sync.Once      // close
 	ended    error          // of close; read after ending
 	bg       sync.WaitGroup // the goroutines that serve clients
-	keepers  sync.WaitGroup // those that keep indexes through the router
+	keepers  sync.WaitGroup // the job runner, which ends before the engine
 }
 
 // ports are the listeners, open from the start so that a port that is
@@ -237,6 +237,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	if err != nil {
 		return err
 	}
+	throttle := &jobs.Throttle{Foreground: func() (uint64, uint64) { return n.metrics.answered.Load(), n.metrics.micros.Load() }}
 	host := shardgroup.Config{
 		NodeID: n.self, Incarnation: n.dir.id.Incarnation,
 		Dir: n.cfg.DataDir, FS: n.cfg.FS,
@@ -246,7 +247,8 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		OnHalt: func(h *shardgroup.HaltError) {
 			n.log.Error("a replica has stopped and is no longer serving", "error", h)
 		},
-		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick() },
+		OnLeader:      func(placement.GroupID, placement.NodeID, uint64) { n.kick(); n.engine.Jobs.Wake() },
+		BuildRest:     func(step time.Duration) time.Duration { return throttle.Rest(step, 0) },
 		Timing:        shardgroup.Timing{Heartbeat: n.cfg.ElectionTimeout},
 		RoundTrip:     n.links.roundTrip,
 		CacheBytes:    n.cfg.StateCacheBytes,
@@ -291,11 +293,13 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 			Support: support{n},
 			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
+		Jobs:       jobs.Options{LeadsCluster: n.leadsCluster, Throttle: throttle},
+		TimeOfDay:  n.clocks.day,
 		Hooks:      n.cfg.Hooks,
 		Logins:     n.logins,
 		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
-		Jobs:       &pipeline.Jobs{Connect: n.own.get, Clock: n.clock},
 	})
+	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
@@ -329,11 +333,8 @@ func (n *Node) serve() {
 	ctx, stop := context.WithCancel(context.Background())
 	n.bg.Go(func() { n.renegotiate(ctx) })
 	n.bg.Go(func() { n.warnOpen(ctx) })
-	n.keepers.Go(func() { n.engine.Tasks.BuildUnique(ctx) })
-	n.keepers.Go(func() { n.engine.Tasks.MovePartitions(ctx) })
-	n.keepers.Go(func() { n.engine.Tasks.Expire(ctx, n.clocks.day) })
+	n.keepers.Go(func() { n.engine.Jobs.Run(ctx) })
 	n.bg.Go(func() { n.restOwn(ctx) })
-	n.bg.Go(func() { n.copies(ctx) })
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
 	n.bg.Go(func() { n.balance(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })

@@ -51,7 +51,7 @@ func TestMergeBatches(t *testing.T) {
 		return n
 	}
 	how := &pipeline.Merging{On: []string{doc.FieldID}, Matched: "replace", Missing: "insert"}
-	store := &pipeline.ClientWriter{Connect: func(context.Context) (*client.DB, error) { return db, nil }}
+	store := &pipeline.CollectionWriter{DB: d.nodes[0].engine.NewSession(nil).Database()}
 	twice := []doc.Raw{one(`{"_id":"a","n":1}`), one(`{"_id":"a","n":2}`)}
 	err := store.Merge(t.Context(), "into", how, &asked{Source: pipeline.List(twice), before: func(n int) {
 		if n == 2 && written() != 1 {
@@ -110,7 +110,7 @@ func TestMergeTogether(t *testing.T) {
 	var all sync.WaitGroup
 	for range writers {
 		all.Go(func() {
-			store := &pipeline.ClientWriter{Connect: func(context.Context) (*client.DB, error) { return db, nil }}
+			store := &pipeline.CollectionWriter{DB: d.nodes[0].engine.NewSession(nil).Database()}
 			how := &pipeline.Merging{On: []string{"k"}, Matched: "merge", Missing: "insert"}
 			if err := store.Merge(t.Context(), "into", how, pipeline.List(docs)); err != nil {
 				t.Error(err)

@@ -3,7 +3,7 @@ package tasks
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
+	"fmt"
 	mathrand "math/rand/v2"
 	"slices"
 	"time"
@@ -17,126 +17,103 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 )
 
-// Documents expire by an index of a date (api.IndexSpec.Expires). The leader of each group looks
-// for those whose time is up, and deletes them as a client would: so they stay in the history,
-// and other indexes and unique values follow.
+// The leader of each group finds the documents that have expired by a TTL index, and deletes them as a
+// client would: they stay in the history, and other indexes and unique values follow.
 //
-// Three things keep a document that has not expired:
+// Three rules protect a document that has not expired:
 //
-//   - The time is the one that a majority of the nodes' wall clocks shows, never this node's own.
-//   - A deletion demands the version that was looked at.
-//   - The catalog is asked before each round, so that an index which was dropped or changed
-//     deletes nothing for longer than the round.
+//   - The time is that of a majority of the nodes' wall clocks, never this node's own.
+//   - A delete requires the version that was read.
+//   - The catalog is refreshed before each batch, so a dropped or changed index deletes at most one more.
 
 const (
-	// expiryEvery is how often a node looks for documents that have expired.
+	// expiryEvery is how often a leader checks for expired documents, and the time limit of a batch.
 	expiryEvery = 10 * time.Second
-	// expiryRound is how long it deletes before it asks the catalog again.
-	expiryRound = 10 * time.Second
-	// expirySteps is how many documents of a group are deleted at once, and expiryRest how long
-	// the group rests then, as a multiple of the time that it took.
-	expirySteps = 200
-	expiryRest  = 1
+	// expiryBatch is how many documents of a group are deleted at once.
+	expiryBatch = 200
 )
 
 // TimeOfDay is the time that a majority of the nodes shows. ok is false while there is none.
 type TimeOfDay func() (now time.Time, ok bool)
 
-// Expire deletes documents whose time is up, in groups that this node leads, until ctx ends.
-func (r *Tasks) Expire(ctx context.Context, day TimeOfDay) {
-	expires := func(v *placement.View) bool {
-		return slices.ContainsFunc(v.Collections, func(c placement.Collection) bool {
-			return slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return x.Spec.Expires })
-		})
-	}
-	for ctx.Err() == nil {
-		if _, err := r.Opts.Placement.WaitFor(ctx, expires); err != nil {
-			return
-		}
-		round, cancel := context.WithTimeout(ctx, expiryRound)
-		n, err := r.expire(round, day)
-		unfinished := round.Err() != nil
-		cancel()
-		if err != nil && !unfinished {
-			r.Log.Debug("TTL deletion is behind schedule", "error", err)
-		}
-		if n > 0 {
-			r.Log.Debug("documents have expired", "number", n)
-		}
-		if !unfinished && !router.Pause(ctx, expiryEvery) {
-			return
-		}
+// ttlJob is a TTL index. Its checkpoint is the index position of the last batch: the entries before it
+// are deleted, but a scan would still pass their history.
+type ttlJob struct {
+	r *Tasks
+	v *placement.View
+	c *placement.Collection
+	x *placement.Index
+}
+
+func (r *Tasks) ttlJobs(v *placement.View) []jobs.Job {
+	return indexJobs(v, func(x *placement.Index) bool { return x.Spec.Expires },
+		func(c *placement.Collection, x *placement.Index) jobs.Job { return ttlJob{r, v, c, x} })
+}
+
+func (j ttlJob) Spec() jobs.Spec {
+	return jobs.Spec{
+		ID: fmt.Sprint("ttl-", j.x.ID), Collection: j.c.Name, Description: "delete expired documents by index " + j.x.Spec.Name,
+		Groups: router.GroupIDs(j.v), Rest: 1,
 	}
 }
 
-// expire is one round. It says how many documents it has deleted.
-func (r *Tasks) expire(ctx context.Context, day TimeOfDay) (deleted int, err error) {
-	v, err := r.Opts.Placement.Refresh(ctx)
+func (j ttlJob) Step(ctx context.Context, run *jobs.Run, from []byte) (next []byte, _ bool, err error) {
+	g, _, err := j.r.replica(run.Group)
 	if err != nil {
-		return 0, err
+		return nil, false, err
 	}
-	type part struct {
-		e expiring
-		n int
+	deleted, next, err := j.deleteBatch(ctx, g, from)
+	run.Advance(uint64(deleted))
+	if next == nil && err == nil { // all tasks of a node wake together
+		run.Wait(api.JobIdle, time.Until(time.Now().Add(expiryEvery).Truncate(expiryEvery)))
 	}
-	var parts []part
-	led := r.ledHere(router.GroupIDs(v))
-	for i := range v.Collections {
-		c := &v.Collections[i]
-		for j := range c.Indexes {
-			if x := &c.Indexes[j]; x.Spec.Expires && !x.Dropped && x.Failed == "" && !c.Dropping() {
-				for _, id := range led {
-					g, _ := r.Opts.Groups.Group(id)
-					parts = append(parts, part{e: expiring{r: r, g: g, c: c, x: x, epoch: v.Epoch, after: time.Duration(x.Spec.ExpireAfter) * time.Second, day: day}})
-				}
-			}
-		}
-	}
-	errs := make([]error, len(parts))
-	r.Parallel(len(parts), func(i int) { parts[i].n, errs[i] = parts[i].e.run(ctx) })
-	for i := range parts {
-		if deleted += parts[i].n; errs[i] != nil {
-			err = errs[i]
-		}
-	}
-	return deleted, err
+	return next, false, err
 }
 
-// expiring is the documents of one group that expire by one index.
+// deleteBatch deletes expired documents from an index position on. next is nil if the round is over.
+func (j ttlJob) deleteBatch(ctx context.Context, g router.Group, from []byte) (deleted int, next []byte, err error) {
+	now, ok := j.r.TimeOfDay()
+	if !ok {
+		return 0, nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, expiryEvery)
+	defer cancel()
+	e := expiring{r: j.r, g: g, c: j.c, x: j.x, epoch: j.v.Epoch, from: from}
+	items, err := e.find(ctx, now.Add(-time.Duration(j.x.Spec.ExpireAfter)*time.Second))
+	if err != nil || len(items) == 0 {
+		return 0, nil, err
+	}
+	v, err := j.r.Opts.Placement.Refresh(ctx)
+	unchanged := func(now jobs.Job) bool {
+		x := now.(ttlJob).x
+		return x.ID == j.x.ID && x.Spec.ExpireAfter == j.x.Spec.ExpireAfter
+	}
+	if err != nil || !slices.ContainsFunc(j.r.ttlJobs(v), unchanged) {
+		return 0, nil, err
+	}
+	// Documents that are locked, or were written meanwhile, are examined in the next round.
+	if deleted, err = e.remove(ctx, items); deleted == 0 || len(items) < expiryBatch {
+		return deleted, nil, err
+	}
+	return deleted, append([]byte{}, e.from...), err
+}
+
+func (j ttlJob) Cancel(context.Context, *api.JobInfo) (string, error) {
+	return "", api.Refuse(api.CodeBadRequest, "documents expire as long as the TTL index exists (run idb index drop %s %s)", j.c.Name, j.x.Spec.Name)
+}
+
+// expiring is one batch of a group's expired documents.
 type expiring struct {
 	r     *Tasks
 	g     router.Group
 	c     *placement.Collection
 	x     *placement.Index
 	epoch placement.Epoch
-	after time.Duration
-	day   TimeOfDay
-	at    map[string]uint64 // when the documents that were found were written
-	from  []byte            // where in the index the last ones lie. Those before them are deleted, and their entries in the history
-}
-
-func (e *expiring) run(ctx context.Context) (deleted int, err error) {
-	for {
-		begin := time.Now()
-		now, ok := e.day()
-		if !ok {
-			return deleted, nil
-		}
-		items, err := e.find(ctx, now.Add(-e.after))
-		if err != nil || len(items) == 0 {
-			return deleted, err
-		}
-		n, err := e.remove(ctx, items)
-		if err != nil {
-			return deleted, err
-		}
-		// What others hold, or have written meanwhile, is looked at in the next round.
-		if deleted += n; n == 0 || len(items) < expirySteps || !router.Pause(ctx, expiryRest*time.Since(begin)) {
-			return deleted, ctx.Err()
-		}
-	}
+	at    map[string]uint64 // the commit timestamps of the documents that were found
+	from  []byte            // the index position
 }
 
 // remove says how many documents it has deleted.
@@ -167,7 +144,7 @@ func (e *expiring) together(ctx context.Context, items []api.WriteItem) error {
 		c.Reads = append(c.Reads, api.TxnRead{ID: items[i].ID, At: e.at[items[i].ID]})
 		c.Writes = append(c.Writes, api.WriteItem{Op: api.OpDelete, ID: items[i].ID})
 	}
-	id := e.r.newRequestID()
+	id := e.r.NewRequestID()
 	if _, no := e.r.commits.Commit(ctx, &api.CommitRequest{ID: id, Born: id.Time, Collections: []api.TxnCollection{c}}); no != nil {
 		return no
 	}
@@ -199,12 +176,12 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 		if k := keyOf(at); !slices.Contains(keys, k) {
 			keys = append(keys, k)
 		}
-		if len(keys) == expirySteps {
+		if len(keys) == expiryBatch {
 			e.from = fsm.PlaceOf(&at)
 		}
-		return len(keys) < expirySteps
+		return len(keys) < expiryBatch
 	})
-	if room := expirySteps - len(keys); err == nil && room > 0 && x.Traits&index.Wild != 0 {
+	if room := expiryBatch - len(keys); err == nil && room > 0 && x.Traits&index.Wild != 0 {
 		// Of documents with too many values the index does not tell the dates: some of them are looked
 		// at, all with the same chance.
 		n, first := 0, len(keys)
@@ -230,7 +207,7 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 			return nil, err
 		}
 		if x.Expired(d.ID, d.Body, by) {
-			item := api.WriteItem{Op: api.OpDelete, ID: d.ID, IfVersion: d.Version, RequestID: e.r.newRequestID()}
+			item := api.WriteItem{Op: api.OpDelete, ID: d.ID, IfVersion: d.Version, RequestID: e.r.NewRequestID()}
 			if mutant.On(mutant.ExpiryUnchecked) {
 				item.IfVersion = 0
 			}
@@ -239,11 +216,4 @@ func (e *expiring) find(ctx context.Context, by time.Time) (items []api.WriteIte
 		}
 	}
 	return items, nil
-}
-
-// newRequestID names a write that the node makes itself.
-func (r *Tasks) newRequestID() (id api.RequestID) {
-	id.Time = uint64(r.Opts.Clock.Now())
-	_, _ = rand.Read(id.Random[:]) // never fails
-	return id
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mutate"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -24,6 +25,31 @@ func tooMany() string {
 		fmt.Fprint(&b, i, ",")
 	}
 	return b.String()
+}
+
+// expire runs one round of the TTL jobs in the groups that a node leads, and counts the deleted documents.
+func (r *Tasks) expire(ctx context.Context, day TimeOfDay) (deleted int, err error) {
+	r.TimeOfDay = day
+	v, err := r.Opts.Placement.Refresh(ctx)
+	for _, job := range r.ttlJobs(v) {
+		for _, id := range job.Spec().Groups {
+			if g, notLeader := r.LocalLeader(id); notLeader == nil && err == nil {
+				var n int
+				n, err = expireGroup(ctx, job.(ttlJob), g)
+				deleted += n
+			}
+		}
+	}
+	return deleted, err
+}
+
+func expireGroup(ctx context.Context, job ttlJob, g router.Group) (deleted int, err error) {
+	for from := []byte{}; from != nil && err == nil; {
+		var n int
+		n, from, err = job.deleteBatch(ctx, g, from)
+		deleted += n
+	}
+	return deleted, err
 }
 
 // TestExpiry: documents go when their earliest date is so long ago, and others stay.
@@ -137,7 +163,7 @@ func (s countedRows) Close() {
 // long as the history. Half of the documents have one date.
 func TestExpiryGoesOn(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
-	const docs = 20 * expirySteps
+	const docs = 20 * expiryBatch
 	req := &api.WriteRequest{Collection: "items"}
 	for i := range docs {
 		seen := time.Date(2020, 1, 1, 0, 0, max(0, i-docs/2), 0, time.UTC).Format(time.RFC3339)
@@ -153,8 +179,9 @@ func TestExpiryGoesOn(t *testing.T) {
 	coll, _ := v.Collection("items")
 	g, _ := r.Opts.Groups.Group(v.Groups[0].ID)
 	read := &rowsRead{Group: g}
-	e := expiring{r: Component[*Tasks](r), g: read, c: coll, x: &coll.Indexes[0], epoch: v.Epoch, day: func() (time.Time, bool) { return time.Now(), true }}
-	n, err := e.run(t.Context())
+	tasks := Component[*Tasks](r)
+	tasks.TimeOfDay = func() (time.Time, bool) { return time.Now(), true }
+	n, err := expireGroup(t.Context(), ttlJob{tasks, v, coll, &coll.Indexes[0]}, read)
 	if err != nil || n != docs {
 		t.Fatalf("%d documents have expired, %v", n, err)
 	}
@@ -168,7 +195,7 @@ func TestExpiryGoesOn(t *testing.T) {
 func TestExpiryAmongMany(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	many := tooMany()
-	for i := range expirySteps + 50 {
+	for i := range expiryBatch + 50 {
 		c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: fmt.Sprint("a", i), Body: Value(t, `{"seen":[`+many+`{"$date":"2090-01-01T00:00:00Z"}]}`)})
 	}
 	last := "z"
@@ -202,7 +229,7 @@ func TestExpiryEndsWithGlobalIndex(t *testing.T) {
 	r := c.Nodes["n1"].Router
 	later := func() (time.Time, bool) { return time.Date(2120, 1, 1, 0, 0, 0, 0, time.UTC), true }
 	for x, _ := c.Places.View().Collection("items"); !x.Indexes[0].Usable(); x, _ = c.Places.View().Collection("items") {
-		Component[*Tasks](r).BuildUniqueOnce(t.Context(), c.Places.View())
+		r.BuildUnique(t.Context(), c.Places.View())
 		c.ReconcileIndexes(t)
 	}
 	if err := c.Serve("n1", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: "seen_1", Change: api.DropIndex}, new(api.IndexInfo)); err != nil {
@@ -225,9 +252,31 @@ func TestExpireEnds(t *testing.T) {
 	c.CreateIndex(t, "items", spec)
 	for _, node := range c.Nodes {
 		ctx, cancel := context.WithCancel(t.Context())
-		Component[*Tasks](node.Router).Expire(ctx, func() (time.Time, bool) {
+		tasks, runner := Component[*Tasks](node.Router), Component[*jobs.Runner](node.Router)
+		tasks.TimeOfDay = func() (time.Time, bool) {
 			cancel() // in the middle of a round
 			return time.Time{}, false
-		})
+		}
+		runner.Register("ttl", tasks.ttlJobs)
+		runner.Run(ctx)
+	}
+}
+
+// TestExpiryChecksCatalog: a leader that has not yet heard of a longer lifetime deletes nothing.
+func TestExpiryChecksCatalog(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: "a", Body: Value(t, `{"seen":{"$date":"2020-01-01T00:00:00Z"}}`)})
+	spec := By("seen")
+	spec.Expires = true
+	c.CreateIndex(t, "items", spec)
+	tasks := Component[*Tasks](c.Nodes["n1"].Router)
+	tasks.TimeOfDay = func() (time.Time, bool) { return time.Now(), true }
+	stale := tasks.ttlJobs(c.Places.View())[0].(ttlJob)
+	if err := c.Serve("n1", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: "seen_1", Change: api.ExpireIndex, After: 1<<31 - 1}, new(api.IndexInfo)); err != nil {
+		t.Fatal(err)
+	}
+	g, _ := tasks.LocalLeader(1)
+	if n, err := expireGroup(t.Context(), stale, g); n != 0 || err != nil {
+		t.Errorf("%d documents expired by the former lifetime, %v", n, err)
 	}
 }

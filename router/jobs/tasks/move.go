@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -14,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 )
 
 // The leader of the group that gives a partition away carries the move:
@@ -29,7 +29,7 @@ import (
 // the placement group has committed it, nobody can.
 
 const (
-	// moveTick is how often a node looks at the moves that are under way.
+	// moveTick is how often a move checks whether its target is ready.
 	moveTick = 50 * time.Millisecond
 	// moveBytes is how many bytes of rows travel together.
 	moveBytes = 256 << 10
@@ -54,148 +54,121 @@ const (
 	moveWait = 30 * time.Second
 )
 
-// movers are the tasks of this node that are under way.
-type movers struct {
-	mu      sync.Mutex
-	running map[string]struct{} // guarded by mu
-	carried map[uint64]struct{} // guarded by mu; moves that this node carries
-	bg      sync.WaitGroup
-
-	turns chan struct{} // turn.node
+// moveJob is a partition's move. The source's leader copies the partition in a single step, because a
+// failed copy starts again. After the decision, both leaders settle it.
+type moveJob struct {
+	r *Tasks
+	m *placement.Move
+	// orphaned: a former leader has fenced the partition, so nobody serves it until the move is aborted.
+	orphaned bool
+	ready    bool // the target's replicas are built
 }
 
-// do runs a task, unless it runs already.
-func (m *movers) do(name string, f func()) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, busy := m.running[name]; busy {
-		return
-	}
-	if m.running == nil {
-		m.running = map[string]struct{}{}
-	}
-	m.running[name] = struct{}{}
-	m.bg.Go(func() {
-		f()
-		m.mu.Lock()
-		delete(m.running, name)
-		m.mu.Unlock()
-	})
-}
-
-// carry notes that this node carries a move, or not any more.
-func (m *movers) carry(number uint64, on bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.carried == nil {
-		m.carried = map[uint64]struct{}{}
-	}
-	if m.carried[number] = struct{}{}; !on {
-		delete(m.carried, number)
-	}
-}
-
-func (m *movers) carries(number uint64) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	_, on := m.carried[number]
-	return on
-}
-
-// MovePartitions does this node's part in the moves of partitions, until ctx ends.
-func (r *Tasks) MovePartitions(ctx context.Context) {
-	tasks := movers{turns: make(chan struct{}, 1)}
-	defer tasks.bg.Wait()
-	seen := uint64(0)
-	for {
-		v, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool { return len(v.Moves) > 0 })
-		if err != nil {
-			return
+func (r *Tasks) moveJobs(v *placement.View) (all []jobs.Job) {
+	for i := range v.Moves {
+		m := &v.Moves[i]
+		job := &moveJob{r: r, m: m, ready: v.Takes(m.To)}
+		if _, machine, err := r.replica(m.From); err == nil {
+			phase, number := machine.Moving(m.Partition)
+			_, carried := r.carried.Load(m.Number)
+			job.orphaned = phase == fsm.MoveFenced && number == m.Number && !carried
 		}
-		seen = v.Applied
-		for i := range v.Moves {
-			r.moveOn(ctx, &tasks, &v.Moves[i])
-		}
-		wait, cancel := context.WithTimeout(ctx, moveTick)
-		_, err = r.Opts.Placement.WaitFor(wait, func(v *placement.View) bool { return v.Applied != seen })
-		closed := err != nil && wait.Err() == nil
-		if cancel(); closed || ctx.Err() != nil {
-			return
+		all = append(all, job)
+	}
+	return all
+}
+
+func (r *Tasks) replica(id placement.GroupID) (router.Group, *fsm.Machine, error) {
+	if g, ok := r.Opts.Groups.Group(id); ok {
+		if machine, ok := router.MachineOf(g); ok {
+			return g, machine, nil
 		}
 	}
+	return nil, nil, api.Refuse(api.CodeUnavailable, "this node has no replica of %s", id)
 }
 
-// moveOn begins what is to be done for a move by groups that this node leads.
-func (r *Tasks) moveOn(ctx context.Context, tasks *movers, m *placement.Move) {
-	for _, id := range r.ledHere([]placement.GroupID{m.From, m.To}) {
-		g, ok := r.Opts.Groups.Group(id)
-		if !ok {
-			continue
-		}
-		machine, ok := router.MachineOf(g)
-		switch {
-		case !ok || slices.Contains(m.Done, id):
-		case m.Phase != placement.MoveCopying:
-			tasks.do(fmt.Sprint("end ", m.Number, id), func() {
-				if err := r.settleMove(ctx, &turn{node: tasks.turns}, g, machine, id, m); err != nil && ctx.Err() == nil {
-					r.Log.Debug("the end of a partition's move is not settled yet", "partition", m.Partition, "group", id, "error", err)
-				}
-			})
-		case id == m.From:
-			c := carrier{r: r, g: g, machine: machine, m: m, turn: turn{node: tasks.turns}}
-			if phase, number := machine.Moving(m.Partition); phase == fsm.MoveFenced && number == m.Number && !tasks.carries(number) {
-				// Who has fenced it does not lead any more, and nobody serves the partition.
-				tasks.do(fmt.Sprint("abort ", m.Number), func() { c.abort(ctx, errMoveOver) })
-				continue
-			}
-			if !r.Opts.Placement.View().Takes(m.To) {
-				continue // a new group, whose replicas are being built
-			}
-			tasks.do(fmt.Sprint("copy ", id), func() { // one partition of a group at a time
-				tasks.carry(m.Number, true)
-				defer tasks.carry(m.Number, false)
-				c.run(ctx)
-			})
+func (j *moveJob) Spec() jobs.Spec {
+	m := j.m
+	spec := jobs.Spec{
+		ID:          fmt.Sprint("move-", m.Partition),
+		Description: fmt.Sprintf("move partition %d from %s to %s (%s)", m.Partition, m.From, m.To, m.Phase),
+		Revision:    fmt.Sprint(m.Number),
+	}
+	switch {
+	case m.Phase != placement.MoveCopying:
+		spec.Groups = slices.DeleteFunc([]placement.GroupID{m.From, m.To}, func(id placement.GroupID) bool { return slices.Contains(m.Done, id) })
+	case j.orphaned:
+		spec.Groups, spec.Queue = []placement.GroupID{m.From}, "abort "+spec.ID
+	case j.ready:
+		spec.Groups, spec.Queue = []placement.GroupID{m.From}, "copy"
+	}
+	return spec
+}
+
+func (j *moveJob) Step(ctx context.Context, run *jobs.Run, _ []byte) (_ []byte, done bool, err error) {
+	g, machine, err := j.r.replica(run.Group)
+	if err != nil {
+		return nil, false, err
+	}
+	c := carrier{r: j.r, g: g, machine: machine, m: j.m, progress: run, turn: turn{node: j.r.turns, throttle: j.r.throttle}}
+	switch {
+	case j.m.Phase != placement.MoveCopying:
+		done, err = c.settle(ctx, run.Group)
+		return nil, done, err
+	case j.orphaned:
+		c.abort(ctx, errMoveOver)
+	default:
+		// A new leader must first apply its predecessor's fence. If it cannot, the move is listed again.
+		if _, err := g.Look(ctx, nil); err == nil {
+			j.r.carried.Store(j.m.Number, true)
+			defer j.r.carried.Delete(j.m.Number)
+			c.run(ctx)
 		}
 	}
+	return nil, true, nil
 }
 
-// settleMove does in one group what follows from a move's end.
-func (r *Tasks) settleMove(ctx context.Context, t *turn, g router.Group, machine *fsm.Machine, id placement.GroupID, m *placement.Move) error {
+func (j *moveJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
+	m := j.m
+	if m.Phase == placement.MoveCommitted {
+		return "", api.Refuse(api.CodeBadRequest, "the move is committed: %s owns partition %d (idb cluster move can move it back)", m.To, m.Partition)
+	}
+	if err := j.r.propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: m.Number, Reason: "its job was canceled"}}); err != nil {
+		return "", err
+	}
+	if now := j.r.Opts.Placement.View().MoveOf(m.Partition); now != nil && (now.Again || now.Tries > m.Tries) {
+		return "", api.Refuse(api.CodeUnavailable, "the move of partition %d is restarting after a failure (retry)", m.Partition)
+	}
+	return fmt.Sprintf("the move was aborted, and partition %d stays in %s", m.Partition, m.From), nil
+}
+
+// settle takes one step of what follows in a group from the move's commit or abort.
+func (c *carrier) settle(ctx context.Context, id placement.GroupID) (done bool, err error) {
+	m := c.m
 	committed := m.Phase == placement.MoveCommitted
-	step := func(x fsm.Move) error {
-		x.Partition, x.Number = m.Partition, m.Number
-		return proposeMove(ctx, g, &x)
-	}
-	var err error
+	step := func(x fsm.Move) error { return proposeMove(ctx, c.g, c.command(&x).Move) }
 	switch {
 	case committed && id == m.To:
 		err = step(fsm.Move{Activate: &fsm.MoveActivate{Epoch: m.Epoch}})
 	case !committed && id == m.From:
 		err = step(fsm.Move{Unfence: &fsm.MoveUnfence{}})
 	default:
-		for {
-			if !t.take(ctx) {
-				return ctx.Err()
-			}
-			err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
-			t.rest(ctx)
-			if phase, number := machine.Moving(m.Partition); err != nil || phase == fsm.MoveOver && number >= m.Number {
-				break
-			}
+		if !c.turn.take(ctx) {
+			return false, ctx.Err()
+		}
+		err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
+		c.turn.rest(ctx)
+		if phase, number := c.machine.Moving(m.Partition); phase != fsm.MoveOver || number < m.Number {
+			return false, err
 		}
 	}
-	if err != nil {
-		return err
-	}
-	result, err := r.Opts.Placement.Propose(ctx, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
 	if err == nil {
-		err = result.Err()
+		err = c.r.propose(ctx, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
 	}
 	if err == nil {
-		r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
+		c.r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
 	}
-	return err
+	return err == nil, err
 }
 
 // proposeMove has a group that is led here take a step.
@@ -216,11 +189,12 @@ func moveRefusal(res *fsm.Result) error {
 
 // carrier carries one move as the source's leader.
 type carrier struct {
-	r       *Tasks
-	g       router.Group
-	machine *fsm.Machine
-	m       *placement.Move
-	turn    turn
+	r        *Tasks
+	g        router.Group
+	machine  *fsm.Machine
+	m        *placement.Move
+	turn     turn
+	progress *jobs.Run
 
 	out      *fsm.Departure
 	seq, sum uint64
@@ -382,11 +356,7 @@ func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 }
 
 func (c *carrier) commit(ctx context.Context) error {
-	result, err := c.r.Opts.Placement.Propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
-	if err != nil {
-		return err
-	}
-	return result.Err()
+	return c.r.propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
 }
 
 // rows sends the next rows. With last, the partition is fenced, and the end goes with the last
@@ -401,6 +371,7 @@ func (c *carrier) rows(ctx context.Context, last *fsm.MoveState) (more bool, err
 		c.seq++
 		c.sum = fsm.MoveSum(c.sum, rows)
 		c.bytes += len(rows)
+		c.progress.Advance(uint64(len(rows)))
 		commands = append(commands, c.command(&fsm.Move{Rows: &fsm.MoveRows{Seq: c.seq, Rows: rows}}))
 	}
 	lag, _ := c.out.Lag()

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
@@ -52,8 +53,8 @@ func TestFenceWaitsForBytes(t *testing.T) {
 	var bg sync.WaitGroup
 	defer bg.Wait()
 	defer cancel()
-	bg.Go(func() { Component[*Tasks](n.Router).MovePartitions(ctx) })
-	bg.Go(func() { Component[*Tasks](c.Nodes["n2"].Router).MovePartitions(ctx) })
+	bg.Go(func() { Component[*jobs.Runner](n.Router).Run(ctx) })
+	bg.Go(func() { Component[*jobs.Runner](c.Nodes["n2"].Router).Run(ctx) })
 	c.Place(placement.Command{StartMoves: &placement.StartMoves{Request: c.RequestID(), Moves: []placement.MoveOrder{{Partition: goes, To: 3 - from}}}})
 	if _, err := n.Places.WaitFor(ctx, func(v *placement.View) bool { return v.Owner(goes) != from && len(v.Moves) == 0 }); err != nil {
 		t.Fatal(err)
@@ -209,7 +210,7 @@ func TestFindWhilePartitionsMove(t *testing.T) {
 	defer bg.Wait()
 	defer cancel()
 	for _, n := range c.Nodes {
-		bg.Go(func() { Component[*Tasks](n.Router).MovePartitions(ctx) })
+		bg.Go(func() { Component[*jobs.Runner](n.Router).Run(ctx) })
 	}
 	asked, moves := 0, 0
 	c.Mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 )
 
 // longestTurn is how long one move keeps the other moves of its node waiting. A move whose
@@ -18,7 +19,8 @@ const longestTurn = 250 * time.Millisecond
 //
 // One goroutine uses a turn.
 type turn struct {
-	node chan struct{} // of capacity 1; full while a move of the node has the turn
+	node     chan struct{} // of capacity 1; full while a move of the node has the turn
+	throttle *jobs.Throttle
 
 	began time.Time
 	give  func() // gives the turn up, and may be called again; nil: it was never taken
@@ -44,7 +46,7 @@ func (t *turn) take(ctx context.Context) bool {
 // step has waited rather than worked, so the move rests only as long again.
 func (t *turn) rest(ctx context.Context) {
 	step := time.Since(t.began)
-	router.Pause(ctx, max(step, min(moveRest*step, longestTurn)))
+	router.Pause(ctx, max(step, min(moveRest*step, longestTurn))+t.throttle.Rest(step, 0))
 	t.give()
 }
 

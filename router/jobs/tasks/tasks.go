@@ -1,26 +1,69 @@
-// Package tasks has the background work of a shard group's leader: partition moves, TTL deletes, and the
-// builds of unique and global indexes.
+// Package tasks has the jobs of shard group leaders: partition moves, TTL deletes and index builds.
+// Package jobs runs them.
 package tasks
 
 import (
+	"context"
+	"sync"
+
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mutate"
 )
 
-// Tasks runs the work of the groups that this node leads.
-type Tasks struct {
-	*router.Router
-	commits *commit.Committer
-	reads   *exec.Executor
-	writes  *mutate.Writer
+// Options are what the jobs need from higher layers.
+type Options struct {
+	TimeOfDay TimeOfDay // nil: documents never expire
+	DropIndex func(ctx context.Context, collection, name string) *api.Error
 }
 
-// New returns the tasks of a node, and registers their peer requests.
-func New(r *router.Router, commits *commit.Committer, reads *exec.Executor, writes *mutate.Writer) *Tasks {
-	t := &Tasks{Router: r, commits: commits, reads: reads, writes: writes}
+// Tasks is the state that the jobs of a node share.
+type Tasks struct {
+	*router.Router
+	Options
+	commits  *commit.Committer
+	reads    *exec.Executor
+	writes   *mutate.Writer
+	throttle *jobs.Throttle
+
+	turns   chan struct{} // turn.node
+	carried sync.Map      // the numbers of the moves that this node is copying
+}
+
+// New registers the jobs and their peer requests.
+func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, reads *exec.Executor, writes *mutate.Writer, o Options) *Tasks {
+	t := &Tasks{Router: r, Options: o, commits: commits, reads: reads, writes: writes, throttle: runner.Throttle, turns: make(chan struct{}, 1)}
 	r.Handle(api.KindGroupMove, t.serveMove)
+	runner.Register("index", t.IndexJobs)
+	runner.Register("move", t.moveJobs)
+	if o.TimeOfDay != nil {
+		runner.Register("ttl", t.ttlJobs)
+	}
 	return t
+}
+
+// indexJobs lists a job for each index in service that wanted selects.
+func indexJobs(v *placement.View, wanted func(*placement.Index) bool, job func(*placement.Collection, *placement.Index) jobs.Job) (all []jobs.Job) {
+	for i := range v.Collections {
+		c := &v.Collections[i]
+		for j := range c.Indexes {
+			if x := &c.Indexes[j]; wanted(x) && !x.Dropped && x.Failed == "" && !c.Dropping() {
+				all = append(all, job(c, x))
+			}
+		}
+	}
+	return all
+}
+
+// propose changes the catalog.
+func (r *Tasks) propose(ctx context.Context, c placement.Command) error {
+	result, err := r.Opts.Placement.Propose(ctx, c)
+	if err != nil {
+		return err
+	}
+	return result.Err()
 }

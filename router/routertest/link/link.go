@@ -2,8 +2,13 @@
 package link
 
 import (
+	"bytes"
+	"context"
+
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/native"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -13,8 +18,26 @@ func init() {
 		e := engine.New(engine.Options{Router: o})
 		server := native.NewServer(e)
 		return &routertest.FakeNode{
-			Router: e.Router, Serve: server.Serve, Close: e.Close, BuildUnique: e.Tasks.BuildUniqueOnce,
-			Components: []any{e, e.Auth, e.Commits, e.Reads, e.Writes, e.Feeds, e.Tasks, e.Admin, server},
+			Router: e.Router, Serve: server.Serve, Close: e.Close, BuildUnique: func(ctx context.Context, v *placement.View) { buildIndexes(ctx, e, v) },
+			Components: []any{e, e.Auth, e.Commits, e.Reads, e.Writes, e.Feeds, e.Jobs, e.Tasks, e.Admin, server},
+		}
+	}
+}
+
+// buildIndexes steps the index builds of the groups that a node leads, until each is done or has to wait.
+func buildIndexes(ctx context.Context, e *engine.Engine, v *placement.View) {
+	for _, job := range e.Tasks.IndexJobs(v) {
+		for _, id := range job.Spec().Groups {
+			if _, notLeader := e.LocalLeader(id); notLeader != nil {
+				continue
+			}
+			for checkpoint := []byte(nil); ; {
+				next, done, err := job.Step(ctx, &jobs.Run{Group: id}, checkpoint)
+				if done || err != nil || bytes.Equal(next, checkpoint) {
+					break
+				}
+				checkpoint = next
+			}
 		}
 	}
 }

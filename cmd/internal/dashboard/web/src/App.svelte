@@ -10,6 +10,7 @@
     { name: '', title: 'Overview' },
     { name: 'data', title: 'Data' },
     { name: 'queries', title: 'Queries', was: 'work' },
+    { name: 'jobs', title: 'Jobs' },
     { name: 'backups', title: 'Backups' },
     { name: 'security', title: 'Security', was: 'care' },
     { name: 'settings', title: 'Settings' },
@@ -77,6 +78,8 @@
       {#await import('./pages/Data.svelte') then page}<page.default />{/await}
     {:else if now.name === 'queries'}
       {#await import('./pages/Work.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'jobs'}
+      {#await import('./pages/Jobs.svelte') then page}<page.default />{/await}
     {:else}
       {#key now.name}{#await import('./pages/Care.svelte') then page}<page.default section={now.name} />{/await}{/key}
     {/if}

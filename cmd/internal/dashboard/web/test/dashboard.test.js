@@ -209,6 +209,27 @@ test('who waits for whom is seen, and the one in the way is aborted', async () =
   }
 })
 
+test('jobs are listed, and an index build is canceled', async () => {
+  const page = await browser.open(cluster.url() + '#/jobs')
+  await page.getByText('No jobs are running').waitFor()
+  await cluster.idb('collection', 'create', 'visits')
+  await cluster.idb('index', 'create', 'visits', 'at', '--ttl', '1h')
+  const ttl = page.getByRole('row', { name: /^ttl-\d+ .*visits/ })
+  await ttl.getByRole('button', { name: 'Cancel job' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Cancel job' }).click()
+  await page.getByRole('alert').getByText('idb index drop').waitFor()
+  await page.keyboard.press('Escape')
+  await browser.look(page, 'jobs')
+  await cluster.idb('index', 'create', 'cities', 'name,_id', '--name', 'slow', '--unique')
+  const build = page.getByRole('row', { name: /^index-\d+ .*slow/ })
+  await build.getByRole('button', { name: 'Cancel job' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Cancel job' }).click()
+  await page.getByRole('status').getByText('was dropped').waitFor()
+  assert.doesNotMatch(await cluster.idb('index', 'list', 'cities'), /slow/)
+  await cluster.idb('index', 'drop', 'visits', 'at_1')
+  await page.close()
+})
+
 test('a node dies and returns', async () => {
   const page = await browser.open(cluster.url())
   await cluster.kill(3)
@@ -229,7 +250,7 @@ test('with a majority down, every page starts with the outage', async () => {
     assert.match(await page.getByRole('main').innerText(), /^Outage/)
     await page.getByText('so there is no quorum').first().waitFor()
     await browser.look(page, 'outage-overview')
-    for (const name of ['Data', 'Queries', 'Backups', 'Security', 'Settings']) {
+    for (const name of ['Data', 'Queries', 'Jobs', 'Backups', 'Security', 'Settings']) {
       await page.getByRole('navigation').getByRole('link', { name }).click()
       await page.getByRole('heading', { name, level: 1 }).waitFor()
       assert.match(await page.getByRole('main').innerText(), /^Outage\. No documents can be read or written/)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -32,81 +34,81 @@ import (
 //	the group knows the index ─► what was prepared before is resolved ─► documents, some at a time ─► IndexBuilt
 //	                                                                       └─► another document has the value ─► IndexFailed
 //
-// A new leader begins anew: entries that are there already are its documents' own.
+// A new leader repeats the steps after the last stored checkpoint. It finds the entries of those documents
+// to be their own.
 
-// keepIdle is how often a node looks for indexes to build.
-const keepIdle = 100 * time.Millisecond
-
-// Steps of a build.
 const (
+	// buildPoll is how often a build checks on what it waits for.
+	buildPoll = 100 * time.Millisecond
+	// buildSaveEvery is long enough that most builds store no checkpoint.
+	buildSaveEvery = 10 * time.Second
+
+	// Limits of one step.
 	claimDocuments = 200
 	claimBytes     = 1 << 20
 	claimValues    = 5000 // a document has up to index.MaxKeys more
-	// claimRest is how long it rests after each step, as a multiple of the time that the step took.
-	claimRest = 1
 )
 
-// BuildUnique gives the values of documents their entries in unique and global indexes, in groups that
-// this node leads, until ctx ends.
-func (r *Tasks) BuildUnique(ctx context.Context) {
-	building := func(v *placement.View) bool {
-		return slices.ContainsFunc(v.Collections, func(c placement.Collection) bool {
-			return slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return x.Holds() && len(x.Building) > 0 })
-		})
-	}
-	for {
-		v, err := r.Opts.Placement.WaitFor(ctx, building)
-		if err != nil {
-			return
-		}
-		r.BuildUniqueOnce(ctx, v)
-		if !router.Pause(ctx, keepIdle) {
-			return
-		}
-	}
+// indexJob is an index that some group has not built. The group steps the build of its local index through
+// its own log, and the job only reports that progress. The checkpoint of the second phase is
+//
+//	| version u8 = 1 | documents done uvarint | the last one's ID |
+type indexJob struct {
+	r *Tasks
+	v *placement.View
+	c *placement.Collection
+	x *placement.Index
 }
 
-// ledHere are the groups that this node leads, among some.
-func (r *Tasks) ledHere(among []placement.GroupID) (led []placement.GroupID) {
-	for _, id := range among {
-		if g, ok := r.Opts.Groups.Group(id); ok {
-			if leader, _, known := g.Leader(); known && leader == r.Opts.Self {
-				led = append(led, id)
-			}
-		}
-	}
-	return led
+// IndexJobs lists the index builds.
+func (r *Tasks) IndexJobs(v *placement.View) []jobs.Job {
+	return indexJobs(v, func(x *placement.Index) bool { return len(x.Building) > 0 },
+		func(c *placement.Collection, x *placement.Index) jobs.Job { return indexJob{r, v, c, x} })
 }
 
-// BuildUniqueOnce is one round of BuildUnique.
-func (r *Tasks) BuildUniqueOnce(ctx context.Context, v *placement.View) {
-	type part struct {
-		c  *placement.Collection
-		x  *placement.Index
-		id placement.GroupID
+func (j indexJob) Spec() jobs.Spec {
+	spec := jobs.Spec{
+		ID: fmt.Sprint("index-", j.x.ID), Collection: j.c.Name, Description: "build index " + j.x.Spec.Name,
+		Groups: router.GroupIDs(j.v), Revision: fmt.Sprint(j.x.CreatedAt), Rest: 1,
 	}
-	var parts []part
-	for i := range v.Collections {
-		c := &v.Collections[i]
-		for j := range c.Indexes {
-			if x := &c.Indexes[j]; x.Holds() && len(x.Unheard) == 0 && !c.Dropping() {
-				for _, id := range r.ledHere(x.Building) {
-					parts = append(parts, part{c, x, id})
-				}
-			}
-		}
+	if j.x.Holds() {
+		spec.SaveEvery = buildSaveEvery
 	}
-	r.Parallel(len(parts), func(i int) {
-		p := parts[i]
-		g, _ := r.Opts.Groups.Group(p.id)
-		if b, err := g.IndexProgress(p.c.ID, p.x.ID); err != nil || !b.Built || b.Epoch < p.x.Epoch {
-			return // the group builds its own index first, and hears that writes take values
-		}
-		b := &uniqueBuild{r: r, g: g, group: p.id, c: p.c, x: p.x}
-		if err := b.run(ctx); err != nil && ctx.Err() == nil {
-			r.Log.Debug("an index is not built yet", "collection", p.c.Name, "index", p.x.Spec.Name, "group", p.id, "error", err)
-		}
-	})
+	return spec
+}
+
+func (j indexJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte) (next []byte, done bool, err error) {
+	g, _, err := j.r.replica(run.Group)
+	if err != nil {
+		return nil, false, err
+	}
+	local, err := g.IndexProgress(j.c.ID, j.x.ID)
+	switch {
+	case fsm.ErrNoIndex(err):
+		run.Wait(api.JobWaiting, buildPoll)
+	case err != nil:
+		return nil, false, err
+	case !slices.Contains(j.x.Building, run.Group):
+		run.Progress(local.Documents, local.Documents)
+		run.Wait(api.JobIdle, time.Second)
+	case !j.x.Holds():
+		run.Progress(local.Done, local.Documents)
+		run.Wait(api.JobRunning, buildPoll)
+	case !local.Built || len(j.x.Unheard) > 0 || local.Epoch < j.x.Epoch: // until all writes maintain the entries
+		run.Progress(local.Done/2, local.Documents) // each phase counts half
+		run.Wait(api.JobRunning, buildPoll)
+	default:
+		b := &uniqueBuild{r: j.r, g: g, group: run.Group, c: j.c, x: j.x}
+		return b.step(ctx, run, checkpoint, local.Documents)
+	}
+	return checkpoint, false, nil
+}
+
+func (j indexJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
+	if e := j.r.DropIndex(ctx, j.c.Name, j.x.Spec.Name); e != nil {
+		return "", e
+	}
+	return fmt.Sprintf("index %s of %s was dropped", j.x.Spec.Name, j.c.Name), nil
 }
 
 // uniqueBuild builds a unique or global index in one group.
@@ -126,46 +128,36 @@ type claimed struct {
 	held []unique.Held
 }
 
-func (b *uniqueBuild) run(ctx context.Context) error {
-	if err := b.settle(ctx); err != nil {
-		return err
+// step gives the values of the next documents their entries.
+func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte, total uint64) (next []byte, done bool, err error) {
+	if len(checkpoint) < 2 || checkpoint[0] != 1 {
+		return []byte{1, 0}, false, b.settle(ctx)
+	}
+	before, n := binary.Uvarint(checkpoint[1:])
+	if n <= 0 {
+		return nil, false, nil // damaged: the build starts again
 	}
 	set := unique.SetOf(&placement.Collection{ID: b.c.ID, Name: b.c.Name, Indexes: []placement.Index{*b.x}})
-	for after, more := "", true; more && !mutant.On(mutant.UniqueUnread); {
-		begin := time.Now()
-		var docs []claimed
-		var last string
-		var rest bool
-		whole, err := b.g.Wholly(func() (err error) { docs, last, rest, err = b.next(ctx, set, after); return err })
-		if err != nil {
-			return err
-		}
-		if !whole { // a partition was about to go, and comes back as long as this index is built
-			if !router.Pause(ctx, keepIdle) {
-				return ctx.Err()
-			}
-			continue
-		}
-		why, err := b.claim(ctx, set, docs)
-		if err != nil {
-			return err
-		}
-		if why != "" {
-			return b.tell(ctx, placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}})
-		}
-		if after, more = last, rest; more && !router.Pause(ctx, claimRest*time.Since(begin)) {
-			return ctx.Err()
-		}
+	var batch claimBatch
+	whole, err := b.g.Wholly(func() (err error) { batch, err = b.next(ctx, set, string(checkpoint[1+n:])); return err })
+	if err != nil || !whole { // a partition was about to move, and comes back while this index is built
+		run.Wait(api.JobWaiting, buildPoll)
+		return checkpoint, false, err
 	}
-	return b.tell(ctx, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}})
-}
-
-func (b *uniqueBuild) tell(ctx context.Context, c placement.Command) error {
-	result, err := b.r.Opts.Placement.Propose(ctx, c)
-	if err == nil {
-		err = result.Err()
+	if mutant.On(mutant.UniqueUnread) {
+		batch = claimBatch{}
 	}
-	return err
+	why, err := b.claim(ctx, set, batch.docs)
+	switch {
+	case err != nil:
+		return nil, false, err
+	case why != "":
+		return nil, true, b.r.propose(ctx, placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}})
+	case !batch.more:
+		return nil, true, b.r.propose(ctx, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}})
+	}
+	run.Progress(min((total+before+batch.read)/2, total), total)
+	return append(binary.AppendUvarint([]byte{1}, before+batch.read), batch.last...), false, nil
 }
 
 // settle waits until what was about to write when the group heard of the index has ended: it
@@ -183,36 +175,43 @@ func (b *uniqueBuild) settle(ctx context.Context) error {
 		if !slices.ContainsFunc(f.Undecided, func(o txn.Open) bool { return slices.Contains(first, o) }) {
 			return nil
 		}
-		if !router.Pause(ctx, keepIdle) {
+		if !router.Pause(ctx, buildPoll) {
 			return ctx.Err()
 		}
 	}
 }
 
-// next reads documents behind one, with what they hold. rest says that there are others.
-func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (docs []claimed, last string, rest bool, err error) {
+// claimBatch is the documents of one step.
+type claimBatch struct {
+	docs []claimed // those that have values
+	read uint64
+	last string
+	more bool
+}
+
+// next reads the documents after an ID.
+func (b *uniqueBuild) next(ctx context.Context, set *unique.Set, after string) (batch claimBatch, err error) {
 	s, err := b.g.Snapshot(ctx, 0, fsm.Footprint{Ranges: []fsm.Range{{Collection: b.c.ID}}})
 	if err != nil {
-		return nil, "", false, err
+		return batch, err
 	}
 	defer s.Close()
-	looked, size, values := 0, 0, 0
-	last = after
+	size, values := 0, 0
 	err = s.Iterate(0, after, false, func(d api.Document) bool {
-		if rest = looked >= claimDocuments || size >= claimBytes || values >= claimValues; rest {
+		if batch.more = batch.read >= claimDocuments || size >= claimBytes || values >= claimValues; batch.more {
 			return false
 		}
-		looked++
+		batch.read++
 		size += len(d.Body)
-		last = d.ID
+		batch.last = d.ID
 		if held := set.Values(d.ID, d.Body); len(held) > 0 {
-			docs = append(docs, claimed{d.ID, hlc.Timestamp(d.UpdatedAt), bytes.Clone(d.Body), held})
+			batch.docs = append(batch.docs, claimed{d.ID, hlc.Timestamp(d.UpdatedAt), bytes.Clone(d.Body), held})
 			size += 64 * len(held)
 			values += len(held)
 		}
 		return true
 	})
-	return docs, last, rest, err
+	return batch, err
 }
 
 var errBusyDocuments = errors.New("others write the documents all the time")
@@ -263,7 +262,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 			return fmt.Sprintf("%s is held by %s and by %s", set.Text(value.Constraint, twice.body), router.ShowID(other), router.ShowID(twice.id)), nil
 		}
 		if !p.Wait(ctx, b.r.Opts.Patience) {
-			return "", cmp.Or(ctx.Err(), errBusyDocuments) // the build begins anew
+			return "", cmp.Or(ctx.Err(), errBusyDocuments) // the step is repeated
 		}
 		if all, err = b.again(ctx, set, all); err != nil {
 			return "", err

@@ -352,7 +352,8 @@ func TestBuildGivesUpLoudly(t *testing.T) {
 	g, _ := r.Opts.Groups.Group(group)
 	b := &uniqueBuild{r: Component[*Tasks](r), g: g, group: group, c: coll, x: x}
 	set := unique.SetOf(&placement.Collection{ID: coll.ID, Name: coll.Name, Indexes: []placement.Index{*x}})
-	docs, _, _, err := b.next(t.Context(), set, "")
+	batch, err := b.next(t.Context(), set, "")
+	docs := batch.docs
 	if err != nil || len(docs) == 0 {
 		t.Fatalf("%d documents, %v", len(docs), err)
 	}

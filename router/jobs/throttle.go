@@ -1,0 +1,72 @@
+package jobs
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// throttleWindow is the shortest period over which foreground latency is averaged.
+	throttleWindow = 100 * time.Millisecond
+	// slowdown is the factor by which latency may exceed its baseline before jobs back off.
+	slowdown = 2
+	// minPressure and maxPressure bound the extra rest, as a multiple of a step's duration.
+	minPressure, maxPressure = 0.5, 4
+	// maxRest bounds one rest: a long step has mostly waited.
+	maxRest = time.Second
+)
+
+// Throttle makes the jobs of a node back off while its clients' requests are slower than usual. It samples
+// only when a job calls it, so it needs no timer.
+//
+// The extra rest doubles in each window whose mean latency is too high, and halves in every other window.
+// It is bounded, so a job always finishes.
+type Throttle struct {
+	// Foreground returns the number of requests served so far, and the sum of their durations.
+	Foreground func() (requests, micros uint64)
+
+	mu               sync.Mutex // guards what follows
+	sampled          time.Time
+	requests, micros uint64
+	baseline         float64 // mean latency in µs
+	pressure         float64
+}
+
+// Rest returns the pause after a step. least is the multiple of the step's duration that the job rests
+// even on an idle node.
+func (t *Throttle) Rest(step time.Duration, least float64) time.Duration {
+	if t != nil {
+		least += t.sample()
+	}
+	return min(time.Duration(least*float64(step)), maxRest)
+}
+
+func (t *Throttle) sample() (pressure float64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	window := time.Since(t.sampled)
+	if window < throttleWindow {
+		return t.pressure
+	}
+	requests, micros := t.Foreground()
+	slow := false
+	if requests > t.requests {
+		mean := float64(micros-t.micros) / float64(requests-t.requests)
+		switch {
+		case t.baseline == 0 || window > 5*maxRest: // no job has competed for most of the window
+			t.baseline = mean
+		case mean < t.baseline:
+			t.baseline += (mean - t.baseline) / 4
+		default: // slowly, for a workload that has become heavier by itself
+			t.baseline += (mean - t.baseline) / 1024
+		}
+		slow = mean > slowdown*t.baseline
+	}
+	t.sampled, t.requests, t.micros = time.Now(), requests, micros
+	if slow {
+		t.pressure = min(max(2*t.pressure, minPressure), maxPressure)
+	} else if t.pressure /= 2; t.pressure < minPressure {
+		t.pressure = 0
+	}
+	return t.pressure
+}
