@@ -16,14 +16,6 @@ func (s *Session) Database() pipeline.Database { return database{s} }
 
 type database struct{ *Session }
 
-func (d database) Document(ctx context.Context, collection, id string) (*api.Document, error) {
-	docs, err := (&backend{s: d.Session}).Get(ctx, collection, []string{id}, 0)
-	if err != nil {
-		return nil, err
-	}
-	return docs[0], nil
-}
-
 func (d database) EnsureCollection(ctx context.Context, name string, o api.CollectionOptions) error {
 	b := &backend{s: d.Session}
 	_, err := b.CreateCollection(ctx, &api.CreateCollectionRequest{Name: name, Options: o, RequestID: b.NewRequestID()})

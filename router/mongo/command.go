@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/running"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // call is one command that runs.
@@ -28,60 +28,9 @@ type call struct {
 
 	scope   auth.Scope      // the user's permissions when the command began
 	engine  *engine.Session // of the user
-	own     *client.DB      // of who asks; nil: not needed yet
 	session session
-	at      client.Timestamp // at which the command reads; 0: the newest
-	reads   []string         // the collections that its cursor reads; an empty name stands for all
-}
-
-// connect gives the client of who asks.
-func (c *call) connect(ctx context.Context) (db *client.DB, err error) {
-	if c.own == nil {
-		c.own, err = c.s.o.Connect(ctx)
-	}
-	return c.own, err
-}
-
-// administering are the commands that change the catalog, or others' work.
-var administering = map[string]bool{
-	"create": true, "collMod": true, "drop": true, "dropDatabase": true, "createIndexes": true, "dropIndexes": true, "deleteIndexes": true, "killOp": true,
-}
-
-// administers says that the command may change the catalog, other than by a first write.
-func (c *call) administers() bool {
-	return administering[c.of] || c.of == "aggregate" && writesOut(c.get("pipeline"))
-}
-
-// administer has the command go on with the client that the audit log knows the address of. The returned
-// function ends that: it shows the usual client the new catalog, which the user's next command expects.
-func (c *call) administer(ctx context.Context) (end func(), err error) {
-	usual, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	db, err := c.s.o.Administer(ctx)
-	if err != nil || db == usual {
-		return func() {}, err
-	}
-	// A client whose refresh fails hears of the catalog a moment later.
-	_ = db.Refresh(ctx)
-	c.own = db
-	return func() {
-		c.own = usual
-		_ = usual.Refresh(ctx)
-	}, nil
-}
-
-// perform runs a command with the client that it needs.
-func (c *call) perform(ctx context.Context, cmd *command, r *reply) error {
-	if c.administers() {
-		end, err := c.administer(ctx)
-		if err != nil {
-			return err
-		}
-		defer end()
-	}
-	return cmd.run(ctx, c, r)
+	at      hlc.Timestamp // at which the command reads; 0: the newest
+	reads   []string      // the collections that its cursor reads; an empty name stands for all
 }
 
 // command is what there is under one name.
@@ -220,7 +169,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		err = c.readPast(ctx)
 	}
 	if err == nil {
-		err = c.perform(ctx, cmd, r)
+		err = cmd.run(ctx, c, r)
 	}
 	if err == nil {
 		c.token(r)
@@ -242,19 +191,6 @@ func (c *call) checkCommon(cmd *command) error {
 		return err
 	}
 	return c.checkWriteConcern(cmd)
-}
-
-// collection is the command's own, whose name is its first field.
-func (c *call) collection(ctx context.Context) (*client.Collection, error) {
-	name, err := c.target()
-	if err != nil {
-		return nil, err
-	}
-	db, err := c.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return db.Collection(name), nil
 }
 
 // target is the name that the command's collection has here.

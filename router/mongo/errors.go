@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
@@ -224,9 +223,6 @@ func wordOf(err error) *Error {
 
 // apiError returns the engine's error in the chain of err, or nil.
 func apiError(err error) *api.Error {
-	if e, ok := errors.AsType[*client.Error](err); ok {
-		return &api.Error{Code: e.Code, Message: e.Message, Version: e.Version, Mongo: uint32(e.Mongo)}
-	}
 	e, _ := errors.AsType[*api.Error](err)
 	return e
 }

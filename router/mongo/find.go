@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
@@ -36,18 +35,6 @@ func init() {
 // options are those of the command's expressions.
 func (c *call) options() query.Options {
 	return query.Options{Foreign: true, Now: now(), Let: c.get("let"), Collation: c.get("collation")}
-}
-
-// collated are the options that all queries of a command take.
-func (c *call) collated() []client.ReadOption {
-	opts := []client.ReadOption{client.Foreign(), client.Within(c.run.ID())}
-	if v := c.get("collation"); v != nil {
-		opts = append(opts, client.Collation(v))
-	}
-	if c.at != 0 {
-		opts = append(opts, client.AtTimestamp(c.at))
-	}
-	return opts
 }
 
 // query returns what all queries of a command have in common.

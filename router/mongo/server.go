@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router/auth"
@@ -31,12 +30,6 @@ func (noLogger) Warn(string, ...any)  {}
 type Options struct {
 	// Engine runs the commands.
 	Engine *engine.Engine
-	// Connect gives the client of the user that the context names (auth.UserOf). The server
-	// does not close it.
-	Connect func(context.Context) (*client.DB, error)
-	// Administer is Connect for commands that change the catalog. Its client tells the audit log where the
-	// user is connected. Nil: Connect.
-	Administer func(context.Context) (*client.DB, error)
 	// Logins check passwords. Nil: there are no users.
 	Logins *auth.Logins
 	Logger Logger
@@ -84,9 +77,6 @@ type Observation struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Administer == nil {
-		o.Administer = o.Connect
-	}
 	if o.MaxConns <= 0 {
 		o.MaxConns = 4096
 	}

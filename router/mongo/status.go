@@ -214,13 +214,9 @@ func runListCommands(_ context.Context, _ *call, r *reply) error {
 
 // runUsersInfo lists the cluster's users, or one by name. Their roles are the cluster's.
 func runUsersInfo(ctx context.Context, c *call, r *reply) error {
-	db, err := c.connect(ctx)
-	if err != nil {
-		return err
-	}
-	users, _, err := db.Users(ctx)
-	if err != nil {
-		return err
+	access, e := c.engine.Access(ctx, &api.AccessRequest{Change: api.AccessList})
+	if e != nil {
+		return e
 	}
 	wanted := c.list[0].value
 	name, one := wanted.Str()
@@ -231,7 +227,7 @@ func runUsersInfo(ctx context.Context, c *call, r *reply) error {
 	}
 	r.array("users")
 	n := 0
-	for _, u := range users {
+	for _, u := range access.Users {
 		if one && u.Name != name {
 			continue
 		}

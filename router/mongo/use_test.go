@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine"
@@ -97,7 +96,7 @@ func TestNamespaces(t *testing.T) {
 
 // TestTooLargeTransaction: drivers' programs learn by a code that a transaction has too many documents.
 func TestTooLargeTransaction(t *testing.T) {
-	if e := wordOf(&client.Error{Code: api.CodeTooManyItems}); CodeName(e.Code) != "TransactionTooLarge" {
+	if e := wordOf(&api.Error{Code: api.CodeTooManyItems}); CodeName(e.Code) != "TransactionTooLarge" {
 		t.Errorf("%+v", e)
 	}
 }

@@ -17,9 +17,7 @@ func (n *Node) serveMongo() {
 	}
 	log := n.log.Named("mongo")
 	n.mongo = mongo.NewServer(mongo.Options{
-		Engine:     n.engine,
-		Connect:    n.own.get,
-		Administer: n.own.administer,
+		Engine: n.engine,
 		Admit: func(nc net.Conn) error {
 			if no := n.admit(nc); no != nil {
 				return no
