@@ -122,6 +122,14 @@ func List[T any](c *Codec, list *[]T, minBytes, limit int, visit func(*Codec, *T
 	}
 }
 
+// Optional reports whether the last field is present, and allocates it for a decoder.
+func Optional[T any](c *Codec, v **T) bool {
+	if c.decoding && len(c.in.B) > 0 {
+		*v = new(T)
+	}
+	return *v != nil
+}
+
 // Custom visits a value whose encoding another package defines.
 func Custom[T any](c *Codec, v *T, write func([]byte, *T) []byte, read func(*txn.Reader) T) {
 	if c.decoding {

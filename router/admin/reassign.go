@@ -2,14 +2,11 @@ package admin
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/jobs/tasks"
 )
 
 // Reassign has the map and the shard groups agree after a recovery (placement/reassign.go). Each call
@@ -22,7 +19,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 	}
 	held := map[placement.GroupID]*placement.Holdings{}
 	for _, id := range router.GroupIDs(v) {
-		if held[id], err = r.holdings(ctx, v, id); err != nil {
+		if held[id], err = r.tasks.Holdings(ctx, v, id); err != nil {
 			return false, nil, err
 		}
 	}
@@ -54,7 +51,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 				continue // nobody removes anything before the owner serves
 			}
 			agreed = false
-			if err := tasks.ProposeMoveSteps(ctx, r.Router, id, false, steps); err != nil {
+			if err := r.tasks.ProposeMoveSteps(ctx, id, steps); err != nil {
 				return false, nil, err
 			}
 		}
@@ -83,34 +80,4 @@ func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID,
 		return []fsm.Command{step(fsm.Move{Number: v.NextMove, Fence: &fsm.MoveFence{To: v.Owners[p]}})}
 	}
 	return []fsm.Command{step(fsm.Move{Discard: discard})}
-}
-
-// holdings asks the leader of a group.
-func (r *Service) holdings(ctx context.Context, v *placement.View, id placement.GroupID) (h *placement.Holdings, err error) {
-	e := r.OnLeader(ctx, v, id, false, router.Subject{},
-		func(ctx context.Context, g router.Group) (err error) {
-			h, err = tasks.HoldingsHere(ctx, g)
-			return err
-		},
-		func(ctx context.Context, node placement.NodeID) error {
-			answer, err := r.Call(ctx, node, api.KindGroupMove, append(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(id)), tasks.AskHoldings), 0)
-			if err == nil {
-				h, err = decodeHoldings(answer)
-			}
-			return err
-		})
-	if e != nil {
-		return nil, e
-	}
-	return h, nil
-}
-
-func decodeHoldings(b []byte) (*placement.Holdings, error) {
-	d := router.ReadPeer(b)
-	h := &placement.Holdings{Epoch: placement.Epoch(d.Uvarint()), LastMove: d.Uvarint(), Partitions: map[placement.PartitionID]placement.Holding{}}
-	for range d.Count(3, placement.MaxPartitions) {
-		p := placement.PartitionID(d.Uvarint32())
-		h.Partitions[p] = placement.Holding{Held: placement.Held(d.U8()), Number: d.Uvarint()}
-	}
-	return h, d.End()
 }

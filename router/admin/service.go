@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/jobs/tasks"
 )
 
 // ServiceOptions are the parts of a node that administrative requests need. A request whose part is nil
@@ -19,15 +20,16 @@ type ServiceOptions struct {
 // Service runs administrative requests: status, membership, consistency checks and debug reports.
 type Service struct {
 	*router.Router
-	auth *auth.Authorizer
-	opts ServiceOptions
+	auth  *auth.Authorizer
+	tasks *tasks.Tasks
+	opts  ServiceOptions
 
 	markCall *router.LeaderCall[*markRequest, markResponse]
 }
 
 // NewService returns the service of a node, and registers its peer requests.
-func NewService(r *router.Router, a *auth.Authorizer, o ServiceOptions) *Service {
-	s := &Service{Router: r, auth: a, opts: o}
+func NewService(r *router.Router, a *auth.Authorizer, t *tasks.Tasks, o ServiceOptions) *Service {
+	s := &Service{Router: r, auth: a, tasks: t, opts: o}
 	s.markCall = router.NewLeaderCall(r, api.KindGroupMark, markLocal)
 	r.Handle(api.KindGroupFindings, s.serveFindings)
 	return s

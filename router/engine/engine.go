@@ -46,6 +46,7 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
+	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
 	held         atomic.Int64       // how many transactions the sessions hold
 	contention   session.Contention // of the transactions that this node runs
 	interactives interactives
@@ -67,8 +68,8 @@ func New(o Options) *Engine {
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Reads, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
-	e.Admin = admin.NewService(r, e.Auth, o.Admin)
-	r.Handle(api.KindGroupIndexes, e.serveProgress)
+	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
+	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	return e
 }
 

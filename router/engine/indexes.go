@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 	"time"
 
@@ -45,18 +44,18 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	}
 	ctx, stop := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(progressPatience, 3))
 	defer stop()
+	var ids []placement.IndexID
+	for i := range c.Indexes {
+		ids = append(ids, c.Indexes[i].ID)
+	}
 	parts := make([][]api.IndexProgress, len(v.Groups))
 	r.Parallel(len(v.Groups), func(i int) {
 		group := v.Groups[i].ID
-		e := r.OnLeader(ctx, v, group, false, router.Subject{Collection: req.Collection},
-			func(_ context.Context, g router.Group) error { parts[i] = progressHere(g, group, c); return nil },
-			func(ctx context.Context, node placement.NodeID) (err error) {
-				parts[i], err = r.askProgress(ctx, node, group, c)
-				return err
-			})
+		part, e := r.progress.Do(ctx, v, router.Subject{Collection: req.Collection}, &progressRequest{group, c.ID, ids})
 		if e != nil {
-			parts[i] = []api.IndexProgress{{Group: uint32(group), Error: e.Message}}
+			part = &api.IndexesReply{Groups: []api.IndexProgress{{Group: uint32(group), Error: e.Message}}}
 		}
+		parts[i] = part.Groups
 	})
 	reply.Groups = slices.Concat(parts...)
 	for i := range reply.Groups {
@@ -71,51 +70,33 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	return reply, nil
 }
 
-// progressHere is how far a replica here is with a collection's indexes.
-func progressHere(g router.Group, group placement.GroupID, c *placement.Collection) (all []api.IndexProgress) {
-	for i := range c.Indexes {
-		id := c.Indexes[i].ID
-		one := api.IndexProgress{Index: uint32(id), Group: uint32(group)}
-		p, err := g.IndexProgress(c.ID, id)
+// progressRequest reads how far one group has built some indexes.
+type progressRequest struct {
+	group      placement.GroupID
+	collection placement.CollectionID
+	indexes    []placement.IndexID
+}
+
+func (q *progressRequest) GroupID() placement.GroupID { return q.group }
+
+func (q *progressRequest) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &q.group)
+	router.Uvarint(c, &q.collection)
+	router.List(c, &q.indexes, 1, api.MaxIndexes, router.Uvarint)
+}
+
+func serveProgress(_ context.Context, g router.Group, q *progressRequest) (*api.IndexesReply, error) {
+	reply := new(api.IndexesReply)
+	for _, id := range q.indexes {
+		one := api.IndexProgress{Index: uint32(id), Group: uint32(q.group)}
+		p, err := g.IndexProgress(q.collection, id)
 		if err == nil {
 			one.Built, one.Documents, one.Done, one.Traits = p.Built, p.Documents, p.Done, uint32(p.Traits)
-		} else if !fsm.ErrNoIndex(err) { // it will hear of the index in a moment
+		} else if !fsm.ErrNoIndex(err) { // the group is about to learn of the index
 			one.Error = err.Error()
 		}
-		all = append(all, one)
+		reply.Groups = append(reply.Groups, one)
 	}
-	return all
-}
-
-// askProgress has another node tell it. The request is
-//
-//	version u8 = 1 | group, collection uvarint | number of indexes, index uvarint …
-//
-// and the answer an IndexesReply.
-func (r *Engine) askProgress(ctx context.Context, node placement.NodeID, group placement.GroupID, c *placement.Collection) ([]api.IndexProgress, error) {
-	b := binary.AppendUvarint([]byte{router.PeerVersion}, uint64(group))
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.ID)), uint64(len(c.Indexes)))
-	for i := range c.Indexes {
-		b = binary.AppendUvarint(b, uint64(c.Indexes[i].ID))
-	}
-	body, err := r.Call(ctx, node, api.KindGroupIndexes, b, 0)
-	if err != nil {
-		return nil, err
-	}
-	var reply api.IndexesReply
-	err = api.Decode(body, &reply)
-	return reply.Groups, err
-}
-
-func (r *Engine) serveProgress(_ context.Context, body []byte) ([]byte, error) {
-	d := router.ReadPeer(body)
-	group := placement.GroupID(d.Uvarint32())
-	c := &placement.Collection{ID: placement.CollectionID(d.Uvarint32())}
-	c.Indexes = make([]placement.Index, d.Count(1, api.MaxIndexes))
-	for i := range c.Indexes {
-		c.Indexes[i].ID = placement.IndexID(d.Uvarint32())
-	}
-	return r.AtLeader(group, router.Malformed(d.End(), "question for indexes"), func(g router.Group) ([]byte, error) {
-		return api.Append(nil, &api.IndexesReply{Groups: progressHere(g, group, c)}), nil
-	})
+	return reply, nil
 }

@@ -2,7 +2,6 @@ package tasks
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -294,7 +293,7 @@ func (c *carrier) awaitTarget(ctx context.Context) error {
 		if v.BuildsValues() {
 			err = api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
 		} else {
-			err = ProposeMoveSteps(ctx, c.r.Router, c.m.To, true, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
+			err = c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
 		}
 		if err == nil {
 			return nil
@@ -381,7 +380,7 @@ func (c *carrier) rows(ctx context.Context, last *fsm.MoveState) (more bool, err
 	if len(commands) == 0 {
 		return more, nil
 	}
-	return more, ProposeMoveSteps(ctx, c.r.Router, c.m.To, false, commands)
+	return more, c.r.ProposeMoveSteps(ctx, c.m.To, commands)
 }
 
 func (c *carrier) command(x *fsm.Move) fsm.Command {
@@ -390,143 +389,5 @@ func (c *carrier) command(x *fsm.Move) fsm.Command {
 }
 
 func (c *carrier) send(ctx context.Context, x *fsm.Move) error {
-	return ProposeMoveSteps(ctx, c.r.Router, c.m.To, false, []fsm.Command{c.command(x)})
-}
-
-// ProposeMoveSteps has the target's leader take steps, here or there. With only, it says whether it could
-// take the one step, MoveFinish.
-//
-//	request | version u8 | group uvarint | only u8 = 0 or 1 | entry of the commands |
-//	answer  | version u8 | refusal, if there is one |
-//
-// With 2 the request ends there, and asks what the group has (reassign.go).
-func ProposeMoveSteps(ctx context.Context, r *router.Router, group placement.GroupID, only bool, commands []fsm.Command) error {
-	v := r.Opts.Placement.View()
-	var refusal error
-	e := r.OnLeader(ctx, v, group, false, router.Subject{},
-		func(ctx context.Context, g router.Group) (err error) {
-			refusal, err = stepsHere(ctx, g, only, commands)
-			return err
-		},
-		func(ctx context.Context, node placement.NodeID) error {
-			body := append(binary.AppendUvarint([]byte{router.PeerVersion}, uint64(group)), router.BoolByte(only))
-			body, err := fsm.AppendEntry(body, commands)
-			if err != nil {
-				return err
-			}
-			answer, err := r.Call(ctx, node, api.KindGroupMove, body, 0)
-			if err != nil {
-				return err
-			}
-			refusal = nil
-			if len(answer) > 1 {
-				var no api.Error
-				if err := api.Decode(answer[1:], &no); err != nil {
-					return err
-				}
-				refusal = &no
-			}
-			return nil
-		})
-	if e != nil {
-		return e
-	}
-	return refusal
-}
-
-// stepsHere takes steps of a move in a group that is led here. A refusal is an answer.
-func stepsHere(ctx context.Context, g router.Group, only bool, commands []fsm.Command) (refusal, err error) {
-	if only {
-		machine, ok := router.MachineOf(g)
-		if !ok || len(commands) != 1 || commands[0].Move == nil || commands[0].Move.Finish == nil {
-			return api.Refuse(api.CodeBadRequest, "no question about a partition's move"), nil
-		}
-		if lacks := machine.Lacks(&commands[0].Move.Finish.State); lacks != "" {
-			return api.Refuse(api.CodeUnavailable, "%s", lacks), nil
-		}
-		return nil, nil
-	}
-	for _, o := range g.ProposeMany(ctx, commands) {
-		if o.Err != nil {
-			return nil, o.Err
-		}
-		if no := moveRefusal(&o.Result); no != nil {
-			return no, nil
-		}
-	}
-	return nil, nil
-}
-
-// serveMove serves KindGroupMove.
-func (r *Tasks) serveMove(ctx context.Context, body []byte) ([]byte, error) {
-	d := router.ReadPeer(body)
-	id, asked := placement.GroupID(d.Uvarint32()), d.U8()
-	if asked == AskHoldings {
-		return r.AtLeader(id, router.Malformed(d.End(), "question for partitions"), func(g router.Group) ([]byte, error) {
-			h, err := HoldingsHere(ctx, g)
-			if err != nil {
-				return nil, err
-			}
-			return appendHoldings([]byte{router.PeerVersion}, h), nil
-		})
-	}
-	only, err := asked == 1, d.Err()
-	var commands []fsm.Command
-	if err == nil {
-		commands, err = fsm.DecodeEntry(d.B)
-	}
-	if err == nil && slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Move == nil }) {
-		err = errors.New("they are none of a move")
-	}
-	return r.AtLeader(id, router.Malformed(err, "steps"), func(g router.Group) ([]byte, error) {
-		r.learnMap(ctx, commands)
-		refusal, err := stepsHere(ctx, g, only, commands)
-		if err != nil {
-			return nil, err
-		}
-		answer := []byte{router.PeerVersion}
-		var no *api.Error
-		if errors.As(refusal, &no) {
-			answer = api.Append(answer, no)
-		}
-		return answer, nil
-	})
-}
-
-// learnMap fetches the map that an activation names, if this node lacks it. A follower of the
-// placement group hears of a commit only with the next entry. Until then this node would send
-// the partition's clients back to the source.
-func (r *Tasks) learnMap(ctx context.Context, commands []fsm.Command) {
-	known := r.Opts.Placement.View().Epoch
-	if slices.ContainsFunc(commands, func(c fsm.Command) bool { return c.Move.Activate != nil && c.Move.Activate.Epoch > known }) {
-		ctx, cancel := context.WithTimeout(ctx, router.MoveGap)
-		defer cancel()
-		_, _ = r.Opts.Placement.Refresh(ctx) // the activation does not depend on it
-	}
-}
-
-// AskHoldings is in a request of kind KindGroupMove that asks for a group's holdings. The answer is
-//
-//	version u8 | epoch, last move uvarint | n uvarint | that many: partition uvarint, held u8, number uvarint |
-const AskHoldings = 2
-
-// HoldingsHere is what a group has that is led here.
-func HoldingsHere(ctx context.Context, g router.Group) (*placement.Holdings, error) {
-	machine, ok := router.MachineOf(g)
-	if !ok {
-		return nil, api.Refuse(api.CodeUnavailable, "the group is not here")
-	}
-	if _, err := g.Look(ctx, []placement.CollectionID{}); err != nil { // it leads, and has applied what was answered
-		return nil, err
-	}
-	return machine.Holdings(), nil
-}
-
-func appendHoldings(b []byte, h *placement.Holdings) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(h.Epoch)), h.LastMove)
-	b = binary.AppendUvarint(b, uint64(len(h.Partitions)))
-	for p, x := range h.Partitions {
-		b = binary.AppendUvarint(append(binary.AppendUvarint(b, uint64(p)), byte(x.Held)), x.Number)
-	}
-	return b
+	return c.r.ProposeMoveSteps(ctx, c.m.To, []fsm.Command{c.command(x)})
 }

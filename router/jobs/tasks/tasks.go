@@ -32,12 +32,14 @@ type Tasks struct {
 
 	turns   chan struct{} // turn.node
 	carried sync.Map      // the numbers of the moves that this node is copying
+
+	moveCall *router.LeaderCall[*moveRequest, moveResponse]
 }
 
 // New registers the jobs and their peer requests.
 func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, reads *exec.Executor, writes *mutate.Writer, o Options) *Tasks {
 	t := &Tasks{Router: r, Options: o, commits: commits, reads: reads, writes: writes, throttle: runner.Throttle, turns: make(chan struct{}, 1)}
-	r.Handle(api.KindGroupMove, t.serveMove)
+	t.moveCall = router.NewLeaderCall(r, api.KindGroupMove, t.serveMove)
 	runner.Register("index", t.IndexJobs)
 	runner.Register("move", t.moveJobs)
 	if o.TimeOfDay != nil {
