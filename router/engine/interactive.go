@@ -186,7 +186,7 @@ func (s *Session) BeginInteractive(ctx context.Context, id OperationID, reads bo
 	t := &Interactive{ID: id, table: ts, busy: make(chan struct{}, 1)}
 	last, byClock := ts.latest(id.Key), mutant.On(mutant.SnapshotByClock)
 	t.strict = reads && (last != nil && last.invalidated.Load() || byClock)
-	options := session.Options{Timeout: InteractiveTimeout, CheckUnique: true, Label: label}
+	options := session.Options{Timeout: InteractiveTimeout, CheckUnique: true, Label: string(label)}
 	// Writes read too: their results say what matched.
 	if !byClock && (reads || !mutant.On(mutant.FirstWriteByClock)) {
 		var err error

@@ -144,7 +144,7 @@ func (tx *Tx) readUniqueLocked(ctx context.Context) error {
 // requestLocked builds the commit request. Its first write determines the coordinator partition.
 func (tx *Tx) requestLocked() api.CommitRequest {
 	req := api.CommitRequest{
-		ID: tx.id, Born: uint64(tx.born), Attempt: tx.attempt, Locked: tx.locksLocked() > 0, Label: tx.opts.Label,
+		ID: tx.id, Born: uint64(tx.born), Attempt: tx.attempt, Locked: tx.locksLocked() > 0, Label: []byte(tx.opts.Label),
 		TimeoutMillis: uint32(min(tx.remaining(), 10*time.Second).Milliseconds()),
 	}
 	if tx.lockedCollectionLocked() {

@@ -38,7 +38,7 @@ type Options struct {
 	// Attempt counts from 1 for a caller of Begin that retries by itself. Later attempts avoid conflicts better.
 	Attempt uint32
 	// Label identifies the transaction in its change events.
-	Label []byte
+	Label string
 	// CheckUnique reports a duplicate unique value at the write, which fails the transaction.
 	CheckUnique bool
 }

@@ -162,7 +162,7 @@ func TestCoordinatorFirst(t *testing.T) {
 
 // TestWriteOrderAndPaths: the commit request has what change events need, also of puts that were merged.
 func TestWriteOrderAndPaths(t *testing.T) {
-	tx := Begin(offline{}, Options{Label: []byte("l")})
+	tx := Begin(offline{}, Options{Label: "l"})
 	for _, w := range [][3]string{
 		{"c", "updated", "a\x00"}, {"d", "replaced", ""}, {"c", "updated", "ba\x00"}, {"c", "updated", "a\x00"},
 		{"d", "replaced", "a\x00"}, {"c", "pipeline", api.UnknownPaths}, {"c", "pipeline", "a\x00"},
