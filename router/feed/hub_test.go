@@ -2,6 +2,7 @@ package feed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -189,6 +190,11 @@ func TestSubscriptionOrder(t *testing.T) {
 		}
 		if !slices.Equal(got, append(want, "end")) {
 			t.Errorf("%+v: %v", tc, got)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := s.Next(ended, 5*time.Second); !errors.Is(err, context.Canceled) {
+			t.Errorf("after the context has ended: %v", err)
 		}
 	}
 }

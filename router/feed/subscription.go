@@ -50,7 +50,7 @@ func Subscribe(ctx context.Context, req api.WatchRequest, fetch func(context.Con
 }
 
 // Next returns the next change, or nil if none arrives in time. A transient failure counts as no change.
-func (s *Subscription) Next(ctx context.Context, wait time.Duration) (*Change, *api.Error) {
+func (s *Subscription) Next(ctx context.Context, wait time.Duration) (*Change, error) {
 	end := time.Now().Add(wait)
 	for more := true; len(s.pending) == 0; {
 		left := max(time.Until(end), 0)
@@ -62,10 +62,12 @@ func (s *Subscription) Next(ctx context.Context, wait time.Duration) (*Change, *
 		more, e = s.fill(bounded, left)
 		late := bounded.Err() != nil
 		cancel()
-		if e != nil && ctx.Err() == nil && (late || transient(e.Code)) {
+		switch {
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case e != nil && (late || transient(e.Code)):
 			return nil, nil
-		}
-		if e != nil {
+		case e != nil:
 			return nil, e
 		}
 	}

@@ -272,12 +272,9 @@ func (s *streamEvents) Next(ctx context.Context) (doc.Raw, error) {
 			return nil, nil
 		}
 		s.asked = true
-		e, failed := s.feed.Next(ctx, time.Until(s.until))
-		if failed != nil {
-			return nil, failed
-		}
+		e, err := s.feed.Next(ctx, time.Until(s.until))
 		if e == nil {
-			break
+			return nil, err
 		}
 		d, err := s.document(e)
 		if d != nil || err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -67,6 +68,20 @@ func (w *mongoFeed) Client(s Session) Step {
 	}
 }
 
+// Final reads each change stream to its end, because only a change stream resumes within a transaction.
+func (w *mongoFeed) Final(ctx context.Context, db *client.DB) error {
+	for _, f := range w.followers {
+		o := history.Unknown
+		for try := 0; try < 5 && o != history.Done; try++ { // the driver may still know nodes that are gone
+			o = w.follow(ctx, f, math.MaxInt, time.Millisecond)
+		}
+		if o != history.Done {
+			return fmt.Errorf("workload mongo-feed: the change stream cannot be read at rest (%v)", o)
+		}
+	}
+	return w.feed.Final(ctx, db)
+}
+
 // follow reads a change stream behind the last event that the follower has.
 func (w *mongoFeed) follow(ctx context.Context, f *follower, most int, wait time.Duration) history.Outcome {
 	// A resume token is the place of a feed, behind a byte that says that the stream goes on.
@@ -78,6 +93,11 @@ func (w *mongoFeed) follow(ctx context.Context, f *follower, most int, wait time
 	defer stream.Close(context.WithoutCancel(ctx))
 	for range most {
 		if !stream.TryNext(ctx) {
+			// The token of an empty batch is after a whole commit, so a native feed accepts it too.
+			data, _ := stream.ResumeToken().Lookup("_data").StringValueOK()
+			if token, err := hex.DecodeString(data); err == nil && len(token) > 1 && stream.Err() == nil {
+				f.token = token[1:]
+			}
 			break
 		}
 		var e struct {
