@@ -283,6 +283,11 @@ func TestWatchWholeTransaction(t *testing.T) {
 	if err := c.Serve("n1", api.KindCommit, &api.CommitRequest{ID: id, Born: id.Time, Collections: []api.TxnCollection{of}}, new(api.CommitReply)); err != nil {
 		t.Fatal(err)
 	}
+	// A real group resolves its intents before it reports changes. These groups do not.
+	Until(t, "every group has applied the commit", func() bool {
+		docs, _, _ := c.Follow(api.ChangesRequest{Collection: "users"})
+		return len(docs) == 91
+	})
 	c.Put("n1", "users", "last", M{})
 	var page api.WatchPage
 	if err := c.Serve("n2", api.KindWatch, &api.WatchRequest{Collection: "users", From: begin.Until, MaxEvents: 10, WaitMillis: 5000}, &page); err != nil {
