@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -20,10 +21,8 @@ import (
 const (
 	// InteractiveTimeout is how long an interactive transaction may last.
 	InteractiveTimeout = time.Minute
-	// maxInteractives is how many transactions a node holds, with those that have ended lately, and
-	// maxInteractiveBytes is the size of all their reads and writes.
-	maxInteractives     = 10_000
-	maxInteractiveBytes = 256 << 20
+	// maxInteractives is how many transactions a node holds, with those that have ended lately.
+	maxInteractives = 10_000
 	// outcomeRetention is how long a node remembers the outcome of a transaction.
 	outcomeRetention = 5 * time.Minute
 )
@@ -49,7 +48,7 @@ type Interactive struct {
 	ID    OperationID
 	Began time.Time
 
-	table  *interactives
+	memory *memory.Pool
 	strict bool // it reads a consistent snapshot, which needs no validation
 	// invalidated says that it has only read, and has failed validation. The session's next one is strict.
 	invalidated atomic.Bool
@@ -61,7 +60,7 @@ type Interactive struct {
 	state     interactiveState
 	record    string        // the ID of the session record; empty: nothing was written yet
 	timestamp hlc.Timestamp // of the commit
-	bytes     int           // that tx holds; guarded by table.mu
+	bytes     int64         // charged to memory
 }
 
 func (t *Interactive) lock()   { t.busy <- struct{}{} }
@@ -91,13 +90,16 @@ func (t *Interactive) Release(ctx context.Context, failed bool) {
 	}
 }
 
-// resize notes how much the transaction holds, and reports whether that fits.
+// resize charges what the transaction holds, and reports whether that fits. The caller has acquired it.
 func (t *Interactive) resize(bytes int) bool {
-	t.table.mu.Lock()
-	defer t.table.mu.Unlock()
-	more := bytes - t.bytes
-	t.table.bytes, t.bytes = t.table.bytes+more, bytes
-	return more <= 0 || t.table.bytes <= maxInteractiveBytes
+	more := int64(bytes) - t.bytes
+	if more <= 0 {
+		t.memory.Release(-more)
+	} else if !t.memory.Try(more) {
+		return false
+	}
+	t.bytes += more
+	return true
 }
 
 // end notes the outcome, unless there is one, and frees what the transaction holds. The caller has acquired it.
@@ -122,9 +124,8 @@ func (t *Interactive) locateRecord(ctx context.Context, s *Session, collection, 
 
 // interactives are the transactions that a node holds.
 type interactives struct {
-	mu    sync.Mutex
-	of    map[string]*Interactive // guarded by mu; by OperationID.Key
-	bytes int                     // guarded by mu
+	mu sync.Mutex
+	of map[string]*Interactive // guarded by mu; by OperationID.Key
 }
 
 func (ts *interactives) latest(key string) *Interactive {
@@ -152,7 +153,7 @@ func (ts *interactives) add(t *Interactive) (*Interactive, error) {
 		return nil, t.ID.tooOld(old.ID.Number)
 	case old != nil && old.ID.Number == t.ID.Number:
 		return nil, sessionError(mongoInProgress, "Given transaction number %d does not match any in-progress transactions that may be started; it has begun already", t.ID.Number)
-	case old == nil && len(ts.of) >= maxInteractives || ts.bytes > maxInteractiveBytes:
+	case old == nil && len(ts.of) >= maxInteractives:
 		return nil, api.Refuse(api.CodeOverloaded, "this node holds too many transactions (commit or abort some)")
 	case ts.of == nil:
 		ts.of = map[string]*Interactive{}
@@ -183,7 +184,7 @@ func (id *OperationID) aborted() error {
 func (s *Session) BeginInteractive(ctx context.Context, id OperationID, reads bool, label []byte) (*Interactive, error) {
 	ts := &s.e.interactives
 	id.Session = slices.Clone(id.Session)
-	t := &Interactive{ID: id, table: ts, busy: make(chan struct{}, 1)}
+	t := &Interactive{ID: id, memory: s.e.Memory.Transactions, busy: make(chan struct{}, 1)}
 	last, byClock := ts.latest(id.Key), mutant.On(mutant.SnapshotByClock)
 	t.strict = reads && (last != nil && last.invalidated.Load() || byClock)
 	options := session.Options{Timeout: InteractiveTimeout, CheckUnique: true, Label: string(label)}

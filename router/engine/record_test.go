@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -43,8 +44,8 @@ func TestRecordedResult(t *testing.T) {
 	}
 }
 
-func testInteractive(ts *interactives, key string, state interactiveState) *Interactive {
-	t := &Interactive{ID: OperationID{Key: key, Number: 2}, Began: time.Now(), table: ts, busy: make(chan struct{}, 1), state: state}
+func testInteractive(pool *memory.Pool, key string, state interactiveState) *Interactive {
+	t := &Interactive{ID: OperationID{Key: key, Number: 2}, Began: time.Now(), memory: pool, busy: make(chan struct{}, 1), state: state}
 	if state == stateOpen {
 		t.tx = new(session.Tx)
 	}
@@ -55,7 +56,7 @@ func testInteractive(ts *interactives, key string, state interactiveState) *Inte
 func TestInteractiveLimit(t *testing.T) {
 	var ts interactives
 	add := func(key string, state interactiveState) error {
-		_, err := ts.add(testInteractive(&ts, key, state))
+		_, err := ts.add(testInteractive(nil, key, state))
 		return err
 	}
 	for _, state := range []interactiveState{stateCommitted, stateOpen} {
@@ -71,22 +72,21 @@ func TestInteractiveLimit(t *testing.T) {
 }
 
 func TestExpireInteractives(t *testing.T) {
-	const unit = maxInteractiveBytes / 100
-	e := new(Engine)
+	e, pool := new(Engine), memory.NewPool(100)
 	ts := &e.interactives
-	old, recent := testInteractive(ts, "old", stateCommitting), testInteractive(ts, "recent", stateOpen)
+	old, recent := testInteractive(pool, "old", stateCommitting), testInteractive(pool, "recent", stateOpen)
 	old.Began = old.Began.Add(-time.Hour)
 	ts.of = map[string]*Interactive{"old": old, "recent": recent}
-	if !old.resize(60*unit) || recent.resize(60*unit) || !recent.resize(50*unit) {
-		t.Errorf("%d bytes of %d", ts.bytes, maxInteractiveBytes)
+	if !old.resize(60) || recent.resize(60) || !recent.resize(30) {
+		t.Error("60, 60 and 30 bytes do not fit as expected into 100")
 	}
 	old.lock() // a request uses it, and has it grow
 	e.ExpireInteractives(t.Context(), time.Now())
-	old.resize(70 * unit)
+	old.resize(70)
 	old.unlock()
 	e.ExpireInteractives(t.Context(), time.Now())
-	if len(ts.all()) != 1 || ts.bytes != 50*unit {
-		t.Errorf("%d transactions with %d bytes", len(ts.all()), ts.bytes)
+	if bytes, _ := pool.Usage(); len(ts.all()) != 1 || bytes != 30 {
+		t.Errorf("%d transactions with %d bytes", len(ts.all()), bytes)
 	}
 	if _, err := ts.acquire(OperationID{Key: "recent", Number: 1}); err == nil {
 		t.Error("an older transaction than the latest was found")

@@ -19,7 +19,7 @@ type Budget struct {
 	// No request waits for these.
 	Pages        *Pool // what scans and finds gather for one response
 	Operators    *Pool // what sorts, groups, joins and other stages hold
-	Transactions *Pool // what open transactions of session messages keep between requests
+	Transactions *Pool // what open transactions keep between requests
 }
 
 // NewBudget returns a budget with responseBytes for Reads, and as much for Writes.
