@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -54,5 +56,24 @@ func TestRetriedBatch(t *testing.T) {
 				t.Fatalf("seed %d: a statement was lost or applied twice: %s, want n = %d", seed, doc.Raw(d.Body), want[k])
 			}
 		}
+	}
+}
+
+// The released build ignores the error in a session record. It advances by the documents that a result counts,
+// so the result of a rejected document must count it.
+func TestRecordedFailureCountsItsDocument(t *testing.T) {
+	c := routertest.NewFakeCluster(t, 1, 1)
+	s, ctx := nodeSession(c), t.Context()
+	c.Put("n1", "c", "b", routertest.M{})
+	op := &OperationID{Key: "session", Number: 1}
+	all := []Insertion{{ID: "a", Body: doc.Raw{0xc1}}, {Index: 1, ID: "c", Body: doc.EmptyMap()}} // the first body is invalid
+	did, err := s.Insert(ctx, BatchOptions{Retry: op}, "c", all, func(InsertFailure) *api.Error { return &api.Error{Mongo: 2} })
+	if err != nil || did.Inserted != 1 || len(did.Failures) != 1 {
+		t.Fatalf("%+v, %v", did, err)
+	}
+	id, _ := s.recordID(ctx, op, "c", "a", "0")
+	record, err := s.Document(ctx, api.SessionRecords, id)
+	if err != nil || record == nil || !strings.Contains(doc.Raw(record.Body).String(), `"taken":[0]`) {
+		t.Errorf("%+v, %v", record, err)
 	}
 }

@@ -93,7 +93,8 @@ func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string,
 		default:
 			if b.Retry != nil && !b.Ordered && len(all) > 1 {
 				// The failure is recorded too, or a retry would begin here and insert the later documents again.
-				failure := StatementResult{rejected: describe(InsertFailure{&some[0], err})}
+				// An older release knows only duplicates, and would not advance past a result without any document.
+				failure := StatementResult{rejected: describe(InsertFailure{&some[0], err}), duplicates: []int{0}}
 				r, err := run(func(*session.Tx, attempt) (StatementResult, error) { return failure, nil })
 				if err != nil && (final(ctx, err) || b.interrupts(ctx, err)) {
 					return out, err
