@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/shardgroup"
@@ -194,9 +195,24 @@ func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error)
 			left := min(max(p.Deadline.Time().Sub(theirs.Time()), 0), maxTxnTimeout)
 			p.Deadline = r.Opts.Clock.Now().Add(left)
 		}
+		if writesUnknownCollection(r.Opts.Placement.View(), s.x) {
+			// The new catalog moves this node's clock past the creation, so the commit comes after it.
+			if _, err := r.Opts.Placement.Refresh(ctx); err != nil {
+				return nil, r.ToReadError(err, router.Subject{})
+			}
+		}
 	}
 	r.proposeSteps(ctx, g, steps)
 	return r.appendSteps([]byte{router.PeerVersion}, steps), nil
+}
+
+// writesUnknownCollection reports whether a command writes to a collection that was created after a view.
+func writesUnknownCollection(v *placement.View, x *fsm.Txn) bool {
+	writes := func(p *txn.Part) bool {
+		return slices.ContainsFunc(p.Writes, func(w txn.Write) bool { return w.Collection >= v.NextCollection && !unique.IsEntries(w.Collection) })
+	}
+	return x.Prepare != nil && writes(&x.Prepare.Part) || x.Decide != nil && writes(&x.Decide.Part) ||
+		x.Commit != nil && slices.ContainsFunc(x.Commit.Parts, func(p fsm.PartitionPart) bool { return writes(&p.Part) })
 }
 
 // decodeStepsBody reads what steps has sent, and the sender's clock.
