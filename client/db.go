@@ -305,6 +305,8 @@ func (db *DB) DescribeCollection(ctx context.Context, name string) (CollectionIn
 
 // Knows says whether this client has heard of a collection. It asks nobody: others may have created
 // or dropped it a moment ago.
+//
+// Deprecated: Use DescribeCollection, which asks the cluster.
 func (db *DB) Knows(name string) bool {
 	v := db.c.View()
 	return v != nil && v.Collection(name) != nil

@@ -71,6 +71,8 @@ func (c *Collection) GroupWhere(ctx context.Context, filter, group any, opts ...
 // GroupParts gives the groups of GroupWhere in parts, as the shards compute them, for who merges
 // them as the servers do. So there may be more groups than one answer has. cursor is nil at first,
 // and then what the call before has answered; that is nil at the end.
+//
+// Deprecated: Use GroupWhere or Aggregate.
 func (c *Collection) GroupParts(ctx context.Context, filter, group any, cursor []byte, opts ...ReadOption) (parts []Raw, next []byte, err error) {
 	r := readingOf(opts)
 	page, err := c.groups(ctx, api.WantParts, filter, group, cursor, &r)

@@ -53,4 +53,6 @@ func (db *DB) CancelQuery(ctx context.Context, id string) (*RunningQuery, error)
 }
 
 // Within says that a query is a part of a running one, which is listed in its place.
+//
+// Deprecated: Only servers had a use for it.
 func Within(id string) ReadOption { return ReadOption{kind: optWithin, text: id} }

@@ -58,6 +58,8 @@ func TxPriority(seconds int) TxOption { return func(c *txConfig) { c.Priority = 
 
 // TxAsOldAs gives the transaction the age of another one. It then waits for what the other one still
 // holds, where a younger one would step back. It is for transactions that follow each other.
+//
+// Deprecated: Only servers had a use for it.
 func TxAsOldAs(other *Tx) TxOption { return func(c *txConfig) { c.Born = other.s.Born() } }
 
 // TxCheckUnique makes a write return ErrDuplicate if another document holds one of its unique values, and
@@ -144,6 +146,8 @@ func (tx *Tx) Rollback(ctx context.Context) { tx.s.Rollback(ctx) }
 
 // Unproved says that what was read is strictly serializable only if the transaction is committed,
 // although nothing was written: the commit finds out whether it has changed meanwhile.
+//
+// Deprecated: Always commit a transaction whose reads must be strictly serializable.
 func (tx *Tx) Unproved() bool { return tx.s.NeedsValidation() }
 
 // StrictNow is a time at which reads of any collections see everything that was answered before the

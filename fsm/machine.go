@@ -266,14 +266,6 @@ func (m *Machine) Owned() (placement.Epoch, []placement.PartitionID) {
 // Level is the cluster level that is in force in the group.
 func (m *Machine) Level() placement.Level { return m.view.Load().level }
 
-// CheckOwner refuses a partition that the group does not own at this epoch.
-func (m *Machine) CheckOwner(p placement.PartitionID, epoch placement.Epoch) error {
-	if err := m.check(p, epoch); err != nil {
-		return err
-	}
-	return nil
-}
-
 func (m *Machine) check(p placement.PartitionID, epoch placement.Epoch) *Error {
 	v := m.view.Load()
 	if v.check(p, epoch) {

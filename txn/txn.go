@@ -101,9 +101,6 @@ type Part struct {
 	Writes []Write
 }
 
-// Empty says that nothing is asked.
-func (p *Part) Empty() bool { return len(p.Reads)+len(p.Ranges)+len(p.Writes) == 0 }
-
 // State is what is known of a transaction at one place.
 type State uint8
 

@@ -292,9 +292,6 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 	return po
 }
 
-// Dir is the engine's directory.
-func (e *Engine) Dir() string { return e.dir }
-
 // FS is the engine's file system.
 func (e *Engine) FS() vfs.FS { return e.opts.FS }
 

@@ -20,7 +20,6 @@ const (
 	flagDeleted      = 1 << 0
 	knownFlags       = flagDeleted
 	rowFixed         = 10
-	MaxRowHeader     = rowFixed + binary.MaxVarintLen64
 	// maxTombstone bounds the row of a deletion, whose provenance has no paths.
 	maxTombstone = 128
 )

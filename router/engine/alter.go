@@ -3,7 +3,6 @@ package engine
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"time"
 
@@ -23,15 +22,9 @@ import (
 // build of an index. A request without a RequestID gets a new one.
 func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
 	if req.RequestID == (api.RequestID{}) {
-		req.RequestID = s.e.catalogRequestID()
+		req.RequestID = s.e.NewRequestID()
 	}
 	return run(ctx, s, api.KindAlter, req, s.e.alter)
-}
-
-func (r *Engine) catalogRequestID() api.RequestID {
-	id := api.RequestID{Time: uint64(r.Opts.Clock.Now())}
-	_, _ = rand.Read(id.Random[:]) // never fails
-	return id
 }
 
 func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {

@@ -67,7 +67,7 @@ func New(o Options) *Engine {
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
-	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Reads, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
+	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	return e

@@ -74,7 +74,7 @@ func (r *Engine) rejectStoredView(ctx context.Context, v *placement.View, name s
 func (r *Engine) readStored(ctx context.Context, v *placement.View, name string, indexes bool) (folds []*placement.Fold, e *api.Error) {
 	_, isCollection := v.Collection(name)
 	if c, ok := v.Collection(catalog.StoredViews); ok && !isCollection {
-		f := &placement.Fold{Source: c.ID, Request: r.catalogRequestID()}
+		f := &placement.Fold{Source: c.ID, Request: r.NewRequestID()}
 		docs, e := r.storedDocuments(ctx, c.Name, name)
 		if e != nil {
 			return nil, e
@@ -85,7 +85,7 @@ func (r *Engine) readStored(ctx context.Context, v *placement.View, name string,
 		folds = append(folds, f)
 	}
 	if c, ok := v.Collection(catalog.StoredIndexes); ok && indexes && (isCollection || name == "") {
-		f := &placement.Fold{Source: c.ID, Request: r.catalogRequestID()}
+		f := &placement.Fold{Source: c.ID, Request: r.NewRequestID()}
 		docs, e := r.storedDocuments(ctx, c.Name, name)
 		if e != nil {
 			return nil, e
@@ -199,14 +199,14 @@ func (r *Engine) forgetStored(ctx context.Context, name string) *api.Error {
 func (r *Engine) store(ctx context.Context, source, id string, body doc.Raw) *api.Error {
 	_, c, e := r.LookupCollection(ctx, source)
 	if e != nil && e.Code == api.CodeCollectionNotFound {
-		if _, e = r.alter(ctx, &api.AlterRequest{Name: source, Action: api.AlterCreate, RequestID: r.catalogRequestID()}); e == nil {
+		if _, e = r.alter(ctx, &api.AlterRequest{Name: source, Action: api.AlterCreate, RequestID: r.NewRequestID()}); e == nil {
 			_, c, e = r.LookupCollection(ctx, source)
 		}
 	}
 	if e != nil {
 		return e
 	}
-	item := api.WriteItem{Op: api.OpPut, ID: id, Body: body, RequestID: r.catalogRequestID()}
+	item := api.WriteItem{Op: api.OpPut, ID: id, Body: body, RequestID: r.NewRequestID()}
 	if body == nil {
 		item.Op = api.OpDelete
 	}

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"crypto/rand"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/feed"
@@ -21,9 +20,8 @@ type Subscription struct {
 // Subscribe starts a feed that delivers the changes of a transaction in statement order. Of the request it
 // takes the scope, the start, the filter and the projection. Permissions are checked for each page.
 func (s *Session) Subscribe(ctx context.Context, req api.WatchRequest) (*Subscription, *api.Error) {
-	req.Hold, req.Seconds = api.RequestID{Time: uint64(s.e.Opts.Clock.Now())}, subscriptionLease
+	req.Hold, req.Seconds = s.e.NewRequestID(), subscriptionLease
 	req.Owner = "a change stream on " + string(s.e.Opts.Self)
-	_, _ = rand.Read(req.Hold.Random[:]) // never fails
 	sub, e := feed.Subscribe(ctx, req, s.watch)
 	if e != nil {
 		return nil, e

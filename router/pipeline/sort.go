@@ -11,7 +11,6 @@ import (
 
 // sorting is a $sort, and how many documents the stages behind it want; 0: all.
 type sorting struct {
-	by   *query.Sort
 	skip int64
 	most int64
 }
@@ -28,7 +27,7 @@ func readSort(p *parser, spec doc.Raw) (stage, error) {
 		p.ask.Sort = spec
 		return nil, nil
 	}
-	s := &sorting{by: by}
+	s := &sorting{}
 	p.sort = s
 	return func(env *Env, from Source) Source { return sortedBy(env, from, by, s.most) }, nil
 }

@@ -3,7 +3,6 @@ package pipeline
 import (
 	"bytes"
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"strings"
@@ -243,7 +242,7 @@ func (m *merger) checkUnique(ctx context.Context) error {
 		return nil
 	}
 	indexes, err := m.DB.ListIndexes(ctx, m.collection)
-	if err != nil && codeOf(err) != api.CodeCollectionNotFound {
+	if err != nil && api.CodeOf(err) != api.CodeCollectionNotFound {
 		return err
 	}
 	for _, x := range indexes {
@@ -299,7 +298,7 @@ func (m *merger) mergeOne(ctx context.Context, d doc.Raw, id string, update func
 	}
 	done, err := update(ctx, &session.FilterWrite{Query: q})
 	switch {
-	case err != nil && codeOf(err) != api.CodeCollectionNotFound:
+	case err != nil && api.CodeOf(err) != api.CodeCollectionNotFound:
 		return err
 	case done.Matched > 0 && how.Matched == "fail":
 		return failed(11000, "a document with %s exists", show(target))
@@ -315,17 +314,10 @@ func (m *merger) mergeOne(ctx context.Context, d doc.Raw, id string, update func
 func retryDuplicates(merge func() error) error {
 	for try := 0; ; try++ {
 		err := merge()
-		if code := codeOf(err); code != api.CodeAlreadyExists && code != api.CodeDuplicateValue || try == 10 {
+		if code := api.CodeOf(err); code != api.CodeAlreadyExists && code != api.CodeDuplicateValue || try == 10 {
 			return err
 		}
 	}
-}
-
-func codeOf(err error) api.Code {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e.Code
-	}
-	return api.CodeOK
 }
 
 // byID says that the _id alone tells which document a result belongs to.

@@ -83,6 +83,3 @@ func (m *Memory) FencedUntil() (until time.Time) {
 
 // Break ends all fences.
 func (m *Memory) Break() { m.fences = nil }
-
-// Fences is how many there are.
-func (m *Memory) Fences() int { return len(m.fences) }

@@ -182,12 +182,6 @@ func New(o Options) (*Peers, error) {
 	return p, nil
 }
 
-// NodeID is this node.
-func (p *Peers) NodeID() placement.NodeID { return p.o.NodeID }
-
-// Incarnation is this node's.
-func (p *Peers) Incarnation() string { return p.o.Incarnation }
-
 // Handle registers the handler of a kind. It must be called once per kind.
 func (p *Peers) Handle(kind api.Kind, h Handler) {
 	p.mu.Lock()
@@ -273,15 +267,6 @@ func (p *Peers) Call(ctx context.Context, node placement.NodeID, kind api.Kind, 
 func (p *Peers) Greet(ctx context.Context, node placement.NodeID) error {
 	_, err := p.conn(ctx, classControl, node, "")
 	return err
-}
-
-// Stream asks another node for a streaming answer and gives each part to each.
-func (p *Peers) Stream(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte, each func([]byte) error) error {
-	c, err := p.conn(ctx, classCalls, node, "")
-	if err != nil {
-		return err
-	}
-	return c.Stream(ctx, kind, body, each)
 }
 
 // CallIncarnation is Call for a caller that means one incarnation of the node

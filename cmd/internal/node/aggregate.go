@@ -15,9 +15,8 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 )
 
-// ownClients are clients of the cluster for what this node does as its users' clients would:
-// pipelines, and what comes through the port for MongoDB's clients. There is one for each user. It
-// dials when it is needed first.
+// ownClients are the node's connections to its own client port, for the dashboard, scheduled backups and
+// the balancer. There is one for each user and address, dialed on first use.
 type ownClients struct {
 	dial func(ctx context.Context, who ownClient) (*client.DB, error)
 	view func() *placement.View
@@ -39,32 +38,21 @@ type ownClient struct {
 	all      bool   // it is for the node itself
 	password string // of nodes when it dialed; empty: there were no users
 	claims   string // the groups in the token of a provider's user, as text
-	via      string // where the user is connected, if the audit log wants to know (auth.ViaOf)
+	via      string // where the user is connected, for the audit log (auth.ViaOf)
 }
 
 // maxOwnClients is how many are kept; then the one goes that nobody has used for longest.
 const maxOwnClients = 1000
 
-// get gives the client of the user that the context names.
+// get returns the client of the user that the context names. The client tells the audit log where the
+// user is connected.
 func (o *ownClients) get(ctx context.Context) (*client.DB, error) {
-	return o.from(ctx, o.view().Audits())
-}
-
-// administer is get for what mostly changes the cluster: the audit log wants to know from where,
-// whether collections are audited or not.
-func (o *ownClients) administer(ctx context.Context) (*client.DB, error) { return o.from(ctx, true) }
-
-// from gives a user's client. If it is wanted, the client says where the user is.
-func (o *ownClients) from(ctx context.Context, wanted bool) (*client.DB, error) {
-	var who ownClient
+	who := ownClient{via: auth.ViaOf(ctx)}
 	user, all := auth.UserOf(ctx)
 	v := o.view()
 	who.user, who.all, who.password = user.User, all, v.NodeLogin.Password
 	if c := user.Claims; c.Until != 0 {
 		who.claims = fmt.Sprintf("%q", c.Groups)
-	}
-	if wanted {
-		who.via = auth.ViaOf(ctx)
 	}
 	db, err := o.have(who, nil)
 	if db != nil || err != nil {
@@ -104,8 +92,7 @@ func (o *ownClients) have(who ownClient, dialed *client.DB) (*client.DB, error) 
 }
 
 const (
-	// ownIdle is how long a client is kept that asks for nothing. A cursor of MongoDB's clients may
-	// rest for minutes.
+	// ownIdle is how long an idle client is kept.
 	ownIdle = time.Hour
 	// ownLook is how often clients are looked at.
 	ownLook = time.Minute

@@ -25,7 +25,7 @@ func (n *Node) dashboard(gate *web.Gate) http.Handler {
 			}
 			return auth.Via(c.As(r.Context()), "http", r.RemoteAddr), c.User, nil
 		},
-		Connect: n.own.administer,
+		Connect: n.own.get,
 		Known:   n.knownHost,
 	})
 }

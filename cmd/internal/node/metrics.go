@@ -94,8 +94,8 @@ func (k *kindMetrics) count(took time.Duration, in, out int) {
 	k.out.Add(float64(out))
 }
 
-// Requests of the nodes' own clients have a label of their own. They serve commands of MongoDB's clients
-// and pipelines, which are counted where they arrive.
+// Requests of the nodes' own clients have a label of their own. They come from the dashboard, scheduled
+// backups and the balancer.
 const (
 	portClient = iota
 	portPeer

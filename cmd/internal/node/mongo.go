@@ -9,8 +9,7 @@ import (
 	"github.com/impossibledb/idb/router/mongo"
 )
 
-// serveMongo opens the door for MongoDB's clients, if it has an address. It is a client
-// of this node's own client port, and learns of the other nodes there.
+// serveMongo serves MongoDB's port, if it has an address.
 func (n *Node) serveMongo() {
 	if n.listeners.mongo == nil {
 		return

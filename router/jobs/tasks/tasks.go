@@ -10,7 +10,6 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
-	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mutate"
 )
@@ -26,7 +25,6 @@ type Tasks struct {
 	*router.Router
 	Options
 	commits  *commit.Committer
-	reads    *exec.Executor
 	writes   *mutate.Writer
 	throttle *jobs.Throttle
 
@@ -37,8 +35,8 @@ type Tasks struct {
 }
 
 // New registers the jobs and their peer requests.
-func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, reads *exec.Executor, writes *mutate.Writer, o Options) *Tasks {
-	t := &Tasks{Router: r, Options: o, commits: commits, reads: reads, writes: writes, throttle: runner.Throttle, turns: make(chan struct{}, 1)}
+func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, writes *mutate.Writer, o Options) *Tasks {
+	t := &Tasks{Router: r, Options: o, commits: commits, writes: writes, throttle: runner.Throttle, turns: make(chan struct{}, 1)}
 	t.moveCall = router.NewLeaderCall(r, api.KindGroupMove, t.serveMove)
 	runner.Register("index", t.IndexJobs)
 	runner.Register("move", t.moveJobs)
