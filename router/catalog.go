@@ -11,8 +11,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// ProposeCatalog has the placement group change the catalog. It tries again while that group cannot say;
-// command is made for each attempt. With a refusal comes the group's answer, if there is one.
+// ProposeCatalog proposes a catalog change to the placement group, and retries while that group is
+// unavailable. It calls command for each attempt. A rejection comes with the group's result, if there is one.
 func (r *Router) ProposeCatalog(ctx context.Context, s Subject, id api.RequestID, command func() placement.Command) (*placement.Result, *api.Error) {
 	if _, e := r.ReadyView(); e != nil {
 		return nil, e
@@ -31,13 +31,13 @@ func (r *Router) ProposeCatalog(ctx context.Context, s Subject, id api.RequestID
 		if err == nil {
 			return result, nil
 		}
-		if result == nil || result.Code != api.CodeUnavailable || !p.Wait(ctx, r.Opts.Patience) {
+		if result == nil || result.Code != api.CodeUnavailable || !p.Wait(ctx, r.Opts.RetryTimeout) {
 			return result, r.ToError(err, s)
 		}
 	}
 }
 
-// FixedCommand makes the same command for each attempt.
+// FixedCommand returns the same command for each attempt.
 func FixedCommand(c placement.Command) func() placement.Command {
 	return func() placement.Command { return c }
 }
@@ -66,9 +66,8 @@ func (r *Router) LookupCollection(ctx context.Context, name string) (*placement.
 	return v, c, nil
 }
 
-// ReadableCollection is collection for what only reads: the entries of unique values can
-// be read as a collection of their own, "users#", to be compared with what
-// documents hold.
+// ReadableCollection is LookupCollection for read-only requests. It also exposes the unique index entries as a
+// collection, "users#", so that they can be checked against the documents.
 func (r *Router) ReadableCollection(ctx context.Context, name string) (*placement.View, *placement.Collection, *api.Error) {
 	of, number, entries := unique.Named(name)
 	v, c, e := r.LookupCollection(ctx, of)
@@ -82,8 +81,7 @@ func (r *Router) ReadableCollection(ctx context.Context, name string) (*placemen
 	return v, EntriesOfIndex(c, number), nil
 }
 
-// EntriesOfIndex are the entries of an index of the collection as a collection of their own. An index of 0
-// stands for the unique fields.
+// EntriesOfIndex returns the entries of an index as a collection. Index 0 stands for the unique fields.
 func EntriesOfIndex(c *placement.Collection, x placement.IndexID) *placement.Collection {
 	id := unique.Entries(c.ID)
 	if x != 0 {
@@ -94,7 +92,7 @@ func EntriesOfIndex(c *placement.Collection, x placement.IndexID) *placement.Col
 	}
 }
 
-// PartitionOf is where a document lives.
+// PartitionOf returns the partition that stores a document.
 func PartitionOf(v *placement.View, c *placement.Collection, id string) placement.PartitionID {
 	return placement.PartitionID(api.Partition(c.Name, c.Options.Separator, id, v.Partitions()))
 }

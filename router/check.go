@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// CheckID refuses an ID that no document can have.
+// CheckID rejects an invalid document ID.
 func CheckID(collection, id string) *api.Error {
 	switch {
 	case id == "":
@@ -22,9 +22,8 @@ func CheckID(collection, id string) *api.Error {
 	return nil
 }
 
-// CheckName refuses a collection name that none can have. The placement group knows
-// what the cluster level allows. A good name is
-// common, so it is looked for in the view before this is called.
+// CheckName rejects a collection name that is invalid at every cluster level; the placement group checks the
+// current level. Most names are valid, so callers search the view first.
 func CheckName(name string) *api.Error {
 	if err := placement.CheckCollectionName(name, placement.LatestLevel); err != nil {
 		return api.Refuse(api.CodeBadCollection, "%v", err)
@@ -32,13 +31,13 @@ func CheckName(name string) *api.Error {
 	return nil
 }
 
-// CheckItem refuses a write that is wrong whatever is stored.
+// CheckItem rejects a write that is invalid regardless of the stored document.
 func (r *Router) CheckItem(ctx context.Context, v *placement.View, collection string, it *api.WriteItem) *api.Error {
 	e := r.checkItemAt(v, collection, it)
 	if e == nil || v.Level >= placement.LatestLevel {
 		return e
 	}
-	// The cluster level may have risen, and the node that forwards this knows.
+	// The forwarding node may already have seen a higher cluster level.
 	if newer, err := r.Opts.Placement.Refresh(ctx); err == nil && newer.Level > v.Level {
 		return r.checkItemAt(newer, collection, it)
 	}
@@ -122,7 +121,7 @@ func checkWrite(collection string, it *api.WriteItem, lim doc.Limits) *api.Error
 	return nil
 }
 
-// CheckNumber refuses what does not say which collection it is for.
+// CheckNumber rejects a request that lacks the collection's number.
 func CheckNumber(name string, number uint32) *api.Error {
 	if number == 0 {
 		return api.Refuse(api.CodeBadRequest, "%s: the request does not have the collection's number (ask for the collection by its name, or create it, then send the number with every attempt)", Subject{Collection: name})

@@ -18,12 +18,11 @@ import (
 type errorRow struct {
 	code api.Code
 	name string // as in package wire, without "Code"
-	what string // what happened
+	what string // the cause
 	do   string // what the caller may do next
 }
 
-// errorTable has every code, in order. Its sentences are what a client says
-// when a server sent a code without a message.
+// errorTable lists every code, in order. A client shows its text for a code that arrives without a message.
 var errorTable = []errorRow{
 	{api.CodeOK, "OK", "The request succeeded.", "Nothing."},
 
@@ -98,7 +97,6 @@ var errorTable = []errorRow{
 	{api.CodeInternal, "Internal", "An internal server error occurred.", "Check the node's log, and report the error."},
 }
 
-// rowOf finds a code's row.
 func rowOf(c api.Code) (errorRow, bool) {
 	for _, row := range errorTable {
 		if row.code == c {
@@ -108,7 +106,7 @@ func rowOf(c api.Code) (errorRow, bool) {
 	return errorRow{}, false
 }
 
-// Subject is what a refusal is about: "users/u17", "users", or nothing.
+// Subject is the object of an error: "users/u17", "users", or nothing.
 type Subject struct{ Collection, ID string }
 
 func (s Subject) String() string {
@@ -121,27 +119,21 @@ func (s Subject) String() string {
 	return s.Collection + "/" + ShowID(s.ID)
 }
 
-// ShowID prints an ID as people write it where that is readable, else quoted, and cut.
+// ShowID formats an ID for messages. It quotes an unreadable ID and truncates a long one.
 func ShowID(id string) string { return scan.ShowID(id) }
 
-// Refuse makes a refusal.
-func Refuse(code api.Code, format string, args ...any) *api.Error {
-	return &api.Error{Code: code, Message: fmt.Sprintf(format, args...)}
-}
-
-// ToError turns what a lower package answered into a refusal about s.
-// Nothing that it does not know is passed on: that is Internal, and logged.
+// ToError converts an error of a lower package to an error about s. It logs an unknown error and returns Internal.
 func (r *Router) ToError(err error, s Subject) *api.Error {
 	var (
-		refusal   *api.Error
+		apiErr    *api.Error
 		notLeader *shardgroup.NotLeaderError
 		conn      *api.ConnError
 		halted    *shardgroup.HaltError
 		back      *shardgroup.StepBack
 	)
 	switch {
-	case errors.As(err, &refusal):
-		return r.Describe(refusal, s, "")
+	case errors.As(err, &apiErr):
+		return r.Describe(apiErr, s, "")
 	case errors.As(err, &notLeader):
 		e := api.Refuse(api.CodeNotLeader, "%s: %s is led by %s (retry there)", s, notLeader.Group, notLeader.Leader)
 		if notLeader.Leader == "" {
@@ -187,8 +179,7 @@ func (r *Router) ToError(err error, s Subject) *api.Error {
 	return api.Refuse(api.CodeInternal, "%s: internal error on node %s (see its log): %v", s, r.Opts.Self, err)
 }
 
-// ToReadError is wireError for what changes nothing: its outcome cannot be
-// unknown, it just was not answered.
+// ToReadError is ToError for reads, which have no unknown outcome: it reports a lost response as Unavailable.
 func (r *Router) ToReadError(err error, s Subject) *api.Error {
 	e := r.ToError(err, s)
 	if e.Code == api.CodeOutcomeUnknown {
@@ -197,50 +188,49 @@ func (r *Router) ToReadError(err error, s Subject) *api.Error {
 	return e
 }
 
-// Describe gives a refusal that carries only codes and numbers its sentence. One
-// that has a sentence keeps it.
+// Describe adds a message to an error that has only a code and numbers. An existing message is kept.
 func (r *Router) Describe(e *api.Error, s Subject, detail string) *api.Error {
 	if e.Message != "" {
 		return e
 	}
-	worded := *e
+	described := *e
 	switch e.Code {
 	case api.CodeNotFound:
-		worded.Message = fmt.Sprintf("%s: does not exist", s)
+		described.Message = fmt.Sprintf("%s: does not exist", s)
 	case api.CodeVersionNotFound:
-		worded.Message = fmt.Sprintf("%s: has no such version (list its history)", s)
+		described.Message = fmt.Sprintf("%s: has no such version (list its history)", s)
 	case api.CodeHistoryExpired:
-		worded.Message = fmt.Sprintf("%s: that version is older than the retention period and was removed", s)
+		described.Message = fmt.Sprintf("%s: that version is older than the retention period and was removed", s)
 	case api.CodeAlreadyExists:
-		worded.Message = fmt.Sprintf("%s: already exists at version %d (put replaces it)", s, e.Version)
+		described.Message = fmt.Sprintf("%s: already exists at version %d (put replaces it)", s, e.Version)
 	case api.CodeVersionConflict:
-		worded.Message = fmt.Sprintf("%s: version is %d, the write expected another (re-read and retry)", s, e.Version)
+		described.Message = fmt.Sprintf("%s: version is %d, the write expected another (re-read and retry)", s, e.Version)
 	case api.CodeStaleEpoch:
-		worded.Message = fmt.Sprintf("%s: routed with an outdated placement map (refresh the map, then retry)", s)
+		described.Message = fmt.Sprintf("%s: routed with an outdated placement map (refresh the map, then retry)", s)
 	case api.CodeOutcomeExpired:
-		worded.Message = fmt.Sprintf("%s: the request ID has expired, and this attempt changed nothing (read the document to check earlier attempts)", s)
+		described.Message = fmt.Sprintf("%s: the request ID has expired, and this attempt changed nothing (read the document to check earlier attempts)", s)
 	case api.CodeCollectionNotFound:
-		worded.Message = fmt.Sprintf("collection %s no longer exists", s.Collection)
+		described.Message = fmt.Sprintf("collection %s no longer exists", s.Collection)
 	default:
 		row, ok := rowOf(e.Code)
 		if !ok {
 			row.what = fmt.Sprintf("Rejected with code %d.", e.Code)
 		}
-		worded.Message = fmt.Sprintf("%s: %s", s, sentence(row.what))
+		described.Message = fmt.Sprintf("%s: %s", s, sentence(row.what))
 	}
 	if detail != "" {
-		worded.Message = fmt.Sprintf("%s: %s", s, detail)
+		described.Message = fmt.Sprintf("%s: %s", s, detail)
 	}
-	return &worded
+	return &described
 }
 
-// sentence takes a table's sentence into the middle of a message.
+// sentence converts a sentence of errorTable to a clause.
 func sentence(s string) string {
 	first, size := utf8.DecodeRuneInString(s)
 	return string(unicode.ToLower(first)) + strings.TrimSuffix(s[size:], ".")
 }
 
-// DescribeWrite is word with what only the write knows.
+// DescribeWrite is Describe with the versions that the write names.
 func (r *Router) DescribeWrite(e *api.Error, collection string, item *api.WriteItem, detail string) *api.Error {
 	if e.Message != "" {
 		return e
@@ -248,26 +238,26 @@ func (r *Router) DescribeWrite(e *api.Error, collection string, item *api.WriteI
 	s := Subject{collection, item.ID}
 	switch {
 	case e.Code == api.CodeVersionConflict && e.Version == 0 && item.IfVersion != 0:
-		worded := *e
-		worded.Message = fmt.Sprintf("%s: does not exist, the write expected version %d (re-read and retry)", s, item.IfVersion)
-		return &worded
+		described := *e
+		described.Message = fmt.Sprintf("%s: does not exist, the write expected version %d (re-read and retry)", s, item.IfVersion)
+		return &described
 	case e.Code == api.CodeVersionConflict && item.IfVersion != 0:
-		worded := *e
-		worded.Message = fmt.Sprintf("%s: version is %d, the write expected %d (re-read and retry)", s, e.Version, item.IfVersion)
-		return &worded
+		described := *e
+		described.Message = fmt.Sprintf("%s: version is %d, the write expected %d (re-read and retry)", s, e.Version, item.IfVersion)
+		return &described
 	case e.Code == api.CodeVersionNotFound && item.Op == api.OpRestore:
-		worded := *e
-		worded.Message = fmt.Sprintf("%s: has no version %d to restore (list its history)", s, item.RestoreVersion)
-		return &worded
+		described := *e
+		described.Message = fmt.Sprintf("%s: has no version %d to restore (list its history)", s, item.RestoreVersion)
+		return &described
 	case e.Code == api.CodeHistoryExpired && item.Op == api.OpRestore:
-		worded := *e
-		worded.Message = fmt.Sprintf("%s: version %d is older than the retention period and was removed", s, item.RestoreVersion)
-		return &worded
+		described := *e
+		described.Message = fmt.Sprintf("%s: version %d is older than the retention period and was removed", s, item.RestoreVersion)
+		return &described
 	}
 	return r.Describe(e, s, detail)
 }
 
-// IsTransient says that routing again may help.
+// IsTransient reports whether a retry may succeed, as after a leader change.
 func IsTransient(c api.Code) bool {
 	switch c {
 	case api.CodeNotLeader, api.CodeStaleEpoch, api.CodeUnavailable, api.CodeShuttingDown, api.CodeLocked:
@@ -276,9 +266,8 @@ func IsTransient(c api.Code) bool {
 	return false
 }
 
-// IsFinal says that a write's refusal came from the log, under its request ID,
-// or from what no attempt could change: it is true of earlier attempts too. Any
-// other refusal is of the last attempt alone.
+// IsFinal reports whether a write's error also applies to earlier attempts: it was logged under the request
+// ID, or no attempt could avoid it. Any other error describes only the last attempt.
 func IsFinal(c api.Code) bool {
 	switch c {
 	case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired, api.CodeVersionConflict,
@@ -289,7 +278,7 @@ func IsFinal(c api.Code) bool {
 	return c.Unknown()
 }
 
-// NotLeaderHere refuses what this node would have to forward.
+// NotLeaderHere rejects a request that this node would have to forward.
 func NotLeaderHere(g placement.GroupID, leader placement.NodeID, s Subject) *api.Error {
 	e := &api.Error{Code: api.CodeNotLeader, Leader: string(leader)}
 	if leader == "" {
@@ -300,15 +289,15 @@ func NotLeaderHere(g placement.GroupID, leader placement.NodeID, s Subject) *api
 	return e
 }
 
-// NotLeaderBy is notLeaderHere with the epoch of the map that chose the group. A client with an
-// older map may know neither the group nor its leader's node, and fetches the topology.
+// NotLeaderBy is NotLeaderHere with the epoch of the map that selected the group. A client with an older map
+// may know neither the group nor its leader's node, and fetches the topology.
 func NotLeaderBy(v *placement.View, g placement.GroupID, leader placement.NodeID, s Subject) *api.Error {
 	e := NotLeaderHere(g, leader, s)
 	e.Epoch = uint64(v.Epoch)
 	return e
 }
 
-// joinNodes is "n1, n2 and n3".
+// joinNodes formats a list as "n1, n2 and n3".
 func joinNodes(nodes []placement.NodeID) string {
 	var b strings.Builder
 	for i, n := range nodes {

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// FillLeaders adds what this node knows of leaders.
+// FillLeaders adds the leaders that this node knows to a topology.
 func (r *Router) FillLeaders(v *placement.View, t *api.Topology) {
 	for i := range t.Groups {
 		id := placement.GroupID(t.Groups[i].ID)
@@ -26,7 +26,7 @@ func (r *Router) FillLeaders(v *placement.View, t *api.Topology) {
 	}
 }
 
-// MachineOf is the state machine of a replica here.
+// MachineOf returns the state machine of a local replica.
 func MachineOf(g Group) (*fsm.Machine, bool) {
 	m, ok := g.(interface{ Machine() *fsm.Machine })
 	if !ok {
@@ -35,9 +35,8 @@ func MachineOf(g Group) (*fsm.Machine, bool) {
 	return m.Machine(), true
 }
 
-// AtLeader answers a request to a group, unless it is bad, from the replica here if
-// that leads.
-func (r *Router) AtLeader(id placement.GroupID, bad *api.Error, answer func(Group) ([]byte, error)) ([]byte, error) {
+// AtLeader serves a request from the local replica if that is the leader. A non-nil bad rejects the request.
+func (r *Router) AtLeader(id placement.GroupID, bad *api.Error, serve func(Group) ([]byte, error)) ([]byte, error) {
 	if bad != nil {
 		return nil, bad
 	}
@@ -45,14 +44,14 @@ func (r *Router) AtLeader(id placement.GroupID, bad *api.Error, answer func(Grou
 	if e != nil {
 		return nil, e
 	}
-	b, err := answer(g)
+	b, err := serve(g)
 	if err != nil {
 		return nil, r.ToReadError(err, Subject{})
 	}
 	return b, nil
 }
 
-// LocalLeader is the replica here if it leads.
+// LocalLeader returns the local replica if it is the leader.
 func (r *Router) LocalLeader(id placement.GroupID) (Group, *api.Error) {
 	g, ok := r.Opts.Groups.Group(id)
 	if !ok {
@@ -68,23 +67,23 @@ func (r *Router) LocalLeader(id placement.GroupID) (Group, *api.Error) {
 	return g, nil
 }
 
-// OnLeader runs f at the leader of a group, here or there, and again while it
-// is refused for a passing reason. It is for reads: an attempt may be repeated.
+// OnLeader calls local if this node leads the group, and remote otherwise. It retries transient errors, so it
+// is only for requests that are safe to repeat.
 func (r *Router) OnLeader(ctx context.Context, v *placement.View, id placement.GroupID, direct bool, s Subject,
-	here func(context.Context, Group) error, there func(context.Context, placement.NodeID) error) *api.Error {
+	local func(context.Context, Group) error, remote func(context.Context, placement.NodeID) error) *api.Error {
 	var p Backoff
-	for turn := 0; ; turn++ {
+	for attempt := 0; ; attempt++ {
 		var e *api.Error
-		group, node := r.Locate(v, id, turn)
+		group, node := r.Locate(v, id, attempt)
 		switch {
 		case group != nil:
-			if err := here(ctx, group); err != nil {
+			if err := local(ctx, group); err != nil {
 				e = r.ToReadError(err, s)
 			}
 		case direct || node == "":
 			e = NotLeaderBy(v, id, node, s)
 		default:
-			err := there(ctx, node)
+			err := remote(ctx, node)
 			if err != nil {
 				r.NoteLeaderError(id, err)
 				e = r.ToReadError(err, s)
@@ -99,25 +98,23 @@ func (r *Router) OnLeader(ctx context.Context, v *placement.View, id placement.G
 			return e
 		}
 		if now := r.Opts.Placement.View(); now.Epoch > v.Epoch {
-			if _, there := now.Group(id); !there {
+			if _, exists := now.Group(id); !exists {
 				return api.Refuse(api.CodeStaleEpoch, "%s: %s is gone, its partitions are in other groups (retry)", s, id)
 			}
 		}
-		if !p.Wait(ctx, r.Opts.Patience) {
+		if !p.Wait(ctx, r.Opts.RetryTimeout) {
 			return e
 		}
 	}
 }
 
-// LocalAttempts is how many attempts trust a replica here that knows of no leader.
-// By then (about 60 ms) most elections are not over, but a question to another
-// replica costs little.
+// LocalAttempts is the number of attempts that trust a local replica that knows no leader. Most elections take
+// longer (the attempts take about 60 ms), but a request to another replica is cheap.
 const LocalAttempts = 5
 
-// Locate finds who leads a group: its replica here, if this node leads it,
-// else the node to ask. turn counts attempts: where no leader is known, each
-// asks another replica.
-func (r *Router) Locate(v *placement.View, id placement.GroupID, turn int) (Group, placement.NodeID) {
+// Locate returns the local replica if this node leads the group, and otherwise the node to call. While no
+// leader is known, each attempt selects another replica.
+func (r *Router) Locate(v *placement.View, id placement.GroupID, attempt int) (Group, placement.NodeID) {
 	if g, ok := r.Opts.Groups.Group(id); ok {
 		leader, _, known := g.Leader()
 		if known && leader == r.Opts.Self {
@@ -126,9 +123,8 @@ func (r *Router) Locate(v *placement.View, id placement.GroupID, turn int) (Grou
 		if known {
 			return nil, leader
 		}
-		// A replica that knows no leader: there is none yet, or it has stopped
-		// or is cut off, and then the others know better.
-		if turn < LocalAttempts {
+		// An election is in progress, or this replica is stopped or partitioned and others know the leader.
+		if attempt < LocalAttempts {
 			return nil, ""
 		}
 	}
@@ -139,16 +135,15 @@ func (r *Router) Locate(v *placement.View, id placement.GroupID, turn int) (Grou
 		return nil, leader
 	}
 	if g, ok := v.Group(id); ok && len(g.Replicas) > 0 {
-		if turn == 0 && g.Preferred != "" {
+		if attempt == 0 && g.Preferred != "" {
 			return nil, g.Preferred
 		}
-		return nil, g.Replicas[turn%len(g.Replicas)]
+		return nil, g.Replicas[attempt%len(g.Replicas)]
 	}
 	return nil, ""
 }
 
-// NoteLeader remembers who leads a group, for groups without a replica here.
-// An empty node forgets.
+// NoteLeader caches the leader of a group that has no local replica. An empty node clears the entry.
 func (r *Router) NoteLeader(id placement.GroupID, node placement.NodeID) {
 	r.mu.RLock()
 	known := r.leaders[id]
@@ -173,11 +168,11 @@ func GroupIDs(v *placement.View) []placement.GroupID {
 	return ids
 }
 
-// NoteLeaderError takes what a failed call says about a group's leader.
+// NoteLeaderError updates the leader cache from the error of a call.
 func (r *Router) NoteLeaderError(id placement.GroupID, err error) {
-	var refusal *api.Error
-	if errors.As(err, &refusal) && refusal.Code == api.CodeNotLeader {
-		r.NoteLeader(id, placement.NodeID(refusal.Leader))
+	var apiErr *api.Error
+	if errors.As(err, &apiErr) && apiErr.Code == api.CodeNotLeader {
+		r.NoteLeader(id, placement.NodeID(apiErr.Leader))
 		return
 	}
 	r.NoteLeader(id, "")

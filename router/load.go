@@ -14,45 +14,45 @@ import (
 	"github.com/impossibledb/idb/placement/balance"
 )
 
-// Loads counts what groups that are led here serve, by partition, and where requests come from.
-// Package balance compares what the nodes have counted.
+// Loads counts the requests that local leaders serve, by partition and by locality of origin. Package balance
+// compares the counts of all nodes.
 type Loads struct {
-	start uint64 // this process of the node
-	parts atomic.Pointer[[]atomic.Pointer[partLoad]]
-	where atomic.Pointer[whereabouts]
+	start uint64 // identifies this process
+	parts atomic.Pointer[[]atomic.Pointer[partitionLoad]]
+	nodes atomic.Pointer[nodeLocalities]
 	hot   hotDocuments
 
-	mu     sync.Mutex
-	places []string // guarded by mu; only grows
+	mu         sync.Mutex
+	localities []string // guarded by mu; only grows
 }
 
-// partLoad is made for partitions that are served.
-type partLoad struct {
+// partitionLoad is allocated when a partition serves its first request.
+type partitionLoad struct {
 	reads, writes atomic.Uint64
-	from          [balance.MaxPlaces]atomic.Uint64 // by index in places
+	from          [balance.MaxPlaces]atomic.Uint64 // indexed like Loads.localities
 }
 
-// whereabouts are the places of the nodes in one state of the catalog.
-type whereabouts struct {
+// nodeLocalities maps nodes to localities at one catalog version.
+type nodeLocalities struct {
 	catalog uint64
-	several bool                       // there are several places; else nobody needs to know
-	of      map[placement.NodeID]uint8 // index in places and 1
+	several bool                       // false: there is one locality, so origins are not tracked
+	of      map[placement.NodeID]uint8 // index in Loads.localities, plus 1
 }
 
 // Served counts one document that was read or written.
-func (l *Loads) Served(v *placement.View, p placement.PartitionID, c placement.CollectionID, id string, place uint8, write bool) {
+func (l *Loads) Served(v *placement.View, p placement.PartitionID, c placement.CollectionID, id string, locality uint8, write bool) {
 	reads, writes := uint64(1), uint64(0)
 	if write {
 		reads, writes = 0, 1
 	}
-	l.Add(v, p, place, reads, writes)
+	l.Add(v, p, locality, reads, writes)
 	l.hot.served(p, c, id)
 }
 
-func (l *Loads) Add(v *placement.View, p placement.PartitionID, place uint8, reads, writes uint64) {
+func (l *Loads) Add(v *placement.View, p placement.PartitionID, locality uint8, reads, writes uint64) {
 	parts := l.parts.Load()
 	if parts == nil {
-		made := make([]atomic.Pointer[partLoad], v.Partitions()) // their number never changes
+		made := make([]atomic.Pointer[partitionLoad], v.Partitions()) // the partition count never changes
 		l.parts.CompareAndSwap(nil, &made)
 		parts = l.parts.Load()
 	}
@@ -61,7 +61,7 @@ func (l *Loads) Add(v *placement.View, p placement.PartitionID, place uint8, rea
 	}
 	n := (*parts)[p].Load()
 	if n == nil {
-		(*parts)[p].CompareAndSwap(nil, new(partLoad))
+		(*parts)[p].CompareAndSwap(nil, new(partitionLoad))
 		n = (*parts)[p].Load()
 	}
 	if writes > 0 {
@@ -69,31 +69,30 @@ func (l *Loads) Add(v *placement.View, p placement.PartitionID, place uint8, rea
 	} else {
 		n.reads.Add(reads)
 	}
-	if place != 0 {
-		n.from[place-1].Add(reads + writes)
+	if locality != 0 {
+		n.from[locality-1].Add(reads + writes)
 	}
 }
 
-// whereabouts are those of a view.
-func (l *Loads) whereabouts(v *placement.View) *whereabouts {
-	if w := l.where.Load(); w != nil && w.catalog >= v.Catalog {
+func (l *Loads) nodeLocalities(v *placement.View) *nodeLocalities {
+	if w := l.nodes.Load(); w != nil && w.catalog >= v.Catalog {
 		return w
 	}
 	return l.locate(v)
 }
 
-// LocalityOf is the place that a connection's requests come from, 0 if it does not matter.
+// LocalityOf returns the locality of a connection's requests, or 0 if it is not tracked.
 func (l *Loads) LocalityOf(v *placement.View, conn *wire.ConnInfo) uint8 {
-	if w := l.whereabouts(v); w.several {
+	if w := l.nodeLocalities(v); w.several {
 		return w.of[nearOf(conn)]
 	}
 	return 0
 }
 
-func (l *Loads) locate(v *placement.View) *whereabouts {
+func (l *Loads) locate(v *placement.View) *nodeLocalities {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := &whereabouts{catalog: v.Catalog, of: make(map[placement.NodeID]uint8, len(v.Nodes))}
+	w := &nodeLocalities{catalog: v.Catalog, of: make(map[placement.NodeID]uint8, len(v.Nodes))}
 	first := ""
 	for i := range v.Nodes {
 		name := balance.PlaceOf(&v.Nodes[i])
@@ -101,36 +100,36 @@ func (l *Loads) locate(v *placement.View) *whereabouts {
 			first = name
 		}
 		w.several = w.several || name != first
-		at := slices.Index(l.places, name)
-		if at < 0 && name != "" && len(l.places) < balance.MaxPlaces {
-			at, l.places = len(l.places), append(slices.Clone(l.places), name)
+		at := slices.Index(l.localities, name)
+		if at < 0 && name != "" && len(l.localities) < balance.MaxPlaces {
+			at, l.localities = len(l.localities), append(slices.Clone(l.localities), name)
 		}
 		w.of[v.Nodes[i].ID] = uint8(at + 1)
 	}
-	l.where.Store(w)
+	l.nodes.Store(w)
 	return w
 }
 
-// nearKey is of the node in a context that the request's client is near.
+// nearKey is the context key of the node nearest to a request's client.
 type nearKey struct{}
 
-// Near notes in a request's context that it comes from another node, or from clients near it.
+// Near records in a context that the request comes from node n, or from a client near it.
 func (r *Router) Near(ctx context.Context, n placement.NodeID) context.Context {
-	if !r.Loads.whereabouts(r.Opts.Placement.View()).several {
+	if !r.Loads.nodeLocalities(r.Opts.Placement.View()).several {
 		return ctx
 	}
 	return context.WithValue(ctx, nearKey{}, n)
 }
 
-// WithLocality is Near for what came over a connection.
+// WithLocality is Near for a request that arrived on a connection.
 func (r *Router) WithLocality(ctx context.Context, conn *wire.ConnInfo) context.Context {
-	if !r.Loads.whereabouts(r.Opts.Placement.View()).several {
+	if !r.Loads.nodeLocalities(r.Opts.Placement.View()).several {
 		return ctx
 	}
 	return context.WithValue(ctx, nearKey{}, nearOf(conn))
 }
 
-// nearOf is the node that a connection's client is near; "" if it has not said.
+// nearOf returns the node nearest to a connection's client, or "" if the client named none.
 func nearOf(conn *wire.ConnInfo) placement.NodeID {
 	if conn == nil {
 		return ""
@@ -143,9 +142,9 @@ func nearOf(conn *wire.ConnInfo) placement.NodeID {
 	return placement.NodeID(conn.Near())
 }
 
-// Locality is where a request comes from. One without a connection is of this node.
+// Locality returns the locality of a request's origin. A request without a connection comes from this node.
 func (r *Router) Locality(ctx context.Context, v *placement.View) uint8 {
-	w := r.Loads.whereabouts(v)
+	w := r.Loads.nodeLocalities(v)
 	if !w.several {
 		return 0
 	}
@@ -156,7 +155,7 @@ func (r *Router) Locality(ctx context.Context, v *placement.View) uint8 {
 	return w.of[n]
 }
 
-// Load is this node's report for package balance.
+// Load returns this node's report for package balance.
 func (r *Router) Load() *balance.Report {
 	l := &r.Loads
 	out := &balance.Report{Node: r.Opts.Self, Start: l.start}
@@ -179,12 +178,12 @@ func (r *Router) Load() *balance.Report {
 		}
 	}
 	l.mu.Lock()
-	out.Places = slices.Clone(l.places)
+	out.Places = slices.Clone(l.localities)
 	l.mu.Unlock()
 	parts := l.parts.Load()
 	for p := range placement.PartitionID(v.Partitions()) {
 		size, led := sizes[p]
-		var n *partLoad
+		var n *partitionLoad
 		if parts != nil {
 			n = (*parts)[p].Load()
 		}
@@ -200,18 +199,18 @@ func (r *Router) Load() *balance.Report {
 		}
 		out.Partitions = append(out.Partitions, s)
 	}
-	out.Hot = l.hot.named()
+	out.Hot = l.hot.report()
 	return out
 }
 
-// hotDocuments finds documents that many requests are for, in a sample of them: the space-saving
-// algorithm (Metwally and others, 2005). A document with more than a part of 1/64 is among them.
+// hotDocuments finds frequently accessed documents in a sample of requests, with the space-saving algorithm
+// (Metwally et al., 2005). It tracks every document with a share above 1/64.
 type hotDocuments struct {
 	count atomic.Uint64
-	next  atomic.Uint64 // the count at which the next one is looked at
+	next  atomic.Uint64 // the count at which the next request is sampled
 
 	mu      sync.Mutex
-	chance  uint64 // guarded by mu, as are the others
+	random  uint64 // random state; mu guards it and the fields below
 	sampled uint64
 	list    []hotDocument
 }
@@ -220,14 +219,14 @@ type hotDocument struct {
 	partition  placement.PartitionID
 	collection placement.CollectionID
 	id         string
-	hits, over uint64 // how often it was seen, at most; by how much that may be too much
+	hits, over uint64 // upper bound of the frequency, and its maximum error
 }
 
 const (
 	hotKept   = 64
-	hotEvery  = 16   // about one request of so many is looked at
-	hotMemory = 4096 // of these; then they count half
-	hotShare  = 50   // a document is named that has so many of a thousand
+	hotEvery  = 16   // mean sampling interval, in requests
+	hotMemory = 4096 // samples after which all counts are halved
+	hotShare  = 50   // share, in thousandths, from which a document is reported
 )
 
 func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID, id string) {
@@ -237,9 +236,9 @@ func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID,
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// Clients that take turns must not fall in step with the sample.
-	h.chance = h.chance*6364136223846793005 + 1442695040888963407
-	h.next.Store(n + 1 + h.chance>>33%(2*hotEvery))
+	// A random interval prevents aliasing with periodic clients.
+	h.random = h.random*6364136223846793005 + 1442695040888963407
+	h.next.Store(n + 1 + h.random>>33%(2*hotEvery))
 	if h.sampled++; h.sampled >= hotMemory {
 		h.sampled /= 2
 		for i := range h.list {
@@ -258,7 +257,7 @@ func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID,
 			least = i
 		}
 	}
-	id = strings.Clone(id) // it is in the memory of its request, and that may be large
+	id = strings.Clone(id) // do not retain the request's buffer, which may be large
 	if len(h.list) < hotKept {
 		h.list = append(h.list, hotDocument{p, c, id, 1, 0})
 		return
@@ -267,8 +266,8 @@ func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID,
 	h.list[least] = hotDocument{p, c, id, was + 1, was}
 }
 
-// named are the documents that are named, with their share of what was served here.
-func (h *hotDocuments) named() (out []balance.Hot) {
+// report returns the hot documents, with their share of this node's requests.
+func (h *hotDocuments) report() (out []balance.Hot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, x := range h.list {

@@ -17,7 +17,7 @@ func TesthotDocuments(t *testing.T) {
 		}
 		h.served(placement.PartitionID(i%13), 1, id)
 	}
-	if got := h.named(); len(got) != 0 {
+	if got := h.report(); len(got) != 0 {
 		t.Errorf("the document lies in one partition, and these are of many: %+v", got)
 	}
 	h = hotDocuments{}
@@ -28,7 +28,7 @@ func TesthotDocuments(t *testing.T) {
 		}
 		h.served(placement.PartitionID(p), 1, id)
 	}
-	got := h.named()
+	got := h.report()
 	if len(got) != 1 || got[0].ID != "star" || got[0].Partition != 5 || got[0].Share < 70 || got[0].Share > 130 {
 		t.Errorf("one document has a tenth of the requests: %+v", got)
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
 )
@@ -25,14 +24,7 @@ func (r *Router) Handle(kind api.Kind, h PeerHandler) { r.handlers[kind] = h }
 // PeerHandlers returns the registered handlers.
 func (r *Router) PeerHandlers() map[api.Kind]PeerHandler { return r.handlers }
 
-func AppendStrings(b []byte, ss ...string) []byte {
-	for _, s := range ss {
-		b = field.AppendBytes(b, s)
-	}
-	return b
-}
-
-// ReadPeer reads what another node has sent, behind its version.
+// ReadPeer returns a reader for a peer message, positioned after its version.
 func ReadPeer(b []byte) txn.Reader {
 	r := txn.NewReader(b)
 	if v := r.U8(); v != PeerVersion {
@@ -41,7 +33,7 @@ func ReadPeer(b []byte) txn.Reader {
 	return r
 }
 
-// Malformed refuses what readPeer could not read; nil is no error.
+// Malformed converts the decoding error of a peer message. It returns nil if err is nil.
 func Malformed(err error, what string) *api.Error {
 	if err == nil {
 		return nil
@@ -56,21 +48,20 @@ func BoolByte(b bool) byte {
 	return 0
 }
 
-// Call asks another node, for a time in which a healthy one answers: if its
-// process is paused, another leads soon. items is how much is asked of it; a large
-// document takes a second on a slow network.
+// Call sends a request to another node. The timeout is short, because a paused leader is soon replaced. It
+// grows with items and with the body's size: a large document takes a second on a slow network.
 func (r *Router) Call(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte, items int) ([]byte, error) {
 	timeout := r.Opts.RoundTrip.Extend(r.Opts.AttemptTimeout, 10) // the request may wait for a lock, and commit
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Duration(items)*time.Millisecond+time.Duration(len(body)/8)*time.Microsecond)
 	defer cancel()
-	answer, err := r.Opts.Peers.Call(ctx, node, kind, body)
+	response, err := r.Opts.Peers.Call(ctx, node, kind, body)
 	if err == nil {
-		return answer, nil
+		return response, nil
 	}
-	var refusal *api.Error
+	var apiErr *api.Error
 	var lost *api.ConnError
-	if !errors.As(err, &refusal) && !errors.As(err, &lost) {
-		err = &api.ConnError{Err: err} // there is no connection
+	if !errors.As(err, &apiErr) && !errors.As(err, &lost) {
+		err = &api.ConnError{Err: err} // the request was not sent
 	}
 	return nil, fmt.Errorf("node %s: %w", node, err)
 }

@@ -18,14 +18,13 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Peers carries requests to other nodes, client kinds included. A refusal is an
-// *api.Error; no answer is an *api.ConnError.
+// Peers sends peer and client requests to other nodes. A rejection is an *api.Error. A missing response is an
+// *api.ConnError.
 type Peers interface {
 	Call(ctx context.Context, node placement.NodeID, kind api.Kind, body []byte) ([]byte, error)
 }
 
-// Options of a Router. Self, Placement, Groups, Peers, Clock and Status are
-// needed.
+// Options configures a Router. Self, Placement, Groups, Peers, Clock and Status are required.
 type Options struct {
 	Self      placement.NodeID
 	Placement *placement.Service
@@ -34,48 +33,42 @@ type Options struct {
 	Clock     *hlc.Clock
 	// RoundTrip extends the timeouts of requests to other nodes.
 	RoundTrip placement.RoundTrip
-	// Settled is closed when Clock knows the time of day. nil: it always does.
+	// Settled is closed when Clock is synchronized. Nil means that it always is.
 	Settled <-chan struct{}
 	Logger  hclog.Logger // nil: none
 
-	// MaxDocument is how many bytes a document may have. Zero means what the
-	// cluster level's form has by default: 1 MiB, and 16 MiB from level 2 on.
+	// MaxDocument is the maximum document size in bytes. Zero means the default of the cluster level: 1 MiB,
+	// and 16 MiB from level 2.
 	MaxDocument int
 
-	// Status is this node's own.
+	// Status returns this node's status.
 	Status func(ctx context.Context) api.NodeStatus
-	// Running has the queries that this node answers; nil: the router makes one.
+	// Running tracks the queries of this node. If it is nil, the router creates one.
 	Running *running.Set
 
-	// SlowQuery is how long a query takes that is logged, without its values. Zero: none is.
+	// SlowQuery is the duration from which a query is logged, without its values. Zero disables the log.
 	SlowQuery time.Duration
 
-	// Only tests set what follows; nodes run with the defaults.
+	// Only tests set the fields below.
 
-	// Patience is how long a request without a deadline is routed again while
-	// it is refused for passing reasons. Too short shows elections to clients;
-	// too long keeps them waiting for a group that is gone. Zero means 10s.
-	Patience time.Duration
+	// RetryTimeout is how long a request without a deadline is retried after transient errors. Too short exposes
+	// elections to clients; too long keeps them waiting for a lost group. Zero means 10s.
+	RetryTimeout time.Duration
 	// AttemptTimeout bounds one request to another node, plus a millisecond per
 	// item. Too short repeats work on a busy node; too long waits for a paused
 	// one after another leads. Zero means 2s.
 	AttemptTimeout time.Duration
 	// StatusTimeout bounds the wait for each node in a cluster status. Zero means 1s.
 	StatusTimeout time.Duration
-	// AnswerMemory is how many bytes of documents the answers in the making may
-	// hold, all requests together, and once more those of writes that return
-	// documents; past it requests wait, or have documents left out. Too little
-	// makes large answers wait for each other. Zero means 64 MiB; it is at least
-	// 4 MiB and the largest document.
-	AnswerMemory int64
-	// ScanChunk is how many bytes of documents one group is asked for at a
-	// time. Zero means 256 KiB.
+	// ResponseMemory is the memory budget in bytes for the documents in all pending responses. Writes that return documents
+	// have a second budget of this size. Above it, requests wait or omit documents. Too little serializes large
+	// responses. Zero means 64 MiB. The minimum is 4 MiB plus the maximum document size.
+	ResponseMemory int64
+	// ScanChunk is the size in bytes of one scan batch from a shard group. Zero means 256 KiB.
 	ScanChunk int
-	// FindDocs is how many documents a group looks at for one request of a query.
-	// Zero means 20,000.
+	// FindDocs is the number of documents that a group examines per query request. Zero means 20,000.
 	FindDocs int
-	// AnyPlan, if it is not 0, has queries carried out by any plan that can serve them, as
-	// the number has it, and not by the cheapest.
+	// AnyPlan, if not 0, selects an arbitrary valid query plan instead of the cheapest.
 	AnyPlan uint64
 }
 
@@ -86,8 +79,8 @@ func (o Options) withDefaults() Options {
 	if o.Running == nil {
 		o.Running = running.New(string(o.Self))
 	}
-	if o.Patience <= 0 {
-		o.Patience = 10 * time.Second
+	if o.RetryTimeout <= 0 {
+		o.RetryTimeout = 10 * time.Second
 	}
 	if o.AttemptTimeout <= 0 {
 		o.AttemptTimeout = 2 * time.Second
@@ -98,19 +91,19 @@ func (o Options) withDefaults() Options {
 	if o.ScanChunk <= 0 {
 		o.ScanChunk = 256 << 10
 	}
-	if o.AnswerMemory <= 0 {
-		o.AnswerMemory = 64 << 20
+	if o.ResponseMemory <= 0 {
+		o.ResponseMemory = 64 << 20
 	}
-	// No request may need more than there is.
-	o.AnswerMemory = max(o.AnswerMemory, HistoryBytes+int64(cmp.Or(o.MaxDocument, api.MaxDocumentBytes)))
+	// The largest request must fit the budget.
+	o.ResponseMemory = max(o.ResponseMemory, HistoryBytes+int64(cmp.Or(o.MaxDocument, api.MaxDocumentBytes)))
 	return o
 }
 
 // HistoryBytes is the size of documents after which a page of a document's history ends.
 const HistoryBytes = 4 << 20
 
-// Router finds the leaders of shard groups and calls them, on this node or on another. The packages below
-// it (auth, commit, exec, mutate, feed) embed it. What it remembers of leaders is only a hint.
+// Router finds the leaders of shard groups and calls them, on this node or on another. The components in its
+// subpackages (auth, commit, exec, mutate, feed) embed it. Its leader cache is only a hint.
 type Router struct {
 	Opts Options
 	Log  hclog.Logger
@@ -128,14 +121,14 @@ type Router struct {
 	clocks   *LeaderCall[*GroupOnly, clockResponse]
 
 	mu      sync.RWMutex
-	leaders map[placement.GroupID]placement.NodeID // guarded by mu; of groups that have no replica here
+	leaders map[placement.GroupID]placement.NodeID // guarded by mu; for groups without a local replica
 }
 
 // New returns a router. It starts no goroutine.
 func New(o Options) *Router {
 	o = o.withDefaults()
 	r := &Router{
-		Opts: o, Log: o.Logger, Memory: memory.NewBudget(o.AnswerMemory),
+		Opts: o, Log: o.Logger, Memory: memory.NewBudget(o.ResponseMemory),
 		Workers:  workers.New(func(f func()) { f() }),
 		handlers: map[api.Kind]PeerHandler{}, leaders: map[placement.GroupID]placement.NodeID{},
 	}
@@ -166,7 +159,7 @@ func (r *Router) Close() {
 	r.Workers.Close()
 }
 
-// Send passes on one part of a streamed answer.
+// Send delivers one part of a streamed response.
 type Send func(part api.Message) error
 
 // NewRequestID names a write that the node makes itself.
@@ -176,7 +169,7 @@ func (r *Router) NewRequestID() (id api.RequestID) {
 	return id
 }
 
-// ReadyView refuses while this node knows no cluster.
+// ReadyView returns the current view, or an error while this node belongs to no cluster.
 func (r *Router) ReadyView() (*placement.View, *api.Error) {
 	v := r.Opts.Placement.View()
 	if v.ClusterID == "" {
@@ -185,8 +178,7 @@ func (r *Router) ReadyView() (*placement.View, *api.Error) {
 	return v, nil
 }
 
-// Parallel runs f for 0 … n-1 and returns when all are done. One is run in
-// place, for it is the common case.
+// Parallel runs f for 0 … n-1 and waits for all calls. The common case, n = 1, uses no other goroutine.
 func (r *Router) Parallel(n int, f func(i int)) {
 	if n == 1 {
 		f(0)
@@ -209,7 +201,7 @@ func (r *Router) Parallel(n int, f func(i int)) {
 // Micros is the time since start, for costs.
 func Micros(start time.Time) uint64 { return uint64(time.Since(start).Microseconds()) }
 
-// Plural words a number of things.
+// Plural formats a count with its noun.
 func Plural(n int, thing string) string {
 	if n == 1 {
 		return "1 " + thing

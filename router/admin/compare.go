@@ -18,37 +18,33 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A comparison of one group's replicas: the group's leader logs a mark, every
-// replica that applies it keeps its rows as of that entry and adds them up in
-// the background, and this node fetches the sums and compares them. Nothing
-// waits for that but the request. Where sums differ, further marks have the
-// rows of a small part listed.
+// A consistency check compares one group's replicas. The leader logs a mark. Each replica that applies it pins
+// its rows and checksums them in the background, and this node compares the checksums. Only the request waits.
+// If checksums differ, further marks list the rows of one bucket.
 
 const (
-	// checkLimit is how long a check without a deadline may take.
+	// checkLimit is the timeout of a check without a deadline.
 	checkLimit = 5 * time.Minute
-	// checkSilences is for how many of Options.StatusTimeout a replica that does
-	// not answer is asked again.
+	// checkSilences is how long an unresponsive replica is retried, in units of Options.StatusTimeout.
 	checkSilences = 5
-	// checkTries is how many marks are logged if replicas miss them.
+	// checkTries bounds the marks that are logged if replicas miss them.
 	checkTries = 4
-	// checkNames is in how many partitions differing rows are looked for, and
-	// checkRows how many are named in each.
+	// checkNames bounds the partitions that are searched for differing rows. checkRows bounds the rows reported for each.
 	checkNames = 3
 	checkRows  = 4
-	// checkFindings is how many findings an answer lists.
+	// checkFindings bounds the findings in a response.
 	checkFindings = 100
 )
 
-// What became of a question for findings.
+// Status bytes of the response to a findingsRequest.
 const (
 	findingsReady   = 0
-	findingsPending = 1 // ask again
+	findingsPending = 1 // retry
 	findingsMissed  = 2 // the replica has none
 	findingsStopped = 3 // the replica is halted; a text follows
 )
 
-// replicaFindings is one replica's answer.
+// replicaFindings is one replica's response.
 type replicaFindings struct {
 	node    placement.NodeID
 	found   *fsm.Findings
@@ -57,8 +53,8 @@ type replicaFindings struct {
 	err     string // why there are none
 }
 
-// checking is one request under way.
-type checking struct {
+// checkExecution holds the state of one check.
+type checkExecution struct {
 	r     *Service
 	view  *placement.View
 	group placement.Group
@@ -85,7 +81,7 @@ func (r *Service) Check(ctx context.Context, req *api.CheckRequest) (*api.CheckR
 		return nil, api.Refuse(api.CodeBadRequest, "there is no group %d (idb cluster status lists them)", req.Group)
 	}
 	to := min(req.To, v.Partitions())
-	c := &checking{r: r, view: v, group: g, req: req, reply: &api.CheckReply{Group: req.Group}}
+	c := &checkExecution{r: r, view: v, group: g, req: req, reply: &api.CheckReply{Group: req.Group}}
 	if n := len(c.mapped(v, req.From, to)); n > fsm.MaxMarkPartitions {
 		return nil, api.Refuse(api.CodeTooManyItems, "%s of %s are to be compared, at most %d can be at once", router.Plural(n, "partition"), g.ID, fsm.MaxMarkPartitions)
 	}
@@ -95,22 +91,22 @@ func (r *Service) Check(ctx context.Context, req *api.CheckRequest) (*api.CheckR
 	return c.reply, nil
 }
 
-func (c *checking) run(ctx context.Context, from, to uint32) *api.Error {
+func (c *checkExecution) run(ctx context.Context, from, to uint32) *api.Error {
 	mark := fsm.Mark{State: c.req.State, From: placement.PartitionID(from), To: placement.PartitionID(to), RateKiB: c.req.RateKiB}
-	before := c.view // the mark
-	all, e := c.survey(ctx, mark)
+	before := c.view // the view before the mark
+	all, e := c.collectFindings(ctx, mark)
 	if e != nil {
 		return e
 	}
-	if strange := c.unknownCollections(ctx, all); len(strange) > 0 {
-		// One that was dropped meanwhile is gone from the rows by now.
+	if orphans := c.unknownCollections(ctx, all); len(orphans) > 0 {
+		// A collection that was dropped concurrently has no rows in a second pass.
 		before = c.view
-		if all, e = c.survey(ctx, mark); e != nil {
+		if all, e = c.collectFindings(ctx, mark); e != nil {
 			return e
 		}
 		for _, id := range c.unknownCollections(ctx, all) {
-			if !slices.Contains(strange, id) {
-				continue // it came and went during the second survey
+			if !slices.Contains(orphans, id) {
+				continue // created and dropped during the second pass
 			}
 			if x, ofIndex := unique.OfIndex(id); ofIndex && x <= c.view.NextIndex {
 				// The catalog forgets a dropped unique index at once, and the groups remove it afterwards.
@@ -147,15 +143,15 @@ func (c *checking) run(ctx context.Context, from, to uint32) *api.Error {
 	return nil
 }
 
-// finding notes one.
-func (c *checking) finding(f api.CheckFinding) {
+// finding counts a finding, and lists it up to checkFindings.
+func (c *checkExecution) finding(f api.CheckFinding) {
 	c.reply.Found++
 	if len(c.reply.Findings) < checkFindings {
 		c.reply.Findings = append(c.reply.Findings, f)
 	}
 }
 
-func (c *checking) names(all []*replicaFindings) (names []string) {
+func (c *checkExecution) names(all []*replicaFindings) (names []string) {
 	for _, a := range all {
 		if a.found != nil {
 			names = append(names, string(a.node))
@@ -164,8 +160,8 @@ func (c *checking) names(all []*replicaFindings) (names []string) {
 	return names
 }
 
-// collection names a collection for people.
-func (c *checking) collection(id placement.CollectionID) string {
+// collection returns a collection's display name.
+func (c *checkExecution) collection(id placement.CollectionID) string {
 	if id == 0 {
 		return ""
 	}
@@ -177,7 +173,7 @@ func (c *checking) collection(id placement.CollectionID) string {
 	return fmt.Sprintf("#%d", id)
 }
 
-func (c *checking) totals(f *fsm.Findings) {
+func (c *checkExecution) totals(f *fsm.Findings) {
 	c.reply.Index = f.Index
 	c.reply.Requests = f.Requests
 	for _, p := range f.Owned {
@@ -192,9 +188,8 @@ func (c *checking) totals(f *fsm.Findings) {
 	}
 }
 
-// faults are what replicas found wrong by themselves, one finding for all that
-// found the same.
-func (c *checking) faults(all []*replicaFindings) {
+// faults reports the faults that replicas detected locally. Equal faults form one finding.
+func (c *checkExecution) faults(all []*replicaFindings) {
 	at := map[fsm.Fault]int{}
 	for _, a := range all {
 		for _, x := range a.found.Faults {
@@ -212,8 +207,8 @@ func (c *checking) faults(all []*replicaFindings) {
 	}
 }
 
-// differences compares the sums, partition by partition.
-func (c *checking) differences(ctx context.Context, mark fsm.Mark, all []*replicaFindings) {
+// differences compares the checksums of each partition.
+func (c *checkExecution) differences(ctx context.Context, mark fsm.Mark, all []*replicaFindings) {
 	var order []placement.PartitionID
 	sums := map[placement.PartitionID]map[placement.NodeID]*fsm.PartitionSum{}
 	for _, a := range all {
@@ -229,7 +224,7 @@ func (c *checking) differences(ctx context.Context, mark fsm.Mark, all []*replic
 	slices.Sort(order)
 	named := 0
 	for _, p := range order {
-		right, others := divide(all, func(n placement.NodeID) uint64 {
+		right, others := splitByMajority(all, func(n placement.NodeID) uint64 {
 			if s := sums[p][n]; s != nil {
 				return s.Sum
 			}
@@ -253,19 +248,19 @@ func inPartition(p placement.PartitionID) string {
 	return fmt.Sprintf("in partition %d", p)
 }
 
-// divide puts replicas that say the same together: the largest party, and the
-// others. Which of them is right only a majority can hint at.
-func divide(all []*replicaFindings, value func(placement.NodeID) uint64) (most, others []placement.NodeID) {
-	parties := map[uint64][]placement.NodeID{}
+// splitByMajority returns the largest set of replicas with equal values, and the others. A majority only
+// suggests which value is correct.
+func splitByMajority(all []*replicaFindings, value func(placement.NodeID) uint64) (most, others []placement.NodeID) {
+	byValue := map[uint64][]placement.NodeID{}
 	var best uint64
 	for i, a := range all {
 		v := value(a.node)
-		parties[v] = append(parties[v], a.node)
-		if i == 0 || len(parties[v]) > len(parties[best]) {
+		byValue[v] = append(byValue[v], a.node)
+		if i == 0 || len(byValue[v]) > len(byValue[best]) {
 			best = v
 		}
 	}
-	most = parties[best]
+	most = byValue[best]
 	for _, a := range all {
 		if !slices.Contains(most, a.node) {
 			others = append(others, a.node)
@@ -282,9 +277,8 @@ func texts(nodes []placement.NodeID) []string {
 	return out
 }
 
-// nameRows has the rows of a differing bucket listed and names those that
-// differ. False: nothing could be named.
-func (c *checking) nameRows(ctx context.Context, mark fsm.Mark, p placement.PartitionID, sums map[placement.NodeID]*fsm.PartitionSum, right, others []placement.NodeID) bool {
+// nameRows lists a differing bucket and reports its differing rows. It returns false if it reported nothing.
+func (c *checkExecution) nameRows(ctx context.Context, mark fsm.Mark, p placement.PartitionID, sums map[placement.NodeID]*fsm.PartitionSum, right, others []placement.NodeID) bool {
 	bucket := -1
 	good := sums[right[0]]
 	for _, n := range others {
@@ -305,7 +299,7 @@ func (c *checking) nameRows(ctx context.Context, mark fsm.Mark, p placement.Part
 		mark.From, mark.To = 0, 0
 	}
 	mark.Bucket = uint32(bucket) + 1
-	all, e := c.survey(ctx, mark)
+	all, e := c.collectFindings(ctx, mark)
 	if e != nil {
 		return false
 	}
@@ -326,7 +320,7 @@ func (c *checking) nameRows(ctx context.Context, mark fsm.Mark, p placement.Part
 	slices.Sort(keys)
 	differ, listed := 0, 0
 	for _, k := range keys {
-		most, few := divide(all, func(n placement.NodeID) uint64 { return rows[k][n] })
+		most, few := splitByMajority(all, func(n placement.NodeID) uint64 { return rows[k][n] })
 		if len(few) == 0 {
 			continue
 		}
@@ -344,12 +338,12 @@ func (c *checking) nameRows(ctx context.Context, mark fsm.Mark, p placement.Part
 	return differ > 0
 }
 
-// rowFinding words one row that differs.
-func (c *checking) rowFinding(key string, p placement.PartitionID, sums map[placement.NodeID]uint64, most, few []placement.NodeID) {
+// rowFinding reports one differing row.
+func (c *checkExecution) rowFinding(key string, p placement.PartitionID, sums map[placement.NodeID]uint64, most, few []placement.NodeID) {
 	k := fsm.DescribeKey([]byte(key))
 	var missing, other []string
 	for _, n := range few {
-		if _, there := sums[n]; there {
+		if _, exists := sums[n]; exists {
 			other = append(other, string(n))
 		} else {
 			missing = append(missing, string(n))
@@ -357,7 +351,7 @@ func (c *checking) rowFinding(key string, p placement.PartitionID, sums map[plac
 	}
 	where := strings.Join(texts(most), " and ")
 	text := k.What
-	if _, there := sums[most[0]]; !there {
+	if _, exists := sums[most[0]]; !exists {
 		text += fmt.Sprintf(": is on %s and not on %s", strings.Join(texts(few), " and "), where)
 	} else {
 		if len(missing) > 0 {
@@ -370,18 +364,18 @@ func (c *checking) rowFinding(key string, p placement.PartitionID, sums map[plac
 	c.finding(api.CheckFinding{Kind: "difference", Partition: uint32(p), Collection: c.collection(k.Collection), ID: router.ShowID(k.ID), Nodes: texts(few), Text: text})
 }
 
-// placement compares what the group owned at a mark with the map before it.
-func (c *checking) placement(ctx context.Context, before *placement.View, f *fsm.Findings, from, to uint32) {
+// placement compares the group's partitions at a mark with the map from before the mark.
+func (c *checkExecution) placement(ctx context.Context, before *placement.View, f *fsm.Findings, from, to uint32) {
 	want := c.mapped(before, from, to)
 	if slices.Equal(want, f.Owned) {
 		return
 	}
 	v, err := c.r.Opts.Placement.Refresh(ctx)
 	if err != nil || v.Epoch != before.Epoch || v.NextMove != before.NextMove {
-		return // the map has moved on; the next check will tell
+		return // the map has changed; leave it to the next check
 	}
 	for _, p := range want {
-		// On its way a partition is owned by neither group for a moment.
+		// A moving partition briefly has no owner.
 		if !slices.Contains(f.Owned, p) && before.MoveOf(p) == nil {
 			c.finding(api.CheckFinding{Kind: "placement", Partition: uint32(p), Text: fmt.Sprintf("the map gives the partition to %s, which does not own it", c.group.ID)})
 		}
@@ -393,15 +387,13 @@ func (c *checking) placement(ctx context.Context, before *placement.View, f *fsm
 	}
 }
 
-// mapped are the partitions that the map gives to the group, of a range.
-func (c *checking) mapped(v *placement.View, from, to uint32) []placement.PartitionID {
+// mapped returns the partitions in a range that the map assigns to the group.
+func (c *checkExecution) mapped(v *placement.View, from, to uint32) []placement.PartitionID {
 	return slices.DeleteFunc(v.PartitionsOf(c.group.ID), func(p placement.PartitionID) bool { return uint32(p) < from || uint32(p) >= to })
 }
 
-// horizons must not be ahead of the present. A clock that was fast when they
-// were raised explains it: what it costs is answers that are refused as
-// expired, and history that is gone early.
-func (c *checking) horizons(f *fsm.Findings) {
+// horizons warns about horizons in the future, which a fast clock causes. They make requests and history expire early.
+func (c *checkExecution) horizons(f *fsm.Findings) {
 	now := c.r.Opts.Clock.Now()
 	if f.RequestsAt > now {
 		c.finding(api.CheckFinding{Kind: "horizon", Warning: true, Partition: api.NoPartition,
@@ -417,8 +409,8 @@ func (c *checking) horizons(f *fsm.Findings) {
 
 func ahead(t, now hlc.Timestamp) time.Duration { return t.Time().Sub(now.Time()).Round(time.Second) }
 
-// unknownCollections have rows and are not in the catalog.
-func (c *checking) unknownCollections(ctx context.Context, all []*replicaFindings) (unknown []placement.CollectionID) {
+// unknownCollections returns the collections that have rows but are not in the catalog.
+func (c *checkExecution) unknownCollections(ctx context.Context, all []*replicaFindings) (unknown []placement.CollectionID) {
 	seek := func() {
 		unknown = nil
 		for _, a := range all {
@@ -435,7 +427,7 @@ func (c *checking) unknownCollections(ctx context.Context, all []*replicaFinding
 	if seek(); len(unknown) == 0 {
 		return nil
 	}
-	// Made since the check began, perhaps.
+	// They may have been created since the check began.
 	if v, err := c.r.Opts.Placement.Refresh(ctx); err == nil {
 		c.view = v
 	}
@@ -443,9 +435,8 @@ func (c *checking) unknownCollections(ctx context.Context, all []*replicaFinding
 	return unknown
 }
 
-// survey logs a mark and fetches what the replicas found, again if some have
-// missed it.
-func (c *checking) survey(ctx context.Context, k fsm.Mark) (all []*replicaFindings, e *api.Error) {
+// collectFindings logs a mark and fetches the replicas' findings. It retries if a replica missed the mark.
+func (c *checkExecution) collectFindings(ctx context.Context, k fsm.Mark) (all []*replicaFindings, e *api.Error) {
 	var p router.Backoff
 	for try := 1; ; try++ {
 		_, _ = rand.Read(k.ID[:]) // never fails
@@ -474,17 +465,17 @@ func (c *checking) survey(ctx context.Context, k fsm.Mark) (all []*replicaFindin
 	}
 }
 
-// fetch asks one replica until it has an answer.
-func (c *checking) fetch(ctx context.Context, node placement.NodeID, id [16]byte, index uint64) *replicaFindings {
+// fetch polls one replica for its findings.
+func (c *checkExecution) fetch(ctx context.Context, node placement.NodeID, id [16]byte, index uint64) *replicaFindings {
 	a := &replicaFindings{node: node}
 	var p router.Backoff
 	request, _ := router.Encode(&findingsRequest{c.group.ID, id, index}) // it has no commands
-	silent := time.Time{}                                                // since when it does not answer
+	silent := time.Time{}                                                // start of the current run of failures
 	for {
 		var body []byte
 		var err error
 		if node == c.r.Opts.Self {
-			body, err = c.r.findingsHere(ctx, c.group.ID, id, index)
+			body, err = c.r.localFindings(ctx, c.group.ID, id, index)
 		} else {
 			body, err = c.r.Call(ctx, node, api.KindGroupFindings, request, 0)
 		}
@@ -507,26 +498,26 @@ func (c *checking) fetch(ctx context.Context, node placement.NodeID, id [16]byte
 			silent = time.Now()
 		}
 		if time.Since(silent) > checkSilences*c.r.Opts.StatusTimeout || !p.Wait(ctx, checkLimit) {
-			a.err = why(err)
+			a.err = describeFailure(err)
 			return a
 		}
 	}
 }
 
-// why words that a replica could not be asked.
-func why(err error) string {
-	var refusal *api.Error
+// describeFailure explains a failed request to a replica.
+func describeFailure(err error) string {
+	var apiErr *api.Error
 	var lost *api.ConnError
 	switch {
-	case errors.As(err, &refusal):
-		return refusal.Message
+	case errors.As(err, &apiErr):
+		return apiErr.Message
 	case errors.As(err, &lost):
 		return "it cannot be reached: " + lost.Err.Error()
 	}
 	return err.Error()
 }
 
-// take reads an answer; done is false if it is to be asked again.
+// take decodes a response. done is false if the request must be repeated.
 func (a *replicaFindings) take(body []byte) (done bool, err error) {
 	if len(body) < 2 || body[0] != router.PeerVersion {
 		return false, api.Refuse(api.CodeBadRequest, "node %s answers in another version (run the same version on all nodes)", a.node)
@@ -546,8 +537,8 @@ func (a *replicaFindings) take(body []byte) (done bool, err error) {
 	return true, nil
 }
 
-// findingsHere waits a while for what this node's replica found.
-func (r *Service) findingsHere(ctx context.Context, group placement.GroupID, id [16]byte, index uint64) ([]byte, error) {
+// localFindings waits briefly for the findings of the local replica.
+func (r *Service) localFindings(ctx context.Context, group placement.GroupID, id [16]byte, index uint64) ([]byte, error) {
 	g, ok := r.Opts.Groups.Group(group)
 	if !ok {
 		return nil, api.Refuse(api.CodeUnavailable, "node %s has no replica of %s running", r.Opts.Self, group)
@@ -555,22 +546,22 @@ func (r *Service) findingsHere(ctx context.Context, group placement.GroupID, id 
 	wait, cancel := context.WithTimeout(ctx, r.Opts.AttemptTimeout/2)
 	defer cancel()
 	found, err := g.Findings(wait, id, index)
-	answer := []byte{router.PeerVersion, findingsReady}
+	response := []byte{router.PeerVersion, findingsReady}
 	var halted *shardgroup.HaltError
 	switch {
 	case err == nil:
-		return found.Append(answer), nil
+		return found.Append(response), nil
 	case errors.Is(err, shardgroup.ErrTimeout):
-		answer[1] = findingsPending
+		response[1] = findingsPending
 	case errors.Is(err, shardgroup.ErrNoSurvey):
-		answer[1] = findingsMissed
+		response[1] = findingsMissed
 	case errors.As(err, &halted):
-		answer[1] = findingsStopped
-		return append(answer, halted.Error()...), nil
+		response[1] = findingsStopped
+		return append(response, halted.Error()...), nil
 	default:
 		return nil, err
 	}
-	return answer, nil
+	return response, nil
 }
 
 // markRequest has a group's leader log the marker of a consistency check.

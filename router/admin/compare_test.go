@@ -97,10 +97,10 @@ func TestCheckFinds(t *testing.T) {
 		if bucket.Load() > 0 {
 			break
 		}
-		var s checking
+		var s checkExecution
 		s.r, s.view = Component[*Service](c.Nodes["n1"].Router), c.Places.View()
 		s.group, _ = s.view.Group(1)
-		if _, e := s.survey(t.Context(), fsm.Mark{From: placement.PartitionID(u7), To: placement.PartitionID(u7 + 1), Bucket: uint32(b) + 1}); e != nil {
+		if _, e := s.collectFindings(t.Context(), fsm.Mark{From: placement.PartitionID(u7), To: placement.PartitionID(u7 + 1), Bucket: uint32(b) + 1}); e != nil {
 			t.Fatal(e)
 		}
 	}

@@ -9,9 +9,8 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// Reassign has the map and the shard groups agree after a recovery (placement/reassign.go). Each call
-// takes the next steps, and may be repeated by any node. It answers whether nothing is left to do, and
-// the partitions of which no group has all rows.
+// Reassign reconciles the map and the shard groups after a recovery (placement/reassign.go). Each call takes the next
+// steps, and any node may repeat it. It returns whether they agree, and the partitions of which no group has all rows.
 func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.PartitionID, err error) {
 	v, err := r.Opts.Placement.Refresh(ctx)
 	if err != nil {
@@ -23,7 +22,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 			return false, nil, err
 		}
 	}
-	// What moved meanwhile may look as if two groups had it, or none.
+	// A partition that moved meanwhile may appear in two groups, or in none.
 	after, err := r.Opts.Placement.Refresh(ctx)
 	if err != nil || after.Catalog != v.Catalog || after.Epoch != v.Epoch {
 		return false, nil, err
@@ -43,12 +42,12 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 	for i, owner := range v.Owners {
 		p := placement.PartitionID(i)
 		if v.MoveOf(p) != nil || slices.Contains(lost, p) {
-			continue // its end settles the rest
+			continue // the move reconciles it when it ends
 		}
 		for id, h := range held {
 			steps := followMap(v, p, id, h.Partitions[p])
 			if len(steps) == 0 || id != owner && held[owner].Partitions[p].Held != placement.HeldOwned {
-				continue // nobody removes anything before the owner serves
+				continue // no group discards rows before the owner serves
 			}
 			agreed = false
 			if err := r.tasks.ProposeMoveSteps(ctx, id, steps); err != nil {
@@ -59,7 +58,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 	return agreed, lost, nil
 }
 
-// followMap is what a group has to do next about a partition that is not moving.
+// followMap returns a group's next commands for a partition that is not moving.
 func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID, x placement.Holding) []fsm.Command {
 	step := func(m fsm.Move) fsm.Command {
 		m.Partition = p
@@ -76,7 +75,7 @@ func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID,
 		return []fsm.Command{step(fsm.Move{Unfence: &fsm.MoveUnfence{}})}
 	case own:
 		return []fsm.Command{step(fsm.Move{Activate: &fsm.MoveActivate{Epoch: v.Epoch}})}
-	case x.Held == placement.HeldOwned: // since before it gave the partition away, which it does not know any more
+	case x.Held == placement.HeldOwned: // the recovered state predates the move to another group
 		return []fsm.Command{step(fsm.Move{Number: v.NextMove, Fence: &fsm.MoveFence{To: v.Owners[p]}})}
 	}
 	return []fsm.Command{step(fsm.Move{Discard: discard})}

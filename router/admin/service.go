@@ -40,7 +40,7 @@ func (r *Service) serveFindings(ctx context.Context, body []byte) ([]byte, error
 	if e := router.Malformed(router.Decode(body, &q), "request for findings"); e != nil {
 		return nil, e
 	}
-	findings, err := r.findingsHere(ctx, q.group, q.id, q.index)
+	findings, err := r.localFindings(ctx, q.group, q.id, q.index)
 	if err != nil {
 		return nil, r.ToReadError(err, router.Subject{})
 	}

@@ -23,7 +23,7 @@ func (r *Service) ClusterInit(ctx context.Context, req *api.ClusterInitRequest) 
 	return reply, nil
 }
 
-// Members is what changes nodes and replicas. A refusal is an *api.Error.
+// Members changes nodes and replicas. A rejection is an *api.Error.
 type Members interface {
 	Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, error)
 	Join(ctx context.Context, req *api.JoinRequest) (*api.JoinReply, error)
@@ -67,15 +67,14 @@ func (r *Service) statusTimeout() time.Duration {
 	return r.Opts.RoundTrip.Extend(r.Opts.StatusTimeout, 3)
 }
 
-// ClusterStatus serves KindClusterStatus: every node's own answer, asked in
-// parallel, and for each that gave none the reason. It takes no longer than
-// statusTimeout.
+// ClusterStatus serves KindClusterStatus. It queries all nodes in parallel, for at most statusTimeout, and
+// reports an error for each node that does not respond.
 func (r *Service) ClusterStatus(ctx context.Context) *api.ClusterStatus {
 	v := r.Opts.Placement.View()
 	ctx, cancel := context.WithTimeout(ctx, r.statusTimeout())
 	defer cancel()
 	status := &api.ClusterStatus{Topology: v.Topology()}
-	if len(v.Nodes) == 0 { // not initialised: this node alone
+	if len(v.Nodes) == 0 { // not initialized: only this node
 		status.Nodes = []api.NodeAnswer{{ID: string(r.Opts.Self), Status: r.Opts.Status(ctx)}}
 		return status
 	}
@@ -97,36 +96,35 @@ func (r *Service) ClusterStatus(ctx context.Context) *api.ClusterStatus {
 	return status
 }
 
-// nodeStatus asks one node.
 func (r *Service) nodeStatus(ctx context.Context, id placement.NodeID) api.NodeAnswer {
-	answer := api.NodeAnswer{ID: string(id)}
+	response := api.NodeAnswer{ID: string(id)}
 	if id == r.Opts.Self {
-		answer.Status = r.Opts.Status(ctx)
-		return answer
+		response.Status = r.Opts.Status(ctx)
+		return response
 	}
-	asked := time.Now()
+	start := time.Now()
 	body, err := r.Opts.Peers.Call(ctx, id, api.KindNodeStatus, nil)
-	answer.Micros = uint64(time.Since(asked).Microseconds())
+	response.Micros = uint64(time.Since(start).Microseconds())
 	if err == nil {
-		err = api.Decode(body, &answer.Status)
+		err = api.Decode(body, &response.Status)
 	}
 	switch {
 	case err == nil:
-		if member, ok := r.Opts.Placement.View().Node(id); ok && member.Incarnation != answer.Status.Node.Incarnation {
-			// It speaks for itself only: what it says of groups is of no account.
-			answer.Status.Ready, answer.Status.Groups = false, nil
-			answer.Status.Reason = fmt.Sprintf("its data directory was emptied or replaced (start the node with its original directory; if that is lost, start it with --join and run idb cluster replace %s)", id)
+		if member, ok := r.Opts.Placement.View().Node(id); ok && member.Incarnation != response.Status.Node.Incarnation {
+			// A new incarnation is not the member, so its groups are ignored.
+			response.Status.Ready, response.Status.Groups = false, nil
+			response.Status.Reason = fmt.Sprintf("its data directory was emptied or replaced (start the node with its original directory; if that is lost, start it with --join and run idb cluster replace %s)", id)
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		answer.Error = "no answer within " + r.statusTimeout().Truncate(min(r.Opts.StatusTimeout, 100*time.Millisecond)).String()
+		response.Error = "no answer within " + r.statusTimeout().Truncate(min(r.Opts.StatusTimeout, 100*time.Millisecond)).String()
 	default:
-		answer.Error = err.Error()
+		response.Error = err.Error()
 	}
-	return answer
+	return response
 }
 
-// leadersFrom takes each group's leader from the node that says it leads, in
-// the highest term: better than what this node has heard.
+// leadersFrom takes each group's leader from the node that reports leadership in the highest term. That is
+// more reliable than this node's cache.
 func leadersFrom(s *api.ClusterStatus) {
 	for i := range s.Topology.Groups {
 		g := &s.Topology.Groups[i]

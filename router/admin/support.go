@@ -12,21 +12,21 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 )
 
-// Support is what explains a node's behaviour. Errors are refusals.
+// Support provides a node's diagnostics.
 type Support interface {
-	// Report is a part of the node's report (api.ReportLog and so on).
+	// Report returns a part of the node's report (api.ReportLog and so on).
 	Report(ctx context.Context, part string, length time.Duration) ([]byte, *api.Error)
 	// Record begins, continues or ends a recording of the requests that clients send to the node.
 	Record(ctx context.Context, req *api.RecordRequest) (*api.RecordPage, *api.Error)
 }
 
-// maxProfile is how long a profile may take.
+// maxProfile bounds the duration of a profile.
 const maxProfile = time.Minute
 
 // Report serves KindReport.
 func (r *Service) Report(ctx context.Context, req *api.ReportRequest) (*api.ReportReply, *api.Error) {
 	reply := new(api.ReportReply)
-	if here, e := r.atNode(ctx, req.Node, api.KindReport, req, reply); !here {
+	if local, e := r.atNode(ctx, req.Node, api.KindReport, req, reply); !local {
 		return reply, e
 	}
 	length := time.Duration(req.Millis) * time.Millisecond
@@ -46,14 +46,14 @@ func (r *Service) Record(ctx context.Context, caller *auth.Principal, req *api.R
 	if req.Act == api.RecordBegin && caller != nil {
 		r.auth.RecordEvent(audit.Record{Kind: audit.Admin, By: r.auth.Actor(caller), Action: "record requests", Detail: "node " + req.Node})
 	}
-	if here, e := r.atNode(ctx, req.Node, api.KindRecord, req, reply); !here {
+	if local, e := r.atNode(ctx, req.Node, api.KindRecord, req, reply); !local {
 		return reply, e
 	}
 	return r.opts.Support.Record(ctx, req)
 }
 
-// atNode has the node answer that a request names, unless that is this one.
-func (r *Service) atNode(ctx context.Context, node string, kind api.Kind, req, reply api.Message) (here bool, _ *api.Error) {
+// atNode forwards a request to the node that it names. local is true if that is this node.
+func (r *Service) atNode(ctx context.Context, node string, kind api.Kind, req, reply api.Message) (local bool, _ *api.Error) {
 	id := placement.NodeID(node)
 	if node == "" || id == r.Opts.Self {
 		if r.opts.Support == nil {
@@ -68,12 +68,12 @@ func (r *Service) atNode(ctx context.Context, node string, kind api.Kind, req, r
 	if err == nil {
 		err = api.Decode(body, reply)
 	}
-	var refusal *api.Error
+	var apiErr *api.Error
 	switch {
 	case err == nil:
 		return false, nil
-	case errors.As(err, &refusal):
-		return false, refusal
+	case errors.As(err, &apiErr):
+		return false, apiErr
 	}
 	return false, api.Refuse(api.CodeUnavailable, "node %s does not respond: %v", node, err)
 }

@@ -16,9 +16,8 @@ import (
 	"github.com/impossibledb/idb/router/catalog"
 )
 
-// Authorizer checks permissions and writes the audit log. The node that a client is connected to decides
-// what the client may do; nodes that receive a forwarded request trust that node. While the cluster has no
-// users, everything is allowed.
+// Authorizer checks permissions and writes the audit log. The gateway (the node that a client is connected to) authorizes
+// requests, and other nodes trust what it forwards. While the cluster has no users, everything is allowed.
 type Authorizer struct {
 	*router.Router
 	logins *Logins
@@ -27,11 +26,11 @@ type Authorizer struct {
 	auditCall *router.LeaderCall[*auditRequest, struct{}]
 }
 
-// ShortLeaseSeconds is the longest history lease that a feed gets with the read permission on only its
+// shortLeaseSeconds is the longest history lease that a feed gets with the read permission on only its
 // collection.
-const ShortLeaseSeconds = 600
+const shortLeaseSeconds = 600
 
-// NewAuthorizer returns the authorizer of a node. Without logins, nobody can log in.
+// NewAuthorizer returns the authorizer of a node. If logins is nil, no user can log in.
 func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	a := &Authorizer{Router: r, logins: logins}
 	a.events.send, a.events.now = a.sendEvents, func() uint64 { return uint64(r.Opts.Clock.Now()) }
@@ -43,14 +42,14 @@ func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	return a
 }
 
-// need is what a request needs on a collection; empty: on the cluster. One of the rights is enough.
-type need struct {
+// requirement is a set of permissions on a collection (empty: on the cluster). Any one of them is sufficient.
+type requirement struct {
 	rights api.Rights
 	on     string
 }
 
-// needs lists what a request needs, after api.NeedOf, which has every kind of request.
-func needs(kind api.Kind, req api.Message) (all []need, known bool) {
+// requirements lists the permissions that a request needs. It refines api.NeedOf, which covers every kind.
+func requirements(kind api.Kind, req api.Message) (all []requirement, known bool) {
 	n, known := api.NeedOf(kind)
 	switch n.Scope {
 	case api.OnCluster:
@@ -58,47 +57,47 @@ func needs(kind api.Kind, req api.Message) (all []need, known bool) {
 			n.Rights = api.RightOperate
 		}
 		if q, ok := req.(*api.HoldRequest); ok && q.Seconds == 0 {
-			return nil, known // it ends a lease of this user
+			return nil, known // it releases the user's own lease
 		}
-		return []need{{n.Rights, ""}}, known
+		return []requirement{{n.Rights, ""}}, known
 	case api.OfUsers, api.OfAnybody:
 		return nil, known
 	}
 	switch q := req.(type) {
 	case *api.WatchRequest:
-		if q.Hold != (api.RequestID{}) && q.Seconds > ShortLeaseSeconds { // it keeps history in all collections
-			all = append(all, need{api.RightRead, ""})
+		if q.Hold != (api.RequestID{}) && q.Seconds > shortLeaseSeconds { // the lease retains history in all collections
+			all = append(all, requirement{api.RightRead, ""})
 		}
-		return append(all, need{n.Rights, q.Collection}), known // without a collection: everything may be read
+		return append(all, requirement{n.Rights, q.Collection}), known // no collection: read permission on the cluster
 	case *api.CommitRequest:
 		for i := range q.Collections {
 			c := &q.Collections[i]
 			if len(c.Reads)+len(c.Ranges)+len(c.Searches) > 0 {
-				all = append(all, need{api.RightRead, c.Name})
+				all = append(all, requirement{api.RightRead, c.Name})
 			}
 			if len(c.Writes) > 0 {
-				all = append(all, need{api.RightWrite, c.Name})
+				all = append(all, requirement{api.RightWrite, c.Name})
 			}
 		}
 		return all, known
 	case *api.CreateCollectionRequest:
-		if q.Implicit { // a first write
-			return []need{{api.RightWrite, q.Name}}, known
+		if q.Implicit { // caused by the first write
+			return []requirement{{api.RightWrite, q.Name}}, known
 		}
-		return []need{{n.Rights, q.Name}}, known
+		return []requirement{{n.Rights, q.Name}}, known
 	case *api.AlterRequest:
 		if q.Action == api.AlterCreateImplicitly {
 			n.Rights = api.RightWrite
 		}
-		return []need{{n.Rights, q.Name}}, known
+		return []requirement{{n.Rights, q.Name}}, known
 	}
 	on, ok := collectionOf(req)
-	all = []need{{n.Rights, on}}
+	all = []requirement{{n.Rights, on}}
 	if restores(req) {
-		all = append(all, need{api.RightManage, on}) // it sets fields that the database keeps
+		all = append(all, requirement{api.RightManage, on}) // it sets system fields
 	}
-	if answersWritten(req) {
-		all = append(all, need{api.RightRead, on})
+	if returnsDocuments(req) {
+		all = append(all, requirement{api.RightRead, on})
 	}
 	return all, known && ok
 }
@@ -109,9 +108,8 @@ func restores(req api.Message) bool {
 	return ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 })
 }
 
-// answersWritten says that a request that needs the right to write is answered with documents, and so needs
-// the right to read them too.
-func answersWritten(req api.Message) bool {
+// returnsDocuments reports whether a write or lock request returns documents, which needs the read permission.
+func returnsDocuments(req api.Message) bool {
 	switch q := req.(type) {
 	case *api.LockRequest:
 		return true
@@ -121,7 +119,7 @@ func answersWritten(req api.Message) bool {
 	return false
 }
 
-// collectionOf is the collection that a request is for. Empty: all of them.
+// collectionOf returns the collection of a request. An empty name means all collections.
 func collectionOf(req api.Message) (name string, ok bool) {
 	switch q := req.(type) {
 	case *api.WriteRequest:
@@ -156,16 +154,16 @@ func collectionOf(req api.Message) (name string, ok bool) {
 	return "", false
 }
 
-// open says that everybody may send requests of a kind, also who has not logged in.
-func open(kind api.Kind) bool {
+// isPublic reports whether a kind of request is allowed without authentication.
+func isPublic(kind api.Kind) bool {
 	n, _ := api.NeedOf(kind)
 	return n.Scope == api.OfAnybody
 }
 
-// Authorize refuses a request that its caller has not the rights for. A query by a caller who has them on
-// some of the documents is made one for these.
+// Authorize denies a request if the caller lacks a permission. If the permission covers only some documents,
+// it narrows a query to those.
 func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message) *api.Error {
-	if caller == nil || open(kind) {
+	if caller == nil || isPublic(kind) {
 		return nil
 	}
 	v := r.Opts.Placement.View()
@@ -174,9 +172,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	}
 	c := caller
 	on, simple := collectionOf(req)
-	simple = simple && !answersWritten(req) && !restores(req) // it needs one right
+	simple = simple && !returnsDocuments(req) && !restores(req) // it needs one permission
 	want, _ := api.NeedOf(kind)
-	if last := c.lately(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
+	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil
 	}
 	u, itself := c.user(v)
@@ -187,9 +185,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		return errNotLoggedIn
 	}
 	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name) {
-		return nil // the list has only the own user
+		return nil // the list shows only this user
 	}
-	all, known := needs(kind, req)
+	all, known := requirements(kind, req)
 	if !known {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
 	}
@@ -197,7 +195,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		if n.rights == api.RightWrite && catalog.IsStored(n.on) { // its documents are definitions
 			n.rights = api.RightManage
 		}
-		of, _, entries := unique.Named(n.on) // the entries of unique values are the collection's
+		of, _, entries := unique.Named(n.on) // unique index entries belong to their collection
 		if v.Allowed(u, n.rights, of) {
 			if simple {
 				c.remember(u, &allowed{v, n.rights, strings.Clone(n.on)})
@@ -265,22 +263,22 @@ func (r *Authorizer) allowChange(ctx context.Context, caller *Principal, right a
 	return nil
 }
 
-// Stranger says that nobody has logged in on a connection, and that somebody could.
+// Stranger reports whether the caller is denied even the cluster status, as before a required login.
 func (r *Authorizer) Stranger(caller *Principal) bool {
 	return r.Authorize(caller, api.KindClusterStatus, nil) != nil
 }
 
-// newNodeLogin makes a password for nodes.
+// newNodeLogin generates the password that nodes log in with.
 func newNodeLogin() (placement.NodeLogin, error) {
 	password := rand.Text()
 	credentials, err := login.Credentials(api.NodeUser, password)
 	return placement.NodeLogin{Password: password, Credentials: credentials}, err
 }
 
-// Access serves KindAccess. Who may not administer users sees only what is about the own one.
+// Access serves KindAccess. A caller without the users permission sees only its own user.
 func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.AccessRequest) (*api.AccessReply, *api.Error) {
 	if req.Change != api.AccessList && req.Change != api.AccessExport {
-		for _, name := range []string{req.User.Name, req.Role.Name, req.Provider.Name} { // the cluster remembers them with its answer
+		for _, name := range []string{req.User.Name, req.Role.Name, req.Provider.Name} { // the cluster stores them with the result
 			if len(name) > placement.MaxAccessName {
 				return nil, api.Refuse(api.CodeBadRequest, "invalid name %.40q…: the name of a user, role or provider has at most %d bytes", name, placement.MaxAccessName)
 			}
@@ -307,7 +305,7 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 		if u, itself := caller.user(v); u != nil && !v.Allowed(u, api.RightUsers, "") {
 			return v.AccessOf(u), nil
 		} else if u == nil && !itself {
-			return &api.AccessReply{}, nil // the change has ended the login: of a new password, or of the first user
+			return &api.AccessReply{}, nil // a new password or the first user has ended the login
 		}
 	}
 	reply := &api.AccessReply{Roles: v.Roles, Providers: v.Providers}
@@ -323,7 +321,7 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 	return reply, nil
 }
 
-// RedactHotDocuments leaves out which documents are busy, for users who may not see what others do.
+// RedactHotDocuments removes the hot documents for users who may not list the queries of others.
 func (r *Authorizer) RedactHotDocuments(caller *Principal, s *api.NodeStatus) {
 	if len(s.Balancer.Hot) > 0 && r.Authorize(caller, api.KindQueries, &api.QueriesRequest{}) != nil {
 		s.Balancer.Hot = nil

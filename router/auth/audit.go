@@ -18,17 +18,15 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// What is recorded, and where:
+// Only the gateway knows the user of a request. Audit records are written as follows:
 //
-//	writes of a document    by the command itself: api.WriteRequest.By, txn.Part.By
-//	refused writes          events.go, by the node that the client asked: there is no version that tells of them
-//	reads                   here, in the document's group (else the collection's), before they are answered
-//	administration          by the placement command: audit.With in the request's context
-//	logins and refusals     events.go
-//
-// Only the node that a client is connected to knows who asks.
+//	document writes     by the command itself: api.WriteRequest.By, txn.Part.By
+//	rejected writes     events.go, by the gateway, because no version records them
+//	reads               here, before the response, in the document's group (else the collection's)
+//	administration      by the placement command: audit.With in the request's context
+//	logins and denials  events.go
 
-// Actor is who sends requests over a connection; empty: another node, or this one for itself.
+// Actor returns the caller's audit identity. It is empty for another node, and for this node itself.
 func (r *Authorizer) Actor(caller *Principal) audit.By {
 	c := caller
 	if c == nil {
@@ -49,7 +47,7 @@ func (r *Authorizer) Actor(caller *Principal) audit.By {
 		from := c.origin
 		if c.conn != nil {
 			from = origin{"idb", hostOf(c.conn.Remote)}
-			// A node's own client says for whom it was made.
+			// A node's internal client names the origin of its user.
 			if _, via, ok := strings.Cut(c.conn.Hello.Client, viaMark); ok && (c.node || user == "" && sameHost(c.conn)) {
 				from.protocol, from.address, _ = strings.Cut(via, " ")
 			}
@@ -59,10 +57,10 @@ func (r *Authorizer) Actor(caller *Principal) audit.By {
 	return c.by
 }
 
-// viaMark stands in a node's own client's name before the protocol and the address of who asks it.
+// viaMark precedes the user's protocol and address in the name of a node's internal client.
 const viaMark = " via "
 
-// Via says in a context by which protocol and from where somebody asks this node's own client.
+// Via records in a context the protocol and address of the user for whom this node acts.
 func Via(ctx context.Context, protocol, address string) context.Context {
 	return context.WithValue(ctx, viaKey{}, origin{protocol, hostOf(address)})
 }
@@ -72,7 +70,7 @@ type viaKey struct{}
 // origin is the protocol and the address by which a user is connected.
 type origin struct{ protocol, address string }
 
-// ViaOf is what the name of this node's own client has to end with, for what the context says.
+// ViaOf returns the name suffix of an internal client for the origin in a context.
 func ViaOf(ctx context.Context) string {
 	from, ok := ctx.Value(viaKey{}).(origin)
 	if !ok {
@@ -85,7 +83,7 @@ func sameHost(conn *wire.ConnInfo) bool {
 	return conn.Conn != nil && conn.Conn.LocalAddr() != nil && hostOf(conn.Conn.LocalAddr().String()) == hostOf(conn.Remote)
 }
 
-// WithActor notes in a request's context who asks, for requests whose record depends on it.
+// WithActor records the caller in the context of a request whose audit record needs it.
 func (r *Authorizer) WithActor(ctx context.Context, caller *Principal, kind api.Kind) context.Context {
 	if caller == nil || !kind.Mutates() || kind == api.KindWrite || kind == api.KindCommit && !r.Opts.Placement.View().Audits() {
 		return ctx
@@ -109,11 +107,11 @@ func (r *Authorizer) auditTime() uint64 {
 // readAccess is what a request reads of one collection.
 type readAccess struct {
 	collection string
-	ids        []string // empty: it may be any
+	ids        []string // empty: any document
 	detail     string
 }
 
-// readsOf says what a request reads; empty collection: no documents.
+// readsOf returns what a request reads. The collection is empty if it reads no documents.
 func readsOf(req api.Message) (l readAccess) {
 	switch q := req.(type) {
 	case *api.GetRequest:
@@ -142,8 +140,7 @@ func readsOf(req api.Message) (l readAccess) {
 	return l
 }
 
-// RecordRead records what a request of a client reads, if its collection is audited. What cannot be
-// recorded is refused.
+// RecordRead records a client's read of an audited collection. The read fails if it cannot be recorded.
 func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Message) *api.Error {
 	if caller == nil {
 		return nil
@@ -153,9 +150,9 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 		return nil
 	}
 	if q, ok := req.(*api.ChangesRequest); ok {
-		req = &api.WatchRequest{Collection: q.Collection} // which reads the same
+		req = &api.WatchRequest{Collection: q.Collection} // it reads the same data
 	}
-	if q, ok := req.(*api.WatchRequest); ok && q.Collection == "" { // of several
+	if q, ok := req.(*api.WatchRequest); ok && q.Collection == "" { // several collections
 		for i := range v.Collections {
 			if name := v.Collections[i].Name; v.Collections[i].Audit.Audited&api.AuditReads != 0 && router.InDatabase(q.Database, name) {
 				if e := r.RecordRead(caller, kind, &api.WatchRequest{Collection: name}); e != nil {
@@ -167,7 +164,7 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	}
 	l := readsOf(req)
 	name, _, entries := unique.Named(l.collection)
-	if entries { // their IDs have documents' values
+	if entries { // their IDs contain document values
 		l.ids, l.detail = nil, "entries of unique values"
 	}
 	c, ok := v.Collection(name)
@@ -176,7 +173,7 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	}
 	by := r.Actor(caller)
 	if by == "" {
-		return nil // this node reads for itself
+		return nil // an internal read
 	}
 	rec := audit.Record{Kind: audit.Read, By: by, Action: kind.String(), Collection: name, Detail: audit.Clean(l.detail, 1000)}
 	groups := map[placement.GroupID][]audit.Record{}
@@ -185,13 +182,13 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	}
 	for _, id := range l.ids {
 		if router.CheckID(l.collection, id) != nil {
-			continue // it will be refused
+			continue // it is rejected later
 		}
 		g := v.Owner(router.PartitionOf(v, c, id))
 		rec.ID = id
 		groups[g] = append(groups[g], rec)
 	}
-	ctx, cancel := context.WithTimeout(r.Background, r.Opts.Patience)
+	ctx, cancel := context.WithTimeout(r.Background, r.Opts.RetryTimeout)
 	defer cancel()
 	for g, records := range groups {
 		for len(records) > 0 {
@@ -205,12 +202,12 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	return nil
 }
 
-// propose has a group's leader carry out a command, at least once.
+// propose applies a command in a shard group, at least once.
 func (r *Authorizer) propose(ctx context.Context, v *placement.View, id placement.GroupID, c fsm.Command) *api.Error {
 	var p router.Backoff
 	for {
 		_, e := r.auditCall.Do(ctx, v, router.Subject{}, &auditRequest{id, []fsm.Command{c}})
-		if e == nil || !e.Code.Unknown() && !router.IsTransient(e.Code) || !p.Wait(ctx, r.Opts.Patience) {
+		if e == nil || !e.Code.Unknown() && !router.IsTransient(e.Code) || !p.Wait(ctx, r.Opts.RetryTimeout) {
 			return e
 		}
 	}
@@ -240,7 +237,7 @@ func auditLocal(ctx context.Context, g router.Group, q *auditRequest) (*struct{}
 
 const auditPage = 1 << 20
 
-// Audit serves KindAudit: the leader of the chain's group answers.
+// Audit serves KindAudit from the leader of the group that stores the chain.
 func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.AuditPage, *api.Error) {
 	v, e := r.ReadyView()
 	if e != nil {
@@ -253,7 +250,7 @@ func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.Aud
 		most = min(most, int(req.MaxBytes))
 	}
 	page := new(api.AuditPage)
-	ask := func(ctx context.Context, node placement.NodeID) error {
+	request := func(ctx context.Context, node placement.NodeID) error {
 		sub := *req
 		sub.Direct = true
 		body, err := r.Call(ctx, node, api.KindAudit, api.Append(nil, &sub), 0)
@@ -263,17 +260,17 @@ func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.Aud
 		return err
 	}
 	if req.Group == 0 {
-		return r.auditPlacement(ctx, v, req, most, page, ask)
+		return r.auditPlacement(ctx, v, req, most, page, request)
 	}
 	if _, ok := v.Group(placement.GroupID(req.Group)); !ok {
 		if placement.GroupID(req.Group) <= v.NextGroup {
-			var none audit.Head // a group goes when it has no records, maybe after its caller has listed it
+			var none audit.Head // a group without records may be removed after the caller listed it
 			return &api.AuditPage{KeptHash: none.Hash[:], LastHash: none.Hash[:]}, nil
 		}
 		return nil, api.Refuse(api.CodeBadRequest, "there is no shard group g%d", req.Group)
 	}
 	e = r.OnLeader(ctx, v, placement.GroupID(req.Group), req.Direct, router.Subject{}, func(ctx context.Context, g router.Group) error {
-		if _, err := g.Look(ctx, nil); err != nil { // it still leads, and has applied everything
+		if _, err := g.Look(ctx, nil); err != nil { // confirms leadership and that the log is applied
 			return err
 		}
 		p, err := g.AuditRecords(req.From, most)
@@ -281,36 +278,36 @@ func (r *Authorizer) Audit(ctx context.Context, req *api.AuditRequest) (*api.Aud
 			page = &api.AuditPage{Kept: p.Kept.Number, KeptHash: p.Kept.Hash[:], Last: p.Head.Number, LastHash: p.Head.Hash[:], Bytes: p.Bytes, Records: p.Records}
 		}
 		return err
-	}, ask)
+	}, request)
 	if e != nil {
 		return nil, e
 	}
 	return page, nil
 }
 
-// auditPlacement asks this node, then the other members.
-func (r *Authorizer) auditPlacement(ctx context.Context, v *placement.View, req *api.AuditRequest, most int, page *api.AuditPage, ask func(context.Context, placement.NodeID) error) (*api.AuditPage, *api.Error) {
+// auditPlacement reads the placement group's audit log from this node, or else from another member.
+func (r *Authorizer) auditPlacement(ctx context.Context, v *placement.View, req *api.AuditRequest, most int, page *api.AuditPage, request func(context.Context, placement.NodeID) error) (*api.AuditPage, *api.Error) {
 	var p router.Backoff
 	for {
-		here, err := r.Opts.Placement.Audit(ctx, req.From, most)
+		local, err := r.Opts.Placement.Audit(ctx, req.From, most)
 		if err == nil {
-			return here, nil
+			return local, nil
 		}
 		for _, node := range v.Serving() {
 			if req.Direct || node == r.Opts.Self {
 				continue
 			}
-			if err = ask(ctx, node); err == nil {
+			if err = request(ctx, node); err == nil {
 				return page, nil
 			}
 		}
-		if req.Direct || !p.Wait(ctx, r.Opts.Patience) {
+		if req.Direct || !p.Wait(ctx, r.Opts.RetryTimeout) {
 			return nil, r.ToReadError(err, router.Subject{Collection: "the audit log"})
 		}
 	}
 }
 
-// SetAudit serves KindSetAudit. It answers when every group knows what it has to record.
+// SetAudit serves KindSetAudit. It returns when every shard group has applied the setting.
 func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*api.CollectionInfo, *api.Error) {
 	if e := router.CheckName(req.Collection); e != nil {
 		return nil, e
@@ -337,28 +334,26 @@ func (r *Authorizer) SetAudit(ctx context.Context, req *api.SetAuditRequest) (*a
 	return &info, nil
 }
 
-// RecordDenial records that a request was denied. An empty detail stands for the permission that it needs.
-//
-// A node's own client mostly does not know where its user is connected. The request that caused its
-// work fails too, and is recorded instead. Only the dashboard leaves the record to this client.
-func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Message, no *api.Error, detail string) {
-	rec := audit.Record{Kind: audit.Refusal, By: r.Actor(caller), Action: kind.String(), Code: no.Code, Detail: detail}
+// RecordDenial records that a request was denied. An empty detail stands for the required permission. An
+// internal client usually does not know its user's address, so its denial is skipped: the user's request fails
+// too, and is recorded instead. Only the dashboard relies on the internal client's record.
+func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Message, rejection *api.Error, detail string) {
+	rec := audit.Record{Kind: audit.Refusal, By: r.Actor(caller), Action: kind.String(), Code: rejection.Code, Detail: detail}
 	if caller != nil && caller.isNode() && (rec.By.Protocol() != "http" || kind == api.KindHold) {
 		return
 	}
 	if q, ok := req.(*api.AggregateRequest); ok {
 		rec.Collection = q.Collection
-	} else if all, _ := needs(kind, req); len(all) > 0 {
+	} else if all, _ := requirements(kind, req); len(all) > 0 {
 		rec.Collection, rec.Detail = all[0].on, cmp.Or(detail, all[0].rights.String())
 	}
 	r.RecordEvent(rec)
 }
 
-// RecordRejectedWrite records that a write into a collection whose writes are audited was refused. An answer
-// after which the client tries again refuses nothing yet.
-func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, action string, no *api.Error) {
+// RecordRejectedWrite records a rejected write to an audited collection. It skips errors that the client retries.
+func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, action string, rejection *api.Error) {
 	switch {
-	case caller == nil, no.Code >= api.CodeNotLeader, no.Code == api.CodeTxnConflict, no.Code == api.CodeTxnAborted, no.Code == api.CodeNotAttempted:
+	case caller == nil, rejection.Code >= api.CodeNotLeader, rejection.Code == api.CodeTxnConflict, rejection.Code == api.CodeTxnAborted, rejection.Code == api.CodeNotAttempted:
 		return
 	}
 	c, ok := r.Opts.Placement.View().Collection(collection)
@@ -366,11 +361,11 @@ func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, acti
 		return
 	}
 	if by := r.Actor(caller); by != "" {
-		r.RecordEvent(audit.Record{Kind: audit.Write, By: by, Action: action, Collection: collection, ID: audit.Clean(id, api.MaxIDBytes), Code: no.Code})
+		r.RecordEvent(audit.Record{Kind: audit.Write, By: by, Action: action, Collection: collection, ID: audit.Clean(id, api.MaxIDBytes), Code: rejection.Code})
 	}
 }
 
-// RecordIntervention records what people do to others' work, which changes no catalog.
+// RecordIntervention records the abort of a transaction or query, which causes no catalog change.
 func (r *Authorizer) RecordIntervention(caller *Principal, req api.Message) {
 	rec := audit.Record{Kind: audit.Admin}
 	switch q := req.(type) {

@@ -12,38 +12,38 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// events are logins, refusals and what else has no log entry of its own, on their way to the
-// placement group's audit log. Nobody waits for them: a login must not depend on a majority. The
-// first event of its kind is sent at once, its repetitions together a minute later, so a program that
-// guesses or connects all the time fills no log. What a node has not sent when it ends is lost.
+// events queues audit records without a log entry of their own, such as logins and denials, for the placement
+// group. Requests do not wait for them: a login must not depend on a quorum. The first event of a kind is sent
+// at once, and its repetitions as one record a minute later, so that a looping client cannot fill the log.
+// Events that are unsent at shutdown are lost.
 type events struct {
 	send func(ctx context.Context, records []audit.Record) error
 	now  func() uint64 // hlc timestamp
-	// settled is closed when now knows the time of day; nil: it always does. An earlier batch would be
-	// dated 1970, and dropped as a repetition.
+	// settled is closed when the clock is synchronized; nil means that it always is. An earlier batch would be
+	// dated 1970 and dropped as a duplicate.
 	settled <-chan struct{}
 
 	mu      sync.Mutex
-	seen    map[audit.Record]*eventCount // guarded by mu; by the event without time and document
+	seen    map[audit.Record]*eventCount // guarded by mu; keyed by the record without time and document ID
 	running bool                         // guarded by mu
 	wake    chan struct{}
 }
 
 type eventCount struct {
-	n    uint64    // since it was sent
-	id   string    // of the first of them
+	n    uint64    // occurrences since the last send
+	id   string    // document of the first occurrence
 	sent time.Time // zero: never
 }
 
 const (
 	repeatEvery = time.Minute
-	// sendAgain is the pause after an attempt that was refused.
-	sendAgain = 10 * time.Second
-	// maxEvents bounds the events of a minute. Further ones count as one.
+	// resendDelay is the pause after a failed send.
+	resendDelay = 10 * time.Second
+	// maxEvents bounds the distinct events per minute. Further events share one record.
 	maxEvents = 1000
 )
 
-// note notes an event; spawn runs the goroutine that sends it.
+// note queues an event. spawn starts the goroutine that sends it.
 func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -57,7 +57,7 @@ func (e *events) note(r audit.Record, spawn func(func(context.Context)) bool) {
 	c := e.seen[r]
 	if c == nil {
 		c = &eventCount{}
-		// The texts are in the memory of a request.
+		// Do not retain the request's buffer.
 		r.Collection, r.Detail = strings.Clone(r.Collection), strings.Clone(r.Detail)
 		e.seen[r] = c
 	}
@@ -84,8 +84,8 @@ func (e *events) run(ctx context.Context) {
 	}
 	for {
 		records, next := e.due(time.Now())
-		for len(records) > 0 && e.send(ctx, records) != nil { // a full disk, perhaps
-			if !router.Pause(ctx, sendAgain) {
+		for len(records) > 0 && e.send(ctx, records) != nil { // for example, a full disk
+			if !router.Pause(ctx, resendDelay) {
 				return
 			}
 		}
@@ -104,7 +104,7 @@ func (e *events) run(ctx context.Context) {
 	}
 }
 
-// due are the events to send now, and how long until there are others; 0: there are none.
+// due returns the events to send now, and the time until the next ones (0: none).
 func (e *events) due(now time.Time) (records []audit.Record, next time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -118,7 +118,7 @@ func (e *events) due(now time.Time) (records []audit.Record, next time.Duration)
 		case len(records) < maxEvents:
 			r.Time = e.now()
 			if r.ID = c.id; c.n > 1 {
-				r.ID, r.Times = "", c.n // of several documents
+				r.ID, r.Times = "", c.n // the documents may differ
 			}
 			records = append(records, r)
 			c.n, c.sent, wait = 0, now, repeatEvery
@@ -137,7 +137,7 @@ func (e *events) done() bool {
 	return !e.running
 }
 
-// RecordEvent records something that happened to a cluster that has users, or can have an audit log.
+// RecordEvent queues an audit record. It does nothing unless the cluster exists and has level 2 or later.
 func (r *Authorizer) RecordEvent(rec audit.Record) {
 	if v := r.Opts.Placement.View(); v.Level < placement.Level2 || v.ClusterID == "" {
 		return
@@ -146,7 +146,7 @@ func (r *Authorizer) RecordEvent(rec audit.Record) {
 	r.events.note(rec, r.Go)
 }
 
-// sendEvents is events.send. Every attempt has the same number, so that one counts.
+// sendEvents implements events.send. Retries have the same batch number, so a batch is recorded once.
 func (r *Authorizer) sendEvents(ctx context.Context, records []audit.Record) error {
 	_, err := r.Opts.Placement.Propose(ctx, placement.Command{Record: &placement.Record{Node: r.Opts.Self, Batch: records[len(records)-1].Time, Records: records}})
 	return err

@@ -14,20 +14,20 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// Identity is who somebody has proved to be. A connection or an HTTP session remembers it. What
-// that user may do is found out at each request, as users, passwords and roles change.
+// Identity is an authenticated user of a connection or an HTTP session. Permissions are resolved for each
+// request, because users, passwords and roles change.
 type Identity struct {
 	User string
-	// Key is of the credentials that the password was checked with: a new password ends the login.
-	// Nil: a certificate, a token or another node vouches for the user.
+	// Key is the stored key that verified the password, so a password change ends the login. It is nil if a
+	// certificate, a token or another node authenticated the user.
 	Key []byte
-	// Claims are what the token of a provider's user says.
+	// Claims come from the token of an identity provider.
 	Claims api.Claims
 
-	signer *signingKey // of the token; nil: there is none, or another node has checked it
+	signer *signingKey // nil: no token, or another node verified it
 }
 
-// In finds the user in a state of the cluster. Nil: the login has ended, or nobody has logged in.
+// In returns the user in a view, or nil if there is no valid login.
 func (i *Identity) In(v *placement.View) *placement.User {
 	if i.Claims.Until != 0 {
 		if uint64(time.Now().Unix()) >= i.Claims.Until || i.signer != nil && i.signer.withdrawn.Load() {
@@ -51,14 +51,14 @@ func (i Identity) Unexpiring() Identity {
 	return i
 }
 
-// Needed says that the cluster has users, so that others may do little.
+// Needed reports whether authentication is required, which is when the cluster has users.
 func (l *Logins) Needed() bool { return l != nil && len(l.view().Users) > 0 }
 
-// Hold says that somebody is logged in still.
-func (l *Logins) Hold(who *Identity) bool { return who.In(l.view()) != nil }
+// Valid reports whether a login is still valid.
+func (l *Logins) Valid(who *Identity) bool { return who.In(l.view()) != nil }
 
-// May says whether somebody has one of some rights on a collection, or on some of its documents. While the
-// cluster has no users, everybody has.
+// May reports whether a user has one of the permissions on a collection, or on some of its documents. It
+// returns true while the cluster has no users.
 func (l *Logins) May(who *Identity, rights api.Rights, collection string) bool {
 	if !l.Needed() {
 		return true
@@ -82,11 +82,10 @@ func (l *Logins) Certificate(name, address, protocol string) bool {
 	return ok
 }
 
-// hashedAtOnce bounds how many passwords are hashed at a time. Each takes some milliseconds, and
-// strangers get no more than one core.
-const hashedAtOnce = 1
+// maxConcurrentHashes limits unauthenticated clients to one core. A password hash takes several milliseconds.
+const maxConcurrentHashes = 1
 
-// Password logs in somebody who sends the password itself, by HTTP, from an address.
+// Password authenticates a user who sends a plaintext password over HTTP.
 func (l *Logins) Password(ctx context.Context, user, password, from string) (*Identity, error) {
 	who := user + "@" + hostOf(from)
 	if wait := l.wait(who); wait > 0 && !router.Pause(ctx, wait) {
@@ -105,11 +104,11 @@ func (l *Logins) Password(ctx context.Context, user, password, from string) (*Id
 	}
 	got, err := c.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(key.Salt), Iters: int(key.Iterations)})
 	if err != nil || user == api.NodeUser || subtle.ConstantTimeCompare(got.StoredKey, key.StoredKey) != 1 {
-		l.wrong(who)
+		l.noteFailure(who)
 		l.note(user, hostOf(from), "http", errWrongPassword)
 		return nil, errWrongPassword
 	}
-	l.right(who)
+	l.noteSuccess(who)
 	l.note(user, hostOf(from), "http", nil)
 	return &Identity{User: user, Key: key.StoredKey}, nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // A client chooses the ID of its history lease, and a consumer's ID is a hash of its name. The gateway
-// gives every user a separate space of IDs, so that nobody can move or end the lease of another user:
+// gives every user a separate space of IDs, so that no user can move or end the lease of another user:
 //
 //	| the first 6 bytes of the client's ID | 10 bytes of SHA-256(the client's ID, user) |
 const LeaseIDKept = 6

@@ -21,11 +21,11 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// Logins check passwords, for every protocol of a node. Who guesses has to wait.
+// Logins authenticates users for every protocol of a node. It delays attempts after repeated failures.
 type Logins struct {
 	view   func() *placement.View
-	checks chan struct{} // as many as are hashed at once
-	secret []byte        // of this process, for names that no user has
+	checks chan struct{} // semaphore of maxConcurrentHashes
+	secret []byte        // per process; derives mock credentials for unknown users
 
 	mu     sync.Mutex
 	failed map[string]failures  // guarded by mu; by user and address
@@ -34,28 +34,27 @@ type Logins struct {
 	record func(audit.Record) // adds logins and denials to the audit log; nil: there is none
 }
 
-// failures of one user from one address.
+// failures counts the failed logins of one user from one address.
 type failures struct {
 	n    int
 	last time.Time
 }
 
-// After slowAfter wrong passwords each further attempt waits twice as long as the one before, up to
-// slowest.
+// After slowAfter failures, the delay doubles with each attempt, up to maxLoginDelay.
 const (
-	slowAfter   = 3
-	slowest     = 10 * time.Second
-	forgotten   = 10 * time.Minute
-	maxFailures = 10_000
+	slowAfter     = 3
+	maxLoginDelay = 10 * time.Second
+	failureTTL    = 10 * time.Minute
+	maxFailures   = 10_000
 )
 
-// NewLogins makes them; view is the newest state of the cluster.
+// NewLogins returns a Logins. view returns the current cluster state.
 func NewLogins(view func() *placement.View) *Logins {
-	return &Logins{view: view, failed: map[string]failures{}, keys: map[string]*keyCache{}, checks: make(chan struct{}, hashedAtOnce), secret: []byte(rand.Text())}
+	return &Logins{view: view, failed: map[string]failures{}, keys: map[string]*keyCache{}, checks: make(chan struct{}, maxConcurrentHashes), secret: []byte(rand.Text())}
 }
 
-// credentials are what a user's password is checked with. Those of a name that no user has look the
-// same, and no password fits them.
+// credentials returns a user's stored credentials. For an unknown user it returns mock credentials that look
+// the same and match no password.
 func (l *Logins) credentials(name string) api.Credentials {
 	v := l.view()
 	if name == api.NodeUser && !v.NodeLogin.Credentials.None() {
@@ -80,21 +79,21 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// errWrongPassword says the same of a user that there is not.
+// errWrongPassword is also the error for an unknown user.
 var errWrongPassword = api.Refuse(api.CodeNotLoggedIn, "authentication failed: wrong user name or password")
 
-// Login is a conversation of SCRAM-SHA-256 with one client.
+// Login is a SCRAM-SHA-256 conversation with one client.
 type Login struct {
-	all  *Logins
-	talk *scram.ServerConversation
-	from string // address
-	// Protocol is how the client connects, for the audit log; empty: the cluster's own.
+	all          *Logins
+	conversation *scram.ServerConversation
+	from         string // address
+	// Protocol names the client's protocol in the audit log. Empty means the native protocol.
 	Protocol string
-	user     string // as it is stored
-	key      []byte // of the credentials
+	user     string // the stored name
+	key      []byte // the stored key
 }
 
-// Begin starts a login with somebody at an address.
+// Begin starts a login from an address.
 func (l *Logins) Begin(from string) (*Login, error) {
 	one := &Login{all: l, from: hostOf(from)}
 	server, err := scram.SHA256.NewServer(func(name string) (scram.StoredCredentials, error) {
@@ -106,44 +105,44 @@ func (l *Logins) Begin(from string) (*Login, error) {
 	if err != nil {
 		return nil, err
 	}
-	one.talk = server.NewConversation()
+	one.conversation = server.NewConversation()
 	return one, nil
 }
 
-// Step takes the client's message and gives the answer. With the last one the user is logged in.
-func (l *Login) Step(ctx context.Context, message string) (answer string, done bool, err error) {
-	first := l.talk.Username() == ""
-	answer, err = l.talk.Step(message)
-	who := l.talk.Username() + "@" + l.from
+// Step processes a client message and returns the response. The last step completes the login.
+func (l *Login) Step(ctx context.Context, message string) (response string, done bool, err error) {
+	first := l.conversation.Username() == ""
+	response, err = l.conversation.Step(message)
+	who := l.conversation.Username() + "@" + l.from
 	if first {
 		if wait := l.all.wait(who); wait > 0 && !router.Pause(ctx, wait) {
 			return "", false, ctx.Err()
 		}
 	}
-	if err != nil || l.talk.Done() && !l.talk.Valid() {
-		l.all.wrong(who)
+	if err != nil || l.conversation.Done() && !l.conversation.Valid() {
+		l.all.noteFailure(who)
 		l.note(errWrongPassword)
 		return "", false, errWrongPassword
 	}
-	if l.talk.Done() {
-		l.all.right(who)
+	if l.conversation.Done() {
+		l.all.noteSuccess(who)
 		l.note(nil)
 	}
-	return answer, l.talk.Done(), nil
+	return response, l.conversation.Done(), nil
 }
 
-func (l *Login) note(no *api.Error) {
-	l.all.note(l.user, l.from, cmp.Or(l.Protocol, "idb"), no)
+func (l *Login) note(rejection *api.Error) {
+	l.all.note(l.user, l.from, cmp.Or(l.Protocol, "idb"), rejection)
 }
 
-// note tells the audit log of a login, or that it was refused.
-func (l *Logins) note(user, address, protocol string, no *api.Error) {
-	if l.record == nil || user == api.NodeUser && no == nil {
+// note records a successful or failed login in the audit log.
+func (l *Logins) note(user, address, protocol string, rejection *api.Error) {
+	if l.record == nil || user == api.NodeUser && rejection == nil {
 		return
 	}
 	rec := audit.Record{Kind: audit.Login, By: audit.NewBy(user, address, protocol), Action: "login"}
-	if no != nil {
-		rec.Code = no.Code
+	if rejection != nil {
+		rec.Code = rejection.Code
 	}
 	l.record(rec)
 }
@@ -174,30 +173,30 @@ func (l *Logins) storedName(sent string) string {
 	return sent
 }
 
-// Who is who has logged in.
+// Who returns the authenticated identity.
 func (l *Login) Who() Identity { return Identity{User: l.user, Key: l.key} }
 
-// wait is how long the next attempt has to wait.
+// wait returns the delay of the next attempt.
 func (l *Logins) wait(who string) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f := l.failed[who]
-	if f.n < slowAfter || time.Since(f.last) > forgotten {
+	if f.n < slowAfter || time.Since(f.last) > failureTTL {
 		return 0
 	}
-	return min(slowest, 100*time.Millisecond<<min(f.n-slowAfter, 10))
+	return min(maxLoginDelay, 100*time.Millisecond<<min(f.n-slowAfter, 10))
 }
 
-func (l *Logins) wrong(who string) {
+func (l *Logins) noteFailure(who string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.failed) >= maxFailures {
-		clear(l.failed) // a flood of names: what is counted begins anew
+		clear(l.failed) // bounds memory under a flood of names
 	}
 	l.failed[who] = failures{l.failed[who].n + 1, time.Now()}
 }
 
-func (l *Logins) right(who string) {
+func (l *Logins) noteSuccess(who string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.failed, who)
@@ -224,17 +223,17 @@ func (r *Authorizer) Login(ctx context.Context, caller *Principal, req *api.Logi
 			return nil, r.ToError(err, router.Subject{})
 		}
 	}
-	answer, done, err := c.login.Step(ctx, string(req.Payload))
+	response, done, err := c.login.Step(ctx, string(req.Payload))
 	if err != nil {
 		c.login = nil
 		return nil, r.ToError(err, router.Subject{})
 	}
 	if done {
-		c.isLocked(c.login.Who(), false)
+		c.setIdentityLocked(c.login.Who(), false)
 		if c.who.User == api.NodeUser {
-			c.isLocked(Identity{User: req.As, Claims: req.Claims}, true)
+			c.setIdentityLocked(Identity{User: req.As, Claims: req.Claims}, true)
 		}
 		c.login = nil
 	}
-	return &api.LoginReply{Payload: []byte(answer), Done: done}, nil
+	return &api.LoginReply{Payload: []byte(response), Done: done}, nil
 }

@@ -23,7 +23,7 @@ type Principal struct {
 
 	mu    sync.Mutex
 	login *Login   // guarded by mu; nil: none has begun
-	who   Identity // guarded by mu; empty: nobody has logged in
+	who   Identity // guarded by mu; empty: not logged in
 	node  bool     // guarded by mu; a node acts for who, or for itself if who is empty
 
 	by     audit.By // guarded by mu; the last result of Actor
@@ -69,40 +69,38 @@ func (c *Principal) Unencrypted() bool {
 	return c != nil && c.conn != nil && c.conn.Conn != nil && !certs.Private(c.conn.Conn)
 }
 
-// allowed says that a caller had a right on a collection and all of its documents, in one state of the
-// cluster.
+// allowed caches a successful permission check on a whole collection, for one view.
 type allowed struct {
 	view   *placement.View
 	rights api.Rights
 	on     string
 }
 
-func (c *Principal) lately(rights api.Rights) *atomic.Pointer[allowed] {
+func (c *Principal) cacheFor(rights api.Rights) *atomic.Pointer[allowed] {
 	if rights == api.RightWrite {
 		return &c.allowed[1]
 	}
 	return &c.allowed[0]
 }
 
-// remember keeps that a user was allowed something, if the caller is still that user. A token can end
-// at any time.
+// remember caches a check if the caller is still user u. Token logins are not cached: they can end at any time.
 func (c *Principal) remember(u *placement.User, a *allowed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if now, _ := c.userLocked(a.view); now == u && c.who.Claims.Until == 0 {
-		c.lately(a.rights).Store(a)
+		c.cacheFor(a.rights).Store(a)
 	}
 }
 
-// isLocked says who is at the other end from now on, and whether a node vouches for that.
-func (c *Principal) isLocked(who Identity, node bool) {
+// setIdentityLocked replaces the identity. node means that a node has authenticated it.
+func (c *Principal) setIdentityLocked(who Identity, node bool) {
 	c.who, c.node = who, node
 	for i := range c.allowed {
 		c.allowed[i].Store(nil)
 	}
 }
 
-// user is who is at the other end; nil: nobody has logged in.
+// user returns the caller's user, or nil if it is not logged in.
 func (c *Principal) user(v *placement.View) (u *placement.User, itself bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,8 +117,8 @@ func (c *Principal) userLocked(v *placement.View) (u *placement.User, itself boo
 	return (&Identity{User: c.certified}).In(v), false
 }
 
-// keepsRecords says that a node has sent a request for its user which may keep session records.
-// Queries are not among them: stages of pipelines come from users.
+// keepsRecords reports whether a request, sent by a node for its user, may access session records. Queries may
+// not, because users supply pipeline stages.
 func (c *Principal) keepsRecords(req api.Message) bool {
 	switch req.(type) {
 	case *api.GetRequest, *api.CommitRequest:
@@ -129,24 +127,24 @@ func (c *Principal) keepsRecords(req api.Message) bool {
 	return false
 }
 
-// isNode reports whether the connection is a node's own client.
+// isNode reports whether the caller is a node's internal client.
 func (c *Principal) isNode() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.node
 }
 
-// As says in a context for whom this node does something as its own client.
+// As records in a context the user for whom this node acts.
 func As(ctx context.Context, who Identity) context.Context {
 	return context.WithValue(ctx, userKey{}, who)
 }
 
-// Itself says in a context that this node acts for itself, whomever the context has named.
+// Itself records in a context that this node acts for itself. It overrides As.
 func Itself(ctx context.Context) context.Context { return context.WithValue(ctx, userKey{}, nil) }
 
 type userKey struct{}
 
-// UserOf is the user that a context names; all: it names none, and the node acts for itself.
+// UserOf returns the user in a context. all is true if there is none and the node acts for itself.
 func UserOf(ctx context.Context) (who Identity, all bool) {
 	who, ok := ctx.Value(userKey{}).(Identity)
 	return who, !ok
@@ -178,7 +176,7 @@ func (r *Authorizer) WithUser(ctx context.Context, caller *Principal) context.Co
 	return As(ctx, who)
 }
 
-// NameOf names who asks.
+// NameOf describes the caller for diagnostics.
 func NameOf(caller *Principal) string {
 	if caller == nil {
 		return "another node"

@@ -8,8 +8,8 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// Shard groups do not know who asks, so their errors and statistics describe any document that they met.
-// The gateway removes from them what its client may not read.
+// Shard groups do not know the user, so their errors and statistics may describe any document. The gateway
+// removes what its client may not read.
 
 // hiddenDocument stands in errors for the ID of a document that the user may not read.
 const hiddenDocument = "a document that the user may not read"

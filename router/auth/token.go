@@ -32,11 +32,11 @@ func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Iden
 	}
 	one, err := l.token(ctx, token)
 	if err != nil {
-		l.wrong(who)
+		l.noteFailure(who)
 		l.note("", hostOf(from), protocol, errBadToken)
 		return nil, err
 	}
-	l.right(who)
+	l.noteSuccess(who)
 	l.note(one.User, hostOf(from), protocol, nil)
 	return one, nil
 }
@@ -71,7 +71,7 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 		if name == "" || len(name) > 512 {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token lacks the claim %s, which names its user (idb provider set --user selects another claim)", cmp.Or(p.User, "sub"))
 		}
-		// Anybody may enter any address at a provider (OpenID Connect Core, sections 5.1 and 5.7).
+		// A provider may accept unverified addresses (OpenID Connect Core, sections 5.1 and 5.7).
 		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
 		}
@@ -80,7 +80,7 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 	return nil, errBadToken
 }
 
-// namesIn reads a claim that has one text or a list of them.
+// namesIn reads a claim that is a string or an array of strings.
 func namesIn(v any) (all []string) {
 	switch v := v.(type) {
 	case string:
@@ -95,7 +95,7 @@ func namesIn(v any) (all []string) {
 	return all
 }
 
-// issuerOf is whom a token names as its issuer. Nothing is checked yet.
+// issuerOf returns a token's issuer without verifying the token.
 func issuerOf(token string) (string, bool) {
 	parts := strings.Split(token, ".")
 	if len(token) > maxToken || len(parts) != 3 {
@@ -121,17 +121,16 @@ func (l *Logins) keysOf(issuer string) *keyCache {
 	return l.keys[issuer]
 }
 
-// tokenLogin serves a login by a token.
 func (r *Authorizer) tokenLogin(ctx context.Context, c *Principal, from string, req *api.LoginRequest) (*api.LoginReply, *api.Error) {
 	one, err := r.logins.Token(ctx, string(req.Payload), from, "idb")
 	if err != nil {
-		var refusal *api.Error
-		if errors.As(err, &refusal) {
-			return nil, refusal
+		var apiErr *api.Error
+		if errors.As(err, &apiErr) {
+			return nil, apiErr
 		}
 		return nil, r.ToError(err, router.Subject{})
 	}
-	c.isLocked(*one, false)
+	c.setIdentityLocked(*one, false)
 	c.login = nil
 	return &api.LoginReply{Done: true, Until: one.Claims.Until}, nil
 }

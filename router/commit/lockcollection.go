@@ -14,14 +14,10 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// lockCollection locks a whole collection up front (a LockRequest without a document):
-// others' writes into it wait. It is for transactions whose queries were overtaken by
-// writes again and again. The lock is in the memory of every group's leader, and like
-// others it may be lost: the commit validates.
-//
-// A node locks the groups that it leads, and asks each other leader for its own. All
-// nodes go through the leaders in the same order, so that two such transactions queue at
-// the first of them.
+// lockCollection takes a pessimistic lock on a whole collection (a LockRequest without a document), which blocks other
+// writers. It serves transactions whose queries repeatedly conflict with writes. The lock is in the memory of every
+// group's leader and may be lost; the commit validates. A node locks the groups that it leads and calls the other
+// leaders. All nodes use the same order, so two such transactions queue at the first leader.
 func (r *Committer) lockCollection(ctx context.Context, req *api.LockRequest, ttl time.Duration) (*api.LockReply, *api.Error) {
 	start := time.Now()
 	s := router.Subject{Collection: req.Collection}
@@ -56,7 +52,7 @@ func (r *Committer) lockCollection(ctx context.Context, req *api.LockRequest, tt
 	return reply, nil
 }
 
-// leadersOf are the groups that this node leads, and the nodes that lead any, in order.
+// leadersOf returns the groups that this node leads, and all leader nodes in sorted order.
 func (r *Committer) leadersOf(v *placement.View) (mine []router.Group, nodes []placement.NodeID) {
 	all := map[placement.NodeID]struct{}{}
 	for i := range v.Groups {
@@ -71,7 +67,7 @@ func (r *Committer) leadersOf(v *placement.View) (mine []router.Group, nodes []p
 	return mine, slices.Sorted(maps.Keys(all))
 }
 
-// unlockCollections lets go of everything that a transaction has locked, at every leader.
+// unlockCollections releases all locks of a transaction at every leader.
 func (r *Committer) unlockCollections(ctx context.Context, v *placement.View, req *api.UnlockRequest) {
 	mine, nodes := r.leadersOf(v)
 	for _, g := range mine {

@@ -12,29 +12,24 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 )
 
-// lockGrace is how long the locks of a client outlive its connection. A client
-// whose connection was only interrupted is back within it and goes on with its
-// transaction; others wait for the documents of one that is gone as long.
+// lockGrace is how long a client's locks outlive its connection. A client that reconnects in time continues
+// its transaction. If it does not, other transactions wait this long for its documents.
 const lockGrace = 500 * time.Millisecond
 
-// lockOwners knows over which client connections transactions have locked
-// documents up front through this node, wherever the leaders are, and lets go
-// when the connection has ended and the client has not come back.
-//
-// A transaction belongs to the connection that it used last to lock something.
-// A client with several connections may lose one and the locks with it: that
-// costs no more than a lock that expires, because the commit validates.
+// lockOwners tracks the client connections that took pessimistic locks through this node, so that the locks can be
+// released after a disconnect. A transaction belongs to the connection of its last lock request. A client with several
+// connections may lose its locks with one of them. That is as safe as an expired lock, because the commit validates.
 type lockOwners struct {
-	count atomic.Int64 // txns, so that most commits need no more
+	count atomic.Int64 // len(txns), so that most commits skip mu
 
 	mu    sync.Mutex
 	txns  map[api.RequestID]*ownedLocks                  // guarded by mu
 	conns map[*auth.Principal]map[api.RequestID]struct{} // guarded by mu; the same, by connection
-	sweep int                                            // guarded by mu; how many txns there are when those that have expired are dropped
-	bg    sync.WaitGroup                                 // one for each connection that has ended with locks, for lockGrace
+	sweep int                                            // guarded by mu; len(txns) at which expired entries are dropped
+	bg    sync.WaitGroup                                 // one per closed connection with locks, for lockGrace
 }
 
-// ownedLocks is what a transaction has asked to lock.
+// ownedLocks lists the locks that a transaction has requested.
 type ownedLocks struct {
 	caller    *auth.Principal
 	expires   time.Time // of the last lock; a commit at another node is not seen here
@@ -46,12 +41,10 @@ func (o *lockOwners) init() {
 	o.conns = map[*auth.Principal]map[api.RequestID]struct{}{}
 }
 
-// minSweep is the least number of transactions that is worth a look for those
-// whose locks have expired.
+// minSweep is the smallest number of transactions that triggers a sweep for expired locks.
 const minSweep = 1024
 
-// locks notes a request for a lock before it is carried out: the lock may be
-// taken although the client is gone before the answer.
+// locks records a lock request before it runs, because the client may disconnect before the response.
 func (o *lockOwners) locks(caller *auth.Principal, req *api.LockRequest, ttl time.Duration) {
 	now := time.Now()
 	o.mu.Lock()
@@ -82,7 +75,7 @@ func (o *lockOwners) locks(caller *auth.Principal, req *api.LockRequest, ttl tim
 	t.documents[router.Subject{Collection: strings.Clone(req.Collection), ID: strings.Clone(req.Document)}] = struct{}{}
 }
 
-// forget drops a transaction that has committed or let go.
+// forget drops a transaction that has committed or unlocked.
 func (o *lockOwners) forget(id api.RequestID) {
 	if o.count.Load() == 0 {
 		return
@@ -117,14 +110,14 @@ func (o *lockOwners) client(id api.RequestID) string {
 	return ""
 }
 
-// has says that transactions have locks over a connection.
+// has reports whether a connection owns locks.
 func (o *lockOwners) has(caller *auth.Principal) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return len(o.conns[caller]) > 0
 }
 
-// take gives what is to be let go of for a connection, and forgets it.
+// take removes a connection's transactions and returns the requests that unlock them.
 func (o *lockOwners) take(caller *auth.Principal) (all []*api.UnlockRequest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -144,8 +137,8 @@ func (o *lockOwners) take(caller *auth.Principal) (all []*api.UnlockRequest) {
 	return all
 }
 
-// Disconnect lets go of what was locked over a client's connection that has ended,
-// unless its transaction locks more over another one soon.
+// Disconnect releases the locks of a closed connection after lockGrace, unless their transaction has taken
+// another lock on a new connection.
 func (r *Committer) Disconnect(caller *auth.Principal) {
 	o := &r.owners
 	if !o.has(caller) {
@@ -156,7 +149,7 @@ func (r *Committer) Disconnect(caller *auth.Principal) {
 		defer wait.Stop()
 		select {
 		case <-wait.C:
-		case <-r.txns.ctx.Done(): // this node stops; the locks expire
+		case <-r.txns.ctx.Done(): // shutdown; the locks expire
 			return
 		}
 		for _, req := range o.take(caller) {

@@ -20,72 +20,71 @@ import (
 )
 
 const (
-	// cutTime is how long one attempt at a cut may take, besides round trips: its fences end then.
-	cutTime = 500 * time.Millisecond
-	// askBatch is how many homes' commands go into one message.
-	askBatch = 256
+	// snapshotTimeout bounds one snapshot attempt, round trips excluded. Its fences expire then.
+	snapshotTimeout = 500 * time.Millisecond
+	// inquiryBatch bounds the commands for coordinator partitions in one message.
+	inquiryBatch = 256
 	// maxSnapshotCollections bounds the collections of one fence; with more, all are fenced.
 	maxSnapshotCollections = 256
 )
 
-// TxnTimeout is the default time for a commit, which may have to wait for a fence.
-func (r *Committer) TxnTimeout() time.Duration {
+// txnTimeout is the default time for a commit, which may have to wait for a fence.
+func (r *Committer) txnTimeout() time.Duration {
 	return r.Opts.RoundTrip.Extend(defaultTxnTimeout, leader.FenceRoundTrips)
 }
 
-// snapshotQueues makes cuts (package txn). Those who want one while one is under way
-// share the next: it begins after all of them have come.
+// snapshotQueues takes consistent snapshots (txn.Cut). Requests that arrive during a snapshot share the next
+// one, which begins after all of them have arrived.
 type snapshotQueues struct {
-	mu    sync.Mutex
-	lanes map[string]*snapshotQueue // by the groups
+	mu     sync.Mutex
+	queues map[string]*snapshotQueue // by epoch and groups
 }
 
-// snapshotQueue makes one cut after the other through the same groups.
+// snapshotQueue serializes the snapshots of one set of groups.
 type snapshotQueue struct {
-	busy bool         // guarded by cutter.mu
-	next *snapshotRun // guarded by cutter.mu; not begun, nil: nobody waits
+	busy bool         // guarded by snapshotQueues.mu
+	next *snapshotRun // guarded by snapshotQueues.mu; not started yet; nil: no waiters
 }
 
-// snapshotRun is one cut, and what all that share it want of it.
+// snapshotRun is one snapshot, with the combined requirements of the requests that share it.
 type snapshotRun struct {
-	view   *placement.View // of the first of them; nobody else joins
+	view   *placement.View // of the first request; all have the same epoch
 	groups []placement.GroupID
-	all    bool // of all collections
+	all    bool // covers all collections
 	colls  []placement.CollectionID
 	counts []placement.CollectionID
-	least  hlc.Timestamp // the cut is at this time or later
+	least  hlc.Timestamp // lower bound of At
 
 	done chan struct{}
 	// Valid after done.
 	At    hlc.Timestamp
 	Kept  map[placement.CollectionID]shardgroup.Kept
-	Exact bool // kept is as of at: nothing of the cut was resolved later than it was counted
+	Exact bool // Kept is exact at At: no included transaction was resolved after the count
 	err   *api.Error
 }
 
-// Snapshot finds a timestamp at which these groups can be read strictly, as far as
-// this collection (0: any) is concerned. counted wants the kept counts too.
+// Snapshot returns a timestamp for strictly serializable reads of collection c (0: any) in the groups. If
+// counted is set, it also returns the stored counts.
 func (r *Committer) Snapshot(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, counted bool) (*snapshotRun, *api.Error) {
 	return r.SnapshotFrom(ctx, v, groups, c, counted, router.LastDrop(v))
 }
 
-// SnapshotFrom is cut at a time or later. A cut is at the time of the last write otherwise,
-// however long ago that was.
+// SnapshotFrom is Snapshot with a lower bound. Without one, the timestamp is that of the last write, however old.
 func (r *Committer) SnapshotFrom(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, counted bool, least hlc.Timestamp) (*snapshotRun, *api.Error) {
 	groups = slices.Clone(groups)
 	slices.Sort(groups)
 	name := fmt.Sprint(v.Epoch, groups)
 	k := &r.snapshots
 	k.mu.Lock()
-	lane := k.lanes[name]
-	if lane == nil {
-		lane = &snapshotQueue{}
-		k.lanes[name] = lane
+	queue := k.queues[name]
+	if queue == nil {
+		queue = &snapshotQueue{}
+		k.queues[name] = queue
 	}
-	run := lane.next
+	run := queue.next
 	if run == nil {
 		run = &snapshotRun{view: v, groups: groups, done: make(chan struct{})}
-		lane.next = run
+		queue.next = run
 	}
 	if run.all = run.all || c == 0 || len(run.colls) >= maxSnapshotCollections; !run.all && !slices.Contains(run.colls, c) {
 		run.colls = append(run.colls, c)
@@ -94,13 +93,13 @@ func (r *Committer) SnapshotFrom(ctx context.Context, v *placement.View, groups 
 	if counted && !slices.Contains(run.counts, c) && len(run.counts) < maxSnapshotCollections {
 		run.counts = append(run.counts, c)
 	}
-	started := lane.busy
-	if !lane.busy {
-		lane.busy = true
-		started = r.txns.start(func(ctx context.Context) { r.runSnapshots(ctx, name, lane) })
+	started := queue.busy
+	if !queue.busy {
+		queue.busy = true
+		started = r.txns.start(func(ctx context.Context) { r.runSnapshots(ctx, name, queue) })
 		if !started {
-			lane.busy, lane.next = false, nil
-			delete(k.lanes, name)
+			queue.busy, queue.next = false, nil
+			delete(k.queues, name)
 		}
 	}
 	k.mu.Unlock()
@@ -115,8 +114,7 @@ func (r *Committer) SnapshotFrom(ctx context.Context, v *placement.View, groups 
 	}
 }
 
-// leaderless says which of these groups have no leader, as far as their replicas here
-// know: ": g2 has no known leader", or nothing.
+// leaderless returns ": g2 has no known leader" for the first group whose local replica knows none, or "".
 func (r *Committer) leaderless(groups []placement.GroupID) string {
 	for _, id := range groups {
 		if g, ok := r.Opts.Groups.Group(id); ok {
@@ -128,27 +126,27 @@ func (r *Committer) leaderless(groups []placement.GroupID) string {
 	return ""
 }
 
-// runSnapshots makes a lane's cuts until nobody waits.
-func (r *Committer) runSnapshots(ctx context.Context, name string, lane *snapshotQueue) {
+// runSnapshots takes a queue's snapshots until no request waits.
+func (r *Committer) runSnapshots(ctx context.Context, name string, queue *snapshotQueue) {
 	for {
 		r.snapshots.mu.Lock()
-		run := lane.next
-		lane.next = nil
+		run := queue.next
+		queue.next = nil
 		if run == nil {
-			lane.busy = false
-			delete(r.snapshots.lanes, name)
+			queue.busy = false
+			delete(r.snapshots.queues, name)
 			r.snapshots.mu.Unlock()
 			return
 		}
 		r.snapshots.mu.Unlock()
-		r.makeCut(ctx, run)
+		r.takeSnapshot(ctx, run)
 		close(run.done)
 	}
 }
 
-// makeCut tries until a cut succeeds, or the router's patience is over.
-func (r *Committer) makeCut(ctx context.Context, run *snapshotRun) {
-	ctx, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(r.Opts.Patience, 2*leader.FenceRoundTrips))
+// takeSnapshot retries a snapshot until it succeeds or the retry deadline passes.
+func (r *Committer) takeSnapshot(ctx context.Context, run *snapshotRun) {
+	ctx, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(r.Opts.RetryTimeout, 2*leader.FenceRoundTrips))
 	defer cancel()
 	var p router.Backoff
 	for {
@@ -157,10 +155,10 @@ func (r *Committer) makeCut(ctx context.Context, run *snapshotRun) {
 			return
 		}
 		run.err = e
-		if e.Code == api.CodeStaleEpoch || !router.IsTransient(e.Code) && e.Code != api.CodeTimeout || !p.Wait(ctx, r.Opts.Patience) {
+		if e.Code == api.CodeStaleEpoch || !router.IsTransient(e.Code) && e.Code != api.CodeTimeout || !p.Wait(ctx, r.Opts.RetryTimeout) {
 			return
 		}
-		// Nobody is to be kept back while a group has no leader.
+		// Do not fence writers while a group has no leader.
 		if _, e := r.LargestClock(ctx, run.view, run.groups, router.Subject{}); e != nil {
 			run.err = e
 			return
@@ -169,8 +167,8 @@ func (r *Committer) makeCut(ctx context.Context, run *snapshotRun) {
 	}
 }
 
-// cutReply is the answer to some messages of a cut.
-type cutReply struct {
+// snapshotReply holds the responses to a batch of snapshot messages.
+type snapshotReply struct {
 	ms      []txn.CutMessage
 	fenced  txn.Fenced
 	kept    []shardgroup.Kept
@@ -180,18 +178,18 @@ type cutReply struct {
 
 // trySnapshot makes one attempt.
 func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Error {
-	timeout := r.Opts.RoundTrip.Extend(cutTime, leader.FenceRoundTrips)
+	timeout := r.Opts.RoundTrip.Extend(snapshotTimeout, leader.FenceRoundTrips)
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c := txn.NewCut(run.groups)
 	c.NotBefore(run.least)
 	kept := make(map[placement.CollectionID]shardgroup.Kept, len(run.counts))
-	arrived := make(chan cutReply)
-	flying := 0
+	arrived := make(chan snapshotReply)
+	pending := 0
 	send := func(ms []txn.CutMessage) {
-		for _, batch := range r.cutBatches(run.view, ms) {
+		for _, batch := range r.snapshotBatches(run.view, ms) {
 			if batch[0].Step == txn.CutRelease {
-				// Whether it arrives does not matter to anybody here.
+				// The result does not depend on its delivery.
 				r.txns.start(func(ctx context.Context) {
 					ctx, cancel := context.WithTimeout(ctx, timeout)
 					defer cancel()
@@ -199,15 +197,15 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 				})
 				continue
 			}
-			flying++
+			pending++
 			go func() { arrived <- r.sendSnapshotMessages(attempt, run, batch) }() // joined: see the loop
 		}
 	}
 	send(c.Begin())
 	var first error
-	for flying > 0 {
+	for pending > 0 {
 		x := <-arrived
-		flying--
+		pending--
 		for i, m := range x.ms {
 			switch {
 			case x.errs[i] != nil:
@@ -246,17 +244,17 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 	return nil
 }
 
-// cutBatches puts messages together that go to one node in one request.
-func (r *Committer) cutBatches(v *placement.View, ms []txn.CutMessage) [][]txn.CutMessage {
+// snapshotBatches groups messages into requests, each for one node.
+func (r *Committer) snapshotBatches(v *placement.View, ms []txn.CutMessage) [][]txn.CutMessage {
 	var out [][]txn.CutMessage
-	open := map[placement.GroupID]int{} // asks, by home's group: which of out
+	open := map[placement.GroupID]int{} // index in out of the open batch, by the coordinator partition's group
 	for _, m := range ms {
 		if m.Step != txn.CutAsk {
 			out = append(out, []txn.CutMessage{m})
 			continue
 		}
 		g := v.Owner(m.Home)
-		if i, ok := open[g]; ok && len(out[i]) < askBatch {
+		if i, ok := open[g]; ok && len(out[i]) < inquiryBatch {
 			out[i] = append(out[i], m)
 			continue
 		}
@@ -266,9 +264,9 @@ func (r *Committer) cutBatches(v *placement.View, ms []txn.CutMessage) [][]txn.C
 	return out
 }
 
-// sendSnapshotMessages carries messages for one group.
-func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, ms []txn.CutMessage) cutReply {
-	x := cutReply{ms: ms, errs: make([]error, len(ms))}
+// sendSnapshotMessages delivers the messages for one group.
+func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, ms []txn.CutMessage) snapshotReply {
+	x := snapshotReply{ms: ms, errs: make([]error, len(ms))}
 	if ms[0].Step == txn.CutAsk {
 		x.answers = make([]txn.Answer, len(ms))
 		steps := make([]*step, len(ms))
@@ -299,18 +297,17 @@ func (r *Committer) sendSnapshotMessages(ctx context.Context, run *snapshotRun, 
 	return x
 }
 
-// ReadTimestamp is a timestamp at which these groups can be read strictly, as far as
-// one collection is concerned: of one group that no transaction is about to write
-// to, its clock; else a cut's.
+// ReadTimestamp returns a timestamp for strictly serializable reads of one collection in the groups. For a
+// single group without undecided writers, that is the group's clock. Otherwise it takes a consistent snapshot.
 func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups []placement.GroupID, c placement.CollectionID, s router.Subject) (hlc.Timestamp, *api.Error) {
 	if len(groups) == 1 {
-		q := &snapshotRequest{step: lookStep, group: groups[0], collections: []placement.CollectionID{c}}
+		q := &snapshotRequest{step: clockStep, group: groups[0], collections: []placement.CollectionID{c}}
 		a, e := r.snapshotCall.Do(ctx, v, s, q)
 		if e != nil {
 			return 0, e
 		}
 		if len(a.fenced.Undecided) == 0 {
-			if a.fenced.Clock == 0 { // nothing was ever written: any time will do
+			if a.fenced.Clock == 0 { // nothing was ever written, so any timestamp is valid
 				return r.Opts.Clock.Now(), nil
 			}
 			if a.fenced.Clock >= router.LastDrop(v) {
@@ -325,9 +322,8 @@ func (r *Committer) ReadTimestamp(ctx context.Context, v *placement.View, groups
 	return run.At, nil
 }
 
-// lookStep asks one group alone: its clock, leadership confirmed, and who is
-// undecided. Nothing is fenced.
-const lookStep txn.CutStep = 0
+// clockStep reads one group's clock and undecided transactions. It confirms leadership but sets no fence.
+const clockStep txn.CutStep = 0
 
 // snapshotRequest is one step of a consistent snapshot, for one group's leader.
 type snapshotRequest struct {
@@ -344,14 +340,14 @@ type snapshotRequest struct {
 func (q *snapshotRequest) GroupID() placement.GroupID { return q.group }
 
 // reads reports whether the step returns the group's clock and undecided transactions.
-func (q *snapshotRequest) reads() bool { return q.step == lookStep || q.step == txn.CutFence }
+func (q *snapshotRequest) reads() bool { return q.step == clockStep || q.step == txn.CutFence }
 
 func (q *snapshotRequest) Fields(c *router.Codec) {
 	c.Version()
 	router.Byte(c, &q.step)
 	router.Uvarint(c, &q.group)
 	switch q.step {
-	case lookStep, txn.CutFence:
+	case clockStep, txn.CutFence:
 		router.Bool(c, &q.all)
 		router.List(c, &q.collections, 1, maxSnapshotCollections, router.Uvarint)
 		router.List(c, &q.counts, 1, maxSnapshotCollections, router.Uvarint)
@@ -406,16 +402,16 @@ func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *
 		collections = nil
 	}
 	switch q.step {
-	case lookStep:
+	case clockStep:
 		var whole bool
 		whole, err = g.Wholly(func() (err error) { a.fenced, err = g.Look(ctx, collections); return err })
-		a.fenced.Undecided = a.fenced.Undecided[:min(len(a.fenced.Undecided), 1)] // that there are some is all that is asked
+		a.fenced.Undecided = a.fenced.Undecided[:min(len(a.fenced.Undecided), 1)] // the caller only tests for presence
 		if !whole && err == nil {
-			a.fenced.Undecided = []txn.Open{{}} // a partition that comes may bring some
+			a.fenced.Undecided = []txn.Open{{}} // an incoming partition may have some
 		}
 	case txn.CutFence:
 		a.fenced, a.kept, err = g.Fence(ctx, collections, q.counts)
-		a.fenced.Undecided = eachOnce(a.fenced.Undecided)
+		a.fenced.Undecided = distinctTxns(a.fenced.Undecided)
 	case txn.CutPromise:
 		err = g.Redeem(ctx, q.term, q.token, q.promise)
 	case txn.CutRelease:
@@ -424,9 +420,8 @@ func snapshotLocal(ctx context.Context, g router.Group, q *snapshotRequest) (a *
 	return a, err
 }
 
-// eachOnce names each transaction once, however many partitions it writes into; and no more of them than it
-// takes to see that they are too many.
-func eachOnce(all []txn.Open) []txn.Open {
+// distinctTxns removes duplicates, and truncates the list to one more than txn.MaxUndecided.
+func distinctTxns(all []txn.Open) []txn.Open {
 	slices.SortFunc(all, func(a, b txn.Open) int {
 		return cmp.Or(cmp.Compare(a.ID.Time, b.ID.Time), bytes.Compare(a.ID.Random[:], b.ID.Random[:]))
 	})

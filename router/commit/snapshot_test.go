@@ -20,7 +20,7 @@ import (
 
 func FuzzSnapshotRequest(f *testing.F) {
 	FuzzPeerMessage(f, map[string]*snapshotRequest{
-		"010003000207ac0200":                   {step: lookStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
+		"010003000207ac0200":                   {step: clockStep, group: 3, collections: []placement.CollectionID{7, 300}, counts: []placement.CollectionID{}},
 		"01010301000107":                       {step: txn.CutFence, group: 3, all: true, collections: []placement.CollectionID{}, counts: []placement.CollectionID{7}},
 		"010303040511223344556677880902008e02": {step: txn.CutPromise, group: 3, term: 4, token: 5, promise: fsm.Promise{To: 0x1122334455667788, Epoch: 9, Partitions: []placement.PartitionID{0, 270}}},
 		"0104030405":                           {step: txn.CutRelease, group: 3, term: 4, token: 5},
@@ -83,8 +83,8 @@ func TestCutsAreShared(t *testing.T) {
 	r := c.Nodes["n1"].Router
 	for waiting := false; !waiting; time.Sleep(time.Millisecond) {
 		Component[*Committer](r).snapshots.mu.Lock()
-		for _, lane := range Component[*Committer](r).snapshots.lanes {
-			waiting = lane.next != nil
+		for _, queue := range Component[*Committer](r).snapshots.queues {
+			waiting = queue.next != nil
 		}
 		Component[*Committer](r).snapshots.mu.Unlock()
 	}
@@ -100,7 +100,7 @@ func TestCutsAreShared(t *testing.T) {
 	}
 	Component[*Committer](r).snapshots.mu.Lock()
 	defer Component[*Committer](r).snapshots.mu.Unlock()
-	if len(Component[*Committer](r).snapshots.lanes) != 0 {
+	if len(Component[*Committer](r).snapshots.queues) != 0 {
 		t.Fatal("a lane that nobody waits in is kept")
 	}
 }
@@ -198,8 +198,8 @@ func TestCountsInFullCut(t *testing.T) {
 	for i := range maxSnapshotCollections {
 		full.counts = append(full.counts, placement.CollectionID(1000+i))
 	}
-	name, lane := fmt.Sprint(v.Epoch, full.groups), &snapshotQueue{busy: true, next: full}
-	Component[*Committer](r).snapshots.lanes[name] = lane
+	name, queue := fmt.Sprint(v.Epoch, full.groups), &snapshotQueue{busy: true, next: full}
+	Component[*Committer](r).snapshots.queues[name] = queue
 	type answer struct {
 		reply api.CountReply
 		err   error
@@ -215,7 +215,7 @@ func TestCountsInFullCut(t *testing.T) {
 		joined = len(full.colls) > 0
 		Component[*Committer](r).snapshots.mu.Unlock()
 	}
-	Component[*Committer](r).runSnapshots(t.Context(), name, lane)
+	Component[*Committer](r).runSnapshots(t.Context(), name, queue)
 	if a := <-answered; a.err != nil || a.reply.Count != 30 || a.reply.Bytes == 0 {
 		t.Errorf("%+v, %v", a.reply, a.err)
 	}

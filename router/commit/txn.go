@@ -30,28 +30,26 @@ import (
 )
 
 const (
-	// defaultTxnTimeout is how long a commit may take to be decided, maxTxnTimeout
-	// the longest that can be asked for. Past it others abort it.
+	// defaultTxnTimeout and maxTxnTimeout bound the time until a commit is decided. After its timeout, other
+	// transactions abort it.
 	defaultTxnTimeout = 5 * time.Second
 	maxTxnTimeout     = time.Minute
-	// orderedFrom is the attempt from which on partitions are prepared in order.
+	// orderedFrom is the first attempt that prepares partitions in order.
 	orderedFrom = 3
-	// cleanupTimeout is how long a coordinator goes on, once its client has its
-	// answer; what is left then is for the leaders to settle.
+	// cleanupTimeout is how long a coordinator continues after its response. The leaders resolve what remains.
 	cleanupTimeout = 5 * time.Second
-	// maxStaged is how many partitions besides home may prepare beside it: so many
-	// are asked when somebody meets what is staged.
+	// maxStaged bounds the other participants of a parallel commit. Recovery of a staged transaction queries them all.
 	maxStaged = 16
-	// maxSpread bounds the bytes of a transaction's ranges that lie in all partitions, times the partitions:
-	// each partition is sent all of them, and keeps them while the transaction is prepared. rangeBytes
-	// is what a range takes in memory besides its bounds.
+	// maxSpread bounds the bytes of a transaction's all-partition ranges, times the partition count: each
+	// partition receives them and stores them while the transaction is prepared. rangeBytes is the memory of a
+	// range without its bounds.
 	maxSpread  = 512 << 20
 	rangeBytes = 100
 	// maxCoordinators bounds the transactions that this node coordinates.
 	maxCoordinators = 20_000
 )
 
-// txnDrivers are the coordinators at work, which outlive their requests.
+// txnDrivers tracks the running coordinators, which outlive their requests.
 type txnDrivers struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -60,15 +58,15 @@ type txnDrivers struct {
 	mu      sync.Mutex
 	closed  bool                    // guarded by mu
 	count   int                     // guarded by mu; goroutines and drivers
-	drivers map[*txnDriver]struct{} // guarded by mu; at work without a goroutine
+	drivers map[*txnDriver]struct{} // guarded by mu; coordinators without a goroutine
 	ticks   *time.Timer             // guarded by mu; runs while there are drivers
 	bg      sync.WaitGroup
 }
 
-// driverTick is how often drivers look at the time, and send again what was lost.
+// driverTick is how often drivers check their deadlines and resend lost messages.
 const driverTick = 20 * time.Millisecond
 
-// start runs a coordinator; false if the router is closed or has too many.
+// start runs a coordinator in a goroutine. It returns false after Close or at maxCoordinators.
 func (d *txnDrivers) start(f func(ctx context.Context)) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,7 +85,7 @@ func (d *txnDrivers) start(f func(ctx context.Context)) bool {
 	return true
 }
 
-// enter is start for one that needs no goroutine, until leave.
+// enter is start for a driver, which needs no goroutine. It counts until leave.
 func (d *txnDrivers) enter(x *txnDriver) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -111,7 +109,6 @@ func (d *txnDrivers) leave(x *txnDriver) {
 	d.count--
 }
 
-// tick has the drivers look at the time.
 func (d *txnDrivers) tick() {
 	d.mu.Lock()
 	if d.closed || len(d.drivers) == 0 {
@@ -169,7 +166,7 @@ func NewCommitter(r *router.Router, hooks hook.Chain) *Committer {
 	c := &Committer{Router: r, Hooks: hooks}
 	c.txns.tasks, c.txns.drivers = r.Workers, map[*txnDriver]struct{}{}
 	c.txns.ctx, c.txns.cancel = context.WithCancel(context.Background())
-	c.snapshots.lanes = map[string]*snapshotQueue{}
+	c.snapshots.queues = map[string]*snapshotQueue{}
 	c.owners.init()
 	r.Handle(api.KindGroupTxn, c.serveSteps)
 	c.txnReadCall = router.NewLeaderCall(r, api.KindGroupTxnRead, c.txnReadLocal)
@@ -177,8 +174,7 @@ func NewCommitter(r *router.Router, hooks hook.Chain) *Committer {
 	return c
 }
 
-// Close stops the coordinators, and waits for them. What they leave behind is
-// settled by the leaders.
+// Close stops the coordinators and waits for them. The leaders resolve their unfinished transactions.
 func (r *Committer) Close() {
 	d := &r.txns
 	d.mu.Lock()
@@ -196,24 +192,24 @@ func (r *Committer) Close() {
 	r.owners.bg.Wait()
 }
 
-// Transaction is one commit request on its way.
+// Transaction holds the state of one commit.
 type Transaction struct {
 	r          *Committer
-	span       *trace.Span // nil: nobody traces it
+	span       *trace.Span // nil: not traced
 	req        *api.CommitRequest
 	ID         txn.ID
 	Born       hlc.Timestamp
 	Timeout    time.Duration
 	began      time.Time
-	deadline   hlc.Timestamp // when timeout has passed since began, by this node's clock then
+	deadline   hlc.Timestamp // began plus Timeout, by this node's clock at the start
 	Ordered    bool
-	LocksFirst bool         // it has locked something up front
-	Request    *fsm.Request // the write that it carries out; nil: none
-	// built is the map by which its parts were made: groups refuse writes into a collection that
-	// has got a unique index since.
+	LocksFirst bool         // it holds pessimistic locks
+	Request    *fsm.Request // the single write that it executes; nil: none
+	// built is the epoch from which the parts were derived. Groups reject writes to a collection that has
+	// gained a unique index since.
 	built       placement.Epoch
 	names       map[placement.CollectionID]string
-	By          audit.By // who asked, where it may be recorded
+	By          audit.By // the actor, for audited collections
 	Parts       map[placement.PartitionID]*txn.Part
 	Coordinator placement.PartitionID
 	writes      int
@@ -221,8 +217,8 @@ type Transaction struct {
 	Groups      int
 
 	items     int                    // documents and ranges read and written
-	entries   map[string]uniqueEntry // of unique values
-	rejection *api.Error             // why its entries cannot be; see unlessCommitted
+	entries   map[string]uniqueEntry // unique index entries
+	rejection *api.Error             // why evaluation rejected it; see unlessCommitted
 }
 
 // NewTransaction returns an empty transaction of this node, with a new ID. born is its age in conflicts;
@@ -231,7 +227,7 @@ func (r *Committer) NewTransaction(coordinator placement.PartitionID, built plac
 	now := r.Opts.Clock.Now()
 	t := &Transaction{
 		r: r, ID: txn.ID{Time: uint64(now)}, Born: cmp.Or(born, now), built: built, Coordinator: coordinator,
-		Timeout: r.TxnTimeout(), began: time.Now(), Parts: map[placement.PartitionID]*txn.Part{},
+		Timeout: r.txnTimeout(), began: time.Now(), Parts: map[placement.PartitionID]*txn.Part{},
 	}
 	t.deadline = now.Add(t.Timeout)
 	_, _ = rand.Read(t.ID.Random[:]) // never fails
@@ -278,8 +274,8 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	if e != nil {
 		return nil, e
 	}
-	// A client reads at the largest time it was told, which is not to be below
-	// what it has committed: home's clock may be ahead of this node's.
+	// A client reads at the largest timestamp that it has received, which must cover its own commit. The
+	// coordinator partition's clock may be ahead of this node's.
 	r.Opts.Clock.Observe(a.At)
 	return &api.CommitReply{
 		Time: uint64(a.At), Duplicate: a.Duplicate, Now: uint64(r.Opts.Clock.Now()),
@@ -287,8 +283,8 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	}, nil
 }
 
-// readTimestamp answers a commit of nothing: a timestamp that is not below anything that was acknowledged before. In later
-// attempts it is a cut's, at which everything can be read strictly.
+// readTimestamp serves an empty commit. It returns a timestamp at or after every acknowledged write. Later
+// attempts take a consistent snapshot, at which all reads are strictly serializable.
 func (t *Transaction) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Error) {
 	v := t.r.Opts.Placement.View()
 	groups := router.GroupIDs(v)
@@ -307,7 +303,7 @@ func (t *Transaction) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Er
 	return run.At, nil
 }
 
-// build checks the request and cuts it by partitions.
+// build validates the request and splits it by partition.
 func (t *Transaction) build(ctx context.Context) *api.Error {
 	r := t.r
 	if _, e := r.ReadyView(); e != nil {
@@ -318,7 +314,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	}
 	timeout := time.Duration(t.req.TimeoutMillis) * time.Millisecond
 	if timeout <= 0 {
-		timeout = r.TxnTimeout()
+		timeout = r.txnTimeout()
 	}
 	t.Timeout, t.began = min(timeout, maxTxnTimeout), time.Now()
 	t.deadline = r.Opts.Clock.Now().Add(t.Timeout)
@@ -344,7 +340,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	}
 	label := string(t.req.Label)
 	t.items = items
-	homeless := true
+	noCoordinator := true
 	var docs []*evaluatedDoc
 	var everywhere []txn.Range
 	partitions, spread := 0, 0 // of everywhere
@@ -371,7 +367,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return api.Refuse(api.CodeBadID, "%s: a range's bounds are longer than %d bytes or not UTF-8", c.Name, api.MaxIDBytes)
 			}
 			rg := txn.Range{Collection: coll.ID, Prefix: g.Prefix, From: g.From, To: g.To, At: hlc.Timestamp(g.At)}
-			if g.From == g.To && g.From != "" { // one document, that was not there
+			if g.From == g.To && g.From != "" { // a single document that did not exist
 				part := t.Part(router.PartitionOf(v, coll, g.From))
 				part.Ranges = append(part.Ranges, rg)
 				continue
@@ -397,7 +393,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				Collection: coll.ID, Index: placement.IndexID(x.Index), Traits: x.Traits, From: string(x.From), To: string(x.To), At: hlc.Timestamp(x.At),
 			})
 		}
-		at := map[string]int{} // where in its part a document's write is
+		at := map[string]int{} // index of each document's write in its part
 		for j := range c.Writes {
 			w := &c.Writes[j]
 			check := *w
@@ -410,8 +406,8 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 				return api.Refuse(api.CodeBadRequest, "%s: a transaction restores nothing (read the version, then put it)", router.Subject{Collection: c.Name, ID: w.ID})
 			}
 			p := router.PartitionOf(v, coll, w.ID)
-			if homeless {
-				t.Coordinator, homeless = p, false
+			if noCoordinator {
+				t.Coordinator, noCoordinator = p, false
 			}
 			part := t.Part(p)
 			if v.Level >= placement.Level4 {
@@ -438,7 +434,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	for p := range partitions {
 		part := t.Part(placement.PartitionID(p))
 		if part.Ranges == nil {
-			part.Ranges = slices.Clip(everywhere) // mostly: so the partitions share the memory
+			part.Ranges = slices.Clip(everywhere) // the usual case: partitions share the slice
 		} else {
 			part.Ranges = append(part.Ranges, everywhere...)
 		}
@@ -469,7 +465,7 @@ func (t *Transaction) Part(p placement.PartitionID) *txn.Part {
 	return t.Parts[p]
 }
 
-// partitions are those that take part, in order.
+// partitions returns the participants in order.
 func (t *Transaction) partitions() []placement.PartitionID {
 	ps := make([]placement.PartitionID, 0, len(t.Parts))
 	for p := range t.Parts {
@@ -479,9 +475,8 @@ func (t *Transaction) partitions() []placement.PartitionID {
 	return ps
 }
 
-// ObserveClocks moves this node's clock up to those of the groups that take part. One of
-// them remembers no request as old as the transaction, and its clock may be far
-// ahead: the client makes its next ID by this node's.
+// ObserveClocks advances this node's clock to those of the participating groups. A group that reports the
+// transaction as expired may be far ahead, and the client derives its next ID from this node's clock.
 func (t *Transaction) ObserveClocks(ctx context.Context) {
 	v := t.r.Opts.Placement.View()
 	var groups []placement.GroupID
@@ -495,7 +490,7 @@ func (t *Transaction) ObserveClocks(ctx context.Context) {
 	}
 }
 
-// outcomeError says why a transaction was not committed; nil if it was.
+// outcomeError returns why a transaction did not commit, or nil if it did.
 func (t *Transaction) outcomeError(a txn.Answer) *api.Error {
 	switch a.State {
 	case txn.Committed, txn.None:
@@ -538,14 +533,14 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 	return &api.Error{Code: api.CodeTxnConflict, Version: c.Version, Message: fmt.Sprintf("%s: %s (run the transaction again)", s, why)}
 }
 
-// txnEnd is how a transaction ended for its client.
+// txnEnd is the outcome that the client receives.
 type txnEnd struct {
 	a txn.Answer
 	e *api.Error
 }
 
-// Run commits, and answers when the outcome is known. What is left to be done
-// then goes on without the client. One group commits in one entry, unless that would be too long.
+// Run commits the transaction and returns when the outcome is known. Cleanup continues in the background. A
+// transaction in one group commits in one log entry if it fits.
 func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 	v := t.r.Opts.Placement.View()
 	ps := t.partitions()
@@ -585,8 +580,8 @@ func (t *Transaction) Run(ctx context.Context) (txn.Answer, *api.Error) {
 	}
 }
 
-// commandBytes is how long a command with all of the transaction's parts can be, and one with the
-// largest of them. Ranges may be in every part, so all can be far more than the request.
+// commandBytes bounds the size of a command with all parts, and of one with the largest part. Every part may
+// repeat the ranges, so the total can far exceed the request.
 func (t *Transaction) commandBytes(ps []placement.PartitionID) (whole, largest int) {
 	head := (&fsm.Command{Txn: &fsm.Txn{Request: t.Request, Prepare: &fsm.Prepare{}}}).EncodedLen() + 5*len(ps)
 	for _, p := range ps {
@@ -600,8 +595,8 @@ func (t *Transaction) undecided() *api.Error {
 	return api.Refuse(api.CodeOutcomeUnknown, "transaction %s is not decided yet, and may yet be committed (send it again under the same ID)", t.ID)
 }
 
-// forgotten is the answer when an attempt was lost and the cluster remembers too little to tell of it.
-func (t *Transaction) forgotten() *api.Error {
+// outcomeLost is the error when an attempt got no response and the record of its outcome has expired.
+func (t *Transaction) outcomeLost() *api.Error {
 	return api.Refuse(api.CodeOutcomeUnknown, "transaction %s: an attempt may have happened, and is older by now than what the cluster remembers (read to see what was done)", t.ID)
 }
 
@@ -615,14 +610,14 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 	defer cancel()
 	var p router.Backoff
 	unknown := false
-	for turn := 0; ; turn++ {
+	for attempt := 0; ; attempt++ {
 		s := step{x: x, born: t.Born, free: !t.LocksFirst, built: t.built}
-		t.r.steps(ctx, t.r.Opts.Placement.View(), []*step{&s}, turn)
+		t.r.steps(ctx, t.r.Opts.Placement.View(), []*step{&s}, attempt)
 		if s.err == nil {
 			s.answer, s.err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, s.answer)
 		}
 		if s.err == nil && unknown && s.answer.State == txn.Expired {
-			return txn.Answer{}, t.forgotten()
+			return txn.Answer{}, t.outcomeLost()
 		}
 		if s.err == nil {
 			return s.answer, nil
@@ -642,8 +637,8 @@ func (t *Transaction) oneGroup(ctx context.Context, ps []placement.PartitionID) 
 	}
 }
 
-// acrossGroups commits in several groups what one group had to commit at first. An earlier attempt
-// may have succeeded: every partition knows how the transaction has ended there.
+// acrossGroups continues a single-group commit with two-phase commit after a partition has moved. An earlier
+// attempt may have succeeded; each partition has stored its outcome.
 func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.PartitionID, unknown bool) (txn.Answer, *api.Error) {
 	ended := make(chan txnEnd, 1)
 	if !newTxnDriver(t, ps, unknown, ended).begin() {
@@ -657,50 +652,49 @@ func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.Partition
 	}
 }
 
-// locked says that its client has locked documents up front.
+// locked reports whether the client has taken pessimistic locks.
 func (t *Transaction) locked() bool { return t.req != nil && t.req.Locked }
 
-// left is how long the transaction may still take. It is this process's own
-// time that counts: a timestamp's clock can stand still, or jump.
+// left returns the remaining time. It uses the monotonic clock, because the hybrid clock can stall or jump.
 func (t *Transaction) left() time.Duration {
 	return max(t.Timeout-time.Since(t.began), 10*time.Millisecond)
 }
 
-// now is where the deadline's clock would be if it went evenly.
+// now returns the time on the deadline's scale, advanced by the monotonic clock.
 func (t *Transaction) now() hlc.Timestamp { return t.deadline.Add(time.Since(t.began) - t.Timeout) }
 
-// Verify asks every group whether what was read is still the newest, when all
-// of it has been read: then there was a moment at which all of it was.
+// Verify validates the read set in every group after all reads are complete. If it passes, all values were
+// current at one instant.
 func (t *Transaction) Verify(ctx context.Context) *api.Error {
 	var p router.Backoff
 	for {
 		v := t.r.Opts.Placement.View()
-		// What is asked of a group may take several requests: ranges may be in every partition's part.
-		type question struct {
+		// A group may need several requests, because every part may repeat the ranges.
+		type validation struct {
 			txnRead
 			bytes int
 		}
-		var asked []*question
-		last := map[placement.GroupID]*question{}
+		var requests []*validation
+		last := map[placement.GroupID]*validation{}
 		for _, p := range t.partitions() {
 			g, part := v.Owner(p), *t.Parts[p]
 			size := txn.PartLen(&part)
 			q := last[g]
 			if q == nil || q.bytes+size > sendBytes {
-				q = &question{txnRead: txnRead{what: readVerify, group: g, epoch: v.Epoch}}
-				asked, last[g] = append(asked, q), q
+				q = &validation{txnRead: txnRead{what: readVerify, group: g, epoch: v.Epoch}}
+				requests, last[g] = append(requests, q), q
 			}
 			q.verify = append(q.verify, fsm.PartitionPart{Partition: p, Part: part})
 			q.bytes += size
 		}
 		t.Groups = len(last)
-		answers := make([]*txnReadResponse, len(asked))
-		errs := make([]*api.Error, len(asked))
-		t.r.Parallel(len(asked), func(i int) {
-			answers[i], errs[i] = t.r.txnReadCall.Do(ctx, v, router.Subject{}, &asked[i].txnRead)
+		answers := make([]*txnReadResponse, len(requests))
+		errs := make([]*api.Error, len(requests))
+		t.r.Parallel(len(requests), func(i int) {
+			answers[i], errs[i] = t.r.txnReadCall.Do(ctx, v, router.Subject{}, &requests[i].txnRead)
 		})
 		var e *api.Error
-		for i := range asked {
+		for i := range requests {
 			if errs[i] != nil {
 				e = errs[i]
 			} else if conflict := answers[i].Conflict; conflict != nil {
@@ -727,7 +721,7 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 	}
 	ttl := time.Duration(req.TTLMillis) * time.Millisecond
 	if ttl <= 0 {
-		ttl = r.TxnTimeout()
+		ttl = r.txnTimeout()
 	}
 	ttl = min(ttl, maxTxnTimeout)
 	if caller != nil {
@@ -750,8 +744,8 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 				if err := g.Lock(ctx, txn.ID(req.ID), hlc.Timestamp(req.Born), key, ttl, req.First); err != nil {
 					return err
 				}
-				// Read at a timestamp: whether this node still leads is not asked. If it
-				// does not, the lock is lost, and the commit finds what has changed.
+				// A read at a timestamp skips the leadership check. If leadership was lost, so is the lock,
+				// and the commit detects any change.
 				asOf := r.Opts.Clock.Now()
 				snap, err := g.Snapshot(ctx, asOf, fsm.Footprint{Documents: []fsm.ReadKey{key}})
 				if err != nil {
@@ -789,7 +783,7 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 	}
 }
 
-// Unlock serves KindUnlock: as well as it can, for locks expire.
+// Unlock serves KindUnlock. It is best effort, because locks expire.
 func (r *Committer) Unlock(ctx context.Context, req *api.UnlockRequest) {
 	r.owners.forget(req.ID)
 	v, e := r.ReadyView()
@@ -822,7 +816,7 @@ func (r *Committer) Unlock(ctx context.Context, req *api.UnlockRequest) {
 	}
 }
 
-// unlockIn lets go in one group, once.
+// unlockIn makes one attempt to release the locks in one group.
 func (r *Committer) unlockIn(ctx context.Context, v *placement.View, id placement.GroupID, sub *api.UnlockRequest, direct bool) error {
 	g, node := r.Locate(v, id, router.LocalAttempts)
 	switch {

@@ -16,33 +16,32 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// txnDriver carries a coordinator's messages. It has no goroutine: whoever
-// brings an answer sends what follows from it. That is mostly a group that this
-// node leads, as it tells the outcome of an entry (Group.StartTxn); what has to
-// wait, and what goes to another node, has a goroutine meanwhile.
+// txnDriver delivers a coordinator's messages. It has no goroutine: the goroutine that delivers a response
+// sends the next messages. Usually that is a local leader reporting the result of a log entry
+// (Group.StartTxn). Commands that must wait or go to another node get a temporary goroutine.
 type txnDriver struct {
 	t      *Transaction
-	others []placement.PartitionID // that take part, home left out
-	until  time.Time               // it gives up
-	ended  chan<- txnEnd           // takes one
+	others []placement.PartitionID // participants other than the coordinator partition
+	until  time.Time               // when the driver stops
+	ended  chan<- txnEnd           // receives one value
 
-	mu   sync.Mutex
-	c    *txn.Coordinator // guarded by mu
-	turn int              // guarded by mu; messages that were lost
-	// unknown says that a lost message may have committed the transaction. guarded by mu
-	unknown bool
-	told    bool // guarded by mu; the client has its answer
-	over    bool // guarded by mu; nothing is sent any more
+	mu      sync.Mutex
+	c       *txn.Coordinator // guarded by mu
+	attempt int              // guarded by mu; counts lost messages
+	// unknown means that a lost message may have committed the transaction. Guarded by mu.
+	unknown  bool
+	reported bool // guarded by mu; the outcome was sent to ended
+	over     bool // guarded by mu; no more messages are sent
 }
 
-// inFlight is a message on its way, as a command.
+// inFlight is a sent message and its command.
 type inFlight struct {
 	m    txn.Message
 	s    *step
-	sent time.Time // zero: nobody traces the transaction
+	sent time.Time // zero: not traced
 }
 
-// unknown says that an earlier attempt may have committed it.
+// newTxnDriver returns a driver. unknown means that an earlier attempt may have committed.
 func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ended chan<- txnEnd) *txnDriver {
 	d := &txnDriver{t: t, unknown: unknown, ended: ended, others: slices.DeleteFunc(ps, func(p placement.PartitionID) bool { return p == t.Coordinator })}
 	d.c = txn.NewCoordinator(txn.Spec{
@@ -52,7 +51,7 @@ func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ende
 	return d
 }
 
-// begin starts it; false if the router is closed or coordinates too many.
+// begin starts the driver. It returns false after Close or at maxCoordinators.
 func (d *txnDriver) begin() bool {
 	d.until = time.Now().Add(d.t.left() + cleanupTimeout)
 	if !d.t.r.txns.enter(d) {
@@ -68,7 +67,7 @@ func (d *txnDriver) begin() bool {
 	return true
 }
 
-// tick looks at the time.
+// tick checks the deadlines.
 func (d *txnDriver) tick(now time.Time) {
 	if now.After(d.until) {
 		d.stop()
@@ -79,16 +78,16 @@ func (d *txnDriver) tick(now time.Time) {
 		d.mu.Unlock()
 		return
 	}
-	d.goOnLocked(d.c.Tick(d.t.now()))
+	d.advanceLocked(d.c.Tick(d.t.now()))
 }
 
-// stop gives up: what is left is for the leaders to settle.
+// stop abandons the transaction, which the leaders then resolve.
 func (d *txnDriver) stop() {
 	d.mu.Lock()
-	over, told := d.over, d.told
-	d.over, d.told = true, true
+	over, reported := d.over, d.reported
+	d.over, d.reported = true, true
 	d.mu.Unlock()
-	if !told {
+	if !reported {
 		d.ended <- txnEnd{e: d.t.undecided()}
 	}
 	if !over {
@@ -96,7 +95,7 @@ func (d *txnDriver) stop() {
 	}
 }
 
-// take takes what became of messages.
+// take passes the results of messages to the coordinator.
 func (d *txnDriver) take(batch ...inFlight) {
 	d.mu.Lock()
 	if d.over {
@@ -117,7 +116,7 @@ func (d *txnDriver) take(batch ...inFlight) {
 				Code: api.CodeTxnConflict, Collection: d.first(x.m.To), ID: d.firstID(x.m.To), Rival: back.Rival,
 			}})...)
 		default:
-			d.turn++
+			d.attempt++
 			d.c.Lost(x.m)
 			e := d.t.r.ToError(x.s.err, router.Subject{})
 			d.unknown = d.unknown || e.Code.Unknown() && (x.m.Step == txn.Prepare || x.m.Step == txn.Decide || x.m.Step == txn.Confirm)
@@ -127,25 +126,25 @@ func (d *txnDriver) take(batch ...inFlight) {
 			}
 		}
 	}
-	d.goOnLocked(next)
+	d.advanceLocked(next)
 }
 
-// goOnLocked does what follows from what the coordinator was told. It unlocks mu.
-func (d *txnDriver) goOnLocked(next []txn.Message) {
+// advanceLocked reports a known outcome and sends the next messages. It unlocks mu.
+func (d *txnDriver) advanceLocked(next []txn.Message) {
 	a, known := d.c.Outcome()
-	tell := known && !d.told
-	d.told = d.told || known
+	report := known && !d.reported
+	d.reported = d.reported || known
 	d.over = d.c.Ended()
-	over, turn, unknown := d.over, d.turn, d.unknown
+	over, attempt, unknown := d.over, d.attempt, d.unknown
 	out := d.stepsLocked(next)
 	d.mu.Unlock()
 	switch {
-	case tell && unknown && a.State == txn.Expired:
-		d.ended <- txnEnd{e: d.t.forgotten()}
-	case tell:
+	case report && unknown && a.State == txn.Expired:
+		d.ended <- txnEnd{e: d.t.outcomeLost()}
+	case report:
 		d.ended <- txnEnd{a: a}
 	}
-	d.send(out, turn)
+	d.send(out, attempt)
 	if over {
 		d.t.r.txns.leave(d)
 	}
@@ -164,14 +163,12 @@ func (d *txnDriver) spawn(f func(ctx context.Context)) {
 	})
 }
 
-// sendBytes is about how many bytes of commands travel together. A command that is larger
-// travels alone.
+// sendBytes is the approximate size of a batch of commands. A larger command is sent alone.
 const sendBytes = 4 << 20
 
-// send sends messages. Those for one group that cannot be started here travel
-// together, as many as one request takes. No lock is held: a command that is refused at once comes back
-// before send returns.
-func (d *txnDriver) send(out []inFlight, turn int) {
+// send starts messages at local leaders, and batches the others by group. The caller must hold no lock: an
+// immediate rejection calls take before send returns.
+func (d *txnDriver) send(out []inFlight, attempt int) {
 	if len(out) == 0 {
 		return
 	}
@@ -181,14 +178,14 @@ func (d *txnDriver) send(out []inFlight, turn int) {
 		batch []inFlight
 		bytes int
 	}
-	var away map[placement.GroupID]load
-	travel := func(batch []inFlight) {
+	var remote map[placement.GroupID]load
+	dispatch := func(batch []inFlight) {
 		d.spawn(func(ctx context.Context) {
 			steps := make([]*step, len(batch))
 			for i := range batch {
 				steps[i] = batch[i].s
 			}
-			r.steps(ctx, v, steps, turn)
+			r.steps(ctx, v, steps, attempt)
 			d.take(batch...)
 		})
 	}
@@ -198,26 +195,26 @@ func (d *txnDriver) send(out []inFlight, turn int) {
 		}
 		x.s.route(v)
 		id := v.Owner(x.m.To)
-		if g, _ := r.Locate(v, id, turn); g != nil && x.s.start(g, func() { d.take(x) }) {
+		if g, _ := r.Locate(v, id, attempt); g != nil && x.s.start(g, func() { d.take(x) }) {
 			continue
 		}
 		size := (&fsm.Command{Txn: x.s.x}).EncodedLen()
-		if away == nil {
-			away = map[placement.GroupID]load{}
+		if remote == nil {
+			remote = map[placement.GroupID]load{}
 		}
-		l := away[id]
+		l := remote[id]
 		if n := len(l.batch); n == fsm.MaxCommands || n > 0 && l.bytes+size > sendBytes {
-			travel(l.batch)
+			dispatch(l.batch)
 			l = load{}
 		}
-		away[id] = load{append(l.batch, x), l.bytes + size}
+		remote[id] = load{append(l.batch, x), l.bytes + size}
 	}
-	for _, l := range away {
-		travel(l.batch)
+	for _, l := range remote {
+		dispatch(l.batch)
 	}
 }
 
-// first and firstID name something of a part, for the words of a conflict.
+// first and firstID pick an item of a part for a conflict message.
 func (d *txnDriver) first(p placement.PartitionID) placement.CollectionID {
 	part := d.t.Parts[p]
 	switch {
@@ -242,7 +239,7 @@ func (d *txnDriver) firstID(p placement.PartitionID) string {
 	return ""
 }
 
-// stepsLocked makes messages commands.
+// stepsLocked converts messages to commands.
 func (d *txnDriver) stepsLocked(ms []txn.Message) []inFlight {
 	if len(ms) == 0 {
 		return nil

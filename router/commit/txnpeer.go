@@ -17,31 +17,31 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// step is one command of a transaction on its way to the leader of its group.
+// step is one command of a transaction, in flight to its group's leader.
 type step struct {
 	x      *fsm.Txn
-	born   hlc.Timestamp   // when the transaction's first attempt began: its age
+	born   hlc.Timestamp   // start of the first attempt: the age in conflicts
 	free   bool            // the transaction holds nothing elsewhere, so it may wait for any other (Group.ProposeTxn)
-	later  bool            // nobody waits for it
-	built  placement.Epoch // the map by which what it writes was made; 0: it writes nothing
+	later  bool            // no caller waits for it
+	built  placement.Epoch // the epoch from which its writes were derived; 0: no writes
 	answer txn.Answer
-	err    error // no answer; it may have arrived, unless the error says otherwise
+	err    error // no response; the command may have arrived, unless the error rules that out
 }
 
-// route says by which map the command is sent.
+// route sets the command's routing epoch.
 func (s *step) route(v *placement.View) {
 	if s.x.Epoch = v.Epoch; s.built != 0 {
 		s.x.Epoch = v.Routed(s.built)
 	}
 }
 
-// steps carries commands of one group to its leader, here or there, once.
-func (r *Committer) steps(ctx context.Context, v *placement.View, steps []*step, turn int) {
+// steps makes one attempt to deliver commands of one group to its leader, local or remote.
+func (r *Committer) steps(ctx context.Context, v *placement.View, steps []*step, attempt int) {
 	for _, s := range steps {
 		s.route(v)
 	}
 	id := v.Owner(steps[0].x.Partition)
-	group, node := r.Locate(v, id, turn)
+	group, node := r.Locate(v, id, attempt)
 	switch {
 	case group != nil:
 		r.proposeSteps(ctx, group, steps)
@@ -67,26 +67,26 @@ func (r *Committer) steps(ctx context.Context, v *placement.View, steps []*step,
 		fail(err)
 		return
 	}
-	answer, err := r.Call(ctx, node, api.KindGroupTxn, body, len(steps))
+	response, err := r.Call(ctx, node, api.KindGroupTxn, body, len(steps))
 	if err != nil {
 		r.NoteLeaderError(id, err)
 		fail(err)
 		return
 	}
-	if err := decodeSteps(answer, steps); err != nil {
+	if err := decodeSteps(response, steps); err != nil {
 		fail(&api.ConnError{Sent: true, Err: fmt.Errorf("node %s: %w", node, err)})
 		return
 	}
 	r.NoteLeader(id, node)
 	for _, s := range steps {
-		var no *api.Error
-		if errors.As(s.err, &no) && no.Code == api.CodeNotLeader {
-			r.NoteLeader(id, placement.NodeID(no.Leader))
+		var rejection *api.Error
+		if errors.As(s.err, &rejection) && rejection.Code == api.CodeNotLeader {
+			r.NoteLeader(id, placement.NodeID(rejection.Leader))
 		}
 	}
 }
 
-// stepsHead stands before the entry of commands for another node:
+// stepsHead encodes the header of commands for another node:
 //
 //	| version u8 | group uvarint | flags u8 | born u64 | now u64 | entry |
 func stepsHead(id placement.GroupID, first *step, now hlc.Timestamp) []byte {
@@ -95,22 +95,21 @@ func stepsHead(id placement.GroupID, first *step, now hlc.Timestamp) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(now))
 }
 
-// proposeSteps has a group here apply them, side by side.
+// proposeSteps proposes steps concurrently in a local group.
 func (r *Committer) proposeSteps(ctx context.Context, g router.Group, steps []*step) {
 	r.countSteps(ctx, steps)
-	// Those that can be started are on their way together, the others wait in a
-	// goroutine each, one in this. Who is late when ctx ends writes to a step of
-	// its own.
+	// Steps that need not wait start asynchronously; each of the others blocks a goroutine. An asynchronous
+	// step writes to a copy, because it may finish after ctx ends.
 	type started struct {
 		own  step
 		done chan struct{}
 	}
-	flying := make([]*started, len(steps))
+	pending := make([]*started, len(steps))
 	var slow []*step
 	for i, s := range steps {
 		x := &started{own: *s, done: make(chan struct{})}
 		if (s.later || len(steps) > 1) && x.own.start(g, func() { close(x.done) }) {
-			flying[i] = x
+			pending[i] = x
 		} else {
 			slow = append(slow, s)
 		}
@@ -119,7 +118,7 @@ func (r *Committer) proposeSteps(ctx context.Context, g router.Group, steps []*s
 		s := slow[i]
 		s.take(g.ProposeTxn(ctx, fsm.Command{Txn: s.x}, s.born, s.free))
 	})
-	for i, x := range flying {
+	for i, x := range pending {
 		if x == nil {
 			continue
 		}
@@ -132,8 +131,8 @@ func (r *Committer) proposeSteps(ctx context.Context, g router.Group, steps []*s
 	}
 }
 
-// start has a group here apply the step; done is called when it has its answer,
-// on a goroutine that must not wait. False: it has to wait for something first.
+// start proposes the step asynchronously in a local group, and calls done with the result stored. done must
+// not block. start returns false if the step has to wait first.
 func (s *step) start(g router.Group, done func()) bool {
 	begin := g.StartTxn
 	if s.later {
@@ -145,7 +144,7 @@ func (s *step) start(g router.Group, done func()) bool {
 	})
 }
 
-// take notes what became of a command.
+// take stores the result of the command.
 func (s *step) take(res fsm.Result, err error) {
 	switch {
 	case err != nil:
@@ -161,7 +160,7 @@ func (s *step) take(res fsm.Result, err error) {
 	}
 }
 
-// The flags of a request, which are those of all its steps.
+// The flags of a request apply to all its steps.
 const (
 	flagFree  = 1
 	flagLater = 2
@@ -177,9 +176,9 @@ func (s *step) flags() (f byte) {
 	return f
 }
 
-// serveSteps serves KindGroupTxn. The answers:
+// serveSteps serves KindGroupTxn. The response is:
 //
-//	| version u8 | for each: kind u8 = 0 answer, 1 refusal (length uvarint, Error), 2 rival 24 |
+//	| version u8 | for each: kind u8 = 0 result, 1 error (length uvarint, Error), 2 blocker's ID 24 |
 func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error) {
 	id, theirs, steps, e := decodeStepsBody(body)
 	if e != nil {
@@ -191,7 +190,7 @@ func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error)
 	}
 	for _, s := range steps {
 		if p := s.x.Prepare; p != nil {
-			// The deadline is looked at by this node, whose clock is another one.
+			// Convert the deadline from the sender's clock to this node's, which enforces it.
 			left := min(max(p.Deadline.Time().Sub(theirs.Time()), 0), maxTxnTimeout)
 			p.Deadline = r.Opts.Clock.Now().Add(left)
 		}
@@ -215,7 +214,7 @@ func writesUnknownCollection(v *placement.View, x *fsm.Txn) bool {
 		x.Commit != nil && slices.ContainsFunc(x.Commit.Parts, func(p fsm.PartitionPart) bool { return writes(&p.Part) })
 }
 
-// decodeStepsBody reads what steps has sent, and the sender's clock.
+// decodeStepsBody decodes a request of steps, with the sender's clock.
 func decodeStepsBody(body []byte) (placement.GroupID, hlc.Timestamp, []*step, *api.Error) {
 	d := router.ReadPeer(body)
 	id := placement.GroupID(d.Uvarint32())
@@ -234,7 +233,7 @@ func decodeStepsBody(body []byte) (placement.GroupID, hlc.Timestamp, []*step, *a
 	return id, theirs, steps, nil
 }
 
-// appendSteps writes what became of steps, for decodeSteps.
+// appendSteps encodes the results of steps for decodeSteps.
 func (r *Committer) appendSteps(out []byte, steps []*step) []byte {
 	for _, s := range steps {
 		var back *shardgroup.StepBack
@@ -244,8 +243,8 @@ func (r *Committer) appendSteps(out []byte, steps []*step) []byte {
 		case errors.As(s.err, &back):
 			out = txn.AppendID(append(out, 2), back.Rival)
 		default:
-			no := api.Append(nil, r.ToError(s.err, router.Subject{}))
-			out = append(binary.AppendUvarint(append(out, 1), uint64(len(no))), no...)
+			rejection := api.Append(nil, r.ToError(s.err, router.Subject{}))
+			out = append(binary.AppendUvarint(append(out, 1), uint64(len(rejection))), rejection...)
 		}
 	}
 	return out
@@ -258,11 +257,11 @@ func decodeSteps(b []byte, steps []*step) error {
 		case 0:
 			s.answer.Decode(&d)
 		case 1:
-			var no api.Error
-			if err := api.Decode(d.Bytes(64<<10), &no); err != nil {
+			var rejection api.Error
+			if err := api.Decode(d.Bytes(64<<10), &rejection); err != nil {
 				return err
 			}
-			s.err = &no
+			s.err = &rejection
 		case 2:
 			s.err = &shardgroup.StepBack{Rival: d.ID()}
 		default:
@@ -272,13 +271,12 @@ func decodeSteps(b []byte, steps []*step) error {
 	return d.End()
 }
 
-// Step carries one command for a leader that settles transactions
-// (shardgroup.Resolver).
+// Step delivers one command for a leader that resolves transactions (shardgroup.Resolver).
 func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
 	var p router.Backoff
-	for turn := 0; ; turn++ {
+	for attempt := 0; ; attempt++ {
 		s := step{x: x}
-		r.steps(ctx, r.Opts.Placement.View(), []*step{&s}, turn)
+		r.steps(ctx, r.Opts.Placement.View(), []*step{&s}, attempt)
 		if s.err == nil {
 			return s.answer, nil
 		}
@@ -290,10 +288,10 @@ func (r *Committer) Step(ctx context.Context, x *fsm.Txn) (txn.Answer, error) {
 	}
 }
 
-// Decision asks home what it has decided (shardgroup.Resolver).
-func (r *Committer) Decision(ctx context.Context, home placement.PartitionID, id txn.ID) (txn.Answer, error) {
+// Decision reads a transaction's outcome from its coordinator partition (shardgroup.Resolver).
+func (r *Committer) Decision(ctx context.Context, coordinator placement.PartitionID, id txn.ID) (txn.Answer, error) {
 	v := r.Opts.Placement.View()
-	a, e := r.txnReadCall.Do(ctx, v, router.Subject{}, &txnRead{what: readDecision, group: v.Owner(home), epoch: v.Epoch, home: home, id: id})
+	a, e := r.txnReadCall.Do(ctx, v, router.Subject{}, &txnRead{what: readDecision, group: v.Owner(coordinator), epoch: v.Epoch, coordinator: coordinator, id: id})
 	if e != nil {
 		return txn.Answer{}, e
 	}
@@ -306,10 +304,10 @@ type txnRead struct {
 	group placement.GroupID
 	epoch placement.Epoch
 
-	home   placement.PartitionID // with readDecision
-	id     txn.ID                // with readDecision
-	verify []fsm.PartitionPart   // with readVerify
-	list   api.TxnListRequest    // with readList
+	coordinator placement.PartitionID // with readDecision
+	id          txn.ID                // with readDecision
+	verify      []fsm.PartitionPart   // with readVerify
+	list        api.TxnListRequest    // with readList
 }
 
 const (
@@ -327,7 +325,7 @@ func (q *txnRead) Fields(c *router.Codec) {
 	router.Uvarint(c, &q.epoch)
 	switch q.what {
 	case readDecision:
-		router.Uvarint(c, &q.home)
+		router.Uvarint(c, &q.coordinator)
 		router.TxnID(c, &q.id)
 	case readVerify:
 		router.List(c, &q.verify, 4, txn.MaxParticipants, func(c *router.Codec, p *fsm.PartitionPart) {
@@ -369,22 +367,22 @@ func (r *Committer) txnReadLocal(ctx context.Context, g router.Group, q *txnRead
 	a = new(txnReadResponse)
 	switch q.what {
 	case readDecision:
-		a.Answer, err = g.Decision(ctx, q.home, q.epoch, q.id)
+		a.Answer, err = g.Decision(ctx, q.coordinator, q.epoch, q.id)
 	case readVerify:
 		a.Conflict, err = g.Verify(ctx, q.verify, q.epoch)
 	case readList:
-		a.list, err = r.listHere(q, g)
+		a.list, err = r.listLocal(q, g)
 	}
 	return a, err
 }
 
-// countSteps counts what transactions write here.
+// countSteps adds the writes of steps to the load counters.
 func (r *Committer) countSteps(ctx context.Context, steps []*step) {
 	v := r.Opts.Placement.View()
-	place := r.Locality(ctx, v)
+	locality := r.Locality(ctx, v)
 	count := func(p placement.PartitionID, part *txn.Part) {
 		for i := range part.Writes {
-			r.Loads.Served(v, p, part.Writes[i].Collection, part.Writes[i].ID, place, true)
+			r.Loads.Served(v, p, part.Writes[i].Collection, part.Writes[i].ID, locality, true)
 		}
 	}
 	for _, s := range steps {

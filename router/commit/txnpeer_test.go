@@ -17,7 +17,7 @@ var peerTxn = txn.ID{Time: 1 << 40, Random: [16]byte{1, 2, 3, 15: 9}}
 
 func FuzzTxnRead(f *testing.F) {
 	FuzzPeerMessage(f, map[string]*txnRead{
-		"010003078e02000001000000000001020300000000000000000000000009": {what: readDecision, group: 3, epoch: 7, home: 270, id: peerTxn},
+		"010003078e02000001000000000001020300000000000000000000000009": {what: readDecision, group: 3, epoch: 7, coordinator: 270, id: peerTxn},
 		"0101030702040101016100000000000000050101017002706102707a00000000000000060005000000": {what: readVerify, group: 3, epoch: 7, verify: []fsm.PartitionPart{{Partition: 4, Part: txn.Part{
 			Reads: []txn.Read{{Collection: 1, ID: "a", At: 5}}, Ranges: []txn.Range{{Collection: 1, Prefix: "p", From: "pa", To: "pz", At: 6}},
 		}}, {Partition: 5}}},

@@ -6,20 +6,19 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// TxnOutcome is what a commit that this node coordinated came to. Names are
-// those of metrics.
+// TxnOutcome classifies a commit that this node coordinated. Its names are metric labels.
 type TxnOutcome uint8
 
 const (
-	TxnReadOnly    TxnOutcome = iota // nothing was written, and what was read is the newest
+	TxnReadOnly    TxnOutcome = iota // no writes, and the read set was valid
 	TxnOneGroup                      // committed in one entry
 	TxnSeveral                       // committed over several groups
-	TxnConflict                      // it met another, or something read has changed
+	TxnConflict                      // a lock conflict, or a changed read set
 	TxnCondition                     // a condition of a write did not hold
-	TxnAborted                       // not decided in its time, or aborted by somebody
-	TxnRefused                       // wrong, too large, or older than what is remembered
+	TxnAborted                       // timed out, or aborted by another transaction or an operator
+	TxnRefused                       // invalid, too large, or expired
 	TxnUnavailable                   // a group could not be reached; nothing was done
-	TxnNotKnown                      // the client was told that the outcome is not known
+	TxnNotKnown                      // the client received an unknown outcome
 	txnOutcomes
 )
 
@@ -33,8 +32,8 @@ func (o TxnOutcome) String() string { return txnOutcomeNames[o] }
 // TxnStats counts the commits that this node coordinated.
 type TxnStats struct {
 	Outcomes [txnOutcomes]uint64 // by TxnOutcome
-	Retries  uint64              // commits that were not the first attempt at their work
-	Running  int                 // coordinators at work now, those whose client was answered included
+	Retries  uint64              // commits that were not a first attempt
+	Running  int                 // running coordinators, including those in cleanup
 }
 
 type txnCounts struct {
@@ -42,7 +41,7 @@ type txnCounts struct {
 	retries  atomic.Uint64
 }
 
-// TxnStats reads the counts.
+// TxnStats returns the current counts.
 func (r *Committer) TxnStats() TxnStats {
 	s := TxnStats{Retries: r.counts.retries.Load()}
 	for i := range s.Outcomes {
@@ -54,7 +53,7 @@ func (r *Committer) TxnStats() TxnStats {
 	return s
 }
 
-// count notes what a commit came to; e is what the client is told.
+// count records the outcome of a commit. e is the client's error.
 func (t *Transaction) count(e *api.Error) {
 	o := TxnRefused
 	switch {

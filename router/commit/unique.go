@@ -15,15 +15,15 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// uniqueEntry is what a transaction wants of an entry.
+// uniqueEntry describes a transaction's change to a unique index entry.
 type uniqueEntry struct {
-	id   string // of the document that takes it, or gives it up
-	text string // the field and its value; empty if it is given up
+	id   string // the document that acquires or releases it
+	text string // the field and its value; empty for a release
 	of   string // the unique index; empty: a unique field
 }
 
-// addEntries adds the unique index entries that a transaction takes and gives up to its parts. A value
-// may go from one of its documents to another, so the deletions come first.
+// addEntries adds a transaction's changes of unique index entries to its parts. A value may move between its
+// documents, so the deletions come first.
 func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 	t.entries = map[string]uniqueEntry{}
 	for _, d := range docs {
@@ -59,12 +59,10 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 
 func entryName(h *unique.Held) string { return fmt.Sprint(uint32(h.In), "/", h.Entry) }
 
-// unlessCommitted refuses a transaction for what its entries would be. They follow
-// from the catalog and from what is stored now, and an earlier attempt may have been
-// committed before that, or be the very reason. So home is asked, and aborts the
-// transaction if it is undecided. Of a document that has changed since it was read
-// nothing follows: that is the reason then.
-func (t *Transaction) unlessCommitted(ctx context.Context, no *api.Error) (txn.Answer, *api.Error) {
+// unlessCommitted rejects a transaction unless an earlier attempt has committed. The rejection follows from the current
+// catalog and data, which that attempt may predate or have changed. So the coordinator partition decides, and aborts an
+// undecided transaction. If a document has changed since it was read, that conflict replaces the rejection.
+func (t *Transaction) unlessCommitted(ctx context.Context, rejection *api.Error) (txn.Answer, *api.Error) {
 	a, err := t.r.Step(ctx, &fsm.Txn{ID: t.ID, Partition: t.Coordinator, Settle: &fsm.Settle{Abort: true}})
 	if err == nil {
 		a, err = shardgroup.Inquire(ctx, t.r, t.ID, t.Coordinator, true, 0, a)
@@ -74,14 +72,14 @@ func (t *Transaction) unlessCommitted(ctx context.Context, no *api.Error) (txn.A
 		return a, t.r.ToError(err, router.Subject{})
 	case a.State == txn.Aborted:
 		if e := t.Verify(ctx); e != nil {
-			no = e
+			rejection = e
 		}
-		return a, no
+		return a, rejection
 	}
 	return a, nil
 }
 
-// entryConflict words a conflict about an entry.
+// entryConflict returns the error for a conflict on an index entry.
 func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
 	e := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
 	s := router.Subject{Collection: t.names[c.Collection], ID: e.id}
@@ -103,8 +101,7 @@ func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
 	return t.r.Describe(&api.Error{Code: c.Code}, s, c.Detail)
 }
 
-// KeepsUniqueValues says that a write cannot change a unique value, whatever it finds: it
-// is a write as any other.
+// KeepsUniqueValues reports whether a write leaves the unique values of any document unchanged.
 func KeepsUniqueValues(item *api.WriteItem, set *unique.Set) bool {
 	if set == nil {
 		return true
@@ -113,13 +110,13 @@ func KeepsUniqueValues(item *api.WriteItem, set *unique.Set) bool {
 		return false
 	}
 	if item.Op == api.OpUpsert && len(set.Values(item.ID, doc.EmptyMap())) > 0 {
-		return false // a document that it makes holds that it lacks the field
+		return false // a new document has an entry for the missing field
 	}
 	u, err := update.Parse(item.Body, doc.Form2)
 	return err == nil && !set.Touches(u.Paths())
 }
 
-// ValueChanges is which values a document gives up and which it takes.
+// ValueChanges returns the unique values that a document releases and acquires.
 func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []unique.Held) {
 	old, now := set.Values(id, was), set.Values(id, is)
 	has := make(map[unique.Held]bool, len(old)+len(now))
@@ -143,8 +140,7 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 	return gives, takes
 }
 
-// AddEntry adds an operation on an entry to the part of its partition. Of one
-// entry, what gives it up has to come before what takes it.
+// AddEntry adds an operation on an index entry to its partition's part. A release must precede an acquisition.
 func (t *Transaction) AddEntry(v *placement.View, c *placement.Collection, h unique.Held, op txn.Op) {
 	part := t.Part(unique.Partition(c.Name, h.Entry, v.Partitions()))
 	for i := range part.Writes {

@@ -37,7 +37,7 @@ func (s *Session) Join(ctx context.Context, req *api.JoinRequest) (*api.JoinRepl
 
 // ScheduleBackups changes the backup schedule.
 func (s *Session) ScheduleBackups(ctx context.Context, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
-	return runAs(ctx, s, api.KindCopies, req, s.e.copies)
+	return runAs(ctx, s, api.KindCopies, req, s.e.scheduleBackups)
 }
 
 // Check compares the replicas of a shard group.

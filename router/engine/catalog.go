@@ -10,9 +10,8 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 )
 
-// collectionInfo serves KindCollection: what the name stands for at a moment
-// after the question. A node that knows the name may have missed that it was
-// dropped, so the placement leader is always asked.
+// collectionInfo serves KindCollection with a linearizable lookup. This node may have missed a drop, so it
+// always queries the placement leader.
 func (r *Engine) collectionInfo(ctx context.Context, req *api.CollectionRequest) (*api.CollectionInfo, *api.Error) {
 	if e := router.CheckName(req.Name); e != nil {
 		return nil, e
@@ -45,8 +44,8 @@ func (r *Engine) settings(ctx context.Context, caller *auth.Principal, req *api.
 	return &now, nil
 }
 
-// copies serves KindCopies.
-func (r *Engine) copies(ctx context.Context, caller *auth.Principal, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
+// scheduleBackups serves KindCopies.
+func (r *Engine) scheduleBackups(ctx context.Context, caller *auth.Principal, req *api.CopiesRequest) (*api.CopiesInfo, *api.Error) {
 	if e := r.Auth.AllowSchedule(ctx, caller, &req.Schedule); e != nil {
 		return nil, e
 	}
@@ -58,8 +57,8 @@ func (r *Engine) copies(ctx context.Context, caller *auth.Principal, req *api.Co
 	return &now, nil
 }
 
-// placeLeaders serves KindLeaders. The preferred leaders are planned here, for
-// the groups as this node sees them; if they changed meanwhile, it plans again.
+// placeLeaders serves KindLeaders. It plans the preferred leaders from this node's view, and plans again if
+// the groups changed meanwhile.
 func (r *Engine) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*api.Topology, *api.Error) {
 	if !req.Leaders.Known() {
 		return nil, api.Refuse(api.CodeBadRequest, "leaders: the place %s is not known here: 0 is spread, 1 is together, 2 is auto (upgrade the server for others)", req.Leaders)
@@ -78,10 +77,10 @@ func (r *Engine) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*ap
 	return &t, nil
 }
 
-// maxTopologyWait bounds how long a request for news is held.
+// maxTopologyWait bounds a long poll for a topology change.
 const maxTopologyWait = time.Minute
 
-// topology serves KindTopology. There is none before cluster init.
+// topology serves KindTopology. It fails before cluster init.
 func (r *Engine) topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
 	v := r.Opts.Placement.View()
 	if req.Fresh {

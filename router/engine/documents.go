@@ -17,8 +17,8 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 		return nil, e
 	}
 	for i := range reply.Results {
-		no := reply.Results[i].Error
-		if no == nil {
+		rejection := reply.Results[i].Error
+		if rejection == nil {
 			continue
 		}
 		action := "update"
@@ -28,13 +28,12 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 		case api.OpDelete:
 			action = "delete"
 		}
-		r.Auth.RecordRejectedWrite(caller, req.Collection, req.Items[i].ID, action, no)
+		r.Auth.RecordRejectedWrite(caller, req.Collection, req.Items[i].ID, action, rejection)
 	}
 	return reply, nil
 }
 
-// commitAudited serves KindCommit. A refusal is of the whole transaction: its first document in each
-// collection stands for all.
+// commitAudited serves KindCommit. It records a rejection once per collection, under the first written document.
 func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
 	if len(r.Commits.Hooks) > 0 {
 		ctx = hook.WithActor(ctx, r.Auth.Actor(caller))
@@ -51,7 +50,7 @@ func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req 
 	return nil, e
 }
 
-// scanFor serves KindScan: of the documents that the client may read.
+// scanFor serves KindScan, restricted to the documents that the client may read.
 func (r *Engine) scanFor(ctx context.Context, caller *auth.Principal, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
 	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, req.Prefix)
 	if e != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// progressPatience is how long a list of indexes waits for groups to tell how far they are.
-const progressPatience = 2 * time.Second
+// progressTimeout is how long an index list waits for the groups' build progress.
+const progressTimeout = 2 * time.Second
 
 // indexes serves KindIndexes.
 func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.IndexesReply, *api.Error) {
@@ -42,7 +42,7 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	if !req.Progress || len(c.Indexes) == 0 {
 		return reply, nil
 	}
-	ctx, stop := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(progressPatience, 3))
+	ctx, stop := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(progressTimeout, 3))
 	defer stop()
 	var ids []placement.IndexID
 	for i := range c.Indexes {
@@ -59,7 +59,7 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 	})
 	reply.Groups = slices.Concat(parts...)
 	for i := range reply.Groups {
-		// Of an index with entries by value a group is also to give the values of its documents their entries.
+		// An index with entries by value is not built until the group has also written those entries.
 		p := &reply.Groups[i]
 		for j := range c.Indexes {
 			if x := &c.Indexes[j]; uint32(x.ID) == p.Index && x.Spec.ByValue() && slices.Contains(x.Building, placement.GroupID(p.Group)) {

@@ -79,21 +79,21 @@ func (r *Engine) holdFor(ctx context.Context, caller *auth.Principal, req *api.H
 
 // leasesOfOthers returns the leases that an operator ends besides the operator's own: the one that was
 // placed without a user and, for a consumer name that the operator does not use, those of all users.
-func (r *Engine) leasesOfOthers(ctx context.Context, asked, own api.RequestID) []api.RequestID {
-	ids := []api.RequestID{asked}
-	if asked.Time != 1 { // not a consumer's: the ID is random
+func (r *Engine) leasesOfOthers(ctx context.Context, requested, own api.RequestID) []api.RequestID {
+	ids := []api.RequestID{requested}
+	if requested.Time != 1 { // not a consumer's: the ID is random
 		return ids
 	}
 	for _, n := range r.Admin.ClusterStatus(ctx).Nodes {
 		for _, g := range n.Status.Groups {
 			for _, l := range g.Leases {
-				id := asked
+				id := requested
 				reader, _ := hex.DecodeString(l.Reader)
 				copy(id.Random[:], reader)
 				if id == own {
 					return nil
 				}
-				if [auth.LeaseIDKept]byte(id.Random[:]) == [auth.LeaseIDKept]byte(asked.Random[:]) && !slices.Contains(ids, id) {
+				if [auth.LeaseIDKept]byte(id.Random[:]) == [auth.LeaseIDKept]byte(requested.Random[:]) && !slices.Contains(ids, id) {
 					ids = append(ids, id)
 				}
 			}

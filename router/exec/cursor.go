@@ -15,23 +15,23 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// cursor says where a scan goes on. To clients it is opaque:
+// cursor is the position of a scan. It is opaque to clients:
 //
 //	version u8 = 2 | flags u8 | collection u32 | time u64 |
 //	prefix length u16, prefix | last ID length u16, last ID |
 //	made u64 | if there are history leases: reader 16, renewed u64, seconds u32 |
 //	first 4 bytes of xxhash64 of the above
 //
-// all big endian. Version 1, of older nodes, ends behind the last ID. The checksum is against mistakes, not malice: everything in
-// a cursor is something its holder may ask for anyway.
+// Numbers are big-endian. Version 1, from older nodes, ends after the last ID. The checksum detects
+// corruption, not forgery: a client may request anything that a cursor contains.
 type cursor struct {
 	collection placement.CollectionID
 	prefix     string
-	after      string // the last ID answered
+	after      string // the last ID returned
 	reverse    bool
 	anyOrder   bool // partition by partition
 	time       hlc.Timestamp
-	made       hlc.Timestamp // 0: not known, and there are no leases
+	made       hlc.Timestamp // 0: unknown, and there are no leases
 	leased     leased
 }
 
@@ -82,7 +82,7 @@ func (c cursor) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(xxhash.Sum64(b)>>32))
 }
 
-// decodeCursor refuses what encode did not make.
+// decodeCursor rejects anything that encode did not produce.
 func decodeCursor(b []byte) (cursor, *api.Error) {
 	bad := func(why string) (cursor, *api.Error) {
 		return cursor{}, api.Refuse(api.CodeBadCursor, "the cursor %s (start the scan again without one)", why)
@@ -141,7 +141,7 @@ func decodeCursor(b []byte) (cursor, *api.Error) {
 	return c, nil
 }
 
-// findCursor says where a find goes on:
+// findCursor is the position of a find:
 //
 //	f1 | hash of the query u64 | key length u32, sort key of the last document | a scan's cursor |
 //	first 4 bytes of xxhash64 of the above

@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// readableAt is readable for a read at a timestamp; 0 means now. A drop removes a collection's history, so
-// a read from before the drop fails, also if the name is in use again: an empty result would be wrong.
+// readableAt is ReadableCollection for a read at a timestamp; 0 means now. A drop removes a collection's
+// history, so a read from before the drop fails, even if the name was reused: an empty result would be wrong.
 func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*placement.View, *placement.Collection, *api.Error) {
 	v, c, e := r.ReadableCollection(ctx, name)
 	if at == 0 || e != nil && e.Code != api.CodeCollectionNotFound || mutant.On(mutant.DropEndsRead) {

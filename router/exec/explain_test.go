@@ -115,7 +115,7 @@ func TestQueryShapes(t *testing.T) {
 	}
 	r := c.Nodes["n2"].Router
 	for i := range maxShapes + 10 {
-		Component[*Executor](r).answered(&api.FindRequest{Collection: "items", Filter: Value(t, fmt.Sprintf(`{"f%d":1}`, i))}, &findExecution{}, nil, nil)
+		Component[*Executor](r).recordQuery(&api.FindRequest{Collection: "items", Filter: Value(t, fmt.Sprintf(`{"f%d":1}`, i))}, &findExecution{}, nil, nil)
 	}
 	if n := list()["n2"]; len(n.Queries) != maxShapes || n.Queries[0].Shape != fmt.Sprintf(`{"f%d":?}`, maxShapes+9) {
 		t.Errorf("%d shapes, the first is %s", len(n.Queries), n.Queries[0].Shape)

@@ -63,12 +63,12 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 		prepared := e == nil
 		if prepared {
 			if len(req.Cursor) > 0 {
-				run.Resume(f.place(caller))
+				run.Resume(f.position(caller))
 			}
 			f.past.ID = cmp.Or(f.from.after, req.After)
 			var err error
 			if page, err = f.execute(ctx); err == nil {
-				r.answered(req, f, page, nil)
+				r.recordQuery(req, f, page, nil)
 				f.pause(caller, page)
 				return page, nil
 			}
@@ -82,7 +82,7 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 			return nil, e
 		}
 		if !f.mayRestart(ctx, e, &backoff) {
-			r.answered(req, f, nil, e)
+			r.recordQuery(req, f, nil, e)
 			return nil, e
 		}
 	}

@@ -275,7 +275,7 @@ func (f *findExecution) inCollection(err error) error {
 // reroute continues cursors in the groups that their partitions have moved to. Otherwise a query that
 // takes longer than the time between two moves would never finish.
 func (f *findExecution) reroute(ctx context.Context, moved []*shardCursor, backoff *router.Backoff) (cursors []*shardCursor, err error) {
-	if !backoff.Wait(ctx, f.r.Opts.Patience) {
+	if !backoff.Wait(ctx, f.r.Opts.RetryTimeout) {
 		return nil, moved[0].err
 	}
 	if _, err := f.r.NewerView(ctx, f.view.Epoch); err != nil {

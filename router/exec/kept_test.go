@@ -19,7 +19,7 @@ func TestBodiesNotKept(t *testing.T) {
 	})
 	t.Run("queries", func(t *testing.T) {
 		CheckCopies(t, func(i int, text string) {
-			Component[*Executor](n).answered(&api.FindRequest{Collection: text, Field: fmt.Sprint("f", i)}, &findExecution{}, nil, nil)
+			Component[*Executor](n).recordQuery(&api.FindRequest{Collection: text, Field: fmt.Sprint("f", i)}, &findExecution{}, nil, nil)
 		})
 	})
 }

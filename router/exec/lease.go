@@ -13,38 +13,34 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// A scan reads one timestamp to its end, which may come after the collection's
-// retention. Then it has a history lease in each group that it reads (fsm.Lease),
-// from before its history would expire until its end:
+// A scan reads at one timestamp, and may outlast the collection's retention period. It then holds a history
+// lease (fsm.Lease) in each group that it reads, from before the history would expire until it ends:
 //
 //	page … page | lease | page … renewed … page | end
 //
-// The cursor names the lease, so any node goes on with it. A client that goes
-// away leaves a lease that ends by itself.
+// The cursor names the lease, so any node can continue the scan. An abandoned lease expires.
 
 const (
-	// leaseTime is how long a history lease lasts without a renewal, at least. It
-	// lasts longer for a client that takes its time: three times the pause that it
-	// made last, up to maxLeaseTime.
+	// leaseTime is the minimum duration of a history lease. A slow client gets three times its last pause, up
+	// to maxLeaseTime.
 	leaseTime    = time.Minute
 	maxLeaseTime = time.Hour
 	// leaseQuota is how many bytes of old versions a group keeps for one lease,
 	// beyond what the collection's retention keeps.
 	leaseQuota = 8 << 30
-	// MaxReader is how much of the reader's name is kept.
+	// MaxReader bounds the stored name of a lease's owner, in bytes.
 	MaxReader = fsm.MaxLeaseOwner
 )
 
-// leased is what a cursor knows of a scan's history leases.
+// leased is the state of a scan's history leases in its cursor.
 type leased struct {
 	reader  [16]byte      // zero: there are none
 	renewed hlc.Timestamp // in all groups
 	lasts   time.Duration
 }
 
-// keepHistory places or renews the scan's history leases, if that is due. It is
-// called before a client gets something and is to come back for more. What cannot
-// be placed now may be placed later, as long as the history is there.
+// keepHistory places or renews the scan's history leases when they are due. It runs before each page that has
+// a continuation. A lease that fails now may be placed later, while the history is retained.
 func (s *scanExecution) keepHistory(ctx context.Context) *api.Error {
 	if !s.leaseDue() {
 		return nil
@@ -74,9 +70,8 @@ func (s *scanExecution) keepHistory(ctx context.Context) *api.Error {
 	return nil
 }
 
-// leaseDue says whether the history that the scan reads may be gone before its
-// client has come back twice. Nothing is placed before that: most scans are over
-// long before their history expires.
+// leaseDue reports whether the scan's history may expire within the client's next two requests. Most scans end
+// long before that and need no lease.
 func (s *scanExecution) leaseDue() bool {
 	seconds := s.coll.Options.RetentionSeconds
 	if seconds == 0 {
@@ -93,7 +88,7 @@ func (s *scanExecution) leaseDue() bool {
 	retention := time.Duration(min(seconds, 100*366*24*3600)) * time.Second
 	early := 2 * max(leaseTime, 3*s.pause)
 	if s.req.Reader == "" {
-		// It may never come back, and short pages must not cost a log entry.
+		// The client may never continue, and short pages must not cost a log entry.
 		early = min(early, retention*3/4)
 	}
 	return now.Time().Sub(s.from.time.Time()) >= retention-early
@@ -116,7 +111,7 @@ func (s *scanExecution) placeLease(ctx context.Context, id placement.GroupID) *a
 	}})
 }
 
-// endLeases is for a scan that has come to its end. What fails ends by itself.
+// endLeases releases the leases of a finished scan. If that fails, they expire.
 func (s *scanExecution) endLeases(ctx context.Context) {
 	if s.from.leased.reader == ([16]byte{}) {
 		return
@@ -130,14 +125,13 @@ func (s *scanExecution) changeLease(ctx context.Context, id placement.GroupID, c
 	return s.r.ChangeLease(ctx, s.view, id, router.Subject{Collection: s.req.Collection}, c)
 }
 
-// expired words that the scan's history is gone, with the reason if a lease on it
-// has ended.
+// expired returns the error for a scan whose history is no longer retained.
 func (s *scanExecution) expired(e *api.Error) *api.Error {
 	return api.Refuse(api.CodeHistoryExpired, "%s: the scan's snapshot of %s is gone: %s (start the scan again)",
 		s.req.Collection, s.from.time.Time().Format(time.RFC3339), e.Message)
 }
 
-// whyExpired asks a group, which has no history for the scan any more, why.
+// whyExpired adds the group's reason for ending the scan's lease to the error, if there is one.
 func (s *scanExecution) whyExpired(ctx context.Context, id placement.GroupID, e *api.Error) *api.Error {
 	if s.from.leased.reader != ([16]byte{}) {
 		if why := s.placeLease(ctx, id); why != nil && why.Code == api.CodeHistoryExpired {

@@ -64,7 +64,7 @@ func (r *Executor) findOptimistic(ctx context.Context, req *api.FindRequest, mod
 		page, err = f.readValidated(ctx, again)
 	}
 	if err == nil {
-		r.answered(req, f, page, nil)
+		r.recordQuery(req, f, page, nil)
 	}
 	return page, err
 }

@@ -16,33 +16,32 @@ import (
 )
 
 const (
-	// maxShapes is how many shapes of queries a node remembers: those that were asked last.
-	// Each has about a kilobyte, 4 at most.
+	// maxShapes bounds the query shapes in a node's LRU cache. Each takes about 1 KB, and at most 4 KB.
 	maxShapes = 1000
-	// queriesPatience is how long a list of queries waits for other nodes.
-	queriesPatience = 2 * time.Second
+	// queriesTimeout is how long a list of queries waits for other nodes.
+	queriesTimeout = 2 * time.Second
 )
 
-// queryLog remembers what the queries took that this node has answered, by their shape.
+// queryLog keeps the statistics of this node's queries by shape.
 type queryLog struct {
-	slow time.Duration // from here on a query is logged; 0: none is
+	slow time.Duration // threshold of the slow query log; 0: disabled
 
 	mu     sync.Mutex
 	shapes map[queryKey]*list.Element // guarded by mu; of *api.QueryShape
-	recent list.List                  // guarded by mu; the last that was asked first
+	recent list.List                  // guarded by mu; most recently used first
 	stats  QueryStats                 // guarded by mu
-	since  uint64                     // guarded by mu; when the first one was answered
+	since  uint64                     // guarded by mu; time of the first query
 }
 
 type queryKey struct{ collection, what, shape string }
 
-// QueryStats count the queries that a node has answered.
+// QueryStats counts the queries that a node has served.
 type QueryStats struct {
-	Plans   map[string]uint64 // by how documents were found: index, scan, id
+	Plans   map[string]uint64 // by access method: index, scan, id
 	Slow    uint64
-	Docs    uint64 // that were looked at
+	Docs    uint64 // examined
 	Found   uint64
-	Shapes  int // that are remembered
+	Shapes  int // cached
 	Dropped uint64
 }
 
@@ -69,10 +68,10 @@ func shapeOf(q *api.FindRequest) string {
 	return shape
 }
 
-// answered notes a query. f has what it took; page is nil if it failed.
-func (r *Executor) answered(q *api.FindRequest, f *findExecution, page *api.FindPage, e *api.Error) {
+// recordQuery adds a finished query to the statistics. page is nil if it failed.
+func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.FindPage, e *api.Error) {
 	if e != nil && e.Code < 400 && e.Code != api.CodeQueryFailed && e.Code != api.CodeIndexNeeded {
-		return // it was no query, or of no collection
+		return // an invalid query, or an unknown collection
 	}
 	if q.PlanOnly {
 		return
@@ -106,7 +105,7 @@ func (r *Executor) answered(q *api.FindRequest, f *findExecution, page *api.Find
 			delete(l.shapes, queryKey{old.Collection, old.What, old.Shape})
 			l.stats.Dropped++
 		}
-		key.collection = strings.Clone(key.collection) // it is in the memory of its request
+		key.collection = strings.Clone(key.collection) // do not retain the request's buffer
 		at = l.recent.PushFront(&api.QueryShape{Collection: key.collection, What: key.what, Shape: key.shape})
 		if l.shapes == nil {
 			l.shapes, l.stats.Plans = make(map[queryKey]*list.Element), make(map[string]uint64)
@@ -137,7 +136,7 @@ func (r *Executor) answered(q *api.FindRequest, f *findExecution, page *api.Find
 	}
 }
 
-// QueryStats are those of the queries that this node has answered.
+// QueryStats returns this node's query counters.
 func (r *Executor) QueryStats() QueryStats {
 	l := &r.queries
 	l.mu.Lock()
@@ -155,16 +154,16 @@ func (r *Executor) QueryStats() QueryStats {
 func (r *Executor) ListQueries(ctx context.Context, req *api.QueriesRequest) *api.QueriesReply {
 	v := r.Opts.Placement.View()
 	if req.Here || len(v.Nodes) == 0 {
-		return &api.QueriesReply{Nodes: []api.NodeQueries{r.queriesHere()}}
+		return &api.QueriesReply{Nodes: []api.NodeQueries{r.localQueries()}}
 	}
-	ctx, cancel := context.WithTimeout(ctx, queriesPatience)
+	ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
 	defer cancel()
 	reply := &api.QueriesReply{Nodes: make([]api.NodeQueries, len(v.Nodes))}
 	r.Parallel(len(v.Nodes), func(i int) { reply.Nodes[i] = r.queriesOf(ctx, v.Nodes[i].ID) })
 	return reply
 }
 
-func (r *Executor) queriesHere() api.NodeQueries {
+func (r *Executor) localQueries() api.NodeQueries {
 	l := &r.queries
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,10 +174,10 @@ func (r *Executor) queriesHere() api.NodeQueries {
 	return n
 }
 
-// queriesOf asks one node.
+// queriesOf fetches one node's statistics.
 func (r *Executor) queriesOf(ctx context.Context, node placement.NodeID) api.NodeQueries {
 	if node == r.Opts.Self {
-		return r.queriesHere()
+		return r.localQueries()
 	}
 	var reply api.QueriesReply
 	body, err := r.Opts.Peers.Call(ctx, node, api.KindQueries, api.Append(nil, &api.QueriesRequest{Here: true}))
@@ -188,7 +187,7 @@ func (r *Executor) queriesOf(ctx context.Context, node placement.NodeID) api.Nod
 	i := slices.IndexFunc(reply.Nodes, func(n api.NodeQueries) bool { return n.Node == string(node) })
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return api.NodeQueries{Node: string(node), Error: "no answer within " + queriesPatience.String()}
+		return api.NodeQueries{Node: string(node), Error: "no answer within " + queriesTimeout.String()}
 	case err != nil:
 		return api.NodeQueries{Node: string(node), Error: err.Error()}
 	case i < 0:

@@ -15,14 +15,12 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// maxAhead is how far a read's time may be ahead of this node's clock. A read
-// at a time pushes the group's clock there, so it is kept to what clocks may
-// reasonably differ by.
+// maxAhead is how far a read timestamp may be ahead of this node's clock. The read advances the group's clock
+// to that timestamp, so the limit is a plausible clock skew.
 const maxAhead = 5 * time.Second
 
-// CheckTime refuses times that lie in the future. The time may come from an
-// answer of nodes whose clocks are far ahead of this one's, so the groups are
-// asked for theirs before it is refused.
+// CheckTime rejects a timestamp in the future. It may come from a node whose clock is far ahead, so CheckTime
+// reads the groups' clocks before it rejects.
 func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
 	now := r.Opts.Clock.Now()
 	if hlc.Timestamp(at) <= now.Add(maxAhead) {
@@ -43,7 +41,7 @@ func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, 
 	return future
 }
 
-// lookup is one get request on its way; the counterpart of batch.
+// lookup holds the state of one get request.
 type lookup struct {
 	r       *Executor
 	req     *api.GetRequest
@@ -51,19 +49,19 @@ type lookup struct {
 	coll    *placement.Collection
 	results []api.GetResult
 	share   memory.Response
-	whole   bool // it has waited for room for the largest document
+	whole   bool // it has waited for memory for the largest document
 }
 
-// maxGetBytes bounds the documents of one answer, which is one frame, and
-// askedBytes those that another node is asked for at once.
+// maxGetBytes bounds the documents of one response, which is one frame. forwardBytes bounds those of one
+// forwarded request.
 const (
-	maxGetBytes = api.MaxFrameBytes - 2<<20
-	askedBytes  = 4 << 20
+	maxGetBytes  = api.MaxFrameBytes - 2<<20
+	forwardBytes = 4 << 20
 )
 
-// roomForDocuments is how many bytes of documents an answer can carry beside the IDs. There is a
-// result for each ID: a document with it, or a refusal that names it, shortened.
-func roomForDocuments(req *api.GetRequest) int64 {
+// documentBudget returns the bytes of a response that remain for documents. Each ID has a result: a document
+// with the ID, or an error with the shortened ID.
+func documentBudget(req *api.GetRequest) int64 {
 	left := int64(api.MaxFrameBytes - 64<<10)
 	for _, id := range req.IDs {
 		left -= int64(max(len(id), len(req.Collection)+min(len(id), 80)+100) + 48)
@@ -91,7 +89,7 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 			return nil, e
 		}
 	}
-	most := roomForDocuments(req)
+	most := documentBudget(req)
 	if req.MaxBytes != 0 {
 		most = min(most, int64(req.MaxBytes))
 	}
@@ -118,11 +116,11 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 	return reply, nil
 }
 
-// run carries the lookups until each is answered or refused for good.
+// run retries the lookups until each has a final result.
 func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
 	var p router.Backoff
-	for turn := 0; len(todo) > 0; turn++ {
-		groups = max(groups, l.attempt(ctx, todo, turn))
+	for attempt := 0; len(todo) > 0; attempt++ {
+		groups = max(groups, l.attempt(ctx, todo, attempt))
 		again := todo[:0:0]
 		var stale []placement.PartitionID
 		gone := false
@@ -149,7 +147,7 @@ func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
 		if l.req.Direct && len(stale) > 0 {
 			l.r.DelayRejection(ctx, stale)
 		}
-		if len(todo) == 0 || l.req.Direct && !gone || !p.Wait(ctx, l.r.Opts.Patience) {
+		if len(todo) == 0 || l.req.Direct && !gone || !p.Wait(ctx, l.r.Opts.RetryTimeout) {
 			break
 		}
 		if e := l.reroute(ctx, stale, gone); e != nil && !router.IsTransient(e.Code) {
@@ -162,8 +160,8 @@ func (l *lookup) run(ctx context.Context, todo []int) (groups int) {
 	return groups
 }
 
-// starved says that for want of room the answer would have none of the documents.
-// It has then waited for room for the largest one, so that who asks gets on.
+// starved reports whether the response has no document for lack of memory. It then waits for memory for the
+// largest document, so that the client makes progress.
 func (l *lookup) starved(ctx context.Context) bool {
 	if l.whole || l.req.MaxBytes != 0 {
 		return false
@@ -181,7 +179,7 @@ func (l *lookup) starved(ctx context.Context) bool {
 	return left && l.share.Begin(ctx, l.document())
 }
 
-// document is how large one may be for which there has to be room.
+// document returns the bytes to reserve for one document.
 func (l *lookup) document() int64 {
 	most := min(l.r.MaxDocument(), l.share.Max)
 	if l.whole {
@@ -190,8 +188,7 @@ func (l *lookup) document() int64 {
 	return min(most, memory.UsualBytes)
 }
 
-// reroute takes a newer view. It asks the placement leader if partitions were routed by an old
-// map, or a group says that the collection is gone.
+// reroute updates the view. It refreshes it first if an epoch was stale or a group did not find the collection.
 func (l *lookup) reroute(ctx context.Context, stale []placement.PartitionID, gone bool) *api.Error {
 	if len(stale) > 0 || gone {
 		if err := l.r.AwaitMoves(ctx, stale); err != nil {
@@ -209,56 +206,53 @@ func (l *lookup) owner(i int) placement.GroupID {
 	return l.view.Owner(router.PartitionOf(l.view, l.coll, l.req.IDs[i]))
 }
 
-// lookupPart is what is asked of one group.
+// lookupPart holds the items of one group.
 type lookupPart struct {
 	id    placement.GroupID
 	items []int
-	group router.Group     // of this node, which leads it; nil: it does not
-	node  placement.NodeID // the leader, elsewhere; "": none is known
+	group router.Group     // the local leader; nil: this node does not lead
+	node  placement.NodeID // the remote leader; "": unknown
 
-	snapshot func(context.Context) (fsm.Snapshot, error) // that was begun
+	snapshot func(context.Context) (fsm.Snapshot, error) // set by begin
 }
 
-// readAlone is how many documents of groups that this node leads are read on the
-// request's own goroutine, one group after the other. With more, other
-// processors help.
+// readAlone is how many documents of local leaders the request's goroutine reads serially. More are read in parallel.
 const readAlone = 64
 
-// attempt asks each group for its part and says how many groups there are.
-// Groups that this node leads are begun side by side and then read in turn: it
-// is one wait, and it costs less than a goroutine for each.
-func (l *lookup) attempt(ctx context.Context, todo []int, turn int) int {
+// attempt reads each group's part and returns the number of groups. Local leaders confirm leadership
+// concurrently and are then read serially, which is cheaper than a goroutine for each.
+func (l *lookup) attempt(ctx context.Context, todo []int, attempt int) int {
 	parts := l.divide(todo)
-	here, read := 0, 0
+	local, read := 0, 0
 	for i := range parts {
 		p := &parts[i]
-		if p.group, p.node = l.r.Locate(l.view, p.id, turn); p.group != nil {
+		if p.group, p.node = l.r.Locate(l.view, p.id, attempt); p.group != nil {
 			read += len(p.items)
-			parts[i], parts[here] = parts[here], parts[i]
-			here++
+			parts[i], parts[local] = parts[local], parts[i]
+			local++
 		}
 	}
-	if here == 0 || here > 1 && read > readAlone {
-		l.r.Parallel(len(parts), func(n int) { l.carry(ctx, &parts[n]) })
+	if local == 0 || local > 1 && read > readAlone {
+		l.r.Parallel(len(parts), func(n int) { l.readPart(ctx, &parts[n]) })
 		return len(parts)
 	}
-	mine, theirs := parts[:here], parts[here:]
-	l.r.Parallel(1+len(theirs), func(n int) {
+	localParts, remoteParts := parts[:local], parts[local:]
+	l.r.Parallel(1+len(remoteParts), func(n int) {
 		if n > 0 {
-			l.carry(ctx, &theirs[n-1])
+			l.readPart(ctx, &remoteParts[n-1])
 			return
 		}
-		for i := range mine {
-			l.begin(&mine[i])
+		for i := range localParts {
+			l.begin(&localParts[i])
 		}
-		for i := range mine {
-			l.read(ctx, &mine[i])
+		for i := range localParts {
+			l.read(ctx, &localParts[i])
 		}
 	})
 	return len(parts)
 }
 
-// divide groups documents by who owns them.
+// divide splits the items by shard group.
 func (l *lookup) divide(todo []int) []lookupPart {
 	parts := make([]lookupPart, 0, min(len(todo), len(l.view.Groups)))
 	for _, i := range todo {
@@ -273,7 +267,7 @@ func (l *lookup) divide(todo []int) []lookupPart {
 	return parts
 }
 
-func (l *lookup) carry(ctx context.Context, p *lookupPart) {
+func (l *lookup) readPart(ctx context.Context, p *lookupPart) {
 	switch {
 	case p.group != nil:
 		l.begin(p)
@@ -291,7 +285,7 @@ func (l *lookup) subject(i int) router.Subject {
 	return router.Subject{Collection: l.req.Collection, ID: l.req.IDs[i]}
 }
 
-// begin has the replica here confirm that it may be read.
+// begin starts the leadership confirmation of the local replica.
 func (l *lookup) begin(p *lookupPart) {
 	keys := make([]fsm.ReadKey, len(p.items))
 	for n, i := range p.items {
@@ -300,17 +294,17 @@ func (l *lookup) begin(p *lookupPart) {
 	p.snapshot = p.group.BeginSnapshot(hlc.Timestamp(l.req.AtTime), fsm.Footprint{Documents: keys})
 }
 
-// read answers what was begun from the replica here.
+// read completes the snapshot that begin started, and reads the part.
 func (l *lookup) read(ctx context.Context, p *lookupPart) {
 	s, err := p.snapshot(ctx)
 	if err == nil {
 		defer s.Close()
-		place := l.r.Locality(ctx, l.view)
+		locality := l.r.Locality(ctx, l.view)
 		for _, i := range p.items {
 			k := l.key(i)
-			l.r.Loads.Served(l.view, k.Partition, k.Collection, k.ID, place, false)
+			l.r.Loads.Served(l.view, k.Partition, k.Collection, k.ID, locality, false)
 		}
-		if !l.room(ctx) {
+		if !l.awaitMemory(ctx) {
 			err = shardgroup.ErrTimeout
 		} else {
 			err = s.Visit(l.req.AtVersion, func(n int, d api.Document, err error) { l.settle(p.items[n], d, err) })
@@ -323,8 +317,8 @@ func (l *lookup) read(ctx context.Context, p *lookupPart) {
 	}
 }
 
-// room waits until the request may hold a document. False: its time is up.
-func (l *lookup) room(ctx context.Context) bool {
+// awaitMemory waits until the budget fits a document. It returns false on a timeout.
+func (l *lookup) awaitMemory(ctx context.Context) bool {
 	return l.req.NoBody || l.share.Begin(ctx, l.document())
 }
 
@@ -335,7 +329,7 @@ func (l *lookup) key(i int) fsm.ReadKey {
 
 func (l *lookup) settle(i int, d api.Document, err error) {
 	if err != nil {
-		l.results[i] = api.GetResult{Error: l.wordGet(l.r.ToReadError(err, l.subject(i)), i)}
+		l.results[i] = api.GetResult{Error: l.describeGet(l.r.ToReadError(err, l.subject(i)), i)}
 		return
 	}
 	if l.req.NoBody {
@@ -345,44 +339,42 @@ func (l *lookup) settle(i int, d api.Document, err error) {
 		l.results[i] = api.GetResult{Error: l.leftOut(i)}
 		return
 	}
-	d.Body = bytes.Clone(d.Body) // it was the engine's
+	d.Body = bytes.Clone(d.Body) // the storage engine owns the buffer
 	l.results[i] = api.GetResult{Doc: d}
 }
 
-// leftOut refuses a document for which the answer, or this node, has no room.
+// leftOut returns the error for a document that exceeds the response size or the memory budget.
 func (l *lookup) leftOut(i int) *api.Error {
 	return api.Refuse(api.CodeFrameTooLarge, "%s: the answer has no room for this document (get it again, with fewer others)", l.subject(i))
 }
 
-// wordGet adds which version or time was asked for.
-func (l *lookup) wordGet(e *api.Error, i int) *api.Error {
-	worded := *e
+// describeGet adds the requested version or timestamp to an error.
+func (l *lookup) describeGet(e *api.Error, i int) *api.Error {
+	described := *e
 	switch {
 	case e.Code == api.CodeVersionNotFound && l.req.AtVersion != 0:
-		worded.Message = api.Refuse(e.Code, "%s: has no version %d (list its history)", l.subject(i), l.req.AtVersion).Message
+		described.Message = api.Refuse(e.Code, "%s: has no version %d (list its history)", l.subject(i), l.req.AtVersion).Message
 	case e.Code == api.CodeHistoryExpired && l.req.AtVersion != 0:
-		worded.Message = api.Refuse(e.Code, "%s: version %d is older than the retention period and was removed", l.subject(i), l.req.AtVersion).Message
+		described.Message = api.Refuse(e.Code, "%s: version %d is older than the retention period and was removed", l.subject(i), l.req.AtVersion).Message
 	case (e.Code == api.CodeVersionNotFound || e.Code == api.CodeNotFound) && l.req.AtTime != 0:
-		worded.Message = api.Refuse(e.Code, "%s: did not exist at %s", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
+		described.Message = api.Refuse(e.Code, "%s: did not exist at %s", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
 	case e.Code == api.CodeHistoryExpired && l.req.AtTime != 0:
-		worded.Message = api.Refuse(e.Code, "%s: %s is older than the retention period", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
+		described.Message = api.Refuse(e.Code, "%s: %s is older than the retention period", l.subject(i), hlc.Timestamp(l.req.AtTime).Time().Format(time.RFC3339Nano)).Message
 	}
-	return &worded
+	return &described
 }
 
-// forward asks the group's leader, which does not forward again: for as many
-// bytes of documents as there is room for, as often as that brings more. One
-// document is asked for without: a node that does not answer would keep the
-// room from those that have something to put there.
+// forward reads from the remote leader in batches that fit the memory budget, while that makes progress. A
+// single document needs no reservation: an unresponsive node would withhold the memory from other requests.
 func (l *lookup) forward(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int) {
 	if l.req.NoBody || len(l.req.IDs) == 1 {
-		l.ask(ctx, id, node, items, 0)
+		l.fetch(ctx, id, node, items, 0)
 		return
 	}
 	for len(items) > 0 {
 		var most int64
-		if l.room(ctx) {
-			most = l.share.Reserve(max(askedBytes, l.document()), l.document())
+		if l.awaitMemory(ctx) {
+			most = l.share.Reserve(max(forwardBytes, l.document()), l.document())
 		}
 		if most <= 0 {
 			for _, i := range items {
@@ -390,7 +382,7 @@ func (l *lookup) forward(ctx context.Context, id placement.GroupID, node placeme
 			}
 			return
 		}
-		left, used := l.ask(ctx, id, node, items, most)
+		left, used := l.fetch(ctx, id, node, items, most)
 		l.share.Unreserve(most - used)
 		if used == 0 {
 			return
@@ -399,10 +391,9 @@ func (l *lookup) forward(ctx context.Context, id placement.GroupID, node placeme
 	}
 }
 
-// ask makes one request to another node, and says what it has left out and how
-// many bytes of documents it has brought. most is how many it may bring; 0: one
-// document.
-func (l *lookup) ask(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int, most int64) (left []int, used int64) {
+// fetch sends one request to another node. It returns the omitted items and the bytes of documents received.
+// most bounds those bytes; 0 means a single document.
+func (l *lookup) fetch(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int, most int64) (left []int, used int64) {
 	sub := api.GetRequest{
 		Collection: l.req.Collection, Epoch: uint64(l.view.Epoch), Direct: true,
 		AtVersion: l.req.AtVersion, AtTime: l.req.AtTime, NoBody: l.req.NoBody, MaxBytes: uint32(most),
@@ -430,7 +421,7 @@ func (l *lookup) ask(ctx context.Context, id placement.GroupID, node placement.N
 		r := reply.Results[n]
 		if size := int64(len(r.Doc.Body)); most > 0 && size > 0 {
 			if used += size; used > most {
-				// An older node knows no MaxBytes.
+				// An older node ignores MaxBytes.
 				used -= size
 				r = api.GetResult{Error: l.leftOut(i)}
 			}
@@ -447,8 +438,7 @@ func (l *lookup) ask(ctx context.Context, id placement.GroupID, node placement.N
 	return left, used
 }
 
-// defaultVersions is how many versions a history answers with if the request
-// does not say; maxVersions is the most.
+// defaultVersions and maxVersions are the default and the maximum length of a history page.
 const (
 	defaultVersions = 100
 	maxVersions     = 10_000
@@ -465,8 +455,8 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 		limit = defaultVersions
 	}
 	s := router.Subject{Collection: req.Collection, ID: req.ID}
-	mine := memory.Response{Pool: r.Memory.Reads, Max: router.HistoryBytes + r.MaxDocument()}
-	defer mine.Release()
+	share := memory.Response{Pool: r.Memory.Reads, Max: router.HistoryBytes + r.MaxDocument()}
+	defer share.Release()
 	var p router.Backoff
 	for {
 		v, c, e := r.ReadableCollection(ctx, req.Collection)
@@ -484,7 +474,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 					return err
 				}
 				defer s.Close()
-				if !mine.Begin(ctx, mine.Max) {
+				if !share.Begin(ctx, share.Max) {
 					return shardgroup.ErrTimeout
 				}
 				reply.Versions, reply.More, err = s.History(key, req.Before, limit, req.NoBody)
@@ -506,7 +496,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 			}
 			return reply, nil
 		}
-		mine.Release()
+		share.Release()
 		if !r.RefreshStale(ctx, e, req.Direct, &p) {
 			return nil, e
 		}

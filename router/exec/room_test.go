@@ -107,7 +107,7 @@ func heavyCluster(t *testing.T) (r *FakeNode, ids []string, gate chan struct{}, 
 	n := c.Nodes["n1"]
 	gate, stopped = make(chan struct{}), new(atomic.Int64)
 	o := n.Router.Opts
-	o.AnswerMemory = heavyMemory
+	o.ResponseMemory = heavyMemory
 	o.Groups = GroupsFunc(func() router.Group {
 		g, _ := n.Group(1)
 		return gated{g.(FakeReplica), gate, stopped}
@@ -236,7 +236,7 @@ func TestForwardedAnswerMemory(t *testing.T) {
 	c.Groups[1].SetLeader("n1")
 	n := c.Nodes["n2"]
 	o := n.Router.Opts
-	o.AnswerMemory = heavyMemory
+	o.ResponseMemory = heavyMemory
 	a := asking{n, new(atomic.Int64), new(atomic.Int64)}
 	o.Peers = a
 	r := NewFakeNode(o)

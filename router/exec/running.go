@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/router/running"
 )
 
-// begin lists a find while it is answered.
+// begin registers a find in the list of running queries.
 func (r *Executor) begin(caller *auth.Principal, req *api.FindRequest, cancel context.CancelFunc) *running.Query {
 	q := *req
 	return r.Opts.Running.Begin(running.Info{
@@ -21,8 +21,8 @@ func (r *Executor) begin(caller *auth.Principal, req *api.FindRequest, cancel co
 	}, cancel)
 }
 
-// place is where the client of an answer goes on.
-func (f *findExecution) place(caller *auth.Principal) running.Place {
+// position identifies where the client continues the query.
+func (f *findExecution) position(caller *auth.Principal) running.Place {
 	p := running.Place{Query: f.hash, Time: uint64(f.from.time)}
 	if caller != nil {
 		p.Client = caller.Client()
@@ -30,15 +30,15 @@ func (f *findExecution) place(caller *auth.Principal) running.Place {
 	return p
 }
 
-// pause keeps a query in the list that the client will ask more of.
+// pause keeps a query listed while its client is expected to continue it.
 func (f *findExecution) pause(caller *auth.Principal, page *api.FindPage) {
 	f.running.Gave(len(page.Docs))
 	if wanted := f.want.Limit; len(page.Cursor) > 0 && f.want.Within == "" && (wanted == 0 || uint64(len(page.Docs)) < wanted) {
-		f.running.Pause(f.place(caller))
+		f.running.Pause(f.position(caller))
 	}
 }
 
-// Canceled is the refusal of a query that somebody has ended.
+// Canceled returns the error of a canceled query.
 func Canceled(q *running.Query) *api.Error {
 	return api.Refuse(api.CodeQueryEnded, "%s: query %s was canceled", router.Subject{Collection: q.Collection}, q.ID())
 }
@@ -50,9 +50,9 @@ func (r *Executor) ListRunning(ctx context.Context, req *api.RunningRequest) *ap
 	}
 	v := r.Opts.Placement.View()
 	if req.Here || len(v.Nodes) == 0 {
-		return &api.RunningReply{Nodes: []api.NodeRunning{r.runningHere()}}
+		return &api.RunningReply{Nodes: []api.NodeRunning{r.localRunning()}}
 	}
-	ctx, cancel := context.WithTimeout(ctx, queriesPatience)
+	ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
 	defer cancel()
 	reply := &api.RunningReply{Nodes: make([]api.NodeRunning, len(v.Nodes))}
 	r.Parallel(len(v.Nodes), func(i int) { reply.Nodes[i] = r.runningAt(ctx, v.Nodes[i].ID, &api.RunningRequest{Here: true}) })
@@ -60,23 +60,23 @@ func (r *Executor) ListRunning(ctx context.Context, req *api.RunningRequest) *ap
 	return reply
 }
 
-func (r *Executor) runningHere() api.NodeRunning {
+func (r *Executor) localRunning() api.NodeRunning {
 	return api.NodeRunning{Node: string(r.Opts.Self), Queries: r.Opts.Running.List()}
 }
 
-// runningAt asks one node.
-func (r *Executor) runningAt(ctx context.Context, node placement.NodeID, ask *api.RunningRequest) api.NodeRunning {
+// runningAt sends the request to one node.
+func (r *Executor) runningAt(ctx context.Context, node placement.NodeID, request *api.RunningRequest) api.NodeRunning {
 	if node == r.Opts.Self {
-		return r.runningHere()
+		return r.localRunning()
 	}
 	var reply api.RunningReply
-	body, err := r.Opts.Peers.Call(ctx, node, api.KindRunning, api.Append(nil, ask))
+	body, err := r.Opts.Peers.Call(ctx, node, api.KindRunning, api.Append(nil, request))
 	if err == nil {
 		err = api.Decode(body, &reply)
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return api.NodeRunning{Node: string(node), Error: "no answer within " + queriesPatience.String()}
+		return api.NodeRunning{Node: string(node), Error: "no answer within " + queriesTimeout.String()}
 	case err != nil:
 		return api.NodeRunning{Node: string(node), Error: err.Error()}
 	case len(reply.Nodes) == 0:
@@ -85,7 +85,7 @@ func (r *Executor) runningAt(ctx context.Context, node placement.NodeID, ask *ap
 	return reply.Nodes[0]
 }
 
-// joinParts adds what the parts of a query do to the query, and takes them out of the list.
+// joinParts adds the counters of subqueries to their parent, and removes them from the list.
 func joinParts(nodes []api.NodeRunning) {
 	whole := map[string]*api.RunningQuery{}
 	for i := range nodes {
@@ -118,7 +118,7 @@ func (r *Executor) cancelQuery(ctx context.Context, id string) *api.RunningReply
 			reply.Nodes = []api.NodeRunning{{Node: string(node), Queries: []api.RunningQuery{q}}}
 		}
 	case slices.ContainsFunc(v.Nodes, func(n placement.Node) bool { return n.ID == node }):
-		ctx, cancel := context.WithTimeout(ctx, queriesPatience)
+		ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
 		defer cancel()
 		reply.Nodes = []api.NodeRunning{r.runningAt(ctx, node, &api.RunningRequest{Cancel: id})}
 	}

@@ -77,7 +77,7 @@ func (r *Executor) chargePage(bytes int64) (charged int64, shrink int) {
 // another collection by now, or a new timestamp may be within the retention period.
 func (s *scanExecution) mayRestart(ctx context.Context, e *api.Error, backoff *router.Backoff) bool {
 	expired := e.Code == api.CodeHistoryExpired && len(s.req.Cursor) == 0 && s.req.AtTime == 0
-	return s.r.RefreshStale(ctx, e, false, backoff) || expired && backoff.Wait(ctx, s.r.Opts.Patience)
+	return s.r.RefreshStale(ctx, e, false, backoff) || expired && backoff.Wait(ctx, s.r.Opts.RetryTimeout)
 }
 
 // scanExecution holds the state of one scan: its range, its shard groups and its read timestamp.

@@ -240,7 +240,7 @@ func TestScanFaults(t *testing.T) {
 	}
 	core.SetLeader("")
 	for _, n := range c.Nodes {
-		n.Router.Opts.Patience = 30 * time.Millisecond
+		n.Router.Opts.RetryTimeout = 30 * time.Millisecond
 	}
 	req := &api.ScanRequest{Collection: "docs"}
 	_, err := c.Nodes["n1"].Router.Serve(t.Context(), api.KindScan, api.Append(nil, req), nil)

@@ -21,18 +21,17 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Sizes of an answer with changes, all groups together.
+// Size limits of a response with changes, for all groups together.
 const (
 	defaultChanges     = 10_000
 	defaultChangeBytes = 4 << 20
-	maxChangeBytes     = 12 << 20 // one answer is one frame, with room for a large document
-	// maxEventBytes is what one change may have with the document as it was before.
+	maxChangeBytes     = 12 << 20 // a response is one frame, which must also fit a large document
+	// maxEventBytes bounds one change, including its pre-image.
 	maxEventBytes = api.MaxFrameBytes - 2<<20
 )
 
-// Changes serves KindChanges. Every group gives its next changes; what all of them
-// have reached is the answer, in order. What one group has given beyond that is
-// asked for again.
+// Changes serves KindChanges. It merges the next changes of every group, up to the position that all have
+// reached. Changes after that position are read again by the next request.
 func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
 	start := time.Now()
 	from := fsm.AfterChanges(hlc.Timestamp(req.After))
@@ -57,7 +56,7 @@ func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest) (*api.Cha
 		}
 		if e.Code == api.CodeCollectionNotFound && req.Collection != "" {
 			if _, _, gone := r.ReadableCollection(ctx, req.Collection); gone != nil {
-				return nil, gone // this is no matter of an old map
+				return nil, gone // not caused by a stale map
 			}
 		}
 		if !r.RefreshStale(ctx, e, false, &p) {
@@ -97,8 +96,8 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 	}
 	limit := min(cmp.Or(int(req.MaxChanges), defaultChanges), api.MaxItems)
 	most := min(cmp.Or(int(req.MaxBytes), defaultChangeBytes), maxChangeBytes)
-	// Each group gives its likely share and a little more: it looks at as many changes as it
-	// is asked for, and what the others have not reached is asked for again.
+	// Request slightly more than each group's expected share. A group examines as many changes as requested,
+	// and any surplus is read again.
 	q.Limit, q.MaxBytes = min(limit, limit/len(groups)+limit/(4*len(groups))+8), max(most/len(groups), 1)
 	pages, e := r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, subj)
 	switch {
@@ -191,8 +190,8 @@ func parseFeedFilter(raw []byte, now hlc.Timestamp) (*query.Filter, *api.Error) 
 	return f, nil
 }
 
-// changesHere reads the changes of a group that this node leads.
-func changesHere(ctx context.Context, g router.Group, q *changesRequest) (*changesResponse, error) {
+// localChanges reads the changes of a group that this node leads.
+func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*changesResponse, error) {
 	if q.filter == nil && len(q.match) > 0 {
 		var e *api.Error
 		if q.filter, e = parseFeedFilter(q.match, q.To); e != nil {
@@ -210,7 +209,7 @@ func changesHere(ctx context.Context, g router.Group, q *changesRequest) (*chang
 			return nil, err
 		}
 		if len(c.Document.Body)+len(c.Before.Body) > maxEventBytes {
-			c.Before.Body = nil // its version stays, which says that there was one
+			c.Before.Body = nil // the version still shows that there was a pre-image
 		}
 		if matches {
 			kept = append(kept, c)
@@ -221,7 +220,7 @@ func changesHere(ctx context.Context, g router.Group, q *changesRequest) (*chang
 	return (*changesResponse)(page), nil
 }
 
-// mergeChanges puts together what groups have given.
+// mergeChanges merges the groups' pages in position order.
 func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.ChangesQuery, limit int) *api.ChangesPage {
 	end := fsm.AfterChanges(q.To)
 	if end.Compare(&q.From) < 0 {
@@ -239,7 +238,7 @@ func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesR
 	}
 	slices.SortFunc(all, func(a, b fsm.Change) int { return a.Compare(&b.ChangePosition) })
 	all = slices.DeleteFunc(all, func(c fsm.Change) bool { return c.Compare(&until) > 0 })
-	// Every group gives at least one change, however large.
+	// Every group returns at least one change, however large.
 	n, size := 0, 0
 	for ; n < min(len(all), limit); n++ {
 		size += len(all[n].ID) + len(all[n].Document.Body)
@@ -261,11 +260,11 @@ func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesR
 	return out
 }
 
-// A place in the order of changes, as clients have it:
+// The encoding of a position in the order of changes:
 //
 //	| version u8 = 1 | time u64 | partition u32 | collection u32 | ID |
 //
-// The bytes of later places are larger.
+// Encoded positions sort bytewise.
 const positionVersion = 1
 
 func encodePosition(p fsm.ChangePosition) []byte {
@@ -291,8 +290,7 @@ func decodePosition(b []byte) (p fsm.ChangePosition, e *api.Error) {
 	return p, nil
 }
 
-// maxHold is how long a hold lasts at most without a renewal: a copy may be made once
-// a week, and find the changes since the last one.
+// maxHold bounds a history lease between renewals, in seconds. It allows for weekly incremental backups.
 const maxHold = 10 * 24 * 3600
 
 // Hold serves KindHold.
@@ -327,7 +325,7 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 	for try := 0; ; try++ {
 		if v = before; req.At == 0 {
 			groups := router.GroupIDs(v)
-			// As of now: the catalog may have changed since the last write.
+			// Use the current time: the catalog may have changed since the last write.
 			run, e := r.commits.SnapshotFrom(ctx, v, groups, 0, false, r.Opts.Clock.Now())
 			if e != nil && r.RefreshStale(ctx, e, false, &p) {
 				before = r.Opts.Placement.View()
@@ -345,7 +343,7 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 		if err != nil {
 			return nil, r.ToReadError(err, subj)
 		}
-		// If nothing happened to the catalog meanwhile, it is as of the snapshot.
+		// An unchanged catalog is consistent with the snapshot.
 		if req.At != 0 || after.Catalog == before.Catalog || try == catalogTries {
 			v = after
 			break
@@ -365,12 +363,12 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 	return reply, nil
 }
 
-// catalogTries is how often a hold looks for a moment at which the catalog does not
-// change. After that a collection may be missing that was dropped just then.
+// catalogTries bounds the attempts to take a snapshot without a concurrent catalog change. After that, a
+// concurrently dropped collection may be missing.
 const catalogTries = 10
 
-// leaseAll places, renews or ends a lease in every group. A group may come meanwhile and be given a
-// partition, and another one may go.
+// leaseAll places, renews or ends a history lease in every group. It allows for groups that are added or
+// removed meanwhile.
 func (r *Reader) leaseAll(ctx context.Context, v *placement.View, c fsm.Command) *api.Error {
 	if v.Level < placement.Level2 {
 		return api.Refuse(api.CodeUnsupported, "history cannot be held before all nodes run this version (see idb cluster status)")
@@ -385,7 +383,7 @@ func (r *Reader) leaseAll(ctx context.Context, v *placement.View, c fsm.Command)
 		r.Parallel(len(errs), func(i int) { errs[i] = r.reads.ChangeLease(ctx, v, left[i], router.Subject{}, c) })
 		v = r.Opts.Placement.View()
 		for i, e := range errs {
-			if _, there := v.Group(left[i]); e != nil && there {
+			if _, exists := v.Group(left[i]); e != nil && exists {
 				return api.Refuse(e.Code, "the history of %s is not held: %s", left[i], e.Message)
 			}
 			done[left[i]] = true

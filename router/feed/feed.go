@@ -17,43 +17,41 @@ type Event struct {
 	fsm.Change
 	Catalog *api.CatalogChange
 	Name    string // of the document's collection
-	More    bool   // the next event is of the same time
+	More    bool   // the next event has the same timestamp
 }
 
 func (e *Event) size() int {
 	return len(e.ID) + len(e.Document.Body) + len(e.Before.Body) + len(e.Provenance.Paths)
 }
 
-// Batch has all events behind the place that it was asked for, up to Until.
-type Batch struct {
+// eventBatch holds all events after the requested position, up to Until.
+type eventBatch struct {
 	Events []Event
 	Until  fsm.ChangePosition
-	// Split says that the last events are of a time of which more may follow.
+	// Split means that more events with the last timestamp may follow.
 	Split bool
 }
 
-// Size is how many bytes the events' documents have.
-func (b *Batch) Size() (size int) {
+// Size returns the size of the events in bytes.
+func (b *eventBatch) Size() (size int) {
 	for i := range b.Events {
 		size += b.Events[i].size()
 	}
 	return size
 }
 
-// Limits end a batch. One commit may pass Events and Bytes, and nothing passes Most bytes but a
-// single event.
-type Limits struct{ Events, Bytes, Most int }
+// batchLimits bound a batch. A single commit may exceed Events and Bytes. Only a single event may exceed Most bytes.
+type batchLimits struct{ Events, Bytes, Most int }
 
-// catalogPlace is where a change of the catalog stands: before the documents' changes of its time.
-func catalogPlace(c *api.CatalogChange) fsm.ChangePosition {
+// catalogPosition returns the position of a catalog change: before the document changes of its timestamp.
+func catalogPosition(c *api.CatalogChange) fsm.ChangePosition {
 	return fsm.ChangePosition{Time: hlc.Timestamp(c.Time)}
 }
 
-// Merge puts together what groups have given behind from, and the catalog's changes. end is how
-// far both are known. A page that was cut ends the batch: what other groups have given beyond it
-// is asked for again.
-func Merge(pages []*fsm.ChangesPage, catalog []api.CatalogChange, from, end fsm.ChangePosition, l Limits) Batch {
-	b := Batch{Until: end}
+// mergePages merges the groups' pages and the catalog changes after from. Both are complete up to end. A truncated
+// page ends the batch, and later changes of other groups are read again.
+func mergePages(pages []*fsm.ChangesPage, catalog []api.CatalogChange, from, end fsm.ChangePosition, l batchLimits) eventBatch {
+	b := eventBatch{Until: end}
 	for _, p := range pages {
 		if p.Until.Compare(&b.Until) < 0 {
 			b.Until = p.Until
@@ -63,14 +61,13 @@ func Merge(pages []*fsm.ChangesPage, catalog []api.CatalogChange, from, end fsm.
 		}
 	}
 	for i := range catalog {
-		if at := catalogPlace(&catalog[i]); at.Compare(&from) > 0 {
+		if at := catalogPosition(&catalog[i]); at.Compare(&from) > 0 {
 			b.Events = append(b.Events, Event{Change: fsm.Change{ChangePosition: at}, Catalog: &catalog[i]})
 		}
 	}
 	slices.SortFunc(b.Events, func(x, y Event) int { return x.Compare(&y.ChangePosition) })
 	b.trim()
-	// A page may end within the changes of one time. The batch ends before them, if there is
-	// anything before them at all.
+	// If a page ends within a timestamp, end the batch before that timestamp, unless it is the first.
 	if before := fsm.AfterChanges(b.Until.Time - 1); !b.Until.Whole() && before.Compare(&from) > 0 {
 		b.Until = before
 		b.trim()
@@ -85,14 +82,14 @@ func Merge(pages []*fsm.ChangesPage, catalog []api.CatalogChange, from, end fsm.
 }
 
 // markCommits sets More.
-func (b *Batch) markCommits() {
+func (b *eventBatch) markCommits() {
 	for i := range b.Events {
 		b.Events[i].More = i+1 < len(b.Events) && b.Events[i+1].Time == b.Events[i].Time
 	}
 }
 
-// trim leaves out what comes behind Until.
-func (b *Batch) trim() {
+// trim removes the events after Until.
+func (b *eventBatch) trim() {
 	n := len(b.Events)
 	for n > 0 && b.Events[n-1].Compare(&b.Until) > 0 {
 		n--
@@ -101,13 +98,13 @@ func (b *Batch) trim() {
 	b.Events = b.Events[:n]
 }
 
-// limit ends the batch behind the first commit that reaches the limits.
-func (b *Batch) limit(l Limits) {
+// limit ends the batch after the first commit that reaches the limits.
+func (b *eventBatch) limit(l batchLimits) {
 	size := 0
 	for i := range b.Events {
 		e := &b.Events[i]
 		if size += e.size(); i > 0 && size > l.Most {
-			// Within a commit only if nothing comes before it.
+			// Split a commit only if it is the first.
 			b.Until = b.Events[i-1].ChangePosition
 			if e.Time != b.Events[i-1].Time {
 				b.Until = fsm.AfterChanges(b.Until.Time)
@@ -126,32 +123,31 @@ func (b *Batch) limit(l Limits) {
 	}
 }
 
-// Scope says which collections a feed is of.
-type Scope struct {
-	Collection string // this one
-	Database   string // or those of a database; empty: all
+// feedScope selects the collections of a feed.
+type feedScope struct {
+	Collection string // one collection
+	Database   string // otherwise a database; empty: all
 }
 
-// Has says whether a collection of that name is in the scope.
-func (s Scope) Has(name string) bool {
+// Has reports whether a collection is in the scope.
+func (s feedScope) Has(name string) bool {
 	if s.Collection != "" {
 		return name == s.Collection
 	}
 	return router.InDatabase(s.Database, name)
 }
 
-// Followed are the collections that a feed is of, with their names: also those that were dropped
-// behind the place where the feed is. It may have changes of theirs to come.
-type Followed struct {
+// followedSet names the collections of a feed. It includes those dropped after the feed's position, whose changes
+// may still be pending.
+type followedSet struct {
 	Names map[placement.CollectionID]string
-	// Whole says that the catalog has every such collection.
+	// Whole means that the catalog still knows all of them.
 	Whole bool
 }
 
-// Follow finds them in the catalog. created is from when on a feed of a single collection needs
-// no journal: since then there was one collection of that name.
-func (s Scope) Follow(v *placement.View, from hlc.Timestamp) Followed {
-	f := Followed{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Reaches(uint64(from))}
+// Follow returns the scope's collections after from. A single collection that existed at from needs no journal.
+func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
+	f := followedSet{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Reaches(uint64(from))}
 	for i := range v.Journal.Changes {
 		c := &v.Journal.Changes[i]
 		if c.Time > uint64(from) && c.Collection.ID != 0 && s.Has(c.Collection.Name) {
@@ -168,8 +164,8 @@ func (s Scope) Follow(v *placement.View, from hlc.Timestamp) Followed {
 	return f
 }
 
-// IDs are the collections' numbers, in order.
-func (f *Followed) IDs() []placement.CollectionID {
+// IDs returns the collection IDs in order.
+func (f *followedSet) IDs() []placement.CollectionID {
 	ids := make([]placement.CollectionID, 0, len(f.Names))
 	for id := range f.Names {
 		ids = append(ids, id)
@@ -178,12 +174,12 @@ func (f *Followed) IDs() []placement.CollectionID {
 	return ids
 }
 
-// Catalog are the changes of the catalog up to a time that a feed tells.
-func (s Scope) Catalog(v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (out []api.CatalogChange) {
+// Catalog returns the catalog changes that a feed reports after from, up to to.
+func (s feedScope) Catalog(v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (out []api.CatalogChange) {
 	for _, c := range v.Journal.Changes {
-		at := catalogPlace(&c)
-		told := c.What == api.CatalogCreated || c.What == api.CatalogAltered || c.What == api.CatalogGone
-		if told && at.Compare(&from) > 0 && at.Time <= to && s.Has(c.Collection.Name) {
+		at := catalogPosition(&c)
+		reported := c.What == api.CatalogCreated || c.What == api.CatalogAltered || c.What == api.CatalogGone
+		if reported && at.Compare(&from) > 0 && at.Time <= to && s.Has(c.Collection.Name) {
 			out = append(out, c)
 		}
 	}

@@ -37,24 +37,24 @@ func TestMerge(t *testing.T) {
 	for _, tc := range []struct {
 		pages  string
 		from   fsm.ChangePosition
-		limits Limits
+		limits batchLimits
 		want   string
 	}{
-		{"10a 12b. | 10c 30d.", fsm.AfterChanges(5), Limits{100, 1000, 1000}, "10! 10a+ 10c 12b 20! 30d until 99"},
-		{"12b. | 30d.", fsm.AfterChanges(10), Limits{100, 1000, 1000}, "12b 20! 30d until 99"},
-		{"10a 12b | 10c 30d.", fsm.AfterChanges(5), Limits{100, 1000, 1000}, "10! 10a+ 10c until 11"},
-		{"12a 12b | 12c.", fsm.AfterChanges(11), Limits{100, 1000, 1000}, "12a+ 12b until 12 split"},
-		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), Limits{1, 1000, 1000}, "12a+ 12b+ 12d until 12"},
-		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), Limits{100, 25, 1000}, "12a+ 12b+ 12d until 12"},
-		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), Limits{100, 1000, 25}, "12a+ 12b until 12 split"},
-		{"12a 13b 13c.", fsm.AfterChanges(11), Limits{100, 1000, 25}, "12a until 12"},
-		{".", fsm.AfterChanges(20), Limits{1, 1, 1}, " until 99"},
+		{"10a 12b. | 10c 30d.", fsm.AfterChanges(5), batchLimits{100, 1000, 1000}, "10! 10a+ 10c 12b 20! 30d until 99"},
+		{"12b. | 30d.", fsm.AfterChanges(10), batchLimits{100, 1000, 1000}, "12b 20! 30d until 99"},
+		{"10a 12b | 10c 30d.", fsm.AfterChanges(5), batchLimits{100, 1000, 1000}, "10! 10a+ 10c until 11"},
+		{"12a 12b | 12c.", fsm.AfterChanges(11), batchLimits{100, 1000, 1000}, "12a+ 12b until 12 split"},
+		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), batchLimits{1, 1000, 1000}, "12a+ 12b+ 12d until 12"},
+		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), batchLimits{100, 25, 1000}, "12a+ 12b+ 12d until 12"},
+		{"12a 12b 13c. | 12d.", fsm.AfterChanges(11), batchLimits{100, 1000, 25}, "12a+ 12b until 12 split"},
+		{"12a 13b 13c.", fsm.AfterChanges(11), batchLimits{100, 1000, 25}, "12a until 12"},
+		{".", fsm.AfterChanges(20), batchLimits{1, 1, 1}, " until 99"},
 	} {
 		var pages []*fsm.ChangesPage
 		for i, text := range strings.Split(tc.pages, "|") {
 			pages = append(pages, page(i, strings.TrimSpace(text)))
 		}
-		b := Merge(pages, catalog, tc.from, fsm.AfterChanges(99), tc.limits)
+		b := mergePages(pages, catalog, tc.from, fsm.AfterChanges(99), tc.limits)
 		var got []string
 		for _, e := range b.Events {
 			word := fmt.Sprint(uint64(e.Time), e.ID)
@@ -84,14 +84,14 @@ func TestFollow(t *testing.T) {
 	}
 	v := placement.NewView(s)
 	for _, tc := range []struct {
-		scope Scope
+		scope feedScope
 		from  hlc.Timestamp
 		want  string
 	}{
-		{Scope{}, 10, "map[1:users 2:users 3:users 4:shop.a]"},
-		{Scope{Collection: "users"}, 30, "map[2:users 3:users]"},
-		{Scope{Database: "shop"}, 10, "map[4:shop.a]"},
-		{Scope{Database: router.DefaultDatabase}, 60, "map[3:users]"},
+		{feedScope{}, 10, "map[1:users 2:users 3:users 4:shop.a]"},
+		{feedScope{Collection: "users"}, 30, "map[2:users 3:users]"},
+		{feedScope{Database: "shop"}, 10, "map[4:shop.a]"},
+		{feedScope{Database: router.DefaultDatabase}, 60, "map[3:users]"},
 	} {
 		if f := tc.scope.Follow(v, tc.from); fmt.Sprint(f.Names) != tc.want || !f.Whole {
 			t.Errorf("%+v after %d: %v", tc.scope, tc.from, f)

@@ -32,17 +32,17 @@ const (
 // A stream reads only when a subscriber waits at its head, so the fastest subscriber sets the pace.
 type hub struct {
 	mu      sync.Mutex
-	streams map[Scope]*stream // guarded by mu, as are all fields of streams and of their reads
-	bytes   int               // guarded by mu; of all buffers
+	streams map[feedScope]*stream // guarded by mu, as are all fields of streams and of their reads
+	bytes   int                   // guarded by mu; of all buffers
 }
 
 // stream holds the recent changes of a scope, unfiltered and with pre-images.
 //
 // Invariant: batches have every event in (start, head], in whole commits, and never change.
 type stream struct {
-	scope       Scope
+	scope       feedScope
 	start, head hlc.Timestamp
-	batches     []*Batch
+	batches     []*eventBatch
 	bytes       int
 	behind      bool        // the last read ended at its limit, before the present
 	read        *sharedRead // in flight; nil: none
@@ -61,14 +61,14 @@ type sharedRead struct {
 
 // buffered is the part of a stream that follows a subscriber's position.
 type buffered struct {
-	batches []*Batch
+	batches []*eventBatch
 	head    hlc.Timestamp
 	behind  bool
 }
 
 // follow waits until the scope's stream has passed from, or until end. In either case it waits for the
 // head to reach fresh. A nil result means that the subscriber has to read by itself.
-func (r *Reader) follow(ctx context.Context, scope Scope, from fsm.ChangePosition, fresh hlc.Timestamp, end time.Time) (*buffered, *api.Error) {
+func (r *Reader) follow(ctx context.Context, scope feedScope, from fsm.ChangePosition, fresh hlc.Timestamp, end time.Time) (*buffered, *api.Error) {
 	h, after := &r.hub, readUpTo(from)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -119,7 +119,7 @@ func (r *Reader) follow(ctx context.Context, scope Scope, from fsm.ChangePositio
 }
 
 // joinLocked returns the stream that serves a subscriber who has read up to a time; nil: it is too far behind.
-func (h *hub) joinLocked(scope Scope, after, now hlc.Timestamp) *stream {
+func (h *hub) joinLocked(scope feedScope, after, now hlc.Timestamp) *stream {
 	s := h.streams[scope]
 	recent, start := after >= now.Add(-maxIdle), min(after, now-1)
 	if s != nil && s.behind && recent && start > s.head { // a backlog must not delay those who are past it
@@ -130,7 +130,7 @@ func (h *hub) joinLocked(scope Scope, after, now hlc.Timestamp) *stream {
 		s = &stream{scope: scope, start: start, head: start}
 		s.idle = time.AfterFunc(linger, func() { h.expire(s) })
 		if h.streams == nil {
-			h.streams = map[Scope]*stream{}
+			h.streams = map[feedScope]*stream{}
 		}
 		h.streams[scope] = s
 	}
@@ -201,7 +201,7 @@ func (r *Reader) startReadLocked(s *stream) bool {
 }
 
 // appendLocked advances a stream by a batch, and evicts the oldest ones.
-func (h *hub) appendLocked(s *stream, b *Batch) {
+func (h *hub) appendLocked(s *stream, b *eventBatch) {
 	s.head = b.Until.Time
 	// A part of a commit or a missing pre-image cannot be filtered here. Subscribers read those themselves.
 	incomplete := b.Split || slices.ContainsFunc(b.Events, func(e Event) bool { return e.Before.Version != 0 && len(e.Before.Body) == 0 })
@@ -220,7 +220,7 @@ func (h *hub) appendLocked(s *stream, b *Batch) {
 }
 
 // footprint estimates the memory of a batch.
-func (b *Batch) footprint() int {
+func (b *eventBatch) footprint() int {
 	const eventBytes = 320
 	return b.Size() + cap(b.Events)*eventBytes
 }

@@ -129,7 +129,7 @@ func TestStreamEndsWithoutSubscribers(t *testing.T) {
 		req.From = mustWatch(t, r, req).Until
 		r.hub.mu.Lock()
 		defer r.hub.mu.Unlock()
-		s := r.hub.streams[Scope{Collection: "users"}]
+		s := r.hub.streams[feedScope{Collection: "users"}]
 		if read = s.read; read != nil {
 			s.idle.Reset(0)
 		}

@@ -19,7 +19,7 @@ type Reader struct {
 // NewReader returns the change reader of a node, and registers its peer requests.
 func NewReader(r *router.Router, commits *commit.Committer, reads *exec.Executor) *Reader {
 	f := &Reader{Router: r, commits: commits, reads: reads}
-	f.changes = router.NewLeaderCall(r, api.KindGroupChanges, changesHere)
+	f.changes = router.NewLeaderCall(r, api.KindGroupChanges, localChanges)
 	r.Handle(api.KindGroupChanged, f.serveChanged)
 	return f
 }

@@ -21,20 +21,20 @@ import (
 // A watch request returns the changes of documents and of the catalog after its resume token. It takes them
 // from the node's hub if that has them, and otherwise reads them as the hub does:
 //
-//	to = now ──► close the journal at to ──► read the groups up to to ──► Merge ──► events
+//	to = now ──► close the journal at to ──► read the groups up to to ──► mergePages ──► events
 
 const (
 	// maxWatch bounds how long a request waits for a change.
 	maxWatch = time.Minute
-	// watchRound is how long one question to a node waits. After it the leaders are looked up again.
+	// watchRound bounds one long poll to a node. After it the leaders are located again.
 	watchRound = 2 * time.Second
-	// holdRound is how long a hold stays where it is at most while its feed is read.
-	holdRound = 100 * time.Second
-	// gather is the pause between a signal and the next look: changes come in swarms.
-	gather = 5 * time.Millisecond
-	// journalLead is how far ahead of the present the journal is closed, so that one entry serves
-	// the feeds of some time. What happens to the catalog meanwhile gets a time that lies as far
-	// ahead, and takes the clocks along: so it is less where they are ahead already, down to nothing.
+	// leaseRenewal is the longest interval between renewals of an active feed's history lease.
+	leaseRenewal = 100 * time.Second
+	// coalesceDelay is the pause between a signal and the next read, because changes arrive in bursts.
+	coalesceDelay = 5 * time.Millisecond
+	// journalLead is how far in the future the journal is closed, so that one log entry serves many reads. A
+	// catalog change in that interval gets a future timestamp and advances the clocks. The lead therefore
+	// shrinks, down to zero, when the clock is already ahead.
 	journalLead = time.Second
 
 	// maxIdle is how old the position of a waiting feed may get. A feed without changes advances too, or
@@ -49,9 +49,9 @@ const (
 type watch struct {
 	r      *Reader
 	req    *api.WatchRequest
-	scope  Scope
+	scope  feedScope
 	subj   router.Subject
-	limits Limits
+	limits batchLimits
 	selection
 	within []string      // only documents whose IDs begin with one of these; nil: all
 	held   hlc.Timestamp // when the history lease was renewed
@@ -60,10 +60,10 @@ type watch struct {
 
 func (r *Reader) newWatch(req *api.WatchRequest, within []string) *watch {
 	return &watch{
-		r: r, req: req, within: within, scope: Scope{Collection: req.Collection, Database: req.Database},
+		r: r, req: req, within: within, scope: feedScope{Collection: req.Collection, Database: req.Database},
 		subj: router.Subject{Collection: cmp.Or(req.Collection, "the feed")}, held: hlc.Timestamp(req.Held),
 		selection: selection{noBody: req.NoBody, noBefore: !req.Before},
-		limits: Limits{
+		limits: batchLimits{
 			Events: min(cmp.Or(int(req.MaxEvents), defaultWatchEvents), maxWatchEvents),
 			Bytes:  min(cmp.Or(int(req.MaxBytes), defaultChangeBytes), maxChangeBytes), Most: maxChangeBytes,
 		},
@@ -90,7 +90,7 @@ func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []stri
 	}
 	end := start.Add(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWatch))
 	for {
-		var b Batch
+		var b eventBatch
 		if b, page.More, e = w.next(ctx, from, end); e != nil {
 			return nil, e
 		}
@@ -109,7 +109,7 @@ func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []stri
 }
 
 // next returns the events after a position, and waits for them until end. more says that others may follow at once.
-func (w *watch) next(ctx context.Context, from fsm.ChangePosition, end time.Time) (b Batch, more bool, e *api.Error) {
+func (w *watch) next(ctx context.Context, from fsm.ChangePosition, end time.Time) (b eventBatch, more bool, e *api.Error) {
 	var fresh hlc.Timestamp // how far the result has to reach even without a change
 	switch now := w.r.Opts.Clock.Now(); {
 	case w.req.WaitMillis > 0:
@@ -133,10 +133,10 @@ func (w *watch) next(ctx context.Context, from fsm.ChangePosition, end time.Time
 }
 
 // selectFrom takes the subscriber's events from the shared ones.
-func (w *watch) selectFrom(ctx context.Context, shared *buffered, from fsm.ChangePosition) (b Batch, more bool, e *api.Error) {
+func (w *watch) selectFrom(ctx context.Context, shared *buffered, from fsm.ChangePosition) (b eventBatch, more bool, e *api.Error) {
 	head, size := fsm.AfterChanges(shared.head), 0
 	if b.Until = head; head.Compare(&from) < 0 {
-		return Batch{Until: from}, false, nil
+		return eventBatch{Until: from}, false, nil
 	}
 batches:
 	for _, batch := range shared.batches {
@@ -186,8 +186,8 @@ func (w *watch) check() *api.Error {
 	return e
 }
 
-// begin is where the request goes on. A feed from now on has everything that is acknowledged after
-// the answer, and nothing that was acknowledged before the question.
+// begin returns the request's start position. A feed that starts now has every write acknowledged after the
+// response, and none acknowledged before the request.
 func (w *watch) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Error) {
 	if len(w.req.From) > 0 {
 		v, e := w.r.ReadyView()
@@ -206,7 +206,7 @@ func (w *watch) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Erro
 			return fsm.AfterChanges(hlc.Timestamp(w.req.After)), w.r.reads.CheckTime(ctx, v, w.req.After, w.subj)
 		}
 		run, e := w.r.commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, w.r.Opts.Clock.Now())
-		if e == nil { // later changes of the catalog get later times
+		if e == nil { // later catalog changes get later timestamps
 			_, e = w.r.closeJournal(ctx, run.At)
 		}
 		if e == nil {
@@ -222,11 +222,11 @@ func (w *watch) token(p fsm.ChangePosition) []byte {
 	return encodeToken(w.r.Opts.Placement.View(), p)
 }
 
-// hold places or renews the feed's hold, when a third of its time is over, or holdRound.
+// hold places the feed's history lease, and renews it after a third of its duration or leaseRenewal.
 func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 	now := w.r.Opts.Clock.Now()
 	keep := time.Duration(w.req.Seconds) * time.Second
-	if age := now.Time().Sub(w.held.Time()); w.req.Hold == (api.RequestID{}) || w.held != 0 && age >= 0 && age < min(keep/3, holdRound) {
+	if age := now.Time().Sub(w.held.Time()); w.req.Hold == (api.RequestID{}) || w.held != 0 && age >= 0 && age < min(keep/3, leaseRenewal) {
 		return nil
 	}
 	v, e := w.r.ReadyView()
@@ -240,8 +240,8 @@ func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 		if e != nil {
 			return e
 		}
-		// A feed without events reads on, and the program has only the token of the last one. Of a feed
-		// that stays so, the history must not grow for ever.
+		// An idle feed advances while its consumer has only the token of the last event. Bound the lag, or the
+		// history would grow without limit.
 		at = min(read, max(readUpTo(done), read.Add(-keep)))
 	}
 	lease := func(at hlc.Timestamp) *api.Error {
@@ -250,35 +250,35 @@ func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 		}})
 	}
 	if e = lease(at); e != nil && e.Code == api.CodeHistoryExpired && at < read {
-		e = lease(read) // the hold was lost meanwhile, but the feed can go on
+		e = lease(read) // the lease was lost, but the feed can continue
 	}
 	switch {
 	case e == nil:
 		w.held = now
 	case e.Code == api.CodeHistoryExpired:
-		return w.late(from, e)
+		return w.expired(from, e)
 	case w.req.Must:
 		return e
 	}
 	return nil
 }
 
-// readUpTo is the time whose changes were all given before a place.
-func readUpTo(place fsm.ChangePosition) hlc.Timestamp {
-	if place.Whole() {
-		return place.Time
+// readUpTo returns the latest timestamp whose changes are all at or before a position.
+func readUpTo(position fsm.ChangePosition) hlc.Timestamp {
+	if position.Whole() {
+		return position.Time
 	}
-	return place.Time - 1
+	return position.Time - 1
 }
 
-// late says that the feed comes too late.
-func (w *watch) late(from fsm.ChangePosition, e *api.Error) *api.Error {
+// expired returns the error for a feed whose history is no longer retained.
+func (w *watch) expired(from fsm.ChangePosition, e *api.Error) *api.Error {
 	return api.Refuse(api.CodeHistoryExpired, "%s: the changes after %s are no longer retained: %s (scan the documents, then start a feed after the scan's time)",
 		w.subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 }
 
 // readOwn reads the events after a position from the shard groups, which evaluate the filter.
-func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b Batch, more bool, e *api.Error) {
+func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b eventBatch, more bool, e *api.Error) {
 	var p router.Backoff
 	for {
 		to := max(w.r.Opts.Clock.Now(), from.Time)
@@ -290,7 +290,7 @@ func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b Batch, 
 			return b, b.Until != fsm.AfterChanges(to), nil
 		}
 		if e.Code == api.CodeHistoryExpired {
-			return b, false, w.late(from, e)
+			return b, false, w.expired(from, e)
 		}
 		if !w.r.RefreshStale(ctx, e, false, &p) {
 			return b, false, e
@@ -298,22 +298,22 @@ func (w *watch) readOwn(ctx context.Context, from fsm.ChangePosition) (b Batch, 
 	}
 }
 
-func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (Batch, *api.Error) {
+func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (eventBatch, *api.Error) {
 	followed := w.scope.Follow(v, from.Time)
 	if !followed.Whole {
-		return Batch{}, api.Refuse(api.CodeHistoryExpired, "collections were created and dropped since, of which the catalog remembers only the last thousand")
+		return eventBatch{}, api.Refuse(api.CodeHistoryExpired, "collections were created and dropped since, of which the catalog remembers only the last thousand")
 	}
 	catalog := w.scope.Catalog(v, from, to)
 	pages, e := w.pages(ctx, v, &followed, from, to, w.limits.Events, w.limits.Bytes)
 	if e != nil {
-		return Batch{}, e
+		return eventBatch{}, e
 	}
-	b := Merge(pages, catalog, from, fsm.AfterChanges(to), w.limits)
-	// Each group gives its share at once, so the end of a commit may be missing. Its reader waits for it.
+	b := mergePages(pages, catalog, from, fsm.AfterChanges(to), w.limits)
+	// Each group returns only its share, so the last commit may be incomplete. Read the rest of it.
 	for b.Split {
 		rest, e := w.rest(ctx, v, &followed, b.Until)
 		if e != nil {
-			return Batch{}, e
+			return eventBatch{}, e
 		}
 		if n := len(b.Events); n > 0 && len(rest.Events) > 0 {
 			b.Events[n-1].More = true
@@ -330,18 +330,18 @@ func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosi
 	return b, nil
 }
 
-// rest reads more of a time's changes behind a place.
-func (w *watch) rest(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition) (Batch, *api.Error) {
-	limits := Limits{Events: maxWatchEvents, Bytes: defaultChangeBytes, Most: defaultChangeBytes}
+// rest reads the changes after a position that have the same timestamp.
+func (w *watch) rest(ctx context.Context, v *placement.View, of *followedSet, from fsm.ChangePosition) (eventBatch, *api.Error) {
+	limits := batchLimits{Events: maxWatchEvents, Bytes: defaultChangeBytes, Most: defaultChangeBytes}
 	pages, e := w.pages(ctx, v, of, from, from.Time, defaultWatchEvents, defaultChangeBytes)
 	if e != nil {
-		return Batch{}, e
+		return eventBatch{}, e
 	}
-	return Merge(pages, nil, from, fsm.AfterChanges(from.Time), limits), nil
+	return mergePages(pages, nil, from, fsm.AfterChanges(from.Time), limits), nil
 }
 
-// pages asks every group for its next changes.
-func (w *watch) pages(ctx context.Context, v *placement.View, of *Followed, from fsm.ChangePosition, to hlc.Timestamp, events, bytes int) ([]*fsm.ChangesPage, *api.Error) {
+// pages reads the next changes of every group.
+func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, from fsm.ChangePosition, to hlc.Timestamp, events, bytes int) ([]*fsm.ChangesPage, *api.Error) {
 	if len(of.Names) == 0 {
 		return nil, nil
 	}
@@ -376,12 +376,12 @@ func (w *watch) event(e *Event) api.FeedEvent {
 		return out
 	}
 	out.Number, out.Collection, out.Doc, out.Was = uint32(e.Collection), e.Name, e.Document, e.Before
-	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // changesHere
+	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // see localChanges
 	w.cost.Bytes += uint64(len(e.Document.Body) + len(e.Before.Body))
 	return out
 }
 
-// closeJournal answers with a view that has every change of the catalog up to a time.
+// closeJournal returns a view that has every catalog change up to a timestamp.
 func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement.View, *api.Error) {
 	v, e := r.ReadyView()
 	if e != nil {
@@ -411,31 +411,31 @@ func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement
 
 // await returns when there may be changes after a time, or when ctx ends. All groups are closed at that
 // time, so a reader needs no other request before one of them reports a change.
-func (r *Reader) await(ctx context.Context, scope Scope, after hlc.Timestamp) {
+func (r *Reader) await(ctx context.Context, scope feedScope, after hlc.Timestamp) {
 	for ctx.Err() == nil {
 		v := r.Opts.Placement.View()
 		// A change that the catalog already has sends no signal. Its time may be ahead of the clock.
 		if known := scope.Catalog(v, fsm.AfterChanges(after), math.MaxUint64); len(known) > 0 {
-			router.Pause(ctx, max(hlc.Timestamp(known[0].Time).Time().Sub(r.Opts.Clock.Now().Time()), gather))
+			router.Pause(ctx, max(hlc.Timestamp(known[0].Time).Time().Sub(r.Opts.Clock.Now().Time()), coalesceDelay))
 			return
 		}
 		followed := scope.Follow(v, after)
 		if r.awaitChanged(ctx, v, followed.IDs(), after, watchRound) {
-			router.Pause(ctx, gather)
+			router.Pause(ctx, coalesceDelay)
 			return
 		}
 	}
 }
 
-// awaitChanged asks all leaders to say when collections may have changed after a time, and watches
-// the catalog. A leader that cannot be asked counts as a change: the next look finds its successor.
+// awaitChanged waits until a leader or the catalog signals a possible change after a timestamp. An unreachable
+// leader counts as a change, so that the next read finds its successor.
 func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (changed bool) {
 	ctx, cancel := context.WithTimeout(ctx, round+r.Opts.AttemptTimeout)
 	defer cancel()
 	wake := make(chan struct{}, 1)
 	over := time.NewTimer(round)
 	defer over.Stop()
-	there := map[placement.NodeID][]placement.GroupID{}
+	remote := map[placement.NodeID][]placement.GroupID{}
 	lost := false
 	for i := range v.Groups {
 		id := v.Groups[i].ID
@@ -446,13 +446,13 @@ func (r *Reader) awaitChanged(ctx context.Context, v *placement.View, of []place
 		case node == "":
 			lost = true
 		default:
-			there[node] = append(there[node], id)
+			remote[node] = append(remote[node], id)
 		}
 	}
 	failed := make(chan struct{}, 1)
-	for node, groups := range there {
+	for node, groups := range remote {
 		r.Workers.Run(func() {
-			changed, err := r.askChanged(ctx, node, groups, of, after, round)
+			changed, err := r.pollChanged(ctx, node, groups, of, after, round)
 			switch {
 			case ctx.Err() != nil:
 			case err != nil:
@@ -495,14 +495,14 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// askChanged waits at another node, for some of the groups that it leads. The request is
+// pollChanged long-polls another node for changes in groups that it leads. The request is
 //
 //	version u8 = 1 | after u64 | milliseconds uvarint | n uvarint | group uvarint ... | n uvarint | collection uvarint ... |
 //
-// and the answer
+// and the response is
 //
 //	version u8 = 1 | changed u8 | clock u64 |
-func (r *Reader) askChanged(ctx context.Context, node placement.NodeID, groups []placement.GroupID, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (bool, error) {
+func (r *Reader) pollChanged(ctx context.Context, node placement.NodeID, groups []placement.GroupID, of []placement.CollectionID, after hlc.Timestamp, round time.Duration) (bool, error) {
 	b := binary.AppendUvarint(binary.BigEndian.AppendUint64([]byte{router.PeerVersion}, uint64(after)), uint64(round.Milliseconds()))
 	b = binary.AppendUvarint(b, uint64(len(groups)))
 	for _, id := range groups {
@@ -512,11 +512,11 @@ func (r *Reader) askChanged(ctx context.Context, node placement.NodeID, groups [
 	for _, c := range of {
 		b = binary.AppendUvarint(b, uint64(c))
 	}
-	answer, err := r.Opts.Peers.Call(ctx, node, api.KindGroupChanged, b)
+	response, err := r.Opts.Peers.Call(ctx, node, api.KindGroupChanged, b)
 	if err != nil {
 		return false, err
 	}
-	d := router.ReadPeer(answer)
+	d := router.ReadPeer(response)
 	changed, clock := d.U8() == 1, d.Time()
 	if err := d.End(); err != nil {
 		return false, api.Refuse(api.CodeInternal, "node %s: the answer about changes is damaged: %v", node, err)

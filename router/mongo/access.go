@@ -35,7 +35,7 @@ func (c *call) permit(name string) error {
 		return nil
 	case who.User == "":
 		return refuse(codeUnauthorized, "Command %s requires authentication", name)
-	case !l.Hold(who):
+	case !l.Valid(who):
 		return refuse(codeReauthenticate, "the login of user %q is no longer valid: its token has expired, or the user or password has changed (authenticate again)", who.User)
 	case watching[name]:
 		return c.needs(api.RightMonitor|api.RightOperate, "")

@@ -39,7 +39,7 @@ type evaluatedWrite struct {
 	set   *unique.Set // nil: the collection has no unique values
 	hooks hook.Chain
 	key   fsm.ReadKey
-	paths string // that the last attempt has changed: api.ChangedPaths
+	paths string // changed by the last attempt: api.ChangedPaths
 }
 
 // hooksFor returns the hooks that see a write. A document from a backup is loaded unchanged.
@@ -95,7 +95,7 @@ func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *
 			b.finish(i, o)
 			return
 		}
-		if !p.Wait(ctx, b.r.Opts.Patience) {
+		if !p.Wait(ctx, b.r.Opts.RetryTimeout) {
 			b.finish(i, shardgroup.Outcome{Err: api.Refuse(api.CodeLocked, "%s: too much contention on the document or its unique values (retry)", b.subject(i))})
 			return
 		}
@@ -119,18 +119,18 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 			return fail(err)
 		}
 	}
-	old, since, body, no, err := w.read(ctx)
+	old, since, body, rejection, err := w.read(ctx)
 	if err != nil {
 		return fail(err)
 	}
 	read := txn.Read{Collection: w.key.Collection, ID: w.key.ID, At: hlc.Timestamp(old.UpdatedAt)}
 	still := w.unchanged(read.At, since)
-	if no != nil {
-		return w.reject(ctx, t, &still, no)
+	if rejection != nil {
+		return w.reject(ctx, t, &still, rejection)
 	}
 
-	home := t.Part(t.Coordinator)
-	home.Reads = append(home.Reads, read)
+	part := t.Part(t.Coordinator)
+	part.Reads = append(part.Reads, read)
 	op := txn.OpOf(&api.WriteItem{Op: api.OpPut, Body: body, Paths: w.paths}, w.b.view.Level)
 	if w.item.RestoreCreatedAt != 0 {
 		op.RestoreVersion, op.RestoreCreatedAt = w.item.RestoreVersion, w.item.RestoreCreatedAt
@@ -138,11 +138,11 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	if body == nil {
 		op = txn.Op{Op: api.OpDelete}
 	}
-	home.Writes = append(home.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: uint32(w.b.r.Limits(w.b.view).MaxBytes), Ops: []txn.Op{op}})
+	part.Writes = append(part.Writes, txn.Write{Collection: w.key.Collection, ID: w.key.ID, MaxBytes: uint32(w.b.r.Limits(w.b.view).MaxBytes), Ops: []txn.Op{op}})
 	var gives, takes []unique.Held
 	if w.set != nil {
-		if no := w.set.Check(w.key.ID, body); no != "" {
-			return w.reject(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: no})
+		if rejection := w.set.Check(w.key.ID, body); rejection != "" {
+			return w.reject(ctx, t, &still, &fsm.Refused{Code: api.CodeTooManyItems, Detail: rejection})
 		}
 		gives, takes = commit.ValueChanges(w.set, w.key.ID, old.Body, body)
 	}
@@ -171,7 +171,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	t.Ordered = !t.LocksFirst && len(t.Parts) <= 2
 	a, e := t.Run(ctx)
 	w.b.noteGroups(t.Groups)
-	if e != nil && e.Code == api.CodeTxnConflict { // it stepped back
+	if e != nil && e.Code == api.CodeTxnConflict { // it yielded to an older transaction
 		return o, true
 	}
 	if e != nil {
@@ -207,23 +207,23 @@ func (w *evaluatedWrite) transaction() *commit.Transaction {
 
 // read returns the newest version of the document (zero: none), and its next body (nil: a delete) or the
 // reason to reject the write. Any later write has a timestamp above since.
-func (w *evaluatedWrite) read(ctx context.Context) (old api.Document, since hlc.Timestamp, body []byte, no *fsm.Refused, err error) {
+func (w *evaluatedWrite) read(ctx context.Context) (old api.Document, since hlc.Timestamp, body []byte, rejection *fsm.Refused, err error) {
 	s, err := w.g.Snapshot(ctx, 0, fsm.Footprint{Documents: []fsm.ReadKey{w.key}})
 	if err != nil {
 		return old, 0, nil, nil, err
 	}
 	since = s.Clock()
 	item := *w.item
-	old, no, err = w.load(s, &item)
+	old, rejection, err = w.load(s, &item)
 	s.Close()
-	if err == nil && no == nil {
-		body, no, err = w.evaluate(ctx, &item, &old)
+	if err == nil && rejection == nil {
+		body, rejection, err = w.evaluate(ctx, &item, &old)
 	}
-	return old, since, body, no, err
+	return old, since, body, rejection, err
 }
 
 // load reads the document. It turns a restore into a put of the restored version.
-func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Document, no *fsm.Refused, err error) {
+func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Document, rejection *fsm.Refused, err error) {
 	var missing *fsm.Error
 	old, err = s.Get(w.key, 0)
 	if errors.As(err, &missing) && missing.Code == api.CodeNotFound {
@@ -233,8 +233,8 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 	if err != nil || item.Op != api.OpRestore {
 		return old, nil, err
 	}
-	if no = fsm.CheckConditions(item, old.Body != nil, old.Version); no != nil {
-		return old, no, nil
+	if rejection = fsm.CheckConditions(item, old.Body != nil, old.Version); rejection != nil {
+		return old, rejection, nil
 	}
 	restored, err := s.Get(w.key, item.RestoreVersion)
 	if errors.As(err, &missing) {
@@ -250,12 +250,12 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 // evaluate computes the next body and runs the hooks.
 func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
 	limits := w.b.r.Limits(w.b.view)
-	body, no, err := router.Evaluate(ctx, item, old, w.b.r.Opts.Clock.Now(), limits)
+	body, rejected, err := router.Evaluate(ctx, item, old, w.b.r.Opts.Clock.Now(), limits)
 	if w.paths = item.Paths; item.Op == api.OpUpdate || item.Op == api.OpUpsert {
 		w.paths = api.ChangedPaths(item.Body)
 	}
-	if no != nil || err != nil || len(w.hooks) == 0 {
-		return body, no, err
+	if rejected != nil || err != nil || len(w.hooks) == 0 {
+		return body, rejected, err
 	}
 	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body}
 	rejection, err := w.hooks.Run(ctx, &change, limits)
@@ -280,16 +280,16 @@ func (w *evaluatedWrite) unchanged(at, since hlc.Timestamp) txn.Part {
 // reject records a rejection under the request ID, if the document is unchanged. The reason and the
 // document's version were then both true at one instant. The rejection takes over the attempt's lock, for
 // which it would wait otherwise.
-func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, no *fsm.Refused) (shardgroup.Outcome, bool) {
+func (w *evaluatedWrite) reject(ctx context.Context, of *commit.Transaction, still *txn.Part, rejection *fsm.Refused) (shardgroup.Outcome, bool) {
 	t := w.transaction()
 	if t.LocksFirst = of.LocksFirst; t.LocksFirst {
 		w.g.PassLocks(of.ID, t.ID)
 		defer w.g.Unlock(t.ID)
 	}
-	t.Request.Refused = &fsm.Refused{Code: no.Code, Version: no.Version, Detail: fsm.KeptDetail(no.Detail)}
+	t.Request.Refused = &fsm.Refused{Code: rejection.Code, Version: rejection.Version, Detail: fsm.KeptDetail(rejection.Detail)}
 	*t.Part(t.Coordinator) = *still
 	a, e := t.Run(ctx)
-	if e != nil && e.Code == api.CodeTxnConflict { // it stepped back
+	if e != nil && e.Code == api.CodeTxnConflict { // it yielded to an older transaction
 		return shardgroup.Outcome{}, true
 	}
 	if e != nil {
@@ -324,7 +324,7 @@ func (w *evaluatedWrite) duplicate(c *txn.Conflict, takes []unique.Held, body []
 	return "a unique value is held by " + router.ShowID(c.Detail)
 }
 
-// heldBy says that another document holds a value.
+// heldBy formats the message of a duplicate key error.
 func heldBy(set *unique.Set, constraint int, body []byte, holder string) string {
 	text := fmt.Sprintf("%s is held by %s", set.Text(constraint, body), router.ShowID(holder))
 	if name := set.Index(constraint); name != "" {

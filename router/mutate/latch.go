@@ -7,8 +7,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// latches make the evaluated writes of one document take turns at its leader. Without them, all but one
-// would read a version that is about to be replaced. Correctness does not depend on them.
+// latches serialize the evaluated writes of one document at its leader. Without them, all but one would read a
+// version that is about to be replaced. Correctness does not depend on them.
 type latches struct {
 	mu   sync.Mutex
 	held map[latchKey]*latch // guarded by mu
@@ -20,7 +20,7 @@ type latchKey struct {
 }
 
 type latch struct {
-	turn  chan struct{} // full while a write has the latch
+	slot  chan struct{} // full while a write has the latch
 	users int           // guarded by latches.mu
 }
 
@@ -29,7 +29,7 @@ func (l *latches) acquire(ctx context.Context, k latchKey) (release func()) {
 	l.mu.Lock()
 	x := l.held[k]
 	if x == nil {
-		x = &latch{turn: make(chan struct{}, 1)}
+		x = &latch{slot: make(chan struct{}, 1)}
 		l.held[k] = x
 	}
 	x.users++
@@ -42,8 +42,8 @@ func (l *latches) acquire(ctx context.Context, k latchKey) (release func()) {
 		}
 	}
 	select {
-	case x.turn <- struct{}{}:
-		return func() { <-x.turn; leave() }
+	case x.slot <- struct{}{}:
+		return func() { <-x.slot; leave() }
 	case <-ctx.Done():
 		leave()
 		return nil

@@ -34,28 +34,26 @@ func NewWriter(r *router.Router, a *auth.Authorizer, commits *commit.Committer) 
 	return &Writer{Router: r, auth: a, commits: commits, latches: latches{held: map[latchKey]*latch{}}}
 }
 
-// batch is one write request on its way.
-//
-// Invariant: results[i] is written by whoever carries item i at the moment;
-// an item is in one group's part only.
+// batch holds the state of one write request. Invariant: an item is in only one group's part, and only the
+// goroutine that executes that part writes the item's result.
 type batch struct {
 	r       *Writer
 	req     *api.WriteRequest
-	caller  *auth.Principal // the client's; nil: another node's, or none
+	caller  *auth.Principal // nil: a forwarded or internal write
 	view    *placement.View
 	coll    *placement.Collection
 	hooks   hook.Chain // that apply to coll
 	results []api.WriteResult
-	unknown []bool // items of which some attempt may have happened; nil: none
+	unknown []bool // items that an attempt may have applied; nil: none
 	groups  map[uint32]struct{}
 	docs    atomic.Uint64
 	bytes   atomic.Uint64
-	most    atomic.Int64 // groups that one item was about
+	most    atomic.Int64 // the most groups that one item involved
 
-	share memory.Response // of documents returned
+	share memory.Response // memory for returned documents
 }
 
-// InternalWrite is a write of this node's own.
+// InternalWrite is Write for this node itself.
 func (r *Writer) InternalWrite(ctx context.Context, req *api.WriteRequest) (*api.WriteReply, *api.Error) {
 	return r.Write(ctx, nil, req)
 }
@@ -112,9 +110,8 @@ func (r *Writer) Write(ctx context.Context, caller *auth.Principal, req *api.Wri
 	}, nil
 }
 
-// notAttempted marks what comes after a failed item of an ordered write. A
-// refusal that says nothing of earlier attempts does not say either that those
-// stopped at this item.
+// notAttempted marks the items after a failed item of an ordered write. Unless the error is final, an earlier
+// attempt may have passed that item, so unknown outcomes stay unknown.
 func (b *batch) notAttempted(failed int) {
 	c := b.results[failed].Error.Code
 	stopped := router.IsFinal(c) && !c.Unknown()
@@ -129,9 +126,8 @@ func (b *batch) notAttempted(failed int) {
 	}
 }
 
-// resolve takes a view and finds the collection in it: the one that the request
-// names by its number, and no other, in every attempt. With stale partitions it
-// asks the placement leader first.
+// resolve loads a view and finds the collection by its number, so that every attempt writes to the same one.
+// If partitions are stale, it refreshes the view first.
 func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api.Error {
 	p := b.r.Opts.Placement
 	s := router.Subject{Collection: b.req.Collection}
@@ -153,12 +149,11 @@ func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api
 	return nil
 }
 
-// unordered carries all items, one part per group at a time in parallel, until
-// each is done or refused for good.
+// unordered executes the items, one part per group in parallel, and retries until each has a final result.
 func (b *batch) unordered(ctx context.Context, todo []int) {
 	var p router.Backoff
-	for turn := 0; ; turn++ {
-		b.attempt(ctx, todo, turn)
+	for attempt := 0; ; attempt++ {
+		b.attempt(ctx, todo, attempt)
 		todo = b.unfinished(todo)
 		if len(todo) == 0 {
 			return
@@ -166,7 +161,7 @@ func (b *batch) unordered(ctx context.Context, todo []int) {
 		if stale := b.stale(todo); b.req.Direct && len(stale) > 0 {
 			b.r.DelayRejection(ctx, stale)
 		}
-		if b.req.Direct || !p.Wait(ctx, b.r.Opts.Patience) || !b.reroute(ctx, todo) {
+		if b.req.Direct || !p.Wait(ctx, b.r.Opts.RetryTimeout) || !b.reroute(ctx, todo) {
 			b.giveUp(todo)
 			return
 		}
@@ -177,8 +172,7 @@ func (b *batch) unordered(ctx context.Context, todo []int) {
 	}
 }
 
-// ordered carries the items one after the other; those of one group in a row
-// are one part, in which each still waits for the one before.
+// ordered executes the items in order. Consecutive items of one group form one ordered part.
 func (b *batch) ordered(ctx context.Context, todo []int) {
 	for len(todo) > 0 {
 		run := todo[:b.sameGroup(todo)]
@@ -193,7 +187,7 @@ func (b *batch) ordered(ctx context.Context, todo []int) {
 	}
 }
 
-// sameGroup is how many of the first items belong to one group.
+// sameGroup returns the number of leading items that belong to one group.
 func (b *batch) sameGroup(todo []int) int {
 	first := b.owner(todo[0])
 	for n, i := range todo {
@@ -208,11 +202,11 @@ func (b *batch) owner(i int) placement.GroupID {
 	return b.view.Owner(router.PartitionOf(b.view, b.coll, b.req.Items[i].ID))
 }
 
-// attempt routes the items by the present view and carries each group's part.
-func (b *batch) attempt(ctx context.Context, todo []int, turn int) {
+// attempt routes the items by the current view and sends each group's part.
+func (b *batch) attempt(ctx context.Context, todo []int, attempt int) {
 	if len(todo) == 1 || b.sameGroup(todo) == len(todo) {
 		b.touch(b.owner(todo[0]))
-		b.send(ctx, b.owner(todo[0]), todo, turn)
+		b.send(ctx, b.owner(todo[0]), todo, attempt)
 		return
 	}
 	parts := make(map[placement.GroupID][]int)
@@ -225,10 +219,10 @@ func (b *batch) attempt(ctx context.Context, todo []int, turn int) {
 		}
 		parts[g] = append(parts[g], i)
 	}
-	b.r.Parallel(len(order), func(n int) { b.send(ctx, order[n], parts[order[n]], turn) })
+	b.r.Parallel(len(order), func(n int) { b.send(ctx, order[n], parts[order[n]], attempt) })
 }
 
-// touch counts a group for the cost; one group needs no set.
+// touch counts a group for the cost. A single item needs no set.
 func (b *batch) touch(g placement.GroupID) {
 	if b.groups == nil {
 		if len(b.req.Items) == 1 {
@@ -245,15 +239,15 @@ func (b *batch) noteGroups(groups int) {
 	}
 }
 
-// send takes one group's part to its leader: a few items at a time while they
-// want documents back, for those are held until the answer is sent.
-func (b *batch) send(ctx context.Context, id placement.GroupID, items []int, turn int) {
+// send delivers one group's part to its leader. Items that return documents go a few at a time, because the
+// documents stay in memory until the response is sent.
+func (b *batch) send(ctx context.Context, id placement.GroupID, items []int, attempt int) {
 	for len(items) > 0 {
 		some, reserved := b.portion(ctx, items)
 		if len(some) == 0 {
 			return
 		}
-		b.sendPart(ctx, id, some, turn)
+		b.sendPart(ctx, id, some, attempt)
 		if reserved > 0 {
 			spare := reserved
 			for _, i := range some {
@@ -268,17 +262,16 @@ func (b *batch) send(ctx context.Context, id placement.GroupID, items []int, tur
 		items = items[len(some):]
 		if b.req.Ordered && slices.ContainsFunc(some, func(i int) bool { return b.results[i].Error != nil }) {
 			for _, i := range items {
-				b.results[i] = api.WriteResult{Error: &api.Error{Code: api.CodeNotAttempted}} // worded at the end
+				b.results[i] = api.WriteResult{Error: &api.Error{Code: api.CodeNotAttempted}} // notAttempted adds the message
 			}
 			return
 		}
 	}
 }
 
-// portion is how many of the items are carried at once, and how many bytes
-// their documents may have together. Without room for any document the items
-// are carried without: the result still says what was done, and the document
-// can be read. None: they are refused, for their time was up.
+// portion returns the items to send next, and the bytes reserved for their documents. If the budget fits no
+// document, the items run without ReturnDoc; their results still report the write. If the wait for memory
+// times out, it rejects the items and returns none.
 func (b *batch) portion(ctx context.Context, items []int) (some []int, reserved int64) {
 	first := slices.IndexFunc(items, func(i int) bool { return b.returnable(i) > 0 })
 	switch {
@@ -316,7 +309,7 @@ func (b *batch) portion(ctx context.Context, items []int) (some []int, reserved 
 	return some[:fit], reserved
 }
 
-// returnable is how large item i's document is likely to come back.
+// returnable estimates the size of the document that item i returns.
 func (b *batch) returnable(i int) int64 {
 	it := &b.req.Items[i]
 	switch {
@@ -328,8 +321,8 @@ func (b *batch) returnable(i int) int64 {
 	return min(memory.UsualBytes, int64(b.r.Limits(b.view).MaxBytes))
 }
 
-func (b *batch) sendPart(ctx context.Context, id placement.GroupID, items []int, turn int) {
-	group, node := b.r.Locate(b.view, id, turn)
+func (b *batch) sendPart(ctx context.Context, id placement.GroupID, items []int, attempt int) {
+	group, node := b.r.Locate(b.view, id, attempt)
 	switch {
 	case group != nil:
 		b.propose(ctx, group, items)
@@ -354,12 +347,12 @@ func (b *batch) command(i int) fsm.Command {
 	}}
 }
 
-// propose carries items to the group's log, here.
+// propose proposes items at the local leader.
 func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
-	place := b.r.Locality(ctx, b.view)
+	locality := b.r.Locality(ctx, b.view)
 	for _, i := range items {
 		id := b.req.Items[i].ID
-		b.r.Loads.Served(b.view, router.PartitionOf(b.view, b.coll, id), b.coll.ID, id, place, true)
+		b.r.Loads.Served(b.view, router.PartitionOf(b.view, b.coll, id), b.coll.ID, id, locality, true)
 	}
 	set := unique.SetOf(b.coll)
 	if len(items) == 1 {
@@ -373,7 +366,7 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 				continue
 			}
 			for _, later := range items[n+1:] {
-				b.results[later] = api.WriteResult{Error: &api.Error{Code: api.CodeNotAttempted}} // worded at the end
+				b.results[later] = api.WriteResult{Error: &api.Error{Code: api.CodeNotAttempted}} // notAttempted adds the message
 			}
 			return
 		}
@@ -391,7 +384,7 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 	}
 }
 
-// proposeOne carries one item to the group's log, here.
+// proposeOne proposes one item at the local leader.
 func (b *batch) proposeOne(ctx context.Context, g router.Group, i int, set *unique.Set) {
 	if b.needsEvaluation(&b.req.Items[i], set) {
 		b.writeEvaluated(ctx, g, i, set)
@@ -403,13 +396,13 @@ func (b *batch) proposeOne(ctx context.Context, g router.Group, i int, set *uniq
 	b.finish(i, shardgroup.Outcome{Result: result, Err: err})
 }
 
-// returnedAtOnce is how many documents a group is asked to return at once.
+// returnedAtOnce bounds the documents that one request to a group returns.
 const returnedAtOnce = 16
 
-// MaxReturnedBytes bounds the documents returned in one answer.
+// MaxReturnedBytes bounds the documents returned in one response.
 const MaxReturnedBytes = api.MaxFrameBytes - 4<<20
 
-// finish words one item's outcome.
+// finish stores one item's result.
 func (b *batch) finish(i int, o shardgroup.Outcome) {
 	it := &b.req.Items[i]
 	if o.Err != nil {
@@ -429,8 +422,7 @@ func (b *batch) finish(i int, o shardgroup.Outcome) {
 	b.results[i] = res
 }
 
-// forward sends items to the node that leads their group. It is told not to
-// forward again, so a request makes one hop.
+// forward sends items to their group's leader. The request is Direct, so it makes only one hop.
 func (b *batch) forward(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int) {
 	sub := api.WriteRequest{
 		Collection: b.req.Collection, Epoch: uint64(b.view.Epoch), Direct: true, Ordered: b.req.Ordered, Number: b.req.Number,
@@ -448,7 +440,7 @@ func (b *batch) forward(ctx context.Context, id placement.GroupID, node placemen
 		if err = api.Decode(body, &reply); err == nil && len(reply.Results) != len(items) {
 			err = api.Refuse(api.CodeInternal, "node %s answered %s to %d", node, router.Plural(len(reply.Results), "result"), len(items))
 		}
-		if err != nil { // it did answer, so it may have done something
+		if err != nil { // the node responded, so it may have applied the write
 			err = &api.ConnError{Sent: true, Err: err}
 		}
 	}
@@ -467,8 +459,7 @@ func (b *batch) forward(ctx context.Context, id placement.GroupID, node placemen
 		case e.Code == api.CodeNotLeader:
 			b.r.NoteLeader(id, placement.NodeID(e.Leader))
 		case e.Code == api.CodeOutcomeExpired:
-			// The group's clock is ahead of this node's, which the client will
-			// make its next request ID by.
+			// The group's clock is ahead of this node's, from which the client derives its next request ID.
 			b.r.Opts.Clock.Observe(hlc.Timestamp(reply.Now))
 		}
 	}
@@ -477,8 +468,8 @@ func (b *batch) forward(ctx context.Context, id placement.GroupID, node placemen
 	b.noteGroups(int(reply.Cost.Groups))
 }
 
-// unfinished are the items to carry again: those refused for a passing reason,
-// and those whose outcome is unknown, for their request ID makes that safe.
+// unfinished returns the items to retry: those with a transient error or an unknown outcome. The request ID
+// makes the retry safe.
 func (b *batch) unfinished(todo []int) []int {
 	var again []int
 	for _, i := range todo {
@@ -492,7 +483,7 @@ func (b *batch) unfinished(todo []int) []int {
 			}
 			b.unknown[i] = true
 		}
-		// In an ordered part, what follows the one to be carried again.
+		// In an ordered part, the items after a retried item are retried too.
 		follows := e.Code == api.CodeNotAttempted && len(again) > 0
 		if router.IsTransient(e.Code) || e.Code.Unknown() || follows {
 			again = append(again, i)
@@ -503,8 +494,7 @@ func (b *batch) unfinished(todo []int) []int {
 	return again
 }
 
-// markUnknown makes a refusal of item i an unknown outcome if an earlier attempt may
-// have happened and the refusal says nothing about that.
+// markUnknown replaces a non-final error of item i with an unknown outcome if an earlier attempt may have applied it.
 func (b *batch) markUnknown(i int) {
 	if e := b.results[i].Error; b.unknown != nil && b.unknown[i] && !router.IsFinal(e.Code) {
 		b.results[i].Error = api.Refuse(api.CodeOutcomeUnknown,
@@ -512,7 +502,7 @@ func (b *batch) markUnknown(i int) {
 	}
 }
 
-// stale are the partitions of the items that were routed by an old map.
+// stale returns the partitions of the items that failed with a stale epoch.
 func (b *batch) stale(todo []int) (partitions []placement.PartitionID) {
 	for _, i := range todo {
 		if b.results[i].Error.Code == api.CodeStaleEpoch {
@@ -523,8 +513,7 @@ func (b *batch) stale(todo []int) (partitions []placement.PartitionID) {
 	return slices.Compact(partitions)
 }
 
-// reroute takes a newer view before the next attempt, if the last one was
-// refused for an old one. It answers false if the collection is gone.
+// reroute updates the view before the next attempt. It returns false if the collection was dropped.
 func (b *batch) reroute(ctx context.Context, todo []int) bool {
 	if e := b.resolve(ctx, b.stale(todo)); e != nil {
 		if router.IsTransient(e.Code) {
@@ -540,7 +529,7 @@ func (b *batch) reroute(ctx context.Context, todo []int) bool {
 	return true
 }
 
-// giveUp fixes what is said of the items that could not be finished in time.
+// giveUp sets the final errors of the items that did not finish in time.
 func (b *batch) giveUp(todo []int) {
 	for _, i := range todo {
 		b.markUnknown(i)
@@ -555,7 +544,7 @@ func (b *batch) by() audit.By {
 	return b.actor()
 }
 
-// actor returns who writes. A forwarded request names it.
+// actor returns the writer's audit identity. A forwarded request contains it.
 func (b *batch) actor() audit.By {
 	if b.caller == nil {
 		return audit.By(b.req.By)

@@ -14,7 +14,7 @@ func TestRefusalHasTheTime(t *testing.T) {
 	r := c.Nodes["n1"].Router
 	shared := api.Refuse(api.CodeTxnConflict, "a: is held")
 	before := uint64(r.Opts.Clock.Now())
-	if e := Component[*Server](r).refusal(shared); e.Now <= before || e.Code != shared.Code || e.Message != shared.Message || shared.Now != 0 {
+	if e := Component[*Server](r).wireError(shared); e.Now <= before || e.Code != shared.Code || e.Message != shared.Message || shared.Now != 0 {
 		t.Errorf("%+v of %+v", e, shared)
 	}
 }

@@ -15,26 +15,23 @@ import (
 	"github.com/impossibledb/idb/router"
 )
 
-// fastGet is a get on the short way: of the newest version of one document of a
-// group that this node leads. It waits in no goroutine for the confirmation
-// that all reads of its moment share. Then a goroutine for every 32 of them reads
-// their documents from one state of the machine:
+// fastGet is the fast path for reading the newest version of one document at the local leader. Concurrent reads share one
+// leadership confirmation and wait without goroutines. Then one goroutine per 32 reads serves them from one snapshot:
 //
 //	StartWire, StartWire, … → | leadership confirmation | → one snapshot, one write per client
 //
-// Whatever is not as expected on the short way (another leader, a moved
-// partition, a client that does not take its answers) hands the request over to
-// ServeWire, which does it all again and has the words for it.
+// Anything unexpected (a leader change, a moved partition, a slow client) falls back to ServeWire, which
+// repeats the request and reports errors.
 type fastGet struct {
-	r     *Server
-	group router.Group
-	view  *placement.View
-	resp  *wire.Responder
-	start time.Time
-	req   api.GetRequest
-	key   fsm.ReadKey
-	ids   [1]string
-	place uint8 // where it comes from
+	r        *Server
+	group    router.Group
+	view     *placement.View
+	resp     *wire.Responder
+	start    time.Time
+	req      api.GetRequest
+	key      fsm.ReadKey
+	ids      [1]string
+	locality uint8 // of the client
 }
 
 var fastGets = sync.Pool{New: func() any { return new(fastGet) }}
@@ -44,16 +41,14 @@ func (x *fastGet) release() {
 	fastGets.Put(x)
 }
 
-// maxFastGetBytes is the longest get request that is looked at on the goroutine that
-// reads the connection: one ID takes less.
+// maxFastGetBytes bounds the get requests that the connection's reader goroutine decodes. One ID needs less.
 const maxFastGetBytes = 2 << 10
 
-// readsAtOnce is how many reads one goroutine does for those that were
-// confirmed together. With fewer the goroutines cost more than they win on
-// other processors.
+// readsAtOnce is the number of confirmed reads per goroutine. With fewer, goroutines cost more than the
+// parallelism gains.
 const readsAtOnce = 32
 
-// StartWire takes gets that are fit for the short way.
+// StartWire accepts the gets that qualify for the fast path.
 func (r *Server) StartWire(_ context.Context, req *wire.Request, resp *wire.Responder) wire.Start {
 	if req.Kind != api.KindGet || len(req.Body) > maxFastGetBytes {
 		return wire.StartApart
@@ -65,16 +60,16 @@ func (r *Server) StartWire(_ context.Context, req *wire.Request, resp *wire.Resp
 		return wire.StartApart
 	}
 	x.r, x.resp, x.start = r, resp, time.Now()
-	x.place = r.Loads.LocalityOf(x.view, req.Conn)
-	// Once it has joined, x may be answered and released at any time.
-	if !x.group.Join(x, answerFastGets) {
+	x.locality = r.Loads.LocalityOf(x.view, req.Conn)
+	// After Join, x may be served and released at any time.
+	if !x.group.Join(x, serveFastGets) {
 		x.release()
 		return wire.StartApart
 	}
 	return wire.StartTaken
 }
 
-// routeFastGet finds where to read, if x is fit for the short way.
+// routeFastGet finds the replica to read, and reports whether x qualifies for the fast path.
 func (r *Server) routeFastGet(x *fastGet) bool {
 	q := &x.req
 	if len(q.IDs) != 1 || q.AtVersion != 0 || q.AtTime != 0 || q.MaxBytes != 0 {
@@ -85,8 +80,8 @@ func (r *Server) routeFastGet(x *fastGet) bool {
 	return x.group != nil
 }
 
-// replicaOf finds this node's replica of a document. Nil: there is none, or the read needs ServeWire,
-// which words errors and records audited reads.
+// replicaOf returns the local replica of a document. It returns nil if there is none, or if ServeWire must
+// report an error or record an audited read.
 func (r *Server) replicaOf(v *placement.View, collection, id string) (router.Group, fsm.ReadKey) {
 	c, ok := v.Collection(collection)
 	if v.ClusterID == "" || !ok || c.Audit.Audited&api.AuditReads != 0 || router.CheckID(collection, id) != nil {
@@ -100,22 +95,21 @@ func (r *Server) replicaOf(v *placement.View, collection, id string) (router.Gro
 	return group, fsm.ReadKey{Partition: p, Epoch: v.Epoch, Collection: c.ID, ID: id}
 }
 
-// absent says that a read has found no document.
+// absent reports whether a read found no document.
 func absent(err error) bool {
 	var none *fsm.Error
 	return errors.As(err, &none) && none.Code == api.CodeNotFound
 }
 
-// answerFastGets answers the readings of one confirmation, in one goroutine for
-// every 32 reads (readsAtOnce).
-func answerFastGets(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
+// serveFastGets serves the reads of one confirmation, in one goroutine per readsAtOnce.
+func serveFastGets(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 	for part := range slices.Chunk(reads, readsAtOnce) {
 		first := part[0].(*fastGet)
 		first.resp.Spawn(func() { read(part, snapshot, err) })
 	}
 }
 
-// read does readings of one group.
+// read serves reads of one group from one snapshot.
 func read(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 	xs := make([]*fastGet, len(reads))
 	for i, x := range reads {
@@ -127,7 +121,7 @@ func read(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 		}
 		return
 	}
-	// In order, so that one seek helps the next.
+	// Sorted keys make the seeks cheaper.
 	slices.SortFunc(xs, func(a, b *fastGet) int {
 		if a.key.Partition != b.key.Partition {
 			return int(a.key.Partition) - int(b.key.Partition)
@@ -140,8 +134,8 @@ func read(reads []any, snapshot func([]fsm.ReadKey) fsm.Snapshot, err error) {
 	}
 	s := snapshot(keys)
 	var out wire.Replies
-	// Its own error comes again, in words, from those that were not visited. What a
-	// transaction is about to write goes the long way, which asks its home.
+	// If Visit fails, the unvisited reads fall back to ServeWire, which reports the error. So does a document
+	// with an intent, which needs the coordinator partition.
 	_ = s.Visit(0, func(i int, d api.Document, err error) {
 		if !xs[i].reply(&out, d, err) {
 			xs[i].handOver()
@@ -163,8 +157,7 @@ func (x *fastGet) handOver() {
 	resp.Handover()
 }
 
-// reply answers with a document, or that there is none. False: it is another
-// error, or the client is slow.
+// reply sends a document or NotFound. It returns false for other errors and for a slow client.
 func (x *fastGet) reply(out *wire.Replies, d api.Document, err error) bool {
 	reply := api.GetReply{Now: uint64(x.r.Opts.Clock.Now())}
 	reply.Cost = api.Cost{Groups: 1, Keys: 1, WaitMicros: router.Micros(x.start)}
@@ -185,7 +178,7 @@ func (x *fastGet) reply(out *wire.Replies, d api.Document, err error) bool {
 	if !out.Reply(x.resp, &reply) {
 		return false
 	}
-	x.r.Loads.Served(x.view, x.key.Partition, x.key.Collection, x.key.ID, x.place, false)
+	x.r.Loads.Served(x.view, x.key.Partition, x.key.Collection, x.key.ID, x.locality, false)
 	x.release()
 	return true
 }

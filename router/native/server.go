@@ -58,7 +58,7 @@ func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Re
 	send := func(part api.Message) error { return resp.SendMessage(part) }
 	message, err := serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
 	if err != nil {
-		_ = resp.Fail(r.refusal(err)) // a client that is gone needs no response
+		_ = resp.Fail(r.wireError(err)) // a client that is gone needs no response
 		return
 	}
 	_ = resp.ReplyMessage(message)
@@ -70,9 +70,9 @@ func (r *Server) Serve(ctx context.Context, kind api.Kind, body []byte, send rou
 	return serve(ctx, r.peer, kind, body, send)
 }
 
-// refusal adds this node's time to an error. The write that a transaction conflicted with may be newer
-// than the client's clock, and the next attempt has to read after it.
-func (r *Server) refusal(err error) *api.Error {
+// wireError adds this node's time to an error. A conflicting write may be newer than the client's clock, and
+// the next attempt must read after it.
+func (r *Server) wireError(err error) *api.Error {
 	timed := *r.ToError(err, router.Subject{}) // a copy: the error may be shared
 	timed.Now = uint64(r.Opts.Clock.Now())
 	return &timed

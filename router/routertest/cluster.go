@@ -21,9 +21,8 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// FakeCluster is several routers over real machines and a real placement
-// machine, with logs that are function calls: each group has one machine, and
-// a leader that the test chooses.
+// FakeCluster runs several routers on real state machines, with function calls in place of logs. Each group
+// has one machine, and a leader that the test chooses.
 type FakeCluster struct {
 	T       testing.TB
 	Clock   *hlc.Clock
@@ -35,11 +34,11 @@ type FakeCluster struct {
 	Timeout time.Duration // of the requests that the test makes
 
 	Mu        sync.Mutex
-	Down      map[placement.NodeID]bool // guarded by mu
-	lead      placement.NodeID          // guarded by mu; of the placement group
-	AutoDrops bool                      // guarded by mu; drops are carried out, and other changes confirmed, at once
+	Down      map[placement.NodeID]bool // guarded by Mu
+	lead      placement.NodeID          // guarded by Mu; of the placement group
+	AutoDrops bool                      // guarded by Mu; drops finish and other changes are confirmed at once
 	Intercept func(from, to placement.NodeID, kind api.Kind) error
-	Calls     map[api.Kind]int // guarded by mu; between nodes
+	Calls     map[api.Kind]int // guarded by Mu; between nodes
 }
 
 type FakeHost struct {
@@ -57,8 +56,7 @@ func NewFakeCluster(t testing.TB, nodes, shards int) *FakeCluster {
 // FakePartitions is how many partitions a cluster has.
 const FakePartitions = 31
 
-// NewSparseCluster is newTestCluster with gaps in the IDs of its groups: each is
-// so many above the one before it.
+// NewSparseCluster is NewFakeCluster with group IDs that differ by apart.
 func NewSparseCluster(t testing.TB, nodes, shards, apart int) *FakeCluster {
 	t.Helper()
 	return NewSizedCluster(t, nodes, shards, apart, FakePartitions)
@@ -111,7 +109,7 @@ func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level
 		t.Cleanup(n.Places.Close)
 		n.Router = NewFakeNode(router.Options{
 			Self: id, Placement: n.Places, Groups: n, Peers: n, Clock: c.Clock, MaxDocument: 64 << 10,
-			Patience: 2 * time.Second, AttemptTimeout: 500 * time.Millisecond, ScanChunk: 4 << 10, StatusTimeout: 150 * time.Millisecond,
+			RetryTimeout: 2 * time.Second, AttemptTimeout: 500 * time.Millisecond, ScanChunk: 4 << 10, StatusTimeout: 150 * time.Millisecond,
 			Status: func(context.Context) api.NodeStatus {
 				return api.NodeStatus{Node: api.NodeInfo{ID: string(id), Incarnation: "i"}, Ready: true, Groups: n.statuses()}
 			},
@@ -120,7 +118,7 @@ func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level
 	}
 	c.Place(placement.Command{InitCluster: &placement.InitCluster{ClusterID: "test", Members: c.Ids, Nodes: members, Groups: groups, Owners: owners}})
 	for _, g := range groups {
-		core := &FakeGroup{ID: g.ID, Leader: g.Preferred, clock: c.Clock, surveys: map[[16]byte]*coreSurvey{}}
+		core := &FakeGroup{ID: g.ID, Leader: g.Preferred, clock: c.Clock, marks: map[[16]byte]*appliedMark{}}
 		core.unfenced.L = &core.Mu
 		core.memory.Open(3, 0, 0)
 		core.Machine, err = fsm.Open(fsm.Options{Group: g.ID, Engine: engine, OnMark: func(index uint64, k fsm.Mark, pin func() (*fsm.Survey, error)) {
@@ -129,7 +127,7 @@ func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level
 				t.Error(err)
 				return
 			}
-			core.surveys[k.ID] = &coreSurvey{mark: k, index: index, pinned: s} // propose holds mu
+			core.marks[k.ID] = &appliedMark{mark: k, index: index, pinned: s} // Propose holds Mu
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -142,7 +140,7 @@ func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level
 	return c
 }
 
-// Place applies a placement command and carries out drops.
+// Place applies a placement command and finishes drops.
 func (c *FakeCluster) Place(cmd placement.Command) *placement.Result {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
@@ -206,7 +204,7 @@ func (l FakeLog) ReadIndex(context.Context) error {
 	return nil
 }
 
-// Call is a request to another node.
+// Call sends a request to another node.
 func (n *FakeHost) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
 	if len(body) > api.MaxFrameBytes-1<<10 {
 		return nil, api.Refuse(api.CodeFrameTooLarge, "a request of %d bytes to another node", len(body))
@@ -266,7 +264,7 @@ func (n *FakeHost) statuses() (out []api.GroupStatus) {
 	return out
 }
 
-// Requests, as a client makes them.
+// Serve sends a request to a node, as a client does.
 
 func (c *FakeCluster) Serve(node placement.NodeID, kind api.Kind, req api.Message, reply api.Message) error {
 	c.T.Helper()
@@ -292,8 +290,8 @@ func (c *FakeCluster) Serve(node placement.NodeID, kind api.Kind, req api.Messag
 	defer cancel()
 	m, err := c.Nodes[node].Router.Serve(ctx, kind, api.Append(nil, req), func(api.Message) error { return errors.New("not a stream") })
 	if err != nil {
-		var refusal *api.Error
-		if !errors.As(err, &refusal) || refusal.Message == "" {
+		var apiErr *api.Error
+		if !errors.As(err, &apiErr) || apiErr.Message == "" {
 			c.T.Errorf("kind %d: the refusal has no text: %#v", kind, err)
 		}
 		return err
@@ -363,14 +361,14 @@ func (c *FakeCluster) Number(node placement.NodeID, name string, creates bool) (
 	return info.ID, err
 }
 
-// One writes one document and answers its result.
+// One writes one document and returns its result.
 func (c *FakeCluster) One(node placement.NodeID, collection string, item api.WriteItem) api.WriteResult {
 	c.T.Helper()
 	reply, err := c.Write(node, &api.WriteRequest{Collection: collection, Items: []api.WriteItem{item}})
 	if err != nil {
-		var refusal *api.Error
-		errors.As(err, &refusal)
-		return api.WriteResult{Error: refusal}
+		var apiErr *api.Error
+		errors.As(err, &apiErr)
+		return api.WriteResult{Error: apiErr}
 	}
 	return reply.Results[0]
 }
@@ -386,7 +384,7 @@ func (c *FakeCluster) Get(node placement.NodeID, req *api.GetRequest) (*api.GetR
 	return reply, c.Serve(node, api.KindGet, req, reply)
 }
 
-// Scan reads pages until the answer is complete.
+// Scan reads pages until the response is complete.
 func (c *FakeCluster) Scan(node placement.NodeID, req *api.ScanRequest) (docs []api.Document, last *api.ScanPage, err error) {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -408,9 +406,9 @@ func (c *FakeCluster) Scan(node placement.NodeID, req *api.ScanRequest) (docs []
 }
 
 func CodeOf(err error) api.Code {
-	var refusal *api.Error
-	if errors.As(err, &refusal) && refusal != nil {
-		return refusal.Code
+	var apiErr *api.Error
+	if errors.As(err, &apiErr) && apiErr != nil {
+		return apiErr.Code
 	}
 	return api.CodeOK
 }

@@ -24,22 +24,22 @@ type FakeGroup struct {
 	Machine *fsm.Machine
 
 	Mu       sync.Mutex
-	Leader   placement.NodeID // guarded by mu; empty: none
-	Index    uint64           // guarded by mu
-	memory   leader.Memory    // guarded by mu; its fences
-	unfenced sync.Cond        // of mu
-	Fail     []error          // guarded by mu; what the next proposals answer instead
-	Lose     int              // guarded by mu; so many proposals are applied and their answers lost
+	Leader   placement.NodeID // guarded by Mu; empty: none
+	Index    uint64           // guarded by Mu
+	memory   leader.Memory    // guarded by Mu; its fences
+	unfenced sync.Cond        // of Mu
+	Fail     []error          // guarded by Mu; errors for the next proposals
+	Lose     int              // guarded by Mu; number of proposals that are applied but lose their response
 
-	// Look, if set, changes what a node's replica answers to a question for findings.
-	Look    func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error)
-	surveys map[[16]byte]*coreSurvey // guarded by mu
-	clock   *hlc.Clock
+	// Look, if set, changes the findings that a node's replica returns.
+	Look  func(node placement.NodeID, k fsm.Mark, f *fsm.Findings) (*fsm.Findings, error)
+	marks map[[16]byte]*appliedMark // guarded by Mu
+	clock *hlc.Clock
 
-	resolved atomic.Uint64     // of the replicas that do not lead
-	Looks    func(second bool) // called before each look of a query
+	resolved atomic.Uint64     // of the followers
+	Looks    func(second bool) // called before each optimistic read and validation
 
-	// Changes, if set, carries out the questions for changes.
+	// Changes, if set, wraps each read of changes.
 	Changes func(read func() (*fsm.ChangesPage, error)) (*fsm.ChangesPage, error)
 }
 
@@ -93,19 +93,19 @@ func (core *FakeGroup) Propose(self placement.NodeID, cmds ...fsm.Command) ([]fs
 	return results[0], nil
 }
 
-// coreSurvey is a mark that was applied.
-type coreSurvey struct {
+// appliedMark is the state of one consistency check.
+type appliedMark struct {
 	mark   fsm.Mark
 	index  uint64
 	pinned *fsm.Survey // nil once it has run
 	found  []byte
 }
 
-// survey is what the one machine found at a mark.
-func (core *FakeGroup) survey(id [16]byte) (fsm.Mark, *fsm.Findings, error) {
+// findings returns the machine's findings at a mark.
+func (core *FakeGroup) findings(id [16]byte) (fsm.Mark, *fsm.Findings, error) {
 	core.Mu.Lock()
 	defer core.Mu.Unlock()
-	s := core.surveys[id]
+	s := core.marks[id]
 	if s == nil {
 		return fsm.Mark{}, nil, shardgroup.ErrNoSurvey
 	}
@@ -164,11 +164,11 @@ func (g FakeReplica) confirm() error {
 	return nil
 }
 
-func (g FakeReplica) Join(read any, answer shardgroup.Joined) bool {
+func (g FakeReplica) Join(read any, serve shardgroup.Joined) bool {
 	if g.confirm() != nil {
 		return false
 	}
-	answer([]any{read}, g.Core.Machine.TryRead, nil)
+	serve([]any{read}, g.Core.Machine.TryRead, nil)
 	return true
 }
 
@@ -179,13 +179,13 @@ func (g FakeReplica) Snapshot(ctx context.Context, at hlc.Timestamp, f fsm.Footp
 func (g FakeReplica) BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(context.Context) (fsm.Snapshot, error) {
 	err := g.confirm()
 	if err == nil && at != 0 {
-		g.Core.clock.Observe(at) // what is written from now on is later
+		g.Core.clock.Observe(at) // later writes get later timestamps
 	}
 	return func(ctx context.Context) (fsm.Snapshot, error) {
 		if err != nil {
 			return nil, err
 		}
-		for len(g.Core.Machine.Intents(&f)) > 0 { // they are resolved soon after a commit is answered
+		for len(g.Core.Machine.Intents(&f)) > 0 { // they are resolved soon after the commit returns
 			if !router.Pause(ctx, time.Millisecond) {
 				return nil, shardgroup.ErrTimeout
 			}
@@ -222,11 +222,11 @@ func (g FakeReplica) Verify(_ context.Context, parts []fsm.PartitionPart, epoch 
 	return g.Core.Machine.Verify(parts, epoch)
 }
 
-func (g FakeReplica) Decision(_ context.Context, home placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
+func (g FakeReplica) Decision(_ context.Context, coordinator placement.PartitionID, epoch placement.Epoch, id txn.ID) (txn.Answer, error) {
 	if err := g.confirm(); err != nil {
 		return txn.Answer{}, err
 	}
-	return g.Core.Machine.Decision(home, epoch, id)
+	return g.Core.Machine.Decision(coordinator, epoch, id)
 }
 
 func (g FakeReplica) Transactions() router.Transactions {
@@ -291,8 +291,7 @@ func (g FakeReplica) ProposeTxn(ctx context.Context, c fsm.Command, _ hlc.Timest
 	return g.Propose(ctx, c)
 }
 
-// StartTxn tells the outcome before it returns, as a group does that refuses a
-// command at once.
+// StartTxn calls done before it returns, like a group that rejects a command at once.
 func (g FakeReplica) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 	done(g.Propose(context.Background(), c))
 	return true
@@ -322,11 +321,11 @@ func (g FakeReplica) Mark(_ context.Context, k fsm.Mark) (uint64, error) {
 	}
 	g.Core.Mu.Lock()
 	defer g.Core.Mu.Unlock()
-	return g.Core.surveys[k.ID].index, nil
+	return g.Core.marks[k.ID].index, nil
 }
 
 func (g FakeReplica) Findings(_ context.Context, id [16]byte, index uint64) (*fsm.Findings, error) {
-	k, f, err := g.Core.survey(id)
+	k, f, err := g.Core.findings(id)
 	if err == nil && f.Index != index {
 		return nil, fmt.Errorf("a question for index %d, the mark is at %d", index, f.Index)
 	}
@@ -347,6 +346,8 @@ func (g FakeReplica) ResolvedNow(context.Context) (shardgroup.Resolved, error) {
 	return shardgroup.Resolved{Time: g.Core.clock.Now()}, g.confirm()
 }
 
-func (g FakeReplica) NoteResolved(said shardgroup.Resolved) { g.Core.resolved.Store(uint64(said.Time)) }
+func (g FakeReplica) NoteResolved(resolved shardgroup.Resolved) {
+	g.Core.resolved.Store(uint64(resolved.Time))
+}
 
 func (g FakeReplica) Resolved() hlc.Timestamp { return hlc.Timestamp(g.Core.resolved.Load()) }

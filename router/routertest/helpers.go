@@ -37,7 +37,7 @@ func (c *FakeCluster) Follow(req api.ChangesRequest) (docs []api.Document, last 
 		if req.From = page.Until; !page.More {
 			return docs, last, nil
 		}
-		req.To = page.To // until then, not for ever
+		req.To = page.To // fix the end, so that the loop terminates
 	}
 }
 
@@ -47,7 +47,7 @@ func (c *FakeCluster) Check(node placement.NodeID, req api.CheckRequest) (*api.C
 	return reply, c.Serve(node, api.KindCheck, &req, reply)
 }
 
-// Find reads pages until the answer is complete.
+// Find reads pages until the response is complete.
 func (c *FakeCluster) Find(ctx context.Context, node placement.NodeID, req *api.FindRequest) (docs []api.Document, last *api.FindPage, err error) {
 	c.T.Helper()
 	add := func(m api.Message) {
@@ -119,8 +119,7 @@ func (c *FakeCluster) CreateIndex(t testing.TB, collection string, spec api.Inde
 	c.ReconcileIndexes(t)
 }
 
-// ReconcileIndexes tells the groups of the catalog's indexes, and the catalog what they have
-// built, until there is nothing to tell.
+// ReconcileIndexes exchanges index definitions and build results between catalog and groups until they agree.
 func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 	t.Helper()
 	for again := true; again; {
@@ -159,7 +158,7 @@ func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 	}
 }
 
-// By makes a specification of fields; those with a "-" go down.
+// By returns an index specification. A "-" prefix makes a field descending.
 func By(fields ...string) (s api.IndexSpec) {
 	for _, f := range fields {
 		path, down := strings.CutPrefix(f, "-")
@@ -175,12 +174,12 @@ func (c *FakeCluster) All(t testing.TB, q *api.FindRequest) (ids []string, count
 	return ids, count, uses
 }
 
-// Read also answers all that a query tells, as text.
+// Read is All that also returns the full result as text.
 func (c *FakeCluster) Read(t testing.TB, q *api.FindRequest) (ids []string, count uint64, uses []api.IndexUse, text string) {
 	t.Helper()
-	ask := *q
+	request := *q
 	for answers := 0; ; answers++ {
-		docs, last, err := c.Find(t.Context(), c.Ids[answers%len(c.Ids)], &ask)
+		docs, last, err := c.Find(t.Context(), c.Ids[answers%len(c.Ids)], &request)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,8 +194,8 @@ func (c *FakeCluster) Read(t testing.TB, q *api.FindRequest) (ids []string, coun
 		if len(last.Cursor) == 0 || q.Limit > 0 && uint64(len(ids)) >= q.Limit {
 			return ids, count, uses, text
 		}
-		if ask.Cursor = last.Cursor; q.Limit > 0 {
-			ask.Limit = q.Limit - uint64(len(ids))
+		if request.Cursor = last.Cursor; q.Limit > 0 {
+			request.Limit = q.Limit - uint64(len(ids))
 		}
 		if answers > 1000 {
 			t.Fatal("the query does not end")
@@ -204,7 +203,7 @@ func (c *FakeCluster) Read(t testing.TB, q *api.FindRequest) (ids []string, coun
 	}
 }
 
-// InOrder are the elements of an array, for which no order is promised.
+// InOrder returns the elements of an unordered array as sorted text.
 func InOrder(values doc.Raw) string {
 	var all []string
 	for it := values.Iter(); it.Next(); {
@@ -214,7 +213,7 @@ func InOrder(values doc.Raw) string {
 	return strings.Join(all, "\n")
 }
 
-// Forget collects all of a collection's history that may go.
+// Forget garbage-collects all of a collection's unprotected history.
 func (c *FakeCluster) Forget(id placement.CollectionID) {
 	c.T.Helper()
 	for _, core := range c.Groups {
@@ -238,7 +237,7 @@ func (c *FakeCluster) Forget(id placement.CollectionID) {
 	}
 }
 
-// Leases counts the history leases of all groups, those included that have ended.
+// Leases counts the live and the ended history leases of all groups.
 func (c *FakeCluster) Leases() (live, ended int) {
 	for _, core := range c.Groups {
 		for _, l := range core.Machine.Leases() {
@@ -252,7 +251,7 @@ func (c *FakeCluster) Leases() (live, ended int) {
 	return live, ended
 }
 
-// Short makes a collection with a retention, and documents in every group.
+// Short creates a collection with a retention period, and documents in every group.
 func (c *FakeCluster) Short(name string, seconds uint64) (id placement.CollectionID, ids []string) {
 	c.T.Helper()
 	var info api.CollectionInfo
@@ -325,36 +324,36 @@ func IdsOf(docs []api.Document) []string {
 	return ids
 }
 
-// deaf is a way to the placement group that is shut until it is opened.
-type deaf struct {
+// lossyPeers drops the responses of the placement group unless Hears is set.
+type lossyPeers struct {
 	placement.Peers
 	Hears atomic.Bool
 }
 
-func (d *deaf) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
+func (d *lossyPeers) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
 	b, err := d.Peers.Call(ctx, to, kind, body)
-	if !d.Hears.Load() { // what is on its way is lost too
+	if !d.Hears.Load() { // responses in flight are lost too
 		return nil, fmt.Errorf("lost")
 	}
 	return b, err
 }
 
-// Late knows the catalog as it is now, until it hears again.
-func (c *FakeCluster) Late(t *testing.T) (*placement.Service, *deaf) {
+// Late returns a placement service whose catalog is frozen until Hears is set.
+func (c *FakeCluster) Late(t *testing.T) (*placement.Service, *lossyPeers) {
 	t.Helper()
-	way := &deaf{Peers: c.Nodes["n3"]}
-	way.Hears.Store(true)
-	late := placement.NewService(placement.Options{Self: "n3", Peers: way, AttemptTimeout: 200 * time.Millisecond})
+	peers := &lossyPeers{Peers: c.Nodes["n3"]}
+	peers.Hears.Store(true)
+	late := placement.NewService(placement.Options{Self: "n3", Peers: peers, AttemptTimeout: 200 * time.Millisecond})
 	t.Cleanup(late.Close)
 	late.StartFollower([]placement.NodeID{"n1"})
 	if _, err := late.Refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	way.Hears.Store(false)
-	return late, way
+	peers.Hears.Store(false)
+	return late, peers
 }
 
-// GoBy has n3 route by what a service knows.
+// GoBy makes n3 route by the view of s.
 func (c *FakeCluster) GoBy(s *placement.Service) {
 	n := c.Nodes["n3"]
 	o := n.Router.Opts
@@ -362,14 +361,14 @@ func (c *FakeCluster) GoBy(s *placement.Service) {
 	n.Router = NewFakeNode(o)
 }
 
-// CreateUnique creates a unique index, and builds it as the nodes do; it says why it failed.
+// CreateUnique creates and builds a unique index. The result reports a failed build.
 func (c *FakeCluster) CreateUnique(t testing.TB, collection string, spec api.IndexSpec) (x *placement.Index) {
 	t.Helper()
 	spec.Unique = true
 	return c.CreateByValue(t, collection, spec)
 }
 
-// CreateByValue is createUnique for a unique or a global index.
+// CreateByValue creates and builds a unique or a global index.
 func (c *FakeCluster) CreateByValue(t testing.TB, collection string, spec api.IndexSpec) (x *placement.Index) {
 	t.Helper()
 	c.CreateIndex(t, collection, spec)
@@ -391,7 +390,7 @@ func (c *FakeCluster) CreateByValue(t testing.TB, collection string, spec api.In
 	return nil
 }
 
-// Held compares a unique index's entries with what the documents hold, and says how many there are.
+// Held checks a unique index's entries against the documents, and returns their number.
 func (c *FakeCluster) Held(t testing.TB, collection string, x *placement.Index) int {
 	t.Helper()
 	coll, _ := c.Places.View().Collection(collection)

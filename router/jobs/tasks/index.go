@@ -261,7 +261,7 @@ func (b *uniqueBuild) claim(ctx context.Context, set *unique.Set, docs []claimed
 		if twice != nil && t.Verify(ctx) == nil { // they are as they were read
 			return fmt.Sprintf("%s is held by %s and by %s", set.Text(value.Constraint, twice.body), router.ShowID(other), router.ShowID(twice.id)), nil
 		}
-		if !p.Wait(ctx, b.r.Opts.Patience) {
+		if !p.Wait(ctx, b.r.Opts.RetryTimeout) {
 			return "", cmp.Or(ctx.Err(), errBusyDocuments) // the step is repeated
 		}
 		if all, err = b.again(ctx, set, all); err != nil {

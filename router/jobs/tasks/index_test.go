@@ -348,7 +348,7 @@ func TestBuildGivesUpLoudly(t *testing.T) {
 	coll, _ := c.Places.View().Collection("items")
 	x := &coll.Indexes[0]
 	r, group := c.Nodes["n1"].Router, c.Places.View().Groups[0].ID
-	r.Opts.Patience = time.Nanosecond
+	r.Opts.RetryTimeout = time.Nanosecond
 	g, _ := r.Opts.Groups.Group(group)
 	b := &uniqueBuild{r: Component[*Tasks](r), g: g, group: group, c: coll, x: x}
 	set := unique.SetOf(&placement.Collection{ID: coll.ID, Name: coll.Name, Indexes: []placement.Index{*x}})

@@ -12,9 +12,9 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// resolved is a timestamp up to which this node's replicas of some groups are whole.
-// Groups without a replica here do not count: their leaders serve any timestamp. False:
-// it is older than the bound, or there is no replica here.
+// resolved returns a timestamp up to which the local replicas of the groups are complete. Groups without a
+// local replica are ignored: their leaders serve any timestamp. It returns false if the timestamp is older
+// than bound, or if there is no local replica.
 func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []placement.GroupID, now hlc.Timestamp, bound time.Duration) (hlc.Timestamp, bool) {
 	times := make([]hlc.Timestamp, len(groups))
 	r.Parallel(len(groups), func(i int) {
@@ -23,8 +23,8 @@ func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []pla
 			times[i] = now
 			return
 		}
-		// The leader is asked before the bound has passed. So the answer is mostly
-		// applied here when it is needed, and queries go on without a leader for a while.
+		// Refresh at half the bound. The replica has then usually caught up in time, and queries survive a
+		// short period without a leader.
 		if times[i] = g.Resolved(); times[i].Add(bound/2) < now {
 			r.refreshResolved(ctx, v, groups[i], g)
 			times[i] = g.Resolved()
@@ -37,8 +37,7 @@ func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []pla
 	return at, at != now && at.Add(bound) >= now
 }
 
-// resolvedWait bounds the wait for a leader's answer: a strict read need not wait longer
-// than for a leader, and a stale one not at all.
+// resolvedWait bounds the wait for the leader's resolved timestamp: a stale read must not wait longer than a strict one.
 const resolvedWait = time.Second
 
 // resolvedTime is the response to KindGroupResolved.
@@ -55,7 +54,7 @@ func serveResolved(ctx context.Context, g router.Group, _ *router.GroupOnly) (*r
 	return (*resolvedTime)(&t), err
 }
 
-// refreshResolved asks a group's leader once for its resolved timestamp, and passes it to this node's replica.
+// refreshResolved fetches a group's resolved timestamp from its leader, once, for the local replica.
 func (r *Executor) refreshResolved(ctx context.Context, v *placement.View, id placement.GroupID, replica router.Group) {
 	ctx, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(resolvedWait, 3))
 	defer cancel()

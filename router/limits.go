@@ -9,16 +9,16 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// machineError words what a machine refused; nil if it was not a machine.
+// machineError converts an error of the state machine. It returns nil for other errors.
 func (r *Router) machineError(err error, s Subject) *api.Error {
-	var refusal *fsm.Error
-	if !errors.As(err, &refusal) {
+	var apiErr *fsm.Error
+	if !errors.As(err, &apiErr) {
 		return nil
 	}
-	return r.Describe(&api.Error{Code: refusal.Code, Version: refusal.Version, Epoch: uint64(refusal.Epoch)}, s, "")
+	return r.Describe(&api.Error{Code: apiErr.Code, Version: apiErr.Version, Epoch: uint64(apiErr.Epoch)}, s, "")
 }
 
-// Limits bound the documents that writes make at a view's cluster level.
+// Limits returns the document limits at a view's cluster level.
 func (r *Router) Limits(v *placement.View) doc.Limits {
 	form := v.Level.Form()
 	lim := doc.Limits{MaxBytes: r.Opts.MaxDocument, MaxDepth: form.MaxDepth(), Form: form}
@@ -28,5 +28,5 @@ func (r *Router) Limits(v *placement.View) doc.Limits {
 	return lim
 }
 
-// MaxDocument is how large a document may be now.
+// MaxDocument returns the current maximum document size in bytes.
 func (r *Router) MaxDocument() int64 { return int64(r.Limits(r.Opts.Placement.View()).MaxBytes) }

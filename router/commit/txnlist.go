@@ -18,17 +18,16 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Looking at transactions, and aborting one that is in the way. Every group's
-// leader is asked for what it knows; what they say is put together by ID.
+// This file lists and aborts transactions. The gateway queries every group's leader and merges the results by ID.
 
 const (
-	// listedParts bounds the parts of each transaction where all are listed.
+	// listedParts bounds the parts per transaction in a list of all transactions.
 	listedParts = 64
-	// lookPatience is how long a group may take to have a leader that answers.
-	lookPatience = 2 * time.Second
+	// listTimeout is how long a listing waits for a group's leader.
+	listTimeout = 2 * time.Second
 )
 
-// txnTable puts together what is said of transactions.
+// txnTable merges the reports about transactions.
 type txnTable struct {
 	by     map[api.RequestID]*txnEntry
 	waits  []api.TxnWait
@@ -39,19 +38,19 @@ type txnTable struct {
 type txnEntry struct {
 	api.TxnInfo
 	parts    map[uint32]*api.TxnPart
-	unlisted uint32 // parts that a group has counted and not listed
-	recorded uint32 // participants by home's record of the commit, home included
+	unlisted uint32 // parts that a group counted but did not list
+	recorded uint32 // participants in the commit record, coordinator partition included
 }
 
 func newTxnTable(filter *api.TxnListRequest) *txnTable {
 	return &txnTable{by: map[api.RequestID]*txnEntry{}, filter: filter}
 }
 
-// one says that one transaction was asked for.
-func one(q *api.TxnListRequest) bool { return len(q.Random) > 0 }
+// selectsOne reports whether the request is for a single transaction.
+func selectsOne(q *api.TxnListRequest) bool { return len(q.Random) > 0 }
 
 func (t *txnTable) wants(id txn.ID) bool {
-	return !one(t.filter) || id.Time == t.filter.Time && bytes.HasPrefix(id.Random[:], t.filter.Random)
+	return !selectsOne(t.filter) || id.Time == t.filter.Time && bytes.HasPrefix(id.Random[:], t.filter.Random)
 }
 
 func (t *txnTable) entry(id api.RequestID) *txnEntry {
@@ -63,7 +62,7 @@ func (t *txnTable) entry(id api.RequestID) *txnEntry {
 	return e
 }
 
-// rank orders states by how much they say.
+// rank orders states from the least to the most conclusive.
 func rank(s api.TxnState) int {
 	return slices.Index([]api.TxnState{api.TxnUnknown, api.TxnResolved, api.TxnOpen, api.TxnPrepared, api.TxnExpired, api.TxnAborted, api.TxnCommitted}, s)
 }
@@ -77,7 +76,7 @@ func (e *txnEntry) know(s api.TxnState, at uint64) {
 	}
 }
 
-// add adds a part, or to one.
+// add adds a part, or merges it with the part of the same partition.
 func (e *txnEntry) add(p api.TxnPart) {
 	e.Reads += p.Reads
 	e.Writes += p.Writes
@@ -96,7 +95,7 @@ func (e *txnEntry) add(p api.TxnPart) {
 	have.Documents = append(have.Documents, p.Documents...)
 }
 
-// merge takes another group's list.
+// merge adds another group's list.
 func (t *txnTable) merge(l *api.TxnList) {
 	t.waits = append(t.waits, l.Waits...)
 	t.left += l.LeftOut
@@ -127,11 +126,11 @@ func (t *txnTable) merge(l *api.TxnList) {
 	}
 }
 
-// list is the whole of it, bounded.
+// list returns the merged result, truncated to the protocol's limits.
 func (t *txnTable) list() *api.TxnList {
 	out := &api.TxnList{LeftOut: t.left, Waits: t.waits}
 	most := listedParts
-	if one(t.filter) {
+	if selectsOne(t.filter) {
 		most = api.MaxListedParts
 	}
 	for _, e := range t.by {
@@ -157,30 +156,29 @@ func (t *txnTable) list() *api.TxnList {
 	return out
 }
 
-// txnLook is a look at what one group's leader knows of transactions.
-type txnLook struct {
+// txnListing collects the transactions of one group's leader.
+type txnListing struct {
 	*txnTable
 	group     uint32
 	m         router.Transactions
 	names     map[placement.CollectionID]string
-	documents int // that may still be listed; 0 unless one transaction was asked for
+	documents int // remaining limit; 0 unless a single transaction is selected
 }
 
-// listHere is what one group's leader knows. It is a look, not a read: nothing
-// is confirmed.
-func (r *Committer) listHere(q *txnRead, g router.Group) (*api.TxnList, error) {
-	l := txnLook{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
+// listLocal lists the transactions of a local leader, without confirming leadership.
+func (r *Committer) listLocal(q *txnRead, g router.Group) (*api.TxnList, error) {
+	l := txnListing{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
 	for _, c := range r.Opts.Placement.View().Collections {
 		l.names[c.ID] = c.Name
 	}
-	if one(&q.list) {
+	if selectsOne(&q.list) {
 		l.documents = api.MaxListedDocs
 	}
 	l.prepared()
 	l.committed()
 	l.locked()
 	l.waiting()
-	if one(&q.list) {
+	if selectsOne(&q.list) {
 		if err := l.ended(); err != nil {
 			return nil, err
 		}
@@ -191,15 +189,15 @@ func (r *Committer) listHere(q *txnRead, g router.Group) (*api.TxnList, error) {
 	return l.list(), nil
 }
 
-func (l *txnLook) name(c placement.CollectionID) string {
+func (l *txnListing) name(c placement.CollectionID) string {
 	if n, ok := l.names[c]; ok {
 		return n
 	}
 	return fmt.Sprintf("collection %d", c)
 }
 
-// prepared are those that hold something until they are decided.
-func (l *txnLook) prepared() {
+// prepared adds the transactions that hold intents or read locks until they are decided.
+func (l *txnListing) prepared() {
 	for _, h := range l.m.Holders() {
 		if !l.wants(h.ID) {
 			continue
@@ -225,8 +223,8 @@ func (l *txnLook) prepared() {
 	}
 }
 
-// committed are those of which somebody does not know it yet.
-func (l *txnLook) committed() {
+// committed adds the committed transactions with participants that are not resolved yet.
+func (l *txnListing) committed() {
 	for _, u := range l.m.Unfinished(hlc.Max) {
 		if !l.wants(u.ID) {
 			continue
@@ -236,16 +234,16 @@ func (l *txnLook) committed() {
 		e.Home = uint32(u.Home)
 		e.recorded = uint32(len(u.Record.Participants)) + 1
 		e.add(api.TxnPart{Group: l.group, Partition: uint32(u.Home), State: api.TxnCommitted, Time: uint64(u.Record.At)})
-		if one(l.filter) {
-			for _, p := range u.Record.Participants { // what they say themselves says more
+		if selectsOne(l.filter) {
+			for _, p := range u.Record.Participants { // their own reports take precedence
 				e.add(api.TxnPart{Partition: uint32(p)})
 			}
 		}
 	}
 }
 
-// locked are those that have locked documents up front.
-func (l *txnLook) locked() {
+// locked adds the transactions that hold pessimistic locks.
+func (l *txnListing) locked() {
 	for _, f := range l.m.FrontLocks() {
 		if !l.wants(f.ID) {
 			continue
@@ -263,8 +261,8 @@ func (l *txnLook) locked() {
 	}
 }
 
-// waiting are those that wait for others, and those that they wait for.
-func (l *txnLook) waiting() {
+// waiting adds the waiting transactions and their blockers.
+func (l *txnListing) waiting() {
 	waits := l.m.Waits()
 	for i := range waits {
 		w := &waits[i]
@@ -288,8 +286,8 @@ func (l *txnLook) waiting() {
 	}
 }
 
-// ended is how the one transaction has ended here, as far as the group remembers.
-func (l *txnLook) ended() error {
+// ended adds the outcome of the selected transaction, if the group still has it.
+func (l *txnListing) ended() error {
 	traces, err := l.m.TxnTraces(l.filter.Time, l.filter.Random)
 	for _, x := range traces {
 		e := l.entry(api.RequestID(x.ID))
@@ -314,24 +312,23 @@ var waitWhat = [...]uint8{
 	shardgroup.WaitDecide: api.WaitDecide, shardgroup.WaitCommit: api.WaitCommit,
 }
 
-// ListTxns serves KindTxnList. It answers also while groups have no leader,
-// and says which.
+// ListTxns serves KindTxnList. Groups without a leader are reported as missing.
 func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api.TxnList, *api.Error) {
 	v, e := r.ReadyView()
 	if e != nil {
 		return nil, e
 	}
-	if req.Time != 0 || one(req) {
+	if req.Time != 0 || selectsOne(req) {
 		if err := api.CheckIDPrefix(req.Time, req.Random); err != nil {
 			return nil, r.ToError(err, router.Subject{})
 		}
 	}
-	looking, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(lookPatience, 3))
+	listCtx, cancel := context.WithTimeout(ctx, r.Opts.RoundTrip.Extend(listTimeout, 3))
 	defer cancel()
 	lists := make([]*txnReadResponse, len(v.Groups))
 	missing := make([]*api.Error, len(v.Groups))
 	r.Parallel(len(v.Groups), func(i int) {
-		lists[i], missing[i] = r.txnReadCall.Do(looking, v, router.Subject{}, &txnRead{what: readList, group: v.Groups[i].ID, epoch: v.Epoch, list: *req})
+		lists[i], missing[i] = r.txnReadCall.Do(listCtx, v, router.Subject{}, &txnRead{what: readList, group: v.Groups[i].ID, epoch: v.Epoch, list: *req})
 	})
 	t := newTxnTable(req)
 	for i := range lists {
@@ -351,13 +348,13 @@ func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api
 			x.HomeGroup = uint32(v.Owner(placement.PartitionID(x.Home)))
 		}
 		for j := range x.Parts {
-			if p := &x.Parts[j]; p.Group == 0 { // named by home only
+			if p := &x.Parts[j]; p.Group == 0 { // known only from the commit record
 				p.Group = uint32(v.Owner(placement.PartitionID(p.Partition)))
 			}
 		}
-		// Of one transaction home itself is asked: participants know less.
-		if one(req) && x.Home != api.NoPartition && x.State != api.TxnCommitted && x.State != api.TxnAborted {
-			a, err := r.Decision(looking, placement.PartitionID(x.Home), txn.ID(x.ID))
+		// For a single transaction, query the coordinator partition: participants may lag.
+		if selectsOne(req) && x.Home != api.NoPartition && x.State != api.TxnCommitted && x.State != api.TxnAborted {
+			a, err := r.Decision(listCtx, placement.PartitionID(x.Home), txn.ID(x.ID))
 			if s, decided := decidedState(a); err == nil && decided {
 				x.State, x.Time = s, uint64(a.At)
 			}
@@ -367,7 +364,7 @@ func (r *Committer) ListTxns(ctx context.Context, req *api.TxnListRequest) (*api
 	return all, nil
 }
 
-// decidedState is home's decision in the protocol's words.
+// decidedState converts a decision to the protocol's state.
 func decidedState(a txn.Answer) (api.TxnState, bool) {
 	switch a.State {
 	case txn.Committed:
@@ -380,9 +377,8 @@ func decidedState(a txn.Answer) (api.TxnState, bool) {
 	return api.TxnUnknown, false
 }
 
-// AbortTxn serves KindTxnAbort: home aborts the transaction if it is undecided,
-// and wherever it is known to hold something it is told what home has said.
-// Where nobody answers, the leaders find out by themselves.
+// AbortTxn serves KindTxnAbort. The coordinator partition aborts the transaction if it is undecided, and the
+// known participants receive the outcome. Unreachable leaders resolve it themselves later.
 func (r *Committer) AbortTxn(ctx context.Context, req *api.TxnAbortRequest) (*api.TxnAbortReply, *api.Error) {
 	if err := api.CheckIDPrefix(req.Time, req.Random); err != nil {
 		return nil, r.ToError(err, router.Subject{})
@@ -424,8 +420,7 @@ func (r *Committer) AbortTxn(ctx context.Context, req *api.TxnAbortRequest) (*ap
 	return reply, nil
 }
 
-// resolveParts tells those that hold something what home has decided, and
-// counts who has confirmed it.
+// resolveParts sends the outcome to the prepared participants and counts their acknowledgments.
 func (r *Committer) resolveParts(ctx context.Context, x *api.TxnInfo, a *txn.Answer) (n uint32) {
 	held := slices.DeleteFunc(slices.Clone(x.Parts), func(p api.TxnPart) bool { return p.State != api.TxnPrepared || p.Partition == x.Home })
 	done := make([]bool, len(held))
@@ -442,8 +437,7 @@ func (r *Committer) resolveParts(ctx context.Context, x *api.TxnInfo, a *txn.Ans
 	return n
 }
 
-// unlockParts lets go of what was locked up front, in every group that has
-// said so, and counts what is no longer locked.
+// unlockParts releases the pessimistic locks in every group that reported some, and counts them.
 func (r *Committer) unlockParts(ctx context.Context, x *api.TxnInfo) (n uint32) {
 	groups := map[uint32]*api.UnlockRequest{}
 	locks := map[uint32]uint32{}
@@ -451,7 +445,7 @@ func (r *Committer) unlockParts(ctx context.Context, x *api.TxnInfo) (n uint32) 
 		p := &x.Parts[i]
 		locks[p.Group] += p.Locks
 		for j := range p.Documents {
-			if d := &p.Documents[j]; d.How == api.HoldFront && groups[p.Group] == nil { // one names the group
+			if d := &p.Documents[j]; d.How == api.HoldFront && groups[p.Group] == nil { // one document identifies the group
 				groups[p.Group] = &api.UnlockRequest{ID: x.ID, Direct: true, Collections: []api.TxnCollection{{Name: d.Collection, Reads: []api.TxnRead{{ID: d.ID}}}}}
 			}
 		}

@@ -11,21 +11,19 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
-// A role can have rights on the documents whose IDs begin with a prefix. Requests for single documents
-// are refused if one has another ID. Requests for all that match are asked for those with the prefix
-// only, so that others do not exist for the caller.
+// A role can have permissions on the documents whose IDs begin with a prefix. A request by ID is denied if an
+// ID is outside the prefixes. A query is narrowed to the prefixes, so that other documents are invisible.
 
-// confine has a request reach no document beyond the prefixes that its caller has a right on, or
-// refuses it.
-func confine(req api.Message, n need, prefixes []string) *api.Error {
+// confine restricts a request to the caller's prefixes, or denies it.
+func confine(req api.Message, n requirement, prefixes []string) *api.Error {
 	within := func(id string) *api.Error {
 		if BeginsWithOne(id, prefixes) {
 			return nil
 		}
 		return api.Refuse(api.CodeNotAllowed, "permission denied: the %s permission on %s covers only IDs that begin with %s (extend it with idb role grant)", n.rights, n.on, strings.Join(prefixes, " or "))
 	}
-	// narrow makes a query's prefix the one that the caller may read of it. If there are several, it
-	// answers them, and they are left to whoever reads.
+	// narrow reduces a query's prefix to its readable part. If there are several parts, it returns them, and
+	// the executor applies them.
 	narrow := func(prefix *string) (several []string, e *api.Error) {
 		some := overlap(*prefix, prefixes)
 		switch len(some) {
@@ -64,19 +62,19 @@ func confine(req api.Message, n need, prefixes []string) *api.Error {
 		return within(q.ID)
 	case *api.LockRequest:
 		return within(q.Document)
-	case *api.ScanRequest: // scanFor reads several
+	case *api.ScanRequest: // the executor scans several prefixes
 		_, e := narrow(&q.Prefix)
 		return e
-	case *api.CountRequest: // and countFor
+	case *api.CountRequest: // the executor counts several prefixes
 		_, e := narrow(&q.Prefix)
 		return e
 	case *api.FindRequest:
-		if p := filtered(q, prefixes); strings.HasPrefix(p, q.Prefix) {
+		if p := filterPrefix(q, prefixes); strings.HasPrefix(p, q.Prefix) {
 			q.Prefix = p
 		}
 		several, e := narrow(&q.Prefix)
 		if several != nil {
-			q.Prefix, q.Filter = common(several), OnlyIDs(q.Filter, several)
+			q.Prefix, q.Filter = commonPrefix(several), OnlyIDs(q.Filter, several)
 		}
 		return e
 	case *api.CommitRequest:
@@ -110,34 +108,34 @@ func confine(req api.Message, n need, prefixes []string) *api.Error {
 			}
 		}
 		return nil
-	case *api.WatchRequest: // watchFor leaves out what is beyond
+	case *api.WatchRequest: // the feed omits other documents
 		if q.Collection != "" {
 			return nil
 		}
 	case *api.IndexesRequest:
-		q.Progress = false // which counts all documents
+		q.Progress = false // progress counts all documents
 		return nil
 	case *api.AlterRequest:
-		if n.rights == api.RightWrite { // a first write, which comes next
+		if n.rights == api.RightWrite { // the first write follows
 			return nil
 		}
-	case *api.ChangesRequest, // and changesFor
-		*api.EvaluateRequest,         // it tells nothing of documents
-		*api.CreateCollectionRequest: // a first write, which comes next
+	case *api.ChangesRequest, // the feed omits other documents
+		*api.EvaluateRequest,         // it reads no documents
+		*api.CreateCollectionRequest: // the first write follows
 		return nil
 	}
 	return within("")
 }
 
-// filtered is the prefix that a query's filter demands of IDs. Where it names IDs, it is the caller's
-// prefix that all of them have.
-func filtered(q *api.FindRequest, prefixes []string) string {
+// filterPrefix returns the ID prefix that a query's filter requires. If the filter lists IDs, that is the
+// caller's prefix that all of them share.
+func filterPrefix(q *api.FindRequest, prefixes []string) string {
 	if len(q.Filter) == 0 {
 		return ""
 	}
 	f, err := query.ParseFilter(q.Filter, query.Options{Collation: q.Collation, Let: q.Let, Foreign: q.Foreign})
 	if err != nil {
-		return "" // the query is refused later, in words
+		return "" // the executor reports the error
 	}
 	if ids := WantedIDs(f); len(ids) > 0 {
 		for _, p := range prefixes {
@@ -149,7 +147,7 @@ func filtered(q *api.FindRequest, prefixes []string) string {
 	return f.IDPrefix()
 }
 
-// overlap are the prefixes of what a caller may read of the documents with a prefix.
+// overlap returns the intersection of prefix with the readable prefixes.
 func overlap(prefix string, prefixes []string) (some []string) {
 	for _, p := range prefixes {
 		if strings.HasPrefix(prefix, p) {
@@ -162,8 +160,8 @@ func overlap(prefix string, prefixes []string) (some []string) {
 	return some
 }
 
-// common is what all prefixes begin with.
-func common(prefixes []string) string {
+// commonPrefix returns the longest common prefix that is valid UTF-8.
+func commonPrefix(prefixes []string) string {
 	p := prefixes[0]
 	for _, other := range prefixes[1:] {
 		for !strings.HasPrefix(other, p) || !utf8.ValidString(p) {
@@ -173,7 +171,7 @@ func common(prefixes []string) string {
 	return p
 }
 
-// OnlyIDs is a filter that also demands one of some prefixes of the ID. Patterns compare bytes,
+// OnlyIDs returns a filter that also requires one of the ID prefixes. Patterns compare bytes,
 // whatever the query's collation is:
 //
 //	{$and: [{$and: [{}, {$or: [{_id: /^prefix/}, ...]}]}, filter]}
@@ -196,9 +194,8 @@ func OnlyIDs(filter []byte, prefixes []string) []byte {
 	return append(b, filter...)
 }
 
-// ReadablePrefixes is what a connection's client may read of the documents with a prefix: those whose IDs begin
-// with one of others, or (nil) all. allow has let the request pass; the client's rights may have changed
-// since.
+// ReadablePrefixes returns the parts of a prefix that the caller may read, or nil for all of it. It can fail,
+// because permissions may have changed since Authorize.
 func (r *Authorizer) ReadablePrefixes(caller *Principal, collection, prefix string) ([]string, *api.Error) {
 	s := r.ScopeOf(caller)
 	if !s.all && s.user == nil {
@@ -218,7 +215,7 @@ func BeginsWithOne(id string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(id, p) })
 }
 
-// WantedIDs are those that a filter names, if it wants no others; else nil.
+// WantedIDs returns the IDs that a filter is restricted to, or nil if it is not restricted.
 func WantedIDs(f *query.Filter) []string {
 	values, ok := f.IDs()
 	if !ok {
@@ -226,7 +223,7 @@ func WantedIDs(f *query.Filter) []string {
 	}
 	ids := make([]string, 0, len(values))
 	for _, v := range values {
-		if id, err := doc.IDOf(v); err == nil && id != "" { // no document has another one
+		if id, err := doc.IDOf(v); err == nil && id != "" { // other values cannot be IDs
 			ids = append(ids, id)
 		}
 	}
