@@ -46,3 +46,20 @@ func (h *historyLease) close() {
 	}
 	h.closed = true
 }
+
+// holdInBackground is Hold for a request that outlives its caller. The engine's Close ends it and waits.
+func (s *Session) holdInBackground(ctx context.Context, req *api.HoldRequest) (reply *api.HoldReply, e *api.Error) {
+	done := make(chan struct{})
+	started := s.e.Go(func(background context.Context) {
+		defer close(done)
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(background, cancel)()
+		reply, e = s.Hold(ctx, req)
+	})
+	if !started {
+		return nil, api.Refuse(api.CodeShuttingDown, "the node is shutting down")
+	}
+	<-done
+	return reply, e
+}

@@ -55,7 +55,7 @@ type Cursor struct {
 // Query checks a query and returns its cursor, which must be closed. The first Next begins to read.
 // Errors of both are *api.Error, *query.Error, or those of q's functions.
 func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
-	c := &Cursor{session: s, owner: s.caller, query: *q, history: historyLease{hold: s.Hold}, scope: s.e.Auth.ScopeOf(s.caller)}
+	c := &Cursor{session: s, owner: s.caller, query: *q, history: historyLease{hold: s.holdInBackground}, scope: s.e.Auth.ScopeOf(s.caller)}
 	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Once: true, Run: q.Run}
 	if c.snapshot.InTransaction = q.Tx != nil; q.Tx != nil {
 		c.snapshot.Reader = txReader{q.Tx}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -21,9 +20,11 @@ type HoldFunc func(context.Context, api.HoldRequest) error
 type Lease struct {
 	send func(seconds uint32) error
 
-	mu     sync.Mutex  // held during a renewal
-	timer  *time.Timer // guarded by mu; nil after Stop
-	placed bool        // guarded by mu
+	// turn is full during a renewal. It is no mutex, because a simulated clock does not advance while a
+	// goroutine waits for one.
+	turn   chan struct{}
+	timer  *time.Timer // guarded by turn; nil after Stop
+	placed bool        // guarded by turn
 }
 
 // KeepHistory places a lease after delay, and renews it until Stop or Release. A delay of 0 means that
@@ -31,18 +32,18 @@ type Lease struct {
 // Renewals end when permission is denied, since every denial is audited.
 func KeepHistory(ctx context.Context, hold HoldFunc, req api.HoldRequest, delay time.Duration) *Lease {
 	every := time.Duration(req.Seconds) * time.Second / 5
-	l := &Lease{placed: delay == 0, send: func(seconds uint32) error {
+	l := &Lease{turn: make(chan struct{}, 1), placed: delay == 0, send: func(seconds uint32) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdTimeout)
 		defer cancel()
 		req := req
 		req.Seconds = seconds
 		return hold(ctx, req)
 	}}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
 	l.timer = time.AfterFunc(cmp.Or(delay, every), func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
+		l.turn <- struct{}{}
+		defer func() { <-l.turn }()
 		if l.timer == nil {
 			return
 		}
@@ -58,8 +59,8 @@ func KeepHistory(ctx context.Context, hold HoldFunc, req api.HoldRequest, delay 
 
 // Stop ends the renewals, and waits for one in flight. The lease expires by itself.
 func (l *Lease) Stop() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.turn <- struct{}{}
+	defer func() { <-l.turn }()
 	if l.timer != nil {
 		l.timer.Stop()
 		l.timer = nil
