@@ -485,7 +485,7 @@ func TestNotInitialised(t *testing.T) {
 			t.Errorf("kind %d: %v", kind, err)
 		}
 	}
-	if _, err := r.Serve(t.Context(), 63, nil, nil); CodeOf(err) != api.CodeUnsupported {
+	if _, err := r.Serve(t.Context(), 255, nil, nil); CodeOf(err) != api.CodeUnsupported {
 		t.Error(err)
 	}
 	for kind := range api.KindSettings + 1 {
