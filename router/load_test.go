@@ -8,7 +8,7 @@ import (
 )
 
 // One request of ten is for one document, the others for 10,000 others.
-func TesthotDocuments(t *testing.T) {
+func TestHotDocuments(t *testing.T) {
 	var h hotDocuments
 	for i := range 100_000 {
 		id := fmt.Sprint("d", i*7919%10_000)
