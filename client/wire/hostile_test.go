@@ -79,7 +79,7 @@ func hostileTable() []hostile {
 		{"an answer", true, frameHex(Frame{Kind: api.KindGet, Flags: FlagResponse, Request: 2}), "", 0, "refused", bad},
 		{"request 0", true, frameHex(Frame{Kind: api.KindGet}), "", 0, "refused", bad},
 		{"kind 0", true, frameHex(Frame{Kind: 0, Request: 2}), "", 0, "answered", unsupported},
-		{"a kind that is not there yet", true, frameHex(Frame{Kind: 62, Request: 2}), "", 0, "answered", unsupported},
+		{"a kind that is not there yet", true, frameHex(Frame{Kind: 52, Request: 2}), "", 0, "answered", unsupported},
 		{"a kind above all", true, frameHex(Frame{Kind: 255, Request: 2}), "", 0, "answered", unsupported},
 		{"a node's request", true, frameHex(Frame{Kind: api.KindRaftAppend, Request: 2, Body: []byte("entries")}), "", 0, "answered", unsupported},
 		{"cancel of nothing", true, frameHex(Frame{Kind: api.KindCancel, Request: 77}), "", 0, "ignored", 0},
