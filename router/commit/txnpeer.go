@@ -208,7 +208,7 @@ func (r *Committer) serveSteps(ctx context.Context, body []byte) ([]byte, error)
 // writesUnknownCollection reports whether a command writes to a collection that was created after a view.
 func writesUnknownCollection(v *placement.View, x *fsm.Txn) bool {
 	writes := func(p *txn.Part) bool {
-		return slices.ContainsFunc(p.Writes, func(w txn.Write) bool { return w.Collection >= v.NextCollection && !unique.IsEntries(w.Collection) })
+		return slices.ContainsFunc(p.Writes, func(w txn.Write) bool { return w.Collection > v.NextCollection && !unique.IsEntries(w.Collection) })
 	}
 	return x.Prepare != nil && writes(&x.Prepare.Part) || x.Decide != nil && writes(&x.Decide.Part) ||
 		x.Commit != nil && slices.ContainsFunc(x.Commit.Parts, func(p fsm.PartitionPart) bool { return writes(&p.Part) })
