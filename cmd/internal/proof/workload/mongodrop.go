@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -61,11 +62,14 @@ func (w *mongoDrop) readAcrossDrop(ctx context.Context, s Session, name string) 
 	if _, err := c.InsertMany(ctx, docs); err != nil {
 		return err
 	}
-	cur, err := c.Aggregate(ctx, bson.A{bson.M{"$unionWith": c.Name()}}, options.Aggregate().SetBatchSize(1))
+	// A cursor that is abandoned when the load ends would keep its history lease until it times out.
+	lasting, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	cur, err := c.Aggregate(lasting, bson.A{bson.M{"$unionWith": c.Name()}}, options.Aggregate().SetBatchSize(1))
 	if err != nil {
 		return err
 	}
-	defer cur.Close(ctx)
+	defer cur.Close(lasting)
 	if err := c.Drop(ctx); err != nil {
 		return err
 	}
@@ -75,7 +79,7 @@ func (w *mongoDrop) readAcrossDrop(ctx context.Context, s Session, name string) 
 			return err
 		}
 	}
-	if err := cur.All(ctx, &docs); err != nil {
+	if err := cur.All(lasting, &docs); err != nil {
 		return err
 	}
 	if len(docs) != 2*documents {
