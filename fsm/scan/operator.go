@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-// row is a document on its way through the operators. Its body is valid during one push.
+// row is the document that the operators are processing. Its body is valid during one push.
 type row struct {
 	api.Document
 	element int    // the array element that the filter matched
