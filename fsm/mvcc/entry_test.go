@@ -2,6 +2,10 @@ package mvcc
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/impossibledb/idb/placement"
@@ -78,6 +82,60 @@ func TestEntriesAtATime(t *testing.T) {
 			}
 			if err != nil || n != want && at != 0 {
 				t.Errorf("at %d, reverse %v: %d entries, %v; want %d", at, reverse, n, err, want)
+			}
+		}
+	}
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A backward walk finds the entries of a forward one, however many versions each has, and seeks only for long histories.
+func TestEntriesBackward(t *testing.T) {
+	e, random := testEngine(t, false), rand.New(rand.NewPCG(1, 2))
+	b := e.NewBatch(0)
+	for n := range 600 {
+		key, versions := fmt.Appendf(nil, "%03d", n/2), 1+random.IntN(fewVersions)
+		if n < 300 {
+			versions = 1 + random.IntN(3*fewVersions)
+		}
+		for _, at := range random.Perm(12)[:versions] {
+			entry := AppendTime(AppendEntry(nil, 7, 3, key, 1, fmt.Sprint(n)), hlc.Timestamp(at+1))
+			if err := b.Set(entry, AppendEntryValue(nil, key, random.IntN(3) == 0, []byte{byte(at)})); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if err := errors.Join(b.Commit(0), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	r, err := e.NewReader(7, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	walk := func(w Walk) (found []string, seeks int) {
+		c, err := r.Cursor(&w)
+		if err != nil {
+			t.Fatal(err)
+		}
+		more, err := c.Next()
+		for ; more; more, err = c.Next() {
+			found = append(found, fmt.Sprint(c.Entry.Key, c.Entry.ID(), c.Entry.Time, c.Entry.Stored))
+		}
+		stats := c.it.Stats()
+		if err := errors.Join(err, c.Close()); err != nil {
+			t.Fatal(err)
+		}
+		return found, stats.ForwardSeekCount[0] + stats.ReverseSeekCount[0]
+	}
+	for at := range hlc.Timestamp(13) {
+		for _, from := range []string{"0", "150"} {
+			w := Walk{Group: 7, Index: 3, From: []byte(from), To: []byte("290"), At: at}
+			want, _ := walk(w)
+			w.Reverse = true
+			got, seeks := walk(w)
+			if slices.Reverse(got); len(got) == 0 || !slices.Equal(got, want) || from == "150" && seeks != 1 {
+				t.Errorf("at %d from %s: %d entries with %d seeks, forward %d", at, from, len(got), seeks, len(want))
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"sync"
 
@@ -26,6 +27,9 @@ type Walk struct {
 
 // minGap is how many deleted entries are worth reporting.
 const minGap = 16
+
+// fewVersions is how many versions of an entry a cursor steps over before it seeks.
+const fewVersions = 3
 
 // BehindEntry changes the key of an entry without its time into one that follows all its versions.
 func BehindEntry(entry []byte) []byte {
@@ -65,6 +69,7 @@ type EntryCursor struct {
 	lower, upper []byte
 	entry        []byte // the key of Entry without its time; empty: the walk has not begun
 	seek         []byte // scratch
+	version      []byte // in reverse: the key and the value of Entry
 
 	// Of the deleted entries that the walk begins with.
 	report  func([]byte, hlc.Timestamp) // nil: another entry has come, or nobody wants to know
@@ -131,27 +136,18 @@ func (c *EntryCursor) next() (bool, error) {
 			return false, fmt.Errorf("%w: not an index entry: %x", errKey, key)
 		}
 		c.entry = append(c.entry[:0], key[:len(key)-suffixBytes]...)
-		newest := !c.reverse
-		if c.reverse && c.report != nil { // a gap depends on the newest versions
-			if newest = c.it.SeekGE(c.entry); newest {
-				key = c.it.Key()
-			}
+		read := c.readForward
+		if c.reverse {
+			read = c.readBackward
 		}
-		if !newest || timeOf(key) > c.at {
-			c.endGap()
-			c.seek = AppendTime(append(c.seek[:0], c.entry...), c.at)
-			if !c.it.SeekGE(c.seek) || !isVersion(c.it.Key(), c.entry) {
-				if err := c.it.Error(); err != nil {
-					return false, err
-				}
-				continue
-			}
+		key, value, err := read()
+		if err != nil {
+			return false, err
 		}
-		value, err := c.it.ValueAndErr()
-		if err == nil {
-			err = c.Entry.decode(c.it.Key()[groupBytes:], value)
+		if key == nil {
+			continue
 		}
-		if err != nil || !c.Entry.Gone {
+		if err = c.Entry.decode(key[groupBytes:], value); err != nil || !c.Entry.Gone {
 			return err == nil, err
 		}
 		if c.report != nil {
@@ -159,6 +155,50 @@ func (c *EntryCursor) next() (bool, error) {
 		}
 	}
 	return false, c.it.Error()
+}
+
+// readForward goes from the newest version of c.entry to the one that the walk sees. key is nil if there is none.
+func (c *EntryCursor) readForward() (key, value []byte, err error) {
+	if timeOf(c.it.Key()) > c.at {
+		c.endGap() // a gap depends on the newest versions
+		c.seek = AppendTime(append(c.seek[:0], c.entry...), c.at)
+		if !c.it.SeekGE(c.seek) || !isVersion(c.it.Key(), c.entry) {
+			return nil, nil, c.it.Error()
+		}
+	}
+	value, err = c.it.ValueAndErr()
+	return c.it.Key(), value, err
+}
+
+// readBackward is readForward from the oldest version. It returns copies, and leaves the iterator before the entry.
+func (c *EntryCursor) readBackward() (key, value []byte, err error) {
+	for i := 0; c.it.Valid() && isVersion(c.it.Key(), c.entry); i++ {
+		many := i == fewVersions
+		var k, v []byte
+		switch {
+		case many && c.it.SeekGE(c.entry):
+			k, v, err = c.readForward()
+		case many:
+		case timeOf(c.it.Key()) > c.at:
+			c.endGap()
+		default:
+			k = c.it.Key()
+			v, err = c.it.ValueAndErr()
+		}
+		if err = cmp.Or(err, c.it.Error()); err != nil {
+			return nil, nil, err
+		}
+		if k != nil {
+			c.version = append(append(c.version[:0], k...), v...)
+			key, value = c.version[:len(k)], c.version[len(k):]
+		}
+		if many {
+			c.it.SeekLT(c.entry)
+		} else {
+			c.it.Prev()
+		}
+	}
+	return key, value, c.it.Error()
 }
 
 // step moves the iterator to a version of the next entry.
@@ -169,11 +209,11 @@ func (c *EntryCursor) step() bool {
 	case !begun:
 		return c.it.SeekGE(c.lower)
 	case c.reverse:
-		return c.it.SeekLT(c.entry)
+		return c.it.Valid()
 	}
 	ok := c.it.Valid()
 	for i := 0; ok && isVersion(c.it.Key(), c.entry); i++ {
-		if c.r.Keys++; i < 3 {
+		if c.r.Keys++; i < fewVersions {
 			ok = c.it.Next()
 			continue
 		}
