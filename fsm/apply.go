@@ -430,7 +430,7 @@ func (a *applier) horizon(h *Horizon) error {
 // raiseHistory raises history horizons; with clamp, no further than the leases allow.
 func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error) {
 	for _, c := range horizons {
-		if c.At <= a.view.horizons[c.Collection] {
+		if c.At <= a.view.horizons.Get(c.Collection) {
 			continue
 		}
 		if a.view.isDropped(c.Collection) {
@@ -442,11 +442,11 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 				return err
 			}
 		}
-		was := a.view.horizons[c.Collection]
+		was := a.view.horizons.Get(c.Collection)
 		if at <= was {
 			continue
 		}
-		a.fork().horizons[c.Collection] = at
+		a.fork().horizons.Set(c.Collection, at)
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindHorizon, uint32(c.Collection))
 		a.row = appendSmall(a.row[:0], uint64(at))
 		if err := errors.Join(a.set(a.key, a.row), a.forgetChanges(c.Collection, was, at)); err != nil {
@@ -459,8 +459,8 @@ func (a *applier) raiseHistory(horizons []HistoryHorizon, clamp bool) (err error
 // removeAll removes a collection's rows, its horizon and its leases: in every
 // partition, or only where there are some.
 func (a *applier) removeAll(c placement.CollectionID, everywhere bool) error {
-	_, has := a.view.horizons[c]
-	if delete(a.view.horizons, c); has || everywhere {
+	if a.view.horizons.Has(c) || everywhere {
+		a.fork().horizons.Delete(c)
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindHorizon, uint32(c))
 		if err := a.delete(a.key); err != nil {
 			return err

@@ -134,7 +134,7 @@ func (a *applier) sealChanges() error {
 		if a.view.isGone(k.collection) {
 			continue
 		}
-		horizon := a.view.horizons[k.collection]
+		horizon := a.view.horizons.Get(k.collection)
 		for len(of) > 0 && of[0].at <= horizon {
 			of = of[1:]
 		}
@@ -407,7 +407,7 @@ func (m *Machine) unbroken(v *view, q *ChangesQuery, of []placement.PartitionID)
 	case mutant.On(mutant.ChangesGapUnseen):
 		return nil
 	}
-	for c, at := range v.horizons {
+	for c, at := range v.horizons.All() {
 		if behind(at, &q.From) && q.asks(c) {
 			return refuse(api.CodeHistoryExpired, fmt.Sprintf("changes before %s are past the retention window", at))
 		}

@@ -20,7 +20,7 @@ type orderSum struct {
 // see takes in a version (by is 1) or a change (-1). rest is the version's key
 // without the group. What the history may not have any more does not count.
 func (o orderCheck) see(v *view, c placement.CollectionID, at hlc.Timestamp, rest []byte, by int64) {
-	if at <= v.ordered || at <= v.horizons[c] {
+	if at <= v.ordered || at <= v.horizons.Get(c) {
 		return
 	}
 	s := o[c]
@@ -36,8 +36,8 @@ func (r *run) changes(p placement.PartitionID) error {
 	err := r.scan.Each(start, mvcc.AppendEnd(nil, start), func(key, value []byte) error {
 		k, err := mvcc.DecodeChangesKey(key)
 		if err == nil {
-			if k.Last <= r.view.horizons[k.Collection] {
-				r.fault(p, k.Collection, "", "changes up to %s are kept, though the history begins at %s", k.Last, r.view.horizons[k.Collection])
+			if k.Last <= r.view.horizons.Get(k.Collection) {
+				r.fault(p, k.Collection, "", "changes up to %s are kept, though the history begins at %s", k.Last, r.view.horizons.Get(k.Collection))
 			}
 			err = eachChange(&k, value, func(at hlc.Timestamp, id []byte) {
 				version = mvcc.AppendTime(mvcc.AppendDocument(version[:0], r.m.group, p, k.Collection, string(id)), at)

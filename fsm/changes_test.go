@@ -62,7 +62,7 @@ func (r *replica) verifyChanges() {
 		return
 	}
 	begin := v.ordered
-	for _, at := range v.horizons {
+	for _, at := range v.horizons.All() {
 		begin = max(begin, at)
 	}
 	rd, err := r.engine.NewReader(testGroup, false)
@@ -410,7 +410,7 @@ func TestLeaseOnAll(t *testing.T) {
 	r.put(110, 1, "a", `{}`)
 	horizon := func(c placement.CollectionID, to hlc.Timestamp) hlc.Timestamp {
 		r.do(0, Command{Horizon: &Horizon{History: []HistoryHorizon{{Collection: c, At: to}}}})
-		return r.view.Load().horizons[c]
+		return r.view.Load().horizons.Get(c)
 	}
 	if at := horizon(1, 50); at != 50 {
 		t.Fatalf("without a lease the horizon is %d", at)

@@ -32,7 +32,7 @@ func (a *applier) collect(c *Collect) error {
 		if err != nil || !a.owns(k.Partition) {
 			continue
 		}
-		horizon := a.view.horizons[k.Collection]
+		horizon := a.view.horizons.Get(k.Collection)
 		if mutant.On(mutant.CollectAboveLine) {
 			horizon = hlc.Max
 		}
@@ -188,7 +188,7 @@ func (m *Machine) FindGarbage(s *Sweep, limits SweepLimits, keep func(placement.
 		if keep != nil {
 			kept = keep(k.collection)
 		}
-		full, err := m.sweepOne(r, s, limits, v.horizons[k.collection], kept, &g)
+		full, err := m.sweepOne(r, s, limits, v.horizons.Get(k.collection), kept, &g)
 		if err != nil || full {
 			return g, err
 		}
@@ -213,7 +213,7 @@ func (m *Machine) superseded(v *view, from countKey) []countKey {
 			continue
 		}
 		_, owned := v.since[k.partition]
-		horizon := v.horizons[k.collection]
+		horizon := v.horizons.Get(k.collection)
 		if owned && c.rows > c.docs && horizon != 0 && m.ripe[k] <= horizon && k.compare(from) >= 0 {
 			keys = append(keys, k)
 		}

@@ -238,16 +238,14 @@ func (m *Machine) MoveState(p placement.PartitionID) (s MoveState, err error) {
 	if err != nil {
 		return s, fmt.Errorf("fsm: the counts of partition %d: %w", p, err)
 	}
-	for c, at := range v.horizons {
+	for c, at := range v.horizons.All() {
 		if here[c] {
 			s.History = append(s.History, HistoryHorizon{Collection: c, At: at})
 		}
 	}
-	sortHorizons(s.History)
-	for c, set := range v.indexes {
+	for c, set := range v.indexes.All() {
 		s.Indexes = append(s.Indexes, MoveIndexes{Collection: c, At: set.at})
 	}
-	slices.SortFunc(s.Indexes, func(a, b MoveIndexes) int { return int(int64(a.Collection) - int64(b.Collection)) })
 	for id, l := range v.leases {
 		if l.Ended == LeaseLive && (id.Collection == 0 || here[id.Collection]) {
 			s.Leases = append(s.Leases, l.Lease)

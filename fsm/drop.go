@@ -24,7 +24,7 @@ import (
 
 func (a *applier) drop(d *Drop) error {
 	at, kept := a.view.kept[d.Collection]
-	if _, done := a.view.dropped[d.Collection]; done && !kept {
+	if a.view.dropped.Has(d.Collection) && !kept {
 		return nil
 	}
 	if !kept {
@@ -47,7 +47,7 @@ func (a *applier) drop(d *Drop) error {
 		return nil
 	}
 	v := a.fork()
-	v.dropped[d.Collection] = struct{}{}
+	v.dropped.Set(d.Collection, struct{}{})
 	a.row = appendSmall(a.row[:0])
 	if delete(v.kept, d.Collection); keep {
 		v.kept[d.Collection] = at
@@ -82,7 +82,7 @@ func (a *applier) drop(d *Drop) error {
 // keepDropped keeps what has arrived of a dropped collection, if a hold reaches back behind it. The
 // group itself may have had nothing to keep, or less.
 func (a *applier) keepDropped(c placement.CollectionID) error {
-	if _, dropped := a.view.dropped[c]; !dropped || !a.view.holds(a.meta.clock) || mutant.On(mutant.DropUnheld) {
+	if !a.view.dropped.Has(c) || !a.view.holds(a.meta.clock) || mutant.On(mutant.DropUnheld) {
 		return nil
 	}
 	return a.keepUntil(c, a.meta.clock)

@@ -3,8 +3,6 @@ package fsm
 import (
 	"bytes"
 	"errors"
-	"maps"
-	"slices"
 
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
@@ -15,7 +13,7 @@ import (
 // buildIndex gives the next documents their entries, as of the time of their newest
 // versions. It comes first in its entry: the rows are as the entry before left them.
 func (a *applier) buildIndex(c *BuildIndex) error {
-	set := a.view.indexes[c.Collection]
+	set := a.view.indexes.Get(c.Collection)
 	x := set.find(c.Index)
 	if x == nil || x.built || !bytes.Equal(x.done, c.After) {
 		return nil // done before, or nothing to do any more
@@ -88,8 +86,8 @@ const (
 // NextBuild is the next step of building an index, nil if all are built.
 func (m *Machine) NextBuild() *BuildIndex {
 	v := m.view.Load()
-	for _, c := range slices.Sorted(maps.Keys(v.indexes)) {
-		for _, x := range v.indexes[c].list {
+	for c := range v.building.All() {
+		for _, x := range v.indexes.Get(c).list {
 			if !x.built {
 				return &BuildIndex{Collection: c, Index: x.id, After: x.done, Documents: buildDocuments, Bytes: buildBytes}
 			}
@@ -110,7 +108,7 @@ type IndexProgress struct {
 
 // IndexProgress says how far an index is. It fails for one that the group does not know.
 func (m *Machine) IndexProgress(c placement.CollectionID, id placement.IndexID) (p IndexProgress, err error) {
-	set := m.view.Load().indexes[c]
+	set := m.view.Load().indexes.Get(c)
 	x := set.find(id)
 	if x == nil {
 		return p, errNoIndex

@@ -11,7 +11,7 @@ import (
 // indexFaults compares a document's newest version with the indexes: each of its keys has an
 // entry there.
 func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Row, doc []byte) error {
-	set := r.view.indexes[k.Collection]
+	set := r.view.indexes.Get(k.Collection)
 	if set == nil {
 		return nil
 	}

@@ -22,7 +22,7 @@ func (a *applier) collectEntry(reader *mvcc.Reader, rest []byte) error {
 	if x == nil {
 		return nil // it was dropped
 	}
-	horizon := a.view.horizons[c]
+	horizon := a.view.horizons.Get(c)
 	if mutant.On(mutant.CollectAboveLine) {
 		horizon = hlc.Max
 	}
@@ -94,7 +94,7 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 			}
 		}
 		c, _ := v.indexed(id)
-		full, err := s.sweep(m, r, limits, v.horizons[c], &g)
+		full, err := s.sweep(m, r, limits, v.horizons.Get(c), &g)
 		if err != nil || full {
 			return g, err
 		}
@@ -114,8 +114,8 @@ func (m *Machine) FindEntryGarbage(s *EntrySweep, limits SweepLimits) (g Garbage
 func (m *Machine) staleIndexes(v *view, from placement.IndexID) (ids []placement.IndexID) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	for c, set := range v.indexes {
-		horizon := v.horizons[c]
+	for c, set := range v.indexes.All() {
+		horizon := v.horizons.Get(c)
 		for _, x := range set.list {
 			if horizon != 0 && m.entriesRipe[x.id] <= horizon && x.id >= from {
 				ids = append(ids, x.id)

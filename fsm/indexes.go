@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/cow"
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
@@ -175,15 +176,25 @@ func (s *indexSet) with(x *groupIndex) *indexSet {
 
 // setIndexes replaces a collection's indexes; nil: it has none any more.
 func (v *view) setIndexes(c placement.CollectionID, set *indexSet) {
-	if v.indexes[c] = set; set == nil {
-		delete(v.indexes, c)
-	}
-	v.byValue = make(map[placement.IndexID]struct{})
-	for _, s := range v.indexes {
-		for _, x := range s.list {
-			if x.Spec().ByValue() {
-				v.byValue[x.id] = struct{}{}
+	if old := v.indexes.Get(c); old != nil {
+		for _, x := range old.list {
+			if set.find(x.id) == nil {
+				v.owners.Delete(x.id)
 			}
+		}
+	}
+	v.building.Delete(c)
+	if set == nil {
+		v.indexes.Delete(c)
+		return
+	}
+	v.indexes.Set(c, set)
+	for _, x := range set.list {
+		if v.owners.Get(x.id) != c {
+			v.owners.Set(x.id, c)
+		}
+		if !x.built {
+			v.building.Set(c, struct{}{})
 		}
 	}
 }
@@ -191,7 +202,7 @@ func (v *view) setIndexes(c placement.CollectionID, set *indexSet) {
 // outdated says that a write was routed before the collection got its last unique or global index: it
 // does not keep it.
 func (v *view) outdated(c placement.CollectionID, epoch placement.Epoch) bool {
-	s := v.indexes[c]
+	s := v.indexes.Get(c)
 	return s != nil && epoch < s.epoch && !mutant.On(mutant.UniqueUnheard)
 }
 
@@ -199,20 +210,16 @@ const outdatedDetail = "the collection got a unique or global index, or its writ
 
 // indexed finds an index by its number alone, and its collection.
 func (v *view) indexed(id placement.IndexID) (placement.CollectionID, *groupIndex) {
-	for c, s := range v.indexes {
-		if x := s.find(id); x != nil {
-			return c, x
-		}
-	}
-	return 0, nil
+	c := v.owners.Get(id)
+	return c, v.indexes.Get(c).find(id)
 }
 
-func sameIndexes(a, b map[placement.CollectionID]*indexSet) bool {
-	return maps.EqualFunc(a, b, func(x, y *indexSet) bool { return bytes.Equal(x.row, y.row) })
+func sameIndexes(a, b cow.Map[placement.CollectionID, *indexSet]) bool {
+	return maps.EqualFunc(maps.Collect(a.All()), maps.Collect(b.All()), func(x, y *indexSet) bool { return bytes.Equal(x.row, y.row) })
 }
 
 func (a *applier) setIndexes(c *SetIndexes) error {
-	have := a.view.indexes[c.Collection]
+	have := a.view.indexes.Get(c.Collection)
 	if a.view.isDropped(c.Collection) || have != nil && have.at >= c.At {
 		return nil
 	}
@@ -265,7 +272,7 @@ const reclaimIndex = 1 << 20
 
 // dropIndexes is for a collection that is dropped.
 func (a *applier) dropIndexes(c placement.CollectionID) error {
-	set := a.view.indexes[c]
+	set := a.view.indexes.Get(c)
 	if set == nil {
 		return nil
 	}
@@ -279,20 +286,17 @@ func (a *applier) dropIndexes(c placement.CollectionID) error {
 	return a.delete(a.key2)
 }
 
-// IndexSets are the indexes that the group knows, by collection.
-func (m *Machine) IndexSets() map[placement.CollectionID]placement.IndexSet {
-	v := m.view.Load()
-	out := make(map[placement.CollectionID]placement.IndexSet, len(v.indexes))
-	for c, s := range v.indexes {
-		set := placement.IndexSet{At: s.at}
+// IndexSet is what the group knows of a collection's indexes.
+func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
+	if s := m.view.Load().indexes.Get(c); s != nil {
+		set.At = s.at
 		for _, x := range s.list {
 			if x.built {
 				set.Built = append(set.Built, x.id)
 			}
 		}
-		out[c] = set
 	}
-	return out
+	return set
 }
 
 func (c *SetIndexes) append(dst []byte) []byte {

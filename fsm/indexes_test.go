@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -105,12 +104,12 @@ func (w *workload) indexes(r *replica) (c Command, ok bool) {
 func (r *replica) verifyIndexes() {
 	r.t.Helper()
 	v := r.view.Load()
-	for c, set := range v.indexes {
+	for c, set := range v.indexes.All() {
 		for _, x := range set.list {
 			if !x.built {
 				continue
 			}
-			from := max(x.since, v.horizons[c])
+			from := max(x.since, v.horizons.Get(c))
 			times := []hlc.Timestamp{0, r.Clock(), from}
 			for i := hlc.Timestamp(1); i < 6; i++ {
 				times = append(times, from+(r.Clock()-min(from, r.Clock()))*i/6)
@@ -120,7 +119,7 @@ func (r *replica) verifyIndexes() {
 					continue
 				}
 				if want, got := r.keysByDocuments(c, x, at), r.keysByIndex(c, x, at); !slices.Equal(want, got) {
-					r.t.Fatalf("index %s of collection %d at %d (built at %d, horizon %d, clock %d): %s", x.Spec().Name, c, at, x.since, v.horizons[c], r.Clock(),
+					r.t.Fatalf("index %s of collection %d at %d (built at %d, horizon %d, clock %d): %s", x.Spec().Name, c, at, x.since, v.horizons.Get(c), r.Clock(),
 						diff(strings.Join(want, "\n"), strings.Join(got, "\n")))
 				}
 			}
@@ -284,8 +283,8 @@ func TestIndexGarbageGoes(t *testing.T) {
 	if entries != 4 {
 		t.Errorf("the index has %d rows for 4 documents", entries)
 	}
-	if sets := r.IndexSets(); !maps.EqualFunc(sets, map[placement.CollectionID]placement.IndexSet{1: {At: 1, Built: []placement.IndexID{7}}}, func(a, b placement.IndexSet) bool { return fmt.Sprint(a) == fmt.Sprint(b) }) {
-		t.Errorf("the group knows the indexes %v", sets)
+	if set := r.IndexSet(1); set.At != 1 || !slices.Equal(set.Built, []placement.IndexID{7}) || r.view.Load().indexes.Len() != 1 {
+		t.Errorf("the group knows the indexes %v", set)
 	}
 	apply(Command{Drop: &Drop{Collection: 1}})
 	if r.verify(); strings.Contains("\n"+r.rows(), "\n11") {
@@ -336,8 +335,8 @@ func TestIndexesFollowDocuments(t *testing.T) {
 				r.verifyIndexes()
 			}
 		}
-		for _, set := range r.IndexSets() {
-			built += len(set.Built)
+		for c := range r.view.Load().indexes.All() {
+			built += len(r.IndexSet(c).Built)
 		}
 	}
 	if built < 6 {

@@ -129,7 +129,7 @@ func (a *applier) setEntry(x *groupIndex, key []byte, p placement.PartitionID, i
 
 // note adds a document's traits to those of an index.
 func (a *applier) note(c placement.CollectionID, id placement.IndexID, t index.Traits) error {
-	set := a.view.indexes[c]
+	set := a.view.indexes.Get(c)
 	x := set.find(id)
 	if x.traits|t == x.traits {
 		return nil

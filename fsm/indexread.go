@@ -43,7 +43,7 @@ func (s *snapshot) indexes(in int) (was, now *indexSet, err error) {
 		return nil, nil, err
 	}
 	c := s.of.Ranges[in].Collection
-	return s.before.indexes[c], s.m.view.Load().indexes[c], nil
+	return s.before.indexes.Get(c), s.m.view.Load().indexes.Get(c), nil
 }
 
 // complete says that an index, as it was before anything was read, has all documents.

@@ -168,7 +168,7 @@ func (a *applier) placeLease(at hlc.Timestamp, l *Lease, r *Result) error {
 		if next.At == was.At {
 			next.base = was.base
 		}
-	case l.At < a.view.horizons[l.ID.Collection]:
+	case l.At < a.view.horizons.Get(l.ID.Collection):
 		detail := "that time is past the retention window"
 		if known {
 			detail = "its history lease ended: " + was.Ended.String()

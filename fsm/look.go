@@ -233,7 +233,7 @@ func (m *Machine) Touching(s *Seen) (out []Holder, err error) {
 	if len(near) == 0 {
 		return nil, nil
 	}
-	l := touching{newestReader: newestReader{m: m}, seen: s, set: m.view.Load().indexes[s.Collection]}
+	l := touching{newestReader: newestReader{m: m}, seen: s, set: m.view.Load().indexes.Get(s.Collection)}
 	defer func() { err = errors.Join(err, l.close()) }()
 	for _, h := range near {
 		touches, err := l.any(h)
@@ -308,7 +308,7 @@ func (m *Machine) Unchanged(s *Seen) (bool, error) {
 	if err := m.readable(s.Collection); err != nil {
 		return false, err
 	}
-	set := m.view.Load().indexes[s.Collection]
+	set := m.view.Load().indexes.Get(s.Collection)
 	for _, x := range s.indexes {
 		// An index that is here now has had all entries since it was searched.
 		now := set.find(x.id)

@@ -277,15 +277,14 @@ func (m *Machine) check(p placement.PartitionID, epoch placement.Epoch) *Error {
 }
 
 // Horizons are the replicated horizons: of request IDs, and of collections'
-// histories.
+// histories, ordered by collection.
 func (m *Machine) Horizons() (requests hlc.Timestamp, history []HistoryHorizon) {
 	m.mu.RLock()
 	requests = m.meta.requests
 	m.mu.RUnlock()
-	for c, at := range m.view.Load().horizons {
+	for c, at := range m.view.Load().horizons.All() {
 		history = append(history, HistoryHorizon{Collection: c, At: at})
 	}
-	sortHorizons(history)
 	return requests, history
 }
 

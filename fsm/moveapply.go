@@ -230,7 +230,7 @@ func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Ti
 			return err
 		}
 		newest = max(newest, k.Time)
-		if set := a.view.indexes[k.Collection]; set != nil && !mutant.On(mutant.MoveIndexesUnkept) {
+		if set := a.view.indexes.Get(k.Collection); set != nil && !mutant.On(mutant.MoveIndexesUnkept) {
 			next, err := mvcc.DecodeRow(r.value)
 			if err != nil {
 				return err
@@ -405,7 +405,8 @@ func (a *applier) moveFinish(m *Move) (api.Code, string, error) {
 			continue
 		}
 		v := a.fork()
-		v.dropped[x.Collection], v.kept[x.Collection] = struct{}{}, x.At
+		v.dropped.Set(x.Collection, struct{}{})
+		v.kept[x.Collection] = x.At
 		a.key = mvcc.AppendNumbered(a.key[:0], a.m.group, mvcc.KindDropped, uint32(x.Collection))
 		a.row = appendSmall(a.row[:0], uint64(x.At))
 		if err := a.set(a.key, a.row); err != nil {
@@ -428,7 +429,7 @@ func (v *view) lacks(s *MoveState) string {
 		return fmt.Sprintf("the cluster level is %d there, and %d here", s.Level, v.level)
 	}
 	for _, x := range s.Indexes {
-		if set := v.indexes[x.Collection]; !v.isDropped(x.Collection) && (set == nil || set.at < x.At) {
+		if set := v.indexes.Get(x.Collection); !v.isDropped(x.Collection) && (set == nil || set.at < x.At) {
 			return fmt.Sprintf("the group has not heard of the indexes of collection %d yet", x.Collection)
 		}
 	}
@@ -442,7 +443,7 @@ func (v *view) lacks(s *MoveState) string {
 	}
 	for i := range s.Leases {
 		l := &s.Leases[i]
-		for c, at := range v.horizons {
+		for c, at := range v.horizons.All() {
 			// The horizons of a group without partitions have denied nothing so far.
 			if (c == l.ID.Collection || l.ID.Collection == 0 && (before4 || len(v.partitions) == 0)) && l.At < at {
 				return fmt.Sprintf("%s holds history that the group has not any more", l.Owner)
@@ -540,7 +541,7 @@ func (a *applier) adopt(p placement.PartitionID, since placement.Epoch) error {
 		if err := a.keepDropped(k.collection); err != nil {
 			return err
 		}
-		to := a.view.horizons[k.collection]
+		to := a.view.horizons.Get(k.collection)
 		if gone := a.view.isGone(k.collection); gone {
 			start, end = mvcc.CollectionSpan(g, p, k.collection)
 			if err := errors.Join(a.deleteRange(start, end), a.forgetGone(k)); err != nil {
@@ -643,7 +644,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 		if err != nil {
 			return false, err
 		}
-		set := a.view.indexes[k.Collection]
+		set := a.view.indexes.Get(k.Collection)
 		if set == nil {
 			return true, nil
 		}

@@ -174,7 +174,7 @@ func TestMoveBesideOldLease(t *testing.T) {
 	x := beginTransfer(a, b, 1)
 	x.fence()
 	x.finish()
-	if got, want := b.view.Load().horizons[1], a.view.Load().horizons[1]; got != want {
+	if got, want := b.view.Load().horizons.Get(1), a.view.Load().horizons.Get(1); got != want {
 		t.Errorf("the target's horizon is %d, want %d", got, want)
 	}
 	b.requireConsistent("after the move")

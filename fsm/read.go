@@ -44,7 +44,7 @@ func (m *Machine) readable(c placement.CollectionID) error {
 
 // retained refuses times of which some history may be gone.
 func (m *Machine) retained(c placement.CollectionID, at hlc.Timestamp) error {
-	if at != 0 && !mutant.On(mutant.HorizonUnread) && at < m.view.Load().horizons[c] {
+	if at != 0 && !mutant.On(mutant.HorizonUnread) && at < m.view.Load().horizons.Get(c) {
 		return refuse(api.CodeHistoryExpired, "that time is past the retention window")
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/cow"
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
@@ -82,15 +83,16 @@ type view struct {
 	since      map[placement.PartitionID]placement.Epoch // owned partitions
 	partitions []placement.PartitionID                   // the same, in order
 	newest     placement.Epoch                           // at or above all epochs in since
-	dropped    map[placement.CollectionID]struct{}
+	dropped    cow.Map[placement.CollectionID, struct{}]
 	kept       map[placement.CollectionID]hlc.Timestamp // of dropped, since when: a hold keeps what they had
-	horizons   map[placement.CollectionID]hlc.Timestamp
+	horizons   cow.Map[placement.CollectionID, hlc.Timestamp]
 	level      placement.Level        // the cluster level in force
 	ordered    hlc.Timestamp          // later changes are noted in order; hlc.Max: none are
 	leases     map[LeaseID]LeaseState // on histories
 	moments    []Moment               // oldest first; never changed
-	indexes    map[placement.CollectionID]*indexSet
-	byValue    map[placement.IndexID]struct{} // those of them that have entries by value; never changed
+	indexes    cow.Map[placement.CollectionID, *indexSet]
+	owners     cow.Map[placement.IndexID, placement.CollectionID] // the collection of each index
+	building   cow.Map[placement.CollectionID, struct{}]          // collections with an index that is not built
 	moves      map[placement.PartitionID]partitionMove
 	shifted    hlc.Timestamp // the group clock when a partition last came or went
 	// came is with which entry a partition has come since the replica was opened, or come back;
@@ -101,16 +103,13 @@ type view struct {
 
 func newView() *view {
 	return &view{
-		since:    map[placement.PartitionID]placement.Epoch{},
-		dropped:  map[placement.CollectionID]struct{}{},
-		kept:     map[placement.CollectionID]hlc.Timestamp{},
-		horizons: map[placement.CollectionID]hlc.Timestamp{},
-		level:    placement.Level1,
-		ordered:  hlc.Max,
-		leases:   map[LeaseID]LeaseState{},
-		indexes:  map[placement.CollectionID]*indexSet{},
-		moves:    map[placement.PartitionID]partitionMove{},
-		came:     map[placement.PartitionID]uint64{},
+		since:   map[placement.PartitionID]placement.Epoch{},
+		kept:    map[placement.CollectionID]hlc.Timestamp{},
+		level:   placement.Level1,
+		ordered: hlc.Max,
+		leases:  map[LeaseID]LeaseState{},
+		moves:   map[placement.PartitionID]partitionMove{},
+		came:    map[placement.PartitionID]uint64{},
 	}
 }
 
@@ -119,15 +118,16 @@ func (v *view) clone() *view {
 		since:      maps.Clone(v.since),
 		partitions: slices.Clone(v.partitions),
 		newest:     v.newest,
-		dropped:    maps.Clone(v.dropped),
+		dropped:    v.dropped.Clone(),
 		kept:       maps.Clone(v.kept),
-		horizons:   maps.Clone(v.horizons),
+		horizons:   v.horizons.Clone(),
 		level:      v.level,
 		ordered:    v.ordered,
 		leases:     maps.Clone(v.leases),
 		moments:    v.moments,
-		indexes:    maps.Clone(v.indexes),
-		byValue:    v.byValue,
+		indexes:    v.indexes.Clone(),
+		owners:     v.owners.Clone(),
+		building:   v.building.Clone(),
 		moves:      maps.Clone(v.moves),
 		shifted:    v.shifted,
 		came:       maps.Clone(v.came),
@@ -160,7 +160,7 @@ func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 		err = v.decodeDropped(placement.CollectionID(of), value)
 	case mvcc.KindHorizon:
 		err = decodeSmall("horizon", value, &n)
-		v.horizons[placement.CollectionID(of)] = hlc.Timestamp(n)
+		v.horizons.Set(placement.CollectionID(of), hlc.Timestamp(n))
 	case mvcc.KindLevel:
 		err = v.decodeLevel(value, &n)
 		v.level = placement.Level(n)
@@ -185,8 +185,12 @@ func (v *view) load(kind mvcc.Kind, key, value []byte) (err error) {
 // equal compares what rows say.
 func (v *view) equal(o *view) bool {
 	return v.level == o.level && v.ordered == o.ordered && (v.level < placement.Level3 || v.shifted == o.shifted) && slices.Equal(v.moments, o.moments) && maps.Equal(v.since, o.since) &&
-		maps.Equal(v.dropped, o.dropped) && maps.Equal(v.kept, o.kept) && maps.Equal(v.horizons, o.horizons) &&
+		sameEntries(v.dropped, o.dropped) && maps.Equal(v.kept, o.kept) && sameEntries(v.horizons, o.horizons) &&
 		maps.Equal(v.leases, o.leases) && maps.Equal(v.moves, o.moves) && sameIndexes(v.indexes, o.indexes)
+}
+
+func sameEntries[V comparable](a, b cow.Map[placement.CollectionID, V]) bool {
+	return maps.Equal(maps.Collect(a.All()), maps.Collect(b.All()))
 }
 
 // decodeLevel reads the row of the cluster level:
@@ -206,7 +210,7 @@ func (v *view) decodeLevel(row []byte, level *uint64) error {
 //
 //	| format u8 = 1 | while a hold keeps what it had: dropped at u64 |
 func (v *view) decodeDropped(c placement.CollectionID, row []byte) error {
-	v.dropped[c] = struct{}{}
+	v.dropped.Set(c, struct{}{})
 	if len(row) == 1 {
 		return decodeSmall("dropped", row)
 	}
@@ -235,12 +239,11 @@ func (v *view) comes(p placement.PartitionID, entry uint64) {
 // isDropped says that a collection was dropped, or what it holds entries of. An index that the group
 // does not know may also be one of which it will hear in a moment.
 func (v *view) isDropped(c placement.CollectionID) bool {
-	if x, ofIndex := unique.OfIndex(c); ofIndex {
-		_, known := v.byValue[x]
-		return !known
+	if id, ofIndex := unique.OfIndex(c); ofIndex {
+		_, x := v.indexed(id)
+		return x == nil || !x.Spec().ByValue()
 	}
-	_, dropped := v.dropped[unique.OfFields(c)]
-	return dropped
+	return v.dropped.Has(unique.OfFields(c))
 }
 
 // check refuses what the group does not own, or was sent by a map from before

@@ -160,7 +160,7 @@ func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 	defer s.mu.Unlock()
 	there := 0
 	var later []placement.IndexID
-	for _, set := range v.indexes {
+	for _, set := range v.indexes.All() {
 		for _, x := range set.list {
 			if !x.built {
 				continue

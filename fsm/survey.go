@@ -307,7 +307,7 @@ func (r *run) state() error {
 	if r.meta.clock > r.meta.ceiling {
 		r.fault(StatePartition, 0, "", "the clock %d is above the ceiling %d", r.meta.clock, r.meta.ceiling)
 	}
-	for c, at := range r.view.horizons {
+	for c, at := range r.view.horizons.All() {
 		r.out.HistoryAt = append(r.out.HistoryAt, HistoryHorizon{Collection: c, At: at})
 		if r.view.isGone(c) {
 			r.fault(StatePartition, c, "", "a history horizon of a dropped collection")
@@ -315,7 +315,7 @@ func (r *run) state() error {
 	}
 	sortHorizons(r.out.HistoryAt)
 	for id, l := range r.view.leases {
-		if at := r.view.horizons[id.Collection]; l.Ended == LeaseLive && at > l.At {
+		if at := r.view.horizons.Get(id.Collection); l.Ended == LeaseLive && at > l.At {
 			r.fault(StatePartition, id.Collection, "", "the history horizon %d is above the time %d that a lease keeps (%s)", at, l.At, l.Owner)
 		}
 		if r.view.isDropped(id.Collection) {

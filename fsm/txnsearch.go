@@ -27,7 +27,7 @@ func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.
 
 // searchedIndex is the range's index, if it is still what was searched.
 func searchedIndex(v *view, r *txn.Range) (*groupIndex, *txn.Conflict) {
-	x := v.indexes[r.Collection].find(r.Index)
+	x := v.indexes.Get(r.Collection).find(r.Index)
 	if x == nil || !x.built || x.traits&^index.Traits(r.Traits) != 0 {
 		return nil, &txn.Conflict{Code: api.CodeTxnConflict, Collection: r.Collection, Range: true, Detail: "was searched by an index that has changed since"}
 	}
@@ -52,7 +52,7 @@ func searchChanged(v *view, g placement.GroupID, reader *mvcc.Reader, r *txn.Ran
 	if _, no := searchedIndex(v, r); no != nil {
 		return no, nil
 	}
-	if r.At < v.horizons[r.Collection] {
+	if r.At < v.horizons.Get(r.Collection) {
 		return tooOld(r), nil
 	}
 	start, end := searchSpan(g, r)
@@ -136,7 +136,7 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 			if r.Index == 0 || r.Collection != c || h.id == self {
 				continue
 			}
-			x := a.view.indexes[c].find(r.Index)
+			x := a.view.indexes.Get(c).find(r.Index)
 			if x == nil {
 				continue // what has searched it is refused, or decided
 			}

@@ -58,7 +58,7 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if no := a.notDropped(r.Collection); no != nil {
 			return no, nil
 		}
-		if r.At < a.view.horizons[r.Collection] {
+		if r.At < a.view.horizons.Get(r.Collection) {
 			return tooOld(r), nil
 		}
 		id, found, err := a.youngerIn(p, r)
@@ -430,7 +430,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 				continue
 			}
 			// The horizon rises before anything below it is collected.
-			if rg.At < m.view.Load().horizons[rg.Collection] {
+			if rg.At < m.view.Load().horizons.Get(rg.Collection) {
 				return tooOld(rg), nil
 			}
 			start, end := rangeSpan(m.group, p.Partition, rg)

@@ -80,7 +80,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 	if a.view.outdated(w.Collection, w.Epoch) {
 		// Not remembered: the same write is done when the router knows the index.
 		no(api.CodeStaleEpoch, 0, outdatedDetail)
-		r.Wire.Error.Epoch = uint64(a.view.indexes[w.Collection].epoch)
+		r.Wire.Error.Epoch = uint64(a.view.indexes.Get(w.Collection).epoch)
 		return false, false, nil
 	}
 
@@ -304,7 +304,7 @@ type prior struct {
 // install writes a version of the document at a.key, which a.key becomes the
 // key of.
 func (a *applier) install(k countKey, id string, next *mvcc.Row, was prior) error {
-	set := a.view.indexes[k.collection]
+	set := a.view.indexes.Get(k.collection)
 	if set != nil && !(was.txn && mutant.On(mutant.IndexTxnUnkept)) {
 		if err := a.keepIndexes(set, k, id, next, &was); err != nil {
 			return err

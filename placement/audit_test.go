@@ -161,12 +161,12 @@ func TestAuditOfCollections(t *testing.T) {
 	if v.Epoch != before+1 || !v.Audits() {
 		t.Errorf("epoch %d after %d, audits %v", v.Epoch, before, v.Audits())
 	}
-	have := &Replica{Level: Level2, Owned: 1}
+	have := &Replica{Level: Level2, Owned: 1, Indexes: func(CollectionID) IndexSet { return IndexSet{} }}
 	steps := v.indexSteps(1, have)
 	if len(steps) != 1 || !steps[0].Set || steps[0].Audited != "users" || steps[0].Epoch != v.Epoch {
 		t.Fatalf("g1 is to do %+v", steps)
 	}
-	have.Indexes = map[CollectionID]IndexSet{1: {At: steps[0].At}}
+	have.Indexes = func(CollectionID) IndexSet { return IndexSet{At: steps[0].At} }
 	for g := GroupID(1); g <= 2; g++ {
 		if steps = r.m.View().indexSteps(g, have); len(steps) != 1 || len(steps[0].Heard) != 1 {
 			t.Fatalf("%s has to say %+v", g, steps)

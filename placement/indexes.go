@@ -437,7 +437,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep) {
 		if c.IndexesAt == 0 || c.Dropping() {
 			continue
 		}
-		have := r.Indexes[c.ID]
+		have := r.Indexes(c.ID)
 		if have.At < c.IndexesAt {
 			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Epoch}
 			for j := range c.Indexes {

@@ -51,7 +51,7 @@ func TestIndexLife(t *testing.T) {
 	}
 	at := m.View().Collections[0].IndexesAt
 	steps := func(have map[CollectionID]IndexSet) []IndexStep {
-		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: have}
+		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: func(c CollectionID) IndexSet { return have[c] }}
 		return Reconcile(m.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes
 	}
 	if s := steps(nil); len(s) != 1 || !s[0].Set || s[0].At != at || len(s[0].Indexes) != 1 {
@@ -174,7 +174,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	if x, ok := c.Index("a_1"); ok {
 		t.Errorf("it is still found by its name: %+v", x)
 	}
-	replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1"}
+	replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: func(CollectionID) IndexSet { return IndexSet{} }}
 	steps := Reconcile(copied.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes
 	if len(steps) != 1 || len(steps[0].Indexes) != 0 || steps[0].Epoch != epoch+2 { // the drop is fenced
 		t.Errorf("a group is to remove the index, and to refuse writes of before it: %+v", steps)

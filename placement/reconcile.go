@@ -18,8 +18,8 @@ type Replica struct {
 	Level Level
 	// Generation is ReplicaState's.
 	Generation uint64
-	// Indexes are those that it knows, by collection.
-	Indexes map[CollectionID]IndexSet
+	// Indexes returns those that it knows of a collection.
+	Indexes func(CollectionID) IndexSet
 	// Audited says that it has audit records.
 	Audited bool
 }

@@ -181,7 +181,7 @@ func TestIndexesAfterRecovery(t *testing.T) {
 	apply(Command{CreateIndex: &CreateIndex{Request: asked(2), Collection: "c", Spec: byField("a"), Time: 9}})
 	heard := IndexSet{At: m.View().Collections[0].IndexesAt + 40} // of the changes that are lost
 	told := func() []IndexStep {
-		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: map[CollectionID]IndexSet{1: heard}}
+		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: func(CollectionID) IndexSet { return heard }}
 		return Reconcile(m.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes
 	}
 	apply(Command{Recover: &Recovery{ID: "r1", Groups: []RecoveredGroup{{Node: "n1", Index: 2}}, Lost: []LostNode{{"n2", "i"}}}})

@@ -265,9 +265,19 @@ func (g *Group) close() {
 	g.snaps.close()
 }
 
+// RaftStatus is the part of Status whose cost does not grow with the collections: the state of Raft, and the
+// error that has stopped the replica.
+func (g *Group) RaftStatus() api.GroupStatus {
+	s := g.replica.status()
+	if err := g.machine.Err(); err != nil && s.Error == "" {
+		s.Error = err.Error()
+	}
+	return s
+}
+
 // Status is what this replica knows of itself. It reads no rows.
 func (g *Group) Status() api.GroupStatus {
-	s := g.replica.status()
+	s := g.RaftStatus()
 	st := g.machine.Stats()
 	s.Applied = g.applied.load()
 	s.Flushed = g.snaps.marker().index
@@ -276,9 +286,6 @@ func (g *Group) Status() api.GroupStatus {
 	s.Bytes = st.Bytes
 	s.Clock = uint64(st.Clock)
 	s.Digest = st.Digest
-	if err := g.machine.Err(); err != nil && s.Error == "" {
-		s.Error = err.Error()
-	}
 	if s.State == "leader" {
 		s.Leases = g.leases()
 	}

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -278,12 +279,13 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	}
 	if cfg.Retention != nil && clock > k.history {
 		all := true
+		byCollection := func(x fsm.HistoryHorizon, c placement.CollectionID) int { return cmp.Compare(x.Collection, c) }
 		for _, c := range m.Stats().Collections {
 			if c.Rows <= c.Documents {
 				continue // nothing was ever changed: all of the history is there, and costs nothing
 			}
 			have := hlc.Timestamp(0)
-			if i := slices.IndexFunc(history, func(x fsm.HistoryHorizon) bool { return x.Collection == c.Collection }); i >= 0 {
+			if i, ok := slices.BinarySearchFunc(history, c.Collection, byCollection); ok {
 				have = history[i].At
 			}
 			r, known := cfg.Retention(c.Collection)

@@ -21,6 +21,7 @@ var floors = map[string]int{
 	"client":        0, // and client/doc, client/api, client/wire, client/route
 	"txn/hlc":       0,
 	"txn/session":   0,
+	"fsm/cow":       0,
 	"fsm/field":     0,
 	"fsm/mutant":    0,
 	"fsm/vfs":       0,

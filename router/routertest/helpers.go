@@ -136,7 +136,7 @@ func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 			}
 			epoch, _ := core.Machine.Owned()
 			steps := placement.Reconcile(v, placement.Observed{Self: core.Leader, Replicas: map[placement.GroupID]placement.Replica{
-				core.ID: {Leading: true, Owned: epoch, Level: core.Machine.Level(), Indexes: core.Machine.IndexSets(), Preferred: core.Leader},
+				core.ID: {Leading: true, Owned: epoch, Level: core.Machine.Level(), Indexes: core.Machine.IndexSet, Preferred: core.Leader},
 			}})
 			for _, step := range steps.Indexes {
 				again = true

@@ -221,12 +221,12 @@ type local struct{ n *Node }
 func (l local) Replicas() map[placement.GroupID]placement.Replica {
 	out := make(map[placement.GroupID]placement.Replica)
 	for _, g := range l.n.host.Groups() {
-		s := g.Status()
+		s := g.RaftStatus()
 		owned, _ := g.Machine().Owned()
 		trimmed, last, _ := g.Machine().AuditBounds()
 		out[g.ID()] = placement.Replica{
 			Leading: g.IsLeader(), Commit: s.Commit, Owned: owned, Preferred: g.Preferred(), Level: g.Machine().Level(),
-			Generation: g.Generation(), Indexes: g.Machine().IndexSets(), Audited: trimmed != last,
+			Generation: g.Generation(), Indexes: g.Machine().IndexSet, Audited: trimmed != last,
 		}
 	}
 	return out
@@ -246,7 +246,7 @@ func (l local) Missing() (m admin.Missing) {
 	}
 	v := l.n.places.View()
 	for _, g := range l.n.host.Groups() {
-		if s := g.Status(); s.Leader != "" || s.Error != "" {
+		if s := g.RaftStatus(); s.Leader != "" || s.Error != "" {
 			continue // a replica that has stopped says so itself
 		}
 		m.Groups = append(m.Groups, g.ID().String())

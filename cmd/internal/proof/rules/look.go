@@ -51,7 +51,7 @@ func (s *shardRun) index(m *fsm.Machine) (c fsm.Command) {
 	if m.Level() < placement.Level2 {
 		return c
 	}
-	if c.BuildIndex = m.NextBuild(); c.BuildIndex == nil && len(m.IndexSets()) == 0 {
+	if c.BuildIndex = m.NextBuild(); c.BuildIndex == nil && m.IndexSet(1).At == 0 {
 		c.SetIndexes = searchedBy("n")
 	}
 	return c

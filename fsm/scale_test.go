@@ -1,0 +1,54 @@
+package fsm
+
+import (
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/impossibledb/idb/placement"
+)
+
+// Creating and building an index and dropping its collection allocates about as much beside 5,000
+// other collections as beside 50.
+func TestCatalogChangeCost(t *testing.T) {
+	r := newReplica(t, nil)
+	entry, last := uint64(0), placement.CollectionID(0)
+	apply := func(commands ...Command) {
+		entry++
+		r.mustApply(mustEntry(t, entry, commands...))
+	}
+	apply(Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0}}}, Command{Raise: &Raise{To: placement.Level2}})
+	create := func() Command {
+		last++
+		return Command{SetIndexes: &SetIndexes{Collection: last, At: 1, Indexes: []IndexDefinition{{ID: placement.IndexID(last), Spec: workIndexes[0]}}}}
+	}
+	cost := func(collections placement.CollectionID) uint64 {
+		for last < collections {
+			var creations, builds []Command
+			for range 50 {
+				creations = append(creations, create())
+				builds = append(builds, Command{BuildIndex: &BuildIndex{Collection: last, Index: placement.IndexID(last), Documents: buildDocuments, Bytes: buildBytes}})
+			}
+			apply(creations...)
+			apply(builds...)
+		}
+		var costs []uint64
+		for range 15 {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			apply(create())
+			apply(Command{BuildIndex: r.NextBuild()})
+			if len(r.IndexSet(last).Built) != 1 || r.NextBuild() != nil {
+				t.Fatalf("collection %d has the indexes %+v", last, r.IndexSet(last))
+			}
+			apply(Command{Drop: &Drop{Collection: last}})
+			runtime.ReadMemStats(&after)
+			costs = append(costs, after.TotalAlloc-before.TotalAlloc)
+		}
+		return slices.Min(costs) // the others include work of the storage engine's goroutines
+	}
+	small, large := cost(50), cost(5000)
+	if t.Logf("%d and %d bytes", small, large); large > 2*small {
+		t.Error("the cost grows with the number of collections")
+	}
+}
