@@ -1,11 +1,18 @@
 #!/usr/bin/env bash
 # Has MongoDB's drivers for Go, Python and Node.js use a cluster (scripts/drivers). RUN chooses tests.
+# Also lints and type-checks the Python sources in scripts, which needs the same environment.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 dir=$PWD/bin/drivers
 mkdir -p "$dir"
 cp scripts/drivers/clients/check.mjs scripts/drivers/clients/package.json "$dir"
 [ -x "$dir/python/bin/python" ] || python3 -m venv "$dir/python"
-"$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check 'pymongo==4.16.0'
+"$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check -r scripts/requirements.txt 'ruff==0.17.8' 'mypy==2.5.0'
+(
+    cd scripts
+    "$dir/python/bin/ruff" check --no-cache compare/orders drivers/clients
+    "$dir/python/bin/ruff" format --no-cache --diff compare/orders drivers/clients
+    "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
+)
 (cd "$dir" && npm install --silent --no-audit --no-fund --no-package-lock)
 cd scripts/drivers && IDB_TEST_DRIVERS=$dir "${GO:-go}" test -count 1 -v -timeout 15m -run "${RUN:-.}" .

@@ -2,7 +2,7 @@
 # Builds the load program and the databases into bin/ (not committed).
 #
 #   build.sh                       load, idb and etcd
-#   build.sh load idb etcd ferretdb nats rqlite    some of them (PostgreSQL: apt-get install postgresql)
+#   build.sh load idb etcd nats rqlite    some of them (PostgreSQL: apt-get install postgresql)
 #
 # WORKDIR keeps binaries and data elsewhere. rqlite's main package cannot be
 # installed by version (replace directives), so it is built from a copy of its
@@ -23,14 +23,6 @@ build() {
       printf 'package main\n\nimport (\n\t"os"\n\n\t"go.etcd.io/etcd/server/v3/etcdmain"\n)\n\nfunc main() { etcdmain.Main(os.Args) }\n' > main.go
       go get go.etcd.io/etcd/server/v3@v3.7.3
       go build -trimpath -o "$W/bin/etcd" . ;;
-    ferretdb) # its program wants its version in a file that the module lacks
-      mkdir -p "$W/build/ferretdb/src" && cd "$W/build"
-      [ -f go.mod ] || go mod init peers/build
-      src=$(go mod download -json github.com/FerretDB/FerretDB@v1.24.2 | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')
-      cp -r --no-preserve=mode "$src/." "$W/build/ferretdb/src/"
-      cd "$W/build/ferretdb/src"
-      echo v1.24.2 > build/version/version.txt
-      go build -mod=mod -trimpath -o "$W/bin/ferretdb" ./cmd/ferretdb ;;
     nats) go install github.com/nats-io/nats-server/v2@v2.15.2 ;;
     rqlite)
       mkdir -p "$W/build/rqlite/src" && cd "$W/build"
@@ -39,7 +31,7 @@ build() {
       cp -r --no-preserve=mode "$src/." "$W/build/rqlite/src/"
       cd "$W/build/rqlite/src"
       CGO_ENABLED=1 go build -mod=mod -trimpath -o "$W/bin/rqlited" ./cmd/rqlited ;;
-    *) echo "build.sh: unknown target $1 (load, idb, etcd, ferretdb, nats, rqlite)" >&2; return 1 ;;
+    *) echo "build.sh: unknown target $1 (load, idb, etcd, nats, rqlite)" >&2; return 1 ;;
   esac
 }
 

@@ -1,22 +1,20 @@
 #!/bin/bash
-# Point reads, updates and equality queries by MongoDB's protocol: idb, FerretDB on PostgreSQL and,
+# Point reads, updates and equality queries by MongoDB's protocol: idb and,
 # if MONGOD names its program, MongoDB itself; and by idb's own protocol. One server each, in turn, each
 # from an empty disk; every acknowledged write is on it. The rows "without driver" are of clients that speak
 # the protocol themselves: on one machine with the servers, the driver takes most of the processor time.
 #
-#   mongo.sh                          two rounds, about six minutes
-#   PEERS="idb ferretdb" mongo.sh     some of them
+#   mongo.sh                          two rounds
+#   PEERS=mongod mongo.sh             one of them
 #
 # ROUNDS, DUR, WARM, KEYS, CLIENTS, NOBUILD: as of compare.sh.
 set -eu
 P=$(cd "$(dirname "$0")" && pwd)
 W=${WORKDIR:-$P}
 ROUNDS=${ROUNDS:-2} DUR=${DUR:-8s} WARM=${WARM:-2s} KEYS=${KEYS:-50000} CLIENTS=${CLIENTS:-16}
-PEERS=${PEERS:-idb ferretdb ${MONGOD:+mongod}}
-PGB=${PGB:-/usr/lib/postgresql/15/bin}
+PEERS=${PEERS:-idb ${MONGOD:+mongod}}
 R=$W/run/mongo OUT=${OUT:-$W/mongo.jsonl}
 [ -n "${NOBUILD:-}" ] || "$P/build.sh" load idb
-case " $PEERS " in *" ferretdb "*) [ -x "$W/bin/ferretdb" ] || "$P/build.sh" ferretdb ;; esac
 
 pids=()
 stop() {
@@ -41,31 +39,19 @@ up() { # port: waits until the servers that this script has started answer there
   echo "mongo.sh: nobody answers at port $1" >&2
   exit 1
 }
-as=() # the user postgres, if root: PostgreSQL refuses to be root's
-if [ "$(id -u)" = 0 ]; then as=(setpriv --reuid=postgres --regid=postgres --clear-groups --); fi
 start() { # peer: sets MONGO, the address
   rm -rf "$R" && mkdir -p "$R"
-  for port in 25500 25503 25510 25511 25520; do
+  for port in 25500 25503 25520; do
     if (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then echo "mongo.sh: port $port is taken" >&2; exit 1; fi
   done
   case $1 in
     idb) launch idb "$W/bin/idb" dev --data "$R/data" --port 25500 && MONGO=127.0.0.1:25503 && up 25503 ;;
-    ferretdb)
-      mkdir "$R/pg"
-      if [ "$(id -u)" = 0 ]; then chown postgres "$R/pg"; fi
-      "${as[@]}" "$PGB/initdb" -D "$R/pg" -A trust -E UTF8 --no-locale >"$R/initdb.log" 2>&1
-      launch pg "${as[@]}" "$PGB/postgres" -D "$R/pg" -p 25510 -c listen_addresses=127.0.0.1 -c unix_socket_directories= -c shared_buffers=512MB -c max_connections=200
-      up 25510
-      psql -qh 127.0.0.1 -p 25510 -U postgres -c 'CREATE DATABASE ferretdb' >/dev/null
-      launch ferretdb "$W/bin/ferretdb" --telemetry=disable --log-level=error --debug-addr=- --state-dir="$R" --listen-addr=127.0.0.1:25511 \
-        --postgresql-url="postgres://postgres@127.0.0.1:25510/ferretdb?pool_max_conns=50"
-      MONGO=127.0.0.1:25511 && up 25511 ;;
     mongod)
       mkdir "$R/data"
       launch mongod "$MONGOD" --dbpath "$R/data" --port 25520 --bind_ip 127.0.0.1 --replSet rs --wiredTigerCacheSizeGB 0.5
       MONGO=127.0.0.1:25520 && up 25520
       "$W/bin/load" -peer mongo -mode initiate -endpoints "$MONGO" -workload open ;;
-    *) echo "mongo.sh: unknown peer $1 (idb, ferretdb, mongod)" >&2; exit 2 ;;
+    *) echo "mongo.sh: unknown peer $1 (idb, mongod)" >&2; exit 2 ;;
   esac
 }
 run() { # label peer endpoint workload [option...]

@@ -1,13 +1,18 @@
 """What an application does with a database, by MongoDB's driver for Python."""
+
 import os
 import sys
 import threading
+from typing import Any
 
 from pymongo import MongoClient
+from pymongo.client_session import ClientSession
+
+Document = dict[str, Any]
 
 
-def main():
-    client = MongoClient(os.environ["URI"], serverSelectionTimeoutMS=5000)
+def main() -> None:
+    client: MongoClient[Document] = MongoClient(os.environ["URI"], serverSelectionTimeoutMS=5000)
     client.drop_database("python")
     db = client["python"]
 
@@ -31,7 +36,7 @@ def main():
     accounts.insert_many([{"_id": i, "n": 100} for i in range(32)])
     killed = False
 
-    def move(session):
+    def move(session: ClientSession) -> None:
         nonlocal killed
         for i in range(32):
             accounts.update_one({"_id": i}, {"$inc": {"n": -i}}, session=session)
@@ -48,8 +53,8 @@ def main():
     counters = db["counters"]
     counters.insert_one({"_id": "all", "n": 0})
 
-    def count(i):
-        with MongoClient(os.environ["URI"], serverSelectionTimeoutMS=20000) as own:
+    def count(i: int) -> None:
+        with MongoClient[Document](os.environ["URI"], serverSelectionTimeoutMS=20000) as own:
             c = own["python"]["counters"]
             c.insert_one({"_id": i})
             c.update_one({"_id": "all"}, {"$inc": {"n": 1}})
@@ -59,7 +64,7 @@ def main():
         t.start()
     for t in threads:
         t.join()
-    assert counters.find_one({"_id": "all"})["n"] == 100
+    assert counters.find_one({"_id": "all"}) == {"_id": "all", "n": 100}
     assert counters.count_documents({}) == 101
     print("done", flush=True)
 

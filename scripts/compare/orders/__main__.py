@@ -1,0 +1,121 @@
+"""Runs the comparison. The table goes to standard output, and each round to standard error."""
+
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from itertools import count
+
+from pymongo.errors import PyMongoError
+
+from . import report
+from .clusters import NODES, Cluster, Idb, MongoDB
+from .data import Data
+from .settings import ComparisonError, Settings, from_environment
+from .steps import STEPS, Kind, Step, Trial
+
+IDLE_CORES = 0.15
+
+
+def main() -> int:
+    settings = from_environment()
+    steps = {step.name: step for step in STEPS}
+    for name in settings.steps + settings.profile.split():
+        if name not in steps:
+            raise ComparisonError(f"unknown step {name}: the steps are {' '.join(steps)}")
+    chosen = [s for s in STEPS if s.kind is Kind.LOAD or not settings.steps or s.name in settings.steps]
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # unwinds the stack, which ends the servers
+    with ExitStack() as stack:
+        clusters: list[Cluster] = [(Idb if peer == "idb" else MongoDB)(settings, stack) for peer in settings.peers]
+        for cluster in clusters:
+            cluster.start()
+        data = Data(settings.orders)
+        results = [measure(settings, data, clusters, step) for step in chosen]
+        print(describe(settings, clusters), end="\n\n")
+        print(report.table(results, {cluster.name: cluster.resident_mib() for cluster in clusters}), flush=True)
+        for cluster in clusters:
+            if settings.profile and isinstance(cluster, Idb):
+                profile(settings, data, cluster, steps[settings.profile])
+    return 1 if any(result.failure for result in results) else 0
+
+
+def measure(settings: Settings, data: Data, clusters: list[Cluster], step: Step) -> report.Result:
+    """Runs the rounds of a step. The systems alternate in going first, and round 0 is a warm-up."""
+    result = report.Result(step)
+    first = 0 if step.kind is Kind.READ else 1
+    last = 1 if step.kind is Kind.LOAD else settings.rounds
+    for number in range(first, last + 1):
+        answers = []
+        for cluster in clusters if number % 2 else clusters[::-1]:
+            await_idle(clusters, seconds=10 if number == first else 1)
+            trial = Trial(settings, data, cluster, step.name, number)
+            try:
+                answers.append(step.run(trial))
+            except PyMongoError as error:
+                if step.kind is Kind.LOAD:
+                    raise
+                log(f"{step.name}: {cluster.name}: {error}")
+                return report.Result(step, failure=f"{cluster.name} failed")
+            if number > 0:
+                result.trials.setdefault(cluster.name, []).append(trial)
+            log(
+                f"{step.name:16} round {number}  {cluster.name:8} {report.figure(step, trial.seconds):>10}"
+                f"  server CPU {report.duration(trial.cpu_seconds):>9}"
+            )
+        if answers[0] != answers[-1]:
+            result.failure = "answers differ"
+            log(f"{step.name}: the answers differ: {difference(answers[0], answers[-1])}")
+    return result
+
+
+def await_idle(clusters: list[Cluster], seconds: int) -> None:
+    """Waits up to that long for background work to end, which would slow the other system."""
+    for _ in range(10 * seconds):
+        before = sum(cluster.cpu_seconds() for cluster in clusters)
+        time.sleep(0.1)
+        if sum(cluster.cpu_seconds() for cluster in clusters) - before < 0.1 * IDLE_CORES:
+            return
+
+
+def difference(a: object, b: object) -> str:
+    """Describes the first difference between two unequal answers."""
+    if isinstance(a, list | tuple) and isinstance(b, list | tuple):
+        if len(a) != len(b):
+            return f"{len(a)} and {len(b)} elements"
+        return next(difference(x, y) for x, y in zip(a, b, strict=True) if x != y)
+    return f"{a!r} and {b!r}"
+
+
+def profile(settings: Settings, data: Data, idb: Idb, step: Step) -> None:
+    """Repeats a step while all nodes are profiled. It runs last, so it affects no figure or answer."""
+    paths = {node: idb.directory / f"{step.name}-n{node}.pprof" for node in NODES}
+    with ThreadPoolExecutor(len(paths)) as pool:
+        profiles = [pool.submit(idb.save_cpu_profile, node, path) for node, path in paths.items()]
+        numbers = count(settings.rounds + 1)
+        while not all(p.done() for p in profiles):
+            step.run(Trial(settings, data, idb, step.name, next(numbers)))
+        for p in profiles:
+            p.result()
+    log(f"go tool pprof -top {idb.directory}/{step.name}-n*.pprof")
+
+
+def describe(settings: Settings, clusters: list[Cluster]) -> str:
+    parts = [f"{settings.orders:,} orders", f"{settings.jobs:,} jobs", f"{settings.cache_mib} MiB of cache per node"]
+    parts += [f"MongoDB {c.client.server_info()['version']}" for c in clusters if isinstance(c, MongoDB)]
+    if arguments := settings.init_args + settings.node_args:
+        parts.append(f"idb with `{' '.join(arguments)}`")
+    return f"{', '.join(parts)}. Rounds: {settings.rounds}."
+
+
+def log(message: str) -> None:
+    print(message, file=sys.stderr, flush=True)
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (ComparisonError, PyMongoError, OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"orders: {error}")

@@ -1,0 +1,66 @@
+"""The Markdown table of a run."""
+
+from dataclasses import dataclass, field
+from statistics import geometric_mean, median
+
+from .steps import Kind, Step, Trial
+
+
+@dataclass
+class Result:
+    """The measured rounds of a step, by the system's name."""
+
+    step: Step
+    trials: dict[str, list[Trial]] = field(default_factory=dict)
+    failure: str = ""  # why the figures are invalid
+
+    def seconds(self, system: str) -> float:
+        return median(trial.seconds for trial in self.trials[system])
+
+    def cpu_seconds(self, system: str) -> float:
+        return median(trial.cpu_seconds for trial in self.trials[system])
+
+
+def table(results: list[Result], resident_mib: dict[str, list[int]]) -> str:
+    """Returns the table. It has ratios and verdicts if both systems ran."""
+    systems = list(resident_mib)
+    compared = len(systems) == 2
+    judged = ["idb / MongoDB", "Target", "Verdict"] if compared else []
+    header = ["Step", *systems, *judged, *(f"Server CPU, {system}" for system in systems)]
+    rows = [header, ["---"] * len(header)]
+    read_ratios = []
+    for result in results:
+        step = result.step
+        if result.failure:
+            rows.append([step.title, f"**{result.failure}**"])
+            continue
+        row = [step.title, *(figure(step, result.seconds(system)) for system in systems)]
+        if compared:
+            ratio = result.seconds("idb") / result.seconds("MongoDB")
+            row += _judge(ratio, step.target)
+            if step.kind is Kind.READ:
+                read_ratios.append(ratio)
+        rows.append(row + [duration(result.cpu_seconds(system)) for system in systems])
+    if read_ratios:
+        title = f"Geometric mean of the {len(read_ratios)} read steps"
+        rows.append([title, "", "", *_judge(geometric_mean(read_ratios), 1)])
+    row = ["Resident memory per node, at the end"]
+    row += [f"{median(mib):,.0f} MiB ({min(mib):,}–{max(mib):,})" for mib in resident_mib.values()]
+    if compared:
+        row += _judge(median(resident_mib["idb"]) / median(resident_mib["MongoDB"]), 1)
+    rows.append(row)
+    return "\n".join("| " + " | ".join(row + [""] * (len(header) - len(row))) + " |" for row in rows)
+
+
+def figure(step: Step, seconds: float) -> str:
+    return f"{1 / seconds:,.0f}/s" if step.rate else duration(seconds)
+
+
+def duration(seconds: float) -> str:
+    value, unit = (seconds, "s") if seconds >= 1 else (seconds * 1000, "ms")
+    decimals = 0 if value >= 100 else 1 if value >= 10 else 2 if value >= 0.1 else 3
+    return f"{value:.{decimals}f} {unit}"
+
+
+def _judge(ratio: float, target: float) -> list[str]:
+    return [f"{ratio:.2f}", f"{target:g}", "met" if ratio <= target else "**missed**"]

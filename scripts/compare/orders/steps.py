@@ -1,0 +1,286 @@
+"""The steps of the workload.
+
+A step is a function of a Trial. It prepares its requests, sends them inside `trial.timed`, and
+returns an answer that must be equal on both systems.
+"""
+
+import json
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum
+from random import Random
+from typing import TypeVar
+
+from bson.raw_bson import RawBSONDocument
+from pymongo import IndexModel
+from pymongo.client_session import ClientSession
+
+from .clusters import Cluster
+from .data import Data, Document
+from .settings import ComparisonError, Settings
+
+T = TypeVar("T")
+
+WORKERS = 8
+INSERT_BATCH = 1000
+WRITES = 500
+TRANSACTIONS = 800
+
+
+class Trial:
+    """One round of one step on one system. Both systems get the same random numbers."""
+
+    def __init__(self, settings: Settings, data: Data, cluster: Cluster, step: str, number: int) -> None:
+        self.settings = settings
+        self.data = data
+        self.cluster = cluster
+        self.number = number
+        self.rng = Random(f"{step} {number}")
+        self.db = cluster.client.shop
+        self.seconds = 0.0  # per operation
+        self.cpu_seconds = 0.0  # of all servers, per operation
+
+    @contextmanager
+    def timed(self, operations: int = 1) -> Iterator[None]:
+        cpu, start = self.cluster.cpu_seconds(), time.perf_counter()
+        yield
+        self.seconds = (time.perf_counter() - start) / operations
+        self.cpu_seconds = (self.cluster.cpu_seconds() - cpu) / operations
+
+    def each(self, arguments: Sequence[T], request: Callable[[T], object]) -> list[object]:
+        """Times one request per argument, sent one after the other."""
+        with self.timed(len(arguments)):
+            return [request(argument) for argument in arguments]
+
+    def aggregate(self, *pipeline: Document) -> list[Document]:
+        with self.timed():
+            return list(self.db.orders.aggregate(list(pipeline)))
+
+    def new_orders(self, count: int, series: int) -> list[Document]:
+        """Returns orders whose IDs and dates no other round or series uses."""
+        first = len(self.data.orders) + (2 * self.number + series) * max(WRITES, TRANSACTIONS)
+        return [self.data.order(self.rng, i, i) for i in range(first, first + count)]
+
+    def stored(self, collection: str, ids: Sequence[object]) -> list[Document]:
+        return list(self.db[collection].find({"_id": {"$in": ids}}).sort("_id"))
+
+
+class Kind(Enum):
+    LOAD = "load"  # always runs, once
+    READ = "read"  # runs once more before it is measured, and counts for the geometric mean
+    WRITE = "write"
+
+
+@dataclass(frozen=True)
+class Step:
+    name: str
+    title: str
+    kind: Kind
+    target: float  # the highest acceptable ratio of idb's time to MongoDB's
+    rate: bool  # shown as operations per second
+    run: Callable[[Trial], object]
+
+
+STEPS: list[Step] = []
+
+
+def step(title: str, kind: Kind, target: float = 2, rate: bool = False) -> Callable[[Callable[[Trial], object]], Step]:
+    """Adds a step with the function's name. Steps run in the order of this file."""
+
+    def register(run: Callable[[Trial], object]) -> Step:
+        STEPS.append(Step(run.__name__, title, kind, target, rate, run))
+        return STEPS[-1]
+
+    return register
+
+
+@step("`insertMany` of all orders", Kind.LOAD)
+def insert_many(t: Trial) -> object:
+    for name in t.db.list_collection_names():
+        t.db.drop_collection(name)
+    t.db.customers.insert_many(t.data.customers())
+    t.db.stock.insert_many(t.data.stock())
+    with t.timed():
+        for i in range(0, len(t.data.orders), INSERT_BATCH):
+            t.db.orders.insert_many([RawBSONDocument(order) for order in t.data.orders[i : i + INSERT_BATCH]])
+    return t.db.orders.estimated_document_count()
+
+
+@step("Build three indexes", Kind.LOAD)
+def build_indexes(t: Trial) -> object:
+    t.db.orders.drop_indexes()
+    indexes = [IndexModel([("customer", 1), ("date", -1)]), IndexModel("date"), IndexModel("items.sku")]
+    with t.timed():
+        return t.db.orders.create_indexes(indexes)
+
+
+@step("`findOne` by `_id`", Kind.READ)
+def find_one(t: Trial) -> object:
+    ids = [t.rng.randrange(len(t.data.orders)) for _ in range(2000)]
+    return t.each(ids, lambda i: t.db.orders.find_one({"_id": i}))
+
+
+@step("Last 10 orders of a customer", Kind.READ)
+def last_orders(t: Trial) -> object:
+    customers = [t.rng.randrange(t.data.customer_count) for _ in range(500)]
+    return t.each(customers, lambda c: list(t.db.orders.find({"customer": c}).sort("date", -1).limit(10)))
+
+
+@step("Page 50 by date (`skip` 1,000, `limit` 20)", Kind.READ)
+def page(t: Trial) -> object:
+    return t.each(range(100), lambda _: list(t.db.orders.find().sort("date", -1).skip(1000).limit(20)))
+
+
+@step("`countDocuments` of one SKU", Kind.READ)
+def count(t: Trial) -> object:
+    skus = [t.data.any_sku(t.rng) for _ in range(300)]
+    return t.each(skus, lambda sku: t.db.orders.count_documents({"items.sku": sku}))
+
+
+JOIN_CUSTOMER = {"$lookup": {"from": "customers", "localField": "customer", "foreignField": "_id", "as": "buyer"}}
+
+
+@step("20 orders with their customers (`$lookup`)", Kind.READ)
+def lookup(t: Trial) -> object:
+    dates = [t.data.date(t.rng.randrange(len(t.data.orders) - 20)) for _ in range(200)]
+    pipelines: list[list[Document]] = [
+        [{"$match": {"date": {"$gte": date}}}, {"$sort": {"date": 1}}, {"$limit": 20}, JOIN_CUSTOMER] for date in dates
+    ]
+    return t.each(pipelines, lambda pipeline: list(t.db.orders.aggregate(pipeline)))
+
+
+@step("Read the whole collection", Kind.READ)
+def scan(t: Trial) -> object:
+    with t.timed():  # The checksum does not depend on the order, which is unspecified.
+        return sum(hash((o["_id"], o["date"], o["total"], len(o["items"]))) for o in t.db.orders.find())
+
+
+@step("Best SKUs (`$unwind`, `$group`)", Kind.READ)
+def best_skus(t: Trial) -> object:
+    return t.aggregate(
+        {"$unwind": "$items"},
+        {"$group": {"_id": "$items.sku", "sold": {"$sum": "$items.quantity"}}},
+        {"$sort": {"sold": -1, "_id": 1}},
+        {"$limit": 10},
+    )
+
+
+@step("`$group` by month", Kind.READ)
+def by_month(t: Trial) -> object:
+    month = {"year": {"$year": "$date"}, "month": {"$month": "$date"}}
+    return t.aggregate(
+        {"$group": {"_id": month, "orders": {"$sum": 1}, "revenue": {"$sum": "$total"}}},
+        {"$sort": {"_id": 1}},
+    )
+
+
+@step("Join all orders and group by country", Kind.READ)
+def join_group(t: Trial) -> object:
+    return t.aggregate(
+        JOIN_CUSTOMER,
+        {"$unwind": "$buyer"},
+        {"$group": {"_id": "$buyer.country", "orders": {"$sum": 1}, "revenue": {"$sum": "$total"}}},
+        {"$sort": {"_id": 1}},
+    )
+
+
+@step("16 clients, no driver: read by `_id`", Kind.READ, rate=True)
+def raw_get(t: Trial) -> object:
+    return _without_driver(t, "R")
+
+
+@step("16 clients, no driver: equality of 10 documents", Kind.READ, rate=True)
+def raw_equality(t: Trial) -> object:
+    return _without_driver(t, "Qeq")
+
+
+def _without_driver(t: Trial, workload: str) -> int:
+    """Runs the Go load program on its own collection. It checks for errors, not for contents."""
+    documents = min(len(t.data.orders) // 4, 50_000)
+    results = t.cluster.directory / "load.jsonl"
+
+    def load(*arguments: str) -> None:
+        common = ["-peer=mongowire", f"-endpoints={','.join(t.cluster.endpoints())}", "-c=16", f"-n={documents}"]
+        subprocess.run([t.settings.load, *common, f"-out={results}", *arguments], stdout=subprocess.DEVNULL, check=True)
+
+    collection = t.cluster.client.load.docs
+    if collection.find_one() is None:
+        load("-workload=preload")
+        load("-workload=index")
+    with t.timed():
+        load(f"-workload={workload}", "-warm=0s", "-dur=2s")
+    result = json.loads(results.read_text().splitlines()[-1])
+    if result["Errs"] or not result["Ops"]:
+        raise ComparisonError(f"{t.cluster.name}: {result['Errs']} requests failed, {result['Note']}")
+    t.seconds = 1 / result["OpsPerSec"]
+    t.cpu_seconds /= result["Ops"]
+    return collection.estimated_document_count()
+
+
+@step("`insertOne`", Kind.WRITE, target=0.6)
+def insert_one(t: Trial) -> object:
+    orders = t.new_orders(WRITES, series=0)
+    return t.stored("orders", t.each(orders, lambda order: t.db.orders.insert_one(order).inserted_id))
+
+
+@step("`$inc` by `_id`", Kind.WRITE, target=0.6)
+def increment(t: Trial) -> object:
+    ids = [t.rng.randrange(len(t.data.orders)) for _ in range(WRITES)]
+    modified = t.each(ids, lambda i: t.db.orders.update_one({"_id": i}, {"$inc": {"total": 1}}).modified_count)
+    return modified, t.stored("orders", ids)
+
+
+@step("`updateOne` by an index", Kind.WRITE)
+def update_by_index(t: Trial) -> object:
+    orders = [t.data.any_order(t.rng) for _ in range(WRITES)]
+    filters = [{"customer": order["customer"], "date": order["date"]} for order in orders]
+    update = {"$set": {"status": f"reviewed-{t.number}"}}
+    modified = t.each(filters, lambda where: t.db.orders.update_one(where, update).modified_count)
+    return modified, t.stored("orders", [order["_id"] for order in orders])
+
+
+@step(f"{TRANSACTIONS} transactions of four statements, {WORKERS} clients", Kind.WRITE)
+def transactions(t: Trial) -> object:
+    orders = t.new_orders(TRANSACTIONS, series=1)
+
+    def place(order: Document) -> None:
+        customer, item = {"_id": order["customer"]}, order["items"][0]
+
+        def statements(session: ClientSession) -> None:
+            t.db.customers.find_one(customer, session=session)
+            t.db.orders.insert_one(order, session=session)
+            t.db.stock.update_one({"_id": item["sku"]}, {"$inc": {"available": -item["quantity"]}}, session=session)
+            t.db.customers.update_one(customer, {"$inc": {"spent": order["total"]}}, session=session)
+
+        with t.cluster.client.start_session() as session:
+            session.with_transaction(statements)
+
+    with t.timed(), ThreadPoolExecutor(WORKERS) as pool:
+        list(pool.map(place, orders))
+    return (
+        t.stored("orders", [order["_id"] for order in orders]),
+        t.stored("customers", [order["customer"] for order in orders]),
+        t.stored("stock", [order["items"][0]["sku"] for order in orders]),
+    )
+
+
+@step(f"{WORKERS} workers claim all jobs (`findAndModify`, sorted)", Kind.WRITE, target=1)
+def claims(t: Trial) -> object:
+    ids = range(t.number * t.settings.jobs, (t.number + 1) * t.settings.jobs)
+    t.db.jobs.create_index([("state", 1), ("due", 1)])
+    t.db.jobs.insert_many([{"_id": i, "state": "ready", "due": t.rng.random()} for i in ids])
+
+    def work(worker: int) -> list[int]:
+        claim = {"$set": {"state": "claimed", "worker": worker}}
+        claimed = []
+        while job := t.db.jobs.find_one_and_update({"state": "ready"}, claim, sort=[("due", 1)]):
+            claimed.append(job["_id"])
+        return claimed
+
+    with t.timed(), ThreadPoolExecutor(WORKERS) as pool:
+        claimed = list(pool.map(work, range(WORKERS)))
+    return sorted(job for jobs in claimed for job in jobs)
