@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,6 +33,8 @@ type FakeCluster struct {
 	Places  *placement.Machine
 	applied uint64
 	Timeout time.Duration // of the requests that the test makes
+
+	requests atomic.Int32 // calls of Serve in flight
 
 	Mu        sync.Mutex
 	Down      map[placement.NodeID]bool // guarded by Mu
@@ -264,8 +267,26 @@ func (n *FakeHost) statuses() (out []api.GroupStatus) {
 	return out
 }
 
-// Serve sends a request to a node, as a client does.
+// settle waits until a node's coordinators have released their locks, which they do after the response. So a
+// test's next request meets no lock of an earlier one. A test that injects faults or runs requests
+// concurrently has to expect locks.
+func (c *FakeCluster) settle(ctx context.Context, n *FakeNode) {
+	for n.Coordinators() > 0 && c.requests.Load() == 1 && !c.hasFaults() && router.Pause(ctx, 50*time.Microsecond) {
+	}
+}
 
+func (c *FakeCluster) hasFaults() bool {
+	for _, g := range c.Groups {
+		if g.Leading() == "" {
+			return true
+		}
+	}
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	return c.Intercept != nil || slices.ContainsFunc(c.Ids, func(id placement.NodeID) bool { return c.Down[id] })
+}
+
+// Serve sends a request to a node, as a client does.
 func (c *FakeCluster) Serve(node placement.NodeID, kind api.Kind, req api.Message, reply api.Message) error {
 	c.T.Helper()
 	var id *api.RequestID
@@ -288,7 +309,14 @@ func (c *FakeCluster) Serve(node placement.NodeID, kind api.Kind, req api.Messag
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), c.Timeout)
 	defer cancel()
+	c.requests.Add(1)
 	m, err := c.Nodes[node].Router.Serve(ctx, kind, api.Append(nil, req), func(api.Message) error { return errors.New("not a stream") })
+	if kind == api.KindCommit || kind == api.KindWrite {
+		for _, n := range c.Nodes { // a write's coordinator is at its leader
+			c.settle(ctx, n.Router)
+		}
+	}
+	c.requests.Add(-1)
 	if err != nil {
 		var apiErr *api.Error
 		if !errors.As(err, &apiErr) || apiErr.Message == "" {

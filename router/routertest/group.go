@@ -185,20 +185,34 @@ func (g FakeReplica) BeginSnapshot(at hlc.Timestamp, f fsm.Footprint) func(conte
 		if err != nil {
 			return nil, err
 		}
-		for len(g.Core.Machine.Intents(&f)) > 0 { // they are resolved soon after the commit returns
-			if !router.Pause(ctx, time.Millisecond) {
-				return nil, shardgroup.ErrTimeout
-			}
+		if err := awaitResolved(ctx, func() []fsm.Holder { return g.Core.Machine.Intents(&f) }); err != nil {
+			return nil, err
 		}
 		return g.Core.Machine.Read(at, f), nil
 	}
 }
 
-func (g FakeReplica) Changes(_ context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error) {
+// awaitResolved waits for prepared transactions, which their coordinators resolve soon after the commit returns.
+func awaitResolved(ctx context.Context, prepared func() []fsm.Holder) error {
+	for len(prepared()) > 0 {
+		if !router.Pause(ctx, time.Millisecond) {
+			return shardgroup.ErrTimeout
+		}
+	}
+	return nil
+}
+
+func (g FakeReplica) Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error) {
 	if err := g.confirm(); err != nil {
 		return nil, err
 	}
 	g.Core.clock.Observe(q.To)
+	if err := awaitResolved(ctx, func() []fsm.Holder {
+		prepared, _ := g.Core.Machine.Undecided(nil)
+		return prepared
+	}); err != nil {
+		return nil, err
+	}
 	read := func() (*fsm.ChangesPage, error) { return g.Core.Machine.Changes(q) }
 	if g.Core.Changes != nil {
 		return g.Core.Changes(read)

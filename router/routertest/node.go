@@ -25,7 +25,9 @@ type FakeNode struct {
 	Serve       func(ctx context.Context, kind api.Kind, body []byte, send router.Send) (api.Message, error)
 	Close       func()
 	BuildUnique func(context.Context, *placement.View)
-	Components  []any
+	// Coordinators returns the number of commits that the node coordinates.
+	Coordinators func() int
+	Components   []any
 }
 
 // NewFakeNode starts an engine. Package link sets it.

@@ -19,7 +19,8 @@ func init() {
 		server := native.NewServer(e)
 		return &routertest.FakeNode{
 			Router: e.Router, Serve: server.Serve, Close: e.Close, BuildUnique: func(ctx context.Context, v *placement.View) { buildIndexes(ctx, e, v) },
-			Components: []any{e, e.Auth, e.Commits, e.Reads, e.Writes, e.Feeds, e.Jobs, e.Tasks, e.Admin, server},
+			Coordinators: func() int { return e.Commits.TxnStats().Running },
+			Components:   []any{e, e.Auth, e.Commits, e.Reads, e.Writes, e.Feeds, e.Jobs, e.Tasks, e.Admin, server},
 		}
 	}
 }
