@@ -59,6 +59,7 @@ var (
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$", seconds: 30}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
+	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
@@ -155,7 +156,7 @@ var table = []row{
 	{mutant.EndUnrecorded, "a commit leaves no record for who asks another node", lostAnswers, `refused write took effect|aborted read`, 20},
 	{mutant.CommitLeftOpen, "a commit is said not to be done, and may still be", lostAnswers, `refused write took effect|aborted read`, 20},
 	{mutant.SnapshotByClock, "a transaction of MongoDB's clients reads by its node's clock, and its reads are not proved", simDriver, `wrong total|G-single|stale read|no documents`, 20},
-	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", driverEdges, `refused write took effect`, 5},
+	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", partlyDone, `one statement was committed`, 1},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
