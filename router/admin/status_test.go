@@ -12,7 +12,9 @@ import (
 )
 
 // A status is there within its time whoever is down or silent, and says who.
-func TestClusterStatus(t *testing.T) {
+func TestClusterStatus(t *testing.T) { InVirtualTime(t, testClusterStatus) }
+
+func testClusterStatus(t *testing.T) {
 	c := NewFakeCluster(t, 4, 4)
 	c.Down["n2"] = true
 	block := make(chan struct{})

@@ -14,7 +14,9 @@ import (
 )
 
 // A node that has not heard of a drop must not enforce the index once the drop is acknowledged.
-func TestDropReachesLaggingNode(t *testing.T) {
+func TestDropReachesLaggingNode(t *testing.T) { InVirtualTime(t, testDropReachesLaggingNode) }
+
+func testDropReachesLaggingNode(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	c.Put("n1", "items", "first", M{"u": 1})
 	c.CreateUnique(t, "items", By("u"))

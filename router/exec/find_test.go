@@ -310,7 +310,9 @@ func TestFindRefused(t *testing.T) {
 
 // A group without a leader: a find waits for one until its deadline, and then names
 // the group.
-func TestFindWithoutLeader(t *testing.T) {
+func TestFindWithoutLeader(t *testing.T) { InVirtualTime(t, testFindWithoutLeader) }
+
+func testFindWithoutLeader(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	FillItems(t, c, 90)
 	_, page, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "items", Sort: Value(t, `{"n":-1}`), MaxDocs: 10})
@@ -380,7 +382,9 @@ func (n needing) Call(ctx context.Context, node placement.NodeID, kind api.Kind,
 }
 
 // A count may take another node longer than one attempt has.
-func TestCountTakesLong(t *testing.T) {
+func TestCountTakesLong(t *testing.T) { InVirtualTime(t, testCountTakesLong) }
+
+func testCountTakesLong(t *testing.T) {
 	c := NewFakeCluster(t, 3, 3)
 	FillItems(t, c, 300)
 	n := c.Nodes["n1"]

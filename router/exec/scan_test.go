@@ -220,7 +220,9 @@ func TestScanOneGroup(t *testing.T) {
 }
 
 // Scans and counts go on through elections, and say so when they cannot.
-func TestScanFaults(t *testing.T) {
+func TestScanFaults(t *testing.T) { InVirtualTime(t, testScanFaults) }
+
+func testScanFaults(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	Fill(t, c, "docs", []string{"a", "b", "c", "d"}, 0)
 	core := c.Groups[1]

@@ -49,7 +49,7 @@ func TestManyWriteErrors(t *testing.T) {
 
 // TestThinLine: a large message may take longer than a small one.
 func TestThinLine(t *testing.T) {
-	_, addr := serve(t, Options{FrameTimeout: 50 * time.Millisecond})
+	_, addr := serve(t, Options{FrameTimeout: time.Second})
 	thin, still := dial(t, addr), dial(t, addr)
 	b := thin.message(0, `{"ping":1,"comment":"`+strings.Repeat("x", 1<<20)+`","$db":"admin"}`)
 	thin.send(b[:len(b)-1])

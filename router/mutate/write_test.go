@@ -262,7 +262,9 @@ func TestWriteRetries(t *testing.T) {
 }
 
 // What may have happened is never reported as refused.
-func TestUnknownStaysUnknown(t *testing.T) {
+func TestUnknownStaysUnknown(t *testing.T) { InVirtualTime(t, testUnknownStaysUnknown) }
+
+func testUnknownStaysUnknown(t *testing.T) {
 	c := NewFakeCluster(t, 3, 1)
 	core := c.Groups[1]
 	c.Put("n1", "users", "a", M{})
@@ -403,7 +405,9 @@ func TestDirect(t *testing.T) {
 }
 
 // A node whose catalog is older than a drop finds out from the machine.
-func TestDropAndAgain(t *testing.T) {
+func TestDropAndAgain(t *testing.T) { InVirtualTime(t, testDropAndAgain) }
+
+func testDropAndAgain(t *testing.T) {
 	c := NewFakeCluster(t, 3, 2)
 	for i := range 10 {
 		c.Put("n1", "users", fmt.Sprint(i), M{"old": true})

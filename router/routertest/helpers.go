@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -286,6 +287,14 @@ func (g FakeReplica) BeginUnchanged(s *fsm.Seen) func(context.Context) (bool, er
 		}
 		return g.Core.Machine.Unchanged(s)
 	}
+}
+
+// InVirtualTime runs a test that depends on short timeouts, which a busy machine cannot make expire there.
+func InVirtualTime(t *testing.T, test func(*testing.T)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(t)
+		time.Sleep(2 * time.Minute) // coordinators and idle workers end
+	})
 }
 
 func Until(t *testing.T, what string, ok func() bool) {
