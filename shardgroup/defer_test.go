@@ -117,23 +117,36 @@ func TestDeferredHurries(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-wrote
-	// A younger transaction steps back, and will not meet the lock again.
-	done = later(t, l, prepared(t, l, "c"))
-	young := &fsm.Txn{ID: txn.ID(newRequest(hlc.NewClock(nil).Now())), Epoch: 1, Prepare: &fsm.Prepare{
-		Part: txn.Part{Writes: []txn.Write{{Collection: 1, ID: "c", Ops: []txn.Op{{Op: api.OpDelete}}}}},
-	}}
-	var back *StepBack
-	if _, err := l.ProposeTxn(ctxFor(t, 5*time.Second), fsm.Command{Txn: young}, hlc.Max, false); !errors.As(err, &back) {
-		t.Fatalf("a younger one: %v", err)
-	}
-	if err := ended(t, "for who stepped back", done); err != nil {
-		t.Fatal(err)
-	}
 	// A reader meets an intent.
 	done = later(t, l, prepared(t, l, "d"))
 	_ = l.resolveIntents(ctxFor(t, time.Second), &fsm.Footprint{Documents: []fsm.ReadKey{{Epoch: 1, Collection: 1, ID: "d"}}}, hlc.Max) // nobody answers for home here
 	if err := ended(t, "for a reader", done); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// A transaction neither waits for nor steps back from a lock whose release is deferred: both share an entry.
+func TestPrepareFollowsDeferredRelease(t *testing.T) {
+	_, l := unhurried(t, time.Hour)
+	resolve := prepared(t, l, "a")
+	now := hlc.NewClock(nil).Now()
+	young := fsm.Command{Txn: &fsm.Txn{ID: txn.ID(newRequest(now)), Epoch: 1, Prepare: &fsm.Prepare{
+		Home: 5, Deadline: now.Add(time.Minute), Born: hlc.Max,
+		Part: txn.Part{Writes: []txn.Write{{Collection: 1, ID: "a", Ops: []txn.Op{{Op: api.OpDelete}}}}},
+	}}}
+	var back *StepBack
+	if _, err := l.ProposeTxn(ctxFor(t, time.Minute), young, hlc.Max, false); !errors.As(err, &back) {
+		t.Fatalf("before the release: %v", err)
+	}
+	done, before := later(t, l, resolve), l.raft.LastIndex()
+	if res, err := l.ProposeTxn(ctxFor(t, time.Minute), young, hlc.Max, false); err != nil || res.Txn.State != txn.Prepared {
+		t.Fatalf("after the release: %+v, %v", res.Txn, err)
+	}
+	if err := ended(t, "with a Prepare", done); err != nil {
+		t.Fatal(err)
+	}
+	if got := l.raft.LastIndex() - before; got != 1 {
+		t.Errorf("two commands made %d entries", got)
 	}
 }
 

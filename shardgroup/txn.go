@@ -77,7 +77,7 @@ func (g *Group) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
 		return false
 	}
 	if waitsForLocks(x) {
-		if holders, _ := g.machine.Blockers(&c); len(holders) > 0 {
+		if holders, _ := g.machine.Blockers(&c); len(g.unreleased(holders)) > 0 {
 			return false
 		}
 		if fronts, _ := g.locks.blockers(&c, time.Now()); len(fronts) > 0 {
@@ -225,6 +225,9 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 	for {
 		now := time.Now()
 		holders, released := g.machine.Blockers(c)
+		if shown.HomeKnown { // a Prepare, Decide or Commit
+			holders = g.unreleased(holders)
+		}
 		fronts, unlocked := g.locks.blockers(c, now)
 		if len(holders) == 0 && len(fronts) == 0 {
 			break
@@ -283,6 +286,18 @@ func (g *Group) awaitLocks(ctx context.Context, c *fsm.Command, shown Waiting, b
 		g.endWait()
 	}
 	return rival, back
+}
+
+// unreleased removes the holders whose Confirm or Resolve precedes any command that is proposed now. Waiting
+// for it would cost a log entry. If it fails, Apply rejects the command that needs the lock.
+func (g *Group) unreleased(holders []fsm.Holder) []fsm.Holder {
+	if len(holders) == 0 {
+		return nil
+	}
+	g.writer.mu.Lock()
+	holders = slices.DeleteFunc(holders, func(h fsm.Holder) bool { return g.writer.sched.Releases(h.ID, h.Partition) })
+	g.writer.mu.Unlock()
+	return slices.DeleteFunc(holders, func(h fsm.Holder) bool { return !g.holds(&h) }) // it was applied meanwhile
 }
 
 func older(born hlc.Timestamp, id txn.ID, than hlc.Timestamp, thanID txn.ID) bool {

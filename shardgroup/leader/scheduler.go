@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -120,6 +121,7 @@ type Scheduler struct {
 	fencedBy int         // bytes of fenced
 	deferred []*Proposal // in their order
 	urgent   int         // callers that wait for what a deferred command lets go
+	followed bool        // a command that will be added needs the deferred ones ahead of it
 	order    uint64
 	paused   time.Time // nothing is proposed before
 
@@ -207,6 +209,9 @@ func (s *Scheduler) Add(props []*Proposal, essential bool) (taken int) {
 	if s.Term() == 0 {
 		return 0
 	}
+	if s.followed {
+		s.Hurry()
+	}
 	for i, p := range props {
 		commands, bytes := s.Queued()
 		if !essential && (commands >= s.limits.Queue || bytes > 0 && bytes+p.Size > s.limits.QueueBytes) {
@@ -258,7 +263,22 @@ func (s *Scheduler) Hurry() {
 	for _, p := range s.deferred {
 		s.enqueue(p)
 	}
-	s.deferred = nil
+	s.deferred, s.followed = nil, false
+}
+
+// Releases reports whether a command that releases a transaction's locks in a partition is deferred, in
+// flight or in the next entry. If so, it precedes every command that is added afterward.
+func (s *Scheduler) Releases(id txn.ID, partition placement.PartitionID) bool {
+	releases := func(p *Proposal) bool {
+		x := p.Command.Txn
+		return x != nil && x.ID == id && x.Partition == partition && (x.Confirm != nil || x.Resolve != nil)
+	}
+	if slices.ContainsFunc(s.deferred, releases) {
+		s.followed = true
+		return true
+	}
+	return slices.ContainsFunc(s.queue[:min(len(s.queue), s.limits.Commands)], releases) ||
+		slices.ContainsFunc(s.flying, func(e *Entry) bool { return !e.abandoned && slices.ContainsFunc(e.Proposals, releases) })
 }
 
 // Queued is how much waits.
