@@ -196,6 +196,7 @@ const (
 	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
 	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
 	RunGuardsLast     Name = "run-guards-last"      // a run requires only that its last statement is newer than the session record
+	ClaimSkipsMatch   Name = "claim-skips-match"    // a claim that shares a transaction takes the next document although the previous one still matches
 	RecordNotAwaited  Name = "record-not-awaited"   // a write does not wait for the previous commit of its session
 	MissingUnread     Name = "missing-unread"       // a commit does not depend on a collection that the transaction found missing
 	FirstWriteByClock Name = "first-write-by-clock" // a transaction that begins with a write reads at the time of its node's clock
@@ -323,7 +324,7 @@ func Names() []Name {
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
-		PartlyDoneRetried, RecordByNewID, RunGuardsLast, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
+		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,

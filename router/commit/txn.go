@@ -652,6 +652,14 @@ func (t *Transaction) acrossGroups(ctx context.Context, ps []placement.Partition
 	}
 }
 
+// onlySessionRecord reports whether the transaction needs nothing but a session record in a partition. Its
+// Prepare may wait for an older transaction, which is the session's previous write. Only two attempts of one
+// write can then wait for each other, until the lock timeout.
+func (t *Transaction) onlySessionRecord(p placement.PartitionID) bool {
+	part := t.Parts[p]
+	return len(part.Reads)+len(part.Ranges) == 0 && len(part.Writes) == 1 && t.names[part.Writes[0].Collection] == api.SessionRecords
+}
+
 // locked reports whether the client has taken pessimistic locks.
 func (t *Transaction) locked() bool { return t.req != nil && t.req.Locked }
 

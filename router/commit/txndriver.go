@@ -261,6 +261,8 @@ func (d *txnDriver) stepLocked(m txn.Message) *step {
 		}}
 		if m.To == d.t.Coordinator {
 			s.x.Prepare.Participants = d.others
+			// Steps for one group share their flags, so the record must be alone in its group.
+			s.free = s.free || d.t.Groups == len(d.t.Parts) && d.t.onlySessionRecord(m.To)
 		}
 	case txn.Decide:
 		s.built = d.t.built

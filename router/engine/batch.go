@@ -113,7 +113,7 @@ func (b *batch) execute(ctx context.Context, st *Statement, index int) (Statemen
 	if st.Multi && b.Retry != nil {
 		return StatementResult{}, cmp.Or(st.Err, sessionError(mongoInvalidOptions, "Cannot use (or request) retryable writes with multi=true"))
 	}
-	update, err := st.parse()
+	p, err := st.parse()
 	if err != nil {
 		return StatementResult{}, err
 	}
@@ -125,9 +125,15 @@ func (b *batch) execute(ctx context.Context, st *Statement, index int) (Statemen
 			return r, err
 		}
 	}
-	return b.run(ctx, st.Collection, st.target(), index, func(tx *session.Tx, how attempt) (StatementResult, error) {
-		return b.apply(ctx, tx, st, update, how)
-	})
+	general := func() (StatementResult, error) {
+		return b.run(ctx, st.Collection, st.target(), index, func(tx *session.Tx, how attempt) (StatementResult, error) {
+			return b.apply(ctx, tx, st, p, how)
+		})
+	}
+	if b.claims(st, p) {
+		return b.claim(ctx, st, p, general)
+	}
+	return general()
 }
 
 // nextRun returns up to most statements from first on that may share a transaction.
@@ -172,9 +178,9 @@ func (b *batch) tryRun(ctx context.Context, first int, run []Statement) (results
 		}
 		var r StatementResult
 		before := tx.Written()
-		update, err := run[i].parse()
+		p, err := run[i].parse()
 		if err == nil {
-			r, err = b.apply(ctx, tx, &run[i], update, shared)
+			r, err = b.apply(ctx, tx, &run[i], p, shared)
 		}
 		// A second write of one document would leave no version, and no event, of the first.
 		if err != nil || r.Written() > 0 && tx.Written() == before {

@@ -49,6 +49,7 @@ type Engine struct {
 	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
 	held         atomic.Int64       // how many transactions the sessions hold
 	contention   session.Contention // of the transactions that this node runs
+	queues       claimQueues
 	interactives interactives
 	records      sessionRecords
 

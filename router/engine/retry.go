@@ -59,7 +59,12 @@ func (b *batch) run(ctx context.Context, collection, id string, index int, write
 			return *known, known.Err
 		}
 	}
-	if r, err = b.commit(ctx, record, index, write, optimistic); err != nil && !final(ctx, err) {
+	r, err = b.commit(ctx, record, index, write, optimistic)
+	if errorCode(err) == api.CodeVersionConflict {
+		b.s.e.contention.Record(collection, id)
+		r, err = b.commit(ctx, record, index, write, optimistic)
+	}
+	if err != nil && !final(ctx, err) {
 		r, err = b.commit(ctx, record, index, write, exact)
 	}
 	if err != nil {
@@ -121,7 +126,7 @@ func (b *batch) commit(ctx context.Context, record *sessionRecord, index int, wr
 			if r, err = write(tx, how); err != nil {
 				return err
 			}
-			if unchanged = fresh && r.Written() == 0 && !tx.NeedsValidation(); unchanged {
+			if unchanged = fresh && r.Written() == 0 && !r.byGet && !tx.NeedsValidation(); unchanged {
 				return errRollback
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -43,6 +44,7 @@ type StatementResult struct {
 
 	duplicates []int      // of an unordered insert: the documents whose ID exists
 	rejected   *api.Error // of an unordered insert: why its only document failed
+	byGet      bool       // its document was read in the transaction, and only a commit validates that
 }
 
 // Written is how many documents were written.
@@ -65,27 +67,34 @@ func (st *Statement) Check() error {
 	return err
 }
 
-// parse validates a statement, and returns its update; nil if it has none.
-func (st *Statement) parse() (*query.Update, error) {
+// parsed is a valid statement's filter, projection and update. The update is nil if it has none.
+type parsed struct {
+	filter *query.Filter
+	fields *query.Projection
+	update *query.Update
+}
+
+// parse validates a statement.
+func (st *Statement) parse() (p parsed, err error) {
 	if st.Err != nil || st.Insert != nil {
-		return nil, st.Err
+		return p, st.Err
 	}
 	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond), Let: st.Let, Collation: st.Collation}
-	filter, err := query.ParseFilter(st.Filter, options)
+	p.filter, err = query.ParseFilter(st.Filter, options)
 	if err == nil {
 		_, err = query.ParseSort(st.Sort, options)
 	}
 	if err == nil {
-		_, err = query.ParseProjection(st.Fields, options)
+		p.fields, err = query.ParseProjection(st.Fields, options)
 	}
 	if err != nil || st.Update == nil {
-		return nil, err
+		return p, err
 	}
-	update, err := query.ParseUpdate(query.UpdateSpec{Update: st.Update, ArrayFilters: st.ArrayFilters}, filter, options)
-	if err == nil && update.Replaces() && st.Multi {
+	p.update, err = query.ParseUpdate(query.UpdateSpec{Update: st.Update, ArrayFilters: st.ArrayFilters}, p.filter, options)
+	if err == nil && p.update.Replaces() && st.Multi {
 		err = api.Refuse(api.CodeBadUpdate, "multi update is not supported for replacement-style update")
 	}
-	return update, err
+	return p, err
 }
 
 // NewID returns the _id of the document that the statement inserts, as the client wrote it. It is nil if
@@ -94,11 +103,11 @@ func (st *Statement) NewID() doc.Raw {
 	if st.Insert != nil {
 		return st.Insert.Key
 	}
-	update, err := st.parse()
-	if err != nil || update == nil || !st.Upsert {
+	p, err := st.parse()
+	if err != nil || p.update == nil || !st.Upsert {
 		return nil
 	}
-	id, _, _ := update.Insert() // an error counts only if nothing matches
+	id, _, _ := p.update.Insert() // an error counts only if nothing matches
 	return id
 }
 
@@ -147,6 +156,7 @@ type attempt int
 
 const (
 	// optimistic reads a document outside the transaction, and the write requires the version that was read.
+	// It locks a contended document instead.
 	optimistic attempt = iota
 	// shared reads through a transaction that other statements write in.
 	shared
@@ -154,13 +164,13 @@ const (
 	exact
 )
 
-// apply runs a statement in a transaction. update is the result of parse.
-func (b *batch) apply(ctx context.Context, tx *session.Tx, st *Statement, update *query.Update, how attempt) (r StatementResult, err error) {
+// apply runs a statement in a transaction.
+func (b *batch) apply(ctx context.Context, tx *session.Tx, st *Statement, p parsed, how attempt) (r StatementResult, err error) {
 	if st.Insert != nil {
 		return b.insert(ctx, tx, st.Collection, []Insertion{*st.Insert}, how == exact || b.Tx != nil)
 	}
 	if id := st.byID(); id != "" && how != exact {
-		return b.applyByID(ctx, tx, st, update, id, how)
+		return b.applyByID(ctx, tx, st, p, id, how)
 	}
 	return st.result(tx.WriteWhere(ctx, b.filterWrite(st)))
 }
@@ -221,13 +231,11 @@ func unlessMissing(err error) error {
 }
 
 // applyByID reads a document with a get and evaluates the update on this node.
-func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, update *query.Update, id string, how attempt) (r StatementResult, err error) {
+func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, p parsed, id string, how attempt) (r StatementResult, err error) {
 	var old *api.Document
-	item := api.WriteItem{Op: api.OpPut, ID: id}
-	if how == optimistic {
-		if old, err = b.s.Document(ctx, st.Collection, id); old != nil {
-			item.IfVersion = old.Version
-		}
+	outside := how == optimistic && !(b.s.e.contention.Has(st.Collection, id) && b.s.e.hasCollection(st.Collection))
+	if outside {
+		old, err = b.s.Document(ctx, st.Collection, id)
 	} else {
 		if st.Upsert {
 			err = tx.Create(ctx, st.Collection)
@@ -237,39 +245,56 @@ func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, up
 		}
 	}
 	if err = unlessMissing(err); err != nil || old == nil && !st.Upsert {
+		return StatementResult{byGet: !outside}, err
+	}
+	r, item, err := st.evaluate(ctx, p, old)
+	if r.byGet = !outside; err != nil || r.Written() == 0 {
 		return r, err
 	}
+	if outside && old != nil {
+		item.IfVersion = old.Version
+	}
+	_, err = tx.Write(ctx, st.Collection, item)
+	return r, err
+}
+
+// evaluate computes the result of a statement for a matching document, or with nil for an upsert. item is its
+// write, unless it changes nothing.
+func (st *Statement) evaluate(ctx context.Context, p parsed, old *api.Document) (r StatementResult, item api.WriteItem, err error) {
+	var meta doc.Meta
 	changed := true
+	if old != nil {
+		r.Matched, item.ID, meta = 1, old.ID, scan.MetaOf(old)
+	}
 	switch {
 	case old == nil:
 		item.Op = api.OpInsert
-		if r.Upserted, item.Body, err = update.InsertContext(ctx); err == nil {
+		if r.Upserted, item.Body, err = p.update.InsertContext(ctx); err == nil {
 			item.ID, err = doc.IDOf(r.Upserted)
 		}
-	case update == nil:
+	case p.update == nil:
 		item.Op = api.OpDelete
 	default:
-		meta := doc.Meta{ID: id, Version: old.Version, Created: hlc.Timestamp(old.CreatedAt), Updated: hlc.Timestamp(old.UpdatedAt)}
-		item.Body, changed, err = update.ApplyContext(ctx, old.Body, meta)
-	}
-	if err != nil {
-		return r, err
-	}
-	if st.Return == session.ReturnNew {
-		r.Document = doc.AppendForeign(nil, item.ID, item.Body)
-	} else if st.Return == session.ReturnOld && old != nil {
-		r.Document = doc.AppendForeign(nil, id, old.Body)
-	}
-	if old != nil {
-		r.Matched = 1
+		item.Op, item.Paths = api.OpPut, api.ChangedPaths(st.Update)
+		item.Body, changed, err = p.update.ApplyContext(ctx, old.Body, meta)
 	}
 	if changed {
-		if r.Modified = r.Matched; item.Op == api.OpPut {
-			item.Paths = api.ChangedPaths(st.Update)
-		}
-		_, err = tx.Write(ctx, st.Collection, item)
+		r.Modified = r.Matched
 	}
-	return r, err
+	var returned doc.Raw
+	if st.Return == session.ReturnNew {
+		returned = item.Body
+	} else if st.Return == session.ReturnOld && old != nil {
+		returned = old.Body
+	}
+	switch {
+	case err != nil || returned == nil:
+	case st.Fields.Len() > 0:
+		r.Document, err = p.fields.ShowContext(ctx, nil, returned, meta, -1)
+	default:
+		r.Document = doc.AppendForeign(nil, item.ID, returned)
+	}
+	return r, item, err
 }
 
 // Document returns the newest version of a document, or nil.

@@ -39,6 +39,9 @@ type FakeGroup struct {
 	resolved atomic.Uint64     // of the followers
 	Looks    func(second bool) // called before each optimistic read and validation
 
+	// Locks, if set, makes pessimistic locks wait for each other. Otherwise every lock is granted.
+	Locks *FakeLocks
+
 	// Changes, if set, wraps each read of changes.
 	Changes func(read func() (*fsm.ChangesPage, error)) (*fsm.ChangesPage, error)
 }
@@ -302,12 +305,13 @@ func (g FakeReplica) Release(term, token uint64) {
 }
 
 func (g FakeReplica) ProposeTxn(ctx context.Context, c fsm.Command, _ hlc.Timestamp, _ bool) (fsm.Result, error) {
+	defer g.Core.Locks.unlock(c.Txn.ID)
 	return g.Propose(ctx, c)
 }
 
 // StartTxn calls done before it returns, like a group that rejects a command at once.
 func (g FakeReplica) StartTxn(c fsm.Command, done func(fsm.Result, error)) bool {
-	done(g.Propose(context.Background(), c))
+	done(g.ProposeTxn(context.Background(), c, 0, false))
 	return true
 }
 
@@ -317,11 +321,14 @@ func (g FakeReplica) StartLater(c fsm.Command, done func(fsm.Result, error)) boo
 
 func (g FakeReplica) AwaitWrite(context.Context, *fsm.Command) {}
 
-func (g FakeReplica) Lock(context.Context, txn.ID, hlc.Timestamp, fsm.ReadKey, time.Duration, bool) error {
-	return g.confirm()
+func (g FakeReplica) Lock(ctx context.Context, id txn.ID, _ hlc.Timestamp, k fsm.ReadKey, _ time.Duration, _ bool) error {
+	if err := g.confirm(); err != nil || g.Core.Locks == nil {
+		return err
+	}
+	return g.Core.Locks.lock(ctx, id, k)
 }
 
-func (g FakeReplica) Unlock(txn.ID) {}
+func (g FakeReplica) Unlock(id txn.ID) { g.Core.Locks.unlock(id) }
 
 func (g FakeReplica) PassLocks(_, _ txn.ID) {}
 

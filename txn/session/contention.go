@@ -64,6 +64,16 @@ func (t *Contention) record(keys []docKey, now time.Time) {
 	}
 }
 
+// Record notes a conflict on a document.
+func (t *Contention) Record(collection, id string) {
+	t.record([]docKey{{collection, strings.Clone(id)}}, time.Now())
+}
+
+// Has reports whether a document is contended.
+func (t *Contention) Has(collection, id string) bool {
+	return len(t.filter(collection, []string{id}, time.Now())) > 0
+}
+
 // filter returns the contended ones among documents.
 func (t *Contention) filter(collection string, ids []string, now time.Time) (contended []string) {
 	t.mu.Lock()

@@ -47,6 +47,19 @@ func (tx *Tx) GetMany(ctx context.Context, name string, ids []string) ([]*api.Do
 	return docs, nil
 }
 
+// Depend adds a document that the caller has read to the read set. The commit fails unless that version is
+// still the newest.
+func (tx *Tx) Depend(name string, d *api.Document) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	c := tx.collectionLocked(name)
+	err := tx.growLocked(c.op("get", d.ID), 1, len(d.ID)+16)
+	if err == nil {
+		c.reads.add(d.ID, d)
+	}
+	return err
+}
+
 // fetchLocked reads those documents that are neither in the read set nor replaced by a write.
 func (tx *Tx) fetchLocked(ctx context.Context, c *collection, ids []string) error {
 	unread := make([]string, 0, len(ids))

@@ -60,6 +60,7 @@ var (
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$", seconds: 30}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
+	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
@@ -159,6 +160,7 @@ var table = []row{
 	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", partlyDone, `one statement was committed`, 1},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
+	{mutant.ClaimSkipsMatch, "a queued claim skips a document that still matches after the claim before it", sharedClaims, `claimed .*, want`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
 	{mutant.FirstWriteByClock, "a transaction that begins with a write reads at the time of its node's clock", driverEdges, `stale read`, 20},
