@@ -275,6 +275,8 @@ const (
 	PlanRangeOpen   Name = "plan-range-open"   // two bounds of an array's field are taken together
 	PlanCoverWrites Name = "plan-cover-writes" // an entry answers though it does not tell how a value is written
 	PlanOrderCut    Name = "plan-order-cut"    // an index's order is taken for the sort's, whatever its traits
+	PlanCountsTwice Name = "plan-counts-twice" // a count takes each entry of a multikey index for a document
+	SkipSplitsTies  Name = "skip-splits-ties"  // a skip drops some documents with equal sort keys before it has seen all
 )
 
 // What transactions do. The rules are txn/DESIGN.md's.
@@ -331,7 +333,7 @@ func Names() []Name {
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed,
-		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut,
+		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
 		ReadsUnlocked, ReadsUnvalidated, AbsenceUnvalidated, RangesUnvalidated, SearchesUnvalidated, SearchesUnlocked, AbortUnwritten, LatePrepare,
 		CommitUnrecorded, IntentsUnread, AskRaisesNothing, NewestUnverified,

@@ -60,7 +60,7 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 			step = backCost
 		}
 		switch {
-		case p.Exact && r.Count: // entries are counted
+		case p.Decided && r.Count: // entries are counted
 		case p.Cover != nil && p.Cover.stored:
 			c.Micros = candidates * matchCost
 		case p.Cover != nil:

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 // Cover makes documents of an index's entries, with the fields that a query looks at. So the
@@ -17,6 +18,7 @@ type Cover struct {
 	index  *Index
 	stored bool      // the entries store all that the query reads
 	named  bool      // it reads documents' IDs
+	showID bool      // its result may contain them
 	fields []covered // in order of their names
 	shown  []int     // the index's fields whose values are shown
 	untold float64   // how many of all entries do not tell them, about
@@ -55,17 +57,19 @@ func (q *Question) cover(x *Index) *Cover {
 		}
 	}
 	var shown []string
+	showID := q.Fields != nil
 	switch {
 	case q.Values != nil:
 		path, ok := q.Values.Path()
 		if !ok {
 			return nil
 		}
-		shown = append(shown, path)
+		shown, showID = append(shown, path), isID(path)
 	case q.Group != nil:
 		if shown, ok = q.Group.Reads(); !ok {
 			return nil
 		}
+		showID = slices.ContainsFunc(shown, isID)
 		shown = slices.DeleteFunc(shown, isID)
 	case q.Fields != nil:
 		if shown, ok = q.Fields.Paths(); !ok {
@@ -75,7 +79,7 @@ func (q *Question) cover(x *Index) *Cover {
 	if len(shown) > 1 && q.Group == nil || len(shown) > 0 && x.Traits&index.Alike != 0 && !mutant.On(mutant.PlanCoverWrites) {
 		return nil
 	}
-	c := &Cover{index: x, named: true}
+	c := &Cover{index: x, named: true, showID: showID}
 	all := append(looked, shown...)
 	slices.Sort(all)
 	all = slices.Compact(all)
@@ -104,6 +108,49 @@ func isID(path string) bool {
 
 // Named says that documents need their IDs, besides what Body tells.
 func (c *Cover) Named() bool { return c.named }
+
+// Serves reports whether Body can stand for the document with this ID. An ID does not tell how its value
+// is written, as 1 or 1.0, unless it is a string or an ObjectId.
+func (c *Cover) Serves(id string) bool {
+	if !c.showID || !doc.IsTypedID(id) {
+		return true
+	}
+	v, err := doc.IDValue(id)
+	return err == nil && v.Kind() == doc.KindObjectID
+}
+
+// CoverFilter returns a Cover of the plan's first index for the filter alone; nil: it needs documents.
+func (p *Plan) CoverFilter(f *query.Filter) *Cover {
+	return (&Question{Filter: f, Bare: true}).cover(p.Walks[0].Index)
+}
+
+// AppendSortKey appends the sort key (query.Sort.AppendKey) of the document that has an entry of an ordered plan.
+func (p *Plan) AppendSortKey(dst, entry []byte) []byte {
+	w := &p.Walks[0]
+	for _, by := range w.by {
+		rest := entry
+		for _, f := range w.Index.Spec().Fields {
+			n := doc.OrderedKeyLen(rest, flipOf(f.Descending))
+			if f.Path == by.Path {
+				flip := flipOf(f.Descending != by.Down)
+				for _, b := range rest[:n] {
+					dst = append(dst, b^flip)
+				}
+				break
+			}
+			rest = rest[n:]
+		}
+	}
+	return dst
+}
+
+// flipOf is what the bytes of a key are XORed with.
+func flipOf(descending bool) byte {
+	if descending {
+		return 0xff
+	}
+	return 0
+}
 
 // stored says whether the index's entries store all that the query reads; and named, whether it
 // reads documents' IDs.
@@ -142,11 +189,7 @@ func (c *Cover) Body(key []byte, stored doc.Raw) (body doc.Raw, ok bool) {
 	}
 	values := make([]doc.Raw, len(c.index.Spec().Fields))
 	for i, f := range c.index.Spec().Fields {
-		flip := byte(0)
-		if f.Descending {
-			flip = 0xff
-		}
-		n := doc.OrderedKeyLen(key, flip)
+		n := doc.OrderedKeyLen(key, flipOf(f.Descending))
 		if n == 0 {
 			return nil, false
 		}

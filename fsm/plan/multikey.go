@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 )
@@ -33,6 +34,25 @@ func (x *Index) combinable(all []query.Ask) []query.Ask {
 		})
 	}
 	return all
+}
+
+// decidesMultikey reports whether every entry that a walk finds in a multikey index is of a matching document.
+// That holds if the filter is one positive comparison for each bounded field: it is satisfied by any element,
+// whatever the others are. A path with a number has keys for more values than the filter compares.
+func (r *reckoning) decidesMultikey(w *Walk) bool {
+	x := w.Index
+	if !r.whole || x.Traits&^index.Alike != index.Many || x.Unordered() || len(r.all) != w.Bound || !r.told(w) {
+		return false
+	}
+	return !slices.ContainsFunc(r.all, func(a query.Ask) bool {
+		_, positive := compared[a.Kind]
+		return !positive || a.Element != nil || slices.ContainsFunc(strings.Split(a.Path, "."), isPosition)
+	})
+}
+
+func isPosition(name string) bool {
+	_, ok := doc.ParseIndex(name)
+	return ok
 }
 
 func firstName(path string) string {

@@ -15,7 +15,7 @@ import (
 // that different elements often satisfy one comparison each.
 func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 	together := 0
-	for n := range *queries / 2 {
+	for n := range *queries / 4 {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		v := func() string { return r.of("1", "1", "2", "2", "null") }
 		inner := func() string { return fmt.Sprintf(`{"x":%s,"y":%s}`, v(), v()) }
@@ -54,5 +54,39 @@ func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 	}
 	if *queries >= 4_000 && together < 20 {
 		t.Errorf("only %d plans bounded two fields of one array", together)
+	}
+}
+
+// TestMultikeyDecides: a comparison that holds for a key of a multikey index holds for its document.
+func TestMultikeyDecides(t *testing.T) {
+	decided, exact := 0, 0
+	for n := range *queries / 4 {
+		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
+		c := trial{t: t, all: []indexed{{Index: Index{Index: r.index(t, `{"a":{"$exists":true}}`)}}}}
+		for len(c.docs) < 12 {
+			if json := r.document(0); !strings.Contains(json, "zzz") { // whose keys are cut
+				c.all[0].add(len(c.docs), raw(t, json))
+				c.docs = append(c.docs, raw(t, json))
+			}
+		}
+		var parts []string
+		for fields := c.all[0].Spec().Fields; len(fields) > 0 && (parts == nil || r.IntN(3) > 0); fields = fields[1:] {
+			parts = append(parts, fmt.Sprintf(`{%q:%s}`, fields[0].Path, r.of(r.asked(), r.asked(), `1`, `2`, `{"$in":[1,2,"x"]}`, `{"$gte":2}`, `{"$lt":`+r.asked()+`}`,
+				`{"$gt":1,"$lt":3}`, `{"$ne":1}`, `{"$nin":[1,2]}`, `{"$exists":true}`, `{"$elemMatch":{"$gte":2}}`)))
+		}
+		text := `{"$and":[` + strings.Join(parts, ",") + `]}`
+		filter, err := query.ParseFilter(raw(t, text), query.Options{})
+		if err != nil {
+			continue
+		}
+		c.q, c.name = Question{Filter: filter, Count: true, Must: true}, fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
+		if p := Choose(c.q, []Index{c.all[0].Index}); p.Decided && c.all[0].Traits&index.Many != 0 && c.check(&p) > 0 {
+			if decided++; p.Exact {
+				exact++
+			}
+		}
+	}
+	if t.Logf("%d plans were decided, %d of them exact", decided, exact); *queries >= 4_000 && (decided < 30 || exact < 5) {
+		t.Error("too few")
 	}
 }

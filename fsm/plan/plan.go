@@ -29,7 +29,8 @@ type Walk struct {
 	last   ranges // of the last field that is bounded
 	prefix []byte // of the keys: those of the single values
 	plain  bool   // a sort that the walk serves has none of the fields with single values
-	whole  bool   // and it has all other fields of the index
+
+	by []query.SortField // of that sort
 }
 
 // Plan is how documents are found.
@@ -43,8 +44,8 @@ type Plan struct {
 	// Ordered: the one walk has the documents in the sort's order; Reverse, if it goes
 	// from the last entry to the first.
 	Ordered, Reverse bool
-	// Exact: every document that is found matches, and is found once.
-	Exact bool
+	// Decided: every document that is found matches. Exact: it is also found once.
+	Decided, Exact bool
 	// counts: only the number of documents is wanted.
 	counts bool
 	// Cover, if not nil, answers from the one walk's entries alone.
@@ -218,6 +219,9 @@ func (r *reckoning) walks() (out []Walk) {
 // single plans with one index.
 func (r *reckoning) single(w *Walk) {
 	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && !w.Index.Unordered() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
+	if p.Decided = p.Exact; r.decidesMultikey(w) {
+		p.Decided, p.Exact = true, len(w.Keys) == 1 && w.Keys[0].Whole || mutant.On(mutant.PlanCountsTwice)
+	}
 	if w.Bound > 0 || p.Cover != nil && !r.Must || r.Hint != "" {
 		r.consider(p)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -265,6 +266,9 @@ func (c *trial) check(p *Plan) (matches int) {
 		if ok && !slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) {
 			c.fail(p, "document %d matches and is not found", d)
 		}
+		if !ok && p.Decided && slices.ContainsFunc(got, func(e entry) bool { return e.doc == d }) {
+			c.fail(p, "document %d does not match, and a decided plan finds it", d)
+		}
 		if ok {
 			matches++
 		}
@@ -282,12 +286,21 @@ func (c *trial) check(p *Plan) (matches int) {
 			if bytes.Compare(key, last) < 0 {
 				c.fail(p, "an ordered plan has document %d behind others", e.doc)
 			}
+			if told := p.AppendSortKey(nil, e.key); !bytes.Equal(told, key) && !mutant.On(mutant.PlanOrderCut) {
+				c.fail(p, "the entry of document %d has the sort key %x, want %x", e.doc, told, key)
+			}
 			last = key
 		}
 	}
 	if p.Cover != nil {
 		for _, e := range got {
 			c.cover(p, e)
+		}
+	}
+	if filter := p.CoverFilter(c.q.Filter); filter != nil && p.Ordered {
+		alone := trial{t: c.t, name: c.name, docs: c.docs, q: Question{Filter: c.q.Filter}}
+		for _, e := range got {
+			alone.cover(&Plan{Walks: p.Walks, Cover: filter}, e)
 		}
 	}
 	return matches
@@ -385,6 +398,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 func TestPlansFindWhatMatches(t *testing.T) {
 	used, exact, ordered, unions, both, covered, stored, found := 0, 0, 0, 0, 0, 0, 0, 0
 	partials, elements := 0, 0
+	multikey := 0 // decided plans
 	for n := range *queries {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		plain := r.IntN(2) == 0 // documents without arrays
@@ -428,6 +442,9 @@ func TestPlansFindWhatMatches(t *testing.T) {
 			}
 			used++
 			found += c.check(p)
+			if p.Decided && p.Walks[0].Bound > 0 && p.Walks[0].Index.Traits&index.Many != 0 {
+				multikey++
+			}
 			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil,
 				&partials: p.Walks[0].Index.Partial(), &elements: p.Walks[0].Bound > 1 && p.Walks[0].Index.field("a.c") == 1 && p.Walks[0].Index.Traits&index.Many != 0 && p.Walks[0].Index.PerElement()} {
 				if is {
@@ -439,6 +456,9 @@ func TestPlansFindWhatMatches(t *testing.T) {
 	}
 	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", *queries, used, exact, ordered, unions, both, covered, stored, found)
 	t.Logf("%d used a partial index, and %d two fields of a multikey index", partials, elements)
+	if t.Logf("a multikey index decided the filter %d times", multikey); *queries >= 4_000 && multikey < 10 {
+		t.Error("too few")
+	}
 	if *queries >= 4_000 && (partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
 		t.Error("too few of one kind: the test does not look at what it should")
 	}

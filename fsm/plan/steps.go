@@ -7,9 +7,11 @@ const (
 	CountEntries = "count entries"
 	LookUpIDs    = "fetch documents by ID"
 	LookAtAll    = "collection scan"
+	LookUpAll    = "fetch documents"
 	LookUpSome   = "fetch documents not covered by the index"
 	FoundByEach  = "intersection of"
-	AndSort      = ", sort" // behind a step: it also sorts
+	AndSort      = ", sort"       // behind a step: it also sorts
+	IndexOnly    = ", index only" // behind a plan's text: it is covered
 )
 
 // Step is a step of a plan. The steps that it takes its rows from follow it, one deeper.
@@ -45,7 +47,7 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 	if sorted && !p.Ordered {
 		what += AndSort
 	}
-	if p.Exact && p.counts && r.Docs == 0 && r.Told == 0 {
+	if p.Decided && p.counts && r.Docs == 0 {
 		add(0, CountEntries, "", p.Cost.Found, r.Found)
 	} else {
 		add(0, what, "", p.Cost.Found, r.Found)
@@ -57,7 +59,7 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 		case p.Cover != nil:
 			add(1, LookUpSome, "", p.Cost.Docs, r.Docs)
 		default:
-			add(1, "fetch documents", "", p.Cost.Docs, r.Docs)
+			add(1, LookUpAll, "", p.Cost.Docs, r.Docs)
 		}
 	}
 	depth := len(out)

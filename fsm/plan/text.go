@@ -29,7 +29,7 @@ func (p *Plan) String() string {
 		text += ", in sort order"
 	}
 	if p.Cover != nil {
-		text += ", index only"
+		text += IndexOnly
 	}
 	return text
 }

@@ -138,12 +138,9 @@ func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
 		}
 		rest = rest[1:]
 	}
-	w.whole = w.plain && len(rest) == 0
+	w.by = by
 	return true, reverse
 }
-
-// SortsByKeys says of an ordered plan that entries with different keys have different sort keys.
-func (p *Plan) SortsByKeys() bool { return p.Walks[0].whole }
 
 // Behind are the keys of an ordered plan from a sort key on, which the sort made: in the order
 // in which the plan goes through them.

@@ -45,6 +45,7 @@ type Accumulator struct {
 	Matches         []Match
 	First, MaxBytes int
 	Truncated       bool // other matches may follow the last
+	Skipped         int  // matches before the first that were left out (Request.Skip)
 	last            int
 	isHeap          bool
 
@@ -128,7 +129,7 @@ func (a *Accumulator) Merge(from *Accumulator) error {
 		}
 		a.Size = a.Groups.Size()
 	}
-	a.Count += from.Count
+	a.Count, a.Skipped = a.Count+from.Count, a.Skipped+from.Skipped
 	for i := range from.Matches {
 		if m := &from.Matches[i]; a.admits(m.Position) {
 			a.add(*m)

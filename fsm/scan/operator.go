@@ -10,6 +10,7 @@ import (
 // row is the document that the operators are processing. Its body is valid during one push.
 type row struct {
 	api.Document
+	matches bool   // an index entry has decided the filter; there is no body
 	element int    // the array element that the filter matched
 	key     []byte // the sort key
 }
@@ -44,6 +45,9 @@ type filter struct {
 }
 
 func (o *filter) push(ctx context.Context, r *row) error {
+	if r.matches {
+		return o.next.push(ctx, r)
+	}
 	ok, element, err := o.q.Filter.MatchContext(ctx, r.Body, MetaOf(&r.Document))
 	if err != nil {
 		return failedOn(r.ID, "filter", err)

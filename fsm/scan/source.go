@@ -54,11 +54,12 @@ func (x *execution) scanByID(ctx context.Context) error {
 		return fsm.ErrGlance
 	}
 	for i := range candidates {
-		d, err := x.fetch(&candidates[i])
-		if IsAbsent(err) {
+		d, err := api.Document{ID: candidates[i].ID}, error(nil)
+		if x.row.matches = x.needsNoBody(&candidates[i]); x.row.matches {
+			x.ran.Told++
+		} else if d, err = x.fetch(&candidates[i]); IsAbsent(err) {
 			continue
-		}
-		if err != nil {
+		} else if err != nil {
 			return err
 		}
 		if !x.withinBudget() || !x.pushByID(ctx, d) {
@@ -135,7 +136,7 @@ func (x *execution) scanEntries(ctx context.Context) error {
 		}
 		if covered {
 			x.ran.Told++
-		} else if d, x.err = x.fetch(&candidate{x.keyOf(&e), e.Key, e.Stored}); x.err != nil {
+		} else if d, x.err = x.fetch(&candidate{ReadKey: x.keyOf(&e), entry: e.Key, stored: e.Stored}); x.err != nil {
 			return false
 		}
 		if !x.push(ctx, &d) && d.ID == "" {
@@ -154,70 +155,6 @@ func (x *execution) scanEntries(ctx context.Context) error {
 	x.wasted, x.ran = x.spent(), plan.Ran{}
 	x.reset()
 	return x.scanByID(ctx)
-}
-
-// scanSorted examines documents in the order of an index until it has the first ones. If that takes
-// too long, it finds nothing and marks the plan as abandoned.
-func (x *execution) scanSorted(ctx context.Context) (err error) {
-	q, out := x.q, x.out
-	out.MaxBytes = cmp.Or(q.MaxBytes, defaultBytes)
-	x.ran.Entries = make([]uint64, 1)
-	slow, ended, paused := false, false, false
-	var entryKey, sortKey []byte // of the current run of entries with equal keys
-	visit := func(e fsm.IndexEntry) bool {
-		x.ran.Entries[0]++
-		newKey := !bytes.Equal(e.Key, entryKey)
-		if ended = newKey && out.Full() && x.SortsByKeys(); ended {
-			return false
-		}
-		c := candidate{x.keyOf(&e), e.Key, e.Stored}
-		if !newKey && !out.admits(Position{sortKey, c.ID}) {
-			out.Truncated = true
-			return true // entries with equal keys are not in ID order
-		}
-		if x.omits(c.ID) {
-			return true
-		}
-		late := x.timeIsUp()
-		slow = x.tooMany() || !x.forced && late && len(out.Matches) == 0
-		if x.err = ctx.Err(); slow || !x.withinBudget() {
-			return false
-		}
-		var d api.Document
-		if d, x.err = x.fetch(&c); x.err != nil {
-			return false
-		}
-		if newKey {
-			entryKey = append(entryKey[:0], e.Key...)
-			if sortKey, x.err = q.Sort.AppendKey(sortKey[:0], d.Body, MetaOf(&d)); x.err != nil {
-				x.err = failedOn(d.ID, "sort", x.err)
-				return false
-			}
-			// At a larger sort key, all documents up to the last match have been examined.
-			beyond := len(out.Matches) > 0 && bytes.Compare(sortKey, out.Last().Key) > 0
-			ended = out.Full() && beyond || q.Until.ID != "" && bytes.Compare(sortKey, q.Until.Key) > 0
-			if paused = late && beyond && !ended; ended || paused {
-				return false
-			}
-		}
-		more := x.push(ctx, &d)
-		out.fitResponse()
-		return more
-	}
-	for _, r := range x.Behind(q.Past.Key) {
-		err = x.storage.Entries(0, x.Walks[0].Index, r, x.Reverse, visit)
-		if err != nil || x.err != nil || slow || ended || paused {
-			break
-		}
-	}
-	if slow {
-		*out = Result{More: true, Examined: x.ran.Docs, Plan: PlanInfo{Abandoned: true}}
-		return err
-	}
-	out.Plan.Truncated = ended || paused || out.Truncated || out.Count > uint64(len(out.Matches))
-	out.More = len(out.Matches) < out.First && (out.Full() || paused) && out.Plan.Truncated
-	out.Count, out.Examined = uint64(len(out.Matches)), x.ran.Docs
-	return err
 }
 
 // tooMany reports whether the entries read so far cost more than a collection scan.
@@ -252,8 +189,14 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 // candidate is a document that may match, with its index entry if the plan is covered.
 type candidate struct {
 	fsm.ReadKey
-	entry  []byte
-	stored doc.Raw
+	entry   []byte
+	stored  doc.Raw
+	matches bool // its entry has shown that it satisfies the filter
+}
+
+// needsNoBody reports whether a candidate matches, and only its existence or its position is wanted.
+func (x *execution) needsNoBody(c *candidate) bool {
+	return c.matches && (x.q.NoBody || x.q.Want == api.WantCount)
 }
 
 func (x *execution) keyOf(e *fsm.IndexEntry) fsm.ReadKey {
@@ -262,7 +205,7 @@ func (x *execution) keyOf(e *fsm.IndexEntry) fsm.ReadKey {
 
 // fetch builds the document from its index entry if it can, and reads it otherwise.
 func (x *execution) fetch(c *candidate) (api.Document, error) {
-	if x.Cover != nil && (len(c.stored) > 0 || !doc.IsTypedID(c.ID)) {
+	if x.Cover != nil && x.Cover.Serves(c.ID) {
 		if body, ok := x.Cover.Body(c.entry, c.stored); ok {
 			x.ran.Told++
 			return api.Document{ID: c.ID, Body: body}, nil
@@ -302,7 +245,7 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 			intersection, next = next, make(map[string]bool)
 		}
 		err := x.walk(ctx, i, func(e fsm.IndexEntry) bool {
-			c := candidate{ReadKey: x.keyOf(&e)}
+			c := candidate{ReadKey: x.keyOf(&e), matches: x.Decided && x.q.Sort == nil}
 			switch {
 			case x.tooMany() || !x.withinBudget():
 				return false

@@ -88,7 +88,7 @@ func TestLargePlans(t *testing.T) {
 	for name, q := range map[string]api.FindRequest{
 		"scan":          {Want: api.WantCount, Filter: Value(t, `{"city":"Rome"}`)},
 		"groups":        {Want: api.WantGroups, Group: sum, Hint: "n_1"},
-		"skip":          {Skip: 1500, Limit: 2, Sort: Value(t, `{"n":1}`)},
+		"skip":          {Skip: 1500, Limit: 2, Sort: Value(t, `{"city":1}`)},
 		"limit":         {Limit: 1200, Sort: Value(t, `{"n":1}`)},
 		"several pages": {Filter: Value(t, `{"n":3}`), MaxDocs: 2},
 	} {

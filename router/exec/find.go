@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
@@ -38,6 +39,8 @@ type findExecution struct {
 type progress struct {
 	past scan.Position // the last document that was skipped or returned
 	more bool          // documents may follow it
+
+	fetching bool // the pass looks up documents that an earlier one has found
 
 	cost    api.Cost
 	spent   uint64 // microseconds at the shards, by the planner's model
@@ -137,10 +140,10 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 
 // execute builds the plan, and makes a response of its first batch.
 func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
-	q, plan := f.want, f.newPlan()
-	defer plan.Close()
+	q, root := f.want, f.newPlan()
+	defer root.Close()
 	var batch Batch
-	if err := plan.Next(ctx, &batch); err != nil {
+	if err := root.Next(ctx, &batch); err != nil {
 		return nil, err
 	}
 	page := &api.FindPage{Time: uint64(f.from.time), Shown: f.query.Fields != nil, Uses: f.uses, Cost: f.cost}
@@ -212,14 +215,22 @@ func (f *findExecution) upsert(ctx context.Context, page *api.FindPage) error {
 
 // recordPlan notes how a group found its documents, for the query log and for Explain.
 func (f *findExecution) recordPlan(group placement.GroupID, res *scan.Result) {
-	f.spent, f.plan = f.spent+res.Plan.Spent, res.Plan.How
+	f.spent += res.Plan.Spent
+	i := slices.IndexFunc(f.uses, func(u api.IndexUse) bool { return u.Group == uint32(group) })
+	if f.fetching { // the plan remains that of the earlier pass
+		f.plan = strings.TrimSuffix(f.plan, plan.IndexOnly)
+		if i >= 0 {
+			addFetched(&f.uses[i], res)
+		}
+		return
+	}
+	f.plan = res.Plan.How
 	if res.Plan.Indexes != "" {
 		f.byIndex, f.plan = true, res.Plan.Indexes+": "+f.plan
 	}
 	if !f.want.Explain {
 		return
 	}
-	i := slices.IndexFunc(f.uses, func(u api.IndexUse) bool { return u.Group == uint32(group) })
 	if i < 0 {
 		i, f.uses = len(f.uses), append(f.uses, api.IndexUse{})
 	}
@@ -232,6 +243,16 @@ func (f *findExecution) recordPlan(group placement.GroupID, res *scan.Result) {
 	if before.How == u.How && len(before.Steps) == len(u.Steps) {
 		for i := range u.Steps {
 			u.Steps[i].Rows += before.Steps[i].Rows
+		}
+	}
+}
+
+// addFetched adds lookups by ID to the plan that has found the IDs.
+func addFetched(u *api.IndexUse, res *scan.Result) {
+	u.How, u.Keys, u.Docs, u.Bytes = strings.TrimSuffix(u.How, plan.IndexOnly), u.Keys+res.Rows, u.Docs+res.Examined, u.Bytes+res.Bytes
+	for i := range u.Steps {
+		if s := &u.Steps[i]; s.What == plan.LookUpSome || s.What == plan.LookUpAll {
+			s.What, s.Rows = plan.LookUpAll, s.Rows+res.Examined
 		}
 	}
 }

@@ -157,7 +157,10 @@ func TestFindByIndex(t *testing.T) {
 			q.Limit = uint64(1 + r.IntN(12))
 		case 3:
 			q.Skip = uint64(r.IntN(30))
+		case 4:
+			q.Skip, q.Limit = uint64(r.IntN(120)), uint64(r.IntN(12))
 		}
+		q.NoCursor = n%2 == 0 // tried as an optimistic read
 		want, wantCount := naive(t, &q, stored)
 		plain := q
 		plain.Hint = noIndex

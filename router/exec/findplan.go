@@ -46,7 +46,11 @@ func (f *findExecution) newPlan() Operator {
 	if q.Skip > 0 && len(q.Cursor) == 0 {
 		positions := &topK{f: f, query: f.query, maxBytes: skipBytes >> f.shrink, noBody: true}
 		positions.query.Fields = nil
-		root = &skip{Operator: root, positions: positions, left: q.Skip}
+		s := &skip{Operator: root, docs: docs, positions: positions, left: q.Skip}
+		if f.query.Sort != nil && q.Limit != 0 && q.Limit <= scan.MaxKeys {
+			s.page = docs.first
+		}
+		root = s
 	}
 	return root
 }
@@ -58,8 +62,10 @@ type topK struct {
 	query           scan.Query
 	first, maxBytes int // of a batch
 	noBody          bool
+	skip            int // how many of the first documents the shards may leave out
 
 	matches []scan.Match // of the last batch
+	skipped int          // before them
 	done    bool
 }
 
@@ -69,9 +75,10 @@ func (o *topK) Next(ctx context.Context, out *Batch) error {
 		return nil
 	}
 	f, all := o.f, scan.Accumulator{First: o.first, MaxBytes: o.maxBytes}
-	if err := f.gather(ctx, o.query, o.noBody, &all); err != nil {
+	if err := f.gather(ctx, scan.Request{Span: scan.Span{NoBody: o.noBody}, Query: o.query, Skip: o.skip}, &all); err != nil {
 		return err
 	}
+	o.skipped = all.Skipped
 	if err := f.checkSortSize(&all); err != nil && !o.noBody {
 		return err
 	}
@@ -105,26 +112,54 @@ func (f *findExecution) checkSortSize(all *scan.Accumulator) error {
 	return nil
 }
 
-// skip advances the find's position before its input starts. The shards return no bodies for that.
+// skip advances the find's position before its input starts. The shards return only positions for that.
+// For a short sorted page they return its positions too, and the input fetches just those documents.
 type skip struct {
-	Operator
-	positions *topK
-	left      uint64
+	Operator        // the input: docs, or an operator above it
+	docs, positions *topK
+	left            uint64
+	page            int // how many positions to request after the skipped ones
 }
 
 func (o *skip) Next(ctx context.Context, out *Batch) error {
-	for o.left > 0 && !o.positions.done {
-		o.positions.first = int(min(o.left, scan.MaxFirst))
-		if err := o.positions.Next(ctx, out); err != nil {
+	f, p := o.docs.f, o.positions
+	for o.left > 0 && !p.done {
+		n := int(min(o.left, uint64(scan.MaxFirst-o.page)))
+		p.first, p.skip = n+o.page, n-1 // the last skipped one becomes the find's position
+		if err := p.Next(ctx, out); err != nil {
 			return err
 		}
-		o.left -= uint64(len(out.Docs))
+		o.left -= uint64(p.skipped)
+		if o.left < uint64(len(p.matches)) {
+			f.past = p.matches[o.left-1].Position
+			page := p.matches[o.left:]
+			o.left = 0
+			return o.fetch(ctx, page, out)
+		}
+		o.left -= uint64(len(p.matches))
 	}
-	if o.positions.done {
+	if p.done && !f.more {
 		out.Reset()
 		return nil
 	}
 	return o.Operator.Next(ctx, out)
+}
+
+// fetch runs the input on the documents at some positions, which it looks up by ID.
+func (o *skip) fetch(ctx context.Context, page []scan.Match, out *Batch) error {
+	f, all := o.docs.f, o.docs.f.ids
+	f.ids = make([]string, 0, len(page))
+	for i := range page {
+		if !f.isOwn(page[i].ID) {
+			f.ids = append(f.ids, page[i].ID)
+		}
+	}
+	slices.Sort(f.ids)
+	f.groups, f.fetching, o.docs.first = f.holders(), true, len(page)
+	err := o.Operator.Next(ctx, out)
+	f.ids, f.fetching, f.more = all, false, f.more || !o.positions.done
+	f.groups, o.docs.done = f.holders(), !f.more
+	return err
 }
 
 // lateProjection handles a projection or update that fails at a shard. With a limit, the document
@@ -171,7 +206,7 @@ func (o *aggregate) Next(ctx context.Context, out *Batch) error {
 	if f.want.Want == api.WantGroups {
 		all.Groups = f.query.Grouping.Begin()
 	}
-	if err := f.gather(ctx, f.query, false, &all); err != nil {
+	if err := f.gather(ctx, scan.Request{Query: f.query}, &all); err != nil {
 		return err
 	}
 	out.Docs = all.AppendValues(out.Docs)
@@ -215,7 +250,7 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 			f.groups = between(groups, placement.PartitionID(next), placement.PartitionID(to))
 		}
 		before := all
-		err := f.gather(ctx, f.query, false, &all)
+		err := f.gather(ctx, scan.Request{Query: f.query}, &all)
 		var e *api.Error
 		if errors.As(err, &e) && e.Code == api.CodeQueryTooLarge && f.ids == nil && (to > next+1 || before.Size > 0) {
 			// The documents may be in few partitions. Read them one by one, and leave the rest for the next batch.

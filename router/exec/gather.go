@@ -44,13 +44,15 @@ func (c *shardCursor) advance(id string) {
 
 // gather makes one pass over the shard groups, and merges their results into all. It works in
 // rounds of short requests. Each round tells the groups the last position that can still matter.
-func (f *findExecution) gather(ctx context.Context, query scan.Query, noBody bool, all *scan.Accumulator) error {
-	q := &scan.Request{Query: query, Want: f.want.Want, Past: f.past, First: all.First, MaxExamined: f.r.Opts.FindDocs, Access: f.access}
-	q.At, q.NoBody, q.In.Prefix = f.from.time, noBody, f.req.Prefix
+// The template has the query, and NoBody and Skip if they apply.
+func (f *findExecution) gather(ctx context.Context, template scan.Request, all *scan.Accumulator) error {
+	q := &template
+	q.Want, q.Past, q.First, q.MaxExamined, q.Access = f.want.Want, f.past, all.First, f.r.Opts.FindDocs, f.access
+	q.At, q.In.Prefix = f.from.time, f.req.Prefix
 	if q.Want == api.WantParts {
 		q.Want = api.WantGroups
 	}
-	if query.Sort == nil {
+	if q.Sort == nil {
 		q.After = f.past.ID
 	}
 	if err := f.gatherOwn(ctx, q, all); err != nil {
@@ -68,7 +70,7 @@ func (f *findExecution) gather(ctx context.Context, query scan.Query, noBody boo
 	var backoff router.Backoff
 	for round := 0; ; round++ {
 		open = slices.DeleteFunc(open, func(c *shardCursor) bool {
-			passed := query.Sort == nil && all.Full() && c.after >= all.Last().ID
+			passed := q.Sort == nil && all.Full() && c.after >= all.Last().ID
 			all.Truncated = all.Truncated || passed && !c.done
 			return c.done || passed
 		})
@@ -144,6 +146,7 @@ func (f *findExecution) omitOwn(cursors []*shardCursor) {
 // request completes a round's request for one group.
 func (f *findExecution) request(template *scan.Request, c *shardCursor) scan.Request {
 	q := *template
+	q.Skip = 0 // see skipWithin
 	q.Group, q.In, q.After, q.Inside, q.Access.Unordered = c.group, f.in(c.part), c.after, c.inside, c.unordered
 	q.Keys = c.keys[:min(len(c.keys), scan.MaxKeys)]
 	first, _ := slices.BinarySearch(c.except, c.after)
@@ -152,6 +155,14 @@ func (f *findExecution) request(template *scan.Request, c *shardCursor) scan.Req
 		q.Past = c.past
 	}
 	return q
+}
+
+// skipWithin is how many documents a request that reads some cursors may skip. It must see all candidates.
+func (f *findExecution) skipWithin(template *scan.Request, cursors []*shardCursor) int {
+	if len(cursors) < len(f.groups) || len(f.own) > 0 {
+		return 0
+	}
+	return template.Skip
 }
 
 // readSnapshot runs a round at the read timestamp. It leaves an error in the cursors whose partitions have moved.

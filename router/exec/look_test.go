@@ -51,7 +51,7 @@ func TestSmallFind(t *testing.T) {
 		case 0:
 			q.Want, q.Sort = api.WantCount, nil
 		case 1, 2:
-			q.Limit = uint64(1 + r.IntN(12))
+			q.Skip, q.Limit = uint64(r.IntN(2)*r.IntN(150)), uint64(1+r.IntN(12))
 		}
 		if r.IntN(5) == 0 {
 			q.Filter = Value(t, fmt.Sprintf(`{"_id":{"$in":["a%03d","b%03d","nobody"]}}`, r.IntN(300), r.IntN(300)))

@@ -20,6 +20,8 @@ const (
 	// optimisticDocs and optimisticBytes bound the result, and what each group examines in a pass.
 	optimisticDocs  = 1000
 	optimisticBytes = 1 << 20
+	// optimisticSkip bounds a skip, which reads index entries instead of documents.
+	optimisticSkip = 50_000
 	// optimisticTime bounds the attempts of a validated find. The snapshot protocol waits for a node that is down.
 	optimisticTime = 500 * time.Millisecond
 	// maxDependencies is how many documents and index ranges one query may add to a transaction.
@@ -166,6 +168,7 @@ func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, c
 	}
 	for i, c := range cursors {
 		q := f.request(template, c)
+		q.Skip = f.skipWithin(template, cursors[i:i+1])
 		res, seen, err := readTracked(ctx, replicas[i], &q)
 		if err != nil {
 			return err
@@ -184,7 +187,7 @@ func (o *optimisticRead) add(c *shardCursor, res *scan.Result, seen *fsm.Seen) {
 func (f *findExecution) readJointly(ctx context.Context, template *scan.Request, cursors []*shardCursor, replicas []router.Group) error {
 	q := f.request(template, cursors[0])
 	q.Optimistic, q.Joined, q.MaxExamined = true, len(cursors), q.MaxExamined*len(cursors)
-	q.Keys, q.Except = slices.Clone(q.Keys), slices.Clone(q.Except)
+	q.Keys, q.Except, q.Skip = slices.Clone(q.Keys), slices.Clone(q.Except), f.skipWithin(template, cursors)
 	views := make([]*fsm.Glance, len(cursors))
 	for i, c := range cursors {
 		one := scan.Request{Keys: c.keys}

@@ -296,6 +296,8 @@ var table = []row{
 	{mutant.PlanRangeOpen, "two bounds of an array's field are taken together", plans, `matches and is not found`, 3},
 	{mutant.PlanCoverWrites, "an entry answers though it does not tell how a value is written", covers, `the entry tells`, 1},
 	{mutant.PlanOrderCut, "an index's order is taken for the sort's, whatever its traits", plans, `behind others`, 3},
+	{mutant.PlanCountsTwice, "a count takes each entry of a multikey index for a document", catcher{ring: "unit", pkg: "fsm/plan", run: "^TestMultikeyDecides$", seconds: 30}, `an exact plan finds`, 3},
+	{mutant.SkipSplitsTies, "a skip drops some documents with equal sort keys before it has seen all", smallFinds, `skip 1500`, 1},
 	{mutant.PlanBothShort, "of indexes that must agree the first is read only as far as documents are wanted", planned, `documents, .* counted, want`, 3},
 	{mutant.IndexUsedEarly, "queries use an index that is still being built", indexUse, `documents, want`, 3},
 

@@ -1,0 +1,163 @@
+package scan
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/plan"
+)
+
+// maxRun is how many entries with one sort key are put in order at a time.
+const maxRun = 1024
+
+// sortedScan finds the first documents of a sort in an index that has the sort's order.
+//
+// An entry yields its document's position, and often whether the document matches. Entries with equal
+// sort keys are not in ID order, so each such run is sorted first. A document is fetched only when its
+// turn has come, and not at all if it is skipped or only its position is wanted.
+type sortedScan struct {
+	*execution
+	filter *plan.Cover // evaluates the filter on an entry; nil: it cannot, or need not
+	skip   int         // matches that may still be dropped
+
+	run       []candidate // with the sort key key
+	key, next []byte
+
+	// Why the scan has stopped: it is too expensive, it has all that is wanted, or its time is up.
+	slow, ended, paused bool
+}
+
+// scanSorted runs a sortedScan. If that takes too long, it finds nothing and marks the plan as abandoned.
+func (x *execution) scanSorted(ctx context.Context) (err error) {
+	q, out := x.q, x.out
+	out.MaxBytes = cmp.Or(q.MaxBytes, defaultBytes)
+	x.ran.Entries = make([]uint64, 1)
+	s := sortedScan{execution: x, skip: q.Skip}
+	if !x.Decided {
+		s.filter = x.CoverFilter(q.Filter)
+	}
+	more := true
+	for _, r := range x.Behind(q.Past.Key) {
+		err = x.storage.Entries(0, x.Walks[0].Index, r, x.Reverse, func(e fsm.IndexEntry) bool {
+			more = s.visit(ctx, &e)
+			return more
+		})
+		if err != nil || !more {
+			break
+		}
+	}
+	if err == nil && more {
+		s.flush(ctx)
+	}
+	if s.slow {
+		*out = Result{More: true, Examined: x.ran.Docs, Plan: PlanInfo{Abandoned: true}}
+		return err
+	}
+	out.Plan.Truncated = s.ended || s.paused || out.Truncated || out.Count > uint64(len(out.Matches))
+	out.More = len(out.Matches) < out.First && (out.Full() || s.paused) && out.Plan.Truncated
+	out.Count, out.Examined = uint64(len(out.Matches)), x.ran.Docs
+	return err
+}
+
+// visit adds an entry to the run, and reports whether the scan continues.
+func (s *sortedScan) visit(ctx context.Context, e *fsm.IndexEntry) bool {
+	q, out := s.q, s.out
+	s.ran.Entries[0]++
+	if s.next = s.AppendSortKey(s.next[:0], e.Key); !bytes.Equal(s.next, s.key) {
+		if !s.flush(ctx) {
+			return false
+		}
+		// All documents up to the last match have been examined, so the scan can stop here.
+		s.key, s.next = s.next, s.key
+		s.ended = out.Full() || q.Until.ID != "" && bytes.Compare(s.key, q.Until.Key) > 0
+		s.paused = !s.ended && len(out.Matches) > 0 && s.timeIsUp()
+		if s.ended || s.paused {
+			return false
+		}
+	}
+	s.slow = s.tooMany()
+	if s.slow || s.ran.Entries[0]%64 == 1 && !s.inTime(ctx) || !s.withinBudget() {
+		return false
+	}
+	c := candidate{ReadKey: s.keyOf(e), matches: s.Decided}
+	at := Position{s.key, c.ID}
+	if at.Compare(q.Past) <= 0 || s.omits(c.ID) {
+		return true
+	}
+	if q.Until.ID != "" && at.Compare(q.Until) >= 0 || !out.admits(at) {
+		out.Truncated = true
+		return true
+	}
+	if s.filter != nil {
+		var known bool
+		if c.matches, known = s.evaluate(ctx, e, c.ID); known && !c.matches {
+			return true
+		}
+	}
+	if s.Cover != nil && !s.needsNoBody(&c) {
+		c.entry, c.stored = bytes.Clone(e.Key), bytes.Clone(e.Stored)
+	}
+	s.run = append(s.run, c)
+	if !c.matches || len(s.run) == maxRun && !mutant.On(mutant.SkipSplitsTies) {
+		s.skip = 0 // the place of a document among the matches is unknown from here on
+	}
+	return len(s.run) < maxRun || s.flush(ctx)
+}
+
+// inTime reports whether the scan may continue. One that has found nothing in its time is abandoned.
+func (s *sortedScan) inTime(ctx context.Context) bool {
+	s.slow, s.err = !s.forced && len(s.out.Matches) == 0 && s.timeIsUp(), ctx.Err()
+	return !s.slow && s.err == nil
+}
+
+// evaluate applies the filter to an entry. If that fails, the document will report the error.
+func (s *sortedScan) evaluate(ctx context.Context, e *fsm.IndexEntry, id string) (matches, known bool) {
+	body, ok := s.filter.Body(e.Key, e.Stored)
+	if !ok {
+		return false, false
+	}
+	matches, _, err := s.q.Filter.MatchContext(ctx, body, MetaOf(&api.Document{ID: id}))
+	return matches && err == nil, err == nil
+}
+
+// flush skips the run, or passes it to the operators in ID order. It reports whether the scan continues.
+func (s *sortedScan) flush(ctx context.Context) bool {
+	run, out := s.run, s.out
+	s.run = run[:0]
+	if n := len(run); n <= s.skip {
+		s.skip, out.First, out.Skipped = s.skip-n, out.First-n, out.Skipped+n
+		return true
+	}
+	s.skip = 0
+	slices.SortFunc(run, func(a, b candidate) int { return strings.Compare(a.ID, b.ID) })
+	for i := range run {
+		c := &run[i]
+		if !out.admits(Position{s.key, c.ID}) {
+			out.Truncated = true
+			break
+		}
+		if s.needsNoBody(c) {
+			out.add(Match{Position{bytes.Clone(s.key), c.ID}, api.Document{ID: c.ID}})
+			continue
+		}
+		if !s.inTime(ctx) || !s.withinBudget() {
+			return false
+		}
+		if s.q.Optimistic && s.q.NoBody && s.ran.Docs >= s.maxExamined()+uint64(MaxKeys) {
+			s.err = fsm.ErrGlance // a long skip is small only on entries
+			return false
+		}
+		var d api.Document
+		if d, s.err = s.fetch(c); s.err != nil || !s.push(ctx, &d) {
+			return false
+		}
+		out.fitResponse()
+	}
+	return true
+}
