@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/query"
@@ -178,6 +179,8 @@ func (r *Result) DecodePeer(b []byte) error {
 		switch {
 		case one.ID != "":
 			r.Matches = append(r.Matches, Match{Position{keys[i], one.ID}, one})
+		case len(keys[i]) > 0 && len(one.Body) == 0: // a page encodes null like no body
+			r.addValue(keys[i], doc.AppendNull(nil))
 		case len(keys[i]) > 0:
 			r.addValue(keys[i], one.Body)
 		default:

@@ -65,7 +65,9 @@ func TestEncoding(t *testing.T) {
 		groups.Partial = append(groups.Partial, doc.AppendInt(nil, int64(i)))
 	}
 	groups.addValue([]byte("key"), value(`{"v":1}`))
-	for _, want := range []*Result{r, groups} {
+	null := &Result{}
+	null.addValue([]byte("key"), value(`null`))
+	for _, want := range []*Result{r, groups, null} {
 		var got Result
 		if err := got.DecodePeer(want.AppendPeer(nil)); err != nil || !reflect.DeepEqual(got.Accumulator, want.Accumulator) || !bytes.Equal(got.AppendPeer(nil), want.AppendPeer(nil)) {
 			t.Errorf("a result with %d groups came back differently: %v", len(want.Partial), err)
