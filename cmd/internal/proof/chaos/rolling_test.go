@@ -26,7 +26,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c := start(t, Options{})
 	*command = current
 	ctx := within(t, 9*time.Minute) // a busy machine takes half of that
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Seed: choices(t).Uint64(), Pace: 5 * time.Millisecond, Patient: true, Patience: time.Minute})
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: releasedWorkloads(), Seed: choices(t).Uint64(), Pace: 5 * time.Millisecond, Patient: true, Patience: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}

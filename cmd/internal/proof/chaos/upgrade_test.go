@@ -32,10 +32,7 @@ func TestUpgrade(t *testing.T) {
 	*command = current
 	rng := choices(t)
 	ctx := within(t, 4*time.Minute)
-	known := slices.DeleteFunc(workload.Names(), func(name string) bool {
-		return *firstRelease && (name == "query" || name == "where" || name == "audit")
-	})
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: known, Seed: rng.Uint64(), Pace: time.Millisecond, Released: *firstRelease})
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: releasedWorkloads(), Seed: rng.Uint64(), Pace: time.Millisecond, Released: *firstRelease})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,4 +129,11 @@ func TestReleasedClient(t *testing.T) {
 			t.Errorf("%s %q says %s, want %s", step.binary, step.args, out, step.want)
 		}
 	}
+}
+
+// releasedWorkloads are those that the older build can serve.
+func releasedWorkloads() []string {
+	return slices.DeleteFunc(workload.Names(), func(name string) bool {
+		return name == "session" || *firstRelease && (name == "query" || name == "where" || name == "audit")
+	})
 }

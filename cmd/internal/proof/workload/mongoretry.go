@@ -3,33 +3,19 @@ package workload
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
-	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
 )
 
-// mongoRetry checks that a retry never applies a write twice. Every write has a marker of its own, which
-// it adds to a document. At rest no marker may be there twice, an acknowledged one must be there, and one
-// whose error permitted a retry must not.
-type mongoRetry struct {
-	*scratch
-	outcomes map[string]history.Outcome // by marker; guarded by mu
-	applied  map[string]int64           // by marker, at rest
-}
+// mongoRetry checks that a retry of MongoDB's driver never applies a write twice.
+type mongoRetry struct{ *markers }
 
-func newMongoRetry(o Options) Workload {
-	return &mongoRetry{scratch: newScratch("mongo-retry", o, ""), outcomes: map[string]history.Outcome{}, applied: map[string]int64{}}
-}
-
-// markersPerDocument keeps the documents small.
-const markersPerDocument = 50
+func newMongoRetry(o Options) Workload { return &mongoRetry{newMarkers("mongo-retry", o)} }
 
 func (w *mongoRetry) Client(s Session) Step {
 	// The session is never ended: its transaction numbers are not the driver's, which would reuse it.
@@ -44,10 +30,7 @@ func (w *mongoRetry) Client(s Session) Step {
 		} else {
 			out = w.update(ctx, s, marker, fmt.Sprintf("c%d-%d", s.Number, n/markersPerDocument))
 		}
-		w.mu.Lock()
-		w.outcomes[marker] = out
-		w.mu.Unlock()
-		return out
+		return w.note(marker, out)
 	}
 }
 
@@ -95,37 +78,4 @@ func (w *mongoRetry) update(ctx context.Context, s Session, marker, id string) h
 func isWriteError(err error) bool {
 	e, ok := err.(mongo.WriteException)
 	return ok && len(e.WriteErrors) > 0
-}
-
-func (w *mongoRetry) Final(ctx context.Context, db *client.DB) error {
-	clear(w.applied)
-	for d, err := range db.Collection(w.full("")).Scan(ctx) {
-		var b struct {
-			Markers map[string]int64 `idb:"markers"`
-		}
-		if err == nil {
-			err = d.Decode(&b)
-		}
-		if err != nil {
-			return fmt.Errorf("workload %s: %w", w.name, err)
-		}
-		for marker, n := range b.Markers {
-			w.applied[marker] += n
-		}
-	}
-	return nil
-}
-
-func (w *mongoRetry) Judge() []history.Verdict {
-	for _, marker := range slices.Sorted(maps.Keys(w.outcomes)) {
-		switch n, out := w.applied[marker], w.outcomes[marker]; {
-		case n > 1:
-			w.anomaly("applied twice", "write %s was applied %d times", marker, n)
-		case n == 0 && out == history.Done:
-			w.anomaly("lost write", "write %s was acknowledged, and is missing", marker)
-		case n == 1 && out == history.Refused:
-			w.anomaly("refused write took effect", "the error of write %s permitted a retry, and the write was applied", marker)
-		}
-	}
-	return w.checked(len(w.outcomes), "writes")
 }
