@@ -46,6 +46,7 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 
+	operations   map[api.Kind]Operation
 	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
 	held         atomic.Int64       // how many transactions the sessions hold
 	contention   session.Contention // of the transactions that this node runs
@@ -71,6 +72,7 @@ func New(o Options) *Engine {
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
+	e.registerOperations()
 	return e
 }
 

@@ -15,11 +15,7 @@ import (
 	"github.com/impossibledb/idb/txn/session"
 )
 
-// Jobs lists the jobs that the principal may see, or cancels one.
-func (s *Session) Jobs(ctx context.Context, req *api.JobsRequest) (*api.JobsReply, *api.Error) {
-	return runAs(ctx, s, api.KindJobs, req, s.e.jobs)
-}
-
+// jobs lists the jobs that the principal may see, or cancels one.
 func (r *Engine) jobs(ctx context.Context, caller *auth.Principal, req *api.JobsRequest) (*api.JobsReply, *api.Error) {
 	var reply *api.JobsReply
 	switch {
@@ -101,7 +97,7 @@ func (s *Session) writeBatches(ctx context.Context, w session.FilterWrite) (sess
 }
 
 func (r *Engine) dropUnfinishedIndex(ctx context.Context, collection, name string) *api.Error {
-	_, e := r.NewSession(nil).ChangeIndex(ctx, &api.ChangeIndexRequest{Collection: collection, Name: name, Change: api.DropIndex, RequestID: r.NewRequestID()})
+	_, e := r.changeIndex(ctx, &api.ChangeIndexRequest{Collection: collection, Name: name, Change: api.DropIndex, RequestID: r.NewRequestID()})
 	return e
 }
 

@@ -12,11 +12,6 @@ func (s *Session) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, 
 	return run(ctx, s, api.KindGet, req, s.e.Reads.Get)
 }
 
-// History lists the versions of a document.
-func (s *Session) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
-	return run(ctx, s, api.KindHistory, req, s.e.Reads.History)
-}
-
 // Scan reads documents in the order of their IDs.
 func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
 	return stream(ctx, s, api.KindScan, req, send, s.e.scanFor)
@@ -62,11 +57,6 @@ func (s *Session) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.
 	return run(ctx, s, api.KindEvaluate, req, s.e.Commits.Evaluate)
 }
 
-// Changes reads changes up to a timestamp.
-func (s *Session) Changes(ctx context.Context, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
-	return runAs(ctx, s, api.KindChanges, req, s.e.changesFor)
-}
-
 // Watch reads the next events of a feed.
 func (s *Session) Watch(ctx context.Context, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
 	page, e := s.watch(ctx, req)
@@ -81,11 +71,6 @@ func (s *Session) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldRepl
 	return runAs(ctx, s, api.KindHold, req, s.e.holdFor)
 }
 
-// Topology returns the placement map and the catalog.
-func (s *Session) Topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
-	return run(ctx, s, api.KindTopology, req, s.e.topology)
-}
-
 // Collection describes a collection.
 func (s *Session) Collection(ctx context.Context, req *api.CollectionRequest) (*api.CollectionInfo, *api.Error) {
 	return run(ctx, s, api.KindCollection, req, s.e.collectionInfo)
@@ -94,21 +79,6 @@ func (s *Session) Collection(ctx context.Context, req *api.CollectionRequest) (*
 // CreateCollection creates a collection.
 func (s *Session) CreateCollection(ctx context.Context, req *api.CreateCollectionRequest) (*api.CollectionInfo, *api.Error) {
 	return run(ctx, s, api.KindCreateCollection, req, s.e.createCollection)
-}
-
-// DropCollection drops a collection.
-func (s *Session) DropCollection(ctx context.Context, req *api.DropCollectionRequest) (*api.CollectionInfo, *api.Error) {
-	return run(ctx, s, api.KindDropCollection, req, s.e.dropCollection)
-}
-
-// CreateIndex adds an index, which is then built in the background.
-func (s *Session) CreateIndex(ctx context.Context, req *api.CreateIndexRequest) (*api.IndexInfo, *api.Error) {
-	return run(ctx, s, api.KindCreateIndex, req, s.e.createIndex)
-}
-
-// ChangeIndex drops, hides or alters an index.
-func (s *Session) ChangeIndex(ctx context.Context, req *api.ChangeIndexRequest) (*api.IndexInfo, *api.Error) {
-	return run(ctx, s, api.KindChangeIndex, req, s.e.changeIndex)
 }
 
 // Indexes lists the indexes of a collection.

@@ -56,7 +56,7 @@ func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Re
 		return
 	}
 	send := func(part api.Message) error { return resp.SendMessage(part) }
-	message, err := serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
+	message, err := r.serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
 	if err != nil {
 		_ = resp.Fail(r.wireError(err)) // a client that is gone needs no response
 		return
@@ -67,7 +67,26 @@ func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Re
 // Serve serves one request of another node. Parts of a stream go to send, and the last one is returned;
 // nil is an empty response. body must not change while the response is in use.
 func (r *Server) Serve(ctx context.Context, kind api.Kind, body []byte, send router.Send) (api.Message, error) {
-	return serve(ctx, r.peer, kind, body, send)
+	return r.serve(ctx, r.peer, kind, body, send)
+}
+
+func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, body []byte, send router.Send) (api.Message, error) {
+	op, ok := r.Operation(kind)
+	if !ok {
+		return nil, api.Refuse(api.CodeUnsupported, "request kind %d is not known here (upgrade the server)", kind)
+	}
+	var req api.Message
+	if op.NewRequest != nil {
+		req = op.NewRequest()
+		if err := api.Decode(body, req); err != nil {
+			return nil, err
+		}
+	}
+	reply, e := op.Run(ctx, s, req, send)
+	if e != nil {
+		return nil, e
+	}
+	return reply, nil
 }
 
 // wireError adds this node's time to an error. A conflicting write may be newer than the client's clock, and

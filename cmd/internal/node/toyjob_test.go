@@ -40,7 +40,7 @@ func (j toyJob) Step(_ context.Context, run *jobs.Run, checkpoint []byte) ([]byt
 }
 
 func (j toyJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
-	if _, e := j.n.engine.NewSession(nil).DropCollection(ctx, &api.DropCollectionRequest{Name: "toy", RequestID: j.n.engine.NewRequestID()}); e != nil {
+	if _, e := j.n.engine.NewSession(nil).Alter(ctx, &api.AlterRequest{Action: api.AlterDrop, Name: "toy", RequestID: j.n.engine.NewRequestID()}); e != nil {
 		return "", e
 	}
 	return "dropped", nil
