@@ -11,10 +11,15 @@ import (
 
 // WithDeadline applies Options.RetryTimeout to a request that has no deadline.
 func (r *Router) WithDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	return WithDefaultTimeout(ctx, r.Opts.RetryTimeout)
+}
+
+// WithDefaultTimeout applies a timeout unless ctx has a deadline.
+func WithDefaultTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeout(ctx, r.Opts.RetryTimeout)
+	return context.WithTimeout(ctx, timeout)
 }
 
 // MoveGap is how long a request waits for a newer map before it is routed again.
@@ -104,6 +109,23 @@ func Pause(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
+	}
+}
+
+// Every yields at once, and then at each tick of an interval until ctx ends.
+func Every(ctx context.Context, interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for yield() {
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+			}
+			if ctx.Err() != nil {
+				return
+			}
+		}
 	}
 }
 

@@ -67,11 +67,8 @@ func (r *Service) Check(ctx context.Context, req *api.CheckRequest) (*api.CheckR
 	if _, e := r.ReadyView(); e != nil {
 		return nil, e
 	}
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, checkLimit)
-		defer cancel()
-	}
+	ctx, cancel := router.WithDefaultTimeout(ctx, checkLimit)
+	defer cancel()
 	v, err := r.Opts.Placement.Refresh(ctx)
 	if err != nil {
 		return nil, r.ToReadError(err, router.Subject{})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // Placement is the placement service of the coordinating node.
@@ -87,11 +88,8 @@ func NewInitialiser(o InitOptions) *Initialiser { return &Initialiser{opts: o.wi
 func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, in.opts.Timeout)
-		defer cancel()
-	}
+	ctx, cancel := router.WithDefaultTimeout(ctx, in.opts.Timeout)
+	defer cancel()
 	spec := Spec{Shards: req.Shards, Replicas: req.Replicas, Partitions: req.Partitions, Leaders: req.Leaders}
 	if !spec.Leaders.Known() {
 		return nil, refuse(api.CodeBadClusterRequest, "leaders are to be at the place %s, which is not known here: 0 is spread, 1 is together", spec.Leaders)
@@ -350,19 +348,13 @@ func propose(ctx context.Context, p proposer, c placement.Command) error {
 
 // await returns when every shard group has a leader and owns its partitions.
 func (in *Initialiser) await(ctx context.Context, addrs []string, id *Identity) error {
-	tick := time.NewTicker(in.opts.Poll)
-	defer tick.Stop()
-	for {
-		missing := in.missing(ctx, addrs)
-		if len(missing) == 0 {
+	var missing []string
+	for range router.Every(ctx, in.opts.Poll) {
+		if missing = in.missing(ctx, addrs); len(missing) == 0 {
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return refuse(api.CodeUnavailable, "cluster %s is formed, but %s (repeat the request to go on waiting)", id.ClusterID, summary(missing))
-		}
 	}
+	return refuse(api.CodeUnavailable, "cluster %s is formed, but %s (repeat the request to go on waiting)", id.ClusterID, summary(missing))
 }
 
 // settle gives the nodes a moment to hear that it is done, so that whoever asks
@@ -371,9 +363,7 @@ func (in *Initialiser) await(ctx context.Context, addrs []string, id *Identity) 
 func (in *Initialiser) settle(ctx context.Context, addrs []string) {
 	ctx, cancel := context.WithTimeout(ctx, in.opts.StepTimeout/4)
 	defer cancel()
-	tick := time.NewTicker(in.opts.Poll)
-	defer tick.Stop()
-	for ctx.Err() == nil {
+	for range router.Every(ctx, in.opts.Poll) {
 		ready := make([]bool, len(addrs))
 		in.each(ctx, len(addrs), func(ctx context.Context, i int) {
 			status, err := in.opts.Cluster.StatusAt(ctx, addrs[i])
@@ -381,10 +371,6 @@ func (in *Initialiser) settle(ctx context.Context, addrs []string) {
 		})
 		if !slices.Contains(ready, false) {
 			return
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
 		}
 	}
 }

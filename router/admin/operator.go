@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // OperatorOptions of an Operator. All are needed.
@@ -32,11 +33,8 @@ func NewOperator(o OperatorOptions) *Operator { return &Operator{opts: o} }
 
 // Members serves KindMembers.
 func (o *Operator) Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, error) {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-	}
+	ctx, cancel := router.WithDefaultTimeout(ctx, 10*time.Second)
+	defer cancel()
 	for {
 		v, err := o.opts.Placement.Refresh(ctx)
 		if err != nil {
@@ -64,12 +62,8 @@ func (o *Operator) Members(ctx context.Context, req *api.MembersRequest) (*api.M
 		if err != nil {
 			return nil, err
 		}
-		if result.Code == api.CodeUnavailable && v.Level >= placement.Level2 {
-			select {
-			case <-time.After(20 * time.Millisecond): // the cluster changed: plan again
-				continue
-			case <-ctx.Done():
-			}
+		if result.Code == api.CodeUnavailable && v.Level >= placement.Level2 && router.Pause(ctx, 20*time.Millisecond) {
+			continue // the cluster changed: plan again
 		}
 		if err := result.Err(); err != nil {
 			return nil, err

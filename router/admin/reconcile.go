@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // Local is what runs on this node, and what can be done with it.
@@ -355,12 +356,7 @@ func (r *Reconciler) transfer(ctx context.Context, v *placement.View, replicas m
 		return fmt.Errorf("%s to %s: %w", step.Group, step.To, err)
 	}
 	r.opts.Logger.Info("leadership handed over", "group", step.Group.String(), "to", step.To)
-	pause := time.NewTimer(r.opts.TransferPause)
-	defer pause.Stop()
-	select {
-	case <-pause.C: // do kicks the loop, which finds the next group
-	case <-ctx.Done():
-	}
+	router.Pause(ctx, r.opts.TransferPause) // do kicks the loop, which finds the next group
 	return nil
 }
 

@@ -145,12 +145,8 @@ func (r *Committer) Disconnect(caller *auth.Principal) {
 		return
 	}
 	o.bg.Go(func() {
-		wait := time.NewTimer(lockGrace)
-		defer wait.Stop()
-		select {
-		case <-wait.C:
-		case <-r.txns.ctx.Done(): // shutdown; the locks expire
-			return
+		if !router.Pause(r.txns.ctx, lockGrace) {
+			return // shutdown; the locks expire
 		}
 		for _, req := range o.take(caller) {
 			ctx, cancel := context.WithTimeout(r.txns.ctx, r.Opts.AttemptTimeout)

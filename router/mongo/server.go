@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/memory"
@@ -157,16 +158,10 @@ func NewServer(o Options) *Server {
 
 // sweep closes cursors that nobody uses.
 func (s *Server) sweep() {
-	ticks := time.NewTicker(max(min(s.o.CursorTimeout/4, engine.InteractiveTimeout/4), time.Millisecond))
-	defer ticks.Stop()
-	for {
-		select {
-		case <-s.ctx.Done():
-			return
-		case now := <-ticks.C:
-			s.cursors.expire(now)
-			s.o.Engine.ExpireInteractives(s.ctx, now)
-		}
+	for router.Pause(s.ctx, max(min(s.o.CursorTimeout/4, engine.InteractiveTimeout/4), time.Millisecond)) {
+		now := time.Now()
+		s.cursors.expire(now)
+		s.o.Engine.ExpireInteractives(s.ctx, now)
 	}
 }
 
@@ -211,12 +206,8 @@ func (s *Server) Drain(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	s.listeners.Close()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
 	for s.inFlight.Load() > 0 {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !router.Pause(ctx, 5*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
 )
 
@@ -274,15 +275,8 @@ func (c *comparison) pace(ctx context.Context, bytes int) error {
 	c.progress(0, uint64(bytes))
 	c.read += float64(bytes + rowCharge)
 	ahead := time.Duration(c.read/c.bytesPerSecond*float64(time.Second)) - time.Since(c.began)
-	if ahead < 10*time.Millisecond {
-		return ctx.Err()
-	}
-	t := time.NewTimer(ahead)
-	defer t.Stop()
-	select {
-	case <-t.C:
+	if ahead >= 10*time.Millisecond && router.Pause(ctx, ahead) {
 		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
+	return ctx.Err()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 const (
@@ -202,8 +203,8 @@ func (a *app) waitForNodes(ctx context.Context, addrs []string) error {
 				a.say("waiting for %s", addr)
 				said = true
 			}
-			if err := pause(ctx, waitPoll); err != nil {
-				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(err)))
+			if !router.Pause(ctx, waitPoll) {
+				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(ctx.Err())))
 			}
 		}
 	}
@@ -220,17 +221,6 @@ func dialText(err error) string {
 		s = s[i+2:]
 	}
 	return s
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 func (a *app) clusterStatus() *cli.Command {
@@ -277,8 +267,8 @@ func (a *app) clusterStatusAction(c *cli.Context) error {
 		if err == nil && len(view.Problems) == 0 || !time.Now().Before(until) {
 			break
 		}
-		if err := pause(c.Context, waitPoll); err != nil {
-			return err
+		if !router.Pause(c.Context, waitPoll) {
+			return c.Context.Err()
 		}
 	}
 	if err != nil {
@@ -413,8 +403,8 @@ func (a *app) awaitLeaders(c *cli.Context, place client.Leaders) error {
 			return withCode(exitUnavailable, fmt.Errorf("leader placement is now %s, but after %v %s (transfers continue; see idb cluster status)",
 				place, c.Duration("wait"), strings.Join(away, ", ")))
 		}
-		if err := pause(c.Context, waitPoll); err != nil {
-			return err
+		if !router.Pause(c.Context, waitPoll) {
+			return c.Context.Err()
 		}
 	}
 	return nil

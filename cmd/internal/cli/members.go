@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // memberCommands are those of idb cluster that change nodes and replicas.
@@ -166,8 +167,8 @@ func (a *app) awaitMoves(c *cli.Context, catalog uint64, kind string, moving fun
 			told = time.Now()
 			a.say("%s left", plural(left, kind))
 		}
-		if err := pause(c.Context, waitPoll); err != nil {
-			return err
+		if !router.Pause(c.Context, waitPoll) {
+			return c.Context.Err()
 		}
 	}
 	return nil

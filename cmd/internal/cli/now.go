@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 )
 
 func (a *app) topCommand() *cli.Command {
@@ -115,8 +116,8 @@ func (a *app) showNow(c *cli.Context) error {
 			return err
 		}
 		for {
-			if err := pause(ctx, every); err != nil {
-				return err
+			if !router.Pause(ctx, every) {
+				return ctx.Err()
 			}
 			now, err := lookNow(ctx, db)
 			if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/router"
 )
 
 // runningCommands are those about queries that run now.
@@ -144,12 +145,7 @@ func (a *app) follow(ctx context.Context, db *client.DB) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(quietTime / 2):
-			}
+		for router.Pause(ctx, quietTime/2) {
 			if time.Since(start) < quietTime {
 				continue
 			}

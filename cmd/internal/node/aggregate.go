@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 )
 
@@ -116,15 +117,8 @@ func (o *ownClients) rest(now time.Time) {
 
 // restOwn runs until ctx ends.
 func (n *Node) restOwn(ctx context.Context) {
-	tick := time.NewTicker(ownLook)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			n.own.rest(time.Now())
-		case <-ctx.Done():
-			return
-		}
+	for router.Pause(ctx, ownLook) {
+		n.own.rest(time.Now())
 	}
 }
 

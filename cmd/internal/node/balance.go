@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/placement/balance"
+	"github.com/impossibledb/idb/router"
 )
 
 // This file runs the balancer on the node that leads the placement group: it asks the nodes what
@@ -39,9 +40,7 @@ func (b *balancing) said(v *placement.View) api.BalancerInfo {
 func (n *Node) balance(ctx context.Context) {
 	var b *balance.Balancer // nil: it is not this node's turn
 	begin := time.Now()
-	next := time.NewTicker(balance.New(n.cfg.Balance).Every())
-	defer next.Stop()
-	for ctx.Err() == nil {
+	for range router.Every(ctx, balance.New(n.cfg.Balance).Every()) {
 		v, err := n.places.WaitFor(ctx, balance.Wanted)
 		if err != nil {
 			return
@@ -55,10 +54,6 @@ func (n *Node) balance(ctx context.Context) {
 				n.recall(ctx, v, b)
 			}
 			n.rebalance(ctx, b, time.Since(begin))
-		}
-		select {
-		case <-next.C:
-		case <-ctx.Done():
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/shardgroup"
 )
@@ -25,21 +26,17 @@ const joinWithin = 3 * time.Second
 // join asks a node of the cluster, again and again, until this node is a member,
 // and then starts its part. An operator decides who is admitted.
 func (n *Node) join(ctx context.Context) {
-	tick := time.NewTicker(joinAgain)
-	defer tick.Stop()
-	told := ""
-	for turn := 0; n.identity.Load() == nil; turn++ {
-		addrs := n.cfg.joinAddrs()
+	addrs, turn, told := n.cfg.joinAddrs(), 0, ""
+	for range router.Every(ctx, joinAgain) {
+		if n.identity.Load() != nil {
+			return
+		}
 		err := n.joinOnce(ctx, addrs[turn%len(addrs)])
 		if err != nil && ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
 			n.log.Warn("this node is not a member of the cluster yet", "reason", err)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+		turn++
 	}
 }
 

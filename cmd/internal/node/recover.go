@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/shardgroup"
 )
@@ -136,9 +137,7 @@ const reassignEvery = 200 * time.Millisecond
 // the shard groups agree.
 func (n *Node) reassign(ctx context.Context) {
 	agreed := 0 // after so many recoveries
-	tick := time.NewTicker(reassignEvery)
-	defer tick.Stop()
-	for ctx.Err() == nil {
+	for range router.Every(ctx, reassignEvery) {
 		v, err := n.places.WaitFor(ctx, func(v *placement.View) bool { return len(v.Recoveries) > agreed })
 		if err != nil {
 			return
@@ -154,10 +153,6 @@ func (n *Node) reassign(ctx context.Context) {
 					n.log.Error("some partitions are incomplete in every shard group after the recovery (restore a backup into a new cluster)", "partitions", lost)
 				}
 			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
 		}
 	}
 }

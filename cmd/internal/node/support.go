@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 )
 
 // support tells what explains a node's behaviour (router.Support).
@@ -40,10 +41,7 @@ func (n support) Report(ctx context.Context, part string, length time.Duration) 
 		if err := pprof.StartCPUProfile(&b); err != nil {
 			return nil, api.Refuse(api.CodeUnavailable, "another profile is in progress (retry later)")
 		}
-		select {
-		case <-time.After(length):
-		case <-ctx.Done():
-		}
+		router.Pause(ctx, length)
 		pprof.StopCPUProfile()
 	default:
 		return nil, api.Refuse(api.CodeBadRequest, "a report has no part %q", part)

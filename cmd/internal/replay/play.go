@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
 )
 
 // Options of Play.
@@ -146,12 +147,7 @@ func (p *player) await(ctx context.Context, r *api.Recorded, before int) error {
 	if p.o.Speed > 0 {
 		due := time.Duration(float64(r.At)/p.o.Speed) * time.Microsecond
 		if wait := due - time.Since(p.began); wait > 0 {
-			t := time.NewTimer(wait)
-			defer t.Stop()
-			select {
-			case <-t.C:
-			case <-ctx.Done():
-			}
+			router.Pause(ctx, wait)
 		}
 	}
 	p.mu.Lock()
