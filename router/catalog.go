@@ -37,6 +37,20 @@ func (r *Router) ProposeCatalog(ctx context.Context, s Subject, id api.RequestID
 	}
 }
 
+// Proposer is a placement service.
+type Proposer interface {
+	Propose(ctx context.Context, c placement.Command) (*placement.Result, error)
+}
+
+// Propose makes one attempt to commit a command in the placement group. A rejection is an *api.Error.
+func Propose(ctx context.Context, p Proposer, c placement.Command) error {
+	result, err := p.Propose(ctx, c)
+	if err != nil {
+		return err
+	}
+	return result.Err()
+}
+
 // FixedCommand returns the same command for each attempt.
 func FixedCommand(c placement.Command) func() placement.Command {
 	return func() placement.Command { return c }

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup"
@@ -135,12 +136,7 @@ func (r *Router) ToError(err error, s Subject) *api.Error {
 	case errors.As(err, &apiErr):
 		return r.Describe(apiErr, s, "")
 	case errors.As(err, &notLeader):
-		e := api.Refuse(api.CodeNotLeader, "%s: %s is led by %s (retry there)", s, notLeader.Group, notLeader.Leader)
-		if notLeader.Leader == "" {
-			e.Message = fmt.Sprintf("%s: %s has no known leader right now (retry)", s, notLeader.Group)
-		}
-		e.Leader = string(notLeader.Leader)
-		return e
+		return NotLeaderHere(notLeader.Group, notLeader.Leader, s)
 	case errors.Is(err, shardgroup.ErrOutcomeUnknown):
 		return api.Refuse(api.CodeOutcomeUnknown, "%s: outcome unknown: the write was proposed and may still be applied (retry with the same request ID)", s)
 	case errors.As(err, &back):
@@ -172,8 +168,8 @@ func (r *Router) ToError(err error, s Subject) *api.Error {
 	case errors.Is(err, shardgroup.ErrTimeout), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return api.Refuse(api.CodeTimeout, "%s: timed out before the request was executed (retry with a longer timeout)", s)
 	}
-	if e := r.machineError(err, s); e != nil {
-		return e
+	if e, ok := errors.AsType[*fsm.Error](err); ok {
+		return r.Describe(&api.Error{Code: e.Code, Version: e.Version, Epoch: uint64(e.Epoch)}, s, "")
 	}
 	r.Log.Error("request failed", "error", err)
 	return api.Refuse(api.CodeInternal, "%s: internal error on node %s (see its log): %v", s, r.Opts.Self, err)
@@ -232,29 +228,17 @@ func sentence(s string) string {
 
 // DescribeWrite is Describe with the versions that the write names.
 func (r *Router) DescribeWrite(e *api.Error, collection string, item *api.WriteItem, detail string) *api.Error {
-	if e.Message != "" {
-		return e
-	}
-	s := Subject{collection, item.ID}
 	switch {
 	case e.Code == api.CodeVersionConflict && e.Version == 0 && item.IfVersion != 0:
-		described := *e
-		described.Message = fmt.Sprintf("%s: does not exist, the write expected version %d (re-read and retry)", s, item.IfVersion)
-		return &described
+		detail = fmt.Sprintf("does not exist, the write expected version %d (re-read and retry)", item.IfVersion)
 	case e.Code == api.CodeVersionConflict && item.IfVersion != 0:
-		described := *e
-		described.Message = fmt.Sprintf("%s: version is %d, the write expected %d (re-read and retry)", s, e.Version, item.IfVersion)
-		return &described
+		detail = fmt.Sprintf("version is %d, the write expected %d (re-read and retry)", e.Version, item.IfVersion)
 	case e.Code == api.CodeVersionNotFound && item.Op == api.OpRestore:
-		described := *e
-		described.Message = fmt.Sprintf("%s: has no version %d to restore (list its history)", s, item.RestoreVersion)
-		return &described
+		detail = fmt.Sprintf("has no version %d to restore (list its history)", item.RestoreVersion)
 	case e.Code == api.CodeHistoryExpired && item.Op == api.OpRestore:
-		described := *e
-		described.Message = fmt.Sprintf("%s: version %d is older than the retention period and was removed", s, item.RestoreVersion)
-		return &described
+		detail = fmt.Sprintf("version %d is older than the retention period and was removed", item.RestoreVersion)
 	}
-	return r.Describe(e, s, detail)
+	return r.Describe(e, Subject{collection, item.ID}, detail)
 }
 
 // IsTransient reports whether a retry may succeed, as after a leader change.

@@ -35,22 +35,6 @@ func MachineOf(g Group) (*fsm.Machine, bool) {
 	return m.Machine(), true
 }
 
-// AtLeader serves a request from the local replica if that is the leader. A non-nil bad rejects the request.
-func (r *Router) AtLeader(id placement.GroupID, bad *api.Error, serve func(Group) ([]byte, error)) ([]byte, error) {
-	if bad != nil {
-		return nil, bad
-	}
-	g, e := r.LocalLeader(id)
-	if e != nil {
-		return nil, e
-	}
-	b, err := serve(g)
-	if err != nil {
-		return nil, r.ToReadError(err, Subject{})
-	}
-	return b, nil
-}
-
 // LocalLeader returns the local replica if it is the leader.
 func (r *Router) LocalLeader(id placement.GroupID) (Group, *api.Error) {
 	g, ok := r.Opts.Groups.Group(id)

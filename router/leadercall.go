@@ -33,14 +33,21 @@ func NewLeaderCall[M, A any, Q interface {
 }](r *Router, kind api.Kind, run func(context.Context, Group, Q) (*A, error)) *LeaderCall[Q, A] {
 	r.Handle(kind, func(ctx context.Context, body []byte) ([]byte, error) {
 		q := Q(new(M))
-		bad := Malformed(decodeAny(body, q), kind.String()+" request")
-		return r.AtLeader(q.GroupID(), bad, func(g Group) ([]byte, error) {
-			a, err := run(ctx, g, q)
-			if err != nil {
-				return nil, err
-			}
-			return encodeAny(a)
-		})
+		if e := Malformed(decodeAny(body, q), kind.String()+" request"); e != nil {
+			return nil, e
+		}
+		g, e := r.LocalLeader(q.GroupID())
+		if e != nil {
+			return nil, e
+		}
+		a, err := run(ctx, g, q)
+		if err == nil {
+			body, err = encodeAny(a)
+		}
+		if err != nil {
+			return nil, r.ToReadError(err, Subject{})
+		}
+		return body, nil
 	})
 	return &LeaderCall[Q, A]{r: r, kind: kind, run: run}
 }

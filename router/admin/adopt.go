@@ -50,24 +50,24 @@ func (a *Adopter) Handle(_ context.Context, from placement.NodeID, body []byte) 
 	}
 	id, err := DecodeIdentity(body)
 	if err != nil {
-		return nil, refuse(api.CodeBadRequest, "adoption from %s: %v", from, err)
+		return nil, api.Refuse(api.CodeBadRequest, "adoption from %s: %v", from, err)
 	}
 	self := a.node.Self()
 	if have != nil {
 		if !have.same(id) {
-			return nil, refuse(api.CodeWrongCluster, "node %s belongs to cluster %s (%s) and cannot be adopted by %s", self.ID, have.ClusterID, have.describe(), id.ClusterID)
+			return nil, api.Refuse(api.CodeWrongCluster, "node %s belongs to cluster %s (%s) and cannot be adopted by %s", self.ID, have.ClusterID, have.describe(), id.ClusterID)
 		}
 		return body, a.start(have)
 	}
 	m, ok := id.Member(self.ID)
 	switch {
 	case !ok:
-		return nil, refuse(api.CodeBadClusterRequest, "node %s is not among the members of cluster %s (%s)", self.ID, id.ClusterID, id.describe())
+		return nil, api.Refuse(api.CodeBadClusterRequest, "node %s is not among the members of cluster %s (%s)", self.ID, id.ClusterID, id.describe())
 	case m.Incarnation != self.Incarnation:
-		return nil, refuse(api.CodeBadClusterRequest, "node %s lost its data since cluster %s began to form (if the cluster was never ready: stop its nodes, give all of them empty directories, then form it again)", self.ID, id.ClusterID)
+		return nil, api.Refuse(api.CodeBadClusterRequest, "node %s lost its data since cluster %s began to form (if the cluster was never ready: stop its nodes, give all of them empty directories, then form it again)", self.ID, id.ClusterID)
 	}
 	if err := a.node.Persist(id); err != nil {
-		return nil, refuse(api.CodeInternal, "node %s cannot keep the cluster's identity: %v (check its disk, then repeat)", self.ID, err)
+		return nil, api.Refuse(api.CodeInternal, "node %s cannot keep the cluster's identity: %v (check its disk, then repeat)", self.ID, err)
 	}
 	return body, a.start(id)
 }
@@ -78,20 +78,20 @@ func (a *Adopter) Join(id *Identity) error {
 	defer a.mu.Unlock()
 	self := a.node.Self()
 	if have := a.node.Identity(); have != nil {
-		return refuse(api.CodeWrongCluster, "node %s belongs to cluster %s since it asked to join %s", self.ID, have.ClusterID, id.ClusterID)
+		return api.Refuse(api.CodeWrongCluster, "node %s belongs to cluster %s since it asked to join %s", self.ID, have.ClusterID, id.ClusterID)
 	}
 	if m, ok := id.Member(self.ID); !ok || m.Incarnation != self.Incarnation {
-		return refuse(api.CodeWrongCluster, "cluster %s does not have this node as a member (%s)", id.ClusterID, id.describe())
+		return api.Refuse(api.CodeWrongCluster, "cluster %s does not have this node as a member (%s)", id.ClusterID, id.describe())
 	}
 	if err := a.node.Persist(id); err != nil {
-		return refuse(api.CodeInternal, "node %s cannot keep the cluster's identity: %v (check its disk)", self.ID, err)
+		return api.Refuse(api.CodeInternal, "node %s cannot keep the cluster's identity: %v (check its disk)", self.ID, err)
 	}
 	return a.start(id)
 }
 
 func (a *Adopter) start(id *Identity) error {
 	if err := a.node.StartPlacement(id); err != nil {
-		return refuse(api.CodeInternal, "node %s cannot start its part of the placement group: %v (see its log, then repeat)", a.node.Self().ID, err)
+		return api.Refuse(api.CodeInternal, "node %s cannot start its part of the placement group: %v (see its log, then repeat)", a.node.Self().ID, err)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // finalize ends an upgrade: it raises the cluster level, step by step, to the newest that
@@ -25,11 +26,11 @@ func (o *Operator) finalize(ctx context.Context, v *placement.View) (*api.Member
 			reads, build = placement.Level(a.status.Node.Level), " ("+a.status.Version+")"
 		}
 		if reads < placement.LatestLevel && !v.Lost(a.node) {
-			return nil, refuse(api.CodeBadClusterRequest, "node %s runs an older build%s, which reads cluster levels up to %d, not %d (start it with the new one, then repeat; or idb cluster remove %s)", a.node, build, max(reads, placement.Level1), placement.LatestLevel, a.node)
+			return nil, api.Refuse(api.CodeBadClusterRequest, "node %s runs an older build%s, which reads cluster levels up to %d, not %d (start it with the new one, then repeat; or idb cluster remove %s)", a.node, build, max(reads, placement.Level1), placement.LatestLevel, a.node)
 		}
 	}
 	for v.Level < placement.LatestLevel {
-		err := propose(ctx, o.opts.Placement, placement.Command{Raise: &placement.Raise{To: max(v.Level, placement.Level1) + 1}})
+		err := router.Propose(ctx, o.opts.Placement, placement.Command{Raise: &placement.Raise{To: max(v.Level, placement.Level1) + 1}})
 		if err != nil {
 			return nil, err
 		}

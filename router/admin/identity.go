@@ -174,7 +174,3 @@ func (id *Identity) describe() string {
 	}
 	return text
 }
-
-func refuse(code api.Code, format string, args ...any) *api.Error {
-	return &api.Error{Code: code, Message: fmt.Sprintf(format, args...)}
-}

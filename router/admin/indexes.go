@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // indexes tells groups that are led here of the catalog's indexes, and the catalog of those
@@ -28,7 +29,7 @@ func (r *Reconciler) indexes(ctx context.Context, steps []placement.IndexStep) {
 				tell = append(tell, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})
 			}
 			for _, command := range tell {
-				if err := propose(ctx, r.opts.Placement, command); err != nil {
+				if err := router.Propose(ctx, r.opts.Placement, command); err != nil {
 					return err
 				}
 			}

@@ -92,13 +92,13 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 	defer cancel()
 	spec := Spec{Shards: req.Shards, Replicas: req.Replicas, Partitions: req.Partitions, Leaders: req.Leaders}
 	if !spec.Leaders.Known() {
-		return nil, refuse(api.CodeBadClusterRequest, "leaders are to be at the place %s, which is not known here: 0 is spread, 1 is together", spec.Leaders)
+		return nil, api.Refuse(api.CodeBadClusterRequest, "leaders are to be at the place %s, which is not known here: 0 is spread, 1 is together", spec.Leaders)
 	}
 	if spec.Leaders == api.LeadersAuto {
-		return nil, refuse(api.CodeBadClusterRequest, "a new cluster has no load that its leaders could follow (form it with spread leaders, then: idb cluster leaders auto)")
+		return nil, api.Refuse(api.CodeBadClusterRequest, "a new cluster has no load that its leaders could follow (form it with spread leaders, then: idb cluster leaders auto)")
 	}
 	if err := placement.CheckSpec(len(req.Nodes), int(spec.Shards), int(spec.Replicas), int(spec.Partitions)); err != nil {
-		return nil, refuse(api.CodeBadClusterRequest, "%v", err)
+		return nil, api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
 	nodes, clusterID, working, err := in.survey(ctx, req.Nodes)
 	if err != nil {
@@ -125,7 +125,7 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 	if err := in.await(ctx, req.Nodes, id); err != nil {
 		return nil, err
 	}
-	if err := propose(ctx, in.opts.Placement, placement.Command{FinishInit: &placement.FinishInit{ClusterID: id.ClusterID}}); err != nil {
+	if err := router.Propose(ctx, in.opts.Placement, placement.Command{FinishInit: &placement.FinishInit{ClusterID: id.ClusterID}}); err != nil {
 		return nil, err
 	}
 	in.settle(ctx, req.Nodes)
@@ -139,7 +139,7 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 // it was formed before.
 func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placement.Node, clusterID string, working bool, _ error) {
 	if i := firstRepeated(addrs); i >= 0 {
-		return nil, "", false, refuse(api.CodeBadClusterRequest, "the address %s is named twice", addrs[i])
+		return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "the address %s is named twice", addrs[i])
 	}
 	statuses := make([]api.NodeStatus, len(addrs))
 	errs := make([]error, len(addrs))
@@ -153,19 +153,19 @@ func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placemen
 		}
 	}
 	if len(unreachable) > 0 {
-		return nil, "", false, refuse(api.CodeUnavailable, "not every node answers: %s (start them, then repeat; nothing was done)", strings.Join(unreachable, "; "))
+		return nil, "", false, api.Refuse(api.CodeUnavailable, "not every node answers: %s (start them, then repeat; nothing was done)", strings.Join(unreachable, "; "))
 	}
 	for i, s := range statuses {
 		for j := range i {
 			if statuses[j].Node.ID == s.Node.ID {
-				return nil, "", false, refuse(api.CodeBadClusterRequest, "%s and %s are both called %s; each node needs an ID of its own (idb node --id)", addrs[j], addrs[i], s.Node.ID)
+				return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "%s and %s are both called %s; each node needs an ID of its own (idb node --id)", addrs[j], addrs[i], s.Node.ID)
 			}
 		}
 		if s.Node.ID == "" || s.Node.PeerAddr == "" || s.Node.Incarnation == "" {
-			return nil, "", false, refuse(api.CodeBadClusterRequest, "%s does not say who it is: ID %q, peer address %q", addrs[i], s.Node.ID, s.Node.PeerAddr)
+			return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "%s does not say who it is: ID %q, peer address %q", addrs[i], s.Node.ID, s.Node.PeerAddr)
 		}
 		if s.Version != statuses[0].Version {
-			return nil, "", false, refuse(api.CodeBadClusterRequest, "%s runs version %s and %s runs %s; form a cluster of one version", addrs[0], statuses[0].Version, addrs[i], s.Version)
+			return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "%s runs version %s and %s runs %s; form a cluster of one version", addrs[0], statuses[0].Version, addrs[i], s.Version)
 		}
 		working = working || s.ClusterID != "" && s.Ready
 		switch {
@@ -173,7 +173,7 @@ func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placemen
 		case clusterID == "":
 			clusterID = s.ClusterID
 		case clusterID != s.ClusterID:
-			return nil, "", false, refuse(api.CodeWrongCluster, "the nodes belong to different clusters already, among them %s and %s (%s is %s): nodes cannot change clusters; name others, or start them with empty data directories",
+			return nil, "", false, api.Refuse(api.CodeWrongCluster, "the nodes belong to different clusters already, among them %s and %s (%s is %s): nodes cannot change clusters; name others, or start them with empty data directories",
 				clusterID, s.ClusterID, addrs[i], s.Node.ID)
 		}
 	}
@@ -183,7 +183,7 @@ func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placemen
 	}
 	slices.SortFunc(nodes, func(a, b placement.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	if !slices.ContainsFunc(nodes, func(n placement.Node) bool { return n.ID == in.opts.Self }) {
-		return nil, "", false, refuse(api.CodeBadClusterRequest, "node %s was asked to form a cluster that it is no part of; send the request to one of the nodes that are named", in.opts.Self)
+		return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "node %s was asked to form a cluster that it is no part of; send the request to one of the nodes that are named", in.opts.Self)
 	}
 	return nodes, clusterID, working, nil
 }
@@ -214,7 +214,7 @@ func (in *Initialiser) resume(ctx context.Context, nodes []placement.Node, clust
 		return nil, err
 	}
 	if have == nil || have.ClusterID != clusterID {
-		return nil, refuse(api.CodeUnavailable, "the nodes began to form cluster %s, but none says with whom (repeat)", clusterID)
+		return nil, api.Refuse(api.CodeUnavailable, "the nodes began to form cluster %s, but none says with whom (repeat)", clusterID)
 	}
 	formed := working || in.formed(ctx, nodes, clusterID)
 	if formed && !sameNodes(have, want) {
@@ -224,14 +224,14 @@ func (in *Initialiser) resume(ctx context.Context, nodes []placement.Node, clust
 				taken = append(taken, fmt.Sprintf("%s at %s", n.ID, n.ClientAddr))
 			}
 		}
-		return nil, refuse(api.CodeClusterExists, "%s belongs to another cluster already, %s (%s): stop it if it is in the way (is idb dev running?) and start yours, or name other nodes; nothing was done",
+		return nil, api.Refuse(api.CodeClusterExists, "%s belongs to another cluster already, %s (%s): stop it if it is in the way (is idb dev running?) and start yours, or name other nodes; nothing was done",
 			strings.Join(taken, " and "), clusterID, have.describe())
 	}
 	if formed {
-		return nil, refuse(api.CodeClusterExists, "these nodes form cluster %s already (%s); nothing was done", clusterID, have.describe())
+		return nil, api.Refuse(api.CodeClusterExists, "these nodes form cluster %s already (%s); nothing was done", clusterID, have.describe())
 	}
 	if !sameNodes(have, want) || have.Spec != want.Spec {
-		return nil, refuse(api.CodeClusterExists, "these nodes began to form cluster %s with %s: repeat the request with exactly these to complete it, or start all of them with empty data directories",
+		return nil, api.Refuse(api.CodeClusterExists, "these nodes began to form cluster %s with %s: repeat the request with exactly these to complete it, or start all of them with empty data directories",
 			clusterID, have.describe())
 	}
 	return have, nil
@@ -309,7 +309,7 @@ func (in *Initialiser) adoptError(n placement.Node, err error) error {
 	if errors.As(err, &refusal) {
 		return refusal
 	}
-	return refuse(api.CodeUnavailable, "node %s at %s did not answer: %v (repeat the request to complete the cluster)", n.ID, n.PeerAddr, err)
+	return api.Refuse(api.CodeUnavailable, "node %s at %s did not answer: %v (repeat the request to complete the cluster)", n.ID, n.PeerAddr, err)
 }
 
 // form proposes the first map. It is computed again if it has to be repeated;
@@ -317,7 +317,7 @@ func (in *Initialiser) adoptError(n placement.Node, err error) error {
 func (in *Initialiser) form(ctx context.Context, nodes []placement.Node, id *Identity) error {
 	groups, err := placement.PlanGroups(nodes, int(id.Spec.Shards), int(id.Spec.Replicas), id.Spec.Leaders)
 	if err != nil {
-		return refuse(api.CodeBadClusterRequest, "%v", err)
+		return api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
 	ids := make([]placement.GroupID, len(groups))
 	for i, g := range groups {
@@ -325,25 +325,11 @@ func (in *Initialiser) form(ctx context.Context, nodes []placement.Node, id *Ide
 	}
 	owners, err := placement.ComputeMap(ids, id.Spec.Partitions, nil)
 	if err != nil {
-		return refuse(api.CodeBadClusterRequest, "%v", err)
+		return api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
-	return propose(ctx, in.opts.Placement, placement.Command{InitCluster: &placement.InitCluster{
+	return router.Propose(ctx, in.opts.Placement, placement.Command{InitCluster: &placement.InitCluster{
 		ClusterID: id.ClusterID, Members: id.Voters(), Nodes: nodes, Groups: groups, Owners: owners, Leaders: id.Spec.Leaders,
 	}})
-}
-
-// proposer is a placement service.
-type proposer interface {
-	Propose(ctx context.Context, c placement.Command) (*placement.Result, error)
-}
-
-// propose has the placement group carry out a command.
-func propose(ctx context.Context, p proposer, c placement.Command) error {
-	result, err := p.Propose(ctx, c)
-	if err != nil {
-		return err
-	}
-	return result.Err()
 }
 
 // await returns when every shard group has a leader and owns its partitions.
@@ -354,7 +340,7 @@ func (in *Initialiser) await(ctx context.Context, addrs []string, id *Identity) 
 			return nil
 		}
 	}
-	return refuse(api.CodeUnavailable, "cluster %s is formed, but %s (repeat the request to go on waiting)", id.ClusterID, summary(missing))
+	return api.Refuse(api.CodeUnavailable, "cluster %s is formed, but %s (repeat the request to go on waiting)", id.ClusterID, summary(missing))
 }
 
 // settle gives the nodes a moment to hear that it is done, so that whoever asks

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // This file brings replicas and Raft configurations to what the placement group
@@ -121,7 +122,7 @@ func (r *Reconciler) change(ctx context.Context, g placement.GroupID) error {
 	case placement.Nothing:
 		return errLater
 	case placement.Report:
-		return propose(ctx, r.opts.Placement, placement.Command{Settle: &c.Settle})
+		return router.Propose(ctx, r.opts.Placement, placement.Command{Settle: &c.Settle})
 	case placement.HandOver:
 		return local.Transfer(ctx, g, "")
 	}

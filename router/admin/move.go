@@ -7,12 +7,13 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // move has partitions go to another shard group, or stay where they are.
 func (o *Operator) move(ctx context.Context, v *placement.View, req *api.MembersRequest) (*api.MembersReply, error) {
 	if len(req.Partitions) == 0 {
-		return nil, refuse(api.CodeBadRequest, "%s: no partition is named", req.Act)
+		return nil, api.Refuse(api.CodeBadRequest, "%s: no partition is named", req.Act)
 	}
 	var commands []placement.Command
 	text := ""
@@ -55,7 +56,7 @@ func (o *Operator) move(ctx context.Context, v *placement.View, req *api.Members
 		}
 	}
 	for _, c := range commands {
-		if err := propose(ctx, o.opts.Placement, c); err != nil {
+		if err := router.Propose(ctx, o.opts.Placement, c); err != nil {
 			return nil, err
 		}
 	}
@@ -75,7 +76,7 @@ func (o *Operator) resize(ctx context.Context, v *placement.View, req *api.Membe
 	up := o.running(ctx, v)
 	plan, err := v.PlanResize(int(req.Group), up)
 	if err != nil {
-		return nil, refuse(api.CodeBadClusterRequest, "%v", err)
+		return nil, api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
 	if err := stranded(up, plan.New); err != nil {
 		return nil, err
@@ -84,7 +85,7 @@ func (o *Operator) resize(ctx context.Context, v *placement.View, req *api.Membe
 		return &api.MembersReply{Text: fmt.Sprintf("there are %d shard groups, nothing was done", len(v.Groups)), Topology: v.Topology()}, nil
 	}
 	plan.Request = req.RequestID
-	if err := propose(ctx, o.opts.Placement, placement.Command{SetGroups: plan}); err != nil {
+	if err := router.Propose(ctx, o.opts.Placement, placement.Command{SetGroups: plan}); err != nil {
 		return nil, err
 	}
 	text := fmt.Sprintf("from %d to %d shard groups: %s, of %d", len(v.Groups), req.Group, partitions(len(plan.Moves)), v.Partitions())

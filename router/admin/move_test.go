@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // A move that is committed cannot be stopped, and is not said to be none.
@@ -22,7 +23,7 @@ func TestStopMoves(t *testing.T) {
 		{StartMoves: &placement.StartMoves{Request: api.RequestID{Time: 1}, Moves: []placement.MoveOrder{{Partition: 0, To: 2}, {Partition: 1, To: 2}}}},
 		{EndMove: &placement.EndMove{Number: 1, Commit: true}},
 	} {
-		if err := propose(t.Context(), service, c); err != nil {
+		if err := router.Propose(t.Context(), service, c); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -79,7 +79,7 @@ func (o *Operator) plan(ctx context.Context, v *placement.View, req *api.Members
 		nodes[i] = placement.NodeID(n)
 	}
 	if len(nodes) == 0 && req.Act != api.ActRepair && req.Act != api.ActAdd {
-		return nil, "", refuse(api.CodeBadRequest, "%s: no node is named", req.Act)
+		return nil, "", api.Refuse(api.CodeBadRequest, "%s: no node is named", req.Act)
 	}
 	switch req.Act {
 	case api.ActRepair:
@@ -95,7 +95,7 @@ func (o *Operator) plan(ctx context.Context, v *placement.View, req *api.Members
 	case api.ActDrain, api.ActRemove:
 		return o.drain(ctx, v, nodes, req.Act == api.ActRemove)
 	}
-	return nil, "", refuse(api.CodeBadRequest, "%s is nothing that this node knows how to do with nodes (upgrade the server)", req.Act)
+	return nil, "", api.Refuse(api.CodeBadRequest, "%s is nothing that this node knows how to do with nodes (upgrade the server)", req.Act)
 }
 
 // repair has replicas built anew that have stopped, or the one that is named.
@@ -109,9 +109,9 @@ func (o *Operator) repair(ctx context.Context, v *placement.View, nodes []placem
 		group, ok := v.Group(g)
 		switch {
 		case !ok:
-			return nil, "", refuse(api.CodeBadClusterRequest, "there is no shard group %s (idb cluster status lists them)", g)
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "there is no shard group %s (idb cluster status lists them)", g)
 		case len(nodes) == 1 && !group.Has(nodes[0]):
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s has no replica of %s; %s have", nodes[0], g, names(group.Replicas))
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s has no replica of %s; %s have", nodes[0], g, names(group.Replicas))
 		case len(nodes) == 1 && v.ReplicaState(g, nodes[0]).Joining:
 			return nil, fmt.Sprintf("the replica of %s on %s is already being rebuilt", g, nodes[0]), nil
 		case len(nodes) == 1:
@@ -162,19 +162,19 @@ func (o *Operator) replace(ctx context.Context, v *placement.View, old, with pla
 		case old != with && isMember && slices.Contains(v.Removed, old):
 			return nil, fmt.Sprintf("%s is taking the place of %s already", with, old), nil
 		case old != with && isMember:
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s is already a member and cannot replace another node (to remove %s: idb cluster remove %s)", with, old, old)
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s is already a member and cannot replace another node (to remove %s: idb cluster remove %s)", with, old, old)
 		}
 		if s, err := o.opts.StatusOf(ctx, old); old == with && err == nil && s.Node.Incarnation == known.Incarnation {
 			return nil, fmt.Sprintf("%s runs with the data that the cluster knows, nothing was done", old), nil
 		}
-		return nil, "", refuse(api.CodeBadClusterRequest, "no node waits to take the place of %s; start one with an empty data directory: idb node --id %s --data DIR --join %s%s", old, with, someAddr(v, old), waitingText(v))
+		return nil, "", api.Refuse(api.CodeBadClusterRequest, "no node waits to take the place of %s; start one with an empty data directory: idb node --id %s --data DIR --join %s%s", old, with, someAddr(v, old), waitingText(v))
 	}
 	if old != with && isMember {
-		return nil, "", refuse(api.CodeBadClusterRequest, "%s at %s has lost its own data and waits to be replaced by itself first: idb cluster replace %s", with, taken.ClientAddr, with)
+		return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s at %s has lost its own data and waits to be replaced by itself first: idb cluster replace %s", with, taken.ClientAddr, with)
 	}
 	if old == with {
 		if s, err := o.opts.StatusOf(ctx, old); err == nil && s.Node.Incarnation == known.Incarnation {
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s still runs with its data at %s, and another node of that name waits at %s (stop the one that is to go, or give the new one a name of its own and use --with)", old, known.ClientAddr, waiting.ClientAddr)
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s still runs with its data at %s, and another node of that name waits at %s (stop the one that is to go, or give the new one a name of its own and use --with)", old, known.ClientAddr, waiting.ClientAddr)
 		}
 		return v.PlanReplace(old, waiting), fmt.Sprintf("%s is back with an empty disk; its replicas are rebuilt from the others", old), nil
 	}
@@ -189,7 +189,7 @@ func (o *Operator) add(v *placement.View, nodes []placement.NodeID) (*placement.
 			}
 		}
 		if len(nodes) == 0 {
-			return nil, "", refuse(api.CodeBadClusterRequest, "no node waits to join (start one with an empty data directory: idb node --id NAME --data DIR --join %s)", someAddr(v, ""))
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "no node waits to join (start one with an empty data directory: idb node --id NAME --data DIR --join %s)", someAddr(v, ""))
 		}
 	}
 	var admit []placement.Node
@@ -199,16 +199,16 @@ func (o *Operator) add(v *placement.View, nodes []placement.NodeID) (*placement.
 		waiting, waits := v.WaitingNode(n)
 		switch {
 		case member && slices.Contains(v.Removed, n):
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s is leaving the cluster (wait until it is gone, then start it with an empty data directory and --join)", n)
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s is leaving the cluster (wait until it is gone, then start it with an empty data directory and --join)", n)
 		case member && slices.Contains(drained, n):
 			drained = slices.DeleteFunc(slices.Clone(drained), func(d placement.NodeID) bool { return d == n })
 		case member && waits:
-			return nil, "", refuse(api.CodeBadClusterRequest, "%s is a member that has lost its data: idb cluster replace %s", n, n)
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "%s is a member that has lost its data: idb cluster replace %s", n, n)
 		case member:
 		case waits:
 			admit = append(admit, waiting)
 		default:
-			return nil, "", refuse(api.CodeBadClusterRequest, "no node %s waits to join%s (start it with an empty data directory: idb node --id %s --data DIR --join %s)", n, waitingText(v), n, someAddr(v, ""))
+			return nil, "", api.Refuse(api.CodeBadClusterRequest, "no node %s waits to join%s (start it with an empty data directory: idb node --id %s --data DIR --join %s)", n, waitingText(v), n, someAddr(v, ""))
 		}
 	}
 	if len(admit) == 0 && len(drained) == len(v.Drained) {
@@ -216,7 +216,7 @@ func (o *Operator) add(v *placement.View, nodes []placement.NodeID) (*placement.
 	}
 	plan, err := v.PlanSpread(admit, drained, v.Removed)
 	if err != nil {
-		return nil, "", refuse(api.CodeBadClusterRequest, "%v", err)
+		return nil, "", api.Refuse(api.CodeBadClusterRequest, "%v", err)
 	}
 	return plan, fmt.Sprintf("%s: added to the cluster; %s copied there", names(nodes), moves(v, plan)), nil
 }
@@ -256,7 +256,7 @@ func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placeme
 	}
 	plan, err := v.PlanSpread(nil, drained, removed)
 	if err != nil {
-		return nil, "", refuse(api.CodeNoMajority, "%s cannot be removed: %v (add another node first: idb cluster add)", names(todo), err)
+		return nil, "", api.Refuse(api.CodeNoMajority, "%s cannot be removed: %v (add another node first: idb cluster add)", names(todo), err)
 	}
 	if err := stranded(o.running(ctx, v), append(slices.Clone(plan.Groups), placement.Group{Replicas: plan.Members})); err != nil {
 		return nil, "", err
@@ -287,7 +287,7 @@ func stranded(up map[placement.NodeID]bool, groups []placement.Group) error {
 			}
 		}
 		if 2*len(down) >= len(g.Replicas) {
-			return refuse(api.CodeNoMajority, "%s would be left with %s, of which %s does not answer: no majority (start or replace it first, then repeat)", g.ID, names(g.Replicas), names(down))
+			return api.Refuse(api.CodeNoMajority, "%s would be left with %s, of which %s does not answer: no majority (start or replace it first, then repeat)", g.ID, names(g.Replicas), names(down))
 		}
 	}
 	return nil
@@ -321,7 +321,7 @@ func (o *Operator) ask(ctx context.Context, v *placement.View) []answered {
 func (o *Operator) Join(ctx context.Context, req *api.JoinRequest) (*api.JoinReply, error) {
 	id := o.opts.Identity()
 	if id == nil {
-		return nil, refuse(api.CodeNotInitialised, "this node belongs to no cluster itself (name one that does with --join, or form a cluster with idb cluster init)")
+		return nil, api.Refuse(api.CodeNotInitialised, "this node belongs to no cluster itself (name one that does with --join, or form a cluster with idb cluster init)")
 	}
 	n := placement.NodeFromInfo(req.Node)
 	reply := &api.JoinReply{ClusterID: id.ClusterID}
@@ -336,10 +336,10 @@ func (o *Operator) Join(ctx context.Context, req *api.JoinRequest) (*api.JoinRep
 	if w, ok := v.WaitingNode(n.ID); ok && w == n {
 		return reply, nil
 	}
-	err = propose(ctx, o.opts.Placement, placement.Command{Await: &placement.Await{Node: n}})
+	err = router.Propose(ctx, o.opts.Placement, placement.Command{Await: &placement.Await{Node: n}})
 	var refusal *api.Error
 	if err != nil && !errors.As(err, &refusal) {
-		err = refuse(api.CodeUnavailable, "the cluster did not take note of node %s: %v", n.ID, err)
+		err = api.Refuse(api.CodeUnavailable, "the cluster did not take note of node %s: %v", n.ID, err)
 	}
 	if err != nil {
 		return nil, err
@@ -360,7 +360,7 @@ func unknownNode(v *placement.View, n placement.NodeID) error {
 	for _, x := range v.Nodes {
 		known = append(known, x.ID)
 	}
-	return refuse(api.CodeBadClusterRequest, "%s is no node of this cluster; there are %s", n, names(known))
+	return api.Refuse(api.CodeBadClusterRequest, "%s is no node of this cluster; there are %s", n, names(known))
 }
 
 func waitingText(v *placement.View) string {

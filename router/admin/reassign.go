@@ -32,11 +32,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 		for _, o := range plan.Owners {
 			r.Log.Warn("the map follows a partition after the recovery", "partition", o.Partition, "from", v.Owners[o.Partition], "to", o.To)
 		}
-		result, err := r.Opts.Placement.Propose(ctx, placement.Command{Reassign: plan})
-		if err == nil {
-			err = result.Err()
-		}
-		return false, nil, err
+		return false, nil, router.Propose(ctx, r.Opts.Placement, placement.Command{Reassign: plan})
 	}
 	agreed = true
 	for i, owner := range v.Owners {

@@ -208,7 +208,7 @@ func (r *Reconciler) look(ctx context.Context) {
 	}
 	if steps.RaiseCluster != 0 {
 		r.do(ctx, "raise the cluster level", func(ctx context.Context) error {
-			return propose(ctx, r.opts.Placement, placement.Command{Raise: &placement.Raise{To: steps.RaiseCluster}})
+			return router.Propose(ctx, r.opts.Placement, placement.Command{Raise: &placement.Raise{To: steps.RaiseCluster}})
 		})
 	}
 	for _, raise := range steps.Raise {
@@ -231,12 +231,12 @@ func (r *Reconciler) look(ctx context.Context) {
 			if v.Level >= placement.Level2 {
 				finish.Time = uint64(dropped.Clock)
 			}
-			return propose(ctx, r.opts.Placement, placement.Command{FinishDrop: &finish})
+			return router.Propose(ctx, r.opts.Placement, placement.Command{FinishDrop: &finish})
 		})
 	}
 	for _, g := range steps.Release {
 		r.do(ctx, "release "+g.String(), func(ctx context.Context) error {
-			return propose(ctx, r.opts.Placement, placement.Command{ReleaseGroup: &placement.ReleaseGroup{Group: g}})
+			return router.Propose(ctx, r.opts.Placement, placement.Command{ReleaseGroup: &placement.ReleaseGroup{Group: g}})
 		})
 	}
 	r.indexes(ctx, steps.Indexes)
@@ -256,7 +256,7 @@ func (r *Reconciler) report(ctx context.Context, c *placement.Recovery) error {
 	if v.Level < placement.Level2 && !alone {
 		return errLater
 	}
-	return propose(ctx, r.opts.Placement, placement.Command{Recover: c})
+	return router.Propose(ctx, r.opts.Placement, placement.Command{Recover: c})
 }
 
 func (r *Reconciler) propose(ctx context.Context, g placement.GroupID, c fsm.Command) error {

@@ -396,10 +396,7 @@ func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement
 	ctx, cancel := r.WithDeadline(ctx)
 	defer cancel()
 	lead := max(journalLead-r.Opts.Clock.Ahead(), 0)
-	result, err := r.Opts.Placement.Propose(ctx, placement.Command{CloseJournal: &placement.CloseJournal{To: uint64(to.Add(lead))}})
-	if err == nil {
-		err = result.Err()
-	}
+	err := router.Propose(ctx, r.Opts.Placement, placement.Command{CloseJournal: &placement.CloseJournal{To: uint64(to.Add(lead))}})
 	if v = r.Opts.Placement.View(); err == nil && v.Journal.Closed < uint64(to) {
 		v, err = r.Opts.Placement.Refresh(ctx)
 	}

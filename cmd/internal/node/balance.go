@@ -70,11 +70,7 @@ func (n *Node) rebalance(ctx context.Context, b *balance.Balancer, now time.Dura
 	if command == nil {
 		return
 	}
-	result, err := n.places.Propose(ctx, *command)
-	if err == nil {
-		err = result.Err()
-	}
-	switch {
+	switch err := router.Propose(ctx, n.places, *command); {
 	case err != nil:
 		n.log.Debug("the balancer's proposal was not carried out", "error", err)
 	case command.Rebalance != nil:

@@ -152,9 +152,9 @@ func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte
 	case err != nil:
 		return nil, false, err
 	case why != "":
-		return nil, true, b.r.propose(ctx, placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}})
+		return nil, true, router.Propose(ctx, b.r.Opts.Placement, placement.Command{IndexFailed: &placement.IndexFailed{Collection: b.c.ID, Index: b.x.ID, Reason: why}})
 	case !batch.more:
-		return nil, true, b.r.propose(ctx, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}})
+		return nil, true, router.Propose(ctx, b.r.Opts.Placement, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: b.c.ID, Index: b.x.ID, Group: b.group}})
 	}
 	run.Progress(min((total+before+batch.read)/2, total), total)
 	return append(binary.AppendUvarint([]byte{1}, before+batch.read), batch.last...), false, nil

@@ -132,7 +132,7 @@ func (j *moveJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
 	if m.Phase == placement.MoveCommitted {
 		return "", api.Refuse(api.CodeBadRequest, "the move is committed: %s owns partition %d (idb cluster move can move it back)", m.To, m.Partition)
 	}
-	if err := j.r.propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: m.Number, Reason: "its job was canceled"}}); err != nil {
+	if err := router.Propose(ctx, j.r.Opts.Placement, placement.Command{EndMove: &placement.EndMove{Number: m.Number, Reason: "its job was canceled"}}); err != nil {
 		return "", err
 	}
 	if now := j.r.Opts.Placement.View().MoveOf(m.Partition); now != nil && (now.Again || now.Tries > m.Tries) {
@@ -162,7 +162,7 @@ func (c *carrier) settle(ctx context.Context, id placement.GroupID) (done bool, 
 		}
 	}
 	if err == nil {
-		err = c.r.propose(ctx, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
+		err = router.Propose(ctx, c.r.Opts.Placement, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
 	}
 	if err == nil {
 		c.r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
@@ -355,7 +355,7 @@ func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
 }
 
 func (c *carrier) commit(ctx context.Context) error {
-	return c.r.propose(ctx, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
+	return router.Propose(ctx, c.r.Opts.Placement, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
 }
 
 // rows sends the next rows. With last, the partition is fenced, and the end goes with the last

@@ -58,12 +58,3 @@ func indexJobs(v *placement.View, wanted func(*placement.Index) bool, job func(*
 	}
 	return all
 }
-
-// propose changes the catalog.
-func (r *Tasks) propose(ctx context.Context, c placement.Command) error {
-	result, err := r.Opts.Placement.Propose(ctx, c)
-	if err != nil {
-		return err
-	}
-	return result.Err()
-}
