@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -206,21 +207,18 @@ func (c *checkExecution) faults(all []*replicaFindings) {
 
 // differences compares the checksums of each partition.
 func (c *checkExecution) differences(ctx context.Context, mark fsm.Mark, all []*replicaFindings) {
-	var order []placement.PartitionID
 	sums := map[placement.PartitionID]map[placement.NodeID]*fsm.PartitionSum{}
 	for _, a := range all {
 		for i := range a.found.Partitions {
 			p := &a.found.Partitions[i]
 			if sums[p.Partition] == nil {
 				sums[p.Partition] = map[placement.NodeID]*fsm.PartitionSum{}
-				order = append(order, p.Partition)
 			}
 			sums[p.Partition][a.node] = p
 		}
 	}
-	slices.Sort(order)
 	named := 0
-	for _, p := range order {
+	for _, p := range slices.Sorted(maps.Keys(sums)) {
 		right, others := splitByMajority(all, func(n placement.NodeID) uint64 {
 			if s := sums[p][n]; s != nil {
 				return s.Sum
@@ -310,13 +308,8 @@ func (c *checkExecution) nameRows(ctx context.Context, mark fsm.Mark, p placemen
 			rows[string(r.Key)][a.node] = r.Sum
 		}
 	}
-	keys := make([]string, 0, len(rows))
-	for k := range rows {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
 	differ, listed := 0, 0
-	for _, k := range keys {
+	for _, k := range slices.Sorted(maps.Keys(rows)) {
 		most, few := splitByMajority(all, func(n placement.NodeID) uint64 { return rows[k][n] })
 		if len(few) == 0 {
 			continue

@@ -108,11 +108,15 @@ func (s Spec) format() int {
 
 // joined is what a node keeps that joins a cluster now.
 func joined(id *Identity, v *placement.View) *Identity {
-	out := &Identity{ClusterID: id.ClusterID, Spec: id.Spec, Joined: v.Serving()}
-	for _, n := range v.Nodes {
-		out.Members = append(out.Members, Member{ID: n.ID, Incarnation: n.Incarnation, PeerAddr: n.PeerAddr, ClientAddr: n.ClientAddr})
+	return &Identity{ClusterID: id.ClusterID, Spec: id.Spec, Joined: v.Serving(), Members: MembersOf(v.Nodes)}
+}
+
+// MembersOf returns nodes as members.
+func MembersOf(nodes []placement.Node) (all []Member) {
+	for _, n := range nodes {
+		all = append(all, Member{ID: n.ID, Incarnation: n.Incarnation, PeerAddr: n.PeerAddr, ClientAddr: n.ClientAddr})
 	}
-	return out
+	return all
 }
 
 // DecodeIdentity reads them and refuses what is no whole identity.

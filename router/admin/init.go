@@ -138,8 +138,10 @@ func (in *Initialiser) Init(ctx context.Context, req *api.ClusterInitRequest) (*
 // belong to, if any; working says that one of them does its part in it, so that
 // it was formed before.
 func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placement.Node, clusterID string, working bool, _ error) {
-	if i := firstRepeated(addrs); i >= 0 {
-		return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "the address %s is named twice", addrs[i])
+	for i, addr := range addrs {
+		if slices.Contains(addrs[:i], addr) {
+			return nil, "", false, api.Refuse(api.CodeBadClusterRequest, "the address %s is named twice", addr)
+		}
 	}
 	statuses := make([]api.NodeStatus, len(addrs))
 	errs := make([]error, len(addrs))
@@ -188,22 +190,9 @@ func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placemen
 	return nodes, clusterID, working, nil
 }
 
-func firstRepeated(ss []string) int {
-	for i, s := range ss {
-		if slices.Contains(ss[:i], s) {
-			return i
-		}
-	}
-	return -1
-}
-
 // identityOf is what the nodes would be formed as, without a name.
 func identityOf(nodes []placement.Node, spec Spec) *Identity {
-	id := &Identity{Format: spec.format(), Spec: spec}
-	for _, n := range nodes {
-		id.Members = append(id.Members, Member{ID: n.ID, Incarnation: n.Incarnation, PeerAddr: n.PeerAddr, ClientAddr: n.ClientAddr})
-	}
-	return id
+	return &Identity{Format: spec.format(), Spec: spec, Members: MembersOf(nodes)}
 }
 
 // resume finds out what an earlier init began, and whether it is what is

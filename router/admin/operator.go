@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,11 +86,7 @@ func (o *Operator) plan(ctx context.Context, v *placement.View, req *api.Members
 	case api.ActRepair:
 		return o.repair(ctx, v, nodes, placement.GroupID(req.Group))
 	case api.ActReplace:
-		with := placement.NodeID(req.With)
-		if with == "" {
-			with = nodes[0]
-		}
-		return o.replace(ctx, v, nodes[0], with)
+		return o.replace(ctx, v, nodes[0], cmp.Or(placement.NodeID(req.With), nodes[0]))
 	case api.ActAdd:
 		return o.add(v, nodes)
 	case api.ActDrain, api.ActRemove:
@@ -347,13 +344,7 @@ func (o *Operator) Join(ctx context.Context, req *api.JoinRequest) (*api.JoinRep
 	return reply, nil
 }
 
-func names(ids []placement.NodeID) string {
-	s := make([]string, len(ids))
-	for i, n := range ids {
-		s[i] = string(n)
-	}
-	return strings.Join(s, ", ")
-}
+func names(ids []placement.NodeID) string { return strings.Join(texts(ids), ", ") }
 
 func unknownNode(v *placement.View, n placement.NodeID) error {
 	var known []placement.NodeID

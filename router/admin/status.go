@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -78,19 +79,12 @@ func (r *Service) ClusterStatus(ctx context.Context) *api.ClusterStatus {
 		status.Nodes = []api.NodeAnswer{{ID: string(r.Opts.Self), Status: r.Opts.Status(ctx)}}
 		return status
 	}
-	type numbered struct {
-		i      int
-		answer api.NodeAnswer
-	}
-	answers := make(chan numbered, len(v.Nodes))
-	for i, n := range v.Nodes {
-		go func() { answers <- numbered{i, r.nodeStatus(ctx, n.ID)} }() // ends with ctx
-	}
 	status.Nodes = make([]api.NodeAnswer, len(v.Nodes))
-	for range v.Nodes {
-		a := <-answers
-		status.Nodes[a.i] = a.answer
+	var all sync.WaitGroup
+	for i, n := range v.Nodes {
+		all.Go(func() { status.Nodes[i] = r.nodeStatus(ctx, n.ID) })
 	}
+	all.Wait()
 	r.FillLeaders(v, &status.Topology)
 	leadersFrom(status)
 	return status

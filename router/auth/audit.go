@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -191,12 +192,10 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	ctx, cancel := context.WithTimeout(r.Background, r.Opts.RetryTimeout)
 	defer cancel()
 	for g, records := range groups {
-		for len(records) > 0 {
-			n := min(len(records), fsm.MaxCommands)
-			if e := r.propose(ctx, v, g, fsm.Command{Audit: &fsm.Audit{Records: records[:n]}}); e != nil {
+		for some := range slices.Chunk(records, fsm.MaxCommands) {
+			if e := r.propose(ctx, v, g, fsm.Command{Audit: &fsm.Audit{Records: some}}); e != nil {
 				return api.Refuse(api.CodeUnavailable, "%s: the collection's reads are audited, and recording this one failed: %s (retry)", l.collection, e.Message)
 			}
-			records = records[n:]
 		}
 	}
 	return nil

@@ -6,7 +6,6 @@ import (
 	"crypto"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"strings"
 
 	"github.com/coreos/go-oidc/v3/oidc"
@@ -124,10 +123,6 @@ func (l *Logins) keysOf(issuer string) *keyCache {
 func (r *Authorizer) tokenLogin(ctx context.Context, c *Principal, from string, req *api.LoginRequest) (*api.LoginReply, *api.Error) {
 	one, err := r.logins.Token(ctx, string(req.Payload), from, "idb")
 	if err != nil {
-		var apiErr *api.Error
-		if errors.As(err, &apiErr) {
-			return nil, apiErr
-		}
 		return nil, r.ToError(err, router.Subject{})
 	}
 	c.setIdentityLocked(*one, false)

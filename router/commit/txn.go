@@ -527,9 +527,6 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 	if why == "" {
 		why = "is needed by another transaction"
 	}
-	if c.Range && c.ID == "" {
-		s.ID = ""
-	}
 	return &api.Error{Code: api.CodeTxnConflict, Version: c.Version, Message: fmt.Sprintf("%s: %s (run the transaction again)", s, why)}
 }
 

@@ -112,9 +112,7 @@ func (d *txnDriver) take(batch ...inFlight) {
 		case x.s.err == nil:
 			next = append(next, d.c.Answer(x.m, x.s.answer)...)
 		case errors.As(x.s.err, &back) && x.m.Step == txn.Prepare:
-			next = append(next, d.c.Answer(x.m, txn.Answer{Conflict: &txn.Conflict{
-				Code: api.CodeTxnConflict, Collection: d.first(x.m.To), ID: d.firstID(x.m.To), Rival: back.Rival,
-			}})...)
+			next = append(next, d.c.Answer(x.m, txn.Answer{Conflict: blockedBy(d.t.Parts[x.m.To], back.Rival)})...)
 		default:
 			d.attempt++
 			d.c.Lost(x.m)
@@ -214,29 +212,18 @@ func (d *txnDriver) send(out []inFlight, attempt int) {
 	}
 }
 
-// first and firstID pick an item of a part for a conflict message.
-func (d *txnDriver) first(p placement.PartitionID) placement.CollectionID {
-	part := d.t.Parts[p]
+// blockedBy returns the conflict of a part with an older transaction. It names one item of the part.
+func blockedBy(part *txn.Part, older txn.ID) *txn.Conflict {
+	c := &txn.Conflict{Code: api.CodeTxnConflict, Rival: older}
 	switch {
 	case len(part.Writes) > 0:
-		return part.Writes[0].Collection
+		c.Collection, c.ID = part.Writes[0].Collection, part.Writes[0].ID
 	case len(part.Reads) > 0:
-		return part.Reads[0].Collection
+		c.Collection, c.ID = part.Reads[0].Collection, part.Reads[0].ID
 	case len(part.Ranges) > 0:
-		return part.Ranges[0].Collection
+		c.Collection = part.Ranges[0].Collection
 	}
-	return 0
-}
-
-func (d *txnDriver) firstID(p placement.PartitionID) string {
-	part := d.t.Parts[p]
-	switch {
-	case len(part.Writes) > 0:
-		return part.Writes[0].ID
-	case len(part.Reads) > 0:
-		return part.Reads[0].ID
-	}
-	return ""
+	return c
 }
 
 // stepsLocked converts messages to commands.

@@ -1,7 +1,7 @@
 package feed
 
 import (
-	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -166,12 +166,7 @@ func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 
 // IDs returns the collection IDs in order.
 func (f *followedSet) IDs() []placement.CollectionID {
-	ids := make([]placement.CollectionID, 0, len(f.Names))
-	for id := range f.Names {
-		ids = append(ids, id)
-	}
-	slices.SortFunc(ids, cmp.Compare)
-	return ids
+	return slices.Sorted(maps.Keys(f.Names))
 }
 
 // Catalog returns the catalog changes that a feed reports after from, up to to.

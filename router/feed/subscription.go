@@ -65,7 +65,7 @@ func (s *Subscription) Next(ctx context.Context, wait time.Duration) (*Change, e
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case e != nil && (late || transient(e.Code)):
+		case e != nil && (late || e.Code.Retryable() && e.Code != api.CodeNotInitialised):
 			return nil, nil
 		case e != nil:
 			return nil, e
@@ -126,8 +126,4 @@ func (s *Subscription) fill(ctx context.Context, wait time.Duration) (more bool,
 		s.token = s.until
 	}
 	return more, nil
-}
-
-func transient(c api.Code) bool {
-	return c >= 500 && c < 600 && c != api.CodeNotInitialised && c != api.CodeWrongCluster
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -82,34 +83,22 @@ func (n *Node) rebalance(ctx context.Context, b *balance.Balancer, now time.Dura
 }
 
 // reports are those of the nodes that answer within a second.
-func (n *Node) reports(ctx context.Context) (out []*balance.Report) {
+func (n *Node) reports(ctx context.Context) []*balance.Report {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	v := n.places.View()
-	answers := make(chan *balance.Report, len(v.Nodes))
-	var asked sync.WaitGroup
-	for i := range v.Nodes {
-		id := v.Nodes[i].ID
-		if id == n.self {
-			answers <- n.engine.Load()
-			continue
-		}
-		asked.Go(func() {
-			body, err := n.peers.Call(ctx, id, api.KindLoad, nil)
-			if err != nil {
-				return // the balancer sees whose partitions are missing
-			}
+	out := make([]*balance.Report, len(v.Nodes))
+	n.engine.Parallel(len(out), func(i int) {
+		if id := v.Nodes[i].ID; id == n.self {
+			out[i] = n.engine.Load()
+		} else if body, err := n.peers.Call(ctx, id, api.KindLoad, nil); err == nil {
 			if r, err := balance.ReadReport(id, body); err == nil {
-				answers <- r
+				out[i] = r
 			}
-		})
-	}
-	asked.Wait()
-	close(answers)
-	for r := range answers {
-		out = append(out, r)
-	}
-	return out
+		}
+	})
+	// The balancer sees whose partitions are missing.
+	return slices.DeleteFunc(out, func(r *balance.Report) bool { return r == nil })
 }
 
 // hoursKept is the collection of the hours in which it is recorded where requests came from. It exists

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
 	"github.com/impossibledb/idb/fsm/vfs"
@@ -159,10 +160,7 @@ func (c Config) withDefaults() Config {
 		c.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
 	}
 	if c.Dial == nil {
-		var d net.Dialer
-		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return d.DialContext(ctx, "tcp", addr)
-		}
+		c.Dial = certs.TCP
 	}
 	return c
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -94,15 +95,9 @@ func (s *Stopped) Report() (*admin.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &admin.Report{Cluster: s.identity.ClusterID, Node: placement.NodeID(s.dir.id.Node), Incarnation: s.dir.id.Incarnation}
-	for _, m := range s.identity.Members {
-		r.Known = append(r.Known, admin.Member{ID: m.ID, Incarnation: m.Incarnation, ClientAddr: m.ClientAddr, PeerAddr: m.PeerAddr})
-	}
+	r := &admin.Report{Cluster: s.identity.ClusterID, Node: placement.NodeID(s.dir.id.Node), Incarnation: s.dir.id.Incarnation, Known: slices.Clone(s.identity.Members)}
 	if len(s.known.Nodes) > 0 {
-		r.Known = nil
-		for _, n := range s.known.Nodes {
-			r.Known = append(r.Known, admin.Member{ID: n.ID, Incarnation: n.Incarnation, ClientAddr: n.ClientAddr, PeerAddr: n.PeerAddr})
-		}
+		r.Known = admin.MembersOf(s.known.Nodes)
 	}
 	for _, g := range s.known.Groups {
 		r.Groups = append(r.Groups, g.ID)
