@@ -122,10 +122,7 @@ func (a *app) providerSet(c *cli.Context) error {
 }
 
 func (a *app) providerList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		reply, err := db.Access(ctx)
 		if err != nil {

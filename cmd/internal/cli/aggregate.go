@@ -42,10 +42,7 @@ Examples:
 }
 
 func (a *app) aggregate(c *cli.Context) error {
-	format, err := outputFormat(c, "json", "table", "csv", "parquet")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	if _, screen := terminal(a.Out); screen && format == "parquet" {
 		return usagef("idb aggregate: cannot write Parquet to a terminal (redirect it: > results.parquet)")
 	}

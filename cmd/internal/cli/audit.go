@@ -131,11 +131,8 @@ func (a *app) auditSet(c *cli.Context, what client.Audited) error {
 	})
 }
 
-func (a *app) auditList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+func (a *app) auditList(c *cli.Context) (err error) {
+	format := c.String("output")
 	f := oversight.Filter{User: c.String("user"), Collection: c.String("collection")}
 	if kind := c.String("kind"); kind != "" {
 		if f.Kind, err = audit.ParseKind(kind); err != nil {

@@ -310,10 +310,7 @@ type copyView struct {
 }
 
 func (a *app) backupList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	store, err := a.copies(c)
 	if err != nil {
 		return err

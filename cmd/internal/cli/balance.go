@@ -35,10 +35,7 @@ Examples:
   idb cluster balance on`,
 		Flags: clientFlags(&cli.BoolFlag{Name: "dry-run", Usage: "report proposed moves without making them"}, outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			format, err := outputFormat(c, "text", "json")
-			if err != nil {
-				return err
-			}
+			format := c.String("output")
 			mode := c.Args().First()
 			if c.Bool("dry-run") && mode == "" {
 				mode = client.BalanceDryRun.String()

@@ -62,11 +62,8 @@ Examples:
 	}
 }
 
-func (a *app) check(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+func (a *app) check(c *cli.Context) (err error) {
+	format := c.String("output")
 	var o check.Options
 	if o.Groups, err = groupList(c.String("group")); err != nil {
 		return usagef("idb check: --group %q: %w", c.String("group"), err)

@@ -37,24 +37,23 @@ func (a *app) clusterCommands() []*cli.Command {
 	}}
 }
 
-// outputFlag is -o with its default format and the other ones, which are json if none is given.
+// outputFlag is -o with its default format and the other ones, which are json if none is given. It rejects
+// any other before the command runs.
 func outputFlag(def string, others ...string) cli.Flag {
 	if len(others) == 0 {
 		others = []string{"json"}
 	}
-	last := len(others) - 1
-	formats := strings.Join(append([]string{def}, others[:last]...), ", ") + " or " + others[last]
-	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: " + formats, Value: def}
-}
-
-func outputFormat(c *cli.Context, allowed ...string) (string, error) {
-	v := c.String("output")
-	for _, a := range allowed {
-		if v == a {
-			return v, nil
-		}
+	allowed := append([]string{def}, others...)
+	last := len(allowed) - 1
+	return &cli.StringFlag{
+		Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: " + strings.Join(allowed[:last], ", ") + " or " + allowed[last], Value: def,
+		Action: func(c *cli.Context, format string) error {
+			if !slices.Contains(allowed, format) {
+				return usagef("%s: --output %q: choose %s", c.Command.HelpName, format, strings.Join(allowed, " or "))
+			}
+			return nil
+		},
 	}
-	return "", usagef("%s: --output %q: choose %s", c.Command.HelpName, v, strings.Join(allowed, " or "))
 }
 
 func (a *app) printJSON(v any) error {
@@ -97,10 +96,7 @@ Examples:
 }
 
 func (a *app) clusterInitAction(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	nodes, err := addressList(c.String("nodes"))
 	if err != nil {
 		return usagef("idb cluster init: --nodes: %w", err)
@@ -250,10 +246,7 @@ Examples:
 }
 
 func (a *app) clusterStatusAction(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	limit, err := a.timeout(c, statusPatience)
 	if err != nil {
 		return err
@@ -357,10 +350,7 @@ Examples:
 }
 
 func (a *app) clusterLeadersAction(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	place, err := api.ParseLeaders(c.Args().First())
 	if err != nil {
 		return usagef("idb cluster leaders: %w", err)

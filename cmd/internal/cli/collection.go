@@ -229,10 +229,7 @@ func jsonLines[T any](a *app, all []T) error {
 }
 
 func (a *app) collectionList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		infos, err := db.Collections(ctx)
 		if err != nil {

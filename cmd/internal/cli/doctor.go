@@ -56,10 +56,7 @@ type finding struct {
 const soon = 30 * 24 * time.Hour
 
 func (a *app) doctor(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	all := a.ownSecrets()
 	if file := c.String("vulnerabilities"); file != "" {
 		info, ok := debug.ReadBuildInfo()
@@ -74,7 +71,7 @@ func (a *app) doctor(c *cli.Context) error {
 	} else {
 		a.say("this build was not checked for known vulnerabilities (pass a database with --vulnerabilities)")
 	}
-	err = a.withDB(c, func(ctx context.Context, db *client.DB) error {
+	err := a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		status, err := db.Status(ctx)
 		if err != nil {
 			return err

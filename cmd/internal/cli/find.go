@@ -154,10 +154,7 @@ func (a *app) tellCost(c *cli.Context, cost *client.Cost) error {
 }
 
 func (a *app) find(c *cli.Context) error {
-	format, err := outputFormat(c, "json", "table")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	filter, err := filterWord(c, 1)
 	if err != nil {
 		return err

@@ -209,10 +209,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	if m.workers < 1 || m.workers > 64 {
 		return usagef("idb import: --parallel %d: choose 1 to 64", m.workers)
 	}
-	format, err := outputFormat(c, "none", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	m.json = format == "json"
 	switch {
 	case c.Bool("replace") && m.onConflict != "" && m.onConflict != conflictReplace:

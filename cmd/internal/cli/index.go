@@ -254,10 +254,7 @@ func (v *indexView) optionsText() string {
 
 // printIndexes prints a table of indexes, or a line of JSON for each.
 func (a *app) printIndexes(c *cli.Context, list func(context.Context, *client.Collection) ([]client.IndexInfo, error), rows func([]indexView) table) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		infos, err := list(ctx, db.Collection(c.Args().First()))
 		if err != nil {

@@ -60,10 +60,7 @@ Examples:
 
 // jobList lists all jobs, or shows the one that the argument names.
 func (a *app) jobList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		jobs, unreachable, err := db.Jobs(ctx)
 		if err != nil {
@@ -129,10 +126,7 @@ func jobProgress(kind string, done, total uint64) string {
 }
 
 func (a *app) jobCancel(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		id := c.Args().First()
 		effect, err := db.CancelJob(ctx, id)

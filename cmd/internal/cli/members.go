@@ -118,12 +118,9 @@ func (a *app) changeMembers(c *cli.Context, name string) error {
 // sendMembers has the cluster carry out a request about nodes, replicas or partitions, and prints the
 // answer. Then it waits, as long as --wait says, until nothing of the kind named moves.
 func (a *app) sendMembers(c *cli.Context, req client.MembersRequest, kind string, moving func(statusView) (n int, each []string)) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	var reply *client.MembersReply
-	err = a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
+	err := a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
 		reply, err = db.ChangeMembers(ctx, req)
 		return err
 	})

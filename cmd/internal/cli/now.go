@@ -100,10 +100,7 @@ func lookNow(ctx context.Context, db *client.DB) (l look, err error) {
 }
 
 func (a *app) showNow(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	every := c.Duration("every")
 	if every < 100*time.Millisecond {
 		return usagef("idb top: --every %v: must be at least 100ms", every)

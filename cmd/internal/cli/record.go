@@ -133,10 +133,7 @@ const (
 )
 
 func (a *app) replay(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	if s := c.Float64("speed"); s < 0 || s != s {
 		return usagef("idb replay: --speed %v: must be 0 or greater", s)
 	}

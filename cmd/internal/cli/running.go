@@ -58,10 +58,7 @@ type runningView struct {
 }
 
 func (a *app) runningList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		nodes, err := db.Running(ctx)
 		if err != nil {

@@ -48,10 +48,7 @@ Examples:
 }
 
 func (a *app) backupScheduleAction(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	folder := c.Args().First()
 	set := folder != "" || c.Bool("off")
 	switch {

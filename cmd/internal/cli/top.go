@@ -119,10 +119,7 @@ func topOf(nodes []client.NodeQueries, apart bool, by func(*topView) float64, mo
 }
 
 func (a *app) top(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	by, ok := topOrders[cmp.Or(c.String("by"), "total")]
 	if !ok {
 		return usagef("idb query top: --by %s: expected total, calls, mean, max or examined", c.String("by"))

@@ -40,10 +40,7 @@ Examples:
   idb txn list -o json | jq '.waits[] | {waiter, holder, document}'`,
 		Flags: clientFlags(outputFlag("table")),
 		Action: func(c *cli.Context) error {
-			format, err := outputFormat(c, "table", "json")
-			if err != nil {
-				return err
-			}
+			format := c.String("output")
 			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 				list, err := db.Transactions(ctx)
 				if err != nil {
@@ -80,10 +77,7 @@ Examples:
   idb txn show 19a3de1230000-5f0c9a1b2c3d -o json | jq .state`,
 		Flags: clientFlags(outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			format, err := outputFormat(c, "text", "json")
-			if err != nil {
-				return err
-			}
+			format := c.String("output")
 			id := c.Args().First()
 			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 				list, err := db.FindTransaction(ctx, id)
@@ -133,10 +127,7 @@ Examples:
   idb txn abort 19a3de1230000-5f0c9a1b2c3d`,
 		Flags: clientFlags(outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			format, err := outputFormat(c, "text", "json")
-			if err != nil {
-				return err
-			}
+			format := c.String("output")
 			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 				reply, err := db.AbortTransaction(ctx, c.Args().First())
 				if err != nil {

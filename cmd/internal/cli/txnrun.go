@@ -112,10 +112,7 @@ func readScript(r io.Reader) (string, error) {
 
 // txnRun runs a script.
 func (a *app) txnRun(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	at, past, err := readTime(c, time.Now())
 	if err != nil {
 		return err

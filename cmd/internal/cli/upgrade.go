@@ -58,10 +58,7 @@ type clusterUpgrade struct {
 }
 
 func (a *app) upgradeCheck(c *cli.Context) error {
-	format, err := outputFormat(c, "text", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	v := upgradeView{Version: node.Version, Directories: []*node.Upgrade{}, Refused: []string{}, NotNow: []string{}}
 	for _, dir := range c.Args().Slice() {
 		u, err := node.CheckUpgrade(dir)
@@ -90,6 +87,7 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 			return fmt.Errorf("%w (--offline skips the cluster check)", err)
 		}
 	}
+	var err error
 	if format == "json" {
 		err = a.printJSON(v)
 	} else {

@@ -206,10 +206,7 @@ func (a *app) userList(c *cli.Context) error {
 
 // listAccess prints users or roles, as a table or as lines of JSON.
 func (a *app) listAccess(c *cli.Context, head []string, list func([]client.User, []client.Role) (rows [][]string, lines []any)) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		users, roles, err := db.Users(ctx)
 		if err != nil {

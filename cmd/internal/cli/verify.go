@@ -115,9 +115,7 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	usage := func(format string, args ...any) (verifyFlags, error) {
 		return f, usagef("idb verify: "+format, args...)
 	}
-	if f.format, err = outputFormat(c, "text", "json"); err != nil {
-		return f, err
-	}
+	f.format = c.String("output")
 	f.Duration, f.Clients, f.Pace, f.Seed = c.Duration("duration"), c.Int("clients"), c.Duration("pace"), c.Uint64("seed")
 	switch {
 	case f.Duration < time.Second:

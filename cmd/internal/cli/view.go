@@ -71,10 +71,7 @@ func (a *app) viewCreate(c *cli.Context) error {
 }
 
 func (a *app) viewList(c *cli.Context) error {
-	format, err := outputFormat(c, "table", "json")
-	if err != nil {
-		return err
-	}
+	format := c.String("output")
 	type line struct {
 		Name      string          `json:"name"`
 		On        string          `json:"on,omitempty"`
