@@ -107,9 +107,6 @@ Examples:
 }
 
 func (a *app) providerSet(c *cli.Context) error {
-	if c.Args().Len() != 1 {
-		return usagef("idb provider set: expected one NAME")
-	}
 	p := api.Provider{Name: c.Args().First(), Issuer: c.String("issuer"), Audience: c.String("audience"), User: c.String("user"), Groups: c.String("groups")}
 	for _, r := range c.StringSlice("role") {
 		i := strings.LastIndexByte(r, '=')
@@ -152,9 +149,6 @@ func (a *app) providerList(c *cli.Context) error {
 }
 
 func (a *app) accessWhy(c *cli.Context) error {
-	if n := c.Args().Len(); n != 2 && n != 3 {
-		return usagef("idb access why: expected USER OPERATION [COLLECTION[/ID]]")
-	}
 	name, operation := c.Args().First(), c.Args().Get(1)
 	collection, id, _ := strings.Cut(c.Args().Get(2), "/")
 	if err := oversight.CheckOperation(operation); err != nil {

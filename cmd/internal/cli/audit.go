@@ -114,9 +114,6 @@ func (a *app) auditOn(c *cli.Context) error {
 }
 
 func (a *app) auditSet(c *cli.Context, what client.Audited) error {
-	if c.Args().Len() != 1 {
-		return usagef("idb audit %s: expected one COLLECTION", c.Command.Name)
-	}
 	name := c.Args().First()
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		err := db.SetAudit(ctx, name, what)

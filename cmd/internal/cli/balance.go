@@ -42,9 +42,6 @@ Examples:
 			} else if c.Bool("dry-run") {
 				return usagef("idb cluster balance: --dry-run and %s are mutually exclusive", mode)
 			}
-			if c.NArg() > 1 {
-				return usagef("idb cluster balance: choose one of on, off and --dry-run")
-			}
 			if mode == "" {
 				return a.showBalance(c, format)
 			}

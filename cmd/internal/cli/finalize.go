@@ -28,9 +28,6 @@ Examples:
   idb cluster finalize`,
 		Flags: clientFlags(outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			if c.NArg() > 0 {
-				return usagef("idb cluster finalize: unexpected argument")
-			}
 			// Whoever answers may be of the older version, and not know of this.
 			err := a.withDB(c, func(ctx context.Context, db *client.DB) error {
 				s, err := db.Status(ctx)
@@ -42,7 +39,7 @@ Examples:
 			if err != nil {
 				return err
 			}
-			return a.changeMembers(c, "finalize")
+			return a.changeMembers(c, client.ActFinalize)
 		},
 	}
 }

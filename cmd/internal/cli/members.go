@@ -21,7 +21,7 @@ func (a *app) memberCommands() []*cli.Command {
 	group := &cli.StringFlag{Name: "group", Usage: "`GROUP`: rebuild the replica of this shard group even if it is running"}
 	with := &cli.StringFlag{Name: "with", Usage: "`NODE`: the replacement node", DefaultText: "the node itself"}
 	return []*cli.Command{
-		a.memberCommand("repair", "[NODE]", "rebuild failed replicas from healthy ones", `Rebuilds stopped replicas, on NODE or on all nodes, from the other replicas of their
+		a.memberCommand(client.ActRepair, "repair", "[NODE]", "rebuild failed replicas from healthy ones", `Rebuilds stopped replicas, on NODE or on all nodes, from the other replicas of their
 groups. With --group and NODE, it rebuilds that replica even if it is running; use
 this when idb check reports a mismatch. The replica's data on disk is discarded. The
 node and its other replicas keep running.
@@ -31,7 +31,7 @@ The request is rejected if the group would lose its quorum during the rebuild.
 Examples:
   idb cluster repair
   idb cluster repair n3 --group g2 --wait 10m`, group),
-		a.memberCommand("replace", "NODE", "replace a node that has lost its disk", `Rebuilds the replicas of NODE on a node with an empty disk: NODE itself, or the node
+		a.memberCommand(client.ActReplace, "replace", "NODE", "replace a node that has lost its disk", `Rebuilds the replicas of NODE on a node with an empty disk: NODE itself, or the node
 given by --with. Start that node first, with an empty data directory and --join:
 
   idb node --id n3 --data /var/lib/idb --join 10.0.0.1:7400
@@ -44,7 +44,7 @@ cluster status shows the progress. The old data directory can never vote again. 
 Examples:
   idb cluster replace n3 --wait 1h
   idb cluster replace n3 --with n4`, with),
-		a.memberCommand("add", "[NODE...]", "add nodes to the cluster", `Adds nodes that were started with --join and an empty data directory. Without NODE,
+		a.memberCommand(client.ActAdd, "add", "[NODE...]", "add nodes to the cluster", `Adds nodes that were started with --join and an empty data directory. Without NODE,
 adds all waiting nodes. Replicas and leaders are then rebalanced. Shard groups that
 had a replica on every node grow to at most three replicas, so a single-node cluster
 that grows to three nodes becomes fault tolerant.
@@ -54,7 +54,7 @@ Adding a drained node makes it eligible for replicas again.
 Examples:
   idb cluster add
   idb cluster add n2 n3 --wait 10m`),
-		a.memberCommand("drain", "NODE...", "move all replicas off a node", `Rebuilds the node's replicas on other nodes and then removes them from the node. The
+		a.memberCommand(client.ActDrain, "drain", "NODE...", "move all replicas off a node", `Rebuilds the node's replicas on other nodes and then removes them from the node. The
 node stays in the cluster and keeps serving clients. idb cluster add reverses this.
 
 The request is rejected if a shard group would lose its quorum. If there is no spare
@@ -63,7 +63,7 @@ node, the groups are left with one replica fewer.
 Examples:
   idb cluster drain n2
   idb cluster drain n2 --wait 10m`),
-		a.memberCommand("remove", "NODE...", "drain a node and remove it from the cluster", `Drains the node and removes it from the cluster once its last replica has moved.
+		a.memberCommand(client.ActRemove, "remove", "NODE...", "drain a node and remove it from the cluster", `Drains the node and removes it from the cluster once its last replica has moved.
 Then stop the node and delete its data directory. This also removes a failed node
 that you do not plan to replace.
 
@@ -73,43 +73,23 @@ Examples:
 	}
 }
 
-var memberActs = map[string]struct {
-	act   client.MembersRequest
-	least int // nodes to name
-	most  int // 0: any number
-}{
-	"repair":  {client.MembersRequest{Act: client.ActRepair}, 0, 1},
-	"replace": {client.MembersRequest{Act: client.ActReplace}, 1, 1},
-	"add":     {client.MembersRequest{Act: client.ActAdd}, 0, 0},
-	"drain":   {client.MembersRequest{Act: client.ActDrain}, 1, 0},
-	"remove":  {client.MembersRequest{Act: client.ActRemove}, 1, 0},
-
-	"finalize": {client.MembersRequest{Act: client.ActFinalize}, 0, 0},
-}
-
-func (a *app) memberCommand(name, args, usage, description string, flags ...cli.Flag) *cli.Command {
+func (a *app) memberCommand(act api.MemberAct, name, args, usage, description string, flags ...cli.Flag) *cli.Command {
 	flags = append(flags, outputFlag("text"),
 		&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the replica changes; exit with 7 on timeout", DefaultText: "no wait"})
 	return &cli.Command{
 		Name: name, ArgsUsage: args, Usage: usage, Description: description,
 		Flags: clientFlags(flags...),
 		Action: func(c *cli.Context) error {
-			return a.changeMembers(c, name)
+			return a.changeMembers(c, act)
 		},
 	}
 }
 
-func (a *app) changeMembers(c *cli.Context, name string) error {
-	known := memberActs[name]
-	req := known.act
-	req.Nodes = c.Args().Slice()
-	if n := len(req.Nodes); n < known.least || known.most > 0 && n > known.most {
-		return usagef("idb cluster %s: got %d nodes, expected %s (idb cluster status lists the nodes)", name, n, c.Command.ArgsUsage)
-	}
-	req.With = c.String("with")
+func (a *app) changeMembers(c *cli.Context, act api.MemberAct) error {
+	req := client.MembersRequest{Act: act, Nodes: c.Args().Slice(), With: c.String("with")}
 	if g := c.String("group"); g != "" {
 		if _, err := fmt.Sscanf(g, "g%d", &req.Group); err != nil || placement.GroupID(req.Group).String() != g {
-			return usagef("idb cluster %s: --group %q: expected a shard group such as g2", name, g)
+			return usagef("idb cluster %s: --group %q: expected a shard group such as g2", c.Command.Name, g)
 		}
 	}
 	return a.sendMembers(c, req, "replica", func(v statusView) (int, []string) { return len(v.Moving), v.movingForEyes() })

@@ -23,7 +23,7 @@ Examples:
   idb cluster groups --set 6 --wait 1h`,
 		Flags: clientFlags(&cli.UintFlag{Name: "set", Usage: "`N`: the new number of shard groups", DefaultText: "none"}, wait, outputFlag("text")),
 		Action: func(c *cli.Context) error {
-			if c.NArg() > 0 || c.Uint("set") == 0 {
+			if c.Uint("set") == 0 {
 				return usagef("idb cluster groups: expected --set with a positive number, and no arguments")
 			}
 			return a.movePartitions(c, client.MembersRequest{Act: client.ActGroups, Group: uint32(c.Uint("set"))})

@@ -262,9 +262,6 @@ func (a *app) roleList(c *cli.Context) error {
 
 // newPassword asks for a password twice, or reads it.
 func (a *app) newPassword(c *cli.Context) (string, error) {
-	if c.Args().Len() != 1 {
-		return "", usagef("idb user %s: expected one NAME", c.Command.Name)
-	}
 	if file := c.String("password-file"); file != "" {
 		password, err := a.readPassword(file)
 		if err == nil && (strings.HasPrefix(password, string(byteOrderMark)) || !utf8.ValidString(password) || strings.Contains(password, "\x00")) {
