@@ -119,13 +119,13 @@ func (a *app) providerSet(c *cli.Context) error {
 }
 
 func (a *app) providerList(c *cli.Context) error {
-	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		reply, err := db.Access(ctx)
 		if err != nil {
 			return err
 		}
 		var rows [][]string
+		var lines []any
 		for _, p := range reply.Providers {
 			roles := map[string][]string{}
 			for _, r := range p.Roles {
@@ -135,16 +135,9 @@ func (a *app) providerList(c *cli.Context) error {
 			if len(p.Roles) == 0 {
 				rows = append(rows, []string{p.Name, p.Issuer, p.Audience, "", ""})
 			}
-			if format == "json" {
-				if err := a.line(map[string]any{"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles}); err != nil {
-					return err
-				}
-			}
+			lines = append(lines, map[string]any{"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles})
 		}
-		if format == "json" {
-			return nil
-		}
-		return a.printTable(table{head: []string{"PROVIDER", "ISSUER", "AUDIENCE", "GROUP", "ROLE"}, rows: rows})
+		return printList(a, c, lines, table{head: []string{"PROVIDER", "ISSUER", "AUDIENCE", "GROUP", "ROLE"}, rows: rows})
 	})
 }
 

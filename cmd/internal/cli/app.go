@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -271,13 +272,7 @@ func clientFlags(more ...cli.Flag) []cli.Flag {
 
 // addr is the cluster to talk to.
 func (a *app) addr(c *cli.Context) string {
-	if v := c.String("addr"); v != "" {
-		return v
-	}
-	if v := a.getenv("IDB_ADDR"); v != "" {
-		return v
-	}
-	return node.DefaultClientAddr
+	return cmp.Or(c.String("addr"), a.getenv("IDB_ADDR"), node.DefaultClientAddr)
 }
 
 // timeout is how long a command may take; 0 is no bound.
@@ -404,7 +399,7 @@ func (a *app) dialTo(ctx context.Context, c *cli.Context, addr string, opts ...c
 }
 
 func (a *app) version() error {
-	_, err := fmt.Fprintf(a.out, "idb %s %s/%s %s commit %s\n", node.Version, runtime.GOOS, runtime.GOARCH, runtime.Version(), or(node.Commit, "unknown"))
+	_, err := fmt.Fprintf(a.out, "idb %s %s/%s %s commit %s\n", node.Version, runtime.GOOS, runtime.GOARCH, runtime.Version(), cmp.Or(node.Commit, "unknown"))
 	return err
 }
 

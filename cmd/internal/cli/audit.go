@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"fmt"
@@ -179,7 +180,7 @@ func (a *app) printAudit(all []audit.Line, format string) error {
 		if l.Times > 1 {
 			what += fmt.Sprintf(" %d times", l.Times)
 		}
-		t.rows = append(t.rows, []string{strings.TrimSuffix(at, "Z"), or(l.User, "-"), strings.TrimSpace(or(l.Address, "-") + " " + l.Protocol), l.Outcome, what})
+		t.rows = append(t.rows, []string{strings.TrimSuffix(at, "Z"), cmp.Or(l.User, "-"), strings.TrimSpace(cmp.Or(l.Address, "-") + " " + l.Protocol), l.Outcome, what})
 	}
 	return a.printTable(t)
 }

@@ -204,15 +204,7 @@ func (v *balanceView) write(b *strings.Builder) {
 		b.WriteByte('\n')
 		t.write(b)
 	}
-	section := func(head string, n int, line func(int) string) {
-		if n > 0 {
-			fmt.Fprintf(b, "\n%s:\n", head)
-		}
-		for i := range n {
-			fmt.Fprintf(b, "  %s\n", line(i))
-		}
-	}
-	section("Hot documents", len(v.Hot), func(i int) string { return v.Hot[i].String() })
-	section("Proposed (dry run)", len(v.Would), func(i int) string { return v.Would[i].String() })
-	section("Proposals", len(v.Proposals), func(i int) string { return v.Proposals[i].String() })
+	writeSection(b, "Hot documents", v.Hot)
+	writeSection(b, "Proposed (dry run)", v.Would)
+	writeSection(b, "Proposals", v.Proposals)
 }

@@ -165,10 +165,8 @@ func addressList(list string) (out []string, err error) {
 		if err != nil || host == "" || port == "" {
 			return nil, fmt.Errorf("%q is not HOST:PORT", s)
 		}
-		for _, other := range out {
-			if other == s {
-				return nil, fmt.Errorf("%s is listed twice", s)
-			}
+		if slices.Contains(out, s) {
+			return nil, fmt.Errorf("%s is listed twice", s)
 		}
 		out = append(out, s)
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -211,6 +212,14 @@ func shortDuration(d time.Duration) string {
 	return s
 }
 
+// printList prints one JSON object a line, or the table, as --output says.
+func printList[T any](a *app, c *cli.Context, lines []T, t table) error {
+	if c.String("output") == "json" {
+		return jsonLines(a, lines)
+	}
+	return a.printTable(t)
+}
+
 // line prints v as one line of JSON.
 func (a *app) line(v any) error {
 	enc := json.NewEncoder(a.out)
@@ -229,22 +238,13 @@ func jsonLines[T any](a *app, all []T) error {
 }
 
 func (a *app) collectionList(c *cli.Context) error {
-	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		infos, err := db.Collections(ctx)
 		if err != nil {
 			return err
 		}
 		views := a.sizes(ctx, db, infos)
-		if format == "json" {
-			for _, v := range views {
-				if err := a.line(v); err != nil {
-					return err
-				}
-			}
-			return nil
-		}
-		return a.printTable(collectionTable(views))
+		return printList(a, c, views, collectionTable(views))
 	})
 }
 
@@ -317,14 +317,7 @@ func (v collectionView) optionsText() string {
 	return orDash(strings.Join(out, " "))
 }
 
-func or(s, otherwise string) string {
-	if s == "" {
-		return otherwise
-	}
-	return s
-}
-
-func orDash(s string) string { return or(s, "-") }
+func orDash(s string) string { return cmp.Or(s, "-") }
 
 func (a *app) collectionShow(c *cli.Context) error {
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {

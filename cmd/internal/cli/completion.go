@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -100,7 +101,7 @@ func (a *app) candidates(ctx context.Context, l line, open, cur, addr string, on
 	case len(l.words) == 0 && strings.HasPrefix(strings.TrimPrefix(l.cmd.ArgsUsage, "["), "COLLECTION"):
 		ctx, cancel := context.WithTimeout(ctx, completionPatience)
 		defer cancel()
-		for _, name := range a.collectionNames(ctx, or(addr, node.DefaultClientAddr)) {
+		for _, name := range a.collectionNames(ctx, cmp.Or(addr, node.DefaultClientAddr)) {
 			out = append(out, [2]string{name, "collection"})
 		}
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -186,7 +187,7 @@ func optionsText(o client.CollectionOptions) string {
 			parts = append(parts, f.flag+" "+shellWord(v))
 		}
 	}
-	return or(strings.Join(parts, ", "), "default options")
+	return cmp.Or(strings.Join(parts, ", "), "default options")
 }
 
 // differingOptions is "unique: none, was email; separator: /, was |".
@@ -196,7 +197,7 @@ func differingOptions(has, was client.CollectionOptions) string {
 		for _, v := range values {
 			quoted = append(quoted, shellWord(v))
 		}
-		return or(strings.Join(quoted, " "), "none")
+		return cmp.Or(strings.Join(quoted, " "), "none")
 	}
 	var parts []string
 	wanted := optionFacts(was)

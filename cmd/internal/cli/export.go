@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/csv"
 	"encoding/hex"
@@ -249,7 +250,7 @@ func (e *exporter) export(ctx context.Context, collection, path string) error {
 	}
 	run.sayCut()
 	what := map[string]string{formatCSV: "CSV", formatParquet: "Parquet", formatBSON: "BSON"}[e.format]
-	e.say("%s: %s, %s of %s, exported to %s in %.1f s", collection, plural(int(run.docs.Load()), "document"), bytesText(uint64(size)), or(what, "JSON"), path, time.Since(started).Seconds())
+	e.say("%s: %s, %s of %s, exported to %s in %.1f s", collection, plural(int(run.docs.Load()), "document"), bytesText(uint64(size)), cmp.Or(what, "JSON"), path, time.Since(started).Seconds())
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -35,7 +36,7 @@ func importOptionsOf(c *cli.Context) (o importOptions, err error) {
 	if o.idField = c.String("id"); o.idField == doc.FieldID {
 		o.idField = ""
 	}
-	o.file.Table.ID = or(o.idField, doc.FieldID)
+	o.file.Table.ID = cmp.Or(o.idField, doc.FieldID)
 	o.file.Encoding, o.file.Sheet = c.String("encoding"), c.String("sheet")
 	switch f := c.String("format"); f {
 	case "":
@@ -183,7 +184,7 @@ func checkColumn(columns []dataset.Column, id string) error {
 		names[i] = c.Name
 	}
 	switch {
-	case len(names) == 0, slices.Contains(names, or(id, doc.FieldID)):
+	case len(names) == 0, slices.Contains(names, cmp.Or(id, doc.FieldID)):
 		return nil
 	case id == "":
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.EqualFold(n, doc.FieldID) }); i >= 0 {

@@ -254,7 +254,6 @@ func (v *indexView) optionsText() string {
 
 // printIndexes prints a table of indexes, or a line of JSON for each.
 func (a *app) printIndexes(c *cli.Context, list func(context.Context, *client.Collection) ([]client.IndexInfo, error), rows func([]indexView) table) error {
-	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		infos, err := list(ctx, db.Collection(c.Args().First()))
 		if err != nil {
@@ -263,16 +262,8 @@ func (a *app) printIndexes(c *cli.Context, list func(context.Context, *client.Co
 		views := make([]indexView, len(infos))
 		for i := range infos {
 			views[i] = newIndexView(&infos[i])
-			if format == "json" {
-				if err := a.line(views[i]); err != nil {
-					return err
-				}
-			}
 		}
-		if format == "json" {
-			return nil
-		}
-		return a.printTable(rows(views))
+		return printList(a, c, views, rows(views))
 	})
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -83,7 +84,7 @@ func (a *app) liveImport(c *cli.Context, m *importer) (err error) {
 // sourceURI returns --from with the password from a file or from the environment.
 func (a *app) sourceURI(c *cli.Context) (uri string, err error) {
 	password := a.getenv("IDB_FROM_PASSWORD")
-	if file := or(c.String("from-password-file"), a.getenv("IDB_FROM_PASSWORD_FILE")); file != "" {
+	if file := cmp.Or(c.String("from-password-file"), a.getenv("IDB_FROM_PASSWORD_FILE")); file != "" {
 		if password, err = a.readPassword(file); err != nil {
 			return "", err
 		}

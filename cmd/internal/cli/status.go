@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -146,40 +147,15 @@ func (v statusView) writeTable(w io.Writer) error {
 	v.nodeTable().write(&b)
 	b.WriteByte('\n')
 	v.groupTable().write(&b)
-	if len(v.Moving) > 0 {
-		b.WriteString("\nReplica changes in progress:\n")
-		for _, m := range v.movingForEyes() {
-			fmt.Fprintf(&b, "  %s\n", m)
-		}
-	}
-	if len(v.Partitioned) > 0 {
-		b.WriteString("\nPartition moves in progress:\n")
-		for _, p := range v.partitionsForEyes() {
-			fmt.Fprintf(&b, "  %s\n", p)
-		}
-	}
-	if len(v.Balance.Hot) > 0 {
-		b.WriteString("\nHot documents:\n")
-		for _, h := range v.Balance.Hot {
-			fmt.Fprintf(&b, "  %s\n", h)
-		}
-	}
+	writeSection(&b, "Replica changes in progress", v.movingForEyes())
+	writeSection(&b, "Partition moves in progress", v.partitionsForEyes())
+	writeSection(&b, "Hot documents", v.Balance.Hot)
 	if len(v.Waiting) > 0 {
 		fmt.Fprintf(&b, "\nNodes waiting to join: %s (use idb cluster add or idb cluster replace)\n", strings.Join(v.Waiting, ", "))
 	}
 	writeLeases(&b, v.LongReads)
-	if len(v.Problems) > 0 {
-		b.WriteString("\nProblems:\n")
-		for _, p := range v.Problems {
-			fmt.Fprintf(&b, "  %s\n", p)
-		}
-	}
-	if len(v.Open) > 0 {
-		b.WriteString("\nSecurity warnings:\n")
-		for _, p := range v.Open {
-			fmt.Fprintf(&b, "  %s\n", p)
-		}
-	}
+	writeSection(&b, "Problems", v.Problems)
+	writeSection(&b, "Security warnings", v.Open)
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -206,7 +182,7 @@ func (v statusView) nodeTable() table {
 func (v statusView) groupTable() table {
 	t := table{head: []string{"GROUP", "LEADER", "APPLIED", "PARTITIONS", "DOCUMENTS", "SIZE", "REPLICAS (LAG)"}, right: map[int]bool{2: true, 3: true, 4: true, 5: true}}
 	for _, g := range v.Groups {
-		row := []string{g.Name, or(g.Leader, "none"), fmt.Sprint(g.Applied), fmt.Sprint(g.Partitions), thousands(int64(g.Documents)), columnBytes(g.Bytes), replicasText(g.Replicas)}
+		row := []string{g.Name, cmp.Or(g.Leader, "none"), fmt.Sprint(g.Applied), fmt.Sprint(g.Partitions), thousands(int64(g.Documents)), columnBytes(g.Bytes), replicasText(g.Replicas)}
 		if g.ID == 0 {
 			row[3], row[4], row[5] = "-", "-", "-"
 		}
@@ -260,4 +236,14 @@ func upText(seconds uint64) string {
 		return fmt.Sprintf("%dh%dm", seconds/3600, seconds%3600/60)
 	}
 	return fmt.Sprintf("%dd%dh", seconds/86400, seconds%86400/3600)
+}
+
+// writeSection prints a heading and its indented lines, if there are any.
+func writeSection[T any](b *strings.Builder, heading string, lines []T) {
+	if len(lines) > 0 {
+		fmt.Fprintf(b, "\n%s:\n", heading)
+	}
+	for _, line := range lines {
+		fmt.Fprintf(b, "  %v\n", line)
+	}
 }

@@ -135,12 +135,11 @@ func (a *app) top(c *cli.Context) error {
 		}
 		all := topOf(nodes, c.Bool("per-node"), by, most)
 		if format == "json" {
-			for _, v := range all {
-				if err := a.line(v); err != nil {
-					return err
-				}
-			}
-		} else if _, err := a.out.WriteString(topText(all)); err != nil {
+			err = jsonLines(a, all)
+		} else {
+			_, err = a.out.WriteString(topText(all))
+		}
+		if err != nil {
 			return err
 		}
 		var missing []string

@@ -354,26 +354,16 @@ func (v *txnListView) writeTable(w io.Writer) error {
 		}
 		t.write(&b)
 	}
-	v.writeWaits(&b)
+	writeSection(&b, "Waits", v.Waits)
 	if v.LeftOut > 0 {
 		fmt.Fprintf(&b, "\nand %s more (not listed)\n", thousands(int64(v.LeftOut)))
 	}
-	v.writeMissing(&b)
+	writeSection(&b, "Not responding", v.Missing)
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-func (v *txnListView) writeWaits(b *strings.Builder) {
-	if len(v.Waits) == 0 {
-		return
-	}
-	b.WriteString("\nWaits:\n")
-	for i := range v.Waits {
-		fmt.Fprintf(b, "  %s\n", &v.Waits[i])
-	}
-}
-
-func (w *waitView) String() string {
+func (w waitView) String() string {
 	who := "a single write"
 	if w.Waiter != "" {
 		who = fmt.Sprintf("%s (%s)", w.Waiter, w.What)
@@ -381,15 +371,7 @@ func (w *waitView) String() string {
 	return fmt.Sprintf("%s has waited %s for %s: %s/%s", who, span(w.Millis), w.Holder, w.Collection, w.Document)
 }
 
-func (v *txnListView) writeMissing(b *strings.Builder) {
-	if len(v.Missing) == 0 {
-		return
-	}
-	b.WriteString("\nNot responding:\n")
-	for _, m := range v.Missing {
-		fmt.Fprintf(b, "  %s: %s\n", m.Group, m.Error)
-	}
-}
+func (m missingView) String() string { return m.Group + ": " + m.Error }
 
 // stateText says more of a state than its name.
 func (t *txnView) stateText() string {
@@ -448,8 +430,8 @@ func (v *txnListView) writeOne(w io.Writer) error {
 		b.WriteByte('\n')
 		t.write(&b)
 	}
-	v.writeWaits(&b)
-	v.writeMissing(&b)
+	writeSection(&b, "Waits", v.Waits)
+	writeSection(&b, "Not responding", v.Missing)
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -206,17 +206,13 @@ func (a *app) userList(c *cli.Context) error {
 
 // listAccess prints users or roles, as a table or as lines of JSON.
 func (a *app) listAccess(c *cli.Context, head []string, list func([]client.User, []client.Role) (rows [][]string, lines []any)) error {
-	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		users, roles, err := db.Users(ctx)
 		if err != nil {
 			return err
 		}
 		rows, lines := list(users, roles)
-		if format == "json" {
-			return jsonLines(a, lines)
-		}
-		return a.printTable(table{head: head, rows: rows})
+		return printList(a, c, lines, table{head: head, rows: rows})
 	})
 }
 

@@ -71,7 +71,6 @@ func (a *app) viewCreate(c *cli.Context) error {
 }
 
 func (a *app) viewList(c *cli.Context) error {
-	format := c.String("output")
 	type line struct {
 		Name      string          `json:"name"`
 		On        string          `json:"on,omitempty"`
@@ -89,10 +88,7 @@ func (a *app) viewList(c *cli.Context) error {
 			l := line{v.Name, v.On, jsonOf(v.Pipeline), jsonOf(v.Collation)}
 			lines, t.rows = append(lines, l), append(t.rows, []string{l.Name, orDash(l.On), orDash(string(l.Pipeline)), orDash(string(l.Collation))})
 		}
-		if format == "json" {
-			return jsonLines(a, lines)
-		}
-		return a.printTable(t)
+		return printList(a, c, lines, t)
 	})
 }
 
