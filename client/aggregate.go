@@ -94,9 +94,7 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 		mode, x.req.Job = route.Write, cmp.Or(r.job, NewID())
 	}
 	ctx, cancel := c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	if err := c.db.c.Do(ctx, api.KindAggregate, mode, x); err != nil {
 		failure := ofFailure(err, "aggregate", c.name, "")
 		if errors.Is(failure, ErrOutcomeUnknown) && !strings.Contains(failure.Error(), strconv.Quote(x.req.Job)) {

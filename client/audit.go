@@ -17,9 +17,5 @@ func (db *DB) SetAudit(ctx context.Context, collection string, a Audited) error 
 // administration, of each shard group reads and writes of its documents. Package client/audit takes
 // the page's records apart, and verifies them.
 func (db *DB) AuditPage(ctx context.Context, group uint32, from uint64, maxBytes uint32) (*AuditPage, error) {
-	var page AuditPage
-	if err := db.control(ctx, "audit", api.KindAudit, &api.AuditRequest{Group: group, From: from, MaxBytes: maxBytes}, &page); err != nil {
-		return nil, err
-	}
-	return &page, nil
+	return request[AuditPage](ctx, db, "audit", api.KindAudit, &api.AuditRequest{Group: group, From: from, MaxBytes: maxBytes})
 }

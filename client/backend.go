@@ -27,9 +27,7 @@ func (b *backend) Bound(ctx context.Context) (context.Context, context.CancelFun
 // do sends a request under the client's timeout.
 func (b *backend) do(ctx context.Context, kind api.Kind, mode route.Mode, x route.Exchange) error {
 	ctx, cancel := b.Bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	return b.c.Do(ctx, kind, mode, x)
 }
 

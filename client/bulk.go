@@ -151,9 +151,7 @@ func (b *Bulk) add(c *Collection, op string, item api.WriteItem, e *Error, opts 
 // one is.
 func (b *Bulk) Do(ctx context.Context) (*BulkResult, error) {
 	ctx, cancel := b.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	clock := b.db.c.Clock()
 	b.targets = make(map[string]*session.Binding)
 	for i := range b.ops {

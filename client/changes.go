@@ -63,9 +63,5 @@ func (db *DB) Changes(ctx context.Context, q ChangesQuery) (*ChangesPage, error)
 // their retention is. It ends if it is not renewed in time. With Seconds 0 it ends at
 // once.
 func (db *DB) Hold(ctx context.Context, h HoldRequest) (*Held, error) {
-	var held Held
-	if err := db.control(ctx, "hold", api.KindHold, &h, &held); err != nil {
-		return nil, err
-	}
-	return &held, nil
+	return request[Held](ctx, db, "hold", api.KindHold, &h)
 }

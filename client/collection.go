@@ -195,9 +195,7 @@ func (c *Collection) write(ctx context.Context, op string, item api.WriteItem, o
 		}
 		again, err = t.Rebind(ctx, c.db.backend(), err)
 	}
-	if cancel != nil {
-		cancel()
-	}
+	cancel()
 	if err != nil {
 		e := ofFailure(err, op, c.name, item.ID)
 		e.RequestID, e.number = item.RequestID, t.Number

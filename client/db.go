@@ -156,32 +156,20 @@ func (db *DB) topology(ctx context.Context, op, collection string, fresh bool) (
 // Status asks one node to ask all of them. It answers also while nodes are
 // down, and says which.
 func (db *DB) Status(ctx context.Context) (*ClusterStatus, error) {
-	var s ClusterStatus
-	if err := db.control(ctx, "status", api.KindClusterStatus, nil, &s); err != nil {
-		return nil, err
-	}
-	return &s, nil
+	return request[ClusterStatus](ctx, db, "status", api.KindClusterStatus, nil)
 }
 
 // Check compares the replicas of one shard group, or of some of its partitions,
 // while the group works. It takes as long as the replicas take to read their
 // rows: give ctx a deadline that suits it.
 func (db *DB) Check(ctx context.Context, req CheckRequest) (*CheckReply, error) {
-	var reply CheckReply
-	if err := db.control(ctx, "check", api.KindCheck, &req, &reply); err != nil {
-		return nil, err
-	}
-	return &reply, nil
+	return request[CheckReply](ctx, db, "check", api.KindCheck, &req)
 }
 
 // NodeStatus is the status of whichever node answers: with one address, of that
 // node also before it belongs to a cluster.
 func (db *DB) NodeStatus(ctx context.Context) (*NodeStatus, error) {
-	var s NodeStatus
-	if err := db.control(ctx, "node status", api.KindNodeStatus, nil, &s); err != nil {
-		return nil, err
-	}
-	return &s, nil
+	return request[NodeStatus](ctx, db, "node status", api.KindNodeStatus, nil)
 }
 
 // InitCluster forms a cluster of nodes. It can be repeated after any
@@ -190,9 +178,7 @@ func (db *DB) InitCluster(ctx context.Context, req InitRequest) (*InitReply, err
 	var reply InitReply
 	x := control{ask: &req, answer: &reply}
 	ctx, cancel := db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	err := db.c.Do(ctx, api.KindClusterInit, route.Write, &x)
 	if err != nil {
 		// A cluster that exists after an answer of ours was lost is the one
@@ -235,32 +221,20 @@ func (db *DB) SetSettings(ctx context.Context, s Settings) (Settings, error) {
 // when that is decided. Leaderships are handed over afterwards; Status shows
 // them. Topology has what is wanted.
 func (db *DB) SetLeaders(ctx context.Context, l Leaders) (*Topology, error) {
-	var t Topology
-	if err := db.control(ctx, "leaders", api.KindLeaders, &api.LeadersRequest{Leaders: l, RequestID: db.NewRequestID()}, &t); err != nil {
-		return nil, err
-	}
-	return &t, nil
+	return request[Topology](ctx, db, "leaders", api.KindLeaders, &api.LeadersRequest{Leaders: l, RequestID: db.NewRequestID()})
 }
 
 // ChangeMembers changes nodes or replicas, and answers when that is decided. The
 // nodes carry it out afterwards; Status shows what is left. RequestID is set here.
 func (db *DB) ChangeMembers(ctx context.Context, req MembersRequest) (*MembersReply, error) {
-	var reply MembersReply
 	req.RequestID = db.NewRequestID()
-	if err := db.control(ctx, req.Act.String(), api.KindMembers, &req, &reply); err != nil {
-		return nil, err
-	}
-	return &reply, nil
+	return request[MembersReply](ctx, db, req.Act.String(), api.KindMembers, &req)
 }
 
 // ScheduleCopies has the nodes copy the cluster regularly, and answers with what they
 // did so far. A schedule without a destination ends that. Topology has it too.
 func (db *DB) ScheduleCopies(ctx context.Context, s CopySchedule) (*CopiesInfo, error) {
-	var out CopiesInfo
-	if err := db.control(ctx, "copies", api.KindCopies, &api.CopiesRequest{Schedule: s, RequestID: db.NewRequestID()}, &out); err != nil {
-		return nil, err
-	}
-	return &out, nil
+	return request[CopiesInfo](ctx, db, "copies", api.KindCopies, &api.CopiesRequest{Schedule: s, RequestID: db.NewRequestID()})
 }
 
 // Collections lists the catalog by name. Whatever was created or dropped before
@@ -316,9 +290,7 @@ func (db *DB) Knows(name string) bool {
 // changes a moment after them.
 func (db *DB) Refresh(ctx context.Context) error {
 	ctx, cancel := db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	if err := db.c.Refresh(ctx); err != nil {
 		return ofFailure(err, "refresh", "", "")
 	}
@@ -354,9 +326,7 @@ func (db *DB) DropCollection(ctx context.Context, name string) error {
 	var info CollectionInfo
 	x := control{ask: &api.DropCollectionRequest{Name: name, RequestID: db.NewRequestID()}, answer: &info}
 	ctx, cancel := db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	if err := decisive(db.c.Do(ctx, api.KindDropCollection, route.Write, &x)); err != nil {
 		return ofFailure(err, "drop collection", name, "")
 	}
@@ -366,7 +336,11 @@ func (db *DB) DropCollection(ctx context.Context, name string) error {
 
 // bound gives ctx the default timeout if it has none.
 func (db *DB) bound(ctx context.Context) (context.Context, context.CancelFunc) {
-	return db.c.Bound(ctx, db.timeout)
+	ctx, cancel := db.c.Bound(ctx, db.timeout)
+	if cancel == nil {
+		cancel = func() {}
+	}
+	return ctx, cancel
 }
 
 func (db *DB) control(ctx context.Context, op string, kind api.Kind, ask, answer api.Message) error {
@@ -374,12 +348,22 @@ func (db *DB) control(ctx context.Context, op string, kind api.Kind, ask, answer
 }
 
 // controlNamed is a request that any node answers and that may be repeated.
+// request is control for a caller that returns the response, or nil with an error.
+func request[M any, A interface {
+	*M
+	api.Message
+}](ctx context.Context, db *DB, op string, kind api.Kind, req api.Message) (*M, error) {
+	reply := new(M)
+	if err := db.control(ctx, op, kind, req, A(reply)); err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
 func (db *DB) controlNamed(ctx context.Context, op, collection string, kind api.Kind, ask, answer api.Message) error {
 	x := control{ask: ask, answer: answer}
 	ctx, cancel := db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	mode := route.Read
 	switch q := ask.(type) {
 	case *api.CreateCollectionRequest, *api.SettingsRequest, *api.LeadersRequest, *api.MembersRequest, *api.CopiesRequest, *api.SetAuditRequest:

@@ -192,9 +192,7 @@ func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error
 // permission, and the setting ExplicitCollections rejects it.
 func (c *Collection) createImplicitly(ctx context.Context) error {
 	ctx, cancel := c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	t := session.Binding{Name: c.name, Creates: true, First: c.db.NewRequestID()}
 	if err := t.Resolve(ctx, c.db.backend()); err != nil {
 		return ofFailure(err, "create index", c.name, "")
@@ -232,9 +230,7 @@ func (c *Collection) ExpireIndex(ctx context.Context, name string, after time.Du
 // changeIndex is a request that is done once, however often it has to be sent.
 func (c *Collection) changeIndex(ctx context.Context, op string, kind api.Kind, ask, answer api.Message) error {
 	ctx, cancel := c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	if err := decisive(c.db.c.Do(ctx, kind, route.Write, &control{ask: ask, answer: answer})); err != nil {
 		return ofFailure(err, op, c.name, "")
 	}

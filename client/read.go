@@ -29,9 +29,7 @@ func (c *Collection) Get(ctx context.Context, id string, opts ...ReadOption) (*D
 
 	ctx, cancel := c.db.bound(ctx)
 	err := c.db.c.Do(ctx, api.KindGet, route.Read, x)
-	if cancel != nil {
-		cancel()
-	}
+	cancel()
 	addCost(r.cost, &x.reply.Cost)
 	if err != nil {
 		x.release()
@@ -132,9 +130,7 @@ func documentsOf(found []*api.Document, err error) ([]*Document, error) {
 
 func (c *Collection) getMany(ctx context.Context, ids []string, r reading) ([]*api.Document, error) {
 	ctx, cancel := c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	m := manyGets{c: c, ids: ids, docs: make([]*api.Document, len(ids)), reading: r}
 	all := make([]int, len(ids))
 	for i := range all {
@@ -493,9 +489,7 @@ func (c *Collection) History(ctx context.Context, id string, opts ...ReadOption)
 			x.reply = api.HistoryReply{}
 			bound, cancel := c.db.bound(ctx)
 			err := c.db.c.Do(bound, api.KindHistory, route.Read, &x)
-			if cancel != nil {
-				cancel()
-			}
+			cancel()
 			addCost(r.cost, &x.reply.Cost)
 			if err != nil {
 				yield(nil, ofFailure(err, "history", c.name, id))

@@ -272,9 +272,7 @@ func (it *Iterator) fetch(ctx context.Context, at position) answer {
 		x.req.Reader = it.c.db.reader
 	}
 	ctx, cancel := it.c.db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	if err := it.c.db.c.Do(ctx, api.KindScan, route.Read, &x); err != nil {
 		return answer{err: ofFailure(err, "scan", it.c.name, "")}
 	}

@@ -17,9 +17,5 @@ func (db *DB) Report(ctx context.Context, node, part string, length time.Duratio
 
 // Record begins, continues or ends a recording of what clients send to a node, and what they get.
 func (db *DB) Record(ctx context.Context, req api.RecordRequest) (*api.RecordPage, error) {
-	var page api.RecordPage
-	if err := db.control(ctx, "record", api.KindRecord, &req, &page); err != nil {
-		return nil, err
-	}
-	return &page, nil
+	return request[api.RecordPage](ctx, db, "record", api.KindRecord, &req)
 }

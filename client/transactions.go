@@ -10,11 +10,7 @@ import (
 // wait, and who waits for whom. It is a look and not a read, and answers also
 // while groups have no leader: Missing says which.
 func (db *DB) Transactions(ctx context.Context) (*TransactionList, error) {
-	var list TransactionList
-	if err := db.control(ctx, "list transactions", api.KindTxnList, &api.TxnListRequest{}, &list); err != nil {
-		return nil, err
-	}
-	return &list, nil
+	return request[TransactionList](ctx, db, "list transactions", api.KindTxnList, &api.TxnListRequest{})
 }
 
 // FindTransaction is what is known of one transaction, by the ID that errors
@@ -26,11 +22,7 @@ func (db *DB) FindTransaction(ctx context.Context, id string) (*TransactionList,
 	if err != nil {
 		return nil, refused(api.CodeBadRequest, "find transaction", "", "", "%v", err)
 	}
-	var list TransactionList
-	if err := db.control(ctx, "find transaction", api.KindTxnList, &api.TxnListRequest{Time: time, Random: random}, &list); err != nil {
-		return nil, err
-	}
-	return &list, nil
+	return request[TransactionList](ctx, db, "find transaction", api.KindTxnList, &api.TxnListRequest{Time: time, Random: random})
 }
 
 // AbortTransaction aborts a transaction that is not decided, and lets go of what
@@ -42,9 +34,5 @@ func (db *DB) AbortTransaction(ctx context.Context, id string) (*AbortReply, err
 	if err != nil {
 		return nil, refused(api.CodeBadRequest, "abort transaction", "", "", "%v", err)
 	}
-	var reply AbortReply
-	if err := db.control(ctx, "abort transaction", api.KindTxnAbort, &api.TxnAbortRequest{Time: time, Random: random}, &reply); err != nil {
-		return nil, err
-	}
-	return &reply, nil
+	return request[AbortReply](ctx, db, "abort transaction", api.KindTxnAbort, &api.TxnAbortRequest{Time: time, Random: random})
 }

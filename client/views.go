@@ -100,9 +100,7 @@ func (db *DB) AlterCollection(ctx context.Context, name string, c CollectionChan
 // alter changes the catalog once, however often the request has to be sent.
 func (db *DB) alter(ctx context.Context, op string, req api.AlterRequest) (d api.Descriptor, err error) {
 	ctx, cancel := db.bound(ctx)
-	if cancel != nil {
-		defer cancel()
-	}
+	defer cancel()
 	req.RequestID = db.NewRequestID()
 	if err := decisive(db.c.Do(ctx, api.KindAlter, route.Write, &control{ask: &req, answer: &d})); err != nil {
 		return d, ofFailure(err, op, req.Name, "")
