@@ -87,6 +87,23 @@ func (t *try) release() {
 	}
 }
 
+// responseMargin is the time before its deadline in which a write that has waited for a second is not sent again.
+const responseMargin = 100 * time.Millisecond
+
+// tooLate reports whether a write that is certainly not applied should not be sent any more. An attempt that
+// is in flight at the deadline would make its outcome unknown. The margin is at most a tenth of the time spent.
+func (t *try) tooLate(ctx context.Context) bool {
+	if !t.mutates || t.lost {
+		return false
+	}
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return false
+	}
+	spent := time.Since(t.start)
+	return deadline.Sub(t.start)-spent < min(responseMargin, spent/10)
+}
+
 // place is where an attempt goes.
 type place struct {
 	node   *node
@@ -124,6 +141,10 @@ func (c *Cluster) do(ctx context.Context, kind api.Kind, x Exchange, t *try) err
 		p, err := c.pick(looking, x, t)
 		if err != nil {
 			return err
+		}
+		if t.tooLate(ctx) {
+			t.release()
+			return c.await(ctx, nil, nil, 0)
 		}
 		t.last = p.node
 		l, err := p.node.pick(looking)
