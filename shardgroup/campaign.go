@@ -91,6 +91,9 @@ func (r *replica) campaign() {
 	})
 }
 
+// Campaign has this replica ask for votes now if it knows no leader. Only the first call has an effect.
+func (p *Placement) Campaign() { p.campaign() }
+
 // campaignAlone has the only voter of a group lead it at once: nobody else could.
 func (r *replica) campaignAlone() bool {
 	if voters := r.voters(); len(voters) != 1 || voters[0].ID != r.self {

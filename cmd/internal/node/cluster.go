@@ -117,6 +117,9 @@ func (n *Node) startPlacement(id *admin.Identity) error {
 		return err
 	}
 	n.places.StartMember(placementLog{log}, machine)
+	if left := n.cfg.placementsLeft; left != nil && left.Add(-1) == 0 {
+		log.Campaign()
+	}
 	return nil
 }
 

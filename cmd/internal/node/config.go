@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -110,6 +111,9 @@ type Config struct {
 	peerAddr func(id string) (addr string, ok bool)
 	// otherPorts is the advice when a port is in use; empty: the port's flag.
 	otherPorts string
+	// placementsLeft counts the nodes of this process whose placement replica has not started. The last one
+	// asks for votes at once, instead of after an election timeout. Nil: the other nodes are elsewhere.
+	placementsLeft *atomic.Int32
 
 	// The seams. Zero values are the real thing.
 	FS        vfs.FS

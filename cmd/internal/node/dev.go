@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -105,6 +106,8 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 			return nil, err
 		}
 	}
+	cfg.Node.placementsLeft = new(atomic.Int32)
+	cfg.Node.placementsLeft.Store(int32(cfg.Nodes))
 	var addrs []string
 	for i := range cfg.Nodes {
 		c := cfg.Node
