@@ -260,6 +260,9 @@ func (r *run) round(ctx context.Context, n int) error {
 		tell("healing")
 		err = r.o.Breaker.Heal(ctx)
 	}
+	if err == nil && n == 1 {
+		r.awaitAnswers(ctx, load)
+	}
 	load.Stop()
 	r.worked += time.Since(began)
 	r.out.Took = r.worked
@@ -292,6 +295,20 @@ func (r *run) round(ctx context.Context, n int) error {
 	}
 	tell("cleaning up")
 	return load.Cleanup(bounded, r.dbs[0])
+}
+
+// awaitAnswers extends a short round on a slow cluster until every workload has had an answer, by at most
+// Patience. A workload without one would be reported as an anomaly.
+func (r *run) awaitAnswers(ctx context.Context, load *workload.Load) {
+	ctx, cancel := context.WithTimeout(ctx, r.o.Patience)
+	defer cancel()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for name := range load.Counts() {
+		for load.Counts()[name].Answered == 0 && ctx.Err() == nil {
+			<-tick.C
+		}
+	}
 }
 
 // work lets clients and breaker work until the round is over.
