@@ -52,7 +52,9 @@ func openBucketVia(t *testing.T, via func(http.Handler) http.Handler) *Bucket {
 
 // Both stores do the same.
 func TestStores(t *testing.T) {
-	for name, s := range map[string]Store{"folder": OpenDir(t.TempDir()), "bucket": openBucket(t)} {
+	bucket := openBucket(t)
+	bucket.beat = time.Second // a holder that is slow to renew would lose the lock
+	for name, s := range map[string]Store{"folder": OpenDir(t.TempDir()), "bucket": bucket} {
 		t.Run(name, func(t *testing.T) {
 			ctx := t.Context()
 			for _, name := range []string{"data/x/2", "data/x/1", "copies/x.json"} {
@@ -158,7 +160,7 @@ func (x *stolen) Scan(ctx context.Context, _ string, _ client.Timestamp, _ []byt
 		select {
 		case <-ctx.Done():
 			x.stopped = true
-		case <-time.After(5 * time.Second):
+		case <-time.After(time.Minute):
 		}
 		yield(Page{}, ctx.Err())
 	}

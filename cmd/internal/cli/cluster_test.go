@@ -1,10 +1,16 @@
 package cli
 
 import (
+	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/health"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // threeProcesses are three nodes that no init has formed yet, and their client
@@ -16,7 +22,8 @@ func threeProcesses(t *testing.T) (nodes []*running, addrs string) {
 	for i := range 3 {
 		at := func(k int) string { return fmt.Sprintf("127.0.0.1:%d", port+3*i+k) }
 		id := fmt.Sprintf("n%d", i+1)
-		nodes = append(nodes, start(t, "node", "--id", id, "--data", dir+"/"+id, "--client-addr", at(0), "--peer-addr", at(1), "--http-addr", at(2)))
+		nodes = append(nodes, start(t, "node", "--id", id, "--data", dir+"/"+id, "--client-addr", at(0), "--peer-addr", at(1), "--http-addr", at(2),
+			"--election-timeout", "2s")) // elections on a busy machine may cause warnings
 		all = append(all, at(0))
 	}
 	for i, addr := range all {
@@ -56,13 +63,28 @@ func TestLifeOfThreeNodes(t *testing.T) {
 	}
 
 	first := strings.Split(addrs, ",")
+	routertest.Until(t, "n3 to lose all leaders", func() bool {
+		_, out, _ := runCLI(t, "", env, "cluster", "status", "-o", "json")
+		var v statusView
+		return json.Unmarshal([]byte(out), &v) == nil && len(v.Groups) == 9 && !slices.ContainsFunc(v.Groups, func(g health.Group) bool { return g.Leader != "" })
+	})
+	var commands sync.WaitGroup
 	for _, args := range [][]string{{"get", "users", "ada"}, {"put", "users", "ada", "{}"}, {"collection", "list"}} {
-		code, _, errOut := runCLI(t, "", env, append(args, "--timeout", "2s")...)
-		want := fmt.Sprintf("not executed; no leader for placement, g1, g2 and 6 others: n1 (%s) and n2 (%s) are not responding; timed out", first[0], first[1])
-		if code != exitUnavailable || !strings.Contains(errOut, want) || strings.Contains(errOut, "last:") {
-			t.Errorf("%v: exit code %d, %q, want %q", args, code, errOut, want)
-		}
+		commands.Go(func() {
+			code, _, errOut := runCLI(t, "", env, append(args, "--timeout", "2s")...)
+			outcome, exit := "not executed", exitUnavailable
+			if args[0] == "put" && code == exitUnknown {
+				// A stalled node did not reject the last attempt in time. TestRejectedWriteIsNotInDoubt in
+				// client/route has the case of a node that does, in virtual time.
+				outcome, exit = "outcome unknown: the request may have been applied", exitUnknown
+			}
+			want := fmt.Sprintf("%s; no leader for placement, g1, g2 and 6 others: n1 (%s) and n2 (%s) are not responding; timed out", outcome, first[0], first[1])
+			if code != exit || !strings.Contains(errOut, want) || strings.Contains(errOut, "last:") {
+				t.Errorf("%v: exit code %d, %q, want %q", args, code, errOut, want)
+			}
+		})
 	}
+	commands.Wait()
 	want := fmt.Sprintf("placement has no leader: n1 (%s) and n2 (%s) are not responding", first[0], first[1])
 	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--check"); code != exitUnavailable || !strings.Contains(errOut, want) || strings.Contains(out, "group g1 has") {
 		t.Errorf("status: exit code %d, %q, want %q\n%s", code, errOut, want, out)

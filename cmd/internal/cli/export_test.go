@@ -23,7 +23,7 @@ func TestExportOutlastsRestart(t *testing.T) {
 	for i := range documents {
 		fmt.Fprintf(&rows, "{\"_id\":\"d%04d\",\"text\":%q}\n", i, strings.Repeat("x", 1000))
 	}
-	if code, _, said := runCLI(t, rows.String(), env, "import", "big", "-"); code != exitOK {
+	if code, _, said := runCLI(t, rows.String(), env, "import", "big", "-", "--timeout", "1m"); code != exitOK {
 		t.Fatal(said)
 	}
 	in, out := io.Pipe() // which holds the export back until it is read

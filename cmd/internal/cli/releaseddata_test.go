@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -55,7 +56,7 @@ func startReleasedCluster(t *testing.T, dir string) *releasedCluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := dev.Shutdown(t.Context()); err != nil {
+		if err := dev.Shutdown(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

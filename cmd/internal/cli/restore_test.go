@@ -16,6 +16,9 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // restoreRig is a cluster that tests of restores type commands at.
@@ -54,10 +57,27 @@ func (r *restoreRig) run(format string, args ...any) string {
 // moment returns a time after everything so far and before everything that follows. It lets the
 // clock move on, because --at has milliseconds and clients only estimate the cluster's time.
 func (r *restoreRig) moment() string {
+	r.t.Helper()
 	const margin = 50 * time.Millisecond
-	at := time.Now().Add(margin)
-	<-time.After(2 * margin)
+	at := r.now().Add(margin)
+	routertest.Until(r.t, "the clock to move on", func() bool { return time.Since(at) > margin })
 	return at.UTC().Format(time.RFC3339Nano)
+}
+
+// now is the node's time, which may be ahead of the wall clock. A node tells it without a login.
+func (r *restoreRig) now() time.Time {
+	r.t.Helper()
+	nc, err := certs.TCP(r.t.Context(), strings.TrimPrefix(r.env[0], "IDB_ADDR="))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	conn := wire.NewConn(nc, wire.ConnOptions{})
+	defer conn.Close()
+	hello, err := conn.Handshake(r.t.Context(), api.Hello{Client: "test"})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return client.Timestamp(hello.Now).Time()
 }
 
 func (r *restoreRig) mongo() *mongo.Database {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/cmd/internal/check"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // watched is standard error of a command that runs: readable while it writes.
@@ -60,10 +61,14 @@ func startEnv(t *testing.T, env []string, args ...string) *running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{errOut: newWatched(), stop: cancel, code: make(chan int, 1)}
-	go func() {
+	var command sync.WaitGroup
+	command.Go(func() {
 		r.code <- Main(ctx, Process{Args: args, Environ: env, In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: r.errOut})
-	}()
-	t.Cleanup(cancel)
+	})
+	t.Cleanup(func() { // before the test's directories are removed
+		cancel()
+		command.Wait()
+	})
 	return r
 }
 
@@ -347,6 +352,10 @@ func TestSession(t *testing.T) {
 	step("index", "list", "shop.orders")
 
 	note("transactions")
+	routertest.Until(t, "the import's transactions to be forgotten", func() bool {
+		_, out, _ := runCLI(t, "", env, "txn", "list", "-o", "json")
+		return strings.Contains(out, `"transactions": []`)
+	})
 	step("txn", "list")
 	step("txn", "list", "-o", "json")
 	step("txn", "-e", `put accounts ada {"balance":10}; put accounts bob {"balance":0}`)

@@ -105,6 +105,7 @@ func TestAuditedWrites(t *testing.T) {
 		}
 	}
 	writers.Wait()
+	awaitResolved(t, d) // a commit is recorded when it is resolved
 	want := map[string]int{}
 	for doc, err := range orders.Scan(ctx) {
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 func TestOneCatalog(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	ctx, db := t.Context(), dial(t, d)
 	ask, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[1])

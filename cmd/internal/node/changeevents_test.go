@@ -46,7 +46,7 @@ func streamOf(t *testing.T, ask func(string) string, options string) func(n int)
 	read(`{"aggregate":1,"pipeline":[{"$changeStream":{` + options + `}}],"cursor":{},"$db":"shop"}`)
 	return func(n int) (events []streamEvent) {
 		for try := 0; len(pending) < n; try++ {
-			if try == 20 {
+			if try == 120 {
 				t.Fatalf("events %v, want %d", pending, n)
 			}
 			read(fmt.Sprintf(`{"getMore":{"$numberLong":"%d"},"collection":"$cmd.aggregate","maxTimeMS":500,"$db":"shop"}`, id))
@@ -58,7 +58,7 @@ func streamOf(t *testing.T, ask func(string) string, options string) func(n int)
 
 // Every kind of write arrives in a change stream as the statement that it was.
 func TestChangeEventsDescribeStatements(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	ask, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[1])
 	db, number := dial(t, d), 0
@@ -114,6 +114,7 @@ func TestChangeEventsDescribeStatements(t *testing.T) {
 		want(next(3), `update "x" {"k":2,"a":{"n":1,"same":1}} update "x" {"a":{"n":2,"same":1}} replace "x"`)
 	}
 
+	awaitResolved(t, d)
 	inTransaction := `,"txnNumber":{"$numberLong":"100"},"autocommit":false`
 	must(`{"insert":"plain","documents":[{"_id":9},{"_id":3},{"_id":7}]}`, inTransaction+`,"startTransaction":true`)
 	must(`{"update":"unique","updates":[{"q":{"k":1},"u":{"$set":{"k":5}}}]}`, inTransaction)

@@ -16,7 +16,7 @@ func TestLargestDocuments(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	ctx := t.Context()

@@ -14,7 +14,7 @@ import (
 // TestGlobalIndex: whatever writes a document keeps the index's entries, and queries for one value
 // find what a look at all documents finds.
 func TestGlobalIndex(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	items := db.Collection("items")

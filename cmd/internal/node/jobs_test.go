@@ -54,6 +54,8 @@ func TestJobs(t *testing.T) {
 	var entered, left atomic.Int32
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 3, Node: Config{
 		Copies: func(to string) (backup.Store, error) { return stalledStore{backup.OpenDir(to), &entered, &left}, nil },
+
+		ElectionTimeout: 10 * time.Second, // an election would restart the backup
 	}}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +91,7 @@ func TestJobs(t *testing.T) {
 	}
 	routertest.Until(t, "the index is built and the backup has begun", func() bool {
 		list, _, _ := admin.Jobs(ctx)
-		return len(list) == 2 && entered.Load() > 0
+		return len(list) == 2 && list[0].Kind == "ttl" && entered.Load() > 0
 	})
 	// A request of ada's on each node.
 	var requests []context.Context

@@ -17,7 +17,7 @@ func TestLocksGoWithConnection(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -31,7 +31,7 @@ func TestLoadWithoutWaits(t *testing.T) {
 // TestMongoCountedOnce: a command of MongoDB's clients is one request, however many the door sends for it
 // and to whichever node.
 func TestMongoCountedOnce(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	answered := func() (total uint64) {
 		for _, n := range d.Nodes() {

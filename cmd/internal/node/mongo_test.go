@@ -43,9 +43,9 @@ func mongoFrame(t *testing.T, command string) []byte {
 
 func mongoClientOver(t *testing.T, conn net.Conn) func(command string) string {
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	return func(command string) string {
 		t.Helper()
+		_ = conn.SetDeadline(time.Now().Add(2 * time.Minute))
 		if _, err := conn.Write(mongoFrame(t, command)); err != nil {
 			t.Fatal(err)
 		}

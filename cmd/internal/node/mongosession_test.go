@@ -64,7 +64,7 @@ func TestMongoRetries(t *testing.T) {
 // TestMongoTransactions: commands in a transaction see its writes, others do not; what became of a
 // commit is known at every node.
 func TestMongoTransactions(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
 	in := func(number int, command string) string {
@@ -76,6 +76,7 @@ func TestMongoTransactions(t *testing.T) {
 		return session(command, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"},"autocommit":false`, number))
 	}
 	begin := func(number int, command string) string {
+		awaitResolved(t, d)
 		return strings.TrimSuffix(in(number, command), "}") + `,"startTransaction":true}`
 	}
 	check := func(got, want string) {

@@ -11,6 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // openStream opens a change stream of shop.c, and gives what asks for its next batch.
@@ -38,12 +39,7 @@ func TestChangeStreamOfFew(t *testing.T) {
 	if !strings.Contains(got, `"nextBatch":[]`) {
 		t.Errorf("within a millisecond it has gone through 20,000 events: %s", got)
 	}
-	for n := 0; !strings.Contains(got, `"delete"`); n++ {
-		if n == 1000 {
-			t.Fatalf("it does not get on: %s", got)
-		}
-		got = more(time.Millisecond)
-	}
+	routertest.Until(t, "the delete event", func() bool { return strings.Contains(more(time.Millisecond), `"delete"`) })
 }
 
 // TestChangeStreamKeys: events name documents by their _id as it was written.
@@ -134,6 +130,7 @@ func TestMongoLargeTransaction(t *testing.T) {
 	}
 	insert := `{"insert":"c","documents":[` + strings.TrimSuffix(many.String(), ",") + `],"startTransaction":true}`
 	for number, want := range []string{`{"ok":1.0}`, `"code":11000`} {
+		awaitResolved(t, d)
 		if got := in(number, insert, "shop"); !strings.HasPrefix(got, `{"n":9000,`) || strings.Contains(got, "writeErrors") {
 			t.Fatalf("%.500s", got)
 		}
@@ -261,7 +258,7 @@ func list(format string, first, last int) string {
 // TestMongoRuns: the statements of a command share transactions. Each has its own answer and its own
 // error, and its effect once if the driver repeats the command.
 func TestMongoRuns(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
 	one(`{"insert":"c","documents":[{"_id":"text","n":"a"},` + list(`{"_id":%[1]d,"k":%[1]d,"n":0}`, 1, 600) + `],"$db":"shop"}`)

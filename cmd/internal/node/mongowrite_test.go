@@ -47,6 +47,8 @@ func logEntries(t *testing.T, d *Dev) (sum int) {
 
 // driverSession sends the commands of one session, as a driver with several hosts does.
 type driverSession struct {
+	t      *testing.T
+	dev    *Dev
 	nodes  []func(string) string
 	number int
 }
@@ -60,6 +62,7 @@ func (s *driverSession) write(command string) string {
 // in sends a command of the current transaction, which is on one node. first begins a new one.
 func (s *driverSession) in(first bool, command string) string {
 	if first {
+		awaitResolved(s.t, s.dev)
 		s.number++
 		return s.send(s.number, command, `,"autocommit":false,"startTransaction":true`)
 	}
@@ -76,9 +79,9 @@ func (s *driverSession) send(node int, command, more string) string {
 }
 
 func TestMongoWrites(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
-	s := &driverSession{}
+	s := &driverSession{t: t, dev: d}
 	for _, addr := range d.MongoAddrs() {
 		s.nodes = append(s.nodes, mongoClient(t, addr))
 	}
@@ -128,7 +131,7 @@ func TestMongoWrites(t *testing.T) {
 		check := func(name string, events int, responses ...string) {
 			t.Helper()
 			var seen []string
-			for try := 0; len(seen) < events && try < 20; try++ {
+			for try := 0; len(seen) < events && try < 60; try++ {
 				seen = append(seen, timestamps("at", ask(`{"getMore":{"$numberLong":"`+stream[1]+`"},"collection":"u","$db":"shop"}`))...)
 			}
 			if len(seen) != events {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 func startDev(t *testing.T, dir string, nodes int) *Dev {
@@ -21,6 +22,33 @@ func startDev(t *testing.T, dir string, nodes int) *Dev {
 		t.Fatal(err)
 	}
 	return d
+}
+
+// startStable starts three nodes that hold no election when the machine stalls. It is for tests that lose no
+// node, and that count entries or conflicts, or rely on a leader's locks.
+func startStable(t *testing.T) *Dev {
+	t.Helper()
+	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 3, Node: Config{ElectionTimeout: 10 * time.Second}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// awaitResolved waits until no transaction is prepared. A commit over several shard groups is acknowledged
+// before it releases its locks, and the next transaction may conflict with them.
+func awaitResolved(t *testing.T, d *Dev) {
+	t.Helper()
+	routertest.Until(t, "the release of all locks", func() bool {
+		for _, n := range d.nodes {
+			for _, g := range n.host.Groups() {
+				if g.Machine().LocksHeld() > 0 {
+					return false
+				}
+			}
+		}
+		return true
+	})
 }
 
 func stopDev(t *testing.T, d *Dev) {

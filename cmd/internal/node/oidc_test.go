@@ -22,6 +22,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // rotatingProvider is an OpenID Connect provider whose keys and claims a test chooses.
@@ -117,7 +118,7 @@ func TestWithdrawnSigningKey(t *testing.T) {
 			s.must(s.admin.DropProvider(ctx, "corp"))
 			s.must(s.admin.SetProvider(ctx, p.setting()))
 		}
-		pollUntil(t, "the rejection of the withdrawn key", func() bool { return !accepted("old") })
+		routertest.Until(t, "the rejection of the withdrawn key", func() bool { return !accepted("old") })
 		if _, err := early.Status(ctx); codeOfClient(err) != api.CodeNotLoggedIn {
 			t.Errorf("max-age %d: a login by the withdrawn key goes on: %v", maxAge, err)
 		}
@@ -162,7 +163,7 @@ func TestCursorsSurviveTokenRenewal(t *testing.T) {
 	cursor := getMoreOf(t, do(`{"find":"orders","batchSize":0,"$db":"idb"}`), "orders")
 	stream := getMoreOf(t, do(`{"aggregate":"orders","pipeline":[{"$changeStream":{}}],"cursor":{},"$db":"idb"}`), "orders")
 	do(session(`{"insert":"orders","documents":[{"_id":"in-txn"}]}`, "idb", inTxn+`,"startTransaction":true`))
-	pollUntil(t, "the token's expiry", func() bool { return mongoCode(do(`{"count":"orders","$db":"idb"}`)) == "391" })
+	routertest.Until(t, "the token's expiry", func() bool { return mongoCode(do(`{"count":"orders","$db":"idb"}`)) == "391" })
 	s.Nodes()[0].own.rest(time.Now())
 	logIn(nil)
 	for _, step := range []struct{ command, want string }{

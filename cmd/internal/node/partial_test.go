@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 )
@@ -29,6 +30,17 @@ func expect(t *testing.T, response string, texts ...string) {
 	}
 }
 
+// beforeRequest calls a function whenever the client reads the deadline, which it does before it sends a request.
+type beforeRequest struct {
+	context.Context
+	call func()
+}
+
+func (c beforeRequest) Deadline() (time.Time, bool) {
+	c.call()
+	return c.Context.Deadline()
+}
+
 // A write that fails after some of its transactions have committed says how much it wrote.
 func TestPartlyDone(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
@@ -37,22 +49,16 @@ func TestPartlyDone(t *testing.T) {
 	expect(t, ask(`{"insert":"c","documents":`+counters(15000)+`,"$db":"shop"}`), `"n":15000`)
 
 	c := dial(t, d).Collection("shop.c")
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		defer cancel()
-		for ctx.Err() == nil {
-			if n, _ := c.CountWhere(ctx, client.D{"_id": 5000, "n": 1}); n > 0 {
-				return
-			}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	cancelAfterCommit := beforeRequest{ctx, func() {
+		if n, _ := c.CountWhere(t.Context(), client.D{"_id": 0, "n": 1}); n > 0 {
+			cancel()
 		}
-	}()
-	done, err := c.UpdateWhere(ctx, client.D{}, client.Inc("n", 1), client.InParts())
-	cancel()
-	if err != nil { // unless the cancellation came too late
-		text := err.Error()
-		if errors.Is(err, client.ErrUnavailable) || strings.Contains(text, "safe to retry") || !strings.Contains(text, fmt.Sprint(done.Modified, " documents")) {
-			t.Errorf("%d documents were written, and the error is: %v", done.Modified, err)
-		}
+	}}
+	done, err := c.UpdateWhere(cancelAfterCommit, client.D{}, client.Inc("n", 1), client.InParts())
+	if text := fmt.Sprint(err); !errors.Is(err, client.ErrPartlyDone) || errors.Is(err, client.ErrUnavailable) || strings.Contains(text, "safe to retry") || !strings.Contains(text, fmt.Sprint(done.Modified, " documents")) {
+		t.Errorf("%d documents were written, and the error is: %v", done.Modified, err)
 	}
 
 	expect(t, ask(`{"update":"c","updates":[{"q":{"_id":14999},"u":{"$set":{"n":"text"}}}],"$db":"shop"}`), `"nModified":1`)

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // securedDev is a cluster of one node that has users. All passwords are "p".
@@ -44,6 +45,7 @@ func (s *securedDev) must(err error) {
 
 func (s *securedDev) dial(user string) *client.DB {
 	s.t.Helper()
+	awaitUser(s.t, s.Dev, user)
 	db, err := client.Dial(s.t.Context(), s.Addrs()[0], client.WithUser(user, "p"))
 	s.must(err)
 	s.t.Cleanup(func() { _ = db.Close() })
@@ -99,20 +101,6 @@ func (s *securedDev) leases(owner string) map[string]api.HistoryLease {
 		}
 	}
 	return all
-}
-
-// pollUntil waits for a condition.
-func pollUntil(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	tick, late := time.NewTicker(10*time.Millisecond), time.After(20*time.Second)
-	defer tick.Stop()
-	for !done() {
-		select {
-		case <-tick.C:
-		case <-late:
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
 }
 
 // getMoreOf returns the getMore command for the cursor of a response.
@@ -262,12 +250,12 @@ func TestPermissionsOfEveryBatch(t *testing.T) {
 		go func() {
 			fed <- conn.Do(ctx, api.KindWatch, &api.WatchRequest{Collection: "orders", WaitMillis: 30_000, Hold: db.NewRequestID(), Seconds: 60, Owner: user}, &page)
 		}()
-		pollUntil(t, "the feed", func() bool { return len(s.leases(user)) > 0 })
+		routertest.Until(t, "the feed", func() bool { return len(s.leases(user)) > 0 })
 		do, stream, streamed := s.mongo(user), s.mongo(user), make(chan string, 1)
 		more := getMoreOf(t, do(`{"find":"orders","sort":{"_id":-1},"projection":{"pad":0},"batchSize":1,"$db":"idb"}`), "orders")
 		next := getMoreOf(t, stream(`{"aggregate":"orders","pipeline":[{"$changeStream":{}}],"cursor":{},"$db":"idb"}`), "orders")
 		go func() { streamed <- stream(strings.TrimSuffix(next, "}") + `,"maxTimeMS":30000}`) }()
-		pollUntil(t, "the getMore", func() bool { return len(s.Nodes()[0].running.List()) > 0 })
+		routertest.Until(t, "the getMore", func() bool { return len(s.Nodes()[0].running.List()) > 0 })
 
 		// A pipeline whose results are far more than a connection buffers.
 		change := sync.OnceFunc(func() { tc.change(user) })
@@ -381,7 +369,7 @@ func awaitAudit(t *testing.T, db *client.DB, want ...string) (have []string) {
 			t.Logf("the audit log:\n%s", strings.Join(have, "\n"))
 		}
 	}()
-	pollUntil(t, "audit records", func() bool {
+	routertest.Until(t, "audit records", func() bool {
 		have = nil
 		for _, r := range auditLog(t, db) {
 			have = append(have, fmt.Sprintf("%s %s %s %s %s", r.Kind, r.By.User(), r.By.Address(), r.By.Protocol(), r.Action))
@@ -463,7 +451,7 @@ func TestClusterInitIsAuditedWithItsTime(t *testing.T) {
 // insert need the read permission.
 func TestUniqueIndexKeepsDenials(t *testing.T) {
 	s := startSecured(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	s.put("users", "US/1", client.D{"email": "a"})
 	s.must(s.index("users", client.Index{Fields: []string{"email"}, Unique: true}))

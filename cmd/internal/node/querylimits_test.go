@@ -13,7 +13,7 @@ import (
 
 // TestLargeRequestsAreServed: requests within MongoDB's limits are served, and those past them have its codes.
 func TestLargeRequestsAreServed(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
 	pad := strings.Repeat("x", 10_000)
@@ -21,7 +21,7 @@ func TestLargeRequestsAreServed(t *testing.T) {
 		ask(`{"insert":"c","documents":[` + list(`{"_id":%[1]d,"k":%[1]d,"s":"%04[1]d`+pad+`"}`, first, first+299) + `],"$db":"shop"}`)
 	}
 	values := list("%d", 1000, 150_999)
-	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
+	mongoAnswers(t, ask, []answer{
 		{`{"createIndexes":"c","indexes":[{"key":{"k":1},"name":"k"}]}`, `"ok":1.0`},
 		{`{"count":"c","query":{"_id":{"$in":[` + values + `]}}}`, `{"n":800,`},
 		{`{"count":"c","query":{"k":{"$nin":[` + values + `]}}}`, `{"n":1000,`},
@@ -32,7 +32,6 @@ func TestLargeRequestsAreServed(t *testing.T) {
 		{`{"create":"v","viewOn":"c"}`, `"ok":1.0`},
 	})
 	for _, on := range []string{"c", "v"} {
-		ask := mongoClient(t, d.MongoAddrs()[0]) // each has its time limit
 		if got := ask(`{"distinct":"` + on + `","key":"s","query":{"k":{"$lt":1500}},"$db":"shop"}`); strings.Count(got, pad) != 1500 {
 			t.Errorf("15 MB of distinct values in %s: %.200s", on, got)
 		}
@@ -116,7 +115,7 @@ func awaitEvaluation(t *testing.T, what string, running bool) {
 // TestLongExpressionIsInterrupted: a time limit, killOp and a client that leaves stop an expression that
 // would take minutes for one document, wherever it runs.
 func TestLongExpressionIsInterrupted(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
 	const long = `{"$let":{"vars":{"v":{"$range":[0,200000]}},"in":{"$size":{"$filter":{"input":"$$v","cond":{"$in":[-1,"$$v"]}}}}}}`

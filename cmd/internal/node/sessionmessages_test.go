@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // thinTx is a client's side of a transaction in session messages.
@@ -107,7 +108,7 @@ func (tx *thinTx) commit() error {
 }
 
 func TestSessionMessages(t *testing.T) {
-	s := &securedDev{Dev: startDev(t, t.TempDir(), 3), t: t}
+	s := &securedDev{Dev: startStable(t), t: t}
 	t.Cleanup(func() { stopDev(t, s.Dev) })
 	ctx := t.Context()
 	s.must(dial(t, s.Dev).CreateUser(ctx, "admin", "p", "admin"))
@@ -117,6 +118,11 @@ func TestSessionMessages(t *testing.T) {
 	s.must(s.index("u", client.Index{Fields: []string{"k"}, Unique: true}))
 	here, there := connect(t, s.Addrs()[0], "admin"), connect(t, s.Addrs()[1], "admin")
 	var plain api.SessionBeginRequest
+	begin := func(t *testing.T, conn *wire.Conn, req api.SessionBeginRequest) *thinTx {
+		t.Helper()
+		awaitResolved(t, s.Dev)
+		return beginThin(t, conn, req)
+	}
 	stored := func(t *testing.T, collection, id, want string) {
 		t.Helper()
 		d, err := s.admin.Collection(collection).Get(ctx, id)
@@ -133,7 +139,7 @@ func TestSessionMessages(t *testing.T) {
 	}
 
 	t.Run("reads see writes", func(t *testing.T) {
-		tx := beginThin(t, here, plain)
+		tx := begin(t, here, plain)
 		for _, id := range []string{"a", "b", "c"} {
 			ok(t, tx.write(api.OpInsert, "own", id, `{"n":1,"pad":"`+strings.Repeat("x", 600<<10)+`"}`))
 		}
@@ -162,13 +168,13 @@ func TestSessionMessages(t *testing.T) {
 
 	t.Run("conflict and rollback", func(t *testing.T) {
 		s.put("c", "a", client.D{"n": 1})
-		tx := beginThin(t, here, plain)
+		tx := begin(t, here, plain)
 		_, err := tx.find(api.FindRequest{Collection: "c", Filter: rawJSON(t, `{"n":2}`)})
 		ok(t, err)
 		s.put("c", "phantom", client.D{"n": 2})
 		ok(t, tx.write(api.OpPut, "c", "b", `{}`))
 		wantCode(t, "commit after a phantom", tx.commit(), api.CodeTxnConflict)
-		again := beginThin(t, here, api.SessionBeginRequest{Retry: &tx.began})
+		again := begin(t, here, api.SessionBeginRequest{Retry: &tx.began})
 		if again.began.Born != tx.began.Born || again.began.Attempt != 2 {
 			t.Errorf("%+v retries %+v", again.began, tx.began)
 		}
@@ -176,14 +182,14 @@ func TestSessionMessages(t *testing.T) {
 		ok(t, here.Do(ctx, api.KindSessionRollback, &api.SessionEndRequest{Transaction: again.began.Transaction}, nil))
 		wantCode(t, "commit after a rollback", again.commit(), api.CodeTxnAborted)
 		stored(t, "c", "b", "")
-		wantCode(t, "read-only", beginThin(t, here, api.SessionBeginRequest{ReadOnly: true}).write(api.OpPut, "c", "b", `{}`), api.CodeBadRequest)
+		wantCode(t, "read-only", begin(t, here, api.SessionBeginRequest{ReadOnly: true}).write(api.OpPut, "c", "b", `{}`), api.CodeBadRequest)
 	})
 
 	t.Run("lost commit", func(t *testing.T) {
 		for _, docs := range []int{1, 12} { // in one shard group, and in several
 			name := fmt.Sprint("lost", docs)
 			increment := func() *thinTx {
-				tx := beginThin(t, here, plain)
+				tx := begin(t, here, plain)
 				for i := range docs {
 					ok(t, tx.write(api.OpUpsert, name, fmt.Sprint("d", i), `{"$inc":{"n":1}}`))
 				}
@@ -209,7 +215,7 @@ func TestSessionMessages(t *testing.T) {
 
 	t.Run("unique values", func(t *testing.T) {
 		s.put("u", "a", client.D{"k": 10})
-		tx := beginThin(t, here, plain)
+		tx := begin(t, here, plain)
 		ok(t, tx.write(api.OpUpdate, "u", "a", `{"$inc":{"k":1}}`))
 		ok(t, tx.write(api.OpInsert, "u", "b", `{"k":10}`))
 		ok(t, tx.write(api.OpDelete, "u", "b", ""))
@@ -227,19 +233,19 @@ func TestSessionMessages(t *testing.T) {
 				return err
 			},
 		} {
-			tx = beginThin(t, here, plain)
+			tx = begin(t, here, plain)
 			ok(t, tx.write(api.OpInsert, "u", "d", `{"k":20}`))
 			wantCode(t, "a duplicate at the write, "+name, duplicate(tx), api.CodeDuplicateValue)
 			_, err = tx.get("u", "d", false)
 			wantCode(t, "a read after a failed write", err, api.CodeTxnAborted)
 		}
 
-		tx = beginThin(t, here, plain)
+		tx = begin(t, here, plain)
 		ok(t, tx.write(api.OpInsert, "u", "d", `{"k":20}`))
 		s.put("u", "faster", client.D{"k": 20})
 		wantCode(t, "a duplicate after the write", tx.commit(), api.CodeDuplicateValue)
 
-		tx = beginThin(t, here, plain)
+		tx = begin(t, here, plain)
 		_, err = tx.find(api.FindRequest{Collection: "u", Filter: rawJSON(t, `{"k":30}`)})
 		ok(t, err)
 		s.put("u", "later", client.D{"k": 30})
@@ -250,6 +256,7 @@ func TestSessionMessages(t *testing.T) {
 		swap := func(tx *client.Tx) error {
 			return errors.Join(tx.Collection("u").Put("a", client.D{"k": 11}), tx.Collection("u").Put("c", client.D{"k": 12}))
 		}
+		awaitResolved(t, s.Dev)
 		tx := s.admin.Begin(client.TxCheckUnique())
 		err := swap(tx)
 		if _, commit := tx.Commit(ctx); !errors.Is(err, client.ErrDuplicate) || !errors.Is(commit, client.ErrDuplicate) {
@@ -308,7 +315,7 @@ func TestSessionMessages(t *testing.T) {
 
 	t.Run("narrow role", func(t *testing.T) {
 		conn := connect(t, s.Addrs()[2], "de")
-		tx := beginThin(t, conn, plain)
+		tx := begin(t, conn, plain)
 		ok(t, tx.write(api.OpPut, "u", "DE/1", `{"k":100}`))
 		if r, err := tx.update("u", `{}`, `{"$set":{"seen":true}}`, api.WriteWhere{}); err != nil || r.Matched != 1 {
 			t.Errorf("update of all: %+v, %v", r, err)
@@ -317,8 +324,8 @@ func TestSessionMessages(t *testing.T) {
 		wantCode(t, "get", err, api.CodeNotAllowed)
 		ok(t, tx.commit())
 		stored(t, "u", "FR/secret", `{"k":1}`)
-		wantCode(t, "put", beginThin(t, conn, plain).write(api.OpPut, "u", "FR/2", `{}`), api.CodeNotAllowed)
-		err = beginThin(t, conn, plain).write(api.OpPut, "u", "DE/2", `{"k":1}`)
+		wantCode(t, "put", begin(t, conn, plain).write(api.OpPut, "u", "FR/2", `{}`), api.CodeNotAllowed)
+		err = begin(t, conn, plain).write(api.OpPut, "u", "DE/2", `{"k":1}`)
 		var values api.UniqueValuesReply
 		ok(t, conn.Do(ctx, api.KindUniqueValues, &api.UniqueValuesRequest{Collection: "u", Docs: []api.Document{{ID: "DE/2", Body: rawJSON(t, `{"k":1}`)}}}, &values))
 		if v := values.Values[0]; api.CodeOf(err) != api.CodeDuplicateValue || strings.Contains(fmt.Sprint(err, v.Error, v.Holder), "secret") {
@@ -327,7 +334,7 @@ func TestSessionMessages(t *testing.T) {
 
 		// What one user has read stays that user's, also on the same connection.
 		conn = connect(t, s.Addrs()[2], "admin")
-		tx = beginThin(t, conn, plain)
+		tx = begin(t, conn, plain)
 		ok(t, tx.write(api.OpPut, "u", "DE/3", `{"k":103}`))
 		ok(t, login.Do(ctx, conn, "de", "p"))
 		_, err = tx.get("u", "DE/3", false)
@@ -348,27 +355,27 @@ func TestSessionMessages(t *testing.T) {
 		s.put("limits", "a", client.D{})
 		ok(t, here.Close())
 		conn := connect(t, s.Addrs()[0], "admin")
-		tx := beginThin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000, IdleMillis: 1000})
+		tx := begin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000, IdleMillis: 1000})
 		_, err := tx.get("limits", "a", true)
 		ok(t, err)
-		pollUntil(t, "an idle transaction to end", func() bool { return locks() == 0 })
+		routertest.Until(t, "an idle transaction to end", func() bool { return locks() == 0 })
 		wantCode(t, "commit", tx.commit(), api.CodeTxnAborted)
 
-		tx = beginThin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000})
+		tx = begin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000})
 		big := api.SessionWriteRequest{Collection: "limits", Items: []api.WriteItem{{Op: api.OpPut, ID: "big", Body: rawJSON(t, `{"pad":"`+strings.Repeat("x", 8<<20)+`"}`)}}}
 		for n := 0; n < 8 && err == nil; n++ {
 			_, err = tx.send(big)
 		}
 		wantCode(t, "64 MiB", err, api.CodeFrameTooLarge)
 
-		_, err = beginThin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000}).get("limits", "a", true)
+		_, err = begin(t, conn, api.SessionBeginRequest{TimeoutMillis: 60_000}).get("limits", "a", true)
 		ok(t, err)
 		for range 999 {
-			beginThin(t, conn, plain)
+			begin(t, conn, plain)
 		}
 		wantCode(t, "too many", conn.Do(context.Background(), api.KindSessionBegin, &plain, &tx.began), api.CodeTooManyRequests)
 		ok(t, conn.Close())
-		pollUntil(t, "the locks and the memory of a closed connection to be released", func() bool {
+		routertest.Until(t, "the locks and the memory of a closed connection to be released", func() bool {
 			bytes, _ := s.nodes[0].engine.Memory.Transactions.Usage()
 			return locks() == 0 && bytes == 0
 		})

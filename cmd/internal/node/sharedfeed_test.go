@@ -28,7 +28,7 @@ func peerRequests(t *testing.T, d *Dev, kinds ...api.Kind) (total int) {
 
 // A hundred identical feeds cause at most twice the peer reads of one.
 func TestFeedsShareReads(t *testing.T) {
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	reads := func(count int) int {

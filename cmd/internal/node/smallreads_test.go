@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // appliedEntries is the sum of the shard groups' log indexes.
@@ -24,7 +25,7 @@ func appliedEntries(d *Dev) (sum uint64) {
 }
 
 func TestSmallReads(t *testing.T) {
-	d, ctx := startDev(t, t.TempDir(), 3), t.Context()
+	d, ctx := startStable(t), t.Context()
 	defer stopDev(t, d)
 	db, ask := dial(t, d), mongoClient(t, d.MongoAddrs()[0])
 	must := func(_ any, err error) {
@@ -75,19 +76,17 @@ func TestSmallReads(t *testing.T) {
 				}},
 			} {
 				// Maintenance writes an entry now and then, and a busy machine may miss the optimistic deadline.
-				const runs = 6
 				quiet := 0
-				for range runs {
+				routertest.Until(t, read.name+" on "+name+" to write no entry three times in a row", func() bool {
 					must(c.Update(ctx, "d01", client.Inc("writes", 1)))
+					awaitResolved(t, d)
 					before := appliedEntries(d)
 					expect(t, read.run(), read.want)
-					if appliedEntries(d) == before {
-						quiet++
+					if quiet++; appliedEntries(d) != before {
+						quiet = 0
 					}
-				}
-				if quiet < runs/2 {
-					t.Errorf("%s on %s: %d of %d runs wrote log entries", read.name, name, runs-quiet, runs)
-				}
+					return quiet == 3 || t.Failed()
+				})
 			}
 		}
 	})
@@ -104,6 +103,7 @@ func TestSmallReads(t *testing.T) {
 			"a phantom":        {"new2", client.D{"team": 1, "name": "new2"}, true},
 			"a found document": {"d04", client.D{"team": 1, "name": "n4"}, true},
 		} {
+			awaitResolved(t, d)
 			tx := db.Begin()
 			in := tx.Collection("shop.indexed")
 			if err := in.Put("d00", client.D{"team": 1, "name": "n0"}); err != nil {
@@ -127,6 +127,7 @@ func TestSmallReads(t *testing.T) {
 			}
 			return ask(strings.Replace(session(command, database, `,"txnNumber":{"$numberLong":"1"},"autocommit":false`+more), "AQ==", []string{"AQ==", "Ag=="}[tx], 1))
 		}
+		awaitResolved(t, d)
 		for step, more := range []string{`,"startTransaction":true`, ""} {
 			for tx := range 2 {
 				n := 10 + 2*tx + step

@@ -60,18 +60,26 @@ func TestToyJob(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := awaitJob(t, db, "toy", func(j client.JobInfo) bool { return j.Done >= 10 && len(j.Tasks) == 1 }).Tasks[0].Node
+	started.Clear() // another node may have run the job before an election
 	for _, n := range d.Nodes() {
 		if n.ID() == first {
 			_ = n.Close()
 		}
 	}
-	job := awaitJob(t, db, "toy", func(j client.JobInfo) bool { return j.Done > 0 && len(j.Tasks) == 1 && j.Tasks[0].Node != first })
+	job := awaitJob(t, db, "toy", func(j client.JobInfo) bool {
+		if j.Done == 0 || len(j.Tasks) != 1 || j.Tasks[0].Node == first {
+			return false
+		}
+		_, stepped := started.Load(j.Tasks[0].Node)
+		return stepped
+	})
 	if count, _ := started.Load(job.Tasks[0].Node); count.(int) < 5 {
 		t.Errorf("node %s resumed at %d, although %s had counted to 10", job.Tasks[0].Node, count, first)
 	}
-	if _, unreachable, _ := db.Jobs(ctx); len(unreachable) != 1 {
-		t.Errorf("unreachable: %q, want %s", unreachable, first)
-	}
+	routertest.Until(t, "one node to be unreachable", func() bool {
+		_, unreachable, _ := db.Jobs(ctx)
+		return len(unreachable) == 1
+	})
 	if effect, err := db.CancelJob(ctx, job.ID); err != nil || effect != "dropped" {
 		t.Fatalf("cancel: %q, %v", effect, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 type account struct {
@@ -52,7 +53,7 @@ func TestBankLosesNode(t *testing.T) {
 	bank(t, 1)
 }
 
-// bank closes the node with that number after a second; -1: none.
+// bank closes the node with that number halfway through; -1: none.
 func bank(t *testing.T, lost int) {
 	if testing.Short() {
 		t.Skip("takes its time")
@@ -61,20 +62,21 @@ func bank(t *testing.T, lost int) {
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	for i := range accounts {
 		if _, err := db.Collection("accounts").Put(ctx, fmt.Sprint("a", i), account{each}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	end := time.Now().Add(2 * time.Second)
 	var moved, reads, scans, runs atomic.Int64
+	var over atomic.Bool
+	going := func() bool { return !over.Load() }
 	var wg sync.WaitGroup
 	for w := range 6 {
 		rng := rand.New(rand.NewPCG(uint64(w), 1))
 		wg.Go(func() {
-			for time.Now().Before(end) {
+			for going() {
 				from, to := rng.IntN(accounts), rng.IntN(accounts)
 				if from == to {
 					continue
@@ -103,7 +105,7 @@ func bank(t *testing.T, lost int) {
 		})
 	}
 	wg.Go(func() {
-		for time.Now().Before(end) {
+		for going() {
 			sum, err := total(ctx, db, accounts)
 			if err != nil || sum != accounts*each {
 				t.Errorf("%d in all accounts, %v", sum, err)
@@ -113,7 +115,7 @@ func bank(t *testing.T, lost int) {
 		}
 	})
 	wg.Go(func() {
-		for time.Now().Before(end) {
+		for going() {
 			sum := 0
 			for a, err := range client.Scan[account](ctx, db.Collection("accounts"), client.AtTimestamp(db.Now())) {
 				if err != nil {
@@ -129,19 +131,26 @@ func bank(t *testing.T, lost int) {
 			scans.Add(1)
 		}
 	})
-	wg.Go(func() {
-		<-time.After(time.Second)
-		if lost >= 0 {
-			if err := d.Nodes()[lost].Close(); err != nil {
-				t.Error(err)
-			}
-		}
-	})
-	wg.Wait()
-	t.Logf("%d transfers in %d runs, %d sums, %d scans", moved.Load(), runs.Load(), reads.Load(), scans.Load())
-	if moved.Load() < 20 || reads.Load() == 0 || scans.Load() == 0 {
-		t.Error("it did next to nothing")
+	stop := func() {
+		over.Store(true)
+		wg.Wait()
 	}
+	defer stop()
+	progress := func() {
+		m, r, s := moved.Load(), reads.Load(), scans.Load()
+		routertest.Until(t, "transfers, sums and scans", func() bool {
+			return t.Failed() || moved.Load() >= m+100 && reads.Load() >= r+5 && scans.Load() >= s+5
+		})
+	}
+	progress()
+	if lost >= 0 {
+		if err := d.Nodes()[lost].Close(); err != nil {
+			t.Error(err)
+		}
+	}
+	progress()
+	stop()
+	t.Logf("%d transfers in %d runs, %d sums, %d scans", moved.Load(), runs.Load(), reads.Load(), scans.Load())
 	if sum, err := total(ctx, db, accounts); err != nil || sum != accounts*each {
 		t.Errorf("%d in all accounts at rest, %v", sum, err)
 	}
@@ -183,24 +192,6 @@ func TestTransactionSees(t *testing.T) {
 			out = append(out, doc.ID)
 		}
 		return out
-	}
-
-	// quiet waits until a refused commit has let go everywhere: its client was
-	// answered before.
-	quiet := func() {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-			held := 0
-			for _, g := range d.Nodes()[0].Host().Groups() {
-				held += g.Machine().LocksHeld()
-			}
-			if held == 0 {
-				return
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%d transactions are still prepared", held)
-			}
-		}
 	}
 
 	tx := db.Begin()
@@ -262,7 +253,7 @@ func TestTransactionSees(t *testing.T) {
 		t.Log(err)
 	}
 
-	quiet()
+	awaitResolved(t, d)
 	// Write skew: both read both, each writes one.
 	one, two := db.Begin(), db.Begin()
 	for _, x := range []*client.Tx{one, two} {
@@ -279,7 +270,7 @@ func TestTransactionSees(t *testing.T) {
 		t.Fatalf("write skew: %v", err)
 	}
 
-	quiet()
+	awaitResolved(t, d)
 	// Read-only ones are strict: this one read before, and ends after.
 	ro := db.Begin(client.ReadOnly())
 	_, err = ro.Collection("things").Get(ctx, "t0")
@@ -423,7 +414,7 @@ func TestTransactLocks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)

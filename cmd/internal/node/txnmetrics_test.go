@@ -91,6 +91,7 @@ func TestTransactionMetrics(t *testing.T) {
 		if err := db.Transact(ctx, func(tx *client.Tx) error { return put(tx, ids...) }); err != nil {
 			t.Fatal(err)
 		}
+		awaitResolved(t, d)
 	}
 	if err := db.Transact(ctx, func(tx *client.Tx) error { _, err := tx.Collection("things").Get(ctx, p.home); return err }, client.ReadOnly()); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -21,7 +22,7 @@ func TestLeftBehind(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
-	d := startDev(t, t.TempDir(), 3)
+	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
 	ctx := t.Context()
@@ -59,54 +60,49 @@ func TestLeftBehind(t *testing.T) {
 		}
 		return a
 	}
-	begin := func(ttl time.Duration) (id txn.ID, p hlc.Timestamp, deadline time.Time) {
+	begin := func(ttl time.Duration) (id txn.ID, p hlc.Timestamp) {
 		id.Time = uint64(db.Now())
 		_, _ = rand.Read(id.Random[:])
-		deadline = time.Now().Add(ttl)
 		a := step(fsm.Txn{ID: id, Partition: at(other), Prepare: &fsm.Prepare{
 			Home: at(home), Deadline: d.Nodes()[0].clock.Now().Add(ttl), Born: d.Nodes()[0].clock.Now(), Part: part(other),
 		}})
 		if a.State != txn.Prepared {
 			t.Fatalf("prepare: %+v", a)
 		}
-		return id, a.At, deadline
+		return id, a.At
 	}
-	free := func(limit time.Time) {
-		t.Helper()
-		for {
-			held := 0
-			for _, n := range d.Nodes() {
-				for _, g := range n.Host().Groups() {
-					held += g.Machine().LocksHeld() + len(g.Machine().Unfinished(1<<63))
-				}
+	held := func() (records int) {
+		for _, n := range d.Nodes() {
+			for _, g := range n.Host().Groups() {
+				records += g.Machine().LocksHeld() + len(g.Machine().Unfinished(1<<63))
 			}
-			if held == 0 {
-				return
-			}
-			if time.Now().After(limit) {
-				t.Fatalf("%d records are left after the deadline and two seconds", held)
-			}
-			time.Sleep(5 * time.Millisecond)
 		}
+		return records
+	}
+	// The simulator checks in virtual time how soon that is.
+	free := func() {
+		t.Helper()
+		routertest.Until(t, "the end of all transactions", func() bool { return held() == 0 })
 	}
 
-	// Prepared, and gone: a reader is not held up, and sees nothing of it.
-	_, _, deadline := begin(500 * time.Millisecond)
-	began := time.Now()
+	// Prepared, and gone: a reader does not wait for its end, and sees nothing of it.
+	id, _ := begin(time.Minute)
 	if _, err := things.Get(ctx, other); !errors.Is(err, client.ErrNotFound) {
 		t.Fatalf("an intent that is not decided is read: %v", err)
 	}
-	if took := time.Since(began); took > 400*time.Millisecond {
-		t.Errorf("the reader waited %v", took)
+	if a, err := db.AbortTransaction(ctx, api.RequestID(id).String()); err != nil || a.Already || a.Resolved != 1 {
+		t.Fatalf("the reader waited for the end of the transaction: %+v, %v", a, err)
 	}
+	free()
 	// A writer waits until it is aborted for it.
+	begin(500 * time.Millisecond)
 	if _, err := things.Put(ctx, other, map[string]any{"n": 7}); err != nil {
 		t.Fatal(err)
 	}
-	free(deadline.Add(2 * time.Second))
+	free()
 
 	// Decided, and gone: the first reader sees it.
-	id, p, _ := begin(time.Minute)
+	id, p := begin(time.Minute)
 	a := step(fsm.Txn{ID: id, Partition: at(home), Decide: &fsm.Decide{MaxP: p, Participants: []placement.PartitionID{at(other)}, Part: part(home)}})
 	if a.State != txn.Committed {
 		t.Fatalf("decide: %+v", a)
@@ -117,11 +113,11 @@ func TestLeftBehind(t *testing.T) {
 			t.Fatalf("committed at %d and decided, %s is read as %+v, %v", a.At, x, got, err)
 		}
 	}
-	free(time.Now().Add(finishWithin))
+	free()
 
 	// An intent that nobody meets is aborted by the leader, after a restart too.
-	_, _, deadline = begin(300 * time.Millisecond)
-	free(deadline.Add(2 * time.Second))
+	begin(300 * time.Millisecond)
+	free()
 	if got, err := things.Get(ctx, other); err != nil || got.Version != 2 {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -131,17 +127,14 @@ func TestLeftBehind(t *testing.T) {
 	for _, n := range d.Nodes() {
 		n.clock.Observe(n.clock.Now().Add(time.Hour))
 	}
-	_, _, deadline = begin(300 * time.Millisecond)
-	free(deadline.Add(2 * time.Second))
-	id, p, _ = begin(time.Minute)
+	begin(300 * time.Millisecond)
+	free()
+	id, p = begin(time.Minute)
 	if a := step(fsm.Txn{ID: id, Partition: at(home), Decide: &fsm.Decide{MaxP: p, Participants: []placement.PartitionID{at(other)}, Part: part(home)}}); a.State != txn.Committed {
 		t.Fatalf("decide: %+v", a)
 	}
-	free(time.Now().Add(finishWithin))
+	free()
 }
-
-// finishWithin is how soon home has seen to a commit that nobody resolves.
-const finishWithin = 4 * time.Second
 
 // TestCostOfCommit counts the log entries that a commit over two groups makes:
 // prepare and resolve here, stage, confirm and forget there, and nothing else.

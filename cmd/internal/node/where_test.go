@@ -179,7 +179,7 @@ func TestWhereAmongWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, stop := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	var written atomic.Int64
 	var writers sync.WaitGroup

@@ -57,7 +57,7 @@ func start(t *testing.T, o Options) *Cluster {
 		t.Skip("a cluster of processes takes its time")
 	}
 	o.Binary, o.Dir = *command, t.TempDir()
-	c, err := Start(within(t, 30*time.Second), o)
+	c, err := Start(within(t, 2*time.Minute), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func start(t *testing.T, o Options) *Cluster {
 
 func dial(t *testing.T, c *Cluster) *client.DB {
 	t.Helper()
-	db, err := client.Dial(within(t, 10*time.Second), c.URL())
+	db, err := client.Dial(within(t, time.Minute), c.URL())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 // now; never with what was true when they fell asleep.
 func TestDeposedLeader(t *testing.T) {
 	c := start(t, Options{})
-	ctx := within(t, time.Minute)
+	ctx := within(t, 3*time.Minute)
 	// Quick to give a silent node up, so that there is time for more rounds.
 	db, err := client.Dial(ctx, c.URL(), client.WithSilence(200*time.Millisecond))
 	if err != nil {

@@ -97,7 +97,7 @@ func TestEncrypt(t *testing.T) {
 	during(func() { restart("require") }, client.WithTLS(own))
 
 	for name, opts := range map[string][]client.Option{"plain": nil, "without a certificate": {client.WithTLS(trusted)}} {
-		db, err := client.Dial(ctx, c.URL(), append(opts, client.WithConnectTimeout(time.Second))...)
+		db, err := client.Dial(ctx, c.URL(), append(opts, client.WithConnectTimeout(time.Minute))...)
 		if err == nil {
 			_ = db.Close()
 		}

@@ -85,7 +85,7 @@ func TestOperationsReplace(t *testing.T) {
 	if err != nil || report.Verdict() != check.Equal {
 		t.Errorf("the replicas in the end: %+v, %v", report, err)
 	}
-	status, err := c.Command(ctx, "cluster", "status")
+	status, err := c.Command(ctx, "cluster", "status", "--wait", "60s")
 	if err != nil || strings.Contains(status, "Problems") || strings.Contains(status, "n2 ") || strings.Contains(status, "n5 ") {
 		t.Errorf("%v\n%s", err, status)
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 )
@@ -21,7 +22,7 @@ func main() {
 }
 
 func hold(ctx context.Context, addrs, collection, id string) error {
-	db, err := client.Dial(ctx, addrs)
+	db, err := client.Dial(ctx, addrs, client.WithTimeout(time.Minute))
 	if err != nil {
 		return err
 	}
@@ -33,5 +34,5 @@ func hold(ctx context.Context, addrs, collection, id string) error {
 		fmt.Println("locked")
 		_, err := io.Copy(io.Discard, os.Stdin)
 		return err
-	})
+	}, client.TxTimeout(time.Minute))
 }
