@@ -36,7 +36,7 @@ type AuditOf struct {
 }
 
 func (s *State) setAudit(c *SetAudit) *Result {
-	i, no := s.collection(c.Collection)
+	old, no := s.collection(c.Collection)
 	switch {
 	case no != nil:
 		return no
@@ -45,17 +45,17 @@ func (s *State) setAudit(c *SetAudit) *Result {
 	case c.Audit&^(api.AuditReads|api.AuditWrites) != 0:
 		return refuse(api.CodeUnsupported, "%s: this cluster does not know what to record for %d (upgrade it)", c.Collection, c.Audit)
 	}
-	have := s.Collections[i].Audit.Audited
+	have := old.Audit.Audited
 	if have == c.Audit {
-		return &Result{Collection: s.Collections[i].Info()}
+		return &Result{Collection: old.Info()}
 	}
-	changed := s.alter(i)
+	changed := s.alter(old)
 	changed.Audit.Audited, changed.IndexesAt, changed.Unheard = c.Audit, s.Catalog, s.groupIDs()
 	if c.Audit&api.AuditWrites&^have != 0 { // writes that were routed earlier may not say who writes
 		s.Epoch++
 		changed.Epoch = s.Epoch
 	}
-	return &Result{Collection: changed.Info()}
+	return s.put(changed)
 }
 
 // auditName is the collection's name for groups that have to record its writes.
@@ -393,25 +393,24 @@ func (d *decoder) auditLog() (l auditLog) {
 // had not. It follows users and roles.
 func (e *encoder) audits(s *State) {
 	e.moreSettings(s.Settings)
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for c := range s.Collections.All() {
 		e.uint(uint64(c.Audit.Audited))
 		e.uint(uint64(c.Epoch))
 		e.groupIDs(c.Unheard)
 	}
 }
 
-func (d *decoder) audits(s *State) {
+func (d *decoder) audits(s *State, all []Collection) {
 	d.moreSettings(&s.Settings)
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for i := range all {
+		c := &all[i]
 		c.Audit.Audited, c.Epoch, c.Unheard = api.Audited(d.Uvarint32()), Epoch(d.Uvarint()), d.groupIDs()
 	}
 }
 
 // audited says that there is something for audits to encode.
-func (s *State) audited() bool {
-	return s.Settings.More() || slices.ContainsFunc(s.Collections, func(c Collection) bool { return c.Audit.Audited != 0 || c.Epoch != 0 || len(c.Unheard) > 0 })
+func (s *State) audited(all []*Collection) bool {
+	return s.Settings.More() || slices.ContainsFunc(all, func(c *Collection) bool { return c.Audit.Audited != 0 || c.Epoch != 0 || len(c.Unheard) > 0 })
 }
 
 func (e *encoder) moreSettings(s api.Settings) {

@@ -162,13 +162,14 @@ func TestAuditOfCollections(t *testing.T) {
 		t.Errorf("epoch %d after %d, audits %v", v.Epoch, before, v.Audits())
 	}
 	have := &Replica{Level: Level2, Owned: 1, Indexes: func(CollectionID) IndexSet { return IndexSet{} }}
-	steps := v.indexSteps(1, have)
+	steps, _ := v.indexSteps(1, have)
 	if len(steps) != 1 || !steps[0].Set || steps[0].Audited != "users" || steps[0].Epoch != v.Epoch {
 		t.Fatalf("g1 is to do %+v", steps)
 	}
-	have.Indexes = func(CollectionID) IndexSet { return IndexSet{At: steps[0].At} }
+	heard := IndexSet{At: steps[0].At}
+	have.Indexes = func(CollectionID) IndexSet { return heard }
 	for g := GroupID(1); g <= 2; g++ {
-		if steps = r.m.View().indexSteps(g, have); len(steps) != 1 || len(steps[0].Heard) != 1 {
+		if steps, _ = r.m.View().indexSteps(g, have); len(steps) != 1 || len(steps[0].Heard) != 1 {
 			t.Fatalf("%s has to say %+v", g, steps)
 		}
 		r.do(Command{IndexHeard: &IndexHeard{Collection: 1, Group: g, At: steps[0].At}})
@@ -181,7 +182,7 @@ func TestAuditOfCollections(t *testing.T) {
 		t.Errorf("restored %+v, %v", other.View().State, err)
 	}
 	r.do(Command{SetAudit: &SetAudit{Request: api.RequestID{Time: 3}, Collection: "users"}})
-	if steps = r.m.View().indexSteps(1, have); len(steps) != 1 || steps[0].Audited != "" || r.m.View().Epoch != v.Epoch {
+	if steps, _ = r.m.View().indexSteps(1, have); len(steps) != 1 || steps[0].Audited != "" || r.m.View().Epoch != v.Epoch {
 		t.Errorf("after the end g1 is to do %+v", steps)
 	}
 }

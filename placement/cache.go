@@ -27,6 +27,9 @@ const maxCacheBytes = 32 << 20
 // state three times, and the syncs of a new file delay those of the node's log.
 const cacheRest = 200 * time.Millisecond
 
+// cacheRate bounds the bytes written per second, so that a large catalog is not encoded at each change.
+const cacheRate = 1 << 20
+
 // cacheLoop writes the file whenever a state newer than the one written was
 // published. Publications that come during a write are covered by the next one.
 func (s *Service) cacheLoop(written uint64) {
@@ -37,16 +40,14 @@ func (s *Service) cacheLoop(written uint64) {
 	for {
 		changed := s.Changed()
 		if v := s.View(); v.Applied > written {
-			if err := writeCache(s.opts.FS, s.opts.Path, v.State); err != nil {
+			size, err := writeCache(s.opts.FS, s.opts.Path, v.State)
+			if err != nil {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
 			written = v.Applied
-			if len(v.Moves) > 0 && s.ctx.Err() == nil {
-				rest, cancel := context.WithTimeout(s.ctx, cacheRest)
-				_, _ = s.WaitFor(rest, func(v *View) bool { return len(v.Moves) == 0 })
-				cancel()
-				continue // also when the service closes: the file gets the last state
-			}
+			s.restCache(time.Duration(size)*time.Second/cacheRate, func(*View) bool { return false })
+			s.restCache(cacheRest, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 })
+			continue // also when the service closes: the file gets the last state
 		}
 		select {
 		case <-changed:
@@ -54,6 +55,13 @@ func (s *Service) cacheLoop(written uint64) {
 			return
 		}
 	}
+}
+
+// restCache waits until the time has passed, the view ends the pause, or the service closes.
+func (s *Service) restCache(limit time.Duration, ends func(*View) bool) {
+	ctx, cancel := context.WithTimeout(s.ctx, limit)
+	defer cancel()
+	_, _ = s.WaitFor(ctx, ends)
 }
 
 // Cached is the state that a node has written to Path (Options) last; nil: it has none. The error is
@@ -69,7 +77,8 @@ func ForgetLost(fs vfs.FS, path string, last uint64) error {
 		return nil // nothing that the node would start with
 	}
 	s.Applied = 0
-	return writeCache(fs, path, s)
+	_, err = writeCache(fs, path, s)
+	return err
 }
 
 // readCache answers nil, nil when there is no file.
@@ -92,8 +101,8 @@ func readCache(fs vfs.FS, path string) (*State, error) {
 }
 
 // writeCache replaces the file: all of it or nothing, also at a power loss.
-func writeCache(fs vfs.FS, path string, s *State) error {
+func writeCache(fs vfs.FS, path string, s *State) (size int, err error) {
 	b := encodeState(s)
 	b = binary.BigEndian.AppendUint64(b, xxhash.Sum64(b))
-	return vfs.WriteFile(fs, path, b)
+	return len(b), vfs.WriteFile(fs, path, b)
 }

@@ -3,6 +3,7 @@ package placement
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -174,6 +175,7 @@ const (
 	kindResult   = 65
 	kindWait     = 66 // question of a watcher
 	kindSnapshot = 67 // State and what was answered to requests
+	kindEntries  = 68 // log entries, for watchers
 )
 
 // Result is the answer to a command: what became of it, and the versions at
@@ -523,7 +525,7 @@ func decodeSnapshot(b []byte) (*State, answers, auditLog, error) {
 
 // encodeState is the state's bytes. Equal states are equal bytes.
 func encodeState(s *State) []byte {
-	e := newLevelsEncoder(kindState, s.Nodes...)
+	e, all := newLevelsEncoder(kindState, s.Nodes...), slices.Collect(s.Collections.All())
 	switch {
 	case s.changed():
 		e.b[0] = membersVersion
@@ -536,7 +538,7 @@ func encodeState(s *State) []byte {
 	if len(s.Recoveries) > 0 || s.Copies != (api.CopiesInfo{}) {
 		e.b[0] = operationsVersion
 	}
-	if s.guarded() || s.audited() {
+	if s.guarded() || s.audited(all) {
 		e.b[0] = accessVersion
 	}
 	e.uint(s.Applied)
@@ -548,8 +550,8 @@ func encodeState(s *State) []byte {
 	e.groupIDs(s.Owners)
 	e.uint(s.Catalog)
 	e.nodes(s.Nodes)
-	e.uint(uint64(len(s.Collections)))
-	for _, c := range s.Collections {
+	e.uint(uint64(len(all)))
+	for _, c := range all {
 		e.uint(uint64(c.ID))
 		e.str(c.Name)
 		e.options(c.Options)
@@ -579,7 +581,7 @@ func encodeState(s *State) []byte {
 		e.access(s)
 		e.audits(s)
 	}
-	e.descriptors(s)
+	e.descriptors(s, all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -600,14 +602,9 @@ func decodeState(b []byte) (*State, error) {
 		Epoch: Epoch(d.Uvarint()), Groups: d.groups(), Owners: d.groupIDs(),
 		Catalog: d.Uvarint(), Nodes: d.nodes(),
 	}
-	for range d.count() {
-		s.Collections = append(s.Collections, Collection{
-			ID: CollectionID(d.Uvarint32()), Name: d.str(), Options: d.options(), CreatedAt: d.Uvarint(), Pending: d.groupIDs(),
-		})
-		if d.Err() != nil {
-			break
-		}
-	}
+	all := decodeList(d, func() Collection {
+		return Collection{ID: CollectionID(d.Uvarint32()), Name: d.str(), Options: d.options(), CreatedAt: d.Uvarint(), Pending: d.groupIDs()}
+	})
 	s.NextCollection = CollectionID(d.Uvarint32())
 	s.Settings = d.settings()
 	s.Leaders = d.leaders()
@@ -618,7 +615,7 @@ func decodeState(b []byte) (*State, error) {
 		d.members(s)
 	}
 	if d.version >= indexesVersion {
-		d.indexes(s)
+		d.indexes(s, all)
 	}
 	if d.version >= operationsVersion {
 		for range d.count() {
@@ -631,9 +628,9 @@ func decodeState(b []byte) (*State, error) {
 	}
 	if d.version >= accessVersion {
 		d.access(s)
-		d.audits(s)
+		d.audits(s, all)
 	}
-	d.descriptors(s)
+	d.descriptors(s, all)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)
@@ -641,6 +638,12 @@ func decodeState(b []byte) (*State, error) {
 	if err := d.done(); err != nil {
 		return nil, err
 	}
+	for i := 1; i < len(all); i++ {
+		if all[i-1].ID >= all[i].ID {
+			return nil, fmt.Errorf("%w: collections out of order at %d", ErrDamaged, all[i].ID)
+		}
+	}
+	s.Collections = NewCollections(all...)
 	return s, s.check()
 }
 
@@ -662,11 +665,6 @@ func (s *State) check() error {
 	for i := 1; i < len(s.Nodes); i++ {
 		if s.Nodes[i-1].ID >= s.Nodes[i].ID {
 			return fmt.Errorf("%w: nodes out of order at %q", ErrDamaged, s.Nodes[i].ID)
-		}
-	}
-	for i := 1; i < len(s.Collections); i++ {
-		if s.Collections[i-1].ID >= s.Collections[i].ID {
-			return fmt.Errorf("%w: collections out of order at %d", ErrDamaged, s.Collections[i].ID)
 		}
 	}
 	return s.checkMembers()

@@ -76,30 +76,31 @@ func (c *Collection) unbuilt(name string) int {
 
 // Preview returns the catalog as a command would leave it at the latest level, and the result.
 func (v *View) Preview(c Command) (*View, *Result) {
-	s := *v.State
+	s := v.fork()
 	s.Level = LatestLevel
 	r := s.step(c)
 	s.Level = v.Level
-	return NewView(&s), r
+	return NewView(s), r
 }
 
-// alter counts a change of the collection at i, and returns the copy to make it in.
-func (s *State) alter(i int) *Collection {
-	s.Collections = slices.Clone(s.Collections)
+// alter counts a change of a collection, and returns the copy to make it in. The caller then stores
+// the copy by put or fence.
+func (s *State) alter(have *Collection) *Collection {
+	c := *have
 	s.Catalog++
 	if s.Level >= Level4 {
-		s.Collections[i].Version++
+		c.Version++
 	}
-	return &s.Collections[i]
+	return &c
 }
 
-// fence makes every group reject writes that have not seen the last change of c.
+// fence stores c, and makes every group reject writes that have not seen its last change.
 func (s *State) fence(c *Collection) *Result {
 	if s.Level >= Level4 && !mutant.On(mutant.DescriptorUnfenced) {
 		s.Epoch++
 		c.Epoch, c.IndexesAt, c.Unheard = s.Epoch, s.Catalog, s.groupIDs()
 	}
-	return &Result{Collection: c.Info()}
+	return s.put(c)
 }
 
 func (s *State) groupIDs() []GroupID {
@@ -112,23 +113,20 @@ func (s *State) groupIDs() []GroupID {
 
 // descriptorHeard notes that a group has the last change of a collection.
 func (s *State) descriptorHeard(c *IndexHeard) *Result {
-	for i := range s.Collections {
-		have := &s.Collections[i]
-		if have.ID == c.Collection && slices.Contains(have.Unheard, c.Group) && (s.Level < Level4 || c.At >= have.IndexesAt) {
-			r := s.changeIndexes(i, have.Indexes, false)
-			s.Collections[i].Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
-			return r
-		}
+	have, _ := s.CollectionByID(c.Collection)
+	if !slices.Contains(have.Unheard, c.Group) || s.Level >= Level4 && c.At < have.IndexesAt {
+		return &Result{} // confirmed before, changed again, or dropped
 	}
-	return &Result{} // confirmed before, changed again, or dropped
+	have.Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
+	return s.changeIndexes(have, have.Indexes, false)
 }
 
 func (s *State) setOptions(c *SetOptions) *Result {
-	i, no := s.collection(c.Collection)
+	have, no := s.collection(c.Collection)
 	if no != nil {
 		return no
 	}
-	options := s.Collections[i].Options
+	options := have.Options
 	if c.Retention {
 		options.RetentionSeconds = c.Options.RetentionSeconds
 	}
@@ -138,10 +136,10 @@ func (s *State) setOptions(c *SetOptions) *Result {
 	if err := CheckCollectionOptions(options, s.Level); err != nil {
 		return refuse(api.CodeBadCollection, "%s: %v", c.Collection, err)
 	}
-	if options.Equal(s.Collections[i].Options) {
-		return &Result{Collection: s.Collections[i].Info()}
+	if options.Equal(have.Options) {
+		return &Result{Collection: have.Info()}
 	}
-	changed := s.alter(i)
+	changed := s.alter(have)
 	changed.Options = options
 	return s.fence(changed)
 }
@@ -194,12 +192,12 @@ func (s *State) fold(c *Fold) *Result {
 	if !ok || source.Dropping() {
 		return &Result{}
 	}
-	s.Collections, s.Views = slices.Clone(s.Collections), slices.Clone(s.Views)
-	byName := NewView(s)
+	s.Views = slices.Clone(s.Views)
 	for _, x := range c.Indexes {
-		if collection, ok := byName.Collection(x.Collection); ok {
-			collection.Version++
-			collection.define(x.IndexInfo)
+		if have := s.Collections.live.Get(x.Collection); have != nil {
+			changed := *have
+			changed.Version++
+			s.define(&changed, x.IndexInfo)
 		}
 	}
 	for _, v := range c.Views {
@@ -209,15 +207,15 @@ func (s *State) fold(c *Fold) *Result {
 }
 
 // define adds an unbuilt index in place of a failed or unbuilt one, or gives its Definition to the built
-// index of that name.
-func (c *Collection) define(x api.IndexInfo) *Result {
+// index of that name. It changes c, which is a copy, and stores it.
+func (s *State) define(c *Collection, x api.IndexInfo) *Result {
 	c.Indexes = append([]Index(nil), slices.DeleteFunc(slices.Clone(c.Indexes), func(old Index) bool { return old.Spec.Name == x.Spec.Name && old.Failed != "" })...)
 	if built, exists := c.Index(x.Spec.Name); exists {
 		built.Definition = x.Definition
 	} else {
 		c.Unbuilt = insertIndex(c.withoutUnbuilt(x.Spec.Name), x)
 	}
-	return &Result{Collection: c.Info()}
+	return s.put(c)
 }
 
 func (c *Collection) withoutUnbuilt(name string) []api.IndexInfo {
@@ -284,13 +282,12 @@ func (d *decoder) indexInfo() api.IndexInfo {
 //	| 67 | for each collection: version, the definition of each index, unbuilt indexes | views |
 const descriptorsSection = 67
 
-func (e *encoder) descriptors(s *State) {
-	if len(s.Views) == 0 && !slices.ContainsFunc(s.Collections, func(c Collection) bool { return c.Version != 0 }) {
+func (e *encoder) descriptors(s *State, all []*Collection) {
+	if len(s.Views) == 0 && !slices.ContainsFunc(all, func(c *Collection) bool { return c.Version != 0 }) {
 		return
 	}
 	e.b = append(e.b, descriptorsSection)
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for _, c := range all {
 		e.uint(c.Version)
 		for j := range c.Indexes {
 			e.str(string(c.Indexes[j].Definition))
@@ -300,13 +297,13 @@ func (e *encoder) descriptors(s *State) {
 	encodeList(e, s.Views, e.view)
 }
 
-func (d *decoder) descriptors(s *State) {
+func (d *decoder) descriptors(s *State, all []Collection) {
 	if len(d.B) == 0 || d.B[0] != descriptorsSection {
 		return
 	}
 	d.U8()
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for i := range all {
+		c := &all[i]
 		c.Version = d.Uvarint()
 		for j := range c.Indexes {
 			c.Indexes[j].Definition = d.bytes()

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"reflect"
+	"slices"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
@@ -41,7 +42,7 @@ func TestDescriptor(t *testing.T) {
 	if len(c.Unheard) != 1 || c.Epoch != m.View().Epoch {
 		t.Errorf("the confirmation of an earlier change counts for the last one: %+v", c)
 	}
-	if back, err := decodeState(encodeState(m.View().State)); err != nil || !reflect.DeepEqual(back.Collections, m.View().Collections) || !reflect.DeepEqual(back.Views, m.View().Views) {
+	if back, err := decodeState(encodeState(m.View().State)); err != nil || !reflect.DeepEqual(slices.Collect(back.Collections.All()), slices.Collect(m.View().Collections.All())) || !reflect.DeepEqual(back.Views, m.View().Views) {
 		t.Errorf("the state came back as %+v, %v", back, err)
 	}
 

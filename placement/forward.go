@@ -230,7 +230,7 @@ func (s *Service) refreshFrom(ctx context.Context, node NodeID, local bool) erro
 		s.publish(m.View())
 		return nil
 	}
-	v, err := s.ask(ctx, node, question{have: s.View().Applied, fresh: true})
+	v, err := s.ask(ctx, node, question{fresh: true})
 	if err != nil {
 		s.learnLeader(err)
 		return err
@@ -309,6 +309,8 @@ type question struct {
 	have  uint64
 	wait  time.Duration
 	fresh bool
+	// catalog is that of the state at have, if the watcher takes log entries (replay.go); else zero.
+	catalog uint64
 }
 
 // maxWait bounds how long a member holds a question.
@@ -319,6 +321,9 @@ func (q question) encode() []byte {
 	e.uint(q.have)
 	e.uint(uint64(q.wait.Milliseconds()))
 	e.bool(q.fresh)
+	if q.catalog != 0 {
+		e.uint(q.catalog)
+	}
 	return e.b
 }
 
@@ -332,12 +337,18 @@ func decodeQuestion(b []byte) (question, error) {
 	}
 	q := question{have: d.Uvarint()}
 	q.wait = time.Duration(min(d.Uvarint(), uint64(maxWait.Milliseconds()))) * time.Millisecond
-	q.fresh = d.bool()
+	if q.fresh = d.bool(); len(d.B) > 0 {
+		q.catalog = d.Uvarint()
+	}
 	return q, d.done()
 }
 
 // ask puts a question to a member; the answer nil is "nothing newer".
 func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, error) {
+	have := s.View()
+	if q.have = have.Applied; have.Level >= Level4 {
+		q.catalog = have.Catalog
+	}
 	body, err := s.opts.Peers.Call(ctx, node, api.KindPlacementWait, q.encode())
 	if err != nil {
 		return nil, err
@@ -345,7 +356,7 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 	if len(body) == 0 {
 		return nil, nil
 	}
-	state, err := decodeState(body)
+	state, err := have.updated(body)
 	if err != nil {
 		return nil, err
 	}
@@ -418,6 +429,9 @@ func (s *Service) HandleWait(ctx context.Context, from NodeID, body []byte) ([]b
 	v := m.View()
 	if v.Applied <= q.have {
 		return nil, nil
+	}
+	if entries := m.entriesAfter(q.have, q.catalog); entries != nil && q.catalog != 0 {
+		return entries, nil
 	}
 	return s.encoded.of(v), nil
 }

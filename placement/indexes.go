@@ -161,37 +161,35 @@ func CheckIndexName(spec *api.IndexSpec) error {
 	return nil
 }
 
-// collection is where the live collection of a name is, or why there is none.
-func (s *State) collection(name string) (int, *Result) {
-	i := slices.IndexFunc(s.Collections, func(c Collection) bool { return c.Name == name && !c.Dropping() })
-	if i < 0 && s.ViewNamed(name) != nil {
-		return i, refuse(api.CodeBadCollection, "%s", IsView(name))
+// collection returns the live collection of a name, or why there is none.
+func (s *State) collection(name string) (*Collection, *Result) {
+	if c := s.Collections.live.Get(name); c != nil {
+		return c, nil
 	}
-	if i < 0 {
-		return i, refuse(api.CodeCollectionNotFound, "collection %s does not exist", name)
+	if s.ViewNamed(name) != nil {
+		return nil, refuse(api.CodeBadCollection, "%s", IsView(name))
 	}
-	return i, nil
+	return nil, refuse(api.CodeCollectionNotFound, "collection %s does not exist", name)
 }
 
-// changeIndexes replaces a collection's indexes. The groups are to learn of it, unless only
+// changeIndexes stores a collection with other indexes. The groups are to learn of it, unless only
 // queries care.
-func (s *State) changeIndexes(i int, to []Index, tell bool) *Result {
-	s.Collections = slices.Clone(s.Collections)
-	s.Collections[i].Indexes = to
+func (s *State) changeIndexes(c Collection, to []Index, tell bool) *Result {
+	c.Indexes = to
 	s.Catalog++
 	if tell {
-		s.Collections[i].IndexesAt = s.Catalog
+		c.IndexesAt = s.Catalog
 	}
-	return &Result{Collection: s.Collections[i].Info()}
+	return s.put(&c)
 }
 
 func (s *State) createIndex(c *CreateIndex) *Result {
-	i, no := s.collection(c.Collection)
+	have, no := s.collection(c.Collection)
 	if no != nil {
 		return no
 	}
 	if c.Unbuilt {
-		return s.createUnbuilt(i, c)
+		return s.createUnbuilt(have, c)
 	}
 	spec := c.Spec
 	if err := CheckIndex(&spec); err != nil {
@@ -200,14 +198,13 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 	if s.Level.orFirst() < Level2 {
 		return refuse(api.CodeUnavailable, "%s: there can be indexes when every node runs this version of idb (retry)", c.Collection)
 	}
-	have := &s.Collections[i]
 	kept := slices.DeleteFunc(slices.Clone(have.Indexes), func(x Index) bool { return x.Failed != "" && x.Spec.Name == spec.Name })
 	if x, ok := have.Index(spec.Name); ok && x.Failed == "" {
 		switch {
 		case !x.Spec.Equal(&spec):
 			return c.nameTaken(spec.Name)
 		case x.Definition == nil && c.Definition != nil:
-			return s.alter(i).define(api.IndexInfo{Spec: spec, Definition: c.Definition})
+			return s.define(s.alter(have), api.IndexInfo{Spec: spec, Definition: c.Definition})
 		}
 		return &Result{Collection: have.Info()}
 	}
@@ -234,17 +231,16 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		x.Epoch, x.Unheard = s.Epoch, slices.Clone(x.Building)
 		x.parse()
 	}
-	changed := s.alter(i)
+	changed := s.alter(have)
 	changed.Indexes, changed.Unbuilt, changed.IndexesAt = append(kept, x), have.withoutUnbuilt(spec.Name), s.Catalog
-	return &Result{Collection: changed.Info()}
+	return s.put(changed)
 }
 
 func (c *CreateIndex) nameTaken(name string) *Result {
 	return refuse(api.CodeIndexExists, "%s: there is another index %s (give this one another name, or drop that one first)", c.Collection, name)
 }
 
-func (s *State) createUnbuilt(i int, c *CreateIndex) *Result {
-	have := &s.Collections[i]
+func (s *State) createUnbuilt(have *Collection, c *CreateIndex) *Result {
 	for _, x := range have.IndexInfos() {
 		switch {
 		case x.Spec.Name != c.Spec.Name || x.Failed != "":
@@ -257,7 +253,7 @@ func (s *State) createUnbuilt(i int, c *CreateIndex) *Result {
 	if len(have.Unbuilt) >= api.MaxIndexes {
 		return refuse(api.CodeBadIndex, "%s: the collection has %d unbuilt indexes, which is the limit (drop one first)", c.Collection, len(have.Unbuilt))
 	}
-	return s.alter(i).define(api.IndexInfo{Spec: c.Spec, CreatedAt: c.Time, Definition: c.Definition, Unbuilt: true})
+	return s.define(s.alter(have), api.IndexInfo{Spec: c.Spec, CreatedAt: c.Time, Definition: c.Definition, Unbuilt: true})
 }
 
 // replaces reports whether an index corrects the same one of an older version. Both may exist for
@@ -284,70 +280,69 @@ func (x *Index) parse() {
 }
 
 // indexOf is where a collection has an index.
-func (s *State) indexOf(collection, name string) (i, at int, no *Result) {
-	if i, no = s.collection(collection); no != nil {
-		return i, 0, no
+func (s *State) indexOf(collection, name string) (have *Collection, at int, no *Result) {
+	if have, no = s.collection(collection); no != nil {
+		return nil, 0, no
 	}
-	at = slices.IndexFunc(s.Collections[i].Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped })
+	at = slices.IndexFunc(have.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped })
 	if at < 0 {
-		return i, at, refuse(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", collection, name, collection)
+		return have, at, refuse(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", collection, name, collection)
 	}
-	return i, at, nil
+	return have, at, nil
 }
 
 func (s *State) dropIndex(c *DropIndex) *Result {
-	i, at, no := s.indexOf(c.Collection, c.Name)
-	if i >= 0 && s.Collections[i].unbuilt(c.Name) >= 0 {
-		changed := s.alter(i)
+	have, at, no := s.indexOf(c.Collection, c.Name)
+	if have != nil && have.unbuilt(c.Name) >= 0 {
+		changed := s.alter(have)
 		changed.Unbuilt = changed.withoutUnbuilt(c.Name)
-		return &Result{Collection: changed.Info()}
+		return s.put(changed)
 	}
 	if no != nil {
 		return no
 	}
-	all := slices.Clone(s.Collections[i].Indexes)
+	all := slices.Clone(have.Indexes)
 	if x := &all[at]; x.Spec.Global && x.Failed == "" && len(x.Building) == 0 && !mutant.On(mutant.GlobalEndsEarly) {
 		x.Dropped, x.Unheard = true, s.groupIDs()
 	} else {
 		all = slices.Delete(all, at, at+1)
 	}
-	changed := s.alter(i)
+	changed := s.alter(have)
 	changed.Indexes, changed.IndexesAt = all, s.Catalog
 	return s.fence(changed)
 }
 
 func (s *State) hideIndex(c *HideIndex) *Result {
-	i, at, no := s.indexOf(c.Collection, c.Name)
-	if i >= 0 && s.Collections[i].unbuilt(c.Name) >= 0 {
-		x := s.Collections[i].Unbuilt[s.Collections[i].unbuilt(c.Name)]
+	have, at, no := s.indexOf(c.Collection, c.Name)
+	if have != nil && have.unbuilt(c.Name) >= 0 {
+		x := have.Unbuilt[have.unbuilt(c.Name)]
 		x.Spec.Hidden = c.Hidden
-		return s.alter(i).define(x)
+		return s.define(s.alter(have), x)
 	}
 	if no != nil {
 		return no
 	}
-	have := s.Collections[i].Indexes
-	if have[at].Spec.Hidden == c.Hidden {
-		return &Result{Collection: s.Collections[i].Info()}
+	if have.Indexes[at].Spec.Hidden == c.Hidden {
+		return &Result{Collection: have.Info()}
 	}
-	changed := s.alter(i)
-	changed.Indexes = slices.Clone(have)
+	changed := s.alter(have)
+	changed.Indexes = slices.Clone(have.Indexes)
 	changed.Indexes[at].Spec.Hidden = c.Hidden
 	return s.fence(changed)
 }
 
 func (s *State) expireIndex(c *ExpireIndex) *Result {
-	i, at, no := s.indexOf(c.Collection, c.Name)
+	have, at, no := s.indexOf(c.Collection, c.Name)
 	if no != nil {
 		return no
 	}
-	all := slices.Clone(s.Collections[i].Indexes)
+	all := slices.Clone(have.Indexes)
 	spec := &all[at].Spec
 	spec.Expires, spec.ExpireAfter = true, c.After
 	if _, err := index.New(spec); err != nil {
 		return refuse(api.CodeBadIndex, "%s: %v", c.Collection, err)
 	}
-	changed := s.alter(i)
+	changed := s.alter(have)
 	changed.Indexes = all
 	return s.fence(changed)
 }
@@ -356,56 +351,45 @@ func (s *State) indexHeard(c *IndexHeard) *Result {
 	if c.Index == 0 {
 		return s.descriptorHeard(c)
 	}
-	for i := range s.Collections {
-		all := slices.Clone(s.Collections[i].Indexes)
-		at := slices.IndexFunc(all, func(x Index) bool { return x.ID == c.Index })
-		if s.Collections[i].ID != c.Collection || at < 0 || !slices.Contains(all[at].Unheard, c.Group) {
-			continue
-		}
-		x := &all[at]
-		x.Unheard = slices.DeleteFunc(slices.Clone(x.Unheard), func(g GroupID) bool { return g == c.Group })
-		if len(x.Unheard) > 0 {
-			return s.changeIndexes(i, all, false)
-		}
-		if x.Dropped {
-			return s.changeIndexes(i, slices.Delete(all, at, at+1), false)
-		}
-		s.Epoch++
-		x.Epoch = s.Epoch
-		return s.changeIndexes(i, all, true)
+	have, all, at := s.numberedIndex(c.Collection, c.Index)
+	if at < 0 || !slices.Contains(all[at].Unheard, c.Group) {
+		return &Result{} // told before, or it was dropped
 	}
-	return &Result{} // told before, or it was dropped
+	x := &all[at]
+	x.Unheard = slices.DeleteFunc(slices.Clone(x.Unheard), func(g GroupID) bool { return g == c.Group })
+	if len(x.Unheard) > 0 {
+		return s.changeIndexes(have, all, false)
+	}
+	if x.Dropped {
+		return s.changeIndexes(have, slices.Delete(all, at, at+1), false)
+	}
+	s.Epoch++
+	x.Epoch = s.Epoch
+	return s.changeIndexes(have, all, true)
+}
+
+// numberedIndex returns a collection, a copy of its indexes, and the position of one of them or -1.
+func (s *State) numberedIndex(collection CollectionID, id IndexID) (c Collection, all []Index, at int) {
+	c, _ = s.CollectionByID(collection)
+	return c, slices.Clone(c.Indexes), slices.IndexFunc(c.Indexes, func(x Index) bool { return x.ID == id })
 }
 
 func (s *State) indexFailed(c *IndexFailed) *Result {
-	for i := range s.Collections {
-		all := slices.Clone(s.Collections[i].Indexes)
-		at := slices.IndexFunc(all, func(x Index) bool { return x.ID == c.Index })
-		if s.Collections[i].ID != c.Collection || at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" {
-			continue
-		}
-		all[at].Building, all[at].Unheard, all[at].Failed = nil, nil, c.Reason
-		return s.changeIndexes(i, all, true)
+	have, all, at := s.numberedIndex(c.Collection, c.Index)
+	if at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" {
+		return &Result{} // told before, or it was dropped
 	}
-	return &Result{} // told before, or it was dropped
+	all[at].Building, all[at].Unheard, all[at].Failed = nil, nil, c.Reason
+	return s.changeIndexes(have, all, true)
 }
 
 func (s *State) indexBuilt(c *IndexBuilt) *Result {
-	for i := range s.Collections {
-		have := &s.Collections[i]
-		at := slices.IndexFunc(have.Indexes, func(x Index) bool { return x.ID == c.Index })
-		if have.ID != c.Collection || at < 0 {
-			continue
-		}
-		g := slices.Index(have.Indexes[at].Building, c.Group)
-		if g < 0 {
-			break
-		}
-		all := slices.Clone(have.Indexes)
-		all[at].Building = slices.Delete(slices.Clone(all[at].Building), g, g+1)
-		return s.changeIndexes(i, all, false)
+	have, all, at := s.numberedIndex(c.Collection, c.Index)
+	if at < 0 || !slices.Contains(all[at].Building, c.Group) {
+		return &Result{} // told before, or it was dropped
 	}
-	return &Result{} // told before, or it was dropped
+	all[at].Building = slices.DeleteFunc(slices.Clone(all[at].Building), func(g GroupID) bool { return g == c.Group })
+	return s.changeIndexes(have, all, false)
 }
 
 // IndexSet is a collection's indexes as one group has them.
@@ -427,18 +411,20 @@ type IndexStep struct {
 	Built      []IndexID // tell the catalog that the group has built these
 }
 
-// indexSteps compares a group's indexes with the catalog's.
-func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep) {
+// indexSteps compares a group's indexes with the catalog's, from the change r.Checked on. checked is the
+// first change that the group lacks.
+func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uint64) {
 	if r.Level < Level2 || r.Owned == 0 {
-		return nil
+		return nil, 0
 	}
-	for i := range v.Collections {
-		c := &v.Collections[i]
+	checked = v.Catalog + 1
+	for c := range v.Collections.list(listChanged, r.Checked) {
 		if c.IndexesAt == 0 || c.Dropping() {
 			continue
 		}
 		have := r.Indexes(c.ID)
 		if have.At < c.IndexesAt {
+			checked = min(checked, c.IndexesAt)
 			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Epoch}
 			for j := range c.Indexes {
 				x := &c.Indexes[j]
@@ -473,7 +459,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep) {
 			steps = append(steps, step)
 		}
 	}
-	return steps
+	return steps, checked
 }
 
 // Records of indexes have a version of their own.
@@ -488,8 +474,7 @@ func (d *decoder) indexSpec() api.IndexSpec { return index.ReadSpec(&d.Reader) }
 //	IndexesAt, number of indexes, (ID, created, spec, groups that build it, epoch, groups that do not know it, why it failed, and whether it was dropped) …
 func (e *encoder) indexes(s *State) {
 	e.uint(uint64(s.NextIndex))
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for c := range s.Collections.All() {
 		e.uint(c.IndexesAt)
 		e.uint(uint64(len(c.Indexes)))
 		for j := range c.Indexes {
@@ -506,10 +491,10 @@ func (e *encoder) indexes(s *State) {
 	}
 }
 
-func (d *decoder) indexes(s *State) {
+func (d *decoder) indexes(s *State, all []Collection) {
 	s.NextIndex = IndexID(d.Uvarint32())
-	for i := range s.Collections {
-		c := &s.Collections[i]
+	for i := range all {
+		c := &all[i]
 		c.IndexesAt = d.Uvarint()
 		for range d.count() {
 			x := Index{ID: IndexID(d.Uvarint32()), CreatedAt: d.Uvarint(), Spec: d.indexSpec(), Building: d.groupIDs(), Epoch: Epoch(d.Uvarint()), Unheard: d.groupIDs(), Failed: d.str(), Dropped: d.bool()}

@@ -49,7 +49,7 @@ func TestIndexLife(t *testing.T) {
 	if r := apply(create); r.Code != api.CodeOK {
 		t.Fatalf("%+v", r)
 	}
-	at := m.View().Collections[0].IndexesAt
+	at := first(m.View()).IndexesAt
 	steps := func(have map[CollectionID]IndexSet) []IndexStep {
 		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: func(c CollectionID) IndexSet { return have[c] }}
 		return Reconcile(m.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes
@@ -64,17 +64,17 @@ func TestIndexLife(t *testing.T) {
 		t.Errorf("a group that has built it: %+v", s)
 	}
 	for _, g := range []GroupID{2, 2, 1, 5} {
-		if x, _ := m.View().Collections[0].Index("a_1"); x.Usable() {
+		if x, _ := first(m.View()).Index("a_1"); x.Usable() {
 			t.Errorf("it is used before g%d has built it: %+v", g, x)
 		}
 		apply(Command{IndexBuilt: &IndexBuilt{Collection: 1, Index: 1, Group: g}})
 	}
-	x, ok := m.View().Collections[0].Index("a_1")
-	if !ok || !x.Usable() || m.View().Collections[0].IndexesAt != at {
+	x, ok := first(m.View()).Index("a_1")
+	if !ok || !x.Usable() || first(m.View()).IndexesAt != at {
 		t.Errorf("all have built it: %+v", x)
 	}
 	apply(Command{HideIndex: &HideIndex{Request: asked(3), Collection: "c", Name: "a_1", Hidden: true}})
-	if x, _ = m.View().Collections[0].Index("a_1"); x.Usable() {
+	if x, _ = first(m.View()).Index("a_1"); x.Usable() {
 		t.Error("a hidden index is used")
 	}
 
@@ -88,15 +88,15 @@ func TestIndexLife(t *testing.T) {
 	}
 
 	apply(Command{DropIndex: &DropIndex{Request: asked(4), Collection: "c", Name: "a_1"}})
-	if apply(create); len(m.View().Collections[0].Indexes) != 0 {
+	if apply(create); len(first(m.View()).Indexes) != 0 {
 		t.Error("a late attempt of the request that created it makes it anew")
 	}
 	if s := steps(map[CollectionID]IndexSet{1: {At: at, Built: []IndexID{1}}}); len(s) != 1 || !s[0].Set || len(s[0].Indexes) != 0 {
 		t.Errorf("a group that still has it: %+v", s)
 	}
 	create.CreateIndex.Request = asked(5)
-	if apply(create); m.View().Collections[0].Indexes[0].ID != 2 {
-		t.Errorf("a number is used again: %+v", m.View().Collections[0].Indexes)
+	if apply(create); first(m.View()).Indexes[0].ID != 2 {
+		t.Errorf("a number is used again: %+v", first(m.View()).Indexes)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	for _, g := range m.View().Groups {
 		apply(Command{IndexBuilt: &IndexBuilt{Collection: 1, Index: 1, Group: g.ID}})
 	}
-	if x, ok := m.View().Collections[0].Index("a_1"); !ok || !x.Usable() || !x.Holds() {
+	if x, ok := first(m.View()).Index("a_1"); !ok || !x.Usable() || !x.Holds() {
 		t.Fatalf("a complete index: %+v", x)
 	}
 	apply(Command{DropIndex: &DropIndex{Request: asked(3), Collection: "c", Name: "a_1"}})
@@ -167,7 +167,7 @@ func TestGlobalIndexLife(t *testing.T) {
 	if err := copied.Restore(snapshot); err != nil {
 		t.Fatal(err)
 	}
-	c := &copied.View().Collections[0]
+	c := first(copied.View())
 	if x := &c.Indexes[0]; x.Usable() || !x.Holds() || !x.Dropped || len(x.Unheard) != 3 {
 		t.Errorf("a dropped index: %+v", x)
 	}
@@ -180,8 +180,8 @@ func TestGlobalIndexLife(t *testing.T) {
 		t.Errorf("a group is to remove the index, and to refuse writes of before it: %+v", steps)
 	}
 	create(4)
-	if heard(1); len(m.View().Collections[0].Indexes) != 1 || m.View().Collections[0].Indexes[0].ID != 2 {
-		t.Errorf("all groups have removed it, and another has its name: %+v", m.View().Collections[0].Indexes)
+	if heard(1); len(first(m.View()).Indexes) != 1 || first(m.View()).Indexes[0].ID != 2 {
+		t.Errorf("all groups have removed it, and another has its name: %+v", first(m.View()).Indexes)
 	}
 }
 
@@ -190,8 +190,8 @@ func TestStateIsBounded(t *testing.T) {
 	m, apply := indexed(t)
 	full := *m.View().State
 	filler := Index{ID: 1, Spec: byField(strings.Repeat("x", 100))}
-	each := (&State{Collections: []Collection{{Indexes: []Index{filler, filler}}}}).size() - (&State{Collections: []Collection{{Indexes: []Index{filler}}}}).size()
-	full.Collections = append(slices.Clone(full.Collections), Collection{ID: 2, Name: "full", Indexes: slices.Repeat([]Index{filler}, (maxStateBytes-20_000)/each)})
+	each := (&Collection{Indexes: []Index{filler}}).size() - new(Collection).size()
+	full.put(&Collection{ID: 2, Name: "full", Indexes: slices.Repeat([]Index{filler}, (maxStateBytes-20_000)/each)})
 	full.NextCollection, full.NextIndex = 2, 1
 	m.publish(&full)
 	n := uint64(100)

@@ -68,12 +68,10 @@ func (s *State) note(at uint64, c api.CatalogChange) {
 		last = j.Changes[n-1].Time
 	}
 	c.Time = max(at, last+1, j.Closed+1)
-	changes := append(slices.Clip(j.Changes), c) // the published state has the others
-	if n := len(changes) - maxJournal; n > 0 {
-		j.From = changes[n-1].Time
-		changes = slices.Clone(changes[n:])
+	j.Changes = append(j.Changes, c) // see State.fork
+	if n := len(j.Changes) - maxJournal; n > 0 {
+		j.From, j.Changes = j.Changes[n-1].Time, j.Changes[n:]
 	}
-	j.Changes = changes
 }
 
 func (s *State) noteCollection(at uint64, what api.CatalogEvent, c *Collection) {
@@ -88,7 +86,7 @@ func (j *Journal) Since(t uint64) []api.CatalogChange {
 	if i < 0 {
 		return nil
 	}
-	return j.Changes[i:]
+	return slices.Clip(j.Changes[i:])
 }
 
 // The journal ends the record of a state that has one:

@@ -28,6 +28,7 @@ type Machine struct {
 
 	mu      sync.Mutex
 	changed chan struct{} // guarded by mu; closed at the next change
+	recent  []recentEntry // guarded by mu; the last entries up to the published state, without gaps
 }
 
 // NewMachine makes a machine that belongs to no cluster.
@@ -69,6 +70,7 @@ func (m *Machine) Apply(index uint64, data []byte) (*Result, error) {
 	result := m.once(&next, c)
 	if next.Epoch != before.Epoch || next.Catalog != before.Catalog || next.Journal.Closed != before.Journal.Closed {
 		next.Applied = index
+		m.remember(before, index, &c, data)
 		m.publish(&next)
 	}
 	result.Epoch, result.Catalog = next.Epoch, next.Catalog
@@ -108,10 +110,16 @@ func (m *Machine) step(s *State, c *Command) *Result {
 		m.audit.grow(c.AgeAudit, &s.Settings)
 		return &Result{}
 	}
+	r := s.run(c)
+	m.record(s, c, r)
+	return r
+}
+
+// run is all that a command does to the state.
+func (s *State) run(c *Command) *Result {
 	before := *s
 	r := s.within(*c)
 	s.revise(&before, c)
-	m.record(s, c, r)
 	return r
 }
 
@@ -152,6 +160,9 @@ func (m *Machine) Restore(snapshot []byte) error {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	m.answers, m.audit = a, l
+	m.mu.Lock()
+	m.recent = nil
+	m.mu.Unlock()
 	m.publish(s)
 	return nil
 }
@@ -164,8 +175,8 @@ func (m *Machine) publish(s *State) {
 	m.mu.Unlock()
 }
 
-// step changes s, which shares its slices with the published state: they are
-// replaced, never written to.
+// step changes s, which shares its slices with the published state: the elements
+// that it sees are never written to.
 func (s *State) step(c Command) *Result {
 	switch {
 	case c.InitCluster != nil:
@@ -326,13 +337,7 @@ func (s *State) upsertNode(n Node) *Result {
 }
 
 func (s *State) createCollection(c *CreateCollection) *Result {
-	for _, have := range s.Collections {
-		if have.Name != c.Name {
-			continue
-		}
-		if have.Dropping() && mutant.On(mutant.NameReused) {
-			continue
-		}
+	if have := s.Collections.named(c.Name); have != nil && (!have.Dropping() || !mutant.On(mutant.NameReused)) {
 		if have.Dropping() {
 			r := refuse(api.CodeUnavailable, "collection %s is being dropped and cannot be created again until every shard group has confirmed (retry)", c.Name)
 			r.Collection = have.Info()
@@ -357,66 +362,61 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	if err := CheckCollectionOptions(c.Options, s.Level.orFirst()); err != nil {
 		return refuse(api.CodeBadCollection, "%s: %v", c.Name, err)
 	}
-	if len(s.Collections) >= MaxCollections {
-		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", len(s.Collections))
+	if s.Collections.Len() >= MaxCollections {
+		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", s.Collections.Len())
 	}
 	if s.NextCollection >= maxCollectionID {
 		return refuse(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
 	}
 	s.NextCollection++
 	if mutant.On(mutant.CollectionIDAgain) {
-		s.NextCollection = CollectionID(len(s.Collections) + 1)
+		s.NextCollection = CollectionID(s.Collections.Len() + 1)
 	}
-	created := Collection{ID: s.NextCollection, Name: c.Name, Options: c.Options, CreatedAt: c.Time}
-	s.Collections = append(slices.Clone(s.Collections), created)
-	s.noteCollection(c.Time, api.CatalogCreated, &created)
+	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: c.Options, CreatedAt: c.Time}
+	s.noteCollection(c.Time, api.CatalogCreated, created)
 	s.Catalog++
-	return &Result{Collection: created.Info()}
+	return s.put(created)
+}
+
+// put stores a new descriptor, or the changed copy of one. It must not be modified afterwards.
+func (s *State) put(c *Collection) *Result {
+	s.Collections = s.Collections.with(c.ID, c)
+	return &Result{Collection: c.Info()}
 }
 
 func (s *State) dropCollection(c *DropCollection) *Result {
-	for i, have := range s.Collections {
-		if have.Name != c.Name {
-			continue
-		}
-		if have.Dropping() { // another request's drop: both wait for its end
-			return &Result{Collection: have.Info()}
-		}
-		dropped := have
-		dropped.Pending = s.groupIDs()
-		s.Collections = slices.Clone(s.Collections)
-		s.Collections[i] = dropped
-		s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)
-		s.Catalog++
-		return &Result{Collection: dropped.Info()}
+	have := s.Collections.named(c.Name)
+	if have == nil {
+		return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
 	}
-	return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
+	if have.Dropping() { // another request's drop: both wait for its end
+		return &Result{Collection: have.Info()}
+	}
+	dropped := *have
+	dropped.Pending = s.groupIDs()
+	s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)
+	s.Catalog++
+	return s.put(&dropped)
 }
 
 func (s *State) finishDrop(c *FinishDrop) *Result {
-	for i, have := range s.Collections {
-		if have.ID != c.Collection {
-			continue
-		}
-		at := slices.Index(have.Pending, c.Group)
-		if at < 0 {
-			break
-		}
-		have.Pending = slices.Delete(slices.Clone(have.Pending), at, at+1)
-		s.Collections = slices.Clone(s.Collections)
-		s.Catalog++
-		if s.Level >= Level2 { // the collection ends after its last change in every group
-			s.Journal.Closed = max(s.Journal.Closed, c.Time)
-		}
-		if len(have.Pending) == 0 {
-			s.Collections = slices.Delete(s.Collections, i, i+1)
-			s.noteCollection(c.Time, api.CatalogGone, &have)
-			return &Result{}
-		}
-		s.Collections[i] = have
-		return &Result{}
+	have, _ := s.CollectionByID(c.Collection)
+	at := slices.Index(have.Pending, c.Group)
+	if at < 0 {
+		return &Result{} // confirmed before
 	}
-	return &Result{} // confirmed before
+	have.Pending = slices.Delete(slices.Clone(have.Pending), at, at+1)
+	s.Catalog++
+	if s.Level >= Level2 { // the collection ends after its last change in every group
+		s.Journal.Closed = max(s.Journal.Closed, c.Time)
+	}
+	if have.Dropping() {
+		s.put(&have)
+	} else {
+		s.Collections = s.Collections.with(have.ID, nil)
+		s.noteCollection(c.Time, api.CatalogGone, &have)
+	}
+	return &Result{}
 }
 
 func (s *State) setSettings(c *SetSettings) *Result {

@@ -130,7 +130,7 @@ func step(t *testing.T, m *Machine, index uint64, line string) string {
 		if err := other.Restore(b); err != nil {
 			t.Fatal(err)
 		}
-		if !reflect.DeepEqual(other.View().State, m.View().State) {
+		if !sameState(other.View().State, m.View().State) {
 			t.Errorf("restored state differs:\n%+v\n%+v", other.View().State, m.View().State)
 		}
 		again, _ := other.Snapshot()
@@ -291,7 +291,7 @@ func describe(v *View) string {
 	for _, n := range v.Nodes {
 		fmt.Fprintf(&b, "node %s at %s, incarnation %s\n", n.ID, n.PeerAddr, n.Incarnation)
 	}
-	for _, c := range v.Collections {
+	for c := range v.Collections.All() {
 		fmt.Fprintf(&b, "collection %d %s, created at %d, %s", c.ID, c.Name, c.CreatedAt, describeOptions(c.Options))
 		if c.Dropping() {
 			fmt.Fprintf(&b, ", dropping, waits for %v", c.Pending)
@@ -355,8 +355,8 @@ func TestViewIndexes(t *testing.T) {
 				t.Fatalf("step %d: %s should be %d, is %+v", i, n, id, c)
 			}
 		}
-		for _, c := range v.Collections {
-			if got, ok := v.CollectionByID(c.ID); !ok || !reflect.DeepEqual(got, c) {
+		for c := range v.Collections.All() {
+			if got, ok := v.CollectionByID(c.ID); !ok || !reflect.DeepEqual(&got, c) {
 				t.Fatalf("step %d: collection %d not found by its number", i, c.ID)
 			}
 			if _, isLive := live[c.Name]; !isLive {
@@ -502,14 +502,14 @@ func FuzzDecode(f *testing.F) {
 		}
 		if s, err := decodeState(b); err == nil {
 			again, err := decodeState(encodeState(s))
-			if err != nil || !reflect.DeepEqual(s, again) {
+			if err != nil || !sameState(s, again) {
 				t.Fatalf("state %+v came back as %+v, %v", s, again, err)
 			}
 			_ = NewView(s).Topology()
 		}
 		if s, a, l, err := decodeSnapshot(b); err == nil {
 			s2, a2, l2, err := decodeSnapshot(encodeSnapshot(s, &a, &l))
-			if err != nil || !reflect.DeepEqual(s, s2) || !reflect.DeepEqual(a, a2) || !reflect.DeepEqual(l, l2) {
+			if err != nil || !sameState(s, s2) || !reflect.DeepEqual(a, a2) || !reflect.DeepEqual(l, l2) {
 				t.Fatalf("snapshot %+v %+v came back as %+v %+v, %v", s, a, s2, a2, err)
 			}
 		}

@@ -88,9 +88,9 @@ func (s *State) MoveOf(p PartitionID) *Move {
 // BuildsValues says that entries by value are given to documents that had none, group by
 // group: a partition that moved meanwhile could be passed over.
 func (s *State) BuildsValues() bool {
-	for i := range s.Collections {
-		for j := range s.Collections[i].Indexes {
-			if x := &s.Collections[i].Indexes[j]; x.Holds() && !x.Dropped && len(x.Building) > 0 {
+	for c := range s.Collections.Unsettled() {
+		for j := range c.Indexes {
+			if x := &c.Indexes[j]; x.Holds() && !x.Dropped && len(x.Building) > 0 {
 				return true
 			}
 		}
@@ -167,12 +167,11 @@ func (s *State) endMove(c *EndMove) *Result {
 		s.Vacant = slices.DeleteFunc(slices.Clone(s.Vacant), func(g GroupID) bool { return g == m.To })
 		s.Epoch++
 		m.Epoch = s.Epoch
-		for j := range s.Collections { // what the source has not dropped yet, the target has to drop
-			if c := s.Collections[j]; slices.Contains(c.Pending, m.From) && !slices.Contains(c.Pending, m.To) {
+		for have := range s.Collections.Unsettled() { // what the source has not dropped yet, the target has to drop
+			if c := *have; slices.Contains(c.Pending, m.From) && !slices.Contains(c.Pending, m.To) {
 				c.Pending = append(slices.Clone(c.Pending), m.To)
 				slices.Sort(c.Pending)
-				s.Collections = slices.Clone(s.Collections)
-				s.Collections[j] = c
+				s.put(&c)
 			}
 		}
 	} else {

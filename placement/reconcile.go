@@ -20,6 +20,9 @@ type Replica struct {
 	Generation uint64
 	// Indexes returns those that it knows of a collection.
 	Indexes func(CollectionID) IndexSet
+	// Checked is Steps.Checked of the previous call, so that unchanged collections are not compared
+	// again. With zero all are compared.
+	Checked uint64
 	// Audited says that it has audit records.
 	Audited bool
 }
@@ -60,6 +63,9 @@ type Steps struct {
 	Transfer     []TransferStep // leaderships to hand to the preferred node
 	Indexes      []IndexStep    // indexes to tell groups led here, or the catalog
 	Release      []GroupID      // groups led here that are to go and have nothing left
+
+	// Checked is, for each group led here, a catalog version below which it has every change of indexes.
+	Checked map[GroupID]uint64
 }
 
 // RaiseStep raises the cluster level in a group.
@@ -94,7 +100,7 @@ const transferSlack = 256
 
 // Reconcile compares what the placement group decided with what runs here.
 func Reconcile(v *View, o Observed) Steps {
-	var steps Steps
+	steps := Steps{Checked: map[GroupID]uint64{}}
 	if v.raisesItself() {
 		steps.RaiseCluster = v.Level.orFirst() + 1
 	}
@@ -131,12 +137,13 @@ func Reconcile(v *View, o Observed) Steps {
 		if r.Owned == 0 {
 			steps.Own = append(steps.Own, OwnStep{Group: g.ID, Epoch: v.Epoch, Partitions: v.PartitionsOf(g.ID)})
 		}
-		for i := range v.Collections {
-			if c := &v.Collections[i]; slices.Contains(c.Pending, g.ID) {
+		for c := range v.Collections.Unsettled() {
+			if slices.Contains(c.Pending, g.ID) {
 				steps.Drop = append(steps.Drop, DropStep{Group: g.ID, Collection: c.ID})
 			}
 		}
-		steps.Indexes = append(steps.Indexes, v.indexSteps(g.ID, &r)...)
+		indexes, checked := v.indexSteps(g.ID, &r)
+		steps.Indexes, steps.Checked[g.ID] = append(steps.Indexes, indexes...), checked
 		if slices.Contains(v.Ending, g.ID) && v.Empty(g.ID) && !r.Audited {
 			steps.Release = append(steps.Release, g.ID)
 		}

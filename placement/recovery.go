@@ -110,10 +110,10 @@ func (s *State) recover(c *Recovery) *Result {
 // has, and a group takes only a change with a larger number than that of the last one.
 func (s *State) tellAgain() {
 	s.Catalog += forgottenChanges
-	s.Collections = slices.Clone(s.Collections)
-	for i := range s.Collections {
-		if c := &s.Collections[i]; c.IndexesAt != 0 {
-			c.IndexesAt = s.Catalog
+	for c := range s.Collections.All() {
+		if changed := *c; c.IndexesAt != 0 {
+			changed.IndexesAt = s.Catalog
+			s.put(&changed)
 		}
 	}
 }

@@ -179,7 +179,7 @@ func TestCopySchedule(t *testing.T) {
 func TestIndexesAfterRecovery(t *testing.T) {
 	m, apply := indexed(t)
 	apply(Command{CreateIndex: &CreateIndex{Request: asked(2), Collection: "c", Spec: byField("a"), Time: 9}})
-	heard := IndexSet{At: m.View().Collections[0].IndexesAt + 40} // of the changes that are lost
+	heard := IndexSet{At: first(m.View()).IndexesAt + 40} // of the changes that are lost
 	told := func() []IndexStep {
 		replica := Replica{Leading: true, Owned: 1, Level: LatestLevel, Preferred: "n1", Indexes: func(CollectionID) IndexSet { return heard }}
 		return Reconcile(m.View(), Observed{Self: "n1", Replicas: map[GroupID]Replica{2: replica}}).Indexes

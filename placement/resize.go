@@ -229,13 +229,12 @@ func (s *State) retire() {
 			continue
 		}
 		// Nobody waits for a word of it.
-		for i := len(s.Collections) - 1; i >= 0; i-- {
-			c := s.Collections[i]
+		for _, c := range slices.Backward(slices.Collect(s.Collections.Unsettled())) {
 			for _, x := range c.Indexes {
 				s.indexHeard(&IndexHeard{Collection: c.ID, Index: x.ID, Group: g})
 				s.indexBuilt(&IndexBuilt{Collection: c.ID, Index: x.ID, Group: g})
 			}
-			s.descriptorHeard(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections[i].IndexesAt})
+			s.descriptorHeard(&IndexHeard{Collection: c.ID, Group: g, At: s.Collections.byID.Get(c.ID).IndexesAt})
 			s.finishDrop(&FinishDrop{Collection: c.ID, Group: g})
 		}
 		is := func(id GroupID) bool { return id == g }

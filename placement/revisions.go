@@ -70,8 +70,7 @@ func (s *State) revise(before *State, c *Command) {
 		return
 	}
 	was, is := parts(before), parts(s)
-	h := &s.History
-	h.list = slices.Clip(h.list) // the published state shares it
+	h := &s.History // see State.fork
 	for _, key := range slices.Sorted(maps.Keys(was)) {
 		if was[key] != is[key] {
 			h.list = append(h.list, revision{at, was[key]})
@@ -100,11 +99,10 @@ func (s *State) revise(before *State, c *Command) {
 //	| 3, 4 or 5 | name | the user, role or provider |
 //	| 6 | name | the view |
 func (s *State) collectionPart(name string) map[string]string {
-	i, missing := s.collection(name)
+	c, missing := s.collection(name)
 	if missing != nil {
 		return nil
 	}
-	c := &s.Collections[i]
 	live := slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
 	e := encoder{b: []byte{byte(api.RevisionCollection)}}
 	e.uint(uint64(c.ID))

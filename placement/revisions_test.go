@@ -65,7 +65,7 @@ func TestRevisions(t *testing.T) {
 func FuzzRevision(f *testing.F) {
 	s := emptyState()
 	s.Users = []User{{User: api.User{Name: "ada", Roles: []string{"admin"}}}}
-	s.Collections = []Collection{{ID: 1, Name: "c", Indexes: []Index{{Spec: api.IndexSpec{Name: "a", Fields: []api.IndexField{{Path: "a"}}}}}}}
+	s.Collections = NewCollections(Collection{ID: 1, Name: "c", Indexes: []Index{{Spec: api.IndexSpec{Name: "a", Fields: []api.IndexField{{Path: "a"}}}}}})
 	for _, parts := range []map[string]string{s.settingsPart(), s.accessParts(), s.collectionPart("c")} {
 		for _, record := range parts {
 			f.Add(record)

@@ -453,7 +453,7 @@ func lastByte(id NodeID) byte {
 func (s *Service) poll(node NodeID) (answered, news bool) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.opts.PollTimeout+s.opts.AttemptTimeout)
 	defer cancel()
-	v, err := s.ask(ctx, node, question{have: s.View().Applied, wait: s.opts.PollTimeout})
+	v, err := s.ask(ctx, node, question{wait: s.opts.PollTimeout})
 	if err != nil {
 		if !errors.Is(err, context.Canceled) {
 			s.opts.Logger.Debug("placement member did not answer", "node", node, "error", err)

@@ -347,7 +347,7 @@ func TestServiceLateAttempt(t *testing.T) {
 		return r
 	}
 	names := func() (out []string) {
-		for _, c := range n.services["n1"].View().Collections {
+		for c := range n.services["n1"].View().Collections.All() {
 			out = append(out, fmt.Sprintf("%s %d", c.Name, c.ID))
 		}
 		return out
@@ -645,13 +645,13 @@ func TestCacheAfterRecovery(t *testing.T) {
 	n.propose("n1", Command{CreateCollection: &CreateCollection{Name: "users"}})
 	known := *n.services["n1"].View().State
 	last := known.Applied
-	known.Applied, known.Collections = last+100, nil
+	known.Applied, known.Collections = last+100, Collections{}
 	for _, c := range []struct {
 		index uint64 // of the last entry that is left
 		want  bool
 	}{{last + 100, false}, {last, true}} {
 		fs := pebblevfs.NewMem()
-		if err := writeCache(fs, "TOPOLOGY", &known); err != nil {
+		if _, err := writeCache(fs, "TOPOLOGY", &known); err != nil {
 			t.Fatal(err)
 		}
 		if err := ForgetLost(fs, "TOPOLOGY", c.index); err != nil {

@@ -31,40 +31,43 @@ const maxStateBytes = 16 << 20
 // rather more. It takes a fraction of the time. Replicas refuse commands by it, so it may only
 // change with a cluster level.
 func (s *State) size() int {
-	const (
-		few  = 40 // numbers and lengths of one collection or index
-		each = 3  // a group's ID, or the length of a name
-	)
-	n := 0
-	for i := range s.Collections {
-		c := &s.Collections[i]
-		n += few + len(c.Name) + len(c.Options.Separator) + each*(len(c.Pending)+len(c.Unheard))
-		for j := range c.Unbuilt {
-			n += few + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
-		}
-		for _, u := range c.Options.Unique {
-			for _, path := range u.Fields {
-				n += each + len(path)
-			}
-		}
-		for j := range c.Indexes {
-			x := &c.Indexes[j]
-			n += few + len(x.Definition) + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Failed) + each*(len(x.Building)+len(x.Unheard))
-			for k := range x.Spec.Fields {
-				n += each + len(x.Spec.Fields[k].Path)
-			}
-			for _, path := range x.Spec.Include {
-				n += each + len(path)
-			}
-		}
-	}
+	n := s.Collections.bytes
 	for _, v := range s.Views {
-		n += few + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
+		n += fixedBytes + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
 	}
 	if s.guarded() {
 		var e encoder
 		e.access(s)
 		n += len(e.b)
+	}
+	return n
+}
+
+const (
+	fixedBytes = 40 // bytes for the numbers and lengths of one collection or index
+	itemBytes  = 3  // bytes for a group's ID, or the length of a name
+)
+
+// size is a collection's part of State.size.
+func (c *Collection) size() int {
+	n := fixedBytes + len(c.Name) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
+	for j := range c.Unbuilt {
+		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
+	}
+	for _, u := range c.Options.Unique {
+		for _, path := range u.Fields {
+			n += itemBytes + len(path)
+		}
+	}
+	for j := range c.Indexes {
+		x := &c.Indexes[j]
+		n += fixedBytes + len(x.Definition) + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Failed) + itemBytes*(len(x.Building)+len(x.Unheard))
+		for k := range x.Spec.Fields {
+			n += itemBytes + len(x.Spec.Fields[k].Path)
+		}
+		for _, path := range x.Spec.Include {
+			n += itemBytes + len(path)
+		}
 	}
 	return n
 }
@@ -149,7 +152,7 @@ func (c Collection) Info() api.CollectionInfo {
 
 // State is one version of everything the placement group knows.
 //
-// Invariants: a published State is never changed; Nodes, Groups and Collections
+// Invariants: a published State is never changed; Nodes and Groups
 // are ordered by ID; the IDs of groups may have gaps; every owner in Owners is a
 // group; live names are unique, and a name that is still being dropped is not
 // live.
@@ -168,7 +171,7 @@ type State struct {
 
 	Catalog        uint64 // version of everything below
 	Nodes          []Node
-	Collections    []Collection
+	Collections    Collections
 	Views          []api.View   // by name
 	NextCollection CollectionID // the last ID given; IDs are never reused
 	Settings       api.Settings
@@ -211,6 +214,14 @@ type State struct {
 	NodeLogin NodeLogin
 }
 
+// fork returns a copy to which commands can be applied outside of Machine.Apply. Apply appends to the
+// journal and the history in place, beyond what earlier states see of them.
+func (s *State) fork() *State {
+	next := *s
+	next.Journal.Changes, next.History.list = slices.Clip(s.Journal.Changes), slices.Clip(s.History.list)
+	return &next
+}
+
 // Newer says whether s has something that a holder of epoch and catalog lacks.
 func (s *State) Newer(epoch Epoch, catalog uint64) bool {
 	return s.Epoch > epoch || s.Catalog > catalog
@@ -241,13 +252,10 @@ func (s *State) Group(id GroupID) (Group, bool) {
 
 // CollectionByID is the collection of that ID, live or dropping.
 func (s *State) CollectionByID(id CollectionID) (Collection, bool) {
-	i, ok := slices.BinarySearchFunc(s.Collections, id, func(c Collection, id CollectionID) int {
-		return int(int64(c.ID) - int64(id))
-	})
-	if !ok {
-		return Collection{}, false
+	if c := s.Collections.byID.Get(id); c != nil {
+		return *c, true
 	}
-	return s.Collections[i], true
+	return Collection{}, false
 }
 
 // PartitionsOf lists what the map gives a group, ascending. It is never nil: a group that is asked
@@ -270,7 +278,7 @@ func (s *State) Topology() api.Topology {
 		Owners:      make([]uint32, len(s.Owners)),
 		Groups:      make([]api.GroupInfo, 0, len(s.Groups)),
 		Nodes:       make([]api.NodeInfo, 0, len(s.Nodes)),
-		Collections: make([]api.CollectionInfo, 0, len(s.Collections)),
+		Collections: make([]api.CollectionInfo, 0, s.Collections.Len()),
 	}
 	for p, g := range s.Owners {
 		t.Owners[p] = uint32(g)
@@ -285,7 +293,7 @@ func (s *State) Topology() api.Topology {
 	for _, n := range s.Nodes {
 		t.Nodes = append(t.Nodes, n.Info())
 	}
-	for _, c := range s.Collections {
+	for c := range s.Collections.All() {
 		t.Collections = append(t.Collections, c.Info())
 	}
 	for _, r := range s.Replicas {

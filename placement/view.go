@@ -1,36 +1,24 @@
 package placement
 
-// View is a State with indexes over it. Like the State it is immutable, so a
+import (
+	"iter"
+	"slices"
+)
+
+// View is a State as requests use it. Like the State it is immutable, so a
 // request takes one pointer and sees one version from its start to its end.
 type View struct {
 	*State
-	live map[string]int // name → index in Collections, without those being dropped
-	gone map[string]int // the same for those being dropped
-
 	values Epoch // the last that a unique or global index, or a fenced change of a descriptor, began
 	audits bool  // some collection is audited
 }
 
-// NewView indexes a state.
+// NewView returns the view of a state.
 func NewView(s *State) *View {
-	v := &View{State: s, live: make(map[string]int, len(s.Collections))}
-	for i := range s.Collections {
-		c := &s.Collections[i]
-		for j := range c.Indexes {
-			v.values = max(v.values, c.Indexes[j].Epoch)
-		}
-		if c.Version != 0 {
-			v.values = max(v.values, c.Epoch)
-		}
-		v.audits = v.audits || c.Audit.Audited != 0
-		if !c.Dropping() {
-			v.live[c.Name] = i
-			continue
-		}
-		if v.gone == nil {
-			v.gone = make(map[string]int)
-		}
-		v.gone[c.Name] = i
+	v := &View{State: s, values: s.Collections.lastEpoch()}
+	for range s.Collections.Audited() {
+		v.audits = true
+		break
 	}
 	return v
 }
@@ -38,11 +26,8 @@ func NewView(s *State) *View {
 // Collection is the live collection of that name. The pointer is into the
 // immutable state.
 func (v *View) Collection(name string) (*Collection, bool) {
-	i, ok := v.live[name]
-	if !ok {
-		return nil, false
-	}
-	return &v.Collections[i], true
+	c := v.Collections.live.Get(name)
+	return c, c != nil
 }
 
 // Numbered is the live collection of that name, if it has that number.
@@ -57,11 +42,8 @@ func (v *View) Numbered(name string, number CollectionID) (*Collection, bool) {
 // Dropped is the collection of that name whose drop is not yet confirmed by
 // every group.
 func (v *View) Dropped(name string) (*Collection, bool) {
-	i, ok := v.gone[name]
-	if !ok {
-		return nil, false
-	}
-	return &v.Collections[i], true
+	c := v.Collections.dropping.Get(name)
+	return c, c != nil
 }
 
 // Owner is the group that the map gives a partition; zero when there is none.
@@ -90,14 +72,21 @@ func (v *View) nodeIDs() []NodeID {
 	return ids
 }
 
-// Nearest is the live collection name that a mistyped one probably meant, or "".
+// Nearest is the live collection name that a mistyped one probably meant, or "". Every first write to
+// a collection comes here, so in a large catalog it compares only the names that sort next to it.
 func (v *View) Nearest(name string) string {
-	names := func(yield func(string) bool) {
-		for i := range v.Collections {
-			if !v.Collections[i].Dropping() && !yield(v.Collections[i].Name) {
-				return
+	live, perSide := v.Collections.live, 256
+	if live.Len() > perSide {
+		perSide = 24
+	}
+	var names []string
+	for _, side := range []iter.Seq2[string, *Collection]{live.Below(name), live.From(name)} {
+		end := len(names) + perSide
+		for other := range side {
+			if names = append(names, other); len(names) == end {
+				break
 			}
 		}
 	}
-	return nearest(name, names)
+	return nearest(name, slices.Values(names))
 }

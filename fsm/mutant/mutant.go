@@ -184,6 +184,7 @@ const (
 	NameReused          Name = "name-reused"           // a name is free before the drop is done everywhere
 	CollectionIDAgain   Name = "collection-id-again"   // the ID of a dropped collection is given again
 	CatalogRetryRuns    Name = "catalog-retry-runs"    // a request to the catalog that was answered is run again
+	LostStateReplayed   Name = "lost-state-replayed"   // a node applies entries to a copy of the placement state that a recovery has lost
 )
 
 // What retries and transactions of MongoDB's clients rest on.
@@ -328,7 +329,7 @@ func Names() []Name {
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
-		NameReused, CollectionIDAgain, CatalogRetryRuns,
+		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,

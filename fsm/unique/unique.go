@@ -49,10 +49,8 @@ func Owner(s *placement.State, c placement.CollectionID) (placement.Collection, 
 	if !ofIndex {
 		return s.CollectionByID(OfFields(c))
 	}
-	for i := range s.Collections {
-		if slices.ContainsFunc(s.Collections[i].Indexes, func(x placement.Index) bool { return x.ID == id }) {
-			return s.Collections[i], true
-		}
+	if owner, ok := s.Collections.WithIndex(id); ok {
+		return *owner, true
 	}
 	return placement.Collection{}, false
 }

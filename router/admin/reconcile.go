@@ -89,8 +89,10 @@ type Reconciler struct {
 	quiet   time.Time                       // guarded by mu; no transfer before
 	lookout lookout                         // guarded by mu
 
-	replaced bool // look's own: the log has that this node was replaced
-	moving   bool // look's own: replicas of groups led here join or leave
+	replaced bool                         // look's own: the log has that this node was replaced
+	moving   bool                         // look's own: replicas of groups led here join or leave
+	checked  map[placement.GroupID]uint64 // look's own: placement.Steps.Checked
+	recheck  time.Time                    // look's own: when all collections are compared again
 
 	stop context.CancelFunc
 	bg   sync.WaitGroup
@@ -128,6 +130,10 @@ const soon = 10 * time.Millisecond
 
 // whileMoving is the longest time between two looks while replicas move.
 const whileMoving = 100 * time.Millisecond
+
+// recheckEvery is how often the indexes of all collections are compared, not only those that changed.
+// A recovery can take the catalog's version back.
+const recheckEvery = 30 * time.Second
 
 func (r *Reconciler) loop(ctx context.Context) {
 	// What a change leads to takes a moment: a new leader commits an entry of
@@ -198,7 +204,15 @@ func (r *Reconciler) look(ctx context.Context) {
 		r.do(ctx, "report the recovery", func(ctx context.Context) error { return r.report(ctx, c) })
 	}
 	replicas := r.opts.Local.Replicas()
+	if now := time.Now(); now.After(r.recheck) {
+		r.checked, r.recheck = nil, now.Add(recheckEvery)
+	}
+	for id, replica := range replicas {
+		replica.Checked = r.checked[id]
+		replicas[id] = replica
+	}
 	steps := placement.Reconcile(v, placement.Observed{Self: r.opts.Self.ID, Replicas: replicas, Member: r.opts.Local.Member()})
+	r.checked = steps.Checked
 	r.members(ctx, v, replicas, steps)
 	for _, g := range steps.Start {
 		r.do(ctx, "start "+g.ID.String(), func(context.Context) error { return r.opts.Local.StartGroup(g) })

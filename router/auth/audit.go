@@ -154,9 +154,9 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 		req = &api.WatchRequest{Collection: q.Collection} // it reads the same data
 	}
 	if q, ok := req.(*api.WatchRequest); ok && q.Collection == "" { // several collections
-		for i := range v.Collections {
-			if name := v.Collections[i].Name; v.Collections[i].Audit.Audited&api.AuditReads != 0 && router.InDatabase(q.Database, name) {
-				if e := r.RecordRead(caller, kind, &api.WatchRequest{Collection: name}); e != nil {
+		for c := range v.Collections.Audited() {
+			if c.Audit.Audited&api.AuditReads != 0 && router.InDatabase(q.Database, c.Name) {
+				if e := r.RecordRead(caller, kind, &api.WatchRequest{Collection: c.Name}); e != nil {
 					return e
 				}
 			}

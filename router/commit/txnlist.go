@@ -168,7 +168,7 @@ type txnListing struct {
 // listLocal lists the transactions of a local leader, without confirming leadership.
 func (r *Committer) listLocal(q *txnRead, g router.Group) (*api.TxnList, error) {
 	l := txnListing{txnTable: newTxnTable(&q.list), group: uint32(q.group), m: g.Transactions(), names: map[placement.CollectionID]string{}}
-	for _, c := range r.Opts.Placement.View().Collections {
+	for c := range r.Opts.Placement.View().Collections.All() {
 		l.names[c.ID] = c.Name
 	}
 	if selectsOne(&q.list) {

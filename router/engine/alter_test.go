@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -120,7 +121,7 @@ func TestStoredCatalog(t *testing.T) {
 		`shop.v{"viewOn":"shop.c","pipeline":[{"$limit":1}]}`; got != want {
 		t.Errorf("stored is\n%s, want\n%s", got, want)
 	}
-	if v := c.Places.View(); len(v.Views) > 0 || v.Collections[0].Version != 0 || v.Collections[0].Indexes[0].Definition != nil {
+	if v := c.Places.View(); len(v.Views) > 0 || slices.Collect(v.Collections.All())[0].Version != 0 || slices.Collect(v.Collections.All())[0].Indexes[0].Definition != nil {
 		t.Errorf("the placement group has what older nodes cannot read: %+v", v.State)
 	}
 	const want = `shop.c:{"key":{"t":"text"},"name":"t","hidden":true} true{"key":{"a":1},"name":"a"} false{"key":{"a":1},"name":"twin"} trueshop.v:shop.c[{"$limit":1}]`

@@ -20,8 +20,8 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		}
 		var all []api.Descriptor
 		scope := s.e.Auth.ScopeOf(s.caller)
-		for i := range v.Collections {
-			if c := &v.Collections[i]; !c.Dropping() && (req.Name == "" || req.Name == c.Name) {
+		for c := range v.Collections.Named(req.Name) {
+			if !c.Dropping() {
 				d := api.Descriptor{Collection: c.Info(), Version: c.Version, Redacted: !scope.SeesDefinitions(c.Name)}
 				if req.Indexes && !d.Redacted {
 					d.Indexes = listedIndexes(c)

@@ -297,7 +297,7 @@ func TestIndexIsUsedWhenComplete(t *testing.T) {
 	if err := c.Serve("n1", api.KindCreateIndex, &api.CreateIndexRequest{Collection: "items", Spec: By("city")}, new(api.IndexInfo)); err != nil {
 		t.Fatal(err)
 	}
-	x := c.Places.View().Collections[0]
+	x := slices.Collect(c.Places.View().Collections.All())[0]
 	for _, core := range c.Groups { // each is told, and gives 20 documents their entries
 		set := &fsm.SetIndexes{Collection: x.ID, At: x.IndexesAt, Indexes: []fsm.IndexDefinition{{ID: x.Indexes[0].ID, Spec: x.Indexes[0].Spec}}}
 		if _, err := core.Propose(core.Leader, fsm.Command{SetIndexes: set}); err != nil {

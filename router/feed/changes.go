@@ -351,7 +351,7 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 		before = after
 	}
 	reply := &api.HoldReply{Time: uint64(at), Settings: v.Settings, CatalogFrom: v.Journal.From}
-	for _, c := range v.Collections {
+	for c := range v.Collections.All() {
 		if !c.Dropping() {
 			reply.Collections = append(reply.Collections, c.Info())
 		}

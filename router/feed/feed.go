@@ -154,8 +154,7 @@ func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 			f.Names[placement.CollectionID(c.Collection.ID)] = c.Collection.Name
 		}
 	}
-	for i := range v.Collections {
-		c := &v.Collections[i]
+	for c := range v.Collections.Named(s.Collection) {
 		if s.Has(c.Name) {
 			f.Names[c.ID] = c.Name
 			f.Whole = f.Whole || s.Collection != "" && c.CreatedAt <= uint64(from)

@@ -77,7 +77,7 @@ func TestMerge(t *testing.T) {
 
 // A feed is of the collections that have its name, or are in its database, also of those that have gone.
 func TestFollow(t *testing.T) {
-	s := &placement.State{Collections: []placement.Collection{{ID: 3, Name: "users", CreatedAt: 50}, {ID: 4, Name: "shop.a"}}}
+	s := &placement.State{Collections: placement.NewCollections(placement.Collection{ID: 3, Name: "users", CreatedAt: 50}, placement.Collection{ID: 4, Name: "shop.a"})}
 	s.Journal.Changes = []api.CatalogChange{
 		{Time: 20, What: api.CatalogGone, Collection: api.CollectionInfo{ID: 1, Name: "users"}},
 		{Time: 40, What: api.CatalogGone, Collection: api.CollectionInfo{ID: 2, Name: "users"}},

@@ -139,7 +139,7 @@ func TestFirstWrite(t *testing.T) {
 		}()
 	}
 	all.Wait()
-	if n := len(c.Places.View().Collections); n != 1 {
+	if n := c.Places.View().Collections.Len(); n != 1 {
 		t.Errorf("%d collections", n)
 	}
 	r := c.One("n1", "citeis", api.WriteItem{Op: api.OpUpdate, ID: "x", Body: Body(t, M{"$set": M{"a": 1}})})
@@ -447,7 +447,7 @@ func testDropAndAgain(t *testing.T) {
 	done := make(chan api.WriteResult)
 	go func() { done <- c.Put("n1", "users", "2", M{}) }()
 	c.Mu.Lock()
-	for _, coll := range c.Places.View().Collections {
+	for coll := range c.Places.View().Collections.All() {
 		if coll.Dropping() {
 			c.FinishDropLocked(coll.ID)
 		}

@@ -49,7 +49,7 @@ type ttlJob struct {
 }
 
 func (r *Tasks) ttlJobs(v *placement.View) []jobs.Job {
-	return indexJobs(v, func(x *placement.Index) bool { return x.Spec.Expires },
+	return indexJobs(v.Collections.Expiring(), func(x *placement.Index) bool { return x.Spec.Expires },
 		func(c *placement.Collection, x *placement.Index) jobs.Job { return ttlJob{r, v, c, x} })
 }
 

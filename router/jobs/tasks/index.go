@@ -62,7 +62,7 @@ type indexJob struct {
 
 // IndexJobs lists the index builds.
 func (r *Tasks) IndexJobs(v *placement.View) []jobs.Job {
-	return indexJobs(v, func(x *placement.Index) bool { return len(x.Building) > 0 },
+	return indexJobs(v.Collections.Unsettled(), func(x *placement.Index) bool { return len(x.Building) > 0 },
 		func(c *placement.Collection, x *placement.Index) jobs.Job { return indexJob{r, v, c, x} })
 }
 

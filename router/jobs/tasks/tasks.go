@@ -4,6 +4,7 @@ package tasks
 
 import (
 	"context"
+	"iter"
 	"sync"
 
 	"github.com/impossibledb/idb/client/api"
@@ -47,9 +48,8 @@ func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, write
 }
 
 // indexJobs lists a job for each index in service that wanted selects.
-func indexJobs(v *placement.View, wanted func(*placement.Index) bool, job func(*placement.Collection, *placement.Index) jobs.Job) (all []jobs.Job) {
-	for i := range v.Collections {
-		c := &v.Collections[i]
+func indexJobs(of iter.Seq[*placement.Collection], wanted func(*placement.Index) bool, job func(*placement.Collection, *placement.Index) jobs.Job) (all []jobs.Job) {
+	for c := range of {
 		for j := range c.Indexes {
 			if x := &c.Indexes[j]; wanted(x) && !x.Dropped && x.Failed == "" && !c.Dropping() {
 				all = append(all, job(c, x))

@@ -85,6 +85,7 @@ var (
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
 	arranged        = catcher{ring: "unit", pkg: "placement", run: "^TestArrangeRefused$", seconds: 10}
 	healed          = catcher{ring: "unit", pkg: "placement", run: "^TestRecoveredClusterHeals$", seconds: 30}
+	replayed        = catcher{ring: "unit", pkg: "placement", run: "^TestWatcherReplays$", seconds: 10}
 	reassigned      = catcher{ring: "unit", pkg: "placement", run: "^TestReassign$", seconds: 30}
 	recovered       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestRecoverAlone$", seconds: 60}
 	converge        = catcher{ring: "unit", pkg: "placement", run: "^TestMembersConverge$", seconds: 30}
@@ -278,6 +279,7 @@ var table = []row{
 	{mutant.NameReused, "a name is free before its drop is done", rulePlacement, `the model says`, 1000},
 	{mutant.CollectionIDAgain, "the ID of a dropped collection is given again", rulePlacement, `the model says`, 1000},
 	{mutant.CatalogRetryRuns, "a request to the catalog that was answered runs again", rulePlacement, `the model says`, 1000},
+	{mutant.LostStateReplayed, "a node keeps a catalog that a recovery has lost", replayed, `another state`, 3},
 
 	{mutant.IndexGoneKept, "an index entry stays when its document has the value no more", indexes, `index .* of collection`, 3},
 	{mutant.IndexStoredKept, "an index entry goes on storing fields as the document had them before", indexes, `index .* of collection`, 3},

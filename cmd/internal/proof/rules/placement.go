@@ -416,7 +416,7 @@ func (m *catalogModel) apply(e *Entry) (answer string) {
 // differs compares the catalog.
 func (m *catalogModel) differs(s *placement.State) string {
 	got := map[string]string{}
-	for _, c := range s.Collections {
+	for c := range s.Collections.All() {
 		if _, twice := got[c.Name]; twice {
 			return "two collections of one name: " + c.Name
 		}

@@ -227,8 +227,8 @@ func (n *Node) applied(w announced, held map[string]bool) {
 	}
 	v := r.Placement()
 	name := w.Collection()
-	i := slices.IndexFunc(v.Collections, func(c placement.Collection) bool { return c.Name == name })
-	if i < 0 {
+	c, ok := v.Collection(name)
+	if !ok {
 		return
 	}
 	for _, op := range w.Recorder().Operations() {
@@ -236,7 +236,7 @@ func (n *Node) applied(w announced, held map[string]bool) {
 		p := placement.PartitionID(api.Partition(name, "", id, v.Partitions()))
 		for _, g := range r.Host().Groups() {
 			epoch, _ := g.Machine().Owned()
-			k := fsm.ReadKey{Collection: v.Collections[i].ID, Partition: p, Epoch: epoch, ID: id}
+			k := fsm.ReadKey{Collection: c.ID, Partition: p, Epoch: epoch, ID: id}
 			if _, err := g.Machine().Get(k, fsm.At{}, true); err == nil {
 				held[id] = true
 			}

@@ -1,0 +1,191 @@
+package placement
+
+import (
+	"cmp"
+	"encoding/binary"
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/impossibledb/idb/fsm/cow"
+)
+
+// Collections is an immutable set of descriptors, with indexes for everything that runs at each
+// change of the catalog. A change shares all but O(log n) of it with the previous version.
+// The descriptors that it returns must not be modified.
+type Collections struct {
+	byID     cow.Map[CollectionID, *Collection]
+	live     cow.Map[string, *Collection]  // by name
+	dropping cow.Map[string, *Collection]  // by name
+	lists    cow.Map[string, CollectionID] // by listKey
+	bytes    int                           // the sum of Collection.size
+}
+
+// A list is an ordered subset of the collections (Collection.listKeys).
+type list byte
+
+const (
+	listChanged  list = iota // those that shard groups store something of, by IndexesAt or unsettled
+	listEpochs               // by the last epoch that each began
+	listByValue              // by the ID of each unique or global index
+	listExpiring             // those with a TTL index
+	listAudited
+)
+
+// unsettled is the position in listChanged of a collection that waits for a shard group.
+const unsettled = math.MaxUint64
+
+func listKey(l list, position uint64, id CollectionID) string {
+	key := binary.BigEndian.AppendUint64(append(make([]byte, 0, 13), byte(l)), position)
+	return string(binary.BigEndian.AppendUint32(key, uint32(id)))
+}
+
+// listKeys returns the entries of c in Collections.lists; nil has none.
+func (c *Collection) listKeys() (keys []string) {
+	if c == nil {
+		return nil
+	}
+	add := func(l list, position uint64) { keys = append(keys, listKey(l, position, c.ID)) }
+	if c.Dropping() || len(c.Unheard) > 0 || slices.ContainsFunc(c.Indexes, func(x Index) bool { return len(x.Building)+len(x.Unheard) > 0 }) {
+		add(listChanged, unsettled)
+	} else if c.IndexesAt != 0 {
+		add(listChanged, c.IndexesAt)
+	}
+	if epoch := c.lastEpoch(); epoch != 0 {
+		add(listEpochs, uint64(epoch))
+	}
+	for i := range c.Indexes {
+		if x := &c.Indexes[i]; x.Spec.ByValue() {
+			add(listByValue, uint64(x.ID))
+		}
+	}
+	if slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Spec.Expires }) {
+		add(listExpiring, 0)
+	}
+	if c.Audit.Audited != 0 {
+		add(listAudited, 0)
+	}
+	return keys
+}
+
+// lastEpoch is the last epoch that a unique or global index of c, or a fenced change, began.
+func (c *Collection) lastEpoch() (epoch Epoch) {
+	if c.Version != 0 {
+		epoch = c.Epoch
+	}
+	for i := range c.Indexes {
+		epoch = max(epoch, c.Indexes[i].Epoch)
+	}
+	return epoch
+}
+
+// NewCollections indexes descriptors with distinct IDs.
+func NewCollections(all ...Collection) (s Collections) {
+	for _, c := range all {
+		s.replace(nil, &c)
+	}
+	return s
+}
+
+// with returns the set with another descriptor for an ID, or without the ID if c is nil.
+func (s Collections) with(id CollectionID, c *Collection) Collections {
+	s.byID, s.live, s.dropping, s.lists = s.byID.Clone(), s.live.Clone(), s.dropping.Clone(), s.lists.Clone()
+	s.replace(s.byID.Get(id), c)
+	return s
+}
+
+// replace changes a set that is not published yet. Either descriptor may be nil.
+func (s *Collections) replace(old, c *Collection) {
+	was, is := old.listKeys(), c.listKeys()
+	for _, key := range was {
+		if !slices.Contains(is, key) {
+			s.lists.Delete(key)
+		}
+	}
+	for _, key := range is {
+		if !slices.Contains(was, key) {
+			s.lists.Set(key, c.ID)
+		}
+	}
+	if old != nil {
+		s.bytes -= old.size()
+		s.names(old).Delete(old.Name)
+	}
+	if c == nil {
+		s.byID.Delete(old.ID)
+		return
+	}
+	s.bytes += c.size()
+	s.names(c).Set(c.Name, c)
+	s.byID.Set(c.ID, c)
+}
+
+func (s *Collections) names(c *Collection) *cow.Map[string, *Collection] {
+	if c.Dropping() {
+		return &s.dropping
+	}
+	return &s.live
+}
+
+// Len counts the collections, including those being dropped.
+func (s Collections) Len() int { return s.byID.Len() }
+
+// All yields the collections by ID, including those being dropped.
+func (s Collections) All() iter.Seq[*Collection] {
+	return func(yield func(*Collection) bool) {
+		s.byID.All()(func(_ CollectionID, c *Collection) bool { return yield(c) })
+	}
+}
+
+// Named yields the collection of a name, also if it is being dropped. For "" it is All.
+func (s Collections) Named(name string) iter.Seq[*Collection] {
+	if name == "" {
+		return s.All()
+	}
+	return func(yield func(*Collection) bool) {
+		if c := s.named(name); c != nil {
+			yield(c)
+		}
+	}
+}
+
+func (s Collections) named(name string) *Collection {
+	return cmp.Or(s.live.Get(name), s.dropping.Get(name))
+}
+
+// Unsettled yields, by ID, the collections with a drop, a change or an index build that some shard
+// group has not confirmed.
+func (s Collections) Unsettled() iter.Seq[*Collection] { return s.list(listChanged, unsettled) }
+
+// Expiring yields the collections with a TTL index, by ID.
+func (s Collections) Expiring() iter.Seq[*Collection] { return s.list(listExpiring, 0) }
+
+// Audited yields the audited collections, by ID.
+func (s Collections) Audited() iter.Seq[*Collection] { return s.list(listAudited, 0) }
+
+// WithIndex returns the collection of a unique or global index.
+func (s Collections) WithIndex(id IndexID) (*Collection, bool) {
+	for c := range s.list(listByValue, uint64(id)) {
+		return c, slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.ID == id && x.Spec.ByValue() })
+	}
+	return nil, false
+}
+
+// list yields a list from a position on.
+func (s Collections) list(l list, from uint64) iter.Seq[*Collection] {
+	return func(yield func(*Collection) bool) {
+		for key, id := range s.lists.From(listKey(l, from, 0)) {
+			if list(key[0]) != l || !yield(s.byID.Get(id)) {
+				return
+			}
+		}
+	}
+}
+
+// lastEpoch is the largest Collection.lastEpoch.
+func (s Collections) lastEpoch() Epoch {
+	for _, id := range s.lists.Below(listKey(listEpochs+1, 0, 0)) {
+		return s.byID.Get(id).lastEpoch() // zero if the key is of another list
+	}
+	return 0
+}

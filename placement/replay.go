@@ -1,0 +1,75 @@
+package placement
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/fsm/mutant"
+)
+
+// From Level4 on, a node that is a few changes behind gets their log entries instead of the whole
+// state, and applies them to its copy:
+//
+//	| version u8 | kindEntries | n uvarint | that many: index uvarint, entry |
+
+// Bounds of the entries that a member keeps for that.
+const (
+	maxRecent      = 256
+	maxRecentBytes = 16 << 10 // of each
+)
+
+// recentEntry is a log entry that changed the state.
+type recentEntry struct {
+	applied, catalog uint64 // of the state before it
+	index            uint64
+	data             []byte
+}
+
+// remember keeps an entry before its state is published. After a recovery every node gets the whole
+// state, because its copy may have come from entries that were lost.
+func (m *Machine) remember(before *State, index uint64, c *Command, data []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(data) > maxRecentBytes || c.Recover != nil && !mutant.On(mutant.LostStateReplayed) {
+		m.recent = nil
+		return
+	}
+	m.recent = append(m.recent, recentEntry{before.Applied, before.Catalog, index, bytes.Clone(data)})
+	m.recent = m.recent[max(0, len(m.recent)-maxRecent):]
+}
+
+// entriesAfter encodes the entries that follow a state, or returns nil if some are no longer kept.
+func (m *Machine) entriesAfter(applied, catalog uint64) []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i := slices.IndexFunc(m.recent, func(x recentEntry) bool { return x.applied == applied && x.catalog == catalog })
+	if i < 0 {
+		return nil
+	}
+	e := newEncoder(kindEntries)
+	encodeList(e, m.recent[i:], func(x *recentEntry) { e.uint(x.index); e.str(string(x.data)) })
+	return e.b
+}
+
+// updated returns the state that a member's response describes: a whole one, or entries that follow s.
+func (s *State) updated(response []byte) (*State, error) {
+	d, kind, err := newDecoder(response)
+	if err != nil || kind != kindEntries {
+		return decodeState(response)
+	}
+	entries := decodeList(d, func() recentEntry { return recentEntry{index: d.Uvarint(), data: d.bytes()} })
+	if err := d.done(); err != nil {
+		return nil, err
+	}
+	next := s.fork()
+	for _, x := range entries {
+		c, err := DecodeCommand(x.data)
+		if err != nil {
+			return nil, fmt.Errorf("placement entry %d: %w", x.index, err)
+		}
+		next.run(&c)
+		next.Applied = x.index
+	}
+	return next, nil
+}
