@@ -304,9 +304,7 @@ func (s *State) finishInit(c *FinishInit) *Result {
 }
 
 func (s *State) upsertNode(n Node) *Result {
-	i, found := slices.BinarySearchFunc(s.Nodes, n.ID, func(a Node, id NodeID) int {
-		return strings.Compare(string(a.ID), string(id))
-	})
+	i, found := findNode(s.Nodes, n.ID)
 	if found {
 		old := s.Nodes[i]
 		if old == n {

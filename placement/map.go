@@ -7,6 +7,8 @@ import (
 
 	"github.com/buraksezer/consistent"
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/impossibledb/idb/fsm/cow"
 )
 
 // How the map is spread. They are used when a map is computed and are in no
@@ -52,9 +54,12 @@ func mapFloor(shards, partitions int) int {
 // member is a group on the library's ring. Its name has a fixed width and ends
 // in a delimiter, because the library's ring keys are name + replica number:
 // "g1" and "g11" would share keys.
-type member GroupID
+type member struct {
+	group GroupID
+	name  string // the library asks for it at each step along the ring
+}
 
-func (m member) String() string { return fmt.Sprintf("group-%010d/", uint32(m)) }
+func (m *member) String() string { return m.name }
 
 type ringHash struct{}
 
@@ -70,9 +75,9 @@ func ringTarget(groups []GroupID, partitions int) ([]GroupID, error) {
 	seen := make(map[uint64]GroupID, len(groups)*ringReplicas)
 	members := make([]consistent.Member, len(groups))
 	for i, g := range groups {
-		members[i] = member(g)
+		members[i] = &member{g, fmt.Sprintf("group-%010d/", uint32(g))}
 		for r := range ringReplicas {
-			h := ringHash{}.Sum64(fmt.Appendf(nil, "%s%d", member(g), r))
+			h := ringHash{}.Sum64(fmt.Appendf(nil, "%s%d", members[i], r))
 			if other, ok := seen[h]; ok {
 				return nil, fmt.Errorf("groups %s and %s collide on the hash ring; use another number of shard groups", other, g)
 			}
@@ -84,7 +89,7 @@ func ringTarget(groups []GroupID, partitions int) ([]GroupID, error) {
 	})
 	target := make([]GroupID, partitions)
 	for p := range target {
-		target[p] = GroupID(ring.GetPartitionOwner(p).(member))
+		target[p] = ring.GetPartitionOwner(p).(*member).group
 	}
 	return target, nil
 }
@@ -127,7 +132,17 @@ type leveller struct {
 	target, owners []GroupID
 	groups         []GroupID // ascending
 	load           map[GroupID]int
+	emptiest       cow.Map[uint64, GroupID] // by load, then ID
 	floor, bound   int
+}
+
+// rank orders by two numbers below 2³².
+func rank(first, second int) uint64 { return uint64(first)<<32 | uint64(second) }
+
+func (l *leveller) addLoad(g GroupID, n int) {
+	l.emptiest.Delete(rank(l.load[g], int(g)))
+	l.load[g] += n
+	l.emptiest.Set(rank(l.load[g], int(g)), g)
 }
 
 func (l *leveller) level() {
@@ -141,6 +156,9 @@ func (l *leveller) level() {
 		} else {
 			loose = append(loose, PartitionID(p)) // its group is gone
 		}
+	}
+	for _, g := range l.groups {
+		l.addLoad(g, 0)
 	}
 	for _, p := range loose {
 		l.give(p)
@@ -156,27 +174,16 @@ func (l *leveller) level() {
 			if pass == 0 && (t == g || l.load[t] >= l.floor) || pass == 1 && (t == g || l.load[t] >= l.bound) {
 				continue
 			}
-			l.load[g]--
+			l.addLoad(g, -1)
 			l.give(PartitionID(p))
 		}
 	}
-	// Groups under the floor take from the fullest.
-	for _, g := range l.groups {
-		for l.load[g] < l.floor {
-			l.take(g)
-		}
-	}
+	l.fill()
 }
 
 // give finds a group for a partition that has none.
 func (l *leveller) give(p PartitionID) {
-	least := l.groups[0]
-	for _, g := range l.groups {
-		if l.load[g] < l.load[least] {
-			least = g
-		}
-	}
-	to := l.target[p]
+	least, to := l.emptiest.First(), l.target[p]
 	switch {
 	case l.load[to] < l.floor:
 	case l.load[least] < l.floor:
@@ -185,32 +192,68 @@ func (l *leveller) give(p PartitionID) {
 		to = least
 	}
 	l.owners[p] = to
-	l.load[to]++
+	l.addLoad(to, 1)
 }
 
-// take moves one partition to a group from one of the fullest groups, one that
-// the target wants there if such a group has any.
-func (l *leveller) take(to GroupID) {
-	most := 0
-	for _, g := range l.groups {
-		most = max(most, l.load[g])
+// fill raises the groups under the floor. Each takes the first partition of the fullest groups that
+// the target wants there, or else the first of all that they have.
+func (l *leveller) fill() {
+	everything, wanted := make([]int, len(l.owners)), map[GroupID][]int{}
+	for p, g := range l.target {
+		everything[p], wanted[g] = p, append(wanted[g], p)
 	}
-	pick := -1
-	for p, g := range l.owners {
-		if l.load[g] != most {
-			continue
-		}
-		if l.target[p] == to {
-			pick = p
-			break
-		}
-		if pick < 0 {
-			pick = p
+	all := l.donors(everything)
+	for _, to := range l.groups {
+		for preferred := l.donors(wanted[to]); l.load[to] < l.floor; l.load[to]++ {
+			source := all
+			if l.load[preferred.order.First()] == l.load[all.order.First()] {
+				source = preferred
+			}
+			from := source.order.First()
+			p := source.owned[from][0]
+			all.order.Delete(all.rank(from))
+			preferred.order.Delete(preferred.rank(from))
+			l.owners[p] = to
+			l.load[from]--
+			all.offer(from)
+			preferred.offer(from)
 		}
 	}
-	l.load[l.owners[pick]]--
-	l.owners[pick] = to
-	l.load[to]++
+}
+
+// donors orders the owners of some partitions: the fullest first, then by their first partition.
+type donors struct {
+	l     *leveller
+	owned map[GroupID][]int // ascending
+	order cow.Map[uint64, GroupID]
+}
+
+func (l *leveller) donors(partitions []int) *donors {
+	d := &donors{l: l, owned: map[GroupID][]int{}}
+	for _, p := range partitions {
+		d.owned[l.owners[p]] = append(d.owned[l.owners[p]], p)
+	}
+	for g := range d.owned {
+		d.offer(g)
+	}
+	return d
+}
+
+// offer enters a group into the order, if it can spare one of the partitions.
+func (d *donors) offer(g GroupID) {
+	for len(d.owned[g]) > 0 && d.l.owners[d.owned[g][0]] != g {
+		d.owned[g] = d.owned[g][1:]
+	}
+	if len(d.owned[g]) > 0 && d.l.load[g] > d.l.floor {
+		d.order.Set(d.rank(g), g)
+	}
+}
+
+func (d *donors) rank(g GroupID) uint64 {
+	if len(d.owned[g]) == 0 {
+		return 0 // of no group
+	}
+	return rank(MaxPartitions+1-d.l.load[g], d.owned[g][0])
 }
 
 func isPrime(n int) bool {

@@ -3,10 +3,12 @@ package placement
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/cow"
 )
 
 // CheckSpec refuses a cluster that cannot be formed: the numbers of shard
@@ -64,16 +66,15 @@ func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Grou
 	nodes = slices.Clone(nodes)
 	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 
-	held := make([]int, len(nodes)) // replicas per node
+	picker := newNodePicker(nodes, make([]int, len(nodes)))
 	groups := make([]Group, shards)
 	for g := range groups {
 		picked := make([]int, 0, replicas)
 		for range replicas {
-			picked = append(picked, bestNode(nodes, held, picked, g))
+			picked = append(picked, picker.pick(picked, g))
 		}
 		groups[g] = Group{ID: GroupID(g + 1)}
 		for _, n := range picked {
-			held[n]++
 			groups[g].Replicas = append(groups[g].Replicas, nodes[n].ID)
 		}
 		slices.Sort(groups[g].Replicas)
@@ -84,15 +85,59 @@ func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Grou
 	return groups, nil
 }
 
+// nodePicker places replicas one by one. Each takes O(log n) steps per zone.
+type nodePicker struct {
+	nodes []Node
+	held  []int                               // replicas per node
+	zones map[[2]string]*cow.Map[uint64, int] // the nodes of each region and zone, by held and position
+}
+
+func newNodePicker(nodes []Node, held []int) *nodePicker {
+	k := &nodePicker{nodes, held, map[[2]string]*cow.Map[uint64, int]{}}
+	for n := range nodes {
+		k.zone(n).Set(rank(held[n], n), n)
+	}
+	return k
+}
+
+func (k *nodePicker) zone(n int) *cow.Map[uint64, int] {
+	name := [2]string{k.nodes[n].Region, k.nodes[n].Zone}
+	if k.zones[name] == nil {
+		k.zones[name] = new(cow.Map[uint64, int])
+	}
+	return k.zones[name]
+}
+
+// pick chooses and counts the node of a group's next replica.
+func (k *nodePicker) pick(picked []int, turn int) int {
+	var candidates []int
+	add := func(zone *cow.Map[uint64, int], from uint64) bool {
+		for _, n := range zone.From(from) {
+			if !slices.Contains(picked, n) {
+				candidates = append(candidates, n)
+				return true
+			}
+		}
+		return false
+	}
+	for _, zone := range k.zones { // in no order: the choice does not depend on it
+		if add(zone, 0) { // the first of the emptiest, and the next of them in turn
+			add(zone, rank(k.held[candidates[len(candidates)-1]], turn%len(k.nodes)))
+		}
+	}
+	n := bestNode(k.nodes, candidates, k.held, picked, turn)
+	k.zone(n).Delete(rank(k.held[n], n))
+	k.held[n]++
+	k.zone(n).Set(rank(k.held[n], n), n)
+	return n
+}
+
 // bestNode picks the next replica's node: the least used region and zone among
 // those picked, then the emptiest node, then in turn.
-func bestNode(nodes []Node, held, picked []int, turn int) int {
+func bestNode(nodes []Node, candidates, held, picked []int, turn int) int {
 	type score struct{ region, zone, held, turn int }
 	best, bestScore := -1, score{}
-	for n := range nodes {
-		if slices.Contains(picked, n) {
-			continue
-		}
+	for _, n := range candidates {
 		s := score{held: held[n], turn: (n - turn%len(nodes) + len(nodes)) % len(nodes)}
 		for _, p := range picked {
 			if nodes[p].Region == nodes[n].Region {
@@ -159,28 +204,27 @@ func keepLeaders(groups []Group) {
 // among equals. The fewest nodes of all would be a hard problem; greed finds
 // them wherever one node, or nodes without a group in common, hold all groups.
 func gatherLeaders(groups []Group) {
-	for {
-		left := make(map[NodeID]int)
-		for _, g := range groups {
-			if g.Preferred == "" {
-				for _, n := range g.Replicas {
-					left[n]++
-				}
-			}
+	of := make(map[NodeID][]int) // node → groups that are left
+	for i, g := range groups {
+		for _, n := range g.Replicas {
+			of[n] = append(of[n], i)
 		}
-		if len(left) == 0 {
-			return
+	}
+	nodes := slices.Sorted(maps.Keys(of))
+	var order cow.Map[uint64, int] // by the groups that each had left when it was last counted
+	for i, n := range nodes {
+		order.Set(rank(len(groups)-len(of[n]), i), i)
+	}
+	for order.Len() > 0 {
+		i := order.First()
+		n, counted := nodes[i], len(of[nodes[i]])
+		order.Delete(rank(len(groups)-counted, i))
+		if of[n] = slices.DeleteFunc(of[n], func(g int) bool { return groups[g].Preferred != "" }); len(of[n]) < counted {
+			order.Set(rank(len(groups)-len(of[n]), i), i)
+			continue
 		}
-		var best NodeID
-		for n, groups := range left { // in no order: the choice does not depend on it
-			if best == "" || groups > left[best] || groups == left[best] && n < best {
-				best = n
-			}
-		}
-		for i := range groups {
-			if g := &groups[i]; g.Preferred == "" && g.Has(best) {
-				g.Preferred = best
-			}
+		for _, g := range of[n] {
+			groups[g].Preferred = n
 		}
 	}
 }
@@ -189,65 +233,56 @@ func gatherLeaders(groups []Group) {
 // leaderships along chains of groups from the fullest node to emptier ones
 // until no chain helps, which is an even spread wherever one exists.
 func spreadLeaders(groups []Group) {
-	leads := make(map[NodeID]int)
+	led := make(map[NodeID][]int) // node → groups, ascending
+	most := 0
 	for i := range groups {
 		g := &groups[i]
 		for turn := range g.Replicas {
 			n := g.Replicas[(turn+i)%len(g.Replicas)]
-			if g.Preferred == "" || leads[n] < leads[g.Preferred] {
+			if g.Preferred == "" || len(led[n]) < len(led[g.Preferred]) {
 				g.Preferred = n
 			}
 		}
-		leads[g.Preferred]++
+		led[g.Preferred] = append(led[g.Preferred], i)
+		most = max(most, len(led[g.Preferred]))
 	}
-	for shiftLeader(groups, leads) {
+	nodes, stuck := slices.Sorted(maps.Keys(led)), make(map[NodeID]bool)
+	for ; most >= 2; most-- {
+		for _, n := range nodes {
+			if len(led[n]) == most && !stuck[n] {
+				shiftLeader(groups, led, stuck, n)
+			}
+		}
 	}
 }
 
-// shiftLeader finds, breadth first, a chain from a node to one that leads at
-// least two groups fewer, and shifts one leadership along it.
-func shiftLeader(groups []Group, leads map[NodeID]int) bool {
-	nodes := make([]NodeID, 0, len(leads))
-	led := make(map[NodeID][]int, len(leads)) // node → groups
-	for i, g := range groups {
-		for _, n := range g.Replicas {
-			if _, seen := led[n]; !seen {
-				led[n] = nil
-				nodes = append(nodes, n)
+// shiftLeader finds, breadth first, a chain from one of the fullest nodes to one that leads at least
+// two groups fewer, and shifts one leadership along it. If there is none, every node that it has
+// reached is stuck: no later chain can pass through them.
+func shiftLeader(groups []Group, led map[NodeID][]int, stuck map[NodeID]bool, from NodeID) {
+	via := map[NodeID]int{from: -1} // node → group whose leadership reaches it
+	for queue := []NodeID{from}; len(queue) > 0; queue = queue[1:] {
+		at := queue[0]
+		if len(led[at]) <= len(led[from])-2 {
+			for at != from {
+				i := via[at]
+				position, _ := slices.BinarySearch(led[at], i)
+				led[at] = slices.Insert(led[at], position, i)
+				at, groups[i].Preferred = groups[i].Preferred, at
+				led[at] = slices.DeleteFunc(led[at], func(g int) bool { return g == i })
 			}
+			return
 		}
-		led[g.Preferred] = append(led[g.Preferred], i)
-	}
-	slices.SortFunc(nodes, func(a, b NodeID) int {
-		return cmp.Or(cmp.Compare(leads[b], leads[a]), cmp.Compare(a, b))
-	})
-	for _, from := range nodes {
-		if leads[from] < 2 {
-			break
-		}
-		via := map[NodeID]int{from: -1} // node → group whose leadership reaches it
-		queue := []NodeID{from}
-		for len(queue) > 0 {
-			at := queue[0]
-			queue = queue[1:]
-			if leads[at] <= leads[from]-2 {
-				leads[at]++
-				leads[from]--
-				for at != from {
-					g := &groups[via[at]]
-					at, g.Preferred = g.Preferred, at
-				}
-				return true
-			}
-			for _, i := range led[at] {
-				for _, n := range groups[i].Replicas {
-					if _, seen := via[n]; !seen {
-						via[n] = i
-						queue = append(queue, n)
-					}
+		for _, i := range led[at] {
+			for _, n := range groups[i].Replicas {
+				if _, seen := via[n]; !seen && !stuck[n] {
+					via[n] = i
+					queue = append(queue, n)
 				}
 			}
 		}
 	}
-	return false
+	for n := range via {
+		stuck[n] = true
+	}
 }

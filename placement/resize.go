@@ -38,19 +38,19 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 	replicas := 0
 	for _, g := range groups {
 		replicas = max(replicas, len(g.Replicas))
-		for i, n := range nodes {
-			if g.Has(n.ID) {
+		for _, n := range g.Replicas {
+			if i, ok := findNode(nodes, n); ok {
 				held[i]++
 			}
 		}
 	}
+	picker := newNodePicker(nodes, held)
 	for next := s.nextGroup(); len(groups) < shards; next++ {
 		g := Group{ID: next}
 		var picked []int
 		for range min(replicas, len(nodes)) {
-			n := bestNode(nodes, held, picked, int(next))
+			n := picker.pick(picked, int(next))
 			picked = append(picked, n)
-			held[n]++
 			g.Replicas = append(g.Replicas, nodes[n].ID)
 		}
 		if len(picked) == 0 {

@@ -100,22 +100,20 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 		return nil, fmt.Errorf("no node would be left to hold the data")
 	}
 	held := make([]int, len(nodes))
-	index := func(n NodeID) int { return slices.IndexFunc(nodes, func(x Node) bool { return x.ID == n }) }
 	picked := make([][]int, len(plan.Groups))
 	for g := range plan.Groups {
 		for _, n := range plan.Groups[g].Replicas {
-			if i := index(n); i >= 0 {
+			if i, ok := findNode(nodes, n); ok {
 				picked[g] = append(picked[g], i)
 				held[i]++
 			}
 		}
 	}
+	picker := newNodePicker(nodes, held)
 	for g := range plan.Groups {
 		want := wantedReplicas(len(plan.Groups[g].Replicas), had, len(nodes))
 		for len(picked[g]) < want {
-			n := bestNode(nodes, held, picked[g], g)
-			picked[g] = append(picked[g], n)
-			held[n]++
+			picked[g] = append(picked[g], picker.pick(picked[g], g))
 		}
 	}
 	for evenOut(nodes, held, picked) {

@@ -232,13 +232,16 @@ func (s *State) Partitions() uint32 { return uint32(len(s.Owners)) }
 
 // Node is the registered node of that ID.
 func (s *State) Node(id NodeID) (Node, bool) {
-	i, ok := slices.BinarySearchFunc(s.Nodes, id, func(n Node, id NodeID) int {
-		return strings.Compare(string(n.ID), string(id))
-	})
+	i, ok := findNode(s.Nodes, id)
 	if !ok {
 		return Node{}, false
 	}
 	return s.Nodes[i], true
+}
+
+// findNode searches nodes that are ordered by ID.
+func findNode(nodes []Node, id NodeID) (int, bool) {
+	return slices.BinarySearchFunc(nodes, id, func(n Node, id NodeID) int { return strings.Compare(string(n.ID), string(id)) })
 }
 
 // Group is the shard group of that ID.

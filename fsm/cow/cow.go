@@ -51,6 +51,14 @@ func (m Map[K, V]) Get(key K) (value V) {
 	return value
 }
 
+// First returns the value of the smallest key, or the zero value.
+func (m Map[K, V]) First() (value V) {
+	if m.tree != nil {
+		_, value, _ = m.tree.Min()
+	}
+	return value
+}
+
 // Has reports whether the key exists.
 func (m Map[K, V]) Has(key K) bool { return m.tree != nil && m.tree.Has(key) }
 
