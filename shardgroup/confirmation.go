@@ -68,16 +68,39 @@ func (r *replica) ReadIndex(ctx context.Context) error {
 	if _, err := r.term(ctx); err != nil {
 		return err
 	}
-	return r.awaitConfirmation(ctx, r.joinConfirmation())
+	return r.awaitConfirmation(ctx, r.joinConfirmation(nil))
 }
 
-// joinConfirmation joins the next confirmation.
-func (r *replica) joinConfirmation() *confirmation {
+// ConfirmationBatch sends the leadership confirmations that one read needs from several groups in one
+// request. Without it, the first group's request leaves alone, and the others wait for its response.
+// The zero value is ready for use.
+//
+// Confirmations of other reads can queue behind a batch. So its owner must call Send, and must not block
+// before that.
+type ConfirmationBatch struct {
+	voters []raft.ServerID // that the batch queries
+	lanes  []*confirmLane  // that the batch has made busy
+}
+
+// Send sends the confirmations.
+func (b *ConfirmationBatch) Send() {
+	for _, l := range b.lanes {
+		l.next()
+	}
+	b.voters, b.lanes = nil, nil
+}
+
+func (b *ConfirmationBatch) queries(s raft.Server) bool {
+	return b != nil && slices.Contains(b.voters, s.ID)
+}
+
+// joinConfirmation joins the next confirmation. A new one leaves with the batch, or at once if that is nil.
+func (r *replica) joinConfirmation(batch *ConfirmationBatch) *confirmation {
 	r.mu.Lock()
 	c, made := r.joinLocked()
 	r.mu.Unlock()
 	if made {
-		r.queue(c)
+		r.queue(c, batch)
 	}
 	return c
 }
@@ -112,7 +135,7 @@ func (r *replica) Join(read any, answer Joined) bool {
 	r.mu.Unlock()
 	if made {
 		r.host.elastic.short.Add(1)
-		r.queue(c)
+		r.queue(c, nil)
 	}
 	return true
 }
@@ -138,7 +161,7 @@ func (r *replica) closeConfirmations() {
 }
 
 // queue puts a new confirmation before as many voters as it takes.
-func (r *replica) queue(c *confirmation) {
+func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 	voters, self := 0, false
 	var others []raft.Server
 	for _, s := range r.servers() {
@@ -160,20 +183,27 @@ func (r *replica) queue(c *confirmation) {
 		return
 	}
 	need := votes.Need()
-	// Begin with the voters that were good last time.
+	// Begin with the voters that were good last time, unless the batch already queries another one.
 	turn := r.favour.Load()
-	first := int(turn % uint32(len(others)))
-	others = append(others[first:len(others):len(others)], others[:first]...)
+	others = rotated(others, int(turn%uint32(len(others))))
+	if i := slices.IndexFunc(others, batch.queries); i > 0 {
+		turn += uint32(i) // so that this voter's failure leaves the group's own choice alone
+		others = rotated(others, i)
+	}
 	c.mu.Lock()
 	c.turn, c.votes = turn, votes
 	c.rest = others[need:]
 	c.mu.Unlock()
-	r.ask(c, others[:need])
+	r.ask(c, others[:need], batch)
 }
 
-func (r *replica) ask(c *confirmation, voters []raft.Server) {
+func rotated(servers []raft.Server, first int) []raft.Server {
+	return append(slices.Clip(servers[first:]), servers[:first]...)
+}
+
+func (r *replica) ask(c *confirmation, voters []raft.Server, batch *ConfirmationBatch) {
 	for _, s := range voters {
-		r.host.confirm.ask(s.ID, question{confirmation: c, replica: r})
+		r.host.confirm.ask(s.ID, question{confirmation: c, replica: r}, batch)
 	}
 }
 
@@ -219,7 +249,7 @@ func (r *replica) askRest(c *confirmation) {
 	c.mu.Unlock()
 	if len(rest) > 0 {
 		r.favour.CompareAndSwap(turn, turn+1)
-		r.ask(c, rest)
+		r.ask(c, rest, nil)
 	}
 }
 
@@ -386,7 +416,7 @@ func (c *confirmer) close() {
 	c.bg.Wait()
 }
 
-func (c *confirmer) ask(to raft.ServerID, q question) {
+func (c *confirmer) ask(to raft.ServerID, q question, batch *ConfirmationBatch) {
 	l := c.lane(to)
 	l.mu.Lock()
 	l.queue = append(l.queue, q)
@@ -394,10 +424,16 @@ func (c *confirmer) ask(to raft.ServerID, q question) {
 	l.busy = true
 	l.mu.Unlock()
 	switch {
-	case !busy:
-		l.next()
-	case slow:
+	case busy && slow:
 		q.replica.askRest(q.confirmation)
+		return
+	case !busy && batch == nil:
+		l.next()
+	case !busy:
+		batch.lanes = append(batch.lanes, l)
+	}
+	if batch != nil && !slices.Contains(batch.voters, to) {
+		batch.voters = append(batch.voters, to)
 	}
 }
 

@@ -15,13 +15,13 @@ func (g *Group) Glance(f fsm.Footprint) *fsm.Glance { return g.machine.Glance(f)
 // still so. It is begun after the first looks of all groups have ended, because it joins a
 // leadership confirmation; what it answers waits for that, once. True: nothing of it had changed
 // at any moment from the end of the first looks until this call. False: something has, or it is
-// not known.
-func (g *Group) BeginUnchanged(s *fsm.Seen) func(context.Context) (bool, error) {
+// not known. The caller sends the batch before it waits; nil sends the confirmation at once.
+func (g *Group) BeginUnchanged(s *fsm.Seen, batch *ConfirmationBatch) func(context.Context) (bool, error) {
 	if !g.IsLeader() {
 		err := g.notLeader()
 		return func(context.Context) (bool, error) { return false, err }
 	}
-	c := g.joinConfirmation()
+	c := g.joinConfirmation(batch)
 	return func(ctx context.Context) (bool, error) {
 		if err := g.awaitConfirmation(ctx, c); err != nil {
 			return false, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
 )
 
@@ -31,11 +32,11 @@ func TestTwoLooks(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := ctxFor(t, 30*time.Second)
-	if same, err := l.BeginUnchanged(look.Seen())(ctx); err != nil || !same {
+	if same, err := l.BeginUnchanged(look.Seen(), nil)(ctx); err != nil || !same {
 		t.Errorf("nothing was written, and the leader says %v, %v", same, err)
 	}
 	var no *NotLeaderError
-	if _, err := follower.BeginUnchanged(look.Seen())(ctx); !errors.As(err, &no) {
+	if _, err := follower.BeginUnchanged(look.Seen(), nil)(ctx); !errors.As(err, &no) {
 		t.Errorf("a follower answers: %v", err)
 	}
 	at := prepared(t, l, "a").Resolve.At
@@ -44,11 +45,53 @@ func TestTwoLooks(t *testing.T) {
 		return err
 	}}
 	l.host.SetResolver(home)
-	if same, err := l.BeginUnchanged(look.Seen())(ctx); err != nil || !same {
+	if same, err := l.BeginUnchanged(look.Seen(), nil)(ctx); err != nil || !same {
 		t.Errorf("a transaction is undecided, and the leader says %v, %v", same, err)
 	}
 	home.at = txn.Answer{State: txn.Committed, At: at}
-	if same, err := l.BeginUnchanged(look.Seen())(ctx); err != nil || same {
+	if same, err := l.BeginUnchanged(look.Seen(), nil)(ctx); err != nil || same {
 		t.Errorf("a transaction is committed, and the leader says %v, %v", same, err)
+	}
+}
+
+// TestValidationSharesOneConfirmation validates a read of three groups with one request, also if the groups
+// prefer different voters, and fails it when no voter responds.
+func TestValidationSharesOneConfirmation(t *testing.T) {
+	c := seeded(t, 3, 3, nil)
+	var groups []*Group
+	for id := placement.GroupID(1); id <= 3; id++ {
+		groups = append(groups, c.leadBy(id, "n1"))
+	}
+	ctx := ctxFor(t, 30*time.Second)
+	validate := func() (confirmed int) {
+		var batch ConfirmationBatch
+		var waits []func(context.Context) (bool, error)
+		for i, g := range groups {
+			g.favour.Store(uint32(i))
+			waits = append(waits, g.BeginUnchanged(&fsm.Seen{Since: g.Machine().Applied(), Collection: 1}, &batch))
+		}
+		batch.Send()
+		for _, wait := range waits {
+			if _, err := wait(ctx); err == nil {
+				confirmed++
+			}
+		}
+		return confirmed
+	}
+	served := func() uint64 {
+		return c.node("n2").host.confirm.served.Load() + c.node("n3").host.confirm.served.Load()
+	}
+	// A voter that is slow causes a second request, so one attempt may not do.
+	c.wait("a validation with one request", func() bool {
+		for id := range groups {
+			c.leadBy(placement.GroupID(id+1), "n1")
+		}
+		before := served()
+		return validate() == len(groups) && served() == before+1
+	})
+
+	c.isolate("n1", true)
+	if n := validate(); n > 0 {
+		t.Errorf("an isolated node confirmed its leadership of %d groups", n)
 	}
 }

@@ -55,7 +55,7 @@ func (g *Group) begin(at hlc.Timestamp, f fsm.Footprint) *pending {
 	switch {
 	case !g.IsLeader(): // wait knows what to do
 	case at == 0:
-		p.confirmation = g.joinConfirmation()
+		p.confirmation = g.joinConfirmation(nil)
 	case g.machine.Ceiling() < at:
 		g.promise.start(at)
 	default:

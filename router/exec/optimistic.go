@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -260,16 +261,19 @@ func (f *findExecution) validate(ctx context.Context) bool {
 	reads := f.optimistic.reads
 	waits := make([]func(context.Context) (bool, error), len(reads))
 	remote := map[placement.NodeID][]*groupRead{}
+	var batch shardgroup.ConfirmationBatch
 	for i := range reads {
 		switch leader, node := f.r.Locate(f.view, reads[i].group, 0); {
 		case leader != nil:
-			waits[i] = leader.BeginUnchanged(reads[i].seen)
+			waits[i] = leader.BeginUnchanged(reads[i].seen, &batch)
 		case node == "":
+			batch.Send()
 			return false
 		default:
 			remote[node] = append(remote[node], &reads[i])
 		}
 	}
+	batch.Send()
 	if len(remote) > 0 {
 		f.validateRemote(ctx, remote)
 	}

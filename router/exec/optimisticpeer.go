@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
 )
 
 // An optimistic read sends one request to each node, for all groups that it leads:
@@ -117,9 +118,11 @@ func (r *Executor) serveUnchanged(ctx context.Context, body []byte) ([]byte, err
 		return nil, bad
 	}
 	waits := make([]func(context.Context) (bool, error), n)
+	var batch shardgroup.ConfirmationBatch
 	for i, g := range groups {
-		waits[i] = g.BeginUnchanged(&seen[i])
+		waits[i] = g.BeginUnchanged(&seen[i], &batch)
 	}
+	batch.Send()
 	out := append(make([]byte, 0, 1+n), router.PeerVersion)
 	for _, wait := range waits {
 		unchanged, err := wait(ctx)

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/shardgroup"
 )
 
 type GroupsFunc func() router.Group
@@ -273,7 +274,7 @@ func (g FakeReplica) Glance(f fsm.Footprint) *fsm.Glance {
 	return g.Core.Machine.Glance(f)
 }
 
-func (g FakeReplica) BeginUnchanged(s *fsm.Seen) func(context.Context) (bool, error) {
+func (g FakeReplica) BeginUnchanged(s *fsm.Seen, _ *shardgroup.ConfirmationBatch) func(context.Context) (bool, error) {
 	if g.Core.Looks != nil {
 		g.Core.Looks(true)
 	}
