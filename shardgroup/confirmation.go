@@ -94,6 +94,17 @@ func (b *ConfirmationBatch) queries(s raft.Server) bool {
 	return b != nil && slices.Contains(b.voters, s.ID)
 }
 
+// queriedFirst returns the voters that the batch queries, and then the others.
+func (b *ConfirmationBatch) queriedFirst(voters []raft.Server) []raft.Server {
+	ordered := make([]raft.Server, 0, len(voters))
+	for _, s := range voters {
+		if b.queries(s) {
+			ordered = append(ordered, s)
+		}
+	}
+	return append(ordered, slices.DeleteFunc(voters, b.queries)...)
+}
+
 // joinConfirmation joins the next confirmation. A new one leaves with the batch, or at once if that is nil.
 func (r *replica) joinConfirmation(batch *ConfirmationBatch) *confirmation {
 	r.mu.Lock()
@@ -183,22 +194,19 @@ func (r *replica) queue(c *confirmation, batch *ConfirmationBatch) {
 		return
 	}
 	need := votes.Need()
-	// Begin with the voters that were good last time, unless the batch already queries another one.
+	// Begin with the voters that were good last time, unless the batch already queries others.
 	turn := r.favour.Load()
-	others = rotated(others, int(turn%uint32(len(others))))
-	if i := slices.IndexFunc(others, batch.queries); i > 0 {
-		turn += uint32(i) // so that this voter's failure leaves the group's own choice alone
-		others = rotated(others, i)
+	first := int(turn % uint32(len(others)))
+	others = append(others[first:len(others):len(others)], others[:first]...)
+	if slices.ContainsFunc(others[need:], batch.queries) {
+		others = batch.queriedFirst(others)
+		turn-- // a past turn: if these voters fail, the group keeps its own choice
 	}
 	c.mu.Lock()
 	c.turn, c.votes = turn, votes
 	c.rest = others[need:]
 	c.mu.Unlock()
 	r.ask(c, others[:need], batch)
-}
-
-func rotated(servers []raft.Server, first int) []raft.Server {
-	return append(slices.Clip(servers[first:]), servers[:first]...)
 }
 
 func (r *replica) ask(c *confirmation, voters []raft.Server, batch *ConfirmationBatch) {
