@@ -103,6 +103,15 @@ func Bytes(c *Codec, v *[]byte, limit int) {
 	Custom(c, v, func(dst []byte, v *[]byte) []byte { return field.AppendBytes(dst, *v) }, func(r *txn.Reader) []byte { return r.Bytes(limit) })
 }
 
+// Text is Bytes for a string. An encoder truncates it to limit.
+func Text(c *Codec, v *string, limit int) {
+	if c.decoding {
+		*v = c.in.Text(limit)
+	} else {
+		c.out = field.AppendBytes(c.out, (*v)[:min(len(*v), limit)])
+	}
+}
+
 // TxnID visits a transaction's ID.
 func TxnID(c *Codec, id *txn.ID) {
 	Fixed64(c, &id.Time)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -514,8 +515,9 @@ func (a *replicaFindings) take(body []byte) (done bool, err error) {
 	}
 	switch rest := body[2:]; body[1] {
 	case findingsReady:
-		if a.found, err = fsm.DecodeFindings(rest); err != nil {
-			a.err = err.Error()
+		a.found = new(fsm.Findings)
+		if err := router.Decode(rest, (*findings)(a.found)); err != nil {
+			a.found, a.err = nil, "its findings are malformed, or of another version: "+err.Error()
 		}
 	case findingsPending:
 		return false, nil
@@ -540,7 +542,8 @@ func (r *Service) localFindings(ctx context.Context, group placement.GroupID, id
 	var halted *shardgroup.HaltError
 	switch {
 	case err == nil:
-		return found.Append(response), nil
+		body, err := router.Encode((*findings)(found))
+		return append(response, body...), err
 	case errors.Is(err, shardgroup.ErrTimeout):
 		response[1] = findingsPending
 	case errors.Is(err, shardgroup.ErrNoSurvey):
@@ -599,4 +602,48 @@ func (q *findingsRequest) Fields(c *router.Codec) {
 	router.Uvarint(c, &q.group)
 	router.Array(c, q.id[:])
 	router.Uvarint(c, &q.index)
+}
+
+// findings is what one replica found at a marker.
+type findings fsm.Findings
+
+// maxFindingBytes bounds a key, and the ID and the text of a fault.
+const maxFindingBytes = 4 << 10
+
+func (f *findings) Fields(c *router.Codec) {
+	c.Version()
+	router.Uvarint(c, &f.Index)
+	router.List(c, &f.Partitions, 2+8+8*fsm.Buckets, math.MaxInt, func(c *router.Codec, p *fsm.PartitionSum) {
+		router.Uvarint(c, &p.Partition)
+		router.Uvarint(c, &p.Rows)
+		router.Fixed64(c, &p.Sum)
+		for i := range p.Buckets {
+			router.Fixed64(c, &p.Buckets[i])
+		}
+	})
+	router.List(c, &f.Collections, 4, math.MaxInt, func(c *router.Codec, s *fsm.CollectionStats) {
+		router.Uvarint(c, &s.Collection)
+		router.Uvarint(c, &s.Documents)
+		router.Uvarint(c, &s.Bytes)
+		router.Uvarint(c, &s.Rows)
+	})
+	router.Uvarint(c, &f.Requests)
+	router.List(c, &f.Owned, 1, math.MaxInt, router.Uvarint)
+	router.Fixed64(c, &f.RequestsAt)
+	router.List(c, &f.HistoryAt, 9, math.MaxInt, func(c *router.Codec, h *fsm.HistoryHorizon) {
+		router.Uvarint(c, &h.Collection)
+		router.Fixed64(c, &h.At)
+	})
+	router.List(c, &f.Rows, 9, math.MaxInt, func(c *router.Codec, r *fsm.RowSum) {
+		router.Bytes(c, &r.Key, maxFindingBytes)
+		router.Fixed64(c, &r.Sum)
+	})
+	router.Bool(c, &f.Cut)
+	router.List(c, &f.Faults, 4, math.MaxInt, func(c *router.Codec, x *fsm.Fault) {
+		router.Uvarint(c, &x.Partition)
+		router.Uvarint(c, &x.Collection)
+		router.Text(c, &x.ID, maxFindingBytes)
+		router.Text(c, &x.Text, maxFindingBytes)
+	})
+	router.Uvarint(c, &f.FaultsFound)
 }

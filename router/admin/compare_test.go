@@ -319,3 +319,21 @@ func FuzzPeerMark(f *testing.F) {
 func FuzzFindingsRequest(f *testing.F) {
 	FuzzPeerMessage(f, map[string]*findingsRequest{"010301020000000000000000000000000000808080808020": {3, [16]byte{1, 2}, 1 << 40}})
 }
+
+func FuzzFindings(f *testing.F) {
+	all := &findings{
+		Index:       9,
+		Partitions:  []fsm.PartitionSum{{Partition: 3, Rows: 300, Sum: 1 << 63}},
+		Collections: []fsm.CollectionStats{{Collection: 5, Documents: 1, Bytes: 1 << 40, Rows: 3}},
+		Requests:    7, Owned: []placement.PartitionID{3, 270}, RequestsAt: 50,
+		HistoryAt: []fsm.HistoryHorizon{{Collection: 5, At: 60}},
+		Rows:      []fsm.RowSum{{Key: []byte{1, 2, 3}, Sum: 4}}, Cut: true,
+		Faults:      []fsm.Fault{{Partition: 3, Collection: 5, ID: "é", Text: "why"}},
+		FaultsFound: 1000,
+	}
+	all.Partitions[0].Buckets[255] = 8
+	released := "01090103ac028000000000000000" + strings.Repeat("00", 255*8) + "0000000000000008" +
+		"01050180808080802003" + "0702038e02" + "0000000000000032" + "0105000000000000003c" +
+		"0103010203000000000000000401" + "01030502c3a903776879" + "e807"
+	FuzzPeerMessage(f, map[string]*findings{released: all})
+}

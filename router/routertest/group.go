@@ -1,7 +1,9 @@
 package routertest
 
 import (
+	"bytes"
 	"context"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"slices"
@@ -101,7 +103,7 @@ type appliedMark struct {
 	mark   fsm.Mark
 	index  uint64
 	pinned *fsm.Survey // nil once it has run
-	found  []byte
+	found  *fsm.Findings
 }
 
 // findings returns the machine's findings at a mark.
@@ -117,9 +119,12 @@ func (core *FakeGroup) findings(id [16]byte) (fsm.Mark, *fsm.Findings, error) {
 		if err = errors.Join(err, s.pinned.Close()); err != nil {
 			return s.mark, nil, err
 		}
-		s.pinned, s.found = nil, f.Append(nil)
+		s.pinned, s.found = nil, f
 	}
-	f, err := fsm.DecodeFindings(s.found)
+	// Each replica gets a copy, which a test may change.
+	var b bytes.Buffer
+	f := new(fsm.Findings)
+	err := errors.Join(gob.NewEncoder(&b).Encode(s.found), gob.NewDecoder(&b).Decode(f))
 	return s.mark, f, err
 }
 
