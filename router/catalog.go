@@ -3,11 +3,11 @@ package router
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -111,20 +111,13 @@ func PartitionOf(v *placement.View, c *placement.Collection, id string) placemen
 	return placement.PartitionID(api.Partition(c.Name, c.Options.Separator, id, v.Partitions()))
 }
 
-const (
-	// DefaultDatabase has the collections whose names have no dot.
-	DefaultDatabase = "idb"
-	// systemDatabase has the collections that nodes keep for themselves, such as session records.
-	systemDatabase = "system"
-)
+// systemDatabase has the collections that nodes keep for themselves, such as session records.
+const systemDatabase = "system"
 
 // InDatabase reports whether a collection belongs to a database. The empty database stands for all but the
 // system database.
 func InDatabase(database, collection string) bool {
-	db, _, dotted := strings.Cut(collection, ".")
-	if !dotted {
-		db = DefaultDatabase
-	}
+	db, _ := catalog.Namespace(collection)
 	if database == "" {
 		return db != systemDatabase
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -91,7 +91,7 @@ func TestFollow(t *testing.T) {
 		{feedScope{}, 10, "map[1:users 2:users 3:users 4:shop.a]"},
 		{feedScope{Collection: "users"}, 30, "map[2:users 3:users]"},
 		{feedScope{Database: "shop"}, 10, "map[4:shop.a]"},
-		{feedScope{Database: router.DefaultDatabase}, 60, "map[3:users]"},
+		{feedScope{Database: catalog.DefaultDatabase}, 60, "map[3:users]"},
 	} {
 		if f := tc.scope.Follow(v, tc.from); fmt.Sprint(f.Names) != tc.want || !f.Whole {
 			t.Errorf("%+v after %d: %v", tc.scope, tc.from, f)

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -209,9 +210,6 @@ func (c *call) namespace() string {
 	return c.db + "." + name
 }
 
-// ownDatabase has the collections whose names have no dot.
-const ownDatabase = "idb"
-
 // collectionName is the name here of a collection of MongoDB's.
 func collectionName(db, name string) (string, error) {
 	if err := checkDatabase(db); err != nil {
@@ -228,10 +226,8 @@ func collectionName(db, name string) (string, error) {
 		return "", refuse(codeInvalidNamespace, "Fully qualified namespace is too long. Namespace: %s.%s Max: 255", db, name)
 	case db+"."+name == api.SessionRecords:
 		return "", refuse(codeUnauthorized, "%s is the server's own", api.SessionRecords)
-	case db == ownDatabase && !strings.Contains(name, "."):
-		return name, nil
 	}
-	return db + "." + name, nil
+	return catalog.Name(db, name), nil
 }
 
 func checkDatabase(db string) error {
@@ -244,10 +240,7 @@ func checkDatabase(db string) error {
 // mongoName is the database and the collection that a collection here is for MongoDB's
 // clients. Not ok: they cannot name it.
 func mongoName(name string) (db, collection string, ok bool) {
-	db, collection, dotted := strings.Cut(name, ".")
-	if !dotted {
-		db, collection = ownDatabase, name
-	}
+	db, collection = catalog.Namespace(name)
 	back, err := collectionName(db, collection)
 	return db, collection, err == nil && back == name
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/router/running"
 )
@@ -66,7 +67,7 @@ func namespaceOf(collection, what string) string {
 		return db + "." + name
 	}
 	if collection == "" {
-		return ownDatabase + ".$cmd." + what
+		return catalog.DefaultDatabase + ".$cmd." + what
 	}
 	return collection
 }
