@@ -224,13 +224,13 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 				if err := a.buildIndex(b); err != nil {
 					return fmt.Errorf("entry %d, command %d: %w", e.Index, c, err)
 				}
-				a.written.clear() // no query reads what is being built
+				a.written.unlist() // no query reads what is being built
 			}
 			if m := commands[c].Move; m != nil && m.Rows != nil {
 				if err := a.moveRows(m, &results[i][c]); err != nil {
 					return fmt.Errorf("entry %d, command %d: %w", e.Index, c, err)
 				}
-				a.written.clear() // nor what arrives
+				a.written.unlist() // nor what arrives
 			}
 		}
 		for c := range commands {
@@ -577,8 +577,10 @@ func (a *applier) commit() error {
 	}
 	// Before any lock is let go: see Machine.Unchanged.
 	a.m.written.add(a.meta.applied, &a.written)
+	a.m.gaps.split(&a.written)
 	if a.moved { // what was read before, or is remembered, may be another group's now
-		a.m.written.reset(a.meta.applied)
+		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
+		a.m.gaps.reset()
 		a.m.newest.Reset()
 	}
 	if kept || a.m.newest.Kept() {

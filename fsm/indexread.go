@@ -122,7 +122,6 @@ func (s *snapshot) cursor(in int, x placement.IndexID, keys *index.Range, revers
 	if mutant.On(mutant.IndexTimeless) {
 		w.At = 0
 	}
-	s.skipGap(&w)
 	c, err = s.reader.Cursor(&w)
 	return c, places, err
 }

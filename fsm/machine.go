@@ -94,7 +94,7 @@ type Machine struct {
 	// written are the rows that were written lately: listed after the rows are readable,
 	// and before locks is changed.
 	written writtenRows
-	gaps    indexGaps
+	gaps    gapSet
 
 	// changed wakes who waits for changes: told after the rows are readable.
 	changed changed
@@ -164,7 +164,8 @@ func (m *Machine) load() error {
 	m.requests.reset(mem.meta.youngest)
 	m.heads.reset()
 	m.takeTail(&mem.tail, &mem.meta)
-	m.written.reset(mem.meta.applied) // before newest: see mvcc.Newest.Fill
+	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
+	m.gaps.reset()
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
 	}

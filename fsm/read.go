@@ -250,20 +250,20 @@ type snapshot struct {
 // visit is what snapshots have one after the other. The engine is read only if
 // memory does not have what is asked for.
 type visit struct {
-	m          *Machine
-	resolved   uint64 // what was applied when prepared transactions were looked for
-	at         hlc.Timestamp
-	of         Footprint
-	reader     *mvcc.Reader            // nil: not needed yet
-	before     *view                   // from before there was the reader, or anything was read
-	glance     bool                    // of a first look: what is read need not be of one state
-	since      uint64                  // what was applied then
-	gapsBefore uint64                  // indexGaps.stored then
-	places     []placement.PartitionID // of the first range; nil: not looked up yet
-	columns    *columns                // of the range that was read last; nil: not looked up yet
-	key        []byte
-	body       []byte
-	list       []byte
+	m        *Machine
+	resolved uint64 // what was applied when prepared transactions were looked for
+	at       hlc.Timestamp
+	of       Footprint
+	reader   *mvcc.Reader // nil: not needed yet
+	before   *view        // from before there was the reader, or anything was read
+	glance   bool         // of a first look: what is read need not be of one state
+	since    uint64       // what was applied then
+	gaps     gapReader
+	places   []placement.PartitionID // of the first range; nil: not looked up yet
+	columns  *columns                // of the range that was read last; nil: not looked up yet
+	key      []byte
+	body     []byte
+	list     []byte
 
 	recent uint64 // rows that memory had
 	given  uint64 // documents
@@ -303,8 +303,10 @@ func (s *snapshot) Cost() Cost {
 func (v *visit) open() (err error) {
 	if v.reader == nil {
 		v.before, v.since, v.places = v.m.view.Load(), v.m.Applied(), nil
-		v.gapsBefore = v.m.gaps.stored.Load()
-		v.reader, err = v.m.reader()
+		if v.reader, err = v.m.reader(); err == nil && (v.at != 0 || v.glance) {
+			v.gaps = gapReader{m: v.m, view: v.before, since: v.since}
+			v.reader.Gaps = &v.gaps
+		}
 	}
 	return err
 }

@@ -195,6 +195,7 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 	if one.counter == nil {
 		one.counter, one.from = plan.NewCounter(x.Index), index.All.From
 	}
+	gaps := gapReader{m: m, view: m.view.Load(), since: m.Applied()}
 	reader, err := m.reader()
 	if err != nil {
 		return 0, err
@@ -204,6 +205,7 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 			err = closed
 		}
 	}()
+	reader.Gaps = &gaps
 	full := false
 	w := mvcc.Walk{Group: m.group, Index: x.id, From: one.from, To: index.All.To}
 	err = reader.Entries(&w, func(e mvcc.Entry) (bool, error) {

@@ -47,15 +47,23 @@ func searchConflict(r *txn.Range) *txn.Conflict {
 }
 
 // searchChanged says whether a document has got or lost a key of the range since it was searched,
-// as far as the reader knows.
-func searchChanged(v *view, g placement.GroupID, reader *mvcc.Reader, r *txn.Range) (*txn.Conflict, error) {
+// as far as the reader knows. The list of written rows usually saves a scan, which would pass every
+// deleted entry. Replicas have different lists, but get the same result.
+func (m *Machine) searchChanged(v *view, rows func() (*mvcc.Reader, error), r *txn.Range) (*txn.Conflict, error) {
 	if _, no := searchedIndex(v, r); no != nil {
 		return no, nil
 	}
 	if r.At < v.horizons.Get(r.Collection) {
 		return tooOld(r), nil
 	}
-	start, end := searchSpan(g, r)
+	start, end := searchSpan(m.group, r)
+	if m.written.untouched(start, end, r.At) {
+		return nil, nil
+	}
+	reader, err := rows()
+	if err != nil {
+		return nil, err
+	}
 	entry, err := reader.Younger(start, end, r.At)
 	if entry == nil || err != nil || mutant.On(mutant.SearchesUnvalidated) {
 		return nil, err
@@ -78,11 +86,7 @@ func (a *applier) validateSearch(r *txn.Range, self txn.ID) (*txn.Conflict, erro
 	if start, end := searchSpan(a.m.group, r); a.written.younger(start, end, r.At) && !mutant.On(mutant.SearchesUnvalidated) {
 		return searchConflict(r), nil
 	}
-	reader, err := a.read()
-	if err != nil {
-		return nil, err
-	}
-	return searchChanged(a.view, a.m.group, reader, r)
+	return a.m.searchChanged(a.view, a.read, r)
 }
 
 // writerIn is another transaction that is about to give a document a key of the range, or to take

@@ -424,7 +424,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 				return nil, err
 			}
 			if rg.Index != 0 {
-				if no, err := searchChanged(m.view.Load(), m.group, r, rg); no != nil || err != nil {
+				if no, err := m.searchChanged(m.view.Load(), l.rows, rg); no != nil || err != nil {
 					return no, err
 				}
 				continue

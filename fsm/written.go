@@ -12,17 +12,20 @@ import (
 // log have written. By it a leader says whether something that was read has changed since
 // (Machine.Unchanged). Every replica keeps the list, so that a new leader has it too.
 //
-// Invariant: the list has every row that an entry behind from has written.
+// Invariant: the list has every row that an entry behind from has written, and every index entry
+// with a version after floor.
 type writtenRows struct {
-	mu   sync.RWMutex
-	from uint64       // guarded by mu
-	rows []writtenRow // guarded by mu; oldest first
-	size int          // guarded by mu; bytes of the keys
+	mu    sync.RWMutex
+	from  uint64        // guarded by mu
+	floor hlc.Timestamp // guarded by mu
+	rows  []writtenRow  // guarded by mu; oldest first
+	size  int           // guarded by mu; bytes of the keys
 }
 
 type writtenRow struct {
-	index uint64 // the last log entry of the batch that wrote the row
-	key   string // without the group and the time
+	index  uint64        // the last log entry of the batch that wrote the row
+	key    string        // without the group and the time
+	latest hlc.Timestamp // of this row's version and those before it in the list
 }
 
 // Bounds of the list. At 5,000 updates a second it reaches back for a second.
@@ -31,29 +34,46 @@ const (
 	maxWrittenBytes = 512 << 10
 )
 
-// reset forgets everything: what follows is listed.
-func (w *writtenRows) reset(applied uint64) {
+// reset forgets everything: what follows is listed. No stored version is after floor.
+func (w *writtenRows) reset(applied uint64, floor hlc.Timestamp) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.from, w.rows, w.size = applied, nil, 0
+	w.from, w.floor, w.rows, w.size = applied, floor, nil, 0
+}
+
+// latestVersion bounds the timestamps of the stored versions. Those of a partition that the group does not
+// own may be after its clock.
+func (v *view) latestVersion(clock hlc.Timestamp) hlc.Timestamp {
+	for _, m := range v.moves {
+		if m.phase != MoveOver && m.phase != MoveFenced {
+			return hlc.Max
+		}
+	}
+	return clock
 }
 
 // add lists the rows of a batch whose last log entry has this index.
 func (w *writtenRows) add(index uint64, batch *rowKeys) {
-	if len(batch.ends) == 0 {
+	if len(batch.ends) == 0 && batch.unlisted == 0 {
 		return
 	}
 	all, start := string(batch.keys), 0
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, end := range batch.ends {
-		w.rows = append(w.rows, writtenRow{index, all[start:end]})
+	w.floor = max(w.floor, batch.unlisted)
+	var latest hlc.Timestamp
+	if len(w.rows) > 0 {
+		latest = w.rows[len(w.rows)-1].latest
+	}
+	for i, end := range batch.ends {
+		latest = max(latest, batch.times[i])
+		w.rows = append(w.rows, writtenRow{index, all[start:end], latest})
 		start = end
 	}
 	w.size += len(all)
 	gone := 0
 	for len(w.rows)-gone > maxWritten || w.size > maxWrittenBytes {
-		w.from = w.rows[gone].index
+		w.from, w.floor = w.rows[gone].index, max(w.floor, w.rows[gone].latest)
 		w.size -= len(w.rows[gone].key)
 		gone++
 	}
@@ -76,11 +96,33 @@ func (w *writtenRows) any(since uint64, fn func(key string) bool) (hit, known bo
 	return false, true
 }
 
+// maxCompared is how many rows untouched compares with a range. More would cost as much as a short scan.
+const maxCompared = 1024
+
+// untouched reports whether the list proves that no index entry of [start, end) has a version after at.
+// Both keys have the group.
+func (w *writtenRows) untouched(start, end []byte, at hlc.Timestamp) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	if at < w.floor && !mutant.On(mutant.SearchListEndless) {
+		return false
+	}
+	start, end = start[groupBytes:], end[groupBytes:]
+	for i := len(w.rows) - 1; i >= 0 && w.rows[i].latest > at; i-- {
+		if key := w.rows[i].key; len(w.rows)-i > maxCompared || key >= string(start) && key < string(end) {
+			return false
+		}
+	}
+	return true
+}
+
 // rowKeys are keys, one behind the other.
 type rowKeys struct {
 	keys  []byte
 	ends  []int
 	times []hlc.Timestamp // of the versions
+
+	unlisted hlc.Timestamp // the latest version that unlist has removed
 }
 
 // add takes a row's key, with the group and without its time.
@@ -101,7 +143,18 @@ func (r *rowKeys) younger(start, end []byte, at hlc.Timestamp) bool {
 	return false
 }
 
+// unlist removes the keys, although their rows are written.
+func (r *rowKeys) unlist() {
+	latest := r.unlisted
+	for _, at := range r.times {
+		latest = max(latest, at)
+	}
+	r.clear()
+	r.unlisted = latest
+}
+
 func (r *rowKeys) clear() {
+	r.unlisted = 0
 	if r.keys, r.ends, r.times = r.keys[:0], r.ends[:0], r.times[:0]; cap(r.keys) > 1<<20 {
 		*r = rowKeys{}
 	}

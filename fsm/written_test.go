@@ -13,7 +13,7 @@ import (
 // TestWrittenRows: the list says what was written since an entry, or that it does not know.
 func TestWrittenRows(t *testing.T) {
 	var w writtenRows
-	w.reset(10)
+	w.reset(10, 0)
 	add := func(index uint64, keys ...string) {
 		var b rowKeys
 		for _, k := range keys {

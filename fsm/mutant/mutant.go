@@ -126,6 +126,8 @@ const (
 	LookEntriesUnlisted Name = "look-entries-unlisted" // index entries that were written do not count
 	LookTraitsUnread    Name = "look-traits-unread"    // a search for plain values passes over the first array that comes since
 	GapStale            Name = "gap-stale"             // an index scan skips deleted entries without checking for new ones among them
+	GapAddedLate        Name = "gap-added-late"        // a reader adds a gap without the rows that were written into it since the reader was opened
+	SearchListEndless   Name = "search-list-endless"   // a search is validated by the list of written rows, however far back that reaches
 	LookListEndless     Name = "look-list-endless"     // a list that begins later passes for complete
 	KeyRemembered       Name = "key-remembered"        // what is remembered of an index's key stays when documents get or lose it
 	JointTraitsOfFirst  Name = "joint-traits-of-first" // a look at several groups plans by the traits of the first
@@ -319,7 +321,7 @@ func Names() []Name {
 		PlanOutdated, AnotherAdmitted, DrainedChosen, LeftEarly, LoneLeft, JoinedEarly, BuiltBeside, DiscardedEarly, DismissedEarly, LeaversUnasked,
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
-		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
+		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
 		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,

@@ -19,23 +19,10 @@ type Walk struct {
 	From, To []byte // documents' keys: From <= key < To
 	Reverse  bool
 	At       hlc.Timestamp // 0: the newest versions
-
-	// Gap, if not nil, is called if the walk begins with many entries whose newest version is a deletion.
-	// A walk from edge skips them: it is a From, or in reverse a To. latest is the last of the deletions.
-	Gap func(edge []byte, latest hlc.Timestamp)
 }
-
-// minGap is how many deleted entries are worth reporting.
-const minGap = 16
 
 // fewVersions is how many versions of an entry a cursor steps over before it seeks.
 const fewVersions = 3
-
-// BehindEntry changes the key of an entry without its time into one that follows all its versions.
-func BehindEntry(entry []byte) []byte {
-	entry[len(entry)-1]++
-	return entry
-}
 
 // Entries calls fn with the entries that exist at the walk's time, until it answers false.
 // fn may use the reader. The entry is good until fn returns.
@@ -71,11 +58,8 @@ type EntryCursor struct {
 	seek         []byte // scratch
 	version      []byte // in reverse: the key and the value of Entry
 
-	// Of the deleted entries that the walk begins with.
-	report  func([]byte, hlc.Timestamp) // nil: another entry has come, or nobody wants to know
-	deleted int
-	latest  hlc.Timestamp
-	edge    []byte
+	deleted deletedRun
+	newer   bool // entry has a version after at
 }
 
 var cursors = sync.Pool{New: func() any { return new(EntryCursor) }}
@@ -88,7 +72,7 @@ func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 	}
 	c := cursors.Get().(*EntryCursor)
 	c.r, c.it, c.at, c.reverse, c.entry = r, it, w.At, w.Reverse, c.entry[:0]
-	c.report, c.deleted, c.latest = w.Gap, 0, 0
+	c.deleted = deletedRun{from: c.deleted.from, to: c.deleted.to}
 	if c.at == 0 {
 		c.at = hlc.Max
 	}
@@ -100,7 +84,7 @@ func (r *Reader) Cursor(w *Walk) (*EntryCursor, error) {
 // Close ends the walk. The cursor must not be used any more.
 func (c *EntryCursor) Close() error {
 	it := c.it
-	c.r, c.it, c.Entry, c.report = nil, nil, Entry{}, nil
+	c.r, c.it, c.Entry = nil, nil, Entry{}
 	cursors.Put(c)
 	return it.Close()
 }
@@ -109,20 +93,9 @@ func (c *EntryCursor) Close() error {
 func (c *EntryCursor) Next() (bool, error) {
 	more, err := c.next()
 	if err == nil {
-		c.endGap()
+		c.deleted.end(c.r.Gaps)
 	}
 	return more, err
-}
-
-// endGap reports the deleted entries that the walk has begun with.
-func (c *EntryCursor) endGap() {
-	if c.report != nil && c.deleted >= minGap {
-		if !c.reverse {
-			BehindEntry(c.edge)
-		}
-		c.report(c.edge[entryHeader:], c.latest)
-	}
-	c.report = nil
 }
 
 func (c *EntryCursor) next() (bool, error) {
@@ -135,7 +108,7 @@ func (c *EntryCursor) next() (bool, error) {
 		if len(key) < minEntryKey {
 			return false, fmt.Errorf("%w: not an index entry: %x", errKey, key)
 		}
-		c.entry = append(c.entry[:0], key[:len(key)-suffixBytes]...)
+		c.entry, c.newer = append(c.entry[:0], key[:len(key)-suffixBytes]...), false
 		read := c.readForward
 		if c.reverse {
 			read = c.readBackward
@@ -144,14 +117,22 @@ func (c *EntryCursor) next() (bool, error) {
 		if err != nil {
 			return false, err
 		}
+		if c.newer { // a gap depends on the newest versions
+			c.deleted.end(c.r.Gaps)
+		}
 		if key == nil {
 			continue
 		}
 		if err = c.Entry.decode(key[groupBytes:], value); err != nil || !c.Entry.Gone {
 			return err == nil, err
 		}
-		if c.report != nil {
-			c.deleted, c.latest, c.edge = c.deleted+1, max(c.latest, c.Entry.Time), append(c.edge[:0], c.entry...)
+		switch skip := !c.newer && c.deleted.add(c.r.Gaps, c.entry, c.Entry.Time, c.at); {
+		case skip && c.reverse:
+			c.seek = append(append(c.seek[:0], c.entry[:groupBytes]...), c.deleted.from...)
+			c.it.SeekLT(c.seek)
+		case skip:
+			c.seek = append(append(c.seek[:0], c.entry[:groupBytes]...), c.deleted.to...)
+			c.it.SeekGE(c.seek)
 		}
 	}
 	return false, c.it.Error()
@@ -160,7 +141,7 @@ func (c *EntryCursor) next() (bool, error) {
 // readForward goes from the newest version of c.entry to the one that the walk sees. key is nil if there is none.
 func (c *EntryCursor) readForward() (key, value []byte, err error) {
 	if timeOf(c.it.Key()) > c.at {
-		c.endGap() // a gap depends on the newest versions
+		c.newer = true
 		c.seek = AppendTime(append(c.seek[:0], c.entry...), c.at)
 		if !c.it.SeekGE(c.seek) || !isVersion(c.it.Key(), c.entry) {
 			return nil, nil, c.it.Error()
@@ -180,7 +161,7 @@ func (c *EntryCursor) readBackward() (key, value []byte, err error) {
 			k, v, err = c.readForward()
 		case many:
 		case timeOf(c.it.Key()) > c.at:
-			c.endGap()
+			c.newer = true
 		default:
 			k = c.it.Key()
 			v, err = c.it.ValueAndErr()

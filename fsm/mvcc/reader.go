@@ -26,6 +26,8 @@ type Reader struct {
 
 	// Keys counts the rows looked at.
 	Keys uint64
+	// Gaps, if set, lets scans skip deleted index entries and documents.
+	Gaps Gaps
 }
 
 // readers are used again: point reads make one each.
@@ -58,7 +60,7 @@ func (e *Engine) newReader(g placement.GroupID, o *pebble.IterOptions) (*Reader,
 // Close lets the engine go on. The reader must not be used any more.
 func (r *Reader) Close() error {
 	e, it := r.e, r.it
-	r.e, r.it = nil, nil
+	r.e, r.it, r.Gaps = nil, nil, nil
 	readers.Put(r)
 	err := it.Close()
 	e.release()

@@ -62,6 +62,7 @@ type lane struct {
 	row          Row
 	bare         bool   // nobody wants the rows
 	key          []byte // scratch
+	deleted      deletedRun
 }
 
 func (r *Reader) iterator() (*pebble.Iterator, error) { return r.it.Clone(pebble.CloneOptions{}) }
@@ -96,11 +97,14 @@ func (l *lane) next(reverse bool) (bool, error) {
 	} else {
 		ok = l.it.NextPrefix()
 	}
+	defer l.deleted.end(l.r.Gaps)
 	for ok && bytes.Compare(l.it.Key(), l.upper) < 0 {
 		l.r.Keys++
 		key := l.it.Key()
+		newest, written := !bytes.Equal(l.doc, key[:split(key)]), timeOf(key)
 		l.doc = append(l.doc[:0], key[:split(key)]...)
-		if timeOf(key) > l.at {
+		if written > l.at {
+			l.deleted.end(l.r.Gaps)
 			// Newer than what is read. The one wanted is often right behind;
 			// past a few, jump.
 			l.key = AppendTime(append(l.key[:0], l.doc...), l.at)
@@ -117,7 +121,12 @@ func (l *lane) next(reverse bool) (bool, error) {
 		if live, err := l.read(); live || err != nil {
 			return live, err
 		}
-		ok = l.it.NextPrefix()
+		if newest && l.deleted.add(l.r.Gaps, l.doc, written, l.at) {
+			l.key = append(append(l.key[:0], l.doc[:groupBytes]...), l.deleted.to...)
+			ok = l.it.SeekGE(l.key)
+		} else {
+			ok = l.it.NextPrefix()
+		}
 	}
 	return false, l.it.Error()
 }

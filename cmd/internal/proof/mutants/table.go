@@ -57,7 +57,8 @@ var (
 	intents         = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestIntentResolvedElsewhere$", seconds: 30}
 	simBank         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "bank"}, seconds: 60}
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
-	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$", seconds: 30}
+	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
+	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeleted", seconds: 30}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
@@ -215,6 +216,8 @@ var table = []row{
 	{mutant.LookNotedLate, "a first look notes the applied index when it has read", ruleLooks, `no order explains`, 300},
 	{mutant.LookStagedUnread, "what a coordinator partition has prepared does not count for a second look", ruleLooks, `no order explains`, 300},
 	{mutant.GapStale, "an index scan skips deleted entries without checking for new ones among them", indexGaps, `got .*, want`, 1},
+	{mutant.GapAddedLate, "a scan reports a gap into which a row was written meanwhile", indexGaps, `got .*, want`, 1},
+	{mutant.SearchListEndless, "a search is validated by a list of written rows that has dropped the change", searchList, `the rows say`, 1},
 	{mutant.LookListEndless, "a list of written rows that begins later passes for complete", ruleLooks, `no order explains`, 300},
 	{mutant.LookRangesUnseen, "a second look asks only about documents that were found", smallFinds, `while new is written`, 3},
 	{mutant.LookEntriesUnlisted, "index entries that were written since do not count", smallFinds, `while new is written`, 3},
