@@ -32,6 +32,14 @@ func TestCatalogChangeCost(t *testing.T) {
 			apply(creations...)
 			apply(builds...)
 		}
+		for range 2 { // the second pass finds nothing left to do
+			if _, err := r.LearnIndexes(1, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if known, pending := len(r.stats.of), len(r.stats.pending); known != r.view.Load().owners.Len() || pending > 0 {
+			t.Errorf("%d indexes have statistics, and each pass visits %d", known, pending)
+		}
 		var costs []uint64
 		for range 15 {
 			var before, after runtime.MemStats

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -39,6 +40,9 @@ type statistics struct {
 	mu   sync.Mutex
 	of   map[placement.IndexID]*indexStats  // guarded by mu
 	docs map[placement.CollectionID]counted // guarded by mu
+	// pending has the indexes that are new or wanted, so that missing need not visit all.
+	pending map[placement.IndexID]struct{} // guarded by mu
+	unseen  placement.IndexID              // guarded by mu; missing has noted no index from this one on
 
 	// passing is held by whoever goes through an index.
 	passing sync.Mutex
@@ -92,10 +96,10 @@ func (s *indexStats) old(docs uint64, now hlc.Timestamp, times uint64) bool {
 // indexLocked is what is known of an index.
 func (s *statistics) indexLocked(id placement.IndexID) *indexStats {
 	if s.of == nil {
-		s.of = make(map[placement.IndexID]*indexStats)
+		s.of, s.pending = make(map[placement.IndexID]*indexStats), make(map[placement.IndexID]struct{})
 	}
 	if s.of[id] == nil {
-		s.of[id] = new(indexStats)
+		s.of[id], s.pending[id] = new(indexStats), struct{}{}
 	}
 	return s.of[id]
 }
@@ -111,7 +115,9 @@ func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 		for i := range indexes {
 			id := placement.IndexID(indexes[i].Number)
 			one := s.indexLocked(id)
-			one.wanted = one.old(docs, m.Clock(), 1)
+			if one.wanted = one.old(docs, m.Clock(), 1); one.wanted {
+				s.pending[id] = struct{}{}
+			}
 			missing, alone = missing || one.wanted, alone || one.old(docs, m.Clock(), overdue)
 			indexes[i].Stats = one.now
 		}
@@ -158,27 +164,32 @@ func (m *Machine) LearnIndexes(most int, wait bool) (read int, err error) {
 func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	there := 0
-	var later []placement.IndexID
-	for _, set := range v.indexes.All() {
-		for _, x := range set.list {
-			if !x.built {
-				continue
-			}
-			there++
-			one := s.indexLocked(x.id)
-			if one.wanted {
-				todo = append(todo, x.id)
-			} else if one.now == nil {
-				later = append(later, x.id)
-			}
-		}
+	for id := range v.owners.From(s.unseen) {
+		s.indexLocked(id)
+		s.unseen = id + 1
 	}
-	if len(s.of) > there { // some were dropped
-		for id := range s.of {
-			if _, x := v.indexed(id); x == nil {
-				delete(s.of, id)
-			}
+	// Indexes may arrive out of order, and be dropped. Until this finds such a new one, only a query
+	// makes its statistics.
+	if n := v.owners.Len(); len(s.of) < n || len(s.of) > n+n/8 {
+		for id := range v.owners.All() {
+			s.indexLocked(id)
+		}
+		maps.DeleteFunc(s.of, func(id placement.IndexID, _ *indexStats) bool { return !v.owners.Has(id) })
+	}
+	var later []placement.IndexID
+	for id := range s.pending {
+		_, x := v.indexed(id)
+		switch one := s.of[id]; {
+		case x == nil || one == nil:
+			delete(s.pending, id)
+			delete(s.of, id)
+		case !x.built:
+		case one.wanted:
+			todo = append(todo, id)
+		case one.now == nil:
+			later = append(later, id)
+		default:
+			delete(s.pending, id)
 		}
 	}
 	slices.Sort(todo)

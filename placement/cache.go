@@ -28,7 +28,7 @@ const maxCacheBytes = 32 << 20
 const cacheRest = 200 * time.Millisecond
 
 // cacheRate bounds the bytes written per second, so that a large catalog is not encoded at each change.
-const cacheRate = 1 << 20
+const cacheRate = 256 << 10
 
 // cacheLoop writes the file whenever a state newer than the one written was
 // published. Publications that come during a write are covered by the next one.
@@ -45,7 +45,7 @@ func (s *Service) cacheLoop(written uint64) {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
 			written = v.Applied
-			s.restCache(time.Duration(size)*time.Second/cacheRate, func(*View) bool { return false })
+			s.restCache(time.Duration(size)*time.Second/cacheRate, func(now *View) bool { return now.Level != v.Level })
 			s.restCache(cacheRest, func(now *View) bool { return len(v.Moves) == 0 || len(now.Moves) == 0 })
 			continue // also when the service closes: the file gets the last state
 		}
