@@ -183,7 +183,7 @@ func ReadGrouping(b []byte) (*Grouping, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ParseGrouping(raw, opts)
+	return ParsePushedGrouping(raw, opts)
 }
 
 // ReadProjection reads what Append wrote. The projection refers to b.

@@ -237,6 +237,9 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 	}
 	var err error
 	x.path, err = p.fieldPath(at, inner, x.shape == shapeField)
+	if err == nil && x.shape == shapeField {
+		p.bindUnwound(x)
+	}
 	return x, err
 }
 

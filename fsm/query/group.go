@@ -14,17 +14,22 @@ type Grouping struct {
 	id     *expr
 	names  []string
 	fields []*Accumulator
+	before []rowStage // see unwind.go
 	raw    doc.Raw
 	opts   Options
 }
 
 // ParseGrouping reads a $group: {"_id": "$country", "people": {"$sum": "$population"}}.
 func ParseGrouping(raw doc.Raw, opts Options) (*Grouping, error) {
-	var top *place
 	p, err := newParser(opts)
 	if err != nil {
 		return nil, err
 	}
+	return p.grouping(raw)
+}
+
+func (p *parser) grouping(raw doc.Raw) (_ *Grouping, err error) {
+	var top *place
 	if raw.Kind() != doc.KindMap {
 		return nil, top.bad(15947, `a group is a document such as {"_id": "$country", "n": {"$count": {}}}, not %s`, show(raw))
 	}
@@ -81,12 +86,17 @@ func (g *Grouping) Ordered() bool {
 
 // Groups gathers the groups of documents. It is for one goroutine.
 type Groups struct {
+	// Overflow is called after each row of a grouping that unwinds, and may Flush the groups. If it is nil,
+	// a document with too many rows fails with CodeQueryTooLarge.
+	Overflow func() error
+
 	by    *Grouping
 	place map[string]int // in all, by key
 	all   []group
 	size  int
 
-	m matcher // for one document after the other
+	m    matcher // for one document after the other
+	rows int     // that the current document was unwound into
 	// written has places by _ids as documents have them, which saves making their keys. It has
 	// the first maxWritten short ones.
 	written map[string]int
@@ -127,11 +137,16 @@ func (g *Groups) Add(body doc.Raw, meta doc.Meta) error {
 }
 
 // AddContext is Add that ends with the context's error when the context ends.
-func (g *Groups) AddContext(ctx context.Context, body doc.Raw, meta doc.Meta) error {
+func (g *Groups) AddContext(ctx context.Context, body doc.Raw, meta doc.Meta) (err error) {
 	m := &g.m
 	m.next(body, &meta, &g.by.opts)
 	m.eval.ctx = ctx
-	err := g.add(m)
+	if g.by.before == nil {
+		err = g.add(m)
+	} else {
+		g.rows, m.eval.loops = 0, 1
+		err = g.addRows(m, g.by.before)
+	}
 	if m.eval.tier > 0 || len(body) > keepBuffer {
 		m.end()
 	}

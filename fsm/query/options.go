@@ -47,6 +47,10 @@ type parser struct {
 	// late is above 0 in arguments that may never be computed: what is wrong with
 	// their constants is no error until they are.
 	late int
+	// unwound are the paths that the first variables stand for. needsRow: an expression cannot be
+	// computed from those variables. See unwind.go.
+	unwound  [][]string
+	needsRow bool
 }
 
 func newParser(opts Options) (*parser, error) {

@@ -68,7 +68,10 @@ func (v *Values) Reads() (paths []string, ok bool) { return v.path.reads(nil) }
 
 // Reads are the fields that the groups are made of.
 func (g *Grouping) Reads() (paths []string, ok bool) {
-	if paths, ok = g.id.reads(nil); !ok {
+	for i := range g.before {
+		paths = append(paths, g.before[i].reads...)
+	}
+	if paths, ok = g.id.reads(paths); !ok {
 		return nil, false
 	}
 	for _, a := range g.fields {

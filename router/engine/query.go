@@ -139,6 +139,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 	}
 	c.snapshot.OnRead = c.history.from
 	env := &pipeline.Env{Query: query.Options{Now: q.Now, Foreign: foreign}, Writer: q.Writer, Budget: e.Memory.Operators, Dir: e.scratchDir}
+	env.PushUnwind = e.Opts.Placement.View().Level >= placement.Level4
 	if len(q.Let) > 0 {
 		env.Query.Let = q.Let
 	}

@@ -97,7 +97,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 		}
 	}
 	if len(q.Group) > 0 {
-		if f.query.Grouping, err = query.ParseGrouping(q.Group, o); err != nil {
+		if f.query.Grouping, err = query.ParsePushedGrouping(q.Group, o); err != nil {
 			return bad("group", err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
@@ -18,15 +19,39 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 		p.count = count
 		return nil, nil
 	}
-	if p.pushed <= pushMatch && !by.Ordered() && p.push(pushEnd) {
+	pushable := true
+	if with := p.includeUnwound(spec); with != nil {
+		by, pushable = with, p.env.PushUnwind
+	}
+	if pushable && p.pushed <= pushMatch && !by.Ordered() && p.push(pushEnd) {
 		p.group = by
 		return nil, nil
 	}
 	return func(env *Env, from Source) Source { return groupedBy(env, from, by) }, nil
 }
 
+// includeUnwound returns a grouping that replaces the $unwind and $match stages before it, and removes
+// them. It returns nil if there are none, or if the $group needs their documents.
+func (p *parser) includeUnwound(spec doc.Raw) *query.Grouping {
+	if p.unwound == nil {
+		return nil
+	}
+	by, err := query.ParsePushedGrouping(array(append(p.unwound, spec)), p.env.Query)
+	if err != nil {
+		return nil
+	}
+	first := len(p.stages) - len(p.unwound)
+	for _, s := range slices.Backward(p.stages[first:]) {
+		p.name = s.name + ", " + p.name
+	}
+	p.stages = p.stages[:first]
+	return by
+}
+
 func groupedBy(env *Env, from Source, by *query.Grouping) *grouped {
-	return &grouped{from: from, by: by, groups: by.Begin(), memory: stageMemory{env: env}}
+	g := &grouped{from: from, by: by, groups: by.Begin(), memory: stageMemory{env: env}}
+	g.groups.Overflow = g.overflow
+	return g
 }
 
 // storeGroups are the groups that the store makes. If there are too many, it gives the
@@ -154,7 +179,7 @@ func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
 		} else {
 			err = g.groups.AddContext(ctx, d, doc.Meta{})
 		}
-		if err == nil && !g.memory.fits(g.groups.Size()) {
+		if err == nil {
 			err = g.overflow()
 		}
 		if err != nil {
@@ -174,9 +199,12 @@ func (g *grouped) Next(ctx context.Context) (doc.Raw, error) {
 	return g.groups.Result(g.at - 1), nil
 }
 
-// overflow spills the groups. A single large one stays: it has to fit into memory in the end.
+// overflow spills the groups if they do not fit. A single large one stays: it has to fit into memory in the end.
 func (g *grouped) overflow() error {
 	size := g.groups.Size()
+	if g.memory.fits(size) {
+		return nil
+	}
 	if err := g.memory.reserve(g.memory.unbudgeted(size)); err != nil || g.groups.Len() == 1 && size > leastMemory {
 		return err
 	}

@@ -81,7 +81,7 @@ func (c collections) Count(_ context.Context, name string, ask Ask) (uint64, err
 }
 
 func (c collections) Group(_ context.Context, name string, ask Ask, group doc.Raw) ([]doc.Raw, bool, error) {
-	by, err := query.ParseGrouping(group, query.Options{Let: ask.Let})
+	by, err := query.ParsePushedGrouping(group, query.Options{Let: ask.Let})
 	if err != nil {
 		return nil, false, err
 	}
@@ -111,7 +111,7 @@ func (c collections) Group(_ context.Context, name string, ask Ask, group doc.Ra
 // GroupParts gives the parts of each three documents. Of more than 30 documents it gives one part, and
 // then says that they are too many.
 func (c collections) GroupParts(name string, ask Ask, group doc.Raw) Source {
-	by, err := query.ParseGrouping(group, query.Options{Let: ask.Let})
+	by, err := query.ParsePushedGrouping(group, query.Options{Let: ask.Let})
 	if err != nil {
 		c.t.Fatal(err)
 	}

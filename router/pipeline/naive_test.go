@@ -151,6 +151,12 @@ func randomSteps(rng *rand.Rand, others rows) (steps []step) {
 			}, `{"$unwind":{"path":"$l","includeArrayIndex":"i"}},{"$set":{"a":"$l","_id":{"$toInt":{"$add":[{"$multiply":["$_id",10]},"$i"]}}}},{"$unset":["l","i"]}`)
 		case 5:
 			name := field()
+			join := []string{
+				`"localField":%q,"foreignField":"a"`,
+				`"localField":%q,"foreignField":"a","pipeline":[{"$project":{"b":1}}]`,
+				`"let":{"v":{"$ifNull":["$%s",null]}},"pipeline":[{"$match":{"$expr":{"$eq":[{"$ifNull":["$a",null]},"$$v"]}}}]`,
+				`"let":{"v":"$%s"},"pipeline":[{"$match":{"$expr":{"$eq":["$a","$$v"]}}}]`,
+			}[rng.IntN(4)]
 			add(func(in rows) (out rows) {
 				for _, r := range in {
 					n, sum := 0, 0
@@ -163,7 +169,7 @@ func randomSteps(rng *rand.Rand, others rows) (steps []step) {
 					out = append(out, r.with("b", n).with("a", sum))
 				}
 				return out
-			}, `{"$lookup":{"from":"others","localField":%q,"foreignField":"a","as":"o"}},{"$set":{"b":{"$size":"$o"},"a":{"$sum":"$o.b"}}},{"$unset":"o"}`, name)
+			}, `{"$lookup":{"from":"others",`+join+`,"as":"o"}},{"$set":{"b":{"$size":"$o"},"a":{"$sum":"$o.b"}}},{"$unset":"o"}`, name)
 		case 6:
 			name := field()
 			add(func(in rows) (out rows) {
@@ -185,13 +191,25 @@ func randomSteps(rng *rand.Rand, others rows) (steps []step) {
 		}
 	}
 	if rng.IntN(2) == 0 {
-		name := field()
+		name, sum := field(), "a"
+		if rng.IntN(2) == 0 {
+			sum = "l"
+			add(func(in rows) (out rows) {
+				for _, r := range in {
+					l, _ := r["l"].([]any)
+					for _, v := range l {
+						out = append(out, r.with("l", v))
+					}
+				}
+				return out
+			}, `{"$unwind":"$l"}`)
+		}
 		add(func(in rows) (out rows) {
 			keys, groups := groupRows(in, name)
 			for _, k := range keys {
 				r := row{"_id": k, "n": len(groups[k]), "sum": 0, "low": nil, "high": nil}
 				for _, one := range groups[k] {
-					x, _ := number(one["a"])
+					x, _ := number(one[sum])
 					r["sum"] = r["sum"].(int) + x
 					if v := one["b"]; v != nil && (r["low"] == nil || compare(v, r["low"]) < 0) {
 						r["low"] = v
@@ -203,7 +221,7 @@ func randomSteps(rng *rand.Rand, others rows) (steps []step) {
 				out = append(out, r)
 			}
 			return out
-		}, `{"$group":{"_id":"$%s","n":{"$count":{}},"sum":{"$sum":"$a"},"low":{"$min":"$b"},"high":{"$max":"$b"}}}`, name)
+		}, `{"$group":{"_id":"$%s","n":{"$count":{}},"sum":{"$sum":"$%s"},"low":{"$min":"$b"},"high":{"$max":"$b"}}}`, name, sum)
 	}
 	add(func(in rows) rows { return sortRows(in, "_id", 1) }, `{"$sort":{"_id":1}}`)
 	if rng.IntN(3) == 0 {
@@ -286,7 +304,7 @@ func TestAgainstNaive(t *testing.T) {
 		}
 		store := collections{t: t, all: map[string][]doc.Raw{"in": rawRows(t, in), "others": rawRows(t, others)}}
 		for _, memory := range []int{0, 300} {
-			got, err := run(t, &Env{Store: store, Memory: memory, Dir: dir}, "in", "["+text+"]")
+			got, err := run(t, &Env{Store: store, Memory: memory, Dir: dir, PushUnwind: seed%2 == 0}, "in", "["+text+"]")
 			if err != nil {
 				t.Fatalf("seed %d: [%s]: %v", seed, text, err)
 			}

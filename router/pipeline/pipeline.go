@@ -70,6 +70,8 @@ type Env struct {
 	// Memory is how many bytes a stage gathers before it uses files; 0: 64 MiB.
 	Memory int
 	Trace  *Trace // if not nil, it notes what the stages take
+	// PushUnwind says that the Store accepts a group with $unwind stages (query.ParsePushedGrouping).
+	PushUnwind bool
 	// Collection is the name in the Store of a collection that a stage names. An empty db
 	// is the pipeline's own.
 	Collection func(db, name string) (string, error)
@@ -145,6 +147,8 @@ type parser struct {
 	sort  *sorting // of the stage before, which a $limit can shorten; nil: it was another stage
 	name  string   // of the stage that is read
 	step  int
+	// unwound are the last stages, if they are an $unwind and more of those or $match. A $group can include them.
+	unwound []doc.Raw
 }
 
 // stageReader reads what stands behind a stage's name; nil without an error: the store does
@@ -207,6 +211,7 @@ func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) 
 	case p.depth > maxDepth:
 		return nil, bad(232, "pipelines lie at most %d deep in each other", maxDepth)
 	}
+	var rest []doc.Raw // the steps from the first one that did not go to the store at once
 	for it := steps.Iter(); it.Next(); p.step++ {
 		before := p.pushed
 		s, err := p.stage(it.Value(), it.Left() == 0)
@@ -218,17 +223,20 @@ func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) 
 		}
 		if s != nil {
 			p.stages = append(p.stages, namedStage{p.name, s})
+			if rest == nil {
+				rest = elements(steps)[p.step:]
+			}
 		}
 	}
-	if p.group != nil { // if there are too many groups
-		if n := pathsOf(p.group.Raw()); !n.all {
-			p.ask.Fields = append([]string{}, n.names...)
-		}
+	n := needs{all: true}
+	switch {
+	case p.group != nil && p.group.Raw().Kind() == doc.KindMap: // if there are too many groups
+		n = pathsOf(p.group.Raw())
+	case p.count == nil:
+		n = needsOf(rest, p.env.Query)
 	}
-	if all := elements(steps); p.count == nil && p.group == nil && len(p.stages) > 0 {
-		if n := needsOf(all[len(all)-len(p.stages):], p.env.Query); !n.all {
-			p.ask.Fields = append([]string{}, n.names...) // never nil
-		}
+	if !n.all {
+		p.ask.Fields = append([]string{}, n.names...) // never nil
 	}
 	return p.Pipeline, nil
 }
@@ -286,7 +294,13 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 	if name == "$limit" || name == "$skip" {
 		p.sort = before
 	}
-	return r.read(p, one.Value())
+	s, err := r.read(p, one.Value())
+	if name == "$match" && p.unwound != nil {
+		p.unwound = append(p.unwound, step)
+	} else if name != "$unwind" {
+		p.unwound = nil
+	}
+	return s, err
 }
 
 // bad refuses a pipeline.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 // unwinding is an $unwind.
@@ -16,7 +17,7 @@ type unwinding struct {
 	index []string // of the field that gets the element's index; nil: none
 }
 
-func readUnwind(_ *parser, spec doc.Raw) (stage, error) {
+func readUnwind(p *parser, spec doc.Raw) (stage, error) {
 	u := &unwinding{}
 	path := spec
 	switch spec.Kind() {
@@ -66,6 +67,7 @@ func readUnwind(_ *parser, spec doc.Raw) (stage, error) {
 	if u.path, err = fieldPath(text[1:]); err != nil {
 		return nil, err
 	}
+	p.unwound = append(p.unwound, query.UnwindStage(text[1:], u.keep, strings.Join(u.index, ".")))
 	return func(env *Env, from Source) Source {
 		return &unwound{Source: from, how: u, memory: stageMemory{env: env}}
 	}, nil
