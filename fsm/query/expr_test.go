@@ -204,6 +204,7 @@ func TestReferences(t *testing.T) {
 		`{"a.b":1}`:                       `error 16412`,
 		`{"$getField":"x.y"}`:             `int 3`,
 		`{"$getField":{"$literal":"$p"}}`: `int 4`,
+		`{"$let":{"vars":{"x":1,"y":{"$map":{"input":[2],"in":"$$this"}}},"in":"$$x"}}`:        `int 1`,
 		`{"$let":{"vars":{"CURRENT":"$a"},"in":"$b"}}`:                                         `int 5`,
 		`{"$map":{"input":[1,2],"in":{"$let":{"vars":{"y":"$$this"},"in":["$$y","$$this"]}}}}`: `array [[1,1],[2,2]]`,
 		`{"$or":[{"$divide":[1,0]},true]}`:                                                     `bool true`,

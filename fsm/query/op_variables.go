@@ -88,14 +88,19 @@ func parseLet(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 }
 
 func opLet(e *evaluator, x *expr) (doc.Raw, error) {
-	last := len(x.args) - 1
-	for i, arg := range x.args[:last] {
+	first, last := len(e.args), len(x.args)-1
+	for _, arg := range x.args[:last] {
 		v, err := e.run(arg)
 		if err != nil {
 			return nil, err
 		}
+		e.args = append(e.args, v)
+	}
+	for i, v := range e.args[first:] { // only now: an argument's own variables use the same slots
 		e.set(x.slot+i, v)
 	}
+	clear(e.args[first:])
+	e.args = e.args[:first]
 	return e.run(x.args[last])
 }
 
