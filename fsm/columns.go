@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// A read of a few fields of all documents leaves them in memory, as one column for each partition
+// The second read of a few fields of all documents leaves them in memory, as one column for each partition
 // (mvcc.Column). A column is as of that read's timestamp. The timestamp is closed, so the column is
 // true for ever, and Apply knows nothing of it. A read at another timestamp takes the column, and reads
 // only the documents that the changes in order name between the two.
@@ -186,12 +186,26 @@ func (c *columns) patched(old *mvcc.Column, p placement.PartitionID, changed []s
 
 // add gives a builder the fields of a document. False: there will be no column.
 func (c *columns) add(b *mvcc.ColumnBuilder, id string, body []byte) bool {
+	if b.Failed() {
+		return false
+	}
 	c.body = c.part.Append(c.body[:0], body)
 	return b.Add(id, c.body)
 }
 
-// keep ends a builder that has all documents of a partition.
+// builder begins the column of a partition. It accepts no documents in the first read of these fields,
+// because most queries are never repeated.
+func (c *columns) builder(i int) *mvcc.ColumnBuilder {
+	b := c.memory().Builder(c.key)
+	if !c.memory().WasRead(c.keyOf(i)) {
+		b.Discard()
+	}
+	return b
+}
+
+// keep ends a builder that was offered all documents of a partition.
 func (c *columns) keep(i int, b *mvcc.ColumnBuilder) {
+	c.memory().NoteRead(c.keyOf(i))
 	if c.of[i] = b.Column(c.s.at); c.of[i] != nil {
 		c.memory().Keep(c.keyOf(i), c.of[i])
 	}
@@ -232,11 +246,11 @@ func (c *columns) fromMemory(i int, inside string, fn func(placement.PartitionID
 }
 
 func (c *columns) fromEngine(i int, scan *mvcc.Scan, inside string, fn func(placement.PartitionID, *api.Document) (more bool)) (more bool, err error) {
-	b := c.memory().Builder(c.key)
+	b := c.builder(i)
 	defer b.Discard()
 	more, whole := true, inside == ""
 	err = c.s.byPartition(scan, inside, func(p placement.PartitionID, d *api.Document) bool {
-		if whole = whole && c.add(b, d.ID, d.Body); whole {
+		if whole && c.add(b, d.ID, d.Body) {
 			d.Body = c.body // fn finds the fields sooner there
 		}
 		more = fn(p, d)
@@ -269,7 +283,7 @@ func (s *snapshot) fillingOf(in int, x *plan.Index, keys *index.Range) (*filling
 	f := &filling{c, make([]*mvcc.ColumnBuilder, len(c.places))}
 	for i := range f.builders {
 		if c.of[i] == nil {
-			f.builders[i] = c.memory().Builder(c.key)
+			f.builders[i] = c.builder(i)
 		}
 	}
 	return f, nil
@@ -280,7 +294,7 @@ func (f *filling) see(e *IndexEntry) {
 		return
 	}
 	i, ok := slices.BinarySearch(f.places, e.Partition)
-	if !ok || f.builders[i] == nil {
+	if !ok || f.builders[i] == nil || f.builders[i].Failed() {
 		return
 	}
 	if len(e.Stored) == 0 || !f.add(f.builders[i], e.ID(), e.Stored) { // the fields are too long for an entry, or for memory

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"hash/maphash"
 	"slices"
 	"strings"
 	"sync"
@@ -75,6 +76,7 @@ type ColumnMemory struct {
 
 	mu    sync.Mutex
 	all   map[ColumnKey]*keptColumn // guarded by mu
+	read  map[uint64]struct{}       // guarded by mu; hashes of the keys that NoteRead was given
 	used  int64                     // guarded by mu; by columns, and by those that are being made
 	full  time.Time                 // guarded by mu; when dropping columns last made too little room
 	life  uint64                    // guarded by mu
@@ -127,6 +129,29 @@ func (m *ColumnMemory) Get(k ColumnKey) *Column {
 	m.stats.Hits++
 	c.last, c.used = time.Now(), true
 	return c.Column
+}
+
+// maxNotedReads bounds the keys that a ColumnMemory remembers, at about 1 MiB. It then forgets all.
+const maxNotedReads = 1 << 16
+
+var columnSeed = maphash.MakeSeed()
+
+// NoteRead records that a query has read what a column would have, without building it.
+func (m *ColumnMemory) NoteRead(k ColumnKey) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.read == nil || len(m.read) >= maxNotedReads {
+		m.read = map[uint64]struct{}{}
+	}
+	m.read[maphash.Comparable(columnSeed, k)] = struct{}{}
+}
+
+// WasRead reports whether NoteRead was called for a key, so that its column is likely to be used.
+func (m *ColumnMemory) WasRead(k ColumnKey) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, ok := m.read[maphash.Comparable(columnSeed, k)]
+	return ok
 }
 
 // Keep remembers a column, unless the memory has a later one or no room.
@@ -252,6 +277,9 @@ func (b *ColumnBuilder) Column(at hlc.Timestamp) *Column {
 	c.ids = ids.String()
 	return c
 }
+
+// Failed reports whether there will be no column.
+func (b *ColumnBuilder) Failed() bool { return b.failed }
 
 // Discard ends the builder without a column. It may be called again.
 func (b *ColumnBuilder) Discard() {

@@ -87,13 +87,15 @@ func fromColumns(uses []api.IndexUse) (n int) {
 	return n
 }
 
-// TestColumnsFollowChanges: the second read of some fields comes from memory, also after a few changes
-// and in the past. After many changes one read makes the columns anew.
+// TestColumnsFollowChanges: the first read of some fields builds no columns, and the third comes from memory, also
+// after a few changes and in the past. After many changes one read makes the columns anew.
 func TestColumnsFollowChanges(t *testing.T) {
 	l := newLedger(t, api.CollectionOptions{})
 	l.change(t, 900)
-	if n := fromColumns(l.sums(t, 0, "", "", l.docs)); n != 0 {
-		t.Errorf("%d groups had columns before the first read", n)
+	for read := range 2 {
+		if n := fromColumns(l.sums(t, 0, "", "", l.docs)); n != 0 {
+			t.Errorf("%d groups had columns after %d reads", n, read)
+		}
 	}
 	for _, step := range []struct{ changes, groups int }{{0, 3}, {1, 3}, {40, 3}, {700, 0}, {0, 3}, {30, 3}} {
 		before, then := maps.Clone(l.docs), uint64(l.Clock.Now())
@@ -129,14 +131,18 @@ func TestColumnsFromIndex(t *testing.T) {
 	l := newLedger(t, api.CollectionOptions{})
 	l.change(t, 900)
 	l.CreateIndex(t, "items", api.IndexSpec{Name: "some", Fields: By("in.n").Fields, Include: []string{"shop"}, Partial: Value(t, `{"shop":1}`)})
-	l.sums(t, 0, "some", `{"shop":1}`, l.docs)
+	for range 2 {
+		l.sums(t, 0, "some", `{"shop":1}`, l.docs)
+	}
 	l.CreateIndex(t, "items", api.IndexSpec{Name: "all", Fields: By("shop").Fields, Include: []string{"in"}})
-	if uses := l.sums(t, 0, "", "", l.docs); uses[0].Index != "all" {
-		t.Errorf("the first read of all documents: %+v", uses[0])
+	for read := range 2 {
+		if uses := l.sums(t, 0, "", "", l.docs); uses[0].Index != "all" {
+			t.Errorf("after %d reads of all documents: %+v", read, uses[0])
+		}
 	}
 	l.change(t, 10)
 	if n := fromColumns(l.sums(t, 0, "", "", l.docs)); n != 3 {
-		t.Errorf("%d groups answered the second read from columns", n)
+		t.Errorf("%d groups answered the third read from columns", n)
 	}
 	if uses := l.sums(t, 0, "all", "", l.docs); fromColumns(uses) != 0 || uses[0].Index != "all" {
 		t.Errorf("with a hint: %+v", uses[0])
