@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
@@ -20,13 +21,14 @@ type graph struct {
 	most       int64    // steps; below 0: any number
 	only       doc.Raw  // a filter for all documents
 	keys       *query.Keys
+	join       *joining // by the field to
 }
 
 func readGraphLookup(p *parser, spec doc.Raw) (stage, error) {
 	if spec.Kind() != doc.KindMap {
 		return nil, bad(9, "expected a document of from, startWith, connectFromField, connectToField and as, not %s", show(spec))
 	}
-	g := &graph{most: -1}
+	g := &graph{most: -1, join: &joining{}}
 	var from doc.Raw
 	path := func(name string, to *[]string) func(doc.Raw) error {
 		return func(v doc.Raw) (err error) {
@@ -41,9 +43,8 @@ func readGraphLookup(p *parser, spec doc.Raw) (stage, error) {
 	err := readOptions(spec, 40104, map[string]func(doc.Raw) error{
 		"from": keep(&from), "as": path("as", &g.as), "connectFromField": path("connectFromField", &g.from), "depthField": path("depthField", &g.depth),
 		"connectToField": func(v doc.Raw) error {
-			var names []string
 			g.to, _ = v.Str()
-			return path("connectToField", &names)(v)
+			return path("connectToField", &g.join.foreign)(v)
 		},
 		"startWith": func(v doc.Raw) (err error) {
 			g.start, err = query.ParseExpression(v, p.env.Query)
@@ -83,13 +84,56 @@ func readGraphLookup(p *parser, spec doc.Raw) (stage, error) {
 	if g.keys, err = query.NewKeys(p.env.Query); err != nil {
 		return nil, err
 	}
-	return func(env *Env, from Source) Source { return &followed{Source: from, of: g, env: env} }, nil
+	g.join.collection, g.join.path, g.join.keys = g.collection, g.to, g.keys
+	if g.join.missing, err = query.ParseFilter(object(g.to, object("$eq", doc.AppendNull(nil), "$exists", true)), p.env.Query); err != nil {
+		return nil, err
+	}
+	return func(env *Env, from Source) Source {
+		return &followed{Source: from, of: g, env: env, table: table{memory: stageMemory{env: env}}}
+	}, nil
 }
 
+// followed sends one query for each document and depth. Once those have cost as much as a scan of the
+// collection, it reads the collection into a table, as a join does.
 type followed struct {
 	Source
-	of  *graph
-	env *Env
+	of      *graph
+	env     *Env
+	table   table
+	queries int
+	spent   time.Duration // on the queries, by estimate
+	all     time.Duration // the cost of a scan; 0: unknown
+}
+
+// firstQueries is after how many queries a $graphLookup asks for the cost of a scan.
+const firstQueries = 16
+
+// considerScan accounts for a query for some values, and loads the table if it is due. An error of the
+// scan leaves the stage with its queries, which may succeed.
+func (f *followed) considerScan(ctx context.Context, values int) {
+	g, store := f.of, f.env.Store
+	f.queries, f.spent = f.queries+1, f.spent+askCost+time.Duration(values)*idCost
+	if f.queries == firstQueries {
+		f.all, _ = store.Cost(ctx, g.collection, Ask{})
+	}
+	if f.all == 0 || f.spent < f.all {
+		return
+	}
+	f.all = 0
+	if f.table.load(ctx, g.join, store.Find(g.collection, Ask{Filter: g.only, Let: f.env.Query.Let, Uses: f.env.Trace.uses()}), false) != nil {
+		f.table.clear()
+	}
+	if f.table.whole {
+		f.env.Trace.chose("read " + g.collection + " once")
+	}
+}
+
+func (f *followed) Held(lean bool) int { return f.Source.Held(lean) + f.table.memory.reserved }
+
+func (f *followed) Close() {
+	f.Source.Close()
+	f.table.memory.free()
+	f.table.clear()
 }
 
 func (f *followed) Next(ctx context.Context) (doc.Raw, error) {
@@ -160,17 +204,29 @@ func (f *followed) follow(ctx context.Context, d doc.Raw, memory *stageMemory) (
 	return array(all), full
 }
 
-// step calls fn with the documents that have one of some values.
-func (f *followed) step(ctx context.Context, values []doc.Raw, fn func(one doc.Raw) error) error {
+// find returns the documents that have one of some values.
+func (f *followed) find(ctx context.Context, values []doc.Raw) (Source, error) {
 	g := f.of
-	filter := []doc.Raw{(&joining{path: g.to}).equal(values)}
+	if f.considerScan(ctx, len(values)); f.table.whole {
+		places, err := f.table.places(ctx, g.join, values)
+		return &tableRows{Source: List(nil), table: &f.table, places: places}, cmp.Or(err, ctx.Err())
+	}
+	filter := []doc.Raw{g.join.equal(values)}
 	if slices.ContainsFunc(values, isNull) { // a missing field is no null here
 		filter = append(filter, object(g.to, object("$exists", true)))
 	}
 	if g.only != nil {
 		filter = append(filter, g.only)
 	}
-	from := f.env.Store.Find(g.collection, Ask{Filter: object("$and", filter), Let: f.env.Query.Let, Uses: f.env.Trace.uses()})
+	return f.env.Store.Find(g.collection, Ask{Filter: object("$and", filter), Let: f.env.Query.Let, Uses: f.env.Trace.uses()}), nil
+}
+
+// step calls fn with the documents that have one of some values.
+func (f *followed) step(ctx context.Context, values []doc.Raw, fn func(one doc.Raw) error) error {
+	from, err := f.find(ctx, values)
+	if err != nil {
+		return err
+	}
 	defer from.Close()
 	for {
 		one, err := from.Next(ctx)

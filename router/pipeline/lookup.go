@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -25,6 +26,13 @@ type joining struct {
 	own            *Pipeline // steps, if they are the same for all documents
 	keys           *query.Keys
 	missing        *query.Filter // which of the other documents match null
+
+	// See correlated.go.
+	key     *query.Expression // what foreign must equal, in place of local; nil: none
+	many    bool              // key is an array of such values
+	only    doc.Raw           // a filter that all partners match; nil: none
+	reduces bool              // the shards would sort, limit, count or group the partners
+	alone   int               // how many documents run steps with a query of their own before batches begin
 }
 
 type variable struct {
@@ -85,7 +93,10 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 	if j.keys, err = query.NewKeys(p.env.Query); err != nil {
 		return nil, err
 	}
-	if hasLocal {
+	if let, _ := doc.Field(spec, "let"); !hasLocal {
+		j.correlate(let, p.env.Query)
+	}
+	if j.foreign != nil {
 		if j.missing, err = query.ParseFilter(object(j.path, doc.Raw(doc.AppendNull(nil))), p.env.Query); err != nil {
 			return nil, err
 		}
@@ -100,9 +111,15 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		if len(j.let) == 0 && !hasLocal {
 			j.own = one
 		}
+		if j.reduces = one == nil || one.pushed > pushMatch; j.reduces {
+			j.alone = firstAlone
+		}
+		if j.foreign == nil || j.collection == "" || one != nil && one.start != nil {
+			j.alone = math.MaxInt
+		}
 	}
 	return func(env *Env, from Source) Source {
-		return &joined{of: j, env: env, from: from, input: stageMemory{env: env}, output: stageMemory{env: env}, table: table{memory: stageMemory{env: env}}}
+		return &joined{of: j, env: env, from: from, alone: j.alone, input: stageMemory{env: env}, output: stageMemory{env: env}, table: table{memory: stageMemory{env: env}}}
 	}, nil
 }
 
@@ -206,6 +223,7 @@ type joined struct {
 	ready, waiting []doc.Raw
 	ended          bool
 	turns          int
+	alone          int                                // documents that are left to run the pipeline with a query of their own
 	costs          struct{ batch, all time.Duration } // of looking up one batch, and of the whole collection
 	table          table
 	fixed          doc.Raw     // the results of a pipeline that is the same for all; nil: it has not run
@@ -213,7 +231,8 @@ type joined struct {
 }
 
 func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
-	if j.of.steps != nil {
+	if j.alone > 0 && !j.ended && len(j.ready)+len(j.waiting) == 0 {
+		j.alone--
 		d, err := j.from.Next(ctx)
 		if d == nil || err != nil {
 			return nil, err
@@ -232,6 +251,10 @@ func (j *joined) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	d := j.ready[0]
 	j.ready[0], j.ready = nil, j.ready[1:]
+	if j.of.steps != nil {
+		found, err := j.run(ctx, d)
+		return j.with(d, found, err)
+	}
 	found, err := j.table.find(ctx, j.of, j.of.wants(d), &j.output)
 	return j.with(d, found, err)
 }
@@ -283,16 +306,23 @@ func (j *joined) run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 	if err := j.output.reserve(len(d) + 2*len(env.Query.Let) + j.of.wantBytes(d)); err != nil {
 		return nil, err
 	}
-	if j.of.local != nil {
-		wants := j.of.distinct(j.of.wants(d))
-		if len(wants) > maxWanted && j.of.collection != "" {
-			p, err := parse(steps, env, "", j.of.outer, inLookup)
-			if err != nil {
-				return nil, err
-			}
-			return gather(ctx, j.env, p.Over(j.partners(wants, j.env.Trace.uses())), 0, maxFound)
+	from, err := j.candidates(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+	if from == nil && j.of.local != nil {
+		if wants := j.of.distinct(j.of.wants(d)); len(wants) > maxWanted && j.of.collection != "" {
+			from = j.partners(wants, j.env.Trace.uses())
+		} else {
+			steps = array(append([]doc.Raw{object("$match", j.of.equal(wants))}, elements(steps)...))
 		}
-		steps = array(append([]doc.Raw{object("$match", j.of.equal(wants))}, elements(steps)...))
+	}
+	if from != nil {
+		p, err := parse(steps, env, "", j.of.outer, inLookup)
+		if err != nil {
+			return nil, err
+		}
+		return gather(ctx, j.env, p.Over(from), 0, maxFound)
 	}
 	p, err := parse(steps, env, j.of.collection, j.of.outer, inLookup)
 	if err != nil {
@@ -469,10 +499,13 @@ func (j *joining) equal(values []doc.Raw) doc.Raw {
 		}
 	}
 	in := object(j.path, object("$in", plain))
-	if either == nil {
-		return in
+	if either != nil {
+		in = object("$or", append(either, in))
 	}
-	return object("$or", append(either, in))
+	if j.only != nil {
+		return object("$and", []doc.Raw{in, j.only})
+	}
+	return in
 }
 
 // gather reads a batch.
@@ -503,19 +536,24 @@ func (j *joined) fill(ctx context.Context) error {
 		}
 	}
 	some := len(j.waiting)
-	for some > 0 && !j.table.whole {
+	for some > 0 && !j.table.whole && j.alone == 0 {
 		wants := make([][]doc.Raw, some)
 		for i, d := range j.waiting[:some] {
-			wants[i] = j.of.wants(d)
+			wants[i], _ = j.of.sought(ctx, d)
 		}
 		err := j.look(ctx, wants)
 		if err == nil {
 			break
 		}
-		if !j.table.tooMuch || some == 1 {
+		switch {
+		case j.table.tooMuch && some > 1:
+			some /= 2
+		case j.of.steps == nil || ctx.Err() != nil:
 			return err
+		default: // the documents' own queries may succeed, or else report the error
+			j.table.clear()
+			j.alone = math.MaxInt
 		}
-		some /= 2
 	}
 	j.ready, j.waiting = j.waiting[:some], j.waiting[some:]
 	return nil
@@ -539,6 +577,10 @@ func (j *joined) look(ctx context.Context, wants [][]doc.Raw) error {
 		j.table.tooMuch = true
 		return failed(10334, "%d documents look for %d values in %s", len(wants), len(values), j.of.collection)
 	}
+	if j.of.steps != nil && (len(values) == 0 || len(wants) == 1) {
+		j.table.clear() // no query would be saved
+		return nil
+	}
 	j.turns++
 	if j.turns == 2 {
 		var err error
@@ -555,14 +597,19 @@ func (j *joined) look(ctx context.Context, wants [][]doc.Raw) error {
 		}
 	}
 	spent := time.Duration(j.turns-1) * (j.costs.batch + askCost)
-	if j.turns > 1 && !j.table.tooLarge && (j.costs.all <= cheapRead || spent >= j.costs.all) {
+	unknown := j.costs.all == 0 && j.of.steps != nil // as in a transaction, which would then depend on the whole collection
+	if j.turns > 1 && !j.table.tooLarge && !unknown && (j.costs.all <= cheapRead || spent >= j.costs.all) {
 		j.env.Trace.chose("read " + j.of.collection + " once")
-		if err := j.table.load(ctx, j.of, j.env.Store.Find(j.of.collection, Ask{Uses: j.env.Trace.uses()}), false); err != nil || j.table.whole {
+		if err := j.table.load(ctx, j.of, j.env.Store.Find(j.of.collection, Ask{Filter: j.of.only, Uses: j.env.Trace.uses()}), false); err != nil || j.table.whole {
 			return err
 		}
 	}
 	j.env.Trace.chose("looked up in " + j.of.collection)
-	return j.table.load(ctx, j.of, j.partners(values, j.env.Trace.uses()), true)
+	from := j.partners(values, j.env.Trace.uses())
+	if j.of.steps != nil {
+		from = &bounded{from, candidatesPerValue * len(values), candidateBytes}
+	}
+	return j.table.load(ctx, j.of, from, true)
 }
 
 func (j *joined) Held(lean bool) int {
@@ -576,160 +623,4 @@ func (j *joined) Close() {
 	j.table.memory.free()
 	j.table.clear()
 	j.ready, j.waiting, j.ended, j.fixed = nil, nil, true, nil
-}
-
-// table has documents of the other collection by the values of a field.
-type table struct {
-	memory   stageMemory
-	whole    bool // all of the collection's
-	tooLarge bool // even what tells where its documents are does not fit memory
-	tooMuch  bool // what some documents look for is more than one may find
-	docs     []doc.Raw
-	file     *file  // has the documents behind docs; nil: there are none
-	rest     []span // where they are
-	by       map[string][]int
-	null     []int // that match null; nil: not known yet
-	size     int
-}
-
-// span is a part of a file.
-type span struct {
-	offset int64
-	size   int
-}
-
-func (t *table) clear() {
-	if t.file != nil {
-		t.file.close()
-	}
-	t.tooMuch = false
-	t.memory.release()
-	t.whole, t.docs, t.file, t.rest, t.by, t.null, t.size = false, nil, nil, nil, nil, nil, 0
-}
-
-// load reads documents. must: the answer needs them, whatever memory they take; else those that
-// do not fit go to a file, and it gives up a collection of too many.
-func (t *table) load(ctx context.Context, j *joining, from Source, must bool) error {
-	defer from.Close()
-	t.clear()
-	t.by = map[string][]int{}
-	indexBytes := 0
-	for {
-		d, err := from.Next(ctx)
-		if err != nil {
-			return err
-		}
-		if d == nil {
-			if t.whole = !must; t.file != nil {
-				return t.file.flush()
-			}
-			return nil
-		}
-		const place = 100 // what it takes to find a document
-		if must {
-			if t.size += len(d) + place; t.size > maxFound {
-				t.tooMuch = true
-				return failed(10334, "one document finds more than %d MiB in %s (use a pipeline with a $limit)", maxFound>>20, j.collection)
-			}
-		}
-		n := len(t.docs) + len(t.rest)
-		switch {
-		case must || t.file == nil && t.memory.fits(t.size+len(d)+place):
-			if t.docs = append(t.docs, bytes.Clone(d)); !must {
-				t.size += len(d) + place
-			}
-		case t.size+place > 2*t.memory.most():
-			t.clear()
-			t.tooLarge = true
-			return nil
-		default:
-			if t.file == nil {
-				if t.file, err = t.memory.newFile(); err != nil {
-					return err
-				}
-			}
-			if err := t.file.add(nil, d); err != nil {
-				return err
-			}
-			t.size += place
-			t.rest = append(t.rest, span{t.file.size - int64(len(d)), len(d)})
-		}
-		eachForeign(d, j.foreign, func(v doc.Raw) {
-			key := string(j.keys.Append(nil, v))
-			if list := t.by[key]; len(list) == 0 || list[len(list)-1] != n {
-				if indexBytes += 8; len(list) == 0 {
-					indexBytes += keyBytes + len(key)
-				}
-				t.by[key] = append(list, n)
-			}
-		})
-		if must {
-			if err := t.memory.reserve(t.size + indexBytes); err != nil {
-				t.tooMuch = true
-				return err
-			}
-		} else if t.memory.reserve(indexBytes) != nil {
-			t.clear()
-			t.tooLarge = true
-			return nil
-		}
-	}
-}
-
-// at is a document by its number.
-func (t *table) at(i int) (doc.Raw, error) {
-	if i < len(t.docs) {
-		return t.docs[i], nil
-	}
-	s := t.rest[i-len(t.docs)]
-	return t.file.at(s.offset, s.size)
-}
-
-// find is an array of the documents that have one of the values.
-func (t *table) find(ctx context.Context, j *joining, values []doc.Raw, output *stageMemory) (doc.Raw, error) {
-	if len(values) > 1 {
-		values = j.distinct(values)
-	}
-	var places []int
-	for _, v := range values {
-		if !isNull(v) {
-			places = append(places, t.by[string(j.keys.Append(nil, v))]...)
-			continue
-		}
-		if t.null == nil {
-			t.null = []int{}
-			for i := range len(t.docs) + len(t.rest) {
-				d, err := t.at(i)
-				if err != nil {
-					return nil, err
-				}
-				ok, _, err := j.missing.MatchContext(ctx, d, doc.Meta{})
-				if err != nil {
-					return nil, err
-				}
-				if ok {
-					t.null = append(t.null, i)
-				}
-			}
-		}
-		places = append(places, t.null...)
-	}
-	if len(values) > 1 {
-		slices.Sort(places)
-		places = slices.Compact(places)
-	}
-	found, size := make([]doc.Raw, len(places)), 0
-	for i, at := range places {
-		var err error
-		if found[i], err = t.at(at); err != nil {
-			return nil, err
-		}
-		if size += len(found[i]); size > maxFound {
-			return nil, failed(10334, "one document finds more than %d MiB in %s (use a pipeline with a $limit)", maxFound>>20, j.collection)
-		}
-	}
-	if err := output.reserve(size); err != nil {
-		return nil, err
-	}
-	return array(found), nil
 }

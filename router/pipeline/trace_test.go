@@ -29,7 +29,8 @@ $sortByCount 3 3`},
 		{`[{"$lookup":{"from":"people","let":{"w":"$who"},"pipeline":[{"$match":{"$expr":{"$eq":["$_id","$$w"]}}},{"$set":{"x":1}}],"as":"p"}}]`, `
 orders at shards 0 10
 $lookup 10 10
-· people: $match at shards 0 10
+· people 0 10
+· $match 10 10
 · $set 10 10`},
 		{`[{"$facet":{"n":[{"$count":"n"}],"two":[{"$limit":2}]}}]`, `
 orders at shards 0 10
