@@ -266,9 +266,11 @@ const (
 	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
 
-	GlobalUntaken    Name = "global-untaken"     // writes make no entries in global indexes
-	GlobalLookedOnce Name = "global-looked-once" // nobody asks whether the entries of a global index have changed
-	GlobalEndsEarly  Name = "global-ends-early"  // writes do not keep a dropped global index, which others may still read
+	GlobalUntaken    Name = "global-untaken"      // writes make no entries in global indexes
+	GlobalLookedOnce Name = "global-looked-once"  // nobody asks whether the entries of a global index have changed
+	ReadSetLastOnly  Name = "read-set-last-only"  // an optimistic pipeline validates only its last find
+	JoinAtFirstClock Name = "join-at-first-clock" // a join reads at the timestamp of its first find
+	GlobalEndsEarly  Name = "global-ends-early"   // writes do not keep a dropped global index, which others may still read
 )
 
 // What the planner makes of indexes.
@@ -335,7 +337,7 @@ func Names() []Name {
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
-		GlobalUntaken, GlobalLookedOnce, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed,
+		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
 		ReadsUnlocked, ReadsUnvalidated, AbsenceUnvalidated, RangesUnvalidated, SearchesUnvalidated, SearchesUnlocked, AbortUnwritten, LatePrepare,

@@ -120,7 +120,11 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	case p.Writes() && c.snapshot.InTransaction:
 		return mongoError(263, "$out and $merge cannot be used in a transaction")
 	}
-	c.writes, c.Source = p.Writes(), p.Open()
+	if c.writes = p.Writes(); c.snapshot.Wide && !c.writes && !q.Explain && q.Tx == nil && q.AtTime == 0 && q.Level == api.LevelStrict {
+		c.Source = p.OpenOptimistic(&c.snapshot)
+	} else {
+		c.Source = p.Open()
+	}
 	switch q.Want {
 	case api.WantCount:
 		c.Source = &singleResult{from: c.Source, compute: c.firstCount(c.Source)}
@@ -160,7 +164,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		if err != nil {
 			return "", err
 		}
-		c.snapshot.Once = false
+		c.snapshot.Once, c.snapshot.Wide = false, true
 		return collection, c.note(ctx, collection)
 	}
 	return env

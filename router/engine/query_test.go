@@ -70,8 +70,10 @@ func pipelineOver(t *testing.T, collection, stages string) *Query {
 func TestPipelineOfOneInstant(t *testing.T) {
 	c := NewFakeCluster(t, 1, 2)
 	c.Put("n1", "closed", "other", M{"n": 1})
+	c.Put("n1", "small", "other", M{"n": 1})
 	for first, stage := range map[string]string{
 		"closed": `{"$match":{"_id":{"$gt":"a","$lt":"n"}}}`,
+		"small":  `{"$match":{"_id":"moved"}}`,
 		"find":   `{"$match":{}}`,
 		"count":  `{"$count":"n"}`,
 		"group":  `{"$group":{"_id":"$n"}}`,
@@ -104,18 +106,20 @@ func TestQuery(t *testing.T) {
 	}
 	s := sessionAt(c, "n2")
 
-	t.Run("only a pipeline that reads twice asks for a timestamp", func(t *testing.T) {
+	t.Run("only a pipeline that reads twice and much asks for a timestamp", func(t *testing.T) {
 		for stages, once := range map[string]bool{
 			`[{"$match":{"n":1}},{"$group":{"_id":1,"n":{"$sum":1}}}]`:                                      true,
 			`[{"$match":{"n":1}},{"$group":{"_id":"$odd"}}]`:                                                true,
 			`[{"$match":{"n":{"$lt":2}}},{"$skip":1}]`:                                                      true,
 			`[{"$match":{"n":1}},{"$lookup":{"from":"c","localField":"n","foreignField":"n","as":"same"}}]`: false,
 		} {
+			var last api.FindRequest
 			got := observeQuery(t, s, pipelineOver(t, "c", stages), func(req *api.FindRequest) {
-				if req.NoCursor != once || once && req.AtTime != 0 {
-					t.Errorf("%s: NoCursor %v at %d", stages, req.NoCursor, req.AtTime)
-				}
+				last = *req
 			})
+			if last.NoCursor != once || once != (last.AtTime == 0) {
+				t.Errorf("%s: NoCursor %v at %d", stages, last.NoCursor, last.AtTime)
+			}
 			if len(got) != 1 {
 				t.Errorf("%s: %s", stages, got)
 			}

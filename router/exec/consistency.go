@@ -55,6 +55,10 @@ func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.Fi
 			return r.sendFound(req, page, send)
 		}
 	}
+	if set := readSetOf(ctx); set != nil {
+		set.Fail()
+		return &api.FindPage{}, nil
+	}
 	ctx, cancel := beforeDeadline(ctx, time.Time{})
 	defer cancel()
 	run := r.begin(caller, req, cancel)

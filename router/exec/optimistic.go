@@ -33,6 +33,7 @@ const (
 type optimisticRead struct {
 	atLeaders bool        // otherwise at this node's replicas, where it has them
 	reads     []groupRead // the read set
+	set       *ReadSet    // validates the reads later; nil: the find does
 	stale     []groupRead // of mutant.LookFailedOnly
 }
 
@@ -59,6 +60,8 @@ func (r *Executor) findOptimistic(ctx context.Context, req *api.FindRequest, mod
 	}
 	if mode == validatedAtCommit {
 		page, err = f.readForCommit(ctx)
+	} else if set := readSetOf(ctx); set != nil {
+		page, err = f.readValidated(ctx, &optimisticRead{atLeaders: set.AtLeaders, set: set})
 	} else if page, err = f.readValidated(ctx, &optimisticRead{}); errors.Is(err, errConflict) {
 		again := &optimisticRead{atLeaders: true}
 		if mutant.On(mutant.LookFailedOnly) {
@@ -82,7 +85,9 @@ func (f *findExecution) readValidated(ctx context.Context, o *optimisticRead) (*
 	if err != nil {
 		return nil, err
 	}
-	if !f.validate(ctx) {
+	if o.set != nil {
+		o.set.add(f)
+	} else if !f.validate(ctx) {
 		return nil, errConflict
 	}
 	if global != nil {

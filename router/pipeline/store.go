@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/running"
 )
 
@@ -27,19 +28,36 @@ type Snapshot struct {
 	// Once says that the results come from a single read. If that read is small, it is validated instead
 	// of taking a timestamp, which would cost Raft entries.
 	Once bool
+	// Wide says that the query reads other collections or groups than its first request. The timestamp of
+	// that request would be strict only for what it has read.
+	Wide bool
 	// InTransaction says that the Reader chooses the timestamp, and records what is read.
 	InTransaction bool
 	Run           *running.Query                       // may be nil
 	OnRead        func(ctx context.Context, at uint64) // called after each read at a timestamp; may be nil
 
-	examined uint64   // documents
-	existing []string // collections that a read has found
+	reads    *exec.ReadSet // of an optimistic run; nil: there is none
+	examined uint64        // documents
+	existing []string      // collections that a read has found
 }
 
 // Read sends one request at the snapshot's timestamp. A collection that does not exist at that timestamp is
 // empty. If uses is not nil, the plans are appended to it.
 func (s *Snapshot) Read(ctx context.Context, req api.FindRequest, uses *[]api.IndexUse) (*api.FindPage, error) {
 	req.Explain = uses != nil
+	if s.reads != nil {
+		page, err := s.readOptimistic(ctx, &req)
+		if err == nil {
+			s.record(page, uses)
+		}
+		return page, err
+	}
+	if s.Wide && s.At == 0 && !s.InTransaction && req.Level == api.LevelStrict && !req.PlanOnly && !mutant.On(mutant.JoinAtFirstClock) {
+		var err error
+		if s.At, err = s.Reader.StrictNow(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if !s.InTransaction {
 		req.AtTime, req.NoCursor = s.At, s.Once || req.PlanOnly
 	}
@@ -71,6 +89,12 @@ func (s *Snapshot) Read(ctx context.Context, req api.FindRequest, uses *[]api.In
 			s.OnRead(ctx, page.Time)
 		}
 	}
+	s.record(page, uses)
+	return page, nil
+}
+
+// record notes the cost and the plans of a response.
+func (s *Snapshot) record(page *api.FindPage, uses *[]api.IndexUse) {
 	s.examined += page.Cost.Docs
 	s.Run.Looked(s.examined)
 	if uses != nil {
@@ -79,7 +103,6 @@ func (s *Snapshot) Read(ctx context.Context, req api.FindRequest, uses *[]api.In
 			*uses = joinUses(*uses)
 		}
 	}
-	return page, nil
 }
 
 // IgnoreMissing returns nil if err says that a collection does not exist. If the query has read the

@@ -150,7 +150,8 @@ func TestPipelineHolds(t *testing.T) {
 	ask(`{"insert":"first","documents":[{"_id":1},{"_id":2}],"$db":"shop"}`)
 	ask(`{"insert":"later","documents":[{"_id":3,"n":1}],"$db":"shop"}`)
 	for _, end := range []string{`{"getMore":{"$numberLong":"%s"},"collection":"first","$db":"shop"}`, `{"killCursors":"first","cursors":[{"$numberLong":"%s"}],"$db":"shop"}`} {
-		answer := ask(`{"aggregate":"first","pipeline":[{"$unionWith":"later"}],"cursor":{"batchSize":1},"$db":"shop"}`)
+		// The results are too many for an optimistic read, which needs no history.
+		answer := ask(`{"aggregate":"first","pipeline":[{"$unionWith":"later"},{"$set":{"n":{"$range":[0,400]}}},{"$unwind":"$n"}],"cursor":{"batchSize":1},"$db":"shop"}`)
 		open := regexp.MustCompile(`"id":([1-9]\d*)`).FindStringSubmatch(answer)
 		if open == nil {
 			t.Fatal(answer)

@@ -123,6 +123,8 @@ var (
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
 	globalLooks     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
+	pipelineInstant = catcher{ring: "unit", pkg: "router/engine", run: "^TestPipelineOfOneInstant$", seconds: 10}
+	joinTimestamps  = catcher{ring: "unit", pkg: "router/engine", run: "^TestJoinSeesAcknowledgedWrite$", seconds: 10}
 	globalEnds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
 	expiry          = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestExpiryLooksAgain$", seconds: 10}
 	plans           = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestPlansFindWhatMatches$", seconds: 30}
@@ -297,6 +299,8 @@ var table = []row{
 	{mutant.ExpiryUnchecked, "a document expires although it was written since", expiry, `which was written in time`, 3},
 	{mutant.GlobalUntaken, "writes make no entries in global indexes", globalFinds, `, want `, 3},
 	{mutant.GlobalLookedOnce, "nobody asks whether the entries of a global index have changed since they were read", globalLooks, `want b`, 3},
+	{mutant.ReadSetLastOnly, "an optimistic pipeline validates only its last find", pipelineInstant, `want one result`, 3},
+	{mutant.JoinAtFirstClock, "a join reads at the timestamp of its first find", joinTimestamps, `want the new name`, 3},
 	{mutant.GlobalEndsEarly, "writes do not keep a dropped global index while others may read it", globalEnds, `want a and b`, 3},
 	{mutant.PlanUnionShort, "of an $or only the first part is found", plans, `matches and is not found`, 3},
 	{mutant.PlanRangeOpen, "two bounds of an array's field are taken together", plans, `matches and is not found`, 3},

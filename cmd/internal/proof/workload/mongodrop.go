@@ -53,7 +53,8 @@ func (w *mongoDrop) Client(s Session) Step {
 
 // readAcrossDrop begins a pipeline that reads a collection twice, and drops the collection in between.
 func (w *mongoDrop) readAcrossDrop(ctx context.Context, s Session, name string) error {
-	const documents = 4
+	// With so many copies the results are too many for an optimistic read, which would finish before the drop.
+	const documents, copies = 4, 130
 	c := w.mongoCollection(name)
 	var docs []bson.M
 	for i := range documents {
@@ -65,7 +66,8 @@ func (w *mongoDrop) readAcrossDrop(ctx context.Context, s Session, name string) 
 	// A cursor that is abandoned when the load ends would keep its history lease until it times out.
 	lasting, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	cur, err := c.Aggregate(lasting, bson.A{bson.M{"$unionWith": c.Name()}}, options.Aggregate().SetBatchSize(1))
+	stages := bson.A{bson.M{"$unionWith": c.Name()}, bson.M{"$set": bson.M{"n": bson.M{"$range": bson.A{0, copies}}}}, bson.M{"$unwind": "$n"}}
+	cur, err := c.Aggregate(lasting, stages, options.Aggregate().SetBatchSize(1))
 	if err != nil {
 		return err
 	}
@@ -82,8 +84,8 @@ func (w *mongoDrop) readAcrossDrop(ctx context.Context, s Session, name string) 
 	if err := cur.All(lasting, &docs); err != nil {
 		return err
 	}
-	if len(docs) != 2*documents {
-		w.anomaly("incomplete result", "%s: a pipeline ended without an error after %d of %d documents", name, len(docs), 2*documents)
+	if len(docs) != 2*documents*copies {
+		w.anomaly("incomplete result", "%s: a pipeline ended without an error after %d of %d documents", name, len(docs), 2*documents*copies)
 	}
 	return nil
 }
