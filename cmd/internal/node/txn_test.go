@@ -429,7 +429,7 @@ func TestTransactLocks(t *testing.T) {
 		N int `json:"n"`
 	}
 	var wg sync.WaitGroup
-	var runs atomic.Int64
+	var runs, commits atomic.Int64
 	const workers, each = 6, 20
 	for range workers {
 		wg.Go(func() {
@@ -445,6 +445,7 @@ func TestTransactLocks(t *testing.T) {
 							return err
 						}
 					}
+					commits.Add(1)
 					return nil
 				})
 				if err != nil {
@@ -461,10 +462,11 @@ func TestTransactLocks(t *testing.T) {
 			t.Errorf("%s: %d increments made it %d, %v", id, workers*each, v.N, err)
 		}
 	}
-	if n := runs.Load(); n > 2*workers*each {
-		t.Errorf("%d transactions took %d runs", workers*each, n)
-	} else {
-		t.Logf("%d transactions in %d runs", workers*each, n)
+	// A run may get a's lock before the previous commit has released b's, and then ends without a commit.
+	// Its retry locks both before it runs, so that happens once at most.
+	const transactions = workers * each
+	if commits.Load() > transactions*3/2 || runs.Load()-commits.Load() > transactions {
+		t.Errorf("%d transactions took %d runs and %d commits", transactions, runs.Load(), commits.Load())
 	}
 }
 
