@@ -85,7 +85,8 @@ type Backoff struct {
 	delay time.Duration
 }
 
-// Wait sleeps before the next attempt. It returns false at the retry deadline.
+// Wait sleeps before the next attempt. It returns false shortly before the retry deadline, so that the last
+// attempt's error still reaches the client.
 func (p *Backoff) Wait(ctx context.Context, most time.Duration) bool {
 	if p.until.IsZero() {
 		p.until = time.Now().Add(most)
@@ -94,7 +95,7 @@ func (p *Backoff) Wait(ctx context.Context, most time.Duration) bool {
 		}
 	}
 	p.delay = min(max(2*p.delay, 2*time.Millisecond), 100*time.Millisecond)
-	if time.Until(p.until) < p.delay {
+	if time.Until(p.until) < 2*p.delay {
 		return false
 	}
 	return Pause(ctx, p.delay)
