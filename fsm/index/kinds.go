@@ -123,14 +123,17 @@ func (x *Index) readKind() (err error) {
 // Order is how the index compares strings; nil: by their bytes.
 func (x *Index) Order() *collation.Order { return x.order }
 
-// Unordered says that the entries have no order that a sort could use.
-func (x *Index) Unordered() bool {
+// Unordered reports whether keys are not the fields' values: hashes, collation keys, or those of another kind.
+func (x *Index) Unordered() bool { return !x.Sorted() || x.order != nil }
+
+// Sorted reports whether entries are in the order of the fields' values, under the index's collation.
+func (x *Index) Sorted() bool {
 	for _, f := range x.spec.Fields {
 		if f.Hashed {
-			return true
+			return false
 		}
 	}
-	return x.Kind() != Ordered || x.order != nil
+	return x.Kind() == Ordered && !x.order.Outdated()
 }
 
 // Names are the names at the top of documents on which their keys depend.

@@ -176,6 +176,16 @@ var bsonTypes = []bsonType{
 	{"long", 18, classNumber}, {"decimal", 19, classNumber}, {"minKey", -1, 0x08}, {"maxKey", 127, 0xf0},
 }
 
+// OfType is where the keys of a type's values lie, among those of the types that compare with it.
+// ok is false for arrays, whose elements have the keys.
+func OfType(name string) (r Range, ok bool) {
+	i := slices.IndexFunc(bsonTypes, func(t bsonType) bool { return t.name == name })
+	if i < 0 || name == "array" {
+		return Range{}, false
+	}
+	return Range{From: []byte{bsonTypes[i].class}, To: []byte{bsonTypes[i].class + 1}}, true
+}
+
 // typeOf names the type of a value whose key is of a class.
 func typeOf(v doc.Raw, class byte) string {
 	var code doc.Code

@@ -46,6 +46,8 @@ var (
 	Nothing = Range{From: []byte{classMissing}, To: []byte{classNull + 1}}
 	// Something are the keys of all other values.
 	Something = Range{From: []byte{classNull + 1}, To: []byte{highest}}
+	// Null is Nothing without undefined and empty arrays.
+	Null = Range{From: []byte{classNull}, To: []byte{classNull + 1}}
 )
 
 // Compared is where the keys lie of the values that a comparison holds for. ok is false

@@ -275,13 +275,15 @@ const (
 
 // What the planner makes of indexes.
 const (
-	PlanUnionShort  Name = "plan-union-short"  // of an $or only the first part is found
-	PlanBothShort   Name = "plan-both-short"   // of indexes that must agree the first is read only as far as documents are wanted
-	PlanRangeOpen   Name = "plan-range-open"   // two bounds of an array's field are taken together
-	PlanCoverWrites Name = "plan-cover-writes" // an entry answers though it does not tell how a value is written
-	PlanOrderCut    Name = "plan-order-cut"    // an index's order is taken for the sort's, whatever its traits
-	PlanCountsTwice Name = "plan-counts-twice" // a count takes each entry of a multikey index for a document
-	SkipSplitsTies  Name = "skip-splits-ties"  // a skip drops some documents with equal sort keys before it has seen all
+	PlanUnionShort    Name = "plan-union-short"    // of an $or only the first part is found
+	PlanBothShort     Name = "plan-both-short"     // of indexes that must agree the first is read only as far as documents are wanted
+	PlanRangeOpen     Name = "plan-range-open"     // two bounds of an array's field are taken together
+	PlanCoverWrites   Name = "plan-cover-writes"   // an entry answers though it does not tell how a value is written
+	PlanOrderCut      Name = "plan-order-cut"      // an index's order is taken for the sort's, whatever its traits
+	PlanCountsTwice   Name = "plan-counts-twice"   // a count takes each entry of a multikey index for a document
+	SkipSplitsTies    Name = "skip-splits-ties"    // a skip drops some documents with equal sort keys before it has seen all
+	PlanElementFields Name = "plan-element-fields" // two bounds of an element's field are taken together, though it may be an array
+	QueryBranchArray  Name = "query-branch-array"  // a long $or looks up its branches by the value of a field that is an array
 )
 
 // What transactions do. The rules are txn/DESIGN.md's.
@@ -339,6 +341,7 @@ func Names() []Name {
 		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
+		PlanElementFields, QueryBranchArray,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
 		ReadsUnlocked, ReadsUnvalidated, AbsenceUnvalidated, RangesUnvalidated, SearchesUnvalidated, SearchesUnlocked, AbortUnwritten, LatePrepare,
 		CommitUnrecorded, IntentsUnread, AskRaisesNothing, NewestUnverified,

@@ -24,7 +24,7 @@ func ByValue(f *query.Filter, x *index.Index, most int) (values []Value, ok bool
 	if len(same) == 0 {
 		return nil, false
 	}
-	all := conjunction(nil, &ask)
+	all := slices.DeleteFunc(conjunction(nil, &ask), isNegation) // which would split the ranges
 	w, ok := walk(&same[0], all)
 	if !ok || w.Fixed == 0 || len(w.Keys) == 0 || len(w.Keys) > most {
 		return nil, false

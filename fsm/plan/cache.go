@@ -23,6 +23,9 @@ type remembered struct {
 const (
 	// maxRemembered is how many shapes a cache has. When it is full it begins anew.
 	maxRemembered = 1000
+	// maxFilter is how many bytes a filter has at most that is planned from the cache. A longer one
+	// must not be planned twice.
+	maxFilter = 4096
 	// dearer is how many times the remembered cost a plan may have.
 	dearer = 4
 	// worthPlanning is what a plan costs, in microseconds, that is looked for among all indexes
@@ -44,7 +47,7 @@ func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 	c.mu.Lock()
 	known, ok := c.known[shape]
 	c.mu.Unlock()
-	if ok && !q.Explain {
+	if ok && !q.Explain && len(q.Filter.Raw()) <= maxFilter {
 		if p := choose(q, indexes, known.indexes); p.Cost.Micros <= min(dearer*known.micros+searchCost, worthPlanning) && (len(p.Walks) > 0 || !q.Must && q.Hint == "") {
 			c.mu.Lock()
 			defer c.mu.Unlock()

@@ -5,15 +5,21 @@ package plan
 // docs/query-planner.md has the same table. What counts is their ratio: a look-up costs as much as
 // six steps of a scan.
 const (
-	searchCost = 15  // find the first entry of a range of keys
-	entryCost  = 0.5 // go on to the next entry
-	backCost   = 4   // go on to the one before
-	lookupCost = 15  // find a document by its ID
-	nextCost   = 2   // go on to the next document, in order of IDs
-	matchCost  = 0.5 // look at a document: apply the filter, make its place in the order
-	decodeCost = 1   // make a document of an entry's key
-	sortCost   = 0.5 // keep one that matches among the first ones
+	searchCost = 15   // find the first entry of a range of keys
+	entryCost  = 0.5  // go on to the next entry
+	backCost   = 4    // go on to the one before
+	lookupCost = 15   // find a document by its ID
+	nextCost   = 2    // go on to the next document, in order of IDs
+	matchCost  = 0.5  // look at a document: apply the filter, make its place in the order
+	testCost   = 0.05 // one test of a filter that has more than ten
+	rangeCost  = 1    // compute the range of a value of a list
+	branchCost = 2    // plan a branch of an $or
+	decodeCost = 1    // make a document of an entry's key
+	sortCost   = 0.5  // keep one that matches among the first ones
 )
+
+// SeekEntries is how many entries can be read in the time of a seek.
+const SeekEntries = searchCost / entryCost
 
 // fewDocuments: a group that has fewer is planned for as if it had so many. So a new
 // collection's plans are those that it keeps when it grows; the difference is below 3 ms.
@@ -40,11 +46,11 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 	c.Found = r.match
 	if len(p.Walks) == 0 {
 		c.Docs = r.reach(r.docs, r.Sort == nil)
-		c.Micros = c.Docs * (nextCost + matchCost)
+		c.Micros = c.Docs * (nextCost + r.filter)
 	} else {
-		searches, candidates, step := 0, 0.0, entryCost
+		searches, gaps, candidates, step := 0.0, 0.0, 0.0, entryCost
 		for i := range p.Walks {
-			searches += len(p.Walks[i].Keys)
+			searches, gaps = searches+p.Walks[i].seeks(), gaps+p.Walks[i].gaps
 			c.Keys += p.Walks[i].Rows
 		}
 		if candidates = c.Keys; p.Both {
@@ -62,15 +68,16 @@ func (r *reckoning) price(p *Plan) (c Cost) {
 		switch {
 		case p.Decided && r.Count: // entries are counted
 		case p.Cover != nil && p.Cover.stored:
-			c.Micros = candidates * matchCost
+			c.Micros = candidates * r.filter
 		case p.Cover != nil:
 			c.Docs = candidates * p.Cover.untold
-			c.Micros = candidates * (decodeCost + matchCost)
+			c.Micros = candidates * (decodeCost + r.filter)
 		default:
 			c.Docs = candidates
-			c.Micros = candidates * matchCost
+			c.Micros = candidates * r.filter
 		}
-		c.Micros += float64(searches)*searchCost + c.Keys*step + c.Docs*lookupCost
+		c.Keys += gaps
+		c.Micros += searches*searchCost + c.Keys*step + c.Docs*lookupCost
 	}
 	if r.Sort != nil && !p.Ordered {
 		c.Micros += r.match * sortCost

@@ -8,7 +8,7 @@
 // A plan never decides what the answer is. It names keys; whoever follows it fetches the
 // documents that have them, and applies the whole filter.
 //
-// Life of a plan: Choose makes all plans that can serve the query (walk.go, cover.go), reckons
+// Life of a plan: Choose makes all plans that can serve the query (walk.go, union.go, cover.go), reckons
 // what each will read (stats.go, or guess.go without statistics) and what that costs (cost.go),
 // and takes the cheapest. A Cache does so once for a query's shape.
 package plan

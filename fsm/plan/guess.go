@@ -50,25 +50,49 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 	if a.Path == doc.FieldID { // a range of IDs may have narrowed the documents already
 		return guessOther
 	}
-	some, _, ok := rangesOf(a)
-	if !ok || a.Kind == query.AskExists {
+	if a.Kind == query.AskExists || a.Kind == query.AskNot && len(a.Of[0].In) > maxKeys {
 		return guess(a)
 	}
 	for i := range r.stats {
 		x := &r.stats[i]
 		field := x.field(a.Path)
-		if field < 0 || x.Stats == nil || x.Stats.entries == 0 || len(x.Spec().Partial) > 0 {
-			continue
+		if field < 0 || x.Stats == nil || x.Stats.entries == 0 || len(x.Spec().Partial) > 0 || x.Spec().Sparse && !demandsField(a) {
+			continue // it may lack documents that satisfy the comparison
 		}
-		share := x.Stats.share(field, some)
-		if !x.Spec().Sparse {
-			return share
+		share, ok := x.Stats.satisfying(field, a)
+		if !ok {
+			break
 		}
-		if some.within(&index.Something) { // else it lacks documents that satisfy the comparison
-			return share * min(1, x.Stats.entries/r.docs)
+		if x.Spec().Sparse {
+			share *= min(1, x.Stats.entries/r.docs)
 		}
+		return share
 	}
 	return guess(a)
+}
+
+// estimate completes a walk with what it is expected to read.
+func (r *reckoning) estimate(w Walk) Walk {
+	w.Rows = r.rows(&w)
+	r.spread(&w)
+	return w
+}
+
+// spread corrects the estimate of a walk with many ranges, and decides whether it is dense.
+func (r *reckoning) spread(w *Walk) {
+	if len(w.Keys) < manyRanges {
+		return
+	}
+	span := r.docs // entries from the first range to the last
+	if s := w.Index.Stats; s != nil {
+		// Most values of a long list are those of other shard groups.
+		w.Rows = min(w.Rows, s.atMost(w.Keys))
+		span = s.atMost([]index.Range{{From: w.Keys[0].From, To: w.Keys[len(w.Keys)-1].To}})
+	}
+	w.Rows = min(w.Rows, span)
+	if !r.Narrow && span*entryCost < float64(len(w.Keys))*searchCost {
+		w.Dense, w.gaps = true, span-w.Rows
+	}
 }
 
 // rows is how many entries a walk meets, about.

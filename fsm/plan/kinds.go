@@ -43,7 +43,7 @@ func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Inde
 	order := q.Filter.Order()
 	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Serves(order) })
 	for i := range same {
-		if same[i].Unordered() {
+		if !same[i].Sorted() {
 			same[i].Stats = nil // they are about values, which these keys are not
 		}
 	}
@@ -52,10 +52,10 @@ func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Inde
 		return ask, whole, same
 	}
 	if len(same) > 0 {
-		ask, _ = q.Filter.AskCollated()
+		ask, whole = q.Filter.AskCollated()
 		withoutPatterns(&ask)
 	}
-	return ask, false, same
+	return ask, whole, same
 }
 
 // withoutPatterns takes out what a regular expression asks: it looks at strings as they are, and
@@ -78,6 +78,9 @@ func (x *Index) collatable(all []query.Ask) []query.Ask {
 	out := slices.Clone(all)
 	for i := range out {
 		a := &out[i]
+		if a.Kind == query.AskNot {
+			*a = query.Ask{} // strings that differ may have one outdated key
+		}
 		a.Of, a.In = x.collatable(a.Of), slices.Clone(a.In)
 		for j, v := range a.In {
 			if v.Kind() == doc.KindString && (a.Kind == query.AskEqual || a.Kind == query.AskIn) {
@@ -114,7 +117,7 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 		if !x.Covers(all[i].Path) || all[i].Path == path {
 			continue
 		}
-		some, _ := x.bounds(slices.DeleteFunc(slices.Clone(all), isMap), all[i].Path)
+		some, _ := x.bounds(slices.DeleteFunc(slices.Clone(all), admitsMap), all[i].Path)
 		if some == nil || !some.within(&index.Something) {
 			continue
 		}
@@ -135,7 +138,10 @@ func (x *Index) byPath(all []query.Ask) (w Walk, ok bool) {
 	return w, true
 }
 
-// isMap says that a comparison is with a map: an index by all paths has what is in it instead.
-func isMap(a query.Ask) bool {
-	return slices.ContainsFunc(a.In, func(v doc.Raw) bool { return v.Kind() == doc.KindMap })
+// admitsMap reports whether a comparison can hold for an object: a wildcard index has its fields instead.
+func admitsMap(a query.Ask) bool {
+	return a.Kind == query.AskNot || slices.ContainsFunc(a.In, func(v doc.Raw) bool {
+		name, _ := v.Text()
+		return v.Kind() == doc.KindMap || a.Kind == query.AskType && string(name) == "object"
+	})
 }

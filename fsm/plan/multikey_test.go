@@ -15,7 +15,7 @@ import (
 // that different elements often satisfy one comparison each.
 func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 	together := 0
-	for n := range *queries / 4 {
+	for n := range *queries {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
 		v := func() string { return r.of("1", "1", "2", "2", "null") }
 		inner := func() string { return fmt.Sprintf(`{"x":%s,"y":%s}`, v(), v()) }
@@ -40,7 +40,9 @@ func TestMultikeyPlansFindWhatMatches(t *testing.T) {
 		parts := make([]string, 2+r.IntN(2))
 		for i := range parts {
 			parts[i] = r.of(fmt.Sprintf(`{%q:%s}`, paths[i], v()), fmt.Sprintf(`{%q:%s}`, paths[i], v()), fmt.Sprintf(`{"l":{"$elemMatch":{"a":%s,"b":%s}}}`, v(), v()),
-				fmt.Sprintf(`{"l":{"$elemMatch":{"m.x":%s,"m.y":%s,"a":%s}}}`, v(), v(), v()), fmt.Sprintf(`{"l":{"$elemMatch":{"a":%s,"m":{"$elemMatch":%s}}}}`, v(), inner()))
+				fmt.Sprintf(`{"l":{"$elemMatch":{"m.x":%s,"m.y":%s,"a":%s}}}`, v(), v(), v()), fmt.Sprintf(`{"l":{"$elemMatch":{"a":%s,"m":{"$elemMatch":%s}}}}`, v(), inner()),
+				r.of(fmt.Sprintf(`{%q:{"$ne":%s}}`, paths[i], v()), `{"l":{"$elemMatch":{"b":{"$gt":1,"$lt":2}}}}`, `{"l":{"$elemMatch":{"a":1,"b":{"$elemMatch":{"$gte":1,"$ne":2}}}}}`,
+					`{"l":{"$elemMatch":{"$or":[{"a":1,"b":2},{"a":2,"m.x":1}],"b":{"$type":"int"}}}}`))
 		}
 		c.name = fmt.Sprintf(`{"$and":[%s]}`, strings.Join(parts, ","))
 		if c.q.Filter, err = query.ParseFilter(raw(t, c.name), query.Options{}); err != nil {
@@ -62,7 +64,7 @@ func TestMultikeyDecides(t *testing.T) {
 	decided, exact := 0, 0
 	for n := range *queries / 4 {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
-		c := trial{t: t, all: []indexed{{Index: Index{Index: r.index(t, `{"a":{"$exists":true}}`)}}}}
+		c := trial{t: t, all: []indexed{{Index: Index{Index: r.index(t, `{"a":{"$exists":true}}`, nil)}}}}
 		for len(c.docs) < 12 {
 			if json := r.document(0); !strings.Contains(json, "zzz") { // whose keys are cut
 				c.all[0].add(len(c.docs), raw(t, json))

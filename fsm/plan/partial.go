@@ -7,6 +7,9 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 )
 
+// maxAlternatives is how many branches of an $or, or values of an $in, are compared with an index's filter.
+const maxAlternatives = 1000
+
 // implied reports whether every document that satisfies the comparisons is in a partial index.
 func implied(x *Index, all []query.Ask) bool { return x.implies(all, x.Filter()) }
 
@@ -29,9 +32,9 @@ func (x *Index) implies(all []query.Ask, c *index.Condition) bool {
 // none, or too many to look at.
 func alternatives(a *query.Ask, lists bool) (parts []query.Ask) {
 	switch {
-	case a.Kind == query.AskAny && len(a.Of) <= maxParts:
+	case a.Kind == query.AskAny && len(a.Of) <= maxAlternatives:
 		return a.Of
-	case a.Kind == query.AskIn && lists && len(a.In) <= maxParts:
+	case a.Kind == query.AskIn && lists && len(a.In) <= maxAlternatives:
 		for i := range a.In {
 			parts = append(parts, query.Ask{Kind: query.AskEqual, Path: a.Path, In: a.In[i : i+1]})
 		}
@@ -44,6 +47,8 @@ func (x *Index) includes(c *index.Condition, a *query.Ask) bool {
 	switch a.Kind {
 	case query.AskExists:
 		return c.IncludesType("")
+	case query.AskNot:
+		return demandsField(a) && c.IncludesType("")
 	case query.AskPrefix:
 		some, _, _ := rangesOf(a)
 		return !slices.ContainsFunc(some, func(r index.Range) bool { return !c.Includes(r) })

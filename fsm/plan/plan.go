@@ -25,10 +25,15 @@ type Walk struct {
 	Fixed int           // and so many of them to certain values
 	One   int           // and so many of these to a single one
 	Rows  float64       // entries that it meets, about
+	// Dense: the ranges lie so close together that reading the entries between them costs less
+	// than a seek for each.
+	Dense bool
 
-	last   ranges // of the last field that is bounded
-	prefix []byte // of the keys: those of the single values
-	plain  bool   // a sort that the walk serves has none of the fields with single values
+	gaps   float64 // entries between the ranges of a dense walk, about
+	told   int     // comparisons that hold for every document with one of the keys
+	last   ranges  // of the last field that is bounded
+	prefix []byte  // of the keys: those of the single values
+	plain  bool    // a sort that the walk serves has none of the fields with single values
 
 	by []query.SortField // of that sort
 }
@@ -91,17 +96,19 @@ type Question struct {
 	// Must refuses a plan that looks at all documents: the answer has no walks then.
 	Must    bool
 	Explain bool
+	// Narrow forbids dense walks: a transaction depends on the keys that it reads.
+	Narrow bool
 }
 
 const (
 	// maxList is how many values of one field a walk looks up at most, and maxKeys how many ranges
 	// there may be when those of several fields are combined.
-	maxList = 10_000
+	maxList = 100_000
 	maxKeys = 1000
-	// maxParts is how many parts of an $or are served.
-	maxParts = 1000
-	// maxUnionKeys is how many ranges they have together at most.
-	maxUnionKeys = 100_000
+	// longList is how many values a list may have without regard to the cost of computing their ranges.
+	longList = 10_000
+	// manyRanges is from how many ranges on a walk may be dense.
+	manyRanges = 64
 	// maxBoth is how many walks find documents together.
 	maxBoth = 3
 )
@@ -116,6 +123,7 @@ type reckoning struct {
 	docs    float64     // that a look at all documents meets
 	match   float64     // of them match, about
 	known   bool        // there are statistics
+	filter  float64     // what it costs to apply the filter to a document
 
 	scan   Plan
 	best   Plan
@@ -160,12 +168,15 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	if r.indexes, r.stats = same, same; some != nil {
 		r.indexes = slices.DeleteFunc(slices.Clone(same), func(x Index) bool { return !slices.Contains(some, x.Number) })
 	}
-	r.all, r.whole = conjunction(nil, &ask), whole
-	if dropLongLists(&ask, r.all) {
-		r.all, r.whole = conjunction(nil, &ask), false
-	}
-	walks := r.walks()
+	r.filter = max(matchCost, float64(q.Filter.Tests())*testCost)
 	r.match = r.docs * r.fraction(&ask)
+	most := float64(maxList)
+	if !q.Must && q.Hint == "" { // every request to a shard group computes the ranges again
+		most = min(most, max(longList, r.price(&r.scan).Micros/rangeCost))
+	}
+	r.whole = !dropLongLists(&ask, int(most)) && whole
+	r.all = conjunction(nil, &ask)
+	walks := r.walks(nil, r.all)
 	for i := range walks {
 		r.match = min(r.match, max(walks[i].Rows, 1))
 	}
@@ -203,14 +214,21 @@ func (r *reckoning) most(p *Plan) uint64 {
 	return 100 + uint64(r.scan.Cost.Micros/max(each, entryCost))
 }
 
-// walks are those of all indexes that have every document that can match.
-func (r *reckoning) walks() (out []Walk) {
+// walks appends those of all indexes that have every document that satisfies the comparisons. A negation
+// splits a range, and its seeks may cost more than they save. So there is also a walk without it.
+func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
 	for i := range r.indexes {
 		x := &r.indexes[i]
 		r.known = r.known || x.Stats != nil
-		if w, ok := walk(x, r.all); ok {
-			w.Rows = r.rows(&w)
-			out = append(out, w)
+		w, ok := walk(x, all)
+		if !ok {
+			continue
+		}
+		out = append(out, r.estimate(w))
+		if len(w.Keys) > 1 && slices.ContainsFunc(all, isNegation) {
+			if wider, ok := walk(x, slices.DeleteFunc(slices.Clone(all), isNegation)); ok && len(wider.Keys) < len(w.Keys) {
+				out = append(out, r.estimate(wider))
+			}
 		}
 	}
 	return out
@@ -218,66 +236,41 @@ func (r *reckoning) walks() (out []Walk) {
 
 // single plans with one index.
 func (r *reckoning) single(w *Walk) {
-	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && !w.Index.Unordered() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
+	p := Plan{Walks: []Walk{*w}, Exact: r.whole && w.Index.whole() && w.Index.Sorted() && r.told(w), counts: r.Count, Cover: r.cover(w.Index)}
 	if p.Decided = p.Exact; r.decidesMultikey(w) {
 		p.Decided, p.Exact = true, len(w.Keys) == 1 && w.Keys[0].Whole || mutant.On(mutant.PlanCountsTwice)
 	}
-	if w.Bound > 0 || p.Cover != nil && !r.Must || r.Hint != "" {
+	if w.narrows() || p.Cover != nil && !r.Must || r.Hint != "" {
 		r.consider(p)
 	}
 	if r.InOrder {
 		if p.Ordered, p.Reverse = p.Walks[0].sorts(r.Sort); p.Ordered {
+			if w.Dense { // a scan in sort order seeks each range
+				p.Walks = slices.Clone(p.Walks)
+				p.Walks[0].Dense, p.Walks[0].gaps = false, 0
+			}
 			r.consider(p)
 		}
 	}
 }
 
-// union plans for an $or among the comparisons: each part is found by an index of its own.
-func (r *reckoning) union(or int) {
-	if r.all[or].Kind != query.AskAny || len(r.all[or].Of) > maxParts {
-		return
-	}
-	others := slices.Delete(slices.Clone(r.all), or, or+1)
-	var p Plan
-	keys := 0
-	for i := range r.all[or].Of {
-		both := conjunction(slices.Clip(others), &r.all[or].Of[i])
-		var best *Walk
-		for j := range r.indexes {
-			w, ok := walk(&r.indexes[j], both)
-			if !ok || w.Bound == 0 {
-				continue
-			}
-			if w.Rows = r.rows(&w); best == nil || w.takes() < best.takes() {
-				best = &w
-			}
-		}
-		if best == nil {
-			return
-		}
-		if keys += len(best.Keys); keys > maxUnionKeys {
-			return
-		}
-		if mutant.On(mutant.PlanUnionShort) && i > 0 {
-			break
-		}
-		p.Walks = append(p.Walks, *best)
-	}
-	if len(p.Walks) > 0 {
-		r.consider(p)
-	}
-}
-
 // takes is what it costs to look up all that a walk names.
 func (w *Walk) takes() float64 {
-	return float64(len(w.Keys))*searchCost + w.Rows*(entryCost+lookupCost)
+	return w.seeks()*searchCost + w.gaps*entryCost + w.Rows*(entryCost+lookupCost)
+}
+
+func (w *Walk) seeks() float64 {
+	if w.Dense {
+		return 1
+	}
+	return float64(len(w.Keys))
 }
 
 // intersection plans with several indexes, by different fields, that name fewer documents
 // together than each alone.
 func (r *reckoning) intersection(walks []Walk) {
 	walks = slices.DeleteFunc(slices.Clone(walks), func(w Walk) bool {
-		return w.Bound == 0 || w.Index.Stats == nil // guesses say nothing of whether it pays
+		return w.Bound == 0 || w.Dense || w.Index.Stats == nil // guesses say nothing of whether it pays
 	})
 	slices.SortStableFunc(walks, func(a, b Walk) int { return cmp.Compare(a.takes(), b.takes()) })
 	var p Plan

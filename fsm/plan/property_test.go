@@ -36,7 +36,7 @@ func (r some) scalar() string {
 	if r.IntN(2) == 0 {
 		return r.of(`1`, `2`, `3`)
 	}
-	return r.of(`2`, `2.5`, `1.0`, `{"$numberDecimal":"2.50"}`, `{"$numberDouble":"NaN"}`, `"x"`, `"xy"`, `"y"`, `"\u0000x"`, `""`, `true`, `false`, `null`,
+	return r.of(`2`, `2.5`, `1.0`, `{"$numberDecimal":"2.50"}`, `{"$numberDouble":"NaN"}`, `"x"`, `"X"`, `"xy"`, `"Y"`, `"\u0000x"`, `""`, `true`, `false`, `null`,
 		`{"$date":"2026-01-01T00:00:00Z"}`, `{"$oid":"507f1f77bcf86cd799439011"}`, `{"$binary":{"base64":"AAE=","subType":"00"}}`, `{"$minKey":1}`, `{"$maxKey":1}`, `{"$undefined":true}`, `{"$regularExpression":{"pattern":"x","options":""}}`, `"`+strings.Repeat("z", 600)+r.of("1", "2")+`"`)
 }
 
@@ -83,22 +83,27 @@ func (r some) filter(depth int) string {
 		return fmt.Sprintf(`{%q:[%s]}`, r.of("$and", "$or", "$or", "$or", "$nor"), strings.Join(parts, ","))
 	}
 	one := func() string {
-		path, op := r.path(), r.of("$eq", "$eq", "$eq", "$eq", "$lt", "$lte", "$gt", "$gte", "$in", "$in", "$ne", "$exists", "$type", "$expr", "$regex", "$elemMatch", "$elemMatch", "between", "between")
+		path, op := r.path(), r.of("$eq", "$eq", "$eq", "$eq", "$lt", "$lte", "$gt", "$gte", "$in", "$in", "$ne", "$ne", "$nin", "$not", "$exists", "$type", "$expr", "$regex", "$elemMatch", "$elemMatch", "between", "between")
 		switch op {
 		case "between": // also where only an array has values on both sides
 			return fmt.Sprintf(`{%q:{%q:%s,%q:%s}}`, path, r.of("$gt", "$gte"), r.of("1", "2", "2.5"), r.of("$lt", "$lte"), r.of("1", "2.5", "3"))
-		case "$in":
-			return fmt.Sprintf(`{%q:{"$in":[%s,%s]}}`, path, r.scalarAsked(), r.scalarAsked())
+		case "$in", "$nin":
+			return fmt.Sprintf(`{%q:{%q:[%s,%s]}}`, path, op, r.scalarAsked(), r.of("null", r.scalarAsked(), r.scalarAsked()))
+		case "$ne":
+			return fmt.Sprintf(`{%q:{"$ne":%s}}`, path, r.of("null", r.asked()))
+		case "$not":
+			return fmt.Sprintf(`{%q:{"$not":{%q:%s}}}`, path, r.of("$lt", "$lte", "$gt", "$gte"), r.of("null", r.asked(), r.asked()))
 		case "$exists":
 			return fmt.Sprintf(`{%q:{"$exists":%s}}`, path, r.of("true", "false"))
 		case "$type":
-			return fmt.Sprintf(`{%q:{"$type":%s}}`, path, r.of(`"int"`, `"double"`, `"null"`, `"array"`, `"object"`))
+			return fmt.Sprintf(`{%q:{"$type":%s}}`, path, r.of(`"int"`, `"double"`, `"null"`, `"array"`, `"object"`, `["number","string"]`, `["date","bool","binData"]`, `["undefined","minKey","maxKey","regex","objectId"]`))
 		case "$expr":
 			return fmt.Sprintf(`{"$expr":{"$gte":["$%s",%s]}}`, path, r.of("1", "2.5", "null"))
 		case "$regex":
 			return fmt.Sprintf(`{%q:{"$regex":"^x"}}`, path)
 		case "$elemMatch":
-			inner := r.of(`{"$gte":1}`, `{"$gt":1,"$lt":3}`, `{"b":1,"c":{"$gte":2}}`, `{"b":{"$elemMatch":{"c":1}}}`, fmt.Sprintf(`{"b":%s,"c":%s}`, r.scalarAsked(), r.scalarAsked()), `{"b.c":{"$lte":2},"c":2}`)
+			inner := r.of(`{"$gte":1}`, `{"$gt":1,"$lt":3}`, `{"b":1,"c":{"$gte":2}}`, `{"b":{"$elemMatch":{"c":1}}}`, fmt.Sprintf(`{"b":%s,"c":%s}`, r.scalarAsked(), r.scalarAsked()), `{"b.c":{"$lte":2},"c":2}`,
+				`{"b":{"$gt":2,"$lt":2}}`, `{"$gte":2,"$lte":2.5,"$ne":2}`, `{"$nin":[null,1]}`, `{"b":{"$ne":1}}`, `{"b":{"$exists":true},"c":{"$type":["null","int"]}}`, `{"$type":"string"}`, `{"$or":[{"b":1,"c":2},{"c":1},{"b":{"$gt":2}}]}`)
 			return fmt.Sprintf(`{%q:{"$elemMatch":%s}}`, r.of(path, "a"), inner)
 		}
 		return fmt.Sprintf(`{%q:{%q:%s}}`, path, op, r.asked())
@@ -142,9 +147,12 @@ func (r some) partial(depth int) string {
 }
 
 // index makes an index, whose filter is often the one given.
-func (r some) index(t testing.TB, partial string) *index.Index {
+func (r some) index(t testing.TB, partial string, collation doc.Raw) *index.Index {
 	for {
 		s := api.IndexSpec{Sparse: r.IntN(4) == 0, Version: uint32(min(1+r.IntN(4), index.Version))}
+		if r.IntN(8) > 0 {
+			s.Collation = collation
+		}
 		if r.IntN(6) == 0 {
 			s.Fields = []api.IndexField{{Path: r.of("a.b", "a.b.c")}, {Path: "a.c"}}
 		}
@@ -160,6 +168,12 @@ func (r some) index(t testing.TB, partial string) *index.Index {
 		}
 		for r.IntN(3) == 0 {
 			s.Include = append(s.Include, r.path())
+		}
+		switch r.IntN(16) {
+		case 0:
+			s.Fields, s.Include = []api.IndexField{{Path: "$**"}}, nil
+		case 1:
+			s.Fields[0].Hashed = true
 		}
 		s.Name = s.DefaultName()
 		if x, err := index.New(&s); err == nil {
@@ -363,11 +377,11 @@ func (c *trial) cover(p *Plan, e entry) {
 }
 
 // question adds random wishes to a filter.
-func (r some) question(t *testing.T, filter *query.Filter) Question {
+func (r some) question(t *testing.T, filter *query.Filter, opts query.Options) Question {
 	q := Question{Filter: filter, InOrder: r.IntN(2) == 0, Bare: r.IntN(2) == 0, First: uint64(r.IntN(20)), Documents: uint64(r.IntN(100_000)), Explain: true}
 	var err error
 	if r.IntN(2) == 0 {
-		if q.Sort, err = query.ParseSort(raw(t, fmt.Sprintf(`{%q:%s%s}`, r.of("a", "a", "c", "a.b"), r.of("1", "-1"), r.of("", "", `,"b":1`, `,"b":-1`, `,"_id":1`))), query.Options{}); err != nil {
+		if q.Sort, err = query.ParseSort(raw(t, fmt.Sprintf(`{%q:%s%s}`, r.of("a", "a", "c", "a.b"), r.of("1", "-1"), r.of("", "", `,"b":1`, `,"b":-1`, `,"_id":1`))), opts); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -397,7 +411,7 @@ func (r some) question(t *testing.T, filter *query.Filter) Question {
 // sort's order, and what entries tell of documents is what they are.
 func TestPlansFindWhatMatches(t *testing.T) {
 	used, exact, ordered, unions, both, covered, stored, found := 0, 0, 0, 0, 0, 0, 0, 0
-	partials, elements := 0, 0
+	partials, elements, negations, collated := 0, 0, 0, 0
 	multikey := 0 // decided plans
 	for n := range *queries {
 		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
@@ -411,8 +425,12 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		c.all = make([]indexed, 1+r.IntN(5))
 		var given []Index
 		partial := r.partial(0)
+		var opts query.Options
+		if r.IntN(5) == 0 {
+			opts.Collation = raw(t, r.of(`{"locale":"en","strength":2}`, `{"locale":"en","numericOrdering":true}`))
+		}
 		for i := range c.all {
-			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t, partial)}
+			c.all[i].Index = Index{Number: uint32(i), Index: r.index(t, partial, opts.Collation)}
 			for d, body := range c.docs {
 				c.all[i].add(d, body)
 			}
@@ -426,14 +444,14 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		if r.IntN(4) == 0 {
 			text = fmt.Sprintf(`{"$and":[%s,%s]}`, text, partial)
 		}
-		filter, err := query.ParseFilter(raw(t, text), query.Options{})
+		filter, err := query.ParseFilter(raw(t, text), opts)
 		if err != nil {
 			continue // no such comparison
 		}
 		if _, byID := filter.IDs(); byID {
 			continue // no index is asked
 		}
-		c.q, c.name = r.question(t, filter), fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
+		c.q, c.name = r.question(t, filter, opts), fmt.Sprintf("seed %d, query %d, %s", *seed, n, text)
 		all := reckon(&c.q, given, nil).others
 		for i := range all {
 			p := &all[i]
@@ -446,6 +464,7 @@ func TestPlansFindWhatMatches(t *testing.T) {
 				multikey++
 			}
 			for of, is := range map[*int]bool{&exact: p.Exact, &ordered: p.Ordered, &unions: !p.Both && len(p.Walks) > 1, &both: p.Both, &covered: p.Cover != nil,
+				&negations: len(p.Walks[0].Keys) > 1 && p.Walks[0].Fixed == 0 && strings.Contains(text, `"$ne"`), &collated: p.Ordered && opts.Collation != nil,
 				&partials: p.Walks[0].Index.Partial(), &elements: p.Walks[0].Bound > 1 && p.Walks[0].Index.field("a.c") == 1 && p.Walks[0].Index.Traits&index.Many != 0 && p.Walks[0].Index.PerElement()} {
 				if is {
 					*of++
@@ -455,12 +474,65 @@ func TestPlansFindWhatMatches(t *testing.T) {
 		stored += c.stored
 	}
 	t.Logf("of %d queries there were %d plans with indexes: %d exact, %d ordered, %d unions, %d intersections, %d covered, where %d entries told what they store; they had to find %d documents", *queries, used, exact, ordered, unions, both, covered, stored, found)
-	t.Logf("%d used a partial index, and %d two fields of a multikey index", partials, elements)
+	t.Logf("%d used a partial index, %d two fields of a multikey index, %d a negation, and %d the order of a collation", partials, elements, negations, collated)
 	if t.Logf("a multikey index decided the filter %d times", multikey); *queries >= 4_000 && multikey < 10 {
 		t.Error("too few")
 	}
-	if *queries >= 4_000 && (partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
+	if *queries >= 4_000 && (negations < 50 || collated < 10 || partials < 50 || elements < 3 || exact < 50 || ordered < 50 || unions < 8 || both < 10 || covered < 50 || stored < 500 || found < 250) {
 		t.Error("too few of one kind: the test does not look at what it should")
+	}
+}
+
+// TestLongOr: a long $or matches the documents that one of its branches matches, and its plans find them.
+func TestLongOr(t *testing.T) {
+	unions := 0
+	for n := range *queries / 20 {
+		r := some{rand.New(rand.NewPCG(*seed, uint64(n)))}
+		var opts query.Options
+		if n%3 == 0 {
+			opts.Collation = raw(t, `{"locale":"en","strength":2}`)
+		}
+		var texts []string
+		var branches []*query.Filter
+		for len(texts) < 20 {
+			text := r.of(fmt.Sprintf(`{"a":%s,"b":%s}`, r.asked(), r.asked()), fmt.Sprintf(`{"b":%s,%q:%s}`, r.asked(), r.of("a.b", "a.0", "_id", "$_version"), r.asked()),
+				fmt.Sprintf(`{"$and":[{"a":%s},%s]}`, r.scalarAsked(), r.filter(2)), `{"b":{"$gt":2,"$lt":3}}`)
+			if f, err := query.ParseFilter(raw(t, text), opts); err == nil {
+				texts, branches = append(texts, text), append(branches, f)
+			}
+		}
+		text := `{"$or":[` + strings.Join(texts, ",") + `]}`
+		filter, err := query.ParseFilter(raw(t, text), opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := trial{t: t, name: fmt.Sprintf("seed %d, query %d, %s", *seed, n, text), q: Question{Filter: filter, Must: true}}
+		for d := range 12 {
+			c.docs = append(c.docs, raw(t, r.document(0)))
+			want := slices.ContainsFunc(branches, func(f *query.Filter) bool { ok, _ := f.Match(c.docs[d], metaOf(d)); return ok })
+			if got, _ := filter.Match(c.docs[d], metaOf(d)); got != want {
+				c.fail(&Plan{}, "document %d matches: %v, and one of its branches: %v", d, got, want)
+			}
+		}
+		var given []Index
+		for i, fields := range [][]api.IndexField{{{Path: "a"}, {Path: "b", Descending: true}}, {{Path: "b"}}} {
+			x, err := index.New(&api.IndexSpec{Name: fields[0].Path, Fields: fields, Collation: opts.Collation, Version: index.Version})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.all = append(c.all, indexed{Index: Index{Number: uint32(i), Index: x}})
+			for d, body := range c.docs {
+				c.all[i].add(d, body)
+			}
+			given = append(given, c.all[i].Index)
+		}
+		if p := Choose(c.q, given); len(p.Walks) > 0 {
+			unions++
+			c.check(&p)
+		}
+	}
+	if *queries >= 4_000 && unions < 20 {
+		t.Errorf("only %d queries used the indexes", unions)
 	}
 }
 

@@ -3,6 +3,7 @@ package plan
 import (
 	"bytes"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
@@ -24,15 +25,27 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 	switch a.Kind {
 	case query.AskExists:
 		return ranges{index.All}, false, true
-	case query.AskType:
+	case query.AskNothing, query.AskAll, query.AskAny:
 		return nil, false, false
+	case query.AskNot:
+		return rangesOutside(&a.Of[0])
+	case query.AskType:
+		for _, v := range a.In {
+			name, _ := v.Str()
+			r, ok := index.OfType(name)
+			if !ok {
+				return nil, false, false
+			}
+			all = append(all, r)
+		}
+		return all.tidy(), false, true
 	case query.AskPrefix:
 		key := doc.AppendOrderedKey(nil, a.In[0])
 		key = key[:len(key)-2] // without its end
 		regexes := doc.AppendOrderedKey(nil, doc.AppendRegex(nil, "", ""))[:1]
 		return ranges{{From: key, To: index.After(key)}, {From: regexes, To: index.After(regexes)}}, false, true
 	}
-	exact = true
+	all, exact = make(ranges, 0, len(a.In)), true
 	for _, v := range a.In {
 		r, ok := index.Compared(compared[a.Kind], v)
 		if !ok {
@@ -46,28 +59,63 @@ func rangesOf(a *query.Ask) (all ranges, exact, ok bool) {
 	return all.tidy(), exact, true
 }
 
-// dropLongLists takes the lists out of a conjunction that are too long for an index scan, and that no other
-// comparison can shorten. Their ranges would be computed in vain for every request to a shard group.
-func dropLongLists(a *query.Ask, all []query.Ask) (dropped bool) {
-	if a.Kind == query.AskAll {
-		for i := range a.Of {
-			dropped = dropLongLists(&a.Of[i], all) || dropped
+// rangesOutside is rangesOf for the negation of a comparison.
+func rangesOutside(a *query.Ask) (all ranges, exact, ok bool) {
+	if a.Kind == query.AskExists {
+		return ranges{index.Nothing}, false, true
+	}
+	inside, _, ok := rangesOf(a)
+	if !ok {
+		return nil, false, false
+	}
+	rest := index.All
+	for _, r := range inside {
+		if bytes.Equal(r.From, index.Nothing.From) {
+			r = index.Null // undefined and an empty array do not equal null
 		}
-		return dropped
-	}
-	if len(a.In) <= maxList {
-		return false
-	}
-	same := 0
-	for i := range all {
-		if all[i].Path == a.Path {
-			same++
+		if gap := (index.Range{From: rest.From, To: r.From}); !gap.Empty() {
+			all = append(all, gap)
 		}
+		rest.From = r.To
 	}
-	if same == 1 {
+	return append(all, rest), true, true
+}
+
+func isNegation(a query.Ask) bool { return a.Kind == query.AskNot }
+
+// excludesNull reports whether a comparison is like {$ne: null}.
+func excludesNull(a *query.Ask) bool {
+	return a.Kind == query.AskNot && slices.ContainsFunc(a.Of[0].In, doc.Raw.IsNull)
+}
+
+// nested reports whether a path can lead through an array. In {a: [1]}, a.b has no value and is
+// not missing either: the document matches {"a.b": {$ne: null}}, and has the key of null.
+func nested(path string) bool { return strings.Contains(path, ".") }
+
+// demandsField reports whether a comparison holds only for documents that have its field.
+func demandsField(a *query.Ask) bool {
+	switch a.Kind {
+	case query.AskExists, query.AskType, query.AskPrefix:
+		return true
+	case query.AskNot:
+		return excludesNull(a) && !nested(a.Path)
+	}
+	return a.Path != "" && !slices.ContainsFunc(a.In, func(v doc.Raw) bool {
+		kind := v.Kind()
+		return kind == doc.KindNull || kind == doc.KindMinKey || kind == doc.KindMaxKey
+	})
+}
+
+// dropLongLists removes the lists with more than most values.
+func dropLongLists(a *query.Ask, most int) (dropped bool) {
+	if len(a.In) > most {
 		*a = query.Ask{}
+		return true
 	}
-	return same == 1
+	for i := range a.Of {
+		dropped = dropLongLists(&a.Of[i], most) || dropped
+	}
+	return dropped
 }
 
 // tidy puts ranges in order and joins those that overlap.
@@ -100,6 +148,22 @@ func (all ranges) both(o ranges) ranges {
 		}
 	}
 	return out
+}
+
+// and is both for lists that may be nil.
+func (all ranges) and(o ranges) ranges {
+	switch {
+	case all == nil:
+		return o
+	case o == nil:
+		return all
+	}
+	return all.both(o)
+}
+
+// inside reports whether all keys lie in another list.
+func (all ranges) inside(o ranges) bool {
+	return slices.EqualFunc(all, all.both(o), func(a, b index.Range) bool { return a.Within(&b) })
 }
 
 func (all ranges) within(o *index.Range) bool {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 // maxSample is how many keys Stats have at least, where an index has more; and at most twice
@@ -15,13 +16,13 @@ const maxSample = 256
 // Stats say how the entries of an index are spread over its keys, in one shard group. They
 // are as of some moment, and never decide what an answer is.
 type Stats struct {
-	index   *index.Index
 	entries float64
 	// Of the first field, the first two together, …: how many different values there are,
 	// and how many entries one has that is not frequent.
 	distinct, usual []float64
-	sample          []sampled // in order
-	step            float64   // how many entries a sampled one stands for
+	sample          []sampled  // in order
+	values          [][][]byte // of each field, the keys of its values in the sample, in order
+	step            float64    // how many entries a sampled one stands for
 }
 
 type sampled struct {
@@ -48,7 +49,7 @@ type Counter struct {
 // NewCounter begins.
 func NewCounter(x *index.Index) *Counter {
 	n := len(x.Spec().Fields)
-	return &Counter{index: x, every: 1, stats: Stats{index: x, distinct: make([]float64, n), usual: make([]float64, n)}}
+	return &Counter{index: x, every: 1, stats: Stats{distinct: make([]float64, n), usual: make([]float64, n)}}
 }
 
 // Add takes the next entry's key. Keys come in order.
@@ -145,6 +146,12 @@ func (c *Counter) Stats() *Stats {
 			from = to
 		}
 		s.usual[i] = max(entries, distinct, 1) / max(distinct, 1)
+		values := make([][]byte, len(s.sample))
+		for j := range s.sample {
+			values[j] = s.sample[j].parts[i]
+		}
+		slices.SortFunc(values, bytes.Compare)
+		s.values = append(s.values, values)
 	}
 	return s
 }
@@ -156,7 +163,7 @@ func (s *Stats) rows(w *Walk) (n float64) {
 		usual = s.usual[w.Fixed-1]
 	}
 	if w.Bound > w.Fixed && w.Bound > 1 {
-		usual *= s.share(w.Bound-1, w.last)
+		usual *= s.share(w.Bound-1, w.last) / float64(max(len(w.last), 1))
 	}
 	for i := range w.Keys {
 		if hits := s.hits(&w.Keys[i]); hits > 1 {
@@ -168,6 +175,15 @@ func (s *Stats) rows(w *Walk) (n float64) {
 	return min(n, s.entries)
 }
 
+// atMost is how many entries some ranges have by the sample alone, rounded up.
+func (s *Stats) atMost(keys []index.Range) float64 {
+	hits := 1.0
+	for i := range keys {
+		hits += s.hits(&keys[i])
+	}
+	return min(hits*s.step, s.entries)
+}
+
 // hits is how many sampled keys lie in a range.
 func (s *Stats) hits(r *index.Range) float64 {
 	from, _ := slices.BinarySearchFunc(s.sample, r.From, compareSampled)
@@ -177,22 +193,35 @@ func (s *Stats) hits(r *index.Range) float64 {
 
 func compareSampled(s sampled, key []byte) int { return bytes.Compare(s.key, key) }
 
+// satisfying is share for a comparison. It looks for the sample in a long list, whose ranges may not be needed.
+func (s *Stats) satisfying(field int, a *query.Ask) (share float64, ok bool) {
+	if len(a.In) <= maxKeys {
+		some, _, ok := rangesOf(a)
+		return s.share(field, some), ok
+	}
+	var buf []byte
+	hits := 0.0
+	for _, key := range s.values[field] {
+		if _, found := slices.BinarySearchFunc(a.In, key, func(v doc.Raw, key []byte) int {
+			buf = doc.AppendOrderedKey(buf[:0], v)
+			return bytes.Compare(buf, key)
+		}); found {
+			hits++
+		}
+	}
+	return max(hits, 0.5) / float64(len(s.sample)), true
+}
+
 // share is how many of all entries have a field's value in some ranges: from 0 to 1.
 func (s *Stats) share(field int, some ranges) float64 {
 	if len(s.sample) == 0 || len(some) == 0 {
 		return 0
 	}
 	hits := 0.0
-	if field == 0 { // by which they are in order
-		for _, r := range some {
-			r = s.index.AppendRange(nil, 0, r)
-			hits += s.hits(&r)
-		}
-	}
-	for i := range s.sample {
-		if field > 0 && field < len(s.sample[i].parts) && slices.ContainsFunc(some, func(r index.Range) bool { return r.Has(s.sample[i].parts[field]) }) {
-			hits++
-		}
+	for _, r := range some {
+		from, _ := slices.BinarySearchFunc(s.values[field], r.From, bytes.Compare)
+		n, _ := slices.BinarySearchFunc(s.values[field][from:], r.To, bytes.Compare)
+		hits += float64(n)
 	}
 	if hits > 1 || field > 0 || !some.points() {
 		return max(hits, 0.5) / float64(len(s.sample))

@@ -76,7 +76,7 @@ func (p *Plan) Steps(r *Ran, sorted bool) (out []Step) {
 	}
 	for i := range p.Walks {
 		w := &p.Walks[i]
-		expected, rows := w.Rows, uint64(0)
+		expected, rows := w.Rows+w.gaps, uint64(0)
 		if p.Ordered {
 			expected = p.Cost.Keys
 		}

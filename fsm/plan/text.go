@@ -61,6 +61,9 @@ func (w *Walk) String() string {
 	if len(w.Keys) != 1 {
 		ranges = fmt.Sprintf("%d ranges", len(w.Keys))
 	}
+	if w.Dense {
+		ranges += " in one pass"
+	}
 	return strings.Join(parts, ", ") + " (" + ranges + ")"
 }
 

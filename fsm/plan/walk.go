@@ -28,7 +28,7 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 	w.Index, all = x, x.combinable(all)
 	keys, most := []index.Range{index.All}, maxList
 	for i := range spec.Fields {
-		some, _ := x.bounded(all, i)
+		some, exact := x.bounded(all, i)
 		if some == nil || len(some) > 1 && len(keys)*len(some) > most {
 			break
 		}
@@ -42,7 +42,7 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 				next = append(next, x.AppendRange(before.From, i, r))
 			}
 		}
-		keys, w.Bound, w.last = next, i+1, some
+		keys, w.Bound, w.last, w.told = next, i+1, some, w.told+exact
 		if !some.points() {
 			break
 		}
@@ -55,65 +55,63 @@ func (x *Index) byFields(all []query.Ask) (w Walk, ok bool) {
 	return w, true
 }
 
-// told says that the walk's keys tell all that the comparisons ask, if the index has whole
+// told reports whether the walk's keys tell all that the comparisons ask, if the index has whole
 // keys of single values.
-func (r *reckoning) told(w *Walk) bool {
-	told := 0
-	for _, f := range w.Index.Spec().Fields[:w.Bound] {
-		_, exact := w.Index.bounds(r.all, f.Path)
-		told += exact
-	}
-	return told == len(r.all)
-}
+func (r *reckoning) told(w *Walk) bool { return w.told == len(r.all) }
+
+// narrows reports whether the walk can leave documents out.
+func (w *Walk) narrows() bool { return w.Bound > 0 || w.Index.Partial() || w.Index.Spec().Sparse }
 
 // bounds are the keys that the comparisons leave to a field, and how many of them these
 // tell exactly; nil: any. Where documents have arrays two comparisons may hold for
-// different elements, so only one of them counts.
+// different elements, so only one of them counts, with those that hold for the same element.
 func (x *Index) bounds(all []query.Ask, path string) (some ranges, exact int) {
+	many := x.Traits&index.Many != 0
+	var every ranges // of the comparisons that hold for every value of a document
+	var elements map[*query.Element]ranges
 	for i := range all {
-		if all[i].Path != path || all[i].Kind == query.AskExists {
+		a := &all[i]
+		if a.Path != path || a.Kind == query.AskExists || many && nested(path) && a.Element == nil && excludesNull(a) {
 			continue
 		}
-		one, tells, ok := rangesOf(&all[i])
+		one, tells, ok := rangesOf(a)
 		if !ok {
 			continue
 		}
-		if one == nil {
-			one = ranges{} // no value satisfies it
-		}
-		if tells {
+		if tells && !(many && a.Kind == query.AskNot) { // another element may have the excluded value
 			exact++
 		}
-		switch {
-		case some == nil:
-			some = one
-		case x.Traits&index.Many == 0 || mutant.On(mutant.PlanRangeOpen):
-			some = some.both(one)
-		case one.narrower(some):
+		if !many || a.Kind == query.AskNot && a.Element == nil || mutant.On(mutant.PlanRangeOpen) {
+			every = every.and(one)
+			continue
+		}
+		// A field of an element may be an array again.
+		if a.Element != nil && (a.Element.Path == path || mutant.On(mutant.PlanElementFields)) {
+			if elements == nil {
+				elements = map[*query.Element]ranges{}
+			}
+			one = elements[a.Element].and(one)
+			elements[a.Element] = one
+		}
+		if some == nil || one.narrower(some) || one.inside(some) {
 			some = one
 		}
 	}
-	return some, exact
+	return some.and(every), exact
 }
 
 // present says that the comparisons demand one of a sparse index's fields.
 func present(x *Index, all []query.Ask) bool {
-	return slices.ContainsFunc(all, func(a query.Ask) bool {
-		if !slices.ContainsFunc(x.Spec().Fields, func(f api.IndexField) bool { return f.Path == a.Path }) {
-			return false
-		}
-		some, _, ok := rangesOf(&a)
-		return a.Kind == query.AskExists || ok && some.within(&index.Something)
-	})
+	return slices.ContainsFunc(all, func(a query.Ask) bool { return x.field(a.Path) >= 0 && demandsField(&a) })
 }
 
 // sorts says whether the walk has the documents in a sort's order, or in the reverse of
 // it. Fields that have a single value do not count.
 func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
-	if s == nil || w.Index.Unordered() || !w.Index.whole() && !mutant.On(mutant.PlanOrderCut) {
+	if s == nil || !w.Index.Sorted() || !w.Index.whole() && !mutant.On(mutant.PlanOrderCut) {
 		return false, false
 	}
-	by, ok := s.Fields()
+	by, ok := s.FieldsIn(w.Index.Order())
 	if !ok {
 		return false, false
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 )
 
 // Ask is what a filter asks of a document, as far as indexes can help with it. A
@@ -13,7 +14,7 @@ type Ask struct {
 	Kind AskKind
 	Path string    // of a comparison, as an index has it (indexed)
 	In   []doc.Raw // what the path is compared with: one value, but for AskIn
-	Of   []Ask     // of AskAll and AskAny
+	Of   []Ask     // of AskAll and AskAny; of AskNot, the comparison that it negates
 	// Element is shared by the comparisons of one $elemMatch; nil: the comparison is in none.
 	Element *Element
 }
@@ -41,6 +42,7 @@ const (
 	AskExists // the path leads somewhere
 	AskPrefix // a string there begins with the value, or a regular expression is there
 	AskType   // the path has a value of one of the named types
+	AskNot    // no value of the path satisfies Of[0]; with an Element, that element does not
 )
 
 // Ask is what the filter asks. whole says that nothing else is asked: a document that
@@ -80,6 +82,16 @@ func (n *node) ask() (ask Ask, whole bool) {
 		return ask, whole
 	case opElemObject, opElemValue:
 		return n.askElement(""), false
+	case opNot, opNor:
+		ask, whole = Ask{Kind: AskAll}, true
+		for _, kid := range n.kids {
+			one, all := Ask{}, false
+			if len(kid.path.names) > 0 {
+				one, all = kid.askNegated()
+			}
+			ask.Of, whole = append(ask.Of, one), whole && all
+		}
+		return ask, whole
 	}
 	if len(n.path.names) == 0 {
 		return Ask{}, false
@@ -104,16 +116,43 @@ func (n *node) askElement(prefix string) Ask {
 			if len(kid.path.names) > 0 {
 				ask.Of = append(ask.Of, kid.askElement(array))
 			}
-		case opEq, opLt, opLte, opGt, opGte, opIn, opRegex:
-			one, _ := kid.askLeaf()
-			one.Path, ok = kid.path.indexedBelow(array)
-			if ok && one.Kind != AskNothing && !slices.ContainsFunc(one.In, isUnbounded) {
-				one.Element, element.Paths = element, append(element.Paths, one.Path)
+		case opOr:
+			or := Ask{Kind: AskAny}
+			for i := range kid.kids {
+				or.Of = append(or.Of, (&node{path: n.path, kids: kid.kids[i : i+1]}).askElement(prefix))
+			}
+			ask.Of = append(ask.Of, or)
+		case opNot:
+			// Only of the element itself: one that is not an object may have no key for its fields.
+			if one, _ := kid.kids[0].askNegated(); n.op == opElemValue && one.Kind == AskNot {
+				one.Path, one.Element = array, element
 				ask.Of = append(ask.Of, one)
 			}
+		case opEq, opLt, opLte, opGt, opGte, opIn, opRegex, opType, opExists:
+			one, _ := kid.askLeaf()
+			one.Path, ok = kid.path.indexedBelow(array)
+			if !ok || one.Kind == AskNothing || slices.ContainsFunc(one.In, isUnbounded) {
+				continue
+			}
+			if one.Kind != AskExists { // which bounds no field
+				one.Element, element.Paths = element, append(element.Paths, one.Path)
+			}
+			ask.Of = append(ask.Of, one)
 		}
 	}
 	return ask
+}
+
+// askNegated is ask of the negation of a comparison.
+func (n *node) askNegated() (ask Ask, whole bool) {
+	of, whole := n.askLeaf()
+	if of.Kind == AskNothing || of.Kind == AskPrefix || of.Kind == AskType {
+		return Ask{}, false // other values have keys in the same ranges
+	}
+	if of.Kind != AskEqual && of.Kind != AskIn && slices.ContainsFunc(of.In, isUnbounded) {
+		return Ask{}, false
+	}
+	return Ask{Kind: AskNot, Path: of.Path, Of: []Ask{of}}, whole
 }
 
 // isUnbounded reports whether a comparison with a value may hold for a missing field or a whole array.
@@ -195,8 +234,11 @@ type SortField struct {
 
 // Fields are what the sort orders by. ok is false if that is more than documents' own
 // values as they are stored: an index does not have this order.
-func (s *Sort) Fields() (fields []SortField, ok bool) {
-	if s.opts.collator != nil {
+func (s *Sort) Fields() (fields []SortField, ok bool) { return s.FieldsIn(nil) }
+
+// FieldsIn is Fields for an index with a collation, which must be the sort's.
+func (s *Sort) FieldsIn(order *collation.Order) (fields []SortField, ok bool) {
+	if !order.Same(s.opts.collator) {
 		return nil, false
 	}
 	for i := range s.keys {

@@ -68,6 +68,8 @@ type node struct {
 	check  *schema
 	// implied are the conditions of a $expr that an index can serve.
 	implied []*node
+	// tables have the kids of a long $or that is matched against whole documents.
+	tables []*branchTable
 }
 
 // ParseFilter reads a filter: a map in canonical bytes (Form2).
@@ -122,6 +124,16 @@ func (n *node) ids() ([]doc.Raw, bool) {
 		return n.list.values, true
 	case n.op == opExpr:
 		return (&node{op: opAnd, kids: n.implied}).ids()
+	case n.op == opOr:
+		var all []doc.Raw
+		for _, kid := range n.kids {
+			ids, ok := kid.ids()
+			if !ok {
+				return nil, false
+			}
+			all = append(all, ids...)
+		}
+		return all, true
 	case n.op == opAnd:
 		for _, kid := range n.kids {
 			if ids, ok := kid.ids(); ok {
@@ -235,7 +247,10 @@ func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, e
 		}
 		n.kids = append(n.kids, kid)
 	}
-	return asList(simplify(n)), nil
+	if n = asList(simplify(n)); name == "$or" && p.inner == 0 && !p.noExpr {
+		tabulate(n)
+	}
+	return n, nil
 }
 
 // field reads what is asked of a path.

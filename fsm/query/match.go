@@ -166,6 +166,9 @@ func (m *matcher) match(n *node, v doc.Raw) bool {
 		}
 		return true
 	case opOr:
+		if n.tables != nil {
+			return m.matchTables(n)
+		}
 		position := m.position
 		for _, kid := range n.kids {
 			if m.match(kid, v) {

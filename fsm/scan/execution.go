@@ -194,7 +194,7 @@ func (x *execution) planWithIndexes() error {
 func (q *Request) question(docs uint64) plan.Question {
 	a := &q.Access
 	p := plan.Question{Filter: q.Filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
-		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount}
+		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.Optimistic && q.At != 0}
 	if !q.aggregates() {
 		p.First = uint64(q.First)
 		if q.Joined > 0 { // each group has about its share of the first documents

@@ -173,14 +173,41 @@ func (x *execution) walk(ctx context.Context, i int, fn func(fsm.IndexEntry) (mo
 	if w.Index.Traits&index.Wild != 0 {
 		keys = append([]index.Range{index.PointOf(index.Any)}, keys...)
 	}
+	visit := func(e fsm.IndexEntry, inRange bool) bool {
+		x.ran.Entries[i]++
+		if x.ran.Entries[i]%1024 == 0 {
+			x.err = ctx.Err()
+		}
+		more = x.err == nil && (!inRange || fn(e))
+		return more
+	}
+	if w.Dense {
+		return x.walkDense(w.Index, keys, visit)
+	}
 	for n := 0; n < len(keys) && more && err == nil; n++ {
-		err = x.storage.Entries(0, w.Index, keys[n], false, func(e fsm.IndexEntry) bool {
-			x.ran.Entries[i]++
-			if x.ran.Entries[i]%1024 == 0 {
-				x.err = ctx.Err()
+		err = x.storage.Entries(0, w.Index, keys[n], false, func(e fsm.IndexEntry) bool { return visit(e, true) })
+	}
+	return err
+}
+
+// walkDense reads many ranges in one pass, with the entries between them. It seeks only past a long gap.
+func (x *execution) walkDense(of *plan.Index, keys []index.Range, visit func(e fsm.IndexEntry, inRange bool) (more bool)) (err error) {
+	for seek := true; seek && err == nil; {
+		seek = false
+		gap := uint64(0)
+		err = x.storage.Entries(0, of, index.Range{From: keys[0].From, To: keys[len(keys)-1].To}, false, func(e fsm.IndexEntry) bool {
+			for len(keys) > 1 && bytes.Compare(e.Key, keys[0].To) >= 0 {
+				keys, gap = keys[1:], 0
 			}
-			more = x.err == nil && fn(e)
-			return more
+			inRange := keys[0].Has(e.Key)
+			if !visit(e, inRange) {
+				return false
+			}
+			if !inRange {
+				gap++
+			}
+			seek = gap > plan.SeekEntries*x.groups()
+			return !seek
 		})
 	}
 	return err

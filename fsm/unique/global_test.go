@@ -38,6 +38,7 @@ func TestSpans(t *testing.T) {
 		for _, filter := range []doc.D{
 			{"a": 1}, {"a": "x"}, {"a": long}, {"a": doc.D{"b": 1}}, {"a": 1, "b": 2}, {"a": 1, "b": doc.D{"$gt": 1}}, {"a": 1, "b": doc.D{"$lte": 2, "$gte": 2}},
 			{"a": "x", "b": doc.D{"$gte": long}}, {"a": "x", "b": doc.D{"$lt": long + "y"}}, {"a": doc.D{"$in": []any{1, "x"}}, "b": 1}, {"a": 1, "b": nil},
+			{"a": 1, "b": doc.D{"$ne": 2}}, {"a": 1, "b": doc.D{"$type": "string"}}, {"a": 1, "b": doc.D{"$exists": false}}, {"a": 1, "b": doc.D{"$elemMatch": doc.D{"$gt": 1, "$lt": 4}}},
 		} {
 			f, err := query.ParseFilter(raw(t, filter), query.Options{})
 			if err != nil {

@@ -53,7 +53,22 @@ func (r anything) filter(depth int) string {
 		`{"in.a":{"$gte":2}}`, `{"in.a":null}`, `{"in.a":"x"}`, `{"tags":"a"}`, `{"tags":{"$gt":"a"}}`, `{"tags.x":2}`, `{"tags":["a","b"]}`, `{"tags":"A"}`, `{"_id":{"$gte":"b"},"n":{"$gt":3}}`, `{"_id":{"$regex":"^b"},"n":{"$gt":3}}`, `{"city":{"$ne":"Rome"},"n":{"$gt":3}}`, `{"tags":{"x":1}}`, `{"in":{"a":1}}`, `{"tags.0":"a"}`, `{"in":{"$gt":{}}}`,
 		`{"tags.x":1,"tags.y":1}`, `{"tags":{"$elemMatch":{"x":1,"y":2}}}`, `{"city":"Rome","_id":{"$lt":"b050"}}`,
 		`{"city":{"$regex":"^Ro"}}`, `{"city":{"$ne":"Rome"}}`, `{}`,
+		`{"n":{"$lt":5},"in.a":{"$ne":null}}`, `{"tags":"a","in.a":{"$type":"number"}}`, `{"n":{"$nin":[1,2]},"tags":{"$exists":false}}`,
+		r.of(`{"in.a":{"$ne":null}}`, `{"tags":{"$ne":null}}`, `{"tags.x":{"$ne":null}}`, `{"tags":{"$nin":["a",1]}}`, `{"n":{"$not":{"$gt":2}}}`, `{"city":"Oslo","n":{"$nin":[1,2,5]}}`),
+		r.of(`{"in.a":{"$exists":true}}`, `{"in.a":{"$exists":false}}`, `{"tags":{"$exists":false}}`, `{"in.a":{"$type":["null","string"]}}`, `{"tags":{"$type":"object"}}`, `{"tags":{"$type":"array"}}`),
+		r.of(`{"tags":{"$elemMatch":{"$gt":"a","$lte":"b"}}}`, `{"tags":{"$elemMatch":{"$ne":"a"}}}`, `{"tags":{"$elemMatch":{"$or":[{"x":2},{"x":1,"y":1}]}}}`, `{"$or":[{"_id":"a001"},{"_id":"b002","n":{"$gt":3}}]}`),
+		fmt.Sprintf(`{%q:{%q:[%s]}}`, r.of("n", "in.a", "tags"), r.of("$in", "$in", "$nin"), joined(100, func(i int) string { return fmt.Sprint(float64(i*r.IntN(8)) / 4) })),
+		fmt.Sprintf(`{"$or":[%s]}`, joined(80, func(int) string { return fmt.Sprintf(`{"n":%d,"city":%q}`, r.IntN(100), r.of("Rome", "oslo", "Lima")) })),
 	)
+}
+
+// joined lists n texts with commas between them.
+func joined(n int, text func(i int) string) string {
+	all := make([]string, n)
+	for i := range all {
+		all[i] = text(i)
+	}
+	return strings.Join(all, ",")
 }
 
 var randomIndexes = []api.IndexSpec{
@@ -65,6 +80,7 @@ var randomIndexes = []api.IndexSpec{
 	{Name: "stored", Fields: By("city").Fields, Include: []string{"n", "tags"}}, {Name: "stored n", Fields: By("-n", "in.a").Fields, Include: []string{"city"}},
 	{Name: "stored tags", Fields: By("tags").Fields, Include: []string{"city", "in", "n"}}, {Name: "stored all", Fields: []api.IndexField{{Path: "n", Hashed: true}}, Include: []string{"city", "n", "in.a", "tags"}},
 	{Name: "collated rome", Fields: By("n").Fields, Collation: anyCase, Partial: romeOnly}, {Name: "collated all", Fields: By("$**").Fields, Collation: anyCase},
+	Global(By("city", "in.a")), {Name: "unique", Fields: By("in.a", "_id").Fields, Unique: true}, {Name: "sparse tags", Fields: By("tags").Fields, Sparse: true},
 	By("city", "-_id"), By("-n", "-_id"), By("_id", "n"), By("tags.x", "tags.y"),
 	{Name: "in", Fields: By("n").Fields, Partial: fromJSON(`{"city":{"$in":["Rome","Oslo"]}}`)}, {Name: "type", Fields: By("in.a").Fields, Partial: fromJSON(`{"in.a":{"$type":["int","string"]}}`)},
 	{Name: "or", Fields: By("city").Fields, Partial: fromJSON(`{"$or":[{"n":{"$gt":3}},{"city":"Oslo"},{"_id":{"$gte":"b"}}]}`)},
@@ -128,7 +144,7 @@ func TestFindByIndex(t *testing.T) {
 			var info api.IndexInfo
 			err := c.Serve("n2", api.KindChangeIndex, &api.ChangeIndexRequest{Collection: "items", Name: cmp.Or(spec.Name, spec.DefaultName()), Change: api.DropIndex}, &info)
 			if CodeOf(err) == api.CodeIndexNotFound || n%20 == 0 {
-				c.CreateIndex(t, "items", spec)
+				c.CreateByValue(t, "items", spec)
 			}
 			put()
 		}

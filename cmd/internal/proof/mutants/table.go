@@ -128,6 +128,8 @@ var (
 	globalEnds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
 	expiry          = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestExpiryLooksAgain$", seconds: 10}
 	plans           = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestPlansFindWhatMatches$", seconds: 30}
+	elementPlans    = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestMultikeyPlansFindWhatMatches$", seconds: 30}
+	longOr          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestLongOr$", seconds: 30}
 	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
 	planned         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
@@ -304,6 +306,8 @@ var table = []row{
 	{mutant.GlobalEndsEarly, "writes do not keep a dropped global index while others may read it", globalEnds, `want a and b`, 3},
 	{mutant.PlanUnionShort, "of an $or only the first part is found", plans, `matches and is not found`, 3},
 	{mutant.PlanRangeOpen, "two bounds of an array's field are taken together", plans, `matches and is not found`, 3},
+	{mutant.PlanElementFields, "two bounds of an element's field are taken together", elementPlans, `matches and is not found`, 1},
+	{mutant.QueryBranchArray, "a long $or looks up its branches by an array", longOr, `its branches`, 1},
 	{mutant.PlanCoverWrites, "an entry answers though it does not tell how a value is written", covers, `the entry tells`, 1},
 	{mutant.PlanOrderCut, "an index's order is taken for the sort's, whatever its traits", plans, `behind others`, 3},
 	{mutant.PlanCountsTwice, "a count takes each entry of a multikey index for a document", catcher{ring: "unit", pkg: "fsm/plan", run: "^TestMultikeyDecides$", seconds: 30}, `an exact plan finds`, 3},
