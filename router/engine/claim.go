@@ -48,7 +48,7 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 	}
 	key := queueKey(st)
 	if !e.contention.Has(st.Collection, key) && !e.queues.busy(key) {
-		if r, err = c.attempt(ctx, "", nil); err == nil || final(ctx, err) {
+		if r, err = c.attempt(ctx, ""); err == nil || final(ctx, err) {
 			return r, err
 		}
 		if errorCode(err) != api.CodeTxnConflict {
@@ -71,11 +71,7 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 	}
 	defer e.queues.next(key)
 	defer e.lockQueue(ctx, st.Collection, key)()
-	others := e.queues.peek(key, c.serves)
-	if len(others) > 0 {
-		e.contention.Record(st.Collection, key)
-	}
-	if r, err = c.attempt(ctx, key, others); err == nil || final(ctx, err) {
+	if r, err = c.attempt(ctx, key); err == nil || final(ctx, err) {
 		return r, err
 	}
 	return general()
@@ -93,13 +89,25 @@ func (c *claim) serves(other *claim) bool {
 		e.Auth.ScopeOf(c.b.s.caller) == e.Auth.ScopeOf(other.b.s.caller) && !e.Opts.Placement.View().Audits()
 }
 
-// attempt runs the query and commits. It also serves as many as it can of others, which wait in a queue.
-func (c *claim) attempt(ctx context.Context, key string, others []*claim) (StatementResult, error) {
+// attempt runs the query and commits. If c has the turn of the queue with a key, it also serves as many
+// waiting claims as it can. They must have arrived before the query, whose result may be all that they get.
+func (c *claim) attempt(ctx context.Context, key string) (StatementResult, error) {
 	s, options := c.b.s, session.Options{Timeout: statementTimeout}
-	tx := s.Begin(options)
+	tx, others := s.Begin(options), s.e.queues.peek(key, c.serves)
 	docs, err := c.find(ctx, tx, 1+len(others))
+	if err == nil && len(docs) > len(others) && c.st.Sort.Len() > 0 {
+		// The query has waited for the previous turn's locks, and its workers have returned meanwhile.
+		// Another query costs less than another commit in every shard group.
+		if more := s.e.queues.peek(key, c.serves); len(more) > len(others) {
+			tx, others = s.Begin(options), more
+			docs, err = c.find(ctx, tx, 1+len(others))
+		}
+	}
 	if err != nil {
 		return StatementResult{}, err
+	}
+	if len(others) > 0 {
+		s.e.contention.Record(c.st.Collection, key)
 	}
 	shared := &sharedCommit{tx: tx, busy: make(chan struct{}, 1), err: errUnserved}
 	shared.busy <- struct{}{}
