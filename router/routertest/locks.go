@@ -28,8 +28,11 @@ func (l *FakeLocks) lock(ctx context.Context, id txn.ID, key fsm.ReadKey) error 
 	l.requests = append(l.requests, fakeLock{id, key, make(chan struct{})})
 	l.mu.Unlock()
 	for _, other := range ahead {
-		if other.key != key || other.id == id {
+		if other.key != key {
 			continue
+		}
+		if other.id == id { // a resent request keeps its place
+			break
 		}
 		select {
 		case <-other.ended:
