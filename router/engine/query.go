@@ -47,6 +47,7 @@ type Cursor struct {
 	reads    []string        // collections
 	views    map[string]*openView
 	depth    int // of the views that are being parsed
+	named    int // how many stages name a collection
 	uses     []api.IndexUse
 	trace    *pipeline.Trace // of a pipeline with Explain
 	writes   bool
@@ -120,7 +121,9 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	case p.Writes() && c.snapshot.InTransaction:
 		return mongoError(263, "$out and $merge cannot be used in a transaction")
 	}
-	if c.writes = p.Writes(); c.snapshot.Wide && !c.writes && !q.Explain && q.Tx == nil && q.AtTime == 0 && q.Level == api.LevelStrict {
+	c.writes = p.Writes()
+	c.snapshot.Wide = c.named > 1 || c.named == 1 && !c.writes // the target is not read at the snapshot
+	if c.snapshot.Wide && !c.writes && !q.Explain && q.Tx == nil && q.AtTime == 0 && q.Level == api.LevelStrict {
 		c.Source = p.OpenOptimistic(&c.snapshot)
 	} else {
 		c.Source = p.Open()
@@ -164,7 +167,8 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		if err != nil {
 			return "", err
 		}
-		c.snapshot.Once, c.snapshot.Wide = false, true
+		c.snapshot.Once = false
+		c.named++
 		return collection, c.note(ctx, collection)
 	}
 	return env
