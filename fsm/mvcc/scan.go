@@ -3,7 +3,6 @@ package mvcc
 import (
 	"bytes"
 	"errors"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -42,20 +41,11 @@ func (s *Scan) span(p placement.PartitionID) (lower, upper []byte) {
 	return lower, upper
 }
 
-// The partitions of a scan share one iterator, which costs a seek a document. A
-// partition gets its own after so many documents; that costs as much as some seeks,
-// and 16 KiB and more, so there are not more than maxIterators.
-const (
-	sharedDocuments = 3
-	maxIterators    = 64
-)
-
 // lane is one partition's part of a scan, at one of its documents. Its iterator
 // reads the same state as the reader's.
 type lane struct {
 	r            *Reader
 	it           *pebble.Iterator
-	given        int // documents
 	lower, upper []byte
 	at           hlc.Timestamp
 	doc          []byte // the document's key
@@ -169,74 +159,6 @@ func (l *lane) read() (live bool, err error) {
 
 // id is the document's as the key has it, in the order of IDs.
 func (l *lane) id() []byte { return l.doc[docHeader : len(l.doc)-2] }
-
-// Documents calls fn with every live document of the scan, merged over
-// partitions in order of ID, until it answers false. The row's body is the
-// engine's memory, valid until fn returns. fn may use the reader.
-func (r *Reader) Documents(s *Scan, fn func(id string, row Row) (more bool)) (err error) {
-	shared, err := r.iterator()
-	if err != nil {
-		return err
-	}
-	its := []*pebble.Iterator{shared}
-	defer func() {
-		for _, it := range its {
-			err = errors.Join(err, it.Close())
-		}
-	}()
-	order := func(a, b *lane) int {
-		if s.Reverse {
-			a, b = b, a
-		}
-		return bytes.Compare(a.id(), b.id())
-	}
-	all := make([]lane, len(s.Partitions))
-	lanes := make([]*lane, 0, len(all)) // by their next ID
-	for i, p := range s.Partitions {
-		l := &all[i]
-		l.r, l.it = r, shared
-		l.open(s, p)
-		more, err := l.next(s.Reverse)
-		if err != nil {
-			return err
-		}
-		if more {
-			lanes = append(lanes, l)
-		}
-	}
-	slices.SortFunc(lanes, order)
-	for len(lanes) > 0 {
-		l := lanes[0]
-		if l.it == shared {
-			if l.given == sharedDocuments && len(its) <= maxIterators {
-				if l.it, err = r.iterator(); err != nil {
-					return err
-				}
-				its = append(its, l.it)
-			}
-			if err := l.again(); err != nil {
-				return err
-			}
-			l.given = min(l.given+1, sharedDocuments)
-		}
-		id, err := decodeID(l.id())
-		if err != nil || !fn(id, l.row) {
-			return err
-		}
-		more, err := l.next(s.Reverse)
-		if err != nil {
-			return err
-		}
-		if !more {
-			lanes = lanes[1:]
-			continue
-		}
-		n, _ := slices.BinarySearchFunc(lanes[1:], l, order)
-		copy(lanes, lanes[1:n+1])
-		lanes[n] = l
-	}
-	return nil
-}
 
 // ByPartition calls fn with every live document of the scan, one partition after the other and each in
 // order of ID, until it answers false. So it needs one iterator and merges nothing. Of the first

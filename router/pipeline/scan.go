@@ -33,7 +33,10 @@ func (p *Pages) Next(ctx context.Context, out *exec.Batch) error {
 			req.Cursor, req.After = p.next.cursor, ""
 		}
 		if len(req.Sort) == 0 && req.MaxDocs == 0 { // a sorted page may cost a scan, so exec sizes it
-			req.MaxDocs, req.MaxBytes = 1000, 1<<20
+			// Pages grow, because each one seeks in every partition.
+			if req.MaxDocs, req.MaxBytes = 1000, 1<<20; p.next.before > 0 {
+				req.MaxDocs, req.MaxBytes = uint32(min(max(3*p.next.before, 1000), pageSize)), 8<<20
+			}
 		}
 		if req.Limit > 0 {
 			req.Limit -= p.next.before
