@@ -32,18 +32,25 @@ type cursor struct {
 	txn     *engine.Interactive // in which it was opened; nil: in none
 	lasts   bool                // as long as its session (noCursorTimeout)
 	left    int64               // documents that its limit leaves; 0: it has none
+	plain   bool                // a find without a transaction or a time limit, which may read ahead
 	request int                 // bytes of the command, which the source refers to
 
 	// maxTimeMS limits the time of all batches together; spent is what they have taken.
 	limit, spent time.Duration
 
-	from    pipeline.Source // these three belong to the command that uses it
-	waiting []byte          // the next document as BSON: it did not fit the last answer
+	// These belong to the command that uses it, or to its readAhead.
+	from    pipeline.Source
+	waiting []byte // the next documents as BSON: read ahead, or too large for the last answer
+	buffer  int    // bytes of the memory that they are in
+	failed  error  // of reading ahead; it follows those documents
+	drained bool   // from has no more
+	full    bool   // the last batch was ended by its size
 	ended   bool
 	run     *running.Query // as people see it
 	stream  *streamEvents  // nil: it is no change stream
 
 	// Guarded by cursors.mu.
+	ahead *readAhead // nil: it is idle, or a command uses it
 	used  time.Time
 	busy  bool
 	bytes int  // that it holds between two commands
@@ -64,9 +71,11 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 	defer func(began time.Time) { c.spent += time.Since(began) }(time.Now())
 	r.array(name)
 	start := len(r.b)
+	c.full = false
 	for n := 0; (most < 0 || n < most) && !c.ended; n++ {
-		if c.waiting == nil {
-			d, err := c.from.Next(ctx)
+		if len(c.waiting) == 0 {
+			c.waiting, c.buffer = nil, 0
+			d, err := c.next(ctx)
 			if err != nil {
 				return err
 			}
@@ -74,10 +83,6 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 				c.finish()
 				break
 			}
-			if err := checkResult(d); err != nil {
-				return err
-			}
-			c.run.Gave(1)
 			before := r.mark()
 			r.name(0x03, itoa(n))
 			at := len(r.b)
@@ -85,21 +90,41 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 				return wordOf(err)
 			}
 			if n > 0 && len(r.b)-start > maxBatchBytes {
-				c.waiting = slices.Clone(r.b[at:])
+				c.waiting, c.buffer, c.full = slices.Clone(r.b[at:]), len(r.b)-at, true
 				r.undo(before)
 				break
 			}
 		} else {
+			size, before := int(binary.LittleEndian.Uint32(c.waiting)), r.mark()
 			r.name(0x03, itoa(n))
-			r.b = append(r.b, c.waiting...)
-			c.waiting = nil
+			if c.full = n > 0 && len(r.b)-start+size > maxBatchBytes; c.full {
+				r.undo(before)
+				break
+			}
+			r.b, c.waiting = append(r.b, c.waiting[:size]...), c.waiting[size:]
 		}
 		if c.left--; c.left == 0 {
 			c.finish()
 		}
 	}
+	if len(c.waiting) == 0 {
+		c.waiting, c.buffer = nil, 0
+	}
 	r.end()
 	return nil
+}
+
+// next returns the source's next document, or nil at its end.
+func (c *cursor) next(ctx context.Context) (doc.Raw, error) {
+	if c.failed != nil || c.drained {
+		return nil, c.failed
+	}
+	d, err := c.from.Next(ctx)
+	if c.drained = d == nil && err == nil; d == nil || err != nil {
+		return nil, err
+	}
+	c.run.Gave(1)
+	return d, checkResult(d)
 }
 
 // checkResult rejects a document that no reply can hold, before it is encoded: its BSON may be ten times as large.
@@ -130,6 +155,8 @@ type cursors struct {
 	mu    sync.Mutex
 	all   map[int64]*cursor
 	bytes int // of all
+
+	readers sync.WaitGroup // that read ahead
 }
 
 func newCursors(most, room int, timeout time.Duration) *cursors {
@@ -179,7 +206,7 @@ func (cs *cursors) restLocked(c *cursor) error {
 // countLocked notes what a cursor holds.
 func (cs *cursors) countLocked(c *cursor, lean bool) {
 	cs.bytes -= c.bytes
-	c.bytes, c.lean = c.from.Held(lean)+len(c.waiting)+c.request, lean
+	c.bytes, c.lean = c.from.Held(lean)+c.buffer+c.request, lean
 	cs.bytes += c.bytes
 }
 
@@ -223,6 +250,7 @@ func (cs *cursors) take(id int64) (*cursor, error) {
 func (cs *cursors) back(c *cursor, ended bool) error {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	c.ahead = nil
 	if ended || cs.all[c.id] != c { // killed meanwhile
 		cs.forgetLocked(c)
 		return nil
@@ -237,6 +265,9 @@ func (cs *cursors) kill(id int64, user string) bool {
 	c := cs.all[id]
 	if c == nil || c.user != user {
 		return false
+	}
+	if c.ahead != nil {
+		c.ahead.cancel()
 	}
 	if c.busy {
 		delete(cs.all, id)
@@ -275,6 +306,14 @@ func (cs *cursors) expire(now time.Time) {
 // close closes all, after the last command has ended.
 func (cs *cursors) close() {
 	cs.mu.Lock()
+	for _, c := range cs.all {
+		if c.ahead != nil {
+			c.ahead.cancel()
+		}
+	}
+	cs.mu.Unlock()
+	cs.readers.Wait()
+	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, c := range cs.all {
 		cs.forgetLocked(c)
@@ -289,7 +328,7 @@ func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.So
 		cur.request += len(f.value)
 	}
 	if c.of == "find" {
-		cur.left = c.number("limit")
+		cur.left, cur.plain = c.number("limit"), cur.txn == nil && cur.limit == 0
 	}
 	r.document("cursor")
 	if err := cur.batch(ctx, r, "firstBatch", most); err != nil {
@@ -331,12 +370,19 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	if c.text("collection") == "" {
 		return refuse(codeInvalidNamespace, "Collection names cannot be empty")
 	}
+	c.s.cursors.await(ctx, c.number("getMore"), c.conn.who.User)
 	cur, err := c.s.cursors.take(c.number("getMore"))
 	if err != nil {
 		return err
 	}
 	ended := true
-	defer func() { err = cmp.Or(c.s.cursors.back(cur, ended), err) }()
+	defer func() {
+		if err == nil && !ended && cur.full && cur.plain {
+			err = c.s.cursors.backAndRead(ctx, cur)
+		} else {
+			err = cmp.Or(c.s.cursors.back(cur, ended), err)
+		}
+	}()
 	if ns := c.db + "." + c.text("collection"); ns != cur.ns {
 		ended = false
 		return refuse(codeUnauthorized, "Requested getMore on namespace '%s', but cursor belongs to a different namespace %s", ns, cur.ns)
