@@ -120,14 +120,15 @@ func (g *Glance) History(ReadKey, uint64, int, bool) ([]api.Document, bool, erro
 // Count is refused.
 func (g *Glance) Count(int) (docs, bytes uint64, err error) { return 0, 0, ErrGlance }
 
-// Iterate is Snapshot's, in ascending order.
+// Iterate is Snapshot's.
 func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Document) (more bool)) error {
-	if reverse {
-		return ErrGlance
-	}
 	last := ""
-	return g.scanned(in, after, &last, func(admit func() bool) error {
-		return g.snapshot.Iterate(in, after, false, func(d api.Document) bool {
+	from, to := &after, &last
+	if reverse {
+		from, to = to, from
+	}
+	return g.scanned(in, from, to, func(admit func() bool) error {
+		return g.snapshot.Iterate(in, after, reverse, func(d api.Document) bool {
 			if !admit() || !fn(d) {
 				last = d.ID
 			}
@@ -138,14 +139,14 @@ func (g *Glance) Iterate(in int, after string, reverse bool, fn func(d api.Docum
 
 // ByPartition is Snapshot's.
 func (g *Glance) ByPartition(in int, after, inside string, fn func(placement.PartitionID, *api.Document) bool) error {
-	return g.scanned(in, after, new(string), func(admit func() bool) error {
+	return g.scanned(in, &after, new(string), func(admit func() bool) error {
 		return g.snapshot.ByPartition(in, after, inside, func(p placement.PartitionID, d *api.Document) bool { return admit() && fn(p, d) })
 	})
 }
 
-// scanned runs a scan, which calls admit for each document, and records the IDs from after to last in
+// scanned runs a scan, which calls admit for each document, and then records the IDs from one to another in
 // every partition of the range. A transaction cannot name such ranges, so it scans one partition at most.
-func (g *Glance) scanned(in int, after string, last *string, scan func(admit func() bool) error) error {
+func (g *Glance) scanned(in int, from, to *string, scan func(admit func() bool) error) error {
 	r := &g.of.Ranges[in]
 	several, left := len(r.Partitions) > 1, maxScanned
 	if len(r.Partitions) == 0 || several && !g.glance || len(g.seen.spans)+len(r.Partitions) > maxSeen {
@@ -158,7 +159,7 @@ func (g *Glance) scanned(in int, after string, last *string, scan func(admit fun
 	g.seen.Collection = r.Collection
 	for i, p := range r.Partitions {
 		if i == 0 || !mutant.On(mutant.ScanPartlyValidated) {
-			g.seen.addSpan(rangeSpan(g.m.group, p, &txn.Range{Collection: r.Collection, Prefix: r.Prefix, From: after, To: *last}))
+			g.seen.addSpan(rangeSpan(g.m.group, p, &txn.Range{Collection: r.Collection, Prefix: r.Prefix, From: *from, To: *to}))
 		}
 	}
 	return err

@@ -14,6 +14,8 @@ func (p *Plan) String() string {
 	switch {
 	case p.IDs > 0:
 		return "by ID"
+	case len(p.Walks) == 0 && p.Ordered:
+		return LookAtAll + ", in sort order"
 	case len(p.Walks) == 0:
 		return LookAtAll
 	}

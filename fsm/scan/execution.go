@@ -142,6 +142,11 @@ func (x *execution) choosePlan() error {
 			return err
 		}
 	}
+	if len(x.Walks) == 0 && q.After == "" && !a.Unordered {
+		if x.Ordered, x.Reverse = sortsByID(q.Sort); x.Ordered {
+			return nil
+		}
+	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
 	all := len(x.Walks) == 0 || len(x.Walks) == 1 && x.Walks[0].Bound == 0 && !x.Walks[0].Index.Partial() && !x.Walks[0].Index.Spec().Sparse
 	if x.forced || !all || a.PlanOnly {

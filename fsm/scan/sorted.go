@@ -16,7 +16,8 @@ import (
 // maxRun is how many entries with one sort key are put in order at a time.
 const maxRun = 1024
 
-// sortedScan finds the first documents of a sort in an index that has the sort's order.
+// sortedScan finds the first documents of a sort in an index that has the sort's order, or for a
+// sort by _id in the collection itself (idorder.go).
 //
 // An entry yields its document's position, and often whether the document matches. Entries with equal
 // sort keys are not in ID order, so each such run is sorted first. A document is fetched only when its
@@ -37,23 +38,11 @@ type sortedScan struct {
 func (x *execution) scanSorted(ctx context.Context) (err error) {
 	q, out := x.q, x.out
 	out.MaxBytes = cmp.Or(q.MaxBytes, defaultBytes)
-	x.ran.Entries = make([]uint64, 1)
 	s := sortedScan{execution: x, skip: q.Skip}
-	if !x.Decided {
-		s.filter = x.CoverFilter(q.Filter)
-	}
-	more := true
-	for _, r := range x.Behind(q.Past.Key) {
-		err = x.storage.Entries(0, x.Walks[0].Index, r, x.Reverse, func(e fsm.IndexEntry) bool {
-			more = s.visit(ctx, &e)
-			return more
-		})
-		if err != nil || !more {
-			break
-		}
-	}
-	if err == nil && more {
-		s.flush(ctx)
+	if len(x.Walks) == 0 {
+		err = s.readByID(ctx)
+	} else {
+		err = s.readIndex(ctx)
 	}
 	if s.slow {
 		*out = Result{More: true, Examined: x.ran.Docs, Plan: PlanInfo{Abandoned: true}}
@@ -63,6 +52,25 @@ func (x *execution) scanSorted(ctx context.Context) (err error) {
 	out.More = len(out.Matches) < out.First && (out.Full() || s.paused) && out.Plan.Truncated
 	out.Count, out.Examined = uint64(len(out.Matches)), x.ran.Docs
 	return err
+}
+
+func (s *sortedScan) readIndex(ctx context.Context) error {
+	s.ran.Entries = make([]uint64, 1)
+	if !s.Decided {
+		s.filter = s.CoverFilter(s.q.Filter)
+	}
+	more := true
+	for _, r := range s.Behind(s.q.Past.Key) {
+		err := s.storage.Entries(0, s.Walks[0].Index, r, s.Reverse, func(e fsm.IndexEntry) bool {
+			more = s.visit(ctx, &e)
+			return more
+		})
+		if err != nil || !more {
+			return err
+		}
+	}
+	s.flush(ctx)
+	return nil
 }
 
 // visit adds an entry to the run, and reports whether the scan continues.

@@ -45,7 +45,15 @@ func (x *execution) scanByID(ctx context.Context) error {
 		}
 	}
 	if len(x.Walks) == 0 && x.q.Keys == nil {
-		return x.storage.Iterate(0, x.q.After, false, func(d api.Document) bool {
+		ask, _ := x.q.Filter.Ask()
+		ids := narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask)
+		if len(ids) == 0 {
+			return nil
+		}
+		return x.storage.Iterate(0, ids[0].after, false, func(d api.Document) bool {
+			if !ids[0].has(d.ID) {
+				return false
+			}
 			x.ran.Docs++
 			return x.withinBudget() && x.pushByID(ctx, d)
 		})

@@ -8,12 +8,13 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/pipeline"
 )
 
 // sortedFind is a find with a sort. If no index has the order, the shards scan the collection for every
-// page of the results. So only the first page comes from them: for the others a pipeline reads the
-// documents once, at the same timestamp, and sorts them on this node, on disk if it has to.
+// page of the results. So at most the first page comes from them, and they stop as soon as they have found
+// more. A pipeline then reads the documents once and sorts them on this node, on disk if it has to.
 type sortedFind struct {
 	pipeline.Source // the scan, then perhaps the pipeline
 
@@ -45,7 +46,11 @@ func (s *sortedFind) Next(ctx context.Context) (doc.Raw, error) {
 			return s.sortHere(ctx)
 		}
 	}
-	d, err := s.Source.Next(ctx)
+	first := ctx
+	if s.scan != nil && s.returned == 0 {
+		first = exec.SortsItself(ctx)
+	}
+	d, err := s.Source.Next(first)
 	if s.scan != nil && s.returned == 0 && pipeline.TooLarge(err) {
 		return s.sortHere(ctx)
 	}

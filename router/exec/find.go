@@ -75,6 +75,10 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 				f.pause(caller, page)
 				return page, nil
 			}
+			if errors.As(err, &e) && e == errSortItself {
+				r.recordQuery(req, f, &api.FindPage{Cost: f.cost}, nil)
+				return nil, api.Refuse(e.Code, "%s: %s", req.Collection, e.Message)
+			}
 			e = r.ToReadError(err, router.Subject{Collection: req.Collection})
 		}
 		if !refreshed && r.lacksIndex(ctx, f.view, e) {

@@ -99,6 +99,25 @@ func (o *topK) emit(out *Batch, matches []scan.Match, more bool) {
 
 func (o *topK) Close() { o.matches, o.done = nil, true }
 
+type sortsItselfKey struct{}
+
+// SortsItself marks the finds of a caller that can sort at the gateway. If the shards have no index for a
+// sort and find more than one response holds, such a find fails at once with CodeQueryTooLarge. Otherwise
+// it would read the whole collection for its first page.
+func SortsItself(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sortsItselfKey{}, true)
+}
+
+// errSortItself is that failure. It is no failure of the caller's query.
+var errSortItself = api.Refuse(api.CodeQueryTooLarge, "the sort has more than one page")
+
+// leavesSort reports whether a pass that has to continue with the open cursors ends with errSortItself.
+func (f *findExecution) leavesSort(ctx context.Context, q *scan.Request, all *scan.Accumulator, open []*shardCursor) bool {
+	limit := f.want.Limit
+	return q.Sort != nil && !q.NoBody && !f.fetching && len(f.want.Cursor) == 0 && all.Size >= all.MaxBytes && (limit == 0 || limit > 2*uint64(len(all.Matches))) &&
+		slices.ContainsFunc(open, func(c *shardCursor) bool { return c.result != nil && !c.result.Plan.Ordered }) && ctx.Value(sortsItselfKey{}) != nil
+}
+
 // checkSortSize estimates the size of a sort from its first batch.
 func (f *findExecution) checkSortSize(all *scan.Accumulator) error {
 	if f.query.Sort == nil || len(f.want.Cursor) > 0 || len(all.Matches) == 0 {
@@ -168,7 +187,7 @@ type lateProjection struct{ *topK }
 
 func (o lateProjection) Next(ctx context.Context, out *Batch) error {
 	var e *api.Error
-	if err := o.topK.Next(ctx, out); !errors.As(err, &e) || router.IsTransient(e.Code) || ctx.Err() != nil {
+	if err := o.topK.Next(ctx, out); !errors.As(err, &e) || e == errSortItself || router.IsTransient(e.Code) || ctx.Err() != nil {
 		return err
 	}
 	o.query.Update, o.query.Fields = nil, nil

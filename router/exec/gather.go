@@ -77,6 +77,9 @@ func (f *findExecution) gather(ctx context.Context, template scan.Request, all *
 		if len(open) == 0 {
 			return nil
 		}
+		if all.Full() && f.leavesSort(ctx, q, all, open) {
+			return errSortItself
+		}
 		if all.Full() {
 			q.Until = all.Last()
 		}

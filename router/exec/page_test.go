@@ -2,6 +2,7 @@ package exec
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -151,5 +152,89 @@ func TestCoveredTypedIDs(t *testing.T) {
 	q.Hint = "n_1"
 	if ids, _, uses, got := c.Read(t, &q); len(ids) != 2 || got != want || examined(uses) != 1 {
 		t.Errorf("%s with %d documents fetched, want %s with 1", got, examined(uses), want)
+	}
+}
+
+// A sort by _id and a range of IDs read only their part of the collection, whatever types the IDs have.
+func TestSmallFindByIDOrder(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	withoutTimeLimits(t, c)
+	r := anything{rand.New(rand.NewPCG(5, 5))}
+	value := func() string {
+		n := r.IntN(300)
+		return r.of(fmt.Sprint(n-150), fmt.Sprint(n, ".5"), fmt.Sprintf(`"k%d"`, n), fmt.Sprintf(`"k%d\u0000"`, n), fmt.Sprintf(`{"$oid":"%024x"}`, n<<7), fmt.Sprintf(`{"a":%d}`, n), "true")
+	}
+	extended := func(text string) doc.Raw {
+		raw, err := doc.FromExtendedJSON([]byte(text), false)
+		if err != nil {
+			t.Fatal(text, err)
+		}
+		return raw
+	}
+	stored, req := map[string]doc.Raw{}, &api.WriteRequest{Collection: "items"}
+	for i := range 400 {
+		if id, _ := doc.IDOf(extended(value())); stored[id] == nil {
+			stored[id] = Body(t, M{"n": i % 4})
+			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: id, Body: stored[id]})
+		}
+	}
+	if _, err := c.Write("n1", req); err != nil {
+		t.Fatal(err)
+	}
+	for n := range 200 {
+		bound := func(ops ...string) string { return fmt.Sprintf(`%q:%s`, r.of(ops...), value()) }
+		filter := r.of(`{}`, `{"n":1}`, `{"_id":{`+bound("$gt", "$gte")+`}}`, `{"_id":{`+bound("$lt", "$lte")+`}}`, `{"n":{"$ne":1},"_id":{`+bound("$gte")+`,`+bound("$lte")+`}}`,
+			`{"$or":[{"n":2},{"_id":{`+bound("$gt")+`}}]}`)
+		sort := r.of("", `{"_id":1}`, `{"_id":-1}`, `{"_id":-1,"n":1}`)
+		q := api.FindRequest{Collection: "items", Filter: extended(filter), Sort: Value(t, sort), NoCursor: n%2 == 0,
+			Skip: uint64(r.IntN(2) * r.IntN(100)), Limit: uint64(r.IntN(2) * r.IntN(30)), MaxDocs: uint32(r.IntN(2) * (20 + r.IntN(60)))}
+		if scan.TimeSlice = time.Hour; n%7 == 0 {
+			scan.TimeSlice = 0
+		}
+		want, _ := naive(t, &q, stored)
+		if got, _, _ := c.All(t, &q); !slices.Equal(got, want) {
+			t.Fatalf("query %d, %s by %s, skip %d, limit %d:\n%q, want\n%q", n, filter, sort, q.Skip, q.Limit, got, want)
+		}
+	}
+	scan.TimeSlice = time.Hour
+	for _, sort := range []string{"", `{"_id":1}`, `{"_id":-1}`} {
+		q := api.FindRequest{Collection: "items", Filter: extended(`{"_id":{"$gt":20,"$lt":100}}`), Sort: Value(t, sort), Limit: 3, NoCursor: true}
+		if docs, page, err := c.Find(t.Context(), "n1", &q); err != nil || len(docs) != 3 || page.Cost.Docs > 12 || page.Time != 0 {
+			t.Errorf("by %s: %d documents, %+v, %v", sort, len(docs), page.Cost, err)
+		}
+	}
+
+	// The last documents are validated against an insert after them.
+	last, _ := doc.IDOf(extended(`{"$date":"2026-01-01T00:00:00Z"}`))
+	written := false
+	for _, core := range c.Groups {
+		core.Looks = func(validating bool) {
+			if validating && !written {
+				written = true
+				c.Put("n1", "items", last, M{"n": 1})
+			}
+		}
+	}
+	docs, page, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "items", Sort: Value(t, `{"_id":-1}`), Limit: 1, NoCursor: true})
+	if err != nil || page.Time != 0 || !slices.Equal(IdsOf(docs), []string{last}) {
+		t.Errorf("the last document is %q, %v", IdsOf(docs), err)
+	}
+}
+
+// A sort of several pages that no index serves stops early, if the caller can sort.
+func TestSortIsLeftToCaller(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	withoutTimeLimits(t, c)
+	FillItems(t, c, 600)
+	c.Nodes["n1"].Router.Opts.FindDocs = 50
+	c.CreateIndex(t, "items", By("n"))
+	for sort, want := range map[string]api.Code{`{"city":1}`: api.CodeQueryTooLarge, `{"n":1}`: api.CodeOK, `{"_id":1}`: api.CodeOK} {
+		q := api.FindRequest{Collection: "items", Sort: Value(t, sort), MaxBytes: 4000, RequireIndex: sort == `{"n":1}`}
+		if _, _, err := c.Find(SortsItself(t.Context()), "n1", &q); CodeOf(err) != want {
+			t.Errorf("%s: %v, want code %d", sort, err, want)
+		}
+		if _, page, err := c.Find(t.Context(), "n1", &q); err != nil || len(page.Cursor) == 0 {
+			t.Errorf("%s for a caller that cannot sort: %v", sort, err)
+		}
 	}
 }

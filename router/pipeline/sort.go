@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/exec"
 )
 
 // sorting is a $sort, and how many documents the stages behind it want; 0: all.
@@ -60,7 +61,11 @@ func (p *Pipeline) inOrder(ask Ask, trace *Trace) Source {
 }
 
 func (s *storeSorted) Next(ctx context.Context) (doc.Raw, error) {
-	d, err := s.Source.Next(ctx)
+	first := ctx
+	if !s.others && s.given == 0 {
+		first = exec.SortsItself(ctx)
+	}
+	d, err := s.Source.Next(first)
 	switch {
 	case s.others:
 		return d, err
