@@ -35,7 +35,7 @@ func (p *Pages) Next(ctx context.Context, out *exec.Batch) error {
 		if len(req.Sort) == 0 && req.MaxDocs == 0 { // a sorted page may cost a scan, so exec sizes it
 			// Pages grow, because each one seeks in every partition.
 			if req.MaxDocs, req.MaxBytes = 1000, 1<<20; p.next.before > 0 {
-				req.MaxDocs, req.MaxBytes = uint32(min(max(3*p.next.before, 1000), pageSize)), 8<<20
+				req.MaxDocs, req.MaxBytes = uint32(min(max(3*p.next.before, 1000), pageSize)), 4<<20
 			}
 		}
 		if req.Limit > 0 {
