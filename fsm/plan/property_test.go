@@ -296,7 +296,7 @@ func (c *trial) check(p *Plan) (matches int) {
 		}
 		var last []byte
 		for _, e := range got {
-			key := c.sortKey(e.doc)
+			key := c.sortKey(p, e.doc)
 			if bytes.Compare(key, last) < 0 {
 				c.fail(p, "an ordered plan has document %d behind others", e.doc)
 			}
@@ -320,13 +320,13 @@ func (c *trial) check(p *Plan) (matches int) {
 	return matches
 }
 
-func (c *trial) sortKey(n int) []byte {
+func (c *trial) sortKey(p *Plan, n int) []byte {
 	if c.q.Sort == nil {
 		return nil
 	}
 	key, err := c.q.Sort.AppendKey(nil, c.docs[n], metaOf(n))
 	if err != nil {
-		c.t.Fatal(err)
+		c.fail(p, "an ordered plan has document %d, which has no order: %v", n, err)
 	}
 	return key
 }

@@ -44,22 +44,22 @@ func tabulate(n *node) {
 	}
 }
 
-// matchTables is match for an $or with tables, and the whole document.
-func (m *matcher) matchTables(n *node) bool {
+// matchTables is match for an $or with tables. v is an object.
+func (m *matcher) matchTables(n *node, v doc.Raw) bool {
 	position := m.position
 	defer func() { m.position = position }()
 	return slices.ContainsFunc(n.tables, func(t *branchTable) bool {
-		return m.err == nil && m.eval.spend(stepWork/8+len(m.body)) &&
-			slices.ContainsFunc(m.branches(t), func(kid *node) bool { return m.err == nil && m.match(kid, m.body) })
+		return m.err == nil && m.eval.spend(stepWork/8+len(v)) &&
+			slices.ContainsFunc(m.branches(t, v), func(kid *node) bool { return m.err == nil && m.match(kid, v) })
 	})
 }
 
-// branches are those of a table that the document can match.
-func (m *matcher) branches(t *branchTable) []*node {
+// branches are those of a table that an object can match.
+func (m *matcher) branches(t *branchTable, object doc.Raw) []*node {
 	defer func(keys int) { m.eval.buf = m.eval.buf[:keys] }(len(m.eval.buf)) // of a collation
 	key := make([]byte, 0, 128)
 	for _, p := range t.paths {
-		v, array := m.plainValue(p)
+		v, array := m.plainValue(object, p)
 		if array && !mutant.On(mutant.QueryBranchArray) {
 			return t.branches
 		}

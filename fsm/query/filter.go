@@ -68,7 +68,7 @@ type node struct {
 	check  *schema
 	// implied are the conditions of a $expr that an index can serve.
 	implied []*node
-	// tables have the kids of a long $or that is matched against whole documents.
+	// tables have the kids of a long $or outside $elemMatch and updates.
 	tables []*branchTable
 }
 

@@ -2,6 +2,7 @@ package query
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -41,5 +42,21 @@ func TestSumInAnyOrder(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// A long $or between an $unwind and a $group tests each element, not the whole document.
+func TestLongOrAfterUnwind(t *testing.T) {
+	or := `{"$or":[` + strings.Repeat(`{"l.a":0,"l.b":0},`, manyBranches) + `{"l.a":1,"l.b":2}]}`
+	by, err := ParsePushedGrouping(parse(t, `[{"$unwind":["l",false,""]},{"$match":`+or+`},{"_id":null,"n":{"$sum":1}}]`), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	groups := by.Begin()
+	if err := groups.Add(parse(t, `{"l":[{"a":1,"b":2},{"a":1,"b":1},{"a":2,"b":2}]}`), doc.Meta{}); err != nil || groups.Len() != 1 {
+		t.Fatalf("%d groups, %v", groups.Len(), err)
+	}
+	if got, want := string(doc.Form2.AppendJSON(nil, groups.Result(0))), `{"_id":null,"n":1}`; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -167,7 +167,7 @@ func (m *matcher) match(n *node, v doc.Raw) bool {
 		return true
 	case opOr:
 		if n.tables != nil {
-			return m.matchTables(n)
+			return m.matchTables(n, v)
 		}
 		position := m.position
 		for _, kid := range n.kids {

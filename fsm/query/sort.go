@@ -84,7 +84,7 @@ func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error
 	defer m.done()
 	start := len(dst)
 	for i := range s.keys {
-		v, array := m.plainValue(&s.keys[i].path)
+		v, array := m.plainValue(m.body, &s.keys[i].path)
 		if array {
 			return s.arrayKey(m, dst[:start])
 		}
@@ -108,8 +108,7 @@ func (k *sortKey) append(dst []byte, v doc.Raw) []byte {
 }
 
 // plainValue follows a path through maps only, and says whether it met an array.
-func (m *matcher) plainValue(p *path) (v doc.Raw, array bool) {
-	v = m.body
+func (m *matcher) plainValue(v doc.Raw, p *path) (value doc.Raw, array bool) {
 	for i, name := range p.names {
 		ok := false
 		if i == 0 && p.kept != keptNothing {

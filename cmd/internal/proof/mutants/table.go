@@ -309,7 +309,7 @@ var table = []row{
 	{mutant.PlanElementFields, "two bounds of an element's field are taken together", elementPlans, `matches and is not found`, 1},
 	{mutant.QueryBranchArray, "a long $or looks up its branches by an array", longOr, `its branches`, 1},
 	{mutant.PlanCoverWrites, "an entry answers though it does not tell how a value is written", covers, `the entry tells`, 1},
-	{mutant.PlanOrderCut, "an index's order is taken for the sort's, whatever its traits", plans, `behind others|a sort cannot use two arrays`, 3},
+	{mutant.PlanOrderCut, "an index's order is taken for the sort's, whatever its traits", plans, `an ordered plan has document`, 3},
 	{mutant.PlanCountsTwice, "a count takes each entry of a multikey index for a document", catcher{ring: "unit", pkg: "fsm/plan", run: "^TestMultikeyDecides$", seconds: 30}, `an exact plan finds`, 3},
 	{mutant.SkipSplitsTies, "a skip drops some documents with equal sort keys before it has seen all", smallFinds, `skip 1500`, 1},
 	{mutant.PlanBothShort, "of indexes that must agree the first is read only as far as documents are wanted", planned, `documents, .* counted, want`, 3},
