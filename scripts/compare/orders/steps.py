@@ -234,7 +234,7 @@ def increment(t: Trial) -> object:
     return modified, t.stored("orders", ids)
 
 
-@step("`updateOne` by an index", Kind.WRITE)
+@step("`updateOne` by an index", Kind.WRITE, target=0.6)
 def update_by_index(t: Trial) -> object:
     orders = [t.data.any_order(t.rng) for _ in range(WRITES)]
     filters = [{"customer": order["customer"], "date": order["date"]} for order in orders]
