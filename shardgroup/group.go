@@ -75,7 +75,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 		},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("shardgroup: open %s: %w", spec.ID, err)
+		return nil, fmt.Errorf("shardgroup: open %s: %w", spec.ID, oneLine{err})
 	}
 	g.snaps, err = openSnapshotStore(g)
 	if err != nil {

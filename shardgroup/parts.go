@@ -200,8 +200,16 @@ func (h *Host) stateError(begun bool, err error) error {
 	if !begun || files.NoSpace(err) || files.NoDescriptors(err) || errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("shardgroup: %w", err)
 	}
-	line := strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' }), "; ")
-	return fmt.Errorf("%w: %s (%s)", ErrPart, line, AdvicePart)
+	return fmt.Errorf("%w: %v (%s)", ErrPart, oneLine{err}, AdvicePart)
+}
+
+// oneLine prints joined errors on one line.
+type oneLine struct{ error }
+
+func (e oneLine) Unwrap() error { return e.error }
+
+func (e oneLine) Error() string {
+	return strings.Join(strings.FieldsFunc(e.error.Error(), func(r rune) bool { return r == '\n' }), "; ")
 }
 
 // checkState refuses a state directory without the file that the engine begins
@@ -243,7 +251,7 @@ func (h *Host) checkGroups() error {
 		}
 		machine, err := fsm.Open(fsm.Options{Group: id, Engine: h.state, Logger: h.cfg.Logger})
 		if err != nil {
-			return fmt.Errorf("shardgroup: open %s: %w", id, err)
+			return fmt.Errorf("shardgroup: open %s: %w", id, oneLine{err})
 		}
 		logs := openLogStore(h.logs, id, h.clock, h.fatal, func() {})
 		stable := newGroupStable(h.stable, h.cfg.Spare, id, h.clock, h.fatal, func() {})

@@ -112,7 +112,7 @@ func (s *Stopped) Remains() ([]Remains, error) {
 		}
 		machine, err := fsm.Open(fsm.Options{Group: id, Engine: h.state, Logger: h.cfg.Logger})
 		if err != nil {
-			return nil, fmt.Errorf("shardgroup: open %s: %w", id, err)
+			return nil, fmt.Errorf("shardgroup: open %s: %w", id, oneLine{err})
 		}
 		if clock := machine.Clock(); r.Written.IsZero() && clock != 0 && machine.Applied() >= end.applied {
 			r.Written = clock.Time()
