@@ -419,11 +419,6 @@ func TestEveryMoment(t *testing.T) {
 			case err != nil:
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			for _, c := range all { // a time stands for the copy of its millisecond
-				if uint64(c.Time) <= at && c.Time.Millis() == client.Timestamp(at).Millis() {
-					at = uint64(c.Time)
-				}
-			}
 			want := w.as(at)
 			if strings.Contains(said, "dropped") {
 				if w.level4 {

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // restorePlan is what a moment is made of.
@@ -20,19 +21,26 @@ type restorePlan struct {
 	incomplete []string
 }
 
+// restoreTime returns the timestamp to restore. The end of a millisecond is a time that a user gave, and means
+// the last backup of that millisecond if there is one. Any other timestamp is exact.
+func restoreTime(all []*Copy, at client.Timestamp) client.Timestamp {
+	if at == hlc.EndOf(at.Time()) {
+		for _, c := range slices.Backward(all) {
+			if c.Time.Millis() == at.Millis() {
+				return c.Time
+			}
+		}
+	}
+	return at
+}
+
 // plan finds the files and the catalog of a moment.
 func plan(all []*Copy, o *RestoreOptions) (*restorePlan, error) {
 	if len(all) == 0 {
 		return nil, ErrNone
 	}
 	first, last := all[0], all[len(all)-1]
-	at := cmp.Or(o.At, last.Time)
-	// Users give times in milliseconds at best, and mean the backup of that millisecond.
-	for _, c := range all {
-		if c.Time <= at && c.Time.Millis() == at.Millis() {
-			at = c.Time
-		}
-	}
+	at := restoreTime(all, cmp.Or(o.At, last.Time))
 	if at < first.Time || at > last.Time {
 		advice := "choose --at in that range"
 		if at > last.Time {
