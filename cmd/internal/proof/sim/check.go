@@ -228,6 +228,11 @@ func CheckReads(ctx context.Context, db *client.DB) []error {
 			found = append(found, fmt.Errorf("collection %s: %w", info.Name, err))
 		}
 	}
+	return found
+}
+
+// checkUniqueIndexes compares the entries of unique indexes with the documents.
+func checkUniqueIndexes(ctx context.Context, db *client.DB) (found []error) {
 	for _, u := range check.UniqueFields(ctx, db, check.Options{RateKiB: 1 << 20}) {
 		if u.Error != "" {
 			found = append(found, fmt.Errorf("the unique fields of %s: %s", u.Collection, u.Error))

@@ -188,6 +188,9 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	res.State = append(res.State, stage.checkRecoveries(reading)...)
 	res.workloads, res.counts = ws, load.Counts()
 	res.State = append(res.State, CheckReads(reading, dbs[0])...)
+	if len(stage.recoveries) == 0 { // a recovery may keep one part of a transaction (docs/disaster-recovery.md)
+		res.State = append(res.State, checkUniqueIndexes(reading, dbs[0])...)
+	}
 	if p.Maintenance {
 		if err := checkConsistency(reading, dbs[0]); err != nil {
 			res.State = append(res.State, err)

@@ -242,9 +242,14 @@ func (w *feed) Final(ctx context.Context, db *client.DB) error {
 		return err
 	}
 	for _, f := range w.followers {
-		for token := []byte(nil); !slices.Equal(token, f.token); {
-			token = f.token
-			if o := f.follow(ctx, db, 1000, 0); o != history.Done {
+		// A response without events does not mean that there are none: it ends at the gateway's clock.
+		end := time.Now().Add(feedLag)
+		for token := []byte(nil); !slices.Equal(token, f.token) || f.behind() && time.Now().Before(end); {
+			var wait time.Duration
+			if token = f.token; f.behind() {
+				wait = 100 * time.Millisecond
+			}
+			if o := f.follow(ctx, db, 1000, wait); o != history.Done {
 				return fmt.Errorf("workload feed: the feed cannot be read at rest (%v)", o)
 			}
 		}
@@ -254,6 +259,19 @@ func (w *feed) Final(ctx context.Context, db *client.DB) error {
 	}
 	w.read = true
 	return nil
+}
+
+// feedLag is how long a feed may take to deliver the last changes of a cluster at rest.
+const feedLag = 5 * time.Second
+
+// behind reports whether the follower lacks a version that is stored.
+func (f *follower) behind() bool {
+	for key, stored := range f.w.stored {
+		if len(f.seen[key]) < len(stored) {
+			return true
+		}
+	}
+	return false
 }
 
 func (w *feed) Judge() []history.Verdict {
