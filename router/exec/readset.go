@@ -56,10 +56,11 @@ func (s *ReadSet) Validate(ctx context.Context) bool {
 	if s.Failed() || len(s.finds) == 0 {
 		return !s.Failed()
 	}
-	all := *s.finds[len(s.finds)-1]
-	if !mutant.On(mutant.ReadSetLastOnly) {
-		all.optimistic = &optimisticRead{}
-		for _, f := range s.finds {
+	last := s.finds[len(s.finds)-1]
+	all := &findExecution{optimistic: &optimisticRead{}}
+	all.r, all.view = last.r, last.view
+	for _, f := range s.finds {
+		if f == last || !mutant.On(mutant.ReadSetLastOnly) {
 			all.optimistic.reads = append(all.optimistic.reads, f.optimistic.reads...)
 		}
 	}
