@@ -101,7 +101,8 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	for {
 		if running, err := late.Running(); !running {
-			if err == nil || !strings.Contains(err.Error(), "cluster level") {
+			// It meets the new level, or first an index that was created at that level.
+			if err == nil || !strings.Contains(err.Error(), "cluster level") && !strings.Contains(err.Error(), "written by a newer version") {
 				t.Fatalf("a node with an older build ended and did not say why: %v", err)
 			}
 			t.Log(late.LogTail(2))
