@@ -60,6 +60,8 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 		return c.HideIndex.Request, kindHideIndex, c.HideIndex.Collection, true
 	case c.ExpireIndex != nil:
 		return c.ExpireIndex.Request, kindExpireIndex, c.ExpireIndex.Collection, true
+	case c.SetPolicy != nil:
+		return c.SetPolicy.Request, kindSetPolicy, c.SetPolicy.Collection, true
 	case c.SetOptions != nil:
 		return c.SetOptions.Request, kindSetOptions, c.SetOptions.Collection, true
 	case c.SetView != nil:

@@ -227,6 +227,8 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "hide index", c.HideIndex.Collection, fmt.Sprint(c.HideIndex.Name, ", hidden: ", c.HideIndex.Hidden)
 	case c.ExpireIndex != nil:
 		return "expire by index", c.ExpireIndex.Collection, fmt.Sprint(c.ExpireIndex.Name, ", after ", c.ExpireIndex.After, "s")
+	case c.SetPolicy != nil:
+		return c.SetPolicy.describe()
 	case c.SetOptions != nil:
 		return "alter collection", c.SetOptions.Collection, ""
 	case c.SetView != nil && c.SetView.View.On == "":

@@ -37,6 +37,7 @@ type Command struct {
 	IndexFailed *IndexFailed
 	IndexHeard  *IndexHeard
 	SetOptions  *SetOptions
+	SetPolicy   *SetPolicy
 	SetView     *SetView
 	Fold        *Fold
 	SetAccess   *SetAccess
@@ -150,6 +151,7 @@ const (
 	kindIndexFailed = 35
 	kindIndexHeard  = 36
 	kindSetOptions  = 37
+	kindSetPolicy   = 70
 	kindSetView     = 38
 	kindFold        = 39
 	kindSetAccess   = 40
@@ -300,6 +302,8 @@ func (c Command) Encode() []byte {
 		return c.IndexHeard.encode()
 	case c.SetOptions != nil:
 		return c.SetOptions.encode()
+	case c.SetPolicy != nil:
+		return c.SetPolicy.encode()
 	case c.SetView != nil:
 		return c.SetView.encode()
 	case c.Fold != nil:
@@ -403,6 +407,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		if len(d.B) > 0 {
 			c.CreateIndex.Definition, c.CreateIndex.Unbuilt = d.bytes(), d.bool()
 		}
+	case kindSetPolicy:
+		c.SetPolicy = d.setPolicy()
 	case kindSetOptions:
 		c.SetOptions = &SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool()}
 	case kindSetView:
@@ -582,6 +588,7 @@ func encodeState(s *State) []byte {
 		e.audits(s)
 	}
 	e.descriptors(s, all)
+	e.policies(all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -631,6 +638,7 @@ func decodeState(b []byte) (*State, error) {
 		d.audits(s, all)
 	}
 	d.descriptors(s, all)
+	d.policies(all)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)

@@ -60,6 +60,8 @@ func (l Level) Brings() string {
 // applied at every level.
 func (c *Command) Requires() Level {
 	switch {
+	case c.SetPolicy != nil:
+		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:

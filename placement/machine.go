@@ -141,7 +141,8 @@ func (s *State) within(c Command) *Result {
 
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
-	return c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil
+	return c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
+		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0
 }
 
 // Snapshot is the state's bytes and what was answered to requests.
@@ -230,6 +231,8 @@ func (s *State) step(c Command) *Result {
 		return s.indexFailed(c.IndexFailed)
 	case c.IndexHeard != nil:
 		return s.indexHeard(c.IndexHeard)
+	case c.SetPolicy != nil:
+		return s.setPolicy(c.SetPolicy)
 	case c.SetOptions != nil:
 		return s.setOptions(c.SetOptions)
 	case c.SetView != nil:

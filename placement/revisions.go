@@ -15,7 +15,7 @@ const (
 	maxRevisionBytes = 512 << 10
 )
 
-// History has the earlier states of options, indexes, views, audit flags, settings, users, roles and providers
+// History has the earlier states of options, indexes, policies, views, audit flags, settings, users, roles and providers
 // (api.Revision), from Level4 on. Backups store it, so that a point-in-time restore finds the
 // catalog of its moment.
 type History struct {
@@ -57,7 +57,13 @@ func (s *State) revise(before *State, c *Command) {
 	switch {
 	case c.DropCollection != nil:
 		at = s.Journal.Latest() // the collection keeps its indexes for as long as it exists
-		fallthrough
+		parts = func(s *State) map[string]string {
+			all := s.policyParts(name)
+			maps.Copy(all, s.collectionPart(name))
+			return all
+		}
+	case c.SetPolicy != nil:
+		parts = func(s *State) map[string]string { return s.policyParts(name) }
 	case c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil, c.SetAudit != nil, c.SetOptions != nil:
 		parts = func(s *State) map[string]string { return s.collectionPart(name) }
 	case c.SetView != nil:
@@ -169,6 +175,10 @@ func decodeRevision(stored revision) (api.Revision, error) {
 	case api.RevisionCollection:
 		r.Collection, r.Audited = d.Uvarint32(), api.Audited(d.Uvarint32())
 		r.Options, r.Indexes = d.options(), decodeList(d, d.indexInfo)
+	case api.RevisionPolicy:
+		if r.Name, r.Collection = d.str(), d.Uvarint32(); len(d.B) > 0 {
+			r.Policy = new(d.policy())
+		}
 	case api.RevisionView:
 		r.View = d.view()
 	case api.RevisionSettings:

@@ -51,6 +51,7 @@ const (
 // size is a collection's part of State.size.
 func (c *Collection) size() int {
 	n := fixedBytes + len(c.Name) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
+	n += c.policiesSize()
 	for j := range c.Unbuilt {
 		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
 	}
@@ -130,6 +131,9 @@ type Collection struct {
 	Indexes   []Index // by ID; see indexes.go
 	IndexesAt uint64  // Catalog at the last change that groups are to learn of; 0: there was none
 	Audit     AuditOf // see audit.go
+
+	Policies      []api.Policy // by kind; see policies.go
+	PolicyHistory []api.Policy // their earlier versions and removals, oldest first
 
 	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
 	Version uint64          // counts changes; see descriptor.go

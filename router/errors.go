@@ -38,6 +38,7 @@ var errorTable = []errorRow{
 	{api.CodeUnsupported, "Unsupported", "The server does not support this request, or not on this port.", "Upgrade the server, or use another port."},
 	{api.CodeFutureTime, "FutureTime", "The read timestamp is in the future. `Version` is the current time.", "Read at that time or earlier."},
 	{api.CodeBadQuery, "BadQuery", "The filter, sort, projection or expression is invalid.", "Correct the part that the message names."},
+	{api.CodeBadPolicy, "BadPolicy", "The schema, or another policy of the collection, is invalid. Nothing was changed.", "Correct the part that the message names."},
 	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
 	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},

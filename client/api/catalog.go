@@ -16,6 +16,9 @@ type Descriptor struct {
 	Indexes    []IndexInfo    // oldest first
 	View       *View          // nil: it is a collection
 	Redacted   bool           // the user lacks the permission to see its indexes or its pipeline
+	// Policies are the current ones, by kind. PolicyHistory has earlier versions and removals, oldest first.
+	Policies      []Policy `wire:"optional"`
+	PolicyHistory []Policy `wire:"optional"`
 }
 
 // View is a named pipeline. Its stages have MongoDB's meaning on every protocol: the collections
@@ -39,6 +42,8 @@ type AlterRequest struct {
 	SetVersions  bool
 	Index        IndexInfo // only Spec, Definition and Unbuilt count
 	View         View      // its Name does not count
+	// Policy is for AlterSetPolicy, and for AlterCreate, which then creates both or neither.
+	Policy PolicyChange `wire:"optional"`
 }
 
 // AlterAction is what an AlterRequest does.
@@ -57,12 +62,16 @@ const (
 	AlterCreateView       AlterAction = 9
 	AlterReplaceView      AlterAction = 10 // creates a view or replaces its definition
 	AlterDropView         AlterAction = 11
+	AlterSetPolicy        AlterAction = 12 // sets or removes Policy
 )
 
 // DescribeRequest reads the catalog, with every change that was acknowledged before the request.
 type DescribeRequest struct {
 	Name    string // empty: all collections and views
 	Indexes bool   // include the indexes
+	// Policies and PolicyHistory include these fields of each Descriptor.
+	Policies      bool `wire:"optional"`
+	PolicyHistory bool `wire:"optional"`
 }
 
 // DescribeReply lists collections and views by name.

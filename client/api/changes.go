@@ -67,7 +67,7 @@ type CatalogEvent uint32
 const (
 	CatalogCreated  CatalogEvent = 1
 	CatalogDropped  CatalogEvent = 2
-	CatalogAltered  CatalogEvent = 3 // its name or options are others
+	CatalogAltered  CatalogEvent = 3 // its name, options or policies changed
 	CatalogSettings CatalogEvent = 4 // the cluster's settings are others
 	CatalogGone     CatalogEvent = 5 // a dropped collection has ended in every group: its last changes are before this
 )

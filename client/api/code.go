@@ -27,6 +27,7 @@ const (
 	CodeUnsupported       Code = 108 // unknown message kind
 	CodeFutureTime        Code = 109 // a read at a time that no clock has reached; Version is the time now
 	CodeBadQuery          Code = 110 // a filter, sort, projection or expression that does not parse
+	CodeBadPolicy         Code = 111 // a schema or another policy that is invalid
 
 	CodeBadIndex Code = 120 // an index that cannot be
 
@@ -109,6 +110,8 @@ type Error struct {
 	// Mongo is the number that MongoDB gives the same mistake in a query or an
 	// update; 0: none.
 	Mongo uint32
+	// Validation lists the failed rules, if a schema rejected the document (WriteRejected).
+	Validation *Validation `wire:"optional"`
 }
 
 // Error is the message, which stands alone: "users/u17: version is 9, …".

@@ -111,6 +111,7 @@ var codeNames = map[Code]string{
 	CodeUnsupported:        "unsupported",
 	CodeFutureTime:         "future_time",
 	CodeBadQuery:           "bad_query",
+	CodeBadPolicy:          "bad_policy",
 	CodeBadIndex:           "bad_index",
 	CodeNotTrusted:         "not_trusted",
 	CodeNotLoggedIn:        "not_logged_in",
@@ -397,7 +398,15 @@ func (m *AggregateRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *AlterRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case len(m.Policy.Kind) != 0 ||
+		len(m.Policy.Body) != 0 ||
+		m.Policy.Conditional ||
+		m.Policy.IfVersion != 0:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = msgp.AppendUint64(dst, uint64(m.Action))
 	dst = m.RequestID.AppendTo(dst)
@@ -406,6 +415,10 @@ func (m *AlterRequest) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.SetVersions)
 	dst = m.Index.AppendTo(dst)
 	dst = m.View.AppendTo(dst)
+	if n == 8 {
+		return dst
+	}
+	dst = m.Policy.AppendTo(dst)
 	return dst
 }
 
@@ -425,6 +438,7 @@ func (m *AlterRequest) decode(r *reader) {
 	m.SetVersions = r.bool()
 	m.Index.decode(r)
 	m.View.decode(r)
+	m.Policy.decode(r)
 	r.close(outer)
 }
 
@@ -1505,9 +1519,24 @@ func (m *DescribeReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *DescribeRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case m.PolicyHistory:
+		n = 4
+	case m.Policies:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = msgp.AppendBool(dst, m.Indexes)
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Policies)
+	if n == 3 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.PolicyHistory)
 	return dst
 }
 
@@ -1521,12 +1550,21 @@ func (m *DescribeRequest) decode(r *reader) {
 	outer := r.open()
 	m.Name = strings.Clone(r.string())
 	m.Indexes = r.bool()
+	m.Policies = r.bool()
+	m.PolicyHistory = r.bool()
 	r.close(outer)
 }
 
 // AppendTo appends the encoding.
 func (m *Descriptor) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 5)
+	n := 5
+	switch {
+	case len(m.PolicyHistory) != 0:
+		n = 7
+	case len(m.Policies) != 0:
+		n = 6
+	}
+	dst = appendArray(dst, n)
 	dst = m.Collection.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, m.Version)
 	dst = appendArray(dst, len(m.Indexes))
@@ -1539,6 +1577,20 @@ func (m *Descriptor) AppendTo(dst []byte) []byte {
 		dst = m.View.AppendTo(dst)
 	}
 	dst = msgp.AppendBool(dst, m.Redacted)
+	if n == 5 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Policies))
+	for i := range m.Policies {
+		dst = m.Policies[i].AppendTo(dst)
+	}
+	if n == 6 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.PolicyHistory))
+	for i := range m.PolicyHistory {
+		dst = m.PolicyHistory[i].AppendTo(dst)
+	}
 	return dst
 }
 
@@ -1565,6 +1617,18 @@ func (m *Descriptor) decode(r *reader) {
 		m.View.decode(r)
 	}
 	m.Redacted = r.bool()
+	if list := openList(r, &m.Policies, nil, "policies", maxListed); m.Policies != nil {
+		for i := range m.Policies {
+			m.Policies[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.PolicyHistory, nil, "policy history", maxListed); m.PolicyHistory != nil {
+		for i := range m.PolicyHistory {
+			m.PolicyHistory[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -1630,7 +1694,12 @@ func (m *DropCollectionRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
 
 // AppendTo appends the encoding.
 func (m *Error) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case m.Validation != nil:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.Code))
 	dst = msgp.AppendString(dst, m.Message)
 	dst = msgp.AppendString(dst, m.Leader)
@@ -1639,6 +1708,14 @@ func (m *Error) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, uint64(m.RetryAfterMillis))
 	dst = msgp.AppendUint64(dst, m.Now)
 	dst = msgp.AppendUint64(dst, uint64(m.Mongo))
+	if n == 8 {
+		return dst
+	}
+	if m.Validation == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Validation.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -1658,6 +1735,12 @@ func (m *Error) decode(r *reader) {
 	m.RetryAfterMillis = r.uint32()
 	m.Now = r.uint64()
 	m.Mongo = r.uint32()
+	if r.skipNil() {
+		m.Validation = nil
+	} else {
+		m.Validation = new(Validation)
+		m.Validation.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -3622,6 +3705,56 @@ func (m *PlanStep) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *Policy) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendUint64(dst, m.Version)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendBytes(dst, m.Body)
+	return dst
+}
+
+func (m *Policy) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Policy) decode(r *reader) {
+	outer := r.open()
+	m.Kind = strings.Clone(r.string())
+	m.Version = r.uint64()
+	m.Time = r.uint64()
+	m.Body = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PolicyChange) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendBytes(dst, m.Body)
+	dst = msgp.AppendBool(dst, m.Conditional)
+	dst = msgp.AppendUint64(dst, m.IfVersion)
+	return dst
+}
+
+func (m *PolicyChange) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PolicyChange) decode(r *reader) {
+	outer := r.open()
+	m.Kind = strings.Clone(r.string())
+	m.Body = bytes.Clone(r.bytes())
+	m.Conditional = r.bool()
+	m.IfVersion = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *ProposalInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 9)
 	dst = msgp.AppendUint64(dst, m.Number)
@@ -4115,7 +4248,12 @@ func (m *RequestLoad) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Revision) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 12)
+	n := 12
+	switch {
+	case m.Policy != nil:
+		n = 13
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = msgp.AppendUint64(dst, uint64(m.Kind))
 	dst = msgp.AppendUint64(dst, uint64(m.Collection))
@@ -4131,6 +4269,14 @@ func (m *Revision) AppendTo(dst []byte) []byte {
 	dst = m.View.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = m.Access.AppendTo(dst)
+	if n == 12 {
+		return dst
+	}
+	if m.Policy == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Policy.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -4159,6 +4305,12 @@ func (m *Revision) decode(r *reader) {
 	m.View.decode(r)
 	m.Name = strings.Clone(r.string())
 	m.Access.decode(r)
+	if r.skipNil() {
+		m.Policy = nil
+	} else {
+		m.Policy = new(Policy)
+		m.Policy.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -5545,6 +5697,39 @@ func (m *User) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *Validation) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = appendID(dst, m.ID)
+	dst = appendArray(dst, len(m.Violations))
+	for i := range m.Violations {
+		dst = m.Violations[i].AppendTo(dst)
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Omitted))
+	dst = msgp.AppendBytes(dst, m.Info)
+	return dst
+}
+
+func (m *Validation) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Validation) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.id())
+	if list := openList(r, &m.Violations, nil, "violations", maxListed); m.Violations != nil {
+		for i := range m.Violations {
+			m.Violations[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Omitted = r.uint32()
+	m.Info = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *View) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.Name)
@@ -5566,6 +5751,33 @@ func (m *View) decode(r *reader) {
 	m.On = strings.Clone(r.string())
 	m.Pipeline = bytes.Clone(r.bytes())
 	m.Collation = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *Violation) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Path)
+	dst = msgp.AppendString(dst, m.Rule)
+	dst = msgp.AppendString(dst, m.Location)
+	dst = msgp.AppendString(dst, m.Message)
+	dst = msgp.AppendBytes(dst, m.Value)
+	return dst
+}
+
+func (m *Violation) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Violation) decode(r *reader) {
+	outer := r.open()
+	m.Path = strings.Clone(r.string())
+	m.Rule = strings.Clone(r.string())
+	m.Location = strings.Clone(r.string())
+	m.Message = strings.Clone(r.string())
+	m.Value = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 
@@ -5663,6 +5875,8 @@ func (m *WatchRequest) decode(r *reader) {
 func (m *WriteItem) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case m.BypassValidation:
+		n = 14
 	case len(m.ArrayFilters) != 0:
 		n = 13
 	case m.FullLanguage:
@@ -5703,6 +5917,10 @@ func (m *WriteItem) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBytes(dst, m.ArrayFilters)
+	if n == 13 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.BypassValidation)
 	return dst
 }
 
@@ -5727,6 +5945,7 @@ func (m *WriteItem) decode(r *reader) {
 	m.Order = r.uint32()
 	m.FullLanguage = r.bool()
 	m.ArrayFilters = r.bytes()
+	m.BypassValidation = r.bool()
 	r.close(outer)
 }
 

@@ -100,6 +100,8 @@ type WriteItem struct {
 	FullLanguage bool `wire:"optional"`
 	// ArrayFilters is an array with a filter for each $[name] of the update. It implies FullLanguage.
 	ArrayFilters []byte `wire:"shared,optional"`
+	// BypassValidation skips the collection's schema. It needs the manage permission, and is audited.
+	BypassValidation bool `wire:"optional"`
 }
 
 // WriteRequest is one or many writes to one collection. Each item stands

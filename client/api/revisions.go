@@ -24,6 +24,9 @@ type Revision struct {
 	// With the other kinds: the user, role or provider of this name. Access is empty if there was none.
 	Name   string
 	Access AccessState
+
+	// With RevisionPolicy, beside Collection and the kind as Name. It is nil if there was none.
+	Policy *Policy `wire:"optional" json:",omitempty"`
 }
 
 // RevisionKind says which part of the catalog a Revision describes. Numbers are on disk.
@@ -37,6 +40,7 @@ const (
 	RevisionRole       RevisionKind = 4
 	RevisionProvider   RevisionKind = 5
 	RevisionView       RevisionKind = 6
+	RevisionPolicy     RevisionKind = 7
 )
 
 // IsAccess reports whether the revision is of a user, a role or a provider.

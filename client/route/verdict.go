@@ -29,7 +29,7 @@ func Decisive(code api.Code) bool {
 		api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired,
 		api.CodeVersionConflict, api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeWriteRejected,
 		api.CodeCollectionExists, api.CodeNotAttempted, api.CodeTxnConflict, api.CodeTxnAborted, api.CodeDuplicateValue, api.CodeQueryFailed, api.CodeQueryTooLarge, api.CodeCostExceeded, api.CodeQueryEnded,
-		api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
+		api.CodeBadPolicy, api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems:
 		return true
 	}

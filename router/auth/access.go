@@ -78,6 +78,9 @@ func requirements(kind api.Kind, req api.Message) (all []requirement, known bool
 			if len(c.Writes) > 0 {
 				all = append(all, requirement{api.RightWrite, c.Name})
 			}
+			if bypasses(c.Writes) {
+				all = append(all, requirement{api.RightManage, c.Name})
+			}
 		}
 		return all, known
 	case *api.CreateCollectionRequest:
@@ -96,6 +99,9 @@ func requirements(kind api.Kind, req api.Message) (all []requirement, known bool
 	if restores(req) {
 		all = append(all, requirement{api.RightManage, on}) // it sets system fields
 	}
+	if q, ok := req.(*api.WriteRequest); ok && bypasses(q.Items) {
+		all = append(all, requirement{api.RightManage, on})
+	}
 	if returnsDocuments(req) {
 		all = append(all, requirement{api.RightRead, on})
 	}
@@ -106,6 +112,11 @@ func requirements(kind api.Kind, req api.Message) (all []requirement, known bool
 func restores(req api.Message) bool {
 	q, ok := req.(*api.WriteRequest)
 	return ok && slices.ContainsFunc(q.Items, func(it api.WriteItem) bool { return it.RestoreCreatedAt != 0 })
+}
+
+// bypasses reports whether a write skips the collection's schema.
+func bypasses(items []api.WriteItem) bool {
+	return slices.ContainsFunc(items, func(it api.WriteItem) bool { return it.BypassValidation })
 }
 
 // returnsDocuments reports whether a write or lock request returns documents, which needs the read permission.

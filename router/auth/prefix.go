@@ -83,7 +83,7 @@ func confine(req api.Message, n requirement, prefixes []string) *api.Error {
 			if c.Name != n.on {
 				continue
 			}
-			if n.rights == api.RightWrite {
+			if n.rights != api.RightRead {
 				if e := all(len(c.Writes), func(i int) string { return c.Writes[i].ID }); e != nil {
 					return e
 				}

@@ -176,12 +176,14 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	}
 	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
 		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body}
+		change.Bypass = !slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return !w.BypassValidation })
 		rejection, err := d.hooks.Run(ctx, &change, limits)
 		if err != nil {
 			return t.r.ToError(err, s)
 		}
 		if rejection != nil {
 			d.rejection = api.Refuse(rejection.Code, "%s: %s", s, rejection.Message)
+			d.rejection.Mongo, d.rejection.Validation = rejection.Mongo, rejection.Validation
 			return nil
 		}
 		if !bytes.Equal(change.New, next.Body) && how.Kind == txn.Updated {

@@ -24,6 +24,9 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 	if req.RequestID == (api.RequestID{}) {
 		req.RequestID = s.e.NewRequestID()
 	}
+	if req.Action == api.AlterSetPolicy || req.Policy.Kind != "" {
+		return run(ctx, s, api.KindAlter, req, s.alterPolicy)
+	}
 	return run(ctx, s, api.KindAlter, req, s.e.alter)
 }
 

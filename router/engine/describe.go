@@ -26,6 +26,12 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 				if req.Indexes && !d.Redacted {
 					d.Indexes = listedIndexes(c)
 				}
+				if req.Policies && !d.Redacted {
+					d.Policies = c.Policies
+				}
+				if req.PolicyHistory && !d.Redacted {
+					d.PolicyHistory = c.PolicyHistory
+				}
 				all = append(all, d)
 			}
 		}

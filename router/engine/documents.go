@@ -35,10 +35,7 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 
 // commitAudited serves KindCommit. It records a rejection once per collection, under the first written document.
 func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
-	if len(r.Commits.Hooks) > 0 {
-		ctx = hook.WithActor(ctx, r.Auth.Actor(caller))
-	}
-	reply, e := r.Commits.Commit(ctx, req)
+	reply, e := r.Commits.Commit(hook.WithActor(ctx, r.Auth.Actor(caller)), req)
 	if e == nil {
 		return reply, nil
 	}

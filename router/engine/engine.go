@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
@@ -63,7 +64,7 @@ func New(o Options) *Engine {
 	r := router.New(o.Router)
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
 	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir}
-	e.Commits = commit.NewCommitter(r, o.Hooks)
+	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, e.policyHooks()))
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)

@@ -26,8 +26,16 @@ type Hook interface {
 	Applies(*placement.Collection) bool
 	// Before runs before a write is logged: at the leader of the document's partition, or at the
 	// coordinator of its transaction. It runs again when the write is retried, and must then make the same
-	// change. An error of Reject is the write's final result; any other error fails only this attempt.
+	// change. An error of Reject, or one with a code from 310 to 319, is the write's final result;
+	// any other error fails only this attempt.
 	Before(context.Context, *Change) error
+}
+
+// Precheck is a Hook that can accept some writes without the stored document. If all hooks of a collection
+// accept a put, an insert or a delete so, it needs no read and is one log entry.
+type Precheck interface {
+	// Passes reports that Before would accept the body unchanged, whatever is stored. A nil body is a delete.
+	Passes(ctx context.Context, coll *placement.Collection, id string, body doc.Raw) bool
 }
 
 // Change is the write of one document. The operations of a transaction on one document are one Change.
@@ -37,6 +45,7 @@ type Change struct {
 	ID         string
 	Old        doc.Raw // the stored body; nil: the document does not exist
 	New        doc.Raw // the next body; nil: a delete. A hook may replace a body, but not modify its bytes
+	Bypass     bool    // the writer has asked to skip the collection's schema, and has the permission
 }
 
 // Reject returns the error with which a hook rejects a write.
@@ -73,12 +82,25 @@ func (c Chain) For(coll *placement.Collection) (applying Chain) {
 	return applying
 }
 
+// Passes reports whether a write needs none of the hooks, whatever is stored.
+func (c Chain) Passes(ctx context.Context, coll *placement.Collection, item *api.WriteItem) bool {
+	if item.Op != api.OpPut && item.Op != api.OpInsert && item.Op != api.OpDelete {
+		return len(c) == 0
+	}
+	for _, h := range c {
+		if p, ok := h.(Precheck); !ok || !p.Passes(ctx, coll, item.ID, item.Body) {
+			return false
+		}
+	}
+	return true
+}
+
 // Run runs the hooks on a change. rejection is final; err is not.
 func (c Chain) Run(ctx context.Context, change *Change, limits doc.Limits) (rejection *api.Error, err error) {
 	proposed := change.New
 	for _, h := range c {
 		err := h.Before(ctx, change)
-		if errors.As(err, &rejection) && rejection.Code == api.CodeWriteRejected {
+		if errors.As(err, &rejection) && rejection.Code/10 == api.CodeWriteRejected/10 {
 			return rejection, nil
 		}
 		if err != nil {

@@ -40,6 +40,8 @@ type evaluatedWrite struct {
 	hooks hook.Chain
 	key   fsm.ReadKey
 	paths string // changed by the last attempt: api.ChangedPaths
+	// rejection is that of a hook in the last attempt. The log has only its code and the start of its message.
+	rejection *api.Error
 }
 
 // hooksFor returns the hooks that see a write. A document from a backup is loaded unchanged.
@@ -51,15 +53,15 @@ func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
 }
 
 // needsEvaluation reports whether the leader has to compute the result of a write.
-func (b *batch) needsEvaluation(item *api.WriteItem, set *unique.Set) bool {
-	return item.FullLanguage || len(b.hooksFor(item)) > 0 || !commit.KeepsUniqueValues(item, set)
+func (b *batch) needsEvaluation(ctx context.Context, item *api.WriteItem, set *unique.Set) bool {
+	return item.FullLanguage || !commit.KeepsUniqueValues(item, set) || !b.hooksFor(item).Passes(ctx, b.coll, item)
 }
 
 // proposeEvaluated runs the items that need evaluation, in parallel, and returns the others.
 func (b *batch) proposeEvaluated(ctx context.Context, g router.Group, items []int, set *unique.Set) (others []int) {
 	var mine []int
 	for _, i := range items {
-		if b.needsEvaluation(&b.req.Items[i], set) {
+		if b.needsEvaluation(ctx, &b.req.Items[i], set) {
 			mine = append(mine, i)
 		} else {
 			others = append(others, i)
@@ -93,12 +95,28 @@ func (b *batch) writeEvaluated(ctx context.Context, g router.Group, i int, set *
 		o, again := w.attempt(ctx, first)
 		if !again {
 			b.finish(i, o)
+			w.explain()
 			return
 		}
 		if !p.Wait(ctx, b.r.Opts.RetryTimeout) {
 			b.finish(i, shardgroup.Outcome{Err: api.Refuse(api.CodeLocked, "%s: too much contention on the document or its unique values (retry)", b.subject(i))})
 			return
 		}
+	}
+}
+
+// maxExplainedBytes bounds the details of the rejections in one response. Later ones have a short message.
+const maxExplainedBytes = 2 << 20
+
+// explain replaces the recorded rejection of a hook with the whole one.
+func (w *evaluatedWrite) explain() {
+	result, whole := &w.b.results[w.i], w.rejection
+	if whole == nil || result.Error == nil || result.Error.Code != whole.Code {
+		return
+	}
+	if w.b.explained.Add(int64(len(api.Append(nil, whole)))) <= maxExplainedBytes {
+		whole.Message = fmt.Sprintf("%s: %s", w.b.subject(w.i), whole.Message)
+		result.Error = whole
 	}
 }
 
@@ -257,9 +275,9 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 	if rejected != nil || err != nil || len(w.hooks) == 0 {
 		return body, rejected, err
 	}
-	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body}
+	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation}
 	rejection, err := w.hooks.Run(ctx, &change, limits)
-	if rejection != nil {
+	if w.rejection = rejection; rejection != nil {
 		return nil, &fsm.Refused{Code: rejection.Code, Detail: rejection.Message}, nil
 	}
 	if w.paths != "" && !bytes.Equal(change.New, body) {

@@ -50,7 +50,8 @@ type batch struct {
 	bytes   atomic.Uint64
 	most    atomic.Int64 // the most groups that one item involved
 
-	share memory.Response // memory for returned documents
+	explained atomic.Int64    // bytes of the rejections that have their details
+	share     memory.Response // memory for returned documents
 }
 
 // InternalWrite is Write for this node itself.
@@ -386,7 +387,7 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 
 // proposeOne proposes one item at the local leader.
 func (b *batch) proposeOne(ctx context.Context, g router.Group, i int, set *unique.Set) {
-	if b.needsEvaluation(&b.req.Items[i], set) {
+	if b.needsEvaluation(ctx, &b.req.Items[i], set) {
 		b.writeEvaluated(ctx, g, i, set)
 		return
 	}

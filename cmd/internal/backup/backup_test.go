@@ -205,6 +205,8 @@ func (w *world) Changes(_ context.Context, q client.ChangesQuery) (*client.Chang
 
 func (w *world) Indexes(context.Context, string) ([]client.IndexInfo, error) { return w.indexes, nil }
 
+func (w *world) Policies(context.Context, string) ([]api.Policy, error) { return nil, nil }
+
 func (w *world) Views(context.Context) ([]client.View, error) { return nil, nil }
 
 func (w *world) Scan(_ context.Context, name string, t client.Timestamp, cursor []byte) iter.Seq2[Page, error] {
@@ -306,6 +308,8 @@ func (x *target) CreateIndex(_ context.Context, _ string, index client.Index) er
 }
 
 func (x *target) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
+
+func (x *target) SetPolicy(context.Context, string, api.Policy) error { return nil }
 
 func (x *target) CreateView(context.Context, client.View) error { return nil }
 

@@ -41,6 +41,10 @@ func (c *Copy) undo(r *api.Revision) {
 				x.Indexes = append(x.Indexes, indexOf(client.IndexOf(index)))
 			}
 		}
+	case r.Kind == api.RevisionPolicy:
+		if x := c.collection(r.Collection); x != nil {
+			x.undoPolicy(r)
+		}
 	case r.Kind == api.RevisionView:
 		c.Views = slices.DeleteFunc(slices.Clone(c.Views), func(v api.View) bool { return v.Name == r.Name })
 		if r.View.On != "" {
@@ -92,6 +96,10 @@ func (c *Copy) approximate(previous *Copy, o *RestoreOptions, wanted func(Collec
 			} else if x.Audited != was.Audited || !sameJSON(x.Options, was.Options) {
 				unknown(x.Name+": the audit setting or the retention", earlier)
 				x.Audited, x.Options = was.Audited, was.Options
+			}
+			if !sameJSON(x.Policies, source.Policies) {
+				unknown(x.Name+": the schema or another policy", earlier)
+				x.Policies = source.Policies
 			}
 			stable := func(index Index) bool {
 				return slices.ContainsFunc(was.Indexes, index.equal) && slices.ContainsFunc(later, index.equal)

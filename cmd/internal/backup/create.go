@@ -27,6 +27,7 @@ type Source interface {
 	Number(ctx context.Context, collection string) (uint32, error)
 	// Indexes are those of the collection with this name now.
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
+	Policies(ctx context.Context, collection string) ([]api.Policy, error)
 	Views(ctx context.Context) ([]client.View, error)
 	NewRequestID() api.RequestID
 	// ExportAccess gives users, roles and providers, to who may administer them.
@@ -250,6 +251,11 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		}
 		// Below level 4 the unbuilt ones are in system.indexes.
 		x.Indexes = slices.DeleteFunc(indexesOf(indexes), func(x Index) bool { return x.Unbuilt && m.RevisionsFrom == 0 })
+		if m.RevisionsFrom != 0 {
+			if x.Policies, err = c.src.Policies(ctx, x.Name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+				return err
+			}
+		}
 		m.Collections = append(m.Collections, x)
 	}
 	if m.RevisionsFrom == 0 {
@@ -276,7 +282,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		}
 	}
 	if len(m.Views) > 0 || slices.ContainsFunc(m.Collections, func(x Collection) bool {
-		return slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
+		return len(x.Policies) > 0 || slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
 	}) {
 		m.Format = viewsFormat
 	}
@@ -294,7 +300,7 @@ func droppedSince(last *Copy, held *client.Held) (all []Collection) {
 		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Lost}
 		switch was := last.collection(info.ID); {
 		case was != nil && was.DroppedAt == 0:
-			x.Has, x.Indexes = Changes, was.Indexes
+			x.Has, x.Indexes, x.Policies = Changes, was.Indexes, was.Policies
 		case was == nil && (x.CreatedAt > last.Time || last.RevisionsFrom != 0): // older backups do not list what they left out
 			x.Has = Born
 		}

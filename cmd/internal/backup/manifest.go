@@ -82,6 +82,7 @@ type Collection struct {
 	DroppedAt client.Timestamp `json:"droppedAt,omitempty"`
 	Options   Options          `json:"options"`
 	Indexes   []Index          `json:"indexes,omitempty"`
+	Policies  []api.Policy     `json:"policies,omitempty"`
 	Audited   client.Audited   `json:"audited,omitempty"`
 	Has       string           `json:"has"`
 	Why       string           `json:"why,omitempty"` // it is whole again: changes were missing
@@ -152,7 +153,7 @@ func (c *Copy) collection(id uint32) *Collection {
 const (
 	copyFormat    = 1
 	privateFormat = 2 // with a part that is encrypted
-	viewsFormat   = 3 // with views or unbuilt indexes, which a reader of the others would lose
+	viewsFormat   = 3 // with views, policies or unbuilt indexes, which a reader of the others would lose
 	copies        = "copies"
 	unfinished    = "unfinished.json"
 )

@@ -26,6 +26,7 @@ type Target interface {
 	Topology(ctx context.Context) (*client.Topology, error)
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
 	CreateView(ctx context.Context, v client.View) error
+	SetPolicy(ctx context.Context, collection string, p api.Policy) error
 	SetAudit(ctx context.Context, collection string, a client.Audited) error
 	CreateIndex(ctx context.Context, collection string, x client.Index) error
 	// AwaitIndex returns when the index is complete; ErrDuplicate: it cannot be.
@@ -140,6 +141,9 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 		if err := r.collection(ctx, &p.parts[i]); err != nil {
 			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
 		}
+	}
+	if err := restorePolicies(ctx, to, p.parts); err != nil {
+		return r.out, err
 	}
 	for _, v := range p.views {
 		if err := to.CreateView(ctx, client.ViewOf(v)); err != nil {

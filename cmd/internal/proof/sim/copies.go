@@ -337,6 +337,9 @@ func (r *restored) Topology(context.Context) (*client.Topology, error) {
 // Indexes implements backup.Target.
 func (r *restored) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
 
+// SetPolicy implements backup.Target.
+func (r *restored) SetPolicy(context.Context, string, api.Policy) error { return nil }
+
 // CreateView implements backup.Target.
 func (r *restored) CreateView(context.Context, client.View) error { return nil }
 

@@ -1,0 +1,59 @@
+package api
+
+// Kinds of policies.
+const (
+	// PolicySchema is a collection's validator. Its body has jsonSchema (JSON Schema 2020-12) or validator
+	// (a filter), and optionally validationLevel and validationAction.
+	PolicySchema = "schema"
+)
+
+// MaxPolicyBytes bounds the body of a policy.
+const MaxPolicyBytes = 256 << 10
+
+// Policy is one version of a rule that all writes of a collection observe. A collection has at most one
+// policy of each kind.
+type Policy struct {
+	Kind    string
+	Version uint64 // counts the changes of this kind in this collection, from 1
+	Time    uint64 // of the change
+	Body    []byte // a document in canonical bytes; empty: this version removed the policy
+}
+
+// PolicyChange sets or removes a policy. Setting the current body again changes nothing.
+type PolicyChange struct {
+	Kind string
+	Body []byte // empty: remove it
+	// Conditional requires that the policy is at IfVersion, or does not exist if that is 0.
+	Conditional bool
+	IfVersion   uint64
+}
+
+// FindPolicy returns the policy of a kind, or nil.
+func FindPolicy(all []Policy, kind string) *Policy {
+	for i := range all {
+		if all[i].Kind == kind {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
+// Policy returns the current policy of a kind, or nil.
+func (d *Descriptor) Policy(kind string) *Policy { return FindPolicy(d.Policies, kind) }
+
+// Validation says why a document does not satisfy a schema.
+type Validation struct {
+	ID         string `wire:"id"` // of the document
+	Violations []Violation
+	Omitted    uint32 // how many more violations there are
+	Info       []byte // MongoDB's errInfo, in canonical bytes
+}
+
+// Violation is one rule that a document fails.
+type Violation struct {
+	Path     string // of the value, as in "address.lines.0"; empty: the document itself
+	Rule     string // the keyword or query operator, as in "minimum"
+	Location string // of the rule in the schema, as a JSON Pointer: "/properties/age/minimum"
+	Message  string // what the rule requires, as in "must be at least 0"
+	Value    []byte // in canonical bytes; empty if it is missing or large, or if the user may not read it
+}

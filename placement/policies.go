@@ -1,0 +1,200 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// A policy is a rule that the write hooks of its kind enforce. The placement group stores its body and
+// does not interpret it. A change is fenced (see descriptor.go).
+
+// The earlier versions that a collection keeps of each kind. The last one is always kept.
+const (
+	maxPolicyVersions     = 20
+	maxPolicyHistoryBytes = 512 << 10
+)
+
+// SetPolicy sets or removes a policy. Under one Request it is done once.
+type SetPolicy struct {
+	Request    api.RequestID
+	Collection string
+	Change     api.PolicyChange
+	Time       uint64
+	// Create creates the collection with Options and the policy. If it exists, it must have both.
+	Create  bool
+	Options api.CollectionOptions
+}
+
+// Policy returns the current policy of a kind, or nil. It must not be modified.
+func (c *Collection) Policy(kind string) *api.Policy { return api.FindPolicy(c.Policies, kind) }
+
+func (s *State) setPolicy(c *SetPolicy) *Result {
+	change := &c.Change
+	have, missing := s.collection(c.Collection)
+	if c.Create {
+		if r := s.createCollection(&CreateCollection{Request: c.Request, Name: c.Collection, Options: c.Options, Time: c.Time}); r.Code != api.CodeOK {
+			return r
+		}
+		if missing != nil { // no write can know the collection without its policy, so it needs no fence
+			have, _ = s.collection(c.Collection)
+			created := s.alter(have)
+			created.setPolicy(change.Kind, change.Body, c.Time)
+			return s.put(created)
+		}
+	}
+	if missing != nil {
+		return missing
+	}
+	var current api.Policy
+	if p := have.Policy(change.Kind); p != nil {
+		current = *p
+	}
+	switch {
+	case change.Conditional && change.IfVersion != current.Version:
+		return refuse(api.CodeVersionConflict, "%s: the %s policy is at version %d, the change expected %d (re-read and retry)", c.Collection, change.Kind, current.Version, change.IfVersion)
+	case bytes.Equal(change.Body, current.Body):
+		return &Result{Collection: have.Info()}
+	case c.Create:
+		return refuse(api.CodeCollectionExists, "collection %s exists with a different %s policy (change the policy, or drop the collection first)", c.Collection, change.Kind)
+	}
+	changed := s.alter(have)
+	changed.setPolicy(change.Kind, change.Body, c.Time)
+	s.noteCollection(c.Time, api.CatalogAltered, changed)
+	return s.fence(changed)
+}
+
+// setPolicy adds a version of a policy to the copy that State.alter returned. An empty body removes it.
+func (c *Collection) setPolicy(kind string, body []byte, at uint64) {
+	next := api.Policy{Kind: kind, Version: 1, Time: at, Body: body}
+	history := slices.Clone(c.PolicyHistory)
+	if old := c.Policy(kind); old != nil {
+		history = append(history, *old)
+	}
+	for _, p := range history {
+		if p.Kind == kind {
+			next.Version = p.Version + 1
+		}
+	}
+	c.Policies = withoutPolicy(c.Policies, kind)
+	if len(body) == 0 {
+		history = append(history, next)
+	} else {
+		c.Policies = append(c.Policies, next)
+		slices.SortFunc(c.Policies, func(a, b api.Policy) int { return strings.Compare(a.Kind, b.Kind) })
+	}
+	versions, size := 0, 0
+	for i := len(history) - 1; i >= 0; i-- {
+		if history[i].Kind != kind {
+			continue
+		}
+		if versions, size = versions+1, size+len(history[i].Body); versions > 1 && (versions > maxPolicyVersions || size > maxPolicyHistoryBytes) {
+			history = slices.Delete(history, i, i+1)
+		}
+	}
+	c.PolicyHistory = history
+}
+
+func withoutPolicy(all []api.Policy, kind string) (others []api.Policy) {
+	for _, p := range all {
+		if p.Kind != kind {
+			others = append(others, p)
+		}
+	}
+	return others
+}
+
+func (c *Collection) policiesSize() (n int) {
+	for _, p := range slices.Concat(c.Policies, c.PolicyHistory) {
+		n += fixedBytes + len(p.Kind) + len(p.Body)
+	}
+	return n
+}
+
+// policyParts returns the revision records of a collection's policies:
+//
+//	| 7 | kind | collection | the policy |
+func (s *State) policyParts(name string) map[string]string {
+	parts := map[string]string{}
+	c, missing := s.collection(name)
+	if missing != nil {
+		return parts
+	}
+	for i := range c.Policies {
+		e := encoder{b: []byte{byte(api.RevisionPolicy)}}
+		e.str(c.Policies[i].Kind)
+		e.uint(uint64(c.ID))
+		key := string(e.b)
+		e.policy(&c.Policies[i])
+		parts[key] = string(e.b)
+	}
+	return parts
+}
+
+func (c *SetPolicy) describe() (action, collection, detail string) {
+	switch {
+	case c.Create:
+		return "create collection", c.Collection, "with a " + c.Change.Kind + " policy"
+	case len(c.Change.Body) == 0:
+		return "remove policy", c.Collection, c.Change.Kind
+	}
+	return "set policy", c.Collection, c.Change.Kind
+}
+
+func (c *SetPolicy) encode() []byte {
+	e := newIndexEncoder(kindSetPolicy)
+	e.request(c.Request)
+	e.str(c.Collection)
+	e.policy(&api.Policy{Kind: c.Change.Kind, Version: c.Change.IfVersion, Time: c.Time, Body: c.Change.Body})
+	e.bool(c.Change.Conditional)
+	e.bool(c.Create)
+	e.options(c.Options)
+	return e.b
+}
+
+func (d *decoder) setPolicy() *SetPolicy {
+	c := &SetPolicy{Request: d.request(), Collection: d.str()}
+	p := d.policy()
+	c.Change = api.PolicyChange{Kind: p.Kind, Body: p.Body, IfVersion: p.Version, Conditional: d.bool()}
+	c.Time, c.Create, c.Options = p.Time, d.bool(), d.options()
+	return c
+}
+
+func (e *encoder) policy(p *api.Policy) {
+	e.str(p.Kind)
+	e.uint(p.Version)
+	e.uint(p.Time)
+	e.str(string(p.Body))
+}
+
+func (d *decoder) policy() api.Policy {
+	return api.Policy{Kind: d.str(), Version: d.Uvarint(), Time: d.Uvarint(), Body: d.bytes()}
+}
+
+// Policies follow the descriptors in the record of a state that has any:
+//
+//	| 70 | for each collection: its policies, their earlier versions |
+const policiesSection = 70
+
+func (e *encoder) policies(all []*Collection) {
+	if !slices.ContainsFunc(all, func(c *Collection) bool { return len(c.Policies)+len(c.PolicyHistory) > 0 }) {
+		return
+	}
+	e.b = append(e.b, policiesSection)
+	for _, c := range all {
+		encodeList(e, c.Policies, e.policy)
+		encodeList(e, c.PolicyHistory, e.policy)
+	}
+}
+
+func (d *decoder) policies(all []Collection) {
+	if len(d.B) == 0 || d.B[0] != policiesSection {
+		return
+	}
+	d.U8()
+	for i := range all {
+		all[i].Policies, all[i].PolicyHistory = decodeList(d, d.policy), decodeList(d, d.policy)
+	}
+}
