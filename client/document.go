@@ -18,7 +18,8 @@ type Document struct {
 	// Deleted: this version removed the document (history only).
 	Deleted bool
 
-	body Raw
+	body   Raw
+	ranked Raw // the $meta values of a search
 	// kept is what a projection shows of the fields that the database keeps; nil: all
 	// of them. whole: it computes one of them, so that the body has them itself.
 	kept  *doc.Meta
@@ -32,7 +33,7 @@ func documentOf(d *api.Document) *Document {
 
 func documentAs(d *api.Document) Document {
 	return Document{
-		ID: d.ID, Version: d.Version, Deleted: d.Deleted, body: d.Body,
+		ID: d.ID, Version: d.Version, Deleted: d.Deleted, body: d.Body, ranked: d.Meta,
 		CreatedAt: Timestamp(d.CreatedAt), UpdatedAt: Timestamp(d.UpdatedAt),
 	}
 }
@@ -65,6 +66,24 @@ func (d *Document) Map() (D, error) {
 	var m D
 	err := d.Decode(&m)
 	return m, err
+}
+
+// Meta returns a value that a search has computed for the document, under its name in $meta, such as
+// "searchHighlights". It returns nil if there is none.
+func (d *Document) Meta(name string) Raw {
+	v, _ := doc.Field(d.ranked, name)
+	return v
+}
+
+// Score returns the score that a search has given the document, or its distance from the point of a
+// geospatial query. It is 0 for the results of other reads.
+func (d *Document) Score() float64 {
+	it := d.ranked.Iter()
+	if !it.Next() {
+		return 0
+	}
+	score, _ := it.Value().Float() // it comes first
+	return score
 }
 
 // Body is the document's canonical bytes, without _id and the other fields that

@@ -1634,13 +1634,22 @@ func (m *Descriptor) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Document) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	n := 6
+	switch {
+	case len(m.Meta) != 0:
+		n = 7
+	}
+	dst = appendArray(dst, n)
 	dst = appendID(dst, m.ID)
 	dst = msgp.AppendUint64(dst, m.Version)
 	dst = msgp.AppendUint64(dst, m.CreatedAt)
 	dst = msgp.AppendUint64(dst, m.UpdatedAt)
 	dst = msgp.AppendBool(dst, m.Deleted)
 	dst = appendDocument(dst, m.Body)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Meta)
 	return dst
 }
 
@@ -1658,6 +1667,7 @@ func (m *Document) decode(r *reader) {
 	m.UpdatedAt = r.uint64()
 	m.Deleted = r.bool()
 	m.Body = r.document()
+	m.Meta = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 
@@ -1841,7 +1851,12 @@ func (m *FeedEvent) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *FindPage) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 13)
+	n := 13
+	switch {
+	case m.Ranked:
+		n = 14
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Docs))
 	for i := range m.Docs {
 		dst = m.Docs[i].AppendTo(dst)
@@ -1867,6 +1882,10 @@ func (m *FindPage) AppendTo(dst []byte) []byte {
 	for i := range m.Searches {
 		dst = m.Searches[i].AppendTo(dst)
 	}
+	if n == 13 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Ranked)
 	return dst
 }
 
@@ -1911,12 +1930,20 @@ func (m *FindPage) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.Ranked = r.bool()
 	r.close(outer)
 }
 
 // AppendTo appends the encoding.
 func (m *FindRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 36)
+	n := 36
+	switch {
+	case m.ByID:
+		n = 38
+	case len(m.Rank) != 0:
+		n = 37
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendString(dst, m.Prefix)
 	dst = msgp.AppendUint64(dst, uint64(m.Want))
@@ -1956,6 +1983,14 @@ func (m *FindRequest) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, m.NotBefore)
 	dst = msgp.AppendBool(dst, m.PlanOnly)
 	dst = msgp.AppendString(dst, m.Within)
+	if n == 36 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Rank)
+	if n == 37 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.ByID)
 	return dst
 }
 
@@ -2008,6 +2043,8 @@ func (m *FindRequest) decode(r *reader) {
 	m.NotBefore = r.uint64()
 	m.PlanOnly = r.bool()
 	m.Within = strings.Clone(r.string())
+	m.Rank = r.bytes()
+	m.ByID = r.bool()
 	r.close(outer)
 }
 

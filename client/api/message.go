@@ -167,6 +167,7 @@ type Document struct {
 	UpdatedAt uint64
 	Deleted   bool   // history only: a tombstone
 	Body      []byte `wire:"document"`
+	Meta      []byte `wire:"optional"` // of a ranked find: a map of the document's $meta values, such as its score
 }
 
 // GetResult is one document, or why not.

@@ -74,6 +74,11 @@ type FindRequest struct {
 	PlanOnly bool // with Explain: choose the plans, and look at no document
 
 	Within string // the ID of the running query that this one is a part of; empty: of none
+
+	// Rank makes an index find the documents and give each a score. It is a document with one field,
+	// such as {"$vectorSearch": …}. Without a Sort the best documents come first.
+	Rank []byte `wire:"shared,optional"`
+	ByID bool   `wire:"optional"` // without a Sort, even ranked documents come in order of ID
 }
 
 // Level says which snapshot a query reads.
@@ -125,4 +130,5 @@ type FindPage struct {
 	// Searches are what the answer depends on beside IDs, if it is Narrow: their At is Time.
 	Narrow   bool
 	Searches []TxnSearch `wire:"items"`
+	Ranked   bool        `wire:"optional"` // Docs are in the order of their scores
 }

@@ -242,6 +242,9 @@ func (s *Sort) FieldsIn(order *collation.Order) (fields []SortField, ok bool) {
 		return nil, false
 	}
 	for i := range s.keys {
+		if s.keys[i].meta != "" {
+			return nil, false
+		}
 		text, ok := s.keys[i].path.indexed()
 		if !ok {
 			return nil, false

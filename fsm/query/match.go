@@ -13,6 +13,7 @@ import (
 type matcher struct {
 	body    doc.Raw
 	meta    doc.Meta
+	ranked  doc.Raw // the $meta values; nil: the document has none
 	foreign bool
 	scratch []byte  // what the database keeps, as a value
 	shown   doc.Raw // the whole document, once something asked for it
@@ -37,6 +38,9 @@ func newMatcher(body doc.Raw, meta doc.Meta, opts *Options) *matcher {
 // next goes on to a document.
 func (m *matcher) next(body doc.Raw, meta *doc.Meta, opts *Options) {
 	m.body, m.shown, m.err, m.foreign, m.position = body, nil, nil, opts.Foreign, -1
+	if m.ranked = MetaValues(body); m.ranked != nil {
+		m.body, _ = SplitMeta(body)
+	}
 	// Field by field: a copy of the whole waits for the caller's writes, a tenth of the time of a $group.
 	m.meta.ID, m.meta.Version, m.meta.Created, m.meta.Updated = meta.ID, meta.Version, meta.Created, meta.Updated
 	m.eval.begin(m, opts)
@@ -50,7 +54,7 @@ func (m *matcher) done() {
 
 // end lets go of the document.
 func (m *matcher) end() {
-	m.body, m.meta, m.shown, m.err = nil, doc.Meta{}, nil, nil
+	m.body, m.meta, m.ranked, m.shown, m.err = nil, doc.Meta{}, nil, nil, nil
 	if cap(m.whole) > keepBuffer {
 		m.whole = nil
 	}

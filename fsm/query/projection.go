@@ -137,7 +137,7 @@ func parseProjection(top *place, raw doc.Raw, opts Options, stage bool) (*Projec
 	}
 	out.exclude = b.mode == treatExclude
 	if b.mode == 0 { // of $slice, $elemMatch, or _id alone
-		out.exclude = b.id != treatInclude && !out.elements
+		out.exclude = b.id != treatInclude && !out.elements && !(b.meta && stage)
 	}
 	if !out.exclude && b.id == 0 {
 		out.root.adopt(&shown{name: doc.FieldID, treat: treatInclude})
@@ -177,6 +177,7 @@ type projectionParser struct {
 	out  *Projection
 	mode treatment // treatInclude or treatExclude, once a field decided it
 	id   treatment // what was said of _id
+	meta bool      // a field is a $meta value
 }
 
 // field reads one field; name is the whole path.
@@ -238,7 +239,8 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 	} else if kind == doc.KindMap && operators[first] == nil && first != "$elemMatch" {
 		return at.field(first).bad(31325, "%s is no operator of expressions that is supported", clip(first))
 	}
-	if b.mode == treatExclude {
+	meta := firstName(v) == "$meta" // it fits both modes
+	if b.mode == treatExclude && !meta {
 		code := int32(31310)
 		if kind == doc.KindMap {
 			code = 31252
@@ -252,7 +254,9 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 	if len(where.names) == 1 && where.kept == keptID {
 		b.id = treatCompute
 	}
-	b.mode = treatInclude
+	if b.meta = b.meta || meta; !meta {
+		b.mode = treatInclude
+	}
 	_, err = b.add(at, where, &shown{treat: treatCompute, expr: x})
 	return err
 }

@@ -56,7 +56,7 @@ func (x *expr) reads(all []string) ([]string, bool) {
 func (s *Sort) Reads() (paths []string, ok bool) {
 	ok = true
 	for i := range s.keys {
-		if paths, ok = s.keys[i].path.reads(paths); !ok {
+		if paths, ok = s.keys[i].path.reads(paths); !ok || s.keys[i].meta != "" {
 			return nil, false
 		}
 	}

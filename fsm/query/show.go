@@ -134,7 +134,7 @@ func (w *projector) project(s *shown, v doc.Raw) doc.Raw {
 			value = w.slice(kid, value)
 		case kid.treat == treatPosition:
 			value = w.positioned(value)
-		case kid.treat == treatElement && w.exclude: // computed later, in its place
+		case kid.computes && w.exclude: // computed later, in its place
 		case kid.treat != treatInclude:
 			continue
 		}

@@ -16,6 +16,7 @@ type Sort struct {
 
 type sortKey struct {
 	path path
+	meta string // the $meta value that takes the place of path; empty: none
 	down bool
 }
 
@@ -48,7 +49,12 @@ func ParseSort(raw doc.Raw, opts Options) (*Sort, error) {
 			case v.Len() > 1:
 				return nil, at.bad(codeFailedToParse, "$meta must stand alone")
 			}
-			return nil, at.bad(31138, "sorting by %s is not supported", show(v))
+			key, err := parseMetaKey(at, v)
+			if err != nil {
+				return nil, err
+			}
+			s.keys = append(s.keys, key)
+			continue
 		}
 		if !isNumber(it.Value()) {
 			return nil, at.bad(15974, "the direction is 1 or -1, not %s", it.Value().Kind().Phrase())
@@ -85,6 +91,9 @@ func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error
 	start := len(dst)
 	for i := range s.keys {
 		v, array := m.plainValue(m.body, &s.keys[i].path)
+		if name := s.keys[i].meta; name != "" {
+			v, _ = doc.Field(m.ranked, name)
+		}
 		if array {
 			return s.arrayKey(m, dst[:start])
 		}
@@ -138,6 +147,10 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 	start := make([]cursor, len(s.keys))
 	for i := range s.keys {
 		start[i].at = m.body
+		if name := s.keys[i].meta; name != "" {
+			start[i].at, _ = doc.Field(m.ranked, name)
+			start[i].done = true
+		}
 		if kept := s.keys[i].path.kept; kept != keptNothing {
 			v, ok := m.kept(kept)
 			if v.Kind() == doc.KindArray && len(s.keys) > 1 {

@@ -31,7 +31,7 @@ type Match struct {
 }
 
 // Size is the memory that the match takes, approximately.
-func (m *Match) Size() int { return len(m.Key) + len(m.ID) + len(m.Doc.Body) + 64 }
+func (m *Match) Size() int { return len(m.Key) + len(m.ID) + len(m.Doc.Body) + len(m.Doc.Meta) + 64 }
 
 // Accumulator is the state of a top-k, a count, a distinct or a grouping. A shard group fills one
 // from its documents, and the gateway merges those into another.

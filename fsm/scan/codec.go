@@ -20,7 +20,7 @@ import (
 //	Span     version u8 = 1 | group, epoch, collection, flags, limit, max bytes, time | n, partition … | prefix, after
 //	Request  version u8 = 1 | Span as a string | want, max examined, first | key and ID of past, of until | inside |
 //	         filter, sort, projection, values or $group, update (package query; empty: none) | n, omitted ID … |
-//	         flags u8, hint, n, index …, budget, pick | 0, or 1, n, (partition, ID) …
+//	         flags u8, hint, n, index …, budget, pick | 0, or 1, n, (partition, ID) … | Rank, if there is one
 //	Result   version u8 = 1 | more, examined, rows, bytes, count, passed | after, inside |
 //	         flags u8, indexes, how, details, spent | n, key … | api.ScanPage as a string …
 //
@@ -78,6 +78,9 @@ func (q *Request) AppendPeer(b []byte) []byte {
 	for i := range q.Keys {
 		b = appendStrings(appendNumbers(b, uint64(q.Keys[i].Partition)), q.Keys[i].ID)
 	}
+	if q.Rank != nil {
+		b = q.Rank.append(b)
+	}
 	return b
 }
 
@@ -107,9 +110,15 @@ func (q *Request) DecodePeer(b []byte) error {
 	for i := range q.Keys {
 		q.Keys[i] = fsm.ReadKey{Partition: placement.PartitionID(d.Uvarint32()), Epoch: q.In.Epoch, Collection: q.In.Collection, ID: d.Text(api.MaxIDBytes)}
 	}
+	if len(d.B) > 0 && d.Err() == nil {
+		q.Rank = readRank(&d)
+	}
 	err := d.End()
 	if err != nil {
 		return err
+	}
+	if q.Rank != nil && q.Rank.Kind() == nil {
+		return api.Refuse(api.CodeUnsupported, "this node does not know the search %.40q of another one (upgrade it)", q.Rank.Name)
 	}
 	if q.Filter, err = query.ReadFilter(filter); err == nil && len(sort) > 0 {
 		q.Sort, err = query.ReadSort(sort)

@@ -54,6 +54,9 @@ type execution struct {
 
 // Run executes a request on storage that covers its footprint.
 func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
+	if q.Rank != nil {
+		return runRanked(ctx, q, s)
+	}
 	x := newExecution(q, s)
 	err := x.choosePlan()
 	if err == nil && !q.Access.PlanOnly {

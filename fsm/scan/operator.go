@@ -13,6 +13,7 @@ type row struct {
 	matches bool   // an index entry has decided the filter; there is no body
 	element int    // the array element that the filter matched
 	key     []byte // the sort key
+	hit     Hit    // of a ranked find
 }
 
 // operator consumes rows, and passes them on or adds them to the result.
@@ -31,10 +32,13 @@ func operators(q *Request, out *Accumulator) operator {
 		last = &distinct{q, out}
 	case q.Want == api.WantCount:
 		last = count{out}
-	case q.Sort != nil:
+	case q.Sort != nil && (q.Rank == nil || !q.Rank.InOrder):
 		last = &sortKey{q, &topK{q, out}}
 	default:
 		last = &topK{q, out}
+	}
+	if q.Rank != nil {
+		last = &scorer{q, last}
 	}
 	return &filter{q, last}
 }
@@ -80,7 +84,7 @@ func (o *distinct) push(_ context.Context, r *row) error {
 type grouping struct{ out *Accumulator }
 
 func (o grouping) push(ctx context.Context, r *row) error {
-	if err := o.out.Groups.AddContext(ctx, r.Body, MetaOf(&r.Document)); err != nil {
+	if err := o.out.Groups.AddContext(ctx, bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
 		return failedOn(r.ID, "group", err)
 	}
 	o.out.Count, o.out.Size = o.out.Count+1, o.out.Groups.Size()
@@ -97,7 +101,7 @@ type sortKey struct {
 }
 
 func (o *sortKey) push(ctx context.Context, r *row) (err error) {
-	if r.key, err = o.q.Sort.AppendKey(nil, r.Body, MetaOf(&r.Document)); err != nil {
+	if r.key, err = o.q.Sort.AppendKey(nil, bodyOf(&r.Document), MetaOf(&r.Document)); err != nil {
 		return failedOn(r.ID, "sort", err)
 	}
 	if len(r.key) > maxSortKey {
@@ -122,7 +126,7 @@ func (o *topK) push(ctx context.Context, r *row) error {
 		return nil
 	}
 	if o.q.NoBody {
-		r.Body = nil
+		r.Body, r.Meta = nil, nil
 	} else if err := o.q.project(ctx, &r.Document, r.element, o.q.Access.Bare); err != nil {
 		return err
 	}
@@ -152,7 +156,7 @@ func (q *Query) project(ctx context.Context, d *api.Document, element int, bare 
 			d.Body = bytes.Clone(body)
 		}
 	case q.Fields != nil:
-		if d.Body, err = q.Fields.ShowContext(ctx, nil, d.Body, MetaOf(d), element); err != nil {
+		if d.Body, err = q.Fields.ShowContext(ctx, nil, bodyOf(d), MetaOf(d), element); err != nil {
 			return failedOn(d.ID, "projection", err)
 		}
 		if len(d.Body) > resultBytes {

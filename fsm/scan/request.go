@@ -55,6 +55,7 @@ type Query struct {
 	Values   *query.Values     // of WantDistinct
 	Grouping *query.Grouping   // of WantGroups
 	Update   *query.Update     // of WantChanged
+	Rank     *Rank             // nil: the planner chooses the source
 }
 
 // Request is one group's part of a find.
@@ -135,7 +136,7 @@ func (q *Request) anyOrder() bool {
 
 // columns are the fields that the column cache may serve the query from; nil: it needs documents.
 func (q *Request) columns() []string {
-	if q.After != "" || !q.anyOrder() {
+	if q.After != "" || !q.anyOrder() || q.Rank != nil {
 		return nil
 	}
 	all, whole := []string{}, false
@@ -160,6 +161,9 @@ func (q *Request) columns() []string {
 func MetaOf(d *api.Document) doc.Meta {
 	return doc.Meta{ID: d.ID, Version: d.Version, Created: hlc.Timestamp(d.CreatedAt), Updated: hlc.Timestamp(d.UpdatedAt)}
 }
+
+// bodyOf is a document's body with its $meta values, as sorts, groups and projections read it.
+func bodyOf(d *api.Document) doc.Raw { return query.WithMeta(d.Body, d.Meta) }
 
 // failedOn names the document and the part of the query in an error of package query.
 func failedOn(id, part string, err error) error {

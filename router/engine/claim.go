@@ -34,7 +34,7 @@ var errUnserved = errors.New("engine: the claim needs the general path")
 
 // claims reports whether a statement is executed as a claim.
 func (b *batch) claims(st *Statement, p parsed) bool {
-	return b.Tx == nil && b.born == 0 && st.Insert == nil && !st.Multi && st.byID() == "" &&
+	return b.Tx == nil && b.born == 0 && st.Insert == nil && !st.Multi && st.byID() == "" && !p.ranked() &&
 		(st.Fields.Len() == 0 || !p.fields.Positional()) && b.s.e.hasCollection(st.Collection)
 }
 

@@ -26,7 +26,7 @@ type sortedFind struct {
 // sorted wraps the scan of a find that has a sort, and a projection that means the same as a $project.
 func (c *Cursor) sorted(scan *pipeline.Scan) pipeline.Source {
 	q := &c.query
-	if len(q.Sort) == 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
+	if len(q.Sort) == 0 || len(q.Rank) > 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
 		return scan
 	}
 	for it := doc.Raw(q.Fields).Iter(); it.Next(); {

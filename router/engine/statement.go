@@ -74,6 +74,12 @@ type parsed struct {
 	update *query.Update
 }
 
+// ranked reports whether an index decides which documents match, or which is the first.
+func (p parsed) ranked() bool {
+	name, _ := scan.RankInFilter(p.filter)
+	return name != ""
+}
+
 // parse validates a statement.
 func (st *Statement) parse() (p parsed, err error) {
 	if st.Err != nil || st.Insert != nil {

@@ -59,7 +59,7 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 			return errViewDepth
 		}
 		if q.Pipeline == nil {
-			if q.Prefix != "" || q.After != "" || q.Hint != "" || len(q.Cursor) > 0 || len(q.Own) > 0 || q.Narrow || q.Want > api.WantDistinct && q.Want != api.WantGroups {
+			if q.Prefix != "" || q.After != "" || q.Hint != "" || len(q.Cursor) > 0 || len(q.Own) > 0 || len(q.Rank) > 0 || q.Narrow || q.Want > api.WantDistinct && q.Want != api.WantGroups {
 				return NotOnView(q.Collection)
 			}
 			q.Pipeline, q.Foreign, q.Name = pipeline.Array(stagesOf(&q.FindRequest)), true, relativeTo(database)
@@ -192,6 +192,9 @@ func (s viewStore) Find(name string, ask pipeline.Ask) pipeline.Source {
 	if v == nil {
 		return s.Store.Find(name, ask)
 	}
+	if ask.Meta {
+		return &singleResult{compute: func(context.Context) (doc.Raw, error) { return nil, NotOnView(name) }}
+	}
 	env := *v.env
 	if ask.Let != nil {
 		env.Query.Let = ask.Let
@@ -208,7 +211,7 @@ func (s viewStore) Count(ctx context.Context, name string, ask pipeline.Ask) (n 
 	if s.cursor.views[name] == nil {
 		return s.Store.Count(ctx, name, ask)
 	}
-	from := s.Find(name, pipeline.Ask{Filter: ask.Filter, Let: ask.Let}) // the caller applies Skip and Limit
+	from := s.Find(name, pipeline.Ask{Filter: ask.Filter, Let: ask.Let, Meta: ask.Meta}) // the caller applies Skip and Limit
 	defer from.Close()
 	for ; ; n++ {
 		if d, err := from.Next(ctx); d == nil || err != nil {

@@ -30,6 +30,8 @@ type findExecution struct {
 	named  []string       // the only IDs that the filter admits; nil: any
 	own    []api.Document // that the reader's transaction has written, in ID order
 
+	rankIndex *placement.Index // of a ranked find; nil: it has no results
+
 	optimistic *optimisticRead // nil: the find reads a snapshot
 	running    *running.Query  // nil: it is not listed
 	progress
@@ -133,17 +135,23 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 	if e != nil {
 		return e
 	}
-	if p := f.query.Filter.IDPrefix(); usePrefix && strings.HasPrefix(p, q.Prefix) && len(p) <= api.MaxIDBytes {
+	if p := f.query.Filter.IDPrefix(); usePrefix && f.query.Rank == nil && strings.HasPrefix(p, q.Prefix) && len(p) <= api.MaxIDBytes {
 		f.req.Prefix = p
 	}
 	if e = f.locate(ctx); e == nil {
 		f.access, e = f.allowedAccess()
+	}
+	if e == nil {
+		e = f.chooseRankIndex()
 	}
 	return e
 }
 
 // execute builds the plan, and makes a response of its first batch.
 func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
+	if err := f.openRank(ctx); err != nil {
+		return nil, err
+	}
 	q, root := f.want, f.newPlan()
 	defer root.Close()
 	var batch Batch
@@ -161,7 +169,7 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 			page.Values = append(page.Values, batch.Docs[i].Body...)
 		}
 	default:
-		page.Docs = batch.Docs
+		page.Docs, page.Ranked = batch.Docs, f.query.Rank != nil && f.query.Rank.InOrder
 	}
 	if f.named != nil && len(f.named) <= maxDependencies {
 		page.Named, page.IDs = true, f.named
@@ -266,13 +274,13 @@ func (r *Executor) sendFound(req *api.FindRequest, last *api.FindPage, send rout
 	docs, size := last.Docs, 0
 	from := 0
 	for i := range docs {
-		if size += len(docs[i].ID) + len(docs[i].Body) + 32; size < pageBytes && i-from < pageDocs {
+		if size += len(docs[i].ID) + len(docs[i].Body) + len(docs[i].Meta) + 32; size < pageBytes && i-from < pageDocs {
 			continue
 		}
 		if i == len(docs)-1 {
 			break
 		}
-		if err := send(&api.FindPage{Docs: docs[from : i+1], Shown: last.Shown, Time: last.Time}); err != nil {
+		if err := send(&api.FindPage{Docs: docs[from : i+1], Shown: last.Shown, Time: last.Time, Ranked: last.Ranked}); err != nil {
 			return nil, r.ToReadError(err, router.Subject{Collection: req.Collection})
 		}
 		from, size = i+1, 0

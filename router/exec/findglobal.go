@@ -53,7 +53,7 @@ func (f *findExecution) lookUpGlobal(ctx context.Context) *globalLookup {
 
 // chooseGlobal is the global index with the narrowest ranges for the filter.
 func (f *findExecution) chooseGlobal() (best *placement.Index, values []plan.Value) {
-	if f.ids != nil || len(f.view.Groups) == 1 {
+	if f.ids != nil || f.query.Rank != nil || len(f.view.Groups) == 1 {
 		return nil, nil
 	}
 	for i := range f.coll.Indexes {

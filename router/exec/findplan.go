@@ -47,7 +47,7 @@ func (f *findExecution) newPlan() Operator {
 		positions := &topK{f: f, query: f.query, maxBytes: skipBytes >> f.shrink, noBody: true}
 		positions.query.Fields = nil
 		s := &skip{Operator: root, docs: docs, positions: positions, left: q.Skip}
-		if f.query.Sort != nil && q.Limit != 0 && q.Limit <= scan.MaxKeys {
+		if f.query.Sort != nil && f.query.Rank == nil && q.Limit != 0 && q.Limit <= scan.MaxKeys {
 			s.page = docs.first
 		}
 		root = s
@@ -114,7 +114,7 @@ var errSortItself = api.Refuse(api.CodeQueryTooLarge, "the sort has more than on
 // leavesSort reports whether a pass that has to continue with the open cursors ends with errSortItself.
 func (f *findExecution) leavesSort(ctx context.Context, q *scan.Request, all *scan.Accumulator, open []*shardCursor) bool {
 	limit := f.want.Limit
-	return q.Sort != nil && !q.NoBody && !f.fetching && len(f.want.Cursor) == 0 && all.Size >= all.MaxBytes && (limit == 0 || limit > 2*uint64(len(all.Matches))) &&
+	return q.Sort != nil && q.Rank == nil && !q.NoBody && !f.fetching && len(f.want.Cursor) == 0 && all.Size >= all.MaxBytes && (limit == 0 || limit > 2*uint64(len(all.Matches))) &&
 		slices.ContainsFunc(open, func(c *shardCursor) bool { return c.result != nil && !c.result.Plan.Ordered }) && ctx.Value(sortsItselfKey{}) != nil
 }
 

@@ -55,7 +55,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 	for _, part := range []struct {
 		name string
 		raw  []byte
-	}{{"filter", q.Filter}, {"sort", q.Sort}, {"projection", q.Fields}, {"collation", q.Collation}, {"variables", q.Let}, {"update", q.Update}, {"array filters", q.ArrayFilters}, {"group", q.Group}} {
+	}{{"filter", q.Filter}, {"sort", q.Sort}, {"projection", q.Fields}, {"collation", q.Collation}, {"variables", q.Let}, {"update", q.Update}, {"array filters", q.ArrayFilters}, {"group", q.Group}, {"search", q.Rank}} {
 		if len(part.raw) == 0 {
 			continue
 		}
@@ -106,7 +106,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 			return bad("field", err)
 		}
 	}
-	return nil
+	return f.parseRank(o)
 }
 
 // hashOf tells queries apart that a cursor cannot be shared between.
@@ -122,6 +122,7 @@ func hashOf(q *api.FindRequest) uint64 {
 	if q.Want == api.WantParts {
 		_, _ = h.Write(q.Group)
 	}
+	_, _ = h.Write(q.Rank)
 	return h.Sum64()
 }
 

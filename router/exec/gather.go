@@ -52,7 +52,9 @@ func (f *findExecution) gather(ctx context.Context, template scan.Request, all *
 	if q.Want == api.WantParts {
 		q.Want = api.WantGroups
 	}
-	if q.Sort == nil {
+	if q.Rank != nil && q.Rank.Counting {
+		q.Want = api.WantCount
+	} else if q.Sort == nil {
 		q.After = f.past.ID
 	}
 	if err := f.gatherOwn(ctx, q, all); err != nil {
@@ -115,7 +117,7 @@ func (f *findExecution) gather(ctx context.Context, template scan.Request, all *
 
 // gatherOwn runs the query on the documents that the reader's transaction has written.
 func (f *findExecution) gatherOwn(ctx context.Context, template *scan.Request, all *scan.Accumulator) error {
-	if len(f.own) == 0 {
+	if len(f.own) == 0 || template.Rank != nil && template.Rank.Counting {
 		return nil
 	}
 	for q := *template; ; {

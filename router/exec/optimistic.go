@@ -167,7 +167,8 @@ func (f *findExecution) readOptimistic(ctx context.Context, q *scan.Request, ope
 
 // readLocal reads replicas on this node: jointly if the plan allows it, and otherwise one by one.
 func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, cursors []*shardCursor, replicas []router.Group) error {
-	if len(cursors) > 1 && !mutant.On(mutant.LookFailedOnly) {
+	separate := template.Rank != nil && template.Rank.Kind().Separate
+	if len(cursors) > 1 && !separate && !mutant.On(mutant.LookFailedOnly) {
 		if err := f.readJointly(ctx, template, cursors, replicas); !errors.Is(err, fsm.ErrJointScan) {
 			return err
 		}

@@ -23,7 +23,7 @@ func readGroup(p *parser, spec doc.Raw) (stage, error) {
 	if with := p.includeUnwound(spec); with != nil {
 		by, pushable = with, p.env.PushUnwind
 	}
-	if pushable && p.pushed <= pushMatch && !by.Ordered() && p.push(pushEnd) {
+	if pushable && p.pushed <= pushMatch && !by.Ordered() && (!p.inRankOrder || by.AnyOrder()) && p.push(pushEnd) {
 		p.group = by
 		return nil, nil
 	}

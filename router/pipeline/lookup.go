@@ -33,6 +33,8 @@ type joining struct {
 	only    doc.Raw           // a filter that all partners match; nil: none
 	reduces bool              // the shards would sort, limit, count or group the partners
 	alone   int               // how many documents run steps with a query of their own before batches begin
+
+	searches int // 1 if the first of the steps is a search, which must stay first
 }
 
 type variable struct {
@@ -111,10 +113,13 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		if len(j.let) == 0 && !hasLocal {
 			j.own = one
 		}
+		if one != nil && one.ask.Meta {
+			j.searches = 1
+		}
 		if j.reduces = one == nil || one.pushed > pushMatch; j.reduces {
 			j.alone = firstAlone
 		}
-		if j.foreign == nil || j.collection == "" || one != nil && one.start != nil {
+		if j.foreign == nil || j.collection == "" || j.searches > 0 || one != nil && one.start != nil {
 			j.alone = math.MaxInt
 		}
 	}
@@ -311,10 +316,10 @@ func (j *joined) run(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 		return nil, err
 	}
 	if from == nil && j.of.local != nil {
-		if wants := j.of.distinct(j.of.wants(d)); len(wants) > maxWanted && j.of.collection != "" {
+		if wants := j.of.distinct(j.of.wants(d)); len(wants) > maxWanted && j.of.collection != "" && j.of.searches == 0 {
 			from = j.partners(wants, j.env.Trace.uses())
 		} else {
-			steps = array(append([]doc.Raw{object("$match", j.of.equal(wants))}, elements(steps)...))
+			steps = array(slices.Insert(elements(steps), j.of.searches, object("$match", j.of.equal(wants))))
 		}
 	}
 	if from != nil {

@@ -56,6 +56,8 @@ type Ask struct {
 	Let          doc.Raw  // variables of the filter
 	Skip, Limit  int64    // Limit 0: none
 	Fields       []string // these fields at the top of documents are enough; nil: all are wanted
+	Rank         doc.Raw  // api.FindRequest.Rank
+	Meta         bool     // the documents carry their $meta values
 
 	Uses *[]api.IndexUse // if not nil, the store tells how the documents were found
 }
@@ -92,6 +94,10 @@ type Pipeline struct {
 	ask         Ask
 	count       func(n uint64) doc.Raw // makes a document of the number of documents
 	group       *query.Grouping
+
+	metaNames   []string // the $meta values that the documents have after the stages so far
+	hasMeta     bool     // documents may carry some from elsewhere than the store
+	inRankOrder bool     // the store returns the best documents first
 
 	target string // the collection that its last stage writes; empty: none
 }
@@ -202,6 +208,9 @@ func parse(steps doc.Raw, env *Env, collection string, outer *parser, at place) 
 	p := &parser{Pipeline: &Pipeline{env: env, collection: collection, ask: Ask{Let: env.Query.Let}}, place: at, facet: at == inFacet}
 	if outer != nil {
 		p.depth, p.facet = outer.depth+1, p.facet || outer.facet
+		if at == inFacet {
+			p.metaNames, p.hasMeta = outer.metaNames, outer.ask.Meta || outer.hasMeta
+		}
 	}
 	switch {
 	case steps.Kind() != doc.KindArray:
@@ -295,6 +304,9 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 		p.sort = before
 	}
 	s, err := r.read(p, one.Value())
+	if err == nil {
+		err = p.checkMeta(name, one.Value())
+	}
 	if name == "$match" && p.unwound != nil {
 		p.unwound = append(p.unwound, step)
 	} else if name != "$unwind" {
@@ -353,8 +365,11 @@ func (p *Pipeline) Over(from Source) Source { return p.over(p.env.Trace, from) }
 
 // over runs the stages that the store does not do over documents from elsewhere.
 func (p *Pipeline) over(t *Trace, from Source) Source {
-	transit := &stageMemory{env: p.env}
+	transit, meta := &stageMemory{env: p.env}, p.ask.Meta || p.hasMeta
 	for i, s := range p.stages {
+		if meta && p.Writes() && i == len(p.stages)-1 {
+			from = withoutMeta(from)
+		}
 		env, step := p.env, t.step(i+1, s.name)
 		if step != nil {
 			own := *p.env
@@ -362,6 +377,9 @@ func (p *Pipeline) over(t *Trace, from Source) Source {
 			env = &own
 		}
 		from = step.watch(s.make(env, &boundary{from, transit}))
+	}
+	if meta {
+		from = withoutMeta(from)
 	}
 	return &boundary{from, transit}
 }

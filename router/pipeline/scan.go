@@ -5,6 +5,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -67,6 +68,7 @@ type Scan struct {
 	page     exec.Batch // what is left of it
 	returned uint64     // documents
 	buffer   doc.Raw    // of the last document
+	meta     bool       // documents carry their $meta values
 }
 
 // Scan returns the documents of a request, which the first Next sends.
@@ -87,16 +89,24 @@ func (s *Scan) Next(ctx context.Context) (doc.Raw, error) {
 	d, req := &s.page.Docs[0], &s.pages.Request
 	s.page.Docs = s.page.Docs[1:]
 	s.returned++
+	if s.meta {
+		return query.WithMeta(s.whole(d, req), d.Meta), nil
+	}
+	return s.whole(d, req), nil
+}
+
+// whole is a document as the request shows it.
+func (s *Scan) whole(d *api.Document, req *api.FindRequest) doc.Raw {
 	switch {
 	case len(req.Fields) > 0 || req.Want == api.WantParts:
-		return d.Body, nil
+		return d.Body
 	case req.Foreign:
 		s.buffer = doc.AppendForeign(s.buffer[:0], d.ID, d.Body)
 	default:
 		meta := doc.Meta{ID: d.ID, Version: d.Version, Created: hlc.Timestamp(d.CreatedAt), Updated: hlc.Timestamp(d.UpdatedAt)}
 		s.buffer = doc.Form2.AppendDocument(s.buffer[:0], meta, d.Body)
 	}
-	return s.buffer, nil
+	return s.buffer
 }
 
 // NeedsPage reports whether Next has returned documents, and needs another request for more.

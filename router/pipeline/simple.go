@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
 )
 
 // each is a source that makes of a document another one, or none.
@@ -42,6 +43,12 @@ func readMatch(p *parser, spec doc.Raw) (stage, error) {
 		return nil, err
 	}
 	if p.push(pushMatch) {
+		if name, _ := scan.RankInFilter(f); name != "" && p.ask.Rank == nil {
+			p.provide(name)
+		}
+		if p.ask.Filter != nil { // the prefilter of a search
+			spec = object("$and", []doc.Raw{p.ask.Filter, spec})
+		}
 		p.ask.Filter = spec
 		return nil, nil
 	}
@@ -57,7 +64,7 @@ func showing(p *query.Projection, err error) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+	return keepingMeta(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 		return p.ShowContext(ctx, nil, d, doc.Meta{}, -1)
 	}), nil
 }
@@ -111,7 +118,7 @@ func readReplaceWith(p *parser, spec doc.Raw) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
+	return keepingMeta(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 		v, err := x.EvalContext(ctx, d, doc.Meta{})
 		if err == nil && v.Kind() != doc.KindMap {
 			err = failed(40228, "a document can be replaced by a document only, not by %s", show(v))

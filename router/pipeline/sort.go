@@ -24,7 +24,7 @@ func readSort(p *parser, spec doc.Raw) (stage, error) {
 	if by.Empty() {
 		return nil, bad(15976, "a sort needs at least one field")
 	}
-	if p.push(pushSort) {
+	if !p.inRankOrder && p.push(pushSort) { // ties would lose their rank order
 		p.ask.Sort = spec
 		return nil, nil
 	}

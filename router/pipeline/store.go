@@ -129,7 +129,7 @@ type Collections struct {
 // request returns the request for the documents that match a filter.
 func (s Collections) request(collection string, ask *Ask) api.FindRequest {
 	req := s.Options
-	req.Collection, req.Filter, req.Let = collection, ask.Filter, ask.Let
+	req.Collection, req.Filter, req.Let, req.Rank = collection, ask.Filter, ask.Let, ask.Rank
 	return req
 }
 
@@ -147,7 +147,9 @@ func (s Collections) Find(collection string, ask Ask) Source {
 	if ask.Limit == 0 {
 		req.MaxDocs, req.MaxBytes = pageSize, 8<<20
 	}
-	return s.Scan(req, ask.Uses)
+	scan := s.Scan(req, ask.Uses)
+	scan.meta = ask.Meta
+	return scan
 }
 
 // shownFields is a projection of fields, and of nothing else.

@@ -216,7 +216,7 @@ func (cur *Cursor) dependLocked() error {
 	var ranges []api.TxnRange
 	if !page.Named {
 		covered := api.TxnRange{Prefix: cur.req.Prefix, From: cur.req.After, At: at}
-		if len(cur.req.Sort) == 0 && len(page.Docs)+len(page.Cursor) > 0 {
+		if len(cur.req.Sort) == 0 && !page.Ranked && len(page.Docs)+len(page.Cursor) > 0 {
 			covered.To = cur.last
 		}
 		ranges = append(ranges, covered)

@@ -202,6 +202,13 @@ func (tx *Tx) WriteWhere(ctx context.Context, w *FilterWrite) (done Result, err 
 // document to insert.
 func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, oneBatch bool, done *Result) (docs []api.Document, upsert bool, err error) {
 	cur, err := tx.openLocked(ctx, op, req)
+	if err == nil && oneBatch && cur.page.Ranked && len(cur.page.Cursor) > 0 { // the next batch resumes after an ID
+		cur.page = api.FindPage{Named: true}
+		if err = cur.closeLocked(nil); err == nil {
+			req.ByID = true
+			cur, err = tx.openLocked(ctx, op, req)
+		}
+	}
 	if err != nil {
 		return nil, false, err
 	}
@@ -225,7 +232,7 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 	if oneBatch && len(cur.page.Cursor) > 0 {
 		done.Next = cur.last
 	}
-	if req.Limit > 0 && len(req.Sort) == 0 && done.Matched == req.Limit && req.Limit <= MaxItems/2 { // any matches would do
+	if req.Limit > 0 && len(req.Sort) == 0 && !cur.page.Ranked && done.Matched == req.Limit && req.Limit <= MaxItems/2 { // any matches would do
 		cur.page = api.FindPage{Named: true, Narrow: cur.page.Narrow}
 		for i := range docs {
 			cur.page.IDs = append(cur.page.IDs, docs[i].ID)

@@ -1,0 +1,125 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+)
+
+// A ranked find reads one index, whose kind finds and scores the documents (scan.RankKind). The request
+// names the kind, or the filter implies it. In rank order it is a sorted find whose key is the score.
+
+// parseRank sets the query's Rank, if it has one, and checks the $meta values that it reads.
+func (f *findExecution) parseRank(o query.Options) *api.Error {
+	q := f.want
+	name, spec := scan.RankInFilter(f.query.Filter)
+	if len(q.Rank) > 0 {
+		it := doc.Raw(q.Rank).Iter()
+		if doc.Raw(q.Rank).Kind() != doc.KindMap || !it.Next() || it.Left() > 0 || scan.RankKindOf(string(it.Key())) == nil {
+			return f.rankError(errors.New(`the search is a document with one field, such as "$vectorSearch", that this server supports`))
+		}
+		if name != "" {
+			return f.rankError(errors.New(string(it.Key()) + " cannot be combined with " + name + " in the filter"))
+		}
+		name, spec = string(it.Key()), it.Value()
+	}
+	var available []string
+	kind := scan.RankKindOf(name)
+	if kind != nil {
+		available = kind.MetaNames()
+	}
+	for _, part := range [][]byte{q.Sort, q.Fields} {
+		if err := query.CheckMeta(part, available); err != nil {
+			return f.rankError(err)
+		}
+	}
+	if f.query.Rank = nil; kind == nil {
+		return nil
+	}
+	rank := &scan.Rank{Name: name, Spec: spec}
+	f.query.Rank, f.named, f.ids = rank, nil, nil
+	switch by := f.query.Sort; {
+	case by != nil:
+		rank.InOrder = !kind.Ascending && (by.ByMeta() == kind.ScoreName || by.ByMeta() == "score")
+	case kind.Ordered && !q.ByID && q.After == "" && (q.Want == api.WantDocuments || q.Want == api.WantChanged):
+		rank.InOrder = true
+		f.query.Sort, _ = query.ParseSort(byScore, o)
+	}
+	return nil
+}
+
+// byScore stands for the sort of a find in rank order.
+var byScore, _ = doc.FromJSON([]byte(`{"score": {"$meta": "score"}}`))
+
+// chooseRankIndex selects the index of a ranked find.
+func (f *findExecution) chooseRankIndex() *api.Error {
+	rank := f.query.Rank
+	if rank == nil {
+		return nil
+	}
+	indexes := slices.DeleteFunc(slices.Clone(f.coll.Indexes), func(x placement.Index) bool {
+		return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name
+	})
+	var err error
+	if f.rankIndex, err = rank.Kind().Choose(rank.Spec, indexes, f.query.Filter.Options()); err != nil {
+		return f.rankError(err)
+	}
+	if f.rankIndex == nil {
+		f.groups, f.own = nil, nil
+	}
+	return nil
+}
+
+// openRank prepares the Ranker. If it needs statistics of all groups, that takes a pass of its own.
+func (f *findExecution) openRank(ctx context.Context) error {
+	rank := f.query.Rank
+	if rank == nil || f.rankIndex == nil {
+		return nil
+	}
+	x, err := index.New(&f.rankIndex.Spec)
+	if err != nil {
+		return err
+	}
+	rank.Index, rank.Stats = uint32(f.rankIndex.ID), nil
+	if rank.Ranker, err = rank.Kind().New(rank.Spec, x, nil, f.query.Filter.Options()); err != nil {
+		return f.rankError(err)
+	}
+	if _, ok := rank.Ranker.(scan.Counter); !ok {
+		return nil
+	}
+	counting, all := *rank, scan.Accumulator{}
+	counting.Counting, counting.InOrder = true, false
+	if err := f.gather(ctx, scan.Request{Query: scan.Query{Filter: f.query.Filter, Rank: &counting}}, &all); err != nil {
+		return err
+	}
+	rank.Stats = scan.Statistics{}
+	for _, part := range all.Partial {
+		if err := rank.Stats.Add(part); err != nil {
+			return err
+		}
+	}
+	if rank.Ranker, err = rank.Kind().New(rank.Spec, x, rank.Stats, f.query.Filter.Options()); err != nil {
+		return f.rankError(err)
+	}
+	return nil
+}
+
+func (f *findExecution) rankError(err error) *api.Error {
+	subj := router.Subject{Collection: f.want.Collection}
+	if known, ok := errors.AsType[*api.Error](err); ok {
+		e := *known
+		e.Message = subj.String() + ": " + e.Message
+		return &e
+	}
+	e := api.Refuse(api.CodeBadQuery, "%s: %v", subj, err)
+	e.Mongo = MongoCode(err)
+	return e
+}
