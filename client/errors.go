@@ -179,6 +179,8 @@ func sentinel(code Code) error {
 		return ErrVersionConflict
 	case api.CodeAlreadyExists:
 		return ErrAlreadyExists
+	case api.CodeJobNotFound:
+		return ErrJobNotFound
 	case api.CodeUpdateFailed:
 		return ErrUpdateFailed
 	case api.CodeWriteRejected:

@@ -72,6 +72,8 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 		return c.StartMoves.Request, kindStartMoves, "", true
 	case c.SetGroups != nil:
 		return c.SetGroups.Request, kindSetGroups, "", true
+	case c.SubmitJob != nil:
+		return c.SubmitJob.Run, kindSubmitJob, c.SubmitJob.ID, true
 	case c.SetBalance != nil:
 		return c.SetBalance.Request, kindSetBalance, "", true
 	case c.SetAudit != nil:

@@ -239,6 +239,8 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "audit collection", c.SetAudit.Collection, c.SetAudit.Audit.String()
 	case c.SetSettings != nil:
 		return "change settings", "", c.SetSettings.Settings.String()
+	case c.SubmitJob != nil:
+		return "submit job", c.SubmitJob.Collection, c.SubmitJob.ID + ": " + c.SubmitJob.Description
 	case c.SetLeaders != nil:
 		return "place leaders", "", c.SetLeaders.Leaders.String()
 	case c.SetBalance != nil:

@@ -58,6 +58,10 @@ type Command struct {
 	AgeAudit     *AgeAudit
 	EndSession   *EndSession
 
+	SubmitJob *SubmitJob
+	CancelJob *CancelJob
+	EndJob    *EndJob
+
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
 	At uint64 // hlc timestamp
@@ -310,6 +314,12 @@ func (c Command) Encode() []byte {
 		return c.Fold.encode()
 	case c.SetAccess != nil:
 		return c.SetAccess.encode()
+	case c.SubmitJob != nil:
+		return c.SubmitJob.encode()
+	case c.CancelJob != nil:
+		return c.CancelJob.encode()
+	case c.EndJob != nil:
+		return c.EndJob.encode()
 	case c.StartMoves != nil:
 		return c.StartMoves.encode()
 	case c.EndMove != nil:
@@ -432,6 +442,12 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.IndexFailed = &IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
 	case kindSetAccess:
 		c.SetAccess = d.setAccess()
+	case kindSubmitJob:
+		c.SubmitJob = &SubmitJob{Job: d.job(), Resume: d.bool()}
+	case kindCancelJob:
+		c.CancelJob = &CancelJob{Run: d.request()}
+	case kindEndJob:
+		c.EndJob = &EndJob{Run: d.request(), Outcome: d.outcome()}
 	case kindStartMoves:
 		c.StartMoves = d.startMoves()
 	case kindEndMove:
@@ -589,6 +605,7 @@ func encodeState(s *State) []byte {
 	}
 	e.descriptors(s, all)
 	e.policies(all)
+	e.jobs(s)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -639,6 +656,7 @@ func decodeState(b []byte) (*State, error) {
 	}
 	d.descriptors(s, all)
 	d.policies(all)
+	d.jobs(s)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)

@@ -60,7 +60,7 @@ func (l Level) Brings() string {
 // applied at every level.
 func (c *Command) Requires() Level {
 	switch {
-	case c.SetPolicy != nil:
+	case c.SetPolicy != nil, c.SubmitJob != nil:
 		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these

@@ -241,6 +241,12 @@ func (s *State) step(c Command) *Result {
 		return s.fold(c.Fold)
 	case c.SetAccess != nil:
 		return s.setAccess(c.SetAccess)
+	case c.SubmitJob != nil:
+		return s.submitJob(c.SubmitJob)
+	case c.CancelJob != nil:
+		return s.cancelJob(c.CancelJob)
+	case c.EndJob != nil:
+		return s.endJob(c.EndJob)
 	case c.StartMoves != nil:
 		return s.startMoves(c.StartMoves)
 	case c.EndMove != nil:

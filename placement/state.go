@@ -35,6 +35,9 @@ func (s *State) size() int {
 	for _, v := range s.Views {
 		n += fixedBytes + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
 	}
+	for _, j := range s.Jobs {
+		n += j.size()
+	}
 	if s.guarded() {
 		var e encoder
 		e.access(s)
@@ -198,6 +201,8 @@ type State struct {
 
 	Recoveries []Recovery     // in the order of time, for ever; see recovery.go
 	Copies     api.CopiesInfo // that the cluster makes by itself; see copies.go
+
+	Jobs []*Job // submitted ones, in the order of their last change; see jobs.go
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

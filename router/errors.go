@@ -49,6 +49,7 @@ var errorTable = []errorRow{
 	{api.CodeCollectionNotFound, "CollectionNotFound", "The collection does not exist or was dropped.", "Create it, or correct the name; the message suggests a similar one."},
 	{api.CodeVersionNotFound, "VersionNotFound", "The document never had that version, or did not exist at that time.", "List its versions with `idb history`."},
 	{api.CodeHistoryExpired, "HistoryExpired", "The version is older than the retention period.", "Read at a later time, or restart the scan. To keep more history, raise the retention with `idb cluster settings --retention` or `idb collection alter`."},
+	{api.CodeJobNotFound, "JobNotFound", "The job does not exist, or has left the history of finished jobs.", "List the jobs with `idb job list --all`."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 
 	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},
@@ -65,6 +66,7 @@ var errorTable = []errorRow{
 
 	{api.CodeQueryFailed, "QueryFailed", "An expression failed on a document, such as `$divide` by zero.", "Correct the expression, or filter out such documents."},
 	{api.CodeWriteRejected, "WriteRejected", "A rule of the collection rejected the document. Nothing was changed.", "Correct the document as the message says."},
+	{api.CodeJobExists, "JobExists", "A job with the same ID and other arguments exists. Nothing was changed.", "Choose another ID."},
 	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},

@@ -39,6 +39,7 @@ const (
 	CodeCollectionNotFound Code = 201
 	CodeVersionNotFound    Code = 202 // the document never had that version, or did not exist at that time
 	CodeHistoryExpired     Code = 203 // it did, but past the retention window
+	CodeJobNotFound        Code = 204
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
 
 	CodeVersionConflict  Code = 300 // the document has another version than the write expected
@@ -52,6 +53,7 @@ const (
 	CodeDuplicateValue   Code = 308 // another document holds the value of a unique field
 	CodeQueryFailed      Code = 309 // the query does not fit a document ($divide by zero, …)
 	CodeWriteRejected    Code = 310 // a rule of the collection rejected the document
+	CodeJobExists        Code = 316 // another job has the ID
 	CodeIndexExists      Code = 330 // another one has the name
 	CodeIndexNeeded      Code = 331 // a query that must use an index would look at all documents
 

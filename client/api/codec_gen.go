@@ -120,6 +120,7 @@ var codeNames = map[Code]string{
 	CodeCollectionNotFound: "collection_not_found",
 	CodeVersionNotFound:    "version_not_found",
 	CodeHistoryExpired:     "history_expired",
+	CodeJobNotFound:        "job_not_found",
 	CodeIndexNotFound:      "index_not_found",
 	CodeVersionConflict:    "version_conflict",
 	CodeAlreadyExists:      "already_exists",
@@ -132,6 +133,7 @@ var codeNames = map[Code]string{
 	CodeDuplicateValue:     "duplicate_value",
 	CodeQueryFailed:        "query_failed",
 	CodeWriteRejected:      "write_rejected",
+	CodeJobExists:          "job_exists",
 	CodeNoMajority:         "no_majority",
 	CodeNodeLost:           "node_lost",
 	CodeIndexExists:        "index_exists",
@@ -2939,7 +2941,22 @@ func (m *IndexesRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *JobInfo) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 10)
+	n := 10
+	switch {
+	case len(m.Skipped) != 0:
+		n = 16
+	case len(m.Values) != 0:
+		n = 15
+	case len(m.Error) != 0:
+		n = 14
+	case m.Code != 0:
+		n = 13
+	case m.EndedAt != 0:
+		n = 12
+	case m.SubmittedAt != 0:
+		n = 11
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.ID)
 	dst = msgp.AppendString(dst, m.Kind)
 	dst = msgp.AppendString(dst, m.Collection)
@@ -2952,6 +2969,36 @@ func (m *JobInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, len(m.Tasks))
 	for i := range m.Tasks {
 		dst = m.Tasks[i].AppendTo(dst)
+	}
+	if n == 10 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.SubmittedAt)
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.EndedAt)
+	if n == 12 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Code))
+	if n == 13 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Error)
+	if n == 14 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Values))
+	for i := range m.Values {
+		dst = m.Values[i].AppendTo(dst)
+	}
+	if n == 15 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Skipped))
+	for i := range m.Skipped {
+		dst = m.Skipped[i].AppendTo(dst)
 	}
 	return dst
 }
@@ -2979,6 +3026,49 @@ func (m *JobInfo) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.SubmittedAt = r.uint64()
+	m.EndedAt = r.uint64()
+	m.Code = Code(r.uint16())
+	m.Error = strings.Clone(r.string())
+	if list := openList(r, &m.Values, nil, "values", maxListed); m.Values != nil {
+		for i := range m.Values {
+			m.Values[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Skipped, nil, "skipped", maxListed); m.Skipped != nil {
+		for i := range m.Skipped {
+			m.Skipped[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobSubmission) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendBytes(dst, m.Args)
+	dst = msgp.AppendBool(dst, m.Resume)
+	dst = m.RequestID.AppendTo(dst)
+	return dst
+}
+
+func (m *JobSubmission) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobSubmission) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Kind = strings.Clone(r.string())
+	m.Args = bytes.Clone(r.bytes())
+	m.Resume = r.bool()
+	m.RequestID.decode(r)
 	r.close(outer)
 }
 
@@ -3010,6 +3100,27 @@ func (m *JobTask) decode(r *reader) {
 	m.Total = r.uint64()
 	m.Micros = r.uint64()
 	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *JobValue) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendUint64(dst, m.Value)
+	return dst
+}
+
+func (m *JobValue) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *JobValue) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Value = r.uint64()
 	r.close(outer)
 }
 
@@ -3054,9 +3165,40 @@ func (m *JobsReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *JobsRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case m.Submit != nil:
+		n = 6
+	case m.WaitMillis != 0:
+		n = 5
+	case len(m.ID) != 0:
+		n = 4
+	case m.Ended:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBool(dst, m.Here)
 	dst = msgp.AppendString(dst, m.Cancel)
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Ended)
+	if n == 3 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.ID)
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	if n == 5 {
+		return dst
+	}
+	if m.Submit == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Submit.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -3070,6 +3212,15 @@ func (m *JobsRequest) decode(r *reader) {
 	outer := r.open()
 	m.Here = r.bool()
 	m.Cancel = strings.Clone(r.string())
+	m.Ended = r.bool()
+	m.ID = strings.Clone(r.string())
+	m.WaitMillis = r.uint32()
+	if r.skipNil() {
+		m.Submit = nil
+	} else {
+		m.Submit = new(JobSubmission)
+		m.Submit.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -4883,6 +5034,29 @@ func (m *SettingsRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *SettingsRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *SkippedDocument) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Reason)
+	return dst
+}
+
+func (m *SkippedDocument) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SkippedDocument) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	m.ID = strings.Clone(r.string())
+	m.Reason = strings.Clone(r.string())
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *StageRun) AppendTo(dst []byte) []byte {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
@@ -54,6 +55,7 @@ type Engine struct {
 	queues       claimQueues
 	interactives interactives
 	records      sessionRecords
+	jobKinds     sync.Map // of JobKind, by name
 
 	scratchDir   string
 	pipelineJobs *pipeline.Jobs

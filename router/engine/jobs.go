@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -15,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/txn/session"
 )
 
-// jobs lists the jobs that the principal may see, or cancels one.
+// jobs lists the jobs that the principal may see, or submits, awaits or cancels one.
 func (r *Engine) jobs(ctx context.Context, caller *auth.Principal, req *api.JobsRequest) (*api.JobsReply, *api.Error) {
 	var reply *api.JobsReply
 	switch {
@@ -23,8 +24,12 @@ func (r *Engine) jobs(ctx context.Context, caller *auth.Principal, req *api.Jobs
 		return r.Jobs.Local(req.Cancel), nil
 	case req.Here:
 		reply = r.Jobs.Local("")
+	case req.Submit != nil:
+		return jobsReply(r.submitJob(ctx, caller, req.Submit))
+	case req.ID != "" && req.Cancel == "":
+		return jobsReply(r.awaitJob(ctx, caller, req.ID, time.Duration(req.WaitMillis)*time.Millisecond))
 	default:
-		reply = r.Jobs.List(ctx)
+		reply = r.listJobs(ctx, caller, req.Ended || req.Cancel != "")
 	}
 	scope := r.Auth.ScopeOf(caller)
 	reply.Jobs = slices.DeleteFunc(reply.Jobs, func(job api.JobInfo) bool {
@@ -47,6 +52,9 @@ func (r *Engine) jobs(ctx context.Context, caller *auth.Principal, req *api.Jobs
 	}
 	if !scope.Has(needed, on) && !ownsJob(scope, job) {
 		return nil, auth.Denial(scope.User(), needed, on)
+	}
+	if job.Ended() {
+		return nil, api.Refuse(api.CodeBadRequest, "job %s has already ended (%s)", job.ID, job.State)
 	}
 	ctx, cancel := r.WithDeadline(ctx)
 	defer cancel()

@@ -179,3 +179,10 @@ func decodeFindCursor(b []byte) (c findCursor, e *api.Error) {
 	c.scan = content[findCursorHead+n:]
 	return c, nil
 }
+
+// PartitionCursor is the cursor of a scan that goes partition by partition, and continues after an ID at
+// any timestamp. The caller retains the history, so the cursor claims a lease that needs no renewal yet.
+func PartitionCursor(collection uint32, after string, at, now hlc.Timestamp) []byte {
+	held := leased{reader: [16]byte{1}, renewed: now, lasts: maxLeaseTime}
+	return cursor{collection: placement.CollectionID(collection), after: after, anyOrder: true, time: at, made: now, leased: held}.encode()
+}

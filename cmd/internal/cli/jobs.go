@@ -16,7 +16,7 @@ import (
 func (a *app) jobCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "job", Category: "Collections",
-		Usage: "list and cancel index builds, moves, backups and large writes",
+		Usage: "list, await and cancel index builds, moves, reverts and other long work",
 		Description: `A job is long-running work of the cluster. docs/jobs.md lists the kinds.
 
 Examples:
@@ -30,8 +30,8 @@ is 9 if a node did not respond.
 
 Examples:
   idb job list
-  idb job list -o json`,
-			Flags:  clientFlags(outputFlag("table")),
+  idb job list --all -o json`,
+			Flags:  clientFlags(outputFlag("table"), &cli.BoolFlag{Name: "all", Usage: "also list the submitted jobs that have ended"}),
 			Action: a.jobList,
 		}, {
 			Name: "show", ArgsUsage: "ID",
@@ -54,6 +54,26 @@ Examples:
   idb job cancel index-7`,
 			Flags:  clientFlags(outputFlag("table")),
 			Action: a.jobCancel,
+		}, {
+			Name: "wait", ArgsUsage: "ID",
+			Usage: "wait for a submitted job and print its result",
+			Description: `Shows the progress of a revert, a branch copy or a migration step until it ends. The exit
+code is that of the job's error, or 9 if it skipped documents. Ctrl-C leaves the job running.
+
+Examples:
+  idb job wait revert-4fz2kq7mxa`,
+			Flags:  clientFlags(outputFlag("table")),
+			Action: a.jobWait,
+		}, {
+			Name: "resume", ArgsUsage: "ID",
+			Usage: "continue a failed or canceled job",
+			Description: `Continues a submitted job after its last committed batch, and waits for it. No document is
+processed twice.
+
+Examples:
+  idb job resume revert-4fz2kq7mxa`,
+			Flags:  clientFlags(outputFlag("table")),
+			Action: a.jobWait,
 		}},
 	}}
 }
@@ -62,7 +82,11 @@ Examples:
 func (a *app) jobList(c *cli.Context) error {
 	format := c.String("output")
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		jobs, unreachable, err := db.Jobs(ctx)
+		list := db.Jobs
+		if c.Bool("all") || c.Args().Present() {
+			list = db.JobHistory
+		}
+		jobs, unreachable, err := list(ctx)
 		if err != nil {
 			return err
 		}
@@ -110,6 +134,12 @@ func jobsText(jobs []client.JobInfo, withTasks bool) string {
 	if withTasks && len(tasks.rows) > 0 {
 		b.WriteString("\n")
 		tasks.write(&b)
+	}
+	if j := &jobs[0]; withTasks && j.Ended() {
+		b.WriteString("\n" + jobResultText(j))
+		if j.Error != "" {
+			b.WriteString("error: " + j.Error + "\n")
+		}
 	}
 	return b.String()
 }

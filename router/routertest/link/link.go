@@ -15,7 +15,7 @@ import (
 
 func init() {
 	routertest.NewFakeNode = func(o router.Options) *routertest.FakeNode {
-		e := engine.New(engine.Options{Router: o})
+		e := engine.New(engine.Options{Router: o, Jobs: jobs.Options{LeadsCluster: func() bool { return true }}})
 		server := native.NewServer(e)
 		return &routertest.FakeNode{
 			Router: e.Router, Serve: server.Serve, Close: e.Close, BuildUnique: func(ctx context.Context, v *placement.View) { buildIndexes(ctx, e, v) },

@@ -1,0 +1,359 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// A submitted job keeps its checkpoint in a document of api.SessionRecords. Every transaction of the job
+// validates the version that its runner wrote last, and writes the next one. So a batch commits at most
+// once, and a runner that another one has replaced commits nothing.
+//
+//	claim: write the record ─► the catalog still has the job ─► batch, batch … ─► write the outcome into
+//	the record ─► Abort ─► EndJob in the catalog ─► delete the record
+//
+// The record is deleted last. A late runner that writes it again finds the job ended at its claim.
+
+const (
+	checkpointFormat = 1
+	// jobLeaseSeconds is how long a history lease outlives the job's runner.
+	jobLeaseSeconds = 600
+	// jobLeaseQuota is how many bytes of old versions a shard group retains for one lease.
+	jobLeaseQuota = 8 << 30
+)
+
+var errReplaced = api.Refuse(api.CodeUnavailable, "another node has taken over the job")
+
+// checkpoint is the progress of a job.
+type checkpoint struct {
+	Format int    `json:"format"`
+	Writer int64  `json:"writer"` // random, so that no two versions are equal
+	Steps  int    `json:"steps"`  // the finished calls of Step and Visit
+	Number uint32 `json:"number"` // of the collection that the next one visits; 0: it has not begun
+	After  []byte `json:"after"`  // the last ID that it has visited
+
+	Done    uint64                `json:"done"`
+	Total   uint64                `json:"total"`
+	Values  map[string]uint64     `json:"values"`
+	Skipped []api.SkippedDocument `json:"skipped"`
+
+	// State is set when the outcome is decided, before the catalog has it.
+	State   string   `json:"state"`
+	Code    api.Code `json:"code"`
+	Message string   `json:"message"`
+}
+
+func (c *checkpoint) encode() []byte {
+	c.Format = checkpointFormat
+	b, _ := doc.Form2.Marshal(c) // its strings are valid UTF-8, and its numbers below 2^63
+	return b
+}
+
+func decodeCheckpoint(b doc.Raw) (c checkpoint, err error) {
+	if len(b) == 0 {
+		return c, nil
+	}
+	if err = b.Decode(&c); err != nil {
+		return checkpoint{}, api.Refuse(api.CodeInternal, "the job's checkpoint is damaged: %v", err)
+	}
+	if c.Format != checkpointFormat {
+		return checkpoint{}, api.Refuse(api.CodeUnsupported, "the job's checkpoint has format %d (upgrade this node)", c.Format)
+	}
+	return c, nil
+}
+
+func (c *checkpoint) clone() checkpoint {
+	next := *c
+	next.Values, next.Skipped = maps.Clone(c.Values), slices.Clip(c.Skipped)
+	return next
+}
+
+// submittedJob is an active job of the catalog, for the runner.
+type submittedJob struct {
+	e    *Engine
+	kind JobKind
+	job  *placement.Job
+}
+
+func (s submittedJob) Spec() jobs.Spec {
+	return jobs.Spec{
+		ID: s.job.ID, Collection: s.job.Collection, Description: s.job.Description, Groups: jobs.Cluster,
+		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1,
+	}
+}
+
+func (s submittedJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
+	effect := "the job stops, and its committed batches stay (idb job resume continues it)"
+	if s.kind.Abort != nil {
+		effect = "the job stops and undoes its work"
+	}
+	// Without an actor, because the request has its own audit record.
+	return effect, router.Propose(audit.With(ctx, "", 0), s.e.Opts.Placement, placement.Command{CancelJob: &placement.CancelJob{Run: s.job.Run}})
+}
+
+// Step runs the job from its checkpoint to its end.
+func (s submittedJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
+	j := s.e.newJob(s.job, run)
+	err := j.execute(ctx, s.kind)
+	for _, lease := range j.leases {
+		if err == nil {
+			lease.Release()
+		} else {
+			lease.Stop() // the next attempt renews it
+		}
+	}
+	return nil, err == nil, err
+}
+
+// Job is one attempt to run a submitted job. One goroutine uses it.
+type Job struct {
+	ID   string
+	Args doc.Raw
+	// Session has the submitter's principal: each request checks its current permissions, and the audit
+	// log names it.
+	Session *Session
+
+	e      *Engine
+	entry  *placement.Job
+	run    *jobs.Run
+	record string // the ID of the checkpoint's document
+	leases map[fsm.LeaseID]*jobs.Lease
+
+	progress checkpoint // ahead of the stored one by batches that wrote nothing
+	stored   []byte
+	storedAt time.Time
+	calls    int // of Step and Visit in this attempt
+}
+
+func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
+	var principal *auth.Principal
+	if by := entry.By; by != "" {
+		submitter := auth.As(context.Background(), auth.Identity{User: by.User(), Claims: entry.Claims})
+		principal = auth.PrincipalOf(auth.Via(submitter, by.Protocol(), by.Address()))
+	}
+	return &Job{
+		ID: entry.ID, Args: entry.Args, Session: r.NewSession(principal), e: r, entry: entry, run: run,
+		record: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), leases: map[fsm.LeaseID]*jobs.Lease{},
+	}
+}
+
+// Value returns a counter of the job, as the committed batches have left it.
+func (j *Job) Value(name string) uint64 { return j.progress.Values[name] }
+
+// Now returns the timestamp of a consistent snapshot that has every acknowledged write.
+func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
+	return session.StrictNow(ctx, &backend{s: j.Session})
+}
+
+// execute returns an error if the job has to be attempted again.
+func (j *Job) execute(ctx context.Context, kind JobKind) error {
+	if err := j.claim(ctx); err != nil {
+		return err
+	}
+	v, e := j.e.refresh(ctx, "")
+	if e != nil {
+		return e
+	}
+	if active := v.ActiveJob(j.entry.Run); active != nil {
+		if j.progress.State == "" {
+			var err error = api.Refuse(api.CodeQueryEnded, "job %s was canceled", j.ID)
+			state := api.JobCanceled
+			if active.State == api.JobRunning {
+				state, err = api.JobFailed, kind.Run(ctx, j)
+			}
+			if err := j.decide(ctx, state, err); err != nil {
+				return err
+			}
+		}
+		if err := j.end(ctx, kind); err != nil {
+			return err
+		}
+	}
+	// The end of the job also ends ctx. A record that stays is never read again.
+	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx))
+	defer cancel()
+	_, _ = j.e.pipelineJobs.Own.WriteEach(ctx, api.SessionRecords, api.WriteItem{Op: api.OpDelete, ID: j.record})
+	return nil
+}
+
+// claim loads the checkpoint and writes it again, which fences off earlier runners.
+func (j *Job) claim(ctx context.Context) error {
+	own := j.e.pipelineJobs.Own
+	if !j.e.hasCollection(api.SessionRecords) {
+		if err := own.EnsureCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
+			return err
+		}
+	}
+	d, err := own.Document(ctx, api.SessionRecords, j.record)
+	switch {
+	case err != nil:
+		return err
+	case d != nil:
+		j.stored = d.Body
+		j.progress, err = decodeCheckpoint(d.Body)
+	default:
+		j.progress, err = decodeCheckpoint(j.entry.Checkpoint)
+	}
+	if err != nil {
+		return err
+	}
+	return j.store(ctx, j.progress)
+}
+
+// decide stores the outcome that an error stands for, unless the error is transient.
+func (j *Job) decide(ctx context.Context, state string, err error) error {
+	next := j.progress
+	next.State = api.JobSucceeded
+	if err != nil {
+		e := pipeline.APIError(ctx, "job "+j.ID, err)
+		if ctx.Err() != nil || isTransient(e.Code) {
+			return err
+		}
+		next.State, next.Code, next.Message = state, e.Code, audit.Clean(e.Message, 2000)
+	}
+	return j.store(ctx, next)
+}
+
+// isTransient reports whether a job goes on after an error.
+func isTransient(code api.Code) bool {
+	return code.Retryable() || code.Unknown() || isConflict(code) || code == api.CodeOutcomeExpired || code == api.CodeDiskFull || code == api.CodeFutureTime
+}
+
+// codeOf is the code of an *api.Error, and CodeOK for any other error.
+func codeOf(err error) api.Code {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e.Code
+	}
+	return api.CodeOK
+}
+
+func isConflict(code api.Code) bool { return code == api.CodeTxnConflict || code == api.CodeTxnAborted }
+
+// end moves the decided outcome to the catalog.
+func (j *Job) end(ctx context.Context, kind JobKind) error {
+	if j.progress.State != api.JobSucceeded && kind.Abort != nil {
+		if err := kind.Abort(ctx, j); err != nil {
+			return err
+		}
+	}
+	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: j.outcome(j.progress)})
+}
+
+func (j *Job) outcome(c checkpoint) *placement.EndJob {
+	o := placement.Outcome{State: c.State, EndedAt: uint64(j.e.Opts.Clock.Now()), Code: c.Code, Message: c.Message}
+	if c.State == api.JobSucceeded {
+		c.Total = c.Done // it was an estimate
+	}
+	c.State, c.Code, c.Message = "", api.CodeOK, ""
+	o.Checkpoint = c.encode()
+	return &placement.EndJob{Run: j.entry.Run, Outcome: o}
+}
+
+// store commits a checkpoint alone, as the node: the submitter may have lost its permissions.
+func (j *Job) store(ctx context.Context, next checkpoint) error {
+	return j.commit(ctx, j.e.NewSession(nil).Begin(session.Options{}), next)
+}
+
+// commit commits a transaction together with the next checkpoint.
+func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error {
+	defer tx.Rollback(ctx)
+	next.Writer = rand.Int64()
+	body := next.encode()
+	if !mutant.On(mutant.VisitUnfenced) {
+		if err := j.dependOnRecord(ctx, tx); err != nil {
+			return err
+		}
+	}
+	if _, err := tx.Write(ctx, api.SessionRecords, api.WriteItem{Op: api.OpPut, ID: j.record, Body: body}); err != nil {
+		return err
+	}
+	if _, err := tx.Commit(ctx); err != nil {
+		return err
+	}
+	j.stored, j.storedAt = body, time.Now()
+	j.advance(next)
+	return nil
+}
+
+// dependOnRecord makes a commit fail unless the record is as this attempt wrote it. The read also resolves
+// the previous commit, whose lock would otherwise cause a conflict.
+func (j *Job) dependOnRecord(ctx context.Context, tx *session.Tx) (err error) {
+	var d *api.Document
+	if j.stored == nil {
+		if d, err = tx.Get(ctx, api.SessionRecords, j.record); err == nil && d != nil {
+			return errReplaced
+		}
+		return err
+	}
+	if d, err = j.e.pipelineJobs.Own.Document(ctx, api.SessionRecords, j.record); err != nil {
+		return err
+	}
+	if d == nil || !bytes.Equal(d.Body, j.stored) {
+		return errReplaced
+	}
+	return tx.Depend(api.SessionRecords, d)
+}
+
+func (j *Job) advance(next checkpoint) {
+	j.progress = next
+	j.run.Progress(next.Done, max(next.Total, next.Done))
+}
+
+// KeepHistory holds a history lease on one collection until the job ends. It fails with
+// CodeHistoryExpired if the versions of that timestamp are gone.
+func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timestamp) error {
+	_, c, e := j.e.LookupCollection(ctx, collection)
+	if e != nil {
+		return e
+	}
+	sum := sha256.Sum256(fmt.Append(nil, j.record, uint64(at)))
+	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: c.ID}
+	if j.leases[id] != nil {
+		return nil
+	}
+	hold := func(ctx context.Context, req api.HoldRequest) error {
+		command := fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Quota: jobLeaseQuota, Owner: api.JobLabel(j.ID)}}
+		if req.Seconds == 0 {
+			command = fsm.Command{EndLease: &fsm.EndLease{ID: id, Why: fsm.LeaseDone}}
+		}
+		v := j.e.Opts.Placement.View()
+		errs := make([]error, len(v.Groups))
+		j.e.Parallel(len(errs), func(i int) {
+			if e := j.e.Reads.ChangeLease(ctx, v, v.Groups[i].ID, router.Subject{Collection: collection}, command); e != nil {
+				errs[i] = e
+			}
+		})
+		return errors.Join(errs...)
+	}
+	req := api.HoldRequest{Seconds: jobLeaseSeconds}
+	err := hold(ctx, req)
+	j.leases[id] = jobs.KeepHistory(ctx, hold, req, 0)
+	if codeOf(err) == api.CodeHistoryExpired {
+		return historyGone(collection, at)
+	}
+	return err
+}
+
+func historyGone(collection string, at hlc.Timestamp) error {
+	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, at.Time().UTC().Format(time.RFC3339))
+}

@@ -1,0 +1,316 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+const (
+	// visitDocs and visitBytes bound a batch. Foreground writes of its documents wait while it commits.
+	visitDocs  = 256
+	visitBytes = 1 << 20
+	// visitSaveEvery is how often batches that write nothing store the checkpoint.
+	visitSaveEvery = time.Second
+)
+
+// Visit describes a pass over the documents of a collection. It reads partition by partition, in ID order
+// within each, so a batch commits in few partitions and a position stays valid when partitions move.
+// A document that exists during the whole pass is visited exactly once; one that is inserted or deleted
+// meanwhile, at most once.
+type Visit struct {
+	Collection string
+	Filter     []byte // empty: all documents
+	Foreign    bool   // as in api.FindRequest
+	// At reads the documents as of a timestamp, under a history lease. Zero reads the current versions,
+	// and the commit validates them.
+	At hlc.Timestamp
+	// Batch buffers the writes for some documents in b.Tx. It may be called again for the same documents,
+	// in smaller batches, but only one call commits.
+	Batch func(ctx context.Context, b *Batch) error
+	// Rejected replaces Batch for a single document that Batch or its commit has rejected, as a validator
+	// or a unique index does. If it is nil, the job fails.
+	Rejected func(ctx context.Context, b *Batch, cause *api.Error) error
+
+	as *Session // writes in place of the submitter; may be nil
+}
+
+// Batch is one transaction of a job. Its writes and counters take effect together, exactly once.
+type Batch struct {
+	Tx   *session.Tx
+	Docs []api.Document
+
+	collection string
+	next       checkpoint
+}
+
+// Add adds to a counter of the job's result. The sum must be below 2^63.
+func (b *Batch) Add(name string, n uint64) {
+	if b.next.Values == nil {
+		b.next.Values = map[string]uint64{}
+	}
+	b.next.Values[name] += n
+}
+
+// Skip counts a document as "skipped", and lists it in the job's result if it is among the first.
+func (b *Batch) Skip(id, reason string) {
+	if b.Add("skipped", 1); len(b.next.Skipped) < api.MaxSkipped {
+		b.next.Skipped = append(b.next.Skipped, api.SkippedDocument{Collection: b.collection, ID: doc.FormatID(id), Reason: audit.Clean(reason, 300)})
+	}
+}
+
+// finished counts a call of Step or Visit, and reports whether an earlier attempt has finished it.
+func (j *Job) finished() bool {
+	j.calls++
+	return j.calls <= j.progress.Steps
+}
+
+func (j *Job) begin(s *Session, collection string, from hlc.Timestamp) *Batch {
+	return &Batch{Tx: s.Begin(session.Options{From: from, Label: api.JobLabel(j.ID)}), collection: collection, next: j.progress.clone()}
+}
+
+// Step runs a batch without documents, unless an earlier attempt has committed it. What do changes outside
+// of b.Tx may be repeated.
+func (j *Job) Step(ctx context.Context, do func(context.Context, *Batch) error) error {
+	if j.finished() {
+		return nil
+	}
+	now, err := session.LatestNow(ctx, &backend{s: j.Session})
+	if err != nil {
+		return err
+	}
+	b := j.begin(j.Session, j.entry.Collection, now)
+	defer b.Tx.Rollback(ctx)
+	if err := do(ctx, b); err != nil {
+		return err
+	}
+	b.next.Steps++
+	return j.commit(ctx, b.Tx, b.next)
+}
+
+// visitor is the state of a Visit in one attempt.
+type visitor struct {
+	Visit
+	j      *Job
+	filter *query.Filter // nil: all documents match
+	size   int           // of the next batch
+	// lock and rejection say why the last batch of one document failed.
+	lock      bool
+	rejection *api.Error
+	first     api.Document // of the last batch
+}
+
+// Visit passes the documents of a collection to v.Batch, from where earlier attempts have stopped. It
+// needs the read permission on the whole collection.
+func (j *Job) Visit(ctx context.Context, v Visit) error {
+	if j.finished() {
+		return nil
+	}
+	x := &visitor{Visit: v, j: j, size: visitDocs}
+	if err := x.start(ctx); err != nil {
+		return err
+	}
+	var backoff router.Backoff
+	for j.progress.Steps < j.calls {
+		if j.run.Yield(ctx); ctx.Err() != nil {
+			return ctx.Err()
+		}
+		read, err := x.batch(ctx)
+		e, _ := errors.AsType[*api.Error](err)
+		_, failedQuery := errors.AsType[*query.Error](err)
+		conflict := e != nil && isConflict(e.Code)
+		switch {
+		case err == nil:
+			x.size, x.lock, x.rejection, backoff = min(2*x.size, visitDocs), false, nil, router.Backoff{}
+		case read == 0 || !conflict && !failedQuery && (e == nil || !rejectsDocument(e.Code)):
+			return err
+		case read > 1:
+			x.size, x.rejection = read/2, nil
+		case conflict:
+			x.size, x.lock, x.rejection = 1, true, nil
+			if !backoff.Wait(ctx, retryTime) {
+				return err
+			}
+		case v.Rejected == nil || x.rejection != nil || failedQuery:
+			return err
+		default:
+			x.size, x.rejection = 1, e
+		}
+	}
+	return nil
+}
+
+// rejectsDocument reports whether an error may be caused by one document of a batch, or by its size.
+func rejectsDocument(code api.Code) bool {
+	return code >= api.CodeVersionConflict && code <= api.CodeTooManyItems || code == api.CodeBadDocument || code == api.CodeBadUpdate
+}
+
+func (x *visitor) start(ctx context.Context) (err error) {
+	j := x.j
+	if x.as == nil {
+		x.as = j.Session
+	}
+	if len(x.Filter) > 0 {
+		if x.filter, err = query.ParseFilter(x.Filter, query.Options{Foreign: x.Foreign, Now: hlc.Timestamp(j.entry.SubmittedAt).Time()}); err != nil {
+			return err
+		}
+	}
+	if x.At != 0 {
+		if err := j.KeepHistory(ctx, x.Collection, x.At); err != nil {
+			return err
+		}
+	}
+	if j.progress.Number != 0 {
+		return nil
+	}
+	info, err := (&backend{s: j.Session}).Collection(ctx, x.Collection)
+	if err != nil {
+		return err
+	}
+	count, err := j.count(ctx, x.Collection)
+	next := j.progress
+	next.Number, next.Total = info.ID, max(next.Total, next.Done+count)
+	if err == nil {
+		j.advance(next)
+	}
+	return err
+}
+
+func (j *Job) count(ctx context.Context, collection string) (uint64, error) {
+	reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) {
+		return j.Session.Count(ctx, &api.CountRequest{Collection: collection})
+	})
+	return reply.Count, err
+}
+
+// batch processes the next documents, and returns how many it has read.
+func (x *visitor) batch(ctx context.Context) (read int, err error) {
+	j := x.j
+	now, err := session.LatestNow(ctx, &backend{s: j.Session})
+	if err != nil {
+		return 0, err
+	}
+	docs, more, err := x.read(ctx, now)
+	if err != nil {
+		return 0, err
+	}
+	read, lock := len(docs), x.lock && len(docs) == 1
+	if read > 0 {
+		if docs[0].ID != x.first.ID || docs[0].UpdatedAt != x.first.UpdatedAt {
+			x.rejection = nil // it was of another version
+		}
+		x.first = docs[0]
+	}
+	if lock {
+		now = 0 // a lock returns the newest version
+	}
+	b := j.begin(x.as, x.Collection, now)
+	defer b.Tx.Rollback(ctx)
+	if b.next.Done += uint64(read); more {
+		b.next.After = []byte(docs[read-1].ID)
+	} else {
+		b.next.Steps, b.next.Number, b.next.After = b.next.Steps+1, 0, nil
+	}
+	if lock {
+		if docs, err = x.lockDocument(ctx, b.Tx, docs); err != nil {
+			return read, err
+		}
+	}
+	if err := x.process(ctx, b, docs, x.At == 0 && !lock); err != nil {
+		return read, err
+	}
+	if b.Tx.Written() == 0 && more && time.Since(j.storedAt) < visitSaveEvery {
+		j.advance(b.next)
+		return read, nil
+	}
+	if b.Tx.Written() == 0 {
+		return read, j.store(ctx, b.next) // nothing depends on the reads
+	}
+	return read, j.commit(ctx, b.Tx, b.next)
+}
+
+// read scans the documents after the checkpoint.
+func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, more bool, err error) {
+	j, at := x.j, x.At
+	if at == 0 {
+		at = now
+	}
+	if err := j.Session.Require(api.RightRead, x.Collection); err != nil {
+		return nil, false, err
+	}
+	cursor := exec.PartitionCursor(j.progress.Number, string(j.progress.After), at, j.e.Opts.Clock.Now())
+	last, err := retryRead(ctx, func() (*api.ScanPage, *api.Error) {
+		docs = nil
+		req := &api.ScanRequest{Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: visitBytes}
+		return j.Session.Scan(ctx, req, func(part api.Message) error {
+			docs = append(docs, part.(*api.ScanPage).Docs...)
+			return nil
+		})
+	})
+	switch code := codeOf(err); {
+	case code == api.CodeBadCursor:
+		err = api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped or replaced during the job", x.Collection)
+	case code == api.CodeHistoryExpired && x.At != 0:
+		err = historyGone(x.Collection, at)
+	case code == api.CodeHistoryExpired:
+		err = api.Refuse(api.CodeUnavailable, "%v", err) // a new timestamp will do
+	}
+	return append(docs, last.Docs...), len(last.Cursor) > 0, err
+}
+
+// lockDocument locks a document that foreground writes keep changing, and returns what to visit.
+func (x *visitor) lockDocument(ctx context.Context, tx *session.Tx, docs []api.Document) ([]api.Document, error) {
+	d, err := tx.GetForUpdate(ctx, x.Collection, docs[0].ID)
+	switch {
+	case err != nil || x.At != 0:
+		return docs, err
+	case d == nil:
+		return nil, nil
+	}
+	return []api.Document{*d}, nil
+}
+
+// process passes the matching documents to the job.
+func (x *visitor) process(ctx context.Context, b *Batch, docs []api.Document, validate bool) error {
+	for i := range docs {
+		matches, err := matchDocument(ctx, x.filter, x.Collection, &docs[i])
+		if matches && validate {
+			err = b.Tx.Depend(x.Collection, &docs[i])
+		}
+		if err != nil {
+			return err
+		}
+		if matches {
+			b.Docs = append(b.Docs, docs[i])
+		}
+	}
+	switch {
+	case len(b.Docs) == 0:
+		return nil
+	case x.rejection != nil:
+		return x.Rejected(ctx, b, x.rejection)
+	}
+	return x.Batch(ctx, b)
+}
+
+// matchDocument evaluates a filter, of which nil matches every document.
+func matchDocument(ctx context.Context, filter *query.Filter, collection string, d *api.Document) (bool, error) {
+	if filter == nil {
+		return true, nil
+	}
+	matches, _, err := filter.MatchContext(ctx, d.Body, scan.MetaOf(d))
+	if err != nil && ctx.Err() == nil {
+		err = api.Refuse(api.CodeQueryFailed, "%s: the filter: %v", router.Subject{Collection: collection, ID: d.ID}, err)
+	}
+	return matches, err
+}
