@@ -3,7 +3,9 @@ package fsm
 import (
 	"bytes"
 	"errors"
+	"fmt"
 
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/mvcc"
@@ -51,6 +53,9 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			}
 			docs++
 			size += len(row.Body)
+			if why := x.Misfit(id, row.Body); why != "" {
+				next.noteMisfit(id, why)
+			}
 			x.KeysOf(keys, id, row.Body)
 			next.traits |= keys.Traits
 			if a.level() >= placement.Level3 { // a small document may have a megabyte of entries
@@ -75,6 +80,21 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 		next.since = max(next.since, s.at) // of what arrives, the newest versions alone were looked at
 	}
 	return a.storeIndexes(c.Collection, set.with(&next))
+}
+
+// noteMisfit counts a document that does not fit, in a copy of the index that is not published yet.
+func (x *groupIndex) noteMisfit(id, why string) {
+	if x.misfits++; x.misfits == 1 {
+		x.firstMisfit = fmt.Sprintf("document %.80q %s", doc.FormatID(id), why)
+	}
+}
+
+// failure is why the finished build has failed.
+func (x *groupIndex) failure() string {
+	if x.misfits == 1 {
+		return x.firstMisfit
+	}
+	return fmt.Sprintf("at least %d documents are invalid; %s", x.misfits, x.firstMisfit)
 }
 
 // Steps of a build. Apply waits for each, so it is short.
@@ -114,7 +134,7 @@ func (m *Machine) IndexProgress(c placement.CollectionID, id placement.IndexID) 
 		return p, errNoIndex
 	}
 	docs, _, err := m.Count(c)
-	p = IndexProgress{Built: x.built, Documents: docs, Done: min(x.docs, docs), Traits: uint8(x.traits), Epoch: set.epoch}
+	p = IndexProgress{Built: x.built && x.misfits == 0, Documents: docs, Done: min(x.docs, docs), Traits: uint8(x.traits), Epoch: set.epoch}
 	if x.built {
 		p.Done = docs
 	}

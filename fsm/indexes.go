@@ -76,6 +76,10 @@ type groupIndex struct {
 	// since is the group clock when the index was built: it is right for reads at this
 	// time and later.
 	since hlc.Timestamp
+	// misfits counts the documents that the build has found not to fit (index.Checker), and firstMisfit
+	// describes one. With any the build fails, and the catalog removes the index from the groups.
+	misfits     uint64
+	firstMisfit string
 }
 
 // covers says whether the index has the entries of a document, by its full key.
@@ -86,13 +90,16 @@ func (x *groupIndex) covers(doc []byte) bool {
 // The row of a collection's indexes:
 //
 //	format u8 = 1 | at, epoch, number uvarint |
-//	(id uvarint | flags, traits u8 | since u64 | documents uvarint | done | definition) …
+//	(id uvarint | flags, traits u8 | since u64 | documents uvarint | done | definition |
+//	 with the flag indexMisfits: their number uvarint, the first one's description) …
 //
 // With format 2 the collection's name follows: its writes are audited.
 const (
 	indexesFormat = 1
 	auditedFormat = 2
 	indexBuilt    = 1 << 0
+	indexMisfits  = 1 << 1
+	maxMisfit     = 2048 // bytes of a description
 )
 
 // newIndexSet makes a set and its row.
@@ -106,9 +113,15 @@ func newIndexSet(at uint64, epoch placement.Epoch, audited string, list []*group
 		if x.built {
 			flags |= indexBuilt
 		}
+		if x.misfits > 0 {
+			flags |= indexMisfits
+		}
 		b = binary.BigEndian.AppendUint64(append(b, flags, byte(x.traits)), uint64(x.since))
 		b = field.AppendBytes(binary.AppendUvarint(b, x.docs), x.done)
 		b = index.AppendSpec(b, x.Spec())
+		if x.misfits > 0 {
+			b = field.AppendBytes(binary.AppendUvarint(b, x.misfits), x.firstMisfit)
+		}
 	}
 	if audited != "" {
 		b[0] = auditedFormat
@@ -127,12 +140,15 @@ func decodeIndexSet(row []byte) (*indexSet, error) {
 	for range r.Count(12, api.MaxIndexes) {
 		x := &groupIndex{id: placement.IndexID(r.Uvarint32())}
 		flags := r.U8()
-		if flags&^indexBuilt != 0 {
+		if flags&^(indexBuilt|indexMisfits) != 0 {
 			r.Stop(ErrNewer)
 		}
 		x.built, x.traits, x.since, x.docs = flags&indexBuilt != 0, index.Traits(r.U8()), hlc.Timestamp(r.U64()), r.Uvarint()
 		x.done = bytes.Clone(r.Bytes(maxKeyLength))
 		spec := index.ReadSpec(&r)
+		if flags&indexMisfits != 0 {
+			x.misfits, x.firstMisfit = r.Uvarint(), string(r.Bytes(maxMisfit))
+		}
 		if r.Err() != nil {
 			break
 		}
@@ -291,7 +307,9 @@ func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
 	if s := m.view.Load().indexes.Get(c); s != nil {
 		set.At = s.at
 		for _, x := range s.list {
-			if x.built {
+			if x.built && x.misfits > 0 {
+				set.Failed = append(set.Failed, placement.IndexFailed{Collection: c, Index: x.id, Reason: x.failure()})
+			} else if x.built {
 				set.Built = append(set.Built, x.id)
 			}
 		}

@@ -47,6 +47,18 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 	return nil
 }
 
+// misfit says why a document does not fit one of the collection's indexes; empty: it fits.
+func (a *applier) misfit(c placement.CollectionID, id string, body doc.Raw) string {
+	if set := a.view.indexes.Get(c); set != nil {
+		for _, x := range set.list {
+			if why := x.Misfit(id, body); why != "" {
+				return why
+			}
+		}
+	}
+	return ""
+}
+
 // lower keeps the earliest time of an index.
 func lower(times map[placement.IndexID]hlc.Timestamp, id placement.IndexID, at hlc.Timestamp) {
 	if was, there := times[id]; !there || at < was {

@@ -309,6 +309,9 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	if done == 0 {
 		return txn.Intent{Collection: w.Collection, ID: w.ID, Nothing: true}, nil, nil
 	}
+	if why := a.misfit(w.Collection, w.ID, body); why != "" {
+		return refuse(api.CodeWriteRejected, 0, why)
+	}
 	n.Version, n.Body = current.Version+1, body
 	if o := &w.Ops[len(w.Ops)-1]; o.RestoreCreatedAt != 0 {
 		n.Version, n.Created = max(n.Version, o.RestoreVersion), min(hlc.Timestamp(o.RestoreCreatedAt), ts)

@@ -238,6 +238,9 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 	if no := oversize(next.Body, lim.MaxBytes); no != nil {
 		return no, nil
 	}
+	if why := a.misfit(w.Collection, item.ID, next.Body); why != "" {
+		return &refusal{code: api.CodeWriteRejected, detail: why}, nil
+	}
 	if item.Op != api.OpPut && item.Op != api.OpInsert {
 		a.makes(len(next.Body))
 	}

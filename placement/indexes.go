@@ -115,7 +115,7 @@ type ExpireIndex struct {
 	After      uint64
 }
 
-// IndexFailed says that an index with entries by value cannot be, and why.
+// IndexFailed says that an index cannot be built, and why: a duplicate value, or a document that does not fit.
 type IndexFailed struct {
 	Collection CollectionID
 	Index      IndexID
@@ -396,6 +396,8 @@ func (s *State) indexBuilt(c *IndexBuilt) *Result {
 type IndexSet struct {
 	At    uint64    // the change that it has heard of last
 	Built []IndexID // those that are complete
+	// Failed are those whose build has found documents that do not fit.
+	Failed []IndexFailed
 }
 
 // IndexStep is what a group led here, or the catalog, is to learn of indexes.
@@ -406,9 +408,10 @@ type IndexStep struct {
 	At         uint64
 	Epoch      Epoch // the last of those that they began
 	Indexes    []Index
-	Audited    string    // fsm.SetIndexes.Audited
-	Heard      []IndexID // tell the catalog that the group has heard of these; 0: of the descriptor
-	Built      []IndexID // tell the catalog that the group has built these
+	Audited    string        // fsm.SetIndexes.Audited
+	Heard      []IndexID     // tell the catalog that the group has heard of these; 0: of the descriptor
+	Built      []IndexID     // tell the catalog that the group has built these
+	Failed     []IndexFailed // tell the catalog that these cannot be built
 }
 
 // indexSteps compares a group's indexes with the catalog's, from the change r.Checked on. checked is the
@@ -439,7 +442,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 			steps = append(steps, step)
 			continue
 		}
-		step := IndexStep{Group: g, Collection: c.ID}
+		step := IndexStep{Group: g, Collection: c.ID, Failed: have.Failed}
 		if v.Level >= Level4 {
 			step.At = have.At
 		}
@@ -455,7 +458,7 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 				step.Built = append(step.Built, x.ID)
 			}
 		}
-		if len(step.Built)+len(step.Heard) > 0 {
+		if len(step.Built)+len(step.Heard)+len(step.Failed) > 0 {
 			steps = append(steps, step)
 		}
 	}

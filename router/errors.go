@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup"
@@ -219,6 +220,9 @@ func (r *Router) Describe(e *api.Error, s Subject, detail string) *api.Error {
 	}
 	if detail != "" {
 		described.Message = fmt.Sprintf("%s: %s", s, detail)
+	}
+	if e.Code == api.CodeWriteRejected && e.Mongo == 0 {
+		described.Mongo = index.MisfitCode(detail)
 	}
 	return &described
 }

@@ -28,6 +28,9 @@ func (r *Reconciler) indexes(ctx context.Context, steps []placement.IndexStep) {
 			for _, id := range step.Built {
 				tell = append(tell, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})
 			}
+			for i := range step.Failed {
+				tell = append(tell, placement.Command{IndexFailed: &step.Failed[i]})
+			}
 			for _, command := range tell {
 				if err := router.Propose(ctx, r.opts.Placement, command); err != nil {
 					return err

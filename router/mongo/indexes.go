@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -168,6 +169,9 @@ func (c *call) buildIndex(ctx context.Context, collection string, x api.IndexInf
 	}
 	if err := c.dropIndex(ctx, collection, x.Spec.Name); err != nil {
 		return err
+	}
+	if code := index.MisfitCode(built.Failed); code != 0 {
+		return refuse(int32(code), "%s: the index build failed: %s", collection, built.Failed)
 	}
 	why := collection + ": the build of index " + x.Spec.Name + " failed: " + built.Failed + " (change one of the documents, then create the index again)"
 	return refuseUnique(collection, catalog.Definition(&x), why, c.holder(ctx, collection))

@@ -152,6 +152,9 @@ func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 				for _, id := range step.Heard {
 					c.Place(placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group, At: step.At}})
 				}
+				for i := range step.Failed {
+					c.Place(placement.Command{IndexFailed: &step.Failed[i]})
+				}
 				for _, id := range step.Built {
 					c.Place(placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})
 				}

@@ -1,0 +1,66 @@
+package index
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// Checker is a Kind that some documents do not fit. A write of such a document is rejected, and a build
+// that finds one fails. Check runs in Apply, under the same rules as Keys. Keys must accept these
+// documents too, because a transaction may have been prepared before the index existed.
+type Checker interface {
+	// Check returns nil if the document fits.
+	Check(x *Index, body doc.Raw) *Misfit
+}
+
+// Misfit is why a document cannot be in an index.
+type Misfit struct {
+	Mongo  int32 // MongoDB's code for it; 0: none
+	Reason string
+}
+
+const (
+	// maxMisfitText leaves room for the code in a recorded response, which has 255 bytes.
+	maxMisfitText = 236
+	misfitCode    = " (code "
+)
+
+// Misfit says why a document does not fit the index; empty: it fits, or the filter leaves it out.
+// MisfitCode finds MongoDB's code in the text.
+func (x *Index) Misfit(id string, body doc.Raw) string {
+	kind, ok := x.kind.(Checker)
+	if !ok || len(body) == 0 {
+		return ""
+	}
+	if x.byID {
+		body = doc.AppendForeign(nil, id, body)
+	}
+	if !x.holds(&x.partial, body) {
+		return ""
+	}
+	m := kind.Check(x, body)
+	if m == nil {
+		return ""
+	}
+	text := fmt.Sprintf("does not fit the index %.48s: %s", x.spec.Name, m.Reason)
+	if len(text) > maxMisfitText {
+		text = strings.ToValidUTF8(text[:maxMisfitText], "")
+	}
+	if m.Mongo == 0 {
+		return text
+	}
+	return fmt.Sprintf("%s%s%d)", text, misfitCode, m.Mongo)
+}
+
+// MisfitCode is MongoDB's code at the end of a text of Index.Misfit; 0: it has none.
+func MisfitCode(text string) uint32 {
+	at := strings.LastIndex(text, misfitCode)
+	if at < 0 {
+		return 0
+	}
+	code, _ := strconv.ParseUint(strings.TrimSuffix(text[at+len(misfitCode):], ")"), 10, 31)
+	return uint32(code)
+}
