@@ -200,6 +200,7 @@ const (
 	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
 	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
 	RunGuardsLast     Name = "run-guards-last"      // a run requires only that its last statement is newer than the session record
+	ClaimUnvalidated  Name = "claim-unvalidated"    // a claim that writes nothing does not validate its query
 	ClaimSkipsMatch   Name = "claim-skips-match"    // a claim that shares a transaction takes the next document although the previous one still matches
 	RecordNotAwaited  Name = "record-not-awaited"   // a write does not wait for the previous commit of its session
 	MissingUnread     Name = "missing-unread"       // a commit does not depend on a collection that the transaction found missing
@@ -334,7 +335,7 @@ func Names() []Name {
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
-		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
+		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,

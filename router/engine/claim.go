@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -25,12 +26,19 @@ type claim struct {
 	p      parsed
 	record string // the ID of the session record; empty: the write is not retryable
 
+	reads *exec.ReadSet      // the query of a tentative attempt; nil: the query validates itself
 	alone bool               // a shared commit has failed, so no other claim serves this one again
 	wake  chan *sharedCommit // while it is queued: receives its commit, or nil when its turn begins
 }
 
 // errUnserved means that a claim's attempt has committed nothing, and that batch.run must execute it.
 var errUnserved = errors.New("engine: the claim needs the general path")
+
+// errStaleRead means that a tentative attempt has written nothing, and that its query is not valid.
+var errStaleRead = errors.New("engine: the claim's query must be repeated")
+
+// staleReads is contended in a collection whose tentative attempts have failed lately.
+const staleReads = "$stale"
 
 // claims reports whether a statement is executed as a claim.
 func (b *batch) claims(st *Statement, p parsed) bool {
@@ -48,7 +56,7 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 	}
 	key := queueKey(st)
 	if !e.contention.Has(st.Collection, key) && !e.queues.busy(key) {
-		if r, err = c.attempt(ctx, ""); err == nil || final(ctx, err) {
+		if r, err = c.uncontended(ctx); err == nil || final(ctx, err) {
 			return r, err
 		}
 		if errorCode(err) != api.CodeTxnConflict {
@@ -75,6 +83,20 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 		return r, err
 	}
 	return general()
+}
+
+// uncontended is the attempt outside the queue. Without a sort it is first tentative: the query reads this
+// node's replicas and asks no leader, because the commit validates the document that it writes.
+func (c *claim) uncontended(ctx context.Context) (StatementResult, error) {
+	if contention := &c.b.s.e.contention; c.st.Sort.Len() == 0 && !contention.Has(c.st.Collection, staleReads) {
+		c.reads = new(exec.ReadSet)
+		r, err := c.attempt(ctx, "")
+		if c.reads = nil; !errors.Is(err, errStaleRead) && errorCode(err) != api.CodeTxnConflict {
+			return r, err
+		}
+		contention.Record(c.st.Collection, staleReads)
+	}
+	return c.attempt(ctx, "")
 }
 
 // unserved is the error of an attempt that has committed nothing.
@@ -130,6 +152,9 @@ func (c *claim) attempt(ctx context.Context, key string) (StatementResult, error
 			break
 		}
 	}
+	if !written && c.reads != nil && !mutant.On(mutant.ClaimUnvalidated) && !c.reads.Validate(ctx) {
+		return StatementResult{}, errStaleRead
+	}
 	validate := written || tx.NeedsValidation()
 	if !validate { // the query was strictly serializable by itself
 		shared.tx = s.Begin(options)
@@ -150,7 +175,9 @@ func (c *claim) find(ctx context.Context, tx *session.Tx, n int) (docs []api.Doc
 		req.Sort = st.Sort
 		page, err = tx.Query(ctx, req)
 	} else {
-		req.NoCursor = true
+		if req.NoCursor = true; c.reads != nil {
+			ctx = c.reads.With(ctx)
+		}
 		page, err = (&backend{s: c.b.s}).Find(ctx, &req)
 	}
 	if err == nil && len(page.Docs) == 0 && len(page.Cursor) > 0 {

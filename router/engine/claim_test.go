@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
@@ -111,6 +112,35 @@ func TestContendedWrites(t *testing.T) {
 				t.Errorf("%d writes made more than %d commit attempts", tc.writes, limit)
 			}
 		})
+	}
+}
+
+// An unsorted claim asks the leaders to validate its query only if it writes nothing.
+func TestTentativeClaim(t *testing.T) {
+	q := newJobQueue(t, 2, 4, 800)
+	for _, g := range q.Groups {
+		g.SetLeader("n2")
+	}
+	var validations atomic.Int64
+	q.Intercept = func(_, _ placement.NodeID, kind api.Kind) error {
+		if kind == api.KindUnchanged || kind == api.KindGlance {
+			validations.Add(1)
+		}
+		return nil
+	}
+	for worker, tc := range []struct {
+		filter, want string
+		validated    bool
+	}{
+		{`{"state":"new","at":7}`, "7/1", false},
+		{`{"state":"done"}`, "none", true},
+		{`{"$expr":{"$eq":[{"$abs":"$at"},799]}}`, "799/1", false}, // too large for an optimistic read
+	} {
+		validations.Store(0)
+		q.expect([]StatementResult{q.execute(t.Context(), 0, worker, 1, q.statement(tc.filter, `{}`, `{"$inc":{"n":1}}`))}, tc.want)
+		if n := validations.Load(); n > 0 != tc.validated {
+			t.Errorf("%s: %d validation requests", tc.filter, n)
+		}
 	}
 }
 

@@ -61,6 +61,7 @@ var (
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
+	tentativeClaim  = catcher{ring: "unit", pkg: "router/engine", run: "^TestTentativeClaim$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
@@ -168,6 +169,7 @@ var table = []row{
 	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", partlyDone, `one statement was committed`, 1},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
+	{mutant.ClaimUnvalidated, "a claim that writes nothing does not validate its query", tentativeClaim, `claimed .*, want`, 1},
 	{mutant.ClaimSkipsMatch, "a queued claim skips a document that still matches after the claim before it", sharedClaims, `claimed .*, want`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
