@@ -47,8 +47,11 @@ func divideMemory(limit int64, nodes int, cache int64) memory {
 
 // FitMemory fits the memory of this process, which will run so many nodes of
 // this configuration, into the limit of its container, if there is one. What
-// the user has chosen stays: GOMEMLIMIT, and the size of the cache.
+// the user has chosen stays: GOGC, GOMEMLIMIT, and the size of the cache.
 func (c *Config) FitMemory(nodes int, log hclog.Logger) {
+	if os.Getenv("GOGC") == "" {
+		startPacing()
+	}
 	if c.NewestBytes == 0 {
 		c.NewestBytes = readCache(machineMemory(), nodes)
 	}
