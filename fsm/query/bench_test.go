@@ -1,6 +1,8 @@
 package query
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"testing"
@@ -174,5 +176,33 @@ func BenchmarkGroup(b *testing.B) {
 				i++
 			}
 		})
+	}
+}
+
+// BenchmarkMergeGroups is a $group with too many keys for a shard: nearly every row becomes a partial group.
+func BenchmarkMergeGroups(b *testing.B) {
+	const keys, rows = 50_000, 20_000
+	by, err := ParseGrouping(parse(b, `{"_id":"$sku","sold":{"$sum":"$quantity"}}`), Options{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	random, bodies := rand.New(rand.NewPCG(1, 2)), make([]doc.Raw, keys)
+	for i := range bodies {
+		bodies[i] = parse(b, fmt.Sprintf(`{"quantity":2,"sku":"sku-%06d"}`, i))
+	}
+	all, partial := by.Begin(), []byte(nil)
+	for b.Loop() {
+		shard := by.Begin()
+		for range rows {
+			if err := shard.Add(bodies[random.IntN(keys)], doc.Meta{}); err != nil {
+				b.Fatal(err)
+			}
+		}
+		for i := range shard.Len() {
+			partial = shard.Partial(partial[:0], i)
+			if err := all.Merge(partial); err != nil {
+				b.Fatal(err)
+			}
+		}
 	}
 }
