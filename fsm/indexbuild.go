@@ -59,8 +59,8 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 			x.KeysOf(keys, id, row.Body)
 			next.traits |= keys.Traits
 			if a.level() >= placement.Level3 { // a small document may have a megabyte of entries
-				for _, key := range keys.List() {
-					size += len(key) + len(id) + len(keys.Stored)
+				for i, key := range keys.List() {
+					size += len(key) + len(id) + len(keys.Payload(i))
 				}
 			}
 			return true, a.changeKeys(x, p, id, row.Updated, new(index.Keys), keys)

@@ -2,8 +2,11 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
+	"maps"
 	"slices"
 
+	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
 )
@@ -20,14 +23,14 @@ func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvc
 			continue
 		}
 		x.KeysOf(&r.keys, k.ID, row.Body)
-		for _, key := range r.keys.List() {
+		for i, key := range r.keys.List() {
 			has, stored, err := r.get.HasEntry(mvcc.AppendEntry(nil, r.m.group, x.id, key, p, k.ID))
 			if err != nil {
 				return err
 			}
 			if !has {
 				r.fault(p, k.Collection, k.ID, "the index %s does not have the document under its key %x", x.Spec().Name, key)
-			} else if !bytes.Equal(stored, r.keys.Stored) {
+			} else if !bytes.Equal(stored, r.keys.Payload(i)) {
 				r.fault(p, k.Collection, k.ID, "the index %s stores other fields under the key %x than the document has", x.Spec().Name, key)
 			}
 		}
@@ -35,8 +38,15 @@ func (r *run) indexFaults(p placement.PartitionID, k *mvcc.DocumentKey, row *mvc
 	return nil
 }
 
-// entryFaults compares an entry with its document, which has the key now.
-func (r *run) entryFaults(e *mvcc.Entry) error {
+// indexPart is the entries of one partition in an index.
+type indexPart struct {
+	index     placement.IndexID
+	partition placement.PartitionID
+}
+
+// entryFaults compares an entry with its document, which has the key now. A document may have any number of
+// keys in an index of a configured kind, so such an entry is only counted in live.
+func (r *run) entryFaults(e *mvcc.Entry, live map[indexPart]int) error {
 	c, x := r.view.indexed(e.Index)
 	if x == nil {
 		r.fault(StatePartition, 0, e.ID(), "an entry of index %d, which does not exist", e.Index)
@@ -52,6 +62,14 @@ func (r *run) entryFaults(e *mvcc.Entry) error {
 	if e.Gone {
 		return nil
 	}
+	if x.Configured() {
+		live[indexPart{e.Index, e.Partition}]++
+		return nil
+	}
+	return r.compareEntry(c, x, e)
+}
+
+func (r *run) compareEntry(c placement.CollectionID, x *groupIndex, e *mvcc.Entry) error {
 	row, found, err := r.get.Newest(mvcc.AppendDocument(nil, r.m.group, e.Partition, c, e.ID()))
 	if err != nil {
 		return err
@@ -68,16 +86,49 @@ func (r *run) entryFaults(e *mvcc.Entry) error {
 func (r *run) entries() error {
 	start, end := mvcc.KindSpan(r.m.group, mvcc.KindIndex)
 	var last []byte // the entry of the version before, as a key
-	return r.scan.Each(start, end, func(key, value []byte) error {
+	live := map[indexPart]int{}
+	err := r.scan.Each(start, end, func(key, value []byte) error {
 		e, err := mvcc.DecodeEntry(key[groupBytes:], value)
 		if err != nil {
 			r.fault(StatePartition, 0, "", "%v", err)
 		} else if entry := key[:len(key)-8]; !bytes.Equal(entry, last) { // the newest version
 			last = append(last[:0], entry...)
-			if err := r.entryFaults(&e); err != nil {
+			if err := r.entryFaults(&e, live); err != nil {
 				return err
 			}
 		}
 		return r.row(key, value)
+	})
+	for _, part := range slices.SortedFunc(maps.Keys(live), func(a, b indexPart) int {
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.partition, b.partition))
+	}) {
+		if err == nil {
+			err = r.surplusEntries(part, live[part])
+		}
+	}
+	return err
+}
+
+// surplusEntries compares a number of entries with that of the documents' keys, and names the entries without
+// a key if they differ. indexFaults finds keys without an entry.
+func (r *run) surplusEntries(part indexPart, entries int) error {
+	c, x := r.view.indexed(part.index)
+	start, end := mvcc.CollectionSpan(r.m.group, part.partition, c)
+	err := r.scan.EachNewest(start, end, func(doc []byte, id string, row mvcc.Row) (bool, error) {
+		if x.covers(doc) {
+			x.KeysOf(&r.keys, id, row.Body)
+			entries -= len(r.keys.List())
+		}
+		return true, r.took(rowCharge + len(row.Body))
+	})
+	if err != nil || entries == 0 {
+		return err
+	}
+	all := mvcc.Walk{Group: r.m.group, Index: x.id, To: index.All.To}
+	return r.scan.Entries(&all, func(e mvcc.Entry) (bool, error) {
+		if e.Partition != part.partition {
+			return true, nil
+		}
+		return true, cmp.Or(r.compareEntry(c, x, &e), r.took(rowCharge))
 	})
 }

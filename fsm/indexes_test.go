@@ -133,8 +133,8 @@ func (r *replica) keysByDocuments(c placement.CollectionID, x *groupIndex, at hl
 	var keys index.Keys
 	err := s.Iterate(0, "", false, func(d api.Document) bool {
 		x.KeysOf(&keys, d.ID, d.Body)
-		for _, key := range keys.List() {
-			all = append(all, fmt.Sprintf("%x %q stores %x", key, d.ID, []byte(keys.Stored)))
+		for i, key := range keys.List() {
+			all = append(all, fmt.Sprintf("%x %q stores %x", key, d.ID, keys.Payload(i)))
 		}
 		return true
 	})

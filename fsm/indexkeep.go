@@ -94,8 +94,8 @@ func (a *applier) bodyBefore(was *prior) (doc.Raw, error) {
 // version if it is to store something else.
 func (a *applier) changeKeys(x *groupIndex, p placement.PartitionID, id string, at hlc.Timestamp, was, is *index.Keys) error {
 	old, now := was.List(), is.List()
-	same := index.SameStored(was, is) || mutant.On(mutant.IndexStoredKept)
 	for len(old) > 0 || len(now) > 0 {
+		i, j := len(was.List())-len(old), len(is.List())-len(now)
 		c := 0
 		switch {
 		case len(old) == 0:
@@ -108,8 +108,8 @@ func (a *applier) changeKeys(x *groupIndex, p placement.PartitionID, id string, 
 		var err error
 		switch {
 		case c == 0:
-			if !same {
-				err = a.setEntry(x, now[0], p, id, at, false, is.Stored)
+			if !bytes.Equal(was.Payload(i), is.Payload(j)) && !mutant.On(mutant.IndexStoredKept) {
+				err = a.setEntry(x, now[0], p, id, at, false, is.Payload(j))
 			}
 			old, now = old[1:], now[1:]
 		case c < 0:
@@ -118,7 +118,7 @@ func (a *applier) changeKeys(x *groupIndex, p placement.PartitionID, id string, 
 			}
 			old = old[1:]
 		default:
-			err = a.setEntry(x, now[0], p, id, at, false, is.Stored)
+			err = a.setEntry(x, now[0], p, id, at, false, is.Payload(j))
 			now = now[1:]
 		}
 		if err != nil {

@@ -113,6 +113,9 @@ func (m *Machine) know(indexes []plan.Index, docs uint64) error {
 		defer s.mu.Unlock()
 		missing, alone = false, false
 		for i := range indexes {
+			if indexes[i].Configured() { // its keys are not values
+				continue
+			}
 			id := placement.IndexID(indexes[i].Number)
 			one := s.indexLocked(id)
 			if one.wanted = one.old(docs, m.Clock(), 1); one.wanted {
@@ -183,6 +186,8 @@ func (s *statistics) missing(v *view) (todo []placement.IndexID) {
 		case x == nil || one == nil:
 			delete(s.pending, id)
 			delete(s.of, id)
+		case x.Configured():
+			delete(s.pending, id)
 		case !x.built:
 		case one.wanted:
 			todo = append(todo, id)

@@ -2746,6 +2746,8 @@ func (m *IndexProgress) decode(r *reader) {
 func (m *IndexSpec) AppendTo(dst []byte) []byte {
 	n := 12
 	switch {
+	case len(m.Options) != 0:
+		n = 15
 	case len(m.Kind) != 0:
 		n = 14
 	case m.Version != 0:
@@ -2778,6 +2780,10 @@ func (m *IndexSpec) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendString(dst, m.Kind)
+	if n == 14 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Options)
 	return dst
 }
 
@@ -2813,6 +2819,7 @@ func (m *IndexSpec) decode(r *reader) {
 	}
 	m.Version = r.uint32()
 	m.Kind = strings.Clone(r.string())
+	m.Options = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 

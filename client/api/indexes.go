@@ -62,6 +62,8 @@ type IndexSpec struct {
 	// Kind names a registered kind of index that derives its own keys from the fields (package
 	// fsm/index). Empty: an ordered or wildcard index, as Fields says.
 	Kind string `wire:"optional"`
+	// Options are the settings of Kind: an object in canonical bytes; empty: none.
+	Options []byte `wire:"optional"`
 }
 
 // DefaultName is the name of an index that was given none.
@@ -93,7 +95,7 @@ func (s *IndexSpec) ByValue() bool { return s.Unique || s.Global }
 // Equal says whether two specifications are the same in all but whether the index is
 // hidden, which can be changed, and their versions.
 func (s *IndexSpec) Equal(o *IndexSpec) bool {
-	if s.Name != o.Name || s.Kind != o.Kind || s.Sparse != o.Sparse || string(s.Partial) != string(o.Partial) || string(s.Collation) != string(o.Collation) || len(s.Fields) != len(o.Fields) {
+	if s.Name != o.Name || s.Kind != o.Kind || string(s.Options) != string(o.Options) || s.Sparse != o.Sparse || string(s.Partial) != string(o.Partial) || string(s.Collation) != string(o.Collation) || len(s.Fields) != len(o.Fields) {
 		return false
 	}
 	if s.Unique != o.Unique || s.Expires != o.Expires || s.ExpireAfter != o.ExpireAfter || string(s.Projection) != string(o.Projection) || s.Global != o.Global || !slices.Equal(s.Include, o.Include) {

@@ -13,7 +13,7 @@ import (
 //
 //	version u8, that of the index | flags u8 | name | number of fields, (flags u8, path) … | partial filter |
 //	collation, if it has one | after how many seconds documents expire, if they do | projection, if it has one |
-//	number of included fields, paths, if there are any | kind, if the fields have the flag fieldDerived
+//	number of included fields, paths, if there are any | kind and options, if the fields have the flag fieldDerived
 //
 // with lengths before strings.
 const (
@@ -56,7 +56,7 @@ func AppendSpec(dst []byte, s *api.IndexSpec) []byte {
 		}
 	}
 	if s.Kind != "" && len(s.Fields) > 0 {
-		dst = field.AppendBytes(dst, s.Kind)
+		dst = field.AppendBytes(field.AppendBytes(dst, s.Kind), s.Options)
 	}
 	return dst
 }
@@ -122,6 +122,7 @@ func ReadSpec(r *field.Reader) (s api.IndexSpec) {
 	}
 	if len(s.Fields) > 0 && flags&fieldDerived != 0 {
 		s.Kind = string(r.Bytes(api.MaxIndexNameBytes))
+		s.Options = part()
 	}
 	return s
 }

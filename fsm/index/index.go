@@ -48,7 +48,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 		return nil, fmt.Errorf("the index has version %d, and this server supports up to %d (upgrade it)", spec.Version, Version)
 	case len(spec.Fields) == 0 || len(spec.Fields) > maxFields:
 		return nil, fmt.Errorf("an index has 1 to %d fields, not %d", maxFields, len(spec.Fields))
-	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID:
+	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered:
 		return nil, CheckPath(doc.FieldID)
 	}
 	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields)}
@@ -61,7 +61,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 			size = len(f.Path)
 			break
 		}
-		if err := x.checkField(f.Path); err != nil {
+		if err := x.checkField(f.Path); err != nil && !(f.Path == everything && x.Configured()) {
 			return nil, err
 		}
 		if slices.ContainsFunc(spec.Fields[:i], func(o api.IndexField) bool { return o.Path == f.Path }) {
@@ -90,6 +90,12 @@ func New(spec *api.IndexSpec) (*Index, error) {
 	}
 	if spec.Global {
 		x.first = x.byFirst()
+	}
+	if c, ok := x.kind.(Configurable); ok {
+		var err error
+		if x.kind, err = c.Configure(x); err != nil {
+			return nil, err
+		}
 	}
 	return x, nil
 }
@@ -125,6 +131,8 @@ type Keys struct {
 	list   [][]byte
 	part   []byte // memory of Stored
 	whole  []byte // memory of the body with its _id
+	added  []added
+	exact  bool
 }
 
 // List is the keys. It is valid until the next call of KeysOf.
@@ -139,6 +147,7 @@ func (x *Index) KeysOf(k *Keys, id string, body doc.Raw) {
 
 func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 	k.Traits, k.Stored, k.buf, k.list = 0, nil, k.buf[:0], k.list[:0]
+	k.added, k.exact = k.added[:0], x.exact
 	if len(body) == 0 {
 		return
 	}
@@ -148,6 +157,9 @@ func (x *Index) keysOf(k *Keys, id string, body doc.Raw) {
 	}
 	if x.holds(&x.partial, body) {
 		x.kind.Keys(x, k, body)
+	}
+	if len(k.added) > 0 {
+		k.listAdded()
 	}
 }
 

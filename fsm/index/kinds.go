@@ -21,7 +21,7 @@ import (
 // Keys runs in Apply on every replica. Its result must be the same in every build and on every
 // CPU, so a changed rule needs a new name, and a new name needs a new cluster level.
 type Kind interface {
-	// Keys adds the keys of a document to k, which is empty. See Index.Each and Index.AddKey.
+	// Keys adds the keys of a document to k, which is empty. See Index.Each, Index.AddKey and Keys.Add.
 	Keys(x *Index, k *Keys, body doc.Raw)
 }
 
@@ -83,6 +83,10 @@ func (x *Index) readKind() (err error) {
 			x.order = x.order.Version1()
 		}
 	}
+	if x.Configured() {
+		x.kind = kinds[s.Kind]
+		return x.checkConfigurable()
+	}
 	if x.wild, err = readWildcard(s); err != nil {
 		return err
 	}
@@ -104,6 +108,8 @@ func (x *Index) readKind() (err error) {
 	case s.Kind != Ordered && (x.wild != nil || s.ByValue() || s.Expires || s.Sparse || len(s.Include) > 0 ||
 		slices.ContainsFunc(s.Fields, func(f api.IndexField) bool { return f.Hashed || f.Descending })):
 		return fmt.Errorf("an index of the kind %.40q has no options but a filter and a collation", s.Kind)
+	case len(s.Options) > 0:
+		return fmt.Errorf("only text, search, vector and geospatial indexes have options")
 	case hashed > 1:
 		return fmt.Errorf("an index has one hashed field at most, not %d", hashed)
 	case hashed > 0 && s.Unique:

@@ -1,7 +1,6 @@
 package index
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/impossibledb/idb/client/api"
@@ -71,6 +70,3 @@ func (x *Index) storeOf(k *Keys, body doc.Raw) {
 		k.Stored = k.part
 	}
 }
-
-// SameStored says that two versions of a document store the same.
-func SameStored(a, b *Keys) bool { return bytes.Equal(a.Stored, b.Stored) }

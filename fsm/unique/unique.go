@@ -130,7 +130,8 @@ func (s *Set) Touches(paths []string) bool {
 	// An index looks into arrays, so a path in a field of the same name may lead to a value.
 	for _, x := range s.indexes {
 		for _, path := range paths {
-			if slices.ContainsFunc(x.Keys().Names(), func(name string) bool { return within(path, name) }) {
+			// The options of a configured kind may name further fields.
+			if x.Keys().Configured() || slices.ContainsFunc(x.Keys().Names(), func(name string) bool { return within(path, name) }) {
 				return true
 			}
 		}

@@ -1,0 +1,92 @@
+package index
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// Configurable is a Kind with settings. It validates a definition itself: its Options, Unique, Sparse and
+// Collation, the direction of its fields, and paths with $**.
+type Configurable interface {
+	// Configure returns the kind for one index. It runs when the rest of the definition has been read.
+	Configure(x *Index) (Kind, error)
+}
+
+// Derived is the index's kind: what Configure has returned, if the kind is Configurable.
+func (x *Index) Derived() Kind { return x.kind }
+
+// Configured reports whether the index is of a Configurable kind. Its keys are not values of its fields,
+// and a document may have any number of them.
+func (x *Index) Configured() bool {
+	_, ok := kinds[x.spec.Kind].(Configurable)
+	return ok
+}
+
+// checkConfigurable rejects the options that no Configurable kind has.
+func (x *Index) checkConfigurable() error {
+	s := &x.spec
+	switch {
+	case x.version1():
+		return fmt.Errorf("an index of the kind %.40q needs index version %d", s.Kind, Version2)
+	case s.Global || s.Expires || s.ExpireAfter != 0 || len(s.Include) > 0 || len(s.Projection) > 0 ||
+		slices.ContainsFunc(s.Fields, func(f api.IndexField) bool { return f.Hashed }):
+		return fmt.Errorf("an index of the kind %.40q cannot be global or a TTL index, and has no projection and no hashed or included fields", s.Kind)
+	case len(s.Options) == 0:
+		return nil
+	case checkPart(s, s.Options, doc.Form2.MaxDepth()) != nil || doc.Raw(s.Options).Kind() != doc.KindMap:
+		return fmt.Errorf("the options of an index are an object of at most 16 KiB")
+	}
+	return nil
+}
+
+// AppendField appends the key of a value of one of the index's fields, as AppendRange finds it. nil is a missing value.
+func (x *Index) AppendField(dst []byte, field int, v doc.Raw, k *Keys) []byte {
+	return x.appendField(dst, field, v, &k.Traits)
+}
+
+// added is a key in Keys.buf, and the payload that follows it.
+type added struct{ start, payload, end int }
+
+// Add adds a key, and the payload that its entry stores. It copies both. No key of an index may be a prefix
+// of another one, and all lie in All. Of equal keys the first is kept. MaxKeys does not apply.
+func (k *Keys) Add(key, payload []byte) {
+	start := len(k.buf)
+	k.buf = append(append(k.buf, key...), payload...)
+	k.added = append(k.added, added{start, start + len(key), len(k.buf)})
+}
+
+// Exact reports whether the keys are wanted for a unique index to compare (Index.Values).
+func (k *Keys) Exact() bool { return k.exact }
+
+// Payload is what the entry of List()[i] stores.
+func (k *Keys) Payload(i int) []byte {
+	if len(k.added) == 0 {
+		return k.Stored
+	}
+	return k.buf[k.added[i].payload:k.added[i].end]
+}
+
+// listAdded puts the added keys in order.
+func (k *Keys) listAdded() {
+	compare := func(a, b added) int { return bytes.Compare(k.buf[a.start:a.payload], k.buf[b.start:b.payload]) }
+	slices.SortFunc(k.added, func(a, b added) int {
+		if c := compare(a, b); c != 0 {
+			return c
+		}
+		return a.start - b.start
+	})
+	k.added = slices.CompactFunc(k.added, func(a, b added) bool { return compare(a, b) == 0 })
+	for _, a := range k.added {
+		k.list = append(k.list, k.buf[a.start:a.payload:a.payload])
+	}
+	if len(k.list) > 1 {
+		k.Traits |= Many
+	}
+	if k.exact && len(k.list) > MaxKeys {
+		k.Traits |= Wild
+	}
+}
