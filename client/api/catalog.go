@@ -72,6 +72,8 @@ type DescribeRequest struct {
 	// Policies and PolicyHistory include these fields of each Descriptor.
 	Policies      bool `wire:"optional"`
 	PolicyHistory bool `wire:"optional"`
+	// AtTime gives today's collections the options, indexes and policies that they had then. 0: now.
+	AtTime uint64 `wire:"optional"`
 }
 
 // DescribeReply lists collections and views by name.

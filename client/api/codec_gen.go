@@ -1523,6 +1523,8 @@ func (m *DescribeReply) decode(r *reader) {
 func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 	n := 2
 	switch {
+	case m.AtTime != 0:
+		n = 5
 	case m.PolicyHistory:
 		n = 4
 	case m.Policies:
@@ -1539,6 +1541,10 @@ func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.PolicyHistory)
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.AtTime)
 	return dst
 }
 
@@ -1554,6 +1560,7 @@ func (m *DescribeRequest) decode(r *reader) {
 	m.Indexes = r.bool()
 	m.Policies = r.bool()
 	m.PolicyHistory = r.bool()
+	m.AtTime = r.uint64()
 	r.close(outer)
 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // DefaultDatabase is the MongoDB database of the collections whose names have no dot.
-const DefaultDatabase = "idb"
+const DefaultDatabase = api.DefaultDatabase
 
 // Namespace splits a name into MongoDB's database and collection.
 func Namespace(name string) (db, collection string) {

@@ -19,6 +19,10 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 			return nil, e
 		}
 		var all []api.Descriptor
+		var later api.Revisions
+		if req.AtTime != 0 {
+			later = v.Revisions(req.AtTime, false)
+		}
 		scope := s.e.Auth.ScopeOf(s.caller)
 		for c := range v.Collections.Named(req.Name) {
 			if !c.Dropping() {
@@ -31,6 +35,11 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 				}
 				if req.PolicyHistory && !d.Redacted {
 					d.PolicyHistory = c.PolicyHistory
+				}
+				if req.AtTime != 0 {
+					if e := describeEarlier(&d, c, req, later); e != nil {
+						return nil, e
+					}
 				}
 				all = append(all, d)
 			}
@@ -50,6 +59,18 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		slices.SortFunc(all, func(a, b api.Descriptor) int { return strings.Compare(a.Collection.Name, b.Collection.Name) })
 		return &api.DescribeReply{Descriptors: all}, nil
 	})
+}
+
+// describeEarlier replaces what a descriptor has of its collection's definition with that of req.AtTime.
+func describeEarlier(d *api.Descriptor, c *placement.Collection, req *api.DescribeRequest, later api.Revisions) *api.Error {
+	then, e := c.DefinitionAt(req.AtTime, later)
+	if d.Collection.Options = then.Options; req.Indexes && !d.Redacted {
+		d.Indexes = withKeyFields(slices.Clone(then.Indexes))
+	}
+	if req.Policies && !d.Redacted {
+		d.Policies = then.Policies
+	}
+	return e
 }
 
 // View returns the current definition of a view, or nil. It checks no permissions, and it contacts no other
@@ -98,8 +119,10 @@ func (r *Engine) refresh(ctx context.Context, name string) (*placement.View, *ap
 	return v, nil
 }
 
-func listedIndexes(c *placement.Collection) []api.IndexInfo {
-	all := c.IndexInfos()
+func listedIndexes(c *placement.Collection) []api.IndexInfo { return withKeyFields(c.IndexInfos()) }
+
+// withKeyFields gives unbuilt indexes the fields of their definitions.
+func withKeyFields(all []api.IndexInfo) []api.IndexInfo {
 	for i := range all {
 		if all[i].Unbuilt {
 			all[i].Spec.Fields = catalog.KeyFields(all[i].Definition)

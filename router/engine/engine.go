@@ -75,6 +75,7 @@ func New(o Options) *Engine {
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
+	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
 	e.registerOperations()
 	return e
 }

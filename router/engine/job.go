@@ -50,7 +50,7 @@ type checkpoint struct {
 	Writer int64  `json:"writer"` // random, so that no two versions are equal
 	Steps  int    `json:"steps"`  // the finished calls of Step and Visit
 	Number uint32 `json:"number"` // of the collection that the next one visits; 0: it has not begun
-	After  []byte `json:"after"`  // the last ID that it has visited
+	After  []byte `json:"after"`  // its position: the last ID that it has visited
 
 	Done    uint64                `json:"done"`
 	Total   uint64                `json:"total"`
@@ -160,9 +160,25 @@ func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
 // Value returns a counter of the job, as the committed batches have left it.
 func (j *Job) Value(name string) uint64 { return j.progress.Values[name] }
 
-// Now returns the timestamp of a consistent snapshot that has every acknowledged write.
+// Now returns the timestamp of a consistent snapshot that is after every acknowledged write and catalog change.
 func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
-	return session.StrictNow(ctx, &backend{s: j.Session})
+	v, e := j.e.refresh(ctx, "")
+	if e != nil {
+		return 0, e
+	}
+	least := max(j.e.Opts.Clock.Now(), hlc.Timestamp(max(v.LastRevision(), v.Journal.Latest())))
+	snapshot, e := j.e.Commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, least)
+	if e != nil {
+		return 0, e
+	}
+	return snapshot.At, nil
+}
+
+// latest returns a timestamp for reads that the commit validates. It is not before the submission, so
+// the job's commits are after JobInfo.SubmittedAt, whatever the clocks of the shard groups say.
+func (j *Job) latest(ctx context.Context) (hlc.Timestamp, error) {
+	now, err := session.LatestNow(ctx, &backend{s: j.Session})
+	return max(now, hlc.Timestamp(j.entry.SubmittedAt)), err
 }
 
 // execute returns an error if the job has to be attempted again.
@@ -355,5 +371,7 @@ func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timesta
 }
 
 func historyGone(collection string, at hlc.Timestamp) error {
-	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, at.Time().UTC().Format(time.RFC3339))
+	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, timeText(at))
 }
+
+func timeText(at hlc.Timestamp) string { return at.Time().UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -79,6 +80,24 @@ func (s *Session) AwaitJob(ctx context.Context, id string) (*api.JobInfo, *api.E
 			return nil, api.Refuse(api.CodeTimeout, "job %s is still running (it continues; wait again)", id)
 		}
 	}
+}
+
+// decodeArgs reads the arguments of a job. It rejects a field that the struct lacks.
+func decodeArgs(raw doc.Raw, args any) error {
+	if err := raw.Decode(args); err != nil {
+		return api.Refuse(api.CodeBadRequest, "invalid arguments of a job: %v", err)
+	}
+	known := map[string]bool{}
+	for _, field := range reflect.VisibleFields(reflect.TypeOf(args).Elem()) {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		known[name] = true
+	}
+	for it := raw.Iter(); it.Next(); {
+		if !known[string(it.Key())] {
+			return api.Refuse(api.CodeBadRequest, "invalid arguments of a job: unknown field %.40q", it.Key())
+		}
+	}
+	return nil
 }
 
 func jobsReply(info *api.JobInfo, e *api.Error) (*api.JobsReply, *api.Error) {

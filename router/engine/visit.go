@@ -42,7 +42,9 @@ type Visit struct {
 	// or a unique index does. If it is nil, the job fails.
 	Rejected func(ctx context.Context, b *Batch, cause *api.Error) error
 
-	as *Session // writes in place of the submitter; may be nil
+	// source replaces the scan, unless it is nil. It returns the documents after a position, and the next
+	// position, which is nil at the end.
+	source func(ctx context.Context, after []byte, limit int) (docs []api.Document, next []byte, err error)
 }
 
 // Batch is one transaction of a job. Its writes and counters take effect together, exactly once.
@@ -75,8 +77,8 @@ func (j *Job) finished() bool {
 	return j.calls <= j.progress.Steps
 }
 
-func (j *Job) begin(s *Session, collection string, from hlc.Timestamp) *Batch {
-	return &Batch{Tx: s.Begin(session.Options{From: from, Label: api.JobLabel(j.ID)}), collection: collection, next: j.progress.clone()}
+func (j *Job) begin(collection string, from hlc.Timestamp) *Batch {
+	return &Batch{Tx: j.Session.Begin(session.Options{From: from, Label: api.JobLabel(j.ID)}), collection: collection, next: j.progress.clone()}
 }
 
 // Step runs a batch without documents, unless an earlier attempt has committed it. What do changes outside
@@ -85,11 +87,11 @@ func (j *Job) Step(ctx context.Context, do func(context.Context, *Batch) error) 
 	if j.finished() {
 		return nil
 	}
-	now, err := session.LatestNow(ctx, &backend{s: j.Session})
+	now, err := j.latest(ctx)
 	if err != nil {
 		return err
 	}
-	b := j.begin(j.Session, j.entry.Collection, now)
+	b := j.begin(j.entry.Collection, now)
 	defer b.Tx.Rollback(ctx)
 	if err := do(ctx, b); err != nil {
 		return err
@@ -155,15 +157,28 @@ func rejectsDocument(code api.Code) bool {
 	return code >= api.CodeVersionConflict && code <= api.CodeTooManyItems || code == api.CodeBadDocument || code == api.CodeBadUpdate
 }
 
+// ParseJobFilter validates the filter of a Visit. It returns nil for an empty one.
+func ParseJobFilter(raw []byte, foreign bool, now time.Time) (*query.Filter, error) {
+	if len(raw) == 0 {
+		return nil, nil
+	}
+	if err := checkValue(raw, api.MaxJobArgsBytes); err != nil {
+		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
+	}
+	filter, err := query.ParseFilter(raw, query.Options{Foreign: foreign, Now: now})
+	if err != nil {
+		return nil, err
+	}
+	if operator, _ := scan.RankInFilter(filter); operator != "" {
+		return nil, api.Refuse(api.CodeBadQuery, "the filter of a job cannot use %s, which needs an index", operator)
+	}
+	return filter, nil
+}
+
 func (x *visitor) start(ctx context.Context) (err error) {
 	j := x.j
-	if x.as == nil {
-		x.as = j.Session
-	}
-	if len(x.Filter) > 0 {
-		if x.filter, err = query.ParseFilter(x.Filter, query.Options{Foreign: x.Foreign, Now: hlc.Timestamp(j.entry.SubmittedAt).Time()}); err != nil {
-			return err
-		}
+	if x.filter, err = ParseJobFilter(x.Filter, x.Foreign, hlc.Timestamp(j.entry.SubmittedAt).Time()); err != nil {
+		return err
 	}
 	if x.At != 0 {
 		if err := j.KeepHistory(ctx, x.Collection, x.At); err != nil {
@@ -196,11 +211,11 @@ func (j *Job) count(ctx context.Context, collection string) (uint64, error) {
 // batch processes the next documents, and returns how many it has read.
 func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	j := x.j
-	now, err := session.LatestNow(ctx, &backend{s: j.Session})
+	now, err := j.latest(ctx)
 	if err != nil {
 		return 0, err
 	}
-	docs, more, err := x.read(ctx, now)
+	docs, next, err := x.read(ctx, now)
 	if err != nil {
 		return 0, err
 	}
@@ -214,12 +229,10 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	if lock {
 		now = 0 // a lock returns the newest version
 	}
-	b := j.begin(x.as, x.Collection, now)
+	b := j.begin(x.Collection, now)
 	defer b.Tx.Rollback(ctx)
-	if b.next.Done += uint64(read); more {
-		b.next.After = []byte(docs[read-1].ID)
-	} else {
-		b.next.Steps, b.next.Number, b.next.After = b.next.Steps+1, 0, nil
+	if b.next.Done, b.next.After = b.next.Done+uint64(read), next; next == nil {
+		b.next.Steps, b.next.Number = b.next.Steps+1, 0
 	}
 	if lock {
 		if docs, err = x.lockDocument(ctx, b.Tx, docs); err != nil {
@@ -229,7 +242,7 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	if err := x.process(ctx, b, docs, x.At == 0 && !lock); err != nil {
 		return read, err
 	}
-	if b.Tx.Written() == 0 && more && time.Since(j.storedAt) < visitSaveEvery {
+	if b.Tx.Written() == 0 && next != nil && time.Since(j.storedAt) < visitSaveEvery {
 		j.advance(b.next)
 		return read, nil
 	}
@@ -239,14 +252,17 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	return read, j.commit(ctx, b.Tx, b.next)
 }
 
-// read scans the documents after the checkpoint.
-func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, more bool, err error) {
+// read returns the documents after the checkpoint, as Visit.source does.
+func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, next []byte, err error) {
 	j, at := x.j, x.At
 	if at == 0 {
 		at = now
 	}
 	if err := j.Session.Require(api.RightRead, x.Collection); err != nil {
-		return nil, false, err
+		return nil, nil, err
+	}
+	if x.source != nil {
+		return x.source(ctx, j.progress.After, x.size)
 	}
 	cursor := exec.PartitionCursor(j.progress.Number, string(j.progress.After), at, j.e.Opts.Clock.Now())
 	last, err := retryRead(ctx, func() (*api.ScanPage, *api.Error) {
@@ -265,7 +281,10 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	case code == api.CodeHistoryExpired:
 		err = api.Refuse(api.CodeUnavailable, "%v", err) // a new timestamp will do
 	}
-	return append(docs, last.Docs...), len(last.Cursor) > 0, err
+	if docs = append(docs, last.Docs...); len(last.Cursor) > 0 {
+		next = []byte(docs[len(docs)-1].ID)
+	}
+	return docs, next, err
 }
 
 // lockDocument locks a document that foreground writes keep changing, and returns what to visit.

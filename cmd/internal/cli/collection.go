@@ -96,6 +96,7 @@ Examples:
 				Flags:  clientFlags(),
 				Action: a.collectionShow,
 			},
+			a.revertCommand(),
 			{
 				Name: "drop", ArgsUsage: "COLLECTION",
 				Usage: "drop a collection with its documents and history",
