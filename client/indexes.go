@@ -57,6 +57,8 @@ type Index struct {
 	Version uint32
 	// Kind names a kind of index that is registered in the servers. Empty: Fields decide.
 	Kind string
+	// Options are the settings of the Kind, a document; nil: none. Those of a search index are its definition.
+	Options any
 	// Definition is MongoDB's definition of the index as it was created; nil: it was created without one.
 	Definition Raw
 	// Unbuilt: only the Definition is kept, as of a text or geospatial index. No query uses it.
@@ -129,7 +131,7 @@ func (x *Index) spec() (api.IndexSpec, error) {
 		name string
 		from any
 		to   *[]byte
-	}{{"Where", x.Where, &s.Partial}, {"Collation", x.Collation, &s.Collation}, {"Project", x.Project, &s.Projection}} {
+	}{{"Where", x.Where, &s.Partial}, {"Collation", x.Collation, &s.Collation}, {"Project", x.Project, &s.Projection}, {"Options", x.Options, &s.Options}} {
 		if part.from == nil {
 			continue
 		}
@@ -148,7 +150,7 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 			Name: i.Spec.Name, Sparse: i.Spec.Sparse, Hidden: i.Spec.Hidden, Unique: i.Spec.Unique, Global: i.Spec.Global,
 			Expire: i.Spec.Expires, ExpireAfter: time.Duration(i.Spec.ExpireAfter) * time.Second, Include: i.Spec.Include,
 			Version: max(1, i.Spec.Version), Kind: i.Spec.Kind, Definition: i.Definition, Unbuilt: i.Unbuilt,
-			Where: rawOrNil(i.Spec.Partial), Collation: rawOrNil(i.Spec.Collation), Project: rawOrNil(i.Spec.Projection),
+			Where: rawOrNil(i.Spec.Partial), Collation: rawOrNil(i.Spec.Collation), Project: rawOrNil(i.Spec.Projection), Options: rawOrNil(i.Spec.Options),
 		},
 		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, wire: *i,
 	}
@@ -186,6 +188,17 @@ func (c *Collection) CreateIndex(ctx context.Context, x Index) (IndexInfo, error
 		}
 	}
 	return newIndexInfo(&info), err
+}
+
+// ReplaceIndex gives the search index x.Name the definition x.Options. The servers build it anew, and
+// searches fail until that is done (AwaitIndex).
+func (c *Collection) ReplaceIndex(ctx context.Context, x Index) error {
+	spec, err := x.spec()
+	if err != nil {
+		return refused(api.CodeBadIndex, "replace index", c.name, "", "%v", err)
+	}
+	_, err = c.db.alter(ctx, "replace index", api.AlterRequest{Name: c.name, Action: api.AlterReplaceIndex, Index: api.IndexInfo{Spec: spec}})
+	return err
 }
 
 // createImplicitly creates the collection under the rules of a first write: it needs the write

@@ -578,9 +578,11 @@ func (a *applier) commit() error {
 	// Before any lock is let go: see Machine.Unchanged.
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)
+	a.m.noteResident(&a.written, a.view, a.meta.clock)
 	if a.moved { // what was read before, or is remembered, may be another group's now
 		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
 		a.m.gaps.reset()
+		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()
 	}
 	if kept || a.m.newest.Kept() {

@@ -90,6 +90,7 @@ type Machine struct {
 	newest *mvcc.Newest
 
 	columnLife atomic.Uint64 // of the columns that are of this state (columns.go)
+	residents  residents
 
 	// written are the rows that were written lately: listed after the rows are readable,
 	// and before locks is changed.
@@ -166,6 +167,7 @@ func (m *Machine) load() error {
 	m.takeTail(&mem.tail, &mem.meta)
 	m.written.reset(mem.meta.applied, mem.view.latestVersion(mem.meta.clock)) // before newest: see mvcc.Newest.Fill
 	m.gaps.reset()
+	m.resetResident(mem.meta.clock)
 	if !mutant.On(mutant.NewestOutlives) {
 		m.newest.Reset()
 	}

@@ -160,6 +160,8 @@ type Snapshot interface {
 	// index between two keys, in order of these keys or in reverse, until it answers
 	// false. A document with several keys comes several times.
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error
+	// Resident reads the entries of one key in no order, from memory if it can (resident.go).
+	Resident(in int, x *plan.Index, read *ResidentRead) error
 	// Clock is at or above the timestamp of everything that the group had
 	// acknowledged when the snapshot was asked for. What is written after the call
 	// has a later one.

@@ -416,6 +416,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.CreateIndex = &CreateIndex{Request: d.request(), Collection: d.str(), Spec: d.indexSpec(), Time: d.Uvarint()}
 		if len(d.B) > 0 {
 			c.CreateIndex.Definition, c.CreateIndex.Unbuilt = d.bytes(), d.bool()
+			c.CreateIndex.Replace = len(d.B) > 0 && d.bool()
 		}
 	case kindSetPolicy:
 		c.SetPolicy = d.setPolicy()

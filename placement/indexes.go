@@ -88,6 +88,7 @@ type CreateIndex struct {
 	Time       uint64
 	Definition []byte
 	Unbuilt    bool // only the Definition is kept, with the Name and Hidden of Spec
+	Replace    bool // it takes the place of the search index of its name and kind
 }
 
 // DropIndex takes an index away. Under one Request it is done once.
@@ -199,7 +200,13 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		return refuse(api.CodeUnavailable, "%s: there can be indexes when every node runs this version of idb (retry)", c.Collection)
 	}
 	kept := slices.DeleteFunc(slices.Clone(have.Indexes), func(x Index) bool { return x.Failed != "" && x.Spec.Name == spec.Name })
-	if x, ok := have.Index(spec.Name); ok && x.Failed == "" {
+	x, ok := have.Index(spec.Name)
+	if c.Replace && (!ok || !spec.IsSearch() || x.Spec.Kind != spec.Kind) {
+		return refuse(api.CodeIndexNotFound, "%s: there is no search index %s of the type %q to replace", c.Collection, spec.Name, spec.Kind)
+	}
+	if c.Replace && !x.Spec.Equal(&spec) {
+		kept = slices.DeleteFunc(kept, func(other Index) bool { return other.ID == x.ID })
+	} else if ok && x.Failed == "" {
 		switch {
 		case !x.Spec.Equal(&spec):
 			return c.nameTaken(spec.Name)
@@ -212,7 +219,7 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		return c.nameTaken(spec.Name)
 	}
 	for j := range kept {
-		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped {
+		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped && !spec.IsSearch() { // queries name a search index
 			if same.Name = spec.Name; same.Equal(&spec) && !replaces(&spec, &same) {
 				return refuse(api.CodeIndexExists, "%s: index %s is the same under another name", c.Collection, kept[j].Spec.Name)
 			}
@@ -225,14 +232,14 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Collection)
 	}
 	s.NextIndex++
-	x := Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: s.groupIDs(), Definition: c.Definition}
+	x = &Index{ID: s.NextIndex, Spec: spec, CreatedAt: c.Time, Building: s.groupIDs(), Definition: c.Definition}
 	if spec.ByValue() {
 		s.Epoch++
 		x.Epoch, x.Unheard = s.Epoch, slices.Clone(x.Building)
 		x.parse()
 	}
 	changed := s.alter(have)
-	changed.Indexes, changed.Unbuilt, changed.IndexesAt = append(kept, x), have.withoutUnbuilt(spec.Name), s.Catalog
+	changed.Indexes, changed.Unbuilt, changed.IndexesAt = append(kept, *x), have.withoutUnbuilt(spec.Name), s.Catalog
 	return s.put(changed)
 }
 
@@ -516,9 +523,12 @@ func (c *CreateIndex) encode() []byte {
 	e.str(c.Collection)
 	e.indexSpec(&c.Spec)
 	e.uint(c.Time)
-	if c.Definition != nil || c.Unbuilt {
+	if c.Definition != nil || c.Unbuilt || c.Replace {
 		e.str(string(c.Definition))
 		e.bool(c.Unbuilt)
+	}
+	if c.Replace {
+		e.bool(true)
 	}
 	return e.b
 }

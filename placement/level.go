@@ -66,7 +66,7 @@ func (c *Command) Requires() Level {
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:
 		return Level3
-	case c.CreateIndex != nil && (c.CreateIndex.Spec.Version >= index.Version2 || c.CreateIndex.Definition != nil),
+	case c.CreateIndex != nil && (c.CreateIndex.Spec.Version >= index.Version2 || c.CreateIndex.Definition != nil || c.CreateIndex.Replace),
 		c.SetOptions != nil, c.SetView != nil, c.Fold != nil:
 		return Level4
 	}

@@ -88,6 +88,15 @@ func (s *IndexSpec) DefaultName() string {
 	return b.String()
 }
 
+// Kinds of search indexes. Their Options are MongoDB's definition, from which the servers derive their Fields.
+const (
+	SearchIndex = "search"
+	VectorIndex = "vectorSearch"
+)
+
+// IsSearch reports whether the index is one for $search or $vectorSearch.
+func (s *IndexSpec) IsSearch() bool { return s.Kind == SearchIndex || s.Kind == VectorIndex }
+
 // ByValue says that the index has entries that are placed by value, and not beside their documents:
 // it is unique or global.
 func (s *IndexSpec) ByValue() bool { return s.Unique || s.Global }

@@ -137,6 +137,8 @@ const (
 	JobReadsAnew        Name = "job-reads-anew"        // the next attempt of a job reads at another timestamp
 	JobUnguarded        Name = "job-unguarded"         // an attempt of a job writes although another one has gone on
 	VisitUnfenced       Name = "visit-unfenced"        // a batch of a submitted job commits without validating its checkpoint
+	ResidentStale       Name = "resident-stale"        // the codes in memory do not learn which entries were written
+	ResidentTimeless    Name = "resident-timeless"     // the codes in memory serve a read from before they were built
 	ColumnOfPart        Name = "column-of-part"        // a read that ends inside a partition leaves a column
 	ColumnOfSome        Name = "column-of-some"        // a sparse or partial index makes columns
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
@@ -328,6 +330,7 @@ func Names() []Name {
 		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
+		ResidentStale, ResidentTimeless,
 		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,

@@ -59,7 +59,8 @@ type EngineOptions struct {
 
 	// NewestBytes is the memory of newest versions that were written lately, all
 	// groups together; what is found there needs no search in tables. It is used
-	// as far as groups are read here. Columns take up to a quarter as much again.
+	// as far as groups are read here. Columns take up to a quarter as much again, and the
+	// codes of vector indexes up to twice as much.
 	// Zero means 16 MiB, less than zero none.
 	NewestBytes int64
 
@@ -136,8 +137,9 @@ type Engine struct {
 	flushes  atomic.Uint64
 	flushErr error // of the last flush; guarded by flushMu
 
-	newest  *newestMemory
-	columns *ColumnMemory
+	newest   *newestMemory
+	columns  *ColumnMemory
+	resident *ResidentMemory
 
 	// freed is what was removed in ranges since the last flush for it.
 	freed atomic.Uint64
@@ -156,6 +158,7 @@ func OpenEngine(dir string, opts EngineOptions) (*Engine, error) {
 	}
 	e.newest = newNewestMemory(e.opts.NewestBytes)
 	e.columns = &ColumnMemory{most: e.opts.NewestBytes / 4, all: map[ColumnKey]*keptColumn{}}
+	e.resident = &ResidentMemory{most: 2 * e.opts.NewestBytes, all: map[*Residence]func(){}}
 	e.po = e.pebbleOptions()
 	values, err := e.valueFiles()
 	if err == nil {
@@ -403,6 +406,7 @@ type EngineMetrics struct {
 	NewestHits     uint64
 	NewestMisses   uint64 // that asked the engine while their group's were kept
 	Columns        ColumnStats
+	ResidentBytes  int64
 	Rows           uint64 // set and deleted by batches since the engine was opened
 	Flushes        int64
 	FlushedBytes   uint64 // written by flushes
@@ -432,6 +436,7 @@ func (e *Engine) Metrics() (EngineMetrics, error) {
 		NewestHits:     e.newest.hits.Load(),
 		NewestMisses:   e.newest.misses.Load(),
 		Columns:        e.columns.Stats(),
+		ResidentBytes:  e.resident.Bytes(),
 		Rows:           e.rows.Load(),
 		Flushes:        m.Flush.Count,
 		FlushedBytes:   m.Levels[0].TableBytesFlushed + m.Levels[0].BlobBytesFlushed,

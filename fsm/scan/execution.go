@@ -28,6 +28,7 @@ type Storage interface {
 	Indexes(in int) (indexes []plan.Index, docs uint64, err error)
 	Plans() *plan.Cache
 	Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(fsm.IndexEntry) (more bool)) error
+	Resident(in int, x *plan.Index, read *fsm.ResidentRead) error
 	Cost() fsm.Cost
 }
 

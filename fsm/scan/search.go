@@ -32,7 +32,8 @@ type Search struct {
 	push func(*api.Document) bool
 
 	hits      []Hit
-	truncated bool // hits with higher IDs were dropped
+	truncated bool   // hits with higher IDs were dropped
+	inMemory  uint64 // entries that were read from a resident copy
 }
 
 // orderOf maps a score to a number that is lower for a better one.
@@ -86,14 +87,32 @@ func (s *Search) Entries(keys index.Range, reverse bool, fn func(fsm.IndexEntry)
 	if x.err != nil {
 		return x.err
 	}
-	err := x.storage.Entries(0, s.Index, keys, reverse, func(e fsm.IndexEntry) bool {
-		if x.ran.Entries[0]++; x.ran.Entries[0]%1024 == 0 && x.withinBudget() {
-			x.err = s.done()
-		}
-		return x.err == nil && fn(e)
-	})
+	err := x.storage.Entries(0, s.Index, keys, reverse, func(e fsm.IndexEntry) bool { return s.visited() && fn(e) })
 	return cmp.Or(x.err, err)
 }
+
+// Resident reads the entries of one key, from memory if it can.
+func (s *Search) Resident(read *fsm.ResidentRead) error {
+	x, before := s.x, s.x.storage.Cost().Rows
+	entry, fetched := read.Entry, x.ran.Docs
+	read.Entry = func(e fsm.IndexEntry) bool { return s.visited() && entry(e) }
+	err := x.storage.Resident(0, s.Index, read)
+	rows := x.storage.Cost().Rows - before
+	s.inMemory += rows - min(rows, x.ran.Entries[0]+x.ran.Docs-fetched)
+	return cmp.Or(x.err, err)
+}
+
+// visited counts an entry, and reports whether the search may continue.
+func (s *Search) visited() bool {
+	x := s.x
+	if x.ran.Entries[0]++; x.ran.Entries[0]%1024 == 0 && x.withinBudget() {
+		x.err = s.done()
+	}
+	return x.err == nil
+}
+
+// Omits reports whether Offer drops a document, because the reader's transaction has written it.
+func (s *Search) Omits(id string) bool { return s.x.omits(id) }
 
 // Offer passes a hit on, and reports whether the search may continue. If not, the request has failed.
 func (s *Search) Offer(h Hit) (more bool) {
@@ -230,11 +249,14 @@ func (s *Search) report() {
 	if x.q.Rank.InOrder {
 		info.How += ", best first"
 	}
+	if s.inMemory > 0 {
+		info.How += ", from codes in memory"
+	}
 	if x.q.Access.Explain {
 		info.Details = api.Append(nil, &api.IndexUse{Micros: uint64(time.Since(x.start).Microseconds()), Steps: []api.PlanStep{
 			{What: "score and filter the documents", Rows: x.out.Count},
 			{Depth: 1, What: plan.LookUpAll, Rows: x.ran.Docs},
-			{Depth: 2, What: "search the index (" + x.q.Rank.Name + ")", Index: name, Rows: x.ran.Entries[0]},
+			{Depth: 2, What: "search the index (" + x.q.Rank.Name + ")", Index: name, Rows: x.ran.Entries[0] + s.inMemory},
 		}})
 	}
 }

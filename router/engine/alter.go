@@ -80,13 +80,14 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 			return nil, api.Refuse(api.CodeBadCollection, "%s: only the retention can be changed", name)
 		}
 		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions}
-	case api.AlterCreateIndex:
+	case api.AlterCreateIndex, api.AlterReplaceIndex:
 		x, err := checkIndex(req.Index, v.Level)
 		if err != nil {
-			return nil, api.Refuse(api.CodeBadIndex, "%s: %v", name, err)
+			return nil, BadIndex(name, err)
 		}
 		indexName = x.Spec.Name
 		c.CreateIndex = &placement.CreateIndex{Request: id, Collection: name, Spec: x.Spec, Time: now, Definition: x.Definition, Unbuilt: x.Unbuilt}
+		c.CreateIndex.Replace = req.Action == api.AlterReplaceIndex
 	case api.AlterDropIndex:
 		c.DropIndex = &placement.DropIndex{Request: id, Collection: name, Name: spec.Name}
 	case api.AlterHideIndex:
@@ -162,6 +163,11 @@ func changed(v *placement.View, name, indexName string) *api.Descriptor {
 // checkIndex validates an index and gives it its name and version. Until an upgrade is finalized the version
 // is 1. A definition that needs a later version keeps it, and the catalog rejects it.
 func checkIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
+	if x.Spec.IsSearch() {
+		if err := catalog.CompleteSearch(&x.Spec); err != nil {
+			return x, err
+		}
+	}
 	if x.Definition != nil || x.Unbuilt {
 		if err := checkValue(x.Definition, api.MaxDefinitionBytes); err != nil {
 			return x, errors.New("the definition is invalid: " + err.Error())
@@ -183,6 +189,15 @@ func checkIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
 	}
 	x.Spec.Version = cmp.Or(x.Spec.Version, index.Version)
 	return x, placement.CheckIndex(&x.Spec)
+}
+
+// BadIndex is the error of an index whose definition is invalid.
+func BadIndex(collection string, why error) *api.Error {
+	e := api.Refuse(api.CodeBadIndex, "%s: %v", collection, why)
+	if bad, ok := errors.AsType[*query.Error](why); ok {
+		e.Mongo = uint32(bad.Mongo)
+	}
+	return e
 }
 
 func checkValue(b []byte, maxBytes int) error {

@@ -158,6 +158,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
 	}}
 	env.Store = viewStore{store, c}
+	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }
 	env.Collection = func(db, collection string) (_ string, err error) {
 		if name != nil {
 			collection, err = name(db, collection)

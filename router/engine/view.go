@@ -55,6 +55,11 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 		if db, _ := catalog.Namespace(q.Collection); db != database || q.Pipeline != nil && q.Name == nil {
 			return nil
 		}
+		if first, _ := doc.Element(q.Pipeline, 0); first.Kind() == doc.KindMap {
+			if _, fuses := doc.Field(first, "$rankFusion"); fuses { // its pipelines read the view
+				return nil
+			}
+		}
 		if depth == maxViews {
 			return errViewDepth
 		}

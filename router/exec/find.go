@@ -142,7 +142,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {
-		e = f.chooseRankIndex()
+		e = f.chooseRankIndex(ctx)
 	}
 	return e
 }

@@ -3,6 +3,7 @@ package exec
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -10,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	_ "github.com/impossibledb/idb/fsm/vector" // registers its kind
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
@@ -60,20 +62,46 @@ func (f *findExecution) parseRank(o query.Options) *api.Error {
 var byScore, _ = doc.FromJSON([]byte(`{"score": {"$meta": "score"}}`))
 
 // chooseRankIndex selects the index of a ranked find.
-func (f *findExecution) chooseRankIndex() *api.Error {
+func (f *findExecution) chooseRankIndex(ctx context.Context) *api.Error {
 	rank := f.query.Rank
 	if rank == nil {
 		return nil
 	}
-	indexes := slices.DeleteFunc(slices.Clone(f.coll.Indexes), func(x placement.Index) bool {
-		return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name
-	})
+	choose := func(c *placement.Collection) (*placement.Index, error) {
+		indexes := slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool {
+			return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name
+		})
+		return rank.Kind().Choose(rank.Spec, indexes, f.query.Filter.Options())
+	}
 	var err error
-	if f.rankIndex, err = rank.Kind().Choose(rank.Spec, indexes, f.query.Filter.Options()); err != nil {
+	if f.rankIndex, err = choose(f.coll); err != nil {
 		return f.rankError(err)
 	}
-	if f.rankIndex == nil {
-		f.groups, f.own = nil, nil
+	if f.rankIndex != nil {
+		return f.checkRankLimit()
+	}
+	// The result is empty only if the current catalog has no such index either.
+	now, err := f.r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return f.r.ToReadError(err, router.Subject{Collection: f.want.Collection})
+	}
+	if c, ok := now.Collection(f.want.Collection); ok {
+		if x, err := choose(c); x != nil || err != nil {
+			return f.rankError(api.Refuse(api.CodeIndexNotFound, "the index of the search has just changed (retry)"))
+		}
+	}
+	f.groups, f.own = nil, nil
+	return nil
+}
+
+// checkRankLimit rejects a find that wants more than a kind with a limit finds.
+func (f *findExecution) checkRankLimit() *api.Error {
+	q, rank := f.want, f.query.Rank
+	if rank.Kind().Limit == nil {
+		return nil
+	}
+	if most := rank.Kind().Limit(rank.Spec); most > 0 && (!rank.InOrder || q.Limit == 0 || q.Limit > most || q.Skip > most-q.Limit) {
+		return f.rankError(fmt.Errorf("%s finds its best %d documents, so the query has no sort, and a skip and a limit of at most that many together", rank.Name, most))
 	}
 	return nil
 }

@@ -28,11 +28,11 @@ const maxIndexes = 64
 // idIndex is what every collection has.
 var idIndex = catalog.Definition(&api.IndexInfo{Spec: api.IndexSpec{Name: "_id_", Fields: []api.IndexField{{Path: doc.FieldID}}}})
 
-// definitionsOf lists indexes as MongoDB does: that of _id first, and none whose build has failed.
+// definitionsOf lists indexes as MongoDB does: that of _id first, and neither search indexes nor those whose build has failed.
 func definitionsOf(indexes []api.IndexInfo) []doc.Raw {
 	all := []doc.Raw{idIndex}
 	for i := range indexes {
-		if indexes[i].Failed == "" {
+		if indexes[i].Failed == "" && !indexes[i].Spec.IsSearch() {
 			all = append(all, catalog.Definition(&indexes[i]))
 		}
 	}
@@ -63,7 +63,9 @@ func PlanIndex(have []api.IndexInfo, definition doc.Raw, lenient bool) (x *api.I
 	}
 	x = new(catalog.Index(definition))
 	// An index that no MongoDB client has named may serve the definition under another name.
-	named := slices.DeleteFunc(slices.Clone(have), func(h api.IndexInfo) bool { return !catalog.Defined(&h) && h.Spec.Name != x.Spec.Name })
+	named := slices.DeleteFunc(slices.Clone(have), func(h api.IndexInfo) bool {
+		return h.Spec.IsSearch() || !catalog.Defined(&h) && h.Spec.Name != x.Spec.Name
+	})
 	if exists, err = conflicts(definitionsOf(named), definition); !exists {
 		return x, false, err
 	}

@@ -229,6 +229,8 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 		docs, err = c.collStatsStage(ctx, options, collection)
 	case name == "$indexStats" && collection != "":
 		docs, err = c.indexStatsStage(ctx, collection)
+	case name == "$listSearchIndexes" && collection != "":
+		docs, err = c.listSearchIndexesStage(ctx, options, collection)
 	case name == "$listSessions", name == "$listLocalSessions":
 		docs = c.listSessions()
 	default:

@@ -113,7 +113,7 @@ func readLookup(p *parser, spec doc.Raw) (stage, error) {
 		if len(j.let) == 0 && !hasLocal {
 			j.own = one
 		}
-		if one != nil && one.ask.Meta {
+		if one != nil && (one.ask.Meta || one.fused) {
 			j.searches = 1
 		}
 		if j.reduces = one == nil || one.pushed > pushMatch; j.reduces {

@@ -77,6 +77,8 @@ type Env struct {
 	// Collection is the name in the Store of a collection that a stage names. An empty db
 	// is the pipeline's own.
 	Collection func(db, name string) (string, error)
+	// Rereads is called for a stage that reads the pipeline's own collection several times; may be nil.
+	Rereads func()
 
 	account *memory.Account // set by Parse
 }
@@ -98,6 +100,8 @@ type Pipeline struct {
 	metaNames   []string // the $meta values that the documents have after the stages so far
 	hasMeta     bool     // documents may carry some from elsewhere than the store
 	inRankOrder bool     // the store returns the best documents first
+	keepsMeta   bool     // the results keep their $meta values
+	fused       bool     // it begins with $rankFusion
 
 	target string // the collection that its last stage writes; empty: none
 }
@@ -171,8 +175,8 @@ var stages map[string]stageReader
 // there, and would not be allowed within a $facet.
 var reporting = []string{
 	"$changeStream", "$changeStreamSplitLargeEvent", "$collStats", "$currentOp", "$geoNear", "$indexStats", "$listCatalog", "$listClusterCatalog",
-	"$listLocalSessions", "$listSampledQueries", "$listSearchIndexes", "$listSessions", "$planCacheStats", "$querySettings", "$queryStats", "$rankFusion",
-	"$search", "$searchMeta", "$vectorSearch",
+	"$listLocalSessions", "$listSampledQueries", "$listSearchIndexes", "$listSessions", "$planCacheStats", "$querySettings", "$queryStats",
+	"$search", "$searchMeta",
 }
 
 func init() {
@@ -184,6 +188,7 @@ func init() {
 		"$redact": {read: readRedact}, "$facet": {read: readFacet}, "$lookup": {read: readLookup}, "$graphLookup": {read: readGraphLookup},
 		"$unionWith": {read: readUnionWith}, "$setWindowFields": {read: readWindows}, "$fill": {read: readFill}, "$densify": {read: readDensify},
 		"$documents": {read: readDocuments, first: true}, "$out": {read: readOut, last: true}, "$merge": {read: readMerge, last: true},
+		"$vectorSearch": {read: readVectorSearch, first: true}, "$rankFusion": {read: readRankFusion},
 	}
 }
 
@@ -378,7 +383,7 @@ func (p *Pipeline) over(t *Trace, from Source) Source {
 		}
 		from = step.watch(s.make(env, &boundary{from, transit}))
 	}
-	if meta {
+	if meta && !p.keepsMeta {
 		from = withoutMeta(from)
 	}
 	return &boundary{from, transit}

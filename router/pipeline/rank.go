@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/fsm/vector"
 )
 
 // The documents of a ranked find carry their $meta values through the stages (query.WithMeta). A stage
@@ -15,6 +16,19 @@ import (
 func (p *parser) rankBy(name string, spec doc.Raw) {
 	p.ask.Rank, p.pushedNames = object(name, spec), append(p.pushedNames, name)
 	p.provide(name)
+}
+
+func readVectorSearch(p *parser, spec doc.Raw) (stage, error) {
+	limit, err := vector.Limit(spec, p.env.Query)
+	if err != nil {
+		return nil, err
+	}
+	if p.place == inLookup {
+		return nil, bad(51047, "$vectorSearch is not allowed within $lookup")
+	}
+	p.rankBy(vector.Stage, spec)
+	p.ask.Limit, p.pushed = int64(limit), pushEnd // later stages see only the best documents
+	return nil, nil
 }
 
 // provide notes that the pipeline's find is of a ranked kind.

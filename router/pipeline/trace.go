@@ -115,6 +115,8 @@ func joinUses(all []api.IndexUse) (out []api.IndexUse) {
 // beginning names what the pipeline begins with, and says whether the shard groups do it.
 func (p *Pipeline) beginning() (name string, shards bool) {
 	switch {
+	case p.fused:
+		return "", false
 	case p.start != nil:
 		return "$documents", false
 	case p.collection == "":

@@ -28,6 +28,7 @@ type Index struct {
 	Include       []string `json:"include,omitempty"`
 	Version       uint32   `json:"version,omitempty"` // absent: 1
 	Kind          string   `json:"kind,omitempty"`
+	Options       []byte   `json:"options,omitempty"`
 	Definition    []byte   `json:"definition,omitempty"`
 	Unbuilt       bool     `json:"unbuilt,omitempty"`
 }
@@ -49,7 +50,7 @@ func indexOf(x client.Index) Index {
 	return Index{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique,
 		Expires: x.Expire, ExpireSeconds: uint64(x.ExpireAfter / time.Second),
-		Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project),
+		Where: rawOf(x.Where), Collation: rawOf(x.Collation), Project: rawOf(x.Project), Options: rawOf(x.Options),
 		Global: x.Global, Include: x.Include, Version: x.Version, Kind: x.Kind, Definition: x.Definition,
 	}
 }
@@ -75,7 +76,7 @@ func (x Index) Client() client.Index {
 	for _, part := range []struct {
 		from []byte
 		to   *any
-	}{{x.Where, &out.Where}, {x.Collation, &out.Collation}, {x.Project, &out.Project}} {
+	}{{x.Where, &out.Where}, {x.Collation, &out.Collation}, {x.Project, &out.Project}, {x.Options, &out.Options}} {
 		if len(part.from) > 0 {
 			*part.to = doc.Raw(part.from)
 		}

@@ -277,6 +277,10 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 			continue
 		}
 		wire := x.Wire()
+		if wire.Spec.IsSearch() { // MongoDB's tools know no search indexes
+			file.Native = append(file.Native, nativeIndexOf(x.Index))
+			continue
+		}
 		index := catalog.Definition(&wire)
 		defined = append(defined, index)
 		// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.

@@ -49,13 +49,14 @@ type nativeIndex struct {
 	Include     []string `json:"include,omitempty"`
 	Version     uint32   `json:"version,omitempty"` // absent: the latest
 	Kind        string   `json:"kind,omitempty"`
+	Options     string   `json:"options,omitempty"`
 }
 
 func nativeIndexOf(x client.Index) nativeIndex {
 	text := func(v any) string { return string(jsonOf(v)) }
 	return nativeIndex{
 		Name: x.Name, Fields: x.Fields, Sparse: x.Sparse, Hidden: x.Hidden, Unique: x.Unique, Global: x.Global, Include: x.Include, Version: x.Version, Kind: x.Kind,
-		Expire: x.Expire, ExpireAfter: int64(x.ExpireAfter / time.Second), Where: text(x.Where), Collation: text(x.Collation), Project: text(x.Project),
+		Expire: x.Expire, ExpireAfter: int64(x.ExpireAfter / time.Second), Where: text(x.Where), Collation: text(x.Collation), Project: text(x.Project), Options: text(x.Options),
 	}
 }
 
@@ -71,7 +72,7 @@ func (n nativeIndex) create(ctx context.Context, coll *client.Collection) (err e
 	}
 	x := client.Index{
 		Name: n.Name, Fields: n.Fields, Sparse: n.Sparse, Hidden: n.Hidden, Unique: n.Unique, Global: n.Global, Include: n.Include, Version: n.Version, Kind: n.Kind,
-		Expire: n.Expire, ExpireAfter: time.Duration(n.ExpireAfter) * time.Second, Where: value(n.Where), Collation: value(n.Collation), Project: value(n.Project),
+		Expire: n.Expire, ExpireAfter: time.Duration(n.ExpireAfter) * time.Second, Where: value(n.Where), Collation: value(n.Collation), Project: value(n.Project), Options: value(n.Options),
 	}
 	if err != nil {
 		return err

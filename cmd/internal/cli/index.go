@@ -189,6 +189,8 @@ type indexView struct {
 	Expires   string          `json:"expireAfter,omitempty"`
 	Collation json.RawMessage `json:"collation,omitempty"`
 	Project   json.RawMessage `json:"project,omitempty"`
+	Kind      string          `json:"kind,omitempty"`
+	Options   json.RawMessage `json:"options,omitempty"`
 	Failed    string          `json:"failed,omitempty"`
 	Unbuilt   bool            `json:"unbuilt,omitempty"`
 	CreatedAt string          `json:"createdAt"`
@@ -217,11 +219,15 @@ func newIndexView(i *client.IndexInfo) indexView {
 		v.Expires = i.ExpireAfter.String()
 	}
 	v.Where, v.Collation, v.Project, v.Unbuilt = jsonOf(i.Where), jsonOf(i.Collation), jsonOf(i.Project), i.Unbuilt
+	v.Kind, v.Options = i.Kind, jsonOf(i.Options)
 	return v
 }
 
 func (v *indexView) optionsText() string {
 	var out []string
+	if v.Kind != "" {
+		out = append(out, strings.TrimSpace(v.Kind+" "+string(v.Options)))
+	}
 	if len(v.Include) > 0 {
 		out = append(out, "--include "+strings.Join(v.Include, ","))
 	}

@@ -1,0 +1,71 @@
+package mvcc
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// ResidentMemory is the budget of the index entries that groups keep in memory for searches. When it is
+// full, it evicts what no search has used for a minute. It is safe for concurrent use.
+type ResidentMemory struct {
+	most int64
+
+	mu   sync.Mutex
+	used int64                 // guarded by mu
+	all  map[*Residence]func() // guarded by mu; how to evict each
+}
+
+// Residence is one holder's share of a ResidentMemory.
+type Residence struct {
+	bytes int64        // guarded by ResidentMemory.mu
+	last  atomic.Int64 // when it was used, in Unix nanoseconds
+}
+
+// Resident is the engine's budget for resident index entries.
+func (e *Engine) Resident() *ResidentMemory { return e.resident }
+
+// Touch notes that a search has used the holder.
+func (r *Residence) Touch() { r.last.Store(time.Now().UnixNano()) }
+
+// Bytes is how much is reserved.
+func (m *ResidentMemory) Bytes() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.used
+}
+
+// Resize makes a holder's share so many bytes, and reports whether they fit. evict is called if the
+// share is taken away. The caller must hold no lock that an evict function takes.
+func (m *ResidentMemory) Resize(r *Residence, bytes int64, evict func()) bool {
+	r.Touch()
+	var evicted []func()
+	m.mu.Lock()
+	for other, drop := range m.all {
+		if m.used+bytes-r.bytes > m.most && time.Since(time.Unix(0, other.last.Load())) > columnIdle {
+			evicted = append(evicted, drop)
+			m.releaseLocked(other)
+		}
+	}
+	fits := m.used+bytes-r.bytes <= m.most
+	if fits {
+		m.used, r.bytes, m.all[r] = m.used+bytes-r.bytes, bytes, evict
+	}
+	m.mu.Unlock()
+	for _, drop := range evicted {
+		drop()
+	}
+	return fits
+}
+
+// Release ends a holder's share.
+func (m *ResidentMemory) Release(r *Residence) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.releaseLocked(r)
+}
+
+func (m *ResidentMemory) releaseLocked(r *Residence) {
+	m.used, r.bytes = m.used-r.bytes, 0
+	delete(m.all, r)
+}
