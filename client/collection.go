@@ -115,6 +115,8 @@ func apply(item *api.WriteItem, opts []WriteOption) (repeat bool) {
 			item.Cond |= api.CondPresent
 		case optReturnDoc:
 			item.ReturnDoc = true
+		case optBypassValidation:
+			item.BypassValidation = true
 		case optRestored:
 			item.RestoreVersion, item.RestoreCreatedAt = o.version, uint64(o.createdAt)
 		case optUpdateFilters:

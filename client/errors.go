@@ -126,6 +126,8 @@ type Error struct {
 	Mongo int32
 	// Written is how many documents were written before the error (ErrPartlyDone).
 	Written uint64
+	// Validation lists the failed rules if the collection's schema rejected the document (ErrWriteRejected).
+	Validation *Validation
 
 	causes []error
 	number uint32 // of the collection that the write was sent to; 0: none
@@ -255,7 +257,7 @@ func badDocument(err error, op, collection, id string) *Error {
 func ofRefusal(r *api.Error, op, collection, id string) *Error {
 	e := &Error{
 		Code: r.Code, Op: op, Collection: collection, ID: id,
-		Message: r.Message, Version: r.Version, Mongo: int32(r.Mongo),
+		Message: r.Message, Version: r.Version, Mongo: int32(r.Mongo), Validation: r.Validation,
 	}
 	if e.Message == "" {
 		e.Message = fmt.Sprintf("%s: rejected with code %d", what(op, collection, id), r.Code)

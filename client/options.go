@@ -277,6 +277,7 @@ const (
 	optRepeat
 	optRestored
 	optUpdateFilters
+	optBypassValidation
 )
 
 // IfVersion writes only if the document has this version.

@@ -15,10 +15,10 @@ func (c *Collection) Policies(ctx context.Context) ([]api.Policy, error) {
 }
 
 // PolicyHistory returns the versions of one kind of policy that the cluster keeps, oldest first. The last
-// one is the current version; its body is empty if the policy was removed.
+// one is the current version; its body is empty if the policy was removed. An empty kind returns all kinds.
 func (c *Collection) PolicyHistory(ctx context.Context, kind string) ([]api.Policy, error) {
 	d, err := c.describePolicies(ctx, true)
-	return slices.DeleteFunc(append(d.PolicyHistory, d.Policies...), func(p api.Policy) bool { return p.Kind != kind }), err
+	return slices.DeleteFunc(append(d.PolicyHistory, d.Policies...), func(p api.Policy) bool { return kind != "" && p.Kind != kind }), err
 }
 
 // SetPolicy sets or removes a policy, and returns its current version, which is zero after a removal. Once

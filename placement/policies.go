@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // A policy is a rule that the write hooks of its kind enforce. The placement group stores its body and
@@ -63,6 +64,9 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	changed := s.alter(have)
 	changed.setPolicy(change.Kind, change.Body, c.Time)
 	s.noteCollection(c.Time, api.CatalogAltered, changed)
+	if mutant.On(mutant.PolicyUnfenced) {
+		return s.put(changed)
+	}
 	return s.fence(changed)
 }
 

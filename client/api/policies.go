@@ -1,5 +1,12 @@
 package api
 
+import (
+	"fmt"
+	"strings"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
 // Kinds of policies.
 const (
 	// PolicySchema is a collection's validator. Its body has jsonSchema (JSON Schema 2020-12) or validator
@@ -56,4 +63,37 @@ type Violation struct {
 	Location string // of the rule in the schema, as a JSON Pointer: "/properties/age/minimum"
 	Message  string // what the rule requires, as in "must be at least 0"
 	Value    []byte // in canonical bytes; empty if it is missing or large, or if the user may not read it
+}
+
+// SchemaViolated begins the message of a Validation.
+const SchemaViolated = "the document violates the schema"
+
+// String describes the first violations.
+func (v *Validation) String() string {
+	const most = 10
+	var parts []string
+	for i := range v.Violations[:min(len(v.Violations), most)] {
+		parts = append(parts, v.Violations[i].String())
+	}
+	if more := len(v.Violations) - len(parts) + int(v.Omitted); more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+	return SchemaViolated + ": " + strings.Join(parts, "; ")
+}
+
+// String returns the path, the requirement, the value and the rule: "age must be at least 0, but is -1 (minimum)".
+func (v *Violation) String() string {
+	subject, value := v.Path, ""
+	if subject == "" {
+		subject = "the document"
+	} else if len(v.Value) > 0 {
+		if value = string(doc.Form2.AppendJSON(nil, v.Value)); len(value) > 80 {
+			value = strings.ToValidUTF8(value[:80], "") + "…"
+		}
+		value = ", but is " + value
+	}
+	if strings.ContainsFunc(v.Path, func(r rune) bool { return r <= ' ' || r >= 0x7f && r < 0xa0 }) {
+		subject = fmt.Sprintf("%q", subject)
+	}
+	return fmt.Sprintf("%s %s%s (%s)", subject, v.Message, value, v.Rule)
 }

@@ -30,6 +30,7 @@ var floors = map[string]int{
 	"fsm/update":    1,
 	"fsm/unique":    1,
 	"fsm/query":     1,
+	"fsm/validator": 1,
 	"fsm/index":     1,
 	"fsm/collation": 1,
 	"fsm/plan":      1,

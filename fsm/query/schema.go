@@ -1,225 +1,275 @@
 package query
 
 import (
+	"cmp"
 	"slices"
-	"unicode/utf8"
 
 	"github.com/cockroachdb/apd/v3"
 
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// schema is $jsonSchema: draft 4 as MongoDB has it, with bsonType and without
-// references. A rule for one type says nothing about values of others.
+// schema is a parsed JSON Schema. Two dialects share it: MongoDB's $jsonSchema, which is draft 4 with
+// bsonType and without references, and 2020-12 (schema_2020.go).
 type schema struct {
-	whole bool // of the document with what the database keeps beside it
+	raw   doc.Raw
+	at    *place
+	rules []*rule // by op
+	whole bool    // of the document with what the database keeps beside it
 
-	types                uint32 // bits of typeBit; 0: any
-	enum                 []doc.Raw
-	allOf, anyOf, oneOf  []*schema
-	not                  *schema
-	required             []string
-	names                []string // properties
-	properties           []*schema
-	patterns             []*pattern // patternProperties
-	patterned            []*schema
-	additional           *schema // additionalProperties
-	noAdditional         bool
-	dependents           []dependent
-	items                *schema
-	tuple                []*schema // items as an array
-	more                 *schema   // additionalItems
-	noMore               bool
-	unique               bool
-	minimum, maximum     doc.Raw
-	above, below         bool // exclusive
-	multiple             *apd.Decimal
-	pattern              *pattern
-	length, count, width limits // of strings, arrays and maps
+	resource *schemaResource // nil in MongoDB's dialect
 }
 
-// dependent is what a field asks for when it is there.
-type dependent struct {
-	name  string
-	needs []string
-	rules *schema
+// ruleOp is what a keyword does. Rules run in this order: cheap ones first, and last the one that
+// depends on the others.
+type ruleOp uint8
+
+const (
+	ruleNever ruleOp = iota + 1
+	ruleType
+	ruleEnum
+	ruleBound    // minimum, maximum and their exclusive forms
+	ruleMultiple // multipleOf
+	ruleSize     // minLength, maxItems and the like
+	ruleRequired
+	rulePattern
+	ruleUnique
+	ruleProperties
+	rulePatterns // patternProperties
+	ruleAdditional
+	ruleNames // propertyNames
+	ruleDependents
+	ruleTuple // prefixItems, or items as an array
+	ruleItems
+	ruleContains
+	ruleRef
+	ruleMeta // a reference to the meta-schema
+	ruleAllOf
+	ruleAnyOf
+	ruleOneOf
+	ruleNot
+	ruleIf
+	ruleUnevaluated
+)
+
+// rule is one keyword of a schema.
+type rule struct {
+	op    ruleOp
+	class uint8  // of the values that it applies to; classMissing: all
+	at    *place // its name is the keyword
+	value doc.Raw
+
+	types       uint32 // bits of typeBit
+	integer     bool   // ruleType: also any number without a fraction
+	upper       bool   // ruleBound, ruleSize: a maximum
+	exclusive   bool
+	least, most int64 // ruleSize: least is the limit; ruleItems: the first index; ruleContains: most is -1 for any
+	enum        []doc.Raw
+	multiple    *apd.Decimal
+	digits      int // ruleMultiple: how many a double has; 0: those of its shortest form
+	names       []string
+	index       map[string]int // of names
+	needs       [][]string     // ruleDependents: by name; nil where subs has a schema
+	patterns    []*pattern
+	subs        []*schema // ruleIf: if, then and else, of which the last two may be nil
+	dynamic     string    // ruleRef: the $dynamicAnchor to look for
 }
 
-// limits are a least and a most number; most is one more than allowed, 0: any.
-type limits struct{ least, most int64 }
+// schemaParser reads one schema with its subschemas.
+type schemaParser struct {
+	*parser
+	refs *schemaRefs // nil: MongoDB's dialect
+}
 
-func (l limits) hold(n int) bool { return int64(n) >= l.least && (l.most == 0 || int64(n) < l.most) }
-
+// schema reads the value of $jsonSchema.
 func (p *parser) schema(at *place, v doc.Raw, depth int) (*schema, error) {
+	return (&schemaParser{parser: p}).parse(at, v, depth)
+}
+
+func (p *schemaParser) parse(at *place, v doc.Raw, depth int) (s *schema, err error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
+	}
+	if p.refs != nil {
+		return p.parse2020(at, v, depth)
 	}
 	if v.Kind() != doc.KindMap {
 		return nil, at.bad(codeTypeMismatch, "a schema is a document, not %s", v.Kind().Phrase())
 	}
-	s := &schema{}
-	for it := v.Iter(); it.Next(); {
-		name := string(it.Key())
-		if err := p.keyword(at.field(name), s, name, it.Value(), v, depth+1); err != nil {
-			return nil, err
-		}
-	}
-	return s, nil
+	s = &schema{raw: v, at: at}
+	return s, p.keywords(s, depth, p.mongoKeyword)
 }
 
-func (p *parser) keyword(at *place, s *schema, name string, v, beside doc.Raw, depth int) (err error) {
-	mistaken := func(want string) error {
-		return at.bad(codeTypeMismatch, "%s wants %s, not %s", name, want, v.Kind().Phrase())
-	}
-	switch name {
-	case "title", "description":
-		if v.Kind() != doc.KindString {
-			return mistaken("a string")
-		}
-	case "type", "bsonType":
-		if _, both := doc.Field(beside, "bsonType"); both && name == "type" {
-			return at.bad(codeFailedToParse, "a schema has type or bsonType, not both")
-		}
-		s.types, err = schemaTypes(at, name, v)
-	case "enum":
-		if v.Kind() != doc.KindArray {
-			return mistaken("an array")
-		}
-		for it := v.Iter(); it.Next(); {
-			if containsUnordered(s.enum, it.Value()) {
-				return at.bad(codeFailedToParse, "enum has %s twice", show(it.Value()))
-			}
-			s.enum = append(s.enum, it.Value())
-		}
-		if len(s.enum) == 0 {
-			return at.bad(codeFailedToParse, "enum wants at least one value")
-		}
-	case "allOf":
-		s.allOf, err = p.schemas(at, v, depth)
-	case "anyOf":
-		s.anyOf, err = p.schemas(at, v, depth)
-	case "oneOf":
-		s.oneOf, err = p.schemas(at, v, depth)
-	case "not":
-		s.not, err = p.schema(at, v, depth)
-	case "required":
-		s.required, err = textList(at, v)
-	case "properties", "patternProperties":
-		if v.Kind() != doc.KindMap {
-			return mistaken("a document")
-		}
-		for it := v.Iter(); it.Next(); {
-			here := at.field(string(it.Key()))
-			rules, err := p.schema(here, it.Value(), depth+1)
-			if err != nil {
-				return err
-			}
-			if name == "properties" {
-				s.names, s.properties = append(s.names, string(it.Key())), append(s.properties, rules)
-				continue
-			}
-			re, err := newPattern(here, string(it.Key()), "")
-			if err != nil {
-				return here.bad(codeBadValue, "the name is a regular expression, and wrong: %v", err.(*Error).Text)
-			}
-			s.patterns, s.patterned = append(s.patterns, re), append(s.patterned, rules)
-		}
-	case "additionalProperties":
-		s.additional, s.noAdditional, err = p.others(at, v, depth)
-	case "additionalItems":
-		s.more, s.noMore, err = p.others(at, v, depth)
-	case "dependencies":
-		if v.Kind() != doc.KindMap {
-			return mistaken("a document")
-		}
-		for it := v.Iter(); it.Next(); {
-			here := at.field(string(it.Key()))
-			d := dependent{name: string(it.Key())}
-			if it.Value().Kind() == doc.KindArray {
-				d.needs, err = textList(here, it.Value())
-			} else {
-				d.rules, err = p.schema(here, it.Value(), depth+1)
-			}
-			if err != nil {
-				return err
-			}
-			s.dependents = append(s.dependents, d)
-		}
-	case "items":
-		if v.Kind() == doc.KindArray {
-			s.tuple = []*schema{}
-			if v.Len() > 0 {
-				s.tuple, err = p.schemas(at, v, depth)
-			}
+// keywords reads the rules of a schema. A keyword that leaves op zero has no effect of its own.
+func (p *schemaParser) keywords(s *schema, depth int, keyword func(s *schema, r *rule, depth int) error) error {
+	for it := s.raw.Iter(); it.Next(); {
+		r := &rule{at: s.at.field(string(it.Key())), value: it.Value()}
+		if err := keyword(s, r, depth+1); err != nil {
 			return err
 		}
-		s.items, err = p.schema(at, v, depth)
-	case "uniqueItems":
-		var ok bool
-		if s.unique, ok = v.Bool(); !ok {
-			return mistaken("a bool")
+		if r.op != 0 {
+			s.rules = append(s.rules, r)
 		}
-	case "minimum":
-		if s.minimum = v; !isNumber(v) {
-			return mistaken("a number")
-		}
-	case "maximum":
-		if s.maximum = v; !isNumber(v) {
-			return mistaken("a number")
+	}
+	slices.SortStableFunc(s.rules, func(a, b *rule) int { return cmp.Compare(a.op, b.op) })
+	if r := s.rule(ruleAdditional); r != nil {
+		r.index, r.patterns = cmp.Or(s.rule(ruleProperties), r).index, cmp.Or(s.rule(rulePatterns), r).patterns
+	}
+	if r, tuple := s.rule(ruleItems), s.rule(ruleTuple); r != nil && tuple != nil {
+		r.least = int64(len(tuple.subs))
+	}
+	return nil
+}
+
+// rule returns the first rule of an op, or nil.
+func (s *schema) rule(op ruleOp) *rule {
+	if i := slices.IndexFunc(s.rules, func(r *rule) bool { return r.op == op }); i >= 0 {
+		return s.rules[i]
+	}
+	return nil
+}
+
+func (r *rule) mistaken(want string) error {
+	return r.at.bad(codeTypeMismatch, "%s wants %s, not %s", r.at.name, want, r.value.Kind().Phrase())
+}
+
+// mongoKeyword reads a keyword of MongoDB's dialect.
+func (p *schemaParser) mongoKeyword(s *schema, r *rule, depth int) (err error) {
+	switch name := r.at.name; name {
+	case "type":
+		if _, both := doc.Field(s.raw, "bsonType"); both {
+			return r.at.bad(codeFailedToParse, "a schema has type or bsonType, not both")
 		}
 	case "exclusiveMinimum", "exclusiveMaximum":
-		limit := "minimum"
-		on, ok := v.Bool()
-		if name == "exclusiveMinimum" {
-			s.above = on
-		} else {
-			limit, s.below = "maximum", on
+		limit := "m" + name[len("exclusiveM"):]
+		if r.value.Kind() != doc.KindBool {
+			return r.mistaken("a bool")
 		}
-		if !ok {
-			return mistaken("a bool")
+		if _, ok := doc.Field(s.raw, limit); !ok {
+			return r.at.bad(codeFailedToParse, "%s needs %s beside it", name, limit)
 		}
-		if _, ok := doc.Field(beside, limit); !ok {
-			return at.bad(codeFailedToParse, "%s needs %s beside it", name, limit)
-		}
+		return nil
+	case "minimum", "maximum":
+		exclusive, _ := doc.Field(s.raw, "exclusiveM"+name[1:])
+		r.exclusive, _ = exclusive.Bool()
 	case "multipleOf":
-		n, ok := numberOf(v)
-		if !ok {
-			return mistaken("a number")
+		r.digits = 15
+	case "dependencies":
+		return p.dependents(r, depth, true, true)
+	case "items":
+		if r.value.Kind() != doc.KindArray {
+			return p.one(r, ruleItems, classArray, depth)
 		}
-		s.multiple = n.decimal()
-		if s.multiple.Form != apd.Finite || s.multiple.Sign() <= 0 {
-			return at.bad(codeFailedToParse, "multipleOf wants a number above 0, not %s", show(v))
+		if r.op, r.class = ruleTuple, classArray; r.value.Len() == 0 {
+			return nil
 		}
-	case "pattern":
-		text, ok := v.Str()
-		if !ok {
-			return mistaken("a string")
+		return p.several(r, ruleTuple, classArray, depth)
+	case "additionalItems":
+		err = p.others(r, ruleItems, classArray, depth)
+		if items, _ := doc.Field(s.raw, "items"); items.Kind() != doc.KindArray {
+			r.op = 0
 		}
-		s.pattern, err = newPattern(at, text, "")
-	case "minLength":
-		s.length.least, err = bound(at, v)
-	case "maxLength":
-		s.length.most, err = bound(at, v)
-		s.length.most++
-	case "minItems":
-		s.count.least, err = bound(at, v)
-	case "maxItems":
-		s.count.most, err = bound(at, v)
-		s.count.most++
-	case "minProperties":
-		s.width.least, err = bound(at, v)
-	case "maxProperties":
-		s.width.most, err = bound(at, v)
-		s.width.most++
+		return err
 	case "$ref", "$schema", "default", "definitions", "format", "id":
-		return at.bad(codeFailedToParse, "the keyword %s is not supported", name)
-	default:
-		return at.bad(codeFailedToParse, "%q is no keyword of a schema", clip(name))
+		return r.at.bad(codeFailedToParse, "the keyword %s is not supported", name)
+	}
+	known, err := p.sharedKeyword(r, depth)
+	if !known {
+		return r.at.bad(codeFailedToParse, "%q is no keyword of a schema", clip(r.at.name))
 	}
 	return err
 }
 
-func bound(at *place, v doc.Raw) (int64, error) {
+// sizeClasses has the class that each keyword for a size applies to, without "min" or "max".
+var sizeClasses = map[string]uint8{"Length": classString, "Items": classArray, "Properties": classMap}
+
+// sharedKeyword reads a keyword that both dialects have.
+func (p *schemaParser) sharedKeyword(r *rule, depth int) (known bool, err error) {
+	switch name, v := r.at.name, r.value; name {
+	case "title", "description":
+		if v.Kind() != doc.KindString {
+			err = r.mistaken("a string")
+		}
+	case "type", "bsonType":
+		err = p.typeRule(r)
+	case "enum":
+		err = p.enum(r)
+	case "allOf":
+		err = p.several(r, ruleAllOf, classMissing, depth)
+	case "anyOf":
+		err = p.several(r, ruleAnyOf, classMissing, depth)
+	case "oneOf":
+		err = p.several(r, ruleOneOf, classMissing, depth)
+	case "not":
+		err = p.one(r, ruleNot, classMissing, depth)
+	case "required":
+		r.op, r.class = ruleRequired, classMap
+		r.names, r.index, err = p.nameList(r.at, v)
+	case "properties":
+		err = p.named(r, ruleProperties, depth)
+	case "patternProperties":
+		err = p.named(r, rulePatterns, depth)
+		for i := 0; i < len(r.names) && err == nil; i++ {
+			here := r.at.field(r.names[i])
+			re, bad := p.pattern(here, r.names[i])
+			if r.patterns = append(r.patterns, re); bad != nil {
+				err = here.bad(codeBadValue, "the name is a regular expression, and wrong: %v", bad.(*Error).Text)
+			}
+		}
+	case "additionalProperties":
+		err = p.others(r, ruleAdditional, classMap, depth)
+	case "uniqueItems":
+		if unique, ok := v.Bool(); !ok {
+			err = r.mistaken("a bool")
+		} else if unique {
+			r.op, r.class = ruleUnique, classArray
+		}
+	case "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum":
+		r.op, r.class, r.upper = ruleBound, classNumber, name == "maximum" || name == "exclusiveMaximum"
+		if r.exclusive = r.exclusive || name[0] == 'e'; !isNumber(v) {
+			err = r.mistaken("a number")
+		}
+	case "multipleOf":
+		if !isNumber(v) {
+			return true, r.mistaken("a number")
+		}
+		r.op, r.class, r.multiple = ruleMultiple, classNumber, r.decimal(v)
+		if r.multiple.Form != apd.Finite || r.multiple.Sign() <= 0 {
+			err = r.at.bad(codeFailedToParse, "multipleOf wants a number above 0, not %s", show(v))
+		}
+	case "pattern":
+		text, ok := v.Str()
+		if !ok {
+			return true, r.mistaken("a string")
+		}
+		r.op, r.class, r.patterns = rulePattern, classString, make([]*pattern, 1)
+		r.patterns[0], err = p.pattern(r.at, text)
+	case "minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties":
+		r.op, r.class, r.upper = ruleSize, sizeClasses[name[3:]], name[:3] == "max"
+		r.least, err = schemaCount(r.at, v)
+	default:
+		return false, nil
+	}
+	return true, err
+}
+
+func (p *schemaParser) pattern(at *place, text string) (*pattern, error) {
+	if p.refs != nil {
+		text = fromECMAScript(text)
+	}
+	return newPattern(at, text, "")
+}
+
+// decimal converts a number for multipleOf.
+func (r *rule) decimal(v doc.Raw) *apd.Decimal {
+	n, _ := numberOf(v)
+	if n.width == widthFloat {
+		return floatDecimal(n.f, r.digits)
+	}
+	return n.decimal()
+}
+
+func schemaCount(at *place, v doc.Raw) (int64, error) {
 	n, ok := wholeNumber(v)
 	if !ok || n < 0 || n > 1<<62 {
 		return 0, at.bad(codeFailedToParse, "%s wants a whole number from 0, not %s", at.name, show(v))
@@ -227,241 +277,164 @@ func bound(at *place, v doc.Raw) (int64, error) {
 	return n, nil
 }
 
-func textList(at *place, v doc.Raw) (list []string, err error) {
-	if v.Kind() != doc.KindArray {
-		return nil, at.bad(codeTypeMismatch, "%s wants an array of names, not %s", at.name, v.Kind().Phrase())
+func (p *schemaParser) enum(r *rule) error {
+	if r.op = ruleEnum; r.value.Kind() != doc.KindArray {
+		return r.mistaken("an array")
 	}
+	r.enum = sortedElements(r.value)
+	switch twice := repeated(r.enum); {
+	case p.refs != nil:
+	case twice != nil:
+		return r.at.bad(codeFailedToParse, "enum has %s twice", show(twice))
+	case len(r.enum) == 0:
+		return r.at.bad(codeFailedToParse, "enum wants at least one value")
+	}
+	return nil
+}
+
+// sortedElements returns the elements of an array in order, with the fields of objects in order too.
+func sortedElements(array doc.Raw) []doc.Raw {
+	values := make([]doc.Raw, 0, array.Len())
+	for it := array.Iter(); it.Next(); {
+		values = append(values, doc.Sorted(it.Value()))
+	}
+	slices.SortFunc(values, doc.CompareOrdered)
+	return values
+}
+
+// repeated returns a value that a sorted list has twice, or nil.
+func repeated(sorted []doc.Raw) doc.Raw {
+	for i := 1; i < len(sorted); i++ {
+		if doc.CompareOrdered(sorted[i-1], sorted[i]) == 0 {
+			return sorted[i]
+		}
+	}
+	return nil
+}
+
+func (p *schemaParser) nameList(at *place, v doc.Raw) (list []string, index map[string]int, err error) {
+	if v.Kind() != doc.KindArray {
+		return nil, nil, at.bad(codeTypeMismatch, "%s wants an array of names, not %s", at.name, v.Kind().Phrase())
+	}
+	index = map[string]int{}
 	for it, i := v.Iter(), 0; it.Next(); i++ {
 		text, ok := it.Value().Str()
-		switch {
-		case !ok:
-			return nil, at.element(i).bad(codeTypeMismatch, "a name is a string, not %s", it.Value().Kind().Phrase())
-		case slices.Contains(list, text):
-			return nil, at.element(i).bad(codeFailedToParse, "the name %q is there twice", clip(text))
+		if !ok {
+			return nil, nil, at.element(i).bad(codeTypeMismatch, "a name is a string, not %s", it.Value().Kind().Phrase())
 		}
-		list = append(list, text)
+		if _, twice := index[text]; twice {
+			return nil, nil, at.element(i).bad(codeFailedToParse, "the name %q is there twice", clip(text))
+		}
+		list, index[text] = append(list, text), i
 	}
-	if len(list) == 0 {
-		return nil, at.bad(codeFailedToParse, "%s wants at least one name", at.name)
+	if len(list) == 0 && p.refs == nil {
+		return nil, nil, at.bad(codeFailedToParse, "%s wants at least one name", at.name)
 	}
-	return list, nil
+	return list, index, nil
 }
 
-func (p *parser) schemas(at *place, v doc.Raw, depth int) (list []*schema, err error) {
-	if v.Kind() != doc.KindArray {
-		return nil, at.bad(codeTypeMismatch, "%s wants an array of schemas, not %s", at.name, v.Kind().Phrase())
+// one reads a keyword whose value is a schema.
+func (p *schemaParser) one(r *rule, op ruleOp, class uint8, depth int) (err error) {
+	r.op, r.class, r.subs = op, class, make([]*schema, 1)
+	r.subs[0], err = p.parse(r.at, r.value, depth)
+	return err
+}
+
+// others is one for a keyword that takes a bool in MongoDB's dialect too.
+func (p *schemaParser) others(r *rule, op ruleOp, class uint8, depth int) error {
+	switch kind := r.value.Kind(); {
+	case kind == doc.KindBool && p.refs == nil:
+		r.op, r.class, r.subs = op, class, []*schema{boolSchema(r.at, r.value)}
+		return nil
+	case kind != doc.KindBool && kind != doc.KindMap:
+		return r.mistaken("a bool or a schema")
 	}
-	for it, i := v.Iter(), 0; it.Next(); i++ {
-		s, err := p.schema(at.element(i), it.Value(), depth+1)
+	return p.one(r, op, class, depth)
+}
+
+func boolSchema(at *place, v doc.Raw) *schema {
+	s := &schema{raw: v, at: at}
+	if allowed, _ := v.Bool(); !allowed {
+		s.rules = []*rule{{op: ruleNever, at: at, value: v}}
+	}
+	return s
+}
+
+// several reads a keyword whose value is an array of schemas.
+func (p *schemaParser) several(r *rule, op ruleOp, class uint8, depth int) error {
+	if r.op, r.class = op, class; r.value.Kind() != doc.KindArray {
+		return r.mistaken("an array of schemas")
+	}
+	for it, i := r.value.Iter(), 0; it.Next(); i++ {
+		s, err := p.parse(r.at.element(i), it.Value(), depth+1)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		list = append(list, s)
+		r.subs = append(r.subs, s)
 	}
-	if len(list) == 0 {
-		return nil, at.bad(codeBadValue, "%s wants at least one schema", at.name)
+	if len(r.subs) == 0 {
+		return r.at.bad(codeBadValue, "%s wants at least one schema", r.at.name)
 	}
-	return list, nil
+	return nil
 }
 
-// others reads a bool or a schema for what nothing else speaks of.
-func (p *parser) others(at *place, v doc.Raw, depth int) (s *schema, none bool, err error) {
-	if allowed, ok := v.Bool(); ok {
-		return nil, !allowed, nil
-	}
-	if v.Kind() != doc.KindMap {
-		return nil, false, at.bad(codeTypeMismatch, "%s wants a bool or a schema, not %s", at.name, v.Kind().Phrase())
-	}
-	s, err = p.schema(at, v, depth)
-	return s, false, err
+// named reads a keyword whose value has a schema for each name.
+func (p *schemaParser) named(r *rule, op ruleOp, depth int) error {
+	err := p.dependents(r, depth, false, true)
+	r.op, r.needs = op, nil
+	return err
 }
 
-// schemaTypes reads type, which has the names of JSON, or bsonType.
-func schemaTypes(at *place, keyword string, v doc.Raw) (types uint32, err error) {
-	list := v
-	if v.Kind() != doc.KindArray {
-		list = doc.AppendArrayHead(nil, 1)
-		list = append(list, v...)
+// dependents reads a keyword whose value has a list of names, or a schema, for each name.
+func (p *schemaParser) dependents(r *rule, depth int, lists, schemas bool) (err error) {
+	if r.value.Kind() != doc.KindMap {
+		return r.mistaken("a document")
+	}
+	r.op, r.class, r.index = ruleDependents, classMap, map[string]int{}
+	for it, i := r.value.Iter(), 0; it.Next() && err == nil; i++ {
+		name := string(it.Key())
+		r.names, r.needs, r.subs, r.index[name] = append(r.names, name), append(r.needs, nil), append(r.subs, nil), i
+		if lists && (!schemas || it.Value().Kind() == doc.KindArray) {
+			r.needs[i], _, err = p.nameList(r.at.field(name), it.Value())
+		} else {
+			r.subs[i], err = p.parse(r.at.field(name), it.Value(), depth+1)
+		}
+	}
+	return err
+}
+
+// typeRule reads type, which has the names of JSON, or bsonType.
+func (p *schemaParser) typeRule(r *rule) error {
+	at, keyword, list := r.at, r.at.name, r.value
+	if r.op = ruleType; list.Kind() != doc.KindArray {
+		list = append(doc.AppendArrayHead(nil, 1), list...)
 	}
 	for it := list.Iter(); it.Next(); {
 		name, ok := it.Value().Str()
 		switch {
 		case !ok:
-			return 0, at.bad(codeTypeMismatch, "%s wants the name of a type, not %s", keyword, it.Value().Kind().Phrase())
-		case name == "integer":
-			return 0, at.bad(codeFailedToParse, `the type "integer" is not supported: use bsonType "int" or "long"`)
+			return at.bad(codeTypeMismatch, "%s wants the name of a type, not %s", keyword, it.Value().Kind().Phrase())
+		case name == "integer" && keyword == "type" && p.refs != nil && !r.integer:
+			r.integer = true
+			continue
+		case name == "integer" && p.refs == nil:
+			return at.bad(codeFailedToParse, `the type "integer" is not supported: use bsonType "int" or "long"`)
 		case keyword == "type" && name == "boolean":
 			name = "bool"
 		case keyword == "type" && !slices.Contains([]string{"object", "array", "string", "number", "null"}, name):
-			return 0, at.bad(codeBadValue, "%q is no type of JSON: expected object, array, string, number, boolean or null", clip(name))
+			return at.bad(codeBadValue, "%q is no type of JSON: expected object, array, string, number, boolean or null", clip(name))
 		}
 		bits, err := oneType(at, doc.AppendString(nil, name))
 		if err != nil {
-			return 0, err
+			return err
 		}
-		if types&bits == bits {
-			return 0, at.bad(codeFailedToParse, "%s has %q twice", keyword, name)
+		if r.types&bits == bits {
+			return at.bad(codeFailedToParse, "%s has %q twice", keyword, name)
 		}
-		types |= bits
+		r.types |= bits
 	}
-	if types == 0 {
-		return 0, at.bad(codeFailedToParse, "%s wants at least one type", keyword)
+	if r.types == 0 && !r.integer {
+		return at.bad(codeFailedToParse, "%s wants at least one type", keyword)
 	}
-	return types, nil
-}
-
-// containsUnordered looks for a value whatever the order of fields.
-func containsUnordered(list []doc.Raw, v doc.Raw) bool {
-	return slices.ContainsFunc(list, func(o doc.Raw) bool { return doc.Compare(o, v) == 0 })
-}
-
-func (s *schema) matches(m *matcher, v doc.Raw) bool {
-	if s.whole {
-		v = m.document()
-	}
-	if s.types != 0 && s.types&typeBit(v) == 0 || s.enum != nil && !containsUnordered(s.enum, v) {
-		return false
-	}
-	for _, one := range s.allOf {
-		if !one.matches(m, v) {
-			return false
-		}
-	}
-	holds := func(one *schema) bool { return one.matches(m, v) }
-	if s.anyOf != nil && !slices.ContainsFunc(s.anyOf, holds) || s.not != nil && s.not.matches(m, v) {
-		return false
-	}
-	if s.oneOf != nil {
-		n := 0
-		for _, one := range s.oneOf {
-			if one.matches(m, v) {
-				n++
-			}
-		}
-		if n != 1 {
-			return false
-		}
-	}
-	switch classOf(v) {
-	case classMap:
-		return s.matchesMap(m, v)
-	case classArray:
-		return s.matchesArray(m, v)
-	case classNumber:
-		return s.matchesNumber(v)
-	case classString:
-		text, ok := v.Text()
-		if !ok {
-			return true
-		}
-		return s.length.hold(utf8.RuneCount(text)) && (s.pattern == nil || s.pattern.matchesValue(m, v))
-	}
-	return true
-}
-
-func (s *schema) matchesNumber(v doc.Raw) bool {
-	if s.minimum != nil {
-		if c := Compare(v, s.minimum); c < 0 || c == 0 && s.above {
-			return false
-		}
-	}
-	if s.maximum != nil {
-		if c := Compare(v, s.maximum); c > 0 || c == 0 && s.below || isNaN(v) {
-			return false
-		}
-	}
-	if s.multiple != nil {
-		n, _ := numberOf(v)
-		d := n.decimal()
-		return d.Form == apd.Finite && remainder(d, s.multiple).IsZero()
-	}
-	return true
-}
-
-func (s *schema) matchesMap(m *matcher, v doc.Raw) bool {
-	if !s.width.hold(v.Len()) {
-		return false
-	}
-	for _, name := range s.required {
-		if _, ok := doc.Field(v, name); !ok {
-			return false
-		}
-	}
-	for _, d := range s.dependents {
-		if _, ok := doc.Field(v, d.name); !ok {
-			continue
-		}
-		for _, name := range d.needs {
-			if _, ok := doc.Field(v, name); !ok {
-				return false
-			}
-		}
-		if d.rules != nil && !d.rules.matches(m, v) {
-			return false
-		}
-	}
-	if s.properties == nil && s.patterns == nil && s.additional == nil && !s.noAdditional {
-		return true
-	}
-	for it := v.Iter(); it.Next(); {
-		known := false
-		if i := slices.Index(s.names, string(it.Key())); i >= 0 {
-			known = true
-			if !s.properties[i].matches(m, it.Value()) {
-				return false
-			}
-		}
-		for i, re := range s.patterns {
-			ok, err := re.match(it.Key())
-			if err != nil {
-				m.err = err
-				return false
-			}
-			if ok {
-				known = true
-				if !s.patterned[i].matches(m, it.Value()) {
-					return false
-				}
-			}
-		}
-		if !known && (s.noAdditional || s.additional != nil && !s.additional.matches(m, it.Value())) {
-			return false
-		}
-	}
-	return true
-}
-
-func (s *schema) matchesArray(m *matcher, v doc.Raw) bool {
-	if !s.count.hold(v.Len()) || s.noMore && s.tuple != nil && v.Len() > len(s.tuple) {
-		return false
-	}
-	if s.items != nil || s.tuple != nil {
-		i := 0
-		for it := v.Iter(); it.Next(); i++ {
-			rules := s.items
-			if s.tuple != nil {
-				rules = s.more
-				if i < len(s.tuple) {
-					rules = s.tuple[i]
-				}
-			}
-			if rules != nil && !rules.matches(m, it.Value()) {
-				return false
-			}
-		}
-	}
-	if !s.unique {
-		return true
-	}
-	values := make([]doc.Raw, 0, v.Len())
-	for it := v.Iter(); it.Next(); {
-		values = append(values, doc.Sorted(it.Value()))
-	}
-	slices.SortFunc(values, doc.CompareOrdered)
-	for i := 1; i < len(values); i++ {
-		if doc.CompareOrdered(values[i-1], values[i]) == 0 {
-			return false
-		}
-	}
-	return true
+	return nil
 }

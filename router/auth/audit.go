@@ -364,10 +364,28 @@ func (r *Authorizer) RecordRejectedWrite(caller *Principal, collection, id, acti
 	}
 }
 
-// RecordIntervention records the abort of a transaction or query, which causes no catalog change.
+// recordBypass records writes that skip the schema of a collection, whether or not it is audited.
+func (r *Authorizer) recordBypass(caller *Principal, collection string, items []api.WriteItem) {
+	if caller == nil || !slices.ContainsFunc(items, func(it api.WriteItem) bool { return it.BypassValidation || it.RestoreCreatedAt != 0 }) {
+		return
+	}
+	// This node may not know of the schema yet, so only a restore depends on it.
+	if c, ok := r.Opts.Placement.View().Collection(collection); bypasses(items) || ok && c.Policy(api.PolicySchema) != nil {
+		r.RecordEvent(audit.Record{Kind: audit.Admin, By: r.Actor(caller), Action: "bypass validation", Collection: collection})
+	}
+}
+
+// RecordIntervention records what causes no catalog change: the abort of a transaction or query, and the
+// bypass of a schema.
 func (r *Authorizer) RecordIntervention(caller *Principal, req api.Message) {
 	rec := audit.Record{Kind: audit.Admin}
 	switch q := req.(type) {
+	case *api.WriteRequest:
+		r.recordBypass(caller, q.Collection, q.Items)
+	case *api.CommitRequest:
+		for i := range q.Collections {
+			r.recordBypass(caller, q.Collections[i].Name, q.Collections[i].Writes)
+		}
 	case *api.TxnAbortRequest:
 		rec.Action, rec.Detail = "abort transaction", fmt.Sprintf("%x-%x", q.Time, q.Random[:min(len(q.Random), 6)])
 	case *api.RunningRequest:

@@ -23,6 +23,8 @@ func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 		for i := range m.Results {
 			if e := &m.Results[i].Error; *e != nil && (*e).Code == api.CodeDuplicateValue {
 				*e = redactHolder(*e, r.ScopeOf(caller).readable(name))
+			} else if q, ok := req.(*api.WriteRequest); ok && *e != nil {
+				*e = RedactValidation(r.ScopeOf(caller), name, q.Items[i].ID, *e)
 			}
 		}
 	case *api.UniqueValuesReply:
@@ -66,6 +68,9 @@ func RedactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
 		if !ok {
 			continue
 		}
+		if e.Validation != nil {
+			return RedactValidation(s, c.Name, e.Validation.ID, e)
+		}
 		if e.Code == api.CodeDuplicateValue {
 			return redactHolder(e, s.readable(c.Name))
 		}
@@ -76,6 +81,24 @@ func RedactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
 		}
 	}
 	return e
+}
+
+// RedactValidation removes the values from the rejection of an unreadable document by a schema. After an
+// update they may be stored ones.
+func RedactValidation(s Scope, collection, id string, e *api.Error) *api.Error {
+	if e.Code != api.CodeWriteRejected || !strings.Contains(e.Message, api.SchemaViolated) || BeginsWithOne(id, s.readable(collection)) {
+		return e
+	}
+	redacted := &api.Error{Code: e.Code, Message: api.SchemaViolated}
+	if v := e.Validation; v != nil {
+		redacted.Validation = &api.Validation{ID: id, Omitted: v.Omitted}
+		for _, x := range v.Violations {
+			redacted.Validation.Violations = append(redacted.Validation.Violations, api.Violation{Path: x.Path, Rule: x.Rule, Location: x.Location, Message: x.Message})
+		}
+		redacted.Message = redacted.Validation.String()
+	}
+	redacted.Message = router.Subject{Collection: collection, ID: id}.String() + ": " + redacted.Message
+	return redacted
 }
 
 // redactHolder removes from a duplicate key error (heldBy) the ID of the other document, unless it begins

@@ -2,6 +2,7 @@ package commit
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -59,14 +60,14 @@ func (d *evaluatedDoc) logsResult() bool {
 
 // evaluatedDocs lists the documents of one collection that have to be evaluated. writes has the index of
 // each document in its part.
-func (t *Transaction) evaluatedDocs(v *placement.View, coll *placement.Collection, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
+func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
 	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll)
 	var docs []*evaluatedDoc
 	var byID map[string]*evaluatedDoc
 	for i := range c.Writes {
 		w := &c.Writes[i]
 		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
-		if !changesValues && len(hooks) == 0 && !w.FullLanguage {
+		if !changesValues && !w.FullLanguage && hooks.Passes(ctx, coll, w) {
 			continue
 		}
 		if byID == nil {
@@ -176,14 +177,13 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	}
 	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
 		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body}
-		change.Bypass = !slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return !w.BypassValidation })
+		change.Bypass = d.items[len(d.items)-1].BypassValidation
 		rejection, err := d.hooks.Run(ctx, &change, limits)
 		if err != nil {
 			return t.r.ToError(err, s)
 		}
 		if rejection != nil {
-			d.rejection = api.Refuse(rejection.Code, "%s: %s", s, rejection.Message)
-			d.rejection.Mongo, d.rejection.Validation = rejection.Mongo, rejection.Validation
+			d.rejection = t.r.Rejected(ctx, d.coll, d.id(), rejection)
 			return nil
 		}
 		if !bytes.Equal(change.New, next.Body) && how.Kind == txn.Updated {
@@ -209,6 +209,18 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		d.rejection = api.Refuse(api.CodeTooManyItems, "%s: %s", s, why)
 	}
 	return nil
+}
+
+// Rejected completes the rejection of a hook in a transaction. No shard group has checked the descriptor that
+// the hook saw, so the result is a conflict if this node has missed a change of it.
+func (r *Committer) Rejected(ctx context.Context, coll *placement.Collection, id string, rejection *api.Error) *api.Error {
+	s := router.Subject{Collection: coll.Name, ID: id}
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if now, _ := cmp.Or(v, r.Opts.Placement.View()).CollectionByID(coll.ID); err != nil || now.Version != coll.Version {
+		return api.Refuse(api.CodeTxnConflict, "%s: the rules of the collection may have changed (run the transaction again)", s)
+	}
+	rejection.Message = s.String() + ": " + rejection.Message
+	return rejection
 }
 
 // resultOps returns the operations that store a result.

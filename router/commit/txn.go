@@ -425,7 +425,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
 			t.writes++
 		}
-		more, e := t.evaluatedDocs(v, coll, c, at)
+		more, e := t.evaluatedDocs(ctx, v, coll, c, at)
 		if e != nil {
 			return e
 		}

@@ -50,7 +50,8 @@ type batch struct {
 	records []*sessionRecord
 	// born is the age of all transactions of a batch with several statements, so that each waits for the locks
 	// of the one before. It is 0 for a single statement.
-	born hlc.Timestamp
+	born      hlc.Timestamp
+	explained int // rejections with details
 }
 
 func (s *Session) newBatch(o BatchOptions) *batch {
@@ -67,6 +68,7 @@ func (b *batch) interrupts(ctx context.Context, err error) bool {
 // the results then say what was committed before it.
 func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) ([]StatementResult, error) {
 	b := s.newBatch(o)
+	ctx = b.validating(ctx)
 	if len(all) > 1 {
 		b.born = s.e.Opts.Clock.Now()
 	}
@@ -93,7 +95,7 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 		if err != nil && b.Tx != nil {
 			r = StatementResult{} // the transaction is rolled back
 		}
-		r.Err = err
+		r.Err = b.bounded(err)
 		out = append(out, r)
 		switch {
 		case err == nil:
@@ -130,7 +132,7 @@ func (b *batch) execute(ctx context.Context, st *Statement, index int) (Statemen
 			return b.apply(ctx, tx, st, p, how)
 		})
 	}
-	if b.claims(st, p) {
+	if b.claims(st, p) && ctx.Value(validationKey{}) == nil { // claims of several requests share one context
 		return b.claim(ctx, st, p, general)
 	}
 	return general()

@@ -41,6 +41,9 @@ func (d database) WriteEach(ctx context.Context, collection string, items ...api
 	b := &backend{s: d.Session}
 	for i := range items {
 		items[i].RequestID = b.NewRequestID()
+		if err := b.Inspect(ctx, collection, &items[i]); err != nil {
+			return nil, err
+		}
 	}
 	binding := session.Binding{Name: collection, Creates: session.Creates(items[0].Op), First: items[0].RequestID}
 	if err := binding.Bind(ctx, b); err != nil {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/router/auth"
@@ -56,6 +57,7 @@ type Engine struct {
 	interactives interactives
 	records      sessionRecords
 	jobKinds     sync.Map // of JobKind, by name
+	schemas      *schemaHook
 
 	scratchDir   string
 	pipelineJobs *pipeline.Jobs
@@ -66,6 +68,7 @@ func New(o Options) *Engine {
 	r := router.New(o.Router)
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
 	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir}
+	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, e.policyHooks()))
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get = e.Reads.Get

@@ -57,12 +57,13 @@ var errIDExists = api.Refuse(api.CodeAlreadyExists, "a document with this ID exi
 // to record, which a retry then reports.
 func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string, all []Insertion, describe func(InsertFailure) *api.Error) (out InsertResult, err error) {
 	b := s.newBatch(o)
+	ctx = b.validating(ctx)
 	check := false // whether IDs exist, at once
 	if b.Tx != nil {
 		items, _ := b.Tx.tx.Size()
 		check = items+2*len(all) < session.MaxItems // each read counts; otherwise the commit checks
 	}
-	fail := func(in *Insertion, err error) { out.Failures = append(out.Failures, InsertFailure{in, err}) }
+	fail := func(in *Insertion, err error) { out.Failures = append(out.Failures, InsertFailure{in, b.bounded(err)}) }
 	for most := maxInsertDocuments; len(all) > 0 && !(b.Ordered && len(out.Failures) > 0); {
 		some := firstInsertions(all, most)
 		run := func(write writeFunc) (StatementResult, error) {

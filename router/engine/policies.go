@@ -16,12 +16,14 @@ import (
 type policyCheck func(ctx context.Context, s *Session, v *placement.View, collection string, body doc.Raw) *api.Error
 
 // policyKinds has the kinds of policies that a collection can have.
-var policyKinds = map[string]policyCheck{}
+var policyKinds = map[string]policyCheck{
+	api.PolicySchema: checkSchema,
+}
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those
 // that check it.
 func (r *Engine) policyHooks() hook.Chain {
-	return hook.Chain{}
+	return hook.Chain{r.schemas}
 }
 
 // alterPolicy runs an AlterRequest that has a policy.

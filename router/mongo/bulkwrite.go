@@ -152,6 +152,9 @@ func (t *bulkTotals) add(index int, st *engine.Statement, o *engine.StatementRes
 		t.errors++
 		result[0].Value = 0.0
 		result = append(result, doc.E{Name: "code", Value: e.Code}, doc.E{Name: "errmsg", Value: e.Text})
+		if len(e.info) > 0 {
+			result = append(result, doc.E{Name: "errInfo", Value: e.info})
+		}
 		if e.duplicate != nil {
 			result = append(result, doc.E{Name: "keyPattern", Value: e.duplicate.pattern}, doc.E{Name: "keyValue", Value: e.duplicate.value})
 		}

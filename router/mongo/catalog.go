@@ -59,7 +59,7 @@ func (c *call) catalog(ctx context.Context, db string) (collections []api.Collec
 
 // describe returns the descriptor of a collection or a view, or nil if there is none.
 func (c *call) describe(ctx context.Context, name string) (*api.Descriptor, error) {
-	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{Name: name, Indexes: true})
+	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{Name: name, Indexes: true, Policies: true})
 	switch {
 	case e != nil && e.Code == api.CodeCollectionNotFound:
 		return nil, nil
@@ -105,8 +105,15 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if err != nil {
 		return err
 	}
+	schema, err := c.schemaBody(doc.EmptyMap())
+	if err != nil {
+		return err
+	}
 	if text, _ := c.list[0].value.Str(); strings.HasPrefix(text, "system.") {
 		return refuse(codeInvalidNamespace, "Invalid system namespace: %s", c.namespace())
+	}
+	if c.has("viewOn") && schema != nil {
+		return refuse(codeInvalidOptions, "option not supported on a view: validator, validationLevel, validationAction")
 	}
 	if c.has("viewOn") {
 		return c.defineView(ctx, api.AlterCreateView, api.View{Name: name, Collation: c.get("collation")})
@@ -116,7 +123,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 			continue // as every collection is
 		}
 		switch f.name {
-		case "capped", "pipeline", "validator", "validationLevel", "validationAction", "collation", "timeseries", "expireAfterSeconds", "clusteredIndex", "encryptedFields", "size", "max":
+		case "capped", "pipeline", "collation", "timeseries", "expireAfterSeconds", "clusteredIndex", "encryptedFields", "size", "max":
 			if c.has(f.name) && (f.value.Kind() != doc.KindBool || truth(f.value)) && (f.value.Kind() != doc.KindMap || f.value.Len() > 0) {
 				return refuse(codeNotSupported, "create: the option %s is not supported", f.name)
 			}
@@ -126,7 +133,11 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 		return err
 	}
 	// One that exists with the same options is enough, as for MongoDB.
-	err = c.alter(ctx, api.AlterRequest{Name: name, Action: api.AlterCreate})
+	create := api.AlterRequest{Name: name, Action: api.AlterCreate}
+	if schema != nil {
+		create.Policy = api.PolicyChange{Kind: api.PolicySchema, Body: schema}
+	}
+	err = c.alter(ctx, create)
 	if hasCode(err, api.CodeBadCollection) && apiError(err).Message == placement.IsView(name) {
 		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
 	}
@@ -232,12 +243,19 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
+	options, err := c.collectionOptions(ctx)
+	if err != nil {
+		return err
+	}
 	var all []doc.Ordered
 	for _, info := range list {
 		_, name := catalog.Namespace(info.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "collection"}}
 		if !c.flag("nameOnly") {
-			d = append(d, doc.E{Name: "options", Value: doc.Ordered{}},
+			if options[info.Name] == nil {
+				options[info.Name] = doc.EmptyMap()
+			}
+			d = append(d, doc.E{Name: "options", Value: options[info.Name]},
 				doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(info)}}},
 				doc.E{Name: "idIndex", Value: idIndex})
 		}
@@ -321,7 +339,8 @@ func UnsupportedOptions(options doc.Raw) (names []string) {
 		switch name {
 		case "storageEngine", "indexOptionDefaults", "flags", "autoIndexId", "recordIdsReplicated", "temp": // storage details
 		case "changeStreamPreAndPostImages", "clusteredIndex": // true of every collection
-		case "validationLevel", "validationAction", "size", "max": // parameters of validator and capped
+		case "validator", "validationLevel", "validationAction": // the schema
+		case "size", "max": // parameters of capped
 		default:
 			if truth(v) && (v.Kind() != doc.KindMap || v.Len() > 0) && !(name == "collation" && simpleCollation(v)) {
 				names = append(names, name)

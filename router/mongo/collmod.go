@@ -20,14 +20,14 @@ func init() {
 	})
 }
 
-// runCollMod changes a view, an index's visibility or TTL, or idb's own options retentionSeconds and
+// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options retentionSeconds and
 // keepVersions.
 func runCollMod(ctx context.Context, c *call, r *reply) error {
 	name, err := c.target()
 	if err != nil {
 		return err
 	}
-	for _, option := range []string{"validator", "validationLevel", "validationAction", "expireAfterSeconds", "timeseries", "cappedSize", "cappedMax"} {
+	for _, option := range []string{"expireAfterSeconds", "timeseries", "cappedSize", "cappedMax"} {
 		if c.has(option) {
 			return refuse(codeNotSupported, "collMod: the option %s is not supported", option)
 		}
@@ -49,14 +49,17 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeBadValue, "collMod: retentionSeconds must be at least -1 (forever), and keepVersions from 0 to %d", uint32(math.MaxUint32))
 	case d.View == nil && ofView:
 		return refuse(codeInvalidOptions, "option only supported on a view: viewOn, pipeline")
-	case d.View != nil && (c.has("index") || ofOptions):
-		return refuse(codeInvalidOptions, "option not supported on a view: index, retentionSeconds, keepVersions")
-	case c.flag("dryRun") && (ofView || ofOptions):
+	case d.View != nil && (c.has("index") || ofOptions || c.hasValidatorOption()):
+		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions")
+	case c.flag("dryRun") && (ofView || ofOptions || c.hasValidatorOption()):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	case d.View != nil:
 		return c.defineView(ctx, api.AlterReplaceView, *d.View)
 	}
-	if c.has("index") {
+	if c.hasValidatorOption() {
+		err = c.modifyValidator(ctx, d)
+	}
+	if err == nil && c.has("index") {
 		err = c.modifyIndex(ctx, r, d)
 	}
 	if err == nil && ofOptions {

@@ -169,6 +169,9 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if err = c.evaluateLet(ctx); err == nil && cmd.reads {
 		err = c.readPast(ctx)
 	}
+	if err == nil && c.flag("bypassDocumentValidation") {
+		ctx, err = c.engine.BypassValidation(ctx)
+	}
 	if err == nil {
 		err = cmd.run(ctx, c, r)
 	}

@@ -21,6 +21,7 @@ type Error struct {
 	Labels []string // for drivers: what another try may do
 
 	duplicate *duplicateKey // of a value that another document has; nil: it is another error
+	info      doc.Raw       // errInfo of a document that failed validation, or nil
 
 	fixed bool // the labels stay as they are
 
@@ -153,6 +154,7 @@ var codes = map[api.Code]struct {
 	api.CodeBadCollection:      {code: codeInvalidNamespace},
 	api.CodeBadCursor:          {code: codeCursorNotFound},
 	api.CodeBadQuery:           {code: codeBadValue},
+	api.CodeBadPolicy:          {code: codeBadValue},
 	api.CodeUnsupported:        {code: codeNotSupported},
 	api.CodeNotTrusted:         {code: codeUnauthorized},
 	api.CodeNotLoggedIn:        {code: codeReauthenticate}, // the login has ended meanwhile
@@ -217,6 +219,9 @@ func wordOf(err error) *Error {
 	}
 	if e.Mongo != 0 {
 		known.code = int32(e.Mongo)
+	}
+	if e.Validation != nil { // programs look for MongoDB's message
+		return &Error{Code: known.code, Text: "Document failed validation: " + e.Message, info: e.Validation.Info}
 	}
 	return &Error{Code: known.code, Text: e.Message, Labels: known.labels}
 }
@@ -320,6 +325,9 @@ func (e *Error) write(r *reply) {
 	r.string("codeName", CodeName(e.Code))
 	if e.duplicate != nil {
 		_ = e.duplicate.write(r) // values that came from a client
+	}
+	if len(e.info) > 0 {
+		_ = r.value("errInfo", e.info) // values that came from a client
 	}
 	if e.topology != nil {
 		r.document("topologyVersion")

@@ -42,6 +42,11 @@ func (c *call) appendWriteErrors(r *reply, list []writeError) error {
 			continue
 		}
 		r.string("errmsg", e.Text)
+		if len(e.info) > 0 {
+			if err := r.value("errInfo", e.info); err != nil {
+				return err
+			}
+		}
 		if e.duplicate != nil {
 			if err := e.duplicate.write(r); err != nil {
 				return err

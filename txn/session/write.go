@@ -9,6 +9,11 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
+// Inspector is a Backend that sees each write before it is buffered, and may set its flags or reject it.
+type Inspector interface {
+	Inspect(ctx context.Context, collection string, item *api.WriteItem) error
+}
+
 // pendingDoc has the buffered writes of one document.
 type pendingDoc struct {
 	id    string
@@ -32,7 +37,13 @@ func (tx *Tx) Write(ctx context.Context, name string, items ...api.WriteItem) (n
 
 // writeLocked buffers and checks the writes of one statement. Errors name it opName, or else by the item.
 func (tx *Tx) writeLocked(ctx context.Context, c *collection, opName string, items []api.WriteItem) (n int, err error) {
+	inspector, _ := tx.backend.(Inspector)
 	for ; n < len(items); n++ {
+		if inspector != nil {
+			if err = inspector.Inspect(ctx, c.name, &items[n]); err != nil {
+				break
+			}
+		}
 		if err = tx.bufferLocked(c, cmp.Or(opName, opNames[items[n].Op]), items[n]); err != nil {
 			break
 		}

@@ -110,7 +110,7 @@ Examples:
 				Action: a.collectionDrop,
 			},
 		},
-	}, a.viewCommand()}
+	}, a.viewCommand(), a.schemaCommand()}
 }
 
 func (a *app) collectionCreate(c *cli.Context) error {

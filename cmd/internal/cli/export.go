@@ -93,7 +93,7 @@ var exportEndings = map[string]string{formatLines: ".ndjson", formatExtended: ".
 
 func (a *app) export(c *cli.Context) error {
 	names, folder := c.Args().Slice(), c.String("folder")
-	e := exporter{app: a, format: c.String("format"), metadata: c.Bool("metadata")}
+	e := exporter{app: a, format: c.String("format"), metadata: c.Bool("metadata"), at: exportTime(c)}
 	if f := c.String("fields"); f != "" {
 		e.fields = strings.Split(f, ",")
 	}
@@ -207,7 +207,8 @@ type exporter struct {
 	metadata bool
 	beside   bool // a file with the collection's options beside that of its documents
 	read     []client.ReadOption
-	answered bool // by servers, something of this export
+	at       time.Time // of --at; zero: now
+	answered bool      // by servers, something of this export
 }
 
 // export writes one collection to a file, or to standard output.
@@ -296,7 +297,11 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 	if strings.HasSuffix(path, ".gz") {
 		name += ".gz"
 	}
-	return writeMetadataFile(ctx, name, file, collection, doc.EmptyMap(), append(unique, defined...))
+	var options doc.Raw
+	if options, file.Policies, err = e.exportedPolicies(ctx); err != nil {
+		return err
+	}
+	return writeMetadataFile(ctx, name, file, collection, options, append(unique, defined...))
 }
 
 // exportRun is one collection on its way.

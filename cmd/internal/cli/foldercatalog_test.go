@@ -119,7 +119,7 @@ func TestImportDumpCatalog(t *testing.T) {
 		}
 	}
 	for want, files := range map[string]map[string]string{
-		"validator":    {"shop/a.json": "{}", "shop/a.metadata.json": `{"options":{"validator":{"n":1}}}`},
+		"$where":       {"shop/a.json": "{}", "shop/a.metadata.json": `{"options":{"validator":{"$where":"true"}}}`},
 		"index odd":    {"shop/b.json": "{}", "shop/b.metadata.json": `{"indexes":[{"v":2,"key":{"n":"odd"},"name":"odd"}]}`},
 		"no data file": {"shop/c.json": "{}", "shop/d.metadata.json": `{"indexes":[]}`},
 		"$unheardOf":   {"shop/e.metadata.json": `{"options":{"viewOn":"users","pipeline":[{"$unheardOf":{}}]}}`},

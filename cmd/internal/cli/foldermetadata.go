@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
-// metadataFile is NAME.metadata.json as idb export writes it: mongodump's fields, and two of its own.
+// metadataFile is NAME.metadata.json as idb export writes it: mongodump's fields, and some of its own.
 type metadataFile struct {
 	Options json.RawMessage `json:"options"`
 	// Indexes has a MongoDB definition of every index and unique field, for mongorestore.
@@ -31,6 +32,8 @@ type metadataFile struct {
 	// Native are the indexes that no MongoDB client created. idb import prefers them to the definitions of
 	// the same name.
 	Native []nativeIndex `json:"idbIndexes,omitempty"`
+	// Policies are those that Options cannot express.
+	Policies []filePolicy `json:"idbPolicies,omitempty"`
 }
 
 // nativeIndex is a client.Index in a file. Documents are strings of idb's JSON, which keeps every type.
@@ -154,6 +157,7 @@ type dumpMetadata struct {
 	unsupported []string  // MongoDB's options
 	indexes     []doc.Raw // MongoDB's definitions
 	native      []nativeIndex
+	policies    []api.PolicyChange
 }
 
 func isMetadata(path string) bool { return strings.HasSuffix(withoutPacking(path), metadataEnding) }
@@ -238,6 +242,9 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 	options, _ := doc.Field(raw, "options")
 	if _, ok := doc.Field(options, "viewOn"); ok {
 		m.view = options
+	}
+	if m.policies, err = parsePolicies(raw); err != nil {
+		return nil, err
 	}
 	m.unsupported = mongodb.UnsupportedOptions(options)
 	unique := slices.Clone(m.options.Unique)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -36,11 +37,11 @@ counted. A column address.city becomes a field of the object address. The cells 
 a workbook and the columns of a Parquet file keep their own types. --types sets a
 column to text, number, double, decimal, boolean, date, dmy, mdy or objectid.
 
---folder imports a folder written by mongodump or idb export, with its indexes and
-views. A file in the subfolder shop goes to the collection shop.NAME.
+--folder imports a folder written by mongodump or idb export, with its indexes,
+schemas and views. A file in the subfolder shop goes to the collection shop.NAME.
 
---from migrates a running replica set or sharded cluster. It copies collections,
-indexes and views, compares both sides, and follows changes until Ctrl-C. To cut
+--from migrates a running replica set or sharded cluster. It copies collections, indexes,
+validators and views, compares both sides, and follows changes until Ctrl-C. To cut
 over, stop the application and run the same command with --once: it applies the
 last changes, compares both sides, activates TTL indexes and exits. Every run
 resumes the previous one and retries the rejected documents. Target collections
@@ -82,6 +83,7 @@ Examples:
 			&cli.BoolFlag{Name: "replace", Usage: "the same as --on-conflict replace"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "write nothing; show the fields and rejected rows"},
 			&cli.BoolFlag{Name: "stop-on-error", Usage: "stop at the first rejected row"},
+			&cli.BoolFlag{Name: "bypass-validation", Usage: "write documents that violate the collection's schema; needs the manage permission"},
 			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: write rejected rows with line and reason, as JSON"},
 			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, ", "), DefaultText: "detected"},
 			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: text encoding, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},
@@ -202,6 +204,8 @@ type importer struct {
 	rejects    io.Writer
 	json       bool
 	wrote      bool // some documents
+	bypass     bool // the schemas of the collections
+	policies   []importedPolicy
 }
 
 func (a *app) importAction(c *cli.Context) (err error) {
@@ -209,6 +213,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	if m.workers < 1 || m.workers > 64 {
 		return usagef("idb import: --parallel %d: choose 1 to 64", m.workers)
 	}
+	m.bypass = c.Bool("bypass-validation")
 	format := c.String("output")
 	m.json = format == "json"
 	switch {
@@ -286,7 +291,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 			incomplete = err
 		}
 	}
-	return incomplete
+	return cmp.Or(m.setPolicies(c.Context), incomplete)
 }
 
 // open creates the file for refused rows and connects to the cluster. closing is never nil.
@@ -333,10 +338,14 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 		run.rejectFile = job.path
 	}
 	store := newClientStore(m.db, job.collection)
-	run.store = store
+	run.store, store.bypass = store, m.bypass
 	workers := m.workers
 	if m.dryRun {
-		run.survey, run.store = new(survey), &dryStore{clientStore: store}
+		dry := &dryStore{clientStore: store}
+		if err := dry.checkSchema(ctx); err != nil {
+			return err
+		}
+		run.survey, run.store = new(survey), dry
 		workers = 1 // so that fields come in the order of the file
 	}
 
@@ -369,6 +378,9 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 			return createLike(ctx, m.db, job.collection, meta.options, nil, bar.line)
 		}); err != nil {
 			return err
+		}
+		for i := 0; i < len(meta.policies) && !m.dryRun; i++ {
+			m.policies = append(m.policies, importedPolicy{job.collection, meta.policies[i]})
 		}
 		// Not through create: building the indexes of a large collection takes longer than a write may.
 		missing, err = meta.apply(ctx, m.db, job.collection, m.dryRun)

@@ -13,18 +13,27 @@ import (
 
 // clientStore is a collection of a cluster as import needs it.
 type clientStore struct {
-	db   *client.DB
-	coll *client.Collection
+	db     *client.DB
+	coll   *client.Collection
+	bypass bool // the collection's schema
 }
 
 func newClientStore(db *client.DB, collection string) *clientStore {
 	return &clientStore{db: db, coll: db.Collection(collection)}
 }
 
+// options returns those of a write.
+func (s *clientStore) options(opts ...client.WriteOption) []client.WriteOption {
+	if s.bypass {
+		return append(opts, client.BypassValidation())
+	}
+	return opts
+}
+
 func (s *clientStore) insert(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
-		b.Insert(s.coll, it.id, it.whole())
+		b.Insert(s.coll, it.id, it.whole(), s.options()...)
 	}
 	return bulkErrors(b.Do(ctx))
 }
@@ -32,7 +41,7 @@ func (s *clientStore) insert(ctx context.Context, items []importItem) ([]error, 
 func (s *clientStore) put(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
-		b.Put(s.coll, it.id, it.whole())
+		b.Put(s.coll, it.id, it.whole(), s.options()...)
 	}
 	return bulkErrors(b.Do(ctx))
 }
@@ -61,7 +70,7 @@ func (s *clientStore) merge(ctx context.Context, items []importItem) ([]error, e
 		var sent []int
 		for k, i := range left {
 			if docs[k] == nil { // deleted since
-				b.Insert(s.coll, items[i].id, items[i].whole())
+				b.Insert(s.coll, items[i].id, items[i].whole(), s.options()...)
 				sent = append(sent, i)
 				continue
 			}
@@ -78,7 +87,7 @@ func (s *clientStore) merge(ctx context.Context, items []importItem) ([]error, e
 				out[i] = withCode(exitLimit, fmt.Errorf("%s would have %d bytes with these fields, the limit is %d", doc.FormatID(items[i].id), len(whole), api.MaxDocumentBytes))
 				continue
 			}
-			b.Put(s.coll, items[i].id, whole, client.IfVersion(docs[k].Version))
+			b.Put(s.coll, items[i].id, whole, s.options(client.IfVersion(docs[k].Version))...)
 			sent = append(sent, i)
 		}
 		left = left[:0]

@@ -100,6 +100,11 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 					return err
 				}
 			}
+			if err := m.settleValidator(ctx, m.parts[c.name], options); hasCode(err, api.CodeBadPolicy) || hasCode(err, api.CodeUnsupported) {
+				problems = append(problems, c.name+": the validator was not imported: "+oneLine(err))
+			} else if err != nil {
+				return err
+			}
 			if p := m.parts[c.name]; !p.state.Copied {
 				if err := m.copyWhole(ctx, p); err != nil {
 					return err

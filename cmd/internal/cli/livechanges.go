@@ -486,7 +486,7 @@ func (s *clientStore) apply(ctx context.Context, items []importItem) ([]error, e
 		if it.body == nil {
 			b.Delete(s.coll, it.id)
 		} else {
-			b.Put(s.coll, it.id, it.whole())
+			b.Put(s.coll, it.id, it.whole(), s.options()...)
 		}
 	}
 	results, err := bulkErrors(b.Do(ctx))

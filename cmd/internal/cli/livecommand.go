@@ -48,7 +48,7 @@ func (a *app) liveImport(c *cli.Context, m *importer) (err error) {
 	}
 	live := &liveCopy{
 		app: a, db: m.db, from: from, names: c.Args().Slice(), once: c.Bool("once"), replace: c.Bool("replace"),
-		compares: !c.Bool("skip-compare"), workers: m.workers, patience: m.patience, rejects: m.rejects,
+		bypass: m.bypass, compares: !c.Bool("skip-compare"), workers: m.workers, patience: m.patience, rejects: m.rejects,
 	}
 	started := time.Now()
 	bar := startLine(a.Err, func(int) string { return live.progress(time.Since(started)) })

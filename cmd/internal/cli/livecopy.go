@@ -21,6 +21,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/validator"
 )
 
 // liveCopy copies what a MongoDB server has while others write there:
@@ -39,6 +40,7 @@ type liveCopy struct {
 	once     bool     // end when everything is here that was there at the start
 	replace  bool     // begin anew, and overwrite
 	compares bool     // both sides after catching up
+	bypass   bool     // the schemas that the target has of its own
 	workers  int
 	patience time.Duration
 	rejects  io.Writer
@@ -349,6 +351,8 @@ func (m *liveCopy) wanted(name string) bool {
 // add makes a part of the copy.
 func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
 	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != "", rejected: map[string]bool{}}
+	_, noValidator := c.options.LookupErr(validator.FieldValidator)
+	p.store.bypass = m.bypass || noValidator == nil // see settleValidator
 	p.run = &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}},
 		store:          p.store, source: c.name, onConflict: conflictReplace, patience: m.patience, report: m.report, rejects: m.rejects, rejectFile: c.name,

@@ -200,11 +200,11 @@ func TestLiveImportLosesNothing(t *testing.T) {
 	}
 	t.Run("what only MongoDB can store", func(t *testing.T) {
 		m := begin(t)
-		m.must(nil, m.source.CreateCollection(ctx, "checked", options.CreateCollection().SetValidator(bsonOf("n", 1))))
+		m.must(nil, m.source.CreateCollection(ctx, "checked", options.CreateCollection().SetCapped(true).SetSizeInBytes(4096)))
 		m.must(nil, m.source.CreateCollection(ctx, "series", options.CreateCollection().SetTimeSeriesOptions(options.TimeSeries().SetTimeField("at"))))
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", strings.Repeat("x", 600))))
 		for range 2 {
-			m.once(exitIncomplete, "validator", "time series", `_id "xxx`, "1 document rejected")
+			m.once(exitIncomplete, "capped", "time series", `_id "xxx`, "1 document rejected")
 		}
 		m.must(m.source.Collection("c").DeleteMany(ctx, bsonOf()))
 		m.must(nil, m.source.Collection("checked").Drop(ctx))

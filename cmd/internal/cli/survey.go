@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/validator"
 )
 
 // survey is what a dry run learns about the fields of the documents. It belongs
@@ -120,6 +121,7 @@ func (s *survey) table() string {
 // dryStore answers what a collection would, and writes nothing.
 type dryStore struct {
 	*clientStore
+	schema *validator.Validator // nil: none
 	// written has the documents that would be there by now, as hashes of their IDs
 	// and bodies; the first maxRemembered of them.
 	written map[uint64]uint64
@@ -155,15 +157,21 @@ func (s *dryStore) insert(ctx context.Context, items []importItem) ([]error, err
 			out[i] = errUnchanged
 		case again || stored[i] != nil:
 			out[i] = &api.Error{Code: api.CodeAlreadyExists, Message: "exists"}
-		case len(s.written) < maxRemembered:
-			s.written[id] = body
+		default:
+			if out[i] = s.violation(ctx, item); out[i] == nil && len(s.written) < maxRemembered {
+				s.written[id] = body
+			}
 		}
 	}
 	return out, nil
 }
 
-func (s *dryStore) put(_ context.Context, items []importItem) ([]error, error) {
-	return make([]error, len(items)), nil
+func (s *dryStore) put(ctx context.Context, items []importItem) ([]error, error) {
+	out := make([]error, len(items))
+	for i := 0; i < len(items) && s.schema != nil && !s.schema.Moderate; i++ {
+		out[i] = s.violation(ctx, items[i])
+	}
+	return out, nil
 }
 
 func (s *dryStore) merge(_ context.Context, items []importItem) ([]error, error) {

@@ -1,0 +1,156 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/validator"
+)
+
+// This file carries schemas and other policies through exports and imports.
+
+// filePolicy is a policy that MongoDB's options cannot express, in a metadata file. Body is idb's JSON.
+type filePolicy struct {
+	Kind string `json:"kind" idb:"kind"`
+	Body string `json:"body" idb:"body"`
+}
+
+// exportedPolicies returns the collection's policies as of the export's time: a validator as MongoDB's options.
+func (e *exportRun) exportedPolicies(ctx context.Context) (options doc.Raw, others []filePolicy, err error) {
+	var history, chosen []api.Policy
+	err = e.ask(ctx, func() (err error) {
+		if history, err = e.coll.PolicyHistory(ctx, ""); hasCode(err, api.CodeUnsupported) { // an older server has none
+			return nil
+		}
+		return err
+	})
+	for _, p := range history {
+		later, have := !e.at.IsZero() && client.Timestamp(p.Time).Time().After(e.at), api.FindPolicy(chosen, p.Kind)
+		switch {
+		case have != nil && !later:
+			*have = p
+		case have == nil && later && p.Version == 1:
+			chosen = append(chosen, api.Policy{Kind: p.Kind})
+		case have == nil:
+			if chosen = append(chosen, p); later {
+				e.report("%s: the %s of that time is no longer kept; the export has version %d", e.coll.Name(), p.Kind, p.Version)
+			}
+		}
+	}
+	options = doc.EmptyMap()
+	for _, p := range slices.DeleteFunc(chosen, func(p api.Policy) bool { return len(p.Body) == 0 }) {
+		if p.Kind == api.PolicySchema && validator.MongoOptions(p.Body).Equal(p.Body) {
+			options = p.Body
+		} else {
+			others = append(others, filePolicy{p.Kind, string(jsonOf(doc.Raw(p.Body)))})
+		}
+	}
+	return options, others, err
+}
+
+// exportTime returns the time that --at names, or zero.
+func exportTime(c *cli.Context) time.Time {
+	at, _, _ := readTimeOf(c, "at", time.Now()) // the read options have reported an error
+	return at
+}
+
+// parsePolicies reads the policies of a metadata file.
+func parsePolicies(file doc.Raw) (all []api.PolicyChange, err error) {
+	options, _ := doc.Field(file, "options")
+	if body := validator.MongoOptions(options); body != nil {
+		all = append(all, api.PolicyChange{Kind: api.PolicySchema, Body: body})
+	}
+	var others []filePolicy
+	if list, ok := doc.Field(file, "idbPolicies"); ok {
+		err = list.Decode(&others)
+	}
+	for i := 0; i < len(others) && err == nil; i++ {
+		all = append(all, api.PolicyChange{Kind: others[i].Kind})
+		all[len(all)-1].Body, err = doc.Form2.FromJSON([]byte(others[i].Body))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("idbPolicies: %w", err)
+	}
+	return all, nil
+}
+
+// importedPolicy is a policy that an import has yet to set.
+type importedPolicy struct {
+	collection string
+	api.PolicyChange
+}
+
+// setPolicies comes after all files: a dump may have documents from before its validator, and a policy may
+// name another collection. An existing collection keeps its own policies.
+func (m *importer) setPolicies(ctx context.Context) error {
+	missing := 0
+	for _, p := range m.policies {
+		ctx, cancel := context.WithTimeout(ctx, m.patience)
+		coll := m.db.Collection(p.collection)
+		have, err := coll.Policies(ctx)
+		if old := api.FindPolicy(have, p.Kind); err == nil && old == nil {
+			p.Conditional = true
+			_, err = coll.SetPolicy(ctx, p.PolicyChange)
+		} else if err == nil && doc.Compare(old.Body, p.Body) != 0 {
+			err = errors.New("the collection has a different one")
+		}
+		if cancel(); err != nil {
+			missing++
+			m.say("%s: the %s was not imported: %s", p.collection, p.Kind, oneLine(err))
+		}
+	}
+	if missing > 0 {
+		return withCode(exitIncomplete, fmt.Errorf("%s not imported", plural(missing, "definition")))
+	}
+	return nil
+}
+
+// settleValidator makes a collection's validator equal to the source's. Without one there, a JSON Schema of
+// the target stays.
+func (m *liveCopy) settleValidator(ctx context.Context, p *livePart, options doc.Raw) error {
+	body := validator.MongoOptions(options)
+	have, err := m.store(p).Schema(ctx)
+	if body == nil && hasCode(err, api.CodeUnsupported) {
+		return nil
+	}
+	if err == nil && (body != nil || have != nil && have.JSONSchema == nil) {
+		p.store.bypass = true // the source has accepted its documents, perhaps before it had the validator
+		_, err = m.store(p).SetPolicy(ctx, api.PolicyChange{Kind: api.PolicySchema, Body: body})
+	}
+	return err
+}
+
+// checkSchema makes a dry run reject what the collection's schema would.
+func (s *dryStore) checkSchema(ctx context.Context) error {
+	all, err := s.coll.Policies(ctx)
+	if p := api.FindPolicy(all, api.PolicySchema); p != nil && !s.bypass {
+		s.schema, err = validator.Parse(p.Body)
+	}
+	if hasCode(err, api.CodeCollectionNotFound) || hasCode(err, api.CodeUnsupported) { // an older server has no schemas
+		return nil
+	}
+	return err
+}
+
+// violation returns the error with which the schema would reject a new document, or nil.
+func (s *dryStore) violation(ctx context.Context, item importItem) error {
+	if s.schema == nil || s.schema.Off || s.schema.Warn {
+		return nil
+	}
+	if ok, err := s.schema.Valid(ctx, item.id, item.body); ok || err != nil {
+		return err
+	}
+	why, err := s.schema.Explain(ctx, item.id, item.body)
+	if err != nil {
+		return err
+	}
+	return &api.Error{Code: api.CodeWriteRejected, Message: why.String()}
+}

@@ -1,0 +1,93 @@
+package mongo
+
+import (
+	"context"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router/catalog"
+)
+
+// validatorOptions are the options of create and collMod that a collection's schema policy stores.
+var validatorOptions = []string{validator.FieldValidator, validator.FieldLevel, validator.FieldAction}
+
+func (c *call) hasValidatorOption() bool {
+	return c.has(validator.FieldValidator) || c.has(validator.FieldLevel) || c.has(validator.FieldAction)
+}
+
+// schemaBody returns a policy's body with the command's options. A validator replaces a JSON Schema too.
+func (c *call) schemaBody(body doc.Raw) (doc.Raw, error) {
+	if c.get(validator.FieldValidator).Len() > 0 {
+		if name, _ := c.list[0].value.Str(); c.db == "admin" || c.db == "config" || c.db == "local" || strings.HasPrefix(name, "system.") {
+			return nil, refuse(codeInvalidOptions, "Document validators are not allowed on %s", c.namespace())
+		}
+	}
+	for _, name := range validatorOptions {
+		if c.has(name) {
+			body = catalog.WithOption(body, name, c.get(name))
+		}
+	}
+	if _, native := doc.Field(body, validator.FieldJSONSchema); native && !c.has(validator.FieldValidator) {
+		return body, nil
+	}
+	return validator.MongoOptions(body), nil
+}
+
+// modifyValidator changes the options that collMod names, and keeps the others.
+func (c *call) modifyValidator(ctx context.Context, d *api.Descriptor) (err error) {
+	for d != nil {
+		change := api.PolicyChange{Kind: api.PolicySchema, Conditional: true, Body: doc.EmptyMap()}
+		if p := d.Policy(api.PolicySchema); p != nil {
+			change.Body, change.IfVersion = p.Body, p.Version
+		}
+		if change.Body, err = c.schemaBody(change.Body); err != nil {
+			return err
+		}
+		change.Body = withDefaults(change.Body)
+		if err := c.alter(ctx, api.AlterRequest{Name: d.Collection.Name, Action: api.AlterSetPolicy, Policy: change}); !hasCode(err, api.CodeVersionConflict) {
+			return err
+		}
+		if d, err = c.describe(ctx, d.Collection.Name); err != nil {
+			return err
+		}
+	}
+	return refuse(codeNamespaceNotFound, "ns does not exist: %s", c.namespace())
+}
+
+// withDefaults adds the level and the action to a body, as MongoDB's collMod does. Without other content
+// they are no policy.
+func withDefaults(body doc.Raw) doc.Raw {
+	defaults := 0
+	for _, option := range [][2]string{{validator.FieldLevel, "strict"}, {validator.FieldAction, "error"}} {
+		usual, v := doc.Raw(doc.AppendString(nil, option[1])), fieldOf(body, option[0])
+		if v == nil || v.Equal(usual) {
+			v, defaults = usual, defaults+1
+		}
+		body = catalog.WithOption(body, option[0], v)
+	}
+	if body.Len() == defaults {
+		return nil
+	}
+	return body
+}
+
+// collectionOptions returns the options that listCollections reports. A JSON Schema is no validator that
+// MongoDB could read, so it is left out.
+func (c *call) collectionOptions(ctx context.Context) (map[string]doc.Raw, error) {
+	options := map[string]doc.Raw{}
+	if c.flag("nameOnly") {
+		return options, nil
+	}
+	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{Policies: true})
+	if e != nil {
+		return nil, e
+	}
+	for i := range reply.Descriptors {
+		if p := reply.Descriptors[i].Policy(api.PolicySchema); p != nil {
+			options[reply.Descriptors[i].Collection.Name] = validator.MongoOptions(p.Body)
+		}
+	}
+	return options, nil
+}
