@@ -146,7 +146,7 @@ func (c *Collection) query(op string, filter any, r *reading) *query {
 		name string
 		v    any
 		to   *[]byte
-	}{{"filter", filter, &q.ask.Filter}, {"projection", r.fields, &q.ask.Fields}, {"collation", r.collation, &q.ask.Collation}, {"variables", r.let, &q.ask.Let}} {
+	}{{"filter", filter, &q.ask.Filter}, {"projection", r.fields, &q.ask.Fields}, {"collation", r.collation, &q.ask.Collation}, {"variables", r.let, &q.ask.Let}, {"search", r.rank, &q.ask.Rank}} {
 		if part.v == nil {
 			continue
 		}
@@ -194,7 +194,7 @@ func (r *reading) paginate(req *api.FindRequest, reader string) {
 		req.Reader = reader
 	}
 	switch {
-	case len(req.Sort) == 0:
+	case len(req.Sort) == 0 && len(req.Rank) == 0:
 		req.MaxDocs, req.MaxBytes = r.pageSize()
 	case r.page > 0: // each page of a sorted query reads all matches, so the servers choose its bytes
 		req.MaxDocs, _ = r.pageSize()

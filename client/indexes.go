@@ -350,6 +350,7 @@ const (
 	optStages
 	optWithin
 	optJob
+	optRank
 )
 
 // Hint has a query use the index of this name, whatever the servers would choose;

@@ -524,12 +524,15 @@ type reading struct {
 	noCursor          bool
 	within            string
 	job               string
+	rank              any
 }
 
 func readingOf(opts []ReadOption) reading {
 	var r reading
 	for i := range opts {
 		switch o := &opts[i]; o.kind {
+		case optRank:
+			r.rank = o.any
 		case optHint:
 			r.indexes.hint = o.text
 		case optRequireIndex:

@@ -111,6 +111,8 @@ type Machine struct {
 
 	// stats are for planning queries, and of this replica alone.
 	stats statistics
+	// totals are for scoring searches, and of this replica alone.
+	totals totals
 
 	// departing is told what Apply changes; nil: no partition leaves.
 	departing atomic.Pointer[Departure]

@@ -65,7 +65,7 @@ func (c *Collection) size() int {
 	}
 	for j := range c.Indexes {
 		x := &c.Indexes[j]
-		n += fixedBytes + len(x.Definition) + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Failed) + itemBytes*(len(x.Building)+len(x.Unheard))
+		n += fixedBytes + len(x.Definition) + len(x.Spec.Name) + len(x.Spec.Partial) + len(x.Spec.Collation) + len(x.Spec.Projection) + len(x.Spec.Options) + len(x.Failed) + itemBytes*(len(x.Building)+len(x.Unheard))
 		for k := range x.Spec.Fields {
 			n += itemBytes + len(x.Spec.Fields[k].Path)
 		}

@@ -16,6 +16,9 @@ const (
 	MaxIncluded        = 32 // fields that entries store beside those of the index
 )
 
+// TextIndex is the IndexSpec.Kind that serves $text.
+const TextIndex = "text"
+
 // IndexField is one field of an index.
 type IndexField struct {
 	// Path is as in a filter: address.city. "$**" stands for all paths, and "address.$**"

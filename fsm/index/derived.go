@@ -43,6 +43,14 @@ func (x *Index) checkConfigurable() error {
 	return nil
 }
 
+// Indexed returns a body as the index's kind sees it: with its _id, if the definition may read that.
+func (x *Index) Indexed(id string, body doc.Raw) doc.Raw {
+	if x.byID {
+		return doc.AppendForeign(nil, id, body)
+	}
+	return body
+}
+
 // AppendField appends the key of a value of one of the index's fields, as AppendRange finds it. nil is a missing value.
 func (x *Index) AppendField(dst []byte, field int, v doc.Raw, k *Keys) []byte {
 	return x.appendField(dst, field, v, &k.Traits)

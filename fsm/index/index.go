@@ -67,7 +67,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 		if slices.ContainsFunc(spec.Fields[:i], func(o api.IndexField) bool { return o.Path == f.Path }) {
 			return nil, fmt.Errorf("the field %.40q is there twice", f.Path)
 		}
-		size += len(f.Path)
+		size, x.byID = size+len(f.Path), x.byID || f.Path == everything
 		x.fields = append(x.fields, newPath(f.Path))
 	}
 	if size > api.MaxIndexPathsBytes {

@@ -35,10 +35,7 @@ func (x *Index) Misfit(id string, body doc.Raw) string {
 	if !ok || len(body) == 0 {
 		return ""
 	}
-	if x.byID {
-		body = doc.AppendForeign(nil, id, body)
-	}
-	if !x.holds(&x.partial, body) {
+	if body = x.Indexed(id, body); !x.holds(&x.partial, body) {
 		return ""
 	}
 	m := kind.Check(x, body)

@@ -256,16 +256,18 @@ const (
 
 // What indexes answer.
 const (
-	IndexGoneKept   Name = "index-gone-kept"   // an entry stays when its document has the value no more
-	IndexStoredKept Name = "index-stored-kept" // an entry goes on storing fields as the document had them before
-	IndexTxnUnkept  Name = "index-txn-unkept"  // transactions write no entries
-	AuditTxnLost    Name = "audit-txn-lost"    // what transactions write is not in the audit log
-	IndexBuildShort Name = "index-build-short" // a build ends before its last documents
-	IndexUsedEarly  Name = "index-used-early"  // queries use an index that is not built
-	IndexTimeless   Name = "index-timeless"    // a read at a time reads the index as it is now
-	UniqueUnheard   Name = "unique-unheard"    // writes that do not know a unique index are taken
-	UniqueUnread    Name = "unique-unread"     // a unique index is complete before old documents were looked at
-	ExpiryUnchecked Name = "expiry-unchecked"  // a document expires also if it was written since
+	IndexGoneKept      Name = "index-gone-kept"       // an entry stays when its document has the value no more
+	IndexStoredKept    Name = "index-stored-kept"     // an entry goes on storing fields as the document had them before
+	TotalOutdated      Name = "total-outdated"        // the number of documents with a term stays as it was first counted
+	SearchSkipsTooMuch Name = "search-skips-too-much" // a top-k search skips documents that belong to it
+	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries
+	AuditTxnLost       Name = "audit-txn-lost"        // what transactions write is not in the audit log
+	IndexBuildShort    Name = "index-build-short"     // a build ends before its last documents
+	IndexUsedEarly     Name = "index-used-early"      // queries use an index that is not built
+	IndexTimeless      Name = "index-timeless"        // a read at a time reads the index as it is now
+	UniqueUnheard      Name = "unique-unheard"        // writes that do not know a unique index are taken
+	UniqueUnread       Name = "unique-unread"         // a unique index is complete before old documents were looked at
+	ExpiryUnchecked    Name = "expiry-unchecked"      // a document expires also if it was written since
 
 	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
@@ -344,7 +346,7 @@ func Names() []Name {
 		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
-		IndexGoneKept, IndexStoredKept, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
+		IndexGoneKept, IndexStoredKept, TotalOutdated, SearchSkipsTooMuch, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,

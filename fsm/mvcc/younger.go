@@ -70,3 +70,20 @@ func (r *Reader) younger(it *pebble.Iterator, start, end []byte, at hlc.Timestam
 	}
 	return nil, nil
 }
+
+// AllYounger lists the index entries of [start, end) that may have a version younger than at: their keys without
+// a time, in order. all is false if there are more than limit.
+func (r *Reader) AllYounger(start, end []byte, at hlc.Timestamp, limit int) (entries [][]byte, all bool, err error) {
+	young := [2]pebble.BlockPropertyFilter{sstable.NewBlockIntervalFilter(timesProperty, uint64(at)+1, math.MaxUint64, nil)}
+	it, err := r.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: start, UpperBound: end, PointKeyFilters: young[:1]}})
+	if err != nil {
+		return nil, false, err
+	}
+	for ok := it.First(); ok && len(entries) <= limit; ok = it.Next() {
+		r.Keys++
+		if k := it.Key(); timeOf(k) > at && (entries == nil || !isVersion(k, entries[len(entries)-1])) {
+			entries = append(entries, bytes.Clone(k[:len(k)-suffixBytes]))
+		}
+	}
+	return entries, len(entries) <= limit, errors.Join(it.Error(), it.Close())
+}

@@ -145,3 +145,18 @@ func admitsMap(a query.Ask) bool {
 		return v.Kind() == doc.KindMap || a.Kind == query.AskType && string(name) == "object"
 	})
 }
+
+// Prefix returns the keys of the values that a filter gives the first n fields of an index. ok is false unless it
+// has an equality for each of them, and implies the filter of a partial index.
+func Prefix(x *index.Index, f *query.Filter, n int) (prefix []byte, ok bool) {
+	ask, _ := f.Ask()
+	all := conjunction(nil, &ask)
+	for i, field := range x.Spec().Fields[:n] {
+		at := slices.IndexFunc(all, func(a query.Ask) bool { return a.Kind == query.AskEqual && a.Path == field.Path })
+		if at < 0 {
+			return nil, false
+		}
+		prefix = x.AppendField(prefix, i, all[at].In[0], new(index.Keys))
+	}
+	return prefix, implied(&Index{Index: x}, all)
+}

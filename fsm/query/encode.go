@@ -132,6 +132,7 @@ func ReadFilter(b []byte) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
+	opts.Text = true // the sender has checked that
 	return ParseFilter(raw, opts)
 }
 

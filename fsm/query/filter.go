@@ -14,6 +14,7 @@ type Filter struct {
 	root *node
 	raw  doc.Raw
 	opts Options
+	text *Text
 }
 
 // op is what a node does. The order is that in which MongoDB looks at conditions.
@@ -47,6 +48,7 @@ const (
 	opExpr
 	opNever
 	opSchema
+	opText
 )
 
 // node is a part of a filter.
@@ -88,7 +90,7 @@ func ParseFilter(raw doc.Raw, opts Options) (*Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{root: root, raw: raw, opts: p.Options}, nil
+	return &Filter{root: root, raw: raw, text: p.text, opts: p.Options}, nil
 }
 
 // ParseFilterJSON reads a filter from JSON, MongoDB's Extended JSON included.
@@ -192,6 +194,8 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 		return p.logical(at, name, v, depth)
 	case "$comment":
 		return nil, nil
+	case "$text":
+		return p.parseText(at, v)
 	case "$expr":
 		if p.noExpr && p.inner == 1 {
 			return nil, at.bad(codeNotAllowed, "$expr looks at the whole document and cannot stand in a filter of elements")
@@ -225,7 +229,7 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 		}
 	case "$ref", "$id", "$db": // fields of a DBRef
 		return p.field(at, name, v, depth)
-	case "$where", "$text", "$near", "$nearSphere", "$geoWithin", "$geoIntersects", "$within", "$function":
+	case "$where", "$near", "$nearSphere", "$geoWithin", "$geoIntersects", "$within", "$function":
 		return nil, at.bad(codeBadValue, "%s is not supported", name)
 	}
 	return nil, at.bad(codeBadValue, "%s is no operator at the top of a filter: expected a field, $and, $or, $nor, $expr, $jsonSchema or $comment", name)
@@ -246,6 +250,9 @@ func (p *parser) logical(at *place, name string, v doc.Raw, depth int) (*node, e
 			return nil, err
 		}
 		n.kids = append(n.kids, kid)
+	}
+	if err := p.placeText(at, n); err != nil {
+		return nil, err
 	}
 	if n = asList(simplify(n)); name == "$or" && p.inner == 0 && !p.noExpr {
 		tabulate(n)

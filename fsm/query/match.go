@@ -197,6 +197,8 @@ func (m *matcher) match(n *node, v doc.Raw) bool {
 		}
 		m.position = position
 		return true
+	case opText:
+		return true
 	case opNever:
 		return false
 	case opExpr:

@@ -29,6 +29,8 @@ type Options struct {
 	// Collation is how strings compare, as MongoDB writes it: {"locale": "en",
 	// "strength": 2}. nil: by their bytes.
 	Collation doc.Raw
+	// Text allows $text in a filter. Only a find can decide that condition.
+	Text bool
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared
@@ -44,6 +46,7 @@ type parser struct {
 	inner int
 	// noExpr: the filter is one of an update, for an array's elements.
 	noExpr bool
+	text   *Text // of a filter
 	// late is above 0 in arguments that may never be computed: what is wrong with
 	// their constants is no error until they are.
 	late int

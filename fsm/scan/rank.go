@@ -53,6 +53,8 @@ type Ranker interface {
 // the find's timestamp, and passes the sums to RankKind.New.
 type Counter interface {
 	Count(ctx context.Context, s *Search) (Statistics, error)
+	// CountDocument returns what one document adds to the sums, for a transaction's own writes.
+	CountDocument(d *api.Document) (Statistics, error)
 }
 
 // Statistics are counts by name.

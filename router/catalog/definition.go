@@ -12,15 +12,16 @@ import (
 // WildcardPath stands for all paths.
 const WildcardPath = "$**"
 
-// Index returns the index that serves a definition, in the form that listIndexes reports. Text and
-// geospatial indexes are Unbuilt, and _id needs no index. A compound wildcard index is served by one on its
+// Index returns the index that serves a definition, in the form that listIndexes reports. Geospatial
+// indexes are Unbuilt, and _id needs no index. A compound wildcard index is served by one on its
 // wildcard field.
 func Index(definition doc.Raw) api.IndexInfo {
 	name, _ := field(definition, "name").Str()
 	x := api.IndexInfo{Spec: api.IndexSpec{Name: IndexName(name), Hidden: isSet(definition, "hidden")}, Definition: definition}
 	var fields, wildcard []api.IndexField
 	key := field(definition, "key")
-	for it := key.Iter(); it.Next(); {
+	isText := textSpec(definition, &x.Spec)
+	for it := key.Iter(); !isText && it.Next(); {
 		path := string(it.Key())
 		kind, _ := it.Value().Str()
 		if kind != "" && kind != "hashed" || path == doc.FieldID && key.Len() == 1 {
@@ -34,6 +35,9 @@ func Index(definition doc.Raw) api.IndexInfo {
 		fields = append(fields, api.IndexField{Path: index.QueryPath(path), Descending: descending, Hashed: kind == "hashed"})
 	}
 	s := &x.Spec
+	if isText {
+		fields = s.Fields
+	}
 	s.Fields, s.Sparse, s.Unique = fields, isSet(definition, "sparse"), isSet(definition, "unique")
 	s.Collation, s.Projection = field(definition, "collation"), field(definition, "wildcardProjection")
 	if wildcard != nil {
@@ -117,8 +121,10 @@ func Definition(x *api.IndexInfo) doc.Raw {
 // derive is the inverse of Index, without TTL and visibility.
 func derive(s *api.IndexSpec) doc.Raw {
 	key := doc.AppendMapHead(nil, len(s.Fields))
-	for _, f := range s.Fields {
+	for i, f := range s.Fields {
 		switch key = doc.AppendString(key, f.Path); {
+		case isTextField(s, i):
+			key = doc.AppendString(key, api.TextIndex)
 		case f.Hashed:
 			key = doc.AppendString(key, "hashed")
 		case f.Descending:
@@ -128,7 +134,7 @@ func derive(s *api.IndexSpec) doc.Raw {
 		}
 	}
 	d := WithOption(WithOption(WithOption(nil, "v", doc.AppendInt(nil, 2)), "key", key), "name", doc.AppendString(nil, s.Name))
-	if s.Unique {
+	if d = withTextOptions(d, s); s.Unique {
 		d = WithOption(d, "unique", doc.AppendBool(nil, true))
 	}
 	if s.Sparse {

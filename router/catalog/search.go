@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/search"
 	"github.com/impossibledb/idb/fsm/vector"
 )
 
@@ -16,7 +17,7 @@ const DefaultSearchIndex = "default"
 
 // SearchTypes has a function for each type of search index. It validates a definition and returns its
 // index, without a name.
-var SearchTypes = map[string]func(definition doc.Raw) (api.IndexSpec, error){api.VectorIndex: vector.Spec}
+var SearchTypes = map[string]func(definition doc.Raw) (api.IndexSpec, error){api.VectorIndex: vector.Spec, api.SearchIndex: search.Spec}
 
 // CompleteSearch gives a search index the fields of its definition, and a name if it has none.
 func CompleteSearch(s *api.IndexSpec) error {

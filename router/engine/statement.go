@@ -86,7 +86,7 @@ func (st *Statement) parse() (p parsed, err error) {
 		return p, st.Err
 	}
 	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond), Let: st.Let, Collation: st.Collation}
-	p.filter, err = query.ParseFilter(st.Filter, options)
+	p.filter, err = query.ParseFilter(st.Filter, options.WithText())
 	if err == nil {
 		_, err = query.ParseSort(st.Sort, options)
 	}

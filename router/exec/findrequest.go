@@ -69,7 +69,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 		return e
 	}
 	var err error
-	if f.query.Filter, err = query.ParseFilter(q.Filter, o); err != nil {
+	if f.query.Filter, err = query.ParseFilter(q.Filter, o.WithText()); err != nil {
 		return bad("filter", err)
 	}
 	f.named = auth.WantedIDs(f.query.Filter)

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	_ "github.com/impossibledb/idb/fsm/search" // registers $text and $search
 	_ "github.com/impossibledb/idb/fsm/vector" // registers its kind
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -120,7 +121,8 @@ func (f *findExecution) openRank(ctx context.Context) error {
 	if rank.Ranker, err = rank.Kind().New(rank.Spec, x, nil, f.query.Filter.Options()); err != nil {
 		return f.rankError(err)
 	}
-	if _, ok := rank.Ranker.(scan.Counter); !ok {
+	counter, ok := rank.Ranker.(scan.Counter)
+	if !ok {
 		return nil
 	}
 	counting, all := *rank, scan.Accumulator{}
@@ -133,6 +135,9 @@ func (f *findExecution) openRank(ctx context.Context) error {
 		if err := rank.Stats.Add(part); err != nil {
 			return err
 		}
+	}
+	if err := f.countOwn(ctx, counter, rank.Stats); err != nil {
+		return err
 	}
 	if rank.Ranker, err = rank.Kind().New(rank.Spec, x, rank.Stats, f.query.Filter.Options()); err != nil {
 		return f.rankError(err)

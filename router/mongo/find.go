@@ -54,8 +54,10 @@ func (c *call) filtered(ctx context.Context, field string) (*engine.Query, error
 	if err != nil {
 		return nil, err
 	}
-	if _, err := query.ParseFilter(c.checkedMap(field), c.options()); err != nil {
+	if f, err := query.ParseFilter(c.checkedMap(field), c.options().WithText()); err != nil {
 		return nil, err
+	} else if _, natural := doc.Field(c.get("sort"), "$natural"); f.Text() != nil && (natural || c.has("hint") && !c.get("hint").Equal(doc.EmptyMap())) {
+		return nil, refuse(codeBadValue, "$text cannot be combined with a hint or a sort by $natural")
 	}
 	q := c.query(ctx, name)
 	q.Filter, err = c.hinted(ctx, c.get("hint"), name, c.checkedMap(field))

@@ -15,7 +15,7 @@ import (
 // indexOptions are the fields of an index's definition.
 var indexOptions = shapes{
 	"key": object, "name": text, "ns": text, "v": whole, "unique": flag, "background": anything, "sparse": flag, "hidden": boolean,
-	"expireAfterSeconds": anything, "partialFilterExpression": object, "collation": object, "storageEngine": object, "weights": object | text, "default_language": text,
+	"expireAfterSeconds": anything, "partialFilterExpression": object, "collation": object, "storageEngine": object, "weights": object | text | array, "default_language": text,
 	"language_override": text, "textIndexVersion": whole, "2dsphereIndexVersion": whole, "bits": whole, "min": anything, "max": anything, "wildcardProjection": object,
 	"dropDups": anything, "prepareUnique": flag, "clustered": flag,
 }
@@ -66,7 +66,7 @@ func checkIndex(index doc.Raw, lenient bool) (doc.Raw, error) {
 		}
 	}
 	s := &indexSpec{fields: f, key: f.get("key")}
-	for _, check := range []func() error{s.checkKey, s.checkOptions, s.checkExpiry, s.checkPartial, s.checkProjection} {
+	for _, check := range []func() error{s.checkKey, s.checkOptions, s.checkExpiry, s.checkPartial, s.checkText, s.checkProjection} {
 		if err := check(); err != nil {
 			return nil, err
 		}
@@ -163,8 +163,8 @@ func (s *indexSpec) checkOptions() error {
 		return refuse(codeBadValue, "The index name '*' is not valid.")
 	case strings.Contains(name, "\x00"):
 		return cannot("index names cannot contain a zero byte")
-	case s.flag("unique") && s.searches():
-		return cannot("a text or geospatial index cannot be unique (create a separate unique index)")
+	case s.flag("unique") && s.searches() && !s.is("text"):
+		return cannot("a geospatial index cannot be unique (create a separate unique index)")
 	case s.has("expireAfterSeconds") && (s.searches() || hashed > 0):
 		return cannot("a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
 	case s.flag("prepareUnique") || s.flag("clustered"):
@@ -193,14 +193,6 @@ func (s *indexSpec) checkOptions() error {
 		if v := s.get("v"); v != nil && wholeOf(v) < 2 {
 			return cannot("Index type 'wildcard' needs the version 2")
 		}
-	}
-	for it := s.get("weights").Iter(); it.Next(); {
-		if w := wholeOf(it.Value()); w <= 0 || w >= 100_000 {
-			return cannot("text index weight must be in the exclusive interval (0,100000) but found: %d", w)
-		}
-	}
-	if s.is("text") && s.has("language_override") && s.text("language_override") == "" {
-		return cannot("language_override is not valid")
 	}
 	if _, err := collation.New(s.get("collation")); err != nil {
 		var bad *collation.Error

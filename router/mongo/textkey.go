@@ -5,7 +5,35 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/router/catalog"
 )
+
+// checkText validates the definition of a text index.
+func (s *indexSpec) checkText() error {
+	if !s.is("text") {
+		return nil
+	}
+	if w := s.get("weights"); w != nil && w.Kind() != doc.KindMap && s.text("weights") != wildcardPath {
+		return cannot("the weights of a text index are an object, or %q", wildcardPath)
+	}
+	if v := s.number("textIndexVersion"); s.has("textIndexVersion") && (v < 1 || v > 3) {
+		return cannot("textIndexVersion %d is not supported", v)
+	}
+	definition, err := s.kept()
+	if err != nil {
+		return err
+	}
+	x := catalog.Index(definition)
+	if x.Unbuilt {
+		return cannot("the text fields of an index must be adjacent, and it cannot have fields of another kind")
+	}
+	x.Spec.Version = index.Version
+	if _, err := index.New(&x.Spec); err != nil {
+		return cannot("%v", err)
+	}
+	return nil
+}
 
 // sameIndexKey reports whether two definitions have the same key. A client creates a text index with the key
 // {title: "text"}, but MongoDB lists it, and so dumps have it, as {_fts: "text", _ftsx: 1} with weights.

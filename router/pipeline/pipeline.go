@@ -176,7 +176,7 @@ var stages map[string]stageReader
 var reporting = []string{
 	"$changeStream", "$changeStreamSplitLargeEvent", "$collStats", "$currentOp", "$geoNear", "$indexStats", "$listCatalog", "$listClusterCatalog",
 	"$listLocalSessions", "$listSampledQueries", "$listSearchIndexes", "$listSessions", "$planCacheStats", "$querySettings", "$queryStats",
-	"$search", "$searchMeta",
+	"$searchMeta",
 }
 
 func init() {
@@ -188,6 +188,7 @@ func init() {
 		"$validate": {read: readValidate},
 		"$redact":   {read: readRedact}, "$facet": {read: readFacet}, "$lookup": {read: readLookup}, "$graphLookup": {read: readGraphLookup},
 		"$unionWith": {read: readUnionWith}, "$setWindowFields": {read: readWindows}, "$fill": {read: readFill}, "$densify": {read: readDensify},
+		"$search":    {read: readSearch, first: true},
 		"$documents": {read: readDocuments, first: true}, "$out": {read: readOut, last: true}, "$merge": {read: readMerge, last: true},
 		"$vectorSearch": {read: readVectorSearch, first: true}, "$rankFusion": {read: readRankFusion},
 	}

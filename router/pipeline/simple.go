@@ -38,7 +38,7 @@ func readMatch(p *parser, spec doc.Raw) (stage, error) {
 	if spec.Kind() != doc.KindMap {
 		return nil, bad(15959, "a filter is a document, not %s", show(spec))
 	}
-	f, err := query.ParseFilter(spec, p.env.Query)
+	f, err := query.ParseFilter(spec, p.env.Query.WithText())
 	if err != nil {
 		return nil, err
 	}
@@ -51,6 +51,9 @@ func readMatch(p *parser, spec doc.Raw) (stage, error) {
 		}
 		p.ask.Filter = spec
 		return nil, nil
+	}
+	if f.Text() != nil {
+		return nil, bad(17313, "$match with $text is only allowed as the first stage of a pipeline on a collection")
 	}
 	return making(func(ctx context.Context, d doc.Raw) (doc.Raw, error) {
 		if ok, _, err := f.MatchContext(ctx, d, doc.Meta{}); !ok || err != nil {

@@ -50,6 +50,7 @@ Examples:
 			),
 			Action: a.find,
 		},
+		a.searchCommand(),
 		a.queryTop(),
 		{
 			Name: "distinct", Category: documents, ArgsUsage: "COLLECTION FIELD [FILTER]",

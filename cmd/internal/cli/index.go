@@ -42,6 +42,9 @@ complete. --wait blocks until then.
                 constants: $eq $gt $gte $lt $lte $in $type {"$exists":true}
                 $and $or
   --collation   applies only to queries that use the same collation
+  --text        creates a text index for $text (docs/text-search.md)
+  --search      creates a search index for $search; FIELDS are strings, $** for
+                all fields, or a definition in JSON
   FIELD:hashed  creates a hashed index, which supports only equality
   $**           creates a wildcard index on all paths, or on those below a field
 
@@ -56,8 +59,10 @@ Examples:
   idb index create sessions seen --ttl 30m
   idb index create users name --collation '{"locale":"en","strength":2}'
   idb index create users token:hashed
+  idb index create cities name --text --language none --wait 5m
+  idb index create articles title,body --search --language english --wait 5m
   idb index create products 'specs.$**'`,
-				Flags: clientFlags(
+				Flags: clientFlags(append(textIndexFlags(),
 					&cli.StringFlag{Name: "name", Usage: "`NAME` of the index", DefaultText: "derived from the fields"},
 					&cli.StringFlag{Name: "include", Usage: "`FIELDS`: additional comma-separated fields to store in the index", DefaultText: "none"},
 					&cli.BoolFlag{Name: "sparse", Usage: "omit documents that have none of the indexed fields"},
@@ -69,7 +74,7 @@ Examples:
 					&cli.StringFlag{Name: "project", Usage: "`JSON`: paths that a wildcard index includes or excludes", DefaultText: "all"},
 					&cli.BoolFlag{Name: "hidden", Usage: "maintain the index, but hide it from the query planner"},
 					&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the build; exit with 7 on timeout", DefaultText: "no wait"},
-				),
+				)...),
 				Action: a.indexCreate,
 			},
 			{
@@ -151,6 +156,9 @@ func (a *app) indexCreate(c *cli.Context) error {
 	}
 	if c.IsSet("include") {
 		x.Include = strings.Split(c.String("include"), ",")
+	}
+	if err := applyTextIndexFlags(c, &x); err != nil {
+		return err
 	}
 	act := a.withDB
 	if c.IsSet("wait") {

@@ -1,0 +1,139 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"sync"
+
+	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/mvcc"
+	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// Total summarizes the entries of one key of an index.
+type Total struct {
+	Entries int64
+	Sum     int64 // of the uvarints that begin their payloads
+}
+
+// Add adds an entry, or with the sign -1 removes it.
+func (t *Total) Add(payload []byte, sign int64) {
+	n, _ := binary.Uvarint(payload)
+	t.Entries, t.Sum = t.Entries+sign, t.Sum+sign*int64(n)
+}
+
+// totals remembers the totals of frequent keys, each as of a timestamp at which it was read. Entries at such a
+// timestamp never change, so the total at another one differs only by the entries that have a version in between.
+// Apply does not know of it, and replicas may remember different totals.
+type totals struct {
+	mu    sync.Mutex
+	known map[totalKey]totalAt // guarded by mu
+	bytes int                  // guarded by mu
+}
+
+type totalKey struct {
+	index                   placement.IndexID
+	key, prefix, partitions string
+}
+
+type totalAt struct {
+	Total
+	at hlc.Timestamp
+}
+
+const (
+	minRememberedEntries = 16
+	maxTotalsBytes       = 1 << 20
+)
+
+func (c *totals) get(k totalKey) totalAt {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.known[k]
+}
+
+func (c *totals) put(k totalKey, t totalAt) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old, there := c.known[k]
+	if old.at >= t.at || t.Entries < minRememberedEntries {
+		return
+	}
+	if !there {
+		c.bytes += len(k.key) + len(k.prefix) + len(k.partitions) + 100
+	}
+	if c.known == nil || c.bytes > maxTotalsBytes {
+		c.known, c.bytes = map[totalKey]totalAt{}, 0
+	}
+	c.known[k] = t
+}
+
+// Total summarizes the entries that Entries finds for one key.
+func (s *snapshot) Total(in int, x *plan.Index, key []byte) (t Total, err error) {
+	if _, _, err = s.indexes(in); err != nil { // which pins the rows
+		return t, err
+	}
+	places, err := s.lies(in)
+	if err != nil {
+		return t, err
+	}
+	var partitions []byte
+	for _, p := range places {
+		partitions = binary.AppendUvarint(partitions, uint64(p))
+	}
+	r, v := &s.of.Ranges[in], s.m.view.Load()
+	k := totalKey{placement.IndexID(x.Number), string(key), r.Prefix, string(partitions)}
+	old, current := s.m.totals.get(k), false
+	// A total of a later time is of no use, because this snapshot's rows may lack versions up to it.
+	if old.at > v.shifted && old.at <= s.at && old.at >= v.horizons.Get(r.Collection) {
+		t, current, err = s.advance(in, places, &k, old)
+	}
+	if !current && err == nil {
+		t = Total{}
+		err = s.Entries(in, x, index.Range{From: key, To: index.After(key)}, false, func(e IndexEntry) bool {
+			t.Add(e.Stored, 1)
+			return true
+		})
+	}
+	if err == nil {
+		s.m.totals.put(k, totalAt{t, s.at})
+	}
+	return t, err
+}
+
+// advance brings a total to the snapshot's timestamp. ok is false if counting anew costs less.
+func (s *snapshot) advance(in int, places []placement.PartitionID, k *totalKey, old totalAt) (t Total, ok bool, err error) {
+	start := append(mvcc.AppendNumbered(nil, s.m.group, mvcc.KindIndex, uint32(k.index)), k.key...)
+	end := index.After(start)
+	if old.at == s.at || s.m.written.untouched(start, end, old.at) || mutant.On(mutant.TotalOutdated) {
+		return old.Total, true, nil
+	}
+	changed, all, err := s.reader.AllYounger(start, end, old.at, int(old.Entries/8))
+	if err != nil || !all {
+		return t, false, err
+	}
+	t = old.Total
+	add := func(entry []byte, at hlc.Timestamp, sign int64) error {
+		w := mvcc.Walk{Group: s.m.group, Index: k.index, From: entry[keyHeader:], To: index.After(entry[keyHeader:]), At: at}
+		return s.reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
+			if s.sees(in, places, &e) {
+				t.Add(e.Stored, sign)
+			}
+			return false, nil
+		})
+	}
+	for _, entry := range changed {
+		if err = add(entry, old.at, -1); err == nil {
+			err = add(entry, s.at, 1)
+		}
+		if err != nil {
+			return t, false, err
+		}
+	}
+	return t, true, nil
+}
+
+// Total is refused: it would depend on more entries than it reads.
+func (g *Glance) Total(int, *plan.Index, []byte) (Total, error) { return Total{}, ErrGlance }

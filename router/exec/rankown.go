@@ -1,0 +1,55 @@
+package exec
+
+import (
+	"context"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/scan"
+)
+
+// countOwn corrects the statistics of a ranked find for its transaction's writes, so that the scores are those
+// after the commit. It removes the stored versions of the written documents, and adds the new ones.
+func (f *findExecution) countOwn(ctx context.Context, counter scan.Counter, stats scan.Statistics) error {
+	if len(f.own) == 0 {
+		return nil
+	}
+	if f.optimistic != nil {
+		return errTooLarge
+	}
+	add := func(docs []api.Document, sign int64) error {
+		for i := range docs {
+			if !strings.HasPrefix(docs[i].ID, f.req.Prefix) {
+				continue
+			}
+			counts, err := counter.CountDocument(&docs[i])
+			if err != nil {
+				return f.rankError(err)
+			}
+			for name, n := range counts {
+				stats[name] += sign * n
+			}
+		}
+		return nil
+	}
+	every, err := query.ParseFilter(nil, query.Options{})
+	if err != nil {
+		return err
+	}
+	stored := &findExecution{scanExecution: f.scanExecution, want: &api.FindRequest{Collection: f.want.Collection}, query: scan.Query{Filter: every}, running: f.running}
+	for i := range f.own {
+		stored.ids = append(stored.ids, f.own[i].ID)
+	}
+	stored.groups = stored.holders()
+	var batch Batch
+	for docs := (&topK{f: stored, query: stored.query, first: scan.MaxKeys, maxBytes: findBytes >> f.shrink}); !docs.done && err == nil; {
+		if err = docs.Next(ctx, &batch); err == nil {
+			err = add(batch.Docs, -1)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return add(f.own, 1)
+}
