@@ -39,22 +39,32 @@ func init() {
 	})
 }
 
-// catalog lists the collections and views that MongoDB's clients can name; db "": of all databases.
-func (c *call) catalog(ctx context.Context, db string) (collections []api.CollectionInfo, views []*api.View, err error) {
-	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{})
-	if e != nil {
-		return nil, nil, e
+// listed describes the collections and views that MongoDB's clients can name; db "": of all databases.
+func (c *call) listed(ctx context.Context, db string, req api.DescribeRequest) ([]api.Descriptor, error) {
+	reply, e := c.engine.Describe(ctx, &req)
+	switch {
+	case e != nil && e.Code == api.CodeCollectionNotFound:
+		return nil, nil
+	case e != nil:
+		return nil, e
 	}
-	for _, d := range reply.Descriptors {
-		switch of, _, ok := mongoName(d.Collection.Name); {
-		case !ok || of != db && (db != "" || of == hiddenDatabase):
-		case d.View != nil:
+	return slices.DeleteFunc(reply.Descriptors, func(d api.Descriptor) bool {
+		of, _, ok := mongoName(d.Collection.Name)
+		return !ok || of != db && (db != "" || of == hiddenDatabase)
+	}), nil
+}
+
+// catalog divides what is listed into collections and views.
+func (c *call) catalog(ctx context.Context, db string) (collections []api.CollectionInfo, views []*api.View, err error) {
+	all, err := c.listed(ctx, db, api.DescribeRequest{})
+	for _, d := range all {
+		if d.View != nil {
 			views = append(views, d.View)
-		default:
+		} else {
 			collections = append(collections, d.Collection)
 		}
 	}
-	return collections, views, nil
+	return collections, views, err
 }
 
 // describe returns the descriptor of a collection or a view, or nil if there is none.
@@ -239,24 +249,28 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	list, views, err := c.catalog(ctx, c.db)
-	if err != nil {
-		return err
+	// Drivers ask for one name before they create a collection, which must not cost more with each one.
+	req := api.DescribeRequest{Policies: !c.flag("nameOnly")}
+	only, _ := doc.Field(c.checkedMap("filter"), "name")
+	if name, ok := only.Str(); ok {
+		req.Name, _ = collectionName(c.db, name) // an invalid one lists all, and the filter rejects them
 	}
-	options, err := c.collectionOptions(ctx)
+	list, err := c.listed(ctx, c.db, req)
 	if err != nil {
 		return err
 	}
 	var all []doc.Ordered
-	for _, info := range list {
-		_, name := catalog.Namespace(info.Name)
+	var views []*api.View
+	for _, one := range list {
+		if one.View != nil {
+			views = append(views, one.View)
+			continue
+		}
+		_, name := catalog.Namespace(one.Collection.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "collection"}}
 		if !c.flag("nameOnly") {
-			if options[info.Name] == nil {
-				options[info.Name] = doc.EmptyMap()
-			}
-			d = append(d, doc.E{Name: "options", Value: options[info.Name]},
-				doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(info)}}},
+			d = append(d, doc.E{Name: "options", Value: collectionOptions(&one)},
+				doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(one.Collection)}}},
 				doc.E{Name: "idIndex", Value: idIndex})
 		}
 		all = append(all, d)

@@ -75,19 +75,11 @@ func withDefaults(body doc.Raw) doc.Raw {
 
 // collectionOptions returns the options that listCollections reports. A JSON Schema is no validator that
 // MongoDB could read, so it is left out.
-func (c *call) collectionOptions(ctx context.Context) (map[string]doc.Raw, error) {
-	options := map[string]doc.Raw{}
-	if c.flag("nameOnly") {
-		return options, nil
-	}
-	reply, e := c.engine.Describe(ctx, &api.DescribeRequest{Policies: true})
-	if e != nil {
-		return nil, e
-	}
-	for i := range reply.Descriptors {
-		if p := reply.Descriptors[i].Policy(api.PolicySchema); p != nil {
-			options[reply.Descriptors[i].Collection.Name] = validator.MongoOptions(p.Body)
+func collectionOptions(d *api.Descriptor) doc.Raw {
+	if p := d.Policy(api.PolicySchema); p != nil {
+		if options := validator.MongoOptions(p.Body); options != nil {
+			return options
 		}
 	}
-	return options, nil
+	return doc.EmptyMap()
 }
