@@ -47,6 +47,9 @@ type Event struct {
 	More bool
 	// Info is the collection as it is after a change of it, or as it was before it was dropped.
 	Info *CollectionInfo
+	// FormerName is the previous name of a collection that was renamed (EventAltered), undropped
+	// (EventCreated) or replaced by a rename (EventDropped). Its documents have no events of their own.
+	FormerName string
 	// Token is the place behind the event, for ResumeFrom.
 	Token []byte
 }
@@ -323,7 +326,7 @@ func eventOf(e *api.FeedEvent, withBefore bool) *Event {
 	default:
 		out.Kind = EventAltered
 	}
-	out.Info = &e.Info
+	out.Info, out.FormerName = &e.Info, e.From
 	return out
 }
 

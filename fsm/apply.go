@@ -135,10 +135,11 @@ type requestKey [4 + 8 + 16]byte
 // so far. It works on copies of what readers see, until commit.
 type applier struct {
 	*scratch
-	m      *Machine
-	meta   meta
-	view   *view
-	forked bool // view is a copy already
+	m       *Machine
+	meta    meta
+	view    *view
+	forked  bool // view is a copy already
+	rebound bool // the batch has changed a collection's bound
 
 	reader *mvcc.Reader // the state at the last commit; opened when needed
 	batch  *mvcc.Batch
@@ -311,6 +312,14 @@ func (a *applier) command(c *Command, r *Result) error {
 	case c.EndLease != nil:
 		return a.endLease(c.EndLease)
 	case c.SetIndexes != nil:
+		if c.SetIndexes.Bound != 0 {
+			now, err := a.tick(c.Time)
+			if err != nil {
+				return err
+			}
+			r.Clock = now
+			a.fold(opState, nil, uint64(now))
+		}
 		return a.setIndexes(c.SetIndexes)
 	case c.BuildIndex != nil:
 		return nil // done before the others
@@ -579,8 +588,11 @@ func (a *applier) commit() error {
 	a.m.written.add(a.meta.applied, &a.written)
 	a.m.gaps.split(&a.written)
 	a.m.noteResident(&a.written, a.view, a.meta.clock)
-	if a.moved { // what was read before, or is remembered, may be another group's now
+	if a.moved || a.rebound {
 		a.m.written.reset(a.meta.applied, a.view.latestVersion(a.meta.clock))
+		a.rebound = false
+	}
+	if a.moved { // what was read before, or is remembered, may be another group's now
 		a.m.gaps.reset()
 		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()

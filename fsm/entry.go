@@ -113,6 +113,8 @@ const (
 	kindTrimAudit commandKind = 43
 	// kindSetAudited is kindSetIndexes of a collection whose writes are audited.
 	kindSetAudited commandKind = 44
+	// kindSetBound is kindSetAudited, whose name may be empty, and the bound; from cluster level 4 on.
+	kindSetBound commandKind = 45
 
 	// 31 is reserved for partition moves, 36 to 39 for schemas.
 )
@@ -327,7 +329,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		head(kindEnd)
 		return c.EndLease.append(dst), nil
 	case c.SetIndexes != nil:
-		if c.SetIndexes.Audited != "" {
+		if c.SetIndexes.Bound != 0 {
+			head(kindSetBound)
+		} else if c.SetIndexes.Audited != "" {
 			head(kindSetAudited)
 		} else {
 			head(kindSetIndexes)
@@ -480,8 +484,8 @@ func (d *entryDecoder) command() {
 		c.Lease = d.lease()
 	case kindEnd:
 		c.EndLease = d.endLease()
-	case kindSetIndexes, kindSetAudited:
-		c.SetIndexes = d.setIndexes(kind == kindSetAudited)
+	case kindSetIndexes, kindSetAudited, kindSetBound:
+		c.SetIndexes = d.setIndexes(kind)
 	case kindBuildIndex:
 		c.BuildIndex = d.buildIndex()
 	case kindMoveBegin, kindMoveRows, kindMoveFence, kindMoveFinish, kindMoveActivate, kindMoveUnfence, kindMoveDiscard:

@@ -33,6 +33,9 @@ type SetIndexes struct {
 	Epoch placement.Epoch
 	// Audited is the collection's name if its writes are recorded (Audit); empty: they are not.
 	Audited string
+	// Bound, unless it is 0, is the oldest epoch by which reads and writes may be routed (bound.go).
+	// Such a command advances the clock and returns it, even if its list is ignored.
+	Bound placement.Epoch
 }
 
 // IndexDefinition is an index with its number.
@@ -57,6 +60,7 @@ type BuildIndex struct {
 type indexSet struct {
 	at    uint64
 	epoch placement.Epoch // SetIndexes.Epoch
+	bound placement.Epoch // SetIndexes.Bound
 	list  []*groupIndex
 	// audited is the collection's name, if its writes are recorded.
 	audited string
@@ -93,17 +97,19 @@ func (x *groupIndex) covers(doc []byte) bool {
 //	(id uvarint | flags, traits u8 | since u64 | documents uvarint | done | definition |
 //	 with the flag indexMisfits: their number uvarint, the first one's description) …
 //
-// With format 2 the collection's name follows: its writes are audited.
+// With format 2 the collection's name follows: its writes are audited. With format 3 that name, perhaps
+// empty, and the bound follow.
 const (
 	indexesFormat = 1
 	auditedFormat = 2
+	boundFormat   = 3
 	indexBuilt    = 1 << 0
 	indexMisfits  = 1 << 1
 	maxMisfit     = 2048 // bytes of a description
 )
 
 // newIndexSet makes a set and its row.
-func newIndexSet(at uint64, epoch placement.Epoch, audited string, list []*groupIndex) *indexSet {
+func newIndexSet(at uint64, epoch, bound placement.Epoch, audited string, list []*groupIndex) *indexSet {
 	b := binary.AppendUvarint([]byte{indexesFormat}, at)
 	b = binary.AppendUvarint(b, uint64(epoch))
 	b = binary.AppendUvarint(b, uint64(len(list)))
@@ -123,17 +129,21 @@ func newIndexSet(at uint64, epoch placement.Epoch, audited string, list []*group
 			b = field.AppendBytes(binary.AppendUvarint(b, x.misfits), x.firstMisfit)
 		}
 	}
-	if audited != "" {
+	if audited != "" || bound != 0 {
 		b[0] = auditedFormat
 		b = field.AppendBytes(b, audited)
 	}
-	return &indexSet{at: at, epoch: epoch, list: list, audited: audited, row: b}
+	if bound != 0 {
+		b[0] = boundFormat
+		b = binary.AppendUvarint(b, uint64(bound))
+	}
+	return &indexSet{at: at, epoch: epoch, bound: bound, list: list, audited: audited, row: b}
 }
 
 func decodeIndexSet(row []byte) (*indexSet, error) {
 	r := field.Reader{B: row}
 	format := r.U8()
-	if format > auditedFormat {
+	if format > boundFormat {
 		return nil, fmt.Errorf("fsm: indexes of format %d: %w", format, ErrNewer)
 	}
 	s := &indexSet{at: r.Uvarint(), epoch: placement.Epoch(r.Uvarint()), row: bytes.Clone(row)}
@@ -158,8 +168,11 @@ func decodeIndexSet(row []byte) (*indexSet, error) {
 		}
 		s.list = append(s.list, x)
 	}
-	if format == auditedFormat {
+	if format >= auditedFormat {
 		s.audited = string(r.Bytes(api.MaxCollectionBytes))
+	}
+	if format == boundFormat {
+		s.bound = placement.Epoch(r.Uvarint())
 	}
 	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("fsm: a collection's indexes: %w", err)
@@ -187,7 +200,7 @@ func (s *indexSet) with(x *groupIndex) *indexSet {
 			list[i] = x
 		}
 	}
-	return newIndexSet(s.at, s.epoch, s.audited, list)
+	return newIndexSet(s.at, s.epoch, s.bound, s.audited, list)
 }
 
 // setIndexes replaces a collection's indexes; nil: it has none any more.
@@ -252,7 +265,8 @@ func (a *applier) setIndexes(c *SetIndexes) error {
 		}
 		list = append(list, &groupIndex{Index: x, id: d.ID})
 	}
-	set := newIndexSet(c.At, c.Epoch, strings.Clone(c.Audited), list)
+	a.rebound = a.rebound || c.Bound != a.view.bound(c.Collection)
+	set := newIndexSet(c.At, c.Epoch, c.Bound, strings.Clone(c.Audited), list)
 	if have != nil {
 		for _, x := range have.list {
 			if set.find(x.id) == nil {
@@ -305,7 +319,7 @@ func (a *applier) dropIndexes(c placement.CollectionID) error {
 // IndexSet is what the group knows of a collection's indexes.
 func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
 	if s := m.view.Load().indexes.Get(c); s != nil {
-		set.At = s.at
+		set.At, set.Prepared = s.at, s.bound != 0 && len(m.IntentsIn(&Range{Collection: c})) > 0
 		for _, x := range s.list {
 			if x.built && x.misfits > 0 {
 				set.Failed = append(set.Failed, placement.IndexFailed{Collection: c, Index: x.id, Reason: x.failure()})
@@ -323,14 +337,17 @@ func (c *SetIndexes) append(dst []byte) []byte {
 	for i := range c.Indexes {
 		dst = index.AppendSpec(binary.AppendUvarint(dst, uint64(c.Indexes[i].ID)), &c.Indexes[i].Spec)
 	}
-	if c.Audited != "" {
+	if c.Audited != "" || c.Bound != 0 {
 		dst = field.AppendBytes(dst, c.Audited)
+	}
+	if c.Bound != 0 {
+		dst = binary.AppendUvarint(dst, uint64(c.Bound))
 	}
 	return dst
 }
 
 func (c *SetIndexes) encodedLen() int {
-	n := 5*binary.MaxVarintLen64 + len(c.Audited)
+	n := 6*binary.MaxVarintLen64 + len(c.Audited)
 	for i := range c.Indexes {
 		s := &c.Indexes[i].Spec
 		n += 48 + len(s.Name) + len(s.Partial) + len(s.Collation) + len(s.Projection)
@@ -344,7 +361,7 @@ func (c *SetIndexes) encodedLen() int {
 	return n
 }
 
-func (d *entryDecoder) setIndexes(audited bool) *SetIndexes {
+func (d *entryDecoder) setIndexes(kind commandKind) *SetIndexes {
 	c := &SetIndexes{Collection: placement.CollectionID(d.Uvarint32()), At: d.Uvarint(), Epoch: placement.Epoch(d.Uvarint())}
 	for range d.Count(6, api.MaxIndexes) {
 		c.Indexes = append(c.Indexes, IndexDefinition{ID: placement.IndexID(d.Uvarint32()), Spec: index.ReadSpec(&d.Reader.Reader)})
@@ -352,9 +369,14 @@ func (d *entryDecoder) setIndexes(audited bool) *SetIndexes {
 			return c
 		}
 	}
-	if audited {
+	switch kind {
+	case kindSetAudited:
 		if c.Audited = d.Text(api.MaxCollectionBytes); c.Audited == "" {
 			d.Fail(errors.New("an audited collection without a name"))
+		}
+	case kindSetBound:
+		if c.Audited, c.Bound = d.Text(api.MaxCollectionBytes), placement.Epoch(d.Uvarint()); c.Bound == 0 {
+			d.Fail(errors.New("a bound of zero"))
 		}
 	}
 	return c

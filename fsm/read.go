@@ -231,7 +231,7 @@ func (m *Machine) Get(k ReadKey, at At, noBody bool) (api.Document, error) {
 // is asked when there is a reader: a horizon is raised, or a collection dropped,
 // before a reader can miss what goes with it.
 func (v *visit) permits(k *ReadKey, at hlc.Timestamp) error {
-	if err := v.m.readable(k.Collection); err != nil {
+	if err := v.m.routed(k.Collection, k.Epoch); err != nil {
 		return err
 	}
 	if err := v.m.check(k.Partition, k.Epoch); err != nil {
@@ -550,7 +550,7 @@ func (s *snapshot) lies(in int) ([]placement.PartitionID, error) {
 		return nil, errClosed
 	}
 	r := &s.of.Ranges[in]
-	if err := s.m.readable(r.Collection); err != nil {
+	if err := s.m.routed(r.Collection, r.Epoch); err != nil {
 		return nil, err
 	}
 	if err := s.m.retained(r.Collection, s.at); err != nil {

@@ -28,6 +28,9 @@ func (a *applier) evaluatePart(t *Txn, p placement.PartitionID, part *txn.Part, 
 // validate says why a part of a transaction cannot be: something that it read
 // is not the newest any more, or another holds what it needs.
 func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part *txn.Part, self txn.ID) (*txn.Conflict, error) {
+	if no := a.view.unbound(part, epoch); no != nil {
+		return no, nil
+	}
 	for i := range part.Reads {
 		r := &part.Reads[i]
 		if h := a.m.held.intentOn(p, r.Collection, r.ID, self); h != nil {
@@ -408,7 +411,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 			read := &p.Part.Reads[j]
 			row, found, err := l.newest(p.Partition, read.Collection, read.ID)
 			if err == nil {
-				err = m.readable(read.Collection) // it may have been dropped since
+				err = m.routed(read.Collection, epoch) // it may have been dropped since
 			}
 			if err != nil {
 				return nil, err
@@ -421,7 +424,7 @@ func (m *Machine) Verify(parts []PartitionPart, epoch placement.Epoch) (no *txn.
 			rg := &p.Part.Ranges[j]
 			r, err := l.rows()
 			if err == nil {
-				err = m.readable(rg.Collection)
+				err = m.routed(rg.Collection, epoch)
 			}
 			if err != nil {
 				return nil, err

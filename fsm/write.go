@@ -77,6 +77,10 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 		return false, false, nil
 	}
 
+	if w.Epoch < a.view.bound(w.Collection) {
+		no(api.CodeStaleEpoch, 0, unboundDetail)
+		return false, false, nil
+	}
 	if a.view.outdated(w.Collection, w.Epoch) {
 		// Not remembered: the same write is done when the router knows the index.
 		no(api.CodeStaleEpoch, 0, outdatedDetail)

@@ -44,6 +44,14 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 		return c.CreateCollection.Request, kindCreateCollection, c.CreateCollection.Name, true
 	case c.DropCollection != nil:
 		return c.DropCollection.Request, kindDropCollection, c.DropCollection.Name, true
+	case c.Rename != nil:
+		return c.Rename.Request, kindRename, c.Rename.Names[0].From, true
+	case c.Clone != nil:
+		return c.Clone.Request, kindClone, c.Clone.Name, true
+	case c.Undrop != nil:
+		return c.Undrop.Request, kindUndrop, c.Undrop.Name, true
+	case c.Purge != nil:
+		return c.Purge.Request, kindPurge, c.Purge.Name, true
 	case c.SetSettings != nil:
 		return c.SetSettings.Request, kindSetSettings, "", true
 	case c.SetLeaders != nil:

@@ -219,6 +219,14 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "create collection", c.CreateCollection.Name, detail
 	case c.DropCollection != nil:
 		return "drop collection", c.DropCollection.Name, ""
+	case c.Rename != nil:
+		return c.Rename.describe()
+	case c.Clone != nil:
+		return "create collection", c.Clone.Name, "like " + c.Clone.Source
+	case c.Undrop != nil:
+		return "undrop collection", c.Undrop.Name, c.Undrop.To
+	case c.Purge != nil:
+		return "purge collection", c.Purge.Name, ""
 	case c.CreateIndex != nil:
 		return "create index", c.CreateIndex.Collection, c.CreateIndex.Spec.Name
 	case c.DropIndex != nil:

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/fsm/cow"
 )
@@ -19,6 +20,9 @@ type Collections struct {
 	dropping cow.Map[string, *Collection]  // by name
 	lists    cow.Map[string, CollectionID] // by listKey
 	bytes    int                           // the sum of Collection.size
+
+	retained, retainedBytes int // the part of Len and bytes that can be undropped
+	rehashed                int // how many have a HashName
 }
 
 // A list is an ordered subset of the collections (Collection.listKeys).
@@ -30,6 +34,8 @@ const (
 	listByValue              // by the ID of each unique or global index
 	listExpiring             // those with a TTL index
 	listAudited
+	listRenaming // by Renaming.Catalog
+	listRetained // by DroppedAt
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -46,7 +52,7 @@ func (c *Collection) listKeys() (keys []string) {
 		return nil
 	}
 	add := func(l list, position uint64) { keys = append(keys, listKey(l, position, c.ID)) }
-	if c.Dropping() || len(c.Unheard) > 0 || slices.ContainsFunc(c.Indexes, func(x Index) bool { return len(x.Building)+len(x.Unheard) > 0 }) {
+	if len(c.Pending)+len(c.Unheard) > 0 || c.Renaming != nil || slices.ContainsFunc(c.Indexes, func(x Index) bool { return len(x.Building)+len(x.Unheard) > 0 }) {
 		add(listChanged, unsettled)
 	} else if c.IndexesAt != 0 {
 		add(listChanged, c.IndexesAt)
@@ -64,6 +70,12 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if c.Audit.Audited != 0 {
 		add(listAudited, 0)
+	}
+	if c.Renaming != nil {
+		add(listRenaming, c.Renaming.Catalog)
+	}
+	if c.Retained() {
+		add(listRetained, c.DroppedAt)
 	}
 	return keys
 }
@@ -108,16 +120,31 @@ func (s *Collections) replace(old, c *Collection) {
 		}
 	}
 	if old != nil {
-		s.bytes -= old.size()
-		s.names(old).Delete(old.Name)
+		s.count(old, -1)
+		if !old.nameless() {
+			s.names(old).Delete(old.Name)
+		}
 	}
 	if c == nil {
 		s.byID.Delete(old.ID)
 		return
 	}
-	s.bytes += c.size()
-	s.names(c).Set(c.Name, c)
+	s.count(c, 1)
+	if !c.nameless() {
+		s.names(c).Set(c.Name, c)
+	}
 	s.byID.Set(c.ID, c)
+}
+
+// count adds a descriptor to the sums, or subtracts it.
+func (s *Collections) count(c *Collection, sign int) {
+	if c.HashName != "" {
+		s.rehashed += sign
+	}
+	size := sign * c.size()
+	if s.bytes += size; c.Retained() {
+		s.retained, s.retainedBytes = s.retained+sign, s.retainedBytes+size
+	}
 }
 
 func (s *Collections) names(c *Collection) *cow.Map[string, *Collection] {
@@ -126,6 +153,9 @@ func (s *Collections) names(c *Collection) *cow.Map[string, *Collection] {
 	}
 	return &s.live
 }
+
+// Rehashed reports whether some collection is not hashed by its name.
+func (s *Collections) Rehashed() bool { return s.rehashed > 0 }
 
 // Len counts the collections, including those being dropped.
 func (s Collections) Len() int { return s.byID.Len() }
@@ -145,6 +175,17 @@ func (s Collections) Named(name string) iter.Seq[*Collection] {
 	return func(yield func(*Collection) bool) {
 		if c := s.named(name); c != nil {
 			yield(c)
+		}
+	}
+}
+
+// Prefixed yields the live collections whose names have a prefix.
+func (s Collections) Prefixed(prefix string) iter.Seq[*Collection] {
+	return func(yield func(*Collection) bool) {
+		for name, c := range s.live.From(prefix) {
+			if !strings.HasPrefix(name, prefix) || !yield(c) {
+				return
+			}
 		}
 	}
 }

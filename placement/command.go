@@ -40,6 +40,10 @@ type Command struct {
 	SetPolicy   *SetPolicy
 	SetView     *SetView
 	Fold        *Fold
+	Rename      *Rename
+	Clone       *Clone
+	Undrop      *Undrop
+	Purge       *Purge
 	SetAccess   *SetAccess
 	StartMoves  *StartMoves
 	EndMove     *EndMove
@@ -102,6 +106,7 @@ type CreateCollection struct {
 type DropCollection struct {
 	Request api.RequestID
 	Name    string
+	Retain  bool // it can be undropped; see undrop.go
 }
 
 // FinishDrop confirms that one group has applied the drop of a collection. All changes
@@ -177,6 +182,11 @@ const (
 	kindEndSession   = 45
 	kindBy           = 43 // another command, and who asked for it
 
+	kindRename = 77
+	kindClone  = 78
+	kindUndrop = 79
+	kindPurge  = 80
+
 	kindState    = 64 // State, for watchers and the cache
 	kindResult   = 65
 	kindWait     = 66 // question of a watcher
@@ -237,7 +247,18 @@ func (c Command) Encode() []byte {
 		e := newEncoder(kindDropCollection)
 		e.request(c.DropCollection.Request)
 		e.str(c.DropCollection.Name)
+		if c.DropCollection.Retain {
+			e.bool(true)
+		}
 		return e.b
+	case c.Rename != nil:
+		return c.Rename.encode()
+	case c.Clone != nil:
+		return c.Clone.encode()
+	case c.Undrop != nil:
+		return c.Undrop.encode()
+	case c.Purge != nil:
+		return c.Purge.encode()
 	case c.FinishDrop != nil:
 		e := newEncoder(kindFinishDrop)
 		e.uint(uint64(c.FinishDrop.Collection))
@@ -381,6 +402,17 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.CreateCollection = &CreateCollection{Request: d.request(), Name: d.str(), Options: d.options(), Time: d.Uvarint(), Implicit: d.bool()}
 	case kindDropCollection:
 		c.DropCollection = &DropCollection{Request: d.request(), Name: d.str()}
+		if c.DropCollection.Retain = len(d.B) > 0; c.DropCollection.Retain && !d.bool() {
+			d.Fail(errors.New("a flag that is not set"))
+		}
+	case kindRename:
+		c.Rename = d.rename()
+	case kindClone:
+		c.Clone = &Clone{Request: d.request(), Name: d.str(), Source: d.str(), Time: d.Uvarint()}
+	case kindUndrop:
+		c.Undrop = &Undrop{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32()), To: d.str()}
+	case kindPurge:
+		c.Purge = &Purge{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32())}
 	case kindFinishDrop:
 		c.FinishDrop = &FinishDrop{Collection: CollectionID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
 		if len(d.B) > 0 {
@@ -438,6 +470,9 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.IndexHeard = &IndexHeard{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
 		if len(d.B) > 0 {
 			c.IndexHeard.At = d.Uvarint()
+		}
+		if len(d.B) > 0 {
+			c.IndexHeard.Time = d.Uvarint()
 		}
 	case kindIndexFailed:
 		c.IndexFailed = &IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
@@ -607,6 +642,7 @@ func encodeState(s *State) []byte {
 	e.descriptors(s, all)
 	e.policies(all)
 	e.jobs(s)
+	e.names(all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -658,6 +694,7 @@ func decodeState(b []byte) (*State, error) {
 	d.descriptors(s, all)
 	d.policies(all)
 	d.jobs(s)
+	d.names(all)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)

@@ -118,7 +118,12 @@ func (s *State) descriptorHeard(c *IndexHeard) *Result {
 		return &Result{} // confirmed before, changed again, or dropped
 	}
 	have.Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
-	return s.changeIndexes(have, have.Indexes, false)
+	r := s.changeIndexes(have, have.Indexes, false)
+	if have.Renaming != nil {
+		s.Journal.Closed = max(s.Journal.Closed, c.Time)
+		s.finishRename(have.Renaming)
+	}
+	return r
 }
 
 func (s *State) setOptions(c *SetOptions) *Result {

@@ -130,6 +130,7 @@ type IndexHeard struct {
 	Index      IndexID
 	Group      GroupID
 	At         uint64 // with Index 0, from Level4 on: the IndexesAt that the group has
+	Time       uint64 // with At, of a collection that is Renaming: a timestamp after its reads and writes in the group
 }
 
 // IndexBuilt says that a group has built an index. Of one with entries by value it also says that
@@ -404,7 +405,8 @@ type IndexSet struct {
 	At    uint64    // the change that it has heard of last
 	Built []IndexID // those that are complete
 	// Failed are those whose build has found documents that do not fit.
-	Failed []IndexFailed
+	Failed   []IndexFailed
+	Prepared bool // it has a Bound, and a prepared transaction writes to it
 }
 
 // IndexStep is what a group led here, or the catalog, is to learn of indexes.
@@ -419,6 +421,7 @@ type IndexStep struct {
 	Heard      []IndexID     // tell the catalog that the group has heard of these; 0: of the descriptor
 	Built      []IndexID     // tell the catalog that the group has built these
 	Failed     []IndexFailed // tell the catalog that these cannot be built
+	Bound      Epoch         // fsm.SetIndexes.Bound; without Set: IndexHeard needs a Time
 }
 
 // indexSteps compares a group's indexes with the catalog's, from the change r.Checked on. checked is the
@@ -429,13 +432,13 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 	}
 	checked = v.Catalog + 1
 	for c := range v.Collections.list(listChanged, r.Checked) {
-		if c.IndexesAt == 0 || c.Dropping() {
+		if c.IndexesAt == 0 || len(c.Pending) > 0 {
 			continue
 		}
 		have := r.Indexes(c.ID)
 		if have.At < c.IndexesAt {
 			checked = min(checked, c.IndexesAt)
-			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Epoch}
+			step := IndexStep{Group: g, Collection: c.ID, Set: true, At: c.IndexesAt, Audited: c.auditName(), Epoch: c.Epoch, Bound: c.Bound}
 			for j := range c.Indexes {
 				x := &c.Indexes[j]
 				if x.Failed != "" {
@@ -453,8 +456,10 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 		if v.Level >= Level4 {
 			step.At = have.At
 		}
-		if slices.Contains(c.Unheard, g) {
-			step.Heard = append(step.Heard, 0)
+		if slices.Contains(c.Unheard, g) && (c.Renaming == nil || !have.Prepared) {
+			if step.Heard = append(step.Heard, 0); c.Renaming != nil {
+				step.Bound = c.Bound
+			}
 		}
 		for j := range c.Indexes {
 			if slices.Contains(c.Indexes[j].Unheard, g) {
@@ -572,8 +577,11 @@ func (c *IndexHeard) encode() []byte {
 	e.uint(uint64(c.Collection))
 	e.uint(uint64(c.Index))
 	e.uint(uint64(c.Group))
-	if c.At != 0 {
+	if c.At != 0 || c.Time != 0 {
 		e.uint(c.At)
+	}
+	if c.Time != 0 {
+		e.uint(c.Time)
 	}
 	return e.b
 }

@@ -75,9 +75,13 @@ func (s *State) note(at uint64, c api.CatalogChange) {
 }
 
 func (s *State) noteCollection(at uint64, what api.CatalogEvent, c *Collection) {
-	info := c.Info()
-	info.Dropping = false
-	s.note(at, api.CatalogChange{What: what, Collection: info})
+	s.noteChange(at, api.CatalogChange{What: what}, c)
+}
+
+func (s *State) noteChange(at uint64, change api.CatalogChange, c *Collection) {
+	change.Collection = c.Info()
+	change.Collection.Dropping, change.Collection.HashName = false, ""
+	s.note(at, change)
 }
 
 // Since are the changes after a time.
@@ -93,8 +97,11 @@ func (j *Journal) Since(t uint64) []api.CatalogChange {
 //
 //	| version u8 = 2 | from, closed uvarint | n uvarint | that many: time, what uvarint | collection | settings |
 //
-// Version 1 is that of a journal that was never closed, and has no such field.
+// Version 1 is that of a journal that was never closed, and has no such field. If what has the flag
+// changeRenames, From and More follow it.
 const (
+	changeRenames = 1 << 6
+
 	openJournalVersion = 1
 	journalVersion     = 2
 )
@@ -115,7 +122,13 @@ func (e *encoder) journal(j *Journal) {
 	for i := range j.Changes {
 		c := &j.Changes[i]
 		e.uint(c.Time)
-		e.uint(uint64(c.What))
+		if c.From == "" {
+			e.uint(uint64(c.What))
+		} else {
+			e.uint(uint64(c.What | changeRenames))
+			e.str(c.From)
+			e.bool(c.More)
+		}
 		e.collection(c.Collection)
 		e.settings(c.Settings)
 	}
@@ -141,9 +154,12 @@ func (d *decoder) journal() (j Journal) {
 		return Journal{}
 	}
 	for range n {
-		j.Changes = append(j.Changes, api.CatalogChange{
-			Time: d.Uvarint(), What: api.CatalogEvent(d.Uvarint32()), Collection: d.collection(), Settings: d.settings(),
-		})
+		c := api.CatalogChange{Time: d.Uvarint(), What: api.CatalogEvent(d.Uvarint32())}
+		if c.What&changeRenames != 0 {
+			c.What, c.From, c.More = c.What&^changeRenames, d.str(), d.bool()
+		}
+		c.Collection, c.Settings = d.collection(), d.settings()
+		j.Changes = append(j.Changes, c)
 		if d.Err() != nil {
 			return Journal{}
 		}

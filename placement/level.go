@@ -37,6 +37,7 @@ const (
 	// A history lease on all collections does not delay a move for history that is already gone.
 	// A document's version records how it was written (txn.Provenance).
 	// Descriptors have versions, index definitions and changeable options, and the catalog has views.
+	// Collections can be renamed, and dropped ones are retained.
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
@@ -66,6 +67,8 @@ func (c *Command) Requires() Level {
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:
 		return Level3
+	case c.Rename != nil, c.Clone != nil, c.Undrop != nil, c.Purge != nil, c.DropCollection != nil && c.DropCollection.Retain:
+		return Level4
 	case c.CreateIndex != nil && (c.CreateIndex.Spec.Version >= index.Version2 || c.CreateIndex.Definition != nil || c.CreateIndex.Replace),
 		c.SetOptions != nil, c.SetView != nil, c.Fold != nil:
 		return Level4

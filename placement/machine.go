@@ -141,7 +141,7 @@ func (s *State) within(c Command) *Result {
 
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
-	return c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
+	return c.Clone != nil || c.Undrop != nil || c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
 		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0
 }
 
@@ -188,6 +188,11 @@ func (s *State) step(c Command) *Result {
 	if s.ClusterID == "" {
 		return refuse(api.CodeNotInitialised, "the cluster is not initialised yet (run idb cluster init)")
 	}
+	if _, kind, name, _ := c.request(); kind != kindSetAccess {
+		if no := s.reserved(name); no != nil {
+			return no
+		}
+	}
 	switch {
 	case c.UpsertNode != nil:
 		return s.upsertNode(c.UpsertNode.Node)
@@ -195,6 +200,14 @@ func (s *State) step(c Command) *Result {
 		return s.createCollection(c.CreateCollection)
 	case c.DropCollection != nil:
 		return s.dropCollection(c.DropCollection)
+	case c.Rename != nil:
+		return s.rename(c.Rename)
+	case c.Clone != nil:
+		return s.clone(c.Clone)
+	case c.Undrop != nil:
+		return s.undrop(c.Undrop)
+	case c.Purge != nil:
+		return s.purge(c.Purge)
 	case c.FinishDrop != nil:
 		return s.finishDrop(c.FinishDrop)
 	case c.SetSettings != nil:
@@ -369,8 +382,8 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	if err := CheckCollectionOptions(c.Options, s.Level.orFirst()); err != nil {
 		return refuse(api.CodeBadCollection, "%s: %v", c.Name, err)
 	}
-	if s.Collections.Len() >= MaxCollections {
-		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", s.Collections.Len())
+	if n := s.Collections.Len() - s.Collections.retained; n >= MaxCollections {
+		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", n)
 	}
 	if s.NextCollection >= maxCollectionID {
 		return refuse(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
@@ -399,6 +412,9 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 	if have.Dropping() { // another request's drop: both wait for its end
 		return &Result{Collection: have.Info()}
 	}
+	if c.Retain {
+		return s.keptDrop(have, c.Request.Time)
+	}
 	dropped := *have
 	dropped.Pending = s.groupIDs()
 	s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)
@@ -417,10 +433,12 @@ func (s *State) finishDrop(c *FinishDrop) *Result {
 	if s.Level >= Level2 { // the collection ends after its last change in every group
 		s.Journal.Closed = max(s.Journal.Closed, c.Time)
 	}
-	if have.Dropping() {
+	if len(have.Pending) > 0 {
 		s.put(&have)
-	} else {
-		s.Collections = s.Collections.with(have.ID, nil)
+		return &Result{}
+	}
+	s.Collections = s.Collections.with(have.ID, nil)
+	if have.DroppedAt == 0 { // the end of a retained one was noted before
 		s.noteCollection(c.Time, api.CatalogGone, &have)
 	}
 	return &Result{}

@@ -142,6 +142,7 @@ func (s *State) setGroups(c *SetGroups) *Result {
 			}
 		}
 		next.Groups, next.NextGroup = append(next.Groups, g), g.ID
+		next.awaitGroup(g.ID)
 		if s.Level >= Level3 {
 			next.Vacant = append(slices.Clone(next.Vacant), g.ID)
 		}

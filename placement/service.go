@@ -283,7 +283,7 @@ func (s *Service) LookupNumber(ctx context.Context, name string, number Collecti
 		return v, nil, err
 	case c.ID == number:
 		return v, c, nil
-	case c.ID < number: // this node has missed that it was made anew
+	case c.ID < number, v.Level >= Level4: // this node may have missed that it was made anew, or a rename
 		if v, err = s.Refresh(ctx); err != nil {
 			return v, nil, err
 		}
@@ -296,7 +296,7 @@ func (s *Service) LookupNumber(ctx context.Context, name string, number Collecti
 		}
 	}
 	return v, nil, &api.Error{Code: api.CodeCollectionNotFound, Message: fmt.Sprintf(
-		"collection %s number %d was dropped; the name is number %d now (look it up again)", name, number, c.ID)}
+		"collection %s number %d was dropped or renamed; the name is number %d now (look it up again)", name, number, c.ID)}
 }
 
 // NotFound words the absence of a collection, with the name that was probably

@@ -31,7 +31,7 @@ const maxStateBytes = 16 << 20
 // rather more. It takes a fraction of the time. Replicas refuse commands by it, so it may only
 // change with a cluster level.
 func (s *State) size() int {
-	n := s.Collections.bytes
+	n := s.Collections.bytes - s.Collections.retainedBytes
 	for _, v := range s.Views {
 		n += fixedBytes + len(v.Name) + len(v.On) + len(v.Pipeline) + len(v.Collation)
 	}
@@ -53,7 +53,7 @@ const (
 
 // size is a collection's part of State.size.
 func (c *Collection) size() int {
-	n := fixedBytes + len(c.Name) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
+	n := fixedBytes + len(c.Name) + len(c.HashName) + len(c.Options.Separator) + itemBytes*(len(c.Pending)+len(c.Unheard))
 	n += c.policiesSize()
 	for j := range c.Unbuilt {
 		n += fixedBytes + len(c.Unbuilt[j].Spec.Name) + len(c.Unbuilt[j].Definition) + len(c.Unbuilt[j].Failed)
@@ -142,18 +142,23 @@ type Collection struct {
 	Version uint64          // counts changes; see descriptor.go
 	Epoch   Epoch           // groups reject writes that were routed by an older one
 	Unheard []GroupID       // groups that have not confirmed the last fenced change, ascending
+
+	HashName  string    // see Hash; empty: Name
+	Bound     Epoch     // groups reject reads and writes that were routed by an older one; see rename.go
+	NamedAt   uint64    // when a rename or an undrop gave it Name; 0: at its creation
+	DroppedAt uint64    // when it was dropped and retained; see undrop.go
+	Renaming  *Renaming // nil: no rename or drop waits for the groups
 }
 
-// Dropping says that the collection was dropped and some group has not
-// confirmed it.
-func (c Collection) Dropping() bool { return len(c.Pending) > 0 }
+// Dropping says that the collection was dropped: it is retained, or some group has not removed it yet.
+func (c Collection) Dropping() bool { return len(c.Pending) > 0 || c.DroppedAt != 0 }
 
 // Info is the collection as clients see it.
 func (c Collection) Info() api.CollectionInfo {
 	return api.CollectionInfo{
 		ID: uint32(c.ID), Name: c.Name, Options: c.Options, CreatedAt: c.CreatedAt, Dropping: c.Dropping(),
-		Audited: c.Audit.Audited,
-		Unique:  slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Holds() }),
+		Audited: c.Audit.Audited, HashName: c.HashName,
+		Unique: slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Holds() }),
 	}
 }
 
@@ -306,7 +311,9 @@ func (s *State) Topology() api.Topology {
 		t.Nodes = append(t.Nodes, n.Info())
 	}
 	for c := range s.Collections.All() {
-		t.Collections = append(t.Collections, c.Info())
+		if !c.nameless() {
+			t.Collections = append(t.Collections, c.Info())
+		}
 	}
 	for _, r := range s.Replicas {
 		t.Replicas = append(t.Replicas, api.ReplicaInfo{Group: uint32(r.Group), Node: string(r.Node), Generation: r.Generation, Leaving: r.Leaving, Joining: r.Joining})

@@ -56,12 +56,12 @@ func FixedCommand(c placement.Command) func() placement.Command {
 	return func() placement.Command { return c }
 }
 
-// LastDrop is the timestamp of the latest drop of a collection. A drop does not advance the clocks of
+// LastDrop is the timestamp of the latest drop or rename of a collection. A drop does not advance the clocks of
 // shard groups, so a new snapshot must be moved past it.
 func LastDrop(v *placement.View) hlc.Timestamp {
 	changes := v.Journal.Changes
 	for i := len(changes) - 1; i >= 0; i-- {
-		if what := changes[i].What; what == api.CatalogDropped || what == api.CatalogGone {
+		if what := changes[i].What; what == api.CatalogDropped || what == api.CatalogGone || changes[i].From != "" {
 			return hlc.Timestamp(changes[i].Time)
 		}
 	}
@@ -102,13 +102,14 @@ func EntriesOfIndex(c *placement.Collection, x placement.IndexID) *placement.Col
 		id = unique.IndexEntries(x)
 	}
 	return &placement.Collection{
-		ID: id, Name: unique.Name(c.Name, 0), Options: api.CollectionOptions{RetentionSeconds: c.Options.RetentionSeconds, Separator: unique.Separator},
+		ID: id, Name: unique.Name(c.Name, 0), HashName: unique.Name(c.Hash(), 0), NamedAt: c.NamedAt,
+		Options: api.CollectionOptions{RetentionSeconds: c.Options.RetentionSeconds, Separator: unique.Separator},
 	}
 }
 
 // PartitionOf returns the partition that stores a document.
 func PartitionOf(v *placement.View, c *placement.Collection, id string) placement.PartitionID {
-	return placement.PartitionID(api.Partition(c.Name, c.Options.Separator, id, v.Partitions()))
+	return placement.PartitionID(api.Partition(c.Hash(), c.Options.Separator, id, v.Partitions()))
 }
 
 // systemDatabase has the collections that nodes keep for themselves, such as session records.

@@ -49,6 +49,17 @@ func (c *Codec) Version() {
 	}
 }
 
+// Trailer reports whether optional fields end the message, and visits the flag before them. An encoder
+// writes them if present is set.
+func (c *Codec) Trailer(present bool) bool {
+	if c.decoding && len(c.in.B) > 0 || !c.decoding && present {
+		if Bool(c, &present); !present {
+			c.Reject("an empty trailer")
+		}
+	}
+	return present
+}
+
 // Byte visits one byte.
 func Byte[T ~uint8](c *Codec, v *T) {
 	if c.decoding {

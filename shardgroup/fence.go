@@ -21,7 +21,10 @@ var ErrFenceRefused = errors.New("shardgroup: writes were kept back for too long
 var ErrFenceBroken = errors.New("shardgroup: the fence was broken before the promise")
 
 // Kept is what a group counts of one collection.
-type Kept struct{ Documents, Bytes uint64 }
+type Kept struct {
+	Documents, Bytes uint64
+	Bound            placement.Epoch // the count is not for a request that was routed by an older one
+}
 
 // Fence keeps writes into these collections (nil: into any) from getting
 // timestamps, until Redeem or Release, or until leader.Limits.Fence has passed. It answers when
@@ -57,6 +60,7 @@ func (g *Group) Fence(ctx context.Context, collections, counts []placement.Colle
 		now := g.undecided(collections)
 		f.Clock, f.Undecided = now.Clock, now.Undecided
 		for i, c := range counts {
+			kept[i].Bound = g.machine.Bound(c)
 			if kept[i].Documents, kept[i].Bytes, err = g.machine.Count(c); err != nil {
 				break
 			}

@@ -19,6 +19,9 @@ type Descriptor struct {
 	// Policies are the current ones, by kind. PolicyHistory has earlier versions and removals, oldest first.
 	Policies      []Policy `wire:"optional"`
 	PolicyHistory []Policy `wire:"optional"`
+	// DroppedAt and RetainedUntil are the timestamps of a dropped collection; the latter is 0 for never.
+	DroppedAt     uint64 `wire:"optional"`
+	RetainedUntil uint64 `wire:"optional"`
 }
 
 // View is a named pipeline. Its stages have MongoDB's meaning on every protocol: the collections
@@ -44,6 +47,12 @@ type AlterRequest struct {
 	View         View      // its Name does not count
 	// Policy is for AlterSetPolicy, and for AlterCreate, which then creates both or neither.
 	Policy PolicyChange `wire:"optional"`
+	// To, Rename and Number are for AlterRename, AlterClone, AlterUndrop and AlterPurge. Number is the
+	// ID that the collection of Name must have; 0: any.
+	To       string     `wire:"optional"`
+	Rename   RenameMode `wire:"optional"`
+	Number   uint32     `wire:"optional"`
+	ToNumber uint32     `wire:"optional"` // the same for the collection that AlterRename replaces or swaps with
 }
 
 // AlterAction is what an AlterRequest does.
@@ -75,6 +84,8 @@ type DescribeRequest struct {
 	PolicyHistory bool `wire:"optional"`
 	// AtTime gives today's collections the options, indexes and policies that they had then. 0: now.
 	AtTime uint64 `wire:"optional"`
+	// Dropped lists the dropped collections that can be undropped instead, in the order of their drops.
+	Dropped bool `wire:"optional"`
 }
 
 // DescribeReply lists collections and views by name.

@@ -58,6 +58,10 @@ type CatalogChange struct {
 	What       CatalogEvent
 	Collection CollectionInfo // as it is afterwards; dropped: as it was
 	Settings   Settings       // with CatalogSettings: as they are afterwards
+	// From is the previous name of a collection that was renamed (CatalogAltered), undropped
+	// (CatalogCreated) or replaced by a rename (CatalogDropped, CatalogGone).
+	From string `wire:"optional" json:",omitempty"`
+	More bool   `wire:"optional" json:",omitempty"` // the next change belongs to the same rename
 }
 
 // CatalogEvent is what happened to the catalog. Numbers are on disk.

@@ -402,6 +402,14 @@ func (m *AggregateRequest) decode(r *reader) {
 func (m *AlterRequest) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case m.ToNumber != 0:
+		n = 13
+	case m.Number != 0:
+		n = 12
+	case m.Rename != 0:
+		n = 11
+	case len(m.To) != 0:
+		n = 10
 	case len(m.Policy.Kind) != 0 ||
 		len(m.Policy.Body) != 0 ||
 		m.Policy.Conditional ||
@@ -421,6 +429,22 @@ func (m *AlterRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = m.Policy.AppendTo(dst)
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.To)
+	if n == 10 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Rename))
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Number))
+	if n == 12 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.ToNumber))
 	return dst
 }
 
@@ -441,6 +465,10 @@ func (m *AlterRequest) decode(r *reader) {
 	m.Index.decode(r)
 	m.View.decode(r)
 	m.Policy.decode(r)
+	m.To = strings.Clone(r.string())
+	m.Rename = RenameMode(r.uint8())
+	m.Number = r.uint32()
+	m.ToNumber = r.uint32()
 	r.close(outer)
 }
 
@@ -598,11 +626,26 @@ func (m *BalancerInfo) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *CatalogChange) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	n := 4
+	switch {
+	case m.More:
+		n = 6
+	case len(m.From) != 0:
+		n = 5
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = msgp.AppendUint64(dst, uint64(m.What))
 	dst = m.Collection.AppendTo(dst)
 	dst = m.Settings.AppendTo(dst)
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.From)
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.More)
 	return dst
 }
 
@@ -618,6 +661,8 @@ func (m *CatalogChange) decode(r *reader) {
 	m.What = CatalogEvent(r.uint32())
 	m.Collection.decode(r)
 	m.Settings.decode(r)
+	m.From = strings.Clone(r.string())
+	m.More = r.bool()
 	r.close(outer)
 }
 
@@ -1066,7 +1111,12 @@ func (m *ClusterStatus) DecodeMsgpack(dec *msgpack.Decoder) error { return decod
 
 // AppendTo appends the encoding.
 func (m *CollectionInfo) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 7)
+	n := 7
+	switch {
+	case len(m.HashName) != 0:
+		n = 8
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.ID))
 	dst = msgp.AppendString(dst, m.Name)
 	dst = m.Options.AppendTo(dst)
@@ -1074,6 +1124,10 @@ func (m *CollectionInfo) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendBool(dst, m.Dropping)
 	dst = msgp.AppendBool(dst, m.Unique)
 	dst = msgp.AppendUint64(dst, uint64(m.Audited))
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.HashName)
 	return dst
 }
 
@@ -1092,6 +1146,7 @@ func (m *CollectionInfo) decode(r *reader) {
 	m.Dropping = r.bool()
 	m.Unique = r.bool()
 	m.Audited = Audited(r.uint32())
+	m.HashName = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -1200,6 +1255,8 @@ func (m *CommitReply) decode(r *reader) {
 func (m *CommitRequest) AppendTo(dst []byte) []byte {
 	n := 6
 	switch {
+	case m.ReadAt != 0:
+		n = 8
 	case len(m.Label) != 0:
 		n = 7
 	}
@@ -1217,6 +1274,10 @@ func (m *CommitRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBytes(dst, m.Label)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.ReadAt)
 	return dst
 }
 
@@ -1240,6 +1301,7 @@ func (m *CommitRequest) decode(r *reader) {
 	}
 	m.Locked = r.bool()
 	m.Label = r.bytes()
+	m.ReadAt = r.uint64()
 	r.close(outer)
 }
 
@@ -1523,6 +1585,8 @@ func (m *DescribeReply) decode(r *reader) {
 func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 	n := 2
 	switch {
+	case m.Dropped:
+		n = 6
 	case m.AtTime != 0:
 		n = 5
 	case m.PolicyHistory:
@@ -1545,6 +1609,10 @@ func (m *DescribeRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, m.AtTime)
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Dropped)
 	return dst
 }
 
@@ -1561,6 +1629,7 @@ func (m *DescribeRequest) decode(r *reader) {
 	m.Policies = r.bool()
 	m.PolicyHistory = r.bool()
 	m.AtTime = r.uint64()
+	m.Dropped = r.bool()
 	r.close(outer)
 }
 
@@ -1568,6 +1637,10 @@ func (m *DescribeRequest) decode(r *reader) {
 func (m *Descriptor) AppendTo(dst []byte) []byte {
 	n := 5
 	switch {
+	case m.RetainedUntil != 0:
+		n = 9
+	case m.DroppedAt != 0:
+		n = 8
 	case len(m.PolicyHistory) != 0:
 		n = 7
 	case len(m.Policies) != 0:
@@ -1600,6 +1673,14 @@ func (m *Descriptor) AppendTo(dst []byte) []byte {
 	for i := range m.PolicyHistory {
 		dst = m.PolicyHistory[i].AppendTo(dst)
 	}
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.DroppedAt)
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.RetainedUntil)
 	return dst
 }
 
@@ -1638,6 +1719,8 @@ func (m *Descriptor) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.DroppedAt = r.uint64()
+	m.RetainedUntil = r.uint64()
 	r.close(outer)
 }
 
@@ -1817,7 +1900,12 @@ func (m *EvaluateRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *FeedEvent) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 11)
+	n := 11
+	switch {
+	case len(m.From) != 0:
+		n = 12
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBytes(dst, m.Place)
 	dst = msgp.AppendUint64(dst, m.Time)
 	dst = msgp.AppendUint64(dst, uint64(m.Partition))
@@ -1829,6 +1917,10 @@ func (m *FeedEvent) AppendTo(dst []byte) []byte {
 	dst = m.Doc.AppendTo(dst)
 	dst = m.Was.AppendTo(dst)
 	dst = msgp.AppendBool(dst, m.Cut)
+	if n == 11 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.From)
 	return dst
 }
 
@@ -1855,6 +1947,7 @@ func (m *FeedEvent) decode(r *reader) {
 	m.Doc.decode(r)
 	m.Was.decode(r)
 	m.Cut = r.bool()
+	m.From = strings.Clone(r.string())
 	r.close(outer)
 }
 

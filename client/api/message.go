@@ -266,6 +266,8 @@ type CommitRequest struct {
 	Locked bool
 	// Label identifies the transaction in its change events; at most MaxLabelBytes.
 	Label []byte `wire:"shared,optional"`
+	// ReadAt is the timestamp of the point reads. They conflict with a later rename. 0: the time of ID.
+	ReadAt uint64 `wire:"optional"`
 }
 
 // TxnCollection is a transaction's part in one collection.
@@ -569,6 +571,8 @@ type CollectionInfo struct {
 	Unique bool
 	// Audited is what is recorded of the collection's uses.
 	Audited Audited
+	// HashName is the name by which documents are assigned to partitions, if that is not Name.
+	HashName string `wire:"optional" json:",omitempty"`
 }
 
 // CollectionRequest asks what collection a name stands for, as of a moment after

@@ -22,8 +22,7 @@ func PlacementKey(separator, id string) string {
 //
 //	xxhash64(collection name, 0x00, PlacementKey) mod partitions
 //
-// The collection's name is hashed, not its number, so that a client can
-// compute the partition from what it was given.
+// The name is CollectionInfo.Hash: the collection's first one, which a rename does not change.
 func Partition(collection, separator, id string, partitions uint32) uint32 {
 	var d xxhash.Digest
 	d.Reset()

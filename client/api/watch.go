@@ -52,4 +52,5 @@ type FeedEvent struct {
 	Doc        Document       // without What: the version that was written; Deleted: it has no body
 	Was        Document       // the version before; Version is 0: there was no document, or it was not asked for
 	Cut        bool           // Was has no body, for both versions together are too large for an answer
+	From       string         `wire:"optional"` // with What: CatalogChange.From
 }

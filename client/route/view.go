@@ -32,7 +32,7 @@ func (v *View) Partition(collection, id string) (uint32, bool) {
 	if info == nil || len(v.owners) == 0 {
 		return 0, false
 	}
-	return api.Partition(collection, info.Options.Separator, id, uint32(len(v.owners))), true
+	return api.Partition(info.Hash(), info.Options.Separator, id, uint32(len(v.owners))), true
 }
 
 // Group is the shard group that owns a partition.

@@ -269,6 +269,8 @@ const (
 	UniqueUnread       Name = "unique-unread"         // a unique index is complete before old documents were looked at
 	ExpiryUnchecked    Name = "expiry-unchecked"      // a document expires also if it was written since
 
+	RenameUnfenced Name = "rename-unfenced" // groups serve reads that were routed by a collection's old name
+
 	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
 	PolicyUnfenced        Name = "policy-unfenced"        // groups take writes that have not seen a change of a policy
@@ -348,6 +350,7 @@ func Names() []Name {
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, TotalOutdated, SearchSkipsTooMuch, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
+		RenameUnfenced,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,

@@ -78,7 +78,7 @@ func Named(name string) (collection string, x placement.IndexID, entries bool) {
 	return collection, placement.IndexID(n), entries
 }
 
-// Partition is where an entry lives, by the collection's name.
+// Partition is where an entry lives, by the collection's hash name.
 func Partition(collection, entry string, partitions uint32) placement.PartitionID {
 	return placement.PartitionID(api.Partition(Name(collection, 0), Separator, entry, partitions))
 }

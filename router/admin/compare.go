@@ -180,7 +180,7 @@ func (c *checkExecution) totals(f *fsm.Findings) {
 	}
 	for _, s := range f.Collections {
 		c.reply.Versions += s.Rows
-		if !unique.IsEntries(s.Collection) {
+		if known, _ := c.view.CollectionByID(s.Collection); !unique.IsEntries(s.Collection) && known.DroppedAt == 0 {
 			c.reply.Documents += s.Documents
 			c.reply.Bytes += s.Bytes
 		}

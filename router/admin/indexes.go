@@ -15,15 +15,18 @@ func (r *Reconciler) indexes(ctx context.Context, steps []placement.IndexStep) {
 	for _, step := range steps {
 		r.do(ctx, fmt.Sprintf("indexes of collection %d in %s", step.Collection, step.Group), func(ctx context.Context) error {
 			if step.Set {
-				set := &fsm.SetIndexes{Collection: step.Collection, At: step.At, Epoch: step.Epoch, Audited: step.Audited}
-				for i := range step.Indexes {
-					set.Indexes = append(set.Indexes, fsm.IndexDefinition{ID: step.Indexes[i].ID, Spec: step.Indexes[i].Spec})
+				return r.propose(ctx, step.Group, fsm.Command{SetIndexes: fsm.SetIndexesOf(&step)})
+			}
+			var closed fsm.Result
+			if step.Bound != 0 { // the group has this change, so the command only returns a new timestamp
+				var err error
+				if closed, err = r.proposed(ctx, step.Group, fsm.Command{SetIndexes: &fsm.SetIndexes{Collection: step.Collection, Bound: step.Bound}}); err != nil {
+					return err
 				}
-				return r.propose(ctx, step.Group, fsm.Command{SetIndexes: set})
 			}
 			var tell []placement.Command
 			for _, id := range step.Heard {
-				tell = append(tell, placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group, At: step.At}})
+				tell = append(tell, placement.Command{IndexHeard: &placement.IndexHeard{Collection: step.Collection, Index: id, Group: step.Group, At: step.At, Time: uint64(closed.Clock)}})
 			}
 			for _, id := range step.Built {
 				tell = append(tell, placement.Command{IndexBuilt: &placement.IndexBuilt{Collection: step.Collection, Index: id, Group: step.Group}})

@@ -92,7 +92,7 @@ func requirements(kind api.Kind, req api.Message) (all []requirement, known bool
 		if q.Action == api.AlterCreateImplicitly {
 			n.Rights = api.RightWrite
 		}
-		return []requirement{{n.Rights, q.Name}}, known
+		return append([]requirement{{n.Rights, q.Name}}, renameRequirements(q)...), known
 	}
 	on, ok := collectionOf(req)
 	all = []requirement{{n.Rights, on}}
@@ -106,6 +106,22 @@ func requirements(kind api.Kind, req api.Message) (all []requirement, known bool
 		all = append(all, requirement{api.RightRead, on})
 	}
 	return all, known && ok
+}
+
+// renameRequirements lists what a change of names needs beside the manage permission on its Name. Grants stay
+// with a name, so moving documents to another one takes the permissions that copying them would.
+func renameRequirements(q *api.AlterRequest) []requirement {
+	switch {
+	case q.Action == api.AlterClone:
+		return []requirement{{api.RightRead | api.RightManage, q.To}}
+	case q.Action != api.AlterRename && q.Action != api.AlterUndrop, q.To == "", q.To == q.Name:
+		return nil
+	}
+	all := []requirement{{api.RightManage, q.To}, {api.RightRead, q.Name}, {api.RightWrite, q.To}}
+	if q.Rename == api.RenameSwap {
+		all = append(all, requirement{api.RightRead, q.To}, requirement{api.RightWrite, q.Name})
+	}
+	return all
 }
 
 // restores reports whether a request writes documents with the creation time that a backup has.

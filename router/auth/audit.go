@@ -141,6 +141,29 @@ func readsOf(req api.Message) (l readAccess) {
 	return l
 }
 
+// auditedBefore returns a collection with audited reads that has had a name, if the request may read the past.
+func auditedBefore(v *placement.View, name string, req api.Message) *placement.Collection {
+	past := false
+	switch q := req.(type) {
+	case *api.GetRequest:
+		past = q.AtTime != 0
+	case *api.ScanRequest:
+		past = q.AtTime != 0 || len(q.Cursor) > 0
+	case *api.FindRequest:
+		past = q.AtTime != 0 || len(q.Cursor) > 0
+	case *api.WatchRequest:
+		past = true
+	}
+	for i := 0; past && i < len(v.Journal.Changes); i++ {
+		if x := &v.Journal.Changes[i]; x.From == name {
+			if c, _ := v.CollectionByID(placement.CollectionID(x.Collection.ID)); c.Audit.Audited&api.AuditReads != 0 {
+				return &c
+			}
+		}
+	}
+	return nil
+}
+
 // RecordRead records a client's read of an audited collection. The read fails if it cannot be recorded.
 func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Message) *api.Error {
 	if caller == nil {
@@ -169,6 +192,9 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 		l.ids, l.detail = nil, "entries of unique values"
 	}
 	c, ok := v.Collection(name)
+	if former := auditedBefore(v, name, req); former != nil {
+		c, ok = former, true
+	}
 	if !ok || c.Audit.Audited&api.AuditReads == 0 {
 		return nil
 	}

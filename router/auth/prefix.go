@@ -116,7 +116,7 @@ func confine(req api.Message, n requirement, prefixes []string) *api.Error {
 		q.Progress = false // progress counts all documents
 		return nil
 	case *api.AlterRequest:
-		if n.rights == api.RightWrite { // the first write follows
+		if q.Action == api.AlterCreateImplicitly { // the first write follows
 			return nil
 		}
 	case *api.ChangesRequest, // the feed omits other documents

@@ -252,7 +252,11 @@ func (t *Transaction) stored(ctx context.Context, d *evaluatedDoc) (api.Document
 		}
 		return reply.Results[0], nil
 	}
-	got, e := get(d.at)
+	at := d.at
+	if at != 0 {
+		at = max(at, hlc.Timestamp(d.coll.NamedAt)) // before that, the name was not this collection's
+	}
+	got, e := get(at)
 	if e == nil && got.Error != nil && got.Error.Code == api.CodeHistoryExpired {
 		got, e = get(0) // a version from before the history is the newest one, or is not kept
 	}

@@ -218,6 +218,7 @@ func (r *Committer) trySnapshot(ctx context.Context, run *snapshotRun) *api.Erro
 					sum := kept[id]
 					sum.Documents += x.kept[i].Documents
 					sum.Bytes += x.kept[i].Bytes
+					sum.Bound = max(sum.Bound, x.kept[i].Bound)
 					kept[id] = sum
 				}
 				send(c.Fenced(m, x.fenced))
@@ -389,6 +390,11 @@ func (a *snapshotResponse) Fields(c *router.Codec) {
 		router.Uvarint(c, &k.Documents)
 		router.Uvarint(c, &k.Bytes)
 	})
+	if c.Trailer(slices.ContainsFunc(a.kept, func(k shardgroup.Kept) bool { return k.Bound != 0 })) { // from level 4 on
+		for i := range a.kept {
+			router.Uvarint(c, &a.kept[i].Bound)
+		}
+	}
 	if len(a.kept) != len(a.request.counts) {
 		c.Reject("%d counts instead of %d", len(a.kept), len(a.request.counts))
 	}

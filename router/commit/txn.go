@@ -439,6 +439,12 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Ranges = append(part.Ranges, everywhere...)
 		}
 	}
+	if e := t.renamed(r.Opts.Placement.View()); e != nil && t.writes == 0 {
+		return e
+	} else if e != nil {
+		t.rejection = e
+		return nil
+	}
 	return t.evaluateAll(ctx, docs)
 }
 
@@ -674,6 +680,9 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 	var p router.Backoff
 	for {
 		v := t.r.Opts.Placement.View()
+		if e := t.renamed(v); e != nil {
+			return e
+		}
 		// A group may need several requests, because every part may repeat the ranges.
 		type validation struct {
 			txnRead

@@ -142,7 +142,7 @@ func ValueChanges(set *unique.Set, id string, was, is doc.Raw) (gives, takes []u
 
 // AddEntry adds an operation on an index entry to its partition's part. A release must precede an acquisition.
 func (t *Transaction) AddEntry(v *placement.View, c *placement.Collection, h unique.Held, op txn.Op) {
-	part := t.Part(unique.Partition(c.Name, h.Entry, v.Partitions()))
+	part := t.Part(unique.Partition(c.Hash(), h.Entry, v.Partitions()))
 	for i := range part.Writes {
 		if w := &part.Writes[i]; w.Collection == h.In && w.ID == h.Entry {
 			w.Ops = append(w.Ops, op)

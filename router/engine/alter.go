@@ -74,7 +74,9 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 	case api.AlterCreate, api.AlterCreateImplicitly:
 		c.CreateCollection = &placement.CreateCollection{Request: id, Name: name, Options: req.Options, Time: now, Implicit: req.Action == api.AlterCreateImplicitly}
 	case api.AlterDrop:
-		c.DropCollection = &placement.DropCollection{Request: id, Name: name}
+		c.DropCollection = &placement.DropCollection{Request: id, Name: name, Retain: v.Level >= placement.Level4 && !isSystem(name)}
+	case api.AlterRename, api.AlterClone, api.AlterUndrop, api.AlterPurge:
+		return r.changeName(ctx, req)
 	case api.AlterOptions:
 		if req.Options.Separator != "" || len(req.Options.Unique) > 0 {
 			return nil, api.Refuse(api.CodeBadCollection, "%s: only the retention can be changed", name)
@@ -124,6 +126,8 @@ func (r *Engine) proposeChange(ctx context.Context, req *api.AlterRequest, index
 	left := 0
 	v, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
 		switch now, _ := v.CollectionByID(placement.CollectionID(result.Collection.ID)); {
+		case c.DropCollection != nil && now.Retained() && now.Renaming != nil:
+			left = len(now.Unheard)
 		case c.DropCollection != nil:
 			left = len(now.Pending)
 		case c.CreateCollection != nil, c.CreateIndex != nil, now.Dropping(), mutant.On(mutant.DescriptorUnconfirmed):

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -12,9 +13,12 @@ import (
 )
 
 // Database returns the session as jobs use it.
-func (s *Session) Database() pipeline.Database { return database{s} }
+func (s *Session) Database() pipeline.Database { return database{Session: s} }
 
-type database struct{ *Session }
+type database struct {
+	*Session
+	by audit.By // for whom a session of the node writes
+}
 
 func (d database) EnsureCollection(ctx context.Context, name string, o api.CollectionOptions) error {
 	b := &backend{s: d.Session}
@@ -51,7 +55,7 @@ func (d database) WriteEach(ctx context.Context, collection string, items ...api
 	}
 	for again := true; again; again, err = binding.Rebind(ctx, b, err) {
 		_, err = retryRequest(ctx, true, false, func() (*api.WriteReply, *api.Error) {
-			reply, e := d.Write(ctx, &api.WriteRequest{Collection: collection, Number: binding.Number, Items: slices.Clone(items)})
+			reply, e := d.Write(ctx, &api.WriteRequest{Collection: collection, Number: binding.Number, Items: slices.Clone(items), By: string(d.by)})
 			if e != nil {
 				return nil, e
 			}

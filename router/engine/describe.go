@@ -18,6 +18,11 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 		if e != nil {
 			return nil, e
 		}
+		if req.Dropped && (req.Policies || req.PolicyHistory || req.AtTime != 0) {
+			return nil, api.Refuse(api.CodeBadRequest, "dropped collections are described without policies, and as they are now")
+		} else if req.Dropped {
+			return s.describeDropped(v, req), nil
+		}
 		var all []api.Descriptor
 		var later api.Revisions
 		if req.AtTime != 0 {

@@ -61,6 +61,7 @@ type Engine struct {
 
 	scratchDir   string
 	pipelineJobs *pipeline.Jobs
+	staged       sync.Map // the names of the temporary collections that this node fills
 }
 
 // New returns an engine. It starts no goroutine.

@@ -61,6 +61,9 @@ func (s *scanExecution) countAll(ctx context.Context, subj router.Subject) (*api
 				try--
 				continue
 			}
+			if s.view.Epoch < kept.Bound {
+				return nil, api.Refuse(api.CodeStaleEpoch, "%s: the collection was renamed or dropped since the request was routed (retry)", subj)
+			}
 			at, bytes = run.At, kept.Bytes
 			if run.Exact {
 				reply.Count, reply.Bytes = kept.Documents, bytes

@@ -10,12 +10,18 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// readableAt is ReadableCollection for a read at a timestamp; 0 means now. A drop removes a collection's
-// history, so a read from before the drop fails, even if the name was reused: an empty result would be wrong.
+// readableAt is ReadableCollection for a read at a timestamp; 0 means now. It finds the collection that had
+// the name then. A read from before a drop fails, even if the name was reused: an empty result would be wrong.
 func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*placement.View, *placement.Collection, *api.Error) {
 	v, c, e := r.ReadableCollection(ctx, name)
 	if at == 0 || e != nil && e.Code != api.CodeCollectionNotFound || mutant.On(mutant.DropEndsRead) {
 		return v, c, e
+	}
+	if e != nil {
+		v = r.Opts.Placement.View()
+	}
+	if former, ok := v.Former(name, at); ok {
+		return v, former, nil
 	}
 	changes := r.Opts.Placement.View().Journal.Changes
 	for i := len(changes) - 1; i >= 0 && changes[i].Time > at; i-- {
@@ -27,6 +33,12 @@ func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*pla
 			e.Version, e.Mongo = x.Time, api.MongoQueryKilled
 			return nil, nil, e
 		}
+	}
+	if e == nil && c.NamedAt > at {
+		e = api.Refuse(api.CodeCollectionNotFound, "collection %s got its name at %s, after the timestamp of this read (use the name that it had then)",
+			name, hlc.Timestamp(c.NamedAt).Time().Format(time.RFC3339Nano))
+		e.Version, e.Mongo = c.NamedAt, api.MongoQueryKilled
+		return nil, nil, e
 	}
 	return v, c, e
 }

@@ -297,7 +297,7 @@ func (f *findExecution) reroute(ctx context.Context, moved []*shardCursor, backo
 	if _, err := f.r.NewerView(ctx, f.view.Epoch); err != nil {
 		return nil, moved[0].err
 	}
-	v, coll, e := f.r.ReadableCollection(ctx, f.want.Collection)
+	v, coll, e := f.r.readableAt(ctx, f.want.Collection, uint64(f.from.time))
 	if e != nil || coll.ID != f.coll.ID {
 		return nil, moved[0].err
 	}

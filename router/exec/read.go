@@ -195,7 +195,7 @@ func (l *lookup) reroute(ctx context.Context, stale []placement.PartitionID, gon
 			return l.r.ToReadError(err, router.Subject{Collection: l.req.Collection})
 		}
 	}
-	v, c, e := l.r.ReadableCollection(ctx, l.req.Collection)
+	v, c, e := l.r.readableAt(ctx, l.req.Collection, l.req.AtTime)
 	if e == nil {
 		l.view, l.coll = v, c
 	}

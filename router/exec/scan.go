@@ -135,7 +135,15 @@ func (s *scanExecution) locate(ctx context.Context) (e *api.Error) {
 	if len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix) {
 		return api.Refuse(api.CodeBadID, "%s: the scan's prefix is longer than %d bytes or not UTF-8", router.Subject{Collection: req.Collection}, api.MaxIDBytes)
 	}
-	if s.view, s.coll, e = s.r.readableAt(ctx, req.Collection, req.AtTime); e == nil {
+	s.view, s.coll, e = s.r.readableAt(ctx, req.Collection, req.AtTime)
+	if len(req.Cursor) > 0 && (e == nil || e.Code == api.CodeCollectionNotFound) { // a cursor outlives a rename
+		from, _ := decodeCursor(req.Cursor)
+		v := s.r.Opts.Placement.View()
+		if former, ok := v.Former(req.Collection, uint64(from.time)); ok {
+			s.view, s.coll, e = v, former, nil
+		}
+	}
+	if e == nil {
 		s.groups = s.holders()
 	}
 	return e
@@ -168,6 +176,13 @@ func (s *scanExecution) fixTimestamp(ctx context.Context) (e *api.Error) {
 // checkCursor refuses a cursor of another scan.
 func (s *scanExecution) checkCursor(ctx context.Context) *api.Error {
 	subj := router.Subject{Collection: s.req.Collection}
+	if s.from.collection != s.coll.ID { // this node may have missed a rename
+		if v, err := s.r.Opts.Placement.Refresh(ctx); err == nil && v.Catalog != s.view.Catalog {
+			if e := s.locate(ctx); e != nil {
+				return e
+			}
+		}
+	}
 	switch {
 	case s.from.collection != s.coll.ID:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to another collection, or to one that was dropped (restart the scan without a cursor)", subj)

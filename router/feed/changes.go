@@ -73,12 +73,17 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 	}
 	q := fsm.ChangesQuery{Epoch: v.Epoch, From: from, To: hlc.Timestamp(req.To), NoBody: req.NoBody}
 	if req.Number != 0 {
-		if v, e = r.everNamed(ctx, v, req.Collection, req.Number); e != nil {
+		if v, e = r.everNamed(ctx, v, req); e != nil {
 			return nil, e
 		}
 		q.Epoch, q.Collection = v.Epoch, placement.CollectionID(req.Number)
 	} else if req.Collection != "" {
 		var c *placement.Collection
+		if v.Level >= placement.Level4 { // groups serve changes whatever name the gateway knows
+			if _, err := r.Opts.Placement.Refresh(ctx); err != nil {
+				return nil, r.ToReadError(err, subj)
+			}
+		}
 		if v, c, e = r.ReadableCollection(ctx, req.Collection); e != nil {
 			return nil, e
 		}
@@ -110,13 +115,17 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 }
 
 // everNamed returns a view in which the collection with this ID has this name, or had it until it was
-// dropped. Permissions were checked for the name.
-func (r *Reader) everNamed(ctx context.Context, v *placement.View, name string, id uint32) (*placement.View, *api.Error) {
+// dropped, or until the end of the requested changes. Permissions were checked for the name.
+func (r *Reader) everNamed(ctx context.Context, v *placement.View, req *api.ChangesRequest) (*placement.View, *api.Error) {
+	name, id := req.Collection, req.Number
 	named := func(v *placement.View) bool {
-		if c, ok := v.CollectionByID(placement.CollectionID(id)); ok {
-			return c.Name == name
+		now, exists := v.CollectionByID(placement.CollectionID(id))
+		if exists && now.Name == name {
+			return true
 		}
-		return slices.ContainsFunc(v.Journal.Changes, func(c api.CatalogChange) bool { return c.Collection.ID == id && c.Collection.Name == name })
+		return slices.ContainsFunc(v.Journal.Changes, func(c api.CatalogChange) bool {
+			return c.Collection.ID == id && (c.From == name && req.To != 0 && req.To <= c.Time || !exists && c.Collection.Name == name && c.What == api.CatalogGone)
+		})
 	}
 	if named(v) {
 		return v, nil
@@ -338,6 +347,11 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 		}
 		if e := r.leaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: cmp.Or(req.Owner, "a copy")}}); e != nil {
 			return nil, e
+		}
+		if req.At == 0 && v.Level >= placement.Level4 { // a rename that the catalog lacks must be after the snapshot
+			if err := router.Propose(ctx, r.Opts.Placement, placement.Command{CloseJournal: &placement.CloseJournal{To: uint64(at)}}); err != nil {
+				return nil, r.ToReadError(err, subj)
+			}
 		}
 		after, err := r.Opts.Placement.Refresh(ctx)
 		if err != nil {

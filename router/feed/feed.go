@@ -143,21 +143,40 @@ type followedSet struct {
 	Names map[placement.CollectionID]string
 	// Whole means that the catalog still knows all of them.
 	Whole bool
+
+	renames []api.CatalogChange // the changes after the feed's position, if one of them changes a name
+}
+
+// Name returns the name that a collection had when a change was committed.
+func (f *followedSet) Name(c *fsm.Change) string {
+	if name, ok := api.NameBefore(api.ChangesAfter(f.renames, uint64(c.Time)), uint32(c.Collection)); ok {
+		return name
+	}
+	return f.Names[c.Collection]
+}
+
+// concerns reports whether a change of the catalog is in the scope, by the old name or the new one.
+func (s feedScope) concerns(c *api.CatalogChange) bool {
+	return s.Has(c.Collection.Name) || c.What == api.CatalogAltered && c.From != "" && s.Has(c.From)
 }
 
 // Follow returns the scope's collections after from. A single collection that existed at from needs no journal.
 func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 	f := followedSet{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Reaches(uint64(from))}
-	for i := range v.Journal.Changes {
-		c := &v.Journal.Changes[i]
-		if c.Time > uint64(from) && c.Collection.ID != 0 && s.Has(c.Collection.Name) {
+	later := api.ChangesAfter(v.Journal.Changes, uint64(from))
+	for i := range later {
+		c := &later[i]
+		if c.Collection.ID != 0 && s.concerns(c) {
 			f.Names[placement.CollectionID(c.Collection.ID)] = c.Collection.Name
+		}
+		if c.From != "" {
+			f.renames = later
 		}
 	}
 	for c := range v.Collections.Named(s.Collection) {
-		if s.Has(c.Name) {
+		if s.Has(c.Name) && (c.DroppedAt == 0 || c.Renaming != nil) {
 			f.Names[c.ID] = c.Name
-			f.Whole = f.Whole || s.Collection != "" && c.CreatedAt <= uint64(from)
+			f.Whole = f.Whole || s.Collection != "" && max(c.CreatedAt, c.NamedAt) <= uint64(from)
 		}
 	}
 	return f
@@ -173,7 +192,7 @@ func (s feedScope) Catalog(v *placement.View, from fsm.ChangePosition, to hlc.Ti
 	for _, c := range v.Journal.Changes {
 		at := catalogPosition(&c)
 		reported := c.What == api.CatalogCreated || c.What == api.CatalogAltered || c.What == api.CatalogGone
-		if reported && at.Compare(&from) > 0 && at.Time <= to && s.Has(c.Collection.Name) {
+		if reported && at.Compare(&from) > 0 && at.Time <= to && s.concerns(&c) {
 			out = append(out, c)
 		}
 	}

@@ -325,7 +325,7 @@ func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosi
 		b.Until, b.Split = rest.Until, rest.Split
 	}
 	for i := range b.Events {
-		b.Events[i].Name = followed.Names[b.Events[i].Collection]
+		b.Events[i].Name = followed.Name(&b.Events[i].Change)
 	}
 	return b, nil
 }
@@ -361,6 +361,9 @@ func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, f
 		}
 		w.cost.Keys += p.Rows
 		w.cost.Docs += uint64(len(p.Changes))
+		if of.renames != nil {
+			p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return !w.scope.Has(of.Name(&c)) })
+		}
 		if w.within != nil {
 			p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return !auth.BeginsWithOne(c.ID, w.within) })
 		}
@@ -371,7 +374,7 @@ func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, f
 func (w *watch) event(e *Event) api.FeedEvent {
 	out := api.FeedEvent{Place: w.token(e.ChangePosition), Time: uint64(e.Time), Partition: uint32(e.Partition), More: e.More}
 	if e.Catalog != nil {
-		out.What, out.Info = e.Catalog.What, e.Catalog.Collection
+		out.What, out.Info, out.From = e.Catalog.What, e.Catalog.Collection, e.Catalog.From
 		out.Number, out.Collection = out.Info.ID, out.Info.Name
 		return out
 	}

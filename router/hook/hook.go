@@ -69,9 +69,9 @@ func ActorOf(ctx context.Context) audit.By {
 // Chain is a list of hooks, which run in order.
 type Chain []Hook
 
-// For returns the hooks that apply to a collection. The system database has none.
+// For returns the hooks that apply to a collection. The system database has none, but for temporary collections.
 func (c Chain) For(coll *placement.Collection) (applying Chain) {
-	if len(c) == 0 || !router.InDatabase("", coll.Name) {
+	if len(c) == 0 || !router.InDatabase("", coll.Name) && !api.IsTemporary(coll.Name) {
 		return nil
 	}
 	for _, h := range c {

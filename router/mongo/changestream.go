@@ -331,11 +331,17 @@ func (s *streamEvents) document(e *feed.Change) (doc.Raw, error) {
 		d := append(doc.AppendString(s.head(e, "create", 6), "ns"), ns...)
 		return append(doc.AppendString(d, "operationDescription"), doc.EmptyMap()...), nil
 	case api.CatalogAltered:
+		if e.From != "" {
+			return s.renameEvent(e, ns), nil
+		}
 		if !s.expanded {
 			return nil, nil
 		}
 		return append(doc.AppendString(s.head(e, "modify", 5), "ns"), ns...), nil
 	case api.CatalogGone:
+		if e.From != "" {
+			return nil, nil // the rename that replaced it follows
+		}
 		if s.one {
 			s.drop = e
 		}

@@ -30,7 +30,7 @@ var notes = map[string]string{
 	"$collStats":    "First stage only. Supports `count` and `storageStats`.",
 	"$currentOp":    "First stage only.",
 	"$merge":        "Not allowed in a transaction.",
-	"$out":          "Limited to the size of one transaction. Not allowed in a transaction.",
+	"$out":          "Not allowed in a transaction.",
 	"$search":       "Requires MongoDB's search service.",
 	"$searchMeta":   "Requires MongoDB's search service.",
 	"$vectorSearch": "Requires MongoDB's search service.",
@@ -50,9 +50,6 @@ var gaps = map[string]string{
 	"$indexStats":      "First stage only. Has no usage counts.",
 	"$listSessions":    "First stage only. Lists sessions with a transaction on this node.",
 }
-
-// refused are commands whose error names an alternative.
-var refused = map[string]string{"renameCollection": "The collection name determines where documents are stored. Copy with `$out` or `$merge`, then drop the original."}
 
 // manual are MongoDB's commands for applications and tools that a mongos has, without those for
 // shards.
@@ -91,8 +88,6 @@ func TestDocs(t *testing.T) {
 		switch {
 		case !there:
 			state = "no"
-		case refused[name] != "":
-			state, note = "no", refused[name]
 		case gaps[name] != "":
 			state, note = "partial", gaps[name]
 		}

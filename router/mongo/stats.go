@@ -17,9 +17,6 @@ func init() {
 	register("validate", command{fields: shapes{
 		"validate": anything, "full": flag, "repair": flag, "checkBSONConformance": flag, "background": flag, "metadata": flag, "fixMultikey": flag,
 	}, run: runValidate})
-	register("renameCollection", command{writes: true, admin: true, fields: shapes{"renameCollection": text | required, "to": text | required, "dropTarget": flag | object}, run: func(context.Context, *call, *reply) error {
-		return refuse(codeNotSupported, "renameCollection is not supported (write to the new name with $out, and drop the old one)")
-	}})
 }
 
 // size is how much a collection, or several, have. Bytes are those of documents without their

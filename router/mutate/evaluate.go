@@ -168,7 +168,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		early := w.transaction()
 		for _, h := range gives {
 			early.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: api.OpDelete, Body: h.Give(w.key.ID)})
-			early.Coordinator = unique.Partition(w.b.coll.Name, h.Entry, w.b.view.Partitions())
+			early.Coordinator = unique.Partition(w.b.coll.Hash(), h.Entry, w.b.view.Partitions())
 		}
 		early.Request = nil
 		if _, e := early.Run(ctx); e == nil {

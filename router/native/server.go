@@ -82,6 +82,9 @@ func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, bo
 			return nil, err
 		}
 	}
+	if s != r.peer {
+		r.ForwardRenamed(req)
+	}
 	reply, e := op.Run(ctx, s, req, send)
 	if e != nil {
 		return nil, e

@@ -56,11 +56,14 @@ type jobRecord struct {
 	Key  []byte
 	Same int64
 	Sum  int64
+
+	Swap []byte // of $out: the api.AlterRequest that publishes its results
 }
 
 func (r *jobRecord) encode() doc.Raw {
 	return object("request", doc.AppendBytes(nil, r.Request), "readAt", r.At, "now", doc.AppendTime(nil, r.Now), "step", r.Step,
-		"used", doc.AppendTime(nil, r.Used), "done", r.Done, "written", r.Written, "key", doc.AppendBytes(nil, r.Key), "same", r.Same, "sum", r.Sum)
+		"used", doc.AppendTime(nil, r.Used), "done", r.Done, "written", r.Written, "key", doc.AppendBytes(nil, r.Key), "same", r.Same, "sum", r.Sum,
+		"swap", doc.AppendBytes(nil, r.Swap))
 }
 
 func decodeJobRecord(body doc.Raw) (r jobRecord) {
@@ -70,6 +73,7 @@ func decodeJobRecord(body doc.Raw) (r jobRecord) {
 	}
 	r.Request, _ = field("request").Bytes()
 	r.Key, _ = field("key").Bytes()
+	r.Swap, _ = field("swap").Bytes()
 	r.Now, _ = field("now").Time()
 	r.Done, _ = field("done").Bool()
 	return r
@@ -136,6 +140,9 @@ func (s *Jobs) Run(ctx context.Context, db Database, user string, req *api.Aggre
 		j := &job{CollectionWriter: w, clock: s.Clock, name: req.Job, id: jobID(user, req.Job), env: &Env{Dir: s.Dir, account: newAccount(s.Budget)}}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
 		err := j.resume(ctx)
+		if err == nil && !j.record.Done && len(j.record.Swap) > 0 {
+			err = j.republish(ctx)
+		}
 		if err == nil && !j.record.Done {
 			at := uint64(j.record.At)
 			if mutant.On(mutant.JobReadsAnew) {
@@ -201,9 +208,12 @@ func (j *job) resume(ctx context.Context) error {
 	return nil
 }
 
-// commit writes something together with the record's next state, unless another attempt has written the record.
+// commit writes something, unless write is nil, together with the record's next state, unless another attempt has written the record.
 func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx) error) error {
-	next.At, next.Step, next.Used = int64(j.results.Time()), j.record.Step+1, j.clock.Now().Time()
+	next.Step, next.Used = j.record.Step+1, j.clock.Now().Time()
+	if j.results != nil {
+		next.At = int64(j.results.Time())
+	}
 	record := api.WriteItem{Op: api.OpPut, ID: j.id, Body: next.encode(), IfVersion: j.version}
 	if j.version == 0 {
 		record.Op = api.OpInsert
@@ -213,8 +223,10 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx
 	}
 	j.tried = true
 	failure := j.DB.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
-		if err := write(tx); err != nil {
-			return err
+		if write != nil {
+			if err := write(tx); err != nil {
+				return err
+			}
 		}
 		_, err := tx.Write(ctx, api.SessionRecords, record)
 		return err
@@ -233,15 +245,6 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx
 		j.version = version
 		return nil
 	}
-}
-
-// Replace implements Writer.
-func (j *job) Replace(ctx context.Context, collection string, docs Source) error {
-	return j.replace(ctx, collection, docs, func(ctx context.Context, write func(*session.Tx) error) error {
-		next := j.record
-		next.Done = true
-		return j.commit(ctx, next, write)
-	})
 }
 
 // Merge implements Writer. It writes the results in the order of their targets, some in each transaction.

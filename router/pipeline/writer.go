@@ -25,6 +25,9 @@ type Database interface {
 	// EnsureCollection creates a collection unless it exists, with whatever options.
 	EnsureCollection(ctx context.Context, name string, o api.CollectionOptions) error
 	ListIndexes(ctx context.Context, collection string) ([]api.IndexInfo, error)
+	// Stage creates the temporary collection of $out, and Publish sends its Swap.
+	Stage(ctx context.Context, target string) (Staging, error)
+	Publish(ctx context.Context, swap api.AlterRequest) error
 	Attach(ctx context.Context, kind, collection, description string) (context.Context, *jobs.Run)
 }
 
@@ -67,60 +70,6 @@ func (w *CollectionWriter) attached(ctx context.Context, stage, collection strin
 	ctx, run := w.DB.Attach(ctx, stage, collection, "write the results of a pipeline by $"+stage)
 	defer run.End()
 	return run.Stopped(ctx, write(ctx, run))
-}
-
-// Replace implements Writer. It is one transaction, which bounds its size.
-func (w *CollectionWriter) Replace(ctx context.Context, collection string, docs Source) error {
-	return w.replace(ctx, collection, docs, func(ctx context.Context, write func(*session.Tx) error) error {
-		return w.DB.Transact(ctx, session.Options{}, write)
-	})
-}
-
-// replace reads all results, and has commit run the transaction that makes them the collection's only documents.
-func (w *CollectionWriter) replace(ctx context.Context, collection string, docs Source, commit func(context.Context, func(*session.Tx) error) error) error {
-	return w.attached(ctx, "out", collection, func(ctx context.Context, run *jobs.Run) error {
-		puts, ids, err := w.readAll(ctx, run, docs)
-		if err == nil {
-			err = w.DB.EnsureCollection(ctx, collection, api.CollectionOptions{})
-		}
-		if err != nil {
-			return err
-		}
-		return commit(ctx, func(tx *session.Tx) error {
-			for d, err := range tx.Scan(ctx, api.ScanRequest{Collection: collection}, 0) {
-				if err == nil && !ids[d.ID] {
-					_, err = tx.Write(ctx, collection, api.WriteItem{Op: api.OpDelete, ID: d.ID})
-				}
-				if err != nil {
-					return err
-				}
-			}
-			_, err := tx.Write(ctx, collection, puts...)
-			return err
-		})
-	})
-}
-
-func (w *CollectionWriter) readAll(ctx context.Context, run *jobs.Run, docs Source) (puts []api.WriteItem, ids map[string]bool, err error) {
-	ids = map[string]bool{}
-	for size := 0; ; run.Advance(1) {
-		d, err := docs.Next(ctx)
-		if d == nil || err != nil {
-			return puts, ids, err
-		}
-		put, err := w.stored(api.OpPut, d)
-		switch size += len(put.Body); {
-		case err != nil:
-			return nil, nil, err
-		case ids[put.ID]:
-			return nil, nil, failed(11000, "two documents have the _id %s", doc.FormatID(put.ID))
-		case size > maxFound:
-			return nil, nil, failed(10334, "$out replaces a collection in one step, at most by %d MiB (use $merge for more)", maxFound>>20)
-		case len(puts) == session.MaxItems:
-			return nil, nil, failed(10334, "$out replaces a collection in one step, by fewer than %d documents (use $merge for more)", session.MaxItems)
-		}
-		puts, ids[put.ID] = append(puts, put), true
-	}
 }
 
 // mergeBatch is how many documents are written at a time, and mergeBytes how large they are together,

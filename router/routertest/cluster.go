@@ -153,8 +153,11 @@ func (c *FakeCluster) Place(cmd placement.Command) *placement.Result {
 		c.T.Error(err)
 		return &placement.Result{Code: api.CodeInternal}
 	}
-	if c.AutoDrops && cmd.DropCollection != nil && r.Code == api.CodeOK {
+	if c.AutoDrops && cmd.DropCollection != nil && !cmd.DropCollection.Retain && r.Code == api.CodeOK {
 		c.FinishDropLocked(placement.CollectionID(r.Collection.ID))
+	}
+	if c.AutoDrops {
+		c.FinishNamesLocked()
 	}
 	if x, ok := c.Places.View().CollectionByID(placement.CollectionID(r.Collection.ID)); ok && c.AutoDrops && cmd.SetAudit == nil {
 		for _, g := range x.Unheard { // the groups get the change at the next ReconcileIndexes
@@ -166,6 +169,10 @@ func (c *FakeCluster) Place(cmd placement.Command) *placement.Result {
 }
 
 func (c *FakeCluster) FinishDropLocked(id placement.CollectionID) {
+	if x, _ := c.Places.View().CollectionByID(id); x.Retained() {
+		c.FinishNamesLocked()
+		return
+	}
 	for _, core := range c.Groups {
 		if _, err := core.Propose(core.Leader, fsm.Command{Drop: &fsm.Drop{Collection: id}}); err != nil {
 			c.T.Error(err)

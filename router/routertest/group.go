@@ -280,6 +280,7 @@ func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.Co
 	_, h.Clock = core.Machine.Undecided(collections)
 	kept := make([]shardgroup.Kept, len(counts))
 	for i, c := range counts {
+		kept[i].Bound = core.Machine.Bound(c)
 		kept[i].Documents, kept[i].Bytes, _ = core.Machine.Count(c)
 	}
 	return h, kept, nil

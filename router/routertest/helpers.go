@@ -143,10 +143,8 @@ func (c *FakeCluster) ReconcileIndexes(t testing.TB) {
 			for _, step := range steps.Indexes {
 				again = true
 				if step.Set {
-					set := &fsm.SetIndexes{Collection: step.Collection, At: step.At, Epoch: step.Epoch}
-					for _, x := range step.Indexes {
-						set.Indexes = append(set.Indexes, fsm.IndexDefinition{ID: x.ID, Spec: x.Spec})
-					}
+					set := fsm.SetIndexesOf(&step)
+					set.Audited = ""
 					propose(fsm.Command{SetIndexes: set})
 				}
 				for _, id := range step.Heard {

@@ -147,6 +147,9 @@ func (tx *Tx) requestLocked() api.CommitRequest {
 		ID: tx.id, Born: uint64(tx.born), Attempt: tx.attempt, Locked: tx.locksLocked() > 0, Label: []byte(tx.opts.Label),
 		TimeoutMillis: uint32(min(tx.remaining(), 10*time.Second).Milliseconds()),
 	}
+	if tx.locksLocked() == 0 { // a lock may have read before readAt
+		req.ReadAt = uint64(tx.readAt)
+	}
 	if tx.lockedCollectionLocked() {
 		req.Attempt = 1 // other writers wait, so the partitions need not prepare in order
 	}

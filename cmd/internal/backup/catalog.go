@@ -19,6 +19,7 @@ import (
 func (c *Copy) catalogAt(at client.Timestamp, previous *Copy, o *RestoreOptions, wanted func(Collection) bool) *Copy {
 	out := *c
 	out.Collections, out.Dropped = slices.Clone(c.Collections), slices.Clone(c.Dropped)
+	out.nameAsOf(at, previous, o)
 	if previous.RevisionsFrom == 0 || c.RevisionsFrom == 0 || c.RevisionsFrom > at {
 		out.approximate(previous, o, func(x Collection) bool { return x.CreatedAt <= at && wanted(x) })
 		return &out

@@ -236,25 +236,22 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	}
 	for _, info := range held.Collections {
 		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Whole}
+		if name, _ := api.NameBefore(api.ChangesAfter(held.Catalog, held.Time), info.ID); name != "" {
+			x.Name = name
+		}
 		switch {
 		case last == nil, anew:
-		case last.collection(info.ID) != nil:
+		case last.collection(info.ID) != nil && last.collection(info.ID).Has != Lost:
 			if x.Has = Changes; c.Full {
 				x.Has, x.Continues = Whole, true
 			}
+		case last.collection(info.ID) != nil, predates(last, held, &info):
+			x.Why = "it may have been undropped since the previous backup"
 		default: // also if it was about to be created then: CreatedAt is when that was asked for
 			x.Has = Born
 		}
-		indexes, err := c.src.Indexes(ctx, x.Name)
-		if err != nil && !errors.Is(err, client.ErrCollectionNotFound) { // run finds out too
+		if err := c.definitions(ctx, &x, info.Name); err != nil {
 			return err
-		}
-		// Below level 4 the unbuilt ones are in system.indexes.
-		x.Indexes = slices.DeleteFunc(indexesOf(indexes), func(x Index) bool { return x.Unbuilt && m.RevisionsFrom == 0 })
-		if m.RevisionsFrom != 0 {
-			if x.Policies, err = c.src.Policies(ctx, x.Name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
-				return err
-			}
 		}
 		m.Collections = append(m.Collections, x)
 	}
@@ -272,7 +269,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		m.Views = append(m.Views, api.View{Name: v.Name, On: v.On, Pipeline: rawOf(v.Pipeline), Collation: rawOf(v.Collation)})
 	}
 	// The indexes and views were read after the snapshot. Undo what has happened to them since.
-	later, err := c.hold(ctx, cmp.Or(st.After, t), holdTime)
+	later, err := c.settleDefinitions(ctx)
 	if err != nil {
 		return err
 	}
@@ -289,6 +286,23 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	return c.save(ctx)
 }
 
+// definitions reads the indexes and policies of a collection, by its present name.
+func (c *creating) definitions(ctx context.Context, x *Collection, name string) error {
+	m := &c.state.Copy
+	indexes, err := c.src.Indexes(ctx, name)
+	if err != nil && !errors.Is(err, client.ErrCollectionNotFound) { // run finds out too
+		return err
+	}
+	// Below level 4 the unbuilt ones are in system.indexes.
+	x.Indexes = slices.DeleteFunc(indexesOf(indexes), func(x Index) bool { return x.Unbuilt && m.RevisionsFrom == 0 })
+	if m.RevisionsFrom != 0 {
+		if x.Policies, err = c.src.Policies(ctx, name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+			return err
+		}
+	}
+	return nil
+}
+
 // droppedSince returns the collections that were dropped since the last backup. The cluster has
 // their last changes if a history lease covered the drop.
 func droppedSince(last *Copy, held *client.Held) (all []Collection) {
@@ -297,11 +311,15 @@ func droppedSince(last *Copy, held *client.Held) (all []Collection) {
 			continue
 		}
 		info := &change.Collection
+		if slices.ContainsFunc(held.Collections, func(live client.CollectionInfo) bool { return live.ID == info.ID }) {
+			continue // it was undropped
+		}
+		all = slices.DeleteFunc(all, func(earlier Collection) bool { return earlier.ID == info.ID })
 		x := Collection{ID: info.ID, Name: info.Name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: OptionsOf(info.Options), Audited: info.Audited, Has: Lost}
 		switch was := last.collection(info.ID); {
 		case was != nil && was.DroppedAt == 0:
 			x.Has, x.Indexes, x.Policies = Changes, was.Indexes, was.Policies
-		case was == nil && (x.CreatedAt > last.Time || last.RevisionsFrom != 0): // older backups do not list what they left out
+		case was == nil && !predates(last, held, info) && (x.CreatedAt > last.Time || last.RevisionsFrom != 0): // older backups do not list what they left out
 			x.Has = Born
 		}
 		all = append(all, x)
@@ -466,7 +484,12 @@ func (c *creating) collection(ctx context.Context, x *Collection) error {
 	// The name may have become another collection's meanwhile.
 	now, err := c.src.Number(ctx, x.Name)
 	if err == nil && now != x.ID {
-		return client.ErrCollectionNotFound
+		err = client.ErrCollectionNotFound
+	}
+	if errors.Is(err, client.ErrCollectionNotFound) && c.byNumber() {
+		if renamed, unknown := c.renamedAway(ctx, x); renamed || unknown != nil {
+			return unknown
+		}
 	}
 	return err
 }

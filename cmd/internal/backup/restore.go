@@ -82,7 +82,9 @@ type part struct {
 var notes = []string{api.SessionRecords, "system.traffic"}
 
 // LeftOut says that a restore takes a collection only if it is asked for by name.
-func LeftOut(collection string) bool { return slices.Contains(notes, collection) }
+func LeftOut(collection string) bool {
+	return slices.Contains(notes, collection) || api.IsTemporary(collection)
+}
 
 // when is a moment for people, who may give it as --at again.
 func when(t client.Timestamp) string { return t.Time().UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -19,7 +19,7 @@ import (
 func (a *app) collectionCommands() []*cli.Command {
 	return []*cli.Command{{
 		Name: "collection", Category: "Collections",
-		Usage: "create, alter, list, show and drop collections",
+		Usage: "create, alter, list, rename and drop collections",
 		Description: `The first write to a collection, or its first index, creates it with default
 options. Create it explicitly to set other options.
 
@@ -27,7 +27,7 @@ Examples:
   idb collection create orders --separator / --retention 720h
   idb collection list
   idb collection drop orders`,
-		Subcommands: []*cli.Command{
+		Subcommands: append([]*cli.Command{
 			{
 				Name: "create", ArgsUsage: "COLLECTION",
 				Usage: "create a collection with options",
@@ -82,8 +82,9 @@ Examples:
 
 Examples:
   idb collection list
-  idb collection list -o json | jq -r .name`,
-				Flags:  clientFlags(outputFlag("table")),
+  idb collection list -o json | jq -r .name
+  idb collection list --dropped`,
+				Flags:  clientFlags(outputFlag("table"), &cli.BoolFlag{Name: "dropped", Usage: "list the dropped collections that can be undropped"}),
 				Action: a.collectionList,
 			},
 			{
@@ -100,7 +101,8 @@ Examples:
 			{
 				Name: "drop", ArgsUsage: "COLLECTION",
 				Usage: "drop a collection with its documents and history",
-				Description: `Drops a collection with its documents and their history. This cannot be undone. On a
+				Description: `Drops a collection with its documents and their history. For its retention time,
+idb collection undrop brings it back; idb collection purge frees its space sooner. On a
 terminal, you confirm by typing the name, unless --yes is given.
 
 Examples:
@@ -109,7 +111,7 @@ Examples:
 				Flags:  clientFlags(&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "skip the confirmation prompt"}),
 				Action: a.collectionDrop,
 			},
-		},
+		}, a.renameCommands()...),
 	}, a.viewCommand(), a.schemaCommand()}
 }
 
@@ -240,6 +242,9 @@ func jsonLines[T any](a *app, all []T) error {
 
 func (a *app) collectionList(c *cli.Context) error {
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		if c.Bool("dropped") {
+			return a.listDropped(ctx, c, db)
+		}
 		infos, err := db.Collections(ctx)
 		if err != nil {
 			return err

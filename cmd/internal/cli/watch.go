@@ -144,6 +144,9 @@ func appendEvent(b []byte, e *client.Event) []byte {
 	b = append(b, '{')
 	field("event", text(string(e.Kind)))
 	field("collection", text(e.Collection))
+	if e.FormerName != "" {
+		field("formerName", text(e.FormerName))
+	}
 	field("time", text(timeText(e.Time)))
 	if e.Document != nil {
 		field("document", e.Document.JSON())

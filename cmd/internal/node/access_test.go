@@ -245,8 +245,8 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"dataSize":          {`{"dataSize":"idb.secret"}`, "read"},
 	"validate":          {`{"validate":"secret"}`, "read"},
 	"dbStats":           {`{"dbStats":1}`, "read"},
-	"renameCollection":  {`{"renameCollection":"idb.secret","to":"idb.other","$db":"admin"}`, anyUser}, // refused to everybody
-	"usersInfo":         {`{"usersInfo":1}`, anyUser},                                                  // who may not see others hears of the own user
+	"renameCollection":  {`{"renameCollection":"idb.secret","to":"idb.other","$db":"admin"}`, "manage"}, // and more: TestRenamePermissions
+	"usersInfo":         {`{"usersInfo":1}`, anyUser},                                                   // who may not see others hears of the own user
 	"serverStatus":      {`{"serverStatus":1}`, "operate|monitor"},
 	"listCommands":      {`{"listCommands":1}`, anyUser},
 	"hostInfo":          {`{"hostInfo":1,"$db":"admin"}`, "operate|monitor"},
@@ -256,7 +256,7 @@ var mongoDecisions = map[string]struct{ command, right string }{
 }
 
 // destructive commands would take from the next ones what they need.
-var destructive = []string{"delete", "drop", "dropDatabase", "dropIndexes", "deleteIndexes"}
+var destructive = []string{"renameCollection", "delete", "drop", "dropDatabase", "dropIndexes", "deleteIndexes"}
 
 // askMongo has every role send every command; refusals: only what it may not send.
 func askMongo(t *testing.T, addr string, roles []client.Role, refusals bool) (asked int) {

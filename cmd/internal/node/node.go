@@ -339,6 +339,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.balance(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
+	n.bg.Go(func() { n.engine.ReclaimCollections(ctx) })
 	if n.cfg.Traces.To != "" {
 		n.bg.Go(func() { n.sendTraces(ctx) })
 	}
@@ -464,9 +465,9 @@ func (n *Node) locate(c placement.CollectionID, id string) (placement.PartitionI
 		return 0, false
 	}
 	if unique.IsEntries(c) {
-		return unique.Partition(known.Name, id, v.Partitions()), true
+		return unique.Partition(known.Hash(), id, v.Partitions()), true
 	}
-	return placement.PartitionID(api.Partition(known.Name, known.Options.Separator, id, v.Partitions())), true
+	return placement.PartitionID(api.Partition(known.Hash(), known.Options.Separator, id, v.Partitions())), true
 }
 
 // Retention is how much history a collection keeps. Not ok: this node does not

@@ -122,6 +122,7 @@ var (
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
+	laggingRename   = catcher{ring: "unit", pkg: "router/engine", run: "^TestRenameReachesLaggingNode$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
@@ -306,6 +307,7 @@ var table = []row{
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},
 	{mutant.UniqueUnheard, "groups take writes that do not know a unique index", uniqueUnheard, `a write of before`, 3},
+	{mutant.RenameUnfenced, "groups serve reads that were routed by a collection's old name", laggingRename, `by an old name gives`, 3},
 	{mutant.DescriptorUnfenced, "groups take writes that have not seen a change of the descriptor", laggingNode, `before any group has it`, 3},
 	{mutant.DescriptorUnconfirmed, "a change of the descriptor is acknowledged before the groups have it", laggingNode, `before any group has it`, 3},
 	{mutant.PolicyUnfenced, "groups take writes that have not seen a schema", simSchema, `schema violated`, 10},

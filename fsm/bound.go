@@ -1,0 +1,73 @@
+package fsm
+
+import (
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/txn"
+)
+
+// A gateway finds a collection by its name, perhaps in an outdated catalog. After a rename or a drop the
+// group therefore rejects the reads and writes of that collection that were routed by an epoch below
+// SetIndexes.Bound. Two kinds of reads are served by replicas that may not know the bound yet:
+//
+//   - A read at a timestamp. The entry advances the group's clock, so a replica that can serve a later
+//     snapshot has applied it.
+//   - An optimistic read. The entry clears the list of written rows, so the validation fails.
+
+const unboundDetail = "the collection was renamed or dropped since the request was routed"
+
+// bound is the oldest epoch by which requests may be routed to a collection, or to its entries by value.
+func (v *view) bound(c placement.CollectionID) placement.Epoch {
+	if id, ofIndex := unique.OfIndex(c); ofIndex {
+		c = v.owners.Get(id)
+	}
+	if s := v.indexes.Get(unique.OfFields(c)); s != nil {
+		return s.bound
+	}
+	return 0
+}
+
+// Bound is SetIndexes.Bound as the group has it.
+func (m *Machine) Bound(c placement.CollectionID) placement.Epoch { return m.view.Load().bound(c) }
+
+// routed is readable for a read that was routed by an epoch. 0 is that of the group's own leader.
+func (m *Machine) routed(c placement.CollectionID, epoch placement.Epoch) error {
+	if epoch != 0 && epoch < m.Bound(c) {
+		return refuse(api.CodeStaleEpoch, unboundDetail)
+	}
+	return m.readable(c)
+}
+
+// unbound returns a conflict if a transaction has used a collection under a name that it no longer has.
+func (v *view) unbound(part *txn.Part, epoch placement.Epoch) *txn.Conflict {
+	var stale, checked placement.CollectionID
+	check := func(c placement.CollectionID) {
+		if c != checked && !unique.IsEntries(c) && epoch < v.bound(c) {
+			stale = c
+		}
+		checked = c
+	}
+	for i := range part.Reads {
+		check(part.Reads[i].Collection)
+	}
+	for i := range part.Ranges {
+		check(part.Ranges[i].Collection)
+	}
+	for i := range part.Writes {
+		check(part.Writes[i].Collection)
+	}
+	if stale == 0 {
+		return nil
+	}
+	return &txn.Conflict{Code: api.CodeStaleEpoch, Collection: stale, Detail: unboundDetail}
+}
+
+// SetIndexesOf returns the command that tells a group a collection's descriptor.
+func SetIndexesOf(step *placement.IndexStep) *SetIndexes {
+	set := &SetIndexes{Collection: step.Collection, At: step.At, Epoch: step.Epoch, Audited: step.Audited, Bound: step.Bound}
+	for i := range step.Indexes {
+		set.Indexes = append(set.Indexes, IndexDefinition{ID: step.Indexes[i].ID, Spec: step.Indexes[i].Spec})
+	}
+	return set
+}

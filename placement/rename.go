@@ -1,0 +1,356 @@
+package placement
+
+import (
+	"bytes"
+	"math"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+)
+
+// A rename changes no document: rows are stored by the collection's ID, in the partitions of its hash name.
+// It has two phases, so that no request uses an old name after another one has used a new name:
+//
+//	Rename: the collections are Closed, and their names are reserved
+//	→ each group rejects their reads and writes, resolves their prepared transactions, and reports its clock
+//	→ the last IndexHeard changes all names at once, at a timestamp after those clocks, and begins an Epoch
+//	→ each group serves the requests that were routed by that Epoch or a later one
+
+// Closed is the Bound of a collection that accepts no request.
+const Closed Epoch = math.MaxUint64
+
+// Rename gives collections other names, all at once. Under one Request it is done once.
+type Rename struct {
+	Request api.RequestID
+	Names   []NewName
+	Replace bool // a collection that has one of the new names, and gets no other, is dropped
+	Alike   bool // a replaced collection must have the definition of its successor
+}
+
+// NewName is one collection's part of a Rename.
+type NewName struct {
+	From, To         string
+	Number, ToNumber CollectionID // of the collections that must have these names; 0: any
+}
+
+// Renaming is a rename or a drop that waits for the shard groups.
+type Renaming struct {
+	Catalog uint64 // the change that began it, which identifies the collections of one rename
+	Time    uint64 // of the request
+	To      string // empty: the collection is dropped
+}
+
+// Clone creates an empty collection with the definition and the hash name of another. A temporary one may
+// name a Source that does not exist, and then gets only its name as the hash name. Under one Request it is done once.
+type Clone struct {
+	Request      api.RequestID
+	Name, Source string
+	Time         uint64
+}
+
+// Hash is the name by which documents are assigned to partitions. It never changes.
+func (c *Collection) Hash() string {
+	if c.HashName != "" {
+		return c.HashName
+	}
+	return c.Name
+}
+
+// setName changes the name and keeps the hash name.
+func (c *Collection) setName(name string) {
+	if c.HashName, c.Name = c.Hash(), name; c.HashName == name {
+		c.HashName = ""
+	}
+}
+
+// reserved rejects a change of a name that a rename is about to take or to free.
+func (s *State) reserved(name string) *Result {
+	for c := range s.Collections.list(listRenaming, 0) {
+		if name != "" && c.DroppedAt == 0 && (c.Name == name || c.Renaming.To == name) {
+			return refuse(api.CodeUnavailable, "the name %s is part of a rename that not every shard group has confirmed (retry)", name)
+		}
+	}
+	return nil
+}
+
+// available rejects a new name that is invalid, a view's, or not free yet. A live collection may have it.
+func (s *State) available(name string) *Result {
+	if err := CheckCollectionName(name, s.Level); err != nil {
+		return refuse(api.CodeBadCollection, "%v", err)
+	}
+	if s.ViewNamed(name) != nil {
+		return refuse(api.CodeCollectionExists, "a view %s exists (drop it, or choose another name)", name)
+	}
+	if s.Collections.dropping.Has(name) {
+		return refuse(api.CodeUnavailable, "collection %s is being dropped, and its name is free when every shard group has confirmed (retry)", name)
+	}
+	return s.reserved(name)
+}
+
+// vacant is available for a name that no collection may have.
+func (s *State) vacant(name string) *Result {
+	if s.Collections.live.Has(name) {
+		return refuse(api.CodeCollectionExists, "collection %s exists (choose another name)", name)
+	}
+	return s.available(name)
+}
+
+func (s *State) rename(c *Rename) *Result {
+	var all []*Collection
+	to, targets := map[CollectionID]string{}, map[string]bool{}
+	for _, n := range c.Names {
+		if no := s.reserved(n.From); no != nil {
+			return no
+		}
+		have, no := s.collection(n.From)
+		switch {
+		case no != nil:
+			return no
+		case n.Number != 0 && n.Number != have.ID:
+			return refuse(api.CodeCollectionNotFound, "collection %s has the ID %d, not %d", n.From, have.ID, n.Number)
+		case n.From == n.To:
+			return refuse(api.CodeBadCollection, "%s: the new name is the same as the old one", n.From)
+		case to[have.ID] != "" || targets[n.To]:
+			return refuse(api.CodeBadRequest, "the rename names %s or %s twice", n.From, n.To)
+		}
+		if no := s.available(n.To); no != nil {
+			return no
+		}
+		all, to[have.ID], targets[n.To] = append(all, have), n.To, true
+	}
+	for i, n := range c.Names {
+		switch target := s.Collections.live.Get(n.To); {
+		case n.ToNumber != 0 && (target == nil || target.ID != n.ToNumber):
+			return refuse(api.CodeCollectionNotFound, "collection %s does not have the ID %d", n.To, n.ToNumber)
+		case target == nil || to[target.ID] != "":
+		case !c.Replace:
+			return refuse(api.CodeCollectionExists, "collection %s exists (replace it, or choose another name)", n.To)
+		case c.Alike && !target.definedAs(all[i]):
+			return refuse(api.CodeCollectionExists, "the options, indexes or policies of %s were changed meanwhile (repeat the operation)", n.To)
+		default:
+			all = append(all, target)
+		}
+	}
+	began := s.Catalog + 1
+	for _, have := range all {
+		closed := s.alter(have)
+		closed.Bound, closed.Renaming = Closed, &Renaming{Catalog: began, Time: c.Request.Time, To: to[have.ID]}
+		s.fence(closed)
+	}
+	return &Result{Collection: all[0].Info()}
+}
+
+// definedAs reports whether two collections have the same definition.
+func (c *Collection) definedAs(other *Collection) bool {
+	indexes := func(c *Collection) []api.IndexInfo {
+		return slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
+	}
+	return c.Options.Equal(other.Options) && c.Audit == other.Audit &&
+		slices.EqualFunc(c.Policies, other.Policies, func(a, b api.Policy) bool { return a.Kind == b.Kind && bytes.Equal(a.Body, b.Body) }) &&
+		slices.EqualFunc(indexes(c), indexes(other), func(a, b api.IndexInfo) bool {
+			return a.Spec.Equal(&b.Spec) && bytes.Equal(a.Definition, b.Definition)
+		})
+}
+
+// finishRename ends a rename or a drop if all groups have confirmed all of its collections.
+func (s *State) finishRename(r *Renaming) {
+	var renamed, replaced []*Collection
+	for c := range s.Collections.list(listRenaming, r.Catalog) {
+		switch {
+		case c.Renaming.Catalog != r.Catalog:
+		case len(c.Unheard) > 0:
+			return
+		case c.DroppedAt != 0:
+			s.finishKeptDrop(c)
+			return
+		case c.Renaming.To == "":
+			replaced = append(replaced, c)
+		default:
+			renamed = append(renamed, c)
+		}
+	}
+	for _, have := range replaced {
+		before := *s
+		c := s.alter(have)
+		c.Renaming = nil
+		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogDropped, From: c.Name, More: true}, c)
+		s.retain(c)
+		s.revise(&before, &Command{DropCollection: &DropCollection{Name: c.Name}})
+		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogGone, From: c.Name, More: true}, c)
+	}
+	for i, have := range renamed {
+		c := *have
+		c.setName(c.Renaming.To)
+		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogAltered, From: have.Name, More: i+1 < len(renamed)}, &c)
+		s.Collections = s.Collections.with(c.ID, nil) // another one may need its name
+	}
+	for _, have := range renamed {
+		c := s.alter(have)
+		c.setName(c.Renaming.To)
+		c.Renaming, c.NamedAt = nil, s.Journal.Latest()
+		s.bind(c)
+	}
+	s.trimDropped()
+}
+
+// bind stores c, and makes every group reject the reads and writes that were routed before.
+func (s *State) bind(c *Collection) *Result {
+	if c.Bound = s.Epoch + 1; mutant.On(mutant.RenameUnfenced) {
+		c.Bound = 1
+	}
+	return s.fence(c)
+}
+
+// awaitGroup makes the changes of names wait for a new group too, which may get partitions before they end.
+func (s *State) awaitGroup(g GroupID) {
+	for have := range s.Collections.Unsettled() {
+		if c := *have; c.Bound != 0 && len(c.Pending) == 0 && (c.Renaming != nil || len(c.Unheard) > 0) {
+			c.Unheard = append(slices.Clip(c.Unheard), g)
+			s.put(&c)
+		}
+	}
+}
+
+func (s *State) clone(c *Clone) *Result {
+	source, no := s.collection(c.Source)
+	if no != nil && no.Code == api.CodeCollectionNotFound && api.IsTemporary(c.Name) {
+		source, no = &Collection{Name: c.Source}, nil
+	}
+	if no == nil {
+		no = s.vacant(c.Name)
+	}
+	if no != nil {
+		return no
+	}
+	if int(s.NextIndex)+len(source.Indexes) >= maxIndexID {
+		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Name)
+	}
+	created := s.createCollection(&CreateCollection{Name: c.Name, Options: source.Options, Time: c.Time})
+	if created.Code != api.CodeOK {
+		return created
+	}
+	clone := s.alter(source)
+	clone.setName(c.Name)
+	clone.ID, clone.CreatedAt, clone.Indexes = s.NextCollection, c.Time, nil
+	clone.Bound, clone.NamedAt, clone.Renaming = 0, 0, nil
+	for _, x := range source.Indexes {
+		if x.Dropped || x.Failed != "" {
+			continue
+		}
+		s.NextIndex++
+		if x.ID, x.Building = s.NextIndex, s.groupIDs(); x.Spec.ByValue() {
+			x.Epoch, x.Unheard = s.Epoch+1, s.groupIDs()
+		}
+		clone.Indexes = append(clone.Indexes, x)
+	}
+	return s.fence(clone)
+}
+
+// Former returns the collection that had a name at a time, if it has been renamed or replaced since.
+// The result has that name.
+func (v *View) Former(name string, at uint64) (*Collection, bool) {
+	later := api.ChangesAfter(v.Journal.Changes, at)
+	for i := range later {
+		if x := &later[i]; x.From == name && x.What != api.CatalogCreated {
+			c, ok := v.CollectionByID(CollectionID(x.Collection.ID))
+			if then, _ := api.NameBefore(later, x.Collection.ID); !ok || then != name || c.CreatedAt > at || len(c.Pending) > 0 {
+				return nil, false
+			}
+			c.setName(name)
+			return &c, true
+		}
+	}
+	return nil, false
+}
+
+// Rebound reports whether a rename or an undrop has changed what a name stands for after a time.
+func (v *View) Rebound(name string, at uint64) bool {
+	if c, ok := v.Collection(name); ok && c.NamedAt > at {
+		return true
+	}
+	return slices.ContainsFunc(api.ChangesAfter(v.Journal.Changes, at), func(x api.CatalogChange) bool {
+		return x.From == name && x.What != api.CatalogCreated
+	})
+}
+
+func (c *Rename) describe() (action, collection, detail string) {
+	for _, n := range c.Names {
+		detail += ", " + n.From + " to " + n.To
+	}
+	if c.Replace {
+		detail += ", replacing"
+	}
+	if collection = c.Names[0].From; api.IsTemporary(collection) {
+		collection = c.Names[0].To
+	}
+	return "rename collection", collection, detail[2:]
+}
+
+func (c *Rename) encode() []byte {
+	e := newIndexEncoder(kindRename)
+	e.request(c.Request)
+	encodeList(e, c.Names, func(n *NewName) { e.str(n.From); e.str(n.To); e.uint(uint64(n.Number)); e.uint(uint64(n.ToNumber)) })
+	e.bool(c.Replace)
+	e.bool(c.Alike)
+	return e.b
+}
+
+func (d *decoder) rename() *Rename {
+	name := func() NewName {
+		return NewName{d.str(), d.str(), CollectionID(d.Uvarint32()), CollectionID(d.Uvarint32())}
+	}
+	c := &Rename{Request: d.request(), Names: decodeList(d, name), Replace: d.bool(), Alike: d.bool()}
+	if len(c.Names) == 0 {
+		d.Stop(ErrDamaged)
+	}
+	return c
+}
+
+func (c *Clone) encode() []byte {
+	e := newIndexEncoder(kindClone)
+	e.request(c.Request)
+	e.str(c.Name)
+	e.str(c.Source)
+	e.uint(c.Time)
+	return e.b
+}
+
+// What renames and drops add to descriptors precedes the history in the record of a state that has any of it:
+//
+//	| 77 | for each collection: hash name, bound, named at, dropped at | renaming: 0, or catalog, time, to |
+const namesSection = 77
+
+func (e *encoder) names(all []*Collection) {
+	if !slices.ContainsFunc(all, func(c *Collection) bool { return c.Bound != 0 || c.HashName != "" }) {
+		return
+	}
+	e.b = append(e.b, namesSection)
+	for _, c := range all {
+		e.str(c.HashName)
+		e.uint(uint64(c.Bound))
+		e.uint(c.NamedAt)
+		e.uint(c.DroppedAt)
+		if c.Renaming == nil {
+			e.uint(0)
+			continue
+		}
+		e.uint(c.Renaming.Catalog)
+		e.uint(c.Renaming.Time)
+		e.str(c.Renaming.To)
+	}
+}
+
+func (d *decoder) names(all []Collection) {
+	if len(d.B) == 0 || d.B[0] != namesSection {
+		return
+	}
+	d.U8()
+	for i := range all {
+		c := &all[i]
+		c.HashName, c.Bound, c.NamedAt, c.DroppedAt = d.str(), Epoch(d.Uvarint()), d.Uvarint(), d.Uvarint()
+		if began := d.Uvarint(); began != 0 {
+			c.Renaming = &Renaming{Catalog: began, Time: d.Uvarint(), To: d.str()}
+		}
+	}
+}

@@ -1,0 +1,164 @@
+package placement
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// From Level4 on a dropped or replaced collection is retained: it loses its name, and keeps its descriptor
+// and its rows. Groups reject the requests that were routed while it had the name.
+//
+//	live ──► retained ──► Undrop: live
+//	             └──► Purge, or too many are retained ──► Pending, as in a drop below Level4 ──► forgotten
+
+// Bounds of the retained collections. Beyond them the oldest are purged.
+const (
+	MaxRetained      = 1000
+	maxRetainedBytes = 2 << 20 // of their descriptors
+)
+
+// Undrop gives a retained collection a name again. Under one Request it is done once.
+type Undrop struct {
+	Request api.RequestID
+	Name    string       // that it had
+	Number  CollectionID // 0: the one that was dropped last
+	To      string       // empty: Name
+}
+
+// Purge removes the rows of retained collections. Under one Request it is done once.
+type Purge struct {
+	Request api.RequestID
+	Name    string
+	Number  CollectionID // 0: all that had the name
+}
+
+// Retained reports whether the collection was dropped and can be undropped.
+func (c *Collection) Retained() bool { return c.DroppedAt != 0 && len(c.Pending) == 0 }
+
+// nameless reports whether the collection was retained, and its name is free again.
+func (c *Collection) nameless() bool { return c.DroppedAt != 0 && c.Renaming == nil }
+
+// Retained yields the collections that can be undropped, in the order of their drops.
+func (s Collections) Retained() iter.Seq[*Collection] { return s.list(listRetained, 0) }
+
+// RetainedUntil is when the retention of a dropped collection ends; hlc.Max: never.
+func (s *State) RetainedUntil(c *Collection) hlc.Timestamp {
+	seconds := cmp.Or(c.Options.RetentionSeconds, s.Settings.RetentionSeconds)
+	if seconds == api.RetainForever {
+		return hlc.Max
+	}
+	return hlc.Timestamp(c.DroppedAt).Add(time.Duration(seconds) * time.Second)
+}
+
+// retain stores a collection as dropped by the journal's last change. It gives up the unique and global
+// indexes that are not built, because their builds would keep partitions from moving.
+func (s *State) retain(c *Collection) *Result {
+	c.DroppedAt = s.Journal.Latest()
+	c.Indexes = slices.Clone(c.Indexes)
+	for i := range c.Indexes {
+		if x := &c.Indexes[i]; x.Spec.ByValue() && len(x.Building) > 0 {
+			x.Building, x.Unheard, x.Failed = nil, nil, "the collection was dropped during the build (create the index again)"
+		}
+	}
+	return s.bind(c)
+}
+
+// keptDrop begins a drop that retains the collection. Its name rests until every group has confirmed.
+func (s *State) keptDrop(have *Collection, at uint64) *Result {
+	c := s.alter(have)
+	c.Renaming = &Renaming{Catalog: s.Catalog, Time: at}
+	s.noteCollection(at, api.CatalogDropped, c)
+	return s.retain(c)
+}
+
+func (s *State) finishKeptDrop(have *Collection) {
+	c := *have
+	c.Renaming = nil
+	s.noteCollection(0, api.CatalogGone, &c)
+	s.put(&c)
+	s.trimDropped()
+}
+
+// trimDropped purges the oldest retained collections, but never the last one, until the others are within the bounds.
+func (s *State) trimDropped() {
+	for c := range s.Collections.Retained() {
+		if n := s.Collections.retained; n == 1 || n <= MaxRetained && s.Collections.retainedBytes <= maxRetainedBytes {
+			return
+		}
+		if c.nameless() {
+			s.remove(*c)
+		}
+	}
+}
+
+// remove has the groups remove the rows of a retained collection.
+func (s *State) remove(c Collection) *Result {
+	c.Pending, c.Unheard = s.groupIDs(), nil
+	s.Catalog++
+	return s.put(&c)
+}
+
+// retainedAs returns the retained collections that had a name, and the number unless that is 0.
+func (s *State) retainedAs(name string, number CollectionID) (all []*Collection, no *Result) {
+	for c := range s.Collections.Retained() {
+		switch {
+		case c.Name != name || number != 0 && c.ID != number:
+		case !c.nameless():
+			return nil, refuse(api.CodeUnavailable, "the drop of %s has not been confirmed by every shard group (retry)", name)
+		default:
+			all = append(all, c)
+		}
+	}
+	if len(all) == 0 {
+		return nil, refuse(api.CodeCollectionNotFound, "no such dropped collection %s is retained (idb collection list --dropped names those that are)", name)
+	}
+	return all, nil
+}
+
+func (s *State) undrop(u *Undrop) *Result {
+	all, no := s.retainedAs(u.Name, u.Number)
+	if no == nil {
+		no = s.vacant(cmp.Or(u.To, u.Name))
+	}
+	if no != nil {
+		return no
+	}
+	if s.Collections.Len()-s.Collections.retained >= MaxCollections {
+		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", MaxCollections)
+	}
+	c := s.alter(all[len(all)-1])
+	c.setName(cmp.Or(u.To, u.Name))
+	s.noteChange(u.Request.Time, api.CatalogChange{What: api.CatalogCreated, From: u.Name}, c)
+	c.DroppedAt, c.NamedAt = 0, s.Journal.Latest()
+	return s.bind(c)
+}
+
+func (s *State) purge(p *Purge) *Result {
+	all, r := s.retainedAs(p.Name, p.Number)
+	for _, c := range all {
+		r = s.remove(*c)
+	}
+	return r
+}
+
+func (c *Undrop) encode() []byte {
+	e := newIndexEncoder(kindUndrop)
+	e.request(c.Request)
+	e.str(c.Name)
+	e.uint(uint64(c.Number))
+	e.str(c.To)
+	return e.b
+}
+
+func (c *Purge) encode() []byte {
+	e := newIndexEncoder(kindPurge)
+	e.request(c.Request)
+	e.str(c.Name)
+	e.uint(uint64(c.Number))
+	return e.b
+}

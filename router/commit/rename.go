@@ -1,0 +1,34 @@
+package commit
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+)
+
+// renamed returns a conflict if a name of the transaction stands for another collection than when the
+// transaction read it. Validation cannot tell, because the other collection's versions may be as old.
+func (t *Transaction) renamed(v *placement.View) *api.Error {
+	if t.req == nil || v.Level < placement.Level4 {
+		return nil
+	}
+	for i := range t.req.Collections {
+		c := &t.req.Collections[i]
+		since := uint64(math.MaxUint64)
+		if len(c.Reads) > 0 {
+			since = cmp.Or(t.req.ReadAt, t.req.ID.Time)
+		}
+		for j := range c.Ranges {
+			since = min(since, c.Ranges[j].At)
+		}
+		for j := range c.Searches {
+			since = min(since, c.Searches[j].At)
+		}
+		if _, bound := v.Numbered(c.Name, placement.CollectionID(c.Number)); !bound || v.Rebound(c.Name, since) {
+			return api.Refuse(api.CodeTxnConflict, "%s: the collection was renamed, replaced or dropped during the transaction (run the transaction again)", c.Name)
+		}
+	}
+	return nil
+}
