@@ -56,6 +56,20 @@ func guideStart(ctx context.Context) error {
 	return nil
 }
 
+func guideSchema(ctx context.Context, db *client.DB) error {
+	users := db.Collection("users")
+	if _, err := users.SetSchema(ctx, client.Schema{JSONSchema: client.D{"required": []string{"name"}}}); err != nil {
+		return err
+	}
+	_, err := users.Put(ctx, "ada", client.D{"age": 36})
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Validation != nil {
+		for _, v := range e.Validation.Violations {
+			fmt.Println(v.Path, v.Rule, v.Message)
+		}
+	}
+	return nil
+}
+
 type City struct {
 	ID      string    `idb:"_id"`
 	Version int64     `idb:"_version"`

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	utf16 "golang.org/x/text/encoding/unicode"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -291,6 +292,9 @@ func readAll(r io.Reader) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxLineBytes+1))
 	if err == nil && len(b) > maxLineBytes {
 		err = fmt.Errorf("larger than %s", bytesText(maxLineBytes))
+	}
+	if err == nil && (bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff"))) { // as PowerShell writes files
+		return utf16.UTF16(utf16.LittleEndian, utf16.ExpectBOM).NewDecoder().Bytes(b)
 	}
 	return bytes.TrimPrefix(b, byteOrderMark), err
 }

@@ -147,7 +147,8 @@ func TestSchemaIsCarried(t *testing.T) {
 	moments[`"level":"moderate","action":"error","validator":{"n":{"$gte":0}}`] = r.moment()
 	r.run("schema set shop.c " + positiveSchema)
 	moments[positiveSchema] = r.moment()
-	r.run("schema set shop.c {}")
+	r.must(os.WriteFile(dir+"/utf16.json", []byte("\xff\xfe{\x00}\x00\r\x00\n\x00"), 0o600))
+	r.run("schema set shop.c --file %s/utf16.json", dir)
 	r.run("backup create %s/b", dir)
 	n := 0
 	for want, at := range moments {
