@@ -319,8 +319,8 @@ func (db *DB) CreateCollection(ctx context.Context, name string, o CollectionOpt
 	return info, nil
 }
 
-// DropCollection removes a collection, its documents and its history. The name
-// is free at once; the space comes back in the background. However often it has
+// DropCollection removes a collection, its documents and its history. The name is free at once; the
+// space comes back after the retention time (UndropCollection, PurgeCollection). However often it has
 // to be sent, it is done once, and takes nothing that is made anew meanwhile.
 func (db *DB) DropCollection(ctx context.Context, name string) error {
 	var info CollectionInfo

@@ -34,7 +34,7 @@ func (db *DB) CloneCollection(ctx context.Context, source, name string) (Collect
 type DroppedCollection struct {
 	CollectionInfo
 	DroppedAt     Timestamp
-	RetainedUntil Timestamp // 0: until it is purged
+	RetainedUntil Timestamp
 }
 
 // DroppedCollections lists the collections that can be undropped, in the order of their drops.

@@ -22,6 +22,10 @@ const (
 	maxRetainedBytes = 2 << 20 // of their descriptors
 )
 
+// foreverSeconds is how long a dropped collection is retained if its history is kept for ever. A drop must
+// free the space in the end, also for programs that cannot purge.
+const foreverSeconds = 30 * 24 * 3600
+
 // Undrop gives a retained collection a name again. Under one Request it is done once.
 type Undrop struct {
 	Request api.RequestID
@@ -46,11 +50,11 @@ func (c *Collection) nameless() bool { return c.DroppedAt != 0 && c.Renaming == 
 // Retained yields the collections that can be undropped, in the order of their drops.
 func (s Collections) Retained() iter.Seq[*Collection] { return s.list(listRetained, 0) }
 
-// RetainedUntil is when the retention of a dropped collection ends; hlc.Max: never.
+// RetainedUntil is when the retention of a dropped collection ends.
 func (s *State) RetainedUntil(c *Collection) hlc.Timestamp {
 	seconds := cmp.Or(c.Options.RetentionSeconds, s.Settings.RetentionSeconds)
 	if seconds == api.RetainForever {
-		return hlc.Max
+		seconds = foreverSeconds
 	}
 	return hlc.Timestamp(c.DroppedAt).Add(time.Duration(seconds) * time.Second)
 }

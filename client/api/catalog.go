@@ -19,7 +19,7 @@ type Descriptor struct {
 	// Policies are the current ones, by kind. PolicyHistory has earlier versions and removals, oldest first.
 	Policies      []Policy `wire:"optional"`
 	PolicyHistory []Policy `wire:"optional"`
-	// DroppedAt and RetainedUntil are the timestamps of a dropped collection; the latter is 0 for never.
+	// DroppedAt and RetainedUntil are the timestamps of a dropped collection.
 	DroppedAt     uint64 `wire:"optional"`
 	RetainedUntil uint64 `wire:"optional"`
 }

@@ -121,9 +121,7 @@ func (s *Session) describeDropped(v *placement.View, req *api.DescribeRequest) *
 			continue
 		}
 		d := api.Descriptor{Collection: c.Info(), Version: c.Version, Redacted: !scope.SeesDefinitions(c.Name), DroppedAt: c.DroppedAt}
-		if until := v.RetainedUntil(c); until != hlc.Max {
-			d.RetainedUntil = uint64(until)
-		}
+		d.RetainedUntil = uint64(v.RetainedUntil(c))
 		if req.Indexes && !d.Redacted {
 			d.Indexes = listedIndexes(c)
 		}

@@ -241,7 +241,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		}
 		switch {
 		case last == nil, anew:
-		case last.collection(info.ID) != nil && last.collection(info.ID).Has != Lost:
+		case last.collection(info.ID) != nil && last.collection(info.ID).DroppedAt == 0:
 			if x.Has = Changes; c.Full {
 				x.Has, x.Continues = Whole, true
 			}

@@ -122,7 +122,7 @@ type droppedView struct {
 	Name          string `json:"name"`
 	ID            uint32 `json:"id"`
 	DroppedAt     string `json:"droppedAt"`
-	RetainedUntil string `json:"retainedUntil,omitempty"` // empty: until it is purged
+	RetainedUntil string `json:"retainedUntil"`
 }
 
 func (a *app) listDropped(ctx context.Context, c *cli.Context, db *client.DB) error {
@@ -133,11 +133,8 @@ func (a *app) listDropped(ctx context.Context, c *cli.Context, db *client.DB) er
 	var views []droppedView
 	t := table{head: []string{"NAME", "ID", "DROPPED", "RETAINED UNTIL"}, right: map[int]bool{1: true}}
 	for _, d := range all {
-		v := droppedView{Name: d.Name, ID: d.ID, DroppedAt: timeText(d.DroppedAt)}
-		if d.RetainedUntil != 0 {
-			v.RetainedUntil = timeText(d.RetainedUntil)
-		}
-		views, t.rows = append(views, v), append(t.rows, []string{v.Name, fmt.Sprint(v.ID), v.DroppedAt, orDash(v.RetainedUntil)})
+		v := droppedView{Name: d.Name, ID: d.ID, DroppedAt: timeText(d.DroppedAt), RetainedUntil: timeText(d.RetainedUntil)}
+		views, t.rows = append(views, v), append(t.rows, []string{v.Name, fmt.Sprint(v.ID), v.DroppedAt, v.RetainedUntil})
 	}
 	return printList(a, c, views, t)
 }

@@ -281,7 +281,7 @@ func checkReads(ctx context.Context, c *client.Collection) error {
 // reclaimWithin is how long what was dropped may take up space.
 const reclaimWithin = 20 * time.Second
 
-// CheckReclaimed drops every collection and waits until no replica has a row of
+// CheckReclaimed drops and purges every collection and waits until no replica has a row of
 // any.
 func (c *Cluster) CheckReclaimed(ctx context.Context, db *client.DB) error {
 	list, err := db.Collections(ctx)
@@ -295,7 +295,12 @@ func (c *Cluster) CheckReclaimed(ctx context.Context, db *client.DB) error {
 	}
 	deadline := time.Now().Add(reclaimWithin)
 	for {
-		var left error
+		dropped, left := db.DroppedCollections(ctx)
+		for _, info := range dropped {
+			if err := db.PurgeCollection(ctx, info.Name, info.ID); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+				return fmt.Errorf("purge %s: %w", info.Name, err)
+			}
+		}
 		for id, rs := range c.replicas() {
 			for _, r := range rs {
 				s := r.group.Machine().Stats()

@@ -5,11 +5,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -59,6 +61,7 @@ func Remove(ctx context.Context, db *client.DB, names []string) error {
 			failed = append(failed, err)
 		}
 	}
+	failed = append(failed, workload.Purge(ctx, db, func(name string) bool { return slices.Contains(names, name) }))
 	return errors.Join(failed...)
 }
 

@@ -65,15 +65,33 @@ func (s *scratch) Cleanup(ctx context.Context, db *client.DB) error {
 		return fmt.Errorf("workload %s: %w", s.name, err)
 	}
 	var failed []error
+	own := func(name string) bool { return name == s.full("") || strings.HasPrefix(name, s.full("")+"-") }
 	for _, c := range list {
-		if c.Name != s.full("") && !strings.HasPrefix(c.Name, s.full("")+"-") {
+		if !own(c.Name) {
 			continue
 		}
 		if err := db.DropCollection(ctx, c.Name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			failed = append(failed, fmt.Errorf("workload %s: %w", s.name, err))
 		}
 	}
-	return errors.Join(failed...)
+	return errors.Join(append(failed, Purge(ctx, db, own))...)
+}
+
+// Purge frees the space of the dropped collections whose names are selected.
+func Purge(ctx context.Context, db *client.DB, selected func(name string) bool) error {
+	dropped, err := db.DroppedCollections(ctx)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeUnsupported {
+		return nil // an older server retains none
+	}
+	for _, c := range dropped {
+		if !selected(c.Name) {
+			continue
+		}
+		if failure := db.PurgeCollection(ctx, c.Name, c.ID); !errors.Is(failure, client.ErrCollectionNotFound) {
+			err = errors.Join(err, failure)
+		}
+	}
+	return err
 }
 
 // report notes an answer that should never come, whatever the faults.
