@@ -45,6 +45,8 @@ var (
 	// ErrDuplicate: another document holds the value of a unique field; the
 	// message names it. Nothing was done.
 	ErrDuplicate = errors.New("client: duplicate value")
+	// ErrReferenceViolation: the change would leave a reference without its target. Nothing was done.
+	ErrReferenceViolation = errors.New("client: reference violation")
 	// ErrWriteRejected: a rule of the collection rejected the document. Nothing was done.
 	ErrWriteRejected = errors.New("client: write rejected")
 	// ErrNotAttempted: ordered bulk, an earlier item failed. Nothing was done.
@@ -185,6 +187,8 @@ func sentinel(code Code) error {
 		return ErrJobNotFound
 	case api.CodeUpdateFailed:
 		return ErrUpdateFailed
+	case api.CodeReferenceViolation:
+		return ErrReferenceViolation
 	case api.CodeWriteRejected:
 		return ErrWriteRejected
 	case api.CodeNotAttempted:

@@ -43,7 +43,11 @@ func (a *applier) validate(epoch placement.Epoch, p placement.PartitionID, part 
 		if err != nil {
 			return nil, err
 		}
-		if no := differs(r, &row, live); no != nil {
+		if r.At == txn.Exists && a.level() >= placement.Level4 {
+			if !live {
+				return &txn.Conflict{Code: api.CodeReferenceViolation, Collection: r.Collection, ID: r.ID}, nil
+			}
+		} else if no := differs(r, &row, live); no != nil {
 			return no, nil
 		}
 	}

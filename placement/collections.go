@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm/cow"
 )
 
@@ -34,8 +35,10 @@ const (
 	listByValue              // by the ID of each unique or global index
 	listExpiring             // those with a TTL index
 	listAudited
-	listRenaming // by Renaming.Catalog
-	listRetained // by DroppedAt
+	listRenaming  // by Renaming.Catalog
+	listRetained  // by DroppedAt
+	listReferrers // by the namePosition of each collection that they reference
+	listChecking  // those with a reference that is being checked
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -77,6 +80,11 @@ func (c *Collection) listKeys() (keys []string) {
 	if c.Retained() {
 		add(listRetained, c.DroppedAt)
 	}
+	for _, r := range c.references {
+		if add(listReferrers, namePosition(r.To)); r.State == reference.Checking {
+			add(listChecking, 0)
+		}
+	}
 	return keys
 }
 
@@ -108,6 +116,9 @@ func (s Collections) with(id CollectionID, c *Collection) Collections {
 
 // replace changes a set that is not published yet. Either descriptor may be nil.
 func (s *Collections) replace(old, c *Collection) {
+	if c != nil {
+		c.references = c.enforcedReferences()
+	}
 	was, is := old.listKeys(), c.listKeys()
 	for _, key := range was {
 		if !slices.Contains(is, key) {

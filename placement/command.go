@@ -62,6 +62,8 @@ type Command struct {
 	AgeAudit     *AgeAudit
 	EndSession   *EndSession
 
+	ReferencesChecked *ReferencesChecked
+
 	SubmitJob *SubmitJob
 	CancelJob *CancelJob
 	EndJob    *EndJob
@@ -321,6 +323,8 @@ func (c Command) Encode() []byte {
 		return c.IndexBuilt.encode()
 	case c.ExpireIndex != nil:
 		return c.ExpireIndex.encode()
+	case c.ReferencesChecked != nil:
+		return c.ReferencesChecked.encode()
 	case c.IndexFailed != nil:
 		return c.IndexFailed.encode()
 	case c.IndexHeard != nil:
@@ -474,6 +478,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		if len(d.B) > 0 {
 			c.IndexHeard.Time = d.Uvarint()
 		}
+	case kindReferencesChecked:
+		c.ReferencesChecked = &ReferencesChecked{Collection: CollectionID(d.Uvarint32()), Version: d.Uvarint(), Failed: d.str()}
 	case kindIndexFailed:
 		c.IndexFailed = &IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
 	case kindSetAccess:

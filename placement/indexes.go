@@ -309,6 +309,9 @@ func (s *State) dropIndex(c *DropIndex) *Result {
 	if no != nil {
 		return no
 	}
+	if no := have.rejectIfIndexNeeded(at); no != nil {
+		return no
+	}
 	all := slices.Clone(have.Indexes)
 	if x := &all[at]; x.Spec.Global && x.Failed == "" && len(x.Building) == 0 && !mutant.On(mutant.GlobalEndsEarly) {
 		x.Dropped, x.Unheard = true, s.groupIDs()
@@ -332,6 +335,9 @@ func (s *State) hideIndex(c *HideIndex) *Result {
 	}
 	if have.Indexes[at].Spec.Hidden == c.Hidden {
 		return &Result{Collection: have.Info()}
+	}
+	if no := have.rejectIfIndexNeeded(at); no != nil {
+		return no
 	}
 	changed := s.alter(have)
 	changed.Indexes = slices.Clone(have.Indexes)

@@ -61,6 +61,8 @@ func (l Level) Brings() string {
 // applied at every level.
 func (c *Command) Requires() Level {
 	switch {
+	case c.ReferencesChecked != nil:
+		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil:
 		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,

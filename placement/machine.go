@@ -240,6 +240,8 @@ func (s *State) step(c Command) *Result {
 		return s.indexBuilt(c.IndexBuilt)
 	case c.ExpireIndex != nil:
 		return s.expireIndex(c.ExpireIndex)
+	case c.ReferencesChecked != nil:
+		return s.referencesChecked(c.ReferencesChecked)
 	case c.IndexFailed != nil:
 		return s.indexFailed(c.IndexFailed)
 	case c.IndexHeard != nil:
@@ -400,7 +402,9 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 
 // put stores a new descriptor, or the changed copy of one. It must not be modified afterwards.
 func (s *State) put(c *Collection) *Result {
+	old := s.Collections.byID.Get(c.ID)
 	s.Collections = s.Collections.with(c.ID, c)
+	s.fenceTargets(old, c)
 	return &Result{Collection: c.Info()}
 }
 
@@ -411,6 +415,9 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 	}
 	if have.Dropping() { // another request's drop: both wait for its end
 		return &Result{Collection: have.Info()}
+	}
+	if no := s.rejectIfReferenced(have); no != nil {
+		return no
 	}
 	if c.Retain {
 		return s.keptDrop(have, c.Request.Time)

@@ -35,6 +35,9 @@ func (c *Collection) Policy(kind string) *api.Policy { return api.FindPolicy(c.P
 func (s *State) setPolicy(c *SetPolicy) *Result {
 	change := &c.Change
 	have, missing := s.collection(c.Collection)
+	if c.Create && change.Kind == api.PolicyReferences {
+		return refuse(api.CodeBadPolicy, "%s: references need an index, so they cannot be created with the collection", c.Collection)
+	}
 	if c.Create {
 		if r := s.createCollection(&CreateCollection{Request: c.Request, Name: c.Collection, Options: c.Options, Time: c.Time}); r.Code != api.CodeOK {
 			return r
@@ -48,6 +51,13 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	}
 	if missing != nil {
 		return missing
+	}
+	if change.Kind == api.PolicyReferences {
+		admitted := *change
+		if admitted.Body, missing = s.admitReferences(have, change.Body); missing != nil {
+			return missing
+		}
+		change = &admitted
 	}
 	var current api.Policy
 	if p := have.Policy(change.Kind); p != nil {

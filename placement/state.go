@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // Limits of the state. They keep a snapshot within one frame.
@@ -137,6 +138,8 @@ type Collection struct {
 
 	Policies      []api.Policy // by kind; see policies.go
 	PolicyHistory []api.Policy // their earlier versions and removals, oldest first
+	// references are derived from the policies when the descriptor is stored; see references.go.
+	references []reference.Reference
 
 	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
 	Version uint64          // counts changes; see descriptor.go

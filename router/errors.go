@@ -67,6 +67,7 @@ var errorTable = []errorRow{
 
 	{api.CodeQueryFailed, "QueryFailed", "An expression failed on a document, such as `$divide` by zero.", "Correct the expression, or filter out such documents."},
 	{api.CodeWriteRejected, "WriteRejected", "A rule of the collection rejected the document. Nothing was changed.", "Correct the document as the message says."},
+	{api.CodeReferenceViolation, "ReferenceViolation", "The change would leave a reference without its target or its index. Nothing was changed.", "Create the referenced document first, or remove the referencing documents or the reference."},
 	{api.CodeJobExists, "JobExists", "A job with the same ID and other arguments exists. Nothing was changed.", "Choose another ID."},
 	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
@@ -263,7 +264,7 @@ func IsFinal(c api.Code) bool {
 	switch c {
 	case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired, api.CodeVersionConflict,
 		api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeDuplicateValue, api.CodeWriteRejected, api.CodeDocumentTooLarge, api.CodeTooDeep,
-		api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeNotAttempted:
+		api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeNotAttempted, api.CodeReferenceViolation:
 		return true
 	}
 	return c.Unknown()

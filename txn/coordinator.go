@@ -72,6 +72,9 @@ type Spec struct {
 	// deciding after them: when all have said yes it is committed. What is
 	// ordered is decided.
 	Parallel bool
+	// Exclusive, with Parallel, is for a transaction whose parts may differ between attempts. The participants
+	// prepare only after this coordinator has staged the transaction itself, so all parts are from one attempt.
+	Exclusive bool
 }
 
 type phase uint8
@@ -127,12 +130,20 @@ func (c *Coordinator) Begin() []Message {
 	if c.spec.Ordered {
 		return []Message{{Step: Prepare, To: c.spec.Participants[0]}}
 	}
-	var out []Message
+	stage := Message{Step: Prepare, To: c.spec.Home}
+	switch {
+	case c.spec.Exclusive && !mutant.On(mutant.AttemptsMixed):
+		c.partial = true // until the vote shows that no other attempt was first
+		return []Message{stage}
+	case c.parallel():
+		return append(c.prepares(), stage)
+	}
+	return c.prepares()
+}
+
+func (c *Coordinator) prepares() (out []Message) {
 	for _, p := range c.spec.Participants {
 		out = append(out, Message{Step: Prepare, To: p})
-	}
-	if c.parallel() {
-		out = append(out, Message{Step: Prepare, To: c.spec.Home})
 	}
 	return out
 }
@@ -258,6 +269,11 @@ func (c *Coordinator) vote(p placement.PartitionID, a Answer) []Message {
 		return []Message{{Step: Prepare, To: c.spec.Participants[c.next]}}
 	}
 	switch {
+	case c.spec.Exclusive && p == c.spec.Home && !mutant.On(mutant.AttemptsMixed):
+		if c.partial {
+			return c.abort()
+		}
+		return c.prepares()
 	case c.unvoted() > 0 && !mutant.On(mutant.DecidedEarly):
 		return nil
 	case c.parallel() && c.partial:

@@ -47,6 +47,9 @@ type Read struct {
 	At         hlc.Timestamp
 }
 
+// Exists, as the At of a Read, requires a document in any version. It needs cluster level 4.
+const Exists = hlc.Max
+
 // Range is a part of a collection that was read at At: the documents whose IDs
 // begin with Prefix and lie between From and To, both included; an empty From
 // or To is no bound.

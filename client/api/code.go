@@ -57,6 +57,8 @@ const (
 	CodeIndexExists      Code = 330 // another one has the name
 	CodeIndexNeeded      Code = 331 // a query that must use an index would look at all documents
 
+	CodeReferenceViolation Code = 312 // the change would leave a reference without its target or its index
+
 	CodeNoMajority Code = 320 // a change of nodes or replicas would leave a group without a majority
 	CodeNodeLost   Code = 321 // the cluster was recovered without this node, whose data must not come back
 

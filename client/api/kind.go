@@ -70,6 +70,9 @@ const (
 	KindGroupIndexes Kind = 100 // between nodes: how far a group is with its indexes
 )
 
+// KindGroupDrain is between nodes: it waits for the transactions that are about to write to some collections.
+const KindGroupDrain Kind = 114
+
 // KindQueries tells which queries the nodes have answered.
 const KindQueries Kind = 46 // QueriesRequest → QueriesReply
 

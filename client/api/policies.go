@@ -12,6 +12,8 @@ const (
 	// PolicySchema is a collection's validator. Its body has jsonSchema (JSON Schema 2020-12) or validator
 	// (a filter), and optionally validationLevel and validationAction.
 	PolicySchema = "schema"
+	// PolicyReferences has the references of a collection to others. Package reference defines its body.
+	PolicyReferences = "references"
 )
 
 // MaxPolicyBytes bounds the body of a policy.

@@ -35,6 +35,13 @@ const (
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
 
+// How references between collections are enforced.
+const (
+	ReferenceTargetUnread Name = "reference-target-unread" // a commit does not require that the target of a new value exists
+	ReferrersUnprotected  Name = "referrers-unprotected"   // the commit of a delete does not validate its search for referencing documents
+	AttemptsMixed         Name = "attempts-mixed"          // two attempts of a commit prepare different parts under one ID
+)
+
 // What clients do.
 const (
 	RetryUnderNewID  Name = "retry-under-new-id"  // a write is sent again under another request ID
@@ -327,6 +334,7 @@ func Names() []Name {
 	return []Name{
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
+		ReferenceTargetUnread, ReferrersUnprotected, AttemptsMixed,
 		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser, SessionWriteRepeated,
 		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
 		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,

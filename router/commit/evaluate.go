@@ -33,21 +33,27 @@ type evaluatedDoc struct {
 	coll  *placement.Collection
 	set   *unique.Set // nil: the writes change no unique value
 	hooks hook.Chain
-	items []*api.WriteItem
+	key   docKey
+	items []*api.WriteItem // none: only a reference changes it
 	part  *txn.Part
 	write int // index in part.Writes
 
 	read bool          // the request has read the document
 	at   hlc.Timestamp // of the version that was read; 0: there was none
 	// fetched: the coordinator has read the document instead.
-	fetched bool
+	fetched    bool
+	prefetched *api.Document // until it is evaluated
 
+	links
+	cause docKey // the delete for which a reference has visited it
+
+	ops          []txn.Op // that store the result; nil: the log carries the items
 	gives, takes []unique.Held
 	values       []byte     // the body that has the values in takes
 	rejection    *api.Error // why the transaction cannot commit
 }
 
-func (d *evaluatedDoc) id() string { return d.items[0].ID }
+func (d *evaluatedDoc) id() string { return d.key.id }
 
 func (d *evaluatedDoc) subject() router.Subject {
 	return router.Subject{Collection: d.coll.Name, ID: d.id()}
@@ -62,12 +68,13 @@ func (d *evaluatedDoc) logsResult() bool {
 // each document in its part.
 func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
 	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll)
+	reachable := t.relate(v, coll, c)
 	var docs []*evaluatedDoc
 	var byID map[string]*evaluatedDoc
 	for i := range c.Writes {
 		w := &c.Writes[i]
 		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
-		if !changesValues && !w.FullLanguage && hooks.Passes(ctx, coll, w) {
+		if !changesValues && !w.FullLanguage && !ChangesReferences(coll, w) && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
 			continue
 		}
 		if byID == nil {
@@ -75,7 +82,7 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 		d := byID[w.ID]
 		if d == nil {
-			d = &evaluatedDoc{view: v, coll: coll, hooks: hooks, part: t.Part(router.PartitionOf(v, coll, w.ID)), write: writes[w.ID]}
+			d = &evaluatedDoc{view: v, coll: coll, key: docKey{coll.Name, w.ID}, hooks: hooks, part: t.Part(router.PartitionOf(v, coll, w.ID)), write: writes[w.ID]}
 			docs, byID[w.ID] = append(docs, d), d
 		}
 		if changesValues {
@@ -120,30 +127,60 @@ func isRandom(w *api.WriteItem) bool {
 
 // evaluateAll evaluates the documents and adds the results to the transaction's parts.
 func (t *Transaction) evaluateAll(ctx context.Context, docs []*evaluatedDoc) *api.Error {
-	if len(docs) == 0 || t.rejection != nil {
+	if len(docs)+len(t.related) == 0 || t.rejection != nil {
 		return nil
 	}
-	errs := make([]*api.Error, len(docs))
-	var next, size atomic.Int64
-	t.r.Parallel(min(len(docs), MaxParallelReads), func(int) {
-		for n := next.Add(1); int(n) <= len(docs); n = next.Add(1) {
-			errs[n-1] = t.evaluate(ctx, docs[n-1], &size)
-		}
-	})
-	for i, d := range docs {
-		if errs[i] != nil || d.rejection != nil {
-			t.rejection = d.rejection
-			return errs[i]
-		}
+	var size atomic.Int64
+	if e := t.evaluateEach(ctx, docs, &size); e != nil {
+		return e
 	}
 	for _, d := range docs {
+		if t.rejection = d.rejection; d.rejection != nil {
+			return nil
+		}
+	}
+	if len(t.related) > 0 {
+		var err error
+		if docs, err = t.enforceRequest(ctx, docs, &size); err != nil {
+			e := t.asRejection(err)
+			if e.Code != api.CodeTxnConflict && e.Code.Retryable() {
+				return e
+			}
+			t.rejection = e
+		}
+	}
+	if t.addResults(ctx, docs); t.rejection == nil {
+		t.addEntries(docs)
+	}
+	return nil
+}
+
+// evaluateEach evaluates documents in parallel. It returns the first error.
+func (t *Transaction) evaluateEach(ctx context.Context, docs []*evaluatedDoc, size *atomic.Int64) *api.Error {
+	errs := make([]*api.Error, len(docs))
+	var next atomic.Int64
+	t.r.Parallel(min(len(docs), MaxParallelReads), func(int) {
+		for n := next.Add(1); int(n) <= len(docs); n = next.Add(1) {
+			errs[n-1] = t.evaluate(ctx, docs[n-1], size)
+		}
+	})
+	return cmp.Or(errs...)
+}
+
+// addResults adds the results, and the versions that they were computed from, to the transaction's parts.
+func (t *Transaction) addResults(ctx context.Context, docs []*evaluatedDoc) {
+	for _, d := range docs {
+		if d.part == nil && d.fetched {
+			t.addAffected(ctx, d)
+		}
+		if d.ops != nil {
+			d.part.Writes[d.write].Ops = d.ops
+		}
 		if d.fetched && !mutant.On(mutant.EvaluatedUnread) {
 			d.part.Reads = append(d.part.Reads, txn.Read{Collection: d.coll.ID, ID: d.id(), At: d.at})
 			t.items++
 		}
 	}
-	t.addEntries(docs)
-	return nil
 }
 
 // evaluate computes a document's next version and runs the hooks. size is the total of the results that
@@ -154,6 +191,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		return e
 	}
 	limits, s := t.r.Limits(d.view), d.subject()
+	d.links, d.ops, d.gives, d.takes = links{}, nil, nil, nil
 	logsResult := d.logsResult()
 	next := old
 	var how txn.Provenance
@@ -175,9 +213,17 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 			logsResult = err == nil && u.UsesTime() && d.set.Touches(u.Paths())
 		}
 	}
+	if next.Body = t.refs.act(d, old.Body, next.Body); d.changed {
+		if logsResult = true; len(d.items) == 0 || how.Kind == txn.Updated {
+			how.Paths = api.UnknownPaths
+		}
+	} else if len(d.items) == 0 {
+		t.refs.inspect(d, old.Body, next.Body)
+		return nil
+	}
 	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
 		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body}
-		change.Bypass = d.items[len(d.items)-1].BypassValidation
+		change.Bypass = !d.changed && d.items[len(d.items)-1].BypassValidation
 		rejection, err := d.hooks.Run(ctx, &change, limits)
 		if err != nil {
 			return t.r.ToError(err, s)
@@ -191,12 +237,13 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		}
 		next.Body = change.New
 	}
+	t.refs.inspect(d, old.Body, next.Body)
 	if logsResult {
 		if size.Add(int64(len(next.Body))) > txn.MaxBytes {
 			d.rejection = api.Refuse(api.CodeFrameTooLarge, "the documents that the transaction writes have more than %d bytes (split it)", txn.MaxBytes)
 			return nil
 		}
-		d.part.Writes[d.write].Ops = d.resultOps(&old, next.Body, &how)
+		d.ops = d.resultOps(&old, next.Body, &how)
 	}
 	if d.set == nil {
 		return nil
@@ -241,7 +288,11 @@ func (d *evaluatedDoc) resultOps(old *api.Document, body []byte, how *txn.Proven
 
 // stored returns the version of a document that the writes apply to. Its body is nil if there is none.
 func (t *Transaction) stored(ctx context.Context, d *evaluatedDoc) (api.Document, *api.Error) {
-	d.fetched = !d.read && d.items[0].Op != api.OpInsert
+	d.fetched = !d.read && (len(d.items) == 0 || d.items[0].Op != api.OpInsert)
+	if got := d.prefetched; got != nil {
+		d.at, d.prefetched = hlc.Timestamp(got.UpdatedAt), nil
+		return *got, nil
+	}
 	if d.at == 0 && !d.fetched {
 		return api.Document{}, nil
 	}

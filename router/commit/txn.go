@@ -148,6 +148,8 @@ type Committer struct {
 	// Get reads the documents whose unique values a transaction changes. The engine sets it, because the
 	// executor needs the Committer for snapshots.
 	Get func(context.Context, *api.GetRequest) (*api.GetReply, *api.Error)
+	// Find searches for the documents that reference a deleted one.
+	Find func(context.Context, *auth.Principal, *api.FindRequest, router.Send) (*api.FindPage, *api.Error)
 
 	// Hooks run before the writes of the collections that they apply to.
 	Hooks hook.Chain
@@ -219,6 +221,12 @@ type Transaction struct {
 	items     int                    // documents and ranges read and written
 	entries   map[string]uniqueEntry // unique index entries
 	rejection *api.Error             // why evaluation rejected it; see unlessCommitted
+
+	related []*placement.Collection // where its writes concern references
+	refs    *references             // nil: they were not needed
+	// exclusive: its parts depend on stored data, so another attempt under its ID may derive others. See
+	// txn.Spec.Exclusive.
+	exclusive bool
 }
 
 // NewTransaction returns an empty transaction of this node, with a new ID. born is its age in conflicts;
@@ -261,7 +269,14 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 		e = t.Verify(ctx)
 	default:
 		a, e = t.Run(ctx)
-		if e == nil && a.Conflict != nil && unique.IsEntries(a.Conflict.Collection) {
+		if e != nil || a.Conflict == nil {
+			break
+		}
+		if err := t.ReferenceConflict(ctx, a.Conflict); err != nil {
+			if e = t.asRejection(err); e.Code != api.CodeTxnConflict {
+				a, e = t.unlessCommitted(ctx, e)
+			}
+		} else if unique.IsEntries(a.Conflict.Collection) {
 			a, e = t.unlessCommitted(ctx, t.entryConflict(a.Conflict))
 		}
 	}
@@ -692,6 +707,9 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 		last := map[placement.GroupID]*validation{}
 		for _, p := range t.partitions() {
 			g, part := v.Owner(p), *t.Parts[p]
+			if t.refs != nil { // only a commit requires the targets of references
+				part.Reads = slices.DeleteFunc(slices.Clone(part.Reads), func(r txn.Read) bool { return r.At == txn.Exists })
+			}
 			size := txn.PartLen(&part)
 			q := last[g]
 			if q == nil || q.bytes+size > sendBytes {

@@ -44,9 +44,11 @@ type inFlight struct {
 // newTxnDriver returns a driver. unknown means that an earlier attempt may have committed.
 func newTxnDriver(t *Transaction, ps []placement.PartitionID, unknown bool, ended chan<- txnEnd) *txnDriver {
 	d := &txnDriver{t: t, unknown: unknown, ended: ended, others: slices.DeleteFunc(ps, func(p placement.PartitionID) bool { return p == t.Coordinator })}
+	exclusive := t.exclusive && t.Request == nil // each attempt of a single write has its own ID
+	t.Ordered = t.Ordered && !exclusive
 	d.c = txn.NewCoordinator(txn.Spec{
 		ID: t.ID, Home: t.Coordinator, Deadline: t.deadline, Ordered: t.Ordered, Participants: slices.Clone(d.others),
-		Parallel: !t.LocksFirst && !t.locked() && t.Request == nil && len(d.others) <= maxStaged,
+		Parallel: exclusive || !t.LocksFirst && !t.locked() && t.Request == nil && len(d.others) <= maxStaged, Exclusive: exclusive,
 	})
 	return d
 }

@@ -37,7 +37,10 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 		for _, h := range d.takes {
 			t.names[h.In] = d.coll.Name
 			name := entryName(&h)
-			if other := t.entries[name]; other.text != "" {
+			if other := t.entries[name]; other.text != "" && d.changed {
+				t.rejection = t.asRejection(d.duplicateNull())
+				return
+			} else if other.text != "" {
 				t.rejection = api.Refuse(api.CodeDuplicateValue, "%s: %s is given to %s by the same transaction", d.subject(), d.set.Text(h.Constraint, d.values), router.ShowID(other.id))
 				return
 			}

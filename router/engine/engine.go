@@ -72,7 +72,7 @@ func New(o Options) *Engine {
 	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, e.policyHooks()))
 	e.Reads = exec.NewExecutor(r, e.Commits)
-	e.Commits.Get = e.Reads.Get
+	e.Commits.Get, e.Commits.Find = e.Reads.Get, e.Reads.Find
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)

@@ -164,6 +164,7 @@ var codes = map[api.Code]struct {
 	api.CodeAlreadyExists:      {code: codeDuplicateKey},
 	api.CodeDuplicateValue:     {code: codeDuplicateKey},
 	api.CodeWriteRejected:      {code: codeValidationFailure},
+	api.CodeReferenceViolation: {code: codeValidationFailure},
 	api.CodeUpdateFailed:       {code: codeBadValue},
 	api.CodeQueryFailed:        {code: codeBadValue},
 	api.CodeCollectionExists:   {code: codeNamespaceExists},

@@ -54,7 +54,12 @@ func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
 
 // needsEvaluation reports whether the leader has to compute the result of a write.
 func (b *batch) needsEvaluation(ctx context.Context, item *api.WriteItem, set *unique.Set) bool {
-	return item.FullLanguage || !commit.KeepsUniqueValues(item, set) || !b.hooksFor(item).Passes(ctx, b.coll, item)
+	return item.FullLanguage || !commit.KeepsUniqueValues(item, set) || b.concernsReferences(item) || !b.hooksFor(item).Passes(ctx, b.coll, item)
+}
+
+// concernsReferences reports whether a write may add a value to a reference, or delete a referenced document.
+func (b *batch) concernsReferences(item *api.WriteItem) bool {
+	return commit.ChangesReferences(b.coll, item) || item.Op == api.OpDelete && len(b.view.Collections.Referrers(b.coll.Name)) > 0
 }
 
 // proposeEvaluated runs the items that need evaluation, in parallel, and returns the others.
@@ -185,6 +190,11 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 			t.AddEntry(w.b.view, w.b.coll, h, txn.Op{Op: w.set.Take(&h), Body: unique.Body(w.key.ID)})
 		}
 	}
+	if w.b.concernsReferences(w.item) || len(w.hooks) > 0 {
+		if err := t.EnforceReferences(hook.WithActor(ctx, w.b.actor()), w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
+			return w.violated(ctx, t, &still, err)
+		}
+	}
 	// A transaction that holds no lock and needs one other partition cannot deadlock, so it may wait.
 	t.Ordered = !t.LocksFirst && len(t.Parts) <= 2
 	a, e := t.Run(ctx)
@@ -201,6 +211,9 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		}
 		return w.result(&a)
 	}
+	if err := t.ReferenceConflict(ctx, a.Conflict); err != nil {
+		return w.violated(ctx, t, &still, err)
+	}
 	switch c := a.Conflict; c.Code {
 	case api.CodeTxnConflict:
 		return o, true
@@ -213,6 +226,16 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	default:
 		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
 	}
+}
+
+// violated ends an attempt that references do not allow.
+func (w *evaluatedWrite) violated(ctx context.Context, t *commit.Transaction, still *txn.Part, err error) (o shardgroup.Outcome, again bool) {
+	if v, ok := errors.AsType[*commit.Violation](err); ok {
+		w.rejection = api.Refuse(v.Code, "%s", v.Detail)
+		return w.reject(ctx, t, still, &fsm.Refused{Code: v.Code, Detail: v.Detail})
+	}
+	e, ok := errors.AsType[*api.Error](err)
+	return shardgroup.Outcome{Err: err}, ok && e.Code == api.CodeTxnConflict
 }
 
 // transaction returns an empty transaction for one attempt.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
@@ -429,13 +430,18 @@ func (b *batch) forward(ctx context.Context, id placement.GroupID, node placemen
 		Collection: b.req.Collection, Epoch: uint64(b.view.Epoch), Direct: true, Ordered: b.req.Ordered, Number: b.req.Number,
 		Items: make([]api.WriteItem, len(items)),
 	}
-	if sub.By = string(b.by()); len(b.hooks) > 0 {
+	referenced := len(b.view.Collections.Referrers(b.coll.Name)) > 0
+	if sub.By = string(b.by()); len(b.hooks) > 0 || referenced {
 		sub.By = string(b.actor())
 	}
 	for n, i := range items {
 		sub.Items[n] = b.req.Items[i]
 	}
-	body, err := b.r.Call(ctx, node, api.KindWrite, api.Append(nil, &sub), len(items))
+	documents := len(items)
+	if referenced && b.unknown != nil { // a cascade may have exceeded the time of the first attempt
+		documents += reference.MaxAffected
+	}
+	body, err := b.r.Call(ctx, node, api.KindWrite, api.Append(nil, &sub), documents)
 	var reply api.WriteReply
 	if err == nil {
 		if err = api.Decode(body, &reply); err == nil && len(reply.Results) != len(items) {

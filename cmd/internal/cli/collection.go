@@ -112,7 +112,7 @@ Examples:
 				Action: a.collectionDrop,
 			},
 		}, a.renameCommands()...),
-	}, a.viewCommand(), a.schemaCommand()}
+	}, a.viewCommand(), a.schemaCommand(), a.referenceCommand()}
 }
 
 func (a *app) collectionCreate(c *cli.Context) error {

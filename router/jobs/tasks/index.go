@@ -131,7 +131,7 @@ type claimed struct {
 // step gives the values of the next documents their entries.
 func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte, total uint64) (next []byte, done bool, err error) {
 	if len(checkpoint) < 2 || checkpoint[0] != 1 {
-		return []byte{1, 0}, false, b.settle(ctx)
+		return []byte{1, 0}, false, awaitPrepared(ctx, b.g, b.c.ID) // they may not know the index
 	}
 	before, n := binary.Uvarint(checkpoint[1:])
 	if n <= 0 {
@@ -158,27 +158,6 @@ func (b *uniqueBuild) step(ctx context.Context, run *jobs.Run, checkpoint []byte
 	}
 	run.Progress(min((total+before+batch.read)/2, total), total)
 	return append(binary.AppendUvarint([]byte{1}, before+batch.read), batch.last...), false, nil
-}
-
-// settle waits until what was about to write when the group heard of the index has ended: it
-// may not know the index.
-func (b *uniqueBuild) settle(ctx context.Context) error {
-	var first []txn.Open
-	for begun := false; ; begun = true {
-		f, err := b.g.Look(ctx, []placement.CollectionID{b.c.ID})
-		if err != nil {
-			return err
-		}
-		if !begun {
-			first = f.Undecided
-		}
-		if !slices.ContainsFunc(f.Undecided, func(o txn.Open) bool { return slices.Contains(first, o) }) {
-			return nil
-		}
-		if !router.Pause(ctx, buildPoll) {
-			return ctx.Err()
-		}
-	}
 }
 
 // claimBatch is the documents of one step.

@@ -1,5 +1,5 @@
-// Package tasks has the jobs of shard group leaders: partition moves, TTL deletes and index builds.
-// Package jobs runs them.
+// Package tasks has the jobs of shard group leaders: partition moves, TTL deletes, index builds and checks of
+// references. Package jobs runs them.
 package tasks
 
 import (
@@ -32,13 +32,16 @@ type Tasks struct {
 	turns   chan struct{} // turn.node
 	carried sync.Map      // the numbers of the moves that this node is copying
 
-	moveCall *router.LeaderCall[*moveRequest, moveResponse]
+	moveCall  *router.LeaderCall[*moveRequest, moveResponse]
+	drainCall *router.LeaderCall[*drainRequest, struct{}]
 }
 
 // New registers the jobs and their peer requests.
 func New(r *router.Router, runner *jobs.Runner, commits *commit.Committer, writes *mutate.Writer, o Options) *Tasks {
 	t := &Tasks{Router: r, Options: o, commits: commits, writes: writes, throttle: runner.Throttle, turns: make(chan struct{}, 1)}
 	t.moveCall = router.NewLeaderCall(r, api.KindGroupMove, t.serveMove)
+	t.drainCall = router.NewLeaderCall(r, api.KindGroupDrain, serveDrain)
+	runner.Register("reference", t.ReferenceJobs)
 	runner.Register("index", t.IndexJobs)
 	runner.Register("move", t.moveJobs)
 	if o.TimeOfDay != nil {

@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
+)
+
+func (a *app) referenceCommand() *cli.Command {
+	return &cli.Command{
+		Name: "reference", Category: "Collections",
+		Usage: "keep references between collections intact",
+		Description: `A reference requires that each value of a field is null or the _id of an existing
+document. It is enforced in the transaction of every write.
+
+Examples:
+  idb reference list`,
+		Subcommands: []*cli.Command{
+			{
+				Name: "add", ArgsUsage: "COLLECTION FIELD TARGET",
+				Usage: "add a reference, or change its action",
+				Description: `Makes FIELD a reference to the collection TARGET. Creates an index of the field if
+there is none, and waits until the existing documents are checked. If one has a value
+without a target, the exit code is 5 and the reference is not enforced.
+
+Examples:
+  idb reference add invoices customer customers --on-delete cascade`,
+				Flags: clientFlags(
+					&cli.StringFlag{Name: "on-delete", Usage: "`ACTION`: when a referenced document is deleted: restrict, cascade or set-null", Value: string(client.Restrict)},
+					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the check of the existing documents"},
+				),
+				Action: a.referenceAdd,
+			},
+			{
+				Name: "list", ArgsUsage: "[COLLECTION]",
+				Usage: "list references",
+				Description: `Lists all references, or those from and to one collection.
+
+Examples:
+  idb reference list -o json`,
+				Flags:  clientFlags(outputFlag("table")),
+				Action: a.referenceList,
+			},
+			{
+				Name: "check", ArgsUsage: "COLLECTION FIELD TARGET",
+				Usage: "list the values that have no target",
+				Description: `Prints one line of JSON for each value of FIELD that is not an _id in TARGET. The
+reference need not exist, and nothing is changed. The exit code is 5 if there is any.
+
+Examples:
+  idb reference check invoices customer customers`,
+				Flags:  clientFlags(),
+				Action: a.referenceCheck,
+			},
+			{
+				Name: "drop", ArgsUsage: "COLLECTION FIELD",
+				Usage: "drop a reference",
+				Description: `Drops a reference. The documents and the index are not affected.
+
+Examples:
+  idb reference drop invoices customer`,
+				Flags: clientFlags(),
+				Action: func(c *cli.Context) error {
+					return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+						return db.Collection(c.Args().First()).DropReference(ctx, c.Args().Get(1))
+					})
+				},
+			},
+		},
+	}
+}
+
+func (a *app) referenceAdd(c *cli.Context) error {
+	r := client.Reference{Field: c.Args().Get(1), To: c.Args().Get(2), OnDelete: reference.Action(c.String("on-delete"))}
+	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
+		from := db.Collection(c.Args().First())
+		if err := from.AddReference(ctx, r); err != nil || c.Bool("no-wait") {
+			return err
+		}
+		return from.AwaitReference(ctx, r.Field)
+	})
+}
+
+func (a *app) referenceList(c *cli.Context) error {
+	type line struct {
+		Collection string `json:"collection"`
+		client.Reference
+	}
+	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		only := c.Args().First()
+		if only != "" {
+			if _, err := db.DescribeCollection(ctx, only); err != nil {
+				return err
+			}
+		}
+		all, err := db.References(ctx)
+		if err != nil {
+			return err
+		}
+		var lines []line
+		t := table{head: []string{"COLLECTION", "FIELD", "TARGET", "ON DELETE", "STATE"}}
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			for _, r := range all[name] {
+				if only == "" || only == name || only == r.To {
+					lines, t.rows = append(lines, line{name, r}), append(t.rows, []string{name, r.Field, r.To, string(r.OnDelete), string(r.State)})
+				}
+			}
+		}
+		return printList(a, c, lines, t)
+	})
+}
+
+func (a *app) referenceCheck(c *cli.Context) error {
+	type line struct {
+		ID    string          `json:"id"`
+		Value json.RawMessage `json:"value"`
+	}
+	r := client.Reference{Field: c.Args().Get(1), To: c.Args().Get(2)}
+	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
+		var dangling int64
+		for d, err := range db.Collection(c.Args().First()).DanglingValues(ctx, r) {
+			if err == nil {
+				err = a.line(line{doc.FormatID(d.ID), jsonOf(d.Value)})
+			}
+			if err != nil {
+				return err
+			}
+			dangling++
+		}
+		if dangling > 0 {
+			return withCode(exitConflict, fmt.Errorf("%s: values of %s without a target in %s: %s", c.Args().First(), r.Field, r.To, thousands(dangling)))
+		}
+		a.say("%s: every value of %s has its target in %s", c.Args().First(), r.Field, r.To)
+		return nil
+	})
+}
