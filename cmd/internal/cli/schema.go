@@ -81,6 +81,8 @@ Examples:
 				Flags:  rules(&cli.IntFlag{Name: "limit", Usage: "`N`: list at most this many documents; all are counted", Value: 1000}, outputFlag("table")),
 				Action: a.schemaCheck,
 			},
+			a.schemaInferCommand(),
+			a.schemaTypesCommand(),
 			{
 				Name: "remove", ArgsUsage: "COLLECTION",
 				Usage: "remove the schema of a collection",
