@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // Policies implements Source.
@@ -16,7 +17,36 @@ func (c Cluster) Policies(ctx context.Context, collection string) ([]api.Policy,
 // SetPolicy implements Target.
 func (c Cluster) SetPolicy(ctx context.Context, collection string, p api.Policy) error {
 	_, err := c.Collection(collection).SetPolicy(ctx, api.PolicyChange{Kind: p.Kind, Body: p.Body})
+	if err != nil || p.Kind != api.PolicyReferences {
+		return err
+	}
+	all, err := reference.Decode(p.Body)
+	for _, r := range all {
+		if err == nil && r.State != reference.Failed {
+			err = c.Collection(collection).AwaitReference(ctx, r.Field)
+		}
+	}
 	return err
+}
+
+// rename gives a restored collection another name. It keeps only its references to itself: the copy must neither
+// restrict nor follow the deletes in other collections.
+func (c *Collection) rename(name string, say func(string, ...any)) {
+	c.Policies = slices.Clone(c.Policies)
+	if p := api.FindPolicy(c.Policies, api.PolicyReferences); p != nil {
+		all, _ := reference.Decode(p.Body) // the cluster has validated it
+		var own []reference.Reference
+		for _, r := range all {
+			if r.To != c.Name {
+				say("%s: the copy does not get the reference of %s to %s", name, r.Field, r.To)
+				continue
+			}
+			r.To = name
+			own = append(own, r)
+		}
+		p.Body = reference.Encode(own)
+	}
+	c.Name = name
 }
 
 // undoPolicy puts back the policy that a revision has.

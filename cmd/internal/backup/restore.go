@@ -130,7 +130,7 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 	case len(p.views) == 1:
 		p.views[0].Name = o.Into
 	default:
-		p.parts[0].Name = o.Into
+		p.parts[0].rename(o.Into, o.Say)
 	}
 	if err := checkFiles(ctx, s, p.parts); err != nil {
 		return nil, err

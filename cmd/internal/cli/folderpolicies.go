@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm/validator"
 )
 
@@ -90,9 +91,13 @@ type importedPolicy struct {
 
 // setPolicies comes after all files: a dump may have documents from before its validator, and a policy may
 // name another collection. An existing collection keeps its own policies.
-func (m *importer) setPolicies(ctx context.Context) error {
+func (m *importer) setPolicies(ctx context.Context, jobs []importJob) error {
 	missing := 0
 	for _, p := range m.policies {
+		if p.Kind == api.PolicyReferences {
+			missing += m.addReferences(ctx, p, jobs)
+			continue
+		}
 		ctx, cancel := context.WithTimeout(ctx, m.patience)
 		coll := m.db.Collection(p.collection)
 		have, err := coll.Policies(ctx)
@@ -111,6 +116,36 @@ func (m *importer) setPolicies(ctx context.Context) error {
 		return withCode(exitIncomplete, fmt.Errorf("%s not imported", plural(missing, "definition")))
 	}
 	return nil
+}
+
+// addReferences adds the references whose targets are part of the import, and returns how many are missing.
+// Another collection of a target's name may be unrelated, and must not cascade its deletes to the imported one.
+func (m *importer) addReferences(ctx context.Context, p importedPolicy, jobs []importJob) (missing int) {
+	coll := m.db.Collection(p.collection)
+	all, err := reference.Decode(p.Body)
+	if err != nil {
+		m.say("%s: the references were not imported: %v", p.collection, err)
+		return 1
+	}
+	for _, r := range all {
+		have, err := coll.References(ctx)
+		switch old := reference.Find(have, r.Field); {
+		case err != nil || r.State == reference.Failed:
+		case old != nil && (old.To != r.To || old.OnDelete != r.OnDelete):
+			err = errors.New("the field has a different one")
+		case old == nil && !slices.ContainsFunc(jobs, func(j importJob) bool { return j.collection == r.To }):
+			err = fmt.Errorf("%s is not part of this import (add it with idb reference add --on-delete %s)", r.To, r.OnDelete)
+		default:
+			if err = coll.AddReference(ctx, r); err == nil {
+				err = coll.AwaitReference(ctx, r.Field)
+			}
+		}
+		if err != nil {
+			missing++
+			m.say("%s: the reference of %s was not imported: %s", p.collection, r.Field, oneLine(err))
+		}
+	}
+	return missing
 }
 
 // settleValidator makes a collection's validator equal to the source's. Without one there, a JSON Schema of

@@ -291,7 +291,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 			incomplete = err
 		}
 	}
-	return cmp.Or(m.setPolicies(c.Context), incomplete)
+	return cmp.Or(m.setPolicies(c.Context, jobs), incomplete)
 }
 
 // open creates the file for refused rows and connects to the cluster. closing is never nil.

@@ -95,7 +95,10 @@ func (j ttlJob) deleteBatch(ctx context.Context, g router.Group, from []byte) (d
 		return 0, nil, err
 	}
 	// Documents that are locked, or were written meanwhile, are examined in the next round.
-	if deleted, err = e.remove(ctx, items); deleted == 0 || len(items) < expiryBatch {
+	// Those that a reference restricts may stay for long, and must not hide the ones after them.
+	deleted, err = e.remove(ctx, items)
+	restricted := err == nil && !bytes.Equal(e.from, from) && len(v.Collections.Referrers(j.c.Name)) > 0
+	if deleted == 0 && !restricted || len(items) < expiryBatch {
 		return deleted, nil, err
 	}
 	return deleted, append([]byte{}, e.from...), err

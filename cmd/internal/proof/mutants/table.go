@@ -68,6 +68,8 @@ var (
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
+	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
+	mixedAttempts   = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAttemptsDoNotMix$", seconds: 10}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
 	handedOver      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadsBesideHandOver$", seconds: 30}
 	comesUnresolved = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestPartitionComesUnresolved$", seconds: 30}
@@ -344,6 +346,10 @@ var table = []row{
 	{mutant.UniqueUntaken, "a unique entry is not taken", uniqueRules, `want a duplicate value, got <nil>`, 3},
 	{mutant.UniqueKept, "a unique entry is not given up", uniqueRules, `is held by|has no entry`, 3},
 	{mutant.UniqueGivenEarly, "a unique entry is given up before the decision", simUnique, `duplicate value`, 20},
+
+	{mutant.ReferenceTargetUnread, "a commit does not require the target of a reference", simReference, `dangling reference`, 5},
+	{mutant.ReferrersUnprotected, "a delete does not validate its search for referencing documents", simReference, `dangling reference`, 20},
+	{mutant.AttemptsMixed, "two attempts of a commit prepare different cascades", mixedAttempts, `first attempt is prepared`, 1},
 
 	{mutant.DecidedEarly, "home decides with the first yes", ruleTxns, `writes took effect|nobody lets go of`, 500},
 	{mutant.CommitTooLow, "a commit timestamp is not the maximum of all votes", ruleTxns, `nobody lets go of|applies|below`, 500},

@@ -1,0 +1,145 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+)
+
+func (r *restoreRig) shopWithReference() {
+	r.run(`put shop.customers ada {}`)
+	r.run(`put shop.orders o1 {"customer":"ada"}`)
+	r.run("reference add shop.orders customer shop.customers --on-delete cascade")
+}
+
+func TestReferenceHoldsForEveryWrite(t *testing.T) {
+	r, ctx, dir := newRestoreRig(t), t.Context(), t.TempDir()
+	r.run(`put shop.source bad {"customer":"bob"}`)
+	r.shopWithReference()
+	r.says(r.exits(exitConflict, "reference check shop.source customer shop.customers"), `{"id":"bad","value":"bob"}`)
+	r.says(r.exits(exitConflict, "reference add shop.source customer shop.customers"), "not enforced")
+	r.says(r.run("reference list shop.customers"), "cascade    valid", "restrict   failed")
+	r.run("reference drop shop.source customer")
+	r.exits(exitNotFound, "reference drop shop.source customer")
+	r.exits(exitRefused, "reference add shop.source customer shop.customers --on-delete nothing")
+
+	orders, bad := r.db.Collection("shop.orders"), client.D{"customer": "bob"}
+	pipeline := func(stage client.D) (err error) {
+		for _, err = range r.db.Collection("shop.source").Aggregate(ctx, []client.D{stage}) {
+		}
+		return err
+	}
+	for name, err := range map[string]error{
+		"put":       errorOf(orders.Put(ctx, "a", bad, client.BypassValidation())),
+		"pipeline":  errorOf(orders.Update(ctx, "o1", []client.D{{"$set": bad}})),
+		"by filter": errorOf(orders.UpdateWhere(ctx, client.D{}, client.Set("customer", "bob"))),
+		"txn":       r.db.Transact(ctx, func(tx *client.Tx) error { return tx.Collection("shop.orders").Insert("a", bad) }),
+		"$merge":    pipeline(client.D{"$merge": "shop.orders"}),
+		"$out":      pipeline(client.D{"$out": "shop.orders"}),
+	} {
+		if !errors.Is(err, client.ErrReferenceViolation) || !strings.Contains(err.Error(), "shop.customers/bob, which does not exist") {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if err := pipeline(client.D{"$out": "shop.customers"}); !errors.Is(err, client.ErrReferenceViolation) && err != nil {
+		t.Errorf("$out to the target: %v", err)
+	}
+	r.run("reference check shop.orders customer shop.customers")
+	r.run(`put shop.customers ada {}`)
+	r.must(os.WriteFile(dir+"/o.json", []byte(`{"_id":"imported","customer":"bob"}`), 0o600))
+	r.says(r.exits(exitIncomplete, "import shop.orders %s/o.json", dir), "shop.customers/bob")
+
+	m := r.mongo()
+	for name, err := range map[string]error{
+		"insert": errorOf(m.Collection("orders").InsertMany(ctx, []any{bsonOf("customer", "ada"), bsonOf("customer", "bob")})),
+		"update": errorOf(m.Collection("orders").UpdateMany(ctx, bsonOf(), bsonOf("$set", bsonOf("customer", "bob")))),
+		"$merge": errorOf(m.Collection("source").Aggregate(ctx, mongo.Pipeline{bsonOf("$merge", "orders")})),
+		"drop":   m.Collection("customers").Drop(ctx),
+	} {
+		if e, _ := errors.AsType[mongo.ServerError](err); e == nil || !e.HasErrorCode(121) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	r.run("get shop.customers ada")
+	r.must(errorOf(m.Collection("customers").DeleteMany(ctx, bsonOf())))
+	if n, err := orders.Count(ctx); n != 0 || err != nil {
+		t.Errorf("%d orders are left, %v", n, err)
+	}
+}
+
+func TestReferenceIsCarried(t *testing.T) {
+	r, dir := newRestoreRig(t), t.TempDir()
+	r.shopWithReference()
+	r.run("reference add shop.orders replaces shop.orders")
+	want := r.run("reference list -o json")
+	r.run("backup create %s/b", dir)
+	r.must(os.Mkdir(dir+"/dump", 0o700))
+	for _, name := range []string{"shop.customers", "shop.orders"} {
+		r.run("export %s --format bson --file %s/dump/%[1]s.bson", name, dir)
+	}
+	for _, load := range []string{"backup restore %s/b", "import --folder %s/dump"} {
+		r.run("collection drop shop.orders --yes")
+		r.run("collection drop shop.customers --yes")
+		if r.run(load, dir); r.run("reference list -o json") != want {
+			t.Errorf("after %s the references are\n%swant\n%s", load, r.run("reference list -o json"), want)
+		}
+	}
+	r.says(r.run("backup restore %s/b --collection shop.orders --into copy", dir), "does not get the reference of customer")
+	r.says(r.run("reference list copy -o json"), `{"collection":"copy","field":"replaces","to":"copy",`)
+	r.says(r.exits(exitIncomplete, "import other %s/dump/shop.orders.bson", dir), "shop.customers is not part of this import")
+}
+
+func TestReferenceForNarrowRoles(t *testing.T) {
+	r, ctx := newRestoreRig(t), t.Context()
+	r.shopWithReference()
+	r.run("put shop.customers bob {}")
+	r.run(`put shop.orders secret {"customer":"bob"}`)
+	r.run(`put shop.items secret {"order":"secret"}`)
+	r.run("reference add shop.items order shop.orders")
+	const password = "correct horse battery"
+	login := func(name string) *client.DB {
+		db, err := client.Dial(ctx, fmt.Sprintf("idb://%s:%s@%s", name, strings.ReplaceAll(password, " ", "%20"), strings.TrimPrefix(r.env[0], "IDB_ADDR=")))
+		r.must(err)
+		t.Cleanup(func() { _ = db.Close() })
+		return db
+	}
+	r.must(r.db.SetAudit(ctx, "shop.orders", api.AuditWrites), r.db.CreateUser(ctx, "root", password, "admin"))
+	root := login("root")
+	grants := []client.Grant{{Rights: api.RightWrite, On: "shop.customers"}, {Rights: api.RightManage, On: "shop.items"}}
+	r.must(root.SetRole(ctx, client.Role{Name: "clerk", Grants: grants}), root.CreateUser(ctx, "clerk", password, "clerk"))
+	clerk := login("clerk")
+
+	if err := clerk.Collection("shop.items").AddReference(ctx, client.Reference{Field: "buyer", To: "shop.customers"}); !hasCode(err, api.CodeNotAllowed) {
+		t.Errorf("a reference without manage on its target: %v", err)
+	}
+	if err := errorOf(clerk.Collection("shop.customers").Delete(ctx, "bob")); !errors.Is(err, client.ErrReferenceViolation) || strings.Contains(err.Error(), "secret") {
+		t.Errorf("a restricted delete: %v", err)
+	}
+	r.must(errorOf(clerk.Collection("shop.customers").Delete(ctx, "ada")))
+	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD="+password)
+	r.exits(exitNotFound, "get shop.orders o1")
+	r.says(r.run("audit list --collection shop.orders --user clerk"), "o1")
+}
+
+func TestSchemaInferAndTypes(t *testing.T) {
+	r := newRestoreRig(t)
+	r.run(`put shop.users a {"name":"Ada","born":{"$date":"1815-12-10T00:00:00Z"}}`)
+	r.run(`put shop.users b {"name":"Bob"}`)
+	_, schema, _ := runCLI(t, "", r.env, "schema", "infer", "shop.users")
+	if code, _, errOut := runCLI(t, schema, r.env, "schema", "set", "shop.users", "--file", "-"); code != exitOK {
+		t.Fatal(errOut)
+	}
+	r.run("schema check shop.users")
+	r.says(r.run("schema types shop.users"), "type Users struct", "Born *time.Time `json:\"born,omitzero\"`")
+	_, source, _ := runCLI(t, schema, nil, "schema", "types", "--file", "-", "--language", "python")
+	r.says(source, "class Document(TypedDict):", "    name: str\n")
+	r.says(r.run(`schema infer shop.users {"name":"Bob"}`), "from 1 document")
+	r.exits(exitRefused, "schema types shop.users --language cobol")
+}
