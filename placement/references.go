@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"hash/fnv"
 	"iter"
 	"slices"
@@ -13,7 +14,7 @@ import (
 // it, because it binds two collections:
 //
 //   - A change fences the referenced collections too, so no delete ignores it.
-//   - An enforced reference keeps its target and its index from being dropped.
+//   - An enforced reference keeps its target and its index from being dropped, and follows its target's renames.
 //   - Only the cluster sets the state: SetPolicy → checking → ReferencesChecked → valid or failed.
 
 // ReferencesChecked ends the check of existing documents. It does nothing if the policy has changed since.
@@ -105,15 +106,23 @@ func (s *State) admitReferences(have *Collection, body []byte) ([]byte, *Result)
 		if r.State == reference.Failed {
 			continue
 		}
-		if _, missing := s.collection(r.To); missing != nil {
-			return nil, refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: %s", have.Name, r.Field, r.To, missing.Message)
-		}
-		if have.ReferenceIndex(r.Field) == nil {
-			return nil, refuse(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", have.Name, r.Field)
+		if no := s.rejectReference(have, r); no != nil {
+			return nil, no
 		}
 		r.State = reference.Checking
 	}
 	return reference.Encode(all), nil
+}
+
+// rejectReference returns why a collection cannot begin to enforce a reference, or nil.
+func (s *State) rejectReference(c *Collection, r *reference.Reference) *Result {
+	if _, missing := s.collection(r.To); missing != nil && r.To != c.Name {
+		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: %s", c.Name, r.Field, r.To, missing.Message)
+	}
+	if c.ReferenceIndex(r.Field) == nil {
+		return refuse(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", c.Name, r.Field)
+	}
+	return s.reserved(r.To)
 }
 
 // fenceTargets fences the other collections that a collection has begun or ceased to reference in some way.
@@ -129,7 +138,7 @@ func (s *State) fenceTargets(old, c *Collection) {
 	}
 }
 
-// rejectIfReferenced rejects the drop of a collection that another one references.
+// rejectIfReferenced rejects the drop or the replacement of a collection that another one references.
 func (s *State) rejectIfReferenced(c *Collection) *Result {
 	for _, r := range s.Collections.Referrers(c.Name) {
 		if r.Collection.ID != c.ID {
@@ -150,18 +159,51 @@ func (c *Collection) rejectIfIndexNeeded(at int) *Result {
 	return nil
 }
 
-// editReferences changes each reference of a copy of a descriptor, and keeps those for which edit returns true.
-func (c *Collection) editReferences(edit func(*reference.Reference) bool) {
-	old := c.AllReferences()
-	var kept []reference.Reference
-	for _, r := range old {
-		if edit(&r) {
-			kept = append(kept, r)
+// editReferences changes each reference of a copy of a descriptor. The policy keeps its time unless at is later.
+func (c *Collection) editReferences(at uint64, edit func(*reference.Reference)) {
+	all := c.AllReferences()
+	for i := range all {
+		edit(&all[i])
+	}
+	if !slices.Equal(all, c.AllReferences()) {
+		c.setPolicy(api.PolicyReferences, reference.Encode(all), max(at, c.Policy(api.PolicyReferences).Time))
+	}
+}
+
+// retarget gives the targets of a copy of a descriptor their new names.
+func (c *Collection) retarget(names map[string]string) {
+	c.editReferences(0, func(r *reference.Reference) { r.To = cmp.Or(names[r.To], r.To) })
+}
+
+// followRenames makes references follow their targets, which have just got the new names.
+func (s *State) followRenames(names map[string]string) {
+	var referrers []CollectionID
+	for old := range names {
+		for _, r := range s.Collections.Referrers(old) {
+			referrers = append(referrers, r.Collection.ID)
 		}
 	}
-	if !slices.Equal(old, kept) {
-		c.setPolicy(api.PolicyReferences, reference.Encode(kept), c.Policy(api.PolicyReferences).Time)
+	slices.Sort(referrers)
+	for _, id := range slices.Compact(referrers) {
+		before, c := *s, s.alter(s.Collections.byID.Get(id))
+		c.retarget(names)
+		s.fence(c)
+		s.revise(&before, &Command{SetPolicy: &SetPolicy{Collection: c.Name}, At: s.Journal.Latest()})
 	}
+}
+
+// resumeReferences has the references of an undropped collection checked again: their targets may have changed.
+func (s *State) resumeReferences(c *Collection, formerName string, at uint64) {
+	c.editReferences(at, func(r *reference.Reference) {
+		switch {
+		case r.To == formerName:
+			r.To = c.Name
+		case r.State == reference.Failed || s.rejectReference(c, r) != nil:
+			r.State = reference.Failed
+		default:
+			r.State = reference.Checking
+		}
+	})
 }
 
 func (s *State) referencesChecked(c *ReferencesChecked) *Result {
@@ -170,7 +212,7 @@ func (s *State) referencesChecked(c *ReferencesChecked) *Result {
 		return &Result{}
 	}
 	changed := s.alter(&have)
-	changed.editReferences(func(r *reference.Reference) bool {
+	changed.editReferences(0, func(r *reference.Reference) {
 		switch {
 		case r.State != reference.Checking:
 		case c.Failed == "":
@@ -178,7 +220,6 @@ func (s *State) referencesChecked(c *ReferencesChecked) *Result {
 		case c.Failed == r.Field:
 			r.State = reference.Failed
 		}
-		return true
 	})
 	return s.fence(changed)
 }

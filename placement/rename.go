@@ -129,6 +129,9 @@ func (s *State) rename(c *Rename) *Result {
 		case c.Alike && !target.definedAs(all[i]):
 			return refuse(api.CodeCollectionExists, "the options, indexes or policies of %s were changed meanwhile (repeat the operation)", n.To)
 		default:
+			if no := s.rejectIfReferenced(target); no != nil {
+				return no
+			}
 			all = append(all, target)
 		}
 	}
@@ -146,6 +149,8 @@ func (c *Collection) definedAs(other *Collection) bool {
 	indexes := func(c *Collection) []api.IndexInfo {
 		return slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
 	}
+	other = new(*other)
+	other.retarget(map[string]string{other.Name: c.Name})
 	return c.Options.Equal(other.Options) && c.Audit == other.Audit &&
 		slices.EqualFunc(c.Policies, other.Policies, func(a, b api.Policy) bool { return a.Kind == b.Kind && bytes.Equal(a.Body, b.Body) }) &&
 		slices.EqualFunc(indexes(c), indexes(other), func(a, b api.IndexInfo) bool {
@@ -185,12 +190,15 @@ func (s *State) finishRename(r *Renaming) {
 		s.noteChange(r.Time, api.CatalogChange{What: api.CatalogAltered, From: have.Name, More: i+1 < len(renamed)}, &c)
 		s.Collections = s.Collections.with(c.ID, nil) // another one may need its name
 	}
+	names := map[string]string{}
 	for _, have := range renamed {
+		names[have.Name] = have.Renaming.To
 		c := s.alter(have)
 		c.setName(c.Renaming.To)
 		c.Renaming, c.NamedAt = nil, s.Journal.Latest()
 		s.bind(c)
 	}
+	s.followRenames(names)
 	s.trimDropped()
 }
 
@@ -232,6 +240,7 @@ func (s *State) clone(c *Clone) *Result {
 	}
 	clone := s.alter(source)
 	clone.setName(c.Name)
+	clone.retarget(map[string]string{source.Name: c.Name})
 	clone.ID, clone.CreatedAt, clone.Indexes = s.NextCollection, c.Time, nil
 	clone.Bound, clone.NamedAt, clone.Renaming = 0, 0, nil
 	for _, x := range source.Indexes {

@@ -139,6 +139,7 @@ func (s *State) undrop(u *Undrop) *Result {
 	c.setName(cmp.Or(u.To, u.Name))
 	s.noteChange(u.Request.Time, api.CatalogChange{What: api.CatalogCreated, From: u.Name}, c)
 	c.DroppedAt, c.NamedAt = 0, s.Journal.Latest()
+	s.resumeReferences(c, u.Name, c.NamedAt)
 	return s.bind(c)
 }
 

@@ -96,6 +96,7 @@ var kindNames = [lastKind + 1]string{
 	KindGroupMove:        "group_move",
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",
+	KindGroupDrain:       "group_drain",
 }
 
 var codeNames = map[Code]string{
@@ -133,6 +134,7 @@ var codeNames = map[Code]string{
 	CodeDuplicateValue:     "duplicate_value",
 	CodeQueryFailed:        "query_failed",
 	CodeWriteRejected:      "write_rejected",
+	CodeReferenceViolation: "reference_violation",
 	CodeJobExists:          "job_exists",
 	CodeNoMajority:         "no_majority",
 	CodeNodeLost:           "node_lost",

@@ -469,3 +469,34 @@ func TestReferenceCatalogRules(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestReferenceFollowsNames(t *testing.T) {
+	c := newRelated(t, "customers", "orders", "other")
+	c.refer("orders", "customer", "customers", reference.Cascade)
+	c.refer("orders", "replaces", "orders", reference.SetNull)
+	c.must(`customers/a {}`, `customers/b {}`, `other/a {}`, `orders/1 {"customer":"a"}`, `orders/2 {"customer":"b","replaces":"1"}`)
+	alter := func(action api.AlterAction, name, to string, mode api.RenameMode) error {
+		defer c.ReconcileIndexes(t)
+		return c.alter(api.AlterRequest{Name: name, Action: action, To: to, Rename: mode})
+	}
+	c.fails(alter(api.AlterRename, "other", "customers", api.RenameReplace), api.CodeReferenceViolation, "customer of orders references this collection")
+	if err := errors.Join(alter(api.AlterRename, "other", "customers", api.RenameSwap), alter(api.AlterRename, "orders", "sales", api.RenameOnly)); err != nil {
+		t.Fatal(err)
+	}
+	c.must(`customers/a`)
+	c.has("sales", `sales/1 {"customer":"a"}`, `sales/2 {"customer":"b","replaces":"1"}`)
+	c.must(`other/a`)
+	c.has("sales", `sales/2 {"customer":"b","replaces":null}`)
+
+	if err := errors.Join(alter(api.AlterDrop, "sales", "", 0), c.one(`other/b`), alter(api.AlterUndrop, "sales", "orders", 0)); err != nil {
+		t.Fatal(err)
+	}
+	c.check()
+	want := []reference.Reference{
+		{Field: "customer", To: "other", OnDelete: reference.Cascade, State: reference.Failed},
+		{Field: "replaces", To: "orders", OnDelete: reference.SetNull, State: reference.Valid},
+	}
+	if got := c.collection("orders").AllReferences(); !slices.Equal(got, want) {
+		t.Errorf("after the undrop the references are %v, want %v", got, want)
+	}
+}

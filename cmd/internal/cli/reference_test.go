@@ -48,11 +48,10 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := pipeline(client.D{"$out": "shop.customers"}); !errors.Is(err, client.ErrReferenceViolation) && err != nil {
+	if err := pipeline(client.D{"$out": "shop.customers"}); !errors.Is(err, client.ErrReferenceViolation) {
 		t.Errorf("$out to the target: %v", err)
 	}
 	r.run("reference check shop.orders customer shop.customers")
-	r.run(`put shop.customers ada {}`)
 	r.must(os.WriteFile(dir+"/o.json", []byte(`{"_id":"imported","customer":"bob"}`), 0o600))
 	r.says(r.exits(exitIncomplete, "import shop.orders %s/o.json", dir), "shop.customers/bob")
 
