@@ -122,6 +122,12 @@ queries: ## QUERIES random queries with random indexes: every plan finds what a 
 	$(GO) test ./fsm/plan -count 1 -v -timeout 2h -run 'FindWhatMatches|PartialFilterMatches' -queries $(QUERIES)
 	$(GO) test ./router/exec -count 1 -v -timeout 2h -run FindByIndex -index-queries $$(($(QUERIES) / 20))
 
+CITIES ?= testdata/cities.ndjson.gz
+SHAPES ?= 10000
+.PHONY: geo
+geo: ## SHAPES random areas over CITIES by index, by brute force and on a real MongoDB server (MONGOD=its program); times the 20 nearest on both
+	IDB_TEST_MONGOD=$(MONGOD) $(GO) test ./cmd/internal/cli -count 1 -v -timeout 2h -run TestGeoCities -geo-cities $(abspath $(CITIES)) -geo-shapes $(SHAPES)
+
 .PHONY: mutants
 mutants: ## break the product in every way of fsm/mutant; the tests have to notice (MUTANTS=name,name: those)
 	$(GO) run ./cmd/internal/proof/mutants $(if $(MUTANTS),-only $(MUTANTS))

@@ -55,13 +55,14 @@ type Index struct {
 	// Version is that of the rules by which documents get their index keys; 0: the latest that the
 	// cluster level allows. A restore sets it, so that the index accepts the same documents.
 	Version uint32
-	// Kind names a kind of index that is registered in the servers. Empty: Fields decide.
+	// Kind names a kind of index that is registered in the servers, such as Geo2dsphere. Empty: Fields decide.
 	Kind string
 	// Options are the settings of the Kind, a document; nil: none. Those of a search index are its definition.
 	Options any
 	// Definition is MongoDB's definition of the index as it was created; nil: it was created without one.
 	Definition Raw
-	// Unbuilt: only the Definition is kept, as of a text or geospatial index. No query uses it.
+	// Unbuilt: only the Definition is kept, as of a text or geospatial index before an upgrade is finalized.
+	// No query uses it.
 	Unbuilt bool
 }
 
@@ -73,7 +74,7 @@ type IndexInfo struct {
 	// left.
 	Building int
 	// Failed is why a unique index cannot be: two documents have the same value. Or one has too
-	// many values for a unique or global index. It holds no write; drop it, or create it again. Empty: it has not failed.
+	// many values for a unique or global index, or does not fit the Kind. It holds no write; drop it, or create it again. Empty: it has not failed.
 	Failed string
 	// Groups says how far each shard group is; of IndexStatus.
 	Groups []IndexProgress
@@ -276,7 +277,8 @@ func (c *Collection) indexes(ctx context.Context, progress bool) ([]IndexInfo, e
 }
 
 // AwaitIndex returns when an index is complete and queries use it. A unique one that cannot be is
-// an ErrDuplicate, which names the value and two documents that have it.
+// an ErrDuplicate, which names the value and two documents that have it. If a document does not fit the
+// index's Kind, the error is an ErrWriteRejected, which names the document and the reason.
 func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
 	const first, most = 20 * time.Millisecond, time.Second
 	for pause := first; ; pause = min(pause*5/4, most) { // so little of a short build is slept through
@@ -288,7 +290,11 @@ func (c *Collection) AwaitIndex(ctx context.Context, name string) error {
 		for i := range all {
 			if all[i].Name == name {
 				if found = true; all[i].Failed != "" {
-					return refused(api.CodeDuplicateValue, "await index", c.name, "", "the build of index %s failed: %s (change one of the documents, then create the index again)", name, all[i].Failed)
+					code := api.CodeDuplicateValue
+					if strings.Contains(all[i].Failed, " does not fit the index ") {
+						code = api.CodeWriteRejected
+					}
+					return refused(code, "await index", c.name, "", "the build of index %s failed: %s (change one of the documents, then create the index again)", name, all[i].Failed)
 				}
 				if all[i].Building == 0 {
 					return nil

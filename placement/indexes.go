@@ -146,6 +146,9 @@ func CheckIndex(spec *api.IndexSpec) error {
 	if _, err := index.New(spec); err != nil {
 		return err
 	}
+	if g := index.GeoOf(spec); g != nil && spec.Name == "" {
+		spec.Name = g.Name(spec)
+	}
 	if spec.Name == "" {
 		spec.Name = spec.DefaultName()
 	}

@@ -276,6 +276,8 @@ const (
 	UniqueUnread       Name = "unique-unread"         // a unique index is complete before old documents were looked at
 	ExpiryUnchecked    Name = "expiry-unchecked"      // a document expires also if it was written since
 
+	GeoCoarseUnread Name = "geo-coarse-unread" // a query for an area misses shapes whose cells are larger than its own
+
 	RenameUnfenced Name = "rename-unfenced" // groups serve reads that were routed by a collection's old name
 
 	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
@@ -358,6 +360,7 @@ func Names() []Name {
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, TotalOutdated, SearchSkipsTooMuch, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
+		GeoCoarseUnread,
 		RenameUnfenced,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,

@@ -97,6 +97,9 @@ func (r *reckoning) spread(w *Walk) {
 
 // rows is how many entries a walk meets, about.
 func (r *reckoning) rows(w *Walk) float64 {
+	if w.share > 0 {
+		return r.docs * w.share
+	}
 	if w.Index.Stats != nil {
 		return w.Index.Stats.rows(w)
 	}

@@ -29,6 +29,7 @@ type Walk struct {
 	// than a seek for each.
 	Dense bool
 
+	share  float64 // of all documents, that a geospatial walk is expected to meet
 	gaps   float64 // entries between the ranges of a dense walk, about
 	told   int     // comparisons that hold for every document with one of the keys
 	last   ranges  // of the last field that is bounded

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/geo"
 )
 
 // Ask is what a filter asks of a document, as far as indexes can help with it. A
@@ -17,6 +18,9 @@ type Ask struct {
 	Of   []Ask     // of AskAll and AskAny; of AskNot, the comparison that it negates
 	// Element is shared by the comparisons of one $elemMatch; nil: the comparison is in none.
 	Element *Element
+	// Region is that of a geospatial condition on RegionPath. Its Kind is AskNothing: only geospatial indexes serve it.
+	Region     *geo.Region
+	RegionPath string
 }
 
 // Element is an element of an array that satisfies several comparisons.
@@ -96,6 +100,9 @@ func (n *node) ask() (ask Ask, whole bool) {
 	if len(n.path.names) == 0 {
 		return Ask{}, false
 	}
+	if n.op == opGeo {
+		return n.askRegion(n.path.indexed()), false
+	}
 	return n.askLeaf()
 }
 
@@ -122,6 +129,8 @@ func (n *node) askElement(prefix string) Ask {
 				or.Of = append(or.Of, (&node{path: n.path, kids: kid.kids[i : i+1]}).askElement(prefix))
 			}
 			ask.Of = append(ask.Of, or)
+		case opGeo:
+			ask.Of = append(ask.Of, kid.askRegion(kid.path.indexedBelow(array)))
 		case opNot:
 			// Only of the element itself: one that is not an object may have no key for its fields.
 			if one, _ := kid.kids[0].askNegated(); n.op == opElemValue && one.Kind == AskNot {

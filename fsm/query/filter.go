@@ -15,6 +15,8 @@ type Filter struct {
 	raw  doc.Raw
 	opts Options
 	text *Text
+
+	geospatial bool
 }
 
 // op is what a node does. The order is that in which MongoDB looks at conditions.
@@ -42,6 +44,7 @@ const (
 	opBitsAnySet
 	opBitsAnyClear
 	opType
+	opGeo
 
 	opNot // of its only child
 	opNor
@@ -66,6 +69,7 @@ type node struct {
 	div    int64  // $mod
 	rem    int64  // $mod; $size
 	bits   *bitMask
+	geo    *geoTest
 	expr   *Expression
 	check  *schema
 	// implied are the conditions of a $expr that an index can serve.
@@ -86,11 +90,15 @@ func ParseFilter(raw doc.Raw, opts Options) (*Filter, error) {
 	if raw.Kind() != doc.KindMap {
 		return nil, (*place)(nil).bad(codeBadValue, `a filter is a document such as {"age": {"$gt": 21}}, not %s`, raw.Kind().Phrase())
 	}
+	p.wholeFilter = true
 	root, err := p.filter(nil, raw, 1)
+	if err == nil {
+		err = p.checkNear(root)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return &Filter{root: root, raw: raw, text: p.text, opts: p.Options}, nil
+	return &Filter{root: root, raw: raw, text: p.text, opts: p.Options, geospatial: p.geospatial}, nil
 }
 
 // ParseFilterJSON reads a filter from JSON, MongoDB's Extended JSON included.
@@ -229,7 +237,7 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 		}
 	case "$ref", "$id", "$db": // fields of a DBRef
 		return p.field(at, name, v, depth)
-	case "$where", "$near", "$nearSphere", "$geoWithin", "$geoIntersects", "$within", "$function":
+	case "$where", "$function":
 		return nil, at.bad(codeBadValue, "%s is not supported", name)
 	}
 	return nil, at.bad(codeBadValue, "%s is no operator at the top of a filter: expected a field, $and, $or, $nor, $expr, $jsonSchema or $comment", name)
@@ -303,6 +311,9 @@ func isOperators(v doc.Raw, loose bool) bool {
 func (p *parser) tests(at *place, where path, v doc.Raw, depth int) (*node, error) {
 	if err := p.enter(at, depth); err != nil {
 		return nil, err
+	}
+	if isNear(firstName(v)) {
+		return p.near(at, where, v)
 	}
 	all := &node{op: opAnd}
 	for it := v.Iter(); it.Next(); {
@@ -386,8 +397,10 @@ func (p *parser) test(at *place, where path, name string, v, beside doc.Raw, dep
 		return p.bits(at, where, opBitsAnyClear, name, v)
 	case "$comment":
 		return nil, nil
-	case "$near", "$nearSphere", "$geoWithin", "$geoIntersects", "$within", "$geoNear", "$maxDistance", "$minDistance":
-		return nil, at.bad(codeBadValue, "%s is not supported", name)
+	case "$geoWithin", "$within", "$geoIntersects":
+		return p.region(at, where, name, v, beside)
+	case "$near", "$nearSphere", "$geoNear", "$maxDistance", "$minDistance":
+		return nil, at.bad(codeBadValue, "$near or $nearSphere must be the first operator of its field, before $minDistance and $maxDistance")
 	}
 	return nil, at.bad(codeBadValue, "%q is no operator of a field", name)
 }

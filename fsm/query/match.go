@@ -316,6 +316,8 @@ func (m *matcher) test(n *node, v doc.Raw) bool {
 		return v != nil
 	case opType:
 		return v != nil && n.types&typeBit(v) != 0
+	case opGeo:
+		return m.eval.poll() && n.geo.holds(v)
 	case opSize:
 		return v.Kind() == doc.KindArray && int64(v.Len()) == n.rem
 	case opMod:

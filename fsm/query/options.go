@@ -54,6 +54,9 @@ type parser struct {
 	// computed from those variables. See unwind.go.
 	unwound  [][]string
 	needsRow bool
+	// wholeFilter: the parser reads a filter of documents, which may have $near. nears counts those.
+	wholeFilter, geospatial bool
+	nears                   int
 }
 
 func newParser(opts Options) (*parser, error) {

@@ -25,6 +25,8 @@ type Search struct {
 	Filter *query.Filter // is applied to every hit
 	First  int           // how many of the best documents are wanted; 0: all
 
+	Documents uint64 // about how many the searched groups have
+
 	x    *execution
 	kind *RankKind
 	// done reports the error of the request's context, which Offer has no parameter for.
@@ -173,7 +175,7 @@ func (s *Search) compact() {
 
 // runRanked executes a request with a Rank.
 func runRanked(ctx context.Context, q *Request, storage Storage) (*Result, error) {
-	indexes, _, err := storage.Indexes(0)
+	indexes, docs, err := storage.Indexes(0)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +190,7 @@ func runRanked(ctx context.Context, q *Request, storage Storage) (*Result, error
 	}
 	x := newExecution(q, storage)
 	x.IDs, x.ran.Entries = 1, make([]uint64, 1) // costs as lookups by ID
-	s := &Search{Index: &indexes[i], Filter: q.Filter, x: x, kind: q.Rank.Kind(), done: ctx.Err}
+	s := &Search{Index: &indexes[i], Filter: q.Filter, Documents: docs * x.groups(), x: x, kind: q.Rank.Kind(), done: ctx.Err}
 	s.push = func(d *api.Document) bool { return x.push(ctx, d) }
 	switch counter, ok := q.Rank.Ranker.(Counter); {
 	case q.Access.PlanOnly:

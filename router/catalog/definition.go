@@ -12,19 +12,20 @@ import (
 // WildcardPath stands for all paths.
 const WildcardPath = "$**"
 
-// Index returns the index that serves a definition, in the form that listIndexes reports. Geospatial
-// indexes are Unbuilt, and _id needs no index. A compound wildcard index is served by one on its
+// Index returns the index that serves a definition, in the form that listIndexes reports. A key that no
+// index can have is Unbuilt, and _id needs no index. A compound wildcard index is served by one on its
 // wildcard field.
 func Index(definition doc.Raw) api.IndexInfo {
 	name, _ := field(definition, "name").Str()
 	x := api.IndexInfo{Spec: api.IndexSpec{Name: IndexName(name), Hidden: isSet(definition, "hidden")}, Definition: definition}
 	var fields, wildcard []api.IndexField
 	key := field(definition, "key")
+	geo, options, isGeo := geoKind(definition)
 	isText := textSpec(definition, &x.Spec)
 	for it := key.Iter(); !isText && it.Next(); {
 		path := string(it.Key())
 		kind, _ := it.Value().Str()
-		if kind != "" && kind != "hashed" || path == doc.FieldID && key.Len() == 1 {
+		if kind != "" && kind != "hashed" && !isGeo || path == doc.FieldID && key.Len() == 1 {
 			x.Unbuilt = true
 			return x
 		}
@@ -40,7 +41,9 @@ func Index(definition doc.Raw) api.IndexInfo {
 	}
 	s.Fields, s.Sparse, s.Unique = fields, isSet(definition, "sparse"), isSet(definition, "unique")
 	s.Collation, s.Projection = field(definition, "collation"), field(definition, "wildcardProjection")
-	if wildcard != nil {
+	if isGeo {
+		s.Kind, s.Options = geo, options
+	} else if wildcard != nil {
 		s.Fields = wildcard
 	}
 	if filter := field(definition, "partialFilterExpression"); filter != nil {
@@ -93,7 +96,7 @@ func Defined(x *api.IndexInfo) bool {
 		return x.Unbuilt
 	}
 	s, want := &x.Spec, Index(x.Definition).Spec
-	return slices.Equal(s.Fields, want.Fields) && s.Unique == want.Unique && s.Sparse == want.Sparse && !s.Global && len(s.Include) == 0 &&
+	return slices.Equal(s.Fields, want.Fields) && s.Kind == want.Kind && s.Unique == want.Unique && s.Sparse == want.Sparse && !s.Global && len(s.Include) == 0 &&
 		(s.Partial == nil) == (want.Partial == nil) && (s.Collation == nil) == (want.Collation == nil)
 }
 
@@ -121,8 +124,11 @@ func Definition(x *api.IndexInfo) doc.Raw {
 // derive is the inverse of Index, without TTL and visibility.
 func derive(s *api.IndexSpec) doc.Raw {
 	key := doc.AppendMapHead(nil, len(s.Fields))
+	geo := index.GeoOf(s)
 	for i, f := range s.Fields {
 		switch key = doc.AppendString(key, f.Path); {
+		case geo != nil && slices.Contains(geo.Fields, i):
+			key = doc.AppendString(key, s.Kind)
 		case isTextField(s, i):
 			key = doc.AppendString(key, api.TextIndex)
 		case f.Hashed:
@@ -134,6 +140,9 @@ func derive(s *api.IndexSpec) doc.Raw {
 		}
 	}
 	d := WithOption(WithOption(WithOption(nil, "v", doc.AppendInt(nil, 2)), "key", key), "name", doc.AppendString(nil, s.Name))
+	if geo != nil {
+		d = withGeoOptions(d, s)
+	}
 	if d = withTextOptions(d, s); s.Unique {
 		d = WithOption(d, "unique", doc.AppendBool(nil, true))
 	}

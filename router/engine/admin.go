@@ -11,7 +11,7 @@ import (
 func (s *Session) Members(ctx context.Context, req *api.MembersRequest) (*api.MembersReply, *api.Error) {
 	reply, e := run(ctx, s, api.KindMembers, req, s.e.Admin.Members)
 	if e == nil && req.Act == api.ActFinalize {
-		_, e = s.e.catalogToChange(ctx, "the catalog") // it folds the stored definitions
+		e = s.e.buildStored(ctx, reply)
 	}
 	return reply, e
 }

@@ -47,6 +47,10 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 	if e != nil {
 		return nil, e
 	}
+	if x, ok := catalog.Buildable(&req.Index); ok && v.Level >= placement.Level4 { // from an older backup
+		stored := *req
+		stored.Index, req = x, &stored
+	}
 	d, e := r.change(ctx, v, req)
 	// MongoDB's definition is kept unbuilt if an equal index has another name, or if the cluster level
 	// does not allow the index yet. That is not enough for a unique or TTL index.

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -27,6 +28,9 @@ type sortedFind struct {
 func (c *Cursor) sorted(scan *pipeline.Scan) pipeline.Source {
 	q := &c.query
 	if len(q.Sort) == 0 || len(q.Rank) > 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
+		return scan
+	}
+	if bytes.Contains(q.Filter, []byte("$near")) || bytes.Contains(q.Filter, []byte("$geoNear")) { // a $match cannot have it
 		return scan
 	}
 	for it := doc.Raw(q.Fields).Iter(); it.Next(); {

@@ -3,6 +3,7 @@ package engine
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -220,4 +221,31 @@ func (r *Engine) store(ctx context.Context, source, id string, body doc.Raw) *ap
 		return api.Refuse(api.CodeOutcomeUnknown, "%s: the cluster may have been finalized during the change (repeat it)", id)
 	}
 	return e
+}
+
+// buildStored folds the stored definitions after an upgrade, and starts to build the text and geospatial ones.
+// It adds what it did to the reply. If it is interrupted, another finalize does the rest.
+func (r *Engine) buildStored(ctx context.Context, reply *api.MembersReply) *api.Error {
+	v, e := r.catalogToChange(ctx, "the catalog")
+	if e != nil {
+		return e
+	}
+	for c := range v.Collections.All() {
+		for i := range c.Unbuilt {
+			x, ok := catalog.Buildable(&c.Unbuilt[i])
+			if !ok || c.Dropping() {
+				continue
+			}
+			_, e := r.change(ctx, v, &api.AlterRequest{Name: c.Name, Action: api.AlterCreateIndex, Index: x, RequestID: r.NewRequestID()})
+			switch {
+			case e == nil:
+				reply.Text += fmt.Sprintf("\nbuilding the index %s of %s (see idb index list %[2]s)", x.Spec.Name, c.Name)
+			case e.Code == api.CodeBadIndex || e.Code == api.CodeIndexExists || e.Code == api.CodeCollectionNotFound:
+				reply.Text += fmt.Sprintf("\nthe index %s is not built: %s", x.Spec.Name, e.Message)
+			default:
+				return e
+			}
+		}
+	}
+	return nil
 }

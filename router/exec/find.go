@@ -142,6 +142,9 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {
+		e = f.checkGeospatial()
+	}
+	if e == nil {
 		e = f.chooseRankIndex(ctx)
 	}
 	return e

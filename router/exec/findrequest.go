@@ -77,6 +77,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 	if f.named != nil && len(f.own) > 0 { // never nil
 		f.ids = slices.DeleteFunc(slices.Clone(f.named), f.isOwn)
 	}
+	f.query.Sort = nil // parseRank may have set it
 	if len(q.Sort) > 0 {
 		if f.query.Sort, err = query.ParseSort(q.Sort, o); err != nil {
 			return bad("sort", err)

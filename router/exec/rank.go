@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	_ "github.com/impossibledb/idb/fsm/search" // registers $text and $search
@@ -70,7 +71,7 @@ func (f *findExecution) chooseRankIndex(ctx context.Context) *api.Error {
 	}
 	choose := func(c *placement.Collection) (*placement.Index, error) {
 		indexes := slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool {
-			return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name
+			return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name || !f.hasAllMatches(&x.Spec)
 		})
 		return rank.Kind().Choose(rank.Spec, indexes, f.query.Filter.Options())
 	}
@@ -105,6 +106,23 @@ func (f *findExecution) checkRankLimit() *api.Error {
 		return f.rankError(fmt.Errorf("%s finds its best %d documents, so the query has no sort, and a skip and a limit of at most that many together", rank.Name, most))
 	}
 	return nil
+}
+
+// hasAllMatches reports whether an index has every document that the filter matches. A partial one may not.
+func (f *findExecution) hasAllMatches(spec *api.IndexSpec) bool {
+	if len(spec.Partial) == 0 {
+		return true
+	}
+	x, err := index.New(spec)
+	return err == nil && plan.Complete(x, f.query.Filter)
+}
+
+// checkGeospatial rejects a geospatial query while nodes may not know its operators.
+func (f *findExecution) checkGeospatial() *api.Error {
+	if f.view.Level >= placement.Level4 || !f.query.Filter.Geospatial() && (f.query.Rank == nil || f.query.Rank.Name != scan.GeoNear) {
+		return nil
+	}
+	return api.Refuse(api.CodeUnsupported, "%s: geospatial queries need cluster level 4 (upgrade all nodes, then run idb cluster finalize)", f.want.Collection)
 }
 
 // openRank prepares the Ranker. If it needs statistics of all groups, that takes a pass of its own.

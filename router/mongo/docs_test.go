@@ -42,7 +42,7 @@ var gaps = map[string]string{
 	"collMod":          "Sets the [validator](schemas.md), `hidden` and `expireAfterSeconds` of an index, `viewOn` and `pipeline` of a view, and the [retention](history.md) of a collection with `retentionSeconds` (0: the default; -1: forever) and `keepVersions`. `changeStreamPreAndPostImages` has no effect.",
 	"collStats":        "Sizes cover documents, not indexes.",
 	"create":           "Collections and views. No capped or time series collections, and no default collation.",
-	"createIndexes":    "Unique, sparse, partial, hidden, hashed, wildcard and TTL [indexes](indexes.md). Text and geospatial indexes are stored but not built.",
+	"createIndexes":    "Unique, sparse, partial, hidden, hashed, wildcard, text, geospatial and TTL [indexes](indexes.md).",
 	"find":             "No `min`, `max`, `returnKey`, `showRecordId` or tailable cursors.",
 	"getCmdLineOpts":   "Returns no settings.",
 	"getLog":           "Returns no log lines.",

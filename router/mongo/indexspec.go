@@ -163,8 +163,8 @@ func (s *indexSpec) checkOptions() error {
 		return refuse(codeBadValue, "The index name '*' is not valid.")
 	case strings.Contains(name, "\x00"):
 		return cannot("index names cannot contain a zero byte")
-	case s.flag("unique") && s.searches() && !s.is("text"):
-		return cannot("a geospatial index cannot be unique (create a separate unique index)")
+	case s.flag("unique") && s.is("2dsphere_bucket"):
+		return cannot("a 2dsphere_bucket index cannot be unique")
 	case s.has("expireAfterSeconds") && (s.searches() || hashed > 0):
 		return cannot("a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
 	case s.flag("prepareUnique") || s.flag("clustered"):
@@ -213,7 +213,16 @@ func (s *indexSpec) checkFlat() error {
 		}
 		return other
 	}
+	geo := s.is("2d") || s.is("2dsphere")
 	switch {
+	case geo && slices.ContainsFunc(s.kinds, func(kind string) bool { return kind != "" && kind != slices.Max(s.kinds) }), geo && s.wild > 0:
+		return cannot("Can't use more than one index plugin for a single index.")
+	case s.is("2d") && slices.Contains(s.kinds[1:], "2d"):
+		return refuse(map[bool]int32{true: 16800, false: 16801}[s.kinds[0] == "2d"], "a 2d index has one 2d field, which comes first")
+	case s.is("2d") && s.has("collation") && !simpleCollation(s.get("collation")):
+		return cannot("Index type '2d' does not support collation: %s", shown(s.get("collation")))
+	case s.is("2d") && (s.has("min") && !isNumber(s.get("min")) || s.has("max") && !isNumber(s.get("max"))):
+		return refuse(codeTypeMismatch, "The fields 'min' and 'max' must be numbers")
 	case s.is("2dsphere") && s.has("2dsphereIndexVersion") && (s.number("2dsphereIndexVersion") < 1 || s.number("2dsphereIndexVersion") > 4):
 		return cannot("unsupported geo index version { 2dsphereIndexVersion : %d }", s.number("2dsphereIndexVersion"))
 	case s.is("2d") && s.has("bits") && (s.number("bits") < 1 || s.number("bits") > 32):

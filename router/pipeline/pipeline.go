@@ -103,6 +103,8 @@ type Pipeline struct {
 	keepsMeta   bool     // the results keep their $meta values
 	fused       bool     // it begins with $rankFusion
 
+	annotate func(context.Context, doc.Raw) (doc.Raw, error) // completes the store's documents; may be nil
+
 	target string // the collection that its last stage writes; empty: none
 }
 
@@ -174,7 +176,7 @@ var stages map[string]stageReader
 // reporting are stages of MongoDB's that tell of a server or begin a pipeline. They are not
 // there, and would not be allowed within a $facet.
 var reporting = []string{
-	"$changeStream", "$changeStreamSplitLargeEvent", "$collStats", "$currentOp", "$geoNear", "$indexStats", "$listCatalog", "$listClusterCatalog",
+	"$changeStream", "$changeStreamSplitLargeEvent", "$collStats", "$currentOp", "$indexStats", "$listCatalog", "$listClusterCatalog",
 	"$listLocalSessions", "$listSampledQueries", "$listSearchIndexes", "$listSessions", "$planCacheStats", "$querySettings", "$queryStats",
 	"$searchMeta",
 }
@@ -189,6 +191,7 @@ func init() {
 		"$redact":   {read: readRedact}, "$facet": {read: readFacet}, "$lookup": {read: readLookup}, "$graphLookup": {read: readGraphLookup},
 		"$unionWith": {read: readUnionWith}, "$setWindowFields": {read: readWindows}, "$fill": {read: readFill}, "$densify": {read: readDensify},
 		"$search":    {read: readSearch, first: true},
+		"$geoNear":   {read: readGeoNear},
 		"$documents": {read: readDocuments, first: true}, "$out": {read: readOut, last: true}, "$merge": {read: readMerge, last: true},
 		"$vectorSearch": {read: readVectorSearch, first: true}, "$rankFusion": {read: readRankFusion},
 	}
@@ -363,6 +366,9 @@ func (p *Pipeline) open(t *Trace) Source {
 		from = p.inOrder(ask, first)
 	default:
 		from = p.env.Store.Find(p.collection, ask)
+	}
+	if p.annotate != nil && p.count == nil {
+		from = &each{from, p.annotate}
 	}
 	return p.over(t, first.watch(from))
 }

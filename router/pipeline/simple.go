@@ -39,6 +39,9 @@ func readMatch(p *parser, spec doc.Raw) (stage, error) {
 		return nil, bad(15959, "a filter is a document, not %s", show(spec))
 	}
 	f, err := query.ParseFilter(spec, p.env.Query.WithText())
+	if err == nil {
+		err = f.RejectNear()
+	}
 	if err != nil {
 		return nil, err
 	}

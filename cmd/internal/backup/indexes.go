@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,9 @@ func indexOf(x client.Index) Index {
 }
 
 func (x Index) equal(other Index) bool {
+	if x.Unbuilt != other.Unbuilt { // a restore builds a stored definition if it can
+		return x.Name == other.Name && bytes.Equal(x.Definition, other.Definition)
+	}
 	x.Version, other.Version = max(x.Version, 1), max(other.Version, 1)
 	x.Definition, other.Definition = nil, nil
 	return sameJSON(x, other)
@@ -95,8 +99,8 @@ func restoreIndexes(ctx context.Context, to Target, p *part, say func(string, ..
 	for i := range p.Indexes {
 		x := &p.Indexes[i]
 		err := to.AwaitIndex(ctx, p.Name, x.Name)
-		if errors.Is(err, client.ErrDuplicate) {
-			// The index was not complete at the restored moment, or was dropped before it.
+		if errors.Is(err, client.ErrDuplicate) || errors.Is(err, client.ErrWriteRejected) {
+			// The index was not complete at the restored moment, was dropped before it, or was only a definition.
 			say("%s: not restored: %v", p.Name, err)
 			continue
 		}

@@ -38,6 +38,12 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 func judgeIndexes(collection string, built []client.IndexInfo) (all []finding) {
 	for i := range built {
 		spec := built[i].Wire().Spec
+		if spec.Kind != "" && built[i].Failed != "" {
+			all = append(all, finding{
+				fmt.Sprintf("index %s of %s could not be built: %s", spec.Name, collection, built[i].Failed),
+				"correct or delete such documents, then create the index again",
+			})
+		}
 		if why := index.Outdated(&spec); why != "" && built[i].Failed == "" && !built[i].Unbuilt {
 			all = append(all, finding{
 				fmt.Sprintf("index %s of %s should be rebuilt: %s", spec.Name, collection, why),
@@ -55,7 +61,7 @@ func judgeIndexes(collection string, built []client.IndexInfo) (all []finding) {
 			twin.Name = wanted.Spec.Name
 			return !other.Unbuilt && twin.Equal(&wanted.Spec)
 		})
-		if !x.Unbuilt || served || wanted.Unbuilt && !unique && !expires { // text and geospatial indexes are never built
+		if !x.Unbuilt || served || wanted.Unbuilt && !unique && !expires { // no index has such a key
 			continue
 		}
 		f := finding{
@@ -68,7 +74,9 @@ func judgeIndexes(collection string, built []client.IndexInfo) (all []finding) {
 		case expires:
 			f.What += ": documents do not expire"
 		}
-		if wanted.Unbuilt {
+		if wanted.Spec.Kind != "" && !unique && !expires {
+			f.Do = "run idb cluster finalize, which builds it"
+		} else if wanted.Unbuilt || wanted.Spec.Kind != "" && expires {
 			f.Do = "remove it with dropIndexes, and create one without text, geospatial or hashed fields"
 		}
 		all = append(all, f)

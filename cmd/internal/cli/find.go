@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/pipeline"
 )
 
 func (a *app) queryCommands() []*cli.Command {
@@ -30,6 +31,9 @@ Results are in ID order unless --sort is given; prefix a field with "-" for
 descending order. --fields projects _id and the listed fields, or excludes fields
 prefixed with "-". -o table prints one column per top-level field.
 
+--near returns the nearest documents first, with the distance in meters as _distance.
+It requires a geospatial index (idb index create --geo).
+
 If --limit ends the query early, a cursor is printed on standard error. Repeat the
 command with --cursor to continue from the same snapshot.
 
@@ -43,6 +47,9 @@ Examples:
 				&cli.StringFlag{Name: "sort", Usage: "`FIELDS`: sort order, such as country,-age", DefaultText: "by ID"},
 				&cli.StringFlag{Name: "fields", Usage: "`FIELDS`: projection, such as name,address.city", DefaultText: "all"},
 				&cli.UintFlag{Name: "skip", Usage: "`N`: number of results to skip"},
+				&cli.StringFlag{Name: "near", Usage: "`LONGITUDE,LATITUDE`: sort by distance from this position"},
+				&cli.StringFlag{Name: "within", Usage: "`DISTANCE`: with --near, the maximum distance, such as 50km", DefaultText: "any"},
+				&cli.StringFlag{Name: "near-field", Usage: "`FIELD`: with --near, the field that has the locations", DefaultText: "the indexed one"},
 				limitFlag(), prefixFlag(),
 				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: resume from this cursor"},
 				outputFlag("json", "table"), atFlag(), snapshotFlag(), staleFlag(), collation, cost,
@@ -165,6 +172,13 @@ func (a *app) find(c *cli.Context) error {
 		return err
 	}
 	results := &documentPrinter{app: a, asTable: format == "table"}
+	near, err := nearOption(c)
+	if err != nil {
+		return err
+	}
+	if opts = append(opts, near...); near != nil {
+		results.scoreAs = distanceField
+	}
 	if a.tx != nil {
 		return a.findInTx(c, filter, opts, cost, results)
 	}
@@ -210,17 +224,31 @@ const tableRows = 1000
 // documentPrinter prints query results as JSON lines or as tables.
 type documentPrinter struct {
 	app     *app
+	scoreAs string // the field in which Document.Score is printed; empty: none
 	asTable bool
 	rows    []client.Raw
 	printed bool // a table
 }
 
 func (p *documentPrinter) print(d *client.Document) error {
-	if !p.asTable {
+	if !p.asTable && p.scoreAs == "" {
 		return p.app.print(d)
 	}
+	score := doc.AppendFloat(nil, d.Score())
+	if !p.asTable {
+		line := d.AppendJSON(nil)
+		if line = line[:len(line)-1]; len(line) > 1 {
+			line = append(line, ',')
+		}
+		_, err := fmt.Fprintf(p.app.out, "%s%q:%s}\n", line, p.scoreAs, doc.Raw(score).JSON())
+		return err
+	}
+	row := slices.Clone(d.Foreign())
+	if p.scoreAs != "" {
+		row = pipeline.SetField(row, p.scoreAs, score)
+	}
 	// Without the metadata fields, the document's own fit on a terminal.
-	if p.rows = append(p.rows, slices.Clone(d.Foreign())); len(p.rows) < tableRows {
+	if p.rows = append(p.rows, row); len(p.rows) < tableRows {
 		return nil
 	}
 	return p.flush()

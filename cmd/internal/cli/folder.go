@@ -38,7 +38,7 @@ func noDocuments(name string) bool {
 const bucketsPrefix = "system.buckets."
 
 // dataEndings are names of files with documents.
-var dataEndings = []string{".bson", ".ndjson", ".jsonl", ".json", ".csv", ".tsv", ".xlsx", ".parquet"}
+var dataEndings = []string{".bson", ".ndjson", ".jsonl", ".json", ".csv", ".tsv", ".xlsx", ".parquet", ".geojson"}
 
 // withoutPacking is a file's name without .gz and the like.
 func withoutPacking(name string) string {

@@ -28,7 +28,8 @@ func (a *app) importCommand() *cli.Command {
 yet. The format is detected: JSON in any layout, MongoDB Extended JSON, BSON from
 mongodump, CSV, TSV, Excel (.xlsx) or Parquet; compressed with gzip, zstd or bzip2;
 in UTF-8, UTF-16 or the code page that --encoding names. If a file is ambiguous,
-the error names the line, the value and the flag that decides.
+the error names the line, the value and the flag that decides. A GeoJSON
+FeatureCollection becomes one document per feature.
 
 In CSV, the first rows determine each column's type: text, number, boolean or date.
 Numbers that a double would change, such as 1.10, become decimals. Dates without a

@@ -19,7 +19,7 @@ import (
 )
 
 // importFormats are the values of --format.
-var importFormats = []string{"jsonl", "json", "extjson", "extjson1", "csv", "tsv", "bson", "xlsx", "parquet"}
+var importFormats = []string{"jsonl", "json", "extjson", "extjson1", "csv", "tsv", "bson", "xlsx", "parquet", "geojson"}
 
 // importOptions are the flags that say what a file is.
 type importOptions struct {

@@ -45,6 +45,8 @@ complete. --wait blocks until then.
   --text        creates a text index for $text (docs/text-search.md)
   --search      creates a search index for $search; FIELDS are strings, $** for
                 all fields, or a definition in JSON
+  --geo         creates a geospatial (2dsphere) index; the last field has GeoJSON
+                or [longitude, latitude]
   FIELD:hashed  creates a hashed index, which supports only equality
   $**           creates a wildcard index on all paths, or on those below a field
 
@@ -61,6 +63,7 @@ Examples:
   idb index create users token:hashed
   idb index create cities name --text --language none --wait 5m
   idb index create articles title,body --search --language english --wait 5m
+  idb index create cities location --geo
   idb index create products 'specs.$**'`,
 				Flags: clientFlags(append(textIndexFlags(),
 					&cli.StringFlag{Name: "name", Usage: "`NAME` of the index", DefaultText: "derived from the fields"},
@@ -72,6 +75,7 @@ Examples:
 					&cli.DurationFlag{Name: "ttl", Aliases: []string{"expire-after"}, Usage: "`DURATION`: delete documents this long after the date in the field", DefaultText: "never"},
 					&cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation", DefaultText: "binary"},
 					&cli.StringFlag{Name: "project", Usage: "`JSON`: paths that a wildcard index includes or excludes", DefaultText: "all"},
+					&cli.BoolFlag{Name: "geo", Usage: "index the last field as a location on the earth"},
 					&cli.BoolFlag{Name: "hidden", Usage: "maintain the index, but hide it from the query planner"},
 					&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the build; exit with 7 on timeout", DefaultText: "no wait"},
 				)...),
@@ -159,6 +163,12 @@ func (a *app) indexCreate(c *cli.Context) error {
 	}
 	if err := applyTextIndexFlags(c, &x); err != nil {
 		return err
+	}
+	if c.Bool("geo") && x.Kind != "" {
+		return usagef("%s: --geo cannot be combined with another type of index", c.Command.HelpName)
+	}
+	if c.Bool("geo") {
+		x.Kind = client.Geo2dsphere
 	}
 	act := a.withDB
 	if c.IsSet("wait") {

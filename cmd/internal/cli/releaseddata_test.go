@@ -95,9 +95,11 @@ func (c *releasedCluster) check(restored bool) {
 		got := strings.FieldsFunc(c.idb("admin", exitOK, args...), func(r rune) bool { return r == '\n' })
 		if lines[0] == "index\tlist\tshop.orders\t-o\tjson" { // the release did not list its text and geospatial definitions
 			all := len(got)
-			got = slices.DeleteFunc(got, func(line string) bool { return strings.Contains(line, `"unbuilt":true`) })
+			got = slices.DeleteFunc(got, func(line string) bool {
+				return strings.Contains(line, `"name":"note_text"`) || strings.Contains(line, `"name":"place_2dsphere"`)
+			})
 			if all-len(got) != 2 {
-				t.Errorf("%d unbuilt indexes, want 2", all-len(got))
+				t.Errorf("%d text and geospatial indexes, want 2", all-len(got))
 			}
 		}
 		if len(got) != len(want) {
@@ -141,6 +143,7 @@ func TestReleasedDirectoryV8(t *testing.T) {
 	c := startReleasedCluster(t, unpackFormat(t, "datadir-v8.tar.gz"))
 	c.check(false)
 	c.idb("admin", exitOK, "cluster", "finalize")
+	c.checkGeoIndex()
 	c.check(false)
 
 	// A write removes the index entries that the release made.
@@ -153,5 +156,16 @@ func TestReleasedBackupV8(t *testing.T) {
 	dir := unpackFormat(t, "backup-v8.tar.gz")
 	c := startReleasedCluster(t, t.TempDir())
 	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
+	c.checkGeoIndex()
 	c.check(true)
+}
+
+// checkGeoIndex waits for the index that the release had only stored the definition of.
+func (c *releasedCluster) checkGeoIndex() {
+	c.t.Helper()
+	if out := c.idb("admin", exitOK, "index", "list", "shop.orders", "-o", "json"); !strings.Contains(out, `"kind":"2dsphere"`) {
+		c.t.Fatalf("the geospatial index is not built:\n%s", out)
+	}
+	c.idb("admin", exitOK, "index", "create", "shop.orders", "place", "--geo", "--wait", "2m")
+	c.idb("admin", exitOK, "find", "shop.orders", "--near", "0,0")
 }

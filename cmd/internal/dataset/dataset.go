@@ -26,6 +26,7 @@ const (
 	BSON      Format = "bson"  // documents one after the other, as mongodump writes them
 	XLSX      Format = "xlsx"  // one worksheet of an Excel workbook
 	Parquet   Format = "parquet"
+	GeoJSON   Format = "geojson" // the features of one FeatureCollection
 )
 
 const (
@@ -75,6 +76,8 @@ func (i Info) String() string {
 		parts = append(parts, "JSON lines")
 	case JSON:
 		parts = append(parts, "JSON")
+	case GeoJSON:
+		parts = append(parts, "GeoJSON, one document per feature")
 	case BSON:
 		parts = append(parts, "BSON")
 	case Parquet:
@@ -166,6 +169,9 @@ func (r *Reader) Close() {
 func (r *Reader) Notes() []string {
 	if t, ok := r.r.(*table); ok {
 		return t.notes()
+	}
+	if f, ok := r.r.(*featureCollection); ok {
+		return f.notes()
 	}
 	return nil
 }
@@ -268,6 +274,8 @@ func open(raw *bufio.Reader, packing Packing, o Options) (*Reader, error) {
 		}
 	case JSON:
 		out.r = &jsonStream{textRows: rows}
+	case GeoJSON:
+		out.r = &featureCollection{jsonStream: jsonStream{textRows: rows}}
 	case CSV, TSV:
 		t, err := newTable(rows, head, o, &out.info.Table)
 		if err != nil {
@@ -278,7 +286,7 @@ func open(raw *bufio.Reader, packing Packing, o Options) (*Reader, error) {
 		}
 		out.r = t
 	default:
-		return nil, fmt.Errorf("format %q: want one of %v", o.Format, []Format{JSONLines, JSON, CSV, TSV, BSON, XLSX, Parquet})
+		return nil, fmt.Errorf("format %q: want one of %v", o.Format, []Format{JSONLines, JSON, CSV, TSV, BSON, XLSX, Parquet, GeoJSON})
 	}
 	if o.Format != "" {
 		return out, nil
@@ -391,6 +399,9 @@ func formatOf(head []byte) Format {
 	case '{':
 	default:
 		return CSV
+	}
+	if isFeatureCollection(head) {
+		return GeoJSON
 	}
 	var v extent
 	n, done := v.scan(head)

@@ -217,6 +217,15 @@ func (j *jsonStream) read() (Record, error) {
 
 // one reads the value that begins here.
 func (j *jsonStream) one() (Record, error) {
+	line := j.line
+	if err := j.readValue(); err != nil {
+		return Record{}, err
+	}
+	return j.record(line, j.buf)
+}
+
+// readValue reads the text of the value that begins here into buf.
+func (j *jsonStream) readValue() error {
 	j.buf, j.value = j.buf[:0], true
 	line := j.line
 	var v extent
@@ -225,18 +234,18 @@ func (j *jsonStream) one() (Record, error) {
 			if v.scalar {
 				break
 			}
-			return Record{}, fmt.Errorf("line %d: the record that begins here is not closed: the file ends early", line)
+			return fmt.Errorf("line %d: the record that begins here is not closed: the file ends early", line)
 		} else if err != nil {
-			return Record{}, err
+			return err
 		}
 		part, _ := j.r.Peek(j.r.Buffered())
 		n, done := v.scan(part)
 		if len(j.buf)+n > j.max {
-			return Record{}, fmt.Errorf("line %d: %w", line, j.errLong())
+			return fmt.Errorf("line %d: %w", line, j.errLong())
 		}
 		j.buf = append(j.buf, part[:n]...)
 		if _, err := j.r.Discard(n); err != nil {
-			return Record{}, err
+			return err
 		}
 		if done {
 			break
@@ -244,7 +253,7 @@ func (j *jsonStream) one() (Record, error) {
 	}
 	j.line += v.newlines
 	if v.broken {
-		return Record{}, fmt.Errorf("line %d: a string is not closed, and nothing tells where the next record begins", j.line-1)
+		return fmt.Errorf("line %d: a string is not closed, and nothing tells where the next record begins", j.line-1)
 	}
-	return j.record(line, j.buf)
+	return nil
 }

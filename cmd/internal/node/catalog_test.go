@@ -112,6 +112,8 @@ func TestOneCatalog(t *testing.T) {
 		if err != nil || slices.ContainsFunc(all, func(c client.CollectionInfo) bool { return catalog.IsStored(c.Name) }) {
 			t.Errorf("%+v, %v", all, err)
 		}
+		must(nil, db.Collection("shop.c").AwaitIndex(ctx, "geo"))
+		mongoAnswers(t, ask, []answer{{`{"find":"c","filter":{"g":{"$near":[0,0]}}}`, ok}})
 		mongoAnswers(t, other, []answer{{`{"listIndexes":"c"}`, `"name":"geo"`}, {`{"listCollections":1}`, `"name":"stored"`}})
 	})
 

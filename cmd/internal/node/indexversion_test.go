@@ -86,7 +86,7 @@ func TestUnbuiltIndexes(t *testing.T) {
 			t.Errorf("%q, %v; want %q", got, err, want)
 		}
 	}
-	check("compound", "geo", "text")
+	check("compound", "text")
 	mongoAnswers(t, ask, []answer{{`{"createIndexes":"c","indexes":[` + compound + `]}`, `"ok":1.0`}})
-	check("geo", "text")
+	check("text")
 }

@@ -65,7 +65,7 @@ func TestMongoIndexesRejected(t *testing.T) {
 	defer stopDev(t, d)
 	var all []answer
 	for _, index := range []string{
-		`"key":{"e":"text"},"unique":true`, `"key":{"e":1,"at":"2dsphere"},"unique":true`, `"key":{"at":"2d"},"unique":true`,
+		`"key":{"e":1,"at":"2d"}`, `"key":{"e":"2d","at":"2dsphere"}`,
 		`"key":{"at":"2dsphere"},"expireAfterSeconds":1`, `"key":{"_id":"hashed"},"expireAfterSeconds":1`,
 		`"key":{"e":1},"prepareUnique":true`, `"key":{"e":1},"clustered":true`, `"key":{"_id":1},"collation":{"locale":"en","strength":2}`,
 		`"key":{"e":1},"partialFilterExpression":{"s":{"$in":[{"$regularExpression":{"pattern":"a","options":""}}]}}`,

@@ -300,6 +300,7 @@ var table = []row{
 	{mutant.CatalogRetryRuns, "a request to the catalog that was answered runs again", rulePlacement, `the model says`, 1000},
 	{mutant.LostStateReplayed, "a node keeps a catalog that a recovery has lost", replayed, `another state`, 3},
 
+	{mutant.GeoCoarseUnread, "a query for an area misses shapes whose cells are larger than its own", catcher{ring: "unit", pkg: "router/exec", run: "^TestGeoByIndex$", seconds: 30}, `by index .* by scan`, 1},
 	{mutant.IndexGoneKept, "an index entry stays when its document has the value no more", indexes, `index .* of collection`, 3},
 	{mutant.IndexStoredKept, "an index entry goes on storing fields as the document had them before", indexes, `index .* of collection`, 3},
 	{mutant.TotalOutdated, "the number of documents with a term stays as it was first counted", searchScores, `after the commit`, 1},
