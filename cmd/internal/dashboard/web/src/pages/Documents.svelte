@@ -6,7 +6,7 @@
   import { completer } from '../lib/complete.js'
   import { count, micros, plural } from '../lib/format.js'
   import { compact, Num, parse, pretty, strict } from '../lib/json.js'
-  import { nameOf, pointOf } from '../lib/places.js'
+  import { locationPath, nameOf, pointOf } from '../lib/places.js'
   import { go, route } from '../lib/route.svelte.js'
   import Act from '../parts/Act.svelte'
   import Command from '../parts/Command.svelte'
@@ -40,6 +40,8 @@
   const pipeline = $derived(strict(text).startsWith('['))
   const aggregated = $derived(asked.request?.text.startsWith('[') ?? false) // the results are a pipeline's, whatever is typed now
   const points = $derived((answer?.documents ?? []).map((d) => ({ at: pointOf(d), name: cell(nameOf(d)), document: d })).filter((p) => p.at))
+  const located = $derived(asked.filter && points.length ? locationPath(points[0].document) : '') // the field that an area on the map filters
+  const area = $derived(asked.filter?.[located]?.$geoWithin?.$centerSphere)
   const columns = $derived.by(() => {
     const seen = new Set()
     for (const d of answer?.documents ?? []) for (const k of Object.keys(d)) if (!kept.includes(k)) seen.add(k)
@@ -100,6 +102,11 @@
   const isNumber = (v) => typeof v === 'number' || v instanceof Num
   const cell = (v) => (v === undefined ? '' : typeof v === 'string' ? v : compact(v))
 
+  function draw(circle) {
+    text = compact({ ...asked.filter, [located]: { $geoWithin: { $centerSphere: circle } } })
+    run()
+  }
+
   // switchType keeps the text of the other query type. A first pipeline starts from the filter.
   function switchType() {
     const next = otherText ?? (pipeline ? '' : `[\n  {$match: ${text.trim() || '{}'}},\n]`)
@@ -154,7 +161,7 @@
 
   {#if view === 'map'}
     {#if points.length}
-      {#await import('../parts/Map.svelte') then map}<map.default {points} {pick} />{/await}
+      {#await import('../parts/Map.svelte') then map}<map.default {points} {pick} {area} draw={located ? draw : null} />{/await}
       {#if points.length < answer.documents.length}<p class="muted small">{count(answer.documents.length - points.length)} have no coordinates.</p>{/if}
     {:else}<p class="empty">None of these documents has coordinates: a GeoJSON point, or fields such as lat and lon.</p>{/if}
   {:else if view === 'json'}
