@@ -105,6 +105,10 @@ copies: ## what a copy of 1 GB costs under full write load (about ten minutes on
 growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard groups and from 3 to 5 nodes (RATE writes a second; a minute)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)
 
+.PHONY: rename
+rename: ## how long a rename takes with 1,000 and with 1,000,000 documents
+	IDB_TEST_RENAME_DOCUMENTS=1000000 $(GO) test ./cmd/internal/cli -count 1 -v -timeout 30m -run '^TestRenameTime$$'
+
 .PHONY: idle
 idle: ## the CPU of 5 idle nodes with 64 shard groups, beside those of release 0.1.0 (a minute)
 	@RELEASES=0.1.0 bash scripts/upgrade.sh -run '^TestIdleCost$$' -idle 30s

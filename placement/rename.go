@@ -256,14 +256,17 @@ func (s *State) clone(c *Clone) *Result {
 	return s.fence(clone)
 }
 
-// Former returns the collection that had a name at a time, if it has been renamed or replaced since.
-// The result has that name.
+// Former returns the collection that had a name at a time, if it has been renamed or replaced since,
+// and not dropped. The result has that name.
 func (v *View) Former(name string, at uint64) (*Collection, bool) {
 	later := api.ChangesAfter(v.Journal.Changes, at)
 	for i := range later {
 		if x := &later[i]; x.From == name && x.What != api.CatalogCreated {
 			c, ok := v.CollectionByID(CollectionID(x.Collection.ID))
-			if then, _ := api.NameBefore(later, x.Collection.ID); !ok || then != name || c.CreatedAt > at || len(c.Pending) > 0 {
+			dropped := slices.ContainsFunc(later, func(y api.CatalogChange) bool {
+				return y.Collection.ID == x.Collection.ID && y.From == "" && (y.What == api.CatalogDropped || y.What == api.CatalogGone)
+			})
+			if then, _ := api.NameBefore(later, x.Collection.ID); !ok || dropped || then != name || c.CreatedAt > at || len(c.Pending) > 0 {
 				return nil, false
 			}
 			c.setName(name)

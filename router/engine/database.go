@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -36,7 +35,8 @@ func (d database) ListIndexes(ctx context.Context, collection string) ([]api.Ind
 	return reply.Indexes, err
 }
 
-// WriteEach repeats the whole request while an item is undecided. The others then get their recorded results.
+// WriteEach repeats only the undecided items, because after a rename the name stands for a collection that has
+// no record of the others.
 func (d database) WriteEach(ctx context.Context, collection string, items ...api.WriteItem) (results []api.WriteResult, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -53,21 +53,36 @@ func (d database) WriteEach(ctx context.Context, collection string, items ...api
 	if err := binding.Bind(ctx, b); err != nil {
 		return nil, err
 	}
+	left := make([]int, len(items))
+	for i := range left {
+		left[i] = i
+	}
 	for again := true; again; again, err = binding.Rebind(ctx, b, err) {
 		_, err = retryRequest(ctx, true, false, func() (*api.WriteReply, *api.Error) {
-			reply, e := d.Write(ctx, &api.WriteRequest{Collection: collection, Number: binding.Number, Items: slices.Clone(items), By: string(d.by)})
+			req := &api.WriteRequest{Collection: collection, Number: binding.Number, By: string(d.by)}
+			for _, i := range left {
+				req.Items = append(req.Items, items[i])
+			}
+			reply, e := d.Write(ctx, req)
 			if e != nil {
 				return nil, e
 			}
-			results = reply.Results
-			for _, r := range results {
-				if r.Error == nil {
+			if results == nil {
+				results = make([]api.WriteResult, len(items))
+			}
+			var undecided []int
+			for n, r := range reply.Results {
+				if results[left[n]] = r; r.Error == nil {
 					continue
 				}
-				if pending, unknown := route.Pending(r.Error, false); unknown || e == nil && (pending || r.Error.Code == api.CodeCollectionNotFound) {
-					e = r.Error
+				pending, unknown := route.Pending(r.Error, false)
+				if pending || unknown || r.Error.Code == api.CodeCollectionNotFound {
+					if undecided = append(undecided, left[n]); unknown || e == nil {
+						e = r.Error
+					}
 				}
 			}
+			left = undecided
 			return reply, e
 		})
 	}

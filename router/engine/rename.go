@@ -133,23 +133,32 @@ func (s *Session) describeDropped(v *placement.View, req *api.DescribeRequest) *
 // reclaimEvery is how often a node looks for collections to remove.
 const reclaimEvery = 5 * time.Second
 
-// ReclaimCollections calls DropAbandoned and PurgeExpired until ctx ends. Every node does, so the pauses are random.
-func (r *Engine) ReclaimCollections(ctx context.Context) {
+// ReclaimCollections calls DropAbandoned and PurgeExpired until ctx ends. Every node does, so the pauses are
+// random. While this node's disk is full, a drop is meant to free space, and its collection is purged at once.
+func (r *Engine) ReclaimCollections(ctx context.Context, diskFull func() bool) {
+	lastFree := r.Opts.Clock.Now()
 	for router.Pause(ctx, reclaimEvery+rand.N(reclaimEvery)) {
+		droppedAfter := lastFree
+		if !diskFull() {
+			droppedAfter, lastFree = hlc.Max, r.Opts.Clock.Now()
+		}
+		now, ok := r.Tasks.TimeOfDay()
+		if !ok {
+			now = time.UnixMilli(0) // no retention has ended by then
+		}
 		ctx, cancel := r.WithDeadline(ctx)
 		r.DropAbandoned(ctx)
-		if now, ok := r.Tasks.TimeOfDay(); ok {
-			r.PurgeExpired(ctx, now)
-		}
+		r.PurgeExpired(ctx, now, droppedAfter)
 		cancel()
 	}
 }
 
-// PurgeExpired purges the dropped collections whose retention has ended. The next call repeats what fails.
-func (r *Engine) PurgeExpired(ctx context.Context, now time.Time) {
+// PurgeExpired purges the dropped collections whose retention has ended, and those that were dropped after a
+// timestamp. The next call repeats what fails.
+func (r *Engine) PurgeExpired(ctx context.Context, now time.Time, droppedAfter hlc.Timestamp) {
 	expired := func(v *placement.View) []*placement.Collection {
 		return slices.DeleteFunc(slices.Collect(v.Collections.Retained()), func(c *placement.Collection) bool {
-			return c.Renaming != nil || v.RetainedUntil(c) > hlc.FromTime(now)
+			return c.Renaming != nil || v.RetainedUntil(c) > hlc.FromTime(now) && hlc.Timestamp(c.DroppedAt) <= droppedAfter
 		})
 	}
 	if len(expired(r.Opts.Placement.View())) == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 func alterNames(c *FakeCluster, req api.AlterRequest) error {
@@ -264,11 +265,11 @@ func testUndrop(t *testing.T) {
 	mustAlterNames(t, c, api.AlterRequest{Name: "old", Action: api.AlterDrop})
 	mustAlterNames(t, c, api.AlterRequest{Name: "a", Action: api.AlterDrop})
 	e := Component[*Engine](c.Nodes["n1"].Router)
-	if e.PurgeExpired(t.Context(), time.Now().Add(59*time.Minute)); dropped() != "olda" {
+	if e.PurgeExpired(t.Context(), time.Now().Add(59*time.Minute), hlc.Max); dropped() != "olda" {
 		t.Errorf("within the retention time %q are retained", dropped())
 	}
 	mustAlterNames(t, c, api.AlterRequest{Name: "a", Action: api.AlterPurge})
-	if e.PurgeExpired(t.Context(), time.Now().Add(61*time.Minute)); dropped() != "" || c.Places.View().Collections.Len() != 0 {
+	if e.PurgeExpired(t.Context(), time.Now().Add(61*time.Minute), hlc.Max); dropped() != "" || c.Places.View().Collections.Len() != 0 {
 		t.Errorf("after the retention time %q are retained", dropped())
 	}
 	for _, g := range c.Groups {

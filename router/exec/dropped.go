@@ -34,10 +34,9 @@ func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*pla
 			return nil, nil, e
 		}
 	}
-	if e == nil && c.NamedAt > at {
-		e = api.Refuse(api.CodeCollectionNotFound, "collection %s got its name at %s, after the timestamp of this read (use the name that it had then)",
-			name, hlc.Timestamp(c.NamedAt).Time().Format(time.RFC3339Nano))
-		e.Version, e.Mongo = c.NamedAt, api.MongoQueryKilled
+	if v.Rebound(name, at) {
+		e = api.Refuse(api.CodeCollectionNotFound, "the name %s was changed by a rename or an undrop after the timestamp of this read, and has no collection of that time (use the name that the collection had then)", name)
+		e.Version, e.Mongo = v.Journal.Latest(), api.MongoQueryKilled
 		return nil, nil, e
 	}
 	return v, c, e

@@ -68,19 +68,18 @@ func (b *Binding) Resolve(ctx context.Context, c Catalog) error {
 	return err
 }
 
-// Rebind takes the error that ended all attempts under b.Number. If that collection was dropped, the write
-// had no effect, and Rebind reports whether the name now belongs to another one. It returns cause, or the
-// error of the lookup.
+// Rebind takes the error that ended all attempts under b.Number. If that collection had lost its name, the
+// write had no effect, and Rebind reports whether the name stands for a collection now, perhaps for the same
+// one again. It returns cause, or the error of the lookup.
 func (b *Binding) Rebind(ctx context.Context, c Catalog, cause error) (bool, error) {
 	if codeOf(c, cause) != api.CodeCollectionNotFound || b.rebinds >= MaxRebinds {
 		return false, cause
 	}
 	b.rebinds++
-	previous := b.Number
 	if err := b.Resolve(ctx, c); err != nil {
 		return false, err
 	}
-	return b.Number != previous, cause
+	return true, cause
 }
 
 func (b *Binding) set(info *api.CollectionInfo) {

@@ -209,6 +209,7 @@ func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 	if codeOf(tx.backend, err) != api.CodeCollectionNotFound {
 		return err
 	}
+	found := true // all names stand for their collections again, as after a second swap
 	for c := range tx.collections.values() {
 		if c.binding.Number == 0 {
 			continue
@@ -216,9 +217,17 @@ func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 		current := Binding{Name: c.name}
 		code := codeOf(tx.backend, current.Resolve(ctx, tx.backend))
 		if code == api.CodeOK && current.Number != c.binding.Number || code == api.CodeCollectionNotFound && c.binding.Creates {
-			conflict := api.Refuse(api.CodeTxnConflict, "commit: collection %s was dropped while the transaction was under way (run the transaction again)", c.name)
-			return tx.backend.Error(Op{Name: "commit"}, conflict, err)
+			return tx.conflictLocked(err, "collection "+c.name+" was dropped")
 		}
+		found = found && code == api.CodeOK
+	}
+	if found {
+		return tx.conflictLocked(err, "a collection was renamed")
 	}
 	return err
+}
+
+func (tx *Tx) conflictLocked(cause error, what string) error {
+	conflict := api.Refuse(api.CodeTxnConflict, "commit: %s while the transaction was under way (run the transaction again)", what)
+	return tx.backend.Error(Op{Name: "commit"}, conflict, cause)
 }

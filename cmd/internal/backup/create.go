@@ -246,7 +246,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 				x.Has, x.Continues = Whole, true
 			}
 		case last.collection(info.ID) != nil, predates(last, held, &info):
-			x.Why = "it may have been undropped since the previous backup"
+			x.Why = Undropped
 		default: // also if it was about to be created then: CreatedAt is when that was asked for
 			x.Has = Born
 		}
@@ -260,6 +260,8 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	}
 	if last != nil && !anew {
 		m.Collections = append(m.Collections, droppedSince(last, held)...)
+	} else {
+		m.addReplaced(held)
 	}
 	views, err := c.src.Views(ctx)
 	if err != nil {

@@ -14,6 +14,9 @@ import (
 // Backups follow a collection by its ID, so a rename or an undrop needs no new copy of its documents. A
 // manifest has the names as of its own time, and the changes of the catalog lead back to earlier ones.
 
+// Undropped is the Why of a collection that the previous backup does not have as a live one.
+const Undropped = "it may have been undropped since the previous backup"
+
 // undropped reports whether some changes bring a collection back.
 func undropped(changes []api.CatalogChange, id uint32) bool {
 	return slices.ContainsFunc(changes, func(c api.CatalogChange) bool {
@@ -25,6 +28,27 @@ func undropped(changes []api.CatalogChange, id uint32) bool {
 func predates(last *Copy, held *client.Held, info *client.CollectionInfo) bool {
 	forgotten := last.RevisionsFrom != 0 && held.CatalogFrom > uint64(last.Time)
 	return info.CreatedAt <= uint64(last.Time) && (forgotten || undropped(held.Catalog, info.ID))
+}
+
+// addReplaced adds to a full backup the collections that a rename has replaced just after its time. The
+// catalog is that late only if it was changing all the time.
+func (c *Copy) addReplaced(held *client.Held) {
+	later := api.ChangesAfter(held.Catalog, held.Time)
+	for _, change := range later {
+		info := &change.Collection
+		name, _ := api.NameBefore(later, info.ID)
+		if change.What != api.CatalogDropped || change.From == "" || name == "" || info.CreatedAt > held.Time || c.collection(info.ID) != nil {
+			continue
+		}
+		c.Collections = append(c.Collections, Collection{
+			ID: info.ID, Name: name, CreatedAt: client.Timestamp(info.CreatedAt), DroppedAt: client.Timestamp(change.Time), Options: OptionsOf(info.Options), Has: Whole,
+		})
+		for _, r := range slices.Backward(held.Revisions.List) {
+			if r.Collection == info.ID && r.Time > held.Time {
+				c.undo(&r)
+			}
+		}
+	}
 }
 
 // maxRereads is how often a backup reads the definitions of collections that are renamed meanwhile.

@@ -217,6 +217,8 @@ func TestRestoreBeforeDrop(t *testing.T) {
 		good := r.moment()
 		r.run("collection drop orders --yes")
 		r.run("collection drop brief --yes")
+		r.run("collection purge orders")
+		r.run("collection purge brief")
 		r.run("put orders successor {}")
 		r.run("backup create %s %s", dir, keep)
 		r.run("backup verify %s", dir)

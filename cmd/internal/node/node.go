@@ -339,7 +339,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.balance(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
-	n.bg.Go(func() { n.engine.ReclaimCollections(ctx) })
+	n.bg.Go(func() { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
 	if n.cfg.Traces.To != "" {
 		n.bg.Go(func() { n.sendTraces(ctx) })
 	}
