@@ -97,6 +97,10 @@ golden: ## write golden output anew; review the diff
 bench: ## benchmarks of the packages (scripts/compare races the whole against other databases)
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
+.PHONY: vectors
+vectors: ## vector search beside pgvector, hybrid search and LangChain (needs SCIFACT, CITIES and PG_BIN)
+	@bash scripts/compare/vectors.sh
+
 .PHONY: copies
 copies: ## what a copy of 1 GB costs under full write load (about ten minutes on two cores)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 1h -run TestCopyCost -copied 1000 -pairs 3

@@ -33,7 +33,7 @@ var notes = map[string]string{
 	"$out":          "Not allowed in a transaction.",
 	"$search":       "Requires MongoDB's search service.",
 	"$searchMeta":   "Requires MongoDB's search service.",
-	"$vectorSearch": "Requires MongoDB's search service.",
+	"$vectorSearch": "See [vector search](vector-search.md).",
 }
 
 // gaps describe commands and stages that are partially supported.
@@ -61,13 +61,13 @@ var manual = strings.Fields(`abortTransaction aggregate buildInfo bulkWrite coll
 
 // manualStages are MongoDB's stages.
 var manualStages = strings.Fields(`$addFields $bucket $bucketAuto $changeStream $collStats $count $currentOp $densify $documents $facet $fill
-	$geoNear $graphLookup $group $indexStats $limit $listSessions $lookup $match $merge $out $project $redact $replaceRoot $replaceWith $sample
+	$geoNear $graphLookup $group $indexStats $limit $listSearchIndexes $listSessions $lookup $match $merge $out $project $rankFusion $redact $replaceRoot $replaceWith $sample
 	$search $searchMeta $set $setWindowFields $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch`)
 
 // stageExists asks the parser of pipelines.
 func stageExists(t *testing.T, name string) bool {
 	switch name {
-	case "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listSessions": // of this package (changestream.go, stats.go)
+	case "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listSearchIndexes", "$listSessions": // of this package (changestream.go, stats.go)
 		return true
 	}
 	raw, err := doc.Form2.Marshal([]any{doc.Ordered{{Name: name, Value: 1}}})

@@ -70,7 +70,9 @@ def _embed(texts: list[str], threads: int) -> Vectors:
     by_length = sorted(range(len(texts)), key=lambda i: len(texts[i]))  # so a batch has little padding
     for start in range(0, len(texts), BATCH):
         batch = by_length[start : start + BATCH]
-        encoded = tokenizer.encode_batch([texts[i] for i in batch], padding=Padding(), truncation=Truncation(MAX_TOKENS))
+        encoded = tokenizer.encode_batch(
+            [texts[i] for i in batch], padding=Padding(), truncation=Truncation(MAX_TOKENS)
+        )
         ids = np.array([e.ids for e in encoded], dtype=np.int64)
         mask = np.array([e.attention_mask for e in encoded], dtype=np.int64)
         tokens = model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)})[0]
