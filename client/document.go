@@ -75,6 +75,9 @@ func (d *Document) Meta(name string) Raw {
 	return v
 }
 
+// MetaValues returns all of them as a map, or nil.
+func (d *Document) MetaValues() Raw { return d.ranked }
+
 // Score returns the score that a search has given the document, or its distance from the point of a
 // geospatial query. It is 0 for the results of other reads.
 func (d *Document) Score() float64 {

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -139,6 +140,11 @@ type query struct {
 func (c *Collection) query(op string, filter any, r *reading) *query {
 	q := &query{c: c, op: op, ask: api.FindRequest{Collection: c.name, Prefix: r.prefix, Sort: r.sort, Skip: r.skip, AtTime: r.atTime, After: r.after, Foreign: r.foreign, NoCursor: r.noCursor, Within: r.within}}
 	r.indexes.add(&q.ask)
+	if similar, ok := r.rank.(VectorQuery); ok && r.limit == 0 {
+		q.bad = refused(api.CodeBadQuery, op, c.name, "", "a vector search returns documents, and needs a Limit")
+	} else if ok {
+		r.rank = similar.Stage(int(min(r.skip+r.limit, math.MaxInt32)))
+	}
 	if q.ask.Level, q.ask.MaxStale = r.level, r.maxStale; r.level != api.LevelStrict {
 		q.ask.Seen = uint64(c.db.Now())
 	}

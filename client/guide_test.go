@@ -77,6 +77,24 @@ type City struct {
 	Name    string    `idb:"name"`
 }
 
+func guideVectors(ctx context.Context, articles *client.Collection) error {
+	_, err := articles.CreateIndex(ctx, client.VectorIndex("vectors", client.VectorField{Path: "embedding", Dimensions: 3}, "year"))
+	if err != nil {
+		return err
+	}
+	if err := articles.AwaitIndex(ctx, "vectors"); err != nil {
+		return err
+	}
+	similar := client.Similar(client.VectorQuery{Vector: []float32{1, 0, 0}})
+	for d, err := range articles.Find(ctx, client.D{"year": 2020}, similar, client.Limit(10)) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(d.ID, d.Score())
+	}
+	return nil
+}
+
 func guideFeed(ctx context.Context, db *client.DB, token []byte) error {
 	feed, err := db.Collection("orders").Watch(ctx, client.ResumeFrom(token))
 	if err != nil {
@@ -294,7 +312,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/vector-search.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

@@ -36,8 +36,11 @@ func ByTextScore() ReadOption {
 //	articles.Find(ctx, nil, client.Search(client.D{"text": client.D{"path": "body", "query": "coffee"}}), client.Limit(10))
 func Search(spec any) ReadOption { return rankedBy("$search", spec) }
 
+// RankBy is the general form of Search and Similar. stage is a document with one field, such as "$search".
+func RankBy(stage any) ReadOption { return ReadOption{kind: optRank, any: stage} }
+
 // rankedBy makes a query a ranked find of a kind.
-func rankedBy(kind string, spec any) ReadOption { return ReadOption{kind: optRank, any: D{kind: spec}} }
+func rankedBy(kind string, spec any) ReadOption { return RankBy(D{kind: spec}) }
 
 // Highlight is a passage of a document that has words of a search.
 type Highlight struct {

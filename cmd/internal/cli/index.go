@@ -47,6 +47,8 @@ complete. --wait blocks until then.
                 all fields, or a definition in JSON
   --geo         creates a geospatial (2dsphere) index; the last field has GeoJSON
                 or [longitude, latitude]
+  --vector      creates a vector search index on one field; --include names the
+                fields that filters read (docs/vector-search.md)
   FIELD:hashed  creates a hashed index, which supports only equality
   $**           creates a wildcard index on all paths, or on those below a field
 
@@ -64,8 +66,9 @@ Examples:
   idb index create cities name --text --language none --wait 5m
   idb index create articles title,body --search --language english --wait 5m
   idb index create cities location --geo
+  idb index create articles embedding --vector 3 --include year --wait 5m
   idb index create products 'specs.$**'`,
-				Flags: clientFlags(append(textIndexFlags(),
+				Flags: clientFlags(append(append(textIndexFlags(), vectorIndexFlags()...),
 					&cli.StringFlag{Name: "name", Usage: "`NAME` of the index", DefaultText: "derived from the fields"},
 					&cli.StringFlag{Name: "include", Usage: "`FIELDS`: additional comma-separated fields to store in the index", DefaultText: "none"},
 					&cli.BoolFlag{Name: "sparse", Usage: "omit documents that have none of the indexed fields"},
@@ -169,6 +172,9 @@ func (a *app) indexCreate(c *cli.Context) error {
 	}
 	if c.Bool("geo") {
 		x.Kind = client.Geo2dsphere
+	}
+	if err := applyVectorIndexFlags(c, &x); err != nil {
+		return err
 	}
 	act := a.withDB
 	if c.IsSet("wait") {

@@ -20,7 +20,7 @@ const searchResults = 10
 func (a *app) searchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "search", Category: documents, ArgsUsage: "COLLECTION [QUERY]",
-		Usage: "search documents by text",
+		Usage: "search documents by text or by vector",
 		Description: `Prints the documents that match a query best, each with its _score. The collection
 needs a search index or a text index (see docs/text-search.md). Without --index, the
 command prefers the search index "default", then another one, then the text index.
@@ -28,12 +28,16 @@ command prefers the search index "default", then another one, then the text inde
 With a search index, QUERY is words, which are ranked by BM25, or the JSON of a $search
 stage. With a text index, it has MongoDB's $text syntax: words, "phrases" and -negations.
 
+--vector searches a vector index instead (see docs/vector-search.md). With both QUERY
+and --vector, the command fuses the ranks of both searches.
+
 Examples:
+  idb search articles --vector '[0.1,0.5,-0.2]' --limit 5
   idb search cities "santa cruz" --fields name,country
   idb search articles "cofee grinder" --path title,body --fuzzy --highlight
   idb search articles '{"phrase":{"path":"body","query":"cold brew"}}' --limit 3
   idb search articles espresso --filter '{"year":{"$gte":2020}}'`,
-		Flags: clientFlags(
+		Flags: clientFlags(append(vectorSearchFlags(),
 			&cli.StringFlag{Name: "index", Usage: "`NAME` of the index to search", DefaultText: "automatic"},
 			&cli.StringFlag{Name: "path", Usage: "`FIELDS`: comma-separated fields to search", DefaultText: "all indexed"},
 			&cli.BoolFlag{Name: "fuzzy", Usage: "also match words that differ in one character"},
@@ -43,7 +47,7 @@ Examples:
 			&cli.UintFlag{Name: "skip", Usage: "`N`: number of results to skip"},
 			&cli.UintFlag{Name: "limit", Usage: "`N`: maximum number of results; 0 for all", Value: searchResults},
 			prefixFlag(), outputFlag("json", "table"), atFlag(), snapshotFlag(), staleFlag(), costFlag(), maxCostFlag(), explainFlag(),
-		),
+		)...),
 		Action: a.search,
 	}
 }
@@ -57,16 +61,28 @@ func (a *app) search(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if strings.TrimSpace(c.Args().Get(1)) == "" {
+	hasWords := strings.TrimSpace(c.Args().Get(1)) != ""
+	similar, err := vectorQuery(c, hasWords)
+	if err != nil {
+		return err
+	}
+	if !hasWords && similar == nil {
 		return usagef("%s: the query is missing", c.Command.HelpName)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		coll := db.Collection(c.Args().First())
-		filter, search, err := textSearch(ctx, c, coll, filter)
-		if err != nil {
-			return err
-		}
 		opts = append(byServers(c, db, opts), client.Limit(int(min(c.Uint("limit"), 1<<31-1))))
+		var search []client.ReadOption
+		if !hasWords {
+			search = append(search, client.Similar(*similar))
+		} else if text, err := textSearch(ctx, c, coll, filter); err != nil {
+			return err
+		} else if similar != nil {
+			similar.Filter = filter
+			return a.hybridSearch(ctx, c, coll, text.stages, *similar, opts)
+		} else {
+			filter, search = text.filter, text.options
+		}
 		results := &documentPrinter{app: a, asTable: c.String("output") == "table"}
 		for d, err := range coll.Find(ctx, filter, slices.Concat(opts, a.indexOptions(c), search)...) {
 			if err == nil {
@@ -103,29 +119,45 @@ func searchedIndex(ctx context.Context, c *cli.Context, coll *client.Collection)
 	return nil, withCode(exitNotFound, fmt.Errorf("%s has no text or search index%s (create one with idb index create --search or --text)", c.Args().First(), strings.TrimSuffix(" "+name, " ")))
 }
 
-// textSearch returns the filter and the options of a search for words.
-func textSearch(ctx context.Context, c *cli.Context, coll *client.Collection, filter any) (any, []client.ReadOption, error) {
+// textQuery is a search for words: the filter and the options of a find, or the stages of a pipeline.
+type textQuery struct {
+	filter  any
+	options []client.ReadOption
+	stages  []client.D
+}
+
+func searchQuery(spec doc.Ordered, filter any) *textQuery {
+	q := &textQuery{filter, []client.ReadOption{client.Search(spec)}, []client.D{{"$search": spec}}}
+	if filter != nil {
+		q.stages = append(q.stages, client.D{"$match": filter})
+	}
+	return q
+}
+
+// textSearch returns the search for the command's words.
+func textSearch(ctx context.Context, c *cli.Context, coll *client.Collection, filter any) (*textQuery, error) {
 	x, err := searchedIndex(ctx, c, coll)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	words := c.Args().Get(1)
 	isJSON := strings.HasPrefix(strings.TrimSpace(words), "{")
 	if (isJSON || x.Kind == api.TextIndex) && (c.IsSet("path") || c.Bool("fuzzy") || c.Bool("highlight")) || isJSON && x.Kind == api.TextIndex {
-		return nil, nil, usagef("%s: --path, --fuzzy and --highlight need a search index and a query of words, and a JSON query needs a search index", c.Command.HelpName)
+		return nil, usagef("%s: --path, --fuzzy and --highlight need a search index and a query of words, and a JSON query needs a search index", c.Command.HelpName)
 	}
 	if x.Kind == api.TextIndex {
 		text := client.Text(words)
 		if filter != nil {
 			text["$and"] = []any{filter}
 		}
-		return text, []client.ReadOption{client.ByTextScore(), client.Hint(x.Name)}, nil
+		stages := []client.D{{"$match": text}, {"$sort": client.D{"score": client.D{"$meta": "textScore"}}}}
+		return &textQuery{text, []client.ReadOption{client.ByTextScore(), client.Hint(x.Name)}, stages}, nil
 	}
 	spec := doc.Ordered{{Name: "index", Value: x.Name}}
 	if isJSON {
 		stage, err := queryWord(words, "the query", "")
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		for it := stage.(doc.Raw).Iter(); it.Next(); {
 			if name := string(it.Key()); name == "index" {
@@ -134,7 +166,7 @@ func textSearch(ctx context.Context, c *cli.Context, coll *client.Collection, fi
 				spec = append(spec, doc.E{Name: name, Value: it.Value()})
 			}
 		}
-		return filter, []client.ReadOption{client.Search(spec)}, nil
+		return searchQuery(spec, filter), nil
 	}
 	text := client.D{"query": words, "path": client.D{"wildcard": "*"}}
 	if c.IsSet("path") {
@@ -146,7 +178,7 @@ func textSearch(ctx context.Context, c *cli.Context, coll *client.Collection, fi
 	if c.Bool("highlight") {
 		spec = append(spec, doc.E{Name: "highlight", Value: client.D{"path": text["path"]}})
 	}
-	return filter, []client.ReadOption{client.Search(append(spec, doc.E{Name: "text", Value: text}))}, nil
+	return searchQuery(append(spec, doc.E{Name: "text", Value: text}), filter), nil
 }
 
 // printScored prints a result of a search: its ID, its score, its fields and its highlights.

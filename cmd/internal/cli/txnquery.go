@@ -129,6 +129,9 @@ func (s *txStore) query(ask *pipeline.Ask) (filter any, opts []client.ReadOption
 	if ask.Let != nil {
 		opts = append(opts, client.Let(ask.Let))
 	}
+	if ask.Rank != nil {
+		opts = append(opts, client.RankBy(ask.Rank))
+	}
 	if ask.Filter != nil {
 		filter = ask.Filter
 	}
@@ -192,7 +195,7 @@ func (s *txSource) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	var whole doc.Raw
 	err = d.Decode(&whole)
-	return whole, err
+	return query.WithMeta(whole, d.MetaValues()), err
 }
 
 func (*txSource) Held(bool) int { return 0 }

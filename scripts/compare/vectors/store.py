@@ -5,7 +5,7 @@ import zlib
 from langchain_core.documents import Document as Passage
 from langchain_core.embeddings import Embeddings
 from langchain_mongodb import MongoDBAtlasVectorSearch
-from langchain_mongodb.index import create_fulltext_search_index
+from langchain_mongodb.index import create_fulltext_search_index  # type: ignore[attr-defined]
 from langchain_mongodb.retrievers import MongoDBAtlasFullTextSearchRetriever, MongoDBAtlasHybridSearchRetriever
 from orders.data import Document
 from orders.settings import ComparisonError

@@ -130,6 +130,7 @@ var makers = []struct {
 	{"schema", "writes and transactions while the schema is tightened", newSchemas, false},
 	{"reference", "writes and deletes of documents that reference each other", newReferences, false},
 	{"geo", "searches for the nearest documents, and transactions that depend on an area", newTaxis, false},
+	{"vector", "vector searches beside transactions that move what they find", newVectors, false},
 	{"session", "transactions and writes by filter through session messages, resent to other nodes", newSessions, false},
 	{"mongo-bank", "transfers and sums in transactions of MongoDB's driver", newMongoBank, true},
 	{"mongo-append", "transactions and retryable writes of MongoDB's driver that append to lists", newMongoAppends, true},
