@@ -99,10 +99,11 @@ func (a *app) hybridSearch(ctx context.Context, c *cli.Context, coll *client.Col
 	}
 	first := doc.Ordered{{Name: doc.FieldID, Value: "$_id"}, {Name: "_score", Value: client.D{"$meta": "score"}}}
 	last := client.D{"_score": client.D{"$meta": "score"}, "_highlights": client.D{"$meta": "searchHighlights"}}
-	stages = append(stages, client.D{"$replaceWith": client.D{"$mergeObjects": []any{first, "$$ROOT", last}}})
+	stages = append(stages, client.D{"$replaceWith": client.D{"$mergeObjects": []any{first, "$$ROOT", last}}},
+		client.D{"$unset": []string{doc.FieldVersion, doc.FieldCreatedAt, doc.FieldUpdatedAt}})
 
 	var runs []client.StageRun
-	if opts = append(opts, client.Foreign()); c.Bool("explain") {
+	if c.Bool("explain") {
 		opts = append(opts, client.StagesTo(&runs))
 	}
 	var all []client.Raw
