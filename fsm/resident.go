@@ -46,7 +46,7 @@ const (
 	entriesPerLookup = 8
 	// A copy is dropped if more than maxChanged entries have changed, and more than one in entriesPerLookup.
 	maxChanged = 256
-	// residentRetry is how long searches go without a copy that did not fit, or that writes have outrun.
+	// residentRetry is how long searches go without a copy that did not fit.
 	residentRetry = 10 * time.Second
 )
 

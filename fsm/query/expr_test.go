@@ -114,7 +114,7 @@ func TestOperators(t *testing.T) {
 	var out strings.Builder
 	body := parse(t, fixture)
 	opts := Options{Foreign: true, Now: time.UnixMilli(1767323045678)}
-	seen := map[string]bool{"$rand": true} // which has no answer to compare
+	seen := map[string]bool{"$rand": true, "$meta": true} // which have no answer without chance or a search
 	for _, text := range calls {
 		call := parse(t, strings.ReplaceAll(text, "&", " "))
 		seen[firstName(call)] = true

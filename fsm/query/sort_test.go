@@ -60,12 +60,12 @@ func TestSort(t *testing.T) {
 
 func TestSortErrors(t *testing.T) {
 	for text, want := range map[string]string{
-		`[]`:                                `a sort is a document such as {"age": -1}, not an array`,
-		`{"a":2}`:                           `a: the direction is 1 or -1, not 2`,
-		`{"a":"up"}`:                        `a: the direction is 1 or -1, not a string`,
-		`{"a":{"b":1}}`:                     `a: the direction is 1 or -1, not a map`,
-		`{"a..b":1}`:                        `a..b: the path "a..b" has an empty name`,
-		`{"a":1,"b":{"$meta":"textScore"}}`: `b: sorting by {"$meta":"textScore"} is not supported`,
+		`[]`:                               `a sort is a document such as {"age": -1}, not an array`,
+		`{"a":2}`:                          `a: the direction is 1 or -1, not 2`,
+		`{"a":"up"}`:                       `a: the direction is 1 or -1, not a string`,
+		`{"a":{"b":1}}`:                    `a: the direction is 1 or -1, not a map`,
+		`{"a..b":1}`:                       `a..b: the path "a..b" has an empty name`,
+		`{"a":1,"b":{"$meta":"indexKey"}}`: `b: sorting by {"$meta":"indexKey"} is not supported`,
 	} {
 		if _, err := ParseSort(parse(t, text), Options{}); err == nil || err.Error() != want {
 			t.Errorf("%s: %v, want %s", text, err, want)

@@ -116,6 +116,13 @@ func TestVectorSearchIsExact(t *testing.T) {
 					t.Fatalf("%s, round %d, %s: the search finds %v, want %v", similarity, round, filter, got, m.best(q, suffix, 12))
 				}
 			}
+			// A user who may read only some IDs gets the best of those.
+			limited := m.search(q, 5, 0)
+			limited.Prefix = "01"
+			want := slices.DeleteFunc(m.best(q, "", 1000), func(id string) bool { return !strings.HasPrefix(id, limited.Prefix) })[:5]
+			if got, _, _ := m.All(t, limited); !slices.Equal(got, want) {
+				t.Fatalf("%s, round %d: with a prefix the search finds %v, want %v", similarity, round, got, want)
+			}
 			if past == nil {
 				past, then = m.search(q, 40, 0), m.best(q, "", 40)
 				_, page, err := m.Find(t.Context(), "n1", past)
@@ -236,6 +243,7 @@ func TestMetaInPipelines(t *testing.T) {
 	const search = `{"$vectorSearch": {"index": "v", "path": "v", "queryVector": [0], "limit": 3, "exact": true}}`
 	const show = `{"$project": {"s": {"$meta": "score"}}}`
 	for stages, want := range map[string]string{
+		`{"$limit": 1}, {"$unionWith": {"coll": "c", "pipeline": [` + search + `, {"$skip": 2}]}}, {"$project": {"s": {"$meta": "vectorSearchScore"}}}`: `{"_id":"a"} {"_id":"c","s":0.2}`,
 		search + `, {"$limit": 1}`:                 `{"_id":"a","k":0,"tags":["x","y"],"v":[0]}`,
 		search + `, {"$match": {"k": 1}}, ` + show: `{"_id":"b","s":0.5}`,
 		search + `, {"$count": "n"}`:               `{"n":3}`,

@@ -24,11 +24,11 @@ func init() {
 	register("dropSearchIndex", command{writes: true, fields: shapes{"dropSearchIndex": anything, "id": text, "name": text}, run: runDropSearchIndex})
 }
 
-const (
-	// searchBuildWait is how long a command waits for the builds of its search indexes. MongoDB does not wait,
-	// so its clients poll $listSearchIndexes for a longer one.
-	searchBuildWait = 10 * time.Second
+// searchBuildWait is how long a command waits for the builds of its search indexes. MongoDB does not wait, so its
+// clients poll $listSearchIndexes for a longer one. Tests change it.
+var searchBuildWait = 10 * time.Second
 
+const (
 	codeSearchRejected     = 8  // UnknownError, as MongoDB reports what its search server rejects
 	codeIndexAlreadyExists = 68 // IndexAlreadyExists
 )

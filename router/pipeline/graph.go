@@ -263,6 +263,7 @@ func readUnionWith(p *parser, spec doc.Raw) (stage, error) {
 	if err != nil {
 		return nil, err
 	}
+	other.keepsMeta, p.hasMeta = true, p.hasMeta || other.ask.Meta || other.hasMeta
 	return func(env *Env, from Source) Source { return &union{Source: from, next: other, trace: env.Trace} }, nil
 }
 
