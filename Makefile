@@ -101,6 +101,10 @@ bench: ## benchmarks of the packages (scripts/compare races the whole against ot
 vectors: ## vector search beside pgvector, hybrid search and LangChain (needs SCIFACT, CITIES and PG_BIN)
 	@bash scripts/compare/vectors.sh
 
+.PHONY: scifact
+scifact: ## ranking of $$search, and $$text beside MongoDB (needs the folder SCIFACT, and MONGOD)
+	@bash scripts/compare/text.sh $(abspath $(SCIFACT))
+
 .PHONY: copies
 copies: ## what a copy of 1 GB costs under full write load (about ten minutes on two cores)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 1h -run TestCopyCost -copied 1000 -pairs 3

@@ -147,7 +147,7 @@ func admitsMap(a query.Ask) bool {
 }
 
 // Prefix returns the keys of the values that a filter gives the first n fields of an index. ok is false unless it
-// has an equality for each of them, and implies the filter of a partial index.
+// has an equality for each of them.
 func Prefix(x *index.Index, f *query.Filter, n int) (prefix []byte, ok bool) {
 	ask, _ := f.Ask()
 	all := conjunction(nil, &ask)
@@ -158,5 +158,5 @@ func Prefix(x *index.Index, f *query.Filter, n int) (prefix []byte, ok bool) {
 		}
 		prefix = x.AppendField(prefix, i, all[at].In[0], new(index.Keys))
 	}
-	return prefix, implied(&Index{Index: x}, all)
+	return prefix, true
 }

@@ -160,22 +160,23 @@ func (f fuzzy) variants(d dictionary, field, term string) (all []variant) {
 	head, want = head[:len(head)-1], want[fixed:]
 	to := index.After(head)
 	for key := d.first(head, to); key != nil && len(all) <= maxLeaves; {
-		edits, hopeless := distance(want, key[len(head):len(key)-1], f.maxEdits)
+		edits, next := distance(want, key[len(head):len(key)-1], f.maxEdits)
 		if edits <= f.maxEdits {
 			all = append(all, variant{key, d.total(key).Entries, edits})
 		}
-		if hopeless > 0 {
-			key = key[:len(head)+hopeless]
+		if next == nil {
+			key = d.first(index.After(key), to)
+		} else {
+			key = d.first(slices.Concat(head, next), to)
 		}
-		key = d.first(index.After(key), to)
 	}
 	slices.SortStableFunc(all, func(a, b variant) int { return cmp.Or(a.edits-b.edits, cmp.Compare(b.docs, a.docs)) })
 	return all[:min(len(all), f.maxExpansions)]
 }
 
-// distance is the number of edits between two words, if it is within a limit. hopeless is the length of the shortest
-// prefix of have with which no word is within the limit; 0: there is none.
-func distance(want []rune, have []byte, limit int) (edits, hopeless int) {
+// distance is the number of edits between two words, if it is within a limit. If a prefix of have is already
+// too far away, next is above it, and no word from have up to next is within the limit.
+func distance(want []rune, have []byte, limit int) (edits int, next []byte) {
 	n := len(want) + 1
 	rows := make([]int, 3*n)
 	before, last, row := rows[:n], rows[n:2*n], rows[2*n:]
@@ -192,10 +193,16 @@ func distance(want []rune, have []byte, limit int) (edits, hopeless int) {
 				row[j+1] = min(row[j+1], before[j-1]+1)
 			}
 		}
-		if at += size; slices.Min(row) > limit {
-			return limit + 1, at
+		if slices.Min(row) > limit { // only a nearby character of want can do better in this place
+			next = append(slices.Clip(have[:at]), 0xff)
+			for _, w := range want[min(len(want), max(0, last[0]-limit-1)):min(len(want), last[0]+limit+1)] {
+				if other := utf8.AppendRune(slices.Clip(have[:at]), w); bytes.Compare(other, have) > 0 && bytes.Compare(other, next) < 0 {
+					next = other
+				}
+			}
+			return limit + 1, next
 		}
-		before, last, row, previous = last, row, before, r
+		before, last, row, previous, at = last, row, before, r, at+size
 	}
-	return last[n-1], 0
+	return last[n-1], nil
 }

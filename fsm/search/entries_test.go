@@ -3,6 +3,7 @@ package search
 import (
 	"crypto/sha256"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -61,6 +62,37 @@ func TestTooManyTerms(t *testing.T) {
 	body := doc.AppendText(doc.AppendString(doc.AppendMapHead(nil, 1), "t"), text)
 	if got := x.Misfit("id", body); !strings.Contains(got, "different terms") {
 		t.Errorf("a document with too many grams: %q", got)
+	}
+}
+
+// TestFuzzyFindsAllVariants compares the search that skips terms with the distance of every term.
+func TestFuzzyFindsAllVariants(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	word := func() (w string) {
+		for range 1 + rng.IntN(6) {
+			w += string([]rune("abcdé東")[rng.IntN(6)])
+		}
+		return w
+	}
+	stats := scan.Statistics{}
+	var terms []string
+	for len(terms) < 600 {
+		term := word()
+		if key := string(appendTerm(keyOf(keyPosting, "f"), term)); stats[key] == 0 {
+			stats[key], terms = 1, append(terms, term)
+		}
+	}
+	d := dictionaryOfStatistics(stats)
+	for range 100 {
+		query, f, want := word(), fuzzy{maxEdits: 1 + rng.IntN(2), maxExpansions: 1000}, 0
+		for _, term := range terms {
+			if edits, _ := distance([]rune(query), []byte(term), 100); edits <= f.maxEdits {
+				want++
+			}
+		}
+		if got := f.variants(d, "f", query); len(got) != want {
+			t.Fatalf("%s has %d variants within %d edits, want %d", query, len(got), f.maxEdits, want)
+		}
 	}
 }
 

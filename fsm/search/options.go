@@ -82,7 +82,7 @@ func (v value) each(fn func(name string, field value)) {
 // object rejects anything but an object with some of these fields.
 func (v value) object(names ...string) value {
 	v.each(func(name string, field value) {
-		if !slices.Contains(names, name) {
+		if field.present() && !slices.Contains(names, name) {
 			field.fail("is not supported (expected %s)", strings.Join(names, ", "))
 		}
 	})

@@ -37,9 +37,9 @@ func compile(spec doc.Raw, x *index.Index, d dictionary) (*ranker, error) {
 	if x != nil {
 		c.index = x.Derived().(*searchIndex)
 	}
-	v := newValue(spec, "$search").object(append([]string{"index", "highlight", "sort", "scoreDetails", "returnStoredSource", "concurrent", "tracking", "searchNodePreference"}, operators...)...)
+	v := newValue(spec, "").object(append([]string{"index", "highlight", "sort", "scoreDetails", "returnStoredSource", "concurrent", "tracking", "searchNodePreference"}, operators...)...)
 	if details := v.field("scoreDetails").raw; len(details) > 0 && details.Kind() != doc.KindBool {
-		return nil, badQuery(mongoNotBoolean, "$search.scoreDetails must be a boolean")
+		return nil, badQuery(mongoNotBoolean, "scoreDetails must be a boolean")
 	}
 	for _, name := range []string{"scoreDetails", "returnStoredSource"} {
 		if v.field(name).flag(false) {

@@ -129,9 +129,9 @@ func TestSearchOperators(t *testing.T) {
 		`"range":{"path":"n","gt":0,"score":{"boost":{"path":"n"}}}`:                                   "cba",
 		`"range":{"path":"n","gt":0,"score":{"function":{"gauss":{"path":"n","origin":3,"scale":5}}}}`: "bac",
 		`"text":{"path":"t","query":"fox","score":{"constant":{"value":2}}}`:                           "ac",
-		`"text":{"path":"t","query":"fox","synonyms":"s"}`:                                             "$search.text.synonyms: is not supported",
+		`"text":{"path":"t","query":"fox","synonyms":"s"}`:                                             "text.synonyms: is not supported",
 		`"equals":{"path":"t","value":"fox"}`:                                                          "type token",
-		`"near":{}`:                                                                                    "$search.near: is not supported",
+		`"near":{}`:                                                                                    "near: is not supported",
 		`"index":"other","exists":{"path":"t"}`:                                                        `no search index "other"`,
 	} {
 		got := outcome(c.find(api.FindRequest{Rank: Value(t, `{"$search":{`+spec+`}}`)}))
@@ -267,6 +267,28 @@ func TestTopKSkipsPostings(t *testing.T) {
 	best, cost, err := c.find(q)
 	if err != nil || !slices.Equal(best, all[:3]) || cost.Keys > full.Keys/5 || cost.Docs > 30 {
 		t.Errorf("%v after %d entries and %d documents, %v", best, cost.Keys, cost.Docs, err)
+	}
+}
+
+// TestPrefixHidesOtherDocuments: documents outside the prefix, which its user may not read, change no score.
+func TestPrefixHidesOtherDocuments(t *testing.T) {
+	c := newCorpus(t, 2, searchIndex(t, everyType), `{"t":"red fox"}`)
+	const spec = `{"text":{"path":"t","query":"fox"}}`
+	alone := c.search(spec, api.FindRequest{})
+	c.put("b", `{"t":"fox"}`)
+	own := []api.Document{{ID: "c", Body: Value(t, `{"t":"fox"}`)}}
+	if got := c.search(spec, api.FindRequest{Prefix: "a", Own: own}); !slices.Equal(got, alone) {
+		t.Errorf("%v, want %v", got, alone)
+	}
+}
+
+func TestSearchNeedsLevel4(t *testing.T) {
+	c := corpus{NewClusterAtLevel(t, 2, 1, 3), t}
+	c.put("a", `{}`)
+	for _, q := range []api.FindRequest{{Rank: Value(t, `{"$search":{"exists":{"path":"t"}}}`)}, {Filter: Value(t, `{"$text":{"$search":"a"}}`)}} {
+		if got := outcome(c.find(q)); !strings.Contains(got, "finalize") {
+			t.Error(got)
+		}
 	}
 }
 

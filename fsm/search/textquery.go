@@ -33,7 +33,7 @@ func init() {
 const maxTextTerms = 10_000
 
 func chooseText(_ doc.Raw, indexes []placement.Index, _ query.Options) (chosen *placement.Index, err error) {
-	problem := "text index required for $text query (create one with idb index create --text)"
+	problem := "text index required for $text query (create one with idb index create --text; a partial one needs its conditions in the filter)"
 	for i := range indexes {
 		switch x := &indexes[i]; {
 		case x.Spec.Kind != api.TextIndex:
@@ -126,7 +126,7 @@ func newTextRanker(spec doc.Raw, x *index.Index, _ scan.Statistics, o query.Opti
 		r.otherwise = f.WithoutText()
 	}
 	if !ok {
-		return nil, badQuery(mongoNoPlan, "the text index %s needs a filter with an equality for each field before its text fields, and with the conditions of its partial filter", x.Spec().Name)
+		return nil, badQuery(mongoNoPlan, "the text index %s needs a filter with an equality for each field before its text fields", x.Spec().Name)
 	}
 	words := splitText(q.Search)
 	analyze := func(words []string, s analysis.Sensitivity) map[string]bool {

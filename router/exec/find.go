@@ -142,7 +142,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {
-		e = f.checkGeospatial()
+		e = f.checkLevel()
 	}
 	if e == nil {
 		e = f.chooseRankIndex(ctx)

@@ -117,12 +117,16 @@ func (f *findExecution) hasAllMatches(spec *api.IndexSpec) bool {
 	return err == nil && plan.Complete(x, f.query.Filter)
 }
 
-// checkGeospatial rejects a geospatial query while nodes may not know its operators.
-func (f *findExecution) checkGeospatial() *api.Error {
-	if f.view.Level >= placement.Level4 || !f.query.Filter.Geospatial() && (f.query.Rank == nil || f.query.Rank.Name != scan.GeoNear) {
+// checkLevel rejects a search or a geospatial query while nodes may not know its operators.
+func (f *findExecution) checkLevel() *api.Error {
+	what := "geospatial"
+	switch rank := f.query.Rank; {
+	case f.view.Level >= placement.Level4, rank == nil && !f.query.Filter.Geospatial():
 		return nil
+	case rank != nil && rank.Name != scan.GeoNear:
+		what = rank.Name
 	}
-	return api.Refuse(api.CodeUnsupported, "%s: geospatial queries need cluster level 4 (upgrade all nodes, then run idb cluster finalize)", f.want.Collection)
+	return api.Refuse(api.CodeUnsupported, "%s: %s queries need cluster level 4 (upgrade all nodes, then run idb cluster finalize)", f.want.Collection, what)
 }
 
 // openRank prepares the Ranker. If it needs statistics of all groups, that takes a pass of its own.

@@ -31,8 +31,7 @@ var notes = map[string]string{
 	"$currentOp":    "First stage only.",
 	"$merge":        "Not allowed in a transaction.",
 	"$out":          "Not allowed in a transaction.",
-	"$search":       "Requires MongoDB's search service.",
-	"$searchMeta":   "Requires MongoDB's search service.",
+	"$searchMeta":   "Use `$search` with `$count` or `$group`.",
 	"$vectorSearch": "See [vector search](vector-search.md).",
 }
 
@@ -48,6 +47,7 @@ var gaps = map[string]string{
 	"getLog":           "Returns no log lines.",
 	"validate":         "Only counts documents. Use `idb check` to compare replicas.",
 	"$indexStats":      "First stage only. Has no usage counts.",
+	"$search":          "The operators and options of [full-text search](text-search.md).",
 	"$listSessions":    "First stage only. Lists sessions with a transaction on this node.",
 }
 

@@ -53,7 +53,7 @@ func TestRegisteredIndexKind(t *testing.T) {
 	put("c", "three")
 	put("d", 3)
 	for message, x := range map[string]client.Index{
-		`no index kind "text"`: {Fields: []string{"word"}, Kind: "text"},
+		`no index kind "tree"`: {Fields: []string{"word"}, Kind: "tree"},
 		`no index kind "$**"`:  {Fields: []string{"word"}, Kind: "$**"},
 		"has no options":       {Fields: []string{"word"}, Kind: "length", Unique: true},
 		"needs index version":  {Fields: []string{"word"}, Kind: "length", Version: 1},

@@ -195,9 +195,9 @@ func TestMongoNames(t *testing.T) {
 	if got := strings.Join(ids, ""); it.Err() != nil || got != "edcba" {
 		t.Errorf("after Drop: %s, %v", got, it.Err())
 	}
-	// The Go client lists the same indexes, also one that is not built.
+	// The Go client lists the same indexes.
 	one(`{"createIndexes":"orders","indexes":[{"key":{"total":-1,"city":1},"name":"t"},{"key":{"note":"text"},"name":"words"}],"$db":"shop"}`)
-	if all, err := orders.Indexes(t.Context()); err != nil || len(all) != 2 || all[1].Name != "words" || !all[1].Unbuilt || all[0].Name != "t" || all[0].Building != 0 || fmt.Sprint(all[0].Fields) != "[-total city]" {
+	if all, err := orders.Indexes(t.Context()); err != nil || len(all) != 2 || all[1].Name != "words" || all[1].Kind != "text" || all[0].Name != "t" || all[0].Building != 0 || fmt.Sprint(all[0].Fields) != "[-total city]" {
 		t.Errorf("indexes %+v, %v", all, err)
 	}
 	one(`{"dropIndexes":"orders","index":["t","words"],"$db":"shop"}`)

@@ -117,6 +117,7 @@ var makers = []struct {
 	{"bulk", "ordered and unordered bulk writes", newBulk, false},
 	{"scan", "scans of changing documents", newScan, false},
 	{"query", "queries of changing documents", newQuery, false},
+	{"text", "full-text searches of changing documents", newTexts, false},
 	{"history", "reads at versions and times, restores", newPast, false},
 	{"aged", "documents that are re-created after their history expired, and slow scans", newAged, false},
 	{"catalog", "collections created and dropped during writes", newCatalog, false},

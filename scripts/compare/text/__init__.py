@@ -1,0 +1,1 @@
+"""Measures full-text search on SciFact. See README.md."""
