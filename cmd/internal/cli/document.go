@@ -248,7 +248,7 @@ func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
 		}
 		name = file
 	default:
-		if last := c.Args().Get(c.NArg() - 1); last == "" && file == "" {
+		if file == "" && c.Args().Get(c.NArg()-1) == "" {
 			return nil, refusedf("the JSON argument is empty (is a shell variable unset?)")
 		}
 		if _, isTerminal := terminal(a.In); isTerminal && word == "" && file == "" {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -104,7 +103,7 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 	r.run("reference add shop.items order shop.orders")
 	const password = "correct horse battery"
 	login := func(name string) *client.DB {
-		db, err := client.Dial(ctx, fmt.Sprintf("idb://%s:%s@%s", name, strings.ReplaceAll(password, " ", "%20"), strings.TrimPrefix(r.env[0], "IDB_ADDR=")))
+		db, err := client.Dial(ctx, strings.TrimPrefix(r.env[0], "IDB_ADDR="), client.WithUser(name, password))
 		r.must(err)
 		t.Cleanup(func() { _ = db.Close() })
 		return db
