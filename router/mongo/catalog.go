@@ -202,8 +202,8 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 		return err
 	}
 	list, views, err := c.catalog(ctx, c.db)
-	for i := 0; i < len(list) && err == nil; i++ {
-		err = c.drop(ctx, api.AlterDrop, list[i].Name)
+	if err == nil {
+		err = c.dropCollections(ctx, list)
 	}
 	for i := 0; i < len(views) && err == nil; i++ {
 		err = c.drop(ctx, api.AlterDropView, views[i].Name)
@@ -215,6 +215,23 @@ func runDropDatabase(ctx context.Context, c *call, r *reply) error {
 		r.string("dropped", c.db)
 	}
 	return nil
+}
+
+// dropCollections drops a referenced collection after those that reference it.
+func (c *call) dropCollections(ctx context.Context, list []api.CollectionInfo) error {
+	var referenced []api.CollectionInfo
+	var rejection error
+	for _, info := range list {
+		if err := c.drop(ctx, api.AlterDrop, info.Name); hasCode(err, api.CodeReferenceViolation) {
+			referenced, rejection = append(referenced, info), err
+		} else if err != nil {
+			return err
+		}
+	}
+	if len(referenced) == len(list) { // none is left, or they form a cycle, or another database references them
+		return rejection
+	}
+	return c.dropCollections(ctx, referenced)
 }
 
 // databasesOf are the names of the databases of some collections.

@@ -70,6 +70,7 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 	if n, err := orders.Count(ctx); n != 0 || err != nil {
 		t.Errorf("%d orders are left, %v", n, err)
 	}
+	r.must(m.Drop(ctx))
 }
 
 func TestReferenceIsCarried(t *testing.T) {

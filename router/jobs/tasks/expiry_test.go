@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mutate"
@@ -279,4 +281,32 @@ func TestExpiryChecksCatalog(t *testing.T) {
 	if n, err := expireGroup(t.Context(), stale, g); n != 0 || err != nil {
 		t.Errorf("%d documents expired by the former lifetime, %v", n, err)
 	}
+}
+
+// TestExpiryObservesReferences: more restricted documents than one batch has do not hide a later one.
+func TestExpiryObservesReferences(t *testing.T) {
+	InVirtualTime(t, func(t *testing.T) {
+		c := NewFakeCluster(t, 1, 1)
+		req := &api.WriteRequest{Collection: "items"}
+		var held []string
+		for i := range expiryBatch + 2 {
+			seen := time.Date(1990, 1, 1, 0, 0, i, 0, time.UTC).Format(time.RFC3339)
+			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: fmt.Sprint(i), Body: Value(t, `{"seen":{"$date":"`+seen+`"}}`)})
+			held = append(held, fmt.Sprint(i))
+		}
+		if _, err := c.Write("n1", req); err != nil {
+			t.Fatal(err)
+		}
+		c.Put("n1", "carts", "a", map[string]any{"items": held[:expiryBatch+1]})
+		spec := By("seen")
+		spec.Expires = true
+		c.CreateIndex(t, "items", spec)
+		c.CreateIndex(t, "carts", By("items"))
+		body := reference.Encode([]reference.Reference{{Field: "items", To: "items", OnDelete: reference.Restrict}})
+		c.Place(placement.Command{SetPolicy: &placement.SetPolicy{Request: c.RequestID(), Collection: "carts", Change: api.PolicyChange{Kind: api.PolicyReferences, Body: body}}})
+		n, err := Component[*Tasks](c.Nodes["n1"].Router).expire(t.Context(), func() (time.Time, bool) { return time.Now(), true })
+		if n != 1 || err != nil {
+			t.Errorf("%d documents expired, want the one that is not referenced; %v", n, err)
+		}
+	})
 }
