@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/migrate"
 )
 
 //lint:file-ignore U1000,SA4006 Nothing calls most of the examples: they have to compile.
@@ -119,6 +121,15 @@ func guideTraces(ctx context.Context) error {
 		return err
 	}
 	return db.Close()
+}
+
+func migrateAtStart(ctx context.Context, db *client.DB, files fs.FS) error {
+	all, err := migrate.Load(files, "migrations")
+	if err != nil {
+		return err
+	}
+	_, err = migrate.New(db, migrate.Options{}).Up(ctx, all, migrate.UpOptions{})
+	return err
 }
 
 func guideWhere(ctx context.Context, users *client.Collection) error {
@@ -312,7 +323,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/vector-search.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

@@ -101,7 +101,9 @@ func (db *DB) AlterCollection(ctx context.Context, name string, c CollectionChan
 func (db *DB) alter(ctx context.Context, op string, req api.AlterRequest) (d api.Descriptor, err error) {
 	ctx, cancel := db.bound(ctx)
 	defer cancel()
-	req.RequestID = db.NewRequestID()
+	if req.RequestID == (RequestID{}) {
+		req.RequestID = db.NewRequestID()
+	}
 	if err := decisive(db.c.Do(ctx, api.KindAlter, route.Write, &control{ask: &req, answer: &d})); err != nil {
 		return d, ofFailure(err, op, req.Name, "")
 	}

@@ -40,6 +40,7 @@ var errorTable = []errorRow{
 	{api.CodeFutureTime, "FutureTime", "The read timestamp is in the future. `Version` is the current time.", "Read at that time or earlier."},
 	{api.CodeBadQuery, "BadQuery", "The filter, sort, projection or expression is invalid.", "Correct the part that the message names."},
 	{api.CodeBadPolicy, "BadPolicy", "The schema, or another policy of the collection, is invalid. Nothing was changed.", "Correct the part that the message names."},
+	{api.CodeBadMigration, "BadMigration", "A migration file is invalid. Nothing was changed.", "Correct the line that the message names."},
 	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
 	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},
@@ -69,6 +70,7 @@ var errorTable = []errorRow{
 	{api.CodeWriteRejected, "WriteRejected", "A rule of the collection rejected the document. Nothing was changed.", "Correct the document as the message says."},
 	{api.CodeReferenceViolation, "ReferenceViolation", "The change would leave a reference without its target or its index. Nothing was changed.", "Create the referenced document first, or remove the referencing documents or the reference."},
 	{api.CodeJobExists, "JobExists", "A job with the same ID and other arguments exists. Nothing was changed.", "Choose another ID."},
+	{api.CodeMigrationConflict, "MigrationConflict", "The migration files do not fit the cluster's records or collections.", "See `idb migrate status`, and do as the message says."},
 	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},

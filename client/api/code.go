@@ -29,6 +29,8 @@ const (
 	CodeBadQuery          Code = 110 // a filter, sort, projection or expression that does not parse
 	CodeBadPolicy         Code = 111 // a schema or another policy that is invalid
 
+	CodeBadMigration Code = 113 // a migration file that does not parse
+
 	CodeBadIndex Code = 120 // an index that cannot be
 
 	CodeNotTrusted  Code = 140 // the connection is not encrypted, or shows no certificate, as the node demands
@@ -58,6 +60,7 @@ const (
 	CodeIndexNeeded      Code = 331 // a query that must use an index would look at all documents
 
 	CodeReferenceViolation Code = 312 // the change would leave a reference without its target or its index
+	CodeMigrationConflict  Code = 313 // migrations do not fit the cluster's records or collections
 
 	CodeNoMajority Code = 320 // a change of nodes or replicas would leave a group without a majority
 	CodeNodeLost   Code = 321 // the cluster was recovered without this node, whose data must not come back

@@ -37,6 +37,7 @@ var kindNames = [lastKind + 1]string{
 	KindLeaders:          "leaders",
 	KindFind:             "find",
 	KindAggregate:        "aggregate",
+	KindPlanSteps:        "plan_steps",
 	KindJoin:             "join",
 	KindMembers:          "members",
 	KindCopies:           "copies",
@@ -113,6 +114,7 @@ var codeNames = map[Code]string{
 	CodeFutureTime:         "future_time",
 	CodeBadQuery:           "bad_query",
 	CodeBadPolicy:          "bad_policy",
+	CodeBadMigration:       "bad_migration",
 	CodeBadIndex:           "bad_index",
 	CodeNotTrusted:         "not_trusted",
 	CodeNotLoggedIn:        "not_logged_in",
@@ -135,6 +137,7 @@ var codeNames = map[Code]string{
 	CodeQueryFailed:        "query_failed",
 	CodeWriteRejected:      "write_rejected",
 	CodeReferenceViolation: "reference_violation",
+	CodeMigrationConflict:  "migration_conflict",
 	CodeJobExists:          "job_exists",
 	CodeNoMajority:         "no_majority",
 	CodeNodeLost:           "node_lost",
@@ -4002,6 +4005,95 @@ func (m *PlanStep) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *PlanStepsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Effects))
+	for i := range m.Effects {
+		dst = m.Effects[i].AppendTo(dst)
+	}
+	dst = msgp.AppendUint64(dst, m.Examined)
+	dst = appendID(dst, m.Next)
+	return dst
+}
+
+func (m *PlanStepsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PlanStepsReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Effects, nil, "effects", MaxItems); m.Effects != nil {
+		for i := range m.Effects {
+			m.Effects[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Examined = r.uint64()
+	m.Next = strings.Clone(r.id())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PlanStepsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendArray(dst, len(m.Steps))
+	for i := range m.Steps {
+		dst = m.Steps[i].AppendTo(dst)
+	}
+	dst = msgp.AppendBool(dst, m.Scan)
+	dst = appendID(dst, m.After)
+	dst = msgp.AppendUint64(dst, uint64(m.Samples))
+	return dst
+}
+
+func (m *PlanStepsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PlanStepsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	if list := openList(r, &m.Steps, nil, "steps", MaxItems); m.Steps != nil {
+		for i := range m.Steps {
+			m.Steps[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Scan = r.bool()
+	m.After = strings.Clone(r.id())
+	m.Samples = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PlannedStep) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendBytes(dst, m.Body)
+	dst = m.Index.AppendTo(dst)
+	return dst
+}
+
+func (m *PlannedStep) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PlannedStep) decode(r *reader) {
+	outer := r.open()
+	m.Kind = strings.Clone(r.string())
+	m.Body = bytes.Clone(r.bytes())
+	m.Index.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *Policy) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.Kind)
@@ -5209,6 +5301,72 @@ func (m *StageRun) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *StepEffect) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = msgp.AppendString(dst, m.Invalid)
+	dst = msgp.AppendString(dst, m.Key)
+	dst = msgp.AppendString(dst, m.Index)
+	dst = msgp.AppendUint64(dst, m.Matched)
+	dst = msgp.AppendUint64(dst, m.Changed)
+	dst = msgp.AppendUint64(dst, m.Failed)
+	dst = msgp.AppendUint64(dst, m.Lossy)
+	dst = appendArray(dst, len(m.Samples))
+	for i := range m.Samples {
+		dst = m.Samples[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *StepEffect) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *StepEffect) decode(r *reader) {
+	outer := r.open()
+	m.Invalid = strings.Clone(r.string())
+	m.Key = strings.Clone(r.string())
+	m.Index = strings.Clone(r.string())
+	m.Matched = r.uint64()
+	m.Changed = r.uint64()
+	m.Failed = r.uint64()
+	m.Lossy = r.uint64()
+	if list := openList(r, &m.Samples, nil, "samples", MaxItems); m.Samples != nil {
+		for i := range m.Samples {
+			m.Samples[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *StepSample) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Before)
+	dst = msgp.AppendString(dst, m.After)
+	dst = msgp.AppendString(dst, m.Error)
+	return dst
+}
+
+func (m *StepSample) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *StepSample) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Before = strings.Clone(r.string())
+	m.After = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
 	r.close(outer)
 }
 

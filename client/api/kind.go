@@ -149,7 +149,7 @@ func (k Kind) Mutates() bool {
 	switch k {
 	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindUniqueValues, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
 		KindChanges, KindHold, KindWatch, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
-		KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
+		KindPlanSteps, KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
 		return false
 	}
 	return true

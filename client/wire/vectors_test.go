@@ -200,6 +200,8 @@ var messageTable = []struct {
 	{"record page", "", &api.RecordPage{Number: 7, Requests: []api.Recorded{{Conn: 1, Kind: 5, Code: 200, At: 12, Micros: 90, Request: []byte{0x90}, Answers: []api.RecordedBody{{Bytes: []byte{0x90}}}}}, Lost: 3, More: true}},
 	{"recorded", "a request that was refused", &api.Recorded{Conn: 2, Kind: 4, Code: 300, At: 1, Micros: 2, Request: []byte{0x90}}},
 	{"running, one ends", "", &api.RunningRequest{Cancel: "n1:17"}},
+	{"plan steps", "", &api.PlanStepsRequest{Collection: "users", Steps: []api.PlannedStep{{Kind: api.PolicySchema}}, Scan: true, After: "u17", Samples: 3}},
+	{"plan steps reply", "", &api.PlanStepsReply{Effects: []api.StepEffect{{Matched: 2, Changed: 1, Samples: []api.StepSample{{ID: "u18", Before: `{"n":1}`, After: `{"n":2}`}}}}, Examined: 5, Next: "u22"}},
 	{"jobs, one is canceled", "", &api.JobsRequest{Cancel: "index-7"}},
 	{"jobs reply", "", &api.JobsReply{Jobs: []api.JobInfo{{ID: "index-7", Kind: "index", Collection: "cities", Description: "build index name_1", State: api.JobWaiting}}, Unreachable: []string{"n2: no connection"}}},
 	{"job info", "attached to a request", &api.JobInfo{ID: "merge-n1-17", Kind: "merge", Collection: "totals", Description: "$merge", Attached: true, User: "ada", State: api.JobRunning, Done: 200}},

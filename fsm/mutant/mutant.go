@@ -151,6 +151,11 @@ const (
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
 )
 
+// Migrations.
+const (
+	MigrationUnreceipted Name = "migration-unreceipted" // a job that is submitted again ignores its receipt
+)
+
 // What a node does with its disk and its peers.
 const (
 	LogUnsynced       Name = "log-unsynced"       // the log is not synced
@@ -347,6 +352,7 @@ func Names() []Name {
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
 		ResidentStale, ResidentTimeless,
 		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced,
+		MigrationUnreceipted,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,

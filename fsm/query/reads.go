@@ -34,6 +34,9 @@ func (p *path) reads(all []string) ([]string, bool) {
 	return append(all, p.text), true
 }
 
+// Reads are the fields that the expression reads.
+func (x *Expression) Reads() (paths []string, ok bool) { return x.root.reads(nil) }
+
 func (x *expr) reads(all []string) ([]string, bool) {
 	switch {
 	case x == nil || x.shape == shapeValue:

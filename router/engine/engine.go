@@ -70,7 +70,7 @@ func New(o Options) *Engine {
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
 	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir}
 	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
-	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, e.policyHooks()))
+	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, withExpansion(e.policyHooks())))
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get, e.Commits.Find = e.Reads.Get, e.Reads.Find
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
@@ -81,6 +81,7 @@ func New(o Options) *Engine {
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
 	e.registerOperations()
+	e.registerMigrationJobs()
 	return e
 }
 

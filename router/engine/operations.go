@@ -42,6 +42,7 @@ func (r *Engine) registerOperations() {
 		api.KindIndexes:          unary((*Session).Indexes),
 		api.KindAlter:            unary((*Session).Alter),
 		api.KindDescribe:         unary((*Session).Describe),
+		api.KindPlanSteps:        unary((*Session).PlanSteps),
 		api.KindMembers:          unary((*Session).Members),
 		api.KindRunning:          unary((*Session).Running),
 		api.KindAccess:           unary((*Session).Access),

@@ -17,7 +17,8 @@ type policyCheck func(ctx context.Context, s *Session, v *placement.View, collec
 
 // policyKinds has the kinds of policies that a collection can have.
 var policyKinds = map[string]policyCheck{
-	api.PolicySchema: checkSchema,
+	api.PolicySchema:    checkSchema,
+	api.PolicyExpansion: checkExpansion,
 }
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/expand"
 	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -67,7 +68,7 @@ func (h *schemaHook) Before(ctx context.Context, c *hook.Change) error {
 		return err
 	}
 	if v.Moderate && c.Old != nil {
-		if ok, err := v.Valid(ctx, c.ID, c.Old); !ok {
+		if ok, err := v.Valid(ctx, c.ID, expand.Unmarked(c.Old)); !ok {
 			return err
 		}
 	}

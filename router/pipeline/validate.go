@@ -5,6 +5,7 @@ import (
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router/expand"
 )
 
 // readValidate reads $validate, whose value is the body of a schema policy. For each document that violates
@@ -23,6 +24,7 @@ func readValidate(p *parser, spec doc.Raw) (stage, error) {
 		if err != nil {
 			return nil, failed(2, "a document cannot be validated: %v", err)
 		}
+		body = expand.Unmarked(body)
 		if ok, err := v.Valid(ctx, id, body); ok || err != nil {
 			return nil, err
 		}

@@ -79,7 +79,8 @@ var decisions = map[api.Kind]struct {
 	api.KindAlter:            {&api.AlterRequest{Name: "secret"}, "manage"},
 	api.KindDescribe:         {&api.DescribeRequest{}, anyUser}, // definitions: TestOneCatalog
 	api.KindQueries:          {&api.QueriesRequest{}, "operate|monitor"},
-	api.KindJobs:             {&api.JobsRequest{}, anyUser}, // each job: TestJobs
+	api.KindPlanSteps:        {&api.PlanStepsRequest{Collection: "users"}, anyUser}, // reading documents: TestMigrationPermissions
+	api.KindJobs:             {&api.JobsRequest{}, anyUser},                         // each job: TestJobs
 	api.KindRunning:          {&api.RunningRequest{}, "operate|monitor"},
 	api.KindAccess:           {&api.AccessRequest{Change: api.AccessDropUser}, "users"}, // the own list: TestPrefixes
 	api.KindLogin:            {&api.LoginRequest{}, anybody},

@@ -149,6 +149,7 @@ var (
 	columnIndexes   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
+	migrationAgain  = catcher{ring: "unit", pkg: "router/engine", run: "^TestMigrationReceipt$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
 	indexUse        = catcher{ring: "unit", pkg: "router/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
@@ -248,6 +249,7 @@ var table = []row{
 	{mutant.ColumnOfPart, "a read that ends inside a partition leaves a column", columnParts, `the sums are`, 3},
 	{mutant.ColumnOfSome, "a sparse or partial index makes columns", columnIndexes, `the sums are`, 3},
 	{mutant.JobReadsAnew, "the next attempt of a job reads at another timestamp", jobGoesOn, `another order than before`, 3},
+	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 	{mutant.VisitUnfenced, "a batch of a submitted job commits without validating its checkpoint", staleRunner, `visited 2 times`, 3},
 

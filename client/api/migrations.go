@@ -1,0 +1,54 @@
+package api
+
+// KindPlanSteps validates the steps of migrations, and tries them on documents without writing.
+const KindPlanSteps Kind = 28 // PlanStepsRequest → PlanStepsReply
+
+// PlanStepsRequest names the steps of one collection, in order. Each sees the result of those before it.
+type PlanStepsRequest struct {
+	Collection string
+	Steps      []PlannedStep `wire:"items"`
+	Scan       bool          // false: only validate the steps; the collection need not exist
+	After      string        `wire:"id"` // Next of the previous response
+	Samples    uint32        // changes, and as many failures, to return for each step; at most MaxPlanSamples
+}
+
+// MaxPlanSamples bounds PlanStepsRequest.Samples.
+const MaxPlanSamples = 100
+
+// PlannedStep is one step of a migration.
+type PlannedStep struct {
+	Kind  string    // JobMigrateUpdate, PolicyExpansion, PolicySchema or StepIndex
+	Body  []byte    // a MigrationUpdate or the policy's body, in canonical bytes
+	Index IndexSpec // of StepIndex
+}
+
+// StepIndex is the kind of a PlannedStep that creates an index.
+const StepIndex = "index"
+
+// PlanStepsReply has an effect for each step, on one page of documents.
+type PlanStepsReply struct {
+	Effects  []StepEffect `wire:"items"`
+	Examined uint64
+	Next     string `wire:"id"` // empty: the collection has no more documents
+}
+
+// StepEffect is what a step would do.
+type StepEffect struct {
+	Invalid string       `json:"-"`               // why the step cannot run; then nothing is scanned
+	Key     string       `json:"-"`               // the key of the step that is invalid; empty: unknown
+	Index   string       `json:"index,omitempty"` // the name of the index
+	Matched uint64       `json:"matched"`
+	Changed uint64       `json:"changed"`
+	Failed  uint64       `json:"failed"` // the step would stop at them; of a schema: they violate it
+	Lossy   uint64       `json:"lossy"`  // the reverse expressions do not reproduce their old fields
+	Samples []StepSample `json:"samples,omitempty" wire:"items"`
+}
+
+// StepSample is a changed or failing document. Before and After are JSON objects with the top-level fields
+// that differ, truncated to about 1,000 bytes.
+type StepSample struct {
+	ID     string `json:"id"` // as doc.FormatID writes it
+	Before string `json:"before,omitempty"`
+	After  string `json:"after,omitempty"`
+	Error  string `json:"error,omitempty"`
+}

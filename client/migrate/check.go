@@ -1,0 +1,264 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+)
+
+// pending returns what Up has to do, after it has checked everything that it can without changing anything.
+func (l *ledger) pending(ctx context.Context, files []Migration, o UpOptions) ([]action, error) {
+	if err := l.checkFiles(files, o.To); err != nil {
+		return nil, err
+	}
+	c := &catalog{m: l.m, collections: map[string]*collection{}, finish: o.Finish}
+	for _, r := range l.records {
+		for i := range r.Steps {
+			if r.Steps[i].expanded() {
+				c.open = append(c.open, action{record: r, step: i, finish: true})
+			}
+		}
+	}
+	for i := range files {
+		file := &files[i]
+		r := l.record(file.Number)
+		if r == nil {
+			r = newRecord(file)
+		}
+		first := slices.IndexFunc(r.Steps, func(s stepRecord) bool { return !s.complete() })
+		if first < 0 || o.To != 0 && file.Number > o.To {
+			continue
+		}
+		if err := l.m.validate(ctx, file); err != nil {
+			return nil, err
+		}
+		for step := first; step < len(r.Steps); step++ {
+			if err := c.add(ctx, file, action{record: r, step: step}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if o.Finish {
+		return append(c.actions, c.open...), nil
+	}
+	return c.actions, nil
+}
+
+func (l *ledger) checkFiles(files []Migration, to uint64) error {
+	if err := checkOrder(files); err != nil {
+		return err
+	}
+	if to != 0 && !slices.ContainsFunc(files, func(m Migration) bool { return m.Number == to }) {
+		return conflict("there is no migration file with the number %d", to)
+	}
+	for _, s := range l.status(files) {
+		switch {
+		case s.Problem == Missing && (len(files) == 0 || s.Number > files[len(files)-1].Number):
+		case s.Problem != "":
+			return conflict("%s", s.Advice())
+		case l.record(s.Number) != nil && l.record(s.Number).has(StepUndoing):
+			return conflict("%s is partly undone (complete that with idb migrate down)", s.Name)
+		}
+	}
+	return nil
+}
+
+// planned returns a step as the server validates it, and its reverse if it has one.
+func planned(s *Step, now time.Time) (steps []api.PlannedStep, err error) {
+	step := api.PlannedStep{Kind: api.PolicySchema}
+	switch s.Kind {
+	case Update:
+		step.Kind = api.JobMigrateUpdate
+		if step.Body, err = encode(s.update(false, now)); err == nil && s.arg("reverse") != nil {
+			body, err := encode(s.update(true, now))
+			return []api.PlannedStep{step, {Kind: step.Kind, Body: body}}, err
+		}
+	case Expand:
+		step.Kind = api.PolicyExpansion
+		step.Body, err = encode(s.expansion("", api.KeepBoth))
+	case SetSchema:
+		step.Body = s.Args
+	case RemoveSchema:
+	case CreateIndex:
+		index := s.index()
+		step.Kind = api.StepIndex
+		step.Index, err = index.Spec()
+	default:
+		return nil, nil
+	}
+	return []api.PlannedStep{step}, err
+}
+
+// validate has the server parse the steps of a file.
+func (m *Migrator) validate(ctx context.Context, file *Migration) error {
+	for i := range file.Steps {
+		s := &file.Steps[i]
+		steps, err := planned(s, m.db.Now().Time())
+		if err != nil {
+			return invalid(file.File, s.positions[""], "%v", err)
+		}
+		for _, key := range []string{"collection", "to"} {
+			name := s.Collection
+			if key == "to" {
+				if name = s.text(key); name == "" {
+					continue
+				}
+			}
+			reply, err := m.db.PlanSteps(ctx, &api.PlanStepsRequest{Collection: name, Steps: steps})
+			if unless(err, api.CodeBadCollection) != nil {
+				return err
+			} else if err != nil {
+				return invalid(file.File, s.positions[key], "%v", err)
+			}
+			for n, effect := range reply.Effects {
+				at, known := s.positions[effect.Key]
+				switch {
+				case effect.Invalid == "":
+					continue
+				case n > 0:
+					at, effect.Invalid = s.positions["reverse"], "reverse: "+effect.Invalid
+				case !known:
+					at = s.positions[""]
+				}
+				return invalid(file.File, at, "%s", effect.Invalid)
+			}
+		}
+	}
+	return nil
+}
+
+// indexName returns the name that the server gives to the index of a step.
+func (m *Migrator) indexName(ctx context.Context, s *Step) (string, error) {
+	steps, err := planned(s, time.Time{})
+	if err != nil {
+		return "", err
+	}
+	reply, err := m.db.PlanSteps(ctx, &api.PlanStepsRequest{Collection: s.Collection, Steps: steps})
+	if err != nil {
+		return "", err
+	}
+	return reply.Effects[0].Index, nil
+}
+
+// catalog follows the effect of pending steps on collections and indexes.
+type catalog struct {
+	m           *Migrator
+	finish      bool
+	collections map[string]*collection
+	open        []action // the expansions that are not finished
+	actions     []action
+}
+
+type collection struct {
+	exists   bool
+	expanded bool // it has an expansion policy
+	indexes  []string
+}
+
+func (c *catalog) get(ctx context.Context, name string) (*collection, error) {
+	if known := c.collections[name]; known != nil {
+		return known, nil
+	}
+	indexes, err := c.m.db.Collection(c.m.name(name)).Indexes(ctx)
+	found := &collection{exists: err == nil}
+	for _, x := range indexes {
+		found.indexes = append(found.indexes, x.Name)
+	}
+	if found.exists {
+		var policies []api.Policy
+		policies, err = c.m.db.Collection(c.m.name(name)).Policies(ctx)
+		found.expanded = api.FindPolicy(policies, api.PolicyExpansion) != nil
+	}
+	c.collections[name] = found
+	return found, unless(err, api.CodeCollectionNotFound)
+}
+
+// add appends a step, unless it cannot run after those before it. A step that has begun may have had its
+// effect already.
+func (c *catalog) add(ctx context.Context, file *Migration, a action) error {
+	s, begun := &file.Steps[a.step], a.record.Steps[a.step].State != StepPending
+	reject := func(key, format string, args ...any) error {
+		at := s.positions[key]
+		return conflict("%s:%d:%d: %s", file.File, at.line, at.column, fmt.Sprintf(format, args...))
+	}
+	have, err := c.get(ctx, s.Collection)
+	if err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(c.open, func(o action) bool { return o.record.Steps[o.step].Step.Collection == s.Collection }); i >= 0 && !begun {
+		// The effect of an update, and how to undo it, would depend on whether the expansion was finished before.
+		if open := c.open[i]; s.Kind == Expand || s.Kind == RenameCollection || s.Kind == Update {
+			if !c.finish {
+				return reject("", "%s has two shapes until %s is finished (apply the migrations up to it with --to and run idb migrate finish, or use --finish if no old application version runs)", s.Collection, open.record.Name)
+			}
+			c.actions, c.open, have.expanded = append(c.actions, open), slices.Delete(c.open, i, i+1), false
+		}
+	}
+	if have.exists = have.exists || s.creates(); !have.exists && !begun {
+		return reject("collection", "there is no collection %s (correct the name, or add a createCollection step)", s.Collection)
+	}
+	switch s.Kind {
+	case Expand:
+		if have.expanded && !begun {
+			return reject("collection", "%s has an expansion that these records do not have (finish that first)", s.Collection)
+		}
+		c.open = append(c.open, action{record: a.record, step: a.step, finish: true})
+	case CreateIndex:
+		name, err := c.m.indexName(ctx, s)
+		if err != nil {
+			return err
+		}
+		have.indexes = append(have.indexes, name)
+	case DropIndex:
+		if !slices.Contains(have.indexes, s.text("name")) && !begun {
+			return reject("name", "%s has no index %s", s.Collection, s.text("name"))
+		}
+		have.indexes = slices.DeleteFunc(have.indexes, func(name string) bool { return name == s.text("name") })
+	case RenameCollection:
+		target, err := c.get(ctx, s.text("to"))
+		switch {
+		case err != nil:
+			return err
+		case target.exists && !begun:
+			return reject("to", "the collection %s exists", s.text("to"))
+		case !target.exists:
+			*target, *have = *have, collection{}
+		}
+	}
+	c.actions = append(c.actions, a)
+	return nil
+}
+
+// checkHistory fails if the history that undoing a step needs has expired. actions are newest first.
+func (l *ledger) checkHistory(ctx context.Context, actions []action) error {
+	renamed := map[string]string{} // the current name, by the name at the step
+	for _, a := range actions {
+		s := &a.record.Steps[a.step]
+		if to := s.Step.text("to"); s.Step.Kind == RenameCollection && s.State == StepApplied {
+			renamed[s.Step.Collection] = cmp.Or(renamed[to], to)
+		}
+		if !s.restoresHistory() {
+			continue
+		}
+		now, err := l.m.db.DescribeCollection(ctx, l.m.name(cmp.Or(renamed[s.Step.Collection], s.Step.Collection)))
+		copied := client.Timestamp(now.CreatedAt) > s.Undo.Since // by a restore or for a branch, without its history
+		if err == nil && !copied {                               // a read of the past resolves the name as of then
+			_, err = l.m.db.Collection(l.m.name(s.Step.Collection)).CountWhere(ctx, client.D{}, client.AtTimestamp(s.Undo.Since), client.Limit(1))
+		}
+		if copied || errors.Is(err, client.ErrHistoryExpired) {
+			return &client.Error{Code: api.CodeHistoryExpired, Op: "migrate", Collection: s.Step.Collection, Message: fmt.Sprintf(
+				"%s, step %d (%s): the previous versions, from %s, are no longer in the history (add a reverse to the step and run idb migrate accept %d, or restore a backup)",
+				a.record.Name, a.step+1, &s.Step, s.Undo.Since.Time().UTC().Format(time.RFC3339), a.record.Number)}
+		}
+		if err = unless(err, api.CodeCollectionNotFound); err != nil { // a rename may be half undone
+			return err
+		}
+	}
+	return nil
+}

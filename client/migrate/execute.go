@@ -1,0 +1,362 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// attempt executes one state of one step.
+type attempt struct {
+	*stepRecord
+	m         *Migrator
+	db        *client.DB
+	migration string
+	event     Event
+}
+
+// transition records that a step is in the state during, executes it, and records the state after. prepare
+// runs before the first of these, unless another call has recorded it.
+func (x *execution) transition(ctx context.Context, r *record, i int, during, after string, prepare, execute func(*attempt, context.Context) error) error {
+	m, s := x.m, &r.Steps[i]
+	a := &attempt{stepRecord: s, m: m, db: m.db, migration: r.Name, event: Event{Migration: r.Name, Step: i + 1, What: s.Step.String(), State: during}}
+	named := func(err error) error { return fmt.Errorf("%s, step %d (%s): %w", r.Name, i+1, &s.Step, err) }
+	if s.State != during {
+		s.Request, s.Now, s.Error = m.db.NewRequestID(), m.db.Now().Time(), ""
+		s.Job = fmt.Sprintf("migrate-%d-%d-%x", r.Number, i+1, s.Request.Random[:6])
+		if prepare != nil {
+			if err := prepare(a, ctx); err != nil {
+				return named(err)
+			}
+		}
+		s.State = during
+		if err := x.save(ctx, r, x.down); err != nil {
+			return err
+		}
+	}
+	a.report()
+	err := execute(a, ctx)
+	for errors.Is(err, client.ErrOutcomeExpired) { // the old request can no longer take effect
+		s.Request = m.db.NewRequestID()
+		if err := x.save(ctx, r, x.down); err != nil {
+			return err
+		}
+		err = execute(a, ctx)
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok && isFinal(e.Code) {
+		s.Request, s.Error = m.db.NewRequestID(), e.Message
+		// Without this record the next attempt only gets the same rejection. Another deployment that has
+		// recorded the failure first makes it fail, and this one must not take that for progress.
+		if errors.Is(x.save(ctx, r, x.down), errStale) {
+			if l, err := m.load(ctx); err == nil && l.failed(r.Number, i, during) {
+				x.head = l.head
+			}
+		}
+	}
+	if err != nil {
+		return named(err)
+	}
+	if s.State, s.Error, s.Job = after, "", ""; after == StepPending {
+		s.Undo = undo{}
+	} else {
+		s.Undo.Complete = true
+	}
+	// The step is reported also if another deployment records it first, so that its result is not lost.
+	a.event.State = after
+	reported := slices.ContainsFunc(x.events, func(e Event) bool { return e.Migration == r.Name && e.Step == i+1 && e.State == after })
+	if err = x.save(ctx, r, x.down); !reported && (err == nil || errors.Is(err, errStale)) {
+		a.report()
+		x.events = append(x.events, a.event)
+	}
+	return err
+}
+
+// isFinal reports whether a request was rejected for every user, and will not take effect.
+func isFinal(code api.Code) bool {
+	return code < api.CodeNotLeader && code != api.CodeNotAllowed && code != api.CodeNotLoggedIn
+}
+
+func (l *ledger) failed(number uint64, step int, state string) bool {
+	r := l.record(number)
+	return r != nil && step < len(r.Steps) && r.Steps[step].State == state && r.Steps[step].Error != ""
+}
+
+func (a *attempt) report() {
+	if a.m.Observe != nil {
+		a.m.Observe(a.event)
+	}
+}
+
+func (x *execution) apply(ctx context.Context, r *record, i int) error {
+	return x.transition(ctx, r, i, StepApplying, StepApplied, (*attempt).prepare, (*attempt).apply)
+}
+
+func (x *execution) undo(ctx context.Context, r *record, i int) error {
+	return x.transition(ctx, r, i, StepUndoing, StepPending, nil, (*attempt).undo)
+}
+
+func (x *execution) finish(ctx context.Context, r *record, i int) error {
+	return x.transition(ctx, r, i, StepFinishing, StepFinished, nil, func(a *attempt, ctx context.Context) error {
+		return a.reshape(ctx, api.KeepNew)
+	})
+}
+
+func (a *attempt) name() string                   { return a.m.name(a.Step.Collection) }
+func (a *attempt) collection() *client.Collection { return a.db.Collection(a.name()) }
+
+// prepare notes what undoing the step will need.
+func (a *attempt) prepare(ctx context.Context) (err error) {
+	switch a.Step.Kind {
+	case Update:
+		a.Undo.Job = a.Job
+		a.Undo.Since, err = a.db.StrictNow(ctx)
+	case SetSchema, RemoveSchema:
+		var policies []api.Policy
+		policies, err = a.collection().Policies(ctx)
+		if p := api.FindPolicy(policies, api.PolicySchema); p != nil {
+			a.Undo.Previous = p.Body
+		}
+	case CreateIndex:
+		var name string
+		var existing *client.IndexInfo
+		if name, err = a.m.indexName(ctx, &a.Step); err == nil {
+			existing, err = a.index(ctx, name)
+		}
+		if existing == nil || existing.Failed != "" {
+			a.Undo.Index = name
+		}
+	case DropIndex:
+		var dropped *client.IndexInfo
+		if dropped, err = a.index(ctx, a.Step.text("name")); dropped != nil {
+			x := dropped.Wire()
+			a.Undo.Previous = api.Append(nil, &api.IndexInfo{Spec: x.Spec, Definition: x.Definition, Unbuilt: x.Unbuilt})
+		}
+	}
+	return unless(err, api.CodeCollectionNotFound)
+}
+
+func (a *attempt) index(ctx context.Context, name string) (*client.IndexInfo, error) {
+	all, err := a.collection().Indexes(ctx)
+	if i := slices.IndexFunc(all, func(x client.IndexInfo) bool { return x.Name == name }); i >= 0 {
+		return &all[i], nil
+	}
+	return nil, err
+}
+
+// apply executes a step. Each request may have taken effect before, under an ID that the cluster has
+// forgotten or that a restored cluster never knew.
+func (a *attempt) apply(ctx context.Context) error {
+	s := &a.Step
+	if s.creates() {
+		if _, err := a.alter(ctx, 1, api.AlterRequest{Name: a.name(), Action: api.AlterCreate}); unless(err, api.CodeCollectionExists) != nil {
+			return err
+		}
+	}
+	switch s.Kind {
+	case Update:
+		return a.update(ctx, false)
+	case Expand:
+		return a.reshape(ctx, api.KeepBoth)
+	case SetSchema:
+		return a.setPolicy(ctx, 0, api.PolicySchema, s.Args)
+	case RemoveSchema:
+		return a.setPolicy(ctx, 0, api.PolicySchema, nil)
+	case CreateIndex:
+		index := s.index()
+		spec, err := index.Spec()
+		if err != nil {
+			return err
+		}
+		return a.createIndex(ctx, api.IndexInfo{Spec: spec})
+	case DropIndex:
+		return a.dropIndex(ctx, s.text("name"))
+	case RenameCollection:
+		return a.rename(ctx, a.name(), a.m.name(s.text("to")))
+	}
+	return nil
+}
+
+func (s *Step) creates() bool {
+	return s.Kind == CreateCollection || s.Kind == CreateIndex || s.Kind == SetSchema
+}
+
+// undo reverses a step, which may be incomplete. A collection that it has created remains.
+func (a *attempt) undo(ctx context.Context) error {
+	switch s := &a.Step; {
+	case s.Kind == Update && !a.restoresHistory():
+		return a.update(ctx, true)
+	case s.Kind == Update:
+		return a.revert(ctx)
+	case s.Kind == Expand:
+		return a.reshape(ctx, api.KeepOld)
+	case s.Kind == SetSchema || s.Kind == RemoveSchema:
+		return unless(a.setPolicy(ctx, 0, api.PolicySchema, a.Undo.Previous), api.CodeCollectionNotFound)
+	case s.Kind == CreateIndex && a.Undo.Index != "":
+		return unless(a.dropIndex(ctx, a.Undo.Index), api.CodeCollectionNotFound)
+	case s.Kind == DropIndex && len(a.Undo.Previous) > 0:
+		var x api.IndexInfo
+		if err := api.Decode(a.Undo.Previous, &x); err != nil {
+			return err
+		}
+		return a.createIndex(ctx, x)
+	case s.Kind == RenameCollection:
+		if _, err := a.db.DescribeCollection(ctx, a.name()); err == nil && !a.Undo.Complete {
+			return nil // it was not renamed
+		}
+		return a.rename(ctx, a.m.name(s.text("to")), a.name())
+	}
+	return nil
+}
+
+// restoresHistory reports whether an update is undone from history. The reverse of an incomplete update would
+// also change the documents that the update has not reached.
+func (s *stepRecord) restoresHistory() bool {
+	return s.Step.Kind == Update && (s.Step.arg("reverse") == nil || !s.Undo.Complete)
+}
+
+// alter sends the nth request of the step's state.
+func (a *attempt) alter(ctx context.Context, n byte, req api.AlterRequest) (api.Descriptor, error) {
+	req.RequestID = a.Request
+	req.RequestID.Random[len(req.RequestID.Random)-1] ^= n
+	return a.db.Alter(ctx, req)
+}
+
+func (a *attempt) setPolicy(ctx context.Context, n byte, kind string, body []byte) error {
+	_, err := a.alter(ctx, n, api.AlterRequest{Name: a.name(), Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: kind, Body: body}})
+	return err
+}
+
+func (a *attempt) createIndex(ctx context.Context, x api.IndexInfo) error {
+	d, err := a.alter(ctx, 0, api.AlterRequest{Name: a.name(), Action: api.AlterCreateIndex, Index: x})
+	if err != nil || len(d.Indexes) == 0 {
+		return err
+	}
+	return a.collection().AwaitIndex(ctx, d.Indexes[0].Spec.Name)
+}
+
+func (a *attempt) dropIndex(ctx context.Context, name string) error {
+	_, err := a.alter(ctx, 0, api.AlterRequest{Name: a.name(), Action: api.AlterDropIndex, Index: api.IndexInfo{Spec: api.IndexSpec{Name: name}}})
+	return unless(err, api.CodeIndexNotFound)
+}
+
+func (a *attempt) rename(ctx context.Context, from, to string) error {
+	_, err := a.alter(ctx, 0, api.AlterRequest{Name: from, Action: api.AlterRename, To: to, Rename: api.RenameOnly})
+	if errors.Is(err, client.ErrCollectionNotFound) {
+		if _, missing := a.db.DescribeCollection(ctx, to); missing == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// reshape makes all writes keep the given shapes, and then rewrites the stored documents. Once these have
+// one shape, it removes the policy.
+func (a *attempt) reshape(ctx context.Context, keep string) error {
+	body, err := encode(a.Step.expansion(a.migration, keep))
+	if err == nil {
+		err = a.setPolicy(ctx, 0, api.PolicyExpansion, body)
+	}
+	if err == nil {
+		err = a.runJob(ctx, api.JobMigrateShape, doc.D{"collection": a.name()})
+	}
+	if err == nil && keep != api.KeepBoth {
+		err = a.setPolicy(ctx, 1, api.PolicyExpansion, nil)
+	}
+	return err
+}
+
+func (a *attempt) update(ctx context.Context, reverse bool) error {
+	args := a.Step.update(reverse, a.Now)
+	args.Collection, args.Records, args.Receipt = a.name(), a.m.records(), receiptPrefix+a.Job
+	return a.runJob(ctx, api.JobMigrateUpdate, args)
+}
+
+// revert ends the update's job, and restores the versions that it has replaced.
+func (a *attempt) revert(ctx context.Context) error {
+	if err := a.m.abandon(ctx, a.Undo.Job); err != nil {
+		return err
+	}
+	return a.runJob(ctx, api.JobRevert, api.RevertArgs{Collection: a.name(), Job: a.Undo.Job, To: uint64(a.Undo.Since)})
+}
+
+// abandon returns when the job of an update will write nothing more, even if another deployment submits it.
+func (m *Migrator) abandon(ctx context.Context, job string) error {
+	if _, err := m.db.Collection(m.records()).Put(ctx, receiptPrefix+job, doc.D{"state": api.ReceiptAbandoned}); err != nil {
+		return err
+	}
+	info, err := m.db.Job(ctx, job)
+	if err == nil && !info.Ended() {
+		_, canceling := m.db.CancelJob(ctx, job)
+		if info, err = m.db.Job(ctx, job); canceling != nil && !info.Ended() {
+			return canceling
+		}
+		if info, err = m.db.WaitJob(ctx, job, nil); info.Ended() {
+			return nil
+		}
+	}
+	return unless(err, api.CodeJobNotFound)
+}
+
+// runJob submits the step's job unless it exists, resumes it if it has failed, and waits for it.
+func (a *attempt) runJob(ctx context.Context, kind string, args any) (err error) {
+	job := client.JobSubmission{ID: a.Job, Kind: kind}
+	if job.Args, err = encode(args); err != nil {
+		return err
+	}
+	info, err := a.db.SubmitJob(ctx, job)
+	if job.Resume = info.State == api.JobFailed || info.State == api.JobCanceled; job.Resume {
+		_, err = a.db.SubmitJob(ctx, job)
+	}
+	if err != nil {
+		return err
+	}
+	info, err = a.db.WaitJob(ctx, a.Job, func(info client.JobInfo) {
+		a.event.Job = &info
+		a.report()
+	})
+	a.event.Job = &info
+	return err
+}
+
+// accept gives a step that has begun the part of a new definition that can still matter.
+func (x *execution) accept(ctx context.Context, s *stepRecord, next *Step, skip bool) error {
+	if s.State == StepApplying && !skip && !without(s.Step.Args, "reverse").Equal(without(next.Args, "reverse")) {
+		return conflict("the step is partly applied and cannot change (undo it with idb migrate down first)")
+	}
+	if s.Step.Kind == Update && (s.State != StepUndoing || skip) {
+		s.Step.Args = without(s.Step.Args, "reverse")
+		if reverse := next.arg("reverse"); reverse != nil {
+			fields := s.Step.Args.Iter()
+			s.Step.Args = slices.Concat(doc.AppendMapHead(nil, s.Step.Args.Len()+1), s.Step.Args[fields.End():], doc.AppendString(nil, "reverse"), reverse)
+		}
+	}
+	switch {
+	case !skip || s.State != StepApplying && s.State != StepUndoing:
+		return nil
+	case s.Step.Kind == Expand:
+		return conflict("an expansion cannot be skipped (correct the document that it names, or run idb migrate down)")
+	case s.Step.Kind == Update:
+		if err := x.m.abandon(ctx, s.Job); err != nil {
+			return err
+		}
+	}
+	if s.State == StepUndoing {
+		*s = stepRecord{Step: *next, State: StepPending}
+	} else {
+		s.State, s.Error, s.Job, s.Undo.Complete = StepApplied, "", "", true
+	}
+	return nil
+}
+
+// unless returns nil for an error with the code.
+func unless(err error, code api.Code) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == code {
+		return nil
+	}
+	return err
+}

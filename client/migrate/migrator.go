@@ -1,0 +1,218 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+)
+
+// Options configure a Migrator. The zero value works.
+type Options struct {
+	// Records is the collection in which the cluster records migrations. Applications that number their files
+	// independently each need their own. Empty means DefaultRecords.
+	Records string
+	// Branch applies the migrations to the collections of a branch, to rehearse them. The branch has records
+	// of its own. Empty means the collections that the files name.
+	Branch string
+	// Observe is called before each step, while its job runs, and after it. It may be nil.
+	Observe func(Event)
+}
+
+// Event reports the progress of one step.
+type Event struct {
+	Migration string `json:"migration"`
+	Step      int    `json:"step"` // from 1
+	What      string `json:"what"` // Step.String
+	// State is StepApplying, StepFinishing or StepUndoing, and in the last event StepApplied, StepFinished
+	// or StepPending.
+	State string `json:"state"`
+	// Job is the latest state of the step's job, if it has one. After Down, its Skipped documents were
+	// changed since the step and have not been restored.
+	Job *client.JobInfo `json:"job,omitempty"`
+}
+
+// Ended reports whether the event is the last one of its step.
+func (e *Event) Ended() bool {
+	return e.State == StepApplied || e.State == StepFinished || e.State == StepPending
+}
+
+// Migrator applies, finishes and undoes migrations. Any number of them may work on one cluster at once.
+// When a context ends, a job that has started continues, and the next call waits for it.
+type Migrator struct {
+	Options
+	db *client.DB
+}
+
+// New returns a Migrator. Its user needs the read and write permissions on Options.Records, and read, write and manage
+// on the collections that it migrates.
+func New(db *client.DB, o Options) *Migrator {
+	o.Records = cmp.Or(o.Records, DefaultRecords)
+	return &Migrator{Options: o, db: db}
+}
+
+// name returns the collection that a name in a file stands for.
+func (m *Migrator) name(collection string) string {
+	if m.Branch == "" {
+		return collection
+	}
+	return api.InDatabase(m.Branch, collection)
+}
+
+func (m *Migrator) records() string {
+	if m.Branch == "" {
+		return m.Records
+	}
+	return m.Branch + "." + m.Records // dropped with the branch
+}
+
+// UpOptions limit or extend what Up does.
+type UpOptions struct {
+	// To is the number of the last migration to apply. Zero means all.
+	To uint64
+	// Finish also contracts every expansion: before a step that requires it, and at the end. Use it only
+	// where no old application version runs, as on a new database.
+	Finish bool
+}
+
+// Up applies the pending steps in order, and returns the last event of each step that it has completed.
+// It validates all of them first. It fails with the code MigrationConflict if a file has changed, is missing or
+// is out of order. Recorded migrations above the last file are no error, so that an old application version
+// can still start.
+func (m *Migrator) Up(ctx context.Context, files []Migration, o UpOptions) ([]Event, error) {
+	return m.run(ctx, false, func(x *execution) error {
+		actions, err := x.pending(ctx, files, o)
+		for i := 0; err == nil && i < len(actions); i++ {
+			if a := actions[i]; a.finish {
+				err = x.finish(ctx, a.record, a.step)
+			} else {
+				err = x.apply(ctx, a.record, a.step)
+			}
+		}
+		return err
+	})
+}
+
+// Finish contracts the expansions of the migration with a number, or all if it is zero: documents lose their
+// old fields. Call it when no application version uses them.
+func (m *Migrator) Finish(ctx context.Context, number uint64) ([]Event, error) {
+	return m.run(ctx, false, func(x *execution) error {
+		if number != 0 && x.record(number) == nil {
+			return conflict("migration %d has not been applied", number)
+		}
+		for _, r := range x.records {
+			for i := range r.Steps {
+				switch s := &r.Steps[i]; {
+				case s.Step.Kind != Expand || number != 0 && r.Number != number || s.State == StepFinished:
+				case !s.expanded():
+					return conflict("%s, step %d: the expansion is %s (complete it with idb migrate up or down)", r.Name, i+1, s.State)
+				default:
+					if err := x.finish(ctx, r, i); err != nil {
+						return err
+					}
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// Down undoes the newest migration, also one that is incomplete. It needs no files.
+func (m *Migrator) Down(ctx context.Context) ([]Event, error) {
+	l, err := m.load(ctx)
+	if err != nil || len(l.records) == 0 {
+		return nil, err
+	}
+	return m.DownTo(ctx, l.records[len(l.records)-1].Number-1)
+}
+
+// DownTo undoes the migrations with a number above the given one, newest first. If an update has no
+// reverse and its history has expired, DownTo fails with client.ErrHistoryExpired before it changes anything.
+func (m *Migrator) DownTo(ctx context.Context, number uint64) ([]Event, error) {
+	return m.run(ctx, true, func(x *execution) error {
+		var actions []action
+		for _, r := range slices.Backward(x.records) {
+			for i, s := range slices.Backward(r.Steps) {
+				if r.Number > number && s.State != StepPending {
+					actions = append(actions, action{record: r, step: i})
+				}
+			}
+		}
+		err := x.checkHistory(ctx, actions)
+		for i := 0; err == nil && i < len(actions); i++ {
+			err = x.undo(ctx, actions[i].record, actions[i].step)
+		}
+		return err
+	})
+}
+
+// Accept records the current text of a migration that has begun, and runs nothing. Pending steps and the
+// reverse of an update take their new definitions. With skip, a step that has failed or was interrupted counts
+// as complete; its job must have ended.
+func (m *Migrator) Accept(ctx context.Context, file Migration, skip bool) error {
+	_, err := m.run(ctx, false, func(x *execution) error {
+		old := x.record(file.Number)
+		if old == nil {
+			return conflict("%s has not been applied", file.Name)
+		}
+		next := newRecord(&file)
+		for i, s := range old.Steps {
+			if s.State == StepPending {
+				continue
+			}
+			if i >= len(file.Steps) || file.Steps[i].Kind != s.Step.Kind || file.Steps[i].Collection != s.Step.Collection {
+				return conflict("%s: step %d has run as %s (undo it with idb migrate down first)", file.File, i+1, &s.Step)
+			}
+			if err := x.accept(ctx, &s, &file.Steps[i], skip); err != nil {
+				return fmt.Errorf("%s, step %d: %w", file.File, i+1, err)
+			}
+			next.Steps[i] = s
+		}
+		if err := m.validate(ctx, &file); err != nil {
+			return err
+		}
+		return x.save(ctx, next, false)
+	})
+	return err
+}
+
+// action is one step to execute.
+type action struct {
+	record *record
+	step   int
+	finish bool
+}
+
+// execution is one call of a Migrator, on one state of the records.
+type execution struct {
+	*ledger
+	down   bool
+	events []Event
+}
+
+// run calls do with the current records, and again whenever another Migrator has advanced them. That may
+// also be the reason for any other error: a collection may have been renamed by a later step.
+func (m *Migrator) run(ctx context.Context, down bool, do func(*execution) error) ([]Event, error) {
+	l, err := m.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for x := (&execution{ledger: l, down: down}); ; x.ledger = l {
+		failure := do(x)
+		if failure == nil || ctx.Err() != nil {
+			return x.events, failure
+		}
+		switch l, err = m.load(ctx); {
+		case err != nil && errors.Is(failure, errStale):
+			return x.events, err
+		case err != nil || l.head.Token == x.head.Token:
+			return x.events, failure
+		case l.head.Down != down:
+			return x.events, conflict("another deployment is migrating in the opposite direction (see idb migrate status)")
+		}
+	}
+}

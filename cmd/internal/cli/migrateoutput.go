@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/migrate"
+)
+
+// statusLine is a progress line whose text is replaced.
+type statusLine struct {
+	*progress
+	text atomic.Pointer[func(columns int) string]
+}
+
+func (a *app) startStatusLine() *statusLine {
+	l := &statusLine{}
+	l.set(func(int) string { return "checking the migrations" })
+	l.progress = startBrief(a.Err, func(columns int) string { return (*l.text.Load())(columns) })
+	return l
+}
+
+func (l *statusLine) set(text func(columns int) string) { l.text.Store(&text) }
+
+// runSteps shows the progress of each step, and prints its result when it ends.
+func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, *migrate.Migrator) ([]migrate.Event, error)) error {
+	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
+		var (
+			line     = a.startStatusLine()
+			before   uint64 // what the job had done when since began
+			since    time.Time
+			printing error
+		)
+		m.Observe = func(e migrate.Event) {
+			label := fmt.Sprintf("%s, step %d", e.Migration, e.Step)
+			switch {
+			case e.Ended():
+				line.Close()
+				printing = cmp.Or(printing, a.printStep(c, label, &e))
+				line = a.startStatusLine()
+			case e.Job == nil:
+				before = 0
+				line.set(func(int) string { return label + "   " + e.What })
+			case e.Job.Total > 0: // it is unknown between two leaders
+				if before == 0 || e.Job.Done < before {
+					before, since = e.Job.Done, time.Now()
+				}
+				first, elapsed := before, time.Since(since)
+				line.set(func(columns int) string { return jobProgressText(label, first, e.Job, elapsed, columns) })
+			}
+		}
+		events, err := do(ctx, m)
+		line.Close()
+		skipped := uint64(0)
+		for _, e := range events {
+			if e.Job != nil {
+				skipped += e.Job.Value("skipped")
+			}
+		}
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return fmt.Errorf("interrupted; a job that has started continues (run the command again, or see idb job list): %w", ctx.Err())
+		case err != nil:
+			return err
+		case skipped > 0:
+			return withCode(exitIncomplete, fmt.Errorf("%s of the documents kept their current version", thousands(int64(skipped))))
+		case len(events) == 0:
+			a.say("%s", nothing)
+		}
+		return printing
+	})
+}
+
+func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err error) {
+	if c.String("output") == "json" {
+		return errors.Join(a.line(e), a.out.Flush())
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: %s: %s", label, e.What, strings.Replace(e.State, migrate.StepPending, "undone", 1))
+	job := cmp.Or(e.Job, &client.JobInfo{})
+	for _, v := range job.Values {
+		if !strings.HasSuffix(v.Name, "At") { // a timestamp
+			fmt.Fprintf(&b, ", %s %s", thousands(int64(v.Value)), v.Name)
+		}
+	}
+	b.WriteString("\n")
+	for _, d := range job.Skipped {
+		fmt.Fprintf(&b, "  %q: %s\n", d.ID, d.Reason)
+	}
+	if more := job.Value("skipped") - uint64(len(job.Skipped)); more > 0 {
+		fmt.Fprintf(&b, "  and %s more\n", thousands(int64(more)))
+	}
+	_, err = a.out.WriteString(b.String())
+	return errors.Join(err, a.out.Flush())
+}
+
+// noteMigrations says what remains after a successful up.
+func (a *app) noteMigrations(ctx context.Context, m *migrate.Migrator, files []migrate.Migration) error {
+	all, err := m.Status(ctx, files)
+	for _, s := range all {
+		if s.Problem == migrate.Missing {
+			a.say("the cluster also has %s, which is newer than these files", s.Name)
+		} else if s.State == migrate.Expanded {
+			a.say("%s keeps both shapes until idb migrate finish", s.Name)
+		}
+	}
+	return err
+}
+
+func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) {
+	var b strings.Builder
+	for _, s := range plan {
+		fmt.Fprintf(&b, "%s, step %d: %s", s.Migration, s.Step, s.What)
+		count := func(n uint64, what string) {
+			if n > 0 {
+				fmt.Fprintf(&b, ", %s %s", thousands(int64(n)), what)
+			}
+		}
+		switch {
+		case !s.Counted:
+		case s.Kind == migrate.SetSchema:
+			fmt.Fprintf(&b, ": %s checked, %s invalid", thousands(int64(s.Matched)), thousands(int64(s.Failed)))
+		default:
+			fmt.Fprintf(&b, ": %s matched, %s would change", thousands(int64(s.Matched)), thousands(int64(s.Changed)))
+			count(s.Failed, "would fail")
+			count(s.Lossy, "would not be restored exactly by the reverse")
+		}
+		b.WriteString("\n")
+		for _, d := range s.Samples {
+			if d.Error != "" {
+				fmt.Fprintf(&b, "  %q\n    ! %s\n", d.ID, d.Error)
+			} else {
+				b.WriteString(strings.NewReplacer("\n    - {}\n", "\n", "\n    + {}\n", "\n").Replace(fmt.Sprintf("  %q\n    - %s\n    + %s\n", d.ID, d.Before, d.After)))
+			}
+		}
+	}
+	if c.String("output") == "json" {
+		err = jsonLines(a, plan)
+	} else {
+		_, err = a.out.WriteString(cmp.Or(b.String(), "no pending migrations\n"))
+	}
+	if i := slices.IndexFunc(plan, func(s migrate.PlannedStep) bool { return s.Failed > 0 && s.Kind != migrate.SetSchema }); i >= 0 && err == nil {
+		return withCode(exitConflict, fmt.Errorf("%s, step %d would fail (correct the documents or the step)", plan[i].Migration, plan[i].Step))
+	}
+	return err
+}
+
+func (a *app) printMigrations(c *cli.Context, all []migrate.Status) error {
+	t := table{head: []string{"MIGRATION", "STATE", "FILE", "SINCE", "DETAIL"}}
+	var problems []error
+	for _, s := range all {
+		since, detail := "-", s.Description
+		if !s.UpdatedAt.IsZero() {
+			since = s.UpdatedAt.UTC().Format(time.RFC3339)
+		}
+		for i, step := range s.Steps {
+			if step.State == migrate.StepApplying || step.State == migrate.StepFinishing || step.State == migrate.StepUndoing {
+				detail = fmt.Sprintf("%s step %d: %s", step.State, i+1, cmp.Or(step.Error, step.What))
+			}
+		}
+		t.rows = append(t.rows, []string{s.Name, s.State, cmp.Or(s.Problem, "ok"), since, detail})
+		if s.Problem != "" {
+			problems = append(problems, errors.New(s.Advice()))
+		}
+	}
+	return cmp.Or(printList(a, c, all, t), withCode(exitConflict, errors.Join(problems...)))
+}

@@ -1,0 +1,275 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+)
+
+var (
+	migratedDocuments = flag.Int("documents", 0, "how many documents TestMigrationUnderLoad migrates; 0: it does not run")
+	migrationRate     = flag.Int("migration-rate", 400, "foreground operations a second in TestMigrationUnderLoad")
+)
+
+const splitName = `steps:
+  - expand:
+      collection: people
+      forward:
+        person.first: {$first: {$split: [$name, " "]}}
+        person.last: {$last: {$split: [$name, " "]}}
+      reverse:
+        name: {$concat: [$person.first, " ", $person.last]}
+`
+
+const addToScore = `steps:
+  - update: {collection: people, update: {$inc: {score: 1}}}
+`
+
+// TestMigrationUnderLoad renames and splits a field while old and new clients read and write, kills the job's
+// node five times, and undoes the migration. It checks every document after each stage. The foreground's p99 is
+// measured until the first kill, after which it is that of an election. Up to 100,000 documents it also
+// finishes the expansion, and applies and undoes an update that is not idempotent. `make migration` runs it.
+func TestMigrationUnderLoad(t *testing.T) {
+	if *migratedDocuments == 0 {
+		t.Skip("make migration runs it: it is a measurement")
+	}
+	c, ctx, dir := start(t, Options{Shards: 8}), within(t, 55*time.Minute), t.TempDir()
+	p := &people{db: dial(t, c), names: make([]int, *migratedDocuments)}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	// migrate runs a command while the clients work, and returns how long their operations took
+	// before the first kill.
+	migrate := func(kills int, args ...string) waits {
+		t.Helper()
+		began, stop := time.Now(), p.start(ctx)
+		defer stop()
+		done, over := context.WithCancel(ctx)
+		var killer sync.WaitGroup
+		var killed []time.Time
+		var killing error
+		killer.Go(func() { killed, killing = killJobs(done, ctx, c, p.db, kills) })
+		out, err := c.Command(ctx, slices.Concat([]string{"migrate"}, args, []string{"--dir", dir, "--timeout", "2m"})...)
+		over()
+		killer.Wait()
+		taken, failed := stop()
+		must(errors.Join(err, killing, failed))
+		if len(killed) < kills {
+			t.Fatalf("the job ended after %d of %d kills: use more documents", len(killed), kills)
+		}
+		summary, _, _ := strings.Cut(taken.String(), "\n")
+		t.Logf("%s with %d kills: %.1f s\n\t%s\n\t%s", args[0], len(killed), time.Since(began).Seconds(), strings.TrimSpace(out), summary)
+		return slices.DeleteFunc(taken, func(w wait) bool { return kills > 0 && w.began.Add(w.took).After(killed[0]) })
+	}
+	baseline := func() waits {
+		stop := p.start(ctx)
+		pause(ctx, time.Duration(min(5+len(p.names)/50_000, 20))*time.Second)
+		taken, err := stop()
+		must(err)
+		return taken
+	}
+	must(p.load(ctx))
+	must(os.WriteFile(filepath.Join(dir, "1_split_name.yaml"), []byte(splitName), 0o644))
+	baseline() // the nodes compact what the load has written
+	before := baseline()
+	p.useNew.Store(true) // on the documents that have that shape
+	during := migrate(5, "up")
+	t.Logf("foreground p99: %v before, %v during the job until the first kill (%d operations): ratio %.2f",
+		before.p99(), during.p99(), len(during), float64(during.p99())/float64(before.p99()))
+	must(p.check(ctx, true, true, 0))
+	t.Logf("with both shapes and no job: p99 %v", baseline().p99())
+	p.useNew.Store(false)
+	migrate(0, "down")
+	must(p.check(ctx, true, false, 0))
+	t.Logf("%d writes of the old shape and %d of the new one", p.oldWrites.Load(), p.newWrites.Load())
+	if len(p.names) > 100_000 {
+		return
+	}
+
+	migrate(0, "up")
+	p.onlyNew.Store(true)
+	migrate(0, "finish")
+	must(p.check(ctx, false, true, 0))
+	p.readOnly.Store(true) // down keeps a document that was changed
+	must(os.WriteFile(filepath.Join(dir, "2_add_to_score.yaml"), []byte(addToScore), 0o644))
+	migrate(2, "up")
+	must(p.check(ctx, false, true, 1))
+	migrate(2, "down", "--to", "0")
+	must(p.check(ctx, true, false, 0))
+}
+
+func (ws waits) p99() time.Duration {
+	sorted := slices.SortedFunc(slices.Values(ws), func(a, b wait) int { return int(a.took - b.took) })
+	return sorted[(len(sorted)-1)*99/100].took
+}
+
+// killJobs kills and restarts the node that runs a job, at even intervals of the job's progress, until done ends.
+func killJobs(done, ctx context.Context, c *Cluster, db *client.DB, kills int) (killed []time.Time, err error) {
+	for ; len(killed) < kills && done.Err() == nil; pause(done, 200*time.Millisecond) {
+		jobs, _, _ := db.Jobs(done) // it may fail during an election
+		i := slices.IndexFunc(jobs, func(j client.JobInfo) bool {
+			return j.State == api.JobRunning && len(j.Tasks) > 0 && j.Done*uint64(kills+4) > j.Total*uint64(len(killed)+2)
+		})
+		if i < 0 {
+			continue
+		}
+		n := c.Nodes[slices.IndexFunc(c.Nodes, func(n *Node) bool { return n.ID == jobs[i].Tasks[0].Node })]
+		killed = append(killed, time.Now())
+		n.Kill()
+		if err := n.restart(ctx); err != nil {
+			return killed, err
+		}
+	}
+	return killed, nil
+}
+
+// people has clients that each own some documents, so the last acknowledged name of each is known.
+type people struct {
+	db                        *client.DB
+	names                     []int // by document: how often it was renamed
+	useNew, onlyNew, readOnly atomic.Bool
+	oldWrites, newWrites      atomic.Int64
+}
+
+func (p *people) name(i int) (first, last string) {
+	return fmt.Sprint("First", i, "v", p.names[i]), fmt.Sprint("Last", p.names[i])
+}
+
+func (p *people) load(ctx context.Context) error {
+	for i := 0; i < len(p.names); {
+		bulk := p.db.Bulk()
+		for ; i < len(p.names) && bulk.Len() < 5000; i++ {
+			first, last := p.name(i)
+			bulk.Put(p.db.Collection("people"), fmt.Sprint(i), client.D{"city": "Paris", "name": first + " " + last, "score": i})
+		}
+		if _, err := bulk.Do(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *people) start(ctx context.Context) (stop func() (waits, error)) {
+	const clients = 16
+	running, cancel := context.WithCancel(ctx)
+	every := time.Second * clients / time.Duration(*migrationRate)
+	taken, errs := make([]waits, clients), make([]error, clients)
+	var wg sync.WaitGroup
+	for n := range clients {
+		wg.Go(func() {
+			for errs[n] == nil && running.Err() == nil {
+				began := time.Now()
+				errs[n] = p.operate(ctx, rand.IntN(len(p.names)/clients)*clients+n)
+				taken[n] = append(taken[n], wait{began, time.Since(began)})
+				pause(running, rand.N(2*every)-time.Since(began))
+			}
+		})
+	}
+	return func() (waits, error) {
+		cancel()
+		wg.Wait()
+		return slices.Concat(taken...), errors.Join(errs...)
+	}
+}
+
+// operate reads a document, and every other time renames it: by an update, by a replacement with one shape, or
+// by one that carries the other shape along.
+func (p *people) operate(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	c, id := p.db.Collection("people"), fmt.Sprint(i)
+	stored, err := c.Get(ctx, id)
+	if err != nil {
+		return err
+	}
+	_, hasOld := stored.Get("name")
+	_, hasNew := stored.Get("person")
+	if err := p.compare(i, stored, hasOld || !hasNew, hasNew, -1); err != nil || p.readOnly.Load() || rand.IntN(2) == 0 {
+		return err
+	}
+	d, err := stored.Map()
+	if err != nil {
+		return err
+	}
+	p.names[i]++
+	first, last := p.name(i)
+	field, value, writes := "name", any(first+" "+last), &p.oldWrites
+	if p.onlyNew.Load() || hasNew && p.useNew.Load() && rand.IntN(2) == 0 {
+		field, value, writes = "person", client.D{"first": first, "last": last}, &p.newWrites
+	}
+	writes.Add(1)
+	// A copy of the other shape could arrive after the job has removed the expansion.
+	switch d[field] = value; rand.IntN(3) {
+	case 0:
+		_, err = c.Update(ctx, id, client.Set(field, value))
+	case 1:
+		_, err = c.Put(ctx, id, client.D{"city": d["city"], field: value, "score": d["score"]})
+	default:
+		if _, err = c.Put(ctx, id, d, client.IfVersion(stored.Version)); errors.Is(err, client.ErrVersionConflict) {
+			p.names[i], err = p.names[i]-1, nil
+		}
+	}
+	return err
+}
+
+// compare checks a document. added is what migrations have added to its score; negative: unknown.
+func (p *people) compare(i int, d *client.Document, hasOld, hasNew bool, added int) error {
+	first, last := p.name(i)
+	got, err := d.Map()
+	want := client.D{"city": "Paris", "score": i + added}
+	for _, name := range []string{"_id", "_version", "_createdAt", "_updatedAt"} {
+		want[name] = got[name]
+	}
+	if added < 0 {
+		want["score"] = got["score"]
+	}
+	if hasOld {
+		want["name"] = first + " " + last
+	}
+	if hasNew {
+		want["person"] = client.D{"first": first, "last": last}
+	}
+	if hasOld && hasNew {
+		want[api.ExpansionMarker] = got[api.ExpansionMarker]
+	}
+	if err == nil && fmt.Sprint(got) != fmt.Sprint(want) {
+		err = fmt.Errorf("document %d is %v, want %v", i, got, want)
+	}
+	return err
+}
+
+func (p *people) check(ctx context.Context, hasOld, hasNew bool, added int) error {
+	n := 0
+	for d, err := range p.db.Collection("people").Scan(ctx) {
+		var i int
+		if err == nil {
+			_, err = fmt.Sscan(d.ID, &i)
+		}
+		if err == nil {
+			err = p.compare(i, d, hasOld, hasNew, added)
+		}
+		if n++; err != nil {
+			return err
+		}
+	}
+	if n != len(p.names) {
+		return fmt.Errorf("there are %d documents, want %d", n, len(p.names))
+	}
+	return nil
+}

@@ -1,0 +1,2 @@
+// Package migration tests package client/migrate against a real node, which that package cannot import.
+package migration
