@@ -226,7 +226,10 @@ func (r *Engine) store(ctx context.Context, source, id string, body doc.Raw) *ap
 // buildStored folds the stored definitions after an upgrade, and starts to build the text and geospatial ones.
 // It adds what it did to the reply. If it is interrupted, another finalize does the rest.
 func (r *Engine) buildStored(ctx context.Context, reply *api.MembersReply) *api.Error {
-	v, e := r.catalogToChange(ctx, "the catalog")
+	if _, e := r.catalogToChange(ctx, "the catalog"); e != nil {
+		return e
+	}
+	v, e := r.refresh(ctx, "the catalog") // with what was folded
 	if e != nil {
 		return e
 	}

@@ -39,7 +39,7 @@ func TestGeoCommands(t *testing.T) {
 		return fmt.Sprintf(`{"type":"Feature","id":%q,"geometry":{"type":"Point","coordinates":%s}}`, id, position)
 	}
 	idb(exitOK, `{"type":"FeatureCollection","features":[`+feature("a", "[0,0]")+","+feature("b", "[-3,0]")+","+feature("c", "[0,95]")+`]}`, "GeoJSON", "import", "m.p", "-", "--id", "id")
-	idb(exitRefused, "", "idb index create --geo", "find", "m.p", "--near", "0,0")
+	idb(exitConflict, "", "idb index create --geo", "find", "m.p", "--near", "0,0")
 	idb(exitConflict, "", `document "c" does not fit`, "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
 	idb(exitOK, "", "", "delete", "m.p", "c")
 	idb(exitOK, "", "geometry_2dsphere", "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
