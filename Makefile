@@ -121,6 +121,10 @@ rename: ## how long a rename takes with 1,000 and with 1,000,000 documents
 migration: ## split a field in DOCUMENTS documents (default 1,000,000) under load and five kills, undo it, and compare foreground p99
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 60m -run TestMigrationUnderLoad -documents $(or $(DOCUMENTS),1000000) -migration-rate $(RATE)
 
+.PHONY: branches
+branches: ## how long a branch, a diff and a revert of DOCUMENTS documents take (default 1,000,000)
+	IDB_TEST_DOCUMENTS=$(or $(DOCUMENTS),1000000) $(GO) test ./cmd/internal/cli -count 1 -v -timeout 1h -run '^TestJobsAtSize$$'
+
 .PHONY: idle
 idle: ## the CPU of 5 idle nodes with 64 shard groups, beside those of release 0.1.0 (a minute)
 	@RELEASES=0.1.0 bash scripts/upgrade.sh -run '^TestIdleCost$$' -idle 30s

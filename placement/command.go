@@ -64,9 +64,10 @@ type Command struct {
 
 	ReferencesChecked *ReferencesChecked
 
-	SubmitJob *SubmitJob
-	CancelJob *CancelJob
-	EndJob    *EndJob
+	SubmitJob  *SubmitJob
+	CancelJob  *CancelJob
+	EndJob     *EndJob
+	CreateCopy *CreateCopy
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
@@ -343,6 +344,8 @@ func (c Command) Encode() []byte {
 		return c.SubmitJob.encode()
 	case c.CancelJob != nil:
 		return c.CancelJob.encode()
+	case c.CreateCopy != nil:
+		return c.CreateCopy.encode()
 	case c.EndJob != nil:
 		return c.EndJob.encode()
 	case c.StartMoves != nil:
@@ -488,6 +491,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.SubmitJob = &SubmitJob{Job: d.job(), Resume: d.bool()}
 	case kindCancelJob:
 		c.CancelJob = &CancelJob{Run: d.request()}
+	case kindCreateCopy:
+		c.CreateCopy = d.createCopy()
 	case kindEndJob:
 		c.EndJob = &EndJob{Run: d.request(), Outcome: d.outcome()}
 	case kindStartMoves:

@@ -260,6 +260,8 @@ func (s *State) step(c Command) *Result {
 		return s.submitJob(c.SubmitJob)
 	case c.CancelJob != nil:
 		return s.cancelJob(c.CancelJob)
+	case c.CreateCopy != nil:
+		return s.createCopy(c.CreateCopy)
 	case c.EndJob != nil:
 		return s.endJob(c.EndJob)
 	case c.StartMoves != nil:

@@ -146,6 +146,7 @@ const (
 	VisitUnfenced       Name = "visit-unfenced"        // a batch of a submitted job commits without validating its checkpoint
 	ResidentStale       Name = "resident-stale"        // the codes in memory do not learn which entries were written
 	ResidentTimeless    Name = "resident-timeless"     // the codes in memory serve a read from before they were built
+	BranchReadsLatest   Name = "branch-reads-latest"   // a branch copies current versions, not those of its timestamp
 	ColumnOfPart        Name = "column-of-part"        // a read that ends inside a partition leaves a column
 	ColumnOfSome        Name = "column-of-some"        // a sparse or partial index makes columns
 	LookFailedOnly      Name = "look-failed-only"      // only the groups where something has changed are asked again
@@ -351,8 +352,8 @@ func Names() []Name {
 		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
 		ResidentStale, ResidentTimeless,
-		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced,
 		MigrationUnreceipted,
+		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced, BranchReadsLatest,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,

@@ -80,6 +80,7 @@ func New(o Options) *Engine {
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
+	e.RegisterJob(api.JobBranch, JobKind{Check: checkBranch, Run: runBranch, Abort: abortBranch})
 	e.registerOperations()
 	e.registerMigrationJobs()
 	return e

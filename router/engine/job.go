@@ -3,7 +3,6 @@ package engine
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -34,13 +32,7 @@ import (
 //
 // The record is deleted last. A late runner that writes it again finds the job ended at its claim.
 
-const (
-	checkpointFormat = 1
-	// jobLeaseSeconds is how long a history lease outlives the job's runner.
-	jobLeaseSeconds = 600
-	// jobLeaseQuota is how many bytes of old versions a shard group retains for one lease.
-	jobLeaseQuota = 8 << 30
-)
+const checkpointFormat = 1
 
 var errReplaced = api.Refuse(api.CodeUnavailable, "another node has taken over the job")
 
@@ -56,6 +48,9 @@ type checkpoint struct {
 	Total   uint64                `json:"total"`
 	Values  map[string]uint64     `json:"values"`
 	Skipped []api.SkippedDocument `json:"skipped"`
+
+	// Leases are stored before they are placed, so that whichever runner ends the job ends them all.
+	Leases []jobLease `json:"leases"`
 
 	// State is set when the outcome is decided, before the catalog has it.
 	State   string   `json:"state"`
@@ -114,14 +109,8 @@ func (s submittedJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error
 // Step runs the job from its checkpoint to its end.
 func (s submittedJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
 	j := s.e.newJob(s.job, run)
+	defer j.stopRenewals() // the next attempt renews them
 	err := j.execute(ctx, s.kind)
-	for _, lease := range j.leases {
-		if err == nil {
-			lease.Release()
-		} else {
-			lease.Stop() // the next attempt renews it
-		}
-	}
 	return nil, err == nil, err
 }
 
@@ -133,16 +122,18 @@ type Job struct {
 	// log names it.
 	Session *Session
 
-	e      *Engine
-	entry  *placement.Job
-	run    *jobs.Run
-	record string // the ID of the checkpoint's document
-	leases map[fsm.LeaseID]*jobs.Lease
+	e        *Engine
+	entry    *placement.Job
+	run      *jobs.Run
+	record   string // the ID of the checkpoint's document
+	leases   []jobLease
+	renewals map[jobLease]*jobs.Lease
 
-	progress checkpoint // ahead of the stored one by batches that wrote nothing
-	stored   []byte
-	storedAt time.Time
-	calls    int // of Step and Visit in this attempt
+	progress  checkpoint // ahead of the stored one by batches that wrote nothing
+	stored    []byte
+	storedAt  time.Time
+	committed uint64 // the timestamp of stored
+	calls     int    // of Step and Visit in this attempt
 }
 
 func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
@@ -153,7 +144,7 @@ func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
 	}
 	return &Job{
 		ID: entry.ID, Args: entry.Args, Session: r.NewSession(principal), e: r, entry: entry, run: run,
-		record: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), leases: map[fsm.LeaseID]*jobs.Lease{},
+		record: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), renewals: map[jobLease]*jobs.Lease{},
 	}
 }
 
@@ -205,7 +196,7 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 			return err
 		}
 	}
-	// The end of the job also ends ctx. A record that stays is never read again.
+	// A record that stays is never read again.
 	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx))
 	defer cancel()
 	_, _ = j.e.pipelineJobs.Own.WriteEach(ctx, api.SessionRecords, api.WriteItem{Op: api.OpDelete, ID: j.record})
@@ -233,6 +224,7 @@ func (j *Job) claim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	j.leases = j.progress.Leases
 	return j.store(ctx, j.progress)
 }
 
@@ -267,22 +259,27 @@ func isConflict(code api.Code) bool { return code == api.CodeTxnConflict || code
 
 // end moves the decided outcome to the catalog.
 func (j *Job) end(ctx context.Context, kind JobKind) error {
-	if j.progress.State != api.JobSucceeded && kind.Abort != nil {
+	c := j.progress
+	j.stopRenewals()
+	for _, lease := range j.leases {
+		if err := j.changeLease(ctx, lease, 0); err != nil {
+			return err
+		}
+	}
+	if c.State != api.JobSucceeded && kind.Abort != nil {
 		if err := kind.Abort(ctx, j); err != nil {
 			return err
 		}
 	}
-	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: j.outcome(j.progress)})
-}
-
-func (j *Job) outcome(c checkpoint) *placement.EndJob {
-	o := placement.Outcome{State: c.State, EndedAt: uint64(j.e.Opts.Clock.Now()), Code: c.Code, Message: c.Message}
+	o := placement.Outcome{State: c.State, EndedAt: j.committed, Code: c.Code, Message: c.Message}
 	if c.State == api.JobSucceeded {
 		c.Total = c.Done // it was an estimate
 	}
-	c.State, c.Code, c.Message = "", api.CodeOK, ""
+	c.State, c.Code, c.Message, c.Leases = "", api.CodeOK, "", nil
 	o.Checkpoint = c.encode()
-	return &placement.EndJob{Run: j.entry.Run, Outcome: o}
+	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx)) // the end of the job also ends ctx
+	defer cancel()
+	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: &placement.EndJob{Run: j.entry.Run, Outcome: o}})
 }
 
 // store commits a checkpoint alone, as the node: the submitter may have lost its permissions.
@@ -293,7 +290,7 @@ func (j *Job) store(ctx context.Context, next checkpoint) error {
 // commit commits a transaction together with the next checkpoint.
 func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error {
 	defer tx.Rollback(ctx)
-	next.Writer = rand.Int64()
+	next.Writer, next.Leases = rand.Int64(), j.leases
 	body := next.encode()
 	if !mutant.On(mutant.VisitUnfenced) {
 		if err := j.dependOnRecord(ctx, tx); err != nil {
@@ -303,10 +300,11 @@ func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error
 	if _, err := tx.Write(ctx, api.SessionRecords, api.WriteItem{Op: api.OpPut, ID: j.record, Body: body}); err != nil {
 		return err
 	}
-	if _, err := tx.Commit(ctx); err != nil {
+	reply, err := tx.Commit(ctx)
+	if err != nil {
 		return err
 	}
-	j.stored, j.storedAt = body, time.Now()
+	j.stored, j.storedAt, j.committed = body, time.Now(), reply.Time
 	j.advance(next)
 	return nil
 }
@@ -333,45 +331,6 @@ func (j *Job) dependOnRecord(ctx context.Context, tx *session.Tx) (err error) {
 func (j *Job) advance(next checkpoint) {
 	j.progress = next
 	j.run.Progress(next.Done, max(next.Total, next.Done))
-}
-
-// KeepHistory holds a history lease on one collection until the job ends. It fails with
-// CodeHistoryExpired if the versions of that timestamp are gone.
-func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timestamp) error {
-	_, c, e := j.e.LookupCollection(ctx, collection)
-	if e != nil {
-		return e
-	}
-	sum := sha256.Sum256(fmt.Append(nil, j.record, uint64(at)))
-	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: c.ID}
-	if j.leases[id] != nil {
-		return nil
-	}
-	hold := func(ctx context.Context, req api.HoldRequest) error {
-		command := fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Quota: jobLeaseQuota, Owner: api.JobLabel(j.ID)}}
-		if req.Seconds == 0 {
-			command = fsm.Command{EndLease: &fsm.EndLease{ID: id, Why: fsm.LeaseDone}}
-		}
-		v := j.e.Opts.Placement.View()
-		errs := make([]error, len(v.Groups))
-		j.e.Parallel(len(errs), func(i int) {
-			if e := j.e.Reads.ChangeLease(ctx, v, v.Groups[i].ID, router.Subject{Collection: collection}, command); e != nil {
-				errs[i] = e
-			}
-		})
-		return errors.Join(errs...)
-	}
-	req := api.HoldRequest{Seconds: jobLeaseSeconds}
-	err := hold(ctx, req)
-	j.leases[id] = jobs.KeepHistory(ctx, hold, req, 0)
-	if codeOf(err) == api.CodeHistoryExpired {
-		return historyGone(collection, at)
-	}
-	return err
-}
-
-func historyGone(collection string, at hlc.Timestamp) error {
-	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, timeText(at))
 }
 
 func timeText(at hlc.Timestamp) string { return at.Time().UTC().Format("2006-01-02T15:04:05.000Z") }

@@ -19,6 +19,7 @@ type policyCheck func(ctx context.Context, s *Session, v *placement.View, collec
 var policyKinds = map[string]policyCheck{
 	api.PolicySchema:    checkSchema,
 	api.PolicyExpansion: checkExpansion,
+	api.PolicyBranch:    checkBranchPolicy,
 }
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those

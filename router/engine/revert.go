@@ -57,16 +57,18 @@ func checkRevert(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	if _, err := ParseJobFilter(args.Where, false, time.Now()); err != nil {
 		return "", "", err
 	}
-	v, c, e := s.e.LookupCollection(ctx, name)
+	since := args.To
 	switch {
-	case e != nil:
-		return "", "", e
-	case !router.InDatabase("", name):
+	case isSystem(name):
 		return "", "", api.Refuse(api.CodeBadCollection, "%s: a system collection cannot be reverted", name)
 	case args.To == 0:
 		return "", "", api.Refuse(api.CodeBadRequest, "%s: the time to revert to is missing", name)
-	case args.Job == "" && args.To < c.CreatedAt:
-		return "", "", api.Refuse(api.CodeHistoryExpired, "%s: its history begins with its creation at %s, after %s (choose a later time)", name, timeText(hlc.Timestamp(c.CreatedAt)), timeText(to))
+	case args.Job != "": // a migration may have renamed the collection and renamed it back
+		since = 0
+	}
+	v := s.e.Opts.Placement.View() // refreshed by the submission
+	if _, e := collectionSince(v, name, since); e != nil {
+		return "", "", e
 	}
 	if e := s.e.Reads.CheckTime(ctx, v, args.To, router.Subject{Collection: name}); e != nil {
 		return "", "", e

@@ -138,20 +138,18 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 		By: r.Auth.Actor(caller), Claims: who.Unexpiring().Claims,
 	}
 	scope := r.Auth.ScopeOf(caller)
-	if have := v.Job(sub.ID); have != nil {
-		switch info := jobInfo(scope, have); {
-		case !maySee(scope, info):
-		case sub.Resume:
-			job.Kind, job.Args = have.Kind, have.Args
-		case have.Kind == sub.Kind && bytes.Equal(have.Args, sub.Args):
-			return info, nil // Check may no longer pass, because of the job itself
+	if info := equalJob(v, scope, sub); info != nil {
+		return info, nil
+	}
+	if have := v.Job(sub.ID); sub.Resume {
+		if have == nil || !maySee(scope, jobInfo(scope, have)) {
+			return nil, jobNotFound(sub.ID)
 		}
+		job.Kind, job.Args = have.Kind, have.Args
 	}
 	registered, known := r.jobKinds.Load(job.Kind)
 	kind, _ := registered.(JobKind)
 	switch err := checkValue(job.Args, api.MaxJobArgsBytes); {
-	case sub.Resume && (job.Kind == "" || v.Job(sub.ID) == nil):
-		return nil, jobNotFound(sub.ID)
 	case !known:
 		return nil, api.Refuse(api.CodeUnsupported, "there is no kind of job %.40q", job.Kind)
 	case err != nil:
@@ -161,6 +159,9 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 	}
 	var err error
 	if job.Collection, job.Description, err = kind.Check(ctx, r.NewSession(caller), job.Args); err != nil {
+		if info := equalJob(r.Opts.Placement.View(), scope, sub); info != nil {
+			return info, nil // Check has met the effects of a concurrent submission
+		}
 		return nil, pipeline.APIError(ctx, "job "+job.ID, err)
 	}
 	job.Description = audit.Clean(job.Description, 500)
@@ -172,6 +173,18 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 		return nil, api.Refuse(api.CodeOutcomeUnknown, "job %s was submitted, but its state is not available (see idb job show)", job.ID)
 	}
 	return jobInfo(scope, v.Job(job.ID)), nil
+}
+
+// equalJob returns the job that a submission repeats, or nil.
+func equalJob(v *placement.View, scope auth.Scope, sub *api.JobSubmission) *api.JobInfo {
+	have := v.Job(sub.ID)
+	if have == nil || sub.Resume || have.Kind != sub.Kind || !bytes.Equal(have.Args, sub.Args) {
+		return nil
+	}
+	if info := jobInfo(scope, have); maySee(scope, info) {
+		return info
+	}
+	return nil
 }
 
 // awaitJob describes a job, after it has ended or the time has passed.

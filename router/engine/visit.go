@@ -188,13 +188,17 @@ func (x *visitor) start(ctx context.Context) (err error) {
 	if j.progress.Number != 0 {
 		return nil
 	}
-	info, err := (&backend{s: j.Session}).Collection(ctx, x.Collection)
-	if err != nil {
-		return err
+	v, e := j.e.refresh(ctx, x.Collection)
+	if e != nil {
+		return e
+	}
+	c, e := collectionSince(v, x.Collection, 0)
+	if e != nil {
+		return e
 	}
 	count, err := j.count(ctx, x.Collection)
 	next := j.progress
-	next.Number, next.Total = info.ID, max(next.Total, next.Done+count)
+	next.Number, next.Total = uint32(c.ID), max(next.Total, next.Done+count)
 	if err == nil {
 		j.advance(next)
 	}
@@ -261,6 +265,12 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	if err := j.Session.Require(api.RightRead, x.Collection); err != nil {
 		return nil, nil, err
 	}
+	replaced := api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped, renamed or replaced during the job", x.Collection)
+	if _, c, e := j.e.LookupCollection(ctx, x.Collection); e != nil && e.Code != api.CodeCollectionNotFound {
+		return nil, nil, e
+	} else if e != nil || uint32(c.ID) != j.progress.Number {
+		return nil, nil, replaced
+	}
 	if x.source != nil {
 		return x.source(ctx, j.progress.After, x.size)
 	}
@@ -275,7 +285,7 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	})
 	switch code := codeOf(err); {
 	case code == api.CodeBadCursor:
-		err = api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped or replaced during the job", x.Collection)
+		err = replaced
 	case code == api.CodeHistoryExpired && x.At != 0:
 		err = historyGone(x.Collection, at)
 	case code == api.CodeHistoryExpired:

@@ -148,6 +148,7 @@ var (
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
 	columnIndexes   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
+	branchSnapshot  = catcher{ring: "unit", pkg: "router/engine", run: "^TestBranch$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
 	migrationAgain  = catcher{ring: "unit", pkg: "router/engine", run: "^TestMigrationReceipt$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
@@ -252,6 +253,7 @@ var table = []row{
 	{mutant.MigrationUnreceipted, "a migration's job that is submitted again ignores its receipt", migrationAgain, `visited 2 times`, 3},
 	{mutant.JobUnguarded, "an attempt of a job writes although another one has gone on", jobOvertaken, `the totals are`, 3},
 	{mutant.VisitUnfenced, "a batch of a submitted job commits without validating its checkpoint", staleRunner, `visited 2 times`, 3},
+	{mutant.BranchReadsLatest, "a branch copies current versions, not those of its timestamp", branchSnapshot, `trial.items has`, 3},
 
 	{mutant.AppliedAgain, "entries below the applied index run again", ruleShard, `ran again`, 1000},
 	{mutant.ApplyReadsClock, "Apply takes the time from this node", ruleShard, `the model says`, 1000},

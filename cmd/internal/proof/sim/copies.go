@@ -273,7 +273,7 @@ func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.T
 		have := to.documents[info.Name] // missing if it was about to be created then
 		want := 0
 		for d, err := range x.db.Collection(info.Name).Scan(ctx, client.AtTimestamp(at)) {
-			if errors.Is(err, client.ErrHistoryExpired) {
+			if errors.Is(err, client.ErrHistoryExpired) || errors.Is(err, client.ErrCollectionDropped) {
 				want = len(have)
 				break // the cluster has forgotten what the copy has
 			}

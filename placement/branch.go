@@ -1,0 +1,42 @@
+package placement
+
+import "github.com/impossibledb/idb/client/api"
+
+const kindCreateCopy = 84
+
+// CreateCopy creates an empty collection for a job to fill, unless it exists. It is rejected once the job
+// has stopped running, so a late attempt leaves nothing behind.
+type CreateCopy struct {
+	Run      api.RequestID
+	Name     string
+	HashName string // the source's, so that a batch of one partition is written to one partition
+	Options  api.CollectionOptions
+	Time     uint64
+}
+
+func (s *State) createCopy(c *CreateCopy) *Result {
+	if job := s.ActiveJob(c.Run); job == nil || job.State != api.JobRunning {
+		return refuse(api.CodeUnavailable, "%s: its job is no longer running", c.Name)
+	}
+	exists := s.Collections.live.Has(c.Name)
+	if r := s.createCollection(&CreateCollection{Name: c.Name, Options: c.Options, Time: c.Time}); exists || r.Code != api.CodeOK {
+		return r
+	}
+	created := s.alter(s.Collections.live.Get(c.Name))
+	created.HashName = c.HashName
+	return s.fence(created)
+}
+
+func (c *CreateCopy) encode() []byte {
+	e := newAccessEncoder(kindCreateCopy)
+	e.request(c.Run)
+	e.str(c.Name)
+	e.str(c.HashName)
+	e.options(c.Options)
+	e.uint(c.Time)
+	return e.b
+}
+
+func (d *decoder) createCopy() *CreateCopy {
+	return &CreateCopy{Run: d.request(), Name: d.str(), HashName: d.str(), Options: d.options(), Time: d.Uvarint()}
+}
