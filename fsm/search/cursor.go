@@ -159,6 +159,45 @@ func (all cursors) err() error {
 	return nil
 }
 
+// merge is a heap of the next posting of each cursor, by document and then in the order of the cursors.
+type merge []head
+
+type head struct {
+	*posting
+	cursor *cursor
+	order  int
+}
+
+func (a *head) compare(b *head) int { return cmp.Or(a.docKey.compare(b.docKey), a.order-b.order) }
+
+func newMerge(all cursors) (m merge) {
+	for i, c := range all {
+		if p := c.seek(docKey{}); p != nil {
+			m = append(m, head{p, c, i})
+		}
+	}
+	slices.SortFunc(m, func(a, b head) int { return a.compare(&b) })
+	return m
+}
+
+// advance replaces the first posting with the next one of its cursor.
+func (m *merge) advance() {
+	h := *m
+	if h[0].posting = h[0].cursor.seek(h[0].next()); h[0].posting == nil {
+		h[0], h = h[len(h)-1], h[:len(h)-1]
+		*m = h
+	}
+	for i, child := 0, 1; child < len(h); i, child = child, 2*child+1 {
+		if child+1 < len(h) && h[child+1].compare(&h[child]) < 0 {
+			child++
+		}
+		if h[i].compare(&h[child]) < 0 {
+			return
+		}
+		h[i], h[child] = h[child], h[i]
+	}
+}
+
 // hitQueue offers hits in batches, the best first, so that few documents are fetched and then displaced.
 // The batches grow, because the top-k changes less and less.
 type hitQueue struct {

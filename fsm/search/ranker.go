@@ -144,7 +144,7 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 		return m != no && s.Wants(score)
 	}
 	var optional []int
-	var drivers cursors
+	drivers := slices.Clone(all)
 	// demote makes as many leaves optional as the top-k allows, the most frequent first.
 	demote := func() {
 		clear(c.has)
@@ -176,12 +176,16 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 			c.has[i], c.payloads[i] = yes, p.payload
 		}
 	}
-	demote()
+	// A demotion evaluates the query once for each essential leaf, so a large query earns it with candidates.
+	credit := maxClauses
+	if credit >= len(essential) {
+		demote()
+	}
 	for from, ok := d, true; !queue.failed && ctx.Err() == nil; from = d.next() {
 		if d, ok = drivers.first(from); !ok {
 			break
 		}
-		c.document, body = nil, nil
+		c.document, body, credit = nil, nil, credit+1
 		for _, i := range essential {
 			read(i)
 		}
@@ -197,8 +201,9 @@ func (r *ranker) Search(ctx context.Context, s *scan.Search) error {
 			continue
 		}
 		c.document = document
-		if score, m := r.evaluate(c); m == yes && queue.add(d, score) && s.First > 0 {
+		if score, m := r.evaluate(c); m == yes && queue.add(d, score) && s.First > 0 && credit >= len(essential) {
 			demote()
+			credit = 0
 		}
 	}
 	queue.flush()

@@ -162,11 +162,11 @@ func newTextRanker(spec doc.Raw, x *index.Index, _ scan.Statistics, o query.Opti
 
 func (r *textRanker) Search(ctx context.Context, s *scan.Search) error {
 	all, queue := newCursors(s, r.keys), hitQueue{search: s}
-	for d, ok := all.first(docKey{}); ok && !queue.failed && ctx.Err() == nil; d, ok = all.first(d.next()) {
-		score := 0.0
-		for _, c := range all {
-			if p := c.seek(d); p != nil && p.docKey == d && len(p.payload) == 8 {
-				score += math.Float64frombits(binary.BigEndian.Uint64(p.payload))
+	for m := newMerge(all); len(m) > 0 && !queue.failed && ctx.Err() == nil; {
+		d, score := m[0].docKey, 0.0
+		for ; len(m) > 0 && m[0].docKey == d; m.advance() {
+			if payload := m[0].payload; len(payload) == 8 {
+				score += math.Float64frombits(binary.BigEndian.Uint64(payload))
 			}
 		}
 		queue.add(d, score)
