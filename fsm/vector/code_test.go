@@ -91,9 +91,12 @@ func TestEstimates(t *testing.T) {
 			}
 		}
 		var sums, portable [blockRows]uint16
-		sumBlock(c.chunks[0].signs, p.table, &sums)
-		if sumBlockPortable(c.chunks[0].signs, p.table, &portable); sums != portable {
-			t.Errorf("%d dimensions: the sums are %v, want %v", dimensions, sums, portable)
+		for row := range blockRows { // the sum of each row is the bound once
+			least := portable[row]
+			got, want := sumBlock(c.chunks[0].signs, p.table, least, &sums), sumBlockPortable(c.chunks[0].signs, p.table, least, &portable)
+			if got != want || sums != portable {
+				t.Errorf("%d dimensions: the sums are %v and %b reach %d, want %v and %b", dimensions, sums, got, least, portable, want)
+			}
 		}
 		for i, r := range c.chunks[0].rows {
 			estimate := (float64(sums[i])*p.tableUnit + p.tableBase) * float64(r.signFactor)

@@ -20,11 +20,15 @@ type codes struct {
 
 // chunk is up to chunkRows entries. It has no pointer for each, so the garbage collector passes over it.
 type chunk struct {
-	signs []byte // blocks (kernel.go)
-	rows  []row
-	codes []byte
-	ids   []byte
+	signs  []byte // blocks (kernel.go)
+	rows   []row
+	blocks []extremes
+	codes  []byte
+	ids    []byte
 }
+
+// extremes bound the rows of a block, so that one threshold serves for all of them.
+type extremes struct{ shortest, longest, leastFactor, mostFactor, mostError float32 }
 
 // row is what the scan of the signs needs of an entry, and where the rest is.
 type row struct {
@@ -35,8 +39,8 @@ type row struct {
 }
 
 const (
-	chunkRows = 8 * blockRows
-	rowBytes  = 24
+	chunkRows = 32 * blockRows
+	rowBytes  = 25 // with its share of the extremes
 	// maxShared bounds the filter fields that are looked up, so that equal ones are evaluated once.
 	maxShared = 4096
 )
@@ -68,10 +72,15 @@ func (c *codes) Add(e *fsm.IndexEntry) {
 	k.codes, k.ids = append(k.codes, entry...), append(k.ids, e.ID()...)
 	c.size += int64(cap(k.ids))
 	factor := entry.signFactor()
-	k.rows = append(k.rows, row{
+	r := row{
 		length: round32(entry.length()), signFactor: float32(factor), signError: float32(math.Sqrt(max(float64(8*columns)*factor*factor-1, 0))),
 		filters: c.share(e.Stored[size:]), partition: e.Partition, idEnd: uint32(len(k.ids)),
-	})
+	}
+	if k.rows = append(k.rows, r); n%blockRows == 0 {
+		k.blocks = append(k.blocks, extremes{r.length, r.length, r.signFactor, r.signFactor, r.signError})
+	}
+	b := &k.blocks[n/blockRows]
+	*b = extremes{min(b.shortest, r.length), max(b.longest, r.length), min(b.leastFactor, r.signFactor), max(b.mostFactor, r.signFactor), max(b.mostError, r.signError)}
 }
 
 // share returns the position of some filter fields in filters.

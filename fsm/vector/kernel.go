@@ -7,8 +7,9 @@ package vector
 // signs of the levels in bytes 4·c to 4·c + 3 of row r, first those of their lower halves.
 const blockRows = 32
 
-// sumBlockPortable adds up, for each row of a block, the table's entries that its half bytes select.
-func sumBlockPortable(block, table []byte, sums *[blockRows]uint16) {
+// sumBlockPortable adds up, for each row of a block, the table's entries that its half bytes select. It
+// returns a bit for each row whose sum is at least least.
+func sumBlockPortable(block, table []byte, least uint16, sums *[blockRows]uint16) (rows uint32) {
 	*sums = [blockRows]uint16{}
 	for ; len(block) >= blockRows; block, table = block[blockRows:], table[32:] {
 		entries := (*[32]byte)(table)
@@ -16,6 +17,12 @@ func sumBlockPortable(block, table []byte, sums *[blockRows]uint16) {
 			sums[row] += uint16(entries[signs&15] + entries[16+signs>>4])
 		}
 	}
+	for row, sum := range sums {
+		if sum >= least {
+			rows |= 1 << row
+		}
+	}
+	return rows
 }
 
 // dotLevelsPortable is the inner product of levels from 0 to 15 with weights.

@@ -4,12 +4,11 @@ package vector
 
 import "golang.org/x/sys/cpu"
 
-func sumBlock(block, table []byte, sums *[blockRows]uint16) {
+func sumBlock(block, table []byte, least uint16, sums *[blockRows]uint16) uint32 {
 	if !cpu.X86.HasAVX2 {
-		sumBlockPortable(block, table, sums)
-		return
+		return sumBlockPortable(block, table, least, sums)
 	}
-	sumBlockAVX2(&block[0], &table[:len(block)][0], len(block), sums)
+	return sumBlockAVX2(&block[0], &table[:len(block)][0], len(block), sums, int(least))
 }
 
 func dotLevels(levels []byte, weights []int8) int32 {
@@ -22,7 +21,7 @@ func dotLevels(levels []byte, weights []int8) int32 {
 // In both, n is a positive multiple of 32.
 
 //go:noescape
-func sumBlockAVX2(block, table *byte, n int, sums *[blockRows]uint16)
+func sumBlockAVX2(block, table *byte, n int, sums *[blockRows]uint16, least int) uint32
 
 //go:noescape
 func dotLevelsAVX2(levels *byte, weights *int8, n int) int32

@@ -2,8 +2,8 @@
 
 #include "textflag.h"
 
-// func sumBlockAVX2(block, table *byte, n int, sums *[blockRows]uint16)
-TEXT ·sumBlockAVX2(SB), NOSPLIT, $0-32
+// func sumBlockAVX2(block, table *byte, n int, sums *[blockRows]uint16, least int) uint32
+TEXT ·sumBlockAVX2(SB), NOSPLIT, $0-44
 	MOVQ block+0(FP), SI
 	MOVQ table+8(FP), DI
 	MOVQ n+16(FP), CX
@@ -16,6 +16,7 @@ TEXT ·sumBlockAVX2(SB), NOSPLIT, $0-32
 	VPXOR Y1, Y1, Y1 // rows 8-15 and 24-31
 
 column:
+	PREFETCHT0 1536(SI)
 	VMOVDQU (SI), Y2
 	VPSRLW $4, Y2, Y3
 	VPAND Y7, Y2, Y2
@@ -38,6 +39,18 @@ column:
 	VMOVDQU X1, 16(DX)
 	VEXTRACTI128 $1, Y0, 32(DX)
 	VEXTRACTI128 $1, Y1, 48(DX)
+
+	// A sum is at least the bound if it is the maximum of both. Packing restores the order of the rows.
+	MOVQ least+32(FP), AX
+	VMOVD AX, X2
+	VPBROADCASTW X2, Y2
+	VPMAXUW Y0, Y2, Y3
+	VPMAXUW Y1, Y2, Y4
+	VPCMPEQW Y0, Y3, Y3
+	VPCMPEQW Y1, Y4, Y4
+	VPACKSSWB Y4, Y3, Y3
+	VPMOVMSKB Y3, AX
+	MOVL AX, ret+40(FP)
 	VZEROUPPER
 	RET
 

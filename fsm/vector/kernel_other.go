@@ -2,6 +2,8 @@
 
 package vector
 
-func sumBlock(block, table []byte, sums *[blockRows]uint16) { sumBlockPortable(block, table, sums) }
+func sumBlock(block, table []byte, least uint16, sums *[blockRows]uint16) uint32 {
+	return sumBlockPortable(block, table, least, sums)
+}
 
 func dotLevels(levels []byte, weights []int8) int32 { return dotLevelsPortable(levels, weights) }

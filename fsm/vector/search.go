@@ -104,6 +104,7 @@ type search struct {
 	decided bool            // there are no others
 
 	signSpread, levelSpread float64 // see probe.cosine; no signSpread: the signs are not used
+	byCosine                bool
 
 	// best has lower bounds of the best documents that are known to match, negated. If there are as many as
 	// are wanted, no vector below floor can matter.
@@ -112,6 +113,7 @@ type search struct {
 	floor   float64
 	pending candidates // with upper bounds
 	ended   bool
+	touched byte // keeps the reads that only fill the CPU's cache
 }
 
 // Search implements scan.Ranker.
@@ -122,6 +124,7 @@ func (r *ranker) Search(ctx context.Context, to *scan.Search) error {
 		})
 	}
 	s := &search{ranker: r, scan: to, decided: true, levelSpread: 1, wanted: cmp.Or(r.candidates, r.limit), floor: math.Inf(-1)}
+	s.byCosine = r.field.similarity == cosine
 	if r.candidates > 0 && r.field.dimensions > fewDimensions {
 		deviation := 1 / math.Sqrt(float64(r.field.dimensions))
 		s.signSpread, s.levelSpread = signDeviations*deviation, levelDeviations*deviation
@@ -220,52 +223,6 @@ func (s *search) bounds(c code) (low, high float64) {
 	low, high = s.value(estimate-bound, c.length()), s.value(estimate+bound, c.length())
 	rounding := 1e-12 * (1 + math.Abs(high)) // scores that round to one number are ordered by ID
 	return low - rounding, high + rounding
-}
-
-// scanCodes considers the entries in memory whose signs allow them to matter.
-func (s *search) scanCodes(ctx context.Context, c *codes, visible func(placement.PartitionID, string) bool) bool {
-	size, blockBytes := codeBytes(c.dimensions), padded(c.dimensions)/8*blockRows
-	verdicts := make([]verdict, len(c.filters))
-	unit, base, spread, byCosine := s.probe.tableUnit, s.probe.tableBase, s.signSpread, s.field.similarity == cosine
-	var sums [blockRows]uint16
-	for _, k := range c.chunks {
-		for n := range k.rows {
-			if spread > 0 && n%blockRows == 0 {
-				sumBlock(k.signs[n/blockRows*blockBytes:][:blockBytes], s.probe.table, &sums)
-			}
-			r := &k.rows[n]
-			if spread > 0 {
-				high := (float64(sums[n%blockRows])*unit+base)*float64(r.signFactor) + spread*float64(r.signError)
-				if !byCosine {
-					high = s.value(high, float64(r.length))
-				}
-				if high < s.floor {
-					continue
-				}
-			}
-			v := verdicts[r.filters]
-			if v == fails {
-				continue
-			}
-			if v == unevaluated {
-				if v = s.evaluate(doc.Raw(c.filters[r.filters]), string(k.id(n))); !s.byID {
-					verdicts[r.filters] = v
-				}
-			}
-			if v == fails {
-				continue
-			}
-			if low, high := s.bounds(k.codes[n*size:][:size]); high >= s.floor {
-				if id := string(k.id(n)); visible(r.partition, id) {
-					s.consider(r.partition, id, low, high, v)
-				}
-			}
-		}
-		if s.ended || ctx.Err() != nil {
-			return false
-		}
-	}
-	return true
 }
 
 // consider makes a document a candidate.

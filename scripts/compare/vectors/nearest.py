@@ -10,6 +10,7 @@ import urllib.request
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -24,6 +25,7 @@ FULL_SIZE = 100_000
 CLAIMS, CITIES = 200, 100  # queries of each kind
 TAGS = 100  # a vector's tag is its number modulo this, so one tag selects 1 %
 RECALL = 0.95
+WIDTHS = (10, 20, 40, 80, 160, 320, 640)  # each system is judged by the first that has enough recall
 PG_PORT = 25650
 
 Search = Callable[[Vectors, int | None], list[int]]  # a query and a tag, if it has a filter
@@ -78,7 +80,8 @@ def measure(name: str, search: Search, data: Data, filtered: bool) -> Result:
     return result
 
 
-def load_idb(idb: Idb, data: Data) -> Search:
+def load_idb(idb: Idb, data: Data) -> Callable[[int], Search]:
+    """Returns the search with a number of candidates."""
     collection = idb.client.vectors.items
     collection.insert_many(
         {"_id": i, "tag": i % TAGS, "embedding": indexes.packed(v)} for i, v in enumerate(data.vectors)
@@ -87,11 +90,11 @@ def load_idb(idb: Idb, data: Data) -> Search:
     indexes.create_vector_index(collection, "tag")
     print(f"idb built its index in {time.monotonic() - start:.1f} s")
 
-    def search(query: Vectors, tag: int | None) -> list[int]:
-        stage = indexes.vector_search(query, 10, 40, None if tag is None else {"tag": tag})
+    def search(candidates: int, query: Vectors, tag: int | None) -> list[int]:
+        stage = indexes.vector_search(query, 10, candidates, None if tag is None else {"tag": tag})
         return [d["_id"] for d in collection.aggregate([stage, {"$project": {"_id": 1}}])]
 
-    return search
+    return lambda candidates: partial(search, candidates)
 
 
 class PackedVector(psycopg.adapt.Dumper):
@@ -162,8 +165,11 @@ def compare(idb: Idb, programs: Path, data: Data, stack: ExitStack) -> bool:
     print("| System | Filter | Recall@10 | Median (ms) | p99 (ms) |\n|---|---|---|---|---|")
     met = True
     for filtered, ratio in ((False, 2), (True, 1)):
-        own = measure("idb", ours, data, filtered)
-        for width in (40, 80, 160, 320, 640):  # the fastest setting with enough recall
+        for width in WIDTHS:
+            own = measure(f"idb, numCandidates {width}", ours(width), data, filtered)
+            if own.recall >= RECALL:
+                break
+        for width in WIDTHS:
             pg.execute(f"SET hnsw.ef_search = {width}")
             other = measure(f"pgvector, ef_search {width}", theirs, data, filtered)
             if other.recall >= RECALL:
