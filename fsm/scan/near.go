@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/geo"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 )
@@ -22,7 +23,8 @@ const GeoNear = "$geoNear"
 
 func init() {
 	RegisterRank(GeoNear, RankKind{
-		ScoreName: "geoNearDistance", Ascending: true, Ordered: true, InFilter: (*query.Filter).Near, Choose: chooseGeoIndex, New: newNearest,
+		ScoreName: "geoNearDistance", Ascending: true, Ordered: true,
+		InFilter: (*query.Filter).Near, Prefer: preferBounded, Choose: chooseGeoIndex, New: newNearest,
 	})
 }
 
@@ -38,6 +40,27 @@ func geoField(near *query.GeoNear, spec *api.IndexSpec) int {
 		}
 	}
 	return -1
+}
+
+// preferBounded orders indexes by how many of their other fields the filter bounds. One whose first fields are open comes last.
+func preferBounded(indexes []placement.Index, f *query.Filter) {
+	bounded := map[placement.IndexID]int{}
+	for i := range indexes {
+		spec := &indexes[i].Spec
+		g := index.GeoOf(spec)
+		if g == nil || len(spec.Fields) == 1 {
+			continue
+		}
+		x, err := index.New(spec)
+		if err != nil {
+			continue
+		}
+		prefixes, after := (&plan.Index{Index: x}).Around(f, g.Fields[0])
+		if bounded[indexes[i].ID] = 2*g.Fields[0] + min(len(after), 1); prefixes == nil {
+			bounded[indexes[i].ID] = -1
+		}
+	}
+	slices.SortStableFunc(indexes, func(a, b placement.Index) int { return bounded[b.ID] - bounded[a.ID] })
 }
 
 // chooseGeoIndex follows MongoDB: without a key the collection must have one 2d index, or else one 2dsphere index.
@@ -69,17 +92,12 @@ func chooseGeoIndex(spec doc.Raw, indexes []placement.Index, _ query.Options) (*
 			return needed(27, "a search for the nearest documents needs a geospatial index that is complete (idb index create --geo)")
 		}
 	}
-	var best *placement.Index
-	for i := range indexes {
-		x := &indexes[i]
-		if field := geoField(near, &x.Spec); field >= 0 && (best == nil || field < geoField(near, &best.Spec)) {
-			best = x
-		}
-	}
-	if best == nil {
+	i := slices.IndexFunc(indexes, func(x placement.Index) bool { return geoField(near, &x.Spec) >= 0 })
+	if i < 0 {
 		kind := map[bool]string{true: index.Sphere, false: index.Plane}[near.Spherical]
 		return needed(291, "a search for the nearest documents needs a %s index on %s that is complete and has all documents of the filter", kind, near.Path)
 	}
+	best := &indexes[i]
 	if grid := index.GeoOf(&best.Spec).Grid; !near.Spherical && !near.Inside(grid) {
 		return nil, &query.Error{Code: api.CodeBadQuery, Mongo: 16433, Text: "the center is outside the bounds of the index " + best.Spec.Name}
 	}

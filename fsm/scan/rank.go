@@ -35,6 +35,8 @@ type RankKind struct {
 	// Choose validates a specification at the gateway, and selects one of the collection's indexes.
 	// Without an index and an error, the find has no results.
 	Choose func(spec doc.Raw, indexes []placement.Index, o query.Options) (*placement.Index, error)
+	// Prefer puts the indexes that serve a filter best first, before Choose. The function may be nil.
+	Prefer func(indexes []placement.Index, f *query.Filter)
 	// New prepares a search of the chosen index. stats is nil before the pass of a Counter.
 	New func(spec doc.Raw, x *index.Index, stats Statistics, o query.Options) (Ranker, error)
 }

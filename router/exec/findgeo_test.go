@@ -179,6 +179,27 @@ func TestGeoReadsLittle(t *testing.T) {
 	}
 }
 
+func TestGeoIndexChoiceAndOwnWrites(t *testing.T) {
+	c := NewFakeCluster(t, 1, 2)
+	for i := range 4 {
+		c.Put("n1", "places", fmt.Sprint(i), M{"kind": i % 2, "open": true, "at": []int{i, 0}})
+	}
+	for _, x := range [][]string{{"partial", "at"}, {"compound", "kind", "at"}, {"plain", "at"}} {
+		spec := geoIndex(index.Sphere, x[1:]...)
+		if spec.Name = x[0]; spec.Name == "partial" {
+			spec.Partial = Value(t, `{"open":true}`)
+		}
+		c.CreateIndex(t, "places", spec)
+	}
+	own := []api.Document{{ID: "1"}, {ID: "new", Body: Value(t, `{"kind":1,"open":true,"at":[2.5,0]}`)}}
+	for also, want := range map[string]string{``: "plain [0 2 new 3]", `"kind":1,`: "compound [new 3]", `"open":true,`: "partial [0 2 new 3]"} {
+		ids, _, uses := c.All(t, &api.FindRequest{Collection: "places", Filter: Value(t, `{`+also+`"at":{"$nearSphere":[0,0]}}`), Own: own, Explain: true})
+		if got := fmt.Sprint(uses[0].Index, " ", ids); got != want {
+			t.Errorf("%s: got %s, want %s", also, got, want)
+		}
+	}
+}
+
 func TestGeoIndexRejectsInvalidShapes(t *testing.T) {
 	c := NewFakeCluster(t, 1, 2)
 	c.Put("n1", "places", "good", M{"at": []int{1, 2}})

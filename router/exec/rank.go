@@ -73,6 +73,9 @@ func (f *findExecution) chooseRankIndex(ctx context.Context) *api.Error {
 		indexes := slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool {
 			return x.Dropped || f.want.Hint != "" && f.want.Hint != x.Spec.Name || !f.hasAllMatches(&x.Spec)
 		})
+		if prefer := rank.Kind().Prefer; prefer != nil && len(indexes) > 1 {
+			prefer(indexes, f.query.Filter)
+		}
 		return rank.Kind().Choose(rank.Spec, indexes, f.query.Filter.Options())
 	}
 	var err error

@@ -18,6 +18,7 @@ type survey struct {
 	fields []surveyField
 	places map[string]int // of paths in fields
 	more   bool           // there are more fields than maxSurveyed
+	count  int            // documents so far; several may share a line
 }
 
 // maxSurveyed bounds the fields: some files have IDs as names.
@@ -43,6 +44,7 @@ func (s *survey) add(item importItem) {
 	if s.places == nil {
 		s.places = map[string]int{}
 	}
+	s.count++
 	var paths []string // of what is open
 	for w := item.body.Walk(); w.Next(); {
 		if w.Ended() {
@@ -56,7 +58,7 @@ func (s *survey) add(item importItem) {
 			} else if path += "." + string(w.Name()); len(paths) == 1 {
 				path = path[1:]
 			}
-			s.note(path, item.line, w.Kind(), w.Value())
+			s.note(path, w.Kind(), w.Value())
 		}
 		if w.Kind() == doc.KindMap || w.Kind() == doc.KindArray {
 			paths = append(paths, path)
@@ -64,7 +66,7 @@ func (s *survey) add(item importItem) {
 	}
 }
 
-func (s *survey) note(path string, line int, kind doc.Kind, value doc.Raw) {
+func (s *survey) note(path string, kind doc.Kind, value doc.Raw) {
 	at, ok := s.places[path]
 	if !ok {
 		if len(s.fields) == maxSurveyed {
@@ -76,8 +78,8 @@ func (s *survey) note(path string, line int, kind doc.Kind, value doc.Raw) {
 		s.fields = append(s.fields, surveyField{Field: path})
 	}
 	f := &s.fields[at]
-	if f.last != line {
-		f.last = line
+	if f.last != s.count {
+		f.last = s.count
 		f.Documents++
 	}
 	i := slices.IndexFunc(f.Types, func(t surveyType) bool { return t.Type == kind.String() })

@@ -71,6 +71,22 @@ test('the overview shows nodes and leaders', async () => {
   await page.close()
 })
 
+test('an area that is drawn on the map becomes a filter', async () => {
+  const page = await browser.open(cluster.url() + '#/data')
+  await page.getByRole('link', { name: /^cities/ }).click()
+  await page.getByRole('button', { name: 'Map' }).click()
+  await page.getByRole('button', { name: 'Draw a query area' }).click()
+  const city = await page.locator('.map circle').first().boundingBox()
+  await page.mouse.move(city.x, city.y)
+  await page.mouse.down()
+  await page.mouse.move(city.x + 40, city.y)
+  await page.mouse.up()
+  await page.getByRole('textbox', { name: 'Query' }).getByText('$centerSphere').waitFor()
+  await page.getByText(/^idb find cities .*centerSphere/).waitFor()
+  await page.locator('.map .area').waitFor()
+  await browser.look(page, 'map-area')
+})
+
 test('cities are found, with help for the fields, and drawn on a map', async () => {
   const page = await browser.open(cluster.url() + '#/data')
   await page.getByRole('link', { name: /^cities/ }).click()
