@@ -54,7 +54,32 @@ var operations = map[string]operation{
 	"createIndex": with(createIndex),
 	"changeIndex": with(changeIndex),
 
+	"schema":        with(schema),
+	"setSchema":     with(setSchema),
+	"removeSchema":  with(removeSchema),
+	"inferSchema":   with(inferSchema),
+	"checkSchema":   with(checkSchema),
+	"schemaTypes":   with(schemaTypes),
+	"addReference":  with(addReference),
+	"dropReference": with(dropReference),
+
+	"rename":       with(renameCollection),
+	"dropped":      with(droppedCollections),
+	"undrop":       with(undropCollection),
+	"purge":        with(purgeCollection),
+	"diff":         with(diff),
+	"revert":       with(revert),
+	"branches":     with(branches),
+	"createBranch": with(createBranch),
+	"dropBranch":   with(dropBranch),
+
+	"migrations":     with(migrations),
+	"planMigrations": with(planMigrations),
+	"runMigrations":  with(runMigrations),
+
 	"jobs":      with(listJobs),
+	"job":       with(job),
+	"resumeJob": with(resumeJob),
 	"cancelJob": with(cancelJob),
 
 	"work":        with(work),

@@ -158,8 +158,24 @@ func cancelQuery(ctx context.Context, db *client.DB, q struct{ ID string }) (any
 }
 
 func listJobs(ctx context.Context, db *client.DB, _ struct{}) (any, error) {
-	jobs, unreachable, err := db.Jobs(ctx)
-	return map[string]any{"jobs": jobs, "unreachable": unreachable}, err
+	all, unreachable, err := db.JobHistory(ctx)
+	var jobs, ended []client.JobInfo
+	for _, j := range all {
+		if j.Ended() {
+			ended = append(ended, j)
+		} else {
+			jobs = append(jobs, j)
+		}
+	}
+	return map[string]any{"jobs": jobs, "ended": ended, "unreachable": unreachable}, err
+}
+
+func job(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {
+	return db.Job(ctx, q.ID)
+}
+
+func resumeJob(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {
+	return db.ResumeJob(ctx, q.ID)
 }
 
 func cancelJob(ctx context.Context, db *client.DB, q struct{ ID string }) (any, error) {

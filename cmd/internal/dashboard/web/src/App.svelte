@@ -10,6 +10,7 @@
     { name: '', title: 'Overview' },
     { name: 'data', title: 'Data' },
     { name: 'queries', title: 'Queries', was: 'work' },
+    { name: 'migrations', title: 'Migrations' },
     { name: 'jobs', title: 'Jobs' },
     { name: 'backups', title: 'Backups' },
     { name: 'security', title: 'Security', was: 'care' },
@@ -78,6 +79,8 @@
       {#await import('./pages/Data.svelte') then page}<page.default />{/await}
     {:else if now.name === 'queries'}
       {#await import('./pages/Work.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'migrations'}
+      {#await import('./pages/Migrations.svelte') then page}<page.default />{/await}
     {:else if now.name === 'jobs'}
       {#await import('./pages/Jobs.svelte') then page}<page.default />{/await}
     {:else}

@@ -6,12 +6,16 @@
   import { load as loadFile } from '../lib/load.js'
   import { go, link, route } from '../lib/route.svelte.js'
   import Act from '../parts/Act.svelte'
+  import Dropped from '../parts/Dropped.svelte'
+  import Rename from '../parts/Rename.svelte'
+  import Changes from './Changes.svelte'
   import Documents from './Documents.svelte'
   import Fields from './Fields.svelte'
   import Indexes from './Indexes.svelte'
+  import Schema from './Schema.svelte'
 
   const shown = 200 // collections in the list at once
-  const tabs = [['documents', 'Documents'], ['fields', 'Fields'], ['indexes', 'Indexes']]
+  const tabs = [['documents', 'Documents'], ['fields', 'Fields'], ['indexes', 'Indexes'], ['schema', 'Schema'], ['changes', 'Changes']]
 
   let all = $state(null)
   let sizes = $state({})
@@ -50,9 +54,15 @@
     await ask('create', { name, separator, retention: retention ? seconds(retention) : 0 })
     const made = name
     name = separator = retention = ''
-    forget(made) // it may have been there before
+    await show(made)
+  }
+
+  // show opens a collection that has just got its name.
+  async function show(name) {
+    forget(open)
+    forget(name) // it may have been there before
     await load()
-    go(['data', made])
+    go(['data', name])
   }
 
   async function drop() {
@@ -138,14 +148,16 @@
               <p class="small muted">The command line also imports CSV files and mongodump output.</p>
             </div>
           </Act>
-          <Act small danger label="Drop" title="Drop {open}" text="This deletes all its documents and their history. They can be recovered only from a backup." command={command('collection', 'drop', open)} run={drop} />
+          <Rename name={open} renamed={show} />
+          <Act small danger label="Drop" title="Drop {open}" text="This deletes all its documents. It can be undropped until its history retention has passed." command={command('collection', 'drop', open)} run={drop} />
         </span>
       </div>
       {#key `${open} ${imports}`}
-        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else}<Documents collection={open} changed={recount} />{/if}
+        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else if tab === 'schema'}<Schema collection={open} />{:else if tab === 'changes'}<Changes collection={open} changed={recount} />{:else}<Documents collection={open} changed={recount} />{/if}
       {/key}
-    {:else if all?.length}
-      <p class="empty wide">Choose a collection.</p>
+    {:else if all}
+      {#if all.length}<p class="empty wide">Choose a collection.</p>{/if}
+      <Dropped restored={show} />
     {/if}
   </div>
 </div>
@@ -166,5 +178,6 @@
     .wide { display: none; }
     .back { display: block; width: 100%; }
     li a { padding: 9px 8px; }
+    .tabs button { padding: 3px 6px; font-size: 13px; }
   }
 </style>

@@ -2,24 +2,12 @@
   import { onMount } from 'svelte'
   import { ask } from '../lib/api.svelte.js'
   import { command } from '../lib/command.js'
-  import { bytes, count } from '../lib/format.js'
+  import { progress, type Job } from '../lib/jobs'
   import Act from '../parts/Act.svelte'
+  import JobResult from '../parts/JobResult.svelte'
   import Scroll from '../parts/Scroll.svelte'
 
-  /** api.JobInfo, as far as this page shows it. */
-  interface Job {
-    id: string
-    kind: string
-    collection?: string
-    description: string
-    user?: string
-    state: string
-    done: number
-    total: number
-    tasks?: { node: string; error?: string }[]
-  }
-
-  let list = $state.raw<{ jobs: Job[] | null; unreachable: string[] | null }>()
+  let list = $state.raw<{ jobs: Job[] | null; ended: Job[] | null; unreachable: string[] | null }>()
   let error = $state('')
   let effect = $state('')
 
@@ -44,15 +32,10 @@
     effect = `Canceled ${id}: ${await ask('cancelJob', { id })}.`
     await load()
   }
-
-  function progress(job: Job): string {
-    const amount = job.kind === 'move' ? bytes : count
-    return amount(job.done) + (job.total ? ` of ${amount(job.total)}` : '')
-  }
 </script>
 
 <h1>Jobs</h1>
-<p class="lead">Index builds, TTL indexes, partition moves, scheduled backups and large writes. <a href="/docs/jobs">What canceling does</a></p>
+<p class="lead">Index builds, TTL indexes, partition moves, scheduled backups, migrations and large writes. <a href="/docs/jobs">What canceling does</a></p>
 {#if error}<p class="failure" role="alert">{error}</p>{:else if !list}<p class="empty">Loading…</p>{/if}
 {#if effect}<p class="good" role="status">{effect}</p>{/if}
 {#if list?.unreachable}<p class="warn small">This page is incomplete. Not responding: {list.unreachable.join('; ')}</p>{/if}
@@ -77,3 +60,29 @@
     </table>
   </Scroll>
 {:else if list}<p class="muted">No jobs are running.</p>{/if}
+
+{#if list?.ended}
+  <section class="part">
+    <div class="head"><h2>Ended</h2></div>
+    <Scroll label="Ended jobs">
+      <table>
+        <thead><tr><th>ID</th><th>Job</th><th>State</th><th>Result</th><th><span class="skip">Actions</span></th></tr></thead>
+        <tbody>
+          {#each list.ended.toReversed() as job (job.id)}
+            <tr>
+              <td>{job.id}</td>
+              <td><strong>{job.collection}</strong> {job.description}</td>
+              <td>{job.state}</td>
+              <td><JobResult {job} /></td>
+              <td class="end">
+                {#if job.state !== 'succeeded'}
+                  <Act small label="Resume" title="Resume job {job.id}" command={command('job', 'resume', job.id)} run={() => ask('resumeJob', { id: job.id }).then(load)}><p>It continues after its last committed batch.</p></Act>
+                {/if}
+              </td>
+            </tr>
+          {/each}
+        </tbody>
+      </table>
+    </Scroll>
+  </section>
+{/if}
