@@ -58,6 +58,17 @@ func guideStart(ctx context.Context) error {
 	return nil
 }
 
+func guideTextSearch(ctx context.Context, db *client.DB) error {
+	search := client.Search(client.D{"text": client.D{"path": "body", "query": "coffee"}})
+	for d, err := range db.Collection("articles").Find(ctx, client.D{"year": 2024}, search, client.Limit(10)) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(d.ID, d.Score())
+	}
+	return nil
+}
+
 func guideSchema(ctx context.Context, db *client.DB) error {
 	users := db.Collection("users")
 	if _, err := users.SetSchema(ctx, client.Schema{JSONSchema: client.D{"required": []string{"name"}}}); err != nil {
@@ -323,7 +334,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)
