@@ -211,7 +211,7 @@ func choose(spec doc.Raw, indexes []placement.Index, o query.Options) (*placemen
 		return nil, err
 	}
 	if at < 0 && text == "" {
-		return nil, api.Refuse(api.CodeIndexNeeded, "the search names no index, and the collection has %d vector search indexes (name one, or run idb index create --vector)", len(indexes))
+		return nil, api.Refuse(api.CodeIndexNotFound, "the search names no index, and the collection has %d vector search indexes (name one, or run idb index create --vector)", len(indexes))
 	}
 	if at < 0 {
 		return nil, api.Refuse(api.CodeIndexNotFound, "there is no vector search index %.60q (see idb index list)", text)
