@@ -271,7 +271,7 @@ func (r *rule) decimal(v doc.Raw) *apd.Decimal {
 
 func schemaCount(at *place, v doc.Raw) (int64, error) {
 	n, ok := wholeNumber(v)
-	if !ok || n < 0 || n > 1<<62 {
+	if !ok || n < 0 {
 		return 0, at.bad(codeFailedToParse, "%s wants a whole number from 0, not %s", at.name, show(v))
 	}
 	return n, nil

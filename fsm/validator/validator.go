@@ -173,19 +173,21 @@ func (v *Validator) Explain(ctx context.Context, id string, body doc.Raw) (*api.
 	return &x.Validation, nil
 }
 
-// MongoOptions returns the fields of a body that MongoDB has as options of a collection, or nil if it has
-// none of them or no effect.
+// MongoOptions returns the fields of a body that MongoDB has as options of a collection, or nil if they
+// all have their default values.
 func MongoOptions(body doc.Raw) doc.Raw {
 	var options []byte
-	n := 0
+	n, effect := 0, false
 	for it := body.Iter(); it.Next(); {
 		switch name, v := string(it.Key()), it.Value(); {
 		case name == FieldValidator && v.Kind() == doc.KindMap && v.Len() == 0, v.IsNull():
 		case name == FieldValidator, name == FieldLevel, name == FieldAction:
 			options, n = append(doc.AppendString(options, name), v...), n+1
+			text, _ := v.Str()
+			effect = effect || !(name == FieldLevel && text == "strict" || name == FieldAction && text == "error")
 		}
 	}
-	if n == 0 {
+	if !effect {
 		return nil
 	}
 	return append(doc.AppendMapHead(nil, n), options...)

@@ -258,12 +258,23 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	return nil
 }
 
-// Rejected completes the rejection of a hook in a transaction. No shard group has checked the descriptor that
-// the hook saw, so the result is a conflict if this node has missed a change of it.
+// IsCurrent reports whether a descriptor has every change that was acknowledged before the call. Shard groups
+// check that only for a write, so a hook's rejection depends on it.
+func (r *Committer) IsCurrent(ctx context.Context, coll *placement.Collection) bool {
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return false
+	}
+	now, _ := v.CollectionByID(coll.ID)
+	return now.Version == coll.Version
+}
+
+// Rejected completes the rejection of a hook in a transaction, or returns a conflict if it may be outdated.
 func (r *Committer) Rejected(ctx context.Context, coll *placement.Collection, id string, rejection *api.Error) *api.Error {
 	s := router.Subject{Collection: coll.Name, ID: id}
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if now, _ := cmp.Or(v, r.Opts.Placement.View()).CollectionByID(coll.ID); err != nil || now.Version != coll.Version {
+	if !r.IsCurrent(ctx, coll) {
 		return api.Refuse(api.CodeTxnConflict, "%s: the rules of the collection may have changed (run the transaction again)", s)
 	}
 	rejection.Message = s.String() + ": " + rejection.Message

@@ -300,6 +300,9 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 	}
 	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation}
 	rejection, err := w.hooks.Run(ctx, &change, limits)
+	if rejection != nil && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
+		return nil, nil, &api.Error{Code: api.CodeStaleEpoch}
+	}
 	if w.rejection = rejection; rejection != nil {
 		return nil, &fsm.Refused{Code: rejection.Code, Detail: rejection.Message}, nil
 	}

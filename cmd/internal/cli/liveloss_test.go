@@ -195,6 +195,26 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.equal()
 	})
 
+	t.Run("validators", func(t *testing.T) {
+		m := begin(t)
+		validate := func(validator any) {
+			m.must(nil, m.source.RunCommand(ctx, bsonOf("collMod", "c", "validator", validator)).Err())
+		}
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "older")))
+		validate(bsonOf("n", 1))
+		m.once(exitOK)
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "bypassed"), options.InsertOne().SetBypassDocumentValidation(true)))
+		m.once(exitOK)
+		if _, err := m.target.Collection("c").InsertOne(ctx, bsonOf("_id", "new")); err == nil {
+			t.Error("the target has no validator")
+		}
+		validate(bsonOf())
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "later")))
+		m.once(exitOK)
+		m.equal()
+		m.idb(exitNotFound, []string{"schema", "get", m.target.Name() + ".c"}, "has no schema")
+	})
+
 	if program == "" {
 		return
 	}

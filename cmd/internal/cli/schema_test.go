@@ -201,7 +201,9 @@ func TestSchemaPermissions(t *testing.T) {
 		}
 	}
 	r.must(errorOf(root.Collection("c").Put(ctx, "b", json.RawMessage(`{"n":-1}`), client.BypassValidation())))
-	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD=p")
+	password := t.TempDir() + "/password"
+	r.must(os.WriteFile(password, []byte("p"), 0o600))
+	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD_FILE="+password)
 	routertest.Until(t, "the audit record of the bypass", func() bool { return strings.Contains(r.run("audit list"), "bypass validation") })
 	r.says(r.run("audit list"), "set policy")
 }
