@@ -124,6 +124,15 @@ func (db *DB) DropBranch(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	for i := range all {
+		if all[i].Policy(api.PolicyReferences) == nil {
+			continue
+		}
+		// A referenced collection cannot be dropped.
+		if _, err := db.Collection(all[i].Collection.Name).SetPolicy(ctx, api.PolicyChange{Kind: api.PolicyReferences}); err != nil {
+			return err
+		}
+	}
 	for _, copies := range []bool{false, true} { // the copies last, because they mark the branch
 		for i := range all {
 			if _, copied := branchOf(&all[i]); copied != copies {

@@ -69,6 +69,7 @@ var (
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
 	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
+	lateReferrer    = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAddedAfterSearch$", seconds: 10}
 	mixedAttempts   = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAttemptsDoNotMix$", seconds: 10}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
 	handedOver      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadsBesideHandOver$", seconds: 30}
@@ -352,8 +353,8 @@ var table = []row{
 	{mutant.UniqueKept, "a unique entry is not given up", uniqueRules, `is held by|has no entry`, 3},
 	{mutant.UniqueGivenEarly, "a unique entry is given up before the decision", simUnique, `duplicate value`, 20},
 
-	{mutant.ReferenceTargetUnread, "a commit does not require the target of a reference", simReference, `dangling reference`, 5},
-	{mutant.ReferrersUnprotected, "a delete does not validate its search for referencing documents", simReference, `dangling reference`, 20},
+	{mutant.ReferenceTargetUnread, "a commit does not require the target of a reference", simReference, `dangling reference`, 8},
+	{mutant.ReferrersUnprotected, "a delete does not validate its search for referencing documents", lateReferrer, `a reference dangles`, 1},
 	{mutant.AttemptsMixed, "two attempts of a commit prepare different cascades", mixedAttempts, `first attempt is prepared`, 1},
 
 	{mutant.DecidedEarly, "home decides with the first yes", ruleTxns, `writes took effect|nobody lets go of`, 500},
