@@ -67,6 +67,7 @@ var (
 			collectionKey, {"fields", aNameList, true}, {"name", aString, false}, {"unique", aBool, false}, {"sparse", aBool, false},
 			{"global", aBool, false}, {"hidden", aBool, false}, {"where", anObject, false}, {"ttl", aDuration, false},
 			{"collation", anObject, false}, {"project", anObject, false}, {"include", aNameList, false},
+			{"kind", aString, false}, {"options", anObject, false},
 		},
 		DropIndex:        {collectionKey, {"name", aString, true}},
 		CreateCollection: {collectionKey},
@@ -234,12 +235,12 @@ func (s *Step) String() string {
 
 func (s *Step) index() (x client.Index) {
 	// The parser has checked the types.
-	for name, to := range map[string]any{"fields": &x.Fields, "include": &x.Include, "name": &x.Name, "unique": &x.Unique, "sparse": &x.Sparse, "global": &x.Global, "hidden": &x.Hidden} {
+	for name, to := range map[string]any{"fields": &x.Fields, "include": &x.Include, "name": &x.Name, "kind": &x.Kind, "unique": &x.Unique, "sparse": &x.Sparse, "global": &x.Global, "hidden": &x.Hidden} {
 		if v := s.arg(name); v != nil {
 			_ = v.Decode(to)
 		}
 	}
-	for name, to := range map[string]*any{"where": &x.Where, "collation": &x.Collation, "project": &x.Project} {
+	for name, to := range map[string]*any{"where": &x.Where, "collation": &x.Collation, "project": &x.Project, "options": &x.Options} {
 		if v := s.arg(name); v != nil {
 			*to = v
 		}

@@ -20,6 +20,8 @@ const (
 	// visitDocs and visitBytes bound a batch. Foreground writes of its documents wait while it commits.
 	visitDocs  = 256
 	visitBytes = 1 << 20
+	// busyVisitDocs bounds a batch while the node serves clients.
+	busyVisitDocs = 32
 	// visitSaveEvery is how often batches that write nothing store the checkpoint.
 	visitSaveEvery = time.Second
 )
@@ -126,6 +128,9 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 	for j.progress.Steps < j.calls {
 		if j.run.Yield(ctx); ctx.Err() != nil {
 			return ctx.Err()
+		}
+		if j.e.Jobs.Throttle.Busy() && x.source == nil { // a page of a feed costs the same at any size
+			x.size = min(x.size, busyVisitDocs)
 		}
 		read, err := x.batch(ctx)
 		e, _ := errors.AsType[*api.Error](err)

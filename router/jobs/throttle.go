@@ -12,6 +12,8 @@ const (
 	slowdown = 2
 	// minPressure and maxPressure bound the extra rest, as a multiple of a step's duration.
 	minPressure, maxPressure = 0.5, 4
+	// busyRate is how many requests a second make a node busy. The polls of a job's progress do not.
+	busyRate = 20
 	// maxRest bounds one rest: a long step has mostly waited.
 	maxRest = time.Second
 )
@@ -30,6 +32,7 @@ type Throttle struct {
 	requests, micros uint64
 	baseline         float64 // mean latency in µs
 	pressure         float64
+	busy             bool
 }
 
 // Rest returns the pause after a step. least is the multiple of the step's duration that the job rests
@@ -39,6 +42,17 @@ func (t *Throttle) Rest(step time.Duration, least float64) time.Duration {
 		least += t.sample()
 	}
 	return min(time.Duration(least*float64(step)), maxRest)
+}
+
+// Busy reports whether the node served clients in the last window that Rest has sampled. A request may wait
+// for a whole step, which no rest changes, so a job then takes short ones.
+func (t *Throttle) Busy() bool {
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.busy
 }
 
 func (t *Throttle) sample() (pressure float64) {
@@ -62,6 +76,7 @@ func (t *Throttle) sample() (pressure float64) {
 		}
 		slow = mean > slowdown*t.baseline
 	}
+	t.busy = requests-t.requests > 2 && float64(requests-t.requests) > busyRate*window.Seconds()
 	t.sampled, t.requests, t.micros = time.Now(), requests, micros
 	if slow {
 		t.pressure = min(max(2*t.pressure, minPressure), maxPressure)

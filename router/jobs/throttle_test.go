@@ -30,6 +30,9 @@ func TestThrottleFollowsLatency(t *testing.T) {
 					t.Fatalf("window %d: rests %s, want %s", i, got, step+window.extra)
 				}
 			}
+			if throttle.Busy() != (window.latency > 0) {
+				t.Fatalf("window %d: busy is %v", i, throttle.Busy())
+			}
 		}
 		// What is slow while no job runs is the new baseline.
 		time.Sleep(time.Minute)
