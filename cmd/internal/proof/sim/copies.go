@@ -216,9 +216,12 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		all = slices.DeleteFunc(all, func(c *backup.Copy) bool { return !c.Began.After(r.over) })
 	}
 	var wrong []error
-	for _, c := range all {
+	var gaps [][2]client.Timestamp // in which an undropped collection cannot be restored
+	for i, c := range all {
 		for _, k := range c.Collections {
-			if k.Why != "" {
+			if k.Why == backup.Undropped && i > 0 {
+				gaps = append(gaps, [2]client.Timestamp{all[i-1].Time, c.Time})
+			} else if k.Why != "" && k.Why != backup.Undropped {
 				wrong = append(wrong, fmt.Errorf("copy %s: %s: %s", c.ID, k.Name, k.Why))
 			}
 		}
@@ -229,6 +232,9 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		moments = append(moments, first+client.Timestamp(x.rng.Uint64N(uint64(until-first)+1)))
 	}
 	for _, at := range moments {
+		if i := slices.IndexFunc(gaps, func(gap [2]client.Timestamp) bool { return gap[0] < at && at < gap[1] }); i >= 0 {
+			at = gaps[i][1]
+		}
 		if err := x.compareCopy(ctx, store, at); err != nil {
 			wrong = append(wrong, fmt.Errorf("the copies as of %v: %w", at, err))
 		}

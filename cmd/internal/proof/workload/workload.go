@@ -135,6 +135,7 @@ var makers = []struct {
 	{"vector", "vector searches beside transactions that move what they find", newVectors, false},
 	{"session", "transactions and writes by filter through session messages, resent to other nodes", newSessions, false},
 	{"migrate", "migrations that several deployments apply at once, during writes of both shapes", newMigrations, false},
+	{"rename", "reads and writes of collections that are swapped, replaced and undropped", newRenames, false},
 	{"mongo-bank", "transfers and sums in transactions of MongoDB's driver", newMongoBank, true},
 	{"mongo-append", "transactions and retryable writes of MongoDB's driver that append to lists", newMongoAppends, true},
 	{"mongo-feed", "change streams of MongoDB's driver, resumed during writes", newMongoFeed, true},
