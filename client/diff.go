@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
 )
 
 // DiffSide is what Diff compares: a collection or a whole database, such as a branch, at a timestamp.
@@ -179,6 +180,7 @@ func (x *differ) describe(ctx context.Context, side DiffSide) (map[string]*api.D
 		case d.View != nil:
 		case side.Database == "":
 			byKey[""] = d
+		case strings.HasPrefix(d.Collection.Name, side.Database+".system."): // such as a branch's migration records
 		default:
 			byKey[api.InDatabase("", d.Collection.Name)] = d
 		}
@@ -238,11 +240,31 @@ func definitionParts(d *api.Descriptor) map[string]Difference {
 		}
 	}
 	for _, p := range d.Policies {
-		if p.Kind != api.PolicyBranch {
+		switch p.Kind {
+		case api.PolicyBranch:
+		case api.PolicyReferences:
+			add(p.Kind, "", relativeReferences(p.Body, api.DatabaseOf(d.Collection.Name)))
+		default:
 			add(p.Kind, "", p.Body)
 		}
 	}
 	return parts
+}
+
+// relativeReferences names the targets in a collection's own database without it, as they are in a branch too.
+func relativeReferences(body Raw, database string) Raw {
+	all, err := reference.Decode(body)
+	if err != nil {
+		return body // a newer server wrote it
+	}
+	for i := range all {
+		if target := &all[i].To; api.DatabaseOf(*target) == database {
+			*target = strings.TrimPrefix(*target, database+".")
+		} else {
+			*target = api.DatabaseOf(*target) + api.InDatabase("", *target)
+		}
+	}
+	return reference.Encode(all)
 }
 
 // setFields encodes the fields of a struct that are not zero, under names that begin in lower case.
