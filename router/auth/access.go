@@ -200,6 +200,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	c := caller
 	on, simple := collectionOf(req)
 	simple = simple && !returnsDocuments(req) && !restores(req) // it needs one permission
+	if q, ok := req.(*api.WriteRequest); ok && bypasses(q.Items) {
+		simple = false
+	}
 	want, _ := api.NeedOf(kind)
 	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil

@@ -27,7 +27,29 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 	if req.Action == api.AlterSetPolicy || req.Policy.Kind != "" {
 		return run(ctx, s, api.KindAlter, req, s.alterPolicy)
 	}
+	if req.Action == api.AlterClone {
+		return run(ctx, s, api.KindAlter, req, s.clone)
+	}
 	return run(ctx, s, api.KindAlter, req, s.e.alter)
+}
+
+// clone requires the permission to add the references that the new collection gets.
+func (s *Session) clone(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	v, e := s.e.refresh(ctx, req.To)
+	if e != nil {
+		return nil, e
+	}
+	if source, ok := v.Collection(req.To); ok {
+		for _, r := range source.References() {
+			if r.To == source.Name {
+				continue
+			}
+			if e := s.authorize(api.KindAlter, &api.AlterRequest{Name: r.To, Action: api.AlterSetPolicy}); e != nil {
+				return nil, e
+			}
+		}
+	}
+	return s.e.alter(ctx, req)
 }
 
 func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {

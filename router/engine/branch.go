@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"regexp"
 	"slices"
@@ -124,7 +125,9 @@ func checkVacant(v *placement.View, database string) error {
 
 func newBranching(j *Job) (*branching, error) {
 	b := &branching{j: j, e: j.e}
-	b.Run = fmt.Sprintf("%x", j.entry.Run.Random)
+	// The submitter chooses the job's request ID, and must not get the names of another job's copies.
+	sum := sha256.Sum256([]byte(j.ID + " " + j.record))
+	b.Run = fmt.Sprintf("%x", sum[:16])
 	return b, decodeArgs(j.Args, &b.BranchArgs)
 }
 
@@ -145,7 +148,7 @@ func runBranch(ctx context.Context, j *Job) error {
 	}
 	b.At = j.Value("snapshotAt")
 	at := hlc.Timestamp(b.At)
-	for _, name := range b.Collections[j.Value("collections"):] { // before the first copy takes its time
+	for _, name := range b.Collections[min(j.Value("collections"), uint64(len(b.Collections))):] { // before the first copy takes its time
 		if err := j.KeepHistory(ctx, name, at); err != nil {
 			return err
 		}

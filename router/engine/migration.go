@@ -62,6 +62,9 @@ func parseMigrationUpdate(args doc.Raw) (u *migrationUpdate, key string, err err
 	if err := args.Decode(&u.MigrationUpdate); err != nil {
 		return nil, "", err
 	}
+	if u.Records == api.SessionRecords { // a job may write there, for its checkpoint
+		return nil, "", fmt.Errorf("%s cannot hold the records of migrations", u.Records)
+	}
 	if u.filter, err = ParseJobFilter(u.Filter, false, u.Now); err != nil {
 		return nil, "filter", fmt.Errorf("filter: %w", err)
 	}

@@ -68,6 +68,9 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	} else if _, hidden := v.Collection(target); !hidden && v.ViewNamed(target) != nil {
 		return nil, &api.Error{Code: api.CodeBadCollection, Mongo: placement.MongoIsView, Message: placement.IsView(target)}
 	}
+	if ctx.Value(validationKey{}) == validateBypass { // the node writes the documents, so nothing else records it
+		d.e.Auth.RecordIntervention(d.caller, &api.WriteRequest{Collection: target, Items: []api.WriteItem{{BypassValidation: true}}})
+	}
 	name := fmt.Sprintf("%s%s.%s.%s", stagingPrefix, nameHash(string(d.e.Opts.Self)), rand.Text()[:12], nameHash(target))
 	t := &staging{d.Session, api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}}
 	d.e.staged.Store(name, nil)

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -57,14 +58,15 @@ func (c *Collection) undoPolicy(r *api.Revision) {
 	}
 }
 
-// restorePolicies comes after all documents, because a policy may name another collection.
+// restorePolicies comes after all documents, because a policy may name another collection. It sets all that it can.
 func restorePolicies(ctx context.Context, to Target, parts []part) error {
+	var failed []error
 	for i := range parts {
 		for _, p := range parts[i].Policies {
 			if err := to.SetPolicy(ctx, parts[i].Name, p); err != nil {
-				return fmt.Errorf("%s: the documents are restored, but not the %s policy: %w", parts[i].Name, p.Kind, err)
+				failed = append(failed, fmt.Errorf("%s: the documents are restored, but not the %s policy: %w", parts[i].Name, p.Kind, err))
 			}
 		}
 	}
-	return nil
+	return errors.Join(failed...)
 }

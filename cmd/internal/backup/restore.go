@@ -144,15 +144,13 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
 		}
 	}
-	if err := restorePolicies(ctx, to, p.parts); err != nil {
-		return r.out, err
-	}
+	rejected := restorePolicies(ctx, to, p.parts) // as is a reference without its index or its target
 	for _, v := range p.views {
 		if err := to.CreateView(ctx, client.ViewOf(v)); err != nil {
-			return r.out, err
+			return r.out, errors.Join(rejected, err)
 		}
 	}
-	return r.out, restoreAccess(ctx, to, p.catalog, o)
+	return r.out, errors.Join(rejected, restoreAccess(ctx, to, p.catalog, o))
 }
 
 func checkFiles(ctx context.Context, s Store, parts []part) error {

@@ -183,6 +183,7 @@ func TestSchemaPermissions(t *testing.T) {
 	ann := login("ann")
 	for _, err := range []error{
 		errorOf(ann.Collection("c").Put(ctx, "b", client.D{"n": -1}, client.BypassValidation())),
+		errorOf(ann.Collection("c").Put(ctx, "b", client.D{"n": -1}, client.BypassValidation())), // with the write permission cached
 		ann.Transact(ctx, func(tx *client.Tx) error { return tx.Collection("c").Put("b", client.D{}, client.BypassValidation()) }),
 		errorOf(ann.Collection("c").Schema(ctx)),
 		ann.Collection("c").RemoveSchema(ctx),
