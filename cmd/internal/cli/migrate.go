@@ -56,7 +56,7 @@ Examples:
 changes nothing. The exit code is 5 if a step would fail on a document.
 
 Examples:
-  idb migrate plan --dir . --samples 10`,
+  idb migrate plan --samples 10`,
 			Flags:  upFlags(&cli.UintFlag{Name: "samples", Value: 3, Usage: "`N`: changes and failures to show for each step, at most 100"}),
 			Action: a.migratePlan,
 		}, {
@@ -67,7 +67,7 @@ it at once. After a failure or an interruption, run it again to continue. The ex
 code is 3 if a file is invalid, and 5 if one has changed, is missing or is out of order.
 
 Examples:
-  idb migrate up --dir .`,
+  idb migrate up`,
 			Flags:  upFlags(),
 			Action: a.migrateUp,
 		}, {
@@ -77,7 +77,7 @@ Examples:
 missing or is out of order.
 
 Examples:
-  idb migrate status --dir .`,
+  idb migrate status`,
 			Flags:  flags(dir()),
 			Action: a.migrateStatus,
 		}, {
@@ -108,7 +108,7 @@ Examples:
 			Description: `Records the file's checksum, its pending steps and the reverse of its updates. It runs no step.
 
 Examples:
-  idb migrate accept 3 --dir .`,
+  idb migrate accept 3`,
 			Flags:  flags(dir(), &cli.BoolFlag{Name: "skip", Usage: "count the failed or interrupted step as complete"}),
 			Action: a.migrateAccept,
 		}},

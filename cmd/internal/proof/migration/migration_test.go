@@ -323,6 +323,22 @@ func TestDownWithoutHistory(t *testing.T) {
 	f.count(f.users, `{"n":0}`, 1)
 }
 
+func TestRehearsalOnBranch(t *testing.T) {
+	f := newFixture(t, 3)
+	files := f.files(increment, increment, increment)
+	f.must(nil, f.up(files[:1]))
+	job, err := f.db.CreateBranch(f.ctx, f.database+"b", client.BranchOptions{Database: f.database})
+	f.must(nil, err)
+	f.must(f.db.WaitJob(f.ctx, job.ID, nil))
+	f.must(nil, f.up(files[:2]))
+	f.m.Branch = f.database + "b"
+	f.states(files, "applied, pending, pending")
+	f.must(nil, f.up(files))
+	f.states(files, "applied, applied, applied")
+	f.count(f.db.Collection(f.m.Branch+".users"), `{"n":3}`, 3)
+	f.count(f.users, `{"n":2}`, 3)
+}
+
 func TestMigrationPermissions(t *testing.T) {
 	t.Parallel()
 	d, err := startNode(t.TempDir())
