@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -283,7 +284,7 @@ func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 	policies := slices.DeleteFunc(slices.Clone(c.then.Policies), func(p api.Policy) bool {
 		return p.Kind == api.PolicyBranch || p.Kind == api.PolicyReferences // a copy must not reference a source
 	})
-	for _, p := range append(policies, api.Policy{Kind: api.PolicyBranch, Body: origin}) {
+	for _, p := range append(policies, b.references(c), api.Policy{Kind: api.PolicyBranch, Body: origin}) {
 		id := b.e.NewRequestID()
 		set := &placement.SetPolicy{Request: id, Collection: c.target, Change: api.PolicyChange{Kind: p.Kind, Body: p.Body}, Time: id.Time}
 		if e := b.change(ctx, c, id, placement.Command{SetPolicy: set}); e != nil {
@@ -295,6 +296,18 @@ func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 	}
 	id := b.e.NewRequestID()
 	return b.change(ctx, c, id, placement.Command{SetAudit: &placement.SetAudit{Request: id, Collection: c.target, Audit: c.source.Audit.Audited}})
+}
+
+// references returns a source's references to the other sources, as references to their copies.
+func (b *branching) references(c *copying) api.Policy {
+	var kept []reference.Reference
+	for _, r := range (&placement.Collection{Policies: c.then.Policies}).AllReferences() {
+		if r.State != reference.Failed && slices.Contains(b.Collections, r.To) {
+			r.To = b.temporary(r.To)
+			kept = append(kept, r)
+		}
+	}
+	return api.Policy{Kind: api.PolicyReferences, Body: reference.Encode(kept)}
 }
 
 // copies returns the collections that the job has made, under their temporary or their final names.
@@ -311,14 +324,15 @@ func (b *branching) copies(v *placement.View) (all []*placement.Collection) {
 	return all
 }
 
-// publish gives the copies their names when their indexes are built.
+// publish gives the copies their names when their indexes are built and their references are checked.
 func (b *branching) publish(ctx context.Context) error {
 	if _, e := b.e.refresh(ctx, ""); e != nil {
 		return e
 	}
 	v, err := b.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
 		return !slices.ContainsFunc(b.copies(v), func(c *placement.Collection) bool {
-			return c.Renaming != nil || slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 })
+			checking := slices.ContainsFunc(c.References(), func(r reference.Reference) bool { return r.State == reference.Checking })
+			return checking || c.Renaming != nil || slices.ContainsFunc(c.Indexes, func(x placement.Index) bool { return len(x.Building) > 0 })
 		})
 	})
 	if err != nil {
@@ -368,6 +382,15 @@ func abortBranch(ctx context.Context, j *Job) error {
 	v, e := b.e.refresh(ctx, "")
 	if e != nil {
 		return e
+	}
+	for _, c := range b.copies(v) {
+		if len(c.References()) > 0 { // a referenced copy cannot be dropped
+			id := b.e.NewRequestID()
+			remove := &placement.SetPolicy{Request: id, Collection: c.Name, Change: api.PolicyChange{Kind: api.PolicyReferences}, Time: id.Time}
+			if e := b.change(ctx, &copying{target: c.Name}, id, placement.Command{SetPolicy: remove}); e != nil {
+				return e
+			}
+		}
 	}
 	for _, c := range b.copies(v) {
 		if _, e := b.e.NewSession(nil).Alter(ctx, &api.AlterRequest{Name: c.Name, Action: api.AlterDrop}); e != nil {

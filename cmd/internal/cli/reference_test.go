@@ -78,6 +78,11 @@ func TestReferenceIsCarried(t *testing.T) {
 	r.shopWithReference()
 	r.run("reference add shop.orders replaces shop.orders")
 	want := r.run("reference list -o json")
+	r.run("branch create trial shop.customers shop.orders")
+	r.run("delete trial.customers ada")
+	r.exits(exitNotFound, "get trial.orders o1")
+	r.run("get shop.orders o1")
+	r.run("branch drop trial --yes")
 	r.run("backup create %s/b", dir)
 	r.must(os.Mkdir(dir+"/dump", 0o700))
 	for _, name := range []string{"shop.customers", "shop.orders"} {
@@ -127,7 +132,9 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 		t.Errorf("a restricted delete: %v", err)
 	}
 	r.must(errorOf(clerk.Collection("shop.customers").Delete(ctx, "ada")))
-	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD="+password)
+	file := t.TempDir() + "/password"
+	r.must(os.WriteFile(file, []byte(password), 0o600))
+	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD_FILE="+file)
 	r.exits(exitNotFound, "get shop.orders o1")
 	r.says(r.run("audit list --collection shop.orders --user clerk"), "o1")
 }

@@ -55,8 +55,8 @@ func (a *app) schemaTypesCommand() *cli.Command {
 The schema is a JSON Schema, or a MongoDB validator with $jsonSchema.
 
 Examples:
-  idb schema types members --language go --name Member
-  idb schema infer members | idb schema types --file - --language typescript`,
+  idb schema types users --language go --name User
+  echo '{"properties":{"name":{"type":"string"}}}' | idb schema types --file - --language rust`,
 		Flags: clientFlags(
 			&cli.StringFlag{Name: "language", Aliases: []string{"lang"}, Usage: "`LANGUAGE`: " + strings.Join(typegen.Languages, ", "), Value: "go"},
 			&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the schema from a file; - is standard input"},
