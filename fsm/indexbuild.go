@@ -85,7 +85,8 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 // noteMisfit counts a document that does not fit, in a copy of the index that is not published yet.
 func (x *groupIndex) noteMisfit(id, why string) {
 	if x.misfits++; x.misfits == 1 {
-		x.firstMisfit = fmt.Sprintf("document %.80q %s", doc.FormatID(id), why)
+		// %+q, because the result of %q depends on the Unicode version of the build.
+		x.firstMisfit = fmt.Sprintf("document %+.80q %s", doc.FormatID(id), why)
 	}
 }
 

@@ -167,7 +167,7 @@ func (m *Machine) buildResident(r *resident, read *ResidentRead, pace func()) (r
 	fits := resize()
 	reader, err := m.reader()
 	if err == nil {
-		w := mvcc.Walk{Group: m.group, Index: r.index(), From: read.Key, To: index.After(read.Key)}
+		w := mvcc.Walk{Group: m.group, Index: r.index(), From: read.Key, To: index.After(read.Key), At: r.floor}
 		err = reader.Entries(&w, func(e mvcc.Entry) (bool, error) {
 			pace()
 			data.Add(&e)
@@ -217,7 +217,8 @@ func (s *snapshot) Resident(in int, x *plan.Index, read *ResidentRead) error {
 			v = built
 		}
 	}
-	if !serves(v) {
+	// A copy that was built after its index was dropped is empty.
+	if _, live := s.m.view.Load().indexed(placement.IndexID(x.Number)); live == nil || !serves(v) {
 		return s.Entries(in, x, index.Range{From: read.Key, To: index.After(read.Key)}, false, read.Entry)
 	}
 	// The copy may be younger than the reader: it has no entries of a partition that has left since.

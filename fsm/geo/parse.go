@@ -157,7 +157,7 @@ func readCRS(v doc.Raw) (strict bool, err error) {
 	case kind != "name" || !named:
 		return false, errors.New(`a crs must be like {"type": "name", "properties": {"name": "EPSG:4326"}}`)
 	case name != strictWinding && name != "EPSG:4326" && name != "urn:ogc:def:crs:OGC:1.3:CRS84":
-		return false, fmt.Errorf("the coordinate system %.60q is unknown (convert the data to EPSG:4326)", name)
+		return false, fmt.Errorf("the coordinate system %+.60q is unknown (convert the data to EPSG:4326)", name)
 	}
 	return name == strictWinding, nil
 }
@@ -192,7 +192,7 @@ func (o *outline) read(v doc.Raw, inCollection bool) error {
 		}
 		return eachOf(member(v, "geometries"), "geometry", func(v doc.Raw) error { return o.read(v, true) })
 	}
-	return fmt.Errorf("the GeoJSON type %.40q is unknown (use Point, LineString, Polygon, their Multi forms or GeometryCollection)", kind)
+	return fmt.Errorf("the GeoJSON type %+.40q is unknown (use Point, LineString, Polygon, their Multi forms or GeometryCollection)", kind)
 }
 
 // eachOf reads the elements of an array that must not be empty. An error names the element.

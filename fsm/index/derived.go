@@ -60,7 +60,7 @@ func (x *Index) AppendField(dst []byte, field int, v doc.Raw, k *Keys) []byte {
 type added struct{ start, payload, end int }
 
 // Add adds a key, and the payload that its entry stores. It copies both. No key of an index may be a prefix
-// of another one, and all lie in All. Of equal keys the first is kept. MaxKeys does not apply.
+// of another one, and all lie in All. Of equal keys, the lowest payload is kept. MaxKeys does not apply.
 func (k *Keys) Add(key, payload []byte) {
 	start := len(k.buf)
 	k.buf = append(append(k.buf, key...), payload...)
@@ -85,7 +85,7 @@ func (k *Keys) listAdded() {
 		if c := compare(a, b); c != 0 {
 			return c
 		}
-		return a.start - b.start
+		return bytes.Compare(k.buf[a.payload:a.end], k.buf[b.payload:b.end]) // kinds may add keys in any order
 	})
 	k.added = slices.CompactFunc(k.added, func(a, b added) bool { return compare(a, b) == 0 })
 	for _, a := range k.added {

@@ -196,7 +196,11 @@ func (g *Geo) cells(p *path, k *Keys, body doc.Raw) (keys [][]byte) {
 		case k.Exact() && !s.IsPoint(): // shapes that share a cell are not duplicates
 			keys = append(keys, appendHash(nil, s.AppendPositions(nil)))
 		default:
-			for _, c := range g.Grid.Cells(nil, &s) {
+			cells := g.Grid.Faces() // bounds the work for a document with very many shapes
+			if s.IsPoint() || len(keys) < 12*MaxKeys {
+				cells = g.Grid.Cells(nil, &s)
+			}
+			for _, c := range cells {
 				if c.Level() < geo.MaxLevel {
 					k.Traits |= Coarse
 				} else if k.Exact() {

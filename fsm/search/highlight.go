@@ -97,7 +97,7 @@ func (h *highlighter) passages(all []passage, path, text string, fields ...field
 		prefix := keyOf(keyPosting, f.name)
 		f.analyzer.Tokens(text, false, func(t analysis.Token) bool {
 			f.terms(t.Term, func(term string) {
-				if weight := h.weights[string(appendTerm(prefix, term))]; weight > 0 {
+				if weight := h.weights[string(appendTerm(prefix, term))]; weight > 0 && t.End > t.Start {
 					hits = append(hits, hit{t.Start, t.End, weight})
 				}
 			})

@@ -298,6 +298,9 @@ func (t *textField) gram(word string) string {
 }
 
 func (c *compiler) equals(path string, v value) scorer {
+	if !isIndexable(path) || v.err() != nil {
+		return never
+	}
 	m := c.at(path)
 	switch kind := v.raw.Kind(); {
 	case len(v.raw) == 0:

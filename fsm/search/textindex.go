@@ -27,6 +27,7 @@ func init() { plan.Register(api.TextIndex, &textIndex{}) }
 type textIndex struct {
 	weights        map[string]float64 // by path
 	parents        map[string]bool    // the paths that lead to those
+	longest        int                // of those paths, in bytes
 	wildcard       bool
 	language       *analysis.Language
 	override       string // the field that names the language of its object
@@ -59,6 +60,7 @@ func (*textIndex) Configure(x *index.Index) (index.Kind, error) {
 	}
 	add := func(path string, weight int) {
 		t.wildcard = t.wildcard || path == allPaths
+		t.longest = max(t.longest, len(index.BodyPath(path)))
 		t.weights[index.BodyPath(path)] = float64(weight)
 		for i := range path {
 			if path[i] == '.' {
@@ -97,7 +99,7 @@ func (t *textIndex) eachString(body doc.Raw, fn func(text string, weight float64
 			case !isString:
 				misfit = &index.Misfit{Mongo: mongoLanguageType, Reason: fmt.Sprintf("the language in %.60s must be a string", prefix+t.override)}
 			case named == nil:
-				misfit = &index.Misfit{Mongo: mongoUnknownLanguage, Reason: fmt.Sprintf("language override unsupported: %.20q in %.40s (use \"none\")", name, prefix+t.override)}
+				misfit = &index.Misfit{Mongo: mongoUnknownLanguage, Reason: fmt.Sprintf("language override unsupported: %+.20q in %.40s (use \"none\")", name, prefix+t.override)}
 			default:
 				language = named
 			}
@@ -109,6 +111,7 @@ func (t *textIndex) eachString(body doc.Raw, fn func(text string, weight float64
 		}
 	}
 	visit = func(v doc.Raw, path string, language *analysis.Language, inArray bool) {
+		path = path[:min(len(path), t.longest+256)] // every element copies it, and a longer one has no weight
 		weight, named := t.weights[path]
 		switch kind := v.Kind(); {
 		case kind == doc.KindString && (named || t.wildcard):
@@ -203,7 +206,7 @@ func (t *textIndex) Check(x *index.Index, body doc.Raw) *index.Misfit {
 	n, k := len(x.Spec().Fields), new(index.Keys)
 	for _, fields := range [][2]int{{0, t.prefix}, {n - t.suffix, n}} {
 		if _, path := fieldKeys(x, k, body, fields[0], fields[1]); path != "" {
-			return &index.Misfit{Mongo: mongoCannotBuildKeys, Reason: fmt.Sprintf("the field %.60q of a text index cannot be an array", path)}
+			return &index.Misfit{Mongo: mongoCannotBuildKeys, Reason: fmt.Sprintf("the field %+.60q of a text index cannot be an array", path)}
 		}
 	}
 	if len(body) > 2*maxEntries && len(t.scores(body)) > maxEntries {

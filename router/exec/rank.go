@@ -53,7 +53,8 @@ func (f *findExecution) parseRank(o query.Options) *api.Error {
 	switch by := f.query.Sort; {
 	case by != nil:
 		rank.InOrder = !kind.Ascending && (by.ByMeta() == kind.ScoreName || by.ByMeta() == "score")
-	case kind.Ordered && !q.ByID && q.After == "" && (q.Want == api.WantDocuments || q.Want == api.WantChanged):
+	case q.After != "" || len(q.Cursor) > 0 && len(f.past.Key) == 0: // the first page was in ID order
+	case kind.Ordered && !q.ByID && (q.Want == api.WantDocuments || q.Want == api.WantChanged):
 		rank.InOrder = true
 		f.query.Sort, _ = query.ParseSort(byScore, o)
 	}
