@@ -92,6 +92,7 @@ func (w *feed) Client(s Session) Step {
 			if err := s.DB.DropCollection(ctx, passing.Name()); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 				return w.outcome("drop", err)
 			}
+			_ = s.DB.PurgeCollection(ctx, passing.Name(), 0) // then only a history lease keeps its last changes
 			return history.Done
 		}
 		p := w.recorder.Begin(s.Number, in)
