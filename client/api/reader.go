@@ -10,6 +10,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
+// maxExpansion bounds the memory of a list for each byte of the message.
+const maxExpansion = 288
+
 // maxListed bounds the lists that are not tagged "items": nodes, groups, partitions, collections.
 const maxListed = 1 << 16
 
@@ -87,6 +90,8 @@ func openList[T any](r *reader, list *[]T, old []T, what string, limit uint32) (
 		r.fail(Refuse(CodeTooManyItems, "message: %d %s, at most %d in one request (send several)", r.left, what, limit))
 	} else if r.entries > MaxElements { // lists of lists are small in a frame and large in memory
 		r.fail(Refuse(CodeTooManyItems, "message: more than %d entries in its lists (send several smaller requests)", MaxElements))
+	} else if uint64(r.left)*uint64(unsafe.Sizeof(*new(T))) > maxExpansion*uint64(len(r.b))+4096 {
+		r.fail(Refuse(CodeBadRequest, "message: its %s are too short to be valid", what))
 	}
 	switch n := int(r.left); {
 	case n == 0:
