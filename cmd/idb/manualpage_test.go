@@ -109,7 +109,7 @@ func helpExamples(help string) (steps []step) {
 	return steps
 }
 
-// parseCommands splits a block into commands. One continues after a backslash or in open quotes.
+// parseCommands splits a block into commands. One continues after a backslash, in open quotes, or up to EOF.
 func parseCommands(body string, prompts bool, template step) (steps []step) {
 	open := false
 	for line := range strings.SplitSeq(body, "\n") {
@@ -131,6 +131,9 @@ func parseCommands(body string, prompts bool, template step) (steps []step) {
 		}
 		typed := steps[len(steps)-1].text
 		open = strings.HasSuffix(typed, `\`) || strings.Count(typed, "'")%2 == 1
+		if strings.Contains(typed, "<<'EOF'") {
+			open = line != "EOF"
+		}
 	}
 	return steps
 }

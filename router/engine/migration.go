@@ -115,7 +115,7 @@ func runMigrationUpdate(ctx context.Context, j *Job) error {
 				b.Add("repeated", 1)
 				return nil
 			case state == api.ReceiptStarted:
-				return api.Refuse(api.CodeMigrationConflict, "the step has changed some documents, but its progress is lost, as in a backup that was taken while it ran (complete the change yourself, then run idb migrate accept --skip)")
+				return api.Refuse(api.CodeMigrationConflict, "the step has changed some documents, but its progress is lost, as in a backup that was taken while it ran (complete the change yourself, then run idb migrate accept --complete)")
 			}
 			return abandoned
 		}

@@ -37,8 +37,8 @@ func TestBranchDiffAndRevert(t *testing.T) {
 	r.prints(r.run("branch create trial shop.users --job-id copy"), "3 copied")
 	r.run("branch create trial shop.users --job-id copy")
 	r.exits(exitConflict, "branch create trial shop.users")
-	r.run("diff --branch trial --exit-code")
-	r.run("diff --branch shop trial --exit-code")
+	r.run("diff --branches trial --exit-code")
+	r.run("diff --branches shop trial --exit-code")
 
 	// A driver needs only the database's name.
 	users := r.mongo().Client().Database("trial").Collection("users")
@@ -48,7 +48,7 @@ func TestBranchDiffAndRevert(t *testing.T) {
 	r.exits(exitConflict, `put trial.users eve {"email":"a"}`)
 	r.run("delete trial.users bob")
 	r.run("index create trial.users city --wait 1m")
-	r.prints(r.exits(exitConflict, "diff --branch trial --exit-code"),
+	r.prints(r.exits(exitConflict, "diff --branches trial --exit-code"),
 		`+ trial.users index city_1: {"fields":["city"]}`, `- trial.users/bob: {"city":"Rome","email":"b"}`, "    + n: 1\n", "1 added, 1 removed, 1 changed")
 	r.prints(r.run("diff shop.users trial.users -o json"), `"change":"changed","id":7,"fields":[{"path":"n","new":1}]`)
 
@@ -107,7 +107,7 @@ func (r *restoreRig) branchPermissions(dir, before string) {
 	r.exits(exitRefused, "branch create other shop.users")
 	r.run("collection revert shop.users --to %s --dry-run", before)
 	r.run("branch create test --database shop")
-	r.run("diff --branch test --exit-code")
+	r.run("diff --branches test --exit-code")
 	r.run("branch drop test")
 	as("clerk")
 	r.run("delete shop.users ada")

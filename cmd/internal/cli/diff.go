@@ -20,7 +20,7 @@ func (a *app) diffCommand() *cli.Command {
 		Name: "diff", ArgsUsage: "FROM [TO]", Category: "Collections",
 		Usage: "compare two points in time, two collections or two branches",
 		Description: `Prints the options, indexes, schemas and documents that were added (+), removed (-) or
-changed (~), with the fields that differ. FROM and TO are collections, or with --branch,
+changed (~), with the fields that differ. FROM and TO are collections, or with --branches,
 branches or databases. One collection is compared with itself at --from. One branch is
 compared with its source at the time of the copy.
 
@@ -29,11 +29,11 @@ The exit code is 0 also if there are differences, unless --exit-code is given.
 Examples:
   idb diff users --from 0s
   idb diff users trial.users
-  idb diff --branch trial -o json`,
+  idb diff --branches trial -o json`,
 		Flags: clientFlags(
 			&cli.StringFlag{Name: "from", Usage: "`TIME`: read FROM as of an RFC 3339 time, or a duration ago such as 10m", DefaultText: "now"},
 			&cli.StringFlag{Name: "to", Usage: "`TIME`: read TO as of this time", DefaultText: "now"},
-			&cli.BoolFlag{Name: "branch", Usage: "compare branches or databases"},
+			&cli.BoolFlag{Name: "branches", Usage: "compare branches or databases"},
 			&cli.BoolFlag{Name: "summary", Usage: "print only the number of differences"},
 			&cli.BoolFlag{Name: "exit-code", Usage: "exit with 5 if there are differences"},
 			outputFlag("text"),
@@ -53,9 +53,9 @@ func diffSides(ctx context.Context, c *cli.Context, db *client.DB) (from, to cli
 	first, second := c.Args().First(), c.Args().Get(c.NArg()-1)
 	alone := c.NArg() == 1 && from.At == 0
 	switch {
-	case !c.Bool("branch") && alone:
+	case !c.Bool("branches") && alone:
 		err = usagef("idb diff: give a second collection, or the earlier time with --from")
-	case !c.Bool("branch"):
+	case !c.Bool("branches"):
 		from.Collection, to.Collection = first, second
 	case alone:
 		var b client.Branch

@@ -84,7 +84,7 @@ Examples:
 			&cli.BoolFlag{Name: "replace", Usage: "the same as --on-conflict replace"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "write nothing; show the fields and rejected rows"},
 			&cli.BoolFlag{Name: "stop-on-error", Usage: "stop at the first rejected row"},
-			&cli.BoolFlag{Name: "bypass-validation", Usage: "write documents that violate the collection's schema; needs the manage permission"},
+			&cli.BoolFlag{Name: "bypass-validation", Usage: "write documents that violate the schema; needs the manage permission"},
 			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: write rejected rows with line and reason, as JSON"},
 			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, ", "), DefaultText: "detected"},
 			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: text encoding, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},

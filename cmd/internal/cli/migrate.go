@@ -109,7 +109,7 @@ Examples:
 
 Examples:
   idb migrate accept 3`,
-			Flags:  flags(dir(), &cli.BoolFlag{Name: "skip", Usage: "count the failed or interrupted step as complete"}),
+			Flags:  flags(dir(), &cli.BoolFlag{Name: "complete", Usage: "count the failed or interrupted step as complete"}),
 			Action: a.migrateAccept,
 		}},
 	}
@@ -267,7 +267,7 @@ func (a *app) migrateAccept(c *cli.Context) error {
 		return withCode(exitNotFound, fmt.Errorf("%s has no migration with the number %d", c.String("dir"), number))
 	}
 	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
-		err := m.Accept(ctx, files[i], c.Bool("skip"))
+		err := m.Accept(ctx, files[i], c.Bool("complete"))
 		if err == nil && c.String("output") == "json" {
 			return a.line(map[string]string{"name": files[i].Name, "checksum": files[i].Checksum})
 		}

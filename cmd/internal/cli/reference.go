@@ -34,7 +34,7 @@ without a target, the exit code is 5 and the reference is not enforced.
 Examples:
   idb reference add invoices customer customers --on-delete cascade`,
 				Flags: clientFlags(
-					&cli.StringFlag{Name: "on-delete", Usage: "`ACTION`: when a referenced document is deleted: restrict, cascade or set-null", Value: string(client.Restrict)},
+					&cli.StringFlag{Name: "on-delete", Usage: "`ACTION` when the target is deleted: restrict, cascade or set-null", Value: string(client.Restrict)},
 					&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for the check of the existing documents"},
 				),
 				Action: a.referenceAdd,

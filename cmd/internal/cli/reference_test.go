@@ -123,9 +123,9 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 	if err := clerk.Collection("shop.items").AddReference(ctx, client.Reference{Field: "buyer", To: "shop.customers"}); !hasCode(err, api.CodeNotAllowed) {
 		t.Errorf("a reference without manage on its target: %v", err)
 	}
-	r.must(root.SetRole(ctx, client.Role{Name: "reader", Grants: []client.Grant{{Rights: api.RightRead, On: "shop.*"}, {Rights: api.RightManage, On: "mine"}}}))
-	r.must(root.CreateUser(ctx, "reader", password, "reader"))
-	if err := errorOf(login("reader").CloneCollection(ctx, "shop.orders", "mine")); !hasCode(err, api.CodeNotAllowed) || !strings.Contains(err.Error(), "shop.customers") {
+	r.must(root.SetRole(ctx, client.Role{Name: "cloner", Grants: []client.Grant{{Rights: api.RightRead, On: "shop.*"}, {Rights: api.RightManage, On: "mine"}}}))
+	r.must(root.CreateUser(ctx, "cloner", password, "cloner"))
+	if err := errorOf(login("cloner").CloneCollection(ctx, "shop.orders", "mine")); !hasCode(err, api.CodeNotAllowed) || !strings.Contains(err.Error(), "shop.customers") {
 		t.Errorf("a clone without manage on the target of its reference: %v", err)
 	}
 	if err := errorOf(clerk.Collection("shop.customers").Delete(ctx, "bob")); !errors.Is(err, client.ErrReferenceViolation) || strings.Contains(err.Error(), "secret") {

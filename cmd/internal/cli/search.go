@@ -210,7 +210,7 @@ func textIndexFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "text", Usage: "create a text index for $text"},
 		&cli.BoolFlag{Name: "search", Usage: "create a search index for $search"},
-		&cli.StringFlag{Name: "language", Usage: "`LANGUAGE` for stemming and stop words, such as english or none", DefaultText: "english for --text, none for --search"},
+		&cli.StringFlag{Name: "language", Usage: "`LANGUAGE` for stemming and stop words", DefaultText: "english for --text, else none"},
 		&cli.StringFlag{Name: "options", Usage: "`JSON`: options of the index kind, such as {\"weights\":{\"title\":5}}", DefaultText: "none"},
 	}
 }

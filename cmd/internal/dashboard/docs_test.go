@@ -36,15 +36,16 @@ var searches = map[string]string{
 	"upgrade":               "upgrades",
 	"mongosh":               "mongosh",
 
-	"python":             "python",
-	"add a node":         "scaling#add-a-node",
-	"read-only user":     "users#create-a-read-only-user",
-	"slow query":         "slow-queries",
-	"restore collection": "restore",
-	"full disk":          "storage#full-disks",
-	"slow node":          "troubleshooting#a-node-is-slow",
-	"kubernetes":         "deployment#run-on-kubernetes",
-	"migrat":             "migrate-from-mongodb",
+	"python":               "python",
+	"add a node":           "scaling#add-a-node",
+	"read-only user":       "users#create-a-read-only-user",
+	"slow query":           "slow-queries",
+	"restore collection":   "restore",
+	"full disk":            "storage#full-disks",
+	"slow node":            "troubleshooting#a-node-is-slow",
+	"kubernetes":           "deployment#run-on-kubernetes",
+	"migrat":               "migrations",
+	"migrate from mongodb": "migrate-from-mongodb",
 }
 
 func getDocs(path string) *httptest.ResponseRecorder {
