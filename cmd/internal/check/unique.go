@@ -93,6 +93,10 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 		switch gone, lookup := dropped(ctx, db, of); {
 		case gone:
 			return all
+		case lookup == nil && u.Found == 0 && errors.Is(err, client.ErrCollectionNotFound):
+			u.Findings = append(u.Findings, Finding{Kind: "renamed", Warning: true, Collection: info.Name,
+				Text: "a rename or an undrop interrupted the comparison of its unique values (run the check again)"})
+			err = nil
 		case lookup != nil && u.Found > 0:
 			err = fmt.Errorf("%d differences were found, which a concurrent drop would explain: %w", u.Found, lookup)
 			u.Found, u.Findings = 0, []Finding{}
