@@ -363,7 +363,7 @@ func (g FakeReplica) Findings(_ context.Context, id [16]byte, index uint64) (*fs
 }
 
 func (g FakeReplica) SnapshotHere(at hlc.Timestamp, f fsm.Footprint) (fsm.Snapshot, bool) {
-	if at > g.Resolved() {
+	if at > g.Resolved() || !g.Core.Machine.Settled(at, &f) {
 		return nil, false
 	}
 	return g.Core.Machine.Read(at, f), true
