@@ -292,7 +292,7 @@ func (m *Migrator) abandon(ctx context.Context, job string) error {
 	info, err := m.db.Job(ctx, job)
 	if err == nil && !info.Ended() {
 		_, canceling := m.db.CancelJob(ctx, job)
-		if info, err = m.db.Job(ctx, job); canceling != nil && !info.Ended() {
+		if info, _ = m.db.Job(ctx, job); canceling != nil && !info.Ended() {
 			return canceling
 		}
 		if info, err = m.db.WaitJob(ctx, job, nil); info.Ended() {

@@ -86,7 +86,7 @@ Examples:
 			&cli.BoolFlag{Name: "stop-on-error", Usage: "stop at the first rejected row"},
 			&cli.BoolFlag{Name: "bypass-validation", Usage: "write documents that violate the schema; needs the manage permission"},
 			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: write rejected rows with line and reason, as JSON"},
-			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, ", "), DefaultText: "detected"},
+			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(importFormats, "|"), DefaultText: "detected"},
 			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: text encoding, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},
 			&cli.StringFlag{Name: "delimiter", Usage: "`CHARACTER`: cell delimiter of CSV, or tab"},
 			&cli.StringFlag{Name: "sheet", Usage: "`SHEET`: name or number of the worksheet"},

@@ -168,7 +168,7 @@ func (w *vectors) move(ctx context.Context, s Session, which int, filtered bool)
 		}
 	}
 	var done client.CommitResult
-	if errors.As(err, new(miscount)) && tx.Unproved() { // only a commit proves that the transaction's reads were current
+	if errors.As(err, new(miscount)) { // only a commit proves that the transaction's reads were current
 		if _, failed := tx.Commit(ctx); failed != nil {
 			err = failed
 		}
