@@ -134,7 +134,7 @@ func TestTentativeClaim(t *testing.T) {
 	}{
 		{`{"state":"new","at":7}`, "7/1", false},
 		{`{"state":"done"}`, "none", true},
-		{`{"$expr":{"$eq":[{"$abs":"$at"},799]}}`, "799/1", false}, // too large for an optimistic read
+		{`{"$expr":{"$eq":[{"$abs":"$at"},799]}}`, "799/1", false}, // without an index
 	} {
 		validations.Store(0)
 		q.expect([]StatementResult{q.execute(t.Context(), 0, worker, 1, q.statement(tc.filter, `{}`, `{"$inc":{"n":1}}`))}, tc.want)

@@ -178,7 +178,7 @@ var table = []row{
 	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", partlyDone, `one statement was committed`, 1},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
-	{mutant.ClaimUnvalidated, "a claim that writes nothing does not validate its query", tentativeClaim, `claimed .*, want`, 1},
+	{mutant.ClaimUnvalidated, "a claim that writes nothing does not validate its query", tentativeClaim, `0 validation requests`, 1},
 	{mutant.ClaimSkipsMatch, "a queued claim skips a document that still matches after the claim before it", sharedClaims, `claimed .*, want`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
