@@ -2,6 +2,13 @@ module github.com/impossibledb/idb
 
 go 1.26.0
 
+ignore (
+	./client/python
+	./client/rust
+	./client/typescript
+	node_modules
+)
+
 require (
 	filippo.io/age v1.3.2
 	github.com/KimMachineGun/automemlimit v1.0.2

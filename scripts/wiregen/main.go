@@ -3,7 +3,8 @@
 //
 //	go run ./scripts/wiregen [DIRECTORY]
 //
-// It writes codec_gen.go, codec_gen_test.go and schema.json into the directory (default: client/api).
+// It writes codec_gen.go, codec_gen_test.go and schema.json into the directory (default: client/api),
+// and the codecs of the SDKs beside it.
 // The package does not have to compile: only its type and constant declarations are read.
 package main
 
@@ -14,6 +15,9 @@ import (
 	"os"
 	"path/filepath"
 )
+
+// sdks has the generator of each SDK's codecs, by the file's path from client/api.
+var sdks = map[string]func(*schema) []byte{}
 
 func main() {
 	flag.Parse()
@@ -46,5 +50,9 @@ func generate(dir string) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return map[string][]byte{"codec_gen.go": codec, "codec_gen_test.go": s.messageList(), "schema.json": s.json()}, nil
+	files := map[string][]byte{"codec_gen.go": codec, "codec_gen_test.go": s.messageList(), "schema.json": s.json()}
+	for path, emit := range sdks {
+		files[path] = emit(s)
+	}
+	return files, nil
 }

@@ -290,3 +290,21 @@ func jsonLines[T any](values []T, indent string) string {
 	}
 	return "[" + strings.Join(lines, ",") + "\n" + indent + "]"
 }
+
+// reachable returns the named messages and all that their fields contain, in the schema's order.
+func (s *schema) reachable(names ...string) []*message {
+	seen := map[string]bool{}
+	for len(names) > 0 {
+		name := names[0]
+		names = names[1:]
+		i := slices.IndexFunc(s.Messages, func(m *message) bool { return m.name == name })
+		if i < 0 || seen[name] {
+			continue
+		}
+		seen[name] = true
+		for _, f := range s.Messages[i].fields {
+			names = append(names, f.Type)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(s.Messages), func(m *message) bool { return !seen[m.name] })
+}
