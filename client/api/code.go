@@ -30,6 +30,7 @@ const (
 	CodeBadPolicy         Code = 111 // a schema or another policy that is invalid
 
 	CodeBadMigration Code = 113 // a migration file that does not parse
+	CodeNotLive      Code = 114 // a query that cannot be kept up to date
 
 	CodeBadIndex Code = 120 // an index that cannot be
 
@@ -42,6 +43,7 @@ const (
 	CodeVersionNotFound    Code = 202 // the document never had that version, or did not exist at that time
 	CodeHistoryExpired     Code = 203 // it did, but past the retention window
 	CodeJobNotFound        Code = 204
+	CodeLiveSetNotFound    Code = 205 // it has ended, or belongs to another connection
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
 
 	CodeVersionConflict  Code = 300 // the document has another version than the write expected

@@ -37,7 +37,9 @@ var kindNames = [lastKind + 1]string{
 	KindLeaders:          "leaders",
 	KindFind:             "find",
 	KindAggregate:        "aggregate",
+	KindLive:             "live",
 	KindPlanSteps:        "plan_steps",
+	KindLiveInterrupt:    "live_interrupt",
 	KindJoin:             "join",
 	KindMembers:          "members",
 	KindCopies:           "copies",
@@ -115,6 +117,7 @@ var codeNames = map[Code]string{
 	CodeBadQuery:           "bad_query",
 	CodeBadPolicy:          "bad_policy",
 	CodeBadMigration:       "bad_migration",
+	CodeNotLive:            "not_live",
 	CodeBadIndex:           "bad_index",
 	CodeNotTrusted:         "not_trusted",
 	CodeNotLoggedIn:        "not_logged_in",
@@ -124,6 +127,7 @@ var codeNames = map[Code]string{
 	CodeVersionNotFound:    "version_not_found",
 	CodeHistoryExpired:     "history_expired",
 	CodeJobNotFound:        "job_not_found",
+	CodeLiveSetNotFound:    "live_set_not_found",
 	CodeIndexNotFound:      "index_not_found",
 	CodeVersionConflict:    "version_conflict",
 	CodeAlreadyExists:      "already_exists",
@@ -3420,6 +3424,199 @@ func (m *LeadersRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *LeadersRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *LiveInterruptRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendUint64(dst, m.Set)
+	dst = msgp.AppendBool(dst, m.Close)
+	return dst
+}
+
+func (m *LiveInterruptRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LiveInterruptRequest) decode(r *reader) {
+	outer := r.open()
+	m.Set = r.uint64()
+	m.Close = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LivePage) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendUint64(dst, m.Set)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = appendArray(dst, len(m.Updates))
+	for i := range m.Updates {
+		dst = m.Updates[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *LivePage) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LivePage) decode(r *reader) {
+	outer := r.open()
+	m.Set = r.uint64()
+	m.Time = r.uint64()
+	if list := openList(r, &m.Updates, nil, "updates", MaxItems); m.Updates != nil {
+		for i := range m.Updates {
+			m.Updates[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LivePatch) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendUint64(dst, uint64(m.Op))
+	dst = msgp.AppendUint64(dst, uint64(m.From))
+	dst = msgp.AppendUint64(dst, uint64(m.To))
+	dst = m.Doc.AppendTo(dst)
+	return dst
+}
+
+func (m *LivePatch) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LivePatch) decode(r *reader) {
+	outer := r.open()
+	m.Op = LiveOp(r.uint8())
+	m.From = r.uint32()
+	m.To = r.uint32()
+	m.Doc.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LiveQuery) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendUint64(dst, m.ID)
+	dst = m.Find.AppendTo(dst)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.Digest)
+	return dst
+}
+
+func (m *LiveQuery) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LiveQuery) decode(r *reader) {
+	outer := r.open()
+	m.ID = r.uint64()
+	m.Find.decode(r)
+	m.Time = r.uint64()
+	m.Digest = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LiveRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendUint64(dst, m.Set)
+	dst = appendArray(dst, len(m.Remove))
+	for i := range m.Remove {
+		dst = msgp.AppendUint64(dst, m.Remove[i])
+	}
+	dst = appendArray(dst, len(m.Add))
+	for i := range m.Add {
+		dst = m.Add[i].AppendTo(dst)
+	}
+	dst = msgp.AppendUint64(dst, m.MinTime)
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	return dst
+}
+
+func (m *LiveRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LiveRequest) decode(r *reader) {
+	outer := r.open()
+	m.Set = r.uint64()
+	if list := openList(r, &m.Remove, nil, "remove", MaxItems); m.Remove != nil {
+		for i := range m.Remove {
+			m.Remove[i] = r.uint64()
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Add, nil, "add", MaxItems); m.Add != nil {
+		for i := range m.Add {
+			m.Add[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.MinTime = r.uint64()
+	m.WaitMillis = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LiveUpdate) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendUint64(dst, m.Query)
+	if m.Error == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Error.AppendTo(dst)
+	}
+	dst = msgp.AppendBool(dst, m.Reset)
+	dst = msgp.AppendBool(dst, m.Expired)
+	dst = msgp.AppendBool(dst, m.Shown)
+	dst = msgp.AppendUint64(dst, m.Digest)
+	dst = appendArray(dst, len(m.Patches))
+	for i := range m.Patches {
+		dst = m.Patches[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *LiveUpdate) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LiveUpdate) decode(r *reader) {
+	outer := r.open()
+	m.Query = r.uint64()
+	if r.skipNil() {
+		m.Error = nil
+	} else {
+		m.Error = new(Error)
+		m.Error.decode(r)
+	}
+	m.Reset = r.bool()
+	m.Expired = r.bool()
+	m.Shown = r.bool()
+	m.Digest = r.uint64()
+	if list := openList(r, &m.Patches, nil, "patches", MaxItems); m.Patches != nil {
+		for i := range m.Patches {
+			m.Patches[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *LockReply) AppendTo(dst []byte) []byte {

@@ -148,7 +148,7 @@ func (k Kind) Known() bool { return k.Peer() || k < firstPeerKind && kindNames[k
 func (k Kind) Mutates() bool {
 	switch k {
 	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindUniqueValues, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
-		KindChanges, KindHold, KindWatch, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
+		KindChanges, KindHold, KindWatch, KindLive, KindLiveInterrupt, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
 		KindPlanSteps, KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
 		return false
 	}

@@ -38,6 +38,8 @@ var needs = [lastKind + 1]Need{
 	KindSessionWrite:     {0, OfUsers},
 	KindSessionCommit:    {0, OfUsers},
 	KindSessionRollback:  {0, OfUsers},
+	KindLive:             {0, OfUsers}, // each query is checked as a Find, for every delivery
+	KindLiveInterrupt:    {0, OfUsers},
 	KindWrite:            {RightWrite, OnCollection},
 	KindGet:              {RightRead, OnCollection},
 	KindScan:             {RightRead, OnCollection},
