@@ -1,0 +1,42 @@
+IDB ?= ../../bin/idb
+export IDB
+export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
+# Node 20 has its WebSocket client behind a flag.
+NODE = node --experimental-websocket --no-warnings
+
+.PHONY: setup build check format test adapter package install-test bench
+
+setup: node_modules/.package-lock.json
+
+node_modules/.package-lock.json: package-lock.json
+	npm ci --ignore-scripts --no-audit --no-fund >&2
+
+build: setup
+	tsc >&2
+
+check: build
+	biome ci --error-on-warnings
+	tsc -p tsconfig.tools.json --noEmit
+
+format: setup
+	biome check --write
+
+test: build
+	$(NODE) --test test/*.test.js
+
+# No dependency on setup's timestamps: a copy of this directory shares node_modules with the original.
+adapter:
+	@test -d node_modules || $(MAKE) -s setup
+	@tsc >&2 && tsc -p tsconfig.tools.json >&2
+	@$(NODE) build/conformance/adapter.js
+
+package: build
+	mkdir -p ../../dist
+	npm pack --ignore-scripts --loglevel=warn --pack-destination ../../dist
+
+install-test: package
+	$(NODE) --test test/install.js
+
+bench: build
+	tsc -p tsconfig.tools.json
+	node --expose-gc build/bench/bench.js
