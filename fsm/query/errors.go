@@ -12,6 +12,7 @@ import (
 //
 //	CodeBadQuery     the query is wrong for any document
 //	CodeQueryFailed  it does not fit a document that it met
+//	CodeNotLive      its result cannot be kept up to date (Options.Deterministic)
 //
 // or, of an update whose result cannot be stored, CodeDocumentTooLarge or CodeTooDeep.
 type Error struct {

@@ -218,6 +218,9 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 			}
 			return nil, at.bad(17276, "the variable $$%s is not defined", clip(name))
 		}
+		if slot == slotNow && p.Deterministic {
+			return nil, at.notLive("$$NOW changes without a write (pass the time as a value)")
+		}
 		if slot == slotNow && p.Now.IsZero() {
 			return nil, at.bad(51144, "$$NOW is not known here")
 		}
@@ -308,6 +311,9 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	op := operators[name]
 	if op == nil {
 		return nil, at.bad(codeUnknownOperator, "%s is no operator of expressions that is supported", clip(name))
+	}
+	if op.varies && p.Deterministic {
+		return nil, at.notLive(name + " does not follow from the document, so its value cannot be kept up to date")
 	}
 	var x *expr
 	var err error

@@ -31,6 +31,8 @@ type Options struct {
 	Collation doc.Raw
 	// Text allows $text in a filter. Only a find can decide that condition.
 	Text bool
+	// Deterministic rejects expressions whose value does not follow from the document: $rand, $meta and $$NOW.
+	Deterministic bool
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared
