@@ -54,6 +54,7 @@ var errorTable = []errorRow{
 	{api.CodeHistoryExpired, "HistoryExpired", "The version is older than the retention period.", "Read at a later time, or restart the scan. To keep more history, raise the retention with `idb cluster settings --retention` or `idb collection alter`."},
 	{api.CodeJobNotFound, "JobNotFound", "The job does not exist, or has left the history of finished jobs.", "List the jobs with `idb job list --all`."},
 	{api.CodeLiveSetNotFound, "LiveSetNotFound", "The connection's set of live queries has ended.", "Open a new set and resume its queries. The clients do this automatically."},
+	{api.CodeConsumerNotFound, "ConsumerNotFound", "The consumer group or sink does not exist.", "List them with `idb consumer list`."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 
 	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},
@@ -77,6 +78,8 @@ var errorTable = []errorRow{
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},
 	{api.CodeIndexNeeded, "IndexNeeded", "The query requires an index, and none can serve it.", "Create an index, or allow a collection scan."},
+	{api.CodeConsumerExists, "ConsumerExists", "A consumer group or sink with this name and another definition exists. Nothing was changed.", "Choose another name, or drop the existing one."},
+	{api.CodeWorkerFenced, "WorkerFenced", "The worker timed out, and lost the partitions of its batch. Its commit was rejected.", "Fetch the next batch without a commit. The events are delivered again."},
 
 	{api.CodeDocumentTooLarge, "DocumentTooLarge", "The document exceeds the maximum document size.", "Split it into smaller documents."},
 	{api.CodeTooDeep, "TooDeep", "The document is nested more than 100 levels deep (64 while the cluster has nodes of an older version).", "Flatten the document."},

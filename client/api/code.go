@@ -44,6 +44,7 @@ const (
 	CodeHistoryExpired     Code = 203 // it did, but past the retention window
 	CodeJobNotFound        Code = 204
 	CodeLiveSetNotFound    Code = 205 // it has ended, or belongs to another connection
+	CodeConsumerNotFound   Code = 206 // no such consumer group or sink
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
 
 	CodeVersionConflict  Code = 300 // the document has another version than the write expected
@@ -63,6 +64,9 @@ const (
 
 	CodeReferenceViolation Code = 312 // the change would leave a reference without its target or its index
 	CodeMigrationConflict  Code = 313 // migrations do not fit the cluster's records or collections
+
+	CodeConsumerExists Code = 345 // a consumer with another definition has the name
+	CodeWorkerFenced   Code = 346 // another worker has taken over the partitions of a batch
 
 	CodeNoMajority Code = 320 // a change of nodes or replicas would leave a group without a majority
 	CodeNodeLost   Code = 321 // the cluster was recovered without this node, whose data must not come back

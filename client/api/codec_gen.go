@@ -46,6 +46,8 @@ var kindNames = [lastKind + 1]string{
 	KindChanges:          "changes",
 	KindHold:             "hold",
 	KindWatch:            "watch",
+	KindConsume:          "consume",
+	KindConsumers:        "consumers",
 	KindCreateIndex:      "create_index",
 	KindChangeIndex:      "change_index",
 	KindIndexes:          "indexes",
@@ -128,6 +130,7 @@ var codeNames = map[Code]string{
 	CodeHistoryExpired:     "history_expired",
 	CodeJobNotFound:        "job_not_found",
 	CodeLiveSetNotFound:    "live_set_not_found",
+	CodeConsumerNotFound:   "consumer_not_found",
 	CodeIndexNotFound:      "index_not_found",
 	CodeVersionConflict:    "version_conflict",
 	CodeAlreadyExists:      "already_exists",
@@ -147,6 +150,8 @@ var codeNames = map[Code]string{
 	CodeNodeLost:           "node_lost",
 	CodeIndexExists:        "index_exists",
 	CodeIndexNeeded:        "index_needed",
+	CodeConsumerExists:     "consumer_exists",
+	CodeWorkerFenced:       "worker_fenced",
 	CodeDocumentTooLarge:   "document_too_large",
 	CodeTooDeep:            "too_deep",
 	CodeFrameTooLarge:      "frame_too_large",
@@ -1315,6 +1320,229 @@ func (m *CommitRequest) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *ConsumePage) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = appendArray(dst, len(m.Events))
+	for i := range m.Events {
+		dst = m.Events[i].AppendTo(dst)
+	}
+	dst = msgp.AppendBytes(dst, m.Receipt)
+	return dst
+}
+
+func (m *ConsumePage) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumePage) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Events, nil, "events", MaxItems); m.Events != nil {
+		for i := range m.Events {
+			m.Events[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Receipt = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConsumeRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Group)
+	dst = msgp.AppendString(dst, m.Worker)
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = msgp.AppendBytes(dst, m.Commit)
+	dst = msgp.AppendUint64(dst, uint64(m.TimeoutMillis))
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	dst = msgp.AppendUint64(dst, uint64(m.MaxEvents))
+	return dst
+}
+
+func (m *ConsumeRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumeRequest) decode(r *reader) {
+	outer := r.open()
+	m.Group = strings.Clone(r.string())
+	m.Worker = strings.Clone(r.string())
+	m.Action = ConsumeAction(r.uint8())
+	m.Commit = bytes.Clone(r.bytes())
+	m.TimeoutMillis = r.uint32()
+	m.WaitMillis = r.uint32()
+	m.MaxEvents = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConsumerInfo) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 15)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Type)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendString(dst, m.Destination)
+	dst = msgp.AppendString(dst, m.Format)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendString(dst, m.Error)
+	dst = appendArray(dst, len(m.Workers))
+	for i := range m.Workers {
+		dst = msgp.AppendString(dst, m.Workers[i])
+	}
+	dst = msgp.AppendUint64(dst, m.Delivered)
+	dst = msgp.AppendUint64(dst, m.Pending)
+	dst = msgp.AppendUint64(dst, m.LagMillis)
+	dst = msgp.AppendUint64(dst, m.DeadLetters)
+	dst = msgp.AppendUint64(dst, m.RetainedBytes)
+	dst = msgp.AppendUint64(dst, uint64(m.KeepSeconds))
+	return dst
+}
+
+func (m *ConsumerInfo) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumerInfo) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Type = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.User = strings.Clone(r.string())
+	m.Destination = strings.Clone(r.string())
+	m.Format = strings.Clone(r.string())
+	m.State = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	if list := openList(r, &m.Workers, nil, "workers", maxListed); m.Workers != nil {
+		for i := range m.Workers {
+			m.Workers[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Delivered = r.uint64()
+	m.Pending = r.uint64()
+	m.LagMillis = r.uint64()
+	m.DeadLetters = r.uint64()
+	m.RetainedBytes = r.uint64()
+	m.KeepSeconds = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConsumerSpec) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendBytes(dst, m.Filter)
+	dst = msgp.AppendBool(dst, m.Before)
+	dst = msgp.AppendUint64(dst, m.After)
+	dst = msgp.AppendUint64(dst, uint64(m.KeepSeconds))
+	if m.Sink == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Sink.AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *ConsumerSpec) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumerSpec) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	m.Filter = bytes.Clone(r.bytes())
+	m.Before = r.bool()
+	m.After = r.uint64()
+	m.KeepSeconds = r.uint32()
+	if r.skipNil() {
+		m.Sink = nil
+	} else {
+		m.Sink = new(SinkSpec)
+		m.Sink.decode(r)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConsumersReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Consumers))
+	for i := range m.Consumers {
+		dst = m.Consumers[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.DeadLetters))
+	for i := range m.DeadLetters {
+		dst = m.DeadLetters[i].AppendTo(dst)
+	}
+	dst = msgp.AppendString(dst, m.Next)
+	return dst
+}
+
+func (m *ConsumersReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumersReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Consumers, nil, "consumers", maxListed); m.Consumers != nil {
+		for i := range m.Consumers {
+			m.Consumers[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.DeadLetters, nil, "dead letters", maxListed); m.DeadLetters != nil {
+		for i := range m.DeadLetters {
+			m.DeadLetters[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Next = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConsumersRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = msgp.AppendString(dst, m.Name)
+	dst = m.Spec.AppendTo(dst)
+	dst = m.RequestID.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.After)
+	return dst
+}
+
+func (m *ConsumersRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConsumersRequest) decode(r *reader) {
+	outer := r.open()
+	m.Action = ConsumersAction(r.uint8())
+	m.Name = strings.Clone(r.string())
+	if r.skipNil() {
+		m.Spec = ConsumerSpec{}
+	} else {
+		m.Spec.decode(r)
+	}
+	m.RequestID.decode(r)
+	m.After = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *CopiesInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 6)
 	dst = m.Schedule.AppendTo(dst)
@@ -1560,6 +1788,31 @@ func (m *Credentials) decode(r *reader) {
 	m.Iterations = r.uint32()
 	m.StoredKey = bytes.Clone(r.bytes())
 	m.ServerKey = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *DeadLetter) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = m.Event.AppendTo(dst)
+	dst = msgp.AppendBool(dst, m.Snapshot)
+	dst = msgp.AppendString(dst, m.Error)
+	return dst
+}
+
+func (m *DeadLetter) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DeadLetter) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Event.decode(r)
+	m.Snapshot = r.bool()
+	m.Error = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -5432,6 +5685,53 @@ func (m *SettingsRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *SettingsRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *SinkSpec) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 11)
+	dst = msgp.AppendString(dst, m.Destination)
+	dst = msgp.AppendString(dst, m.Format)
+	dst = msgp.AppendBool(dst, m.Snapshot)
+	dst = msgp.AppendString(dst, m.Secret)
+	dst = appendArray(dst, len(m.Headers))
+	for i := range m.Headers {
+		dst = msgp.AppendString(dst, m.Headers[i])
+	}
+	dst = msgp.AppendBool(dst, m.TLS)
+	dst = msgp.AppendString(dst, m.CA)
+	dst = msgp.AppendString(dst, m.SASL)
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendUint64(dst, uint64(m.FlushSeconds))
+	dst = msgp.AppendBool(dst, m.AllowLinkLocal)
+	return dst
+}
+
+func (m *SinkSpec) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *SinkSpec) decode(r *reader) {
+	outer := r.open()
+	m.Destination = strings.Clone(r.string())
+	m.Format = strings.Clone(r.string())
+	m.Snapshot = r.bool()
+	m.Secret = strings.Clone(r.string())
+	if list := openList(r, &m.Headers, nil, "headers", maxListed); m.Headers != nil {
+		for i := range m.Headers {
+			m.Headers[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.TLS = r.bool()
+	m.CA = strings.Clone(r.string())
+	m.SASL = strings.Clone(r.string())
+	m.User = strings.Clone(r.string())
+	m.FlushSeconds = r.uint32()
+	m.AllowLinkLocal = r.bool()
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *SkippedDocument) AppendTo(dst []byte) []byte {

@@ -31,6 +31,8 @@ var needs = [lastKind + 1]Need{
 	KindUnlock:           {0, OfUsers}, // of a transaction whose ID the caller knows
 	KindJobs:             {0, OfUsers}, // each job has its own permissions
 	KindAggregate:        {0, OfUsers}, // its stages ask for themselves, as the same user
+	KindConsume:          {0, OfUsers}, // each consumer has its own permissions
+	KindConsumers:        {0, OfUsers},
 	KindPlanSteps:        {0, OfUsers}, // it reads documents as a find does
 	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit
 	KindSessionGet:       {0, OfUsers},

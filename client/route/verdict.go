@@ -31,6 +31,7 @@ func Decisive(code api.Code) bool {
 		api.CodeCollectionExists, api.CodeNotAttempted, api.CodeTxnConflict, api.CodeTxnAborted, api.CodeDuplicateValue, api.CodeQueryFailed, api.CodeQueryTooLarge, api.CodeCostExceeded, api.CodeQueryEnded,
 		api.CodeBadPolicy, api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
 		api.CodeJobNotFound, api.CodeJobExists,
+		api.CodeConsumerNotFound, api.CodeConsumerExists, api.CodeWorkerFenced,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeReferenceViolation:
 		return true
 	}
