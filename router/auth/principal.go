@@ -48,6 +48,12 @@ func PrincipalOf(ctx context.Context) *Principal {
 	return &Principal{origin: from, delegated: !itself, node: true, who: Identity{User: who.User, Claims: who.Unexpiring().Claims}}
 }
 
+// LoggedIn returns the principal of a user whom a protocol has authenticated. It has no permissions once
+// that login has ended.
+func LoggedIn(who Identity, protocol, address string) *Principal {
+	return &Principal{origin: origin{protocol, hostOf(address)}, who: who}
+}
+
 // Client is the name of the client program, or of its protocol.
 func (c *Principal) Client() string {
 	if c.conn == nil {

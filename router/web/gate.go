@@ -47,6 +47,9 @@ type Caller struct {
 // As says in a context that something is done for the caller.
 func (c Caller) As(ctx context.Context) context.Context { return auth.As(ctx, c.who) }
 
+// Identity is the caller's login. It is empty if there is none.
+func (c Caller) Identity() auth.Identity { return c.who }
+
 // May says whether the caller has one of some rights on a collection; empty: on the cluster.
 func (c Caller) May(rights api.Rights, collection string) bool {
 	return c.Open || c.user != nil && c.view.Allowed(c.user, rights, collection)
@@ -104,12 +107,26 @@ func (g *Gate) confidential(r *http.Request) error {
 
 // local says that an address is this machine's own.
 func local(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		host = addr
+	host := hostOf(addr)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+func hostOf(addr string) string {
+	if host, _, err := net.SplitHostPort(addr); err == nil {
+		return host
 	}
-	ip := net.ParseIP(strings.Trim(host, "[]"))
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return strings.Trim(addr, "[]")
+}
+
+// CheckHost denies a request for a host name that neither this machine nor the cluster has. Another site
+// may have pointed its own name at this node (DNS rebinding). A request with a login needs no such check,
+// because a browser binds the login to the name.
+func CheckHost(r *http.Request, known func(host string) bool) error {
+	host := hostOf(r.Host)
+	if net.ParseIP(host) != nil || host == "localhost" || strings.HasSuffix(host, ".localhost") || known(host) {
+		return nil
+	}
+	return api.Refuse(api.CodeNotAllowed, "unknown host name %q (use the node's IP address, set the name with --advertise-http-addr, or create a user)", host)
 }
 
 // Need serves next to callers that have one of some rights on the cluster. With no rights, every

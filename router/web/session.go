@@ -85,7 +85,7 @@ func (g *Gate) openSession(r *http.Request, v *placement.View) *auth.Identity {
 	if !ok || !hmac.Equal(keyHash(u.Credentials.StoredKey), s.Key) {
 		return nil
 	}
-	return &auth.Identity{User: s.User}
+	return &auth.Identity{User: s.User, Key: u.Credentials.StoredKey}
 }
 
 // Login serves POST /login with user and password, or with a provider's token, as a form's fields or as

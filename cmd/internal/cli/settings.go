@@ -19,6 +19,7 @@ import (
 
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
+	"github.com/impossibledb/idb/router/httpapi"
 )
 
 // nodeSettings is what `idb node` needs to know.
@@ -45,7 +46,8 @@ var nodeSettingsTable = []setting{
 	{"data", "DIR", "", "data directory; only one process can use it at a time", text(func(s *nodeSettings) *string { return &s.DataDir })},
 	{"client-addr", "HOST:PORT", node.DefaultClientAddr, "listen address for clients", text(func(s *nodeSettings) *string { return &s.ClientAddr })},
 	{"peer-addr", "HOST:PORT", node.DefaultPeerAddr, "listen address for other nodes", text(func(s *nodeSettings) *string { return &s.PeerAddr })},
-	{"http-addr", "HOST:PORT", node.DefaultHTTPAddr, "listen address for the dashboard, probes and metrics", text(func(s *nodeSettings) *string { return &s.HTTPAddr })},
+	{"http-addr", "HOST:PORT", node.DefaultHTTPAddr, "listen address for the HTTP API, dashboard and metrics", text(func(s *nodeSettings) *string { return &s.HTTPAddr })},
+	{"http-origins", "ORIGIN,...", "", "web origins that may call the HTTP API (CORS), or *", setHTTPOrigins},
 	{"mongo-addr", "HOST:PORT", "", "listen address for MongoDB clients; disabled if empty", text(func(s *nodeSettings) *string { return &s.MongoAddr })},
 	{"advertise-client-addr", "HOST:PORT", "client-addr", "address advertised to clients", text(func(s *nodeSettings) *string { return &s.AdvertiseClientAddr })},
 	{"advertise-peer-addr", "HOST:PORT", "peer-addr", "address advertised to other nodes", text(func(s *nodeSettings) *string { return &s.AdvertisePeerAddr })},
@@ -334,6 +336,11 @@ func text(field func(*nodeSettings) *string) func(*nodeSettings, string) error {
 		*field(s) = v
 		return nil
 	}
+}
+
+func setHTTPOrigins(s *nodeSettings, v string) (err error) {
+	s.HTTPOrigins, err = httpapi.ParseOrigins(v)
+	return err
 }
 
 // setPeers reads "n1=10.0.0.1:7401,n2=10.0.0.2:7401".

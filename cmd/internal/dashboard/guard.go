@@ -2,9 +2,7 @@ package dashboard
 
 import (
 	"mime"
-	"net"
 	"net/http"
-	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 )
@@ -37,26 +35,4 @@ func guard(r *http.Request) error {
 		return api.Refuse(api.CodeNotAllowed, "cross-origin request denied")
 	}
 	return nil
-}
-
-// guardName refuses requests without a login for a name that neither this machine nor the cluster
-// has: somebody may have pointed it at this node, so that another site looks like this one. A login
-// is bound to the name that it was made for.
-func (d *Dashboard) guardName(r *http.Request, user string) error {
-	if host := hostOf(r.Host); user == "" && !local(host) && !d.o.Known(host) {
-		return api.Refuse(api.CodeNotAllowed, "unknown host name %q (open the dashboard by the node's IP address, or set the name with --advertise-http-addr)", host)
-	}
-	return nil
-}
-
-func hostOf(addr string) string {
-	if host, _, err := net.SplitHostPort(addr); err == nil {
-		return host
-	}
-	return strings.Trim(addr, "[]")
-}
-
-// local says that a host is an address, which nobody can point elsewhere, or this machine.
-func local(host string) bool {
-	return net.ParseIP(host) != nil || host == "localhost" || strings.HasSuffix(host, ".localhost")
 }

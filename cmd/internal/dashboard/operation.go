@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/web"
 )
 
 // maxAsk bounds the body of an operation: a document of the largest size, written as JSON.
@@ -119,8 +120,8 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	ctx, user, err := d.o.Who(r)
-	if err == nil {
-		err = d.guardName(r, user)
+	if err == nil && user == "" {
+		err = web.CheckHost(r, d.o.Known)
 	}
 	if err != nil {
 		reply(w, nil, err)

@@ -34,6 +34,8 @@ type Config struct {
 	// nodes and clients are told the same addresses, so a wildcard host needs
 	// an Advertise* beside it. Zero: 127.0.0.1 and ports 7400, 7401, 7402.
 	ClientAddr, PeerAddr, HTTPAddr string
+	// HTTPOrigins are the web origins whose pages may call the HTTP API, or "*". Empty: CORS is off.
+	HTTPOrigins []string
 	// MongoAddr is where to listen for MongoDB's clients, host:port. Empty: nowhere.
 	MongoAddr string
 	// AdvertiseClientAddr, AdvertisePeerAddr and AdvertiseHTTPAddr are what

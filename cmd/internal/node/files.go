@@ -22,14 +22,19 @@ const (
 )
 
 // share divides the limit of a node of this configuration. MongoDB's clients get as many
-// connections as others, if they have a port.
+// connections as others, if they have a port. The HTTP port gets what both leave, up to as many.
 func (c *Config) share() files {
-	if c.MongoAddr == "" {
-		return shareFiles(c.openFiles, c.MaxClientConns, c.LogBytes)
+	ports := 1
+	if c.MongoAddr != "" {
+		ports = 2
 	}
-	f := shareFiles(c.openFiles, 2*c.MaxClientConns, c.LogBytes)
-	f.clients = max(1, f.clients/2)
-	f.mongo = f.clients
+	f := shareFiles(c.openFiles, (ports+1)*c.MaxClientConns, c.LogBytes)
+	all := f.clients
+	f.clients = max(1, min(all/ports, c.MaxClientConns))
+	if c.MongoAddr != "" {
+		f.mongo = f.clients
+	}
+	f.http = max(f.http, all-f.clients-f.mongo)
 	return f
 }
 

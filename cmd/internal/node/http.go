@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,19 +14,20 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/httpapi"
 	"github.com/impossibledb/idb/router/web"
 )
 
 // httpServer serves /healthz (the process answers) and /readyz (it can do its
 // part in the cluster, or one line that says why not) to everybody, and /metrics
-// and /debug/pprof to who has the right. The rest is the dashboard's, which asks the gate at
-// each operation.
+// and /debug/pprof to who has the right. The rest is the API's and the dashboard's, which ask the
+// gate at each request.
 type httpServer struct {
 	srv  *http.Server
 	done chan struct{}
 }
 
-func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func() error, gate *web.Gate, dashboard http.Handler) *httpServer {
+func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func() error, gate *web.Gate, v1, dashboard http.Handler) *httpServer {
 	mux := http.NewServeMux()
 	for _, p := range pages(reg, ready, gate) {
 		if p.open {
@@ -35,9 +37,16 @@ func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func()
 		}
 	}
 	mux.Handle("/", dashboard)
+	all := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, httpapi.Prefix) { // before mux, which redirects some paths
+			v1.ServeHTTP(w, r)
+		} else {
+			mux.ServeHTTP(w, r)
+		}
+	})
 	h := &httpServer{
 		srv: &http.Server{
-			Handler:           port.refuse(rules.admitHTTP(mux)),
+			Handler:           port.refuse(rules.admitHTTP(all)),
 			ConnContext:       withConn,
 			ReadHeaderTimeout: 5 * time.Second,
 			ReadTimeout:       10 * time.Second,

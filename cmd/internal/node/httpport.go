@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router/httpapi"
 )
 
 // httpPort bounds the connections of the HTTP port. As on the other ports, some
@@ -57,7 +58,7 @@ func (c *httpConn) NetConn() net.Conn { return c.Conn }
 type connKey struct{}
 
 func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, c)
+	return httpapi.ConnContext(context.WithValue(ctx, connKey{}, c), c)
 }
 
 // refuse answers requests on connections beyond the bound.

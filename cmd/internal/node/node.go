@@ -24,6 +24,7 @@ import (
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/httpapi"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/router/native"
@@ -68,6 +69,7 @@ type Node struct {
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
 
 	listeners ports
+	httpAPI   *httpapi.Server
 	httpPort  *httpPort                      // listeners.http, bounded
 	identity  atomic.Pointer[admin.Identity] // of the cluster; nil until adopted
 	recovery  *placement.Recovery            // the last one that this node took part in; nil: none
@@ -355,7 +357,8 @@ func (n *Node) serve() {
 	n.bg.Go(func() { _ = n.clients.Serve(n.inside) }) // it ends when the clients' server does
 	n.serveMongo()
 	gate := n.gate()
-	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.dashboard(gate))
+	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
+	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.httpAPI, n.dashboard(gate))
 }
 
 // die reports the one error that ends the process.
@@ -537,6 +540,7 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 		err = errors.Join(err, n.clients.Close())
 	}
 	if n.http != nil {
+		n.httpAPI.Close()
 		quick, cancel := context.WithTimeout(ctx, time.Second)
 		n.http.close(quick)
 		cancel()

@@ -1,0 +1,112 @@
+package httpapi
+
+import (
+	"errors"
+	"net/http"
+	"strconv"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
+)
+
+const problemType = "application/problem+json"
+
+// problem is an error in the format of RFC 9457.
+type problem struct {
+	Type       string      `json:"type" doc:"urn:idb:error: and the title"`
+	Title      string      `json:"title" doc:"The name of the error code"`
+	Status     int         `json:"status"`
+	Detail     string      `json:"detail" doc:"What was wrong, and what to do"`
+	Code       api.Code    `json:"code" doc:"The stable error code"`
+	Version    uint64      `json:"version,omitzero" doc:"The current version of the document, after a conflict"`
+	Violations []violation `json:"violations,omitempty" doc:"The rules of the schema that the document fails"`
+}
+
+type violation struct {
+	Path    string `json:"path"`
+	Rule    string `json:"rule"`
+	Message string `json:"message"`
+}
+
+// statusError is an error with another status than its code has.
+type statusError struct {
+	status int
+	error
+}
+
+func (e statusError) Unwrap() error { return e.error }
+
+func withStatus(status int, err error) error { return statusError{status, err} }
+
+func badRequest(format string, args ...any) error {
+	return api.Refuse(api.CodeBadRequest, format, args...)
+}
+
+// statuses has the codes whose status differs from that of their class.
+var statuses = map[api.Code]int{
+	api.CodeNotTrusted:       http.StatusForbidden,
+	api.CodeNotLoggedIn:      http.StatusUnauthorized,
+	api.CodeNotAllowed:       http.StatusForbidden,
+	api.CodeHistoryExpired:   http.StatusGone,
+	api.CodeUpdateFailed:     http.StatusUnprocessableEntity,
+	api.CodeQueryFailed:      http.StatusUnprocessableEntity,
+	api.CodeWriteRejected:    http.StatusUnprocessableEntity,
+	api.CodeDocumentTooLarge: http.StatusRequestEntityTooLarge,
+	api.CodeFrameTooLarge:    http.StatusRequestEntityTooLarge,
+	api.CodeTooManyItems:     http.StatusRequestEntityTooLarge,
+	api.CodeTooManyRequests:  http.StatusTooManyRequests,
+	api.CodeTooManyConns:     http.StatusTooManyRequests,
+	api.CodeDiskFull:         http.StatusInsufficientStorage,
+}
+
+// statusOf returns the HTTP status of a code.
+func statusOf(code api.Code) int {
+	if status, ok := statuses[code]; ok {
+		return status
+	}
+	switch code / 100 {
+	case 1:
+		return http.StatusBadRequest
+	case 2:
+		return http.StatusNotFound
+	case 3:
+		return http.StatusConflict
+	case 4:
+		return http.StatusUnprocessableEntity
+	case 5:
+		return http.StatusServiceUnavailable
+	case 6:
+		return http.StatusGatewayTimeout
+	}
+	return http.StatusInternalServerError
+}
+
+func newProblem(e *api.Error) *problem {
+	name := e.Code.String()
+	p := &problem{Type: "urn:idb:error:" + name, Title: name, Status: statusOf(e.Code), Detail: e.Message, Code: e.Code}
+	if e.Code == api.CodeVersionConflict || e.Code == api.CodeAlreadyExists {
+		p.Version = e.Version
+	}
+	if e.Validation != nil {
+		for _, v := range e.Validation.Violations {
+			p.Violations = append(p.Violations, violation{v.Path, v.Rule, v.Message})
+		}
+	}
+	return p
+}
+
+// fail writes an error as the response.
+func (c *call) fail(err error) {
+	e := c.server.o.Engine.ToError(err, router.Subject{})
+	p := newProblem(e)
+	if s, ok := errors.AsType[statusError](err); ok {
+		p.Status = s.status
+	}
+	switch c.status = p.Status; p.Status {
+	case http.StatusUnauthorized:
+		c.w.Header().Set("WWW-Authenticate", `Bearer realm="idb"`)
+	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
+		c.w.Header().Set("Retry-After", strconv.Itoa(1+int(e.RetryAfterMillis/1000)))
+	}
+	_ = c.sendJSON(problemType, p) // a problem has only strings and numbers
+}

@@ -1,0 +1,85 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// route is one operation of the API.
+type route struct {
+	method, path string // the path is a pattern of http.ServeMux
+	id, summary  string // for the OpenAPI document
+	request      *requestShape
+	response     reflect.Type // nil: the handler writes the response, of mediaType
+	mediaType    string
+	statuses     []int // of success; empty: 200
+
+	anonymous bool // the request is not authenticated, and call.session is nil
+	streaming bool // Server.Close cancels the handler's context and waits for it
+
+	serve func(context.Context, *call) error
+}
+
+// routes is the table from which the server and the OpenAPI document are made.
+func routes() []*route {
+	return slices.Concat(
+		[]*route{
+			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
+		},
+	)
+}
+
+// endpoint returns a route with a JSON response. In is decoded as requestShape describes. A nil response
+// has no body.
+func endpoint[In, Out any](pattern, id, summary string, handle func(context.Context, *call, *In) (*Out, error)) *route {
+	r := rawEndpoint(pattern, id, summary, jsonType, func(ctx context.Context, c *call, in *In) error {
+		out, err := handle(ctx, c, in)
+		switch {
+		case err != nil:
+			return err
+		case out == nil:
+			c.send(jsonType, nil)
+			return nil
+		}
+		return c.sendJSON(jsonType, out)
+	})
+	r.response = reflect.TypeFor[Out]()
+	return r
+}
+
+// rawEndpoint returns a route whose handler writes the response. An error becomes a problem response, so
+// the handler returns nil once it has written anything. If In has no fields in the body, the handler may
+// read the body itself.
+func rawEndpoint[In any](pattern, id, summary, mediaType string, handle func(context.Context, *call, *In) error) *route {
+	method, path, _ := strings.Cut(pattern, " ")
+	shape := newRequestShape(reflect.TypeFor[In](), method != http.MethodGet && method != http.MethodDelete)
+	serve := func(ctx context.Context, c *call) error {
+		in := new(In)
+		if err := shape.decode(ctx, c, reflect.ValueOf(in).Elem()); err != nil {
+			return err
+		}
+		return handle(ctx, c, in)
+	}
+	return &route{method: method, path: path, id: id, summary: summary, request: shape, mediaType: mediaType, serve: serve}
+}
+
+// public makes the route skip authentication.
+func (r *route) public() *route {
+	r.anonymous = true
+	return r
+}
+
+// streams marks a route that may run without end.
+func (r *route) streams() *route {
+	r.streaming = true
+	return r
+}
+
+// returns lists the statuses of success, which the handler sets in call.status.
+func (r *route) returns(statuses ...int) *route {
+	r.statuses = statuses
+	return r
+}

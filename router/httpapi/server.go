@@ -1,0 +1,136 @@
+package httpapi
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/web"
+)
+
+// Prefix begins the path of every route.
+const Prefix = "/v1/"
+
+// Options configure a Server.
+type Options struct {
+	Engine *engine.Engine
+	Gate   *web.Gate
+	// Origins are the web origins whose pages may call the API, or "*" for all. Empty: only the node's own.
+	Origins []string
+	// KnownHost reports whether a host name is that of a node's HTTP port.
+	KnownHost func(host string) bool
+	// Version is the program's, for the OpenAPI document.
+	Version string
+}
+
+// Server is the handler of the API.
+type Server struct {
+	o       Options
+	mux     *http.ServeMux
+	origin  *http.CrossOriginProtection
+	openAPI func() []byte
+
+	closing context.Context // done when Close begins
+	stop    context.CancelFunc
+	streams sync.RWMutex // every streaming request holds a read lock
+}
+
+// New returns a server. It starts no goroutine.
+func New(o Options) *Server {
+	s := &Server{o: o, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection()}
+	s.closing, s.stop = context.WithCancel(context.Background())
+	all := routes()
+	s.openAPI = sync.OnceValue(func() []byte { return openAPIDocument(all, o.Version) })
+	resources := map[string]resource{}
+	for _, r := range all {
+		if resources[r.path] == nil {
+			resources[r.path] = resource{}
+		}
+		resources[r.path][r.method] = r
+	}
+	resources[Prefix] = nil
+	for pattern, res := range resources {
+		s.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, res) })
+	}
+	return s
+}
+
+// Close ends the streaming requests and waits for them. Other requests end with the http.Server.
+func (s *Server) Close() {
+	s.stop()
+	s.streams.Lock()
+	defer s.streams.Unlock()
+}
+
+// resource is the routes of one path, by method.
+type resource map[string]*route
+
+// ServeHTTP serves a request whose path begins with Prefix.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// ServeMux would redirect, and a client that follows would write another document.
+	if p := r.URL.EscapedPath(); path.Clean(p) != strings.TrimSuffix(p, "/") {
+		c := &call{server: s, w: w, r: r}
+		c.fail(badRequest(`the path has an empty, "." or ".." segment (write the slashes of an ID as %%2F)`))
+		return
+	}
+	s.mux.ServeHTTP(w, r)
+}
+
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, res resource) {
+	c := &call{server: s, w: w, r: r, status: http.StatusOK}
+	defer c.release()
+	if err := s.dispatch(c, res); err != nil {
+		c.fail(err)
+	}
+}
+
+func (s *Server) dispatch(c *call, res resource) error {
+	if err := c.checkOrigin(); err != nil {
+		return err
+	}
+	if res == nil {
+		return withStatus(http.StatusNotFound, api.Refuse(api.CodeUnsupported, "there is no such path (%sopenapi.json lists all)", Prefix))
+	}
+	route := res[c.r.Method]
+	if c.r.Method == http.MethodHead {
+		route = res[http.MethodGet]
+	}
+	if route == nil {
+		return c.otherMethod(strings.Join(slices.Sorted(maps.Keys(res)), ", "))
+	}
+	if err := c.checkHost(); err != nil {
+		return err
+	}
+	if !route.anonymous {
+		if err := c.authenticate(); err != nil {
+			return err
+		}
+	}
+	if route.streaming {
+		return s.stream(c, route)
+	}
+	return route.serve(c.r.Context(), c)
+}
+
+// stream serves a route that may run until the client leaves or the server closes.
+func (s *Server) stream(c *call, route *route) error {
+	s.streams.RLock()
+	defer s.streams.RUnlock()
+	if s.closing.Err() != nil {
+		return api.Refuse(api.CodeShuttingDown, "the node is shutting down")
+	}
+	ctx, cancel := context.WithCancel(c.r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.closing, cancel)()
+	if conn, ok := ctx.Value(connectionKey{}).(*connection); ok { // the handler may be writing to a stalled client
+		defer context.AfterFunc(s.closing, func() { _ = conn.SetWriteDeadline(time.Now().Add(time.Second)) })()
+	}
+	return route.serve(ctx, c)
+}
