@@ -388,6 +388,9 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body, Provenance: n.Provenance}
 		if next.Created == 0 {
 			next.Created = c
+			if a.level() >= placement.Level4 {
+				next.Body = api.StampEvent(next.Body, uint64(c))
+			}
 		}
 		was := prior{found: found, live: found && !current.Deleted, size: size, pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by}
 		if err := a.install(countKey{p, n.Collection}, n.ID, &next, was); err != nil {

@@ -42,6 +42,8 @@ var needs = [lastKind + 1]Need{
 	KindSessionRollback:  {0, OfUsers},
 	KindLive:             {0, OfUsers}, // each query is checked as a Find, for every delivery
 	KindLiveInterrupt:    {0, OfUsers},
+	KindReadEvents:       {0, OfUsers}, // it reads as Scan, Find and Watch do
+	KindViews:            {0, OfUsers}, // each view needs read or manage
 	KindWrite:            {RightWrite, OnCollection},
 	KindGet:              {RightRead, OnCollection},
 	KindScan:             {RightRead, OnCollection},

@@ -48,14 +48,15 @@ type SessionQueryRequest struct {
 	Query       FindRequest
 }
 
-// SessionWriteRequest writes by ID (Items) or by filter (Where). An error ends the transaction.
+// SessionWriteRequest writes by ID (Items) or by filter (Where), or appends events (Append). An error ends the transaction.
 type SessionWriteRequest struct {
-	Transaction RequestID // zero: a write by filter that commits by itself
+	Transaction RequestID // zero: a write by filter or an append that commits by itself
 	Collection  string
 	Items       []WriteItem `wire:"items"`
 	Where       *WriteWhere
 	// RequestID, outside a transaction, makes a retry return the result of the first attempt. Not with Batched.
 	RequestID RequestID
+	Append    *StreamAppend `wire:"optional"`
 }
 
 // WriteWhere updates or deletes the documents that match a filter.
@@ -80,6 +81,8 @@ type SessionWriteReply struct {
 	Error *Error
 	Next  string `wire:"id"`
 	Cost  Cost
+	// Version is that of the stream after an append.
+	Version uint64 `wire:"optional"`
 }
 
 // SessionEndRequest commits a transaction or rolls it back.

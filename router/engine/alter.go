@@ -27,6 +27,9 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 	if req.Action == api.AlterSetPolicy || req.Policy.Kind != "" {
 		return run(ctx, s, api.KindAlter, req, s.alterPolicy)
 	}
+	if req.Action == api.AlterCreateStreams {
+		return run(ctx, s, api.KindAlter, req, s.createStreams)
+	}
 	if req.Action == api.AlterClone {
 		return run(ctx, s, api.KindAlter, req, s.clone)
 	}

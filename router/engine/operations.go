@@ -46,6 +46,7 @@ func (r *Engine) registerOperations() {
 		api.KindMembers:          unary((*Session).Members),
 		api.KindRunning:          unary((*Session).Running),
 		api.KindAccess:           unary((*Session).Access),
+		api.KindReadEvents:       unary((*Session).ReadEvents),
 
 		api.KindSessionBegin:    unary((*Session).SessionBegin),
 		api.KindSessionGet:      unary((*Session).SessionGet),

@@ -20,6 +20,7 @@ var policyKinds = map[string]policyCheck{
 	api.PolicySchema:    checkSchema,
 	api.PolicyExpansion: checkExpansion,
 	api.PolicyBranch:    checkBranchPolicy,
+	api.PolicyStreams:   checkStreamsPolicy,
 }
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those

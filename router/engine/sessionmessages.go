@@ -106,8 +106,8 @@ func checkSessionQuery(q *api.FindRequest) *api.Error {
 	return nil
 }
 
-// SessionWrite buffers writes in a transaction, or commits a write by filter. An error ends the
-// transaction, which may have a part of the write.
+// SessionWrite buffers writes in a transaction, or commits a write by filter or an append. An error ends
+// the transaction, which may have a part of the write.
 func (s *Session) SessionWrite(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
 	if e := s.authorize(api.KindSessionWrite, req); e != nil {
 		return nil, e
@@ -132,7 +132,15 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 	if err := t.detach(req); err != nil {
 		return err
 	}
-	if req.Where == nil {
+	if req.Append != nil {
+		err := t.s.checkAppend(ctx, req)
+		if err == nil {
+			reply.Version, err = t.tx.Append(ctx, req.Collection, req.Append)
+		}
+		if err != nil {
+			return err
+		}
+	} else if req.Where == nil {
 		if e := t.s.checkItems(ctx, req); e != nil {
 			return e
 		}
@@ -190,17 +198,19 @@ func (s *Session) checkItems(ctx context.Context, req *api.SessionWriteRequest) 
 	return nil
 }
 
-// writeAlone commits a write by filter outside a transaction.
+// writeAlone commits a write by filter or an append outside a transaction.
 func (s *Session) writeAlone(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
+	if req.Append != nil {
+		return s.appendAlone(ctx, req)
+	}
 	w, e := filterWrite(req)
 	if e != nil {
 		return nil, e
 	}
 	if req.RequestID != (api.RequestID{}) {
-		// A principal that this node has delegated may use session records. run audits a denial for it.
-		return run(ctx, s, api.KindSessionWrite, req, func(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
-			reply, err := s.e.SessionOf(s.e.Auth.WithUser(ctx, s.caller)).writeOnce(ctx, s.transactionID(ctx, req.RequestID), w)
-			return reply, s.toError(err)
+		return s.writeOnce(ctx, req, "", func(ctx context.Context, tx *session.Tx) (api.SessionWriteReply, error) {
+			done, err := tx.WriteWhere(ctx, w)
+			return writeReply(&done), err
 		})
 	}
 	done, err := s.WriteWhere(ctx, w)
@@ -212,13 +222,26 @@ func (s *Session) writeAlone(ctx context.Context, req *api.SessionWriteRequest) 
 	return &reply, nil
 }
 
-// writeOnce commits a write by filter together with a session record of its reply, unless that exists.
-func (s *Session) writeOnce(ctx context.Context, id api.RequestID, w *session.FilterWrite) (*api.SessionWriteReply, error) {
+// sessionWrite is the write of a SessionWriteRequest in a transaction. It may be called several times.
+type sessionWrite func(context.Context, *session.Tx) (api.SessionWriteReply, error)
+
+// writeOnce commits a write together with a session record of its reply, unless that exists. The record is
+// in the partition of a placement key of the collection, unless that is empty.
+func (s *Session) writeOnce(ctx context.Context, req *api.SessionWriteRequest, near string, write sessionWrite) (*api.SessionWriteReply, *api.Error) {
+	// A principal that this node has delegated may use session records. run audits a denial for it.
+	return run(ctx, s, api.KindSessionWrite, req, func(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
+		delegated := s.e.SessionOf(s.e.Auth.WithUser(ctx, s.caller))
+		reply, err := delegated.writeRecorded(ctx, s.transactionID(ctx, req.RequestID), req.Collection, near, write)
+		return reply, s.toError(err)
+	})
+}
+
+func (s *Session) writeRecorded(ctx context.Context, id api.RequestID, collection, near string, write sessionWrite) (*api.SessionWriteReply, error) {
 	now := s.e.Opts.Clock.Now()
 	if now.Time().Sub(hlc.Timestamp(id.Time).Time()).Abs() > RecordRetention/4 {
 		return nil, api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", RecordRetention/4)
 	}
-	key, err := s.recordID(ctx, &OperationID{Key: SessionKey("", id.AppendTo(nil))}, "", "", "write")
+	key, err := s.recordID(ctx, &OperationID{Key: SessionKey("", id.AppendTo(nil))}, collection, near, "write")
 	if err != nil {
 		return nil, err
 	}
@@ -236,11 +259,9 @@ func (s *Session) writeOnce(ctx context.Context, id api.RequestID, w *session.Fi
 			reply.Time = uint64(record.updated)
 			return cmp.Or(err, errRollback)
 		}
-		done, err := tx.WriteWhere(ctx, w)
-		if err != nil {
+		if reply, err = write(ctx, tx); err != nil {
 			return err
 		}
-		reply = writeReply(&done)
 		record.results = []doc.Raw{doc.AppendBytes(nil, api.Append(nil, &reply))}
 		return record.write(ctx, tx, 0, now)
 	})
@@ -250,7 +271,7 @@ func (s *Session) writeOnce(ctx context.Context, id api.RequestID, w *session.Fi
 	case !errors.Is(err, errRollback):
 		return nil, err
 	case reply.Doc != nil: // the user may have lost the permission since
-		if e := s.authorize(api.KindGet, &api.GetRequest{Collection: w.Query.Collection, IDs: []string{reply.Doc.ID}}); e != nil {
+		if e := s.authorize(api.KindGet, &api.GetRequest{Collection: collection, IDs: []string{reply.Doc.ID}}); e != nil {
 			return nil, e
 		}
 	}
@@ -260,7 +281,7 @@ func (s *Session) writeOnce(ctx context.Context, id api.RequestID, w *session.Fi
 func filterWrite(req *api.SessionWriteRequest) (*session.FilterWrite, *api.Error) {
 	switch w := req.Where; {
 	case w == nil || len(req.Items) > 0:
-		return nil, api.Refuse(api.CodeBadRequest, "%s: a session write has either Items, in a transaction, or Where", req.Collection)
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a session write has one of Items (in a transaction), Where and Append", req.Collection)
 	case w.Batched && cmp.Or(req.Transaction, req.RequestID) != (api.RequestID{}):
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a batched write has no transaction and no request ID", req.Collection)
 	case w.Query.Collection != "" || w.Query.Want != 0 || len(w.Query.Cursor) > 0 || w.Query.Explain || w.Return > uint8(session.ReturnNew):

@@ -72,6 +72,8 @@ var decisions = map[api.Kind]struct {
 	api.KindCopies:           {&api.CopiesRequest{}, "operate"},
 	api.KindChanges:          {&api.ChangesRequest{Collection: "secret"}, "read"},
 	api.KindWatch:            {&api.WatchRequest{Collection: "secret"}, "read"},
+	api.KindReadEvents:       {&api.ReadEventsRequest{Collection: "secret"}, "read"},
+	api.KindViews:            {&api.ViewsRequest{Name: "secret"}, "read|manage"},
 	api.KindHold:             {&api.HoldRequest{Seconds: 1}, "read"},
 	api.KindCreateIndex:      {&api.CreateIndexRequest{Collection: "secret"}, "manage"},
 	api.KindChangeIndex:      {&api.ChangeIndexRequest{Collection: "secret"}, "manage"},
