@@ -43,6 +43,8 @@ var kindNames = [lastKind + 1]string{
 	KindJoin:             "join",
 	KindMembers:          "members",
 	KindCopies:           "copies",
+	KindReadEvents:       "read_events",
+	KindViews:            "views",
 	KindChanges:          "changes",
 	KindHold:             "hold",
 	KindWatch:            "watch",
@@ -2161,6 +2163,68 @@ func (m *EvaluateRequest) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *Event) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Stream)
+	dst = msgp.AppendUint64(dst, m.Version)
+	dst = msgp.AppendString(dst, m.Type)
+	dst = appendDocument(dst, m.Data)
+	dst = appendDocument(dst, m.Metadata)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendString(dst, m.Position)
+	return dst
+}
+
+func (m *Event) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Event) decode(r *reader) {
+	outer := r.open()
+	m.Stream = strings.Clone(r.string())
+	m.Version = r.uint64()
+	m.Type = strings.Clone(r.string())
+	m.Data = r.document()
+	m.Metadata = r.document()
+	m.Time = r.uint64()
+	m.Position = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *EventsPage) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Events))
+	for i := range m.Events {
+		dst = m.Events[i].AppendTo(dst)
+	}
+	dst = msgp.AppendString(dst, m.Next)
+	dst = msgp.AppendBool(dst, m.More)
+	return dst
+}
+
+func (m *EventsPage) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *EventsPage) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Events, nil, "events", MaxItems); m.Events != nil {
+		for i := range m.Events {
+			m.Events[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Next = strings.Clone(r.string())
+	m.More = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *FeedEvent) AppendTo(dst []byte) []byte {
 	n := 11
 	switch {
@@ -4013,6 +4077,35 @@ func (m *LostNode) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *MaterializedView) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = m.View.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.LagMillis)
+	dst = msgp.AppendString(dst, m.Error)
+	return dst
+}
+
+func (m *MaterializedView) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *MaterializedView) decode(r *reader) {
+	outer := r.open()
+	m.View.decode(r)
+	m.User = strings.Clone(r.string())
+	m.State = strings.Clone(r.string())
+	m.Time = r.uint64()
+	m.LagMillis = r.uint64()
+	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *MembersReply) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 2)
 	dst = msgp.AppendString(dst, m.Text)
@@ -4122,6 +4215,29 @@ func (m *MoveInfo) decode(r *reader) {
 	m.Phase = strings.Clone(r.string())
 	m.Tries = r.uint64()
 	m.Reason = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *NewEvent) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Type)
+	dst = appendDocument(dst, m.Data)
+	dst = appendDocument(dst, m.Metadata)
+	return dst
+}
+
+func (m *NewEvent) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *NewEvent) decode(r *reader) {
+	outer := r.open()
+	m.Type = strings.Clone(r.string())
+	m.Data = r.document()
+	m.Metadata = r.document()
 	r.close(outer)
 }
 
@@ -4751,6 +4867,37 @@ func (m *QueryShape) decode(r *reader) {
 	m.Found = r.uint64()
 	m.Plan = strings.Clone(r.string())
 	m.Last = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ReadEventsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.Stream)
+	dst = msgp.AppendString(dst, m.After)
+	dst = msgp.AppendUint64(dst, m.FromVersion)
+	dst = msgp.AppendBool(dst, m.Reverse)
+	dst = msgp.AppendUint64(dst, uint64(m.Limit))
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	return dst
+}
+
+func (m *ReadEventsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ReadEventsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	m.Stream = strings.Clone(r.string())
+	m.After = strings.Clone(r.string())
+	m.FromVersion = r.uint64()
+	m.Reverse = r.bool()
+	m.Limit = r.uint32()
+	m.WaitMillis = r.uint32()
 	r.close(outer)
 }
 
@@ -5496,7 +5643,12 @@ func (m *SessionQueryRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *SessionWriteReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 9)
+	n := 9
+	switch {
+	case m.Version != 0:
+		n = 10
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBytes(dst, m.Token)
 	dst = msgp.AppendUint64(dst, m.Matched)
 	dst = msgp.AppendUint64(dst, m.Modified)
@@ -5514,6 +5666,10 @@ func (m *SessionWriteReply) AppendTo(dst []byte) []byte {
 	}
 	dst = appendID(dst, m.Next)
 	dst = m.Cost.AppendTo(dst)
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.Version)
 	return dst
 }
 
@@ -5544,12 +5700,18 @@ func (m *SessionWriteReply) decode(r *reader) {
 	}
 	m.Next = strings.Clone(r.id())
 	m.Cost.decode(r)
+	m.Version = r.uint64()
 	r.close(outer)
 }
 
 // AppendTo appends the encoding.
 func (m *SessionWriteRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 5)
+	n := 5
+	switch {
+	case m.Append != nil:
+		n = 6
+	}
+	dst = appendArray(dst, n)
 	dst = m.Transaction.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = appendArray(dst, len(m.Items))
@@ -5562,6 +5724,14 @@ func (m *SessionWriteRequest) AppendTo(dst []byte) []byte {
 		dst = m.Where.AppendTo(dst)
 	}
 	dst = m.RequestID.AppendTo(dst)
+	if n == 5 {
+		return dst
+	}
+	if m.Append == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Append.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -5588,6 +5758,12 @@ func (m *SessionWriteRequest) decode(r *reader) {
 		m.Where.decode(r)
 	}
 	m.RequestID.decode(r)
+	if r.skipNil() {
+		m.Append = nil
+	} else {
+		m.Append = new(StreamAppend)
+		m.Append.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -5864,6 +6040,39 @@ func (m *StepSample) decode(r *reader) {
 	m.Before = strings.Clone(r.string())
 	m.After = strings.Clone(r.string())
 	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *StreamAppend) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Stream)
+	dst = msgp.AppendUint64(dst, m.Expected)
+	dst = msgp.AppendBool(dst, m.AnyVersion)
+	dst = appendArray(dst, len(m.Events))
+	for i := range m.Events {
+		dst = m.Events[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *StreamAppend) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *StreamAppend) decode(r *reader) {
+	outer := r.open()
+	m.Stream = strings.Clone(r.string())
+	m.Expected = r.uint64()
+	m.AnyVersion = r.bool()
+	if list := openList(r, &m.Events, nil, "events", MaxItems); m.Events != nil {
+		for i := range m.Events {
+			m.Events[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -6726,6 +6935,54 @@ func (m *View) decode(r *reader) {
 	m.On = strings.Clone(r.string())
 	m.Pipeline = bytes.Clone(r.bytes())
 	m.Collation = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ViewsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Views))
+	for i := range m.Views {
+		dst = m.Views[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *ViewsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ViewsReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Views, nil, "views", maxListed); m.Views != nil {
+		for i := range m.Views {
+			m.Views[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ViewsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	return dst
+}
+
+func (m *ViewsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ViewsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.WaitMillis = r.uint32()
 	r.close(outer)
 }
 

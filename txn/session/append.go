@@ -65,7 +65,7 @@ func CheckEvent(e *api.NewEvent) *api.Error {
 		return api.Refuse(api.CodeBadDocument, "the type of an event must have 1 to %d bytes of UTF-8", api.MaxEventTypeBytes)
 	}
 	for _, part := range []doc.Raw{e.Data, e.Metadata} {
-		if len(part) > 0 && part.Kind() != doc.Map {
+		if len(part) > 0 && part.Kind() != doc.KindMap {
 			return api.Refuse(api.CodeBadDocument, "the data and the metadata of an event must be objects")
 		}
 	}
