@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/login"
@@ -11,7 +12,7 @@ import (
 // built in are in BuiltInRoles.
 func (db *DB) Users(ctx context.Context) ([]User, []Role, error) {
 	reply, err := db.access(ctx, api.AccessRequest{})
-	return reply.Users, reply.Roles, err
+	return slices.DeleteFunc(reply.Users, func(u User) bool { return api.IsKeyUser(u.Name) }), reply.Roles, err
 }
 
 // BuiltInRoles are there from the start: admin, operator, owner, reader and writer.

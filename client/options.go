@@ -106,7 +106,7 @@ func WithUser(name, password string) Option {
 	}
 }
 
-// WithToken logs in with a token of an OpenID Connect provider that the cluster knows. token is
+// WithToken logs in with an API key, or a token of an OpenID Connect provider of the cluster. token is
 // called for every connection, and again before its last token ends.
 func WithToken(token func(context.Context) (string, error)) Option {
 	return func(c *config) { c.token = token }

@@ -133,8 +133,15 @@ func (s *State) setAccess(c *SetAccess) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
+	if (c.Change == api.AccessCreateKey || c.Change == api.AccessRevokeKey) && s.Level < Level4 {
+		return refuse(api.CodeUnsupported, "API keys need cluster level 4 (upgrade all nodes, then run idb cluster finalize)")
+	}
 	var r *Result
 	switch c.Change {
+	case api.AccessCreateKey:
+		r = s.createKey(c)
+	case api.AccessRevokeKey:
+		r = s.revokeKey(c.User.Name)
 	case api.AccessCreateUser:
 		r = s.createUser(c)
 	case api.AccessSetPassword, api.AccessSetRoles:
@@ -185,6 +192,9 @@ func (s *State) changeUser(c *SetAccess) *Result {
 	if !there {
 		return noUser(c.User.Name)
 	}
+	if s.isKey(c.User.Name) {
+		return refuse(api.CodeBadRequest, "%s is an API key, which cannot be changed (create another one, then revoke it)", c.User.Name)
+	}
 	users := slices.Clone(s.Users)
 	if c.Change == api.AccessSetPassword {
 		users[i].Credentials = c.Credentials
@@ -219,6 +229,9 @@ func (s *State) badUser(u *User) *Result {
 			return refuse(api.CodeNotFound, "there is no role %s (idb role list has all)", name)
 		}
 	}
+	if s.isKey(u.Name) {
+		return badKey(u)
+	}
 	if c := &u.Credentials; len(c.Salt) == 0 || len(c.Salt) > 64 || len(c.StoredKey) != 32 || len(c.ServerKey) != 32 || c.Iterations < 4096 || c.Iterations > 10_000_000 {
 		return refuse(api.CodeBadRequest, "the credentials of user %s are not those of %s", u.Name, api.LoginSCRAM)
 	}
@@ -242,7 +255,7 @@ func (s *State) restoreAccess(all *api.AccessState) *Result {
 	users := make([]User, len(all.Users))
 	for i, u := range all.Users {
 		users[i] = User{u, all.Credentials[i]}
-		if bad := badAccessName("user", u.Name); bad != nil {
+		if bad := badAccessName("user", u.Name); bad != nil && !s.isKey(u.Name) {
 			return bad
 		}
 		if bad := next.badUser(&users[i]); bad != nil {
@@ -350,7 +363,7 @@ func (s *State) dropRole(name string) *Result {
 // withAccess replaces users and roles, if somebody can change them afterwards.
 func (s *State) withAccess(users []User, roles []api.Role) *Result {
 	next := State{Users: users, Roles: roles}
-	administered := slices.ContainsFunc(users, func(u User) bool { return next.Allowed(&u, api.RightUsers, "") })
+	administered := slices.ContainsFunc(users, func(u User) bool { return !s.isKey(u.Name) && next.Allowed(&u, api.RightUsers, "") })
 	switch {
 	case administered, len(users)+len(s.Users) == 0:
 	case len(s.Users) == 0:

@@ -271,6 +271,10 @@ func (c *SetAccess) describe() (action, collection, detail string) {
 		return "change password", "", c.User.Name
 	case api.AccessSetRoles:
 		return "change roles", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
+	case api.AccessCreateKey:
+		return "create key", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
+	case api.AccessRevokeKey:
+		return "revoke key", "", c.User.Name
 	case api.AccessDropUser:
 		return "drop user", "", c.User.Name
 	case api.AccessDropRole:

@@ -135,6 +135,8 @@ const (
 	AccessRestore      AccessChange = 10 // takes All, if the cluster has no users
 	AccessGrant        AccessChange = 11 // adds Role's grants to those that it has; makes the role if there is none
 	AccessRevoke       AccessChange = 12 // takes Role's grants from it
+	AccessCreateKey    AccessChange = 13 // User and Credentials, as Key.Generate returns them
+	AccessRevokeKey    AccessChange = 14 // of User
 )
 
 // AccessState is all that lets somebody in. Credentials are in the order of Users.
@@ -165,12 +167,13 @@ type AccessReply struct {
 	Providers   []Provider
 	Credentials []Credentials // of Users, if an AccessExport asked for them
 	Revisions   Revisions     `wire:"optional"` // of users, roles and providers, likewise
+	Keys        []Key         `wire:"optional"` // the API keys among Users
 }
 
 // Ways to log in.
 const (
 	LoginSCRAM = "SCRAM-SHA-256" // Payload has the messages of RFC 7677
-	LoginToken = "BEARER"        // Payload is a token of an OpenID Connect provider
+	LoginToken = "BEARER"        // Payload is an API key, or a token of an OpenID Connect provider
 )
 
 // NodeUser is whom nodes log in as, to do at other nodes what their clients ask for.

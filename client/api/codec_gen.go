@@ -182,6 +182,8 @@ var codeNames = map[Code]string{
 func (m *AccessReply) AppendTo(dst []byte) []byte {
 	n := 4
 	switch {
+	case len(m.Keys) != 0:
+		n = 6
 	case m.Revisions.From != 0 ||
 		len(m.Revisions.List) != 0:
 		n = 5
@@ -207,6 +209,13 @@ func (m *AccessReply) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = m.Revisions.AppendTo(dst)
+	if n == 5 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Keys))
+	for i := range m.Keys {
+		dst = m.Keys[i].AppendTo(dst)
+	}
 	return dst
 }
 
@@ -243,6 +252,12 @@ func (m *AccessReply) decode(r *reader) {
 		r.close(list)
 	}
 	m.Revisions.decode(r)
+	if list := openList(r, &m.Keys, nil, "keys", maxListed); m.Keys != nil {
+		for i := range m.Keys {
+			m.Keys[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -3712,6 +3727,29 @@ func (m *JoinRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *JoinRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *Key) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Role)
+	dst = msgp.AppendUint64(dst, m.Expires)
+	return dst
+}
+
+func (m *Key) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Key) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Role = strings.Clone(r.string())
+	m.Expires = r.uint64()
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *LeadersRequest) AppendTo(dst []byte) []byte {

@@ -92,6 +92,7 @@ func everyMessage() []Message {
 		new(JobsRequest),
 		new(JoinReply),
 		new(JoinRequest),
+		new(Key),
 		new(LeadersRequest),
 		new(LiveInterruptRequest),
 		new(LivePage),

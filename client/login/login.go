@@ -65,15 +65,15 @@ func prove(ctx context.Context, c *wire.Conn, user, password string, step api.Lo
 	}
 }
 
-// Token logs a connection in with a provider's token, and again with a new one before that ends, until
-// the connection is closed.
+// Token logs a connection in with an API key or a provider's token, and again with a new one before that
+// ends, until the connection is closed.
 func Token(ctx context.Context, c *wire.Conn, token func(context.Context) (string, error)) error {
 	until, err := showToken(ctx, c, token)
 	if err != nil {
 		return err
 	}
 	go func() { // ends with the connection
-		for {
+		for until != 0 {
 			left := time.Until(time.Unix(int64(until), 0))
 			next := time.NewTimer(max(left-min(left/5, time.Minute), time.Second))
 			select {

@@ -37,6 +37,11 @@ func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	a.events.settled = r.Opts.Settled
 	if logins != nil {
 		logins.record = a.RecordEvent
+		logins.refresh = func(ctx context.Context) {
+			ctx, cancel := r.WithDeadline(ctx)
+			defer cancel()
+			_, _ = r.Opts.Placement.Refresh(ctx) // without a quorum the old view decides
+		}
 	}
 	a.auditCall = router.NewLeaderCall(r, api.KindGroupCommand, auditLocal)
 	return a
@@ -344,6 +349,9 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 	}
 	for i := range v.Users {
 		reply.Users = append(reply.Users, v.Users[i].User)
+		if key, ok := v.Users[i].Key(); ok {
+			reply.Keys = append(reply.Keys, key)
+		}
 		if req.Change == api.AccessExport {
 			reply.Credentials = append(reply.Credentials, v.Users[i].Credentials)
 		}

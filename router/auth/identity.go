@@ -18,8 +18,8 @@ import (
 // request, because users, passwords and roles change.
 type Identity struct {
 	User string
-	// Key is the stored key that verified the password, so a password change ends the login. It is nil if a
-	// certificate, a token or another node authenticated the user.
+	// Key is the stored key that verified the password or API key, so a change ends the login. It is nil if a
+	// certificate, a provider's token or another node authenticated the user.
 	Key []byte
 	// Claims come from the token of an identity provider.
 	Claims api.Claims
@@ -36,7 +36,7 @@ func (i *Identity) In(v *placement.View) *placement.User {
 		return v.Claimed(i.User, i.Claims.Groups)
 	}
 	u, ok := v.User(i.User)
-	if !ok || i.Key != nil && subtle.ConstantTimeCompare(u.Credentials.StoredKey, i.Key) != 1 {
+	if !ok || expired(u) || i.Key != nil && subtle.ConstantTimeCompare(u.Credentials.StoredKey, i.Key) != 1 {
 		return nil
 	}
 	return u

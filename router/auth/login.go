@@ -31,7 +31,8 @@ type Logins struct {
 	failed map[string]failures  // guarded by mu; by user and address
 	keys   map[string]*keyCache // guarded by mu; by issuer
 
-	record func(audit.Record) // adds logins and denials to the audit log; nil: there is none
+	record  func(audit.Record)    // adds logins and denials to the audit log; nil: there is none
+	refresh func(context.Context) // brings the view up to date, if it can; may be nil
 }
 
 // failures counts the failed logins of one user from one address.
@@ -53,14 +54,14 @@ func NewLogins(view func() *placement.View) *Logins {
 	return &Logins{view: view, failed: map[string]failures{}, keys: map[string]*keyCache{}, checks: make(chan struct{}, maxConcurrentHashes), secret: []byte(rand.Text())}
 }
 
-// credentials returns a user's stored credentials. For an unknown user it returns mock credentials that look
-// the same and match no password.
+// credentials returns a user's stored credentials. For an unknown user or an API key it returns mock
+// credentials that look the same and match no password.
 func (l *Logins) credentials(name string) api.Credentials {
 	v := l.view()
 	if name == api.NodeUser && !v.NodeLogin.Credentials.None() {
 		return v.NodeLogin.Credentials
 	}
-	if u, ok := v.User(name); ok {
+	if u, ok := v.User(name); ok && !api.IsKeyUser(name) {
 		return u.Credentials
 	}
 	hash := func(what string) []byte {

@@ -89,11 +89,11 @@ func (c *Principal) cacheFor(rights api.Rights) *atomic.Pointer[allowed] {
 	return &c.allowed[0]
 }
 
-// remember caches a check if the caller is still user u. Token logins are not cached: they can end at any time.
+// remember caches a check if the caller is still user u. Logins that expire are not cached.
 func (c *Principal) remember(u *placement.User, a *allowed) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now, _ := c.userLocked(a.view); now == u && c.who.Claims.Until == 0 {
+	if now, _ := c.userLocked(a.view); now == u && c.who.Claims.Until == 0 && expiry(u) == 0 {
 		c.cacheFor(a.rights).Store(a)
 	}
 }

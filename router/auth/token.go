@@ -23,8 +23,11 @@ const (
 
 var errBadToken = api.Refuse(api.CodeNotLoggedIn, "invalid token: it has expired, or its issuer, audience or signing key is not accepted (idb provider list shows the providers)")
 
-// Token logs in the user of a provider, from an address. protocol is for the audit log.
+// Token logs in with an API key or a provider's token, from an address. protocol is for the audit log.
 func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Identity, error) {
+	if user, ok := api.UserOfKey(token); ok {
+		return l.key(ctx, user, token, from, protocol)
+	}
 	who := "token@" + hostOf(from)
 	if wait := l.wait(who); wait > 0 && !router.Pause(ctx, wait) {
 		return nil, ctx.Err()
@@ -127,5 +130,5 @@ func (r *Authorizer) tokenLogin(ctx context.Context, c *Principal, from string, 
 	}
 	c.setIdentityLocked(*one, false)
 	c.login = nil
-	return &api.LoginReply{Done: true, Until: one.Claims.Until}, nil
+	return &api.LoginReply{Done: true, Until: cmp.Or(one.Claims.Until, expiry(one.In(r.logins.view())))}, nil
 }
