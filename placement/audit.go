@@ -247,6 +247,8 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "audit collection", c.SetAudit.Collection, c.SetAudit.Audit.String()
 	case c.SetSettings != nil:
 		return "change settings", "", c.SetSettings.Settings.String()
+	case c.SetConsumer != nil:
+		return c.SetConsumer.describe()
 	case c.SubmitJob != nil:
 		return "submit job", c.SubmitJob.Collection, c.SubmitJob.ID + ": " + c.SubmitJob.Description
 	case c.SetLeaders != nil:

@@ -64,10 +64,11 @@ type Command struct {
 
 	ReferencesChecked *ReferencesChecked
 
-	SubmitJob  *SubmitJob
-	CancelJob  *CancelJob
-	EndJob     *EndJob
-	CreateCopy *CreateCopy
+	SubmitJob   *SubmitJob
+	CancelJob   *CancelJob
+	EndJob      *EndJob
+	SetConsumer *SetConsumer
+	CreateCopy  *CreateCopy
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
 	By audit.By
@@ -348,6 +349,8 @@ func (c Command) Encode() []byte {
 		return c.CreateCopy.encode()
 	case c.EndJob != nil:
 		return c.EndJob.encode()
+	case c.SetConsumer != nil:
+		return c.SetConsumer.encode()
 	case c.StartMoves != nil:
 		return c.StartMoves.encode()
 	case c.EndMove != nil:
@@ -495,6 +498,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.CreateCopy = d.createCopy()
 	case kindEndJob:
 		c.EndJob = &EndJob{Run: d.request(), Outcome: d.outcome()}
+	case kindSetConsumer:
+		c.SetConsumer = d.setConsumer()
 	case kindStartMoves:
 		c.StartMoves = d.startMoves()
 	case kindEndMove:
@@ -653,6 +658,7 @@ func encodeState(s *State) []byte {
 	e.descriptors(s, all)
 	e.policies(all)
 	e.jobs(s)
+	e.consumers(s)
 	e.names(all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
@@ -705,6 +711,7 @@ func decodeState(b []byte) (*State, error) {
 	d.descriptors(s, all)
 	d.policies(all)
 	d.jobs(s)
+	d.consumers(s)
 	d.names(all)
 	s.History = d.history()
 	s.Journal = d.journal()

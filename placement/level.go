@@ -61,7 +61,7 @@ func (l Level) Brings() string {
 // applied at every level.
 func (c *Command) Requires() Level {
 	switch {
-	case c.ReferencesChecked != nil:
+	case c.ReferencesChecked != nil, c.SetConsumer != nil:
 		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil:
 		return Level4

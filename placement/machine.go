@@ -264,6 +264,8 @@ func (s *State) step(c Command) *Result {
 		return s.createCopy(c.CreateCopy)
 	case c.EndJob != nil:
 		return s.endJob(c.EndJob)
+	case c.SetConsumer != nil:
+		return s.setConsumer(c.SetConsumer)
 	case c.StartMoves != nil:
 		return s.startMoves(c.StartMoves)
 	case c.EndMove != nil:

@@ -39,6 +39,9 @@ func (s *State) size() int {
 	for _, j := range s.Jobs {
 		n += j.size()
 	}
+	for _, c := range s.Consumers {
+		n += c.size()
+	}
 	if s.guarded() {
 		var e encoder
 		e.access(s)
@@ -210,7 +213,8 @@ type State struct {
 	Recoveries []Recovery     // in the order of time, for ever; see recovery.go
 	Copies     api.CopiesInfo // that the cluster makes by itself; see copies.go
 
-	Jobs []*Job // submitted ones, in the order of their last change; see jobs.go
+	Jobs      []*Job      // submitted ones, in the order of their last change; see jobs.go
+	Consumers []*Consumer // by name; see consumers.go
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

@@ -243,6 +243,8 @@ const (
 	FeedWakeLost        Name = "feed-wake-lost"        // who waits for changes begins to wait after it has looked
 	FeedBufferGap       Name = "feed-buffer-gap"       // a subscriber is served from a shared buffer that begins after its position
 	FeedTimeCut         Name = "feed-time-cut"         // a feed goes on behind all changes of a time of which it has given a part
+
+	ConsumerSkipsTakeover Name = "consumer-skips-takeover" // a worker reads all its slots from the position of the first
 )
 
 // What routers do with unique values.
@@ -360,6 +362,7 @@ func Names() []Name {
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
+		ConsumerSkipsTakeover,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,

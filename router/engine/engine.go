@@ -34,6 +34,8 @@ type Options struct {
 	Logins *auth.Logins
 	// ScratchDir has the files of queries that spill; empty means the system's temporary directory.
 	ScratchDir string
+	// OpenSink validates the definition of a sink, and connects to nothing yet. Nil: there are no sinks.
+	OpenSink func(SinkConfig) (Destination, error)
 }
 
 // Engine is the query and transaction engine of a node. Its components check no permissions: requests of
@@ -60,6 +62,7 @@ type Engine struct {
 	schemas      *schemaHook
 
 	scratchDir   string
+	openSink     func(SinkConfig) (Destination, error)
 	pipelineJobs *pipeline.Jobs
 	staged       sync.Map // the names of the temporary collections that this node fills
 }
@@ -81,6 +84,8 @@ func New(o Options) *Engine {
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
 	e.RegisterJob(api.JobBranch, JobKind{Check: checkBranch, Run: runBranch, Abort: abortBranch})
+	e.openSink = o.OpenSink
+	e.Jobs.Register("sink", e.sinkJobs)
 	e.registerOperations()
 	e.registerMigrationJobs()
 	return e

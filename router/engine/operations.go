@@ -37,6 +37,8 @@ func (r *Engine) registerOperations() {
 		api.KindEvaluate:         unary((*Session).Evaluate),
 		api.KindWatch:            unary((*Session).Watch),
 		api.KindHold:             unary((*Session).Hold),
+		api.KindConsume:          unary((*Session).Consume),
+		api.KindConsumers:        unary((*Session).Consumers),
 		api.KindCollection:       unary((*Session).Collection),
 		api.KindCreateCollection: unary((*Session).CreateCollection),
 		api.KindIndexes:          unary((*Session).Indexes),

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/feed"
 )
@@ -13,6 +14,11 @@ import (
 // watchFor serves KindWatch, without the changes of documents that the client may not read. If the
 // client's permissions change while the request waits, it reads the same changes again.
 func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.WatchRequest) (*feed.Page, *api.Error) {
+	return r.watchByID(ctx, caller, req, 0)
+}
+
+// watchByID is watchFor for the collection with an ID, if that is not 0. The request has its current name.
+func (r *Engine) watchByID(ctx context.Context, caller *auth.Principal, req *api.WatchRequest, id placement.CollectionID) (*feed.Page, *api.Error) {
 	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, "")
 	if e != nil {
 		return nil, e
@@ -23,7 +29,7 @@ func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.
 		if q.Filter = req.Filter; within != nil && len(req.Filter) > 0 {
 			q.Filter = auth.OnlyIDs(req.Filter, within)
 		}
-		page, e := r.Feeds.Watch(ctx, &q, within)
+		page, e := r.Feeds.WatchByID(ctx, &q, id, within)
 		now, denied := r.Auth.ReadablePrefixes(caller, req.Collection, "")
 		switch {
 		case denied != nil:

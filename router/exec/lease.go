@@ -170,7 +170,7 @@ func serveLease(ctx context.Context, g router.Group, q *leaseRequest) (*struct{}
 		return nil, err
 	}
 	if e := r.Wire.Error; e != nil && e.Code == api.CodeUnsupported {
-		return nil, api.Refuse(api.CodeUnavailable, "%s (it learns the cluster's level; retry)", r.Detail) // a new group, see leaseAll
+		return nil, api.Refuse(api.CodeUnavailable, "%s (it learns the cluster's level; retry)", r.Detail) // a new group, see LeaseAll
 	} else if e != nil {
 		return nil, &api.Error{Code: e.Code, Message: r.Detail}
 	}

@@ -318,7 +318,7 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 	}
 	id := fsm.LeaseID{Reader: req.Hold.Random}
 	if req.Seconds == 0 {
-		return &api.HoldReply{}, r.leaseAll(ctx, v, fsm.Command{EndLease: &fsm.EndLease{ID: id, Why: fsm.LeaseDone}})
+		return &api.HoldReply{}, r.LeaseAll(ctx, v, fsm.Command{EndLease: &fsm.EndLease{ID: id, Why: fsm.LeaseDone}})
 	}
 	if req.At != 0 {
 		if e := r.reads.CheckTime(ctx, v, req.At, subj); e != nil {
@@ -345,7 +345,7 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 			}
 			at = run.At
 		}
-		if e := r.leaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: cmp.Or(req.Owner, "a copy")}}); e != nil {
+		if e := r.LeaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: cmp.Or(req.Owner, "a copy")}}); e != nil {
 			return nil, e
 		}
 		if req.At == 0 && v.Level >= placement.Level4 { // a rename that the catalog lacks must be after the snapshot
@@ -381,9 +381,9 @@ func (r *Reader) Hold(ctx context.Context, req *api.HoldRequest) (*api.HoldReply
 // concurrently dropped collection may be missing.
 const catalogTries = 10
 
-// leaseAll places, renews or ends a history lease in every group. It allows for groups that are added or
+// LeaseAll places, renews or ends a history lease in every group. It allows for groups that are added or
 // removed meanwhile.
-func (r *Reader) leaseAll(ctx context.Context, v *placement.View, c fsm.Command) *api.Error {
+func (r *Reader) LeaseAll(ctx context.Context, v *placement.View, c fsm.Command) *api.Error {
 	if v.Level < placement.Level2 {
 		return api.Refuse(api.CodeUnsupported, "history cannot be held before all nodes run this version (see idb cluster status)")
 	}

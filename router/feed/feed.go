@@ -127,6 +127,8 @@ func (b *eventBatch) limit(l batchLimits) {
 type feedScope struct {
 	Collection string // one collection
 	Database   string // otherwise a database; empty: all
+	// ID replaces both: one collection under whatever name it has, without its catalog events.
+	ID placement.CollectionID
 }
 
 // Has reports whether a collection is in the scope.
@@ -162,6 +164,10 @@ func (s feedScope) concerns(c *api.CatalogChange) bool {
 
 // Follow returns the scope's collections after from. A single collection that existed at from needs no journal.
 func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
+	if s.ID != 0 {
+		c, _ := v.CollectionByID(s.ID)
+		return followedSet{Names: map[placement.CollectionID]string{s.ID: c.Name}, Whole: true}
+	}
 	f := followedSet{Names: map[placement.CollectionID]string{}, Whole: v.Journal.Reaches(uint64(from))}
 	later := api.ChangesAfter(v.Journal.Changes, uint64(from))
 	for i := range later {
@@ -189,6 +195,9 @@ func (f *followedSet) IDs() []placement.CollectionID {
 
 // Catalog returns the catalog changes that a feed reports after from, up to to.
 func (s feedScope) Catalog(v *placement.View, from fsm.ChangePosition, to hlc.Timestamp) (out []api.CatalogChange) {
+	if s.ID != 0 {
+		return nil
+	}
 	for _, c := range v.Journal.Changes {
 		at := catalogPosition(&c)
 		reported := c.What == api.CatalogCreated || c.What == api.CatalogAltered || c.What == api.CatalogGone

@@ -36,6 +36,17 @@ func encodeToken(v *placement.View, p fsm.ChangePosition) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{tokenVersion}, xxhash.Sum64String(v.ClusterID)), encodePosition(p)...)
 }
 
+// TokenAfter returns the resume token that follows all changes up to a timestamp.
+func TokenAfter(v *placement.View, at hlc.Timestamp) []byte {
+	return encodeToken(v, fsm.AfterChanges(at))
+}
+
+// TokenTime returns the latest timestamp whose changes all precede a resume token.
+func TokenTime(v *placement.View, token []byte) (hlc.Timestamp, *api.Error) {
+	p, e := decodeToken(v, token)
+	return readUpTo(p), e
+}
+
 // splitToken separates the head, which a bare position lacks, from the position.
 func splitToken(token []byte) (head, position []byte) {
 	if len(token) > tokenHead && token[0] == tokenVersion {

@@ -72,8 +72,16 @@ func (r *Reader) newWatch(req *api.WatchRequest, within []string) *watch {
 
 // Watch serves KindWatch. It returns only documents whose IDs begin with one of the prefixes; nil: all.
 func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []string) (*Page, *api.Error) {
+	return r.WatchByID(ctx, req, 0, within)
+}
+
+// WatchByID is Watch for the documents of one collection, also after a rename. An ID of 0 selects by name.
+func (r *Reader) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID, within []string) (*Page, *api.Error) {
 	start := time.Now()
 	w := r.newWatch(req, within)
+	if id != 0 {
+		w.scope = feedScope{ID: id}
+	}
 	if e := w.check(); e != nil {
 		return nil, e
 	}
@@ -245,7 +253,7 @@ func (w *watch) hold(ctx context.Context, from fsm.ChangePosition) *api.Error {
 		at = min(read, max(readUpTo(done), read.Add(-keep)))
 	}
 	lease := func(at hlc.Timestamp) *api.Error {
-		return w.r.leaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{
+		return w.r.LeaseAll(ctx, v, fsm.Command{Lease: &fsm.Lease{
 			ID: fsm.LeaseID{Reader: w.req.Hold.Random}, At: max(at, 1), Seconds: w.req.Seconds, Quota: w.req.Quota, Owner: cmp.Or(w.req.Owner, "a feed"),
 		}})
 	}

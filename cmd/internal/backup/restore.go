@@ -77,9 +77,9 @@ type part struct {
 	files []File
 }
 
-// notes are the collections of what nodes remember for themselves: the sessions of MongoDB's drivers, and
-// where requests came from. Another cluster has its own.
-var notes = []string{api.SessionRecords, "system.traffic"}
+// notes are the collections of what nodes remember for themselves: the sessions of MongoDB's drivers, the
+// positions of consumers, and where requests came from. Another cluster has its own.
+var notes = []string{api.SessionRecords, api.ConsumerRecords, "system.traffic"}
 
 // LeftOut says that a restore takes a collection only if it is asked for by name.
 func LeftOut(collection string) bool {

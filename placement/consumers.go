@@ -1,0 +1,158 @@
+package placement
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+const (
+	// maxConsumers leaves most history leases of a shard group to other readers.
+	maxConsumers = 256
+
+	kindSetConsumer = 93
+	// consumersSection follows the jobs in the record of a state that has consumers.
+	consumersSection = 93
+)
+
+// Consumer defines a consumer group or a sink. Its position is stored in a shard group. Consumers are not
+// part of the catalog's history or of backups, and a published one is never modified.
+type Consumer struct {
+	Name       string
+	ID         api.RequestID // the request that created it
+	Collection CollectionID
+	Start      uint64 // it delivers the changes after this timestamp
+	// Spec is an encoded api.ConsumerSpec, which may have secrets.
+	Spec []byte
+	// Destination and Format describe a sink without secrets. They are empty for a group.
+	Destination, Format string
+	// User is the owner; empty: the cluster had no users. Claims are those of its token.
+	User   string
+	Claims api.Claims
+	Paused bool
+}
+
+// SetConsumer creates, replaces, pauses, resumes or drops a consumer. Under one Request it is done once.
+type SetConsumer struct {
+	Request api.RequestID
+	Action  api.ConsumersAction
+	Source  string // the name of the collection, for the audit log
+	Consumer
+}
+
+// IsSink reports whether the cluster itself delivers the consumer's events.
+func (c *Consumer) IsSink() bool { return c.Destination != "" }
+
+func (c *Consumer) size() int {
+	var e encoder
+	e.consumer(c)
+	return len(e.b)
+}
+
+// Consumer returns the consumer with a name, or nil.
+func (s *State) Consumer(name string) *Consumer {
+	if i, found := s.searchConsumer(name); found {
+		return s.Consumers[i]
+	}
+	return nil
+}
+
+func (s *State) searchConsumer(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Consumers, name, func(c *Consumer, name string) int { return strings.Compare(c.Name, name) })
+}
+
+// ConsumerNotFound is the error for a name that no consumer has.
+func ConsumerNotFound(name string) *api.Error {
+	return api.Refuse(api.CodeConsumerNotFound, "there is no consumer group or sink %.100q (see idb consumer list)", name)
+}
+
+func (s *State) setConsumer(c *SetConsumer) *Result {
+	i, found := s.searchConsumer(c.Name)
+	all, have, next := slices.Clone(s.Consumers), s.Consumer(c.Name), c.Consumer
+	creates := c.Action == api.ConsumersCreate
+	switch {
+	case creates && found && have.Collection == c.Collection && bytes.Equal(have.Spec, c.Spec):
+		return &Result{}
+	case creates && found:
+		return refuse(api.CodeConsumerExists, "consumer %s exists with another definition (choose another name, or drop it)", c.Name)
+	case creates && len(all) >= maxConsumers:
+		return refuse(api.CodeTooManyItems, "the cluster has %d consumer groups and sinks, which is the limit (drop one)", len(all))
+	case len(c.Spec) > 0 && s.size()+c.size() > maxStateBytes:
+		return refuse(api.CodeTooManyItems, "the catalog has no space for consumer %s: its limit is %d bytes", c.Name, maxStateBytes)
+	case creates:
+		all = slices.Insert(all, i, &next)
+	case !found || have.ID != c.ID:
+		return refuse(api.CodeConsumerNotFound, "%s", ConsumerNotFound(c.Name).Message)
+	case c.Action == api.ConsumersDrop:
+		all = slices.Delete(all, i, i+1)
+	case c.Action == api.ConsumersReplace:
+		next.Paused, all[i] = have.Paused, &next
+	default:
+		next = *have
+		next.Paused, all[i] = c.Action == api.ConsumersPause, &next
+	}
+	if s.Consumers = all; len(all) == 0 {
+		s.Consumers = nil
+	}
+	s.Catalog++
+	return &Result{}
+}
+
+func (c *SetConsumer) describe() (action, collection, detail string) {
+	verb := map[api.ConsumersAction]string{
+		api.ConsumersCreate: "create", api.ConsumersDrop: "drop", api.ConsumersPause: "pause", api.ConsumersResume: "resume", api.ConsumersReplace: "replace",
+	}[c.Action]
+	if c.IsSink() {
+		return verb + " sink", c.Source, c.Name + " to " + c.Destination
+	}
+	return verb + " consumer group", c.Source, c.Name
+}
+
+func (c *SetConsumer) encode() []byte {
+	e := newAccessEncoder(kindSetConsumer)
+	e.request(c.Request)
+	e.uint(uint64(c.Action))
+	e.str(c.Source)
+	e.consumer(&c.Consumer)
+	return e.b
+}
+
+func (d *decoder) setConsumer() *SetConsumer {
+	return &SetConsumer{Request: d.request(), Action: api.ConsumersAction(d.Uvarint32()), Source: d.str(), Consumer: *d.consumer()}
+}
+
+func (e *encoder) consumer(c *Consumer) {
+	for _, text := range []string{c.Name, string(c.Spec), c.Destination, c.Format, c.User} {
+		e.str(text)
+	}
+	e.request(c.ID)
+	e.uint(uint64(c.Collection))
+	e.uint(c.Start)
+	encodeList(e, c.Claims.Groups, func(group *string) { e.str(*group) })
+	e.uint(c.Claims.Until)
+	e.bool(c.Paused)
+}
+
+func (d *decoder) consumer() *Consumer {
+	return &Consumer{
+		Name: d.str(), Spec: d.bytes(), Destination: d.str(), Format: d.str(), User: d.str(),
+		ID: d.request(), Collection: CollectionID(d.Uvarint32()), Start: d.Uvarint(),
+		Claims: api.Claims{Groups: decodeList(d, d.str), Until: d.Uvarint()}, Paused: d.bool(),
+	}
+}
+
+func (e *encoder) consumers(s *State) {
+	if len(s.Consumers) > 0 {
+		e.b = append(e.b, consumersSection)
+		encodeList(e, s.Consumers, func(c **Consumer) { e.consumer(*c) })
+	}
+}
+
+func (d *decoder) consumers(s *State) {
+	if len(d.B) > 0 && d.B[0] == consumersSection {
+		d.U8()
+		s.Consumers = decodeList(d, d.consumer)
+	}
+}

@@ -1,0 +1,308 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"regexp"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+const (
+	minKeep, maxKeep = 60, 10 * 24 * 3600 // seconds
+	maxConsumerBytes = 64 << 10           // of a definition
+	// describedAtOnce bounds the consumers whose lag a list measures concurrently.
+	describedAtOnce = 8
+)
+
+var consumerName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$`)
+
+// Consumers lists and changes consumer groups and sinks. docs/cdc.md has the permissions.
+func (s *Session) Consumers(ctx context.Context, req *api.ConsumersRequest) (*api.ConsumersReply, *api.Error) {
+	return run(ctx, s, api.KindConsumers, req, func(ctx context.Context, req *api.ConsumersRequest) (*api.ConsumersReply, *api.Error) {
+		reply, err := s.consumers(ctx, req)
+		if err != nil {
+			return nil, s.e.ToError(err, router.Subject{})
+		}
+		return reply, nil
+	})
+}
+
+func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*api.ConsumersReply, error) {
+	switch {
+	case req.Action > api.ConsumersDiscardLetters:
+		return nil, api.Refuse(api.CodeBadRequest, "unknown action %d on consumers", req.Action)
+	case !consumerName.MatchString(req.Name) && (req.Name != "" || req.Action != api.ConsumersList):
+		return nil, api.Refuse(api.CodeBadRequest, "invalid consumer name %.40q: use 1 to 100 letters, digits, dots, underscores and hyphens, beginning with a letter or digit", req.Name)
+	}
+	ctx, cancel := s.e.WithDeadline(ctx)
+	defer cancel()
+	v, e := s.e.refresh(ctx, "")
+	switch {
+	case e != nil:
+		return nil, e
+	case req.Action == api.ConsumersList:
+		return s.listConsumers(ctx, v, req.Name)
+	case v.Level < placement.Level4:
+		return nil, api.Refuse(api.CodeUnsupported, "consumer groups and sinks need cluster level 4 (upgrade all nodes, then run idb cluster finalize)")
+	case req.Action == api.ConsumersCreate:
+		return s.createConsumer(ctx, req)
+	case req.Action == api.ConsumersDrop && v.Consumer(req.Name) == nil: // an earlier attempt may have dropped it
+		return &api.ConsumersReply{}, s.proposeConsumer(ctx, req, placement.Consumer{Name: req.Name})
+	}
+	c, err := s.e.findConsumer(ctx, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.mayChange(c, req.Action); err != nil {
+		return nil, err
+	}
+	if !req.Action.Alters() {
+		return s.deadLetters(ctx, c, req)
+	}
+	next := *c.Consumer
+	if next.Spec = nil; req.Action == api.ConsumersReplace {
+		if next, err = s.replacement(ctx, c, req.Spec); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.proposeConsumer(ctx, req, next); err != nil {
+		return nil, err
+	}
+	if req.Action == api.ConsumersDrop {
+		cleanup, cancel := s.e.WithDeadline(context.WithoutCancel(ctx))
+		defer cancel()
+		_ = c.release(cleanup) // the lease expires, and records that stay are never read again
+	}
+	c.Consumer = &next
+	return &api.ConsumersReply{Consumers: []api.ConsumerInfo{c.info()}}, nil
+}
+
+// controls reports whether a user may use and drop a group without being an operator.
+func (c *consumer) controls(scope auth.Scope) bool {
+	return !c.IsSink() && (c.ownedBy(scope) || scope.Has(api.RightManage, c.collection()))
+}
+
+func (s *Session) mayChange(c *consumer, action api.ConsumersAction) error {
+	switch {
+	case !c.IsSink() && action != api.ConsumersDrop:
+		return api.Refuse(api.CodeBadRequest, "%s is a consumer group, not a sink", c.Name)
+	case c.controls(s.e.Auth.ScopeOf(s.caller)):
+		return nil
+	case !action.Alters(): // dead letters have documents
+		return cmp.Or(s.Require(api.RightOperate, ""), s.Require(api.RightRead, c.collection()))
+	}
+	return s.Require(api.RightOperate, "")
+}
+
+func (s *Session) proposeConsumer(ctx context.Context, req *api.ConsumersRequest, c placement.Consumer) error {
+	source, _ := s.e.Opts.Placement.View().CollectionByID(c.Collection)
+	change := &placement.SetConsumer{Request: cmp.Or(req.RequestID, s.e.NewRequestID()), Action: req.Action, Source: source.Name, Consumer: c}
+	if _, e := s.e.ProposeCatalog(ctx, router.Subject{}, change.Request, router.FixedCommand(placement.Command{SetConsumer: change})); e != nil {
+		return e
+	}
+	return nil
+}
+
+// defineConsumer validates a definition and the permissions for it. It changes nothing.
+func (s *Session) defineConsumer(ctx context.Context, name string, spec *api.ConsumerSpec) (entry placement.Consumer, err error) {
+	entry = placement.Consumer{Name: name, ID: s.e.NewRequestID(), Spec: api.Append(nil, spec), User: s.e.Auth.ScopeOf(s.caller).User()}
+	if entry.User != "" {
+		who, _ := auth.UserOf(s.e.Auth.WithUser(auth.Itself(ctx), s.caller))
+		entry.Claims = who.Unexpiring().Claims
+	}
+	if e := router.CheckName(spec.Collection); e != nil {
+		return entry, e
+	}
+	switch {
+	case isSystem(spec.Collection):
+		return entry, api.Refuse(api.CodeBadCollection, "%s: a system collection cannot have consumers", spec.Collection)
+	case spec.KeepSeconds != 0 && (spec.KeepSeconds < minKeep || spec.KeepSeconds > maxKeep):
+		return entry, api.Refuse(api.CodeBadRequest, "consumer %s: changes can be retained for a minute to ten days, not for %d seconds", name, spec.KeepSeconds)
+	case len(entry.Spec) > maxConsumerBytes:
+		return entry, api.Refuse(api.CodeBadRequest, "consumer %s: its definition has %d bytes, and the limit is %d", name, len(entry.Spec), maxConsumerBytes)
+	case spec.Sink != nil:
+		if err := s.checkSink(&entry, spec); err != nil {
+			return entry, err
+		}
+	}
+	// This checks the permissions and the filter, and fixes the start.
+	page, e := s.watch(ctx, &api.WatchRequest{Collection: spec.Collection, Filter: spec.Filter, After: spec.After, MaxEvents: 1, NoBody: true})
+	if e != nil {
+		return entry, e
+	}
+	_, source, e := s.e.LookupCollection(ctx, spec.Collection)
+	if e != nil {
+		return entry, e
+	}
+	entry.Collection, entry.Start = source.ID, cmp.Or(spec.After, page.Time)
+	return entry, nil
+}
+
+func (s *Session) createConsumer(ctx context.Context, req *api.ConsumersRequest) (*api.ConsumersReply, error) {
+	entry, err := s.defineConsumer(ctx, req.Name, &req.Spec)
+	if err != nil {
+		return nil, err
+	}
+	if !s.e.hasCollection(api.ConsumerRecords) {
+		if err := s.e.pipelineJobs.Own.EnsureCollection(auth.Itself(ctx), api.ConsumerRecords, consumerRecordsOptions); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.proposeConsumer(ctx, req, entry); err != nil {
+		return nil, err
+	}
+	c, err := s.e.findConsumer(ctx, req.Name) // an equal one may have existed
+	if err == nil && !c.IsSink() {
+		err = s.mayWork(c)
+	}
+	if err != nil {
+		return nil, err
+	}
+	st, err := c.load(ctx)
+	if err == nil && c.renewalDue(st) {
+		err = c.retain(ctx, st)
+	}
+	if err != nil {
+		if e := s.e.ToError(err, router.Subject{}); isTransient(e.Code) {
+			err = api.Refuse(api.CodeOutcomeUnknown, "consumer %s exists, but may not retain its history yet: %s (repeat the request)", c.Name, e.Message)
+		}
+		return nil, err
+	}
+	return &api.ConsumersReply{Consumers: []api.ConsumerInfo{c.info()}}, nil
+}
+
+// replacement returns a sink with a new definition and owner, and the same source and position.
+func (s *Session) replacement(ctx context.Context, c *consumer, spec api.ConsumerSpec) (placement.Consumer, error) {
+	if spec.Sink == nil || spec.After != 0 || spec.Sink.Snapshot && !c.spec.Sink.Snapshot {
+		return placement.Consumer{}, api.Refuse(api.CodeBadRequest, "sink %s keeps its position: its replacement needs a destination, and takes no start or snapshot", c.Name)
+	}
+	next, err := s.defineConsumer(ctx, c.Name, &spec)
+	if err == nil && next.Collection != c.Collection {
+		err = api.Refuse(api.CodeBadRequest, "sink %s reads %s, and cannot change its collection (create another sink)", c.Name, c.collection())
+	}
+	sink := *spec.Sink
+	sink.Snapshot = c.spec.Sink.Snapshot
+	spec.Collection, spec.Sink = c.spec.Collection, &sink // the snapshot reads the name of its time
+	next.ID, next.Start, next.Spec = c.ID, c.Start, api.Append(nil, &spec)
+	c.spec = spec
+	return next, err
+}
+
+func (s *Session) listConsumers(ctx context.Context, v *placement.View, name string) (*api.ConsumersReply, error) {
+	scope := s.e.Auth.ScopeOf(s.caller)
+	var visible []*consumer
+	for _, entry := range v.Consumers {
+		c, err := s.e.openConsumer(entry)
+		if err != nil {
+			return nil, err
+		}
+		if (name == "" || name == c.Name) && (scope.Has(api.RightOperate|api.RightMonitor, "") || c.controls(scope)) {
+			visible = append(visible, c)
+		}
+	}
+	if len(visible) == 0 {
+		if name != "" {
+			return nil, placement.ConsumerNotFound(name)
+		}
+		return &api.ConsumersReply{}, nil
+	}
+	reply := &api.ConsumersReply{Consumers: make([]api.ConsumerInfo, len(visible))}
+	var all errgroup.Group
+	all.SetLimit(describedAtOnce)
+	for i, c := range visible {
+		all.Go(func() (err error) {
+			reply.Consumers[i], err = c.describe(ctx, s)
+			return err
+		})
+	}
+	retained := s.e.retainedBytes(ctx)
+	if err := all.Wait(); err != nil {
+		return nil, err
+	}
+	for i, c := range visible {
+		reply.Consumers[i].RetainedBytes = retained[hex.EncodeToString(c.ID.Random[:])]
+	}
+	return reply, nil
+}
+
+// retainedBytes returns what each history lease retains, by its reader.
+func (r *Engine) retainedBytes(ctx context.Context) map[string]uint64 {
+	retained := map[string]uint64{}
+	for _, n := range r.Admin.ClusterStatus(ctx).Nodes {
+		for _, g := range n.Status.Groups {
+			for _, lease := range g.Leases {
+				retained[lease.Reader] += lease.Bytes
+			}
+		}
+	}
+	return retained
+}
+
+func (c *consumer) info() api.ConsumerInfo {
+	info := api.ConsumerInfo{
+		Name: c.Name, Type: api.ConsumerGroup, Collection: c.collection(), User: c.User,
+		Destination: c.Destination, Format: c.Format, KeepSeconds: c.keepSeconds(),
+	}
+	if c.IsSink() {
+		info.Type = api.ConsumerSink
+	}
+	return info
+}
+
+// describe adds the state. The lag is measured by reading the feed, so it is right for a stopped consumer too.
+func (c *consumer) describe(ctx context.Context, viewer *Session) (api.ConsumerInfo, error) {
+	info, now := c.info(), c.e.Opts.Clock.Now()
+	st, err := c.load(ctx)
+	if err == nil && c.IsSink() {
+		info.DeadLetters, err = c.countLetters(ctx)
+	}
+	if err != nil {
+		return info, err
+	}
+	for _, w := range st.Workers {
+		if w.Expires >= uint64(now) {
+			info.Workers = append(info.Workers, w.Name)
+		}
+	}
+	info.Delivered, info.Error = st.Delivered, st.Error
+	switch {
+	case c.Paused:
+		info.State, info.Error = api.ConsumerPaused, ""
+	case st.Error != "":
+		info.State = api.ConsumerRetrying
+	case st.InSnapshot:
+		info.State = api.ConsumerSnapshot
+	case !c.IsSink() && len(info.Workers) == 0:
+		info.State = api.ConsumerIdle
+	default:
+		info.State = api.ConsumerActive
+	}
+	if c.IsSink() || !c.ownedBy(c.e.Auth.ScopeOf(viewer.caller)) {
+		viewer = c.e.NewSession(nil) // only a group's owner may be limited to some documents
+	}
+	page, err := c.read(ctx, viewer, api.WatchRequest{From: st.oldest(allSlots), NoBody: true})
+	if err != nil {
+		if ctx.Err() != nil || isTransient(codeOf(err)) {
+			return info, err
+		}
+		info.State, info.Error = api.ConsumerFailed, err.Error()
+		return info, nil
+	}
+	for i := range page.Events {
+		if event := &page.Events[i]; st.isPending(event, allSlots) {
+			info.Pending++
+			age := max(now.Time().Sub(hlc.Timestamp(event.Time).Time()), time.Millisecond)
+			info.LagMillis = max(info.LagMillis, uint64(age.Milliseconds()))
+		}
+	}
+	return info, nil
+}
