@@ -173,28 +173,17 @@ func (s *requestShape) decodeQuery(query string, into reflect.Value) error {
 }
 
 func (s *requestShape) decodeBody(ctx context.Context, c *call, into reflect.Value) error {
-	size := c.r.ContentLength
-	if size == 0 && s.body == nil {
+	if c.r.ContentLength == 0 && s.body == nil {
 		return invalid("the body", decodeMembers(newDecoder(strings.NewReader("{}")), s.members, into))
 	}
 	if kind, _, _ := mime.ParseMediaType(c.r.Header.Get("Content-Type")); kind != jsonType {
 		return withStatus(http.StatusUnsupportedMediaType, badRequest("the body must be JSON (send Content-Type: %s)", jsonType))
 	}
-	if size > maxBody {
-		return errBodyTooLarge
+	body, err := c.openBody(ctx, maxBody)
+	if err != nil {
+		return err
 	}
-	if size < 0 { // chunked
-		size = maxBody
-	}
-	if size > smallBody {
-		if !c.server.o.Engine.Memory.Messages.Wait(ctx, size) {
-			return ctx.Err()
-		}
-		c.charged = size
-		_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(transferTime))
-	}
-	dec := newDecoder(http.MaxBytesReader(c.w, c.r.Body, maxBody))
-	var err error
+	dec := newDecoder(body)
 	if s.body != nil {
 		err = s.body.decodeJSON(dec, into.FieldByIndex(s.body.Index))
 	} else {
@@ -204,7 +193,7 @@ func (s *requestShape) decodeBody(ctx context.Context, c *call, into reflect.Val
 		err = expectEnd(dec)
 	}
 	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return errBodyTooLarge
+		return bodyTooLarge(maxBody)
 	}
 	if read := dec.InputOffset(); read < c.charged {
 		c.server.o.Engine.Memory.Messages.Release(c.charged - read)
@@ -213,10 +202,32 @@ func (s *requestShape) decodeBody(ctx context.Context, c *call, into reflect.Val
 	return invalid("the body", err)
 }
 
+// openBody waits until the memory budget has room for the body, and returns a reader of at most limit bytes.
+func (c *call) openBody(ctx context.Context, limit int64) (io.Reader, error) {
+	size := c.r.ContentLength
+	if size > limit {
+		return nil, bodyTooLarge(limit)
+	}
+	if size < 0 { // chunked
+		size = limit
+	}
+	if size > smallBody {
+		if !c.server.o.Engine.Memory.Messages.Wait(ctx, size) {
+			return nil, ctx.Err()
+		}
+		c.charged = size
+		_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(transferTime))
+	}
+	return http.MaxBytesReader(c.w, c.r.Body, limit), nil
+}
+
+func bodyTooLarge(limit int64) error {
+	return api.Refuse(api.CodeFrameTooLarge, "the body has more than %d MiB (split it into several requests)", limit>>20)
+}
+
 var (
-	errBodyTooLarge = api.Refuse(api.CodeFrameTooLarge, "the body has more than %d MiB (split it into several requests)", maxBody>>20)
-	errMissing      = errors.New("is required")
-	errRepeated     = errors.New("is given twice")
+	errMissing  = errors.New("is required")
+	errRepeated = errors.New("is given twice")
 )
 
 func unknownField(name string, known []*field) error {

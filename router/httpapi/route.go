@@ -29,6 +29,7 @@ func routes() []*route {
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},
+		nativeRoutes(),
 	)
 }
 

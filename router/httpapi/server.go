@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/web"
 )
@@ -22,6 +23,8 @@ const Prefix = "/v1/"
 type Options struct {
 	Engine *engine.Engine
 	Gate   *web.Gate
+	// Native serves the connections of /v1/native.
+	Native *wire.Server
 	// Origins are the web origins whose pages may call the API, or "*" for all. Empty: only the node's own.
 	Origins []string
 	// KnownHost reports whether a host name is that of a node's HTTP port.
@@ -129,8 +132,8 @@ func (s *Server) stream(c *call, route *route) error {
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.closing, cancel)()
-	if conn, ok := ctx.Value(connectionKey{}).(*connection); ok { // the handler may be writing to a stalled client
-		defer context.AfterFunc(s.closing, func() { _ = conn.SetWriteDeadline(time.Now().Add(time.Second)) })()
+	if conn, ok := ctx.Value(connectionKey{}).(*connection); ok { // the handler may be waiting for a stalled client
+		defer context.AfterFunc(s.closing, func() { _ = conn.SetDeadline(time.Now().Add(time.Second)) })()
 	}
 	return route.serve(ctx, c)
 }

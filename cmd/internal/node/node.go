@@ -357,7 +357,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { _ = n.clients.Serve(n.inside) }) // it ends when the clients' server does
 	n.serveMongo()
 	gate := n.gate()
-	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
+	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
 	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.httpAPI, n.dashboard(gate))
 }
 
@@ -429,6 +429,9 @@ func (n *Node) hello(info *wire.ConnInfo, h *api.Hello) (api.HelloReply, *api.Er
 		return api.HelloReply{}, no
 	}
 	who, _ := certs.Of(info.Conn)
+	if httpapi.CrossOrigin(info.Conn) {
+		who = certs.Identity{}
+	}
 	n.native.Accept(info, who.Client)
 	n.engine.Auth.Certified(who.Client, info.Remote)
 	id := n.clusterID()
