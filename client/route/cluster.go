@@ -192,6 +192,29 @@ func (c *Cluster) Connect(ctx context.Context) (*wire.Conn, error) {
 	return c.open(ctx, n.addr(), 0)
 }
 
+// attachedSilence is the least Options.Silence of an attached connection, which mostly waits for news.
+const attachedSilence = 5 * time.Second
+
+// Attach is Connect for a connection that holds state at its node. It is closed by detach, when the node is
+// silent, or with the cluster.
+func (c *Cluster) Attach(ctx context.Context) (conn *wire.Conn, detach func(), err error) {
+	if c.base.Err() != nil {
+		return nil, nil, ErrClosed
+	}
+	n, err := c.anyNode(ctx, nil, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	if conn, err = c.open(ctx, n.addr(), max(c.opt.Silence, attachedSilence)); err != nil {
+		return nil, nil, err
+	}
+	stop := context.AfterFunc(c.base, func() { _ = conn.Close() })
+	return conn, func() {
+		stop()
+		_ = conn.Close()
+	}, nil
+}
+
 // belongs refuses a node that is not of this client's cluster. While the client
 // knows none, the first node that has one decides, and nodes without one are
 // what a cluster may be formed of. Afterwards they know nothing that counts.

@@ -35,6 +35,12 @@ const (
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
 
+// How live queries follow changes.
+const (
+	LiveIgnoresPreImage Name = "live-ignores-pre-image" // a document that no longer has a query's value stays in its result
+	LiveWindowUnbounded Name = "live-window-unbounded"  // a document enters a truncated result although others come before it
+)
+
 // How references between collections are enforced.
 const (
 	ReferenceTargetUnread Name = "reference-target-unread" // a commit does not require that the target of a new value exists

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/jobs/tasks"
+	"github.com/impossibledb/idb/router/live"
 	"github.com/impossibledb/idb/router/mutate"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/session"
@@ -47,6 +48,7 @@ type Engine struct {
 	Reads   *exec.Executor
 	Writes  *mutate.Writer
 	Feeds   *feed.Reader
+	Live    *live.Manager
 	Jobs    *jobs.Runner
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
@@ -78,6 +80,7 @@ func New(o Options) *Engine {
 	e.Commits.Get, e.Commits.Find = e.Reads.Get, e.Reads.Find
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
+	e.Live = live.NewManager(r, e.Feeds, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
 	e.Admin = admin.NewService(r, e.Auth, e.Tasks, o.Admin)

@@ -36,6 +36,8 @@ func (r *Engine) registerOperations() {
 		api.KindUniqueValues:     unary((*Session).UniqueValues),
 		api.KindEvaluate:         unary((*Session).Evaluate),
 		api.KindWatch:            unary((*Session).Watch),
+		api.KindLive:             streaming((*Session).Live),
+		api.KindLiveInterrupt:    noResult((*Session).LiveInterrupt),
 		api.KindHold:             unary((*Session).Hold),
 		api.KindConsume:          unary((*Session).Consume),
 		api.KindConsumers:        unary((*Session).Consumers),

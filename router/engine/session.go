@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/live"
 )
 
 // Session runs the requests of one principal. Every protocol decodes a request and calls a method of a
@@ -18,6 +19,7 @@ type Session struct {
 	e      *Engine
 	caller *auth.Principal // nil: another node
 	held   heldSet
+	live   live.Sets
 }
 
 // NewSession returns a session of a principal. A nil principal is another node, which may do everything.
@@ -32,6 +34,7 @@ func (s *Session) Principal() *auth.Principal { return s.caller }
 // Close releases what the session holds, after its connection has ended.
 func (s *Session) Close() {
 	s.held.close()
+	s.live.Close()
 	s.e.Commits.Disconnect(s.caller)
 }
 

@@ -129,10 +129,15 @@ type feedScope struct {
 	Database   string // otherwise a database; empty: all
 	// ID replaces both: one collection under whatever name it has, without its catalog events.
 	ID placement.CollectionID
+	// Names replaces both: several collections.
+	Names *Names
 }
 
 // Has reports whether a collection is in the scope.
 func (s feedScope) Has(name string) bool {
+	if s.Names != nil {
+		return (*s.Names)[name]
+	}
 	if s.Collection != "" {
 		return name == s.Collection
 	}

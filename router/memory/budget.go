@@ -20,6 +20,9 @@ type Budget struct {
 	Pages        *Pool // what scans and finds gather for one response
 	Operators    *Pool // what sorts, groups, joins and other stages hold
 	Transactions *Pool // what open transactions keep between requests
+
+	Live          *Pool // live queries and their results
+	LiveBaselines *Pool // what their subscriptions remember of the results that clients have
 }
 
 // NewBudget returns a budget with responseBytes for Reads, and as much for Writes.
@@ -27,6 +30,7 @@ func NewBudget(responseBytes int64) Budget {
 	return Budget{
 		Messages: NewPool(256 << 20), Writes: NewPool(responseBytes), Reads: NewPool(responseBytes),
 		Pages: NewPool(4 * responseBytes), Operators: NewPool(256 << 20), Transactions: NewPool(256 << 20),
+		Live: NewPool(512 << 20), LiveBaselines: NewPool(128 << 20),
 	}
 }
 

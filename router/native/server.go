@@ -55,6 +55,10 @@ func (r *Server) ServeWire(ctx context.Context, req *wire.Request, resp *wire.Re
 		_ = resp.Fail(api.Refuse(api.CodeUnsupported, "session messages need protocol 2")) // the client may be gone
 		return
 	}
+	if req.Kind == api.KindLive && req.Conn != nil && req.Conn.Version == 1 {
+		_ = resp.Fail(api.Refuse(api.CodeUnsupported, "live queries need protocol 2"))
+		return
+	}
 	send := func(part api.Message) error { return resp.SendMessage(part) }
 	message, err := r.serve(r.WithLocality(ctx, req.Conn), r.session(req.Conn), req.Kind, req.Body, send)
 	if err != nil {

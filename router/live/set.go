@@ -1,0 +1,227 @@
+package live
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// set is a group of subscriptions that advance together. It serves one request at a time.
+type set struct {
+	m         *Manager
+	access    Access
+	id        uint64
+	wake      chan struct{} // a subscription has changed
+	interrupt chan struct{}
+	busy      bool
+	expiry    *time.Timer
+
+	subscriptions map[uint64]*subscription
+	changed       map[*subscription]struct{} // guarded by Manager.mu; their clients may be out of date
+	failed        []api.LiveUpdate           // for the next response
+	time          hlc.Timestamp              // of the last response
+	want          hlc.Timestamp              // the next one is not earlier
+	checked       any                        // the Version of access when all subscriptions were checked
+}
+
+// subscription is a query of a set.
+type subscription struct {
+	set     *set
+	id      uint64
+	find    *api.FindRequest // as the client sent it
+	ev      *evaluation      // of the narrowed query; written under Manager.mu
+	charged int64
+
+	digest   uint64        // of the result that the client has; 0: none
+	baseline *baseline     // of that result; nil: there is none, or no memory for it
+	resumeAt hlc.Timestamp // at which the client had it; 0: it is from this set
+	answered bool          // the client has got an update
+}
+
+func newSet(m *Manager, access Access, id uint64) *set {
+	return &set{
+		m: m, access: access, id: id, wake: make(chan struct{}, 1), interrupt: make(chan struct{}, 1),
+		subscriptions: map[uint64]*subscription{}, changed: map[*subscription]struct{}{}, checked: access.Version(),
+	}
+}
+
+func (s *set) close() {
+	for _, sub := range s.subscriptions {
+		s.remove(sub)
+	}
+	s.m.Memory.Live.Release(setBytes)
+}
+
+// markLocked notes that a subscription may have changed, and reports whether that wakes the set.
+func (s *set) markLocked(sub *subscription) bool {
+	s.changed[sub] = struct{}{}
+	return signal(s.wake)
+}
+
+// next serves a request. After an error the set must be closed.
+func (s *set) next(ctx context.Context, req *api.LiveRequest) (*api.LivePage, *api.Error) {
+	for _, id := range req.Remove {
+		if sub := s.subscriptions[id]; sub != nil {
+			s.remove(sub)
+		}
+	}
+	if e := cmp.Or(s.require(ctx, req.MinTime), s.add(ctx, req.Add)); e != nil {
+		return nil, e
+	}
+	timer := time.NewTimer(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWait))
+	defer timer.Stop()
+	last := req.Set == 0 || hlc.Timestamp(req.MinTime) > s.time
+	for {
+		updates, e := s.deliver(ctx)
+		if e != nil {
+			return nil, e
+		}
+		if len(updates) > 0 || last {
+			return &api.LivePage{Set: s.id, Time: uint64(s.time), Updates: updates}, nil
+		}
+		select {
+		case <-s.wake:
+		case <-s.interrupt:
+			last = true
+		case <-timer.C:
+			last = true
+		case <-ctx.Done():
+			return nil, s.m.ended(ctx)
+		}
+	}
+}
+
+// require makes the next response include a timestamp that the client has named.
+func (s *set) require(ctx context.Context, at uint64) *api.Error {
+	if hlc.Timestamp(at) <= s.want {
+		return nil
+	}
+	v, e := s.m.ReadyView()
+	if e == nil && hlc.Timestamp(at) > s.m.Opts.Clock.Now() { // another node's clock is ahead
+		_, e = s.m.feeds.Now(ctx)
+	}
+	if e == nil {
+		e = s.m.executor.CheckTime(ctx, v, at, subject)
+	}
+	if e == nil {
+		s.want = hlc.Timestamp(at)
+	}
+	return e
+}
+
+func (s *set) add(ctx context.Context, queries []api.LiveQuery) *api.Error {
+	if len(s.subscriptions)+len(queries) > maxQueries {
+		return api.Refuse(api.CodeTooManyItems, "a live set has at most %d queries", maxQueries)
+	}
+	var now hlc.Timestamp
+	for i := range queries {
+		q := &queries[i]
+		if s.subscriptions[q.ID] != nil {
+			return api.Refuse(api.CodeBadRequest, "the live set already has a query with the ID %d", q.ID)
+		}
+		sub := &subscription{set: s, id: q.ID, digest: q.Digest, resumeAt: hlc.Timestamp(q.Time)}
+		var e *api.Error
+		if sub.find, e = normalize(&q.Find); e == nil {
+			e = cmp.Or(checkValues(sub.find), s.require(ctx, q.Time))
+		}
+		if e == nil {
+			e = s.bind(ctx, sub, &now)
+		}
+		if e := s.fail(sub, e); e != nil {
+			return e
+		}
+	}
+	return nil
+}
+
+// bind attaches a subscription to the evaluation of its query under the current permissions, unless it is
+// attached to that one. now caches the current timestamp for several calls.
+func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *api.Error {
+	m, narrowed := s.m, *sub.find
+	if e := s.access.Narrow(&narrowed); e != nil {
+		return e
+	}
+	key := string(api.Append(nil, &narrowed))
+	if sub.ev != nil && sub.ev.key == key {
+		return nil
+	}
+	q, e := parse(&narrowed)
+	if e == nil && *now == 0 {
+		*now, e = m.feeds.Now(ctx)
+	}
+	if e != nil {
+		return e
+	}
+	const parsedFactor = 16 // a parsed query and its terms, against its bytes
+	charge := int64(setBytes + parsedFactor*len(key))
+	if !m.Memory.Live.Try(charge) {
+		return errNoMemory(narrowed.Collection)
+	}
+	m.Memory.Live.Release(sub.charged)
+	sub.charged, s.subscriptions[sub.id] = charge, sub
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if sub.ev != nil {
+		m.unsubscribeLocked(sub)
+	}
+	s.want = max(s.want, m.subscribeLocked(sub, q, key, *now))
+	return nil
+}
+
+// fail ends a subscription unless e is nil. It returns e if that is about the node or the login, not the query.
+func (s *set) fail(sub *subscription, e *api.Error) *api.Error {
+	if e == nil || isTransient(e) || e.Code == api.CodeNotLoggedIn {
+		return e
+	}
+	s.remove(sub)
+	s.failed = append(s.failed, api.LiveUpdate{Query: sub.id, Error: e})
+	return nil
+}
+
+func (s *set) remove(sub *subscription) {
+	if s.subscriptions[sub.id] != sub {
+		return
+	}
+	delete(s.subscriptions, sub.id)
+	s.m.Memory.Live.Release(sub.charged)
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	s.m.unsubscribeLocked(sub)
+	s.m.holdLocked(sub, nil)
+}
+
+// holdLocked replaces the baseline of a subscription. Without memory it keeps none, and the next update
+// has the whole result.
+func (m *Manager) holdLocked(sub *subscription, b *baseline) {
+	if old := sub.baseline; old != nil {
+		if old.holders--; old.holders == 0 {
+			m.Memory.LiveBaselines.Release(old.bytes)
+		}
+	}
+	if sub.baseline = nil; b != nil && (b.holders > 0 || m.Memory.LiveBaselines.Try(b.bytes)) {
+		sub.baseline = b
+		b.holders++
+	}
+}
+
+// recheck applies the current permissions to all subscriptions. It reports whether one has changed or ended.
+func (s *set) recheck(ctx context.Context) (changed bool, e *api.Error) {
+	version := s.access.Version()
+	if version == s.checked {
+		return false, nil
+	}
+	var now hlc.Timestamp
+	for _, sub := range s.subscriptions {
+		before := sub.ev
+		denied := s.bind(ctx, sub, &now)
+		if e := s.fail(sub, denied); e != nil {
+			return false, e
+		}
+		changed = changed || denied != nil || sub.ev != before
+	}
+	s.checked = version
+	return changed, nil
+}
