@@ -42,6 +42,7 @@ var errorTable = []errorRow{
 	{api.CodeBadPolicy, "BadPolicy", "The schema, or another policy of the collection, is invalid. Nothing was changed.", "Correct the part that the message names."},
 	{api.CodeBadMigration, "BadMigration", "A migration file is invalid. Nothing was changed.", "Correct the line that the message names."},
 	{api.CodeNotLive, "NotLive", "The query cannot be a live query.", "Remove the option or operator that the message names, or run the query once."},
+	{api.CodeIdempotencyMismatch, "IdempotencyMismatch", "The HTTP request has the `Idempotency-Key` of a different request. Nothing was changed.", "Use a new key for each request."},
 	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
 	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},
@@ -55,6 +56,7 @@ var errorTable = []errorRow{
 	{api.CodeJobNotFound, "JobNotFound", "The job does not exist, or has left the history of finished jobs.", "List the jobs with `idb job list --all`."},
 	{api.CodeLiveSetNotFound, "LiveSetNotFound", "The connection's set of live queries has ended.", "Open a new set and resume its queries. The clients do this automatically."},
 	{api.CodeConsumerNotFound, "ConsumerNotFound", "The consumer group or sink does not exist.", "List them with `idb consumer list`."},
+	{api.CodeConditionFailed, "ConditionFailed", "A `require` of an HTTP transaction does not hold. Nothing was changed.", "Read the documents again, then decide."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 
 	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},

@@ -32,6 +32,8 @@ const (
 	CodeBadMigration Code = 113 // a migration file that does not parse
 	CodeNotLive      Code = 114 // a query that cannot be kept up to date
 
+	CodeIdempotencyMismatch Code = 117 // HTTP: the idempotency key was used for another request
+
 	CodeBadIndex Code = 120 // an index that cannot be
 
 	CodeNotTrusted  Code = 140 // the connection is not encrypted, or shows no certificate, as the node demands
@@ -45,6 +47,7 @@ const (
 	CodeJobNotFound        Code = 204
 	CodeLiveSetNotFound    Code = 205 // it has ended, or belongs to another connection
 	CodeConsumerNotFound   Code = 206 // no such consumer group or sink
+	CodeConditionFailed    Code = 208 // HTTP: a condition of a transaction does not hold
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
 
 	CodeVersionConflict  Code = 300 // the document has another version than the write expected

@@ -31,6 +31,7 @@ const (
 	SessionOutcomeAssumed   Name = "session-outcome-assumed"     // a node that does not hold a transaction reports it as aborted
 	SessionKeepsFailedWrite Name = "session-keeps-failed-write"  // a transaction stays open with a part of a failed write
 	SessionWriteRepeated    Name = "session-write-repeated"      // the retry of a write by filter ignores its session record
+	IdempotencyKeyIgnored   Name = "idempotency-key-ignored"     // the retry of an HTTP request ignores the record of its key
 	SessionOfAnyUser        Name = "session-of-any-user"         // a transaction serves the next user of its connection
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
@@ -351,7 +352,7 @@ func Names() []Name {
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
 		ReferenceTargetUnread, ReferrersUnprotected, AttemptsMixed,
-		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser, SessionWriteRepeated,
+		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser, SessionWriteRepeated, IdempotencyKeyIgnored,
 		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
 		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,
 		MajorityRebuilt, SettledLate, EmptyVotes, StrangerRefused, PromotedEarly, OldViewTrusted, FormerStays, LostVotes, LostWelcome, LesserKept, CopyNotedEarly, OthersKept, PartReassigned,

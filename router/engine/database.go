@@ -35,9 +35,7 @@ func (d database) ListIndexes(ctx context.Context, collection string) ([]api.Ind
 	return reply.Indexes, err
 }
 
-// WriteEach repeats only the undecided items, because after a rename the name stands for a collection that has
-// no record of the others.
-func (d database) WriteEach(ctx context.Context, collection string, items ...api.WriteItem) (results []api.WriteResult, err error) {
+func (d database) WriteEach(ctx context.Context, collection string, items ...api.WriteItem) ([]api.WriteResult, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -50,41 +48,57 @@ func (d database) WriteEach(ctx context.Context, collection string, items ...api
 		}
 	}
 	binding := session.Binding{Name: collection, Creates: session.Creates(items[0].Op), First: items[0].RequestID}
+	return d.writeItems(ctx, &binding, api.WriteRequest{Items: items, By: string(d.by)}, false)
+}
+
+// writeItems sends a write until every item is decided. It repeats only the undecided items, because after a
+// rename the name stands for a collection that has no record of the others. A pinned write does not follow the
+// name to another collection. If it gives up, the undecided items have its error.
+func (s *Session) writeItems(ctx context.Context, binding *session.Binding, all api.WriteRequest, pinned bool) (results []api.WriteResult, err error) {
+	b := &backend{s: s}
 	if err := binding.Bind(ctx, b); err != nil {
 		return nil, err
 	}
-	left := make([]int, len(items))
+	left := make([]int, len(all.Items))
 	for i := range left {
 		left[i] = i
 	}
+	attempt := func() (*api.WriteReply, *api.Error) {
+		req := &api.WriteRequest{Collection: binding.Name, Number: binding.Number, By: all.By, Ordered: all.Ordered}
+		for _, i := range left {
+			req.Items = append(req.Items, all.Items[i])
+		}
+		reply, e := s.Write(ctx, req)
+		if e != nil {
+			return nil, e
+		}
+		if results == nil {
+			results = make([]api.WriteResult, len(all.Items))
+		}
+		var undecided []int
+		for n, r := range reply.Results {
+			if results[left[n]] = r; r.Error == nil {
+				continue
+			}
+			pending, unknown := route.Pending(r.Error, false)
+			if pending || unknown || r.Error.Code == api.CodeCollectionNotFound || all.Ordered && len(undecided) > 0 {
+				if undecided = append(undecided, left[n]); unknown || e == nil {
+					e = r.Error
+				}
+			}
+		}
+		left = undecided
+		return reply, e
+	}
 	for again := true; again; again, err = binding.Rebind(ctx, b, err) {
-		_, err = retryRequest(ctx, true, false, func() (*api.WriteReply, *api.Error) {
-			req := &api.WriteRequest{Collection: collection, Number: binding.Number, By: string(d.by)}
-			for _, i := range left {
-				req.Items = append(req.Items, items[i])
-			}
-			reply, e := d.Write(ctx, req)
-			if e != nil {
-				return nil, e
-			}
-			if results == nil {
-				results = make([]api.WriteResult, len(items))
-			}
-			var undecided []int
-			for n, r := range reply.Results {
-				if results[left[n]] = r; r.Error == nil {
-					continue
-				}
-				pending, unknown := route.Pending(r.Error, false)
-				if pending || unknown || r.Error.Code == api.CodeCollectionNotFound {
-					if undecided = append(undecided, left[n]); unknown || e == nil {
-						e = r.Error
-					}
-				}
-			}
-			left = undecided
-			return reply, e
-		})
+		if _, err = retryRequest(ctx, true, false, attempt); pinned {
+			break
+		}
+	}
+	if results != nil {
+		for _, i := range left {
+			results[i].Error = s.toError(err)
+		}
 	}
 	return results, err
 }

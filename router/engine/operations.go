@@ -26,6 +26,7 @@ func (r *Engine) Operation(kind api.Kind) (Operation, bool) {
 func (r *Engine) registerOperations() {
 	r.operations = map[api.Kind]Operation{
 		api.KindGet:              unary((*Session).Get),
+		api.KindHistory:          unary((*Session).History),
 		api.KindScan:             streaming((*Session).Scan),
 		api.KindCount:            unary((*Session).Count),
 		api.KindFind:             streaming((*Session).Find),
@@ -78,7 +79,6 @@ func (r *Engine) registerOperations() {
 	register(r, api.KindAudit, r.Auth.Audit)
 	register(r, api.KindSetAudit, r.Auth.SetAudit)
 	registerAs(r, api.KindLogin, r.Auth.Login)
-	register(r, api.KindHistory, r.Reads.History)
 	registerAs(r, api.KindChanges, r.changesFor)
 	register(r, api.KindTopology, r.topology)
 	register(r, api.KindDropCollection, r.dropCollection)

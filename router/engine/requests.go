@@ -37,6 +37,16 @@ func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Se
 	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
 }
 
+// FindPage returns one response of a query with its parts joined. It retries transient errors.
+func (s *Session) FindPage(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
+	return pageOf((&backend{s: s}).Find(ctx, req))
+}
+
+// History lists the versions of a document.
+func (s *Session) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
+	return run(ctx, s, api.KindHistory, req, s.e.Reads.History)
+}
+
 // Write writes documents by ID, each on its own.
 func (s *Session) Write(ctx context.Context, req *api.WriteRequest) (*api.WriteReply, *api.Error) {
 	return runAs(ctx, s, api.KindWrite, req, s.e.writeAudited)

@@ -132,33 +132,14 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 	if err := t.detach(req); err != nil {
 		return err
 	}
-	if req.Append != nil {
-		err := t.s.checkAppend(ctx, req)
-		if err == nil {
-			reply.Version, err = t.tx.Append(ctx, req.Collection, req.Append)
-		}
-		if err != nil {
-			return err
-		}
-	} else if req.Where == nil {
-		if e := t.s.checkItems(ctx, req); e != nil {
-			return e
-		}
-		if _, err := t.tx.Write(ctx, req.Collection, req.Items...); err != nil {
-			return err
-		}
-	} else {
-		w, e := filterWrite(req)
-		if e != nil {
-			return e
-		}
-		_, before := t.tx.Size()
-		done, err := t.tx.WriteWhere(ctx, w)
-		_, after := t.tx.Size()
-		if err := cmp.Or(err, t.charge(max(after-before, 0))); err != nil {
-			return err
-		}
-		*reply = writeReply(&done)
+	_, before := t.tx.Size()
+	var err error
+	*reply, err = t.s.writeIn(ctx, t.tx, req)
+	if _, after := t.tx.Size(); req.Where != nil { // detach has charged the other kinds
+		err = cmp.Or(err, t.charge(max(after-before, 0)))
+	}
+	if err != nil {
+		return err
 	}
 	if t.token == nil && t.tx.Written() > 0 {
 		c, id, err := t.tx.Coordinator(ctx)
@@ -173,6 +154,29 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 	}
 	reply.Token = t.token
 	return nil
+}
+
+// writeIn adds the write of a request to a transaction.
+func (s *Session) writeIn(ctx context.Context, tx *session.Tx, req *api.SessionWriteRequest) (reply api.SessionWriteReply, err error) {
+	switch {
+	case req.Append != nil:
+		if err = s.checkAppend(ctx, req); err == nil {
+			reply.Version, err = tx.Append(ctx, req.Collection, req.Append)
+		}
+		return reply, err
+	case req.Where == nil:
+		if e := s.checkItems(ctx, req); e != nil {
+			return reply, e
+		}
+		_, err = tx.Write(ctx, req.Collection, req.Items...)
+		return reply, err
+	}
+	w, e := filterWrite(req)
+	if e != nil {
+		return reply, e
+	}
+	done, err := tx.WriteWhere(ctx, w)
+	return writeReply(&done), err
 }
 
 // checkItems rejects at the write what the commit would reject whatever is stored. It selects the whole

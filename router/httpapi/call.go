@@ -3,10 +3,13 @@ package httpapi
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"hash"
 	"net/http"
 	"strconv"
 	"time"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -14,6 +17,8 @@ const (
 	jsonType = "application/json"
 	// tokenHeader carries the commit token, in requests and responses.
 	tokenHeader = "Idb-Commit-Token"
+	// costHeader asks for the cost of a request, and reports it.
+	costHeader = "Idb-Cost"
 	// transferTime is how long a client may take to send a body or to receive one.
 	transferTime = time.Minute
 	// smallBody is the size up to which a body needs no memory budget, and a response fits the socket's buffer.
@@ -30,6 +35,10 @@ type call struct {
 	crossOrigin bool            // a page of a configured origin has sent the request
 	status      int             // of the response, unless the handler fails
 	token       uint64          // the newest timestamp that the client has written or seen; 0: unknown
+	cost        api.Cost        // of the engine's work
+	attempt     *engine.Attempt // of a mutation
+	fingerprint hash.Hash       // of a request with an idempotency key; nil: it has none
+	unfinished  bool            // a retry under the same key may do more, so the response is not kept
 	charged     int64           // bytes of the memory budget
 }
 
@@ -45,8 +54,11 @@ func (c *call) writeHeader(mediaType string) {
 	}
 	h := c.w.Header()
 	h[tokenHeader] = []string{strconv.FormatUint(c.token, 10)}
-	h["Cache-Control"] = []string{"private, no-cache"}
+	h["Cache-Control"] = []string{"no-store"} // a re-created document may repeat an ETag
 	h["X-Content-Type-Options"] = []string{"nosniff"}
+	if c.r.Header.Get(costHeader) == "true" {
+		h.Set(costHeader, fmt.Sprintf("groups=%d, keys=%d, documents=%d, bytes=%d", c.cost.Groups, c.cost.Keys, c.cost.Docs, c.cost.Bytes))
+	}
 	if mediaType != "" {
 		h["Content-Type"] = []string{mediaType}
 	}
@@ -68,17 +80,15 @@ func (c *call) send(mediaType string, body []byte) {
 	_, _ = c.w.Write(body) // a client that has left needs no error
 }
 
-// sendJSON writes a value as the response.
-func (c *call) sendJSON(mediaType string, v any) error {
-	if d, ok := v.(*document); ok { // encoding/json would parse the text again
-		c.send(mediaType, append(d.appendJSON(make([]byte, 0, 2*len(d.Body)+256)), '\n'))
-		return nil
+// encode returns the body for the results of a handler.
+func encode[Out any](out *Out, err error) ([]byte, error) {
+	if err != nil || out == nil {
+		return nil, err
 	}
-	body, err := marshal(v)
-	if err == nil {
-		c.send(mediaType, body)
+	if d, ok := any(out).(*document); ok { // encoding/json would parse the text again
+		return append(d.appendJSON(make([]byte, 0, 2*len(d.Body)+256)), '\n'), nil
 	}
-	return err
+	return marshal(out)
 }
 
 // marshal returns a value as one line of JSON, with its line break.

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding"
@@ -37,6 +38,7 @@ const (
 //	body:"name"           the whole body
 //	json:"name"           a member of the body; a query parameter if the method has no body or a field is the body
 //	json:"name,omitzero"  the same, but optional; so is omitempty
+//	choice:"true"         an object has exactly one of its members with this tag
 //	enum:"a,b"            the values of a string
 //	min:"1" max:"10"      the range of an integer, or of a list's length
 //	doc:"…" example:"…"   for the OpenAPI document
@@ -45,6 +47,7 @@ type field struct {
 	name     string
 	in       string // "path", "header", "body" or "json"
 	required bool
+	choice   bool
 	enum     []string
 	min, max uint64
 }
@@ -70,7 +73,7 @@ func fieldsOf(t reflect.Type) []*field {
 
 func newField(sf reflect.StructField, in, tag string) *field {
 	name, _, optional := strings.Cut(tag, ",")
-	f := &field{StructField: sf, name: name, in: in, required: !optional && in != "header"}
+	f := &field{StructField: sf, name: name, in: in, required: !optional && in != "header", choice: sf.Tag.Get("choice") != ""}
 	if enum := sf.Tag.Get("enum"); enum != "" {
 		f.enum = strings.Split(enum, ",")
 	}
@@ -117,6 +120,12 @@ func newRequestShape(t reflect.Type, hasBody bool) *requestShape {
 		s.query, s.members = s.members, nil
 	}
 	return s
+}
+
+// decodeRequest returns the request of a call.
+func decodeRequest[In any](ctx context.Context, c *call, shape *requestShape) (*In, error) {
+	in := new(In)
+	return in, shape.decode(ctx, c, reflect.ValueOf(in).Elem())
 }
 
 // decode fills a request struct. It rejects what the OpenAPI document does not allow, such as unknown fields.
@@ -208,8 +217,16 @@ func (c *call) openBody(ctx context.Context, limit int64) (io.Reader, error) {
 	if size > limit {
 		return nil, bodyTooLarge(limit)
 	}
+	var body io.Reader = http.MaxBytesReader(c.w, c.r.Body, limit)
+	if c.fingerprint != nil {
+		body = io.TeeReader(body, c.fingerprint)
+	}
 	if size < 0 { // chunked
-		size = limit
+		buffered := bufio.NewReaderSize(body, smallBody)
+		if _, err := buffered.Peek(smallBody); err == nil {
+			size = limit
+		}
+		body = buffered
 	}
 	if size > smallBody {
 		if !c.server.o.Engine.Memory.Messages.Wait(ctx, size) {
@@ -218,7 +235,7 @@ func (c *call) openBody(ctx context.Context, limit int64) (io.Reader, error) {
 		c.charged = size
 		_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(transferTime))
 	}
-	return http.MaxBytesReader(c.w, c.r.Body, limit), nil
+	return body, nil
 }
 
 func bodyTooLarge(limit int64) error {
@@ -354,7 +371,7 @@ func (f *field) decodeList(dec *json.Decoder, v reflect.Value) error {
 	if err := expectOpening(dec, '[', "an array"); err != nil {
 		return err
 	}
-	element := &field{enum: f.enum, max: maxInteger}
+	element := &field{max: api.MaxItems} // of a nested list
 	for i := 0; dec.More(); i++ {
 		if uint64(i) == f.max {
 			return api.Refuse(api.CodeTooManyItems, "has more than %d items", f.max)
@@ -401,10 +418,21 @@ func decodeMembers(dec *json.Decoder, fields []*field, into reflect.Value) error
 	if _, err := dec.Token(); err != nil {
 		return err
 	}
+	var choices []string
+	chosen := 0
 	for i, f := range fields {
 		if f.required && !seen[i] {
 			return fmt.Errorf("%s: %w", f.name, errMissing)
 		}
+		if f.choice {
+			choices = append(choices, f.name)
+		}
+		if f.choice && seen[i] {
+			chosen++
+		}
+	}
+	if choices != nil && chosen != 1 {
+		return fmt.Errorf("expected exactly one of %s", strings.Join(choices, ", "))
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (s schemas) operation(r *route) schema {
 		op["requestBody"] = schema{"required": true, "content": content(jsonType, s.ofField(shape.body))}
 	} else if shape.members != nil {
 		body := s.ofMembers(shape.members)
-		op["requestBody"] = schema{"required": body["required"] != nil, "content": content(jsonType, body)}
+		op["requestBody"] = schema{"required": body["required"] != nil || body["oneOf"] != nil, "content": content(jsonType, body)}
 	}
 	return op
 }
@@ -74,6 +74,9 @@ func (s schemas) parameters(shape *requestShape) []schema {
 	all := []schema{{
 		"name": tokenHeader, "in": "header", "schema": timestamp(0).schema(),
 		"description": "The token of an earlier response. A read at any level then sees that request's writes.",
+	}, {
+		"name": costHeader, "in": "header", "schema": schema{"type": "string"},
+		"description": "If it is true, the response has the request's cost in a header of the same name.",
 	}}
 	add := func(f *field, in string) {
 		p, of := schema{"name": f.name, "in": in, "required": f.required}, s.ofField(f)
@@ -140,8 +143,6 @@ func (s schemas) of(t reflect.Type) schema {
 		return schema{"type": "number"}
 	case reflect.Slice:
 		return schema{"type": "array", "items": s.of(t.Elem())}
-	case reflect.Interface:
-		return schema{}
 	case reflect.Struct:
 		name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
 		s[name] = s.ofMembers(fieldsOf(t))
@@ -175,11 +176,16 @@ func (s schemas) ofMembers(fields []*field) schema {
 	properties := schema{}
 	of := schema{"type": "object", "properties": properties, "additionalProperties": false}
 	var required []string
+	var choices []schema
 	for _, f := range fields {
 		properties[f.name] = s.ofField(f)
 		if f.required {
 			required = append(required, f.name)
 			of["required"] = required
+		}
+		if f.choice {
+			choices = append(choices, schema{"required": []string{f.name}})
+			of["oneOf"] = choices
 		}
 	}
 	return of

@@ -3,7 +3,6 @@ package httpapi
 import (
 	"errors"
 	"net/http"
-	"strconv"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
@@ -44,19 +43,22 @@ func badRequest(format string, args ...any) error {
 
 // statuses has the codes whose status differs from that of their class.
 var statuses = map[api.Code]int{
-	api.CodeNotTrusted:       http.StatusForbidden,
-	api.CodeNotLoggedIn:      http.StatusUnauthorized,
-	api.CodeNotAllowed:       http.StatusForbidden,
-	api.CodeHistoryExpired:   http.StatusGone,
-	api.CodeUpdateFailed:     http.StatusUnprocessableEntity,
-	api.CodeQueryFailed:      http.StatusUnprocessableEntity,
-	api.CodeWriteRejected:    http.StatusUnprocessableEntity,
-	api.CodeDocumentTooLarge: http.StatusRequestEntityTooLarge,
-	api.CodeFrameTooLarge:    http.StatusRequestEntityTooLarge,
-	api.CodeTooManyItems:     http.StatusRequestEntityTooLarge,
-	api.CodeTooManyRequests:  http.StatusTooManyRequests,
-	api.CodeTooManyConns:     http.StatusTooManyRequests,
-	api.CodeDiskFull:         http.StatusInsufficientStorage,
+	api.CodeNotTrusted:          http.StatusForbidden,
+	api.CodeNotLoggedIn:         http.StatusUnauthorized,
+	api.CodeNotAllowed:          http.StatusForbidden,
+	api.CodeIdempotencyMismatch: http.StatusUnprocessableEntity,
+	api.CodeConditionFailed:     http.StatusConflict,
+	api.CodeOutcomeExpired:      http.StatusGone,
+	api.CodeHistoryExpired:      http.StatusGone,
+	api.CodeUpdateFailed:        http.StatusUnprocessableEntity,
+	api.CodeQueryFailed:         http.StatusUnprocessableEntity,
+	api.CodeWriteRejected:       http.StatusUnprocessableEntity,
+	api.CodeDocumentTooLarge:    http.StatusRequestEntityTooLarge,
+	api.CodeFrameTooLarge:       http.StatusRequestEntityTooLarge,
+	api.CodeTooManyItems:        http.StatusRequestEntityTooLarge,
+	api.CodeTooManyRequests:     http.StatusTooManyRequests,
+	api.CodeTooManyConns:        http.StatusTooManyRequests,
+	api.CodeDiskFull:            http.StatusInsufficientStorage,
 }
 
 // statusOf returns the HTTP status of a code.
@@ -95,18 +97,26 @@ func newProblem(e *api.Error) *problem {
 	return p
 }
 
-// fail writes an error as the response.
-func (c *call) fail(err error) {
-	e := c.server.o.Engine.ToError(err, router.Subject{})
-	p := newProblem(e)
+func (c *call) toError(err error) *api.Error { return c.server.o.Engine.ToError(err, router.Subject{}) }
+
+// problemOf returns the problem for any error.
+func (c *call) problemOf(err error) *problem {
+	p := newProblem(c.toError(err))
 	if s, ok := errors.AsType[statusError](err); ok {
 		p.Status = s.status
 	}
+	return p
+}
+
+// fail writes an error as the response.
+func (c *call) fail(err error) {
+	p := c.problemOf(err)
 	switch c.status = p.Status; p.Status {
 	case http.StatusUnauthorized:
 		c.w.Header().Set("WWW-Authenticate", `Bearer realm="idb"`)
 	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
-		c.w.Header().Set("Retry-After", strconv.Itoa(1+int(e.RetryAfterMillis/1000)))
+		c.w.Header().Set("Retry-After", "1")
 	}
-	_ = c.sendJSON(problemType, p) // a problem has only strings and numbers
+	body, _ := marshal(p) // a problem has only strings and numbers
+	c.send(problemType, body)
 }

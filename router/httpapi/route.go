@@ -18,7 +18,7 @@ type route struct {
 	statuses     []int // of success; empty: 200
 
 	anonymous bool // the request is not authenticated, and call.session is nil
-	streaming bool // Server.Close cancels the handler's context and waits for it
+	streaming bool // Server.Drain cancels the handler's context
 
 	serve func(context.Context, *call) error
 }
@@ -26,6 +26,7 @@ type route struct {
 // routes is the table from which the server and the OpenAPI document are made.
 func routes() []*route {
 	return slices.Concat(
+		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), changeRoutes(), streamRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},
@@ -38,14 +39,11 @@ func routes() []*route {
 func endpoint[In, Out any](pattern, id, summary string, handle func(context.Context, *call, *In) (*Out, error)) *route {
 	r := rawEndpoint(pattern, id, summary, jsonType, func(ctx context.Context, c *call, in *In) error {
 		out, err := handle(ctx, c, in)
-		switch {
-		case err != nil:
-			return err
-		case out == nil:
-			c.send(jsonType, nil)
-			return nil
+		body, err := encode(out, err)
+		if err == nil {
+			c.send(jsonType, body)
 		}
-		return c.sendJSON(jsonType, out)
+		return err
 	})
 	r.response = reflect.TypeFor[Out]()
 	return r
@@ -58,8 +56,8 @@ func rawEndpoint[In any](pattern, id, summary, mediaType string, handle func(con
 	method, path, _ := strings.Cut(pattern, " ")
 	shape := newRequestShape(reflect.TypeFor[In](), method != http.MethodGet && method != http.MethodDelete)
 	serve := func(ctx context.Context, c *call) error {
-		in := new(In)
-		if err := shape.decode(ctx, c, reflect.ValueOf(in).Elem()); err != nil {
+		in, err := decodeRequest[In](ctx, c, shape)
+		if err != nil {
 			return err
 		}
 		return handle(ctx, c, in)

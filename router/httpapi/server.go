@@ -40,9 +40,11 @@ type Server struct {
 	origin  *http.CrossOriginProtection
 	openAPI func() []byte
 
-	closing context.Context // done when Close begins
+	closing context.Context // done when the node shuts down
 	stop    context.CancelFunc
-	streams sync.RWMutex // every streaming request holds a read lock
+
+	requests sync.RWMutex // every request holds a read lock
+	closed   bool         // guarded by requests
 }
 
 // New returns a server. It starts no goroutine.
@@ -65,11 +67,15 @@ func New(o Options) *Server {
 	return s
 }
 
-// Close ends the streaming requests and waits for them. Other requests end with the http.Server.
+// Drain ends the streaming requests. Other requests end with the http.Server.
+func (s *Server) Drain() { s.stop() }
+
+// Close waits for all requests, and rejects later ones.
 func (s *Server) Close() {
 	s.stop()
-	s.streams.Lock()
-	defer s.streams.Unlock()
+	s.requests.Lock()
+	defer s.requests.Unlock()
+	s.closed = true
 }
 
 // resource is the routes of one path, by method.
@@ -95,6 +101,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, res resource) {
 }
 
 func (s *Server) dispatch(c *call, res resource) error {
+	s.requests.RLock()
+	defer s.requests.RUnlock()
+	if s.closed {
+		return api.Refuse(api.CodeShuttingDown, "the node is shutting down")
+	}
 	if err := c.checkOrigin(); err != nil {
 		return err
 	}
@@ -122,13 +133,8 @@ func (s *Server) dispatch(c *call, res resource) error {
 	return route.serve(c.r.Context(), c)
 }
 
-// stream serves a route that may run until the client leaves or the server closes.
+// stream serves a route that may run until the client leaves or the server drains.
 func (s *Server) stream(c *call, route *route) error {
-	s.streams.RLock()
-	defer s.streams.RUnlock()
-	if s.closing.Err() != nil {
-		return api.Refuse(api.CodeShuttingDown, "the node is shutting down")
-	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.closing, cancel)()

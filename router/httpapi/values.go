@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -92,6 +94,35 @@ func (d *document) appendJSON(dst []byte) []byte {
 func (d document) MarshalJSON() ([]byte, error) { return d.appendJSON(nil), nil }
 func (document) schema() schema                 { return schema{"type": "object"} }
 
+// found is a result of a query: a document, or what a projection shows of it.
+type found struct {
+	doc       *api.Document
+	projected bool
+}
+
+func (f found) MarshalJSON() ([]byte, error) {
+	if f.projected {
+		return object(f.doc.Body).MarshalJSON()
+	}
+	return (*document)(f.doc).MarshalJSON()
+}
+
+func (found) schema() schema { return schema{"type": "object"} }
+
+// collectionName is the name of a collection or a view.
+type collectionName string
+
+func (n *collectionName) UnmarshalText(text []byte) error {
+	if e := router.CheckName(string(text)); e != nil {
+		return e
+	}
+	if string(text) == api.SessionRecords { // a transaction under an idempotency key could access it
+		return api.Refuse(api.CodeNotAllowed, "the collection %s is internal", text)
+	}
+	*n = collectionName(text)
+	return nil
+}
+
 // timestamp is a commit timestamp. It is a decimal string, because JavaScript would round a number.
 type timestamp uint64
 
@@ -106,6 +137,20 @@ func (t *timestamp) UnmarshalText(text []byte) error {
 
 func (t timestamp) MarshalText() ([]byte, error) { return strconv.AppendUint(nil, uint64(t), 10), nil }
 func (timestamp) schema() schema                 { return schema{"type": "string", "pattern": "^[0-9]+$"} }
+
+// instant is a timestamp, which a request may also give in RFC 3339.
+type instant timestamp
+
+func (t *instant) UnmarshalText(text []byte) error {
+	if at, err := time.Parse(time.RFC3339, string(text)); err == nil && at.Unix() > 0 && at.Year() < 6000 {
+		*t = instant(hlc.EndOf(at))
+	} else if (*timestamp)(t).UnmarshalText(text) != nil {
+		return errors.New("expected a commit token, or a time such as 2030-01-02T15:04:05Z")
+	}
+	return nil
+}
+
+func (instant) schema() schema { return schema{"type": "string"} }
 
 // cursor is a position that only the server interprets.
 type cursor []byte

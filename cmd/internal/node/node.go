@@ -543,10 +543,11 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 		err = errors.Join(err, n.clients.Close())
 	}
 	if n.http != nil {
-		n.httpAPI.Close()
+		n.httpAPI.Drain()
 		quick, cancel := context.WithTimeout(ctx, time.Second)
 		n.http.close(quick)
 		cancel()
+		n.httpAPI.Close()
 	}
 	n.keepers.Wait()
 	if n.engine != nil {

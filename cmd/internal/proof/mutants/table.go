@@ -33,6 +33,8 @@ var (
 
 	ruleTxns = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestTransactions$", seeds: "-rules.seeds", seconds: 60}
 
+	idempotencyKeys = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestAPIExactlyOnce$", seconds: 60}
+
 	staged          = catcher{ring: "unit", pkg: "fsm", run: "^TestStagedAborted$", seconds: 10}
 	coordinator     = catcher{ring: "unit", pkg: "txn", run: "^TestCommit$", seconds: 10}
 	recovery        = catcher{ring: "unit", pkg: "txn", run: "^TestRecovery$", seconds: 10}
@@ -416,6 +418,7 @@ var table = []row{
 	{mutant.SessionOutcomeAssumed, "a node that does not hold a transaction reports it as aborted", simSession, `two outcomes|refused write took effect`, 5},
 	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
 	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", simSession, `applied twice`, 5},
+	{mutant.IdempotencyKeyIgnored, "the retry of an HTTP request ignores the record of its key", idempotencyKeys, `applied \d+ times`, 1},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},

@@ -1,0 +1,147 @@
+package httpapi
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// A transaction is one request, so any node can serve it, and retry it after a conflict.
+
+// maxResultBytes bounds the documents that one transaction returns.
+const maxResultBytes = 64 << 20
+
+type transactionRequest struct {
+	idempotent
+	Operations []operation `json:"operations" min:"1" max:"10000" example:"[{\"collection\": \"books\", \"get\": {\"id\": \"dune\"}}]"`
+}
+
+func (in transactionRequest) idempotencyKey() string {
+	writes := func(o operation) bool { return o.Get == nil && o.Find == nil && o.Count == nil && o.Require == nil }
+	if slices.ContainsFunc(in.Operations, writes) {
+		return in.Key
+	}
+	return ""
+}
+
+// operation is one step of a transaction. It sees the writes of the steps before it.
+type operation struct {
+	Collection collectionName `json:"collection" example:"books"`
+	Get        *getOperation  `json:"get,omitzero" choice:"true"`
+	Find       *findQuery     `json:"find,omitzero" choice:"true"`
+	Count      *selection     `json:"count,omitzero" choice:"true"`
+	Require    *requirement   `json:"require,omitzero" choice:"true"`
+	writeByID
+	UpdateWhere *filterUpdate    `json:"updateWhere,omitzero" choice:"true"`
+	DeleteWhere *filterWrite     `json:"deleteWhere,omitzero" choice:"true"`
+	Append      *appendOperation `json:"append,omitzero" choice:"true"`
+}
+
+type getOperation struct {
+	ID documentID `json:"id" example:"dune" doc:"The value of _id"`
+}
+
+type requirement struct {
+	Filter object `json:"filter" doc:"The transaction fails unless a document matches"`
+	None   bool   `json:"none,omitzero" doc:"It fails if one matches, instead"`
+}
+
+type transactionResult struct {
+	Results []*result `json:"results" doc:"One for each operation"`
+}
+
+func runTransaction(ctx context.Context, c *call, in *transactionRequest) (*transactionResult, error) {
+	return transact(ctx, c, func(ctx context.Context, tx *session.Tx) (*transactionResult, error) {
+		out, size := &transactionResult{}, 0
+		for i := range in.Operations {
+			r, err := in.Operations[i].run(ctx, c, tx, i)
+			if err != nil {
+				return nil, c.inOperation(i, err)
+			}
+			if size += r.size(); size > maxResultBytes {
+				return nil, api.Refuse(api.CodeQueryTooLarge, "the results have more than %d MiB (read fewer documents or fields)", maxResultBytes>>20)
+			}
+			out.Results = append(out.Results, r)
+		}
+		return out, nil
+	})
+}
+
+// size returns the bytes of the documents in a result.
+func (r *result) size() (n int) {
+	if r.Document != nil {
+		n = len(r.Document.doc.Body)
+	}
+	for _, d := range r.Documents {
+		n += len(d.doc.ID) + len(d.doc.Body)
+	}
+	return n
+}
+
+func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int) (*result, error) {
+	name := string(o.Collection)
+	switch {
+	case o.Get != nil:
+		d, err := tx.Get(ctx, name, string(o.Get.ID))
+		if d == nil {
+			return &result{}, err
+		}
+		return &result{Document: &found{doc: d}}, err
+	case o.Find != nil:
+		docs, err := findIn(ctx, tx, name, o.Find.findRequest())
+		return &result{Documents: docs}, err
+	case o.Count != nil:
+		req := o.Count.request(o.Count.Filter)
+		req.Collection, req.Want = name, api.WantCount
+		page, err := tx.Query(ctx, req)
+		return &result{Count: &page.Count}, err
+	case o.Require != nil:
+		return &result{}, o.Require.check(ctx, tx, name)
+	case o.UpdateWhere != nil:
+		return c.writeWhere(ctx, tx, o.Collection, o.UpdateWhere.where())
+	case o.DeleteWhere != nil:
+		return c.writeWhere(ctx, tx, o.Collection, o.DeleteWhere.deletion())
+	case o.Append != nil:
+		return o.Append.run(ctx, c, tx, o.Collection, o.Append.Stream)
+	}
+	item, err := o.item(c.attempt.ItemID(index))
+	if err == nil {
+		_, err = c.attempt.WriteIn(ctx, tx, &api.SessionWriteRequest{Collection: name, Items: []api.WriteItem{item}})
+	}
+	return &result{ID: documentID(item.ID)}, err
+}
+
+// findIn returns all documents of a query in a transaction, or stops after maxResultBytes.
+func findIn(ctx context.Context, tx *session.Tx, collection string, req api.FindRequest) ([]found, error) {
+	req.Collection = collection
+	cur, err := tx.Find(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	defer cur.Close()
+	docs := []found{}
+	for size := 0; size <= maxResultBytes; {
+		d, err := cur.Next(ctx)
+		if d == nil {
+			return docs, err
+		}
+		docs, size = append(docs, found{d, doc.Raw(req.Fields).Len() > 0}), size+len(d.Body)
+	}
+	return docs, nil
+}
+
+func (r *requirement) check(ctx context.Context, tx *session.Tx, collection string) error {
+	docs, err := findIn(ctx, tx, collection, api.FindRequest{Filter: r.Filter, Limit: 1})
+	switch {
+	case err != nil:
+		return err
+	case r.None && len(docs) > 0:
+		return api.Refuse(api.CodeConditionFailed, "%s: a document matches the filter, and none may", collection)
+	case !r.None && len(docs) == 0:
+		return api.Refuse(api.CodeConditionFailed, "%s: no document matches the required filter", collection)
+	}
+	return nil
+}
