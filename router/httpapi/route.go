@@ -26,7 +26,8 @@ type route struct {
 // routes is the table from which the server and the OpenAPI document are made.
 func routes() []*route {
 	return slices.Concat(
-		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), changeRoutes(), streamRoutes(),
+		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), changeRoutes(),
+		streamRoutes(), consumerRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},
