@@ -1,0 +1,203 @@
+import type { Cluster } from "./cluster.js";
+import type { Connection } from "./connection.js";
+import { encode, encodeQuery, timestampOf } from "./documents.js";
+import { BulkWriteError, fromResponse, hasCode, OutcomeUnknownError } from "./errors.js";
+import { Feed, type WatchOptions } from "./feed.js";
+import { decodeId, encodeId, newId, type WireId } from "./id.js";
+import { createIndex, dropIndex, type IndexDescription, type IndexKeys, type IndexOptions, listIndexes } from "./indexes.js";
+import { type LiveOptions, LiveQuery, type LiveSet } from "./live.js";
+import type * as wire from "./messages_gen.js";
+import { Code, Kind } from "./messages_gen.js";
+import type { Operation } from "./operation.js";
+import { Cursor, type Executor, findRequest, Queries, unlessMissing, Want } from "./queries.js";
+import type { CallOptions, Document, Filter, IdOf, Input, QueryOptions, ReadOptions, Stored, Timestamp, Update, WriteOptions, WriteResult } from "./types.js";
+import { itemOf, PendingWrite, send, sendAll, type Write } from "./writes.js";
+
+const GET_BATCH = 1000;
+
+export interface HistoryEntry<T> {
+  version: number;
+  /** The commit timestamp. */
+  time: Timestamp;
+  /** Null if this version is a delete. */
+  document: Stored<T> | null;
+}
+
+/** A collection with documents of type T. The type is not checked at run time: a schema does that. */
+export class Collection<T = Document> extends Queries<T> {
+  /** @internal */
+  constructor(
+    name: string,
+    executor: Executor,
+    private readonly cluster: Cluster,
+    private readonly liveSet: LiveSet,
+  ) {
+    super(name, executor);
+  }
+
+  /** Returns a document, or null if it does not exist. `version` reads an old version. */
+  async get(id: IdOf<T>, options: ReadOptions & { version?: number } = {}): Promise<Stored<T> | null> {
+    const [document = null] = await this.read([encodeId(id)], options, this.cluster.operation(options));
+    return document;
+  }
+
+  /** Returns a document or null for each ID. Unless `at` is set, they are not one snapshot. */
+  async getMany(ids: readonly IdOf<T>[], options: ReadOptions = {}): Promise<(Stored<T> | null)[]> {
+    const operation = this.cluster.operation(options);
+    const documents: (Stored<T> | null)[] = [];
+    while (documents.length < ids.length) {
+      const batch = ids.slice(documents.length, documents.length + GET_BATCH).map(encodeId);
+      documents.push(...(await this.read(batch, options, operation)));
+    }
+    return documents;
+  }
+
+  /** Returns the first of the documents: as many as fit into one response. */
+  private read(ids: WireId[], options: ReadOptions & { version?: number }, operation: Operation): Promise<(Stored<T> | null)[]> {
+    const collection = this.name;
+    const atTime = timestampOf(options.at);
+    const attempt = async (connection: Connection, epoch: bigint): Promise<(Stored<T> | null)[]> => {
+      const request = { collection, epoch, direct: epoch > 0n, ids, atVersion: options.version, atTime };
+      const [reply] = await connection.call(Kind.Get, request, operation).catch(unlessMissing);
+      if (!reply) return ids.map(() => null);
+      const documents = [];
+      for (const { error, doc } of reply.results) {
+        if (!error) documents.push(this.executor.decoder.document<Stored<T>>(doc));
+        else if (error.code === Code.NotFound || error.code === Code.CollectionNotFound) documents.push(null);
+        else if (documents.length > 0) break;
+        else if (error.code === Code.FrameTooLarge && ids.length > 1) return this.read(ids.slice(0, 1), options, operation);
+        else throw fromResponse(error);
+      }
+      return documents;
+    };
+    return this.cluster.retry(operation, attempt, ids.length === 1 ? { collection, id: ids[0] as WireId } : undefined);
+  }
+
+  /** Yields the retained versions of a document, newest first. */
+  async *history(id: IdOf<T>, options: CallOptions = {}): AsyncIterable<HistoryEntry<T>> {
+    const request = { collection: this.name, id: encodeId(id), before: 0n };
+    for (let more = true; more; ) {
+      const [reply] = await this.cluster.read(Kind.History, request, this.cluster.operation(options)).catch((error) => {
+        return hasCode(error, Code.NotFound) ? [] : unlessMissing(error);
+      });
+      for (const entry of reply?.versions ?? []) {
+        request.before = entry.version;
+        const document = entry.deleted ? null : this.executor.decoder.document<Stored<T>>(entry);
+        yield { version: Number(entry.version), time: entry.updatedAt, document };
+      }
+      more = reply?.more ?? false;
+    }
+  }
+
+  /** Runs a pipeline (docs/aggregation.md). Its results can have 64 MiB. `$out` and `$merge` write exactly once. */
+  aggregate<R = Document>(pipeline: readonly Document[], options: Pick<QueryOptions, keyof ReadOptions | "collation" | "let"> = {}): Cursor<R> {
+    const { cluster, executor } = this;
+    const writes = ["$out", "$merge"].some((stage) => pipeline.at(-1)?.[stage]);
+    const request = {
+      collection: this.name,
+      pipeline: encode(pipeline, Code.BadQuery),
+      let: encodeQuery(options.let),
+      collation: encodeQuery(options.collation),
+      atTime: timestampOf(options.at),
+      job: writes ? newId() : "",
+    };
+    return new Cursor(async function* () {
+      const pages = writes
+        ? await cluster.write(options, (connection, _, operation) => connection.call(Kind.Aggregate, request, operation))
+        : await cluster.read(Kind.Aggregate, request, cluster.operation(options)).catch(unlessMissing);
+      for (const { results, time } of pages) yield { documents: executor.decoder.value<R[]>(results) ?? [], time };
+    });
+  }
+
+  /** Creates a document, or fails with AlreadyExists. Without `_id` it gets a new ID. */
+  insert(document: Input<T>, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "insert", document }, options);
+  }
+
+  /** Creates or replaces a document. */
+  put(id: IdOf<T>, document: Input<T>, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "put", id, document }, options);
+  }
+
+  /** Applies update operators, or fails with NotFound. */
+  update(id: IdOf<T>, update: Update<T>, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "update", id, update }, options);
+  }
+
+  /** Applies update operators, to an empty document if there is none. */
+  upsert(id: IdOf<T>, update: Update<T>, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "upsert", id, update }, options);
+  }
+
+  /** Deletes a document, or fails with NotFound. */
+  delete(id: IdOf<T>, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "delete", id }, options);
+  }
+
+  /** Writes an old version as the newest, also of a deleted document. */
+  restore(id: IdOf<T>, version: number, options?: WriteOptions): Promise<WriteResult<T>> {
+    return this.write({ op: "restore", id, version }, options);
+  }
+
+  private async write(write: Write<T>, options: WriteOptions = {}): Promise<WriteResult<T>> {
+    return this.writeOnce(new PendingWrite(itemOf(write, options)), options);
+  }
+
+  private async writeOnce(write: PendingWrite, options: CallOptions = {}): Promise<WriteResult<T>> {
+    if (!write.result) await send(this.cluster, this.name, [write], false, this.cluster.operation(options));
+    if (!write.result) throw this.errorOf(write);
+    return this.resultOf(write.item.id, write.result);
+  }
+
+  /**
+   * Sends many writes, each of which succeeds or fails by itself. Throws a BulkWriteError with all results if any fails.
+   * An ordered bulk runs in order and stops at the first failure.
+   */
+  async bulkWrite(writes: Iterable<Write<T>>, options: CallOptions & { ordered?: boolean } = {}): Promise<WriteResult<T>[]> {
+    const pending = Array.from(writes, (write) => new PendingWrite(itemOf(write)));
+    await sendAll(this.cluster, this.name, pending, options.ordered ?? false, this.cluster.operation(options));
+    const results = pending.map((write) => (write.result ? this.resultOf(write.item.id, write.result) : this.errorOf(write)));
+    if (pending.some((write) => !write.result)) throw new BulkWriteError(results);
+    return results as WriteResult<T>[];
+  }
+
+  private resultOf(id: WireId, { version, time, createdAt, created, doc }: wire.WriteResult): WriteResult<T> {
+    const result: WriteResult<T> = { id: decodeId(id) as IdOf<T>, version: Number(version), time, created };
+    if (doc) result.document = this.executor.decoder.document({ id, version, createdAt, updatedAt: time, body: doc });
+    return result;
+  }
+
+  private errorOf(write: PendingWrite): Error {
+    if (write.isUnknown(write.error)) return new OutcomeUnknownError(write.error, (options) => this.writeOnce(write, options));
+    return write.error instanceof Error ? write.error : new Error(String(write.error));
+  }
+
+  /** Starts a feed of the collection's changes. Every write that is acknowledged after the promise resolves is in it. */
+  watch(options: WatchOptions<T> = {}): Promise<Feed<T>> {
+    return Feed.start(this.cluster, this.executor.decoder, this.name, options);
+  }
+
+  /** Returns a query that stays up to date while it has subscribers (docs/live-queries.md). */
+  live<R = Stored<T>>(filter: Filter<T> = {}, options: LiveOptions<T, R> = {}): LiveQuery<R> {
+    return new LiveQuery(this.liveSet, { ...findRequest(filter, options), collection: this.name }, options);
+  }
+
+  /** Returns a live `$group` of the matching documents, with `$sum`, `$count` and `$avg`. */
+  liveGroups<R = Document>(filter: Filter<T>, group: Document, options: Omit<LiveOptions<T, R>, "sort" | "projection" | "limit"> = {}): LiveQuery<R> {
+    const request = { ...findRequest(filter, options), collection: this.name, want: Want.Groups, group: encodeQuery(group) };
+    return new LiveQuery(this.liveSet, request, options);
+  }
+
+  /** Creates an index and returns its name. Unless `wait` is false, it waits for the build, which has no timeout. */
+  createIndex(keys: IndexKeys<T>, options: IndexOptions<T> = {}): Promise<string> {
+    return createIndex(this.cluster, this.name, keys, options);
+  }
+
+  dropIndex(name: string, options: CallOptions = {}): Promise<void> {
+    return dropIndex(this.cluster, this.name, name, options);
+  }
+
+  indexes(options: CallOptions = {}): Promise<IndexDescription[]> {
+    return listIndexes(this.cluster, this.name, options);
+  }
+}

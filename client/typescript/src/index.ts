@@ -1,0 +1,18 @@
+export { Client, type CollectionOptions, connect } from "./client.js";
+export type { ClientState } from "./cluster.js";
+export type { Collection, HistoryEntry } from "./collection.js";
+export { dateOf } from "./documents.js";
+export { AuthError, BulkWriteError, ConflictError, IdbError, InvalidRequestError, NotFoundError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+export type { Change, Feed, WatchOptions } from "./feed.js";
+export { newId } from "./id.js";
+export type { IndexDescription, IndexKeys, IndexOptions } from "./indexes.js";
+export { fromExtendedJson, type Json, toExtendedJson } from "./json.js";
+export type { LiveOptions, LiveQuery, LiveSnapshot } from "./live.js";
+export { Code } from "./messages_gen.js";
+export type { ClientOptions, Secret, TlsOptions } from "./options.js";
+export type { Cursor, FilterUpdateOptions, FilterWriteOptions, FilterWriteResult } from "./queries.js";
+export type { AnyEvent, AppendOptions, NewEvent, ReadEventsOptions, RecordedEvent, Streams } from "./streams.js";
+export type { Transaction, TransactionCollection, TransactionOptions } from "./transaction.js";
+export type * from "./types.js";
+export { Decimal, ObjectId, Opaque, PreciseDate, UUID } from "./values.js";
+export type { Write } from "./writes.js";

@@ -1,0 +1,3 @@
+import type { Platform } from "./socket.js";
+
+export const platform: Platform = { defer: (callback) => queueMicrotask(callback) };
