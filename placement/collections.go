@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm/cow"
 )
@@ -39,6 +40,7 @@ const (
 	listRetained  // by DroppedAt
 	listReferrers // by the namePosition of each collection that they reference
 	listChecking  // those with a reference that is being checked
+	listMaterialized
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -70,6 +72,9 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Spec.Expires }) {
 		add(listExpiring, 0)
+	}
+	if c.Policy(api.PolicyMaterialized) != nil && !c.Dropping() && !api.IsTemporary(c.Name) {
+		add(listMaterialized, 0)
 	}
 	if c.Audit.Audited != 0 {
 		add(listAudited, 0)
@@ -211,6 +216,9 @@ func (s Collections) Unsettled() iter.Seq[*Collection] { return s.list(listChang
 
 // Expiring yields the collections with a TTL index, by ID.
 func (s Collections) Expiring() iter.Seq[*Collection] { return s.list(listExpiring, 0) }
+
+// Materialized yields the materialized views, by ID.
+func (s Collections) Materialized() iter.Seq[*Collection] { return s.list(listMaterialized, 0) }
 
 // Audited yields the audited collections, by ID.
 func (s Collections) Audited() iter.Seq[*Collection] { return s.list(listAudited, 0) }

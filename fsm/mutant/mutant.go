@@ -346,6 +346,12 @@ const (
 	PollRaisesNothing   Name = "poll-raises-nothing"  // a participant that is asked does not prepare above the time read at
 )
 
+// Defects of event streams and materialized views.
+const (
+	AppendRepeated     Name = "append-repeated"      // the retry of an append ignores its session record
+	ViewCheckpointLate Name = "view-checkpoint-late" // a view commits its rows with the previous position
+)
+
 // Names are all of them.
 func Names() []Name {
 	return []Name{
@@ -379,6 +385,7 @@ func Names() []Name {
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
 		GeoCoarseUnread,
 		RenameUnfenced,
+		AppendRepeated, ViewCheckpointLate,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
@@ -29,14 +30,15 @@ const MaxParallelReads = 16
 // Where unique values depend on it, the request names that version. So every coordinator of the
 // transaction derives the same index entries, and with them the same participants.
 type evaluatedDoc struct {
-	view  *placement.View
-	coll  *placement.Collection
-	set   *unique.Set // nil: the writes change no unique value
-	hooks hook.Chain
-	key   docKey
-	items []*api.WriteItem // none: only a reference changes it
-	part  *txn.Part
-	write int // index in part.Writes
+	view   *placement.View
+	coll   *placement.Collection
+	set    *unique.Set // nil: the writes change no unique value
+	hooks  hook.Chain
+	exists func(id string) bool // see hook.Change; nil if only a reference changes it
+	key    docKey
+	items  []*api.WriteItem // none: only a reference changes it
+	part   *txn.Part
+	write  int // index in part.Writes
 
 	read bool          // the request has read the document
 	at   hlc.Timestamp // of the version that was read; 0: there was none
@@ -104,7 +106,9 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 	}
 	// An earlier attempt of a transaction that is older than an index may have committed without entries.
 	older := slices.ContainsFunc(coll.Indexes, func(x placement.Index) bool { return x.Holds() && t.ID.Time < x.CreatedAt })
+	exists := existingIn(c)
 	for _, d := range docs {
+		d.exists = exists
 		known := d.read || d.items[0].Op == api.OpInsert // an insert fails unless there was no document
 		switch {
 		case d.set == nil:
@@ -118,6 +122,23 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 	}
 	return docs, nil
+}
+
+// existingIn returns hook.Change.Exists for one collection of a transaction. Few hooks call it.
+func existingIn(c *api.TxnCollection) func(id string) bool {
+	existing := sync.OnceValue(func() map[string]bool {
+		all, otherwise := map[string]bool{}, map[string]bool{}
+		for _, r := range c.Reads {
+			all[r.ID] = r.At != 0
+		}
+		for i := range c.Writes {
+			w := &c.Writes[i]
+			otherwise[w.ID] = otherwise[w.ID] || w.Op != api.OpInsert
+			all[w.ID] = !otherwise[w.ID]
+		}
+		return all
+	})
+	return func(id string) bool { return existing()[id] }
 }
 
 // isRandom reports whether two evaluations of an update may differ.
@@ -222,7 +243,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		return nil
 	}
 	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
-		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body}
+		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body, Exists: d.exists}
 		change.Bypass = !d.changed && d.items[len(d.items)-1].BypassValidation
 		rejection, err := d.hooks.Run(ctx, &change, limits)
 		if err != nil {

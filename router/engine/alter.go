@@ -30,6 +30,9 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 	if req.Action == api.AlterCreateStreams {
 		return run(ctx, s, api.KindAlter, req, s.createStreams)
 	}
+	if req.Action == api.AlterMaterialize || req.Action == api.AlterRebuildView {
+		return run(ctx, s, api.KindAlter, req, s.materialize)
+	}
 	if req.Action == api.AlterClone {
 		return run(ctx, s, api.KindAlter, req, s.clone)
 	}
@@ -69,8 +72,14 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 	default:
 		v, e = r.catalogToChange(ctx, req.Name)
 	}
+	if e == nil {
+		e = checkReadOnly(v, req)
+	}
 	if e != nil {
 		return nil, e
+	}
+	if req.Action == api.AlterDropView && isMaterialized(v, req.Name) {
+		req = &api.AlterRequest{Name: req.Name, Action: api.AlterDrop, RequestID: req.RequestID}
 	}
 	if x, ok := catalog.Buildable(&req.Index); ok && v.Level >= placement.Level4 { // from an older backup
 		stored := *req

@@ -282,7 +282,7 @@ func (b *branching) copyIndexes(ctx context.Context, c *copying) *api.Error {
 func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 	origin, _ := doc.Form2.Marshal(&b.BranchOrigin) // it was decoded from a document
 	policies := slices.DeleteFunc(slices.Clone(c.then.Policies), func(p api.Policy) bool {
-		return p.Kind == api.PolicyBranch || p.Kind == api.PolicyReferences // a copy must not reference a source
+		return p.Kind == api.PolicyBranch || p.Kind == api.PolicyReferences || p.Kind == api.PolicyMaterialized // a copy must not depend on a source
 	})
 	for _, p := range append(policies, b.references(c), api.Policy{Kind: api.PolicyBranch, Body: origin}) {
 		id := b.e.NewRequestID()

@@ -89,6 +89,7 @@ func New(o Options) *Engine {
 	e.RegisterJob(api.JobBranch, JobKind{Check: checkBranch, Run: runBranch, Abort: abortBranch})
 	e.openSink = o.OpenSink
 	e.Jobs.Register("sink", e.sinkJobs)
+	e.Jobs.Register("view", e.viewJobs)
 	e.registerOperations()
 	e.registerMigrationJobs()
 	return e

@@ -153,12 +153,20 @@ func (j *Job) Value(name string) uint64 { return j.progress.Values[name] }
 
 // Now returns the timestamp of a consistent snapshot that is after every acknowledged write and catalog change.
 func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
-	v, e := j.e.refresh(ctx, "")
+	now, e := j.e.snapshotNow(ctx)
 	if e != nil {
 		return 0, e
 	}
-	least := max(j.e.Opts.Clock.Now(), hlc.Timestamp(max(v.LastRevision(), v.Journal.Latest())))
-	snapshot, e := j.e.Commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, least)
+	return now, nil
+}
+
+func (r *Engine) snapshotNow(ctx context.Context) (hlc.Timestamp, *api.Error) {
+	v, e := r.refresh(ctx, "")
+	if e != nil {
+		return 0, e
+	}
+	least := max(r.Opts.Clock.Now(), hlc.Timestamp(max(v.LastRevision(), v.Journal.Latest())))
+	snapshot, e := r.Commits.SnapshotFrom(ctx, v, router.GroupIDs(v), 0, false, least)
 	if e != nil {
 		return 0, e
 	}

@@ -61,15 +61,20 @@ func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timesta
 func (j *Job) changeLease(ctx context.Context, lease jobLease, seconds uint32) error {
 	sum := sha256.Sum256(fmt.Append(nil, j.record, lease.At))
 	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: placement.CollectionID(lease.Collection)}
-	command := fsm.Command{Lease: &fsm.Lease{ID: id, At: hlc.Timestamp(lease.At), Seconds: seconds, Quota: jobLeaseQuota, Owner: api.JobLabel(j.ID)}}
-	if seconds == 0 {
-		command = fsm.Command{EndLease: &fsm.EndLease{ID: id, Why: fsm.LeaseDone}}
+	return j.e.leaseEverywhere(ctx, j.entry.Collection, fsm.Lease{ID: id, At: hlc.Timestamp(lease.At), Seconds: seconds, Quota: jobLeaseQuota, Owner: api.JobLabel(j.ID)})
+}
+
+// leaseEverywhere places or renews a history lease in every shard group, or with 0 seconds ends it.
+func (r *Engine) leaseEverywhere(ctx context.Context, collection string, lease fsm.Lease) error {
+	command := fsm.Command{Lease: &lease}
+	if lease.Seconds == 0 {
+		command = fsm.Command{EndLease: &fsm.EndLease{ID: lease.ID, Why: fsm.LeaseDone}}
 	}
-	v := j.e.Opts.Placement.View()
+	v := r.Opts.Placement.View()
 	errs := make([]error, len(v.Groups))
-	j.e.Parallel(len(errs), func(i int) {
-		e := j.e.Reads.ChangeLease(ctx, v, v.Groups[i].ID, router.Subject{Collection: j.entry.Collection}, command)
-		if _, exists := j.e.Opts.Placement.View().Group(v.Groups[i].ID); e != nil && exists && (seconds > 0 || isTransient(e.Code)) {
+	r.Parallel(len(errs), func(i int) {
+		e := r.Reads.ChangeLease(ctx, v, v.Groups[i].ID, router.Subject{Collection: collection}, command)
+		if _, exists := r.Opts.Placement.View().Group(v.Groups[i].ID); e != nil && exists && (lease.Seconds > 0 || isTransient(e.Code)) {
 			errs[i] = e
 		}
 	})

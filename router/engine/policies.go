@@ -17,16 +17,17 @@ type policyCheck func(ctx context.Context, s *Session, v *placement.View, collec
 
 // policyKinds has the kinds of policies that a collection can have.
 var policyKinds = map[string]policyCheck{
-	api.PolicySchema:    checkSchema,
-	api.PolicyExpansion: checkExpansion,
-	api.PolicyBranch:    checkBranchPolicy,
-	api.PolicyStreams:   checkStreamsPolicy,
+	api.PolicySchema:       checkSchema,
+	api.PolicyExpansion:    checkExpansion,
+	api.PolicyBranch:       checkBranchPolicy,
+	api.PolicyStreams:      checkStreamsPolicy,
+	api.PolicyMaterialized: checkMaterializedPolicy,
 }
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those
 // that check it.
 func (r *Engine) policyHooks() hook.Chain {
-	return hook.Chain{r.schemas}
+	return hook.Chain{appendOnlyHook{}, materializedHook{}, r.schemas}
 }
 
 // alterPolicy runs an AlterRequest that has a policy.
@@ -60,6 +61,9 @@ func (s *Session) alterPolicy(ctx context.Context, req *api.AlterRequest) (*api.
 	}
 	if v.Level < placement.Level4 {
 		return nil, api.Refuse(api.CodeUnsupported, "%s: a %s policy needs cluster level 4 (upgrade all nodes, then run idb cluster finalize)", name, change.Kind)
+	}
+	if e := rejectReplacing(v, name); e != nil && change.Kind == api.PolicyExpansion { // a migration could never end
+		return nil, e
 	}
 	if e := check(ctx, s, v, name, change.Body); e != nil {
 		return nil, e

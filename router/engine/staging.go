@@ -68,9 +68,21 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	} else if _, hidden := v.Collection(target); !hidden && v.ViewNamed(target) != nil {
 		return nil, &api.Error{Code: api.CodeBadCollection, Mongo: placement.MongoIsView, Message: placement.IsView(target)}
 	}
+	if e := rejectReplacing(v, target); e != nil {
+		return nil, e
+	}
 	if ctx.Value(validationKey{}) == validateBypass { // the node writes the documents, so nothing else records it
 		d.e.Auth.RecordIntervention(d.caller, &api.WriteRequest{Collection: target, Items: []api.WriteItem{{BypassValidation: true}}})
 	}
+	t, err := d.stage(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// stage is Stage without its checks.
+func (d database) stage(ctx context.Context, target string) (*staging, error) {
 	name := fmt.Sprintf("%s%s.%s.%s", stagingPrefix, nameHash(string(d.e.Opts.Self)), rand.Text()[:12], nameHash(target))
 	t := &staging{d.Session, api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}}
 	d.e.staged.Store(name, nil)
@@ -127,8 +139,10 @@ func (t *staging) Close(ctx context.Context) {
 	t.s.e.DropAbandoned(ctx)
 }
 
-// DropAbandoned drops the temporary collections of $out that no request uses. The next call repeats what fails.
+// DropAbandoned drops the temporary collections of $out and of materialized views that are no longer used.
+// The next call repeats what fails.
 func (r *Engine) DropAbandoned(ctx context.Context) {
+	defer r.dropViewStates(ctx)
 	v := r.Opts.Placement.View()
 	for c := range v.Collections.Prefixed(stagingPrefix) {
 		of := func(n placement.NodeID) bool { return strings.HasPrefix(c.Name, stagingPrefix+nameHash(string(n))) }

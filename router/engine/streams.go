@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -40,25 +41,31 @@ func (s *Session) createStreams(ctx context.Context, req *api.AlterRequest) (*ap
 
 // checkStreamsPolicy accepts the policy for an existing collection too, because a restore sets it last.
 func checkStreamsPolicy(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
-	if c, exists := v.Collection(name); exists && c.Options.Separator != api.StreamSeparator {
+	c, exists := v.Collection(name)
+	switch {
+	case !body.Equal(doc.EmptyMap()):
+		return api.Refuse(api.CodeBadPolicy, "%s: a stream collection stays append-only until it is dropped", name)
+	case !exists:
+		return nil
+	case c.Options.Separator != api.StreamSeparator || isMaterialized(v, name):
 		return api.Refuse(api.CodeCollectionExists, "collection %s exists, and is not a stream collection", name)
 	}
-	if !body.Equal(doc.EmptyMap()) {
-		return api.Refuse(api.CodeBadPolicy, "%s: a stream collection stays append-only until it is dropped", name)
-	}
-	return nil
+	return checkReadOnlyIndexes(c, api.PolicyStreams)
 }
 
 // checkStreams returns an error unless a name is that of a stream collection.
 func (r *Engine) checkStreams(ctx context.Context, name string) *api.Error {
-	v, c, e := r.LookupCollection(ctx, name)
-	if e != nil || c.Policy(api.PolicyStreams) != nil {
+	if c, exists := r.Opts.Placement.View().Collection(name); exists && c.Policy(api.PolicyStreams) != nil {
+		return nil
+	}
+	v, e := r.refresh(ctx, name)
+	if e != nil {
 		return e
 	}
-	if v, e = r.refresh(ctx, name); e != nil {
-		return e
-	}
-	if c, ok := v.Collection(name); !ok || c.Policy(api.PolicyStreams) == nil {
+	switch c, exists := v.Collection(name); {
+	case !exists:
+		return api.Refuse(api.CodeCollectionNotFound, "the stream collection %.255s does not exist (create it with idb stream create)", name)
+	case c.Policy(api.PolicyStreams) == nil:
 		return api.Refuse(api.CodeBadCollection, "%s is not a stream collection (create one with idb stream create)", name)
 	}
 	return nil
@@ -87,7 +94,7 @@ func (s *Session) appendAlone(ctx context.Context, req *api.SessionWriteRequest)
 		reply.Version, err = tx.Append(ctx, req.Collection, req.Append)
 		return reply, err
 	}
-	if req.RequestID != (api.RequestID{}) {
+	if req.RequestID != (api.RequestID{}) && !mutant.On(mutant.AppendRepeated) {
 		reply, e := s.writeOnce(ctx, req, req.Append.Stream, write)
 		if conflict := e; conflict != nil && conflict.Code == api.CodeVersionConflict {
 			// The conflict may be with a concurrent attempt of this request, and a delayed one must not succeed.
@@ -128,13 +135,13 @@ func (s *Session) ReadEvents(ctx context.Context, req *api.ReadEventsRequest) (*
 		return nil, e
 	}
 	b := &backend{s: s}
-	deadline := time.Now().Add(min(time.Duration(req.WaitMillis)*time.Millisecond, maxLongPoll))
+	deadline := pollDeadline(ctx, req.WaitMillis)
 	for {
 		if req.Stream == "" || req.WaitMillis > 0 {
 			// Every commit that a consistent snapshot lacks gets a later timestamp, and so a later position.
-			now, err := session.StrictNow(ctx, b)
-			if err != nil {
-				return nil, s.toError(err)
+			now, e := s.e.snapshotNow(ctx)
+			if e != nil {
+				return nil, e
 			}
 			find.AtTime = uint64(now)
 		}
@@ -154,6 +161,15 @@ func (s *Session) ReadEvents(ctx context.Context, req *api.ReadEventsRequest) (*
 			return nil, e
 		}
 	}
+}
+
+// pollDeadline is when a request stops waiting. It leaves time to respond before the request's own deadline.
+func pollDeadline(ctx context.Context, millis uint32) time.Time {
+	wait := min(time.Duration(millis)*time.Millisecond, maxLongPoll)
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)*3/4)
+	}
+	return time.Now().Add(wait)
 }
 
 // awaitEvent waits for an event after a timestamp, or until the deadline.

@@ -38,7 +38,7 @@ type JobKind struct {
 const maxJobWait = 5 * time.Second
 
 // reservedJobIDs begin the IDs of jobs that are not submitted.
-var reservedJobIDs = []string{"index", "ttl", "move", "backup", "sink", "merge", "out", "update", "delete"}
+var reservedJobIDs = []string{"index", "ttl", "move", "backup", "sink", "view", "merge", "out", "update", "delete"}
 
 // RegisterJob adds a kind of submitted job.
 func (r *Engine) RegisterJob(kind string, k JobKind) {

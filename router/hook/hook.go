@@ -38,6 +38,10 @@ type Precheck interface {
 	Passes(ctx context.Context, coll *placement.Collection, id string, body doc.Raw) bool
 }
 
+// RestoreCheck is a Hook that also sees the documents of a backup, which bypass other hooks. It must not
+// change them.
+type RestoreCheck interface{ SeesRestores() }
+
 // Change is the write of one document. The operations of a transaction on one document are one Change.
 type Change struct {
 	Collection *placement.Collection
@@ -46,6 +50,10 @@ type Change struct {
 	Old        doc.Raw // the stored body; nil: the document does not exist
 	New        doc.Raw // the next body; nil: a delete. A hook may replace a body, but not modify its bytes
 	Bypass     bool    // the writer has asked to skip the collection's schema, and has the permission
+	Restored   bool    // the document is from a backup
+	// Exists reports whether the transaction has read or inserts another document of the collection, and does
+	// not write it otherwise. It is nil outside a transaction.
+	Exists func(id string) bool
 }
 
 // Reject returns the error with which a hook rejects a write.
@@ -80,6 +88,16 @@ func (c Chain) For(coll *placement.Collection) (applying Chain) {
 		}
 	}
 	return applying
+}
+
+// ForRestore returns the hooks that see documents from a backup.
+func (c Chain) ForRestore() (seeing Chain) {
+	for _, h := range c {
+		if _, ok := h.(RestoreCheck); ok {
+			seeing = append(seeing, h)
+		}
+	}
+	return seeing
 }
 
 // Passes reports whether a write needs none of the hooks, whatever is stored.

@@ -92,6 +92,9 @@ func (r *Run) End() {
 // Advance adds to the work that is done.
 func (r *Run) Advance(n uint64) { r.done.Add(n) }
 
+// Done returns the work that is done.
+func (r *Run) Done() uint64 { return r.done.Load() }
+
 // Progress sets the work that is done, and the total; 0 if that is unknown.
 func (r *Run) Progress(done, total uint64) {
 	r.done.Store(done)

@@ -47,7 +47,7 @@ type evaluatedWrite struct {
 // hooksFor returns the hooks that see a write. A document from a backup is loaded unchanged.
 func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
 	if item.RestoreCreatedAt != 0 {
-		return nil
+		return b.hooks.ForRestore()
 	}
 	return b.hooks
 }
@@ -298,7 +298,7 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 	if rejected != nil || err != nil || len(w.hooks) == 0 {
 		return body, rejected, err
 	}
-	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation}
+	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
 	rejection, err := w.hooks.Run(ctx, &change, limits)
 	if rejection != nil && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
 		return nil, nil, &api.Error{Code: api.CodeStaleEpoch}

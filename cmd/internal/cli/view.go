@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -15,6 +16,7 @@ func (a *app) viewCommand() *cli.Command {
 		Name: "view", Category: "Collections",
 		Usage: "create, list and drop views",
 		Description: `A view is a pipeline with a name. Queries and pipelines read it like a collection.
+A materialized view stores its result, and the cluster keeps that up to date.
 
 Examples:
   idb view list`,
@@ -25,9 +27,18 @@ Examples:
 				Description: `Creates a view. Its stages name collections as in MongoDB: in the view shop.open,
 "items" is shop.items.
 
+With --materialized the result is stored in a read-only collection that follows the source.
+Its pipeline can have $match, $project, $set, $unset, and one $group with $sum, $count or $avg.
+
 Examples:
-  idb view create open orders '[{"$match":{"status":"open"}}]' --replace`,
-				Flags:  clientFlags(collationFlag(), &cli.BoolFlag{Name: "replace", Usage: "replace the definition of an existing view"}),
+  idb view create open orders '[{"$match":{"status":"open"}}]' --replace
+  idb view create totals orders '[{"$group":{"_id":"$status","n":{"$sum":1}}}]' --materialized`,
+				Flags: clientFlags(
+					collationFlag(),
+					&cli.BoolFlag{Name: "replace", Usage: "replace the definition of an existing view"},
+					&cli.BoolFlag{Name: "materialized", Usage: "store the result and keep it up to date"},
+					noBuildWaitFlag(),
+				),
 				Action: a.viewCreate,
 			},
 			{
@@ -40,6 +51,8 @@ Examples:
 				Flags:  clientFlags(outputFlag("table")),
 				Action: a.viewList,
 			},
+			a.viewStatusCommand(),
+			a.viewRebuildCommand(),
 			{
 				Name: "drop", ArgsUsage: "VIEW",
 				Usage: "drop a view",
@@ -62,6 +75,9 @@ func (a *app) viewCreate(c *cli.Context) error {
 		return err
 	}
 	v := client.View{Name: c.Args().First(), On: c.Args().Get(1), Pipeline: json.RawMessage(c.Args().Get(2)), Collation: collation}
+	if c.Bool("materialized") {
+		return a.createMaterialized(c, v)
+	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		if c.Bool("replace") {
 			return db.ReplaceView(ctx, v)
@@ -72,21 +88,34 @@ func (a *app) viewCreate(c *cli.Context) error {
 
 func (a *app) viewList(c *cli.Context) error {
 	type line struct {
-		Name      string          `json:"name"`
-		On        string          `json:"on,omitempty"`
-		Pipeline  json.RawMessage `json:"pipeline,omitempty"`
-		Collation json.RawMessage `json:"collation,omitempty"`
+		Name         string          `json:"name"`
+		On           string          `json:"on,omitempty"`
+		Pipeline     json.RawMessage `json:"pipeline,omitempty"`
+		Collation    json.RawMessage `json:"collation,omitempty"`
+		Materialized bool            `json:"materialized,omitempty"`
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		views, err := db.Views(ctx)
 		if err != nil {
 			return err
 		}
+		ordinary := len(views)
+		stored, err := db.MaterializedViews(ctx, "")
+		if err != nil && !hasCode(err, api.CodeUnsupported) { // an older server has none
+			return err
+		}
+		for _, v := range stored {
+			views = append(views, client.ViewOf(v.View))
+		}
 		var lines []line
 		t := table{head: []string{"NAME", "SOURCE", "PIPELINE", "COLLATION"}}
-		for _, v := range views {
-			l := line{v.Name, v.On, jsonOf(v.Pipeline), jsonOf(v.Collation)}
-			lines, t.rows = append(lines, l), append(t.rows, []string{l.Name, orDash(l.On), orDash(string(l.Pipeline)), orDash(string(l.Collation))})
+		for i, v := range views {
+			l := line{v.Name, v.On, jsonOf(v.Pipeline), jsonOf(v.Collation), i >= ordinary}
+			name := l.Name
+			if l.Materialized {
+				name += " (materialized)"
+			}
+			lines, t.rows = append(lines, l), append(t.rows, []string{name, orDash(l.On), orDash(string(l.Pipeline)), orDash(string(l.Collation))})
 		}
 		return printList(a, c, lines, t)
 	})

@@ -69,6 +69,8 @@ var (
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
+	simStream       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "stream"}, seconds: 60}
+	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
 	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
 	lateReferrer    = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAddedAfterSearch$", seconds: 10}
@@ -419,6 +421,8 @@ var table = []row{
 	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
 	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", simSession, `applied twice`, 5},
 	{mutant.IdempotencyKeyIgnored, "the retry of an HTTP request ignores the record of its key", idempotencyKeys, `applied \d+ times`, 1},
+	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
+	{mutant.ViewCheckpointLate, "a materialized view commits its rows with the previous position", simView, `view differs|view failed`, 20},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},

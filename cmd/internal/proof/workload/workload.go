@@ -134,6 +134,8 @@ var makers = []struct {
 	{"geo", "searches for the nearest documents, and transactions that depend on an area", newTaxis, false},
 	{"vector", "vector searches beside transactions that move what they find", newVectors, false},
 	{"session", "transactions and writes by filter through session messages, resent to other nodes", newSessions, false},
+	{"stream", "appends to event streams, and readers that follow all streams in commit order", newStreams, false},
+	{"view", "materialized views of changing documents, compared with their pipelines", newViews, false},
 	{"migrate", "migrations that several deployments apply at once, during writes of both shapes", newMigrations, false},
 	{"rename", "reads and writes of collections that are swapped, replaced and undropped", newRenames, false},
 	{"mongo-bank", "transfers and sums in transactions of MongoDB's driver", newMongoBank, true},

@@ -1,0 +1,257 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// A materialized view is a collection whose policy has its definition. A job keeps it up to date (maintain.go).
+
+// viewPoll is how often a request that waits for a view looks at it.
+const viewPoll = 20 * time.Millisecond
+
+// viewDefinition is the body of api.PolicyMaterialized.
+type viewDefinition struct {
+	On       string  `json:"on"`
+	Pipeline doc.Raw `json:"pipeline"`
+	// User maintains the view. Empty is the cluster itself, which had no users when the view was created.
+	User   string   `json:"user"`
+	Token  bool     `json:"token"`  // the user is one of an identity provider
+	Groups []string `json:"groups"` // of that user's token
+	// Rebuilt is the timestamp of the last request to rebuild it.
+	Rebuilt uint64 `json:"rebuilt"`
+}
+
+// setUser makes the view run with a session's permissions.
+func (d *viewDefinition) setUser(ctx context.Context, s *Session) {
+	who, _ := auth.UserOf(s.e.Auth.WithUser(auth.Itself(ctx), s.caller))
+	d.User, d.Token, d.Groups = who.User, who.Claims.Until != 0, who.Claims.Groups
+}
+
+func (d *viewDefinition) principal() *auth.Principal {
+	if d.User == "" {
+		return nil
+	}
+	who := auth.Identity{User: d.User}
+	if d.Token {
+		who.Claims = api.Claims{Groups: d.Groups, Until: 1} // PrincipalOf lifts the expiry
+	}
+	return auth.PrincipalOf(auth.As(context.Background(), who))
+}
+
+func isMaterialized(v *placement.View, name string) bool {
+	c, exists := v.Collection(name)
+	return exists && c.Policy(api.PolicyMaterialized) != nil
+}
+
+func definitionOf(c *placement.Collection) (d viewDefinition) {
+	if p := c.Policy(api.PolicyMaterialized); p != nil {
+		_ = doc.Raw(p.Body).Decode(&d) // validated when it was set
+	}
+	return d
+}
+
+// materialize serves AlterMaterialize and AlterRebuildView. The view then runs as the session's user.
+func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	v, e := s.e.refresh(ctx, req.Name)
+	if e != nil {
+		return nil, e
+	}
+	view, change := req.View, *req
+	change.Action, change.Policy = api.AlterCreate, api.PolicyChange{Kind: api.PolicyMaterialized}
+	var d viewDefinition
+	if c, exists := v.Collection(req.Name); exists {
+		d = definitionOf(c)
+	}
+	if req.Action == api.AlterRebuildView {
+		if d.On == "" {
+			return nil, notMaterialized(req.Name)
+		}
+		if view.On == "" && len(view.Pipeline) == 0 {
+			view = api.View{On: d.On, Pipeline: d.Pipeline}
+		}
+		change.Action, d.Rebuilt = api.AlterSetPolicy, max(req.RequestID.Time, d.Rebuilt+1)
+	}
+	if len(view.Collation) > 0 || len(req.Options.Unique) > 0 {
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view has no collation and no unique fields", req.Name)
+	}
+	if e := checkView(req.Name, &view); e != nil {
+		return nil, e
+	}
+	d.On, d.Pipeline = view.On, view.Pipeline
+	d.setUser(ctx, s)
+	if _, e := s.e.sourceOf(v, req.Name, &d); e != nil {
+		return nil, e
+	}
+	var err error
+	if change.Policy.Body, err = doc.Form2.Marshal(&d); err != nil {
+		return nil, api.Refuse(api.CodeBadQuery, "%s: %v", req.Name, err)
+	}
+	return s.alterPolicy(ctx, &change)
+}
+
+func notMaterialized(name string) *api.Error {
+	return api.Refuse(api.CodeCollectionNotFound, "there is no materialized view %s (see idb view list)", name)
+}
+
+// checkMaterializedPolicy is the policyCheck of api.PolicyMaterialized. A restore sets the policy directly,
+// perhaps without the view's source.
+func checkMaterializedPolicy(ctx context.Context, s *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+	var d viewDefinition
+	if err := decodeArgs(body, &d); len(body) == 0 || err != nil || d.Pipeline.Kind() != doc.KindArray || router.CheckName(d.On) != nil {
+		return api.Refuse(api.CodeBadPolicy, "%s: the definition of a materialized view is invalid, or cannot be removed (use idb view create and idb view drop)", name)
+	}
+	if _, err := pipeline.ParseIncremental(d.Pipeline); err != nil {
+		return pipeline.APIError(ctx, name, err)
+	}
+	var own viewDefinition
+	own.setUser(ctx, s)
+	if (d.User != own.User || d.Token != own.Token || !slices.Equal(d.Groups, own.Groups)) && s.Require(api.RightUsers, "") != nil {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: the materialized view %s would run as another user, which needs the users permission (create it with idb view create)", name)
+	}
+	c, exists := v.Collection(name)
+	switch {
+	case !exists:
+		return nil
+	case c.Policy(api.PolicyStreams) != nil || len(c.Options.Unique) > 0:
+		return api.Refuse(api.CodeCollectionExists, "collection %s exists, and cannot become a materialized view", name)
+	}
+	return checkReadOnlyIndexes(c, api.PolicyMaterialized)
+}
+
+// sourceOf returns the collection that a view follows, or why the view cannot be maintained at present.
+func (r *Engine) sourceOf(v *placement.View, name string, d *viewDefinition) (*placement.Collection, *api.Error) {
+	if scope := r.Auth.ScopeOf(d.principal()); !scope.Has(api.RightRead, d.On) {
+		return nil, auth.Denial(d.User, api.RightRead, d.On)
+	}
+	source, exists := v.Collection(d.On)
+	switch {
+	case isSystem(d.On) || !exists && v.ViewNamed(d.On) != nil:
+		return nil, api.Refuse(api.CodeBadCollection, "%s: the source of a materialized view cannot be a system collection or an ordinary view", name)
+	case !exists:
+		return nil, placement.NotFound(v, d.On)
+	}
+	for c, depth := source, 1; exists; depth++ {
+		if c.Name == name || depth > maxViews {
+			return nil, api.Refuse(api.CodeBadCollection, "%s: the view depends on itself, or on more than %d views", name, maxViews)
+		}
+		c, exists = v.Collection(definitionOf(c).On)
+	}
+	return source, nil
+}
+
+// basisOf identifies the definition and the source from which a view is built. A change of it is a rebuild.
+func basisOf(view, source *placement.Collection) string {
+	p := view.Policy(api.PolicyMaterialized)
+	return fmt.Sprint(p.Version, p.Time, source.ID, source.NamedAt)
+}
+
+// Views describes one materialized view, or all that the principal may read or manage.
+func (s *Session) Views(ctx context.Context, req *api.ViewsRequest) (*api.ViewsReply, *api.Error) {
+	return run(ctx, s, api.KindViews, req, func(ctx context.Context, req *api.ViewsRequest) (*api.ViewsReply, *api.Error) {
+		scope := s.e.Auth.ScopeOf(s.caller)
+		if req.Name != "" && !scope.SeesDefinitions(req.Name) {
+			return nil, auth.Denial(scope.User(), api.RightRead|api.RightManage, req.Name)
+		}
+		v, e := s.e.refresh(ctx, req.Name)
+		if e != nil {
+			return nil, e
+		}
+		names := []string{req.Name}
+		deadline := pollDeadline(ctx, req.WaitMillis)
+		if req.Name == "" {
+			names, deadline = nil, time.Now()
+			for c := range v.Collections.Materialized() {
+				if scope.SeesDefinitions(c.Name) {
+					names = append(names, c.Name)
+				}
+			}
+			slices.Sort(names)
+		}
+		reply := new(api.ViewsReply)
+		if len(names) == 0 {
+			return reply, nil
+		}
+		now, e := s.e.snapshotNow(ctx)
+		if e != nil {
+			return nil, e
+		}
+		for _, name := range names {
+			info, err := s.awaitView(ctx, name, now, deadline)
+			if req.Name == "" && codeOf(err) == api.CodeCollectionNotFound {
+				continue
+			}
+			if err != nil {
+				return nil, s.toError(err)
+			}
+			reply.Views = append(reply.Views, info)
+		}
+		return reply, nil
+	})
+}
+
+// awaitView describes a view when it has all changes up to a timestamp, or has failed, or at the deadline.
+func (s *Session) awaitView(ctx context.Context, name string, now hlc.Timestamp, deadline time.Time) (api.MaterializedView, error) {
+	for pause := viewPoll; ; pause = min(2*pause, 25*viewPoll) {
+		info, err := s.describeView(ctx, name, now)
+		if err != nil || info.State == api.ViewCurrent || info.State == api.ViewFailed || time.Until(deadline) <= 0 {
+			return info, err
+		}
+		router.Pause(ctx, min(pause, time.Until(deadline)))
+	}
+}
+
+// describeView computes the lag from the checkpoint and the source's changes after it, so an idle view writes
+// nothing to stay current.
+func (s *Session) describeView(ctx context.Context, name string, now hlc.Timestamp) (info api.MaterializedView, err error) {
+	v := s.e.Opts.Placement.View()
+	if !isMaterialized(v, name) {
+		return info, notMaterialized(name)
+	}
+	view, _ := v.Collection(name)
+	d := definitionOf(view)
+	checkpoint, _, err := s.e.loadViewCheckpoint(ctx, view)
+	if err != nil {
+		return info, err
+	}
+	info = api.MaterializedView{View: api.View{Name: name, On: d.On, Pipeline: d.Pipeline}, User: d.User, State: api.ViewBuilding, Time: checkpoint.Time}
+	source, blocked := s.e.sourceOf(v, name, &d)
+	switch {
+	case blocked != nil:
+		info.State, info.Error = api.ViewFailed, blocked.Message
+		return info, nil
+	case checkpoint.Basis != basisOf(view, source):
+		return info, nil
+	case checkpoint.Error != "":
+		info.State, info.Error = api.ViewFailed, checkpoint.Error
+		if s.Require(api.RightRead, d.On) != nil {
+			info.Error = "the details require the read permission on " + d.On
+		}
+		return info, nil
+	}
+	req := checkpoint.watch(d.On)
+	req.NoBody, req.MaxEvents = true, 1
+	page, err := retryRead(ctx, func() (*api.WatchPage, *api.Error) { return s.e.NewSession(nil).Watch(ctx, &req) })
+	if codeOf(err) == api.CodeHistoryExpired {
+		return info, nil // the job rebuilds it
+	}
+	info.State, info.Time = api.ViewCurrent, page.Time
+	if len(page.Events) > 0 {
+		oldest := hlc.Timestamp(page.Events[0].Time)
+		info.Time, info.LagMillis = uint64(oldest-1), uint64(max(s.e.Opts.Clock.Now().Time().Sub(oldest.Time()).Milliseconds(), 1))
+	}
+	if info.Time < uint64(now) {
+		info.State = api.ViewBehind
+	}
+	return info, err
+}

@@ -1,0 +1,126 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// What users cannot do to stream collections and materialized views.
+
+// appendOnlyHook rejects every write to a stream collection but the next event of a stream.
+type appendOnlyHook struct{}
+
+func (appendOnlyHook) Applies(c *placement.Collection) bool {
+	return c.Policy(api.PolicyStreams) != nil
+}
+
+// SeesRestores implements hook.RestoreCheck: a restore can add events, but not change them.
+func (appendOnlyHook) SeesRestores() {}
+
+func (appendOnlyHook) Before(_ context.Context, c *hook.Change) error {
+	switch {
+	case c.Restored && (c.Old == nil || bytes.Equal(c.Old, c.New)):
+		return nil
+	case c.Old != nil:
+		return hook.Reject("the events of a stream collection cannot be changed or deleted (append another event)")
+	}
+	stream, version, ok := api.ParseEventID(c.ID)
+	stored := api.EventOf(c.ID, c.New)
+	event := api.NewEvent{Type: stored.Type, Data: stored.Data, Metadata: stored.Metadata}
+	if !ok || c.Exists == nil || session.CheckStreamName(stream) != nil || session.CheckEvent(&event) != nil || !bytes.Equal(c.New, event.Body(stream, version)) {
+		return hook.Reject("a stream collection takes only appends (use idb stream append, or a client's Append)")
+	}
+	if version > 1 && !c.Exists(api.EventID(stream, version-1)) {
+		return hook.Reject("the event would leave a gap in its stream")
+	}
+	return nil
+}
+
+// maintainerKey marks the context of the commits that maintain a materialized view.
+type maintainerKey struct{}
+
+// materializedHook rejects every write to a materialized view but those of its job.
+type materializedHook struct{}
+
+func (materializedHook) Applies(c *placement.Collection) bool {
+	return c.Policy(api.PolicyMaterialized) != nil
+}
+
+func (materializedHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
+	return ctx.Value(maintainerKey{}) != nil
+}
+
+func (materializedHook) Before(ctx context.Context, _ *hook.Change) error {
+	if ctx.Value(maintainerKey{}) == nil {
+		return hook.Reject("a materialized view is read-only (write to its source)")
+	}
+	return nil
+}
+
+// rejectReplacing returns an error if a name is that of a stream collection or a materialized view, whose
+// documents an operation would replace.
+func rejectReplacing(v *placement.View, name string) *api.Error {
+	switch c, exists := v.Collection(name); {
+	case exists && c.Policy(api.PolicyStreams) != nil:
+		return api.Refuse(api.CodeWriteRejected, "%s is a stream collection, whose events cannot be replaced (drop it first)", name)
+	case exists && c.Policy(api.PolicyMaterialized) != nil:
+		return api.Refuse(api.CodeWriteRejected, "%s is a materialized view, which is read-only (drop it first)", name)
+	}
+	return nil
+}
+
+// checkReadOnly rejects the catalog changes that would break a stream collection or a materialized view.
+func checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Error {
+	switch {
+	case req.Action == api.AlterRename && req.Rename == api.RenameReplace:
+		return rejectReplacing(v, req.To)
+	case req.Action == api.AlterClone && isMaterialized(v, req.To): // the clone would run as the view's user
+		return api.Refuse(api.CodeBadCollection, "%s is a materialized view, which cannot be cloned (create another view)", req.To)
+	}
+	c, exists := v.Collection(req.Name)
+	if !exists {
+		return nil
+	}
+	switch spec := &req.Index.Spec; req.Action {
+	case api.AlterCreateIndex:
+		return checkReadOnlyIndex(c, spec)
+	case api.AlterExpireIndex:
+		return checkReadOnlyIndex(c, &api.IndexSpec{Expires: true})
+	case api.AlterDropIndex, api.AlterHideIndex:
+		if c.Policy(api.PolicyStreams) != nil && spec.Name == positionIndex && (spec.Hidden || req.Action == api.AlterDropIndex) {
+			return api.Refuse(api.CodeBadIndex, "%s: a stream collection needs the index %s to read events in commit order", c.Name, positionIndex)
+		}
+	}
+	return nil
+}
+
+func checkReadOnlyIndex(c *placement.Collection, spec *api.IndexSpec) *api.Error {
+	// The entries of a unique or global index are derived before the commit, when an event has no position yet.
+	byPosition := spec.ByValue() && (slices.Contains(spec.Include, api.EventPosition) || bytes.Contains(spec.Partial, []byte(api.EventPosition)) ||
+		slices.ContainsFunc(spec.Fields, func(f api.IndexField) bool { return f.Path == api.EventPosition }))
+	switch {
+	case c.Policy(api.PolicyStreams) != nil && (spec.Expires || byPosition):
+		return api.Refuse(api.CodeBadIndex, "%s: a stream collection cannot have a TTL index, nor a unique or global index on %s", c.Name, api.EventPosition)
+	case c.Policy(api.PolicyMaterialized) != nil && (spec.Expires || spec.ByValue()):
+		return api.Refuse(api.CodeBadIndex, "%s: a materialized view cannot have a TTL, unique or global index", c.Name)
+	}
+	return nil
+}
+
+// checkReadOnlyIndexes checks the indexes of an existing collection that is about to get a policy.
+func checkReadOnlyIndexes(c *placement.Collection, policy string) *api.Error {
+	then := &placement.Collection{Name: c.Name, Policies: []api.Policy{{Kind: policy}}}
+	for i := range c.Indexes {
+		if e := checkReadOnlyIndex(then, &c.Indexes[i].Spec); e != nil {
+			return e
+		}
+	}
+	return nil
+}
