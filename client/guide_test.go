@@ -37,6 +37,24 @@ type Account struct {
 	Balance int64 `idb:"balance"`
 }
 
+func guideStreams(ctx context.Context, db *client.DB, position string) error {
+	opened := client.NewEvent{Type: "opened", Data: client.D{"owner": "Ada"}}
+	err := db.Transact(ctx, func(tx *client.Tx) error {
+		if _, err := tx.Append(ctx, "accounts", "ada", client.NoStream, opened); err != nil {
+			return err
+		}
+		return tx.Collection("owners").Put("ada", client.D{"name": "Ada"})
+	})
+	for e, err := range db.Streams("accounts").Read(ctx, client.EventQuery{After: position, Follow: true}) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(e.Stream, e.Version, e.Type, e.Data)
+		position = e.Position
+	}
+	return err
+}
+
 func guideStart(ctx context.Context) error {
 	db, err := client.Dial(ctx, "idb://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400")
 	if err != nil {
@@ -334,7 +352,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

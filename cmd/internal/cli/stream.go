@@ -44,7 +44,7 @@ Examples:
   idb stream append accounts bob '[{"type":"opened"},{"type":"verified"}]' --if-version 0`,
 				Flags: clientFlags(
 					&cli.Uint64Flag{Name: "if-version", Usage: "`N`: append only if the stream has exactly N events", DefaultText: "any"},
-					&cli.StringFlag{Name: "file", Usage: "`PATH`: read the events from a file; - is standard input"},
+					&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "`FILE`: read the JSON from a file (- for standard input)"},
 				),
 				Action: a.streamAppend,
 			},
