@@ -247,6 +247,7 @@ func (j *viewJob) follow(ctx context.Context, run *jobs.Run, w *viewWriter, sour
 		if e != nil {
 			return e
 		}
+		dropPartialCommit(page)
 		if err := w.addPage(ctx, page, next); err != nil {
 			return err
 		}
@@ -262,6 +263,19 @@ func (j *viewJob) follow(ctx context.Context, run *jobs.Run, w *viewWriter, sour
 		if !page.More && !router.Pause(ctx, viewRest) {
 			return ctx.Err()
 		}
+	}
+}
+
+// dropPartialCommit shortens a page that ends within a commit, unless that is its only one. The commit may fit
+// in a page of its own.
+func dropPartialCommit(page *api.WatchPage) {
+	whole := len(page.Events)
+	for whole > 0 && page.Events[whole-1].More {
+		whole--
+	}
+	if 0 < whole && whole < len(page.Events) {
+		last := &page.Events[whole-1]
+		page.Events, page.Until, page.Time, page.More = page.Events[:whole], last.Place, last.Time-1, true
 	}
 }
 
