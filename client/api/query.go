@@ -68,7 +68,8 @@ type FindRequest struct {
 	// Narrow is of transactions, whose commit checks what they have read: the answer may name the
 	// documents and the parts of indexes that it depends on. Without an AtTime it may then be as
 	// of any time from NotBefore on.
-	Narrow    bool
+	Narrow bool
+	// NotBefore is also the commit token of a weaker level, which then reads at that timestamp or a later one.
 	NotBefore uint64
 
 	PlanOnly bool // with Explain: choose the plans, and look at no document

@@ -155,7 +155,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 	}
 	store := pipeline.Collections{Snapshot: &c.snapshot, Options: api.FindRequest{
 		Collation: q.Collation, Foreign: foreign, Within: q.Within, PlanOnly: q.PlanOnly,
-		Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
+		Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, NotBefore: q.NotBefore, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
 	}}
 	env.Store = viewStore{store, c}
 	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }

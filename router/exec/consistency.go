@@ -126,7 +126,7 @@ func (s *scanExecution) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.
 	}
 	now := s.r.Opts.Clock.Now()
 	if s.level == api.LevelStale {
-		if at, ok := s.r.resolved(ctx, s.view, s.groupIDs(), now, s.bound); ok && uint64(at) >= s.coll.NamedAt {
+		if at, ok := s.r.resolved(ctx, s.view, s.groupIDs(), now, s.bound); ok && uint64(at) >= max(s.coll.NamedAt, s.notBefore) {
 			return at, nil
 		}
 	}

@@ -109,7 +109,8 @@ func (r *Executor) lacksIndex(ctx context.Context, v *placement.View, e *api.Err
 func (r *Executor) newFind(req *api.FindRequest, start time.Time) *findExecution {
 	f := &findExecution{want: req}
 	f.r, f.start, f.req = r, start, &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix, AtTime: req.AtTime, Reader: req.Reader}
-	f.level, f.bound, f.seen = req.Level, time.Duration(min(req.MaxStale, maxStale))*time.Microsecond, hlc.Timestamp(req.Seen)
+	f.level, f.bound, f.seen = req.Level, time.Duration(min(req.MaxStale, maxStale))*time.Microsecond, hlc.Timestamp(max(req.Seen, req.NotBefore))
+	f.notBefore = req.NotBefore
 	return f
 }
 

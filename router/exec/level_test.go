@@ -41,6 +41,10 @@ func TestLevels(t *testing.T) {
 	if n, at := count("n2", api.LevelStale, time.Hour, 0); n != 40 || at >= wrote {
 		t.Errorf("a stale query finds %d documents at %d, want the 40 of before %d", n, at, wrote)
 	}
+	withToken := api.FindRequest{Collection: "items", Want: api.WantCount, Level: api.LevelStale, MaxStale: uint64(time.Hour.Microseconds()), NotBefore: wrote}
+	if _, page, err := c.Find(t.Context(), "n2", &withToken); err != nil || page.Count != 41 {
+		t.Errorf("a stale query with a commit token: %+v, %v, want all 41 documents", page, err)
+	}
 	if n, at := count("n2", api.LevelSnapshot, 0, wrote); n != 41 || at < wrote {
 		t.Errorf("a query at the level snapshot finds %d documents at %d, want all 41 at %d or later", n, at, wrote)
 	}

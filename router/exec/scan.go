@@ -98,6 +98,8 @@ type scanExecution struct {
 	level api.Level
 	bound time.Duration // of LevelStale
 	seen  hlc.Timestamp // the client's clock; a weaker level than strict does not go behind it
+	// notBefore is a commit token: the earliest timestamp that the stale level may choose.
+	notBefore uint64
 
 	unleased bool // a history lease was refused, and is not asked for again before the next request
 
