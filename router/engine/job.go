@@ -93,7 +93,7 @@ type submittedJob struct {
 func (s submittedJob) Spec() jobs.Spec {
 	return jobs.Spec{
 		ID: s.job.ID, Collection: s.job.Collection, Description: s.job.Description, Groups: jobs.Cluster,
-		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1,
+		Revision: fmt.Sprint(s.job.Run, s.job.State), Rest: 1, BusyRest: 4,
 	}
 }
 

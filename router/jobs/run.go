@@ -106,7 +106,11 @@ func (r *Run) Wait(state string, d time.Duration) { r.waitState, r.wait = state,
 
 // Yield throttles a job that batches its work itself.
 func (r *Run) Yield(ctx context.Context) {
-	if rest := r.runner.Throttle.Rest(time.Since(r.yielded), r.spec.Rest); rest > 0 {
+	least := r.spec.Rest
+	if r.runner.Throttle.Busy() {
+		least = max(least, r.spec.BusyRest)
+	}
+	if rest := r.runner.Throttle.Rest(time.Since(r.yielded), least); rest > 0 {
 		router.Pause(ctx, rest)
 	}
 	r.yielded = time.Now()

@@ -37,6 +37,8 @@ type Spec struct {
 	Revision string
 	// Rest is the least pause after a step, as a multiple of the step's duration.
 	Rest float64
+	// BusyRest replaces a shorter Rest in Run.Yield while the node serves clients.
+	BusyRest float64
 	// SaveEvery is how often the checkpoint is stored for the next leader. Zero keeps it in memory.
 	SaveEvery time.Duration
 	// Interrupt makes a successful Cancel also end the current step, with the cause ErrCanceled.

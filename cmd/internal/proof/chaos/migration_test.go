@@ -46,7 +46,7 @@ func TestMigrationUnderLoad(t *testing.T) {
 	if *migratedDocuments == 0 {
 		t.Skip("make migration runs it: it is a measurement")
 	}
-	c, ctx, dir := start(t, Options{Shards: 8}), within(t, 55*time.Minute), t.TempDir()
+	c, ctx, dir := start(t, Options{Shards: 8}), within(t, 175*time.Minute), t.TempDir()
 	p := &people{db: dial(t, c), names: make([]int, *migratedDocuments)}
 	must := func(err error) {
 		t.Helper()
@@ -79,7 +79,7 @@ func TestMigrationUnderLoad(t *testing.T) {
 	}
 	baseline := func() waits {
 		stop := p.start(ctx)
-		pause(ctx, time.Duration(min(5+len(p.names)/50_000, 20))*time.Second)
+		pause(ctx, 20*time.Second)
 		taken, err := stop()
 		must(err)
 		return taken
