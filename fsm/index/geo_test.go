@@ -36,3 +36,33 @@ func TestGoldenGeoKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestManyShapesGetCoarseCells(t *testing.T) {
+	x, err := New(&api.IndexSpec{Version: Version2, Kind: Sphere, Fields: []api.IndexField{{Path: "a"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const shapes = 12 * MaxKeys
+	text := []byte(`{"a":[`)
+	for i := range shapes {
+		lng, lat := float64(i%300)/2, float64(i/300)/4
+		text = fmt.Appendf(text, `{"type":"LineString","coordinates":[[%g,%g],[%g,%g]]},`, lng, lat, lng+0.1, lat+0.1)
+	}
+	body, _ := doc.Form2.FromJSON(append(text[:len(text)-1], "]}"...))
+	var k Keys
+	if x.KeysOf(&k, "id", body); len(k.List()) == 0 || len(k.List()) > shapes+100 {
+		t.Errorf("%d keys for %d shapes", len(k.List()), shapes)
+	}
+}
+
+// A kind may add its keys in map order, and every replica must store the same payload.
+func TestEqualKeysKeepTheLowestPayload(t *testing.T) {
+	for _, payloads := range []string{"ab", "ba"} {
+		var k Keys
+		k.Add([]byte("key"), []byte(payloads[:1]))
+		k.Add([]byte("key"), []byte(payloads[1:]))
+		if k.listAdded(); len(k.List()) != 1 || string(k.Payload(0)) != "a" {
+			t.Errorf("%s: the payload is %q", payloads, k.Payload(0))
+		}
+	}
+}

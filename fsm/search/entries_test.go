@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -132,4 +133,20 @@ func FuzzSearch(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Apply's work must not be the product of a name's length and the number of elements below it.
+func TestLongFieldNameIsNotCopiedForEachElement(t *testing.T) {
+	x, err := newIndex(api.TextIndex, `{}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	body, _ := doc.Form2.FromJSON([]byte(`{"` + strings.Repeat("n", 100_000) + `":[` + strings.Repeat(`{"a":"word"},`, 2000) + `1]}`))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	x.KeysOf(new(index.Keys), "id", body)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 100*uint64(len(body)) {
+		t.Errorf("%d bytes were allocated for a document of %d", allocated, len(body))
+	}
 }

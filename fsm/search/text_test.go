@@ -97,3 +97,13 @@ func TestUniqueTextIndex(t *testing.T) {
 		}
 	}
 }
+
+// A find that begins after an ID is in ID order, on every page.
+func TestSearchAfterAnID(t *testing.T) {
+	c := newCorpus(t, 3, searchIndex(t, `{"mappings":{"dynamic":true}}`),
+		`{"t":"fox"}`, `{"t":"a fox in a long story"}`, `{"t":"a fox in a story"}`, `{"t":"a fox"}`, `{"t":"fox fox"}`)
+	q := api.FindRequest{Rank: Value(t, `{"$search":{"text":{"path":"t","query":"fox"}}}`), After: "a", MaxBytes: 1}
+	if got := outcome(c.find(q)); got != "bcde" {
+		t.Errorf("got %q", got)
+	}
+}

@@ -108,3 +108,20 @@ func TestCanceledBranchLeavesNothing(t *testing.T) {
 		t.Errorf("collections: %v", names)
 	}
 }
+
+// A submitter chooses the request ID, so it must not decide the names of the temporary copies.
+func TestBranchesOfOneRequestIDShareNoCopies(t *testing.T) {
+	c := newJobCluster(t, 1)
+	args, _ := doc.Form2.Marshal(api.BranchArgs{Name: "trial", Collections: []string{"items"}})
+	run, names := c.engines[0].NewRequestID(), map[string]bool{}
+	for _, id := range []string{"mine", "theirs"} {
+		b, err := newBranching(c.engines[0].newJob(&placement.Job{ID: id, Run: run, Args: args}, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		names[b.temporary("items")] = true
+	}
+	if len(names) != 2 {
+		t.Errorf("both jobs fill %v", names)
+	}
+}

@@ -80,10 +80,10 @@ func (r *restoreRig) now() time.Time {
 	return client.Timestamp(hello.Now).Time()
 }
 
-func (r *restoreRig) mongo() *mongo.Database {
+func (r *restoreRig) mongo(opts ...*options.ClientOptions) *mongo.Database {
 	r.t.Helper()
 	_, addr, _ := strings.Cut(r.dev.errOut.String(), "mongodb://")
-	c, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + strings.Fields(addr)[0]))
+	c, err := mongo.Connect(append(opts, options.Client().ApplyURI("mongodb://"+strings.Fields(addr)[0]))...)
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -207,4 +207,10 @@ func TestSchemaPermissions(t *testing.T) {
 	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD_FILE="+password)
 	routertest.Until(t, "the audit record of the bypass", func() bool { return strings.Contains(r.run("audit list"), "bypass validation") })
 	r.says(r.run("audit list"), "set policy")
+
+	r.must(errorOf(root.Collection("shop.bad").Put(ctx, "a", client.D{"n": -1})))
+	r.run("schema set shop.copy " + positiveSchema)
+	m := r.mongo(options.Client().SetAuth(options.Credential{Username: "root", Password: "p"}))
+	r.must(errorOf(m.Collection("bad").Aggregate(ctx, mongo.Pipeline{bsonOf("$out", "copy")}, options.Aggregate().SetBypassDocumentValidation(true))))
+	routertest.Until(t, "the audit record of the bypass by $out", func() bool { return strings.Count(r.run("audit list"), "bypass validation") == 2 })
 }

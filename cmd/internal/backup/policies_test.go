@@ -1,0 +1,34 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+type rejectsFirstPolicy struct {
+	Target
+	tried []string
+}
+
+func (x *rejectsFirstPolicy) SetPolicy(_ context.Context, collection string, _ api.Policy) error {
+	if x.tried = append(x.tried, collection); len(x.tried) == 1 {
+		return errors.New("its target is missing")
+	}
+	return nil
+}
+
+func TestRestoreContinuesAfterRejectedPolicy(t *testing.T) {
+	to := new(rejectsFirstPolicy)
+	err := restorePolicies(t.Context(), to, []part{
+		{Collection: Collection{Name: "orders", Policies: []api.Policy{{Kind: api.PolicyReferences}}}},
+		{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicySchema}}}},
+	})
+	if err == nil || !strings.HasPrefix(err.Error(), "orders: ") || !slices.Equal(to.tried, []string{"orders", "users"}) {
+		t.Errorf("%v, after the policies of %v", err, to.tried)
+	}
+}
