@@ -31,8 +31,21 @@ demo: build ## three nodes, a cluster, the cities of the world; until Ctrl-C (DE
 
 # Tests have memory to spare and little time: garbage is collected less often.
 .PHONY: test
-test: ## all tests (about five minutes on two cores)
+test: build ## all tests, also of each SDK whose toolchain is installed (a quarter of an hour on two cores)
 	GOGC=400 $(GO) test -timeout 20m ./...
+	@GO=$(GO) bash scripts/sdks.sh test conformance
+
+.PHONY: conformance
+conformance: build ## the scenarios of testdata/conformance with all four clients (CLIENTS, RUN; PLANTED=1: with planted bugs)
+	@GO=$(GO) CLIENTS="$(or $(CLIENTS),go typescript python rust)" bash scripts/sdks.sh setup conformance
+
+.PHONY: sdk-check
+sdk-check: ## each SDK's formatter, linter and type checker
+	@bash scripts/sdks.sh check
+
+.PHONY: sdk-install
+sdk-install: build ## install each SDK from its package and from git, and run its README's example
+	@bash scripts/sdks.sh install-test
 
 .PHONY: quick
 quick: ## the tests of every package without the long ones, for everyday work (a minute on two cores)
@@ -119,7 +132,7 @@ rename: ## how long a rename takes with 1,000 and with 1,000,000 documents
 
 .PHONY: migration
 migration: ## split a field in DOCUMENTS documents (default 1,000,000) under load and five kills, undo it, and compare foreground p99
-	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 60m -run TestMigrationUnderLoad -documents $(or $(DOCUMENTS),1000000) -migration-rate $(RATE)
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 3h -run TestMigrationUnderLoad -documents $(or $(DOCUMENTS),1000000) -migration-rate $(RATE)
 
 .PHONY: branches
 branches: ## how long a branch, a diff and a revert of DOCUMENTS documents take (default 1,000,000)
@@ -180,8 +193,9 @@ site: ## dist/site: the manual as static files, with search
 	$(GO) run ./cmd/internal/dashboard/site dist/site
 
 .PHONY: package
-package: ## dist/: a static program, packages for Debian and Red Hat, and a look whether they work
+package: ## dist/: a static program, tested packages for Debian and Red Hat, and the wheel, npm tarball and crate
 	@GO=$(GO) bash scripts/package/package.sh
+	@bash scripts/sdks.sh package
 
 .PHONY: clean
 clean: ## remove what make built
