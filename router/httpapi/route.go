@@ -32,6 +32,7 @@ func routes() []*route {
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},
 		nativeRoutes(),
+		liveRoutes(),
 	)
 }
 
