@@ -157,6 +157,9 @@ func (b *backend) Error(op session.Op, status *api.Error, cause error) error {
 	}
 	if status != nil {
 		e.Code, e.Message, e.Mongo = status.Code, status.Message, int32(status.Mongo)
+		if cause == nil {
+			e.Version = status.Version
+		}
 	}
 	if op.Commit != (RequestID{}) {
 		e.RequestID = op.Commit

@@ -72,6 +72,11 @@ func TestStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	tx := r.db.Begin()
+	if e, ok := errors.AsType[*client.Error](errorOf(tx.Append(ctx, "shop.log", "a", 1, event))); !ok || e.Code != api.CodeVersionConflict || e.Version != 3 {
+		t.Errorf("a conflict in a transaction: %+v", e)
+	}
+	tx.Rollback(ctx)
 	order := []string{"t/b1", "t/b2", "a1", "t/b3", "a2", "a3"}
 	for want, q := range map[string]client.EventQuery{
 		strings.Join(order, " "): {PageSize: 2},
@@ -95,6 +100,12 @@ func TestStreams(t *testing.T) {
 			`aggregate shop.plain [{"$merge":"shop.log"}]`, `collection rename shop.plain shop.log --replace`,
 		} {
 			r.exits(exitConflict, "%s", change)
+		}
+		before := r.moment()
+		r.run(`stream append shop.log c {"type":"u"}`)
+		order = append(order, "c1")
+		if code, out, _ := runCLI(t, "", r.env, "collection", "revert", "shop.log", "--to", before, "--yes"); code == exitOK || code == exitUsage {
+			t.Errorf("a revert: exit code %d, %s", code, out)
 		}
 		r.exits(exitRefused, "index create shop.log data.at --ttl 1s")
 		r.exits(exitRefused, "index drop shop.log position_1")
