@@ -133,11 +133,6 @@ export class Cluster {
         return await attempt(connection, leader ? this.epoch : 0n);
       } catch (error) {
         const response = error instanceof IdbError ? error.response : undefined;
-        if (hasCode(error, Code.NotLoggedIn) && n === 0 && this.config.token !== undefined) {
-          // The token has expired, perhaps while the process was suspended. A new connection gets a new one.
-          connection.close(error);
-          continue;
-        }
         if (!isTransient(error) || (error.code >= Code.Internal && ++faults >= MAX_SERVER_FAULTS)) throw error;
         operation.lastError = error;
         if (hasCode(error, Code.NotLeader, Code.StaleEpoch)) this.refresh(connection);

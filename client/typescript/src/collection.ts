@@ -11,7 +11,7 @@ import { Code, Kind } from "./messages_gen.js";
 import type { Operation } from "./operation.js";
 import { Cursor, type Executor, findRequest, Queries, unlessMissing, Want } from "./queries.js";
 import type { CallOptions, Document, Filter, IdOf, Input, QueryOptions, ReadOptions, Stored, Timestamp, Update, WriteOptions, WriteResult } from "./types.js";
-import { itemOf, PendingWrite, send, sendAll, type Write } from "./writes.js";
+import { batches, itemOf, PendingWrite, send, type Write } from "./writes.js";
 
 const GET_BATCH = 1000;
 
@@ -144,18 +144,16 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   private async writeOnce(write: PendingWrite, options: CallOptions = {}): Promise<WriteResult<T>> {
-    if (!write.result) await send(this.cluster, this.name, [write], false, this.cluster.operation(options));
+    if (!write.result) await send(this.cluster, this.name, [write], this.cluster.operation(options));
     if (!write.result) throw this.errorOf(write);
     return this.resultOf(write.item.id, write.result);
   }
 
-  /**
-   * Sends many writes, each of which succeeds or fails by itself. Throws a BulkWriteError with all results if any fails.
-   * An ordered bulk runs in order and stops at the first failure.
-   */
-  async bulkWrite(writes: Iterable<Write<T>>, options: CallOptions & { ordered?: boolean } = {}): Promise<WriteResult<T>[]> {
+  /** Sends many writes, in no particular order and not atomically. If any fails, a BulkWriteError has all results. */
+  async bulkWrite(writes: Iterable<Write<T>>, options: CallOptions = {}): Promise<WriteResult<T>[]> {
     const pending = Array.from(writes, (write) => new PendingWrite(itemOf(write)));
-    await sendAll(this.cluster, this.name, pending, options.ordered ?? false, this.cluster.operation(options));
+    const operation = this.cluster.operation(options);
+    for (const batch of batches(pending)) await send(this.cluster, this.name, batch, operation);
     const results = pending.map((write) => (write.result ? this.resultOf(write.item.id, write.result) : this.errorOf(write)));
     if (pending.some((write) => !write.result)) throw new BulkWriteError(results);
     return results as WriteResult<T>[];

@@ -159,6 +159,11 @@ export class Connection implements Receiver {
     }
     const call = this.calls.get(id);
     if (!call) return;
+    if (error?.code === Code.NotLoggedIn && this.renewal) {
+      // The token has expired, perhaps while the process was suspended. A new connection gets a new one.
+      call.reject(this.unanswered(false, error.message));
+      throw error;
+    }
     if (!error && !call.abandoned) call.pages.push(readMessage(call.kind.reply, body));
     if (flags & Flag.More) return;
     this.calls.delete(id);

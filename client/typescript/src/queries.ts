@@ -9,7 +9,7 @@ import { Code } from "./messages_gen.js";
 import type { CallOptions, Document, ElementOf, Filter, FindOptions, IdOf, Path, QueryOptions, Snapshot, Sort, Stored, Timestamp, Update, ValueAt } from "./types.js";
 
 export const Want = { Documents: 0, Count: 1, Distinct: 2, Groups: 4 } as const;
-const LEVELS = ["strict", "snapshot", "stale"];
+export const Level = { strict: 0, snapshot: 1, stale: 2 } as const;
 const PAGE_DOCUMENTS = 1000;
 
 /** Sends requests to the cluster, or to a transaction. */
@@ -39,13 +39,11 @@ export interface FilterWriteResult<T> {
 }
 
 export function findRequest<T>(filter: Filter<T>, options: FindOptions<T>): Draft<wire.FindRequest> {
-  const level = LEVELS.indexOf(options.level ?? "strict");
-  if (level < 0) throw errorOf(Code.BadRequest, `the level must be one of ${LEVELS.join(", ")}`);
+  const level = Level[options.level ?? "strict"];
+  if (level === undefined) throw errorOf(Code.BadRequest, 'the level must be "strict", "snapshot" or "stale"');
   if (options.maxStalenessMs !== undefined && options.level !== "stale") {
     throw errorOf(Code.BadRequest, 'maxStalenessMs needs the level "stale"');
   }
-  // A strict read has every acknowledged write anyway.
-  const notBefore = level > 0 ? timestampOf(options.notBefore) : 0n;
   return {
     filter: encode(filter, Code.BadQuery),
     sort: encodeQuery(options.sort),
@@ -58,8 +56,7 @@ export function findRequest<T>(filter: Filter<T>, options: FindOptions<T>): Draf
     atTime: timestampOf(options.at),
     level,
     maxStale: options.level === "stale" ? Math.round((options.maxStalenessMs ?? 10_000) * 1000) : 0,
-    seen: notBefore,
-    notBefore,
+    seen: timestampOf(options.notBefore),
   };
 }
 

@@ -27,6 +27,7 @@ export interface Platform {
 export const HEADER_SIZE = 20;
 export const Flag = { Response: 1, More: 2, Error: 4 } as const;
 const MAX_FRAME = 20 << 20;
+const HTTP_CODES: Record<number, number> = { 401: Code.NotLoggedIn, 403: Code.NotAllowed };
 
 /** Splits a byte stream into frames, including their headers. */
 export class FrameParser {
@@ -80,28 +81,28 @@ export function openFetch(url: string, token: () => Promise<string | undefined>,
 
   async function post(batch: Uint8Array): Promise<void> {
     const body = concat([hello, batch]);
-    let skipHello = hello.length > 0;
-    if (!skipHello) hello = batch;
+    const first = hello.length === 0;
+    if (first) hello = batch;
     const bearer = await token();
     const headers = { "Content-Type": "application/vnd.idb.frames", ...(bearer && { Authorization: `Bearer ${bearer}` }) };
     const response = await fetch(url, { method: "POST", headers, body, signal: controller.signal });
     if (!response.ok || !response.body) {
       const problem = `HTTP ${response.status}: ${(await response.text()).slice(0, 300)}`;
-      throw errorOf(response.status === 403 ? Code.NotAllowed : Code.Unavailable, problem);
+      throw errorOf(HTTP_CODES[response.status] ?? Code.Unavailable, problem);
     }
+    // A rejected token follows the Hello's reply, and must arrive together with it.
+    if (first) return receiver.receive(new Uint8Array(await response.arrayBuffer()));
     const parser = new FrameParser();
     const reader = response.body.getReader();
-    let unanswered = new FrameParser().push(body).length;
+    let answered = 0;
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      // The connection ignores the repeated reply to its Hello.
       for (const frame of parser.push(chunk.value)) {
-        const flags = viewOf(frame).getUint8(5);
-        if (!(flags & Flag.More)) unanswered--;
-        if (skipHello && flags & Flag.Error) throw new Error("the node rejected the connection");
-        if (!skipHello) receiver.receive(frame);
-        skipHello = false;
+        if (!(viewOf(frame).getUint8(5) & Flag.More)) answered++;
+        receiver.receive(frame);
       }
     }
-    if (unanswered > 0) throw new Error("the response ended early");
+    if (answered < new FrameParser().push(body).length) throw new Error("the response ended early");
   }
 
   return {

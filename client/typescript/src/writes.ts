@@ -60,37 +60,21 @@ export class PendingWrite extends WriteAttempts {
   }
 }
 
-/** Sends the writes of one collection in batches, one after the other. */
-export async function sendAll(
-  cluster: Cluster,
-  collection: string,
-  writes: PendingWrite[],
-  ordered: boolean,
-  operation: Operation,
-): Promise<void> {
-  let batch: PendingWrite[] = [];
+/** Splits writes into batches that fit a request. */
+export function* batches(writes: PendingWrite[]): Iterable<PendingWrite[]> {
+  let start = 0;
   let bytes = 0;
-  let stopped = false;
   for (const [i, write] of writes.entries()) {
-    batch.push(write);
     bytes += write.item.body?.length ?? 0;
-    if (i < writes.length - 1 && batch.length < BATCH_ITEMS && bytes < BATCH_BYTES) continue;
-    if (stopped) for (const skipped of batch) skipped.error = errorOf(Code.NotAttempted, "an earlier write has failed");
-    else await send(cluster, collection, batch, ordered, operation);
-    stopped ||= ordered && batch.some(({ result }) => !result);
-    batch = [];
+    if (i < writes.length - 1 && i + 1 - start < BATCH_ITEMS && bytes < BATCH_BYTES) continue;
+    yield writes.slice(start, i + 1);
+    start = i + 1;
     bytes = 0;
   }
 }
 
 /** Sends one batch, and retries the writes that need it. */
-export async function send(
-  cluster: Cluster,
-  collection: string,
-  writes: PendingWrite[],
-  ordered: boolean,
-  operation: Operation,
-): Promise<void> {
+export async function send(cluster: Cluster, collection: string, writes: PendingWrite[], operation: Operation): Promise<void> {
   let pending = writes;
 
   const attempt = async (connection: Connection, epoch: bigint): Promise<void> => {
@@ -107,7 +91,7 @@ export async function send(
     let results: WriteResult[] = [];
     let requestError: unknown;
     try {
-      const request = { collection, epoch, direct: epoch > 0n, ordered, items, number };
+      const request = { collection, epoch, direct: epoch > 0n, items, number };
       const [reply] = await connection.call(Kind.Write, request, operation);
       cluster.clock.observe(reply.now);
       results = reply.results;
@@ -124,16 +108,10 @@ export async function send(
         continue;
       }
       write.error = write.failed(result?.error ? fromResponse(result.error) : requestError, cluster.clock);
-      // After a write with an unknown outcome, "not attempted" is true of this attempt only.
-      const previous = pending[i - 1];
-      if (ordered && write.inDoubt && previous && !previous.result && previous.isUnknown(previous.error)) {
-        write.error = previous.error;
-      }
       const dropped = hasCode(write.error, Code.CollectionNotFound);
       if (dropped) cluster.collections.delete(collection);
       if (dropped && !write.inDoubt) write.error = errorOf(Code.Unavailable, `${collection} was dropped or renamed`);
-      // In an ordered batch, the writes after a retried one were not attempted.
-      if (isTransient(write.error) || (ordered && again.length > 0)) again.push(write);
+      if (isTransient(write.error)) again.push(write);
     }
     pending = again;
     if (pending[0]) throw pending[0].error;

@@ -1,9 +1,11 @@
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
+import { PassThrough } from "node:stream";
+import { promisify } from "node:util";
 
 export const IDB = resolve(process.env.IDB ?? "../../bin/idb");
 
@@ -11,8 +13,8 @@ export const IDB = resolve(process.env.IDB ?? "../../bin/idb");
 export async function startNode(...flags) {
   const directory = mkdtempSync(join(tmpdir(), "idb-test-"));
   const child = spawn(IDB, ["dev", "--port", "0", "--data", directory, ...flags], {
-    env: Object.fromEntries(Object.entries(process.env).filter(([name]) => name !== "IDB")),
-    stdio: ["ignore", "pipe", "inherit"],
+    env: {},
+    stdio: ["ignore", "pipe", "pipe"],
   });
   await once(child, "spawn");
   const exited = once(child, "exit");
@@ -22,14 +24,11 @@ export async function startNode(...flags) {
     rmSync(directory, { recursive: true, force: true });
   };
   let output = "";
-  for await (const line of createInterface({ input: child.stdout })) {
+  for await (const line of createInterface({ input: child.stderr.pipe(child.stdout.pipe(new PassThrough())) })) {
     output += `${line}\n`;
-    const url = /idb:\/\/[^\s'"]+/.exec(output)?.[0];
+    const addresses = /clients connect to (\S+)/.exec(output)?.[1];
     const httpUrl = /https?:\/\/[\w.]+:\d+/.exec(output)?.[0];
-    if (url && httpUrl) {
-      child.stdout.resume();
-      return { url, httpUrl, directory, stop };
-    }
+    if (addresses && httpUrl) return { url: `idb://${addresses}`, httpUrl, directory, stop };
   }
   await stop();
   throw new Error(`idb dev did not start: ${output}`);
@@ -50,4 +49,11 @@ export async function collect(iterable, count = Infinity) {
     if (values.push(value) === count) break;
   }
   return values;
+}
+
+export const run = promisify(execFile);
+
+/** Returns the TypeScript blocks of a Markdown file as one program. */
+export function programOf(path) {
+  return [...readFileSync(path, "utf8").matchAll(/^```ts\n(.*?)^```/gms)].map(([, code]) => code).join("\n");
 }
