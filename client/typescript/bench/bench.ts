@@ -55,13 +55,24 @@ const peer = mongo.db("idb").collection<typeof user & { _id: string }>(name);
 try {
   await own.bulkWrite(Array.from({ length: KEYS }, (_, i) => ({ op: "put", id: `user${i}`, document: user })));
   if (!(await peer.findOne({ _id: "user0" }))) throw new Error("the two URLs are not of the same cluster");
-  await compare("get", (id) => own.get(id), (_id) => peer.findOne({ _id }));
-  await compare("put", (id) => own.put(id, user), (_id) => peer.replaceOne({ _id }, user, { upsert: true }));
+  await compare(
+    "get",
+    (id) => own.get(id),
+    (_id) => peer.findOne({ _id }),
+  );
+  await compare(
+    "put",
+    (id) => own.put(id, user),
+    (_id) => peer.replaceOne({ _id }, user, { upsert: true }),
+  );
   await mongo.close();
 
   const samples = [];
   for (let tenth = 0; tenth < 10; tenth++) {
-    await run((id) => (id.endsWith("0") ? own.put(id, user) : own.get(id)), (started) => started < Number(OPERATIONS) / 10);
+    await run(
+      (id) => (id.endsWith("0") ? own.put(id, user) : own.get(id)),
+      (started) => started < Number(OPERATIONS) / 10,
+    );
     samples.push(retainedBytes());
   }
   console.log(`memory in MiB over ${OPERATIONS} operations: ${samples.map((n) => (n / 2 ** 20).toFixed(1)).join(" ")}`);

@@ -1,7 +1,23 @@
 // The adapter of the conformance suite: testdata/conformance/README.md has its contract.
 
 import { createInterface } from "node:readline";
-import { BulkWriteError, Client, type Document, type Filter, fromExtendedJson, IdbError, type IdOf, type IndexKeys, type AnyEvent, type Sort, type Stored, type Transaction, toExtendedJson, type Update, type Write } from "impossibledb";
+import {
+  type AnyEvent,
+  BulkWriteError,
+  Client,
+  type Document,
+  type Filter,
+  fromExtendedJson,
+  IdbError,
+  type IdOf,
+  type IndexKeys,
+  type Sort,
+  type Stored,
+  type Transaction,
+  toExtendedJson,
+  type Update,
+  type Write,
+} from "impossibledb";
 
 interface Request {
   op: string;
@@ -66,7 +82,8 @@ async function shared(scope: Client | Transaction, r: Request): Promise<unknown>
     case "find":
       return collect(collection.find(r.filter, findOptions(r)), show);
     case "append":
-      return (await scope.streams(r.collection).append(r.stream, r.events, { expectedVersion: r.expectedVersion })).version;
+      return (await scope.streams(r.collection).append(r.stream, r.events, { expectedVersion: r.expectedVersion }))
+        .version;
     case "put":
       return collection.put(r.id, r.document, conditions);
     case "insert":
@@ -93,7 +110,8 @@ function transaction(r: Request): Promise<unknown[]> {
         respond({ result: "paused" });
         await lines.next();
       }
-      const result = step.op === "pause" ? null : await shared(tx, { ...step, collection: step.collection ?? r.collection });
+      const result =
+        step.op === "pause" ? null : await shared(tx, { ...step, collection: step.collection ?? r.collection });
       results.push(WRITES.includes(step.op) ? null : result);
     }
     return results;
@@ -101,12 +119,16 @@ function transaction(r: Request): Promise<unknown[]> {
 }
 
 async function bulk(r: Request): Promise<unknown[]> {
-  const writes = r.writes.map((write) => ({ ...write, document: { _id: write.id, ...write.document } }) as Write<Document>);
+  const writes = r.writes.map(
+    (write) => ({ ...write, document: { _id: write.id, ...write.document } }) as Write<Document>,
+  );
   const results = await db
     .collection(r.collection)
     .bulkWrite(writes)
     .catch((error) => (error instanceof BulkWriteError ? error.results : Promise.reject(error)));
-  return results.map((result) => (result instanceof Error ? { code: (result as IdbError).code } : { version: result.version }));
+  return results.map((result) =>
+    result instanceof Error ? { code: (result as IdbError).code } : { version: result.version },
+  );
 }
 
 async function execute(r: Request): Promise<unknown> {
@@ -131,7 +153,10 @@ async function execute(r: Request): Promise<unknown> {
     case "aggregate":
       return collection.aggregate(r.pipeline).toArray();
     case "history":
-      return collect(collection.history(r.id), ({ version, document }) => ({ version, body: show(document)?.body ?? null }));
+      return collect(collection.history(r.id), ({ version, document }) => ({
+        version,
+        body: show(document)?.body ?? null,
+      }));
     case "createIndex":
       await collection.createIndex(r.keys, { name: r.name, unique: r.unique });
       return null;
@@ -140,7 +165,11 @@ async function execute(r: Request): Promise<unknown> {
     case "indexes":
       return (await collection.indexes()).map(({ name }) => name);
     case "readStream":
-      return collect(db.streams(r.collection).read(r.stream, { from: r.from }), ({ version, type, data }) => ({ sequence: version, type, data }));
+      return collect(db.streams(r.collection).read(r.stream, { from: r.from }), ({ version, type, data }) => ({
+        sequence: version,
+        type,
+        data,
+      }));
     case "transaction":
       return transaction(r);
     case "watch": {

@@ -266,7 +266,8 @@ export class Cluster {
 
     const members = new Map(nodes.map((node) => [node.clientAddr, node.id]));
     this.peers = this.peers.filter(
-      (peer) => peer.connection || peer.dialing || members.has(peer.address) || this.config.seeds.includes(peer.address),
+      (peer) =>
+        peer.connection || peer.dialing || members.has(peer.address) || this.config.seeds.includes(peer.address),
     );
     for (const [address, nodeId] of members) {
       const peer = this.peers.find((peer) => peer.address === address);

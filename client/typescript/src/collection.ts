@@ -4,13 +4,33 @@ import { encode, encodeQuery, timestampOf } from "./documents.js";
 import { BulkWriteError, fromResponse, hasCode, OutcomeUnknownError } from "./errors.js";
 import { Feed, type WatchOptions } from "./feed.js";
 import { decodeId, encodeId, newId, type WireId } from "./id.js";
-import { createIndex, dropIndex, type IndexDescription, type IndexKeys, type IndexOptions, listIndexes } from "./indexes.js";
+import {
+  createIndex,
+  dropIndex,
+  type IndexDescription,
+  type IndexKeys,
+  type IndexOptions,
+  listIndexes,
+} from "./indexes.js";
 import { type LiveOptions, LiveQuery, type LiveSet } from "./live.js";
 import type * as wire from "./messages_gen.js";
 import { Code, Kind } from "./messages_gen.js";
 import type { Operation } from "./operation.js";
 import { Cursor, type Executor, findRequest, Queries, unlessMissing, Want } from "./queries.js";
-import type { CallOptions, Document, Filter, IdOf, Input, QueryOptions, ReadOptions, Stored, Timestamp, Update, WriteOptions, WriteResult } from "./types.js";
+import type {
+  CallOptions,
+  Document,
+  Filter,
+  IdOf,
+  Input,
+  QueryOptions,
+  ReadOptions,
+  Stored,
+  Timestamp,
+  Update,
+  WriteOptions,
+  WriteResult,
+} from "./types.js";
 import { batches, itemOf, PendingWrite, send, type Write } from "./writes.js";
 
 const GET_BATCH = 1000;
@@ -53,7 +73,11 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   /** Returns the first of the documents: as many as fit into one response. */
-  private read(ids: WireId[], options: ReadOptions & { version?: number }, operation: Operation): Promise<(Stored<T> | null)[]> {
+  private read(
+    ids: WireId[],
+    options: ReadOptions & { version?: number },
+    operation: Operation,
+  ): Promise<(Stored<T> | null)[]> {
     const collection = this.name;
     const atTime = timestampOf(options.at);
     const attempt = async (connection: Connection, epoch: bigint): Promise<(Stored<T> | null)[]> => {
@@ -65,7 +89,8 @@ export class Collection<T = Document> extends Queries<T> {
         if (!error) documents.push(this.executor.decoder.document<Stored<T>>(doc));
         else if (error.code === Code.NotFound || error.code === Code.CollectionNotFound) documents.push(null);
         else if (documents.length > 0) break;
-        else if (error.code === Code.FrameTooLarge && ids.length > 1) return this.read(ids.slice(0, 1), options, operation);
+        else if (error.code === Code.FrameTooLarge && ids.length > 1)
+          return this.read(ids.slice(0, 1), options, operation);
         else throw fromResponse(error);
       }
       return documents;
@@ -90,7 +115,10 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   /** Runs a pipeline (docs/aggregation.md). Its results can have 64 MiB. `$out` and `$merge` write exactly once. */
-  aggregate<R = Document>(pipeline: readonly Document[], options: Pick<QueryOptions, keyof ReadOptions | "collation" | "let"> = {}): Cursor<R> {
+  aggregate<R = Document>(
+    pipeline: readonly Document[],
+    options: Pick<QueryOptions, keyof ReadOptions | "collation" | "let"> = {},
+  ): Cursor<R> {
     const { cluster, executor } = this;
     const writes = ["$out", "$merge"].some((stage) => pipeline.at(-1)?.[stage]);
     const request = {
@@ -103,7 +131,9 @@ export class Collection<T = Document> extends Queries<T> {
     };
     return new Cursor(async function* () {
       const pages = writes
-        ? await cluster.write(options, (connection, _, operation) => connection.call(Kind.Aggregate, request, operation))
+        ? await cluster.write(options, (connection, _, operation) =>
+            connection.call(Kind.Aggregate, request, operation),
+          )
         : await cluster.read(Kind.Aggregate, request, cluster.operation(options)).catch(unlessMissing);
       for (const { results, time } of pages) yield { documents: executor.decoder.value<R[]>(results) ?? [], time };
     });
@@ -154,7 +184,9 @@ export class Collection<T = Document> extends Queries<T> {
     const pending = Array.from(writes, (write) => new PendingWrite(itemOf(write)));
     const operation = this.cluster.operation(options);
     for (const batch of batches(pending)) await send(this.cluster, this.name, batch, operation);
-    const results = pending.map((write) => (write.result ? this.resultOf(write.item.id, write.result) : this.errorOf(write)));
+    const results = pending.map((write) =>
+      write.result ? this.resultOf(write.item.id, write.result) : this.errorOf(write),
+    );
     if (pending.some((write) => !write.result)) throw new BulkWriteError(results);
     return results as WriteResult<T>[];
   }
@@ -166,7 +198,8 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   private errorOf(write: PendingWrite): Error {
-    if (write.isUnknown(write.error)) return new OutcomeUnknownError(write.error, (options) => this.writeOnce(write, options));
+    if (write.isUnknown(write.error))
+      return new OutcomeUnknownError(write.error, (options) => this.writeOnce(write, options));
     return write.error instanceof Error ? write.error : new Error(String(write.error));
   }
 
@@ -181,8 +214,17 @@ export class Collection<T = Document> extends Queries<T> {
   }
 
   /** Returns a live `$group` of the matching documents, with `$sum`, `$count` and `$avg`. */
-  liveGroups<R = Document>(filter: Filter<T>, group: Document, options: Omit<LiveOptions<T, R>, "sort" | "projection" | "limit"> = {}): LiveQuery<R> {
-    const request = { ...findRequest(filter, options), collection: this.name, want: Want.Groups, group: encodeQuery(group) };
+  liveGroups<R = Document>(
+    filter: Filter<T>,
+    group: Document,
+    options: Omit<LiveOptions<T, R>, "sort" | "projection" | "limit"> = {},
+  ): LiveQuery<R> {
+    const request = {
+      ...findRequest(filter, options),
+      collection: this.name,
+      want: Want.Groups,
+      group: encodeQuery(group),
+    };
     return new LiveQuery(this.liveSet, request, options);
   }
 

@@ -70,7 +70,10 @@ export class Connection implements Receiver {
     const hello = { magic: "idb", minVersion: 1, maxVersion: PROTOCOL, client, clusterId, signs: true };
     const [reply] = await this.call(Kind.Hello, hello, operation);
     if (reply.version !== PROTOCOL) {
-      throw errorOf(Code.BadVersion, `${reply.server} speaks protocol ${reply.version} (upgrade the cluster and finalize)`);
+      throw errorOf(
+        Code.BadVersion,
+        `${reply.server} speaks protocol ${reply.version} (upgrade the cluster and finalize)`,
+      );
     }
     this.nodeId = reply.nodeId;
     this.limits = reply;

@@ -40,7 +40,8 @@ export function encodeBody(id: WireId, document: unknown): Uint8Array {
   for (const name of Object.keys(document)) {
     const value = document[name];
     if (name === "_id") {
-      if (value !== undefined && !sameId(id, encodeId(value))) throw errorOf(Code.BadId, "_id differs from the ID argument");
+      if (value !== undefined && !sameId(id, encodeId(value)))
+        throw errorOf(Code.BadId, "_id differs from the ID argument");
     } else if (!SYSTEM_FIELDS.has(name)) {
       setField(body, name[0] === "$" && SYSTEM_FIELDS.has(name.slice(1)) ? name.slice(1) : name, value);
     } else if (!isSystemValue(name, value)) {
@@ -56,7 +57,9 @@ function sameId(a: WireId, b: WireId): boolean {
 
 function isSystemValue(name: string, value: unknown): boolean {
   if (value === undefined || value === null || Number.isInteger(value)) return true;
-  return name !== "_version" && (value instanceof Date || (typeof value === "string" && /^\d{4}-\d\d-\d\dT/.test(value)));
+  return (
+    name !== "_version" && (value instanceof Date || (typeof value === "string" && /^\d{4}-\d\d-\d\dT/.test(value)))
+  );
 }
 
 export class Decoder {

@@ -50,7 +50,12 @@ export class Feed<T> implements AsyncIterable<Change<T>> {
   ) {}
 
   /** @internal */
-  static async start<T>(cluster: Cluster, decoder: Decoder, collection: string, options: WatchOptions<T>): Promise<Feed<T>> {
+  static async start<T>(
+    cluster: Cluster,
+    decoder: Decoder,
+    collection: string,
+    options: WatchOptions<T>,
+  ): Promise<Feed<T>> {
     const request = { collection, filter: encodeQuery(options.filter), before: options.before };
     const start = { from: parseToken(options.resumeToken ?? ""), after: timestampOf(options.after) };
     const [page] = await cluster.read(Kind.Watch, { ...request, ...start }, cluster.operation(options));

@@ -2,7 +2,16 @@ export { Client, type CollectionOptions, connect } from "./client.js";
 export type { ClientState } from "./cluster.js";
 export type { Collection, HistoryEntry } from "./collection.js";
 export { dateOf } from "./documents.js";
-export { AuthError, BulkWriteError, ConflictError, IdbError, InvalidRequestError, NotFoundError, OutcomeUnknownError, UnavailableError } from "./errors.js";
+export {
+  AuthError,
+  BulkWriteError,
+  ConflictError,
+  IdbError,
+  InvalidRequestError,
+  NotFoundError,
+  OutcomeUnknownError,
+  UnavailableError,
+} from "./errors.js";
 export type { Change, Feed, WatchOptions } from "./feed.js";
 export { newId } from "./id.js";
 export type { IndexDescription, IndexKeys, IndexOptions } from "./indexes.js";

@@ -38,9 +38,15 @@ export interface IndexDescription {
   error?: string;
 }
 
-export async function createIndex<T>(cluster: Cluster, collection: string, keys: IndexKeys<T>, options: IndexOptions<T>): Promise<string> {
+export async function createIndex<T>(
+  cluster: Cluster,
+  collection: string,
+  keys: IndexKeys<T>,
+  options: IndexOptions<T>,
+): Promise<string> {
   const fields = Object.entries(keys).map(([path, order]) => {
-    if (order !== 1 && order !== -1 && order !== "hashed") throw errorOf(Code.BadIndex, `${path} must be 1, -1 or "hashed"`);
+    if (order !== 1 && order !== -1 && order !== "hashed")
+      throw errorOf(Code.BadIndex, `${path} must be 1, -1 or "hashed"`);
     return { path, descending: order === -1, hashed: order === "hashed" };
   });
   const { name, unique, sparse, hidden, global, include, kind, expireAfterSeconds } = options;
@@ -71,13 +77,22 @@ export async function createIndex<T>(cluster: Cluster, collection: string, keys:
   return info.spec.name;
 }
 
-export async function dropIndex(cluster: Cluster, collection: string, name: string, options: CallOptions): Promise<void> {
+export async function dropIndex(
+  cluster: Cluster,
+  collection: string,
+  name: string,
+  options: CallOptions,
+): Promise<void> {
   await cluster.write(options, (connection, requestId, operation) =>
     connection.call(Kind.ChangeIndex, { collection, name, change: DROP, requestId }, operation),
   );
 }
 
-export async function listIndexes(cluster: Cluster, collection: string, options: CallOptions): Promise<IndexDescription[]> {
+export async function listIndexes(
+  cluster: Cluster,
+  collection: string,
+  options: CallOptions,
+): Promise<IndexDescription[]> {
   const [reply] = await cluster.read(Kind.Indexes, { collection }, cluster.operation(options));
   return reply.indexes.map(describe);
 }
@@ -85,5 +100,11 @@ export async function listIndexes(cluster: Cluster, collection: string, options:
 function describe({ spec, building, failed }: IndexInfo): IndexDescription {
   const keys = spec.fields.map(({ path, hashed, descending }) => [path, hashed ? "hashed" : descending ? -1 : 1]);
   const ready = building.length === 0 && !failed;
-  return { name: spec.name, keys: Object.fromEntries(keys), unique: spec.unique, ready, ...(failed && { error: failed }) };
+  return {
+    name: spec.name,
+    keys: Object.fromEntries(keys),
+    unique: spec.unique,
+    ready,
+    ...(failed && { error: failed }),
+  };
 }

@@ -53,7 +53,11 @@ async function bearer(connection: Connection, config: Config, operation: Operati
 async function scram(connection: Connection, user: string, password: string, operation: Operation): Promise<void> {
   if (!crypto.subtle) throw errorOf(Code.Unsupported, "a password needs WebCrypto, which needs an https:// page");
   const exchange = async (message: string): Promise<string> => {
-    const [reply] = await connection.call(Kind.Login, { mechanism: "SCRAM-SHA-256", payload: toUtf8(message) }, operation);
+    const [reply] = await connection.call(
+      Kind.Login,
+      { mechanism: "SCRAM-SHA-256", payload: toUtf8(message) },
+      operation,
+    );
     return fromUtf8(reply.payload);
   };
   const nonce = toBase64(randomBytes(24));

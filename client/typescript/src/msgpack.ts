@@ -191,11 +191,13 @@ export function toExtension(value: unknown): Opaque {
 export function fromExtension(extension: number, bytes: Uint8Array): unknown {
   if (extension === Extension.Decimal) return new Decimal(bytes);
   if (extension === Extension.ObjectId) return new ObjectId(bytes);
-  if (extension === Extension.Binary && bytes.length === 17 && bytes[0] === UUID_SUBTYPE) return new UUID(bytes.slice(1));
+  if (extension === Extension.Binary && bytes.length === 17 && bytes[0] === UUID_SUBTYPE)
+    return new UUID(bytes.slice(1));
   if (extension === Extension.Date) {
     const nanoseconds = viewOf(bytes).getUint32(0);
     const time = Number(viewOf(bytes).getBigInt64(4)) * 1000 + Math.floor(nanoseconds / 1e6);
-    if (Math.abs(time) <= MAX_DATE) return nanoseconds % 1e6 ? new PreciseDate(time, nanoseconds % 1e6) : new Date(time);
+    if (Math.abs(time) <= MAX_DATE)
+      return nanoseconds % 1e6 ? new PreciseDate(time, nanoseconds % 1e6) : new Date(time);
   }
   return new Opaque(extension, bytes);
 }

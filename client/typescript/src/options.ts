@@ -55,7 +55,14 @@ function invalid(problem: string): Error {
 }
 
 export function configure(urls: string | readonly string[], options: ClientOptions): Config {
-  const config: Config = { seeds: [], transport: "tcp", timeoutMs: 30_000, connectTimeoutMs: 5000, silenceMs: 0, tlsFiles: {} };
+  const config: Config = {
+    seeds: [],
+    transport: "tcp",
+    timeoutMs: 30_000,
+    connectTimeoutMs: 5000,
+    silenceMs: 0,
+    tlsFiles: {},
+  };
   for (const url of [urls].flat()) parseUrl(String(url ?? ""), config);
   const overHttp = config.seeds.filter((seed) => seed.startsWith("http") && seed.includes("/")).length;
   if (config.seeds.length === 0) throw invalid("the URL has no host");
@@ -80,7 +87,8 @@ function parseUrl(url: string, config: Config): void {
   const [, scheme = "idb", user, hosts = "", path = "", query = ""] =
     /^(?:(\w+):\/\/)?(?:([^@/?]*)@)?([^/?]*)([^?]*)(?:\?(.*))?$/s.exec(url.trim()) ?? [];
   if (!/^(idb|https?|wss?)$/.test(scheme)) throw invalid(`the scheme ${scheme} is not idb, http or https`);
-  if (/:|%3a/i.test(user ?? "")) throw invalid("a password does not belong in a URL: use password_file or the option password");
+  if (/:|%3a/i.test(user ?? ""))
+    throw invalid("a password does not belong in a URL: use password_file or the option password");
   if (scheme === "idb" && path.length > 1) throw invalid("an idb:// URL has no path");
   if (user) config.user = new URLSearchParams(`user=${user.replace(/[+&]/g, encodeURIComponent)}`).get("user") ?? "";
   for (const host of hosts.split(",").filter((host) => host.trim())) {

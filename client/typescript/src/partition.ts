@@ -14,7 +14,9 @@ export function partitionOf(collection: CollectionInfo, id: WireId, partitions: 
   const prefix = `${collection.hashName || collection.name}\0`;
   const { separator } = collection.options;
   const key =
-    typeof id === "string" ? toUtf8(prefix + (separator ? id.split(separator, 1)[0] : id)) : concat([toUtf8(prefix), id]);
+    typeof id === "string"
+      ? toUtf8(prefix + (separator ? id.split(separator, 1)[0] : id))
+      : concat([toUtf8(prefix), id]);
   return Number(xxhash64(key) % BigInt(partitions));
 }
 

@@ -6,7 +6,22 @@ import { errorOf, hasCode } from "./errors.js";
 import { decodeId, newId } from "./id.js";
 import type * as wire from "./messages_gen.js";
 import { Code } from "./messages_gen.js";
-import type { CallOptions, Document, ElementOf, Filter, FindOptions, IdOf, Path, QueryOptions, Snapshot, Sort, Stored, Timestamp, Update, ValueAt } from "./types.js";
+import type {
+  CallOptions,
+  Document,
+  ElementOf,
+  Filter,
+  FindOptions,
+  IdOf,
+  Path,
+  QueryOptions,
+  Snapshot,
+  Sort,
+  Stored,
+  Timestamp,
+  Update,
+  ValueAt,
+} from "./types.js";
 
 export const Want = { Documents: 0, Count: 1, Distinct: 2, Groups: 4 } as const;
 export const Level = { strict: 0, snapshot: 1, stale: 2 } as const;
@@ -16,7 +31,11 @@ const PAGE_DOCUMENTS = 1000;
 export interface Executor {
   decoder: Decoder;
   query(request: Draft<wire.FindRequest>, options: CallOptions): Promise<wire.FindPage[]>;
-  write<R>(request: Draft<wire.SessionWriteRequest>, options: CallOptions, convert: (reply: wire.SessionWriteReply) => R): Promise<R>;
+  write<R>(
+    request: Draft<wire.SessionWriteRequest>,
+    options: CallOptions,
+    convert: (reply: wire.SessionWriteReply) => R,
+  ): Promise<R>;
 }
 
 export interface FilterWriteOptions<T> extends CallOptions, Pick<QueryOptions, "collation" | "let" | "hint"> {
@@ -128,28 +147,47 @@ export class Queries<T> {
   }
 
   /** Returns the sorted values of a field. The elements of an array count separately. */
-  async distinct<P extends Path<Stored<T>>>(field: P, filter: Filter<T> = {}, options: QueryOptions = {}): Promise<ElementOf<ValueAt<Stored<T>, P>>[]> {
+  async distinct<P extends Path<Stored<T>>>(
+    field: P,
+    filter: Filter<T> = {},
+    options: QueryOptions = {},
+  ): Promise<ElementOf<ValueAt<Stored<T>, P>>[]> {
     const page = await this.summarize(filter, options, { want: Want.Distinct, field });
     return this.executor.decoder.value(page?.values ?? null) ?? [];
   }
 
-  private async summarize(filter: Filter<T>, options: QueryOptions, want: Draft<wire.FindRequest>): Promise<wire.FindPage | undefined> {
+  private async summarize(
+    filter: Filter<T>,
+    options: QueryOptions,
+    want: Draft<wire.FindRequest>,
+  ): Promise<wire.FindPage | undefined> {
     const request = { ...findRequest(filter, options), ...want, collection: this.name, noCursor: true };
     return (await this.executor.query(request, options).catch(unlessMissing)).at(-1);
   }
 
   /** Updates all matching documents, or `limit` of them, atomically. At most 10,000 can change. */
-  async updateMany(filter: Filter<T>, update: Update<T>, options: FilterUpdateOptions<T> & { limit?: number } = {}): Promise<FilterWriteResult<T>> {
+  async updateMany(
+    filter: Filter<T>,
+    update: Update<T>,
+    options: FilterUpdateOptions<T> & { limit?: number } = {},
+  ): Promise<FilterWriteResult<T>> {
     return this.writeWhere(filter, options, { update }, summaryOf<T>);
   }
 
   /** Deletes all matching documents, or `limit` of them, atomically. */
-  async deleteMany(filter: Filter<T>, options: FilterWriteOptions<T> & { limit?: number } = {}): Promise<FilterWriteResult<T>> {
+  async deleteMany(
+    filter: Filter<T>,
+    options: FilterWriteOptions<T> & { limit?: number } = {},
+  ): Promise<FilterWriteResult<T>> {
     return this.writeWhere(filter, options, { delete: true }, summaryOf<T>);
   }
 
   /** Updates the first matching document, and returns it as it was before, unless `returnDocument` is "after". */
-  async findOneAndUpdate(filter: Filter<T>, update: Update<T>, options: FilterUpdateOptions<T> & { returnDocument?: "before" | "after" } = {}): Promise<Stored<T> | null> {
+  async findOneAndUpdate(
+    filter: Filter<T>,
+    update: Update<T>,
+    options: FilterUpdateOptions<T> & { returnDocument?: "before" | "after" } = {},
+  ): Promise<Stored<T> | null> {
     const change = { update, return: options.returnDocument === "after" ? 2 : 1 };
     return this.writeWhere(filter, options, change, ({ doc }) => doc && this.executor.decoder.document(doc));
   }

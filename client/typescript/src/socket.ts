@@ -84,7 +84,10 @@ export function openFetch(url: string, token: () => Promise<string | undefined>,
     const first = hello.length === 0;
     if (first) hello = batch;
     const bearer = await token();
-    const headers = { "Content-Type": "application/vnd.idb.frames", ...(bearer && { Authorization: `Bearer ${bearer}` }) };
+    const headers = {
+      "Content-Type": "application/vnd.idb.frames",
+      ...(bearer && { Authorization: `Bearer ${bearer}` }),
+    };
     const response = await fetch(url, { method: "POST", headers, body, signal: controller.signal });
     if (!response.ok || !response.body) {
       const problem = `HTTP ${response.status}: ${(await response.text()).slice(0, 300)}`;

@@ -48,7 +48,11 @@ export class StreamWriter<E extends NewEvent> {
   ) {}
 
   /** Appends events atomically. Returns the stream's new version and, outside a transaction, the commit timestamp. */
-  async append(stream: string, events: readonly E[], options: AppendOptions = {}): Promise<{ version: number; time: Timestamp }> {
+  async append(
+    stream: string,
+    events: readonly E[],
+    options: AppendOptions = {},
+  ): Promise<{ version: number; time: Timestamp }> {
     const append = {
       stream,
       expected: options.expectedVersion,
@@ -59,7 +63,10 @@ export class StreamWriter<E extends NewEvent> {
         metadata: encode(metadata, Code.BadDocument),
       })),
     };
-    return this.executor.write({ collection: this.name, append }, options, ({ version, time }) => ({ version: Number(version), time }));
+    return this.executor.write({ collection: this.name, append }, options, ({ version, time }) => ({
+      version: Number(version),
+      time,
+    }));
   }
 }
 
@@ -82,7 +89,10 @@ export class Streams<E extends NewEvent = AnyEvent> extends StreamWriter<E> {
   }
 
   /** Yields the events of one stream, from the version `from`, or with `reverse` backwards from it. */
-  read(stream: string, options: ReadEventsOptions & { from?: number; reverse?: boolean } = {}): AsyncIterable<RecordedEvent<E>> {
+  read(
+    stream: string,
+    options: ReadEventsOptions & { from?: number; reverse?: boolean } = {},
+  ): AsyncIterable<RecordedEvent<E>> {
     // On the wire, an empty name means all streams.
     if (!stream) throw errorOf(Code.BadRequest, "the stream has no name");
     return this.events({ stream, fromVersion: options.from, reverse: options.reverse }, options);
@@ -100,12 +110,16 @@ export class Streams<E extends NewEvent = AnyEvent> extends StreamWriter<E> {
     let [page] = await cluster.read(Kind.ReadEvents, request, cluster.operation(options));
     for (;;) {
       for (const { version, data, metadata, ...event } of page.events) {
-        const content = { data: executor.decoder.value(data), ...(metadata && { metadata: executor.decoder.value(metadata) }) };
+        const content = {
+          data: executor.decoder.value(data),
+          ...(metadata && { metadata: executor.decoder.value(metadata) }),
+        };
         yield { ...event, version: Number(version), ...content } as RecordedEvent<E>;
       }
       request.after = page.next;
       if (page.more) [page] = await cluster.read(Kind.ReadEvents, request, cluster.operation(options));
-      else if (options.follow) page = await cluster.poll(Kind.ReadEvents, { ...request, waitMillis: POLL_MS }, lifetime);
+      else if (options.follow)
+        page = await cluster.poll(Kind.ReadEvents, { ...request, waitMillis: POLL_MS }, lifetime);
       else return;
     }
   }

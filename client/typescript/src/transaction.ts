@@ -13,7 +13,17 @@ import { Operation } from "./operation.js";
 import { type Executor, Queries } from "./queries.js";
 import { isTransient } from "./retry.js";
 import { type AnyEvent, type NewEvent, StreamWriter } from "./streams.js";
-import type { CallOptions, Document, IdOf, Input, ReadOptions, Stored, Timestamp, Update, WriteConditions } from "./types.js";
+import type {
+  CallOptions,
+  Document,
+  IdOf,
+  Input,
+  ReadOptions,
+  Stored,
+  Timestamp,
+  Update,
+  WriteConditions,
+} from "./types.js";
 import { itemOf, type Write } from "./writes.js";
 
 /** The longest transaction that a node accepts. */
@@ -90,7 +100,11 @@ class Session implements Transaction, Executor {
     return this.call(Kind.SessionQuery, { query }, options);
   }
 
-  async write<R>(request: Draft<wire.SessionWriteRequest>, options: CallOptions, convert: (reply: wire.SessionWriteReply) => R): Promise<R> {
+  async write<R>(
+    request: Draft<wire.SessionWriteRequest>,
+    options: CallOptions,
+    convert: (reply: wire.SessionWriteReply) => R,
+  ): Promise<R> {
     const [reply] = await this.call(Kind.SessionWrite, request, options);
     return convert(reply);
   }
@@ -120,7 +134,9 @@ class Session implements Transaction, Executor {
   /** Before the commit nothing can have taken effect, so a lost request only aborts the attempt. */
   private asFailure(error: unknown, operation: Operation): unknown {
     if (!isTransient(error)) return error;
-    return operation.ended ? operation.reason() : errorOf(Code.TxnAborted, `transaction aborted: ${error.message}`, error);
+    return operation.ended
+      ? operation.reason()
+      : errorOf(Code.TxnAborted, `transaction aborted: ${error.message}`, error);
   }
 
   async commit<R>(result: R): Promise<R> {
@@ -135,7 +151,9 @@ class Session implements Transaction, Executor {
     } catch (error) {
       const neverSent = hasCode(error, Code.Unavailable) && !error.response;
       if (isTransient(error) && this.token.length > 0 && !neverSent) return this.resolve(result, this.operation, error);
-      this.failure = hasCode(error, Code.OutcomeExpired) ? errorOf(Code.TxnAborted, error.message) : this.asFailure(error, this.operation);
+      this.failure = hasCode(error, Code.OutcomeExpired)
+        ? errorOf(Code.TxnAborted, error.message)
+        : this.asFailure(error, this.operation);
       throw this.failure;
     }
   }

@@ -59,7 +59,9 @@ type Operators<V> = { [K in "$eq" | "$ne" | "$gt" | "$gte" | "$lt" | "$lte"]?: O
 } & { $exists?: boolean; $size?: number; $regex?: string | RegExp; $options?: string; $not?: Operators<V> | RegExp };
 
 /** A filter in MongoDB's query language (docs/query.md). */
-export type Filter<T> = { [P in Path<Stored<T>>]?: Operand<ValueAt<Stored<T>, P>> | Operators<ValueAt<Stored<T>, P>> } & {
+export type Filter<T> = {
+  [P in Path<Stored<T>>]?: Operand<ValueAt<Stored<T>, P>> | Operators<ValueAt<Stored<T>, P>>;
+} & {
   [K in "$and" | "$or" | "$nor"]?: readonly Filter<T>[];
 } & { [K in "$expr" | "$text" | "$jsonSchema" | "$comment"]?: unknown };
 

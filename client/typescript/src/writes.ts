@@ -74,14 +74,24 @@ export function* batches(writes: PendingWrite[]): Iterable<PendingWrite[]> {
 }
 
 /** Sends one batch, and retries the writes that need it. */
-export async function send(cluster: Cluster, collection: string, writes: PendingWrite[], operation: Operation): Promise<void> {
+export async function send(
+  cluster: Cluster,
+  collection: string,
+  writes: PendingWrite[],
+  operation: Operation,
+): Promise<void> {
   let pending = writes;
 
   const attempt = async (connection: Connection, epoch: bigint): Promise<void> => {
     const number =
       pending.find((write) => write.inDoubt)?.number ??
       cluster.collections.get(collection)?.id ??
-      (await resolve(cluster, collection, pending.some(({ item }) => CREATING_OPS.includes(item.op)), operation));
+      (await resolve(
+        cluster,
+        collection,
+        pending.some(({ item }) => CREATING_OPS.includes(item.op)),
+        operation,
+      ));
     const items = pending.map((write) => {
       write.number = number;
       write.item.requestId = write.requestId(cluster.clock);

@@ -5,7 +5,16 @@ import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { after, test } from "node:test";
-import { BulkWriteError, Client, Code, connect, Decimal, fromExtendedJson, OutcomeUnknownError, toExtendedJson } from "impossibledb";
+import {
+  BulkWriteError,
+  Client,
+  Code,
+  connect,
+  Decimal,
+  fromExtendedJson,
+  OutcomeUnknownError,
+  toExtendedJson,
+} from "impossibledb";
 import { collect, IDB, programOf, run, startNode } from "./support.js";
 
 const node = await startNode();
@@ -16,7 +25,8 @@ after(async () => {
 });
 
 const ids = (documents) => documents.map(({ _id }) => _id);
-const puts = (count, document) => Array.from({ length: count }, (_, n) => ({ op: "put", id: `d${n}`, document: { n, ...document } }));
+const puts = (count, document) =>
+  Array.from({ length: count }, (_, n) => ({ op: "put", id: `d${n}`, document: { n, ...document } }));
 
 /** Returns a client behind a proxy, which can discard responses and close connections. */
 async function proxied(t) {
@@ -43,10 +53,16 @@ test("the guide compiles and prints what it says", async () => {
   mkdirSync("build/guide", { recursive: true });
   writeFileSync("build/guide/guide.ts", program);
   const compilerOptions = { rootDir: ".", outDir: "." };
-  writeFileSync("build/guide/tsconfig.json", JSON.stringify({ extends: "../../tsconfig.json", compilerOptions, files: ["guide.ts"], include: [] }));
+  writeFileSync(
+    "build/guide/tsconfig.json",
+    JSON.stringify({ extends: "../../tsconfig.json", compilerOptions, files: ["guide.ts"], include: [] }),
+  );
   await run("tsc", ["-p", "build/guide"]).catch((error) => assert.fail(error.stdout));
-  const { stdout } = await run("node", ["build/guide/guide.js"], { env: { ...process.env, IDB_URL: node.url, NO_COLOR: "1" } });
-  for (const [, line] of program.matchAll(/\/\/ Output: (.*)/g)) assert.ok(stdout.split("\n").includes(line), `${line} in ${stdout}`);
+  const { stdout } = await run("node", ["build/guide/guide.js"], {
+    env: { ...process.env, IDB_URL: node.url, NO_COLOR: "1" },
+  });
+  for (const [, line] of program.matchAll(/\/\/ Output: (.*)/g))
+    assert.ok(stdout.split("\n").includes(line), `${line} in ${stdout}`);
 });
 
 test("a document can be written back as it was read", async () => {
@@ -91,7 +107,14 @@ test("bad input fails before anything is written", async () => {
 
 test("a missing collection is empty, and a dropped one is created again", async () => {
   const c = db.collection("dropped");
-  const reads = [c.get("a"), c.count(), c.find().toArray(), c.distinct("a"), c.aggregate([]).toArray(), collect(c.history("a"))];
+  const reads = [
+    c.get("a"),
+    c.count(),
+    c.find().toArray(),
+    c.distinct("a"),
+    c.aggregate([]).toArray(),
+    collect(c.history("a")),
+  ];
   assert.deepEqual(await Promise.all(reads), [null, 0, [], [], [], []]);
   await c.put("a", {});
   await run(IDB, ["collection", "drop", "dropped", "--yes", "--addr", node.url], { env: {} });
@@ -118,7 +141,12 @@ test("bulks, cursors and concurrent calls beyond one batch", async () => {
   assert.ok(stale.time >= time);
   assert.equal(stale.documents.length, 1501);
 
-  const error = await c.bulkWrite([{ op: "delete", id: "last" }, { op: "delete", id: "none" }]).catch((e) => e);
+  const error = await c
+    .bulkWrite([
+      { op: "delete", id: "last" },
+      { op: "delete", id: "none" },
+    ])
+    .catch((e) => e);
   assert.ok(error instanceof BulkWriteError);
   assert.deepEqual([error.code, error.results[0].version, error.results[1].code], [Code.NotFound, 2, Code.NotFound]);
 });
@@ -126,7 +154,10 @@ test("bulks, cursors and concurrent calls beyond one batch", async () => {
 test("large documents that exceed one response together", async () => {
   const c = db.collection("large");
   await c.bulkWrite(puts(3, { text: "x".repeat(8 << 20) }));
-  assert.deepEqual((await c.getMany(["d0", "none", "d1", "d2"])).map((d) => d?.text.length), [8 << 20, undefined, 8 << 20, 8 << 20]);
+  assert.deepEqual(
+    (await c.getMany(["d0", "none", "d1", "d2"])).map((d) => d?.text.length),
+    [8 << 20, undefined, 8 << 20, 8 << 20],
+  );
 });
 
 test("writes by filter and pipelines", async () => {
@@ -164,7 +195,10 @@ test("concurrent transactions retry, and a failed write cannot be ignored", asyn
   await assert.rejects(done[0].collection("tx").get("a"), /has ended/);
   const ignoring = async (tx) => {
     await increment(tx);
-    await tx.collection("tx").update("a", { $nothing: {} }).catch(() => {});
+    await tx
+      .collection("tx")
+      .update("a", { $nothing: {} })
+      .catch(() => {});
   };
   await assert.rejects(db.transaction(ignoring), { name: "InvalidRequestError" });
   assert.equal((await db.collection("tx").get("a")).n, 6);
@@ -208,10 +242,16 @@ test("a feed resumes from a token, and ends with its signal", async () => {
   const feed = await c.watch();
   for (const n of [1, 2, 3]) await c.put("a", { n });
   const seen = await collect(feed, 2);
-  assert.deepEqual(seen.map(({ type }) => type), ["create", "insert"]);
+  assert.deepEqual(
+    seen.map(({ type }) => type),
+    ["create", "insert"],
+  );
   const controller = new AbortController();
   const resumed = await c.watch({ resumeToken: feed.resumeToken, signal: controller.signal });
-  assert.deepEqual((await collect(resumed, 2)).map(({ document }) => document.n), [2, 3]);
+  assert.deepEqual(
+    (await collect(resumed, 2)).map(({ document }) => document.n),
+    [2, 3],
+  );
   const waiting = collect(resumed);
   controller.abort();
   await assert.rejects(waiting, { name: "AbortError" });
@@ -226,7 +266,11 @@ test("live queries advance together, and resume after a lost connection", async 
   const sums = proxy.db.collection("live").liveGroups({}, { _id: null, n: { $sum: "$n" } });
   const totals = [];
   t.after(list.subscribe(() => {}));
-  t.after(sums.subscribe(() => totals.push([sums.current.documents[0].n, list.current.documents.reduce((sum, { n }) => sum + n, 0)])));
+  t.after(
+    sums.subscribe(() =>
+      totals.push([sums.current.documents[0].n, list.current.documents.reduce((sum, { n }) => sum + n, 0)]),
+    ),
+  );
   assert.equal((await list.ready()).documents, initial.documents);
   await sums.ready();
 
@@ -243,7 +287,13 @@ test("live queries advance together, and resume after a lost connection", async 
   const { time } = await db.collection("elsewhere").put("a", {});
   assert.equal((await list.ready({ notBefore: time })).documents, documents);
   await assert.rejects(list.ready({ notBefore: time * 2n }), { code: Code.FutureTime });
-  await assert.rejects(proxy.db.collection("live").live({ n: { $nothing: 1 } }).ready(), { code: Code.BadQuery });
+  await assert.rejects(
+    proxy.db
+      .collection("live")
+      .live({ n: { $nothing: 1 } })
+      .ready(),
+    { code: Code.BadQuery },
+  );
   assert.equal(list.error, undefined);
   const waiting = collect(list);
   await proxy.db.close();
@@ -253,12 +303,18 @@ test("live queries advance together, and resume after a lost connection", async 
 test("event streams are followed in commit order", async () => {
   const streams = db.streams("events");
   await streams.create();
-  await streams.append("a", Array.from({ length: 600 }, (_, n) => ({ type: "t", data: { n } })));
+  await streams.append(
+    "a",
+    Array.from({ length: 600 }, (_, n) => ({ type: "t", data: { n } })),
+  );
   const events = await collect(streams.read("a", { reverse: true }));
   assert.deepEqual([events.length, events[0].version, events[0].data], [600, 600, { n: 599 }]);
   const next = collect(streams.readAll({ after: events[0].position, follow: true }), 1);
   await streams.append("b", [{ type: "u", data: {}, metadata: { by: "ada" } }]);
-  assert.deepEqual((await next).map(({ stream, metadata }) => [stream, metadata]), [["b", { by: "ada" }]]);
+  assert.deepEqual(
+    (await next).map(({ stream, metadata }) => [stream, metadata]),
+    [["b", { by: "ada" }]],
+  );
 });
 
 test("the fetch transport", async () => {
@@ -268,7 +324,10 @@ test("the fetch transport", async () => {
   const c = client.collection("fetched");
   await Promise.all([c.put("a", { n: 1 }), c.put("b", { n: 2 })]);
   assert.deepEqual(ids(await c.find().toArray()), ["a", "b"]);
-  await assert.rejects(client.transaction(() => {}), { code: Code.Unsupported });
+  await assert.rejects(
+    client.transaction(() => {}),
+    { code: Code.Unsupported },
+  );
   await assert.rejects(c.live().ready(), { code: Code.Unsupported });
   await client.close();
   assert.deepEqual(states, ["connecting", "connected", "closed"]);

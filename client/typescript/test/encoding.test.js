@@ -22,7 +22,8 @@ function assertFields(got, want, path) {
   if (got === null || typeof got !== "object") return assert.equal(String(got), String(want), path);
   const wanted = new Map(Object.entries(want ?? []).map(([name, value]) => [name.toLowerCase(), value]));
   assert.equal(Object.keys(got).length, wanted.size, path);
-  for (const [name, value] of Object.entries(got)) assertFields(value, wanted.get(name.toLowerCase()), `${path}.${name}`);
+  for (const [name, value] of Object.entries(got))
+    assertFields(value, wanted.get(name.toLowerCase()), `${path}.${name}`);
 }
 
 function parseId(text) {
@@ -93,14 +94,17 @@ test("stored values are written back unchanged", () => {
       assert.deepEqual(new Decimal(String(value)), value);
     }
     // JavaScript cannot tell a whole float from an integer.
-    const wholeFloat = [...hex.matchAll(/cb(.{16})/g)].some(([, bits]) => Number.isSafeInteger(decode(fromHex(`cb${bits}`))));
+    const wholeFloat = [...hex.matchAll(/cb(.{16})/g)].some(([, bits]) =>
+      Number.isSafeInteger(decode(fromHex(`cb${bits}`))),
+    );
     if (!wholeFloat) assert.equal(toHex(encode(value, 102)), hex, json);
   }
 });
 
 function randomValue(next, depth = 0) {
   const bytes = (length) => Uint8Array.from({ length }, () => next(256));
-  const text = () => Array.from({ length: next(2) ? next(8) : next(300) }, () => ["a", "\0", "é", "😀", "\ufeff"][next(5)]).join("");
+  const text = () =>
+    Array.from({ length: next(2) ? next(8) : next(300) }, () => ["a", "\0", "é", "😀", "\ufeff"][next(5)]).join("");
   const makers = [
     () => null,
     () => next(2) === 0,
@@ -115,7 +119,10 @@ function randomValue(next, depth = 0) {
     () => new UUID(bytes(16)),
     () => new Opaque(3, Uint8Array.of(0x80, ...bytes(next(20)))),
     () => Array.from({ length: next(20) }, () => randomValue(next, depth + 1)),
-    () => Object.fromEntries(Array.from({ length: next(20) }, () => [["__proto__", "$date", text()][next(3)], randomValue(next, depth + 1)])),
+    () =>
+      Object.fromEntries(
+        Array.from({ length: next(20) }, () => [["__proto__", "$date", text()][next(3)], randomValue(next, depth + 1)]),
+      ),
   ];
   return makers[next(depth < 2 ? makers.length : makers.length - 2)]();
 }
@@ -154,13 +161,33 @@ test("values that would be altered are rejected", () => {
 });
 
 test("URLs", () => {
-  const config = configure("idb://a%40b@db1,[::1]:7410/?timeout=1m1.5s&password_file=p&tls_ca=ca.pem&name=x", { name: "y" });
+  const config = configure("idb://a%40b@db1,[::1]:7410/?timeout=1m1.5s&password_file=p&tls_ca=ca.pem&name=x", {
+    name: "y",
+  });
   assert.deepEqual(config.seeds, ["db1:7400", "[::1]:7410"]);
   assert.deepEqual([config.user, config.timeoutMs, config.tls, config.name], ["a@b", 61_500, true, "y"]);
-  assert.deepEqual(configure(["wss://a/db/", "http://b:1"], {}).seeds, ["https://a/db/v1/native", "http://b:1/v1/native"]);
+  assert.deepEqual(configure(["wss://a/db/", "http://b:1"], {}).seeds, [
+    "https://a/db/v1/native",
+    "http://b:1/v1/native",
+  ]);
   const options = ["timeout=5", "tls=maybe", "connections=2", "colour=red"].map((option) => `idb://a/?${option}`);
   const secrets = ["idb://ada:secret@a", "idb://ada:secret/x@a", "ada:secret?secret@a"];
-  for (const url of ["", undefined, "mongodb://a", "idb://a:0", "idb://a/b", "idb://ada@a", "http://a?tls=true", ["a", "http://b"], ...options, ...secrets]) {
-    assert.throws(() => configure(url, {}), (error) => error.code === 100 && !error.message.includes("secret"), String(url));
+  for (const url of [
+    "",
+    undefined,
+    "mongodb://a",
+    "idb://a:0",
+    "idb://a/b",
+    "idb://ada@a",
+    "http://a?tls=true",
+    ["a", "http://b"],
+    ...options,
+    ...secrets,
+  ]) {
+    assert.throws(
+      () => configure(url, {}),
+      (error) => error.code === 100 && !error.message.includes("secret"),
+      String(url),
+    );
   }
 });

@@ -20,7 +20,10 @@ async function installAndRun(name, ...source) {
   writeFileSync(join(cwd, "package.json"), '{"type": "module"}');
   writeFileSync(join(cwd, "example.js"), programOf("README.md"));
   await run("npm", ["install", "--no-audit", "--no-fund", ...source], { cwd });
-  const { stdout } = await run("node", ["example.js"], { cwd, env: { ...process.env, IDB_URL: node.url, NO_COLOR: "1" } });
+  const { stdout } = await run("node", ["example.js"], {
+    cwd,
+    env: { ...process.env, IDB_URL: node.url, NO_COLOR: "1" },
+  });
   assert.equal(stdout, "Ada 1\nbefore: 0\n");
 }
 

@@ -14,7 +14,11 @@ interface Order {
 export async function types(db: Client, id: ObjectId): Promise<void> {
   const orders = db.collection<Order>("orders");
   orders.find({ tags: "new", note: /x/, "lines.price": { $gt: 5 }, $or: [{ _version: 1 }, { "lines.0.sku": "a" }] });
-  orders.update(id, { $inc: { count: 1, "lines.$[].price": 2 }, $push: { tags: { $each: ["a"] } }, $unset: { note: 1 } });
+  orders.update(id, {
+    $inc: { count: 1, "lines.$[].price": 2 },
+    $push: { tags: { $each: ["a"] } },
+    $unset: { note: 1 },
+  });
   (await orders.distinct("lines.sku")) satisfies string[];
   (await orders.get(id))?._id satisfies ObjectId | undefined;
   db.collection("any").update(5, { $inc: { "a.b": 1 }, $set: { c: [1] } });
