@@ -5,7 +5,7 @@ import { Feed, type WatchOptions } from "./feed.js";
 import { LiveSet } from "./live.js";
 import { Code, Kind } from "./messages_gen.js";
 import { type ClientOptions, configure } from "./options.js";
-import { type Executor, Level } from "./queries.js";
+import type { Executor } from "./queries.js";
 import { type AnyEvent, type NewEvent, Streams } from "./streams.js";
 import { runTransaction, type Transaction, type TransactionOptions } from "./transaction.js";
 import type { CallOptions, Document, Timestamp } from "./types.js";
@@ -128,19 +128,9 @@ export class Client {
 function executorOf(cluster: Cluster, decoder: Decoder): Executor {
   return {
     decoder,
-    async query(request, options) {
-      const operation = cluster.operation(options);
-      const notBefore = BigInt(request.seen ?? 0);
-      if (request.level === Level.stale) {
-        // The stale level has no lower bound. If the result is too old, the snapshot level provides one.
-        const pages = await cluster.read(Kind.Find, request, operation);
-        if (request.atTime || pages.some(({ time }) => time >= notBefore)) return pages;
-      }
-      // A snapshot read also includes this client's own writes.
-      const seen = notBefore > cluster.clock.lastCommit ? notBefore : cluster.clock.lastCommit;
-      const query = request.level ? { ...request, level: Level.snapshot, maxStale: 0, seen } : request;
-      return cluster.read(Kind.Find, query, operation);
-    },
+    // With `seen`, a snapshot read includes this client's own writes.
+    query: (request, options) =>
+      cluster.read(Kind.Find, { ...request, seen: cluster.clock.lastCommit }, cluster.operation(options)),
     write: (request, options, convert) =>
       cluster.write(options, async (connection, requestId, operation) => {
         const [reply] = await connection.call(Kind.SessionWrite, { ...request, requestId }, operation);

@@ -194,7 +194,7 @@ export class LiveSet {
         add.push({ id: lastId, find: member.request, time, digest });
       }
       const demands = [...this.demands].filter(({ time }) => time > this.time);
-      const minTime = demands.reduce((least, { time }) => (time < least ? time : least), demands[0]?.time ?? 0n);
+      const minTime = demands.sort((a, b) => Number(a.time - b.time))[0]?.time ?? 0n;
 
       this.interrupt = () => {
         this.interrupt = undefined;

@@ -24,7 +24,7 @@ import type {
 } from "./types.js";
 
 export const Want = { Documents: 0, Count: 1, Distinct: 2, Groups: 4 } as const;
-export const Level = { strict: 0, snapshot: 1, stale: 2 } as const;
+const Level = { strict: 0, snapshot: 1, stale: 2 } as const;
 const PAGE_DOCUMENTS = 1000;
 
 /** Sends requests to the cluster, or to a transaction. */
@@ -75,7 +75,8 @@ export function findRequest<T>(filter: Filter<T>, options: FindOptions<T>): Draf
     atTime: timestampOf(options.at),
     level,
     maxStale: options.level === "stale" ? Math.round((options.maxStalenessMs ?? 10_000) * 1000) : 0,
-    seen: timestampOf(options.notBefore),
+    // A strict read has every acknowledged write anyway.
+    notBefore: level === Level.strict ? 0n : timestampOf(options.notBefore),
   };
 }
 
