@@ -1,0 +1,91 @@
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::live::LiveSet;
+use crate::net::{Call, Cluster, Mode, Response, codec::Wire, msg};
+use crate::{Collection, ErrorKind, EventStore, Options, RequestId, Result, TransactionBuilder, collection::Scope};
+
+/// How long a node may hold a request for changes.
+pub(crate) const POLL_MILLIS: u32 = 20_000;
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A handle of a cluster. Clones share its connections, which close when the last handle is dropped.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) live: Arc<Mutex<LiveSet>>,
+    pub(crate) timeout: Duration,
+}
+
+impl Client {
+    /// Connects to a URL such as `idb://db1:7400,db2:7400`. [`Options`] lists its parameters.
+    pub async fn connect(url: &str) -> Result<Self> {
+        Self::with_options(url.parse()?).await
+    }
+
+    /// Connects with options.
+    pub async fn with_options(options: Options) -> Result<Self> {
+        options.validate()?;
+        Ok(Self { timeout: options.timeout, cluster: Cluster::connect(options).await?, live: Arc::default() })
+    }
+
+    /// A handle whose operations have another time limit.
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// A collection whose documents are `T`s. The first write creates it.
+    pub fn collection<T>(&self, name: &str) -> Collection<T> {
+        Collection::new(self.scope(name))
+    }
+
+    /// A collection of event streams whose data are `T`s.
+    pub fn events<T>(&self, name: &str) -> EventStore<T> {
+        EventStore::new(self.scope(name))
+    }
+
+    /// Prepares a transaction.
+    pub fn transaction(&self) -> TransactionBuilder {
+        TransactionBuilder::new(self.clone())
+    }
+
+    /// A new ID for [`Write::request_id`](crate::Write::request_id). It is valid for 15 minutes.
+    pub fn request_id(&self) -> RequestId {
+        self.cluster.request_id()
+    }
+
+    /// The names of all collections and views.
+    pub async fn collection_names(&self) -> Result<Vec<String>> {
+        let reply: msg::DescribeReply = self.read(msg::DESCRIBE, &msg::DescribeRequest::default()).await?.single()?;
+        Ok(reply.descriptors.into_iter().map(|descriptor| descriptor.collection.name).collect())
+    }
+
+    pub(crate) fn scope(&self, name: &str) -> Scope {
+        Scope { client: self.clone(), name: name.into(), transaction: None }
+    }
+
+    pub(crate) fn call(&self) -> Call<'_> {
+        Call::new(&self.cluster, self.timeout)
+    }
+
+    pub(crate) async fn read(&self, kind: u8, request: &dyn Wire) -> Result<Response> {
+        self.call().run(kind, request, Mode::Read).await
+    }
+
+    pub(crate) async fn write(&self, kind: u8, request: &dyn Wire) -> Result<Response> {
+        self.call().run(kind, request, Mode::Write).await
+    }
+
+    /// Sends a read. One that waits at the node for changes has no timeout, and so outlasts any outage.
+    pub(crate) async fn poll(&self, kind: u8, request: &dyn Wire, wait_millis: u32) -> Result<Response> {
+        if wait_millis == 0 {
+            return self.read(kind, request).await;
+        }
+        loop {
+            match Call::new(&self.cluster, POLL_TIMEOUT).run(kind, request, Mode::Read).await {
+                Err(error) if error.is_transient() && error.kind() != ErrorKind::Internal => {}
+                result => return result,
+            }
+        }
+    }
+}
