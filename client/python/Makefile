@@ -1,0 +1,35 @@
+# The Python SDK. PYTHON is the interpreter of the virtual environment, and IDB the server for the tests.
+
+PYTHON ?= python3
+IDB    ?= ../../bin/idb
+RUN    := IDB_TEST_BINARY=$(abspath $(IDB)) PYTHONPATH=src .venv/bin/python
+
+.PHONY: setup check test adapter package install-test bench
+
+setup:
+	@cmp -s requirements-dev.txt .venv/requirements-dev.txt || { \
+		$(PYTHON) -m venv .venv && \
+		.venv/bin/python -m pip install --quiet --disable-pip-version-check uv==0.13.15 && \
+		.venv/bin/uv pip install --quiet --python .venv/bin/python --requirement requirements-dev.txt && \
+		cp requirements-dev.txt .venv; } >&2
+
+check: setup
+	$(RUN) -m ruff format --diff --quiet .
+	$(RUN) -m ruff check --quiet .
+	$(RUN) tools/generate_sync.py --check
+	$(RUN) -m mypy
+
+test: setup
+	$(RUN) -m pytest -q
+
+adapter: setup
+	@$(RUN) conformance/adapter.py
+
+package: setup
+	$(RUN) -m hatchling build --target wheel --directory ../../dist
+
+install-test: package
+	$(RUN) -m pytest -q tests/install.py
+
+bench: setup
+	$(RUN) tools/bench.py
