@@ -12,7 +12,8 @@ from ._indexes import Index
 from ._live import AsyncLiveQuery, Snapshot
 from ._messages_gen import Code
 from ._queries import MatchOptions, Page, ReadOptions
-from ._results import UpdateResult, WriteResult
+from ._documents import WriteResult
+from ._queries import UpdateResult
 from ._retry import RequestId
 from ._streams import AppendResult, AsyncStreams, Event, NewEvent
 from ._sync_gen import Client, Collection, Cursor, Feed, LiveQuery, Streams, Transaction, TransactionCollection

@@ -24,6 +24,9 @@ class _Call:
         self.done = threading.Lock()
         self.done.acquire()
 
+    def finish(self, task: object) -> None:
+        self.done.release()
+
 
 class _Background:
     def __init__(self) -> None:
@@ -55,7 +58,7 @@ class _Background:
         while self._calls:
             call = self._calls.popleft()
             call.task = self._loop.create_task(call.coroutine)
-            call.task.add_done_callback(lambda _, done=call.done: done.release())  # type: ignore[misc]
+            call.task.add_done_callback(call.finish)
 
     async def _cancel(self, call: _Call) -> None:
         self._start_calls()

@@ -154,9 +154,8 @@ def _settle(
             write.outcome = None
         if write.outcome is None:
             cause = cause or outcome
-    if any(write.outcome is None and write.id.in_doubt for write in writes):
-        if isinstance(cause, CollectionNotFoundError):  # a write in doubt must keep its collection
-            return UnavailableError(str(cause), Code.UNAVAILABLE)
+    if isinstance(cause, CollectionNotFoundError) and any(w.outcome is None and w.id.in_doubt for w in writes):
+        return UnavailableError(str(cause), Code.UNAVAILABLE)  # a write in doubt must keep its collection
     return cause
 
 
@@ -168,8 +167,7 @@ async def resolve(cluster: Cluster, name: str, create: bool, retry: Retry) -> wi
         if not create:
             raise
         # The creation is idempotent, so it can be retried like a read.
-        request_id = wire.RequestID(cluster.now(), RequestId()._wire.random)
-        request = wire.CreateCollectionRequest(name, request_id=request_id, implicit=True)
+        request = wire.CreateCollectionRequest(name, request_id=cluster.request_id(), implicit=True)
         [info] = await cluster.request(wire.KIND_CREATE_COLLECTION, request, retry)
     cluster.collections[name] = info
     return info

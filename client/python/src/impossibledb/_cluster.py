@@ -82,6 +82,9 @@ class Cluster:
         """Estimates the servers' clock. It needs an earlier connection."""
         return int((self.loop.time() + self._clock_offset) * 1000) << 16
 
+    def request_id(self) -> wire.RequestID:
+        return wire.RequestID(self.now(), os.urandom(16))
+
     def observe(self, timestamp: int) -> None:
         self.latest = max(self.latest, timestamp)
         self._clock_offset = max(self._clock_offset, (timestamp >> 16) / 1000 - self.loop.time())
@@ -104,8 +107,7 @@ class Cluster:
                 try:
                     pages = await connection.request(kind, message, retry.deadline)
                 except Error as error:
-                    final = write._settle(error, decisive) if write else None if is_transient(error) else error
-                    if final:
+                    if write._settle(error, decisive) if write else not is_transient(error):
                         raise
                     await self.recover(retry, connection, error)
                 else:
@@ -154,7 +156,9 @@ class Cluster:
             if rejections and not self._dialing:
                 raise type(rejections[0])(str(rejections[0]), rejections[0].code) from rejections[0]
             # A client that has never reached a node gives up sooner, because its address may be wrong.
-            deadline = retry.deadline if self._addresses else min(retry.deadline, started + self.options.connect_timeout)
+            deadline = (
+                retry.deadline if self._addresses else min(retry.deadline, started + self.options.connect_timeout)
+            )
             if self.loop.time() >= deadline:
                 causes = "; ".join(map(str, failures)) or "no response"
                 raise UnavailableError(f"no node is reachable: {causes}", Code.UNAVAILABLE)

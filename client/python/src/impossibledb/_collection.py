@@ -8,7 +8,19 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import _messages_gen as wire
-from ._by_id import Delete, Insert, Operators, PendingWrite, Put, Update, Write, batches, get_batch, resolve, write_batch
+from ._by_id import (
+    Delete,
+    Insert,
+    Operators,
+    PendingWrite,
+    Put,
+    Update,
+    Write,
+    batches,
+    get_batch,
+    resolve,
+    write_batch,
+)
 from ._cluster import Handle
 from ._cursor import AsyncCursor
 from ._documents import Document, Fields, T, load_document
@@ -18,7 +30,7 @@ from ._indexes import Index, IndexKeys, index_fields, load_index
 from ._live import AsyncLiveQuery
 from ._messages_gen import Code
 from ._queries import AsyncQueries, MatchOptions, Moment, limit_of, match_request, timestamp_of
-from ._results import WriteResult
+from ._documents import WriteResult
 from ._retry import INVALID, RequestId, Retry
 from ._types import Timestamp
 from ._values import pack, pack_optional, unpack
@@ -273,17 +285,4 @@ class AsyncCollection(AsyncQueries[T]):
 
     async def _write_where(self, where: wire.WriteWhere, request_id: RequestId | None) -> wire.SessionWriteReply:
         request = wire.SessionWriteRequest(collection=self._name, where=where)
-        if not where.batched:
-            return await self._handle.write_once(request, request_id, self._timeout)
-        if request_id:
-            raise InvalidRequestError("a write with atomic=False has no request ID", Code.BAD_REQUEST)
-        # Without a request ID it cannot be sent again.
-        retry = Retry(self._timeout)
-        connection = await self._handle.get().connection(retry)
-        try:
-            [reply] = await connection.request(wire.KIND_SESSION_WRITE, request, retry.deadline)
-        except Error as error:
-            if error.code < Code.OUTCOME_UNKNOWN:
-                raise
-            raise OutcomeUnknownError(f"a part of the write may have been applied: {error}", Code.OUTCOME_UNKNOWN) from error
-        return reply
+        return await self._handle.write_once(request, request_id, self._timeout)

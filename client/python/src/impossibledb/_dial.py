@@ -46,9 +46,8 @@ async def _open(address: str, options: Options, cluster_id: str) -> Connection:
         if options.user:
             await _log_in(connection, options)
         elif options.token is not None or options.token_file:
-            if until := await _send_token(connection, options):
-                renewal = asyncio.create_task(_renew_token(connection, options, until))
-                connection.on_close.append(renewal.cancel)
+            until = await _send_token(connection, options)
+            connection.on_close.append(asyncio.create_task(_renew_token(connection, options, until)).cancel)
     except BaseException:
         connection.close("the handshake failed")
         raise

@@ -43,6 +43,20 @@ class Document(Generic[T]):
         return self.data[name]
 
 
+@dataclasses.dataclass(frozen=True)
+class WriteResult(Generic[T]):
+    """The result of a write by ID."""
+
+    id: Any
+    version: int
+    #: The commit timestamp, for `at` and `not_before`.
+    timestamp: Timestamp
+    #: The document did not exist before.
+    created: bool
+    #: The document as written, with `return_document`.
+    document: Document[T] | None
+
+
 def load_document(found: wire.Document, model: type[T], projected: bool = False) -> Document[T]:
     """Converts a document of a response. The data of a deleted version is None."""
     body = found.body

@@ -100,7 +100,9 @@ class AsyncFeed(AsyncSubscription[Change[T]], Generic[T]):
 def _type_of(event: wire.FeedEvent, with_before: bool) -> ChangeType:
     found = event.doc
     if event.what:
-        return "create" if event.what == wire.CATALOG_CREATED else "drop" if event.what == wire.CATALOG_GONE else "alter"
+        return (
+            "create" if event.what == wire.CATALOG_CREATED else "drop" if event.what == wire.CATALOG_GONE else "alter"
+        )
     if found.deleted:
         return "delete"
     is_new = found.created_at == found.updated_at or found.version == 1 or (with_before and not event.was.version)
@@ -121,8 +123,7 @@ async def open_feed(
     request.from_, request.after = resume_after or b"", timestamp_of(since)
     cluster = handle.get()
     await cluster.connection(Retry(timeout))  # the lease's ID needs the servers' clock
-    request.hold = wire.RequestID(cluster.now(), RequestId()._wire.random)
-    request.seconds, request.owner = _LEASE_SECONDS, handle.options.name
+    request.hold, request.seconds, request.owner = cluster.request_id(), _LEASE_SECONDS, handle.options.name
     feed = AsyncFeed(handle, request, model, timeout)
     await feed._poll(0)
     return feed

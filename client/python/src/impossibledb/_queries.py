@@ -13,7 +13,6 @@ from ._cursor import AsyncCursor
 from ._documents import Document, Fields, T, check_model, load_document
 from ._ids import decode_id, encode_id
 from ._messages_gen import Code
-from ._results import UpdateResult
 from ._retry import RequestId
 from ._types import Timestamp
 from ._values import pack, pack_optional, unpack
@@ -62,6 +61,17 @@ class Page(Generic[T]):
     documents: list[Document[T]]
     #: Continues the query in the same snapshot, in any process. It is None after the last page.
     cursor: bytes | None
+
+
+@dataclass(frozen=True)
+class UpdateResult:
+    """The result of a write by filter. `modified` also counts deleted documents."""
+
+    matched: int
+    modified: int
+    upserted_id: Any
+    #: The commit timestamp; 0 in a transaction.
+    timestamp: Timestamp
 
 
 def timestamp_of(moment: Moment | None) -> int:
@@ -189,27 +199,18 @@ class AsyncQueries(Generic[T]):
         *,
         upsert: bool = False,
         array_filters: Sequence[Fields] | None = None,
-        atomic: bool = True,
-        after: object = None,
         request_id: RequestId | None = None,
         **options: Unpack[MatchOptions],
     ) -> UpdateResult:
-        """Updates the matching documents. More than 10,000 need `atomic=False`, which commits in ID order."""
+        """Updates the matching documents atomically: at most 10,000."""
         query = _with_update(match_request(filter, **options), update, upsert, array_filters)
-        return await self._write_many(wire.WriteWhere(query, batched=not atomic), after, request_id)
+        return await self._write_many(wire.WriteWhere(query), request_id)
 
     async def delete_many(
-        self,
-        filter: Fields,
-        *,
-        atomic: bool = True,
-        after: object = None,
-        request_id: RequestId | None = None,
-        **options: Unpack[MatchOptions],
+        self, filter: Fields, *, request_id: RequestId | None = None, **options: Unpack[MatchOptions]
     ) -> UpdateResult:
-        """Deletes the matching documents. More than 10,000 need `atomic=False`, which commits in ID order."""
-        where = wire.WriteWhere(match_request(filter, **options), delete=True, batched=not atomic)
-        return await self._write_many(where, after, request_id)
+        """Deletes the matching documents atomically: at most 10,000."""
+        return await self._write_many(wire.WriteWhere(match_request(filter, **options), delete=True), request_id)
 
     async def find_one_and_update(
         self,
@@ -272,19 +273,12 @@ class AsyncQueries(Generic[T]):
         pages = await self._query(request)
         return [load_document(found, self._model, page.shown) for page in pages for found in page.docs], pages[-1]
 
-    async def _write_many(self, where: wire.WriteWhere, after: object, request_id: RequestId | None) -> UpdateResult:
+    async def _write_many(self, where: wire.WriteWhere, request_id: RequestId | None) -> UpdateResult:
         if not where.query.filter:
             raise InvalidRequestError("the filter is None (use {} for all documents)", Code.BAD_QUERY)
-        where.query.after = "" if after is None else encode_id(after)
         reply = await self._write_where(where, request_id)
         upserted_id = decode_id(reply.upserted_id) if reply.upserted_id else None
-        result = UpdateResult(reply.matched, reply.modified, upserted_id, Timestamp(reply.time))
-        if reply.error:
-            error = PartialWriteError(f"stopped after {reply.modified} changes: {reply.error.message}", reply.error.code)
-            error.result, error.last_id = result, decode_id(reply.next)
-            error.outcome_unknown = reply.error.code >= Code.OUTCOME_UNKNOWN
-            raise error from _from_response(reply.error)
-        return result
+        return UpdateResult(reply.matched, reply.modified, upserted_id, Timestamp(reply.time))
 
     async def _query(self, request: wire.FindRequest) -> list[wire.FindPage]:
         raise NotImplementedError

@@ -217,7 +217,9 @@ class AsyncTransactionCollection(AsyncQueries[T]):
 
     async def _query(self, request: wire.FindRequest) -> list[wire.FindPage]:
         request.reader = ""  # a transaction ends long before its snapshot expires
-        return await self._transaction._request(wire.KIND_SESSION_QUERY, lambda id: wire.SessionQueryRequest(id, request))
+        return await self._transaction._request(
+            wire.KIND_SESSION_QUERY, lambda id: wire.SessionQueryRequest(id, request)
+        )
 
     async def _write_where(self, where: wire.WriteWhere, request_id: RequestId | None) -> wire.SessionWriteReply:
         if request_id:

@@ -10,12 +10,12 @@ from ._messages_gen import Code
 
 if TYPE_CHECKING:
     from . import _messages_gen as wire
-    from ._results import UpdateResult, WriteResult
+    from ._documents import WriteResult
     from ._retry import RequestId
 
 
 class Error(Exception):
-    """The base class. An operation had no effect unless `outcome_unknown` is set or its error reports a part."""
+    """The base class. Unless `outcome_unknown` is set, the operation had no effect, or in a bulk the failed writes."""
 
     outcome_unknown = False
     #: The server's response, if the error is one.
@@ -121,15 +121,6 @@ class BulkWriteError(Error):
 
     #: The result or the error of each write, in order.
     results: Sequence[WriteResult[Any] | Error] = ()
-
-
-class PartialWriteError(Error):
-    """A write by filter with `atomic=False` stopped after some commits."""
-
-    #: What was committed.
-    result: UpdateResult
-    #: The last completed ID. Pass it as `after` to continue.
-    last_id: Any
 
 
 _BY_CODE: dict[int, type[Error]] = {
