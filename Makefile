@@ -114,6 +114,10 @@ bench: ## benchmarks of the packages (scripts/compare races the whole against ot
 vectors: ## vector search beside pgvector, hybrid search and LangChain (needs SCIFACT, CITIES and PG_BIN)
 	@bash scripts/compare/vectors.sh
 
+.PHONY: sdk-bench
+sdk-bench: ## the SDKs beside MongoDB's drivers and the Go client on one cluster, and their memory (CLIENTS selects)
+	@bash scripts/compare/sdks.sh
+
 .PHONY: scifact
 scifact: ## ranking of $$search, and $$text beside MongoDB (needs the folder SCIFACT, and MONGOD)
 	@bash scripts/compare/text.sh $(abspath $(SCIFACT))

@@ -64,11 +64,18 @@ def test_pydantic_models(db, name):
         url: pydantic.HttpUrl
         price: Decimal
         since: date
+        owner: ObjectId
+        key: pydantic.SecretStr
 
     sites = db.collection(name, Site)
-    site = Site(_id=7, url="https://example.org/", price=Decimal("1.10"), since=date(2026, 1, 2))
+    site = Site(_id=7, url="https://example.org/", price="1.10", since="2026-01-02", owner="ab" * 12, key="k")
     assert sites.insert(site).id == 7
-    assert sites.get(7).data == site
+    assert (
+        sites.get(7).data
+        == site
+        == Site.model_validate_json(site.model_dump_json(by_alias=True).replace("*" * 10, "k"))
+    )
+    assert sites.count({"owner": ObjectId("ab" * 12), "price": Decimal("1.1")}) == 1
     with sites.live() as query, db.collection(name).live() as untyped:
         next(query), next(untyped)
         db.collection(name).update(7, {"$set": {"price": "none"}})
@@ -121,10 +128,17 @@ def test_options_are_honored_or_rejected(db, docs):
         tx.collection(docs.name).count(level="snapshot")
 
 
+def test_a_missing_collection_is_empty(docs):
+    assert (docs.get("a"), docs.find_one(), docs.count(), docs.distinct("n")) == (None, None, 0, [])
+    assert docs.history("a").to_list() == docs.aggregate([]).to_list() == []
+    assert docs.delete_many({}).modified == 0
+
+
 def test_stale_reads_include_a_commit_token(docs):
     for n in range(20):
         token = str(docs.put("a", {"n": n}).timestamp)
         assert docs.find_one(max_staleness=60, not_before=token)["n"] == n
+        assert docs.count({"n": n}, max_staleness=60, not_before=token) == 1
 
 
 def test_large_documents(docs):

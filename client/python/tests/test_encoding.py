@@ -167,8 +167,12 @@ def test_url():
 
 @pytest.mark.parametrize(
     "url",
-    "mongodb://u:secret@h idb://u:secret@h idb://u:a/secret?@h idb:// idb://h:0 idb://h:x idb://h/db idb://u@h ::1 "
-    "h?timeout=5 h?timeout=-1s h?silence=0s h?tls=maybe h?connections=2 h?password=secret h?tls_key=k".split(),
+    [
+        [
+        *["mongodb://u:secret@h", "idb://u:secret@h", "idb://u:a/secret?@h", "h?password=secret", "idb://u@h"],
+        *["idb://", "idb://h:0", "idb://h:x", "idb://h/db", "::1"],
+        *["h?timeout=5", "h?timeout=-1s", "h?silence=0s", "h?tls=maybe", "h?connections=2", "h?tls_key=k"],
+    ],
 )
 def test_bad_urls(url):
     with pytest.raises(errors.ConfigurationError) as caught:

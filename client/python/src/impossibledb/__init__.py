@@ -5,15 +5,13 @@ from ._by_id import Delete, Insert, Put, Update, Write
 from ._client import AsyncClient
 from ._collection import AsyncCollection
 from ._cursor import AsyncCursor
-from ._documents import Document
+from ._documents import Document, WriteResult
 from ._feed import AsyncFeed, Change
 from ._ids import new_id
 from ._indexes import Index
 from ._live import AsyncLiveQuery, Snapshot
 from ._messages_gen import Code
-from ._queries import MatchOptions, Page, ReadOptions
-from ._documents import WriteResult
-from ._queries import UpdateResult
+from ._queries import MatchOptions, Page, ReadOptions, UpdateResult
 from ._retry import RequestId
 from ._streams import AppendResult, AsyncStreams, Event, NewEvent
 from ._sync_gen import Client, Collection, Cursor, Feed, LiveQuery, Streams, Transaction, TransactionCollection

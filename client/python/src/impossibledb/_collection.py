@@ -23,18 +23,17 @@ from ._by_id import (
 )
 from ._cluster import Handle
 from ._cursor import AsyncCursor
-from ._documents import Document, Fields, T, load_document
+from ._documents import Document, Fields, T, WriteResult, load_document
 from ._feed import AsyncFeed, open_feed
 from ._ids import decode_id, encode_id, new_id
 from ._indexes import Index, IndexKeys, index_fields, load_index
 from ._live import AsyncLiveQuery
 from ._messages_gen import Code
 from ._queries import AsyncQueries, MatchOptions, Moment, limit_of, match_request, timestamp_of
-from ._documents import WriteResult
 from ._retry import INVALID, RequestId, Retry
 from ._types import Timestamp
 from ._values import pack, pack_optional, unpack
-from .errors import BulkWriteError, Error, InvalidRequestError, NotFoundError, OutcomeUnknownError, _from_code
+from .errors import BulkWriteError, CollectionNotFoundError, Error, NotFoundError, _from_code
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -279,9 +278,21 @@ class AsyncCollection(AsyncQueries[T]):
         return WriteResult(decode_id(key), done.version, Timestamp(done.time), done.created, document)
 
     async def _query(self, request: wire.FindRequest) -> list[wire.FindPage]:
+        bound = request.seen
         if request.level != wire.LEVEL_STRICT:
-            request.seen = max(request.seen, self._handle.get().latest)
-        return await self._handle.read(wire.KIND_FIND, request, self._timeout)
+            request = dataclasses.replace(request, seen=max(bound, self._handle.get().latest))
+            request.no_cursor &= not bound  # such a response has no timestamp
+        try:
+            pages = await self._handle.read(wire.KIND_FIND, request, self._timeout)
+            if request.level == wire.LEVEL_STALE and pages[-1].time < bound:
+                # The replicas' snapshot is too old. The next level honors the bound.
+                request.level, request.max_stale = wire.LEVEL_SNAPSHOT, 0
+                pages = await self._handle.read(wire.KIND_FIND, request, self._timeout)
+        except CollectionNotFoundError:
+            if request.cursor:  # it was dropped during the query
+                raise
+            return [wire.FindPage()]
+        return pages
 
     async def _write_where(self, where: wire.WriteWhere, request_id: RequestId | None) -> wire.SessionWriteReply:
         request = wire.SessionWriteRequest(collection=self._name, where=where)

@@ -13,7 +13,7 @@ from ._documents import Document, Fields, T, load_document
 from ._ids import decode_id
 from ._messages_gen import Code
 from ._queries import Moment, timestamp_of
-from ._retry import RequestId, Retry
+from ._retry import Retry
 from ._types import Timestamp
 from ._values import pack_optional
 from .errors import Error, InternalError, UnavailableError

@@ -16,8 +16,8 @@ from uuid import UUID
 import xxhash
 
 from ._messages_gen import Code
-from ._types import ObjectId, Opaque
-from ._values import EXT_BINARY, EXT_BSON, EXT_DATE, EXT_OBJECT_ID, from_extension, pack, to_extension, unpack
+from ._types import EXT_BINARY, EXT_BSON, EXT_DATE, EXT_OBJECT_ID, ObjectId, Opaque
+from ._values import from_extension, pack, to_extension, unpack
 from .errors import InvalidRequestError
 
 Key = str | bytes
@@ -79,7 +79,7 @@ def _key(value: object) -> bytes:
         case dict():
             keys = {name: _key(item) for name, item in value.items()}
             return _OBJECT + b"".join(key[:1] + _escaped(name) + key[1:] for name, key in keys.items()) + _END
-        case date() | ObjectId() | UUID() | Opaque():
+        case date() | UUID() | Opaque():
             extension = to_extension(value)
             data = extension.data
             if extension.code == EXT_DATE:

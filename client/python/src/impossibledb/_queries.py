@@ -11,12 +11,12 @@ from . import _messages_gen as wire
 from ._by_id import Operators
 from ._cursor import AsyncCursor
 from ._documents import Document, Fields, T, check_model, load_document
-from ._ids import decode_id, encode_id
+from ._ids import decode_id
 from ._messages_gen import Code
 from ._retry import RequestId
 from ._types import Timestamp
 from ._values import pack, pack_optional, unpack
-from .errors import InvalidRequestError, PartialWriteError, _from_response
+from .errors import InvalidRequestError
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -266,7 +266,7 @@ class AsyncQueries(Generic[T]):
         if request.at_time and bound:
             raise InvalidRequestError("give either at or not_before", Code.BAD_REQUEST)
         if level != "strict":  # a strict read includes every acknowledged write
-            request.seen = request.not_before = bound
+            request.seen = bound
         return request
 
     async def _documents(self, request: wire.FindRequest) -> tuple[list[Document[T]], wire.FindPage]:

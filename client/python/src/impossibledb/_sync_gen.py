@@ -14,7 +14,7 @@ from ._by_id import (
 from ._client import AsyncClient
 from ._collection import AsyncCollection
 from ._cursor import AsyncBatches, AsyncCursor, AsyncSubscription
-from ._documents import Document, Fields, T
+from ._documents import Document, Fields, T, WriteResult
 from ._feed import AsyncFeed, Change
 from ._indexes import Index, IndexKeys
 from ._live import AsyncLiveQuery, Snapshot
@@ -25,8 +25,8 @@ from ._queries import (
     Moment,
     Page,
     ReadOptions,
+    UpdateResult,
 )
-from ._results import UpdateResult, WriteResult
 from ._retry import RequestId
 from ._streams import AppendResult, AsyncStreams, Event, NewEvent
 from ._transaction import AsyncTransaction, AsyncTransactionCollection
@@ -181,36 +181,21 @@ class Queries(Generic[T]):
         *,
         upsert: bool = False,
         array_filters: Sequence[Fields] | None = None,
-        atomic: bool = True,
-        after: object = None,
         request_id: RequestId | None = None,
         **options: Unpack[MatchOptions],
     ) -> UpdateResult:
-        """Updates the matching documents. More than 10,000 need `atomic=False`, which commits in ID order."""
+        """Updates the matching documents atomically: at most 10,000."""
         return run(
             self._inner.update_many(
-                filter,
-                update,
-                upsert=upsert,
-                array_filters=array_filters,
-                atomic=atomic,
-                after=after,
-                request_id=request_id,
-                **options,
+                filter, update, upsert=upsert, array_filters=array_filters, request_id=request_id, **options
             )
         )
 
     def delete_many(
-        self,
-        filter: Fields,
-        *,
-        atomic: bool = True,
-        after: object = None,
-        request_id: RequestId | None = None,
-        **options: Unpack[MatchOptions],
+        self, filter: Fields, *, request_id: RequestId | None = None, **options: Unpack[MatchOptions]
     ) -> UpdateResult:
-        """Deletes the matching documents. More than 10,000 need `atomic=False`, which commits in ID order."""
-        return run(self._inner.delete_many(filter, atomic=atomic, after=after, request_id=request_id, **options))
+        """Deletes the matching documents atomically: at most 10,000."""
+        return run(self._inner.delete_many(filter, request_id=request_id, **options))
 
     def find_one_and_update(
         self,

@@ -44,10 +44,11 @@ class AsyncTransaction:
         return self
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
-        if exc_type or self._ended:
+        try:
+            if not exc_type and not self._ended:
+                await self.commit()
+        finally:
             await self.rollback()
-        else:
-            await self.commit()
 
     @property
     def timestamp(self) -> Timestamp:

@@ -16,10 +16,9 @@ from uuid import UUID
 import msgpack
 
 from ._messages_gen import Code
-from ._types import EPOCH, Int64, NanoDatetime, ObjectId, Opaque
+from ._types import EPOCH, EXT_BINARY, EXT_DATE, EXT_DECIMAL, EXT_OBJECT_ID, Int64, NanoDatetime, ObjectId, Opaque
 from .errors import InvalidRequestError, LimitError
 
-EXT_DATE, EXT_DECIMAL, EXT_OBJECT_ID, EXT_BINARY, EXT_BSON = -1, 1, 2, 3, 5
 SUBTYPE_UUID = b"\x04"
 
 _MAX_DEPTH = 107
@@ -65,7 +64,7 @@ def fields_of(value: object) -> Mapping[str, Any] | None:
     if dataclasses.is_dataclass(value):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if hasattr(value, "model_dump"):
-        dump: dict[str, Any] = _storable(value.model_dump(by_alias=True))
+        dump: dict[str, Any] = _storable(value.model_dump(by_alias=True, round_trip=True))
         return dump
     return None
 
@@ -76,8 +75,10 @@ def _storable(value: Any) -> Any:
         return {name: _storable(item) for name, item in value.items()}
     if isinstance(value, list | tuple | set | frozenset):
         return [_storable(item) for item in value]
-    if value is None or isinstance(value, str | int | float | bytes | date | Decimal | UUID | enum.Enum):
+    if value is None or isinstance(value, str | int | float | bytes | date | Decimal | UUID | Opaque | enum.Enum):
         return value
+    if hasattr(value, "get_secret_value"):  # its JSON form is a row of asterisks
+        return _storable(value.get_secret_value())
     from pydantic_core import to_jsonable_python
 
     return to_jsonable_python(value)
@@ -138,7 +139,7 @@ def _simplify(value: object) -> object:
             return bytes(value)
         case list() | tuple() | set() | frozenset():
             return list(value)
-        case date() | Decimal() | ObjectId() | UUID() | Opaque():
+        case date() | Decimal() | UUID() | Opaque():
             extension = to_extension(value)
             if extension.code == EXT_DATE:
                 return Raw(_DATE_HEADER + extension.data)
@@ -147,7 +148,7 @@ def _simplify(value: object) -> object:
     return _unsupported(value) if fields is None else dict(fields)
 
 
-def to_extension(value: date | Decimal | ObjectId | UUID | Opaque) -> Opaque:
+def to_extension(value: date | Decimal | UUID | Opaque) -> Opaque:
     match value:
         case datetime():
             if value.utcoffset() is None:
@@ -159,8 +160,6 @@ def to_extension(value: date | Decimal | ObjectId | UUID | Opaque) -> Opaque:
             return to_extension(datetime(value.year, value.month, value.day, tzinfo=timezone.utc))
         case Decimal():
             return Opaque(EXT_DECIMAL, _decimal_bits(value).to_bytes(16, "big"))
-        case ObjectId():
-            return Opaque(EXT_OBJECT_ID, value.binary)
         case UUID():
             return Opaque(EXT_BINARY, SUBTYPE_UUID + value.bytes)
     return value
