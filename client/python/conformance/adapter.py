@@ -133,7 +133,7 @@ class Adapter:
                     results = await done(collection.bulk_write(map(bulk_item, request["writes"])))
                 except idb.errors.BulkWriteError as error:
                     results = error.results
-                return [{"code": r.code} if isinstance(r, Exception) else {"version": r.version} for r in results]
+                return [{"version": r.version} if isinstance(r, idb.WriteResult) else {"code": r.code} for r in results]
             case "updateMany":
                 return (await done(collection.update_many(request["filter"], request["update"]))).modified
             case "deleteMany":

@@ -128,10 +128,12 @@ def test_options_are_honored_or_rejected(db, docs):
         tx.collection(docs.name).count(level="snapshot")
 
 
-def test_a_missing_collection_is_empty(docs):
+def test_a_missing_collection_is_empty(db, docs):
     assert (docs.get("a"), docs.find_one(), docs.count(), docs.distinct("n")) == (None, None, 0, [])
     assert docs.history("a").to_list() == docs.aggregate([]).to_list() == []
     assert docs.delete_many({}).modified == 0
+    with db.transaction() as tx:
+        assert (tx.collection(docs.name).get("a"), tx.collection(docs.name).count()) == (None, 0)
 
 
 def test_stale_reads_include_a_commit_token(docs):

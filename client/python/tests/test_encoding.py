@@ -65,9 +65,8 @@ def test_frame_and_partition_vectors():
         if not v["Flags"]:
             frame = _connection.frame(v["Kind"], int(v["Request"]), bytes.fromhex(v["Body"]), v["Timeout"])
             assert frame.hex() == v["Hex"]
-    keys = {v["ID"]: bytes.fromhex(v["Hex"]) for v in VECTORS["IDs"]} | {':{"a/b":1}': encode_id({"a/b": 1})}
     for v in VECTORS["Partitions"]:
-        assert partition(v["Collection"], v["Separator"], keys.get(v["ID"], v["ID"]), v["Partitions"]) == v["Partition"]
+        assert partition(v["Collection"], v["Separator"], from_vector("id", v["ID"]), v["Partitions"]) == v["Partition"]
 
 
 def test_older_and_newer_messages():
@@ -168,7 +167,6 @@ def test_url():
 @pytest.mark.parametrize(
     "url",
     [
-        [
         *["mongodb://u:secret@h", "idb://u:secret@h", "idb://u:a/secret?@h", "h?password=secret", "idb://u@h"],
         *["idb://", "idb://h:0", "idb://h:x", "idb://h/db", "::1"],
         *["h?timeout=5", "h?timeout=-1s", "h?silence=0s", "h?tls=maybe", "h?connections=2", "h?tls_key=k"],

@@ -32,7 +32,7 @@ def _to_list(message: object) -> object:
     if layout is None:  # a subclass of a scalar, such as a Timestamp
         return Raw(pack(message))
     values = [getattr(message, name) for name in layout.names]
-    while len(values) > layout.required and not values[-1]:
+    while len(values) > layout.required and values[-1] == layout.zeros[len(values) - 1]:
         values.pop()
     return values
 
@@ -41,6 +41,8 @@ class _Layout:
     def __init__(self, message_type: type[Any], types: list[str]) -> None:
         self.message_type = message_type
         self.names = [field.name for field in dataclasses.fields(message_type)]
+        zero = message_type()
+        self.zeros = [getattr(zero, name) for name in self.names]
         self.required = sum(not name.endswith("?") for name in types)
         self.readers = [_reader(name.rstrip("?")) for name in types]
 

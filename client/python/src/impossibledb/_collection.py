@@ -278,22 +278,15 @@ class AsyncCollection(AsyncQueries[T]):
         return WriteResult(decode_id(key), done.version, Timestamp(done.time), done.created, document)
 
     async def _query(self, request: wire.FindRequest) -> list[wire.FindPage]:
-        bound = request.seen
         if request.level != wire.LEVEL_STRICT:
-            request = dataclasses.replace(request, seen=max(bound, self._handle.get().latest))
-            request.no_cursor &= not bound  # such a response has no timestamp
-        try:
-            pages = await self._handle.read(wire.KIND_FIND, request, self._timeout)
-            if request.level == wire.LEVEL_STALE and pages[-1].time < bound:
-                # The replicas' snapshot is too old. The next level honors the bound.
-                request.level, request.max_stale = wire.LEVEL_SNAPSHOT, 0
-                pages = await self._handle.read(wire.KIND_FIND, request, self._timeout)
-        except CollectionNotFoundError:
-            if request.cursor:  # it was dropped during the query
-                raise
-            return [wire.FindPage()]
-        return pages
+            request.seen = self._handle.get().latest
+        return await self._handle.read(wire.KIND_FIND, request, self._timeout)
 
     async def _write_where(self, where: wire.WriteWhere, request_id: RequestId | None) -> wire.SessionWriteReply:
         request = wire.SessionWriteRequest(collection=self._name, where=where)
-        return await self._handle.write_once(request, request_id, self._timeout)
+        try:
+            return await self._handle.write_once(request, request_id, self._timeout)
+        except CollectionNotFoundError:
+            if where.query.upsert:  # the cluster does not create collections implicitly
+                raise
+            return wire.SessionWriteReply()

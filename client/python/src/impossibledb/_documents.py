@@ -57,7 +57,7 @@ class WriteResult(Generic[T]):
     document: Document[T] | None
 
 
-def load_document(found: wire.Document, model: type[T], projected: bool = False) -> Document[T]:
+def load_document(found: wire.Document, model: Any, projected: bool = False) -> Document[Any]:
     """Converts a document of a response. The data of a deleted version is None."""
     body = found.body
     id = body["_id"] if body and "_id" in body else decode_id(found.id)
@@ -112,7 +112,7 @@ def check_model(model: type[Any]) -> None:
 
 @functools.lru_cache(maxsize=1024)
 def _declared(model: Any) -> frozenset[str]:
-    if dataclasses.is_dataclass(model):
+    if not hasattr(model, "model_fields"):
         return frozenset(_annotations(model))
     return frozenset(field.alias or name for name, field in model.model_fields.items())
 

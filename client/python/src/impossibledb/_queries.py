@@ -16,7 +16,7 @@ from ._messages_gen import Code
 from ._retry import RequestId
 from ._types import Timestamp
 from ._values import pack, pack_optional, unpack
-from .errors import InvalidRequestError
+from .errors import CollectionNotFoundError, InvalidRequestError
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -26,6 +26,7 @@ Moment = int | str | datetime
 
 _BATCH_SIZE = 1000
 _RETURN_OLD, _RETURN_NEW = 1, 2
+_DROPPED = 175  # MongoDB's code: the collection existed at the read timestamp, so it was not empty
 
 
 class MatchOptions(TypedDict, total=False):
@@ -184,13 +185,13 @@ class AsyncQueries(Generic[T]):
         """Returns the number of matching documents."""
         request = self._read_request(filter, **options)
         request.want, request.no_cursor = wire.WANT_COUNT, True
-        return (await self._query(request))[-1].count
+        return (await self._pages(request))[-1].count
 
     async def distinct(self, field: str, filter: Fields | None = None, **options: Unpack[ReadOptions]) -> list[Any]:
         """Returns the sorted values that a field has in the matching documents."""
         request = self._read_request(filter, **options)
         request.want, request.field, request.no_cursor = wire.WANT_DISTINCT, field, True
-        return [value for page in await self._query(request) if page.values for value in unpack(page.values)]
+        return [value for page in await self._pages(request) if page.values for value in unpack(page.values)]
 
     async def update_many(
         self,
@@ -266,11 +267,19 @@ class AsyncQueries(Generic[T]):
         if request.at_time and bound:
             raise InvalidRequestError("give either at or not_before", Code.BAD_REQUEST)
         if level != "strict":  # a strict read includes every acknowledged write
-            request.seen = bound
+            request.not_before = bound
         return request
 
+    async def _pages(self, request: wire.FindRequest) -> list[wire.FindPage]:
+        try:
+            return await self._query(request)
+        except CollectionNotFoundError as error:
+            if request.cursor or (error._response and error._response.mongo == _DROPPED):
+                raise
+            return [wire.FindPage()]
+
     async def _documents(self, request: wire.FindRequest) -> tuple[list[Document[T]], wire.FindPage]:
-        pages = await self._query(request)
+        pages = await self._pages(request)
         return [load_document(found, self._model, page.shown) for page in pages for found in page.docs], pages[-1]
 
     async def _write_many(self, where: wire.WriteWhere, request_id: RequestId | None) -> UpdateResult:

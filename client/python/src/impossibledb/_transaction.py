@@ -18,7 +18,7 @@ from ._queries import AsyncQueries
 from ._retry import RequestId, Retry, is_transient
 from ._streams import NewEvent, append_request
 from ._types import Timestamp
-from .errors import Error, InvalidRequestError, OutcomeUnknownError, TransactionConflictError
+from .errors import CollectionNotFoundError, Error, InvalidRequestError, OutcomeUnknownError, TransactionConflictError
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -39,6 +39,13 @@ class AsyncTransaction:
         self._lock = asyncio.Lock()  # the node takes one request at a time
         self._timestamp = Timestamp()
         self._reset()
+
+    def _reset(self) -> None:
+        self._session: tuple[Cluster, Connection, wire.RequestID] | None = None
+        self._token = b""
+        self._commit = RequestId()
+        self._failure: Error | None = None
+        self._ended = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -98,13 +105,6 @@ class AsyncTransaction:
             self._session = None
             if cluster.loop is asyncio.get_running_loop():
                 connection.notify(wire.KIND_SESSION_ROLLBACK, wire.SessionEndRequest(id))
-
-    def _reset(self) -> None:
-        self._session: tuple[Cluster, Connection, wire.RequestID] | None = None
-        self._token = b""
-        self._commit = RequestId()
-        self._failure: Error | None = None
-        self._ended = False
 
     async def _restart(self, error: Exception) -> bool:
         """Prepares another attempt after the failure of one, or reports that there is none."""
@@ -181,9 +181,12 @@ class AsyncTransactionCollection(AsyncQueries[T]):
     async def get(self, id: object, *, for_update: bool = False) -> Document[T] | None:
         """Returns a document. `for_update` locks it, which avoids conflicts over a contended one."""
         key = encode_id(id)
-        [result] = await self._transaction._request(
-            wire.KIND_SESSION_GET, lambda transaction: wire.SessionGetRequest(transaction, self._name, key, for_update)
-        )
+        try:
+            [result] = await self._transaction._request(
+                wire.KIND_SESSION_GET, lambda session: wire.SessionGetRequest(session, self._name, key, for_update)
+            )
+        except CollectionNotFoundError:  # the commit checks that it is still empty
+            return None
         return None if result.error else load_document(result.doc, self._model)
 
     async def put(self, id: object, document: T, *, if_version: int | None = None) -> None:
