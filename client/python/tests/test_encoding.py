@@ -30,7 +30,7 @@ def from_vector(layout, value):
     if layout.startswith("[]"):
         return [from_vector(layout[2:], item) for item in value or []]
     if value is None:
-        return None
+        return b"" if layout == "bytes" else None
     if layout[0].isupper():
         message_type = getattr(wire, layout)
         return message_type(*map(from_vector, wire.LAYOUTS[message_type].split(), value.values()))
