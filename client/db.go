@@ -368,6 +368,10 @@ func (db *DB) controlNamed(ctx context.Context, op, collection string, kind api.
 	switch q := ask.(type) {
 	case *api.CreateCollectionRequest, *api.SettingsRequest, *api.LeadersRequest, *api.MembersRequest, *api.CopiesRequest, *api.SetAuditRequest:
 		mode = route.Write
+	case *api.ConsumersRequest:
+		if q.Action.Alters() {
+			mode = route.Write
+		}
 	case *api.JobsRequest:
 		if q.Submit != nil {
 			mode = route.Write

@@ -183,6 +183,10 @@ func sentinel(code Code) error {
 		return ErrVersionConflict
 	case api.CodeAlreadyExists:
 		return ErrAlreadyExists
+	case api.CodeConsumerNotFound:
+		return ErrConsumerNotFound
+	case api.CodeWorkerFenced:
+		return ErrWorkerFenced
 	case api.CodeJobNotFound:
 		return ErrJobNotFound
 	case api.CodeUpdateFailed:

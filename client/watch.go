@@ -198,8 +198,10 @@ func (f *Feed) Next(ctx context.Context) bool {
 }
 
 // passing says that the last request was refused for a reason that passes.
-func (f *Feed) passing() bool {
-	e, ok := asError(f.err)
+func (f *Feed) passing() bool { return isTransient(f.err) }
+
+func isTransient(err error) bool {
+	e, ok := asError(err)
 	return ok && e.Code >= 500 && e.Code < 600 && e.Code != api.CodeNotInitialised && e.Code != api.CodeWrongCluster && !errors.Is(e, ErrClosed)
 }
 
@@ -312,8 +314,8 @@ func eventOf(e *api.FeedEvent, withBefore bool) *Event {
 		out.Document = documentOf(&e.Doc)
 		if out.Kind = EventUpdated; e.Doc.Deleted {
 			out.Kind = EventDeleted
-		} else if e.Doc.CreatedAt == e.Doc.UpdatedAt || e.Doc.Version == 1 || withBefore && e.Was.Version == 0 {
-			out.Kind = EventInserted // a restored document is inserted with an earlier creation time
+		} else if e.Inserts(withBefore) {
+			out.Kind = EventInserted
 		}
 		if out.Cut = e.Cut; e.Was.Version != 0 && !e.Cut {
 			out.Before = documentOf(&e.Was)

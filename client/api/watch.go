@@ -54,3 +54,9 @@ type FeedEvent struct {
 	Cut        bool           // Was has no body, for both versions together are too large for an answer
 	From       string         `wire:"optional"` // with What: CatalogChange.From
 }
+
+// Inserts reports whether a change that is no delete has created its document. withBefore says that the
+// previous version was requested, by which a restored document with an earlier creation time is recognized.
+func (e *FeedEvent) Inserts(withBefore bool) bool {
+	return e.Doc.CreatedAt == e.Doc.UpdatedAt || e.Doc.Version == 1 || withBefore && e.Was.Version == 0
+}

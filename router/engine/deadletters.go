@@ -127,7 +127,7 @@ func (c *consumer) readLetters(ctx context.Context, after string) (*api.Consumer
 
 // retryLetters makes one attempt to deliver dead letters, and sets their errors.
 func (c *consumer) retryLetters(ctx context.Context, letters []api.DeadLetter) error {
-	to, err := c.e.openDestination(c.Consumer, c.spec.Sink)
+	to, err := c.e.openDestination(c.Consumer, &c.spec)
 	if err != nil {
 		return err
 	}

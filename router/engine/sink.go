@@ -68,13 +68,16 @@ type SinkConfig struct {
 	api.SinkSpec
 	Name, Cluster string
 	Start         time.Time
+	Before        bool // events have the previous version
 }
 
-func (r *Engine) openDestination(entry *placement.Consumer, spec *api.SinkSpec) (Destination, error) {
+func (r *Engine) openDestination(entry *placement.Consumer, spec *api.ConsumerSpec) (Destination, error) {
 	if r.openSink == nil {
 		return nil, api.Refuse(api.CodeUnsupported, "this node does not support sinks")
 	}
-	d, err := r.openSink(SinkConfig{SinkSpec: *spec, Name: entry.Name, Cluster: r.Opts.Placement.View().ClusterID, Start: hlc.Timestamp(entry.Start).Time()})
+	d, err := r.openSink(SinkConfig{
+		SinkSpec: *spec.Sink, Name: entry.Name, Cluster: r.Opts.Placement.View().ClusterID, Start: hlc.Timestamp(entry.Start).Time(), Before: spec.Before,
+	})
 	if err != nil {
 		return nil, api.Refuse(api.CodeBadRequest, "sink %s: %v", entry.Name, err)
 	}
@@ -90,7 +93,7 @@ func (s *Session) checkSink(entry *placement.Consumer, spec *api.ConsumerSpec) e
 	if spec.Sink.Snapshot && spec.After != 0 {
 		return api.Refuse(api.CodeBadRequest, "sink %s: it can start with a snapshot or at a time, but not both", entry.Name)
 	}
-	d, err := s.e.openDestination(entry, spec.Sink)
+	d, err := s.e.openDestination(entry, spec)
 	if err != nil {
 		return err
 	}
@@ -158,7 +161,7 @@ type sink struct {
 }
 
 func (s *sink) work(ctx context.Context) (err error) {
-	if s.to, err = s.e.openDestination(s.Consumer, s.spec.Sink); err != nil {
+	if s.to, err = s.e.openDestination(s.Consumer, &s.spec); err != nil {
 		return err
 	}
 	defer s.to.Close()

@@ -35,6 +35,11 @@ const bucketScheme = "s3://"
 // Open is the store that a destination names. Buckets need the variables that other
 // programs use for them, which getenv reads.
 func Open(destination string, getenv func(string) string) (Store, error) {
+	return OpenVia(destination, getenv, nil)
+}
+
+// OpenVia is Open with the transport for a bucket's requests; nil is the default.
+func OpenVia(destination string, getenv func(string) string, transport http.RoundTripper) (Store, error) {
 	rest, ok := strings.CutPrefix(destination, bucketScheme)
 	if !ok {
 		return OpenDir(destination), nil
@@ -55,7 +60,7 @@ func Open(destination string, getenv func(string) string) (Store, error) {
 	connect := func(region string) (*minio.Client, error) {
 		return minio.New(server.Host, &minio.Options{
 			Creds:  credentials.NewStaticV4(getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY"), getenv("AWS_SESSION_TOKEN")),
-			Secure: server.Scheme == "https", Region: region,
+			Secure: server.Scheme == "https", Region: region, Transport: transport,
 		})
 	}
 	b := &Bucket{bucket: bucket, prefix: prefix, beat: 20 * time.Second}

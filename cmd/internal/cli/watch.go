@@ -89,13 +89,7 @@ func (a *app) watch(c *cli.Context) error {
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		if timed {
-			since := client.Timestamp(0)
-			if ago, ok := longAgo(c, "from"); ok {
-				since = db.Now().Add(-ago) // by the servers' clocks
-			} else {
-				since = since.Add(time.Duration(at.UnixMilli()) * time.Millisecond)
-			}
-			opts = append(opts, client.Since(since))
+			opts = append(opts, client.Since(startTime(c, db, at)))
 		}
 		if name := c.Args().First(); name != "" {
 			if _, err := db.DescribeCollection(ctx, name); errors.Is(err, client.ErrCollectionNotFound) {
@@ -105,6 +99,14 @@ func (a *app) watch(c *cli.Context) error {
 		}
 		return a.printFeed(ctx, c.Uint("limit"))(db.Watch(ctx, opts...))
 	})
+}
+
+// startTime converts the time of --from. A duration counts by the servers' clocks.
+func startTime(c *cli.Context, db *client.DB, at time.Time) client.Timestamp {
+	if ago, ok := longAgo(c, "from"); ok {
+		return db.Now().Add(-ago)
+	}
+	return client.Timestamp(0).Add(time.Duration(at.UnixMilli()) * time.Millisecond)
 }
 
 // printFeed prints events as they come.

@@ -259,6 +259,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.counter("idb_transaction_retries_total", "Coordinated commits that were retries.", float64(s.Retries))
 	out.gauge("idb_transactions_running", "Commits in progress, including those already acknowledged to the client.", float64(s.Running))
 	out.query(n.engine.Reads.QueryStats())
+	out.consumers(n)
 	out.log(n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile
 		out.engine("state", m)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/cmd/internal/sink"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -300,6 +302,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		Hooks:      n.cfg.Hooks,
 		Logins:     n.logins,
 		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
+		OpenSink:   func(c engine.SinkConfig) (engine.Destination, error) { return sink.Open(c, os.Getenv) },
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.native = native.NewServer(n.engine)

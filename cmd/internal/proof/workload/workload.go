@@ -122,6 +122,7 @@ var makers = []struct {
 	{"aged", "documents that are re-created after their history expired, and slow scans", newAged, false},
 	{"catalog", "collections created and dropped during writes", newCatalog, false},
 	{"feed", "change feeds resumed during writes, transactions and drops", newFeed, false},
+	{"consumer", "a consumer group whose workers join, stall and crash during writes", newConsumers, false},
 	{"branch", "branches and reverts during writes", newBranches, false},
 	{"bank", "transfers between accounts in transactions, and sums of all accounts", newBank, false},
 	{"append", "transactions that read lists and append to them", newAppends, false},

@@ -1,0 +1,115 @@
+package sink
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+const (
+	formatCloudEvents = "cloudevents"
+	formatDebezium    = "debezium"
+	formatJSONLines   = "jsonl"
+	formatParquet     = "parquet"
+
+	cloudEventsType = "application/cloudevents+json"
+)
+
+// operation has the names of a kind of change in CloudEvents and in Debezium.
+type operation struct{ eventType, debezium string }
+
+func operationOf(c *engine.SinkConfig, e *engine.SinkEvent) operation {
+	switch {
+	case e.Snapshot:
+		return operation{"idb.document.snapshot", "r"}
+	case e.Doc.Deleted:
+		return operation{"idb.document.deleted", "d"}
+	case e.Inserts(c.Before):
+		return operation{"idb.document.inserted", "c"}
+	}
+	return operation{"idb.document.updated", "u"}
+}
+
+func commitTime(e *engine.SinkEvent) time.Time { return hlc.Timestamp(e.Time).Time().UTC() }
+
+// withFields returns a document with its system fields. A deleted one has only those.
+func withFields(d *api.Document) doc.Raw {
+	if len(d.Body) == 0 {
+		return doc.Form2.AppendDocument(nil, scan.MetaOf(d), doc.EmptyMap())
+	}
+	return doc.Form2.AppendDocument(nil, scan.MetaOf(d), d.Body)
+}
+
+func documentJSON(d *api.Document) json.RawMessage { return doc.Form2.AppendJSON(nil, withFields(d)) }
+
+// beforeJSON returns the previous version, or nil.
+func beforeJSON(e *engine.SinkEvent) json.RawMessage {
+	if len(e.Was.Body) == 0 {
+		return nil
+	}
+	return documentJSON(&e.Was)
+}
+
+// cloudEvent returns an event in the JSON format of CloudEvents 1.0.
+func cloudEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
+	type data struct {
+		Collection string          `json:"collection"`
+		Document   json.RawMessage `json:"document"`
+		Before     json.RawMessage `json:"before,omitempty"`
+		Cut        bool            `json:"cut,omitempty"`
+	}
+	return json.Marshal(struct {
+		SpecVersion string    `json:"specversion"`
+		ID          string    `json:"id"`
+		Source      string    `json:"source"`
+		Type        string    `json:"type"`
+		Subject     string    `json:"subject"`
+		Time        time.Time `json:"time"`
+		ContentType string    `json:"datacontenttype"`
+		Data        data      `json:"data"`
+	}{
+		"1.0", e.ID, "/idb/" + c.Cluster, operationOf(c, e).eventType, doc.FormatID(e.Doc.ID), commitTime(e), "application/json",
+		data{e.Collection, documentJSON(&e.Doc), beforeJSON(e), e.Cut},
+	})
+}
+
+// debeziumEvent returns an event in Debezium's envelope, as its JSON converter writes it without schemas.
+func debeziumEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
+	before, after := beforeJSON(e), documentJSON(&e.Doc)
+	if e.Doc.Deleted {
+		if before == nil {
+			before = after // consumers take the key of a delete from there
+		}
+		after = nil
+	}
+	snapshot := "false"
+	if e.Snapshot {
+		snapshot = "true"
+	}
+	return json.Marshal(map[string]any{
+		"before": before, "after": after, "op": operationOf(c, e).debezium, "ts_ms": time.Now().UnixMilli(),
+		"source": map[string]any{
+			"connector": "idb", "name": c.Name, "db": api.DatabaseOf(e.Collection), "collection": e.Collection,
+			"ts_ms": commitTime(e).UnixMilli(), "snapshot": snapshot, "event_id": e.ID,
+		},
+	})
+}
+
+// parquetRow returns the fields of a CloudEvent that vary, as a document whose values keep their types.
+func parquetRow(c *engine.SinkConfig, e *engine.SinkEvent) doc.Raw {
+	row := doc.AppendMapHead(nil, 7)
+	for _, text := range []string{"id", e.ID, "type", operationOf(c, e).eventType, "collection", e.Collection, "subject", doc.FormatID(e.Doc.ID)} {
+		row = doc.AppendString(row, text)
+	}
+	row = doc.AppendTime(doc.AppendString(row, "time"), commitTime(e))
+	row = append(doc.AppendString(row, "document"), withFields(&e.Doc)...)
+	if row = doc.AppendString(row, "before"); len(e.Was.Body) == 0 {
+		return doc.AppendNull(row)
+	}
+	return append(row, withFields(&e.Was)...)
+}
