@@ -130,6 +130,10 @@ copies: ## what a copy of 1 GB costs under full write load (about ten minutes on
 growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard groups and from 3 to 5 nodes (RATE writes a second; a minute)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)
 
+.PHONY: sinks
+sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the node that runs their sinks is killed
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m
+
 .PHONY: rename
 rename: ## how long a rename takes with 1,000 and with 1,000,000 documents
 	IDB_TEST_RENAME_DOCUMENTS=1000000 $(GO) test ./cmd/internal/cli -count 1 -v -timeout 30m -run '^TestRenameTime$$'

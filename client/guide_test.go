@@ -55,6 +55,19 @@ func guideStreams(ctx context.Context, db *client.DB, position string) error {
 	return err
 }
 
+func guideConsume(ctx context.Context, db *client.DB) error {
+	err := db.CreateConsumer(ctx, client.Consumer{Name: "billing", Collection: "orders"})
+	if err != nil {
+		return err
+	}
+	return db.Consume(ctx, "billing", client.WorkerOptions{}, func(ctx context.Context, events []*client.Event) error {
+		for _, e := range events {
+			fmt.Println(e.Kind, e.Document.ID, e.Document.Version)
+		}
+		return nil // commits the batch
+	})
+}
+
 func guideStart(ctx context.Context) error {
 	db, err := client.Dial(ctx, "idb://10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400")
 	if err != nil {

@@ -224,10 +224,7 @@ func eventID(cluster string, e *api.FeedEvent) string {
 
 func (s *sink) changes(ctx context.Context, wait time.Duration) ([]api.FeedEvent, error) {
 	page, err := s.read(ctx, s.session, api.WatchRequest{From: s.position, WaitMillis: uint32(wait.Milliseconds())})
-	if err == nil {
-		err = s.mayRead()
-	}
-	if err != nil {
+	if err := cmp.Or(s.mayRead(), err); err != nil {
 		return nil, err
 	}
 	s.position = page.Until

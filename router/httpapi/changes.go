@@ -56,7 +56,7 @@ func changeOf(e *api.FeedEvent) change {
 	case e.What != 0:
 	case e.Doc.Deleted:
 		out.Type = "delete"
-	case e.Doc.CreatedAt == e.Doc.UpdatedAt || e.Doc.Version == 1:
+	case e.Inserts(false):
 		out.Type = "insert"
 	default:
 		out.Type = "update"
