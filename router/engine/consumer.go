@@ -96,6 +96,11 @@ func (c *consumer) collection() string {
 	return cmp.Or(source.Name, c.spec.Collection)
 }
 
+func (c *consumer) droppedIn(v *placement.View) bool {
+	now := v.Consumer(c.Name)
+	return now == nil || now.ID != c.ID
+}
+
 // ownedBy reports whether a user has created the consumer.
 func (c *consumer) ownedBy(scope auth.Scope) bool { return c.User != "" && c.User == scope.User() }
 
@@ -198,7 +203,7 @@ func (c *consumer) retain(ctx context.Context, st *consumerState) error {
 	if e := c.e.Feeds.LeaseAll(ctx, c.e.Opts.Placement.View(), fsm.Command{Lease: &lease}); e != nil {
 		return e
 	}
-	if now := c.e.Opts.Placement.View().Consumer(c.Name); now == nil || now.ID != c.ID {
+	if c.droppedIn(c.e.Opts.Placement.View()) {
 		return c.release(ctx) // the renewal may have followed the drop
 	}
 	st.Renewed = uint64(c.e.Opts.Clock.Now())

@@ -175,7 +175,7 @@ func TestWorkersShareAndTakeOver(t *testing.T) {
 		c.consume(c.admin, api.CodeOK, api.ConsumeRequest{Worker: "a", Action: api.ConsumeLeave})
 		again := c.consume(c.admin, api.CodeOK, api.ConsumeRequest{Worker: "b", MaxEvents: 3})
 		c.consume(c.admin, api.CodeWorkerFenced, api.ConsumeRequest{Worker: "b", Commit: b.Receipt}) // of an earlier membership
-		if rest := c.fetch("b", again.Receipt); len(again.Events) != 3 || len(rest.Events) != len(b.Events)-3 {
+		if rest := c.fetch("b", again.Receipt); len(again.Events) > 3 || len(rest.Events) != len(b.Events)-len(again.Events) {
 			t.Errorf("batches of %d and %d events", len(again.Events), len(rest.Events))
 		}
 

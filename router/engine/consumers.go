@@ -80,7 +80,10 @@ func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*ap
 	if req.Action == api.ConsumersDrop {
 		cleanup, cancel := s.e.WithDeadline(context.WithoutCancel(ctx))
 		defer cancel()
-		_ = c.release(cleanup) // the lease expires, and records that stay are never read again
+		// A repeated request has dropped an earlier consumer of the name, and not this one.
+		if v, e := s.e.refresh(cleanup, ""); e == nil && c.droppedIn(v) {
+			_ = c.release(cleanup) // the lease expires, and records that stay are never read again
+		}
 	}
 	c.Consumer = &next
 	return &api.ConsumersReply{Consumers: []api.ConsumerInfo{c.info()}}, nil

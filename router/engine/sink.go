@@ -98,7 +98,11 @@ func (s *Session) checkSink(entry *placement.Consumer, spec *api.ConsumerSpec) e
 		return err
 	}
 	defer d.Close()
-	entry.Destination, entry.Format = d.Describe().Address, d.Describe().Format
+	info := d.Describe()
+	if keep := time.Duration(cmp.Or(spec.KeepSeconds, defaultKeep)) * time.Second; keep < 4*info.Collect { // only commits renew the lease
+		return api.Refuse(api.CodeBadRequest, "sink %s: it must retain changes for at least four flush intervals", entry.Name)
+	}
+	entry.Destination, entry.Format = info.Address, info.Format
 	return nil
 }
 
@@ -277,7 +281,10 @@ func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
 func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
 	left := slices.Clone(batch)
 	for delay := minSinkRetry; len(batch) > 0; delay = min(2*delay, maxSinkRetry) {
-		var err error
+		err := s.mayRead()
+		if err != nil {
+			return err
+		}
 		if tried := len(left); tried > 0 {
 			err = s.to.Deliver(ctx, left)
 			if left = slices.DeleteFunc(left, func(e *SinkEvent) bool { return e.Delivered || e.Rejected != "" }); len(left) < tried {
@@ -293,9 +300,6 @@ func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
 		s.report(ctx, err)
 		if !router.Pause(ctx, delay/2+rand.N(delay/2)) {
 			return ctx.Err()
-		}
-		if err := s.mayRead(); err != nil {
-			return err
 		}
 	}
 	return nil
