@@ -244,6 +244,8 @@ func (c *consumer) read(ctx context.Context, s *Session, req api.WatchRequest) (
 		return c.e.watchByID(ctx, caller, req, c.Collection)
 	})
 	switch {
+	case ctx.Err() != nil: // the feed then returns empty pages without waiting
+		return nil, ctx.Err()
 	case e != nil && e.Code == api.CodeHistoryExpired:
 		return nil, api.Refuse(e.Code, "consumer %s: the changes of %s after its position are no longer retained (drop the consumer, and create it again)", c.Name, source.Name)
 	case e != nil:

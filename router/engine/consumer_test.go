@@ -374,6 +374,18 @@ func TestSinkOutlastsOutageAndTakeover(t *testing.T) {
 	})
 }
 
+// A fetch that ignored its context would spin, and virtual time would never pass.
+func TestCanceledFetchEnds(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.do(c.admin, api.CodeOK, createRequest("g", nil))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, e := c.admin.Consume(ctx, &api.ConsumeRequest{Group: "g", Worker: "a", WaitMillis: 2000}); e == nil || e.Code != api.CodeTimeout {
+			t.Error(e)
+		}
+	})
+}
+
 func TestDeadLettersAndPause(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
 		c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{}))

@@ -150,7 +150,7 @@ func TestHealthy(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range left {
-		if c.Name != api.SessionRecords && !api.IsTemporary(c.Name) { // the nodes' own, with the records of jobs
+		if c.Name != api.SessionRecords && c.Name != api.ConsumerRecords && !api.IsTemporary(c.Name) { // the nodes' own, with the records of jobs
 			t.Errorf("%s is left behind", c.Name)
 		}
 	}
