@@ -49,7 +49,7 @@ type Child<T, K> = unknown extends T
 export type ValueAt<T, P> = P extends `${infer K}.${infer Rest}` ? ValueAt<Child<T, K>, Rest> : Child<T, P>;
 
 export type ElementOf<V> = V extends readonly (infer E)[] ? E : V;
-type Operand<V> = V | ElementOf<V> | null | (ElementOf<V> extends string ? RegExp : never);
+type Operand<V> = V | ElementOf<V> | null | (Extract<ElementOf<V>, string> extends never ? never : RegExp);
 type Numeric = number | bigint | Decimal;
 
 type Operators<V> = { [K in "$eq" | "$ne" | "$gt" | "$gte" | "$lt" | "$lte"]?: Operand<V> } & {

@@ -18,7 +18,7 @@ const vectors = JSON.parse(testdata("wire/vectors.json"));
 const decode = (bytes) => new Decoder().value(bytes);
 
 function assertFields(got, want, path) {
-  if (got instanceof Uint8Array) return assert.equal(toHex(got), want, path);
+  if (got instanceof Uint8Array) return assert.equal(toHex(got), want ?? "", path);
   if (got === null || typeof got !== "object") return assert.equal(String(got), String(want), path);
   const wanted = new Map(Object.entries(want ?? []).map(([name, value]) => [name.toLowerCase(), value]));
   const fields = new Map(Object.entries(got).map(([name, value]) => [name.toLowerCase(), value]));
@@ -71,9 +71,9 @@ test("IDs and partitions match the vectors", () => {
     assert.equal(toHex(encodeId(parseId(ID))), Hex, ID);
     assert.deepEqual(decodeId(fromHex(Hex)), parseId(ID));
   }
-  for (const { Collection, Separator, ID, Partitions, Partition } of vectors.Partitions) {
+  for (const { Collection, Separator, ID, IsBytes, Partitions, Partition } of vectors.Partitions) {
     const collection = { name: Collection, options: { separator: Separator } };
-    assert.equal(partitionOf(collection, ID.startsWith("f8") ? fromHex(ID) : ID, Partitions), Partition, ID);
+    assert.equal(partitionOf(collection, IsBytes ? fromHex(ID) : ID, Partitions), Partition, ID);
   }
   // The vectors have no key of 32 bytes or more. This value is from the reference implementation of XXH64.
   const long = { name: "Nobody inspects", options: { separator: "" } };
