@@ -15,7 +15,7 @@ build: setup
 	tsc >&2
 
 check: build
-	biome ci --error-on-warnings
+	biome ci --colors=off --error-on-warnings
 	tsc -p tsconfig.tools.json --noEmit
 
 format: setup

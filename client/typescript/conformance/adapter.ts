@@ -59,7 +59,8 @@ function respond(response: unknown): void {
 function show(document: Stored<Document> | null | undefined): { id: unknown; version: number; body: Document } | null {
   if (!document) return null;
   const { _id, _version, _createdAt, _updatedAt, ...body } = document;
-  return { id: _id, version: _version, body };
+  // A projection can omit the version.
+  return { id: _id, version: _version ?? 0, body };
 }
 
 async function collect<T, R>(values: AsyncIterable<T>, convert: (value: T) => R): Promise<R[]> {

@@ -3,7 +3,7 @@ import { Collection } from "./collection.js";
 import { Decoder } from "./documents.js";
 import { Feed, type WatchOptions } from "./feed.js";
 import { LiveSet } from "./live.js";
-import { Code, Kind } from "./messages_gen.js";
+import { Kind } from "./messages_gen.js";
 import { type ClientOptions, configure } from "./options.js";
 import type { Executor } from "./queries.js";
 import { type AnyEvent, type NewEvent, Streams } from "./streams.js";
@@ -108,19 +108,13 @@ export class Client {
       retentionVersions: options.retentionVersions,
       unique: options.unique?.map((fields) => ({ fields })),
     };
-    await this.cluster.write(options, (connection, requestId, operation) =>
-      connection.call(Kind.CreateCollection, { name, options: settings, requestId }, operation),
-    );
+    await this.cluster.write(Kind.CreateCollection, { name, options: settings }, options);
     this.cluster.collections.delete(name);
     return this.collection(name);
   }
 
   async dropCollection(name: string, options: CallOptions = {}): Promise<void> {
-    await this.cluster.write(
-      options,
-      (connection, requestId, operation) => connection.call(Kind.DropCollection, { name, requestId }, operation),
-      [Code.CollectionNotFound],
-    );
+    await this.cluster.write(Kind.DropCollection, { name }, options);
     this.cluster.collections.delete(name);
   }
 }
@@ -132,8 +126,7 @@ function executorOf(cluster: Cluster, decoder: Decoder): Executor {
     query: (request, options) =>
       cluster.read(Kind.Find, { ...request, seen: cluster.clock.lastCommit }, cluster.operation(options)),
     write: (request, options, convert) =>
-      cluster.write(options, async (connection, requestId, operation) => {
-        const [reply] = await connection.call(Kind.SessionWrite, { ...request, requestId }, operation);
+      cluster.write(Kind.SessionWrite, request, options, ([reply]) => {
         cluster.clock.committed(reply.time);
         return convert(reply);
       }),

@@ -3,7 +3,7 @@ import type { Connection, Pages } from "./connection.js";
 import { AuthError, errorOf, hasCode, IdbError, messageOf, OutcomeUnknownError } from "./errors.js";
 import type { WireId } from "./id.js";
 import { logIn, openConnection } from "./login.js";
-import { Code, type CollectionInfo, Kind, type RequestID, type Topology } from "./messages_gen.js";
+import { Code, type CollectionInfo, Kind, type Topology } from "./messages_gen.js";
 import { Operation } from "./operation.js";
 import type { Config } from "./options.js";
 import { partitionOf } from "./partition.js";
@@ -97,24 +97,27 @@ export class Cluster {
     return reply;
   }
 
-  /** Sends a request that takes effect once under its request ID. `recorded` are further codes that a retry repeats. */
-  write<T>(
+  /** Sends a request that takes effect once under its request ID. `convert` also applies to the result of a retry. */
+  write<Q, R, T = Pages<R>>(
+    kind: KindOf<Q, R>,
+    request: NoInfer<Draft<Q>>,
     options: CallOptions,
-    send: (connection: Connection, requestId: RequestID, operation: Operation) => Promise<T>,
-    recorded: number[] = [],
+    convert = (pages: Pages<R>): T => pages as T,
   ): Promise<T> {
     const attempts = new WriteAttempts();
     const run = async (options: CallOptions = {}): Promise<T> => {
       const operation = this.operation(options);
-      try {
-        return await this.retry(operation, (connection) =>
-          send(connection, attempts.requestId(this.clock), operation).catch((error) => {
-            throw attempts.failed(error, this.clock);
-          }),
-        );
-      } catch (error) {
-        throw attempts.isUnknown(error) && !hasCode(error, ...recorded) ? new OutcomeUnknownError(error, run) : error;
-      }
+      const attempt: Attempt<Pages<R>> = (connection) => {
+        const message = Object.assign({ requestId: attempts.requestId(this.clock) }, request);
+        return connection.call(kind, message, operation).catch((error) => {
+          throw attempts.failed(error, this.clock);
+        });
+      };
+      return this.retry(operation, attempt).then(convert, (error) => {
+        // The catalog also records that a drop has found no collection.
+        const recorded = kind.number === Kind.DropCollection.number && hasCode(error, Code.CollectionNotFound);
+        throw attempts.isUnknown(error) && !recorded ? new OutcomeUnknownError(error, run) : error;
+      });
     };
     return run(options);
   }

@@ -3,6 +3,7 @@
 import { EMPTY } from "./bytes.js";
 import { layouts } from "./messages_gen.js";
 import { NIL, Reader, type Writer } from "./msgpack.js";
+import { isObject } from "./values.js";
 
 export interface Field {
   name: string;
@@ -138,7 +139,7 @@ function message(layout: Field[]): Codec {
 }
 
 function isZero(value: unknown): boolean {
-  return !value || (value as ArrayLike<unknown>).length === 0;
+  return isObject(value) ? Object.values(value).every(isZero) : !value || (value as ArrayLike<unknown>).length === 0;
 }
 
 function codecOf(type: string): Codec {

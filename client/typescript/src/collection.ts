@@ -35,6 +35,11 @@ import { batches, itemOf, PendingWrite, send, type Write } from "./writes.js";
 
 const GET_BATCH = 1000;
 
+export interface GetOptions extends ReadOptions {
+  /** Reads an old version. */
+  version?: number;
+}
+
 export interface HistoryEntry<T> {
   version: number;
   /** The commit timestamp. */
@@ -55,8 +60,8 @@ export class Collection<T = Document> extends Queries<T> {
     super(name, executor);
   }
 
-  /** Returns a document, or null if it does not exist. `version` reads an old version. */
-  async get(id: IdOf<T>, options: ReadOptions & { version?: number } = {}): Promise<Stored<T> | null> {
+  /** Returns a document, or null if it does not exist. */
+  async get(id: IdOf<T>, options: GetOptions = {}): Promise<Stored<T> | null> {
     const [document = null] = await this.read([encodeId(id)], options, this.cluster.operation(options));
     return document;
   }
@@ -65,37 +70,39 @@ export class Collection<T = Document> extends Queries<T> {
   async getMany(ids: readonly IdOf<T>[], options: ReadOptions = {}): Promise<(Stored<T> | null)[]> {
     const operation = this.cluster.operation(options);
     const documents: (Stored<T> | null)[] = [];
-    while (documents.length < ids.length) {
-      const batch = ids.slice(documents.length, documents.length + GET_BATCH).map(encodeId);
-      documents.push(...(await this.read(batch, options, operation)));
+    for (let i = 0; i < ids.length; i += GET_BATCH) {
+      documents.push(...(await this.read(ids.slice(i, i + GET_BATCH).map(encodeId), options, operation)));
     }
     return documents;
   }
 
-  /** Returns the first of the documents: as many as fit into one response. */
-  private read(
-    ids: WireId[],
-    options: ReadOptions & { version?: number },
-    operation: Operation,
-  ): Promise<(Stored<T> | null)[]> {
+  private async read(ids: WireId[], options: GetOptions, operation: Operation): Promise<(Stored<T> | null)[]> {
     const collection = this.name;
     const atTime = timestampOf(options.at);
-    const attempt = async (connection: Connection, epoch: bigint): Promise<(Stored<T> | null)[]> => {
+    const route = ids.length === 1 ? { collection, id: ids[0] as WireId } : undefined;
+    const isPostponed = (result?: wire.GetResult): boolean => !route && result?.error?.code === Code.FrameTooLarge;
+    const attempt = async (connection: Connection, epoch: bigint): Promise<wire.GetResult[]> => {
       const request = { collection, epoch, direct: epoch > 0n, ids, atVersion: options.version, atTime };
-      const [reply] = await connection.call(Kind.Get, request, operation).catch(unlessMissing);
-      if (!reply) return ids.map(() => null);
-      const documents = [];
-      for (const { error, doc } of reply.results) {
-        if (!error) documents.push(this.executor.decoder.document<Stored<T>>(doc));
-        else if (error.code === Code.NotFound || error.code === Code.CollectionNotFound) documents.push(null);
-        else if (documents.length > 0) break;
-        else if (error.code === Code.FrameTooLarge && ids.length > 1)
-          return this.read(ids.slice(0, 1), options, operation);
-        else throw fromResponse(error);
+      const [{ results }] = await connection.call(Kind.Get, request, operation);
+      for (const result of results) {
+        if (result.error && result.error.code !== Code.NotFound && !isPostponed(result))
+          throw fromResponse(result.error);
       }
-      return documents;
+      return results;
     };
-    return this.cluster.retry(operation, attempt, ids.length === 1 ? { collection, id: ids[0] as WireId } : undefined);
+    const results: wire.GetResult[] = await this.cluster.retry(operation, attempt, route).catch(unlessMissing);
+
+    // Documents that did not fit into the response are read in smaller batches.
+    const postponed = ids.filter((_, i) => isPostponed(results[i]));
+    const rest: (Stored<T> | null)[] = [];
+    for (const size = Math.ceil(postponed.length / 2); postponed.length > 0; ) {
+      rest.push(...(await this.read(postponed.splice(0, size), options, operation)));
+    }
+    return ids.map((_, i) => {
+      const result = results[i];
+      if (isPostponed(result)) return rest.shift() ?? null;
+      return !result || result.error ? null : this.executor.decoder.document<Stored<T>>(result.doc);
+    });
   }
 
   /** Yields the retained versions of a document, newest first. */
@@ -131,9 +138,7 @@ export class Collection<T = Document> extends Queries<T> {
     };
     return new Cursor(async function* () {
       const pages = writes
-        ? await cluster.write(options, (connection, _, operation) =>
-            connection.call(Kind.Aggregate, request, operation),
-          )
+        ? await cluster.write(Kind.Aggregate, request, options)
         : await cluster.read(Kind.Aggregate, request, cluster.operation(options)).catch(unlessMissing);
       for (const { results, time } of pages) yield { documents: executor.decoder.value<R[]>(results) ?? [], time };
     });

@@ -1,6 +1,6 @@
 export { Client, type CollectionOptions, connect } from "./client.js";
 export type { ClientState } from "./cluster.js";
-export type { Collection, HistoryEntry } from "./collection.js";
+export type { Collection, GetOptions, HistoryEntry } from "./collection.js";
 export { dateOf } from "./documents.js";
 export {
   AuthError,

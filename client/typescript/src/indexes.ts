@@ -59,9 +59,7 @@ export async function createIndex<T>(
     expireAfter: expireAfterSeconds,
   };
   await resolve(cluster, collection, true, cluster.operation(options));
-  const [info] = await cluster.write(options, (connection, requestId, operation) =>
-    connection.call(Kind.CreateIndex, { collection, spec, requestId }, operation),
-  );
+  const [info] = await cluster.write(Kind.CreateIndex, { collection, spec }, options);
   const build = cluster.operation({ signal: options.signal, timeoutMs: options.timeoutMs ?? 0 });
   for (let n = 2; options.wait ?? true; n++) {
     const index = (await listIndexes(cluster, collection, options)).find(({ name }) => name === info.spec.name);
@@ -83,9 +81,7 @@ export async function dropIndex(
   name: string,
   options: CallOptions,
 ): Promise<void> {
-  await cluster.write(options, (connection, requestId, operation) =>
-    connection.call(Kind.ChangeIndex, { collection, name, change: DROP, requestId }, operation),
-  );
+  await cluster.write(Kind.ChangeIndex, { collection, name, change: DROP }, options);
 }
 
 export async function listIndexes(

@@ -83,9 +83,7 @@ export class Streams<E extends NewEvent = AnyEvent> extends StreamWriter<E> {
 
   /** Creates the collection unless it exists. An append does not create it. */
   async create(options: CallOptions = {}): Promise<void> {
-    await this.cluster.write(options, (connection, requestId, operation) =>
-      connection.call(Kind.Alter, { name: this.name, action: CREATE_STREAMS, requestId }, operation),
-    );
+    await this.cluster.write(Kind.Alter, { name: this.name, action: CREATE_STREAMS }, options);
   }
 
   /** Yields the events of one stream, from the version `from`, or with `reverse` backwards from it. */

@@ -1,7 +1,7 @@
 // What the conformance suite does not cover, against real nodes.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { after, test } from "node:test";
@@ -364,6 +364,18 @@ test("passwords and tokens", async () => {
     assert.equal(await client.collection("fetched").count(), 2);
     await client.close();
   }
+  const calls = new EventEmitter();
+  const renewal = once(calls, "2");
+  let count = 0;
+  const token = async () => {
+    calls.emit(String(++count));
+    return count > 1 ? key : (await cli("key", "create", "brief", "--role", "reader", "--expires", "3s")).stdout.trim();
+  };
+  const renewing = await connect(node.url, { token, connectTimeoutMs: 30_000 });
+  await renewal;
+  await cli("key", "revoke", "brief");
+  assert.equal(await renewing.collection("fetched").count(), 2);
+  await renewing.close();
   for (const transport of ["websocket", "fetch"]) {
     await assert.rejects(connect(node.httpUrl, { token: `${key}x`, transport }), { name: "AuthError", code: 141 });
   }
