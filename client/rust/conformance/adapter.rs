@@ -17,7 +17,8 @@ enum Subscription {
 
 #[derive(Default)]
 struct Adapter {
-    client: Option<Client>,
+    /// A failed login is also the result of later requests.
+    client: Option<impossibledb::Result<Client>>,
     subscriptions: HashMap<String, Subscription>,
 }
 
@@ -50,10 +51,10 @@ impl Adapter {
             let mut options: Options = text(&request["url"]).parse()?;
             options.token = request["token"].as_str().map(Into::into).or(options.token);
             options.timeout = request["timeoutMs"].as_u64().map_or(options.timeout, Duration::from_millis);
-            self.client = Some(Client::with_options(options).await?);
+            self.client.insert(Client::with_options(options).await).clone()?;
             return Ok(Json::Null);
         }
-        let client = self.client.as_ref().ok_or("not connected")?;
+        let client = &self.client.clone().ok_or("not connected")??;
         let collection = text(&request["collection"]);
         let (collection, events) = (client.collection(collection), client.events(collection));
         match op {
@@ -129,7 +130,6 @@ async fn step(collection: &Collection, events: &EventStore, request: &Json) -> R
         }
         "dropIndex" => collection.drop_index(name).await?.into(),
         "indexes" => list(collection.indexes().await?, |index| index.name.into()),
-        "createStreams" => events.create().await?.into(),
         "append" => {
             let new = items("events").map(|event| (text(&event["type"]), document(&event["data"])));
             events.append(stream, request["expectedVersion"].as_u64(), new).await?.version.into()

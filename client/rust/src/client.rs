@@ -1,5 +1,5 @@
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use crate::live::LiveSet;
 use crate::net::{Call, Cluster, Mode, Response, codec::Wire, msg};
@@ -15,6 +15,12 @@ pub struct Client {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) live: Arc<Mutex<LiveSet>>,
     pub(crate) timeout: Duration,
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client").field(&self.cluster.dialer.options.hosts).finish()
+    }
 }
 
 impl Client {

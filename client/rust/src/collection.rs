@@ -1,6 +1,6 @@
 //! Collections, and reads by ID.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use serde::de::DeserializeOwned;
 
@@ -86,6 +86,12 @@ pub struct Collection<T = Document> {
 impl<T> Clone for Collection<T> {
     fn clone(&self) -> Self {
         Self::new(self.scope.clone())
+    }
+}
+
+impl<T> fmt::Debug for Collection<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Collection").field(&self.scope.name).finish()
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{Collection, Cursor, Document, Result, Timestamp};
 use crate::{client::POLL_MILLIS, collection::Scope, cursor::Page};
 
 /// A collection of event streams. The data of each event is a `T`, which must serialize as an object.
+#[derive(Clone, Debug)]
 pub struct EventStore<T = Document>(Collection<T>);
 
 /// An event to append. It converts from a type and data, as in `("paid", payment)`.
