@@ -134,6 +134,10 @@ growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard gr
 sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the node that runs their sinks is killed
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m
 
+.PHONY: live
+live: ## latency, memory and CPU of 5,000 live subscribers on three nodes, and what they cost writers (90 s)
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run '^TestLiveFanOut$$' -filters 1000
+
 .PHONY: rename
 rename: ## how long a rename takes with 1,000 and with 1,000,000 documents
 	IDB_TEST_RENAME_DOCUMENTS=1000000 $(GO) test ./cmd/internal/cli -count 1 -v -timeout 30m -run '^TestRenameTime$$'

@@ -139,6 +139,35 @@ func guideVectors(ctx context.Context, articles *client.Collection) error {
 	return nil
 }
 
+func guideLive(ctx context.Context, tasks *client.Collection) error {
+	for q, err := range tasks.Live(ctx, client.D{"done": false}, client.Sort("due"), client.Limit(10)) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(q.Time(), q.Documents(), q.Patches())
+	}
+	return nil
+}
+
+func guideLiveSet(ctx context.Context, db *client.DB) error {
+	set := db.Live()
+	defer set.Close()
+	open := set.Find("tasks", client.D{"done": false})
+	totals := set.Group("tasks", nil, client.D{"_id": "$owner", "n": client.D{"$sum": 1}})
+	for {
+		changed, err := set.Next(ctx)
+		if err != nil {
+			return err
+		}
+		for _, q := range changed {
+			if q.Err() != nil {
+				return q.Err()
+			}
+		}
+		fmt.Println(open.Documents(), totals.Documents())
+	}
+}
+
 func guideFeed(ctx context.Context, db *client.DB, token []byte) error {
 	feed, err := db.Collection("orders").Watch(ctx, client.ResumeFrom(token))
 	if err != nil {
@@ -365,7 +394,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/cdc.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/live-queries.md": 2, "docs/cdc.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

@@ -50,6 +50,7 @@ type Manager struct {
 // Stats describe the live queries of a node.
 type Stats struct {
 	Subscriptions, Evaluations int
+	Bytes                      int64 // charged to the node's budget
 
 	Changes     uint64 // of documents, read from the shard groups
 	FilterTests uint64 // of a change against an evaluation
@@ -72,6 +73,9 @@ func (m *Manager) Stats() Stats {
 	defer m.mu.Unlock()
 	s := m.stats
 	s.Evaluations, s.Reads = len(m.evaluations), m.reads.Load()
+	results, _ := m.Memory.Live.Usage()
+	baselines, _ := m.Memory.LiveBaselines.Usage()
+	s.Bytes = results + baselines
 	return s
 }
 

@@ -34,11 +34,16 @@ resumes after elections and node failures without missing a change.
 --consumer names a durable reader. The cluster retains its unread changes for --keep
 after it disconnects. Reconnect with the same name and --from.
 
+--live prints the result of a query, and then the patches that keep it up to date:
+enter, change, move and leave, with positions in the result. --limit is then the
+size of the result. See docs/live-queries.md.
+
 Examples:
   idb watch users
+  idb watch tasks --live --filter '{"done":false}' --sort due --limit 10
   idb watch orders --from 10m --filter '{"total":{"$gte":100}}'
   idb watch --from "$TOKEN" --consumer billing --keep 72h`,
-		Flags: clientFlags(
+		Flags: clientFlags(append([]cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "`POSITION`: a resume token, an RFC 3339 time, or a duration ago (90s, 2h)", DefaultText: "now"},
 			&cli.StringFlag{Name: "filter", Usage: "`JSON`: include only matching documents"},
 			&cli.BoolFlag{Name: "previous", Usage: "include each document as it was before the change"},
@@ -47,12 +52,16 @@ Examples:
 			&cli.StringFlag{Name: "consumer", Usage: "`NAME`: retain unread changes for this consumer"},
 			&cli.DurationFlag{Name: "keep", Value: 24 * time.Hour, Usage: "`DURATION`: how long to retain changes for --consumer"},
 			limitFlag(),
-		),
+			&cli.BoolFlag{Name: "live", Usage: "print a query's result and keep it up to date"},
+		}, liveFlags()...)...),
 		Action: a.watch,
 	}
 }
 
 func (a *app) watch(c *cli.Context) error {
+	if err := checkWatchFlags(c); err != nil {
+		return err
+	}
 	var opts []client.WatchOption
 	place := c.String("from")
 	at, timed, err := readTimeOf(c, "from", time.Now())
@@ -65,6 +74,9 @@ func (a *app) watch(c *cli.Context) error {
 	filter, err := queryWord(c.String("filter"), "--filter", `'{"age":{"$gt":21}}'`)
 	if err != nil {
 		return err
+	}
+	if c.Bool("live") {
+		return a.watchLive(c, filter)
 	}
 	if filter != nil {
 		opts = append(opts, client.Matching(filter))

@@ -19,6 +19,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/live"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )
@@ -116,7 +117,7 @@ func portOf(o *wire.Observation) int {
 
 // awaits says that requests of a kind wait for news, as long as there are none: how long they take
 // says nothing of the node.
-func awaits(k api.Kind) bool { return k == api.KindTopology || k == api.KindWatch }
+func awaits(k api.Kind) bool { return k == api.KindTopology || k == api.KindWatch || k == api.KindLive }
 
 // load counts a client's request in what api.NodeLoad tells.
 func (m *metrics) load(took time.Duration) {
@@ -260,6 +261,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("idb_transactions_running", "Commits in progress, including those already acknowledged to the client.", float64(s.Running))
 	out.query(n.engine.Reads.QueryStats())
 	out.consumers(n)
+	out.live(n.engine.Live.Stats())
 	out.log(n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile
 		out.engine("state", m)
@@ -341,6 +343,17 @@ func (out samples) query(s exec.QueryStats) {
 	queryRows("found", float64(s.Found))
 	out.counter("idb_queries_slow_total", "Queries that took longer than slow-query.", float64(s.Slow))
 	out.gauge("idb_query_shapes", "Query shapes tracked for idb query top.", float64(s.Shapes))
+}
+
+// live sends the figures of this node's live queries.
+func (out samples) live(s live.Stats) {
+	out.gauge("idb_live_subscriptions", "Live queries of this node's clients.", float64(s.Subscriptions))
+	out.gauge("idb_live_evaluations", "Distinct live queries, which equal subscriptions share.", float64(s.Evaluations))
+	out.gauge("idb_live_bytes", "Memory charged to live queries.", float64(s.Bytes))
+	out.counter("idb_live_changes_total", "Changes of documents that were read for live queries.", float64(s.Changes))
+	out.counter("idb_live_filter_tests_total", "Tests of a change against a live query's filter.", float64(s.FilterTests))
+	out.counter("idb_live_reads_total", "Results of live queries that were read from the shard groups.", float64(s.Reads))
+	out.counter("idb_live_updates_total", "Updates of live queries that were delivered.", float64(s.Updates))
 }
 
 // history sends what long reads keep of the group's history. Several of one

@@ -121,6 +121,8 @@ var (
 	journalClosed   = catcher{ring: "unit", pkg: "placement", run: "^TestJournalClosed$", seconds: 10}
 	simFeed         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "feed"}, seconds: 60}
 	simConsumer     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "consumer"}, seconds: 60}
+	simLive         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "live"}, seconds: 60}
+	liveRandom      = catcher{ring: "unit", pkg: "router/live", run: "^TestResultsEqualQueries$", seconds: 30}
 	changesMerged   = catcher{ring: "unit", pkg: "router/feed", run: "^TestChanges$", seconds: 30}
 	oldView         = catcher{ring: "unit", pkg: "router/admin", run: "^TestOldViewDiscardsNothing$", seconds: 10}
 	predecessor     = catcher{ring: "unit", pkg: "router/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
@@ -300,6 +302,8 @@ var table = []row{
 	{mutant.FeedBufferGap, "a subscriber skips the changes between its position and the shared buffer", feedShared, `gap`, 3},
 	{mutant.FeedTimeCut, "a feed passes over the rest of a commit of which it has given a part", feedMerged, `split`, 3},
 	{mutant.ConsumerSkipsTakeover, "a worker skips the uncommitted changes of the partitions that it has taken over", simConsumer, `gap in consumer group`, 5},
+	{mutant.LiveIgnoresPreImage, "a document stays in a live query whose value it no longer has", simLive, `wrong live result`, 5},
+	{mutant.LiveWindowUnbounded, "a document enters a live query's window ahead of those that were not read", liveRandom, `differs from the query`, 3},
 	{mutant.ChangesUntilLast, "changes are read as far as one group has come, not all", changesMerged, `changes of`, 3},
 	{mutant.HorizonUnread, "history below the horizon is answered as it is", ruleShard, `broken promise`, 5000},
 	{mutant.NewestUndated, "a read at a time takes the newest version remembered", besideWriter, `written at`, 3},

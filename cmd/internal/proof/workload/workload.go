@@ -123,6 +123,7 @@ var makers = []struct {
 	{"catalog", "collections created and dropped during writes", newCatalog, false},
 	{"feed", "change feeds resumed during writes, transactions and drops", newFeed, false},
 	{"consumer", "a consumer group whose workers join, stall and crash during writes", newConsumers, false},
+	{"live", "live queries compared with the answers at their timestamps", newLive, false},
 	{"branch", "branches and reverts during writes", newBranches, false},
 	{"bank", "transfers between accounts in transactions, and sums of all accounts", newBank, false},
 	{"append", "transactions that read lists and append to them", newAppends, false},

@@ -1,0 +1,106 @@
+package live
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/scan"
+)
+
+func rowOf(id string, key byte, version uint64) *row {
+	x := &row{&entry{Position: scan.Position{Key: []byte{key}, ID: id}}, api.Document{ID: id, Version: version}}
+	x.digest = digestOf(x)
+	return x
+}
+
+// The patches turn the old list into the new one, with one patch for each document that differs.
+func TestDiff(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	ops := map[api.LiveOp]int{}
+	for range 500 {
+		var before, after []*row
+		differing := 0
+		for i := range rng.IntN(30) {
+			old := rowOf(fmt.Sprint(i), byte(rng.IntN(10)), 1)
+			now := []*row{old, old, nil, rowOf(old.ID, old.Key[0], 2), rowOf(old.ID, byte(rng.IntN(10)), 2)}[rng.IntN(5)]
+			if now != nil && rng.IntN(5) == 0 {
+				old = nil
+			}
+			if before, after = append(before, old), append(after, now); old != now {
+				differing++
+			}
+		}
+		sorted := func(rows []*row) []*row {
+			rows = slices.DeleteFunc(rows, func(x *row) bool { return x == nil })
+			slices.SortFunc(rows, func(a, b *row) int { return a.Compare(b.Position) })
+			return rows
+		}
+		before, after = sorted(before), sorted(after)
+		var entries []*entry
+		var list []api.Document
+		for _, x := range before {
+			entries, list = append(entries, x.entry), append(list, x.doc)
+		}
+		patches := diff(entries, after, false)
+		for _, p := range patches {
+			ops[p.Op]++
+			if p.Op != api.LiveEnter {
+				if list[p.From].ID != p.Doc.ID {
+					t.Fatalf("%+v removes %s", p, list[p.From].ID)
+				}
+				list = slices.Delete(list, int(p.From), int(p.From)+1)
+			}
+			if p.Op != api.LiveLeave {
+				list = slices.Insert(list, int(p.To), p.Doc)
+			}
+		}
+		same := func(d api.Document, x *row) bool { return d.ID == x.ID && d.Version == x.doc.Version }
+		if !slices.EqualFunc(list, after, same) || len(patches) != differing {
+			t.Fatalf("%d patches for %d differences give %v", len(patches), differing, list)
+		}
+	}
+	if len(ops) != 4 {
+		t.Errorf("kinds of patches: %v", ops)
+	}
+}
+
+func TestPaginate(t *testing.T) {
+	large := api.LiveUpdate{Query: 1, Reset: true, Expired: true, Digest: 7}
+	for i := range 3 * api.MaxItems {
+		large.Patches = append(large.Patches, api.LivePatch{Op: api.LiveEnter, To: uint32(i)})
+	}
+	large.Patches[5].Doc.Body = bytes.Repeat([]byte{1}, 3*pageBytes)
+	var pages []*api.LivePage
+	whole := &api.LivePage{Set: 2, Time: 3, Updates: []api.LiveUpdate{large, {Query: 2, Reset: true}}}
+	last, err := paginate(whole, func(m api.Message) error {
+		pages = append(pages, m.(*api.LivePage))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, resets := uint32(0), 0
+	for _, page := range append(pages, last) {
+		for _, u := range page.Updates {
+			if page.Set != 2 || page.Time != 3 || len(u.Patches) > api.MaxItems || u.Query == 1 && u.Reset != (next == 0) {
+				t.Fatalf("a page of set %d at %d has %d patches after %d, reset %v", page.Set, page.Time, len(u.Patches), next, u.Reset)
+			}
+			for _, p := range u.Patches {
+				if p.To != next {
+					t.Fatalf("patch %d comes in place of %d", p.To, next)
+				}
+				next++
+			}
+			if u.Reset {
+				resets++
+			}
+		}
+	}
+	if int(next) != len(large.Patches) || resets != 2 || len(pages[0].Updates[0].Patches) != 6 {
+		t.Errorf("%d patches and %d resets in %d pages", next, resets, len(pages)+1)
+	}
+}
