@@ -41,9 +41,9 @@ type liveQuery struct {
 var liveQueries = []liveQuery{
 	{collection: "a", filter: client.D{"room": 1}},
 	{collection: "b", filter: client.D{"room": client.D{"$in": []int{0, 2}}}, opts: []client.ReadOption{client.Sort("-n"), client.Fields("n")}},
-	{collection: "a", opts: []client.ReadOption{client.Sort("n"), client.Limit(3)}},
+	{collection: "a", filter: client.D{}, opts: []client.ReadOption{client.Sort("n"), client.Limit(3)}},
 	{collection: "b", filter: client.D{"n": client.D{"$gte": 10}}, opts: []client.ReadOption{client.Sort("n"), client.Skip(1), client.Limit(2)}},
-	{collection: "a", group: client.D{"_id": "$room", "docs": client.D{"$sum": 1}, "total": client.D{"$sum": "$n"}}},
+	{collection: "a", filter: client.D{}, group: client.D{"_id": "$room", "docs": client.D{"$sum": 1}, "total": client.D{"$sum": "$n"}}},
 	{collection: "b", filter: client.D{"room": 1}, group: client.D{"_id": nil, "mean": client.D{"$avg": "$n"}}},
 }
 
