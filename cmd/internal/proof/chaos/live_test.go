@@ -76,8 +76,7 @@ func TestLiveFanOut(t *testing.T) {
 	f.following.Wait()
 	again := f.unthrottled(ctx)
 	rate := func(s span) float64 { return float64(s.writes) / s.took.Seconds() }
-	t.Logf("unthrottled: %.0f writes/s with subscribers, %.0f before and %.0f after: a ratio of %.2f",
-		rate(loaded), rate(alone), rate(again), 2*rate(loaded)/(rate(alone)+rate(again)))
+	t.Logf("unthrottled writers keep %.2f of the rate that they had before and after the subscribers", 2*rate(loaded)/(rate(alone)+rate(again)))
 }
 
 func (f *fanOut) put(ctx context.Context, i int) {
@@ -143,7 +142,7 @@ func (f *fanOut) measure(do func()) span {
 }
 
 func (f *fanOut) unthrottled(ctx context.Context) span {
-	return f.measure(func() {
+	s := f.measure(func() {
 		var writing sync.WaitGroup
 		for range 64 {
 			writing.Go(func() {
@@ -154,6 +153,8 @@ func (f *fanOut) unthrottled(ctx context.Context) span {
 		}
 		writing.Wait()
 	})
+	f.t.Logf("unthrottled: %s; %d patches", s, len(f.takeDelays()))
+	return s
 }
 
 // paced sends 500 writes a second, however long they take, and prints the delays.
