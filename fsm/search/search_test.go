@@ -64,7 +64,7 @@ func (c corpus) find(q api.FindRequest) (hits []hit, cost api.Cost, err error) {
 		if cost = page.Cost; len(page.Cursor) == 0 || q.Limit != 0 && uint64(len(docs)) == q.Limit {
 			return hits, cost, nil
 		}
-		if q.Cursor = page.Cursor; q.Limit != 0 {
+		if q.Cursor, q.After = page.Cursor, ""; q.Limit != 0 {
 			q.Limit -= uint64(len(docs))
 		}
 	}

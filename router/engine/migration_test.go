@@ -40,8 +40,9 @@ func TestMigrationReceipt(t *testing.T) {
 func TestMigrationCannotWriteSessionRecords(t *testing.T) {
 	c := newJobCluster(t, 1)
 	args := routertest.Value(t, `{"collection":"items","update":{"$inc":{"n":1}},"records":"`+api.SessionRecords+`","receipt":"r"}`)
-	_, e := c.engines[0].NewSession(nil).SubmitJob(t.Context(), &api.JobSubmission{ID: "j", Kind: api.JobMigrateUpdate, Args: args})
-	if e == nil || !strings.Contains(e.Message, "cannot hold the records") {
-		t.Errorf("got %v", e)
+	for entry := c.submit(api.JobSubmission{ID: "j", Kind: api.JobMigrateUpdate, Args: args}); c.attempt(0, entry) != nil; {
+	}
+	if info := c.await("j", api.JobFailed); info.Code != api.CodeBadMigration {
+		t.Errorf("got %+v", info)
 	}
 }

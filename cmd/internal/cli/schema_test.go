@@ -208,7 +208,7 @@ func TestSchemaPermissions(t *testing.T) {
 	routertest.Until(t, "the audit record of the bypass", func() bool { return strings.Contains(r.run("audit list"), "bypass validation") })
 	r.says(r.run("audit list"), "set policy")
 
-	r.must(errorOf(root.Collection("shop.bad").Put(ctx, "a", client.D{"n": -1})))
+	r.must(errorOf(root.Collection("shop.bad").Put(ctx, "a", client.D{"n": -1})), errorOf(root.CreateCollection(ctx, "shop.copy", client.CollectionOptions{})))
 	r.run("schema set shop.copy " + positiveSchema)
 	m := r.mongo(options.Client().SetAuth(options.Credential{Username: "root", Password: "p"}))
 	r.must(errorOf(m.Collection("bad").Aggregate(ctx, mongo.Pipeline{bsonOf("$out", "copy")}, options.Aggregate().SetBypassDocumentValidation(true))))
