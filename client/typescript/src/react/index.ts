@@ -1,0 +1,14 @@
+// React hooks on live queries. docs/frameworks.md is the guide.
+
+export {
+  DatabaseProvider,
+  type QueryState,
+  useClient,
+  useConnectionState,
+  useDocument,
+  useQuery,
+  useSuspenseQuery,
+} from "./hooks.js";
+export { type Mutation, type MutationOptions, useMutation } from "./mutation.js";
+export { type Committed, documentQuery, draft, type Preloaded, preload, type Query } from "./query.js";
+export type { OptimisticCache } from "./store.js";
