@@ -199,6 +199,10 @@ dashboard-test: build ## type check, lint, and the dashboard in a browser on a r
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js
 
+.PHONY: board
+board: build ## the example task boards, built and run in a browser while a node is killed (needs Node 22.22 and Chromium)
+	$(MAKE) -C client/typescript/examples test
+
 .PHONY: site
 site: ## dist/site: the manual as static files, with search
 	rm -rf dist/site

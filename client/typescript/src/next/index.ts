@@ -2,6 +2,7 @@
 
 import { revalidateTag } from "next/cache.js";
 import { cookies } from "next/headers.js";
+import { connection } from "next/server.js";
 import type { Timestamp } from "../index.js";
 import type { Committed } from "../react/query.js";
 import { COMMIT_COOKIE, COMMIT_COOKIE_MAX_AGE, parseCommitToken } from "../server/commit-cookie.js";
@@ -20,6 +21,7 @@ export async function rememberCommit<R extends Committed>(write: R): Promise<R> 
 
 /** The commit timestamp of this user's last write, for a read's `notBefore`. */
 export async function lastCommit(): Promise<Timestamp | undefined> {
+  await connection(); // A prefetch can have cookies too, but must not read the clock.
   return parseCommitToken((await cookies()).get(COMMIT_COOKIE)?.value);
 }
 

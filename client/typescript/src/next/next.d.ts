@@ -12,3 +12,7 @@ declare module "next/headers.js" {
   }
   export function cookies(): Promise<Cookies>;
 }
+
+declare module "next/server.js" {
+  export function connection(): Promise<void>;
+}

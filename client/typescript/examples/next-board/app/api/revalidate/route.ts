@@ -1,0 +1,3 @@
+import { revalidationHandler } from "impossibledb/next";
+
+export const POST = revalidationHandler();
