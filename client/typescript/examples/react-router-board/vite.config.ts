@@ -1,4 +1,8 @@
 import { reactRouter } from "@react-router/dev/vite";
 import { defineConfig } from "vite";
 
-export default defineConfig({ plugins: [reactRouter()] });
+export default defineConfig({
+  plugins: [reactRouter()],
+  // Otherwise Vite finds these during the first page load, and reloads the page.
+  optimizeDeps: { include: ["impossibledb", "impossibledb/react", "impossibledb/react-router"] },
+});

@@ -56,7 +56,9 @@ export default function Board({ loaderData }: Route.ComponentProps): ReactNode {
       <header>
         <h1>Task board</h1>
         <p>{loaderData.open} open</p>
-        <p role="status" className={connected && !error ? "live" : undefined}>{error?.message ?? (connected ? "Live" : "Connecting…")}</p>
+        <p role="status" className={connected && !error ? "live" : undefined}>
+          {error?.message ?? (connected ? "Live" : "Connecting…")}
+        </p>
         <profile.Form method="post">
           <input name="name" aria-label="Your name" placeholder="Your name" defaultValue={loaderData.name} />
         </profile.Form>
