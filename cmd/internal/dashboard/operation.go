@@ -37,7 +37,8 @@ func with[Q any](do func(context.Context, *client.DB, Q) (any, error)) operation
 	}
 }
 
-// operations are all that pages can ask for.
+// operations are what pages ask for beside the HTTP API. Pages no longer use those for collections,
+// documents and indexes, which remain for programs written against them.
 var operations = map[string]operation{
 	"status":      with(status),
 	"collections": with(collections),
@@ -64,10 +65,6 @@ var operations = map[string]operation{
 	"addReference":  with(addReference),
 	"dropReference": with(dropReference),
 
-	"rename":       with(renameCollection),
-	"dropped":      with(droppedCollections),
-	"undrop":       with(undropCollection),
-	"purge":        with(purgeCollection),
 	"diff":         with(diff),
 	"revert":       with(revert),
 	"branches":     with(branches),

@@ -38,45 +38,6 @@ func timestamp(millis int64) client.Timestamp {
 	return hlc.FromTime(time.UnixMilli(millis))
 }
 
-func renameCollection(ctx context.Context, db *client.DB, q struct{ Name, To, Mode string }) (_ any, err error) {
-	switch q.Mode {
-	case "":
-		_, err = db.RenameCollection(ctx, q.Name, q.To)
-	case "replace":
-		_, err = db.ReplaceCollection(ctx, q.Name, q.To)
-	case "swap":
-		err = db.SwapCollections(ctx, q.Name, q.To)
-	default:
-		err = api.Refuse(api.CodeBadRequest, "unknown mode %q of a rename", q.Mode)
-	}
-	return nil, err
-}
-
-type droppedView struct {
-	Name    string `json:"name"`
-	ID      uint32 `json:"id"`
-	Dropped int64  `json:"dropped"` // Unix milliseconds
-	As      string `json:"as,omitempty"`
-}
-
-func droppedCollections(ctx context.Context, db *client.DB, _ struct{}) (any, error) {
-	all, err := db.DroppedCollections(ctx)
-	out := []droppedView{}
-	for _, c := range all {
-		out = append(out, droppedView{Name: c.Name, ID: c.ID, Dropped: c.DroppedAt.Time().UnixMilli()})
-	}
-	return out, err
-}
-
-func undropCollection(ctx context.Context, db *client.DB, q droppedView) (any, error) {
-	_, err := db.UndropCollection(ctx, q.Name, client.UndropOptions{As: q.As, Number: q.ID})
-	return nil, err
-}
-
-func purgeCollection(ctx context.Context, db *client.DB, q droppedView) (any, error) {
-	return nil, db.PurgeCollection(ctx, q.Name, q.ID)
-}
-
 type diffSide struct {
 	Collection, Database string
 	At                   int64 // Unix milliseconds; 0: now

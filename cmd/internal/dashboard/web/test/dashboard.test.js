@@ -432,8 +432,9 @@ test('a hundred nodes, and ten thousand collections, stay usable', async () => {
     }))
     return s
   })
-  await answer(page, 'collections', () => Array.from({ length: 10000 }, (_, i) => ({ name: `shop.${i}` })))
-  await answer(page, 'sizes', () => ({}))
+  const collections = Array.from({ length: 10000 }, (_, i) => ({ name: `shop.${i}` }))
+  await page.route('**/v1/collections', (route) => route.fulfill({ json: { collections } }))
+  await page.route('**/v1/collections/*', (route) => route.fulfill({ json: {} }))
   await page.goto(cluster.url())
   await page.getByRole('row', { name: /^node-99 ready/ }).waitFor()
   await page.getByRole('searchbox', { name: 'Filter nodes' }).fill('down')
@@ -450,7 +451,7 @@ test('a hundred nodes, and ten thousand collections, stay usable', async () => {
 // count tells how often pages have asked for something. hold keeps the next answer back.
 async function count(page, operation) {
   const asked = { times: 0, hold: null }
-  await page.route('**/ui/api/' + operation, async (route) => {
+  await page.route(operation.startsWith('/') ? '**' + operation : '**/ui/api/' + operation, async (route) => {
     asked.times++
     await asked.hold
     return route.continue().catch(() => {}) // the page may have gone
@@ -476,7 +477,7 @@ test('a page that was left asks for nothing any more', async () => {
 test('keys that are held down save a document once', async () => {
   await cluster.idb('put', 'once', 'a', '{}')
   const page = await browser.open(cluster.url() + '#/data/once?doc=:new')
-  const write = await count(page, 'write')
+  const write = await count(page, '/v1/collections/once/documents')
   let answered
   write.hold = new Promise((r) => (answered = r))
   await page.getByRole('textbox', { name: 'The document' }).click()

@@ -1,6 +1,6 @@
 <script>
   import { onMount } from 'svelte'
-  import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
   import { command } from '../lib/command.js'
   import { bytes, count, duration, plural, seconds } from '../lib/format.js'
   import { load as loadFile } from '../lib/load.js'
@@ -36,7 +36,7 @@
 
   async function load() {
     try {
-      all = await ask('collections')
+      all = await data.collections()
       error = ''
     } catch (e) {
       error = e.message
@@ -47,11 +47,11 @@
   // Sizes of those that can be seen, and of the open one.
   $effect(() => {
     const want = [...listed.slice(0, 50).map((c) => c.name), open].filter((c) => c && !(c in sizes))
-    if (want.length) ask('sizes', { collections: [...new Set(want)] }).then((s) => (sizes = { ...sizes, ...Object.fromEntries(want.map((c) => [c, null])), ...s }), () => {})
+    if (want.length) data.sizes([...new Set(want)]).then((s) => (sizes = { ...sizes, ...s }))
   })
 
   async function create() {
-    await ask('create', { name, separator, retention: retention ? seconds(retention) : 0 })
+    await data.create(name, { separator, retentionSeconds: retention ? seconds(retention) : 0 })
     const made = name
     name = separator = retention = ''
     await show(made)
@@ -66,7 +66,7 @@
   }
 
   async function drop() {
-    await ask('drop', { name: open })
+    await data.drop(open)
     await load()
     go(['data'])
   }

@@ -1,7 +1,7 @@
 <script>
   // One document: its text with the version that it was read with, and its history.
   import { onMount } from 'svelte'
-  import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
   import { about } from '../lib/command.js'
   import { moment } from '../lib/format.js'
   import { fold, parse, pretty, strict } from '../lib/json.js'
@@ -41,7 +41,7 @@
   const same = $derived(about('put', [collection, id || newID || undefined, strict(text)], read?.version ? ['--if-version', String(read.version)] : ['--if-absent']))
 
   async function now() {
-    const d = await ask('document', { collection, id })
+    const d = await data.readDocument(collection, id)
     return { ...d, text: fold(d.text) }
   }
 
@@ -78,7 +78,7 @@
   }
 
   // past gives some versions, the newest first: all, or those before one.
-  const past = async (before = 0) => (await ask('history', { collection, id, before })).map((v) => ({ ...v, text: fold(v.text) }))
+  const past = async (before = 0) => (await data.history(collection, id, before)).map((v) => ({ ...v, text: fold(v.text) }))
 
   // At the end of those that are here, older ones are asked for.
   $effect(() => {
@@ -100,7 +100,7 @@
     busy = true
     error = said = ''
     try {
-      const r = await ask('write', { collection, id: id || newID, ...request })
+      const r = await data.write(collection, id || newID, request)
       theirs = null
       done()
       if (!id || request.delete) close()

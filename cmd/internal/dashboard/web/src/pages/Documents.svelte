@@ -1,6 +1,7 @@
 <script>
   import { onMount } from 'svelte'
   import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
   import { fieldsFor, indexCommand, needsIndex } from '../lib/advice.js'
   import { command } from '../lib/command.js'
   import { completer } from '../lib/complete.js'
@@ -71,14 +72,14 @@
     error = ''
     try {
       const q = next ? asked.request.text : strict(text)
-      const request = next ? { ...asked.request, cursor: next } : { collection, text: q, sort: words(sort), limit: most, at: at ? +new Date(at) : 0, explain: true }
+      const request = next ? { ...asked.request, cursor: next } : { collection, text: q, sort: words(sort), limit: most, at: at ? +new Date(at) : 0 }
       let filter = null
       try {
         filter = q ? parse(q) : {}
       } catch {
-        // The server says better what is wrong.
+        // data.query says what is wrong.
       }
-      const got = await ask('query', request, running.signal)
+      const got = await data.query(request, running.signal)
       asked = { request, filter: Array.isArray(filter) ? null : filter, sort: request.sort }
       answer = next ? { ...got, documents: [...answer.documents, ...got.documents], ids: [...(answer.ids ?? []), ...(got.ids ?? [])] } : got
       if (!next) place({ q: text, sort, limit: most === 50 ? '' : most })
@@ -153,7 +154,7 @@
     <div class="advice">
       <p>This query examined {count(answer.cost.Docs)} documents to return {count(answer.documents.length)}. An index on <strong>{advice.join(', ')}</strong> would avoid the collection scan.</p>
       {#key answer}
-        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index" text="The index is built in the background without blocking reads or writes." command={indexCommand(collection, advice)} run={() => ask('createIndex', { collection, fields: advice.join(',') })} />
+        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index" text="The index is built in the background without blocking reads or writes." command={indexCommand(collection, advice)} run={() => data.createIndex(collection, advice)} />
       {/key}
     </div>
   {/if}

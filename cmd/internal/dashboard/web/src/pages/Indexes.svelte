@@ -1,6 +1,7 @@
 <script>
   import { onMount } from 'svelte'
-  import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
+  import { compact } from '../lib/json.js'
   import { command } from '../lib/command.js'
   import { count, duration } from '../lib/format.js'
   import Act from '../parts/Act.svelte'
@@ -18,13 +19,13 @@
   async function load() {
     clearTimeout(timer)
     try {
-      all = await ask('indexes', { collection })
+      all = await data.indexes(collection)
       error = ''
     } catch (e) {
       error = e.message
     }
     clearTimeout(timer) // another load may have set it meanwhile
-    if (!left && all?.some((x) => x.building && !x.failed)) timer = setTimeout(load, 1000)
+    if (!left && all?.some((x) => x.state === 'building')) timer = setTimeout(load, 1000)
   }
   onMount(() => {
     load()
@@ -35,15 +36,16 @@
   })
 
   const change = (name, to) => async () => {
-    await ask('changeIndex', { collection, name, change: to })
+    await data.changeIndex(collection, name, to)
     await load()
   }
   async function create() {
-    await ask('createIndex', { collection, fields, unique, sparse })
+    await data.createIndex(collection, fields.split(',').map((f) => f.trim()).filter(Boolean), { unique, sparse })
     fields = ''
     await load()
   }
-  const kinds = (x) => [x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expire !== undefined && `TTL ${duration(x.expire)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${x.where}`].filter(Boolean)
+  const kinds = (x) => [x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expireAfterSeconds !== undefined && `TTL ${duration(x.expireAfterSeconds)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${compact(x.where)}`].filter(Boolean)
+  const fieldName = (f) => (f.descending ? '-' : '') + f.path + (f.hashed ? ':hashed' : '')
 </script>
 
 {#if error}<p class="failure" role="alert">{error}</p>{/if}
@@ -64,11 +66,11 @@
         {#each all as x (x.name)}
           <tr>
             <td><strong>{x.name}</strong></td>
-            <td class="mono">{x.fields.join(', ')}</td>
+            <td class="mono">{x.fields?.map(fieldName).join(', ')}</td>
             <td>{kinds(x).join(', ') || '–'}</td>
             <td>
-              {#if x.failed}<span class="bad">{x.failed}</span>
-              {:else if x.building}<progress max={x.of || 1} value={x.done} aria-label="Build progress of {x.name}"></progress> <span class="muted">{count(x.done)} of {count(x.of)}</span>
+              {#if x.error}<span class="bad">{x.error}</span>
+              {:else if x.state === 'building'}<progress max={x.total || 1} value={x.done ?? 0} aria-label="Build progress of {x.name}"></progress> <span class="muted">{count(x.done ?? 0)} of {count(x.total ?? 0)}</span>
               {:else}<span class="good">ready</span>{/if}
             </td>
             <td class="end">

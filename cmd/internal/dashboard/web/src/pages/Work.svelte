@@ -2,6 +2,7 @@
   import { onMount } from 'svelte'
   import { fieldsFor, indexCommand, needsIndex, ofShape } from '../lib/advice.js'
   import { ask } from '../lib/api.svelte.js'
+  import { createIndex } from '../lib/data.ts'
   import { cluster } from '../lib/cluster.svelte.js'
   import { command } from '../lib/command.js'
   import { bytes, count, micros, plural, span } from '../lib/format.js'
@@ -128,7 +129,7 @@
                     {#if fields}
                       <div class="row">
                         An index on <strong>{fields.join(', ')}</strong> would avoid the collection scan.
-                        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index on {s.collection}" text="The index is built in the background without blocking reads or writes." command={indexCommand(s.collection, fields)} run={() => ask('createIndex', { collection: s.collection, fields: fields.join(',') })} />
+                        <Act label="Create index" then="The index is building. This query will use it when it is ready." title="Create an index on {s.collection}" text="The index is built in the background without blocking reads or writes." command={indexCommand(s.collection, fields)} run={() => createIndex(s.collection, fields)} />
                       </div>
                     {/if}
                   </td>

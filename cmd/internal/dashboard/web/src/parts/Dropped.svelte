@@ -1,6 +1,6 @@
 <script lang="ts">
   // The collections that can be undropped.
-  import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
   import { command } from '../lib/command.js'
   import { moment } from '../lib/format.js'
   import Act from './Act.svelte'
@@ -15,12 +15,12 @@
   let error = $state('')
 
   async function load(): Promise<void> {
-    all = (await ask('dropped')).toReversed()
+    all = (await data.dropped()).toReversed()
   }
   load().catch((e: Error) => (error = e.message))
 
   async function undrop(c: Dropped): Promise<void> {
-    await ask('undrop', { ...c, as: name })
+    await data.undrop(c.name, c.id, name)
     await restored(name)
   }
 </script>
@@ -40,7 +40,7 @@
               <Act small label="Undrop" title="Undrop {c.name}" begin={() => (name = c.name)} ready={!!name} command={command('collection', 'undrop', c.name, '--id', String(c.id), ...(name === c.name ? [] : ['--as', name]))} run={() => undrop(c)}>
                 <div class="form"><label class="field">Restore under the name<input bind:value={name} required /></label></div>
               </Act>
-              <Act small danger label="Purge" title="Purge {c.name}" command={command('collection', 'purge', c.name, '--id', String(c.id))} run={() => ask('purge', c).then(load)}><p>This frees its space. Only a backup can restore it then.</p></Act>
+              <Act small danger label="Purge" title="Purge {c.name}" command={command('collection', 'purge', c.name, '--id', String(c.id))} run={() => data.purge(c.name, c.id).then(load)}><p>This frees its space. Only a backup can restore it then.</p></Act>
             </td>
           </tr>
         {/each}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { ask } from '../lib/api.svelte.js'
+  import * as data from '../lib/data.ts'
   import { command } from '../lib/command.js'
   import Act from './Act.svelte'
 
@@ -8,7 +8,7 @@
   let mode = $state('')
 
   async function rename(): Promise<void> {
-    await ask('rename', { name, to, mode })
+    await data.rename(name, to, mode)
     await renamed(to)
   }
 </script>

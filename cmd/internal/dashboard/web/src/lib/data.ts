@@ -1,0 +1,134 @@
+// Collections, documents and indexes, through the HTTP API.
+import { Failure, v1 } from './api.svelte.js'
+import { Num, parse } from './json.js'
+
+type Row = Record<string, any>
+
+const quote = JSON.stringify
+const at = (collection: string, rest = ''): string => `collections/${encodeURIComponent(collection)}${rest}`
+const call = async (method: string, path: string, body?: object): Promise<Row> => parse((await v1(method, path, body && quote(body))) || '{}')
+
+/** Converts a commit token to Unix milliseconds. */
+const millis = (token: string): number => Number(BigInt(token) >> 16n)
+
+export async function collections(): Promise<Row[]> {
+  const all: Row[] = (await call('GET', 'collections')).collections
+  return all.filter((c) => c.type !== 'view')
+}
+
+/** Returns the documents and bytes of collections, and null for those that cannot be read. */
+export async function sizes(names: string[]): Promise<Row> {
+  const described = await Promise.all(names.map((name) => call('GET', at(name)).catch(() => null)))
+  return Object.fromEntries(names.map((name, i) => [name, described[i]?.documents === undefined ? null : described[i]]))
+}
+
+export async function dropped(): Promise<{ name: string; id: number; dropped: number }[]> {
+  const all: Row[] = (await call('GET', 'collections?dropped=true')).collections
+  return all.map((c) => ({ name: c.name, id: c.number, dropped: millis(c.droppedAt) }))
+}
+
+export const create = (name: string, options: object): Promise<Row> => call('PUT', at(name), options)
+export const drop = (name: string): Promise<Row> => call('DELETE', at(name))
+export const rename = (name: string, to: string, mode: string): Promise<Row> => call('POST', at(name, '/rename'), { to, mode: mode || undefined })
+export const undrop = (name: string, number: number, as: string): Promise<Row> => call('POST', at(name, '/undrop'), { number, as })
+export const purge = (name: string, number: number): Promise<Row> => call('POST', at(name, '/purge'), { number })
+
+export const indexes = async (collection: string): Promise<Row[]> => (await call('GET', at(collection, '/indexes'))).indexes
+
+/** Creates an index on fields such as "-age" and "name:hashed". */
+export function createIndex(collection: string, names: string[], options: object = {}): Promise<Row> {
+  const fields = names.map((name) => ({ path: name.replace(/^-|:hashed$/g, ''), descending: name.startsWith('-'), hashed: name.endsWith(':hashed') }))
+  return call('POST', at(collection, '/indexes'), { fields, ...options })
+}
+
+export function changeIndex(collection: string, name: string, change: 'drop' | 'hide' | 'show'): Promise<Row> {
+  const path = at(collection, `/indexes/${encodeURIComponent(name)}`)
+  return change === 'drop' ? call('DELETE', path) : call('PATCH', path, { hidden: change === 'hide' })
+}
+
+interface Query {
+  collection: string
+  text: string // a filter, or a pipeline
+  sort: string[]
+  limit: number
+  at: number // Unix milliseconds; 0: now
+  cursor?: string
+}
+
+/** Runs a query. Its text goes into the request as it is, because parsing would reorder numeric keys. */
+export async function query(q: Query, signal: AbortSignal): Promise<Row> {
+  const text = q.text || '{}'
+  let parsed: unknown
+  try {
+    parsed = JSON.parse(text)
+  } catch (e) {
+    throw new Failure({ name: 'bad_query', message: `The query is not valid JSON: ${(e as Error).message}` })
+  }
+  const start = performance.now()
+  const options = { explain: 'run', at: q.at ? new Date(q.at).toISOString() : undefined }
+  const post = async (route: string, members: string, more: object): Promise<Row> => {
+    const page = parse(await v1('POST', at(q.collection, route), `{${members},${quote({ ...options, ...more }).slice(1)}`, {}, signal))
+    return { ...page, micros: Math.round((performance.now() - start) * 1000) }
+  }
+  if (!Array.isArray(parsed)) {
+    const sort = q.sort.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? -1 : 1}`)
+    const members = `"filter":${text}${sort.length ? `,"sort":{${sort.join(',')}}` : ''}`
+    const page = await post('/find', members, { limit: q.limit, cursor: q.cursor, withIds: true })
+    return { ...page, more: !!page.cursor, cost: page.explain.cost, uses: page.explain.plans }
+  }
+  const writer = ['$out', '$merge'].find((stage) => parsed.at(-1)?.[stage] !== undefined)
+  if (writer) throw new Failure({ name: 'bad_query', message: `the query editor is read-only (use idb aggregate to run a pipeline with ${writer})` })
+  const page = await post('/aggregate', `"pipeline":${text.slice(0, -1)}${parsed.length ? ',' : ''}{"$limit":${q.limit + 1}}]`, {})
+  return { ...page, documents: page.documents.slice(0, q.limit), more: page.documents.length > q.limit, stages: page.explain.stages }
+}
+
+// JavaScript puts numeric keys first. So an editor's document is parsed with a prefix on every key.
+const stringOrKey = /"[^"\\]*(?:\\.[^"\\]*)*"(\s*:)?/g
+const parseInOrder = (text: string): Row => parse(text.replace(stringOrKey, (all, colon) => (colon ? `"~${all.slice(1)}` : all)))
+const exact = (_: string, v: unknown): unknown => (v instanceof Num ? (JSON as Row).rawJSON(v.source) : v)
+
+/** Returns the fields of a document from parseInOrder as text, without those that the database adds. */
+function fieldsText(document: Row): string {
+  const fields = Object.entries(document).filter(([name]) => !['~_id', '~_version', '~_createdAt', '~_updatedAt'].includes(name))
+  return quote(Object.fromEntries(fields), exact, 2).replace(stringOrKey, (all, colon) => (colon ? `"${all.slice(2)}` : all))
+}
+
+interface Version {
+  version: number
+  updated: number // Unix milliseconds
+  deleted?: boolean
+  text: string
+}
+
+const idPath = (id: string): string => encodeURIComponent(id === '.' || id === '..' ? `:"${id}"` : id)
+
+export async function readDocument(collection: string, id: string): Promise<Version> {
+  const d = parseInOrder(await v1('GET', at(collection, `/documents/${idPath(id)}`)))
+  return { version: d['~_version'], updated: Date.parse(d['~_updatedAt']), text: fieldsText(d) }
+}
+
+/** Returns some versions, newest first: from the newest, or those before one. */
+export async function history(collection: string, id: string, before: number): Promise<Version[]> {
+  const page = parseInOrder(await v1('GET', at(collection, `/history/${idPath(id)}${before ? `?before=${before}` : ''}`)))
+  return page['~versions'].map((v: Row) => {
+    const document = v['~document']
+    return { version: v['~version'], updated: millis(v['~time']), deleted: !document, text: document ? fieldsText(document) : '' }
+  })
+}
+
+interface Write {
+  ifVersion: number // 0: the document must not exist
+  text?: string
+  restore?: number
+  delete?: boolean
+}
+
+/** Writes a document. An empty id means the one in the text, or a new one. */
+export async function write(collection: string, id: string, w: Write): Promise<{ version: number }> {
+  const condition = w.ifVersion ? { 'If-Match': `"${w.ifVersion}"` } : {}
+  const path = at(collection, `/documents/${idPath(id)}`)
+  if (w.restore) return parse(await v1('POST', at(collection, `/history/${idPath(id)}`), quote({ version: w.restore }), condition))
+  if (w.delete) return parse(await v1('DELETE', path, undefined, condition))
+  if (!id) return parse(await v1('POST', at(collection, '/documents'), w.text))
+  return parse(await v1('PUT', path, w.text, w.ifVersion ? condition : { 'If-None-Match': '*' }))
+}
