@@ -75,6 +75,14 @@ schemas: ## the JSON Schema test suite in the folder SUITE, a check of all citie
 drivers: build ## MongoDB's drivers for Go, Python and Node.js use a cluster while a node is killed
 	@GO=$(GO) bash scripts/drivers.sh
 
+.PHONY: openapi
+openapi: build ## schemathesis tests the HTTP API against its OpenAPI document (needs Python)
+	@bash scripts/openapi.sh
+
+.PHONY: httpcost
+httpcost: build ## the servers' CPU time for a get over HTTP and over the native protocol
+	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestHTTPGetCost$$' -http.gets 30000
+
 # MongoDB's server, for livecopy and dumps.
 MONGOD ?= mongod
 

@@ -42,6 +42,11 @@ func (s *Session) FindPage(ctx context.Context, req *api.FindRequest) (*api.Find
 	return pageOf((&backend{s: s}).Find(ctx, req))
 }
 
+// StrictNow returns the timestamp of a snapshot that has every acknowledged write.
+func (s *Session) StrictNow(ctx context.Context) (uint64, error) {
+	return (&sessionReader{backend{s: s}}).StrictNow(ctx)
+}
+
 // History lists the versions of a document.
 func (s *Session) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
 	return run(ctx, s, api.KindHistory, req, s.e.Reads.History)

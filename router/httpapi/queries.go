@@ -9,7 +9,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 const (
@@ -92,14 +91,12 @@ func (o *readOptions) read(ctx context.Context, c *call, req api.FindRequest) (*
 	req.Collection, req.AtTime, req.Explain, req.PlanOnly = string(o.Collection), uint64(o.At), o.Explain != "", o.Explain == "plan"
 	switch {
 	case o.Level == "stale":
-		// The stale level ignores Seen, so the bound must not reach back beyond the commit token.
-		sinceToken := c.server.o.Engine.Opts.Clock.Now().Time().Sub(hlc.Timestamp(c.token).Time()) - time.Millisecond
-		bound := min(cmp.Or(time.Duration(o.MaxStaleness)*time.Millisecond, defaultStaleness), sinceToken)
-		req.Level, req.MaxStale, req.Seen = api.LevelStale, uint64(max(bound, 0).Microseconds()), c.token
+		bound := cmp.Or(time.Duration(o.MaxStaleness)*time.Millisecond, defaultStaleness)
+		req.Level, req.MaxStale, req.NotBefore = api.LevelStale, uint64(bound.Microseconds()), c.token
 	case o.MaxStaleness != 0:
 		return nil, nil, badRequest("maxStalenessMillis needs the level stale")
 	case o.Level == "snapshot":
-		req.Level, req.Seen = api.LevelSnapshot, c.token
+		req.Level, req.NotBefore = api.LevelSnapshot, c.token
 	}
 	page, err := c.session.FindPage(ctx, &req)
 	if err != nil {
@@ -134,7 +131,7 @@ func find(ctx context.Context, c *call, in *findRequest) (*findPage, error) {
 	case err != nil:
 		return nil, err
 	case view:
-		err = in.resumeView(&req)
+		err = in.pageOfView(ctx, c, &req)
 	case len(in.Sort)+len(in.Search) == 0: // a result of one page then needs no consistent snapshot
 		req.Cursor, req.MaxDocs, req.Limit, req.NoCursor = in.Cursor, uint32(req.Limit), 0, true
 	default:
@@ -157,15 +154,18 @@ func find(ctx context.Context, c *call, in *findRequest) (*findPage, error) {
 	return out, nil
 }
 
-// resumeView applies the cursor of a view, for which the engine has none: a timestamp and a skip.
-func (in *findRequest) resumeView(req *api.FindRequest) error {
-	switch len(in.Cursor) {
-	case 0:
-	case 16:
+// pageOfView pages through a view, for which the engine has no cursor, by a timestamp and a skip.
+func (in *findRequest) pageOfView(ctx context.Context, c *call, req *api.FindRequest) error {
+	switch {
+	case len(in.Cursor) == 16:
 		in.At, req.Skip = instant(binary.BigEndian.Uint64(in.Cursor)), binary.BigEndian.Uint64(in.Cursor[8:])
 		in.Level, in.MaxStaleness = "", 0
-	default:
+	case len(in.Cursor) != 0:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor is not of this view", in.Collection)
+	case in.At == 0 && cmp.Or(in.Level, "strict") == "strict": // a small read would have no timestamp
+		now, err := c.session.StrictNow(ctx)
+		in.At = instant(now)
+		return err
 	}
 	return nil
 }

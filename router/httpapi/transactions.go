@@ -111,6 +111,9 @@ func (o *operation) run(ctx context.Context, c *call, tx *session.Tx, index int)
 	if err == nil {
 		_, err = c.attempt.WriteIn(ctx, tx, &api.SessionWriteRequest{Collection: name, Items: []api.WriteItem{item}})
 	}
+	if err == nil && session.Creates(item.Op) {
+		err = tx.Create(ctx, name) // a later operation may query it
+	}
 	return &result{ID: documentID(item.ID)}, err
 }
 
