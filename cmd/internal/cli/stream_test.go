@@ -104,7 +104,7 @@ func TestStreams(t *testing.T) {
 		before := r.moment()
 		r.run(`stream append shop.log c {"type":"u"}`)
 		order = append(order, "c1")
-		if code, out, _ := runCLI(t, "", r.env, "collection", "revert", "shop.log", "--to", before, "--yes"); code == exitOK || code == exitUsage {
+		if code, out, _ := runCLI(t, "", r.env, "collection", "revert", "shop.log", "--to", before); code == exitOK || code == exitUsage {
 			t.Errorf("a revert: exit code %d, %s", code, out)
 		}
 		r.exits(exitRefused, "index create shop.log data.at --ttl 1s")
