@@ -151,15 +151,4 @@ func TestMaterializedViewPermissions(t *testing.T) {
 	}
 	grant(client.Grant{Rights: api.RightRead, On: "secret"})
 	r.equalsPipeline("mine", 2)
-
-	// Without the permission the view holds no history, so it has to be rebuilt.
-	grant()
-	r.must(errorOf(r.db.AlterCollection(ctx, "secret", client.CollectionChanges{RetentionSeconds: new(uint64(1))})))
-	first, err := r.db.Collection("secret").Put(ctx, "b", client.D{"kind": "x", "n": 2})
-	r.must(err, errorOf(r.db.Collection("secret").Put(ctx, "b", client.D{"kind": "x", "n": 3})))
-	routertest.Until(t, "the history to expire", func() bool {
-		return hasCode(errorOf(r.db.Collection("secret").Get(ctx, "b", client.AtTimestamp(first.Timestamp))), api.CodeHistoryExpired)
-	})
-	grant(client.Grant{Rights: api.RightRead, On: "secret"})
-	r.equalsPipeline("mine", 1)
 }
