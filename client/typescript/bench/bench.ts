@@ -40,6 +40,8 @@ async function compare(name: string, own: Call, peer: Call): Promise<void> {
 }
 
 function retainedBytes(): number {
+  // Dead buffers are released after a collection, and at the latest before the next.
+  globalThis.gc?.();
   globalThis.gc?.();
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   return heapUsed + arrayBuffers;
