@@ -123,7 +123,8 @@ def test_an_old_request_id_is_renewed(docs):
     docs.put("a", {"n": 0})
     request_id = RequestId()
     request_id._wire.time = 1 << 16
-    assert docs.update("a", INCREMENT, request_id=request_id).version == 2
+    docs.update_many({}, INCREMENT, request_id=request_id)
+    assert (docs.get("a")["n"], request_id._renewals) == (1, 1)
 
 
 @pytest.mark.parametrize(
