@@ -52,6 +52,7 @@ test("malformed messages are rejected", () => {
     const bytes = new Uint8Array(Buffer.from(Hex + Repeat.repeat(Times), "hex"));
     assert.throws(() => readMessage(Message, bytes), RangeError, Name);
   }
+  assert.throws(() => readMessage("GetReply", fromHex("9000")), /bytes follow/);
 });
 
 test("frames are reassembled from any chunks", () => {
