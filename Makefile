@@ -143,7 +143,7 @@ sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the n
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m
 
 .PHONY: live
-live: ## latency, memory and CPU of 5,000 live subscribers on three nodes, and what they cost writers (90 s)
+live: ## latency, memory and CPU of 5,000 live subscribers on three nodes, and what they cost writers (two minutes)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run '^TestLiveFanOut$$' -filters 1000
 
 .PHONY: rename

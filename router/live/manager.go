@@ -2,6 +2,7 @@ package live
 
 import (
 	"context"
+	"maps"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -17,12 +18,12 @@ import (
 const (
 	// idleStep is how often the timestamp advances without a change, so that clients can resume from it.
 	idleStep = 10 * time.Second
-	// The reader pauses for wakeupPause, divided by the node's cores, for each set that a step has woken. That
-	// bounds the share of the CPU that deliveries take from writes. A busy node merges more changes instead.
-	wakeupPause = 500 * time.Microsecond
-	minPause    = time.Millisecond
-	maxPause    = 500 * time.Millisecond
-	errorPause  = 100 * time.Millisecond
+	// maxMerged is how many batches of a backlog one step applies, so that a set wakes once for all of them.
+	maxMerged = 4
+
+	minPause   = time.Millisecond
+	maxPause   = 3 * time.Second
+	errorPause = 100 * time.Millisecond
 )
 
 // Manager runs the live queries of a node. Its reader runs while there are any.
@@ -179,15 +180,16 @@ func (m *Manager) run(ctx context.Context) {
 			return
 		}
 		m.mu.Unlock()
-		step, e := m.feeds.Step(ctx, names, after)
+		began := time.Now()
+		step, e := m.readStep(ctx, names, after)
+		took := time.Since(began)
 
 		m.mu.Lock()
 		pause := errorPause
 		if e != nil {
 			m.failLocked(e)
 		} else {
-			woken := m.advanceLocked(ctx, &step)
-			pause = min(minPause+time.Duration(woken)*wakeupPause/time.Duration(runtime.GOMAXPROCS(0)), maxPause)
+			pause = pauseAfter(took, m.advanceLocked(ctx, &step), runtime.GOMAXPROCS(0))
 		}
 		m.signalLocked()
 		m.mu.Unlock()
@@ -196,6 +198,30 @@ func (m *Manager) run(ctx context.Context) {
 			m.idle(ctx)
 		}
 	}
+}
+
+func (m *Manager) readStep(ctx context.Context, names feed.Names, after hlc.Timestamp) (feed.Step, *api.Error) {
+	all := feed.Step{Until: after, Unknown: feed.Names{}, More: true}
+	for i := 0; i < maxMerged && all.More; i++ {
+		step, e := m.feeds.Step(ctx, names, all.Until)
+		if e != nil {
+			return feed.Step{}, e
+		}
+		all.Until, all.More, all.Events = step.Until, step.More, append(all.Events, step.Events...)
+		maps.Copy(all.Unknown, step.Unknown)
+	}
+	return all, nil
+}
+
+// pauseAfter returns how long the reader rests after a step. The duration of its read shows how busy the
+// cluster is. If that is long and many sets have woken, their deliveries would crowd out writes, so the next
+// step merges more changes instead.
+func pauseAfter(read time.Duration, woken uint64, cores int) time.Duration {
+	const (
+		setsPerCore = 40                     // that double the duration of a step
+		longestRead = 250 * time.Millisecond // a longer one has waited for an election
+	)
+	return min(minPause+min(read, longestRead)*time.Duration(woken)/time.Duration(setsPerCore*cores), maxPause)
 }
 
 func (m *Manager) namesLocked() feed.Names {

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -102,5 +103,12 @@ func TestPaginate(t *testing.T) {
 	}
 	if int(next) != len(large.Patches) || resets != 2 || len(pages[0].Updates[0].Patches) != 6 {
 		t.Errorf("%d patches and %d resets in %d pages", next, resets, len(pages)+1)
+	}
+}
+
+func TestPauseAfter(t *testing.T) {
+	quiet, saturated := pauseAfter(4*time.Millisecond, 10, 2), pauseAfter(200*time.Millisecond, 2000, 2)
+	if afterElection := pauseAfter(time.Minute, 10, 2); quiet > 2*time.Millisecond || saturated != maxPause || afterElection > 50*time.Millisecond {
+		t.Errorf("%s on a quiet node, %s on a saturated one, %s after an election", quiet, saturated, afterElection)
 	}
 }

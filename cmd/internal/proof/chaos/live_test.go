@@ -48,10 +48,7 @@ func TestLiveFanOut(t *testing.T) {
 	if _, err := f.docs.CreateIndex(ctx, client.Index{Fields: []string{"room"}}); err != nil {
 		t.Fatal(err)
 	}
-	for i := range f.n {
-		f.put(ctx, i)
-	}
-	f.unthrottled(ctx) // warms up
+	f.unthrottled(ctx) // warms up, and creates the documents
 	alone := f.unthrottled(ctx)
 
 	subscribers := *fanOutFilters * subscribersPerFilter
@@ -160,7 +157,7 @@ func (f *fanOut) unthrottled(ctx context.Context) span {
 // paced sends 500 writes a second, however long they take, and prints the delays.
 func (f *fanOut) paced(ctx context.Context) span {
 	const gap = time.Second / 500
-	pause(ctx, 2*time.Second) // the previous phase's deliveries end
+	pause(ctx, 4*time.Second) // the previous phase's deliveries end
 	f.takeDelays()
 	s := f.measure(func() {
 		var writing sync.WaitGroup
