@@ -374,7 +374,7 @@ func Names() []Name {
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
 		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
-		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut,
+		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut, LiveIgnoresPreImage, LiveWindowUnbounded,
 		ConsumerSkipsTakeover,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
 		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
