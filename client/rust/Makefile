@@ -26,8 +26,6 @@ package: setup
 install-test: package
 	$(CARGO) test --quiet --test node -- --ignored installs
 
-# The peer is the Go client, in the load program of scripts/compare. LOAD is the path of a built one.
-LOAD ?= $(CURDIR)/target/load
 bench: setup
-	test $(LOAD) != $(CURDIR)/target/load || go build -C ../../scripts/compare -o $(LOAD) .
-	LOAD=$(LOAD) $(CARGO) bench --quiet --bench compare
+	go build -o target/clientrate ../../scripts/clientrate
+	PEER=$(CURDIR)/target/clientrate $(CARGO) bench --quiet --bench compare

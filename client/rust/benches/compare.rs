@@ -1,34 +1,26 @@
 //! Compares 64 concurrent gets and puts with the Go client's, and checks that memory stays flat.
 //!
-//! IDB_URL names a running cluster without users, and LOAD the load program of scripts/compare. ROUNDS, MILLIS
-//! (of one measurement) and OPERATIONS (of the memory check) set the size.
+//! IDB_URL names a running cluster, and PEER a build of scripts/clientrate. ROUNDS, MILLIS (of one measurement)
+//! and OPERATIONS (of the memory check) set the size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{env, fs, process::Command};
 
-use impossibledb::{Client, Collection, Document, Options, doc};
+use impossibledb::{Client, Collection};
 use serde::{Deserialize, Serialize};
 
 const TASKS: u64 = 64;
 const KEYS: u64 = 10_000;
 
-/// The load program's document of 1 KiB. That program neither encodes nor decodes it with reflection.
+/// A document of about 1 KiB.
 #[derive(Serialize, Deserialize)]
 struct User {
-    active: bool,
-    addr: Document,
+    name: String,
     age: u64,
-    city: String,
-    email: String,
-    grp: String,
-    id: String,
-    owner: String,
-    pad: String,
-    score: u64,
     tags: Vec<String>,
-    ver: u64,
+    text: String,
 }
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -60,31 +52,16 @@ async fn drive(users: &Collection<User>, put_every: u64, more: impl Fn(u64) -> b
 
 fn user(key: &str, n: u64) -> User {
     let noise = std::iter::successors(Some(n), |x| Some(x.wrapping_mul(6364136223846793005).wrapping_add(1)));
-    User {
-        active: true,
-        addr: doc! { "street": "Main St", "zip": "12345" },
-        age: 18 + n % 70,
-        city: format!("city-{}", n % 997),
-        email: format!("{key}@example.org"),
-        grp: format!("g{}", n % 50),
-        id: key.into(),
-        owner: format!("o{}", n % 1000),
-        pad: noise.take(840).map(|x| char::from(b'0' + (x >> 58) as u8)).collect(),
-        score: n % 1_000_000,
-        tags: vec!["red".into(), "green".into(), "blue".into()],
-        ver: n,
-    }
+    let text = noise.take(960).map(|x| char::from(b'0' + (x >> 58) as u8)).collect();
+    User { name: key.into(), age: n % 100, tags: ["red", "green", "blue"].map(Into::into).into(), text }
 }
 
 /// Runs the Go client, and returns its rate.
-fn load(endpoints: &str, workload: &str, time: Duration) -> f64 {
-    let arguments =
-        format!("-peer idb -endpoints {endpoints} -workload {workload} -c {TASKS} -n {KEYS} -out /dev/null");
-    let mut command = Command::new(env::var("LOAD").expect("LOAD"));
-    command.args(arguments.split(' ')).args(["-dur", &format!("{time:?}"), "-warm", &format!("{:?}", time / 5)]);
-    let output = command.output().expect("the load program starts");
+fn peer(url: &str, operation: &str, time: Duration) -> f64 {
+    let output =
+        Command::new(env::var("PEER").expect("PEER")).args([url, operation, &format!("{time:?}")]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).split('|').nth(4).map_or(0.0, |rate| rate.trim().parse().unwrap())
+    String::from_utf8_lossy(&output.stdout).trim().parse().unwrap()
 }
 
 fn resident_kib() -> u64 {
@@ -95,16 +72,15 @@ fn resident_kib() -> u64 {
 
 #[tokio::main]
 async fn main() {
-    let options: Options = env::var("IDB_URL").expect("IDB_URL").parse().unwrap();
-    let endpoints = options.hosts.join(",");
-    let users = Client::with_options(options).await.unwrap().collection("docs");
+    let url = env::var("IDB_URL").expect("IDB_URL");
+    let users = Client::connect(&url).await.unwrap().collection("rust_bench");
     let time = Duration::from_millis(setting("MILLIS", 3000));
-    load(&endpoints, "preload", time);
+    drive(&users, 1, |n| n < KEYS).await;
 
-    for (name, workload, put_every) in [("get", "R", u64::MAX), ("put", "W", 1)] {
+    for (name, put_every) in [("get", u64::MAX), ("put", 1)] {
         let mut rounds = Vec::new();
         for _ in 0..setting("ROUNDS", 3) {
-            let go = load(&endpoints, workload, time);
+            let go = peer(&url, name, time);
             let mut rust = 0.0;
             for time in [time / 5, time] {
                 let end = Instant::now() + time;
@@ -120,7 +96,7 @@ async fn main() {
     let operations = setting("OPERATIONS", 1_000_000);
     let mut samples = Vec::new();
     for _ in 0..10 {
-        drive(&users, 10, move |n| n < operations / 10).await;
+        drive(&users, 20, move |n| n < operations / 10).await;
         samples.push(resident_kib());
     }
     println!("resident KiB after each tenth of {operations} operations: {samples:?}");

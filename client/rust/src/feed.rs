@@ -71,7 +71,7 @@ impl<T: DeserializeOwned + Send + 'static> Watch<T> {
                 return Err(Response::malformed());
             }
             (request.from, request.wait_millis) = (page.until, POLL_MILLIS);
-            let items = page.events.into_iter().map(change).collect();
+            let items = page.events.into_iter().map(|event| change(event, request.before)).collect();
             Ok((Page { items, time: page.time, more: true }, (client, request)))
         })
         .await
@@ -80,10 +80,11 @@ impl<T: DeserializeOwned + Send + 'static> Watch<T> {
 
 awaitable!(Watch<T> => Cursor<Change<T>>);
 
-fn change<T: DeserializeOwned>(event: msg::FeedEvent) -> Result<Change<T>> {
+fn change<T: DeserializeOwned>(event: msg::FeedEvent, with_before: bool) -> Result<Change<T>> {
     let kind = match event.what {
         0 if event.doc.deleted => ChangeKind::Delete,
         0 if event.doc.created_at == event.doc.updated_at || event.doc.version == 1 => ChangeKind::Insert,
+        0 if with_before && event.was.version == 0 => ChangeKind::Insert, // a restore keeps the creation time
         0 => ChangeKind::Update,
         msg::CATALOG_CREATED => ChangeKind::CreateCollection,
         msg::CATALOG_GONE => ChangeKind::DropCollection,
