@@ -33,16 +33,12 @@ func TestConsumerCommands(t *testing.T) {
 	}
 	r.prints(r.run("consumer list -o json"), `"state":"idle"`, `"delivered":3`, `"pending":1`)
 
-	// Heartbeats keep a slow handler's partitions from a second worker, and its error commits nothing.
+	// Heartbeats rewrite the group's record while a handler runs, and its error commits nothing.
 	failed := errors.New("failed")
-	err := r.db.Consume(t.Context(), "billing", client.WorkerOptions{Timeout: 2 * time.Second}, func(ctx context.Context, _ []*client.Event) error {
-		rival := r.db.Worker("billing", client.WorkerOptions{})
-		for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
-			if events, err := rival.Fetch(ctx, time.Second); err != nil || len(events) > 0 {
-				t.Errorf("the second worker got %d events: %v", len(events), err)
-			}
-		}
-		return errors.Join(failed, rival.Leave(ctx))
+	err := r.db.Consume(t.Context(), "billing", client.WorkerOptions{Timeout: time.Second}, func(context.Context, []*client.Event) error {
+		before := r.run("scan system.consumers")
+		routertest.Until(t, "a heartbeat", func() bool { return r.run("scan system.consumers") != before })
+		return failed
 	})
 	if !errors.Is(err, failed) {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +27,21 @@ type gate struct {
 	mu    sync.Mutex
 	down  bool
 	conns []net.Conn
+
+	muted, lost atomic.Bool // responses are discarded; one was
+}
+
+type gateConn struct {
+	net.Conn
+	gate *gate
+}
+
+func (c gateConn) Write(b []byte) (int, error) {
+	if c.gate.muted.Load() {
+		c.gate.lost.Store(true)
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }
 
 func newGate(t *testing.T) *gate {
@@ -47,7 +63,7 @@ func (g *gate) Accept() (net.Conn, error) {
 		g.conns = append(g.conns, conn)
 		g.mu.Unlock()
 		if !down {
-			return conn, nil
+			return gateConn{conn, g}, nil
 		}
 		conn.Close()
 	}
@@ -60,6 +76,7 @@ func (g *gate) set(down bool) {
 		conn.Close()
 	}
 	g.down, g.conns = down, nil
+	g.muted.Store(false)
 }
 
 // arrivals checks the events of one destination as they come.
@@ -171,6 +188,10 @@ func TestSinksOutlastOutage(t *testing.T) {
 	}
 	await("the first deliveries", sinks(func(i client.ConsumerInfo) bool { return i.Delivered >= 40 }))
 
+	// Each destination processes events whose acknowledgement is lost, so they have to be repeated.
+	hookGate.muted.Store(true)
+	kafkaGate.muted.Store(true)
+	await("lost responses", func() bool { return hookGate.lost.Load() && kafkaGate.lost.Load() })
 	hookGate.set(true)
 	kafkaGate.set(true)
 	end := time.Now().Add(*outage)
@@ -203,8 +224,8 @@ func TestSinksOutlastOutage(t *testing.T) {
 		reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) { topic.add(r.Value) })
 	}
 	for _, a := range []*arrivals{hook, topic} {
-		if a.count() != written {
-			t.Errorf("%s has %d of %d changes", a.name, a.count(), written)
+		if a.count() != written || a.duplicates == 0 {
+			t.Errorf("%s has %d of %d changes, and %d duplicates", a.name, a.count(), written, a.duplicates)
 		}
 		t.Logf("%s: %d changes in order and %d duplicates, after an outage of %s", a.name, a.count(), a.duplicates, *outage)
 	}
