@@ -51,6 +51,8 @@ func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*ap
 		return nil, e
 	case req.Action == api.ConsumersList:
 		return s.listConsumers(ctx, v, req.Name)
+	case v.Level < placement.Level4 && req.Action != api.ConsumersCreate:
+		return nil, placement.ConsumerNotFound(req.Name)
 	case v.Level < placement.Level4:
 		return nil, api.Refuse(api.CodeUnsupported, "consumer groups and sinks need cluster level 4 (upgrade all nodes, then run idb cluster finalize)")
 	case req.Action == api.ConsumersCreate:

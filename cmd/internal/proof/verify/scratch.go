@@ -57,6 +57,11 @@ func Leftovers(ctx context.Context, db *client.DB) (left []Leftover, err error) 
 func Remove(ctx context.Context, db *client.DB, names []string) error {
 	var failed []error
 	for _, name := range names {
+		if strings.HasSuffix(name, "-consumer") { // that workload has a consumer group of the same name
+			if err := db.DropConsumer(ctx, name); err != nil && !errors.Is(err, client.ErrConsumerNotFound) {
+				failed = append(failed, err)
+			}
+		}
 		if err := db.DropCollection(ctx, name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			failed = append(failed, err)
 		}
