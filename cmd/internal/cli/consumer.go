@@ -136,29 +136,27 @@ func (a *app) consumerRead(c *cli.Context) error {
 }
 
 func (a *app) consumerList(c *cli.Context) error {
-	return a.listConsumers(c, "", "TYPE", "WORKERS", func(i *client.ConsumerInfo) (string, string) {
+	return a.listConsumers(c, "", []string{"TYPE", "WORKERS"}, func(i *client.ConsumerInfo) []string {
 		if i.Type == api.ConsumerSink {
-			return i.Type, "-"
+			return []string{i.Type, "-"}
 		}
-		return i.Type, strconv.Itoa(len(i.Workers))
+		return []string{i.Type, strconv.Itoa(len(i.Workers))}
 	})
 }
 
-// listConsumers prints the consumers of a type, or all, with two more columns. Errors follow the table.
-func (a *app) listConsumers(c *cli.Context, only, first, last string, columns func(*client.ConsumerInfo) (first, last string)) error {
+// listConsumers prints the consumers of a type, or all, with further columns. Errors follow the table.
+func (a *app) listConsumers(c *cli.Context, only string, head []string, columns func(*client.ConsumerInfo) []string) error {
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		all, err := db.Consumers(ctx)
 		if err != nil {
 			return err
 		}
 		all = slices.DeleteFunc(all, func(i client.ConsumerInfo) bool { return only != "" && i.Type != only })
-		t := table{head: []string{"NAME", "COLLECTION", first, "STATE", "DELIVERED", "PENDING", "LAG", "RETAINED", last}}
+		t := table{head: append([]string{"NAME", "COLLECTION", "STATE", "DELIVERED", "PENDING", "LAG", "RETAINED"}, head...)}
 		for _, i := range all {
-			first, last := columns(&i)
 			lag := (time.Duration(i.LagMillis) * time.Millisecond).Round(100 * time.Millisecond)
-			t.rows = append(t.rows, []string{
-				i.Name, i.Collection, first, i.State, thousands(int64(i.Delivered)), thousands(int64(i.Pending)), lag.String(), columnBytes(i.RetainedBytes), last,
-			})
+			row := []string{i.Name, i.Collection, i.State, thousands(int64(i.Delivered)), thousands(int64(i.Pending)), lag.String(), columnBytes(i.RetainedBytes)}
+			t.rows = append(t.rows, append(row, columns(&i)...))
 		}
 		err = printList(a, c, all, t)
 		for _, i := range all {

@@ -68,8 +68,8 @@ Examples:
   idb sink list -o json`,
 				Flags: clientFlags(outputFlag("table")),
 				Action: func(c *cli.Context) error {
-					return a.listConsumers(c, api.ConsumerSink, "DESTINATION", "DEAD LETTERS", func(i *client.ConsumerInfo) (string, string) {
-						return i.Destination, thousands(int64(i.DeadLetters))
+					return a.listConsumers(c, api.ConsumerSink, []string{"DEAD LETTERS", "DESTINATION"}, func(i *client.ConsumerInfo) []string {
+						return []string{thousands(int64(i.DeadLetters)), i.Destination}
 					})
 				},
 			},
