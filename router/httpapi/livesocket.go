@@ -190,7 +190,7 @@ func (s *liveSocket) close(cause error) {
 	status := websocket.StatusPolicyViolation
 	if s.server.closing.Err() != nil {
 		status = websocket.StatusGoingAway
-	} else if api.CodeOf(cause).Retryable() {
+	} else if code := api.CodeOf(cause); code.Retryable() || code == api.CodeLiveSetNotFound {
 		status = websocket.StatusTryAgainLater
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
