@@ -71,6 +71,33 @@ test('the overview shows nodes and leaders', async () => {
   await page.close()
 })
 
+test('the live switch keeps the results up to date', async () => {
+  await cluster.idb('put', 'scores', 'a', '{"n": 1}')
+  const page = await browser.open(cluster.url() + '#/data/scores?sort=-n&limit=2')
+  const shows = (want) => until(want, async () => (await page.locator('tbody .id').allInnerTexts()).join() === want)
+  await shows('a')
+  await page.getByRole('switch', { name: 'Live' }).check()
+  await cluster.idb('put', 'scores', ':7', '{"n": 2}')
+  await shows('7,a')
+  await cluster.idb('put', 'scores', 'c', '{"n": 3}')
+  await shows('c,7')
+  await page.getByText('2 documents, more available').waitFor()
+  await browser.look(page, 'query-live')
+
+  const editor = page.getByRole('textbox', { name: 'Query' })
+  await editor.click()
+  await page.keyboard.insertText('{n: {$lt: 3}}')
+  await page.keyboard.press('Control+Enter')
+  await shows('7,a')
+  await cluster.idb('delete', 'scores', 'a')
+  await shows('7')
+  await page.getByRole('button', { name: '7', exact: true }).click()
+  await page.getByRole('textbox', { name: 'The document' }).getByText('"n"').waitFor()
+  await page.close()
+  await cluster.idb('collection', 'drop', 'scores', '--yes')
+  await cluster.idb('collection', 'purge', 'scores')
+})
+
 test('an area that is drawn on the map becomes a filter', async () => {
   const page = await browser.open(cluster.url() + '#/data')
   await page.getByRole('link', { name: /^cities/ }).click()

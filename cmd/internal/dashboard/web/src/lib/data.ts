@@ -46,13 +46,19 @@ export function changeIndex(collection: string, name: string, change: 'drop' | '
   return change === 'drop' ? call('DELETE', path) : call('PATCH', path, { hidden: change === 'hide' })
 }
 
-interface Query {
+export interface Query {
   collection: string
   text: string // a filter, or a pipeline
   sort: string[]
   limit: number
   at: number // Unix milliseconds; 0: now
   cursor?: string
+}
+
+/** Returns the members of a request for a query that is not a pipeline. */
+export function filterAndSort(q: Query): string {
+  const sort = q.sort.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? -1 : 1}`)
+  return `"filter":${q.text || '{}'}${sort.length ? `,"sort":{${sort.join(',')}}` : ''}`
 }
 
 /** Runs a query. Its text goes into the request as it is, because parsing would reorder numeric keys. */
@@ -71,9 +77,7 @@ export async function query(q: Query, signal: AbortSignal): Promise<Row> {
     return { ...page, micros: Math.round((performance.now() - start) * 1000) }
   }
   if (!Array.isArray(parsed)) {
-    const sort = q.sort.map((name) => `${quote(name.replace(/^-/, ''))}:${name.startsWith('-') ? -1 : 1}`)
-    const members = `"filter":${text}${sort.length ? `,"sort":{${sort.join(',')}}` : ''}`
-    const page = await post('/find', members, { limit: q.limit, cursor: q.cursor, withIds: true })
+    const page = await post('/find', filterAndSort(q), { limit: q.limit, cursor: q.cursor, withIds: true })
     return { ...page, more: !!page.cursor, cost: page.explain.cost, uses: page.explain.plans }
   }
   const writer = ['$out', '$merge'].find((stage) => parsed.at(-1)?.[stage] !== undefined)

@@ -14,6 +14,7 @@
   import Editor from '../parts/Editor.svelte'
   import Export from '../parts/Export.svelte'
   import Json from '../parts/Json.svelte'
+  import Live from '../parts/Live.svelte'
   import Plan from '../parts/Plan.svelte'
   import Scroll from '../parts/Scroll.svelte'
   import Document from './Document.svelte'
@@ -144,6 +145,7 @@
       {plural(answer.documents.length, aggregated ? 'result' : 'document')}{#if answer.more}, more available{/if}
       <span class="muted">in {micros(answer.micros)}{#if answer.cost}, {count(answer.cost.Docs)} examined{/if}</span>
     </span>
+    <Live request={asked.request} show={(result) => (answer = { ...answer, ...result })} />
     <span class="push"><Export name={collection} documents={answer.documents} omit={aggregated ? [] : kept} partial={!!answer.more} /></span>
     <span class="tabs" role="group" aria-label="Show results as">
       {#each views as [v, title] (v)}<button aria-pressed={view === v} onclick={() => place({ view: v === 'table' ? '' : v })}>{title}</button>{/each}
