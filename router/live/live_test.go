@@ -24,7 +24,9 @@ func TestResultsEqualQueries(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	c := NewFakeCluster(t, 3, 3)
 	values := []string{`1`, `1.0`, `{"$numberDecimal":"1.00"}`, `2`, `"a"`, `"A"`, `null`, `[1,2]`, `[[1,2]]`, `[]`, `{"x":1}`, `[{"x":1},{"x":2}]`, `{"x":[2,"a"]}`}
+	var numbers [documents]int
 	write := func(id int, n int) {
+		numbers[id] = n
 		body := fmt.Sprintf(`{"n":%d,"price":%d.1,"v":%s}`, n, rng.IntN(50), values[rng.IntN(len(values))])
 		if rng.IntN(10) == 0 {
 			body = fmt.Sprintf(`{"n":%d}`, n)
@@ -58,8 +60,10 @@ func TestResultsEqualQueries(t *testing.T) {
 			}
 		}
 		if round == 5 { // uses up the spare rows of the sort by n
-			for i := range 30 {
-				write(i, 1000+i)
+			for id, n := range numbers {
+				if n < 40 {
+					write(id, 1000+id)
+				}
 			}
 		}
 		if round%8 == 7 {
