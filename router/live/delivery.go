@@ -32,7 +32,7 @@ func (s *set) deliver(ctx context.Context) ([]api.LiveUpdate, *api.Error) {
 		}
 		if i := slices.IndexFunc(all, func(p pending) bool { return p.err != nil && isTransient(p.err) }); i >= 0 {
 			if !backoff.Wait(ctx, s.m.Opts.RetryTimeout) {
-				return nil, api.Refuse(api.CodeUnavailable, "%s", all[i].err.Message)
+				return nil, all[i].err
 			}
 			again, s.want = true, max(s.want, at+1)
 		}

@@ -99,9 +99,13 @@ func (m *Manager) discardLocked(ev *evaluation, e *api.Error) {
 	m.notifyLocked(ev)
 }
 
-// isTransient reports whether a read may succeed at a later timestamp.
+// isTransient reports whether a read may succeed later, or at a later timestamp.
 func isTransient(e *api.Error) bool {
-	return e.Code.Retryable() || e.Code.Unknown() || e.Code == api.CodeHistoryExpired || e.Code == api.CodeCollectionNotFound
+	switch e.Code {
+	case api.CodeHistoryExpired, api.CodeCollectionNotFound, api.CodeDiskFull, api.CodeTooManyRequests, api.CodeTooManyConns:
+		return true
+	}
+	return e.Code.Retryable() || e.Code.Unknown()
 }
 
 func (m *Manager) notifyLocked(ev *evaluation) {

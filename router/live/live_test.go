@@ -284,6 +284,20 @@ func TestReaderFails(t *testing.T) {
 	})
 }
 
+// A full disk ends the set, which resumes, and not the query.
+func TestFullDisk(t *testing.T) {
+	c := NewFakeCluster(t, 3, 3)
+	put(t, c, "c", "a", `{}`)
+	cl := newClient(t, c)
+	cl.add(find(t, "c"))
+	c.Mu.Lock()
+	c.Intercept = func(_, _ placement.NodeID, _ api.Kind) error { return api.Refuse(api.CodeDiskFull, "full") }
+	c.Mu.Unlock()
+	if e := cl.try(api.LiveRequest{}); e == nil || e.Code != api.CodeUnavailable || !strings.Contains(e.Message, "full") {
+		t.Errorf("got %v", e)
+	}
+}
+
 func TestNames(t *testing.T) {
 	c := NewFakeCluster(t, 2, 2)
 	c.AutoDrops = true

@@ -53,6 +53,9 @@ func (c *Sets) Serve(ctx context.Context, m *Manager, access Access, req *api.Li
 			e = m.ToReadError(err, subject)
 		}
 	}
+	if e != nil && isTransient(e) && !e.Code.Retryable() { // clients resume after this code
+		e = api.Refuse(api.CodeUnavailable, "%s", e.Message)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s.busy = false; e != nil || c.byID[s.id] == nil {

@@ -180,7 +180,7 @@ func (sub *subscriber) next(ctx context.Context) error {
 		switch {
 		case q == nil:
 		case q.Err() != nil:
-			sub.w.outcome("live query", q.Err())
+			sub.w.report("a live query has ended: %v", q.Err()) // no fault may end one
 			sub.queries[i] = nil
 		default:
 			r := liveResult{query: i, at: at}
