@@ -36,17 +36,22 @@ func (db *DB) AwaitView(ctx context.Context, name string) (MaterializedView, err
 	if name == "" {
 		return MaterializedView{}, refused(api.CodeBadCollection, op, name, "", "the view has no name")
 	}
+	var last MaterializedView
 	for {
 		req, reply := api.ViewsRequest{Name: name, WaitMillis: uint32(watchWait.Milliseconds())}, api.ViewsReply{}
-		if err := db.poll(ctx, op, name, api.KindViews, req.WaitMillis, &req, &reply); err != nil {
-			return MaterializedView{}, err
+		err := db.poll(ctx, op, name, api.KindViews, req.WaitMillis, &req, &reply)
+		if e, ok := asError(err); ok && e.Code == api.CodeTimeout && last.State != "" {
+			e.Message = op + " " + name + ": timed out while the view is " + last.State + " (it continues; wait again)"
 		}
-		for _, v := range reply.Views {
-			switch v.State {
+		if err != nil {
+			return last, err
+		}
+		for _, last = range reply.Views {
+			switch last.State {
 			case api.ViewCurrent:
-				return v, nil
+				return last, nil
 			case api.ViewFailed:
-				return v, refused(api.CodeQueryFailed, op, name, "", "the view has failed: %s", v.Error)
+				return last, refused(api.CodeQueryFailed, op, name, "", "the view has failed: %s", last.Error)
 			}
 		}
 	}

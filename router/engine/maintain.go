@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
@@ -237,6 +238,9 @@ func (j *viewJob) follow(ctx context.Context, run *jobs.Run, w *viewWriter, sour
 	defer lease.end()
 	reader := j.e.NewSession(j.definition.principal())
 	next, savedAt := w.checkpoint, time.Now()
+	if mutant.On(mutant.ViewCheckpointLate) {
+		next.Time, next.Token = uint64(hlc.Timestamp(next.Time).Add(-time.Second)), nil
+	}
 	for {
 		req := next.watch(source.Name)
 		req.Before, req.MaxEvents, req.WaitMillis = true, viewPageEvents, uint32(time.Minute.Milliseconds())

@@ -11,7 +11,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -236,11 +235,7 @@ func (w *viewWriter) commit(ctx context.Context, next viewCheckpoint) error {
 		return err
 	}
 	next.Format = checkpointFormat
-	stored := next
-	if mutant.On(mutant.ViewCheckpointLate) && w.checkpoint.Basis == next.Basis {
-		stored = w.checkpoint
-	}
-	body, _ := doc.Form2.Marshal(&stored) // its strings are valid UTF-8, and its numbers below 2^63
+	body, _ := doc.Form2.Marshal(&next) // its strings are valid UTF-8, and its numbers below 2^63
 	req := &api.CommitRequest{ID: w.node.NewRequestID(), Attempt: 1, Label: []byte(api.JobLabel("view")), Collections: []api.TxnCollection{{
 		Name: w.state.Name, Number: uint32(w.state.ID), Reads: []api.TxnRead{{ID: viewCheckpointID, At: w.storedAt}},
 		Writes: append([]api.WriteItem{{Op: api.OpPut, ID: viewCheckpointID, Body: body}}, states...),

@@ -428,7 +428,7 @@ var table = []row{
 	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", simSession, `applied twice`, 5},
 	{mutant.IdempotencyKeyIgnored, "the retry of an HTTP request ignores the record of its key", idempotencyKeys, `applied \d+ times`, 1},
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
-	{mutant.ViewCheckpointLate, "a materialized view commits its rows with the previous position", simView, `view differs|view failed`, 20},
+	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},
 	{mutant.QueryUnbound, "a commit does not depend on what the transaction's queries have read", txQueries, `a phantom: <nil>`, 3},
