@@ -349,7 +349,7 @@ const (
 // Defects of event streams and materialized views.
 const (
 	AppendRepeated     Name = "append-repeated"      // the retry of an append ignores its session record
-	ViewCheckpointLate Name = "view-checkpoint-late" // a view commits its rows with the previous position
+	ViewCheckpointLate Name = "view-checkpoint-late" // a view resumes before changes that it has applied
 )
 
 // Names are all of them.
