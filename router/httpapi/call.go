@@ -45,12 +45,14 @@ type call struct {
 // observe raises the commit token to a timestamp that the request has written or read at.
 func (c *call) observe(ts uint64) { c.token = max(c.token, ts) }
 
+func (c *call) now() uint64 { return uint64(c.server.o.Engine.Opts.Clock.Now()) }
+
 func (c *call) release() { c.server.o.Engine.Memory.Messages.Release(c.charged) }
 
 // writeHeader sends the status and the headers that every response has.
 func (c *call) writeHeader(mediaType string) {
 	if c.token == 0 {
-		c.token = uint64(c.server.o.Engine.Opts.Clock.Now())
+		c.token = c.now()
 	}
 	h := c.w.Header()
 	h[tokenHeader] = []string{strconv.FormatUint(c.token, 10)}

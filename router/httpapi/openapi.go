@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"reflect"
 	"strconv"
@@ -152,17 +153,19 @@ func (s schemas) of(t reflect.Type) schema {
 }
 
 func (s schemas) ofField(f *field) schema {
-	of := s.of(f.Type)
+	of, description := s.of(f.Type), f.Tag.Get("doc")
 	switch {
 	case of["type"] == "integer":
 		of["minimum"], of["maximum"] = f.min, f.max
 	case of["items"] != nil && f.Tag.Get("max") != "":
-		of["minItems"], of["maxItems"] = f.min, f.max
+		// Tools that generate examples would build lists of maxItems random documents.
+		of["minItems"] = f.min
+		description = strings.TrimSpace(fmt.Sprintf("At most %d items. %s", f.max, description))
 	case f.enum != nil:
 		of["enum"] = f.enum
 	}
-	if text := f.Tag.Get("doc"); text != "" {
-		of["description"] = text
+	if description != "" {
+		of["description"] = description
 	}
 	if text := f.Tag.Get("example"); text != "" && isText(f.Type) {
 		of["examples"] = []string{text}

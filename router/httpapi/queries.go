@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"reflect"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -103,7 +104,7 @@ func (o *readOptions) read(ctx context.Context, c *call, req api.FindRequest) (*
 		return nil, nil, err
 	}
 	c.cost = page.Cost
-	c.observe(cmp.Or(page.Time, uint64(c.server.o.Engine.Opts.Clock.Now())))
+	c.observe(cmp.Or(page.Time, c.now()))
 	if !req.Explain {
 		return page, nil, nil
 	}
@@ -189,6 +190,15 @@ type countResult struct {
 }
 
 func count(ctx context.Context, c *call, in *countRequest) (*countResult, error) {
+	if reflect.ValueOf(in.selection).IsZero() && in.readOptions == (readOptions{inCollection: in.inCollection}) {
+		reply, e := c.session.Count(ctx, &api.CountRequest{Collection: string(in.Collection)}) // reads counters
+		if e != nil {
+			return nil, e
+		}
+		c.cost = reply.Cost
+		c.observe(c.now())
+		return &countResult{Count: reply.Count}, nil
+	}
 	req := in.request(in.Filter)
 	req.Want, req.NoCursor = api.WantCount, true
 	page, explained, err := in.read(ctx, c, req)
@@ -267,7 +277,7 @@ func aggregate(ctx context.Context, c *call, in *aggregateRequest) (*aggregateRe
 		return nil, e
 	}
 	if c.observe(last.Time); last.Time == 0 || in.writes() {
-		c.observe(uint64(c.server.o.Engine.Opts.Clock.Now()))
+		c.observe(c.now())
 	}
 	if req.Explain {
 		out.Explain = &explanation{Stages: last.Stages}

@@ -113,8 +113,8 @@ func (s *Server) dispatch(c *call, res resource) error {
 		return withStatus(http.StatusNotFound, api.Refuse(api.CodeUnsupported, "there is no such path (%sopenapi.json lists all)", Prefix))
 	}
 	route := res[c.r.Method]
-	if c.r.Method == http.MethodHead {
-		route = res[http.MethodGet]
+	if get := res[http.MethodGet]; c.r.Method == http.MethodHead && get != nil && !get.streaming {
+		route = get
 	}
 	if route == nil {
 		return c.otherMethod(strings.Join(slices.Sorted(maps.Keys(res)), ", "))

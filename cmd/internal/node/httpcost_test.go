@@ -26,7 +26,7 @@ var httpGets = flag.Int("http.gets", 0, "gets in each round of TestHTTPGetCost")
 
 // TestHTTPGetCost compares the CPU time that the servers spend on a get over HTTP and over the native protocol.
 //
-// Three nodes run in another process (IDB_TEST_BINARY), whose CPU time is measured. Both protocols read the same
+// The nodes run in another process (IDB_TEST_BINARY), whose CPU time is measured. Both protocols read the same
 // random documents of ten fields with an API key, over the same number of connections, which are spread evenly
 // over the nodes and have one request in flight each. The rounds alternate, and the median ratio counts.
 //
@@ -36,6 +36,12 @@ func TestHTTPGetCost(t *testing.T) {
 	if *httpGets == 0 {
 		t.Skip("it needs -http.gets and a quiet machine: make httpcost")
 	}
+	for _, nodes := range []string{"3", "1"} {
+		t.Run("nodes="+nodes, func(t *testing.T) { compareGetCost(t, startDevProcess(t, nodes)) })
+	}
+}
+
+func compareGetCost(t *testing.T, addr string) {
 	const connections, documents, rounds = 12, 1000, 5
 	ctx := t.Context()
 	must := func(err error) {
@@ -44,7 +50,6 @@ func TestHTTPGetCost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	addr := startDevProcess(t)
 	open, err := client.Dial(ctx, addr)
 	must(err)
 	defer open.Close()
@@ -140,9 +145,9 @@ func TestHTTPGetCost(t *testing.T) {
 	}
 }
 
-// startDevProcess runs idb dev with three nodes, and returns a client address.
-func startDevProcess(t *testing.T) string {
-	cmd := exec.Command(os.Getenv("IDB_TEST_BINARY"), "dev", "--nodes", "3", "--port", "0", "--data", t.TempDir())
+// startDevProcess runs idb dev, and returns a client address.
+func startDevProcess(t *testing.T, nodes string) string {
+	cmd := exec.Command(os.Getenv("IDB_TEST_BINARY"), "dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir())
 	out, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +166,6 @@ func startDevProcess(t *testing.T) string {
 		if addr, ok := strings.CutPrefix(lines.Text(), "  export IDB_ADDR="); ok {
 			return addr
 		}
-		t.Log(lines.Text())
 	}
 	t.Fatal("idb dev printed no address")
 	return ""

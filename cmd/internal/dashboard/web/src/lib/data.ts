@@ -113,7 +113,7 @@ export async function readDocument(collection: string, id: string): Promise<Vers
 
 /** Returns some versions, newest first: from the newest, or those before one. */
 export async function history(collection: string, id: string, before: number): Promise<Version[]> {
-  const page = parseInOrder(await v1('GET', at(collection, `/history/${idPath(id)}${before ? `?before=${before}` : ''}`)))
+  const page = parseInOrder(await v1('GET', at(collection, `/history/${idPath(id)}?limit=200${before ? `&before=${before}` : ''}`)))
   return page['~versions'].map((v: Row) => {
     const document = v['~document']
     return { version: v['~version'], updated: millis(v['~time']), deleted: !document, text: document ? fieldsText(document) : '' }
