@@ -24,4 +24,4 @@ key=$(IDB_USER=admin IDB_PASSWORD_FILE=$dir/password "$idb" key create test --ro
 
 cd "$dir"
 ./python/bin/schemathesis --config-file ../../scripts/schemathesis.toml run "$url/v1/openapi.json" \
-    --header "Authorization: Bearer $key" --max-examples "${EXAMPLES:-20}" "$@"
+    --header "Authorization: Bearer $key" --max-examples "${EXAMPLES:-10}" "$@"

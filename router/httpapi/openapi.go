@@ -40,7 +40,7 @@ func openAPIDocument(routes []*route, version string) []byte {
 			"description": "Documents, filters and pipelines are Extended JSON. The manual is at /docs/http.",
 		},
 		"paths":    paths,
-		"security": []schema{{"bearer": []string{}}, {"basic": []string{}}},
+		"security": []schema{{"bearer": []string{}}, {"basic": []string{}}, {}}, // a cluster without users needs none
 		"components": schema{
 			"schemas": types,
 			"securitySchemes": schema{
