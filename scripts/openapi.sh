@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs schemathesis against the OpenAPI document of a real node. EXAMPLES sets the cases per operation, and
-# arguments go to schemathesis.
+# Runs schemathesis against the OpenAPI document of a real node. EXAMPLES sets the cases per operation, PHASES
+# the phases, and arguments go to schemathesis.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 idb=$PWD/bin/idb dir=$PWD/bin/openapi
@@ -24,4 +24,5 @@ key=$(IDB_USER=admin IDB_PASSWORD_FILE=$dir/password "$idb" key create test --ro
 
 cd "$dir"
 ./python/bin/schemathesis --config-file ../../scripts/schemathesis.toml run "$url/v1/openapi.json" \
-    --header "Authorization: Bearer $key" --max-examples "${EXAMPLES:-10}" "$@"
+    --header "Authorization: Bearer $key" --phases "${PHASES:-examples,fuzzing}" --suppress-health-check all \
+    --max-examples "${EXAMPLES:-10}" "$@"

@@ -73,7 +73,7 @@ func content(mediaType string, of schema) schema { return schema{mediaType: sche
 
 func (s schemas) parameters(shape *requestShape) []schema {
 	all := []schema{{
-		"name": tokenHeader, "in": "header", "schema": timestamp(0).schema(),
+		"name": tokenHeader, "in": "header", "schema": schema{"type": "string", "pattern": "^[0-9]*$"},
 		"description": "The token of an earlier response. A read at any level then sees that request's writes.",
 	}, {
 		"name": costHeader, "in": "header", "schema": schema{"type": "string"},
