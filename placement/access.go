@@ -133,8 +133,8 @@ func (s *State) setAccess(c *SetAccess) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
-	if (c.Change == api.AccessCreateKey || c.Change == api.AccessRevokeKey) && s.Level < Level4 {
-		return refuse(api.CodeUnsupported, "API keys need cluster level 4 (upgrade all nodes, then run idb cluster finalize)")
+	if c.isOfKey() && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
+		return unknownChange(c.Change)
 	}
 	var r *Result
 	switch c.Change {
@@ -161,7 +161,7 @@ func (s *State) setAccess(c *SetAccess) *Result {
 	case api.AccessRestore:
 		r = s.restoreAccess(&c.All)
 	default:
-		return refuse(api.CodeUnsupported, "this cluster does not know the change %d of users and roles (upgrade it)", c.Change)
+		return unknownChange(c.Change)
 	}
 	if r.Code == api.CodeOK {
 		if s.NodeLogin.Password == "" {
@@ -358,6 +358,10 @@ func (s *State) dropRole(name string) *Result {
 		}
 	}
 	return s.withAccess(s.Users, slices.Delete(slices.Clone(s.Roles), i, i+1))
+}
+
+func unknownChange(change api.AccessChange) *Result {
+	return refuse(api.CodeUnsupported, "this cluster does not know the change %d of users and roles (upgrade it)", change)
 }
 
 // withAccess replaces users and roles, if somebody can change them afterwards.

@@ -205,6 +205,9 @@ func (m *Machine) record(s *State, c *Command, r *Result) {
 	if s.Level >= Level3 {
 		rec.Action, rec.Detail = c.describeMore(rec.Action, rec.Detail)
 	}
+	if s.Level >= Level4 && c.SetAccess.isOfKey() {
+		rec.Action, rec.Detail = c.SetAccess.describeKey()
+	}
 	rec.Collection, rec.Detail = audit.Clean(rec.Collection, api.MaxCollectionBytes), audit.Clean(rec.Detail, 1000)
 	m.audit.add(&rec, &s.Settings)
 }
@@ -273,10 +276,6 @@ func (c *SetAccess) describe() (action, collection, detail string) {
 		return "change password", "", c.User.Name
 	case api.AccessSetRoles:
 		return "change roles", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
-	case api.AccessCreateKey:
-		return "create key", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
-	case api.AccessRevokeKey:
-		return "revoke key", "", c.User.Name
 	case api.AccessDropUser:
 		return "drop user", "", c.User.Name
 	case api.AccessDropRole:

@@ -219,3 +219,15 @@ func TestAuditSaysWhat(t *testing.T) {
 		}
 	}
 }
+
+// Until finalize, replicas of the released build apply the same entries, and must get the same audit chain.
+func TestKeyCommandBelowLevel4(t *testing.T) {
+	r := newAuditRig(t)
+	c := Command{By: audit.NewBy("ada", "", "idb"), At: 1, SetAccess: &SetAccess{}}
+	c.SetAccess.RequestID = api.RequestID{Time: 2}
+	c.SetAccess.Change, c.SetAccess.User.Name = api.AccessRevokeKey, "key/a"
+	result, log := r.do(c), r.log()
+	if c.Requires() != Level4 || !strings.Contains(result.Message, "does not know the change") || !strings.HasSuffix(log[len(log)-1], ": change users") {
+		t.Errorf("level %d, %+v, audit log %q", c.Requires(), result, log)
+	}
+}

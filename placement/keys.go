@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,6 +17,19 @@ func (u *User) Key() (api.Key, bool) { return api.KeyOf(&u.User, &u.Credentials)
 
 // isKey reports whether a user name is that of an API key. Earlier levels have none.
 func (s *State) isKey(name string) bool { return s.Level >= Level4 && api.IsKeyUser(name) }
+
+// isOfKey reports whether a command, which may be nil, creates or revokes a key.
+func (c *SetAccess) isOfKey() bool {
+	return c != nil && (c.Change == api.AccessCreateKey || c.Change == api.AccessRevokeKey)
+}
+
+// describeKey is for the audit log.
+func (c *SetAccess) describeKey() (action, detail string) {
+	if c.Change == api.AccessRevokeKey {
+		return "revoke key", c.User.Name
+	}
+	return "create key", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
+}
 
 func (s *State) createKey(c *SetAccess) *Result {
 	key := User{c.User, c.Credentials}

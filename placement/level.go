@@ -63,7 +63,7 @@ func (c *Command) Requires() Level {
 	switch {
 	case c.ReferencesChecked != nil, c.SetConsumer != nil:
 		return Level4
-	case c.SetPolicy != nil, c.SubmitJob != nil:
+	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
 		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 
@@ -20,6 +21,7 @@ type evaluator struct {
 	vars []doc.Raw // by slot
 
 	collator *collation.Order // nil: strings compare by their bytes
+	maxSteps int
 
 	// See element.go.
 	loops   int // how many are running
@@ -29,6 +31,7 @@ type evaluator struct {
 
 func (e *evaluator) begin(m *matcher, opts *Options) {
 	e.m, e.now, e.collator = m, opts.Now, opts.collator
+	e.maxSteps = cmp.Or(opts.MaxSteps, maxSteps)
 	if cap(e.buf) > keepBuffer {
 		e.buf = nil
 	}
@@ -164,8 +167,8 @@ func (e *evaluator) run(x *expr) (v doc.Raw, err error) {
 
 // call computes an operator, an array or a map.
 func (e *evaluator) call(x *expr) (doc.Raw, error) {
-	if e.steps++; e.steps > maxSteps {
-		return nil, x.at.failed(codeMemory, "the expression takes more than %d steps for one document", maxSteps)
+	if e.steps++; e.steps > e.maxSteps {
+		return nil, x.at.failed(codeMemory, "the expression takes more than %d steps for one document", e.maxSteps)
 	}
 	if x.shape == shapeCall && x.op.lazy != nil {
 		if !e.spend(stepWork * len(x.args)) {

@@ -33,6 +33,8 @@ type Options struct {
 	Text bool
 	// Deterministic rejects expressions whose value does not follow from the document: $rand, $meta and $$NOW.
 	Deterministic bool
+	// MaxSteps replaces the limit on the operators that are computed for one document, unless it is 0.
+	MaxSteps int
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared

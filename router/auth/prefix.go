@@ -201,7 +201,7 @@ func (r *Authorizer) ReadablePrefixes(caller *Principal, collection, prefix stri
 	if !s.all && s.user == nil {
 		return nil, errNotLoggedIn
 	}
-	prefixes := overlap(prefix, s.readable(collection))
+	prefixes := overlap(prefix, s.Readable(collection))
 	switch {
 	case len(prefixes) == 1 && prefixes[0] == prefix:
 		return nil, nil

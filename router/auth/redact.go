@@ -17,18 +17,18 @@ const hiddenDocument = "a document that the user may not read"
 // RedactReply removes IDs and values of unreadable documents from a response.
 func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 	name, _ := collectionOf(req)
-	restricted := func() bool { return !slices.Contains(r.ScopeOf(caller).readable(name), "") }
+	restricted := func() bool { return !slices.Contains(r.ScopeOf(caller).Readable(name), "") }
 	switch m := reply.(type) {
 	case *api.WriteReply:
 		for i := range m.Results {
 			if e := &m.Results[i].Error; *e != nil && (*e).Code == api.CodeDuplicateValue {
-				*e = redactHolder(*e, r.ScopeOf(caller).readable(name))
+				*e = redactHolder(*e, r.ScopeOf(caller).Readable(name))
 			} else if q, ok := req.(*api.WriteRequest); ok && *e != nil {
 				*e = RedactValidation(r.ScopeOf(caller), name, q.Items[i].ID, *e)
 			}
 		}
 	case *api.UniqueValuesReply:
-		readable := r.ScopeOf(caller).readable(name)
+		readable := r.ScopeOf(caller).Readable(name)
 		for i := range m.Values {
 			if v := &m.Values[i]; v.Error != nil && !BeginsWithOne(v.Holder, readable) {
 				v.Error, v.Holder = redactHolder(v.Error, nil), ""
@@ -72,11 +72,11 @@ func RedactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
 			return RedactValidation(s, c.Name, e.Validation.ID, e)
 		}
 		if e.Code == api.CodeDuplicateValue {
-			return redactHolder(e, s.readable(c.Name))
+			return redactHolder(e, s.Readable(c.Name))
 		}
 		// A search of an index conflicts with any prepared write in its range.
 		written := func(w api.WriteItem) bool { return strings.HasPrefix(about, router.ShowID(w.ID)+": ") }
-		if e.Code == api.CodeTxnConflict && len(c.Searches) > 0 && !BeginsWithOne(about, s.readable(c.Name)) && !slices.ContainsFunc(c.Writes, written) {
+		if e.Code == api.CodeTxnConflict && len(c.Searches) > 0 && !BeginsWithOne(about, s.Readable(c.Name)) && !slices.ContainsFunc(c.Writes, written) {
 			return api.Refuse(e.Code, "%s: another transaction writes in an index range that this one searched (run the transaction again)", c.Name)
 		}
 	}
@@ -86,7 +86,7 @@ func RedactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
 // RedactValidation removes the values from the rejection of an unreadable document by a schema. After an
 // update they may be stored ones.
 func RedactValidation(s Scope, collection, id string, e *api.Error) *api.Error {
-	if e.Code != api.CodeWriteRejected || !strings.Contains(e.Message, api.SchemaViolated) || BeginsWithOne(id, s.readable(collection)) {
+	if e.Code != api.CodeWriteRejected || !strings.Contains(e.Message, api.SchemaViolated) || BeginsWithOne(id, s.Readable(collection)) {
 		return e
 	}
 	redacted := &api.Error{Code: e.Code, Message: api.SchemaViolated}

@@ -45,7 +45,7 @@ func (s Scope) Has(rights api.Rights, collection string) bool {
 
 // SeesDefinitions reports whether the scope may list the indexes of a collection or the pipeline of a view.
 func (s Scope) SeesDefinitions(name string) bool {
-	return s.Has(api.RightManage, name) || len(s.readable(name)) > 0
+	return s.Has(api.RightManage, name) || len(s.Readable(name)) > 0
 }
 
 // User is the user's name. It is empty if the cluster has no users.
@@ -56,8 +56,8 @@ func (s Scope) User() string {
 	return s.user.Name
 }
 
-// readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.
-func (s Scope) readable(collection string) []string {
+// Readable returns the ID prefixes that the scope may read, in order. The empty prefix stands for all IDs.
+func (s Scope) Readable(collection string) []string {
 	switch {
 	case s.all:
 		return []string{""}
@@ -74,8 +74,8 @@ func (s Scope) Covers(before Scope, collection string) *api.Error {
 	if !s.all && s.user == nil {
 		return errNotLoggedIn
 	}
-	now := s.readable(collection)
-	if slices.ContainsFunc(before.readable(collection), func(p string) bool { return !BeginsWithOne(p, now) }) {
+	now := s.Readable(collection)
+	if slices.ContainsFunc(before.Readable(collection), func(p string) bool { return !BeginsWithOne(p, now) }) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lost read permissions on %s while the query was open (run it again)", s.user.Name, cmp.Or(collection, "the cluster"))
 	}
 	return nil

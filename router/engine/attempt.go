@@ -166,11 +166,34 @@ func (a *Attempt) Write(ctx context.Context, collection string, items []api.Writ
 	}
 	// A collection that took the name since the first attempt has no record of that attempt.
 	pinned := a.repeated && a.number != 0
+	if a.record != "" && a.number == 0 {
+		if err := a.bind(ctx, &binding); err != nil {
+			return nil, err
+		}
+		pinned = true
+	}
 	results, err := a.s.writeItems(ctx, &binding, api.WriteRequest{Items: items, Ordered: ordered}, pinned)
 	if pinned && errorCode(err) == api.CodeCollectionNotFound {
 		return nil, api.Refuse(api.CodeOutcomeExpired, "%s was dropped or renamed since the first attempt, whose outcome is unknown", collection)
 	}
 	return results, err
+}
+
+// bind finds or creates a collection that the first attempt did not know, and records its number for all attempts.
+func (a *Attempt) bind(ctx context.Context, binding *session.Binding) error {
+	if err := binding.Bind(ctx, &backend{s: a.s}); err != nil {
+		return err
+	}
+	_, err := a.transact(ctx, func(ctx context.Context, tx *session.Tx) error {
+		a.number = 0 // of an earlier run of this function
+		if err := a.load(ctx, tx); err != nil || a.number != 0 || a.Response != nil {
+			return cmp.Or(err, errRollback)
+		}
+		a.number = binding.Number
+		return a.store(ctx, tx, nil)
+	})
+	binding.Number = cmp.Or(a.number, binding.Number)
+	return err
 }
 
 // WriteIn adds the writes by ID, the write by filter or the append of a request to a transaction.

@@ -94,6 +94,23 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connectionKey{}, &connection{Conn: c})
 }
 
+// hasCredentials reports whether the Authorization header has a token or a password.
+func (c *call) hasCredentials() bool {
+	_, _, password := c.r.BasicAuth()
+	return password || strings.HasPrefix(c.r.Header.Get("Authorization"), "Bearer ")
+}
+
+// checkCookie ends a stream whose browser session has expired or logged out. The principal knows of neither.
+func (c *call) checkCookie() *api.Error {
+	if c.hasCredentials() {
+		return nil
+	}
+	if caller, err := c.server.o.Gate.Caller(c.r); err != nil || !caller.Open && caller.User == "" {
+		return api.Refuse(api.CodeNotLoggedIn, "the session has ended (log in again)")
+	}
+	return nil
+}
+
 // authenticate sets the session. Its principal loses all permissions when the token expires, the key is
 // revoked or the password changes.
 func (c *call) authenticate() error {
@@ -105,7 +122,7 @@ func (c *call) authenticate() error {
 		return api.Refuse(api.CodeNotLoggedIn, "authentication required: a cross-origin request needs a bearer token or an API key")
 	}
 	conn, _ := c.r.Context().Value(connectionKey{}).(*connection)
-	if authorization == "" && !open { // a cookie may differ between requests
+	if !open && !c.hasCredentials() { // a cookie may differ between requests
 		conn = nil
 	}
 	if conn != nil {

@@ -38,6 +38,7 @@ type call struct {
 	cost        api.Cost        // of the engine's work
 	attempt     *engine.Attempt // of a mutation
 	fingerprint hash.Hash       // of a request with an idempotency key; nil: it has none
+	collections []string        // that its operations name, besides the path's
 	unfinished  bool            // a retry under the same key may do more, so the response is not kept
 	charged     int64           // bytes of the memory budget
 }

@@ -233,9 +233,30 @@ func (c *call) openBody(ctx context.Context, limit int64) (io.Reader, error) {
 			return nil, ctx.Err()
 		}
 		c.charged = size
-		_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(transferTime))
+		body = &pacedBody{Reader: body, control: http.NewResponseController(c.w), began: time.Now(), size: size}
 	}
 	return body, nil
+}
+
+// pacedBody fails once a body has fallen behind the pace that would complete it in transferTime. So a client
+// cannot hold the memory budget by announcing a size and sending little.
+type pacedBody struct {
+	io.Reader
+	control    *http.ResponseController
+	began      time.Time
+	size, read int64
+}
+
+func (b *pacedBody) Read(p []byte) (int, error) {
+	const grace = 5 * time.Second
+	if b.read < b.size { // after the body, the server reads without a deadline to notice a disconnect
+		_ = b.control.SetReadDeadline(b.began.Add(grace + time.Duration(b.read)*(transferTime/time.Duration(b.size))))
+	}
+	n, err := b.Reader.Read(p)
+	if b.read += int64(n); err == io.EOF {
+		b.size = b.read
+	}
+	return n, err
 }
 
 func bodyTooLarge(limit int64) error {

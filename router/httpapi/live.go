@@ -99,7 +99,7 @@ func serveLiveEvents(ctx context.Context, c *call, in *liveEventsRequest) error 
 	out := &liveWriter{call: c, to: c.w}
 	for digest := query.Digest; ; {
 		page, e := session.Live(ctx, req, nil)
-		if e == nil && len(page.Updates) > 0 {
+		if e = cmp.Or(e, c.checkCookie()); e == nil && len(page.Updates) > 0 {
 			e = page.Updates[0].Error
 		}
 		if req.Set == 0 {

@@ -138,7 +138,7 @@ func (s *liveSocket) deliver(ctx context.Context) error {
 			req.Add = append(req.Add, api.LiveQuery{ID: q.ID, Find: q.find(q.Collection), Time: uint64(q.Time), Digest: uint64(q.Digest)})
 		}
 		page, e := s.live.Live(ctx, req, nil)
-		if e != nil {
+		if e = cmp.Or(e, s.checkCookie()); e != nil {
 			return e
 		}
 		s.set.Store(page.Set)

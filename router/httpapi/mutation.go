@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -94,6 +96,7 @@ type recordedHead struct {
 	Type           string
 	ETag, Location string
 	Token          uint64
+	Readable       map[string][]string // by collection: the ID prefixes that the user could read
 }
 
 func (c *call) recorded(body []byte, err error) []byte {
@@ -104,9 +107,15 @@ func (c *call) recorded(body []byte, err error) []byte {
 		head = recordedHead{Status: p.Status, Type: problemType}
 		body, _ = marshal(p)
 	}
+	head.Readable = map[string][]string{}
+	for _, name := range append(c.collections, c.r.PathValue("collection")) {
+		head.Readable[name] = c.scope().Readable(name)
+	}
 	line, _ := marshal(head) // strings and numbers
 	return append(line, body...)
 }
+
+func (c *call) scope() auth.Scope { return c.server.o.Engine.Auth.ScopeOf(c.session.Principal()) }
 
 // replay writes the response of the attempt that finished first.
 func (c *call) replay() error {
@@ -114,6 +123,12 @@ func (c *call) replay() error {
 	var head recordedHead
 	if err := json.Unmarshal(line, &head); err != nil {
 		return err
+	}
+	for name, prefixes := range head.Readable {
+		now := c.scope().Readable(name)
+		if slices.ContainsFunc(prefixes, func(p string) bool { return !auth.BeginsWithOne(p, now) }) {
+			return api.Refuse(api.CodeNotAllowed, "permission denied: an earlier attempt has finished this request, but the user has since lost read permissions that its response needs")
+		}
 	}
 	for name, value := range map[string]string{"ETag": head.ETag, "Location": head.Location} {
 		if c.w.Header().Del(name); value != "" {

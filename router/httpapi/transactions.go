@@ -54,6 +54,9 @@ type transactionResult struct {
 }
 
 func runTransaction(ctx context.Context, c *call, in *transactionRequest) (*transactionResult, error) {
+	for i := range in.Operations {
+		c.collections = append(c.collections, string(in.Operations[i].Collection))
+	}
 	return transact(ctx, c, func(ctx context.Context, tx *session.Tx) (*transactionResult, error) {
 		out, size := &transactionResult{}, 0
 		for i := range in.Operations {

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"fmt"
+	"net/http"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/txn/session"
@@ -95,7 +96,9 @@ func (o *aloneOptions) write(ctx context.Context, c *call, where *api.WriteWhere
 	reply, e := c.session.SessionWrite(ctx, &api.SessionWriteRequest{Collection: string(o.Collection), Where: where})
 	if e == nil {
 		c.observe(reply.Time)
-		e = reply.Error
+		if e = reply.Error; e != nil && reply.Modified > 0 && !e.Code.Unknown() {
+			return nil, withStatus(http.StatusConflict, e) // its own status may promise that nothing was changed
+		}
 	}
 	if e != nil {
 		return nil, e

@@ -19,6 +19,8 @@ const (
 	maxReads = 16
 	// maxBacklog bounds the bytes of the changes that wait for one such read.
 	maxBacklog = 16 << 20
+	// maxSteps bounds an expression for one document, because all live queries of the node wait for it.
+	maxSteps = 50_000
 )
 
 // evaluation is a query that its subscriptions share. Manager.mu guards all but q and key.

@@ -429,14 +429,18 @@ func TestRejectedQueries(t *testing.T) {
 		}
 	}
 	good, dividing := cl.add(find(t, "c")), cl.add(find(t, "c", "filter", `{"$expr":{"$divide":[1,"$n"]}}`))
+	costly := cl.add(find(t, "c", "filter", `{"$expr":{"$reduce":{"input":{"$range":[0,{"$ifNull":["$big",0]}]},"initialValue":1,"in":{"$add":["$$value",1]}}}}`))
 	cl.sync()
 	for q, code := range want {
 		if e := q.last.Error; e == nil || e.Code != code {
 			t.Errorf("query %+v: %v, want %s", q.Find, e, code)
 		}
 	}
-	put(t, c, "c", "b", `{"n":0}`)
-	if cl.sync(); good.ids() != "a b" || dividing.last.Error == nil || dividing.last.Error.Code != api.CodeQueryFailed {
+	put(t, c, "c", "b", `{"n":0,"big":100000}`)
+	if cl.sync(); costly.last.Error == nil {
+		t.Error("a filter of 100,000 steps is still live")
+	}
+	if good.ids() != "a b" || dividing.last.Error == nil || dividing.last.Error.Code != api.CodeQueryFailed {
 		t.Errorf("after a document on which a filter fails: %q, %v", good.ids(), dividing.last.Error)
 	}
 	cl.added = []uint64{good.ID}

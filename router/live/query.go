@@ -76,7 +76,7 @@ func checkValues(req *api.FindRequest) *api.Error {
 
 // parse reads a checked request.
 func parse(req *api.FindRequest) (*liveQuery, *api.Error) {
-	q := &liveQuery{find: req, opts: query.Options{Collation: req.Collation, Let: req.Let, Foreign: req.Foreign, Deterministic: true}}
+	q := &liveQuery{find: req, opts: query.Options{Collation: req.Collation, Let: req.Let, Foreign: req.Foreign, Deterministic: true, MaxSteps: maxSteps}}
 	var err error
 	if q.filter, err = query.ParseFilter(req.Filter, q.opts.WithText()); err != nil {
 		return nil, q.failed("the filter", err)

@@ -83,7 +83,6 @@ func TestAPIUnfinishedAttempt(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	a, s := newAPIClient(t, d.Nodes()[0]), d.Nodes()[0].engine.NewSession(nil)
-	a.want(`PUT c/documents/a {"n":0}`, "201 …")
 	update, _ := doc.FromJSON([]byte(`{"$inc":{"n":1}}`))
 	attempt := func() (api.WriteResult, error) {
 		attempt, err := s.NewAttempt(t.Context(), engine.Idempotency{Key: "k", Collection: "c"})
@@ -96,14 +95,14 @@ func TestAPIUnfinishedAttempt(t *testing.T) {
 		}
 		return results[0], nil
 	}
-	for range 2 {
-		if r, err := attempt(); err != nil || r.Version != 2 {
+	for range 2 { // the first one creates the collection
+		if r, err := attempt(); err != nil || r.Version != 1 {
 			t.Errorf("got %+v, %v", r, err)
 		}
 	}
 	a.want(`POST c/rename {"to":"old"}`, "200 …")
 	a.want("PUT c", "200 …")
-	if r, err := attempt(); r.Version != 2 && api.CodeOf(err) != api.CodeOutcomeExpired {
+	if r, err := attempt(); r.Version != 1 && api.CodeOf(err) != api.CodeOutcomeExpired {
 		t.Errorf("after a rename: %+v, %v", r, err)
 	}
 	a.want("POST c/count", `200 {"count":0}`)
@@ -199,6 +198,32 @@ func TestAPIAccess(t *testing.T) {
 		}
 		ada.want("GET c/documents/ada/1", "401 …", "Authorization: Bearer "+adaKey+"x")
 		ada.want("GET c/documents/ada/1", "401 …", "Authorization: ")
+	})
+
+	t.Run("a replay needs the read permission", func(t *testing.T) {
+		const request = `PATCH c/documents/bob/1?return=new {"$set":{"n":1}}`
+		read := client.Grant{Rights: api.RightRead, On: "c"}
+		if err := admin.Grant(ctx, "brief", read, client.Grant{Rights: api.RightWrite, On: "c"}); err != nil {
+			t.Fatal(err)
+		}
+		user := newAPIClient(t, n, "Authorization: Bearer "+createKey("replays", "brief", time.Time{}), "Idempotency-Key: k")
+		user.want(request, `200 …"n":1…`)
+		if err := admin.Revoke(ctx, "brief", read); err != nil {
+			t.Fatal(err)
+		}
+		user.want(request, `403 …`)
+		if err := admin.RevokeKey(ctx, "replays"); err != nil {
+			t.Fatal(err)
+		}
+	})
+
+	t.Run("a connection does not keep the login of a cookie", func(t *testing.T) {
+		browser := newAPIClient(t, n, "Authorization: Negotiate x") // which the server ignores
+		browser.client.Jar, _ = cookiejar.New(nil)
+		browser.want(`POST /login {"user":"admin","password":"p"}`, "200 …")
+		browser.want("GET c/documents/bob/1", "200 …")
+		browser.client.Jar = nil
+		browser.want("GET c/documents/bob/1", "401 …")
 	})
 
 	t.Run("other origins", func(t *testing.T) {
