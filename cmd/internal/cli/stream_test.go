@@ -137,6 +137,7 @@ func TestStreams(t *testing.T) {
 	t.Run("a page costs its size", func(t *testing.T) {
 		r := &restoreRig{t, r.db, r.dev, r.env}
 		r.run("stream create many")
+		r.run("index create many position --wait 30s") // the collection has it, but may still be building it
 		for i := range 4 {
 			r.must(errorOf(r.db.Streams("many").Append(ctx, fmt.Sprint("s", i), client.NoStream, slices.Repeat([]client.NewEvent{event}, 500)...)))
 		}
