@@ -319,7 +319,7 @@ func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts
 	if why := a.misfit(w.Collection, w.ID, body); why != "" {
 		return refuse(api.CodeWriteRejected, 0, why)
 	}
-	n.Version, n.Body = current.Version+1, body
+	n.Version, n.Body, n.Event = current.Version+1, body, w.Ops[len(w.Ops)-1].Event
 	if o := &w.Ops[len(w.Ops)-1]; o.RestoreCreatedAt != 0 {
 		n.Version, n.Created = max(n.Version, o.RestoreVersion), min(hlc.Timestamp(o.RestoreCreatedAt), ts)
 	}
@@ -388,9 +388,9 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body, Provenance: n.Provenance}
 		if next.Created == 0 {
 			next.Created = c
-			if a.level() >= placement.Level4 {
-				next.Body = api.StampEvent(next.Body, uint64(c))
-			}
+		}
+		if n.Event {
+			next.Body = api.StampEvent(next.Body, uint64(c))
 		}
 		was := prior{found: found, live: found && !current.Deleted, size: size, pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by}
 		if err := a.install(countKey{p, n.Collection}, n.ID, &next, was); err != nil {

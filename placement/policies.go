@@ -52,6 +52,9 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	if missing != nil {
 		return missing
 	}
+	if change.Kind == api.PolicyMaterialized && len(have.references)+len(s.Collections.Referrers(have.Name)) > 0 {
+		return refuse(api.CodeBadPolicy, "%s has a reference or is the target of one, so it cannot become a materialized view (drop the reference first)", c.Collection)
+	}
 	if change.Kind == api.PolicyReferences {
 		admitted := *change
 		if admitted.Body, missing = s.admitReferences(have, change.Body); missing != nil {

@@ -116,8 +116,12 @@ func (s *State) admitReferences(have *Collection, body []byte) ([]byte, *Result)
 
 // rejectReference returns why a collection cannot begin to enforce a reference, or nil.
 func (s *State) rejectReference(c *Collection, r *reference.Reference) *Result {
-	if _, missing := s.collection(r.To); missing != nil && r.To != c.Name {
+	target, missing := s.collection(r.To)
+	if missing != nil && r.To != c.Name {
 		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: %s", c.Name, r.Field, r.To, missing.Message)
+	}
+	if c.Policy(api.PolicyMaterialized) != nil || missing == nil && target.Policy(api.PolicyMaterialized) != nil {
+		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a materialized view can neither have a reference nor be its target", c.Name, r.Field, r.To)
 	}
 	if c.ReferenceIndex(r.Field) == nil {
 		return refuse(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", c.Name, r.Field)

@@ -53,6 +53,9 @@ func AppendPart(dst []byte, p *Part) []byte {
 			if o.Order != 0 || o.Paths != "" {
 				flags |= flagStatement
 			}
+			if o.Event {
+				flags |= flagEvent
+			}
 			dst = append(dst, byte(o.Op), flags)
 			dst = binary.AppendUvarint(dst, o.IfVersion)
 			dst = field.AppendBytes(dst, o.Body)
@@ -94,6 +97,7 @@ func PartLen(p *Part) int {
 const (
 	flagRestored  = 1 << 5 // a version and a creation time
 	flagStatement = 1 << 4 // an order and paths
+	flagEvent     = 1 << 3 // nothing: it is Op.Event
 )
 
 // A mark introduces an optional text. It stands where the number of reads would: there are never so many.
@@ -268,6 +272,7 @@ func (r *Reader) Part() (p Part) {
 		w.Ops = make([]Op, 0, ops)
 		for range ops {
 			o := Op{Op: api.WriteOp(r.U8()), Cond: r.U8(), IfVersion: r.Uvarint(), Body: r.Bytes(api.MaxFrameBytes)}
+			o.Event, o.Cond = o.Cond&flagEvent != 0, o.Cond&^flagEvent
 			if o.Cond&flagRestored != 0 {
 				o.Cond &^= flagRestored
 				if o.RestoreVersion, o.RestoreCreatedAt = r.Uvarint(), r.Uvarint(); o.RestoreCreatedAt == 0 {

@@ -27,6 +27,7 @@ type Intent struct {
 	// Nothing: the document does not exist and will not; the lock is all there is.
 	Nothing bool
 	Deleted bool
+	Event   bool // Op.Event
 	Version uint64
 	Created hlc.Timestamp // 0: the commit timestamp
 	Body    []byte
@@ -59,6 +60,7 @@ const (
 	intentNothing    = 1 << 0
 	intentDeleted    = 1 << 1
 	intentProvenance = 1 << 2
+	intentEvent      = 1 << 3
 )
 
 // Append appends the record.
@@ -84,6 +86,9 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		}
 		if n.Deleted {
 			flags |= intentDeleted
+		}
+		if n.Event {
+			flags |= intentEvent
 		}
 		if len(n.Provenance) > 0 {
 			flags |= intentProvenance
@@ -130,10 +135,10 @@ func (p *PreparedRecord) Decode(b []byte) error {
 		for range n {
 			t := Intent{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes)}
 			flags := r.U8()
-			if flags&^(intentNothing|intentDeleted|intentProvenance) != 0 {
+			if flags&^(intentNothing|intentDeleted|intentProvenance|intentEvent) != 0 {
 				r.Stop(fmt.Errorf("intent with flags %#x: %w", flags, ErrNewer))
 			}
-			t.Nothing, t.Deleted = flags&intentNothing != 0, flags&intentDeleted != 0
+			t.Nothing, t.Deleted, t.Event = flags&intentNothing != 0, flags&intentDeleted != 0, flags&intentEvent != 0
 			t.Version, t.Created, t.Body = r.Uvarint(), r.Time(), r.Bytes(api.MaxFrameBytes)
 			if flags&intentProvenance != 0 {
 				t.Provenance = r.Bytes(MaxProvenance)

@@ -83,6 +83,9 @@ type Op struct {
 	// As in api.WriteItem; from cluster level 4 on.
 	Paths string
 	Order uint32
+	// Event marks the insert of a stream's next event, which gets the commit timestamp (api.StampEvent); from
+	// cluster level 4 on.
+	Event bool
 }
 
 // Write is what is done to one document, one operation after the other.

@@ -97,10 +97,13 @@ func EventOf(id string, body doc.Raw) (e Event) {
 	return e
 }
 
+// IsUnstamped reports whether a body begins like that of an event that has not been committed.
+func IsUnstamped(body []byte) bool { return len(body) > 0 && bytes.HasPrefix(body[1:], unstamped) }
+
 // StampEvent returns a copy of a new event's body with the commit timestamp in its position. It returns any
 // other body as it is. Apply calls it, so its result must never change.
 func StampEvent(body []byte, time uint64) []byte {
-	if len(body) == 0 || !bytes.HasPrefix(body[1:], unstamped) {
+	if !IsUnstamped(body) {
 		return body
 	}
 	stamped := bytes.Clone(body)

@@ -75,6 +75,10 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 	var byID map[string]*evaluatedDoc
 	for i := range c.Writes {
 		w := &c.Writes[i]
+		if isStrayAppend(coll, w) {
+			t.rejection = t.r.Rejected(ctx, coll, w.ID, api.Refuse(api.CodeWriteRejected, "events can be appended only to a stream collection (create one with idb stream create)"))
+			return nil, nil
+		}
 		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
 		if !changesValues && !w.FullLanguage && !ChangesReferences(coll, w) && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
 			continue
@@ -122,6 +126,16 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 	}
 	return docs, nil
+}
+
+// isStrayAppend reports whether a write appends to a collection that a client cannot tell from a stream
+// collection, such as one that is still being restored. The event would never get its position.
+func isStrayAppend(coll *placement.Collection, w *api.WriteItem) bool {
+	if coll.Options.Separator != api.StreamSeparator || w.Op != api.OpInsert || coll.Policy(api.PolicyStreams) != nil {
+		return false
+	}
+	_, _, isEvent := api.ParseEventID(w.ID)
+	return isEvent && api.IsUnstamped(w.Body)
 }
 
 // existingIn returns hook.Change.Exists for one collection of a transaction. Few hooks call it.
@@ -311,7 +325,9 @@ func (d *evaluatedDoc) resultOps(old *api.Document, body []byte, how *txn.Proven
 	case old.Body == nil && body == nil:
 		return []txn.Op{op(api.OpInsert, doc.EmptyMap(), ""), op(api.OpDelete, nil, "")}
 	case old.Body == nil:
-		return []txn.Op{op(api.OpInsert, body, "")}
+		insert := op(api.OpInsert, body, "")
+		insert.Event = d.coll.Policy(api.PolicyStreams) != nil // its hook accepts only appends
+		return []txn.Op{insert}
 	case body == nil:
 		return []txn.Op{op(api.OpDelete, nil, "")}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -26,6 +27,7 @@ type consumerCluster struct {
 	received []SinkEvent
 	budget   int // how many more events the destination accepts before it is down; negative: all
 	reject   string
+	delay    time.Duration // of each delivery; it is set before a sink runs
 }
 
 func inConsumerCluster(t *testing.T, test func(*testing.T, *consumerCluster)) {
@@ -42,7 +44,10 @@ func inConsumerCluster(t *testing.T, test func(*testing.T, *consumerCluster)) {
 func (c *consumerCluster) Describe() DestinationInfo { return DestinationInfo{Address: "memory"} }
 func (c *consumerCluster) Close()                    {}
 
-func (c *consumerCluster) Deliver(_ context.Context, events []*SinkEvent) error {
+func (c *consumerCluster) Deliver(ctx context.Context, events []*SinkEvent) error {
+	if c.delay > 0 && !router.Pause(ctx, c.delay) {
+		return ctx.Err()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range events {
@@ -432,6 +437,84 @@ func TestDeadLettersAndPause(t *testing.T) {
 		}
 		c.do(c.admin, api.CodeOK, api.ConsumersRequest{Action: api.ConsumersResume, Name: "s"})
 		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.Delivered == 205 && i.Pending == 0 })
+	})
+}
+
+// checkLeases checks that every group has one lease of a duration, and that at most half of it has passed.
+func (c *consumerCluster) checkLeases(seconds uint32) {
+	c.t.Helper()
+	for _, g := range c.Groups {
+		leases := g.Machine.Leases()
+		if len(leases) != 1 || leases[0].Seconds != seconds || time.Since(leases[0].Renewed.Time()).Seconds() > float64(seconds/2) {
+			c.t.Fatalf("the leases are %+v, want a recent one of %d seconds", leases, seconds)
+		}
+	}
+}
+
+func TestSinkRenewsItsLease(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		req := createRequest("s", &api.SinkSpec{})
+		req.Spec.KeepSeconds, c.delay = minKeep, 5*time.Minute
+		c.do(c.admin, api.CodeOK, req)
+		c.touch("items", 1)
+		defer c.runSinks(0)()
+		time.Sleep(c.delay - time.Minute)
+		c.checkLeases(minKeep)
+		time.Sleep(time.Minute)
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.Delivered == 1 })
+	})
+}
+
+func TestReplacementRenewsLease(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		req := createRequest("s", &api.SinkSpec{})
+		c.do(c.admin, api.CodeOK, req)
+		c.do(c.admin, api.CodeOK, api.ConsumersRequest{Action: api.ConsumersPause, Name: "s"})
+		req.Action, req.Spec.KeepSeconds = api.ConsumersReplace, maxKeep
+		c.do(c.admin, api.CodeOK, req)
+		c.checkLeases(maxKeep)
+	})
+}
+
+func TestConsumerErrorsNeedRead(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		ada, ops := c.user("ada"), c.user("ops", api.Grant{Rights: api.RightOperate, On: "*"})
+		for name, sink := range map[string]*api.SinkSpec{"group": nil, "sink": {}, "snapshot": {Snapshot: true}} {
+			req := createRequest(name, sink)
+			req.Spec.Filter = routertest.Value(t, `{"$expr":{"$divide":[1,"$n"]}}`)
+			c.do(ada, api.CodeOK, req)
+		}
+		c.touch("items", 1)
+		defer c.runSinks(0)()
+		c.awaitInfo("snapshot", func(i api.ConsumerInfo) bool { return i.Error != "" })
+		time.Sleep(time.Second)
+		for s, want := range map[*Session]string{ada: "filter", ops: "require the read permission"} {
+			for _, i := range c.do(s, api.CodeOK, api.ConsumersRequest{}).Consumers {
+				if !strings.Contains(i.Error, want) {
+					t.Errorf("%s: %q, want %q", i.Name, i.Error, want)
+				}
+			}
+		}
+	})
+}
+
+func TestDeadLetterOfLargestDocument(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		for _, e := range c.engines {
+			e.Opts.MaxDocument = 4096
+		}
+		c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{}))
+		c.set(-1, "d")
+		c.Put("n1", "items", "d1", routertest.M{"text": strings.Repeat("x", 4070)})
+		c.Put("n1", "items", "d2", routertest.M{})
+		defer c.runSinks(0)()
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.Delivered == 2 && i.DeadLetters == 2 })
+		c.set(-1, "")
+		c.do(c.admin, api.CodeOK, api.ConsumersRequest{Action: api.ConsumersRetryLetters, Name: "s"})
+		left := c.do(c.admin, api.CodeOK, api.ConsumersRequest{Action: api.ConsumersListLetters, Name: "s"}).DeadLetters
+		if len(c.received) != 1 || len(left) != 1 || left[0].Event.Doc.ID != "d1" || !strings.Contains(left[0].Error, "cannot be retried") {
+			t.Errorf("%d events were delivered, and %+v are left", len(c.received), left)
+		}
 	})
 }
 

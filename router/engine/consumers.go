@@ -88,6 +88,11 @@ func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*ap
 		}
 	}
 	c.Consumer = &next
+	if req.Action == api.ConsumersReplace { // a paused sink would keep its lease of the old duration
+		if err := c.ensureLease(ctx, true); err != nil {
+			return nil, err
+		}
+	}
 	return &api.ConsumersReply{Consumers: []api.ConsumerInfo{c.info()}}, nil
 }
 
@@ -169,20 +174,27 @@ func (s *Session) createConsumer(ctx context.Context, req *api.ConsumersRequest)
 	if err == nil && !c.IsSink() {
 		err = s.mayWork(c)
 	}
-	if err != nil {
-		return nil, err
-	}
-	st, err := c.load(ctx)
-	if err == nil && c.renewalDue(st) {
-		err = c.retain(ctx, st)
+	if err == nil {
+		err = c.ensureLease(ctx, false)
 	}
 	if err != nil {
-		if e := s.e.ToError(err, router.Subject{}); isTransient(e.Code) {
-			err = api.Refuse(api.CodeOutcomeUnknown, "consumer %s exists, but may not retain its history yet: %s (repeat the request)", c.Name, e.Message)
-		}
 		return nil, err
 	}
 	return &api.ConsumersReply{Consumers: []api.ConsumerInfo{c.info()}}, nil
+}
+
+// ensureLease renews the history lease after a definition was stored, if that is due or forced.
+func (c *consumer) ensureLease(ctx context.Context, force bool) error {
+	st, err := c.load(ctx)
+	if err == nil && (force || c.renewalDue(st)) {
+		err = c.retain(ctx, st)
+	}
+	if err != nil {
+		if e := c.e.ToError(err, router.Subject{}); isTransient(e.Code) {
+			return api.Refuse(api.CodeOutcomeUnknown, "consumer %s exists, but may not retain its history yet: %s (repeat the request)", c.Name, e.Message)
+		}
+	}
+	return err
 }
 
 // replacement returns a sink with a new definition and owner, and the same source and position.
@@ -291,8 +303,15 @@ func (c *consumer) describe(ctx context.Context, viewer *Session) (api.ConsumerI
 	default:
 		info.State = api.ConsumerActive
 	}
-	if c.IsSink() || !c.ownedBy(c.e.Auth.ScopeOf(viewer.caller)) {
+	redacted := "" // replaces an error that may quote documents
+	if scope := c.e.Auth.ScopeOf(viewer.caller); c.IsSink() || !c.ownedBy(scope) {
 		viewer = c.e.NewSession(nil) // only a group's owner may be limited to some documents
+		if !scope.Has(api.RightRead, info.Collection) {
+			redacted = "the details require the read permission on " + info.Collection
+		}
+	}
+	if info.Error != "" {
+		info.Error = cmp.Or(redacted, info.Error)
 	}
 	page, err := c.read(ctx, viewer, api.WatchRequest{From: st.oldest(allSlots), NoBody: true})
 	if err != nil {
@@ -300,6 +319,9 @@ func (c *consumer) describe(ctx context.Context, viewer *Session) (api.ConsumerI
 			return info, err
 		}
 		info.State, info.Error = api.ConsumerFailed, err.Error()
+		if codeOf(err) == api.CodeQueryFailed {
+			info.Error = cmp.Or(redacted, info.Error)
+		}
 		return info, nil
 	}
 	for i := range page.Events {

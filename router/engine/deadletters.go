@@ -11,8 +11,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 )
 
-// A dead letter is a document of api.ConsumerRecords, named after its event. It has the whole event, so it
-// outlives the collection's history.
+// A dead letter is a document of api.ConsumerRecords, named after its event. It has the whole event if that
+// fits, so it outlives the collection's history.
 
 const (
 	// maxDeadLetters stops a sink whose destination rejects everything.
@@ -42,7 +42,12 @@ func (c *consumer) storeLetters(ctx context.Context, batch []*SinkEvent) error {
 		if len(e.Was.Body) > 0 && int64(len(e.Doc.Body)+len(e.Was.Body)) > c.e.MaxDocument()/2 {
 			letter.Event.Was.Body, letter.Event.Cut = nil, true // the letter must fit into a document
 		}
-		body := doc.AppendBytes(doc.AppendString(doc.AppendMapHead(nil, 1), "letter"), api.Append(nil, &letter))
+		body := encodeLetter(&letter)
+		if int64(len(body)) > c.e.MaxDocument() {
+			letter.Event.Doc.Body = nil
+			letter.Error += " (the document is too large for a dead letter, so it is omitted and cannot be retried)"
+			body = encodeLetter(&letter)
+		}
 		items = append(items, api.WriteItem{Op: api.OpPut, ID: c.lettersPrefix() + e.ID, Body: body})
 	}
 	if len(items) == 0 {
@@ -56,6 +61,10 @@ func (c *consumer) storeLetters(ctx context.Context, batch []*SinkEvent) error {
 		return fmt.Errorf("the sink has %d dead letters, which is the limit (retry or discard them with idb sink dead-letters)", stored)
 	}
 	return c.writeLetters(ctx, items)
+}
+
+func encodeLetter(letter *api.DeadLetter) doc.Raw {
+	return object("letter", doc.AppendBytes(nil, api.Append(nil, letter)))
 }
 
 func (c *consumer) writeLetters(ctx context.Context, items []api.WriteItem) error {
@@ -125,8 +134,17 @@ func (c *consumer) readLetters(ctx context.Context, after string) (*api.Consumer
 	return reply, nil
 }
 
-// retryLetters makes one attempt to deliver dead letters, and sets their errors.
-func (c *consumer) retryLetters(ctx context.Context, letters []api.DeadLetter) error {
+// retryLetters makes one attempt to deliver dead letters, and sets their errors. It skips those without their document.
+func (c *consumer) retryLetters(ctx context.Context, all []api.DeadLetter) error {
+	var letters []*api.DeadLetter
+	for i := range all {
+		if d := &all[i].Event.Doc; d.Deleted || len(d.Body) > 0 {
+			letters = append(letters, &all[i])
+		}
+	}
+	if len(letters) == 0 {
+		return nil
+	}
 	to, err := c.e.openDestination(c.Consumer, &c.spec)
 	if err != nil {
 		return err

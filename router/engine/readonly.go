@@ -25,16 +25,17 @@ func (appendOnlyHook) Applies(c *placement.Collection) bool {
 func (appendOnlyHook) SeesRestores() {}
 
 func (appendOnlyHook) Before(_ context.Context, c *hook.Change) error {
+	stream, version, ok := api.ParseEventID(c.ID)
+	ok = ok && session.CheckStreamName(stream) == nil
 	switch {
-	case c.Restored && (c.Old == nil || bytes.Equal(c.Old, c.New)):
+	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)):
 		return nil
 	case c.Old != nil:
 		return hook.Reject("the events of a stream collection cannot be changed or deleted (append another event)")
 	}
-	stream, version, ok := api.ParseEventID(c.ID)
 	stored := api.EventOf(c.ID, c.New)
 	event := api.NewEvent{Type: stored.Type, Data: stored.Data, Metadata: stored.Metadata}
-	if !ok || c.Exists == nil || session.CheckStreamName(stream) != nil || session.CheckEvent(&event) != nil || !bytes.Equal(c.New, event.Body(stream, version)) {
+	if !ok || c.Exists == nil || session.CheckEvent(&event) != nil || !bytes.Equal(c.New, event.Body(stream, version)) {
 		return hook.Reject("a stream collection takes only appends (use idb stream append, or a client's Append)")
 	}
 	if version > 1 && !c.Exists(api.EventID(stream, version-1)) {
@@ -52,6 +53,9 @@ type materializedHook struct{}
 func (materializedHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyMaterialized) != nil
 }
+
+// SeesRestores implements hook.RestoreCheck. A restore writes the rows before it sets the policy.
+func (materializedHook) SeesRestores() {}
 
 func (materializedHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
 	return ctx.Value(maintainerKey{}) != nil

@@ -99,7 +99,7 @@ func (s *Session) checkSink(entry *placement.Consumer, spec *api.ConsumerSpec) e
 	}
 	defer d.Close()
 	info := d.Describe()
-	if keep := time.Duration(cmp.Or(spec.KeepSeconds, defaultKeep)) * time.Second; keep < 4*info.Collect { // only commits renew the lease
+	if keep := time.Duration(cmp.Or(spec.KeepSeconds, defaultKeep)) * time.Second; keep < 4*info.Collect { // collecting does not renew the lease
 		return api.Refuse(api.CodeBadRequest, "sink %s: it must retain changes for at least four flush intervals", entry.Name)
 	}
 	entry.Destination, entry.Format = info.Address, info.Format
@@ -147,6 +147,9 @@ func (j sinkJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, boo
 	if err = s.work(ctx); ctx.Err() == nil && !isTransient(codeOf(err)) {
 		s.report(ctx, err)
 		run.Wait(api.JobRetrying, maxSinkRetry)
+	}
+	if codeOf(err) == api.CodeQueryFailed { // it quotes a document, and listing jobs needs no read permission
+		err = api.Refuse(api.CodeQueryFailed, "the filter of sink %s has failed (see idb sink list)", c.Name)
 	}
 	return nil, false, err
 }
@@ -279,6 +282,12 @@ func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
 
 // deliver returns when every event has been delivered or stored as a dead letter. It outlasts any outage.
 func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
+	// One call of Deliver can take longer than the history lease lasts.
+	renew := func(ctx context.Context, _ api.HoldRequest) error {
+		_, err := s.update(ctx, func(*consumerState) error { return nil })
+		return err
+	}
+	defer jobs.KeepHistory(ctx, renew, api.HoldRequest{Seconds: minKeep}, 0).Stop()
 	left := slices.Clone(batch)
 	for delay := minSinkRetry; len(batch) > 0; delay = min(2*delay, maxSinkRetry) {
 		err := s.mayRead()

@@ -309,6 +309,8 @@ func (x *target) CreateIndex(_ context.Context, _ string, index client.Index) er
 
 func (x *target) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
 
+func (*target) Policies(context.Context, string) ([]api.Policy, error) { return nil, nil }
+
 func (x *target) SetPolicy(context.Context, string, api.Policy) error { return nil }
 
 func (x *target) CreateView(context.Context, client.View) error { return nil }

@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/reference"
 )
 
-// Policies implements Source.
+// Policies implements Source and Target.
 func (c Cluster) Policies(ctx context.Context, collection string) ([]api.Policy, error) {
 	return c.Collection(collection).Policies(ctx)
 }

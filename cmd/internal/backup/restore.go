@@ -26,6 +26,7 @@ type Target interface {
 	Topology(ctx context.Context) (*client.Topology, error)
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
 	CreateView(ctx context.Context, v client.View) error
+	Policies(ctx context.Context, collection string) ([]api.Policy, error)
 	SetPolicy(ctx context.Context, collection string, p api.Policy) error
 	SetAudit(ctx context.Context, collection string, a client.Audited) error
 	CreateIndex(ctx context.Context, collection string, x client.Index) error
@@ -221,8 +222,12 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client()); err != nil {
 		return err
 	}
-	n, err := r.documents(ctx, p)
-	r.out.Documents += n
+	maintained, err := r.isMaintained(ctx, p)
+	if err == nil && !maintained {
+		var n int64
+		n, err = r.documents(ctx, p)
+		r.out.Documents += n
+	}
 	if err == nil && !r.NoIndexes {
 		err = restoreIndexes(ctx, r.to, p, r.Say)
 	}
@@ -233,6 +238,15 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 		r.out.Collections++
 	}
 	return err
+}
+
+// isMaintained reports whether a materialized view is one in the cluster already, so only its job writes its rows.
+func (r *restoring) isMaintained(ctx context.Context, p *part) (bool, error) {
+	if !r.exists[p.Name] || api.FindPolicy(p.Policies, api.PolicyMaterialized) == nil {
+		return false, nil
+	}
+	have, err := r.to.Policies(ctx, p.Name)
+	return api.FindPolicy(have, api.PolicyMaterialized) != nil, err
 }
 
 // OccupiedError refuses to write into a collection that has documents.
