@@ -343,6 +343,7 @@ func (r *restored) Topology(context.Context) (*client.Topology, error) {
 // Indexes implements backup.Target.
 func (r *restored) Indexes(context.Context, string) ([]client.IndexInfo, error) { return nil, nil }
 
+// Policies implements backup.Target.
 func (r *restored) Policies(context.Context, string) ([]api.Policy, error) { return nil, nil }
 
 // SetPolicy implements backup.Target.
