@@ -127,6 +127,44 @@ def test_an_old_request_id_is_renewed(docs):
     assert (docs.get("a")["n"], request_id._renewals) == (1, 1)
 
 
+def test_an_applied_request_id_is_not_renewed(docs):
+    docs.put("a", {"n": 0})
+    by_id, by_filter = RequestId(), RequestId()
+    docs.update("a", INCREMENT, request_id=by_id)
+    docs.update_many({}, INCREMENT, request_id=by_filter)
+    by_filter._wire.time = 1 << 16
+    with pytest.raises(errors.OutcomeUnknownError):
+        docs.update_many({}, INCREMENT, request_id=by_filter)
+    assert docs.get("a")["n"] == 2
+
+    # A new shard group has not expired any request ID yet, so its response is simulated.
+    by_id._begin(1)
+    outcome = by_id._settle(errors._from_code(wire.Code.OUTCOME_EXPIRED, ""), frozenset())
+    assert isinstance(outcome, errors.OutcomeUnknownError)
+
+
+def test_a_committed_function_is_not_repeated(db, docs):
+    def increment(tx):
+        tx.collection(docs.name).update("a", INCREMENT)
+        tx.commit()
+        raise errors.TransactionConflictError("of another transaction", wire.Code.TXN_CONFLICT)
+
+    docs.put("a", {"n": 0})
+    with pytest.raises(errors.TransactionConflictError):
+        db.transact(increment)
+    assert docs.get("a")["n"] == 1
+
+
+@pytest.mark.anyio
+async def test_a_commit_has_the_timeout_of_its_transaction(node, name):
+    async with AsyncClient(node.url, timeout=0) as db:
+        await db.collection(name).put("a", {})
+        tx = db.transaction(timeout=2)
+        await tx.collection(name).put("b", {})
+        with node.paused(), pytest.raises(errors.OutcomeUnknownError):
+            await asyncio.wait_for(tx.commit(), 30)
+
+
 @pytest.mark.parametrize(
     ("ordered", "in_doubt", "codes", "expected"),
     [

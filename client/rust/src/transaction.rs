@@ -60,7 +60,7 @@ impl TransactionBuilder {
         loop {
             let transaction = self.begin().await?;
             let error = match body(transaction.clone()).await {
-                Ok(value) => match transaction.commit().await {
+                Ok(value) => match transaction.finish().await {
                     Ok(time) => return Ok(Committed { value, time }),
                     Err(error) => E::from(error),
                 },
@@ -101,7 +101,7 @@ struct State {
     token: Box<[u8]>,
     /// Why the transaction takes no more requests.
     ended: Option<Error>,
-    committed: bool,
+    committed: Option<Timestamp>,
 }
 
 impl Transaction {
@@ -132,7 +132,7 @@ impl Transaction {
             response = resolved.map_err(|error| if is_conflict(&error) { error } else { error.into_unknown() });
         }
         let reply = response.and_then(|response| response.single::<msg::CommitReply>().map_err(Error::into_unknown));
-        state.committed = reply.is_ok();
+        state.committed = reply.as_ref().ok().map(|reply| Timestamp(reply.time));
         state.ended = Some(
             reply
                 .as_ref()
@@ -143,6 +143,11 @@ impl Transaction {
         let time = reply?.time;
         client.cluster.clock().observe(time);
         Ok(Timestamp(time))
+    }
+
+    /// Commits, unless the function of `run` has done so itself.
+    async fn finish(&self) -> Result<Timestamp> {
+        self.commit().await.or_else(|error| self.0.state.try_lock().ok().and_then(|state| state.committed).ok_or(error))
     }
 
     fn id(&self) -> msg::RequestID {
@@ -192,7 +197,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if !self.state.get_mut().committed {
+        if self.state.get_mut().committed.is_none() {
             self.roll_back();
         }
     }

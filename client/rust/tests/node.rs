@@ -189,6 +189,13 @@ async fn transactions(client: Client) -> Result<()> {
     abandoned.collection::<Document>("counters").find(doc! {}).delete().await?;
     drop(abandoned);
     assert_eq!(counters.update("c", doc! { "$inc": { "n": 1 } }).await?.version, 10);
+
+    let commit_early = client.transaction().run(|tx| async move {
+        tx.collection::<Document>("counters").put("early", &doc! {}).await?;
+        tx.commit().await
+    });
+    let committed = commit_early.await?;
+    assert_eq!(committed.time, committed.value);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ import { Code, type CollectionInfo, Kind, type Topology } from "./messages_gen.j
 import { Operation } from "./operation.js";
 import type { Config } from "./options.js";
 import { partitionOf } from "./partition.js";
-import { Clock, isTransient, WriteAttempts } from "./retry.js";
+import { Clock, DECISIVE_FOR_SESSION_WRITE, isTransient, WriteAttempts } from "./retry.js";
 import type { CallOptions } from "./types.js";
 
 export type ClientState = "idle" | "connecting" | "connected" | "reconnecting" | "closed";
@@ -105,6 +105,7 @@ export class Cluster {
     convert = (pages: Pages<R>): T => pages as T,
   ): Promise<T> {
     const attempts = new WriteAttempts();
+    const decisive = kind.number === Kind.SessionWrite.number ? DECISIVE_FOR_SESSION_WRITE : undefined;
     const run = async (options: CallOptions = {}): Promise<T> => {
       const operation = this.operation(options);
       const attempt: Attempt<Pages<R>> = (connection) => {
@@ -116,7 +117,7 @@ export class Cluster {
       return this.retry(operation, attempt).then(convert, (error) => {
         // The catalog also records that a drop has found no collection.
         const recorded = kind.number === Kind.DropCollection.number && hasCode(error, Code.CollectionNotFound);
-        throw attempts.isUnknown(error) && !recorded ? new OutcomeUnknownError(error, run) : error;
+        throw attempts.isUnknown(error, decisive) && !recorded ? new OutcomeUnknownError(error, run) : error;
       });
     };
     return run(options);

@@ -79,6 +79,8 @@ export function configure(urls: string | readonly string[], options: ClientOptio
   if (!config.user !== (config.password === undefined)) throw invalid("a user needs a password, and a password a user");
   if (config.user && config.token !== undefined) throw invalid("log in with either a password or a token");
   if (config.user && config.transport === "fetch") throw invalid("a password needs TCP or a WebSocket; use a token");
+  // Logging a client must not print its secrets.
+  for (const name of ["password", "token", "tls"]) Object.defineProperty(config, name, { enumerable: false });
   return config;
 }
 

@@ -6,11 +6,14 @@ import { Code, type RequestID } from "./messages_gen.js";
 
 const MAX_NEW_IDS = 3;
 
-/** Rejections that the log decided under the request ID, or that every attempt would get. */
-const DECISIVE = new Set([
-  100, 102, 103, 104, 105, 106, 108, 109, 110, 111, 120, 200, 202, 203, 204, 220, 300, 301, 302, 303, 305, 306, 307,
-  308, 309, 310, 312, 316, 330, 331, 400, 401, 403, 407, 408, 409,
-]);
+/** Rejections that every attempt would get. */
+const INVALID = [100, 102, 103, 104, 105, 106, 108, 109, 110, 111, 120, 400, 401, 403];
+/** Rejections that the log decided under the request ID. */
+const LOGGED = [200, 202, 203, 204, 220, 300, 301, 302, 303, 305, 306, 307, 308, 309, 310, 312, 316, 330, 331];
+const DECISIVE = new Set([...INVALID, ...LOGGED, 407, 408, 409]);
+
+/** Most rejections of a write by filter or an append are not recorded, so an earlier attempt may still commit. */
+export const DECISIVE_FOR_SESSION_WRITE = new Set([...INVALID, Code.VersionConflict]);
 
 /** Reports whether another attempt may succeed. */
 export function isTransient(error: unknown): error is IdbError {
@@ -65,7 +68,7 @@ export class WriteAttempts {
   }
 
   /** Reports whether the outcome is unknown if this error is the last. */
-  isUnknown(error: unknown): boolean {
-    return this.inDoubt && !(error instanceof IdbError && error.response && DECISIVE.has(error.code));
+  isUnknown(error: unknown, decisive: ReadonlySet<number> = DECISIVE): boolean {
+    return this.inDoubt && !(error instanceof IdbError && error.response && decisive.has(error.code));
   }
 }

@@ -5,6 +5,7 @@ import { EventEmitter, once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { after, test } from "node:test";
+import { inspect } from "node:util";
 import {
   BulkWriteError,
   Client,
@@ -237,6 +238,21 @@ test("an aborted write has an unknown outcome once it was sent, and a retry appl
   }
 });
 
+test("a rejection that is not recorded leaves a write by filter in doubt", async (t) => {
+  const proxy = await proxied(t);
+  await db.createCollection("doubted", { unique: [["n"]] });
+  const c = proxy.db.collection("doubted");
+  await c.bulkWrite(puts(2));
+  const collide = (options) => c.updateMany({}, { $set: { n: 7 } }, options).catch((error) => error);
+  const { code } = await collide();
+  assert.ok(code > Code.VersionConflict && code < 400, String(code));
+  proxy.muted = true;
+  const error = await collide({ timeoutMs: 200 });
+  proxy.muted = false;
+  proxy.cut();
+  await assert.rejects(error.retry(), OutcomeUnknownError);
+});
+
 test("a feed resumes from a token, and ends with its signal", async () => {
   const c = db.collection("fed");
   const feed = await c.watch();
@@ -362,6 +378,7 @@ test("passwords and tokens", async () => {
   ]) {
     const client = await connect(url, options);
     assert.equal(await client.collection("fetched").count(), 2);
+    assert.ok(!inspect(client, { depth: 4 }).includes(key));
     await client.close();
   }
   const calls = new EventEmitter();

@@ -99,7 +99,7 @@ def batches(writes: list[PendingWrite]) -> Iterator[list[PendingWrite]]:
 async def write_batch(cluster: Cluster, name: str, writes: list[PendingWrite], ordered: bool, retry: Retry) -> None:
     """Gives every write its outcome."""
     # All attempts name the collection by its number: a new one of the same name would not know the request IDs.
-    number = writes[0].id._collection if writes[0].id.in_doubt else 0
+    number = writes[0].id._collection if writes[0].id.in_doubt or writes[0].id._applied else 0
     rebinds = 0
     try:
         while writes:
@@ -142,7 +142,8 @@ def _settle(
     decisive = DECISIVE
     for write, outcome in zip(writes, outcomes, strict=True):
         if not isinstance(outcome, Error):
-            write.outcome, write.id.in_doubt = outcome, False
+            write.outcome = outcome
+            write.id._succeed()
             continue
         if ordered and cause and outcome.code == Code.NOT_ATTEMPTED:
             outcome = UnavailableError(str(outcome), Code.UNAVAILABLE)  # it follows the write that is sent again

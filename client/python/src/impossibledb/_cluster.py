@@ -112,7 +112,7 @@ class Cluster:
                     await self.recover(retry, connection, error)
                 else:
                     if write:
-                        write.in_doubt = False
+                        write._succeed()
                     return pages
         except Error as error:
             if write and write.in_doubt:

@@ -38,11 +38,12 @@ class RequestId:
     Pass the same object to a repeated call, and the write applies at most once.
     """
 
-    __slots__ = ("_collection", "_inserted", "_renewals", "_was_in_doubt", "_wire", "in_doubt")
+    __slots__ = ("_applied", "_collection", "_inserted", "_renewals", "_was_in_doubt", "_wire", "in_doubt")
 
     def __init__(self) -> None:
         #: An attempt may have been applied, and its result is not known.
         self.in_doubt = False
+        self._applied = False  # an earlier call has succeeded, so a repeated one starts in doubt
         self._was_in_doubt = False
         self._wire = wire.RequestID(0, os.urandom(16))
         self._collection = 0  # the number that the attempts were sent to
@@ -52,7 +53,10 @@ class RequestId:
     def _begin(self, now: int) -> None:
         """Marks an attempt. The doubt comes first, so that it remains if the caller is cancelled."""
         self._wire.time = self._wire.time or now
-        self._was_in_doubt, self.in_doubt = self.in_doubt, True
+        self._was_in_doubt, self.in_doubt = self.in_doubt or self._applied, True
+
+    def _succeed(self) -> None:
+        self._applied, self.in_doubt = True, False
 
     def _settle(self, error: Error, decisive: Set[int]) -> Error | None:
         """Takes the failure of an attempt. Returns the error to report, or None to try again."""

@@ -46,6 +46,7 @@ class AsyncTransaction:
         self._commit = RequestId()
         self._failure: Error | None = None
         self._ended = False
+        self._committed = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -84,7 +85,7 @@ class AsyncTransaction:
             self._ended = True
             if self._session:
                 cluster, connection, id = self._session
-                request, retry = wire.SessionEndRequest(id, self._token), Retry(self._handle.options.timeout)
+                request, retry = wire.SessionEndRequest(id, self._token), Retry(self._timeout)
                 write = self._commit if self._token else None
                 try:
                     [reply] = await cluster.request(
@@ -95,6 +96,7 @@ class AsyncTransaction:
                     raise
                 cluster.observe(reply.time)
                 self._timestamp, self._session = Timestamp(reply.time), None
+            self._committed = True
             return self._timestamp
 
     async def rollback(self) -> None:
@@ -108,6 +110,8 @@ class AsyncTransaction:
 
     async def _restart(self, error: Exception) -> bool:
         """Prepares another attempt after the failure of one, or reports that there is none."""
+        if self._committed:
+            return False
         if not isinstance(error, Error) and not (self._token or self._ended):
             # The application may have failed on a stale read. Without writes, a commit only validates the reads.
             try:

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::codec::{Id, Wire};
-use super::{Cluster, Connection, Response, cluster::Route, random};
+use super::{Cluster, Connection, Response, cluster::Route, msg, random};
 use crate::{Code, Error, ErrorKind, Result};
 
 /// Server faults after which an operation gives up.
@@ -98,7 +98,8 @@ impl<'a> Call<'a> {
             };
             in_doubt |= mode == Mode::Write && error.leaves_doubt();
             if !error.is_transient() || !self.back_off(&error).await {
-                return Err(error.conclude(in_doubt));
+                let undecided = in_doubt && kind == msg::SESSION_WRITE && !error.is_decisive_for_session_write();
+                return Err(if undecided { error.into_unknown() } else { error.conclude(in_doubt) });
             }
         }
     }

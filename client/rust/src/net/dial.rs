@@ -129,6 +129,10 @@ async fn scram(connection: &Connection, user: &str, password: &str) -> Result<()
     ) else {
         return Err(rejected("the server's SCRAM challenge is malformed"));
     };
+    // Too few make the password cheap to guess from the proof, and too many occupy a thread for hours.
+    if !(4096..=10_000_000).contains(&iterations.get()) {
+        return Err(rejected("the server's SCRAM iteration count is not between 4,096 and 10,000,000"));
+    }
     let derive = tokio::task::spawn_blocking(move || {
         let mut salted = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, &salt, password.as_bytes(), &mut salted);

@@ -16,7 +16,8 @@ async fn connect(version: u32, codes: &[u16]) -> Result<(Collection, Requests)> 
     Ok((Client::connect(&address).await?.collection("c"), requests))
 }
 
-/// Starts a node that responds to its writes with the codes, and records them. Its logins expire at once.
+/// Starts a node that responds to its writes with the codes, and records them. Its tokens expire at once,
+/// and its SCRAM challenge has too few iterations.
 async fn start(version: u32, codes: &[u16]) -> (String, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -25,12 +26,19 @@ async fn start(version: u32, codes: &[u16]) -> (String, Requests) {
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.unwrap();
         let mut number = 0;
+        let mut rejections = codes.iter().copied();
         while let Ok(length) = socket.read_u32().await {
             let mut frame = vec![0; length as usize];
             socket.read_exact(&mut frame).await.unwrap();
             let reply: Box<dyn Wire + Send> = match frame[0] {
                 msg::HELLO => {
                     Box::new(msg::HelloReply { version, max_frame: 1 << 20, max_in_flight: 8, ..Default::default() })
+                }
+                msg::LOGIN if decode_body::<msg::LoginRequest>(&frame[16..]).unwrap().mechanism != "BEARER" => {
+                    let first = decode_body::<msg::LoginRequest>(&frame[16..]).unwrap().payload;
+                    let nonce = str::from_utf8(&first).unwrap().split_once(",r=").unwrap().1;
+                    let payload = format!("r={nonce}x,s=c2FsdA==,i=4095").into_bytes().into();
+                    Box::new(msg::LoginReply { payload, ..Default::default() })
                 }
                 msg::LOGIN => Box::new(msg::LoginReply { done: true, until: 1, ..Default::default() }),
                 msg::COLLECTION => {
@@ -47,11 +55,12 @@ async fn start(version: u32, codes: &[u16]) -> (String, Requests) {
                         ..Default::default()
                     })
                 }
+                msg::SESSION_WRITE => Box::new(msg::Error { code: rejections.next().unwrap(), ..Default::default() }),
                 _ => Box::new(msg::Topology::default()),
             };
             let mut out = Vec::new();
             append_frame(&mut out, frame[0], 0, u64::from_be_bytes(frame[8..16].try_into().unwrap()), &*reply);
-            out[5] = 1;
+            out[5] = if frame[0] == msg::SESSION_WRITE { 1 | 4 } else { 1 }; // a response, or an error
             socket.write_all(&out).await.unwrap();
         }
     });
@@ -95,6 +104,24 @@ async fn a_repeated_write_starts_in_doubt() {
     let id = collection.delete("a").await.unwrap_err().request_id().unwrap();
     assert_eq!(collection.delete("a").request_id(id).await.unwrap_err().code(), Code::OUTCOME_UNKNOWN);
     assert!(requests.lock().unwrap().iter().all(|request| request.items[0].request_id == id.to_wire()));
+}
+
+#[tokio::test]
+async fn an_unrecorded_rejection_leaves_a_write_by_filter_in_doubt() {
+    let table: [(&[u16], u16); 5] =
+        [(&[302], 302), (&[600, 302], 600), (&[600, 200], 600), (&[600, 300], 300), (&[600, 100], 100)];
+    for (codes, reported) in table {
+        let (collection, _) = connect(2, codes).await.unwrap();
+        assert_eq!(collection.find(doc! {}).delete().await.unwrap_err().code().0, reported, "{codes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_weak_scram_challenge_is_rejected() {
+    let mut options: Options = format!("idb://ada@{}", start(2, &[]).await.0).parse().unwrap();
+    options.password = Some("password".into());
+    let error = Client::with_options(options).await.err().unwrap();
+    assert!(error.to_string().contains("iteration count"), "{error}");
 }
 
 #[tokio::test]
