@@ -309,6 +309,7 @@ type ChangesPage struct {
 // (package shardgroup). It refuses with CodeHistoryExpired if some changes behind
 // From are not known any more, or were never noted.
 func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
+	applied := m.Applied() // before the reader, which then has that entry
 	r, err := m.reader()
 	if err != nil {
 		return nil, err
@@ -322,7 +323,7 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	if err := m.unbroken(v, q, partitions); err != nil {
 		return nil, err
 	}
-	found, cut, err := m.positions(r, v, q, partitions)
+	found, cut, err := m.positions(r, v, q, partitions, applied)
 	if err != nil {
 		return nil, err
 	}
@@ -374,7 +375,8 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 }
 
 // positions are those of the first changes that are asked for, in order; cut says that there are more.
-func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID) (found []ChangePosition, cut bool, err error) {
+// applied is an entry that r has, and after which no such change can come; 0: none is known.
+func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, cut bool, err error) {
 	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
 	for _, p := range partitions {
 		if err := c.stored(r, m.group, p); err != nil {
@@ -382,7 +384,7 @@ func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions
 		}
 	}
 	if !mutant.On(mutant.ChangesTailUnread) {
-		if err := c.tail(r, m.group, partitions); err != nil {
+		if err := c.tail(r, m.group, partitions, applied); err != nil {
 			return nil, false, err
 		}
 	}
@@ -457,6 +459,7 @@ func (c *changeCollector) see(k countKey, at hlc.Timestamp, id []byte) {
 // trim sorts, and lets go of what is too much.
 func (c *changeCollector) trim() {
 	slices.SortFunc(c.found, func(a, b ChangePosition) int { return a.Compare(&b) })
+	c.found = slices.Compact(c.found) // see recentTail
 	if len(c.found) > c.limit {
 		clear(c.found[c.limit:])
 		c.found, c.cut = c.found[:c.limit], true
@@ -526,9 +529,37 @@ func (c *changeCollector) collection(r *mvcc.Reader, g placement.GroupID, of cou
 	})
 }
 
+// recentTail returns the rows up to an entry that can have changes from a time on, unless they are many. So a
+// reader that keeps up does not read the whole ring. Later entries have no changes at a closed timestamp, but one
+// of them may have sealed these rows, and the reader then finds their changes twice.
+func recentTail(r *mvcc.Reader, g placement.GroupID, applied uint64, from hlc.Timestamp) (rows []tailRow, ok bool, err error) {
+	const most = 64
+	var key []byte
+	for index := applied; len(rows) < most; {
+		key = mvcc.AppendTailKey(key[:0], g, index)
+		value, found, err := r.Get(key)
+		if err != nil || !found {
+			return nil, false, err
+		}
+		var t tailRow
+		if err := t.decode(value); err != nil || t.applied != index { // a later entry has taken the slot
+			return nil, false, err
+		}
+		if t.clock < from || t.sealed == index {
+			return rows, true, nil
+		}
+		t.rest = bytes.Clone(t.rest)
+		rows, index = append(rows, t), t.before
+	}
+	return nil, false, nil
+}
+
 // tail looks at the changes that are not sealed yet.
-func (c *changeCollector) tail(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID) error {
-	_, _, rows, err := readTail(r, g)
+func (c *changeCollector) tail(r *mvcc.Reader, g placement.GroupID, partitions []placement.PartitionID, applied uint64) error {
+	rows, ok, err := recentTail(r, g, applied, c.q.From.Time)
+	if err == nil && !ok {
+		_, _, rows, err = readTail(r, g)
+	}
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func (m *Machine) changedIDs(q *ChangesQuery, since map[placement.PartitionID]pl
 	if m.unbroken(v, q, q.Partitions) != nil || slices.ContainsFunc(q.Partitions, moved) {
 		return nil, false, nil
 	}
-	found, cut, err := m.positions(r, v, q, q.Partitions)
+	found, cut, err := m.positions(r, v, q, q.Partitions, 0)
 	if err != nil || cut && !mutant.On(mutant.ColumnsChangesCut) {
 		return nil, false, err
 	}

@@ -218,7 +218,7 @@ func (m *Manager) readStep(ctx context.Context, names feed.Names, after hlc.Time
 // step merges more changes instead.
 func pauseAfter(read time.Duration, woken uint64, cores int) time.Duration {
 	const (
-		setsPerCore = 40                     // that double the duration of a step
+		setsPerCore = 30                     // that double the duration of a step
 		longestRead = 250 * time.Millisecond // a longer one has waited for an election
 	)
 	return min(minPause+min(read, longestRead)*time.Duration(woken)/time.Duration(setsPerCore*cores), maxPause)
