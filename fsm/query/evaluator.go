@@ -20,8 +20,8 @@ type evaluator struct {
 	args []doc.Raw // of the calls that are being computed
 	vars []doc.Raw // by slot
 
-	collator *collation.Order // nil: strings compare by their bytes
-	maxSteps int
+	collator   *collation.Order // nil: strings compare by their bytes
+	fewerSteps int              // Options.MaxSteps
 
 	// See element.go.
 	loops   int // how many are running
@@ -31,7 +31,7 @@ type evaluator struct {
 
 func (e *evaluator) begin(m *matcher, opts *Options) {
 	e.m, e.now, e.collator = m, opts.Now, opts.collator
-	e.maxSteps = cmp.Or(opts.MaxSteps, maxSteps)
+	e.fewerSteps = opts.MaxSteps
 	if cap(e.buf) > keepBuffer {
 		e.buf = nil
 	}
@@ -167,8 +167,9 @@ func (e *evaluator) run(x *expr) (v doc.Raw, err error) {
 
 // call computes an operator, an array or a map.
 func (e *evaluator) call(x *expr) (doc.Raw, error) {
-	if e.steps++; e.steps > e.maxSteps {
-		return nil, x.at.failed(codeMemory, "the expression takes more than %d steps for one document", e.maxSteps)
+	e.steps++
+	if most := cmp.Or(e.fewerSteps, maxSteps); e.steps > most {
+		return nil, x.at.failed(codeMemory, "the expression takes more than %d steps for one document", most)
 	}
 	if x.shape == shapeCall && x.op.lazy != nil {
 		if !e.spend(stepWork * len(x.args)) {

@@ -36,7 +36,8 @@ var searches = map[string]string{
 	"upgrade":               "upgrades",
 	"mongosh":               "mongosh",
 
-	"python":               "python",
+	"python":               "sdk-python",
+	"pymongo":              "python",
 	"add a node":           "scaling#add-a-node",
 	"read-only user":       "users#create-a-read-only-user",
 	"slow query":           "slow-queries",

@@ -276,7 +276,7 @@ func TestAPIAccess(t *testing.T) {
 		fresh := startDev(t, t.TempDir(), 1)
 		defer stopDev(t, fresh)
 		all, err := admin.ExportAccess(ctx)
-		if err != nil || strings.Contains(fmt.Sprintf("%s", all.Credentials), adaKey[len(adaKey)-20:]) {
+		if err != nil || strings.Contains(string(all.AppendTo(nil)), adaKey[len(adaKey)-20:]) {
 			t.Fatalf("the export has the key itself, or failed: %v", err)
 		}
 		if err := dial(t, fresh).RestoreAccess(ctx, all); err != nil {
