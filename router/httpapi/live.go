@@ -109,9 +109,6 @@ func serveLiveEvents(ctx context.Context, c *call, in *liveEventsRequest) error 
 			}
 			c.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 			c.writeHeader(eventStreamType)
-			if c.r.Method == http.MethodHead {
-				return nil
-			}
 			out.printf("retry: 1000\n")
 		}
 		switch {

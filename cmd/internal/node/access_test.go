@@ -72,6 +72,10 @@ var decisions = map[api.Kind]struct {
 	api.KindCopies:           {&api.CopiesRequest{}, "operate"},
 	api.KindChanges:          {&api.ChangesRequest{Collection: "secret"}, "read"},
 	api.KindWatch:            {&api.WatchRequest{Collection: "secret"}, "read"},
+	api.KindLive:             {&api.LiveRequest{}, anyUser}, // each query: TestPermissions in router/live
+	api.KindLiveInterrupt:    {&api.LiveInterruptRequest{}, anyUser},
+	api.KindConsume:          {&api.ConsumeRequest{}, anyUser}, // each group: TestConsumerPermissions
+	api.KindConsumers:        {&api.ConsumersRequest{}, anyUser},
 	api.KindReadEvents:       {&api.ReadEventsRequest{Collection: "secret"}, "read"},
 	api.KindViews:            {&api.ViewsRequest{Name: "secret"}, "read|manage"},
 	api.KindHold:             {&api.HoldRequest{Seconds: 1}, "read"},

@@ -278,7 +278,7 @@ func TestLiveEvents(t *testing.T) {
 			t.Errorf("%v: status %d: %s", bad, status, text)
 		}
 	}
-	if status, _ := a.do("HEAD", path, ""); status != http.StatusOK {
+	if status, _ := a.do("HEAD", path, ""); status != http.StatusMethodNotAllowed {
 		t.Errorf("HEAD: status %d", status)
 	}
 

@@ -236,16 +236,27 @@ func (w *live) answer(ctx context.Context, db *client.DB, q liveQuery, at client
 // Final takes every set up to the last write.
 func (w *live) Final(ctx context.Context, db *client.DB) error {
 	for _, sub := range w.subscribers {
-		defer sub.set.Close()
-		var err error
-		for sub.set.Include(w.written); err == nil && sub.set.Time() < w.written; {
-			err = sub.next(ctx)
+		err := sub.finish(ctx)
+		if errors.Is(err, client.ErrClosed) { // with the load's clients
+			sub.set = db.Live()
+			for i := range sub.queries {
+				sub.add(i)
+			}
+			err = sub.finish(ctx)
 		}
 		if err = cmp.Or(err, sub.check(ctx, db)); err != nil {
 			return fmt.Errorf("workload live: %w", err)
 		}
 	}
 	return nil
+}
+
+func (sub *subscriber) finish(ctx context.Context) (err error) {
+	defer sub.set.Close()
+	for sub.set.Include(sub.w.written); err == nil && sub.set.Time() < sub.w.written; {
+		err = sub.next(ctx)
+	}
+	return err
 }
 
 func (w *live) Judge() []history.Verdict {
