@@ -56,6 +56,8 @@ func (w *streams) Client(s Session) Step {
 			return history.Done
 		case errors.Is(err, client.ErrTxConflict), errors.Is(err, client.ErrTxAborted):
 			return w.note(marker, history.Refused)
+		case errors.Is(err, client.ErrOutcomeExpired): // the clocks have jumped
+			return w.note(marker, history.Unknown)
 		case err != nil:
 			return w.note(marker, w.outcome("append "+marker, err))
 		case expected != client.AnyVersion && version != expected+eventsPerAppend:
