@@ -33,7 +33,7 @@ func (s *Session) SessionBegin(ctx context.Context, req *api.SessionBeginRequest
 	secret := (&backend{s: s}).NewRequestID()
 	o := session.Options{
 		ID: s.transactionID(ctx, secret), ReadOnly: req.ReadOnly, At: hlc.Timestamp(req.AtTime),
-		Timeout: cmp.Or(timeout, session.DefaultTimeout), CheckUnique: true, Attempt: 1,
+		Timeout: cmp.Or(timeout, session.DefaultTimeout), CheckUnique: true, Latest: true, Attempt: 1,
 	}
 	if r := req.Retry; r != nil {
 		o.Born, o.Attempt = hlc.Timestamp(r.Born), max(r.Attempt, r.Attempt+1)

@@ -128,11 +128,17 @@ func (tx *Tx) readAtLocked() hlc.Timestamp {
 	return tx.readAt
 }
 
-// snapshotLocked moves a read-only transaction that has had two conflicts to a consistent snapshot.
+// snapshotLocked moves a read-only transaction that has had two conflicts to a consistent snapshot, and
+// serves Options.Latest.
 func (tx *Tx) snapshotLocked(ctx context.Context) (err error) {
 	if tx.readAt == 0 && tx.opts.ReadOnly && tx.attempt >= snapshotAttempt {
 		tx.readAt, err = clusterTime(ctx, tx.backend, tx.id, tx.attempt)
 		tx.snapshot = tx.readAt != 0
+	} else if tx.readAt == 0 && tx.opts.Latest {
+		var latest hlc.Timestamp
+		if latest, err = LatestNow(ctx, tx.backend); err == nil {
+			tx.readAt = max(tx.readAtLocked(), latest)
+		}
 	}
 	return err
 }

@@ -27,6 +27,9 @@ type Options struct {
 	At hlc.Timestamp
 	// From reads at a timestamp and permits writes. The commit validates the reads as usual.
 	From hlc.Timestamp
+	// Latest makes the first read wait for a timestamp after every acknowledged write. It is for callers that
+	// cannot validate their reads when they give up, as Transact does.
+	Latest bool
 	// Timeout is how long the transaction may last. Zero means DefaultTimeout.
 	Timeout time.Duration
 	// Priority makes the transaction older by so many seconds. An older transaction gets a lock first.

@@ -19,6 +19,7 @@ const decode = (bytes) => new Decoder().value(bytes);
 
 function assertFields(got, want, path) {
   if (got instanceof Uint8Array) return assert.equal(toHex(got), want ?? "", path);
+  if (got === null && want === "") return; // a missing document
   if (got === null || typeof got !== "object") return assert.equal(String(got), String(want), path);
   const wanted = new Map(Object.entries(want ?? []).map(([name, value]) => [name.toLowerCase(), value]));
   const fields = new Map(Object.entries(got).map(([name, value]) => [name.toLowerCase(), value]));
