@@ -35,7 +35,7 @@ def from_vector(layout, value):
         message_type = getattr(wire, layout)
         return message_type(*map(from_vector, wire.LAYOUTS[message_type].split(), value.values()))
     if layout == "document":
-        return unpack(bytes.fromhex(value))
+        return unpack(bytes.fromhex(value)) if value else None
     if layout == "bytes" or (layout == "id" and value.startswith("f8")):
         return bytes.fromhex(value)
     if layout == "int64":
