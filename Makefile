@@ -31,8 +31,8 @@ demo: build ## three nodes, a cluster, the cities of the world; until Ctrl-C (DE
 
 # Tests have memory to spare and little time: garbage is collected less often.
 .PHONY: test
-test: build ## all tests, also of each SDK whose toolchain is installed (a quarter of an hour on two cores)
-	GOGC=400 $(GO) test -timeout 20m ./...
+test: build ## all tests, also of each SDK whose toolchain is installed (twenty minutes on two cores)
+	GOGC=400 $(GO) test -timeout 30m ./...
 	@GO=$(GO) bash scripts/sdks.sh test conformance
 
 .PHONY: conformance
