@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -85,6 +86,9 @@ func (w *taxis) Client(s Session) Step {
 			_, err = s.DB.Collection(w.full("")).Put(ctx, fmt.Sprint(s.Rng.IntN(fleet)), onRoad(s))
 		default:
 			err = w.search(ctx, s.DB, s.Rng.IntN(stands*standSpacing), []int{3, 100}[s.Rng.IntN(2)])
+		}
+		if errors.Is(err, client.ErrTxConflict) { // its retries have run out of time
+			return history.Refused
 		}
 		if err != nil {
 			return w.outcome("taxis", err)
