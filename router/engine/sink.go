@@ -36,7 +36,7 @@ const (
 	minSinkRetry, maxSinkRetry = 100 * time.Millisecond, 10 * time.Second
 )
 
-// SinkEvent is a change of a document on its way to a destination.
+// SinkEvent is a change of a document that a sink delivers.
 type SinkEvent struct {
 	api.FeedEvent
 	ID       string // the same in every delivery

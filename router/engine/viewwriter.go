@@ -185,7 +185,7 @@ func (w *viewWriter) setRow(old, now doc.Raw) error {
 }
 
 // applyGroups turns the changes of groups into changes of rows, and returns the writes of the groups' states.
-// The commit need not validate the states, because whoever writes them also writes the checkpoint.
+// The commit need not validate the states, because every commit that writes them also writes the checkpoint.
 func (w *viewWriter) applyGroups(ctx context.Context) (writes []api.WriteItem, err error) {
 	ids := slices.Sorted(maps.Keys(w.groups))
 	stored, err := w.node.Get(ctx, w.state.Name, ids, 0)

@@ -37,7 +37,7 @@ func with[Q any](do func(context.Context, *client.DB, Q) (any, error)) operation
 	}
 }
 
-// operations are what pages ask for beside the HTTP API. Pages no longer use those for collections,
+// operations are what pages ask for beside the HTTP API. Pages do not use those for collections,
 // documents and indexes, which remain for programs written against them.
 var operations = map[string]operation{
 	"status":      with(status),
