@@ -31,6 +31,8 @@ type (
 	CollectionInfo = api.CollectionInfo
 	// Settings are the cluster's.
 	Settings = api.Settings
+	// UserLimits bound the load of each user (Settings.Limits).
+	UserLimits = api.UserLimits
 	// Leaders says where the leaders of shard groups should be.
 	Leaders = api.Leaders
 	// Balance says what the balancer may do.

@@ -278,6 +278,7 @@ func (c Command) Encode() []byte {
 		if c.SetSettings.Settings.More() {
 			e.b[0] = accessVersion
 			e.moreSettings(c.SetSettings.Settings)
+			e.userLimits(c.SetSettings.Settings.Limits)
 		}
 		return e.b
 	case c.SetLeaders != nil:
@@ -434,6 +435,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.SetSettings = &SetSettings{Request: d.request(), Settings: d.settings()}
 		if d.version >= accessVersion {
 			d.moreSettings(&c.SetSettings.Settings)
+			c.SetSettings.Settings.Limits = d.userLimits()
 		}
 	case kindSetLeaders:
 		c.SetLeaders = &SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs()}
@@ -659,6 +661,7 @@ func encodeState(s *State) []byte {
 	e.policies(all)
 	e.jobs(s)
 	e.consumers(s)
+	e.userLimits(s.Settings.Limits)
 	e.names(all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
@@ -712,6 +715,7 @@ func decodeState(b []byte) (*State, error) {
 	d.policies(all)
 	d.jobs(s)
 	d.consumers(s)
+	s.Settings.Limits = d.userLimits()
 	d.names(all)
 	s.History = d.history()
 	s.Journal = d.journal()

@@ -65,6 +65,8 @@ func (c *Command) Requires() Level {
 		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
 		return Level4
+	case c.SetSettings != nil && c.SetSettings.Settings.Limits != (api.UserLimits{}):
+		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
 		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:

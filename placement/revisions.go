@@ -138,6 +138,7 @@ func (s *State) settingsPart() map[string]string {
 	e.moreSettings(s.Settings)
 	e.uint(uint64(s.Leaders))
 	e.uint(uint64(s.Balance.Mode))
+	e.userLimits(s.Settings.Limits)
 	return map[string]string{key: string(e.b)}
 }
 
@@ -185,6 +186,7 @@ func decodeRevision(stored revision) (api.Revision, error) {
 		r.Settings = d.settings()
 		d.moreSettings(&r.Settings)
 		r.Leaders, r.Balance = d.place(), d.balanceMode()
+		r.Settings.Limits = d.userLimits()
 	case api.RevisionUser:
 		u := d.user()
 		r.Access.Users, r.Access.Credentials = []api.User{u.User}, []api.Credentials{u.Credentials}

@@ -87,7 +87,7 @@ var errorTable = []errorRow{
 	{api.CodeTooDeep, "TooDeep", "The document is nested more than 100 levels deep (64 while the cluster has nodes of an older version).", "Flatten the document."},
 	{api.CodeFrameTooLarge, "FrameTooLarge", "The request exceeds the maximum message size.", "Split it into smaller requests."},
 	{api.CodeTooManyItems, "TooManyItems", "The request has too many items.", "Split it into smaller requests."},
-	{api.CodeTooManyRequests, "TooManyRequests", "Too many requests are in flight on one connection.", "Wait for responses, or use another connection."},
+	{api.CodeTooManyRequests, "TooManyRequests", "Too many requests are in flight on one connection, or the user has reached a rate limit. Nothing was changed.", "Wait for responses or back off, then retry."},
 	{api.CodeDiskFull, "DiskFull", "Free disk space is below the reserve, so writes are rejected. Reads still work. Nothing was changed.", "Free disk space, then retry."},
 	{api.CodeTooManyConns, "TooManyConns", "The node has reached its connection limit.", "Reuse connections, connect to another node, or raise `max-client-conns`."},
 

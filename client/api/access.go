@@ -137,6 +137,7 @@ const (
 	AccessRevoke       AccessChange = 12 // takes Role's grants from it
 	AccessCreateKey    AccessChange = 13 // User and Credentials, as Key.Generate returns them
 	AccessRevokeKey    AccessChange = 14 // of User
+	AccessCheck        AccessChange = 15 // nothing; the reply has the Decision on Query
 )
 
 // AccessState is all that lets somebody in. Credentials are in the order of Users.
@@ -157,6 +158,7 @@ type AccessRequest struct {
 	RequestID   RequestID
 	Provider    Provider
 	All         AccessState
+	Query       *AccessQuery `wire:"optional"` // of AccessCheck
 }
 
 // AccessReply has users, roles and providers in the order of their names, without the roles that
@@ -165,9 +167,10 @@ type AccessReply struct {
 	Users       []User
 	Roles       []Role
 	Providers   []Provider
-	Credentials []Credentials // of Users, if an AccessExport asked for them
-	Revisions   Revisions     `wire:"optional"` // of users, roles and providers, likewise
-	Keys        []Key         `wire:"optional"` // the API keys among Users
+	Credentials []Credentials   // of Users, if an AccessExport asked for them
+	Revisions   Revisions       `wire:"optional"` // of users, roles and providers, likewise
+	Keys        []Key           `wire:"optional"` // the API keys among Users
+	Decision    *AccessDecision `wire:"optional"` // of AccessCheck
 }
 
 // Ways to log in.

@@ -69,6 +69,9 @@ func (m *Settings) String() string {
 			s += fmt.Sprintf(", %s %d", x.name, x.value)
 		}
 	}
+	if m.Limits != (UserLimits{}) {
+		s += fmt.Sprintf(", user limits %+v", m.Limits)
+	}
 	return s
 }
 
@@ -85,6 +88,9 @@ func (m *Settings) KeepUnsaid(before *Settings) {
 	m.OpenPorts = cmp.Or(m.OpenPorts, before.OpenPorts)
 	m.AuditSeconds = cmp.Or(m.AuditSeconds, before.AuditSeconds)
 	m.AuditBytes = cmp.Or(m.AuditBytes, before.AuditBytes)
+	if m.Limits = cmp.Or(m.Limits, before.Limits); m.Limits.None() {
+		m.Limits = UserLimits{}
+	}
 }
 
 // AuditRequest asks for records of one group's chain.

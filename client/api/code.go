@@ -78,7 +78,7 @@ const (
 	CodeTooDeep          Code = 401
 	CodeFrameTooLarge    Code = 402
 	CodeTooManyItems     Code = 403
-	CodeTooManyRequests  Code = 404 // in flight on one connection
+	CodeTooManyRequests  Code = 404 // in flight on one connection, or above the limits of a user
 	CodeDiskFull         Code = 405 // writes are refused until space is back
 	CodeTooManyConns     Code = 406
 	CodeQueryTooLarge    Code = 407 // a query needs more memory than one may have

@@ -181,9 +181,95 @@ var codeNames = map[Code]string{
 }
 
 // AppendTo appends the encoding.
+func (m *AccessDecision) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendBool(dst, m.Allowed)
+	dst = msgp.AppendString(dst, m.Reason)
+	dst = appendArray(dst, len(m.Rules))
+	for i := range m.Rules {
+		dst = msgp.AppendString(dst, m.Rules[i])
+	}
+	dst = msgp.AppendBytes(dst, m.Document)
+	return dst
+}
+
+func (m *AccessDecision) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *AccessDecision) decode(r *reader) {
+	outer := r.open()
+	m.Allowed = r.bool()
+	m.Reason = strings.Clone(r.string())
+	if list := openList(r, &m.Rules, nil, "rules", maxListed); m.Rules != nil {
+		for i := range m.Rules {
+			m.Rules[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Document = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *AccessQuery) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 9)
+	dst = msgp.AppendString(dst, m.User)
+	dst = appendArray(dst, len(m.Groups))
+	for i := range m.Groups {
+		dst = msgp.AppendString(dst, m.Groups[i])
+	}
+	dst = appendArray(dst, len(m.Roles))
+	for i := range m.Roles {
+		dst = msgp.AppendString(dst, m.Roles[i])
+	}
+	dst = msgp.AppendBytes(dst, m.Claims)
+	dst = msgp.AppendString(dst, m.Operation)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.ID)
+	dst = msgp.AppendBytes(dst, m.Document)
+	dst = msgp.AppendBytes(dst, m.Change)
+	return dst
+}
+
+func (m *AccessQuery) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *AccessQuery) decode(r *reader) {
+	outer := r.open()
+	m.User = strings.Clone(r.string())
+	if list := openList(r, &m.Groups, nil, "groups", maxListed); m.Groups != nil {
+		for i := range m.Groups {
+			m.Groups[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Roles, nil, "roles", maxListed); m.Roles != nil {
+		for i := range m.Roles {
+			m.Roles[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Claims = bytes.Clone(r.bytes())
+	m.Operation = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.ID = strings.Clone(r.id())
+	m.Document = bytes.Clone(r.bytes())
+	m.Change = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *AccessReply) AppendTo(dst []byte) []byte {
 	n := 4
 	switch {
+	case m.Decision != nil:
+		n = 7
 	case len(m.Keys) != 0:
 		n = 6
 	case m.Revisions.From != 0 ||
@@ -217,6 +303,14 @@ func (m *AccessReply) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, len(m.Keys))
 	for i := range m.Keys {
 		dst = m.Keys[i].AppendTo(dst)
+	}
+	if n == 6 {
+		return dst
+	}
+	if m.Decision == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Decision.AppendTo(dst)
 	}
 	return dst
 }
@@ -260,6 +354,12 @@ func (m *AccessReply) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	if r.skipNil() {
+		m.Decision = nil
+	} else {
+		m.Decision = new(AccessDecision)
+		m.Decision.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -273,7 +373,12 @@ func (m *AccessReply) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeM
 
 // AppendTo appends the encoding.
 func (m *AccessRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 7)
+	n := 7
+	switch {
+	case m.Query != nil:
+		n = 8
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.Change))
 	dst = m.User.AppendTo(dst)
 	dst = m.Credentials.AppendTo(dst)
@@ -281,6 +386,14 @@ func (m *AccessRequest) AppendTo(dst []byte) []byte {
 	dst = m.RequestID.AppendTo(dst)
 	dst = m.Provider.AppendTo(dst)
 	dst = m.All.AppendTo(dst)
+	if n == 7 {
+		return dst
+	}
+	if m.Query == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Query.AppendTo(dst)
+	}
 	return dst
 }
 
@@ -299,6 +412,12 @@ func (m *AccessRequest) decode(r *reader) {
 	m.RequestID.decode(r)
 	m.Provider.decode(r)
 	m.All.decode(r)
+	if r.skipNil() {
+		m.Query = nil
+	} else {
+		m.Query = new(AccessQuery)
+		m.Query.decode(r)
+	}
 	r.close(outer)
 }
 
@@ -5840,12 +5959,24 @@ func (m *SetAuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return dec
 
 // AppendTo appends the encoding.
 func (m *Settings) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 5)
+	n := 5
+	switch {
+	case m.Limits.Rate != 0 ||
+		m.Limits.Concurrent != 0 ||
+		m.Limits.LiveQueries != 0 ||
+		len(m.Limits.Roles) != 0:
+		n = 6
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBool(dst, m.ExplicitCollections)
 	dst = msgp.AppendUint64(dst, m.RetentionSeconds)
 	dst = msgp.AppendUint64(dst, uint64(m.OpenPorts))
 	dst = msgp.AppendUint64(dst, m.AuditSeconds)
 	dst = msgp.AppendUint64(dst, m.AuditBytes)
+	if n == 5 {
+		return dst
+	}
+	dst = m.Limits.AppendTo(dst)
 	return dst
 }
 
@@ -5862,6 +5993,7 @@ func (m *Settings) decode(r *reader) {
 	m.OpenPorts = OpenPorts(r.uint32())
 	m.AuditSeconds = r.uint64()
 	m.AuditBytes = r.uint64()
+	m.Limits.decode(r)
 	r.close(outer)
 }
 
@@ -6917,6 +7049,31 @@ func (m *User) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *UserLimits) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendUint64(dst, uint64(m.Rate))
+	dst = msgp.AppendUint64(dst, uint64(m.Concurrent))
+	dst = msgp.AppendUint64(dst, uint64(m.LiveQueries))
+	dst = msgp.AppendString(dst, m.Roles)
+	return dst
+}
+
+func (m *UserLimits) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *UserLimits) decode(r *reader) {
+	outer := r.open()
+	m.Rate = r.uint32()
+	m.Concurrent = r.uint32()
+	m.LiveQueries = r.uint32()
+	m.Roles = strings.Clone(r.string())
 	r.close(outer)
 }
 

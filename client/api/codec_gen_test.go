@@ -5,6 +5,8 @@ package api
 // everyMessage returns one empty message of each type.
 func everyMessage() []Message {
 	return []Message{
+		new(AccessDecision),
+		new(AccessQuery),
 		new(AccessReply),
 		new(AccessRequest),
 		new(AccessState),
@@ -187,6 +189,7 @@ func everyMessage() []Message {
 		new(UniqueValuesRequest),
 		new(UnlockRequest),
 		new(User),
+		new(UserLimits),
 		new(Validation),
 		new(View),
 		new(ViewsReply),

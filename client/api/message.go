@@ -618,6 +618,8 @@ type Settings struct {
 	// each group; 0: unchanged (90 days and 1 GiB at first).
 	AuditSeconds uint64
 	AuditBytes   uint64
+	// Limits replace the earlier ones; zero: unchanged (none at first). They need cluster level 4.
+	Limits UserLimits `wire:"optional" json:",omitzero"`
 }
 
 // LeadersRequest changes where the leaders of shard groups should be; under one

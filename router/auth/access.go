@@ -22,6 +22,7 @@ type Authorizer struct {
 	*router.Router
 	logins *Logins
 	events events
+	usages usages
 
 	auditCall *router.LeaderCall[*auditRequest, struct{}]
 }

@@ -36,6 +36,9 @@ func (r *Engine) settings(ctx context.Context, caller *auth.Principal, req *api.
 	if e := r.Auth.AllowSettings(ctx, caller, &req.Settings); e != nil {
 		return nil, e
 	}
+	if e := r.Auth.CheckLimits(ctx, req.Settings.Limits); e != nil {
+		return nil, e
+	}
 	c := placement.Command{SetSettings: &placement.SetSettings{Request: req.RequestID, Settings: req.Settings}}
 	if _, e := r.ProposeCatalog(ctx, router.Subject{}, req.RequestID, router.FixedCommand(c)); e != nil {
 		return nil, e

@@ -16,6 +16,12 @@ func (s *Session) Live(ctx context.Context, req *api.LiveRequest, send router.Se
 		s.live.Interrupt(&api.LiveInterruptRequest{Set: req.Set, Close: true})
 		return nil, e
 	}
+	if req.Set == 0 || len(req.Add) > 0 { // a rejection would end the set, and the client would add all queries again
+		if e := s.e.Auth.Throttle(ctx, s.caller); e != nil {
+			s.live.Interrupt(&api.LiveInterruptRequest{Set: req.Set, Close: true})
+			return nil, e
+		}
+	}
 	return s.live.Serve(ctx, s.e.Live, liveAccess{s}, req, send)
 }
 
@@ -41,6 +47,8 @@ func (a liveAccess) Narrow(req *api.FindRequest) *api.Error {
 	}
 	return nil
 }
+
+func (a liveAccess) Admit() (func(), *api.Error) { return a.s.e.Auth.AdmitLiveQuery(a.s.caller) }
 
 func (a liveAccess) Version() any {
 	type version struct {

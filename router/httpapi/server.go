@@ -126,6 +126,11 @@ func (s *Server) dispatch(c *call, res resource) error {
 		if err := c.authenticate(); err != nil {
 			return err
 		}
+		done, e := s.o.Engine.Auth.Admit(c.session.Principal())
+		if e != nil {
+			return e
+		}
+		defer done()
 	}
 	if route.streaming {
 		return s.stream(c, route)

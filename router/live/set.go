@@ -34,6 +34,7 @@ type subscription struct {
 	find    *api.FindRequest // as the client sent it
 	ev      *evaluation      // of the narrowed query; written under Manager.mu
 	charged int64
+	done    func() // of Access.Admit; nil: it was not admitted
 
 	digest   uint64        // of the result that the client has; 0: none
 	baseline *baseline     // of that result; nil: there is none, or no memory for it
@@ -130,6 +131,9 @@ func (s *set) add(ctx context.Context, queries []api.LiveQuery) *api.Error {
 		if e == nil {
 			e = s.bind(ctx, sub, &now)
 		}
+		if e == nil {
+			sub.done, e = s.access.Admit()
+		}
 		if e := s.fail(sub, e); e != nil {
 			return e
 		}
@@ -186,6 +190,9 @@ func (s *set) remove(sub *subscription) {
 		return
 	}
 	delete(s.subscriptions, sub.id)
+	if sub.done != nil {
+		sub.done()
+	}
 	s.m.Memory.Live.Release(sub.charged)
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()

@@ -27,6 +27,8 @@ var subject = router.Subject{Collection: "live queries"}
 type Access interface {
 	// Narrow restricts a query to the documents that the principal may read, or rejects it.
 	Narrow(*api.FindRequest) *api.Error
+	// Admit counts a query against the principal's limit until done is called, or rejects it.
+	Admit() (done func(), e *api.Error)
 	// Version returns a comparable value. Narrow has the same results while it stays the same.
 	Version() any
 	// Audit records that the principal receives a result of a query.

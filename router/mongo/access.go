@@ -26,6 +26,12 @@ var strangers = map[string]bool{
 	"startSession": true, "refreshSessions": true, "endSessions": true, "killSessions": true, "killCursors": true,
 }
 
+// isLimited reports whether a command counts against its user's limits. Those that keep a connection working
+// or release resources do not.
+func isLimited(name string) bool {
+	return !strangers[name] && name != "commitTransaction" && name != "abortTransaction"
+}
+
 // permit refuses a command that its caller may not send: one that changes something or tells of the
 // server, and almost every command of somebody who is not logged in.
 func (c *call) permit(name string) error {

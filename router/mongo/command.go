@@ -155,6 +155,13 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if err := c.readSession(name); err != nil {
 		return name, false, err
 	}
+	if isLimited(name) {
+		done, e := s.o.Engine.Auth.Admit(c.engine.Principal())
+		if e != nil {
+			return name, false, c.labelled(e)
+		}
+		defer done()
+	}
 	concern, err := c.fail(ctx, name)
 	if errors.Is(err, errCloses) {
 		return name, false, err

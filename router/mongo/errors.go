@@ -181,6 +181,7 @@ var codes = map[api.Code]struct {
 	api.CodeDiskFull:           {code: codeOutOfDisk},
 	api.CodeUnavailable:        {code: codeHostUnreachable, labels: []string{labelOverload, labelRetryable}},
 	api.CodeOverloaded:         {code: codeOverloaded, labels: []string{labelOverload, labelRetryable}},
+	api.CodeTooManyRequests:    {code: codeOverloaded, labels: []string{labelOverload, labelRetryable}},
 	api.CodeNotInitialised:     {code: codeHostUnreachable},
 	api.CodeOutcomeUnknown:     {code: codeHostUnreachable},
 }

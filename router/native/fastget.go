@@ -50,7 +50,7 @@ const readsAtOnce = 32
 
 // StartWire accepts the gets that qualify for the fast path.
 func (r *Server) StartWire(_ context.Context, req *wire.Request, resp *wire.Responder) wire.Start {
-	if req.Kind != api.KindGet || len(req.Body) > maxFastGetBytes {
+	if req.Kind != api.KindGet || len(req.Body) > maxFastGetBytes || r.Auth.IsLimited(r.session(req.Conn).Principal()) {
 		return wire.StartApart
 	}
 	x := fastGets.Get().(*fastGet)

@@ -24,6 +24,7 @@ var settingNames = map[string]string{
 	"RetentionSeconds":    "--retention (seconds)",
 	"AuditSeconds":        "--audit-retention (seconds)",
 	"AuditBytes":          "--audit-size (bytes)",
+	"Limits":              "--user-rate, --user-requests, --user-live-queries and --limited-roles",
 }
 
 func denied(err error) bool {

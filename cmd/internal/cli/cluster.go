@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -447,6 +449,29 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 	return s, nil
 }
 
+// changedLimits applies the flags to the limits of users. It returns zero if no flag names them.
+func changedLimits(c *cli.Context, limits client.UserLimits) (client.UserLimits, error) {
+	changed := c.IsSet("limited-roles")
+	if changed {
+		limits.Roles = strings.ReplaceAll(c.String("limited-roles"), " ", "")
+	}
+	for flag, limit := range map[string]*uint32{"user-rate": &limits.Rate, "user-requests": &limits.Concurrent, "user-live-queries": &limits.LiveQueries} {
+		if c.Uint(flag) > math.MaxInt32 {
+			return limits, usagef("idb cluster settings: --%s %d: must be at most %d", flag, c.Uint(flag), math.MaxInt32)
+		}
+		if c.IsSet(flag) {
+			*limit, changed = uint32(c.Uint(flag)), true
+		}
+	}
+	if !changed {
+		return client.UserLimits{}, nil
+	}
+	if limits.Roles = cmp.Or(limits.Roles, "*"); c.IsSet("limited-roles") && limits.Roles != "*" && limits.None() {
+		return limits, usagef("idb cluster settings: --limited-roles needs --user-rate, --user-requests or --user-live-queries")
+	}
+	return limits, nil
+}
+
 func (a *app) clusterSettings() *cli.Command {
 	return &cli.Command{
 		Name:  "settings",
@@ -459,13 +484,18 @@ Examples:
   idb cluster settings --explicit-collections     # no implicit collection creation
   idb cluster settings --retention 24h            # default history retention
   idb cluster settings --open-ports refuse        # require TLS and authentication
-  idb cluster settings --audit-retention 8760h --audit-size 4GiB`,
+  idb cluster settings --audit-retention 8760h --audit-size 4GiB
+  idb cluster settings --user-rate 100 --user-requests 20 --user-live-queries 200`,
 		Flags: clientFlags(
 			&cli.BoolFlag{Name: "explicit-collections", Usage: "reject writes to collections that do not exist"},
 			&cli.DurationFlag{Name: "retention", Usage: "`DURATION`: default retention of earlier document versions"},
 			&cli.StringFlag{Name: "open-ports", Usage: "`POLICY`: allow or refuse unencrypted client connections"},
 			&cli.DurationFlag{Name: "audit-retention", Usage: "`DURATION`: retention of audit records (initially 2160h)"},
 			&cli.StringFlag{Name: "audit-size", Usage: "`SIZE`: audit log size limit per shard group (initially 1GiB)"},
+			&cli.UintFlag{Name: "user-rate", Usage: "`N`: requests per second of each user on each node; 0: no limit"},
+			&cli.UintFlag{Name: "user-requests", Usage: "`N`: concurrent requests of each user on each node; 0: no limit"},
+			&cli.UintFlag{Name: "user-live-queries", Usage: "`N`: live queries of each user on each node; 0: no limit"},
+			&cli.StringFlag{Name: "limited-roles", Usage: "`ROLE,...`: limit only the users with one of these roles; *: all"},
 		),
 		Action: func(c *cli.Context) error {
 			if c.IsSet("retention") && c.Duration("retention") < time.Second {
@@ -480,7 +510,11 @@ Examples:
 				if err != nil {
 					return err
 				}
+				if more.Limits, err = changedLimits(c, set.Limits); err != nil {
+					return err
+				}
 				if c.IsSet("explicit-collections") || c.IsSet("retention") || more.More() {
+					set.Limits = more.Limits
 					set.OpenPorts, set.AuditSeconds, set.AuditBytes = more.OpenPorts, more.AuditSeconds, more.AuditBytes
 					set.RetentionSeconds = uint64(c.Duration("retention") / time.Second) // 0: unchanged
 					if c.IsSet("explicit-collections") {
@@ -494,6 +528,7 @@ Examples:
 				return a.line(map[string]any{
 					"explicitCollections": set.ExplicitCollections, "retentionSeconds": set.RetentionSeconds,
 					"openPorts": set.OpenPorts.String(), "auditRetentionSeconds": uint64(age / time.Second), "auditBytes": bytes,
+					"userRate": set.Limits.Rate, "userRequests": set.Limits.Concurrent, "userLiveQueries": set.Limits.LiveQueries, "limitedRoles": cmp.Or(set.Limits.Roles, "*"),
 				})
 			})
 		},

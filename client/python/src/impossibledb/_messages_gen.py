@@ -865,6 +865,7 @@ class Settings:
     open_ports: int = 0
     audit_seconds: int = 0
     audit_bytes: int = 0
+    limits: UserLimits = dataclasses.field(default_factory=lambda: UserLimits())
 
 
 @dataclasses.dataclass(slots=True)
@@ -938,6 +939,14 @@ class Unique:
 class User:
     name: str = ""
     roles: list[str] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(slots=True)
+class UserLimits:
+    rate: int = 0
+    concurrent: int = 0
+    live_queries: int = 0
+    roles: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1232,7 +1241,7 @@ LAYOUTS: dict[type[Any], str] = {
     SessionQueryRequest: "RequestID FindRequest",
     SessionWriteReply: "bytes uint64 uint64 id *Document uint64 *Error id Cost uint64?",
     SessionWriteRequest: "RequestID string []WriteItem *WriteWhere RequestID *StreamAppend?",
-    Settings: "bool uint64 uint32 uint64 uint64",
+    Settings: "bool uint64 uint32 uint64 uint64 UserLimits?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
     Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo",
@@ -1240,6 +1249,7 @@ LAYOUTS: dict[type[Any], str] = {
     TxnSearch: "uint32 uint8 uint32 bytes bytes uint64",
     Unique: "[]string",
     User: "string []string",
+    UserLimits: "uint32 uint32 uint32 string",
     Validation: "id []Violation uint32 bytes",
     View: "string string bytes bytes",
     Violation: "string string string string bytes",
