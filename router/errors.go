@@ -43,6 +43,8 @@ var errorTable = []errorRow{
 	{api.CodeBadMigration, "BadMigration", "A migration file is invalid. Nothing was changed.", "Correct the line that the message names."},
 	{api.CodeNotLive, "NotLive", "The query cannot be a live query.", "Remove the option or operator that the message names, or run the query once."},
 	{api.CodeIdempotencyMismatch, "IdempotencyMismatch", "The HTTP request has the `Idempotency-Key` of a different request. Nothing was changed.", "Use a new key for each request."},
+	{api.CodeBadCiphertext, "BadCiphertext", "The value is not a ciphertext of field encryption, or it is damaged.", "Restore the value from the document's history or a backup."},
+	{api.CodeBadMasterKey, "BadMasterKey", "The client cannot wrap or unwrap a data key: its master key is missing or wrong, or the KMS failed.", "Configure the master key that the message names, or check the KMS."},
 	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
 	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},
@@ -56,6 +58,7 @@ var errorTable = []errorRow{
 	{api.CodeJobNotFound, "JobNotFound", "The job does not exist, or has left the history of finished jobs.", "List the jobs with `idb job list --all`."},
 	{api.CodeLiveSetNotFound, "LiveSetNotFound", "The connection's set of live queries has ended.", "Open a new set and resume its queries. The clients do this automatically."},
 	{api.CodeConsumerNotFound, "ConsumerNotFound", "The consumer group or sink does not exist.", "List them with `idb consumer list`."},
+	{api.CodeDataKeyNotFound, "DataKeyNotFound", "The key vault lacks the data key. If the key was deleted, its values are unreadable.", "After a restore, import the key vault. Otherwise treat the value as erased."},
 	{api.CodeConditionFailed, "ConditionFailed", "A `require` of an HTTP transaction does not hold. Nothing was changed.", "Read the documents again, then decide."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
 

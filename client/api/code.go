@@ -33,6 +33,8 @@ const (
 	CodeNotLive      Code = 114 // a query that cannot be kept up to date
 
 	CodeIdempotencyMismatch Code = 117 // HTTP: the idempotency key was used for another request
+	CodeBadCiphertext       Code = 118 // in a client: an encrypted value is damaged
+	CodeBadMasterKey        Code = 119 // in a client: a data key cannot be wrapped or unwrapped
 
 	CodeBadIndex Code = 120 // an index that cannot be
 
@@ -47,6 +49,7 @@ const (
 	CodeJobNotFound        Code = 204
 	CodeLiveSetNotFound    Code = 205 // it has ended, or belongs to another connection
 	CodeConsumerNotFound   Code = 206 // no such consumer group or sink
+	CodeDataKeyNotFound    Code = 207 // in a client: the key vault lacks the data key
 	CodeConditionFailed    Code = 208 // HTTP: a condition of a transaction does not hold
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
 

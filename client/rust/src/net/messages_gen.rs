@@ -202,6 +202,8 @@ impl crate::Code {
     pub const BAD_MIGRATION: Self = Self(113);
     pub const NOT_LIVE: Self = Self(114);
     pub const IDEMPOTENCY_MISMATCH: Self = Self(117);
+    pub const BAD_CIPHERTEXT: Self = Self(118);
+    pub const BAD_MASTER_KEY: Self = Self(119);
     pub const BAD_INDEX: Self = Self(120);
     pub const NOT_TRUSTED: Self = Self(140);
     pub const NOT_LOGGED_IN: Self = Self(141);
@@ -213,6 +215,7 @@ impl crate::Code {
     pub const JOB_NOT_FOUND: Self = Self(204);
     pub const LIVE_SET_NOT_FOUND: Self = Self(205);
     pub const CONSUMER_NOT_FOUND: Self = Self(206);
+    pub const DATA_KEY_NOT_FOUND: Self = Self(207);
     pub const CONDITION_FAILED: Self = Self(208);
     pub const INDEX_NOT_FOUND: Self = Self(220);
     pub const VERSION_CONFLICT: Self = Self(300);
