@@ -87,6 +87,12 @@ const (
 	AuditWrites = api.AuditWrites
 )
 
+// Values of Settings.AuditAll.
+const (
+	AuditAllOn  = api.AuditAllOn
+	AuditAllOff = api.AuditAllOff
+)
+
 // What ChangeMembers can do with nodes and replicas.
 const (
 	ActRepair  = api.ActRepair

@@ -30,11 +30,6 @@ type SetAudit struct {
 	Audit      api.Audited
 }
 
-// AuditOf is what the catalog has on a collection's audit.
-type AuditOf struct {
-	Audited api.Audited
-}
-
 func (s *State) setAudit(c *SetAudit) *Result {
 	old, no := s.collection(c.Collection)
 	switch {
@@ -44,14 +39,15 @@ func (s *State) setAudit(c *SetAudit) *Result {
 		return refuse(api.CodeUnavailable, "%s: there is no audit log while some nodes run an older version (upgrade them, then retry)", c.Collection)
 	case c.Audit&^(api.AuditReads|api.AuditWrites) != 0:
 		return refuse(api.CodeUnsupported, "%s: this cluster does not know what to record for %d (upgrade it)", c.Collection, c.Audit)
+	case s.Settings.Audits(old.Name) && (c.Audit == 0 || old.Audit.Own()&^c.Audit != 0):
+		return refuse(api.CodeBadRequest, "%s: auditing cannot be lowered while the cluster audits all operations (idb cluster settings --audit-all=false)", c.Collection)
 	}
-	have := old.Audit.Audited
-	if have == c.Audit {
+	if old.Audit.Own() == c.Audit {
 		return &Result{Collection: old.Info()}
 	}
 	changed := s.alter(old)
-	changed.Audit.Audited, changed.IndexesAt, changed.Unheard = c.Audit, s.Catalog, s.groupIDs()
-	if c.Audit&api.AuditWrites&^have != 0 { // writes that were routed earlier may not say who writes
+	changed.Audit, changed.IndexesAt, changed.Unheard = s.auditOf(old, c.Audit), s.Catalog, s.groupIDs()
+	if c.Audit&api.AuditWrites&^old.Audit.Audited != 0 { // writes that were routed earlier may not say who writes
 		s.Epoch++
 		changed.Epoch = s.Epoch
 	}
@@ -66,7 +62,7 @@ func (c *Collection) auditName() string {
 	return c.Name
 }
 
-// Audits says that some collection is audited.
+// Audits says that some collection is audited, or that all new ones are.
 func (v *View) Audits() bool { return v.audits }
 
 // maxAuditBytes bounds the chain, for all members have it in memory and in their snapshots.

@@ -279,6 +279,7 @@ func (c Command) Encode() []byte {
 			e.b[0] = accessVersion
 			e.moreSettings(c.SetSettings.Settings)
 			e.userLimits(c.SetSettings.Settings.Limits)
+			e.auditAll(c.SetSettings.Settings.AuditAll)
 		}
 		return e.b
 	case c.SetLeaders != nil:
@@ -436,6 +437,7 @@ func DecodeCommand(b []byte) (Command, error) {
 		if d.version >= accessVersion {
 			d.moreSettings(&c.SetSettings.Settings)
 			c.SetSettings.Settings.Limits = d.userLimits()
+			c.SetSettings.Settings.AuditAll = d.auditAll()
 		}
 	case kindSetLeaders:
 		c.SetLeaders = &SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs()}
@@ -663,6 +665,8 @@ func encodeState(s *State) []byte {
 	e.consumers(s)
 	e.userLimits(s.Settings.Limits)
 	e.names(all)
+	e.auditAll(s.Settings.AuditAll)
+	e.auditAdded(all)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -717,6 +721,8 @@ func decodeState(b []byte) (*State, error) {
 	d.consumers(s)
 	s.Settings.Limits = d.userLimits()
 	d.names(all)
+	s.Settings.AuditAll = d.auditAll()
+	d.auditAdded(all)
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)

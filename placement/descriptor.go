@@ -96,6 +96,7 @@ func (s *State) alter(have *Collection) *Collection {
 
 // fence stores c, and makes every group reject writes that have not seen its last change.
 func (s *State) fence(c *Collection) *Result {
+	c.Audit = s.auditOf(c, c.Audit.Own()) // its name or the setting may have changed
 	if s.Level >= Level4 && !mutant.On(mutant.DescriptorUnfenced) {
 		s.Epoch++
 		c.Epoch, c.IndexesAt, c.Unheard = s.Epoch, s.Catalog, s.groupIDs()
@@ -118,6 +119,7 @@ func (s *State) descriptorHeard(c *IndexHeard) *Result {
 		return &Result{} // confirmed before, changed again, or dropped
 	}
 	have.Unheard = slices.DeleteFunc(slices.Clone(have.Unheard), func(g GroupID) bool { return g == c.Group })
+	have.Audit.Unconfirmed = have.Audit.Unconfirmed && len(have.Unheard) > 0
 	r := s.changeIndexes(have, have.Indexes, false)
 	if have.Renaming != nil {
 		s.Journal.Closed = max(s.Journal.Closed, c.Time)

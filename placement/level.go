@@ -65,7 +65,7 @@ func (c *Command) Requires() Level {
 		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
 		return Level4
-	case c.SetSettings != nil && c.SetSettings.Settings.Limits != (api.UserLimits{}):
+	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0):
 		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these

@@ -401,6 +401,9 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: c.Options, CreatedAt: c.Time}
 	s.noteCollection(c.Time, api.CatalogCreated, created)
 	s.Catalog++
+	if s.Settings.Audits(c.Name) {
+		return s.fence(created)
+	}
 	return s.put(created)
 }
 
@@ -466,11 +469,18 @@ func (s *State) setSettings(c *SetSettings) *Result {
 	if set.OpenPorts == api.OpenPortsRefused && len(s.Users) == 0 {
 		return refuse(api.CodeBadRequest, "there are no users, so nobody could connect any more (idb user create NAME --role admin)")
 	}
+	if set.AuditAll > api.AuditAllOff {
+		return refuse(api.CodeBadRequest, "AuditAll is %d (use 1 for on, 2 for off, or 0 to keep it)", set.AuditAll)
+	}
 	set.KeepUnsaid(&s.Settings)
+	switched := set.AuditAll != s.Settings.AuditAll
 	if s.Settings != set {
 		s.Settings = set
 		s.note(c.Request.Time, api.CatalogChange{What: api.CatalogSettings, Settings: set.First()})
 		s.Catalog++
+	}
+	if switched {
+		s.applyAuditAll()
 	}
 	return &Result{}
 }

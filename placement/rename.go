@@ -151,7 +151,7 @@ func (c *Collection) definedAs(other *Collection) bool {
 	}
 	other = new(*other)
 	other.retarget(map[string]string{other.Name: c.Name})
-	return c.Options.Equal(other.Options) && c.Audit == other.Audit &&
+	return c.Options.Equal(other.Options) && c.Audit.Own() == other.Audit.Own() &&
 		slices.EqualFunc(c.Policies, other.Policies, func(a, b api.Policy) bool { return a.Kind == b.Kind && bytes.Equal(a.Body, b.Body) }) &&
 		slices.EqualFunc(indexes(c), indexes(other), func(a, b api.IndexInfo) bool {
 			return a.Spec.Equal(&b.Spec) && bytes.Equal(a.Definition, b.Definition)

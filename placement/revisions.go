@@ -101,7 +101,7 @@ func (s *State) revise(before *State, c *Command) {
 // did not exist.
 //
 //	| 1 | collection | audited | options | n | indexes |
-//	| 2 | settings | leaders | balancer mode |
+//	| 2 | settings | leaders | balancer mode | audit all, if it is on |
 //	| 3, 4 or 5 | name | the user, role or provider |
 //	| 6 | name | the view |
 func (s *State) collectionPart(name string) map[string]string {
@@ -113,7 +113,7 @@ func (s *State) collectionPart(name string) map[string]string {
 	e := encoder{b: []byte{byte(api.RevisionCollection)}}
 	e.uint(uint64(c.ID))
 	key := string(e.b)
-	e.uint(uint64(c.Audit.Audited))
+	e.uint(uint64(c.Audit.Own()))
 	e.options(c.Options)
 	encodeList(&e, live, e.indexInfo)
 	return map[string]string{key: string(e.b)}
@@ -139,6 +139,7 @@ func (s *State) settingsPart() map[string]string {
 	e.uint(uint64(s.Leaders))
 	e.uint(uint64(s.Balance.Mode))
 	e.userLimits(s.Settings.Limits)
+	e.auditAll(s.Settings.AuditAll)
 	return map[string]string{key: string(e.b)}
 }
 
@@ -187,6 +188,7 @@ func decodeRevision(stored revision) (api.Revision, error) {
 		d.moreSettings(&r.Settings)
 		r.Leaders, r.Balance = d.place(), d.balanceMode()
 		r.Settings.Limits = d.userLimits()
+		r.Settings.AuditAll = d.auditAll()
 	case api.RevisionUser:
 		u := d.user()
 		r.Access.Users, r.Access.Credentials = []api.User{u.User}, []api.Credentials{u.Credentials}

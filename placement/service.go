@@ -272,7 +272,16 @@ func (s *Service) Lookup(ctx context.Context, name string) (*View, *Collection, 
 
 // LookupNumber finds the live collection of that name and number. If this node
 // does not know it, it first makes sure that it has not missed a creation.
+// The collection accepts writes: it is not Unconfirmed.
 func (s *Service) LookupNumber(ctx context.Context, name string, number CollectionID) (*View, *Collection, error) {
+	v, c, err := s.lookupNumber(ctx, name, number)
+	if err == nil && c.Audit.Unconfirmed {
+		return s.awaitAudit(ctx, c)
+	}
+	return v, c, err
+}
+
+func (s *Service) lookupNumber(ctx context.Context, name string, number CollectionID) (*View, *Collection, error) {
 	v := s.View()
 	if c, ok := v.Numbered(name, number); ok {
 		return v, c, nil

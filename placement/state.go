@@ -137,7 +137,7 @@ type Collection struct {
 
 	Indexes   []Index // by ID; see indexes.go
 	IndexesAt uint64  // Catalog at the last change that groups are to learn of; 0: there was none
-	Audit     AuditOf // see audit.go
+	Audit     AuditOf // see audit.go and auditall.go
 
 	Policies      []api.Policy // by kind; see policies.go
 	PolicyHistory []api.Policy // their earlier versions and removals, oldest first
@@ -163,7 +163,7 @@ func (c Collection) Dropping() bool { return len(c.Pending) > 0 || c.DroppedAt !
 func (c Collection) Info() api.CollectionInfo {
 	return api.CollectionInfo{
 		ID: uint32(c.ID), Name: c.Name, Options: c.Options, CreatedAt: c.CreatedAt, Dropping: c.Dropping(),
-		Audited: c.Audit.Audited, HashName: c.HashName,
+		Audited: c.Audit.Own(), HashName: c.HashName,
 		Unique: slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Holds() }),
 	}
 }

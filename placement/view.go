@@ -3,6 +3,8 @@ package placement
 import (
 	"iter"
 	"slices"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // View is a State as requests use it. Like the State it is immutable, so a
@@ -15,7 +17,7 @@ type View struct {
 
 // NewView returns the view of a state.
 func NewView(s *State) *View {
-	v := &View{State: s, values: s.Collections.lastEpoch()}
+	v := &View{State: s, values: s.Collections.lastEpoch(), audits: s.Settings.AuditAll == api.AuditAllOn}
 	for range s.Collections.Audited() {
 		v.audits = true
 		break

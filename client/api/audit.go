@@ -30,6 +30,35 @@ func (a Audited) String() string {
 	return cmp.Or(strings.Join(names, ","), "nothing")
 }
 
+// AuditAll switches the auditing of all collections.
+type AuditAll uint32
+
+// Values of Settings.AuditAll.
+const (
+	AuditAllOn  AuditAll = 1
+	AuditAllOff AuditAll = 2
+)
+
+func (a AuditAll) String() string {
+	if a == AuditAllOn {
+		return "on"
+	}
+	return "off"
+}
+
+// TrafficRecords is the collection in which the balancer stores its statistics.
+const TrafficRecords = "system.traffic"
+
+// IsBookkeeping reports whether nodes maintain a collection for themselves.
+func IsBookkeeping(name string) bool {
+	return name == SessionRecords || name == ConsumerRecords || name == TrafficRecords
+}
+
+// Audits reports whether AuditAll is on and applies to a collection.
+func (m *Settings) Audits(collection string) bool {
+	return m.AuditAll == AuditAllOn && !IsBookkeeping(collection)
+}
+
 // OpenPorts says whether nodes may serve who did not log in, or does not encrypt.
 type OpenPorts uint32
 
@@ -72,6 +101,9 @@ func (m *Settings) String() string {
 	if m.Limits != (UserLimits{}) {
 		s += fmt.Sprintf(", user limits %+v", m.Limits)
 	}
+	if m.AuditAll != 0 {
+		s += ", audit all " + m.AuditAll.String()
+	}
 	return s
 }
 
@@ -90,6 +122,9 @@ func (m *Settings) KeepUnsaid(before *Settings) {
 	m.AuditBytes = cmp.Or(m.AuditBytes, before.AuditBytes)
 	if m.Limits = cmp.Or(m.Limits, before.Limits); m.Limits.None() {
 		m.Limits = UserLimits{}
+	}
+	if m.AuditAll = cmp.Or(m.AuditAll, before.AuditAll); m.AuditAll == AuditAllOff {
+		m.AuditAll = 0 // as before it was ever on
 	}
 }
 

@@ -5964,6 +5964,8 @@ func (m *SetAuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return dec
 func (m *Settings) AppendTo(dst []byte) []byte {
 	n := 5
 	switch {
+	case m.AuditAll != 0:
+		n = 7
 	case m.Limits.Rate != 0 ||
 		m.Limits.Concurrent != 0 ||
 		m.Limits.LiveQueries != 0 ||
@@ -5980,6 +5982,10 @@ func (m *Settings) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = m.Limits.AppendTo(dst)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.AuditAll))
 	return dst
 }
 
@@ -5997,6 +6003,7 @@ func (m *Settings) decode(r *reader) {
 	m.AuditSeconds = r.uint64()
 	m.AuditBytes = r.uint64()
 	m.Limits.decode(r)
+	m.AuditAll = AuditAll(r.uint32())
 	r.close(outer)
 }
 

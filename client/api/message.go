@@ -569,7 +569,7 @@ type CollectionInfo struct {
 	// Unique: the collection has a unique or global index. A transaction reads what it writes there,
 	// as it does where there are unique fields.
 	Unique bool
-	// Audited is what is recorded of the collection's uses.
+	// Audited is what is recorded of the collection's uses, unless Settings.AuditAll records all.
 	Audited Audited
 	// HashName is the name by which documents are assigned to partitions, if that is not Name.
 	HashName string `wire:"optional" json:",omitempty"`
@@ -620,6 +620,9 @@ type Settings struct {
 	AuditBytes   uint64
 	// Limits replace the earlier ones; zero: unchanged (none at first). They need cluster level 4.
 	Limits UserLimits `wire:"optional" json:",omitzero"`
+	// AuditAll audits the reads and writes of all collections, including future ones; 0: unchanged
+	// (in a response: off).
+	AuditAll AuditAll `wire:"optional" json:",omitempty"`
 }
 
 // LeadersRequest changes where the leaders of shard groups should be; under one

@@ -254,6 +254,7 @@ var messageTable = []struct {
 	{"drop collection", "", &api.DropCollectionRequest{Name: "cities", RequestID: requestID(2)}},
 	{"change settings", "", &api.SettingsRequest{Settings: api.Settings{ExplicitCollections: true, RetentionSeconds: 7200}, RequestID: requestID(3)}},
 	{"settings", "", &api.Settings{ExplicitCollections: true, RetentionSeconds: 7200}},
+	{"settings that audit all", "", &api.Settings{RetentionSeconds: 3600, AuditAll: api.AuditAllOn}},
 	{"replace a node", "n4 takes the place of n3", &api.MembersRequest{Act: api.ActReplace, Nodes: []string{"n3"}, With: "n4", RequestID: requestID(4)}},
 	{"nodes change", "it is decided", &api.MembersReply{Text: "n4 takes the place of n3", Topology: api.Topology{ClusterID: "c1", Replicas: []api.ReplicaInfo{{Group: 1, Node: "n4", Generation: 1, Joining: true}}, Drained: []string{"n3"}, Removed: []string{"n3"}}}},
 	{"join", "a new node asks to be a member", &api.JoinRequest{Node: api.NodeInfo{ID: "n4", ClientAddr: "10.0.0.4:7400", PeerAddr: "10.0.0.4:7401", Incarnation: "i4", Level: 2}}},

@@ -283,6 +283,7 @@ const (
 	TotalOutdated      Name = "total-outdated"        // the number of documents with a term stays as it was first counted
 	SearchSkipsTooMuch Name = "search-skips-too-much" // a top-k search skips documents that belong to it
 	IndexTxnUnkept     Name = "index-txn-unkept"      // transactions write no entries
+	AuditUnconfirmed   Name = "audit-unconfirmed"     // a new collection takes writes before the groups know that it is audited
 	AuditTxnLost       Name = "audit-txn-lost"        // what transactions write is not in the audit log
 	IndexBuildShort    Name = "index-build-short"     // a build ends before its last documents
 	IndexUsedEarly     Name = "index-used-early"      // queries use an index that is not built
@@ -383,6 +384,7 @@ func Names() []Name {
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
 		IndexGoneKept, IndexStoredKept, TotalOutdated, SearchSkipsTooMuch, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
+		AuditUnconfirmed,
 		GeoCoarseUnread,
 		RenameUnfenced,
 		AppendRepeated, ViewCheckpointLate,

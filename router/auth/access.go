@@ -261,8 +261,17 @@ func Denial(user string, rights api.Rights, on string) *api.Error {
 
 var errNotLoggedIn = api.Refuse(api.CodeNotLoggedIn, "authentication required: log in as a user (CLI: IDB_USER and IDB_PASSWORD_FILE; programs: user@ in the address, or WithUser)")
 
-// AllowSettings denies a shorter retention of the audit log to a user who lacks the audit permission.
+// AllowSettings denies a shorter retention of the audit log, and a change of AuditAll, to a user who lacks
+// the audit permission.
 func (r *Authorizer) AllowSettings(ctx context.Context, caller *Principal, next *api.Settings) *api.Error {
+	if next.AuditAll != 0 {
+		switched := func(v *placement.View) bool {
+			return (next.AuditAll == api.AuditAllOn) != (v.Settings.AuditAll == api.AuditAllOn)
+		}
+		if e := r.allowChange(ctx, caller, api.RightAudit, "changing the auditing of all operations", switched); e != nil {
+			return e
+		}
+	}
 	return r.allowChange(ctx, caller, api.RightAudit, "shortening the retention of the audit log", func(v *placement.View) bool {
 		size, age := v.Settings.AuditLimits()
 		return next.AuditBytes != 0 && next.AuditBytes < size || next.AuditSeconds != 0 && next.AuditSeconds < uint64(age/time.Second)

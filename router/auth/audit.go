@@ -195,6 +195,9 @@ func (r *Authorizer) RecordRead(caller *Principal, kind api.Kind, req api.Messag
 	if former := auditedBefore(v, name, req); former != nil {
 		c, ok = former, true
 	}
+	if !ok && v.Settings.Audits(name) && router.CheckName(name) == nil { // this node may not know of it yet
+		c, ok = &placement.Collection{Name: name, Audit: placement.AuditOf{Audited: api.AuditReads}}, true
+	}
 	if !ok || c.Audit.Audited&api.AuditReads == 0 {
 		return nil
 	}

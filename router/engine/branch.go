@@ -291,11 +291,11 @@ func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 			return e
 		}
 	}
-	if c.source.Audit.Audited == 0 {
+	if c.source.Audit.Own() == 0 {
 		return nil
 	}
 	id := b.e.NewRequestID()
-	return b.change(ctx, c, id, placement.Command{SetAudit: &placement.SetAudit{Request: id, Collection: c.target, Audit: c.source.Audit.Audited}})
+	return b.change(ctx, c, id, placement.Command{SetAudit: &placement.SetAudit{Request: id, Collection: c.target, Audit: c.source.Audit.Own()}})
 }
 
 // references returns a source's references to the other sources, as references to their copies.

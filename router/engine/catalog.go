@@ -43,8 +43,32 @@ func (r *Engine) settings(ctx context.Context, caller *auth.Principal, req *api.
 	if _, e := r.ProposeCatalog(ctx, router.Subject{}, req.RequestID, router.FixedCommand(c)); e != nil {
 		return nil, e
 	}
-	now := r.Opts.Placement.View().Settings
+	v := r.Opts.Placement.View()
+	if req.Settings.AuditAll == api.AuditAllOn {
+		if e := r.awaitAuditAll(ctx, v.NextCollection); e != nil {
+			return nil, e
+		}
+	}
+	now := v.Settings
 	return &now, nil
+}
+
+// awaitAuditAll waits until all shard groups record the writes of the collections up to an ID.
+func (r *Engine) awaitAuditAll(ctx context.Context, last placement.CollectionID) *api.Error {
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	_, err := r.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		for c := range v.Collections.Unsettled() {
+			if c.ID <= last && len(c.Unheard) > 0 && len(c.Pending) == 0 {
+				return false
+			}
+		}
+		return true
+	})
+	if err != nil {
+		return api.Refuse(api.CodeOutcomeUnknown, "the setting is committed, but not every shard group confirmed it in time (repeat the request to wait for the rest)")
+	}
+	return nil
 }
 
 // scheduleBackups serves KindCopies.

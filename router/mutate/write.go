@@ -140,7 +140,7 @@ func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api
 	}
 	v := p.View()
 	c, ok := v.Numbered(b.req.Collection, placement.CollectionID(b.req.Number))
-	if !ok {
+	if !ok || c.Audit.Unconfirmed {
 		var err error
 		v, c, err = p.LookupNumber(ctx, b.req.Collection, placement.CollectionID(b.req.Number))
 		if err != nil {

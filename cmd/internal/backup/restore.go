@@ -78,13 +78,10 @@ type part struct {
 	files []File
 }
 
-// notes are the collections of what nodes remember for themselves: the sessions of MongoDB's drivers, the
-// positions of consumers, and where requests came from. Another cluster has its own.
-var notes = []string{api.SessionRecords, api.ConsumerRecords, "system.traffic"}
-
-// LeftOut says that a restore takes a collection only if it is asked for by name.
+// LeftOut says that a restore takes a collection only if it is asked for by name. Another cluster has its
+// own bookkeeping.
 func LeftOut(collection string) bool {
-	return slices.Contains(notes, collection) || api.IsTemporary(collection)
+	return api.IsBookkeeping(collection) || api.IsTemporary(collection)
 }
 
 // when is a moment for people, who may give it as --at again.

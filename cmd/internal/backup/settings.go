@@ -25,6 +25,7 @@ var settingNames = map[string]string{
 	"AuditSeconds":        "--audit-retention (seconds)",
 	"AuditBytes":          "--audit-size (bytes)",
 	"Limits":              "--user-rate, --user-requests, --user-live-queries and --limited-roles",
+	"AuditAll":            "--audit-all",
 }
 
 func denied(err error) bool {

@@ -446,6 +446,11 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 		}
 		s.AuditBytes = uint64(bytes)
 	}
+	if c.Bool("audit-all") {
+		s.AuditAll = client.AuditAllOn
+	} else if c.IsSet("audit-all") {
+		s.AuditAll = client.AuditAllOff
+	}
 	return s, nil
 }
 
@@ -484,12 +489,14 @@ Examples:
   idb cluster settings --explicit-collections     # no implicit collection creation
   idb cluster settings --retention 24h            # default history retention
   idb cluster settings --open-ports refuse        # require TLS and authentication
+  idb cluster settings --audit-all                # audit every read and write
   idb cluster settings --audit-retention 8760h --audit-size 4GiB
   idb cluster settings --user-rate 100 --user-requests 20 --user-live-queries 200`,
 		Flags: clientFlags(
 			&cli.BoolFlag{Name: "explicit-collections", Usage: "reject writes to collections that do not exist"},
 			&cli.DurationFlag{Name: "retention", Usage: "`DURATION`: default retention of earlier document versions"},
 			&cli.StringFlag{Name: "open-ports", Usage: "`POLICY`: allow or refuse unencrypted client connections"},
+			&cli.BoolFlag{Name: "audit-all", Usage: "audit the reads and writes of all collections, including future ones"},
 			&cli.DurationFlag{Name: "audit-retention", Usage: "`DURATION`: retention of audit records (initially 2160h)"},
 			&cli.StringFlag{Name: "audit-size", Usage: "`SIZE`: audit log size limit per shard group (initially 1GiB)"},
 			&cli.UintFlag{Name: "user-rate", Usage: "`N`: requests per second of each user on each node; 0: no limit"},
@@ -514,7 +521,7 @@ Examples:
 					return err
 				}
 				if c.IsSet("explicit-collections") || c.IsSet("retention") || more.More() {
-					set.Limits = more.Limits
+					set.Limits, set.AuditAll = more.Limits, more.AuditAll
 					set.OpenPorts, set.AuditSeconds, set.AuditBytes = more.OpenPorts, more.AuditSeconds, more.AuditBytes
 					set.RetentionSeconds = uint64(c.Duration("retention") / time.Second) // 0: unchanged
 					if c.IsSet("explicit-collections") {
@@ -529,6 +536,7 @@ Examples:
 					"explicitCollections": set.ExplicitCollections, "retentionSeconds": set.RetentionSeconds,
 					"openPorts": set.OpenPorts.String(), "auditRetentionSeconds": uint64(age / time.Second), "auditBytes": bytes,
 					"userRate": set.Limits.Rate, "userRequests": set.Limits.Concurrent, "userLiveQueries": set.Limits.LiveQueries, "limitedRoles": cmp.Or(set.Limits.Roles, "*"),
+					"auditAll": set.AuditAll == client.AuditAllOn,
 				})
 			})
 		},

@@ -103,7 +103,7 @@ func (n *Node) reports(ctx context.Context) []*balance.Report {
 
 // hoursKept is the collection of the hours in which it is recorded where requests came from. It exists
 // when leaders follow the load and nodes are in several places.
-const hoursKept = "system.traffic"
+const hoursKept = api.TrafficRecords
 
 type keptHour struct {
 	Hour []byte `idb:"hour"`

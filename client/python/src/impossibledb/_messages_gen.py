@@ -869,6 +869,7 @@ class Settings:
     audit_seconds: int = 0
     audit_bytes: int = 0
     limits: UserLimits = dataclasses.field(default_factory=lambda: UserLimits())
+    audit_all: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1112,6 +1113,8 @@ ALTER_REPLACE_INDEX = 27
 ALTER_REPLACE_VIEW = 10
 ALTER_SET_POLICY = 12
 ALTER_UNDROP = 20
+AUDIT_ALL_OFF = 2
+AUDIT_ALL_ON = 1
 AUDIT_READS = 1
 AUDIT_WRITES = 2
 BALANCE_DRY_RUN = 1
@@ -1244,7 +1247,7 @@ LAYOUTS: dict[type[Any], str] = {
     SessionQueryRequest: "RequestID FindRequest",
     SessionWriteReply: "bytes uint64 uint64 id *Document uint64 *Error id Cost uint64?",
     SessionWriteRequest: "RequestID string []WriteItem *WriteWhere RequestID *StreamAppend?",
-    Settings: "bool uint64 uint32 uint64 uint64 UserLimits?",
+    Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
     Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo",

@@ -102,7 +102,7 @@ messages! {
     SessionQueryRequest { transaction: RequestID, query: FindRequest } []
     SessionWriteReply { token: Box<[u8]>, matched: u64, modified: u64, upserted_id: Id, doc: Option<Box<Document>>, time: u64, error: Option<Box<Error>>, next: Id, cost: Cost } [version: u64]
     SessionWriteRequest { transaction: RequestID, collection: String, items: Vec<WriteItem>, r#where: Option<Box<WriteWhere>>, request_id: RequestID } [append: Option<Box<StreamAppend>>]
-    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits]
+    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32]
     StageRun { depth: u32, stage: String, shards: bool, r#in: u64, out: u64, bytes: u64, micros: u64, spilled: u64, how: String, uses: Vec<IndexUse> } []
     StreamAppend { stream: String, expected: u64, any_version: bool, events: Vec<NewEvent> } []
     Topology { cluster_id: String, epoch: u64, catalog: u64, owners: Vec<u32>, groups: Vec<GroupInfo>, nodes: Vec<NodeInfo>, collections: Vec<CollectionInfo>, settings: Settings, leaders: u32, level: u32, replicas: Vec<ReplicaInfo>, waiting: Vec<NodeInfo>, drained: Vec<String>, removed: Vec<String>, recoveries: Vec<RecoveryInfo>, copies: CopiesInfo, moves: Vec<MoveInfo>, balance: BalanceInfo } []
@@ -142,6 +142,8 @@ pub const ALTER_REPLACE_INDEX: u8 = 27;
 pub const ALTER_REPLACE_VIEW: u8 = 10;
 pub const ALTER_SET_POLICY: u8 = 12;
 pub const ALTER_UNDROP: u8 = 20;
+pub const AUDIT_ALL_OFF: u32 = 2;
+pub const AUDIT_ALL_ON: u32 = 1;
 pub const AUDIT_READS: u32 = 1;
 pub const AUDIT_WRITES: u32 = 2;
 pub const BALANCE_DRY_RUN: u32 = 1;

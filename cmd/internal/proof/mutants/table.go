@@ -133,6 +133,7 @@ var (
 	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
 	laggingRename   = catcher{ring: "unit", pkg: "router/engine", run: "^TestRenameReachesLaggingNode$", seconds: 10}
+	auditedFirst    = catcher{ring: "unit", pkg: "router/mutate", run: "^TestFirstWriteAwaitsAudit$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
 	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
 	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
@@ -321,6 +322,7 @@ var table = []row{
 	{mutant.TotalOutdated, "the number of documents with a term stays as it was first counted", searchScores, `after the commit`, 1},
 	{mutant.SearchSkipsTooMuch, "a top-k search skips documents that belong to it", searchScores, `with a limit|in pages`, 1},
 	{mutant.IndexTxnUnkept, "transactions write no index entries", indexes, `index .* of collection`, 3},
+	{mutant.AuditUnconfirmed, "a new collection takes writes before the groups know that it is audited", auditedFirst, `before every group`, 3},
 	{mutant.AuditTxnLost, "what transactions write is not in the audit log", auditedTxn, `recorded: `, 3},
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},

@@ -1,0 +1,112 @@
+package placement
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+)
+
+// The setting AuditAll is stored in the descriptors, so requests and shard groups treat a collection
+// as if SetAudit had been applied to it. A group records writes only after it has received the
+// descriptor. A collection that is created under the setting is therefore Unconfirmed, and accepts
+// no write, until every group has.
+
+// AuditOf is the auditing of a collection.
+type AuditOf struct {
+	Audited     api.Audited // what is recorded
+	Added       api.Audited // the part of Audited that ends with the setting AuditAll
+	Unconfirmed bool
+}
+
+// Own is what SetAudit has set.
+func (a AuditOf) Own() api.Audited { return a.Audited &^ a.Added }
+
+// auditOf returns the auditing of a collection under the current settings, given its own.
+func (s *State) auditOf(c *Collection, own api.Audited) AuditOf {
+	if !s.Settings.Audits(c.Name) {
+		return AuditOf{Audited: own}
+	}
+	const all = api.AuditReads | api.AuditWrites
+	stored := s.Collections.byID.Get(c.ID)
+	unconfirmed := (stored == nil || stored.Audit.Unconfirmed) && !mutant.On(mutant.AuditUnconfirmed)
+	return AuditOf{Audited: all, Added: all &^ own, Unconfirmed: unconfirmed}
+}
+
+// applyAuditAll updates the descriptors after a change of the setting. Retained collections are
+// included, because they can be read at an earlier time, and undropped.
+func (s *State) applyAuditAll() {
+	for c := range s.Collections.All() {
+		if len(c.Pending) == 0 && s.auditOf(c, c.Audit.Own()) != c.Audit {
+			s.fence(s.alter(c))
+		}
+	}
+}
+
+// awaitAudit waits until a new collection accepts writes, and returns it as it is then.
+func (s *Service) awaitAudit(ctx context.Context, c *Collection) (*View, *Collection, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.opts.AttemptTimeout)
+	defer cancel()
+	v, err := s.WaitFor(ctx, func(v *View) bool {
+		now, ok := v.Numbered(c.Name, c.ID)
+		return !ok || !now.Audit.Unconfirmed
+	})
+	if err != nil {
+		return v, nil, api.Refuse(api.CodeUnavailable, "%s: all operations are audited, and not every shard group knows this new collection yet (retry)", c.Name)
+	}
+	now, ok := v.Numbered(c.Name, c.ID)
+	if !ok {
+		return v, nil, NotFound(v, c.Name)
+	}
+	return v, now, nil
+}
+
+// Sections of records. The first ends a command or a revision, and both precede the history in a state:
+//
+//	| 120 | the setting, unless it is 0 |
+//	| 121 | for each collection: added, unconfirmed |
+const (
+	auditAllSection   = 120
+	auditAddedSection = 121
+)
+
+func (e *encoder) auditAll(a api.AuditAll) {
+	if a != 0 {
+		e.b = append(e.b, auditAllSection)
+		e.uint(uint64(a))
+	}
+}
+
+func (d *decoder) auditAll() api.AuditAll {
+	if len(d.B) == 0 || d.B[0] != auditAllSection {
+		return 0
+	}
+	d.U8()
+	a := api.AuditAll(d.Uvarint32())
+	if a == 0 {
+		d.Stop(ErrDamaged)
+	}
+	return a
+}
+
+func (e *encoder) auditAdded(all []*Collection) {
+	if !slices.ContainsFunc(all, func(c *Collection) bool { return c.Audit.Added != 0 || c.Audit.Unconfirmed }) {
+		return
+	}
+	e.b = append(e.b, auditAddedSection)
+	for _, c := range all {
+		e.uint(uint64(c.Audit.Added))
+		e.bool(c.Audit.Unconfirmed)
+	}
+}
+
+func (d *decoder) auditAdded(all []Collection) {
+	if len(d.B) == 0 || d.B[0] != auditAddedSection {
+		return
+	}
+	d.U8()
+	for i := range all {
+		all[i].Audit.Added, all[i].Audit.Unconfirmed = api.Audited(d.Uvarint32()), d.bool()
+	}
+}
