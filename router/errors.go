@@ -83,6 +83,7 @@ var errorTable = []errorRow{
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},
 	{api.CodeIndexNeeded, "IndexNeeded", "The query requires an index, and none can serve it.", "Create an index, or allow a collection scan."},
+	{api.CodeKeyVault, "KeyVault", "The operation would expose earlier versions of a key vault, from which a deleted key could be recovered.", "Read the current keys, or copy them with `idb vault export`."},
 	{api.CodeConsumerExists, "ConsumerExists", "A consumer group or sink with this name and another definition exists. Nothing was changed.", "Choose another name, or drop the existing one."},
 	{api.CodeWorkerFenced, "WorkerFenced", "The worker timed out, and lost the partitions of its batch. Its commit was rejected.", "Fetch the next batch without a commit. The events are delivered again."},
 

@@ -71,6 +71,8 @@ const (
 	CodeReferenceViolation Code = 312 // the change would leave a reference without its target or its index
 	CodeMigrationConflict  Code = 313 // migrations do not fit the cluster's records or collections
 
+	CodeKeyVault Code = 340 // the operation would expose the history of a key vault
+
 	CodeConsumerExists Code = 345 // a consumer with another definition has the name
 	CodeWorkerFenced   Code = 346 // another worker has taken over the partitions of a batch
 

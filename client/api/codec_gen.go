@@ -104,6 +104,8 @@ var kindNames = [lastKind + 1]string{
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",
 	KindGroupDrain:       "group_drain",
+	KindGroupStored:      "group_stored",
+	KindGroupErase:       "group_erase",
 }
 
 var codeNames = map[Code]string{
@@ -157,6 +159,7 @@ var codeNames = map[Code]string{
 	CodeNodeLost:            "node_lost",
 	CodeIndexExists:         "index_exists",
 	CodeIndexNeeded:         "index_needed",
+	CodeKeyVault:            "key_vault",
 	CodeConsumerExists:      "consumer_exists",
 	CodeWorkerFenced:        "worker_fenced",
 	CodeDocumentTooLarge:    "document_too_large",

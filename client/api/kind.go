@@ -97,6 +97,12 @@ const (
 // KindGroupMove brings steps of a partition's move to a group's leader on another node.
 const KindGroupMove Kind = 110
 
+// Steps of an erasure, at a group's leader.
+const (
+	KindGroupStored Kind = 124 // reads all stored versions of a partition
+	KindGroupErase  Kind = 125 // removes versions
+)
+
 // KindLoad asks a node what it has served (package balance).
 const KindLoad Kind = 111
 

@@ -30,7 +30,7 @@ func Decisive(code api.Code) bool {
 		api.CodeVersionConflict, api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeWriteRejected,
 		api.CodeCollectionExists, api.CodeNotAttempted, api.CodeTxnConflict, api.CodeTxnAborted, api.CodeDuplicateValue, api.CodeQueryFailed, api.CodeQueryTooLarge, api.CodeCostExceeded, api.CodeQueryEnded,
 		api.CodeBadPolicy, api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
-		api.CodeJobNotFound, api.CodeJobExists,
+		api.CodeJobNotFound, api.CodeJobExists, api.CodeKeyVault,
 		api.CodeConsumerNotFound, api.CodeConsumerExists, api.CodeWorkerFenced,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeReferenceViolation:
 		return true

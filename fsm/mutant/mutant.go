@@ -388,6 +388,7 @@ func Names() []Name {
 		GeoCoarseUnread,
 		RenameUnfenced,
 		AppendRepeated, ViewCheckpointLate,
+		EraseTooFar, EraseUnannounced,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
@@ -415,4 +416,10 @@ const (
 	MoveCommittedEarly Name = "move-committed-early" // a move is committed before the target has everything
 	MoveBesideSearch   Name = "move-beside-search"   // a transaction trusts an index search from before a partition came or went
 	MoveBesideValues   Name = "move-beside-values"   // a partition moves while a unique index is being built
+)
+
+// Erasure.
+const (
+	EraseTooFar      Name = "erase-too-far"     // an erasure also removes the later versions of a document
+	EraseUnannounced Name = "erase-unannounced" // a feed silently skips the deletion of an erased ID
 )

@@ -53,6 +53,7 @@ export const Code = {
   NodeLost: 321,
   IndexExists: 330,
   IndexNeeded: 331,
+  KeyVault: 340,
   ConsumerExists: 345,
   WorkerFenced: 346,
   DocumentTooLarge: 400,

@@ -238,6 +238,7 @@ impl crate::Code {
     pub const NODE_LOST: Self = Self(321);
     pub const INDEX_EXISTS: Self = Self(330);
     pub const INDEX_NEEDED: Self = Self(331);
+    pub const KEY_VAULT: Self = Self(340);
     pub const CONSUMER_EXISTS: Self = Self(345);
     pub const WORKER_FENCED: Self = Self(346);
     pub const DOCUMENT_TOO_LARGE: Self = Self(400);
