@@ -7424,7 +7424,12 @@ func (m *WriteReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *WriteRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 7)
+	n := 7
+	switch {
+	case len(m.Subject) != 0:
+		n = 8
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendUint64(dst, m.Epoch)
 	dst = msgp.AppendBool(dst, m.Direct)
@@ -7435,6 +7440,10 @@ func (m *WriteRequest) AppendTo(dst []byte) []byte {
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.Number))
 	dst = msgp.AppendString(dst, m.By)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Subject)
 	return dst
 }
 
@@ -7458,6 +7467,7 @@ func (m *WriteRequest) decode(r *reader) {
 	}
 	m.Number = r.uint32()
 	m.By = r.string()
+	m.Subject = r.bytes()
 	r.close(outer)
 }
 

@@ -122,6 +122,8 @@ type WriteRequest struct {
 	Number uint32
 	// By is who writes (package audit), between nodes: what a client says is ignored.
 	By string `wire:"shared"`
+	// Subject is the writer's name, roles and claims for access policies, between nodes. A client's is ignored.
+	Subject []byte `wire:"shared,optional"`
 }
 
 // WriteResult is what became of one item.

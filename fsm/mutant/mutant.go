@@ -347,6 +347,12 @@ const (
 	PollRaisesNothing   Name = "poll-raises-nothing"  // a participant that is asked does not prepare above the time read at
 )
 
+// Defects of writes and feeds under an access policy.
+const (
+	FeedShowsHidden     Name = "feed-shows-hidden"     // a feed's pre-image has the hidden fields
+	ReplaceErasesHidden Name = "replace-erases-hidden" // a write stores only the fields that its user sees
+)
+
 // Defects of event streams and materialized views.
 const (
 	AppendRepeated     Name = "append-repeated"      // the retry of an append ignores its session record
@@ -389,6 +395,7 @@ func Names() []Name {
 		RenameUnfenced,
 		AppendRepeated, ViewCheckpointLate,
 		EraseTooFar, EraseUnannounced,
+		FeedShowsHidden, ReplaceErasesHidden,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,
 		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,

@@ -1045,6 +1045,7 @@ class WriteRequest:
     items: list[WriteItem] = dataclasses.field(default_factory=list)
     number: int = 0
     by: str = ""
+    subject: bytes = b""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1264,7 +1265,7 @@ LAYOUTS: dict[type[Any], str] = {
     WatchRequest: "string string bytes uint64 bytes bool bool uint32 uint32 uint32 RequestID uint32 uint64 string bool uint64 bytes",
     WriteItem: "RequestID uint8 id document uint64 uint8 uint64 bool uint64? string? uint32? bool? bytes? bool?",
     WriteReply: "[]WriteResult uint64 Cost",
-    WriteRequest: "string uint64 bool bool []WriteItem uint32 string",
+    WriteRequest: "string uint64 bool bool []WriteItem uint32 string bytes?",
     WriteResult: "*Error uint64 uint64 uint64 bool bool document",
     WriteWhere: "FindRequest bool id uint8 bool",
 }

@@ -117,7 +117,7 @@ messages! {
     WatchRequest { collection: String, database: String, from: Box<[u8]>, after: u64, filter: Box<[u8]>, before: bool, no_body: bool, wait_millis: u32, max_events: u32, max_bytes: u32, hold: RequestID, seconds: u32, quota: u64, owner: String, must: bool, held: u64, done: Box<[u8]> } []
     WriteItem { request_id: RequestID, op: u8, id: Id, body: Raw, if_version: u64, cond: u8, restore_version: u64, return_doc: bool } [restore_created_at: u64, paths: String, order: u32, full_language: bool, array_filters: Box<[u8]>, bypass_validation: bool]
     WriteReply { results: Vec<WriteResult>, now: u64, cost: Cost } []
-    WriteRequest { collection: String, epoch: u64, direct: bool, ordered: bool, items: Vec<WriteItem>, number: u32, by: String } []
+    WriteRequest { collection: String, epoch: u64, direct: bool, ordered: bool, items: Vec<WriteItem>, number: u32, by: String } [subject: Box<[u8]>]
     WriteResult { error: Option<Box<Error>>, version: u64, time: u64, created_at: u64, created: bool, duplicate: bool, doc: Raw } []
     WriteWhere { query: FindRequest, delete: bool, upsert_id: Id, r#return: u8, batched: bool } []
 }
