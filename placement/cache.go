@@ -40,7 +40,7 @@ func (s *Service) cacheLoop(written uint64) {
 	for {
 		changed := s.Changed()
 		if v := s.View(); v.Applied > written {
-			size, err := writeCache(s.opts.FS, s.opts.Path, v.State)
+			size, err := s.writeView()
 			if err != nil {
 				s.opts.Logger.Warn("placement cache not written", "path", s.opts.Path, "error", err)
 			}
@@ -55,6 +55,21 @@ func (s *Service) cacheLoop(written uint64) {
 			return
 		}
 	}
+}
+
+// RewriteCache replaces the cache file with the newest state that this node has seen.
+func (s *Service) RewriteCache() error {
+	if s.opts.Path == "" || s.View().ClusterID == "" {
+		return nil
+	}
+	_, err := s.writeView()
+	return err
+}
+
+func (s *Service) writeView() (size int, err error) {
+	s.caching <- struct{}{}
+	defer func() { <-s.caching }()
+	return writeCache(s.opts.FS, s.opts.Path, s.View().State)
 }
 
 // restCache waits until the time has passed, the view ends the pause, or the service closes.

@@ -106,6 +106,7 @@ type Service struct {
 
 	refresh refreshGate
 	encoded encodedState
+	caching chan struct{} // of capacity 1; full while the cache file is written
 
 	ctx  context.Context // ends with Close
 	stop context.CancelFunc
@@ -117,7 +118,7 @@ type Service struct {
 func NewService(o Options) *Service {
 	o = o.withDefaults()
 	ctx, stop := context.WithCancel(context.Background())
-	s := &Service{opts: o, changed: make(chan struct{}), ctx: ctx, stop: stop}
+	s := &Service{caching: make(chan struct{}, 1), opts: o, changed: make(chan struct{}), ctx: ctx, stop: stop}
 	s.view.Store(NewView(emptyState()))
 	if o.Path != "" {
 		state, err := readCache(o.FS, o.Path)

@@ -55,6 +55,7 @@ var kindNames = [lastKind + 1]string{
 	KindIndexes:          "indexes",
 	KindAlter:            "alter",
 	KindDescribe:         "describe",
+	KindEncryption:       "encryption",
 	KindQueries:          "queries",
 	KindRunning:          "running",
 	KindJobs:             "jobs",
@@ -104,6 +105,7 @@ var kindNames = [lastKind + 1]string{
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",
 	KindGroupDrain:       "group_drain",
+	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
 }
@@ -1936,6 +1938,31 @@ func (m *Credentials) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *DataKey) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendBool(dst, m.Active)
+	dst = msgp.AppendUint64(dst, m.CreatedAt)
+	dst = msgp.AppendUint64(dst, m.Bytes)
+	return dst
+}
+
+func (m *DataKey) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DataKey) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Active = r.bool()
+	m.CreatedAt = r.uint64()
+	m.Bytes = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *DeadLetter) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.ID)
@@ -2198,6 +2225,52 @@ func (m *DropCollectionRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 // DecodeMsgpack reads the encoding from dec.
 func (m *DropCollectionRequest) DecodeMsgpack(dec *msgpack.Decoder) error {
 	return decodeMsgpack(dec, m)
+}
+
+// AppendTo appends the encoding.
+func (m *EncryptionReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Nodes))
+	for i := range m.Nodes {
+		dst = m.Nodes[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *EncryptionReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *EncryptionReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Nodes, nil, "nodes", maxListed); m.Nodes != nil {
+		for i := range m.Nodes {
+			m.Nodes[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *EncryptionRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = msgp.AppendBool(dst, m.Here)
+	return dst
+}
+
+func (m *EncryptionRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *EncryptionRequest) decode(r *reader) {
+	outer := r.open()
+	m.Here = r.bool()
+	r.close(outer)
 }
 
 // AppendTo appends the encoding.
@@ -4438,6 +4511,45 @@ func (m *NodeAnswer) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *NodeAnswer) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *NodeEncryption) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendString(dst, m.Error)
+	dst = msgp.AppendBool(dst, m.Enabled)
+	dst = msgp.AppendString(dst, m.Source)
+	dst = msgp.AppendString(dst, m.MasterKey)
+	dst = msgp.AppendUint64(dst, m.PlainBytes)
+	dst = appendArray(dst, len(m.Keys))
+	for i := range m.Keys {
+		dst = m.Keys[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *NodeEncryption) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *NodeEncryption) decode(r *reader) {
+	outer := r.open()
+	m.Node = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	m.Enabled = r.bool()
+	m.Source = strings.Clone(r.string())
+	m.MasterKey = strings.Clone(r.string())
+	m.PlainBytes = r.uint64()
+	if list := openList(r, &m.Keys, nil, "keys", maxListed); m.Keys != nil {
+		for i := range m.Keys {
+			m.Keys[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *NodeInfo) AppendTo(dst []byte) []byte {

@@ -66,6 +66,7 @@ var needs = [lastKind + 1]Need{
 	KindHold:             {RightRead, OnCluster},      // it keeps history in all collections
 	KindTxnList:          {RightOperate | RightMonitor, OnCluster},
 	KindQueries:          {RightOperate | RightMonitor, OnCluster},
+	KindEncryption:       {RightOperate | RightMonitor, OnCluster},
 	KindRunning:          {RightOperate | RightMonitor, OnCluster}, // operate, to end one
 	KindSettings:         {RightOperate, OnCluster},
 	KindLeaders:          {RightOperate, OnCluster},

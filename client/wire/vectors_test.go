@@ -310,6 +310,8 @@ var messageTable = []struct {
 		Steps: []api.PlanStep{{What: "match the filter", Expected: 6, Rows: 5}}, Others: []api.PlanOther{{How: "all documents", Cost: 53460, Why: "costs 486 times as much"}}}},
 	{"plan step", "", &api.PlanStep{Depth: 2, What: "one country (1 range)", Index: "country_1", Expected: 7, Rows: 6}},
 	{"plan other", "an index that does not help", &api.PlanOther{Index: "region_1", Why: "the filter does not bound region"}},
+	{"encryption request", "", &api.EncryptionRequest{Here: true}},
+	{"encryption reply", "", &api.EncryptionReply{Nodes: []api.NodeEncryption{{Node: "n1", Enabled: true, Source: "file", MasterKey: "5be1c1a0", PlainBytes: 7, Keys: []api.DataKey{{ID: "2", Active: true, CreatedAt: 9, Bytes: 4096}}}, {Node: "n2", Error: "connection refused"}}}},
 	{"queries request", "of the node that is asked", &api.QueriesRequest{Here: true}},
 	{"queries", "", &api.QueriesReply{Nodes: []api.NodeQueries{{Node: "n1", Since: 9, Queries: []api.QueryShape{{Collection: "cities", What: "count", Shape: `{"country":?}`, Calls: 1, Micros: 90, MaxMicros: 90, Keys: 12, Found: 12}}}}}},
 	{"queries of a node", "it is down", &api.NodeQueries{Node: "n2", Error: "connection refused"}},

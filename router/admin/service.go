@@ -15,6 +15,8 @@ type ServiceOptions struct {
 	Init    func(ctx context.Context, req *api.ClusterInitRequest) (*api.ClusterInitReply, error)
 	Members Members
 	Support Support
+	// Files is nil if the node has none; a rewrite then does nothing.
+	Files Files
 }
 
 // Service runs administrative requests: status, membership, consistency checks and debug reports.
@@ -25,6 +27,7 @@ type Service struct {
 	opts  ServiceOptions
 
 	markCall *router.LeaderCall[*markRequest, markResponse]
+	rewrites rewrites
 }
 
 // NewService returns the service of a node, and registers its peer requests.
@@ -32,6 +35,8 @@ func NewService(r *router.Router, a *auth.Authorizer, t *tasks.Tasks, o ServiceO
 	s := &Service{Router: r, auth: a, tasks: t, opts: o}
 	s.markCall = router.NewLeaderCall(r, api.KindGroupMark, markLocal)
 	r.Handle(api.KindGroupFindings, s.serveFindings)
+	s.rewrites.byID = map[string]*rewrite{}
+	r.Handle(api.KindRewrite, s.serveRewrite)
 	return s
 }
 

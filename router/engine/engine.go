@@ -87,6 +87,7 @@ func New(o Options) *Engine {
 	e.progress = router.NewLeaderCall(r, api.KindGroupIndexes, serveProgress)
 	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
 	e.RegisterJob(api.JobBranch, JobKind{Check: checkBranch, Run: runBranch, Abort: abortBranch})
+	e.RegisterJob(api.JobRotate, JobKind{Check: checkRotate, Run: runRotate})
 	e.openSink = o.OpenSink
 	e.Jobs.Register("sink", e.sinkJobs)
 	e.Jobs.Register("view", e.viewJobs)

@@ -52,6 +52,7 @@ func (r *Engine) registerOperations() {
 		api.KindRunning:          unary((*Session).Running),
 		api.KindAccess:           unary((*Session).Access),
 		api.KindReadEvents:       unary((*Session).ReadEvents),
+		api.KindEncryption:       unary((*Session).Encryption),
 		api.KindViews:            unary((*Session).Views),
 
 		api.KindSessionBegin:    unary((*Session).SessionBegin),

@@ -84,6 +84,7 @@ var decisions = map[api.Kind]struct {
 	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read|manage"},
 	api.KindAlter:            {&api.AlterRequest{Name: "secret"}, "manage"},
 	api.KindDescribe:         {&api.DescribeRequest{}, anyUser}, // definitions: TestOneCatalog
+	api.KindEncryption:       {&api.EncryptionRequest{}, "operate|monitor"},
 	api.KindQueries:          {&api.QueriesRequest{}, "operate|monitor"},
 	api.KindPlanSteps:        {&api.PlanStepsRequest{Collection: "users"}, anyUser}, // reading documents: TestMigrationPermissions
 	api.KindJobs:             {&api.JobsRequest{}, anyUser},                         // each job: TestJobs
