@@ -31,6 +31,11 @@ func (c *Collection) SetPolicy(ctx context.Context, change api.PolicyChange) (ap
 	return api.Policy{}, err
 }
 
+// Describe describes one collection or view, or all of them, with the parts that the request selects.
+func (db *DB) Describe(ctx context.Context, req api.DescribeRequest) ([]api.Descriptor, error) {
+	return db.describeDatabase(ctx, "describe", "", req)
+}
+
 func (c *Collection) describePolicies(ctx context.Context, history bool) (api.Descriptor, error) {
 	const op = "describe"
 	if c.name == "" { // it would describe all collections

@@ -110,8 +110,12 @@ func (m *Machine) step(s *State, c *Command) *Result {
 		m.audit.grow(c.AgeAudit, &s.Settings)
 		return &Result{}
 	}
+	auditedAll := s.Settings.AuditAll
 	r := s.run(c)
 	m.record(s, c, r)
+	if s.Settings.AuditAll != auditedAll { // a request may repeat the setting, so a real change has its own record
+		m.audit.add(&audit.Record{Time: c.At, Kind: audit.Admin, By: c.By, Action: audit.ActionAuditAll, Detail: s.Settings.AuditAll.String()}, &s.Settings)
+	}
 	return r
 }
 

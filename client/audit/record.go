@@ -44,6 +44,9 @@ func ParseKind(name string) (Kind, error) {
 	return 0, fmt.Errorf("unknown kind of audit record %q (use login, refusal, admin, read, write or log)", name)
 }
 
+// ActionAuditAll is the Action of the record that the setting AuditAll was switched. Its Detail is "on" or "off".
+const ActionAuditAll = "audit all"
+
 // By says who did something. The empty one is the cluster itself, as when documents expire.
 type By string
 
