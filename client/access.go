@@ -3,9 +3,11 @@ package client
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/client/wire"
 )
 
 // Users gives the users and the roles that were made, in the order of their names. Roles that are
@@ -84,11 +86,44 @@ func (db *DB) DropProvider(ctx context.Context, name string) error {
 	return err
 }
 
+// LoginProviders returns a cluster's ID and the providers at which a person can get a token. It takes the
+// arguments of Dial, but needs no credentials.
+func LoginProviders(ctx context.Context, target string, opts ...Option) (cluster string, providers []api.Provider, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		cluster string
+		reply   api.LoginReply
+	}
+	var got atomic.Pointer[result]
+	ask := func(ctx context.Context, conn *wire.Conn) error {
+		r := &result{cluster: conn.Hello().ClusterID}
+		if err := conn.Do(ctx, api.KindLogin, &api.LoginRequest{Mechanism: api.LoginProviders}, &r.reply); err != nil {
+			return err
+		}
+		got.Store(r)
+		cancel()
+		return context.Canceled // without a login, Dial cannot go on
+	}
+	_, err = Dial(ctx, target, append(slices.Clip(opts), func(c *config) { c.node = ask })...)
+	if r := got.Load(); r != nil {
+		return r.cluster, r.reply.Providers, nil
+	}
+	return "", nil, err
+}
+
+// RevokeCertificate makes all nodes reject a client certificate, and close its connections. It cannot be
+// undone. Access lists the revoked certificates. It needs cluster level 4.
+func (db *DB) RevokeCertificate(ctx context.Context, r api.Revocation) error {
+	_, err := db.access(ctx, api.AccessRequest{Change: api.AccessRevokeCertificates, All: api.AccessState{Revoked: []api.Revocation{r}}})
+	return err
+}
+
 // ExportAccess gives all that lets somebody in, for a copy of the cluster. It has no passwords, but
 // what checks them, so keep it as you would keep them.
 func (db *DB) ExportAccess(ctx context.Context) (*api.AccessState, error) {
 	reply, err := db.access(ctx, api.AccessRequest{Change: api.AccessExport})
-	return &api.AccessState{Users: reply.Users, Credentials: reply.Credentials, Roles: reply.Roles, Providers: reply.Providers}, err
+	return &api.AccessState{Users: reply.Users, Credentials: reply.Credentials, Roles: reply.Roles, Providers: reply.Providers, Revoked: reply.Revoked, Directory: reply.Directory}, err
 }
 
 // RestoreAccess gives a cluster without users those of another one. From then on nobody else gets in.

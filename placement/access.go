@@ -133,7 +133,7 @@ func (s *State) setAccess(c *SetAccess) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
-	if c.isOfKey() && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
+	if (c.isOfKey() || c.hasSignOn()) && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
 		return unknownChange(c.Change)
 	}
 	var r *Result
@@ -158,6 +158,8 @@ func (s *State) setAccess(c *SetAccess) *Result {
 		r = s.setProvider(c.Provider)
 	case api.AccessDropProvider:
 		r = s.dropProvider(c.Provider.Name)
+	case api.AccessRevokeCertificates:
+		r = s.revoke(c.All.Revoked...)
 	case api.AccessRestore:
 		r = s.restoreAccess(&c.All)
 	default:
@@ -271,6 +273,12 @@ func (s *State) restoreAccess(all *api.AccessState) *Result {
 		if bad := next.setProvider(p); bad.Code != api.CodeOK {
 			return bad
 		}
+	}
+	if bad := next.revoke(all.Revoked...); bad.Code != api.CodeOK {
+		return bad
+	}
+	if bad := next.restoreDirectory(all.Directory); bad.Code != api.CodeOK {
+		return bad
 	}
 	*s = next
 	return &Result{}
@@ -499,6 +507,11 @@ func (c *SetAccess) encode() []byte {
 		}
 	}
 	e.access(&all)
+	if c.hasSignOn() {
+		e.signOn(c.All.Providers, c.All.Revoked)
+		e.providerSignOn(&c.Provider)
+		encodeList(e, c.All.Directory, e.directoryEntry)
+	}
 	return e.b
 }
 
@@ -514,6 +527,10 @@ func (d *decoder) setAccess() *SetAccess {
 	c.All = api.AccessState{Roles: all.Roles, Providers: all.Providers}
 	for _, u := range all.Users {
 		c.All.Users, c.All.Credentials = append(c.All.Users, u.User), append(c.All.Credentials, u.Credentials)
+	}
+	if d.signOn(c.All.Providers, &c.All.Revoked) {
+		d.providerSignOn(&c.Provider)
+		c.All.Directory = decodeList(d, d.directoryEntry)
 	}
 	return c
 }

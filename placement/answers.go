@@ -76,6 +76,8 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 		return c.SetView.Request, kindSetView, c.SetView.View.Name, true
 	case c.SetAccess != nil:
 		return c.SetAccess.RequestID, kindSetAccess, c.SetAccess.name(), true
+	case c.Provision != nil:
+		return c.Provision.Request, kindProvision, c.Provision.Entry.ID, true
 	case c.StartMoves != nil:
 		return c.StartMoves.Request, kindStartMoves, "", true
 	case c.SetGroups != nil:

@@ -204,6 +204,12 @@ func (m *Machine) record(s *State, c *Command, r *Result) {
 	if s.Level >= Level4 && c.SetAccess.isOfKey() {
 		rec.Action, rec.Detail = c.SetAccess.describeKey()
 	}
+	if c.Provision != nil {
+		rec.Action, rec.Detail = c.Provision.describe(&s.Directory)
+	}
+	if s.Level >= Level4 && c.SetAccess != nil && c.SetAccess.Change == api.AccessRevokeCertificates {
+		rec.Action, rec.Detail = "revoke certificate", fmt.Sprint(c.SetAccess.All.Revoked)
+	}
 	rec.Collection, rec.Detail = audit.Clean(rec.Collection, api.MaxCollectionBytes), audit.Clean(rec.Detail, 1000)
 	m.audit.add(&rec, &s.Settings)
 }
@@ -325,6 +331,9 @@ func (c *Command) describeMore(action, detail string) (string, string) {
 	case api.AccessSetProvider:
 		p := &c.SetAccess.Provider
 		detail = fmt.Sprint(p.Name, " at ", p.Issuer)
+		if p.SCIM != "" {
+			detail += ", SCIM by " + p.SCIM
+		}
 		for _, r := range p.Roles {
 			detail += fmt.Sprintf(", %s gets %s", r.Group, r.Role)
 		}

@@ -61,6 +61,7 @@ type Command struct {
 	Record       *Record
 	AgeAudit     *AgeAudit
 	EndSession   *EndSession
+	Provision    *Provision
 
 	ReferencesChecked *ReferencesChecked
 
@@ -343,6 +344,8 @@ func (c Command) Encode() []byte {
 		return c.Fold.encode()
 	case c.SetAccess != nil:
 		return c.SetAccess.encode()
+	case c.Provision != nil:
+		return c.Provision.encode()
 	case c.SubmitJob != nil:
 		return c.SubmitJob.encode()
 	case c.CancelJob != nil:
@@ -494,6 +497,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.IndexFailed = &IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
 	case kindSetAccess:
 		c.SetAccess = d.setAccess()
+	case kindProvision:
+		c.Provision = d.provision()
 	case kindSubmitJob:
 		c.SubmitJob = &SubmitJob{Job: d.job(), Resume: d.bool()}
 	case kindCancelJob:
@@ -661,6 +666,10 @@ func encodeState(s *State) []byte {
 	}
 	e.descriptors(s, all)
 	e.policies(all)
+	if hasSignOn(s.Providers, s.Revoked) {
+		e.signOn(s.Providers, s.Revoked)
+	}
+	e.directory(&s.Directory)
 	e.jobs(s)
 	e.consumers(s)
 	e.userLimits(s.Settings.Limits)
@@ -717,6 +726,8 @@ func decodeState(b []byte) (*State, error) {
 	}
 	d.descriptors(s, all)
 	d.policies(all)
+	d.signOn(s.Providers, &s.Revoked)
+	s.Directory = d.directory()
 	d.jobs(s)
 	d.consumers(s)
 	s.Settings.Limits = d.userLimits()

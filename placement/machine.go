@@ -146,7 +146,7 @@ func (s *State) within(c Command) *Result {
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
 	return c.Clone != nil || c.Undrop != nil || c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
-		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0
+		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0 || c.Provision != nil
 }
 
 // Snapshot is the state's bytes and what was answered to requests.
@@ -192,7 +192,7 @@ func (s *State) step(c Command) *Result {
 	if s.ClusterID == "" {
 		return refuse(api.CodeNotInitialised, "the cluster is not initialised yet (run idb cluster init)")
 	}
-	if _, kind, name, _ := c.request(); kind != kindSetAccess {
+	if _, kind, name, _ := c.request(); kind != kindSetAccess && kind != kindProvision {
 		if no := s.reserved(name); no != nil {
 			return no
 		}
@@ -260,6 +260,8 @@ func (s *State) step(c Command) *Result {
 		return s.fold(c.Fold)
 	case c.SetAccess != nil:
 		return s.setAccess(c.SetAccess)
+	case c.Provision != nil:
+		return s.provision(c.Provision)
 	case c.SubmitJob != nil:
 		return s.submitJob(c.SubmitJob)
 	case c.CancelJob != nil:

@@ -9,7 +9,7 @@ import (
 )
 
 // OpenID Connect providers. Their users are no users of the cluster: who they are and which groups
-// they are in stands in their tokens.
+// they are in stands in their tokens, or in the directory.
 
 // maxProviders is how many the cluster knows.
 const maxProviders = 100
@@ -28,12 +28,24 @@ func (s *State) findProvider(name string) (int, bool) {
 }
 
 // Claimed is the user that a provider's token names, as PROVIDER:USER, with the roles that the
-// provider's groups have now; nil: there is no such provider.
+// provider's groups have now; nil: there is no such provider, or its SCIM has no such active user.
 func (s *State) Claimed(name string, groups []string) *User {
 	provider, _, named := strings.Cut(name, ":")
 	p, ok := s.Provider(provider)
 	if !ok || !named {
 		return nil
+	}
+	if p.SCIM != "" {
+		account := s.Account(name)
+		if account == nil {
+			return nil
+		}
+		if groups = slices.Clip(groups); p.Groups == "" {
+			groups = nil
+		}
+		for _, g := range s.Directory.Find(Section{p.Name, true}, ByMembership, account.ID) {
+			groups = append(groups, g.Name, cmp.Or(g.ExternalID, g.Name))
+		}
 	}
 	u := &User{User: api.User{Name: name}}
 	for _, r := range p.Roles {
@@ -42,6 +54,30 @@ func (s *State) Claimed(name string, groups []string) *User {
 		}
 	}
 	return u
+}
+
+// Account returns the active provisioned user that PROVIDER:USER names, or nil.
+func (s *State) Account(name string) *Provisioned {
+	provider, claim, _ := strings.Cut(name, ":")
+	by := ByName
+	if p, ok := s.Provider(provider); ok && p.SCIM == api.SCIMExternalID {
+		by = ByExternalID
+	}
+	found := s.Directory.Find(Section{Provider: provider}, by, claim)
+	if len(found) != 1 || found[0].Status == api.DirectoryInactive {
+		return nil
+	}
+	return found[0]
+}
+
+// LoginProviders returns what a client that has not logged in needs in order to get a token.
+func (s *State) LoginProviders() (all []api.Provider) {
+	for _, p := range s.Providers {
+		if p.ClientID != "" {
+			all = append(all, api.Provider{Name: p.Name, Issuer: p.Issuer, Audience: p.Audience, ClientID: p.ClientID, Scopes: p.Scopes})
+		}
+	}
+	return all
 }
 
 // GroupsThatCount are those among a provider's user's groups that give a role now.
@@ -78,7 +114,18 @@ func (s *State) setProvider(p api.Provider) *Result {
 			return refuse(api.CodeNotFound, "there is no role %s (idb role list has all)", r.Role)
 		}
 	}
+	if p.SCIM != "" && p.SCIM != api.SCIMUserName && p.SCIM != api.SCIMExternalID {
+		return refuse(api.CodeBadRequest, "SCIM cannot match users by %.100q (use userName or externalId)", p.SCIM)
+	}
+	if len(p.Scopes) > 0 && p.ClientID == "" {
+		return refuse(api.CodeBadRequest, "scopes are for interactive logins, which need a client ID (--client-id)")
+	}
 	i, there := s.findProvider(p.Name)
+	if there && s.Providers[i].SCIM != p.SCIM {
+		for range s.Directory.All(Section{Provider: p.Name}) { // an omitted option must not let deactivated users in
+			return refuse(api.CodeBadRequest, "the provider %s has provisioned users (keep --scim %s, or drop the provider first)", p.Name, s.Providers[i].SCIM)
+		}
+	}
 	if !there && len(s.Providers) >= maxProviders {
 		return refuse(api.CodeTooManyItems, "the cluster has %d providers, which is the most", maxProviders)
 	}
@@ -97,6 +144,8 @@ func (s *State) dropProvider(name string) *Result {
 		return refuse(api.CodeNotFound, "there is no provider %s (idb provider list has all)", name)
 	}
 	s.Providers = slices.Delete(slices.Clone(s.Providers), i, i+1)
+	s.Directory = s.Directory.clone()
+	s.Directory.removeProvider(name)
 	return &Result{}
 }
 

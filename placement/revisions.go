@@ -159,7 +159,10 @@ func (s *State) accessParts() map[string]string {
 		add(api.RevisionRole, s.Roles[i].Name, func(e *encoder) { e.role(&s.Roles[i]) })
 	}
 	for i := range s.Providers {
-		add(api.RevisionProvider, s.Providers[i].Name, func(e *encoder) { e.provider(&s.Providers[i]) })
+		add(api.RevisionProvider, s.Providers[i].Name, func(e *encoder) {
+			e.provider(&s.Providers[i])
+			e.providerSignOn(&s.Providers[i])
+		})
 	}
 	return parts
 }
@@ -196,6 +199,7 @@ func decodeRevision(stored revision) (api.Revision, error) {
 		r.Access.Roles = []api.Role{d.role()}
 	case api.RevisionProvider:
 		r.Access.Providers = []api.Provider{d.provider()}
+		d.providerSignOn(&r.Access.Providers[0])
 	default:
 		d.Stop(fmt.Errorf("%w: a revision of kind %d", ErrNewer, r.Kind))
 	}

@@ -47,7 +47,12 @@ func (s *State) size() int {
 		e.access(s)
 		n += len(e.b)
 	}
-	return n
+	if hasSignOn(s.Providers, s.Revoked) {
+		var e encoder
+		e.signOn(s.Providers, s.Revoked)
+		n += len(e.b)
+	}
+	return n + s.Directory.bytes
 }
 
 const (
@@ -230,7 +235,9 @@ type State struct {
 	Roles []api.Role // by name, without those that are built in
 	// Providers are those whose tokens are logins, by name; see provider.go.
 	Providers []api.Provider
-	Ended     []EndedSession // of browsers, by user; see session.go
+	Directory Directory        // what they have provisioned
+	Revoked   []api.Revocation // client certificates, by serial number
+	Ended     []EndedSession   // of browsers, by user; see session.go
 	// NodeLogin is how nodes log in to each other, since there are users.
 	NodeLogin NodeLogin
 }

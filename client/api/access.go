@@ -21,13 +21,15 @@ const (
 	RightMonitor Rights = 1 << 5 // see metrics, and others' transactions and queries; who may operate may too
 	RightAudit   Rights = 1 << 6 // see the audit log, and say what is recorded
 
-	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit
+	RightProvision Rights = 1 << 7 // see and change the users and groups of providers with SCIM
+
+	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision
 )
 
 var rightNames = []struct {
 	right Rights
 	name  string
-}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}}
+}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}}
 
 // AllRights are the rights one by one.
 func AllRights() (all []Rights) {
@@ -58,7 +60,7 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor or audit)", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit or provision)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}
@@ -138,6 +140,8 @@ const (
 	AccessCreateKey    AccessChange = 13 // User and Credentials, as Key.Generate returns them
 	AccessRevokeKey    AccessChange = 14 // of User
 	AccessCheck        AccessChange = 15 // nothing; the reply has the Decision on Query
+
+	AccessRevokeCertificates AccessChange = 16 // adds All.Revoked to the revoked client certificates
 )
 
 // AccessState is all that lets somebody in. Credentials are in the order of Users.
@@ -146,6 +150,19 @@ type AccessState struct {
 	Credentials []Credentials
 	Roles       []Role
 	Providers   []Provider
+	Revoked     []Revocation     `wire:"optional" json:",omitempty"`
+	Directory   []DirectoryEntry `wire:"optional" json:",omitempty"`
+}
+
+// None reports whether there is nothing to back up or restore.
+func (m *AccessState) None() bool {
+	return len(m.Users)+len(m.Roles)+len(m.Providers)+len(m.Revoked) == 0
+}
+
+// Revocation names a client certificate that nodes reject.
+type Revocation struct {
+	Serial string // in lowercase hexadecimal, without leading zeros
+	Client string // whom the certificate names, for people; it may be empty
 }
 
 // AccessRequest asks for users, roles and providers, after one of them was changed; under one RequestID,
@@ -167,16 +184,20 @@ type AccessReply struct {
 	Users       []User
 	Roles       []Role
 	Providers   []Provider
-	Credentials []Credentials   // of Users, if an AccessExport asked for them
-	Revisions   Revisions       `wire:"optional"` // of users, roles and providers, likewise
-	Keys        []Key           `wire:"optional"` // the API keys among Users
-	Decision    *AccessDecision `wire:"optional"` // of AccessCheck
+	Credentials []Credentials    // of Users, if an AccessExport asked for them
+	Revisions   Revisions        `wire:"optional"` // of users, roles and providers, likewise
+	Keys        []Key            `wire:"optional"` // the API keys among Users
+	Decision    *AccessDecision  `wire:"optional"` // of AccessCheck
+	Revoked     []Revocation     `wire:"optional"` // by serial number
+	Directory   []DirectoryEntry `wire:"optional"` // if an AccessExport asked for it
 }
 
 // Ways to log in.
 const (
 	LoginSCRAM = "SCRAM-SHA-256" // Payload has the messages of RFC 7677
 	LoginToken = "BEARER"        // Payload is an API key, or a token of an OpenID Connect provider
+	// LoginProviders logs nobody in. The reply has the providers at which a person can get a token.
+	LoginProviders = "PROVIDERS"
 )
 
 // NodeUser is whom nodes log in as, to do at other nodes what their clients ask for.
@@ -195,4 +216,6 @@ type LoginReply struct {
 	Payload []byte
 	Done    bool   // the connection is the user's
 	Until   uint64 // when the login ends, in Unix seconds; 0: with the connection
+	// Providers are those with a client ID, without their claims and roles.
+	Providers []Provider `wire:"optional"`
 }

@@ -276,6 +276,10 @@ func (m *AccessQuery) decode(r *reader) {
 func (m *AccessReply) AppendTo(dst []byte) []byte {
 	n := 4
 	switch {
+	case len(m.Directory) != 0:
+		n = 9
+	case len(m.Revoked) != 0:
+		n = 8
 	case m.Decision != nil:
 		n = 7
 	case len(m.Keys) != 0:
@@ -319,6 +323,20 @@ func (m *AccessReply) AppendTo(dst []byte) []byte {
 		dst = msgp.AppendNil(dst)
 	} else {
 		dst = m.Decision.AppendTo(dst)
+	}
+	if n == 7 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Revoked))
+	for i := range m.Revoked {
+		dst = m.Revoked[i].AppendTo(dst)
+	}
+	if n == 8 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Directory))
+	for i := range m.Directory {
+		dst = m.Directory[i].AppendTo(dst)
 	}
 	return dst
 }
@@ -367,6 +385,18 @@ func (m *AccessReply) decode(r *reader) {
 	} else {
 		m.Decision = new(AccessDecision)
 		m.Decision.decode(r)
+	}
+	if list := openList(r, &m.Revoked, nil, "revoked", maxListed); m.Revoked != nil {
+		for i := range m.Revoked {
+			m.Revoked[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Directory, nil, "directory", maxListed); m.Directory != nil {
+		for i := range m.Directory {
+			m.Directory[i].decode(r)
+		}
+		r.close(list)
 	}
 	r.close(outer)
 }
@@ -439,7 +469,14 @@ func (m *AccessRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decod
 
 // AppendTo appends the encoding.
 func (m *AccessState) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	n := 4
+	switch {
+	case len(m.Directory) != 0:
+		n = 6
+	case len(m.Revoked) != 0:
+		n = 5
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Users))
 	for i := range m.Users {
 		dst = m.Users[i].AppendTo(dst)
@@ -455,6 +492,20 @@ func (m *AccessState) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, len(m.Providers))
 	for i := range m.Providers {
 		dst = m.Providers[i].AppendTo(dst)
+	}
+	if n == 4 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Revoked))
+	for i := range m.Revoked {
+		dst = m.Revoked[i].AppendTo(dst)
+	}
+	if n == 5 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Directory))
+	for i := range m.Directory {
+		dst = m.Directory[i].AppendTo(dst)
 	}
 	return dst
 }
@@ -488,6 +539,18 @@ func (m *AccessState) decode(r *reader) {
 	if list := openList(r, &m.Providers, nil, "providers", maxListed); m.Providers != nil {
 		for i := range m.Providers {
 			m.Providers[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Revoked, nil, "revoked", maxListed); m.Revoked != nil {
+		for i := range m.Revoked {
+			m.Revoked[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Directory, nil, "directory", maxListed); m.Directory != nil {
+		for i := range m.Directory {
+			m.Directory[i].decode(r)
 		}
 		r.close(list)
 	}
@@ -2154,6 +2217,47 @@ func (m *Descriptor) decode(r *reader) {
 	}
 	m.DroppedAt = r.uint64()
 	m.RetainedUntil = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *DirectoryEntry) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = msgp.AppendString(dst, m.Provider)
+	dst = msgp.AppendBool(dst, m.Group)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.ExternalID)
+	dst = msgp.AppendUint64(dst, uint64(m.Status))
+	dst = msgp.AppendString(dst, m.Profile)
+	dst = appendArray(dst, len(m.Members))
+	for i := range m.Members {
+		dst = msgp.AppendString(dst, m.Members[i])
+	}
+	return dst
+}
+
+func (m *DirectoryEntry) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DirectoryEntry) decode(r *reader) {
+	outer := r.open()
+	m.Provider = strings.Clone(r.string())
+	m.Group = r.bool()
+	m.ID = strings.Clone(r.string())
+	m.Name = strings.Clone(r.string())
+	m.ExternalID = strings.Clone(r.string())
+	m.Status = DirectoryStatus(r.uint32())
+	m.Profile = strings.Clone(r.string())
+	if list := openList(r, &m.Members, nil, "members", maxListed); m.Members != nil {
+		for i := range m.Members {
+			m.Members[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -4231,10 +4335,22 @@ func (m *LockRequest) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *LoginReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 3)
+	n := 3
+	switch {
+	case len(m.Providers) != 0:
+		n = 4
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendBytes(dst, m.Payload)
 	dst = msgp.AppendBool(dst, m.Done)
 	dst = msgp.AppendUint64(dst, m.Until)
+	if n == 3 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Providers))
+	for i := range m.Providers {
+		dst = m.Providers[i].AppendTo(dst)
+	}
 	return dst
 }
 
@@ -4249,6 +4365,12 @@ func (m *LoginReply) decode(r *reader) {
 	m.Payload = bytes.Clone(r.bytes())
 	m.Done = r.bool()
 	m.Until = r.uint64()
+	if list := openList(r, &m.Providers, nil, "providers", maxListed); m.Providers != nil {
+		for i := range m.Providers {
+			m.Providers[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -5023,7 +5145,16 @@ func (m *ProposalInfo) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Provider) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 6)
+	n := 6
+	switch {
+	case len(m.SCIM) != 0:
+		n = 9
+	case len(m.Scopes) != 0:
+		n = 8
+	case len(m.ClientID) != 0:
+		n = 7
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = msgp.AppendString(dst, m.Issuer)
 	dst = msgp.AppendString(dst, m.Audience)
@@ -5033,6 +5164,21 @@ func (m *Provider) AppendTo(dst []byte) []byte {
 	for i := range m.Roles {
 		dst = m.Roles[i].AppendTo(dst)
 	}
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.ClientID)
+	if n == 7 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Scopes))
+	for i := range m.Scopes {
+		dst = msgp.AppendString(dst, m.Scopes[i])
+	}
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.SCIM)
 	return dst
 }
 
@@ -5055,6 +5201,14 @@ func (m *Provider) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.ClientID = strings.Clone(r.string())
+	if list := openList(r, &m.Scopes, nil, "scopes", maxListed); m.Scopes != nil {
+		for i := range m.Scopes {
+			m.Scopes[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.SCIM = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -5603,6 +5757,27 @@ func (m *Revisions) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *Revocation) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Serial)
+	dst = msgp.AppendString(dst, m.Client)
+	return dst
+}
+
+func (m *Revocation) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Revocation) decode(r *reader) {
+	outer := r.open()
+	m.Serial = strings.Clone(r.string())
+	m.Client = strings.Clone(r.string())
 	r.close(outer)
 }
 

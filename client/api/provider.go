@@ -11,7 +11,40 @@ type Provider struct {
 	User     string // the claim that names the user; empty: sub
 	Groups   string // the claim that lists the user's groups; empty: groups
 	Roles    []GroupRole
+	// ClientID is the public client of idb login, the dashboard and MongoDB's drivers. Empty: users bring their tokens.
+	ClientID string   `wire:"optional" json:",omitempty"`
+	Scopes   []string `wire:"optional" json:",omitempty"` // that these logins request, beside openid
+	// SCIM is the attribute of provisioned users that equals the User claim. If it is set, only active provisioned
+	// users can log in, and the groups in a token count only if Groups is set.
+	SCIM string `wire:"optional" json:",omitempty"`
 }
+
+// Values of Provider.SCIM.
+const (
+	SCIMUserName   = "userName"
+	SCIMExternalID = "externalId"
+)
+
+// DirectoryEntry is a user or a group that a provider has provisioned with SCIM.
+type DirectoryEntry struct {
+	Provider   string
+	Group      bool
+	ID         string
+	Name       string // a user's userName, or a group's displayName
+	ExternalID string
+	Status     DirectoryStatus
+	Profile    string   // a user's other attributes, as a JSON object
+	Members    []string // the IDs of a group's users
+}
+
+// DirectoryStatus is a user's attribute "active". A user without it is active.
+type DirectoryStatus uint32
+
+// Statuses. Numbers are on disk.
+const (
+	DirectoryActive   DirectoryStatus = 1
+	DirectoryInactive DirectoryStatus = 2
+)
 
 // GroupRole gives a role to the users in a group.
 type GroupRole struct {

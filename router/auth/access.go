@@ -353,9 +353,9 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 			return &api.AccessReply{}, nil // a new password or the first user has ended the login
 		}
 	}
-	reply := &api.AccessReply{Roles: v.Roles, Providers: v.Providers}
+	reply := &api.AccessReply{Roles: v.Roles, Providers: v.Providers, Revoked: v.Revoked}
 	if req.Change == api.AccessExport {
-		reply.Revisions = v.Revisions(0, true)
+		reply.Revisions, reply.Directory = v.Revisions(0, true), v.Directory.Export()
 	}
 	for i := range v.Users {
 		reply.Users = append(reply.Users, v.Users[i].User)

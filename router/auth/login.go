@@ -215,6 +215,8 @@ func (r *Authorizer) Login(ctx context.Context, caller *Principal, req *api.Logi
 	case api.LoginSCRAM:
 	case api.LoginToken:
 		return r.tokenLogin(ctx, c, caller.Address(), req)
+	case api.LoginProviders:
+		return &api.LoginReply{Providers: r.logins.Providers()}, nil
 	default:
 		return nil, api.Refuse(api.CodeUnsupported, "unsupported authentication mechanism %q (use %s or %s)", req.Mechanism, api.LoginSCRAM, api.LoginToken)
 	}

@@ -82,6 +82,9 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 	return nil, errBadToken
 }
 
+// Providers returns the providers at which a person can log in.
+func (l *Logins) Providers() []api.Provider { return l.view().LoginProviders() }
+
 // namesIn reads a claim that is a string or an array of strings.
 func namesIn(v any) (all []string) {
 	switch v := v.(type) {

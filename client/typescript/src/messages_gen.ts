@@ -141,6 +141,7 @@ export interface GetReply { results: Array<GetResult>; now: bigint; cost: Cost }
 export interface GetRequest { collection: string; epoch: bigint; direct: boolean; ids: Array<string | Uint8Array>; atVersion: bigint; atTime: bigint; noBody: boolean; maxBytes: number }
 export interface GetResult { error: ErrorMessage | null; doc: Document }
 export interface GroupInfo { id: number; replicas: Array<string>; leader: string; term: bigint; preferred: string }
+export interface GroupRole { group: string; role: string }
 export interface Hello { magic: string; minVersion: number; maxVersion: number; client: string; clusterId: string; signs: boolean }
 export interface HelloReply { version: number; server: string; nodeId: string; clusterId: string; now: bigint; maxFrame: number; maxDocument: number; maxInFlight: number; topologyEpoch: bigint; traces: boolean }
 export interface HistoryReply { versions: Array<Document>; more: boolean; cost: Cost }
@@ -158,7 +159,7 @@ export interface LivePatch { op: number; from: number; to: number; doc: Document
 export interface LiveQuery { id: bigint; find: FindRequest; time: bigint; digest: bigint }
 export interface LiveRequest { set: bigint; remove: Array<bigint>; add: Array<LiveQuery>; minTime: bigint; waitMillis: number }
 export interface LiveUpdate { query: bigint; error: ErrorMessage | null; reset: boolean; expired: boolean; shown: boolean; digest: bigint; patches: Array<LivePatch> }
-export interface LoginReply { payload: Uint8Array; done: boolean; until: bigint }
+export interface LoginReply { payload: Uint8Array; done: boolean; until: bigint; providers: Array<Provider> }
 export interface LoginRequest { mechanism: string; payload: Uint8Array; as: string; claims: Claims }
 export interface LostNode { node: string; incarnation: string }
 export interface MoveInfo { number: bigint; partition: number; from: number; to: number; phase: string; tries: bigint; reason: string }
@@ -169,6 +170,7 @@ export interface PlanStep { depth: number; what: string; index: string; expected
 export interface Policy { kind: string; version: bigint; time: bigint; body: Uint8Array }
 export interface PolicyChange { kind: string; body: Uint8Array; conditional: boolean; ifVersion: bigint }
 export interface ProposalInfo { number: bigint; at: bigint; what: string; reason: string; partitions: number; before: number; predicted: number; verdict: string; gained: bigint }
+export interface Provider { name: string; issuer: string; audience: string; user: string; groups: string; roles: Array<GroupRole>; clientId: string; scopes: Array<string>; scim: string }
 export interface ReadEventsRequest { collection: string; stream: string; after: string; fromVersion: bigint; reverse: boolean; limit: number; waitMillis: number }
 export interface RecoveredGroup { group: number; node: string; index: bigint }
 export interface RecoveryInfo { id: string; time: bigint; groups: Array<RecoveredGroup>; lost: Array<LostNode> }
@@ -231,6 +233,7 @@ export const layouts: Record<string, Field[]> = {
   GetRequest: [{ name: "collection", type: "string" }, { name: "epoch", type: "uint64" }, { name: "direct", type: "bool" }, { name: "ids", type: "id", list: true }, { name: "atVersion", type: "uint64" }, { name: "atTime", type: "uint64" }, { name: "noBody", type: "bool" }, { name: "maxBytes", type: "uint32" }],
   GetResult: [{ name: "error", type: "Error", nullable: true }, { name: "doc", type: "Document" }],
   GroupInfo: [{ name: "id", type: "uint32" }, { name: "replicas", type: "string", list: true }, { name: "leader", type: "string" }, { name: "term", type: "uint64" }, { name: "preferred", type: "string" }],
+  GroupRole: [{ name: "group", type: "string" }, { name: "role", type: "string" }],
   Hello: [{ name: "magic", type: "string" }, { name: "minVersion", type: "uint32" }, { name: "maxVersion", type: "uint32" }, { name: "client", type: "string" }, { name: "clusterId", type: "string" }, { name: "signs", type: "bool" }],
   HelloReply: [{ name: "version", type: "uint32" }, { name: "server", type: "string" }, { name: "nodeId", type: "string" }, { name: "clusterId", type: "string" }, { name: "now", type: "uint64" }, { name: "maxFrame", type: "uint32" }, { name: "maxDocument", type: "uint32" }, { name: "maxInFlight", type: "uint32" }, { name: "topologyEpoch", type: "uint64" }, { name: "traces", type: "bool" }],
   HistoryReply: [{ name: "versions", type: "Document", list: true }, { name: "more", type: "bool" }, { name: "cost", type: "Cost" }],
@@ -248,7 +251,7 @@ export const layouts: Record<string, Field[]> = {
   LiveQuery: [{ name: "id", type: "uint64" }, { name: "find", type: "FindRequest" }, { name: "time", type: "uint64" }, { name: "digest", type: "uint64" }],
   LiveRequest: [{ name: "set", type: "uint64" }, { name: "remove", type: "uint64", list: true }, { name: "add", type: "LiveQuery", list: true }, { name: "minTime", type: "uint64" }, { name: "waitMillis", type: "uint32" }],
   LiveUpdate: [{ name: "query", type: "uint64" }, { name: "error", type: "Error", nullable: true }, { name: "reset", type: "bool" }, { name: "expired", type: "bool" }, { name: "shown", type: "bool" }, { name: "digest", type: "uint64" }, { name: "patches", type: "LivePatch", list: true }],
-  LoginReply: [{ name: "payload", type: "bytes" }, { name: "done", type: "bool" }, { name: "until", type: "uint64" }],
+  LoginReply: [{ name: "payload", type: "bytes" }, { name: "done", type: "bool" }, { name: "until", type: "uint64" }, { name: "providers", type: "Provider", list: true, optional: true }],
   LoginRequest: [{ name: "mechanism", type: "string" }, { name: "payload", type: "bytes" }, { name: "as", type: "string" }, { name: "claims", type: "Claims" }],
   LostNode: [{ name: "node", type: "string" }, { name: "incarnation", type: "string" }],
   MoveInfo: [{ name: "number", type: "uint64" }, { name: "partition", type: "uint32" }, { name: "from", type: "uint32" }, { name: "to", type: "uint32" }, { name: "phase", type: "string" }, { name: "tries", type: "uint64" }, { name: "reason", type: "string" }],
@@ -259,6 +262,7 @@ export const layouts: Record<string, Field[]> = {
   Policy: [{ name: "kind", type: "string" }, { name: "version", type: "uint64" }, { name: "time", type: "uint64" }, { name: "body", type: "bytes" }],
   PolicyChange: [{ name: "kind", type: "string" }, { name: "body", type: "bytes" }, { name: "conditional", type: "bool" }, { name: "ifVersion", type: "uint64" }],
   ProposalInfo: [{ name: "number", type: "uint64" }, { name: "at", type: "uint64" }, { name: "what", type: "string" }, { name: "reason", type: "string" }, { name: "partitions", type: "uint32" }, { name: "before", type: "uint32" }, { name: "predicted", type: "uint32" }, { name: "verdict", type: "string" }, { name: "gained", type: "int64" }],
+  Provider: [{ name: "name", type: "string" }, { name: "issuer", type: "string" }, { name: "audience", type: "string" }, { name: "user", type: "string" }, { name: "groups", type: "string" }, { name: "roles", type: "GroupRole", list: true }, { name: "clientId", type: "string", optional: true }, { name: "scopes", type: "string", list: true, optional: true }, { name: "scim", type: "string", optional: true }],
   ReadEventsRequest: [{ name: "collection", type: "string" }, { name: "stream", type: "string" }, { name: "after", type: "string" }, { name: "fromVersion", type: "uint64" }, { name: "reverse", type: "bool" }, { name: "limit", type: "uint32" }, { name: "waitMillis", type: "uint32" }],
   RecoveredGroup: [{ name: "group", type: "uint32" }, { name: "node", type: "string" }, { name: "index", type: "uint64" }],
   RecoveryInfo: [{ name: "id", type: "string" }, { name: "time", type: "uint64" }, { name: "groups", type: "RecoveredGroup", list: true }, { name: "lost", type: "LostNode", list: true }],

@@ -56,6 +56,7 @@ func (c *Copy) undo(r *api.Revision) {
 		c.Operations = &Operations{Leaders: r.Leaders, Balance: r.Balance, Schedule: c.Operations.Schedule}
 	case r.Kind.IsAccess() && c.Access != nil:
 		a := r.Access
+		a.Revoked, a.Directory = c.Access.Revoked, c.Access.Directory // they have no history
 		a.Users, a.Credentials, a.Roles, a.Providers = slices.Clip(a.Users), slices.Clip(a.Credentials), slices.Clip(a.Roles), slices.Clip(a.Providers)
 		for i, u := range c.Access.Users {
 			if r.Kind != api.RevisionUser || u.Name != r.Name {

@@ -338,7 +338,7 @@ func (c *creating) access(ctx context.Context) error {
 		m.NoAccess = "its user had no permission to read them (the role admin has)"
 	case err != nil:
 		return err
-	case c.Key == nil && len(all.Users)+len(all.Roles)+len(all.Providers) > 0:
+	case c.Key == nil && !all.None():
 		m.NoAccess = "it is not encrypted (idb backup key creates a key)"
 	}
 	if m.NoAccess != "" {
@@ -347,7 +347,7 @@ func (c *creating) access(ctx context.Context) error {
 	if m.NoAccess != "" || c.Key == nil {
 		return nil
 	}
-	if len(all.Users)+len(all.Roles)+len(all.Providers) > 0 {
+	if !all.None() {
 		m.Access = all
 	}
 	if m.RevisionsFrom == 0 || c.state.After == 0 {

@@ -113,7 +113,7 @@ func restoreAccess(ctx context.Context, to Target, from *Copy, o RestoreOptions)
 		o.Say("not restored: users and roles, which are not in the backup because %s", from.NoAccess)
 	}
 	all := from.Access
-	if all == nil || len(all.Users)+len(all.Roles)+len(all.Providers) == 0 {
+	if all == nil || all.None() {
 		return nil
 	}
 	err := to.RestoreAccess(ctx, all)

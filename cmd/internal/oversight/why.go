@@ -61,7 +61,7 @@ func neededFor(operation string) (api.Need, error) {
 		names = append(names, k.String())
 	}
 	slices.Sort(names)
-	return api.Need{}, fmt.Errorf("unknown operation %q: use a permission (read, write, manage, operate, users, monitor, audit) or one of %s", operation, strings.Join(names, ", "))
+	return api.Need{}, fmt.Errorf("unknown operation %q: use a permission (read, write, manage, operate, users, monitor, audit, provision) or one of %s", operation, strings.Join(names, ", "))
 }
 
 // why says whether a user may do something, and because of what.

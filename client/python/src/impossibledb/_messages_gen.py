@@ -107,6 +107,8 @@ class AccessState:
     credentials: list[Credentials] = dataclasses.field(default_factory=list)
     roles: list[Role] = dataclasses.field(default_factory=list)
     providers: list[Provider] = dataclasses.field(default_factory=list)
+    revoked: list[Revocation] = dataclasses.field(default_factory=list)
+    directory: list[DirectoryEntry] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass(slots=True)
@@ -271,6 +273,18 @@ class Descriptor:
     policy_history: list[Policy] = dataclasses.field(default_factory=list)
     dropped_at: int = 0
     retained_until: int = 0
+
+
+@dataclasses.dataclass(slots=True)
+class DirectoryEntry:
+    provider: str = ""
+    group: bool = False
+    id: str = ""
+    name: str = ""
+    external_id: str = ""
+    status: int = 0
+    profile: str = ""
+    members: list[str] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass(slots=True)
@@ -629,6 +643,7 @@ class LoginReply:
     payload: bytes = b""
     done: bool = False
     until: int = 0
+    providers: list[Provider] = dataclasses.field(default_factory=list)
 
 
 @dataclasses.dataclass(slots=True)
@@ -729,6 +744,9 @@ class Provider:
     user: str = ""
     groups: str = ""
     roles: list[GroupRole] = dataclasses.field(default_factory=list)
+    client_id: str = ""
+    scopes: list[str] = dataclasses.field(default_factory=list)
+    scim: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -793,6 +811,12 @@ class Revision:
 class Revisions:
     from_: int = 0
     list_: list[Revision] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(slots=True)
+class Revocation:
+    serial: str = ""
+    client: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1127,6 +1151,8 @@ CATALOG_CREATED = 1
 CATALOG_DROPPED = 2
 CATALOG_GONE = 5
 CATALOG_SETTINGS = 4
+DIRECTORY_ACTIVE = 1
+DIRECTORY_INACTIVE = 2
 LEADERS_AUTO = 2
 LEADERS_SPREAD = 0
 LEADERS_TOGETHER = 1
@@ -1159,6 +1185,7 @@ RIGHT_AUDIT = 64
 RIGHT_MANAGE = 4
 RIGHT_MONITOR = 32
 RIGHT_OPERATE = 8
+RIGHT_PROVISION = 128
 RIGHT_READ = 1
 RIGHT_USERS = 16
 RIGHT_WRITE = 2
@@ -1171,7 +1198,7 @@ WANT_PARTS = 5
 
 # The types of each message's fields. A prefix marks a list ([]) or a nullable message (*), and ? an optional field.
 LAYOUTS: dict[type[Any], str] = {
-    AccessState: "[]User []Credentials []Role []Provider",
+    AccessState: "[]User []Credentials []Role []Provider []Revocation? []DirectoryEntry?",
     AggregatePage: "bytes uint64 []StageRun",
     AggregateRequest: "string bytes bytes bytes bool uint64 bool string",
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32?",
@@ -1190,6 +1217,7 @@ LAYOUTS: dict[type[Any], str] = {
     DescribeReply: "[]Descriptor",
     DescribeRequest: "string bool bool? bool? uint64? bool?",
     Descriptor: "CollectionInfo uint64 []IndexInfo *View bool []Policy? []Policy? uint64? uint64?",
+    DirectoryEntry: "string bool string string string uint32 string []string",
     Document: "id uint64 uint64 uint64 bool document bytes?",
     Error: "uint16 string string uint64 uint64 uint32 uint64 uint32 *Validation?",
     Event: "string uint64 string document document uint64 string",
@@ -1222,7 +1250,7 @@ LAYOUTS: dict[type[Any], str] = {
     LiveQuery: "uint64 FindRequest uint64 uint64",
     LiveRequest: "uint64 []uint64 []LiveQuery uint64 uint32",
     LiveUpdate: "uint64 *Error bool bool bool uint64 []LivePatch",
-    LoginReply: "bytes bool uint64",
+    LoginReply: "bytes bool uint64 []Provider?",
     LoginRequest: "string bytes string Claims",
     LostNode: "string string",
     MoveInfo: "uint64 uint32 uint32 uint32 string uint64 string",
@@ -1233,7 +1261,7 @@ LAYOUTS: dict[type[Any], str] = {
     Policy: "string uint64 uint64 bytes",
     PolicyChange: "string bytes bool uint64",
     ProposalInfo: "uint64 uint64 string string uint32 uint32 uint32 string int64",
-    Provider: "string string string string string []GroupRole",
+    Provider: "string string string string string []GroupRole string? []string? string?",
     ReadEventsRequest: "string string string uint64 bool uint32 uint32",
     RecoveredGroup: "uint32 string uint64",
     RecoveryInfo: "string uint64 []RecoveredGroup []LostNode",
@@ -1241,6 +1269,7 @@ LAYOUTS: dict[type[Any], str] = {
     RequestID: "uint64 bytes",
     Revision: "uint64 uint32 uint32 CollectionOptions []IndexInfo uint32 Settings uint32 uint32 View string AccessState *Policy?",
     Revisions: "uint64 []Revision",
+    Revocation: "string string",
     Role: "string []Grant",
     SessionBeginReply: "RequestID RequestID uint64 uint32",
     SessionBeginRequest: "bool uint64 uint32 uint32 *SessionBeginReply",
