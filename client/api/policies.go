@@ -14,6 +14,8 @@ const (
 	PolicySchema = "schema"
 	// PolicyReferences has the references of a collection to others. Package reference defines its body.
 	PolicyReferences = "references"
+	// PolicyAccess has the row and field rules of each role. docs/policies.md defines its body.
+	PolicyAccess = "access"
 )
 
 // MaxPolicyBytes bounds the body of a policy.

@@ -56,4 +56,5 @@ type GroupRole struct {
 type Claims struct {
 	Groups []string
 	Until  uint64 // when it ends, in Unix seconds; 0: there is no token
+	Values []byte `wire:"optional" json:",omitempty"` // all claims, for access policies: a document in canonical bytes
 }

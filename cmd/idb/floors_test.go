@@ -31,6 +31,7 @@ var floors = map[string]int{
 	"fsm/unique":    1,
 	"fsm/query":     1,
 	"fsm/validator": 1,
+	"fsm/access":    1,
 	"fsm/geo":       1,
 	"fsm/index":     1,
 	"fsm/collation": 1,

@@ -36,6 +36,12 @@ const (
 	ReleasedValueHeld       Name = "released-value-held"         // a unique value that the transaction has released still counts as a duplicate
 )
 
+// What reads reveal under an access policy.
+const (
+	FilterSeesHidden Name = "filter-sees-hidden" // a user's filter is evaluated before the hidden fields are removed
+	ScoresSeeHidden  Name = "scores-see-hidden"  // search scores use the statistics of hidden documents
+)
+
 // How live queries follow changes.
 const (
 	LiveIgnoresPreImage Name = "live-ignores-pre-image" // a document that no longer has a query's value stays in its result
@@ -393,6 +399,7 @@ func Names() []Name {
 		AuditUnconfirmed,
 		GeoCoarseUnread,
 		RenameUnfenced,
+		FilterSeesHidden, ScoresSeeHidden,
 		AppendRepeated, ViewCheckpointLate,
 		EraseTooFar, EraseUnannounced,
 		FeedShowsHidden, ReplaceErasesHidden,
