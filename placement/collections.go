@@ -41,6 +41,7 @@ const (
 	listReferrers // by the namePosition of each collection that they reference
 	listChecking  // those with a reference that is being checked
 	listMaterialized
+	listAccessPolicy
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -75,6 +76,9 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if c.Policy(api.PolicyMaterialized) != nil && !c.Dropping() && !api.IsTemporary(c.Name) {
 		add(listMaterialized, 0)
+	}
+	if c.Policy(api.PolicyAccess) != nil && !c.Dropping() {
+		add(listAccessPolicy, 0)
 	}
 	if c.Audit.Audited != 0 {
 		add(listAudited, 0)
@@ -219,6 +223,9 @@ func (s Collections) Expiring() iter.Seq[*Collection] { return s.list(listExpiri
 
 // Materialized yields the materialized views, by ID.
 func (s Collections) Materialized() iter.Seq[*Collection] { return s.list(listMaterialized, 0) }
+
+// WithAccessPolicy lists the collections that have an access policy.
+func (s Collections) WithAccessPolicy() iter.Seq[*Collection] { return s.list(listAccessPolicy, 0) }
 
 // Audited yields the audited collections, by ID.
 func (s Collections) Audited() iter.Seq[*Collection] { return s.list(listAudited, 0) }

@@ -1194,12 +1194,21 @@ func (m *CheckRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decode
 
 // AppendTo appends the encoding.
 func (m *Claims) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case len(m.Values) != 0:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = appendArray(dst, len(m.Groups))
 	for i := range m.Groups {
 		dst = msgp.AppendString(dst, m.Groups[i])
 	}
 	dst = msgp.AppendUint64(dst, m.Until)
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBytes(dst, m.Values)
 	return dst
 }
 
@@ -1218,6 +1227,7 @@ func (m *Claims) decode(r *reader) {
 		r.close(list)
 	}
 	m.Until = r.uint64()
+	m.Values = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 

@@ -41,7 +41,7 @@ func DecodeSubject(b []byte) (*Subject, error) {
 	s := &Subject{}
 	s.User, _ = user.Str()
 	s.Claims, _ = claims.Bytes()
-	if s.User == "" || roles.Decode(&s.Roles) != nil || len(s.Claims) > 0 && checkBytes(s.Claims) != nil {
+	if user.Kind() != doc.KindString || roles.Decode(&s.Roles) != nil || len(s.Claims) > 0 && checkBytes(s.Claims) != nil {
 		return nil, errors.New("the user of a forwarded request is damaged")
 	}
 	return s, nil

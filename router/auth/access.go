@@ -213,8 +213,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil
 	}
-	u, itself := c.user(v)
-	if itself {
+	s := c.scope(v)
+	u := s.user
+	if s.all {
 		return nil
 	}
 	if u == nil {
@@ -232,22 +233,26 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 			n.rights = api.RightManage
 		}
 		of, _, entries := unique.Named(n.on) // unique index entries belong to their collection
-		if v.Allowed(u, n.rights, of) {
-			if simple {
-				c.remember(u, &allowed{v, n.rights, strings.Clone(n.on)})
+		whole := v.Allowed(u, n.rights, of)
+		if !whole {
+			if n.on == api.SessionRecords && c.keepsRecords(req) {
+				continue
 			}
-			continue
-		}
-		if n.on == api.SessionRecords && c.keepsRecords(req) {
-			continue
-		}
-		if prefixes := v.Prefixes(u, n.rights, of); len(prefixes) > 0 && !entries {
+			prefixes := v.Prefixes(u, n.rights, of)
+			if len(prefixes) == 0 || entries {
+				return Denial(u.Name, n.rights, n.on)
+			}
 			if e := confine(req, n, prefixes); e != nil {
 				return e
 			}
-			continue
 		}
-		return Denial(u.Name, n.rights, n.on)
+		restricted, e := s.checkPolicy(kind, req, n)
+		if e != nil {
+			return e
+		}
+		if simple && whole && !restricted {
+			c.remember(u, &allowed{v, n.rights, strings.Clone(n.on)})
+		}
 	}
 	return nil
 }

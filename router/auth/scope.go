@@ -16,6 +16,8 @@ type Scope struct {
 	all  bool // the cluster has no users, or a node acts for itself
 	view *placement.View
 	user *placement.User // nil: not logged in
+
+	claims *api.Claims // nil: the user has no token
 }
 
 // Scope returns the current permissions of a login.
@@ -24,22 +26,43 @@ func (l *Logins) Scope(who *Identity) Scope {
 		return Scope{all: true}
 	}
 	v := l.view()
-	return Scope{view: v, user: who.In(v)}
+	return Scope{view: v, user: who.In(v), claims: who.claims()}
+}
+
+// claims returns a copy of the token's claims, or nil.
+func (i *Identity) claims() *api.Claims {
+	if i.Claims.Until == 0 {
+		return nil
+	}
+	return new(i.Claims)
 }
 
 // ScopeOf returns the current permissions of a connection. A nil connection is another node's.
 func (r *Authorizer) ScopeOf(caller *Principal) Scope {
-	v := r.Opts.Placement.View()
-	if caller == nil || len(v.Users) == 0 {
+	return caller.scope(r.Opts.Placement.View())
+}
+
+func (c *Principal) scope(v *placement.View) Scope {
+	if c == nil || len(v.Users) == 0 {
 		return Scope{all: true}
 	}
-	u, itself := caller.user(v)
-	return Scope{all: itself, view: v, user: u}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := Scope{view: v}
+	if s.user, s.all = c.userLocked(v); s.user != nil && s.user.Name == c.who.User {
+		s.claims = c.who.claims()
+	}
+	return s
 }
 
 // Has reports whether the scope has a permission on a whole collection, or on the cluster if the name is
-// empty.
+// empty. A user whom an access policy restricts has none on that collection, and cannot read the cluster.
 func (s Scope) Has(rights api.Rights, collection string) bool {
+	if collection != "" && s.Restricted(collection) {
+		rights &^= api.RightRead | api.RightWrite | api.RightManage
+	} else if collection == "" && rights&api.RightRead != 0 && s.Restricted("") {
+		rights &^= api.RightRead
+	}
 	return s.all || s.user != nil && s.view.Allowed(s.user, rights, collection)
 }
 
@@ -77,6 +100,9 @@ func (s Scope) Covers(before Scope, collection string) *api.Error {
 	now := s.Readable(collection)
 	if slices.ContainsFunc(before.Readable(collection), func(p string) bool { return !BeginsWithOne(p, now) }) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lost read permissions on %s while the query was open (run it again)", s.user.Name, cmp.Or(collection, "the cluster"))
+	}
+	if name, rules := s.policyRules(collection); rules.LimitsReads() && !rules.ReadsAlike(before.Rules(name)) {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: the rules of user %s in %s changed while the query was open (run it again)", s.user.Name, name)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -66,7 +67,8 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 			continue // perhaps it is for another audience
 		}
 		var claims map[string]any
-		if err := checked.Claims(&claims); err != nil {
+		var payload json.RawMessage
+		if checked.Claims(&claims) != nil || checked.Claims(&payload) != nil {
 			return nil, errBadToken
 		}
 		name, _ := claims[cmp.Or(p.User, "sub")].(string)
@@ -77,7 +79,7 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
 		}
-		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1))}}, nil
+		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1)), Values: access.ClaimsFromJSON(payload)}}, nil
 	}
 	return nil, errBadToken
 }

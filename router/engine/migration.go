@@ -183,14 +183,14 @@ func runReshape(ctx context.Context, j *Job) error {
 	}})
 }
 
-func checkExpansion(_ context.Context, _ *Session, _ *placement.View, collection string, body doc.Raw) *api.Error {
+func checkExpansion(_ context.Context, _ *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
 	if len(body) == 0 {
 		return nil
 	}
 	if _, err := expand.Parse(body); err != nil {
 		return api.Refuse(api.CodeBadPolicy, "%s: the expansion is invalid: %v", collection, err)
 	}
-	return nil
+	return checkBothShapes(collection, policyBody(v, collection, api.PolicyAccess), body)
 }
 
 // expansionHook keeps the two shapes of a document equal, or adds the marker to the result.

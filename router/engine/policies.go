@@ -18,6 +18,7 @@ type policyCheck func(ctx context.Context, s *Session, v *placement.View, collec
 // policyKinds has the kinds of policies that a collection can have.
 var policyKinds = map[string]policyCheck{
 	api.PolicySchema:       checkSchema,
+	api.PolicyAccess:       checkAccessPolicy,
 	api.PolicyExpansion:    checkExpansion,
 	api.PolicyBranch:       checkBranchPolicy,
 	api.PolicyStreams:      checkStreamsPolicy,

@@ -126,6 +126,18 @@ func (s shape) compile(fields doc.Raw, other shape, otherKey string) (err error)
 	return nil
 }
 
+// EachInput calls check with each field and each field that it is computed from, until that fails.
+func (x *Expansion) EachInput(check func(field, input string) error) error {
+	for _, f := range slices.Concat(x.new, x.old) {
+		for _, input := range f.inputs {
+			if err := check(f.name, strings.Join(input, ".")); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Pending reports whether a stored document still has to be rewritten.
 func (x *Expansion) Pending(body doc.Raw) bool {
 	_, marked := x.marker(body)

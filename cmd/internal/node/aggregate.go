@@ -38,7 +38,7 @@ type ownClient struct {
 	user     string
 	all      bool   // it is for the node itself
 	password string // of nodes when it dialed; empty: there were no users
-	claims   string // the groups in the token of a provider's user, as text
+	claims   string // those in the token of a provider's user, as text
 	via      string // where the user is connected, for the audit log (auth.ViaOf)
 }
 
@@ -53,7 +53,7 @@ func (o *ownClients) get(ctx context.Context) (*client.DB, error) {
 	v := o.view()
 	who.user, who.all, who.password = user.User, all, v.NodeLogin.Password
 	if c := user.Claims; c.Until != 0 {
-		who.claims = fmt.Sprintf("%q", c.Groups)
+		who.claims = fmt.Sprintf("%q%q", c.Groups, c.Values)
 	}
 	db, err := o.have(who, nil)
 	if db != nil || err != nil {

@@ -167,6 +167,7 @@ class CatalogChange:
 class Claims:
     groups: list[str] = dataclasses.field(default_factory=list)
     until: int = 0
+    values: bytes = b""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1204,7 +1205,7 @@ LAYOUTS: dict[type[Any], str] = {
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32?",
     BalanceInfo: "uint32 []ProposalInfo",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",
-    Claims: "[]string uint64",
+    Claims: "[]string uint64 bytes?",
     CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string?",
     CollectionOptions: "string uint64 uint32 []Unique",
     CollectionRequest: "string",

@@ -37,7 +37,7 @@ messages! {
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
     ChangeIndexRequest { collection: String, name: String, change: u8, request_id: RequestID, after: u64 } []
-    Claims { groups: Vec<String>, until: u64 } []
+    Claims { groups: Vec<String>, until: u64 } [values: Box<[u8]>]
     CollectionInfo { id: u32, name: String, options: CollectionOptions, created_at: u64, dropping: bool, unique: bool, audited: u32 } [hash_name: String]
     CollectionOptions { separator: String, retention_seconds: u64, retention_versions: u32, unique: Vec<Unique> } []
     CollectionRequest { name: String } []

@@ -1,0 +1,122 @@
+package auth
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
+)
+
+// Subject returns the user for whom policies are bound, or nil if the scope allows everything.
+func (s Scope) Subject() *access.Subject {
+	switch {
+	case s.all:
+		return nil
+	case s.user == nil:
+		return &access.Subject{}
+	case s.claims == nil:
+		return &access.Subject{User: s.user.Name, Roles: s.user.Roles}
+	}
+	return &access.Subject{User: s.user.Name, Roles: s.user.Roles, Claims: s.claims.Values}
+}
+
+// Rules returns what restricts the scope within a collection, or nil. It does not check permissions.
+func (s Scope) Rules(collection string) *access.Rules {
+	if s.all || s.view == nil {
+		return nil
+	}
+	c, _ := s.view.Collection(collection)
+	return access.Bind(s.view, collection, c, s.Subject())
+}
+
+// policyRules is Rules if the collection's access policy restricts the scope, and otherwise nil. For an
+// empty name it returns those of any such collection.
+func (s Scope) policyRules(collection string) (name string, rules *access.Rules) {
+	if s.all || s.view == nil {
+		return "", nil
+	}
+	if collection == "" {
+		for c := range s.view.Collections.WithAccessPolicy() {
+			if rules := s.Rules(c.Name); rules != nil && rules.Policy {
+				return c.Name, rules
+			}
+		}
+	} else if c, ok := s.view.Collection(collection); ok && c.Policy(api.PolicyAccess) != nil {
+		if rules := s.Rules(collection); rules != nil && rules.Policy {
+			return collection, rules
+		}
+	}
+	return "", nil
+}
+
+// Restricted reports whether an access policy restricts the scope in a collection, or in any if the name is empty.
+func (s Scope) Restricted(collection string) bool {
+	_, rules := s.policyRules(collection)
+	return rules != nil
+}
+
+// policyAware has the kinds of requests that apply access policies. Any other kind that needs a permission on a
+// collection is denied to the users whom its policy restricts.
+var policyAware = map[api.Kind]bool{
+	api.KindGet: true, api.KindScan: true, api.KindCount: true, api.KindFind: true, api.KindHistory: true, api.KindIndexes: true,
+	api.KindWrite: true, api.KindCommit: true, api.KindLock: true, api.KindUniqueValues: true, api.KindEvaluate: true,
+	api.KindWatch: true, api.KindChanges: true,
+	api.KindCreateCollection: true, api.KindAlter: true, // only for a first write: the others need manage
+}
+
+// checkPolicy denies what a permission allows and an access policy does not. It reports whether a policy
+// restricts the scope.
+func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restricted bool, e *api.Error) {
+	if n.on == "" && n.rights&api.RightRead == 0 {
+		return false, nil
+	}
+	of, _, entries := unique.Named(n.on)
+	name, rules := s.policyRules(of)
+	switch {
+	case rules == nil:
+		return false, nil
+	case len(rules.Roles) == 0:
+		return true, api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s has no rule for the roles of user %s (add one to the policy)", name, s.user.Name)
+	case !policyAware[kind] || n.rights == api.RightManage || n.on == "" || entries || manages(req):
+		return true, api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s restricts user %s, and this request needs the whole collection", name, s.user.Name)
+	}
+	if q, ok := req.(*api.IndexesRequest); ok {
+		q.Progress = false // progress counts all documents
+	}
+	return true, nil
+}
+
+// manages reports whether a request changes the catalog. A rename or a clone also moves documents or definitions
+// to a name with other permissions.
+func manages(req api.Message) bool {
+	q, ok := req.(*api.AlterRequest)
+	return ok && q.Action != api.AlterCreateImplicitly
+}
+
+type rulesKey struct{}
+
+// WithRules makes the reads that have no caller apply some rules.
+func WithRules(ctx context.Context, rules *access.Rules) context.Context {
+	return context.WithValue(ctx, rulesKey{}, rules)
+}
+
+// ReadRules returns the rules of an authorized read. The executor calls it with the collection that it has
+// found, which may be newer than the one that Authorize saw, or have another name by now. c may be nil.
+func ReadRules(ctx context.Context, caller *Principal, v *placement.View, name string, c *placement.Collection) (*access.Rules, *api.Error) {
+	if caller == nil {
+		rules, _ := ctx.Value(rulesKey{}).(*access.Rules)
+		return rules, nil
+	}
+	s := caller.scope(v)
+	rules := access.Bind(v, name, c, s.Subject())
+	switch {
+	case s.all, name == api.SessionRecords && caller.isNode():
+	case s.user == nil:
+		return nil, errNotLoggedIn
+	case len(s.Readable(name)) == 0: // revoked since Authorize, perhaps with its prefixes
+		return nil, Denial(s.user.Name, api.RightRead, name)
+	}
+	return rules, nil
+}

@@ -1,0 +1,50 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/expand"
+)
+
+// checkAccessPolicy validates the row and field rules of a collection.
+func checkAccessPolicy(_ context.Context, s *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
+	// The first check may have seen a catalog without the current policy.
+	if e := s.authorize(api.KindAlter, &api.AlterRequest{Name: collection, Action: api.AlterSetPolicy}); e != nil || len(body) == 0 {
+		return e
+	}
+	if _, err := access.Parse(body); err != nil {
+		return api.Refuse(api.CodeBadPolicy, "%s: the access policy is invalid: %v", collection, err)
+	}
+	return checkBothShapes(collection, body, policyBody(v, collection, api.PolicyExpansion))
+}
+
+// checkBothShapes rejects an expansion that copies a field to a name with weaker rules. The rules could follow
+// the expansion by themselves, but not outlast it. Both bodies are valid or empty.
+func checkBothShapes(collection string, policy, expansion doc.Raw) *api.Error {
+	if len(policy) == 0 || len(expansion) == 0 {
+		return nil
+	}
+	p, err := access.Parse(policy)
+	if err == nil {
+		var x *expand.Expansion
+		if x, err = expand.Parse(expansion); err == nil {
+			err = x.EachInput(p.Derives)
+		}
+	}
+	if err != nil {
+		return api.Refuse(api.CodeBadPolicy, "%s: %v", collection, err)
+	}
+	return nil
+}
+
+// policyBody returns the body of a collection's policy, or nil.
+func policyBody(v *placement.View, collection, kind string) doc.Raw {
+	if c, ok := v.Collection(collection); ok && c.Policy(kind) != nil {
+		return c.Policy(kind).Body
+	}
+	return nil
+}
