@@ -160,6 +160,7 @@ func (a *applier) sealChanges() error {
 
 // setChanges writes one row.
 func (a *applier) setChanges(k countKey, after hlc.Timestamp, of []notedChange) error {
+	a.m.sealedUpTo.Store(max(a.m.sealedUpTo.Load(), uint64(of[len(of)-1].at)))
 	a.key = mvcc.AppendChangesKey(a.key[:0], a.m.group, k.partition, k.collection, of[len(of)-1].at, after, a.meta.applied)
 	a.row = binary.AppendUvarint(append(a.row[:0], changesFormat), uint64(len(of)))
 	for i := range of {
@@ -378,9 +379,12 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 // applied is an entry that r has, and after which no such change can come; 0: none is known.
 func (m *Machine) positions(r *mvcc.Reader, v *view, q *ChangesQuery, partitions []placement.PartitionID, applied uint64) (found []ChangePosition, cut bool, err error) {
 	c := changeCollector{q: q, view: v, limit: cmp.Or(q.Limit, defaultChanges), to: AfterChanges(q.To)}
-	for _, p := range partitions {
-		if err := c.stored(r, m.group, p); err != nil {
-			return nil, false, err
+	// A reader near the present needs only the tail, and saves a seek in every partition. Moves bring sealed rows too.
+	if q.From.Time <= max(hlc.Timestamp(m.sealedUpTo.Load()), m.view.Load().shifted) {
+		for _, p := range partitions {
+			if err := c.stored(r, m.group, p); err != nil {
+				return nil, false, err
+			}
 		}
 	}
 	if !mutant.On(mutant.ChangesTailUnread) {

@@ -65,6 +65,9 @@ type Machine struct {
 	ceiling atomic.Uint64
 	latest  atomic.Uint64
 	view    atomic.Pointer[view]
+	// sealedUpTo is at least the time of every change that this group has sealed. It rises before the rows are
+	// readable.
+	sealedUpTo atomic.Uint64
 
 	// swap is held for writing while Install replaces the rows. The engine does
 	// that in one durable step, but a reader that is made in its middle finds
@@ -192,6 +195,7 @@ func (m *Machine) load() error {
 	m.entriesLate = map[placement.IndexID]hlc.Timestamp{}
 	m.view.Store(mem.view)
 	m.mu.Unlock()
+	m.sealedUpTo.Store(uint64(mem.meta.clock))
 	m.publish(&mem.meta)
 	return nil
 }
