@@ -65,7 +65,7 @@ func (s *Session) consume(ctx context.Context, req *api.ConsumeRequest) (*api.Co
 	if err := s.mayWork(c); err != nil {
 		return nil, err
 	}
-	done, err := c.decodeReceipt(req.Commit)
+	done, err := c.decodeReceipt(ctx, req.Commit)
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func (c *consumer) encodeReceipt(r receipt) []byte {
 }
 
 // decodeReceipt returns a receipt without slots for an empty one.
-func (c *consumer) decodeReceipt(b []byte) (receipt, error) {
+func (c *consumer) decodeReceipt(ctx context.Context, b []byte) (receipt, error) {
 	if len(b) == 0 {
 		return receipt{}, nil
 	}
@@ -260,9 +260,17 @@ func (c *consumer) decodeReceipt(b []byte) (receipt, error) {
 	d := field.Reader{B: rest}
 	r := receipt{slots: d.Uvarint(), generation: d.Uvarint(), events: d.Uvarint()}
 	r.until = d.B
-	at, e := feed.TokenTime(c.e.Opts.Placement.View(), r.until)
-	if !ours || d.Err() != nil || e != nil || r.events > maxFetchEvents || at > c.e.Opts.Clock.Now().Add(time.Hour) {
+	v := c.e.Opts.Placement.View()
+	at, e := feed.TokenTime(v, r.until)
+	damaged := !ours || d.Err() != nil || e != nil || r.events > maxFetchEvents
+	if !damaged && at > c.e.Opts.Clock.Now().Add(time.Hour) { // after a restart this node's clock may be far behind
+		e = c.e.Reads.CheckTime(ctx, v, uint64(at), router.Subject{})
+	}
+	switch {
+	case damaged || e != nil && e.Code == api.CodeFutureTime:
 		return r, api.Refuse(api.CodeBadCursor, "consumer %s: the receipt is damaged, or of another group (fetch without a commit)", c.Name)
+	case e != nil:
+		return r, e
 	}
 	return r, nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // consumerCluster has the collection "items" with 40 documents, and a destination in memory for all sinks.
@@ -196,6 +197,20 @@ func TestWorkersShareAndTakeOver(t *testing.T) {
 			t.Errorf("the new group has %d leases", live)
 		}
 		c.consume(c.admin, api.CodeBadCursor, api.ConsumeRequest{Worker: "a", Commit: taken.Receipt})
+	})
+}
+
+// A node that has just restarted has no time of day, and has observed no timestamp.
+func TestReceiptAtRestartedNode(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.do(c.admin, api.CodeOK, createRequest("g", nil))
+		c.touch("items", 40)
+		page := c.fetch("a", nil)
+		c.engines[1].Opts.Clock = hlc.NewClock(func() time.Time { return time.UnixMilli(1) })
+		c.consume(c.admin, api.CodeOK, api.ConsumeRequest{Worker: "a", Action: api.ConsumeHeartbeat, Commit: page.Receipt})
+		if delivered := c.info("g").Delivered; delivered != 40 {
+			t.Errorf("%d events are committed, want 40", delivered)
+		}
 	})
 }
 
@@ -524,11 +539,11 @@ func FuzzReceipt(f *testing.F) {
 	st, _ := c.state(nil)
 	f.Add(c.encodeReceipt(receipt{slots: 5, generation: 2, events: 3, until: st.Slots[0].Position}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := c.decodeReceipt(b)
+		r, err := c.decodeReceipt(t.Context(), b)
 		if err != nil || len(b) == 0 {
 			return
 		}
-		if again, err := c.decodeReceipt(c.encodeReceipt(r)); err != nil || fmt.Sprint(again) != fmt.Sprint(r) {
+		if again, err := c.decodeReceipt(t.Context(), c.encodeReceipt(r)); err != nil || fmt.Sprint(again) != fmt.Sprint(r) {
 			t.Errorf("%+v was decoded as %+v, %v", r, again, err)
 		}
 	})
