@@ -278,6 +278,8 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 			}
 		} else if unique.IsEntries(a.Conflict.Collection) {
 			a, e = t.unlessCommitted(ctx, t.entryConflict(a.Conflict))
+		} else if t.mayHideStaleRead(a.Conflict) {
+			e = t.Verify(ctx)
 		}
 	}
 	if e == nil {
@@ -296,6 +298,18 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 		Time: uint64(a.At), Duplicate: a.Duplicate, Now: uint64(r.Opts.Clock.Now()),
 		Cost: api.Cost{Groups: uint32(t.Groups), Docs: uint64(t.writes), Bytes: t.bytes, WaitMicros: router.Micros(start)},
 	}, nil
+}
+
+// mayHideStaleRead reports whether a write's condition has failed before all reads were validated. If one of
+// them is outdated, no serial order explains the failure, and the transaction must run again.
+func (t *Transaction) mayHideStaleRead(c *txn.Conflict) bool {
+	switch c.Code {
+	case api.CodeNotFound, api.CodeAlreadyExists, api.CodeVersionConflict, api.CodeUpdateFailed:
+		return len(t.Parts) > 1 && slices.ContainsFunc(t.req.Collections, func(c api.TxnCollection) bool {
+			return len(c.Reads)+len(c.Ranges)+len(c.Searches) > 0
+		})
+	}
+	return false
 }
 
 // readTimestamp serves an empty commit. It returns a timestamp at or after every acknowledged write. Later
