@@ -120,7 +120,7 @@ func (w *vectors) last(which int) move {
 func (w *vectors) Client(s Session) Step {
 	return func(ctx context.Context) history.Outcome {
 		which, filtered := s.Rng.IntN(tokens), s.Rng.IntN(2) == 0
-		if s.Rng.IntN(5) < 2 {
+		if s.Rng.IntN(4) == 0 { // any two concurrent moves conflict
 			return w.move(ctx, s, which, filtered)
 		}
 		err := w.check(ctx, s.other(), which, filtered, s.Rng.IntN(4) == 0)
