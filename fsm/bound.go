@@ -7,9 +7,10 @@ import (
 	"github.com/impossibledb/idb/txn"
 )
 
-// A gateway finds a collection by its name, perhaps in an outdated catalog. After a rename or a drop the
-// group therefore rejects the reads and writes of that collection that were routed by an epoch below
-// SetIndexes.Bound. Two kinds of reads are served by replicas that may not know the bound yet:
+// A gateway finds a collection by its name, perhaps in an outdated catalog. After a rename, a drop or
+// a change of its access policy, the group therefore rejects the reads and writes of that collection that
+// were routed by an epoch below SetIndexes.Bound. Two kinds of reads are served by replicas that may not know
+// the bound yet:
 //
 //   - A read at a timestamp. The entry advances the group's clock, so a replica that can serve a later
 //     snapshot has applied it.

@@ -80,6 +80,9 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	if mutant.On(mutant.PolicyUnfenced) {
 		return s.put(changed)
 	}
+	if change.Kind == api.PolicyAccess && changed.Bound != Closed { // reads must observe it too
+		return s.bind(changed)
+	}
 	return s.fence(changed)
 }
 

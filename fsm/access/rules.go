@@ -44,6 +44,32 @@ func (r *Rules) LimitsReads() bool { return r != nil && r.reads != nil }
 // ConcealsFields reports whether any field is hidden or masked.
 func (r *Rules) ConcealsFields() bool { return r != nil && r.concealed != nil }
 
+// Within returns the readable parts of a range of IDs, each as a prefix. It returns nil if no prefix narrows
+// the range, and an empty list if none of it is readable.
+func (r *Rules) Within(prefix string) []string {
+	if r == nil || r.ReadPrefixes == nil {
+		return nil
+	}
+	if some := Overlap(prefix, r.ReadPrefixes); len(some) != 1 || some[0] != prefix {
+		return some
+	}
+	return nil
+}
+
+// Overlap returns the intersection of an ID prefix with others, none of which begins with another.
+func Overlap(prefix string, prefixes []string) []string {
+	some := []string{}
+	for _, p := range prefixes {
+		if strings.HasPrefix(prefix, p) {
+			return []string{prefix}
+		}
+		if strings.HasPrefix(p, prefix) {
+			some = append(some, p)
+		}
+	}
+	return some
+}
+
 // CanRead reports whether a stored document is visible.
 func (r *Rules) CanRead(d *api.Document) bool { return r == nil || matches(r.Read, d) }
 

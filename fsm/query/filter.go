@@ -52,6 +52,7 @@ const (
 	opNever
 	opSchema
 	opText
+	opUnknown // only in the result of Within
 )
 
 // node is a part of a filter.

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
@@ -20,7 +21,8 @@ import (
 //	Span     version u8 = 1 | group, epoch, collection, flags, limit, max bytes, time | n, partition … | prefix, after
 //	Request  version u8 = 1 | Span as a string | want, max examined, first | key and ID of past, of until | inside |
 //	         filter, sort, projection, values or $group, update (package query; empty: none) | n, omitted ID … |
-//	         flags u8, hint, n, index …, budget, pick | 0, or 1, n, (partition, ID) … | Rank, if there is one
+//	         flags u8, hint, n, index …, budget, pick | 0, or 1, n, (partition, ID) … | access rules, if a flag says so |
+//	         Rank, if there is one
 //	Result   version u8 = 1 | more, examined, rows, bytes, count, passed | after, inside |
 //	         flags u8, indexes, how, details, spent | n, key … | api.ScanPage as a string …
 //
@@ -66,7 +68,7 @@ func (q *Request) AppendPeer(b []byte) []byte {
 		encodePart(q.Filter), encodePart(q.Sort), encodePart(q.Fields), values, encodePart(q.Update))
 	b = appendStrings(appendNumbers(b, uint64(len(q.Except))), q.Except...)
 	a := &q.Access
-	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly)), a.Hint)
+	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil)), a.Hint)
 	b = appendNumbers(b, uint64(len(a.Indexes)))
 	for _, n := range a.Indexes {
 		b = appendNumbers(b, uint64(n))
@@ -77,6 +79,9 @@ func (q *Request) AppendPeer(b []byte) []byte {
 	}
 	for i := range q.Keys {
 		b = appendStrings(appendNumbers(b, uint64(q.Keys[i].Partition)), q.Keys[i].ID)
+	}
+	if q.Rules != nil {
+		b = appendStrings(b, []byte(q.Rules.EncodeReads()))
 	}
 	if q.Rank != nil {
 		b = q.Rank.append(b)
@@ -97,8 +102,8 @@ func (q *Request) DecodePeer(b []byte) error {
 	for range d.Count(1, txn.MaxItems) {
 		q.Except = append(q.Except, d.Text(api.MaxIDBytes))
 	}
-	a := &q.Access
-	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly)
+	a, restricted := &q.Access, false
+	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted)
 	a.Hint = d.Text(api.MaxIndexNameBytes)
 	for range d.Count(1, api.MaxIndexes) {
 		a.Indexes = append(a.Indexes, d.Uvarint32())
@@ -109,6 +114,10 @@ func (q *Request) DecodePeer(b []byte) error {
 	}
 	for i := range q.Keys {
 		q.Keys[i] = fsm.ReadKey{Partition: placement.PartitionID(d.Uvarint32()), Epoch: q.In.Epoch, Collection: q.In.Collection, ID: d.Text(api.MaxIDBytes)}
+	}
+	var rules []byte
+	if restricted {
+		rules = part()
 	}
 	if len(d.B) > 0 && d.Err() == nil {
 		q.Rank = readRank(&d)
@@ -133,6 +142,9 @@ func (q *Request) DecodePeer(b []byte) error {
 	}
 	if err == nil && len(update) > 0 {
 		q.Update, err = query.ReadUpdate(update, q.Filter)
+	}
+	if err == nil && restricted {
+		q.Rules, err = access.DecodeReads(rules)
 	}
 	if err != nil {
 		return api.Refuse(api.CodeUnsupported, "this node cannot read the query of another one, which may be newer (upgrade it): %v", err)

@@ -35,6 +35,7 @@ type Storage interface {
 // execution holds the state of one request: its plan, its operators and its result.
 type execution struct {
 	q       *Request
+	filter  *query.Filter // q.Planned
 	storage Storage
 	start   time.Time
 	out     *Result
@@ -58,9 +59,12 @@ func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
 	if q.Rank != nil {
 		return runRanked(ctx, q, s)
 	}
-	x := newExecution(q, s)
+	return newExecution(q, s).execute(ctx)
+}
+
+func (x *execution) execute(ctx context.Context) (*Result, error) {
 	err := x.choosePlan()
-	if err == nil && !q.Access.PlanOnly {
+	if err == nil && !x.q.Access.PlanOnly {
 		err = x.run(ctx)
 	}
 	if err != nil {
@@ -71,9 +75,16 @@ func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
 }
 
 // RunOn executes a request on documents in memory, which are in ID order. One without a body does not exist.
+// The rules redact them and hide none: a transaction's own write may lack the fields that their filter reads.
 func RunOn(ctx context.Context, q *Request, docs []api.Document) (*Result, error) {
+	rules := q.Rules
+	if rules != nil {
+		q = new(*q)
+		q.Rules = nil
+	}
 	x := newExecution(q, nil)
 	for _, d := range docs {
+		d.Body = rules.Redact(d.Body)
 		if d.ID > q.After && len(d.Body) > 0 && strings.HasPrefix(d.ID, q.In.Prefix) && !x.pushByID(ctx, d) {
 			break
 		}
@@ -82,7 +93,7 @@ func RunOn(ctx context.Context, q *Request, docs []api.Document) (*Result, error
 }
 
 func newExecution(q *Request, s Storage) *execution {
-	x := &execution{q: q, storage: s, start: time.Now()}
+	x := &execution{q: q, filter: q.Planned(), storage: s, start: time.Now()}
 	x.reset()
 	return x
 }
@@ -173,7 +184,7 @@ func (x *execution) planWithIndexes() error {
 		return err
 	}
 	indexes = slices.DeleteFunc(indexes, func(x plan.Index) bool { return !slices.Contains(a.Indexes, x.Number) })
-	question := q.question(docs)
+	question := x.question(docs)
 	if q.In.Prefix != "" && len(indexes) > 0 {
 		question.Prefix = true
 		if question.Documents, err = x.estimatePrefix(docs); err != nil {
@@ -181,10 +192,13 @@ func (x *execution) planWithIndexes() error {
 		}
 	}
 	if a.Pick == 0 {
-		x.cache, x.shape = x.storage.Plans(), q.shape()
+		x.cache, x.shape = x.storage.Plans(), q.shape(x.filter)
 		x.Plan = x.cache.Choose(x.shape, question, indexes)
 	} else if all := plan.Plans(question, indexes); len(all) > 0 {
 		x.Plan, x.forced = all[a.Pick%uint64(len(all))], true
+	}
+	if q.Rank != nil { // a score needs the whole document
+		x.Decided, x.Exact, x.Cover = false, false, nil
 	}
 	if q.Inside != "" { // only a collection scan can resume there
 		x.useCollectionScan()
@@ -200,9 +214,9 @@ func (x *execution) planWithIndexes() error {
 	return nil
 }
 
-func (q *Request) question(docs uint64) plan.Question {
-	a := &q.Access
-	p := plan.Question{Filter: q.Filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
+func (x *execution) question(docs uint64) plan.Question {
+	q, a := x.q, &x.q.Access
+	p := plan.Question{Filter: x.filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
 		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.Optimistic && q.At != 0}
 	if !q.aggregates() {
 		p.First = uint64(q.First)
@@ -212,6 +226,7 @@ func (q *Request) question(docs uint64) plan.Question {
 		p.InOrder = !a.Unordered && q.After == ""
 	}
 	p.Bare = q.aggregates() || q.NoBody || a.Bare && q.Fields != nil
+	q.restrict(&p)
 	return p
 }
 
@@ -230,10 +245,10 @@ func (x *execution) estimatePrefix(docs uint64) (n uint64, err error) {
 }
 
 // shape is a hash that is equal for queries with the same best plan.
-func (q *Request) shape() uint64 {
+func (q *Request) shape(filter *query.Filter) uint64 {
 	a := &q.Access
 	h := xxhash.New()
-	_, _ = h.WriteString(query.Shape(q.Filter.Raw()))
+	_, _ = h.WriteString(query.Shape(filter.Raw()))
 	var sort, fields, values []byte
 	if q.Sort != nil {
 		sort = q.Sort.Raw()
@@ -252,7 +267,7 @@ func (q *Request) shape() uint64 {
 		_, _ = h.Write([]byte{0})
 	}
 	magnitude := bits.Len(uint(q.First)) / 3
-	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered || q.After != "")
+	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered || q.After != "", q.Rules.ConcealsFields())
 	_, _ = h.Write([]byte{byte(q.Want), byte(magnitude), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
 	for _, n := range a.Indexes {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})

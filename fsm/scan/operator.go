@@ -52,7 +52,7 @@ func (o *filter) push(ctx context.Context, r *row) error {
 	if r.matches {
 		return o.next.push(ctx, r)
 	}
-	ok, element, err := o.q.Filter.MatchContext(ctx, r.Body, MetaOf(&r.Document))
+	ok, element, err := o.q.match(ctx, &r.Document)
 	if err != nil {
 		return failedOn(r.ID, "filter", err)
 	}

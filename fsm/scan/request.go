@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -56,6 +57,7 @@ type Query struct {
 	Grouping *query.Grouping   // of WantGroups
 	Update   *query.Update     // of WantChanged
 	Rank     *Rank             // nil: the planner chooses the source
+	Rules    *access.Rules     // applied before all of the above; nil: none
 }
 
 // Request is one group's part of a find.
@@ -141,7 +143,7 @@ func (q *Request) columns() []string {
 	}
 	all, whole := []string{}, false
 	add := func(paths []string, ok bool) { all, whole = append(all, paths...), whole || !ok }
-	add(q.Filter.Reads())
+	add(q.Planned().Reads())
 	if q.Values != nil {
 		add(q.Values.Reads())
 	}

@@ -22,7 +22,7 @@ import (
 // matter. In any other order, the hits are the candidates of a scan in ID order.
 type Search struct {
 	Index  *plan.Index
-	Filter *query.Filter // is applied to every hit
+	Filter *query.Filter // only hits that satisfy it enter the result; for planning
 	First  int           // how many of the best documents are wanted; 0: all
 
 	Documents uint64 // about how many the searched groups have
@@ -188,9 +188,12 @@ func runRanked(ctx context.Context, q *Request, storage Storage) (*Result, error
 			return nil, err
 		}
 	}
+	if !q.searchesIndex(&indexes[i]) {
+		return rankVisible(ctx, q, storage)
+	}
 	x := newExecution(q, storage)
 	x.IDs, x.ran.Entries = 1, make([]uint64, 1) // costs as lookups by ID
-	s := &Search{Index: &indexes[i], Filter: q.Filter, Documents: docs * x.groups(), x: x, kind: q.Rank.Kind(), done: ctx.Err}
+	s := &Search{Index: &indexes[i], Filter: x.filter, Documents: docs * x.groups(), x: x, kind: q.Rank.Kind(), done: ctx.Err}
 	s.push = func(d *api.Document) bool { return x.push(ctx, d) }
 	switch counter, ok := q.Rank.Ranker.(Counter); {
 	case q.Access.PlanOnly:

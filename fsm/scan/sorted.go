@@ -57,7 +57,7 @@ func (x *execution) scanSorted(ctx context.Context) (err error) {
 func (s *sortedScan) readIndex(ctx context.Context) error {
 	s.ran.Entries = make([]uint64, 1)
 	if !s.Decided {
-		s.filter = s.CoverFilter(s.q.Filter)
+		s.filter = s.CoverFilter(s.execution.filter)
 	}
 	more := true
 	for _, r := range s.Behind(s.q.Past.Key) {
@@ -130,7 +130,7 @@ func (s *sortedScan) evaluate(ctx context.Context, e *fsm.IndexEntry, id string)
 	if !ok {
 		return false, false
 	}
-	matches, _, err := s.q.Filter.MatchContext(ctx, body, MetaOf(&api.Document{ID: id}))
+	matches, _, err := s.q.match(ctx, &api.Document{ID: id, Body: body})
 	return matches && err == nil, err == nil
 }
 

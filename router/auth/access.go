@@ -242,7 +242,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 			if len(prefixes) == 0 || entries {
 				return Denial(u.Name, n.rights, n.on)
 			}
-			if e := confine(req, n, prefixes); e != nil {
+			if e := confine(req, n, prefixes, v.Level); e != nil {
 				return e
 			}
 		}

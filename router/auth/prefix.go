@@ -8,14 +8,16 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 )
 
 // A role can have permissions on the documents whose IDs begin with a prefix. A request by ID is denied if an
 // ID is outside the prefixes. A query is narrowed to the prefixes, so that other documents are invisible.
 
 // confine restricts a request to the caller's prefixes, or denies it.
-func confine(req api.Message, n requirement, prefixes []string) *api.Error {
+func confine(req api.Message, n requirement, prefixes []string, level placement.Level) *api.Error {
 	within := func(id string) *api.Error {
 		if BeginsWithOne(id, prefixes) {
 			return nil
@@ -25,7 +27,7 @@ func confine(req api.Message, n requirement, prefixes []string) *api.Error {
 	// narrow reduces a query's prefix to its readable part. If there are several parts, it returns them, and
 	// the executor applies them.
 	narrow := func(prefix *string) (several []string, e *api.Error) {
-		some := overlap(*prefix, prefixes)
+		some := access.Overlap(*prefix, prefixes)
 		switch len(some) {
 		case 0:
 			return nil, within(*prefix)
@@ -74,7 +76,9 @@ func confine(req api.Message, n requirement, prefixes []string) *api.Error {
 		}
 		several, e := narrow(&q.Prefix)
 		if several != nil {
-			q.Prefix, q.Filter = commonPrefix(several), OnlyIDs(q.Filter, several)
+			if q.Prefix = commonPrefix(several); level < placement.Level4 { // older nodes know no access rules
+				q.Filter = OnlyIDs(q.Filter, several)
+			}
 		}
 		return e
 	case *api.CommitRequest:
@@ -147,19 +151,6 @@ func filterPrefix(q *api.FindRequest, prefixes []string) string {
 	return f.IDPrefix()
 }
 
-// overlap returns the intersection of prefix with the readable prefixes.
-func overlap(prefix string, prefixes []string) (some []string) {
-	for _, p := range prefixes {
-		if strings.HasPrefix(prefix, p) {
-			return []string{prefix}
-		}
-		if strings.HasPrefix(p, prefix) {
-			some = append(some, p)
-		}
-	}
-	return some
-}
-
 // commonPrefix returns the longest common prefix that is valid UTF-8.
 func commonPrefix(prefixes []string) string {
 	p := prefixes[0]
@@ -201,7 +192,7 @@ func (r *Authorizer) ReadablePrefixes(caller *Principal, collection, prefix stri
 	if !s.all && s.user == nil {
 		return nil, errNotLoggedIn
 	}
-	prefixes := overlap(prefix, s.Readable(collection))
+	prefixes := access.Overlap(prefix, s.Readable(collection))
 	switch {
 	case len(prefixes) == 1 && prefixes[0] == prefix:
 		return nil, nil

@@ -17,7 +17,10 @@ const hiddenDocument = "a document that the user may not read"
 // RedactReply removes IDs and values of unreadable documents from a response.
 func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 	name, _ := collectionOf(req)
-	restricted := func() bool { return !slices.Contains(r.ScopeOf(caller).Readable(name), "") }
+	restricted := func() bool {
+		s := r.ScopeOf(caller)
+		return !slices.Contains(s.Readable(name), "") || s.Restricted(name)
+	}
 	switch m := reply.(type) {
 	case *api.WriteReply:
 		for i := range m.Results {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/hook"
 )
@@ -45,22 +44,4 @@ func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req 
 		}
 	}
 	return nil, e
-}
-
-// scanFor serves KindScan, restricted to the documents that the client may read.
-func (r *Engine) scanFor(ctx context.Context, caller *auth.Principal, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
-	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, req.Prefix)
-	if e != nil {
-		return nil, e
-	}
-	return r.Reads.Scan(ctx, req, within, send)
-}
-
-// countFor serves KindCount in the same way.
-func (r *Engine) countFor(ctx context.Context, caller *auth.Principal, req *api.CountRequest) (*api.CountReply, *api.Error) {
-	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, req.Prefix)
-	if e != nil {
-		return nil, e
-	}
-	return r.Reads.Count(ctx, req, within)
 }

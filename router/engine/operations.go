@@ -29,7 +29,7 @@ func (r *Engine) registerOperations() {
 		api.KindHistory:          unary((*Session).History),
 		api.KindScan:             streaming((*Session).Scan),
 		api.KindCount:            unary((*Session).Count),
-		api.KindFind:             streaming((*Session).Find),
+		api.KindFind:             streaming((*Session).findForClient),
 		api.KindAggregate:        streaming((*Session).Aggregate),
 		api.KindWrite:            unary((*Session).Write),
 		api.KindCommit:           unary((*Session).Commit),

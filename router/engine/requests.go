@@ -5,16 +5,17 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/exec"
 )
 
 // Get reads documents by ID.
 func (s *Session) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
-	return run(ctx, s, api.KindGet, req, s.e.Reads.Get)
+	return runAs(ctx, s, api.KindGet, req, s.e.Reads.GetFor)
 }
 
 // Scan reads documents in the order of their IDs.
 func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
-	return stream(ctx, s, api.KindScan, req, send, s.e.scanFor)
+	return stream(ctx, s, api.KindScan, req, send, s.e.Reads.Scan)
 }
 
 // Count counts documents.
@@ -26,7 +27,7 @@ func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountR
 		}
 		return &api.CountReply{Count: page.Count}, nil
 	}
-	return runAs(ctx, s, api.KindCount, req, s.e.countFor)
+	return runAs(ctx, s, api.KindCount, req, s.e.Reads.Count)
 }
 
 // Find runs a query, or continues one from its cursor.
@@ -35,6 +36,14 @@ func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Se
 		return s.findInView(ctx, req, send)
 	}
 	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
+}
+
+// findForClient is Find for a client, which gets the read set of a transaction's query.
+func (s *Session) findForClient(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+	if req.Narrow {
+		ctx = exec.ForClient(ctx)
+	}
+	return s.Find(ctx, req, send)
 }
 
 // FindPage returns one response of a query with its parts joined. It retries transient errors.
@@ -49,7 +58,7 @@ func (s *Session) StrictNow(ctx context.Context) (uint64, error) {
 
 // History lists the versions of a document.
 func (s *Session) History(ctx context.Context, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
-	return run(ctx, s, api.KindHistory, req, s.e.Reads.History)
+	return runAs(ctx, s, api.KindHistory, req, s.e.Reads.HistoryFor)
 }
 
 // Write writes documents by ID, each on its own.

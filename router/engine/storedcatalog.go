@@ -129,7 +129,7 @@ func (r *Engine) storedDocuments(ctx context.Context, source, name string) (docs
 		return nil
 	}
 	for {
-		last, e := r.Reads.Scan(ctx, req, nil, take)
+		last, e := r.Reads.Scan(ctx, nil, req, take)
 		if e != nil {
 			return nil, e
 		}

@@ -51,7 +51,7 @@ func chooseConsistency(q *api.FindRequest) consistency {
 func (r *Executor) Find(ctx context.Context, caller *auth.Principal, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
 	start := time.Now()
 	if mode := chooseConsistency(req); mode != snapshot {
-		if page, err := r.findOptimistic(ctx, req, mode, start); err == nil { // too short to be listed as running
+		if page, err := r.findOptimistic(ctx, caller, req, mode, start); err == nil { // too short to be listed as running
 			return r.sendFound(req, page, send)
 		}
 	}

@@ -8,26 +8,30 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// Count serves KindCount, within some prefixes of IDs as scan is.
-func (r *Executor) Count(ctx context.Context, req *api.CountRequest, within []string) (*api.CountReply, *api.Error) {
-	s := &scanExecution{r: r, within: within, req: &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix}, start: time.Now()}
+// Count serves KindCount. It counts what the caller's rules show.
+func (r *Executor) Count(ctx context.Context, caller *auth.Principal, req *api.CountRequest) (*api.CountReply, *api.Error) {
+	s := &scanExecution{r: r, caller: caller, req: &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix}, start: time.Now()}
 	subj := router.Subject{Collection: req.Collection}
 	if len(req.Prefix) > api.MaxIDBytes || !utf8.ValidString(req.Prefix) {
 		return nil, api.Refuse(api.CodeBadID, "%s: the prefix is longer than %d bytes or not UTF-8", subj, api.MaxIDBytes)
 	}
 	var p router.Backoff
 	for {
-		var e *api.Error
-		s.view, s.coll, e = r.ReadableCollection(ctx, req.Collection)
-		if e != nil {
+		if e := s.locate(ctx); e != nil {
 			return nil, e
 		}
-		s.groups = s.holders()
+		if hides(s.rules) && s.rules.Read != nil {
+			return r.countVisible(ctx, caller, req)
+		}
 		reply, e := s.countAll(ctx, subj)
 		if e == nil {
+			if hides(s.rules) { // the bytes include hidden fields
+				reply.Bytes, reply.Cost = 0, auth.RedactCost(reply.Cost)
+			}
 			return reply, nil
 		}
 		if !r.RefreshStale(ctx, e, false, &p) {

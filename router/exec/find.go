@@ -55,7 +55,7 @@ type progress struct {
 func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, run *running.Query, req *api.FindRequest, start time.Time, shrink int) (*api.FindPage, *api.Error) {
 	var backoff router.Backoff
 	for refreshed := false; ; {
-		f := r.newFind(req, start)
+		f := r.newFind(caller, req, start)
 		f.running, f.shrink = run, shrink
 		var page *api.FindPage
 		e := f.prepare(ctx, true)
@@ -75,6 +75,7 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 			if page, err = f.execute(ctx); err == nil {
 				r.recordQuery(req, f, page, nil)
 				f.pause(caller, page)
+				f.withhold(page)
 				return page, nil
 			}
 			if errors.As(err, &e) && e == errSortItself {
@@ -106,8 +107,9 @@ func (r *Executor) lacksIndex(ctx context.Context, v *placement.View, e *api.Err
 	return err == nil && now.Catalog != v.Catalog
 }
 
-func (r *Executor) newFind(req *api.FindRequest, start time.Time) *findExecution {
+func (r *Executor) newFind(caller *auth.Principal, req *api.FindRequest, start time.Time) *findExecution {
 	f := &findExecution{want: req}
+	f.caller = caller
 	f.r, f.start, f.req = r, start, &api.ScanRequest{Collection: req.Collection, Prefix: req.Prefix, AtTime: req.AtTime, Reader: req.Reader}
 	f.level, f.bound, f.seen = req.Level, time.Duration(min(req.MaxStale, maxStale))*time.Microsecond, hlc.Timestamp(max(req.Seen, req.NotBefore))
 	f.notBefore = req.NotBefore
@@ -140,6 +142,9 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		f.req.Prefix = p
 	}
 	if e = f.locate(ctx); e == nil {
+		e = f.restrict()
+	}
+	if e == nil {
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {

@@ -61,7 +61,7 @@ func (f *findExecution) chooseGlobal() (best *placement.Index, values []plan.Val
 		if !x.Spec.Global || !slices.Contains(f.access.Indexes, uint32(x.ID)) || f.access.Hint != "" && f.access.Hint != x.Spec.Name {
 			continue
 		}
-		some, ok := plan.ByValue(f.query.Filter, x.Keys(), globalValues)
+		some, ok := plan.ByValue(f.query.Planned(), x.Keys(), globalValues)
 		if ok && (best == nil || values[0].Rest == nil && some[0].Rest != nil) {
 			best, values = x, some
 		}

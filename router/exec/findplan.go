@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -82,7 +83,11 @@ func (o *topK) Next(ctx context.Context, out *Batch) error {
 	if err := f.checkSortSize(&all); err != nil && !o.noBody {
 		return err
 	}
-	o.emit(out, all.Sorted(), all.Truncated || o.query.Sort != nil && all.Count > uint64(len(all.Matches)))
+	more := all.Truncated || o.query.Sort != nil && all.Count > uint64(len(all.Matches))
+	if hides(f.rules) && !f.fetching { // Truncated would tell whether hidden documents follow
+		more = all.Full() || len(all.Matches)+all.Skipped >= all.First
+	}
+	o.emit(out, all.Sorted(), more)
 	return nil
 }
 
@@ -239,6 +244,9 @@ func (o *aggregate) Next(ctx context.Context, out *Batch) error {
 		if size > 2*scan.MaxAggregated {
 			return f.groupsTooLarge("the groups", 2*scan.MaxAggregated)
 		}
+	}
+	if all.Groups != nil && hides(f.rules) { // their order would reveal the plan
+		slices.SortFunc(out.Docs, func(a, b api.Document) int { return bytes.Compare(a.Body, b.Body) })
 	}
 	return nil
 }

@@ -72,11 +72,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 	if f.query.Filter, err = query.ParseFilter(q.Filter, o.WithText()); err != nil {
 		return bad("filter", err)
 	}
-	f.named = auth.WantedIDs(f.query.Filter)
-	f.ids = f.named
-	if f.named != nil && len(f.own) > 0 { // never nil
-		f.ids = slices.DeleteFunc(slices.Clone(f.named), f.isOwn)
-	}
+	f.nameIDs()
 	f.query.Sort = nil // parseRank may have set it
 	if len(q.Sort) > 0 {
 		if f.query.Sort, err = query.ParseSort(q.Sort, o); err != nil {
@@ -108,6 +104,15 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 		}
 	}
 	return f.parseRank(o)
+}
+
+// nameIDs notes the documents that the filter or the rules name, which are then looked up.
+func (f *findExecution) nameIDs() {
+	f.named = auth.WantedIDs(f.query.Planned())
+	f.ids = f.named
+	if f.named != nil && len(f.own) > 0 { // never nil
+		f.ids = slices.DeleteFunc(slices.Clone(f.named), f.isOwn)
+	}
 }
 
 // hashOf tells queries apart that a cursor cannot be shared between.

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 const (
@@ -299,6 +300,9 @@ func (f *findExecution) reroute(ctx context.Context, moved []*shardCursor, backo
 	}
 	v, coll, e := f.r.readableAt(ctx, f.want.Collection, uint64(f.from.time))
 	if e != nil || coll.ID != f.coll.ID {
+		return nil, moved[0].err
+	}
+	if rules, e := auth.ReadRules(ctx, f.caller, v, f.want.Collection, coll); e != nil || !rules.ReadsAlike(f.rules) {
 		return nil, moved[0].err
 	}
 	f.view, f.coll = v, coll

@@ -28,7 +28,7 @@ func TestPagesAreCharged(t *testing.T) {
 			n += more
 			return nil
 		}
-		last, e := r.Scan(t.Context(), &api.ScanRequest{Collection: "c"}, nil, func(m api.Message) error { return charged(len(m.(*api.ScanPage).Docs)) })
+		last, e := r.Scan(t.Context(), nil, &api.ScanRequest{Collection: "c"}, func(m api.Message) error { return charged(len(m.(*api.ScanPage).Docs)) })
 		if e != nil {
 			t.Fatal(e)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -47,16 +48,19 @@ type groupRead struct {
 
 // findOptimistic executes a small find. A validated one reads this node's replicas first, and
 // after a conflict the leaders.
-func (r *Executor) findOptimistic(ctx context.Context, req *api.FindRequest, mode consistency, start time.Time) (page *api.FindPage, err error) {
+func (r *Executor) findOptimistic(ctx context.Context, caller *auth.Principal, req *api.FindRequest, mode consistency, start time.Time) (page *api.FindPage, err error) {
 	var limit time.Time // a transaction waits, because at a snapshot it would depend on the whole collection
 	if mode == validated {
 		limit = start.Add(r.Opts.RoundTrip.Extend(optimisticTime, 6))
 	}
 	ctx, cancel := beforeDeadline(ctx, limit)
 	defer cancel()
-	f := r.newFind(req, start)
+	f := r.newFind(caller, req, start)
 	if e := f.prepare(ctx, mode == validated); e != nil || len(f.ids) > optimisticDocs {
 		return nil, errTooLarge
+	}
+	if mode == validatedAtCommit && hides(f.rules) && ctx.Value(forClientKey{}) != nil {
+		return nil, errTooLarge // the read set would name hidden documents and index keys
 	}
 	if mode == validatedAtCommit {
 		page, err = f.readForCommit(ctx)
@@ -71,6 +75,7 @@ func (r *Executor) findOptimistic(ctx context.Context, req *api.FindRequest, mod
 	}
 	if err == nil {
 		r.recordQuery(req, f, page, nil)
+		f.withhold(page)
 	}
 	return page, err
 }

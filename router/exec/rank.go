@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -118,7 +119,7 @@ func (f *findExecution) hasAllMatches(spec *api.IndexSpec) bool {
 		return true
 	}
 	x, err := index.New(spec)
-	return err == nil && plan.Complete(x, f.query.Filter)
+	return err == nil && plan.Complete(x, f.query.Planned())
 }
 
 // checkLevel rejects a search or a geospatial query while nodes may not know its operators.
@@ -153,7 +154,11 @@ func (f *findExecution) openRank(ctx context.Context) error {
 	}
 	counting, all := *rank, scan.Accumulator{}
 	counting.Counting, counting.InOrder = true, false
-	if err := f.gather(ctx, scan.Request{Query: scan.Query{Filter: f.query.Filter, Rank: &counting}}, &all); err != nil {
+	pass := scan.Query{Filter: f.query.Filter, Rank: &counting, Rules: f.query.Rules}
+	if mutant.On(mutant.ScoresSeeHidden) {
+		pass.Rules = nil
+	}
+	if err := f.gather(ctx, scan.Request{Query: pass}, &all); err != nil {
 		return err
 	}
 	rank.Stats = scan.Statistics{}

@@ -37,8 +37,8 @@ func (f *findExecution) countOwn(ctx context.Context, counter scan.Counter, stat
 	if err != nil {
 		return err
 	}
-	stored := &findExecution{want: &api.FindRequest{Collection: f.want.Collection}, query: scan.Query{Filter: every}, running: f.running}
-	stored.scanExecution = scanExecution{r: f.r, req: f.req, start: f.start, view: f.view, coll: f.coll, from: f.from, level: f.level, shrink: f.shrink}
+	stored := &findExecution{want: &api.FindRequest{Collection: f.want.Collection}, query: scan.Query{Filter: every, Rules: f.query.Rules}, running: f.running}
+	stored.scanExecution = scanExecution{r: f.r, req: f.req, start: f.start, view: f.view, coll: f.coll, from: f.from, level: f.level, shrink: f.shrink, caller: f.caller, rules: f.rules}
 	for i := range f.own {
 		stored.ids = append(stored.ids, f.own[i].ID)
 	}

@@ -12,10 +12,12 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -37,9 +39,9 @@ const (
 	pageDocs = scan.MaxChunkDocs
 )
 
-// Scan serves KindScan. Pages but the last go to send; the last is returned. It reads what is within
-// some prefixes of IDs, none of which begins with another; nil: everything.
-func (r *Executor) Scan(ctx context.Context, req *api.ScanRequest, within []string, send router.Send) (*api.ScanPage, *api.Error) {
+// Scan serves KindScan. Pages but the last go to send; the last is returned. It reads what the
+// caller's rules show.
+func (r *Executor) Scan(ctx context.Context, caller *auth.Principal, req *api.ScanRequest, send router.Send) (*api.ScanPage, *api.Error) {
 	start, sent := time.Now(), false
 	tell := func(part api.Message) error {
 		sent = true
@@ -49,7 +51,7 @@ func (r *Executor) Scan(ctx context.Context, req *api.ScanRequest, within []stri
 	defer r.Memory.Pages.Release(charged)
 	var p router.Backoff
 	for {
-		s := &scanExecution{r: r, req: req, within: within, start: start, shrink: shrink}
+		s := &scanExecution{r: r, req: req, caller: caller, start: start, shrink: shrink}
 		if e := s.locate(ctx); e != nil {
 			return nil, e
 		}
@@ -85,8 +87,10 @@ type scanExecution struct {
 	r     *Executor
 	req   *api.ScanRequest
 	start time.Time
-	// within are the only prefixes of IDs that count, in order; nil: all do.
-	within []string
+
+	caller *auth.Principal
+	rules  *access.Rules // of the caller in coll
+	within []string      // the only prefixes of IDs that the rules show, in order; nil: all
 
 	view   *placement.View
 	coll   *placement.Collection
@@ -123,6 +127,9 @@ func (s *scanExecution) inside(p part, prefix string) fsm.Range {
 	return fsm.Range{Collection: s.coll.ID, Prefix: prefix, Partitions: p.partitions, Epoch: s.view.Epoch}
 }
 
+// restricted reports whether the rules hide a part of the scan's range, which is then read in ID order.
+func (s *scanExecution) restricted() bool { return s.within != nil || hides(s.rules) }
+
 // prefixes are those of the IDs of all documents that the scan reads, in order.
 func (s *scanExecution) prefixes() []string {
 	if s.within == nil {
@@ -145,10 +152,11 @@ func (s *scanExecution) locate(ctx context.Context) (e *api.Error) {
 			s.view, s.coll, e = v, former, nil
 		}
 	}
-	if e == nil {
-		s.groups = s.holders()
+	if e != nil {
+		return e
 	}
-	return e
+	s.groups = s.holders()
+	return s.bind(ctx)
 }
 
 // fixTimestamp takes the read timestamp from the cursor or the request, or chooses one.
@@ -167,7 +175,7 @@ func (s *scanExecution) fixTimestamp(ctx context.Context) (e *api.Error) {
 		}
 		return s.keepHistory(ctx)
 	}
-	s.from = cursor{collection: s.coll.ID, prefix: strings.Clone(req.Prefix), reverse: req.Reverse, anyOrder: req.AnyOrder && !req.Reverse && s.within == nil, time: hlc.Timestamp(req.AtTime)}
+	s.from = cursor{collection: s.coll.ID, prefix: strings.Clone(req.Prefix), reverse: req.Reverse, anyOrder: req.AnyOrder && !req.Reverse && !s.restricted(), time: hlc.Timestamp(req.AtTime)}
 	if req.AtTime != 0 {
 		return s.r.CheckTime(ctx, s.view, req.AtTime, subj)
 	}
@@ -180,8 +188,12 @@ func (s *scanExecution) checkCursor(ctx context.Context) *api.Error {
 	subj := router.Subject{Collection: s.req.Collection}
 	if s.from.collection != s.coll.ID { // this node may have missed a rename
 		if v, err := s.r.Opts.Placement.Refresh(ctx); err == nil && v.Catalog != s.view.Catalog {
+			used := s.rules
 			if e := s.locate(ctx); e != nil {
 				return e
+			}
+			if !s.rules.ReadsAlike(used) {
+				return api.Refuse(api.CodeStaleEpoch, "%s: the access policy has just changed (retry)", subj)
 			}
 		}
 	}
@@ -193,7 +205,7 @@ func (s *scanExecution) checkCursor(ctx context.Context) *api.Error {
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor is older than the collection, so it is from another cluster (start the scan again without one)", subj)
 	case s.from.prefix != s.req.Prefix || s.from.reverse != s.req.Reverse:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan with another prefix or direction (use those of the first page)", subj)
-	case s.from.anyOrder && s.within != nil:
+	case s.from.anyOrder && s.restricted():
 		return api.Refuse(api.CodeBadCursor, "%s: the user's permissions changed after the cursor was created (restart the scan without a cursor)", subj)
 	case s.req.AtTime != 0 && hlc.Timestamp(s.req.AtTime) != s.from.time:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan at another time (omit the time; the cursor carries it)", subj)
@@ -285,11 +297,14 @@ func (s *scanExecution) run(ctx context.Context, send router.Send) (*api.ScanPag
 	if len(s.req.Cursor) > 0 || s.from.anyOrder { // other scans are mostly short
 		s.refreshResolved(ctx)
 	}
-	plan, subj := s.newPlan(ctx), router.Subject{Collection: s.req.Collection}
+	plan, e := s.newPlan(ctx)
+	if e != nil {
+		return nil, e
+	}
 	defer plan.Close()
+	subj := router.Subject{Collection: s.req.Collection}
 	page, cost := &api.ScanPage{Time: uint64(s.from.time)}, api.Cost{Groups: uint32(len(s.groups)), ReadVersion: uint64(s.from.time)}
 	var batch Batch
-	var e *api.Error
 	for next, size, after := 0, 0, s.from.after; ; next++ {
 		if next == len(batch.Docs) {
 			if err := plan.Next(ctx, &batch); err != nil {
@@ -328,7 +343,9 @@ func (s *scanExecution) run(ctx context.Context, send router.Send) (*api.ScanPag
 		page, size = &api.ScanPage{Time: page.Time}, 0
 	}
 	cost.Keys, cost.WaitMicros = s.keys.Load(), router.Micros(s.start)
-	page.Cost = cost
+	if page.Cost = cost; hides(s.rules) {
+		page.Cost = auth.RedactCost(cost)
+	}
 	return page, nil
 }
 

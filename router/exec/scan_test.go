@@ -134,7 +134,7 @@ func TestScanPages(t *testing.T) {
 	}
 	Fill(t, c, "docs", ids, 2000)
 	var pages []*api.ScanPage
-	last, e := Component[*Executor](c.Nodes["n1"].Router).Scan(t.Context(), &api.ScanRequest{Collection: "docs"}, nil, func(p api.Message) error {
+	last, e := Component[*Executor](c.Nodes["n1"].Router).Scan(t.Context(), nil, &api.ScanRequest{Collection: "docs"}, func(p api.Message) error {
 		pages = append(pages, p.(*api.ScanPage))
 		return nil
 	})
@@ -181,7 +181,7 @@ func TestScanPages(t *testing.T) {
 	}
 	// A client that does not take its pages stops the scan.
 	fail := fmt.Errorf("gone")
-	if _, e := Component[*Executor](c.Nodes["n1"].Router).Scan(t.Context(), &api.ScanRequest{Collection: "docs"}, nil, func(api.Message) error { return fail }); e == nil {
+	if _, e := Component[*Executor](c.Nodes["n1"].Router).Scan(t.Context(), nil, &api.ScanRequest{Collection: "docs"}, func(api.Message) error { return fail }); e == nil {
 		t.Error("the scan went on")
 	}
 }

@@ -16,7 +16,10 @@ import (
 
 // newPlan builds and starts a scan's operators. In ID order it merges the groups, for one prefix after
 // the other. In any order it reads one partition after the other.
-func (s *scanExecution) newPlan(ctx context.Context) Operator {
+func (s *scanExecution) newPlan(ctx context.Context) (Operator, *api.Error) {
+	if hides(s.rules) {
+		return s.findVisible()
+	}
 	scans, width := s.shardScans(), s.width()
 	for i := width; i < len(scans); i++ {
 		scans[i-width].successor = scans[i]
@@ -32,7 +35,7 @@ func (s *scanExecution) newPlan(ctx context.Context) Operator {
 	for _, o := range scans[:min(width, len(scans))] {
 		o.prefetch(ctx)
 	}
-	return plan
+	return plan, nil
 }
 
 func (s *scanExecution) shardScans() (scans []*shardScan) {

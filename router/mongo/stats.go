@@ -39,7 +39,7 @@ func (c *call) databaseSizes(ctx context.Context, list []api.CollectionInfo) (ma
 	g, inner := errgroup.WithContext(ctx)
 	g.SetLimit(64)
 	for i, info := range list {
-		if !c.s.o.Logins.May(&c.conn.who, api.RightRead, info.Name) {
+		if !c.s.o.Logins.May(&c.conn.who, api.RightRead, info.Name) || c.scope.Restricted(info.Name) {
 			continue
 		}
 		g.Go(func() error {

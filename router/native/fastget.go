@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // fastGet is the fast path for reading the newest version of one document at the local leader. Concurrent reads share one
@@ -49,7 +50,7 @@ const maxFastGetBytes = 2 << 10
 const readsAtOnce = 32
 
 // StartWire accepts the gets that qualify for the fast path.
-func (r *Server) StartWire(_ context.Context, req *wire.Request, resp *wire.Responder) wire.Start {
+func (r *Server) StartWire(ctx context.Context, req *wire.Request, resp *wire.Responder) wire.Start {
 	if req.Kind != api.KindGet || len(req.Body) > maxFastGetBytes || r.Auth.IsLimited(r.session(req.Conn).Principal()) {
 		return wire.StartApart
 	}
@@ -58,6 +59,12 @@ func (r *Server) StartWire(_ context.Context, req *wire.Request, resp *wire.Resp
 	if err := api.Decode(req.Body, &x.req); err != nil || r.Auth.Authorize(r.session(req.Conn).Principal(), req.Kind, &x.req) != nil || !r.routeFastGet(x) {
 		x.release()
 		return wire.StartApart
+	}
+	if c, _ := x.view.Collection(x.req.Collection); c.Policy(api.PolicyAccess) != nil { // the fast path applies no rules
+		if rules, e := auth.ReadRules(ctx, r.session(req.Conn).Principal(), x.view, c.Name, c); e != nil || rules.LimitsReads() {
+			x.release()
+			return wire.StartApart
+		}
 	}
 	x.r, x.resp, x.start = r, resp, time.Now()
 	x.locality = r.Loads.LocalityOf(x.view, req.Conn)

@@ -66,6 +66,8 @@ var (
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	tentativeClaim  = catcher{ring: "unit", pkg: "router/engine", run: "^TestTentativeClaim$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
+	policyFinds     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFindsUnderPolicy$", seconds: 20}
+	policySearch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSearchUnderPolicy$", seconds: 10}
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
@@ -188,6 +190,8 @@ var table = []row{
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
 	{mutant.ClaimUnvalidated, "a claim that writes nothing does not validate its query", tentativeClaim, `0 validation requests`, 1},
 	{mutant.ClaimSkipsMatch, "a queued claim skips a document that still matches after the claim before it", sharedClaims, `claimed .*, want`, 1},
+	{mutant.FilterSeesHidden, "a user's filter sees the fields that an access policy hides", policyFinds, `hidden data has changed the result`, 1},
+	{mutant.ScoresSeeHidden, "search scores use the statistics of documents that an access policy hides", policySearch, `hidden data has changed the result`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
 	{mutant.FirstWriteByClock, "a transaction that begins with a write reads at the time of its node's clock", driverEdges, `stale read`, 20},
