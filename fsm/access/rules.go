@@ -182,9 +182,11 @@ func (f *field) redact(v doc.Raw) doc.Raw {
 	return append(append(out, parts...), v[copied:it.End()]...)
 }
 
+// stars begins every masked value.
+const stars = "****"
+
 // masked reveals neither the type nor the length of a value, and never a whole string.
 func masked(v doc.Raw, keepLast int) doc.Raw {
-	const stars = "****"
 	if text, ok := v.Str(); ok && keepLast > 0 {
 		if chars := []rune(text); len(chars) > keepLast {
 			return doc.AppendString(nil, stars+string(chars[len(chars)-keepLast:]))

@@ -19,7 +19,7 @@ import (
 // confine restricts a request to the caller's prefixes, or denies it.
 func confine(req api.Message, n requirement, prefixes []string, level placement.Level) *api.Error {
 	within := func(id string) *api.Error {
-		if BeginsWithOne(id, prefixes) {
+		if beginsWithOne(id, prefixes) {
 			return nil
 		}
 		return api.Refuse(api.CodeNotAllowed, "permission denied: the %s permission on %s covers only IDs that begin with %s (extend it with idb role grant)", n.rights, n.on, strings.Join(prefixes, " or "))
@@ -77,7 +77,7 @@ func confine(req api.Message, n requirement, prefixes []string, level placement.
 		several, e := narrow(&q.Prefix)
 		if several != nil {
 			if q.Prefix = commonPrefix(several); level < placement.Level4 { // older nodes know no access rules
-				q.Filter = OnlyIDs(q.Filter, several)
+				q.Filter = onlyIDs(q.Filter, several)
 			}
 		}
 		return e
@@ -162,14 +162,14 @@ func commonPrefix(prefixes []string) string {
 	return p
 }
 
-// OnlyIDs returns a filter that also requires one of the ID prefixes. Patterns compare bytes,
+// onlyIDs returns a filter that also requires one of the ID prefixes. Patterns compare bytes,
 // whatever the query's collation is:
 //
 //	{$and: [{$and: [{}, {$or: [{_id: /^prefix/}, ...]}]}, filter]}
 //
 // A filter evaluates its $and conditions first, in order. The inner $and therefore keeps the user's filter
 // away from other documents, on which it could fail.
-func OnlyIDs(filter []byte, prefixes []string) []byte {
+func onlyIDs(filter []byte, prefixes []string) []byte {
 	and := func(b []byte) []byte {
 		return doc.AppendArrayHead(doc.AppendString(doc.AppendMapHead(b, 1), "$and"), 2)
 	}
@@ -185,24 +185,7 @@ func OnlyIDs(filter []byte, prefixes []string) []byte {
 	return append(b, filter...)
 }
 
-// ReadablePrefixes returns the parts of a prefix that the caller may read, or nil for all of it. It can fail,
-// because permissions may have changed since Authorize.
-func (r *Authorizer) ReadablePrefixes(caller *Principal, collection, prefix string) ([]string, *api.Error) {
-	s := r.ScopeOf(caller)
-	if !s.all && s.user == nil {
-		return nil, errNotLoggedIn
-	}
-	prefixes := access.Overlap(prefix, s.Readable(collection))
-	switch {
-	case len(prefixes) == 1 && prefixes[0] == prefix:
-		return nil, nil
-	case len(prefixes) == 0:
-		return nil, Denial(s.user.Name, api.RightRead, collection)
-	}
-	return prefixes, nil
-}
-
-func BeginsWithOne(id string, prefixes []string) bool {
+func beginsWithOne(id string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(id, p) })
 }
 

@@ -14,6 +14,14 @@ import (
 // hiddenDocument stands in errors for the ID of a document that the user may not read.
 const hiddenDocument = "a document that the user may not read"
 
+// readableByID returns the ID prefixes of the documents that the scope may read whole, whatever they contain.
+func (s Scope) readableByID(collection string) []string {
+	if _, rules := s.policyRules(collection); rules.LimitsReads() {
+		return nil
+	}
+	return s.Readable(collection)
+}
+
 // RedactReply removes IDs and values of unreadable documents from a response.
 func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 	name, _ := collectionOf(req)
@@ -25,16 +33,16 @@ func (r *Authorizer) RedactReply(caller *Principal, req, reply api.Message) {
 	case *api.WriteReply:
 		for i := range m.Results {
 			if e := &m.Results[i].Error; *e != nil && (*e).Code == api.CodeDuplicateValue {
-				*e = redactHolder(*e, r.ScopeOf(caller).Readable(name))
+				*e = redactHolder(r.ScopeOf(caller), name, *e)
 			} else if q, ok := req.(*api.WriteRequest); ok && *e != nil {
 				*e = RedactValidation(r.ScopeOf(caller), name, q.Items[i].ID, *e)
 			}
 		}
 	case *api.UniqueValuesReply:
-		readable := r.ScopeOf(caller).Readable(name)
+		s := r.ScopeOf(caller)
 		for i := range m.Values {
-			if v := &m.Values[i]; v.Error != nil && !BeginsWithOne(v.Holder, readable) {
-				v.Error, v.Holder = redactHolder(v.Error, nil), ""
+			if v := &m.Values[i]; v.Error != nil && !beginsWithOne(v.Holder, s.readableByID(name)) {
+				v.Error, v.Holder = redactHolder(s, name, v.Error), ""
 			}
 		}
 	case *api.IndexesReply:
@@ -75,45 +83,75 @@ func RedactCommit(s Scope, req *api.CommitRequest, e *api.Error) *api.Error {
 			return RedactValidation(s, c.Name, e.Validation.ID, e)
 		}
 		if e.Code == api.CodeDuplicateValue {
-			return redactHolder(e, s.Readable(c.Name))
+			return redactHolder(s, c.Name, e)
 		}
-		// A search of an index conflicts with any prepared write in its range.
+		if e.Code == api.CodeWriteRejected {
+			id, _, _ := strings.Cut(about, ": ")
+			return redactRejection(s, c.Name, c.Name+"/"+id, e)
+		}
+		// A search conflicts with any prepared write in its range, and under a policy so does a scan.
+		ranges := len(c.Searches) > 0 || s.Restricted(c.Name)
 		written := func(w api.WriteItem) bool { return strings.HasPrefix(about, router.ShowID(w.ID)+": ") }
-		if e.Code == api.CodeTxnConflict && len(c.Searches) > 0 && !BeginsWithOne(about, s.Readable(c.Name)) && !slices.ContainsFunc(c.Writes, written) {
-			return api.Refuse(e.Code, "%s: another transaction writes in an index range that this one searched (run the transaction again)", c.Name)
+		if e.Code == api.CodeTxnConflict && ranges && !beginsWithOne(about, s.readableByID(c.Name)) && !slices.ContainsFunc(c.Writes, written) {
+			return api.Refuse(e.Code, "%s: another transaction writes in a range that this one has read (run the transaction again)", c.Name)
 		}
 	}
 	return e
 }
 
 // RedactValidation removes the values from the rejection of an unreadable document by a schema. After an
-// update they may be stored ones.
+// update they may be stored ones. It omits the violations of hidden and masked fields.
 func RedactValidation(s Scope, collection, id string, e *api.Error) *api.Error {
-	if e.Code != api.CodeWriteRejected || !strings.Contains(e.Message, api.SchemaViolated) || BeginsWithOne(id, s.Readable(collection)) {
+	if e.Code != api.CodeWriteRejected {
 		return e
 	}
-	redacted := &api.Error{Code: e.Code, Message: api.SchemaViolated}
-	if v := e.Validation; v != nil {
-		redacted.Validation = &api.Validation{ID: id, Omitted: v.Omitted}
-		for _, x := range v.Violations {
-			redacted.Validation.Violations = append(redacted.Validation.Violations, api.Violation{Path: x.Path, Rule: x.Rule, Location: x.Location, Message: x.Message})
-		}
-		redacted.Message = redacted.Validation.String()
+	rules, subject := s.Rules(collection), router.Subject{Collection: collection, ID: id}.String()
+	if !strings.Contains(e.Message, api.SchemaViolated) {
+		return redactRejection(s, collection, subject, e)
 	}
-	redacted.Message = router.Subject{Collection: collection, ID: id}.String() + ": " + redacted.Message
+	if !rules.ConcealsFields() && beginsWithOne(id, s.Readable(collection)) { // a policy lets no hidden document get here
+		return e
+	}
+	redacted := &api.Error{Code: e.Code, Message: subject + ": " + api.SchemaViolated}
+	if e.Validation == nil {
+		return redacted
+	}
+	v := &api.Validation{ID: id}
+	if !rules.ConcealsFields() {
+		v.Omitted = e.Validation.Omitted
+	}
+	for _, x := range e.Validation.Violations {
+		if !rules.Conceals(x.Path) {
+			v.Violations = append(v.Violations, api.Violation{Path: x.Path, Rule: x.Rule, Location: x.Location, Message: x.Message})
+		}
+	}
+	if len(v.Violations) > 0 {
+		redacted.Validation, redacted.Message = v, subject+": "+v.String()
+	}
 	return redacted
 }
 
-// redactHolder removes from a duplicate key error (heldBy) the ID of the other document, unless it begins
-// with a readable prefix.
-func redactHolder(e *api.Error, readable []string) *api.Error {
-	const by = " is held by "
-	at := strings.LastIndex(e.Message, by)
-	if at < 0 || BeginsWithOne(e.Message[at+len(by):], readable) {
+// redactRejection removes the reason of an index or a migration, which may quote any field.
+func redactRejection(s Scope, collection, subject string, e *api.Error) *api.Error {
+	if !s.Rules(collection).ConcealsFields() {
 		return e
 	}
-	redacted := *e
-	redacted.Message = e.Message[:at+len(by)] + hiddenDocument
+	return api.Refuse(e.Code, "%s: a rule of the collection rejects the write (the access policy withholds the details)", subject)
+}
+
+// redactHolder removes from a duplicate key error (heldBy) the ID of the other document, unless the ID
+// shows that it is readable.
+func redactHolder(s Scope, collection string, e *api.Error) *api.Error {
+	const by = " is held by "
+	at := strings.LastIndex(e.Message, by)
+	if at < 0 || beginsWithOne(e.Message[at+len(by):], s.readableByID(collection)) {
+		return e
+	}
+	redacted, holder := *e, hiddenDocument
+	if s.Restricted(collection) {
+		holder = "another document" // it may be visible
+	}
+	redacted.Message = e.Message[:at+len(by)] + holder
 	if index := strings.LastIndex(e.Message, " (unique index "); index > at {
 		redacted.Message += e.Message[index:]
 	}

@@ -2,6 +2,8 @@ package auth
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -98,13 +100,29 @@ func (s Scope) Covers(before Scope, collection string) *api.Error {
 		return errNotLoggedIn
 	}
 	now := s.Readable(collection)
-	if slices.ContainsFunc(before.Readable(collection), func(p string) bool { return !BeginsWithOne(p, now) }) {
+	if slices.ContainsFunc(before.Readable(collection), func(p string) bool { return !beginsWithOne(p, now) }) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: user %s lost read permissions on %s while the query was open (run it again)", s.user.Name, cmp.Or(collection, "the cluster"))
 	}
 	if name, rules := s.policyRules(collection); rules.LimitsReads() && !rules.ReadsAlike(before.Rules(name)) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: the rules of user %s in %s changed while the query was open (run it again)", s.user.Name, name)
 	}
 	return nil
+}
+
+// ReadDigest identifies what the scope may read of a collection, for a response that is stored. It is empty if
+// that is nothing.
+func (s Scope) ReadDigest(collection string) string {
+	if len(s.Readable(collection)) == 0 {
+		return ""
+	}
+	sum := sha256.Sum256(s.Rules(collection).EncodeReads())
+	return hex.EncodeToString(sum[:16])
+}
+
+// CoversDigest reports whether the scope may read all that a ReadDigest stands for.
+func (s Scope) CoversDigest(digest, collection string) bool {
+	now := s.ReadDigest(collection)
+	return digest == "" || digest == now || now != "" && !s.Rules(collection).LimitsReads()
 }
 
 // StillAllowed returns an error if a connection has lost a permission that a request may have used.

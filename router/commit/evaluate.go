@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/fsm/update"
@@ -23,9 +24,9 @@ import (
 // MaxParallelReads is how many documents of one request are evaluated at once. Each holds two versions.
 const MaxParallelReads = 16
 
-// evaluatedDoc is a document whose next version the coordinator computes before the commit: for hooks,
-// for unique values, or because Apply does not know the update's operators. The commit validates the
-// version that was read.
+// evaluatedDoc is a document whose next version the coordinator computes before the commit: for an access
+// policy, for hooks, for unique values, or because Apply does not know the update's operators. The commit
+// validates the version that was read.
 //
 // Where unique values depend on it, the request names that version. So every coordinator of the
 // transaction derives the same index entries, and with them the same participants.
@@ -34,6 +35,7 @@ type evaluatedDoc struct {
 	coll   *placement.Collection
 	set    *unique.Set // nil: the writes change no unique value
 	hooks  hook.Chain
+	rules  *access.Rules        // of the user; nil: no policy restricts it, or only a reference changes the document
 	exists func(id string) bool // see hook.Change; nil if only a reference changes it
 	key    docKey
 	items  []*api.WriteItem // none: only a reference changes it
@@ -51,7 +53,7 @@ type evaluatedDoc struct {
 
 	ops          []txn.Op // that store the result; nil: the log carries the items
 	gives, takes []unique.Held
-	values       []byte     // the body that has the values in takes
+	values       []byte     // the body that has the values in takes, as errors may show it
 	rejection    *api.Error // why the transaction cannot commit
 }
 
@@ -63,12 +65,12 @@ func (d *evaluatedDoc) subject() router.Subject {
 
 // logsResult reports whether the log must carry the result instead of the operations.
 func (d *evaluatedDoc) logsResult() bool {
-	return len(d.hooks) > 0 || slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return w.FullLanguage })
+	return len(d.hooks) > 0 || d.rules != nil || slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return w.FullLanguage })
 }
 
 // evaluatedDocs lists the documents of one collection that have to be evaluated. writes has the index of
 // each document in its part.
-func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
+func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, rules *access.Rules, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
 	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll)
 	reachable := t.relate(v, coll, c)
 	var docs []*evaluatedDoc
@@ -80,7 +82,7 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 			return nil, nil
 		}
 		changesValues := set != nil && (len(hooks) > 0 || !KeepsUniqueValues(w, set))
-		if !changesValues && !w.FullLanguage && !ChangesReferences(coll, w) && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
+		if rules == nil && !changesValues && !w.FullLanguage && !ChangesReferences(coll, w) && (!reachable || w.Op == api.OpDelete) && hooks.Passes(ctx, coll, w) {
 			continue
 		}
 		if byID == nil {
@@ -88,7 +90,7 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 		}
 		d := byID[w.ID]
 		if d == nil {
-			d = &evaluatedDoc{view: v, coll: coll, key: docKey{coll.Name, w.ID}, hooks: hooks, part: t.Part(router.PartitionOf(v, coll, w.ID)), write: writes[w.ID]}
+			d = &evaluatedDoc{view: v, coll: coll, key: docKey{coll.Name, w.ID}, hooks: hooks, rules: rules, part: t.Part(router.PartitionOf(v, coll, w.ID)), write: writes[w.ID]}
 			docs, byID[w.ID] = append(docs, d), d
 		}
 		if changesValues {
@@ -228,7 +230,8 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	limits, s := t.r.Limits(d.view), d.subject()
 	d.links, d.ops, d.gives, d.takes = links{}, nil, nil, nil
 	logsResult := d.logsResult()
-	next := old
+	guard := d.rules.Guard(d.id(), old, t.ID.Time)
+	next := guard.Visible
 	var how txn.Provenance
 	for _, w := range d.items {
 		op := txn.OpOf(w, d.view.Level)
@@ -239,14 +242,21 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		}
 		if rejection != nil {
 			d.rejection = t.r.Describe(&api.Error{Code: rejection.Code, Version: rejection.Version}, s, rejection.Detail)
+			if d.rules != nil && !t.r.IsCurrent(ctx, d.coll) {
+				d.rejection = outdatedRules(s)
+			}
 			return nil
 		}
-		next.Body, next.Version = body, old.Version+1
+		next.Body, next.Version = body, guard.Visible.Version+1
 		if d.set != nil && !logsResult && (w.Op == api.OpUpdate || w.Op == api.OpUpsert) {
 			// A unique value that is the current time has to be the one that is evaluated here.
 			u, err := update.Parse(w.Body, doc.Form2)
 			logsResult = err == nil && u.UsesTime() && d.set.Touches(u.Paths())
 		}
+	}
+	if next.Body, e = guard.Merge(next.Body, limits.MaxBytes); e != nil {
+		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), e)
+		return nil
 	}
 	if next.Body = t.refs.act(d, old.Body, next.Body); d.changed {
 		if logsResult = true; len(d.items) == 0 || how.Kind == txn.Updated {
@@ -272,6 +282,10 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		}
 		next.Body = change.New
 	}
+	if e := guard.Admit(next.Body); e != nil {
+		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), e)
+		return nil
+	}
 	t.refs.inspect(d, old.Body, next.Body)
 	if logsResult {
 		if size.Add(int64(len(next.Body))) > txn.MaxBytes {
@@ -285,7 +299,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	}
 	d.gives, d.takes = ValueChanges(d.set, d.id(), old.Body, next.Body)
 	if len(d.takes) > 0 {
-		d.values = next.Body
+		d.values = d.rules.Redact(next.Body)
 	}
 	if why := d.set.Check(d.id(), next.Body); why != "" {
 		d.rejection = api.Refuse(api.CodeTooManyItems, "%s: %s", s, why)
@@ -310,10 +324,14 @@ func (r *Committer) IsCurrent(ctx context.Context, coll *placement.Collection) b
 func (r *Committer) Rejected(ctx context.Context, coll *placement.Collection, id string, rejection *api.Error) *api.Error {
 	s := router.Subject{Collection: coll.Name, ID: id}
 	if !r.IsCurrent(ctx, coll) {
-		return api.Refuse(api.CodeTxnConflict, "%s: the rules of the collection may have changed (run the transaction again)", s)
+		return outdatedRules(s)
 	}
 	rejection.Message = s.String() + ": " + rejection.Message
 	return rejection
+}
+
+func outdatedRules(s router.Subject) *api.Error {
+	return api.Refuse(api.CodeTxnConflict, "%s: the rules of the collection may have changed (run the transaction again)", s)
 }
 
 // resultOps returns the operations that store a result.
@@ -336,7 +354,7 @@ func (d *evaluatedDoc) resultOps(old *api.Document, body []byte, how *txn.Proven
 
 // stored returns the version of a document that the writes apply to. Its body is nil if there is none.
 func (t *Transaction) stored(ctx context.Context, d *evaluatedDoc) (api.Document, *api.Error) {
-	d.fetched = !d.read && (len(d.items) == 0 || d.items[0].Op != api.OpInsert)
+	d.fetched = !d.read && (len(d.items) == 0 || d.items[0].Op != api.OpInsert || d.rules != nil)
 	if got := d.prefetched; got != nil {
 		d.at, d.prefetched = hlc.Timestamp(got.UpdatedAt), nil
 		return *got, nil

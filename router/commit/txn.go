@@ -19,6 +19,7 @@ import (
 	"github.com/impossibledb/idb/client/trace"
 	"github.com/impossibledb/idb/client/workers"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -379,6 +380,10 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 		if e != nil {
 			return e
 		}
+		rules := access.ForWrites(v, coll, subjectOf(ctx))
+		if c, e = t.withHiddenReads(ctx, c, rules); e != nil {
+			return e
+		}
 		t.names[coll.ID] = coll.Name
 		if t.built == 0 || v.Epoch < t.built {
 			t.built = v.Epoch
@@ -454,7 +459,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
 			t.writes++
 		}
-		more, e := t.evaluatedDocs(ctx, v, coll, c, at)
+		more, e := t.evaluatedDocs(ctx, v, coll, rules, c, at)
 		if e != nil {
 			return e
 		}

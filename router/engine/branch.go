@@ -278,12 +278,16 @@ func (b *branching) copyIndexes(ctx context.Context, c *copying) *api.Error {
 	return nil
 }
 
-// copyPolicies also copies the current audit setting, so that a branch is no way around it.
+// copyPolicies copies the current access policy and audit setting, so that a branch of an earlier time is no
+// way around them.
 func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
 	origin, _ := doc.Form2.Marshal(&b.BranchOrigin) // it was decoded from a document
 	policies := slices.DeleteFunc(slices.Clone(c.then.Policies), func(p api.Policy) bool {
 		return p.Kind == api.PolicyBranch || p.Kind == api.PolicyReferences || p.Kind == api.PolicyMaterialized // a copy must not depend on a source
 	})
+	if current := c.source.Policy(api.PolicyAccess); current != nil {
+		policies = append(policies, *current) // it replaces that of the time
+	}
 	for _, p := range append(policies, b.references(c), api.Policy{Kind: api.PolicyBranch, Body: origin}) {
 		id := b.e.NewRequestID()
 		set := &placement.SetPolicy{Request: id, Collection: c.target, Change: api.PolicyChange{Kind: p.Kind, Body: p.Body}, Time: id.Time}

@@ -87,7 +87,7 @@ func (s *Session) mayWork(c *consumer) error {
 	case c.IsSink():
 		return api.Refuse(api.CodeBadRequest, "%s is a sink, which has no workers", c.Name)
 	case c.ownedBy(s.e.Auth.ScopeOf(s.caller)):
-		if _, e := s.e.Auth.ReadablePrefixes(s.caller, name, ""); e != nil {
+		if e := s.authorize(api.KindWatch, &api.WatchRequest{Collection: name}); e != nil {
 			return e
 		}
 		return nil

@@ -2,9 +2,14 @@ package engine
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/hook"
 )
 
@@ -14,6 +19,9 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 	if e != nil {
 		r.Auth.RecordRejectedWrite(caller, req.Collection, "", "write", e)
 		return nil, e
+	}
+	if r.Auth.ScopeOf(caller).Restricted(req.Collection) { // cascades and unique values count
+		reply.Cost = auth.RedactCost(reply.Cost)
 	}
 	for i := range reply.Results {
 		rejection := reply.Results[i].Error
@@ -34,8 +42,12 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 
 // commitAudited serves KindCommit. It records a rejection once per collection, under the first written document.
 func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
-	reply, e := r.Commits.Commit(hook.WithActor(ctx, r.Auth.Actor(caller)), req)
+	scope := r.Auth.ScopeOf(caller)
+	reply, e := r.Commits.Commit(commit.WithSubject(hook.WithActor(ctx, r.Auth.Actor(caller)), scope.Subject()), req)
 	if e == nil {
+		if slices.ContainsFunc(req.Collections, func(c api.TxnCollection) bool { return scope.Restricted(c.Name) }) {
+			reply.Cost = auth.RedactCost(reply.Cost)
+		}
 		return reply, nil
 	}
 	for i := range req.Collections {
@@ -44,4 +56,50 @@ func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req 
 		}
 	}
 	return nil, e
+}
+
+// confineRanges keeps a client from probing hidden documents with the ranges of a commit, whose bounds and
+// timestamps it can choose. Under a policy a range covers a whole partition key, or the collection.
+func (s *Session) confineRanges(req *api.CommitRequest) *api.Error {
+	scope := s.e.Auth.ScopeOf(s.caller)
+	for i := range req.Collections {
+		c := &req.Collections[i]
+		if len(c.Ranges)+len(c.Searches) == 0 || !scope.Restricted(c.Name) {
+			continue
+		}
+		if len(c.Searches) > 0 { // a query under a policy returns none
+			return api.Refuse(api.CodeNotAllowed, "permission denied: %s has an access policy, so a commit cannot name ranges of its indexes (run the transaction again)", c.Name)
+		}
+		coll, _ := s.e.Opts.Placement.View().Collection(c.Name)
+		for j, g := range c.Ranges {
+			if g.From != "" && g.From == g.To {
+				continue
+			}
+			c.Ranges[j] = api.TxnRange{At: g.At}
+			if coll != nil && coll.Options.Separator != "" {
+				if key, _, found := strings.Cut(g.Prefix, coll.Options.Separator); found {
+					c.Ranges[j].Prefix = key + coll.Options.Separator
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// lockFor serves KindLock. A hidden document is locked like one that does not exist.
+func (r *Engine) lockFor(ctx context.Context, caller *auth.Principal, req *api.LockRequest) (*api.LockReply, *api.Error) {
+	reply, e := r.Commits.Lock(ctx, caller, req)
+	if e != nil || req.Document == "" || reply.Result.Error != nil {
+		return reply, e
+	}
+	// The lock may have taken long, and the user may have lost the permission meanwhile.
+	rules := r.Auth.ScopeOf(caller).Rules(req.Collection)
+	if e := r.Auth.Authorize(caller, api.KindLock, req); e != nil {
+		return nil, e
+	}
+	if !rules.Show(&reply.Result.Doc) {
+		absent := &fsm.Error{Code: api.CodeNotFound}
+		reply.Result = api.GetResult{Error: r.ToReadError(absent, router.Subject{Collection: req.Collection, ID: req.Document})}
+	}
+	return reply, nil
 }

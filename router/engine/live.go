@@ -4,8 +4,9 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
 )
 
 // Live changes the queries of one of the session's live sets, and waits for the set's next delivery. Pages but
@@ -37,25 +38,28 @@ func (s *Session) LiveInterrupt(_ context.Context, req *api.LiveInterruptRequest
 // liveAccess checks a live query as a find of the session.
 type liveAccess struct{ s *Session }
 
-func (a liveAccess) Narrow(req *api.FindRequest) *api.Error {
+func (a liveAccess) Narrow(req *api.FindRequest) (*access.Rules, *api.Error) {
 	if e := a.s.authorize(api.KindFind, req); e != nil {
-		return e
+		return nil, e
 	}
 	v := a.s.e.Opts.Placement.View()
 	if _, hidden := v.Collection(req.Collection); !hidden && v.ViewNamed(req.Collection) != nil {
-		return api.Refuse(api.CodeNotLive, "%s is a view, and a live query needs a collection (query its source, or a materialized view)", req.Collection)
+		return nil, api.Refuse(api.CodeNotLive, "%s is a view, and a live query needs a collection (query its source, or a materialized view)", req.Collection)
 	}
-	return nil
+	if rules := a.s.e.Auth.ScopeOf(a.s.caller).Rules(req.Collection); rules.LimitsReads() {
+		return rules, nil
+	}
+	return nil, nil
 }
 
 func (a liveAccess) Admit() (func(), *api.Error) { return a.s.e.Auth.AdmitLiveQuery(a.s.caller) }
 
 func (a liveAccess) Version() any {
 	type version struct {
-		scope   auth.Scope
-		catalog uint64
+		view    *placement.View
+		subject string
 	}
-	return version{a.s.e.Auth.ScopeOf(a.s.caller), a.s.e.Opts.Placement.View().Catalog}
+	return version{a.s.e.Opts.Placement.View(), string(a.s.e.Auth.ScopeOf(a.s.caller).Subject().Encode())}
 }
 
 func (a liveAccess) Audit(req *api.FindRequest) *api.Error {

@@ -98,7 +98,7 @@ func (rs *sessionRecords) lastDistributed(id string) *atomic.Uint64 {
 
 // committed notes the commit of a record.
 func (rs *sessionRecords) committed(id string, reply api.CommitReply) {
-	if reply.Cost.Groups > 1 {
+	if reply.Cost.Groups != 1 { // an access policy withholds it
 		rs.lastDistributed(id).Store(reply.Time)
 	}
 }

@@ -68,12 +68,20 @@ func (s *Session) Write(ctx context.Context, req *api.WriteRequest) (*api.WriteR
 
 // Commit validates the reads of a transaction and commits its writes.
 func (s *Session) Commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+	if e := s.confineRanges(req); e != nil {
+		return nil, e
+	}
+	return s.commit(ctx, req)
+}
+
+// commit is Commit for a transaction whose reads this node has recorded itself.
+func (s *Session) commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
 	return runAs(ctx, s, api.KindCommit, req, s.e.commitAudited)
 }
 
 // Lock takes a pessimistic lock on a document or a collection.
 func (s *Session) Lock(ctx context.Context, req *api.LockRequest) (*api.LockReply, *api.Error) {
-	return runAs(ctx, s, api.KindLock, req, s.e.Commits.Lock)
+	return runAs(ctx, s, api.KindLock, req, s.e.lockFor)
 }
 
 // Evaluate applies writes to a given document and stores nothing.

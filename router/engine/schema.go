@@ -145,12 +145,16 @@ func (b *backend) Inspect(ctx context.Context, collection string, item *api.Writ
 	if err != nil || v.Warn || item.Op != api.OpInsert && (item.Op != api.OpPut || v.Moderate) || len(e.Commits.Hooks.For(c)) > 1 {
 		return err
 	}
+	scope := e.Auth.ScopeOf(b.s.caller)
+	if scope.Rules(collection).ConcealsFields() { // the body lacks stored fields
+		return nil
+	}
 	rejection, err := hook.Chain{e.schemas}.Run(ctx, &hook.Change{Collection: c, ID: item.ID, New: item.Body}, doc.Limits{})
 	if rejection == nil {
 		return err
 	}
 	rejection = e.Commits.Rejected(ctx, c, item.ID, rejection)
-	return auth.RedactValidation(e.Auth.ScopeOf(b.s.caller), collection, item.ID, rejection)
+	return auth.RedactValidation(scope, collection, item.ID, rejection)
 }
 
 // maxExplained is how many rejections of one batch keep their details, which are much larger than a message.

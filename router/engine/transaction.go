@@ -88,7 +88,7 @@ func (b *backend) Commit(ctx context.Context, req *api.CommitRequest, repeat boo
 	ctx = jobs.Uninterrupted(ctx)
 	writes := len(req.Collections) > 0 && len(req.Collections[0].Writes) > 0
 	return retryRequest(ctx, writes, writes && repeat, func() (*api.CommitReply, *api.Error) {
-		reply, e := b.s.Commit(ctx, req)
+		reply, e := b.s.commit(ctx, req)
 		if e != nil && mutant.On(mutant.EngineRetriesUnderNewID) {
 			req.ID = b.NewRequestID()
 		}

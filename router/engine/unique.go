@@ -2,24 +2,26 @@ package engine
 
 import (
 	"context"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 )
 
 // UniqueValues returns the unique values that documents would hold, and the documents that hold them now.
 // It needs the permission to write the documents, and reveals no more than the error of that write.
 func (s *Session) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (*api.UniqueValuesReply, *api.Error) {
-	return run(ctx, s, api.KindUniqueValues, req, s.e.uniqueValues)
+	return runAs(ctx, s, api.KindUniqueValues, req, s.e.uniqueValues)
 }
 
 func (b *backend) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (api.UniqueValuesReply, error) {
 	return retryRead(ctx, func() (*api.UniqueValuesReply, *api.Error) { return b.s.UniqueValues(ctx, req) })
 }
 
-func (e *Engine) uniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (*api.UniqueValuesReply, *api.Error) {
+func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *api.UniqueValuesRequest) (*api.UniqueValuesReply, *api.Error) {
 	v, c, err := e.LookupCollection(ctx, req.Collection)
 	if err != nil {
 		return nil, err
@@ -27,6 +29,10 @@ func (e *Engine) uniqueValues(ctx context.Context, req *api.UniqueValuesRequest)
 	reply := new(api.UniqueValuesReply)
 	set := unique.SetOf(c)
 	if set == nil {
+		return reply, nil
+	}
+	// Redacted documents have other values than the stored ones, so only the commit can check those.
+	if rules := e.Auth.ScopeOf(caller).Rules(c.Name); rules != nil && set.Touches(slices.Concat(rules.Hidden, rules.Masked)) {
 		return reply, nil
 	}
 	byEntries := map[placement.CollectionID][]int{} // positions in reply.Values

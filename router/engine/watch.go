@@ -1,71 +1,55 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/feed"
 )
 
-// watchFor serves KindWatch, without the changes of documents that the client may not read. If the
-// client's permissions change while the request waits, it reads the same changes again.
+// watchFor serves KindWatch, with the changes that the client may read.
 func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.WatchRequest) (*feed.Page, *api.Error) {
 	return r.watchByID(ctx, caller, req, 0)
 }
 
 // watchByID is watchFor for the collection with an ID, if that is not 0. The request has its current name.
 func (r *Engine) watchByID(ctx context.Context, caller *auth.Principal, req *api.WatchRequest, id placement.CollectionID) (*feed.Page, *api.Error) {
-	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, "")
-	if e != nil {
-		return nil, e
-	}
 	q := *req
 	q.Hold = r.Auth.ScopeOf(caller).LeaseID(req.Hold)
-	for {
-		if q.Filter = req.Filter; within != nil && len(req.Filter) > 0 {
-			q.Filter = auth.OnlyIDs(req.Filter, within)
-		}
-		page, e := r.Feeds.WatchByID(ctx, &q, id, within)
-		now, denied := r.Auth.ReadablePrefixes(caller, req.Collection, "")
-		switch {
-		case denied != nil:
-			return nil, denied
-		case !slices.Equal(now, within):
-			if within = now; e == nil {
-				q.From, q.WaitMillis = page.From, 0
-			}
-		case e != nil || within == nil:
-			return page, e
-		default:
-			page.Until, page.Cost = feed.RedactToken(page.Until, within), auth.RedactCost(page.Cost)
-			return page, nil
-		}
+	page, e := r.Feeds.WatchByID(ctx, &q, id, r.viewer(caller))
+	// The user may have lost the permission while the request waited.
+	if e = cmp.Or(r.Auth.Authorize(caller, api.KindWatch, req), e); e != nil {
+		return nil, e
 	}
+	page.Cost = r.feedCost(caller, req.Collection, page.Cost)
+	return page, nil
 }
 
 // changesFor serves KindChanges in the same way.
 func (r *Engine) changesFor(ctx context.Context, caller *auth.Principal, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
-	page, e := r.Feeds.Changes(ctx, req)
-	if e != nil {
+	page, e := r.Feeds.Changes(ctx, req, r.viewer(caller))
+	if e = cmp.Or(r.Auth.Authorize(caller, api.KindChanges, req), e); e != nil {
 		return nil, e
 	}
-	within, e := r.Auth.ReadablePrefixes(caller, req.Collection, "")
-	if e != nil || within == nil {
-		return page, e
-	}
-	docs, collections := page.Docs, page.Collections
-	page.Docs, page.Collections = nil, nil
-	page.Until, page.Cost = feed.RedactToken(page.Until, within), auth.RedactCost(page.Cost)
-	for i := range docs {
-		if auth.BeginsWithOne(docs[i].ID, within) {
-			page.Docs, page.Collections = append(page.Docs, docs[i]), append(page.Collections, collections[i])
-		}
-	}
+	page.Cost = r.feedCost(caller, req.Collection, page.Cost)
 	return page, nil
+}
+
+func (r *Engine) viewer(caller *auth.Principal) feed.Viewer {
+	return func() *access.Subject { return r.Auth.ScopeOf(caller).Subject() }
+}
+
+func (r *Engine) feedCost(caller *auth.Principal, collection string, c api.Cost) api.Cost {
+	if r.Auth.ScopeOf(caller).Rules(collection).LimitsReads() {
+		return auth.RedactCost(c)
+	}
+	return c
 }
 
 // holdFor serves KindHold for the connection's user.

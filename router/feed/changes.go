@@ -32,7 +32,7 @@ const (
 
 // Changes serves KindChanges. It merges the next changes of every group, up to the position that all have
 // reached. Changes after that position are read again by the next request.
-func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest) (*api.ChangesPage, *api.Error) {
+func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest, viewer Viewer) (*api.ChangesPage, *api.Error) {
 	start := time.Now()
 	from := fsm.AfterChanges(hlc.Timestamp(req.After))
 	if len(req.From) > 0 {
@@ -46,7 +46,7 @@ func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest) (*api.Cha
 	}
 	var p router.Backoff
 	for {
-		page, e := r.changesOnce(ctx, req, from)
+		page, e := r.changesOnce(ctx, req, from, viewer)
 		if e == nil {
 			page.Cost.WaitMicros = router.Micros(start)
 			return page, nil
@@ -65,13 +65,19 @@ func (r *Reader) Changes(ctx context.Context, req *api.ChangesRequest) (*api.Cha
 	}
 }
 
-func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from fsm.ChangePosition) (*api.ChangesPage, *api.Error) {
+func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from fsm.ChangePosition, viewer Viewer) (*api.ChangesPage, *api.Error) {
 	subj := router.Subject{Collection: cmp.Or(req.Collection, "changes")}
 	v, e := r.ReadyView()
 	if e != nil {
 		return nil, e
 	}
 	q := fsm.ChangesQuery{Epoch: v.Epoch, From: from, To: hlc.Timestamp(req.To), NoBody: req.NoBody}
+	if req.Collection != "" && v.Level >= placement.Level4 { // groups serve changes whatever name and policy the gateway knows
+		var err error
+		if v, err = r.Opts.Placement.Refresh(ctx); err != nil {
+			return nil, r.ToReadError(err, subj)
+		}
+	}
 	if req.Number != 0 {
 		if v, e = r.everNamed(ctx, v, req); e != nil {
 			return nil, e
@@ -79,11 +85,6 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 		q.Epoch, q.Collection = v.Epoch, placement.CollectionID(req.Number)
 	} else if req.Collection != "" {
 		var c *placement.Collection
-		if v.Level >= placement.Level4 { // groups serve changes whatever name the gateway knows
-			if _, err := r.Opts.Placement.Refresh(ctx); err != nil {
-				return nil, r.ToReadError(err, subj)
-			}
-		}
 		if v, c, e = r.ReadableCollection(ctx, req.Collection); e != nil {
 			return nil, e
 		}
@@ -104,14 +105,47 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 	// Request slightly more than each group's expected share. A group examines as many changes as requested,
 	// and any surplus is read again.
 	q.Limit, q.MaxBytes = min(limit, limit/len(groups)+limit/(4*len(groups))+8), max(most/len(groups), 1)
-	pages, e := r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, subj)
-	switch {
-	case e == nil:
-		return mergeChanges(v, pages, req, q, limit), nil
-	case e.Code == api.CodeHistoryExpired:
+	page, e := r.visibleChanges(ctx, v, req, q, limit, r.visibility(viewer, req.Collection))
+	if e != nil && e.Code == api.CodeHistoryExpired {
 		return nil, api.Refuse(e.Code, "%s: some changes after %s are not known: %s (read the documents by a scan, and go on after its time)", subj, from.Time.Time().Format(time.RFC3339Nano), e.Message)
 	}
-	return nil, e
+	return page, e
+}
+
+// visibleChanges reads a page whose resume token names no hidden document. It reads on while a commit has had
+// only hidden changes.
+func (r *Reader) visibleChanges(ctx context.Context, v *placement.View, req *api.ChangesRequest, q fsm.ChangesQuery, limit int, sees *visibility) (*api.ChangesPage, *api.Error) {
+	subj, from := router.Subject{Collection: cmp.Or(req.Collection, "changes")}, q.From
+	limited := q.Collection != 0 && sees.limits(q.Collection)
+	if limited {
+		q.NoBody, q.Before = false, true
+	}
+	for {
+		pages, e := r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, subj)
+		if e != nil {
+			return nil, e
+		}
+		for _, p := range pages {
+			var err error
+			if !limited { // a reader of all collections can be restricted only in dropped ones
+				p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return sees.limits(c.Collection) })
+			} else if p.Changes, err = sees.selectChanges(ctx, p.Changes, &selection{noBody: req.NoBody, noBefore: true}); err != nil {
+				return nil, r.ToReadError(err, subj)
+			}
+		}
+		page, last, until := mergeChanges(v, pages, req, q, limit)
+		if until.Whole() || !page.More || !sees.limits(until.Collection) {
+			return page, nil
+		}
+		if len(page.Docs) == 0 {
+			last = fsm.AfterChanges(until.Time - 1)
+		}
+		if last.Compare(&from) > 0 {
+			page.Until = encodeToken(v, last)
+			return page, nil
+		}
+		q.From = until
+	}
 }
 
 // everNamed returns a view in which the collection with this ID has this name, or had it until it was
@@ -182,6 +216,9 @@ func (s *selection) apply(ctx context.Context, c *fsm.Change) (matches bool, err
 	if s.noBody {
 		c.Document.Body, c.Before.Body = nil, nil
 	}
+	if len(c.Document.Body)+len(c.Before.Body) > maxEventBytes {
+		c.Before.Body = nil // the version still shows that there was a pre-image
+	}
 	return matches, nil
 }
 
@@ -217,9 +254,6 @@ func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*chan
 		if err != nil {
 			return nil, err
 		}
-		if len(c.Document.Body)+len(c.Before.Body) > maxEventBytes {
-			c.Before.Body = nil // the version still shows that there was a pre-image
-		}
 		if matches {
 			kept = append(kept, c)
 		}
@@ -229,14 +263,15 @@ func localChanges(ctx context.Context, g router.Group, q *changesRequest) (*chan
 	return (*changesResponse)(page), nil
 }
 
-// mergeChanges merges the groups' pages in position order.
-func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.ChangesQuery, limit int) *api.ChangesPage {
+// mergeChanges merges the groups' pages in position order. It also returns the positions of the last change and
+// of the page's end.
+func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesRequest, q fsm.ChangesQuery, limit int) (out *api.ChangesPage, last, until fsm.ChangePosition) {
 	end := fsm.AfterChanges(q.To)
 	if end.Compare(&q.From) < 0 {
 		end = q.From
 	}
-	until := end
-	out := &api.ChangesPage{From: req.From, To: uint64(q.To), Cost: api.Cost{Groups: uint32(len(pages)), ReadVersion: uint64(q.To)}}
+	until = end
+	out = &api.ChangesPage{From: req.From, To: uint64(q.To), Cost: api.Cost{Groups: uint32(len(pages)), ReadVersion: uint64(q.To)}}
 	var all []fsm.Change
 	for _, p := range pages {
 		if p.Until.Compare(&until) < 0 && !mutant.On(mutant.ChangesUntilLast) {
@@ -260,13 +295,13 @@ func mergeChanges(v *placement.View, pages []*fsm.ChangesPage, req *api.ChangesR
 		until = all[n-1].ChangePosition
 	}
 	for _, c := range all {
-		out.Docs = append(out.Docs, c.Document)
+		out.Docs, last = append(out.Docs, c.Document), c.ChangePosition
 		out.Collections = append(out.Collections, uint32(c.Collection))
 		out.Cost.Bytes += uint64(len(c.Document.Body))
 	}
 	out.Cost.Docs = uint64(len(all))
 	out.Until, out.More = encodeToken(v, until), until != end
-	return out
+	return out, last, until
 }
 
 // The encoding of a position in the order of changes:

@@ -90,14 +90,14 @@ func TestLargeChanges(t *testing.T) {
 		at := fsm.ChangePosition{Time: hlc.Timestamp(10 + i), Partition: placement.PartitionID(i), Collection: 1, ID: "a"}
 		pages = append(pages, &fsm.ChangesPage{Until: end, Changes: []fsm.Change{{ChangePosition: at, Document: api.Document{ID: "a", Body: make([]byte, 7<<20)}}}})
 	}
-	out := mergeChanges(&placement.View{State: &placement.State{}}, pages, &api.ChangesRequest{}, fsm.ChangesQuery{To: 100}, 10)
+	out, _, _ := mergeChanges(&placement.View{State: &placement.State{}}, pages, &api.ChangesRequest{}, fsm.ChangesQuery{To: 100}, 10)
 	if len(out.Docs) != 1 || !out.More || !bytes.Equal(out.Until, encodePosition(pages[0].Changes[0].ChangePosition)) {
 		t.Errorf("%d documents until %x, more %v", len(out.Docs), out.Until, out.More)
 	}
 	for _, p := range pages {
 		p.Changes[0].Document.Body = make([]byte, 2<<20)
 	}
-	if out = mergeChanges(&placement.View{State: &placement.State{}}, pages, &api.ChangesRequest{}, fsm.ChangesQuery{To: 100}, 10); len(out.Docs) != 4 || out.More {
+	if out, _, _ = mergeChanges(&placement.View{State: &placement.State{}}, pages, &api.ChangesRequest{}, fsm.ChangesQuery{To: 100}, 10); len(out.Docs) != 4 || out.More {
 		t.Errorf("%d documents, more %v", len(out.Docs), out.More)
 	}
 }

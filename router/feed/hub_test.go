@@ -12,14 +12,20 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
 func readerOf(c *FakeCluster) *Reader { return Component[*Reader](c.Nodes["n1"].Router) }
 
-func mustWatch(t *testing.T, r *Reader, req api.WatchRequest, within ...string) *Page {
+func mustWatch(t *testing.T, r *Reader, req api.WatchRequest, roles ...string) *Page {
 	t.Helper()
-	page, e := r.Watch(t.Context(), &req, within)
+	var viewer Viewer
+	if roles != nil {
+		viewer = func() *access.Subject { return &access.Subject{Roles: roles} }
+	}
+	page, e := r.Watch(t.Context(), &req, viewer)
 	if e != nil {
 		t.Fatal(e)
 	}
@@ -27,10 +33,10 @@ func mustWatch(t *testing.T, r *Reader, req api.WatchRequest, within ...string) 
 }
 
 // drain follows a feed up to the change of the document "end".
-func drain(t *testing.T, r *Reader, req api.WatchRequest, within ...string) (events []api.FeedEvent) {
+func drain(t *testing.T, r *Reader, req api.WatchRequest, roles ...string) (events []api.FeedEvent) {
 	t.Helper()
 	for range 1000 {
-		page := mustWatch(t, r, req, within...)
+		page := mustWatch(t, r, req, roles...)
 		if len(page.Events) == 0 && !page.More {
 			break
 		}
@@ -56,6 +62,8 @@ func TestSharedEqualsOwn(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := NewFakeCluster(t, 3, 4)
 	r := readerOf(c)
+	role := api.Role{Name: "e", Grants: []api.Grant{{Rights: api.RightRead, On: "users", Prefix: "e"}}}
+	c.Place(placement.Command{SetAccess: &placement.SetAccess{AccessRequest: api.AccessRequest{RequestID: c.RequestID(), Change: api.AccessSetRole, Role: role}}})
 	c.Put("n2", "users", "first", M{})
 	begin := mustWatch(t, r, api.WatchRequest{Collection: "users"}).Until
 	for i := range 60 {
@@ -71,12 +79,12 @@ func TestSharedEqualsOwn(t *testing.T) {
 		if rng.IntN(2) == 0 {
 			req.Filter = Body(t, M{"n": 1})
 		}
-		within := [][]string{nil, {"e"}}[rng.IntN(2)]
-		own := drain(t, r, req, within...)
+		roles := [][]string{nil, {"e"}}[rng.IntN(2)]
+		own := drain(t, r, req, roles...)
 		before := peerReads(c)
 		req.WaitMillis = 5000
-		if shared := drain(t, r, req, within...); !reflect.DeepEqual(shared, own) || peerReads(c) != before {
-			t.Fatalf("seed %d, %+v within %q: %d events after %d peer reads, want %d after none", seed, req, within, len(shared), peerReads(c)-before, len(own))
+		if shared := drain(t, r, req, roles...); !reflect.DeepEqual(shared, own) || peerReads(c) != before {
+			t.Fatalf("seed %d, %+v as %q: %d events after %d peer reads, want %d after none", seed, req, roles, len(shared), peerReads(c)-before, len(own))
 		}
 	}
 }

@@ -4,9 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
-	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -14,7 +11,6 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -112,32 +108,4 @@ func compareTokens(a, b []byte) int {
 	_, a = splitToken(a)
 	_, b = splitToken(b)
 	return bytes.Compare(a, b)
-}
-
-// RedactToken returns a resume token that names no document outside the prefixes, which are in order.
-func RedactToken(token []byte, prefixes []string) []byte {
-	head, position := splitToken(token)
-	p, e := decodePosition(position)
-	if e != nil || p.ID == "" || auth.BeginsWithOne(p.ID, prefixes) {
-		return token
-	}
-	return slices.Concat(head, encodePosition(skipUnreadable(p, prefixes)))
-}
-
-// skipUnreadable moves the position of an unreadable document forward, to just before the next readable ID.
-func skipUnreadable(p fsm.ChangePosition, prefixes []string) fsm.ChangePosition {
-	next, _ := slices.BinarySearch(prefixes, p.ID)
-	if next == len(prefixes) {
-		p.Collection, p.ID = p.Collection+1, ""
-		return p
-	}
-	last, size := utf8.DecodeLastRuneInString(prefixes[next])
-	if p.ID = prefixes[next][:len(prefixes[next])-size]; last == 0 {
-		return p
-	}
-	for last--; !utf8.ValidRune(last); last-- { // surrogates
-	}
-	p.ID += string(last)
-	p.ID += strings.Repeat(string(unicode.MaxRune), min(8, (api.MaxIDBytes-len(p.ID))/utf8.UTFMax))
-	return p
 }

@@ -21,9 +21,5 @@ func FuzzDecodeToken(f *testing.F) {
 		if !bytes.Equal(encodeToken(v, p), token) && !bytes.Equal(encodePosition(p), token) {
 			t.Errorf("%x came back as %x", token, encodeToken(v, p))
 		}
-		redacted, e := decodeToken(v, RedactToken(token, []string{"public/"}))
-		if e != nil || p.ID == "secret" && redacted.ID == p.ID {
-			t.Errorf("%x is redacted to %+v, %v", token, redacted, e)
-		}
 	})
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -53,14 +52,14 @@ type watch struct {
 	subj   router.Subject
 	limits batchLimits
 	selection
-	within []string      // only documents whose IDs begin with one of these; nil: all
+	viewer Viewer
 	held   hlc.Timestamp // when the history lease was renewed
 	cost   api.Cost
 }
 
-func (r *Reader) newWatch(req *api.WatchRequest, within []string) *watch {
+func (r *Reader) newWatch(req *api.WatchRequest, viewer Viewer) *watch {
 	return &watch{
-		r: r, req: req, within: within, scope: feedScope{Collection: req.Collection, Database: req.Database},
+		r: r, req: req, viewer: viewer, scope: feedScope{Collection: req.Collection, Database: req.Database},
 		subj: router.Subject{Collection: cmp.Or(req.Collection, "the feed")}, held: hlc.Timestamp(req.Held),
 		selection: selection{noBody: req.NoBody, noBefore: !req.Before},
 		limits: batchLimits{
@@ -70,15 +69,15 @@ func (r *Reader) newWatch(req *api.WatchRequest, within []string) *watch {
 	}
 }
 
-// Watch serves KindWatch. It returns only documents whose IDs begin with one of the prefixes; nil: all.
-func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, within []string) (*Page, *api.Error) {
-	return r.WatchByID(ctx, req, 0, within)
+// Watch serves KindWatch. It returns only what the viewer may read.
+func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, viewer Viewer) (*Page, *api.Error) {
+	return r.WatchByID(ctx, req, 0, viewer)
 }
 
 // WatchByID is Watch for the documents of one collection, also after a rename. An ID of 0 selects by name.
-func (r *Reader) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID, within []string) (*Page, *api.Error) {
+func (r *Reader) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID, viewer Viewer) (*Page, *api.Error) {
 	start := time.Now()
-	w := r.newWatch(req, within)
+	w := r.newWatch(req, viewer)
 	if id != 0 {
 		w.scope = feedScope{ID: id}
 	}
@@ -146,6 +145,7 @@ func (w *watch) selectFrom(ctx context.Context, shared *buffered, from fsm.Chang
 	if b.Until = head; head.Compare(&from) < 0 {
 		return eventBatch{Until: from}, false, nil
 	}
+	sees := w.r.visibility(w.viewer, w.req.Collection)
 batches:
 	for _, batch := range shared.batches {
 		first := sort.Search(len(batch.Events), func(i int) bool { return batch.Events[i].Compare(&from) > 0 })
@@ -155,7 +155,7 @@ batches:
 				break batches
 			}
 			keep, err := event.Catalog != nil, error(nil)
-			if !keep && (w.within == nil || auth.BeginsWithOne(event.ID, w.within)) {
+			if !keep && !sees.purged(event.Collection) && reveal(sees.rules(event.Collection), &event.Change) {
 				w.cost.Docs++
 				if keep, err = w.apply(ctx, &event.Change); err != nil {
 					return b, false, w.r.ToReadError(err, w.subj)
@@ -326,6 +326,7 @@ func (w *watch) read(ctx context.Context, v *placement.View, from fsm.ChangePosi
 		if n := len(b.Events); n > 0 && len(rest.Events) > 0 {
 			b.Events[n-1].More = true
 			if n+len(rest.Events) > maxWatchEvents || b.Size()+rest.Size() > w.limits.Most {
+				b.Until = b.Events[n-1].ChangePosition // it may have named a hidden document
 				break
 			}
 		}
@@ -361,6 +362,11 @@ func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, f
 		},
 		selection: w.selection, match: w.req.Filter,
 	}
+	sees := w.r.visibility(w.viewer, w.req.Collection)
+	limited := slices.ContainsFunc(q.Of, sees.limits)
+	if limited { // the subscriber's filter must not see the stored versions
+		q.NoBody, q.Before, q.selection, q.match = false, true, selection{}, nil
+	}
 	pages, e := w.r.groupChanges(ctx, v, &q, w.subj)
 	w.cost.Groups = uint32(n)
 	for _, p := range pages {
@@ -372,8 +378,11 @@ func (w *watch) pages(ctx context.Context, v *placement.View, of *followedSet, f
 		if of.renames != nil {
 			p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return !w.scope.Has(of.Name(&c)) })
 		}
-		if w.within != nil {
-			p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return !auth.BeginsWithOne(c.ID, w.within) })
+		if limited {
+			var err error
+			if p.Changes, err = sees.selectChanges(ctx, p.Changes, &w.selection); err != nil {
+				return nil, w.r.ToReadError(err, w.subj)
+			}
 		}
 	}
 	return pages, e
@@ -387,7 +396,7 @@ func (w *watch) event(e *Event) api.FeedEvent {
 		return out
 	}
 	out.Number, out.Collection, out.Doc, out.Was = uint32(e.Collection), e.Name, e.Document, e.Before
-	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // see localChanges
+	out.Cut = e.Before.Version != 0 && len(e.Before.Body) == 0 && !w.req.NoBody // see selection.apply
 	w.cost.Bytes += uint64(len(e.Document.Body) + len(e.Before.Body))
 	return out
 }

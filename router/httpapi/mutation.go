@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/auth"
@@ -96,7 +95,7 @@ type recordedHead struct {
 	Type           string
 	ETag, Location string
 	Token          uint64
-	Readable       map[string][]string // by collection: the ID prefixes that the user could read
+	Reads          map[string]string // by collection: auth.Scope.ReadDigest
 }
 
 func (c *call) recorded(body []byte, err error) []byte {
@@ -107,9 +106,9 @@ func (c *call) recorded(body []byte, err error) []byte {
 		head = recordedHead{Status: p.Status, Type: problemType}
 		body, _ = marshal(p)
 	}
-	head.Readable = map[string][]string{}
+	head.Reads = map[string]string{}
 	for _, name := range append(c.collections, c.r.PathValue("collection")) {
-		head.Readable[name] = c.scope().Readable(name)
+		head.Reads[name] = c.scope().ReadDigest(name)
 	}
 	line, _ := marshal(head) // strings and numbers
 	return append(line, body...)
@@ -124,10 +123,9 @@ func (c *call) replay() error {
 	if err := json.Unmarshal(line, &head); err != nil {
 		return err
 	}
-	for name, prefixes := range head.Readable {
-		now := c.scope().Readable(name)
-		if slices.ContainsFunc(prefixes, func(p string) bool { return !auth.BeginsWithOne(p, now) }) {
-			return api.Refuse(api.CodeNotAllowed, "permission denied: an earlier attempt has finished this request, but the user has since lost read permissions that its response needs")
+	for name, digest := range head.Reads {
+		if !c.scope().CoversDigest(digest, name) {
+			return api.Refuse(api.CodeNotAllowed, "permission denied: an earlier attempt has finished this request, but the read permissions that its response needs have changed since")
 		}
 	}
 	for name, value := range map[string]string{"ETag": head.ETag, "Location": head.Location} {

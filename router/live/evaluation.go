@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -164,7 +165,7 @@ func (m *Manager) read(ctx context.Context, q *liveQuery, at hlc.Timestamp) (*re
 	}
 	m.reads.Add(1)
 	r := newResult(q, m.Memory.Live)
-	if err := m.fill(ctx, r, at); err != nil {
+	if err := m.fill(auth.WithRules(ctx, q.rules), r, at); err != nil {
 		r.release()
 		return nil, m.ToReadError(err, subj)
 	}
@@ -183,7 +184,7 @@ func (m *Manager) fill(ctx context.Context, r *result, at hlc.Timestamp) error {
 		for i := range page.Docs {
 			found := match{&page.Docs[i], -1}
 			if fields := r.q.fields; fields != nil && fields.Positional() {
-				found, _ = r.q.match(ctx, found.doc) // the shard group has evaluated it without an error
+				_, found.element, _ = r.q.filter.MatchContext(ctx, found.doc.Body, scan.MetaOf(found.doc)) // it has matched at the shard group
 			}
 			if e := r.apply(ctx, change{after: found}); e != nil {
 				return e
@@ -196,7 +197,7 @@ func (m *Manager) fill(ctx context.Context, r *result, at hlc.Timestamp) error {
 	return ctx.Err()
 }
 
-// find reads one response as the node itself: the query is already narrowed to its subscribers' permissions.
+// find reads one response as the node itself: the context has the rules of the query's subscribers.
 func (m *Manager) find(ctx context.Context, req api.FindRequest) (*api.FindPage, error) {
 	var docs []api.Document
 	last, e := m.executor.Find(ctx, nil, &req, func(part api.Message) error {

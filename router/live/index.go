@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -46,7 +47,12 @@ func newIndex() *index {
 func (x *index) add(ev *evaluation) {
 	x.all[ev] = struct{}{}
 	ask, _ := ev.q.filter.AskCollated()
-	if ev.terms = x.termsOf(&ask, ev.q); ev.terms == nil {
+	ev.terms = x.termsOf(&ask, ev.q.opts, ev.q.rules)
+	if rules := ev.q.rules; rules != nil && rules.Read != nil {
+		ask, _ = rules.Read.AskCollated()
+		ev.terms = x.lessCrowded(x.termsOf(&ask, rules.Read.Options(), nil), ev.terms)
+	}
+	if ev.terms == nil {
 		x.unindexed[ev] = struct{}{}
 	}
 	for _, t := range ev.terms {
@@ -79,24 +85,25 @@ func (x *index) remove(ev *evaluation) {
 	}
 }
 
-// termsOf returns nil if a document can satisfy the condition without any equality.
-func (x *index) termsOf(ask *query.Ask, q *liveQuery) (terms []term) {
+// termsOf returns nil if a document can satisfy the condition without any equality. The index looks at
+// stored documents, so it cannot use a field that the rules conceal from the condition.
+func (x *index) termsOf(ask *query.Ask, opts query.Options, rules *access.Rules) (terms []term) {
 	switch ask.Kind {
 	case query.AskEqual, query.AskIn:
-		if strings.HasPrefix(ask.Path, "$") || slices.ContainsFunc(ask.In, isUnindexed) {
+		if strings.HasPrefix(ask.Path, "$") || rules.Conceals(ask.Path) || slices.ContainsFunc(ask.In, isUnindexed) {
 			return nil
 		}
-		values, err := query.ParseValues(doc.AppendString(nil, ask.Path), q.opts)
+		values, err := query.ParseValues(doc.AppendString(nil, ask.Path), opts)
 		if err != nil {
 			return nil
 		}
-		at := field{ask.Path, string(q.find.Collation), q.find.Foreign}
+		at := field{ask.Path, string(opts.Collation), opts.Foreign}
 		for _, v := range ask.In { // they are already collation keys
 			terms = append(terms, term{at, values, string(doc.AppendOrderedKey(nil, v))})
 		}
 	case query.AskAny:
 		for i := range ask.Of {
-			some := x.termsOf(&ask.Of[i], q)
+			some := x.termsOf(&ask.Of[i], opts, rules)
 			if some == nil {
 				return nil
 			}
@@ -105,12 +112,18 @@ func (x *index) termsOf(ask *query.Ask, q *liveQuery) (terms []term) {
 	case query.AskAll:
 		// Of {status: "open", owner: …}, the condition that few other queries share is the selective one.
 		for i := range ask.Of {
-			if some := x.termsOf(&ask.Of[i], q); some != nil && (terms == nil || x.crowding(some) < x.crowding(terms)) {
-				terms = some
-			}
+			terms = x.lessCrowded(terms, x.termsOf(&ask.Of[i], opts, rules))
 		}
 	}
 	return terms
+}
+
+// lessCrowded chooses between the terms of two required conditions. Either may be nil.
+func (x *index) lessCrowded(a, b []term) []term {
+	if b != nil && (a == nil || x.crowding(b) < x.crowding(a)) {
+		return b
+	}
+	return a
 }
 
 // isUnindexed reports whether a value also equals a missing field or a whole array, which have no keys.

@@ -14,7 +14,7 @@ import (
 
 func rowOf(id string, key byte, version uint64) *row {
 	x := &row{&entry{Position: scan.Position{Key: []byte{key}, ID: id}}, api.Document{ID: id, Version: version}}
-	x.digest = digestOf(x)
+	x.digest = new(liveQuery).digestOf(x)
 	return x
 }
 

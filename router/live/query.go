@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
@@ -18,6 +19,7 @@ import (
 // liveQuery is a parsed query. It never changes.
 type liveQuery struct {
 	find   *api.FindRequest
+	rules  *access.Rules // of its subscribers; nil: they see everything
 	opts   query.Options
 	filter *query.Filter
 	group  *query.Incremental // nil: the result has documents
@@ -75,8 +77,8 @@ func checkValues(req *api.FindRequest) *api.Error {
 }
 
 // parse reads a checked request.
-func parse(req *api.FindRequest) (*liveQuery, *api.Error) {
-	q := &liveQuery{find: req, opts: query.Options{Collation: req.Collation, Let: req.Let, Foreign: req.Foreign, Deterministic: true, MaxSteps: maxSteps}}
+func parse(req *api.FindRequest, rules *access.Rules) (*liveQuery, *api.Error) {
+	q := &liveQuery{find: req, rules: rules, opts: query.Options{Collation: req.Collation, Let: req.Let, Foreign: req.Foreign, Deterministic: true, MaxSteps: maxSteps}}
 	var err error
 	if q.filter, err = query.ParseFilter(req.Filter, q.opts.WithText()); err != nil {
 		return nil, q.failed("the filter", err)
@@ -126,6 +128,12 @@ type match struct {
 func (q *liveQuery) match(ctx context.Context, d *api.Document) (match, error) {
 	if d.Version == 0 || d.Deleted {
 		return match{}, nil
+	}
+	if q.rules != nil {
+		visible := *d // other queries share the stored version
+		if d = &visible; !q.rules.Show(d) {
+			return match{}, nil
+		}
 	}
 	ok, element, err := q.filter.MatchContext(ctx, d.Body, scan.MetaOf(d))
 	if !ok {

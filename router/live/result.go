@@ -153,7 +153,7 @@ func (r *result) insert(ctx context.Context, at scan.Position, m match) (_ *row,
 	} else if x.doc.Body, err = r.q.fields.ShowContext(ctx, nil, m.doc.Body, scan.MetaOf(m.doc), m.element); err != nil {
 		return nil, err
 	}
-	x.digest = digestOf(x)
+	x.digest = r.q.digestOf(x)
 	i, _ := r.search(at)
 	r.rows = slices.Insert(r.rows, i, x)
 	r.edited(i, x.size())
@@ -175,9 +175,13 @@ func (r *result) edited(index, bytes int) {
 }
 
 // digestOf is the same on every node, so that a client can resume anywhere.
-func digestOf(x *row) uint64 {
+func (q *liveQuery) digestOf(x *row) uint64 {
+	version, updatedAt := x.doc.Version, x.doc.UpdatedAt
+	if q.rules.ConcealsFields() { // a change of only such fields causes no update
+		version, updatedAt = 0, 0
+	}
 	head := make([]byte, 0, 128)
-	for _, n := range [...]uint64{xxhash.Sum64(x.Key), xxhash.Sum64String(x.ID), xxhash.Sum64(x.doc.Body), x.doc.Version, x.doc.CreatedAt, x.doc.UpdatedAt} {
+	for _, n := range [...]uint64{xxhash.Sum64(x.Key), xxhash.Sum64String(x.ID), xxhash.Sum64(x.doc.Body), version, x.doc.CreatedAt, updatedAt} {
 		head = binary.BigEndian.AppendUint64(head, n)
 	}
 	return xxhash.Sum64(head)

@@ -145,14 +145,15 @@ func (s *set) add(ctx context.Context, queries []api.LiveQuery) *api.Error {
 // attached to that one. now caches the current timestamp for several calls.
 func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *api.Error {
 	m, narrowed := s.m, *sub.find
-	if e := s.access.Narrow(&narrowed); e != nil {
+	rules, e := s.access.Narrow(&narrowed)
+	if e != nil {
 		return e
 	}
-	key := string(api.Append(nil, &narrowed))
+	key := string(append(api.Append(nil, &narrowed), rules.EncodeReads()...))
 	if sub.ev != nil && sub.ev.key == key {
 		return nil
 	}
-	q, e := parse(&narrowed)
+	q, e := parse(&narrowed, rules)
 	if e == nil && *now == 0 {
 		*now, e = m.feeds.Now(ctx)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -25,8 +26,9 @@ var subject = router.Subject{Collection: "live queries"}
 
 // Access is a principal's permissions.
 type Access interface {
-	// Narrow restricts a query to the documents that the principal may read, or rejects it.
-	Narrow(*api.FindRequest) *api.Error
+	// Narrow rejects a query, or returns the rules by which the principal sees its documents. Nil rules show
+	// everything. It may narrow the query's prefix.
+	Narrow(*api.FindRequest) (*access.Rules, *api.Error)
 	// Admit counts a query against the principal's limit until done is called, or rejects it.
 	Admit() (done func(), e *api.Error)
 	// Version returns a comparable value. Narrow has the same results while it stays the same.
@@ -43,8 +45,8 @@ type Sets struct {
 }
 
 // Serve serves a request of KindLive. Pages but the last go to send; if that is nil, there is one page.
-func (c *Sets) Serve(ctx context.Context, m *Manager, access Access, req *api.LiveRequest, send router.Send) (*api.LivePage, *api.Error) {
-	s, e := c.acquire(m, access, req.Set)
+func (c *Sets) Serve(ctx context.Context, m *Manager, a Access, req *api.LiveRequest, send router.Send) (*api.LivePage, *api.Error) {
+	s, e := c.acquire(m, a, req.Set)
 	if e != nil {
 		return nil, e
 	}
@@ -73,7 +75,7 @@ func errNoSet() *api.Error {
 }
 
 // acquire returns the set for a request, or a new one if id is 0.
-func (c *Sets) acquire(m *Manager, access Access, id uint64) (*set, *api.Error) {
+func (c *Sets) acquire(m *Manager, a Access, id uint64) (*set, *api.Error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.byID[id]
@@ -93,7 +95,7 @@ func (c *Sets) acquire(m *Manager, access Access, id uint64) (*set, *api.Error) 
 	case c.byID == nil:
 		c.byID = map[uint64]*set{}
 	}
-	s = newSet(m, access, 1+rand.Uint64N(1<<53-1)) // exact in JavaScript
+	s = newSet(m, a, 1+rand.Uint64N(1<<53-1)) // exact in JavaScript
 	s.busy, c.byID[s.id] = true, s
 	s.expiry = time.AfterFunc(maxIdle, func() {
 		c.mu.Lock()

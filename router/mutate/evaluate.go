@@ -2,6 +2,7 @@ package mutate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,9 +21,9 @@ import (
 )
 
 // evaluatedWrite is a write that the leader of the document's partition evaluates before the log: for
-// hooks, for unique values, or because Apply does not know its operators. The leader reads the document
-// and computes the next version. One commit then validates the version that was read, changes the unique
-// index entries, and stores the result.
+// an access policy, for hooks, for unique values, or because Apply does not know its operators. The leader
+// reads the document and computes the next version. One commit then validates the version that was read,
+// changes the unique index entries, and stores the result.
 //
 //	read, evaluate, hooks ──► commit ──► done
 //	        │                   ├──► conflict: lock the document and start again
@@ -40,7 +41,7 @@ type evaluatedWrite struct {
 	hooks hook.Chain
 	key   fsm.ReadKey
 	paths string // changed by the last attempt: api.ChangedPaths
-	// rejection is that of a hook in the last attempt. The log has only its code and the start of its message.
+	// rejection is that of a hook or a policy in the last attempt. The log has only its code and the start of its message.
 	rejection *api.Error
 }
 
@@ -54,7 +55,7 @@ func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
 
 // needsEvaluation reports whether the leader has to compute the result of a write.
 func (b *batch) needsEvaluation(ctx context.Context, item *api.WriteItem, set *unique.Set) bool {
-	return item.FullLanguage || !commit.KeepsUniqueValues(item, set) || b.concernsReferences(item) || !b.hooksFor(item).Passes(ctx, b.coll, item)
+	return item.FullLanguage || b.rules != nil || !commit.KeepsUniqueValues(item, set) || b.concernsReferences(item) || !b.hooksFor(item).Passes(ctx, b.coll, item)
 }
 
 // concernsReferences reports whether a write may add a value to a reference, or delete a referenced document.
@@ -220,7 +221,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	case api.CodeStaleEpoch: // the descriptor has changed: the write starts again with the new one
 		return fail(&api.Error{Code: c.Code, Message: c.Detail})
 	case api.CodeDuplicateValue:
-		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, body)})
+		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Detail: w.duplicate(c, takes, w.b.rules.Redact(body))})
 	case api.CodeCollectionNotFound, api.CodeInternal:
 		return fail(w.b.r.Describe(&api.Error{Code: c.Code}, w.b.subject(w.i), c.Detail))
 	default:
@@ -241,7 +242,7 @@ func (w *evaluatedWrite) violated(ctx context.Context, t *commit.Transaction, st
 // transaction returns an empty transaction for one attempt.
 func (w *evaluatedWrite) transaction() *commit.Transaction {
 	t := w.b.r.commits.NewTransaction(w.key.Partition, w.b.view.Epoch, hlc.Timestamp(w.item.RequestID.Time))
-	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
+	t.Request = &fsm.Request{ID: w.item.RequestID, KeepDoc: w.item.ReturnDoc && (len(w.hooks) > 0 || w.b.rules != nil || w.item.Op != api.OpPut && w.item.Op != api.OpInsert)}
 	t.By = w.b.by()
 	return t
 }
@@ -255,10 +256,14 @@ func (w *evaluatedWrite) read(ctx context.Context) (old api.Document, since hlc.
 	}
 	since = s.Clock()
 	item := *w.item
+	w.rejection = nil
 	old, rejection, err = w.load(s, &item)
 	s.Close()
 	if err == nil && rejection == nil {
 		body, rejection, err = w.evaluate(ctx, &item, &old)
+	}
+	if rejection != nil && (w.rejection != nil || w.b.rules != nil) && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
+		rejection, err = nil, &api.Error{Code: api.CodeStaleEpoch}
 	}
 	return old, since, body, rejection, err
 }
@@ -274,42 +279,55 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 	if err != nil || item.Op != api.OpRestore {
 		return old, nil, err
 	}
-	if rejection = fsm.CheckConditions(item, old.Body != nil, old.Version); rejection != nil {
+	visible := w.b.rules.Guard(item.ID, old, 0).Visible
+	if rejection = fsm.CheckConditions(item, visible.Body != nil, visible.Version); rejection != nil {
 		return old, rejection, nil
 	}
 	restored, err := s.Get(w.key, item.RestoreVersion)
 	if errors.As(err, &missing) {
 		switch missing.Code {
 		case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired:
-			return old, &fsm.Refused{Code: missing.Code, Version: missing.Version, Detail: missing.Detail}, nil
+			rejection, err = &fsm.Refused{Code: missing.Code, Version: missing.Version, Detail: missing.Detail}, nil
 		}
+	}
+	if err == nil && w.b.rules != nil && (rejection != nil || !w.b.rules.Show(&restored)) {
+		// A version that is hidden, gone or unknown gets one error, which depends only on what is visible.
+		if rejection = (&fsm.Refused{Code: api.CodeVersionNotFound}); visible.Body == nil {
+			rejection.Code = api.CodeNotFound
+		}
+	}
+	if rejection != nil {
+		return old, rejection, nil
 	}
 	item.Op, item.Body = api.OpPut, bytes.Clone(restored.Body)
 	return old, nil, err
 }
 
-// evaluate computes the next body and runs the hooks.
+// evaluate computes the next body, and runs the access policy and the hooks.
 func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
-	limits := w.b.r.Limits(w.b.view)
-	body, rejected, err := router.Evaluate(ctx, item, old, w.b.r.Opts.Clock.Now(), limits)
+	limits, now := w.b.r.Limits(w.b.view), w.b.r.Opts.Clock.Now()
+	guard := w.b.rules.Guard(item.ID, *old, uint64(now))
+	body, rejected, err := router.Evaluate(ctx, item, &guard.Visible, now, limits)
 	if w.paths = item.Paths; item.Op == api.OpUpdate || item.Op == api.OpUpsert {
 		w.paths = api.ChangedPaths(item.Body)
 	}
-	if rejected != nil || err != nil || len(w.hooks) == 0 {
-		return body, rejected, err
+	if rejected != nil || err != nil {
+		return nil, rejected, err
 	}
-	change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
-	rejection, err := w.hooks.Run(ctx, &change, limits)
-	if rejection != nil && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
-		return nil, nil, &api.Error{Code: api.CodeStaleEpoch}
+	if body, w.rejection = guard.Merge(body, limits.MaxBytes); w.rejection == nil && len(w.hooks) > 0 {
+		change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
+		if w.rejection, err = w.hooks.Run(ctx, &change, limits); err != nil {
+			return nil, nil, err
+		}
+		if w.paths != "" && !bytes.Equal(change.New, body) {
+			w.paths = api.UnknownPaths
+		}
+		body = change.New
 	}
-	if w.rejection = rejection; rejection != nil {
-		return nil, &fsm.Refused{Code: rejection.Code, Detail: rejection.Message}, nil
+	if w.rejection = cmp.Or(w.rejection, guard.Admit(body)); w.rejection != nil {
+		return nil, &fsm.Refused{Code: w.rejection.Code, Detail: w.rejection.Message}, nil
 	}
-	if w.paths != "" && !bytes.Equal(change.New, body) {
-		w.paths = api.UnknownPaths
-	}
-	return change.New, nil, err
+	return body, nil, nil
 }
 
 // unchanged validates that the document is still at the version that was read. If there was none (at is

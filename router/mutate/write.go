@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -43,7 +44,9 @@ type batch struct {
 	caller  *auth.Principal // nil: a forwarded or internal write
 	view    *placement.View
 	coll    *placement.Collection
-	hooks   hook.Chain // that apply to coll
+	hooks   hook.Chain      // that apply to coll
+	user    *access.Subject // nil: no access policy applies
+	rules   *access.Rules   // of user in coll; nil: none
 	results []api.WriteResult
 	unknown []bool // items that an attempt may have applied; nil: none
 	groups  map[uint32]struct{}
@@ -75,6 +78,9 @@ func (r *Writer) Write(ctx context.Context, caller *auth.Principal, req *api.Wri
 	}
 	b := &batch{r: r, req: req, caller: caller, results: make([]api.WriteResult, len(req.Items)), share: memory.Response{Pool: r.Memory.Writes, Max: MaxReturnedBytes}}
 	defer b.share.Release()
+	if b.user, e = r.subjectOf(caller, req); e != nil {
+		return nil, e
+	}
 	todo := make([]int, 0, len(req.Items))
 	for i := range req.Items {
 		if e := r.CheckItem(ctx, v, req.Collection, &req.Items[i]); e != nil {
@@ -110,6 +116,16 @@ func (r *Writer) Write(ctx context.Context, caller *auth.Principal, req *api.Wri
 			Groups: uint32(max(len(b.groups), min(1, len(todo)), int(b.most.Load()))), Docs: b.docs.Load(), Bytes: b.bytes.Load(), WaitMicros: router.Micros(start),
 		},
 	}, nil
+}
+
+// subjectOf returns the writer. A forwarded request carries it even if the gateway knows of no policy: the
+// leader binds it to its own descriptor, which the epoch of the write proves to be current.
+func (r *Writer) subjectOf(caller *auth.Principal, req *api.WriteRequest) (*access.Subject, *api.Error) {
+	if caller != nil {
+		return r.auth.ScopeOf(caller).Subject(), nil
+	}
+	s, err := access.DecodeSubject(req.Subject)
+	return s, router.Malformed(err, "subject of a write")
 }
 
 // notAttempted marks the items after a failed item of an ordered write. Unless the error is final, an earlier
@@ -148,6 +164,7 @@ func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api
 		}
 	}
 	b.view, b.coll, b.hooks = v, c, b.r.commits.Hooks.For(c)
+	b.rules = access.ForWrites(v, c, b.user)
 	return nil
 }
 
@@ -421,6 +438,12 @@ func (b *batch) finish(i int, o shardgroup.Outcome) {
 		b.docs.Add(1)
 		b.bytes.Add(uint64(len(it.Body)))
 	}
+	if res.Doc != nil && b.rules != nil {
+		written := api.Document{ID: it.ID, Version: res.Version, CreatedAt: res.CreatedAt, UpdatedAt: res.Time, Body: res.Doc}
+		if res.Doc = nil; b.rules.Show(&written) {
+			res.Doc = written.Body
+		}
+	}
 	b.results[i] = res
 }
 
@@ -428,7 +451,7 @@ func (b *batch) finish(i int, o shardgroup.Outcome) {
 func (b *batch) forward(ctx context.Context, id placement.GroupID, node placement.NodeID, items []int) {
 	sub := api.WriteRequest{
 		Collection: b.req.Collection, Epoch: uint64(b.view.Epoch), Direct: true, Ordered: b.req.Ordered, Number: b.req.Number,
-		Items: make([]api.WriteItem, len(items)),
+		Items: make([]api.WriteItem, len(items)), Subject: b.user.Encode(),
 	}
 	referenced := len(b.view.Collections.Referrers(b.coll.Name)) > 0
 	if sub.By = string(b.by()); len(b.hooks) > 0 || referenced {

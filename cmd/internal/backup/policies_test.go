@@ -32,3 +32,12 @@ func TestRestoreContinuesAfterRejectedPolicy(t *testing.T) {
 		t.Errorf("%v, after the policies of %v", err, to.tried)
 	}
 }
+
+// An access policy comes before the documents, so without it none is restored.
+func TestRestoreSetsAccessPolicyFirst(t *testing.T) {
+	r := &restoring{to: &rejectsFirstPolicy{Target: newTarget()}, out: new(Restored)}
+	err := r.collection(t.Context(), &part{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicyAccess}}}})
+	if err == nil || r.out.Collections > 0 {
+		t.Errorf("%v, after %d collections", err, r.out.Collections)
+	}
+}

@@ -219,6 +219,11 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client()); err != nil {
 		return err
 	}
+	if access := api.FindPolicy(p.Policies, api.PolicyAccess); access != nil { // the documents are never without it
+		if err := r.to.SetPolicy(ctx, p.Name, *access); err != nil {
+			return err
+		}
+	}
 	maintained, err := r.isMaintained(ctx, p)
 	if err == nil && !maintained {
 		var n int64

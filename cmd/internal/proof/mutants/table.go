@@ -84,6 +84,8 @@ var (
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
 	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
+	guardedWrites   = catcher{ring: "unit", pkg: "router/engine", run: "^TestGuardedWrites$", seconds: 30}
+	guardedFeeds    = catcher{ring: "unit", pkg: "router/engine", run: "^TestGuardedFeeds$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
 	sessionMessages = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestSessionMessages$", seconds: 60}
@@ -433,6 +435,8 @@ var table = []row{
 	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
 	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", simSession, `applied twice`, 5},
 	{mutant.IdempotencyKeyIgnored, "the retry of an HTTP request ignores the record of its key", idempotencyKeys, `applied \d+ times`, 1},
+	{mutant.FeedShowsHidden, "a feed's pre-image has the fields that a policy hides", guardedFeeds, `reader shows`, 1},
+	{mutant.ReplaceErasesHidden, "a write under a policy stores only the fields that its user sees", guardedWrites, `and it stores`, 1},
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
 	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},

@@ -1,0 +1,122 @@
+package access
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// restore undoes the redaction of a written value. It gets the stored value at a path, what the user saw of
+// it, and what the user wrote. Nil is a missing value.
+func (f *field) restore(path string, stored, seen, next doc.Raw) (doc.Raw, *api.Error) {
+	switch {
+	case path == api.ExpansionMarker: // it tells what the writer has read, and a hook adds the new one
+		return nil, nil
+	case f.hidden:
+		return stored, nil
+	case f.masked:
+		// Any mask counts, because the real value may have changed since the user read it.
+		if text, _ := next.Text(); bytes.HasPrefix(text, []byte(stars)) {
+			return stored, nil
+		}
+		return next, nil
+	case seen.Kind() == doc.KindMap && (next.Kind() == doc.KindMap || next == nil && f.hides()):
+		return f.restoreObject(path, stored, seen, next)
+	case seen.Kind() == doc.KindArray && next.Kind() == doc.KindArray:
+		return f.restoreArray(path, stored, seen, next)
+	case f.hides() && holdsObjects(seen):
+		return nil, denied("protects fields inside %s, so it cannot be removed or change its type", path)
+	}
+	return next, nil
+}
+
+// hides reports whether f or a field inside it is hidden.
+func (f *field) hides() bool {
+	for _, inner := range f.inside {
+		if inner.hides() {
+			return true
+		}
+	}
+	return f.hidden
+}
+
+// restoreObject puts hidden fields back at their stored positions.
+func (f *field) restoreObject(path string, stored, seen, next doc.Raw) (doc.Raw, *api.Error) {
+	type member struct {
+		name  string
+		value doc.Raw
+	}
+	var members []member
+	for it := next.Iter(); it.Next(); {
+		members = append(members, member{string(it.Key()), it.Value()})
+	}
+	for position, it := 0, stored.Iter(); it.Next(); position++ {
+		name := string(it.Key())
+		inner := f.inside[name]
+		if inner == nil {
+			continue
+		}
+		was, _ := doc.Field(seen, name)
+		is, written := doc.Field(next, name)
+		value, e := inner.restore(strings.TrimPrefix(path+"."+name, "."), it.Value(), was, is)
+		switch {
+		case e != nil:
+			return nil, e
+		case written:
+			members[slices.IndexFunc(members, func(m member) bool { return m.name == name })].value = value
+		case value != nil && inner.hidden:
+			members = slices.Insert(members, min(position, len(members)), member{name, value})
+		case value != nil: // the user sees this field, so its position must not depend on hidden ones
+			members = append(members, member{name, value})
+		}
+	}
+	out := doc.AppendMapHead(nil, len(members))
+	for _, m := range members {
+		out = append(doc.AppendString(out, m.name), m.value...)
+	}
+	return out, nil
+}
+
+// restoreArray pairs elements by position. They have no identity, so one that moved would get the concealed
+// fields of another.
+func (f *field) restoreArray(path string, stored, seen, next doc.Raw) (doc.Raw, *api.Error) {
+	objects := map[string]bool{}
+	for it := seen.Iter(); it.Next(); {
+		if holdsObjects(it.Value()) {
+			objects[string(it.Value())] = true
+		}
+	}
+	moved := len(objects) > 0 && next.Len() < seen.Len()
+	out := doc.AppendArrayHead(nil, next.Len())
+	for old, was, is := stored.Iter(), seen.Iter(), next.Iter(); !moved && is.Next(); {
+		value := is.Value()
+		if old.Next() && was.Next() {
+			moved = objects[string(value)] && !value.Equal(was.Value())
+			var e *api.Error
+			if value, e = f.restore(path, old.Value(), was.Value(), value); e != nil {
+				return nil, e
+			}
+		}
+		out = append(out, value...)
+	}
+	if moved {
+		return nil, denied("protects fields in the elements of %s, so they cannot be removed or moved", path)
+	}
+	return out, nil
+}
+
+// holdsObjects reports whether a value is an object, or an array that contains one at any depth.
+func holdsObjects(v doc.Raw) bool {
+	if v.Kind() != doc.KindArray {
+		return v.Kind() == doc.KindMap
+	}
+	for it := v.Iter(); it.Next(); {
+		if holdsObjects(it.Value()) {
+			return true
+		}
+	}
+	return false
+}
