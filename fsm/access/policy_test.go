@@ -20,7 +20,7 @@ func valueOf(t testing.TB, text string) doc.Raw {
 
 // bindPolicy binds a policy of the collection c for ada. The role "boss" may manage c, and "tenant" may read two prefixes.
 func bindPolicy(body doc.Raw, claims string, roles ...string) *Rules {
-	v := &placement.View{}
+	v := placement.NewView(&placement.State{})
 	v.Roles = []api.Role{
 		{Name: "boss", Grants: []api.Grant{{Rights: api.RightManage, On: "c"}}},
 		{Name: "tenant", Grants: []api.Grant{{Rights: api.RightRead, On: "c", Prefix: "a/"}, {Rights: api.RightRead, On: "c", Prefix: "b."}}},

@@ -482,7 +482,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 			},
 			func(ctx context.Context, node placement.NodeID) error {
 				sub := *req
-				sub.Direct, sub.Limit = true, uint32(limit)
+				sub.Direct, sub.Epoch, sub.Limit = true, uint64(v.Epoch), uint32(limit)
 				body, err := r.Call(ctx, node, api.KindHistory, api.Append(nil, &sub), 0)
 				if err == nil {
 					err = api.Decode(body, reply)
