@@ -71,10 +71,6 @@ mongotools: build ## MongoDB's own tools write what idb imports, and read what i
 schemas: ## the JSON Schema test suite in the folder SUITE, a check of all cities, and the CPU cost of a schema
 	IDB_TEST_JSON_SCHEMA_SUITE=$(abspath $(SUITE)) $(GO) test -count 1 -v ./cmd/internal/cli -run '^TestSchema(Suite|CheckNamesPlanted|InsertCost)$$' -schema.cities 0 -schema.inserts 30000
 
-.PHONY: policycost
-policycost: ## the CPU time of a query under an access policy, and with the same filter written by hand
-	$(GO) test -count 1 -v ./router/engine -run '^TestPolicyCost$$' -policy.queries 100000
-
 .PHONY: drivers
 drivers: build ## MongoDB's drivers for Go, Python and Node.js use a cluster while a node is killed
 	@GO=$(GO) bash scripts/drivers.sh

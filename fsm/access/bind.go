@@ -20,29 +20,25 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 	if s == nil {
 		return nil
 	}
-	user := &placement.User{User: api.User{Name: s.User, Roles: s.Roles}}
-	prefixes := func(right api.Rights) []string {
-		if v.Allowed(user, right, name) {
-			return nil
-		}
-		return v.Prefixes(user, right, name)
+	g := grants{v, name}
+	r, p := Rules{ReadPrefixes: g.prefixes(s.Roles, api.RightRead), WritePrefixes: g.prefixes(s.Roles, api.RightWrite)}, policyOf(c)
+	if p != nil && p.exempts(v, c, s) {
+		p = nil
 	}
-	r := Rules{ReadPrefixes: prefixes(api.RightRead), WritePrefixes: prefixes(api.RightWrite)}
-	p := policyOf(c)
-	if p != nil {
-		r.Roles, r.Policy = p.rolesOf(v, c, s)
-	}
-	if !r.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
+	if p == nil && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 		return nil
 	}
-	key := binding{prefixes: string(array(stringArray(r.ReadPrefixes), stringArray(r.WritePrefixes)))}
-	if r.Policy {
-		key.policy, key.subject = p, string(s.Encode())
+	key := binding{policy: p, name: strings.Clone(name), subject: string(s.Encode())}
+	if len(v.Roles) > 0 {
+		key.roles = &v.Roles[0]
 	}
 	return bindings.get(key, func() (*Rules, int) {
 		bound := &rule{}
-		if r.Policy {
-			bound = p.combine(r.Roles, s)
+		if p != nil {
+			bound, r.Roles, r.Policy = p.combine(g, s)
+		}
+		if !r.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
+			return nil, len(key.subject)
 		}
 		bound.read, bound.write = within(r.ReadPrefixes, bound.read), within(r.WritePrefixes, bound.write)
 		rules := compile(bound, r)
@@ -52,8 +48,9 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 
 // binding is all that a user's rules depend on.
 type binding struct {
-	policy            *Policy
-	subject, prefixes string
+	policy        *Policy
+	roles         *api.Role // the first of the cluster's, which views share until one changes
+	name, subject string
 }
 
 var (
@@ -79,40 +76,72 @@ func policyOf(c *placement.Collection) *Policy {
 	})
 }
 
-// rolesOf returns the roles whose rules apply to a user. restricts is false if the user is exempt.
-func (p *Policy) rolesOf(v *placement.View, c *placement.Collection, s *Subject) (roles []string, restricts bool) {
+// exempts reports whether a user manages a collection by a role without a rule, and so could remove the policy.
+func (p *Policy) exempts(v *placement.View, c *placement.Collection, s *Subject) bool {
 	var unnamed placement.User
 	for _, role := range s.Roles {
-		if p.rules[role] != nil {
-			roles = append(roles, role)
-		} else {
+		if p.rules[role] == nil {
 			unnamed.Roles = append(unnamed.Roles, role)
 		}
 	}
-	if roles == nil && p.rules[OtherRoles] != nil {
-		roles = []string{OtherRoles}
+	if !v.Allowed(&unnamed, api.RightManage, c.Name) {
+		return false
 	}
-	if slices.ContainsFunc(roles, func(role string) bool { return p.rules[role].allowsAll() }) {
-		return nil, false
-	}
-	if v.Allowed(&unnamed, api.RightManage, c.Name) {
-		// A read of the past may know the collection by a former name.
-		if now, ok := v.CollectionByID(c.ID); !ok || v.Allowed(&unnamed, api.RightManage, now.Name) {
-			return nil, false
-		}
-	}
-	slices.Sort(roles)
-	return slices.Compact(roles), true
+	now, ok := v.CollectionByID(c.ID) // a read of the past may know it by a former name
+	return !ok || v.Allowed(&unnamed, api.RightManage, now.Name)
 }
 
-// combine returns one rule without variables. It has the documents of all roles, and all their restrictions
-// of fields: otherwise one role would reveal a field in the documents of another.
-func (p *Policy) combine(roles []string, s *Subject) *rule {
-	all, b := &rule{}, &binder{subject: s}
+// grants are the permissions of roles on one collection.
+type grants struct {
+	view *placement.View
+	name string
+}
+
+// prefixes returns the ID prefixes to which roles limit a permission; nil: they have it on all IDs, or on none.
+func (g grants) prefixes(roles []string, right api.Rights) []string {
+	user := &placement.User{User: api.User{Roles: roles}}
+	if g.view.Allowed(user, right, g.name) {
+		return nil
+	}
+	return g.view.Prefixes(user, right, g.name)
+}
+
+// have reports whether roles have one of some permissions on any documents.
+func (g grants) have(roles []string, rights api.Rights) bool {
+	return len(g.view.Prefixes(&placement.User{User: api.User{Roles: roles}}, rights, g.name)) > 0
+}
+
+// combine returns one rule without variables, and the roles that it comes from. It has the documents of all
+// of them, and all their restrictions of fields: otherwise one role would reveal a field in the documents of
+// another. restricts is false if one role allows all that the user's permissions do.
+func (p *Policy) combine(g grants, s *Subject) (all *rule, roles []string, restricts bool) {
+	roles = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(s.Roles))), func(role string) bool { return p.rules[role] == nil })
+	if len(roles) == 0 && p.rules[OtherRoles] != nil {
+		roles = []string{OtherRoles}
+	}
+	// documents returns what a role adds for a permission. A filter that its rule only implies must not widen
+	// what another role permits, unless the role is a mere label for the grants of roles without a rule.
+	documents := func(role []string, right api.Rights, filter doc.Raw, stated bool) doc.Raw {
+		if !stated && !g.have(role, right) && (g.have(role, api.RightRead|api.RightWrite) || g.have(roles, right)) {
+			return noDocuments
+		}
+		if own := g.prefixes(role, right); !slices.Equal(own, g.prefixes(s.Roles, right)) {
+			return within(own, filter)
+		}
+		return filter
+	}
+	unlimited := func(filter doc.Raw, right api.Rights) bool { return filter == nil || !g.have(s.Roles, right) }
+	all = &rule{}
+	b := &binder{subject: s}
 	var reads, writes []doc.Raw
-	for _, role := range roles {
+	for i, role := range roles {
 		r := p.rules[role]
-		reads, writes = append(reads, b.branch(r.read)), append(writes, b.branch(r.write))
+		read := documents(roles[i:i+1], api.RightRead, b.branch(r.read), r.statesRead)
+		write := documents(roles[i:i+1], api.RightWrite, b.branch(r.write), r.statesWrite)
+		if unlimited(read, api.RightRead) && unlimited(write, api.RightWrite) && len(r.hidden)+len(r.masks)+len(r.readOnly) == 0 {
+			return &rule{}, nil, false
+		}
+		reads, writes = append(reads, read), append(writes, write)
 		all.hidden, all.readOnly = append(all.hidden, r.hidden...), append(all.readOnly, r.readOnly...)
 		all.masks = append(all.masks, r.masks...)
 	}
@@ -120,7 +149,7 @@ func (p *Policy) combine(roles []string, s *Subject) *rule {
 		all.hidden = append(all.hidden, api.ExpansionMarker) // it has hashes of fields
 	}
 	all.read, all.write = anyOf(reads), anyOf(writes)
-	return all
+	return all, roles, true
 }
 
 // anyOf returns the disjunction of filters, where nil stands for all documents.

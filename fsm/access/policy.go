@@ -30,6 +30,8 @@ type rule struct {
 	read, write      doc.Raw // nil: all documents
 	hidden, readOnly []string
 	masks            []mask
+
+	statesRead, statesWrite bool // otherwise read is all documents, and write is read
 }
 
 // mask replaces a field's value. It keeps the last characters of a string.
@@ -78,8 +80,10 @@ func parseRule(raw doc.Raw) (*rule, error) {
 		switch v := it.Value(); string(it.Key()) {
 		case "read":
 			r.read, err = parseCondition(v)
+			r.statesRead = true
 		case "write":
 			r.write, err = parseCondition(v)
+			r.statesWrite = true
 		case "hidden":
 			r.hidden, err = parseList(v, parsePath)
 		case "readOnly":
@@ -93,7 +97,7 @@ func parseRule(raw doc.Raw) (*rule, error) {
 			return nil, fmt.Errorf("%s: %w", it.Key(), err)
 		}
 	}
-	if _, ok := doc.Field(raw, "write"); !ok {
+	if !r.statesWrite {
 		r.write = r.read
 	}
 	return r, nil
@@ -179,10 +183,6 @@ func parseFilter(raw doc.Raw) (*query.Filter, error) {
 		return nil, err
 	}
 	return f, f.RejectNear()
-}
-
-func (r *rule) allowsAll() bool {
-	return r.read == nil && r.write == nil && len(r.hidden)+len(r.masks)+len(r.readOnly) == 0
 }
 
 // Derives returns an error unless every rule restricts a field at least as much as the one that it is

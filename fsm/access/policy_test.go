@@ -18,18 +18,22 @@ func valueOf(t testing.TB, text string) doc.Raw {
 	return raw
 }
 
-// bindPolicy binds a policy of the collection c for ada. The role "boss" may manage c, and "tenant" may read two prefixes.
+var viewOfRoles = placement.NewView(&placement.State{Roles: []api.Role{
+	{Name: "boss", Grants: []api.Grant{{Rights: api.RightManage | api.RightRead | api.RightWrite, On: "c"}}},
+	{Name: "hr", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},
+	{Name: "intake", Grants: []api.Grant{{Rights: api.RightWrite, On: "c"}}},
+	{Name: "member", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},
+	{Name: "r", Grants: []api.Grant{{Rights: api.RightRead | api.RightWrite, On: "c"}}},
+	{Name: "tenant", Grants: []api.Grant{{Rights: api.RightRead, On: "c", Prefix: "a/"}, {Rights: api.RightRead, On: "c", Prefix: "b."}}},
+}})
+
+// bindPolicy binds a policy of the collection c for ada.
 func bindPolicy(body doc.Raw, claims string, roles ...string) *Rules {
-	v := placement.NewView(&placement.State{})
-	v.Roles = []api.Role{
-		{Name: "boss", Grants: []api.Grant{{Rights: api.RightManage, On: "c"}}},
-		{Name: "tenant", Grants: []api.Grant{{Rights: api.RightRead, On: "c", Prefix: "a/"}, {Rights: api.RightRead, On: "c", Prefix: "b."}}},
-	}
 	c := &placement.Collection{Name: "c"}
 	if body != nil {
 		c.Policies = []api.Policy{{Kind: api.PolicyAccess, Body: body}}
 	}
-	return Bind(v, "c", c, &Subject{User: "ada", Roles: roles, Claims: ClaimsFromJSON([]byte(claims))})
+	return Bind(viewOfRoles, "c", c, &Subject{User: "ada", Roles: roles, Claims: ClaimsFromJSON([]byte(claims))})
 }
 
 var malformedRules = map[string]string{
@@ -121,6 +125,8 @@ func TestRolesCombine(t *testing.T) {
 		"member": {"read": {"owner": "$$user.id"}, "masked": [{"path": "card", "keepLast": 2}]},
 		"support": {"read": {"open": true}, "write": false, "hidden": ["ssn"], "masked": ["card"]},
 		"hr": {}, "*": {"read": {"public": true}}}}`)
+	// A rule's omitted filter must not widen the permission of another role.
+	implied := valueOf(t, `{"roles": {"member": {"read": {"owner": "$$user.id"}}, "reader": {}, "label": {}, "intake": {}, "tenant": {}}}`)
 	docs := []api.Document{
 		{ID: "a/1", Body: valueOf(t, `{"owner":"ada","ssn":1,"card":"1234"}`)}, {ID: "bx", Body: valueOf(t, `{"open":true}`)}, {ID: "b.3", Body: valueOf(t, `{"public":true}`)},
 	}
@@ -133,7 +139,13 @@ func TestRolesCombine(t *testing.T) {
 		{policy, "support", `{"open":true}`},
 		{policy, "member support", `w{"owner":"ada","card":"****"} {"open":true}`},
 		{policy, "support tenant", ``},
-		{policy, "reader", `w{"public":true}`},
+		{policy, "writer", `w{"public":true}`},
+		{implied, "reader", all},
+		{implied, "reader member", `w{"owner":"ada","ssn":1,"card":"1234"} {"open":true} {"public":true}`},
+		{implied, "label member", `w{"owner":"ada","ssn":1,"card":"1234"}`},
+		{implied, "label writer", all},
+		{implied, "intake member", `w{"owner":"ada","ssn":1,"card":"1234"}`},
+		{implied, "tenant member", `w{"owner":"ada","ssn":1,"card":"1234"} {"public":true}`},
 		{policy, "member hr", all},
 		{policy, "member boss", all},
 		{valueOf(t, `{"roles": {"boss": {"read": false}}}`), "boss", ``},

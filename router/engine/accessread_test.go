@@ -1,14 +1,11 @@
 package engine
 
 import (
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -19,8 +16,6 @@ import (
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/routertest"
 )
-
-var policyQueries = flag.Int("policy.queries", 0, "queries of each kind that TestPolicyCost times; 0: it only counts documents")
 
 // readCluster has the user ada, whom the policy of "items" restricts. "shown" has what she should see of it.
 type readCluster struct {
@@ -381,8 +376,8 @@ func TestPolicyReachesLaggingNode(t *testing.T) {
 	}
 }
 
-// TestPolicyCost compares a policy on an indexed field with the same filter written by hand.
-func TestPolicyCost(t *testing.T) {
+// TestPolicyUsesIndex compares a policy on an indexed field with the same filter written by hand.
+func TestPolicyUsesIndex(t *testing.T) {
 	c := newReadCluster(t)
 	c.setPolicy(api.CodeOK, c.admin, api.AlterSetPolicy, api.PolicyAccess, `{"roles": {"member": {"read": {"owner": "$$user.id"}}, "reader": {}}}`)
 	bodies := map[string]string{}
@@ -393,30 +388,13 @@ func TestPolicyCost(t *testing.T) {
 	c.CreateIndex(t, "items", routertest.By("owner"))
 	sessions := [2]*Session{c.login("bob", "reader"), c.ada}
 	filters := [2][]byte{routertest.Value(t, `{"owner": "ada", "n": {"$gte": 0}}`), routertest.Value(t, `{"n": {"$gte": 0}}`)}
-	cpu := func() time.Duration {
-		var u syscall.Rusage
-		_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
-		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-	}
-	const rounds = 20
-	var examined [2]uint64
-	var spent [2]time.Duration
-	for i := range 2 * rounds {
-		start, before := cpu(), c.engine.Reads.QueryStats().Docs
-		for range max(1, *policyQueries/rounds) {
-			page, e := sessions[i%2].Find(t.Context(), &api.FindRequest{Collection: "items", Filter: filters[i%2], NoCursor: true}, nil)
-			if e != nil || len(page.Docs) != 20 {
-				t.Fatal(e, page)
-			}
+	for i, s := range sessions {
+		before := c.engine.Reads.QueryStats().Docs
+		page, e := s.Find(t.Context(), &api.FindRequest{Collection: "items", Filter: filters[i], NoCursor: true}, nil)
+		c.expect(api.CodeOK, e)
+		if examined := c.engine.Reads.QueryStats().Docs - before; examined != 20 || len(page.Docs) != 20 {
+			t.Errorf("%s examines %d documents and finds %d, want 20", doc.Raw(filters[i]), examined, len(page.Docs))
 		}
-		spent[i%2] += cpu() - start
-		examined[i%2] += c.engine.Reads.QueryStats().Docs - before
-	}
-	if examined[0] == 0 || examined[1] != examined[0] {
-		t.Errorf("the policy examines %d documents, the filter %d", examined[1], examined[0])
-	}
-	if *policyQueries > 0 {
-		t.Logf("CPU time: %v by hand, %v under the policy (%+.1f %%)", spent[0], spent[1], 100*(float64(spent[1])/float64(spent[0])-1))
 	}
 }
 
