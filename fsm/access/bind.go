@@ -181,6 +181,15 @@ func within(prefixes []string, filter doc.Raw) doc.Raw {
 	return object("$and", array(anyOf(each), filter))
 }
 
+// Confine adds ID prefixes to a user's filter, for nodes that know no rules. A filter evaluates its $and
+// conditions first, so the inner one keeps the user's away from other documents, on which it could fail.
+func Confine(filter doc.Raw, prefixes []string) doc.Raw {
+	if len(filter) == 0 {
+		filter = doc.EmptyMap()
+	}
+	return object("$and", array(object("$and", array(doc.EmptyMap(), within(prefixes, nil))), filter))
+}
+
 // compile completes r with a rule that has no variables.
 func compile(bound *rule, r Rules) *Rules {
 	r.Read, r.Write = compileFilter(bound.read), compileFilter(bound.write)

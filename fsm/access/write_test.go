@@ -24,11 +24,11 @@ func bodyOf(t *testing.T, text string) doc.Raw {
 
 func writeRules(t *testing.T, rule string) *Rules {
 	t.Helper()
-	p, err := Parse(bodyOf(t, `{"roles":{"r":`+rule+`}}`))
-	if err != nil {
+	body := bodyOf(t, `{"roles":{"r":`+rule+`}}`)
+	if _, err := Parse(body); err != nil {
 		t.Fatal(err)
 	}
-	return compile(p.combine([]string{"r"}, &Subject{User: "ada"}), Rules{Policy: true})
+	return bindPolicy(body, "", "r")
 }
 
 // guarded returns the body that a write stores.

@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -13,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-// A role can have permissions on the documents whose IDs begin with a prefix. A request by ID is denied if an
-// ID is outside the prefixes. A query is narrowed to the prefixes, so that other documents are invisible.
+// A role can have permissions on the documents whose IDs begin with a prefix. Its access rules hide the others.
+// Unlike under a policy, a request that names only other IDs is denied, and a range of IDs is narrowed.
 
 // confine restricts a request to the caller's prefixes, or denies it.
 func confine(req api.Message, n requirement, prefixes []string, level placement.Level) *api.Error {
@@ -77,7 +76,7 @@ func confine(req api.Message, n requirement, prefixes []string, level placement.
 		several, e := narrow(&q.Prefix)
 		if several != nil {
 			if q.Prefix = commonPrefix(several); level < placement.Level4 { // older nodes know no access rules
-				q.Filter = onlyIDs(q.Filter, several)
+				q.Filter = access.Confine(q.Filter, several)
 			}
 		}
 		return e
@@ -160,29 +159,6 @@ func commonPrefix(prefixes []string) string {
 		}
 	}
 	return p
-}
-
-// onlyIDs returns a filter that also requires one of the ID prefixes. Patterns compare bytes,
-// whatever the query's collation is:
-//
-//	{$and: [{$and: [{}, {$or: [{_id: /^prefix/}, ...]}]}, filter]}
-//
-// A filter evaluates its $and conditions first, in order. The inner $and therefore keeps the user's filter
-// away from other documents, on which it could fail.
-func onlyIDs(filter []byte, prefixes []string) []byte {
-	and := func(b []byte) []byte {
-		return doc.AppendArrayHead(doc.AppendString(doc.AppendMapHead(b, 1), "$and"), 2)
-	}
-	b := doc.AppendMapHead(and(and(nil)), 0)
-	b = doc.AppendArrayHead(doc.AppendString(doc.AppendMapHead(b, 1), "$or"), len(prefixes))
-	for _, p := range prefixes {
-		b = doc.AppendMapHead(doc.AppendString(doc.AppendMapHead(b, 1), "_id"), 1)
-		b = doc.AppendString(doc.AppendString(b, "$regex"), "^"+regexp.QuoteMeta(p))
-	}
-	if len(filter) == 0 {
-		return doc.AppendMapHead(b, 0)
-	}
-	return append(b, filter...)
 }
 
 func beginsWithOne(id string, prefixes []string) bool {
