@@ -124,3 +124,15 @@ func InDatabase(database, collection string) bool {
 	}
 	return db == database
 }
+
+// CheckForwarded rejects a read that another node has forwarded before it knew the collection's access policy.
+// The group cannot, because this node routes the request anew.
+func (r *Router) CheckForwarded(fromNode bool, name string, epoch uint64) *api.Error {
+	if !fromNode || epoch == 0 {
+		return nil
+	}
+	if c, ok := r.Opts.Placement.View().Collection(name); ok && placement.Epoch(epoch) < c.Bound && c.Policy(api.PolicyAccess) != nil {
+		return api.Refuse(api.CodeStaleEpoch, "%s: the access policy has changed since the request was routed (retry)", name)
+	}
+	return nil
+}

@@ -4314,7 +4314,12 @@ func (m *LockReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *LockRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 7)
+	n := 7
+	switch {
+	case m.Epoch != 0:
+		n = 8
+	}
+	dst = appendArray(dst, n)
 	dst = m.ID.AppendTo(dst)
 	dst = msgp.AppendUint64(dst, m.Born)
 	dst = msgp.AppendUint64(dst, uint64(m.TTLMillis))
@@ -4322,6 +4327,10 @@ func (m *LockRequest) AppendTo(dst []byte) []byte {
 	dst = appendID(dst, m.Document)
 	dst = msgp.AppendBool(dst, m.Direct)
 	dst = msgp.AppendBool(dst, m.First)
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.Epoch)
 	return dst
 }
 
@@ -4340,6 +4349,7 @@ func (m *LockRequest) decode(r *reader) {
 	m.Document = r.id()
 	m.Direct = r.bool()
 	m.First = r.bool()
+	m.Epoch = r.uint64()
 	r.close(outer)
 }
 

@@ -331,6 +331,8 @@ type LockRequest struct {
 	// First: the transaction has locked nothing yet, so that it may wait also
 	// for an older one.
 	First bool
+	// Epoch is the map that a node has forwarded the request by. A client's is ignored.
+	Epoch uint64 `wire:"optional"`
 }
 
 // LockReply has the newest version of the document that was locked, and until

@@ -770,6 +770,9 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 	if e := router.CheckID(req.Collection, req.Document); e != nil && req.Document != "" {
 		return nil, e
 	}
+	if e := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); e != nil {
+		return nil, e
+	}
 	ttl := time.Duration(req.TTLMillis) * time.Millisecond
 	if ttl <= 0 {
 		ttl = r.txnTimeout()
@@ -816,7 +819,7 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 			},
 			func(ctx context.Context, node placement.NodeID) error {
 				sub := *req
-				sub.Direct = true
+				sub.Direct, sub.Epoch = true, uint64(v.Epoch)
 				body, err := r.Call(ctx, node, api.KindLock, api.Append(nil, &sub), 0)
 				if err == nil {
 					err = api.Decode(body, reply)

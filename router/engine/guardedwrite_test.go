@@ -336,7 +336,7 @@ func (c *guardedCluster) aggregate(pipeline string) error {
 	return nil
 }
 
-// A write through a gateway that has missed a policy observes it.
+// A write or a lock through a gateway that has missed a policy observes it.
 func TestGuardBehindLaggingGateway(t *testing.T) {
 	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
 		c.store("a", `{"owner":"bob"}`)
@@ -354,6 +354,10 @@ func TestGuardBehindLaggingGateway(t *testing.T) {
 		link.Hears.Store(true)
 		if e != nil || reply.Results[0].Error.Code != api.CodeNotFound || c.bodies("tasks", 0)["a"] == "" {
 			t.Errorf("%+v, %v", reply, e)
+		}
+		lock, e := ada.Lock(t.Context(), &api.LockRequest{ID: node.NewRequestID(), Collection: "tasks", Document: "a"})
+		if e != nil || lock.Result.Error == nil {
+			t.Errorf("the lock returns %+v, %v", lock, e)
 		}
 	})
 }

@@ -128,21 +128,9 @@ func underRules[A any](ctx context.Context, r *Executor, caller *auth.Principal,
 	return nil, denied
 }
 
-// checkForwarded rejects a get or a history that another node has forwarded before it knew the collection's
-// access policy. The group cannot, because this node routes the request anew.
-func (r *Executor) checkForwarded(caller *auth.Principal, name string, epoch uint64) *api.Error {
-	if caller != nil || epoch == 0 {
-		return nil
-	}
-	if c, ok := r.Opts.Placement.View().Collection(name); ok && placement.Epoch(epoch) < c.Bound && c.Policy(api.PolicyAccess) != nil {
-		return api.Refuse(api.CodeStaleEpoch, "%s: the access policy has changed since the request was routed (retry)", name)
-	}
-	return nil
-}
-
 // GetFor is Get for a caller. A hidden document gives the error of one that has never existed.
 func (r *Executor) GetFor(ctx context.Context, caller *auth.Principal, req *api.GetRequest) (*api.GetReply, *api.Error) {
-	if e := r.checkForwarded(caller, req.Collection, req.Epoch); e != nil {
+	if e := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); e != nil {
 		return nil, e
 	}
 	return underRules(ctx, r, caller, req.Collection, req.AtTime, func(rules *access.Rules) (*api.GetReply, *api.Error) {
@@ -210,7 +198,7 @@ func (l *lookup) visible(rules *access.Rules, i int, res api.GetResult) api.GetR
 
 // HistoryFor is History for a caller.
 func (r *Executor) HistoryFor(ctx context.Context, caller *auth.Principal, req *api.HistoryRequest) (*api.HistoryReply, *api.Error) {
-	if e := r.checkForwarded(caller, req.Collection, req.Epoch); e != nil {
+	if e := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); e != nil {
 		return nil, e
 	}
 	return underRules(ctx, r, caller, req.Collection, 0, func(rules *access.Rules) (*api.HistoryReply, *api.Error) {
