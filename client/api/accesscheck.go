@@ -7,6 +7,7 @@ const (
 	AccessUpdate  = "update"
 	AccessReplace = "replace"
 	AccessDelete  = "delete"
+	AccessManage  = "manage" // change the collection, its indexes or its policies
 )
 
 // AccessQuery asks whether grants and access policies allow an operation on a document. Nothing is changed.

@@ -286,9 +286,11 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 		_, name := catalog.Namespace(one.Collection.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "collection"}}
 		if !c.flag("nameOnly") {
-			d = append(d, doc.E{Name: "options", Value: collectionOptions(&one)},
-				doc.E{Name: "info", Value: doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(one.Collection)}}},
-				doc.E{Name: "idIndex", Value: idIndex})
+			info := doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(one.Collection)}}
+			if p := one.Policy(api.PolicyAccess); p != nil { // not an option: tools pass those to MongoDB's create
+				info = append(info, doc.E{Name: "accessPolicy", Value: doc.Raw(p.Body)})
+			}
+			d = append(d, doc.E{Name: "options", Value: collectionOptions(&one)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: idIndex})
 		}
 		all = append(all, d)
 	}

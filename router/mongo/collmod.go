@@ -14,14 +14,14 @@ func init() {
 		writes: true, fields: shapes{
 			"collMod": anything, "index": object, "validator": object, "validationLevel": text, "validationAction": text, "viewOn": text, "pipeline": array,
 			"expireAfterSeconds": anything, "changeStreamPreAndPostImages": object, "timeseries": object, "cappedSize": anything, "cappedMax": anything, "dryRun": flag,
-			"retentionSeconds": whole, "keepVersions": whole,
+			"retentionSeconds": whole, "keepVersions": whole, "accessPolicy": object,
 		},
 		run: runCollMod,
 	})
 }
 
-// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options retentionSeconds and
-// keepVersions.
+// runCollMod changes a view, a validator, an index's visibility or TTL, or idb's own options retentionSeconds,
+// keepVersions and accessPolicy.
 func runCollMod(ctx context.Context, c *call, r *reply) error {
 	name, err := c.target()
 	if err != nil {
@@ -39,6 +39,7 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 	seconds, versions := c.number("retentionSeconds"), c.number("keepVersions")
 	options.Options = api.CollectionOptions{RetentionSeconds: uint64(seconds), RetentionVersions: uint32(versions)} // -1 is RetainForever
 	ofView, ofOptions := c.has("viewOn") || c.has("pipeline"), options.SetRetention || options.SetVersions
+	ofPolicies := c.hasValidatorOption() || c.has("accessPolicy")
 	d, err := c.describe(ctx, name)
 	switch {
 	case err != nil:
@@ -49,14 +50,21 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeBadValue, "collMod: retentionSeconds must be at least -1 (forever), and keepVersions from 0 to %d", uint32(math.MaxUint32))
 	case d.View == nil && ofView:
 		return refuse(codeInvalidOptions, "option only supported on a view: viewOn, pipeline")
-	case d.View != nil && (c.has("index") || ofOptions || c.hasValidatorOption()):
-		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions")
-	case c.flag("dryRun") && (ofView || ofOptions || c.hasValidatorOption()):
+	case d.View != nil && (c.has("index") || ofOptions || ofPolicies):
+		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions, accessPolicy")
+	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	case d.View != nil:
 		return c.defineView(ctx, api.AlterReplaceView, *d.View)
 	}
-	if c.hasValidatorOption() {
+	if c.has("accessPolicy") {
+		change := api.PolicyChange{Kind: api.PolicyAccess}
+		if body := c.get("accessPolicy"); body.Len() > 0 { // {} removes it, as it removes a validator
+			change.Body = body
+		}
+		err = c.alter(ctx, api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: change})
+	}
+	if err == nil && c.hasValidatorOption() {
 		err = c.modifyValidator(ctx, d)
 	}
 	if err == nil && c.has("index") {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
 )
 
@@ -17,30 +18,38 @@ func (a *app) accessCommands() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "access", Category: "Start",
-			Usage: "explain the permissions of users",
-			Description: `Explains the permissions of users.
+			Usage: "explain and test permissions and policies",
+			Description: `Explains and tests permissions and access policies.
 
 Examples:
   idb access why reports write orders`,
 			Subcommands: []*cli.Command{{
 				Name: "why", ArgsUsage: "USER OPERATION [COLLECTION[/ID]]", Usage: "show which grant allows an operation, or what is missing",
 				Description: `Shows whether a user may perform an operation, and which grant allows it or which
-permission is missing. OPERATION is a permission (read, write, manage, operate, users,
-monitor, audit) or a request type as the metrics name it: find, scan, create_index,
-settings and so on.
+permission is missing. If the collection has an access policy, it also shows the rules
+that apply. OPERATION is insert, update, replace or delete, a permission (read, write,
+manage, operate, users, monitor, audit), or a request type as the metrics name it: find,
+scan, create_index, settings and so on.
 
 Any user can check their own permissions. For an OpenID Connect user, pass the token's
-groups with --group.
+groups with --group, and its claims with --claims. With --role, the user need not exist.
 
 Exit code 0: allowed. 1: denied.
 
 Examples:
   idb access why reports find orders
   idb access why reports write orders/US/00017
-  idb access why corp:ada@example.com settings --group operators`,
-				Flags:  clientFlags(&cli.StringSliceFlag{Name: "group", Usage: "`GROUP`: a group in the OpenID Connect user's token (repeatable)"}),
+  idb access why corp:ada@example.com settings --group operators
+  idb access why ada read tasks --role reader --document '{"owner":"bob"}'`,
+				Flags: clientFlags(
+					&cli.StringSliceFlag{Name: "group", Usage: "`GROUP`: a group in the OpenID Connect user's token (repeatable)"},
+					&cli.StringSliceFlag{Name: "role", Usage: "`ROLE`: assume this role in place of the user's (repeatable)"},
+					&cli.StringFlag{Name: "claims", Usage: "`JSON`: the claims of the user's token"},
+					&cli.StringFlag{Name: "document", Usage: "`JSON`: the inserted document, or one in place of the stored one"},
+					&cli.StringFlag{Name: "change", Usage: "`JSON`: the update, or the replacement"},
+				),
 				Action: a.accessWhy,
-			}},
+			}, a.accessTestCommand()},
 		},
 		{
 			Name: "provider", Category: "Start",
@@ -141,24 +150,32 @@ func (a *app) providerList(c *cli.Context) error {
 	})
 }
 
-func (a *app) accessWhy(c *cli.Context) error {
-	name, operation := c.Args().First(), c.Args().Get(1)
-	collection, id, _ := strings.Cut(c.Args().Get(2), "/")
-	if err := oversight.CheckOperation(operation); err != nil {
+func (a *app) accessWhy(c *cli.Context) (err error) {
+	q := client.AccessQuery{User: c.Args().First(), Operation: c.Args().Get(1), Groups: c.StringSlice("group"), Roles: c.StringSlice("role")}
+	if err := oversight.CheckOperation(q.Operation); err != nil {
 		return usagef("%w", err)
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		reply, err := db.Access(ctx)
-		if err != nil {
+	if q.Collection, q.ID, _ = strings.Cut(c.Args().Get(2), "/"); q.ID != "" {
+		if q.ID, err = readID(q.ID); err != nil {
 			return err
 		}
-		allowed, text, err := oversight.Why(reply, name, c.StringSlice("group"), operation, collection, id)
+	}
+	for flag, value := range map[string]*[]byte{"claims": &q.Claims, "document": &q.Document, "change": &q.Change} {
+		if !c.IsSet(flag) {
+			continue
+		}
+		if *value, err = doc.Form2.FromJSON([]byte(c.String(flag))); err != nil {
+			return refusedf("--%s: %w", flag, err)
+		}
+	}
+	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		allowed, text, err := oversight.Why(ctx, db, q)
 		switch {
 		case errors.Is(err, oversight.ErrOpen):
 			a.say("%v", err)
 			return nil
 		case err != nil:
-			return withCode(exitNotFound, err)
+			return err
 		}
 		fmt.Fprintln(a.out, text)
 		if !allowed {

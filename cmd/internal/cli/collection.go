@@ -112,7 +112,7 @@ Examples:
 				Action: a.collectionDrop,
 			},
 		}, a.renameCommands()...),
-	}, a.viewCommand(), a.streamCommand(), a.schemaCommand(), a.referenceCommand()}
+	}, a.viewCommand(), a.streamCommand(), a.schemaCommand(), a.policyCommand(), a.referenceCommand()}
 }
 
 func (a *app) collectionCreate(c *cli.Context) error {

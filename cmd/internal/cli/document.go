@@ -229,7 +229,11 @@ func byServers(c *cli.Context, db *client.DB, opts []client.ReadOption) []client
 // input. word is empty where it was not given; an empty word is an error, for
 // standard input may be for the next command.
 func (a *app) input(c *cli.Context, word string) (doc.Raw, error) {
-	file := c.String("file")
+	return a.inputFrom(c, word, c.String("file"))
+}
+
+// inputFrom is input for a command that names its file in another way.
+func (a *app) inputFrom(c *cli.Context, word, file string) (doc.Raw, error) {
 	var text []byte
 	var name string
 	switch {

@@ -137,17 +137,13 @@ func copies(ctx context.Context, db *client.DB, q struct {
 
 // why explains a user's right. On is COLLECTION or COLLECTION/ID; empty: the cluster.
 func why(ctx context.Context, db *client.DB, q struct{ User, Operation, On string }) (any, error) {
-	known, err := db.Access(ctx)
-	if err != nil {
-		return nil, err
-	}
 	collection, id, _ := strings.Cut(q.On, "/")
-	allowed, text, err := oversight.Why(known, q.User, nil, q.Operation, collection, id)
+	allowed, text, err := oversight.Why(ctx, db, client.AccessQuery{User: q.User, Operation: q.Operation, Collection: collection, ID: id})
 	if errors.Is(err, oversight.ErrOpen) {
 		return map[string]any{"allowed": true, "text": err.Error()}, nil
 	}
 	if err != nil {
-		return nil, api.Refuse(api.CodeBadRequest, "%v", err)
+		return nil, err
 	}
 	return map[string]any{"allowed": allowed, "text": text}, nil
 }

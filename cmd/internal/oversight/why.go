@@ -1,12 +1,15 @@
 package oversight
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -19,10 +22,14 @@ func CheckOperation(operation string) error {
 	return err
 }
 
-// Why says whether a user may do something, and because of which grant; or what is missing. groups are
-// those of a provider's user. An empty collection is the cluster, and an empty ID any document.
-func Why(known *api.AccessReply, name string, groups []string, operation, collection, id string) (allowed bool, text string, err error) {
-	need, err := neededFor(operation)
+// Why says whether a user may do something, and because of which grant and which rules of an access policy; or
+// what is missing. The query's operation is any that CheckOperation accepts. An empty collection is the cluster.
+func Why(ctx context.Context, db *client.DB, q client.AccessQuery) (allowed bool, text string, err error) {
+	need, err := neededFor(q.Operation)
+	if err != nil {
+		return false, "", api.Refuse(api.CodeBadRequest, "%v", err)
+	}
+	known, err := db.Access(ctx)
 	if err != nil {
 		return false, "", err
 	}
@@ -30,23 +37,75 @@ func Why(known *api.AccessReply, name string, groups []string, operation, collec
 		return true, "", ErrOpen
 	}
 	state := placement.State{Roles: known.Roles, Providers: known.Providers}
-	user := state.Claimed(name, groups)
-	if i := slices.IndexFunc(known.Users, func(u api.User) bool { return u.Name == name }); i >= 0 {
+	user := state.Claimed(q.User, q.Groups)
+	if len(q.Roles) > 0 {
+		user = &placement.User{User: api.User{Name: q.User, Roles: q.Roles}}
+	} else if i := slices.IndexFunc(known.Users, func(u api.User) bool { return u.Name == q.User }); i >= 0 {
 		user = &placement.User{User: known.Users[i]}
 	}
 	if user == nil {
-		return false, "", fmt.Errorf("user %s does not exist, or you lack the users permission needed to inspect other users", name)
+		return false, "", api.Refuse(api.CodeNotFound, "user %s does not exist, or you lack the users permission needed to inspect other users", q.User)
 	}
-	allowed, text = why(&state, user, need, operation, collection, id)
-	return allowed, text, nil
+	allowed, text = why(&state, user, need, q.Operation, q.Collection, q.ID)
+	if q.Operation = checkedAs(q.Operation, need); !allowed || q.Operation == "" {
+		return allowed, text, nil
+	}
+	if need.Scope == api.OnCluster {
+		q.Collection, q.ID = "", ""
+	}
+	return underPolicy(ctx, db, q, text)
 }
+
+// checkedAs returns the operation of an AccessQuery that stands for an operation, or "" if no policy affects it.
+func checkedAs(operation string, need api.Need) string {
+	switch {
+	case slices.Contains(documentWrites, operation):
+		return operation
+	case need.Rights&api.RightRead != 0:
+		return api.AccessRead
+	case need.Rights&api.RightWrite != 0:
+		return api.AccessUpdate
+	case need.Rights&api.RightManage != 0:
+		return api.AccessManage
+	}
+	return ""
+}
+
+// underPolicy adds the server's decision to the explanation of a grant.
+func underPolicy(ctx context.Context, db *client.DB, q client.AccessQuery, granted string) (allowed bool, text string, err error) {
+	general := q // without a policy the document does not matter, and need not exist
+	general.ID, general.Document, general.Change = "", nil, nil
+	d, err := db.CheckAccess(ctx, general)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeUnsupported { // an older server has no policies
+		return true, granted, nil
+	}
+	if err == nil && len(d.Rules) > 0 && (q.ID != "" || q.Document != nil) {
+		d, err = db.CheckAccess(ctx, q)
+	}
+	if err != nil {
+		return false, "", err
+	}
+	lines := []string{granted}
+	if !d.Allowed {
+		lines[0] = "no: " + d.Reason
+	}
+	if lines = append(lines, d.Rules...); d.Document != nil {
+		lines = append(lines, "the user sees "+string(doc.Form2.AppendJSON(nil, d.Document)))
+	}
+	return d.Allowed, strings.Join(lines, "\n    "), nil
+}
+
+var documentWrites = []string{api.AccessInsert, api.AccessUpdate, api.AccessReplace, api.AccessDelete}
 
 // neededFor reads an operation: a right, or the name of a kind of requests.
 func neededFor(operation string) (api.Need, error) {
 	if rights, err := api.ParseRights(operation); err == nil {
 		return api.Need{Rights: rights, Scope: api.OnCollection}, nil
 	}
-	var names []string
+	if slices.Contains(documentWrites, operation) {
+		return api.Need{Rights: api.RightWrite, Scope: api.OnCollection}, nil
+	}
+	names := slices.Clone(documentWrites)
 	for k := range api.KindPeerHello {
 		need, known := api.NeedOf(k)
 		if !known {
