@@ -1,0 +1,140 @@
+package noninterference
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+var seeds = flag.Int("seeds", len(variants), "pairs of clusters; each gets requestsPerSeed requests")
+
+const requestsPerSeed = 500
+
+// tally counts the trials of each action, and those that found or wrote something.
+type tally struct {
+	sync.Mutex
+	requests      int
+	trials, found map[string]int
+}
+
+func TestNoninterference(t *testing.T) {
+	total := &tally{trials: map[string]int{}, found: map[string]int{}}
+	for seed := 1; seed <= *seeds; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			compare(t, uint64(seed), total)
+		})
+	}
+	t.Cleanup(func() { total.check(t) })
+}
+
+// check fails if the equal results were mostly errors or empty.
+func (total *tally) check(t *testing.T) {
+	if t.Failed() || total.requests < len(variants)*requestsPerSeed {
+		return
+	}
+	trials, found := 0, 0
+	for _, a := range actions {
+		n, some := total.trials[a.name], total.found[a.name]
+		if t.Logf("%-20s %6d trials, %3d %% with results", a.name, n, 100*some/max(n, 1)); 4*some < n || n == 0 {
+			t.Errorf("too few trials of %q have results", a.name)
+		}
+		trials, found = trials+n, found+some
+	}
+	if t.Logf("%d requests to each cluster; %d %% of the trials have results", total.requests, 100*found/trials); 2*found < trials {
+		t.Error("most trials have no results")
+	}
+}
+
+func (d dice) action() *action {
+	for {
+		if a := &actions[d.IntN(len(actions))]; d.IntN(20) < a.weight {
+			return a
+		}
+	}
+}
+
+func compare(t *testing.T, seed uint64, total *tally) {
+	v := variants[seed%uint64(len(variants))]
+	worlds := []*world{newWorld(t, v, seed, 0), newWorld(t, v, seed, 1)}
+	if sameBodies(worlds[0].stored("main"), worlds[1].stored("main")) {
+		t.Fatal("the clusters do not differ")
+	}
+	d := dice{rand.New(rand.NewPCG(seed, 0))}
+	for requests := 0; requests < requestsPerSeed && !t.Failed(); {
+		if d.oneIn(6) {
+			change := d.Uint64()
+			for _, w := range worlds {
+				w.changeVisible(change)
+				for range w.secret.IntN(4) {
+					w.changeHidden()
+				}
+				w.mark()
+			}
+		}
+		a, trialSeed := d.action(), d.Uint64()
+		first, second := worlds[0].try(a, trialSeed), worlds[1].try(a, trialSeed)
+		one, other := first.observation(), second.observation()
+		if !bytes.Equal(one, other) {
+			t.Errorf("hidden data interferes with %s (%s, after %d requests):\n%s\none cluster:\n%s\nthe other:\n%s",
+				a.name, v.name, requests, first.describe(), excerpt(one, other), excerpt(other, one))
+		}
+		requests += first.requests
+		total.add(a, first)
+	}
+}
+
+func sameBodies(a, b map[string]*api.Document) bool {
+	for id, d := range a {
+		if b[id] == nil || !bytes.Equal(d.Body, b[id].Body) {
+			return false
+		}
+	}
+	return len(a) == len(b)
+}
+
+// try runs an action, and checks that it leaves hidden data as it was.
+func (w *world) try(a *action, seed uint64) *trial {
+	x := &trial{world: w, dice: dice{rand.New(rand.NewPCG(seed, 3))}}
+	x.session, x.name = w.users[x.IntN(len(w.users))], x.collection()
+	if !a.writes {
+		a.run(x)
+		return x
+	}
+	before := w.stored(x.name)
+	a.run(x)
+	w.settle()
+	if what := w.damage(before, w.stored(x.name)); what != "" {
+		w.t.Errorf("%s (%s) changes %s:\n%s", a.name, w.variant.name, what, x.describe())
+	}
+	w.mark()
+	return x
+}
+
+func (x *trial) observation() []byte { return incidental.ReplaceAll(x.observed.Bytes(), nil) }
+
+// describe lists the requests of a trial.
+func (x *trial) describe() string {
+	var b bytes.Buffer
+	for _, req := range x.sent {
+		fmt.Fprintf(&b, "%T", req)
+		x.render(&b, reflect.ValueOf(req))
+		b.WriteByte('\n')
+	}
+	return b.String()
+}
+
+func (total *tally) add(a *action, x *trial) {
+	total.Lock()
+	defer total.Unlock()
+	total.requests += x.requests
+	if total.trials[a.name]++; x.found {
+		total.found[a.name]++
+	}
+}
