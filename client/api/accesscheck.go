@@ -30,6 +30,7 @@ type AccessDecision struct {
 	Reason   string   // why it is denied
 	Rules    []string // that apply to the user, for people to read
 	Document []byte   // of an allowed read, as the user sees it
+	Roles    []string // of the user
 }
 
 // UserLimits bound the load of each user on each node. A number that is 0 sets no limit. Users with the operate

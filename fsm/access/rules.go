@@ -76,6 +76,9 @@ func (r *Rules) CanRead(d *api.Document) bool { return r == nil || matches(r.Rea
 // CanWrite reports whether a document satisfies the write filter.
 func (r *Rules) CanWrite(d *api.Document) bool { return r == nil || matches(r.Write, d) }
 
+// MatchesNothing reports whether a filter of some rules was false in the policy, or lacks a claim.
+func MatchesNothing(f *query.Filter) bool { return f != nil && noDocuments.Equal(f.Raw()) }
+
 // matches takes an error for a mismatch, because it would describe a hidden document.
 func matches(f *query.Filter, d *api.Document) bool {
 	if f == nil {

@@ -221,7 +221,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if u == nil {
 		return errNotLoggedIn
 	}
-	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name) {
+	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name || asksAboutItself(own, u.Name)) {
 		return nil // the list shows only this user
 	}
 	all, known := requirements(kind, req)

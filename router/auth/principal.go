@@ -21,6 +21,8 @@ type Principal struct {
 	certified string         // the user that the client certificate names; empty: none
 	delegated bool           // this process acts for who, even if who is anonymous
 
+	assumed *placement.User // in place of a login; see Assume
+
 	mu    sync.Mutex
 	login *Login   // guarded by mu; nil: none has begun
 	who   Identity // guarded by mu; empty: not logged in
@@ -114,6 +116,9 @@ func (c *Principal) user(v *placement.View) (u *placement.User, itself bool) {
 }
 
 func (c *Principal) userLocked(v *placement.View) (u *placement.User, itself bool) {
+	if c.assumed != nil {
+		return c.assumed, false
+	}
 	if c.node && c.who.User == "" && !c.delegated {
 		return nil, true
 	}

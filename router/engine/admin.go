@@ -21,8 +21,11 @@ func (s *Session) Running(ctx context.Context, req *api.RunningRequest) (*api.Ru
 	return run(ctx, s, api.KindRunning, req, infallible(s.e.Reads.ListRunning))
 }
 
-// Access lists or changes users, roles and providers.
+// Access lists or changes users, roles and providers, or checks what a user may do.
 func (s *Session) Access(ctx context.Context, req *api.AccessRequest) (*api.AccessReply, *api.Error) {
+	if req.Change == api.AccessCheck {
+		return run(ctx, s, api.KindAccess, req, s.checkAccess)
+	}
 	return runAs(ctx, s, api.KindAccess, req, s.e.Auth.Access)
 }
 

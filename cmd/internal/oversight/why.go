@@ -37,14 +37,9 @@ func Why(ctx context.Context, db *client.DB, q client.AccessQuery) (allowed bool
 		return true, "", ErrOpen
 	}
 	state := placement.State{Roles: known.Roles, Providers: known.Providers}
-	user := state.Claimed(q.User, q.Groups)
-	if len(q.Roles) > 0 {
-		user = &placement.User{User: api.User{Name: q.User, Roles: q.Roles}}
-	} else if i := slices.IndexFunc(known.Users, func(u api.User) bool { return u.Name == q.User }); i >= 0 {
-		user = &placement.User{User: known.Users[i]}
-	}
-	if user == nil {
-		return false, "", api.Refuse(api.CodeNotFound, "user %s does not exist, or you lack the users permission needed to inspect other users", q.User)
+	user, err := findUser(ctx, db, known, &state, q)
+	if err != nil {
+		return false, "", err
 	}
 	allowed, text = why(&state, user, need, q.Operation, q.Collection, q.ID)
 	if q.Operation = checkedAs(q.Operation, need); !allowed || q.Operation == "" {
@@ -54,6 +49,29 @@ func Why(ctx context.Context, db *client.DB, q client.AccessQuery) (allowed bool
 		q.Collection, q.ID = "", ""
 	}
 	return underPolicy(ctx, db, q, text)
+}
+
+// findUser returns the user of a query with its roles. Only the server knows those of a provisioned user.
+func findUser(ctx context.Context, db *client.DB, known *api.AccessReply, state *placement.State, q client.AccessQuery) (*placement.User, error) {
+	if i := slices.IndexFunc(known.Users, func(u api.User) bool { return u.Name == q.User }); i >= 0 && len(q.Roles) == 0 {
+		return &placement.User{User: known.Users[i]}, nil
+	}
+	d, err := db.CheckAccess(ctx, client.AccessQuery{User: q.User, Groups: q.Groups, Roles: q.Roles, Operation: api.AccessRead})
+	if err == nil {
+		return &placement.User{User: api.User{Name: q.User, Roles: d.Roles}}, nil
+	}
+	if user := state.Claimed(q.User, q.Groups); user != nil && len(q.Roles) == 0 && hasCode(err, api.CodeUnsupported) { // an older server
+		return user, nil
+	}
+	if hasCode(err, api.CodeNotAllowed) {
+		return nil, api.Refuse(api.CodeNotFound, "user %s does not exist, or you lack the users permission needed to inspect other users", q.User)
+	}
+	return nil, err
+}
+
+func hasCode(err error, code api.Code) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Code == code
 }
 
 // checkedAs returns the operation of an AccessQuery that stands for an operation, or "" if no policy affects it.
@@ -76,7 +94,7 @@ func underPolicy(ctx context.Context, db *client.DB, q client.AccessQuery, grant
 	general := q // without a policy the document does not matter, and need not exist
 	general.ID, general.Document, general.Change = "", nil, nil
 	d, err := db.CheckAccess(ctx, general)
-	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeUnsupported { // an older server has no policies
+	if hasCode(err, api.CodeUnsupported) { // an older server has no policies
 		return true, granted, nil
 	}
 	if err == nil && len(d.Rules) > 0 && (q.ID != "" || q.Document != nil) {
