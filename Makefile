@@ -83,6 +83,14 @@ openapi: build ## schemathesis tests the HTTP API against its OpenAPI document (
 httpcost: build ## the servers' CPU time for a get over HTTP and over the native protocol
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestHTTPGetCost$$' -http.gets 30000
 
+.PHONY: policycost
+policycost: build ## the servers' CPU time for queries under an access policy, and with its filter written by hand
+	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestPolicyCost$$' -policy.queries 2000
+
+.PHONY: noninterference
+noninterference: ## 100,000 random requests give the same results in two clusters that differ only in hidden data
+	$(GO) test -count 1 -v ./cmd/internal/proof/noninterference -seeds 200 | grep -v '^ *\(===\|--- PASS\)'
+
 # MongoDB's server, for livecopy and dumps.
 MONGOD ?= mongod
 

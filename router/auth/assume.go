@@ -24,8 +24,8 @@ func (r *Authorizer) Assume(v *placement.View, caller *Principal, req *api.Acces
 	if asksAboutItself(req, caller.scope(v).User()) {
 		return caller, nil
 	}
-	if len(q.Claims) > 0 && (doc.Form2.Validate(q.Claims, doc.Limits{}) != nil || doc.Raw(q.Claims).Kind() != doc.KindMap) {
-		return nil, api.Refuse(api.CodeBadRequest, "the claims must be an object")
+	if len(q.Claims) > 0 && (doc.Check(q.Claims, doc.Limits{MaxBytes: maxToken, Form: doc.Form2}) != nil || doc.Raw(q.Claims).Kind() != doc.KindMap) {
+		return nil, api.Refuse(api.CodeBadRequest, "the claims must be an object of at most %d bytes", maxToken)
 	}
 	user, known := v.User(q.User)
 	if len(q.Roles) > 0 {

@@ -118,6 +118,9 @@ func (s *Session) decide(ctx context.Context, q *api.AccessQuery, rules *access.
 			return nil, nil, e
 		}
 	}
+	if rules != nil && !rules.Policy && q.ID != "" { // Authorize has checked the ID's prefix
+		rules = nil
+	}
 	guard := rules.Guard(id, stored, now)
 	next := guard.Visible.Body // of an update or a replacement without a change
 	switch {

@@ -28,7 +28,50 @@ import (
 const (
 	anybody = "anybody" // who has not logged in too
 	anyUser = "any user"
+	// readAll is the read permission without an ID prefix or a policy.
+	readAll = "read all"
 )
+
+// The collection "secret" has the document a, which all readers see, and b, which narrow roles do not.
+const (
+	hiddenDocument = "planted in a hidden document"
+	hiddenField    = "planted in a hidden field"
+	secretPolicy   = `{"roles": {"reader": {}, "writer": {}, "prefixed": {}, "restricted": {"read": {"n": 1}, "hidden": ["ssn"]}}}`
+)
+
+// matrixRole is a role, with what it can do in the collection "secret".
+type matrixRole struct {
+	name   string // empty: not logged in
+	rights api.Rights
+	grants []client.Grant // nil: it is built in
+	hidden []string       // what no response may contain; it makes the role narrow
+}
+
+func matrixRoles() []matrixRole {
+	const readWrite = api.RightRead | api.RightWrite
+	both := []string{hiddenDocument, hiddenField}
+	var roles []matrixRole
+	for _, r := range client.BuiltInRoles() {
+		roles = append(roles, matrixRole{name: r.Name, rights: r.Grants[0].Rights})
+	}
+	return append(roles,
+		matrixRole{"prefixed", readWrite, []client.Grant{{Rights: readWrite, On: "secret", Prefix: "a"}}, both[:1]},
+		matrixRole{"restricted", readWrite, []client.Grant{{Rights: readWrite | api.RightManage, On: "*"}}, both}, // the policy overrides manage
+		matrixRole{"unruled", 0, []client.Grant{{Rights: readWrite, On: "secret"}}, both},                         // the policy has no rule for it
+		matrixRole{"elsewhere", 0, []client.Grant{{Rights: readWrite | api.RightManage, On: "mine"}, {Rights: api.RightRead, On: "secrets.*"}}, both},
+		matrixRole{hidden: both},
+	)
+}
+
+// checkResponse fails if a response has what the role must not see.
+func (r *matrixRole) checkResponse(t *testing.T, request any, response string) {
+	t.Helper()
+	for _, text := range r.hidden {
+		if strings.Contains(response, text) {
+			t.Errorf("%q sends %v, and sees what is %s", r.name, request, text)
+		}
+	}
+}
 
 // decisions has every kind of request with the right that it needs on the collection "secret", or on
 // the cluster. A new kind has to be added here.
@@ -42,7 +85,7 @@ var decisions = map[api.Kind]struct {
 	api.KindGet:              {&api.GetRequest{Collection: "secret", IDs: []string{"a"}}, "read"},
 	api.KindScan:             {&api.ScanRequest{Collection: "secret"}, "read"},
 	api.KindCount:            {&api.CountRequest{Collection: "secret"}, "read"},
-	api.KindHistory:          {&api.HistoryRequest{Collection: "secret"}, "read"},
+	api.KindHistory:          {&api.HistoryRequest{Collection: "secret", ID: "a"}, "read"},
 	api.KindCreateCollection: {&api.CreateCollectionRequest{Name: "secret"}, "manage"},
 	api.KindDropCollection:   {&api.DropCollectionRequest{Name: "secret"}, "manage"},
 	api.KindClusterInit:      {&api.ClusterInitRequest{}, "operate"},
@@ -51,7 +94,7 @@ var decisions = map[api.Kind]struct {
 	api.KindSettings:         {&api.SettingsRequest{}, "operate"},
 	api.KindCheck:            {&api.CheckRequest{}, "operate"},
 	api.KindCommit:           {&api.CommitRequest{Collections: []api.TxnCollection{{Name: "secret", Reads: []api.TxnRead{{ID: "a"}}}}}, "read"},
-	api.KindLock:             {&api.LockRequest{Collection: "secret"}, "write"},
+	api.KindLock:             {&api.LockRequest{Collection: "secret", Document: "a"}, "write"},
 	api.KindUnlock:           {&api.UnlockRequest{}, anyUser},
 	api.KindEvaluate:         {&api.EvaluateRequest{Collection: "secret"}, "read"},
 	api.KindTxnList:          {&api.TxnListRequest{}, "operate|monitor"},
@@ -61,9 +104,9 @@ var decisions = map[api.Kind]struct {
 	api.KindFind:             {&api.FindRequest{Collection: "secret"}, "read"},
 	api.KindUniqueValues:     {&api.UniqueValuesRequest{Collection: "secret"}, "write"},
 	api.KindSessionBegin:     {&api.SessionBeginRequest{}, anyUser},
-	api.KindSessionGet:       {&api.SessionGetRequest{Collection: "secret"}, "read"},
-	api.KindSessionQuery:     {&api.SessionQueryRequest{}, anyUser},                                                                                                  // in a transaction: TestSessionMessages
-	api.KindSessionWrite:     {&api.SessionWriteRequest{Collection: "secret", Where: &api.WriteWhere{Query: api.FindRequest{Prefix: "none"}, Delete: true}}, "read"}, // and write, if a document matches
+	api.KindSessionGet:       {&api.SessionGetRequest{Collection: "secret", ID: "a"}, "read"},
+	api.KindSessionQuery:     {&api.SessionQueryRequest{}, anyUser},                                                                                                    // in a transaction: TestSessionMessages
+	api.KindSessionWrite:     {&api.SessionWriteRequest{Collection: "secret", Where: &api.WriteWhere{Query: api.FindRequest{Prefix: "absent"}, Delete: true}}, "read"}, // and write, if a document matches
 	api.KindSessionCommit:    {&api.SessionEndRequest{}, anyUser},
 	api.KindSessionRollback:  {&api.SessionEndRequest{}, anyUser},
 	api.KindAggregate:        {&api.AggregateRequest{Collection: "secret", Pipeline: []byte{0x90}}, "read"},
@@ -78,7 +121,7 @@ var decisions = map[api.Kind]struct {
 	api.KindConsumers:        {&api.ConsumersRequest{}, anyUser},
 	api.KindReadEvents:       {&api.ReadEventsRequest{Collection: "secret"}, "read"},
 	api.KindViews:            {&api.ViewsRequest{Name: "secret"}, "read|manage"},
-	api.KindHold:             {&api.HoldRequest{Seconds: 1}, "read"},
+	api.KindHold:             {&api.HoldRequest{Seconds: 1}, readAll},
 	api.KindCreateIndex:      {&api.CreateIndexRequest{Collection: "secret"}, "manage"},
 	api.KindChangeIndex:      {&api.ChangeIndexRequest{Collection: "secret"}, "manage"},
 	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read|manage"},
@@ -97,39 +140,41 @@ var decisions = map[api.Kind]struct {
 	api.KindSetAudit:         {&api.SetAuditRequest{Collection: "secret", Audited: 99}, "audit"},
 }
 
-// TestAccess has every role, and nobody, send every kind of request to every node.
+// TestAccess has every role, and nobody, send every kind of request, MongoDB command and HTTP route to every node.
 func TestAccess(t *testing.T) {
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
-	db := dial(t, d)
-	ctx := t.Context()
-	if _, err := db.Collection("secret").Put(ctx, "a", map[string]any{"n": 1}); err != nil {
-		t.Fatal(err)
+	db, ctx := dial(t, d), t.Context()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
-	if err := db.CreateUser(ctx, "admin", "p", "admin"); err != nil {
-		t.Fatal(err)
-	}
+	must(db.Collection("secret").Put(ctx, "a", client.D{"n": 1, "ssn": hiddenField}))
+	must(db.Collection("secret").Put(ctx, "b", client.D{"n": hiddenDocument}))
+	must(nil, db.CreateUser(ctx, "admin", "p", "admin"))
 	admin, err := client.Dial(ctx, strings.Join(d.Addrs(), ","), client.WithUser("admin", "p"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(nil, err)
 	defer admin.Close()
-	if err := admin.SetRole(ctx, client.Role{Name: "elsewhere", Grants: []client.Grant{{Rights: api.RightRead | api.RightWrite | api.RightManage, On: "mine"}, {Rights: api.RightRead, On: "secrets.*"}}}); err != nil {
-		t.Fatal(err)
+	roles := matrixRoles()
+	for _, r := range roles {
+		if r.grants != nil {
+			must(nil, admin.SetRole(ctx, client.Role{Name: r.name, Grants: r.grants}))
+		}
 	}
-	roles := append(client.BuiltInRoles(), client.Role{Name: "elsewhere"}, client.Role{Name: ""})
-	for _, r := range roles[:len(roles)-1] {
-		if r.Name != "admin" {
-			if err := admin.CreateUser(ctx, r.Name, "p", r.Name); err != nil {
-				t.Fatal(err)
-			}
+	must(admin.Collection("secret").SetAccessPolicy(ctx, json.RawMessage(secretPolicy)))
+	createConsumers(t, d.Nodes()[0])
+	for _, r := range roles {
+		if r.name != "admin" && r.name != "" {
+			must(nil, admin.CreateUser(ctx, r.name, "p", r.name))
 		}
 	}
 	awaitUser(t, d, "elsewhere") // the last one
 	conns := map[string]*wire.Conn{}
 	for _, r := range roles {
 		for _, addr := range d.Addrs() {
-			conns[r.Name+addr] = connect(t, addr, r.Name)
+			conns[r.name+addr] = connect(t, addr, r.name)
 		}
 	}
 	// ask has every role send every kind of request to a node. refusals: only what it may not send.
@@ -148,12 +193,13 @@ func TestAccess(t *testing.T) {
 					continue
 				}
 				asked++
-				if r.Name == "" { // a node ends connections on which nobody logs in
+				if r.name == "" { // a node ends connections on which nobody logs in
 					conns[addr] = connect(t, addr, "")
 				}
-				got := codeOf(conns[r.Name+addr], kind, decision.req)
+				got, response := responseOf(conns[r.name+addr], kind, decision.req)
+				r.checkResponse(t, kind, response)
 				if refused := got == api.CodeNotLoggedIn && kind != api.KindLogin || got == api.CodeNotAllowed; refused != (want != api.CodeOK) || refused && got != want {
-					t.Errorf("%q sends %s to %s: code %d, want %d", r.Name, kind, addr, got, want)
+					t.Errorf("%q sends %s to %s: code %d, want %d", r.name, kind, addr, got, want)
 				}
 			}
 		}
@@ -164,12 +210,13 @@ func TestAccess(t *testing.T) {
 	for i, addr := range d.MongoAddrs() {
 		asked += askMongo(t, addr, roles, i > 0)
 	}
+	asked += askHTTP(t, d.Nodes()[0], roles)
 	// What is forwarded, and what comes while leaders are missing, is judged in the same way.
 	if err := d.Nodes()[2].Close(); err != nil {
 		t.Fatal(err)
 	}
 	asked += ask(d.Addrs()[0], true) + ask(d.Addrs()[1], true) + askMongo(t, d.MongoAddrs()[1], roles, true)
-	if asked < 800 {
+	if asked < 3000 {
 		t.Errorf("only %d requests were sent", asked)
 	}
 }
@@ -187,15 +234,19 @@ func awaitUser(t *testing.T, d *Dev, name string) {
 	}
 }
 
-// wanted is the answer to a request that needs a right; OK stands for any that is no matter of rights.
-func wanted(r client.Role, right string) api.Code {
+// wanted is the answer to a request that needs a right, "one|other" or "one,other"; OK stands for any that is no matter of rights.
+func wanted(r matrixRole, right string) api.Code {
 	has := func(one string) bool {
-		return len(r.Grants) > 0 && slices.Contains(strings.Split(r.Grants[0].Rights.String(), ","), one)
+		if one == readAll {
+			return r.rights&api.RightRead != 0 && r.hidden == nil
+		}
+		all, err := api.ParseRights(one)
+		return err == nil && r.rights&all == all
 	}
 	switch {
 	case right == anybody:
 		return api.CodeOK
-	case r.Name == "":
+	case r.name == "":
 		return api.CodeNotLoggedIn
 	case right != anyUser && !slices.ContainsFunc(strings.Split(right, "|"), has):
 		return api.CodeNotAllowed
@@ -228,7 +279,7 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"listIndexes":         {`{"listIndexes":"secret"}`, "read"},
 	"insert":              {`{"insert":"secret","documents":[{"_id":"a"}]}`, "write"}, // is there already
 	"update":              {`{"update":"secret","updates":[{"q":{"_id":"a"},"u":{"$set":{"n":1}}}]}`, "write"},
-	"delete":              {`{"delete":"secret","deletes":[{"q":{"_id":"none"},"limit":1}]}`, "write"},
+	"delete":              {`{"delete":"secret","deletes":[{"q":{"_id":"absent"},"limit":1}]}`, "write"},
 	"findAndModify":       {`{"findAndModify":"secret","query":{"_id":"a"},"update":{"$set":{"n":1}}}`, "write"},
 	"findandmodify":       {`{"findandmodify":"secret","query":{"_id":"a"},"update":{"$set":{"n":1}}}`, "write"},
 	"create":              {`{"create":"secret"}`, "manage"}, // is there already
@@ -270,13 +321,13 @@ var mongoDecisions = map[string]struct{ command, right string }{
 var destructive = []string{"renameCollection", "delete", "drop", "dropDatabase", "dropIndexes", "deleteIndexes"}
 
 // askMongo has every role send every command; refusals: only what it may not send.
-func askMongo(t *testing.T, addr string, roles []client.Role, refusals bool) (asked int) {
+func askMongo(t *testing.T, addr string, roles []matrixRole, refusals bool) (asked int) {
 	t.Helper()
 	for _, r := range roles {
 		do := mongoClient(t, addr)
-		if r.Name != "" {
-			if got := mongoLogIn(t, do, r.Name, "p"); !strings.Contains(got, `"done":true`) {
-				t.Fatalf("%s logs in: %s", r.Name, got)
+		if r.name != "" {
+			if got := mongoLogIn(t, do, r.name, "p"); !strings.Contains(got, `"done":true`) {
+				t.Fatalf("%s logs in: %s", r.name, got)
 			}
 		}
 		for _, name := range mongo.Commands() {
@@ -294,8 +345,9 @@ func askMongo(t *testing.T, addr string, roles []client.Role, refusals bool) (as
 			}
 			asked++
 			got := do(command)
+			r.checkResponse(t, name, got)
 			if refused := strings.Contains(got, `"code":13,`) || strings.Contains(got, `"code":13}`); refused != (want != api.CodeOK) {
-				t.Errorf("%q sends %s to %s: %s; allowed: %t", r.Name, name, addr, got, want == api.CodeOK)
+				t.Errorf("%q sends %s to %s: %s; allowed: %t", r.name, name, addr, got, want == api.CodeOK)
 			}
 		}
 	}
@@ -350,14 +402,24 @@ func connect(t *testing.T, addr, user string) *wire.Conn {
 }
 
 func codeOf(c *wire.Conn, kind api.Kind, req api.Message) api.Code {
+	code, _ := responseOf(c, kind, req)
+	return code
+}
+
+// responseOf returns the code of a response, and its bytes or its error message.
+func responseOf(c *wire.Conn, kind api.Kind, req api.Message) (api.Code, string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	var body []byte
 	if req != nil {
 		body = api.Append(nil, req)
 	}
-	err := c.Stream(ctx, kind, body, func([]byte) error { return nil })
-	return api.CodeOf(err)
+	var response []byte
+	err := c.Stream(ctx, kind, body, func(part []byte) error {
+		response = append(response, part...)
+		return nil
+	})
+	return api.CodeOf(err), fmt.Sprint(string(response), err)
 }
 
 // TestLogins: what ends a login, and what strangers hear.

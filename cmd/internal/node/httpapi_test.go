@@ -69,6 +69,12 @@ func (a *apiClient) send(request string, headers ...string) (apiResponse, error)
 		return apiResponse{}, err
 	}
 	defer response.Body.Close()
+	if response.Header.Get("Content-Type") == "text/event-stream" { // it does not end, so only its first event is read
+		lines := bufio.NewScanner(response.Body)
+		for lines.Scan() && !strings.HasPrefix(lines.Text(), "data: ") {
+		}
+		return apiResponse{response, lines.Text()}, lines.Err()
+	}
 	text, err := io.ReadAll(response.Body)
 	return apiResponse{response, strings.TrimSuffix(string(text), "\n")}, err
 }

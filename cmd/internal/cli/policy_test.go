@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+func TestPolicyCommands(t *testing.T) {
+	r, dir := newRestoreRig(t), t.TempDir()
+	file := func(text string) string {
+		path := filepath.Join(dir, "file.json")
+		r.must(os.WriteFile(path, []byte(text), 0o600))
+		return path
+	}
+	const policy = `{"roles":{"member":{"read":{"team":"$$user.claims.team"},"write":false,"masked":["card"]}}}`
+	r.run(`put tasks :5 {"team":"red","card":"1234"}`)
+	r.exits(exitNotFound, "policy get tasks")
+	r.says(r.run("policy set tasks --file %s", file("\xef\xbb\xbf"+policy+"\r\n")), "version 1", "no effect until")
+	r.says(r.exits(exitRefused, `policy set tasks {"roles":{"member":{"hiden":["card"]}}}`), "hiden")
+	r.exits(exitConflict, "policy set tasks --if-version 0 %s", policy)
+	r.says(r.run("policy get tasks -o json"), `{"policy":`+policy+`,"version":1}`)
+	r.says(r.exits(exitRefused, "access test %s", file(`{"tests":[{"collection":"tasks","operation":"read","allowed":true}]}`)), "no users")
+
+	password := filepath.Join(dir, "password")
+	r.must(os.WriteFile(password, []byte("p"), 0o600))
+	r.run("user create admin --role admin --password-file %s", password)
+	r.env = append(r.env, "IDB_USER=admin", "IDB_PASSWORD_FILE="+password)
+	r.run("role grant member read,write --on tasks")
+	const red = `--role member --claims {"team":"red"}`
+	r.says(r.run("access why ada find tasks/:5 "+red), "yes: role member grants", "masked: card", `the user sees {"team":"red","card":"****"}`)
+	r.says(r.exits(exitFault, "access why ada get tasks/:5 --role member"), "no: the access policy hides the document", "read: no documents")
+	r.says(r.exits(exitFault, "access why ada write tasks "+red), "no: the access policy allows it for no document")
+	r.says(r.exits(exitFault, "access why ada hold --role reader"), "no: the access policy of tasks has no rule")
+	r.says(r.run("access why admin write tasks/absent"), "yes: role admin")
+	r.exits(exitNotFound, "access why ada read tasks")
+
+	const who = `{"roles":["member"],"claims":{"team":"red"},`
+	for _, tc := range []struct {
+		tests string
+		code  int
+		says  string
+	}{
+		{who + `"operation":"read","id":5,"allowed":true,"fields":["team","card"],"sees":{"card":"****","team":"red"}},` +
+			who + `"operation":"delete","document":{"team":"red"},"allowed":false}`, exitOK, "2 passed, 0 failed"},
+		{who + `"name":"cards","operation":"read","id":5,"allowed":true,"fields":["team"]}`, exitFault, `FAIL test 1 (cards): the visible fields are ["card" "team"]`},
+		{who + `"operation":"read","id":5,"allowed":true,"sees":{"card":"1234","team":"red"}}`, exitFault, "the user sees"},
+		{who + `"operation":"read","id":5,"allowed":false}`, exitFault, "it is allowed"},
+		{who + `"operation":"read","document":{"team":"blue"},"allowed":true}`, exitFault, "it is denied: the access policy hides"},
+		// A mistake in a test must not let it pass.
+		{who + `"operation":"read","id":6,"allowed":false}`, exitNotFound, "test 1"},
+		{who + `"operation":"raed","allowed":false}`, exitRefused, "unknown operation"},
+		{who + `"operation":"read","id":5,"allowed":true,"feilds":[]}`, exitRefused, `test 1: unknown field "feilds"`},
+		{who + `"operation":"read","id":5,"allowed":"no"}`, exitRefused, "cannot be a JSON string"},
+		{who + `"operation":"read","id":5}`, exitRefused, "allowed: true or false"},
+		{who + `"operation":"read","allowed":true,"fields":[]}`, exitRefused, "fields and sees need"},
+		{`{"roles":["membr"],"operation":"read","allowed":false}`, exitNotFound, "membr"},
+		{``, exitRefused, "no tests"},
+	} {
+		r.says(r.exits(tc.code, "access test %s", file(`{"collection":"tasks","tests":[`+tc.tests+`]}`)), tc.says)
+	}
+	r.run("policy remove tasks")
+	r.exits(exitNotFound, "policy get tasks")
+
+	r.exits(exitUsage, "cluster settings --limited-roles member")
+	r.run("cluster settings --user-rate 5 --limited-roles member")
+	r.says(r.run("cluster settings --user-requests 3"), `"limitedRoles":"member"`, `"userRate":5`, `"userRequests":3`)
+	r.says(r.run("cluster settings --user-rate 0 --user-requests 0"), `"limitedRoles":"*"`, `"userRate":0`)
+}
+
+func FuzzAccessCases(f *testing.F) {
+	f.Add(`{"collection":"c","tests":[{"roles":["r"],"operation":"read","id":{"$oid":"507f1f77bcf86cd799439011"},"allowed":true,"fields":["a"]}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		raw, err := doc.Form2.FromJSON([]byte(text))
+		if err != nil {
+			return
+		}
+		cases, _ := parseAccessCases(raw)
+		for _, c := range cases {
+			if c.Allowed == nil {
+				t.Error("a test without an expectation is accepted")
+			}
+		}
+	})
+}
