@@ -89,7 +89,7 @@ policycost: build ## the servers' CPU time for queries under an access policy, a
 
 .PHONY: noninterference
 noninterference: ## 100,000 random requests give the same results in two clusters that differ only in hidden data
-	$(GO) test -count 1 -v ./cmd/internal/proof/noninterference -seeds 200 | grep -v '^ *\(===\|--- PASS\)'
+	$(GO) test -C cmd/internal/proof/noninterference -count 1 -seeds 200
 
 # MongoDB's server, for livecopy and dumps.
 MONGOD ?= mongod

@@ -42,12 +42,14 @@ func (total *tally) check(t *testing.T) {
 	trials, found := 0, 0
 	for _, a := range actions {
 		n, some := total.trials[a.name], total.found[a.name]
-		if t.Logf("%-20s %6d trials, %3d %% with results", a.name, n, 100*some/max(n, 1)); 4*some < n || n == 0 {
+		fmt.Printf("%-20s %6d trials, %3d %% with results\n", a.name, n, 100*some/max(n, 1))
+		if 4*some < n || n == 0 {
 			t.Errorf("too few trials of %q have results", a.name)
 		}
 		trials, found = trials+n, found+some
 	}
-	if t.Logf("%d requests to each cluster; %d %% of the trials have results", total.requests, 100*found/trials); 2*found < trials {
+	fmt.Printf("%d requests to each cluster; %d %% of the trials have results\n", total.requests, 100*found/trials)
+	if 2*found < trials {
 		t.Error("most trials have no results")
 	}
 }
