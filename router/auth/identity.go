@@ -60,12 +60,11 @@ func (l *Logins) Valid(who *Identity) bool { return who.In(l.view()) != nil }
 // May reports whether a user has one of the permissions on a collection, or on some of its documents. It
 // returns true while the cluster has no users.
 func (l *Logins) May(who *Identity, rights api.Rights, collection string) bool {
-	if !l.Needed() {
-		return true
+	s := l.Scope(who)
+	if collection != "" && s.Restricted(collection) {
+		rights &^= api.RightManage
 	}
-	v := l.view()
-	u := who.In(v)
-	return u != nil && len(v.Prefixes(u, rights, collection)) > 0
+	return s.all || s.user != nil && len(s.view.Prefixes(s.user, rights, collection)) > 0
 }
 
 // Certificate logs in the user that a client certificate names, and reports whether there is one.

@@ -70,6 +70,9 @@ func (s Scope) Has(rights api.Rights, collection string) bool {
 
 // SeesDefinitions reports whether the scope may list the indexes of a collection or the pipeline of a view.
 func (s Scope) SeesDefinitions(name string) bool {
+	if _, rules := s.policyRules(name); rules != nil && len(rules.Roles) == 0 {
+		return false
+	}
 	return s.Has(api.RightManage, name) || len(s.Readable(name)) > 0
 }
 

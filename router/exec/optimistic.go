@@ -59,7 +59,7 @@ func (r *Executor) findOptimistic(ctx context.Context, caller *auth.Principal, r
 	if e := f.prepare(ctx, mode == validated); e != nil || len(f.ids) > optimisticDocs {
 		return nil, errTooLarge
 	}
-	if mode == validatedAtCommit && hides(f.rules) && ctx.Value(forClientKey{}) != nil {
+	if mode == validatedAtCommit && f.rules.LimitsReads() && ctx.Value(forClientKey{}) != nil {
 		return nil, errTooLarge // the read set would name hidden documents and index keys
 	}
 	if mode == validatedAtCommit {

@@ -52,6 +52,8 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeInvalidOptions, "option only supported on a view: viewOn, pipeline")
 	case d.View != nil && (c.has("index") || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "option not supported on a view: index, validator, validationLevel, validationAction, retentionSeconds, keepVersions, accessPolicy")
+	case c.named("accessPolicy") && !c.has("accessPolicy"):
+		return refuse(codeBadValue, "collMod: accessPolicy must be an object ({} removes the policy)")
 	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
 	case d.View != nil:

@@ -14,7 +14,10 @@ import (
 
 var seeds = flag.Int("seeds", len(variants), "pairs of clusters; each gets requestsPerSeed requests")
 
-const requestsPerSeed = 500
+const (
+	requestsPerSeed = 500
+	maxDifferences  = 5
+)
 
 // tally counts the trials of each action, and those that found or wrote something.
 type tally struct {
@@ -69,7 +72,7 @@ func compare(t *testing.T, seed uint64, total *tally) {
 		t.Fatal("the clusters do not differ")
 	}
 	d := dice{rand.New(rand.NewPCG(seed, 0))}
-	for requests := 0; requests < requestsPerSeed && !t.Failed(); {
+	for requests, differences := 0, 0; requests < requestsPerSeed; {
 		if d.oneIn(6) {
 			change := d.Uint64()
 			for _, w := range worlds {
@@ -86,6 +89,9 @@ func compare(t *testing.T, seed uint64, total *tally) {
 		if !bytes.Equal(one, other) {
 			t.Errorf("hidden data interferes with %s (%s, after %d requests):\n%s\none cluster:\n%s\nthe other:\n%s",
 				a.name, v.name, requests, first.describe(), excerpt(one, other), excerpt(other, one))
+			if differences++; a.writes || differences == maxDifferences { // after a write, all that follows may differ
+				return
+			}
 		}
 		requests += first.requests
 		total.add(a, first)

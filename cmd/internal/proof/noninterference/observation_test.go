@@ -27,7 +27,7 @@ var treatments = map[string]treatment{
 }
 
 // incidental matches versions, timestamps and transaction IDs in documents and error messages.
-var incidental = regexp.MustCompile(`"_version":\d+|"_(created|updated)At":("[^"]*"|\{[^}]*\})|version (is )?\d+|transaction [0-9a-f-]{8,}`)
+var incidental = regexp.MustCompile(`"_version":\d+|"_(created|updated)At":("[^"]*"|\{[^}]*\})|\d{4}-\d\d-\d\dT[\d:.]+Z|version (is )?\d+|transaction [0-9a-f-]{8,}`)
 
 // observe records all that the user can see of a response.
 func (x *trial) observe(v any) {
@@ -74,9 +74,6 @@ func (x *trial) renderStruct(b *bytes.Buffer, v reflect.Value) {
 			how = 0 // From and To are positions
 		}
 		if !f.IsExported() || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0 || how == ignored {
-			continue
-		}
-		if f.Name == "Cost" && x.policy() == "" { // its groups follow from the visible data only under a policy
 			continue
 		}
 		start := b.Len()
