@@ -190,7 +190,7 @@ var codeNames = map[Code]string{
 
 // AppendTo appends the encoding.
 func (m *AccessDecision) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	dst = appendArray(dst, 5)
 	dst = msgp.AppendBool(dst, m.Allowed)
 	dst = msgp.AppendString(dst, m.Reason)
 	dst = appendArray(dst, len(m.Rules))
@@ -198,6 +198,10 @@ func (m *AccessDecision) AppendTo(dst []byte) []byte {
 		dst = msgp.AppendString(dst, m.Rules[i])
 	}
 	dst = msgp.AppendBytes(dst, m.Document)
+	dst = appendArray(dst, len(m.Roles))
+	for i := range m.Roles {
+		dst = msgp.AppendString(dst, m.Roles[i])
+	}
 	return dst
 }
 
@@ -218,6 +222,12 @@ func (m *AccessDecision) decode(r *reader) {
 		r.close(list)
 	}
 	m.Document = bytes.Clone(r.bytes())
+	if list := openList(r, &m.Roles, nil, "roles", maxListed); m.Roles != nil {
+		for i := range m.Roles {
+			m.Roles[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 

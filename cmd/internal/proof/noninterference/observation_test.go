@@ -21,7 +21,7 @@ const (
 )
 
 var treatments = map[string]treatment{
-	"Now": ignored, "Time": ignored, "To": ignored, "ReadVersion": ignored, "WaitMicros": ignored, "Micros": ignored, "Born": ignored, "Set": ignored, "Digest": ignored,
+	"Now": ignored, "Time": ignored, "To": ignored, "ReadVersion": ignored, "WaitMicros": ignored, "Micros": ignored, "Born": ignored,
 	"Version": present, "CreatedAt": present, "UpdatedAt": present, "Timestamp": present,
 	"Cursor": opaque, "Place": opaque, "From": opaque, "Until": opaque, "Token": opaque,
 }
@@ -70,9 +70,6 @@ func (x *trial) renderStruct(b *bytes.Buffer, v reflect.Value) {
 	b.WriteString("(")
 	for f, value := range v.Fields() {
 		how := treatments[f.Name]
-		if v.Type() == reflect.TypeFor[api.LivePatch]() {
-			how = 0 // From and To are positions
-		}
 		if !f.IsExported() || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0 || how == ignored {
 			continue
 		}

@@ -250,9 +250,28 @@ func (x *trial) feed() {
 }
 
 // liveSet is the user's set of live queries, which stays open between trials.
-type liveSet struct{ id, queries uint64 }
+type liveSet struct {
+	id, queries uint64
+	results     [4][]api.Document // by the query's ID, modulo 4
+}
 
-// liveQuery replaces the oldest of four queries, and observes the patches of all since the last time.
+func (s *liveSet) apply(u *api.LiveUpdate) {
+	docs := &s.results[u.Query%4]
+	if u.Reset || u.Error != nil {
+		*docs = nil
+	}
+	for _, p := range u.Patches {
+		if p.Op != api.LiveEnter {
+			*docs = slices.Delete(*docs, int(p.From), int(p.From)+1)
+		}
+		if p.Op != api.LiveLeave {
+			*docs = slices.Insert(*docs, int(p.To), p.Doc)
+		}
+	}
+}
+
+// liveQuery replaces the oldest of four queries, and observes the results of all. It does not compare patches, because
+// a result that is read again has one for each new version number.
 func (x *trial) liveQuery() {
 	find := api.FindRequest{Collection: x.name, Filter: x.raw(x.filter())}
 	if x.oneIn(4) {
@@ -262,11 +281,21 @@ func (x *trial) liveQuery() {
 	}
 	x.live.queries++
 	x.session = x.users[0]
-	page := send[api.LivePage](x, api.KindLive, &api.LiveRequest{
+	parts, e := x.exchange(api.KindLive, &api.LiveRequest{
 		Set: x.live.id, Remove: []uint64{x.live.queries - 4}, Add: []api.LiveQuery{{ID: x.live.queries, Find: find}}, MinTime: x.marks[len(x.marks)-1],
 	})
-	if x.live.id = 0; page != nil {
+	x.must(e)
+	for _, part := range parts {
+		page := part.(*api.LivePage)
 		x.live.id = page.Set
+		for _, u := range page.Updates {
+			if x.live.apply(&u); u.Error != nil {
+				x.observe(u)
+			}
+		}
+	}
+	for _, docs := range x.live.results {
+		x.observe(docs)
 	}
 }
 
