@@ -30,6 +30,9 @@ contents:
     file_info: {mode: 0644}
   - src: docs/*.md
     dst: /usr/share/doc/idb/
+  - src: idb.cdx.json
+    dst: /usr/share/idb/idb.cdx.json
+    file_info: {mode: 0644}
   - src: LICENSE
     dst: /usr/share/doc/idb/copyright
 scripts:

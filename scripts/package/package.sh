@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds dist/: a static program in an archive, and packages for Debian and Red Hat, all for the kind
+# Builds dist/: a static program in an archive, its SBOM, and packages for Debian and Red Hat, all for the kind
 # of machine that this is. Then it runs what the Debian package holds. It needs gcc.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -29,16 +29,20 @@ export ARCH VERSION LICENSE
     -o "$STAGE/idb" ./cmd/idb)
 sed 's|/usr/local/bin/idb|/usr/bin/idb|; /^#  /d; /^# A node under systemd:$/,/^#$/d' "$root/scripts/deploy/idb.service" >"$STAGE/idb.service"
 "$STAGE/idb" completion bash >"$STAGE/completion.bash"
+(cd "$root" && $go run ./scripts/sbom "$STAGE/idb" "$described" cmd/internal/dashboard) >"$STAGE/idb.cdx.json"
 
 dist=$root/dist
 rm -rf "$dist"
 mkdir -p "$dist"
-tar -C "$STAGE" --owner=0 --group=0 -czf "$dist/idb_${VERSION}_linux_$ARCH.tar.gz" idb
+tar -C "$STAGE" --owner=0 --group=0 -czf "$dist/idb_${VERSION}_linux_$ARCH.tar.gz" idb idb.cdx.json
+cp "$STAGE/idb.cdx.json" "$dist/idb_${VERSION}_linux_$ARCH.cdx.json"
 cp -r nfpm.yaml idb.yaml reload.sh ../deploy/idb.sysusers ../deploy/idb.tmpfiles "$root/LICENSE" "$root/docs" "$STAGE"
 for kind in deb rpm; do
     (cd "$STAGE" && $go run "$nfpm" package --packager $kind --target "$dist/")
 done
 
+# The list of an RPM's files is not compressed.
+grep -qa idb.cdx.json "$dist"/*.rpm || { echo "package: the RPM has no SBOM" >&2; exit 1; }
 if command -v dpkg-deb >/dev/null; then
     bash try.sh "$dist"/*.deb
 fi

@@ -24,6 +24,12 @@ for kind in sysusers tmpfiles; do
     [ -s "$dir/usr/lib/$kind.d/idb.conf" ] || fail "$kind.d/idb.conf is missing"
 done
 ! ldd "$dir/usr/bin/idb" >/dev/null 2>&1 || fail "the program is not static"
+sbom=$dir/usr/share/idb/idb.cdx.json
+sum=$(sha256sum <"$dir/usr/bin/idb")
+grep -q "${sum%% *}" "$sbom" || fail "the SBOM is missing, or describes another program"
+for part in golang/github.com/hashicorp/raft npm/svelte; do
+    grep -q "\"pkg:$part@" "$sbom" || fail "the SBOM lacks $part"
+done
 port=$((20000 + RANDOM % 12000))
 while (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || (exec 3<>"/dev/tcp/127.0.0.1/$((port + 1))") 2>/dev/null || (exec 3<>"/dev/tcp/127.0.0.1/$((port + 2))") 2>/dev/null; do
     port=$((20000 + RANDOM % 12000))

@@ -229,15 +229,11 @@ func (a *app) auditVerify(c *cli.Context) error {
 			}
 			var all []audit.Chain
 			for _, chain := range chains {
-				var v *audit.Verifier
-				var after audit.Head
-				end, err := chain.Each(ctx,
-					func(kept audit.Head) error { after, v = kept, audit.NewVerifier(chain.String(), kept); return nil },
-					func(s *audit.Stored) error { v.Add(s); return nil })
+				verified, err := chain.Verify(ctx, func(*audit.Record) {})
 				if err != nil {
 					return err
 				}
-				all = append(all, audit.Chain{Name: chain.String(), After: after, End: end, Records: v.Records, Faults: v.End(end)})
+				all = append(all, verified)
 			}
 			return a.sayAudit(all)
 		})

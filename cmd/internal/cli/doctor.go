@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -28,19 +30,29 @@ unused or excessive permissions, indexes that have no effect or should be rebuil
 and missing backups. Each finding includes the command that fixes it. Nothing is
 changed.
 
+It also warns of unused users and API keys, old encryption keys, unencrypted nodes and
+backups, and personal data or secrets in unencrypted fields. For the latter it reads a
+sample of each collection. It prints the names of fields, and never their values.
+
 --vulnerabilities compares the modules in this build with a vulnerability database:
 OSV entries as JSON, or a zip file of them such as https://vuln.go.dev/vulndb.zip. A
 match may be in code that idb never calls.
 
-The exit code is 0 if there are no findings, and 1 otherwise.
+The exit code is 1 if there is a finding other than a warning, and with --strict if there
+is any finding.
 
 Examples:
   idb doctor
+  idb doctor --strict --unused-after 30d
   idb doctor --vulnerabilities vulndb.zip
-  idb doctor -o json`,
+  idb doctor -o sarif > doctor.sarif`,
 		Flags: clientFlags(
+			&cli.BoolFlag{Name: "strict", Usage: "exit with code 1 also for warnings"},
+			&cli.UintFlag{Name: "sample", Usage: "`N`: documents to inspect per collection; 0 reads none", Value: 200},
+			&cli.StringFlag{Name: "unused-after", Usage: "`DURATION` without a login after which a user or API key is unused", Value: "45d"},
+			&cli.StringFlag{Name: "rotate-after", Usage: "`DURATION` after which an encryption key should be rotated", Value: "365d"},
 			&cli.StringFlag{Name: "vulnerabilities", Usage: "`FILE`: vulnerability database to check this build against", DefaultText: "not checked"},
-			outputFlag("text"),
+			outputFlag("text", "json", "sarif"),
 		),
 		Action: a.doctor,
 	}
@@ -52,12 +64,72 @@ type finding struct {
 	Do   string `json:"do,omitempty"` // empty: What says it
 }
 
+// rule is a class of findings.
+type rule struct {
+	ID          string `json:"rule"`
+	Level       string `json:"level"`
+	description string
+}
+
+// The levels of rules, as SARIF names them. Scripts rely on the exit code, so new rules are warnings.
+const (
+	levelError   = "error"
+	levelWarning = "warning"
+)
+
+var (
+	ruleFiles         = rule{"file-permissions", levelError, "A secret file is readable by other users"}
+	ruleVulnerability = rule{"vulnerability", levelError, "The build contains a module with a known vulnerability"}
+	ruleHealth        = rule{"cluster-health", levelError, "The cluster reports a problem"}
+	ruleTLS           = rule{"tls", levelError, "A port is unencrypted, or its certificate expires soon"}
+	ruleIndexes       = rule{"indexes", levelError, "An index has no effect or should be rebuilt"}
+	rulePermissions   = rule{"permissions", levelError, "Users or permissions are missing, unused or too broad"}
+	ruleStaleUser     = rule{"stale-user", levelWarning, "A user has not logged in for a long time"}
+	ruleStaleKey      = rule{"stale-key", levelWarning, "A key is unused, expired or old, or never expires"}
+	rulePlainNode     = rule{"unencrypted-node", levelWarning, "A node stores unencrypted files"}
+	rulePlainBackup   = rule{"unencrypted-backup", levelWarning, "Scheduled backups are not encrypted"}
+	rulePersonalData  = rule{"personal-data", levelWarning, "An unencrypted field contains personal data"}
+	ruleSecret        = rule{"stored-secret", levelWarning, "An unencrypted field contains secrets"}
+	ruleSkipped       = rule{"not-checked", levelWarning, "A check could not be completed"}
+)
+
+// diagnosis is a finding with its rule.
+type diagnosis struct {
+	finding
+	rule
+}
+
+// checkup is one run of idb doctor.
+type checkup struct {
+	sample                   int
+	unusedAfter, rotateAfter time.Duration
+	now                      time.Time
+	cluster                  string
+	found                    []diagnosis
+}
+
+func (k *checkup) add(r rule, findings ...finding) {
+	for _, f := range findings {
+		k.found = append(k.found, diagnosis{f, r})
+	}
+}
+
+func (k *checkup) failed(strict bool) bool {
+	return slices.ContainsFunc(k.found, func(d diagnosis) bool { return strict || d.Level == levelError })
+}
+
 // soon is how long before its end a certificate is to be renewed.
 const soon = 30 * 24 * time.Hour
 
 func (a *app) doctor(c *cli.Context) error {
-	format := c.String("output")
-	all := a.ownSecrets()
+	k := &checkup{sample: int(min(c.Uint("sample"), math.MaxInt32)), now: time.Now()}
+	for flag, d := range map[string]*time.Duration{"unused-after": &k.unusedAfter, "rotate-after": &k.rotateAfter} {
+		var ok bool
+		if *d, ok = parseLifetime(c.String(flag)); !ok {
+			return usagef("idb doctor: --%s %q: expected a duration of at least 1s, such as 12h or 90d", flag, c.String(flag))
+		}
+	}
+	k.add(ruleFiles, a.ownSecrets()...)
 	if file := c.String("vulnerabilities"); file != "" {
 		info, ok := debug.ReadBuildInfo()
 		if !ok {
@@ -67,60 +139,86 @@ func (a *app) doctor(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		all = append(all, found...)
+		k.add(ruleVulnerability, found...)
 	} else {
 		a.say("this build was not checked for known vulnerabilities (pass a database with --vulnerabilities)")
 	}
-	err := a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		status, err := db.Status(ctx)
-		if err != nil {
-			return err
-		}
-		for _, p := range health.Of(status).Problems {
-			f := finding{Do: p.Command}
-			p.Command = ""
-			f.What = p.String()
-			all = append(all, f)
-		}
-		all = append(all, a.openPorts(ctx, status.Topology.Nodes)...)
-		indexes, err := checkIndexes(ctx, db, status.Topology.Collections)
-		if err != nil {
-			indexes = []finding{{What: "indexes were not checked: " + err.Error()}}
-		}
-		all = append(all, indexes...)
-		access, err := db.ExportAccess(ctx)
-		if no := (*client.Error)(nil); errors.As(err, &no) && no.Code == api.CodeNotAllowed {
-			all = append(all, finding{"users and roles were not checked: " + err.Error(), ""})
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		users, roles := access.Users, access.Roles
-		all = append(all, judgeUsers(users)...)
-		all = append(all, judgeRoles(users, roles, status.Topology.Collections)...)
-		return nil
-	})
+	err := a.withDB(c, func(ctx context.Context, db *client.DB) error { return a.examine(ctx, db, k) })
+	if err = cmp.Or(err, c.Context.Err()); err != nil {
+		return err
+	}
+	if err := a.printCheckup(k, c.String("output")); err != nil {
+		return err
+	}
+	switch {
+	case len(k.found) == 0:
+		a.say("no problems found")
+	case k.failed(c.Bool("strict")):
+		return &saidError{exitFault}
+	default:
+		a.say("no problems found, apart from %s (--strict fails on warnings)", plural(len(k.found), "warning"))
+	}
+	return nil
+}
+
+// examine runs the checks that need the cluster.
+func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
+	status, err := db.Status(ctx)
 	if err != nil {
 		return err
 	}
-	if format == "json" {
-		if err := jsonLines(a, all); err != nil {
-			return err
+	topology := &status.Topology
+	k.cluster = topology.ClusterID
+	for _, p := range health.Of(status).Problems {
+		f := finding{Do: p.Command}
+		p.Command = ""
+		f.What = p.String()
+		k.add(ruleHealth, f)
+	}
+	k.add(ruleTLS, a.openPorts(ctx, topology.Nodes)...)
+	indexes, err := checkIndexes(ctx, db, topology.Collections)
+	if err != nil {
+		indexes = []finding{{"indexes were not checked: " + err.Error(), "run idb doctor again"}}
+	}
+	k.add(ruleIndexes, indexes...)
+	access, err := db.ExportAccess(ctx)
+	switch {
+	case notAllowed(err):
+		k.add(rulePermissions, finding{"users and roles were not checked: " + err.Error(), "run idb doctor as a user with the users permission"})
+	case err != nil:
+		return err
+	default:
+		k.add(rulePermissions, judgeUsers(access.Users)...)
+		k.add(rulePermissions, judgeRoles(access.Users, access.Roles, topology.Collections)...)
+		k.checkLogins(ctx, db, access)
+	}
+	k.checkEncryption(ctx, db, &topology.Copies.Schedule)
+	k.checkDocuments(ctx, db, topology.Collections)
+	return nil
+}
+
+func notAllowed(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && e.Code == api.CodeNotAllowed
+}
+
+func (a *app) printCheckup(k *checkup, format string) error {
+	switch format {
+	case "json":
+		return jsonLines(a, k.found)
+	case "sarif":
+		return a.printJSON(sarifOf(k))
+	}
+	for _, d := range k.found {
+		if d.Level == levelWarning {
+			fmt.Fprint(a.out, "warning: ")
 		}
-	} else {
-		for _, f := range all {
-			fmt.Fprintln(a.out, f.What)
-			if f.Do != "" {
-				fmt.Fprintln(a.out, "    "+f.Do)
-			}
+		fmt.Fprintln(a.out, d.What)
+		if d.Do != "" {
+			fmt.Fprintln(a.out, "    "+d.Do)
 		}
 	}
-	if len(all) == 0 {
-		a.say("no problems found")
-		return nil
-	}
-	return &saidError{exitFault}
+	return nil
 }
 
 func judgeUsers(users []client.User) (all []finding) {

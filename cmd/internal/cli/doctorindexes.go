@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client"
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
@@ -22,7 +21,7 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 			continue
 		}
 		built, err := db.Collection(c.Name).Indexes(ctx)
-		if e := (*client.Error)(nil); errors.As(err, &e) && e.Code == api.CodeNotAllowed {
+		if notAllowed(err) {
 			denied++
 		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			return nil, err
@@ -30,7 +29,7 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 		all = append(all, judgeIndexes(c.Name, built)...)
 	}
 	if denied > 0 {
-		all = append(all, finding{What: fmt.Sprintf("the indexes of %d of the collections were not fully checked: permission denied", denied)})
+		all = append(all, finding{fmt.Sprintf("the indexes of %d of the collections were not fully checked: permission denied", denied), "run idb doctor as a user with the read permission"})
 	}
 	return all, nil
 }

@@ -13,9 +13,15 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
+// Log is a cluster whose audit log is read, such as a *client.DB.
+type Log interface {
+	Topology(ctx context.Context) (*client.Topology, error)
+	AuditPage(ctx context.Context, group uint32, from uint64, maxBytes uint32) (*client.AuditPage, error)
+}
+
 // Chain is one group's chain, of which pages are read.
 type Chain struct {
-	db    *client.DB
+	db    Log
 	Group placement.GroupID // 0: the placement group
 }
 
@@ -27,8 +33,8 @@ func (c Chain) String() string {
 	return c.Group.String()
 }
 
-// Chains are those of the cluster.
-func Chains(ctx context.Context, db *client.DB) (all []Chain, cluster string, err error) {
+// Chains are those of the cluster, the placement group's first.
+func Chains(ctx context.Context, db Log) (all []Chain, cluster string, err error) {
 	t, err := db.Topology(ctx)
 	if err != nil {
 		return nil, "", err
@@ -86,6 +92,25 @@ func (c Chain) Each(ctx context.Context, begin func(kept audit.Head) error, each
 			return end, nil
 		}
 	}
+}
+
+// Verify checks the hashes of the whole chain, and passes each record to visit.
+func (c Chain) Verify(ctx context.Context, visit func(*audit.Record)) (audit.Chain, error) {
+	result := audit.Chain{Name: c.String()}
+	var v *audit.Verifier
+	begin := func(kept audit.Head) error {
+		result.After, v = kept, audit.NewVerifier(c.String(), kept)
+		return nil
+	}
+	end, err := c.Each(ctx, begin, func(s *audit.Stored) error {
+		v.Add(s)
+		visit(&s.Record)
+		return nil
+	})
+	if err == nil {
+		result.End, result.Records, result.Faults = end, v.Records, v.End(end)
+	}
+	return result, err
 }
 
 // Filter says which records are wanted.
