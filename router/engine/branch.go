@@ -244,7 +244,7 @@ func (b *branching) insert(ctx context.Context, batch *Batch, target string) err
 	if e != nil {
 		return e
 	}
-	req := &api.WriteRequest{Collection: target, Number: uint32(c.ID)}
+	req := &api.WriteRequest{Collection: target, Number: uint32(c.ID), By: string(b.e.Auth.Actor(b.j.Session.caller))}
 	for _, d := range batch.Docs {
 		req.Items = append(req.Items, api.WriteItem{
 			RequestID: b.e.NewRequestID(), Op: api.OpInsert, ID: d.ID, Body: d.Body, RestoreVersion: d.Version, RestoreCreatedAt: d.CreatedAt,
