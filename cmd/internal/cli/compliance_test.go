@@ -176,13 +176,16 @@ func TestAuditAll(t *testing.T) {
 	c.done(c.root.Collection("shop.renamed").Put(ctx, "a", client.D{"n": 2}))
 	c.cli("root", exitOK, "branch", "create", "copy", "--database", "shop")
 	c.cli("root", exitOK, "backup", "restore", backups, "--collection", "shop.old", "--into", "shop.restored")
-	log := c.await("root idb audit all", "root idb get shop.old", "root idb insert shop.native", "root idb insert shop.txn",
+	c.done(c.root.Collection("copy.old").Delete(ctx, "a"))
+	c.await("root idb audit all", "root idb get shop.old", "root idb insert shop.native", "root idb insert shop.txn",
 		"root mongodb insert shop.mongo", "root mongodb find shop.txn", "root mongodb delete shop.out", "key/web http insert shop.http",
-		"root idb update shop.renamed", "root idb insert copy.old", "root idb insert shop.restored")
-	if !slices.ContainsFunc(log, func(l audit.Line) bool {
-		return l.Action == "insert" && api.IsTemporary(l.Collection) && l.User == "root"
-	}) {
-		t.Error("the output of $out is not recorded")
+		"root idb update shop.renamed", "root idb delete copy.old", "root idb insert shop.restored")
+	r, err := compliance.Build(ctx, c.root, compliance.Options{})
+	c.must(err)
+	for _, filled := range []string{"shop.out", "copy.old"} { // under a temporary name
+		if !slices.ContainsFunc(r.Activity.Uses, func(u compliance.Use) bool { return u.User == "root" && u.Action == "insert" && u.Collection == filled }) {
+			t.Errorf("no insert into %s is recorded: %+v", filled, r.Activity.Uses)
+		}
 	}
 
 	c.cli("root", exitOK, "cluster", "settings", "--audit-all=false")
@@ -276,14 +279,17 @@ func TestReportOfADay(t *testing.T) {
 		"shop.notes: policy 2 start-earlier", "shop.notes: policy 3 later-end",
 	})
 	for _, u := range r.Activity.Uses {
-		did = append(did, fmt.Sprintln(u.User, u.Protocol, u.Action, u.Collection, u.Outcome, u.Count))
-		did[len(did)-1] = strings.Join(strings.Fields(did[len(did)-1]), " ")
+		if u.Action == "login" || u.Action == "changes" {
+			u.Count = 1 // it depends on the number of connections, or of pages
+		}
+		did = append(did, strings.Join(strings.Fields(fmt.Sprintln(u.User, u.Protocol, u.Action, u.Collection, u.Outcome, u.Count)), " "))
 	}
 	c.same("who accessed what", did, []string{
 		"ada idb login done 1", "ada idb insert shop.orders done 2", "ada idb get shop.orders done 1",
 		"bob mongodb login done 1", "bob mongodb insert shop.orders done 1", "bob mongodb find shop.orders done 1", "bob mongodb insert shop.large done 1",
 		"key/web http login done 1", "key/web http get shop.orders done 1", "key/web http delete shop.orders done 1", "key/web http get salaries not_allowed 1",
 		hostileName + " idb login not_logged_in 1",
+		"root idb changes shop.large done 1", "root idb changes shop.notes done 1", "root idb changes shop.orders done 1", // the backup
 	})
 	for _, e := range r.Changes.Permissions {
 		changed = append(changed, e.User+" "+e.Action)

@@ -86,13 +86,16 @@ type Chain struct {
 // permissionAction matches the actions that change who can access what, apart from access policies.
 var permissionAction = regexp.MustCompile(`\b(users?|roles?|password|rights|provider|key|certificate|(de)?provision group)$`)
 
+// published matches the rename of a temporary collection, into which $out or a branch has written.
+var published = regexp.MustCompile(`(` + regexp.QuoteMeta(api.TemporaryPrefix) + `\S+) to ([^,]+)`)
+
 // logReader distributes audit records to the sections of a report.
 type logReader struct {
 	*Report
 	uses     map[Operation]*Use
 	omitted  uint64            // operations beyond maxUses
 	lost     uint64            // events that a node did not record
-	targets  map[string]string // by temporary collection, such as that of $out
+	targets  map[string]string // the final names of temporary collections
 	switches []during[bool]    // changes of the setting AuditAll; only From is set
 	oldest   time.Time         // of the chain being read
 }
@@ -197,12 +200,13 @@ func (l *logReader) add(r *audit.Record) {
 
 // follow notes the changes that affect the report even if they are outside its period.
 func (l *logReader) follow(r *audit.Record, at time.Time) {
-	target, isClone := strings.CutPrefix(r.Detail, "like ")
 	switch {
 	case r.Action == audit.ActionAuditAll:
 		l.switches = append(l.switches, during[bool]{r.Detail == api.AuditAllOn.String(), Span{From: at}})
-	case isClone && api.IsTemporary(r.Collection):
-		l.targets[r.Collection] = target
+	case r.Action == "rename collection":
+		for _, names := range published.FindAllStringSubmatch(r.Detail, -1) {
+			l.targets[names[1]] = names[2]
+		}
 	case r.Action == "raise the cluster level" && r.Detail == "4" && at.After(l.Period.From):
 		l.Access.gap("The cluster kept no history of permissions before its upgrade at %s. Those of that time are shown for the earlier part of the period.", timeText(at))
 	}

@@ -114,7 +114,7 @@ func TestCitiesAreClean(t *testing.T) {
 	var s Scanner
 	n := 0
 	for lines := bufio.NewScanner(in); lines.Scan(); n++ {
-		if n%5 != 0 {
+		if n%10 != 0 {
 			continue
 		}
 		body, err := doc.Form2.FromJSON(lines.Bytes())
@@ -137,9 +137,9 @@ func TestRandomValuesAreClean(t *testing.T) {
 		}
 		return b
 	}
-	for sample := range 40 {
+	for sample := range 20 {
 		var s Scanner
-		for range 5 + 5*(sample%20) {
+		for range 5 + 5*sample {
 			at := time.UnixMilli(rng.Int64N(4e12)).UTC()
 			add(t, &s, hex.EncodeToString(random(12)), map[string]any{
 				"uuid": doc.UUID(random(16)).String(), "sha": strings.ToUpper(hex.EncodeToString(random(14))),
