@@ -91,6 +91,15 @@ policycost: build ## the servers' CPU time for queries under an access policy, a
 noninterference: ## 100,000 random requests give the same results in two clusters that differ only in hidden data
 	$(GO) test -C cmd/internal/proof/noninterference -count 1 -seeds 200
 
+.PHONY: encryptioncost
+encryptioncost: build ## the servers' CPU time with and without encryption at rest
+	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestEncryptionCost$$' -encryption.ops 40000
+
+.PHONY: encryption
+encryption: ## more power losses of encrypted nodes than make test has time for
+	$(GO) test -count 1 ./fsm -run '^TestCrashes' -crash.runs 90
+	$(GO) test -count 10 ./shardgroup/seglog ./shardgroup -run 'CrashEncrypted$$'
+
 # MongoDB's server, for livecopy and dumps.
 MONGOD ?= mongod
 

@@ -10,10 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pvfs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/fsm/vfs"
 )
@@ -28,6 +30,7 @@ var (
 type crasher struct {
 	mem *pvfs.MemFS
 	vfs.FS
+	keys *crypt.Keyring // on every third seed
 
 	flushed atomic.Uint64 // an index that Flush has returned
 	handed  atomic.Uint64 // the last index that Apply was given
@@ -41,7 +44,7 @@ type crasher struct {
 
 // crashPoint is what a power loss left, and what must be true of it.
 type crashPoint struct {
-	fs      *pvfs.MemFS
+	fs      vfs.FS
 	flushed uint64 // on disk, at least
 	handed  uint64 // at most
 	before  string // the operation that did not happen
@@ -49,7 +52,10 @@ type crashPoint struct {
 
 func newCrasher(seed uint64, every, points int) *crasher {
 	c := &crasher{mem: pvfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(seed, 3)), every: every, left: points}
-	c.FS = errorfs.Wrap(c.mem, errorfs.InjectorFunc(c.maybe))
+	if seed%3 == 2 {
+		c.keys = crypt.NewKeyring()
+	}
+	c.FS = c.keys.FS(errorfs.Wrap(c.mem, errorfs.InjectorFunc(c.maybe)))
 	return c
 }
 
@@ -64,7 +70,7 @@ func (c *crasher) maybe(op errorfs.Op) error {
 	}
 	c.left--
 	p := crashPoint{flushed: c.flushed.Load(), before: fmt.Sprintf("operation %d on %s", op.Kind, op.Path)}
-	p.fs = c.mem.CrashClone(pvfs.CrashCloneCfg{UnsyncedDataPercent: c.rng.IntN(101), RNG: c.rng})
+	p.fs = c.keys.FS(c.mem.CrashClone(pvfs.CrashCloneCfg{UnsyncedDataPercent: c.rng.IntN(101), RNG: c.rng}))
 	p.handed = c.handed.Load()
 	c.points = append(c.points, p)
 	return nil
@@ -75,7 +81,7 @@ func (c *crasher) now(what string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := crashPoint{flushed: c.flushed.Load(), handed: c.handed.Load(), before: what}
-	p.fs = c.mem.CrashClone(pvfs.CrashCloneCfg{})
+	p.fs = c.keys.FS(c.mem.CrashClone(pvfs.CrashCloneCfg{}))
 	c.points = append(c.points, p)
 }
 
@@ -148,6 +154,34 @@ func TestCrashes(t *testing.T) {
 	t.Logf("%d power losses", points)
 	if points < 20**crashRuns {
 		t.Fatalf("only %d power losses: the test does not test", points)
+	}
+}
+
+// TestCrashesOfRewrite loses power while the files are rewritten under a new key.
+func TestCrashesOfRewrite(t *testing.T) {
+	for run := range max(*crashRuns/10, 1) {
+		seed := 3*(*crashSeed+uint64(run)) + 2
+		ref, c := makeReference(t, seed, 120), newCrasher(seed, 12, 0)
+		r := &replica{t: t, fs: c, opts: crashOptions(seed)}
+		r.open()
+		r.mustApply(ref.log...)
+		c.handed.Store(r.Applied())
+		c.keys.Add(2, bytes.Repeat([]byte{2}, 32))
+		c.mu.Lock()
+		c.left = 40
+		c.mu.Unlock()
+		if err := r.engine.Rewrite(t.Context(), func(time.Duration) time.Duration { return 0 }); err != nil {
+			t.Fatal(err)
+		}
+		c.flushed.Store(r.Applied())
+		c.now("what follows a rewrite")
+		r.shut()
+		if len(c.points) < 5 {
+			t.Fatalf("only %d power losses: the test does not test", len(c.points))
+		}
+		for _, p := range c.points {
+			ref.recover(t, fmt.Sprintf("seed %d, before %s", seed, p.before), p, rand.New(rand.NewPCG(seed, 7)))
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func TestClearCrash(t *testing.T) {
 			}
 			spec := GroupSpec{ID: 1, Members: []Member{{Node: "n1"}}}
 			stable := newMemStable()
-			h, stop := lone(t, fs, stable)
+			h, stop := lone(t, fs, stable, nil)
 			g, err := h.StartGroup(spec)
 			if err != nil {
 				t.Fatal(err)
@@ -67,7 +67,7 @@ func TestClearCrash(t *testing.T) {
 			stop()
 			gone := 0
 			for i, fs := range crashes {
-				h, stop := lone(t, fs, stable.clone())
+				h, stop := lone(t, fs, stable.clone(), nil)
 				if err := h.Recover(); err != nil {
 					t.Fatalf("after crash %d a part of the replica is left: %v", i, err)
 				}

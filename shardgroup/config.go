@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	files "github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup/transport"
@@ -27,6 +28,9 @@ type Config struct {
 	// Dir is the node's data directory; FS is where it is. Nil: the real one.
 	Dir string
 	FS  vfs.FS
+
+	// Keys encrypt the log, the state, snapshots and the placement group's store. Nil: they are plain.
+	Keys *crypt.Keyring
 
 	// Life counts the starts of the node with this directory, from 1 on. Every
 	// store remembers it, and one that is missing, another node's, or of an

@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup/transport"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -78,7 +79,7 @@ func (s *memStable) clone() *memStable {
 }
 
 // lone is a host by itself on a file system in memory.
-func lone(t testing.TB, fs vfs.FS, stable StableStore) (*Host, func()) {
+func lone(t testing.TB, fs vfs.FS, stable StableStore, keys *crypt.Keyring) (*Host, func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -92,7 +93,7 @@ func lone(t testing.TB, fs vfs.FS, stable StableStore) (*Host, func()) {
 		t.Fatal(err)
 	}
 	h, err := OpenHost(Config{
-		NodeID: "n1", Dir: "data", FS: fs, Peers: peers, Clock: hlc.NewClock(nil), Logger: testLogger(),
+		NodeID: "n1", Dir: "data", FS: fs, Keys: keys, Peers: peers, Clock: hlc.NewClock(nil), Logger: testLogger(),
 		Timing: quick, Stable: func(string) (StableStore, error) { return stable, nil },
 		FreeSpace:       func() (uint64, error) { return 1 << 40, nil },
 		SnapshotEntries: 40, TrailingEntries: 3,
@@ -117,6 +118,12 @@ func TestHostCrash(t *testing.T) {
 	if testing.Short() {
 		points = 20
 	}
+	testHostCrash(t, points, nil)
+}
+
+func TestHostCrashEncrypted(t *testing.T) { testHostCrash(t, 16, crypt.NewKeyring()) }
+
+func testHostCrash(t *testing.T, points int, keys *crypt.Keyring) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	const counters = 4
@@ -173,7 +180,7 @@ func TestHostCrash(t *testing.T) {
 		crashes = append(crashes, c)
 		return nil
 	}))
-	h, stop := lone(t, fs, stable)
+	h, stop := lone(t, fs, stable, keys)
 	g, err := h.StartGroup(GroupSpec{ID: 1, Members: []Member{{Node: "n1"}}})
 	if err != nil {
 		t.Fatal(err)
@@ -222,7 +229,7 @@ func TestHostCrash(t *testing.T) {
 		limit <- struct{}{}
 		go func() {
 			defer func() { <-limit; wg.Done() }()
-			h, stop := lone(t, c.fs, c.stable)
+			h, stop := lone(t, c.fs, c.stable, keys)
 			defer stop()
 			if err := h.Recover(); err != nil {
 				t.Errorf("crash %d: %v", i, err)

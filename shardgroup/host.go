@@ -30,7 +30,7 @@ type Host struct {
 	logs    *seglog.Log
 	state   *mvcc.Engine
 	stable  StableStore
-	places  PlacementStore // until StartPlacement takes it; nil: there is none yet
+	places  *sealedStore // until StartPlacement takes it; nil: there is none yet
 	confirm *confirmer
 	surveys *surveyor
 	clock   *stopwatch
@@ -114,7 +114,7 @@ func (h *Host) openStores() (err error) {
 			return fmt.Errorf("shardgroup: create %s: %w", dir, err)
 		}
 	}
-	o := seglog.Options{Owner: h.owner(), Existing: cfg.Life > 1}
+	o := seglog.Options{Owner: h.owner(), Existing: cfg.Life > 1, Keys: cfg.Keys}
 	if h.logs, err = openNodeLog(cfg.FS, cfg.path("log"), o, h.log, h.fatal); err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (h *Host) openStores() (err error) {
 	}
 	err = openOnce(cfg.FS, cfg.path("state"), begun, func() (err error) {
 		h.state, err = mvcc.OpenEngine(cfg.path("state"), mvcc.EngineOptions{
-			FS:            cfg.FS,
+			FS:            cfg.Keys.FS(cfg.FS),
 			CacheBytes:    cfg.CacheBytes,
 			MaxOpenTables: cfg.MaxOpenTables,
 			NewestBytes:   cfg.NewestBytes,
@@ -182,7 +182,7 @@ func (h *Host) findPlacement() error {
 		}
 		return err
 	}
-	store, err := h.cfg.PlacementStore(h.cfg.path("placement"), h.log)
+	store, err := h.openPlacementStore()
 	if err != nil {
 		return err
 	}

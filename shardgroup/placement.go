@@ -68,7 +68,7 @@ type Placement struct {
 	replica
 	members []Member
 	machine PlacementMachine
-	store   PlacementStore
+	store   *sealedStore
 	index   uint64 // of the last applied entry; raft's FSM goroutine only
 }
 
@@ -194,7 +194,7 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 	h.mu.Unlock()
 	if store == nil {
 		var err error
-		if store, err = h.cfg.PlacementStore(dir, p.log); err != nil {
+		if store, err = h.openPlacementStore(); err != nil {
 			return nil, err
 		}
 	}

@@ -504,7 +504,7 @@ func (s *snapshotStore) install() (marker, error) {
 			return marker{}, err
 		}
 	}
-	imported, err := mvcc.OpenImported(g.host.cfg.FS, g.host.cfg.path("install", pending.dir))
+	imported, err := mvcc.OpenImported(g.host.state.FS(), g.host.cfg.path("install", pending.dir))
 	if err != nil {
 		return marker{}, err
 	}

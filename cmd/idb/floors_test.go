@@ -22,6 +22,7 @@ var floors = map[string]int{
 	"txn/hlc":       0,
 	"txn/session":   0,
 	"fsm/cow":       0,
+	"fsm/crypt":     0,
 	"fsm/field":     0,
 	"fsm/mutant":    0,
 	"fsm/vfs":       0,

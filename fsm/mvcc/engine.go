@@ -145,6 +145,9 @@ type Engine struct {
 	freed atomic.Uint64
 
 	rows atomic.Uint64 // set and deleted by batches; ranges count one
+
+	// rewriting makes compactions copy the values that they would otherwise refer to.
+	rewriting atomic.Bool
 }
 
 // ErrDamagedTable: a file of the engine is not as it was written.
@@ -254,6 +257,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		L0CompactionThreshold:       16,
 		L0StopWritesThreshold:       48,
 		LBaseMaxBytes:               128 << 20,
+		MaxManifestFileSize:         manifestBytes,
 		MaxOpenFiles:                e.opts.MaxOpenTables,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		BlockPropertyCollectors:     []func() pebble.BlockPropertyCollector{collectTimes},
@@ -282,10 +286,14 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 	}
 	if !e.opts.InlineValues {
 		po.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy {
+			depth := maxReferenceDepth
+			if e.rewriting.Load() {
+				depth = 0
+			}
 			return pebble.ValueSeparationPolicy{
 				Enabled:               true,
 				MinimumSize:           256,
-				MaxBlobReferenceDepth: maxReferenceDepth,
+				MaxBlobReferenceDepth: depth,
 				RewriteMinimumAge:     time.Minute,
 				TargetGarbageRatio:    0.3,
 			}

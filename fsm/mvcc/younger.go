@@ -37,7 +37,7 @@ func (versionTimes) MapPointKey(key pebble.InternalKey, _ []byte) (sstable.Block
 }
 
 func (versionTimes) MapRangeKeys(sstable.Span) (sstable.BlockInterval, error) {
-	return sstable.BlockInterval{}, nil // there are none
+	return sstable.BlockInterval{}, nil // they belong to no row
 }
 
 // Younger finds a document, or an index entry, of [start, end) that has a version younger than at,

@@ -35,6 +35,8 @@ type Options struct {
 	Logins *auth.Logins
 	// ScratchDir has the files of queries that spill; empty means the system's temporary directory.
 	ScratchDir string
+	// EncryptScratch encrypts those files.
+	EncryptScratch bool
 	// OpenSink validates the definition of a sink, and connects to nothing yet. Nil: there are no sinks.
 	OpenSink func(SinkConfig) (Destination, error)
 }
@@ -73,7 +75,7 @@ type Engine struct {
 func New(o Options) *Engine {
 	r := router.New(o.Router)
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
-	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir}
+	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir, EncryptFiles: o.EncryptScratch}
 	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, withExpansion(e.policyHooks())))
 	e.Reads = exec.NewExecutor(r, e.Commits)

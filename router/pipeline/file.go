@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/crypt"
 )
 
 // file has documents with keys that memory does not hold. Its name is removed as soon as it
@@ -16,7 +17,11 @@ import (
 //
 //	record: length of the key, of the document uvarint | key | document
 type file struct {
-	f       *os.File
+	f    *os.File
+	data interface {
+		io.Writer
+		io.ReaderAt
+	} // f, or its plain text
 	w       *bufio.Writer // nil: all is written
 	gone    bool          // the name is removed
 	size    int64
@@ -27,7 +32,7 @@ type file struct {
 
 const fileBuffer = 32 << 10
 
-func newFile(dir string) (*file, error) {
+func newFile(dir string, encrypted bool) (*file, error) {
 	if dir != "" {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, fmt.Errorf("a stage of the pipeline needs a temporary file: %w", err)
@@ -37,12 +42,16 @@ func newFile(dir string) (*file, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a stage of the pipeline needs a temporary file: %w", err)
 	}
-	return &file{f: f, gone: os.Remove(f.Name()) == nil}, nil
+	spill := &file{f: f, data: f, gone: os.Remove(f.Name()) == nil}
+	if encrypted {
+		spill.data = crypt.NewTemporary(f)
+	}
+	return spill, nil
 }
 
 func (f *file) add(key []byte, d doc.Raw) error {
 	if f.w == nil {
-		f.w = bufio.NewWriterSize(f.f, 8*fileBuffer)
+		f.w = bufio.NewWriterSize(f.data, 8*fileBuffer)
 	}
 	var head [2 * binary.MaxVarintLen64]byte
 	h := binary.AppendUvarint(binary.AppendUvarint(head[:0], uint64(len(key))), uint64(len(d)))
@@ -67,7 +76,7 @@ func (f *file) add(key []byte, d doc.Raw) error {
 // at reads a part of what was added before flush.
 func (f *file) at(offset int64, size int) (doc.Raw, error) {
 	d := make(doc.Raw, size)
-	if _, err := f.f.ReadAt(d, offset); err != nil {
+	if _, err := f.data.ReadAt(d, offset); err != nil {
 		return nil, fmt.Errorf("a temporary file of the pipeline: %w", err)
 	}
 	return d, nil
@@ -103,7 +112,7 @@ func (f *file) records() (*records, error) {
 	if err := f.flush(); err != nil {
 		return nil, err
 	}
-	return &records{r: bufio.NewReaderSize(io.NewSectionReader(f.f, 0, f.size), fileBuffer)}, nil
+	return &records{r: bufio.NewReaderSize(io.NewSectionReader(f.data, 0, f.size), fileBuffer)}, nil
 }
 
 // next moves to the next record, whose key and document are valid until the next call. false:

@@ -120,6 +120,8 @@ type Jobs struct {
 	Budget *memory.Pool
 	Dir    string
 
+	EncryptFiles bool // as in Env
+
 	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
 }
 
@@ -137,7 +139,7 @@ func (s *Jobs) Run(ctx context.Context, db Database, user string, req *api.Aggre
 	}
 	w := &CollectionWriter{DB: db, Foreign: req.Foreign}
 	for overtaken := false; ; overtaken = true {
-		j := &job{CollectionWriter: w, clock: s.Clock, name: req.Job, id: jobID(user, req.Job), env: &Env{Dir: s.Dir, account: newAccount(s.Budget)}}
+		j := &job{CollectionWriter: w, clock: s.Clock, name: req.Job, id: jobID(user, req.Job), env: &Env{Dir: s.Dir, EncryptFiles: s.EncryptFiles, account: newAccount(s.Budget)}}
 		j.record = jobRecord{Request: requestHash(req), Now: s.Clock.Now().Time()}
 		err := j.resume(ctx)
 		if err == nil && !j.record.Done && len(j.record.Swap) > 0 {

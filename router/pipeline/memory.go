@@ -82,7 +82,7 @@ func (m *stageMemory) unbudgeted(bytes int) int { return max(0, bytes-int(m.held
 
 // newFile makes a file for what the stage may not hold.
 func (m *stageMemory) newFile() (*file, error) {
-	f, err := newFile(m.env.Dir)
+	f, err := newFile(m.env.Dir, m.env.EncryptFiles)
 	if err == nil && m.env.Trace != nil {
 		f.spilled = &m.env.Trace.run.Spilled
 	}

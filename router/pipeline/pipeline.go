@@ -69,6 +69,8 @@ type Env struct {
 	Writer Writer
 	Budget *memory.Pool
 	Dir    string // where stages put what memory does not hold; empty: the system's place for temporary files
+	// EncryptFiles gives each of these files a key that is only in memory.
+	EncryptFiles bool
 	// Memory is how many bytes a stage gathers before it uses files; 0: 64 MiB.
 	Memory int
 	Trace  *Trace // if not nil, it notes what the stages take

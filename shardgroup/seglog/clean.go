@@ -57,11 +57,12 @@ func (l *Log) prepare() {
 			return
 		}
 		var err error
+		unusable := len(l.released) > 0 && !l.reusableLocked(l.released[0]) // they are the oldest
 		switch {
-		case l.ready == nil && (!l.noSpace || l.due || len(l.released) > 0 && !l.tried):
+		case !unusable && l.ready == nil && (!l.noSpace || l.due || len(l.released) > 0 && !l.tried):
 			l.due, l.tried = false, l.noSpace
 			err = l.prepareNextLocked()
-		case len(l.released) > keepFree:
+		case unusable || len(l.released) > keepFree:
 			s := l.released[0]
 			l.released = l.released[1:]
 			l.mu.Unlock()
@@ -205,7 +206,7 @@ func (l *Log) carry() (more bool, err error) {
 	l.mu.Lock()
 	oldest := l.table.segs[0]
 	total, live := l.table.spread()
-	wasteful := total > 2*live+slack*l.segmentBytesLocked() || oldest.live <= oldest.records/cheap
+	wasteful := total > 2*live+slack*l.segmentBytesLocked() || oldest.live <= oldest.records/cheap || oldest.number <= l.stale
 	if len(l.table.segs) < 2 || oldest.live == 0 || !wasteful {
 		defer l.mu.Unlock()
 		return len(l.table.segs) > 1 && oldest.live == 0, nil

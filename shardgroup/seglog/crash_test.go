@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	files "github.com/impossibledb/idb/fsm/vfs"
 )
 
@@ -163,6 +164,17 @@ func TestCrash(t *testing.T) {
 	if testing.Short() {
 		points = 200
 	}
+	testCrash(t, points, small)
+}
+
+// TestCrashEncrypted also rotates the key and rewrites the log meanwhile.
+func TestCrashEncrypted(t *testing.T) {
+	o := small
+	o.Keys = crypt.NewKeyring()
+	testCrash(t, 100, o)
+}
+
+func testCrash(t *testing.T, points int, small Options) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	const groups = 3
@@ -239,7 +251,7 @@ func TestCrash(t *testing.T) {
 
 		// A second cut somewhere in the recovery from the first.
 		second := &nthCut{mem: clone, at: rng.IntN(14), rng: rand.New(rand.NewPCG(seed, uint64(n)))}
-		l := begin(name, hooked(clone, second.hook), Options{MinSegment: small.MinSegment, MaxSegment: small.MaxSegment, Existing: true})
+		l := begin(name, hooked(clone, second.hook), Options{MinSegment: small.MinSegment, MaxSegment: small.MaxSegment, Keys: small.Keys, Existing: true})
 		if l == nil {
 			return
 		}
@@ -282,6 +294,16 @@ func TestCrash(t *testing.T) {
 	shut(t, l)
 	l = open(t, hooked(mem, func(errorfs.Op) { look() }), small)
 	var wg sync.WaitGroup
+	if small.Keys != nil {
+		wg.Go(func() {
+			for crashes.Load() < int64(points/4) && !t.Failed() {
+				rotate(small.Keys)
+				if err := l.Rewrite(t.Context()); err != nil {
+					t.Errorf("rewrite: %v", err)
+				}
+			}
+		})
+	}
 	for g := uint32(1); g <= groups; g++ {
 		wg.Add(1)
 		go func() {
@@ -353,7 +375,7 @@ func TestCrash(t *testing.T) {
 	if got := crashes.Load(); got < int64(points) {
 		t.Errorf("%d crash points, want %d", got, points)
 	}
-	if s.Reused < 50 || s.CarriedBytes == 0 || torn.Load() == 0 || again.Load() < int64(points/4) {
+	if s.Reused < 50 && small.Keys == nil || s.CarriedBytes == 0 || torn.Load() == 0 || again.Load() < int64(points/4) {
 		t.Errorf("the crashes did not reach everything: %+v, %d torn, %d in a recovery", s, torn.Load(), again.Load())
 	}
 }

@@ -186,7 +186,7 @@ func TestForeignFiles(t *testing.T) {
 	low, high := all[0].file, all[len(all)-1].file
 	drop := func([]byte) []byte { return nil }
 	newer := func(b []byte) []byte {
-		binary.BigEndian.PutUint32(b[8:], formatVersion+1)
+		binary.BigEndian.PutUint32(b[8:], sealedVersion+1)
 		binary.BigEndian.PutUint32(b[32:], crc32.Checksum(b[:32], castagnoli))
 		return b
 	}
@@ -209,7 +209,7 @@ func TestForeignFiles(t *testing.T) {
 		{"a segment is empty", m.with(low, func([]byte) []byte { return []byte{} }), ErrDamaged, "too short"},
 		{"a segment is cut short", m.with(low, func(b []byte) []byte { return b[:block+10] }), ErrDamaged, "damaged"},
 		{"a segment under another name", m.with(segmentName(77), func([]byte) []byte { return m[high] }), ErrDamaged, "of segment"},
-		{"a newer segment", m.with(high, newer), ErrNewer, "version 2"},
+		{"a newer segment", m.with(high, newer), ErrNewer, "version 3"},
 		{"a newer batch", m.with(high, newerBatch), ErrNewer, "version 2"},
 		{"a segment under a name of other digits", m.with("000003.seg", put), nil, "000003.seg is named like a log segment and is none"},
 		{"a segment named in capitals", m.with("0000000099.SEG", put), nil, "0000000099.SEG is named like"},
@@ -451,7 +451,7 @@ func FuzzRecover(f *testing.F) {
 	f.Add(b, appendCut(appendCut(appendSet(nil, Key{1, 1}, []byte("v")), recFront, 1, 1), recBack, 1, 1), uint64(1))
 	f.Add(c, appendDelete(bytes.Clone(b), Key{1, 1}), uint64(2))
 	f.Fuzz(func(t *testing.T, one, two []byte, low uint64) {
-		seg := appendSegmentHeader(nil, 0, 1, 7)
+		seg := appendSegmentHeader(nil, formatVersion, 0, 1, 7)
 		seg = append(seg, make([]byte, block-len(seg))...)
 		for i, body := range [][]byte{one, two} {
 			at := len(seg)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
@@ -47,6 +48,8 @@ type Options struct {
 	// Owner is written into every segment, and one of another owner is refused.
 	// Zero: nobody's.
 	Owner uint32
+	// Keys encrypt new segments, and decrypt those that are encrypted. Nil: none is.
+	Keys *crypt.Keyring
 	// Fatal is called once when a write or a sync failed. It must not call the
 	// Log. May be nil: every later call answers the error anyway.
 	Fatal  func(error)
@@ -125,6 +128,9 @@ type Log struct {
 	cleaning bool        // guarded by mu; clean is at work
 	cleanDue bool        // guarded by mu
 	crowded  bool        // guarded by mu; appends wait for clean
+	stale    uint64      // guarded by mu; segments up to this number are emptied and deleted (Rewrite)
+
+	sealed []byte // the writer's; to be used again
 
 	stats Metrics // guarded by mu
 
@@ -541,10 +547,13 @@ func (l *Log) handOnLocked() {
 // it; mu is not held while the disk works.
 func (l *Log) writeBatchLocked(b *batch) error {
 	n := len(b.buf)
+	if l.store.keys != nil {
+		n += sealedBytes(b.buf[batchHeader:])
+	}
 	size := blocks(int64(n))
 	seg := l.table.segs[len(l.table.segs)-1]
 	// A batch that is larger than a segment grows one that is empty.
-	if seg.end+size > seg.bytes && seg.end > block {
+	if (seg.end+size > seg.bytes || seg.number <= l.stale && l.ready != nil) && seg.end > block {
 		var err error
 		if seg, err = l.switchLocked(); err != nil {
 			return err
@@ -555,9 +564,18 @@ func (l *Log) writeBatchLocked(b *batch) error {
 	l.mu.Unlock()
 
 	begun := time.Now()
-	sealBatch(b.buf, seg.seed, number, low)
-	b.buf = append(b.buf, noBytes[:size-int64(n)]...)
-	_, err := seg.file.WriteAt(b.buf, seg.end)
+	buf := &b.buf
+	if seg.cipher != nil {
+		l.sealed = appendSealed(slices.Grow(l.sealed[:0], int(size))[:batchHeader], seg.cipher, b.buf[batchHeader:])
+		buf = &l.sealed
+	}
+	sealBatch(*buf, seg.seed, number, low)
+	*buf = append(*buf, noBytes[:size-int64(n)]...)
+	stored := *buf
+	if cap(l.sealed) > maxBatch {
+		l.sealed = nil
+	}
+	_, err := seg.file.WriteAt(stored, seg.end)
 	if err == nil {
 		if !mutant.On(mutant.LogUnsynced) {
 			err = seg.file.SyncData()
@@ -569,7 +587,7 @@ func (l *Log) writeBatchLocked(b *batch) error {
 	if err != nil {
 		return fmt.Errorf("seglog: write %s: %w", seg.path, err)
 	}
-	if err := l.table.apply(seg, seg.end+batchHeader, b.buf[batchHeader:n]); err != nil {
+	if err := l.table.apply(seg, seg.end+batchHeader, stored[batchHeader:n]); err != nil {
 		return fmt.Errorf("seglog: %s at %d: %w", seg.path, seg.end, err)
 	}
 	seg.end += size

@@ -16,6 +16,7 @@ import (
 //	| magic "IDBSEGMT" | version u32 | owner u32 | segment u64 | salt u64 | crc u32 | 0… |
 //
 // owner is Options.Owner; zero in segments that were made without one.
+// An encrypted segment has version 2, and a header of package crypt follows this one (seal.go).
 //
 // A batch begins at a block and is padded to one with zeros:
 //
@@ -43,6 +44,7 @@ const (
 	segmentMagic  = "IDBSEGMT"
 	batchMagic    = 0x1db0ba7c
 	formatVersion = 1
+	sealedVersion = 2 // of an encrypted segment
 
 	segmentHeader = 8 + 4 + 4 + 8 + 8 + 4
 	batchHeader   = 4 + 4 + 4 + 4 + 8 + 8 + 4
@@ -75,10 +77,10 @@ var (
 	ErrForeign = errors.New("another node's")
 )
 
-func appendSegmentHeader(b []byte, owner uint32, number, salt uint64) []byte {
+func appendSegmentHeader(b []byte, version, owner uint32, number, salt uint64) []byte {
 	at := len(b)
 	b = append(b, segmentMagic...)
-	b = binary.BigEndian.AppendUint32(b, formatVersion)
+	b = binary.BigEndian.AppendUint32(b, version)
 	b = binary.BigEndian.AppendUint32(b, owner)
 	b = binary.BigEndian.AppendUint64(b, number)
 	b = binary.BigEndian.AppendUint64(b, salt)
@@ -93,8 +95,8 @@ func decodeSegmentHeader(b []byte) (owner uint32, number, salt uint64, err error
 	switch v := binary.BigEndian.Uint32(b[8:]); {
 	case v == 0:
 		return 0, 0, 0, fmt.Errorf("its header has version 0 (%w)", ErrDamaged)
-	case v > formatVersion:
-		return 0, 0, 0, fmt.Errorf("it has version %d, this program reads up to %d (%w)", v, formatVersion, ErrNewer)
+	case v > sealedVersion:
+		return 0, 0, 0, fmt.Errorf("it has version %d, this program reads up to %d (%w)", v, sealedVersion, ErrNewer)
 	}
 	return binary.BigEndian.Uint32(b[12:]), binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:]), nil
 }
@@ -208,6 +210,7 @@ type record struct {
 	index uint64
 	key   Key
 	value []byte // of a set; shares the body's bytes
+	start []byte // of a set: what is authenticated with its value
 	size  uint32 // of an entry's payload
 	at    int    // where the record begins in the body
 	len   int
@@ -244,7 +247,7 @@ func decodeRecord(body []byte, at int) (r record, err error) {
 		if uint64(n) > uint64(len(b)-setHeader) {
 			return r, errBody
 		}
-		r.value = b[setHeader : setHeader+int(n)]
+		r.start, r.value = b[:setContext], b[setHeader:setHeader+int(n)]
 		r.len = setHeader + int(n)
 	case recDelete:
 		if len(b) < deleteRecord {

@@ -18,7 +18,7 @@ import (
 func Open(fs vfs.FS, dir string, o Options) (*Log, error) {
 	l := &Log{
 		o:     o.withDefaults(),
-		store: store{fs: fs, dir: dir, salt: randomSalt, owner: o.Owner},
+		store: store{fs: fs, dir: dir, salt: randomSalt, owner: o.Owner, keys: o.Keys},
 		table: newTable(),
 	}
 	if err := l.open(); err != nil {
@@ -293,15 +293,17 @@ func (r *recovery) begin(number uint64, empty []*segment) (err error) {
 	if number > math.MaxUint32 {
 		return errors.New("the log has no numbers left")
 	}
-	var s *segment
-	if len(empty) > 0 {
-		// From the end, and each for good: see run.
-		for _, e := range slices.Backward(empty[1:]) {
-			if err := errors.Join(e.close(), l.store.fs.Remove(e.path), vfs.SyncDir(l.store.fs, l.store.dir)); err != nil {
-				return err
-			}
+	var s, old *segment
+	if len(empty) > 0 && l.reusableLocked(empty[0]) {
+		old, empty = empty[0], empty[1:]
+	}
+	// From the end, and each for good: see run.
+	for _, e := range slices.Backward(empty) {
+		if err := errors.Join(e.close(), l.store.fs.Remove(e.path), vfs.SyncDir(l.store.fs, l.store.dir)); err != nil {
+			return err
 		}
-		old := empty[0]
+	}
+	if old != nil {
 		old.bytes = max(old.bytes, 2*block)
 		s, err = l.store.reuse(old, number)
 	} else {

@@ -1,6 +1,7 @@
 package seglog
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 )
 
@@ -19,6 +21,7 @@ type segment struct {
 	number uint64
 	owner  uint32 // who made it; 0: not known
 	seed   uint32
+	cipher *crypt.Cipher // nil: it is not encrypted
 	path   string
 	bytes  int64 // size of the file; batches begin below it
 	end    int64 // behind the last batch; owned by who writes
@@ -68,7 +71,10 @@ func (s *segment) read(group uint32, index uint64, p place) (payload []byte, ok 
 	if err := checkEntry(b, group, index); err != nil {
 		return nil, false, fmt.Errorf("%s at %d: %w", s.path, p.off, err)
 	}
-	return b[entryHeader:], true, nil
+	if payload, err = s.open(b[entryHeader:], b[:entryContext]); err != nil {
+		return nil, false, fmt.Errorf("%s at %d: %w", s.path, p.off, err)
+	}
+	return payload, true, nil
 }
 
 func (s *segment) close() error {
@@ -93,6 +99,7 @@ type store struct {
 	salt func() uint64
 
 	owner uint32
+	keys  *crypt.Keyring
 }
 
 func (d *store) path(name string) string { return d.fs.PathJoin(d.dir, name) }
@@ -154,7 +161,13 @@ func (d *store) reuse(old *segment, number uint64) (*segment, error) {
 func (d *store) name(f vfs.File, number uint64, bytes int64) (*segment, error) {
 	salt := d.salt()
 	head := make([]byte, block)
-	appendSegmentHeader(head[:0], d.owner, number, salt)
+	cipher := d.keys.NewCipher()
+	if cipher == nil {
+		appendSegmentHeader(head[:0], formatVersion, d.owner, number, salt)
+	} else {
+		appendSegmentHeader(head[:0], sealedVersion, d.owner, number, salt)
+		copy(head[segmentHeader:], cipher.Header)
+	}
 	_, err := f.WriteAt(head, 0)
 	if err == nil {
 		err = f.Sync()
@@ -169,7 +182,7 @@ func (d *store) name(f vfs.File, number uint64, bytes int64) (*segment, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &segment{number: number, owner: d.owner, seed: seedOf(number, salt), path: path, bytes: bytes, end: block, file: f}, nil
+	return &segment{number: number, owner: d.owner, seed: seedOf(number, salt), cipher: cipher, path: path, bytes: bytes, end: block, file: f}, nil
 }
 
 // openSegment opens a file and reads its header. A segment comes back also
@@ -186,10 +199,10 @@ func (d *store) openSegment(number uint64) (*segment, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	s.bytes = info.Size()
-	var b [segmentHeader]byte
+	var b [segmentHeader + crypt.HeaderBytes]byte
 	if n, err := f.ReadAt(b[:], 0); err != nil && !errors.Is(err, io.EOF) {
 		return nil, errors.Join(err, f.Close())
-	} else if n < len(b) {
+	} else if n < segmentHeader {
 		return s, fmt.Errorf("log segment %s: it is too short for a header (%w)", s.path, ErrDamaged)
 	}
 	owner, have, salt, err := decodeSegmentHeader(b[:])
@@ -202,6 +215,11 @@ func (d *store) openSegment(number uint64) (*segment, error) {
 	s.owner, s.seed = owner, seedOf(number, salt)
 	if owner != 0 && d.owner != 0 && owner != d.owner {
 		return s, fmt.Errorf("log segment %s is %w", s.path, ErrForeign)
+	}
+	if binary.BigEndian.Uint32(b[8:]) == sealedVersion {
+		if s.cipher, err = d.keys.OpenCipher(b[segmentHeader:]); s.cipher == nil {
+			return s, fmt.Errorf("log segment %s cannot be decrypted: %v (%w)", s.path, cmp.Or(err, crypt.ErrDamaged), ErrDamaged)
+		}
 	}
 	return s, nil
 }

@@ -120,7 +120,11 @@ func (t *table) applyRecord(seg *segment, off int64, r *record) error {
 		k.seg, k.size = uint32(seg.number), uint32(r.len)
 		seg.grow(r.len)
 		if t.recovering {
-			k.value = append(make([]byte, 0, len(r.value)), r.value...)
+			value, err := seg.open(r.value, r.start)
+			if err != nil {
+				return err
+			}
+			k.value = append(make([]byte, 0, len(value)), value...)
 		}
 	case recDelete:
 		k := t.keys[r.key]

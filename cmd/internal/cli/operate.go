@@ -6,5 +6,5 @@ const operating = "Operations"
 
 // operateCommands are those for who runs a cluster: what it does, and what support needs.
 func (a *app) operateCommands() []*cli.Command {
-	return []*cli.Command{a.topCommand(), a.debugCommand(), a.recordCommand(), a.replayCommand(), a.upgradeCommand()}
+	return []*cli.Command{a.topCommand(), a.debugCommand(), a.recordCommand(), a.replayCommand(), a.upgradeCommand(), a.encryptionCommand()}
 }

@@ -52,6 +52,7 @@ Examples:
 			&cli.StringFlag{Name: "lost", Usage: "`NODE,...`: the nodes that are permanently lost"},
 			&cli.StringFlag{Name: "confirm", Usage: "`CODE`: perform the recovery; a run without --confirm prints the code"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE`: only write this node's report, for use on other machines"},
+			masterFileFlag(), masterCommandFlag(),
 		},
 		Action: a.clusterRecoverAction,
 	}
@@ -85,7 +86,7 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 			reports = append(reports, r)
 			continue
 		}
-		stopped, err := node.OpenStopped(path)
+		stopped, err := node.Config{DataDir: path, MasterKey: a.masterKey(c)}.OpenStopped()
 		if err != nil {
 			return withCode(exitStart, err)
 		}

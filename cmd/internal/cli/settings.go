@@ -61,6 +61,8 @@ var nodeSettingsTable = []setting{
 	{"tls-clients", "POLICY", "anybody", "anybody, or certified to require a client certificate", text(func(s *nodeSettings) *string { return (*string)(&s.TLS.Clients) })},
 	{"tls-min-version", "VERSION", "1.3", "oldest TLS version accepted: 1.3, or 1.2 for older drivers", text(func(s *nodeSettings) *string { return &s.TLS.MinVersion })},
 	{"rebuild-rate", "SIZE", "64MiB", "rate limit for rebuilding replicas, in bytes per second", size(func(s *nodeSettings, n int64) { s.RebuildRate = n })},
+	{"encryption-key-file", "FILE", "", "master key that encrypts the data directory", text(func(s *nodeSettings) *string { return &s.MasterKey.File })},
+	{"encryption-key-command", "COMMAND", "", "program that wraps data keys with a master key in a KMS", text(func(s *nodeSettings) *string { return &s.MasterKey.Command })},
 	{"backup-key-file", "FILE", "", "encryption key for scheduled backups (idb backup schedule)", text(func(s *nodeSettings) *string { return &s.BackupKeyFile })},
 	{"region", "NAME", "", "region label; replicas are spread across regions", text(func(s *nodeSettings) *string { return &s.Region })},
 	{"zone", "NAME", "", "zone label; replicas are spread across zones", text(func(s *nodeSettings) *string { return &s.Zone })},
@@ -160,6 +162,9 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 		}
 		if k.key == "trace-to" {
 			value = otlp.Redact(value) // idb debug bundle has the settings
+		}
+		if k.key == "encryption-key-command" {
+			value, _, _ = strings.Cut(strings.TrimSpace(value), " ") // its arguments may be secret
 		}
 		s.Settings += fmt.Sprintf("%s: %s    # %s\n", k.key, value, where)
 	}

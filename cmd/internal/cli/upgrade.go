@@ -35,6 +35,7 @@ Examples:
 		Flags: clientFlags(
 			&cli.StringFlag{Name: "config", Usage: "`FILE`: also validate this node configuration file"},
 			&cli.BoolFlag{Name: "offline", Usage: "do not contact the cluster"},
+			masterFileFlag(), masterCommandFlag(),
 			outputFlag("text"),
 		),
 		Action: a.upgradeCheck,
@@ -61,7 +62,7 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 	format := c.String("output")
 	v := upgradeView{Version: node.Version, Directories: []*node.Upgrade{}, Refused: []string{}, NotNow: []string{}}
 	for _, dir := range c.Args().Slice() {
-		u, err := node.CheckUpgrade(dir)
+		u, err := node.CheckUpgrade(c.Context, dir, a.masterKey(c))
 		if err != nil {
 			return withCode(exitNotFound, err)
 		}

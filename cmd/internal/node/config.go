@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement/balance"
 	"github.com/impossibledb/idb/router/hook"
@@ -53,6 +54,9 @@ type Config struct {
 
 	// TLS encrypts the connections of all ports. Zero: they are plain.
 	TLS TLS
+
+	// MasterKey encrypts the files in DataDir. Zero: they are plain.
+	MasterKey crypt.Master
 
 	// BackupKeyFile has the key for the copies that the cluster makes by itself.
 	BackupKeyFile string

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/shardgroup"
 )
@@ -27,9 +28,11 @@ import (
 //	6  records of transactions begin in an entry's tail (fsm/tail.go)
 //	7  how transactions have ended is kept as answers are (fsm/ends.go)
 //	8  every store has a stamp (shardgroup/parts.go), identity counts the starts
+//	9  only if the directory is encrypted: it has KEYS
 const (
-	formatVersion = 8
-	oldestFormat  = 7
+	formatVersion   = 8
+	oldestFormat    = 7
+	encryptedFormat = 9
 )
 
 // Files and folders of a data directory:
@@ -37,6 +40,7 @@ const (
 //	LOCK        held while a process uses the directory
 //	IDENTITY    whose it is: node name, incarnation, format
 //	CLUSTER     the cluster it was adopted by; absent before
+//	KEYS        the data keys, wrapped; absent without encryption
 //	TOPOLOGY    the last placement map seen
 //	raft.db     terms and votes of all groups
 //	log/        the log of all groups   state/  the state engine
@@ -48,6 +52,7 @@ const (
 	fileIdentity = "IDENTITY"
 	fileCluster  = "CLUSTER"
 	fileTopology = "TOPOLOGY"
+	fileKeys     = "KEYS"
 	dirReserve   = "reserve"
 	dirScratch   = "scratch"
 )
@@ -63,6 +68,7 @@ var parts = map[string]bool{
 	"raft.db": true, "log": true, "log.made": true, "state": true, "state.made": true,
 	"placement": true, "install": true, "probe": true,
 	fileIdentity + ".tmp": true, fileCluster + ".tmp": true, fileTopology + ".tmp": true,
+	fileKeys: true, fileKeys + ".tmp": true,
 	"log.made.tmp": true, "state.made.tmp": true, ".probe": true, ".probe.tmp": true,
 }
 
@@ -111,8 +117,9 @@ type dataDir struct {
 	id        identity
 	lock      io.Closer
 	spare     *vfs.Spare
-	strangers []string // files that are not the node's
-	open      error    // why others may read it; nil: they may not
+	keyFile   *crypt.KeyFile // nil: the directory is not encrypted, or not unlocked yet
+	strangers []string       // files that are not the node's
+	open      error          // why others may read it; nil: they may not
 }
 
 // openDataDir locks path and checks that it is this node's, or makes it so if
@@ -159,8 +166,8 @@ func openDataDir(fs vfs.FS, path, node string) (_ *dataDir, err error) {
 		return d, d.create(node, names)
 	case err != nil:
 		return nil, fmt.Errorf("data directory %s: its %s file is damaged: %w (%s)", path, fileIdentity, err, shardgroup.AdvicePart)
-	case d.id.Format > formatVersion:
-		return nil, fmt.Errorf("data directory %s has format %d and this idb (%s) reads up to %d: use a newer idb", path, d.id.Format, Version, formatVersion)
+	case d.id.Format > encryptedFormat:
+		return nil, fmt.Errorf("data directory %s has format %d and this idb (%s) reads up to %d: use a newer idb", path, d.id.Format, Version, encryptedFormat)
 	case d.id.Format >= 1 && d.id.Format < oldestFormat:
 		return nil, fmt.Errorf("data directory %s has format %d and this idb (%s) reads formats %d to %d: start the cluster with the idb that wrote it, export its collections, and import them into a new cluster", path, d.id.Format, Version, oldestFormat, formatVersion)
 	case d.id.Format < 1 || d.id.Incarnation == "" || (d.id.Format < formatVersion) && d.id.Life != 0:
@@ -188,7 +195,7 @@ func (d *dataDir) life() uint64 { return d.id.Life + 1 }
 // until here the version that wrote it can go on with it.
 func (d *dataDir) begin() error {
 	id := d.id
-	id.Format, id.Life = formatVersion, d.life()
+	id.Format, id.Life = max(id.Format, formatVersion), d.life()
 	if err := d.writeJSON(fileIdentity, id); err != nil {
 		return fmt.Errorf("data directory %s: its %s file cannot be written: %w (check permissions and free space)", d.path, fileIdentity, cause(err))
 	}

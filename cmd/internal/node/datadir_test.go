@@ -65,7 +65,7 @@ func TestDataDirRefusals(t *testing.T) {
 		}, "n1", `not empty and not an idb directory (it holds "photo.jpg")`},
 		{"newer", func(t *testing.T, dir string) {
 			d := make1(t, dir)
-			d.id.Format = formatVersion + 1
+			d.id.Format = encryptedFormat + 1
 			if err := d.writeJSON(fileIdentity, d.id); err != nil {
 				t.Fatal(err)
 			}

@@ -142,8 +142,8 @@ func compareGetCost(t *testing.T, addr string) {
 }
 
 // startDevProcess runs idb dev, and returns a client address.
-func startDevProcess(t *testing.T, nodes string) string {
-	cmd := exec.Command(os.Getenv("IDB_TEST_BINARY"), "dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir())
+func startDevProcess(t *testing.T, nodes string, flags ...string) string {
+	cmd := exec.Command(os.Getenv("IDB_TEST_BINARY"), append([]string{"dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir()}, flags...)...)
 	out, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

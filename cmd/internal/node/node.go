@@ -66,6 +66,7 @@ type Node struct {
 	balancing  balancing
 	running    *running.Set
 	recorder   recorder
+	rewrites   nodeFiles
 	tracer     trace.Tracer
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
@@ -138,7 +139,7 @@ func (p ports) close() {
 // takes its place in it; a new one waits to be adopted. What it returns is
 // listening but perhaps not ready: /readyz tells. A failure after Start comes
 // out of Fatal.
-func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error) {
+func Start(ctx context.Context, cfg Config, log hclog.Logger) (_ *Node, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -162,6 +163,7 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		running:   running.New(cfg.ID),
 	}
 	n.inside = newInside()
+	n.rewrites = nodeFiles{n: n, turn: make(chan struct{}, 1)}
 	cfg.TLS.logReloads(n.log)
 	n.own.dial, n.own.view = n.dialOwn, func() *placement.View { return n.places.View() }
 	n.clocks = newClocks(n, cfg.Now)
@@ -178,6 +180,9 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 		n.log.Warn("the data directory is readable by other users, and its mode could not be changed (run chmod -R go= as its owner)", "error", dir.open)
 	}
 
+	if err := dir.unlock(ctx, cfg.MasterKey); err != nil {
+		return nil, err
+	}
 	if err := n.readIdentity(); err != nil {
 		return nil, err
 	}
@@ -187,6 +192,11 @@ func Start(_ context.Context, cfg Config, log hclog.Logger) (_ *Node, err error)
 	if n.files.clients < cfg.MaxClientConns {
 		n.log.Warn("the open file limit reduces the number of client connections (raise LimitNOFILE or ulimit -n)",
 			"open_files", n.files.limit, "connections", n.files.clients, "wanted", cfg.MaxClientConns)
+	}
+	if cfg.MasterKey.IsSet() {
+		if err := dir.encrypt(ctx, cfg.MasterKey); err != nil {
+			return nil, err
+		}
 	}
 	n.httpPort = &httpPort{Listener: n.listeners.http, most: n.files.http}
 	n.metrics = newMetrics(n)
@@ -242,9 +252,10 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		return err
 	}
 	throttle := &jobs.Throttle{Foreground: func() (uint64, uint64) { return n.metrics.answered.Load(), n.metrics.micros.Load() }}
+	keys := n.dir.keyFile.Keyring()
 	host := shardgroup.Config{
 		NodeID: n.self, Incarnation: n.dir.id.Incarnation,
-		Dir: n.cfg.DataDir, FS: n.cfg.FS,
+		Dir: n.cfg.DataDir, FS: n.cfg.FS, Keys: keys,
 		Life: n.dir.life(), Placed: n.placed(), Spare: n.dir.spare,
 		Peers: n.peers, Clock: n.clock, Settled: n.clocks.agreed.Settled(), Logger: log,
 		OnFatal: n.die,
@@ -280,7 +291,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.recovery = recovery
 	n.places = placement.NewService(placement.Options{
 		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
-		FS: n.cfg.FS, Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
+		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) },
 	})
 	n.logins = auth.NewLogins(n.places.View)
@@ -295,6 +306,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 				return n.init.Init(ctx, req)
 			},
 			Support: support{n},
+			Files:   &n.rewrites,
 			Members: admin.NewOperator(admin.OperatorOptions{Placement: n.places, Identity: n.Identity, StatusOf: local{n}.StatusOf}),
 		},
 		Jobs:       jobs.Options{LeadsCluster: n.leadsCluster, Throttle: throttle},
@@ -303,6 +315,8 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		Logins:     n.logins,
 		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
 		OpenSink:   func(c engine.SinkConfig) (engine.Destination, error) { return sink.Open(c, os.Getenv) },
+
+		EncryptScratch: keys != nil,
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.native = native.NewServer(n.engine)
@@ -342,6 +356,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.restOwn(ctx) })
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
 	n.bg.Go(func() { n.balance(ctx) })
+	n.bg.Go(func() { n.rewrites.finish(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
 	n.bg.Go(func() { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })

@@ -31,11 +31,7 @@ type Stopped struct {
 }
 
 // OpenStopped opens the directory of a node that belongs to a cluster. It fails if the
-// node runs.
-func OpenStopped(path string) (*Stopped, error) { return Config{DataDir: path}.OpenStopped() }
-
-// OpenStopped opens the node's directory on its own file system. Of the configuration it needs
-// DataDir, FS and Host.
+// node runs. Of the configuration it needs DataDir, MasterKey, FS and Host.
 func (c Config) OpenStopped() (_ *Stopped, err error) {
 	path, fs := c.DataDir, c.FS
 	if fs == nil {
@@ -54,6 +50,10 @@ func (c Config) OpenStopped() (_ *Stopped, err error) {
 			err = errors.Join(err, s.Close())
 		}
 	}()
+	if err := s.dir.unlock(context.Background(), c.MasterKey); err != nil {
+		return nil, err
+	}
+	keys := s.dir.keyFile.Keyring()
 	b, err := vfs.ReadFile(s.dir.fs, filepath.Join(path, fileCluster), maxIdentityBytes)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("the node of data directory %s belongs to no cluster", path)
@@ -64,12 +64,12 @@ func (c Config) OpenStopped() (_ *Stopped, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: its %s file: %w", path, fileCluster, cause(err))
 	}
-	places := placement.NewService(placement.Options{Self: placement.NodeID(id.Node), FS: s.dir.fs, Path: filepath.Join(path, fileTopology), Cluster: s.identity.ClusterID})
+	places := placement.NewService(placement.Options{Self: placement.NodeID(id.Node), FS: keys.FS(s.dir.fs), Path: filepath.Join(path, fileTopology), Cluster: s.identity.ClusterID})
 	s.known = places.View()
 	places.Close()
 	host := shardgroup.Config{
 		NodeID: placement.NodeID(id.Node), Incarnation: s.dir.id.Incarnation,
-		Dir: path, FS: s.dir.fs, Life: s.dir.life(), Spare: s.dir.spare,
+		Dir: path, FS: s.dir.fs, Keys: keys, Life: s.dir.life(), Spare: s.dir.spare,
 	}
 	if c.Host != nil {
 		c.Host(&host)
@@ -118,7 +118,7 @@ func (s *Stopped) TakeOver(groups []placement.GroupID, why *placement.Recovery) 
 		if g.ID != 0 {
 			continue
 		}
-		if err := placement.ForgetLost(s.dir.fs, filepath.Join(s.dir.path, fileTopology), g.Index); err != nil {
+		if err := placement.ForgetLost(s.dir.keyFile.Keyring().FS(s.dir.fs), filepath.Join(s.dir.path, fileTopology), g.Index); err != nil {
 			return fmt.Errorf("data directory %s: its %s file: %w", s.dir.path, fileTopology, cause(err))
 		}
 	}

@@ -35,7 +35,7 @@ func TestStoppedStaysWithItsOwner(t *testing.T) {
 		}
 	}
 	each(func(path string) error { return os.Lchown(path, user, user) })
-	n1, err := OpenStopped(filepath.Join(dir, "n1"))
+	n1, err := (Config{DataDir: filepath.Join(dir, "n1")}).OpenStopped()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,11 +68,11 @@ func TestRecoverAlone(t *testing.T) {
 	awaitSame(t, d) // what n1 lacks would be lost
 	stopDev(t, d)
 
-	n1, err := OpenStopped(at("n1"))
+	n1, err := (Config{DataDir: at("n1")}).OpenStopped()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := OpenStopped(at("n1")); err == nil || !strings.Contains(err.Error(), "in use") {
+	if _, err := (Config{DataDir: at("n1")}).OpenStopped(); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("a directory that is in use: %v", err)
 	}
 	report, err := n1.Report()

@@ -1,10 +1,12 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 )
@@ -22,20 +24,24 @@ type Upgrade struct {
 }
 
 // CheckUpgrade looks at a data directory, whose node may run, and changes nothing.
-func CheckUpgrade(path string) (*Upgrade, error) {
+func CheckUpgrade(ctx context.Context, path string, master crypt.Master) (*Upgrade, error) {
 	fs := vfs.OS()
 	id, err := whose(fs, path)
 	if err != nil {
 		return nil, err
 	}
-	u := &Upgrade{Node: id.Node, Format: id.Format, Becomes: formatVersion}
+	u := &Upgrade{Node: id.Node, Format: id.Format, Becomes: max(formatVersion, min(id.Format, encryptedFormat))}
 	switch {
-	case id.Format > formatVersion:
-		u.Refused = fmt.Sprintf("a newer idb wrote the directory: it has format %d, and this one reads up to %d (use that one, or a newer one)", id.Format, formatVersion)
+	case id.Format > encryptedFormat:
+		u.Refused = fmt.Sprintf("a newer idb wrote the directory: it has format %d, and this one reads up to %d (use that one, or a newer one)", id.Format, encryptedFormat)
 	case id.Format < oldestFormat:
 		u.Refused = fmt.Sprintf("the directory has format %d, and this idb reads from %d on (export the collections with the idb that wrote it, and import them into a new cluster)", id.Format, oldestFormat)
 	}
-	state, err := placement.Cached(fs, filepath.Join(path, fileTopology))
+	keys, err := openKeys(ctx, fs, path, id, master)
+	if err != nil && u.Refused == "" {
+		u.Refused = err.Error()
+	}
+	state, err := placement.Cached(keys.Keyring().FS(fs), filepath.Join(path, fileTopology))
 	if errors.Is(err, placement.ErrNewer) && u.Refused == "" {
 		u.Refused = fmt.Sprintf("the cluster has a newer level than %d, which is the newest that this idb reads (use a newer one)", placement.LatestLevel)
 	}

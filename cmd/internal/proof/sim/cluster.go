@@ -17,6 +17,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/shardgroup"
 )
 
@@ -29,6 +30,8 @@ type ClusterOptions struct {
 	Partitions int // a prime; zero means 7
 	// Zones puts every machine into a zone of its own, named after it.
 	Zones bool
+	// Encrypted gives the first two of every three machines a data key of their own.
+	Encrypted bool
 	// Host may change what every node's host is opened with.
 	Host func(*shardgroup.Config)
 	// Log hears what the nodes say. Nil: nobody does.
@@ -95,6 +98,9 @@ func NewCluster(o ClusterOptions) *Cluster {
 			c: c, ID: fmt.Sprintf("n%d", i+1), Drive: NewDrive(rand.New(rand.NewPCG(o.Seed, uint64(100+i)))),
 			joins: i >= o.Nodes,
 		})
+		if o.Encrypted && i%3 != 2 {
+			c.Nodes[i].Drive.keys = crypt.NewKeyring()
+		}
 	}
 	return c
 }

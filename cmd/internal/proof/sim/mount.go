@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 
 	pebble "github.com/cockroachdb/pebble/v2/vfs"
@@ -37,6 +38,7 @@ type Drive struct {
 	failure error         // guarded by mu; what syncs and writes answer
 	size    int64         // guarded by mu
 	syncs   atomic.Int64
+	keys    *crypt.Keyring // of the node's stores; nil: they are plain
 }
 
 // driveSize is what fits on a healthy drive. It is never reached: space goes

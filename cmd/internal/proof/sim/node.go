@@ -328,6 +328,7 @@ func (n *Node) config(l *life) node.Config {
 
 // stores has a host keep on the drive what really lies in files that are mapped into memory.
 func (m *Mount) stores(c *shardgroup.Config) {
+	c.Keys = m.drive.keys
 	c.Stable = func(path string) (shardgroup.StableStore, error) { return OpenStable(m, path) }
 	c.PlacementStore = func(dir string, _ hclog.Logger) (shardgroup.PlacementStore, error) {
 		return OpenPlacementStore(m, dir)

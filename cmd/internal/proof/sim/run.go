@@ -67,7 +67,7 @@ const patience = 8 * time.Second
 // result.
 func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, error) {
 	begun := time.Now()
-	c := NewCluster(ClusterOptions{Nodes: p.Nodes, Spares: p.Spares, Shards: p.Shards, Seed: seed, Log: log, Host: p.host})
+	c := NewCluster(ClusterOptions{Nodes: p.Nodes, Spares: p.Spares, Shards: p.Shards, Seed: seed, Encrypted: seed%3 == 2, Log: log, Host: p.host})
 	defer c.Close()
 	res := &Result{}
 	forming, cancel := context.WithTimeout(ctx, time.Minute)

@@ -1,0 +1,244 @@
+package mvcc
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"github.com/impossibledb/idb/fsm/vfs"
+)
+
+const (
+	// rewriteBytes is about how much one compaction of Rewrite reads.
+	rewriteBytes = 128 << 20
+	// boundBytes of a key are the group, the kind, and a partition or an index: nothing of a document.
+	boundBytes = headerBytes + 4
+	// manifestBytes is the size from which the engine may begin a new manifest.
+	manifestBytes = 256 << 10
+	// fillerFile is a table on its way into the engine.
+	fillerFile = "FILLER"
+)
+
+// The keys of no group: above MaxGroup.
+var (
+	fillerStart = []byte{0xff, 0xff, 0xff, 0xff}
+	fillerEnd   = []byte{0xff, 0xff, 0xff, 0xff, 0xff}
+)
+
+// IsDataFile reports whether a file in the directory of an engine or of an import is one that they read.
+func IsDataFile(name string) bool {
+	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob") || name == importFile ||
+		strings.HasPrefix(name, "MANIFEST-") || strings.HasPrefix(name, "OPTIONS-")
+}
+
+// Rewrite replaces all files of the engine while it is in use. When it returns, no file has a row that was
+// deleted before the call, and none is under an older data key. It waits for the readers of old files.
+// After each compaction it pauses for what rest returns. One call may run at a time.
+func (e *Engine) Rewrite(ctx context.Context, rest func(step time.Duration) time.Duration) error {
+	if err := e.acquire(); err != nil {
+		return err
+	}
+	defer e.release()
+	e.rewriting.Store(true)
+	defer e.rewriting.Store(false)
+	if err := e.db.Flush(); err != nil {
+		return err
+	}
+	_, newest, err := e.fileNumbers("")
+	if err != nil {
+		return err
+	}
+	bounds, err := e.rewriteBounds()
+	if err != nil {
+		return err
+	}
+	for i := 1; i < len(bounds); i++ {
+		begun := time.Now()
+		if err := e.rewriteSpan(ctx, bounds[i-1], bounds[i], newest); err != nil {
+			return err
+		}
+		if err := pause(ctx, rest(time.Since(begun))); err != nil {
+			return err
+		}
+	}
+	e.rewriting.Store(false)
+	if err := e.replaceManifests(ctx); err != nil {
+		return err
+	}
+	if err := e.rewriteOptions(); err != nil {
+		return err
+	}
+	return e.awaitDeletions(ctx)
+}
+
+// rewriteBounds divides the key space, so that no compaction needs much time or disk.
+func (e *Engine) rewriteBounds() ([][]byte, error) {
+	levels, err := e.db.SSTables()
+	if err != nil {
+		return nil, err
+	}
+	tables := slices.Concat(levels...)
+	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
+	// Most bytes are in value files, of which a table's size says nothing.
+	m := e.db.Metrics()
+	perTableByte := 1 + float64(m.BlobFiles.LiveSize)/float64(max(m.Total().TablesSize, 1))
+	bounds, size := [][]byte{{0}}, 0.0
+	for _, t := range tables {
+		bound := t.Smallest.UserKey[:min(len(t.Smallest.UserKey), boundBytes)]
+		if size >= rewriteBytes && bytes.Compare(bound, bounds[len(bounds)-1]) > 0 {
+			bounds, size = append(bounds, bytes.Clone(bound)), 0
+		}
+		size += float64(t.Size) * perTableByte
+	}
+	return append(bounds, fillerEnd), nil
+}
+
+// rewriteSpan compacts a span into the lowest level, until it uses no file up to the number newest.
+//
+// A compaction leaves a table alone that nothing above it overlaps. The deletion of range keys overlaps them
+// all, and removes nothing, because rows are not range keys.
+func (e *Engine) rewriteSpan(ctx context.Context, start, end []byte, newest uint64) error {
+	for ctx.Err() == nil {
+		if err := e.db.RangeKeyDelete(start, end, pebble.NoSync); err != nil {
+			return err
+		}
+		if err := e.db.Compact(ctx, start, end, false); err != nil {
+			return err
+		}
+		levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(start, end))
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return usesFileUpTo(t, newest) }) {
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+func usesFileUpTo(t pebble.SSTableInfo, number uint64) bool {
+	for _, id := range t.GetBlobReferenceFiles() {
+		if uint64(id) <= number {
+			return true
+		}
+	}
+	return uint64(t.BackingSSTNum) <= number
+}
+
+// replaceManifests returns when the present manifests are deleted: they have the first and last keys of
+// deleted tables.
+//
+// Pebble has no call for that. It begins a manifest when the last one has manifestBytes and lists as many
+// changes as there are tables, and it keeps one old manifest. So this adds and removes a table of one key.
+func (e *Engine) replaceManifests(ctx context.Context) error {
+	_, present, err := e.fileNumbers("MANIFEST-")
+	if err != nil {
+		return err
+	}
+	for current, padded := present, 0; ctx.Err() == nil; padded++ {
+		oldest, newest, err := e.fileNumbers("MANIFEST-")
+		if err != nil {
+			return err
+		}
+		if oldest > present {
+			return e.db.Excise(ctx, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
+		}
+		if newest != current {
+			current, padded = newest, 0
+		}
+		key := fillerStart
+		if padded < 4 { // the manifest stores the key twice
+			key = slices.Concat(key, make([]byte, manifestBytes/8))
+		}
+		if err := e.ingestFiller(ctx, key); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func (e *Engine) ingestFiller(ctx context.Context, key []byte) error {
+	path := e.opts.FS.PathJoin(e.dir, fillerFile)
+	f, err := e.opts.FS.Create(path, vfs.Unspecified)
+	if err != nil {
+		return err
+	}
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), e.po.MakeWriterOptions(0, engineFormat.MaxTableFormat()))
+	if err := errors.Join(w.Set(key, nil), w.Close()); err != nil {
+		return err
+	}
+	_, err = e.db.IngestAndExcise(ctx, []string{path}, nil, nil, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
+	return err
+}
+
+// rewriteOptions writes the file anew that Pebble writes only when it opens.
+func (e *Engine) rewriteOptions() error {
+	fs := e.opts.FS
+	names, err := fs.List(e.dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		path := fs.PathJoin(e.dir, name)
+		switch {
+		case !strings.HasPrefix(name, "OPTIONS-"):
+		case strings.HasSuffix(name, ".tmp"): // left by a crash
+			err = fs.Remove(path)
+		default:
+			var b []byte
+			if b, err = vfs.ReadFile(fs, path, 1<<20); err == nil {
+				err = vfs.WriteFile(fs, path, b)
+			}
+		}
+		if err != nil && !isNotExist(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitDeletions returns when the files that compactions have replaced are durably deleted.
+func (e *Engine) awaitDeletions(ctx context.Context) error {
+	for {
+		m := e.db.Metrics()
+		if m.Table.ZombieCount == 0 && m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0 {
+			return vfs.SyncDir(e.opts.FS, e.dir)
+		}
+		if err := pause(ctx, 10*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+// fileNumbers are the lowest and the highest number among the tables and value files, or with a prefix among
+// the files of that name.
+func (e *Engine) fileNumbers(prefix string) (oldest, newest uint64, _ error) {
+	names, err := e.opts.FS.List(e.dir)
+	for _, name := range names {
+		name, found := strings.CutPrefix(name, prefix)
+		digits, _, _ := strings.Cut(name, ".")
+		if n, err := strconv.ParseUint(digits, 10, 64); found && err == nil {
+			if newest = max(newest, n); oldest == 0 || n < oldest {
+				oldest = n
+			}
+		}
+	}
+	return oldest, newest, err
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
