@@ -79,6 +79,10 @@ drivers: build ## MongoDB's drivers for Go, Python and Node.js use a cluster whi
 openapi: build ## schemathesis tests the HTTP API against its OpenAPI document (needs Python)
 	@bash scripts/openapi.sh
 
+.PHONY: erasure
+erasure: ## erases a person while a node is killed, and searches the files of all nodes
+	$(GO) test -count 1 -v ./cmd/internal/proof/chaos -run '^TestErasure$$' -erasure
+
 .PHONY: httpcost
 httpcost: build ## the servers' CPU time for a get over HTTP and over the native protocol
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestHTTPGetCost$$' -http.gets 30000

@@ -48,12 +48,12 @@ func (db *DB) CreateBranch(ctx context.Context, name string, o BranchOptions) (J
 		o.Database = api.DefaultDatabase
 	}
 	if len(o.Collections) == 0 {
-		all, err := db.describeDatabase(ctx, op, o.Database, api.DescribeRequest{})
+		all, err := db.describeDatabase(ctx, op, o.Database, api.DescribeRequest{Policies: true})
 		if err != nil {
 			return JobInfo{}, err
 		}
 		for _, d := range all {
-			if d.View == nil && (o.At == 0 || d.Collection.CreatedAt <= uint64(o.At)) {
+			if d.View == nil && d.Policy(api.PolicyKeyVault) == nil && (o.At == 0 || d.Collection.CreatedAt <= uint64(o.At)) {
 				args.Collections = append(args.Collections, d.Collection.Name)
 			}
 		}

@@ -52,13 +52,15 @@ func (db *DB) JobHistory(ctx context.Context) (jobs []JobInfo, unreachable []str
 // exists, SubmitJob returns that one. An empty ID is generated.
 func (db *DB) SubmitJob(ctx context.Context, s JobSubmission) (JobInfo, error) {
 	if s.ID == "" && !s.Resume {
-		s.ID = s.Kind + "-" + strings.ToLower(rand.Text()[:10])
+		s.ID = newJobID(s.Kind)
 	}
 	if s.RequestID == (RequestID{}) {
 		s.RequestID = db.NewRequestID()
 	}
 	return db.oneJob(ctx, "submit job", s.ID, &api.JobsRequest{Submit: &s})
 }
+
+func newJobID(kind string) string { return kind + "-" + strings.ToLower(rand.Text()[:10]) }
 
 // ResumeJob continues a failed or canceled job after its last committed batch, with this user's permissions.
 func (db *DB) ResumeJob(ctx context.Context, id string) (JobInfo, error) {

@@ -168,6 +168,9 @@ type applier struct {
 	fenced   bool // the entry has ended an ownership: the rows are not complete before its end
 	sealNow  bool // the entry seals the tail whatever is in it
 	moved    bool // the batch changes what the group owns
+
+	commands int  // of the entry
+	erased   bool // the batch removes versions above the horizon
 }
 
 func (m *Machine) newApplier(entries []Entry) *applier {
@@ -209,7 +212,7 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 		// alone.
 		alone, mark := false, false
 		for c := range commands {
-			alone = alone || commands[c].Collect != nil || commands[c].Mark != nil || commands[c].BuildIndex != nil || commands[c].Move.alone() || commands[c].TrimAudit != nil
+			alone = alone || commands[c].Collect != nil || commands[c].Mark != nil || commands[c].BuildIndex != nil || commands[c].Move.alone() || commands[c].TrimAudit != nil || commands[c].Erase != nil
 			mark = mark || commands[c].Mark != nil
 		}
 		if alone {
@@ -219,7 +222,7 @@ func (a *applier) run(entries []Entry, results [][]Result) error {
 		}
 		results[i] = make([]Result, len(commands))
 		a.beginDigest(e.Index)
-		a.made, a.imported, a.fenced = 0, false, false
+		a.made, a.imported, a.fenced, a.commands = 0, false, false, len(commands)
 		for c := range commands {
 			if b := commands[c].BuildIndex; b != nil {
 				if err := a.buildIndex(b); err != nil {
@@ -331,6 +334,8 @@ func (a *applier) command(c *Command, r *Result) error {
 		return a.recordAudit(c.Time, c.Audit)
 	case c.TrimAudit != nil:
 		return a.trimAudit(c.TrimAudit)
+	case c.Erase != nil:
+		return a.erase(c.Erase, r)
 	default:
 		return fmt.Errorf("empty command: %w", ErrDamaged)
 	}
@@ -596,6 +601,10 @@ func (a *applier) commit() error {
 		a.m.gaps.reset()
 		a.m.resetResident(a.meta.clock)
 		a.m.newest.Reset()
+	}
+	if a.erased {
+		a.m.forgetDerived(a.meta.clock)
+		a.erased = false
 	}
 	if kept || a.m.newest.Kept() {
 		for doc, p := range a.docs {

@@ -290,7 +290,7 @@ type Change struct {
 	ChangePosition
 	Document api.Document // a deletion has no body
 	// Before is the version that this one replaced, if it was asked for. Without a
-	// version there was no document.
+	// version there was no document. An erased one has no body.
 	Before api.Document
 	// Provenance is zero for a version that was written below cluster level 4.
 	Provenance txn.Provenance
@@ -334,6 +334,12 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 	var key []byte
 	for i := range found {
 		at := &found[i]
+		if isErased(at.ID) {
+			if mutant.On(mutant.EraseUnannounced) {
+				continue
+			}
+			return nil, refuse(api.CodeHistoryExpired, fmt.Sprintf("the ID of a document that was deleted at %s has been erased", at.Time))
+		}
 		key = mvcc.AppendDocument(key[:0], m.group, at.Partition, at.Collection, at.ID)
 		row, there, err := r.AtTime(key, at.Time)
 		if err != nil {
@@ -360,6 +366,8 @@ func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
 				if !q.NoBody {
 					change.Before.Body = bytes.Clone(was.Body)
 				}
+			} else if !there && change.Provenance.Kind > txn.Inserted { // it was erased
+				change.Before = api.Document{ID: at.ID, Version: row.Version - 1, CreatedAt: uint64(row.Created)}
 			}
 		}
 		if size += len(d.ID) + len(d.Body) + len(change.Before.Body) + len(change.Provenance.Paths); i > 0 && size > most {
@@ -448,7 +456,7 @@ func (c *changeCollector) wants(k placement.CollectionID) bool {
 }
 
 func (c *changeCollector) see(k countKey, at hlc.Timestamp, id []byte) {
-	if at < c.q.From.Time || at > c.to.Time {
+	if at < c.q.From.Time || at > c.to.Time || len(id) == 0 { // an erased version has no ID
 		return
 	}
 	p := ChangePosition{at, k.partition, k.collection, string(id)}

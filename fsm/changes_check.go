@@ -40,6 +40,9 @@ func (r *run) changes(p placement.PartitionID) error {
 				r.fault(p, k.Collection, "", "changes up to %s are kept, though the history begins at %s", k.Last, r.view.horizons.Get(k.Collection))
 			}
 			err = eachChange(&k, value, func(at hlc.Timestamp, id []byte) {
+				if len(id) == 0 { // erased
+					return
+				}
 				version = mvcc.AppendTime(mvcc.AppendDocument(version[:0], r.m.group, p, k.Collection, string(id)), at)
 				r.order.see(r.view, k.Collection, at, version[groupBytes:], -1)
 			})

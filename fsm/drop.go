@@ -42,7 +42,7 @@ func (a *applier) drop(d *Drop) error {
 			}
 		}
 	}
-	keep := a.view.holds(at) && !mutant.On(mutant.DropUnheld)
+	keep := a.view.holds(at) && !d.Unheld && !mutant.On(mutant.DropUnheld)
 	if kept && keep {
 		return nil
 	}

@@ -39,6 +39,7 @@ import (
 //	indexes  collection, at, epoch, n uvarint | (number uvarint, definition (package index)) ... | if audited: name
 //	audit    n uvarint | (length uvarint, record (client/audit)) ...
 //	trim     number uvarint
+//	erase    see Erase
 //	build    collection, index, documents, bytes uvarint | length uvarint, after
 //
 // and those of transactions, which all begin with ID 24 | partition, epoch uvarint:
@@ -115,6 +116,9 @@ const (
 	kindSetAudited commandKind = 44
 	// kindSetBound is kindSetAudited, whose name may be empty, and the bound; from cluster level 4 on.
 	kindSetBound commandKind = 45
+	// From cluster level 4 on:
+	kindErase      commandKind = 46
+	kindDropUnheld commandKind = 47
 
 	// 31 is reserved for partition moves, 36 to 39 for schemas.
 )
@@ -159,7 +163,7 @@ func AppendEntry(dst []byte, commands []Command) ([]byte, error) {
 // refused before it is packed with others.
 func (c *Command) Check() error {
 	set := 0
-	for _, s := range [...]bool{c.Write != nil, c.Own != nil, c.Ceiling != nil, c.Horizon != nil, c.Collect != nil, c.Drop != nil, c.Digest != nil, c.Mark != nil, c.Promise != nil, c.Txn != nil, c.Raise != nil, c.Lease != nil, c.EndLease != nil, c.Moment != nil, c.SetIndexes != nil, c.BuildIndex != nil, c.Move != nil, c.Audit != nil, c.TrimAudit != nil} {
+	for _, s := range [...]bool{c.Write != nil, c.Own != nil, c.Ceiling != nil, c.Horizon != nil, c.Collect != nil, c.Drop != nil, c.Digest != nil, c.Mark != nil, c.Promise != nil, c.Txn != nil, c.Raise != nil, c.Lease != nil, c.EndLease != nil, c.Moment != nil, c.SetIndexes != nil, c.BuildIndex != nil, c.Move != nil, c.Audit != nil, c.TrimAudit != nil, c.Erase != nil} {
 		if s {
 			set++
 		}
@@ -224,6 +228,8 @@ func (c *Command) EncodedLen() int {
 		return commandHead + c.Move.encodedLen()
 	case c.Audit != nil:
 		return commandHead + c.Audit.encodedLen()
+	case c.Erase != nil:
+		return commandHead + len(c.Erase.append(nil))
 	default:
 		return commandHead + 2*varints
 	}
@@ -313,7 +319,11 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 			dst = field.AppendBytes(dst, k)
 		}
 	case c.Drop != nil:
-		head(kindDrop)
+		if c.Drop.Unheld {
+			head(kindDropUnheld)
+		} else {
+			head(kindDrop)
+		}
 		dst = binary.AppendUvarint(dst, uint64(c.Drop.Collection))
 	case c.Digest != nil:
 		head(kindDigest)
@@ -349,6 +359,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 	case c.TrimAudit != nil:
 		head(kindTrimAudit)
 		dst = binary.AppendUvarint(dst, c.TrimAudit.To)
+	case c.Erase != nil:
+		head(kindErase)
+		return c.Erase.append(dst), nil
 	case c.Txn != nil:
 		head(c.Txn.kind())
 		return c.Txn.append(dst), nil
@@ -469,8 +482,10 @@ func (d *entryDecoder) command() {
 			k.Keys = append(k.Keys, d.Bytes(maxKeyLength))
 		}
 		c.Collect = k
-	case kindDrop:
-		c.Drop = &Drop{Collection: placement.CollectionID(d.Uvarint32())}
+	case kindErase:
+		c.Erase = d.erase()
+	case kindDrop, kindDropUnheld:
+		c.Drop = &Drop{Collection: placement.CollectionID(d.Uvarint32()), Unheld: kind == kindDropUnheld}
 	case kindDigest:
 		c.Digest = &Digest{At: d.Uvarint(), Value: d.U64()}
 	case kindRaise:

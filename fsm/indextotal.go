@@ -31,6 +31,8 @@ type totals struct {
 	mu    sync.Mutex
 	known map[totalKey]totalAt // guarded by mu
 	bytes int                  // guarded by mu
+	// erased is the group clock at the last erasure. A total up to it may count entries that are gone.
+	erased hlc.Timestamp // guarded by mu
 }
 
 type totalKey struct {
@@ -58,7 +60,7 @@ func (c *totals) put(k totalKey, t totalAt) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old, there := c.known[k]
-	if old.at >= t.at || t.Entries < minRememberedEntries {
+	if max(old.at, c.erased) >= t.at || t.Entries < minRememberedEntries {
 		return
 	}
 	if !there {

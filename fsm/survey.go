@@ -505,7 +505,7 @@ func (r *run) version(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Ro
 	if r.view.isGone(k.Collection) {
 		r.fault(p, k.Collection, k.ID, "version %d of a document of a dropped collection", row.Version)
 	}
-	if r.m.locate != nil {
+	if r.m.locate != nil && !isErased(k.ID) {
 		if home, known := r.m.locate(k.Collection, k.ID); known && home != p && newest {
 			r.fault(p, k.Collection, k.ID, "the document belongs in partition %d", home)
 		}

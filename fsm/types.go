@@ -44,6 +44,7 @@ type Command struct {
 	Move      *Move
 	Audit     *Audit
 	TrimAudit *TrimAudit
+	Erase     *Erase
 }
 
 // Raise raises the cluster level that is in force in the group: entries after it
@@ -109,7 +110,10 @@ type Collect struct {
 
 // Drop removes a collection's documents, history and counts and refuses later
 // writes to its ID.
-type Drop struct{ Collection placement.CollectionID }
+type Drop struct {
+	Collection placement.CollectionID
+	Unheld     bool // no history lease keeps its versions, as for a key vault
+}
 
 // Digest carries the leader's digest at an earlier index. A replica that had
 // another digest there halts.

@@ -95,6 +95,21 @@ func (r *Router) ReadableCollection(ctx context.Context, name string) (*placemen
 	return v, EntriesOfIndex(c, number), nil
 }
 
+// IsVault reports whether the collection with an ID is a key vault.
+func IsVault(v *placement.View, id placement.CollectionID) bool {
+	c, _ := v.CollectionByID(id)
+	return c.Policy(api.PolicyKeyVault) != nil
+}
+
+// RejectVault returns an error if a name is that of a key vault. what is a feature that could bring a deleted
+// key back.
+func RejectVault(v *placement.View, name, what string) *api.Error {
+	if c, ok := v.Collection(name); ok && c.Policy(api.PolicyKeyVault) != nil {
+		return api.Refuse(api.CodeKeyVault, "%s is a key vault, which does not support %s", name, what)
+	}
+	return nil
+}
+
 // EntriesOfIndex returns the entries of an index as a collection. Index 0 stands for the unique fields.
 func EntriesOfIndex(c *placement.Collection, x placement.IndexID) *placement.Collection {
 	id := unique.Entries(c.ID)

@@ -53,6 +53,9 @@ func (r *Router) checkItemAt(v *placement.View, collection string, it *api.Write
 		return api.Refuse(api.CodeBadRequest, "%s: a restored document is written by a put or an insert, with a version from 1 to %d", s, uint64(api.MaxRestoreVersion))
 	}
 	e := checkWrite(collection, it, r.Limits(v))
+	if e == nil && it.Op == api.OpRestore {
+		return RejectVault(v, collection, "restoring versions")
+	}
 	if e == nil && it.FullLanguage && v.Level < placement.Level4 {
 		return api.Refuse(api.CodeBadUpdate, "%s: by ID, this update needs cluster level 4 (update by filter, or run idb cluster finalize)", Subject{collection, it.ID})
 	}

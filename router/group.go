@@ -77,6 +77,8 @@ type Group interface {
 
 	// Changes reads changes in commit order.
 	Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.ChangesPage, error)
+	// Stored reads this replica's versions and results, whatever the horizons.
+	Stored(q *fsm.StoredQuery) (*fsm.StoredPage, error)
 	// NotifyChanged signals wake when there may be changes after a timestamp.
 	NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) (forget func())
 
@@ -123,6 +125,8 @@ func (g hostGroup) IndexProgress(c placement.CollectionID, id placement.IndexID)
 func (g hostGroup) AuditRecords(from uint64, maxBytes int) (*fsm.AuditPage, error) {
 	return g.Machine().AuditRecords(from, maxBytes)
 }
+
+func (g hostGroup) Stored(q *fsm.StoredQuery) (*fsm.StoredPage, error) { return g.Machine().Stored(q) }
 
 func (g hostGroup) Transactions() Transactions {
 	return struct {

@@ -3,6 +3,8 @@ package api
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -13,8 +15,8 @@ import (
 const PolicyKeyVault = "keyVault"
 
 // JobErase is the kind of job that erases a person's documents with their history. Its arguments are
-// EraseArgs. Its values are "documents in NAME" and "versions in NAME" for each collection, and its
-// Skipped names what it cannot remove.
+// EraseArgs. Its values are "documents" and "versions", and the same for each collection, as in
+// "documents in users". Its Skipped names what it cannot remove.
 const JobErase = "erase"
 
 // ErasedEvent is the type of the empty event that takes the place of an erased one.
@@ -33,7 +35,8 @@ const (
 type EraseArgs struct {
 	Selectors    []Selector `json:"selectors"`
 	IDs          string     `json:"ids"`
-	GraceSeconds uint32     `json:"graceSeconds"` // between the deletions and the removal of their history
+	GraceSeconds uint64     `json:"graceSeconds"` // between the deletions and the removal of their history
+	KeepFiles    bool       `json:"keepFiles"`    // the nodes do not rewrite their files
 	DryRun       bool       `json:"dryRun"`
 }
 
@@ -53,32 +56,35 @@ func ValueDigest(jobID string, value doc.Raw) []byte {
 	return mac.Sum(nil)
 }
 
-// ValuesAt returns the values at a dotted path of a document, whose body may be empty. An array stands for
-// its elements.
-func ValuesAt(id string, body doc.Raw, path string) []doc.Raw {
-	if len(body) == 0 {
-		body = doc.EmptyMap()
-	}
+// Matches returns the values by which the selector selects a document, whose body may be empty. An array
+// stands for its elements.
+func (s *Selector) Matches(jobID, id string, body doc.Raw) []doc.Raw {
+	path := s.Path
 	if name, rest, _ := strings.Cut(path, "."); name == doc.FieldID {
 		body, _ = doc.IDValue(id) // stored IDs are valid
 		path = rest
 	}
-	return appendValues(nil, body, path)
+	return slices.DeleteFunc(appendValues(nil, body, path), func(v doc.Raw) bool {
+		digest := ValueDigest(jobID, v)
+		return !slices.ContainsFunc(s.Digests, func(d []byte) bool { return hmac.Equal(d, digest) })
+	})
 }
 
 func appendValues(found []doc.Raw, v doc.Raw, path string) []doc.Raw {
+	name, rest, _ := strings.Cut(path, ".")
 	switch {
+	case len(v) == 0:
 	case v.Kind() == doc.KindArray:
-		for it := v.Iter(); it.Next(); {
-			found = appendValues(found, it.Value(), path)
+		for i, it := 0, v.Iter(); it.Next(); i++ {
+			if found = appendValues(found, it.Value(), path); name == strconv.Itoa(i) {
+				found = appendValues(found, it.Value(), rest)
+			}
 		}
 	case path == "":
 		found = append(found, v)
-	case v.Kind() == doc.KindMap:
-		name, rest, _ := strings.Cut(path, ".")
-		if field, ok := doc.Field(v, name); ok {
-			found = appendValues(found, field, rest)
-		}
+	default:
+		field, _ := doc.Field(v, name)
+		found = appendValues(found, field, rest)
 	}
 	return found
 }

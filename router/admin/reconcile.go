@@ -237,7 +237,7 @@ func (r *Reconciler) look(ctx context.Context) {
 	}
 	for _, drop := range steps.Drop {
 		r.do(ctx, fmt.Sprintf("drop %d in %s", drop.Collection, drop.Group), func(ctx context.Context) error {
-			dropped, err := r.proposed(ctx, drop.Group, fsm.Command{Drop: &fsm.Drop{Collection: drop.Collection}})
+			dropped, err := r.proposed(ctx, drop.Group, fsm.Command{Drop: &fsm.Drop{Collection: drop.Collection, Unheld: router.IsVault(v, drop.Collection)}})
 			if err != nil {
 				return err
 			}

@@ -22,6 +22,9 @@ import (
 // The results of the record are: the request's fingerprint, the request ID, the collection's number, and
 // then the response.
 
+// responseResult is the index of the response among the results. It is empty after an erasure.
+const responseResult = 3
+
 // Attempt is one execution of a request that changes something. One goroutine uses it.
 type Attempt struct {
 	ID api.RequestID // the same in all attempts under one key
@@ -83,8 +86,10 @@ func (a *Attempt) load(ctx context.Context, tx *session.Tx) error {
 	id, _ := record.results[1].Bytes()
 	number, _ := record.results[2].Int()
 	a.number, a.repeated = uint32(number), true
-	if len(record.results) > 3 {
-		a.Response, _ = record.results[3].Bytes()
+	if len(record.results) > responseResult {
+		if a.Response, _ = record.results[responseResult].Bytes(); len(a.Response) == 0 {
+			return api.Refuse(api.CodeOutcomeExpired, "the request was completed, and its response has been erased")
+		}
 		a.Time = uint64(record.updated)
 	}
 	return api.Decode(id, &a.ID)

@@ -69,7 +69,7 @@ func checkBranch(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	source := api.DatabaseOf(args.Collections[0])
 	for i, name := range args.Collections {
 		target := api.InDatabase(args.Name, name)
-		if e := cmp.Or(router.CheckName(name), router.CheckName(target)); e != nil {
+		if e := cmp.Or(router.CheckName(name), router.CheckName(target), router.RejectVault(v, name, "branches")); e != nil {
 			return "", "", e
 		}
 		if err := cmp.Or(s.Require(api.RightRead, name), s.Require(api.RightManage, target)); err != nil {

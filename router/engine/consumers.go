@@ -149,8 +149,11 @@ func (s *Session) defineConsumer(ctx context.Context, name string, spec *api.Con
 	if e != nil {
 		return entry, e
 	}
-	_, source, e := s.e.LookupCollection(ctx, spec.Collection)
+	v, source, e := s.e.LookupCollection(ctx, spec.Collection)
 	if e != nil {
+		return entry, e
+	}
+	if e := router.RejectVault(v, spec.Collection, "consumers"); e != nil { // the feed's view may have been stale
 		return entry, e
 	}
 	entry.Collection, entry.Start = source.ID, cmp.Or(spec.After, page.Time)

@@ -67,6 +67,13 @@ func encodeLetter(letter *api.DeadLetter) doc.Raw {
 	return object("letter", doc.AppendBytes(nil, api.Append(nil, letter)))
 }
 
+func decodeLetter(body doc.Raw) (letter api.DeadLetter, err error) {
+	value, _ := doc.Field(body, "letter")
+	encoded, _ := value.Bytes()
+	err = api.Decode(slices.Clone(encoded), &letter)
+	return letter, err
+}
+
 func (c *consumer) writeLetters(ctx context.Context, items []api.WriteItem) error {
 	for some := range slices.Chunk(items, letterPage) {
 		results, err := c.e.pipelineJobs.Own.WriteEach(ctx, api.ConsumerRecords, some...)
@@ -123,10 +130,8 @@ func (c *consumer) readLetters(ctx context.Context, after string) (*api.Consumer
 			reply.Next = reply.DeadLetters[n-1].ID
 			break
 		}
-		value, _ := doc.Field(d.Body, "letter")
-		encoded, _ := value.Bytes()
-		var letter api.DeadLetter
-		if err := api.Decode(slices.Clone(encoded), &letter); err != nil {
+		letter, err := decodeLetter(d.Body)
+		if err != nil {
 			return nil, api.Refuse(api.CodeInternal, "sink %s: the dead letter %s is damaged: %v", c.Name, d.ID, err)
 		}
 		reply.DeadLetters, size = append(reply.DeadLetters, letter), size+len(d.Body)

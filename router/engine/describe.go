@@ -37,6 +37,8 @@ func (s *Session) Describe(ctx context.Context, req *api.DescribeRequest) (*api.
 				}
 				if req.Policies && !d.Redacted {
 					d.Policies = c.Policies
+				} else if p := c.Policy(api.PolicyKeyVault); req.Policies && p != nil { // the SDKs check it before they store a key
+					d.Policies = []api.Policy{*p}
 				}
 				if req.PolicyHistory && !d.Redacted {
 					d.PolicyHistory = c.PolicyHistory

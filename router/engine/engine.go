@@ -57,6 +57,8 @@ type Engine struct {
 
 	operations   map[api.Kind]Operation
 	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
+	stored       *router.LeaderCall[*storedRequest, storedResponse]
+	erases       *router.LeaderCall[*eraseRequest, struct{}]
 	held         atomic.Int64       // how many transactions the sessions hold
 	contention   session.Contention // of the transactions that this node runs
 	queues       claimQueues
@@ -82,6 +84,7 @@ func New(o Options) *Engine {
 	e.Commits.Get, e.Commits.Find = e.Reads.Get, e.Reads.Find
 	e.Writes = mutate.NewWriter(r, e.Auth, e.Commits)
 	e.Feeds = feed.NewReader(r, e.Commits, e.Reads)
+	e.Reads.CheckVaultRead = e.checkVaultRead
 	e.Live = live.NewManager(r, e.Feeds, e.Reads)
 	e.Jobs = jobs.New(r, checkpoints{e}, o.Jobs)
 	e.Tasks = tasks.New(r, e.Jobs, e.Commits, e.Writes, tasks.Options{TimeOfDay: o.TimeOfDay, DropIndex: e.dropUnfinishedIndex})
@@ -90,6 +93,9 @@ func New(o Options) *Engine {
 	e.RegisterJob(api.JobRevert, JobKind{Check: checkRevert, Run: runRevert})
 	e.RegisterJob(api.JobBranch, JobKind{Check: checkBranch, Run: runBranch, Abort: abortBranch})
 	e.RegisterJob(api.JobRotate, JobKind{Check: checkRotate, Run: runRotate})
+	e.stored = router.NewLeaderCall(r, api.KindGroupStored, serveStored)
+	e.erases = router.NewLeaderCall(r, api.KindGroupErase, serveErase)
+	e.RegisterJob(api.JobErase, JobKind{Check: checkErase, Run: runErase})
 	e.openSink = o.OpenSink
 	e.Jobs.Register("sink", e.sinkJobs)
 	e.Jobs.Register("view", e.viewJobs)

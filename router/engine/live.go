@@ -46,6 +46,9 @@ func (a liveAccess) Narrow(req *api.FindRequest) (*access.Rules, *api.Error) {
 	if _, hidden := v.Collection(req.Collection); !hidden && v.ViewNamed(req.Collection) != nil {
 		return nil, api.Refuse(api.CodeNotLive, "%s is a view, and a live query needs a collection (query its source, or a materialized view)", req.Collection)
 	}
+	if e := router.RejectVault(v, req.Collection, "live queries"); e != nil {
+		return nil, e
+	}
 	if rules := a.s.e.Auth.ScopeOf(a.s.caller).Rules(req.Collection); rules.LimitsReads() {
 		return rules, nil
 	}

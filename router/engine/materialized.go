@@ -141,6 +141,9 @@ func (r *Engine) sourceOf(v *placement.View, name string, d *viewDefinition) (*p
 	case !exists:
 		return nil, placement.NotFound(v, d.On)
 	}
+	if e := router.RejectVault(v, d.On, "materialized views"); e != nil {
+		return nil, e
+	}
 	for c, depth := source, 1; exists; depth++ {
 		if c.Name == name || depth > maxViews {
 			return nil, api.Refuse(api.CodeBadCollection, "%s: the view depends on itself, or on more than %d views", name, maxViews)

@@ -21,6 +21,7 @@ var policyKinds = map[string]policyCheck{
 	api.PolicyAccess:       checkAccessPolicy,
 	api.PolicyExpansion:    checkExpansion,
 	api.PolicyBranch:       checkBranchPolicy,
+	api.PolicyKeyVault:     checkVaultPolicy,
 	api.PolicyStreams:      checkStreamsPolicy,
 	api.PolicyMaterialized: checkMaterializedPolicy,
 }

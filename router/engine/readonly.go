@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -24,11 +25,11 @@ func (appendOnlyHook) Applies(c *placement.Collection) bool {
 // SeesRestores implements hook.RestoreCheck: a restore can add events, but not change them.
 func (appendOnlyHook) SeesRestores() {}
 
-func (appendOnlyHook) Before(_ context.Context, c *hook.Change) error {
+func (appendOnlyHook) Before(ctx context.Context, c *hook.Change) error {
 	stream, version, ok := api.ParseEventID(c.ID)
 	ok = ok && session.CheckStreamName(stream) == nil
 	switch {
-	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)):
+	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)), ctx.Value(erasingKey{}) != nil && c.New != nil:
 		return nil
 	case c.Old != nil:
 		return hook.Reject("the events of a stream collection cannot be changed or deleted (append another event)")
@@ -77,7 +78,7 @@ func rejectReplacing(v *placement.View, name string) *api.Error {
 	case exists && c.Policy(api.PolicyMaterialized) != nil:
 		return api.Refuse(api.CodeWriteRejected, "%s is a materialized view, which is read-only (drop it first)", name)
 	}
-	return nil
+	return router.RejectVault(v, name, "being replaced")
 }
 
 // checkReadOnly rejects the catalog changes that would break a stream collection or a materialized view.

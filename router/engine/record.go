@@ -283,7 +283,7 @@ func (r *sessionRecord) result(index int) *StatementResult {
 			text, _ := v.Str()
 			out.rejected = &api.Error{Code: api.CodeBadRequest, Message: text, Mongo: uint32(intField(raw, "code"))}
 		case "lost":
-			return &StatementResult{Err: sessionError(mongoIncompleteHistory, "the write was done, and its document was too large to be kept for this retry")}
+			return &StatementResult{Err: sessionError(mongoIncompleteHistory, "the write was completed, and its result was too large to be kept for this retry, or has been erased")}
 		case "taken":
 			for all := v.Iter(); all.Next(); {
 				n, _ := all.Value().Int()

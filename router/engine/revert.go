@@ -67,6 +67,9 @@ func checkRevert(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 		since = 0
 	}
 	v := s.e.Opts.Placement.View() // refreshed by the submission
+	if e := router.RejectVault(v, name, "reverts"); e != nil {
+		return "", "", e
+	}
 	if _, e := collectionSince(v, name, since); e != nil {
 		return "", "", e
 	}

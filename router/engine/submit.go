@@ -69,6 +69,13 @@ func (s *Session) SubmitJob(ctx context.Context, sub *api.JobSubmission) (*api.J
 	})
 }
 
+// Job describes a job, after it has ended or the time has passed.
+func (s *Session) Job(ctx context.Context, id string, wait time.Duration) (*api.JobInfo, *api.Error) {
+	return run(ctx, s, api.KindJobs, &api.JobsRequest{ID: id}, func(ctx context.Context, _ *api.JobsRequest) (*api.JobInfo, *api.Error) {
+		return s.e.awaitJob(ctx, s.caller, id, wait)
+	})
+}
+
 // AwaitJob waits until a submitted job has ended. The job's own error is in the result.
 func (s *Session) AwaitJob(ctx context.Context, id string) (*api.JobInfo, *api.Error) {
 	for {

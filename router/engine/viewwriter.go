@@ -92,6 +92,9 @@ func (w *viewWriter) preImage(ctx context.Context, event *api.FeedEvent) (*api.D
 	if err != nil {
 		return nil, err
 	}
+	if docs[0] == nil { // the view is built again
+		return nil, api.Refuse(api.CodeHistoryExpired, "%s: an earlier version was erased", event.Collection)
+	}
 	return docs[0], nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
 )
@@ -22,6 +23,9 @@ type Executor struct {
 	finds     *router.LeaderCall[*findRequest, scan.Result]
 	resolveds *router.LeaderCall[*router.GroupOnly, resolvedTime]
 	leases    *router.LeaderCall[*leaseRequest, struct{}]
+
+	// CheckVaultRead rejects a read that would return a deleted key. The engine sets it.
+	CheckVaultRead func(ctx context.Context, c *placement.Collection, at uint64, ids []string) *api.Error
 
 	queries queryLog
 	parts   atomic.Pointer[mapParts] // nil: no read has needed them

@@ -41,6 +41,14 @@ func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, 
 	return future
 }
 
+// checkReadTime checks a timestamp that a client has chosen to read some documents (nil: any).
+func (r *Executor) checkReadTime(ctx context.Context, v *placement.View, c *placement.Collection, at uint64, ids []string) *api.Error {
+	if e := r.CheckTime(ctx, v, at, router.Subject{Collection: c.Name}); e != nil || c.Policy(api.PolicyKeyVault) == nil {
+		return e
+	}
+	return r.CheckVaultRead(ctx, c, at, ids)
+}
+
 // lookup holds the state of one get request.
 type lookup struct {
 	r       *Executor
@@ -85,9 +93,12 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 		return nil, e
 	}
 	if req.AtTime != 0 {
-		if e := r.CheckTime(ctx, v, req.AtTime, router.Subject{Collection: req.Collection}); e != nil {
-			return nil, e
-		}
+		e = r.checkReadTime(ctx, v, c, req.AtTime, req.IDs)
+	} else if req.AtVersion != 0 {
+		e = router.RejectVault(v, req.Collection, "reading versions")
+	}
+	if e != nil {
+		return nil, e
 	}
 	most := documentBudget(req)
 	if req.MaxBytes != 0 {
@@ -460,6 +471,9 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 	var p router.Backoff
 	for {
 		v, c, e := r.ReadableCollection(ctx, req.Collection)
+		if e == nil {
+			e = router.RejectVault(v, req.Collection, "reading the history")
+		}
 		if e != nil {
 			return nil, e
 		}

@@ -161,7 +161,7 @@ func (s *scanExecution) locate(ctx context.Context) (e *api.Error) {
 
 // fixTimestamp takes the read timestamp from the cursor or the request, or chooses one.
 func (s *scanExecution) fixTimestamp(ctx context.Context) (e *api.Error) {
-	req, subj := s.req, router.Subject{Collection: s.req.Collection}
+	req := s.req
 	if len(req.Cursor) > 0 {
 		s.from, e = decodeCursor(req.Cursor)
 		if e != nil {
@@ -177,7 +177,7 @@ func (s *scanExecution) fixTimestamp(ctx context.Context) (e *api.Error) {
 	}
 	s.from = cursor{collection: s.coll.ID, prefix: strings.Clone(req.Prefix), reverse: req.Reverse, anyOrder: req.AnyOrder && !req.Reverse && !s.restricted(), time: hlc.Timestamp(req.AtTime)}
 	if req.AtTime != 0 {
-		return s.r.CheckTime(ctx, s.view, req.AtTime, subj)
+		return s.r.checkReadTime(ctx, s.view, s.coll, req.AtTime, nil)
 	}
 	s.from.time, e = s.readTimestamp(ctx)
 	return e
@@ -210,7 +210,7 @@ func (s *scanExecution) checkCursor(ctx context.Context) *api.Error {
 	case s.req.AtTime != 0 && hlc.Timestamp(s.req.AtTime) != s.from.time:
 		return api.Refuse(api.CodeBadCursor, "%s: the cursor belongs to a scan at another time (omit the time; the cursor carries it)", subj)
 	}
-	return s.r.CheckTime(ctx, s.view, uint64(s.from.time), subj)
+	return s.r.checkReadTime(ctx, s.view, s.coll, uint64(s.from.time), nil)
 }
 
 // holders are the groups that can hold documents with the prefix: one, if the

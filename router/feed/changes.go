@@ -90,6 +90,9 @@ func (r *Reader) changesOnce(ctx context.Context, req *api.ChangesRequest, from 
 		}
 		q.Epoch, q.Collection = v.Epoch, c.ID
 	}
+	if router.IsVault(v, q.Collection) && !req.NoBody {
+		return nil, api.Refuse(api.CodeKeyVault, "%s is a key vault, which does not support reading changes", subj)
+	}
 	groups := router.GroupIDs(v)
 	if req.To == 0 {
 		run, e := r.commits.Snapshot(ctx, v, groups, q.Collection, false)
@@ -120,6 +123,14 @@ func (r *Reader) visibleChanges(ctx context.Context, v *placement.View, req *api
 	if limited {
 		q.NoBody, q.Before = false, true
 	}
+	omits := sees.limits
+	if q.Collection == 0 && v.Level >= placement.Level4 {
+		latest, err := r.Opts.Placement.Refresh(ctx) // it knows every key vault with a change up to q.To
+		if err != nil {
+			return nil, r.ToReadError(err, subj)
+		}
+		omits = func(c placement.CollectionID) bool { return sees.limits(c) || router.IsVault(latest, c) }
+	}
 	for {
 		pages, e := r.groupChanges(ctx, v, &changesRequest{ChangesQuery: q}, subj)
 		if e != nil {
@@ -128,7 +139,7 @@ func (r *Reader) visibleChanges(ctx context.Context, v *placement.View, req *api
 		for _, p := range pages {
 			var err error
 			if !limited { // a reader of all collections can be restricted only in dropped ones
-				p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return sees.limits(c.Collection) })
+				p.Changes = slices.DeleteFunc(p.Changes, func(c fsm.Change) bool { return omits(c.Collection) })
 			} else if p.Changes, err = sees.selectChanges(ctx, p.Changes, &selection{noBody: req.NoBody, noBefore: true}); err != nil {
 				return nil, r.ToReadError(err, subj)
 			}
@@ -202,6 +213,9 @@ func (s *selection) apply(ctx context.Context, c *fsm.Change) (matches bool, err
 	matches = s.filter == nil
 	for _, d := range [...]*api.Document{&c.Document, &c.Before} {
 		if matches || d.Version == 0 || d.Deleted {
+			continue
+		}
+		if matches = len(d.Body) == 0; matches { // it was erased, and may have matched
 			continue
 		}
 		if matches, _, err = s.filter.MatchContext(ctx, d.Body, scan.MetaOf(d)); ctx.Err() != nil {

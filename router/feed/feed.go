@@ -170,6 +170,9 @@ func (s feedScope) concerns(c *api.CatalogChange) bool {
 // Follow returns the scope's collections after from. A single collection that existed at from needs no journal.
 func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 	if s.ID != 0 {
+		if router.IsVault(v, s.ID) {
+			return followedSet{Whole: true}
+		}
 		c, _ := v.CollectionByID(s.ID)
 		return followedSet{Names: map[placement.CollectionID]string{s.ID: c.Name}, Whole: true}
 	}
@@ -190,6 +193,7 @@ func (s feedScope) Follow(v *placement.View, from hlc.Timestamp) followedSet {
 			f.Whole = f.Whole || s.Collection != "" && max(c.CreatedAt, c.NamedAt) <= uint64(from)
 		}
 	}
+	maps.DeleteFunc(f.Names, func(id placement.CollectionID, _ string) bool { return router.IsVault(v, id) })
 	return f
 }
 

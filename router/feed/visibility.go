@@ -68,7 +68,11 @@ func (s *visibility) selectChanges(ctx context.Context, changes []fsm.Change, wa
 				return nil, e
 			}
 		}
-		if !reveal(s.rules(c.Collection), &c) {
+		rules := s.rules(c.Collection)
+		if c.Before.Version != 0 && len(c.Before.Body) == 0 && rules != nil && rules.Policy { // the user may have seen it
+			return nil, api.Refuse(api.CodeHistoryExpired, "a version was erased, so the access policy cannot be applied to the next change")
+		}
+		if !reveal(rules, &c) {
 			continue
 		}
 		matches, err := wanted.apply(ctx, &c)
@@ -103,8 +107,7 @@ func reveal(rules *access.Rules, c *fsm.Change) bool {
 	}
 	stored := c.Before.Body
 	existed := c.Before.Version != 0
-	// An erased version has no body, and only its ID can be judged.
-	was := existed && (len(stored) > 0 || !rules.Policy) && rules.Show(&c.Before)
+	was := existed && rules.Show(&c.Before)
 	is := !c.Document.Deleted && rules.Show(&c.Document)
 	switch {
 	case !was && !is:

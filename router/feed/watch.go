@@ -173,7 +173,7 @@ batches:
 
 func (w *watch) check() *api.Error {
 	if w.req.Collection != "" {
-		if e := router.CheckName(w.req.Collection); e != nil {
+		if e := cmp.Or(router.CheckName(w.req.Collection), router.RejectVault(w.r.Opts.Placement.View(), w.req.Collection, "change feeds")); e != nil {
 			return e
 		}
 		if w.req.Database != "" {

@@ -52,6 +52,7 @@ var statuses = map[api.Code]int{
 	api.CodeHistoryExpired:      http.StatusGone,
 	api.CodeUpdateFailed:        http.StatusUnprocessableEntity,
 	api.CodeQueryFailed:         http.StatusUnprocessableEntity,
+	api.CodeKeyVault:            http.StatusUnprocessableEntity,
 	api.CodeWriteRejected:       http.StatusUnprocessableEntity,
 	api.CodeDocumentTooLarge:    http.StatusRequestEntityTooLarge,
 	api.CodeFrameTooLarge:       http.StatusRequestEntityTooLarge,

@@ -174,7 +174,7 @@ func (c *FakeCluster) FinishDropLocked(id placement.CollectionID) {
 		return
 	}
 	for _, core := range c.Groups {
-		if _, err := core.Propose(core.Leader, fsm.Command{Drop: &fsm.Drop{Collection: id}}); err != nil {
+		if _, err := core.Propose(core.Leader, fsm.Command{Drop: &fsm.Drop{Collection: id, Unheld: router.IsVault(c.Places.View(), id)}}); err != nil {
 			c.T.Error(err)
 		}
 		c.applied++

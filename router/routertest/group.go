@@ -228,6 +228,10 @@ func (g FakeReplica) Changes(ctx context.Context, q *fsm.ChangesQuery) (*fsm.Cha
 	return read()
 }
 
+func (g FakeReplica) Stored(q *fsm.StoredQuery) (*fsm.StoredPage, error) {
+	return g.Core.Machine.Stored(q)
+}
+
 func (g FakeReplica) NotifyChanged(collections []placement.CollectionID, after hlc.Timestamp, wake chan<- struct{}) func() {
 	return g.Core.Machine.NotifyChanged(collections, after, wake)
 }

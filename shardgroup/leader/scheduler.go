@@ -330,7 +330,8 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	for _, p := range s.deferred {
 		size += p.Size
 	}
-	if len(s.deferred) < s.limits.Commands && size < s.limits.Bytes {
+	erases := s.queue[0].Command.Erase != nil // it needs an entry of its own
+	if len(s.deferred) < s.limits.Commands && size < s.limits.Bytes && !erases {
 		for _, p := range s.deferred {
 			p.order = s.queue[0].order
 		}
@@ -341,7 +342,7 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	n := 0
 	builds, moves := false, false
 	for _, p := range s.queue {
-		if len(e.Proposals) > 0 && (len(e.Proposals) == s.limits.Commands || size+p.Size > s.limits.Bytes) {
+		if len(e.Proposals) > 0 && (len(e.Proposals) == s.limits.Commands || size+p.Size > s.limits.Bytes || erases || p.Command.Erase != nil) {
 			break
 		}
 		// Both read the rows from before their entry, so neither would see what the other does to an index.

@@ -253,6 +253,12 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		if err := c.definitions(ctx, &x, info.Name); err != nil {
 			return err
 		}
+		if api.FindPolicy(x.Policies, api.PolicyKeyVault) != nil {
+			if x.Why = VaultOmitted; x.Has == Changes { // an earlier backup may have keys from before the mark
+				x.Has, x.Continues = Whole, true
+			}
+			c.Say("%s: %s (idb vault export writes them)", x.Name, x.Why)
+		}
 		m.Collections = append(m.Collections, x)
 	}
 	if m.RevisionsFrom == 0 {
@@ -440,7 +446,7 @@ func (c *creating) run(ctx context.Context) error {
 	for m := &c.state.Copy; c.state.Next < len(m.Collections); c.state.Next++ {
 		x := &m.Collections[c.state.Next]
 		var err error
-		if x.Has != Lost {
+		if x.Has != Lost && x.Why != VaultOmitted {
 			err = c.collection(ctx, x)
 		}
 		if errors.Is(err, client.ErrCollectionNotFound) {

@@ -74,6 +74,9 @@ const (
 	Lost    = "lost"    // nothing: the collection was dropped, and the cluster did not keep its last changes
 )
 
+// VaultOmitted is the Why of a key vault. The backup has its definition, and none of its documents.
+const VaultOmitted = "the keys of a key vault are not backed up"
+
 // Collection is a collection in a copy.
 type Collection struct {
 	ID        uint32           `json:"id"`

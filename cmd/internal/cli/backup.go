@@ -329,7 +329,7 @@ func (a *app) backupList(c *cli.Context) error {
 		v.Bytes, v.Records = m.Sum()
 		for _, x := range m.Collections {
 			v.Changes = v.Changes || x.Has != backup.Whole
-			if x.Why != "" {
+			if x.Why != "" && x.Why != backup.VaultOmitted {
 				v.Whole = append(v.Whole, x.Name)
 			}
 		}

@@ -25,18 +25,35 @@ func submitFlags(more ...cli.Flag) []cli.Flag {
 func (a *app) runJob(c *cli.Context, submit func(context.Context, *client.DB) (client.JobInfo, error)) error {
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		job, err := submit(ctx, db)
-		switch {
-		case err != nil:
-			return err
-		case !c.Bool("no-wait"):
-			job, err = a.awaitJob(ctx, db, job.ID)
-			return a.printJobResult(c, &job, err)
-		case c.String("output") == "json":
-			return a.line(job)
+		if err != nil || c.Bool("no-wait") {
+			return a.printSubmitted(c, &job, err)
 		}
-		_, err = fmt.Fprintln(a.out, job.ID)
-		return err
+		job, err = a.awaitJob(ctx, db, job.ID)
+		return a.printJobResult(c, &job, err)
 	})
+}
+
+// printSubmitted prints a job that the command does not wait for, unless its submission has failed.
+func (a *app) printSubmitted(c *cli.Context, job *client.JobInfo, err error) error {
+	switch {
+	case err != nil:
+		return err
+	case c.String("output") == "json":
+		return a.line(job)
+	}
+	_, err = fmt.Fprintln(a.out, job.ID)
+	return err
+}
+
+// confirmed asks on a terminal for a word, unless --yes is given.
+func (a *app) confirmed(c *cli.Context, question, word string) bool {
+	if _, asks := terminal(a.answers()); !asks || c.Bool("yes") {
+		return true
+	}
+	fmt.Fprint(a.Err, question)
+	var typed string
+	_, _ = fmt.Fscanln(a.answers(), &typed)
+	return typed == word
 }
 
 // timestampOf reads a flag with a time, or with a duration before the servers' time. It is 0 if the flag is not set.
@@ -178,13 +195,8 @@ func (a *app) branchList(c *cli.Context) error {
 
 func (a *app) branchDrop(c *cli.Context) error {
 	name := c.Args().First()
-	if _, asks := terminal(a.answers()); asks && !c.Bool("yes") {
-		fmt.Fprintf(a.Err, "drop the branch %s with all its collections? Type its name to confirm: ", name)
-		var typed string
-		_, _ = fmt.Fscanln(a.answers(), &typed)
-		if typed != name {
-			return usagef("idb branch drop: %q is not %q; nothing was dropped", typed, name)
-		}
+	if !a.confirmed(c, "drop the branch "+name+" with all its collections? Type its name to confirm: ", name) {
+		return usagef("idb branch drop: that is not %q; nothing was dropped", name)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		if err := db.DropBranch(ctx, name); err != nil {

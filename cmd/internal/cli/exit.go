@@ -114,7 +114,7 @@ func codeExit(c api.Code) int {
 		return exitUnknown
 	case c < 100:
 		return exitFault
-	case c < 200:
+	case c < 200, c == api.CodeKeyVault:
 		return exitRefused
 	case c < 300:
 		return exitNotFound

@@ -1,12 +1,16 @@
 package node
 
 import (
+	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/placement"
 )
 
 const (
@@ -35,6 +39,9 @@ type recorder struct {
 	lost   uint64                    // guarded by mu; since the last fetch
 	expiry *time.Timer               // guarded by mu
 	some   chan struct{}             // guarded by mu; one signal that something is kept
+
+	catalog uint64   // guarded by mu; the version from which vaults is
+	vaults  [][]byte // guarded by mu; the names of the key vaults, encoded as strings
 }
 
 // recorded says which requests are recorded: those for documents, and those that make and drop
@@ -107,13 +114,32 @@ func (n support) beginRecording() (*api.RecordPage, *api.Error) {
 			r.endLocked()
 		}
 	})
-	n.clients.Record(recorded, func(a *wire.Answered) { r.keep(number, a) })
+	n.clients.Record(recorded, func(a *wire.Answered) {
+		if !r.namesVault(n.places.View(), a.Request) {
+			r.keep(number, a)
+		}
+	})
 	return &api.RecordPage{Number: number}, nil
 }
 
 func (r *recorder) endLocked() {
 	r.expiry.Stop()
 	r.began, r.conns, r.kept, r.bytes, r.lost = time.Time{}, nil, nil, 0, 0
+}
+
+// namesVault reports whether a request has the name of a key vault anywhere, as in a transaction or a join.
+func (r *recorder) namesVault(v *placement.View, request []byte) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if v.Catalog > r.catalog {
+		r.catalog, r.vaults = v.Catalog, nil
+		for c := range v.Collections.All() {
+			if c.Policy(api.PolicyKeyVault) != nil {
+				r.vaults = append(r.vaults, doc.AppendString(nil, c.Name))
+			}
+		}
+	}
+	return slices.ContainsFunc(r.vaults, func(name []byte) bool { return bytes.Contains(request, name) })
 }
 
 // keep is called by whoever has answered a request.

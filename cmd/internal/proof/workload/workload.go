@@ -125,6 +125,7 @@ var makers = []struct {
 	{"consumer", "a consumer group whose workers join, stall and crash during writes", newConsumers, false},
 	{"live", "live queries compared with the answers at their timestamps", newLive, false},
 	{"branch", "branches and reverts during writes", newBranches, false},
+	{"erase", "erasures of persons beside other writes", newErasures, false},
 	{"bank", "transfers between accounts in transactions, and sums of all accounts", newBank, false},
 	{"append", "transactions that read lists and append to them", newAppends, false},
 	{"skew", "transactions that write less than they depend on, and read-only ones", newSkew, false},

@@ -1,0 +1,39 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+)
+
+func checkVaultPolicy(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+	c, exists := v.Collection(name)
+	switch {
+	case !body.Equal(doc.EmptyMap()):
+		return api.Refuse(api.CodeBadPolicy, "%s: a key vault stays one until it is dropped", name)
+	case exists && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyMaterialized) != nil):
+		return api.Refuse(api.CodeBadCollection, "%s: a stream collection or a materialized view cannot be a key vault", name)
+	}
+	return nil
+}
+
+// checkVaultRead rejects a read of a key vault at a timestamp if one of the documents (nil: any) has been
+// deleted since. Transactions and cursors read at timestamps too, so it cannot reject them all.
+func (r *Engine) checkVaultRead(ctx context.Context, c *placement.Collection, at uint64, ids []string) *api.Error {
+	req := api.ChangesRequest{Collection: c.Name, Number: uint32(c.ID), After: at, NoBody: true}
+	for {
+		page, e := r.Feeds.Changes(ctx, &req, nil)
+		if e != nil {
+			return e
+		}
+		if slices.ContainsFunc(page.Docs, func(d api.Document) bool { return d.Deleted && (ids == nil || slices.Contains(ids, d.ID)) }) {
+			return api.Refuse(api.CodeKeyVault, "%s is a key vault, and a key was deleted after the timestamp of this read (read the current keys)", c.Name)
+		}
+		if req.From, req.To = page.Until, page.To; !page.More {
+			return nil
+		}
+	}
+}
