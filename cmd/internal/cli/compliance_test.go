@@ -331,6 +331,9 @@ func TestReportOfADay(t *testing.T) {
 	if page := report("ada", exitIncomplete); strings.Count(page, "Missing evidence.") != 4 || !strings.Contains(page, "shop.large") {
 		t.Errorf("an auditor without other permissions gets:\n%s", page)
 	}
+	if page := report("newcomer", exitIncomplete); strings.Count(page, "lacks the audit permission") != 4 {
+		t.Errorf("a reader gets:\n%s", page)
+	}
 	if _, said := c.cli("root", exitOK, "report", "--file", filepath.Join(c.dir, "r.json")); strings.Count(said, "not all operations were audited") != 2 {
 		t.Error(said)
 	}

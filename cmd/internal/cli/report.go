@@ -99,7 +99,7 @@ func (a *app) complianceReport(c *cli.Context) error {
 func reportOutcome(r *compliance.Report, messages io.Writer) error {
 	for _, s := range r.Sections() {
 		for _, gap := range s.Gaps {
-			fmt.Fprintln(messages, "missing evidence:", gap)
+			fmt.Fprintf(messages, "missing evidence in %q: %s\n", s.Title, gap)
 		}
 	}
 	switch {

@@ -107,7 +107,14 @@ func (r *Report) readLog(ctx context.Context, db Cluster, topology *client.Topol
 	}
 	l := &logReader{Report: r, uses: map[Operation]*Use{}, targets: map[string]string{}}
 	for _, chain := range chains {
-		if err := l.read(ctx, chain); err != nil {
+		err := l.read(ctx, chain)
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Code == api.CodeNotAllowed {
+			for _, s := range append(l.sectionsOf(chain), &l.Integrity.Section) {
+				s.cannotRead("The audit log", err)
+			}
+			return nil
+		}
+		if err != nil {
 			l.Integrity.cannotRead(fmt.Sprintf("The audit log of %s", chain), err)
 			l.missing(chain, "could not be read")
 		}
@@ -156,13 +163,16 @@ func (l *logReader) read(ctx context.Context, chain oversight.Chain) error {
 	return nil
 }
 
-// missing adds a gap to each section that depends on a chain.
-func (l *logReader) missing(chain oversight.Chain, why string) {
-	sections := []*Section{&l.Activity.Section}
+// sectionsOf returns the sections that are based on a chain.
+func (l *logReader) sectionsOf(chain oversight.Chain) []*Section {
 	if chain.Group == 0 {
-		sections = append(sections, &l.Changes.Section, &l.Erasures.Section)
+		return []*Section{&l.Activity.Section, &l.Changes.Section, &l.Erasures.Section}
 	}
-	for _, s := range sections {
+	return []*Section{&l.Activity.Section}
+}
+
+func (l *logReader) missing(chain oversight.Chain, why string) {
+	for _, s := range l.sectionsOf(chain) {
 		s.gap("The audit log of %s %s.", chain, why)
 	}
 }
