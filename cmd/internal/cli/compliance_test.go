@@ -28,6 +28,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/compliance"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
+	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -39,12 +40,14 @@ type company struct {
 	dir  string
 }
 
-func newCompany(t *testing.T) *company {
+func newCompany(t *testing.T) *company { return newCompanyWith(t, node.Config{}) }
+
+func newCompanyWith(t *testing.T, config node.Config) *company {
 	if testing.Short() {
 		t.Skip("starts a node")
 	}
 	c := &company{t: t, dir: t.TempDir()}
-	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: t.TempDir(), Shards: 2, Partitions: 31}, nil)
+	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: t.TempDir(), Shards: 2, Partitions: 31, Node: config}, nil)
 	c.must(err)
 	t.Cleanup(func() { c.must(dev.Shutdown(context.Background())) })
 	c.node = dev.Nodes()[0]
@@ -351,6 +354,30 @@ func TestReportOfADay(t *testing.T) {
 	c.must(os.Truncate(files[0], 1))
 	if page := report("root", exitFault, "--backups", backups); !strings.Contains(page, "Backups are damaged") {
 		t.Error(page)
+	}
+}
+
+func TestReportOfErasureAndEncryption(t *testing.T) {
+	key := filepath.Join(t.TempDir(), "master.key")
+	if err := os.WriteFile(key, bytes.Repeat([]byte("5a"), 32), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c := newCompanyWith(t, node.Config{MasterKey: crypt.Master{File: key}})
+	c.cli("root", exitOK, "cluster", "settings", "--audit-all")
+	c.cli("root", exitOK, "put", "people", "person-17", "{}")
+	c.cli("root", exitOK, "privacy", "erase", "person-17", "--field", "people:_id", "--grace", "1ms", "--keep-files")
+	c.boundary("root idb erase")
+	out, _ := c.cli("root", exitOK, "report", "-o", "json")
+	var r compliance.Report
+	c.must(json.Unmarshal([]byte(out), &r))
+	if e := r.Erasures.Events; len(e) != 1 || e[0].User != "root" || !strings.Contains(e[0].Detail, "1 document") || strings.Contains(out, "person-17") {
+		t.Errorf("want one erasure, without the identifier: %s", out)
+	}
+	if n := r.Encryption.Nodes[0]; !n.Encrypted || n.MasterKey == "" || n.OldestKey.IsZero() {
+		t.Errorf("%+v", n)
+	}
+	if out, _ := c.cli("root", exitFault, "doctor"); strings.Contains(out, "warning") {
+		t.Error(out)
 	}
 }
 

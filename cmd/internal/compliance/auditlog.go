@@ -83,8 +83,11 @@ type Chain struct {
 	Faults    []string `json:"faults,omitempty"`
 }
 
-// permissionAction matches the actions that change who can access what, apart from access policies.
-var permissionAction = regexp.MustCompile(`\b(users?|roles?|password|rights|provider|key|certificate|(de)?provision group)$`)
+// These match the operations that change who can access what.
+var (
+	permissionAction = regexp.MustCompile(`\b(users?|roles?|password|rights|provider|key|certificate|(de)?provision group)$`)
+	policyChange     = regexp.MustCompile(` policy access$| access policy$`)
+)
 
 // published matches the rename of a temporary collection, into which $out or a branch has written.
 var published = regexp.MustCompile(`(` + regexp.QuoteMeta(api.TemporaryPrefix) + `\S+) to ([^,]+)`)
@@ -201,7 +204,7 @@ func (l *logReader) add(r *audit.Record) {
 		l.count(op, at, max(r.Times, 1))
 	case r.Action == "erase":
 		l.Erasures.Events = append(l.Erasures.Events, event)
-	case permissionAction.MatchString(r.Action), strings.Contains(r.Detail, api.PolicyAccess) && strings.HasSuffix(r.Action, " policy"):
+	case permissionAction.MatchString(r.Action), policyChange.MatchString(r.Action + " " + r.Detail):
 		l.Changes.Permissions = append(l.Changes.Permissions, event)
 	default:
 		l.Changes.Configuration = append(l.Changes.Configuration, event)
