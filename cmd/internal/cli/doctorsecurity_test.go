@@ -100,7 +100,6 @@ func TestDoctorWarnings(t *testing.T) {
 	}
 	c.done(c.root.CreateKey(ctx, "web", "reader", time.Time{}))
 	c.done(c.root.ScheduleCopies(ctx, client.CopySchedule{Destination: filepath.Join(t.TempDir(), "backups"), EverySeconds: 3600}))
-	defer func() { c.done(c.root.ScheduleCopies(ctx, client.CopySchedule{})) }()
 
 	text, _ := c.cli("root", exitFault, "doctor", "--sample", "2")
 	for part, want := range map[string]bool{
