@@ -23,6 +23,9 @@ type Identity struct {
 	Key []byte
 	// Claims come from the token of an identity provider.
 	Claims api.Claims
+	// Activation is that of the provisioned user at the login, so a reactivation does not revive the login.
+	// It is 0 without SCIM, and if another node authenticated the user.
+	Activation uint64
 
 	signer *signingKey // nil: no token, or another node verified it
 }
@@ -32,6 +35,11 @@ func (i *Identity) In(v *placement.View) *placement.User {
 	if i.Claims.Until != 0 {
 		if uint64(time.Now().Unix()) >= i.Claims.Until || i.signer != nil && i.signer.withdrawn.Load() {
 			return nil
+		}
+		if i.Activation != 0 {
+			if account := v.Account(i.User); account == nil || account.Activated != i.Activation {
+				return nil
+			}
 		}
 		return v.Claimed(i.User, i.Claims.Groups)
 	}

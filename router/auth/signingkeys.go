@@ -10,13 +10,14 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 const (
@@ -43,13 +44,13 @@ type keyCache struct {
 
 // keySet is the result of a refresh. It is immutable.
 type keySet struct {
-	keys    map[string]*signingKey // by key ID and thumbprint
-	fetched time.Time              // when keys were fetched
-	maxAge  time.Duration
-	began   time.Time // of the last attempt
-	ended   time.Time
-	catalog uint64 // version at the last attempt: a change of the provider expires its keys
-	err     error  // of the last attempt
+	keys      map[string]*signingKey // by key ID and thumbprint
+	fetched   time.Time              // when keys were fetched
+	maxAge    time.Duration
+	began     time.Time // of the last attempt
+	ended     time.Time
+	providers *api.Provider // the first of the cluster's list at the last attempt; a change copies the list, and so expires the keys
+	err       error         // of the last attempt
 }
 
 // signingKey is one public key. Logins refer to it, and end when it is withdrawn.
@@ -60,7 +61,7 @@ type signingKey struct {
 
 // verify checks a token's signature and returns the key that made it. It returns a nil key if no valid
 // key did, and an error if the provider's keys are unavailable.
-func (c *keyCache) verify(ctx context.Context, token string, catalog uint64) (*signingKey, error) {
+func (c *keyCache) verify(ctx context.Context, token string, providers *api.Provider) (*signingKey, error) {
 	algorithms := make([]jose.SignatureAlgorithm, len(signingAlgorithms))
 	for i, name := range signingAlgorithms {
 		algorithms[i] = jose.SignatureAlgorithm(name)
@@ -70,12 +71,12 @@ func (c *keyCache) verify(ctx context.Context, token string, catalog uint64) (*s
 		return nil, nil
 	}
 	now := time.Now()
-	if s := c.state.Load(); s != nil && s.catalog == catalog && s.fresh(now) {
+	if s := c.state.Load(); s != nil && s.providers == providers && s.fresh(now) {
 		if key := s.signerOf(signed); key != nil {
 			return key, nil
 		}
 	}
-	s := c.refresh(ctx, now, catalog) // the keys have expired, or the token has a new one
+	s := c.refresh(ctx, now, providers) // the keys have expired, or the token has a new one
 	if key := s.signerOf(signed); key != nil {
 		return key, nil
 	}
@@ -102,7 +103,7 @@ func (s *keySet) signerOf(signed *jose.JSONWebSignature) *signingKey {
 }
 
 // refresh fetches the keys, unless another login has done so since a time.
-func (c *keyCache) refresh(ctx context.Context, since time.Time, catalog uint64) *keySet {
+func (c *keyCache) refresh(ctx context.Context, since time.Time, providers *api.Provider) *keySet {
 	c.refreshing.Lock()
 	defer c.refreshing.Unlock()
 	var old keySet
@@ -112,7 +113,7 @@ func (c *keyCache) refresh(ctx context.Context, since time.Time, catalog uint64)
 		}
 		old = *s
 	}
-	next := keySet{began: time.Now(), catalog: catalog}
+	next := keySet{began: time.Now(), providers: providers}
 	next.fetched = next.began
 	// Other logins wait for the result, so it does not end with this one.
 	next.keys, next.maxAge, next.err = fetchKeys(context.WithoutCancel(ctx), c.issuer)
@@ -137,15 +138,9 @@ var maxAgeDirective = regexp.MustCompile(`(?i)\bmax-age=(\d{1,9})\b`)
 
 // fetchKeys reads an issuer's discovery document and key set.
 func fetchKeys(ctx context.Context, issuer string) (keys map[string]*signingKey, maxAge time.Duration, err error) {
-	var discovery struct {
-		Issuer string `json:"issuer"`
-		Keys   string `json:"jwks_uri"`
-	}
-	if _, err := getJSON(ctx, strings.TrimSuffix(issuer, "/")+"/.well-known/openid-configuration", &discovery); err != nil {
+	discovery, err := Discover(ctx, issuer)
+	if err != nil {
 		return nil, 0, err
-	}
-	if discovery.Issuer != issuer {
-		return nil, 0, fmt.Errorf("its discovery document names the issuer %q", discovery.Issuer)
 	}
 	var set struct{ Keys []json.RawMessage }
 	header, err := getJSON(ctx, discovery.Keys, &set)

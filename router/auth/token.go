@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto"
-	"encoding/base64"
 	"encoding/json"
 	"strings"
 
@@ -29,32 +28,49 @@ func (l *Logins) Token(ctx context.Context, token, from, protocol string) (*Iden
 	if user, ok := api.UserOfKey(token); ok {
 		return l.key(ctx, user, token, from, protocol)
 	}
-	who := "token@" + hostOf(from)
-	if wait := l.wait(who); wait > 0 && !router.Pause(ctx, wait) {
-		return nil, ctx.Err()
-	}
 	one, err := l.token(ctx, token)
-	if err != nil {
-		l.noteFailure(who)
+	if err != nil { // only failures are delayed, because many clients may share a proxy's address
+		attempts := "token@" + hostOf(from)
+		wait := l.wait(attempts)
+		l.noteFailure(attempts)
 		l.note("", hostOf(from), protocol, errBadToken)
+		if wait > 0 && !router.Pause(ctx, wait) {
+			return nil, ctx.Err()
+		}
 		return nil, err
 	}
-	l.noteSuccess(who)
+	if rejection := l.bindAccount(ctx, one); rejection != nil {
+		l.note(one.User, hostOf(from), protocol, rejection)
+		return nil, rejection
+	}
 	l.note(one.User, hostOf(from), protocol, nil)
 	return one, nil
 }
 
-func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
-	issuer, ok := issuerOf(token)
-	if !ok {
-		return nil, errBadToken
+// bindAccount rejects a user whom SCIM has not provisioned or has deactivated, and otherwise ties the login to
+// the user's current activation.
+func (l *Logins) bindAccount(ctx context.Context, who *Identity) *api.Error {
+	if l.view().Claimed(who.User, nil) == nil && l.refresh != nil { // another node may have provisioned it a moment ago
+		l.refresh(ctx)
 	}
+	v := l.view()
+	if v.Claimed(who.User, nil) == nil {
+		return api.Refuse(api.CodeNotLoggedIn, "user %s is deactivated, or has not been provisioned (assign the user to the application at the provider)", who.User)
+	}
+	if account := v.Account(who.User); account != nil {
+		who.Activation = account.Activated
+	}
+	return nil
+}
+
+func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
+	issuer := Peek(token).Issuer
 	v := l.view()
 	for _, p := range v.Providers {
 		if p.Issuer != issuer {
 			continue
 		}
-		key, err := l.keysOf(issuer).verify(ctx, token, v.Catalog)
+		key, err := l.keysOf(issuer).verify(ctx, token, &v.Providers[0])
 		if err != nil {
 			return nil, api.Refuse(api.CodeUnavailable, "cannot fetch the signing keys of provider %s: %v (retry)", p.Name, err)
 		}
@@ -71,7 +87,7 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 		if checked.Claims(&claims) != nil || checked.Claims(&payload) != nil {
 			return nil, errBadToken
 		}
-		name, _ := claims[cmp.Or(p.User, "sub")].(string)
+		name, _ := claimAt(claims, cmp.Or(p.User, "sub")).(string)
 		if name == "" || len(name) > 512 {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token lacks the claim %s, which names its user (idb provider set --user selects another claim)", cmp.Or(p.User, "sub"))
 		}
@@ -79,7 +95,7 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
 		}
-		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claims[cmp.Or(p.Groups, "groups")]), Until: uint64(max(checked.Expiry.Unix(), 1)), Values: access.ClaimsFromJSON(payload)}}, nil
+		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claimAt(claims, cmp.Or(p.Groups, "groups"))), Until: uint64(max(checked.Expiry.Unix(), 1)), Values: access.ClaimsFromJSON(payload)}}, nil
 	}
 	return nil, errBadToken
 }
@@ -102,17 +118,18 @@ func namesIn(v any) (all []string) {
 	return all
 }
 
-// issuerOf returns a token's issuer without verifying the token.
-func issuerOf(token string) (string, bool) {
-	parts := strings.Split(token, ".")
-	if len(token) > maxToken || len(parts) != 3 {
-		return "", false
+// claimAt returns a claim by its name or by a dotted path. Names may contain dots, as URLs do, and the longest
+// name wins.
+func claimAt(claims map[string]any, path string) any {
+	if v, ok := claims[path]; ok {
+		return v
 	}
-	text, err := base64.RawURLEncoding.DecodeString(parts[1])
-	var claims struct {
-		Issuer string `json:"iss"`
+	for i := strings.LastIndexByte(path, '.'); i > 0; i = strings.LastIndexByte(path[:i], '.') {
+		if inner, ok := claims[path[:i]].(map[string]any); ok {
+			return claimAt(inner, path[i+1:])
+		}
 	}
-	return claims.Issuer, err == nil && json.Unmarshal(text, &claims) == nil && claims.Issuer != ""
+	return nil
 }
 
 // keysOf returns the key cache of an issuer.

@@ -25,9 +25,10 @@ type conn struct {
 
 	readEnd time.Time // the time limit of reads; zero: there is none
 
-	login *auth.Login   // on its way; nil: none
-	who   auth.Identity // who has logged in; empty: nobody
-	app   string        // the name that the client's program has; empty: it told none
+	login       *auth.Login   // on its way; nil: none
+	awaitsToken bool          // the first step of MONGODB-OIDC is done
+	who         auth.Identity // who has logged in; empty: nobody
+	app         string        // the name that the client's program has; empty: it told none
 
 	follows bool // the client of the command that runs reads several answers
 	packer  byte // the compressor of the command that runs

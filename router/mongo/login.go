@@ -2,6 +2,8 @@ package mongo
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
@@ -42,6 +44,7 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 	if c.s.o.Logins == nil {
 		return refuse(codeAuthentication, "this server has no users")
 	}
+	c.conn.awaitsToken = false
 	switch mechanism, _ := c.get("mechanism").Str(); mechanism {
 	case api.LoginSCRAM:
 	case loginOIDC:
@@ -58,15 +61,22 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 	return c.saslStep(ctx, r)
 }
 
-// loginOIDC is how drivers log in with a token. Their only message is {jwt: TOKEN}, in BSON.
+// loginOIDC is how drivers log in with a token. They send {jwt: TOKEN} in BSON, either at once or after they
+// have asked for the provider with {} or {n: USER}.
 const loginOIDC = "MONGODB-OIDC"
 
 func (c *call) tokenStep(ctx context.Context, r *reply) error {
 	var message struct {
-		JWT string `idb:"jwt"`
+		JWT  string `idb:"jwt"`
+		User string `idb:"n"`
 	}
-	if raw, err := bson.Read(c.payload()); err != nil || raw.Decode(&message) != nil || message.JWT == "" {
-		return refuse(codeAuthentication, "this server accepts tokens but does not advertise a provider (have the driver supply one: OIDC_CALLBACK)")
+	asked := c.conn.awaitsToken
+	c.conn.login, c.conn.awaitsToken = nil, false
+	if raw, err := bson.Read(c.payload()); err != nil || raw.Decode(&message) != nil || asked && message.JWT == "" {
+		return refuse(codeAuthentication, "the payload of %s must be a BSON document with the token as jwt", loginOIDC)
+	}
+	if message.JWT == "" {
+		return c.providerStep(r, message.User)
 	}
 	who, err := c.s.o.Logins.Token(ctx, message.JWT, c.conn.nc.RemoteAddr().String(), "mongodb")
 	if err != nil {
@@ -76,6 +86,30 @@ func (c *call) tokenStep(ctx context.Context, r *reply) error {
 	r.int32("conversationId", 1)
 	r.bool("done", true)
 	r.binary("payload", nil)
+	return nil
+}
+
+// providerStep tells a driver where a person gets a token. A user name of PROVIDER or PROVIDER:USER selects one
+// of several providers.
+func (c *call) providerStep(r *reply, user string) error {
+	all := c.s.o.Logins.Providers()
+	name, _, _ := strings.Cut(user, ":")
+	i := slices.IndexFunc(all, func(p api.Provider) bool { return p.Name == name || len(all) == 1 })
+	if i < 0 {
+		return refuse(codeAuthentication, "%d providers have a client ID (use a provider's name as the user name, or set one with idb provider set --client-id)", len(all))
+	}
+	raw, err := doc.Marshal(map[string]any{"issuer": all[i].Issuer, "clientId": all[i].ClientID, "requestScopes": append([]string{}, all[i].Scopes...)})
+	if err != nil {
+		return err
+	}
+	payload, err := bson.Append(nil, raw, bson.Options{})
+	if err != nil {
+		return err
+	}
+	c.conn.awaitsToken = true
+	r.int32("conversationId", 1)
+	r.bool("done", false)
+	r.binary("payload", payload)
 	return nil
 }
 
@@ -92,6 +126,9 @@ func (c *call) payload() (message []byte) {
 }
 
 func runSaslContinue(ctx context.Context, c *call, r *reply) error {
+	if c.conn.awaitsToken {
+		return c.tokenStep(ctx, r)
+	}
 	if c.conn.login == nil {
 		return refuse(codeAuthentication, "no SASL conversation is in progress")
 	}

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"bytes"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,6 +8,7 @@ import (
 	"encoding/json"
 	"mime"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -26,10 +26,16 @@ type session struct {
 	ID     string   `json:"id"`               // random, so that one session can be ended
 	Until  int64    `json:"until"`            // Unix seconds
 	Groups []string `json:"groups,omitempty"` // of a provider's user, who has no Key
+	// Claims and Activation are those of auth.Identity.
+	Claims     []byte `json:"claims,omitempty"`
+	Activation uint64 `json:"activation,omitempty"`
 }
 
 // sessionTime is how long a browser stays logged in.
 const sessionTime = 12 * time.Hour
+
+// maxCookie is the longest value that all browsers store, with room for the name.
+const maxCookie = 4000
 
 // maxLogin is how many bytes a login may have.
 const maxLogin = 16 << 10
@@ -53,20 +59,32 @@ func (s *session) ended() placement.EndedSession {
 	return placement.EndedSession{User: s.User, ID: s.ID, Until: uint64(s.Until)}
 }
 
+// seal returns the value of a signed cookie. The purpose keeps one kind of cookie from passing for another.
+func seal(v *placement.View, purpose string, content any) string {
+	text, _ := json.Marshal(content) // strings and numbers
+	payload := base64.RawURLEncoding.EncodeToString(text)
+	return payload + "." + base64.RawURLEncoding.EncodeToString(sign(v, purpose+payload))
+}
+
+// unseal decodes a request's cookie, and reports whether the cluster has signed it.
+func unseal(r *http.Request, v *placement.View, name, purpose string, content any) bool {
+	c, err := r.Cookie(name)
+	if err != nil || v.NodeLogin.Password == "" {
+		return false
+	}
+	payload, mac, _ := strings.Cut(c.Value, ".")
+	got, err := base64.RawURLEncoding.DecodeString(mac)
+	if err != nil || !hmac.Equal(got, sign(v, purpose+payload)) {
+		return false
+	}
+	text, err := base64.RawURLEncoding.DecodeString(payload)
+	return err == nil && json.Unmarshal(text, content) == nil
+}
+
 // readSession reads a request's cookie; nil: there is none that the cluster has given, or its time is over.
 func readSession(r *http.Request, v *placement.View) *session {
-	c, err := r.Cookie(cookieName(v))
-	if err != nil || v.NodeLogin.Password == "" {
-		return nil
-	}
-	payload, mac, _ := bytes.Cut([]byte(c.Value), []byte("."))
-	got, err := base64.RawURLEncoding.DecodeString(string(mac))
-	if err != nil || !hmac.Equal(got, sign(v, string(payload))) {
-		return nil
-	}
 	s := new(session)
-	text, err := base64.RawURLEncoding.DecodeString(string(payload))
-	if err != nil || json.Unmarshal(text, s) != nil || s.ID == "" || time.Now().Unix() >= s.Until {
+	if !unseal(r, v, cookieName(v), "", s) || s.ID == "" || time.Now().Unix() >= s.Until {
 		return nil
 	}
 	return s
@@ -79,7 +97,7 @@ func (g *Gate) openSession(r *http.Request, v *placement.View) *auth.Identity {
 		return nil
 	}
 	if len(s.Key) == 0 {
-		return &auth.Identity{User: s.User, Claims: api.Claims{Groups: s.Groups, Until: uint64(s.Until)}}
+		return &auth.Identity{User: s.User, Activation: s.Activation, Claims: api.Claims{Groups: s.Groups, Until: uint64(s.Until), Values: s.Claims}}
 	}
 	u, ok := v.User(s.User)
 	if !ok || !hmac.Equal(keyHash(u.Credentials.StoredKey), s.Key) {
@@ -126,8 +144,14 @@ func (g *Gate) Login(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusUnauthorized)
 		return
 	}
+	g.beginSession(w, r, v, who)
+	writeCaller(w, Caller{User: who.User, view: v, user: who.In(v)})
+}
+
+// beginSession sets the session cookie of a user who has logged in.
+func (g *Gate) beginSession(w http.ResponseWriter, r *http.Request, v *placement.View, who *auth.Identity) {
 	until := time.Now().Add(sessionTime)
-	one := session{User: who.User, ID: rand.Text()}
+	one := session{User: who.User, ID: rand.Text(), Claims: who.Claims.Values, Activation: who.Activation}
 	if who.Claims.Until != 0 {
 		one.Groups = v.GroupsThatCount(who.User, who.Claims.Groups) // a cookie has room for few
 		until = time.Unix(min(until.Unix(), int64(who.Claims.Until)), 0)
@@ -135,12 +159,13 @@ func (g *Gate) Login(w http.ResponseWriter, r *http.Request) {
 		one.Key = keyHash(who.Key)
 	}
 	one.Until = until.Unix()
-	text, _ := json.Marshal(one) // strings and numbers
-	payload := base64.RawURLEncoding.EncodeToString(text)
 	c := g.cookie(r, v)
-	c.Value, c.MaxAge = payload+"."+base64.RawURLEncoding.EncodeToString(sign(v, payload)), int(time.Until(until)/time.Second)
+	c.Value, c.MaxAge = seal(v, "", one), int(time.Until(until)/time.Second)
+	if len(c.Value) > maxCookie {
+		one.Claims = nil // a policy's condition on a missing claim matches nothing
+		c.Value = seal(v, "", one)
+	}
 	http.SetCookie(w, c)
-	writeCaller(w, Caller{User: who.User, view: v, user: who.In(v)})
 }
 
 func (g *Gate) cookie(r *http.Request, v *placement.View) *http.Cookie {
@@ -172,7 +197,7 @@ func (g *Gate) Logout(w http.ResponseWriter, r *http.Request) {
 //	{"user":"ada","open":false,"rights":["read","write","manage","operate","users","monitor"]}
 //
 // user is empty for who has not logged in; open says that the cluster has no users, and everybody
-// may do everything.
+// may do everything. providers, if there are any, are those of BeginLogin.
 func (g *Gate) WhoAmI(w http.ResponseWriter, r *http.Request) {
 	c, err := g.Caller(r)
 	if err != nil {
@@ -189,11 +214,16 @@ func writeCaller(w http.ResponseWriter, c Caller) {
 			rights = append(rights, right.String())
 		}
 	}
+	var providers []string
+	for _, p := range c.view.LoginProviders() {
+		providers = append(providers, p.Name)
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(struct {
-		User   string   `json:"user"`
-		Open   bool     `json:"open"`
-		Rights []string `json:"rights"`
-	}{c.User, c.Open, rights})
+		User      string   `json:"user"`
+		Open      bool     `json:"open"`
+		Rights    []string `json:"rights"`
+		Providers []string `json:"providers,omitempty"`
+	}{c.User, c.Open, rights, providers})
 }
