@@ -1,0 +1,165 @@
+package scim
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/routertest"
+)
+
+const (
+	userSchema  = `"schemas":["urn:ietf:params:scim:schemas:core:2.0:User"]`
+	groupSchema = `"schemas":["urn:ietf:params:scim:schemas:core:2.0:Group"]`
+)
+
+type provider struct {
+	t      *testing.T
+	server *Server
+}
+
+func newProvider(t *testing.T) *provider {
+	c := routertest.NewFakeCluster(t, 1, 1)
+	credentials, _ := login.Credentials("admin", "p")
+	for _, change := range []api.AccessRequest{
+		{Change: api.AccessCreateUser, User: api.User{Name: "admin", Roles: []string{"admin"}}, Credentials: credentials},
+		{Change: api.AccessSetProvider, Provider: api.Provider{Name: "corp", Issuer: "https://corp", Audience: "idb", SCIM: api.SCIMExternalID}},
+	} {
+		change.RequestID = c.RequestID()
+		if err := c.Place(placement.Command{SetAccess: &placement.SetAccess{AccessRequest: change}}).Err(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return &provider{t, &Server{Router: c.Nodes[c.Ids[0]].Router.Router, Origin: func(*http.Request) string { return "https://db" }}}
+}
+
+// want sends "METHOD PATH [BODY]", and checks that "STATUS BODY" has some texts, and lacks those after a "!".
+// It returns the resource's ID.
+func (p *provider) want(request string, texts ...string) string {
+	p.t.Helper()
+	parts := append(strings.SplitN(request, " ", 3), "")
+	w := httptest.NewRecorder()
+	p.server.ServeHTTP(w, httptest.NewRequest(parts[0], Prefix+"corp"+parts[1], strings.NewReader(parts[2])))
+	got := fmt.Sprint("=", w.Code, " ", w.Body)
+	for _, text := range texts {
+		if text, absent := strings.CutPrefix(text, "!"); strings.Contains(got, text) == absent {
+			p.t.Errorf("%s\ngot %s\nwant %q", request, got, texts)
+		}
+	}
+	var resource struct{ ID string }
+	_ = json.Unmarshal(w.Body.Bytes(), &resource)
+	return resource.ID
+}
+
+func (p *provider) user(name string) string {
+	return p.want(fmt.Sprintf(`POST /Users {%s,"userName":%q,"externalId":%q,"active":true,"password":"secret","title":"Dr"}`, userSchema, name, "x-"+name), "=201", "!secret")
+}
+
+func patch(path, operations string) string {
+	return `PATCH ` + path + ` {"Operations":[` + operations + `]}`
+}
+
+func TestUsers(t *testing.T) {
+	p := newProvider(t)
+	ada, filter := "/Users/"+p.user("ada"), func(f string) string { return "GET /Users?filter=" + url.QueryEscape(f) }
+	p.user(`CORP\bob`)
+	for _, step := range [][]string{
+		{`POST /Users {` + userSchema + `,"userName":"ADA"}`, "=409", "uniqueness"},
+		{`POST /Users {` + userSchema + `,"userName":"eve","externalId":"x-ada"}`, "=409"},
+		{`POST /Users {` + userSchema + `,"userName":"a\u0000"}`, "=400"},
+		{`POST /Users {` + userSchema + `,"userName":"eve","displayName":"` + strings.Repeat("x", 5000) + `"}`, "=400", "at most 4096"},
+		{`POST /Users {` + userSchema + `}`, "=400"},
+		{`POST /Users [`, "=400", "invalidSyntax"},
+		{filter(`username EQ "Ada"`), `"totalResults":1`, "https://db/scim/v2/corp" + ada},
+		{filter(`userName eq "CORP\\bob"`), `"totalResults":1`},
+		{filter(`externalId eq "X-ADA"`), `"totalResults":0`, `"Resources":[]`},
+		{filter(`userName eq "ada" or userName eq "bob"`), "=400", "invalidFilter"},
+		{`GET /Users?startIndex=2&count=5`, `"totalResults":2`, `"itemsPerPage":1`},
+		{`GET ` + ada + `?attributes=externalId`, "x-ada", "!userName"},
+		// Microsoft Entra ID's forms, with attributes that are not stored.
+		{patch(ada, `{"op":"Add","path":"emails[type eq \"work\"].value","value":"a@corp"},{"op":"Replace","path":"name.GivenName","value":"Ada"},
+			{"op":"Add","path":"phoneNumbers[type eq \"work\"].value","value":"1"},
+			{"op":"Add","path":"urn:ietf:params:scim:schemas:extension:enterprise:2.0:User:manager","value":"m"},
+			{"op":"Replace","path":"active","value":"False"}`), `"active":false`, `"emails":[{"type":"work","value":"a@corp"}]`, `"name":{"givenName":"Ada"}`},
+		{patch(ada, `{"op":"replace","value":{"id":"other","name":{"familyName":"L"},"emails[type eq \"work\"].value":"b@corp"}}`), `"familyName":"L","givenName":"Ada"`, "b@corp", "!a@corp", "!other"},
+		{patch(ada, `{"op":"remove","path":"emails[type eq \"work\"]"}`), "=200", "!b@corp"},
+		{patch(ada, `{"op":"replace","path":"active","value":true},{"op":"replace","path":"activ","value":true}`), "=400", "invalidPath"},
+		{patch(ada, `{"op":"replace","path":"active","value":"perhaps"}`), "=400"},
+		{patch(ada, `{"op":"remove","path":"userName"}`), "=400", "mutability"},
+		{`PUT ` + ada + ` {` + userSchema + `,"userName":"lovelace"}`, "=200", `"active":false`, "!givenName"},
+		{filter(`userName eq "ada"`), `"totalResults":0`},
+		{`DELETE ` + ada, "=204"},
+		{`DELETE ` + ada, "=404"},
+		{`GET /Schemas`, "=200", "userName", "!phoneNumbers"},
+		{`GET x/Users`, "=404"},
+	} {
+		p.want(step[0], step[1:]...)
+	}
+}
+
+func TestGroups(t *testing.T) {
+	p := newProvider(t)
+	a, b := p.user("a"), p.user("b")
+	members := func(op, id string) string {
+		return `{"op":"` + op + `","path":"members","value":[{"value":"` + id + `"}]}`
+	}
+	id := p.want(`POST /Groups {`+groupSchema+`,"displayName":"staff","members":[{"value":"`+a+`"}]}`, "=201", a)
+	staff := "/Groups/" + id
+	for _, step := range [][]string{
+		{patch(staff, members("Add", b)), a, b},
+		{patch(staff, members("Remove", a)), "!" + a, b},
+		{patch(staff, `{"op":"remove","path":"members","value":[]}`), b},
+		{patch(staff, members("replace", a)), a, "!" + b},
+		{patch(staff, members("add", b)+`,{"op":"remove","path":"members[value eq \"`+a+`\"]"}`), "!" + a, b},
+		{patch(staff, `{"op":"replace","value":{"id":"`+id+`","displayName":"all"}}`), `"all"`, b},
+		{"DELETE /Users/" + b, "!" + b},
+		{patch(staff, members("add", a)+`,{"op":"remove","path":"members"}`), `"members":[]`},
+	} {
+		p.want(step[0], "=204")
+		p.want("GET "+staff, step[1:]...)
+	}
+	p.want(patch(staff, members("add", id)), "=400", "cannot be nested")
+
+	// Concurrent requests lose nothing.
+	var all sync.WaitGroup
+	ids := []string{"x@corp", "y@corp", "z@corp"}
+	for _, email := range ids {
+		all.Go(func() {
+			p.want(patch("/Users/"+a, `{"op":"add","path":"emails","value":[{"value":"`+email+`"}]}`), "=200")
+		})
+	}
+	all.Wait()
+	p.want("GET /Users/"+a, ids...)
+	p.want(patch(staff, members("add", a)), "=204")
+	p.want("GET /Groups?excludedAttributes=members&filter="+url.QueryEscape(`members.value eq "`+a+`"`), id, "!members")
+}
+
+func FuzzPatch(f *testing.F) {
+	for _, seed := range []string{
+		`{"op":"add","path":"emails","value":[1,null,{"type":"work"}]},{"op":"replace","path":"emails.value","value":"x"}`,
+		`{"op":"replace","value":{"name":{"givenName":"a"},"active":"False","":{"emails":null}}}`,
+		`{"op":"remove","path":"members[value eq \"a\"]"}`,
+	} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, operations string) {
+		for _, kind := range resourceTypes {
+			old := &placement.Provisioned{DirectoryEntry: api.DirectoryEntry{ID: "id", Name: "name", Group: kind.groups}}
+			d := &draft{kind: kind, attributes: kind.attributesOf(&old.DirectoryEntry), members: map[string]bool{}}
+			if d.patch([]byte(`{"Operations":[`+operations+`]}`)) != nil {
+				continue
+			}
+			if c, err := d.command(&placement.Directory{}, old); err == nil && (c.Entry.ID != "id" || c.Entry.Profile != "" && !json.Valid([]byte(c.Entry.Profile))) {
+				t.Errorf("%+v", c.Entry)
+			}
+		}
+	})
+}
