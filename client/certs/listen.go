@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -37,6 +38,7 @@ type accepted struct {
 	stream net.Conn  // what is read and written; valid after once
 	secure *tls.Conn // nil: it is plain; valid after once
 	err    error     // valid after once
+	closed atomic.Bool
 }
 
 // handshake begins a TLS connection: a record of that kind, of any version. What else idb's ports
@@ -63,6 +65,7 @@ func (c *accepted) begin() error {
 		late := time.AfterFunc(handshakeTime, func() { _ = c.Conn.Close() })
 		c.err = c.secure.Handshake()
 		late.Stop()
+		c.track()
 	})
 	return c.err
 }
@@ -151,22 +154,31 @@ func (i Identity) String() string {
 // Of says whether a connection is encrypted, and whom the certificate at its other end names. A
 // connection that Listen has accepted has been read from before.
 func Of(nc net.Conn) (who Identity, encrypted bool) {
+	c := tlsOf(nc)
+	if c == nil {
+		return Identity{}, false
+	}
+	if chain := c.ConnectionState().PeerCertificates; len(chain) > 0 {
+		who = identityOf(chain[0])
+	}
+	return who, true
+}
+
+// tlsOf returns the TLS layer of a connection, or nil.
+func tlsOf(nc net.Conn) *tls.Conn {
 	for {
 		switch c := nc.(type) {
 		case *accepted:
-			if c.begin() != nil || c.secure == nil {
-				return Identity{}, false
+			if c.begin() != nil {
+				return nil
 			}
-			nc = c.secure
+			return c.secure
 		case *tls.Conn:
-			if chain := c.ConnectionState().PeerCertificates; len(chain) > 0 {
-				who = identityOf(chain[0])
-			}
-			return who, true
+			return c
 		case interface{ NetConn() net.Conn }:
 			nc = c.NetConn()
 		default:
-			return Identity{}, false
+			return nil
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -72,13 +73,18 @@ func (authority Pair) NewNode(node string, hosts []string, valid time.Duration) 
 	return sign(c, valid, &authority)
 }
 
-// Hosts returns the host names and IP addresses of the certificate.
-func (p Pair) Hosts() ([]string, error) {
-	block, _ := pem.Decode(p.Cert)
-	if block == nil {
+// parse returns the first certificate, which may follow a key or a byte order mark.
+func (p Pair) parse() (*x509.Certificate, error) {
+	block, _ := pem.Decode(p.Cert[max(bytes.Index(p.Cert, []byte("-----BEGIN CERTIFICATE-----")), 0):])
+	if block == nil || block.Type != "CERTIFICATE" {
 		return nil, errors.New("not a PEM certificate")
 	}
-	c, err := x509.ParseCertificate(block.Bytes)
+	return x509.ParseCertificate(block.Bytes)
+}
+
+// Hosts returns the host names and IP addresses of the certificate.
+func (p Pair) Hosts() ([]string, error) {
+	c, err := p.parse()
 	if err != nil {
 		return nil, err
 	}

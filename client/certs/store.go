@@ -28,6 +28,8 @@ type Store struct {
 	files  Files
 	tls12  bool
 	pinned bool
+	// clients maps the accepted connections that have a client certificate to its serial number.
+	clients *sync.Map
 
 	mu     sync.Mutex
 	seen   [3]fs.FileInfo // guarded by mu; of the files when they were read
@@ -47,7 +49,7 @@ func Open(f Files) (*Store, error) {
 	if (f.Cert == "") != (f.Key == "") {
 		return nil, errors.New("a certificate needs its key: specify both files")
 	}
-	s := &Store{files: f, now: &content{}}
+	s := &Store{files: f, now: &content{}, clients: new(sync.Map)}
 	return s, s.reload()
 }
 

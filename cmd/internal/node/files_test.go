@@ -40,7 +40,7 @@ func TestTooManyHTTPConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	port := &httpPort{Listener: l, most: 2}
-	h := serveHTTP(port, TLS{}, prometheus.NewRegistry(), func() error { return nil }, web.NewGate(web.Options{}), nil, http.NotFoundHandler())
+	h := serveHTTP(port, TLS{}, prometheus.NewRegistry(), func() error { return nil }, web.NewGate(web.Options{}), nil, http.NotFoundHandler(), http.NotFoundHandler())
 	t.Cleanup(func() { h.close(t.Context()) })
 
 	client := func() *http.Client {

@@ -14,7 +14,9 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/httpapi"
+	"github.com/impossibledb/idb/router/scim"
 	"github.com/impossibledb/idb/router/web"
 )
 
@@ -27,9 +29,9 @@ type httpServer struct {
 	done chan struct{}
 }
 
-func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func() error, gate *web.Gate, v1, dashboard http.Handler) *httpServer {
+func serveHTTP(port *httpPort, rules TLS, reg *prometheus.Registry, ready func() error, gate *web.Gate, v1, provisioning, dashboard http.Handler) *httpServer {
 	mux := http.NewServeMux()
-	for _, p := range pages(reg, ready, gate) {
+	for _, p := range pages(reg, ready, gate, provisioning) {
 		if p.open {
 			mux.Handle(p.pattern, p.serve)
 		} else {
@@ -70,7 +72,7 @@ type page struct {
 	serve   http.Handler
 }
 
-func pages(reg *prometheus.Registry, ready func() error, gate *web.Gate) []page {
+func pages(reg *prometheus.Registry, ready func() error, gate *web.Gate, provisioning http.Handler) []page {
 	say := func(check func() error, fine string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			if err := check(); err != nil {
@@ -86,12 +88,24 @@ func pages(reg *prometheus.Registry, ready func() error, gate *web.Gate) []page 
 		{pattern: "POST /login", open: true, serve: http.HandlerFunc(gate.Login)},
 		{pattern: "POST /logout", open: true, serve: http.HandlerFunc(gate.Logout)},
 		{pattern: "GET /whoami", open: true, serve: http.HandlerFunc(gate.WhoAmI)},
+		{pattern: "GET /login/oidc/{provider}", open: true, serve: http.HandlerFunc(gate.BeginLogin)},
+		{pattern: "GET /login/oidc/{provider}/callback", open: true, serve: http.HandlerFunc(gate.FinishLogin)},
+		{pattern: scim.Prefix, rights: api.RightProvision, serve: provisioning},
 		{pattern: "/metrics", rights: api.RightMonitor | api.RightOperate, serve: promhttp.HandlerFor(reg, promhttp.HandlerOpts{})},
 		{pattern: "/debug/pprof/", rights: api.RightOperate, serve: http.HandlerFunc(pprof.Index)},
 		{pattern: "/debug/pprof/profile", rights: api.RightOperate, serve: http.HandlerFunc(pprof.Profile)},
 		{pattern: "/debug/pprof/trace", rights: api.RightOperate, serve: http.HandlerFunc(pprof.Trace)},
 		{pattern: "/debug/pprof/symbol", rights: api.RightOperate, serve: http.HandlerFunc(pprof.Symbol)},
 	}
+}
+
+// scim serves the requests of identity providers, after the gate has admitted them.
+func (n *Node) scim(gate *web.Gate) http.Handler {
+	server := &scim.Server{Router: n.engine.Router, Origin: gate.Origin}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx := auth.Via(r.Context(), "http", r.RemoteAddr)
+		server.ServeHTTP(w, r.WithContext(n.engine.Auth.WithActor(ctx, auth.PrincipalOf(ctx), api.KindAccess)))
+	})
 }
 
 // gate finds out who sends HTTP requests.

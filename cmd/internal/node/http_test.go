@@ -83,13 +83,14 @@ func TestHTTPLogin(t *testing.T) {
 	}{
 		{"/healthz", "", 200}, {"/readyz", "", 200},
 		{"/metrics", "", 401}, {"/metrics", "nobody", 401}, {"/metrics", "reader", 403}, {"/metrics", "monitor", 200}, {"/metrics", "admin", 200},
+		{"/login/oidc/{provider}", "", 404}, {"/login/oidc/{provider}/callback", "", 400}, {"/scim/v2/", "", 401}, {"/scim/v2/", "monitor", 403}, {"/scim/v2/", "admin", 404},
 		{"/debug/pprof/", "", 401}, {"/debug/pprof/", "monitor", 403}, {"/debug/pprof/", "admin", 200},
 		{"/debug/pprof/profile", "monitor", 403}, {"/debug/pprof/trace", "monitor", 403}, {"/debug/pprof/symbol", "monitor", 403},
 	}
 	for _, tc := range cases {
 		decided[tc.path] = true
 	}
-	for _, p := range pages(nil, nil, nil) {
+	for _, p := range pages(nil, nil, nil, nil) {
 		if path := p.pattern[strings.IndexByte(p.pattern, '/'):]; !decided[path] {
 			t.Errorf("nobody has decided who may see %s", path)
 		}

@@ -294,6 +294,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
 		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) },
 	})
+	n.cfg.TLS.places = n.places
 	n.logins = auth.NewLogins(n.places.View)
 	n.engine = engine.New(engine.Options{
 		Router: router.Options{
@@ -350,6 +351,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 
 func (n *Node) serve() {
 	ctx, stop := context.WithCancel(context.Background())
+	n.bg.Go(func() { n.cfg.TLS.closeRevoked(ctx) })
 	n.bg.Go(func() { n.renegotiate(ctx) })
 	n.bg.Go(func() { n.warnOpen(ctx) })
 	n.keepers.Go(func() { n.engine.Jobs.Run(ctx) })
@@ -376,7 +378,7 @@ func (n *Node) serve() {
 	n.serveMongo()
 	gate := n.gate()
 	n.httpAPI = httpapi.New(httpapi.Options{Engine: n.engine, Gate: gate, Native: n.clients, Origins: n.cfg.HTTPOrigins, KnownHost: n.knownHost, Version: Version})
-	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.httpAPI, n.dashboard(gate))
+	n.http = serveHTTP(n.httpPort, n.cfg.TLS, n.metrics.registry, n.ready, gate, n.httpAPI, n.scim(gate), n.dashboard(gate))
 }
 
 // die reports the one error that ends the process.

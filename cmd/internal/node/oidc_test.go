@@ -34,6 +34,7 @@ type rotatingProvider struct {
 	mu        sync.Mutex
 	published []string // nil: the provider is down
 	maxAge    int
+	redeem    func(*http.Request) any // the response of the token endpoint
 }
 
 func startRotatingProvider(t *testing.T, maxAge int) *rotatingProvider {
@@ -50,7 +51,10 @@ func startRotatingProvider(t *testing.T, maxAge int) *rotatingProvider {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Cache-Control", fmt.Sprint("public, max-age=", p.maxAge))
-		var page any = map[string]any{"issuer": p.URL, "jwks_uri": p.URL + "/keys", "id_token_signing_alg_values_supported": []string{"ES256"}}
+		var page any = map[string]any{"issuer": p.URL, "jwks_uri": p.URL + "/keys", "authorization_endpoint": p.URL + "/auth", "token_endpoint": p.URL + "/token", "id_token_signing_alg_values_supported": []string{"ES256"}}
+		if r.URL.Path == "/token" {
+			page = p.redeem(r)
+		}
 		if r.URL.Path == "/keys" {
 			var set jose.JSONWebKeySet
 			for _, id := range p.published {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -25,7 +26,8 @@ type TLS struct {
 	// Nodes and idb's own clients always use 1.3.
 	MinVersion string
 
-	store *certs.Store // nil: TLS is off
+	store  *certs.Store       // nil: TLS is off
+	places *placement.Service // knows the revoked certificates; set before clients are served
 }
 
 // TLSMode is a step on the way of a cluster from plain to encrypted connections.
@@ -157,6 +159,9 @@ func (t TLS) admitNode(nc net.Conn, node placement.NodeID) error {
 
 // admitClient refuses a client that does not show what this node demands.
 func (t TLS) admitClient(nc net.Conn) *api.Error {
+	if serial := certs.ClientSerial(nc); serial != "" && t.places != nil && t.places.View().IsRevoked(serial) {
+		return api.Refuse(api.CodeNotTrusted, "the client certificate with the serial number %s is revoked (create a new one with idb cert client)", serial)
+	}
 	if t.mode() != TLSRequire {
 		return nil
 	}
@@ -168,6 +173,18 @@ func (t TLS) admitClient(nc net.Conn) *api.Error {
 		return &api.Error{Code: api.CodeNotTrusted, Message: "this node requires a client certificate signed by the cluster's CA (create one with idb cert client, and set IDB_TLS_CERT and IDB_TLS_KEY)"}
 	}
 	return nil
+}
+
+// closeRevoked ends the connections of certificates when they are revoked, until ctx ends.
+func (t TLS) closeRevoked(ctx context.Context) {
+	for known := 0; t.store != nil; {
+		v, err := t.places.WaitFor(ctx, func(v *placement.View) bool { return len(v.Revoked) != known })
+		if err != nil {
+			return
+		}
+		known = len(v.Revoked)
+		t.store.CloseRevoked(v.IsRevoked)
+	}
 }
 
 // admitHTTP refuses requests on connections that are not admitted. Who asks for the node's health
