@@ -69,7 +69,12 @@ Examples:
 					Description: `Creates a provider, or replaces its whole configuration. --role assigns a role to the
 members of a group. The group * matches all of the provider's users.
 
-With --user email, a token must have the claim email_verified set to true.
+With --user email, a token must have the claim email_verified set to true. A claim can
+be nested, as in --groups realm_access.roles.
+
+--client-id enables idb login, the dashboard's login and MongoDB's interactive login.
+With --scim, the provider manages users and groups at /scim/v2/NAME on the HTTP port. Only
+its active users can log in, and the groups in tokens count only if --groups is given.
 
 Nodes find the signing keys through ISSUER/.well-known/openid-configuration and cache
 them for at most 5 minutes. The provider's TLS certificate must be issued by a
@@ -86,6 +91,9 @@ Examples:
 						&cli.StringFlag{Name: "user", Usage: "`CLAIM`: claim that holds the user name", Value: "sub"},
 						&cli.StringFlag{Name: "groups", Usage: "`CLAIM`: claim that lists the user's groups", Value: "groups"},
 						&cli.StringSliceFlag{Name: "role", Usage: "`GROUP=ROLE`: assign a role to a group's members (repeatable)"},
+						&cli.StringFlag{Name: "client-id", Usage: "`ID`: the public client for interactive logins"},
+						&cli.StringSliceFlag{Name: "scope", Usage: "`SCOPE`: a scope that interactive logins request beside openid (repeatable)"},
+						&cli.StringFlag{Name: "scim", Usage: "`ATTRIBUTE`: enable SCIM; userName or externalId, whichever equals the --user claim"},
 					),
 					Action: a.providerSet,
 				},
@@ -117,6 +125,10 @@ Examples:
 
 func (a *app) providerSet(c *cli.Context) error {
 	p := api.Provider{Name: c.Args().First(), Issuer: c.String("issuer"), Audience: c.String("audience"), User: c.String("user"), Groups: c.String("groups")}
+	p.ClientID, p.Scopes, p.SCIM = c.String("client-id"), c.StringSlice("scope"), c.String("scim")
+	if p.SCIM != "" && !c.IsSet("groups") {
+		p.Groups = ""
+	}
 	for _, r := range c.StringSlice("role") {
 		i := strings.LastIndexByte(r, '=')
 		if i < 1 || i == len(r)-1 {
@@ -144,7 +156,10 @@ func (a *app) providerList(c *cli.Context) error {
 			if len(p.Roles) == 0 {
 				rows = append(rows, []string{p.Name, p.Issuer, p.Audience, "", ""})
 			}
-			lines = append(lines, map[string]any{"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles})
+			lines = append(lines, map[string]any{
+				"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles,
+				"clientId": p.ClientID, "scopes": append([]string{}, p.Scopes...), "scim": p.SCIM,
+			})
 		}
 		return printList(a, c, lines, table{head: []string{"PROVIDER", "ISSUER", "AUDIENCE", "GROUP", "ROLE"}, rows: rows})
 	})

@@ -153,6 +153,7 @@ standard error. Run idb COMMAND --help for details and examples.`,
 			a.userCommands(),
 			[]*cli.Command{a.keyCommand()},
 			a.accessCommands(),
+			a.loginCommands(),
 			a.auditCommands(),
 			a.operateCommands(),
 			a.proofCommands(),
@@ -345,9 +346,7 @@ func (a *app) dial(ctx context.Context, c *cli.Context, opts ...client.Option) (
 
 // connect connects with the user and the certificates that the environment names. The caller closes.
 func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (*client.DB, error) {
-	if f := a.certificates(); !f.None() {
-		opts = append(opts, client.WithTLS(f))
-	}
+	opts = append(opts, a.transport()...)
 	user, err := a.login()
 	if err != nil {
 		return nil, err
@@ -359,7 +358,16 @@ func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (
 	if parent := a.getenv("TRACEPARENT"); parent != "" {
 		opts = append(opts, client.WithTraceparent(func(context.Context) string { return parent }))
 	}
-	return client.Dial(ctx, addr, append(opts, client.WithName(ownName))...)
+	return a.dialLoggedIn(ctx, addr, opts)
+}
+
+// transport returns the options of all connections, whoever logs in.
+func (a *app) transport() []client.Option {
+	opts := []client.Option{client.WithName(ownName)}
+	if f := a.certificates(); !f.None() {
+		opts = append(opts, client.WithTLS(f))
+	}
+	return opts
 }
 
 // certificates are those that nodes take from the environment too.

@@ -31,7 +31,7 @@ func (a *app) certCommands() []*cli.Command {
 	}
 	return []*cli.Command{{
 		Name: "cert", Category: "Start",
-		Usage: "create TLS certificates",
+		Usage: "create and revoke TLS certificates",
 		Description: `Creates the TLS certificates of a cluster: a certificate authority (CA), and node and
 client certificates signed by it. You can use your own CA instead, if each node's
 certificate has the URI idb:node:NAME as a subject alternative name.
@@ -92,6 +92,8 @@ Examples:
 				Flags:  flags(365),
 				Action: a.certClient,
 			},
+			a.certRevokeCommand(),
+			a.certRevokedCommand(),
 		},
 	}}
 }
@@ -239,5 +241,8 @@ func (a *app) writePair(dir, name, of string, pair certs.Pair) error {
 		return refusedf("%w", err)
 	}
 	a.say("wrote the certificate %s.pem and the key %s.key for %s", base, base, of)
+	if _, serial, err := pair.Client(); err == nil {
+		a.say("its serial number, with which it can be revoked, is %s", serial)
+	}
 	return nil
 }

@@ -296,7 +296,7 @@ func (s *shell) talk(ctx context.Context) error {
 		io.Reader
 		io.Writer
 	}{&keys{in}, s.app.Out}, "")
-	kept := keptLines()
+	kept := s.app.keptLines()
 	t.History = kept
 	t.AutoCompleteCallback = func(line string, pos int, key rune) (string, int, bool) {
 		if key != '\t' {

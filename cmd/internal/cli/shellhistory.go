@@ -17,16 +17,11 @@ type typedLines struct {
 }
 
 // keptLines reads what earlier shells have kept.
-func keptLines() *typedLines {
-	dir := os.Getenv("XDG_STATE_HOME")
-	if dir == "" {
-		home, err := os.UserHomeDir()
-		if err != nil {
-			return &typedLines{}
-		}
-		dir = filepath.Join(home, ".local", "state")
+func (a *app) keptLines() *typedLines {
+	if a.stateDir() == "" {
+		return &typedLines{}
 	}
-	l := &typedLines{path: filepath.Join(dir, "idb", "history")}
+	l := &typedLines{path: filepath.Join(a.stateDir(), "history")}
 	if b, err := os.ReadFile(l.path); err == nil {
 		for line := range strings.Lines(string(b)) {
 			l.Add(strings.TrimRight(line, "\n"))

@@ -90,15 +90,16 @@ Examples:
 			Description: `A role is a named set of permissions. Some roles are built in (see idb role list).
 
 Permissions on collections:
-  read      read documents, their history and their changes
-  write     insert, update and delete documents
-  manage    create, change and drop collections and indexes
+  read       read documents, their history and their changes
+  write      insert, update and delete documents
+  manage     create, change and drop collections and indexes
 
 Permissions on the cluster (--on '*'):
-  operate   manage nodes, settings, scheduled backups and other users' queries
-  monitor   view metrics, queries and transactions
-  users     manage users, roles and identity providers
-  audit     read and configure the audit log
+  operate    manage nodes, settings, scheduled backups and other users' queries
+  monitor    view metrics, queries and transactions
+  users      manage users, roles and identity providers
+  audit      read and configure the audit log
+  provision  manage the users and groups of identity providers with SCIM
 
 Examples:
   idb role grant shop-writer read,write --on 'shop.*'
