@@ -228,6 +228,11 @@ dashboard-test: build ## type check, lint, and the dashboard in a browser on a r
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js
 
+.PHONY: sso
+sso: build ## idb login, PyMongo and scim2-tester against a real identity provider (needs npm, Python and Chromium)
+	cd $(WEB) && npm ci --ignore-scripts --no-audit --no-fund
+	@bash scripts/sso.sh
+
 .PHONY: board
 board: build ## the example task boards, built and run in a browser while a node is killed (needs Node 22.22 and Chromium)
 	$(MAKE) -C client/typescript/examples test

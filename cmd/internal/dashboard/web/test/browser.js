@@ -22,7 +22,7 @@ export class Browser {
     this.context.setDefaultTimeout(30000)
     await this.context.route('**', (route) => {
       const host = new URL(route.request().url()).hostname
-      if (host === '127.0.0.1') return route.continue()
+      if (host === '127.0.0.1' || host === 'localhost') return route.continue()
       this.faults.push('a request to ' + host)
       return route.abort()
     })

@@ -1,11 +1,11 @@
 // Real clusters of the real binary, for the tests of the pages.
 import { execFile, spawn } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 
-const idb = new URL('../../../../../bin/idb', import.meta.url).pathname
+export const idb = new URL('../../../../../bin/idb', import.meta.url).pathname
 export const repository = new URL('../../../../../', import.meta.url).pathname
 
 // until waits for a condition; it fails with the last error.
@@ -26,6 +26,7 @@ export async function until(what, condition, seconds = 30) {
 
 export class Cluster {
   nodes = {}
+  env = {} // of idb commands
   dir = mkdtempSync(join(tmpdir(), 'idb-dashboard-'))
   port = 31000 + 100 * Math.floor(Math.random() * 14)
 
@@ -70,8 +71,23 @@ export class Cluster {
   }
 
   async idb(...args) {
-    const env = { PATH: process.env.PATH, HOME: process.env.HOME, IDB_ADDR: this.addresses }
+    const env = { PATH: process.env.PATH, HOME: process.env.HOME, IDB_ADDR: this.addresses, ...this.env }
     return (await promisify(execFile)(idb, args, { env, cwd: repository })).stdout
+  }
+
+  // logIn makes later commands run as a user.
+  logIn(user, password) {
+    this.env = { IDB_USER: user, IDB_PASSWORD_FILE: join(this.dir, 'password') }
+    writeFileSync(this.env.IDB_PASSWORD_FILE, password)
+  }
+
+  // secure creates the first user.
+  async secure() {
+    this.logIn('admin', 'a long password')
+    const { env } = this
+    this.env = {}
+    await this.idb('user', 'create', 'admin', '--role', 'admin', '--password-file', env.IDB_PASSWORD_FILE)
+    this.env = env
   }
 
   // hold locks a document until end is called.

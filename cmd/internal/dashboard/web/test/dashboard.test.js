@@ -10,6 +10,7 @@ import { fold, Num, strict, tokens } from '../src/lib/json.js'
 import { trees } from '../src/lib/waits.js'
 import { Browser } from './browser.js'
 import { Cluster, repository, until } from './cluster.js'
+import { signIn, startProvider } from './provider.js'
 
 const cluster = new Cluster()
 const browser = new Browser()
@@ -764,6 +765,23 @@ test('a user logs in, and has no more rights than elsewhere', async () => {
   await page.keyboard.insertText('{"name": "Bob was here"}')
   await page.getByRole('button', { name: 'Save' }).click()
   await page.getByText('user bob lacks the write permission on users').waitFor()
+  await page.close()
+})
+
+test('a user logs in at an identity provider', async (t) => {
+  const issuer = await startProvider(t, { redirects: [cluster.url(2) + 'login/oidc/corp/callback'] })
+  cluster.logIn('ada', 'a long password')
+  await cluster.idb('provider', 'set', 'corp', '--issuer', issuer, '--audience', 'idb', '--client-id', 'idb', '--groups', 'realm_access.roles', '--role', 'staff=reader')
+  await until('node 2 knows the provider', async () => (await (await fetch(cluster.url(2) + 'whoami')).json()).providers)
+  await browser.context.clearCookies()
+  const page = await browser.open(cluster.url(2) + '#/data/users?doc=ada')
+  await page.getByRole('button', { name: 'Continue with corp' }).click()
+  await signIn(page, 'grace')
+  await page.getByText('corp:grace').waitFor()
+  await page.getByRole('textbox', { name: 'The document' }).getByText('Ada').first().waitFor()
+  assert.equal(page.url(), cluster.url(2) + '#/data/users?doc=ada')
+  await page.getByRole('button', { name: 'Log out' }).click()
+  await page.getByRole('button', { name: 'Continue with corp' }).waitFor()
   await page.close()
 })
 

@@ -119,7 +119,7 @@
           <Act label="Grant" title="Grant permissions to a role" ready={role.name !== '' && role.on !== ''} command={command('role', 'grant', role.name || 'ROLE', role.rights, '--on', role.on || 'COLLECTION', ...(role.prefix ? ['--prefix', role.prefix] : []))} run={async () => (await ask('role', { change: 'grant', ...role }), await load())}>
             <div class="form">
               <label class="field">Role<input bind:value={role.name} required /></label>
-              <label class="field">Permissions: read, write, manage, operate, monitor, users, audit<input bind:value={role.rights} required /></label>
+              <label class="field">Permissions: read, write, manage, operate, monitor, users, audit, provision<input bind:value={role.rights} required /></label>
               <label class="field">Collection, name pattern (shop.*), or everything (*)<input bind:value={role.on} required /></label>
               <label class="field">Restrict to document IDs with this prefix<input bind:value={role.prefix} placeholder="all" /></label>
             </div>

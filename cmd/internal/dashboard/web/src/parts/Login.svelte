@@ -1,10 +1,21 @@
 <script>
+  import { onMount } from 'svelte'
   import { hello, session } from '../lib/api.svelte.js'
   import { refresh } from '../lib/cluster.svelte.js'
 
   let user = $state('')
   let password = $state('')
   let error = $state('')
+  let providers = $state([])
+
+  onMount(async () => {
+    const me = await fetch('/whoami').then((r) => r.json()).catch(() => null)
+    providers = me?.providers ?? []
+  })
+
+  function signOn(provider) {
+    location.assign(`/login/oidc/${encodeURIComponent(provider)}?page=${encodeURIComponent(location.hash.slice(1))}`)
+  }
 
   async function login(e) {
     e.preventDefault()
@@ -29,6 +40,9 @@
   <h1>Log in</h1>
   <p class="lead">This cluster requires authentication.</p>
   <div class="form">
+    {#each providers as provider (provider)}
+      <div><button type="button" class="main" onclick={() => signOn(provider)}>Continue with {provider}</button></div>
+    {/each}
     <label class="field">User<input bind:value={user} autocomplete="username" required /></label>
     <label class="field">Password<input type="password" bind:value={password} autocomplete="current-password" required /></label>
     {#if error}<p class="failure" role="alert">{error}</p>{/if}
