@@ -66,8 +66,7 @@ var (
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	tentativeClaim  = catcher{ring: "unit", pkg: "router/engine", run: "^TestTentativeClaim$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
-	policyFinds     = catcher{ring: "unit", pkg: "router/engine", run: "^TestFindsUnderPolicy$", seconds: 20}
-	policySearch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSearchUnderPolicy$", seconds: 10}
+	twoClusters     = catcher{ring: "unit", pkg: "cmd/internal/proof/noninterference", run: "^TestNoninterference$", seconds: 60}
 	loneClient      = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestMongoWrites$/^cost", seconds: 30}
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
@@ -85,8 +84,6 @@ var (
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
 	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
-	guardedWrites   = catcher{ring: "unit", pkg: "router/engine", run: "^TestGuardedWrites$", seconds: 30}
-	guardedFeeds    = catcher{ring: "unit", pkg: "router/engine", run: "^TestGuardedFeeds$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
 	sessionMessages = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestSessionMessages$", seconds: 60}
@@ -193,8 +190,8 @@ var table = []row{
 	{mutant.RunGuardsLast, "a retry whose run ends later than the first attempt's repeats the statements before", retriedBatch, `applied twice|modified before`, 1},
 	{mutant.ClaimUnvalidated, "a claim that writes nothing does not validate its query", tentativeClaim, `0 validation requests`, 1},
 	{mutant.ClaimSkipsMatch, "a queued claim skips a document that still matches after the claim before it", sharedClaims, `claimed .*, want`, 1},
-	{mutant.FilterSeesHidden, "a user's filter sees the fields that an access policy hides", policyFinds, `hidden data has changed the result`, 1},
-	{mutant.ScoresSeeHidden, "search scores use the statistics of documents that an access policy hides", policySearch, `hidden data has changed the result`, 1},
+	{mutant.FilterSeesHidden, "a user's filter sees the fields that an access policy hides", twoClusters, `hidden data interferes`, 1},
+	{mutant.ScoresSeeHidden, "search scores use the statistics of documents that an access policy hides", twoClusters, `interferes with text`, 1},
 	{mutant.RecordNotAwaited, "a retryable write conflicts with the previous commit of its session", loneClient, `: [1-9]\d* conflicts`, 3},
 	{mutant.MissingUnread, "a commit does not depend on a collection that the transaction found missing", driverEdges, `write skew`, 5},
 	{mutant.FirstWriteByClock, "a transaction that begins with a write reads at the time of its node's clock", driverEdges, `stale read`, 20},
@@ -436,8 +433,8 @@ var table = []row{
 	{mutant.SessionKeepsFailedWrite, "a transaction stays open with a part of a failed write", sessionMessages, `a read after a failed write`, 3},
 	{mutant.SessionWriteRepeated, "the retry of a write by filter ignores its session record", simSession, `applied twice`, 5},
 	{mutant.IdempotencyKeyIgnored, "the retry of an HTTP request ignores the record of its key", idempotencyKeys, `applied \d+ times`, 1},
-	{mutant.FeedShowsHidden, "a feed's pre-image has the fields that a policy hides", guardedFeeds, `reader shows`, 1},
-	{mutant.ReplaceErasesHidden, "a write under a policy stores only the fields that its user sees", guardedWrites, `and it stores`, 1},
+	{mutant.FeedShowsHidden, "a feed's pre-image has the fields that a policy hides", twoClusters, `interferes with feed`, 1},
+	{mutant.ReplaceErasesHidden, "a write under a policy stores only the fields that its user sees", twoClusters, `changes the hidden fields`, 1},
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},

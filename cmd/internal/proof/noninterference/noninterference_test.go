@@ -85,7 +85,10 @@ func compare(t *testing.T, seed uint64, total *tally) {
 		}
 		a, trialSeed := d.action(), d.Uint64()
 		first, second := worlds[0].try(a, trialSeed), worlds[1].try(a, trialSeed)
-		one, other := first.observation(), second.observation()
+		one, other := first.observed.Bytes(), second.observed.Bytes()
+		if !bytes.Equal(one, other) { // the replacement is slow
+			one, other = incidental.ReplaceAll(one, nil), incidental.ReplaceAll(other, nil)
+		}
 		if !bytes.Equal(one, other) {
 			t.Errorf("hidden data interferes with %s (%s, after %d requests):\n%s\none cluster:\n%s\nthe other:\n%s",
 				a.name, v.name, requests, first.describe(), excerpt(one, other), excerpt(other, one))
@@ -124,8 +127,6 @@ func (w *world) try(a *action, seed uint64) *trial {
 	w.mark()
 	return x
 }
-
-func (x *trial) observation() []byte { return incidental.ReplaceAll(x.observed.Bytes(), nil) }
 
 // describe lists the requests of a trial.
 func (x *trial) describe() string {

@@ -37,8 +37,14 @@ func (x *trial) observe(v any) {
 
 func (x *trial) checkOpaque(token []byte) {
 	if bytes.Contains(token, []byte(hiddenPrefix)) {
-		x.t.Errorf("a cursor or a token names a hidden document: %q", token)
+		x.t.Errorf("a cursor, a token or an error names a hidden document: %q", token)
 	}
+}
+
+// isRace reports whether an error is about the first visible document on which any shard group has failed. With
+// one group, the whole error is compared.
+func (x *trial) isRace(e *api.Error) bool {
+	return len(x.Groups) > 1 && (e.Code == api.CodeQueryFailed || e.Code == api.CodeUpdateFailed)
 }
 
 func (x *trial) render(b *bytes.Buffer, v reflect.Value) {
@@ -47,6 +53,11 @@ func (x *trial) render(b *bytes.Buffer, v reflect.Value) {
 	case reflect.Pointer, reflect.Interface:
 		if err, ok := v.Interface().(error); ok && !v.IsNil() && api.CodeOf(err) == api.CodeInternal {
 			fmt.Fprintf(b, "%q", err) // the fields of other errors may be unexported
+		}
+		if e, ok := v.Interface().(*api.Error); ok && e != nil && x.isRace(e) {
+			x.checkOpaque([]byte(e.Message))
+			fmt.Fprint(b, e.Code)
+			return
 		}
 		x.render(b, v.Elem())
 	case reflect.Struct:
@@ -70,6 +81,9 @@ func (x *trial) renderStruct(b *bytes.Buffer, v reflect.Value) {
 	b.WriteString("(")
 	for f, value := range v.Fields() {
 		how := treatments[f.Name]
+		if f.Name == "Cost" && !x.withholdsCosts() {
+			how = ignored
+		}
 		if !f.IsExported() || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0 || how == ignored {
 			continue
 		}

@@ -144,7 +144,7 @@ func (x *trial) query() api.FindRequest {
 	if req.Collection == "main" && x.oneIn(5) {
 		req.Hint = x.pick(hints...)
 	}
-	if x.oneIn(40) {
+	if x.oneIn(40) && x.withholdsCosts() {
 		req.MaxCost = uint64(1 + x.IntN(100))
 	}
 	return req
@@ -188,6 +188,10 @@ func (x *trial) distinct() {
 }
 
 func (x *trial) explain() {
+	if !x.withholdsCosts() {
+		x.find()
+		return
+	}
 	if x.oneIn(2) {
 		send[api.AggregatePage](x, api.KindAggregate, &api.AggregateRequest{Collection: x.source(), Pipeline: x.raw(x.pipeline()), Foreign: true, Explain: true})
 		return

@@ -248,6 +248,9 @@ func (w *world) createCollections() {
 // hints are the indexes of the collection main.
 var hints = []string{"secret_1", "k_1", "n_1_secret_1", "owner_1_n_1", "email_1", "card_1", "tags_1", "items.cost_1", "profile_1", "team_1"}
 
+// withholdsCosts is false for ID prefixes without a policy, which show plans and honor a maximum cost.
+func (v variant) withholdsCosts() bool { return v.rows != "" || v.fields }
+
 func (v variant) hidesRows() bool { return v.rows != "" || v.prefixes }
 
 func (w *world) put(id, body string) api.WriteItem {
