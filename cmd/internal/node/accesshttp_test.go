@@ -69,6 +69,9 @@ var httpDecisions = map[string]httpDecision{
 	"createView":  {`PUT /v1/materialized-views/copy {"on":"secret","pipeline":[]}`, "manage", true},
 	"rebuildView": {"POST /v1/materialized-views/secret/rebuild {}", "manage", false},
 
+	"erasePerson": {`PUT /v1/erasures/job {"selectors":[{"path":"n","values":[0]}],"dryRun":true}`, "read,write,manage", true},
+	"getErasure":  {"GET /v1/erasures/job", anyUser, false}, // others' do not exist
+
 	"listConsumers":      {"GET /v1/consumers", anyUser, false},
 	"getConsumer":        {"GET /v1/consumers/group", anyUser, false}, // others' do not exist
 	"createConsumer":     {`PUT /v1/consumers/group {"collection":"secret","keepSeconds":600}`, "read", false},
