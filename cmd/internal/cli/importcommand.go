@@ -36,7 +36,7 @@ Numbers that a double would change, such as 1.10, become decimals. Dates without
 time zone are UTC. Empty cells are omitted; n/a and similar markers are omitted and
 counted. A column address.city becomes a field of the object address. The cells of
 a workbook and the columns of a Parquet file keep their own types. --types sets a
-column to text, number, double, decimal, boolean, date, dmy, mdy or objectid.
+column to text, number, double, decimal, boolean, date, dmy, mdy, objectid or json.
 
 --folder imports a folder written by mongodump or idb export, with its indexes,
 schemas and views. A file in the subfolder shop goes to the collection shop.NAME.

@@ -24,13 +24,15 @@ const (
 	// ObjectID is 24 hexadecimal digits, or ObjectId(…) around them, as mongoexport
 	// writes them. Only the latter is known without being named.
 	ObjectID Type = "objectid"
+	// JSONValue is JSON, as an export writes arrays, objects and binary values. It is never detected.
+	JSONValue Type = "json"
 	// DayFirst and MonthFirst are for TableOptions only: dates such as 03/04/2024.
 	DayFirst   Type = "dmy"
 	MonthFirst Type = "mdy"
 )
 
 // types are those that a user may name.
-var types = []Type{Text, Number, Double, Decimal, Boolean, Date, DayFirst, MonthFirst, ObjectID}
+var types = []Type{Text, Number, Double, Decimal, Boolean, Date, DayFirst, MonthFirst, ObjectID, JSONValue}
 
 func (t Type) numeric() bool { return t == Number || t == Double || t == Decimal }
 
@@ -235,6 +237,8 @@ func (c *Column) value(dst []byte, cell string) ([]byte, error) {
 		return c.appendNumber(dst, cell)
 	case Boolean:
 		s, ok = boolean(cell)
+	case JSONValue:
+		s, ok = cell, json.Valid([]byte(cell))
 	case ObjectID:
 		digits := objectID.FindStringSubmatch(strings.TrimSpace(cell))
 		if digits == nil {

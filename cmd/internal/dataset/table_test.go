@@ -81,6 +81,8 @@ func TestTables(t *testing.T) {
 			"CSV\n2 {\"_id\":{\"$oid\":\"507f1f77bcf86cd799439011\"},\"by\":{\"$oid\":\"507f1f77bcf86cd799439012\"},\"code\":\"507f1f77bcf86cd799439011\"}\n"},
 		{"object IDs, as said", "_id,n\n507f1f77bcf86cd799439011,1\n507f1f77bcf86cd79943901,2\n", Options{Table: TableOptions{ID: "_id", Types: map[string]Type{"_id": ObjectID}}},
 			"CSV\n2 {\"_id\":{\"$oid\":\"507f1f77bcf86cd799439011\"},\"n\":1}\n3! column _id: \"507f1f77bcf86cd79943901\" is not an ObjectId (24 hexadecimal digits)\n"},
+		{"JSON, as said", "a,n\n\"[1,2]\",1\n\"1,\"\"b\"\":2\",2\n", Options{Table: TableOptions{Types: map[string]Type{"a": JSONValue}}},
+			"CSV\n2 {\"a\":[1,2],\"n\":1}\n3! column a: \"1,\\\"b\\\":2\" is not a json like the column's other values (make the column text to keep both)\n"},
 		{"object IDs and text", "a,b\nObjectId(507f1f77bcf86cd799439011),x\nnew,y\n", Options{}, "CSV\n2 {\"a\":\"ObjectId(507f1f77bcf86cd799439011)\",\"b\":\"x\"}\n3 {\"a\":\"new\",\"b\":\"y\"}\n"},
 
 		{"no header", "1,Ada\n2,Bob\n", Options{}, "refused: line 1 may have the columns' names or values (cell 1 is 1): say which row has the names, or that none has\n"},
