@@ -18,6 +18,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/encryption"
 	"github.com/impossibledb/idb/client/migrate"
 )
 
@@ -376,6 +377,19 @@ func guideRepeat(ctx context.Context, db *client.DB, orders *client.Collection, 
 	return err
 }
 
+func guideEncryption(ctx context.Context, db *client.DB, master encryption.MasterKey, ada User) error {
+	fields, err := encryption.New(db, encryption.Options{MasterKeys: []encryption.MasterKey{master}})
+	if err != nil {
+		return err
+	}
+	encrypted, err := fields.EncryptDocument(ctx, "ada", encryption.Fields{"name": encryption.Randomized}, ada)
+	if err != nil {
+		return err
+	}
+	_, err = db.Collection("patients").Put(ctx, "ada", encrypted)
+	return err
+}
+
 // TestGuide: every Go example of the documentation is in this file, line by line,
 // but for indentation.
 func TestGuide(t *testing.T) {
@@ -394,7 +408,7 @@ func TestGuide(t *testing.T) {
 	}
 	code := strings.Join(lines(string(b)), "\n") + "\n"
 	blocks := regexp.MustCompile("(?s)\n```go\n(.*?)\n```\n")
-	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/live-queries.md": 2, "docs/cdc.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1} {
+	for file, least := range map[string]int{"docs/client.md": 10, "docs/client-queries.md": 5, "docs/client-errors.md": 2, "docs/documents.md": 1, "docs/feeds.md": 1, "docs/live-queries.md": 2, "docs/cdc.md": 1, "docs/event-streams.md": 2, "docs/schemas.md": 1, "docs/migrations.md": 1, "docs/vector-search.md": 1, "docs/text-search.md": 1, "docs/transactions.md": 1, "docs/field-encryption.md": 1} {
 		b, err := os.ReadFile(filepath.Join("..", filepath.FromSlash(file)))
 		if err != nil {
 			t.Fatal(err)

@@ -149,4 +149,9 @@ func TestDrivers(t *testing.T) {
 			nodes[2].start(t)
 		})
 	}
+	t.Run("FieldEncryption", func(t *testing.T) {
+		run(t, "cluster", "status", "--wait", "60s")
+		run(t, "vault", "create", "--vault", "marked.keys")
+		program(t, uri, nil, filepath.Join(installed, "python/bin/python"), "clients/field_encryption.py", "plain", "marked")
+	})
 }

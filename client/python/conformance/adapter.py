@@ -127,6 +127,8 @@ class Adapter:
             return None
         name = request.get("collection", "")
         collection, streams = self.client.collection(name), self.client.streams(name)
+        if "masterKeys" in request:
+            return await self.encrypted(collection, request)
         match request["op"]:
             case "bulk":
                 try:
@@ -170,6 +172,23 @@ class Adapter:
             case _:
                 return await done(call(collection, request))
         return None
+
+    async def encrypted(self, collection: Any, request: Json) -> object:
+        fields = self.client.field_encryption([idb.MasterKey.local(key.encode()) for key in request["masterKeys"]])
+        match request["op"]:
+            case "createVault":
+                return await done(fields.create_vault())
+            case "deleteKey":
+                return await done(fields.delete_key(request["key"]))
+            case "rewrapKeys":
+                return await done(fields.rewrap_keys())
+            case "put":
+                document = await done(fields.encrypt_document(request["key"], request["fields"], request["document"]))
+                return await done(collection.put(request["id"], document))
+            case "count":
+                wanted = await done(fields.filter_value(request["key"], request["field"], request["value"]))
+                return await done(collection.count({request["field"]: wanted}))
+        return await done(fields.decrypt_document(await done(call(collection, request))))
 
     async def transact(self, name: str, steps: list[Json]) -> object:
         paused = False

@@ -11,7 +11,7 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).parent.parent / "src" / "impossibledb"
 OUTPUT = PACKAGE / "_sync_gen.py"
-MODULES = ["_cursor", "_queries", "_feed", "_live", "_streams", "_collection", "_transaction", "_client"]
+MODULES = ["_cursor", "_queries", "_feed", "_live", "_streams", "_collection", "_transaction", "_encryption", "_client"]
 
 # The bodies of these methods run in the caller's thread, so they are translated rather than wrapped.
 TRANSLATED = {"__aiter__", "__anext__", "__aenter__", "transact"}

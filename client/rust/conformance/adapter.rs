@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use impossibledb::{Change, Client, Collection, Cursor, Document, ErrorKind, EventStore, Find, Options, Record};
-use impossibledb::{Snapshot, Timestamp, Value, Write};
+use impossibledb::{EncryptionMode, MasterKey, Snapshot, Timestamp, Value, Write, doc};
 use serde_json::{Value as Json, json};
 
 type Failure = Box<dyn std::error::Error>;
@@ -58,6 +58,7 @@ impl Adapter {
         let collection = text(&request["collection"]);
         let (collection, events) = (client.collection(collection), client.events(collection));
         match op {
+            _ if request["masterKeys"].is_array() => return encrypted(client, &collection, request).await,
             "transaction" => return transaction(client, request).await,
             "watch" => _ = self.subscriptions.insert(name.into(), Subscription::Feed(collection.watch().await?)),
             "live" => {
@@ -76,6 +77,35 @@ impl Adapter {
         }
         Ok(Json::Null)
     }
+}
+
+async fn encrypted(client: &Client, collection: &Collection, request: &Json) -> Result<Json, Failure> {
+    let local = |secret| MasterKey::local(text(secret).as_bytes().try_into().unwrap());
+    let mut masters = request["masterKeys"].as_array().unwrap().iter().map(local);
+    let fields = client.field_encryption(masters.next().unwrap());
+    let fields = masters.fold(fields, |fields, master| fields.with_master_key(master));
+    let (id, key, field) = (value(&request["id"]), text(&request["key"]), text(&request["field"]));
+    Ok(match text(&request["op"]) {
+        "createVault" => fields.create_vault().await?.into(),
+        "deleteKey" => fields.delete_key(key).await?.into(),
+        "rewrapKeys" => fields.rewrap_keys().await?.into(),
+        "put" => {
+            let mode =
+                |name| if name == "deterministic" { EncryptionMode::Deterministic } else { EncryptionMode::Randomized };
+            let modes = request["fields"].as_object().unwrap().iter().map(|(path, m)| (path.as_str(), mode(text(m))));
+            let encrypted =
+                fields.encrypt_document(key, &Vec::from_iter(modes), &document(&request["document"])).await?;
+            let written = collection.put(id, &encrypted).await?;
+            json!({ "version": written.version, "time": written.time.to_string() })
+        }
+        "count" => {
+            let wanted = fields.filter_value(key, field, value(&request["value"])).await?;
+            collection.find(doc! { field: wanted }).count().await?.into()
+        }
+        _ => to_json(
+            fields.decrypt_document(collection.get(id).at(at(request)).await?.ok_or("no document")?.body).await?,
+        ),
+    })
 }
 
 async fn transaction(client: &Client, request: &Json) -> Result<Json, Failure> {

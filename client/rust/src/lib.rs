@@ -31,6 +31,7 @@ mod catalog;
 mod client;
 mod collection;
 mod cursor;
+mod encryption;
 mod error;
 mod events;
 mod feed;
@@ -49,6 +50,7 @@ pub use catalog::{CollectionOptions, CreateIndex, Index};
 pub use client::Client;
 pub use collection::{Collection, Get};
 pub use cursor::Cursor;
+pub use encryption::{EncryptionMode, FieldEncryption, MasterKey};
 pub use error::{Code, Error, ErrorKind, Result};
 pub use events::{Appended, Event, EventStore, NewEvent, ReadEvents};
 pub use feed::{Change, ChangeKind, Watch};
@@ -63,3 +65,7 @@ pub use write::{Write, Written};
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/sdk-rust.md")]
 struct Guide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/field-encryption.md")]
+struct EncryptionGuide;

@@ -65,6 +65,8 @@ async fn features() {
         tokio::spawn(feeds(client.clone())),
         tokio::spawn(live_queries(client.clone())),
         tokio::spawn(events(client.clone())),
+        tokio::spawn(encryption_vectors(client.clone())),
+        tokio::spawn(data_keys(client.clone())),
     ];
     let all = tokio::time::timeout(Duration::from_secs(300), futures_util::future::join_all(steps)).await.unwrap();
     assert!(all.iter().all(|step| matches!(step, Ok(Ok(())))), "{all:#?}");
@@ -84,6 +86,74 @@ struct User {
     balance: Decimal,
     weight: f32,
     roles: Vec<Role>,
+}
+
+async fn encryption_vectors(client: Client) -> Result<()> {
+    use serde_json::Value as Json;
+    let vectors: Json = serde_json::from_slice(&fs::read("../../testdata/encryption/vectors.json").unwrap()).unwrap();
+    let text = |json: &Json| json.as_str().unwrap().to_owned();
+    let bytes = |json: &Json| -> Vec<u8> {
+        let hex = text(json);
+        (0..hex.len()).step_by(2).map(|i| u8::from_str_radix(&hex[i..i + 2], 16).unwrap()).collect()
+    };
+    let list = |json: &Json| json.as_array().unwrap().clone();
+    let value = |json: &Json| rmp_serde::from_slice::<Value>(&bytes(json)).unwrap();
+    let ciphertext = |vector: &Json| Value::Extension(3, [vec![0xec], bytes(&vector["ciphertext"])].concat());
+
+    let fields = client.field_encryption(MasterKey::local(&bytes(&vectors["masterKey"]).try_into().unwrap()));
+    fields.create_vault().await?;
+    let (name, wrapped) = (text(&vectors["keyName"]), bytes(&vectors["wrappedKey"]));
+    let key =
+        doc! { "keyId": text(&vectors["keyId"]), "masterKey": text(&vectors["masterKeyId"]), "wrappedKey": wrapped };
+    client.collection("keyvault").put(&name, &key).await?;
+    for vector in list(&vectors["deterministic"]) {
+        for input in [list(&vector["equal"]), vec![vector["plaintext"].clone()]].concat() {
+            let encrypted = fields.encrypt_deterministic(&name, &text(&vector["field"]), value(&input)).await?;
+            assert_eq!(encrypted, ciphertext(&vector), "{vector}");
+        }
+    }
+    for vector in [list(&vectors["deterministic"]), list(&vectors["randomized"])].concat() {
+        // The text shows the order of fields, and NaN equals itself in it.
+        let decrypted = fields.decrypt(&ciphertext(&vector)).await?;
+        assert_eq!(format!("{decrypted:?}"), format!("{:?}", value(&vector["plaintext"])), "{vector}");
+    }
+    for vector in list(&vectors["invalid"]) {
+        assert_eq!(code(fields.decrypt(&ciphertext(&vector)).await).0, vector["code"], "{vector}");
+    }
+    Ok(())
+}
+
+async fn data_keys(client: Client) -> Result<()> {
+    let reverse = |bytes: Vec<u8>| async move { Ok::<_, String>(bytes.into_iter().rev().collect()) };
+    let open = || client.field_encryption(MasterKey::new("kms", reverse, reverse)).with_vault("keys");
+    client.collection::<Document>("ordinary").create(CollectionOptions::default()).await?;
+    assert_eq!(code(open().with_vault("ordinary").create_key("ada").await), Code::BAD_COLLECTION);
+    open().create_vault().await?;
+    let faulty = MasterKey::new("kms", reverse, |bytes| async { Ok(bytes) });
+    assert_eq!(code(client.field_encryption(faulty).with_vault("keys").create_key("bob").await), Code::BAD_MASTER_KEY);
+
+    let (own, other, uncached) = (open(), open(), open().with_cache_ttl(Duration::ZERO));
+    let race = tokio::try_join!(own.encrypt_deterministic("ada", "f", 1), other.encrypt_deterministic("ada", "f", 1))?;
+    assert_eq!(race.0, race.1);
+    assert_eq!(Vec::from_iter(own.keys().await?.to_vec().await?.into_iter().map(|key| key.id)), ["ada".into()]);
+    assert_ne!(own.encrypt("ada", 1).await?, own.encrypt("ada", 1).await?);
+
+    let ada = User { id: Some("ada".into()), balance: "1.10".parse()?, weight: 60.0, roles: vec![Role::Guest] };
+    let modes = [("weight", EncryptionMode::Deterministic), ("roles", EncryptionMode::Randomized)];
+    let encrypted = own.encrypt_document("ada", &modes, &ada).await?;
+    for fields in [&own, &other, &uncached] {
+        assert_eq!(fields.decrypt_document::<User>(encrypted.clone()).await?, ada);
+    }
+    assert_eq!(code(own.encrypt_document("ada", &[("roles.0", modes[1].1)], &ada).await), Code::BAD_REQUEST);
+    assert_eq!(code(own.decrypt(&encrypted["balance"]).await), Code::BAD_CIPHERTEXT);
+
+    own.delete_key("ada").await?;
+    assert_eq!(other.decrypt(&race.0).await?, Value::Int(1));
+    assert_eq!(
+        [code(own.decrypt(&race.0).await), code(uncached.decrypt(&race.0).await)],
+        [Code::DATA_KEY_NOT_FOUND; 2]
+    );
+    Ok(())
 }
 
 async fn typed_documents(client: Client) -> Result<()> {

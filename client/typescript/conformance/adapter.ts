@@ -6,11 +6,13 @@ import {
   BulkWriteError,
   Client,
   type Document,
+  type EncryptedFields,
   type Filter,
   fromExtendedJson,
   IdbError,
   type IdOf,
   type IndexKeys,
+  localMasterKey,
   type Sort,
   type Stored,
   type Transaction,
@@ -46,6 +48,11 @@ interface Request {
   expectedVersion?: number;
   events: AnyEvent[];
   from: number;
+  masterKeys?: string[];
+  key: string;
+  fields: EncryptedFields;
+  field: string;
+  value: unknown;
 }
 
 const lines = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
@@ -132,6 +139,29 @@ async function bulk(r: Request): Promise<unknown[]> {
   );
 }
 
+async function encrypted(r: Request, secrets: string[]): Promise<unknown> {
+  const masterKeys = await Promise.all(secrets.map((secret) => localMasterKey(Buffer.from(secret))));
+  const fields = db.fieldEncryption({ masterKeys });
+  const collection = db.collection(r.collection);
+  switch (r.op) {
+    case "createVault":
+      return fields.createVault();
+    case "deleteKey":
+      return fields.deleteKey(r.key);
+    case "rewrapKeys":
+      return fields.rewrapKeys();
+    case "put":
+      return execute({
+        ...r,
+        masterKeys: undefined,
+        document: await fields.encryptDocument(r.key, r.fields, r.document),
+      });
+    case "count":
+      return collection.count({ [r.field]: await fields.filterValue(r.key, r.field, r.value) });
+  }
+  return fields.decryptDocument(show(await collection.get(r.id, findOptions(r)))?.body ?? {});
+}
+
 async function execute(r: Request): Promise<unknown> {
   if (r.op === "connect") {
     await db?.close();
@@ -139,6 +169,7 @@ async function execute(r: Request): Promise<unknown> {
     await db.connect();
     return null;
   }
+  if (r.masterKeys) return encrypted(r, r.masterKeys);
   const collection = db.collection(r.collection);
   switch (r.op) {
     case "getMany":

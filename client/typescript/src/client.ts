@@ -1,6 +1,8 @@
 import { type ClientState, Cluster } from "./cluster.js";
 import { Collection } from "./collection.js";
 import { Decoder } from "./documents.js";
+import { FieldEncryption } from "./encryption/fields.js";
+import type { FieldEncryptionOptions } from "./encryption/vault.js";
 import { Feed, type WatchOptions } from "./feed.js";
 import { LiveSet } from "./live.js";
 import { Kind } from "./messages_gen.js";
@@ -79,6 +81,16 @@ export class Client {
 
   streams<E extends NewEvent = AnyEvent>(name: string): Streams<E> {
     return new Streams(name, this.executor, this.cluster);
+  }
+
+  /** Returns an encrypter of fields (docs/field-encryption.md). Share it, because it caches keys. */
+  fieldEncryption(options: FieldEncryptionOptions): FieldEncryption {
+    return new FieldEncryption(
+      this.collection(options.vault ?? "keyvault"),
+      this.cluster,
+      this.executor.decoder,
+      options,
+    );
   }
 
   /**

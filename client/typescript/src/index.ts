@@ -2,6 +2,8 @@ export { Client, type CollectionOptions, connect } from "./client.js";
 export type { ClientState } from "./cluster.js";
 export type { Collection, GetOptions, HistoryEntry } from "./collection.js";
 export { dateOf } from "./documents.js";
+export type { EncryptedFields, FieldEncryption } from "./encryption/fields.js";
+export { type FieldEncryptionOptions, type KeyDocument, localMasterKey, type MasterKey } from "./encryption/vault.js";
 export {
   AuthError,
   BulkWriteError,

@@ -76,6 +76,10 @@ export class Writer {
     this.collection(0x90, 0xdc, count);
   }
 
+  mapHeader(count: number): void {
+    this.collection(0x80, 0xde, count);
+  }
+
   integer(n: number | bigint): void {
     if (n > 0xffffffff || n < -0x80000000) this.int64(n < 0 ? 0xd3 : 0xcf, BigInt(n));
     else if (n >= 0x80) this.sized(0xcc, Number(n));
@@ -162,7 +166,7 @@ export class Writer {
 
   private object(object: Record<string, unknown>, depth: number): void {
     const names = Object.keys(object).filter((name) => this.strict || object[name] !== undefined);
-    this.collection(0x80, 0xde, names.length);
+    this.mapHeader(names.length);
     for (const name of names) {
       if (object[name] === undefined) throw new TypeError(`the field ${JSON.stringify(name)} is undefined`);
       this.string(name);

@@ -49,8 +49,11 @@ async function proxied(t) {
   return proxy;
 }
 
-test("the guide compiles and prints what it says", async () => {
-  const program = programOf("../../docs/sdk-typescript.md");
+test("the guide compiles and prints what it says", () => runGuide("sdk-typescript.md"));
+test("so does the guide of field encryption", () => runGuide("field-encryption.md"));
+
+async function runGuide(page) {
+  const program = programOf(`../../docs/${page}`);
   mkdirSync("build/guide", { recursive: true });
   writeFileSync("build/guide/guide.ts", program);
   const compilerOptions = { rootDir: ".", outDir: "." };
@@ -64,7 +67,7 @@ test("the guide compiles and prints what it says", async () => {
   });
   for (const [, line] of program.matchAll(/\/\/ Output: (.*)/g))
     assert.ok(stdout.split("\n").includes(line), `${line} in ${stdout}`);
-});
+}
 
 test("a document can be written back as it was read", async () => {
   const c = db.collection("back");

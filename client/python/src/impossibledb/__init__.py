@@ -6,6 +6,7 @@ from ._client import AsyncClient
 from ._collection import AsyncCollection
 from ._cursor import AsyncCursor
 from ._documents import Document, WriteResult
+from ._encryption import AsyncFieldEncryption, EncryptedFields, MasterKey
 from ._feed import AsyncFeed, Change
 from ._ids import new_id
 from ._indexes import Index
@@ -14,7 +15,17 @@ from ._messages_gen import Code
 from ._queries import MatchOptions, Page, ReadOptions, UpdateResult
 from ._retry import RequestId
 from ._streams import AppendResult, AsyncStreams, Event, NewEvent
-from ._sync_gen import Client, Collection, Cursor, Feed, LiveQuery, Streams, Transaction, TransactionCollection
+from ._sync_gen import (
+    Client,
+    Collection,
+    Cursor,
+    Feed,
+    FieldEncryption,
+    LiveQuery,
+    Streams,
+    Transaction,
+    TransactionCollection,
+)
 from ._transaction import AsyncTransaction, AsyncTransactionCollection
 from ._types import Int64, NanoDatetime, ObjectId, Opaque, Timestamp
 
@@ -24,6 +35,7 @@ __all__ = [
     "AsyncCollection",
     "AsyncCursor",
     "AsyncFeed",
+    "AsyncFieldEncryption",
     "AsyncLiveQuery",
     "AsyncStreams",
     "AsyncTransaction",
@@ -35,12 +47,15 @@ __all__ = [
     "Cursor",
     "Delete",
     "Document",
+    "EncryptedFields",
     "Event",
     "Feed",
+    "FieldEncryption",
     "Index",
     "Insert",
     "Int64",
     "LiveQuery",
+    "MasterKey",
     "MatchOptions",
     "NanoDatetime",
     "NewEvent",

@@ -10,6 +10,7 @@ from . import _messages_gen as wire
 from ._cluster import Handle
 from ._collection import AsyncCollection
 from ._documents import Fields, T
+from ._encryption import AsyncFieldEncryption, MasterKey
 from ._feed import AsyncFeed, open_feed
 from ._options import TokenSource, check_timeout, parse_url
 from ._queries import Moment, timestamp_of
@@ -71,6 +72,16 @@ class AsyncClient:
     def streams(self, name: str, *, timeout: float | None = None) -> AsyncStreams:
         """Returns a collection of event streams. It makes no request."""
         return AsyncStreams(self._handle, name, self._timeout_or(timeout))
+
+    def field_encryption(
+        self, master_keys: Sequence[MasterKey], *, vault: str = "keyvault", cache_ttl: float = 60
+    ) -> AsyncFieldEncryption:
+        """Returns an encrypter of fields. Share it, because it caches keys. It makes no request.
+
+        All master keys unwrap data keys, and the first one also wraps them. A data key is used for `cache_ttl`
+        seconds without reading it again, also after another client has deleted it.
+        """
+        return AsyncFieldEncryption(self._handle, vault, master_keys, cache_ttl, self._timeout)
 
     def transaction(
         self, *, read_only: bool = False, at: Moment | None = None, timeout: float | None = None

@@ -15,6 +15,11 @@ from ._client import AsyncClient
 from ._collection import AsyncCollection
 from ._cursor import AsyncBatches, AsyncCursor, AsyncSubscription
 from ._documents import Document, Fields, T, WriteResult
+from ._encryption import (
+    AsyncFieldEncryption,
+    EncryptedFields,
+    MasterKey,
+)
 from ._feed import AsyncFeed, Change
 from ._indexes import Index, IndexKeys
 from ._live import AsyncLiveQuery, Snapshot
@@ -30,7 +35,7 @@ from ._queries import (
 from ._retry import RequestId
 from ._streams import AppendResult, AsyncStreams, Event, NewEvent
 from ._transaction import AsyncTransaction, AsyncTransactionCollection
-from ._types import Timestamp
+from ._types import Opaque, Timestamp
 
 if TYPE_CHECKING:
     import pandas
@@ -556,6 +561,58 @@ class TransactionCollection(Queries[T]):
         run(self._inner.bulk_write(writes))
 
 
+class FieldEncryption:
+    """Encrypts and decrypts values with the data keys of one key vault. A ciphertext is an `Opaque`."""
+
+    _inner: AsyncFieldEncryption
+
+    def __init__(self, inner: AsyncFieldEncryption) -> None:
+        self._inner = inner
+
+    def encrypt(self, key_name: str, value: object) -> Opaque:
+        """Returns a randomized ciphertext. It creates the data key if necessary."""
+        return run(self._inner.encrypt(key_name, value))
+
+    def encrypt_deterministic(self, key_name: str, field: str, value: object) -> Opaque:
+        """Returns the ciphertext of a value in the field with this path. It creates the data key if necessary."""
+        return run(self._inner.encrypt_deterministic(key_name, field, value))
+
+    def filter_value(self, key_name: str, field: str, value: object) -> Opaque:
+        """Like `encrypt_deterministic`, for an equality filter. It never creates a key."""
+        return run(self._inner.filter_value(key_name, field, value))
+
+    def encrypt_document(self, key_name: str, fields: EncryptedFields, document: object) -> dict[str, Any]:
+        """Returns a mapping or model as a dictionary, with those of the fields encrypted that it has."""
+        return run(self._inner.encrypt_document(key_name, fields, document))
+
+    def decrypt(self, ciphertext: object) -> Any:
+        return run(self._inner.decrypt(ciphertext))
+
+    def decrypt_document(self, document: Document[dict[str, Any]] | Fields) -> dict[str, Any]:
+        """Returns the fields of a document, with all ciphertexts decrypted."""
+        return run(self._inner.decrypt_document(document))
+
+    def create_vault(self) -> None:
+        """Creates the key vault and its index, unless they exist. It needs the manage permission."""
+        run(self._inner.create_vault())
+
+    def create_key(self, name: str) -> None:
+        """Creates a data key, unless one has the name. Encryption does this at a name's first use."""
+        run(self._inner.create_key(name))
+
+    def list_keys(self) -> Cursor[Document[dict[str, Any]]]:
+        """Returns the documents of the data keys. Their IDs are the names."""
+        return Cursor(self._inner.list_keys())
+
+    def delete_key(self, name: str) -> None:
+        """Makes all values of a data key unreadable: here at once, and for other clients when their caches expire."""
+        run(self._inner.delete_key(name))
+
+    def rewrap_keys(self) -> int:
+        """Wraps all data keys with the first master key, and returns how many it has changed. It can be repeated."""
+        return run(self._inner.rewrap_keys())
+
+
 class Client:
     """A client of one cluster. Create one and share it. It connects at its first request."""
 
@@ -605,6 +662,16 @@ class Client:
     def streams(self, name: str, *, timeout: float | None = None) -> Streams:
         """Returns a collection of event streams. It makes no request."""
         return Streams(self._inner.streams(name, timeout=timeout))
+
+    def field_encryption(
+        self, master_keys: Sequence[MasterKey], *, vault: str = "keyvault", cache_ttl: float = 60
+    ) -> FieldEncryption:
+        """Returns an encrypter of fields. Share it, because it caches keys. It makes no request.
+
+        All master keys unwrap data keys, and the first one also wraps them. A data key is used for `cache_ttl`
+        seconds without reading it again, also after another client has deleted it.
+        """
+        return FieldEncryption(self._inner.field_encryption(master_keys, vault=vault, cache_ttl=cache_ttl))
 
     def transaction(
         self, *, read_only: bool = False, at: Moment | None = None, timeout: float | None = None

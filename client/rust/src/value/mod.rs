@@ -37,7 +37,7 @@ pub enum Value {
 const DATE_TIME: i8 = -1;
 const DECIMAL: i8 = 1;
 const OBJECT_ID: i8 = 2;
-const BINARY: i8 = 3;
+pub(crate) const BINARY: i8 = 3;
 /// The protocol reserves this code. It only carries [`Value::Long`] through serde.
 const LONG: i8 = 4;
 const BSON: i8 = 5;

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/encryption"
 )
 
 // value is a JSON value with the wrappers of other types.
@@ -50,6 +51,11 @@ type request struct {
 	From                       int64
 	Writes, Steps              []request
 	Events                     []event
+
+	MasterKeys []string
+	Key, Field string
+	Fields     encryption.Fields
+	Value      value
 }
 
 type adapter struct {

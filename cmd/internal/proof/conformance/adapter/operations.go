@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/encryption"
 )
 
 type object = map[string]any
@@ -107,6 +108,9 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 		return nil, a.failed
 	}
 	c := a.db.Collection(q.Collection)
+	if q.MasterKeys != nil {
+		return a.encrypted(ctx, c, q)
+	}
 	switch q.Op {
 	case "get":
 		return found(c.Get(ctx, q.ID.id(), q.readOptions()...))
@@ -175,6 +179,45 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 		return nil, nil
 	}
 	return nil, fmt.Errorf("unknown op %q", q.Op)
+}
+
+func (a *adapter) encrypted(ctx context.Context, c *client.Collection, q *request) (any, error) {
+	var o encryption.Options
+	for _, secret := range q.MasterKeys {
+		master, _ := encryption.LocalMasterKey([]byte(secret)) // New rejects a failed one
+		o.MasterKeys = append(o.MasterKeys, master)
+	}
+	fields, err := encryption.New(a.db, o)
+	if err != nil {
+		return nil, err
+	}
+	switch q.Op {
+	case "createVault":
+		return nil, fields.CreateVault(ctx)
+	case "deleteKey":
+		return nil, fields.DeleteKey(ctx, q.Key)
+	case "rewrapKeys":
+		return fields.RewrapKeys(ctx)
+	case "put":
+		encrypted, err := fields.EncryptDocument(ctx, q.Key, q.Fields, q.Document)
+		if err != nil {
+			return nil, err
+		}
+		return written(c.Put(ctx, q.ID.id(), encrypted))
+	case "count":
+		wanted, err := fields.FilterValue(ctx, q.Key, q.Field, doc.Raw(q.Value))
+		if err != nil {
+			return nil, err
+		}
+		return c.CountWhere(ctx, client.D{q.Field: wanted})
+	}
+	d, err := c.Get(ctx, q.ID.id(), q.readOptions()...)
+	if err != nil {
+		return nil, err
+	}
+	var plain doc.Raw
+	err = fields.DecryptDocument(ctx, d.Body(), &plain)
+	return value(plain), err
 }
 
 func (a *adapter) bulk(ctx context.Context, c *client.Collection, writes []request) (any, error) {
