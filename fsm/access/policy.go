@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -30,6 +31,7 @@ type rule struct {
 	read, write      doc.Raw // nil: all documents
 	hidden, readOnly []string
 	masks            []mask
+	tested           []string // the fields that the filters name
 
 	statesRead, statesWrite bool // otherwise read is all documents, and write is read
 }
@@ -167,11 +169,16 @@ func parseMask(v doc.Raw) (m mask, err error) {
 
 // checkFilters parses the filters with placeholders for their variables.
 func (r *rule) checkFilters(b *binder) error {
-	if err := b.check(r.read); err != nil {
-		return fmt.Errorf("read: %w", err)
-	}
-	if err := b.check(r.write); err != nil {
-		return fmt.Errorf("write: %w", err)
+	for i, filter := range []doc.Raw{r.read, r.write} {
+		if filter == nil {
+			continue
+		}
+		f, err := parseFilter(b.branch(filter))
+		if err = cmp.Or(b.err, err); err != nil {
+			return fmt.Errorf("%s: %w", []string{"read", "write"}[i], err)
+		}
+		paths, _ := f.Reads()
+		r.tested = append(r.tested, paths...)
 	}
 	return nil
 }
@@ -196,12 +203,26 @@ func (p *Policy) Derives(field, from string) error {
 	return nil
 }
 
-// strictness ranks the strongest restriction of a field, of its parents and of the fields in it.
-func (r *rule) strictness(field string) int {
-	overlaps := func(path string) bool {
+// Outlasts returns an error if a filter names a field that a migration removes. It might then match more.
+func (p *Policy) Outlasts(field string) error {
+	for _, role := range p.Roles() {
+		if slices.ContainsFunc(p.rules[role].tested, overlapping(field)) {
+			return fmt.Errorf("the access policy has a filter on %s for the role %s, and a migration removes that field (use its other name)", field, role)
+		}
+	}
+	return nil
+}
+
+// overlapping returns a test for a field, its parents and the fields in it.
+func overlapping(field string) func(path string) bool {
+	return func(path string) bool {
 		return strings.HasPrefix(field+".", path+".") || strings.HasPrefix(path, field+".")
 	}
-	switch {
+}
+
+// strictness ranks the strongest restriction of a field, of its parents and of the fields in it.
+func (r *rule) strictness(field string) int {
+	switch overlaps := overlapping(field); {
 	case slices.ContainsFunc(r.hidden, overlaps):
 		return 3
 	case slices.ContainsFunc(r.masks, func(m mask) bool { return overlaps(m.path) }):

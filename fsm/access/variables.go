@@ -118,18 +118,6 @@ type binder struct {
 	err       error // the first misplaced or unknown variable
 }
 
-func (b *binder) check(filter doc.Raw) error {
-	if filter == nil {
-		return nil
-	}
-	bound := b.branch(filter)
-	if b.err != nil {
-		return b.err
-	}
-	_, err := parseFilter(bound)
-	return err
-}
-
 // branch binds a whole filter or one alternative of it. With a missing value it matches nothing.
 func (b *binder) branch(filter doc.Raw) doc.Raw {
 	outer := b.missing

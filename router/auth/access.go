@@ -374,9 +374,16 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 	return reply, nil
 }
 
-// RedactHotDocuments removes the hot documents for users who may not list the queries of others.
-func (r *Authorizer) RedactHotDocuments(caller *Principal, s *api.NodeStatus) {
+// RedactStatus removes the hot documents for users who may not list the queries of others. A user whom
+// an access policy restricts gets no sizes of shard groups, which count hidden documents.
+func (r *Authorizer) RedactStatus(caller *Principal, s *api.NodeStatus) {
 	if len(s.Balancer.Hot) > 0 && r.Authorize(caller, api.KindQueries, &api.QueriesRequest{}) != nil {
 		s.Balancer.Hot = nil
+	}
+	if scope := r.ScopeOf(caller); scope.Restricted("") && !scope.Has(api.RightOperate|api.RightMonitor, "") {
+		s.Groups = slices.Clone(s.Groups)
+		for i := range s.Groups {
+			s.Groups[i].Documents, s.Groups[i].Bytes, s.Groups[i].Digest = 0, 0, 0
+		}
 	}
 }

@@ -22,8 +22,8 @@ func checkAccessPolicy(_ context.Context, s *Session, v *placement.View, collect
 	return checkBothShapes(collection, body, policyBody(v, collection, api.PolicyExpansion))
 }
 
-// checkBothShapes rejects an expansion that copies a field to a name with weaker rules. The rules could follow
-// the expansion by themselves, but not outlast it. Both bodies are valid or empty.
+// checkBothShapes rejects an expansion that copies a field to a name with weaker rules, or removes one
+// that a filter needs. Both bodies are valid or empty.
 func checkBothShapes(collection string, policy, expansion doc.Raw) *api.Error {
 	if len(policy) == 0 || len(expansion) == 0 {
 		return nil
@@ -32,7 +32,7 @@ func checkBothShapes(collection string, policy, expansion doc.Raw) *api.Error {
 	if err == nil {
 		var x *expand.Expansion
 		if x, err = expand.Parse(expansion); err == nil {
-			err = x.EachInput(p.Derives)
+			err = x.Fits(p)
 		}
 	}
 	if err != nil {

@@ -356,6 +356,14 @@ func TestChangingAccessPolicy(t *testing.T) {
 	}
 	c.setPolicy(api.CodeOK, c.admin, api.AlterSetPolicy, api.PolicyExpansion, rename)
 	c.setPolicy(api.CodeBadPolicy, c.admin, api.AlterSetPolicy, api.PolicyAccess, readPolicy)
+	c.setPolicy(api.CodeBadPolicy, c.admin, api.AlterSetPolicy, api.PolicyExpansion, `{"migration": "m", "forward": {"m": "$n"}, "reverse": {"n": "$m"}, "keep": "new"}`)
+
+	for s, want := range map[*Session]uint64{c.ada: 0, c.admin: 7} {
+		status := api.NodeStatus{Groups: []api.GroupStatus{{Documents: 7}}}
+		if c.engine.Auth.RedactStatus(s.caller, &status); status.Groups[0].Documents != want {
+			t.Errorf("the status counts %d documents, want %d", status.Groups[0].Documents, want)
+		}
+	}
 }
 
 // TestPolicyReachesLaggingNode reads through a node whose catalog lacks the policy.

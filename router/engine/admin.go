@@ -34,7 +34,7 @@ func clusterStatus(ctx context.Context, s *Session, _ api.Message, _ router.Send
 	return run(ctx, s, api.KindClusterStatus, api.Message(nil), func(ctx context.Context, _ api.Message) (*api.ClusterStatus, *api.Error) {
 		status := s.e.Admin.ClusterStatus(ctx)
 		for i := range status.Nodes {
-			s.e.Auth.RedactHotDocuments(s.caller, &status.Nodes[i].Status)
+			s.e.Auth.RedactStatus(s.caller, &status.Nodes[i].Status)
 		}
 		return status, nil
 	})
@@ -46,6 +46,6 @@ func nodeStatus(ctx context.Context, s *Session, _ api.Message, _ router.Send) (
 	if s.e.Auth.Stranger(s.caller) {
 		status = api.NodeStatus{Node: status.Node, Ready: status.Ready}
 	}
-	s.e.Auth.RedactHotDocuments(s.caller, &status)
+	s.e.Auth.RedactStatus(s.caller, &status)
 	return &status, nil
 }

@@ -9,6 +9,7 @@ package expand
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -126,16 +128,17 @@ func (s shape) compile(fields doc.Raw, other shape, otherKey string) (err error)
 	return nil
 }
 
-// EachInput calls check with each field and each field that it is computed from, until that fails.
-func (x *Expansion) EachInput(check func(field, input string) error) error {
+// Fits returns an error if the expansion would reveal what an access policy hides.
+func (x *Expansion) Fits(p *access.Policy) (err error) {
 	for _, f := range slices.Concat(x.new, x.old) {
 		for _, input := range f.inputs {
-			if err := check(f.name, strings.Join(input, ".")); err != nil {
-				return err
-			}
+			err = cmp.Or(err, p.Derives(f.name, strings.Join(input, ".")))
 		}
 	}
-	return nil
+	for _, f := range map[string]shape{api.KeepOld: x.new, api.KeepNew: x.old}[x.Keep] {
+		err = cmp.Or(err, p.Outlasts(f.name))
+	}
+	return err
 }
 
 // Pending reports whether a stored document still has to be rewritten.
