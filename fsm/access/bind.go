@@ -2,7 +2,6 @@ package access
 
 import (
 	"cmp"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,7 +41,7 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 		}
 		bound.read, bound.write = within(r.ReadPrefixes, bound.read), within(r.WritePrefixes, bound.write)
 		rules := compile(bound, r)
-		return rules, len(key.subject) + len(rules.Key)
+		return rules, len(key.subject) + len(rules.reads) + len(bound.write)
 	})
 }
 
@@ -217,7 +216,6 @@ func compile(bound *rule, r Rules) *Rules {
 		}
 		r.reads = merge(object("read", read), object("hidden", stringArray(r.Hidden)), object("masked", array(masks...)))
 	}
-	r.Key = fmt.Sprintf("%t%q%q%q", r.Policy, []byte(r.reads), []byte(bound.write), r.ReadOnly)
 	return &r
 }
 

@@ -167,8 +167,8 @@ func TestRolesCombine(t *testing.T) {
 	if bindPolicy(policy, "", "member") != bindPolicy(policy, "", "member") {
 		t.Error("the rules are not cached")
 	}
-	if member := bindPolicy(policy, "", "member"); !member.Equal(bindPolicy(policy, `{"jti": 2}`, "member")) || member.Equal(bindPolicy(policy, "", "support")) {
-		t.Error("rules must be equal exactly if their effect is")
+	if member := bindPolicy(policy, "", "member"); !member.ReadsAlike(bindPolicy(policy, `{"jti": 2}`, "member")) || member.ReadsAlike(bindPolicy(policy, "", "support")) {
+		t.Error("rules must be compared by their effect")
 	}
 }
 

@@ -21,16 +21,8 @@ type Rules struct {
 	Read, Write                 *query.Filter // nil: all documents. They include the prefixes.
 	Hidden, Masked, ReadOnly    []string      // dotted paths, in order
 
-	// Key is equal for rules with the same effect on every document.
-	Key string
-
 	concealed *field  // nil: no field is hidden or masked
 	reads     doc.Raw // the read filter and the concealed fields, as a rule
-}
-
-// Equal reports whether two sets of rules have the same effect.
-func (r *Rules) Equal(other *Rules) bool {
-	return r == other || r != nil && other != nil && r.Key == other.Key
 }
 
 // ReadsAlike reports whether two sets of rules show the same documents and fields.
