@@ -297,12 +297,16 @@ func (x *erasure) checkCatalog(ctx context.Context) error {
 	if e != nil {
 		return e
 	}
+	affected := map[placement.CollectionID]bool{}
+	for _, h := range x.hits {
+		affected[h.Erasure.Collection] = true
+	}
 	for c := range v.Collections.All() {
 		was, existed := x.view.CollectionByID(c.ID)
 		renamed := existed && (was.Name != c.Name || was.NamedAt != c.NamedAt || was.Dropping() != c.Dropping())
 		source, isView := v.Collection(definitionOf(c).On)
-		copied := !existed && (c.Policy(api.PolicyBranch) != nil && len(x.selectorsOf(v, c)) > 0 || isView && x.targets[source.ID] != nil)
-		if renamed && x.targets[c.ID] != nil || copied {
+		copied := !existed && (c.Policy(api.PolicyBranch) != nil && len(x.selectorsOf(v, c)) > 0 || isView && affected[source.ID])
+		if renamed && affected[c.ID] || copied {
 			return api.Refuse(api.CodeUnavailable, "the collection %s has changed during the erasure, which starts again", c.Name)
 		}
 	}

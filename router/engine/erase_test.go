@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -93,6 +94,35 @@ func TestEraseFollowsReferences(t *testing.T) {
 		c.submit(*c.erasure("whole", api.EraseArgs{}, `"d7"`, "items:_id", "orders:item"))
 		if c.await("whole", api.JobSucceeded); len(c.bodies("orders", 0)) != 0 || len(c.bodies("items", 0)) != 39 {
 			t.Error("documents are left")
+		}
+	})
+}
+
+// The versions are removed last, so an attempt that follows a lost response finds the rest.
+func TestEraseSurvivesFailures(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.alter(api.AlterRequest{Name: "events", Action: api.AlterCreateStreams})
+		events := []api.NewEvent{{Type: "a"}, {Type: api.ErasedEvent, Data: routertest.Value(t, `{"text":"planted"}`)}}
+		if _, e := c.admin.appendAlone(t.Context(), &api.SessionWriteRequest{Collection: "events", Append: &api.StreamAppend{Stream: "ada", Events: events}}); e != nil {
+			t.Fatal(e)
+		}
+		c.submit(*c.erasure("e", api.EraseArgs{GraceSeconds: 10}, `"ada"`, "events:stream"))
+		stop := c.runSinks(0)
+		for i := 0; i < 60 && strings.Contains(fmt.Sprint(c.bodies("events", 0)), "planted"); i++ {
+			time.Sleep(time.Second)
+		}
+		if stop(); !c.stores("planted") {
+			t.Fatal("the history is gone before the grace period")
+		}
+		for _, g := range c.Groups {
+			g.Mu.Lock()
+			g.Lose = 3
+			g.Mu.Unlock()
+		}
+		defer c.runSinks(0)()
+		info := c.await("e", api.JobSucceeded)
+		if left := c.bodies("events", 0); c.stores("planted") || len(left) != 2 || info.Value("documents") != 2 || len(info.Skipped) != 1 {
+			t.Errorf("%v are left after %+v", left, info)
 		}
 	})
 }

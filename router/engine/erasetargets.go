@@ -85,12 +85,14 @@ func (x *erasure) selected(c *placement.Collection, selectors []api.Selector) *t
 		t.replace = emptyEvent
 	}
 	t.matches = func(v *fsm.Stored, superseded hlc.Timestamp) bool {
-		if stream && superseded == 0 && api.EventOf(v.ID, v.Body).Type == api.ErasedEvent {
-			return false
-		}
-		return x.isSelected(selectors, v.ID, v.Body)
+		return !(stream && superseded == 0 && isEmptyEvent(api.EventOf(v.ID, v.Body))) && x.isSelected(selectors, v.ID, v.Body)
 	}
 	return t
+}
+
+// isEmptyEvent looks at the data too, because a client may append an event of any type.
+func isEmptyEvent(e api.Event) bool {
+	return e.Type == api.ErasedEvent && bytes.Equal(e.Data, doc.EmptyMap()) && e.Metadata == nil
 }
 
 // isSelected evaluates selectors. The job has only digests, so it learns the identifiers from its matches.

@@ -167,6 +167,12 @@ func (e *exporter) exportFolder(ctx context.Context, folder string, names []stri
 	files := newFolderNames(folder)
 	for _, name := range names {
 		view := views[name]
+		if all && view == nil {
+			if vault, _ := isVault(ctx, e.db.Collection(name)); vault { // the export reports an error
+				e.say("%s is a key vault, and is skipped (idb vault export writes its keys)", name)
+				continue
+			}
+		}
 		ending := exportEndings[e.format]
 		if view != nil {
 			ending = metadataEnding

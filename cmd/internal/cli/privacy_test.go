@@ -48,6 +48,7 @@ func TestKeyVault(t *testing.T) {
 	r.run("delete keyvault ada")
 	r.prints(r.run("backup create %s/b", dir), "keyvault: the keys")
 	r.run("vault export %s", keys)
+	r.prints(r.run("export --folder %s/all", dir), "keyvault is a key vault, and is skipped")
 
 	for name, err := range map[string]error{
 		"a version":      errOf(vault.Get(ctx, "ada", client.AtVersion(1))),

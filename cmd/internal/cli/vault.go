@@ -71,11 +71,16 @@ func createVault(ctx context.Context, vault *client.Collection) error {
 	return err
 }
 
+func isVault(ctx context.Context, c *client.Collection) (bool, error) {
+	policies, err := c.Policies(ctx)
+	return api.FindPolicy(policies, api.PolicyKeyVault) != nil, err
+}
+
 func (a *app) vaultExport(c *cli.Context) error {
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		vault := db.Collection(c.String("vault"))
-		policies, err := vault.Policies(ctx)
-		if err == nil && api.FindPolicy(policies, api.PolicyKeyVault) == nil {
+		marked, err := isVault(ctx, vault)
+		if err == nil && !marked {
 			err = refusedf("%s is not a key vault (mark it with idb vault create)", vault.Name())
 		}
 		if err != nil {

@@ -216,12 +216,13 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 		all = slices.DeleteFunc(all, func(c *backup.Copy) bool { return !c.Began.After(r.over) })
 	}
 	var wrong []error
-	var gaps [][2]client.Timestamp // in which an undropped collection cannot be restored
+	var gaps [][2]client.Timestamp // in which an undropped collection, or one with an erased ID, cannot be restored
 	for i, c := range all {
 		for _, k := range c.Collections {
-			if k.Why == backup.Undropped && i > 0 {
+			expected := k.Why == backup.Undropped || k.Why != "" && hasErasures(k.Name)
+			if expected && i > 0 {
 				gaps = append(gaps, [2]client.Timestamp{all[i-1].Time, c.Time})
-			} else if k.Why != "" && k.Why != backup.Undropped {
+			} else if k.Why != "" && !expected {
 				wrong = append(wrong, fmt.Errorf("copy %s: %s: %s", c.ID, k.Name, k.Why))
 			}
 		}
@@ -242,6 +243,10 @@ func (x *stage) checkCopies(ctx context.Context) []error {
 	x.c.note("%d copies were made, and %d moments of them compared", len(all), len(moments))
 	return wrong
 }
+
+// hasErasures reports whether a collection is that of the workload "erase". Its backups keep versions that
+// the cluster has erased.
+func hasErasures(collection string) bool { return strings.HasSuffix(collection, "-erase") }
 
 // letGo ends what holds history: for the next copy, or for a reader that did not come back.
 func (x *stage) letGo(ctx context.Context) (wrong []error) {
@@ -295,7 +300,7 @@ func (x *stage) compareCopy(ctx context.Context, store backup.Store, at client.T
 				return fmt.Errorf("%s/%s is %v, and the cluster had %v then", info.Name, d.ID, doc.Raw(b), then)
 			}
 		}
-		if want != len(have) {
+		if want != len(have) && !hasErasures(info.Name) {
 			return fmt.Errorf("%s has %d documents, and the cluster had %d then", info.Name, len(have), want)
 		}
 	}

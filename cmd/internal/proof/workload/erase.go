@@ -111,7 +111,11 @@ func (w *erasures) Client(s Session) Step {
 // submit keeps the files, because rewriting them would load a cluster that is in use.
 func (w *erasures) submit(ctx context.Context, db *client.DB, p *dataSubject) (client.JobInfo, error) {
 	selector := client.Selector{Collection: w.full(""), Path: "v", Values: []any{p.name}}
-	return db.Erase(ctx, []client.Selector{selector}, client.EraseOptions{ID: p.jobID(), KeepFiles: true})
+	o := client.EraseOptions{ID: p.jobID(), KeepFiles: true}
+	if !w.o.EraseIDs {
+		o.IDs = api.EraseNoIDs
+	}
+	return db.Erase(ctx, []client.Selector{selector}, o)
 }
 
 func (p *dataSubject) jobID() string { return p.name + "-erasure" }
@@ -158,7 +162,7 @@ func (w *erasures) check(ctx context.Context, db *client.DB, p *dataSubject) err
 			w.anomaly("version lost", "%s of %s at %s: stored %v, indexed %v", v.id, v.owner, v.at, stored, indexed)
 		}
 	}
-	for q := (client.ChangesQuery{Collection: c.Name()}); p.erase; {
+	for q := (client.ChangesQuery{Collection: c.Name()}); p.erase && w.o.EraseIDs; {
 		q.After = uint64(p.written[0].at)
 		page, err := db.Changes(ctx, q)
 		switch {

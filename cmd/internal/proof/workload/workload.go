@@ -78,6 +78,8 @@ type Options struct {
 	// Released leaves out what servers of the last release refuse: queries, and IDs that
 	// are no strings.
 	Released bool
+	// EraseIDs lets erasures remove IDs too, which leaves a gap in the cluster's point-in-time restores.
+	EraseIDs bool
 	// Mongo is for the workloads of MongoNames.
 	Mongo *mongo.Client
 }
