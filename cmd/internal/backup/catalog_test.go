@@ -57,6 +57,8 @@ func TestEverySettingIsNamed(t *testing.T) {
 			f.SetUint(uint64(api.OpenPortsRefused))
 		case f.Kind() == reflect.Bool:
 			f.SetBool(true)
+		case f.Type() == reflect.TypeFor[client.UserLimits]():
+			f.Set(reflect.ValueOf(client.UserLimits{Rate: 1}))
 		default:
 			t.Fatalf("a setting of the type %s", f.Type())
 		}
