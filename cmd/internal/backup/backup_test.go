@@ -298,6 +298,9 @@ func (x *target) SetSettings(_ context.Context, s client.Settings) (client.Setti
 	if s.OpenPorts == api.OpenPortsRefused && x.access == nil {
 		return s, errors.New("there are no users, so nobody could connect any more")
 	}
+	if s.Limits.Roles != "" && x.access != nil {
+		return s, &client.Error{Code: api.CodeBadRequest}
+	}
 	x.settings = s
 	return s, nil
 }

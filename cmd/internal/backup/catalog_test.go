@@ -68,3 +68,15 @@ func TestEverySettingIsNamed(t *testing.T) {
 		}
 	}
 }
+
+// A cluster with its own users rejects limits for roles that it lacks, which must not stop the restore.
+func TestLimitsOfUnknownRoles(t *testing.T) {
+	to, said := newTarget(), ""
+	to.access = &api.AccessState{}
+	from := &Copy{Operations: &Operations{}}
+	from.Settings = client.Settings{RetentionSeconds: 60, Limits: client.UserLimits{Rate: 1, Roles: "member"}}
+	err := restoreSettings(t.Context(), to, from, &client.Topology{}, true, func(f string, a ...any) { said += fmt.Sprintf(f+"\n", a...) })
+	if err != nil || to.settings.RetentionSeconds != 60 || !strings.Contains(said, "--limited-roles") {
+		t.Errorf("%+v: %v:\n%s", to.settings, err, said)
+	}
+}

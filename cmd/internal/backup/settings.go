@@ -43,6 +43,11 @@ func restoreSettings(ctx context.Context, to Target, from *Copy, now *client.Top
 	want.OpenPorts = 0 // the restore's own connection may depend on it
 	if empty {
 		set, err := to.SetSettings(ctx, want)
+		if errors.Is(err, client.ErrBadRequest) && want.Limits.Roles != "" { // a cluster with its own users may lack the roles
+			others := want
+			others.Limits = client.UserLimits{}
+			set, err = to.SetSettings(ctx, others)
+		}
 		if denied(err) && want.More() {
 			set, err = to.SetSettings(ctx, want.First())
 		}
