@@ -157,7 +157,8 @@ func (r *Authorizer) AdmitLiveQuery(caller *Principal) (done func(), e *api.Erro
 }
 
 // CheckLimits rejects limits for a role that does not exist, which would limit no user. A restore sets them
-// before it creates users and roles.
+// before it creates users and roles. The current list is accepted even if one of its roles was dropped,
+// because programs send back the settings that they have read.
 func (r *Authorizer) CheckLimits(ctx context.Context, limits api.UserLimits) *api.Error {
 	if limits.Roles == "" || limits.Roles == "*" {
 		return nil
@@ -167,6 +168,9 @@ func (r *Authorizer) CheckLimits(ctx context.Context, limits api.UserLimits) *ap
 	v, err := r.Opts.Placement.Refresh(ctx)
 	if err != nil {
 		return r.ToReadError(err, router.Subject{})
+	}
+	if limits.Roles == v.Settings.Limits.Roles {
+		return nil
 	}
 	for role := range strings.SplitSeq(limits.Roles, ",") {
 		if _, ok := v.Role(role); !ok && (len(v.Users) > 0 || role == "") {

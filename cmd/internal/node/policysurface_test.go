@@ -222,6 +222,10 @@ func testUserLimits(t *testing.T, s *securedDev) {
 	if _, err := s.dial("limited").Collection("open").Get(ctx, "a"); err != nil {
 		t.Errorf("the Go client does not retry: %v", err)
 	}
+	s.setGrants("dropped", client.Grant{Rights: api.RightRead, On: "open"})
+	s.must(limit(client.UserLimits{Rate: 1, Roles: "limited,dropped"}))
+	s.must(s.admin.DropRole(ctx, "dropped"))
+	s.must(limit(client.UserLimits{Rate: 2, Roles: "limited,dropped"}))
 	s.must(limit(client.UserLimits{Roles: "*"}))
 	expect("no limits", limited(), none)
 }
