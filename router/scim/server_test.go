@@ -93,6 +93,7 @@ func TestUsers(t *testing.T) {
 		{patch(ada, `{"op":"remove","path":"emails[type eq \"work\"]"}`), "=200", "!b@corp"},
 		{patch(ada, `{"op":"replace","path":"active","value":true},{"op":"replace","path":"activ","value":true}`), "=400", "invalidPath"},
 		{patch(ada, `{"op":"replace","path":"active","value":"perhaps"}`), "=400"},
+		{patch(ada, `{"op":"replace","value":{"active":null}},{"op":"add","path":"active"}`), "=200", `"active":false`},
 		{patch(ada, `{"op":"remove","path":"userName"}`), "=400", "mutability"},
 		{`PUT ` + ada + ` {` + userSchema + `,"userName":"lovelace"}`, "=200", `"active":false`, "!givenName"},
 		{filter(`userName eq "ada"`), `"totalResults":0`},
