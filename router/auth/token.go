@@ -92,7 +92,8 @@ func (l *Logins) token(ctx context.Context, token string) (*Identity, error) {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token lacks the claim %s, which names its user (idb provider set --user selects another claim)", cmp.Or(p.User, "sub"))
 		}
 		// A provider may accept unverified addresses (OpenID Connect Core, sections 5.1 and 5.7).
-		if verified := claims[p.User+"_verified"]; (p.User == "email" || p.User == "phone_number") && verified != true && verified != "true" {
+		last := p.User[strings.LastIndexByte(p.User, '.')+1:]
+		if verified := claimAt(claims, p.User+"_verified"); (last == "email" || last == "phone_number") && verified != true && verified != "true" {
 			return nil, api.Refuse(api.CodeNotLoggedIn, "the token's %s is not verified: its claim %[1]s_verified must be true (verify it at the provider, or name users by another claim: idb provider set --user)", p.User)
 		}
 		return &Identity{User: p.Name + ":" + name, signer: key, Claims: api.Claims{Groups: namesIn(claimAt(claims, cmp.Or(p.Groups, "groups"))), Until: uint64(max(checked.Expiry.Unix(), 1)), Values: access.ClaimsFromJSON(payload)}}, nil

@@ -125,6 +125,9 @@ func restoreAccess(ctx context.Context, to Target, from *Copy, o RestoreOptions)
 	switch {
 	case errors.Is(err, client.ErrAlreadyExists):
 		o.Say("not restored: users and roles, because the cluster already has users")
+		if len(all.Directory)+len(all.Revoked) > 0 {
+			o.Say("not restored, for the same reason: provisioned users and groups, and revoked certificates")
+		}
 	case errors.Is(err, client.ErrBadRequest) && len(all.Users) == 0:
 		o.Say("not restored: %d roles and %d identity providers: %v", len(all.Roles), len(all.Providers), err)
 	case err != nil:
