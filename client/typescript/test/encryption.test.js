@@ -43,7 +43,7 @@ test("the shared vectors", async () => {
 test("clients that race for the first use get one key", async () => {
   const ciphertexts = await Promise.all(Array.from({ length: 8 }, () => open().encryptDeterministic("race", "f", 1)));
   assert.equal(new Set(ciphertexts.map(({ bytes }) => toHex(bytes))).size, 1);
-  assert.ok((await open().listKeys().toArray()).some(({ _id }) => _id === "race"));
+  assert.ok((await open().listKeys().toArray()).some(({ _id, _version }) => _id === "race" && _version === 1));
   assert.notDeepEqual(await open().encrypt("race", 1), await open().encrypt("race", 1));
 });
 
