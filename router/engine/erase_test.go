@@ -127,6 +127,29 @@ func TestEraseSurvivesFailures(t *testing.T) {
 	})
 }
 
+// A renamed collection, and so its branch, keeps the hash name of whichever collection gets its old name.
+func TestEraseSparesBranchOfAnotherCollection(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		c.alter(api.AlterRequest{Action: api.AlterRename, Name: "items", To: "things"})
+		c.alter(api.AlterRequest{Action: api.AlterCreate, Name: "items"})
+		c.Put("n1", "things", "d7", routertest.M{"n": 1})
+		id := c.submitArgs(api.JobBranch, api.BranchArgs{Name: "trial", Collections: []string{"things"}})
+		routertest.Until(t, "the branch is made", func() bool {
+			c.ReconcileIndexes(t)
+			return !c.Places.View().Job(id).Active()
+		})
+		c.await(id, api.JobSucceeded)
+
+		for name, want := range map[string]uint64{"items": 0, "things": 1} {
+			c.submit(*c.erasure(name, api.EraseArgs{DryRun: true}, `"d7"`, name+":_id"))
+			if info := c.await(name, api.JobSucceeded); info.Value("documents in trial.things") != want {
+				t.Errorf("an erasure in %s: %+v", name, info)
+			}
+		}
+	})
+}
+
 func TestEraseIsChecked(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
 		root := c.user("root")

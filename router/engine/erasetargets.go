@@ -67,12 +67,23 @@ func (x *erasure) selectorsOf(v *placement.View, c *placement.Collection) []api.
 	if p := c.Policy(api.PolicyBranch); p != nil {
 		_ = doc.Raw(p.Body).Decode(&origin) // validated when it was set
 	}
+	// Unrelated collections can share a hash name, so it decides only if the branch's source is not known.
+	sourceKnown := slices.ContainsFunc(origin.Collections, func(name string) bool {
+		if api.InDatabase(origin.Name, name) != c.Name {
+			return false
+		}
+		source, e := collectionSince(v, name, origin.At)
+		return e == nil && source.Policy(api.PolicyBranch) == nil
+	})
 	return slices.DeleteFunc(slices.Clone(x.Selectors), func(s api.Selector) bool {
 		hash := s.Collection
 		if source, ok := v.Collection(s.Collection); ok {
 			hash = source.Hash()
 		}
-		related := (origin.Name != "" || c.Dropping()) && c.Hash() == hash // a restored branch has its own hash name
+		related := c.Dropping() && c.Hash() == s.Collection
+		if origin.Name != "" {
+			related = !sourceKnown && c.Hash() == hash // a restored branch has its own hash name
+		}
 		related = related || slices.Contains(origin.Collections, s.Collection) && api.InDatabase(origin.Name, s.Collection) == c.Name
 		return s.Collection != "" && s.Collection != c.Name && !related
 	})
