@@ -255,7 +255,7 @@ func RandomPlan(seed uint64, workloads []string, moves bool) *Plan {
 		n.majority()
 	}
 	// Drawn last, so that the rest of a seed's plan does not depend on them.
-	if mongo := workload.MongoNames(); slices.Equal(workloads, workload.Names()) && rng.IntN(6) == 0 {
+	if mongo := workload.MongoNames(); slices.Equal(workloads, workload.DefaultNames()) && rng.IntN(6) == 0 {
 		p.Load = append(p.Load, mongo[rng.IntN(len(mongo))])
 	}
 	if rng.IntN(3) == 0 && !p.has("recover without") {

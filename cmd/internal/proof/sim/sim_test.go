@@ -151,7 +151,7 @@ func TestSeeds(t *testing.T) {
 	} else if testing.Short() {
 		n = min(n, 4)
 	}
-	names := workload.Names()
+	names := workload.DefaultNames()
 	if *loadFlag != "" {
 		names = strings.Split(*loadFlag, ",")
 	}

@@ -74,7 +74,7 @@ func (o Options) withDefaults() Options {
 		o.Clients = 32
 	}
 	if len(o.Workloads) == 0 {
-		o.Workloads = workload.Names()
+		o.Workloads = workload.DefaultNames()
 		if o.Mongo != nil {
 			o.Workloads = workload.MongoNames()
 		}

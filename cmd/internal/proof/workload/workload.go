@@ -127,7 +127,7 @@ var makers = []struct {
 	{"consumer", "a consumer group whose workers join, stall and crash during writes", newConsumers, false},
 	{"live", "live queries compared with the answers at their timestamps", newLive, false},
 	{"branch", "branches and reverts during writes", newBranches, false},
-	{"erase", "erasures of persons beside other writes", newErasures, false},
+	{"erase", "erasures of persons beside other writes (only if it is named)", newErasures, false},
 	{"bank", "transfers between accounts in transactions, and sums of all accounts", newBank, false},
 	{"append", "transactions that read lists and append to them", newAppends, false},
 	{"skew", "transactions that write less than they depend on, and read-only ones", newSkew, false},
@@ -153,6 +153,12 @@ var makers = []struct {
 
 // Names are those of all workloads that speak idb's own protocol.
 func Names() []string { return names(false) }
+
+// DefaultNames are the Names that run if none is chosen. An erasure also strips the stored results of other
+// clients' requests.
+func DefaultNames() []string {
+	return slices.DeleteFunc(Names(), func(name string) bool { return name == "erase" })
+}
 
 // MongoNames are those of the workloads that speak MongoDB's protocol, by its makers' driver.
 func MongoNames() []string { return names(true) }
@@ -181,11 +187,11 @@ func Transactional(name string) bool {
 	return slices.Contains([]string{"bank", "append", "skew", "where", "unique", "mongo-bank", "mongo-append"}, name)
 }
 
-// New makes workloads by name; without names, all of them.
+// New makes workloads by name; without names, the default ones.
 func New(o Options, names ...string) ([]Workload, error) {
 	o = o.withDefaults()
 	if len(names) == 0 {
-		names = Names()
+		names = DefaultNames()
 		if o.Mongo != nil {
 			names = MongoNames()
 		}
