@@ -81,13 +81,22 @@ func FuzzRevision(f *testing.F) {
 // A setting that revisions did not record would be reset by a point-in-time restore.
 func TestRevisionHasEverySetting(t *testing.T) {
 	s := emptyState()
-	for _, f := range reflect.ValueOf(&s.Settings).Elem().Fields() {
-		if f.CanUint() {
-			f.SetUint(1)
-		} else {
-			f.SetBool(true)
+	var fill func(reflect.Value)
+	fill = func(v reflect.Value) {
+		switch v.Kind() {
+		case reflect.Struct:
+			for _, f := range v.Fields() {
+				fill(f)
+			}
+		case reflect.Bool:
+			v.SetBool(true)
+		case reflect.String:
+			v.SetString("a")
+		default:
+			v.SetUint(1)
 		}
 	}
+	fill(reflect.ValueOf(&s.Settings).Elem())
 	for _, record := range s.settingsPart() {
 		if r, err := decodeRevision(revision{1, record}); err != nil || r.Settings != s.Settings {
 			t.Errorf("%+v became %+v, %v", s.Settings, r.Settings, err)
