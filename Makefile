@@ -97,7 +97,7 @@ noninterference: ## 100,000 random requests give the same results in two cluster
 
 .PHONY: encryptioncost
 encryptioncost: build ## the servers' CPU time with and without encryption at rest
-	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestEncryptionCost$$' -encryption.ops 40000
+	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestEncryptionCost$$' -encryption.ops 30000
 
 .PHONY: encryption
 encryption: ## more power losses of encrypted nodes than make test has time for

@@ -43,6 +43,10 @@ func IsDataFile(name string) bool {
 // deleted before the call, and none is under an older data key. It waits for the readers of old files.
 // After each compaction it pauses for what rest returns. One call may run at a time.
 func (e *Engine) Rewrite(ctx context.Context, rest func(step time.Duration) time.Duration) error {
+	return e.rewrite(ctx, rewriteBytes, rest)
+}
+
+func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.Duration) time.Duration) error {
 	if err := e.acquire(); err != nil {
 		return err
 	}
@@ -56,7 +60,7 @@ func (e *Engine) Rewrite(ctx context.Context, rest func(step time.Duration) time
 	if err != nil {
 		return err
 	}
-	bounds, err := e.rewriteBounds()
+	bounds, err := e.rewriteBounds(spanBytes)
 	if err != nil {
 		return err
 	}
@@ -79,8 +83,8 @@ func (e *Engine) Rewrite(ctx context.Context, rest func(step time.Duration) time
 	return e.awaitDeletions(ctx)
 }
 
-// rewriteBounds divides the key space, so that no compaction needs much time or disk.
-func (e *Engine) rewriteBounds() ([][]byte, error) {
+// rewriteBounds divides the key space, so that a compaction reads about spanBytes.
+func (e *Engine) rewriteBounds(spanBytes float64) ([][]byte, error) {
 	levels, err := e.db.SSTables()
 	if err != nil {
 		return nil, err
@@ -93,7 +97,7 @@ func (e *Engine) rewriteBounds() ([][]byte, error) {
 	bounds, size := [][]byte{{0}}, 0.0
 	for _, t := range tables {
 		bound := t.Smallest.UserKey[:min(len(t.Smallest.UserKey), boundBytes)]
-		if size >= rewriteBytes && bytes.Compare(bound, bounds[len(bounds)-1]) > 0 {
+		if size >= spanBytes && bytes.Compare(bound, bounds[len(bounds)-1]) > 0 {
 			bounds, size = append(bounds, bytes.Clone(bound)), 0
 		}
 		size += float64(t.Size) * perTableByte

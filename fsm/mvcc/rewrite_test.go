@@ -88,6 +88,37 @@ func TestRewrite(t *testing.T) {
 	}
 }
 
+// A rewrite in many spans goes on beside writes, flushes and compactions.
+func TestRewriteUnderLoad(t *testing.T) {
+	disk, keys := pvfs.NewMem(), crypt.NewKeyring()
+	e, err := OpenEngine("state", EngineOptions{FS: keys.FS(disk), MemTableBytes: 128 << 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	const groups, rows = 6, 150 * 2
+	for g := range placement.GroupID(groups) {
+		fill(t, e, g, 150, 2, 600, 1)
+		start, end := GroupSpan(g)
+		if err := e.db.Compact(t.Context(), start, end, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	keys.Add(2, []byte(rand.Text()+"123456"))
+	spans, done := 0, make(chan error, 1)
+	go func() {
+		done <- e.rewrite(t.Context(), 1, func(time.Duration) time.Duration { spans++; return 0 })
+	}()
+	for i := uint64(0); len(done) == 0 && i < 60; i++ {
+		fill(t, e, placement.GroupID(i%2*3), 150, 2, 600, i)
+	}
+	u := crypt.Usage{}
+	err = errors.Join(<-done, e.Check(), u.Add(disk, "state", func(name string) (int64, bool) { return 0, IsDataFile(name) }))
+	if got := countRows(t, e); err != nil || spans < groups/2 || u.Except(2) != 0 || got != groups*rows {
+		t.Errorf("%d spans, usage %v, %d rows, %v", spans, u, got, err)
+	}
+}
+
 func countRows(t *testing.T, e *Engine) (n int) {
 	it, err := e.db.NewIter(nil)
 	if err != nil {

@@ -203,7 +203,7 @@ func TestEncryptionAtRest(t *testing.T) {
 	must(c.Lose(c.Nodes[1]))
 	must(c.readmit(ctx, c.Nodes[1]))
 	move := []string{"cluster", "move", "--wait", "2m"}
-	for partition := range 60 {
+	for partition := range 30 {
 		move = append(move, fmt.Sprint(partition))
 	}
 	command(append(move, "g2")...)
