@@ -145,7 +145,7 @@ func documentedType(message string, f schemaField) string {
 	}
 	switch f.Name {
 	case "Now", "Time", "CreatedAt", "UpdatedAt", "AtTime", "Clock":
-		if message != "RecoveryInfo" { // its Time is in Unix milliseconds
+		if message != "RecoveryInfo" && message != "DataKey" { // their times are in Unix milliseconds
 			return "time"
 		}
 	}
