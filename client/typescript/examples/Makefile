@@ -1,6 +1,6 @@
 # The task boards. The root Makefile builds bin/idb and runs `test` as `make board`.
 export PATH := $(abspath ../../../bin):$(PATH)
-APPS = next-board react-router-board
+APPS = next-board react-router-board browser-board
 NPM_CI = npm ci --ignore-scripts --no-audit --no-fund
 
 .PHONY: $(APPS) sdk test
@@ -16,4 +16,4 @@ test: sdk
 	cd .. && npx biome ci --error-on-warnings examples
 	for app in $(APPS); do (cd $$app && $(NPM_CI) && npm run build) || exit 1; done
 	cd ../../../cmd/internal/dashboard/web && $(NPM_CI)
-	node --test boards.test.js
+	node --test --test-concurrency 1 boards.test.js browser-board.test.js
