@@ -41,9 +41,15 @@ var discovery scim.Server
 
 func init() {
 	schema.SetAllowStringValues(true) // Microsoft Entra ID deactivates with the string "False"
+	// The library sends a missing URI as an empty string, which strict clients reject.
+	bearer := optional.NewString("https://www.rfc-editor.org/rfc/rfc6750")
 	args := &scim.ServerArgs{ServiceProviderConfig: &scim.ServiceProviderConfig{
 		SupportPatch: true, SupportFiltering: true, MaxResults: maxResults,
-		AuthenticationSchemes: []scim.AuthenticationScheme{{Type: scim.AuthenticationTypeOauthBearerToken, Name: "API key", Description: "An API key with the provision permission"}},
+		DocumentationURI: optional.NewString("https://www.rfc-editor.org/rfc/rfc7644"),
+		AuthenticationSchemes: []scim.AuthenticationScheme{{
+			Type: scim.AuthenticationTypeOauthBearerToken, Name: "API key", Description: "An API key with the provision permission",
+			SpecURI: bearer, DocumentationURI: bearer,
+		}},
 	}}
 	for _, endpoint := range []string{"Users", "Groups"} {
 		s := resourceTypes[endpoint].schema

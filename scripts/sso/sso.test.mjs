@@ -84,4 +84,20 @@ test('single sign-on', async (t) => {
     await send('PATCH', `/Users/${id}`, { Operations: [{ op: 'Replace', path: 'active', value: 'False' }] })
     await until('the user is rejected', () => person('get', 'orders', 'o1').then(() => false, (e) => /is deactivated/.test(e.stderr)))
   })
+
+  await t.test('a restored cluster has the provisioned users and the revocations', async (t) => {
+    const restored = Object.assign(new Cluster(), { port: cluster.port + 50 })
+    t.after(() => restored.end())
+    const [backup, backupKey] = [join(cluster.dir, 'backup'), join(cluster.dir, 'backup.key')]
+    await cluster.idb('cert', 'revoke', '--serial', 'abc123')
+    await cluster.idb('backup', 'key', backupKey)
+    await Promise.all([cluster.idb('backup', 'create', backup, '--key-file', backupKey), restored.start(1)])
+    await restored.idb('cluster', 'init', '--nodes', `127.0.0.1:${restored.port}`, '--shards', '1', '--replicas', '1')
+    await restored.idb('backup', 'restore', backup, '--key-file', backupKey)
+    restored.env = cluster.env
+    assert.match(await restored.idb('cert', 'revoked'), /abc123/)
+    const users = (c) => fetch(c.url() + 'scim/v2/corp/Users', { headers: { Authorization: `Bearer ${key}` } }).then((r) => r.text())
+    assert.match(await users(restored), /"active":false.*"userName":"eve"/)
+    assert.equal(await users(restored), (await users(cluster)).replaceAll(cluster.url(), restored.url()))
+  })
 })
