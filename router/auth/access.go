@@ -233,11 +233,11 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 			n.rights = api.RightManage
 		}
 		of, _, entries := unique.Named(n.on) // unique index entries belong to their collection
+		if n.on == api.SessionRecords && c.keepsRecords(req) {
+			continue
+		}
 		whole := v.Allowed(u, n.rights, of)
 		if !whole {
-			if n.on == api.SessionRecords && c.keepsRecords(req) {
-				continue
-			}
 			prefixes := v.Prefixes(u, n.rights, of)
 			if len(prefixes) == 0 || entries {
 				return Denial(u.Name, n.rights, n.on)

@@ -73,6 +73,11 @@ func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restr
 		return false, nil
 	}
 	of, _, entries := unique.Named(n.on)
+	if api.IsBookkeeping(of) || api.IsTemporary(of) {
+		if name, rules := s.policyRules(""); rules != nil {
+			return true, api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s restricts user %s, and %s can have data of any collection", name, s.user.Name, of)
+		}
+	}
 	name, rules := s.policyRules(of)
 	switch {
 	case rules == nil:

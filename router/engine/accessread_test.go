@@ -384,6 +384,16 @@ func TestPolicyReachesLaggingNode(t *testing.T) {
 	}
 }
 
+// Dead letters, stored responses and unfinished branches have copies of documents, and no policy.
+func TestPolicyClosesSystemCollections(t *testing.T) {
+	c := newReadCluster(t)
+	for _, name := range []string{api.ConsumerRecords, api.SessionRecords, api.TemporaryPrefix + "branch.x.0"} {
+		_, e := c.ada.Count(t.Context(), &api.CountRequest{Collection: name})
+		c.expect(api.CodeNotAllowed, e)
+	}
+	c.expect(api.CodeOK, c.engine.Auth.Authorize(c.ada.caller, api.KindGet, &api.GetRequest{Collection: api.SessionRecords, IDs: []string{"a"}}))
+}
+
 // TestPolicyUsesIndex compares a policy on an indexed field with the same filter written by hand.
 func TestPolicyUsesIndex(t *testing.T) {
 	c := newReadCluster(t)
