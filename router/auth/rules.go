@@ -79,6 +79,9 @@ func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restr
 		}
 	}
 	name, rules := s.policyRules(of)
+	if q, ok := req.(*api.AlterRequest); ok && rules == nil && n.on == q.Name {
+		name, rules = q.Name, s.retainedRules(q)
+	}
 	switch {
 	case rules == nil:
 		return false, nil
@@ -91,6 +94,23 @@ func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restr
 		q.Progress = false // progress counts all documents
 	}
 	return true, nil
+}
+
+// retainedRules returns the rules of a policy that restricts the scope in a dropped collection which a request
+// undrops or purges, or nil. Under a new name, another role could exempt the user.
+func (s Scope) retainedRules(q *api.AlterRequest) *access.Rules {
+	if q.Action != api.AlterUndrop && q.Action != api.AlterPurge {
+		return nil
+	}
+	for c := range s.view.Collections.Retained() {
+		if c.Name != q.Name || q.Number != 0 && c.ID != placement.CollectionID(q.Number) {
+			continue
+		}
+		if rules := access.Bind(s.view, c.Name, c, s.Subject()); rules != nil && rules.Policy {
+			return rules
+		}
+	}
+	return nil
 }
 
 // manages reports whether a request changes the catalog. A rename or a clone also moves documents or definitions

@@ -394,6 +394,20 @@ func TestPolicyClosesSystemCollections(t *testing.T) {
 	c.expect(api.CodeOK, c.engine.Auth.Authorize(c.ada.caller, api.KindGet, &api.GetRequest{Collection: api.SessionRecords, IDs: []string{"a"}}))
 }
 
+func TestPolicyOfDroppedCollection(t *testing.T) {
+	c, ctx := newReadCluster(t), t.Context()
+	c.role("scratch", api.Grant{Rights: api.RightRead | api.RightWrite | api.RightManage, On: "mine"})
+	eve := c.login("eve", "member", "scratch")
+	_, e := c.admin.Alter(ctx, &api.AlterRequest{Name: "items", Action: api.AlterDrop})
+	c.expect(api.CodeOK, e)
+	for _, req := range []api.AlterRequest{{Name: "items", Action: api.AlterUndrop, To: "mine"}, {Name: "items", Action: api.AlterPurge}} {
+		_, e = eve.Alter(ctx, &req)
+		c.expect(api.CodeNotAllowed, e)
+	}
+	_, e = c.login("bob", "owner").Alter(ctx, &api.AlterRequest{Name: "items", Action: api.AlterUndrop})
+	c.expect(api.CodeOK, e)
+}
+
 // TestPolicyUsesIndex compares a policy on an indexed field with the same filter written by hand.
 func TestPolicyUsesIndex(t *testing.T) {
 	c := newReadCluster(t)
