@@ -137,7 +137,11 @@ func (r *Executor) GetFor(ctx context.Context, caller *auth.Principal, req *api.
 		if hides(rules) {
 			return r.getVisible(ctx, rules, req)
 		}
-		return r.Get(ctx, req)
+		reply, e := r.Get(ctx, req)
+		if stale := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); stale != nil {
+			return nil, stale // the policy has arrived since the first check, and may have routed the read
+		}
+		return reply, e
 	})
 }
 
@@ -205,7 +209,11 @@ func (r *Executor) HistoryFor(ctx context.Context, caller *auth.Principal, req *
 		if hides(rules) {
 			return r.visibleHistory(ctx, rules, req)
 		}
-		return r.History(ctx, req)
+		reply, e := r.History(ctx, req)
+		if stale := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); stale != nil {
+			return nil, stale // the policy has arrived since the first check, and may have routed the read
+		}
+		return reply, e
 	})
 }
 
