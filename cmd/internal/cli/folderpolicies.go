@@ -98,16 +98,7 @@ func (m *importer) setPolicies(ctx context.Context, jobs []importJob) error {
 			missing += m.addReferences(ctx, p, jobs)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, m.patience)
-		coll := m.db.Collection(p.collection)
-		have, err := coll.Policies(ctx)
-		if old := api.FindPolicy(have, p.Kind); err == nil && old == nil {
-			p.Conditional = true
-			_, err = coll.SetPolicy(ctx, p.PolicyChange)
-		} else if err == nil && doc.Compare(old.Body, p.Body) != 0 {
-			err = errors.New("the collection has a different one")
-		}
-		if cancel(); err != nil {
+		if err := m.setPolicy(ctx, p); err != nil {
 			missing++
 			m.say("%s: the %s was not imported: %s", p.collection, p.Kind, oneLine(err))
 		}
@@ -116,6 +107,21 @@ func (m *importer) setPolicies(ctx context.Context, jobs []importJob) error {
 		return withCode(exitIncomplete, fmt.Errorf("%s not imported", plural(missing, "definition")))
 	}
 	return nil
+}
+
+// setPolicy sets a policy unless the collection has one of its kind, which must then be equal.
+func (m *importer) setPolicy(ctx context.Context, p importedPolicy) error {
+	ctx, cancel := context.WithTimeout(ctx, m.patience)
+	defer cancel()
+	coll := m.db.Collection(p.collection)
+	have, err := coll.Policies(ctx)
+	if old := api.FindPolicy(have, p.Kind); err == nil && old == nil {
+		p.Conditional = true
+		_, err = coll.SetPolicy(ctx, p.PolicyChange)
+	} else if err == nil && doc.Compare(old.Body, p.Body) != 0 {
+		err = errors.New("the collection has a different one")
+	}
+	return err
 }
 
 // addReferences adds the references whose targets are part of the import, and returns how many are missing.

@@ -391,6 +391,11 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 		if err != nil {
 			return err
 		}
+		for _, p := range meta.policies {
+			if p.Kind == api.PolicyAccess && !m.dryRun { // before the documents, because the import may stop
+				_ = m.setPolicy(ctx, importedPolicy{job.collection, p}) // setPolicies tries again, and reports a failure
+			}
+		}
 	} else {
 		run.begin = func(ctx context.Context, blanks []byte) error {
 			return create(ctx, func(ctx context.Context) error {
