@@ -792,6 +792,9 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 		if e != nil {
 			return nil, e
 		}
+		if e := r.CheckForwarded(caller == nil, req.Collection, req.Epoch); e != nil { // v may be newer than at the first check
+			return nil, e
+		}
 		key := fsm.ReadKey{Partition: router.PartitionOf(v, c, req.Document), Epoch: v.Epoch, Collection: c.ID, ID: strings.Clone(req.Document)}
 		e = r.OnLeader(ctx, v, v.Owner(key.Partition), req.Direct, s,
 			func(ctx context.Context, g router.Group) error {
