@@ -384,6 +384,11 @@ func (r *Authorizer) RedactStatus(caller *Principal, s *api.NodeStatus) {
 		s.Groups = slices.Clone(s.Groups)
 		for i := range s.Groups {
 			s.Groups[i].Documents, s.Groups[i].Bytes, s.Groups[i].Digest = 0, 0, 0
+			leases := slices.Clone(s.Groups[i].Leases)
+			for j := range leases {
+				leases[j].Versions, leases[j].Bytes = 0, 0
+			}
+			s.Groups[i].Leases = leases
 		}
 	}
 }

@@ -359,9 +359,9 @@ func TestChangingAccessPolicy(t *testing.T) {
 	c.setPolicy(api.CodeBadPolicy, c.admin, api.AlterSetPolicy, api.PolicyExpansion, `{"migration": "m", "forward": {"m": "$n"}, "reverse": {"n": "$m"}, "keep": "new"}`)
 
 	for s, want := range map[*Session]uint64{c.ada: 0, c.admin: 7} {
-		status := api.NodeStatus{Groups: []api.GroupStatus{{Documents: 7}}}
-		if c.engine.Auth.RedactStatus(s.caller, &status); status.Groups[0].Documents != want {
-			t.Errorf("the status counts %d documents, want %d", status.Groups[0].Documents, want)
+		status := api.NodeStatus{Groups: []api.GroupStatus{{Documents: 7, Leases: []api.HistoryLease{{Bytes: 7}}}}}
+		if c.engine.Auth.RedactStatus(s.caller, &status); status.Groups[0].Documents != want || status.Groups[0].Leases[0].Bytes != want {
+			t.Errorf("the status has %+v, want sizes of %d", status.Groups[0], want)
 		}
 	}
 }

@@ -244,7 +244,10 @@ func (s *Session) listConsumers(ctx context.Context, v *placement.View, name str
 			return err
 		})
 	}
-	retained := s.e.retainedBytes(ctx)
+	var retained map[string]uint64
+	if !scope.Restricted("") || scope.Has(api.RightOperate|api.RightMonitor, "") { // the bytes count hidden documents
+		retained = s.e.retainedBytes(ctx)
+	}
 	if err := all.Wait(); err != nil {
 		return nil, err
 	}
