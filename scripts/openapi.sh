@@ -18,11 +18,22 @@ done
 url=$(grep -o -m 1 'http://[0-9.:]*' "$dir/log")
 IDB_ADDR=$(sed -n 's/.*export IDB_ADDR=//p' "$dir/log")
 export IDB_ADDR
+"$idb" put books dune '{"title": "Dune", "copies": 3}'
+"$idb" index create books title
+"$idb" stream create loans
+"$idb" stream append loans loan-1 '{"type": "opened"}'
+"$idb" view create stock books '[{"$match": {"copies": {"$gt": 0}}}]' --materialized
+"$idb" consumer create mailer books
+rm -rf "$dir/archive"
+"$idb" sink create archive books "$dir/archive"
 head -c 18 /dev/urandom | base64 >"$dir/password"
 "$idb" user create admin --role admin --password-file "$dir/password"
 key=$(IDB_USER=admin IDB_PASSWORD_FILE=$dir/password "$idb" key create test --role admin)
 
+cat scripts/schemathesis.toml scripts/schemathesis-existing.toml >"$dir/existing.toml"
 cd "$dir"
-./python/bin/schemathesis --config-file ../../scripts/schemathesis.toml run "$url/v1/openapi.json" \
-    --header "Authorization: Bearer $key" --phases "${PHASES:-examples,fuzzing}" --suppress-health-check all \
-    --max-examples "${EXAMPLES:-10}" "$@"
+for config in existing.toml ../../scripts/schemathesis.toml; do
+    ./python/bin/schemathesis --config-file "$config" run "$url/v1/openapi.json" \
+        --header "Authorization: Bearer $key" --phases "${PHASES:-examples,fuzzing}" --suppress-health-check all \
+        --max-examples "${EXAMPLES:-25}" "$@"
+done
