@@ -228,6 +228,9 @@ func document(ctx context.Context, db *client.DB, q documentAsk) (any, error) {
 	if err != nil {
 		return nil, api.Refuse(api.CodeBadID, "%v", err)
 	}
+	if q.Collection == api.SessionRecords { // the node's client may read them for any user
+		return nil, api.Refuse(api.CodeNotAllowed, "permission denied: only the server reads %s by ID", api.SessionRecords)
+	}
 	d, err := db.Collection(q.Collection).Get(ctx, id)
 	if err != nil {
 		return nil, err
