@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -309,6 +310,7 @@ func TestGuardedStatements(t *testing.T) {
 		}
 
 		// A statement in a transaction is validated with the hidden field that the schema requires.
+		synctest.Wait() // the last commit releases its locks after its response
 		id := OperationID{Key: "k", Number: 1}
 		tx, err := c.ada.BeginInteractive(t.Context(), id, true, nil)
 		if err != nil {
