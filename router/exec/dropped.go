@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -34,7 +35,7 @@ func (r *Executor) readableAt(ctx context.Context, name string, at uint64) (*pla
 			return nil, nil, e
 		}
 	}
-	if v.Rebound(name, at) {
+	if owner, _, _ := unique.Named(name); v.Rebound(owner, at) { // the entries of unique values follow their collection
 		e = api.Refuse(api.CodeCollectionNotFound, "the name %s was changed by a rename or an undrop after the timestamp of this read, and has no collection of that time (use the name that the collection had then)", name)
 		e.Version, e.Mongo = v.Journal.Latest(), api.MongoQueryKilled
 		return nil, nil, e

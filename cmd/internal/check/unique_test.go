@@ -195,3 +195,36 @@ func TestUniqueValuesOutliveRetention(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 }
+
+// After a swap, the name of the entries must not lead to those of the other collection.
+func TestUniqueValuesBesideSwap(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	d, err := node.StartDev(ctx, node.DevConfig{Dir: t.TempDir(), Nodes: 1, Shards: 1, Partitions: 3}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Shutdown(ctx)
+	db, err := client.Dial(ctx, "idb://"+strings.Join(d.Addrs(), ","))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	for _, name := range []string{"a", "b"} {
+		if _, err := db.CreateCollection(ctx, name, client.CollectionOptions{Unique: []client.Unique{{Fields: []string{"email"}}}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := db.Collection(name).Put(ctx, "u", client.D{"email": name}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	swap := sync.OnceFunc(func() { // when documents have been read, and entries have not
+		if err := db.SwapCollections(ctx, "a", "b"); err != nil {
+			t.Error(err)
+		}
+	})
+	all := UniqueFields(ctx, db, Options{Progress: func(uint64, uint64) { swap() }})
+	if len(all) != 2 || all[0].Found+all[1].Found != 0 || all[0].Error+all[1].Error != "" {
+		t.Errorf("%+v", all)
+	}
+}
