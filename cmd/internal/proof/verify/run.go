@@ -191,13 +191,18 @@ func (e *LeftError) Error() string {
 // Unwrap is why.
 func (e *LeftError) Unwrap() error { return e.Err }
 
+// catalogPatience is how long the creation or removal of all workloads' collections may take.
+func (r *run) catalogPatience() time.Duration {
+	return r.o.Patience * time.Duration(1+len(r.o.Workloads)/5)
+}
+
 // clean removes what the run has made, also when ctx has ended.
 func (r *run) clean(ctx context.Context) error {
 	if r.o.Breaker != nil && ctx.Err() != nil {
 		return nil // the cluster goes with it
 	}
 	r.o.Progress(Progress{Phase: "cleaning up", Worked: r.worked, Counts: r.past})
-	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.o.Patience)
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.catalogPatience())
 	defer cancel()
 	for {
 		n, err := removeRun(bounded, r.dbs[0], r.prefix)
@@ -226,7 +231,7 @@ func (r *run) round(ctx context.Context, n int) error {
 	}
 	// Collections are made whole or not at all: what an interrupt left on its way
 	// would come to be after everything was removed.
-	making, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.o.Patience)
+	making, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.catalogPatience())
 	defer cancel()
 	load, err := workload.Start(making, r.dbs, workload.LoadOptions{
 		Share: share(r.o.Clients, r.o.Workloads), Patience: r.o.Patience, Impatience: 0.01, Pace: r.o.Pace, Seed: r.o.Seed + uint64(n),
