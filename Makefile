@@ -29,10 +29,11 @@ build: ## build bin/idb
 demo: build ## three nodes, a cluster, the cities of the world; until Ctrl-C (DEMO_ONCE=1: ends by itself)
 	@bash scripts/demo.sh
 
-# Tests have memory to spare and little time: garbage is collected less often.
+# Tests have memory to spare and little time: garbage is collected less often. They often wait, so three
+# packages run at once. make check runs go vet.
 .PHONY: test
 test: build ## all tests, also of each SDK whose toolchain is installed (twenty minutes on two cores)
-	GOGC=400 $(GO) test -timeout 30m ./...
+	GOGC=400 $(GO) test -vet=off -p 3 -timeout 30m ./...
 	@GO=$(GO) bash scripts/sdks.sh test conformance
 
 .PHONY: conformance

@@ -90,7 +90,7 @@ var (
 	// or need particular files or hosts; the guides execute those commands.
 	selfContained = regexp.MustCompile(`^idb (put|get|update|delete|restore|history|scan|count|find|query|distinct|aggregate|txn|collection|index|export|` +
 		`backup (create|list|verify|restore|expire|schedule)|role|access|audit|user (list|roles|drop)|check|version|cluster (status|leaders|balance|finalize|move))\b`)
-	placeholder = regexp.MustCompile(`\.\.\.|://|--key-file|transfer\.txt|mongorestore|access why corp:|--at 20[0-9][0-9]-`)
+	placeholder = regexp.MustCompile(`\.\.\.|://|--key-file|transfer\.txt|access\.json|mongorestore|access why corp:|--at 20[0-9][0-9]-`)
 )
 
 // helpExamples returns the self-contained examples of the generated command reference.

@@ -23,7 +23,9 @@ func TestCheck(t *testing.T) {
 	c := start(t, Options{Shards: 2})
 	db := dial(t, c)
 	ctx := within(t, 2*time.Minute)
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Seed: 3, Pace: time.Millisecond})
+	// Between them they have transactions, every kind of index, and changes of the catalog.
+	workloads := []string{"bank", "query", "unique", "text", "geo", "vector", "aged", "audit", "catalog", "rename"}
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{Seed: 3, Pace: time.Millisecond, Workloads: workloads})
 	if err != nil {
 		t.Fatal(err)
 	}
