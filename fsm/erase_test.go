@@ -104,7 +104,7 @@ func TestErase(t *testing.T) {
 		h.erase(append(items, items...)...)
 		h.erase(items...)
 		if got := h.stored(0); h.hasText("secret") || !reflect.DeepEqual(got, want) {
-			t.Fatalf("seed %d: text left: %v\n got %q\nwant %q", seed, h.hasText("secret"), got, want)
+			t.Fatalf("seed %d: text left: %v\n got %v\nwant %v", seed, h.hasText("secret"), got, want)
 		}
 		h.requireConsistent(fmt.Sprint("seed ", seed))
 		x := h.view.Load().indexes.Get(1).list[0]

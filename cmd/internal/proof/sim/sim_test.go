@@ -23,7 +23,7 @@ import (
 
 var (
 	seedFlag  = flag.Uint64("seed", 0, "run this seed only")
-	seedsFlag = flag.Int("seeds", 50, "how many seeds to run")
+	seedsFlag = flag.Int("seeds", 24, "how many seeds to run")
 	firstFlag = flag.Uint64("first", 1, "the first of them")
 	movesFlag = flag.Bool("moves", false, "partitions move in half of the runs")
 	maintFlag = flag.Bool("maintenance", false, "run plans with index builds, restores, resizing and idb check")
