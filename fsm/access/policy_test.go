@@ -164,7 +164,7 @@ func TestRolesCombine(t *testing.T) {
 			t.Errorf("%s: %s, want %s; rules %v", tc.roles, text, tc.want, r)
 		}
 	}
-	if bindPolicy(policy, "", "member") != bindPolicy(policy, "", "member") {
+	if first := bindPolicy(policy, "", "member"); first != bindPolicy(policy, "", "member") {
 		t.Error("the rules are not cached")
 	}
 	if member := bindPolicy(policy, "", "member"); !member.ReadsAlike(bindPolicy(policy, `{"jti": 2}`, "member")) || member.ReadsAlike(bindPolicy(policy, "", "support")) {
