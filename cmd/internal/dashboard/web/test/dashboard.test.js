@@ -780,7 +780,7 @@ test('a user logs in at an identity provider', async (t) => {
   await page.getByText('corp:grace').waitFor()
   await page.getByRole('textbox', { name: 'The document' }).getByText('Ada').first().waitFor()
   assert.equal(page.url(), cluster.url(2) + '#/data/users?doc=ada')
-  await page.goto(cluster.url(2) + '#/')
+  await page.getByRole('dialog', { name: 'Document ada' }).getByRole('button', { name: 'Close' }).click()
   await page.getByRole('button', { name: 'Log out' }).click()
   await page.getByRole('button', { name: 'Continue with corp' }).waitFor()
   await page.close()
