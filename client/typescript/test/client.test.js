@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import net from "node:net";
+import { posix } from "node:path";
 import { after, test } from "node:test";
 import { inspect } from "node:util";
 import {
@@ -358,7 +359,9 @@ test("the browser build imports nothing from Node", async () => {
   const files = new Set(["index.js", "platform-web.js"]);
   for (const file of files) {
     for (const [, path] of readFileSync(`dist/${file}`, "utf8").matchAll(/^(?:import|export) .*from "(.*)";$/gm)) {
-      if (path !== "#platform") files.add(/^\.\/(.*)/.exec(path)?.[1] ?? assert.fail(`${file} imports ${path}`));
+      if (path === "#platform") continue;
+      assert.match(path, /^\.\.?\//, `${file} imports ${path}`);
+      files.add(posix.join(posix.dirname(file), path));
     }
   }
   assert.ok(files.has("cluster.js"));
