@@ -31,7 +31,7 @@ fn messages_match_the_vectors() {
 fn missing_fields_are_zero_and_extra_ones_are_skipped() {
     let short: msg::LoginReply = decode_body(&unhex("92c40107c3")).unwrap();
     assert_eq!((&short.payload[..], short.done, short.until), (&[7][..], true, 0));
-    let long: msg::LoginReply = decode_body(&unhex("95c400c30581a1619101d40506")).unwrap();
+    let long: msg::LoginReply = decode_body(&unhex("96c400c3059081a1619101d40506")).unwrap();
     assert_eq!(long.until, 5);
 }
 
