@@ -193,8 +193,10 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 
 // finish gives the page a cursor if documents follow, and ends the history leases otherwise.
 func (f *findExecution) finish(ctx context.Context, page *api.FindPage) error {
+	// An optimistic find returns no cursor at its limit. Whether it had to fall back depends on hidden data.
+	atLimit := f.want.Limit != 0 && uint64(len(page.Docs)) >= f.want.Limit
 	switch {
-	case !f.more:
+	case !f.more, atLimit && f.query.Rules != nil && (f.want.Narrow || f.want.NoCursor):
 		f.endLeases(ctx)
 	case f.optimistic == nil:
 		next, e := f.cursorAfter(ctx, f.past.ID)
@@ -202,7 +204,7 @@ func (f *findExecution) finish(ctx context.Context, page *api.FindPage) error {
 			return e
 		}
 		page.Cursor = findCursor{query: f.hash, key: f.past.Key, scan: next}.encode()
-	case f.want.Limit == 0 || uint64(len(page.Docs)) < f.want.Limit:
+	case !atLimit:
 		return errTooLarge
 	}
 	return nil

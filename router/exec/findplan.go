@@ -84,7 +84,7 @@ func (o *topK) Next(ctx context.Context, out *Batch) error {
 		return err
 	}
 	more := all.Truncated || o.query.Sort != nil && all.Count > uint64(len(all.Matches))
-	if hides(f.rules) && !f.fetching { // Truncated would tell whether hidden documents follow
+	if f.query.Rules != nil && !f.fetching { // Truncated would tell whether hidden documents follow
 		more = all.Full() || len(all.Matches)+all.Skipped >= all.First
 	}
 	o.emit(out, all.Sorted(), more)
