@@ -124,7 +124,7 @@ func (m *Settings) KeepUnsaid(before *Settings) {
 		m.Limits = UserLimits{}
 	}
 	if m.AuditAll = cmp.Or(m.AuditAll, before.AuditAll); m.AuditAll == AuditAllOff {
-		m.AuditAll = 0 // as before it was ever on
+		m.AuditAll = 0 // the same as a setting that was never on
 	}
 }
 

@@ -23,7 +23,7 @@ const (
 	boundBytes = headerBytes + 4
 	// manifestBytes is the size from which the engine may begin a new manifest.
 	manifestBytes = 256 << 10
-	// fillerFile is a table on its way into the engine.
+	// fillerFile is a table that the engine is about to ingest.
 	fillerFile = "FILLER"
 )
 

@@ -361,7 +361,7 @@ func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (
 	return a.dialLoggedIn(ctx, addr, opts)
 }
 
-// transport returns the options of all connections, whoever logs in.
+// transport returns the connection options that do not depend on the user.
 func (a *app) transport() []client.Option {
 	opts := []client.Option{client.WithName(ownName)}
 	if f := a.certificates(); !f.None() {
