@@ -10,7 +10,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 )
 
-var kindNames = [lastKind + 1]string{
+var kindNames = [256]string{
 	KindHello:            "hello",
 	KindPing:             "ping",
 	KindTopology:         "topology",

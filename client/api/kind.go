@@ -6,7 +6,7 @@ import "strconv"
 // Numbers are part of the protocol and never change meaning.
 type Kind uint8
 
-// Client kinds, 1 to 63. They are served on the client port, and on the peer
+// Client kinds, 1 to 63 and 128 to 255. They are served on the client port, and on the peer
 // port to other nodes of the same cluster.
 const (
 	KindHello            Kind = 1  // Hello → HelloReply; always the first frame
@@ -140,14 +140,14 @@ const (
 // The range of peer kinds.
 const (
 	firstPeerKind Kind = 64
-	lastKind      Kind = 127
+	lastPeerKind  Kind = 127
 )
 
 // Peer says that only nodes send requests of this kind.
-func (k Kind) Peer() bool { return k >= firstPeerKind && k <= lastKind }
+func (k Kind) Peer() bool { return k >= firstPeerKind && k <= lastPeerKind }
 
 // Known says that the kind is one of clients, or in the range of nodes' kinds.
-func (k Kind) Known() bool { return k.Peer() || k < firstPeerKind && kindNames[k] != "" }
+func (k Kind) Known() bool { return k.Peer() || kindNames[k] != "" }
 
 // Mutates says that a request of this kind may have changed something when its
 // answer is lost.
@@ -164,7 +164,7 @@ func (k Kind) Mutates() bool {
 
 // String is the kind's name, as in metrics, or its number.
 func (k Kind) String() string {
-	if k <= lastKind && kindNames[k] != "" {
+	if kindNames[k] != "" {
 		return kindNames[k]
 	}
 	return strconv.Itoa(int(k))

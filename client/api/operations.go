@@ -20,7 +20,7 @@ type Need struct {
 }
 
 // needs has every kind of client requests. What is not here is refused while a cluster has users.
-var needs = [lastKind + 1]Need{
+var needs = [256]Need{
 	KindPing:             {0, OfAnybody},
 	KindLogin:            {0, OfAnybody},
 	KindNodeStatus:       {0, OfAnybody}, // strangers hear less
@@ -84,8 +84,6 @@ var needs = [lastKind + 1]Need{
 
 // NeedOf says who may send requests of a kind. Not known: nobody has decided, and nobody may.
 func NeedOf(k Kind) (n Need, known bool) {
-	if k <= lastKind {
-		n = needs[k]
-	}
+	n = needs[k]
 	return n, n.Scope != 0
 }

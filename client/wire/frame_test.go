@@ -30,7 +30,7 @@ func TestFramesComeBackInAnyPieces(t *testing.T) {
 	var sent []Frame
 	var stream []byte
 	for i := range 200 {
-		f := Frame{Kind: api.Kind(r.IntN(128)), Flags: uint8(r.IntN(8)), Timeout: r.Uint32(), Request: r.Uint64()}
+		f := Frame{Kind: api.Kind(r.IntN(256)), Flags: uint8(r.IntN(8)), Timeout: r.Uint32(), Request: r.Uint64()}
 		if n := []int{0, 1, 100, 5000, 70_000, 300_000}[r.IntN(6)]; n > 0 && (n < 50_000 || i%20 == 0) {
 			f.Body = make([]byte, n)
 			for j := range f.Body {

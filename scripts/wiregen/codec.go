@@ -36,7 +36,7 @@ func (s *schema) codec() ([]byte, error) {
 	var p printer
 	p.line("// %s\n\npackage %s\n", generatedBy, s.pkg.Name())
 	p.line("import (\n%q\n%q\n\n%q\n%q\n)", "bytes", "strings", "github.com/tinylib/msgp/msgp", "github.com/vmihailenco/msgpack/v5")
-	p.line("\nvar kindNames = [lastKind + 1]string{")
+	p.line("\nvar kindNames = [256]string{")
 	for _, k := range s.Kinds {
 		p.line("%s: %q,", k.ident, k.Name)
 	}

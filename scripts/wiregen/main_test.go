@@ -22,7 +22,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 }
 
 func TestInvalidSchemasAreRejected(t *testing.T) {
-	const preamble = "package api\ntype Kind uint8\nconst firstPeerKind, maxListed, MaxItems = 64, 100, 10\n"
+	const preamble = "package api\ntype Kind uint8\nconst firstPeerKind, lastPeerKind, maxListed, MaxItems = 64, 127, 100, 10\n"
 	for _, tc := range []struct{ source, want string }{
 		{"type M struct{ N int }", "M.N: the type int has no encoding"},
 		{"type M struct{ N map[string]bool }", "has no encoding"},

@@ -170,7 +170,7 @@ func (s *schema) addConstant(c *types.Const, comment string) {
 	switch typ := typeName(c.Type()); typ {
 	case "Kind":
 		k := kind{Number: s.number(c.Name()), Name: words(strings.TrimPrefix(c.Name(), typ), "_"), ident: c.Name()}
-		k.Peer = k.Number >= s.number("firstPeerKind")
+		k.Peer = k.Number >= s.number("firstPeerKind") && k.Number <= s.number("lastPeerKind")
 		if m := signature.FindStringSubmatch(comment); m != nil {
 			k.Request, k.Stream, k.Reply = strings.TrimPrefix(m[1], "empty"), m[2] != "", strings.TrimPrefix(m[3], "empty")
 		}

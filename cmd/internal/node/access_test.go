@@ -180,8 +180,9 @@ func TestAccess(t *testing.T) {
 	// ask has every role send every kind of request to a node. refusals: only what it may not send.
 	ask := func(addr string, refusals bool) (asked int) {
 		for _, r := range roles {
-			for kind := range api.KindPeerHello {
-				if !kind.Known() || kind == api.KindHello || kind == api.KindCancel {
+			for number := range 256 {
+				kind := api.Kind(number)
+				if !kind.Known() || kind.Peer() || kind == api.KindHello || kind == api.KindCancel {
 					continue
 				}
 				decision, ok := decisions[kind]

@@ -32,7 +32,7 @@ type metrics struct {
 	seconds  *prometheus.HistogramVec
 	bytes    *prometheus.CounterVec
 	// Children by port, kind and code, so that an answer costs no label look-up.
-	children [len(portNames)][128]*kindMetrics
+	children [len(portNames)][256]*kindMetrics
 	commands sync.Map // of MongoDB's clients: *kindMetrics by name, from the first answer on
 
 	answered, micros atomic.Uint64 // clients' requests, and the time that they took
@@ -132,7 +132,7 @@ func (m *metrics) observe(o wire.Observation) {
 		m.load(o.Took)
 	}
 	port := portNames[i]
-	if int(o.Kind) >= len(m.children[i]) || m.children[i][o.Kind] == nil {
+	if m.children[i][o.Kind] == nil {
 		m.requests.WithLabelValues(port, "unknown", o.Code.String()).Inc()
 		return
 	}

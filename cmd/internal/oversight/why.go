@@ -124,7 +124,8 @@ func neededFor(operation string) (api.Need, error) {
 		return api.Need{Rights: api.RightWrite, Scope: api.OnCollection}, nil
 	}
 	names := slices.Clone(documentWrites)
-	for k := range api.KindPeerHello {
+	for number := range 256 {
+		k := api.Kind(number)
 		need, known := api.NeedOf(k)
 		if !known {
 			continue
