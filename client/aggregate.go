@@ -29,7 +29,7 @@ import (
 //
 // The pipeline is a slice of documents, a Raw or a json.RawMessage. docs/aggregation.md has
 // the stages. The results are in memory when the first one comes; they may have 64 MiB.
-// Options: Let, Collation, Foreign, AtTime, StagesTo, Job.
+// Options: Let, Collation, Foreign, AtTime, StagesTo, PlanOnly, MaxCost (for each read), NoWrites, Job.
 //
 // A pipeline that ends with $out or $merge gives no results, and runs when the iteration begins.
 // It writes each result once, also if a node is lost meanwhile.
@@ -89,8 +89,11 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 		c.db.checkSorts(part.v, raw)
 		*part.to = raw
 	}
+	x.req.MaxCost, x.req.PlanOnly = uint64(r.indexes.maxCost.Microseconds()), r.indexes.planOnly && x.req.Explain
 	mode := route.Read
-	if x.req.Job = r.job; endsWithWrite(x.req.Pipeline) {
+	if x.req.Job = r.job; r.noWrites || x.req.PlanOnly {
+		x.req.Job = "" // the server runs a pipeline that writes only as a job
+	} else if endsWithWrite(x.req.Pipeline) {
 		mode, x.req.Job = route.Write, cmp.Or(r.job, NewID())
 	}
 	ctx, cancel := c.db.bound(ctx)
@@ -112,6 +115,9 @@ func (c *Collection) aggregate(ctx context.Context, pipeline any, opts []ReadOpt
 // goes on where the last one has ended, and does nothing if that one was done. Without the option a
 // pipeline gets a random name, which its errors tell.
 func Job(name string) ReadOption { return ReadOption{kind: optJob, text: name} }
+
+// NoWrites makes the server reject a pipeline that has $out or $merge, even if the user may write.
+func NoWrites() ReadOption { return ReadOption{kind: optNoWrites} }
 
 // endsWithWrite says that a pipeline ends with $out or $merge.
 func endsWithWrite(pipeline Raw) bool {

@@ -356,6 +356,7 @@ const (
 	optStages
 	optWithin
 	optJob
+	optNoWrites
 	optRank
 )
 
@@ -383,7 +384,7 @@ func Bare() ReadOption { return ReadOption{kind: optBare} }
 // read before the call or the iteration has ended.
 func ExplainTo(uses *[]IndexUse) ReadOption { return ReadOption{kind: optExplain, any: uses} }
 
-// PlanOnly, beside ExplainTo, has the servers choose how they would find the documents, and look
+// PlanOnly, beside ExplainTo or StagesTo, has the servers choose how they would find the documents, and look
 // at none: the query finds nothing.
 func PlanOnly() ReadOption { return ReadOption{kind: optPlanOnly} }
 

@@ -524,6 +524,7 @@ type reading struct {
 	noCursor          bool
 	within            string
 	job               string
+	noWrites          bool
 	rank              any
 }
 
@@ -603,6 +604,8 @@ func readingOf(opts []ReadOption) reading {
 			r.within = o.text
 		case optJob:
 			r.job = o.text
+		case optNoWrites:
+			r.noWrites = true
 		}
 	}
 	return r

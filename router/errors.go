@@ -47,6 +47,8 @@ var errorTable = []errorRow{
 	{api.CodeBadMasterKey, "BadMasterKey", "The client cannot wrap or unwrap a data key: its master key is missing or wrong, or the KMS failed.", "Configure the master key that the message names, or check the KMS."},
 	{api.CodeBadIndex, "BadIndex", "The index definition is invalid.", "Correct the fields or options that the message names."},
 
+	{api.CodeNoModel, "NoModel", "A question needs a language model, and none is configured. Nothing was sent.", "Set `ask-url` and `ask-model`."},
+
 	{api.CodeNotTrusted, "NotTrusted", "The node requires TLS or a client certificate.", "Configure the cluster's CA certificate (`IDB_TLS_CA`) and, if required, a client certificate."},
 	{api.CodeNotLoggedIn, "NotLoggedIn", "Authentication is required, or the user name or password is wrong.", "Log in with `IDB_USER`, `user@` in the address, or `WithUser` in Go."},
 	{api.CodeNotAllowed, "NotAllowed", "None of the user's roles grants the required permission. Nothing was changed.", "Ask an administrator for the permission that the message names. `idb access why` explains the decision."},
@@ -114,6 +116,10 @@ var errorTable = []errorRow{
 	{api.CodeOutcomeExpired, "OutcomeExpired", "The request ID has expired, so the outcome of earlier attempts is unknown. This attempt changed nothing.", "Read the document or the catalog to find out."},
 
 	{api.CodeInternal, "Internal", "An internal server error occurred.", "Check the node's log, and report the error."},
+
+	{api.CodeModelUnavailable, "ModelUnavailable", "The language model's endpoint is unreachable, is overloaded, or did not respond in time.", "Check `ask-url` and the model server, then retry."},
+	{api.CodeModelRejected, "ModelRejected", "The language model's endpoint rejected the request.", "Check the API key, `ask-url` and `ask-model`."},
+	{api.CodeModelBadReply, "ModelBadReply", "The language model's reply is malformed or too large, or has no valid read-only pipeline. Nothing was changed.", "Rephrase the question, or use a more capable model."},
 }
 
 func rowOf(c api.Code) (errorRow, bool) {

@@ -13,6 +13,10 @@ type AggregateRequest struct {
 	// Job names a pipeline that ends with $out or $merge, and is empty for others. A request with
 	// the name of an earlier one goes on where that has ended, so no result is written twice.
 	Job string `wire:"shared"`
+	// MaxCost limits each read of the pipeline, as in FindRequest. 0: no limit.
+	MaxCost uint64 `wire:"optional"`
+	// PlanOnly, with Explain and without Job, plans the first reads and examines no document.
+	PlanOnly bool `wire:"optional"`
 }
 
 // AggregatePage is a part of the results.

@@ -38,6 +38,8 @@ const (
 
 	CodeBadIndex Code = 120 // an index that cannot be
 
+	CodeNoModel Code = 122 // a question needs a language model, and none is configured
+
 	CodeNotTrusted  Code = 140 // the connection is not encrypted, or shows no certificate, as the node demands
 	CodeNotLoggedIn Code = 141 // the cluster has users, and the connection is none's; or name or password are wrong
 	CodeNotAllowed  Code = 142 // the user has not the right
@@ -104,6 +106,10 @@ const (
 	CodeOutcomeExpired Code = 601 // the request ID is older than what is remembered
 
 	CodeInternal Code = 700
+
+	CodeModelUnavailable Code = 710 // the language model's endpoint is unreachable, busy or too slow
+	CodeModelRejected    Code = 711 // it rejected the request, for example its key
+	CodeModelBadReply    Code = 712 // its reply is too large, or has no valid pipeline
 )
 
 // Retryable says that nothing was done and the same request may be sent again.

@@ -130,6 +130,7 @@ var codeNames = map[Code]string{
 	CodeBadCiphertext:       "bad_ciphertext",
 	CodeBadMasterKey:        "bad_master_key",
 	CodeBadIndex:            "bad_index",
+	CodeNoModel:             "no_model",
 	CodeNotTrusted:          "not_trusted",
 	CodeNotLoggedIn:         "not_logged_in",
 	CodeNotAllowed:          "not_allowed",
@@ -186,6 +187,9 @@ var codeNames = map[Code]string{
 	CodeOutcomeUnknown:      "outcome_unknown",
 	CodeOutcomeExpired:      "outcome_expired",
 	CodeInternal:            "internal",
+	CodeModelUnavailable:    "model_unavailable",
+	CodeModelRejected:       "model_rejected",
+	CodeModelBadReply:       "model_bad_reply",
 }
 
 // AppendTo appends the encoding.
@@ -600,7 +604,14 @@ func (m *AggregatePage) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *AggregateRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	n := 8
+	switch {
+	case m.PlanOnly:
+		n = 10
+	case m.MaxCost != 0:
+		n = 9
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Collection)
 	dst = msgp.AppendBytes(dst, m.Pipeline)
 	dst = msgp.AppendBytes(dst, m.Let)
@@ -609,6 +620,14 @@ func (m *AggregateRequest) AppendTo(dst []byte) []byte {
 	dst = msgp.AppendUint64(dst, m.AtTime)
 	dst = msgp.AppendBool(dst, m.Explain)
 	dst = msgp.AppendString(dst, m.Job)
+	if n == 8 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.MaxCost)
+	if n == 9 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.PlanOnly)
 	return dst
 }
 
@@ -628,6 +647,8 @@ func (m *AggregateRequest) decode(r *reader) {
 	m.AtTime = r.uint64()
 	m.Explain = r.bool()
 	m.Job = r.string()
+	m.MaxCost = r.uint64()
+	m.PlanOnly = r.bool()
 	r.close(outer)
 }
 

@@ -28,10 +28,14 @@ func (s *Session) Aggregate(ctx context.Context, req *api.AggregateRequest, send
 	return run(ctx, s, api.KindAggregate, req, func(ctx context.Context, req *api.AggregateRequest) (*api.AggregatePage, *api.Error) {
 		q := &Query{Pipeline: req.Pipeline}
 		q.Collection, q.Let, q.Collation, q.Foreign, q.AtTime, q.Explain = req.Collection, req.Let, req.Collation, req.Foreign, req.AtTime, req.Explain
+		q.MaxCost, q.PlanOnly = req.MaxCost, req.PlanOnly
 		last := &api.AggregatePage{Results: pipeline.Array(nil)}
 		e := s.listed(ctx, q, "aggregate", func() string { return query.ShapeOfPipeline(req.Pipeline) }, func(ctx context.Context) error {
 			if len(q.Pipeline) == 0 {
 				return mongoError(14, "a pipeline is an array of stages")
+			}
+			if req.PlanOnly && (!req.Explain || req.Job != "") {
+				return mongoError(2, "PlanOnly requires Explain, and a pipeline without $out or $merge")
 			}
 			// The reads are those of a delegate, so that a denial is audited once, as the pipeline's.
 			if ctx = s.e.Auth.WithUser(ctx, s.caller); req.Job != "" {

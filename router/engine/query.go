@@ -117,7 +117,7 @@ func (c *Cursor) openPipeline(ctx context.Context) error {
 	case p.Writes() && c.views[p.Target()] != nil:
 		return NotOnView(p.Target())
 	case p.Writes() && q.Writer == nil:
-		return errJobName
+		return mongoError(2, "the request is read-only, so it cannot have $out or $merge (a pipeline that writes has the name of a job)")
 	case p.Writes() && c.snapshot.InTransaction:
 		return mongoError(263, "$out and $merge cannot be used in a transaction")
 	}

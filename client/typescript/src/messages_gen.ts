@@ -22,6 +22,7 @@ export const Code = {
   BadCiphertext: 118,
   BadMasterKey: 119,
   BadIndex: 120,
+  NoModel: 122,
   NotTrusted: 140,
   NotLoggedIn: 141,
   NotAllowed: 142,
@@ -78,6 +79,9 @@ export const Code = {
   OutcomeUnknown: 600,
   OutcomeExpired: 601,
   Internal: 700,
+  ModelUnavailable: 710,
+  ModelRejected: 711,
+  ModelBadReply: 712,
 } as const;
 
 export const Kind = {
@@ -112,7 +116,7 @@ export const Kind = {
 };
 
 export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun> }
-export interface AggregateRequest { collection: string; pipeline: Uint8Array; let: Uint8Array; collation: Uint8Array; foreign: boolean; atTime: bigint; explain: boolean; job: string }
+export interface AggregateRequest { collection: string; pipeline: Uint8Array; let: Uint8Array; collation: Uint8Array; foreign: boolean; atTime: bigint; explain: boolean; job: string; maxCost: bigint; planOnly: boolean }
 export interface AlterRequest { name: string; action: number; requestId: RequestID; options: CollectionOptions; setRetention: boolean; setVersions: boolean; index: IndexInfo; view: View; policy: PolicyChange; to: string; rename: number; number: number; toNumber: number }
 export interface BalanceInfo { balance: number; proposals: Array<ProposalInfo> }
 export interface ChangeIndexRequest { collection: string; name: string; change: number; requestId: RequestID; after: bigint }
@@ -204,7 +208,7 @@ export interface WriteWhere { query: FindRequest; delete: boolean; upsertId: str
 
 export const layouts: Record<string, Field[]> = {
   AggregatePage: [{ name: "results", type: "bytes" }, { name: "time", type: "uint64" }, { name: "stages", type: "StageRun", list: true }],
-  AggregateRequest: [{ name: "collection", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "let", type: "bytes" }, { name: "collation", type: "bytes" }, { name: "foreign", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "explain", type: "bool" }, { name: "job", type: "string" }],
+  AggregateRequest: [{ name: "collection", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "let", type: "bytes" }, { name: "collation", type: "bytes" }, { name: "foreign", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "explain", type: "bool" }, { name: "job", type: "string" }, { name: "maxCost", type: "uint64", optional: true }, { name: "planOnly", type: "bool", optional: true }],
   AlterRequest: [{ name: "name", type: "string" }, { name: "action", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "options", type: "CollectionOptions" }, { name: "setRetention", type: "bool" }, { name: "setVersions", type: "bool" }, { name: "index", type: "IndexInfo" }, { name: "view", type: "View" }, { name: "policy", type: "PolicyChange", optional: true }, { name: "to", type: "string", optional: true }, { name: "rename", type: "uint8", optional: true }, { name: "number", type: "uint32", optional: true }, { name: "toNumber", type: "uint32", optional: true }],
   BalanceInfo: [{ name: "balance", type: "uint32" }, { name: "proposals", type: "ProposalInfo", list: true }],
   ChangeIndexRequest: [{ name: "collection", type: "string" }, { name: "name", type: "string" }, { name: "change", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "after", type: "uint64" }],

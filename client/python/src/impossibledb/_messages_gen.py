@@ -43,6 +43,7 @@ class Code(enum.IntEnum):
     BAD_CIPHERTEXT = 118
     BAD_MASTER_KEY = 119
     BAD_INDEX = 120
+    NO_MODEL = 122
     NOT_TRUSTED = 140
     NOT_LOGGED_IN = 141
     NOT_ALLOWED = 142
@@ -99,6 +100,9 @@ class Code(enum.IntEnum):
     OUTCOME_UNKNOWN = 600
     OUTCOME_EXPIRED = 601
     INTERNAL = 700
+    MODEL_UNAVAILABLE = 710
+    MODEL_REJECTED = 711
+    MODEL_BAD_REPLY = 712
 
 
 @dataclasses.dataclass(slots=True)
@@ -128,6 +132,8 @@ class AggregateRequest:
     at_time: int = 0
     explain: bool = False
     job: str = ""
+    max_cost: int = 0
+    plan_only: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -1201,7 +1207,7 @@ WANT_PARTS = 5
 LAYOUTS: dict[type[Any], str] = {
     AccessState: "[]User []Credentials []Role []Provider []Revocation? []DirectoryEntry?",
     AggregatePage: "bytes uint64 []StageRun",
-    AggregateRequest: "string bytes bytes bytes bool uint64 bool string",
+    AggregateRequest: "string bytes bytes bytes bool uint64 bool string uint64? bool?",
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32?",
     BalanceInfo: "uint32 []ProposalInfo",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",

@@ -33,7 +33,7 @@ pub const SESSION_ROLLBACK: u8 = 63;
 
 messages! {
     AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } []
-    AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } []
+    AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } [max_cost: u64, plan_only: bool]
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
     ChangeIndexRequest { collection: String, name: String, change: u8, request_id: RequestID, after: u64 } []
@@ -209,6 +209,7 @@ impl crate::Code {
     pub const BAD_CIPHERTEXT: Self = Self(118);
     pub const BAD_MASTER_KEY: Self = Self(119);
     pub const BAD_INDEX: Self = Self(120);
+    pub const NO_MODEL: Self = Self(122);
     pub const NOT_TRUSTED: Self = Self(140);
     pub const NOT_LOGGED_IN: Self = Self(141);
     pub const NOT_ALLOWED: Self = Self(142);
@@ -265,4 +266,7 @@ impl crate::Code {
     pub const OUTCOME_UNKNOWN: Self = Self(600);
     pub const OUTCOME_EXPIRED: Self = Self(601);
     pub const INTERNAL: Self = Self(700);
+    pub const MODEL_UNAVAILABLE: Self = Self(710);
+    pub const MODEL_REJECTED: Self = Self(711);
+    pub const MODEL_BAD_REPLY: Self = Self(712);
 }
