@@ -12,11 +12,16 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/placement/balance"
+	"github.com/impossibledb/idb/router/topk"
 )
 
 // Loads counts the requests that local leaders serve, by partition and by locality of origin. Package balance
 // compares the counts of all nodes.
 type Loads struct {
+	// OnSample receives a random sample of the served documents, each of which stands for weight requests. It
+	// must copy id to keep it. It may be nil.
+	OnSample func(c placement.CollectionID, id string, write bool, weight uint64)
+
 	start uint64 // identifies this process
 	parts atomic.Pointer[[]atomic.Pointer[partitionLoad]]
 	nodes atomic.Pointer[nodeLocalities]
@@ -46,7 +51,9 @@ func (l *Loads) Served(v *placement.View, p placement.PartitionID, c placement.C
 		reads, writes = 0, 1
 	}
 	l.Add(v, p, locality, reads, writes)
-	l.hot.served(p, c, id)
+	if l.hot.served(p, c, id) && l.OnSample != nil {
+		l.OnSample(c, id, write, hotEvery)
+	}
 }
 
 func (l *Loads) Add(v *placement.View, p placement.PartitionID, locality uint8, reads, writes uint64) {
@@ -203,8 +210,7 @@ func (r *Router) Load() *balance.Report {
 	return out
 }
 
-// hotDocuments finds frequently accessed documents in a sample of requests, with the space-saving algorithm
-// (Metwally et al., 2005). It tracks every document with a share above 1/64.
+// hotDocuments finds frequently accessed documents in a sample of requests.
 type hotDocuments struct {
 	count atomic.Uint64
 	next  atomic.Uint64 // the count at which the next request is sampled
@@ -212,67 +218,47 @@ type hotDocuments struct {
 	mu      sync.Mutex
 	random  uint64 // random state; mu guards it and the fields below
 	sampled uint64
-	list    []hotDocument
+	sketch  topk.Sketch[hotDocument]
 }
 
 type hotDocument struct {
 	partition  placement.PartitionID
 	collection placement.CollectionID
 	id         string
-	hits, over uint64 // upper bound of the frequency, and its maximum error
 }
 
 const (
-	hotKept   = 64
 	hotEvery  = 16   // mean sampling interval, in requests
 	hotMemory = 4096 // samples after which all counts are halved
 	hotShare  = 50   // share, in thousandths, from which a document is reported
 )
 
-func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID, id string) {
+// served counts a request, and reports whether it was sampled.
+func (h *hotDocuments) served(p placement.PartitionID, c placement.CollectionID, id string) bool {
 	n := h.count.Add(1)
 	if next := h.next.Load(); n < next || !h.next.CompareAndSwap(next, math.MaxUint64) {
-		return
+		return false
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	// A random interval prevents aliasing with periodic clients.
 	h.random = h.random*6364136223846793005 + 1442695040888963407
-	h.next.Store(n + 1 + h.random>>33%(2*hotEvery))
+	h.next.Store(n + 1 + h.random>>33%(2*hotEvery-1))
 	if h.sampled++; h.sampled >= hotMemory {
 		h.sampled /= 2
-		for i := range h.list {
-			h.list[i].hits /= 2
-			h.list[i].over /= 2
-		}
+		h.sketch.Halve()
 	}
-	least := 0
-	for i := range h.list {
-		x := &h.list[i]
-		if x.partition == p && x.collection == c && x.id == id {
-			x.hits++
-			return
-		}
-		if x.hits < h.list[least].hits {
-			least = i
-		}
-	}
-	id = strings.Clone(id) // do not retain the request's buffer, which may be large
-	if len(h.list) < hotKept {
-		h.list = append(h.list, hotDocument{p, c, id, 1, 0})
-		return
-	}
-	was := h.list[least].hits
-	h.list[least] = hotDocument{p, c, id, was + 1, was}
+	h.sketch.Add(hotDocument{p, c, strings.Clone(id)}, 1) // do not retain the request's buffer, which may be large
+	return true
 }
 
 // report returns the hot documents, with their share of this node's requests.
 func (h *hotDocuments) report() (out []balance.Hot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, x := range h.list {
-		if share := 1000 * (x.hits - x.over) / max(h.sampled, 1); share >= hotShare && h.sampled >= 100 {
-			out = append(out, balance.Hot{Partition: x.partition, Collection: x.collection, ID: x.id, Share: min(share, 1000)})
+	for _, x := range h.sketch.Entries {
+		if share := 1000 * x.Count() / max(h.sampled, 1); share >= hotShare && h.sampled >= 100 {
+			out = append(out, balance.Hot{Partition: x.Key.partition, Collection: x.Key.collection, ID: x.Key.id, Share: min(share, 1000)})
 		}
 	}
 	slices.SortFunc(out, func(a, b balance.Hot) int { return int(b.Share) - int(a.Share) })

@@ -96,6 +96,7 @@ var kindNames = [256]string{
 	KindGroupFind:        "group_find",
 	KindGroupResolved:    "group_resolved",
 	KindReplica:          "replica",
+	KindObservations:     "observations",
 	KindGroupChanges:     "group_changes",
 	KindGroupChanged:     "group_changed",
 	KindGroupIndexes:     "group_indexes",
@@ -108,6 +109,8 @@ var kindNames = [256]string{
 	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
+	KindInsights:         "insights",
+	KindMetricHistory:    "metric_history",
 }
 
 var codeNames = map[Code]string{
@@ -3733,6 +3736,142 @@ func (m *IndexesRequest) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *Insight) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 11)
+	dst = msgp.AppendString(dst, m.Kind)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.Document)
+	dst = msgp.AppendString(dst, m.Field)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendString(dst, m.Summary)
+	dst = msgp.AppendString(dst, m.Evidence)
+	dst = msgp.AppendString(dst, m.Advice)
+	dst = msgp.AppendString(dst, m.Command)
+	dst = msgp.AppendString(dst, m.Unit)
+	dst = appendArray(dst, len(m.Points))
+	for i := range m.Points {
+		dst = m.Points[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *Insight) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Insight) decode(r *reader) {
+	outer := r.open()
+	m.Kind = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.Document = strings.Clone(r.string())
+	m.Field = strings.Clone(r.string())
+	m.Node = strings.Clone(r.string())
+	m.Summary = strings.Clone(r.string())
+	m.Evidence = strings.Clone(r.string())
+	m.Advice = strings.Clone(r.string())
+	m.Command = strings.Clone(r.string())
+	m.Unit = strings.Clone(r.string())
+	if list := openList(r, &m.Points, nil, "points", maxListed); m.Points != nil {
+		for i := range m.Points {
+			m.Points[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *InsightPoint) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.Value)
+	dst = msgp.AppendUint64(dst, m.Expected)
+	return dst
+}
+
+func (m *InsightPoint) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *InsightPoint) decode(r *reader) {
+	outer := r.open()
+	m.Time = r.uint64()
+	m.Value = r.uint64()
+	m.Expected = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *InsightsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Insights))
+	for i := range m.Insights {
+		dst = m.Insights[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Missing))
+	for i := range m.Missing {
+		dst = m.Missing[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Notes))
+	for i := range m.Notes {
+		dst = msgp.AppendString(dst, m.Notes[i])
+	}
+	return dst
+}
+
+func (m *InsightsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *InsightsReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Insights, nil, "insights", maxListed); m.Insights != nil {
+		for i := range m.Insights {
+			m.Insights[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Missing, nil, "missing", maxListed); m.Missing != nil {
+		for i := range m.Missing {
+			m.Missing[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Notes, nil, "notes", maxListed); m.Notes != nil {
+		for i := range m.Notes {
+			m.Notes[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *InsightsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = msgp.AppendString(dst, m.Collection)
+	return dst
+}
+
+func (m *InsightsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *InsightsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *JobInfo) AppendTo(dst []byte) []byte {
 	n := 10
 	switch {
@@ -4599,6 +4738,106 @@ func (m *MembersRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 func (m *MembersRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
 
 // AppendTo appends the encoding.
+func (m *MetricHistoryReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Nodes))
+	for i := range m.Nodes {
+		dst = m.Nodes[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *MetricHistoryReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *MetricHistoryReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Nodes, nil, "nodes", maxListed); m.Nodes != nil {
+		for i := range m.Nodes {
+			m.Nodes[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *MetricHistoryRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = msgp.AppendBool(dst, m.Coarse)
+	return dst
+}
+
+func (m *MetricHistoryRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *MetricHistoryRequest) decode(r *reader) {
+	outer := r.open()
+	m.Coarse = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *MetricSample) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.Millis)
+	dst = msgp.AppendUint64(dst, m.Requests)
+	dst = msgp.AppendUint64(dst, m.RequestMicros)
+	dst = msgp.AppendUint64(dst, m.CPUMicros)
+	dst = msgp.AppendUint64(dst, m.Syncs)
+	dst = msgp.AppendUint64(dst, m.SyncMicros)
+	dst = msgp.AppendUint64(dst, m.DiskFreeBytes)
+	return dst
+}
+
+func (m *MetricSample) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *MetricSample) decode(r *reader) {
+	outer := r.open()
+	m.Time = r.uint64()
+	m.Millis = r.uint64()
+	m.Requests = r.uint64()
+	m.RequestMicros = r.uint64()
+	m.CPUMicros = r.uint64()
+	m.Syncs = r.uint64()
+	m.SyncMicros = r.uint64()
+	m.DiskFreeBytes = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *MissingNode) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendString(dst, m.Error)
+	return dst
+}
+
+func (m *MissingNode) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *MissingNode) decode(r *reader) {
+	outer := r.open()
+	m.Node = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *MoveInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 7)
 	dst = msgp.AppendUint64(dst, m.Number)
@@ -4796,6 +5035,37 @@ func (m *NodeLoad) decode(r *reader) {
 	if list := openList(r, &m.Kinds, nil, "kinds", maxListed); m.Kinds != nil {
 		for i := range m.Kinds {
 			m.Kinds[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *NodeMetrics) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendString(dst, m.Error)
+	dst = appendArray(dst, len(m.Samples))
+	for i := range m.Samples {
+		dst = m.Samples[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *NodeMetrics) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *NodeMetrics) decode(r *reader) {
+	outer := r.open()
+	m.Node = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	if list := openList(r, &m.Samples, nil, "samples", maxListed); m.Samples != nil {
+		for i := range m.Samples {
+			m.Samples[i].decode(r)
 		}
 		r.close(list)
 	}

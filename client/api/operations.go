@@ -28,6 +28,7 @@ var needs = [256]Need{
 	KindTopology:         {0, OfUsers},
 	KindCollection:       {0, OfUsers},
 	KindClusterStatus:    {0, OfUsers},
+	KindMetricHistory:    {0, OfUsers}, // the status has the same figures
 	KindUnlock:           {0, OfUsers}, // of a transaction whose ID the caller knows
 	KindJobs:             {0, OfUsers}, // each job has its own permissions
 	KindAggregate:        {0, OfUsers}, // its stages ask for themselves, as the same user
@@ -61,9 +62,10 @@ var needs = [256]Need{
 	KindDropCollection:   {RightManage, OnCollection},
 	KindCreateIndex:      {RightManage, OnCollection},
 	KindChangeIndex:      {RightManage, OnCollection},
-	KindAlter:            {RightManage, OnCollection}, // write, for a first write
-	KindDescribe:         {0, OfUsers},                // indexes and pipelines need read or manage
-	KindHold:             {RightRead, OnCluster},      // it keeps history in all collections
+	KindAlter:            {RightManage, OnCollection},              // write, for a first write
+	KindDescribe:         {0, OfUsers},                             // indexes and pipelines need read or manage
+	KindHold:             {RightRead, OnCluster},                   // it keeps history in all collections
+	KindInsights:         {RightOperate | RightMonitor, OnCluster}, // and read, for IDs and field names
 	KindTxnList:          {RightOperate | RightMonitor, OnCluster},
 	KindQueries:          {RightOperate | RightMonitor, OnCluster},
 	KindEncryption:       {RightOperate | RightMonitor, OnCluster},

@@ -152,6 +152,10 @@ type Committer struct {
 	// Find searches for the documents that reference a deleted one.
 	Find func(context.Context, *auth.Principal, *api.FindRequest, router.Send) (*api.FindPage, *api.Error)
 
+	// OnConflict learns of each document on which a commit has failed because of a concurrent write or lock. It
+	// may be nil.
+	OnConflict func(c placement.CollectionID, id string)
+
 	// Hooks run before the writes of the collections that they apply to.
 	Hooks hook.Chain
 
@@ -548,6 +552,9 @@ func (t *Transaction) outcomeError(a txn.Answer) *api.Error {
 func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 	if unique.IsEntries(c.Collection) {
 		return t.entryConflict(c)
+	}
+	if t.r.OnConflict != nil && c.ID != "" && !c.Range && (c.Code == api.CodeTxnConflict || c.Code == api.CodeVersionConflict) {
+		t.r.OnConflict(c.Collection, c.ID)
 	}
 	name := t.names[c.Collection]
 	if name == "" {

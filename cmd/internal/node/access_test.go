@@ -133,6 +133,8 @@ var decisions = map[api.Kind]struct {
 	api.KindJobs:             {&api.JobsRequest{}, anyUser},                         // each job: TestJobs
 	api.KindRunning:          {&api.RunningRequest{}, "operate|monitor"},
 	api.KindAccess:           {&api.AccessRequest{Change: api.AccessDropUser}, "users"}, // the own list: TestPrefixes
+	api.KindInsights:         {&api.InsightsRequest{}, "operate|monitor"},
+	api.KindMetricHistory:    {&api.MetricHistoryRequest{}, anyUser},
 	api.KindLogin:            {&api.LoginRequest{}, anybody},
 	api.KindReport:           {&api.ReportRequest{Part: api.ReportSettings}, "operate"},
 	api.KindRecord:           {&api.RecordRequest{}, "users"},
