@@ -166,16 +166,11 @@ func (n *node) fold(root bool) (nodes int) {
 }
 
 func (n *node) looksLikeMap() bool {
-	var kinds uint32
 	var present uint64
 	for _, f := range n.fields {
-		own := f.kinds &^ (1 << doc.KindNull)
-		if kinds != 0 && own != 0 && own != kinds {
-			return false
-		}
-		kinds, present = kinds|own, present+f.count
+		present += f.count
 	}
-	return len(n.fields) >= minMapKeys && 4*present < n.objects*uint64(len(n.fields))
+	return n.hasOneFieldType() && len(n.fields) >= minMapKeys && 4*present < n.objects*uint64(len(n.fields))
 }
 
 // foldFields merges the selected fields into other, which must exist.
