@@ -37,6 +37,7 @@ var floors = map[string]int{
 	"fsm/index":     1,
 	"fsm/collation": 1,
 	"fsm/plan":      1,
+	"fsm/merge":     1,
 	"fsm":           2, // and fsm/mvcc
 	"shardgroup":    3,
 	"router":        4,

@@ -402,6 +402,7 @@ func Names() []Name {
 		FilterSeesHidden, ScoresSeeHidden,
 		AppendRepeated, ViewCheckpointLate,
 		EraseTooFar, EraseUnannounced,
+		LinkEcho, LinkTombstoneEarly, LinkDuplicate,
 		FeedShowsHidden, ReplaceErasesHidden,
 		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
 		PlanElementFields, QueryBranchArray,
@@ -436,4 +437,11 @@ const (
 const (
 	EraseTooFar      Name = "erase-too-far"     // an erasure also removes the later versions of a document
 	EraseUnannounced Name = "erase-unannounced" // a feed silently skips the deletion of an erased ID
+)
+
+// Linked clusters.
+const (
+	LinkEcho           Name = "link-echo"            // a change that a cluster already has is stored and forwarded again
+	LinkTombstoneEarly Name = "link-tombstone-early" // a tombstone is collected before every peer has passed it
+	LinkDuplicate      Name = "link-duplicate"       // increments that arrive twice are counted twice
 )
