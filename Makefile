@@ -92,6 +92,10 @@ httpcost: build ## the servers' CPU time for a get over HTTP and over the native
 policycost: build ## the servers' CPU time for queries under an access policy, and with its filter written by hand
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestPolicyCost$$' -policy.queries 2000
 
+.PHONY: learncost
+learncost: ## the CPU time of small queries with and without the planner's learning
+	$(GO) test ./router/exec -count 1 -v -run '^TestLearningCost$$' -learn-rounds $(or $(LEARN_ROUNDS),400)
+
 .PHONY: noninterference
 noninterference: ## 100,000 random requests give the same results in two clusters that differ only in hidden data
 	$(GO) test -C cmd/internal/proof/noninterference -count 1 -seeds 200

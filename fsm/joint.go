@@ -79,6 +79,19 @@ func (j *Joint) Indexes(in int) (indexes []plan.Index, docs uint64, err error) {
 // Plans are the first group's.
 func (j *Joint) Plans() *plan.Cache { return j.each[0].Plans() }
 
+// Untracked is Glance's, for all groups.
+func (j *Joint) Untracked() (restore func()) {
+	all := make([]func(), len(j.each))
+	for i, g := range j.each {
+		all[i] = g.Untracked()
+	}
+	return func() {
+		for _, restore := range all {
+			restore()
+		}
+	}
+}
+
 // Entries is Snapshot's. x is one of Indexes.
 func (j *Joint) Entries(in int, x *plan.Index, keys index.Range, reverse bool, fn func(IndexEntry) (more bool)) error {
 	id := placement.IndexID(x.Number)

@@ -84,6 +84,13 @@ func (g *Glance) Seen() *Seen {
 	return &g.seen
 }
 
+// Untracked makes the Glance forget what is read from now until restore is called.
+func (g *Glance) Untracked() (restore func()) {
+	seen := g.seen
+	g.seen.spans, g.seen.indexes = nil, nil
+	return func() { g.seen = seen }
+}
+
 // document remembers that a document was looked up.
 func (g *Glance) document(k *ReadKey) {
 	g.key = append(mvcc.AppendDocument(g.key[:0], g.m.group, k.Partition, k.Collection, k.ID), 0)

@@ -6,8 +6,11 @@ import "sync"
 // query of this shape is planned with these alone, or with none. Its values still count, by the
 // statistics of all indexes: a plan that would cost much more than the first one, or much more
 // than planning, is looked for anew among all indexes.
+// It also keeps what executions have shown about costs; see Choice.
 // A Cache is safe for concurrent use.
 type Cache struct {
+	lessons lessons
+
 	mu      sync.Mutex
 	known   map[uint64]remembered // guarded by mu; by a hash of the shape and of the indexes there are
 	hits    uint64                // guarded by mu
@@ -40,6 +43,8 @@ const (
 type CacheStats struct {
 	Hits, Misses uint64
 	GivenUp      uint64 // plans that read far more than they had promised
+	Trials       uint64
+	Promotions   uint64 // plans that have won their trials
 }
 
 // Choose is the function of this name, for a query whose shape has this hash.
@@ -88,7 +93,8 @@ func (c *Cache) GiveUp(shape uint64) {
 	c.givenUp++
 }
 
-// Forget has everything planned anew: statistics have changed.
+// Forget has everything planned anew: statistics have changed. Lessons stay, because they are of the
+// documents, and correct themselves.
 func (c *Cache) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,5 +105,7 @@ func (c *Cache) Forget() {
 func (c *Cache) Stats() CacheStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return CacheStats{c.hits, c.misses, c.givenUp}
+	c.lessons.mu.Lock()
+	defer c.lessons.mu.Unlock()
+	return CacheStats{c.hits, c.misses, c.givenUp, c.lessons.trials, c.lessons.promotions}
 }

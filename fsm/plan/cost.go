@@ -92,3 +92,19 @@ func (p *Plan) Spent(entries, documents uint64) float64 {
 	}
 	return searchCost + float64(entries)*entryCost + float64(documents)*(lookupCost+matchCost)
 }
+
+// Work is Spent with the steps in which plans for one query differ: seeks in so many shard groups, reverse
+// scans, and documents that are built from entries.
+func (p *Plan) Work(r *Ran, groups uint64) float64 {
+	if len(p.Walks) == 0 {
+		return p.Spent(0, r.Docs)
+	}
+	seeks, step := 0.0, entryCost
+	for i := range p.Walks {
+		seeks += p.Walks[i].seeks()
+	}
+	if p.Reverse {
+		step = backCost
+	}
+	return seeks*float64(groups)*searchCost + float64(r.All())*step + float64(r.Told)*(decodeCost+matchCost) + float64(r.Docs)*(lookupCost+matchCost)
+}

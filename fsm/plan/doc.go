@@ -10,5 +10,6 @@
 //
 // Life of a plan: Choose makes all plans that can serve the query (walk.go, union.go, cover.go), reckons
 // what each will read (stats.go, or guess.go without statistics) and what that costs (cost.go),
-// and takes the cheapest. A Cache does so once for a query's shape.
+// and takes the cheapest. A Cache does so once for a query's shape. A Choice (choice.go) corrects
+// the costs by those of earlier executions (lesson.go), and says when to try another plan.
 package plan

@@ -64,6 +64,9 @@ type Plan struct {
 	Known bool
 	// Others are the plans that lost, and the indexes that do not help; with Explain.
 	Others []Other
+
+	class uint8  // of the estimated number of matches; see classOf
+	why   string // it was rejected, if that was learned
 }
 
 // Other is a plan that was not taken.
@@ -123,6 +126,7 @@ type reckoning struct {
 	whole   bool        // and nothing else is asked
 	docs    float64     // that a look at all documents meets
 	match   float64     // of them match, about
+	class   uint8       // of that number, whichever indexes may be used
 	known   bool        // there are statistics
 	filter  float64     // what it costs to apply the filter to a document
 
@@ -143,7 +147,7 @@ func choose(q Question, indexes []Index, some []uint32) Plan {
 	}
 	r := reckon(&q, indexes, some)
 	p := r.best
-	p.Known = r.known || len(p.Walks) == 0
+	p.Known, p.class = r.known || len(p.Walks) == 0, r.class
 	if q.Explain {
 		p.Others = r.lost()
 	}
@@ -171,6 +175,7 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	}
 	r.filter = max(matchCost, float64(q.Filter.Tests())*testCost)
 	r.match = r.docs * r.fraction(&ask)
+	r.class = classOf(r.match)
 	most := float64(maxList)
 	if !q.Must && q.Hint == "" { // every request to a shard group computes the ranges again
 		most = min(most, max(longList, r.price(&r.scan).Micros/rangeCost))
@@ -199,7 +204,7 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 func (r *reckoning) consider(p Plan) {
 	if len(p.Walks) > 0 {
 		p.Cost = r.price(&p)
-		p.Most = r.most(&p)
+		p.Most = p.entriesWorth(r.scan.Cost.Micros)
 	}
 	if r.Explain {
 		r.others = append(r.others, p)
@@ -209,10 +214,10 @@ func (r *reckoning) consider(p Plan) {
 	}
 }
 
-// most is after how many entries a plan is given up.
-func (r *reckoning) most(p *Plan) uint64 {
+// entriesWorth is after how many entries a plan is given up for a collection scan with this cost.
+func (p *Plan) entriesWorth(scan float64) uint64 {
 	each := p.Cost.Micros / max(p.Cost.Keys, 1)
-	return 100 + uint64(r.scan.Cost.Micros/max(each, entryCost))
+	return 100 + uint64(scan/max(each, entryCost))
 }
 
 // walks appends those of all indexes that have every document that satisfies the comparisons. A negation

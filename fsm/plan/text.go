@@ -86,7 +86,8 @@ func (r *reckoning) lost() (out []Other) {
 			taken = true
 			continue
 		}
-		out = append(out, Other{strings.Join(p.Names(), ", "), p.String(), p.Cost.Micros, fmt.Sprintf("costs %s", times(p.Cost.Micros/max(r.best.Cost.Micros, 0.1)))})
+		why := cmp.Or(p.why, "costs "+times(p.Cost.Micros/max(r.best.Cost.Micros, 0.1)))
+		out = append(out, Other{strings.Join(p.Names(), ", "), p.String(), p.Cost.Micros, why})
 	}
 	slices.SortStableFunc(out, func(a, b Other) int { return cmp.Compare(a.Cost, b.Cost) })
 	for i := range r.indexes {

@@ -68,7 +68,7 @@ func (q *Request) AppendPeer(b []byte) []byte {
 		encodePart(q.Filter), encodePart(q.Sort), encodePart(q.Fields), values, encodePart(q.Update))
 	b = appendStrings(appendNumbers(b, uint64(len(q.Except))), q.Except...)
 	a := &q.Access
-	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil)), a.Hint)
+	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil, a.Static)), a.Hint)
 	b = appendNumbers(b, uint64(len(a.Indexes)))
 	for _, n := range a.Indexes {
 		b = appendNumbers(b, uint64(n))
@@ -103,7 +103,7 @@ func (q *Request) DecodePeer(b []byte) error {
 		q.Except = append(q.Except, d.Text(api.MaxIDBytes))
 	}
 	a, restricted := &q.Access, false
-	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted)
+	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted, &a.Static)
 	a.Hint = d.Text(api.MaxIndexNameBytes)
 	for range d.Count(1, api.MaxIndexes) {
 		a.Indexes = append(a.Indexes, d.Uvarint32())
@@ -156,7 +156,7 @@ func (q *Request) DecodePeer(b []byte) error {
 func (r *Result) AppendPeer(b []byte) []byte {
 	p, partial := &r.Plan, r.partialGroups()
 	b = appendNumbers(append(b, version), uint64(packFlags(r.More)), r.Examined, r.Rows, r.Bytes, r.Count, uint64(r.Passed))
-	b = append(appendStrings(b, r.After, r.Inside), packFlags(p.Ordered, p.Truncated, p.Abandoned))
+	b = append(appendStrings(b, r.After, r.Inside), packFlags(p.Ordered, p.Truncated, p.Abandoned, p.Learned))
 	docs := make([]api.Document, 0, len(r.Matches)+len(r.values)+len(partial))
 	b = appendNumbers(appendStrings(b, p.Indexes, p.How, string(p.Details)), p.Spent, uint64(cap(docs)))
 	for i := range r.Matches {
@@ -179,7 +179,7 @@ func (r *Result) DecodePeer(b []byte) error {
 	d, p := newReader(b), &r.Plan
 	r.More, r.Examined, r.Rows, r.Bytes, r.Count = d.Uvarint() != 0, d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()
 	r.Passed, r.After, r.Inside = placement.PartitionID(d.Uvarint32()), d.Text(len(d.B)), d.Text(len(d.B))
-	unpackFlags(d.U8(), &p.Ordered, &p.Truncated, &p.Abandoned)
+	unpackFlags(d.U8(), &p.Ordered, &p.Truncated, &p.Abandoned, &p.Learned)
 	p.Indexes, p.How, p.Details, p.Spent = d.Text(len(d.B)), d.Text(len(d.B)), d.Bytes(len(d.B)), d.Uvarint()
 	keys := make([][]byte, d.Count(1, len(d.B)))
 	for i := range keys {

@@ -51,6 +51,16 @@ type execution struct {
 	abandoned string  // the indexes of an earlier plan
 	wasted    float64 // its cost in microseconds
 
+	// See trial.go.
+	choice      plan.Choice
+	learns      bool    // choice is in use
+	learned     bool    // it has replaced the plan
+	limit       float64 // of a probe or a trial, in microseconds; 0: this is neither
+	documents   uint64  // that a collection scan would read
+	named       uint64  // candidates that the index scans have found
+	extraDocs   uint64  // examined by a failed probe and a trial
+	extraMicros float64
+
 	err error // stops the source: an operator failed, ctx ended, or the budget is spent
 }
 
@@ -64,7 +74,11 @@ func Run(ctx context.Context, q *Request, s Storage) (*Result, error) {
 
 func (x *execution) execute(ctx context.Context) (*Result, error) {
 	err := x.choosePlan()
-	if err == nil && !x.q.Access.PlanOnly {
+	switch {
+	case err != nil || x.q.Access.PlanOnly:
+	case x.teaches():
+		err = x.runLearning(ctx)
+	default:
 		err = x.run(ctx)
 	}
 	if err != nil {
@@ -129,8 +143,11 @@ func (x *execution) push(ctx context.Context, d *api.Document) bool {
 	return x.err == nil
 }
 
-// withinBudget reports whether the source may continue under Access.Budget.
+// withinBudget reports whether the source may continue under Access.Budget, or as a probe or a trial.
 func (x *execution) withinBudget() bool {
+	if x.limit > 0 && x.err == nil && x.work() > x.limit {
+		x.err = errOverLimit
+	}
 	if limit := x.q.Access.Budget; limit > 0 && x.err == nil && x.spent() > float64(limit) {
 		x.err = CostExceeded("the query has cost", x.spent(), limit, x.String())
 	}
@@ -157,10 +174,8 @@ func (x *execution) choosePlan() error {
 			return err
 		}
 	}
-	if len(x.Walks) == 0 && q.After == "" && !a.Unordered {
-		if x.Ordered, x.Reverse = sortsByID(q.Sort); x.Ordered {
-			return nil
-		}
+	if x.orderByID() {
+		return nil
 	}
 	// The column cache replaces a plan that reads all documents, or all entries of a complete index.
 	all := len(x.Walks) == 0 || len(x.Walks) == 1 && x.Walks[0].Bound == 0 && !x.Walks[0].Index.Partial() && !x.Walks[0].Index.Spec().Sparse
@@ -172,6 +187,15 @@ func (x *execution) choosePlan() error {
 		x.useCollectionScan()
 	}
 	return err
+}
+
+// orderByID makes a collection scan one in sort order if the sort is by _id, and reports whether it did.
+func (x *execution) orderByID() bool {
+	if len(x.Walks) > 0 || x.q.After != "" || x.q.Access.Unordered {
+		return false
+	}
+	x.Ordered, x.Reverse = plan.SortsByID(x.q.Sort)
+	return x.Ordered
 }
 
 func (x *execution) useCollectionScan() { x.Plan = plan.Plan{Cost: x.Cost, Others: x.Others} }
@@ -192,8 +216,11 @@ func (x *execution) planWithIndexes() error {
 		}
 	}
 	if a.Pick == 0 {
-		x.cache, x.shape = x.storage.Plans(), q.shape(x.filter)
+		var lesson uint64
+		x.shape, lesson = q.shapes(x.filter)
+		x.cache, x.documents = x.storage.Plans(), question.Documents
 		x.Plan = x.cache.Choose(x.shape, question, indexes)
+		x.applyLessons(lesson, &question, indexes)
 	} else if all := plan.Plans(question, indexes); len(all) > 0 {
 		x.Plan, x.forced = all[a.Pick%uint64(len(all))], true
 	}
@@ -217,7 +244,7 @@ func (x *execution) planWithIndexes() error {
 func (x *execution) question(docs uint64) plan.Question {
 	q, a := x.q, &x.q.Access
 	p := plan.Question{Filter: x.filter, Sort: q.Sort, Fields: q.Fields, Values: q.Values, Group: q.Grouping, Documents: docs,
-		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.Optimistic && q.At != 0}
+		Hint: a.Hint, Must: a.RequireIndex, Explain: a.Explain, Count: q.Want == api.WantCount, Narrow: q.inTransaction()}
 	if !q.aggregates() {
 		p.First = uint64(q.First)
 		if q.Joined > 0 { // each group has about its share of the first documents
@@ -229,6 +256,9 @@ func (x *execution) question(docs uint64) plan.Question {
 	q.restrict(&p)
 	return p
 }
+
+// inTransaction reports whether a commit will validate what the request reads.
+func (q *Request) inTransaction() bool { return q.Optimistic && q.At != 0 }
 
 func (q *Request) aggregates() bool {
 	return q.Want == api.WantCount || q.Values != nil || q.Grouping != nil
@@ -244,8 +274,10 @@ func (x *execution) estimatePrefix(docs uint64) (n uint64, err error) {
 	return n, err
 }
 
-// shape is a hash that is equal for queries with the same best plan.
-func (q *Request) shape(filter *query.Filter) uint64 {
+// shapes returns a hash that is equal for queries with the same static plan, and one for those that learn
+// together. The second omits what differs between the rounds of a query, and between an optimistic read
+// and its repetition at a snapshot.
+func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
 	a := &q.Access
 	h := xxhash.New()
 	_, _ = h.WriteString(query.Shape(filter.Raw()))
@@ -266,13 +298,14 @@ func (q *Request) shape(filter *query.Filter) uint64 {
 		_, _ = h.Write(part)
 		_, _ = h.Write([]byte{0})
 	}
-	magnitude := bits.Len(uint(q.First)) / 3
-	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered || q.After != "", q.Rules.ConcealsFields())
-	_, _ = h.Write([]byte{byte(q.Want), byte(magnitude), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
+	flags := packFlags(a.RequireIndex, a.Bare, q.NoBody, q.In.Prefix != "", a.Unordered, len(q.Past.Key) > 0, q.Rules.ConcealsFields())
+	_, _ = h.Write([]byte{byte(q.Want), byte(q.In.Collection), byte(q.In.Collection >> 8), flags})
 	for _, n := range a.Indexes {
 		_, _ = h.Write([]byte{byte(n), byte(n >> 8)})
 	}
-	return h.Sum64()
+	lesson = h.Sum64()
+	magnitude := uint64(bits.Len(uint(q.First)) / 3)
+	return lesson ^ (magnitude<<1 | uint64(packFlags(q.After != ""))), lesson
 }
 
 // report completes the result with the plan and its cost, and informs the plan cache.
@@ -284,10 +317,12 @@ func (x *execution) report() {
 	cost := x.storage.Cost()
 	out.Rows, out.Bytes = cost.Rows, cost.Bytes
 	x.ran.Docs, x.ran.Found = out.Examined, out.Count+uint64(len(out.values))
-	if x.cache != nil && len(x.Walks) > 0 {
+	out.Examined += x.extraDocs
+	if x.cache != nil && len(x.Walks) > 0 && !x.learned {
 		x.cache.Ran(x.shape, &x.Plan, x.ran.All()/x.groups(), x.ran.Docs/x.groups())
 	}
-	info.Indexes, info.How, info.Ordered, info.Spent = strings.Join(x.Names(), ", "), x.String(), x.Ordered, uint64(x.spent())
+	info.Indexes, info.How, info.Ordered, info.Spent = strings.Join(x.Names(), ", "), x.String(), x.Ordered, uint64(x.spent()+x.extraMicros)
+	info.Learned = x.learned
 	switch {
 	case info.Abandoned:
 		info.Indexes, info.How, info.Ordered = "", "collection scan, after an index matched too many documents", false
@@ -301,6 +336,10 @@ func (x *execution) report() {
 	}
 	if !q.Access.Explain {
 		return
+	}
+	if x.learns {
+		out.choice = &x.choice
+		x.choice.Explain(&x.Plan)
 	}
 	use := api.IndexUse{Micros: uint64(time.Since(x.start).Microseconds()), Cost: uint64(x.Cost.Micros)}
 	for _, s := range x.Steps(&x.ran, q.Sort != nil) {

@@ -27,15 +27,6 @@ var sortedIDs = func() [3]idRange {
 // boundKinds are those of the values that are only compared with values of their own range.
 var boundKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindObjectID, doc.KindTime}
 
-// sortsByID reports whether a sort begins with _id, and whether it descends.
-func sortsByID(s *query.Sort) (ok, reverse bool) {
-	if s == nil {
-		return false, false
-	}
-	by, ok := s.Fields()
-	return ok && by[0].Path == doc.FieldID, ok && by[0].Down
-}
-
 // narrowIDs removes from ranges most IDs that fail the filter's comparisons of _id.
 func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
 	for i := 0; a.Kind == query.AskAll && i < len(a.Of); i++ {

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -79,6 +80,8 @@ type Request struct {
 	// Skip is how many of the First documents may be left out, beginning with the first. It is for a
 	// request that reads all groups.
 	Skip int
+	// Repeats is the explained result of several groups, if this request repeats one group's part.
+	Repeats *Result
 }
 
 // Access constrains the planner.
@@ -90,6 +93,7 @@ type Access struct {
 	Bare         bool     // versions and times of projected documents are not needed
 	Explain      bool
 	PlanOnly     bool
+	Static       bool   // neither use nor change what the planner has learned
 	Budget       uint64 // in microseconds, by the planner's model; 0: no limit
 	Pick         uint64 // for tests: selects one of all possible plans; 0: the cheapest
 }
@@ -106,6 +110,8 @@ type Result struct {
 	Examined, Rows, Bytes uint64
 
 	Plan PlanInfo
+
+	choice *plan.Choice // with Access.Explain, for Request.Repeats
 }
 
 // PlanInfo describes the plan that produced a result.
@@ -119,6 +125,8 @@ type PlanInfo struct {
 	Ordered, Truncated bool
 	// Abandoned: the scan in sort order was too expensive, and nothing was found yet.
 	Abandoned bool
+	// Learned: the plan is not the one with the lowest estimate.
+	Learned bool
 }
 
 // Footprint is what a snapshot for the request must cover.

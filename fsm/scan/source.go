@@ -295,6 +295,7 @@ func (x *execution) candidates(ctx context.Context) (all []candidate, truncated 
 				c.entry, c.stored = bytes.Clone(e.Key), bytes.Clone(e.Stored)
 			}
 			all = append(all, c)
+			x.named++
 			if len(all) >= 2*most {
 				compact()
 			}

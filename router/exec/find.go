@@ -49,6 +49,7 @@ type progress struct {
 	uses    []api.IndexUse
 	plan    string // of one group, for the query log
 	byIndex bool
+	learned bool // a group has used a learned plan
 }
 
 // findAtSnapshot executes a find at one timestamp, and starts over if the catalog was out of date.

@@ -81,6 +81,10 @@ func (o *topK) Next(ctx context.Context, out *Batch) error {
 	}
 	o.skipped = all.Skipped
 	if err := f.checkSortSize(&all); err != nil && !o.noBody {
+		if f.learned && !f.access.Static { // the static plan may have the sort's order, and then no size limit
+			f.access.Static = true
+			return o.Next(ctx, out)
+		}
 		return err
 	}
 	more := all.Truncated || o.query.Sort != nil && all.Count > uint64(len(all.Matches))
@@ -245,7 +249,8 @@ func (o *aggregate) Next(ctx context.Context, out *Batch) error {
 			return f.groupsTooLarge("the groups", 2*scan.MaxAggregated)
 		}
 	}
-	if all.Groups != nil && hides(f.rules) { // their order would reveal the plan
+	// The order of groups follows from the plan, which a policy withholds and the planner may learn to change.
+	if all.Groups != nil && (hides(f.rules) || len(f.access.Indexes) > 0 && !f.query.Planned().All()) {
 		slices.SortFunc(out.Docs, func(a, b api.Document) int { return bytes.Compare(a.Body, b.Body) })
 	}
 	return nil

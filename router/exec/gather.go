@@ -242,6 +242,7 @@ func (f *findExecution) mergeResult(c *shardCursor, all *scan.Accumulator) error
 		c.past = slices.MaxFunc(res.Matches, func(a, b scan.Match) int { return a.Compare(b.Position) }).Position
 	}
 	all.Truncated = all.Truncated || res.Plan.Truncated
+	f.learned = f.learned || res.Plan.Learned
 	if res.Plan.How != "" {
 		f.recordPlan(c.group, res)
 	}

@@ -231,6 +231,7 @@ func (f *findExecution) readJointly(ctx context.Context, template *scan.Request,
 	res.Plan.How = ""
 	for i, c := range cursors {
 		one := f.request(template, c)
+		one.Repeats = res
 		if res.Full() {
 			one.Until = scan.Position{Key: res.Last().Key, ID: res.Last().ID + "\x00"}
 		}

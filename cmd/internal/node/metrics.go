@@ -243,11 +243,13 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 			out.group(group, s.State == "leader", g.TxnStats())
 			plans := g.Machine().PlanStats()
 			planned := func(what string, value float64) {
-				out.counter("idb_query_plans_total", "Query plans that were created, reused from the cache, or far more expensive than estimated.", value, "group", group, "what", what)
+				out.counter("idb_query_plans_total", "Query plans that were created, reused from the cache, far more expensive than estimated, tried against the chosen plan, or promoted by trials.", value, "group", group, "what", what)
 			}
 			planned("made", float64(plans.Misses))
 			planned("cached", float64(plans.Hits))
 			planned("given_up", float64(plans.GivenUp))
+			planned("tried", float64(plans.Trials))
+			planned("promoted", float64(plans.Promotions))
 			if s.State == "leader" {
 				out.history(group, g.Machine().Leases())
 			}

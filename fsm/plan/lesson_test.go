@@ -1,0 +1,46 @@
+package plan
+
+import (
+	"testing"
+
+	"github.com/impossibledb/idb/fsm/query"
+)
+
+// TestLessonsAreBounded: a cache keeps a bounded number of lessons, among them those that are in use, and a
+// lesson a bounded number of plans. Cheap queries leave nothing.
+func TestLessonsAreBounded(t *testing.T) {
+	orders := pools["orders"]
+	indexes := orders.known(t)
+	filter, err := query.ParseFilter(raw(t, `{"status":"open"}`), query.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var cache Cache
+	q := Question{Filter: filter, Documents: goldenDocuments}
+	static := Choose(q, indexes)
+	run := func(shape uint64, micros float64) *lesson {
+		var c Choice
+		c.Begin(&cache, shape, &q, indexes, &static)
+		c.Ran(Cost{Micros: micros}, 1, 1)
+		return c.lesson
+	}
+	if run(0, 500) != nil {
+		t.Error("a cheap query has a lesson")
+	}
+	used := run(0, 1e6)
+	for shape := range uint64(3 * maxLessons) {
+		run(shape+1, 1e6)
+		if shape%100 == 0 && run(0, 1e6) != used {
+			t.Fatalf("a lesson in use was dropped after %d others", shape)
+		}
+	}
+	if n := len(cache.lessons.newer) + len(cache.lessons.older); n > maxLessons {
+		t.Errorf("%d lessons are kept", n)
+	}
+	for id := range planID(100) {
+		used.lose(id)
+	}
+	if len(used.records) > maxRecords {
+		t.Errorf("a lesson has %d records", len(used.records))
+	}
+}
