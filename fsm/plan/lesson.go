@@ -37,7 +37,7 @@ const (
 	// failure costs one, and a success saves at least probeSaving.
 	probeShare  = 0.25
 	probeSaving = 3
-	firstCredit = 4
+	firstCredit = 8
 	maxCredit   = 16
 )
 

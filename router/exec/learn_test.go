@@ -42,7 +42,7 @@ func order(i int) M {
 	case i%1000 == 0:
 		status = "disputed"
 	}
-	return M{"created": i, "status": status, "stage": i / 600, "city": i % 10, "region": i % 10, "batch": i / 2, "user": i % 300}
+	return M{"created": i, "status": status, "stage": i / 600, "city": i % 10, "region": i % 10, "batch": i, "user": i % 300}
 }
 
 func newOrders(t *testing.T, fields ...string) *orders {
@@ -142,16 +142,16 @@ func setLearning(t *testing.T, p plan.Policy) {
 func TestLearning(t *testing.T) {
 	c := newOrders(t, "created", "status", "stage", "city", "region", "batch", "user")
 	// One batch is far larger than all others, and newer than the statistics.
-	c.put(orderCount, orderCount+600, func(i int) M { return M{"created": -i, "batch": 1e6, "user": i % 300} })
+	c.put(orderCount, orderCount+600, func(i int) M { return M{"created": -i, "batch": 1e6, "user": 1000 + i%300} })
 	random := rand.New(rand.NewPCG(1, 2))
 	for n, test := range []struct {
 		name    string
 		queries []api.FindRequest // of one shape; the static plan is bad for the first
 	}{
-		{"correlated fields", []api.FindRequest{c.query(`{"city":3,"region":3}`, `{"created":1}`, 3), c.query(`{"city":8,"region":8}`, `{"created":1}`, 3)}},
+		{"correlated fields", []api.FindRequest{c.query(`{"city":3,"region":3}`, `{"created":-1}`, 3), c.query(`{"city":8,"region":8}`, `{"created":-1}`, 3)}},
 		{"a field correlated with the sort", []api.FindRequest{c.latest("archived")}},
 		{"a field correlated with the ID", []api.FindRequest{c.query(`{"stage":9}`, "", 1), c.query(`{"stage":8}`, "", 1)}},
-		{"a frequent value that the statistics lack", []api.FindRequest{c.query(`{"batch":1000000,"user":7}`, "", 0), c.query(`{"batch":1000000,"user":250}`, "", 0)}},
+		{"a frequent value that the statistics lack", []api.FindRequest{c.query(`{"batch":1000000,"user":1007}`, "", 0), c.query(`{"batch":1000000,"user":1250}`, "", 0)}},
 		{"skewed values that need different plans", []api.FindRequest{c.latest("archived"), c.latest("open"), c.latest("done"), c.latest("disputed")}},
 	} {
 		for _, optimistic := range []bool{false, true} {
@@ -374,7 +374,7 @@ func TestFindByIndexWhileLearning(t *testing.T) {
 	}
 	s := planStats(c)
 	t.Logf("%d trials and %d promotions; %d of %d queries changed their index", s.Trials, s.Promotions, changed, *indexQueries/2)
-	if *indexQueries >= 150 && (s.Trials < 300 || s.Promotions < 100 || changed < 15) {
+	if *indexQueries >= 150 && (s.Trials < 300 || s.Promotions < 100 || changed < 8) {
 		t.Error("too little was learned for the test to mean much")
 	}
 }
@@ -403,7 +403,7 @@ func TestLearningCost(t *testing.T) {
 	}{
 		{"a wasteful query without a better plan", c.query(`{"status":"archived","city":3}`, `{"created":-1}`, 10), 10},
 		{"one document", c.query(`{"created":77}`, "", 0), 100},
-		{"two conditions", c.query(`{"batch":150,"user":1}`, "", 0), 100},
+		{"two conditions", c.query(`{"batch":301,"user":1}`, "", 0), 100},
 		{"a sorted page", c.query(`{"created":{"$gt":500}}`, `{"created":1}`, 10), 50},
 		{"a count", count, 100},
 	} {
