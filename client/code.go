@@ -104,6 +104,7 @@ const (
 	ActStay    = api.ActStay
 	ActGroups  = api.ActGroups
 	ActBalance = api.ActBalance
+	ActSpread  = api.ActSpread
 
 	ActFinalize = api.ActFinalize
 )

@@ -224,6 +224,20 @@ func (db *DB) SetLeaders(ctx context.Context, l Leaders) (*Topology, error) {
 	return request[Topology](ctx, db, "leaders", api.KindLeaders, &api.LeadersRequest{Leaders: l, RequestID: db.NewRequestID()})
 }
 
+// SetLeaderRegion makes a region the preferred one for all leaders, including that of the placement group.
+// The leader policy then applies within it. An empty region ends the preference.
+func (db *DB) SetLeaderRegion(ctx context.Context, region string) (*Topology, error) {
+	t, err := db.Topology(ctx)
+	if err != nil {
+		return nil, err
+	}
+	req := &api.LeadersRequest{Leaders: t.Leaders, RequestID: db.NewRequestID(), SetRegion: true, Region: region}
+	if t, err = request[Topology](ctx, db, "leaders", api.KindLeaders, req); err == nil && t.LeaderRegion != region {
+		return nil, refused(api.CodeUnsupported, "leaders", "", "", "the node does not support a leader region (upgrade the cluster)")
+	}
+	return t, err
+}
+
 // ChangeMembers changes nodes or replicas, and answers when that is decided. The
 // nodes carry it out afterwards; Status shows what is left. RequestID is set here.
 func (db *DB) ChangeMembers(ctx context.Context, req MembersRequest) (*MembersReply, error) {

@@ -256,6 +256,8 @@ func (c *Command) describe() (action, collection, detail string) {
 		return c.SetConsumer.describe()
 	case c.SubmitJob != nil:
 		return "submit job", c.SubmitJob.Collection, c.SubmitJob.ID + ": " + c.SubmitJob.Description
+	case c.SetLeaders != nil && c.SetLeaders.Region != "":
+		return "place leaders", "", c.SetLeaders.Leaders.String() + " in " + c.SetLeaders.Region
 	case c.SetLeaders != nil:
 		return "place leaders", "", c.SetLeaders.Leaders.String()
 	case c.SetBalance != nil:

@@ -111,7 +111,7 @@ func (s *State) rebalance(c *Rebalance) *Result {
 		return errPlanAgain()
 	case s.Balance.Mode != api.BalanceOn && (c.Do.SetLeaders == nil || s.Leaders != api.LeadersAuto):
 		return refuse(api.CodeUnavailable, "the balancer is %s", s.Balance.Mode)
-	case c.Do.SetLeaders != nil && c.Do.SetLeaders.Leaders != s.Leaders:
+	case c.Do.SetLeaders != nil && (c.Do.SetLeaders.Leaders != s.Leaders || c.Do.SetLeaders.Region != s.LeaderRegion):
 		return errPlanAgain() // an operator wants them elsewhere now
 	}
 	next := *s

@@ -137,6 +137,7 @@ type SetLeaders struct {
 	Request   api.RequestID
 	Leaders   api.Leaders
 	Preferred []NodeID
+	Region    string // State.LeaderRegion
 }
 
 // Kinds of records. Numbers are on disk and never change meaning.
@@ -288,6 +289,7 @@ func (c Command) Encode() []byte {
 		e.request(c.SetLeaders.Request)
 		e.uint(uint64(c.SetLeaders.Leaders))
 		e.nodeIDs(c.SetLeaders.Preferred)
+		e.leaderRegion(c.SetLeaders.Region)
 		return e.b
 	case c.Raise != nil:
 		e := newEncoder(kindRaise)
@@ -443,7 +445,7 @@ func DecodeCommand(b []byte) (Command, error) {
 			c.SetSettings.Settings.AuditAll = d.auditAll()
 		}
 	case kindSetLeaders:
-		c.SetLeaders = &SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs()}
+		c.SetLeaders = &SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs(), Region: d.leaderRegion()}
 	case kindRaise:
 		c.Raise = &Raise{To: Level(d.Uvarint32())}
 		if c.Raise.To > LatestLevel {
@@ -676,6 +678,7 @@ func encodeState(s *State) []byte {
 	e.names(all)
 	e.auditAll(s.Settings.AuditAll)
 	e.auditAdded(all)
+	e.leaderRegion(s.LeaderRegion)
 	e.history(&s.History)
 	e.journal(&s.Journal)
 	e.moves(s)
@@ -734,6 +737,7 @@ func decodeState(b []byte) (*State, error) {
 	d.names(all)
 	s.Settings.AuditAll = d.auditAll()
 	d.auditAdded(all)
+	s.LeaderRegion = d.leaderRegion()
 	s.History = d.history()
 	s.Journal = d.journal()
 	d.moves(s)

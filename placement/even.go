@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // PlanEven moves one replica: to a zone where its group has none, or else from the node with the most
@@ -27,8 +29,8 @@ func (s *State) PlanEven() (plan *Arrange, why string) {
 	for g := range picked {
 		before[g] = slices.Clone(picked[g])
 	}
-	apart := moveApart(nodes, held, picked)
-	if !apart && !evenOut(nodes, held, picked) {
+	apart := slices.ContainsFunc(picked, func(replicas []int) bool { return moveApart(nodes, held, replicas, s.LeaderRegion) })
+	if !apart && !evenOut(nodes, held, picked, s.LeaderRegion) {
 		return nil, ""
 	}
 	plan = s.arrangement()
@@ -49,31 +51,31 @@ func (s *State) PlanEven() (plan *Arrange, why string) {
 			}
 		}
 	}
-	keepLeaders(plan.Groups)
+	for i, n := range PlanLeaders(s.Electable(plan.Groups, s.LeaderRegion), api.LeadersAuto) { // other leaders stay
+		plan.Groups[i].Preferred = n
+	}
 	return plan, why
 }
 
-// moveApart moves one replica to where fewer of its group share a zone or a region, to the node
-// with the fewest replicas.
-func moveApart(nodes []Node, held []int, picked [][]int) bool {
-	for g := range picked {
-		for i, from := range picked[g] {
-			rest := slices.Delete(slices.Clone(picked[g]), i, i+1)
-			best, least := -1, beside(nodes, rest, from)
-			for to := range nodes {
-				if slices.Contains(picked[g], to) {
-					continue
-				}
-				if b := beside(nodes, rest, to); b < least || best >= 0 && b == least && held[to] < held[best] {
-					best, least = to, b
-				}
+// moveApart moves one replica of a group to where it has the least crowding, to the node with the fewest
+// replicas. It reports whether that was an improvement.
+func moveApart(nodes []Node, held, replicas []int, leaderRegion string) bool {
+	for i, from := range replicas {
+		rest := slices.Delete(slices.Clone(replicas), i, i+1)
+		best, least := -1, crowding(nodes, rest, from, leaderRegion)
+		for to := range nodes {
+			if slices.Contains(replicas, to) {
+				continue
 			}
-			if best >= 0 {
-				picked[g][i] = best
-				held[from]--
-				held[best]++
-				return true
+			if c := crowding(nodes, rest, to, leaderRegion); c < least || best >= 0 && c == least && held[to] < held[best] {
+				best, least = to, c
 			}
+		}
+		if best >= 0 {
+			replicas[i] = best
+			held[from]--
+			held[best]++
+			return true
 		}
 	}
 	return false

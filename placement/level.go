@@ -65,6 +65,8 @@ func (c *Command) Requires() Level {
 		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
 		return Level4
+	case c.SetLeaders != nil && c.SetLeaders.Region != "":
+		return Level4
 	case c.Provision != nil, c.SetAccess.hasSignOn():
 		return Level4
 	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0):

@@ -509,8 +509,8 @@ func (s *State) setLeaders(c *SetLeaders) *Result {
 		groups[i].Preferred = c.Preferred[i]
 	}
 	same := slices.EqualFunc(groups, s.Groups, func(a, b Group) bool { return a.Preferred == b.Preferred })
-	if !same || s.Leaders != c.Leaders {
-		s.Groups, s.Leaders = groups, c.Leaders
+	if !same || s.Leaders != c.Leaders || s.LeaderRegion != c.Region {
+		s.Groups, s.Leaders, s.LeaderRegion = groups, c.Leaders, c.Region
 		s.Catalog++
 	}
 	return &Result{}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/cow"
@@ -37,20 +36,15 @@ func countNodes(n int) string {
 	return fmt.Sprintf("%d nodes are named", n)
 }
 
-// PlanMembers picks the voters of the placement group: the first five nodes by
-// ID, or an odd number of them, for a fourth voter adds a vote to win and no
-// failure to survive.
+// PlanMembers picks the voters of a new placement group. Without regions and zones they are the first
+// nodes by ID.
 func PlanMembers(nodes []Node) []NodeID {
-	ids := make([]NodeID, len(nodes))
-	for i, n := range nodes {
-		ids[i] = n.ID
-	}
-	slices.Sort(ids)
-	n := min(len(ids), MaxMembers)
-	if n > 2 && n%2 == 0 {
-		n--
-	}
-	return ids[:n]
+	return spreadMembers(nil, sortedNodes(nodes), "")
+}
+
+// sortedNodes returns a copy that is ordered by ID.
+func sortedNodes(nodes []Node) []Node {
+	return slices.SortedStableFunc(slices.Values(nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // PlanGroups places the replicas of new shard groups: each group in as many
@@ -63,8 +57,7 @@ func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Grou
 	if replicas < 1 || replicas > len(nodes) || replicas > MaxReplicas {
 		return nil, fmt.Errorf("%d replicas were requested, with %d nodes and a limit of %d", replicas, len(nodes), MaxReplicas)
 	}
-	nodes = slices.Clone(nodes)
-	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	nodes = sortedNodes(nodes)
 
 	picker := newNodePicker(nodes, make([]int, len(nodes)))
 	groups := make([]Group, shards)
@@ -73,11 +66,7 @@ func PlanGroups(nodes []Node, shards, replicas int, leaders api.Leaders) ([]Grou
 		for range replicas {
 			picked = append(picked, picker.pick(picked, g))
 		}
-		groups[g] = Group{ID: GroupID(g + 1)}
-		for _, n := range picked {
-			groups[g].Replicas = append(groups[g].Replicas, nodes[n].ID)
-		}
-		slices.Sort(groups[g].Replicas)
+		groups[g] = Group{ID: GroupID(g + 1), Replicas: idsAt(nodes, picked)}
 	}
 	for i, n := range PlanLeaders(groups, leaders) {
 		groups[i].Preferred = n

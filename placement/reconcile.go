@@ -39,7 +39,7 @@ type PeerState struct {
 // Observed is what Reconcile compares with the state.
 type Observed struct {
 	Self     NodeID
-	Replicas map[GroupID]Replica
+	Replicas map[GroupID]Replica // that of the placement group counts only for Steps.Transfer
 	// Member says that a replica of the placement group runs here.
 	Member bool
 	// Peers has the other nodes that answered lately; one that is missing
@@ -147,22 +147,15 @@ func Reconcile(v *View, o Observed) Steps {
 		if slices.Contains(v.Ending, g.ID) && v.Empty(g.ID) && !r.Audited {
 			steps.Release = append(steps.Release, g.ID)
 		}
-		if g.Preferred == o.Self || g.Preferred == "" {
-			continue
-		}
-		if v.ReplicaState(g.ID, g.Preferred).Joining {
-			continue // it does not vote yet
-		}
-		if p, alive := o.Peers[g.Preferred]; alive && !p.Avoid {
-			if applied, has := p.Applied[g.ID]; has && applied+transferSlack >= r.Commit {
-				steps.Transfer = append(steps.Transfer, TransferStep{Group: g.ID, To: g.Preferred})
-			}
-		}
+		steps.transfer(v, &o, g.ID)
+	}
+	if o.Replicas[0].Leading {
+		steps.transfer(v, &o, 0)
 	}
 	for id := range o.Replicas {
 		if g, ok := v.Group(id); ok && !g.Has(o.Self) && (!v.ReplicaState(id, o.Self).Leaving || mutant.On(mutant.DiscardedEarly)) {
 			steps.Discard = append(steps.Discard, id)
-		} else if !ok && id <= v.NextGroup { // the group is gone
+		} else if !ok && id != 0 && id <= v.NextGroup { // the group is gone
 			steps.Discard = append(steps.Discard, id)
 		}
 	}
@@ -172,4 +165,15 @@ func Reconcile(v *View, o Observed) Steps {
 	steps.Join = member && !o.Member && !leaving
 	steps.Leave = !member && o.Member && !leaving
 	return steps
+}
+
+// transfer hands a group that is led here to its first successor that is healthy and has caught up.
+func (steps *Steps) transfer(v *View, o *Observed, id GroupID) {
+	for _, to := range v.Successors(id, o.Self) {
+		p := o.Peers[to]
+		if applied, has := p.Applied[id]; has && !p.Avoid && applied+transferSlack >= o.Replicas[id].Commit {
+			steps.Transfer = append(steps.Transfer, TransferStep{Group: id, To: to})
+			return
+		}
+	}
 }

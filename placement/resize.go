@@ -49,17 +49,17 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 		g := Group{ID: next}
 		var picked []int
 		for range min(replicas, len(nodes)) {
-			n := picker.pick(picked, int(next))
-			picked = append(picked, n)
-			g.Replicas = append(g.Replicas, nodes[n].ID)
+			picked = append(picked, picker.pick(picked, int(next)))
 		}
 		if len(picked) == 0 {
 			return nil, fmt.Errorf("no node may have replicas (idb cluster status)")
 		}
-		slices.Sort(g.Replicas)
+		for counts := slices.Clone(held); moveApart(nodes, counts, picked, s.LeaderRegion); { // held is the picker's
+		}
+		g.Replicas = idsAt(nodes, picked)
 		groups, plan.New = append(groups, g), append(plan.New, g)
 	}
-	leaders := PlanLeaders(groups, s.Leaders)
+	leaders := PlanLeaders(s.Electable(groups, s.LeaderRegion), s.Leaders)
 	for i := range plan.New {
 		g := &plan.New[i]
 		g.Preferred = leaders[len(groups)-len(plan.New)+i]

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
@@ -36,6 +34,11 @@ func (s *State) PlanRebuild(n NodeID, groups []GroupID) *Arrange {
 // same node with an empty disk, it builds its replicas anew; else the old one
 // leaves the cluster.
 func (s *State) PlanReplace(old NodeID, with Node) *Arrange {
+	if with.ID != old && with.Region != s.RegionOf(old) { // the same replicas could crowd that region
+		if plan, err := s.PlanSpread([]Node{with}, insert(s.Drained, old), insert(s.Removed, old)); err == nil {
+			return plan
+		}
+	}
 	plan := s.arrangement()
 	plan.Admit = []Node{with}
 	if with.ID == old {
@@ -55,7 +58,7 @@ func (s *State) PlanReplace(old NodeID, with Node) *Arrange {
 	}
 	plan.Members = swap(plan.Members)
 	plan.leave(old)
-	plan.lead(s.Leaders)
+	plan.lead(s)
 	return plan
 }
 
@@ -73,8 +76,10 @@ func insert(ids []NodeID, n NodeID) []NodeID {
 	return slices.Insert(slices.Clone(ids), i, n)
 }
 
-func (c *Arrange) lead(leaders api.Leaders) {
-	for i, n := range PlanLeaders(c.Groups, leaders) {
+// lead plans the preferred leaders.
+func (c *Arrange) lead(s *State) {
+	admitted := State{Nodes: sortedNodes(slices.Concat(c.Admit, s.Nodes))}
+	for i, n := range PlanLeaders(admitted.Electable(c.Groups, s.LeaderRegion), s.Leaders) {
 		c.Groups[i].Preferred = n
 	}
 }
@@ -92,8 +97,7 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 	plan := s.arrangement()
 	plan.Admit, plan.Drained, plan.Removed = admit, drain, remove
 	had := len(s.Usable())
-	nodes := append(slices.Clone(s.Nodes), admit...)
-	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	nodes := sortedNodes(slices.Concat(s.Nodes, admit))
 	nodes = slices.CompactFunc(nodes, func(a, b Node) bool { return a.ID == b.ID })
 	nodes = slices.DeleteFunc(nodes, func(n Node) bool { return slices.Contains(drain, n.ID) && !mutant.On(mutant.DrainedChosen) })
 	if len(nodes) == 0 {
@@ -115,19 +119,16 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 		for len(picked[g]) < want {
 			picked[g] = append(picked[g], picker.pick(picked[g], g))
 		}
+		for moveApart(nodes, held, picked[g], s.LeaderRegion) {
+		}
 	}
-	for evenOut(nodes, held, picked) {
+	for evenOut(nodes, held, picked, s.LeaderRegion) {
 	}
 	for g := range plan.Groups {
-		replicas := make([]NodeID, len(picked[g]))
-		for i, n := range picked[g] {
-			replicas[i] = nodes[n].ID
-		}
-		slices.Sort(replicas)
-		plan.Groups[g].Replicas = replicas
+		plan.Groups[g].Replicas = idsAt(nodes, picked[g])
 	}
-	plan.Members = spreadMembers(s.Members, nodes)
-	plan.lead(s.Leaders)
+	plan.Members = spreadMembers(s.Members, nodes, s.LeaderRegion)
+	plan.lead(s)
 	return plan, nil
 }
 
@@ -141,8 +142,8 @@ func wantedReplicas(has, before, after int) int {
 }
 
 // evenOut moves one replica from the fullest node to one that has at least two
-// fewer, unless that would put more replicas of the group into one zone.
-func evenOut(nodes []Node, held []int, picked [][]int) bool {
+// fewer, unless that would put more replicas of the group into one region or zone.
+func evenOut(nodes []Node, held []int, picked [][]int, leaderRegion string) bool {
 	order := make([]int, len(nodes))
 	for i := range order {
 		order[i] = i
@@ -159,7 +160,7 @@ func evenOut(nodes []Node, held []int, picked [][]int) bool {
 					continue
 				}
 				rest := slices.Delete(slices.Clone(picked[g]), i, i+1)
-				if beside(nodes, rest, to) > beside(nodes, rest, from) {
+				if crowding(nodes, rest, to, leaderRegion) > crowding(nodes, rest, from, leaderRegion) {
 					continue
 				}
 				picked[g][i] = to
@@ -170,37 +171,4 @@ func evenOut(nodes []Node, held []int, picked [][]int) bool {
 		}
 	}
 	return false
-}
-
-// beside counts the nodes that share a region with n, and those that share a
-// zone once more.
-func beside(nodes []Node, others []int, n int) (count int) {
-	for _, o := range others {
-		if nodes[o].Region == nodes[n].Region {
-			count++
-			if nodes[o].Zone == nodes[n].Zone {
-				count++
-			}
-		}
-	}
-	return count
-}
-
-// spreadMembers picks the voters of the placement group: as many as PlanMembers
-// would, and those that vote now before others.
-func spreadMembers(now []NodeID, nodes []Node) []NodeID {
-	count := len(PlanMembers(nodes))
-	var members []NodeID
-	for _, n := range nodes {
-		if slices.Contains(now, n.ID) && len(members) < count {
-			members = append(members, n.ID)
-		}
-	}
-	for _, n := range nodes {
-		if len(members) < count && !slices.Contains(members, n.ID) {
-			members = append(members, n.ID)
-		}
-	}
-	slices.Sort(members)
-	return members
 }

@@ -201,6 +201,8 @@ type State struct {
 	// Leaders is where the preferred leaders of Groups are planned to be. With
 	// them it counts in Catalog: no request is routed by either.
 	Leaders api.Leaders
+	// LeaderRegion is the region in which all leaders should be; empty: none. See regions.go.
+	LeaderRegion string
 	// Level is the cluster level; zero is Level1. It counts in Catalog.
 	Level Level
 
@@ -306,10 +308,11 @@ func (s *State) PartitionsOf(id GroupID) []PartitionID {
 func (s *State) Topology() api.Topology {
 	t := api.Topology{
 		ClusterID: s.ClusterID, Epoch: uint64(s.Epoch), Catalog: s.Catalog, Settings: s.Settings, Leaders: s.Leaders, Level: uint32(s.Level.orFirst()),
-		Owners:      make([]uint32, len(s.Owners)),
-		Groups:      make([]api.GroupInfo, 0, len(s.Groups)),
-		Nodes:       make([]api.NodeInfo, 0, len(s.Nodes)),
-		Collections: make([]api.CollectionInfo, 0, s.Collections.Len()),
+		LeaderRegion: s.LeaderRegion,
+		Owners:       make([]uint32, len(s.Owners)),
+		Groups:       make([]api.GroupInfo, 0, len(s.Groups)),
+		Nodes:        make([]api.NodeInfo, 0, len(s.Nodes)),
+		Collections:  make([]api.CollectionInfo, 0, s.Collections.Len()),
 	}
 	for p, g := range s.Owners {
 		t.Owners[p] = uint32(g)

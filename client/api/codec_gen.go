@@ -97,6 +97,8 @@ var kindNames = [256]string{
 	KindGroupResolved:    "group_resolved",
 	KindReplica:          "replica",
 	KindObservations:     "observations",
+	KindReplicaResolved:  "replica_resolved",
+	KindReplicaFind:      "replica_find",
 	KindGroupChanges:     "group_changes",
 	KindGroupChanged:     "group_changed",
 	KindGroupIndexes:     "group_indexes",
@@ -1341,11 +1343,23 @@ func (m *ClusterInitRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return 
 
 // AppendTo appends the encoding.
 func (m *ClusterStatus) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case len(m.Members) != 0:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = m.Topology.AppendTo(dst)
 	dst = appendArray(dst, len(m.Nodes))
 	for i := range m.Nodes {
 		dst = m.Nodes[i].AppendTo(dst)
+	}
+	if n == 2 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.Members))
+	for i := range m.Members {
+		dst = msgp.AppendString(dst, m.Members[i])
 	}
 	return dst
 }
@@ -1362,6 +1376,12 @@ func (m *ClusterStatus) decode(r *reader) {
 	if list := openList(r, &m.Nodes, nil, "nodes", maxListed); m.Nodes != nil {
 		for i := range m.Nodes {
 			m.Nodes[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Members, nil, "members", maxListed); m.Members != nil {
+		for i := range m.Members {
+			m.Members[i] = strings.Clone(r.string())
 		}
 		r.close(list)
 	}
@@ -4237,9 +4257,24 @@ func (m *Key) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *LeadersRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 2)
+	n := 2
+	switch {
+	case len(m.Region) != 0:
+		n = 4
+	case m.SetRegion:
+		n = 3
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendUint64(dst, uint64(m.Leaders))
 	dst = m.RequestID.AppendTo(dst)
+	if n == 2 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.SetRegion)
+	if n == 3 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Region)
 	return dst
 }
 
@@ -4253,6 +4288,8 @@ func (m *LeadersRequest) decode(r *reader) {
 	outer := r.open()
 	m.Leaders = Leaders(r.uint32())
 	m.RequestID.decode(r)
+	m.SetRegion = r.bool()
+	m.Region = strings.Clone(r.string())
 	r.close(outer)
 }
 
@@ -5167,7 +5204,12 @@ func (m *NodeRunning) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *NodeStatus) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 16)
+	n := 16
+	switch {
+	case len(m.RoundTrips) != 0:
+		n = 17
+	}
+	dst = appendArray(dst, n)
 	dst = m.Node.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.ClusterID)
 	dst = msgp.AppendString(dst, m.Version)
@@ -5190,6 +5232,13 @@ func (m *NodeStatus) AppendTo(dst []byte) []byte {
 	}
 	dst = m.Load.AppendTo(dst)
 	dst = m.Balancer.AppendTo(dst)
+	if n == 16 {
+		return dst
+	}
+	dst = appendArray(dst, len(m.RoundTrips))
+	for i := range m.RoundTrips {
+		dst = m.RoundTrips[i].AppendTo(dst)
+	}
 	return dst
 }
 
@@ -5227,6 +5276,12 @@ func (m *NodeStatus) decode(r *reader) {
 	}
 	m.Load.decode(r)
 	m.Balancer.decode(r)
+	if list := openList(r, &m.RoundTrips, nil, "round trips", maxListed); m.RoundTrips != nil {
+		for i := range m.RoundTrips {
+			m.RoundTrips[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -6132,6 +6187,27 @@ func (m *Role) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *RoundTrip) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendUint64(dst, m.Micros)
+	return dst
+}
+
+func (m *RoundTrip) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *RoundTrip) decode(r *reader) {
+	outer := r.open()
+	m.Node = strings.Clone(r.string())
+	m.Micros = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *RunningQuery) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 10)
 	dst = msgp.AppendString(dst, m.ID)
@@ -6871,7 +6947,12 @@ func (m *StreamAppend) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *Topology) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 18)
+	n := 18
+	switch {
+	case len(m.LeaderRegion) != 0:
+		n = 19
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.ClusterID)
 	dst = msgp.AppendUint64(dst, m.Epoch)
 	dst = msgp.AppendUint64(dst, m.Catalog)
@@ -6920,6 +7001,10 @@ func (m *Topology) AppendTo(dst []byte) []byte {
 		dst = m.Moves[i].AppendTo(dst)
 	}
 	dst = m.Balance.AppendTo(dst)
+	if n == 18 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.LeaderRegion)
 	return dst
 }
 
@@ -6999,6 +7084,7 @@ func (m *Topology) decode(r *reader) {
 		r.close(list)
 	}
 	m.Balance.decode(r)
+	m.LeaderRegion = strings.Clone(r.string())
 	r.close(outer)
 }
 

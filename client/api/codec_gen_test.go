@@ -162,6 +162,7 @@ func everyMessage() []Message {
 		new(Revisions),
 		new(Revocation),
 		new(Role),
+		new(RoundTrip),
 		new(RunningQuery),
 		new(RunningReply),
 		new(RunningRequest),

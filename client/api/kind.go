@@ -135,6 +135,9 @@ const (
 	KindClock         Kind = 84 // a node's wall clock
 	KindGroupFind     Kind = 85 // what a find looks for, in a part of one group's documents
 	KindGroupResolved Kind = 86 // up to which timestamp and log entry one group's state is final
+
+	KindReplicaResolved Kind = 93 // up to which timestamp a replica serves stale reads
+	KindReplicaFind     Kind = 94 // KindGroupFind for a stale read, at any replica
 )
 
 // The range of peer kinds.

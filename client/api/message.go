@@ -635,6 +635,9 @@ type Settings struct {
 type LeadersRequest struct {
 	Leaders   Leaders
 	RequestID RequestID
+	// With SetRegion, Region becomes the preferred leader region; empty: there is none. It needs cluster level 4.
+	SetRegion bool   `wire:"optional"`
+	Region    string `wire:"optional"`
 }
 
 // TopologyRequest asks for the map and the catalog. With WaitMillis the answer
@@ -671,6 +674,8 @@ type Topology struct {
 	Copies     CopiesInfo     // that the cluster makes by itself
 	Moves      []MoveInfo     // partitions on their way between shard groups
 	Balance    BalanceInfo
+
+	LeaderRegion string `wire:"optional" json:",omitempty"` // where leaders should be; empty: anywhere
 }
 
 // GroupInfo is a shard group. Leader is a hint.
@@ -730,6 +735,14 @@ type NodeStatus struct {
 	Problems      []NodeProblem // what it knows to be wrong with itself; none: nothing
 	Load          NodeLoad
 	Balancer      BalancerInfo
+	// RoundTrips are those to the nodes in other regions that have responded since the node started.
+	RoundTrips []RoundTrip `wire:"optional" json:",omitempty"`
+}
+
+// RoundTrip is the measured round-trip time to another node.
+type RoundTrip struct {
+	Node   string
+	Micros uint64
 }
 
 // NodeLoad is what a node has done since it started. Two answers tell what it did between them.
@@ -808,6 +821,7 @@ type HistoryLease struct {
 type ClusterStatus struct {
 	Topology Topology
 	Nodes    []NodeAnswer
+	Members  []string `wire:"optional" json:",omitempty"` // the voters of the placement group
 }
 
 // NodeAnswer is one node's status; Error is set when it did not answer.

@@ -140,7 +140,7 @@ func (b *Balancer) decide(now, clock time.Time, v *placement.View, loads []Load)
 	if now.Sub(b.led) >= b.o.LeadersRest || b.led.IsZero() {
 		if preferred, why := b.leaders(clock, v); why != "" {
 			return propose(placement.Proposal{What: placement.ProposeLeaders, Reason: why, Verdict: placement.Done},
-				placement.Command{SetLeaders: &placement.SetLeaders{Leaders: v.Leaders, Preferred: preferred}})
+				placement.Command{SetLeaders: &placement.SetLeaders{Leaders: v.Leaders, Preferred: preferred, Region: v.LeaderRegion}})
 		}
 	}
 	if v.Balance.Mode == api.BalanceOff {

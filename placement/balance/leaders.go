@@ -2,6 +2,7 @@ package balance
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,12 +33,16 @@ func distance(a, b string) float64 {
 // leaders says who should lead every group, in their order, and why anything changes; "" if nothing
 // does. Where an operator wants the leaders is obeyed.
 func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []placement.NodeID, why string) {
+	groups := v.Electable(v.Groups, v.LeaderRegion)
+	if v.LeaderRegion != "" && slices.ContainsFunc(groups, func(g placement.Group) bool { return !g.Has(g.Preferred) }) {
+		return placement.PlanLeaders(groups, v.Leaders), "leaders should be in the region " + v.LeaderRegion
+	}
 	if v.Leaders == api.LeadersAuto {
-		return b.follow(clock, v)
+		return b.follow(clock, v, groups)
 	}
 	now := make([]placement.NodeID, len(v.Groups))
 	replicas := map[placement.NodeID]bool{}
-	for i, g := range v.Groups {
+	for i, g := range groups {
 		now[i] = g.Preferred
 		for _, n := range g.Replicas {
 			replicas[n] = true
@@ -47,7 +52,7 @@ func (b *Balancer) leaders(clock time.Time, v *placement.View) (preferred []plac
 	if fewest := (len(now) + len(replicas) - 1) / len(replicas); v.Leaders == api.LeadersSpread && most <= fewest || nodes == 1 {
 		return nil, "" // it cannot be better
 	}
-	preferred = placement.PlanLeaders(v.Groups, v.Leaders)
+	preferred = placement.PlanLeaders(groups, v.Leaders)
 	planned, fewer := leads(preferred)
 	switch {
 	case v.Leaders == api.LeadersTogether && fewer < nodes:
@@ -70,7 +75,7 @@ func leads(of []placement.NodeID) (most, nodes int) {
 
 // follow puts every leader where the group's requests of the coming hour are likely to come from, and
 // spreads leaders over nodes that are equally near.
-func (b *Balancer) follow(clock time.Time, v *placement.View) (preferred []placement.NodeID, why string) {
+func (b *Balancer) follow(clock time.Time, v *placement.View, groups []placement.Group) (preferred []placement.NodeID, why string) {
 	places, likely := b.Hours.Likely(clock)
 	where := make(map[placement.NodeID]string, len(v.Nodes))
 	for i := range v.Nodes {
@@ -97,7 +102,7 @@ func (b *Balancer) follow(clock time.Time, v *placement.View) (preferred []place
 	}
 	moved := 0
 	example := ""
-	for i, g := range v.Groups {
+	for i, g := range groups {
 		n, all := from[g.ID], 0.0
 		for _, r := range n {
 			all += r

@@ -42,10 +42,15 @@ type Identity struct {
 	// the members of that time, the node itself among them. Empty: the node has formed
 	// the cluster.
 	Joined []placement.NodeID `json:"joined,omitempty"`
+	// Placed are the first voters of the placement group, if regions or zones made them others than the
+	// first members by ID.
+	Placed []placement.NodeID `json:"placed,omitempty"`
 }
 
 const (
-	identityFormat = joinedFormat // the newest that is read
+	identityFormat = votersFormat // the newest that is read
+	// votersFormat is of identities with Placed.
+	votersFormat = 4
 	// joinedFormat is of nodes that joined later.
 	joinedFormat = 3
 	// placedFormat is of clusters whose leaders were together when they were formed.
@@ -61,6 +66,9 @@ const (
 func (id *Identity) Voters() []placement.NodeID {
 	if len(id.Joined) > 0 {
 		return id.Joined
+	}
+	if len(id.Placed) > 0 {
+		return id.Placed
 	}
 	nodes := make([]placement.Node, len(id.Members))
 	for i, m := range id.Members {
@@ -95,6 +103,9 @@ func (id *Identity) Encode() []byte {
 func (id *Identity) format() int {
 	if len(id.Joined) > 0 {
 		return joinedFormat
+	}
+	if len(id.Placed) > 0 {
+		return votersFormat
 	}
 	return id.Spec.format()
 }
@@ -152,6 +163,11 @@ func (id *Identity) check() error {
 		}
 		if i > 0 && id.Members[i-1].ID >= m.ID {
 			return fmt.Errorf("cluster identity is damaged: member %s is out of order", m.ID)
+		}
+	}
+	for _, n := range id.Placed {
+		if _, ok := id.Member(n); !ok {
+			return fmt.Errorf("cluster identity is damaged: voter %s is no member", n)
 		}
 	}
 	if len(id.Joined) > 0 {

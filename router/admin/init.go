@@ -192,7 +192,12 @@ func (in *Initialiser) survey(ctx context.Context, addrs []string) (_ []placemen
 
 // identityOf is what the nodes would be formed as, without a name.
 func identityOf(nodes []placement.Node, spec Spec) *Identity {
-	return &Identity{Format: spec.format(), Spec: spec, Members: MembersOf(nodes)}
+	id := &Identity{Spec: spec, Members: MembersOf(nodes)}
+	if voters := placement.PlanMembers(nodes); !slices.Equal(voters, id.Voters()) {
+		id.Placed = voters
+	}
+	id.Format = id.format()
+	return id
 }
 
 // resume finds out what an earlier init began, and whether it is what is

@@ -79,6 +79,9 @@ func (o *Operator) plan(ctx context.Context, v *placement.View, req *api.Members
 	for i, n := range req.Nodes {
 		nodes[i] = placement.NodeID(n)
 	}
+	if req.Act == api.ActSpread {
+		return o.spread(ctx, v, nodes)
+	}
 	if len(nodes) == 0 && req.Act != api.ActRepair && req.Act != api.ActAdd {
 		return nil, "", api.Refuse(api.CodeBadRequest, "%s: no node is named", req.Act)
 	}
@@ -263,6 +266,27 @@ func (o *Operator) drain(ctx context.Context, v *placement.View, nodes []placeme
 		then = "leave the cluster when their last replica is gone"
 	}
 	return plan, fmt.Sprintf("%s: %s copied to other nodes, then they %s", names(todo), moves(v, plan), then), nil
+}
+
+// spread plans replicas and leaders again, after the nodes' labels or the leader region have changed.
+func (o *Operator) spread(ctx context.Context, v *placement.View, nodes []placement.NodeID) (*placement.Arrange, string, error) {
+	if len(nodes) > 0 {
+		return nil, "", api.Refuse(api.CodeBadRequest, "spread applies to all nodes, and takes no names")
+	}
+	plan, err := v.PlanSpread(nil, v.Drained, v.Removed)
+	if err != nil {
+		return nil, "", api.Refuse(api.CodeBadClusterRequest, "%v", err)
+	}
+	same := func(a, b placement.Group) bool {
+		return a.Preferred == b.Preferred && slices.Equal(a.Replicas, b.Replicas)
+	}
+	if slices.EqualFunc(plan.Groups, v.Groups, same) && slices.Equal(plan.Members, v.Members) {
+		return nil, "replicas and leaders are already spread, nothing was done", nil
+	}
+	if err := stranded(o.running(ctx, v), append(slices.Clone(plan.Groups), placement.Group{Replicas: plan.Members})); err != nil {
+		return nil, "", err
+	}
+	return plan, fmt.Sprintf("%s moved to other nodes; the placement group is on %s", moves(v, plan), names(plan.Members)), nil
 }
 
 // running are the nodes that answer with the data that the cluster knows.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -51,6 +52,8 @@ type ReconcilerOptions struct {
 	Interval time.Duration
 	// StepTimeout bounds one step. Zero means 5s.
 	StepTimeout time.Duration
+	// RoundTrip extends the timeouts.
+	RoundTrip placement.RoundTrip
 	// TransferPause is the least time between two leadership transfers of this
 	// node. Each stops its group's writes for about an election's message
 	// rounds; too short lets many groups stop at once. Zero means 250ms.
@@ -124,6 +127,9 @@ func (r *Reconciler) Kick() {
 	default:
 	}
 }
+
+// stepRoundTrips allows for a step that proposes to a shard group and to the placement group, behind other entries.
+const stepRoundTrips = 10
 
 // soon is the time to the next look after something has changed.
 const soon = 10 * time.Millisecond
@@ -254,8 +260,8 @@ func (r *Reconciler) look(ctx context.Context) {
 		})
 	}
 	r.indexes(ctx, steps.Indexes)
-	if r.wantsTransfer(v, replicas) {
-		r.do(ctx, "transfer", func(ctx context.Context) error { return r.transfer(ctx, v, replicas) })
+	if movable := r.movable(v, replicas); len(movable) > 0 {
+		r.do(ctx, "transfer", func(ctx context.Context) error { return r.transfer(ctx, v, movable) })
 	}
 }
 
@@ -297,7 +303,7 @@ func (r *Reconciler) do(ctx context.Context, name string, f func(context.Context
 	}
 	r.running[name] = struct{}{}
 	r.bg.Go(func() {
-		step, cancel := context.WithTimeout(ctx, r.opts.StepTimeout)
+		step, cancel := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(r.opts.StepTimeout, stepRoundTrips))
 		defer cancel()
 		err := f(step)
 		r.mu.Lock()
@@ -313,46 +319,31 @@ func (r *Reconciler) do(ctx context.Context, name string, f func(context.Context
 	})
 }
 
-// wantsTransfer says that some group led here prefers another node and may be
-// handed over now, as far as is known without asking that node.
-func (r *Reconciler) wantsTransfer(v *placement.View, replicas map[placement.GroupID]placement.Replica) bool {
+// movable returns the groups led here that another node should lead, and that may be handed over now.
+func (r *Reconciler) movable(v *placement.View, replicas map[placement.GroupID]placement.Replica) map[placement.GroupID]placement.Replica {
+	led := maps.Clone(replicas)
+	if v.LeaderRegion != "" && r.opts.Local.Leads(0) {
+		led[0] = placement.Replica{Leading: true, Commit: v.Applied}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if now.Before(r.quiet) {
-		return false
-	}
-	for id, replica := range replicas {
-		g, ok := v.Group(id)
-		if ok && replica.Leading && g.Preferred != "" && g.Preferred != r.opts.Self.ID && now.After(r.resting[id]) {
-			return true
-		}
-	}
-	return false
+	maps.DeleteFunc(led, func(id placement.GroupID, replica placement.Replica) bool {
+		return !replica.Leading || now.Before(r.quiet) || now.Before(r.resting[id]) || len(v.Successors(id, r.opts.Self.ID)) == 0
+	})
+	return led
 }
 
-// transfer asks the preferred nodes how they are and hands over one group.
-func (r *Reconciler) transfer(ctx context.Context, v *placement.View, replicas map[placement.GroupID]placement.Replica) error {
-	r.mu.Lock()
+// transfer requests the status of the groups' successors, and hands over one group.
+func (r *Reconciler) transfer(ctx context.Context, v *placement.View, movable map[placement.GroupID]placement.Replica) error {
 	now := time.Now()
-	movable := make(map[placement.GroupID]placement.Replica)
-	for id, replica := range replicas {
-		if replica.Leading && now.After(r.resting[id]) {
-			movable[id] = replica
-		}
-	}
-	r.mu.Unlock()
-
 	peers := make(map[placement.NodeID]placement.PeerState)
 	for id := range movable {
-		g, ok := v.Group(id)
-		if !ok || g.Preferred == "" || g.Preferred == r.opts.Self.ID {
-			continue
+		for _, node := range v.Successors(id, r.opts.Self.ID) {
+			if _, asked := peers[node]; !asked {
+				peers[node] = r.peerState(ctx, node)
+			}
 		}
-		if _, asked := peers[g.Preferred]; asked {
-			continue
-		}
-		peers[g.Preferred] = r.peerState(ctx, g.Preferred)
 	}
 	steps := placement.Reconcile(v, placement.Observed{Self: r.opts.Self.ID, Replicas: movable, Peers: peers})
 	if len(steps.Transfer) == 0 {
@@ -376,7 +367,7 @@ func (r *Reconciler) transfer(ctx context.Context, v *placement.View, replicas m
 
 // peerState asks a node; one that does not answer is to be avoided.
 func (r *Reconciler) peerState(ctx context.Context, node placement.NodeID) placement.PeerState {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, r.opts.RoundTrip.Extend(time.Second, 3))
 	defer cancel()
 	status, err := r.opts.Local.PeerStatus(ctx, node)
 	if err != nil {

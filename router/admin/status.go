@@ -79,6 +79,9 @@ func (r *Service) ClusterStatus(ctx context.Context) *api.ClusterStatus {
 		status.Nodes = []api.NodeAnswer{{ID: string(r.Opts.Self), Status: r.Opts.Status(ctx)}}
 		return status
 	}
+	for _, id := range v.Members {
+		status.Members = append(status.Members, string(id))
+	}
 	status.Nodes = make([]api.NodeAnswer, len(v.Nodes))
 	var all sync.WaitGroup
 	for i, n := range v.Nodes {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -90,10 +91,23 @@ func (r *Engine) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*ap
 	if !req.Leaders.Known() {
 		return nil, api.Refuse(api.CodeBadRequest, "leaders: the place %s is not known here: 0 is spread, 1 is together, 2 is auto (upgrade the server for others)", req.Leaders)
 	}
+	if req.Region != "" {
+		inRegion := func(n placement.Node) bool { return n.Region == req.Region }
+		if !req.SetRegion {
+			return nil, api.Refuse(api.CodeBadRequest, "leaders: a Region requires SetRegion")
+		}
+		if !slices.ContainsFunc(r.Opts.Placement.View().Usable(), inRegion) {
+			return nil, api.Refuse(api.CodeBadClusterRequest, "leaders: no node that can hold replicas is in the region %.100q (see idb cluster status, and idb node --region)", req.Region)
+		}
+	}
 	_, e := r.ProposeCatalog(ctx, router.Subject{}, req.RequestID, func() placement.Command {
-		return placement.Command{SetLeaders: &placement.SetLeaders{
-			Request: req.RequestID, Leaders: req.Leaders, Preferred: placement.PlanLeaders(r.Opts.Placement.View().Groups, req.Leaders),
-		}}
+		v := r.Opts.Placement.View()
+		set := &placement.SetLeaders{Request: req.RequestID, Leaders: req.Leaders, Region: v.LeaderRegion}
+		if req.SetRegion {
+			set.Region = req.Region
+		}
+		set.Preferred = placement.PlanLeaders(v.Electable(v.Groups, set.Region), set.Leaders)
+		return placement.Command{SetLeaders: set}
 	})
 	if e != nil {
 		return nil, e

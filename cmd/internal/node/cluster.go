@@ -87,7 +87,7 @@ func (n *Node) StartPlacement(id *admin.Identity) error {
 		return err
 	}
 	n.reconciler.Store(admin.StartReconciler(admin.ReconcilerOptions{
-		Self: n.Self(), Placement: n.places, Local: local{n}, Logger: n.log.Named("reconcile"),
+		Self: n.Self(), Placement: n.places, Local: local{n}, RoundTrip: n.links.roundTrip, Logger: n.log.Named("reconcile"),
 	}))
 	n.joined = true
 	return nil

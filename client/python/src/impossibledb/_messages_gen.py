@@ -946,6 +946,7 @@ class Topology:
     copies: CopiesInfo = dataclasses.field(default_factory=lambda: CopiesInfo())
     moves: list[MoveInfo] = dataclasses.field(default_factory=list)
     balance: BalanceInfo = dataclasses.field(default_factory=lambda: BalanceInfo())
+    leader_region: str = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1288,7 +1289,7 @@ LAYOUTS: dict[type[Any], str] = {
     Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
-    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo",
+    Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string?",
     TopologyRequest: "uint64 uint64 uint32 bool",
     TxnSearch: "uint32 uint8 uint32 bytes bytes uint64",
     Unique: "[]string",
