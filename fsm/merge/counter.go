@@ -6,6 +6,7 @@ import (
 	"math/big"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // counter is a number as the sum of what each cluster has added. The arithmetic is
@@ -68,7 +69,9 @@ func joinCounters(counters []candidate) *counter {
 			joined.base = base
 		}
 		for cluster, t := range c.counter.totals {
-			if t.time > joined.totals[cluster].time {
+			if known, ok := joined.totals[cluster]; ok && mutant.On(mutant.LinkDuplicate) {
+				joined.totals[cluster] = total{max(t.time, known.time), new(big.Rat).Add(t.sum, known.sum)}
+			} else if t.time > known.time {
 				joined.totals[cluster] = t
 			}
 		}

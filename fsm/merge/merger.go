@@ -65,9 +65,10 @@ func current(all []candidate) []candidate {
 			live = append(live, candidate{c.version, &n})
 		}
 	}
-	if len(live) == 0 && len(present) == len(all) {
-		// Each version has dropped another's value as the loser of an earlier merge.
-		return present
+	if len(live) == 0 && len(present) > 0 && len(present) == len(all) {
+		// Each value was dropped by another version. The weakest may only have lost an
+		// earlier merge, whereas the strongest must have been overwritten.
+		return []candidate{slices.MaxFunc(present, byPrecedence)}
 	}
 	return live
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // Clocks have entries for two events that are no cluster's writes.
@@ -136,14 +137,14 @@ func (s State) Record(rules Rules, w Write) (State, bool) {
 // differs from s.
 func (s State) Join(o State) (State, bool) {
 	joined := newState(slices.Concat(s.versions, o.versions)...)
-	return joined, !slices.EqualFunc(s.versions, joined.versions, (*version).equal)
+	return joined, !slices.EqualFunc(s.versions, joined.versions, (*version).equal) || mutant.On(mutant.LinkEcho)
 }
 
 // Collectable reports whether the state is a tombstone that may be removed. Stable
 // covers the writes that every cluster has applied. The caller must also have
 // applied everything that those clusters wrote before they did.
 func (s State) Collectable(stable Clock) bool {
-	return s.root == nil && stable.Includes(s.Clock())
+	return s.root == nil && (stable.Includes(s.Clock()) || mutant.On(mutant.LinkTombstoneEarly))
 }
 
 // Expire applies a delete whose tombstone another cluster has collected, and reports
