@@ -94,7 +94,7 @@ policycost: build ## the servers' CPU time for queries under an access policy, a
 
 .PHONY: learncost
 learncost: ## the CPU time of small queries with and without the planner's learning
-	$(GO) test ./router/exec -count 1 -v -run '^TestLearningCost$$' -learn-rounds $(or $(LEARN_ROUNDS),400)
+	$(GO) test ./router/exec -count 1 -v -run '^TestLearningCost$$' -learn-rounds $(or $(LEARN_ROUNDS),4000)
 
 .PHONY: noninterference
 noninterference: ## 100,000 random requests give the same results in two clusters that differ only in hidden data

@@ -275,6 +275,34 @@ func TestTrialsLoseLittle(t *testing.T) {
 	}
 }
 
+// TestTrialIsNotValidated: what an optimistic read's trial reads is not in its read set.
+func TestTrialIsNotValidated(t *testing.T) {
+	setLearning(t, plan.Policy{Frequent: 1, Wins: 100, Margin: 1000})
+	c := NewFakeCluster(t, 1, 2)
+	FillItems(t, c, 100)
+	c.CreateIndex(t, "items", By("n"))
+	c.CreateIndex(t, "items", By("city"))
+	for range 3 {
+		var set ReadSet
+		q := api.FindRequest{Collection: "items", Filter: Value(t, `{"n":{"$lt":5}}`), Sort: Value(t, `{"city":1}`), NoCursor: true}
+		page, e := Component[*Executor](c.Nodes["n1"].Router).Find(set.With(t.Context()), nil, &q, nil)
+		if e != nil || set.Failed() {
+			t.Fatal(e)
+		}
+		read := 0
+		for _, r := range set.finds[0].optimistic.reads {
+			ids, _, _ := r.seen.Dependence()
+			read += len(ids)
+		}
+		if read != len(page.Docs) {
+			t.Errorf("the read set has %d documents, and the result %d", read, len(page.Docs))
+		}
+	}
+	if s := planStats(c); s.Trials != 3 {
+		t.Errorf("%d trials, want 3", s.Trials)
+	}
+}
+
 // TestLearningInRounds: a query that takes many requests is compared as a whole. Each round of the collection
 // scan is cheaper than the one request that the index needs.
 func TestLearningInRounds(t *testing.T) {
@@ -379,8 +407,8 @@ func TestFindByIndexWhileLearning(t *testing.T) {
 	}
 }
 
-// TestLearningCost compares the CPU time of queries with and without learning, in alternating rounds. There
-// is neither a network nor Raft, so the share of the bookkeeping is larger than in a server.
+// TestLearningCost compares the CPU time of queries with and without learning, in short alternating rounds.
+// There is neither a network nor Raft, so the share of the bookkeeping is larger than in a server.
 func TestLearningCost(t *testing.T) {
 	if *learnRounds == 0 {
 		t.Skip("it needs -learn-rounds: make learncost")
@@ -401,11 +429,11 @@ func TestLearningCost(t *testing.T) {
 		q     api.FindRequest
 		times int
 	}{
-		{"a wasteful query without a better plan", c.query(`{"status":"archived","city":3}`, `{"created":-1}`, 10), 10},
-		{"one document", c.query(`{"created":77}`, "", 0), 100},
-		{"two conditions", c.query(`{"batch":301,"user":1}`, "", 0), 100},
-		{"a sorted page", c.query(`{"created":{"$gt":500}}`, `{"created":1}`, 10), 50},
-		{"a count", count, 100},
+		{"a wasteful query without a better plan", c.query(`{"status":"archived","city":3}`, `{"created":-1}`, 10), 1},
+		{"one document", c.query(`{"created":77}`, "", 0), 5},
+		{"two conditions", c.query(`{"batch":301,"user":1}`, "", 0), 5},
+		{"a sorted page", c.query(`{"created":{"$gt":500}}`, `{"created":1}`, 10), 3},
+		{"a count", count, 5},
 	} {
 		test.q.NoCursor = true
 		round := func(p plan.Policy) float64 {
