@@ -64,19 +64,25 @@ func (p *Plan) identify() (id planID) {
 // Begin prepares a Choice for a query whose static plan, the one with the lowest estimate, is given. shape
 // is a hash of the query's shape and of the usable indexes. It reports whether the query may learn.
 func (c *Choice) Begin(cache *Cache, shape uint64, q *Question, indexes []Index, static *Plan) bool {
-	if Learning.Frequent == 0 || static.IDs > 0 || len(indexes) == 0 || q.dependsOnOrder(static) {
+	if Learning.Frequent == 0 || static.IDs > 0 || len(indexes) == 0 {
 		return false
 	}
-	if filter := q.Filter.Raw(); len(filter) > maxFilter || mayFail(filter) {
-		return false
-	}
-	c.lessons, c.key, c.q, c.indexes = &cache.lessons, lessonKey{shape, static.class}, *q, indexes
-	c.chosen = candidate{*static, static.identify()}
+	c.lessons, c.key, c.q, c.indexes, c.chosen.Plan = &cache.lessons, lessonKey{shape, static.class}, *q, indexes, *static
 	c.lessons.mu.Lock()
-	defer c.lessons.mu.Unlock()
 	c.lesson = c.lessons.findLocked(c.key)
-	return true
+	c.lessons.mu.Unlock()
+	return c.lesson == nil || c.admit()
 }
+
+// admit completes Begin, and reports whether the query may have a lesson. Most queries never get here.
+func (c *Choice) admit() bool {
+	c.chosen.id = c.chosen.identify()
+	filter := c.q.Filter.Raw()
+	return len(filter) <= maxFilter && !mayFail(filter) && !c.q.dependsOnOrder(&c.chosen.Plan)
+}
+
+// HasLesson reports whether queries like this one have been wasteful. If not, only a costly one needs to call Ran.
+func (c *Choice) HasLesson() bool { return c.lesson != nil }
 
 // mayFail reports whether a filter may have an operator whose evaluation can be an error. The plan
 // decides which documents it meets.
@@ -153,7 +159,7 @@ func (c *Choice) Plan() *Plan {
 // Follow is Plan for a shard group that repeats its part of another execution. It returns that one's
 // plan, or nil if nothing was learned.
 func (c *Choice) Follow(other *Choice) *Plan {
-	c.lessons, c.lesson = other.lessons, other.lesson
+	c.lessons, c.lesson, c.chosen.id = other.lessons, other.lesson, c.chosen.identify()
 	if !c.consult(func(l *lesson) bool { return l.proven || l.credit > 0 }) {
 		return nil
 	}
@@ -197,7 +203,7 @@ func (c *Choice) Probed(finished bool) {
 func (c *Choice) Ran(cost Cost, results, groups float64) (trial bool) {
 	wasteful := cost.Micros > Learning.Waste*(searchCost+results*(entryCost+lookupCost+matchCost))
 	costly := cost.Micros*groups >= Learning.Costly
-	if c.lesson == nil && !(wasteful && costly) {
+	if c.lesson == nil && !(wasteful && costly && c.admit()) {
 		return false
 	}
 	c.lessons.mu.Lock()

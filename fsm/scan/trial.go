@@ -25,7 +25,7 @@ func (x *execution) applyLessons(shape uint64, question *plan.Question, indexes 
 	if a.Static || a.Hint != "" || a.Budget > 0 || q.Rank != nil || q.Inside != "" {
 		return
 	}
-	if x.learns = x.choice.Begin(x.cache, shape, question, indexes, &x.Plan); !x.learns {
+	if x.learns = x.choice.Begin(x.cache, shape, question, indexes, &x.Plan); !x.learns || !x.choice.HasLesson() && q.Repeats == nil {
 		return
 	}
 	var better *plan.Plan
@@ -48,19 +48,15 @@ func (x *execution) teaches() bool {
 
 // runLearning is run, with a probe before it and a trial after it if they are due.
 func (x *execution) runLearning(ctx context.Context) error {
-	if p, limit := x.choice.Probe(); p != nil {
-		probe, ok := x.attempt(ctx, p, limit)
-		ok = ok && probe.progress() == 1
-		x.choice.Probed(ok)
-		if ok {
-			x.Plan, x.ran, x.out, x.wasted, x.learned = probe.Plan, probe.ran, probe.out, probe.wasted, true
-			return nil
-		}
-		x.charge(probe)
-		x.start = time.Now()
+	hasLesson := x.choice.HasLesson()
+	if hasLesson && x.probe(ctx) {
+		return nil
 	}
 	if err := x.run(ctx); err != nil {
 		return err
+	}
+	if !hasLesson && !x.out.More && x.work() < plan.Learning.Costly {
+		return nil
 	}
 	if x.q.Optimistic && x.progress() < 1 {
 		return nil // the query starts over at a snapshot
@@ -73,6 +69,24 @@ func (x *execution) runLearning(ctx context.Context) error {
 		x.tryRival(ctx)
 	}
 	return nil
+}
+
+// probe runs the probe if there is one, and reports whether it has provided the result.
+func (x *execution) probe(ctx context.Context) bool {
+	p, limit := x.choice.Probe()
+	if p == nil {
+		return false
+	}
+	probe, ok := x.attempt(ctx, p, limit)
+	ok = ok && probe.progress() == 1
+	x.choice.Probed(ok)
+	if !ok {
+		x.charge(probe)
+		x.start = time.Now()
+		return false
+	}
+	x.Plan, x.ran, x.out, x.wasted, x.learned = probe.Plan, probe.ran, probe.out, probe.wasted, true
+	return true
 }
 
 // hasTimeForTrial reports whether the request is far from its deadline.
