@@ -157,6 +157,7 @@ standard error. Run idb COMMAND --help for details and examples.`,
 			a.auditCommands(),
 			a.operateCommands(),
 			a.proofCommands(),
+			[]*cli.Command{a.askCommand(), a.mcpCommand()},
 			a.otherCommands(),
 		),
 	}

@@ -112,6 +112,12 @@ func codeExit(c api.Code) int {
 	switch {
 	case c == api.CodeOutcomeExpired:
 		return exitUnknown
+	case c == api.CodeNoModel:
+		return exitUsage
+	case c == api.CodeModelUnavailable:
+		return exitUnavailable
+	case c == api.CodeModelRejected:
+		return exitRefused
 	case c < 100:
 		return exitFault
 	case c < 200, c == api.CodeKeyVault:

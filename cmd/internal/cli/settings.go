@@ -17,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"gopkg.in/yaml.v3"
 
+	"github.com/impossibledb/idb/cmd/internal/assist"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
 	"github.com/impossibledb/idb/router/httpapi"
@@ -76,6 +77,9 @@ var nodeSettingsTable = []setting{
 	{"slow-query", "DURATION", "1s", "slow query log threshold; 0s disables the log", setSlowQuery},
 	{"trace-to", "URL", "", "OpenTelemetry collector for traces (OTLP over HTTP)", text(func(s *nodeSettings) *string { return &s.Traces.To })},
 	{"trace-share", "RATIO", "0", "fraction of requests sampled for tracing, 0 to 1", setTraceShare},
+	{"ask-url", "URL", "", "OpenAI-compatible endpoint for questions in the dashboard", setAskURL},
+	{"ask-model", "NAME", "", "name of the model at ask-url", text(func(s *nodeSettings) *string { return &s.Model.Model })},
+	{"ask-key-file", "FILE", "", "file with the API key for ask-url", setAskKeyFile},
 	{"log-level", "LEVEL", "info", "trace, debug, info, warn or error", setLogLevel},
 	{"log-format", "FORMAT", "text", "text or json", setLogFormat},
 }
@@ -423,6 +427,17 @@ func setTraceShare(s *nodeSettings, v string) error {
 	}
 	s.Traces.Share = share
 	return nil
+}
+
+func setAskURL(s *nodeSettings, v string) error {
+	s.Model.URL = v
+	return assist.CheckURL(v)
+}
+
+func setAskKeyFile(s *nodeSettings, v string) error {
+	s.Model.KeyFile = v
+	_, err := assist.ReadKey(v)
+	return err
 }
 
 func setLogLevel(s *nodeSettings, v string) error {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/assist"
 )
 
 // Options of a Dashboard. All are needed.
@@ -22,6 +23,8 @@ type Options struct {
 	Connect func(context.Context) (*client.DB, error)
 	// Known says whether a host name that browsers send is one of the cluster's nodes.
 	Known func(host string) bool
+	// Model answers questions. Zero: there is none.
+	Model assist.Endpoint
 }
 
 // Ports is what connection strings need besides the client addresses in the cluster's status.
@@ -35,11 +38,13 @@ type Ports struct {
 type Dashboard struct {
 	o   Options
 	mux *http.ServeMux
+
+	questions chan struct{} // a semaphore
 }
 
 // New makes one. It keeps nothing open.
 func New(o Options) *Dashboard {
-	d := &Dashboard{o: o, mux: http.NewServeMux()}
+	d := &Dashboard{o: o, mux: http.NewServeMux(), questions: make(chan struct{}, maxQuestions)}
 	d.mux.HandleFunc("GET /{$}", d.file)
 	d.mux.HandleFunc("GET /ui/", d.file)
 	d.mux.HandleFunc("POST /ui/api/{operation}", d.operate)

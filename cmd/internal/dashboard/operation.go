@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/assist"
 	"github.com/impossibledb/idb/router/web"
 )
 
@@ -125,11 +126,17 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if name == "hello" {
-		reply(w, map[string]any{"user": user, "node": d.o.Node, "version": d.o.Version, "ports": d.o.Ports}, nil)
+		reply(w, map[string]any{"user": user, "node": d.o.Node, "version": d.o.Version, "ports": d.o.Ports, "model": d.o.Model.Host()}, nil)
 		return
 	}
-	do, ok := operations[name]
-	if !ok {
+	do, limit := operations[name], operationTime
+	switch name {
+	case "import":
+		limit = importTime
+	case "ask":
+		do, limit = with(d.askModel), assist.DefaultTimeout
+	}
+	if do == nil {
 		reply(w, nil, api.Refuse(api.CodeBadRequest, "unknown operation %q (reload the page: this node may run another version)", name))
 		return
 	}
@@ -139,10 +146,6 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		reply(w, nil, api.Refuse(api.CodeBadRequest, "incomplete request: %v", err))
 		return
-	}
-	limit := operationTime
-	if name == "import" {
-		limit = importTime
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

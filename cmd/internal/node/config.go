@@ -14,6 +14,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/assist"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
 	"github.com/impossibledb/idb/fsm/crypt"
@@ -60,6 +61,9 @@ type Config struct {
 
 	// BackupKeyFile has the key for the copies that the cluster makes by itself.
 	BackupKeyFile string
+
+	// Model answers questions in the dashboard. Zero: there is none.
+	Model assist.Endpoint
 
 	// RebuildRate is how many bytes a second this node sends to build replicas on
 	// other nodes. Zero means 64 MiB.

@@ -27,6 +27,7 @@ func (n *Node) dashboard(gate *web.Gate) http.Handler {
 		},
 		Connect: n.own.get,
 		Known:   n.knownHost,
+		Model:   n.cfg.Model,
 	})
 }
 

@@ -17,7 +17,7 @@ func (n *Node) openFiles() (open []string) {
 	if n.dir.open != nil {
 		open = append(open, fmt.Sprintf("other local users can read its data: %v (run chmod -R go= %s as the owner)", n.dir.open, n.cfg.DataDir))
 	}
-	for _, file := range []string{n.cfg.TLS.Key, n.cfg.BackupKeyFile, n.cfg.MasterKey.File} {
+	for _, file := range []string{n.cfg.TLS.Key, n.cfg.BackupKeyFile, n.cfg.MasterKey.File, n.cfg.Model.KeyFile} {
 		if info, err := os.Stat(file); file != "" && err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
 			open = append(open, fmt.Sprintf("other local users can read the key in %s (chmod go= %[1]s)", file))
 		}

@@ -1,7 +1,7 @@
 import { parse } from './json.js'
 
 // session is who uses this page. wanted: the cluster has users, and nobody has logged in.
-export const session = $state({ user: '', node: '', version: '', ports: null, wanted: false, message: '' })
+export const session = $state({ user: '', node: '', version: '', ports: null, model: '', wanted: false, message: '' })
 
 // Failure is what the cluster answers instead.
 export class Failure extends Error {

@@ -8,6 +8,7 @@
   import Act from '../parts/Act.svelte'
   import Dropped from '../parts/Dropped.svelte'
   import Rename from '../parts/Rename.svelte'
+  import Ask from './Ask.svelte'
   import Changes from './Changes.svelte'
   import Documents from './Documents.svelte'
   import Fields from './Fields.svelte'
@@ -15,7 +16,7 @@
   import Schema from './Schema.svelte'
 
   const shown = 200 // collections in the list at once
-  const tabs = [['documents', 'Documents'], ['fields', 'Fields'], ['indexes', 'Indexes'], ['schema', 'Schema'], ['changes', 'Changes']]
+  const tabs = [['documents', 'Documents'], ['ask', 'Ask'], ['fields', 'Fields'], ['indexes', 'Indexes'], ['schema', 'Schema'], ['changes', 'Changes']]
 
   let all = $state(null)
   let sizes = $state({})
@@ -153,7 +154,7 @@
         </span>
       </div>
       {#key `${open} ${imports}`}
-        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else if tab === 'schema'}<Schema collection={open} />{:else if tab === 'changes'}<Changes collection={open} changed={recount} />{:else}<Documents collection={open} changed={recount} />{/if}
+        {#if tab === 'fields'}<Fields collection={open} separator={info?.separator} />{:else if tab === 'ask'}<Ask collection={open} />{:else if tab === 'indexes'}<Indexes collection={open} />{:else if tab === 'schema'}<Schema collection={open} />{:else if tab === 'changes'}<Changes collection={open} changed={recount} />{:else}<Documents collection={open} changed={recount} />{/if}
       {/key}
     {:else if all}
       {#if all.length}<p class="empty wide">Choose a collection.</p>{/if}
