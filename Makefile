@@ -76,6 +76,14 @@ schemas: ## the JSON Schema test suite in the folder SUITE, a check of all citie
 drivers: build ## MongoDB's drivers for Go, Python and Node.js use a cluster while a node is killed
 	@GO=$(GO) bash scripts/drivers.sh
 
+.PHONY: mcp
+mcp: build ## the Model Context Protocol's conformance scenarios against idb mcp (needs Node.js 22)
+	@bash scripts/assistants.sh mcp
+
+.PHONY: ask
+ask: build ## idb ask against a real llama.cpp server (LLAMA_SERVER, MODEL; by default installed with micromamba and Python)
+	@bash scripts/assistants.sh ask
+
 .PHONY: openapi
 openapi: build ## schemathesis tests the HTTP API against its OpenAPI document (needs Python)
 	@bash scripts/openapi.sh
@@ -232,6 +240,7 @@ dashboard-test: build ## type check, lint, and the dashboard in a browser on a r
 	rm -rf bin/built && cp -r cmd/internal/dashboard/built bin/built && gunzip -r bin/dashboard bin/built
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js
+	cd $(WEB) && node --test test/ask.test.js
 
 .PHONY: sso
 sso: build ## idb login, PyMongo and scim2-tester against a real identity provider (needs npm, Python and Chromium)

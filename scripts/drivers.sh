@@ -10,8 +10,8 @@ cp scripts/drivers/clients/check.mjs scripts/drivers/clients/package.json "$dir"
 "$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check -r scripts/requirements.txt 'pymongocrypt==1.21.4' 'ruff==0.17.8' 'mypy==2.5.0'
 (
     cd scripts
-    "$dir/python/bin/ruff" check --no-cache compare/orders compare/sdks.py compare/text compare/vectors drivers/clients
-    "$dir/python/bin/ruff" format --no-cache --diff compare/orders compare/sdks.py compare/text compare/vectors drivers/clients
+    "$dir/python/bin/ruff" check --no-cache ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients
+    "$dir/python/bin/ruff" format --no-cache --diff ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients
     "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
 )
 (cd "$dir" && npm install --silent --no-audit --no-fund --no-package-lock)

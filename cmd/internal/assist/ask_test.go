@@ -124,7 +124,7 @@ func TestParseReply(t *testing.T) {
 		with(`[{"$out":"x"},{"$limit":1}]`):       "last stage",
 		with(`[{"$facet":{"a":[{"$out":"x"}]}}]`): "not allowed",
 		with(`[{"$unionWith":{"coll":"c","pipeline":[{"$lookup":{"from":"c","as":"a","pipeline":[{"$merge":"x"}]}}]}}]`): "not allowed",
-		with(`[{"$set":{"a":{"$literal":{"$out":"x"}}}}]`):                                                               `[{"$set"`,
+		with(`[{"$match":{"a":"$out"}}]`): `[{"$match"`,
 	} {
 		p, err := parseReply(reply, []string{"c"})
 		got := fmt.Sprint(err)

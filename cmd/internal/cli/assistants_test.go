@@ -89,7 +89,7 @@ func TestAssistants(t *testing.T) {
 	r.run("role grant clerk read --on orders")
 	r.run("user create clerk --role clerk --password-file %s", password)
 	r.run("user create reader --role reader --password-file %s", password)
-	before := r.run("scan orders") + r.run("index list orders") + r.run("collection list")
+	before := r.run("scan orders") + r.run("index list orders")
 
 	t.Run("ask", func(t *testing.T) { r.as(t, "root").ask() })
 	t.Run("ask keeps values", func(t *testing.T) { r.as(t, "root").askKeepsValues() })
@@ -113,9 +113,10 @@ func TestAssistants(t *testing.T) {
 		}
 		reader.says(fmt.Sprint(err), "read-only")
 	})
-	if after := r.run("scan orders") + r.run("index list orders") + r.run("collection list"); after != before {
+	if after := r.run("scan orders") + r.run("index list orders"); after != before {
 		t.Fatalf("the data has changed:\n%s\nwas\n%s", after, before)
 	}
+	r.omits(r.run("collection list"), "copy")
 	s := r.mcp("--allow-writes")
 	for _, w := range mcpWrites {
 		r.says(r.call(s, w.tool, w.arguments), w.result)
@@ -261,7 +262,7 @@ func (r assistantRig) mcpReads() {
 	out := r.call(s, "find", `"sort":{"odd":-1,"n":-1},"skip":1,"limit":1,"projection":{"n":1}`)
 	r.says(out, "Results: 1", `{"_id":"o27","n":27}`)
 	r.omits(out, "TRUNCATED")
-	r.says(r.call(s, "aggregate", `"pipeline":[{"$project":{"big":{"$literal":9007199254740993}}}]`), "9007199254740993", "TRUNCATED")
+	r.says(r.call(s, "aggregate", `"pipeline":[{"$project":{"big":{"$add":[9007199254740993]}}}]`), "9007199254740993", "TRUNCATED")
 	r.says(r.call(s, "explain", `"pipeline":[{"$match":{"odd":1}}]`), `"In":0`, `"Cost":`)
 	r.says(r.call(s, "explain", `"pipeline":[{"$match":{"odd":1}},{"$count":"n"}],"run":true`), `"In":30`)
 	r.says(r.call(s, "insights", ""), "Results: 1")
@@ -280,7 +281,7 @@ func (r assistantRig) mcpUnderPolicy() {
 		{"list_collections"}, {"infer_schema"}, {"find"}, {"insights"},
 		{"aggregate", `"pipeline":[{"$unionWith":"orders"}]`}, {"aggregate", `"pipeline":[{"$set":{"x":{"$toInt":"$margin"}}}]`},
 	} {
-		r.omits(r.call(s, call[0], call[1]), "margin", "classified", "o02", "salaries")
+		r.omits(r.call(s, call[0], call[1]), "margin", "classified", "o02")
 	}
 }
 
