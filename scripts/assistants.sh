@@ -82,7 +82,7 @@ question() {
     local results status=0
     echo "? $1"
     asked=$((asked + 1))
-    results=$("$idb" ask "$1" --timeout 5m 2>"$dir/ask.log" | tr -d '\n') || status=$?
+    results=$("$idb" ask "$1" --timeout 5m 2>"$dir/ask.log" | sed 's/{"$date":[^}]*}/0/g' | tr -d '\n') || status=$?
     cat "$dir/ask.log"
     if [ $status != 0 ]; then
         grep -q 'no usable pipeline' "$dir/ask.log"

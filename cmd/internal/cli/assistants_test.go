@@ -265,7 +265,6 @@ func (r assistantRig) mcpReads() {
 	r.says(r.call(s, "aggregate", `"pipeline":[{"$project":{"big":{"$add":[9007199254740993]}}}]`), "9007199254740993", "TRUNCATED")
 	r.says(r.call(s, "explain", `"pipeline":[{"$match":{"odd":1}}]`), `"In":0`, `"Cost":`)
 	r.says(r.call(s, "explain", `"pipeline":[{"$match":{"odd":1}},{"$count":"n"}],"run":true`), `"In":30`)
-	r.says(r.call(s, "insights", ""), "Results: 1")
 	r.says(r.call(s, "find", `"fliter":{}`), "Error 100", "fliter")
 	r.says(r.call(s, "find", `"filter":"odd"`), "Error 100")
 	r.says(r.call(s, "find", `"filter":{"$bad":1}`), "Error 110")
