@@ -82,7 +82,7 @@ var (
 	ruleVulnerability = rule{"vulnerability", levelError, "The build contains a module with a known vulnerability"}
 	ruleHealth        = rule{"cluster-health", levelError, "The cluster reports a problem"}
 	ruleTLS           = rule{"tls", levelError, "A port is unencrypted, or its certificate expires soon"}
-	ruleIndexes       = rule{"indexes", levelError, "An index has no effect or should be rebuilt"}
+	ruleIndexes       = rule{"indexes", levelWarning, "An index has no effect or should be rebuilt"}
 	rulePermissions   = rule{"permissions", levelError, "Users or permissions are missing, unused or too broad"}
 	ruleStaleUser     = rule{"stale-user", levelWarning, "A user has not logged in for a long time"}
 	ruleStaleKey      = rule{"stale-key", levelWarning, "A key is unused, expired or old, or never expires"}

@@ -41,7 +41,7 @@ func TestDoctorIndexes(t *testing.T) {
 	run(addr, "backup", "create", backup)
 	run(addr, "export", "--folder", export)
 
-	const outdated = "index old of shop.c should be rebuilt"
+	const outdated = "warning: index old of shop.c should be rebuilt"
 	for _, words := range [][]string{{"backup", "restore", backup}, {"import", "--folder", export}} {
 		_, other := devCluster(t)
 		run(other, words...)
