@@ -28,6 +28,9 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 		if rejection == nil {
 			continue
 		}
+		if c, ok := r.Opts.Placement.View().Collection(req.Collection); ok && caller != nil && rejection.Code == api.CodeVersionConflict {
+			r.Observer.Conflict(c.ID, req.Items[i].ID)
+		}
 		action := "update"
 		switch req.Items[i].Op {
 		case api.OpInsert:

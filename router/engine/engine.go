@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/insight"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/jobs/tasks"
 	"github.com/impossibledb/idb/router/live"
@@ -37,6 +38,8 @@ type Options struct {
 	ScratchDir string
 	// EncryptScratch encrypts those files.
 	EncryptScratch bool
+	// DiskReserve is the free space in bytes below which the node rejects writes, for the disk forecast.
+	DiskReserve uint64
 	// OpenSink validates the definition of a sink, and connects to nothing yet. Nil: there are no sinks.
 	OpenSink func(SinkConfig) (Destination, error)
 }
@@ -54,6 +57,10 @@ type Engine struct {
 	Jobs    *jobs.Runner
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
+
+	// Observer records requests and metrics for insights.
+	Observer    insight.Observer
+	diskReserve uint64
 
 	operations   map[api.Kind]Operation
 	progress     *router.LeaderCall[*progressRequest, api.IndexesReply]
@@ -76,7 +83,7 @@ type Engine struct {
 // New returns an engine. It starts no goroutine.
 func New(o Options) *Engine {
 	r := router.New(o.Router)
-	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir}
+	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir, diskReserve: o.DiskReserve}
 	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir, EncryptFiles: o.EncryptScratch}
 	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, withExpansion(e.policyHooks())))
@@ -100,6 +107,7 @@ func New(o Options) *Engine {
 	e.Jobs.Register("sink", e.sinkJobs)
 	e.Jobs.Register("view", e.viewJobs)
 	e.registerOperations()
+	e.registerInsights()
 	e.registerMigrationJobs()
 	return e
 }

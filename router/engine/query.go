@@ -51,6 +51,7 @@ type Cursor struct {
 	uses     []api.IndexUse
 	trace    *pipeline.Trace // of a pipeline with Explain
 	writes   bool
+	observer resultObserver
 }
 
 // Query checks a query and returns its cursor, which must be closed. The first Next begins to read.
@@ -65,6 +66,7 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 	if err := c.open(ctx); err != nil {
 		return nil, err
 	}
+	c.observer = s.observeQuery(q)
 	return c, nil
 }
 
@@ -222,11 +224,13 @@ func (c *Cursor) Next(ctx context.Context) (doc.Raw, error) {
 		}
 		c.scope, c.checked = now, v
 	}
+	c.observer.add(d)
 	return d, nil
 }
 
 // Close releases the cursor's memory, files and history lease. It may be called more than once.
 func (c *Cursor) Close() {
+	c.observer.add(nil)
 	c.Source.Close()
 	c.history.close()
 }

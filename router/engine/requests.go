@@ -10,6 +10,15 @@ import (
 
 // Get reads documents by ID.
 func (s *Session) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
+	reply, e := s.get(ctx, req)
+	if e == nil && len(req.IDs) == 1 {
+		s.ObserveGet(req.Collection, req.IDs[0])
+	}
+	return reply, e
+}
+
+// get is Get for the reads that the engine makes on behalf of a client.
+func (s *Session) get(ctx context.Context, req *api.GetRequest) (*api.GetReply, *api.Error) {
 	return runAs(ctx, s, api.KindGet, req, s.e.Reads.GetFor)
 }
 
@@ -43,12 +52,20 @@ func (s *Session) findForClient(ctx context.Context, req *api.FindRequest, send 
 	if req.Narrow {
 		ctx = exec.ForClient(ctx)
 	}
-	return s.Find(ctx, req, send)
+	page, e := s.Find(ctx, req, send)
+	if e == nil {
+		s.observeFind(req, page)
+	}
+	return page, e
 }
 
 // FindPage returns one response of a query with its parts joined. It retries transient errors.
 func (s *Session) FindPage(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
-	return pageOf((&backend{s: s}).Find(ctx, req))
+	page, err := pageOf((&backend{s: s}).Find(ctx, req))
+	if err == nil {
+		s.observeFind(req, page)
+	}
+	return page, err
 }
 
 // StrictNow returns the timestamp of a snapshot that has every acknowledged write.

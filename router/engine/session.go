@@ -20,6 +20,8 @@ type Session struct {
 	caller *auth.Principal // nil: another node
 	held   heldSet
 	live   live.Sets
+
+	unobserved bool // its requests do not count for insights
 }
 
 // NewSession returns a session of a principal. A nil principal is another node, which may do everything.
@@ -43,8 +45,10 @@ func (s *Session) authorize(kind api.Kind, req api.Message) *api.Error {
 	e := s.e.Auth.Authorize(s.caller, kind, req)
 	if e != nil {
 		s.e.Auth.RecordDenial(s.caller, kind, req, e, "")
+		return e
 	}
-	return e
+	s.observeUse(req)
+	return nil
 }
 
 // run runs a request if the principal may send it.

@@ -122,7 +122,7 @@ func (b *backend) Get(ctx context.Context, collection string, ids []string, at h
 // getSome returns the results of the first IDs, at least one: a response may not have space for all.
 // A result with an error is a document that does not exist.
 func (b *backend) getSome(ctx context.Context, collection string, ids []string, at hlc.Timestamp) (*[]api.GetResult, *api.Error) {
-	reply, e := b.s.Get(ctx, &api.GetRequest{Collection: collection, IDs: ids, AtTime: uint64(at)})
+	reply, e := b.s.get(ctx, &api.GetRequest{Collection: collection, IDs: ids, AtTime: uint64(at)})
 	if e != nil {
 		return nil, e
 	}

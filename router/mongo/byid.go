@@ -48,6 +48,9 @@ func (c *call) getByID(ctx context.Context, id string) (*single, error) {
 		return nil, err
 	}
 	d, err := c.document(ctx, collection, id)
+	if err == nil {
+		c.engine.ObserveGet(collection, id)
+	}
 	switch {
 	case d != nil:
 		return &single{doc.AppendForeign(nil, id, d.Body)}, nil

@@ -66,6 +66,7 @@ func (r *Server) StartWire(ctx context.Context, req *wire.Request, resp *wire.Re
 			return wire.StartApart
 		}
 	}
+	r.session(req.Conn).ObserveGet(x.req.Collection, x.key.ID)
 	x.r, x.resp, x.start = r, resp, time.Now()
 	x.locality = r.Loads.LocalityOf(x.view, req.Conn)
 	// After Join, x may be served and released at any time.

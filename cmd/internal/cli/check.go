@@ -23,7 +23,7 @@ const checkPatience = time.Minute
 const proof = "Proof"
 
 func (a *app) proofCommands() []*cli.Command {
-	return []*cli.Command{a.verifyCommand(), a.checkCommand(), a.doctorCommand(), a.reportCommand()}
+	return []*cli.Command{a.verifyCommand(), a.checkCommand(), a.doctorCommand(), a.insightsCommand(), a.reportCommand()}
 }
 
 func (a *app) checkCommand() *cli.Command {

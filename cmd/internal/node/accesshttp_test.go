@@ -69,6 +69,9 @@ var httpDecisions = map[string]httpDecision{
 	"createView":  {`PUT /v1/materialized-views/copy {"on":"secret","pipeline":[]}`, "manage", true},
 	"rebuildView": {"POST /v1/materialized-views/secret/rebuild {}", "manage", false},
 
+	"listInsights":     {"GET /v1/insights", "operate|monitor", false},
+	"getMetricHistory": {"GET /v1/metric-history", anyUser, false},
+
 	"erasePerson": {`PUT /v1/erasures/job {"selectors":[{"path":"n","values":[0]}],"dryRun":true}`, "read,write,manage", true},
 	"getErasure":  {"GET /v1/erasures/job", anyUser, false}, // others' do not exist
 

@@ -42,6 +42,7 @@ const (
 //	CLUSTER     the cluster it was adopted by; absent before
 //	KEYS        the data keys, wrapped; absent without encryption
 //	TOPOLOGY    the last placement map seen
+//	METRICS     the history of the node's metrics
 //	raft.db     terms and votes of all groups
 //	log/        the log of all groups   state/  the state engine
 //	placement/  the placement group     install/ snapshots being received
@@ -53,6 +54,7 @@ const (
 	fileCluster  = "CLUSTER"
 	fileTopology = "TOPOLOGY"
 	fileKeys     = "KEYS"
+	fileMetrics  = "METRICS"
 	dirReserve   = "reserve"
 	dirScratch   = "scratch"
 )
@@ -68,7 +70,7 @@ var parts = map[string]bool{
 	"raft.db": true, "log": true, "log.made": true, "state": true, "state.made": true,
 	"placement": true, "install": true, "probe": true,
 	fileIdentity + ".tmp": true, fileCluster + ".tmp": true, fileTopology + ".tmp": true,
-	fileKeys: true, fileKeys + ".tmp": true,
+	fileKeys: true, fileKeys + ".tmp": true, fileMetrics: true, fileMetrics + ".tmp": true,
 	"log.made.tmp": true, "state.made.tmp": true, ".probe": true, ".probe.tmp": true,
 }
 

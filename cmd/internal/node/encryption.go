@@ -140,6 +140,7 @@ func (f *nodeFiles) rewrite(ctx context.Context, b shardgroup.Barrier) error {
 	if err := f.n.places.RewriteCache(); err != nil {
 		return err
 	}
+	f.n.history.rewrite(ctx)
 	f.n.log.Info("all files were rewritten")
 	keys := f.n.dir.keyFile
 	if keys == nil {
@@ -160,7 +161,10 @@ func (f *nodeFiles) usage() (crypt.Usage, error) {
 	if err != nil {
 		return nil, err
 	}
-	return usage, usage.Add(f.n.dir.fs, filepath.Join(f.n.dir.path, fileTopology), func(string) (int64, bool) { return 0, true })
+	for _, name := range []string{fileTopology, fileMetrics} {
+		err = errors.Join(err, usage.Add(f.n.dir.fs, filepath.Join(f.n.dir.path, name), func(string) (int64, bool) { return 0, true }))
+	}
+	return usage, err
 }
 
 func (f *nodeFiles) Encryption() (status api.NodeEncryption, _ error) {

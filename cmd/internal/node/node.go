@@ -50,6 +50,7 @@ type Node struct {
 	links   links
 	clock   *hlc.Clock // over the time of day that clocks has
 	metrics *metrics
+	history *metricHistory
 
 	peers      *transport.Peers
 	host       *shardgroup.Host
@@ -318,8 +319,10 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		OpenSink:   func(c engine.SinkConfig) (engine.Destination, error) { return sink.Open(c, os.Getenv) },
 
 		EncryptScratch: keys != nil,
+		DiskReserve:    n.cfg.DiskReserveBytes,
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
+	n.history = openMetricHistory(n)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
@@ -358,6 +361,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.restOwn(ctx) })
 	n.bg.Go(func() { n.places.AgeAudit(ctx, func() bool { return local{n}.Leads(0) }) })
 	n.bg.Go(func() { n.balance(ctx) })
+	n.bg.Go(func() { n.history.run(ctx) })
 	n.bg.Go(func() { n.rewrites.finish(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
@@ -523,6 +527,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		return errors.New("node: already stopping")
 	}
 	n.handOver(ctx)
+	_ = n.history.save(ctx) // a failure loses only the last minutes
 	return n.close(ctx)
 }
 

@@ -10,6 +10,7 @@
     { name: '', title: 'Overview' },
     { name: 'data', title: 'Data' },
     { name: 'queries', title: 'Queries', was: 'work' },
+    { name: 'insights', title: 'Insights' },
     { name: 'migrations', title: 'Migrations' },
     { name: 'jobs', title: 'Jobs' },
     { name: 'backups', title: 'Backups' },
@@ -79,6 +80,8 @@
       {#await import('./pages/Data.svelte') then page}<page.default />{/await}
     {:else if now.name === 'queries'}
       {#await import('./pages/Work.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'insights'}
+      {#await import('./pages/Insights.svelte') then page}<page.default />{/await}
     {:else if now.name === 'migrations'}
       {#await import('./pages/Migrations.svelte') then page}<page.default />{/await}
     {:else if now.name === 'jobs'}

@@ -72,6 +72,32 @@ test('the overview shows nodes and leaders', async () => {
   await page.close()
 })
 
+test('charts start from the history, and insights show their evidence', async () => {
+  const recorded = async () => (await (await fetch(cluster.url() + 'v1/metric-history')).json()).nodes.every((n) => n.samples.length >= 3)
+  await until('three samples', recorded, 90)
+  await cluster.idb('put', 'paged', 'a', '{}')
+  for (let i = 0; i < 10; i++) await cluster.idb('find', 'paged', '--skip', '5000', '--limit', '10', '--sort', '<b>')
+
+  const page = await browser.context.newPage()
+  await page.clock.install()
+  await page.clock.pauseAt(Date.now() + 1000) // the page gets no second status, from which it could compute a rate
+  await page.goto(cluster.url())
+  await until('filled charts', async () => (await page.locator('figure').first().getAttribute('data-points')) >= 3)
+  await page.clock.resume()
+
+  await page.getByRole('link', { name: 'Insights', exact: true }).click()
+  const insight = page.getByRole('listitem').filter({ hasText: 'Queries on paged skip many documents' })
+  await insight.getByText('10 queries sorted by "<b>" skipped 5000 documents').waitFor()
+  await insight.getByText("idb find paged --limit 100 --sort '<b>'").waitFor()
+  await insight.locator('canvas').waitFor()
+  await page.getByLabel('Period').selectOption('Last four weeks')
+  await page.getByText('Free disk space').waitFor()
+  await browser.look(page, 'insights')
+  await page.close()
+  await cluster.idb('collection', 'drop', 'paged', '--yes')
+  await cluster.idb('collection', 'purge', 'paged')
+})
+
 test('the live switch keeps the results up to date', async () => {
   await cluster.idb('put', 'scores', 'a', '{"n": 1}')
   const page = await browser.open(cluster.url() + '#/data/scores?sort=-n&limit=2')
@@ -417,7 +443,7 @@ test('the other pages, and the documentation', async () => {
   await page.goto(cluster.url() + '#/security')
   await page.getByText('Authentication is disabled').waitFor()
   await browser.look(page, 'security')
-  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Migrations', 'Jobs', 'Backups', 'Security', 'Settings', 'Docs'])
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Insights', 'Migrations', 'Jobs', 'Backups', 'Security', 'Settings', 'Docs'])
   await page.getByRole('link', { name: 'Backups' }).click()
   await page.getByText('No backups are scheduled').waitFor()
   await browser.look(page, 'backups-none')

@@ -1,7 +1,8 @@
 import { ask } from './api.svelte.js'
+import { history, rates } from './history'
 
 const every = 2000 // milliseconds, on average
-const kept = 300 // samples: ten minutes
+const kept = 3600 // seconds
 
 // colours tell nodes apart in charts, as many as have a line there.
 export const colours = ['#0f8b7e', '#c9780c', '#5b6fd6', '#c04c86', '#6f8f1f', '#8a5fc0', '#2b88b8', '#b0583c', '#3f9b55', '#a08a1c', '#7a7f88', '#d0524a']
@@ -18,6 +19,7 @@ let before = null
 export async function refresh() {
   try {
     const s = await ask('status')
+    if (!before) seed()
     note(s)
     cluster.status = s
     cluster.error = null
@@ -37,6 +39,12 @@ export function watch() {
   return () => clearTimeout(timer)
 }
 
+// seed starts the charts with what the nodes have recorded. Without it they start empty.
+async function seed() {
+  const { rows } = await history(false).catch(() => ({ rows: [] }))
+  loads.rows = [...rows.filter((r) => !(r.at >= loads.rows[0]?.at)), ...loads.rows]
+}
+
 // note turns the nodes' counters into rates.
 function note(s) {
   const at = performance.now() / 1000
@@ -47,15 +55,9 @@ function note(s) {
       const old = before.loads[n.id]
       const d = (name) => n.load[name] - old[name]
       if (!old || !n.uptime || d('requests') < 0 || d('syncs') < 0) continue // it was started again
-      nodes[n.id] = {
-        requests: d('requests') / passed,
-        latency: d('requests') ? d('requestMicros') / d('requests') / 1000 : undefined,
-        cpu: (d('cpuMicros') / passed / 1e6) * 100,
-        answer: n.answer / 1000,
-        sync: d('syncs') ? d('syncMicros') / d('syncs') / 1000 : undefined,
-      }
+      nodes[n.id] = { ...rates(d, passed), answer: n.answer / 1000 }
     }
-    loads.rows = [...loads.rows.slice(1 - kept), { at: Date.now() / 1000, nodes }]
+    loads.rows = [...loads.rows.filter((r) => r.at > Date.now() / 1000 - kept), { at: Date.now() / 1000, nodes }]
   }
   before = { at, loads: Object.fromEntries(s.nodes.map((n) => [n.id, n.load])) }
 }
@@ -77,7 +79,7 @@ const typical = (all) => [...all].sort((a, b) => a - b)[Math.floor(0.6 * all.len
 export function slow() {
   const syncs = {}
   const waits = {}
-  for (const row of loads.rows.slice(-15)) {
+  for (const row of loads.rows.slice(-15).filter((r) => !r.recorded)) {
     for (const [id, l] of Object.entries(row.nodes)) {
       if (l.sync !== undefined) (syncs[id] ??= []).push(l.sync)
       if (l.answer) (waits[id] ??= []).push(l.answer)

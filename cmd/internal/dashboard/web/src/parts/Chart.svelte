@@ -6,7 +6,7 @@
   import { colours, loads } from '../lib/cluster.svelte.js'
   import { rate } from '../lib/format.js'
 
-  let { title, unit, of, nodes } = $props()
+  let { title, unit, of, nodes, source = loads, headline = undefined } = $props()
   let place = $state()
   let plot
   let shown = ''
@@ -14,13 +14,15 @@
   const shortest = 60 // seconds from side to side, at least
 
   let pointed = $state(null) // the row under the mouse, in any of the charts
-  const row = $derived(loads.rows[pointed] ?? loads.rows.at(-1))
+  const row = $derived(source.rows[pointed] ?? source.rows.at(-1))
   const values = $derived(nodes.map((n) => row?.nodes[n]?.[of]).filter((v) => v !== undefined))
   const sum = $derived(values.reduce((a, b) => a + b, 0))
-  const now = $derived(values.length ? (of === 'requests' ? sum : of === 'latency' ? sum / values.length : Math.max(...values)) : undefined)
+  const now = $derived(headline ? row?.nodes[headline]?.[of] : values.length ? (of === 'requests' ? sum : of === 'latency' ? sum / values.length : of === 'disk' ? Math.min(...values) : Math.max(...values)) : undefined)
 
   const clock = (seconds, exact) =>
     new Date(seconds * 1000).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit', second: exact ? '2-digit' : undefined })
+
+  const date = (seconds) => new Date(seconds * 1000).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
 
   const sides = (times) => {
     const last = times.at(-1) || Date.now() / 1000
@@ -30,7 +32,7 @@
   // labels leaves out a time that the right side would cut off.
   const labels = (u, times, _, __, step) => {
     const { min, max } = u.scales.x
-    return times.map((t) => (max - t < 0.14 * (max - min) ? '' : clock(t, step < 60)))
+    return times.map((t) => (max - t < 0.14 * (max - min) ? '' : step >= 86400 ? date(t) : clock(t, step < 60)))
   }
 
   function make() {
@@ -44,13 +46,13 @@
         width: place.clientWidth,
         height: 118,
         legend: { show: false },
-        cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 }, sync: { key: 'loads' } },
+        cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 }, sync: { key: source === loads ? 'loads' : title } },
         hooks: { setCursor: [(u) => (pointed = u.cursor.left < 0 ? null : u.cursor.idx)] },
         padding: [6, 4, 0, 0],
         scales: { x: { range: (u) => sides(u.data[0]) }, y: { range: (_, __, max) => [0, Math.max(max * 1.1, of === 'cpu' ? 10 : 1)] } },
         axes: [
           { ...axis, space: 70, size: 22, values: labels },
-          { ...axis, space: 34, size: 42 },
+          { ...axis, space: 34, size: 42, values: (_, all) => all.map((v) => v.toLocaleString('en', { notation: 'compact' })) },
         ],
         series: [{}, ...nodes.map((n, i) => ({ label: n, stroke: colours[i], width: 1.5, spanGaps: true, points: { show: (u) => u.data[0].length === 1, size: 4 } }))],
       },
@@ -59,7 +61,7 @@
     )
   }
 
-  const data = () => [loads.rows.map((r) => r.at), ...nodes.map((n) => loads.rows.map((r) => r.nodes[n]?.[of] ?? null))]
+  const data = () => [source.rows.map((r) => r.at), ...nodes.map((n) => source.rows.map((r) => r.nodes[n]?.[of] ?? null))]
 
   onMount(() => {
     const sizes = new ResizeObserver(() => plot?.setSize({ width: place.clientWidth, height: 118 }))
@@ -87,8 +89,8 @@
   })
 </script>
 
-<figure>
-  <figcaption><span>{title}</span> <strong>{rate(now)}</strong> <span class="muted">{unit}{#if row && pointed !== null}, {clock(row.at, true)}{/if}</span></figcaption>
+<figure data-points={source.rows.length}>
+  <figcaption><span>{title}</span> <strong>{rate(now)}</strong> <span class="muted">{unit}{#if row && pointed !== null}, {date(row.at)} {clock(row.at, true)}{/if}</span></figcaption>
   <div bind:this={place} aria-hidden="true"></div>
 </figure>
 

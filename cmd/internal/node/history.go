@@ -1,0 +1,104 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/vfs"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/insight"
+)
+
+// historySaveInterval bounds the metric history that a crash loses.
+const historySaveInterval = 5 * time.Minute
+
+// metricHistory samples a node's metrics for its insight.Observer, and keeps their history in a file. No
+// failure of that file affects anything else.
+type metricHistory struct {
+	n    *Node
+	fs   vfs.FS
+	path string
+	turn chan struct{} // of capacity 1; full while the file is written
+}
+
+// openMetricHistory restores the history of the node's last run.
+func openMetricHistory(n *Node) *metricHistory {
+	h := &metricHistory{n: n, fs: n.dir.keyFile.Keyring().FS(n.cfg.FS), path: filepath.Join(n.cfg.DataDir, fileMetrics), turn: make(chan struct{}, 1)}
+	data, err := vfs.ReadFile(h.fs, h.path, insight.MaxEncodedBytes)
+	var stored *insight.History
+	if err == nil {
+		stored, err = insight.Decode[insight.History](data)
+	}
+	if err == nil {
+		n.engine.Observer.Restore(stored)
+	} else if !errors.Is(err, os.ErrNotExist) {
+		n.log.Warn("discarding the metric history", "error", err)
+		_ = h.fs.Remove(h.path) // or the next save replaces it
+	}
+	return h
+}
+
+// run records samples until ctx ends.
+func (h *metricHistory) run(ctx context.Context) {
+	before, since, saved := h.n.load(), time.Now(), time.Now()
+	for failing := false; router.Pause(ctx, insight.SampleInterval); {
+		load := h.n.load()
+		woken := h.record(before, load, time.Since(since))
+		before, since = load, time.Now()
+		if !woken && time.Since(saved) < historySaveInterval {
+			continue
+		}
+		err := h.save(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			h.n.log.Warn("the metric history cannot be saved", "error", err)
+		}
+		saved, failing = time.Now(), err != nil
+	}
+}
+
+// record adds the difference of two loads to the history. Its result is that of Observer.Record.
+func (h *metricHistory) record(before, now api.NodeLoad, took time.Duration) (woken bool) {
+	v := h.n.places.View()
+	if v.ClusterID == "" || !h.n.clocks.agreed.State().Majority {
+		return false // the node does not know the time
+	}
+	s := api.MetricSample{
+		Time: uint64(h.n.clocks.agreed.Now().UnixMilli()), Millis: uint64(took.Milliseconds()),
+		Requests: now.Requests - before.Requests, RequestMicros: now.RequestMicros - before.RequestMicros,
+		CPUMicros: now.CPUMicros - min(before.CPUMicros, now.CPUMicros),
+		Syncs:     now.Syncs - before.Syncs, SyncMicros: now.SyncMicros - before.SyncMicros,
+	}
+	if free, err := h.n.cfg.FreeSpace(h.n.cfg.DataDir); err == nil {
+		s.DiskFreeBytes = free
+	}
+	return h.n.engine.Observer.Record(s, v.Collections.All())
+}
+
+// save replaces the file, under the active data key.
+func (h *metricHistory) save(ctx context.Context) error {
+	select {
+	case h.turn <- struct{}{}:
+		defer func() { <-h.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	history := &h.n.engine.Observer.Snapshot().History
+	switch {
+	case len(history.Fine) == 0:
+		return nil
+	case h.n.host.DiskFull():
+		return errors.New("the disk is full")
+	}
+	return vfs.WriteFile(h.fs, h.path, insight.Encode(history))
+}
+
+// rewrite makes sure that the file uses no older data key.
+func (h *metricHistory) rewrite(ctx context.Context) {
+	if err := h.save(ctx); err != nil && ctx.Err() == nil {
+		_ = h.fs.Remove(h.path) // the rewrite checks which keys are still in use
+	}
+}

@@ -1,0 +1,38 @@
+package httpapi
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+func insightRoutes() []*route {
+	return []*route{
+		endpoint("GET /v1/insights", "listInsights", "List problems in the workload and the data, with their evidence", listInsights),
+		endpoint("GET /v1/metric-history", "getMetricHistory", "The metrics that each node has recorded", getMetricHistory),
+	}
+}
+
+type insightsRequest struct {
+	Collection collectionName `json:"collection,omitzero" example:"books" doc:"Only the insights about this collection"`
+}
+
+func listInsights(ctx context.Context, c *call, in *insightsRequest) (*api.InsightsReply, error) {
+	reply, e := c.session.Insights(ctx, &api.InsightsRequest{Collection: string(in.Collection)})
+	if e != nil {
+		return nil, e
+	}
+	return reply, nil
+}
+
+type metricHistoryRequest struct {
+	Coarse bool `json:"coarse,omitzero" doc:"15-minute samples of four weeks, instead of 10-second samples of an hour"`
+}
+
+func getMetricHistory(ctx context.Context, c *call, in *metricHistoryRequest) (*api.MetricHistoryReply, error) {
+	reply, e := c.session.MetricHistory(ctx, &api.MetricHistoryRequest{Coarse: in.Coarse})
+	if e != nil {
+		return nil, e
+	}
+	return reply, nil
+}
