@@ -74,8 +74,14 @@ func (c *orders) put(from, to int, body func(int) M) {
 		for i := from; i < min(to, from+1000); i++ {
 			req.Items = append(req.Items, api.WriteItem{Op: api.OpPut, ID: fmt.Sprintf("o%05d", i), Body: Body(c.t, body(i))})
 		}
-		if _, err := c.Write("n1", req); err != nil {
+		reply, err := c.Write("n1", req)
+		if err != nil {
 			c.t.Fatal(err)
+		}
+		for _, res := range reply.Results {
+			if res.Error != nil {
+				c.t.Fatal(res.Error)
+			}
 		}
 	}
 }
@@ -303,6 +309,26 @@ func TestTrialIsNotValidated(t *testing.T) {
 	}
 }
 
+// TestGroupOrderIgnoresPlan: the groups of a filtered $group come in one order, whichever plan finds the documents.
+func TestGroupOrderIgnoresPlan(t *testing.T) {
+	c := NewFakeCluster(t, 1, 3)
+	FillItems(t, c, 200)
+	c.CreateIndex(t, "items", By("city"))
+	q := api.FindRequest{Collection: "items", Filter: Value(t, `{"city":"Rome"}`), Want: api.WantGroups, Group: Value(t, `{"_id":"$n"}`)}
+	results := map[string]bool{}
+	for pick := range uint64(4) {
+		c.Nodes["n1"].Router.Opts.AnyPlan, q.NoCursor = 1+pick/2, pick%2 == 0
+		_, page, err := c.Find(t.Context(), "n1", &q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		results[string(page.Values)] = true
+	}
+	if len(results) != 1 {
+		t.Errorf("%d different orders", len(results))
+	}
+}
+
 // TestLearningInRounds: a query that takes many requests is compared as a whole. Each round of the collection
 // scan is cheaper than the one request that the index needs.
 func TestLearningInRounds(t *testing.T) {
@@ -321,9 +347,9 @@ func TestLearnedPlanAndSortLimit(t *testing.T) {
 	c := newOrders(t, "created", "status")
 	q := c.latest("archived")
 	q.Limit, q.MaxDocs = 0, 1
-	c.repeat(q, 20)
-	c.put(orderCount-200, orderCount, func(i int) M { return M{"created": -i, "status": "archived"} })
-	c.put(159, 160, func(int) M { return M{"created": 1e6, "status": "archived", "pad": strings.Repeat("x", 1<<20-1000)} })
+	c.repeat(q, 30)
+	c.put(1000, orderCount, func(i int) M { return M{"created": -i, "status": "archived"} })
+	c.put(159, 160, func(int) M { return M{"created": 1e6, "status": "archived", "pad": strings.Repeat("x", 60_000)} })
 	if docs, _, err := c.Find(t.Context(), "n1", &q); err != nil || len(docs) != 1 || planStats(c.FakeCluster).Promotions == 0 {
 		t.Errorf("%d documents, %v", len(docs), err)
 	}
