@@ -94,7 +94,7 @@ func TestInsightPermissions(t *testing.T) {
 			s.must(err)
 		}
 	}
-	monitor, read := client.Grant{Rights: api.RightMonitor}, client.Grant{Rights: api.RightRead, On: "tasks"}
+	monitor, read := client.Grant{Rights: api.RightMonitor, On: "*"}, client.Grant{Rights: api.RightRead, On: "tasks"}
 	member := s.user("member", monitor, read)
 	if got := text(member); !strings.Contains(got, api.InsightDeepPaging) {
 		t.Errorf("a reader: %s", got)

@@ -527,7 +527,6 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		return errors.New("node: already stopping")
 	}
 	n.handOver(ctx)
-	_ = n.history.save(ctx) // a failure loses only the last minutes
 	return n.close(ctx)
 }
 
@@ -579,6 +578,9 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 		n.engine.Close()
 	}
 	n.bg.Wait()
+	if n.stopping.Load() && ctx.Err() == nil { // a graceful shutdown
+		_ = n.history.save(ctx) // a failure loses only the last minutes
+	}
 	if n.places != nil {
 		n.places.Close()
 	}

@@ -6,7 +6,8 @@
   import { colours, loads } from '../lib/cluster.svelte.js'
   import { rate } from '../lib/format.js'
 
-  let { title, unit, of, nodes, source = loads, headline = undefined } = $props()
+  let { title, unit, of, nodes, source = undefined, headline = undefined } = $props()
+  const samples = $derived((source ?? loads).rows)
   let place = $state()
   let plot
   let shown = ''
@@ -14,7 +15,7 @@
   const shortest = 60 // seconds from side to side, at least
 
   let pointed = $state(null) // the row under the mouse, in any of the charts
-  const row = $derived(source.rows[pointed] ?? source.rows.at(-1))
+  const row = $derived(samples[pointed] ?? samples.at(-1))
   const values = $derived(nodes.map((n) => row?.nodes[n]?.[of]).filter((v) => v !== undefined))
   const sum = $derived(values.reduce((a, b) => a + b, 0))
   const now = $derived(headline ? row?.nodes[headline]?.[of] : values.length ? (of === 'requests' ? sum : of === 'latency' ? sum / values.length : of === 'disk' ? Math.min(...values) : Math.max(...values)) : undefined)
@@ -46,7 +47,7 @@
         width: place.clientWidth,
         height: 118,
         legend: { show: false },
-        cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 }, sync: { key: source === loads ? 'loads' : title } },
+        cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 }, sync: { key: source ? null : 'loads' } },
         hooks: { setCursor: [(u) => (pointed = u.cursor.left < 0 ? null : u.cursor.idx)] },
         padding: [6, 4, 0, 0],
         scales: { x: { range: (u) => sides(u.data[0]) }, y: { range: (_, __, max) => [0, Math.max(max * 1.1, of === 'cpu' ? 10 : 1)] } },
@@ -61,7 +62,7 @@
     )
   }
 
-  const data = () => [source.rows.map((r) => r.at), ...nodes.map((n) => source.rows.map((r) => r.nodes[n]?.[of] ?? null))]
+  const data = () => [samples.map((r) => r.at), ...nodes.map((n) => samples.map((r) => r.nodes[n]?.[of] ?? null))]
 
   onMount(() => {
     const sizes = new ResizeObserver(() => plot?.setSize({ width: place.clientWidth, height: 118 }))
@@ -89,7 +90,7 @@
   })
 </script>
 
-<figure data-points={source.rows.length}>
+<figure data-points={samples.length}>
   <figcaption><span>{title}</span> <strong>{rate(now)}</strong> <span class="muted">{unit}{#if row && pointed !== null}, {date(row.at)} {clock(row.at, true)}{/if}</span></figcaption>
   <div bind:this={place} aria-hidden="true"></div>
 </figure>
