@@ -172,6 +172,10 @@ copies: ## what a copy of 1 GB costs under full write load (about ten minutes on
 growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard groups and from 3 to 5 nodes (RATE writes a second; a minute)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)
 
+.PHONY: regions
+regions: ## five nodes in three distant regions: write latency, and idb verify while a region is cut off (REGIONS=1m for each run)
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run '^TestRegions$$' -regions $(or $(REGIONS),1m)
+
 .PHONY: sinks
 sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the node that runs their sinks is killed
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m

@@ -56,7 +56,7 @@ type LiveSet struct {
 func (db *DB) Live() *LiveSet { return &LiveSet{db: db, queries: map[uint64]*LiveQuery{}} }
 
 // Find adds a query for documents. A later Next returns it with its first result or its error. Options: Sort,
-// Skip, Limit, Fields, Projection, Collation, Let, Foreign, Prefix, and those that choose an index.
+// Skip, Limit, Fields, Projection, Collation, Let, Foreign, Prefix, Stale, and those that choose an index.
 func (s *LiveSet) Find(collection string, filter any, opts ...ReadOption) *LiveQuery {
 	return s.add(collection, filter, nil, opts)
 }

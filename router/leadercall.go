@@ -31,12 +31,32 @@ func NewLeaderCall[M, A any, Q interface {
 	*M
 	GroupRequest
 }](r *Router, kind api.Kind, run func(context.Context, Group, Q) (*A, error)) *LeaderCall[Q, A] {
+	return newCall(r, kind, r.LocalLeader, run)
+}
+
+// NewReplicaCall is NewLeaderCall for a request that any replica serves. Callers choose the node, with At.
+func NewReplicaCall[M, A any, Q interface {
+	*M
+	GroupRequest
+}](r *Router, kind api.Kind, run func(context.Context, Group, Q) (*A, error)) *LeaderCall[Q, A] {
+	return newCall(r, kind, func(id placement.GroupID) (Group, *api.Error) {
+		if g, ok := r.Opts.Groups.Group(id); ok {
+			return g, nil
+		}
+		return nil, NotLeaderHere(id, "", Subject{})
+	}, run)
+}
+
+func newCall[M, A any, Q interface {
+	*M
+	GroupRequest
+}](r *Router, kind api.Kind, replica func(placement.GroupID) (Group, *api.Error), run func(context.Context, Group, Q) (*A, error)) *LeaderCall[Q, A] {
 	r.Handle(kind, func(ctx context.Context, body []byte) ([]byte, error) {
 		q := Q(new(M))
 		if e := Malformed(decodeAny(body, q), kind.String()+" request"); e != nil {
 			return nil, e
 		}
-		g, e := r.LocalLeader(q.GroupID())
+		g, e := replica(q.GroupID())
 		if e != nil {
 			return nil, e
 		}

@@ -500,7 +500,7 @@ func (l *confirmLane) send(qs []question) {
 	}
 	// There is no connection, and making one takes a while.
 	if !l.c.spawn(func() {
-		ctx, cancel := context.WithTimeout(h.ctx, h.cfg.Timing.Heartbeat)
+		ctx, cancel := context.WithTimeout(h.ctx, h.cfg.RoundTrip.Extend(h.cfg.Timing.Heartbeat, 3))
 		defer cancel()
 		answered(h.cfg.Peers.CallIncarnation(ctx, l.node, l.incarnation, api.KindConfirm, body))
 	}) {
@@ -526,7 +526,7 @@ func (l *confirmLane) late() {
 		return
 	}
 	l.slow = true
-	l.timer.Reset(l.c.host.cfg.Timing.Heartbeat)
+	l.timer.Reset(l.c.host.cfg.RoundTrip.Extend(l.c.host.cfg.Timing.Heartbeat, 1))
 	qs := append(slices.Clone(l.sent), l.queue...)
 	l.mu.Unlock()
 	for _, q := range qs {

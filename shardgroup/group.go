@@ -109,6 +109,7 @@ func openGroup(h *Host, spec GroupSpec) (_ *Group, err error) {
 		AppendTimeout: h.cfg.StallLimit + time.Second,
 
 		HeartbeatEvery: h.cfg.Timing.heartbeatEvery(),
+		RoundTrip:      h.cfg.RoundTrip,
 
 		MayRest:  g.mayRest,
 		Receiver: g.snaps,

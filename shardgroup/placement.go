@@ -229,6 +229,7 @@ func openPlacement(h *Host, spec GroupSpec, machine PlacementMachine) (*Placemen
 		PlainIDs:      spec.plain(),
 
 		HeartbeatEvery: h.cfg.Timing.heartbeatEvery(),
+		RoundTrip:      h.cfg.RoundTrip,
 	})
 	if err != nil {
 		return fail(err)

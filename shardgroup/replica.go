@@ -467,10 +467,13 @@ func (r *replica) TransferLeadership(ctx context.Context, to placement.NodeID) e
 	if again {
 		return fmt.Errorf("shardgroup: %s was offered %s before and has hardly answered since (is it up? if so, try again in a few seconds)", to, r.id)
 	}
+	// Raft allows an election timeout for the entries in flight, the last ones, and the offer.
+	patience := r.host.cfg.RoundTrip.Extend(r.host.cfg.Timing.Heartbeat, 4)
+	r.reload(func(rc *raft.ReloadableConfig) { rc.ElectionTimeout = max(rc.HeartbeatTimeout, patience) })
 	_ = r.raft.LeadershipTransferToServer(s.ID, s.Address)
 	// The future may never answer if raft stops meanwhile; leadership tells as
 	// well. raft itself gives up after an election timeout.
-	limit := time.NewTimer(2*r.host.cfg.Timing.Heartbeat + 100*time.Millisecond)
+	limit := time.NewTimer(2*patience + 100*time.Millisecond)
 	defer limit.Stop()
 	for {
 		r.mu.Lock()

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -30,6 +31,8 @@ const (
 type vicinity struct {
 	place string
 	nodes []*node // of it, in the topology's order
+	// stretched: there are other regions, so requests that any node can serve stay here.
+	stretched bool
 }
 
 // placeOf is where a node says that it is.
@@ -74,7 +77,8 @@ func (c *Cluster) explore() {
 		if best == "" {
 			continue
 		}
-		c.near.Store(&vicinity{best, places[best]})
+		stretched := slices.ContainsFunc(v.Topology.Nodes, func(n api.NodeInfo) bool { return n.Region != v.Topology.Nodes[0].Region })
+		c.near.Store(&vicinity{best, places[best], stretched})
 		c.tell(places[best][0].id)
 	}
 }

@@ -113,15 +113,8 @@ const maxStale = 3600 * 1e6
 //
 // A node that has just started does not know what is recent, and reads strictly.
 func (s *scanExecution) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Error) {
-	subj, strict := router.Subject{Collection: s.req.Collection}, s.level == api.LevelStrict
-	if settled := s.r.Opts.Settled; settled != nil {
-		select {
-		case <-settled:
-		default:
-			strict = true
-		}
-	}
-	if strict {
+	subj := router.Subject{Collection: s.req.Collection}
+	if s.level == api.LevelStrict || !s.r.knowsTime() {
 		return s.r.commits.ReadTimestamp(ctx, s.view, s.groupIDs(), s.coll.ID, subj)
 	}
 	now := s.r.Opts.Clock.Now()

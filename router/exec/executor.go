@@ -27,8 +27,9 @@ type Executor struct {
 	// CheckVaultRead rejects a read that would return a deleted key. The engine sets it.
 	CheckVaultRead func(ctx context.Context, c *placement.Collection, at uint64, ids []string) *api.Error
 
-	queries queryLog
-	parts   atomic.Pointer[mapParts] // nil: no read has needed them
+	regional regional
+	queries  queryLog
+	parts    atomic.Pointer[mapParts] // nil: no read has needed them
 }
 
 // NewExecutor returns the executor of a node, and registers its peer requests.
@@ -40,6 +41,7 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	x.finds = router.NewLeaderCall(r, api.KindGroupFind, x.serveFind)
 	x.resolveds = router.NewLeaderCall(r, api.KindGroupResolved, serveResolved)
 	x.leases = router.NewLeaderCall(r, api.KindGroupLease, serveLease)
+	x.registerRegional()
 	r.Handle(api.KindGlance, x.serveOptimistic)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
 	return x

@@ -210,15 +210,11 @@ func (f *findExecution) readSnapshot(ctx context.Context, template *scan.Request
 	return nil
 }
 
-// readShard runs a request at the group's leader, or for a stale read at this node's replica.
+// readShard runs a request at the group's leader, or for a stale read at a replica nearby.
 func (f *findExecution) readShard(ctx context.Context, q *findRequest) (*scan.Result, *api.Error) {
-	if f.level == api.LevelStale {
-		if s, ok := f.r.localSnapshot(&q.Span, q.Footprint()); ok {
-			res, err := scan.Run(ctx, &q.Request, s)
-			s.Close()
-			if err == nil { // otherwise the leader reports the error
-				return res, nil
-			}
+	if f.level == api.LevelStale || f.want.AtTime != 0 && f.view.Stretched() {
+		if res, ok := f.r.findNearby(ctx, f.view, q); ok { // otherwise the leader reports the error
+			return res, nil
 		}
 	}
 	res, e := f.r.finds.Do(ctx, f.view, router.Subject{Collection: f.want.Collection}, q)

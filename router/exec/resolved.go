@@ -13,21 +13,15 @@ import (
 )
 
 // resolved returns a timestamp up to which the local replicas of the groups are complete. Groups without a
-// local replica are ignored: their leaders serve any timestamp. It returns false if the timestamp is older
+// replica here or at a neighbor are ignored: their leaders serve any timestamp. It returns false if the timestamp is older
 // than bound, or if there is no local replica.
 func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []placement.GroupID, now hlc.Timestamp, bound time.Duration) (hlc.Timestamp, bool) {
 	times := make([]hlc.Timestamp, len(groups))
 	r.Parallel(len(groups), func(i int) {
-		g, ok := r.Opts.Groups.Group(groups[i])
-		if !ok {
-			times[i] = now
-			return
-		}
-		// Refresh at half the bound. The replica has then usually caught up in time, and queries survive a
-		// short period without a leader.
-		if times[i] = g.Resolved(); times[i].Add(bound/2) < now {
-			r.refreshResolved(ctx, v, groups[i], g)
-			times[i] = g.Resolved()
+		if g, ok := r.Opts.Groups.Group(groups[i]); ok {
+			times[i] = r.resolvedAt(ctx, v, groups[i], g, now, bound)
+		} else {
+			times[i] = r.resolvedNearby(ctx, v, groups[i], now, bound)
 		}
 	})
 	at := now
@@ -35,6 +29,31 @@ func (r *Executor) resolved(ctx context.Context, v *placement.View, groups []pla
 		at = min(at, t)
 	}
 	return at, at != now && at.Add(bound) >= now
+}
+
+// resolvedAt returns the resolved timestamp of a local replica, after refreshing it if necessary.
+func (r *Executor) resolvedAt(ctx context.Context, v *placement.View, id placement.GroupID, g router.Group, now hlc.Timestamp, bound time.Duration) hlc.Timestamp {
+	// Refresh at half the bound. The replica has then usually caught up in time, and queries survive a
+	// short period without a leader. Across regions, a read waits for the leader only if it must.
+	refreshAt := bound / 2
+	if v.Stretched() {
+		r.keepResolved(id, bound)
+		refreshAt = bound
+	}
+	if g.Resolved().Add(refreshAt) < now {
+		r.refreshResolved(ctx, v, id, g)
+	}
+	return g.Resolved()
+}
+
+// knowsTime is false on a node that has just started.
+func (r *Executor) knowsTime() bool {
+	select {
+	case <-r.Opts.Settled:
+		return true
+	default:
+		return r.Opts.Settled == nil
+	}
 }
 
 // resolvedWait bounds the wait for the leader's resolved timestamp: a stale read must not wait longer than a strict one.

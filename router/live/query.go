@@ -40,7 +40,7 @@ func normalize(req *api.FindRequest) (*api.FindRequest, *api.Error) {
 		{"a count or distinct values (use a $group)", req.Want != api.WantDocuments && req.Want != api.WantGroups || req.Field != ""},
 		{"an update", len(req.Update) > 0 || len(req.ArrayFilters) > 0 || req.Upsert},
 		{"a cursor or a start after an ID", len(req.Cursor) > 0 || req.After != ""},
-		{"a read timestamp or a read level", req.AtTime != 0 || req.Level != api.LevelStrict || req.MaxStale != 0},
+		{"a read timestamp or a read level", req.AtTime != 0 || !isStale(req) && (req.Level != api.LevelStrict || req.MaxStale != 0)},
 		{"a transaction", len(req.Own) > 0 || req.Narrow || req.NotBefore != 0 || req.Within != ""},
 		{"explain", req.Explain || req.PlanOnly},
 	} {

@@ -69,8 +69,16 @@ func (s *set) next(ctx context.Context, req *api.LiveRequest) (*api.LivePage, *a
 			s.remove(sub)
 		}
 	}
-	if e := cmp.Or(s.require(ctx, req.MinTime), s.add(ctx, req.Add)); e != nil {
+	start := s.m.staleStart(ctx, req)
+	if e := cmp.Or(s.require(ctx, req.MinTime), s.add(ctx, req.Add, start)); e != nil {
 		return nil, e
+	}
+	if start != 0 {
+		if updates, ok, e := s.deliverAt(ctx, start); e != nil {
+			return nil, e
+		} else if ok {
+			return &api.LivePage{Set: s.id, Time: uint64(start), Updates: updates}, nil
+		}
 	}
 	timer := time.NewTimer(min(time.Duration(req.WaitMillis)*time.Millisecond, maxWait))
 	defer timer.Stop()
@@ -113,11 +121,11 @@ func (s *set) require(ctx context.Context, at uint64) *api.Error {
 	return e
 }
 
-func (s *set) add(ctx context.Context, queries []api.LiveQuery) *api.Error {
+// add subscribes to queries. Their results are not older than now; if that is 0, than the present.
+func (s *set) add(ctx context.Context, queries []api.LiveQuery, now hlc.Timestamp) *api.Error {
 	if len(s.subscriptions)+len(queries) > maxQueries {
 		return api.Refuse(api.CodeTooManyItems, "a live set has at most %d queries", maxQueries)
 	}
-	var now hlc.Timestamp
 	for i := range queries {
 		q := &queries[i]
 		if s.subscriptions[q.ID] != nil {

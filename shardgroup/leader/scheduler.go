@@ -578,7 +578,8 @@ func (s *Scheduler) Fence(now time.Time, collections []placement.CollectionID, d
 
 // starved says that a write has been fenced for long enough.
 func (s *Scheduler) starved(now time.Time) bool {
-	late := func(p *Proposal) bool { return p.fenced && now.Sub(p.Since) > fencePatience }
+	patience := s.limits.RoundTrip.Extend(fencePatience, 2) // distant gateways must not lock each other out
+	late := func(p *Proposal) bool { return p.fenced && now.Sub(p.Since) > patience }
 	return slices.ContainsFunc(s.fenced, late) || slices.ContainsFunc(s.queue, late)
 }
 

@@ -92,7 +92,7 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 		return heartbeatAnswer{}, false
 	}
 	b := &heartbeat{group: t.group, term: args.Term, answer: make(chan heartbeatAnswer, 1)}
-	begun, timeout := time.Now(), t.o.Timeout
+	begun, timeout := time.Now(), t.o.RoundTrip.Extend(t.o.Timeout, 1)
 	send := func() { t.peers.sendHeartbeats(conn, t.o.HeartbeatEvery, timeout) }
 	place := slices.Index(t.otherVoters(), id)
 	b.again = func(a *heartbeatAnswer, beat int) bool {
@@ -110,11 +110,23 @@ func (t *RaftTransport) heartbeatTogether(id raft.ServerID, args *raft.AppendEnt
 		return true
 	}
 	conn.heartbeats.add(b, send)
-	select {
-	case a := <-b.answer:
-		return a, a.err != nil || a.flags&flagTaken != 0
-	case <-t.ctx.Done():
-		return heartbeatAnswer{err: errShut}, true
+	// Raft has one heartbeat in flight, and its lease cannot be extended. Over a long distance it therefore gets
+	// the previous answer if that is recent, and heartbeats overlap. Reads do not rely on the lease.
+	var overdue <-chan time.Time
+	if t.o.RoundTrip.Extend(0, 1) > t.o.HeartbeatEvery {
+		overdue = time.After(t.o.HeartbeatEvery)
+	}
+	for {
+		select {
+		case a := <-b.answer:
+			return a, a.err != nil || a.flags&flagTaken != 0
+		case <-overdue:
+			if p := t.Progress(id); p.toldTerm == args.Term && time.Since(p.toldAt) < t.o.Timeout {
+				return heartbeatAnswer{answer: answer{term: args.Term, last: p.LastIndex, flags: flagSuccess}}, true
+			}
+		case <-t.ctx.Done():
+			return heartbeatAnswer{err: errShut}, true
+		}
 	}
 }
 

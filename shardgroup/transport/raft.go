@@ -117,6 +117,8 @@ var (
 type RaftOptions struct {
 	// Timeout is how long a message without entries may take. Zero means 1 s.
 	Timeout time.Duration
+	// RoundTrip extends the timeouts of messages.
+	RoundTrip placement.RoundTrip
 	// AppendTimeout is how long a message with entries may take, a slow
 	// follower's fsync included, beside the time that it is on its way. Zero means 10 s.
 	AppendTimeout time.Duration
@@ -453,7 +455,7 @@ func (t *RaftTransport) send(c class, id raft.ServerID, kind api.Kind, body []by
 		return nil, errShut
 	}
 	node, incarnation := SplitServerID(id)
-	ctx, cancel := context.WithTimeout(t.ctx, timeout)
+	ctx, cancel := context.WithTimeout(t.ctx, t.o.RoundTrip.Extend(timeout, 1))
 	defer cancel()
 	b, err := t.peers.call(ctx, c, node, incarnation, kind, body)
 	if err != nil {

@@ -53,7 +53,7 @@ func (c *Copy) undo(r *api.Revision) {
 		}
 	case r.Kind == api.RevisionSettings && c.Operations != nil:
 		c.Settings = r.Settings
-		c.Operations = &Operations{Leaders: r.Leaders, Balance: r.Balance, Schedule: c.Operations.Schedule}
+		c.Operations = &Operations{Leaders: r.Leaders, Balance: r.Balance, Schedule: c.Operations.Schedule, LeaderRegion: c.Operations.LeaderRegion}
 	case r.Kind.IsAccess() && c.Access != nil:
 		a := r.Access
 		a.Revoked, a.Directory = c.Access.Revoked, c.Access.Directory // they have no history

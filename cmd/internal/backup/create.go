@@ -218,7 +218,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 	if err != nil {
 		return err
 	}
-	m.Operations = &Operations{Leaders: topology.Leaders, Balance: topology.Balance.Balance, Schedule: topology.Copies.Schedule}
+	m.Operations = &Operations{Leaders: topology.Leaders, Balance: topology.Balance.Balance, Schedule: topology.Copies.Schedule, LeaderRegion: topology.LeaderRegion}
 	if err := c.access(ctx); err != nil {
 		return err
 	}

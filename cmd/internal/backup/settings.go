@@ -16,6 +16,8 @@ type Operations struct {
 	Leaders  client.Leaders      `json:"leaders"`
 	Balance  client.Balance      `json:"balance"`
 	Schedule client.CopySchedule `json:"schedule"`
+
+	LeaderRegion string `json:"leaderRegion,omitempty"`
 }
 
 // settingNames are the fields of client.Settings as users know them.
@@ -81,6 +83,9 @@ func restoreSettings(ctx context.Context, to Target, from *Copy, now *client.Top
 		if err != nil {
 			say("not restored: the leader placement (idb cluster leaders %s)", ops.Leaders)
 		}
+	}
+	if ops.LeaderRegion != "" && ops.LeaderRegion != now.LeaderRegion {
+		say("not restored: the leader region, because regions belong to one cluster (idb cluster leaders %s --region %s)", ops.Leaders, ops.LeaderRegion)
 	}
 	if ops.Balance != now.Balance.Balance && (!empty || to.SetBalance(ctx, ops.Balance) != nil) {
 		say("not restored: the balancer mode (idb cluster balance %s)", ops.Balance)

@@ -333,6 +333,9 @@ func (a *app) clusterLeaders() *cli.Command {
             pattern. Otherwise as spread. Requires nodes with --region or
             --zone, and clients of version 0.2.0 or later.
 
+With --region, all leaders are placed in that region, including the placement
+group's, and POLICY applies within it. The preference stays until --region '' ends it.
+
 Leadership is transferred one group at a time while the cluster stays online. A
 group briefly pauses writes during its transfer. A node that is down or lagging
 receives its leaders once it has caught up. --wait blocks until all leaders are in
@@ -343,6 +346,7 @@ Examples:
   idb cluster leaders spread --wait 30s`,
 		Flags: clientFlags(
 			outputFlag("text"),
+			&cli.StringFlag{Name: "region", Usage: "`NAME`: preferred region for all leaders", DefaultText: "unchanged"},
 			&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the transfers; exit with 7 on timeout", DefaultText: "no wait"},
 		),
 		Action: a.clusterLeadersAction,
@@ -357,6 +361,11 @@ func (a *app) clusterLeadersAction(c *cli.Context) error {
 	}
 	var t *client.Topology
 	err = a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
+		if c.IsSet("region") { // first, because it may be rejected
+			if _, err := db.SetLeaderRegion(ctx, c.String("region")); err != nil {
+				return err
+			}
+		}
 		t, err = db.SetLeaders(ctx, place)
 		return err
 	})
@@ -404,11 +413,16 @@ func (a *app) awaitLeaders(c *cli.Context, place client.Leaders) error {
 type leadersView struct {
 	Leaders   client.Leaders      `json:"leaders"`
 	Preferred map[string][]string `json:"preferred"` // node → groups
+	Region    string              `json:"region,omitempty"`
+	Outside   []string            `json:"outside,omitempty"` // groups without a replica in Region
 }
 
 func newLeadersView(t api.Topology) leadersView {
-	v := leadersView{Leaders: t.Leaders, Preferred: map[string][]string{}}
+	v := leadersView{Leaders: t.Leaders, Preferred: map[string][]string{}, Region: t.LeaderRegion}
 	for _, g := range t.Groups {
+		if v.Region != "" && !slices.ContainsFunc(t.Nodes, func(n api.NodeInfo) bool { return n.ID == g.Preferred && n.Region == v.Region }) {
+			v.Outside = append(v.Outside, placement.GroupID(g.ID).String())
+		}
 		v.Preferred[g.Preferred] = append(v.Preferred[g.Preferred], placement.GroupID(g.ID).String())
 	}
 	return v
@@ -420,7 +434,14 @@ func (v leadersView) String() string {
 	for _, n := range slices.Sorted(maps.Keys(v.Preferred)) {
 		shares = append(shares, fmt.Sprintf("%s on %s", plural(len(v.Preferred[n]), "shard group"), n))
 	}
-	return fmt.Sprintf("leader placement is now %s: %s", v.Leaders, strings.Join(shares, ", "))
+	policy, advice := v.Leaders.String(), ""
+	if v.Region != "" {
+		policy += " in " + v.Region
+	}
+	if len(v.Outside) > 0 {
+		advice = fmt.Sprintf("; %s has no replica of %s (idb cluster spread)", v.Region, strings.Join(v.Outside, " "))
+	}
+	return fmt.Sprintf("leader placement is now %s: %s%s", policy, strings.Join(shares, ", "), advice)
 }
 
 // moreSettings reads the flags of settings that are unchanged where nothing is said.

@@ -54,6 +54,13 @@ Adding a drained node makes it eligible for replicas again.
 Examples:
   idb cluster add
   idb cluster add n2 n3 --wait 10m`),
+		a.memberCommand(client.ActSpread, "spread", "", "spread replicas over regions and zones", `Moves replicas so that each group, including the placement group, is in as many
+regions and zones as possible and has a replica in the preferred leader region. Run it
+after restarting nodes with another --region or --zone.
+
+Examples:
+  idb cluster spread
+  idb cluster spread --wait 10m`),
 		a.memberCommand(client.ActDrain, "drain", "NODE...", "move all replicas off a node", `Rebuilds the node's replicas on other nodes and then removes them from the node. The
 node stays in the cluster and keeps serving clients. idb cluster add reverses this.
 

@@ -35,6 +35,7 @@ type statusView struct {
 	Upgrade     levelView       `json:"upgrade"`
 	Settings    *api.Settings   `json:"settings,omitempty"`
 	Balance     *balanceView    `json:"balance"`
+	Regions     *health.Regions `json:"regions,omitempty"`
 
 	health *health.Cluster
 }
@@ -65,7 +66,7 @@ func newStatusView(s api.ClusterStatus) statusView {
 		ClusterID: s.Topology.ClusterID, Epoch: s.Topology.Epoch, Catalog: s.Topology.Catalog,
 		Leaders: s.Topology.Leaders, Partitions: len(s.Topology.Owners), Collections: c.Collections, Documents: c.Documents,
 		Nodes: []nodeView{}, Groups: c.Groups, Settings: &s.Topology.Settings, LongReads: newLeaseViews(s), Balance: newBalanceView(s),
-		Problems: []string{}, Upgrade: newLevelView(s), health: c,
+		Problems: []string{}, Upgrade: newLevelView(s), Regions: c.Regions, health: c,
 	}
 	for _, p := range c.Problems {
 		switch {
@@ -124,6 +125,9 @@ func (v statusView) facts() []fact {
 		{"groups", fmt.Sprintf("%s on %s, %s, leaders %s", plural(max(0, len(v.Groups)-1), "shard group"), plural(len(v.Nodes), "node"), plural(v.Partitions, "partition"), v.Leaders)},
 		{"data", fmt.Sprintf("%s in %s", plural(int(v.Documents), "document"), plural(v.Collections, "collection"))},
 	}
+	if r := v.Regions; r != nil {
+		out = append(out, fact{"regions", fmt.Sprintf("%d, leaders in %s", len(r.List), cmp.Or(r.Leader, "any"))}, fact{"survives", survivalText(r)})
+	}
 	out = append(out, v.Upgrade.facts()...)
 	if !v.Balance.quiet() {
 		out = append(out, fact{"balance", v.Balance.String()})
@@ -147,6 +151,10 @@ func (v statusView) writeTable(w io.Writer) error {
 	v.nodeTable().write(&b)
 	b.WriteByte('\n')
 	v.groupTable().write(&b)
+	if v.Regions != nil {
+		b.WriteByte('\n')
+		regionTable(v.Regions).write(&b)
+	}
 	writeSection(&b, "Replica changes in progress", v.movingForEyes())
 	writeSection(&b, "Partition moves in progress", v.partitionsForEyes())
 	writeSection(&b, "Hot documents", v.Balance.Hot)

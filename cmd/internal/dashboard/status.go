@@ -31,6 +31,8 @@ type clusterView struct {
 	Recoveries  int            `json:"recoveries"`
 	Settings    api.Settings   `json:"settings"`
 	Problems    []problemView  `json:"problems"` // the worst first
+
+	Regions *health.Regions `json:"regions,omitempty"`
 }
 
 type nodeView struct {
@@ -118,7 +120,7 @@ func newClusterView(s *api.ClusterStatus) *clusterView {
 		Cluster: t.ClusterID, Epoch: t.Epoch, Leaders: t.Leaders.String(), Partitions: len(t.Owners),
 		Collections: c.Collections, Documents: c.Documents, Bytes: c.Bytes, Groups: c.Groups,
 		Nodes: []nodeView{}, Waiting: []string{}, Jobs: []jobView{}, Problems: []problemView{},
-		Recoveries: len(t.Recoveries), Settings: t.Settings,
+		Recoveries: len(t.Recoveries), Settings: t.Settings, Regions: c.Regions,
 	}
 	if !c.Now.IsZero() {
 		v.Now = c.Now.UnixMilli()

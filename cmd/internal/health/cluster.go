@@ -21,6 +21,7 @@ type Cluster struct {
 	Nodes       []Node
 	Groups      []Group // the placement group first
 	Problems    []Problem
+	Regions     *Regions // nil: all nodes are in one region
 }
 
 // States of a node.
@@ -91,6 +92,7 @@ func Of(s *api.ClusterStatus) *Cluster {
 	c.Formed = true
 	c.addGroups(s, answers)
 	c.addNodes(s, answers)
+	c.Regions = c.regions(s)
 	c.findProblems(s)
 	return c
 }

@@ -21,9 +21,10 @@ const (
 
 // links is what the clock requests, one to every node each second, show about the network.
 type links struct {
-	samples  map[placement.NodeID][]time.Duration // used by observeLinks only; oldest first
-	contact  time.Time                            // used by observeLinks only; when the majority was last in reach
-	longest  atomic.Int64                         // a time.Duration
+	samples  map[placement.NodeID][]time.Duration               // used by observeLinks only; oldest first
+	contact  time.Time                                          // used by observeLinks only; when the majority was last in reach
+	longest  atomic.Int64                                       // a time.Duration
+	least    atomic.Pointer[map[placement.NodeID]time.Duration] // of each node's samples
 	isolated atomic.Bool
 }
 
@@ -33,17 +34,34 @@ func (l *links) roundTrip() time.Duration { return time.Duration(l.longest.Load(
 // measure takes a round's results. A node that did not respond keeps its samples.
 func (l *links) measure(nodes []placement.NodeID, responded map[placement.NodeID]time.Duration) {
 	next, longest := make(map[placement.NodeID][]time.Duration, len(nodes)), time.Duration(0)
+	least := map[placement.NodeID]time.Duration{}
 	for _, id := range nodes {
 		samples := l.samples[id]
 		if d, ok := responded[id]; ok {
 			samples = append(samples[max(0, len(samples)+1-roundTripSamples):], d)
 		}
 		if next[id] = samples; len(samples) > 0 {
-			longest = max(longest, slices.Min(samples))
+			least[id] = slices.Min(samples)
+			longest = max(longest, least[id])
 		}
 	}
 	l.samples = next
+	l.least.Store(&least)
 	l.longest.Store(int64(longest))
+}
+
+// regionTrips returns the round trips to the nodes in other regions.
+func (n *Node) regionTrips() (trips []api.RoundTrip) {
+	least := n.links.least.Load()
+	if least == nil {
+		return nil
+	}
+	for _, other := range n.places.View().Nodes {
+		if d, ok := (*least)[other.ID]; ok && other.Region != n.cfg.Region {
+			trips = append(trips, api.RoundTrip{Node: string(other.ID), Micros: uint64(d.Microseconds())})
+		}
+	}
+	return trips
 }
 
 // observeLinks is called after each round of clock requests, by one goroutine.

@@ -533,7 +533,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 // handOver gives every leadership to somebody else, in parallel. A group that
 // cannot be handed over elects a leader by itself.
 func (n *Node) handOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second+4*n.links.roundTrip())
 	defer cancel()
 	n.stopReconciler() // or it would hand them back
 	n.host.HandOver(ctx)

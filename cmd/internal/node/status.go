@@ -28,6 +28,7 @@ func (n *Node) status(context.Context) api.NodeStatus {
 		DiskFull:      n.host.DiskFull(),
 		Problems:      n.problems(),
 		Load:          n.load(),
+		RoundTrips:    n.regionTrips(),
 		Balancer:      n.balancing.said(n.places.View()),
 	}
 	if err := n.notReady(); err != nil {

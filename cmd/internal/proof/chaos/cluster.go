@@ -36,6 +36,8 @@ type Options struct {
 	Mongo bool
 	// NodeArgs are further arguments of idb node.
 	NodeArgs []string
+	// Prepare, if not nil, is called before the nodes start.
+	Prepare func(nodes []*Node)
 }
 
 // Cluster is a formed cluster of processes on loopback.
@@ -76,6 +78,9 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 			return nil, err
 		}
 		c.Nodes = append(c.Nodes, n)
+	}
+	if o.Prepare != nil {
+		o.Prepare(c.Nodes)
 	}
 	for _, n := range c.Nodes {
 		if err := n.Start(); err != nil {

@@ -30,6 +30,8 @@ type ClusterOptions struct {
 	Partitions int // a prime; zero means 7
 	// Zones puts every machine into a zone of its own, named after it.
 	Zones bool
+	// Regions has the region of each machine, by its name.
+	Regions map[string]string
 	// Encrypted gives the first two of every three machines a data key of their own.
 	Encrypted bool
 	// Host may change what every node's host is opened with.

@@ -307,7 +307,7 @@ func (n *Node) config(l *life) node.Config {
 		zone = n.ID
 	}
 	return node.Config{
-		Join: join, Zone: zone,
+		Join: join, Zone: zone, Region: o.Regions[n.ID],
 		ID: n.ID, DataDir: dataDir,
 		ClientAddr: clientAddr(n.ID), PeerAddr: peerAddr(n.ID), HTTPAddr: httpAddr(n.ID), MongoAddr: mongoAddr(n.ID),
 		FS: l.mount, Now: n.Now, Listen: l.port.Listen, Dial: l.port.Dial,
