@@ -66,7 +66,9 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 	if err := c.open(ctx); err != nil {
 		return nil, err
 	}
-	c.observer = s.observeQuery(q)
+	if o := s.observeQuery(q); c.named == 0 { // otherwise its results have field names of other collections
+		c.observer = o
+	}
 	return c, nil
 }
 
