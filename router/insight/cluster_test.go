@@ -130,8 +130,13 @@ func TestHealthyHourIsSilent(t *testing.T) {
 			if customers := s.page(30); step%2 == 0 {
 				s.get("customers", customers...) // in one request
 			}
-			for range 25 { // other clients, which meet the page's values by chance
+			for range 10 {
 				s.get("customers", fmt.Sprint("c", popular.Uint64()))
+			}
+			if step%3 == 0 { // other clients, which meet the page's values by chance
+				for _, i := range s.random.Perm(60) {
+					s.get("customers", fmt.Sprint("c", i))
+				}
 			}
 			i := s.random.IntN(60)
 			s.write("orders", s.item(api.OpPut, fmt.Sprint("o", i), s.order(i)))
