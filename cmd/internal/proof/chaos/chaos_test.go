@@ -16,7 +16,7 @@ import (
 var (
 	// command is what the nodes run: built once for all tests, or given (built
 	// with -race, for example).
-	command = flag.String("idb", "", "the idb command to test; empty: build it")
+	command = flag.String("idb", os.Getenv("IDB_TEST_BINARY"), "the idb command to test; empty: build it")
 	seed    = flag.Uint64("seed", 0, "choices of clients and faults; 0: from the clock")
 )
 

@@ -97,7 +97,9 @@ func TestRegions(t *testing.T) {
 		})
 	})
 	idb("cluster", "status")
-	verify := func() { idb("verify", "--duration", regionsFor.String(), "--pace", "50ms", "--timeout", "30s") }
+	verify := func() { // with four clients for each workload, so that feeds and live queries have readers
+		idb("verify", "--duration", regionsFor.String(), "--clients", "128", "--pace", "300ms", "--timeout", "30s")
+	}
 	verify()
 	for _, p := range crossing["us"] { // every majority is now 250 ms away
 		p.Cut()

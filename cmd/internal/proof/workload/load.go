@@ -219,9 +219,12 @@ func (l *Load) Workloads() []Workload { return l.workloads }
 
 // Cleanup drops all collections.
 func (l *Load) Cleanup(ctx context.Context, db *client.DB) error {
-	var failed []error
-	for _, w := range l.workloads {
-		failed = append(failed, w.Cleanup(ctx, db))
+	// Side by side, because each drop takes many round trips.
+	failed := make([]error, len(l.workloads))
+	var all sync.WaitGroup
+	for i, w := range l.workloads {
+		all.Go(func() { failed[i] = w.Cleanup(ctx, db) })
 	}
+	all.Wait()
 	return errors.Join(failed...)
 }
