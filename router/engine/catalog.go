@@ -91,6 +91,12 @@ func (r *Engine) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*ap
 	if !req.Leaders.Known() {
 		return nil, api.Refuse(api.CodeBadRequest, "leaders: the place %s is not known here: 0 is spread, 1 is together, 2 is auto (upgrade the server for others)", req.Leaders)
 	}
+	// The command repeats the leader region, which another node may just have changed.
+	if v := r.Opts.Placement.View(); !req.SetRegion && v.Level >= placement.Level4 {
+		if _, err := r.Opts.Placement.Refresh(ctx); err != nil {
+			return nil, r.ToReadError(err, router.Subject{})
+		}
+	}
 	if req.Region != "" {
 		inRegion := func(n placement.Node) bool { return n.Region == req.Region }
 		if !req.SetRegion {

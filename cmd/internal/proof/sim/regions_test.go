@@ -51,7 +51,12 @@ func TestRegions(t *testing.T) {
 		if _, err := eu.SetLeaderRegion(ctx, "moon"); err == nil {
 			t.Error("a region without nodes was accepted")
 		}
-		must(eu.SetLeaderRegion(ctx, "eu"))
+		for _, region := range []string{"us", "eu", "ap", "eu"} { // a distant node may not know the change yet
+			must(eu.SetLeaderRegion(ctx, region))
+			if now, err := dbs["ap"].SetLeaders(ctx, client.LeadersSpread); err != nil || now.LeaderRegion != region {
+				t.Fatalf("a change of the policy lost the region %s: %v", region, err)
+			}
+		}
 		awaitLeaders := func() *health.Cluster {
 			t.Helper()
 			for ; ; time.Sleep(time.Second) { // virtual time
