@@ -227,7 +227,7 @@ func (db *DB) SetLeaders(ctx context.Context, l Leaders) (*Topology, error) {
 // SetLeaderRegion makes a region the preferred one for all leaders, including that of the placement group.
 // The leader policy then applies within it. An empty region ends the preference.
 func (db *DB) SetLeaderRegion(ctx context.Context, region string) (*Topology, error) {
-	t, err := db.Topology(ctx)
+	t, err := db.topology(ctx, "leaders", "", true)
 	if err != nil {
 		return nil, err
 	}
