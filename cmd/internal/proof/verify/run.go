@@ -284,7 +284,7 @@ func (r *run) round(ctx context.Context, n int) error {
 		return err
 	}
 	tell("judging")
-	bounded, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	bounded, cancel := context.WithTimeout(ctx, max(5*time.Minute, 30*r.o.Patience)) // distant nodes need more
 	defer cancel()
 	for i, v := range load.Judge(bounded, r.dbs[0]) {
 		r.add(i, ws[i], v)
