@@ -8,9 +8,12 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/insight"
+	"github.com/impossibledb/idb/router/pipeline"
 )
 
 const (
@@ -139,7 +142,7 @@ func (s *Session) insights(ctx context.Context, req *api.InsightsRequest) (*api.
 func (s *Session) insightCollections(v *placement.View) map[placement.CollectionID]insight.Collection {
 	sources, consumed := map[string]bool{}, map[placement.CollectionID]bool{}
 	for _, view := range v.Views {
-		sources[view.On] = true
+		addViewSources(sources, view)
 	}
 	for c := range v.Collections.Materialized() {
 		sources[definitionOf(c).On] = true
@@ -156,6 +159,19 @@ func (s *Session) insightCollections(v *placement.View) map[placement.Collection
 		}
 	}
 	return all
+}
+
+// addViewSources adds the names that a view reads: its source, and those in stages such as $lookup.
+func addViewSources(sources map[string]bool, view api.View) {
+	sources[view.On] = true
+	database, _ := catalog.Namespace(view.Name)
+	env := &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: view.Collation}}
+	env.Collection = func(db, name string) (string, error) {
+		name, err := relativeTo(database)(db, name)
+		sources[name] = true
+		return name, err
+	}
+	_, _ = pipeline.Parse(view.Pipeline, env, view.On) // validated when the view was defined
 }
 
 // documentInsights examines a sample of a collection.

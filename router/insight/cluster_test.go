@@ -235,6 +235,16 @@ func TestPlantedCases(t *testing.T) {
 	}
 }
 
+func TestJoinedCollectionIsNotUnused(t *testing.T) {
+	inShop(t, func(s *shop) {
+		stages := routertest.Value(s.t, `[{"$lookup":{"from":"customers","localField":"customer","foreignField":"_id","as":"buyer"}}]`)
+		s.must(s.at("n1").Alter(s.t.Context(), &api.AlterRequest{Name: "sales", Action: api.AlterCreateView, View: api.View{On: "orders", Pipeline: stages}}))
+		s.pass(time.Minute)
+		s.pass(31 * 24 * time.Hour)
+		s.expect()
+	})
+}
+
 func TestMissingNodeAndAging(t *testing.T) {
 	inShop(t, func(s *shop) {
 		s.pass(time.Minute)
