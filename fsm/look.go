@@ -84,7 +84,7 @@ func (g *Glance) Seen() *Seen {
 	return &g.seen
 }
 
-// Untracked makes the Glance forget what is read from now until restore is called.
+// Untracked sets aside what was read so far. restore brings it back, and forgets what was read since.
 func (g *Glance) Untracked() (restore func()) {
 	seen := g.seen
 	g.seen.spans, g.seen.indexes = nil, nil

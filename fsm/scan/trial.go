@@ -77,10 +77,12 @@ func (x *execution) probe(ctx context.Context) bool {
 	if p == nil {
 		return false
 	}
+	forget := x.untracked() // what was read before only served the planner
 	probe, ok := x.attempt(ctx, p, limit)
 	ok = ok && probe.progress() == 1
 	x.choice.Probed(ok)
 	if !ok {
+		forget()
 		x.charge(probe)
 		x.start = time.Now()
 		return false
@@ -100,9 +102,7 @@ func (x *execution) tryRival(ctx context.Context) {
 	if p == nil {
 		return
 	}
-	if tracked, ok := x.storage.(interface{ Untracked() (restore func()) }); ok {
-		defer tracked.Untracked()() // the result does not depend on what the trial reads
-	}
+	defer x.untracked()() // the result does not depend on what the trial reads
 	trial, ok := x.attempt(ctx, p, limit)
 	x.charge(trial)
 	if ctx.Err() != nil {
@@ -110,6 +110,14 @@ func (x *execution) tryRival(ctx context.Context) {
 	}
 	cost := trial.projected()
 	x.choice.Tried(cost, ok && cost.Micros <= limit && (!x.q.Optimistic || trial.progress() == 1))
+}
+
+// untracked starts an empty read set, if the storage keeps one. restore replaces it with the earlier one.
+func (x *execution) untracked() (restore func()) {
+	if tracked, ok := x.storage.(interface{ Untracked() (restore func()) }); ok {
+		return tracked.Untracked()
+	}
+	return func() {}
 }
 
 // attempt runs another plan up to a cost for each shard group, and reports whether it has a result.

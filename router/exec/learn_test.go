@@ -309,6 +309,28 @@ func TestTrialIsNotValidated(t *testing.T) {
 	}
 }
 
+// TestFailedProbeIsNotValidated: what a probe has read before it was stopped is not in the read set.
+func TestFailedProbeIsNotValidated(t *testing.T) {
+	c := newOrders(t, "created", "status")
+	q := c.latest("archived")
+	for i := 0; i < 20 && planStats(c.FakeCluster).Promotions < 2; i++ {
+		c.work(q)
+	}
+	var set ReadSet
+	q.NoCursor = true
+	if _, e := Component[*Executor](c.Nodes["n1"].Router).Find(set.With(t.Context()), nil, &q, nil); e != nil || set.Failed() {
+		t.Fatal(e)
+	}
+	docs, ranges := 0, 0
+	for _, r := range set.finds[0].optimistic.reads {
+		ids, searches, _ := r.seen.Dependence()
+		docs, ranges = docs+len(ids), ranges+len(searches)
+	}
+	if docs != 160 || ranges != 2 {
+		t.Errorf("the read set has %d documents and %d ranges, want 160 and 2", docs, ranges)
+	}
+}
+
 // TestGroupOrderIgnoresPlan: the groups of a filtered $group come in one order, whichever plan finds the documents.
 func TestGroupOrderIgnoresPlan(t *testing.T) {
 	c := NewFakeCluster(t, 1, 3)
