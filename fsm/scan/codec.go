@@ -68,7 +68,7 @@ func (q *Request) AppendPeer(b []byte) []byte {
 		encodePart(q.Filter), encodePart(q.Sort), encodePart(q.Fields), values, encodePart(q.Update))
 	b = appendStrings(appendNumbers(b, uint64(len(q.Except))), q.Except...)
 	a := &q.Access
-	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil, a.Static)), a.Hint)
+	b = appendStrings(append(b, packFlags(a.RequireIndex, a.Unordered, a.Bare, a.Explain, a.PlanOnly, q.Rules != nil, !a.Static)), a.Hint)
 	b = appendNumbers(b, uint64(len(a.Indexes)))
 	for _, n := range a.Indexes {
 		b = appendNumbers(b, uint64(n))
@@ -102,8 +102,9 @@ func (q *Request) DecodePeer(b []byte) error {
 	for range d.Count(1, txn.MaxItems) {
 		q.Except = append(q.Except, d.Text(api.MaxIDBytes))
 	}
-	a, restricted := &q.Access, false
-	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted, &a.Static)
+	a, restricted, learns := &q.Access, false, false
+	unpackFlags(d.U8(), &a.RequireIndex, &a.Unordered, &a.Bare, &a.Explain, &a.PlanOnly, &restricted, &learns)
+	a.Static = !learns // a released gateway relies on static plans
 	a.Hint = d.Text(api.MaxIndexNameBytes)
 	for range d.Count(1, api.MaxIndexes) {
 		a.Indexes = append(a.Indexes, d.Uvarint32())
