@@ -146,5 +146,10 @@ func (s *server) insights(ctx context.Context, a scopeArguments, page *assist.Pa
 	for i := range report.Insights {
 		report.Insights[i].Points = nil // the data of a chart
 	}
-	return addAll(page, report)
+	if len(report.Missing) > 0 || len(report.Notes) > 0 { // first, so that a truncated result has them
+		if err := addAll(page, map[string]any{"missing": report.Missing, "notes": report.Notes}); err != nil {
+			return err
+		}
+	}
+	return addAll(page, report.Insights...)
 }
