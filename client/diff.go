@@ -235,7 +235,7 @@ func definitionParts(d *api.Descriptor) map[string]Difference {
 		if x.Name, x.Version = "", 0; !x.Unbuilt {
 			x.Definition = nil // the other fields say the same
 		}
-		if d.Indexes[i].Failed == "" {
+		if d.Indexes[i].Failed == "" && !d.Indexes[i].Spec.IsAutomatic() {
 			add(DiffIndex, name, setFields(x))
 		}
 	}

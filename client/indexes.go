@@ -70,6 +70,8 @@ type Index struct {
 type IndexInfo struct {
 	Index
 	CreatedAt Timestamp
+	// Automatic: the index advisor owns it, and may drop it in the mode IndexingAuto.
+	Automatic bool
 	// Building is how many shard groups have not built it yet. Queries use it when none is
 	// left.
 	Building int
@@ -153,7 +155,7 @@ func newIndexInfo(i *api.IndexInfo) IndexInfo {
 			Version: max(1, i.Spec.Version), Kind: i.Spec.Kind, Definition: i.Definition, Unbuilt: i.Unbuilt,
 			Where: rawOrNil(i.Spec.Partial), Collation: rawOrNil(i.Spec.Collation), Project: rawOrNil(i.Spec.Projection), Options: rawOrNil(i.Spec.Options),
 		},
-		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, wire: *i,
+		CreatedAt: Timestamp(i.CreatedAt), Building: len(i.Building), Failed: i.Failed, Automatic: i.Spec.IsAutomatic(), wire: *i,
 	}
 	for _, f := range i.Spec.Fields {
 		x.Fields = append(x.Fields, IndexFieldName(f))

@@ -42,6 +42,7 @@ const (
 	listChecking  // those with a reference that is being checked
 	listMaterialized
 	listAccessPolicy
+	listIndexing
 )
 
 // unsettled is the position in listChanged of a collection that waits for a shard group.
@@ -76,6 +77,9 @@ func (c *Collection) listKeys() (keys []string) {
 	}
 	if c.Policy(api.PolicyMaterialized) != nil && !c.Dropping() && !api.IsTemporary(c.Name) {
 		add(listMaterialized, 0)
+	}
+	if c.Policy(api.PolicyIndexing) != nil && !c.Dropping() && !api.IsTemporary(c.Name) {
+		add(listIndexing, 0)
 	}
 	if c.Policy(api.PolicyAccess) != nil && !c.Dropping() {
 		add(listAccessPolicy, 0)
@@ -226,6 +230,9 @@ func (s Collections) Materialized() iter.Seq[*Collection] { return s.list(listMa
 
 // WithAccessPolicy lists the collections that have an access policy.
 func (s Collections) WithAccessPolicy() iter.Seq[*Collection] { return s.list(listAccessPolicy, 0) }
+
+// WithIndexing lists the collections that have an indexing policy.
+func (s Collections) WithIndexing() iter.Seq[*Collection] { return s.list(listIndexing, 0) }
 
 // Audited yields the audited collections, by ID.
 func (s Collections) Audited() iter.Seq[*Collection] { return s.list(listAudited, 0) }

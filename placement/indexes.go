@@ -223,6 +223,9 @@ func (s *State) createIndex(c *CreateIndex) *Result {
 		return c.nameTaken(spec.Name)
 	}
 	for j := range kept {
+		if s.Level >= Level4 && kept[j].Spec.IsAutomatic() {
+			continue // it must not fail a user's request; the advisor drops it as redundant
+		}
 		if same := kept[j].Spec; same.Name != spec.Name && !kept[j].Dropped && !spec.IsSearch() { // queries name a search index
 			if same.Name = spec.Name; same.Equal(&spec) && !replaces(&spec, &same) {
 				return refuse(api.CodeIndexExists, "%s: index %s is the same under another name", c.Collection, kept[j].Spec.Name)

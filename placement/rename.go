@@ -147,7 +147,7 @@ func (s *State) rename(c *Rename) *Result {
 // definedAs reports whether two collections have the same definition.
 func (c *Collection) definedAs(other *Collection) bool {
 	indexes := func(c *Collection) []api.IndexInfo {
-		return slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
+		return slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" || x.Spec.IsAutomatic() })
 	}
 	other = new(*other)
 	other.retarget(map[string]string{other.Name: c.Name})

@@ -95,6 +95,8 @@ var kindNames = [256]string{
 	KindClock:            "clock",
 	KindGroupFind:        "group_find",
 	KindGroupResolved:    "group_resolved",
+	KindQueryHistory:     "query_history",
+	KindReplay:           "replay",
 	KindReplica:          "replica",
 	KindObservations:     "observations",
 	KindReplicaResolved:  "replica_resolved",
@@ -111,6 +113,7 @@ var kindNames = [256]string{
 	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
+	KindIndexAdvice:      "index_advice",
 	KindInsights:         "insights",
 	KindMetricHistory:    "metric_history",
 }
@@ -3446,6 +3449,86 @@ func (m *HotDocument) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *IndexAdvice) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = m.Indexing.AppendTo(dst)
+	dst = appendArray(dst, len(m.Proposals))
+	for i := range m.Proposals {
+		dst = m.Proposals[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Removals))
+	for i := range m.Removals {
+		dst = m.Removals[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Decisions))
+	for i := range m.Decisions {
+		dst = m.Decisions[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Missing))
+	for i := range m.Missing {
+		dst = msgp.AppendString(dst, m.Missing[i])
+	}
+	return dst
+}
+
+func (m *IndexAdvice) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *IndexAdvice) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	m.Indexing.decode(r)
+	if list := openList(r, &m.Proposals, nil, "proposals", maxListed); m.Proposals != nil {
+		for i := range m.Proposals {
+			m.Proposals[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Removals, nil, "removals", maxListed); m.Removals != nil {
+		for i := range m.Removals {
+			m.Removals[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Decisions, nil, "decisions", maxListed); m.Decisions != nil {
+		for i := range m.Decisions {
+			m.Decisions[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Missing, nil, "missing", maxListed); m.Missing != nil {
+		for i := range m.Missing {
+			m.Missing[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *IndexAdviceRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = msgp.AppendString(dst, m.Collection)
+	return dst
+}
+
+func (m *IndexAdviceRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *IndexAdviceRequest) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *IndexField) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 3)
 	dst = msgp.AppendString(dst, m.Path)
@@ -3548,6 +3631,75 @@ func (m *IndexProgress) decode(r *reader) {
 	m.Done = r.uint64()
 	m.Traits = r.uint32()
 	m.Error = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *IndexReport) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 14)
+	dst = msgp.AppendString(dst, m.Action)
+	dst = msgp.AppendString(dst, m.Reason)
+	dst = msgp.AppendUint64(dst, m.UnixMilli)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = appendArray(dst, len(m.Fields))
+	for i := range m.Fields {
+		dst = msgp.AppendString(dst, m.Fields[i])
+	}
+	dst = appendArray(dst, len(m.Include))
+	for i := range m.Include {
+		dst = msgp.AppendString(dst, m.Include[i])
+	}
+	dst = msgp.AppendString(dst, m.Where)
+	dst = msgp.AppendString(dst, m.Collation)
+	dst = msgp.AppendBool(dst, m.Measured)
+	dst = appendInt64(dst, m.GainMicros)
+	dst = msgp.AppendUint64(dst, m.WriteMicros)
+	dst = msgp.AppendUint64(dst, m.Entries)
+	dst = msgp.AppendUint64(dst, m.Bytes)
+	dst = appendArray(dst, len(m.Queries))
+	for i := range m.Queries {
+		dst = m.Queries[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *IndexReport) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *IndexReport) decode(r *reader) {
+	outer := r.open()
+	m.Action = strings.Clone(r.string())
+	m.Reason = strings.Clone(r.string())
+	m.UnixMilli = r.uint64()
+	m.Name = strings.Clone(r.string())
+	if list := openList(r, &m.Fields, nil, "fields", maxListed); m.Fields != nil {
+		for i := range m.Fields {
+			m.Fields[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Include, nil, "include", maxListed); m.Include != nil {
+		for i := range m.Include {
+			m.Include[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Where = strings.Clone(r.string())
+	m.Collation = strings.Clone(r.string())
+	m.Measured = r.bool()
+	m.GainMicros = r.int64()
+	m.WriteMicros = r.uint64()
+	m.Entries = r.uint64()
+	m.Bytes = r.uint64()
+	if list := openList(r, &m.Queries, nil, "queries", maxListed); m.Queries != nil {
+		for i := range m.Queries {
+			m.Queries[i].decode(r)
+		}
+		r.close(list)
+	}
 	r.close(outer)
 }
 
@@ -3752,6 +3904,31 @@ func (m *IndexesRequest) decode(r *reader) {
 	m.Collection = strings.Clone(r.string())
 	m.Progress = r.bool()
 	m.Definitions = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *Indexing) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Mode)
+	dst = msgp.AppendUint64(dst, uint64(m.MaxIndexes))
+	dst = msgp.AppendUint64(dst, m.MaxBytes)
+	dst = msgp.AppendUint64(dst, m.UnusedSeconds)
+	return dst
+}
+
+func (m *Indexing) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Indexing) decode(r *reader) {
+	outer := r.open()
+	m.Mode = strings.Clone(r.string())
+	m.MaxIndexes = r.uint32()
+	m.MaxBytes = r.uint64()
+	m.UnusedSeconds = r.uint64()
 	r.close(outer)
 }
 
@@ -5631,6 +5808,33 @@ func (m *QueriesRequest) decodeFrom(body []byte) error {
 func (m *QueriesRequest) decode(r *reader) {
 	outer := r.open()
 	m.Here = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *QueryEffect) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.What)
+	dst = msgp.AppendString(dst, m.Shape)
+	dst = msgp.AppendUint64(dst, m.Calls)
+	dst = msgp.AppendUint64(dst, m.WithoutMicros)
+	dst = msgp.AppendUint64(dst, m.WithMicros)
+	return dst
+}
+
+func (m *QueryEffect) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *QueryEffect) decode(r *reader) {
+	outer := r.open()
+	m.What = strings.Clone(r.string())
+	m.Shape = strings.Clone(r.string())
+	m.Calls = r.uint64()
+	m.WithoutMicros = r.uint64()
+	m.WithMicros = r.uint64()
 	r.close(outer)
 }
 

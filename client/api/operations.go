@@ -54,6 +54,7 @@ var needs = [256]Need{
 	KindChanges:          {RightRead, OnCollection},
 	KindWatch:            {RightRead, OnCollection},
 	KindIndexes:          {RightRead | RightManage, OnCollection},
+	KindIndexAdvice:      {RightRead | RightManage, OnCollection},
 	KindUniqueValues:     {RightWrite, OnCollection},
 	KindEvaluate:         {RightRead, OnCollection},
 	KindLock:             {RightWrite, OnCollection},             // and read, for the answer has the document

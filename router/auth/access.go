@@ -171,6 +171,8 @@ func collectionOf(req api.Message) (name string, ok bool) {
 		return q.Collection, true
 	case *api.IndexesRequest:
 		return q.Collection, true
+	case *api.IndexAdviceRequest:
+		return q.Collection, true
 	case *api.EvaluateRequest:
 		return q.Collection, true
 	case *api.UniqueValuesRequest:

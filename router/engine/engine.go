@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/advisor"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/exec"
@@ -57,6 +58,7 @@ type Engine struct {
 	Jobs    *jobs.Runner
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
+	Advisor *advisor.Advisor
 
 	// Observer records requests and metrics for insights.
 	Observer    insight.Observer
@@ -105,6 +107,8 @@ func New(o Options) *Engine {
 	e.RegisterJob(api.JobErase, JobKind{Check: checkErase, Run: runErase})
 	e.openSink = o.OpenSink
 	e.Jobs.Register("sink", e.sinkJobs)
+	e.Advisor = advisor.New(e.Reads, e.Feeds, e.NewSession(nil))
+	e.Jobs.Register("indexing", e.Advisor.Jobs)
 	e.Jobs.Register("view", e.viewJobs)
 	e.registerOperations()
 	e.registerInsights()

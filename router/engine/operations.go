@@ -45,6 +45,7 @@ func (r *Engine) registerOperations() {
 		api.KindCollection:       unary((*Session).Collection),
 		api.KindCreateCollection: unary((*Session).CreateCollection),
 		api.KindIndexes:          unary((*Session).Indexes),
+		api.KindIndexAdvice:      unary((*Session).IndexAdvice),
 		api.KindAlter:            unary((*Session).Alter),
 		api.KindDescribe:         unary((*Session).Describe),
 		api.KindPlanSteps:        unary((*Session).PlanSteps),

@@ -20,6 +20,7 @@ var policyKinds = map[string]policyCheck{
 	api.PolicySchema:       checkSchema,
 	api.PolicyAccess:       checkAccessPolicy,
 	api.PolicyExpansion:    checkExpansion,
+	api.PolicyIndexing:     checkIndexingPolicy,
 	api.PolicyBranch:       checkBranchPolicy,
 	api.PolicyKeyVault:     checkVaultPolicy,
 	api.PolicyStreams:      checkStreamsPolicy,

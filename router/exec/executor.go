@@ -43,6 +43,8 @@ func NewExecutor(r *router.Router, commits *commit.Committer) *Executor {
 	x.leases = router.NewLeaderCall(r, api.KindGroupLease, serveLease)
 	x.registerRegional()
 	r.Handle(api.KindGlance, x.serveOptimistic)
+	r.Handle(api.KindQueryHistory, x.serveHistory)
+	r.Handle(api.KindReplay, x.serveReplay)
 	r.Handle(api.KindUnchanged, x.serveUnchanged)
 	return x
 }

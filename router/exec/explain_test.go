@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/router/shapes"
 )
 
 // TestExplain: a query tells by which steps it was answered, what each promised and gave, and
@@ -114,10 +115,10 @@ func TestQueryShapes(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	r := c.Nodes["n2"].Router
-	for i := range maxShapes + 10 {
+	for i := range shapes.MaxShapes + 10 {
 		Component[*Executor](r).recordQuery(&api.FindRequest{Collection: "items", Filter: Value(t, fmt.Sprintf(`{"f%d":1}`, i))}, &findExecution{}, nil, nil)
 	}
-	if n := list()["n2"]; len(n.Queries) != maxShapes || n.Queries[0].Shape != fmt.Sprintf(`{"f%d":?}`, maxShapes+9) {
+	if n := list()["n2"]; len(n.Queries) != shapes.MaxShapes || n.Queries[0].Shape != fmt.Sprintf(`{"f%d":?}`, shapes.MaxShapes+9) {
 		t.Errorf("%d shapes, the first is %s", len(n.Queries), n.Queries[0].Shape)
 	}
 	c.Down["n2"] = true

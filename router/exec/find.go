@@ -49,7 +49,9 @@ type progress struct {
 	uses    []api.IndexUse
 	plan    string // of one group, for the query log
 	byIndex bool
-	learned bool // a group has used a learned plan
+	plans   []string // the index names of each different plan
+	matched uint64   // documents
+	learned bool     // a group has used a learned plan
 }
 
 // findAtSnapshot executes a find at one timestamp, and starts over if the catalog was out of date.
@@ -248,8 +250,11 @@ func (f *findExecution) recordPlan(group placement.GroupID, res *scan.Result) {
 		}
 		return
 	}
-	f.plan = res.Plan.How
+	f.plan, f.matched = res.Plan.How, f.matched+res.Count
 	if res.Plan.Indexes != "" {
+		if !slices.Contains(f.plans, res.Plan.Indexes) {
+			f.plans = append(f.plans, res.Plan.Indexes)
+		}
 		f.byIndex, f.plan = true, res.Plan.Indexes+": "+f.plan
 	}
 	if !f.want.Explain {

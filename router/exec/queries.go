@@ -13,24 +13,23 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/shapes"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
-const (
-	// maxShapes bounds the query shapes in a node's LRU cache. Each takes about 1 KB, and at most 4 KB.
-	maxShapes = 1000
-	// queriesTimeout is how long a list of queries waits for other nodes.
-	queriesTimeout = 2 * time.Second
-)
+// queriesTimeout is how long a list of queries waits for other nodes.
+const queriesTimeout = 2 * time.Second
 
 // queryLog keeps the statistics of this node's queries by shape.
 type queryLog struct {
 	slow time.Duration // threshold of the slow query log; 0: disabled
 
 	mu     sync.Mutex
-	shapes map[queryKey]*list.Element // guarded by mu; of *api.QueryShape
+	shapes map[queryKey]*list.Element // guarded by mu; of *shapeEntry
 	recent list.List                  // guarded by mu; most recently used first
 	stats  QueryStats                 // guarded by mu
 	since  uint64                     // guarded by mu; time of the first query
+	forgot time.Time                  // guarded by mu; the last use of the last shape that was evicted
 }
 
 type queryKey struct{ collection, what, shape string }
@@ -97,23 +96,7 @@ func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.F
 	if l.since == 0 {
 		l.since = uint64(r.Opts.Clock.Now())
 	}
-	at := l.shapes[key]
-	if at == nil {
-		if l.recent.Len() >= maxShapes {
-			last := l.recent.Back()
-			old := l.recent.Remove(last).(*api.QueryShape)
-			delete(l.shapes, queryKey{old.Collection, old.What, old.Shape})
-			l.stats.Dropped++
-		}
-		key.collection = strings.Clone(key.collection) // do not retain the request's buffer
-		at = l.recent.PushFront(&api.QueryShape{Collection: key.collection, What: key.what, Shape: key.shape})
-		if l.shapes == nil {
-			l.shapes, l.stats.Plans = make(map[queryKey]*list.Element), make(map[string]uint64)
-		}
-		l.shapes[key] = at
-	}
-	l.recent.MoveToFront(at)
-	s := at.Value.(*api.QueryShape)
+	s := l.entryLocked(key)
 	s.Calls++
 	if e != nil {
 		s.Failed++
@@ -122,6 +105,7 @@ func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.F
 	s.MaxMicros = max(s.MaxMicros, uint64(took.Microseconds()))
 	s.Keys, s.Docs, s.Bytes, s.Found = s.Keys+f.cost.Keys, s.Docs+f.cost.Docs, s.Bytes+f.cost.Bytes, s.Found+found
 	s.Plan, s.Last = f.plan, uint64(r.Opts.Clock.Now())
+	s.observe(f, found)
 	l.stats.Plans[how]++
 	l.stats.Docs += f.cost.Docs
 	l.stats.Found += found
@@ -134,6 +118,28 @@ func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.F
 		r.Log.Warn("slow query", "collection", key.collection, "what", key.what, "query", key.shape, "took", took.Round(time.Millisecond).String(),
 			"rows", f.cost.Keys, "documents", f.cost.Docs, "found", found, "plan", f.plan)
 	}
+}
+
+// entryLocked returns the entry of a shape, and makes it the most recent one.
+func (l *queryLog) entryLocked(key queryKey) *shapeEntry {
+	if at := l.shapes[key]; at != nil {
+		l.recent.MoveToFront(at)
+		return at.Value.(*shapeEntry)
+	}
+	if l.shapes == nil {
+		l.shapes, l.stats.Plans = make(map[queryKey]*list.Element), make(map[string]uint64)
+	}
+	if l.recent.Len() >= shapes.MaxShapes {
+		old := l.recent.Remove(l.recent.Back()).(*shapeEntry)
+		delete(l.shapes, queryKey{old.Collection, old.What, old.Shape})
+		l.forgot = hlc.Timestamp(old.Last).Time()
+		l.stats.Dropped++
+	}
+	key.collection = strings.Clone(key.collection) // do not retain the request's buffer
+	s := new(shapeEntry)
+	s.QueryShape = api.QueryShape{Collection: key.collection, What: key.what, Shape: key.shape}
+	l.shapes[key] = l.recent.PushFront(s)
+	return s
 }
 
 // QueryStats returns this node's query counters.
@@ -169,7 +175,7 @@ func (r *Executor) localQueries() api.NodeQueries {
 	defer l.mu.Unlock()
 	n := api.NodeQueries{Node: string(r.Opts.Self), Since: l.since}
 	for e := l.recent.Front(); e != nil; e = e.Next() {
-		n.Queries = append(n.Queries, *e.Value.(*api.QueryShape))
+		n.Queries = append(n.Queries, e.Value.(*shapeEntry).QueryShape)
 	}
 	return n
 }

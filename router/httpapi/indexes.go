@@ -55,15 +55,16 @@ func (x *indexSpec) spec() api.IndexSpec {
 
 type indexInfo struct {
 	indexSpec
-	State string `json:"state" enum:"ready,building,failed"`
-	Error string `json:"error,omitzero" doc:"Why it has failed"`
-	Done  uint64 `json:"done,omitzero" doc:"Documents that a build has indexed"`
-	Total uint64 `json:"total,omitzero"`
+	Automatic bool   `json:"automatic,omitzero" doc:"The index advisor owns it"`
+	State     string `json:"state" enum:"ready,building,failed"`
+	Error     string `json:"error,omitzero" doc:"Why it has failed"`
+	Done      uint64 `json:"done,omitzero" doc:"Documents that a build has indexed"`
+	Total     uint64 `json:"total,omitzero"`
 }
 
 func describeIndex(x *api.IndexInfo) *indexInfo {
 	s := &x.Spec
-	info := &indexInfo{State: "ready", indexSpec: indexSpec{
+	info := &indexInfo{State: "ready", Automatic: s.IsAutomatic(), indexSpec: indexSpec{
 		Name: s.Name, Unique: s.Unique, Sparse: s.Sparse, Global: s.Global, Hidden: s.Hidden, Where: s.Partial,
 		Include: s.Include, Collation: s.Collation, Projection: s.Projection, Kind: s.Kind, Options: s.Options,
 	}}

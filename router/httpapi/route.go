@@ -26,7 +26,7 @@ type route struct {
 // routes is the table from which the server and the OpenAPI document are made.
 func routes() []*route {
 	return slices.Concat(
-		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), changeRoutes(),
+		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), indexingRoutes(), changeRoutes(),
 		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), policyRoutes(), insightRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),

@@ -24,7 +24,7 @@ Examples:
   idb index create cities country,-population
   idb index status cities
   idb index drop cities country_1_population_-1`,
-		Subcommands: []*cli.Command{
+		Subcommands: append([]*cli.Command{
 			{
 				Name: "create", ArgsUsage: "COLLECTION FIELDS",
 				Usage: "create an index",
@@ -140,7 +140,7 @@ Examples:
 				Flags:  clientFlags(),
 				Action: a.indexDrop,
 			},
-		},
+		}, a.indexAdviceCommands()...),
 	}}
 }
 
@@ -216,6 +216,7 @@ type indexView struct {
 	Kind      string          `json:"kind,omitempty"`
 	Options   json.RawMessage `json:"options,omitempty"`
 	Failed    string          `json:"failed,omitempty"`
+	Automatic bool            `json:"automatic,omitempty"`
 	Unbuilt   bool            `json:"unbuilt,omitempty"`
 	CreatedAt string          `json:"createdAt"`
 	Complete  bool            `json:"complete"` // no build is running, and none has failed
@@ -243,12 +244,15 @@ func newIndexView(i *client.IndexInfo) indexView {
 		v.Expires = i.ExpireAfter.String()
 	}
 	v.Where, v.Collation, v.Project, v.Unbuilt = jsonOf(i.Where), jsonOf(i.Collation), jsonOf(i.Project), i.Unbuilt
-	v.Kind, v.Options = i.Kind, jsonOf(i.Options)
+	v.Kind, v.Options, v.Automatic = i.Kind, jsonOf(i.Options), i.Automatic
 	return v
 }
 
 func (v *indexView) optionsText() string {
 	var out []string
+	if v.Automatic {
+		out = append(out, "automatic")
+	}
 	if v.Kind != "" {
 		out = append(out, strings.TrimSpace(v.Kind+" "+string(v.Options)))
 	}

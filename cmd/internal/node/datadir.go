@@ -43,6 +43,7 @@ const (
 //	KEYS        the data keys, wrapped; absent without encryption
 //	TOPOLOGY    the last placement map seen
 //	METRICS     the history of the node's metrics
+//	QUERIES     the history of query shapes
 //	raft.db     terms and votes of all groups
 //	log/        the log of all groups   state/  the state engine
 //	placement/  the placement group     install/ snapshots being received
@@ -55,6 +56,7 @@ const (
 	fileTopology = "TOPOLOGY"
 	fileKeys     = "KEYS"
 	fileMetrics  = "METRICS"
+	fileQueries  = "QUERIES"
 	dirReserve   = "reserve"
 	dirScratch   = "scratch"
 )
@@ -71,6 +73,7 @@ var parts = map[string]bool{
 	"placement": true, "install": true, "probe": true,
 	fileIdentity + ".tmp": true, fileCluster + ".tmp": true, fileTopology + ".tmp": true,
 	fileKeys: true, fileKeys + ".tmp": true, fileMetrics: true, fileMetrics + ".tmp": true,
+	fileQueries: true, fileQueries + ".tmp": true,
 	"log.made.tmp": true, "state.made.tmp": true, ".probe": true, ".probe.tmp": true,
 }
 

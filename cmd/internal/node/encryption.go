@@ -137,6 +137,7 @@ func (f *nodeFiles) rewrite(ctx context.Context, b shardgroup.Barrier) error {
 	if err := f.n.host.Rewrite(ctx, b); err != nil {
 		return err
 	}
+	_ = f.n.queries.save(ctx, true) // the check below finds a file under an older key
 	if err := f.n.places.RewriteCache(); err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func (f *nodeFiles) usage() (crypt.Usage, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{fileTopology, fileMetrics} {
+	for _, name := range []string{fileTopology, fileMetrics, fileQueries} {
 		err = errors.Join(err, usage.Add(f.n.dir.fs, filepath.Join(f.n.dir.path, name), func(string) (int64, bool) { return 0, true }))
 	}
 	return usage, err

@@ -50,6 +50,7 @@ type Node struct {
 	links   links
 	clock   *hlc.Clock // over the time of day that clocks has
 	metrics *metrics
+	queries *queryHistory
 	history *metricHistory
 
 	peers      *transport.Peers
@@ -323,6 +324,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.history = openMetricHistory(n)
+	n.queries = openQueryHistory(n)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
@@ -364,6 +366,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.history.run(ctx) })
 	n.bg.Go(func() { n.rewrites.finish(ctx) })
 	n.bg.Go(func() { n.reassign(ctx) })
+	n.bg.Go(func() { n.queries.run(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
 	n.bg.Go(func() { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
 	if n.cfg.Traces.To != "" {
@@ -526,6 +529,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return errors.New("node: already stopping")
 	}
+	_ = n.queries.save(ctx, false) // a failure loses only the last minute
 	n.handOver(ctx)
 	return n.close(ctx)
 }

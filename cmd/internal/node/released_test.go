@@ -286,7 +286,7 @@ func plant(t *testing.T, dir string, m map[string][]byte) {
 
 // harmless is what no promise rests on: the node makes it anew.
 func harmless(name string) bool {
-	return name == fileLock || name == fileTopology || name == fileMetrics || name == "probe" || strings.HasSuffix(name, ".made") ||
+	return name == fileLock || name == fileTopology || name == fileQueries || name == fileMetrics || name == "probe" || strings.HasSuffix(name, ".made") ||
 		strings.HasPrefix(name, dirReserve+"/") || strings.HasPrefix(name, "state/OPTIONS-") ||
 		name == "state/LOCK" || strings.HasSuffix(name, ".log") || strings.HasPrefix(name, "state/marker.format-version.")
 }
