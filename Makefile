@@ -168,6 +168,12 @@ scifact: ## ranking of $$search, and $$text beside MongoDB (needs the folder SCI
 copies: ## what a copy of 1 GB costs under full write load (about ten minutes on two cores)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 1h -run TestCopyCost -copied 1000 -pairs 3
 
+WORKLOAD ?= shop
+QUIET ?= 10m
+.PHONY: advisor
+advisor: ## automatic indexes against hand-picked ones, a shift of the load and a harmful index (WORKLOAD, QUIET; 15 minutes)
+	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 40m -run TestAutomaticIndexing -indexing $(WORKLOAD) -indexing.quiet $(QUIET) $(if $(IDB_TEST_BINARY),-idb $(IDB_TEST_BINARY))
+
 .PHONY: growth
 growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard groups and from 3 to 5 nodes (RATE writes a second; a minute)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run TestGrowthWait -growth $(RATE)

@@ -255,6 +255,7 @@ func (r assistantRig) mcpReads() {
 	r.run(`schema set orders {"required":["odd"]}`)
 	r.says(r.call(s, "get_schema", ""), `{"required":["odd"]}`)
 	r.says(r.call(s, "list_indexes", ""), "Results: ")
+	r.says(r.call(s, "index_advice", ""), "Results: 1")
 	r.says(r.call(s, "insights", ""), "Results: 0")
 	r.says(r.call(s, "count", ""), `{"count":30}`)
 	r.says(r.call(s, "count", `"filter":{"odd":1}`), `{"count":15}`)

@@ -46,6 +46,7 @@ func (s *server) addReadTools() {
 	addTool(s, "infer_schema", reads, fmt.Sprintf("List the fields in the first %d documents of a collection, with their types, enumerations and ranges. "+
 		"In a path, [] marks array elements and * any key.", assist.SampleDocuments), s.inferSchema)
 	addTool(s, "list_indexes", reads, "List the indexes of a collection.", s.listIndexes)
+	addTool(s, "index_advice", reads, "Propose indexes for the observed queries of a collection, and name unused and redundant ones.", s.indexAdvice)
 	addTool(s, "find", reads, "Return the documents that match a filter.", s.find)
 	addTool(s, "count", reads, "Count the documents that match a filter.", s.count)
 	addTool(s, "aggregate", reads, "Run a read-only aggregation pipeline. $out and $merge are rejected.", s.aggregate)
@@ -87,6 +88,15 @@ func (s *server) listIndexes(ctx context.Context, a collectionArguments, page *a
 		return err
 	}
 	return addAll(page, indexes...)
+}
+
+func (s *server) indexAdvice(ctx context.Context, a collectionArguments, page *assist.Page) error {
+	advice, err := s.db.Collection(a.Collection).IndexAdvice(ctx)
+	if err != nil {
+		return err
+	}
+	advice.Decisions = advice.Decisions[max(0, len(advice.Decisions)-10):] // all of them may not fit a page
+	return addAll(page, advice)
 }
 
 func (s *server) find(ctx context.Context, a findArguments, page *assist.Page) error {

@@ -279,6 +279,23 @@ test('who waits for whom is seen, and the one in the way is aborted', async () =
   }
 })
 
+test('a proposed index is created, and the mode is changed', async () => {
+  await cluster.idb('find', 'cities', '{"name":"Nowhere"}')
+  const page = await browser.open(cluster.url() + '#/data/cities')
+  await page.getByRole('button', { name: 'Indexes' }).click()
+  const proposal = page.getByRole('row', { name: /find \{"name":\?\}/ })
+  await proposal.waitFor()
+  await browser.look(page, 'index advice')
+  await proposal.getByRole('button', { name: 'Create' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Create' }).click()
+  await page.getByRole('row', { name: /name_1.*ready/ }).waitFor()
+  await page.getByRole('button', { name: 'Change mode' }).click()
+  await page.getByRole('dialog').getByLabel('Mode').selectOption('off')
+  await page.getByRole('dialog').getByRole('button', { name: 'Change mode' }).click()
+  await page.getByText('Mode: off').waitFor()
+  await page.close()
+  await cluster.idb('index', 'drop', 'cities', 'name_1')
+})
 test('jobs are listed, and an index build is canceled', async () => {
   const page = await browser.open(cluster.url() + '#/jobs')
   await page.getByText('No jobs are running').waitFor()

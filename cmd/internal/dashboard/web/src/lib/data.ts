@@ -46,6 +46,38 @@ export function changeIndex(collection: string, name: string, change: 'drop' | '
   return change === 'drop' ? call('DELETE', path) : call('PATCH', path, { hidden: change === 'hide' })
 }
 
+export interface Indexing {
+  mode: string
+}
+
+export interface IndexReport {
+  action: string
+  reason: string
+  unixMilli?: number
+  name: string
+  fields: string[]
+  include?: string[]
+  where?: string // JSON
+  collation?: string // JSON
+  gainMicrosPerHour: number
+  writeMicrosPerHour: number
+  bytes: number
+  queries?: { what: string; shape: string; callsPerHour: number; microsWithout: number; microsWith: number }[]
+}
+
+export interface IndexAdvice {
+  indexing: Indexing
+  proposals?: IndexReport[]
+  removals?: IndexReport[]
+  decisions?: IndexReport[]
+  missing?: string[]
+}
+
+export const indexAdvice = async (collection: string): Promise<IndexAdvice> => JSON.parse(await v1('GET', at(collection, '/indexing')))
+export const setIndexing = (collection: string, indexing: Indexing): Promise<Row> => call('PUT', at(collection, '/indexing'), indexing)
+export const createProposed = (collection: string, r: IndexReport): Promise<Row> =>
+  createIndex(collection, r.fields, { include: r.include, where: r.where && JSON.parse(r.where), collation: r.collation && JSON.parse(r.collation) })
+
 export interface Query {
   collection: string
   text: string // a filter, or a pipeline

@@ -5,6 +5,7 @@
   import { command } from '../lib/command.js'
   import { count, duration } from '../lib/format.js'
   import Act from '../parts/Act.svelte'
+  import IndexAdvice from '../parts/IndexAdvice.svelte'
   import Scroll from '../parts/Scroll.svelte'
 
   let { collection } = $props()
@@ -44,7 +45,7 @@
     fields = ''
     await load()
   }
-  const kinds = (x) => [x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expireAfterSeconds !== undefined && `TTL ${duration(x.expireAfterSeconds)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${compact(x.where)}`].filter(Boolean)
+  const kinds = (x) => [x.automatic && 'automatic', x.unique && 'unique', x.sparse && 'sparse', x.global && 'global', x.hidden && 'hidden', x.expireAfterSeconds !== undefined && `TTL ${duration(x.expireAfterSeconds)}`, x.include && `includes ${x.include.join(', ')}`, x.where && `where ${compact(x.where)}`].filter(Boolean)
   const fieldName = (f) => (f.descending ? '-' : '') + f.path + (f.hashed ? ':hashed' : '')
 </script>
 
@@ -85,6 +86,7 @@
 {:else if all}
   <p class="empty">No indexes. Queries use an ID lookup or a collection scan.</p>
 {/if}
+<IndexAdvice {collection} changed={load} />
 
 <style>
   .top { margin: 10px 0; }

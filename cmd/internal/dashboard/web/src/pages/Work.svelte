@@ -139,7 +139,7 @@
           </tbody>
         </table>
       </Scroll>
-    {:else}<p class="muted">No queries since the nodes started.</p>{/if}
+    {:else}<p class="muted">No queries have been recorded.</p>{/if}
   </section>
 {/if}
 
