@@ -267,7 +267,7 @@ func TestRevertsHarmfulIndex(t *testing.T) {
 	run(t, func(r *rig) {
 		r.CreateIndex(r.t, "orders", automatic("tags"))
 		r.set(`{"mode":"auto"}`)
-		r.steps(30, func() {
+		r.steps(36, func() {
 			r.churn(40)
 			r.find(1, `{"tags":99999}`)
 		})
