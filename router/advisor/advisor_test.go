@@ -253,6 +253,26 @@ func TestFollowsWorkload(t *testing.T) {
 	})
 }
 
+// expectRestoredBy lets the job hide an unused index, and then runs one query, which must bring it back for good.
+func (r *rig) expectRestoredBy(query func()) {
+	r.t.Helper()
+	r.CreateIndex(r.t, "orders", automatic("code"))
+	r.set(`{"mode":"auto","unusedSeconds":120}`)
+	other := r.asking(`{"_id":"o#"}`)
+	for i := 0; i < 60 && len(r.advice().Decisions) < 2; i++ {
+		r.steps(1, other)
+	}
+	r.steps(7, other)
+	r.expectIndexes("code_1 hidden")
+	query()
+	r.steps(8, other)
+	r.expect(r.advice().Decisions, "adopt code", "hide code", "restore code")
+}
+
+func TestRareQueryRestoresIndexOnce(t *testing.T) {
+	run(t, func(r *rig) { r.expectRestoredBy(func() { r.find(1, `{"code":#}`) }) })
+}
+
 // The estimate knows nothing of arrays, which keep an index from serving a sort.
 func TestRejectsWhatReplaysRefute(t *testing.T) {
 	run(t, func(r *rig) {

@@ -53,6 +53,8 @@ type entry struct {
 	// Strikes counts how often a decision about it was taken back. Each makes the next one more patient.
 	Strikes int
 	Evicted bool // it is retiring for the budget
+	// Restored is when queries last needed it while it was hidden. That counts as a use.
+	Restored time.Time `json:",omitzero"`
 }
 
 func (e *entry) patience() float64 { return float64(int(1) << (2 * min(e.Strikes, 5))) }

@@ -113,7 +113,8 @@ func (t *round) indexOf(e *entry) *placement.Index {
 }
 
 func (t *round) isIdle(e *entry) bool {
-	return t.isUnused(t.indexOf(e)) && !isRequired(t.coll, t.indexOf(e))
+	x := t.indexOf(e)
+	return t.now.Sub(e.Restored) > unusedAfter(settingsOf(t.coll)) && t.isUnused(x) && !isRequired(t.coll, x)
 }
 
 // decide logs a decision, and then carries it out.
@@ -384,7 +385,7 @@ func (t *round) finishRetiring(ctx context.Context) error {
 		switch {
 		case !e.Evicted && found.measured && found.helps() && (found.required || found.gain() > margin*found.cost.micros):
 			e.Strikes++
-			t.watchOf(e).debt = 0
+			e.Restored, t.watchOf(e).debt = t.now, 0
 			return done(t.decide(ctx, e, active, found.report("restore", "queries are more expensive without it")))
 		case due:
 			if len(found.effects) > 0 { // an unused index may return as soon as its queries do
