@@ -273,6 +273,17 @@ func TestRareQueryRestoresIndexOnce(t *testing.T) {
 	run(t, func(r *rig) { r.expectRestoredBy(func() { r.find(1, `{"code":#}`) }) })
 }
 
+func TestRefusedQueryRestoresIndex(t *testing.T) {
+	run(t, func(r *rig) {
+		r.expectRestoredBy(func() {
+			req := &api.FindRequest{Collection: "orders", Filter: Value(r.t, `{"code":7}`), RequireIndex: true}
+			if _, _, err := r.Find(r.t.Context(), "n2", req); err == nil {
+				r.t.Fatal("the query has used a hidden index")
+			}
+		})
+	})
+}
+
 // The estimate knows nothing of arrays, which keep an index from serving a sort.
 func TestRejectsWhatReplaysRefute(t *testing.T) {
 	run(t, func(r *rig) {

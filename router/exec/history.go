@@ -42,10 +42,11 @@ type sample struct {
 	rules   *access.Rules
 }
 
-// observe adds a call to what the index advisor knows of the shape.
-func (s *shapeEntry) observe(f *findExecution, found uint64) {
+// observe adds a call to what the index advisor knows of the shape. A query that failed for want of an index
+// has no cost, but may need one that the advisor has hidden.
+func (s *shapeEntry) observe(f *findExecution, found uint64, needsIndex bool) {
 	q := f.want
-	if f.spent == 0 || f.named != nil || q.Hint == noIndex || q.Want == api.WantParts {
+	if f.spent == 0 && !needsIndex || f.named != nil || q.Hint == noIndex || q.Want == api.WantParts {
 		return // no index can change its cost
 	}
 	call := shapes.Call{

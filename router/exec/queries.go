@@ -105,7 +105,7 @@ func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.F
 	s.MaxMicros = max(s.MaxMicros, uint64(took.Microseconds()))
 	s.Keys, s.Docs, s.Bytes, s.Found = s.Keys+f.cost.Keys, s.Docs+f.cost.Docs, s.Bytes+f.cost.Bytes, s.Found+found
 	s.Plan, s.Last = f.plan, uint64(r.Opts.Clock.Now())
-	s.observe(f, found)
+	s.observe(f, found, e != nil && e.Code == api.CodeIndexNeeded)
 	l.stats.Plans[how]++
 	l.stats.Docs += f.cost.Docs
 	l.stats.Found += found
