@@ -57,6 +57,10 @@ type entry struct {
 	Restored time.Time `json:",omitzero"`
 }
 
+func (e *entry) isDamaged() bool {
+	return e == nil || len(e.Spec.Fields) == 0 || !e.Spec.IsAutomatic() || e.Strikes < 0
+}
+
 func (e *entry) patience() float64 { return float64(int(1) << (2 * min(e.Strikes, 5))) }
 
 func (r *record) find(name string) *entry {
@@ -111,7 +115,7 @@ func (r *record) decode(body doc.Raw) error {
 	switch err := json.Unmarshal([]byte(text), r); {
 	case r.Format > recordFormat:
 		return api.Refuse(api.CodeUnsupported, "%s/%s has the newer format %d (upgrade this node)", api.IndexingRecords, r.id, r.Format)
-	case err != nil || slices.ContainsFunc(r.Entries, func(e *entry) bool { return e == nil || len(e.Spec.Fields) == 0 || !e.Spec.IsAutomatic() }):
+	case err != nil || slices.ContainsFunc(r.Entries, (*entry).isDamaged):
 		return api.Refuse(api.CodeBadDocument, "%s/%s is damaged (delete it)", api.IndexingRecords, r.id)
 	}
 	return nil
