@@ -69,6 +69,7 @@ type Command struct {
 	CancelJob   *CancelJob
 	EndJob      *EndJob
 	SetConsumer *SetConsumer
+	SetLinks    *SetLinks
 	CreateCopy  *CreateCopy
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
@@ -356,6 +357,8 @@ func (c Command) Encode() []byte {
 		return c.CreateCopy.encode()
 	case c.EndJob != nil:
 		return c.EndJob.encode()
+	case c.SetLinks != nil:
+		return c.SetLinks.encode()
 	case c.SetConsumer != nil:
 		return c.SetConsumer.encode()
 	case c.StartMoves != nil:
@@ -509,6 +512,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.CreateCopy = d.createCopy()
 	case kindEndJob:
 		c.EndJob = &EndJob{Run: d.request(), Outcome: d.outcome()}
+	case kindSetLinks:
+		c.SetLinks = &SetLinks{Request: d.request(), Action: d.str(), Detail: d.str(), Links: d.links()}
 	case kindSetConsumer:
 		c.SetConsumer = d.setConsumer()
 	case kindStartMoves:
@@ -674,6 +679,7 @@ func encodeState(s *State) []byte {
 	e.directory(&s.Directory)
 	e.jobs(s)
 	e.consumers(s)
+	e.linksOf(s)
 	e.userLimits(s.Settings.Limits)
 	e.names(all)
 	e.auditAll(s.Settings.AuditAll)
@@ -733,6 +739,7 @@ func decodeState(b []byte) (*State, error) {
 	s.Directory = d.directory()
 	d.jobs(s)
 	d.consumers(s)
+	d.linksOf(s, all)
 	s.Settings.Limits = d.userLimits()
 	d.names(all)
 	s.Settings.AuditAll = d.auditAll()

@@ -146,7 +146,7 @@ func (s *State) within(c Command) *Result {
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
 	return c.Clone != nil || c.Undrop != nil || c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
-		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0 || c.Provision != nil
+		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0 || c.Provision != nil || c.SetLinks != nil
 }
 
 // Snapshot is the state's bytes and what was answered to requests.
@@ -196,6 +196,9 @@ func (s *State) step(c Command) *Result {
 		if no := s.reserved(name); no != nil {
 			return no
 		}
+	}
+	if no := s.rejectForLinks(&c); no != nil {
+		return no
 	}
 	switch {
 	case c.UpsertNode != nil:
@@ -270,6 +273,8 @@ func (s *State) step(c Command) *Result {
 		return s.createCopy(c.CreateCopy)
 	case c.EndJob != nil:
 		return s.endJob(c.EndJob)
+	case c.SetLinks != nil:
+		return s.setLinks(c.SetLinks)
 	case c.SetConsumer != nil:
 		return s.setConsumer(c.SetConsumer)
 	case c.StartMoves != nil:
@@ -416,6 +421,7 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 // put stores a new descriptor, or the changed copy of one. It must not be modified afterwards.
 func (s *State) put(c *Collection) *Result {
 	old := s.Collections.byID.Get(c.ID)
+	c.Replica = s.Links.isReplica(c)
 	s.Collections = s.Collections.with(c.ID, c)
 	s.fenceTargets(old, c)
 	return &Result{Collection: c.Info()}

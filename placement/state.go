@@ -42,6 +42,7 @@ func (s *State) size() int {
 	for _, c := range s.Consumers {
 		n += c.size()
 	}
+	n += s.Links.size()
 	if s.guarded() {
 		var e encoder
 		e.access(s)
@@ -148,6 +149,8 @@ type Collection struct {
 	PolicyHistory []api.Policy // their earlier versions and removals, oldest first
 	// references are derived from the policies when the descriptor is stored; see references.go.
 	references []reference.Reference
+	// Replica says that only links may write. It is derived from State.Links when the descriptor is stored.
+	Replica bool
 
 	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
 	Version uint64          // counts changes; see descriptor.go
@@ -222,6 +225,7 @@ type State struct {
 
 	Jobs      []*Job      // submitted ones, in the order of their last change; see jobs.go
 	Consumers []*Consumer // by name; see consumers.go
+	Links     Links
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

@@ -88,6 +88,9 @@ var errorTable = []errorRow{
 	{api.CodeKeyVault, "KeyVault", "The operation would expose earlier versions of a key vault, from which a deleted key could be recovered.", "Read the current keys, or copy them with `idb vault export`."},
 	{api.CodeConsumerExists, "ConsumerExists", "A consumer group or sink with this name and another definition exists. Nothing was changed.", "Choose another name, or drop the existing one."},
 	{api.CodeWorkerFenced, "WorkerFenced", "The worker timed out, and lost the partitions of its batch. Its commit was rejected.", "Fetch the next batch without a commit. The events are delivered again."},
+	{api.CodeLinkRejected, "LinkRejected", "A link does not fit the clusters' collections or other links, or a catalog change does not fit a link.", "Change the link as the message says."},
+	{api.CodeLinkNotFound, "LinkNotFound", "The link, linked cluster or conflict does not exist.", "List them with `idb link list` or `idb conflict list`."},
+	{api.CodeLinkConnection, "LinkConnection", "The source of a link cannot be used, because of its address, certificate, login or version.", "Correct what the message names, and create the link again."},
 
 	{api.CodeDocumentTooLarge, "DocumentTooLarge", "The document exceeds the maximum document size.", "Split it into smaller documents."},
 	{api.CodeTooDeep, "TooDeep", "The document is nested more than 100 levels deep (64 while the cluster has nodes of an older version).", "Flatten the document."},

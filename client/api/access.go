@@ -22,14 +22,15 @@ const (
 	RightAudit   Rights = 1 << 6 // see the audit log, and say what is recorded
 
 	RightProvision Rights = 1 << 7 // see and change the users and groups of providers with SCIM
+	RightReplicate Rights = 1 << 8 // pull all changes over a link, regardless of access policies
 
-	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision
+	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision | RightReplicate
 )
 
 var rightNames = []struct {
 	right Rights
 	name  string
-}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}}
+}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}}
 
 // AllRights are the rights one by one.
 func AllRights() (all []Rights) {
@@ -60,7 +61,7 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit or provision)", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit, provision or replicate)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}

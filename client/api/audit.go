@@ -51,7 +51,7 @@ const TrafficRecords = "system.traffic"
 
 // IsBookkeeping reports whether nodes maintain a collection for themselves.
 func IsBookkeeping(name string) bool {
-	return name == SessionRecords || name == ConsumerRecords || name == TrafficRecords
+	return name == SessionRecords || name == ConsumerRecords || name == TrafficRecords || name == LinkRecords || name == LinkStates
 }
 
 // Audits reports whether AuditAll is on and applies to a collection.

@@ -78,6 +78,10 @@ const (
 	CodeConsumerExists Code = 345 // a consumer with another definition has the name
 	CodeWorkerFenced   Code = 346 // another worker has taken over the partitions of a batch
 
+	CodeLinkRejected   Code = 351 // a link and the clusters' catalogs do not fit together
+	CodeLinkNotFound   Code = 352 // no such link, peer or conflict
+	CodeLinkConnection Code = 353 // the source of a link cannot be used: its address, certificate, login or version
+
 	CodeNoMajority Code = 320 // a change of nodes or replicas would leave a group without a majority
 	CodeNodeLost   Code = 321 // the cluster was recovered without this node, whose data must not come back
 

@@ -113,6 +113,8 @@ var kindNames = [256]string{
 	KindGroupErase:       "group_erase",
 	KindInsights:         "insights",
 	KindMetricHistory:    "metric_history",
+	KindLinks:            "links",
+	KindPull:             "pull",
 }
 
 var codeNames = map[Code]string{
@@ -170,6 +172,9 @@ var codeNames = map[Code]string{
 	CodeKeyVault:            "key_vault",
 	CodeConsumerExists:      "consumer_exists",
 	CodeWorkerFenced:        "worker_fenced",
+	CodeLinkRejected:        "link_rejected",
+	CodeLinkNotFound:        "link_not_found",
+	CodeLinkConnection:      "link_connection",
 	CodeDocumentTooLarge:    "document_too_large",
 	CodeTooDeep:             "too_deep",
 	CodeFrameTooLarge:       "frame_too_large",
@@ -1589,6 +1594,68 @@ func (m *CommitRequest) decode(r *reader) {
 	m.Locked = r.bool()
 	m.Label = r.bytes()
 	m.ReadAt = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *Conflict) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.ID)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.Document)
+	dst = appendArray(dst, len(m.Path))
+	for i := range m.Path {
+		dst = msgp.AppendString(dst, m.Path[i])
+	}
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = m.Winner.AppendTo(dst)
+	dst = m.Loser.AppendTo(dst)
+	return dst
+}
+
+func (m *Conflict) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *Conflict) decode(r *reader) {
+	outer := r.open()
+	m.ID = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.Document = strings.Clone(r.id())
+	if list := openList(r, &m.Path, nil, "path", maxListed); m.Path != nil {
+		for i := range m.Path {
+			m.Path[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Time = r.uint64()
+	m.Winner.decode(r)
+	m.Loser.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *ConflictSide) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendBytes(dst, m.Value)
+	return dst
+}
+
+func (m *ConflictSide) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ConflictSide) decode(r *reader) {
+	outer := r.open()
+	m.Cluster = strings.Clone(r.string())
+	m.Time = r.uint64()
+	m.Value = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 
@@ -4302,6 +4369,309 @@ func (m *LeadersRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 func (m *LeadersRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
 
 // AppendTo appends the encoding.
+func (m *LinkCollection) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendBytes(dst, m.Filter)
+	dst = appendArray(dst, len(m.Rules))
+	for i := range m.Rules {
+		dst = msgp.AppendString(dst, m.Rules[i])
+	}
+	dst = msgp.AppendString(dst, m.Owner)
+	return dst
+}
+
+func (m *LinkCollection) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkCollection) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Filter = bytes.Clone(r.bytes())
+	if list := openList(r, &m.Rules, nil, "rules", maxListed); m.Rules != nil {
+		for i := range m.Rules {
+			m.Rules[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Owner = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkInfo) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 14)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.SourceCluster)
+	dst = appendArray(dst, len(m.Addresses))
+	for i := range m.Addresses {
+		dst = msgp.AppendString(dst, m.Addresses[i])
+	}
+	dst = m.Spec.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendString(dst, m.Error)
+	dst = msgp.AppendUint64(dst, uint64(m.ErrorCode))
+	dst = appendArray(dst, len(m.Warnings))
+	for i := range m.Warnings {
+		dst = msgp.AppendString(dst, m.Warnings[i])
+	}
+	dst = msgp.AppendUint64(dst, m.Applied)
+	dst = msgp.AppendUint64(dst, m.LagMillis)
+	dst = msgp.AppendUint64(dst, m.Received)
+	dst = msgp.AppendUint64(dst, m.Changes)
+	dst = msgp.AppendUint64(dst, m.Parked)
+	dst = msgp.AppendUint64(dst, m.Resyncs)
+	return dst
+}
+
+func (m *LinkInfo) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkInfo) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.SourceCluster = strings.Clone(r.string())
+	if list := openList(r, &m.Addresses, nil, "addresses", maxListed); m.Addresses != nil {
+		for i := range m.Addresses {
+			m.Addresses[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Spec.decode(r)
+	m.State = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	m.ErrorCode = r.uint32()
+	if list := openList(r, &m.Warnings, nil, "warnings", maxListed); m.Warnings != nil {
+		for i := range m.Warnings {
+			m.Warnings[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Applied = r.uint64()
+	m.LagMillis = r.uint64()
+	m.Received = r.uint64()
+	m.Changes = r.uint64()
+	m.Parked = r.uint64()
+	m.Resyncs = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkPeer) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = msgp.AppendString(dst, m.Link)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = msgp.AppendString(dst, m.ClusterName)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendUint64(dst, m.Passed)
+	dst = msgp.AppendUint64(dst, m.Contact)
+	return dst
+}
+
+func (m *LinkPeer) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkPeer) decode(r *reader) {
+	outer := r.open()
+	m.Link = strings.Clone(r.string())
+	m.Cluster = strings.Clone(r.string())
+	m.ClusterName = strings.Clone(r.string())
+	m.State = strings.Clone(r.string())
+	m.Passed = r.uint64()
+	m.Contact = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkSource) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = appendArray(dst, len(m.Addresses))
+	for i := range m.Addresses {
+		dst = msgp.AppendString(dst, m.Addresses[i])
+	}
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendString(dst, m.Password)
+	dst = msgp.AppendBool(dst, m.TLS)
+	dst = msgp.AppendString(dst, m.CA)
+	dst = msgp.AppendString(dst, m.ServerName)
+	return dst
+}
+
+func (m *LinkSource) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkSource) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Addresses, nil, "addresses", maxListed); m.Addresses != nil {
+		for i := range m.Addresses {
+			m.Addresses[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.User = strings.Clone(r.string())
+	m.Password = strings.Clone(r.string())
+	m.TLS = r.bool()
+	m.CA = strings.Clone(r.string())
+	m.ServerName = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkSpec) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = m.Source.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.SourceName)
+	dst = msgp.AppendString(dst, m.TargetName)
+	dst = msgp.AppendBool(dst, m.All)
+	dst = appendArray(dst, len(m.Collections))
+	for i := range m.Collections {
+		dst = m.Collections[i].AppendTo(dst)
+	}
+	dst = msgp.AppendBool(dst, m.Standby)
+	dst = msgp.AppendBool(dst, m.NoDefinitions)
+	dst = msgp.AppendUint64(dst, uint64(m.MaxAbsenceSeconds))
+	return dst
+}
+
+func (m *LinkSpec) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkSpec) decode(r *reader) {
+	outer := r.open()
+	m.Source.decode(r)
+	m.SourceName = strings.Clone(r.string())
+	m.TargetName = strings.Clone(r.string())
+	m.All = r.bool()
+	if list := openList(r, &m.Collections, nil, "collections", maxListed); m.Collections != nil {
+		for i := range m.Collections {
+			m.Collections[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Standby = r.bool()
+	m.NoDefinitions = r.bool()
+	m.MaxAbsenceSeconds = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinksReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 10)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = msgp.AppendString(dst, m.ClusterName)
+	dst = msgp.AppendBool(dst, m.Standby)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = appendArray(dst, len(m.Links))
+	for i := range m.Links {
+		dst = m.Links[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Peers))
+	for i := range m.Peers {
+		dst = m.Peers[i].AppendTo(dst)
+	}
+	dst = msgp.AppendUint64(dst, m.ConflictCount)
+	dst = appendArray(dst, len(m.Conflicts))
+	for i := range m.Conflicts {
+		dst = m.Conflicts[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Parked))
+	for i := range m.Parked {
+		dst = m.Parked[i].AppendTo(dst)
+	}
+	dst = msgp.AppendString(dst, m.Next)
+	return dst
+}
+
+func (m *LinksReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinksReply) decode(r *reader) {
+	outer := r.open()
+	m.Cluster = strings.Clone(r.string())
+	m.ClusterName = strings.Clone(r.string())
+	m.Standby = r.bool()
+	m.Time = r.uint64()
+	if list := openList(r, &m.Links, nil, "links", maxListed); m.Links != nil {
+		for i := range m.Links {
+			m.Links[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Peers, nil, "peers", maxListed); m.Peers != nil {
+		for i := range m.Peers {
+			m.Peers[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.ConflictCount = r.uint64()
+	if list := openList(r, &m.Conflicts, nil, "conflicts", maxListed); m.Conflicts != nil {
+		for i := range m.Conflicts {
+			m.Conflicts[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Parked, nil, "parked", maxListed); m.Parked != nil {
+		for i := range m.Parked {
+			m.Parked[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Next = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinksRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = msgp.AppendString(dst, m.Name)
+	dst = m.Spec.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.After)
+	dst = msgp.AppendString(dst, m.Keep)
+	return dst
+}
+
+func (m *LinksRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinksRequest) decode(r *reader) {
+	outer := r.open()
+	m.Action = LinksAction(r.uint8())
+	m.Name = strings.Clone(r.string())
+	if r.skipNil() {
+		m.Spec = LinkSpec{}
+	} else {
+		m.Spec.decode(r)
+	}
+	m.Collection = strings.Clone(r.string())
+	m.After = strings.Clone(r.string())
+	m.Keep = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *LiveInterruptRequest) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 2)
 	dst = msgp.AppendUint64(dst, m.Set)
@@ -5294,6 +5664,33 @@ func (m *NodeStatus) EncodeMsgpack(enc *msgpack.Encoder) error {
 func (m *NodeStatus) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
 
 // AppendTo appends the encoding.
+func (m *ParkedChange) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendUint64(dst, m.Transaction)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.Document)
+	dst = appendDocument(dst, m.Body)
+	dst = msgp.AppendString(dst, m.Reason)
+	return dst
+}
+
+func (m *ParkedChange) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *ParkedChange) decode(r *reader) {
+	outer := r.open()
+	m.Transaction = r.uint64()
+	m.Collection = strings.Clone(r.string())
+	m.Document = strings.Clone(r.id())
+	m.Body = r.document()
+	m.Reason = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *PlanOther) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.Index)
@@ -5585,6 +5982,177 @@ func (m *Provider) decode(r *reader) {
 		r.close(list)
 	}
 	m.SCIM = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PullBatch) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 1)
+	dst = appendArray(dst, len(m.Changes))
+	for i := range m.Changes {
+		dst = m.Changes[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *PullBatch) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PullBatch) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Changes, nil, "changes", MaxItems); m.Changes != nil {
+		for i := range m.Changes {
+			m.Changes[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PullChange) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendUint64(dst, uint64(m.Transaction))
+	dst = msgp.AppendString(dst, m.Key)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.Document)
+	dst = msgp.AppendBytes(dst, m.State)
+	return dst
+}
+
+func (m *PullChange) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PullChange) decode(r *reader) {
+	outer := r.open()
+	m.Transaction = r.uint32()
+	m.Key = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.Document = strings.Clone(r.id())
+	m.State = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PullPosition) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendBytes(dst, m.Cursor)
+	dst = msgp.AppendBytes(dst, m.Token)
+	return dst
+}
+
+func (m *PullPosition) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PullPosition) decode(r *reader) {
+	outer := r.open()
+	m.Time = r.uint64()
+	m.Cursor = bytes.Clone(r.bytes())
+	m.Token = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PullReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 11)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = msgp.AppendString(dst, m.ClusterName)
+	dst = msgp.AppendBytes(dst, m.Batch)
+	dst = m.Position.AppendTo(dst)
+	dst = msgp.AppendBool(dst, m.Resync)
+	dst = msgp.AppendUint64(dst, m.Through)
+	dst = msgp.AppendUint64(dst, m.LagMillis)
+	dst = msgp.AppendUint64(dst, m.Catalog)
+	dst = appendArray(dst, len(m.Definitions))
+	for i := range m.Definitions {
+		dst = m.Definitions[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Warnings))
+	for i := range m.Warnings {
+		dst = msgp.AppendString(dst, m.Warnings[i])
+	}
+	dst = msgp.AppendBool(dst, m.Oversize)
+	return dst
+}
+
+func (m *PullReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PullReply) decode(r *reader) {
+	outer := r.open()
+	m.Cluster = strings.Clone(r.string())
+	m.ClusterName = strings.Clone(r.string())
+	m.Batch = bytes.Clone(r.bytes())
+	m.Position.decode(r)
+	m.Resync = r.bool()
+	m.Through = r.uint64()
+	m.LagMillis = r.uint64()
+	m.Catalog = r.uint64()
+	if list := openList(r, &m.Definitions, nil, "definitions", maxListed); m.Definitions != nil {
+		for i := range m.Definitions {
+			m.Definitions[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Warnings, nil, "warnings", maxListed); m.Warnings != nil {
+		for i := range m.Warnings {
+			m.Warnings[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Oversize = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PullRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 9)
+	dst = msgp.AppendUint64(dst, uint64(m.Protocol))
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = msgp.AppendString(dst, m.Source)
+	dst = msgp.AppendString(dst, m.Link)
+	dst = m.Spec.AppendTo(dst)
+	dst = m.Position.AppendTo(dst)
+	dst = msgp.AppendUint64(dst, m.Catalog)
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
+	return dst
+}
+
+func (m *PullRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PullRequest) decode(r *reader) {
+	outer := r.open()
+	m.Protocol = r.uint32()
+	m.Action = PullAction(r.uint8())
+	m.Cluster = strings.Clone(r.string())
+	m.Source = strings.Clone(r.string())
+	m.Link = strings.Clone(r.string())
+	if r.skipNil() {
+		m.Spec = LinkSpec{}
+	} else {
+		m.Spec.decode(r)
+	}
+	m.Position.decode(r)
+	m.Catalog = r.uint64()
+	m.WaitMillis = r.uint32()
 	r.close(outer)
 }
 

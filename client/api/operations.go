@@ -33,6 +33,8 @@ var needs = [256]Need{
 	KindJobs:             {0, OfUsers}, // each job has its own permissions
 	KindAggregate:        {0, OfUsers}, // its stages ask for themselves, as the same user
 	KindConsume:          {0, OfUsers}, // each consumer has its own permissions
+	KindLinks:            {0, OfUsers}, // each action has its own permissions
+	KindPull:             {0, OfUsers}, // replicate, on the collections of the link
 	KindConsumers:        {0, OfUsers},
 	KindPlanSteps:        {0, OfUsers}, // it reads documents as a find does
 	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit

@@ -32,6 +32,7 @@ func Decisive(code api.Code) bool {
 		api.CodeBadPolicy, api.CodeBadIndex, api.CodeIndexNotFound, api.CodeIndexExists, api.CodeIndexNeeded,
 		api.CodeJobNotFound, api.CodeJobExists, api.CodeKeyVault,
 		api.CodeConsumerNotFound, api.CodeConsumerExists, api.CodeWorkerFenced,
+		api.CodeLinkRejected, api.CodeLinkNotFound, api.CodeLinkConnection,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeReferenceViolation:
 		return true
 	}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -57,6 +58,8 @@ type Engine struct {
 	Jobs    *jobs.Runner
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
+	// AwaitLinks waits until the merge states of links have every acknowledged write. Package links sets it.
+	AwaitLinks func(context.Context) error
 
 	// Observer records requests and metrics for insights.
 	Observer    insight.Observer

@@ -267,7 +267,7 @@ func emptyEvent(ctx context.Context, tx *session.Tx, collection string, d *api.D
 	return err
 }
 
-// awaitReaders waits until the materialized views have the deletions, and then for the grace period. It
+// awaitReaders waits until the materialized views and links have the deletions, and then for the grace period. It
 // returns a timestamp between the two.
 func (x *erasure) awaitReaders(ctx context.Context) (hlc.Timestamp, error) {
 	for _, view := range x.affectedViews() {
@@ -281,6 +281,11 @@ func (x *erasure) awaitReaders(ctx context.Context) (hlc.Timestamp, error) {
 			} else if state == api.ViewCurrent {
 				break
 			}
+		}
+	}
+	if x.e.AwaitLinks != nil {
+		if err := x.e.AwaitLinks(ctx); err != nil {
+			return 0, err
 		}
 	}
 	now, err := x.j.Now(ctx)

@@ -213,6 +213,11 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 	if c, ok := now.Collection(api.ConsumerRecords); ok {
 		targets[c.ID] = &target{Collection: c, matches: x.isConsumerCopy, replace: deleteDocument}
 	}
+	for _, name := range []string{api.LinkRecords, api.LinkStates} {
+		if c, ok := now.Collection(name); ok {
+			targets[c.ID] = &target{Collection: c, matches: x.isLinkCopy, replace: deleteDocument}
+		}
+	}
 	if err := x.checkpointGroups(ctx); err != nil {
 		return nil, err
 	}

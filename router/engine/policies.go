@@ -29,7 +29,7 @@ var policyKinds = map[string]policyCheck{
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those
 // that check it.
 func (r *Engine) policyHooks() hook.Chain {
-	return hook.Chain{appendOnlyHook{}, materializedHook{}, r.schemas}
+	return hook.Chain{replicaHook{r}, appendOnlyHook{}, materializedHook{}, r.schemas}
 }
 
 // alterPolicy runs an AlterRequest that has a policy.

@@ -29,7 +29,7 @@ func (appendOnlyHook) Before(ctx context.Context, c *hook.Change) error {
 	stream, version, ok := api.ParseEventID(c.ID)
 	ok = ok && session.CheckStreamName(stream) == nil
 	switch {
-	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)), ctx.Value(erasingKey{}) != nil && c.New != nil:
+	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)), ctx.Value(erasingKey{}) != nil && c.New != nil, isReplicating(ctx):
 		return nil
 	case c.Old != nil:
 		return hook.Reject("the events of a stream collection cannot be changed or deleted (append another event)")

@@ -65,3 +65,23 @@ func (r *Reader) Step(ctx context.Context, names Names, after hlc.Timestamp) (St
 	}
 	return step, nil
 }
+
+// scope returns the scope of the collections. Nil stands for all but the system database.
+func (n Names) scope() feedScope {
+	if n == nil {
+		return feedScope{}
+	}
+	return feedScope{Names: &n}
+}
+
+// AwaitNames is Await for ReadNames.
+func (r *Reader) AwaitNames(ctx context.Context, names Names, after hlc.Timestamp) {
+	r.await(ctx, names.scope(), after)
+}
+
+// ReadNames is Watch for several collections, or for all if names is nil. It does not wait.
+func (r *Reader) ReadNames(ctx context.Context, names Names, req *api.WatchRequest) (*Page, *api.Error) {
+	w := r.newWatch(req, nil)
+	w.scope = names.scope()
+	return w.page(ctx)
+}

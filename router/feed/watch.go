@@ -76,11 +76,15 @@ func (r *Reader) Watch(ctx context.Context, req *api.WatchRequest, viewer Viewer
 
 // WatchByID is Watch for the documents of one collection, also after a rename. An ID of 0 selects by name.
 func (r *Reader) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID, viewer Viewer) (*Page, *api.Error) {
-	start := time.Now()
 	w := r.newWatch(req, viewer)
 	if id != 0 {
 		w.scope = feedScope{ID: id}
 	}
+	return w.page(ctx)
+}
+
+func (w *watch) page(ctx context.Context) (*Page, *api.Error) {
+	start, req := time.Now(), w.req
 	if e := w.check(); e != nil {
 		return nil, e
 	}

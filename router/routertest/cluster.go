@@ -66,15 +66,20 @@ func NewSparseCluster(t testing.TB, nodes, shards, apart int) *FakeCluster {
 }
 
 func NewSizedCluster(t testing.TB, nodes, shards, apart int, partitions uint32) *FakeCluster {
-	return newCluster(t, nodes, shards, apart, partitions, placement.LatestLevel)
+	return newCluster(t, "test", nodes, shards, apart, partitions, placement.LatestLevel)
 }
 
 // NewClusterAtLevel is NewFakeCluster with a placement group at an earlier cluster level.
 func NewClusterAtLevel(t testing.TB, nodes, shards int, level placement.Level) *FakeCluster {
-	return newCluster(t, nodes, shards, 1, FakePartitions, level)
+	return newCluster(t, "test", nodes, shards, 1, FakePartitions, level)
 }
 
-func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level placement.Level) *FakeCluster {
+// NewClusterWithID is NewFakeCluster for tests with several clusters.
+func NewClusterWithID(t testing.TB, id string, nodes, shards int) *FakeCluster {
+	return newCluster(t, id, nodes, shards, 1, FakePartitions, placement.LatestLevel)
+}
+
+func newCluster(t testing.TB, clusterID string, nodes, shards, apart int, partitions uint32, level placement.Level) *FakeCluster {
 	t.Helper()
 	c := &FakeCluster{
 		T: t, Clock: hlc.NewClock(nil), Nodes: map[placement.NodeID]*FakeHost{}, Groups: map[placement.GroupID]*FakeGroup{},
@@ -119,7 +124,7 @@ func newCluster(t testing.TB, nodes, shards, apart int, partitions uint32, level
 		})
 		c.Nodes[id] = n
 	}
-	c.Place(placement.Command{InitCluster: &placement.InitCluster{ClusterID: "test", Members: c.Ids, Nodes: members, Groups: groups, Owners: owners}})
+	c.Place(placement.Command{InitCluster: &placement.InitCluster{ClusterID: clusterID, Members: c.Ids, Nodes: members, Groups: groups, Owners: owners}})
 	for _, g := range groups {
 		core := &FakeGroup{ID: g.ID, Leader: g.Preferred, clock: c.Clock, marks: map[[16]byte]*appliedMark{}}
 		core.unfenced.L = &core.Mu

@@ -49,7 +49,9 @@ type ttlJob struct {
 }
 
 func (r *Tasks) ttlJobs(v *placement.View) []jobs.Job {
-	return indexJobs(v.Collections.Expiring(), func(x *placement.Index) bool { return x.Spec.Expires },
+	// A read-only collection gets its deletes from the cluster that writes it.
+	writable := slices.DeleteFunc(slices.Collect(v.Collections.Expiring()), func(c *placement.Collection) bool { return c.Replica })
+	return indexJobs(slices.Values(writable), func(x *placement.Index) bool { return x.Spec.Expires },
 		func(c *placement.Collection, x *placement.Index) jobs.Job { return ttlJob{r, v, c, x} })
 }
 

@@ -244,6 +244,9 @@ impl crate::Code {
     pub const KEY_VAULT: Self = Self(340);
     pub const CONSUMER_EXISTS: Self = Self(345);
     pub const WORKER_FENCED: Self = Self(346);
+    pub const LINK_REJECTED: Self = Self(351);
+    pub const LINK_NOT_FOUND: Self = Self(352);
+    pub const LINK_CONNECTION: Self = Self(353);
     pub const DOCUMENT_TOO_LARGE: Self = Self(400);
     pub const TOO_DEEP: Self = Self(401);
     pub const FRAME_TOO_LARGE: Self = Self(402);

@@ -1,0 +1,233 @@
+package api
+
+// Kinds of linked clusters. They need cluster level 4.
+const (
+	KindLinks Kind = 133 // LinksRequest → LinksReply: lists and changes links, conflicts and parked changes
+	KindPull  Kind = 134 // PullRequest → PullReply: a cluster requests the changes of a link's source
+)
+
+// The collections in which a linked cluster keeps its records.
+const (
+	LinkRecords = "system.links"        // positions, conflicts and parked changes
+	LinkStates  = "system.links.states" // the merge state or the tombstone of each linked document
+)
+
+// LinksAction is what a LinksRequest does.
+type LinksAction uint8
+
+// Actions on links. All can be repeated.
+const (
+	LinksList      LinksAction = 0 // with a Name: only that link
+	LinksCreate    LinksAction = 1 // contacts the source; an equal link only gets the new Spec.Source
+	LinksDrop      LinksAction = 2
+	LinksPause     LinksAction = 3
+	LinksResume    LinksAction = 4
+	LinksPromote   LinksAction = 5  // makes a standby writable; its links go on
+	LinksDemote    LinksAction = 6  // makes the cluster a standby; Time follows its last write
+	LinksParked    LinksAction = 7  // lists a page of the link's parked changes
+	LinksRetry     LinksAction = 8  // applies the parked changes that are now accepted
+	LinksConflicts LinksAction = 9  // lists a page of conflicts; with a Name: the one with that ID
+	LinksResolve   LinksAction = 10 // writes one side of the conflict with the ID in Name, and removes it
+	LinksForget    LinksAction = 11 // stops keeping tombstones for the cluster in Name, which cannot link again
+)
+
+// The sides of a conflict.
+const (
+	KeepWinner  = "winner"
+	KeepLoser   = "loser"
+	KeepCurrent = "current" // the document stays as it is
+)
+
+// LinksRequest is sent to the target of a link: the cluster that pulls the changes.
+type LinksRequest struct {
+	Action     LinksAction
+	Name       string
+	Spec       LinkSpec `wire:"nullable"` // to create
+	Collection string   // only the conflicts of this one
+	After      string   // the Next of the previous reply
+	Keep       string   // to resolve: KeepWinner, KeepLoser, KeepCurrent, or the cluster of a side
+}
+
+// LinkSpec defines a link.
+type LinkSpec struct {
+	Source LinkSource `json:"-"`
+	// SourceName and TargetName name the two clusters in rules and conflicts. A cluster keeps its first name.
+	// Empty: that name, or else the beginning of the cluster's ID.
+	SourceName string `json:"sourceName"`
+	TargetName string `json:"targetName"`
+	// All links every collection, including future ones. Collections then only has their settings.
+	All         bool             `json:"all"`
+	Collections []LinkCollection `json:"collections,omitempty"`
+	// Standby makes the target read-only, until it is promoted.
+	Standby bool `json:"standby"`
+	// NoDefinitions keeps indexes, schemas and other policies from following the link.
+	NoDefinitions bool `json:"noDefinitions"`
+	// MaxAbsenceSeconds is how long the target may be away before it has to resynchronize. 0: seven days.
+	MaxAbsenceSeconds uint32 `json:"maxAbsenceSeconds"`
+}
+
+// LinkSource says how to connect to the source. No response has the password.
+type LinkSource struct {
+	Addresses  []string
+	User       string // needs the replicate permission
+	Password   string
+	TLS        bool
+	CA         string // PEM certificates that replace the system's
+	ServerName string // empty: the host of the address
+}
+
+// LinkCollection has the settings of one linked collection.
+type LinkCollection struct {
+	Name   string   `json:"name"`
+	Filter []byte   `json:"-"`               // only documents that match; empty: all
+	Rules  []string `json:"rules,omitempty"` // RULE for the collection, or PATH=RULE
+	Owner  string   `json:"owner,omitempty"` // the only cluster that may write; empty: all
+}
+
+// LinksReply has what the action lists. Every change returns what LinksList does.
+type LinksReply struct {
+	Cluster     string `json:"cluster"` // the ID of this cluster
+	ClusterName string `json:"clusterName"`
+	Standby     bool   `json:"standby"`
+	// Time follows every write that this cluster has acknowledged. See LinkInfo.Applied.
+	Time          uint64         `json:"time,string"`
+	Links         []LinkInfo     `json:"links"`
+	Peers         []LinkPeer     `json:"peers"`
+	ConflictCount uint64         `json:"conflictCount"`
+	Conflicts     []Conflict     `json:"conflicts,omitempty"`
+	Parked        []ParkedChange `json:"parked,omitempty"`
+	Next          string         `json:"next,omitempty"` // continues the page; empty: there are no more
+}
+
+// States of links and peers.
+const (
+	LinkSnapshot  = "snapshot"
+	LinkResync    = "resync" // a snapshot after too long an absence
+	LinkStreaming = "streaming"
+	LinkPaused    = "paused"
+	LinkFailing   = "failing"
+	LinkAway      = "away"    // a peer that has to resynchronize
+	LinkDropped   = "dropped" // a former peer, for which tombstones are still kept
+)
+
+// LinkInfo describes a link at its target.
+type LinkInfo struct {
+	Name          string   `json:"name"`
+	SourceCluster string   `json:"sourceCluster"` // its ID
+	Addresses     []string `json:"addresses"`
+	Spec          LinkSpec `json:"spec"` // without Source
+	State         string   `json:"state"`
+	Error         string   `json:"error,omitempty"`
+	ErrorCode     uint32   `json:"errorCode,omitempty"`
+	Warnings      []string `json:"warnings,omitempty"` // what the link does not replicate
+	// Applied is a timestamp of the source. All its writes up to then are applied or parked.
+	Applied   uint64 `json:"applied,string"`
+	LagMillis uint64 `json:"lagMillis"`
+	Received  uint64 `json:"received"` // changes of documents
+	Changes   uint64 `json:"changes"`  // those that were new to this cluster
+	Parked    uint64 `json:"parked"`
+	Resyncs   uint64 `json:"resyncs"`
+}
+
+// LinkPeer is a cluster that pulls from this one, or a former source.
+type LinkPeer struct {
+	Link        string `json:"link"`
+	Cluster     string `json:"cluster"`
+	ClusterName string `json:"clusterName"`
+	State       string `json:"state"`
+	Passed      uint64 `json:"passed,string"`  // the timestamp up to which it has confirmed changes
+	Contact     uint64 `json:"contact,string"` // when that was stored
+}
+
+// Conflict is a value that lost against a concurrent write.
+type Conflict struct {
+	ID         string
+	Collection string
+	Document   string   `wire:"id"`
+	Path       []string // field names; empty: the whole document
+	Time       uint64   // when this cluster found it
+	Winner     ConflictSide
+	Loser      ConflictSide
+}
+
+// ConflictSide is one of the writes of a conflict.
+type ConflictSide struct {
+	Cluster string // its name, or its ID if this cluster has no link with it
+	Time    uint64
+	Value   []byte // at the path, in canonical bytes; empty: the write deleted it
+}
+
+// ParkedChange is a change that the target has not applied.
+type ParkedChange struct {
+	Transaction uint64 // numbers the parked transactions of the link
+	Collection  string
+	Document    string `wire:"id"`
+	Body        []byte `wire:"document"` // nil: a delete
+	Reason      string
+}
+
+// LinkProtocol is the version of the exchange between clusters.
+const LinkProtocol = 1
+
+// PullAction is what a PullRequest does.
+type PullAction uint8
+
+// Actions of a link's target.
+const (
+	PullChanges PullAction = 0
+	PullCheck   PullAction = 1 // validates the link, and changes nothing
+	PullOpen    PullAction = 2 // registers the target as a peer
+	PullClose   PullAction = 3 // the link was dropped
+)
+
+// PullRequest is sent by the target of a link to any node of its source.
+type PullRequest struct {
+	Protocol uint32
+	Action   PullAction
+	Cluster  string // the target's ID
+	Source   string // the ID that the source must have; empty: any
+	Link     string
+	Spec     LinkSpec `wire:"nullable"` // to check or open, without Source
+	// Position confirms everything before it. The zero value starts a snapshot.
+	Position   PullPosition
+	Catalog    uint64 // of the last reply
+	WaitMillis uint32
+}
+
+// PullPosition is a position in the snapshot or in the changes of a source.
+type PullPosition struct {
+	Time   uint64 // of the snapshot, or up to which the changes were read
+	Cursor []byte // continues the snapshot; empty: it is complete
+	Token  []byte // continues the changes; empty: after Time
+}
+
+// PullReply has the next changes of a source.
+type PullReply struct {
+	Cluster     string
+	ClusterName string
+	Batch       []byte // a PullBatch, compressed with zstd; empty: no changes
+	Position    PullPosition
+	Resync      bool   // the target was away for too long, and a snapshot begins
+	Through     uint64 // with this batch the target has all writes up to this timestamp; 0: unknown
+	LagMillis   uint64 // the age of the batch's oldest change
+	// Catalog is the version of the source's catalog. Definitions and Warnings are sent if it has changed.
+	Catalog     uint64
+	Definitions []Descriptor
+	Warnings    []string
+	Oversize    bool // the source has documents that are too large for a link
+}
+
+// PullBatch has whole transactions, in commit order.
+type PullBatch struct {
+	Changes []PullChange `wire:"items"`
+}
+
+// PullChange is the new state of a document.
+type PullChange struct {
+	Transaction uint32 // the same for the changes that must be applied together
+	Key         string // a hash of the collection and the ID
+	Collection  string
+	Document    string `wire:"id"` // empty if the document does not match the filter
+	// State is its merge state. For a document that does not match the filter, it is only the version vector.
+	State []byte
+}

@@ -1,0 +1,294 @@
+package placement
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/reference"
+)
+
+const (
+	kindSetLinks = 126
+	// linksSection follows the consumers in the record of a state that has had links.
+	linksSection = 126
+)
+
+// Links are the cluster's links with other clusters. They are not part of the catalog's history or of
+// backups, and a published value is never modified.
+type Links struct {
+	Version uint64 // counts the changes
+	Name    string // of this cluster
+	Standby bool   // only links may write
+	All     []Link
+}
+
+// LinkState says whether a Link replicates. The numbers are stored.
+type LinkState uint8
+
+// A dropped link stays, because its other cluster lacks the later tombstones.
+const (
+	LinkActive LinkState = iota
+	LinkPaused
+	LinkDropped
+	LinkForgotten
+)
+
+// Link is one end of a link.
+type Link struct {
+	Name     string
+	ID       api.RequestID
+	Outgoing bool   // this cluster is the source
+	Cluster  string // the ID of the other one
+	Spec     api.LinkSpec
+	State    LinkState
+	Retries  uint64 // counts the requests to retry its parked changes
+}
+
+// SetLinks replaces the links, if they are still at Links.Version. Under one Request it is done once.
+type SetLinks struct {
+	Request        api.RequestID
+	Action, Detail string // for the audit log
+	Links          Links
+}
+
+// Exists reports whether the link has not been dropped.
+func (l *Link) Exists() bool { return l.State < LinkDropped }
+
+// ClusterName returns the name of the other cluster.
+func (l *Link) ClusterName() string {
+	if l.Outgoing {
+		return l.Spec.TargetName
+	}
+	return l.Spec.SourceName
+}
+
+// Settings returns the link's settings for a collection, and whether the link covers it.
+func (l *Link) Settings(name string) (api.LinkCollection, bool) {
+	for _, c := range l.Spec.Collections {
+		if c.Name == name {
+			return c, true
+		}
+	}
+	return api.LinkCollection{Name: name}, l.Spec.All && !isSystem(name)
+}
+
+func isSystem(name string) bool { return strings.HasPrefix(name, "system.") }
+
+// ReadOnly returns why only links may write to the collection of a name, or "".
+func (l *Links) ReadOnly(name string) string {
+	if isSystem(name) {
+		return ""
+	}
+	if l.Standby {
+		return "this cluster is a read-only standby (write to the primary, or run idb link promote)"
+	}
+	for i := range l.All {
+		if link := &l.All[i]; link.Exists() && !link.Outgoing {
+			if c, _ := link.Settings(name); c.Owner != "" && c.Owner != l.Name {
+				return "the collection is read-only here, because cluster " + c.Owner + " owns it (write there)"
+			}
+		}
+	}
+	return ""
+}
+
+func (l *Links) isReplica(c *Collection) bool {
+	return l.ReadOnly(c.Name) != "" && c.Policy(api.PolicyMaterialized) == nil
+}
+
+// rejectWriters rejects a constraint, if there is one, on a collection that several clusters may write.
+func (l *Links) rejectWriters(name, constraint string) *Result {
+	for i := range l.All {
+		link := &l.All[i]
+		if c, covered := link.Settings(name); constraint != "" && covered && link.Exists() && c.Owner == "" && !link.Spec.Standby {
+			return refuse(api.CodeLinkRejected, "%s: %s cannot hold while link %s lets several clusters write the collection (give the collection an owner in the link)", name, constraint, link.Name)
+		}
+	}
+	return nil
+}
+
+// constraintOf names a constraint of a collection that spans documents, or returns "".
+func (s *State) constraintOf(c *Collection) string {
+	unique := slices.ContainsFunc(c.Indexes, func(x Index) bool { return x.Spec.Unique && !x.Dropped && x.Failed == "" })
+	switch {
+	case unique || len(c.Options.Unique) > 0:
+		return "a unique index"
+	case len(c.references)+len(s.Collections.Referrers(c.Name)) > 0:
+		return "a reference"
+	case c.Policy(api.PolicyStreams) != nil:
+		return "the order of a stream"
+	}
+	return ""
+}
+
+// rejectForLinks rejects a command that would change the documents of a read-only collection, or add a
+// constraint that linked clusters cannot enforce.
+func (s *State) rejectForLinks(c *Command) *Result {
+	switch {
+	case len(s.Links.All) == 0 && !s.Links.Standby:
+	case c.CreateCollection != nil && c.CreateCollection.Implicit:
+		if s.Collections.named(c.CreateCollection.Name) == nil {
+			return s.rejectReadOnly(c.CreateCollection.Name)
+		}
+	case c.CreateCollection != nil && len(c.CreateCollection.Options.Unique) > 0:
+		return s.Links.rejectWriters(c.CreateCollection.Name, "a unique index")
+	case c.CreateIndex != nil && c.CreateIndex.Spec.Unique:
+		return s.Links.rejectWriters(c.CreateIndex.Collection, "a unique index")
+	case c.SetPolicy != nil:
+		return s.rejectLinkedPolicy(c.SetPolicy)
+	case c.DropCollection != nil:
+		return s.rejectReadOnly(c.DropCollection.Name)
+	case c.Clone != nil:
+		return s.rejectNewName(s.Collections.named(c.Clone.Source), c.Clone.Name)
+	case c.Undrop != nil:
+		return s.rejectLinkedUndrop(c.Undrop)
+	case c.Rename != nil:
+		for _, n := range c.Rename.Names {
+			if no := s.rejectReadOnly(n.From); no != nil {
+				return no
+			}
+			if no := s.rejectNewName(s.Collections.named(n.From), n.To); no != nil {
+				return no
+			}
+		}
+	}
+	return nil
+}
+
+func (s *State) rejectReadOnly(name string) *Result {
+	why := s.Links.ReadOnly(name)
+	if c := s.Collections.named(name); why == "" || c != nil && !c.Replica {
+		return nil
+	}
+	return refuse(api.CodeWriteRejected, "%s: %s", name, why)
+}
+
+// rejectNewName checks a collection, which may be nil, under the name that it is about to get.
+func (s *State) rejectNewName(c *Collection, name string) *Result {
+	if no := s.rejectReadOnly(name); no != nil || c == nil {
+		return no
+	}
+	return s.Links.rejectWriters(name, s.constraintOf(c))
+}
+
+func (s *State) rejectLinkedUndrop(u *Undrop) *Result {
+	var last *Collection
+	for c := range s.Collections.Retained() {
+		if c.Name == u.Name && (u.Number == 0 || u.Number == c.ID) {
+			last = c
+		}
+	}
+	if u.To == "" {
+		return s.rejectNewName(last, u.Name)
+	}
+	return s.rejectNewName(last, u.To)
+}
+
+func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
+	switch {
+	case c.Create && len(c.Options.Unique) > 0:
+		return s.Links.rejectWriters(c.Collection, "a unique index")
+	case c.Change.Kind == api.PolicyStreams:
+		return s.Links.rejectWriters(c.Collection, "the order of a stream")
+	case c.Change.Kind != api.PolicyReferences:
+		return nil
+	}
+	all, _ := reference.Decode(c.Change.Body) // setPolicy reports an invalid one
+	for _, r := range all {
+		for _, name := range []string{c.Collection, r.To} {
+			if no := s.Links.rejectWriters(name, "a reference"); no != nil {
+				return no
+			}
+		}
+	}
+	return nil
+}
+
+// setLinks fences the collections that become read-only or writable.
+func (s *State) setLinks(c *SetLinks) *Result {
+	if c.Links.Version != s.Links.Version {
+		return refuse(api.CodeVersionConflict, "the links have changed meanwhile (retry)")
+	}
+	for have := range s.Collections.Prefixed("") {
+		if no := c.Links.rejectWriters(have.Name, s.constraintOf(have)); no != nil {
+			return no
+		}
+	}
+	s.Links = c.Links
+	s.Links.Version++
+	s.Catalog++
+	for have := range s.Collections.All() {
+		switch {
+		case have.Replica == s.Links.isReplica(have):
+		case have.Dropping():
+			dropped := *have
+			s.put(&dropped)
+		default:
+			s.fence(s.alter(have))
+		}
+	}
+	return &Result{}
+}
+
+func (l *Links) size() int {
+	var e encoder
+	if l.Version > 0 {
+		e.links(l)
+	}
+	return len(e.b)
+}
+
+func (c *SetLinks) encode() []byte {
+	e := newAccessEncoder(kindSetLinks)
+	e.request(c.Request)
+	e.str(c.Action)
+	e.str(c.Detail)
+	e.links(&c.Links)
+	return e.b
+}
+
+func (e *encoder) links(l *Links) {
+	e.uint(l.Version)
+	e.str(l.Name)
+	e.bool(l.Standby)
+	encodeList(e, l.All, func(link *Link) {
+		e.str(link.Name)
+		e.request(link.ID)
+		e.bool(link.Outgoing)
+		e.str(link.Cluster)
+		e.uint(uint64(link.State))
+		e.uint(link.Retries)
+		e.str(string(api.Append(nil, &link.Spec)))
+	})
+}
+
+func (d *decoder) links() Links {
+	return Links{Version: d.Uvarint(), Name: d.str(), Standby: d.bool(), All: decodeList(d, d.link)}
+}
+
+func (d *decoder) link() Link {
+	l := Link{Name: d.str(), ID: d.request(), Outgoing: d.bool(), Cluster: d.str(), State: LinkState(d.Uvarint32()), Retries: d.Uvarint()}
+	if err := api.Decode(d.bytes(), &l.Spec); err != nil {
+		d.Fail(err)
+	}
+	return l
+}
+
+func (e *encoder) linksOf(s *State) {
+	if s.Links.Version > 0 {
+		e.b = append(e.b, linksSection)
+		e.links(&s.Links)
+	}
+}
+
+func (d *decoder) linksOf(s *State, all []Collection) {
+	if len(d.B) == 0 || d.B[0] != linksSection {
+		return
+	}
+	d.U8()
+	s.Links = d.links()
+	for i := range all {
+		all[i].Replica = s.Links.isReplica(&all[i])
+	}
+}

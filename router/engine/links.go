@@ -1,0 +1,101 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// What package links needs of the engine.
+
+// Register adds the operation of a kind of request. Call it before the node serves requests.
+func Register[M any, Q pointer[M], A api.Message](r *Engine, kind api.Kind, do func(context.Context, *Session, Q) (A, *api.Error)) {
+	r.operations[kind] = unary(func(s *Session, ctx context.Context, req Q) (A, *api.Error) { return do(ctx, s, req) })
+}
+
+// Run runs a request in a session, with the permission check and the auditing of its kind.
+func Run[Q api.Message, A any](ctx context.Context, s *Session, kind api.Kind, req Q, do func(context.Context, *Session, Q) (*A, error)) (*A, *api.Error) {
+	return run(ctx, s, kind, req, func(ctx context.Context, req Q) (*A, *api.Error) {
+		reply, err := do(ctx, s, req)
+		if err != nil {
+			return nil, s.e.ToError(err, router.Subject{})
+		}
+		return reply, nil
+	})
+}
+
+// Backend returns the session's requests with retries, for a caller that builds its own commits.
+func (s *Session) Backend() session.Backend { return &backend{s: s} }
+
+// ChangeLease places or renews a history lease in every shard group, or with 0 seconds ends it.
+func (r *Engine) ChangeLease(ctx context.Context, lease fsm.Lease) error {
+	lease.Quota = jobLeaseQuota
+	return r.leaseEverywhere(ctx, "", lease)
+}
+
+type replicatingKey struct{}
+
+// Replicating marks the context of a link's commits, which may write to read-only collections and streams.
+func Replicating(ctx context.Context) context.Context {
+	return context.WithValue(ctx, replicatingKey{}, true)
+}
+
+func isReplicating(ctx context.Context) bool { return ctx.Value(replicatingKey{}) != nil }
+
+// replicaHook rejects every write to a read-only collection but those of links.
+type replicaHook struct{ r *Engine }
+
+func (replicaHook) Applies(c *placement.Collection) bool { return c.Replica }
+
+// SeesRestores implements hook.RestoreCheck.
+func (replicaHook) SeesRestores() {}
+
+func (replicaHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
+	return isReplicating(ctx)
+}
+
+func (h replicaHook) Before(ctx context.Context, c *hook.Change) error {
+	if isReplicating(ctx) {
+		return nil
+	}
+	// If the reason is gone, the descriptor has changed, and the caller discards the rejection.
+	rejection := api.Refuse(api.CodeWriteRejected, "%s", h.r.Opts.Placement.View().Links.ReadOnly(c.Collection.Name))
+	rejection.Mongo = mongoIllegalOperation
+	return rejection
+}
+
+const mongoIllegalOperation = 20
+
+// isLinkCopy matches the merge states, conflicts and parked changes that have the data of an erasure.
+func (x *erasure) isLinkCopy(v *fsm.Stored, superseded hlc.Timestamp) bool {
+	var record struct {
+		Collection string `json:"collection"`
+		ID         []byte `json:"id"`
+		Through    *int64 `json:"through"` // only a merge state has it
+		Deleted    uint64 `json:"deleted"`
+	}
+	if doc.Raw(v.Body).Decode(&record) != nil || len(record.ID) == 0 {
+		return false
+	}
+	var h *hit
+	if c, ok := x.view.Collection(record.Collection); ok {
+		h = x.erased[documentKey{c.ID, string(record.ID)}]
+	}
+	if superseded != 0 || record.Through == nil {
+		return h != nil || x.mentions(v.Body)
+	}
+	// While a link covers the collection, the current state is the tombstone or a later document.
+	linked := slices.ContainsFunc(x.view.Links.All, func(l placement.Link) bool {
+		_, covered := l.Settings(record.Collection)
+		return covered && l.Exists()
+	})
+	return !linked && record.Deleted == 0 && (h != nil || x.mentions(v.Body))
+}

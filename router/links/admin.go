@@ -1,0 +1,313 @@
+package links
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine"
+)
+
+// closeTimeout bounds the attempt to tell a source that its link was dropped.
+const closeTimeout = 3 * time.Second
+
+// Links lists and changes links, conflicts and parked changes.
+func (s *Service) Links(ctx context.Context, user *engine.Session, req *api.LinksRequest) (*api.LinksReply, *api.Error) {
+	return engine.Run(ctx, user, api.KindLinks, req, s.administer)
+}
+
+func authorize(user *engine.Session, action api.LinksAction) error {
+	switch action {
+	case api.LinksList:
+		return user.Require(api.RightOperate|api.RightMonitor, "")
+	case api.LinksConflicts, api.LinksResolve: // they need permissions on the collection
+		return nil
+	case api.LinksCreate: // a link writes to any collection, and makes the nodes connect to any address
+		return cmp.Or(user.Require(api.RightUsers, ""), user.Require(api.RightOperate, ""))
+	}
+	return user.Require(api.RightOperate, "")
+}
+
+func (s *Service) administer(ctx context.Context, user *engine.Session, req *api.LinksRequest) (*api.LinksReply, error) {
+	if err := authorize(user, req.Action); err != nil {
+		return nil, err
+	}
+	ctx, cancel := s.e.WithDeadline(ctx)
+	defer cancel()
+	v, err := s.refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	switch req.Action {
+	case api.LinksList:
+		if req.Name != "" && !slices.ContainsFunc(v.Links.All, func(l placement.Link) bool { return l.Name == req.Name && l.Exists() }) {
+			return nil, api.Refuse(api.CodeLinkNotFound, "there is no link %.100q (see idb link list)", req.Name)
+		}
+		return s.list(ctx, v, req.Name)
+	case api.LinksParked:
+		link, err := incoming(&v.Links, req.Name)
+		if err != nil {
+			return nil, err
+		}
+		return s.listParked(ctx, user, linkPrefix(link), req.After)
+	case api.LinksConflicts:
+		return s.listConflicts(ctx, user, req)
+	case api.LinksResolve:
+		return &api.LinksReply{}, s.resolve(ctx, user, req)
+	case api.LinksCreate:
+		err = s.create(ctx, v, req)
+	case api.LinksDrop:
+		err = s.drop(ctx, v, req.Name)
+	case api.LinksPause:
+		err = s.setState(ctx, "pause link", req.Name, placement.LinkPaused)
+	case api.LinksResume:
+		err = s.setState(ctx, "resume link", req.Name, placement.LinkActive)
+	case api.LinksPromote:
+		err = s.setStandby(ctx, "promote cluster", false)
+	case api.LinksDemote:
+		err = s.setStandby(ctx, "demote cluster", true)
+	case api.LinksRetry:
+		err = s.retry(ctx, req.Name)
+	case api.LinksForget:
+		err = s.forget(ctx, req.Name)
+	default:
+		err = api.Refuse(api.CodeBadRequest, "unknown action %d on links", req.Action)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.list(ctx, s.view(), "")
+}
+
+// edit returns the command for a change of the links.
+func (s *Service) edit(v *placement.View, action, detail string, change func(*placement.Links) error) (placement.Command, error) {
+	if v.Level < placement.Level4 {
+		return placement.Command{}, api.Refuse(api.CodeUnsupported, "links need cluster level 4, and cluster %s has level %d (upgrade all nodes, then run idb cluster finalize)", v.ClusterID, v.Level)
+	}
+	set := &placement.SetLinks{Request: s.e.NewRequestID(), Action: action, Detail: detail, Links: v.Links}
+	set.Links.All = slices.Clone(set.Links.All)
+	return placement.Command{SetLinks: set}, change(&set.Links)
+}
+
+// update changes the links, and waits until the shard groups know which collections are read-only.
+func (s *Service) update(ctx context.Context, action, detail string, change func(*placement.Links) error) (*placement.View, error) {
+	ctx, cancel := s.e.WithDeadline(ctx)
+	defer cancel()
+	for {
+		v, err := s.refresh(ctx)
+		if err != nil {
+			return nil, err
+		}
+		command, err := s.edit(v, action, detail, change)
+		if err != nil {
+			return nil, err
+		}
+		_, e := s.e.ProposeCatalog(ctx, router.Subject{}, command.SetLinks.Request, router.FixedCommand(command))
+		if e == nil {
+			return s.awaitFences(ctx, v.Links.Version+1)
+		} else if e.Code != api.CodeVersionConflict {
+			return nil, e
+		}
+	}
+}
+
+func (s *Service) awaitFences(ctx context.Context, version uint64) (*placement.View, error) {
+	v, err := s.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
+		for c := range v.Collections.Unsettled() {
+			if len(c.Unheard) > 0 && !c.Dropping() {
+				return false
+			}
+		}
+		return v.Links.Version >= version
+	})
+	if err != nil {
+		return nil, api.Refuse(api.CodeOutcomeUnknown, "the change of the links is committed, but some shard groups did not confirm it in time (repeat the request)")
+	}
+	return v, nil
+}
+
+// create validates a link in both clusters before it changes either.
+func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksRequest) error {
+	link := placement.Link{Name: req.Name, Spec: req.Spec}
+	link.Spec.TargetName = cmp.Or(link.Spec.TargetName, ownName(v))
+	if err := checkLink(&link); err != nil {
+		return err
+	}
+	if len(link.Spec.Source.Addresses) == 0 {
+		return api.Refuse(api.CodeBadRequest, "link %s: the source has no address", link.Name)
+	}
+	conn, err := s.dial(ctx, &link.Spec.Source)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	call := func(action api.PullAction) error {
+		pull := &api.PullRequest{Protocol: api.LinkProtocol, Action: action, Cluster: v.ClusterID, Source: link.Cluster, Link: link.Name, Spec: link.Spec}
+		pull.Spec.Source = api.LinkSource{}
+		var reply api.PullReply
+		if err := conn.Call(ctx, api.KindPull, pull, &reply); err != nil {
+			return sourceError(&link, err)
+		}
+		link.Cluster, link.Spec.SourceName = reply.Cluster, reply.ClusterName
+		return cmp.Or(checkName("cluster ID", reply.Cluster), checkName("cluster", reply.ClusterName))
+	}
+	if err := call(api.PullCheck); err != nil {
+		return err
+	}
+	if _, err := s.add(ctx, link, true); err != nil {
+		return err
+	}
+	if err := call(api.PullOpen); err != nil {
+		return err
+	}
+	_, err = s.add(ctx, link, false)
+	return err
+}
+
+// sourceError names the source in its error. Codes of the connection must not look like this cluster's.
+func sourceError(link *placement.Link, err error) error {
+	code, advice := codeOf(err), ""
+	if code == api.CodeUnsupported {
+		advice = " (its version does not support links)"
+	}
+	if code != api.CodeLinkRejected {
+		code = api.CodeLinkConnection
+	}
+	return api.Refuse(code, "link %s: the source at %s: %v%s", link.Name, strings.Join(link.Spec.Source.Addresses, ", "), err, advice)
+}
+
+// add adds one end of a link, and waits until its collections are captured. A dry run returns the view
+// that would result.
+func (s *Service) add(ctx context.Context, link placement.Link, dryRun bool) (*placement.View, error) {
+	v, err := s.refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	link.ID = s.e.NewRequestID()
+	change := func(all *placement.Links) error { return addLink(v, all, link) }
+	command, err := s.edit(v, "", "", change)
+	if err != nil {
+		return nil, err
+	}
+	if preview, result := v.Preview(command); dryRun || result.Err() != nil {
+		return preview, result.Err()
+	}
+	if v, err = s.update(ctx, "create link", link.Name+" with cluster "+link.Cluster, change); err != nil {
+		return nil, err
+	}
+	// Later writes must count as writes: a counter would take an increment for its value before the link.
+	return v, await(ctx, func() (bool, error) {
+		p, _, err := s.loadProgress(ctx)
+		return p.Version >= v.Links.Version, err
+	})
+}
+
+func (s *Service) setState(ctx context.Context, action, name string, state placement.LinkState) error {
+	v, err := s.update(ctx, action, name, func(all *placement.Links) error {
+		link, err := incoming(all, name)
+		if err == nil {
+			link.State = state
+		}
+		return err
+	})
+	if err != nil || state != placement.LinkPaused {
+		return err
+	}
+	return await(ctx, func() (bool, error) { // the previous runner can then commit nothing
+		p, _, err := s.loadProgress(ctx)
+		return p.Version >= v.Links.Version, err
+	})
+}
+
+// drop ends a link at its target, or else at its source, whose target may be gone.
+func (s *Service) drop(ctx context.Context, v *placement.View, name string) error {
+	_, notIncoming := incoming(&v.Links, name)
+	var dropped []placement.Link
+	_, err := s.update(ctx, "drop link", name, func(all *placement.Links) error {
+		dropped = nil
+		for i := range all.All {
+			if link := &all.All[i]; link.Name == name && link.Exists() && link.Outgoing == (notIncoming != nil) {
+				dropped = append(dropped, *link)
+				link.State, link.Spec.Source = placement.LinkDropped, api.LinkSource{}
+			}
+		}
+		if len(dropped) == 0 && !slices.ContainsFunc(all.All, func(l placement.Link) bool { return l.Name == name }) {
+			return notIncoming
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for i := range dropped {
+		s.release(ctx, v.ClusterID, &dropped[i])
+	}
+	return nil
+}
+
+// release frees what a dropped link has used. What fails expires, or is visible in the source's status.
+func (s *Service) release(ctx context.Context, self string, link *placement.Link) {
+	_ = s.deleteRecords(ctx, linkPrefix(link))
+	if link.Outgoing {
+		_ = s.changeLease(ctx, link, 0, 0)
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	defer cancel()
+	if conn, err := s.dial(ctx, &link.Spec.Source); err == nil {
+		defer conn.Close()
+		req := &api.PullRequest{Protocol: api.LinkProtocol, Action: api.PullClose, Cluster: self, Source: link.Cluster, Link: link.Name}
+		_ = conn.Call(ctx, api.KindPull, req, new(api.PullReply))
+	}
+}
+
+func (s *Service) setStandby(ctx context.Context, action string, standby bool) error {
+	_, err := s.update(ctx, action, "", func(all *placement.Links) error {
+		if standby && coverageOf(all).isEmpty() {
+			return api.Refuse(api.CodeLinkNotFound, "a cluster without links cannot become a standby (see idb link create)")
+		}
+		all.Standby = standby
+		return nil
+	})
+	return err
+}
+
+// retry has the job retry the parked changes, and waits for that.
+func (s *Service) retry(ctx context.Context, name string) error {
+	var link *placement.Link
+	_, err := s.update(ctx, "retry link", name, func(all *placement.Links) (err error) {
+		if link, err = incoming(all, name); err == nil {
+			link.Retries++
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return await(ctx, func() (bool, error) {
+		p, _, err := s.loadProgress(ctx)
+		return p.Pulls[linkPrefix(link)].Retries >= link.Retries, err
+	})
+}
+
+func (s *Service) forget(ctx context.Context, cluster string) error {
+	_, err := s.update(ctx, "forget cluster", cluster, func(all *placement.Links) error {
+		err := error(api.Refuse(api.CodeLinkNotFound, "this cluster has never had a link with cluster %.100q (see idb link list)", cluster))
+		for i := range all.All {
+			switch link := &all.All[i]; {
+			case link.ClusterName() != cluster && link.Cluster != cluster:
+			case link.Exists():
+				return api.Refuse(api.CodeLinkRejected, "cluster %s still has the link %s (drop it first)", cluster, link.Name)
+			default:
+				link.State, link.Spec.Collections, err = placement.LinkForgotten, nil, nil
+			}
+		}
+		return err
+	})
+	return err
+}

@@ -1,0 +1,193 @@
+package links
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/router/engine"
+)
+
+// loadHeld returns the last parked transaction of those documents that have one.
+func (p *puller) loadHeld(ctx context.Context, keys []string) (map[string]uint64, error) {
+	held := map[string]uint64{}
+	if p.stored.Parked == 0 || p.retrying {
+		return held, nil
+	}
+	return held, p.readHeld(ctx, keys, held)
+}
+
+func (p *puller) readHeld(ctx context.Context, keys []string, held map[string]uint64) error {
+	ids := make([]string, len(keys))
+	for i, key := range keys {
+		ids[i] = p.prefix + "held/" + key
+	}
+	docs, err := p.db.Get(ctx, api.LinkRecords, ids, 0)
+	for i, d := range docs {
+		var record heldRecord
+		if d != nil {
+			err = cmp.Or(err, decode(d, &record))
+			held[keys[i]] = record.Last
+		}
+	}
+	return err
+}
+
+// park parks a transaction if it was rejected, or if one of its documents has a parked change.
+func (p *puller) park(b *batch, t transaction, held map[string]uint64) bool {
+	reason := t.parkFor
+	for i := range t.changes {
+		if earlier := held[t.changes[i].Key]; earlier != 0 && reason == "" {
+			reason = fmt.Sprintf("it follows the parked transaction %d", earlier)
+		}
+	}
+	if reason == "" {
+		return false
+	}
+	var number uint64
+	p.update(b, func(s *pullProgress) {
+		s.Parked++
+		number = s.Parked
+	})
+	for _, c := range t.changes {
+		record := parkedRecord{Collection: c.Collection, ID: []byte(c.Document), Key: c.Key, State: c.State, Number: number, Reason: audit.Clean(reason, 500)}
+		b.records[parkedID(p.link, number, c.Key)] = encode(&record)
+		b.records[p.prefix+"held/"+c.Key], held[c.Key] = encode(&heldRecord{number}), number
+	}
+	return true
+}
+
+func (r *parkedRecord) change() (change, error) {
+	return decodeChange(api.PullChange{Key: r.Key, Collection: r.Collection, Document: string(r.ID), State: r.State})
+}
+
+// retryParked applies the parked transactions that are now accepted.
+func (p *puller) retryParked(ctx context.Context) error {
+	p.retrying = true
+	defer func() { p.retrying = false }()
+	// A transaction may depend on a later one, as on the target of its reference.
+	for applied := p.stored.Parked > 0; applied; {
+		var err error
+		if applied, err = p.retryOnce(ctx); err != nil {
+			return err
+		}
+	}
+	if p.stored.Parked == 0 && p.stored.Retries == p.link.Retries {
+		return nil
+	}
+	left, err := p.count(ctx, p.prefix+"parked/")
+	if err == nil && left == 0 {
+		err = p.deleteRecords(ctx, p.prefix+"held/") // an erasure may have deleted their changes
+	}
+	if err != nil {
+		return err
+	}
+	return p.store(ctx, func(s *pullProgress) {
+		if s.Retries = p.link.Retries; left == 0 {
+			s.Parked = 0
+		}
+	})
+}
+
+// retryOnce tries each parked transaction, and reports whether it has applied any.
+func (p *puller) retryOnce(ctx context.Context) (applied bool, err error) {
+	var records []parkedRecord
+	size := 0
+	flush := func() error {
+		some, err := p.retryRecords(ctx, records)
+		applied, records, size = applied || some, nil, 0
+		return err
+	}
+	for d, err := range p.db.Scan(ctx, api.ScanRequest{Collection: api.LinkRecords, Prefix: p.prefix + "parked/", MaxBytes: batchBytes, Reader: "link " + p.link.Name}) {
+		var record parkedRecord
+		if err == nil {
+			err = decode(&d, &record)
+		}
+		if n := len(records); err == nil && n > 0 && record.Number != records[n-1].Number && (n >= 2*batchDocs || size >= batchBytes) {
+			err = flush()
+		}
+		if err != nil {
+			return false, err
+		}
+		records, size = append(records, record), size+len(record.State)
+	}
+	err = flush()
+	return applied, err
+}
+
+// retryRecords applies transactions that share documents together, because a later one may correct an earlier one.
+func (p *puller) retryRecords(ctx context.Context, records []parkedRecord) (applied bool, err error) {
+	groups, byKey := map[uint64]*group{}, map[string]*group{}
+	for _, r := range records {
+		g := cmp.Or(groups[r.Number], &group{number: uint32(len(groups))})
+		if earlier := byKey[r.Key]; earlier != nil && earlier.root() != g.root() {
+			earlier.root().into = g.root()
+		}
+		groups[r.Number], byKey[r.Key] = g, g
+	}
+	held := map[string]uint64{}
+	if err := p.readHeld(ctx, slices.Sorted(maps.Keys(byKey)), held); err != nil {
+		return false, err
+	}
+	together := make([][]parkedRecord, len(groups))
+	for _, r := range records {
+		n := groups[r.Number].root().number
+		together[n] = append(together[n], r)
+	}
+	for _, records := range together {
+		if len(records) == 0 {
+			continue
+		}
+		if err := p.retryTogether(ctx, records, held); err != nil && !isRejection(err) {
+			return false, err
+		} else if err == nil {
+			applied = true
+		}
+	}
+	return applied, nil
+}
+
+func (p *puller) retryTogether(ctx context.Context, records []parkedRecord, held map[string]uint64) (err error) {
+	changes := make([]change, len(records))
+	for i := range records {
+		if changes[i], err = records[i].change(); err != nil {
+			return err
+		}
+	}
+	return p.applyTogether(ctx, []transaction{{changes: changes}}, func(b *batch) {
+		for _, r := range records {
+			if b.records[parkedID(p.link, r.Number, r.Key)] = nil; held[r.Key] == r.Number {
+				b.records[p.prefix+"held/"+r.Key] = nil
+			}
+		}
+	})
+}
+
+// listParked returns a page of the parked changes that a user may read.
+func (s *Service) listParked(ctx context.Context, user *engine.Session, prefix, after string) (*api.LinksReply, error) {
+	docs, next, err := s.listRecords(ctx, prefix+"parked/", after)
+	reply := &api.LinksReply{Next: next}
+	for i := range docs {
+		var record parkedRecord
+		if err := decode(&docs[i], &record); err != nil {
+			return nil, err
+		}
+		c, err := record.change()
+		if err != nil {
+			return nil, err
+		}
+		parked := api.ParkedChange{Transaction: record.Number, Collection: record.Collection, Reason: "the details require the read permission"}
+		if user.Require(api.RightRead, record.Collection) == nil {
+			parked.Document, parked.Body = c.Document, c.state.Body()
+		}
+		if user.Require(api.RightRead, "") == nil { // it may quote any document of the transaction
+			parked.Reason = record.Reason
+		}
+		reply.Parked = append(reply.Parked, parked)
+	}
+	return reply, err
+}

@@ -1,0 +1,110 @@
+package links
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// rescan compares collections with their states at progress.Captured, and records the differences as writes.
+// It serves a new link, lost history, and a name that a drop or a rename has given other documents.
+type rescan struct {
+	Coverage coverage `json:"coverage"`
+	Existing bool     `json:"existing"` // documents without a state are older than the link
+	// It first reads the documents of each collection, and then the states to find the deleted ones.
+	Deletes bool   `json:"deletes"`
+	Name    string `json:"name"` // of the collection that Cursor belongs to, or that was completed last
+	Cursor  []byte `json:"cursor"`
+}
+
+// scanStep records one page of the scan.
+func (b *batch) scanStep(ctx context.Context) (err error) {
+	scan := *b.progress.Scan
+	b.progress.Scan = &scan
+	if !scan.Deletes && len(scan.Cursor) == 0 {
+		scan.Name = b.r.nextCollection(&scan)
+		scan.Deletes = scan.Name == ""
+	}
+	if scan.Deletes {
+		err = b.scanStates(ctx, &scan)
+	} else {
+		err = b.scanDocuments(ctx, &scan)
+	}
+	if err != nil {
+		return err
+	}
+	if scan.Deletes && len(scan.Cursor) == 0 {
+		b.progress.Scan = nil
+	}
+	return b.commit(ctx)
+}
+
+func (r *runner) nextCollection(scan *rescan) string {
+	for c := range r.view().Collections.Prefixed("") {
+		if c.Name > scan.Name && scan.Coverage.has(c.Name) && whyNotReplicated(c) == "" {
+			return c.Name
+		}
+	}
+	return ""
+}
+
+func (b *batch) scanDocuments(ctx context.Context, scan *rescan) error {
+	at := b.progress.Captured
+	docs, cursor, err := b.r.scanPage(ctx, api.ScanRequest{Collection: scan.Name, AtTime: at, Cursor: scan.Cursor, AnyOrder: true})
+	if err != nil && codeOf(err) != api.CodeCollectionNotFound { // the feed has a later creation or drop
+		return err
+	}
+	scan.Cursor = cursor
+	keys := make([]string, len(docs))
+	for i := range docs {
+		keys[i] = stateKey(scan.Name, docs[i].ID)
+	}
+	if err := b.load(ctx, keys); err != nil {
+		return err
+	}
+	for i, d := range docs {
+		write := merge.Write{Dot: merge.Dot{Time: at}, Body: d.Body}
+		if scan.Existing && b.entries[keys[i]].state.IsZero() {
+			write.Time, write.Existing = d.UpdatedAt, true
+		}
+		b.record(keys[i], scan.Name, d.ID, write, at, b.newGroup())
+	}
+	return nil
+}
+
+func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
+	req := api.ScanRequest{Collection: api.LinkStates, Cursor: scan.Cursor, AnyOrder: true}
+	if !scan.Coverage.All && len(scan.Coverage.Names) == 1 {
+		req.Prefix = collectionPrefix(scan.Coverage.Names[0])
+	}
+	records, cursor, err := b.r.scanPage(ctx, req)
+	if err != nil {
+		return err
+	}
+	scan.Cursor = cursor
+	at := b.progress.Captured
+	ids := map[string][]string{}
+	for i := range records {
+		e, err := entryOf(&records[i])
+		if err != nil {
+			return err
+		}
+		if scan.Coverage.has(e.Collection) && e.accounted < at && (e.state.Body() != nil || e.Oversize) {
+			b.entries[records[i].ID], ids[e.Collection] = e, append(ids[e.Collection], string(e.ID))
+		}
+	}
+	for collection, ids := range ids {
+		docs, err := b.r.db.Get(ctx, collection, ids, hlc.Timestamp(at))
+		if err != nil && codeOf(err) != api.CodeCollectionNotFound {
+			return err
+		}
+		for i, id := range ids {
+			if err != nil || docs[i] == nil {
+				b.record(stateKey(collection, id), collection, id, merge.Write{Dot: merge.Dot{Time: at}}, at, b.newGroup())
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package links
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// Conn is an authenticated connection to a node of another cluster.
+type Conn interface {
+	Call(ctx context.Context, kind api.Kind, req, reply api.Message) error
+	Close()
+}
+
+// Dialer connects to the source of a link. Its errors must not contain the password.
+type Dialer func(context.Context, *api.LinkSource) (Conn, error)
+
+// Service is the part of a node that administers, serves and runs links.
+type Service struct {
+	e    *engine.Engine
+	dial Dialer
+	node *engine.Session // has all permissions
+	db   session.Backend // of node
+}
+
+// New adds the requests and the job of links to an engine. It starts no goroutine.
+func New(e *engine.Engine, dial Dialer) *Service {
+	s := &Service{e: e, dial: dial, node: e.NewSession(nil)}
+	s.db = s.node.Backend()
+	engine.Register(e, api.KindLinks, s.Links)
+	engine.Register(e, api.KindPull, s.Pull)
+	e.Jobs.Register("link", s.jobs)
+	e.AwaitLinks = s.awaitCapture
+	return s
+}
+
+// Connect connects to the source of a link, and returns the link's definition. It checks no permissions.
+func (s *Service) Connect(ctx context.Context, name string) (Conn, *api.LinkSpec, error) {
+	v, err := s.refresh(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	link, err := incoming(&v.Links, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	spec := link.Spec
+	conn, err := s.dial(ctx, &spec.Source)
+	return conn, &spec, err
+}
+
+// Collections returns the sorted names of the existing collections that a link replicates.
+func Collections(v *placement.View, spec *api.LinkSpec) (names []string) {
+	link := placement.Link{Spec: *spec}
+	for c := range v.Collections.Prefixed("") {
+		if _, covered := link.Settings(c.Name); covered && whyNotReplicated(c) == "" {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+// whyNotReplicated returns the kind of a collection that no link replicates, or "".
+func whyNotReplicated(c *placement.Collection) string {
+	switch {
+	case c.Policy(api.PolicyKeyVault) != nil:
+		return "a key vault, whose keys must have no other copies (use idb vault export)"
+	case c.Policy(api.PolicyMaterialized) != nil:
+		return "a materialized view (link its source, and create the view in each cluster)"
+	}
+	return ""
+}
+
+func (s *Service) view() *placement.View { return s.e.Opts.Placement.View() }
+
+func (s *Service) now() uint64 { return uint64(s.e.Opts.Clock.Now()) }
+
+// refresh returns a view with every acknowledged change of the catalog.
+func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
+	if _, e := s.e.ReadyView(); e != nil {
+		return nil, e
+	}
+	ctx, cancel := s.e.WithDeadline(ctx)
+	defer cancel()
+	v, err := s.e.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return nil, s.e.ToReadError(err, router.Subject{})
+	}
+	return v, nil
+}
+
+// snapshot returns a timestamp that follows every acknowledged write.
+func (s *Service) snapshot(ctx context.Context) (uint64, error) {
+	at, e := s.e.Feeds.Now(ctx)
+	if e != nil {
+		return 0, e
+	}
+	return uint64(at), nil
+}
+
+// scanPage returns one response of a scan, and the cursor of the next.
+func (s *Service) scanPage(ctx context.Context, req api.ScanRequest) (docs []api.Document, cursor []byte, err error) {
+	req.Limit, req.MaxBytes = batchDocs, batchBytes
+	last, e := s.node.Scan(ctx, &req, func(part api.Message) error {
+		docs = append(docs, part.(*api.ScanPage).Docs...)
+		return nil
+	})
+	if e != nil {
+		return nil, nil, e
+	}
+	return append(docs, last.Docs...), last.Cursor, nil
+}
+
+// incoming returns the link of a name by which this cluster pulls.
+func incoming(all *placement.Links, name string) (*placement.Link, error) {
+	i := slices.IndexFunc(all.All, func(l placement.Link) bool { return !l.Outgoing && l.Exists() && l.Name == name })
+	if i < 0 {
+		return nil, api.Refuse(api.CodeLinkNotFound, "this cluster is not the target of a link %.100q (see idb link list)", name)
+	}
+	return &all.All[i], nil
+}
+
+// codeOf is the code of an *api.Error, and CodeOK for any other error.
+func codeOf(err error) api.Code {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e.Code
+	}
+	return api.CodeOK
+}
+
+func isConflict(err error) bool {
+	return codeOf(err) == api.CodeTxnConflict || codeOf(err) == api.CodeTxnAborted
+}
