@@ -28,6 +28,8 @@ type DB struct {
 	reader     string // who reads long, for people who look at the cluster
 	contention session.Contention
 	sorts      sortWarnings
+	encrypted  bool
+	caFile     string
 }
 
 // Dial connects to a cluster: "idb://host:port,host:port/?timeout=10s", or the
@@ -91,7 +93,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 			causes:  []error{err},
 		}
 	}
-	db := &DB{c: c, timeout: cfg.timeout, reader: cmp.Or(cfg.route.Name, "idb-go")}
+	db := &DB{c: c, timeout: cfg.timeout, reader: cmp.Or(cfg.route.Name, "idb-go"), encrypted: cfg.encrypted, caFile: cfg.certs.CA}
 	db.sorts.log = cfg.route.Logger
 	if host, err := os.Hostname(); err == nil {
 		db.reader += " on " + host
@@ -384,6 +386,10 @@ func (db *DB) controlNamed(ctx context.Context, op, collection string, kind api.
 		mode = route.Write
 	case *api.ConsumersRequest:
 		if q.Action.Alters() {
+			mode = route.Write
+		}
+	case *api.LinksRequest:
+		if q.Action != api.LinksList && q.Action != api.LinksParked && q.Action != api.LinksConflicts {
 			mode = route.Write
 		}
 	case *api.JobsRequest:

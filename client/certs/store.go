@@ -53,6 +53,20 @@ func Open(f Files) (*Store, error) {
 	return s, s.reload()
 }
 
+// Trusting returns a store without a certificate of its own, which trusts the CAs in a PEM text. Empty: those
+// of the system.
+func Trusting(pem string) (*Store, error) {
+	s := &Store{now: &content{}, clients: new(sync.Map)}
+	if pem == "" {
+		return s, nil
+	}
+	s.now.pool = x509.NewCertPool()
+	if !s.now.pool.AppendCertsFromPEM([]byte(pem)) {
+		return nil, errors.New("the CA text has no certificate (it should be PEM: -----BEGIN CERTIFICATE-----)")
+	}
+	return s, nil
+}
+
 // Own is whom this party's certificate names.
 func (s *Store) Own() Identity {
 	if own := s.content().own; len(own) > 0 {

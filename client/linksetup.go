@@ -1,0 +1,241 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// The procedures of this file need a connection to each of two clusters, as an administrator.
+
+// linkPoll is the pause between two requests for the position of a link.
+const linkPoll = 50 * time.Millisecond
+
+// LinkFrom makes this cluster pull the changes of source, and fills in spec.Source. If the source has users,
+// it gets one for the link, with a random password and a role that may only replicate. The link uses TLS
+// and trusts the CA as the connection to source does. Its addresses are those that the source's nodes
+// advertise, unless spec.Source has some.
+//
+// Repeating the call for an equal link updates its addresses and replaces its user.
+func (db *DB) LinkFrom(ctx context.Context, source *DB, name string, spec LinkSpec) error {
+	if _, err := source.sourceStatus(ctx); err != nil {
+		return err
+	}
+	if err := source.describeSource(ctx, &spec.Source); err != nil {
+		return err
+	}
+	target, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	// Each attempt has its own user, so a failed one leaves a running link as it is.
+	prefix := linkUserPrefix(target.Cluster, name)
+	if err := source.createLinkUser(ctx, prefix+strings.ToLower(rand.Text()[:6]), &spec); err != nil {
+		return err
+	}
+	user := spec.Source.User
+	if err := db.CreateLink(ctx, name, spec); err != nil {
+		if user != "" && !errors.Is(err, ErrOutcomeUnknown) {
+			_ = source.dropLinkUsers(ctx, user, "") // otherwise the next attempt does
+		}
+		return err
+	}
+	return source.dropLinkUsers(ctx, prefix, user)
+}
+
+// Unlink drops a link, and the user that LinkFrom has created for it at source. Neither has to exist.
+func (db *DB) Unlink(ctx context.Context, source *DB, name string) error {
+	status, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	other, err := source.sourceStatus(ctx)
+	if err != nil {
+		return err
+	}
+	for _, link := range status.Links {
+		if link.Name == name && link.SourceCluster == other.Cluster {
+			if err := db.DropLink(ctx, name); err != nil {
+				return err
+			}
+		}
+	}
+	return source.dropLinkUsers(ctx, linkUserPrefix(status.Cluster, name), "")
+}
+
+// sourceStatus is Links, with an error that names the version of a cluster that has no links.
+func (db *DB) sourceStatus(ctx context.Context) (*LinkStatus, error) {
+	status, err := db.Links(ctx)
+	if e, ok := asError(err); ok && e.Code == api.CodeUnsupported {
+		if node, statusErr := db.NodeStatus(ctx); statusErr == nil {
+			return nil, refused(api.CodeLinkConnection, "link", "", "", "the cluster at %s runs version %s, and cannot be linked yet (upgrade it, then run idb cluster finalize): %s",
+				node.Node.ClientAddr, node.Version, e.Message)
+		}
+	}
+	return status, err
+}
+
+// describeSource fills in how another cluster connects to this one.
+func (db *DB) describeSource(ctx context.Context, s *LinkSource) error {
+	s.TLS = s.TLS || db.encrypted
+	if s.CA == "" && db.caFile != "" {
+		pem, err := os.ReadFile(db.caFile)
+		if err != nil {
+			return fmt.Errorf("client: the CA certificate: %w", err)
+		}
+		s.CA = string(pem)
+	}
+	if len(s.Addresses) > 0 {
+		return nil
+	}
+	topology, err := db.Topology(ctx)
+	if err != nil {
+		return err
+	}
+	for _, node := range topology.Nodes {
+		s.Addresses = append(s.Addresses, node.ClientAddr)
+	}
+	return nil
+}
+
+// linkUserPrefix begins the names of the users and roles of one link. Targets may use the same link name.
+func linkUserPrefix(target, name string) string {
+	sum := sha256.Sum256([]byte(target + "/" + name))
+	return fmt.Sprintf("link-%.60s-%x-", name, sum[:4])
+}
+
+// createLinkUser creates a user and a role of one name, and puts the credentials into spec. A cluster without
+// users needs none.
+func (db *DB) createLinkUser(ctx context.Context, name string, spec *LinkSpec) error {
+	users, _, err := db.Users(ctx)
+	if err != nil || len(users) == 0 {
+		return err
+	}
+	role := Role{Name: name, Grants: []Grant{{Rights: api.RightReplicate, On: "*"}}}
+	if !spec.All {
+		role.Grants = nil
+		for _, c := range spec.Collections {
+			role.Grants = append(role.Grants, Grant{Rights: api.RightReplicate, On: c.Name})
+		}
+	}
+	if err := db.SetRole(ctx, role); err != nil {
+		return err
+	}
+	spec.Source.User, spec.Source.Password = name, rand.Text()
+	return db.CreateUser(ctx, name, spec.Source.Password, name)
+}
+
+// dropLinkUsers drops the users and roles whose names have a prefix, except one.
+func (db *DB) dropLinkUsers(ctx context.Context, prefix, except string) error {
+	users, roles, err := db.Users(ctx)
+	for _, user := range users {
+		if err == nil && strings.HasPrefix(user.Name, prefix) && user.Name != except {
+			err = db.DropUser(ctx, user.Name)
+		}
+	}
+	for _, role := range roles {
+		if err == nil && strings.HasPrefix(role.Name, prefix) && role.Name != except {
+			err = db.DropRole(ctx, role.Name)
+		}
+	}
+	return err
+}
+
+// AwaitLink waits until a link has applied or parked every write that source had acknowledged before the call.
+func (db *DB) AwaitLink(ctx context.Context, source *DB, name string) (*LinkInfo, error) {
+	status, err := source.sourceStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return db.awaitLink(ctx, name, status.Cluster, Timestamp(status.Time))
+}
+
+func (db *DB) awaitLink(ctx context.Context, name, source string, until Timestamp) (*LinkInfo, error) {
+	const op = "await link"
+	for state := "unknown"; ; {
+		link, err := db.Link(ctx, name)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			e := refused(api.CodeTimeout, op, "", "", "link %s has not caught up; its state is %s", name, state)
+			e.causes = append(e.causes, ctx.Err())
+			return nil, e
+		case err != nil:
+			return nil, err
+		case link.SourceCluster != source:
+			return nil, refused(api.CodeLinkRejected, op, "", "", "the source of link %s is cluster %s, not %s", name, link.SourceCluster, source)
+		case Timestamp(link.Applied) >= until:
+			return link, nil
+		case link.State == api.LinkPaused:
+			return nil, refused(api.CodeLinkRejected, op, "", "", "link %s is paused (resume it)", name)
+		}
+		state = strings.TrimSuffix(link.State+": "+link.Error, ": ")
+		select {
+		case <-time.After(linkPoll):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// SwitchoverOptions configure Switchover. The zero value works.
+type SwitchoverOptions struct {
+	// Addresses are those at which the former primary reaches this cluster. Empty: what its nodes advertise.
+	Addresses []string
+	// IgnoreWarnings proceeds although the link reports data that it does not replicate.
+	IgnoreWarnings bool
+}
+
+// Switchover makes this standby the primary, and primary its standby, over a link of the same name. No
+// acknowledged write is lost. For about one lag, both clusters reject writes. After an interruption, repeat it.
+func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o SwitchoverOptions) error {
+	// Whatever can be known to fail must do so while the primary still accepts writes.
+	link, err := db.AwaitLink(ctx, primary, name)
+	if err == nil {
+		err = checkStandby(link, o)
+	}
+	if err != nil {
+		return err
+	}
+	fence, err := primary.Demote(ctx)
+	if err == nil {
+		link, err = db.awaitLink(ctx, name, link.SourceCluster, fence)
+	}
+	if err == nil {
+		err = checkStandby(link, o)
+	}
+	if err == nil {
+		err = db.Promote(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; both clusters may be read-only now: repeat the switchover, or promote one of them", err)
+	}
+	reverse := link.Spec
+	reverse.SourceName, reverse.TargetName = reverse.TargetName, reverse.SourceName
+	reverse.Source = LinkSource{Addresses: o.Addresses}
+	if err := primary.LinkFrom(ctx, db, name, reverse); err != nil {
+		return fmt.Errorf("the standby is now the primary, but the former primary may not follow it (repeat the switchover): %w", err)
+	}
+	return nil
+}
+
+// checkStandby rejects a link whose target would lack some of the source's data.
+func checkStandby(link *LinkInfo, o SwitchoverOptions) error {
+	var problem string
+	switch {
+	case !link.Spec.Standby:
+		problem = "was not created for a standby"
+	case link.Parked > 0:
+		problem = fmt.Sprintf("has %d parked changes (see idb link parked)", link.Parked)
+	case len(link.Warnings) > 0 && !o.IgnoreWarnings:
+		problem = "does not replicate everything (--ignore-warnings proceeds): " + strings.Join(link.Warnings, "; ")
+	default:
+		return nil
+	}
+	return refused(api.CodeLinkRejected, "switchover", "", "", "link %s %s", link.Name, problem)
+}
