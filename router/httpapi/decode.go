@@ -62,7 +62,7 @@ func fieldsOf(t reflect.Type) []*field {
 	var fields []*field
 	for _, sf := range reflect.VisibleFields(t) {
 		for _, in := range []string{"path", "header", "body", "json"} {
-			if tag, ok := sf.Tag.Lookup(in); ok {
+			if tag, ok := sf.Tag.Lookup(in); ok && tag != "-" {
 				fields = append(fields, newField(sf, in, tag))
 			}
 		}

@@ -155,6 +155,8 @@ func (s schemas) of(t reflect.Type) schema {
 func (s schemas) ofField(f *field) schema {
 	of, description := s.of(f.Type), f.Tag.Get("doc")
 	switch {
+	case strings.HasSuffix(f.Tag.Get("json"), ",string"):
+		of = timestamp(0).schema()
 	case of["type"] == "integer":
 		of["minimum"], of["maximum"] = f.min, f.max
 	case of["items"] != nil && f.Tag.Get("max") != "":

@@ -27,7 +27,7 @@ type route struct {
 func routes() []*route {
 	return slices.Concat(
 		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), changeRoutes(),
-		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), policyRoutes(), insightRoutes(),
+		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), linkRoutes(), policyRoutes(), insightRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},

@@ -66,7 +66,7 @@ Examples:
 Examples:
   idb consumer drop billing`,
 			Flags:  clientFlags(),
-			Action: a.changeConsumer((*client.DB).DropConsumer),
+			Action: a.withName((*client.DB).DropConsumer),
 		}},
 	}
 }
@@ -101,7 +101,8 @@ func (a *app) defineConsumer(c *cli.Context, sink *client.SinkSpec) error {
 	})
 }
 
-func (a *app) changeConsumer(change func(*client.DB, context.Context, string) error) cli.ActionFunc {
+// withName returns the action of a command that passes its one argument to a method of the client.
+func (a *app) withName(change func(*client.DB, context.Context, string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		return a.withDB(c, func(ctx context.Context, db *client.DB) error { return change(db, ctx, c.Args().First()) })
 	}

@@ -193,6 +193,7 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 		k.checkLogins(ctx, db, access)
 	}
 	k.checkEncryption(ctx, db, &topology.Copies.Schedule)
+	k.checkLinks(ctx, db, topology.Collections)
 	k.checkDocuments(ctx, db, topology.Collections)
 	return nil
 }

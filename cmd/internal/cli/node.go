@@ -53,13 +53,17 @@ run.
 --secure enables TLS and authentication. It generates certificates and an admin
 user, and prints a connection string that includes them.
 
+--regions runs one cluster for each name, and links all their collections in both
+directions over a simulated long-distance network. See docs/links.md.
+
 The settings of idb node also apply, from a file, IDB_ variables or flags. Settings
 that do not apply to a single process, such as addresses, are rejected.
 
 Examples:
   idb dev
   idb dev --data ./devdb --secure
-  idb dev --nodes 3 --port 17400`,
+  idb dev --nodes 3 --port 17400
+  idb dev --regions eu,us`,
 			Flags:  devFlags(),
 			Action: a.dev,
 		},
@@ -143,6 +147,10 @@ func (a *app) dev(c *cli.Context) (err error) {
 	if port < 0 || port > 65535-23 {
 		return usagef("idb dev: --port %d: choose 1 to %d, or 0 for ports that are free", port, 65535-23)
 	}
+	regions, err := devRegionNames(c)
+	if err != nil {
+		return err
+	}
 	dir, kept := s.DataDir, "kept"
 	if dir == "" {
 		kept = "temporary, deleted on exit"
@@ -158,6 +166,10 @@ func (a *app) dev(c *cli.Context) (err error) {
 	log, recent := a.newLogger(s.logLevel, s.logJSON)
 	s.RecentLog = recent.Bytes
 	cfg := node.DevConfig{Dir: dir, Nodes: nodes, Port: port, Node: s.Config, Secure: c.Bool("secure")}
+	if regions != nil {
+		cfg.Nodes = c.Int("nodes") // each region's directory has its own number
+		return a.runDevRegions(c, regions, cfg, log, kept)
+	}
 	cfg.Node.FitMemory(nodes, log)
 	d, err := node.StartDev(c.Context, cfg, log)
 	if err != nil {
@@ -175,6 +187,11 @@ func (a *app) dev(c *cli.Context) (err error) {
 	a.say("  %s     for MongoDB drivers and mongosh", d.MongoURL())
 	a.say("  %s     the dashboard", d.DashboardURL())
 	a.say("  Ctrl-C ends it")
+	return a.serveDev(c, d)
+}
+
+// serveDev waits for Ctrl-C or a failure.
+func (a *app) serveDev(c *cli.Context, d stopper) error {
 	select {
 	case <-c.Context.Done():
 		return a.shutdown(d)

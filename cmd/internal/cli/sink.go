@@ -20,7 +20,7 @@ func (a *app) sinkCommand() *cli.Command {
 	change := func(name, usage, description string, do func(*client.DB, context.Context, string) error) *cli.Command {
 		return &cli.Command{
 			Name: name, ArgsUsage: "NAME", Usage: usage, Description: description + "\n\nExamples:\n  idb sink " + name + " archive",
-			Flags: clientFlags(), Action: a.changeConsumer(do),
+			Flags: clientFlags(), Action: a.withName(do),
 		}
 	}
 	return &cli.Command{

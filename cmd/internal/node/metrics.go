@@ -263,6 +263,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("idb_transactions_running", "Commits in progress, including those already acknowledged to the client.", float64(s.Running))
 	out.query(n.engine.Reads.QueryStats())
 	out.consumers(n)
+	out.linkedClusters(n)
 	out.live(n.engine.Live.Stats())
 	out.log(n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile

@@ -1,0 +1,196 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// linkLagWarning is the lag from which idb doctor reports a link.
+const linkLagWarning = time.Minute
+
+var ruleLinks = rule{"links", levelWarning, "A link is failing, paused or behind, or has parked changes or conflicts"}
+
+func linkLag(link *client.LinkInfo) time.Duration {
+	return time.Duration(link.LagMillis) * time.Millisecond
+}
+
+func linkTime(ts uint64) string {
+	if ts == 0 {
+		return "(none yet)"
+	}
+	return client.Timestamp(ts).Time().UTC().Format("2006-01-02T15:04:05.000Z")
+}
+
+// idJSON is the _id of a document whose stored ID the server has checked.
+func idJSON(id string) json.RawMessage {
+	value, _ := doc.IDValue(id)
+	return valueJSON(value)
+}
+
+// optionalJSON is valueJSON for a value that is empty if it was deleted.
+func optionalJSON(value []byte) json.RawMessage {
+	if len(value) == 0 {
+		return nil
+	}
+	return valueJSON(value)
+}
+
+func (a *app) linkList(c *cli.Context) error {
+	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		status, err := db.Links(ctx)
+		if err != nil {
+			return err
+		}
+		t := table{head: []string{"NAME", "SOURCE", "STATE", "LAG", "CHANGES", "PARKED", "ERROR"}}
+		for _, l := range status.Links {
+			source := cmp.Or(l.Spec.SourceName, l.SourceCluster)
+			t.rows = append(t.rows, []string{l.Name, source, l.State, linkLag(&l).String(), thousands(int64(l.Changes)), thousands(int64(l.Parked)), l.Error})
+		}
+		return printList(a, c, status.Links, t)
+	})
+}
+
+func (a *app) linkStatus(c *cli.Context) error {
+	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
+		status, err := db.Links(ctx)
+		if err != nil {
+			return err
+		}
+		if name := c.Args().First(); name != "" {
+			if status.Links = slices.DeleteFunc(status.Links, func(l client.LinkInfo) bool { return l.Name != name }); len(status.Links) == 0 {
+				return withCode(exitNotFound, fmt.Errorf("this cluster is not the target of a link %q (see idb link list)", name))
+			}
+		}
+		if c.String("output") == "json" {
+			return a.printJSON(status)
+		}
+		show := func(about, format string, args ...any) {
+			fmt.Fprintf(a.out, "%-10s %s\n", about, fmt.Sprintf(format, args...))
+		}
+		mode := "writable"
+		if status.Standby {
+			mode = "read-only standby"
+		}
+		show("cluster", "%s, %s", cmp.Or(status.ClusterName, status.Cluster), mode)
+		show("conflicts", "%d", status.ConflictCount)
+		for _, p := range status.Peers {
+			show("peer", "%s, link %s, %s, has confirmed %s", cmp.Or(p.ClusterName, p.Cluster), p.Link, p.State, linkTime(p.Passed))
+		}
+		for _, l := range status.Links {
+			fmt.Fprintln(a.out)
+			show("link", "%s, %s, lag %v", l.Name, l.State, linkLag(&l))
+			show("source", "%s at %s", cmp.Or(l.Spec.SourceName, l.SourceCluster), strings.Join(l.Addresses, ","))
+			show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), plural(int(l.Changes), "change"), l.Parked)
+			if l.Spec.All {
+				show("collection", "all")
+			}
+			for _, collection := range l.Spec.Collections {
+				show("collection", "%s", linkCollectionText(collection))
+			}
+			for _, warning := range l.Warnings {
+				show("WARNING", "%s", printable(warning))
+			}
+			if l.Error != "" {
+				show("ERROR", "%s", printable(l.Error))
+			}
+		}
+		return nil
+	})
+}
+
+func linkCollectionText(c client.LinkCollection) string {
+	parts := append([]string{printable(c.Name)}, c.Rules...)
+	if c.Owner != "" {
+		parts = append(parts, "owned by "+c.Owner)
+	}
+	if len(c.Filter) > 0 {
+		parts = append(parts, "filter "+string(valueJSON(c.Filter)))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (a *app) linkParked(c *cli.Context) error {
+	return a.withStream(c, func(ctx context.Context, db *client.DB) (err error) {
+		var left uint64
+		if c.Bool("retry") {
+			if left, err = db.RetryParked(ctx, c.Args().First()); err != nil {
+				return err
+			}
+		}
+		for p, err := range db.ParkedChanges(ctx, c.Args().First()) {
+			if err == nil {
+				err = a.line(map[string]any{"transaction": p.Transaction, "collection": p.Collection, "id": idJSON(p.Document), "document": optionalJSON(p.Body), "reason": p.Reason})
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if left > 0 {
+			return withCode(exitIncomplete, fmt.Errorf("still parked: %s", plural(int(left), "change")))
+		}
+		return nil
+	})
+}
+
+func (a *app) linkVerify(c *cli.Context) error {
+	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
+		var compared, changing, different int
+		for page, err := range db.VerifyLink(ctx, c.Args().First()) {
+			if err != nil {
+				return err
+			}
+			compared, changing, different = compared+int(page.Compared), changing+int(page.Changing), different+len(page.Differences)
+			for _, d := range page.Differences {
+				if err := a.line(map[string]any{"collection": d.Collection, "id": idJSON(d.Document), "kind": d.Kind}); err != nil {
+					return err
+				}
+			}
+		}
+		a.say("compared %s: %s", plural(compared, "document"), plural(different, "difference"))
+		if changing > 0 {
+			a.say("skipped %s that kept changing", plural(changing, "document"))
+		}
+		if different > 0 {
+			return &saidError{exitFault}
+		}
+		return nil
+	})
+}
+
+// checkLinks is a part of idb doctor.
+func (k *checkup) checkLinks(ctx context.Context, db *client.DB, collections []client.CollectionInfo) {
+	status, err := db.Links(ctx)
+	if err != nil {
+		if slices.ContainsFunc(collections, func(c client.CollectionInfo) bool { return c.Name == api.LinkRecords }) {
+			k.add(ruleSkipped, finding{What: "links were not checked: " + err.Error()})
+		}
+		return
+	}
+	for _, l := range status.Links {
+		switch {
+		case l.State == api.LinkFailing:
+			k.add(ruleLinks, finding{fmt.Sprintf("link %s is failing: %s", l.Name, l.Error), "idb link status " + l.Name})
+		case l.State == api.LinkPaused:
+			k.add(ruleLinks, finding{fmt.Sprintf("link %s is paused", l.Name), "idb link resume " + l.Name})
+		case linkLag(&l) >= linkLagWarning:
+			k.add(ruleLinks, finding{fmt.Sprintf("link %s is %v behind its source", l.Name, linkLag(&l).Round(time.Second)), "idb link status " + l.Name})
+		}
+		if l.Parked > 0 {
+			k.add(ruleLinks, finding{fmt.Sprintf("link %s has %s", l.Name, plural(int(l.Parked), "parked change")), "idb link parked " + l.Name})
+		}
+	}
+	if status.ConflictCount > 0 {
+		k.add(ruleLinks, finding{"the cluster has " + plural(int(status.ConflictCount), "unresolved conflict"), "idb conflict list"})
+	}
+}
