@@ -176,6 +176,11 @@ growth: ## how long clients wait while a cluster goes from 8 to 12 to 6 shard gr
 sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the node that runs their sinks is killed
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m
 
+PARTITION ?= 10m
+.PHONY: linklag
+linklag: ## the lag of a link at 500 writes a second and 100 ms round trip, and its recovery from a PARTITION
+	$(GO) test ./cmd/idb -count 1 -v -timeout 1h -run '^TestLinkLag$$' -link-partition $(PARTITION)
+
 .PHONY: live
 live: ## latency, memory and CPU of 5,000 live subscribers on three nodes, and what they cost writers (two minutes)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run '^TestLiveFanOut$$' -filters 1000

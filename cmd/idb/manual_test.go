@@ -77,7 +77,7 @@ func prepareNetwork(t *testing.T) {
 		}
 		return
 	}
-	for _, port := range []string{"7400", "7410", "7420", "7430", "17400", "27017"} {
+	for _, port := range []string{"7400", "7410", "7420", "7430", "7500", "17400", "27017"} {
 		l, err := net.Listen("tcp", "127.0.0.1:"+port)
 		if err != nil {
 			t.Skipf("a documented port is in use, and network namespaces are not available: %v", err)

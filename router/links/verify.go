@@ -30,8 +30,7 @@ const (
 // version changes during two complete exchanges. One is not enough: a document may arrive and be deleted
 // meanwhile, and only the second exchange takes that delete to the other side.
 type verification struct {
-	service *Service
-	engine  *engine.Engine
+	*Service
 	name    string
 	source  Conn
 	base    api.LinkDigestsRequest
@@ -62,69 +61,46 @@ type digestPage struct {
 func (p *digestPage) covers(id string) bool { return p.end == "" || id <= p.end }
 
 // Verify serves KindLinkVerify.
-func (s *Service) Verify(ctx context.Context, session *engine.Session, req *api.LinkVerifyRequest) (*api.LinkVerifyReply, *api.Error) {
-	if e := s.authorizeVerify(session, api.KindLinkVerify, req, api.RightOperate, ""); e != nil {
-		return nil, e
-	}
+func (s *Service) Verify(ctx context.Context, user *engine.Session, req *api.LinkVerifyRequest) (*api.LinkVerifyReply, *api.Error) {
+	return engine.Run(ctx, user, api.KindLinkVerify, req, s.verify)
+}
+
+func (s *Service) verify(ctx context.Context, user *engine.Session, req *api.LinkVerifyRequest) (*api.LinkVerifyReply, error) {
 	conn, spec, err := s.Connect(ctx, req.Name)
 	if err != nil {
-		return nil, verifyError(err)
+		return nil, err
 	}
 	defer conn.Close()
-	v := &verification{service: s, engine: s.e, name: req.Name, source: conn, base: api.LinkDigestsRequest{Spec: *spec}}
-	v.base.Spec.Source = api.LinkSource{}
-	own, source, err := v.positions(ctx)
+	spec.Source = api.LinkSource{}
+	v := &verification{Service: s, name: req.Name, source: conn, base: api.LinkDigestsRequest{Spec: *spec}}
+	_, source, err := v.positions(ctx)
 	if err != nil {
-		return nil, verifyError(err)
+		return nil, err
 	}
-	v.base.Cluster = own.Cluster
-
-	names := append(source.Collections, Collections(s.e.Opts.Placement.View(), spec)...)
 	from, after, _ := strings.Cut(string(req.Cursor), "\x00")
+	names := append(source.Collections, Collections(s.view(), spec)...)
 	names = slices.DeleteFunc(names, func(name string) bool { return name < from })
 	slices.Sort(names)
 	if names = slices.Compact(names); len(names) == 0 {
 		return &api.LinkVerifyReply{}, nil
 	}
-	if names[0] != from {
-		after = ""
+	// The result names documents, so a permission that a policy or a prefix narrows is not enough.
+	if scope := s.e.Auth.ScopeOf(user.Principal()); !scope.Has(api.RightRead, names[0]) || scope.Restricted(names[0]) {
+		return nil, auth.Denial(scope.User(), api.RightRead, names[0])
 	}
-	if e := s.authorizeVerify(session, api.KindLinkVerify, req, api.RightRead, names[0]); e != nil {
-		return nil, e
+	if v.base.Collection = names[0]; names[0] == from {
+		v.base.After = after
 	}
-	v.base.Collection, v.base.After = names[0], after
 	reply, end, err := v.compare(ctx)
 	switch {
 	case err != nil:
-		return nil, verifyError(err)
+		return nil, err
 	case end != "":
 		reply.Cursor = []byte(names[0] + "\x00" + end)
 	case len(names) > 1:
 		reply.Cursor = []byte(names[1])
 	}
 	return reply, nil
-}
-
-// authorizeVerify requires a permission on the cluster or on a collection. The result names documents, so a
-// read permission that a policy or a prefix narrows is not enough.
-func (s *Service) authorizeVerify(session *engine.Session, kind api.Kind, req api.Message, right api.Rights, collection string) *api.Error {
-	caller := session.Principal()
-	e := s.e.Auth.Authorize(caller, kind, req)
-	scope := s.e.Auth.ScopeOf(caller)
-	if e == nil && (!scope.Has(right, collection) || right == api.RightRead && scope.Restricted(collection)) {
-		e = auth.Denial(scope.User(), right, collection)
-	}
-	if e != nil {
-		s.e.Auth.RecordDenial(caller, kind, req, e, e.Message)
-	}
-	return e
-}
-
-func verifyError(err error) *api.Error {
-	if e, ok := err.(*api.Error); ok {
-		return e
-	}
-	return api.Refuse(api.CodeUnavailable, "verify link: %v", err)
 }
 
 // compare compares one page, and returns its last ID unless the collection ends with it.
@@ -170,9 +146,9 @@ func (v *verification) read(ctx context.Context, limit uint32) (*digestPage, err
 	if err := v.source.Call(ctx, api.KindLinkDigests, &req, &source); err != nil {
 		return nil, err
 	}
-	target, e := readDigests(ctx, v.engine, &req)
-	if e != nil {
-		return nil, e
+	target, err := v.readDigests(ctx, &req)
+	if err != nil {
+		return nil, err
 	}
 	page := &digestPage{pairs: map[string]versionPair{}}
 	for _, side := range []*api.LinkDigestsReply{&source, target} {
@@ -192,7 +168,7 @@ func (v *verification) read(ctx context.Context, limit uint32) (*digestPage, err
 
 // positions returns the time of each side, and how far it has applied the other's writes.
 func (v *verification) positions(ctx context.Context) (*api.LinksReply, *api.LinkDigestsReply, error) {
-	own, e := v.service.Links(ctx, v.engine.NewSession(nil), &api.LinksRequest{Name: v.name})
+	own, e := v.Links(ctx, v.node, &api.LinksRequest{Name: v.name})
 	if e != nil {
 		return nil, nil, e
 	}
@@ -229,7 +205,11 @@ func (v *verification) settle(ctx context.Context) error {
 }
 
 // Digests serves KindLinkDigests, at the source of a link.
-func (s *Service) Digests(ctx context.Context, session *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, *api.Error) {
+func (s *Service) Digests(ctx context.Context, user *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, *api.Error) {
+	return engine.Run(ctx, user, api.KindLinkDigests, req, s.digests)
+}
+
+func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, error) {
 	needed := []string{req.Collection}
 	if req.Collection == "" && !req.Spec.All && len(req.Spec.Collections) > 0 {
 		needed = nil
@@ -238,18 +218,18 @@ func (s *Service) Digests(ctx context.Context, session *engine.Session, req *api
 		}
 	}
 	for _, name := range needed {
-		if e := s.authorizeVerify(session, api.KindLinkDigests, req, api.RightReplicate, name); e != nil {
-			return nil, e
+		if err := user.Require(api.RightReplicate, name); err != nil {
+			return nil, err
 		}
 	}
-	linked := Collections(s.e.Opts.Placement.View(), &req.Spec)
+	linked := Collections(s.view(), &req.Spec)
 	if req.Collection != "" {
 		if !slices.Contains(linked, req.Collection) {
 			return &api.LinkDigestsReply{}, nil
 		}
-		return readDigests(ctx, s.e, req)
+		return s.readDigests(ctx, req)
 	}
-	status, e := s.Links(ctx, s.e.NewSession(nil), &api.LinksRequest{})
+	status, e := s.Links(ctx, s.node, &api.LinksRequest{})
 	if e != nil {
 		return nil, e
 	}
@@ -263,7 +243,7 @@ func (s *Service) Digests(ctx context.Context, session *engine.Session, req *api
 }
 
 // readDigests reads the next documents that match the link's filter. A missing collection has none.
-func readDigests(ctx context.Context, eng *engine.Engine, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, *api.Error) {
+func (s *Service) readDigests(ctx context.Context, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, error) {
 	find := api.FindRequest{Collection: req.Collection, After: req.After}
 	for _, c := range req.Spec.Collections {
 		if c.Name == req.Collection {
@@ -280,10 +260,10 @@ func readDigests(ctx context.Context, eng *engine.Engine, req *api.LinkDigestsRe
 		return nil
 	}
 	limit := int(min(max(req.Limit, 1), api.MaxItems))
-	for session := eng.NewSession(nil); reply.More && len(reply.Documents) < limit && size < digestBytes; {
+	for reply.More && len(reply.Documents) < limit && size < digestBytes {
 		next := find
 		next.MaxDocs = uint32(limit - len(reply.Documents))
-		page, e := session.Find(ctx, &next, add)
+		page, e := s.node.Find(ctx, &next, add)
 		if e != nil && e.Code == api.CodeCollectionNotFound {
 			return &api.LinkDigestsReply{}, nil
 		}

@@ -61,3 +61,21 @@ groups:
         annotations:
           summary: "A transaction in {{ $labels.group }} is stuck in the prepared state"
           action: "idb txn list shows the transaction and its waiters."
+      - alert: IdbLinkBehind
+        expr: max by (link) (idb_link_lag_seconds) > 60
+        for: 5m
+        annotations:
+          summary: "Link {{ $labels.link }} is more than a minute behind its source"
+          action: "idb link status shows its state. A promotion now would lack those writes."
+      - alert: IdbLinkFailing
+        expr: max by (link) (idb_link_failing) == 1
+        for: 2m
+        annotations:
+          summary: "Link {{ $labels.link }} cannot pull or apply changes"
+          action: "idb link status shows the error."
+      - alert: IdbLinkParked
+        expr: max by (link) (idb_link_parked) > 0
+        for: 5m
+        annotations:
+          summary: "Link {{ $labels.link }} has changes that its target rejects"
+          action: "idb link parked lists them with the reason."

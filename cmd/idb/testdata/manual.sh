@@ -165,3 +165,44 @@ MongoClient("127.0.0.1", directConnection=True).admin.command(
 MongoClient("127.0.0.1", replicaSet="rs").shop.orders.insert_one({"total": 30})
 END
 }
+
+# secure_cluster MACHINE HOST DIR starts a one-node cluster with its own CA in DIR, and the user ada.
+secure_cluster() {
+    local addr="idb://$2:7400/?tls_ca=$3/ca.pem"
+    echo 'a password for tests' >ada.password
+    idb cert cluster "$1" --dir "$3" &&
+        start_node "$1" --id "$1" --data "$WORK/data/$1" --client-addr "$2:7400" --peer-addr "$2:7401" --http-addr "$2:7402" \
+            --tls-ca "$3/ca.pem" --tls-cert "$3/$1.pem" --tls-key "$3/$1.key" &&
+        IDB_TLS_CA=$3/ca.pem idb cluster init --addr "$2:7400" --nodes "$2:7400" --shards 2 &&
+        idb user create ada --role admin --password-file ada.password --addr "$addr"
+}
+
+# start_writer ADDRESS... increments one field at whichever cluster accepts it, and logs each success.
+# The field has no counter rule, so a promotion before the last write has arrived loses an increment.
+start_writer() {
+    idb put writes count '{"n":0}' --addr "$1" || return
+    while [ ! -e tmp/stop ]; do
+        for addr in "$@"; do
+            while [ ! -e tmp/stop ] && idb update writes count '{"$inc":{"n":1}}' --addr "$addr"; do
+                echo "$addr" >>tmp/acknowledged
+            done
+        done
+    done >/dev/null 2>&1 &
+    pids[writer]=$!
+}
+
+# await_writes ADDRESS waits until the writer's last three successes were at that cluster.
+await_writes() { eventually last_writes_at "$1"; }
+
+last_writes_at() { [ "$(tail -n 3 tmp/acknowledged 2>/dev/null | grep -cF "$1")" = 3 ]; }
+
+# check_writer ADDRESS stops the writer, and compares the field with the number of its successes.
+check_writer() {
+    touch tmp/stop
+    wait "${pids[writer]}"
+    echo "acknowledged: $(wc -l <tmp/acknowledged)"
+    idb get writes count --addr "$1" | grep "\"n\":$(wc -l <tmp/acknowledged)}"
+}
+
+# prints PATTERN COMMAND... succeeds if the output has the pattern.
+prints() { [[ $("${@:2}" 2>&1) =~ $1 ]]; }

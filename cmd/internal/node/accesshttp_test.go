@@ -75,6 +75,21 @@ var httpDecisions = map[string]httpDecision{
 	"erasePerson": {`PUT /v1/erasures/job {"selectors":[{"path":"n","values":[0]}],"dryRun":true}`, "read,write,manage", true},
 	"getErasure":  {"GET /v1/erasures/job", anyUser, false}, // others' do not exist
 
+	"listLinks":       {"GET /v1/links", "operate|monitor", false},
+	"createLink":      {`PUT /v1/links/none {"addresses":[]}`, "operate,users", false},
+	"dropLink":        {"DELETE /v1/links/none", "operate", false},
+	"pauseLink":       {"POST /v1/links/none/pause {}", "operate", false},
+	"resumeLink":      {"POST /v1/links/none/resume {}", "operate", false},
+	"listParked":      {"GET /v1/links/none/parked", "operate", false},
+	"retryParked":     {"POST /v1/links/none/parked/retry {}", "operate", false},
+	"verifyLink":      {"GET /v1/links/none/differences", "operate", false},
+	"forgetCluster":   {"DELETE /v1/link-peers/none", "operate", false},
+	"promote":         {"POST /v1/standby/promote {}", "operate", true},
+	"demote":          {"POST /v1/standby/demote {}", "operate", true},
+	"listConflicts":   {"GET /v1/conflicts", anyUser, false}, // those of readable collections
+	"getConflict":     {"GET /v1/conflicts/0", anyUser, false},
+	"resolveConflict": {`POST /v1/conflicts/0/resolve {"keep":"loser"}`, anyUser, false},
+
 	"listConsumers":      {"GET /v1/consumers", anyUser, false},
 	"getConsumer":        {"GET /v1/consumers/group", anyUser, false}, // others' do not exist
 	"createConsumer":     {`PUT /v1/consumers/group {"collection":"secret","keepSeconds":600}`, "read", false},

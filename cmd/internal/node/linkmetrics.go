@@ -9,7 +9,7 @@ import (
 // linkedClusters sends the state of the links whose target is this cluster. Only the placement group's leader
 // does, as for consumers.
 func (out samples) linkedClusters(n *Node) {
-	if !n.leadsCluster() || n.places.View().Collection(api.LinkRecords) == nil {
+	if !n.leadsCluster() || n.places.View().Links.Version == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), consumerScrape)

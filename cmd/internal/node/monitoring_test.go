@@ -14,6 +14,11 @@ func TestMonitoring(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	more, err := os.ReadFile("linkmetrics.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	source = append(source, more...)
 	for _, name := range []string{"alerts.yaml", "grafana.json"} {
 		b, err := os.ReadFile("../../../scripts/monitoring/" + name)
 		if err != nil {

@@ -26,6 +26,7 @@ import (
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/links"
 	"github.com/impossibledb/idb/router/httpapi"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/mongo"
@@ -71,6 +72,8 @@ type Node struct {
 	tracer     trace.Tracer
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
+
+	clusterLinks *links.Service
 
 	listeners ports
 	httpAPI   *httpapi.Server
@@ -323,6 +326,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.history = openMetricHistory(n)
+	n.clusterLinks = links.New(n.engine, n.dialLink)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)

@@ -13,6 +13,7 @@
     { name: 'insights', title: 'Insights' },
     { name: 'migrations', title: 'Migrations' },
     { name: 'jobs', title: 'Jobs' },
+    { name: 'links', title: 'Links' },
     { name: 'backups', title: 'Backups' },
     { name: 'security', title: 'Security', was: 'care' },
     { name: 'settings', title: 'Settings' },
@@ -86,6 +87,8 @@
       {#await import('./pages/Migrations.svelte') then page}<page.default />{/await}
     {:else if now.name === 'jobs'}
       {#await import('./pages/Jobs.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'links'}
+      {#await import('./pages/Links.svelte') then page}<page.default />{/await}
     {:else}
       {#key now.name}{#await import('./pages/Care.svelte') then page}<page.default section={now.name} />{/await}{/key}
     {/if}

@@ -6,10 +6,10 @@ type Row = Record<string, any>
 
 const quote = JSON.stringify
 const at = (collection: string, rest = ''): string => `collections/${encodeURIComponent(collection)}${rest}`
-const call = async (method: string, path: string, body?: object): Promise<Row> => parse((await v1(method, path, body && quote(body))) || '{}')
+export const call = async (method: string, path: string, body?: object): Promise<Row> => parse((await v1(method, path, body && quote(body))) || '{}')
 
 /** Converts a commit token to Unix milliseconds. */
-const millis = (token: string): number => Number(BigInt(token) >> 16n)
+export const millis = (token: string): number => Number(BigInt(token) >> 16n)
 
 export async function collections(): Promise<Row[]> {
   const all: Row[] = (await call('GET', 'collections')).collections
