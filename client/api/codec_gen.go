@@ -115,6 +115,8 @@ var kindNames = [256]string{
 	KindMetricHistory:    "metric_history",
 	KindLinks:            "links",
 	KindPull:             "pull",
+	KindLinkVerify:       "link_verify",
+	KindLinkDigests:      "link_digests",
 }
 
 var codeNames = map[Code]string{
@@ -2432,6 +2434,29 @@ func (m *Document) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *DocumentDigest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendID(dst, m.Document)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.Digest)
+	return dst
+}
+
+func (m *DocumentDigest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *DocumentDigest) decode(r *reader) {
+	outer := r.open()
+	m.Document = strings.Clone(r.id())
+	m.Time = r.uint64()
+	m.Digest = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *DropCollectionRequest) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 2)
 	dst = msgp.AppendString(dst, m.Name)
@@ -4402,6 +4427,103 @@ func (m *LinkCollection) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *LinkDifference) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.Document)
+	dst = msgp.AppendString(dst, m.Kind)
+	return dst
+}
+
+func (m *LinkDifference) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkDifference) decode(r *reader) {
+	outer := r.open()
+	m.Collection = strings.Clone(r.string())
+	m.Document = strings.Clone(r.id())
+	m.Kind = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkDigestsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = appendArray(dst, len(m.Documents))
+	for i := range m.Documents {
+		dst = m.Documents[i].AppendTo(dst)
+	}
+	dst = msgp.AppendBool(dst, m.More)
+	dst = appendArray(dst, len(m.Collections))
+	for i := range m.Collections {
+		dst = msgp.AppendString(dst, m.Collections[i])
+	}
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendBool(dst, m.Pulls)
+	dst = msgp.AppendUint64(dst, m.Applied)
+	return dst
+}
+
+func (m *LinkDigestsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkDigestsReply) decode(r *reader) {
+	outer := r.open()
+	m.Cluster = strings.Clone(r.string())
+	if list := openList(r, &m.Documents, nil, "documents", MaxItems); m.Documents != nil {
+		for i := range m.Documents {
+			m.Documents[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.More = r.bool()
+	if list := openList(r, &m.Collections, nil, "collections", maxListed); m.Collections != nil {
+		for i := range m.Collections {
+			m.Collections[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Time = r.uint64()
+	m.Pulls = r.bool()
+	m.Applied = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkDigestsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Cluster)
+	dst = m.Spec.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = appendID(dst, m.After)
+	dst = msgp.AppendUint64(dst, uint64(m.Limit))
+	return dst
+}
+
+func (m *LinkDigestsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkDigestsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Cluster = strings.Clone(r.string())
+	m.Spec.decode(r)
+	m.Collection = strings.Clone(r.string())
+	m.After = strings.Clone(r.id())
+	m.Limit = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *LinkInfo) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 14)
 	dst = msgp.AppendString(dst, m.Name)
@@ -4566,6 +4688,60 @@ func (m *LinkSpec) decode(r *reader) {
 	m.Standby = r.bool()
 	m.NoDefinitions = r.bool()
 	m.MaxAbsenceSeconds = r.uint32()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkVerifyReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = msgp.AppendUint64(dst, m.Compared)
+	dst = msgp.AppendUint64(dst, m.Changing)
+	dst = appendArray(dst, len(m.Differences))
+	for i := range m.Differences {
+		dst = m.Differences[i].AppendTo(dst)
+	}
+	dst = msgp.AppendBytes(dst, m.Cursor)
+	return dst
+}
+
+func (m *LinkVerifyReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkVerifyReply) decode(r *reader) {
+	outer := r.open()
+	m.Compared = r.uint64()
+	m.Changing = r.uint64()
+	if list := openList(r, &m.Differences, nil, "differences", MaxItems); m.Differences != nil {
+		for i := range m.Differences {
+			m.Differences[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Cursor = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *LinkVerifyRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendBytes(dst, m.Cursor)
+	return dst
+}
+
+func (m *LinkVerifyRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *LinkVerifyRequest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Cursor = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 

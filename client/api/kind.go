@@ -158,7 +158,7 @@ func (k Kind) Mutates() bool {
 	switch k {
 	case KindTopology, KindGet, KindScan, KindCount, KindHistory, KindClusterStatus, KindNodeStatus, KindCheck, KindEvaluate, KindUniqueValues, KindLock, KindUnlock, KindTxnList, KindCollection, KindFind, KindAggregate,
 		KindChanges, KindHold, KindWatch, KindLive, KindLiveInterrupt, KindIndexes, KindDescribe, KindQueries, KindRunning, KindJobs, KindLogin, KindAudit, KindReport,
-		KindReadEvents, KindViews, KindPull, KindEncryption,
+		KindReadEvents, KindViews, KindPull, KindLinkVerify, KindLinkDigests, KindEncryption,
 		KindInsights, KindMetricHistory,
 		KindPlanSteps, KindSessionBegin, KindSessionGet, KindSessionQuery, KindSessionRollback:
 		return false

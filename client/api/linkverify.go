@@ -14,10 +14,10 @@ type LinkVerifyRequest struct {
 
 // LinkVerifyReply is the result for some documents of one collection.
 type LinkVerifyReply struct {
-	Compared    uint64 // documents that are equal or listed
-	Changing    uint64 // documents that were not compared, because they kept changing
+	Compared    uint64           // documents that are equal or listed
+	Changing    uint64           // documents that were not compared, because they kept changing
 	Differences []LinkDifference `wire:"items"`
-	Cursor      []byte // empty: this was the last page
+	Cursor      []byte           // empty: this was the last page
 }
 
 // Kinds of differences between the sides of a link.

@@ -35,6 +35,7 @@ var needs = [256]Need{
 	KindConsume:          {0, OfUsers}, // each consumer has its own permissions
 	KindLinks:            {0, OfUsers}, // each action has its own permissions
 	KindPull:             {0, OfUsers}, // replicate, on the collections of the link
+	KindLinkDigests:      {0, OfUsers}, // as KindPull
 	KindConsumers:        {0, OfUsers},
 	KindPlanSteps:        {0, OfUsers}, // it reads documents as a find does
 	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit
@@ -72,6 +73,7 @@ var needs = [256]Need{
 	KindQueries:          {RightOperate | RightMonitor, OnCluster},
 	KindEncryption:       {RightOperate | RightMonitor, OnCluster},
 	KindRunning:          {RightOperate | RightMonitor, OnCluster}, // operate, to end one
+	KindLinkVerify:       {RightOperate, OnCluster},                // and read, on the collections of the link
 	KindSettings:         {RightOperate, OnCluster},
 	KindLeaders:          {RightOperate, OnCluster},
 	KindMembers:          {RightOperate, OnCluster},

@@ -122,8 +122,10 @@ func releasedServer(t *testing.T) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	server := wire.NewServer(wire.ServerOptions{
-		Hello: func(*wire.ConnInfo, *api.Hello) (api.HelloReply, *api.Error) { return api.HelloReply{Server: "idb e818b4ba"}, nil },
-		Handler: wire.HandlerFunc(func(_ context.Context, req *wire.Request, resp wire.Responder) {
+		Hello: func(*wire.ConnInfo, *api.Hello) (api.HelloReply, *api.Error) {
+			return api.HelloReply{Server: "idb e818b4ba"}, nil
+		},
+		Handler: wire.HandlerFunc(func(_ context.Context, req *wire.Request, resp *wire.Responder) {
 			_ = resp.Fail(api.Refuse(api.CodeUnsupported, "request: kind %d is not known to this server (is it older than the client?)", req.Kind))
 		}),
 	})
@@ -205,7 +207,7 @@ func TestLinkOperations(t *testing.T) {
 		must(t, err)
 	}
 	toEU, toUS := eu.proxy(t, 40*time.Millisecond).Addr(), us.proxy(t, 40*time.Millisecond).Addr()
-	us.serves(t, "PUT", "v1/links/l", `{"addresses":["`+toEU+`"],"all":true,"sourceName":"eu","targetName":"us"}`, `^200 .*"sourceName":"eu"`)
+	us.serves(t, "PUT", "v1/links/l", `{"addresses":["`+toEU+`"],"all":true,"maxAbsenceSeconds":4,"sourceName":"eu","targetName":"us"}`, `^200 .*"sourceName":"eu"`)
 	us.says(t, 0, "^compared 3 documents: 0 differences\n$", "link", "verify", "l")
 
 	// A one-way link does not take the target's writes back.
@@ -215,7 +217,7 @@ func TestLinkOperations(t *testing.T) {
 	us.says(t, 1, `^compared 4 documents: 3 differences\n.*"changed","kind":"different"}\n.*"deleted","kind":"missing"}\n.*"added","kind":"extra"}\n$`, "link", "verify", "l")
 	us.serves(t, "GET", "v1/links/l/differences", "", `^200 {"compared":3,.*"id":"deleted","kind":"missing"}],"cursor"`)
 
-	eu.says(t, 0, "", "link", "create", "l", "--source", us.url, "--source-addr", toUS, "--wait", "1m")
+	eu.says(t, 0, "", "link", "create", "l", "--source", us.url, "--source-addr", toUS, "--max-absence", "4s", "--wait", "1m")
 	writing, stop := context.WithCancel(ctx)
 	var writers sync.WaitGroup
 	for i, p := range []*devProcess{eu, us} {
@@ -283,8 +285,7 @@ func TestLinkLag(t *testing.T) {
 	var lags []time.Duration
 	begun := time.Now()
 	background.Go(func() {
-		for ctx.Err() == nil {
-			event, err := feed.Next(ctx)
+		for event, err := range feed.All(ctx) {
 			if err != nil {
 				if ctx.Err() == nil {
 					t.Error(err)

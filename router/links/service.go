@@ -35,6 +35,8 @@ func New(e *engine.Engine, dial Dialer) *Service {
 	s.db = s.node.Backend()
 	engine.Register(e, api.KindLinks, s.Links)
 	engine.Register(e, api.KindPull, s.Pull)
+	engine.Register(e, api.KindLinkVerify, s.Verify)
+	engine.Register(e, api.KindLinkDigests, s.Digests)
 	e.Jobs.Register("link", s.jobs)
 	e.AwaitLinks = s.awaitCapture
 	return s

@@ -31,9 +31,9 @@ const (
 // meanwhile, and only the second exchange takes that delete to the other side.
 type verification struct {
 	*Service
-	name    string
-	source  Conn
-	base    api.LinkDigestsRequest
+	name   string
+	source Conn
+	base   api.LinkDigestsRequest
 }
 
 // versionPair has the digests of a document on both sides. A zero digest means that it does not exist.
@@ -210,17 +210,8 @@ func (s *Service) Digests(ctx context.Context, user *engine.Session, req *api.Li
 }
 
 func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, error) {
-	needed := []string{req.Collection}
-	if req.Collection == "" && !req.Spec.All && len(req.Spec.Collections) > 0 {
-		needed = nil
-		for _, c := range req.Spec.Collections {
-			needed = append(needed, c.Name)
-		}
-	}
-	for _, name := range needed {
-		if err := user.Require(api.RightReplicate, name); err != nil {
-			return nil, err
-		}
+	if err := mayReplicate(user, &req.Spec); err != nil {
+		return nil, err
 	}
 	linked := Collections(s.view(), &req.Spec)
 	if req.Collection != "" {

@@ -135,8 +135,10 @@ var decisions = map[api.Kind]struct {
 	api.KindAccess:           {&api.AccessRequest{Change: api.AccessDropUser}, "users"}, // the own list: TestPrefixes
 	api.KindInsights:         {&api.InsightsRequest{}, "operate|monitor"},
 	api.KindMetricHistory:    {&api.MetricHistoryRequest{}, anyUser},
-	api.KindLinkVerify: {&api.LinkVerifyRequest{Name: "none"}, "operate"},
-	api.KindLinkDigests: {&api.LinkDigestsRequest{Collection: "secret"}, "replicate"},
+	api.KindLinkVerify:       {&api.LinkVerifyRequest{Name: "none"}, "operate"},
+	api.KindLinkDigests:      {&api.LinkDigestsRequest{Spec: api.LinkSpec{All: true}}, "replicate"},
+	api.KindLinks:            {&api.LinksRequest{}, "operate|monitor"},
+	api.KindPull:             {&api.PullRequest{Protocol: api.LinkProtocol, Action: api.PullCheck, Spec: api.LinkSpec{All: true}}, "replicate"},
 	api.KindLogin:            {&api.LoginRequest{}, anybody},
 	api.KindReport:           {&api.ReportRequest{Part: api.ReportSettings}, "operate"},
 	api.KindRecord:           {&api.RecordRequest{}, "users"},

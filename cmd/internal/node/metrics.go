@@ -117,7 +117,9 @@ func portOf(o *wire.Observation) int {
 
 // awaits says that requests of a kind wait for news, as long as there are none: how long they take
 // says nothing of the node.
-func awaits(k api.Kind) bool { return k == api.KindTopology || k == api.KindWatch || k == api.KindLive }
+func awaits(k api.Kind) bool {
+	return k == api.KindTopology || k == api.KindWatch || k == api.KindLive || k == api.KindPull
+}
 
 // load counts a client's request in what api.NodeLoad tells.
 func (m *metrics) load(took time.Duration) {
