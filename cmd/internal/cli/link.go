@@ -118,7 +118,7 @@ func (a *app) withBoth(c *cli.Context, def time.Duration, f func(ctx context.Con
 	})
 }
 
-func addressList(text string) []string {
+func splitAddresses(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
@@ -126,7 +126,7 @@ func addressList(text string) []string {
 func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 	names := c.Args().Tail()
 	spec := client.LinkSpec{
-		Source:     client.LinkSource{Addresses: addressList(c.String("source-addr"))},
+		Source:     client.LinkSource{Addresses: splitAddresses(c.String("source-addr"))},
 		SourceName: c.String("source-name"), TargetName: c.String("target-name"),
 		All: len(names) == 0, Standby: c.Bool("standby"), NoDefinitions: c.Bool("no-definitions"),
 	}
@@ -191,7 +191,7 @@ func (a *app) linkCreate(c *cli.Context) error {
 		}
 		if c.Bool("two-way") {
 			spec.SourceName, spec.TargetName = spec.TargetName, spec.SourceName
-			spec.Source.Addresses = addressList(c.String("target-addr"))
+			spec.Source.Addresses = splitAddresses(c.String("target-addr"))
 			if err := source.LinkFrom(ctx, db, name, spec); err != nil {
 				return withCode(exitIncomplete, fmt.Errorf("link %s exists in one direction only (repeat the command): %w", name, err))
 			}
@@ -223,7 +223,7 @@ func (a *app) linkDrop(c *cli.Context) error {
 }
 
 func (a *app) linkSwitchover(c *cli.Context) error {
-	o := client.SwitchoverOptions{Addresses: addressList(c.String("target-addr")), IgnoreWarnings: c.Bool("ignore-warnings")}
+	o := client.SwitchoverOptions{Addresses: splitAddresses(c.String("target-addr")), IgnoreWarnings: c.Bool("ignore-warnings")}
 	return a.withBoth(c, 5*time.Minute, func(ctx context.Context, db, source *client.DB) error {
 		if err := db.Switchover(ctx, source, c.Args().First(), o); err != nil {
 			return err

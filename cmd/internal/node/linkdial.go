@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router/links"
+	clusterlinks "github.com/impossibledb/idb/router/links"
 )
 
 // linkDialTime bounds the connection, the TLS handshake and the login at one address of a link's source.
@@ -27,7 +27,7 @@ type linkConn struct {
 
 // dialLink connects to any node of a link's source. The order is random, so that a node which accepts
 // connections but cannot serve them does not block the link.
-func (n *Node) dialLink(ctx context.Context, source *api.LinkSource) (links.Conn, error) {
+func (n *Node) dialLink(ctx context.Context, source *api.LinkSource) (clusterlinks.Conn, error) {
 	var failures []string
 	for _, i := range rand.Perm(len(source.Addresses)) {
 		addr := source.Addresses[i]

@@ -28,7 +28,7 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/httpapi"
 	"github.com/impossibledb/idb/router/jobs"
-	"github.com/impossibledb/idb/router/links"
+	clusterlinks "github.com/impossibledb/idb/router/links"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/router/native"
 	"github.com/impossibledb/idb/router/running"
@@ -73,7 +73,7 @@ type Node struct {
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
 
-	clusterLinks *links.Service
+	clusterLinks *clusterlinks.Service
 
 	listeners ports
 	httpAPI   *httpapi.Server
@@ -326,7 +326,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	})
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.history = openMetricHistory(n)
-	n.clusterLinks = links.New(n.engine, n.dialLink)
+	n.clusterLinks = clusterlinks.New(n.engine, n.dialLink)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
