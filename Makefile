@@ -228,6 +228,10 @@ mutants: ## break the product in every way of fsm/mutant; the tests have to noti
 sim: ## SEEDS random disasters in virtual time, from FIRST on, and all scenarios; SEED=n: that one; LOAD=a,b: only these workloads; MOVES=1: partitions move too; MAINTENANCE=1: index builds, restores and idb check
 	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h $(if $(SEED),-run TestSeeds -v -seed $(SEED),-run 'TestSeeds|TestScenarios' -seeds $(SEEDS) -first $(FIRST)) $(if $(LOAD),-load $(LOAD)) $(if $(MOVES),-moves) $(if $(MAINTENANCE),-maintenance)
 
+.PHONY: linksim
+linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on
+	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h -run TestLinkSeeds -linkseeds $(SEEDS) -first $(FIRST)
+
 .PHONY: soak
 soak: ## mixed load and random kills for SOAKTIME, judged by checkers
 	SOAKTIME=$(SOAKTIME) bash scripts/soak.sh

@@ -147,24 +147,6 @@ func TestTombstones(t *testing.T) {
 	if deleted.Collectable(Clock{"a": 9, "b": 2}) || !deleted.Collectable(Clock{"a": 1, "b": 3}) || play(t, `a {}`).Collectable(Clock{"a": 9}) {
 		t.Error("a state is collectable exactly if it is deleted and stable")
 	}
-	for _, c := range []struct{ name, mine, other, body, losers string }{
-		{"deleted", `a {"x":1}`, `rules`, `deleted`, ``},
-		{"deleted, from before the link", `a had {"x":1}`, `rules`, `deleted`, ``},
-		{"changed meanwhile", `a {"x":1}; a {"x":2}`, `rules`, `deleted`, `a:={"x":2}`},
-		{"inserted meanwhile", `rules; a {"x":1}`, `rules`, `{"x":1}`, ``},
-		{"still there", `a {"x":1}; a {"x":2}`, `a {"x":1}`, `{"x":2}`, ``},
-		{"created again", `a {"x":1}`, `rules; rules; b {"y":1}`, `{"y":1}`, ``},
-	} {
-		other := play(t, c.other)
-		s, _ := play(t, c.mine).Expire(other, Clock{"a": 1, "b": 9})
-		s, _ = s.Join(other)
-		if show(s.Body()) != c.body || losers(s.Conflicts()) != c.losers {
-			t.Errorf("%s: got %s with losers %q", c.name, show(s.Body()), losers(s.Conflicts()))
-		}
-		if _, changed := s.Expire(other, Clock{"a": 1, "b": 9}); changed {
-			t.Errorf("%s: expired twice", c.name)
-		}
-	}
 }
 
 func TestPick(t *testing.T) {

@@ -2,21 +2,16 @@ package merge
 
 import (
 	"bytes"
-	"maps"
 	"slices"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
-// Clocks have entries for two events that are no cluster's writes.
-const (
-	// beforeLink created all copies of a document that clusters had before they
-	// were linked. So a delete also applies to the copies that have not arrived yet.
-	beforeLink = "\x00existing"
-	// expiry stands for a delete whose tombstone was collected.
-	expiry = "\x00expired"
-)
+// beforeLink is an entry of clocks that is no cluster. It stands for the creation of
+// all copies of a document that clusters had before they were linked. So a delete
+// also applies to the copies that have not arrived yet.
+const beforeLink = "\x00existing"
 
 // State is the replicated state of a document. It is immutable, and shares memory
 // with the bodies and encodings from which it was made. The zero value is the state
@@ -91,7 +86,6 @@ func (s State) Body() doc.Raw {
 func (s State) Clock() Clock {
 	clock := s.fullClock()
 	delete(clock, beforeLink)
-	delete(clock, expiry)
 	return clock
 }
 
@@ -145,37 +139,4 @@ func (s State) Join(o State) (State, bool) {
 // applied everything that those clusters wrote before they did.
 func (s State) Collectable(stable Clock) bool {
 	return s.root == nil && (stable.Includes(s.Clock()) || mutant.On(mutant.LinkTombstoneEarly))
-}
-
-// Expire applies a delete whose tombstone another cluster has collected, and reports
-// whether there was one. That cluster has applied all writes that seen covers, and
-// other is its state of the document. If it has seen the document's creation and
-// its state has no trace of that, the document was deleted. Changes that it has not
-// seen become a conflict.
-func (s State) Expire(other State, seen Clock) (State, bool) {
-	known := other.Clock()
-	versions := slices.Clone(s.versions)
-	for _, v := range s.versions {
-		if v.root == nil || !forgotten(v.root.created, known, seen) {
-			continue
-		}
-		clock := maps.Clone(v.clock)
-		for cluster := range s.Clock() {
-			clock[cluster] = min(clock[cluster], seen[cluster])
-		}
-		maps.DeleteFunc(clock, func(_ string, time uint64) bool { return time == 0 })
-		clock[expiry]++
-		versions = append(versions, newVersion(seen.latest(), clock, nil))
-	}
-	return s.Join(State{versions: versions})
-}
-
-// forgotten reports whether one of the dots is covered by seen, but not by known.
-func forgotten(dots, known, seen Clock) bool {
-	for cluster, time := range dots {
-		if d := (Dot{cluster, time}); seen.Covers(d) && !known.Covers(d) {
-			return true
-		}
-	}
-	return false
 }

@@ -71,7 +71,7 @@ var (
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simStream       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "stream"}, seconds: 60}
-	mergeRules      = catcher{ring: "unit", pkg: "fsm/merge", run: "^TestJoinIsASemilattice$|^TestTombstones$|^TestCountersAndSetsKeepEveryChange$", seconds: 30}
+	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
@@ -440,9 +440,9 @@ var table = []row{
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},
 
-	{mutant.LinkEcho, "a change that a cluster already has counts as new, and is forwarded again", mergeRules, `Join reports changed=true`, 1},
-	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", mergeRules, `deleted and stable`, 1},
-	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", mergeRules, `got \{N:`, 1},
+	{mutant.LinkEcho, "a change that a cluster already has counts as new, and is forwarded again", simLinks, `echo`, 2},
+	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", simLinks, `resurrected document|diverged`, 30},
+	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", simLinks, `repeated increment`, 3},
 	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},

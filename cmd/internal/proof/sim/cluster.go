@@ -38,6 +38,10 @@ type ClusterOptions struct {
 	Log hclog.Logger
 	// Seed makes every choice of network and drives. Raft's are its own.
 	Seed uint64
+	// Net is a network that the cluster shares with others; Prefix then tells their
+	// machines apart. Nil: it has its own.
+	Net    *Network
+	Prefix string
 }
 
 func (o ClusterOptions) withDefaults() ClusterOptions {
@@ -58,6 +62,9 @@ func (o ClusterOptions) withDefaults() ClusterOptions {
 	}
 	if o.Log == nil {
 		o.Log = hclog.NewNullLogger()
+	}
+	if o.Net == nil {
+		o.Net = NewNetwork(rand.New(rand.NewPCG(o.Seed, 1)))
 	}
 	return o
 }
@@ -91,11 +98,11 @@ func NewCluster(o ClusterOptions) *Cluster {
 	o = o.withDefaults()
 	c := &Cluster{
 		o: o, log: o.Log, begun: time.Now(),
-		Net: NewNetwork(rand.New(rand.NewPCG(o.Seed, 1))), copies: newVault(rand.New(rand.NewPCG(o.Seed, 5))),
+		Net: o.Net, copies: newVault(rand.New(rand.NewPCG(o.Seed, 5))),
 	}
 	for i := range o.Nodes + o.Spares {
 		c.Nodes = append(c.Nodes, &Node{
-			c: c, ID: fmt.Sprintf("n%d", i+1), Drive: NewDrive(rand.New(rand.NewPCG(o.Seed, uint64(100+i)))),
+			c: c, ID: fmt.Sprintf("%sn%d", o.Prefix, i+1), Drive: NewDrive(rand.New(rand.NewPCG(o.Seed, uint64(100+i)))),
 			joins: i >= o.Nodes,
 		})
 		if o.Encrypted && i%3 != 2 {
@@ -132,6 +139,22 @@ func (c *Cluster) halted(n *Node, h *shardgroup.HaltError) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.halts = append(c.halts, n.ID+": "+h.Error())
+}
+
+// failures are the halted replicas, the operator's failed requests and, unless they
+// may, the processes that ended themselves.
+func (c *Cluster) failures(mayEndItself bool) (all []error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, h := range c.halts {
+		all = append(all, fmt.Errorf("a replica halted: %s", h))
+	}
+	if !mayEndItself {
+		for _, f := range c.fatals {
+			all = append(all, fmt.Errorf("a process ended itself without a fault of its disk: %s", f))
+		}
+	}
+	return append(all, c.undone...)
 }
 
 // Notes are what happened, in order.

@@ -206,16 +206,8 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 			res.State = append(res.State, err)
 		}
 	}
+	res.State = append(res.State, c.failures(p.mayEndItself())...)
 	c.mu.Lock()
-	for _, h := range c.halts {
-		res.State = append(res.State, fmt.Errorf("a replica halted: %s", h))
-	}
-	if !p.mayEndItself() {
-		for _, f := range c.fatals {
-			res.State = append(res.State, fmt.Errorf("a process ended itself without a fault of its disk: %s", f))
-		}
-	}
-	res.State = append(res.State, c.undone...)
 	res.Steps = maps.Clone(c.taken)
 	c.mu.Unlock()
 	res.Died = reaper.died

@@ -37,7 +37,13 @@ var (
 const standstill = 2 * time.Minute
 
 // play runs a plan in a bubble of its own and judges it.
-func play(t *testing.T, p *Plan, seed uint64) (res *Result) {
+func play(t *testing.T, p *Plan, seed uint64) *Result {
+	t.Helper()
+	return simulate(t, p.String(), func(ctx context.Context) (*Result, error) { return Run(ctx, p, seed, testLog()) })
+}
+
+// simulate calls run in a bubble of its own and judges the result.
+func simulate(t *testing.T, plan string, run func(context.Context) (*Result, error)) (res *Result) {
 	t.Helper()
 	var passed atomic.Int64 // virtual time, in steps
 	over := make(chan struct{})
@@ -56,7 +62,7 @@ func play(t *testing.T, p *Plan, seed uint64) (res *Result) {
 			} else if since++; since >= 10 {
 				buf := make([]byte, 16<<20)
 				buf = buf[:runtime.Stack(buf, true)]
-				fmt.Fprintf(os.Stderr, "%s stands still in virtual time\n%s\n%s\n", t.Name(), p, buf)
+				fmt.Fprintf(os.Stderr, "%s stands still in virtual time\n%s\n%s\n", t.Name(), plan, buf)
 				os.Exit(3)
 			}
 		}
@@ -80,13 +86,13 @@ func play(t *testing.T, p *Plan, seed uint64) (res *Result) {
 					}
 				}
 			})
-			res, err = Run(ctx, p, seed, testLog())
+			res, err = run(ctx)
 			close(done)
 			clock.Wait()
 		})
 		passed.Store(math.MinInt64) // what follows is in real time
 		if err != nil {
-			t.Fatalf("the run could not be made: %v\n%s", err, p)
+			t.Fatalf("the run could not be made: %v\n%s", err, plan)
 		}
 	})
 	res.Judge()

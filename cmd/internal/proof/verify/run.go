@@ -62,6 +62,8 @@ type Options struct {
 	Tolerate []client.Code
 	// Mongo has the clients speak MongoDB's protocol. Nil: idb's own.
 	Mongo *mongo.Client
+	// Links are the clusters of the linked workload, including this one. May be nil.
+	Links *workload.Links
 	// Progress is told what is going on, from several goroutines. May be nil.
 	Progress func(Progress)
 }
@@ -204,6 +206,16 @@ func (r *run) clean(ctx context.Context) error {
 	r.o.Progress(Progress{Phase: "cleaning up", Worked: r.worked, Counts: r.past})
 	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.catalogPatience())
 	defer cancel()
+	if r.o.Links != nil {
+		err := r.o.Links.Drop(bounded)
+		for _, c := range r.o.Links.Clusters {
+			_, failure := removeRun(bounded, c.DB, r.prefix)
+			err = errors.Join(err, failure)
+		}
+		if err != nil {
+			return &LeftError{Prefix: r.prefix, Err: err}
+		}
+	}
 	for {
 		n, err := removeRun(bounded, r.dbs[0], r.prefix)
 		if err != nil {
@@ -224,7 +236,7 @@ func (r *run) clean(ctx context.Context) error {
 // round is one load, judged.
 func (r *run) round(ctx context.Context, n int) error {
 	ws, err := workload.New(workload.Options{
-		Prefix: fmt.Sprintf("%s-%d", r.prefix, n), Start: r.start, Tolerate: r.o.Tolerate, Mongo: r.o.Mongo,
+		Prefix: fmt.Sprintf("%s-%d", r.prefix, n), Start: r.start, Tolerate: r.o.Tolerate, Mongo: r.o.Mongo, Links: r.o.Links,
 	}, r.o.Workloads...)
 	if err != nil {
 		return err

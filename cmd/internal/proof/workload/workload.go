@@ -82,6 +82,8 @@ type Options struct {
 	EraseIDs bool
 	// Mongo is for the workloads of MongoNames.
 	Mongo *mongo.Client
+	// Links are the clusters of the workload LinkedName.
+	Links *Links
 }
 
 func (o Options) withDefaults() Options {
@@ -174,6 +176,9 @@ func names(mongo bool) (names []string) {
 
 // About says in a few words what a workload does.
 func About(name string) string {
+	if name == LinkedName {
+		return "increments, writes, deletes and transactions in several linked clusters"
+	}
 	for _, m := range makers {
 		if m.name == name {
 			return m.about
@@ -198,6 +203,10 @@ func New(o Options, names ...string) ([]Workload, error) {
 	}
 	var all []Workload
 	for _, name := range names {
+		if name == LinkedName && o.Links != nil {
+			all = append(all, newLinked(o))
+			continue
+		}
 		i := 0
 		for i < len(makers) && makers[i].name != name {
 			i++

@@ -1,0 +1,28 @@
+package sim
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"testing"
+)
+
+var linkSeedsFlag = flag.Int("linkseeds", 5, "how many seeds of linked clusters to run, from -first on")
+
+// TestLinkSeeds runs three linked clusters under random faults.
+func TestLinkSeeds(t *testing.T) {
+	t.Run("run", func(t *testing.T) {
+		for seed := *firstFlag; seed < *firstFlag+uint64(*linkSeedsFlag); seed++ {
+			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+				t.Parallel()
+				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog()) })
+				if err := res.Err(); err != nil {
+					t.Errorf("%s\n%v\nto run it again: make linksim SEEDS=1 FIRST=%d", res, err, seed)
+				} else if *linkSeedsFlag == 1 {
+					t.Logf("%s\n%v", res, res.Verdicts)
+				}
+			})
+		}
+	})
+	fmt.Println("simulated so far:", &totals)
+}
