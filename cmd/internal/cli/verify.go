@@ -55,6 +55,9 @@ disks and clock jumps. Partitions and full disks need network namespaces; withou
 them, it uses loopback and reports which faults are skipped. At the end, it compares
 the replicas as idb check does and deletes the cluster.
 
+With --linked, it links a collection of its own between this cluster and the others,
+and writes to it in all of them. They must converge without losing a write.
+
 The exit code is 0 if no anomaly was found, and 1 otherwise.
 
 Examples:
@@ -78,6 +81,7 @@ Examples:
 			&cli.IntFlag{Name: "nodes", Usage: "`N`: number of nodes with --local, 3 to 9", DefaultText: "5"},
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
 			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
+			&cli.StringFlag{Name: "linked", Usage: "`HOST:PORT,...`: test links with these clusters; one node of each"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: write a report with the timeline and anomalies, and FILE.json"},
 			&cli.Uint64Flag{Name: "seed", Usage: "`N`: random seed for the clients", DefaultText: "from the clock"},
 			&cli.BoolFlag{Name: "clean", Usage: "only drop the collections that interrupted runs left behind"},
@@ -161,6 +165,14 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	if err := f.local(c); err != nil {
 		return f, err
 	}
+	if c.IsSet("linked") {
+		for _, other := range []string{"local", "workload", "protocol", "clean"} {
+			if c.IsSet(other) {
+				return usage("--linked cannot be combined with --%s", other)
+			}
+		}
+		f.Workloads = []string{workload.LinkedName}
+	}
 	if c.Bool("yes") && !c.Bool("clean") {
 		return usage("--yes requires --clean")
 	}
@@ -193,6 +205,17 @@ func (a *app) verify(c *cli.Context) error {
 		}
 		defer closing()
 	}
+	if c.IsSet("linked") {
+		f.Links = &workload.Links{Clusters: []workload.LinkedCluster{{Name: a.addr(c), DB: db}}}
+		for addr := range strings.SplitSeq(c.String("linked"), ",") {
+			other, err := a.connectLinked(c.Context, addr, f.Patience)
+			if err != nil {
+				return fmt.Errorf("verify: --linked %s: %w", addr, err)
+			}
+			defer other.Close()
+			f.Links.Clusters = append(f.Links.Clusters, workload.LinkedCluster{Name: addr, DB: other})
+		}
+	}
 	left, err := verify.Leftovers(c.Context, db)
 	if err != nil {
 		return err
@@ -215,6 +238,13 @@ func (a *app) verify(c *cli.Context) error {
 		{Name: "Program", Value: "idb " + node.Version},
 	}, out.Facts...)
 	return a.tellVerdict(f, out)
+}
+
+// connectLinked connects to another cluster, as the same user.
+func (a *app) connectLinked(ctx context.Context, addr string, timeout time.Duration) (*client.DB, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return a.connect(ctx, addr, client.WithTimeout(timeout))
 }
 
 // dialMongo connects MongoDB's driver to the cluster.

@@ -23,12 +23,12 @@ const (
 	writesPerDocument = 6
 )
 
-// linked writes to one collection in all of several linked clusters:
+// linkedClusters writes to one collection in all of several linked clusters:
 //
 //	c0, c1, …  counters, in the field n
 //	d0, d1, …  documents whose fields are overwritten, and that are deleted and created again
 //	from, to   two counters that transactions change by opposite amounts
-type linked struct {
+type linkedClusters struct {
 	*scratch
 	history            history.Linked
 	increments, writes atomic.Int64
@@ -55,10 +55,10 @@ func (b linkedBody) values() (values []string) {
 	return values
 }
 
-func newLinked(o Options) Workload { return &linked{scratch: newScratch(LinkedName, o, "")} }
+func newLinked(o Options) Workload { return &linkedClusters{scratch: newScratch(LinkedName, o, "")} }
 
 // Setup gives all clusters the same counter before it links them.
-func (w *linked) Setup(ctx context.Context, _ *client.DB) error {
+func (w *linkedClusters) Setup(ctx context.Context, _ *client.DB) error {
 	for _, c := range w.o.Links.Clusters {
 		if err := w.scratch.Setup(ctx, c.DB); err != nil {
 			return err
@@ -70,7 +70,7 @@ func (w *linked) Setup(ctx context.Context, _ *client.DB) error {
 	return w.o.Links.create(ctx, w.full(""), "n=counter")
 }
 
-func (w *linked) Client(s Session) Step {
+func (w *linkedClusters) Client(s Session) Step {
 	db := w.o.Links.Clusters[s.Number%len(w.o.Links.Clusters)].DB
 	return func(ctx context.Context) history.Outcome {
 		switch k := s.Rng.IntN(10); {
@@ -86,7 +86,7 @@ func (w *linked) Client(s Session) Step {
 }
 
 // ended is the outcome of a request whose condition may fail.
-func (w *linked) ended(what string, err error) history.Outcome {
+func (w *linkedClusters) ended(what string, err error) history.Outcome {
 	switch {
 	case err == nil:
 		return history.Done
@@ -97,7 +97,7 @@ func (w *linked) ended(what string, err error) history.Outcome {
 	return w.outcome(what, err)
 }
 
-func (w *linked) increment(ctx context.Context, db *client.DB) history.Outcome {
+func (w *linkedClusters) increment(ctx context.Context, db *client.DB) history.Outcome {
 	n := int(w.increments.Add(1) - 1)
 	key, i := fmt.Sprint("c", n/history.IncrementsPerCounter), n%history.IncrementsPerCounter
 	_, err := db.Collection(w.full("")).Upsert(ctx, key, client.Inc("n", int64(1)<<(2*i)))
@@ -107,7 +107,7 @@ func (w *linked) increment(ctx context.Context, db *client.DB) history.Outcome {
 }
 
 // write reads a document, and changes one field or deletes it if it is still that version.
-func (w *linked) write(ctx context.Context, db *client.DB, s Session) history.Outcome {
+func (w *linkedClusters) write(ctx context.Context, db *client.DB, s Session) history.Outcome {
 	n := w.writes.Add(1)
 	// Some writes return to old documents, whose tombstones may have been collected.
 	number := n/writesPerDocument + s.Rng.Int64N(3)
@@ -139,7 +139,7 @@ func (w *linked) write(ctx context.Context, db *client.DB, s Session) history.Ou
 	return write.Outcome
 }
 
-func (w *linked) transfer(ctx context.Context, db *client.DB, amount int64) history.Outcome {
+func (w *linkedClusters) transfer(ctx context.Context, db *client.DB, amount int64) history.Outcome {
 	return w.ended("transfer", db.Transact(ctx, func(tx *client.Tx) error {
 		c := tx.Collection(w.full(""))
 		return errors.Join(c.Upsert("from", client.Inc("n", -amount)), c.Upsert("to", client.Inc("n", amount)))
@@ -147,7 +147,7 @@ func (w *linked) transfer(ctx context.Context, db *client.DB, amount int64) hist
 }
 
 // readBoth checks that a snapshot has every transfer wholly or not at all.
-func (w *linked) readBoth(ctx context.Context, db *client.DB) history.Outcome {
+func (w *linkedClusters) readBoth(ctx context.Context, db *client.DB) history.Outcome {
 	var both [2]linkedBody
 	err := db.Transact(ctx, func(tx *client.Tx) error {
 		both = [2]linkedBody{}
@@ -168,7 +168,7 @@ func (w *linked) readBoth(ctx context.Context, db *client.DB) history.Outcome {
 }
 
 // Final waits until the clusters have the same documents, and the links have nothing to apply.
-func (w *linked) Final(ctx context.Context, _ *client.DB) error {
+func (w *linkedClusters) Final(ctx context.Context, _ *client.DB) error {
 	w.rest = history.Verdict{Checker: "convergence", Judged: fmt.Sprintf("%d clusters", len(w.o.Links.Clusters))}
 	deadline := time.Now().Add(convergeWithin)
 	bounded, cancel := context.WithDeadline(ctx, deadline.Add(convergeWithin))
@@ -188,7 +188,7 @@ func (w *linked) Final(ctx context.Context, _ *client.DB) error {
 }
 
 // compareAtRest watches the links for quietFor, and then compares the clusters.
-func (w *linked) compareAtRest(ctx context.Context) (*history.Anomaly, error) {
+func (w *linkedClusters) compareAtRest(ctx context.Context) (*history.Anomaly, error) {
 	before, errBefore := w.o.Links.await(ctx)
 	select {
 	case <-time.After(quietFor):
@@ -224,7 +224,7 @@ func without(a, b map[string]linkedBody) map[string]linkedBody {
 	return a
 }
 
-func (w *linked) documents(ctx context.Context, db *client.DB) (map[string]linkedBody, error) {
+func (w *linkedClusters) documents(ctx context.Context, db *client.DB) (map[string]linkedBody, error) {
 	all := map[string]linkedBody{}
 	for d, err := range db.Collection(w.full("")).Scan(ctx) {
 		var body linkedBody
@@ -239,7 +239,7 @@ func (w *linked) documents(ctx context.Context, db *client.DB) (map[string]linke
 	return all, nil
 }
 
-func (w *linked) Judge() []history.Verdict {
+func (w *linkedClusters) Judge() []history.Verdict {
 	if w.losers == nil {
 		return []history.Verdict{w.answers()} // Final has failed
 	}
@@ -261,7 +261,7 @@ func (w *linked) Judge() []history.Verdict {
 	return []history.Verdict{answers, w.rest, w.history.JudgeCounters(counters), w.history.JudgeWrites(values, w.losers)}
 }
 
-func (w *linked) Cleanup(ctx context.Context, _ *client.DB) error {
+func (w *linkedClusters) Cleanup(ctx context.Context, _ *client.DB) error {
 	err := w.o.Links.Drop(ctx)
 	for _, c := range w.o.Links.Clusters {
 		err = errors.Join(err, w.scratch.Cleanup(ctx, c.DB))
