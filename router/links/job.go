@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -155,9 +154,13 @@ func (s *Service) deleteRecords(ctx context.Context, prefix string) error {
 }
 
 func (r *runner) renewLease(ctx context.Context, req api.HoldRequest) error {
-	id := fsm.LeaseID{Reader: [16]byte([]byte(strings.Repeat("link", 4)))}
-	at := hlc.Timestamp(cmp.Or(r.captured.Load(), r.now()))
-	return r.e.ChangeLease(ctx, fsm.Lease{ID: id, At: at, Seconds: req.Seconds, Owner: "links"})
+	return r.e.ChangeLease(ctx, captureLease(cmp.Or(r.captured.Load(), r.now()), req.Seconds))
+}
+
+// captureLease covers all collections, including future ones. It follows the present closely.
+func captureLease(at uint64, seconds uint32) fsm.Lease {
+	id := fsm.LeaseID{Reader: [16]byte([]byte("capture of links"))}
+	return fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: seconds, Owner: "links"}
 }
 
 // inTurn runs a function that uses the progress or the states.

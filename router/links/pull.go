@@ -118,13 +118,13 @@ func (p *puller) step(ctx context.Context) error {
 	if reply.Resync {
 		p.e.Log.Warn("link was away for too long, and resynchronizes", "link", p.link.Name)
 	}
-	if reply.Catalog != p.catalog {
+	if p.wait = min(max(2*p.wait, minWait), maxWait); count > 0 || reply.Catalog > p.catalog {
+		p.wait = minWait
+	}
+	if reply.Catalog > p.catalog {
 		if err := p.receiveDefinitions(ctx, reply); err != nil {
 			return err
 		}
-	}
-	if p.wait = min(max(2*p.wait, minWait), maxWait); count > 0 {
-		p.wait = minWait
 	}
 	inSnapshot := len(reply.Position.Token) == 0
 	err = p.apply(ctx, transactions, func(b *batch) {

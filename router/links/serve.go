@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -23,8 +24,10 @@ const (
 	// maxWait bounds how long a pull waits for a change.
 	maxWait = 5 * time.Second
 	// confirmEvery is the longest interval at which a source stores the position of a target.
-	confirmEvery   = 30 * time.Second
-	defaultAbsence = 7 * 24 * time.Hour
+	confirmEvery = 30 * time.Second
+	// A reply ends after the commit that reaches one of these. A backlog needs a round trip for each.
+	pageDocs, pageBytes = 4000, 4 << 20
+	defaultAbsence      = 7 * 24 * time.Hour
 )
 
 func maxAbsence(link *placement.Link) time.Duration {
@@ -176,8 +179,13 @@ func (s *Service) changes(ctx context.Context, link *placement.Link, req *api.Pu
 		w.reply.Batch = compress(api.Append(nil, &w.batch))
 	}
 	v := s.view()
+	if req.Catalog == 0 { // another node may have sent later definitions than this one has
+		if v, err = s.refresh(ctx); err != nil {
+			return nil, err
+		}
+	}
 	w.reply.Cluster, w.reply.ClusterName, w.reply.Catalog = v.ClusterID, v.Links.Name, v.Catalog
-	if req.Catalog != v.Catalog {
+	if v.Catalog > req.Catalog {
 		w.reply.Definitions, w.reply.Warnings = describe(v, link)
 	}
 	return w.reply, nil
@@ -208,7 +216,7 @@ func (w *sender) resume(ctx context.Context, peer peerRecord, req *api.PullReque
 	if len(from.Cursor) > 0 {
 		return w.scan(ctx, from)
 	}
-	return w.follow(ctx, from, min(time.Duration(req.WaitMillis)*time.Millisecond, maxWait, confirmInterval(w.link)))
+	return w.follow(ctx, from, req.Catalog, min(time.Duration(req.WaitMillis)*time.Millisecond, maxWait, confirmInterval(w.link)))
 }
 
 // confirm moves the target's history lease, and stores its record.
@@ -244,18 +252,18 @@ func (w *sender) scan(ctx context.Context, from api.PullPosition) error {
 }
 
 // follow sends the next changes of the states.
-func (w *sender) follow(ctx context.Context, from api.PullPosition, wait time.Duration) error {
-	req := &api.WatchRequest{
-		Collection: api.LinkStates, From: from.Token, After: from.Time, MaxEvents: 2 * batchDocs, MaxBytes: batchBytes, WaitMillis: uint32(wait.Milliseconds()),
-	}
-	page, e := w.node.Watch(ctx, req)
+func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint64, wait time.Duration) error {
+	req := &api.WatchRequest{Collection: api.LinkStates, From: from.Token, After: from.Time, MaxEvents: pageDocs, MaxBytes: pageBytes}
+	page, e := w.await(ctx, *req, catalog, wait)
 	if e == nil && len(page.Events) == 0 {
 		// No record says how far the capture is. What it has stored by now is in the next page.
 		through, p, err := w.capturedThrough(ctx)
 		if err != nil {
 			return err
 		}
-		req.From, req.WaitMillis = page.Until, 0
+		if len(page.Until) > 0 {
+			req.From = page.Until
+		}
 		if page, e = w.node.Watch(ctx, req); e == nil && !page.More {
 			w.reply.Through = through
 		}
@@ -293,6 +301,24 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, wait time.Du
 	}
 	slices.SortStableFunc(w.batch.Changes, func(a, b api.PullChange) int { return cmp.Compare(a.Transaction, b.Transaction) })
 	return nil
+}
+
+// await waits for changes of the states. A change of the catalog, such as a demotion, ends it with an empty page.
+func (w *sender) await(ctx context.Context, req api.WatchRequest, catalog uint64, wait time.Duration) (*api.WatchPage, *api.Error) {
+	waiting, stop := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer stop()
+	watcher.Go(func() {
+		_, _ = w.e.Opts.Placement.WaitFor(waiting, func(v *placement.View) bool { return v.Catalog > catalog })
+		stop()
+	})
+	req.WaitMillis = uint32(wait.Milliseconds())
+	page, e := w.node.Watch(waiting, &req)
+	if waiting.Err() != nil && ctx.Err() == nil {
+		return new(api.WatchPage), nil
+	}
+	return page, e
 }
 
 // add adds a state to the batch. Of a document outside the filter it sends only the version vector, by which
