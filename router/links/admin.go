@@ -201,9 +201,14 @@ func (s *Service) add(ctx context.Context, link placement.Link, dryRun bool) (*p
 		return nil, err
 	}
 	// Later writes must count as writes: a counter would take an increment for its value before the link.
-	return v, await(ctx, func() (bool, error) {
+	return v, s.awaitRunner(ctx, v.Links.Version)
+}
+
+// awaitRunner waits until the job runs a version of the links. An earlier runner can then commit nothing.
+func (s *Service) awaitRunner(ctx context.Context, version uint64) error {
+	return await(ctx, func() (bool, error) {
 		p, _, err := s.loadProgress(ctx)
-		return p.Version >= v.Links.Version, err
+		return p.Version >= version, err
 	})
 }
 
@@ -218,10 +223,7 @@ func (s *Service) setState(ctx context.Context, action, name string, state place
 	if err != nil || state != placement.LinkPaused {
 		return err
 	}
-	return await(ctx, func() (bool, error) { // the previous runner can then commit nothing
-		p, _, err := s.loadProgress(ctx)
-		return p.Version >= v.Links.Version, err
-	})
+	return s.awaitRunner(ctx, v.Links.Version)
 }
 
 // drop ends a link at its target, or else at its source, whose target may be gone.

@@ -80,11 +80,15 @@ func (p *puller) applyTogether(ctx context.Context, all []transaction, finish fu
 		var contended []*target
 		for attempt := range maxAttempts {
 			if contended, err = p.attempt(ctx, all, finish, contended); !isConflict(err) {
-				break
+				return err
 			}
 			router.Pause(ctx, time.Duration(attempt)*5*time.Millisecond)
+			// Writers must not wait for the locks while the capture works off a backlog.
+			if err := p.captureThrough(ctx, uint64(hlc.Timestamp(p.now()).Add(-time.Second))); err != nil {
+				return err
+			}
 		}
-		return err
+		return errUncaptured // the last error may name a document, and the status needs no read permission
 	})
 }
 

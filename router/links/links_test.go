@@ -12,10 +12,12 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/login"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 func TestTwoWayMergesAndListsConflicts(t *testing.T) {
@@ -295,6 +297,53 @@ func TestStandby(t *testing.T) {
 		if items, _ := spare.view().Collection("items"); len(items.IndexInfos()) != 0 {
 			t.Errorf("the drop of the index has not followed: %+v", items.IndexInfos())
 		}
+	})
+}
+
+func TestSpecialCollectionsFollowAStandby(t *testing.T) {
+	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
+		main, spare := c[0], c[1]
+		setPolicy := func(name, kind string, body []byte) api.AlterRequest {
+			return api.AlterRequest{Name: name, Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: kind, Body: body}}
+		}
+		main.write(`users/u {}`, `orders/o {"user":"u"}`)
+		for _, req := range []api.AlterRequest{
+			{Name: "events", Action: api.AlterCreateStreams},
+			{Name: "keys", Action: api.AlterCreate, Policy: api.PolicyChange{Kind: api.PolicyKeyVault, Body: doc.EmptyMap()}},
+			{Name: "recent", Action: api.AlterCreateView, View: api.View{On: "orders"}},
+			{Name: "orders", Action: api.AlterCreateIndex, Index: api.IndexInfo{Spec: routertest.By("user")}},
+			setPolicy("orders", api.PolicyReferences, reference.Encode([]reference.Reference{{Field: "user", To: "users", OnDelete: reference.Cascade}})),
+		} {
+			main.must(main.alter(req))
+		}
+		main.write(`keys/k {"key":"material"}`)
+		for range 2 {
+			main.must(main.node.Transact(t.Context(), session.Options{}, func(tx *session.Tx) error {
+				_, err := tx.Append(t.Context(), "events", &api.StreamAppend{Stream: "s", AnyVersion: true, Events: []api.NewEvent{{Type: "happened"}}})
+				return err
+			}))
+		}
+		spare.pullFrom(main, api.LinkSpec{All: true, Standby: true})
+		spare.await("the reference has followed", func() bool {
+			orders, ok := spare.view().Collection("orders")
+			return ok && len(orders.References()) == 1
+		})
+		main.write(`users/u`)
+		main.must(main.transact(`orders/p {"user":"v"}`, `users/v {}`))
+		w.settle()
+		spare.has("orders", `p {"user":"v"}`)
+		if events := spare.bodies("events"); len(events) != 2 || !maps.Equal(events, main.bodies("events")) {
+			t.Errorf("the standby has the events %v", events)
+		}
+		status := spare.status(main)
+		if len(status.Warnings) != 1 || !strings.Contains(status.Warnings[0], "key vault") || spare.stores("material") || status.Parked != 0 {
+			t.Errorf("the status: %+v", status)
+		}
+		if spare.view().ViewNamed("recent") == nil {
+			t.Error("the view has not followed")
+		}
+		main.must(main.alter(api.AlterRequest{Name: "recent", Action: api.AlterDropView}))
+		spare.await("the view is dropped", func() bool { return spare.view().ViewNamed("recent") == nil })
 	})
 }
 

@@ -264,6 +264,21 @@ func TestExpireEnds(t *testing.T) {
 	}
 }
 
+// A standby gets the deletes of its primary.
+func TestNoExpiryOnStandby(t *testing.T) {
+	c := NewFakeCluster(t, 1, 1)
+	c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: "a", Body: Value(t, `{}`)})
+	spec := By("seen")
+	spec.Expires = true
+	c.CreateIndex(t, "items", spec)
+	for version, standby := range []bool{true, false} {
+		c.Place(placement.Command{SetLinks: &placement.SetLinks{Request: c.RequestID(), Links: placement.Links{Version: uint64(version), Standby: standby}}})
+		if n := len(Component[*Tasks](c.Nodes["n1"].Router).ttlJobs(c.Places.View())); (n == 0) != standby {
+			t.Errorf("standby: %v, and %d jobs", standby, n)
+		}
+	}
+}
+
 // TestExpiryChecksCatalog: a leader that has not yet heard of a longer lifetime deletes nothing.
 func TestExpiryChecksCatalog(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
