@@ -177,6 +177,9 @@ func TestLinkErrorsNameTheirCause(t *testing.T) {
 	}
 	failsWith := func(text string) {
 		t.Helper()
+		if t.Failed() {
+			t.FailNow()
+		}
 		eventually(t, text+" in the status", time.Minute, func() bool {
 			link, err := target.Link(ctx, "l")
 			return err == nil && strings.Contains(link.Error, text)
@@ -243,7 +246,8 @@ func TestLinkOperations(t *testing.T) {
 	must(t, err)
 	us.serves(t, "GET", "metrics", "", `idb_link_lag_seconds{[^}]*link="l"`)
 	id := us.serves(t, "GET", "v1/conflicts?collection=posts", "", `^200 {"conflicts":\[{"id":"([^"]+)"`)
-	us.serves(t, "GET", "v1/conflicts/"+id, "", `^200 .*"path":\["title"\].*"winner":{"cluster":"us",.*"value":"b"},"loser":{"cluster":"eu",.*"value":"a"}`)
+	us.serves(t, "GET", "v1/conflicts/"+id, "", `^200 .*"path":\["title"\].*{"cluster":"eu","time":"\d+","value":"a"}`)
+	us.says(t, 0, `(?m)^(winner|loser) +us at .*: "b"$`, "conflict", "show", id)
 	us.serves(t, "POST", "v1/conflicts/"+id+"/resolve", `{"keep":"eu"}`, `^204 `)
 	us.says(t, 0, `"title":"a"`, "get", "posts", "p")
 

@@ -173,7 +173,7 @@ secure_cluster() {
     idb cert cluster "$1" --dir "$3" &&
         start_node "$1" --id "$1" --data "$WORK/data/$1" --client-addr "$2:7400" --peer-addr "$2:7401" --http-addr "$2:7402" \
             --tls-ca "$3/ca.pem" --tls-cert "$3/$1.pem" --tls-key "$3/$1.key" &&
-        IDB_TLS_CA=$3/ca.pem idb cluster init --addr "$2:7400" --nodes "$2:7400" --shards 2 &&
+        IDB_TLS_CA=$3/ca.pem idb cluster init --nodes "$2:7400" --shards 2 &&
         idb user create ada --role admin --password-file ada.password --addr "$addr"
 }
 

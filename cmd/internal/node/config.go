@@ -119,6 +119,8 @@ type Config struct {
 	// peerAddr, if not nil, knows where other nodes listen, before the cluster
 	// is asked: the nodes of one process may get new ports at every start.
 	peerAddr func(id string) (addr string, ok bool)
+	// plainDial is Dial without this cluster's TLS, if it has any.
+	plainDial certs.Dialer
 	// otherPorts is the advice when a port is in use; empty: the port's flag.
 	otherPorts string
 	// placementsLeft counts the nodes of this process whose placement replica has not started. The last one

@@ -45,7 +45,11 @@ func (n *Node) dialLink(ctx context.Context, source *api.LinkSource) (clusterlin
 func (n *Node) dialSourceNode(ctx context.Context, source *api.LinkSource, addr string) (*wire.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, linkDialTime)
 	defer cancel()
-	dial := certs.Dialer(func(ctx context.Context, _ string) (net.Conn, error) { return n.cfg.Dial(ctx, addr) })
+	plain := n.cfg.plainDial // another cluster has its own CA, and must not see this node's certificate
+	if plain == nil {
+		plain = n.cfg.Dial
+	}
+	dial := certs.Dialer(func(ctx context.Context, _ string) (net.Conn, error) { return plain(ctx, addr) })
 	if source.TLS {
 		store, err := certs.Trusting(source.CA)
 		if err != nil {

@@ -110,6 +110,7 @@ func (c *Config) encrypt() error {
 		}
 		return store.Listen(l), nil
 	}
+	c.plainDial = c.Dial
 	c.Dial = store.Dial(c.Dial, c.TLS.mode() == TLSAccept)
 	return nil
 }
