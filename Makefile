@@ -186,6 +186,11 @@ regions: ## five nodes in three distant regions: write latency, and idb verify w
 sinks: ## a webhook receiver and a Kafka broker are down for a minute, and the node that runs their sinks is killed
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -run TestSinksOutlastOutage -outage 1m
 
+PARTITION ?= 10m
+.PHONY: linklag
+linklag: ## the lag of a link at 500 writes a second and 100 ms round trip, and its recovery from a PARTITION
+	$(GO) test ./cmd/idb -count 1 -v -timeout 1h -run '^TestLinkLag$$' -link-partition $(PARTITION)
+
 .PHONY: live
 live: ## latency, memory and CPU of 5,000 live subscribers on three nodes, and what they cost writers (two minutes)
 	$(GO) test ./cmd/internal/proof/chaos -count 1 -v -timeout 30m -run '^TestLiveFanOut$$' -filters 1000
@@ -233,6 +238,10 @@ mutants: ## break the product in every way of fsm/mutant; the tests have to noti
 sim: ## SEEDS random disasters in virtual time, from FIRST on, and all scenarios; SEED=n: that one; LOAD=a,b: only these workloads; MOVES=1: partitions move too; MAINTENANCE=1: index builds, restores and idb check
 	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h $(if $(SEED),-run TestSeeds -v -seed $(SEED),-run 'TestSeeds|TestScenarios' -seeds $(SEEDS) -first $(FIRST)) $(if $(LOAD),-load $(LOAD)) $(if $(MOVES),-moves) $(if $(MAINTENANCE),-maintenance)
 
+.PHONY: linksim
+linksim: ## SEEDS random failure scenarios of three linked clusters in virtual time, from FIRST on
+	@cd cmd/internal/proof/sim && GODEBUG=tracebacklabels=1 GOGC=400 $(GO) test -timeout 2h -run TestLinkSeeds -linkseeds $(SEEDS) -first $(FIRST)
+
 .PHONY: soak
 soak: ## mixed load and random kills for SOAKTIME, judged by checkers
 	SOAKTIME=$(SOAKTIME) bash scripts/soak.sh
@@ -251,6 +260,7 @@ dashboard-test: build ## type check, lint, and the dashboard in a browser on a r
 	diff -r bin/dashboard bin/built
 	cd $(WEB) && node --test test/dashboard.test.js
 	cd $(WEB) && node --test test/ask.test.js
+	cd $(WEB) && node --test test/links.test.js
 
 .PHONY: sso
 sso: build ## idb login, PyMongo and scim2-tester against a real identity provider (needs npm, Python and Chromium)

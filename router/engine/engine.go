@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,6 +60,8 @@ type Engine struct {
 	Tasks   *tasks.Tasks
 	Admin   *admin.Service
 	Advisor *advisor.Advisor
+	// AwaitLinks waits until the merge states of links have every acknowledged write. Package links sets it.
+	AwaitLinks func(context.Context) error
 
 	// Observer records requests and metrics for insights.
 	Observer    insight.Observer

@@ -117,7 +117,9 @@ func portOf(o *wire.Observation) int {
 
 // awaits says that requests of a kind wait for news, as long as there are none: how long they take
 // says nothing of the node.
-func awaits(k api.Kind) bool { return k == api.KindTopology || k == api.KindWatch || k == api.KindLive }
+func awaits(k api.Kind) bool {
+	return k == api.KindTopology || k == api.KindWatch || k == api.KindLive || k == api.KindPull
+}
 
 // load counts a client's request in what api.NodeLoad tells.
 func (m *metrics) load(took time.Duration) {
@@ -263,6 +265,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("idb_transactions_running", "Commits in progress, including those already acknowledged to the client.", float64(s.Running))
 	out.query(n.engine.Reads.QueryStats())
 	out.consumers(n)
+	out.linkedClusters(n)
 	out.live(n.engine.Live.Stats())
 	out.log(n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile

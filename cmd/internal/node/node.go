@@ -28,6 +28,7 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/httpapi"
 	"github.com/impossibledb/idb/router/jobs"
+	clusterlinks "github.com/impossibledb/idb/router/links"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/router/native"
 	"github.com/impossibledb/idb/router/running"
@@ -72,6 +73,8 @@ type Node struct {
 	tracer     trace.Tracer
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
+
+	clusterLinks *clusterlinks.Service
 
 	listeners ports
 	httpAPI   *httpapi.Server
@@ -325,6 +328,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.history = openMetricHistory(n)
 	n.queries = openQueryHistory(n)
+	n.clusterLinks = clusterlinks.New(n.engine, n.dialLink)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
