@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -145,7 +146,7 @@ func documentedType(message string, f schemaField) string {
 	}
 	switch f.Name {
 	case "Now", "Time", "CreatedAt", "UpdatedAt", "AtTime", "Clock":
-		if message != "RecoveryInfo" && message != "DataKey" { // their times are in Unix milliseconds
+		if !slices.Contains([]string{"RecoveryInfo", "DataKey", "InsightPoint", "MetricSample"}, message) { // their times are in Unix milliseconds
 			return "time"
 		}
 	}

@@ -88,7 +88,18 @@ func (s *scanExecution) findVisible() (Operator, *api.Error) {
 	if f.query.Sort != nil && f.past.ID != "" {
 		f.past.Key, _ = f.query.Sort.AppendKey(nil, doc.EmptyMap(), doc.Meta{ID: f.past.ID}) // the cursor's ID is valid
 	}
-	return &topK{f: f, query: f.query, first: int(want.Limit), maxBytes: min(s.bytesLeft, scanMemory/2>>s.shrink), noBody: s.req.NoBody}, nil
+	return visibleScan{&topK{f: f, query: f.query, first: int(want.Limit), maxBytes: min(s.bytesLeft, scanMemory/2>>s.shrink), noBody: s.req.NoBody}}, nil
+}
+
+// visibleScan records its find as a query, so that the index advisor sees which indexes a policy needs.
+type visibleScan struct{ *topK }
+
+func (o visibleScan) Next(ctx context.Context, out *Batch) error {
+	err := o.topK.Next(ctx, out)
+	if err == nil && len(out.Docs) > 0 {
+		o.f.r.recordQuery(o.f.want, o.f, &api.FindPage{Docs: out.Docs}, nil)
+	}
+	return err
 }
 
 // countVisible counts the documents that a policy's filter admits.
