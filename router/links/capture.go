@@ -262,18 +262,18 @@ func (r *runner) rulesOf(collection string) merge.Rules {
 
 // capturedThrough returns a timestamp up to which the stored states have all local writes, or 0. Unlike the
 // stored progress, it advances while nothing is written.
-func (s *Service) capturedThrough(ctx context.Context) (uint64, progress, error) {
+func (s *Service) capturedThrough(ctx context.Context) (uint64, error) {
 	p, _, err := s.loadProgress(ctx)
 	if err != nil || p.through() == 0 {
-		return 0, p, err
+		return 0, err
 	}
 	page, err := s.readFeed(ctx, &p, api.WatchRequest{MaxEvents: 1, NoBody: true})
 	if codeOf(err) == api.CodeHistoryExpired || err == nil && len(page.Events) > 0 {
-		return p.Captured, p, nil
+		return p.Captured, nil
 	} else if err != nil {
-		return 0, p, err
+		return 0, err
 	}
-	return page.Time, p, nil
+	return page.Time, nil
 }
 
 // awaitCapture waits until the states have every acknowledged write.
@@ -286,7 +286,7 @@ func (s *Service) awaitCapture(ctx context.Context) error {
 		if coverageOf(&s.view().Links).isEmpty() {
 			return true, nil
 		}
-		through, _, err := s.capturedThrough(ctx)
+		through, err := s.capturedThrough(ctx)
 		return through >= at, err
 	})
 }

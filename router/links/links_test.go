@@ -248,6 +248,27 @@ func TestCatalogChangesAndLostHistory(t *testing.T) {
 	})
 }
 
+// A switchover relies on the warning, and its source may never have been idle.
+func TestEveryReplyReportsOversizeDocuments(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/large {"text":"` + strings.Repeat("x", 63<<10) + `"}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		pull := api.PullRequest{Protocol: api.LinkProtocol, Cluster: us.view().ClusterID, Link: "eu", Catalog: eu.view().Catalog}
+		for _, page := range []string{"snapshot", "changes"} {
+			reply, e := eu.Pull(t.Context(), eu.node, &pull)
+			eu.must(e)
+			if !reply.Oversize {
+				t.Errorf("the page of the %s does not report the document", page)
+			}
+			pull.Position = reply.Position
+			eu.write(`items/` + page + ` {}`)
+			eu.must(eu.awaitCapture(t.Context()))
+		}
+	})
+}
+
 func TestStandby(t *testing.T) {
 	inWorld(t, "main spare", func(t *testing.T, w *world, c ...*cluster) {
 		main, spare := c[0], c[1]

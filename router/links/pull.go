@@ -135,9 +135,7 @@ func (p *puller) step(ctx context.Context) error {
 			s.Position, s.Contact, s.Error, s.Code = reply.Position, p.now(), "", api.CodeOK
 			s.Applied, s.Resyncing = max(s.Applied, reply.Through), s.Resyncing && inSnapshot
 			s.LagMillis, s.Received = reply.LagMillis+uint64(time.Since(received).Milliseconds()), s.Received+uint64(count)
-			// Only an idle source checks all of its documents.
-			s.Oversize = reply.Oversize || s.Oversize && count > 0
-			s.Warnings = p.warnings()
+			s.Oversize, s.Warnings = reply.Oversize, p.warnings()
 		})
 	})
 	if err != nil {

@@ -175,6 +175,12 @@ func (s *Service) changes(ctx context.Context, link *placement.Link, req *api.Pu
 	if err != nil {
 		return nil, err
 	}
+	// Read after the page, so that it has every document that is missing up to reply.Through.
+	p, _, err := s.loadProgress(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w.reply.Oversize = p.Oversize > 0
 	if len(w.batch.Changes) > 0 {
 		w.reply.Batch = compress(api.Append(nil, &w.batch))
 	}
@@ -257,7 +263,7 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint
 	page, e := w.await(ctx, *req, catalog, wait)
 	if e == nil && len(page.Events) == 0 {
 		// No record says how far the capture is. What it has stored by now is in the next page.
-		through, p, err := w.capturedThrough(ctx)
+		through, err := w.capturedThrough(ctx)
 		if err != nil {
 			return err
 		}
@@ -267,7 +273,6 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint
 		if page, e = w.node.Watch(ctx, req); e == nil && !page.More {
 			w.reply.Through = through
 		}
-		w.reply.Oversize = p.Oversize > 0
 	}
 	if e != nil {
 		return e
@@ -286,7 +291,6 @@ func (w *sender) follow(ctx context.Context, from api.PullPosition, catalog uint
 		if !event.More {
 			w.reply.Through = max(w.reply.Through, record.Through)
 		}
-		w.reply.Oversize = w.reply.Oversize || record.Oversize
 		if record.Unchanged || record.From == w.link.Cluster {
 			continue
 		}
