@@ -176,6 +176,31 @@ func TestParking(t *testing.T) {
 	})
 }
 
+func TestTombstonesOutlastParkedChanges(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		us.write(`items/own {"n":1}`)
+		us.setSchema("items", `{"validator":{"n":{"$gte":0}}}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		eu.must(eu.transact(`items/bad {"n":-1}`, `items/deleted {"n":1}`))
+		for i := range 45 { // more than batchBytes, so the delete is retried by itself
+			eu.write(fmt.Sprintf(`items/%d {"n":-1,"text":"%s"}`, i, strings.Repeat("x", 25<<10)))
+		}
+		w.settle()
+		eu.write(`items/deleted`)
+		w.settle()
+		retry := api.LinksRequest{Action: api.LinksRetry, Name: "eu"}
+		us.do(retry)
+		time.Sleep(2 * collectEvery)
+		us.setSchema("items", "")
+		us.do(retry)
+		if got := us.bodies("items"); got["bad"] == "" || got["deleted"] != "" {
+			t.Errorf("bad is %q, and deleted is %q", got["bad"], got["deleted"])
+		}
+	})
+}
+
 func TestTombstonesOutlastAnAbsence(t *testing.T) {
 	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
 		eu, us := c[0], c[1]

@@ -111,7 +111,9 @@ func (r *runner) sourcesHave(e *entry) bool {
 		if _, covered := link.Settings(e.Collection); !covered || link.Outgoing || !link.Exists() {
 			continue
 		}
-		if !slices.Contains(e.Holders, link.Cluster) || r.progress.Pulls[linkPrefix(link)].Contact < e.storedAt {
+		// A retry may apply a tombstone before an older state of its document, which stays parked.
+		pull := r.progress.Pulls[linkPrefix(link)]
+		if !slices.Contains(e.Holders, link.Cluster) || pull.Contact < e.storedAt || pull.Parked > 0 {
 			return false
 		}
 	}
