@@ -247,6 +247,10 @@ func (p *puller) writeDocuments(ctx context.Context, b *batch, name string, targ
 			return errUncaptured // the drop
 		}
 		if !slices.ContainsFunc(targets, func(t *target) bool { return t.state.Body() != nil }) {
+			// No read guards these tombstones, so the capture must not skip a write that precedes the commit.
+			for _, t := range targets {
+				t.At = max(t.accounted, b.progress.Captured)
+			}
 			return nil
 		}
 		if err := p.createCollection(ctx, name); err != nil {
