@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -226,12 +227,15 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 
 // checkStandby rejects a link whose target would lack some of the source's data.
 func checkStandby(link *LinkInfo, o SwitchoverOptions) error {
+	filtered := slices.ContainsFunc(link.Spec.Collections, func(c api.LinkCollection) bool { return len(c.Filter) > 0 })
 	var problem string
 	switch {
 	case !link.Spec.Standby:
 		problem = "was not created for a standby"
 	case link.Parked > 0:
 		problem = fmt.Sprintf("has %d parked changes (see idb link parked)", link.Parked)
+	case (!link.Spec.All || filtered) && !o.IgnoreWarnings:
+		problem = "does not replicate everything (--ignore-warnings proceeds): it names its collections, or has a filter"
 	case len(link.Warnings) > 0 && !o.IgnoreWarnings:
 		problem = "does not replicate everything (--ignore-warnings proceeds): " + strings.Join(link.Warnings, "; ")
 	default:
