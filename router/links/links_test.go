@@ -176,6 +176,31 @@ func TestParking(t *testing.T) {
 	})
 }
 
+func TestTombstonesOutlastParkedChanges(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		us.write(`items/own {"n":1}`)
+		us.setSchema("items", `{"validator":{"n":{"$gte":0}}}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		eu.must(eu.transact(`items/bad {"n":-1}`, `items/deleted {"n":1}`))
+		for i := range 45 { // more than batchBytes, so the delete is retried by itself
+			eu.write(fmt.Sprintf(`items/%d {"n":-1,"text":"%s"}`, i, strings.Repeat("x", 25<<10)))
+		}
+		w.settle()
+		eu.write(`items/deleted`)
+		w.settle()
+		retry := api.LinksRequest{Action: api.LinksRetry, Name: "eu"}
+		us.do(retry)
+		time.Sleep(2 * collectEvery)
+		us.setSchema("items", "")
+		us.do(retry)
+		if got := us.bodies("items"); got["bad"] == "" || got["deleted"] != "" {
+			t.Errorf("bad is %q, and deleted is %q", got["bad"], got["deleted"])
+		}
+	})
+}
+
 func TestTombstonesOutlastAnAbsence(t *testing.T) {
 	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
 		eu, us := c[0], c[1]
@@ -245,6 +270,27 @@ func TestCatalogChangesAndLostHistory(t *testing.T) {
 		eu.write(`things/large {}`)
 		us.await("the warning ends", func() bool { return len(us.status(eu).Warnings) == 0 })
 		us.has("things", `b {"n":3}`, `large {}`)
+	})
+}
+
+// A switchover relies on the warning, and its source may never have been idle.
+func TestEveryReplyReportsOversizeDocuments(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/large {"text":"` + strings.Repeat("x", 63<<10) + `"}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		pull := api.PullRequest{Protocol: api.LinkProtocol, Cluster: us.view().ClusterID, Link: "eu", Catalog: eu.view().Catalog}
+		for _, page := range []string{"snapshot", "changes"} {
+			reply, e := eu.Pull(t.Context(), eu.node, &pull)
+			eu.must(e)
+			if !reply.Oversize {
+				t.Errorf("the page of the %s does not report the document", page)
+			}
+			pull.Position = reply.Position
+			eu.write(`items/` + page + ` {}`)
+			eu.must(eu.awaitCapture(t.Context()))
+		}
 	})
 }
 
