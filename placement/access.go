@@ -121,7 +121,11 @@ func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*
 				continue
 			}
 			for i := range r.Grants {
-				if g := &r.Grants[i]; g.Rights&rights != 0 && g.Covers(collection) && !yield(g) {
+				g := &r.Grants[i]
+				if IsLinkCollection(collection) && (g.On != "*" || g.Prefix != "") {
+					continue
+				}
+				if g.Rights&rights != 0 && g.Covers(collection) && !yield(g) {
 					return
 				}
 			}

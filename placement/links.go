@@ -75,6 +75,10 @@ func (l *Link) Settings(name string) (api.LinkCollection, bool) {
 
 func isSystem(name string) bool { return strings.HasPrefix(name, "system.") }
 
+// IsLinkCollection reports whether links keep their records in a collection. Those have copies of any
+// document under other IDs, so only a grant on all documents of the cluster covers them.
+func IsLinkCollection(name string) bool { return name == api.LinkRecords || name == api.LinkStates }
+
 // ReadOnly returns why only links may write to the collection of a name, or "".
 func (l *Links) ReadOnly(name string) string {
 	if isSystem(name) {

@@ -236,6 +236,10 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 		if n.on == api.SessionRecords && c.keepsRecords(req) {
 			continue
 		}
+		// A changed state would be replicated without validation, and a missing tombstone brings a document back.
+		if placement.IsLinkCollection(of) && n.rights&api.RightRead == 0 && !v.Allowed(u, api.RightOperate, "") {
+			return Denial(u.Name, api.RightOperate, "")
+		}
 		whole := v.Allowed(u, n.rights, of)
 		if !whole {
 			prefixes := v.Prefixes(u, n.rights, of)

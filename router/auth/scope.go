@@ -60,7 +60,7 @@ func (c *Principal) scope(v *placement.View) Scope {
 // Has reports whether the scope has a permission on a whole collection, or on the cluster if the name is
 // empty. A user whom an access policy restricts has none on that collection, and cannot read the cluster.
 func (s Scope) Has(rights api.Rights, collection string) bool {
-	if collection != "" && s.Restricted(collection) {
+	if collection != "" && s.Restricted(collection) || placement.IsLinkCollection(collection) && s.Restricted("") {
 		rights &^= api.RightRead | api.RightWrite | api.RightManage
 	} else if collection == "" && rights&api.RightRead != 0 && s.Restricted("") {
 		rights &^= api.RightRead

@@ -416,6 +416,18 @@ func TestPermissions(t *testing.T) {
 		us.pullFrom(eu, items(api.LinkCollection{}))
 		w.settle()
 		us.has("items", `a {}`)
+		for name, grant := range map[string]api.Grant{
+			"prefix":  {Rights: api.RightRead, On: "*", Prefix: stateKey("items", "a")[:1]},
+			"pattern": {Rights: api.RightRead, On: "s*"},
+			"writer":  {Rights: api.RightWrite, On: "*"},
+		} {
+			eu.addUser(name, grant)
+			narrow := eu.e.SessionOf(auth.As(t.Context(), auth.Identity{User: name}))
+			_, e := narrow.Get(t.Context(), &api.GetRequest{Collection: api.LinkStates, IDs: []string{stateKey("items", "a")}})
+			eu.fails(e, api.CodeNotAllowed, "permission")
+			_, e = narrow.Write(t.Context(), &api.WriteRequest{Collection: api.LinkRecords, Items: []api.WriteItem{writeOf(progressID, nil)}})
+			eu.fails(e, api.CodeNotAllowed, "permission")
+		}
 		user := eu.e.SessionOf(auth.As(t.Context(), auth.Identity{User: "link"}))
 		for action := api.LinksList; action <= api.LinksForget; action++ {
 			if _, e := eu.Links(t.Context(), user, &api.LinksRequest{Action: action}); action != api.LinksResolve {
