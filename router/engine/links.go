@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/hook"
@@ -81,21 +82,57 @@ func (x *erasure) isLinkCopy(v *fsm.Stored, superseded hlc.Timestamp) bool {
 		ID         []byte `json:"id"`
 		Through    *int64 `json:"through"` // only a merge state has it
 		Deleted    uint64 `json:"deleted"`
+		State      []byte `json:"state"`
+		Conflict   []byte `json:"conflict"`
 	}
 	if doc.Raw(v.Body).Decode(&record) != nil || len(record.ID) == 0 {
 		return false
 	}
-	var h *hit
-	if c, ok := x.view.Collection(record.Collection); ok {
-		h = x.erased[documentKey{c.ID, string(record.ID)}]
+	c, ok := x.view.Collection(record.Collection)
+	if !ok {
+		c = &placement.Collection{Name: record.Collection}
+	}
+	matches := func() bool {
+		if ok && x.erased[documentKey{c.ID, string(record.ID)}] != nil || x.mentions(v.Body) {
+			return true
+		}
+		// The collection has never had a parked change, and its history may be shorter than that of the copies.
+		selectors := x.selectorsOf(x.view, c)
+		return len(selectors) > 0 && slices.ContainsFunc(linkedBodies(record.State, record.Conflict), func(body doc.Raw) bool {
+			return x.isSelected(selectors, string(record.ID), body)
+		})
 	}
 	if superseded != 0 || record.Through == nil {
-		return h != nil || x.mentions(v.Body)
+		return matches()
 	}
 	// While a link covers the collection, the current state is the tombstone or a later document.
 	linked := slices.ContainsFunc(x.view.Links.All, func(l placement.Link) bool {
 		_, covered := l.Settings(record.Collection)
 		return covered && l.Exists()
 	})
-	return !linked && record.Deleted == 0 && (h != nil || x.mentions(v.Body))
+	return !linked && record.Deleted == 0 && matches()
+}
+
+// linkedBodies returns the values of an encoded merge state or conflict, each as a document.
+func linkedBodies(state, conflict []byte) (bodies []doc.Raw) {
+	add := func(path []string, value doc.Raw) {
+		if len(value) == 0 {
+			return
+		}
+		for _, name := range slices.Backward(path) {
+			value, _ = merge.Pick(doc.EmptyMap(), []string{name}, value) // it fails only without an object
+		}
+		bodies = append(bodies, value)
+	}
+	if s, err := merge.Decode(state); err == nil {
+		add(nil, s.Body())
+		for _, c := range s.Conflicts() {
+			add(c.Path, c.Loser.Value)
+		}
+	}
+	if c := new(api.Conflict); api.Decode(conflict, c) == nil {
+		add(c.Path, c.Winner.Value)
+		add(c.Path, c.Loser.Value)
+	}
+	return bodies
 }

@@ -461,6 +461,27 @@ func TestErasure(t *testing.T) {
 	})
 }
 
+func TestErasureOfAParkedChange(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		us.write(`items/own {"n":1}`)
+		us.setSchema("items", `{"validator":{"n":{"$gte":0}}}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		eu.write(`items/a {"by":"ann","n":-1}`, `items/b {"by":"bob","n":-1}`)
+		w.settle()
+		selector := api.Selector{Collection: "items", Path: "by", Digests: [][]byte{api.ValueDigest("erase", routertest.Value(t, `"ann"`))}}
+		_, e := us.node.SubmitJob(t.Context(), &api.JobSubmission{ID: "erase", Kind: api.JobErase, Args: encode(api.EraseArgs{Selectors: []api.Selector{selector}, KeepFiles: true})})
+		us.must(e)
+		info, e := us.node.Job(t.Context(), "erase", 30*time.Second)
+		us.must(e)
+		parked := us.do(api.LinksRequest{Action: api.LinksParked, Name: "eu"}).Parked
+		if info.State != api.JobSucceeded || len(parked) != 1 || parked[0].Document != "b" {
+			t.Errorf("job: %+v; parked: %+v", info, parked)
+		}
+	})
+}
+
 func FuzzBatch(f *testing.F) {
 	f.Add(api.Append(nil, &api.PullBatch{Changes: []api.PullChange{{Collection: "items", Key: stateKey("items", "a"), State: []byte(`{"eu":1}`)}}}))
 	p := &puller{link: &placement.Link{Spec: api.LinkSpec{All: true}}}
