@@ -54,9 +54,17 @@ func (s *Service) administer(ctx context.Context, user *engine.Session, req *api
 		if err != nil {
 			return nil, err
 		}
-		return s.listParked(ctx, user, linkPrefix(link), req.After)
+		reply, err := s.listParked(ctx, user, linkPrefix(link), req.After)
+		if err != nil {
+			return nil, err
+		}
+		return reply, recordReads(s, user, api.KindLinks, reply.Parked, func(c api.ParkedChange) string { return c.Collection })
 	case api.LinksConflicts:
-		return s.listConflicts(ctx, user, req)
+		reply, err := s.listConflicts(ctx, user, req)
+		if err != nil {
+			return nil, err
+		}
+		return reply, recordReads(s, user, api.KindLinks, reply.Conflicts, func(c api.Conflict) string { return c.Collection })
 	case api.LinksResolve:
 		return &api.LinksReply{}, s.resolve(ctx, user, req)
 	case api.LinksCreate:

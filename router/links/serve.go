@@ -53,6 +53,9 @@ func (s *Service) Pull(ctx context.Context, user *engine.Session, req *api.PullR
 }
 
 func (s *Service) pull(ctx context.Context, user *engine.Session, req *api.PullRequest) (*api.PullReply, error) {
+	if req.Action == api.PullOpen || req.Action == api.PullClose { // they change the catalog
+		ctx = s.e.Auth.WithActor(ctx, user.Principal(), api.KindLinks)
+	}
 	v, e := s.e.ReadyView()
 	switch {
 	case e != nil:
@@ -82,7 +85,7 @@ func (s *Service) pull(ctx context.Context, user *engine.Session, req *api.PullR
 	if req.Action == api.PullClose {
 		return &api.PullReply{}, s.close(ctx, req)
 	}
-	reply, err := s.changes(ctx, link, req)
+	reply, err := s.changes(ctx, user, link, req)
 	return reply, cmp.Or(mayReplicate(user, &link.Spec), err) // the request has waited
 }
 
@@ -156,7 +159,7 @@ type sender struct {
 	filters map[string]*query.Filter
 }
 
-func (s *Service) changes(ctx context.Context, link *placement.Link, req *api.PullRequest) (*api.PullReply, error) {
+func (s *Service) changes(ctx context.Context, user *engine.Session, link *placement.Link, req *api.PullRequest) (*api.PullReply, error) {
 	var peer peerRecord
 	if _, err := s.load(ctx, linkPrefix(link)+"peer", &peer); err != nil {
 		return nil, err
@@ -173,6 +176,9 @@ func (s *Service) changes(ctx context.Context, link *placement.Link, req *api.Pu
 		err = w.begin(ctx, peer)
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := recordReads(s, user, api.KindPull, w.batch.Changes, func(c api.PullChange) string { return c.Collection }); err != nil {
 		return nil, err
 	}
 	if len(w.batch.Changes) > 0 {

@@ -119,6 +119,20 @@ func (s *Service) scanPage(ctx context.Context, req api.ScanRequest) (docs []api
 	return append(docs, last.Docs...), last.Cursor, nil
 }
 
+// recordReads records the read of each audited collection that has one of some items.
+func recordReads[T any](s *Service, user *engine.Session, kind api.Kind, items []T, collection func(T) string) error {
+	recorded := map[string]bool{"": true}
+	for _, item := range items {
+		if name := collection(item); !recorded[name] {
+			recorded[name] = true
+			if e := s.e.Auth.RecordRead(user.Principal(), kind, &api.WatchRequest{Collection: name}); e != nil {
+				return e
+			}
+		}
+	}
+	return nil
+}
+
 // incoming returns the link of a name by which this cluster pulls.
 func incoming(all *placement.Links, name string) (*placement.Link, error) {
 	i := slices.IndexFunc(all.All, func(l placement.Link) bool { return !l.Outgoing && l.Exists() && l.Name == name })
