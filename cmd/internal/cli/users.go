@@ -93,6 +93,7 @@ Permissions on collections:
   read       read documents, their history and their changes
   write      insert, update and delete documents
   manage     create, change and drop collections and indexes
+  replicate  pull all documents over a link, regardless of access policies
 
 Permissions on the cluster (--on '*'):
   operate    manage nodes, settings, scheduled backups and other users' queries
