@@ -462,6 +462,18 @@ func TestPermissions(t *testing.T) {
 		us.pullFrom(eu, items(api.LinkCollection{}))
 		w.settle()
 		us.has("items", `a {}`)
+		for name, grant := range map[string]api.Grant{
+			"prefix":  {Rights: api.RightRead, On: "*", Prefix: stateKey("items", "a")[:1]},
+			"pattern": {Rights: api.RightRead, On: "s*"},
+			"writer":  {Rights: api.RightWrite, On: "*"},
+		} {
+			eu.addUser(name, grant)
+			narrow := eu.e.SessionOf(auth.As(t.Context(), auth.Identity{User: name}))
+			_, e := narrow.Get(t.Context(), &api.GetRequest{Collection: api.LinkStates, IDs: []string{stateKey("items", "a")}})
+			eu.fails(e, api.CodeNotAllowed, "permission")
+			_, e = narrow.Write(t.Context(), &api.WriteRequest{Collection: api.LinkRecords, Items: []api.WriteItem{writeOf(progressID, nil)}})
+			eu.fails(e, api.CodeNotAllowed, "permission")
+		}
 		user := eu.e.SessionOf(auth.As(t.Context(), auth.Identity{User: "link"}))
 		for action := api.LinksList; action <= api.LinksForget; action++ {
 			if _, e := eu.Links(t.Context(), user, &api.LinksRequest{Action: action}); action != api.LinksResolve {
@@ -491,6 +503,27 @@ func TestErasure(t *testing.T) {
 				t.Errorf("%s: %+v; the text is stored: %v", each.name, info, each.stores("planted"))
 			}
 			each.has("items", `b {"by":"bob"}`)
+		}
+	})
+}
+
+func TestErasureOfAParkedChange(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		us.write(`items/own {"n":1}`)
+		us.setSchema("items", `{"validator":{"n":{"$gte":0}}}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		eu.write(`items/a {"by":"ann","n":-1}`, `items/b {"by":"bob","n":-1}`)
+		w.settle()
+		selector := api.Selector{Collection: "items", Path: "by", Digests: [][]byte{api.ValueDigest("erase", routertest.Value(t, `"ann"`))}}
+		_, e := us.node.SubmitJob(t.Context(), &api.JobSubmission{ID: "erase", Kind: api.JobErase, Args: encode(api.EraseArgs{Selectors: []api.Selector{selector}, KeepFiles: true})})
+		us.must(e)
+		info, e := us.node.Job(t.Context(), "erase", 30*time.Second)
+		us.must(e)
+		parked := us.do(api.LinksRequest{Action: api.LinksParked, Name: "eu"}).Parked
+		if info.State != api.JobSucceeded || len(parked) != 1 || parked[0].Document != "b" {
+			t.Errorf("job: %+v; parked: %+v", info, parked)
 		}
 	})
 }
