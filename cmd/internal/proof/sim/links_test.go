@@ -5,6 +5,8 @@ import (
 	"flag"
 	"fmt"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 )
 
 var linkSeedsFlag = flag.Int("linkseeds", 5, "how many seeds of linked clusters to run, from -first on")
@@ -18,8 +20,8 @@ func TestLinkSeeds(t *testing.T) {
 				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog()) })
 				if err := res.Err(); err != nil {
 					t.Errorf("%s\n%v\nto run it again: make linksim SEEDS=1 FIRST=%d", res, err, seed)
-				} else if *linkSeedsFlag == 1 {
-					t.Logf("%s\n%v", res, res.Verdicts)
+				} else if testing.Verbose() {
+					t.Logf("%s\n%v", res, workload.Text(res.Verdicts))
 				}
 			})
 		}

@@ -169,7 +169,7 @@ func (w *linkedClusters) readBoth(ctx context.Context, db *client.DB) history.Ou
 
 // Final waits until the clusters have the same documents, and the links have nothing to apply.
 func (w *linkedClusters) Final(ctx context.Context, _ *client.DB) error {
-	w.rest = history.Verdict{Checker: "convergence", Judged: fmt.Sprintf("%d clusters", len(w.o.Links.Clusters))}
+	w.rest = history.Verdict{Checker: "convergence"}
 	deadline := time.Now().Add(convergeWithin)
 	bounded, cancel := context.WithDeadline(ctx, deadline.Add(convergeWithin))
 	defer cancel()
@@ -208,8 +208,9 @@ func (w *linkedClusters) compareAtRest(ctx context.Context) (*history.Anomaly, e
 		}
 	}
 	after, err := w.o.Links.await(ctx)
-	if anomaly == nil && after != before {
-		anomaly = &history.Anomaly{Name: "echo", Text: fmt.Sprintf("the links received %d changes in %v without any write", after-before, quietFor)}
+	w.rest.Judged = fmt.Sprintf("%d clusters, %d changes received, %d resynchronizations", len(w.o.Links.Clusters), after.Received, after.Resyncs)
+	if anomaly == nil && after.Received != before.Received {
+		anomaly = &history.Anomaly{Name: "echo", Text: fmt.Sprintf("the links received %d changes in %v without any write", after.Received-before.Received, quietFor)}
 	}
 	return anomaly, errors.Join(errBefore, err)
 }

@@ -70,17 +70,18 @@ func (ls *Links) Drop(ctx context.Context) (err error) {
 	return err
 }
 
-// await waits until every link has caught up with its source, and returns how many
-// changes they have received in all.
-func (ls *Links) await(ctx context.Context) (received uint64, err error) {
+// await waits until every link has caught up with its source, and returns the sums
+// of their Received and Resyncs.
+func (ls *Links) await(ctx context.Context) (sum client.LinkInfo, err error) {
 	for _, l := range ls.created {
 		info, err := l.target.DB.AwaitLink(ctx, l.source.DB, l.name)
 		if err != nil {
-			return 0, l.failed(err)
+			return sum, l.failed(err)
 		}
-		received += info.Received
+		sum.Received += info.Received
+		sum.Resyncs += info.Resyncs
 	}
-	return received, nil
+	return sum, nil
 }
 
 // losers returns the strings in the losing values of all clusters' conflicts.
