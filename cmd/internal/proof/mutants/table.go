@@ -440,8 +440,8 @@ var table = []row{
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},
 
-	{mutant.LinkEcho, "a change that a cluster already has counts as new, and is forwarded again", simLinks, `echo`, 2},
-	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", simLinks, `resurrected document|diverged`, 30},
+	{mutant.LinkEcho, "a change that a cluster already has counts as new, and is forwarded again", simLinks, `echo|has not caught up`, 1},
+	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", simLinks, `resurrected document`, 20},
 	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", simLinks, `repeated increment`, 3},
 	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},

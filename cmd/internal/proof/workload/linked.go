@@ -171,7 +171,7 @@ func (w *linkedClusters) readBoth(ctx context.Context, db *client.DB) history.Ou
 func (w *linkedClusters) Final(ctx context.Context, _ *client.DB) error {
 	w.rest = history.Verdict{Checker: "convergence"}
 	deadline := time.Now().Add(convergeWithin)
-	bounded, cancel := context.WithDeadline(ctx, deadline.Add(convergeWithin))
+	bounded, cancel := context.WithDeadline(ctx, deadline.Add(5*quietFor))
 	defer cancel()
 	anomaly, err := w.compareAtRest(bounded)
 	for (err != nil || anomaly != nil) && time.Now().Before(deadline) && ctx.Err() == nil {
