@@ -86,7 +86,7 @@ var httpDecisions = map[string]httpDecision{
 	"forgetCluster":   {"DELETE /v1/link-peers/none", "operate", false},
 	"promote":         {"POST /v1/standby/promote {}", "operate", true},
 	"demote":          {"POST /v1/standby/demote {}", "operate", true},
-	"listConflicts":   {"GET /v1/conflicts", anyUser, false}, // those of readable collections
+	"listConflicts":   {"GET /v1/conflicts?collection=secret", readAll, false},
 	"getConflict":     {"GET /v1/conflicts/0", anyUser, false},
 	"resolveConflict": {`POST /v1/conflicts/0/resolve {"keep":"loser"}`, anyUser, false},
 

@@ -37,10 +37,9 @@
   }
 
   async function load(): Promise<void> {
-    const before = status?.conflictCount ?? 0
     status = (await call('GET', 'links')) as Status
     // A list that is being read does not change by itself.
-    if (!conflicts.length && status.conflictCount !== before) await loadConflicts()
+    if (!conflicts.length && status.conflictCount) await loadConflicts()
   }
 
   async function change(link: Link, action: string): Promise<void> {
@@ -57,7 +56,7 @@
     let loading: Promise<void> | undefined
     const poll = () => document.hidden || (loading ??= show(load).finally(() => (loading = undefined)))
     const timer = setInterval(poll, 2000)
-    void show(loadConflicts).then(poll)
+    poll()
     return () => clearInterval(timer)
   })
 </script>
@@ -113,12 +112,13 @@
       {/each}
     </div>
   {:else}
-    <p class="muted">No conflicts.</p>
+    {#if status?.conflictCount === 0}<p class="muted">No conflicts.</p>{/if}
   {/each}
   {#if cursor}<button onclick={() => show(() => loadConflicts(cursor))}>More</button>{/if}
 </section>
 
 <style>
+  .lead { margin-bottom: 12px; }
   h3 { overflow-wrap: anywhere; }
   .picks { margin: 8px 0 24px; }
 </style>
