@@ -88,7 +88,7 @@ var httpDecisions = map[string]httpDecision{
 	"forgetCluster":   {"DELETE /v1/link-peers/none", "operate", false},
 	"promote":         {"POST /v1/standby/promote {}", "operate", true},
 	"demote":          {"POST /v1/standby/demote {}", "operate", true},
-	"listConflicts":   {"GET /v1/conflicts", readAll, false},
+	"listConflicts":   {"GET /v1/conflicts?collection=secret", readAll, false},
 	"getConflict":     {"GET /v1/conflicts/0", anyUser, false},
 	"resolveConflict": {`POST /v1/conflicts/0/resolve {"keep":"loser"}`, anyUser, false},
 
