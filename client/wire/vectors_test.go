@@ -625,6 +625,8 @@ func valueJSON(v reflect.Value, name string) json.RawMessage {
 			return json.RawMessage(strconv.Quote(strconv.FormatUint(v.Uint(), 10)))
 		}
 		return json.RawMessage(strconv.FormatUint(v.Uint(), 10))
+	case reflect.Int64:
+		return json.RawMessage(strconv.FormatInt(v.Int(), 10))
 	case reflect.Bool:
 		return json.RawMessage(strconv.FormatBool(v.Bool()))
 	case reflect.String:

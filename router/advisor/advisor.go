@@ -162,12 +162,11 @@ func (j *job) Cancel(context.Context, *api.JobInfo) (string, error) {
 }
 
 func (j *job) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
-	began := time.Now()
 	err := j.step(ctx)
 	state := api.JobIdle
 	if err != nil {
 		state = api.JobRetrying
 	}
-	run.Wait(state, max(Interval, 2*time.Since(began))) // replays on a large collection take long
+	run.Wait(state, Interval)
 	return nil, false, err
 }

@@ -119,7 +119,7 @@ func (t *round) isIdle(e *entry) bool {
 
 // decide logs a decision, and then carries it out.
 func (t *round) decide(ctx context.Context, e *entry, to phase, report api.IndexReport) error {
-	report.UnixMilli = uint64(t.now.UnixMilli())
+	report.UnixMilli = uint64(t.reads.Opts.Clock.Now().Time().UnixMilli())
 	e.Phase, e.Pending = to, true
 	t.record.Decisions = append(t.record.Decisions, report)
 	if err := t.save(ctx, t.record); err != nil {

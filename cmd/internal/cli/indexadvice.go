@@ -41,7 +41,7 @@ Examples:
   idb index mode cities advise`,
 			Flags: clientFlags(
 				&cli.UintFlag{Name: "max-indexes", Usage: "at most `N` automatic indexes; 0 restores the default", DefaultText: "16"},
-				&cli.StringFlag{Name: "max-space", Usage: "`SIZE` of all automatic indexes; 0 restores the default", DefaultText: "twice the collection"},
+				&cli.StringFlag{Name: "max-space", Usage: "`SIZE` of all automatic indexes; 0 resets it", DefaultText: "twice the collection"},
 				&cli.StringFlag{Name: "unused-after", Usage: "`DURATION` without a query after which an index is unused", DefaultText: "7d"},
 			),
 			Action: a.indexMode,

@@ -125,7 +125,7 @@ var decisions = map[api.Kind]struct {
 	api.KindCreateIndex:      {&api.CreateIndexRequest{Collection: "secret"}, "manage"},
 	api.KindChangeIndex:      {&api.ChangeIndexRequest{Collection: "secret"}, "manage"},
 	api.KindIndexes:          {&api.IndexesRequest{Collection: "secret"}, "read|manage"},
-	api.KindIndexAdvice:      {&api.IndexAdviceRequest{Collection: "secret"}, "read|manage"},
+	api.KindIndexAdvice:      {&api.IndexAdviceRequest{Collection: "secret"}, readAll + "|manage"},
 	api.KindAlter:            {&api.AlterRequest{Name: "secret"}, "manage"},
 	api.KindDescribe:         {&api.DescribeRequest{}, anyUser}, // definitions: TestOneCatalog
 	api.KindEncryption:       {&api.EncryptionRequest{}, "operate|monitor"},

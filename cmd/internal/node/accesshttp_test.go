@@ -59,7 +59,7 @@ var httpDecisions = map[string]httpDecision{
 	"createIndex":      {`POST secret/indexes {"fields":[{"path":"n"}]}`, "manage", false},
 	"alterIndex":       {`PATCH secret/indexes/none {"hidden":true}`, "manage", false},
 	"dropIndex":        {"DELETE secret/indexes/none", "manage", false},
-	"getIndexAdvice":   {"GET secret/indexing", "read|manage", false},
+	"getIndexAdvice":   {"GET secret/indexing", readAll + "|manage", false},
 	"setIndexing":      {`PUT secret/indexing {"mode":"advise"}`, "manage", false},
 	"getPolicy":        {"GET secret/policy", "read|manage", false},
 	"setPolicy":        {"PUT secret/policy " + secretPolicy, "manage", false},

@@ -533,7 +533,6 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return errors.New("node: already stopping")
 	}
-	_ = n.queries.save(ctx, false) // a failure loses only the last minute
 	n.handOver(ctx)
 	return n.close(ctx)
 }
@@ -588,6 +587,7 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 	n.bg.Wait()
 	if n.stopping.Load() && ctx.Err() == nil { // a graceful shutdown
 		_ = n.history.save(ctx) // a failure loses only the last minutes
+		_ = n.queries.save(ctx, false)
 	}
 	if n.places != nil {
 		n.places.Close()

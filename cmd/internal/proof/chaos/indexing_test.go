@@ -95,14 +95,14 @@ func TestAutomaticIndexing(t *testing.T) {
 // shift begins with the automatic indexes of the first load, changes the load, plants a harmful index, and
 // restarts each node on the way.
 func (r *indexRun) shift(initial []client.IndexInfo) {
+	for _, x := range r.indexInfos() {
+		r.must(nil, r.coll.DropIndex(r.t.Context(), x.Name))
+	}
 	for _, x := range initial {
 		r.must(r.coll.CreateIndex(r.t.Context(), x.Index))
-		r.must(nil, r.coll.AwaitIndex(r.t.Context(), x.Name))
 	}
-	for _, x := range r.indexInfos() {
-		if !x.Automatic {
-			r.must(nil, r.coll.DropIndex(r.t.Context(), x.Name))
-		}
+	for _, x := range initial {
+		r.must(nil, r.coll.AwaitIndex(r.t.Context(), x.Name))
 	}
 	r.setMode(time.Minute)
 	r.operations.Store(&r.w.after)
@@ -327,14 +327,17 @@ func (r *indexRun) await(what string, ok func() bool) {
 	}
 }
 
-// settle waits until the advisor has checked each index that it has published, and returns how long it took
-// to its last decision.
+// settle waits until the advisor has no proposal left and has checked each index that it has published. It
+// returns the time to its last decision.
 func (r *indexRun) settle() time.Duration {
 	began := time.Now()
 	var last time.Time
 	r.await("the last decision", func() bool {
-		all, indexes := r.decisions(), r.indexInfos()
-		if len(all) == 0 {
+		advice, err := r.coll.IndexAdvice(r.t.Context())
+		r.must(nil, err)
+		all, indexes := advice.Decisions, r.indexInfos()
+		pays := func(p client.IndexReport) bool { return p.GainMicros > 2*int64(p.WriteMicros) }
+		if len(all) == 0 || slices.ContainsFunc(advice.Proposals, pays) {
 			return false
 		}
 		last = time.UnixMilli(int64(all[len(all)-1].UnixMilli))
