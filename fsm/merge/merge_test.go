@@ -3,7 +3,6 @@ package merge
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -186,9 +185,6 @@ func TestParseRules(t *testing.T) {
 		if _, err := ParseRules(strings.Fields(specs)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.30s: got %v, want %q", specs, err, want)
 		}
-	}
-	if got := mustRules(t, "prefer:us a.b=prefer:eu c=prefer:us").Preferred(); !slices.Equal(got, []string{"eu", "us"}) {
-		t.Errorf("preferred: %v", got)
 	}
 }
 

@@ -3,7 +3,6 @@ package merge
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -115,19 +114,6 @@ func (r *Rules) add(path []string, rule Rules) error {
 		return errors.New("a field can have a rule only if the objects that contain it have the rule merge or prefer")
 	}
 	return nil
-}
-
-// Preferred returns the clusters that the rules name, sorted.
-func (r Rules) Preferred() []string {
-	var names []string
-	if r.prefer != "" {
-		names = append(names, r.prefer)
-	}
-	for field := range maps.Values(r.fields) {
-		names = append(names, field.Preferred()...)
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // field returns the rules for a field of the object that r is for.
