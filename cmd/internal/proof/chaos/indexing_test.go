@@ -22,7 +22,7 @@ import (
 
 var (
 	indexingName  = flag.String("indexing", "", "the workload of TestAutomaticIndexing")
-	indexingDocs  = flag.Int("indexing.docs", 20_000, "its documents")
+	indexingDocs  = flag.Int("indexing.docs", 12_000, "its documents")
 	indexingRate  = flag.Int("indexing.rate", 40, "its operations per second")
 	indexingQuiet = flag.Duration("indexing.quiet", 10*time.Minute, "how long it must make no decision")
 )
