@@ -79,9 +79,13 @@
               {@render evidence(r)}
               <td class="end">
                 {#if r.action === 'create'}
-                  <Act small label="Create" title="Create {r.name}" command={createCommand(r)} run={() => apply(data.createProposed(collection, r))} />
+                  <Act small label="Create" title="Create {r.name}" command={createCommand(r)} run={() => apply(data.createProposed(collection, r))}>
+                    <p>The index is built in the background.</p>
+                  </Act>
                 {:else}
-                  <Act small danger label="Drop" title="Drop {r.name}" command={command('index', 'drop', collection, r.name)} run={() => apply(data.changeIndex(collection, r.name, 'drop'))} />
+                  <Act small danger label="Drop" title="Drop {r.name}" command={command('index', 'drop', collection, r.name)} run={() => apply(data.changeIndex(collection, r.name, 'drop'))}>
+                    <p>Queries that use the index become slower.</p>
+                  </Act>
                 {/if}
               </td>
             </tr>
