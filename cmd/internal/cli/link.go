@@ -24,7 +24,7 @@ func (a *app) linkCommand() *cli.Command {
 		return &cli.StringFlag{Name: "source", Usage: "`ADDRESS` of the other cluster; a URL may have its own user and CA"}
 	}
 	targetAddr := func() cli.Flag {
-		return &cli.StringFlag{Name: "target-addr", Usage: "`HOST:PORT,...` at which the source reaches this cluster", DefaultText: "as advertised"}
+		return &cli.StringFlag{Name: "target-addr", Usage: "`HOST:PORT,...` of this cluster, for the source", DefaultText: "as advertised"}
 	}
 	return &cli.Command{
 		Name: "link", Category: documents,
@@ -52,7 +52,7 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				&cli.StringSliceFlag{Name: "filter", Usage: "`COLLECTION:JSON`: link only matching documents (repeatable)"},
 				&cli.BoolFlag{Name: "no-definitions", Usage: "do not replicate indexes, schemas and policies"},
 				&cli.StringFlag{Name: "max-absence", Usage: "`DURATION` without contact before a resynchronization", Value: "7d"},
-				&cli.StringFlag{Name: "source-addr", Usage: "`HOST:PORT,...` at which this cluster reaches the source", DefaultText: "as advertised"},
+				&cli.StringFlag{Name: "source-addr", Usage: "`HOST:PORT,...` of the source, for this cluster", DefaultText: "as advertised"},
 				targetAddr(),
 				&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the initial copy; exit with 7 on timeout", DefaultText: "no wait"}),
 			command("list", "", "list the links, with their state and lag",

@@ -234,7 +234,7 @@ func TestBashCompletion(t *testing.T) {
 	for _, tc := range []struct{ words, want string }{
 		{`idb cl`, "cluster"},
 		{`idb cluster st`, "status"},
-		{`idb --addr 127.0.0.1 : 1 cluster s`, "status settings"},
+		{`idb --addr 127.0.0.1 : 1 cluster s`, "status settings spread"},
 		{`idb cluster status --output = j`, ""}, // one word, --output=j: no candidates
 		{`idb cluster status --output j`, "json"},
 	} {

@@ -81,7 +81,7 @@ Examples:
 			&cli.IntFlag{Name: "nodes", Usage: "`N`: number of nodes with --local, 3 to 9", DefaultText: "5"},
 			&cli.StringFlag{Name: "faults", Usage: "`KIND,...`: " + strings.Join(chaos.Kinds, ", ") + ", all or none", DefaultText: "all"},
 			&cli.BoolFlag{Name: "maintenance", Usage: "with --local: add index builds, restores, resizing and idb check"},
-			&cli.StringFlag{Name: "linked", Usage: "`HOST:PORT,...`: test links with these clusters; one node of each"},
+			&cli.StringFlag{Name: "linked", Usage: "`ADDR,...`: test links with these clusters; one node of each"},
 			&cli.StringFlag{Name: "report", Usage: "`FILE.html`: write a report with the timeline and anomalies, and FILE.json"},
 			&cli.Uint64Flag{Name: "seed", Usage: "`N`: random seed for the clients", DefaultText: "from the clock"},
 			&cli.BoolFlag{Name: "clean", Usage: "only drop the collections that interrupted runs left behind"},
