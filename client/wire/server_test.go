@@ -134,7 +134,7 @@ func TestPeerPort(t *testing.T) {
 			t.Errorf("a client asks for %v: %v", kind, err)
 		}
 	}
-	for _, kind := range []api.Kind{0, 49, 52, 128, 255} {
+	for _, kind := range []api.Kind{0, 49, 52, 200, 255} {
 		if _, err := client.Call(ctx, kind, nil); api.CodeOf(err) != api.CodeUnsupported {
 			t.Errorf("kind %d: %v", kind, err)
 		}
