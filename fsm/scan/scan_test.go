@@ -30,6 +30,7 @@ func sampleRequest() *Request {
 	q.Span = Span{Group: 3, In: fsm.Range{Collection: 5, Prefix: "p", Partitions: []placement.PartitionID{1, 270}, Epoch: 4}, At: 99, After: "c", NoBody: true, Limit: 10, MaxBytes: 1000}
 	q.Keys = []fsm.ReadKey{{Partition: 1, Epoch: 4, Collection: 5, ID: "d"}}
 	q.Access = Access{Indexes: []uint32{6, 8}, Hint: "h", RequireIndex: true, Bare: true, PlanOnly: true, Budget: 11, Pick: 12}
+	q.Access.Static = true // as in every request of a released gateway
 	q.Filter = must(query.ParseFilter(value(`{"f":1}`), query.Options{}))
 	q.Sort = must(query.ParseSort(value(`{"s":1}`), query.Options{}))
 	q.Fields = must(query.ParseProjection(value(`{"p":1}`), query.Options{}))
@@ -57,7 +58,7 @@ func TestEncoding(t *testing.T) {
 	}
 	var back Request
 	err := back.DecodePeer(q.AppendPeer(nil))
-	if err != nil || hex.EncodeToString(back.AppendPeer(nil)) != request || !reflect.DeepEqual(back.Keys, q.Keys) {
+	if err != nil || hex.EncodeToString(back.AppendPeer(nil)) != request || !reflect.DeepEqual(back.Keys, q.Keys) || !back.Access.Static {
 		t.Errorf("%+v came back as %+v, %v", q, back, err)
 	}
 	groups := &Result{}
