@@ -310,7 +310,10 @@ type ChangesPage struct {
 // (package shardgroup). It refuses with CodeHistoryExpired if some changes behind
 // From are not known any more, or were never noted.
 func (m *Machine) Changes(q *ChangesQuery) (page *ChangesPage, err error) {
-	applied := m.Applied() // before the reader, which then has that entry
+	// Applied can lack the entry that has resolved a transaction whose locks the caller has seen released.
+	m.mu.RLock()
+	applied := m.meta.applied // before the reader, which then has that entry
+	m.mu.RUnlock()
 	r, err := m.reader()
 	if err != nil {
 		return nil, err

@@ -139,6 +139,21 @@ func (r *txnRig) ordered(from, to hlc.Timestamp) (text string) {
 	return text
 }
 
+// Apply releases a transaction's locks before it publishes the entry's index. A reader in between gets its changes.
+func TestChangesBeforeIndexIsPublished(t *testing.T) {
+	r := newTxnRig(t)
+	r.do(0, Command{Raise: &Raise{To: placement.Level2}})
+	r.put(100, 1, "first", `{}`)
+	r.do(0, Command{Mark: &Mark{To: 1}})
+	expect(t, "prepare", r.step(110, prepare(1, 1, writes(t, "late", `{}`))), txn.Prepared, 110)
+	prepared := r.Applied()
+	expect(t, "resolve", r.step(140, Txn{ID: txnID(1), Partition: 1, Resolve: &Resolve{Commit: true, At: 115}}), txn.Done, 0)
+	defer r.applied.Store(r.applied.Swap(prepared))
+	if got := r.ordered(105, 120); got != "115 late " {
+		t.Errorf("got %q, want the transaction's change", got)
+	}
+}
+
 // A transaction was prepared before a seal and commits after it, below what was
 // sealed. It has its place in the order, also for a reader that begins in between.
 func TestLateChange(t *testing.T) {
