@@ -1,0 +1,22 @@
+package cli
+
+import (
+	"slices"
+
+	"github.com/urfave/cli/v2"
+)
+
+const extensions = "Plugins"
+
+func (a *app) pluginCommand() *cli.Command {
+	return &cli.Command{
+		Name: "plugin", Category: extensions,
+		Usage: "write, publish, install and call plugins",
+		Description: `A plugin is a WebAssembly module that adds functions, write hooks, triggers, stored
+procedures or merge functions to a cluster. See docs/plugins.md and docs/marketplace.md.
+
+Examples:
+  idb plugin list`,
+		Subcommands: slices.Concat[[]*cli.Command](),
+	}
+}
