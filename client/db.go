@@ -388,6 +388,12 @@ func (db *DB) controlNamed(ctx context.Context, op, collection string, kind api.
 		if q.Action.Alters() {
 			mode = route.Write
 		}
+	case *api.CallRequest:
+		mode = route.Write
+	case *api.PluginsRequest:
+		if q.Action.Alters() {
+			mode = route.Write
+		}
 	case *api.LinksRequest:
 		if q.Action != api.LinksList && q.Action != api.LinksParked && q.Action != api.LinksConflicts {
 			mode = route.Write

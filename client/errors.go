@@ -185,6 +185,12 @@ func sentinel(code Code) error {
 		return ErrAlreadyExists
 	case api.CodeConsumerNotFound:
 		return ErrConsumerNotFound
+	case api.CodePluginNotFound:
+		return ErrPluginNotFound
+	case api.CodePluginRejected:
+		return ErrPluginRejected
+	case api.CodePluginFailed:
+		return ErrPluginFailed
 	case api.CodeWorkerFenced:
 		return ErrWorkerFenced
 	case api.CodeJobNotFound:

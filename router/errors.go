@@ -53,6 +53,9 @@ var errorTable = []errorRow{
 	{api.CodeNotLoggedIn, "NotLoggedIn", "Authentication is required, or the user name or password is wrong.", "Log in with `IDB_USER`, `user@` in the address, or `WithUser` in Go."},
 	{api.CodeNotAllowed, "NotAllowed", "None of the user's roles grants the required permission. Nothing was changed.", "Ask an administrator for the permission that the message names. `idb access why` explains the decision."},
 
+	{api.CodeBadPlugin, "BadPlugin", "The manifest, the module or a setting of a plugin is invalid. Nothing was changed.", "Correct the part that the message names."},
+	{api.CodePluginNotGranted, "PluginNotGranted", "The plugin needs capabilities that were not granted. Nothing was changed.", "Review the capabilities that the message names, and grant them."},
+
 	{api.CodeNotFound, "NotFound", "The document does not exist.", "Check the ID, or create the document."},
 	{api.CodeCollectionNotFound, "CollectionNotFound", "The collection does not exist or was dropped.", "Create it, or correct the name; the message suggests a similar one."},
 	{api.CodeVersionNotFound, "VersionNotFound", "The document never had that version, or did not exist at that time.", "List its versions with `idb history`."},
@@ -63,6 +66,8 @@ var errorTable = []errorRow{
 	{api.CodeDataKeyNotFound, "DataKeyNotFound", "The key vault lacks the data key. If the key was deleted, its values are unreadable.", "After a restore, import the key vault. Otherwise treat the value as erased."},
 	{api.CodeConditionFailed, "ConditionFailed", "A `require` of an HTTP transaction does not hold. Nothing was changed.", "Read the documents again, then decide."},
 	{api.CodeIndexNotFound, "IndexNotFound", "The index does not exist, or cannot serve the query.", "List the indexes with `idb index list`."},
+	{api.CodePluginNotFound, "PluginNotFound", "The plugin is not installed, or has no such function, procedure or trigger.", "List the plugins with `idb plugin list`."},
+	{api.CodePluginDisabled, "PluginDisabled", "The plugin is disabled. Nothing was changed.", "Enable it with `idb plugin enable`."},
 
 	{api.CodeVersionConflict, "VersionConflict", "The document is not at the version that the write expected. `Version` is the current one.", "Read the document again and retry."},
 	{api.CodeAlreadyExists, "AlreadyExists", "The write required a new document, but the document exists. `Version` is its version.", "Use another ID, or replace the document with `put`."},
@@ -81,6 +86,9 @@ var errorTable = []errorRow{
 	{api.CodeReferenceViolation, "ReferenceViolation", "The change would leave a reference without its target or its index. Nothing was changed.", "Create the referenced document first, or remove the referencing documents or the reference."},
 	{api.CodeMigrationConflict, "MigrationConflict", "The migration files do not fit the cluster's records or collections.", "See `idb migrate status`, and do as the message says."},
 	{api.CodeJobExists, "JobExists", "A job with the same ID and other arguments exists. Nothing was changed.", "Choose another ID."},
+	{api.CodePluginRejected, "PluginRejected", "A procedure or a function of a plugin rejected its input. Nothing was changed.", "Do as the plugin's message says."},
+	{api.CodePluginFailed, "PluginFailed", "A plugin trapped, exceeded a limit, returned an invalid result or tried to leave its grant. Nothing was changed.", "See `idb plugin logs`. Upgrade, roll back or disable the plugin."},
+	{api.CodePluginExists, "PluginExists", "The plugin is installed with another version or configuration. Nothing was changed.", "Use `idb plugin upgrade`."},
 	{api.CodeNoMajority, "NoMajority", "The membership change would leave a group without a quorum. Nothing was changed.", "Start the nodes that are down, wait for replica rebuilds to finish, or add a node. Then retry."},
 	{api.CodeNodeLost, "NodeLost", "The cluster was recovered without this node (`idb cluster recover`), or an upgrade was finalized while the node runs an older version.", "If the message asks for a newer version, upgrade the node and keep its data. Otherwise delete its data directory and let it join as a new node."},
 	{api.CodeIndexExists, "IndexExists", "An index with the same name or the same definition exists.", "Use the existing index, choose another name, or drop it."},
@@ -286,7 +294,7 @@ func IsFinal(c api.Code) bool {
 	switch c {
 	case api.CodeNotFound, api.CodeVersionNotFound, api.CodeHistoryExpired, api.CodeVersionConflict,
 		api.CodeAlreadyExists, api.CodeUpdateFailed, api.CodeDuplicateValue, api.CodeWriteRejected, api.CodeDocumentTooLarge, api.CodeTooDeep,
-		api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeNotAttempted, api.CodeReferenceViolation:
+		api.CodeBadRequest, api.CodeBadDocument, api.CodeBadUpdate, api.CodeNotAttempted, api.CodeReferenceViolation, api.CodePluginFailed:
 		return true
 	}
 	return c.Unknown()

@@ -23,14 +23,15 @@ const (
 
 	RightProvision Rights = 1 << 7 // see and change the users and groups of providers with SCIM
 	RightReplicate Rights = 1 << 8 // pull all changes over a link, regardless of access policies
+	RightExecute   Rights = 1 << 9 // call the functions and procedures of plugins; the grant is on names of plugins
 
-	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision | RightReplicate
+	allRights = RightRead | RightWrite | RightManage | RightOperate | RightUsers | RightMonitor | RightAudit | RightProvision | RightReplicate | RightExecute
 )
 
 var rightNames = []struct {
 	right Rights
 	name  string
-}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}}
+}{{RightRead, "read"}, {RightWrite, "write"}, {RightManage, "manage"}, {RightOperate, "operate"}, {RightUsers, "users"}, {RightMonitor, "monitor"}, {RightAudit, "audit"}, {RightProvision, "provision"}, {RightReplicate, "replicate"}, {RightExecute, "execute"}}
 
 // AllRights are the rights one by one.
 func AllRights() (all []Rights) {
@@ -61,7 +62,7 @@ func ParseRights(s string) (r Rights, err error) {
 			return n.name == strings.TrimSpace(name)
 		})
 		if i < 0 {
-			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit, provision or replicate)", strings.TrimSpace(name))
+			return 0, fmt.Errorf("unknown permission %q (use read, write, manage, operate, users, monitor, audit, provision, replicate or execute)", strings.TrimSpace(name))
 		}
 		r |= rightNames[i].right
 	}

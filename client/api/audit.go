@@ -52,7 +52,7 @@ const TrafficRecords = "system.traffic"
 // IsBookkeeping reports whether nodes maintain a collection for themselves.
 func IsBookkeeping(name string) bool {
 	return name == SessionRecords || name == ConsumerRecords || name == TrafficRecords || name == IndexingRecords ||
-		name == LinkRecords || name == LinkStates
+		name == LinkRecords || name == LinkStates || name == PluginRecords
 }
 
 // Audits reports whether AuditAll is on and applies to a collection.

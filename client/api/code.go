@@ -44,6 +44,9 @@ const (
 	CodeNotLoggedIn Code = 141 // the cluster has users, and the connection is none's; or name or password are wrong
 	CodeNotAllowed  Code = 142 // the user has not the right
 
+	CodeBadPlugin        Code = 150 // a manifest, a module or a setting is invalid
+	CodePluginNotGranted Code = 151 // a plugin needs capabilities that the request does not grant
+
 	CodeNotFound           Code = 200 // no such document
 	CodeCollectionNotFound Code = 201
 	CodeVersionNotFound    Code = 202 // the document never had that version, or did not exist at that time
@@ -54,6 +57,9 @@ const (
 	CodeDataKeyNotFound    Code = 207 // in a client: the key vault lacks the data key
 	CodeConditionFailed    Code = 208 // HTTP: a condition of a transaction does not hold
 	CodeIndexNotFound      Code = 220 // no such index, or none that the query may use
+
+	CodePluginNotFound Code = 230 // no such plugin, function, procedure or trigger
+	CodePluginDisabled Code = 231
 
 	CodeVersionConflict  Code = 300 // the document has another version than the write expected
 	CodeAlreadyExists    Code = 301 // insert, or if-absent, of a document that exists
@@ -72,6 +78,10 @@ const (
 
 	CodeReferenceViolation Code = 312 // the change would leave a reference without its target or its index
 	CodeMigrationConflict  Code = 313 // migrations do not fit the cluster's records or collections
+
+	CodePluginRejected Code = 317 // a function or a procedure has rejected its input
+	CodePluginFailed   Code = 318 // a plugin has trapped, exceeded a limit or left its grant
+	CodePluginExists   Code = 319 // another version or configuration is installed
 
 	CodeKeyVault Code = 340 // the operation would expose the history of a key vault
 

@@ -120,6 +120,8 @@ var kindNames = [256]string{
 	KindPull:             "pull",
 	KindLinkVerify:       "link_verify",
 	KindLinkDigests:      "link_digests",
+	KindPlugins:          "plugins",
+	KindCall:             "call",
 }
 
 var codeNames = map[Code]string{
@@ -146,6 +148,8 @@ var codeNames = map[Code]string{
 	CodeNotTrusted:          "not_trusted",
 	CodeNotLoggedIn:         "not_logged_in",
 	CodeNotAllowed:          "not_allowed",
+	CodeBadPlugin:           "bad_plugin",
+	CodePluginNotGranted:    "plugin_not_granted",
 	CodeNotFound:            "not_found",
 	CodeCollectionNotFound:  "collection_not_found",
 	CodeVersionNotFound:     "version_not_found",
@@ -156,6 +160,8 @@ var codeNames = map[Code]string{
 	CodeDataKeyNotFound:     "data_key_not_found",
 	CodeConditionFailed:     "condition_failed",
 	CodeIndexNotFound:       "index_not_found",
+	CodePluginNotFound:      "plugin_not_found",
+	CodePluginDisabled:      "plugin_disabled",
 	CodeVersionConflict:     "version_conflict",
 	CodeAlreadyExists:       "already_exists",
 	CodeUpdateFailed:        "update_failed",
@@ -170,6 +176,9 @@ var codeNames = map[Code]string{
 	CodeReferenceViolation:  "reference_violation",
 	CodeMigrationConflict:   "migration_conflict",
 	CodeJobExists:           "job_exists",
+	CodePluginRejected:      "plugin_rejected",
+	CodePluginFailed:        "plugin_failed",
+	CodePluginExists:        "plugin_exists",
 	CodeNoMajority:          "no_majority",
 	CodeNodeLost:            "node_lost",
 	CodeIndexExists:         "index_exists",
@@ -890,6 +899,50 @@ func (m *BalancerInfo) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *CallReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 2)
+	dst = appendDocument(dst, m.Result)
+	dst = msgp.AppendUint64(dst, m.Time)
+	return dst
+}
+
+func (m *CallReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *CallReply) decode(r *reader) {
+	outer := r.open()
+	m.Result = r.document()
+	m.Time = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *CallRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = appendDocument(dst, m.Input)
+	dst = m.RequestID.AppendTo(dst)
+	return dst
+}
+
+func (m *CallRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *CallRequest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Input = r.document()
+	m.RequestID.decode(r)
 	r.close(outer)
 }
 
@@ -6185,6 +6238,493 @@ func (m *PlannedStep) decode(r *reader) {
 }
 
 // AppendTo appends the encoding.
+func (m *PluginCapabilities) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = appendArray(dst, len(m.Read))
+	for i := range m.Read {
+		dst = msgp.AppendString(dst, m.Read[i])
+	}
+	dst = appendArray(dst, len(m.Write))
+	for i := range m.Write {
+		dst = msgp.AppendString(dst, m.Write[i])
+	}
+	dst = appendArray(dst, len(m.Hosts))
+	for i := range m.Hosts {
+		dst = msgp.AppendString(dst, m.Hosts[i])
+	}
+	return dst
+}
+
+func (m *PluginCapabilities) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginCapabilities) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Read, nil, "read", maxListed); m.Read != nil {
+		for i := range m.Read {
+			m.Read[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Write, nil, "write", maxListed); m.Write != nil {
+		for i := range m.Write {
+			m.Write[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Hosts, nil, "hosts", maxListed); m.Hosts != nil {
+		for i := range m.Hosts {
+			m.Hosts[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginHandler) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Description)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.Field)
+	dst = msgp.AppendString(dst, m.Cluster)
+	return dst
+}
+
+func (m *PluginHandler) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginHandler) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Description = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.Field = strings.Clone(r.string())
+	m.Cluster = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginInfo) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendBool(dst, m.Disabled)
+	dst = m.Current.AppendTo(dst)
+	if m.Previous == nil {
+		dst = msgp.AppendNil(dst)
+	} else {
+		dst = m.Previous.AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Triggers))
+	for i := range m.Triggers {
+		dst = m.Triggers[i].AppendTo(dst)
+	}
+	return dst
+}
+
+func (m *PluginInfo) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginInfo) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Disabled = r.bool()
+	m.Current.decode(r)
+	if r.skipNil() {
+		m.Previous = nil
+	} else {
+		m.Previous = new(PluginRelease)
+		m.Previous.decode(r)
+	}
+	if list := openList(r, &m.Triggers, nil, "triggers", maxListed); m.Triggers != nil {
+		for i := range m.Triggers {
+			m.Triggers[i].decode(r)
+		}
+		r.close(list)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginLogLine) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendString(dst, m.Node)
+	dst = msgp.AppendString(dst, m.Handler)
+	dst = msgp.AppendBool(dst, m.Failure)
+	dst = msgp.AppendString(dst, m.Message)
+	return dst
+}
+
+func (m *PluginLogLine) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginLogLine) decode(r *reader) {
+	outer := r.open()
+	m.Time = r.uint64()
+	m.Node = strings.Clone(r.string())
+	m.Handler = strings.Clone(r.string())
+	m.Failure = r.bool()
+	m.Message = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginManifest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 12)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Version)
+	dst = msgp.AppendUint64(dst, uint64(m.ABI))
+	dst = msgp.AppendString(dst, m.Description)
+	dst = msgp.AppendString(dst, m.License)
+	dst = appendArray(dst, len(m.Functions))
+	for i := range m.Functions {
+		dst = m.Functions[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Hooks))
+	for i := range m.Hooks {
+		dst = m.Hooks[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Triggers))
+	for i := range m.Triggers {
+		dst = m.Triggers[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Procedures))
+	for i := range m.Procedures {
+		dst = m.Procedures[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Merges))
+	for i := range m.Merges {
+		dst = m.Merges[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Settings))
+	for i := range m.Settings {
+		dst = m.Settings[i].AppendTo(dst)
+	}
+	dst = m.Capabilities.AppendTo(dst)
+	return dst
+}
+
+func (m *PluginManifest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginManifest) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Version = strings.Clone(r.string())
+	m.ABI = r.uint32()
+	m.Description = strings.Clone(r.string())
+	m.License = strings.Clone(r.string())
+	if list := openList(r, &m.Functions, nil, "functions", maxListed); m.Functions != nil {
+		for i := range m.Functions {
+			m.Functions[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Hooks, nil, "hooks", maxListed); m.Hooks != nil {
+		for i := range m.Hooks {
+			m.Hooks[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Triggers, nil, "triggers", maxListed); m.Triggers != nil {
+		for i := range m.Triggers {
+			m.Triggers[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Procedures, nil, "procedures", maxListed); m.Procedures != nil {
+		for i := range m.Procedures {
+			m.Procedures[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Merges, nil, "merges", maxListed); m.Merges != nil {
+		for i := range m.Merges {
+			m.Merges[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Settings, nil, "settings", maxListed); m.Settings != nil {
+		for i := range m.Settings {
+			m.Settings[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Capabilities.decode(r)
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginOrigin) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = msgp.AppendString(dst, m.Registry)
+	dst = msgp.AppendString(dst, m.Location)
+	dst = msgp.AppendString(dst, m.Publisher)
+	dst = msgp.AppendString(dst, m.PublisherKey)
+	dst = msgp.AppendString(dst, m.PackageHash)
+	return dst
+}
+
+func (m *PluginOrigin) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginOrigin) decode(r *reader) {
+	outer := r.open()
+	m.Registry = strings.Clone(r.string())
+	m.Location = strings.Clone(r.string())
+	m.Publisher = strings.Clone(r.string())
+	m.PublisherKey = strings.Clone(r.string())
+	m.PackageHash = strings.Clone(r.string())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginRelease) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = m.Manifest.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.ModuleHash)
+	dst = msgp.AppendUint64(dst, m.ModuleBytes)
+	dst = appendArray(dst, len(m.Settings))
+	for i := range m.Settings {
+		dst = m.Settings[i].AppendTo(dst)
+	}
+	dst = m.Grant.AppendTo(dst)
+	dst = m.Origin.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.User)
+	dst = msgp.AppendUint64(dst, m.Time)
+	return dst
+}
+
+func (m *PluginRelease) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginRelease) decode(r *reader) {
+	outer := r.open()
+	m.Manifest.decode(r)
+	m.ModuleHash = strings.Clone(r.string())
+	m.ModuleBytes = r.uint64()
+	if list := openList(r, &m.Settings, nil, "settings", maxListed); m.Settings != nil {
+		for i := range m.Settings {
+			m.Settings[i].decode(r)
+		}
+		r.close(list)
+	}
+	m.Grant.decode(r)
+	m.Origin.decode(r)
+	m.User = strings.Clone(r.string())
+	m.Time = r.uint64()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginSetting) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 6)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Type)
+	dst = msgp.AppendString(dst, m.Description)
+	dst = msgp.AppendString(dst, m.Default)
+	dst = msgp.AppendBool(dst, m.Required)
+	dst = msgp.AppendBool(dst, m.Secret)
+	return dst
+}
+
+func (m *PluginSetting) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginSetting) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Type = strings.Clone(r.string())
+	m.Description = strings.Clone(r.string())
+	m.Default = strings.Clone(r.string())
+	m.Required = r.bool()
+	m.Secret = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginSpec) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 5)
+	dst = m.Manifest.AppendTo(dst)
+	dst = msgp.AppendBytes(dst, m.Module)
+	dst = appendArray(dst, len(m.Settings))
+	for i := range m.Settings {
+		dst = m.Settings[i].AppendTo(dst)
+	}
+	dst = m.Grant.AppendTo(dst)
+	dst = m.Origin.AppendTo(dst)
+	return dst
+}
+
+func (m *PluginSpec) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginSpec) decode(r *reader) {
+	outer := r.open()
+	if r.skipNil() {
+		m.Manifest = PluginManifest{}
+	} else {
+		m.Manifest.decode(r)
+	}
+	m.Module = bytes.Clone(r.bytes())
+	if list := openList(r, &m.Settings, nil, "settings", maxListed); m.Settings != nil {
+		for i := range m.Settings {
+			m.Settings[i].decode(r)
+		}
+		r.close(list)
+	}
+	if r.skipNil() {
+		m.Grant = PluginCapabilities{}
+	} else {
+		m.Grant.decode(r)
+	}
+	if r.skipNil() {
+		m.Origin = PluginOrigin{}
+	} else {
+		m.Origin.decode(r)
+	}
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginValue) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 3)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Value)
+	dst = msgp.AppendBool(dst, m.Secret)
+	return dst
+}
+
+func (m *PluginValue) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginValue) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Value = strings.Clone(r.string())
+	m.Secret = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginsReply) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 4)
+	dst = appendArray(dst, len(m.Plugins))
+	for i := range m.Plugins {
+		dst = m.Plugins[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Logs))
+	for i := range m.Logs {
+		dst = m.Logs[i].AppendTo(dst)
+	}
+	dst = appendArray(dst, len(m.Missing))
+	for i := range m.Missing {
+		dst = msgp.AppendString(dst, m.Missing[i])
+	}
+	dst = msgp.AppendBytes(dst, m.Module)
+	return dst
+}
+
+func (m *PluginsReply) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginsReply) decode(r *reader) {
+	outer := r.open()
+	if list := openList(r, &m.Plugins, nil, "plugins", maxListed); m.Plugins != nil {
+		for i := range m.Plugins {
+			m.Plugins[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Logs, nil, "logs", maxListed); m.Logs != nil {
+		for i := range m.Logs {
+			m.Logs[i].decode(r)
+		}
+		r.close(list)
+	}
+	if list := openList(r, &m.Missing, nil, "missing", maxListed); m.Missing != nil {
+		for i := range m.Missing {
+			m.Missing[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Module = bytes.Clone(r.bytes())
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
+func (m *PluginsRequest) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 8)
+	dst = msgp.AppendUint64(dst, uint64(m.Action))
+	dst = msgp.AppendString(dst, m.Name)
+	dst = m.Spec.AppendTo(dst)
+	dst = m.RequestID.AppendTo(dst)
+	dst = msgp.AppendString(dst, m.Trigger)
+	dst = msgp.AppendUint64(dst, m.After)
+	dst = msgp.AppendString(dst, m.Hash)
+	dst = msgp.AppendBool(dst, m.Disabled)
+	return dst
+}
+
+func (m *PluginsRequest) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *PluginsRequest) decode(r *reader) {
+	outer := r.open()
+	m.Action = PluginsAction(r.uint8())
+	m.Name = strings.Clone(r.string())
+	if r.skipNil() {
+		m.Spec = PluginSpec{}
+	} else {
+		m.Spec.decode(r)
+	}
+	m.RequestID.decode(r)
+	m.Trigger = strings.Clone(r.string())
+	m.After = r.uint64()
+	m.Hash = strings.Clone(r.string())
+	m.Disabled = r.bool()
+	r.close(outer)
+}
+
+// AppendTo appends the encoding.
 func (m *Policy) AppendTo(dst []byte) []byte {
 	dst = appendArray(dst, 4)
 	dst = msgp.AppendString(dst, m.Kind)
@@ -8076,6 +8616,37 @@ func (m *TopologyRequest) EncodeMsgpack(enc *msgpack.Encoder) error {
 
 // DecodeMsgpack reads the encoding from dec.
 func (m *TopologyRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return decodeMsgpack(dec, m) }
+
+// AppendTo appends the encoding.
+func (m *TriggerInfo) AppendTo(dst []byte) []byte {
+	dst = appendArray(dst, 7)
+	dst = msgp.AppendString(dst, m.Name)
+	dst = msgp.AppendString(dst, m.Collection)
+	dst = msgp.AppendString(dst, m.State)
+	dst = msgp.AppendString(dst, m.Error)
+	dst = msgp.AppendUint64(dst, m.Processed)
+	dst = msgp.AppendUint64(dst, m.Skipped)
+	dst = msgp.AppendUint64(dst, m.LagMillis)
+	return dst
+}
+
+func (m *TriggerInfo) decodeFrom(body []byte) error {
+	r := newReader(body)
+	m.decode(&r)
+	return r.err
+}
+
+func (m *TriggerInfo) decode(r *reader) {
+	outer := r.open()
+	m.Name = strings.Clone(r.string())
+	m.Collection = strings.Clone(r.string())
+	m.State = strings.Clone(r.string())
+	m.Error = strings.Clone(r.string())
+	m.Processed = r.uint64()
+	m.Skipped = r.uint64()
+	m.LagMillis = r.uint64()
+	r.close(outer)
+}
 
 // AppendTo appends the encoding.
 func (m *TxnAbortReply) AppendTo(dst []byte) []byte {

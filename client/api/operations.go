@@ -36,6 +36,8 @@ var needs = [256]Need{
 	KindLinks:            {0, OfUsers}, // each action has its own permissions
 	KindPull:             {0, OfUsers}, // replicate, on the collections of the link
 	KindLinkDigests:      {0, OfUsers}, // as KindPull
+	KindPlugins:          {0, OfUsers}, // each action has its own permissions
+	KindCall:             {0, OfUsers}, // execute, on the plugin; and what the procedure reads and writes
 	KindConsumers:        {0, OfUsers},
 	KindPlanSteps:        {0, OfUsers}, // it reads documents as a find does
 	KindSessionBegin:     {0, OfUsers}, // what a transaction reads and writes is checked as Get, Find and Commit

@@ -33,6 +33,7 @@ func Decisive(code api.Code) bool {
 		api.CodeJobNotFound, api.CodeJobExists, api.CodeKeyVault,
 		api.CodeConsumerNotFound, api.CodeConsumerExists, api.CodeWorkerFenced,
 		api.CodeLinkRejected, api.CodeLinkNotFound, api.CodeLinkConnection,
+		api.CodeBadPlugin, api.CodePluginNotGranted, api.CodePluginNotFound, api.CodePluginDisabled, api.CodePluginRejected, api.CodePluginFailed, api.CodePluginExists,
 		api.CodeDocumentTooLarge, api.CodeTooDeep, api.CodeTooManyItems, api.CodeReferenceViolation:
 		return true
 	}

@@ -213,6 +213,8 @@ impl crate::Code {
     pub const NOT_TRUSTED: Self = Self(140);
     pub const NOT_LOGGED_IN: Self = Self(141);
     pub const NOT_ALLOWED: Self = Self(142);
+    pub const BAD_PLUGIN: Self = Self(150);
+    pub const PLUGIN_NOT_GRANTED: Self = Self(151);
     pub const NOT_FOUND: Self = Self(200);
     pub const COLLECTION_NOT_FOUND: Self = Self(201);
     pub const VERSION_NOT_FOUND: Self = Self(202);
@@ -223,6 +225,8 @@ impl crate::Code {
     pub const DATA_KEY_NOT_FOUND: Self = Self(207);
     pub const CONDITION_FAILED: Self = Self(208);
     pub const INDEX_NOT_FOUND: Self = Self(220);
+    pub const PLUGIN_NOT_FOUND: Self = Self(230);
+    pub const PLUGIN_DISABLED: Self = Self(231);
     pub const VERSION_CONFLICT: Self = Self(300);
     pub const ALREADY_EXISTS: Self = Self(301);
     pub const UPDATE_FAILED: Self = Self(302);
@@ -237,6 +241,9 @@ impl crate::Code {
     pub const REFERENCE_VIOLATION: Self = Self(312);
     pub const MIGRATION_CONFLICT: Self = Self(313);
     pub const JOB_EXISTS: Self = Self(316);
+    pub const PLUGIN_REJECTED: Self = Self(317);
+    pub const PLUGIN_FAILED: Self = Self(318);
+    pub const PLUGIN_EXISTS: Self = Self(319);
     pub const NO_MAJORITY: Self = Self(320);
     pub const NODE_LOST: Self = Self(321);
     pub const INDEX_EXISTS: Self = Self(330);
