@@ -55,6 +55,11 @@ var errorTable = []errorRow{
 
 	{api.CodeBadPlugin, "BadPlugin", "The manifest, the module or a setting of a plugin is invalid. Nothing was changed.", "Correct the part that the message names."},
 	{api.CodePluginNotGranted, "PluginNotGranted", "The plugin needs capabilities that were not granted. Nothing was changed.", "Review the capabilities that the message names, and grant them."},
+	{api.CodeRegistryTampered, "RegistryTampered", "A file of a plugin registry does not match its signature or its hash.", "Tell the registry's operator, or use another mirror."},
+	{api.CodeRegistryRollback, "RegistryRollback", "The registry's index is older than one that was seen before.", "Update the mirror or the cache, or tell the registry's operator."},
+	{api.CodeRegistryExpired, "RegistryExpired", "The registry's index has expired, so it may lack advisories.", "Its operator renews it with `idb registry build`. Also check the clock."},
+	{api.CodeUnknownSigner, "UnknownSigner", "An index or a package is signed by a key that is not trusted for it.", "Confirm the key with the registry's operator."},
+	{api.CodePackageYanked, "PackageYanked", "The registry has withdrawn this version of the plugin.", "Follow the advisory in the message."},
 
 	{api.CodeNotFound, "NotFound", "The document does not exist.", "Check the ID, or create the document."},
 	{api.CodeCollectionNotFound, "CollectionNotFound", "The collection does not exist or was dropped.", "Create it, or correct the name; the message suggests a similar one."},

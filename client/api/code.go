@@ -47,6 +47,12 @@ const (
 	CodeBadPlugin        Code = 150 // a manifest, a module or a setting is invalid
 	CodePluginNotGranted Code = 151 // a plugin needs capabilities that the request does not grant
 
+	CodeRegistryTampered Code = 155 // a file of a plugin registry does not match its signature or hash
+	CodeRegistryRollback Code = 156 // its index is older than one that was seen before
+	CodeRegistryExpired  Code = 157
+	CodeUnknownSigner    Code = 158 // the key that has signed an index or a package is not trusted for it
+	CodePackageYanked    Code = 159
+
 	CodeNotFound           Code = 200 // no such document
 	CodeCollectionNotFound Code = 201
 	CodeVersionNotFound    Code = 202 // the document never had that version, or did not exist at that time

@@ -122,7 +122,7 @@ impl CreateIndex {
             }
             spec.fields.push(msg::IndexField { path, descending, hashed });
         }
-        resolve(&mut client.call(), &scope.name, Some(client.request_id())).await?;
+        resolve(&mut client.attempts(), &scope.name, Some(client.request_id())).await?;
         let request = |collection, request_id| msg::CreateIndexRequest { collection, spec, request_id };
         let created: msg::IndexInfo = scope.change_catalog(msg::CREATE_INDEX, request).await?.single()?;
         let (name, mut polls) = (created.spec.name, 0);

@@ -1,9 +1,14 @@
 use std::sync::{Arc, Mutex};
 use std::{fmt, time::Duration};
 
+use serde::{Serialize, de::DeserializeOwned};
+
 use crate::live::LiveSet;
-use crate::net::{Call, Cluster, Mode, Response, codec::Wire, msg};
-use crate::{Collection, ErrorKind, EventStore, Options, RequestId, Result, TransactionBuilder, collection::Scope};
+use crate::net::codec::{Raw, Wire};
+use crate::net::{Call, Cluster, Mode, Response, msg};
+use crate::value::{encode, from_bytes, to_value};
+use crate::{Collection, Error, ErrorKind, EventStore, Options, RequestId, Result};
+use crate::{TransactionBuilder, collection::Scope};
 
 /// How long a node may hold a request for changes.
 pub(crate) const POLL_MILLIS: u32 = 20_000;
@@ -55,6 +60,15 @@ impl Client {
         TransactionBuilder::new(self.clone())
     }
 
+    /// Runs the stored procedure `PLUGIN.PROCEDURE` as one transaction on the server. A retry is applied once.
+    pub async fn call<T: DeserializeOwned>(&self, name: &str, input: &impl Serialize) -> Result<T> {
+        let (input, request_id) = (Raw(encode(to_value(input)?)), self.request_id().to_wire());
+        let response = self.write(msg::CALL, &msg::CallRequest { name: name.into(), input, request_id }).await?;
+        let reply: msg::CallReply = response.single().map_err(Error::into_unknown)?;
+        self.cluster.clock().observe(reply.time);
+        from_bytes(if reply.result.0.is_empty() { &[0xc0] } else { &reply.result.0 })
+    }
+
     /// A new ID for [`Write::request_id`](crate::Write::request_id). It is valid for 15 minutes.
     pub fn request_id(&self) -> RequestId {
         self.cluster.request_id()
@@ -70,16 +84,16 @@ impl Client {
         Scope { client: self.clone(), name: name.into(), transaction: None }
     }
 
-    pub(crate) fn call(&self) -> Call<'_> {
+    pub(crate) fn attempts(&self) -> Call<'_> {
         Call::new(&self.cluster, self.timeout)
     }
 
     pub(crate) async fn read(&self, kind: u8, request: &dyn Wire) -> Result<Response> {
-        self.call().run(kind, request, Mode::Read).await
+        self.attempts().run(kind, request, Mode::Read).await
     }
 
     pub(crate) async fn write(&self, kind: u8, request: &dyn Wire) -> Result<Response> {
-        self.call().run(kind, request, Mode::Write).await
+        self.attempts().run(kind, request, Mode::Write).await
     }
 
     /// Sends a read. One that waits at the node for changes has no timeout, and so outlasts any outage.

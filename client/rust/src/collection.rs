@@ -31,7 +31,7 @@ impl Scope {
     /// Sends a get until its first ID has a final result. A single ID goes directly to its leader.
     async fn get(&self, mut request: msg::GetRequest) -> Result<Vec<msg::GetResult>> {
         request.collection = self.name.to_string();
-        let mut call = self.client.call();
+        let mut call = self.client.attempts();
         loop {
             request.epoch = call.route(if let [id] = &request.ids[..] { Some((&self.name, id)) } else { None });
             request.direct = request.epoch != 0;

@@ -99,7 +99,7 @@ impl Error {
             || matches!(self.status.code, 300..=303 | 305..=310 | 312 | 316 | 330 | 331 | 400 | 401 | 403 | 407..=409)
     }
 
-    /// Like `is_decisive`, for a write by filter or an append, most of whose rejections are not recorded.
+    /// Like `is_decisive`, for a write by filter, an append or a call, most of whose rejections are not recorded.
     pub(crate) fn is_decisive_for_session_write(&self) -> bool {
         self.is_decisive() && matches!(self.status.code, ..200 | 300 | 400..=403)
     }

@@ -183,7 +183,7 @@ impl<T: DeserializeOwned + Send + 'static> Aggregate<T> {
             if writes { (client.request_id().document_id(), Mode::Write) } else { (String::new(), Mode::Read) };
         let (collection, pipeline) = (scope.name.to_string(), encode(stages));
         let request = msg::AggregateRequest { collection, pipeline, at_time, job, ..Default::default() };
-        let pages: Vec<msg::AggregatePage> = client.call().run(msg::AGGREGATE, &request, mode).await?.pages()?;
+        let pages: Vec<msg::AggregatePage> = client.attempts().run(msg::AGGREGATE, &request, mode).await?.pages()?;
         let results =
             pages.iter().filter(|page| !page.results.is_empty()).map(|page| from_bytes::<Vec<T>>(&page.results));
         Ok(results.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())

@@ -43,7 +43,7 @@ impl TransactionBuilder {
     /// Begins a transaction that the caller commits and retries.
     pub async fn begin(&self) -> Result<Transaction> {
         let (response, connection) =
-            self.client.call().run_pinned(msg::SESSION_BEGIN, &self.request, Mode::Read).await?;
+            self.client.attempts().run_pinned(msg::SESSION_BEGIN, &self.request, Mode::Read).await?;
         let session =
             Session { client: self.client.clone(), connection, begun: response.single()?, state: Mutex::default() };
         Ok(Transaction(Arc::new(session)))
@@ -122,7 +122,7 @@ impl Transaction {
     /// Commits, and returns the commit timestamp. If the response is lost, it asks any node for the outcome.
     pub async fn commit(&self) -> Result<Timestamp> {
         let Session { client, connection, .. } = &*self.0;
-        let mut call = client.call();
+        let mut call = client.attempts();
         let mut state = self.0.lock(call.deadline).await?;
         state.ended = Some(Error::new(Code::OUTCOME_UNKNOWN, "the commit was cancelled, and may have been applied"));
         let request = msg::SessionEndRequest { transaction: self.id(), token: state.token.clone() };

@@ -76,7 +76,7 @@ impl<T> Collection<T> {
                 bytes <= BULK_BYTES
             };
             let count = rest.as_slice().iter().take(BULK_ITEMS).take_while(fits).count().max(1);
-            results.extend(send(client.call(), &self.scope.name, rest.by_ref().take(count).collect()).await);
+            results.extend(send(client.attempts(), &self.scope.name, rest.by_ref().take(count).collect()).await);
             // Without a cluster, each further request would wait for its whole timeout.
             if results[results.len() - count..].iter().all(|result| result.as_ref().is_err_and(Error::is_transient)) {
                 let skipped = Error::new(Code::NOT_ATTEMPTED, "not sent, because earlier writes got no result");
@@ -150,7 +150,7 @@ impl Write {
             scope.session_write(msg::SessionWriteRequest { items: vec![item], ..Default::default() }).await?;
             return Ok(Written { id: progress.id, ..Written::default() });
         }
-        send(scope.outside_transaction("request IDs")?.call(), &scope.name, vec![(item, progress)]).await.remove(0)
+        send(scope.outside_transaction("request IDs")?.attempts(), &scope.name, vec![(item, progress)]).await.remove(0)
     }
 }
 

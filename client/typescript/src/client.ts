@@ -1,11 +1,11 @@
 import { type ClientState, Cluster } from "./cluster.js";
 import { Collection } from "./collection.js";
-import { Decoder } from "./documents.js";
+import { Decoder, encode } from "./documents.js";
 import { FieldEncryption } from "./encryption/fields.js";
 import type { FieldEncryptionOptions } from "./encryption/vault.js";
 import { Feed, type WatchOptions } from "./feed.js";
 import { LiveSet } from "./live.js";
-import { Kind } from "./messages_gen.js";
+import { Code, Kind } from "./messages_gen.js";
 import { type ClientOptions, configure } from "./options.js";
 import type { Executor } from "./queries.js";
 import { type AnyEvent, type NewEvent, Streams } from "./streams.js";
@@ -99,6 +99,14 @@ export class Client {
    */
   transaction<R>(body: (tx: Transaction) => R | Promise<R>, options: TransactionOptions = {}): Promise<R> {
     return runTransaction(this.cluster, this.executor.decoder, body, options);
+  }
+
+  /** Runs the stored procedure `PLUGIN.PROCEDURE` as one transaction on the server. A retry is applied once. */
+  async call<R = unknown>(name: string, input: unknown = null, options: CallOptions = {}): Promise<R> {
+    return this.cluster.write(Kind.Call, { name, input: encode(input, Code.BadDocument) }, options, ([reply]) => {
+      this.cluster.clock.committed(reply.time);
+      return (this.executor.decoder.value<R>(reply.result) ?? null) as R;
+    });
   }
 
   /** Starts a feed of all collections. */

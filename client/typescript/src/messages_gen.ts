@@ -28,6 +28,11 @@ export const Code = {
   NotAllowed: 142,
   BadPlugin: 150,
   PluginNotGranted: 151,
+  RegistryTampered: 155,
+  RegistryRollback: 156,
+  RegistryExpired: 157,
+  UnknownSigner: 158,
+  PackageYanked: 159,
   NotFound: 200,
   CollectionNotFound: 201,
   VersionNotFound: 202,
@@ -123,12 +128,15 @@ export const Kind = {
   SessionWrite: { number: 59, request: "SessionWriteRequest", reply: "SessionWriteReply" } as KindOf<SessionWriteRequest, SessionWriteReply>,
   SessionCommit: { number: 62, request: "SessionEndRequest", reply: "CommitReply" } as KindOf<SessionEndRequest, CommitReply>,
   SessionRollback: { number: 63, request: "SessionEndRequest", reply: "" } as KindOf<SessionEndRequest, object>,
+  Call: { number: 138, request: "CallRequest", reply: "CallReply" } as KindOf<CallRequest, CallReply>,
 };
 
 export interface AggregatePage { results: Uint8Array; time: bigint; stages: Array<StageRun> }
 export interface AggregateRequest { collection: string; pipeline: Uint8Array; let: Uint8Array; collation: Uint8Array; foreign: boolean; atTime: bigint; explain: boolean; job: string; maxCost: bigint; planOnly: boolean }
 export interface AlterRequest { name: string; action: number; requestId: RequestID; options: CollectionOptions; setRetention: boolean; setVersions: boolean; index: IndexInfo; view: View; policy: PolicyChange; to: string; rename: number; number: number; toNumber: number }
 export interface BalanceInfo { balance: number; proposals: Array<ProposalInfo> }
+export interface CallReply { result: Uint8Array | null; time: bigint }
+export interface CallRequest { name: string; input: Uint8Array | null; requestId: RequestID }
 export interface ChangeIndexRequest { collection: string; name: string; change: number; requestId: RequestID; after: bigint }
 export interface Claims { groups: Array<string>; until: bigint; values: Uint8Array }
 export interface CollectionInfo { id: number; name: string; options: CollectionOptions; createdAt: bigint; dropping: boolean; unique: boolean; audited: number; hashName: string }
@@ -221,6 +229,8 @@ export const layouts: Record<string, Field[]> = {
   AggregateRequest: [{ name: "collection", type: "string" }, { name: "pipeline", type: "bytes" }, { name: "let", type: "bytes" }, { name: "collation", type: "bytes" }, { name: "foreign", type: "bool" }, { name: "atTime", type: "uint64" }, { name: "explain", type: "bool" }, { name: "job", type: "string" }, { name: "maxCost", type: "uint64", optional: true }, { name: "planOnly", type: "bool", optional: true }],
   AlterRequest: [{ name: "name", type: "string" }, { name: "action", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "options", type: "CollectionOptions" }, { name: "setRetention", type: "bool" }, { name: "setVersions", type: "bool" }, { name: "index", type: "IndexInfo" }, { name: "view", type: "View" }, { name: "policy", type: "PolicyChange", optional: true }, { name: "to", type: "string", optional: true }, { name: "rename", type: "uint8", optional: true }, { name: "number", type: "uint32", optional: true }, { name: "toNumber", type: "uint32", optional: true }],
   BalanceInfo: [{ name: "balance", type: "uint32" }, { name: "proposals", type: "ProposalInfo", list: true }],
+  CallReply: [{ name: "result", type: "document" }, { name: "time", type: "uint64" }],
+  CallRequest: [{ name: "name", type: "string" }, { name: "input", type: "document" }, { name: "requestId", type: "RequestID" }],
   ChangeIndexRequest: [{ name: "collection", type: "string" }, { name: "name", type: "string" }, { name: "change", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "after", type: "uint64" }],
   Claims: [{ name: "groups", type: "string", list: true }, { name: "until", type: "uint64" }, { name: "values", type: "bytes", optional: true }],
   CollectionInfo: [{ name: "id", type: "uint32" }, { name: "name", type: "string" }, { name: "options", type: "CollectionOptions" }, { name: "createdAt", type: "uint64" }, { name: "dropping", type: "bool" }, { name: "unique", type: "bool" }, { name: "audited", type: "uint32" }, { name: "hashName", type: "string", optional: true }],

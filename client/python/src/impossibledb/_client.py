@@ -14,8 +14,10 @@ from ._encryption import AsyncFieldEncryption, MasterKey
 from ._feed import AsyncFeed, open_feed
 from ._options import TokenSource, check_timeout, parse_url
 from ._queries import Moment, timestamp_of
+from ._retry import RequestId
 from ._streams import AsyncStreams
 from ._transaction import AsyncTransaction
+from ._values import Raw, pack
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -111,6 +113,15 @@ class AsyncClient:
                 except Exception as error:
                     if not await transaction._restart(error):
                         raise
+
+    async def call(
+        self, name: str, input: object = None, *, request_id: RequestId | None = None, timeout: float | None = None
+    ) -> Any:
+        """Runs the stored procedure `PLUGIN.PROCEDURE` as one transaction on the server, and returns its result.
+
+        A retry is applied once, and so is a repeated call with the same `request_id`.
+        """
+        return await self._handle.call(wire.CallRequest(name, Raw(pack(input))), request_id, self._timeout_or(timeout))
 
     async def watch(
         self,

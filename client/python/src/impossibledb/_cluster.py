@@ -277,6 +277,14 @@ class Handle:
         cluster.observe(reply.time)
         return reply
 
+    async def call(self, request: wire.CallRequest, write: RequestId | None, timeout: float) -> object:
+        """Runs a stored procedure, whose rejections are not recorded either."""
+        cluster, write = self.get(), write or RequestId()
+        request.request_id = write._wire
+        [reply] = await cluster.request(wire.KIND_CALL, request, Retry(timeout), write, INVALID)
+        cluster.observe(reply.time)
+        return reply.result
+
     async def alter(self, request: wire.AlterRequest, timeout: float) -> wire.Descriptor:
         """Changes the catalog, whose log also decides that a collection does not exist."""
         write = RequestId()

@@ -49,6 +49,11 @@ class Code(enum.IntEnum):
     NOT_ALLOWED = 142
     BAD_PLUGIN = 150
     PLUGIN_NOT_GRANTED = 151
+    REGISTRY_TAMPERED = 155
+    REGISTRY_ROLLBACK = 156
+    REGISTRY_EXPIRED = 157
+    UNKNOWN_SIGNER = 158
+    PACKAGE_YANKED = 159
     NOT_FOUND = 200
     COLLECTION_NOT_FOUND = 201
     VERSION_NOT_FOUND = 202
@@ -167,6 +172,19 @@ class AlterRequest:
 class BalanceInfo:
     balance: int = 0
     proposals: list[ProposalInfo] = dataclasses.field(default_factory=list)
+
+
+@dataclasses.dataclass(slots=True)
+class CallReply:
+    result: Any = None
+    time: int = 0
+
+
+@dataclasses.dataclass(slots=True)
+class CallRequest:
+    name: str = ""
+    input: Any = None
+    request_id: RequestID = dataclasses.field(default_factory=lambda: RequestID())
 
 
 @dataclasses.dataclass(slots=True)
@@ -1136,6 +1154,7 @@ KIND_SESSION_QUERY = Kind(58, SessionQueryRequest, FindPage)
 KIND_SESSION_WRITE = Kind(59, SessionWriteRequest, SessionWriteReply)
 KIND_SESSION_COMMIT = Kind(62, SessionEndRequest, CommitReply)
 KIND_SESSION_ROLLBACK = Kind(63, SessionEndRequest, Empty)
+KIND_CALL = Kind(138, CallRequest, CallReply)
 
 ALTER_CLONE = 19
 ALTER_CREATE = 1
@@ -1223,6 +1242,8 @@ LAYOUTS: dict[type[Any], str] = {
     AggregateRequest: "string bytes bytes bytes bool uint64 bool string uint64? bool?",
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32?",
     BalanceInfo: "uint32 []ProposalInfo",
+    CallReply: "document uint64",
+    CallRequest: "string document RequestID",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",
     Claims: "[]string uint64 bytes?",
     CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string?",

@@ -701,6 +701,15 @@ class Client:
                     if not transaction._restart(error):
                         raise
 
+    def call(
+        self, name: str, input: object = None, *, request_id: RequestId | None = None, timeout: float | None = None
+    ) -> Any:
+        """Runs the stored procedure `PLUGIN.PROCEDURE` as one transaction on the server, and returns its result.
+
+        A retry is applied once, and so is a repeated call with the same `request_id`.
+        """
+        return run(self._inner.call(name, input, request_id=request_id, timeout=timeout))
+
     def watch(
         self,
         filter: Fields | None = None,

@@ -30,12 +30,15 @@ pub const SESSION_QUERY: u8 = 58;
 pub const SESSION_WRITE: u8 = 59;
 pub const SESSION_COMMIT: u8 = 62;
 pub const SESSION_ROLLBACK: u8 = 63;
+pub const CALL: u8 = 138;
 
 messages! {
     AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } []
     AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } [max_cost: u64, plan_only: bool]
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
+    CallReply { result: Raw, time: u64 } []
+    CallRequest { name: String, input: Raw, request_id: RequestID } []
     ChangeIndexRequest { collection: String, name: String, change: u8, request_id: RequestID, after: u64 } []
     Claims { groups: Vec<String>, until: u64 } [values: Box<[u8]>]
     CollectionInfo { id: u32, name: String, options: CollectionOptions, created_at: u64, dropping: bool, unique: bool, audited: u32 } [hash_name: String]
@@ -215,6 +218,11 @@ impl crate::Code {
     pub const NOT_ALLOWED: Self = Self(142);
     pub const BAD_PLUGIN: Self = Self(150);
     pub const PLUGIN_NOT_GRANTED: Self = Self(151);
+    pub const REGISTRY_TAMPERED: Self = Self(155);
+    pub const REGISTRY_ROLLBACK: Self = Self(156);
+    pub const REGISTRY_EXPIRED: Self = Self(157);
+    pub const UNKNOWN_SIGNER: Self = Self(158);
+    pub const PACKAGE_YANKED: Self = Self(159);
     pub const NOT_FOUND: Self = Self(200);
     pub const COLLECTION_NOT_FOUND: Self = Self(201);
     pub const VERSION_NOT_FOUND: Self = Self(202);

@@ -5,7 +5,7 @@ mod scalars;
 mod serialize;
 
 pub use scalars::{DateTime, Decimal, ObjectId, Uuid};
-pub(crate) use serialize::{from_bytes, to_document};
+pub(crate) use serialize::{from_bytes, to_document, to_value};
 
 /// An object whose fields keep their order. [`doc!`](crate::doc) builds one.
 pub type Document = indexmap::IndexMap<String, Value>;

@@ -18,6 +18,14 @@ pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 
 /// The encoding that `rmp_serde` writes is not canonical, so a document passes through [`Value`].
 pub(crate) fn to_document(value: &impl Serialize) -> Result<Document> {
+    convert(value)
+}
+
+pub(crate) fn to_value(value: &impl Serialize) -> Result<Value> {
+    convert(value)
+}
+
+fn convert<T: DeserializeOwned>(value: &impl Serialize) -> Result<T> {
     from_bytes(&rmp_serde::to_vec_named(value).map_err(|error| Error::new(Code::BAD_DOCUMENT, error))?)
 }
 
