@@ -31,6 +31,10 @@ type Authorizer struct {
 // collection.
 const shortLeaseSeconds = 600
 
+// Registries is the collection of the plugin registries that the cluster trusts. Changing it needs the
+// operate permission, because nodes connect to its locations, and its keys vouch for code.
+const Registries = "system.registries"
+
 // NewAuthorizer returns the authorizer of a node. If logins is nil, no user can log in.
 func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	a := &Authorizer{Router: r, logins: logins}
@@ -239,7 +243,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 			continue
 		}
 		// A changed state would be replicated without validation, and a missing tombstone brings a document back.
-		if placement.IsLinkCollection(of) && n.rights&api.RightRead == 0 && !v.Allowed(u, api.RightOperate, "") {
+		if (placement.IsLinkCollection(of) || of == Registries) && n.rights&api.RightRead == 0 && !v.Allowed(u, api.RightOperate, "") {
 			return Denial(u.Name, api.RightOperate, "")
 		}
 		whole := v.Allowed(u, n.rights, of)

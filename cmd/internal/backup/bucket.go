@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"mime"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +25,7 @@ import (
 type Bucket struct {
 	bucket, prefix string
 	beat           time.Duration // between two renewals of the lock
+	typed          bool          // objects get the media type of their name
 
 	mu       sync.Mutex
 	client   *minio.Client // guarded by mu
@@ -113,6 +116,9 @@ func (b *Bucket) put(ctx context.Context, name string, content []byte, o minio.P
 	// The server verifies Content-MD5, and buckets with Object Lock require it. A single PUT takes up
 	// to 5 GiB, and leaves no parts behind when it is interrupted.
 	o.ContentType, o.SendContentMd5, o.DisableMultipart = "application/octet-stream", true, true
+	if b.typed {
+		o.ContentType = cmp.Or(mime.TypeByExtension(path.Ext(name)), o.ContentType)
+	}
 	info, err := b.api(ctx).PutObject(ctx, b.bucket, b.prefix+name, bytes.NewReader(content), int64(len(content)), o)
 	return info.ETag, err
 }

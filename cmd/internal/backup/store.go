@@ -39,10 +39,24 @@ var ErrInUse = errors.New("the destination is locked by another idb backup comma
 type Dir struct {
 	path string
 	sync func(folder string) error // makes the names in a folder durable
+	mode fs.FileMode               // of new folders; files get it without the execute bits
 }
 
 // OpenDir is the store in a folder, which is made when something is written.
-func OpenDir(path string) *Dir { return &Dir{path, syncDir} }
+func OpenDir(path string) *Dir { return &Dir{path, syncDir, 0o700} }
+
+// OpenPublic is Open for files that a web server serves: other local users can read them, and objects
+// have the media type of their name.
+func OpenPublic(destination string, getenv func(string) string) (Store, error) {
+	s, err := Open(destination, getenv)
+	switch s := s.(type) {
+	case *Dir:
+		s.mode = 0o755
+	case *Bucket:
+		s.typed = true
+	}
+	return s, err
+}
 
 func (d *Dir) String() string { return d.path }
 
@@ -58,7 +72,7 @@ func (d *Dir) Put(_ context.Context, name string, write func(io.Writer) error) (
 	if err := d.make(filepath.Dir(path)); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+partEnding, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := os.OpenFile(path+partEnding, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, d.mode&^0o111)
 	if err != nil {
 		return err
 	}
@@ -88,7 +102,7 @@ func (d *Dir) make(folder string) error {
 	if err := d.make(above); err != nil {
 		return err
 	}
-	if err := os.Mkdir(folder, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(folder, d.mode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return d.sync(above)
