@@ -27,8 +27,8 @@ func (a *app) doctorCommand() *cli.Command {
 		Description: `Inspects a running cluster for problems reported by its nodes, unauthenticated or
 unencrypted ports, files readable by other users, certificates that expire soon,
 unused or excessive permissions, indexes that have no effect or should be rebuilt,
-and missing backups. Each finding includes the command that fixes it. Nothing is
-changed.
+missing backups, and plugins that a registry has yanked. Each finding includes the
+command that fixes it. Nothing is changed.
 
 It also warns of unused users and API keys, old encryption keys, unencrypted nodes and
 backups, and personal data or secrets in unencrypted fields. For the latter it reads a
@@ -90,6 +90,7 @@ var (
 	rulePlainBackup   = rule{"unencrypted-backup", levelWarning, "Scheduled backups are not encrypted"}
 	rulePersonalData  = rule{"personal-data", levelWarning, "An unencrypted field contains personal data"}
 	ruleSecret        = rule{"stored-secret", levelWarning, "An unencrypted field contains secrets"}
+	ruleYanked        = rule{"yanked-plugin", levelError, "An installed plugin has an advisory"}
 	ruleSkipped       = rule{"not-checked", levelWarning, "A check could not be completed"}
 )
 
@@ -195,6 +196,7 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 	k.checkEncryption(ctx, db, &topology.Copies.Schedule)
 	k.checkLinks(ctx, db, topology.Collections)
 	k.checkDocuments(ctx, db, topology.Collections)
+	k.checkPlugins(ctx, a.catalog(db))
 	return nil
 }
 

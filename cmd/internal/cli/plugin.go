@@ -17,6 +17,9 @@ procedures or merge functions to a cluster. See docs/plugins.md and docs/marketp
 
 Examples:
   idb plugin list`,
-		Subcommands: slices.Concat[[]*cli.Command](),
+		Subcommands: slices.Concat(
+			a.pluginInstallCommands(),
+			a.pluginManageCommands(),
+		),
 	}
 }
