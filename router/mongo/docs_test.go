@@ -79,7 +79,7 @@ func stageExists(t *testing.T, name string) bool {
 	return !errors.As(err, &bad) || bad.Mongo != codeUnknownStage
 }
 
-// TestDocs: docs/mongodb.md has a table of the commands and stages that there are.
+// TestDocs: docs/mongodb-commands.md has a table of the commands and stages that there are.
 // IDB_TEST_GOLDEN=write writes it anew.
 func TestDocs(t *testing.T) {
 	var b strings.Builder
@@ -104,7 +104,7 @@ func TestDocs(t *testing.T) {
 	for _, name := range manualStages {
 		row(name, stageExists(t, name))
 	}
-	const path, begin, end = "../../docs/mongodb.md", "<!-- table: made by TestDocs -->\n", "<!-- end of the table -->"
+	const path, begin, end = "../../docs/mongodb-commands.md", "<!-- table: made by TestDocs -->\n", "<!-- end of the table -->"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

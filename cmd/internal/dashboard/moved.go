@@ -53,7 +53,7 @@ var movedSections = map[string]map[string]string{
 	"client":        {"reading": "client-queries#reads", "queries": "client-queries#queries", "writes-by-a-filter": "client-queries#update-and-delete-by-filter", "aggregation": "client-queries#aggregation", "errors": "client-errors", "exactly-once": "client-errors#exactly-once-writes"},
 	"configuration": {"disk-for-the-log": "storage#raft-log", "free-space": "storage#full-disks"},
 	"indexes":       {"documents-that-expire": "ttl", "which-one-is-used": "query-planner", "columns-in-memory": "query-planner#column-cache"},
-	"mongodb":       {"how-to-move": "migrate-from-mongodb", "change-streams": "mongodb#change-stream-differences"},
+	"mongodb":       {"how-to-move": "migrate-from-mongodb", "change-streams": "mongodb#change-stream-differences", "commands-and-stages": "mongodb-commands"},
 	"protocol":      {"requests-and-answers": "protocol#requests-and-responses"},
 	"query":         {"updates": "updates", "expressions": "expressions", "read-levels": "consistency#read-levels", "queries-that-run": "slow-queries#cancel-a-running-query"},
 	"troubleshooting": {
