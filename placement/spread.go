@@ -119,6 +119,8 @@ func (s *State) PlanSpread(admit []Node, drain, remove []NodeID) (*Arrange, erro
 		for len(picked[g]) < want {
 			picked[g] = append(picked[g], picker.pick(picked[g], g))
 		}
+	}
+	for g := range plan.Groups { // not before, because the picker orders the nodes by held
 		for moveApart(nodes, held, picked[g], s.LeaderRegion) {
 		}
 	}
