@@ -215,6 +215,10 @@ type PullReply struct {
 	Definitions []Descriptor
 	Warnings    []string
 	Oversize    bool // the source has documents that are too large for a link
+	// For PullCheck: the names of the other clusters that the source's links mention, and, if it has never had
+	// a link, a collection of the link whose documents were restored from a backup.
+	Clusters []string
+	Restored string
 }
 
 // PullBatch has whole transactions, in commit order.

@@ -154,10 +154,10 @@ func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksR
 		return err
 	}
 	defer conn.Close()
+	var reply api.PullReply
 	call := func(action api.PullAction) error {
 		pull := &api.PullRequest{Protocol: api.LinkProtocol, Action: action, Cluster: v.ClusterID, Source: link.Cluster, Link: link.Name, Spec: link.Spec}
 		pull.Spec.Source = api.LinkSource{}
-		var reply api.PullReply
 		if err := conn.Call(ctx, api.KindPull, pull, &reply); err != nil {
 			return sourceError(&link, err)
 		}
@@ -168,6 +168,9 @@ func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksR
 		return err
 	}
 	if _, err := s.add(ctx, link, true); err != nil {
+		return err
+	}
+	if err := s.checkJoining(ctx, v, &link, &reply); err != nil {
 		return err
 	}
 	if err := call(api.PullOpen); err != nil {

@@ -46,10 +46,22 @@ func (s *Service) conflict(ctx context.Context, user *engine.Session, id string)
 			return c, err
 		}
 	}
-	if record.Conflict == nil || user.Require(api.RightRead, record.Collection) != nil {
-		return c, api.Refuse(api.CodeLinkNotFound, "there is no conflict %.100q in the collections that you may read (see idb conflict list)", id)
+	if record.Conflict != nil {
+		if err := api.Decode(record.Conflict, &c); err != nil || s.mayRead(user, &c) {
+			return c, err
+		}
 	}
-	return c, api.Decode(record.Conflict, &c)
+	return api.Conflict{}, api.Refuse(api.CodeLinkNotFound, "there is no conflict %.100q in the collections that you may read (see idb conflict list)", id)
+}
+
+// mayRead reports whether a user may see a conflict. If its collection was dropped or renamed since, the access
+// policy that applied is unknown, and only a reader of all collections may.
+func (s *Service) mayRead(user *engine.Session, c *api.Conflict) bool {
+	name := c.Collection
+	if have, ok := s.view().Collection(name); !ok || max(have.CreatedAt, have.NamedAt) > c.Time {
+		name = ""
+	}
+	return user.Require(api.RightRead, name) == nil
 }
 
 // listConflicts returns a page of the conflicts that a user may read, in the order of their losing writes.
@@ -72,7 +84,7 @@ func (s *Service) listConflicts(ctx context.Context, user *engine.Session, req *
 			if err := cmp.Or(decode(&docs[i], &record), api.Decode(record.Conflict, &c)); err != nil {
 				return nil, err
 			}
-			if req.Collection == "" || req.Collection == c.Collection {
+			if req.Collection == "" || req.Collection == c.Collection && s.mayRead(user, &c) {
 				reply.Conflicts = append(reply.Conflicts, c)
 			}
 		}

@@ -93,6 +93,7 @@ type follower struct {
 	omitted   []string                   // the source's warnings
 	followed  map[string]*api.Descriptor // as stored; nil: not loaded
 	failures  map[string]string          // by name
+	awaited   []string                   // collections whose constraints may not hold here yet
 	unsettled bool                       // constraints and parked changes wait for the link to catch up
 }
 
@@ -111,11 +112,13 @@ func (f *follower) hasSchemaOfSource(c *placement.Collection) bool {
 }
 
 func (p *puller) receiveDefinitions(ctx context.Context, reply *api.PullReply) error {
-	p.source, p.omitted = map[string]*api.Descriptor{}, reply.Warnings
+	p.source, p.omitted, p.awaited = map[string]*api.Descriptor{}, reply.Warnings, nil
 	for i := range reply.Definitions {
 		d := &reply.Definitions[i]
 		if _, covered := p.link.Settings(d.Collection.Name); covered {
-			p.source[d.Collection.Name] = d
+			if p.source[d.Collection.Name] = d; !equal(d, withoutNewConstraints(nil, d)) {
+				p.awaited = append(p.awaited, d.Collection.Name)
+			}
 		}
 	}
 	if err := p.followDefinitions(ctx, false); err != nil {
@@ -123,6 +126,19 @@ func (p *puller) receiveDefinitions(ctx context.Context, reply *api.PullReply) e
 	}
 	p.catalog = reply.Catalog
 	return nil
+}
+
+// awaitsConstraints reports whether a unique index or a reference of the source is still to be created or built
+// here. A standby that is promoted before would accept writes that violate it.
+func (p *puller) awaitsConstraints() bool {
+	v := p.view()
+	p.awaited = slices.DeleteFunc(p.awaited, func(name string) bool {
+		c, _ := v.Collection(name)
+		isBuilding := func(x api.IndexInfo) bool { return x.Spec.Unique && x.Failed == "" && len(x.Building) > 0 }
+		followed := p.failures[name] != "" || equal(p.followed[name], p.source[name])
+		return followed && (c == nil || !slices.ContainsFunc(c.IndexInfos(), isBuilding))
+	})
+	return len(p.awaited) > 0
 }
 
 func (p *puller) loadFollowed(ctx context.Context) error {

@@ -126,6 +126,10 @@ func (p *puller) step(ctx context.Context) error {
 			return err
 		}
 	}
+	through := reply.Through
+	if p.awaitsConstraints() {
+		through, p.wait = 0, minWait
+	}
 	inSnapshot := len(reply.Position.Token) == 0
 	err = p.apply(ctx, transactions, func(b *batch) {
 		p.update(b, func(s *pullProgress) {
@@ -133,7 +137,7 @@ func (p *puller) step(ctx context.Context) error {
 				s.Resyncs, s.Resyncing = s.Resyncs+1, true
 			}
 			s.Position, s.Contact, s.Error, s.Code = reply.Position, p.now(), "", api.CodeOK
-			s.Applied, s.Resyncing = max(s.Applied, reply.Through), s.Resyncing && inSnapshot
+			s.Applied, s.Resyncing = max(s.Applied, through), s.Resyncing && inSnapshot
 			s.LagMillis, s.Received = reply.LagMillis+uint64(time.Since(received).Milliseconds()), s.Received+uint64(count)
 			s.Oversize, s.Warnings = reply.Oversize, p.warnings()
 		})

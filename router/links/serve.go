@@ -119,11 +119,27 @@ func (s *Service) open(ctx context.Context, user *engine.Session, req *api.PullR
 	}
 	ctx, cancel := s.e.WithDeadline(ctx)
 	defer cancel()
+	before, err := s.refresh(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if replaced := outgoing(&before.Links, req); replaced != nil {
+		if err := mayReplicate(user, &replaced.Spec); err != nil {
+			return nil, err
+		}
+	}
 	v, err := s.add(ctx, link, req.Action == api.PullCheck)
 	if err != nil {
 		return nil, err
 	}
-	return &api.PullReply{Cluster: v.ClusterID, ClusterName: v.Links.Name}, nil
+	reply := &api.PullReply{Cluster: v.ClusterID, ClusterName: v.Links.Name}
+	if req.Action == api.PullCheck {
+		others := before.Links // an interrupted attempt may have left this link
+		others.All = slices.DeleteFunc(slices.Clone(others.All), func(l placement.Link) bool { return l.Cluster == req.Cluster })
+		reply.Clusters = mentionedClusters(&others)
+		reply.Restored, err = s.restoredCollection(ctx, before, &link.Spec)
+	}
+	return reply, err
 }
 
 func (s *Service) close(ctx context.Context, req *api.PullRequest) error {
