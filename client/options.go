@@ -78,6 +78,12 @@ func WithName(name string) Option {
 	return func(c *config) { c.route.Name = name }
 }
 
+// WithRegion sends stale and live queries to the nodes of a region, while one of them is reachable. Without
+// it, the client finds the nearest region a second after it has connected.
+func WithRegion(region string) Option {
+	return func(c *config) { c.route.Region = region }
+}
+
 // WithTraceparent has the nodes trace requests as parts of the caller's spans. of gives the W3C
 // traceparent of the span that a context belongs to; empty: there is none. docs/client.md has it for
 // the SDK of OpenTelemetry.
@@ -213,6 +219,8 @@ func parse(target string) (config, error) {
 			cfg.route.ClusterID = value
 		case "name":
 			cfg.route.Name = value
+		case "region":
+			cfg.route.Region = value
 		case "password_file":
 			cfg.password = func() (string, error) { return readPassword(value) }
 		case "token_file":
@@ -226,7 +234,7 @@ func parse(target string) (config, error) {
 		case "tls_key":
 			cfg.certs.Key = value
 		default:
-			return bad("unknown option %q (valid options: timeout, connect_timeout, silence, connections, cluster, name, password_file, token_file, tls, tls_ca, tls_cert, tls_key)", key)
+			return bad("unknown option %q (valid options: timeout, connect_timeout, silence, connections, cluster, name, region, password_file, token_file, tls, tls_ca, tls_cert, tls_key)", key)
 		}
 		if err != nil {
 			return bad("option %s=%q: %v", key, value, err)

@@ -363,7 +363,7 @@ func (c *Cluster) adopt(addr string, l *wire.Conn) {
 // leaving out the one that has just failed if there is a choice. When none is
 // up it waits for one. Requests with the same affinity, other than 0, get the same node.
 func (c *Cluster) anyNode(ctx context.Context, not *node, affinity uint16) (*node, error) {
-	if v := c.near.Load(); v != nil && v.stretched && affinity == 0 {
+	if v := c.vicinity(); v != nil && v.stretched && affinity == 0 {
 		if n := c.nearest(not); n != nil {
 			return n, nil
 		}

@@ -126,10 +126,18 @@ func (c *Cluster) tell(near string) {
 	}
 }
 
+// vicinity returns the configured region, or else the measured place, or nil.
+func (c *Cluster) vicinity() *vicinity {
+	if v := c.view.Load(); v != nil && v.region != nil {
+		return v.region
+	}
+	return c.near.Load()
+}
+
 // nearest is a connected node of the nearest place, each in turn; nil: there is none, or all are
 // equally near.
 func (c *Cluster) nearest(not *node) *node {
-	v := c.near.Load()
+	v := c.vicinity()
 	if v == nil {
 		return nil
 	}

@@ -21,6 +21,8 @@ type Options struct {
 	ClusterID string
 	// Name tells the servers' logs who this is. Empty means "idb-go".
 	Name string
+	// Region is the client's. Its nodes get the requests that any node can serve. Empty: the nearest is measured.
+	Region string
 	// Dial opens a connection. Nil means TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Login makes a connection that has said hello a user's. Nil: nobody's.

@@ -1,6 +1,8 @@
 package route
 
 import (
+	"cmp"
+
 	"github.com/impossibledb/idb/client/api"
 )
 
@@ -12,6 +14,7 @@ type View struct {
 	groups      map[uint32]*group
 	nodes       map[string]*node
 	collections map[string]*api.CollectionInfo
+	region      *vicinity // of Options.Region; nil: it has no nodes
 }
 
 // Collection is the catalog's entry of a name; nil if there is none.
@@ -109,6 +112,10 @@ func (c *Cluster) install(t *api.Topology) {
 		}
 		n.learn(info.ClientAddr)
 		v.nodes[info.ID] = n
+		if info.Region != "" && info.Region == c.opt.Region {
+			v.region = cmp.Or(v.region, &vicinity{stretched: true})
+			v.region.nodes = append(v.region.nodes, n)
+		}
 	}
 	for id, n := range c.nodes {
 		if v.nodes[id] == nil {

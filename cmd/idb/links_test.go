@@ -263,6 +263,17 @@ func TestLinkOperations(t *testing.T) {
 	us.says(t, 0, `"n":1`, "get", "posts", "untitled")
 }
 
+func TestVerifyLinked(t *testing.T) {
+	t.Parallel()
+	eu, us := startDevProcess(t), startDevProcess(t)
+	eu.says(t, 0, "linked", "verify", "--linked", us.url, "--duration", "2s", "--clients", "4")
+	for _, p := range []*devProcess{eu, us} {
+		if status, err := p.Links(t.Context()); err != nil || len(status.Links) > 0 {
+			t.Errorf("links are left: %+v, %v", status, err)
+		}
+	}
+}
+
 // TestLinkLag measures the lag at a reader of the target, and the recovery from a partition.
 func TestLinkLag(t *testing.T) {
 	if *linkPartition == 0 {

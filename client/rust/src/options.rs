@@ -25,6 +25,8 @@ pub struct Options {
     pub cluster: Option<String>,
     /// The client's name in server logs.
     pub name: String,
+    /// The nodes of this region get the queries, while one of them is reachable.
+    pub region: Option<String>,
     /// The user to log in as, with `password`.
     pub user: Option<String>,
     /// The user's password.
@@ -69,6 +71,7 @@ impl Options {
             "connections" => self.connections = value.parse()?,
             "cluster" => self.cluster = Some(value),
             "name" => self.name = value,
+            "region" => self.region = Some(value),
             "password_file" => self.password = Some(Secret::from_file(value)),
             "token_file" => self.token = Some(Secret::from_file(value)),
             "tls" => self.tls = value == "1" || value != "0" && value.to_lowercase().parse()?,
@@ -108,6 +111,7 @@ impl FromStr for Options {
             connections: 1,
             cluster: None,
             name: "idb-rust".into(),
+            region: None,
             user,
             password: None,
             token: None,

@@ -64,6 +64,8 @@ export class Cluster {
   private epoch = 0n;
   private owners: number[] = [];
   private groups = new Map<number, Group>();
+  /** The nodes of the client's region. */
+  private near = new Set<string>();
   private refreshedAt = -Infinity;
   private turn = 0;
   private wasConnected = false;
@@ -132,7 +134,8 @@ export class Cluster {
       // Every third attempt is forwarded, in case this client's view of the cluster is wrong.
       const group = route && n % 3 < 2 ? this.groupOf(route) : undefined;
       const leader = group && this.leaderOf(group);
-      const connection = leader ?? this.anyConnection() ?? (await this.connect(operation));
+      const near = leader ?? (n % 3 < 2 ? this.nearConnection() : undefined);
+      const connection = near ?? this.anyConnection() ?? (await this.connect(operation));
       if (performance.now() - this.refreshedAt > MAX_TOPOLOGY_AGE_MS) this.refresh(connection);
       try {
         return await attempt(connection, leader ? this.epoch : 0n);
@@ -179,11 +182,21 @@ export class Cluster {
     return connected[this.turn++ % connected.length]?.connection;
   }
 
+  private nearConnection(): Connection | undefined {
+    if (this.near.size === 0) return undefined;
+    const connections = [...this.near].flatMap((nodeId) => {
+      const peer = this.peerOf(nodeId);
+      if (peer) this.dial(peer);
+      return peer?.connection ?? [];
+    });
+    return connections.length > 0 ? connections[this.turn++ % connections.length] : undefined;
+  }
+
   /** Returns a connection, and dials all nodes if there is none. */
   async connect(operation: Operation): Promise<Connection> {
     for (let n = 0; ; n++) {
       operation.check();
-      const connection = this.anyConnection();
+      const connection = this.nearConnection() ?? this.anyConnection();
       if (connection) return connection;
       this.setState(this.wasConnected ? "reconnecting" : "connecting");
       const dials = this.peers.flatMap((peer) => this.dial(peer) ?? []);
@@ -266,6 +279,7 @@ export class Cluster {
         return [id, { replicas, leader: replicas.includes(known) ? known : leader, probeAt: 0 }];
       }),
     );
+    this.near = new Set(nodes.filter(({ region }) => region && region === this.config.region).map(({ id }) => id));
     this.collections.clear();
     for (const info of collections) if (!info.dropping) this.collections.set(info.name, info);
 

@@ -27,6 +27,8 @@ export interface ClientOptions {
   cluster?: string;
   /** The client's name in server logs. */
   name?: string;
+  /** The nodes of this region get the queries, while one of them is connected. For idb:// URLs. */
+  region?: string;
   user?: string;
   password?: Secret;
   /** An OIDC token or API key. A function is called again before its token expires. */
@@ -74,6 +76,7 @@ export function configure(urls: string | readonly string[], options: ClientOptio
   if (Object.keys(config.tlsFiles).length > 0) config.tls ||= options.tls ?? true;
 
   if (overHttp && config.tls) throw invalid("TLS options need an idb:// URL; https:// uses the runtime's certificates");
+  if (overHttp && config.region) throw invalid("the option region needs an idb:// URL; over HTTP, list that region's nodes");
   if (!overHttp && options.transport) throw invalid("the option transport needs an http:// or https:// URL");
   if (!overHttp && !platform.tcp) throw invalid("this runtime has no TCP, so it needs an http:// or https:// URL");
   if (!config.user !== (config.password === undefined)) throw invalid("a user needs a password, and a password a user");
@@ -103,7 +106,7 @@ function parseUrl(url: string, config: Config): void {
     if (name === "timeout") config.timeoutMs = parseDuration(name, value);
     else if (name === "connect_timeout") config.connectTimeoutMs = parseDuration(name, value);
     else if (name === "silence") config.silenceMs = parseDuration(name, value);
-    else if (name === "cluster" || name === "name") config[name] = value;
+    else if (name === "cluster" || name === "name" || name === "region") config[name] = value;
     else if (name === "password_file") config.password = () => readFile(value);
     else if (name === "token_file") config.token = () => readFile(value);
     else if (name === "tls" && /^(t|true|1|f|false|0)$/i.test(value)) config.tls = /^[t1]/i.test(value);

@@ -52,6 +52,7 @@ class Cluster:
         self._owners: list[int] = []  # groups, by partition
         self._leaders: dict[int, str] = {}  # node IDs, by group
         self._main_node = ""  # leads most groups
+        self._near: list[str] = []  # the nodes of the client's region
         self._addresses: dict[str, str] = {}  # by node ID
         self._connections: dict[str, Connection] = {}  # by node ID
         self._dialing: set[str] = set()
@@ -167,9 +168,11 @@ class Cluster:
                 await asyncio.wait_for(self._changed.wait(), min(_DIAL_INTERVAL, deadline - self.loop.time()))
         if self.loop.time() > self._refreshed_at + _TOPOLOGY_AGE:
             self.refresh()
+        others = [connection for connection in self._connections.values() if connection is not retry.failed]
+        if near := [connection for connection in others if connection.hello.node_id in self._near]:
+            return random.choice(near)
         if not retry.failed and self._main_node in self._connections:
             return self._connections[self._main_node]
-        others = [connection for connection in self._connections.values() if connection is not retry.failed]
         return random.choice(others or list(self._connections.values()))
 
     def refresh(self) -> None:
@@ -190,6 +193,7 @@ class Cluster:
             return
         self._cluster_id, self.epoch, self._owners = topology.cluster_id, topology.epoch, topology.owners
         self._addresses = {node.id: node.client_addr for node in topology.nodes}
+        self._near = [node.id for node in topology.nodes if node.region and node.region == self.options.region]
         self._leaders = {group.id: group.leader or self._leaders.get(group.id, "") for group in topology.groups}
         counts = Counter(self._leaders.values())
         self._main_node = next((node for node, count in counts.items() if 2 * count > len(self._leaders)), "")

@@ -16,7 +16,7 @@ TokenSource = Callable[[], str | Awaitable[str]]
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^:\[\]\s]+))(?::([0-9]{1,5}))?")
 _DURATION = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)(ns|us|µs|ms|s|m|h)")
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
-_TEXT_OPTIONS = ("cluster", "name", "password_file", "token_file", "tls_ca", "tls_cert", "tls_key")
+_TEXT_OPTIONS = ("cluster", "name", "region", "password_file", "token_file", "tls_ca", "tls_cert", "tls_key")
 _DURATION_OPTIONS = ("timeout", "connect_timeout", "silence")
 
 
@@ -28,6 +28,7 @@ class Options:
     silence: float = 1
     cluster: str = ""
     name: str = "idb-python"
+    region: str = ""
     user: str = ""
     password: str | None = field(default=None, repr=False)
     password_file: str = ""

@@ -94,6 +94,8 @@ struct View {
     members: HashMap<String, Arc<Node>>,
     /// The members, and the nodes of the URL, whose addresses may be the only reachable ones.
     nodes: Vec<Arc<Node>>,
+    /// The members in the client's region.
+    near: Vec<Arc<Node>>,
     collections: HashMap<String, msg::CollectionInfo>,
     turn: usize,
 }
@@ -150,9 +152,9 @@ impl Cluster {
             }
         }
         view.turn += 1;
-        let rotated = view.nodes.iter().cycle().skip(view.turn % view.nodes.len()).take(view.nodes.len());
-        let node =
-            rotated.min_by_key(|node| (node.down.load(Relaxed), avoid.is_some_and(|avoid| Arc::ptr_eq(node, avoid))));
+        let node = rotated(&view.near, view.turn)
+            .chain(rotated(&view.nodes, view.turn))
+            .min_by_key(|node| (node.down.load(Relaxed), avoid.is_some_and(|avoid| Arc::ptr_eq(node, avoid))));
         Route { node: node.expect("the nodes of the URL are always there").clone(), epoch: 0, group: None }
     }
 
@@ -202,6 +204,8 @@ impl Cluster {
                 .or_insert_with(|| known.remove(address).unwrap_or_else(|| Node::new(address, options)));
         }
         view.members = topology.nodes.iter().map(|info| (info.id.clone(), nodes[&info.client_addr].clone())).collect();
+        let near = topology.nodes.iter().filter(|info| options.region.as_ref() == Some(&info.region));
+        view.near = near.map(|info| view.members[&info.id].clone()).collect();
         view.nodes = nodes.into_values().collect();
         let leader = |group: &msg::GroupInfo| Some((group.id, view.members.get(&group.leader)?.clone()));
         view.leaders = topology.groups.iter().filter_map(leader).collect();
@@ -216,6 +220,10 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.outdated.notify_one(); // ends the background task
     }
+}
+
+fn rotated(nodes: &[Arc<Node>], turn: usize) -> impl Iterator<Item = &Arc<Node>> {
+    nodes.iter().cycle().skip(turn % nodes.len().max(1)).take(nodes.len())
 }
 
 pub(crate) fn partition(collection: &msg::CollectionInfo, id: &Id, partitions: usize) -> usize {
