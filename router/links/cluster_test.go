@@ -35,7 +35,8 @@ type cluster struct {
 	*Service
 	t    *testing.T
 	name string
-	stop func() // ends its jobs
+	stop func()      // ends its jobs
+	slow atomic.Bool // its shard groups take seconds to learn of a new index
 }
 
 func inWorld(t *testing.T, names string, test func(t *testing.T, w *world, c ...*cluster)) {
@@ -64,6 +65,9 @@ func (c *cluster) start() {
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			changed := c.e.Opts.Placement.Changed()
+			if c.slow.Load() && !router.Pause(ctx, 3*time.Second) {
+				return
+			}
 			c.ReconcileIndexes(c.t)
 			select {
 			case <-changed:

@@ -7,7 +7,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/routertest"
-	"github.com/impossibledb/idb/txn/hlc"
 )
 
 func TestRestoredCopyCannotJoin(t *testing.T) {
@@ -57,14 +56,11 @@ func TestAppliedFollowsConstraints(t *testing.T) {
 		main.write(`items/b {"key":2}`)
 		time.Sleep(2 * settledLagMillis * time.Millisecond)
 		fence := main.do(api.LinksRequest{Action: api.LinksDemote}).Time
+		spare.slow.Store(true)
 		w.cut.Store(false)
-		for spare.status(main).Applied < fence {
-			if time.Sleep(5 * time.Millisecond); time.Since(hlc.Timestamp(fence).Time()) > time.Minute {
-				t.Fatalf("the link stands still: %+v", spare.status(main))
-			}
-		}
-		if items, _ := spare.view().Collection("items"); !items.Info().Unique {
-			t.Error("the standby has passed the demotion without the unique index")
+		spare.await("the demotion is applied", func() bool { return spare.status(main).Applied >= fence })
+		if items, _ := spare.view().Collection("items"); !items.Info().Unique || len(items.IndexInfos()[0].Building) > 0 {
+			t.Errorf("the standby has passed the demotion with the indexes %+v", items.IndexInfos())
 		}
 	})
 }
