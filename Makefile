@@ -124,6 +124,10 @@ MONGOD ?= mongod
 livecopy: ## idb import --from copies a real MongoDB server while it changes (MONGOD=its program)
 	IDB_TEST_MONGOD=$(MONGOD) $(GO) test ./cmd/internal/cli -count 1 -v -run 'TestLive(Copy|Import)'
 
+.PHONY: differential
+differential: $(if $(IDB_TEST_BINARY),,build) ## OPS random operations on idb (IDB_TEST_BINARY, or a new build) and on a real MongoDB server (MONGOD=its program), from SEED on
+	IDB_TEST_MONGOD=$(MONGOD) IDB_TEST_BINARY=$(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb) $(GO) test ./scripts/differential -count 1 -v -timeout 2h -ops $(or $(OPS),200000) -seed $(or $(SEED),1)
+
 .PHONY: dumps
 dumps: build ## mongodump and mongorestore carry 100,000 documents from a real MongoDB server to idb and back (MONGOD=its program)
 	cd scripts/mongotools && IDB_TEST_MONGOD=$(MONGOD) $(GO) test -count 1 -v -run TestDumps .
