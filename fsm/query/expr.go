@@ -3,6 +3,7 @@ package query
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
@@ -165,7 +166,7 @@ func (p *parser) object(at *place, v doc.Raw, depth int) (*expr, error) {
 		name := string(it.Key())
 		here := at.field(name)
 		switch {
-		case strings.HasPrefix(name, "$"):
+		case strings.HasPrefix(name, "$") && !IsDBRefField(name):
 			return nil, here.bad(16410, "a field's name cannot begin with $ here")
 		case strings.Contains(name, "."):
 			return nil, here.bad(16412, "a field's name cannot have a dot here")
@@ -282,7 +283,7 @@ func (p *parser) fieldPath(at *place, text string, top bool) (path, error) {
 		switch {
 		case name == "":
 			return path{}, at.bad(15998, "the path %q has an empty name", clip(text))
-		case name[0] == '$' && !(i == 0 && out.kept != keptNothing):
+		case name[0] == '$' && !IsDBRefField(name) && !(i == 0 && out.kept != keptNothing):
 			return path{}, at.bad(16410, "the path %q has a name that begins with $ (use $getField)", clip(text))
 		}
 	}
@@ -326,6 +327,9 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 		return x, err
 	}
 	x.op, x.at = op, at
+	if name == "$setUnion" || name == "$setIntersection" { // MongoDB evaluates their constants last
+		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
+	}
 	if op.varies {
 		return x, nil
 	}

@@ -126,10 +126,21 @@ func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		case v.Kind() == doc.KindTime && date != nil:
 			return nil, x.at.failed(16612, "$add takes one timestamp at most")
 		case v.Kind() == doc.KindTime:
-			date = v
+			by, ok := nearest(t.number())
+			if !ok {
+				return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
+			}
+			date, t = v, total{}
+			t.add(number{width: widthLong, i: by})
 		case !ok:
 			return nil, x.at.failed(codeTypeMismatch, "$add takes numbers and one timestamp, not %s", v.Kind().Phrase())
 		default:
+			if date != nil { // what follows a date is rounded by itself
+				if n.i, ok = nearest(n); !ok {
+					return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
+				}
+				n.width = widthLong
+			}
 			t.add(n)
 		}
 	}
@@ -209,14 +220,14 @@ func opSubtract(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	}
 }
 
-// nearest is the whole number next to n, halves away from 0.
+// nearest is the whole number next to n. Half a double is rounded away from 0, and half a decimal to even.
 func nearest(n number) (int64, bool) {
 	switch n.width {
 	case widthFloat:
 		return int64(math.Round(n.f)), math.Abs(n.f) < 1<<63
 	case widthDecimal:
 		var whole apd.Decimal
-		if n.d.Form != apd.Finite || rounded(&whole, n.d, apd.RoundHalfUp) != nil {
+		if n.d.Form != apd.Finite || rounded(&whole, n.d, apd.RoundHalfEven) != nil {
 			return 0, false
 		}
 		i, err := whole.Int64()

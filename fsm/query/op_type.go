@@ -388,6 +388,15 @@ func (e *evaluator) convertText(x *expr, v doc.Raw, c conversion, fail func(stri
 	case doc.KindObjectID:
 		id, _ := v.ObjectID()
 		return e.string(id.String()), nil
+	case doc.KindArray, doc.KindMap:
+		text, err := e.appendJSON(nil, x, v)
+		if err != nil {
+			return nil, err
+		}
+		return e.string(string(text)), nil
+	}
+	if text, ok := markerText(v); ok {
+		return e.string(text), nil
 	}
 	subtype, data, ok := v.Binary()
 	if !ok {

@@ -204,7 +204,7 @@ func opMap(e *evaluator, x *expr) (doc.Raw, error) {
 func opFilter(e *evaluator, x *expr) (doc.Raw, error) {
 	input, err := e.run(x.args[0])
 	limit := int64(1) << 62
-	if err == nil && x.args[2] != nil {
+	if err == nil && x.args[2] != nil && input.Kind() == doc.KindArray && input.Len() > 0 {
 		var v doc.Raw
 		if v, err = e.run(x.args[2]); err == nil && !nullish(v) {
 			var ok bool

@@ -49,6 +49,9 @@ func (p *parser) parsePath(at *place, text string) (path, error) {
 	return out, nil
 }
 
+// IsDBRefField reports whether a name is $ref, $id or $db. Paths may have these, although they begin with $.
+func IsDBRefField(name string) bool { return name == "$ref" || name == "$id" || name == "$db" }
+
 // keptName says which value of the database a name at the top of a document
 // means. A document's own field of such a name is written as $_version.
 func (p *parser) keptName(name string) (string, kept) {

@@ -207,7 +207,7 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 		return b.plain(at, where, treatExclude)
 	case kind == doc.KindMap && v.Len() == 0:
 		return at.bad(51270, "an empty document says nothing of the field")
-	case kind == doc.KindMap && firstName(v) != "" && firstName(v)[0] != '$':
+	case kind == doc.KindMap && firstName(v) != "" && (firstName(v)[0] != '$' || IsDBRefField(firstName(v))):
 		for it := v.Iter(); it.Next(); {
 			inner := string(it.Key())
 			if err := b.field(at.field(inner), name+"."+inner, it.Value(), depth+1); err != nil {

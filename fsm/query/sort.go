@@ -165,17 +165,19 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 	var least, space []byte
 	var walk func(now []cursor, depth int) error
 	walk = func(now []cursor, depth int) error {
-		var array doc.Raw
+		var array, met doc.Raw
 		inside := make([]bool, len(now))
 		for i := range now {
-			found := s.keys[i].path.toArray(&now[i])
-			if found == nil {
+			found, first := s.keys[i].path.toArray(&now[i])
+			if first == nil {
 				continue
 			}
-			if array != nil && &array[0] != &found[0] {
+			if met != nil && &met[0] != &first[0] || array != nil && found != nil && &array[0] != &found[0] {
 				return (*place)(nil).failed(codeBadValue, "a sort cannot use two arrays of one document that do not lie in each other")
 			}
-			array, inside[i] = found, true
+			if met = first; found != nil {
+				array, inside[i] = found, true
+			}
 		}
 		if array == nil {
 			space = space[:0]
@@ -216,18 +218,25 @@ func (s *Sort) arrayKey(m *matcher, dst []byte) ([]byte, error) {
 
 var undefined = doc.Raw(doc.AppendUndefined(nil))
 
-// toArray goes on until the value, which is in c then, or an array to look into.
-func (p *path) toArray(c *cursor) (array doc.Raw) {
+// toArray goes on until the value, which is in c then, or an array to look into. first is the first
+// array on the way, also if the path has an index into it.
+func (p *path) toArray(c *cursor) (array, first doc.Raw) {
 	for !c.done {
 		v, ok := doc.Field(c.at, p.names[c.part])
 		c.part++
 		for ok && v.Kind() == doc.KindArray {
+			if first == nil {
+				first = v
+			}
 			if c.part == len(p.names) || p.index[c.part] < 0 {
-				return v
+				return v, first
 			}
 			v, ok = doc.Element(v, p.index[c.part])
 			c.part++
 			if c.part == len(p.names) {
+				if v.Kind() == doc.KindArray && v.Len() == 0 {
+					v = undefined
+				}
 				break
 			}
 		}
@@ -236,5 +245,5 @@ func (p *path) toArray(c *cursor) (array doc.Raw) {
 			c.at = nil
 		}
 	}
-	return nil
+	return nil, first
 }

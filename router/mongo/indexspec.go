@@ -99,7 +99,7 @@ func (s *indexSpec) checkKey() error {
 		last := len(names) - 1
 		wild := names[last] == wildcardPath
 		for i, name := range names {
-			if name == "" || strings.HasPrefix(name, "$") && !(wild && i == last) && !(i > 0 && slices.Contains([]string{"$id", "$ref", "$db"}, name)) {
+			if name == "" || strings.HasPrefix(name, "$") && !(wild && i == last) && !(i > 0 && query.IsDBRefField(name)) {
 				return cannot("Index key contains an illegal field name: field name '%s' has an empty part, or one that starts with '$'.", path)
 			}
 		}

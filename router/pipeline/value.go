@@ -147,7 +147,7 @@ func fieldPath(path string) ([]string, error) {
 		if name == "" {
 			return nil, bad(15998, "the path %q has an empty name", path)
 		}
-		if name[0] == '$' {
+		if name[0] == '$' && !query.IsDBRefField(name) {
 			return nil, bad(16410, "the path %q has a name that begins with $", path)
 		}
 	}
