@@ -76,6 +76,9 @@ func (c *Collection) AddReference(ctx context.Context, r Reference) error {
 		return err
 	}
 	x := Index{Fields: []string{IndexFieldName(api.IndexField{Path: r.Field})}}
+	if inherited, _ := c.DefaultCollation(ctx); inherited != nil { // a reference compares IDs by their bytes
+		x.Collation = D{"locale": "simple"}
+	}
 	info, err := c.CreateIndex(ctx, x)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeIndexExists { // a partial one, for example
 		x.Name = r.Field + "_reference"

@@ -27,6 +27,15 @@ type SetPolicy struct {
 	// Create creates the collection with Options and the policy. If it exists, it must have both.
 	Create  bool
 	Options api.CollectionOptions
+	Also    []api.PolicyChange // further policies of a collection that Create creates
+}
+
+// DefaultCollation returns the default collation of a collection, or nil.
+func (v *View) DefaultCollation(name string) []byte {
+	if c, ok := v.Collection(name); ok && c.Policy(api.PolicyCollation) != nil {
+		return c.Policy(api.PolicyCollation).Body
+	}
+	return nil
 }
 
 // Policy returns the current policy of a kind, or nil. It must not be modified.
@@ -46,7 +55,15 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 			have, _ = s.collection(c.Collection)
 			created := s.alter(have)
 			created.setPolicy(change.Kind, change.Body, c.Time)
+			for _, p := range c.Also {
+				created.setPolicy(p.Kind, p.Body, c.Time)
+			}
 			return s.put(created)
+		}
+		for _, p := range c.Also {
+			if old := have.Policy(p.Kind); old == nil || !bytes.Equal(old.Body, p.Body) {
+				return otherPolicy(c.Collection, p.Kind)
+			}
 		}
 	}
 	if missing != nil {
@@ -72,7 +89,7 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	case bytes.Equal(change.Body, current.Body):
 		return &Result{Collection: have.Info()}
 	case c.Create:
-		return refuse(api.CodeCollectionExists, "collection %s exists with a different %s policy (change the policy, or drop the collection first)", c.Collection, change.Kind)
+		return otherPolicy(c.Collection, change.Kind)
 	}
 	changed := s.alter(have)
 	changed.setPolicy(change.Kind, change.Body, c.Time)
@@ -80,10 +97,14 @@ func (s *State) setPolicy(c *SetPolicy) *Result {
 	if mutant.On(mutant.PolicyUnfenced) {
 		return s.put(changed)
 	}
-	if change.Kind == api.PolicyAccess && changed.Bound != Closed { // reads must observe it too
+	if (change.Kind == api.PolicyAccess || change.Kind == api.PolicyCollation) && changed.Bound != Closed { // reads must observe it too
 		return s.bind(changed)
 	}
 	return s.fence(changed)
+}
+
+func otherPolicy(collection, kind string) *Result {
+	return refuse(api.CodeCollectionExists, "collection %s exists with a different %s policy (change the policy, or drop the collection first)", collection, kind)
 }
 
 // setPolicy adds a version of a policy to the copy that State.alter returned. An empty body removes it.
@@ -171,6 +192,7 @@ func (c *SetPolicy) encode() []byte {
 	e.bool(c.Change.Conditional)
 	e.bool(c.Create)
 	e.options(c.Options)
+	encodeList(e, c.Also, func(p *api.PolicyChange) { e.str(p.Kind); e.str(string(p.Body)) })
 	return e.b
 }
 
@@ -179,6 +201,7 @@ func (d *decoder) setPolicy() *SetPolicy {
 	p := d.policy()
 	c.Change = api.PolicyChange{Kind: p.Kind, Body: p.Body, IfVersion: p.Version, Conditional: d.bool()}
 	c.Time, c.Create, c.Options = p.Time, d.bool(), d.options()
+	c.Also = decodeList(d, func() api.PolicyChange { return api.PolicyChange{Kind: d.str(), Body: d.bytes()} })
 	return c
 }
 

@@ -16,7 +16,14 @@ const (
 	PolicyReferences = "references"
 	// PolicyAccess has the row and field rules of each role. docs/policies.md defines its body.
 	PolicyAccess = "access"
+	// PolicyCollation is a collection's default collation. It cannot be changed or removed.
+	PolicyCollation = "collation"
+	// PolicyTimeSeries is MongoDB's option timeseries. Every document needs a date in its timeField.
+	PolicyTimeSeries = "timeseries"
 )
+
+// CollatedIDIndex is the unique index of the string IDs of a collection with a default collation.
+const CollatedIDIndex = "_id_"
 
 // MaxPolicyBytes bounds the body of a policy.
 const MaxPolicyBytes = 256 << 10

@@ -48,7 +48,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 		return nil, fmt.Errorf("the index has version %d, and this server supports up to %d (upgrade it)", spec.Version, Version)
 	case len(spec.Fields) == 0 || len(spec.Fields) > maxFields:
 		return nil, fmt.Errorf("an index has 1 to %d fields, not %d", maxFields, len(spec.Fields))
-	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered:
+	case len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID && spec.Kind == Ordered && (spec.Version < Version2 || len(spec.Collation) == 0):
 		return nil, CheckPath(doc.FieldID)
 	}
 	x := &Index{spec: *spec, share: MaxKeyBytes / len(spec.Fields)}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 )
 
 // Filter says which documents are meant. It is read only and safe for concurrent
@@ -120,10 +121,10 @@ func (f *Filter) All() bool { return f.root.op == opAnd && len(f.root.kids) == 0
 // IDs are values of _id, if only documents that have one of them can match. They
 // may be looked up; the filter says whether they match.
 func (f *Filter) IDs() (ids []doc.Raw, ok bool) {
-	if f.opts.collator != nil {
+	if ids, ok = f.root.ids(); f.opts.collator != nil && slices.ContainsFunc(ids, collation.HasText) {
 		return nil, false // strings that are not equal may match
 	}
-	return f.root.ids()
+	return ids, ok
 }
 
 func (n *node) ids() ([]doc.Raw, bool) {

@@ -32,19 +32,23 @@ type Validator struct {
 	Moderate bool // a document that is invalid already can be updated
 	Warn     bool // an invalid document is logged and written
 
-	schema *query.Schema // nil: it has a filter
-	raw    doc.Raw
-	filter *query.Filter
-	clause func() (*clause, error) // the filter's parts, for explanations
-	timed  bool                    // the filter may use $$NOW
+	schema    *query.Schema // nil: it has a filter
+	raw       doc.Raw
+	collation doc.Raw
+	filter    *query.Filter
+	clause    func() (*clause, error) // the filter's parts, for explanations
+	timed     bool                    // the filter may use $$NOW
 }
 
 // Parse reads the body of a policy. The error is a *query.Error.
-func Parse(body doc.Raw) (*Validator, error) {
+func Parse(body doc.Raw) (*Validator, error) { return ParseCollated(body, nil) }
+
+// ParseCollated is Parse for a collection with a default collation, which applies to a filter.
+func ParseCollated(body, collation doc.Raw) (*Validator, error) {
 	if body.Kind() != doc.KindMap {
 		return nil, invalid(14, "", "expected a document with jsonSchema or validator, not %s", body.Kind().Phrase())
 	}
-	v := &Validator{raw: doc.EmptyMap()}
+	v := &Validator{raw: doc.EmptyMap(), collation: collation}
 	for it := body.Iter(); it.Next(); {
 		var err error
 		switch name, value := string(it.Key()), it.Value(); name {
@@ -77,7 +81,7 @@ func (v *Validator) parseFilter() (err error) {
 	if err := checkOperators(v.raw); err != nil {
 		return err
 	}
-	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond)}
+	options := query.Options{Foreign: true, Collation: v.collation, Now: time.Now().UTC().Truncate(time.Millisecond)}
 	v.clause = sync.OnceValues(func() (*clause, error) { return parseClauses(v.raw, "", options) })
 	v.filter, err = query.ParseFilter(v.raw, options)
 	return err

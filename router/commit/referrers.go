@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -44,7 +45,7 @@ func (r *references) search(ctx context.Context, from placement.Referrer, target
 		}
 	}
 	for some := range slices.Chunk(values, max(1, searchRanges/len(r.view.Groups))) {
-		req := api.FindRequest{Collection: from.Collection.Name, Filter: reference.In(from.Field, some), Fields: onlyID, Bare: true, Limit: searchPage, Narrow: true}
+		req := api.FindRequest{Collection: from.Collection.Name, Filter: reference.In(from.Field, some), Fields: onlyID, Bare: true, Limit: searchPage, Narrow: true, Collation: collation.Simple}
 		if from.Action() == reference.Restrict {
 			req.Limit = restrictPage
 		}

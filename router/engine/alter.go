@@ -121,7 +121,7 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		}
 		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions}
 	case api.AlterCreateIndex, api.AlterReplaceIndex:
-		x, err := checkIndex(req.Index, v.Level)
+		x, err := checkIndex(withDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
 		if err != nil {
 			return nil, BadIndex(name, err)
 		}

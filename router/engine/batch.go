@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -71,6 +72,11 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 	ctx = b.validating(ctx)
 	if len(all) > 1 {
 		b.born = s.e.Opts.Clock.Now()
+	}
+	for i := range all {
+		if st := &all[i]; st.Insert == nil && collation.Omitted(st.Collation) {
+			st.Collation = s.DefaultCollation(st.Collection)
+		}
 	}
 	out := make([]StatementResult, 0, len(all))
 	var unknown error // of a statement that may have committed

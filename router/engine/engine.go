@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/admin"
 	"github.com/impossibledb/idb/router/advisor"
@@ -90,7 +89,7 @@ func New(o Options) *Engine {
 	r := router.New(o.Router)
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir, diskReserve: o.DiskReserve}
 	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir, EncryptFiles: o.EncryptScratch}
-	e.schemas = &schemaHook{r: r, validators: hook.NewCache(api.PolicySchema, validator.Parse)}
+	e.schemas = &schemaHook{r: r, validators: hook.NewCollectionCache(api.PolicySchema, parseValidator)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, withExpansion(e.policyHooks())))
 	e.Reads = exec.NewExecutor(r, e.Commits)
 	e.Commits.Get, e.Commits.Find = e.Reads.Get, e.Reads.Find

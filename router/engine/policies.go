@@ -25,16 +25,35 @@ var policyKinds = map[string]policyCheck{
 	api.PolicyKeyVault:     checkVaultPolicy,
 	api.PolicyStreams:      checkStreamsPolicy,
 	api.PolicyMaterialized: checkMaterializedPolicy,
+	api.PolicyCollation:    checkCollationPolicy,
+	api.PolicyTimeSeries:   checkTimeSeriesPolicy,
 }
 
 // policyHooks returns the hooks that enforce policies. Those that change a document come before those
 // that check it.
 func (r *Engine) policyHooks() hook.Chain {
-	return hook.Chain{replicaHook{r}, appendOnlyHook{}, materializedHook{}, r.schemas}
+	return hook.Chain{replicaHook{r}, appendOnlyHook{}, materializedHook{}, timeSeriesHook{}, r.schemas}
+}
+
+// Create is Alter with AlterCreate, for a collection that has further policies from its start.
+func (s *Session) Create(ctx context.Context, req *api.AlterRequest, policies []api.PolicyChange) (*api.Descriptor, *api.Error) {
+	if len(policies) == 0 {
+		return s.Alter(ctx, req)
+	}
+	if req.RequestID = s.e.NewRequestID(); req.Policy.Kind == "" {
+		req.Policy, policies = policies[0], policies[1:]
+	}
+	return run(ctx, s, api.KindAlter, req, func(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+		return s.alterPolicies(ctx, req, policies)
+	})
 }
 
 // alterPolicy runs an AlterRequest that has a policy.
 func (s *Session) alterPolicy(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+	return s.alterPolicies(ctx, req, nil)
+}
+
+func (s *Session) alterPolicies(ctx context.Context, req *api.AlterRequest, also []api.PolicyChange) (*api.Descriptor, *api.Error) {
 	r, name, change := s.e, req.Name, req.Policy
 	if e := router.CheckName(name); e != nil {
 		return nil, e
@@ -71,9 +90,19 @@ func (s *Session) alterPolicy(ctx context.Context, req *api.AlterRequest) (*api.
 	if e := check(ctx, s, v, name, change.Body); e != nil {
 		return nil, e
 	}
+	for _, p := range also {
+		if e := policyKinds[p.Kind](ctx, s, v, name, p.Body); e != nil {
+			return nil, e
+		}
+	}
 	d, e := r.proposeChange(ctx, req, "", placement.Command{SetPolicy: &placement.SetPolicy{
-		Request: req.RequestID, Collection: name, Change: change, Time: uint64(r.Opts.Clock.Now()), Create: req.Action == api.AlterCreate, Options: req.Options,
+		Request: req.RequestID, Collection: name, Change: change, Time: uint64(r.Opts.Clock.Now()), Create: req.Action == api.AlterCreate, Options: req.Options, Also: also,
 	}})
+	for _, p := range append(also, change) {
+		if e == nil && p.Kind == api.PolicyCollation {
+			e = s.indexCollatedIDs(ctx, req, p.Body)
+		}
+	}
 	if e != nil {
 		return nil, e
 	}

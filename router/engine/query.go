@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/auth"
@@ -52,6 +53,8 @@ type Cursor struct {
 	trace    *pipeline.Trace // of a pipeline with Explain
 	writes   bool
 	observer resultObserver
+
+	inheritsFrom string // the collection whose default collation the query has, until its first result
 }
 
 // Query checks a query and returns its cursor, which must be closed. The first Next begins to read.
@@ -73,10 +76,11 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 }
 
 func (c *Cursor) open(ctx context.Context) error {
-	q := &c.query
+	q, named := &c.query, c.query.Collection
 	if err := c.inlineView(ctx); err != nil {
 		return err
 	}
+	c.inheritCollation(named)
 	if q.Pipeline != nil {
 		return c.openPipeline(ctx)
 	}
@@ -161,6 +165,9 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		Collation: q.Collation, Foreign: foreign, Within: q.Within, PlanOnly: q.PlanOnly,
 		Level: q.Level, MaxStale: q.MaxStale, Seen: q.Seen, NotBefore: q.NotBefore, RequireIndex: q.RequireIndex, MaxCost: q.MaxCost,
 	}}
+	if len(q.Collation) == 0 { // other collections are not read with their own defaults
+		store.Options.Collation = collation.Simple
+	}
 	env.Store = viewStore{store, c}
 	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }
 	env.Collection = func(db, collection string) (_ string, err error) {
@@ -218,6 +225,9 @@ func (c *Cursor) Next(ctx context.Context) (doc.Raw, error) {
 		return d, err
 	}
 	if v := c.session.e.Opts.Placement.View(); v != c.checked {
+		if e := c.checkInherited(v); e != nil {
+			return nil, e
+		}
 		now := c.session.e.Auth.ScopeOf(c.owner)
 		for _, name := range c.reads {
 			if e := now.Covers(c.scope, name); e != nil {

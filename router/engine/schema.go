@@ -35,6 +35,14 @@ func checkSchema(_ context.Context, _ *Session, _ *placement.View, collection st
 	return e
 }
 
+// parseValidator compiles the schema of a collection, which compares strings by its default collation.
+func parseValidator(c *placement.Collection, body doc.Raw) (*validator.Validator, error) {
+	if p := c.Policy(api.PolicyCollation); p != nil {
+		return validator.ParseCollated(body, p.Body)
+	}
+	return validator.Parse(body)
+}
+
 // schemaHook rejects the documents that violate their collection's schema.
 type schemaHook struct {
 	r          *router.Router

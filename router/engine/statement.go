@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -151,7 +152,10 @@ func (st *Statement) target() string {
 
 // byID returns the ID of the statement's document if a get can replace the query, or "".
 func (st *Statement) byID() string {
-	if st.Multi || st.Collation != nil || st.Fields.Len() > 0 {
+	if st.Multi || st.Fields.Len() > 0 {
+		return ""
+	}
+	if id, _ := doc.Field(st.Filter, doc.FieldID); st.Collation != nil && collation.HasText(id) {
 		return ""
 	}
 	return OnlyID(st.Filter)

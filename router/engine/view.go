@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"maps"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -163,7 +163,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 	case v == nil:
 		c.reads = append(c.reads, name)
 		return nil
-	case len(v.Collation) > 0 && !bytes.Equal(v.Collation, c.query.Collation):
+	case len(v.Collation) > 0 && !collation.Equal(v.Collation, c.query.Collation):
 		return mongoError(167, "Cannot override a view's default collation: %s", name)
 	case c.depth == maxViews:
 		return errViewDepth

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
@@ -137,14 +138,15 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		}
 		f.req.Cursor, f.past.Key = c.scan, c.key
 	}
-	e := f.parse(f.r.Opts.Clock.Now().Time())
-	if e != nil {
-		return e
+	if collation.Simple.Equal(q.Collation) {
+		f.setCollation(nil)
 	}
-	if p := f.query.Filter.IDPrefix(); usePrefix && f.query.Rank == nil && strings.HasPrefix(p, q.Prefix) && len(p) <= api.MaxIDBytes {
-		f.req.Prefix = p
+	e := f.parseAndLocate(ctx, usePrefix)
+	if e == nil && collation.Omitted(q.Collation) && f.coll.Policy(api.PolicyCollation) != nil {
+		f.setCollation(f.coll.Policy(api.PolicyCollation).Body)
+		e = f.parseAndLocate(ctx, usePrefix)
 	}
-	if e = f.locate(ctx); e == nil {
+	if e == nil {
 		e = f.restrict()
 	}
 	if e == nil {
@@ -157,6 +159,22 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		e = f.chooseRankIndex(ctx)
 	}
 	return e
+}
+
+// setCollation leaves the caller's request unchanged, because another attempt may find another collection.
+func (f *findExecution) setCollation(c []byte) {
+	want := *f.want
+	want.Collation, f.want, f.req.Prefix = c, &want, want.Prefix
+}
+
+func (f *findExecution) parseAndLocate(ctx context.Context, usePrefix bool) *api.Error {
+	if e := f.parse(f.r.Opts.Clock.Now().Time()); e != nil {
+		return e
+	}
+	if p := f.query.Filter.IDPrefix(); usePrefix && f.query.Rank == nil && strings.HasPrefix(p, f.want.Prefix) && len(p) <= api.MaxIDBytes {
+		f.req.Prefix = p
+	}
+	return f.locate(ctx)
 }
 
 // execute builds the plan, and makes a response of its first batch.

@@ -222,7 +222,7 @@ func (r *Executor) runSample(ctx context.Context, q *Replay, s sample, indexes [
 	if e != nil {
 		return progress{}, e
 	}
-	f.access.Indexes, f.access.Static, req.MaxCost = indexes, true, maxReplayMicros
+	f.access.Indexes, f.access.Static, f.want.MaxCost = indexes, true, maxReplayMicros
 	root := f.newPlan()
 	defer root.Close()
 	err := root.Next(ctx, new(Batch))

@@ -14,7 +14,7 @@ const maxCachedBytes = 4 << 20
 // Cache holds the compiled bodies of one kind of policy. It is safe for concurrent use.
 type Cache[T any] struct {
 	kind    string
-	compile func(doc.Raw) (*T, error)
+	compile func(*placement.Collection, doc.Raw) (*T, error)
 
 	mu      sync.RWMutex
 	entries map[placement.CollectionID]cached[T] // guarded by mu
@@ -22,12 +22,18 @@ type Cache[T any] struct {
 }
 
 type cached[T any] struct {
-	body  []byte
-	value *T
+	body     []byte
+	policies int // of the collection
+	value    *T
 }
 
 // NewCache returns a cache. What compile returns is shared by concurrent writes.
 func NewCache[T any](kind string, compile func(body doc.Raw) (*T, error)) *Cache[T] {
+	return NewCollectionCache(kind, func(_ *placement.Collection, body doc.Raw) (*T, error) { return compile(body) })
+}
+
+// NewCollectionCache is NewCache for a policy whose meaning depends on the collection's other policies.
+func NewCollectionCache[T any](kind string, compile func(*placement.Collection, doc.Raw) (*T, error)) *Cache[T] {
 	return &Cache[T]{kind: kind, compile: compile, entries: map[placement.CollectionID]cached[T]{}}
 }
 
@@ -40,10 +46,10 @@ func (c *Cache[T]) Get(coll *placement.Collection) (*T, error) {
 	c.mu.RLock()
 	entry, ok := c.entries[coll.ID]
 	c.mu.RUnlock()
-	if ok && bytes.Equal(entry.body, p.Body) { // constant time if they are the same bytes
+	if ok && entry.policies == len(coll.Policies) && bytes.Equal(entry.body, p.Body) { // constant time if they are the same bytes
 		return entry.value, nil
 	}
-	value, err := c.compile(p.Body)
+	value, err := c.compile(coll, p.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -58,6 +64,6 @@ func (c *Cache[T]) Get(coll *placement.Collection) (*T, error) {
 		c.bytes -= len(other.body)
 		delete(c.entries, id)
 	}
-	c.entries[coll.ID] = cached[T]{p.Body, value}
+	c.entries[coll.ID] = cached[T]{p.Body, len(coll.Policies), value}
 	return value, nil
 }

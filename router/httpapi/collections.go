@@ -44,7 +44,8 @@ func (r *retention) options() (o api.CollectionOptions, err error) {
 type collectionOptions struct {
 	Separator string `json:"separator,omitzero" doc:"Documents whose IDs are equal up to this text are stored together"`
 	retention
-	Unique [][]string `json:"unique,omitempty" max:"8" doc:"Unique constraints, each a list of field paths"`
+	Unique    [][]string `json:"unique,omitempty" max:"8" doc:"Unique constraints, each a list of field paths"`
+	Collation object     `json:"collation,omitempty" doc:"The default collation of queries and indexes"`
 }
 
 type collectionInfo struct {
@@ -67,6 +68,9 @@ func describeCollection(d *api.Descriptor) *collectionInfo {
 		info.Type = "streams"
 	case d.View != nil:
 		info.Type = "view"
+	}
+	if p := d.Policy(api.PolicyCollation); p != nil {
+		info.Collation = p.Body
 	}
 	info.Separator, info.Forever = o.Separator, o.RetentionSeconds == api.RetainForever
 	if o.RetentionSeconds != 0 && !info.Forever {
@@ -155,6 +159,9 @@ func createCollection(ctx context.Context, c *call, in *createCollectionRequest)
 	}
 	if req.Options, err = in.options(); err != nil {
 		return nil, err
+	}
+	if len(in.Collation) > 0 {
+		req.Policy = api.PolicyChange{Kind: api.PolicyCollation, Body: in.Collation}
 	}
 	req.Options.Separator = in.Separator
 	for _, fields := range in.Unique {

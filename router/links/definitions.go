@@ -21,7 +21,7 @@ const (
 	maxWarnings      = 20
 )
 
-var followingPolicies = []string{api.PolicyAccess, api.PolicySchema, api.PolicyStreams, api.PolicyReferences}
+var followingPolicies = []string{api.PolicyAccess, api.PolicySchema, api.PolicyStreams, api.PolicyCollation, api.PolicyTimeSeries, api.PolicyReferences}
 
 // describe returns the definitions that follow a link, and what the link does not replicate.
 func describe(v *placement.View, link *placement.Link) (all []api.Descriptor, warnings []string) {

@@ -68,13 +68,19 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 	if isNumber(target) {
 		ns = c.db + ".$cmd.aggregate"
 	}
-	return c.answer(ctx, r, ns, cur, most, false)
+	err = c.writingSeries(ctx, func() error { return c.answer(ctx, r, ns, cur, most, false) })
+	if err != nil {
+		cur.Close()
+	}
+	return err
 }
 
 // aggregateQuery decodes an aggregate.
 func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) {
 	q = c.query(ctx, "")
-	q.Pipeline = c.get("pipeline")
+	if q.Pipeline, _, err = cutOutSeries(c.get("pipeline")); err != nil {
+		return nil, err
+	}
 	if isNumber(c.list[0].value) {
 		err = checkDatabase(c.db)
 	} else if q.Collection, err = c.target(); err == nil {

@@ -122,6 +122,10 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if text, _ := c.list[0].value.Str(); strings.HasPrefix(text, "system.") {
 		return refuse(codeInvalidNamespace, "Invalid system namespace: %s", c.namespace())
 	}
+	options, err := c.createOptions()
+	if err != nil {
+		return err
+	}
 	if c.has("viewOn") && schema != nil {
 		return refuse(codeInvalidOptions, "option not supported on a view: validator, validationLevel, validationAction")
 	}
@@ -133,7 +137,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 			continue // as every collection is
 		}
 		switch f.name {
-		case "capped", "pipeline", "collation", "timeseries", "expireAfterSeconds", "clusteredIndex", "encryptedFields", "size", "max":
+		case "capped", "pipeline", "clusteredIndex", "encryptedFields", "size", "max":
 			if c.has(f.name) && (f.value.Kind() != doc.KindBool || truth(f.value)) && (f.value.Kind() != doc.KindMap || f.value.Len() > 0) {
 				return refuse(codeNotSupported, "create: the option %s is not supported", f.name)
 			}
@@ -147,7 +151,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	if schema != nil {
 		create.Policy = api.PolicyChange{Kind: api.PolicySchema, Body: schema}
 	}
-	err = c.alter(ctx, create)
+	err = c.create(ctx, create, options)
 	if hasCode(err, api.CodeBadCollection) && apiError(err).Message == placement.IsView(name) {
 		return refuse(codeNamespaceExists, "a view %s already exists", c.namespace())
 	}
@@ -267,7 +271,7 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 		return err
 	}
 	// Drivers ask for one name before they create a collection, which must not cost more with each one.
-	req := api.DescribeRequest{Policies: !c.flag("nameOnly")}
+	req := api.DescribeRequest{Policies: true}
 	only, _ := doc.Field(c.checkedMap("filter"), "name")
 	if name, ok := only.Str(); ok {
 		req.Name, _ = collectionName(c.db, name) // an invalid one lists all, and the filter rejects them
@@ -285,12 +289,20 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 		}
 		_, name := catalog.Namespace(one.Collection.Name)
 		d := doc.Ordered{{Name: "name", Value: name}, {Name: "type", Value: "collection"}}
-		if !c.flag("nameOnly") {
+		if one.Policy(api.PolicyTimeSeries) != nil {
+			if d[1].Value = "timeseries"; !c.flag("nameOnly") {
+				options, err := c.seriesOptions(ctx, one.Collection.Name)
+				if err != nil {
+					return err
+				}
+				d = append(d, doc.E{Name: "options", Value: options}, doc.E{Name: "info", Value: doc.D{"readOnly": false}})
+			}
+		} else if !c.flag("nameOnly") {
 			info := doc.Ordered{{Name: "readOnly", Value: false}, {Name: "uuid", Value: collectionUUID(one.Collection)}}
 			if p := one.Policy(api.PolicyAccess); p != nil { // not an option: tools pass those to MongoDB's create
 				info = append(info, doc.E{Name: "accessPolicy", Value: doc.Raw(p.Body)})
 			}
-			d = append(d, doc.E{Name: "options", Value: collectionOptions(&one)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: idIndex})
+			d = append(d, doc.E{Name: "options", Value: listedOptions(collectionOptions(&one), &one)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, policyBody(&one, api.PolicyCollation))})
 		}
 		all = append(all, d)
 	}
@@ -373,9 +385,14 @@ func UnsupportedOptions(options doc.Raw) (names []string) {
 		case "storageEngine", "indexOptionDefaults", "flags", "autoIndexId", "recordIdsReplicated", "temp": // storage details
 		case "changeStreamPreAndPostImages", "clusteredIndex": // true of every collection
 		case "validator", "validationLevel", "validationAction": // the schema
+		case "timeseries":
+		case "collation", "expireAfterSeconds":
+			if _, err := listedCollation(v); name == "collation" && err != nil || name != "collation" && catalog.TimeIndexOf(options) == nil {
+				names = append(names, name)
+			}
 		case "size", "max": // parameters of capped
 		default:
-			if truth(v) && (v.Kind() != doc.KindMap || v.Len() > 0) && !(name == "collation" && simpleCollation(v)) {
+			if truth(v) && (v.Kind() != doc.KindMap || v.Len() > 0) {
 				names = append(names, name)
 			}
 		}

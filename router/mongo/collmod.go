@@ -27,7 +27,7 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	for _, option := range []string{"expireAfterSeconds", "timeseries", "cappedSize", "cappedMax"} {
+	for _, option := range []string{"cappedSize", "cappedMax"} {
 		if c.has(option) {
 			return refuse(codeNotSupported, "collMod: the option %s is not supported", option)
 		}
@@ -56,7 +56,10 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 		return refuse(codeBadValue, "collMod: accessPolicy must be an object ({} removes the policy)")
 	case c.flag("dryRun") && (ofView || ofOptions || ofPolicies):
 		return refuse(codeInvalidOptions, "collMod: dryRun is supported only for an index")
-	case d.View != nil:
+	}
+	if err := c.modifySeries(ctx, d); err != nil {
+		return err
+	} else if d.View != nil {
 		return c.defineView(ctx, api.AlterReplaceView, *d.View)
 	}
 	if c.has("accessPolicy") {

@@ -44,6 +44,9 @@ func (c *call) duplicated(ctx context.Context, collection string, document doc.R
 		if catalog.IndexName(indexName(index)) != name {
 			continue
 		}
+		if id, bad := doc.ParseID(text[from+len(by) : at]); bad == nil && name == api.CollatedIDIndex {
+			return duplicateID(collection, doc.AppendString(nil, id))
+		}
 		other := c.holder(ctx, collection)(text[from+len(by) : at])
 		if document == nil {
 			document, other = other, nil

@@ -36,7 +36,7 @@ type explanation struct {
 
 // explained are the commands that can be explained, and the queries by which they read.
 var explained = map[string]func(*call, context.Context) (*engine.Query, error){
-	"find": (*call).findQuery, "count": (*call).countQuery, "distinct": (*call).distinctQuery, "aggregate": (*call).readingStages,
+	"find": (*call).explainedFind, "count": (*call).countQuery, "distinct": (*call).distinctQuery, "aggregate": (*call).readingStages,
 	"update": (*call).writeQuery, "delete": (*call).writeQuery, "findAndModify": (*call).writeQuery, "findandmodify": (*call).writeQuery,
 }
 

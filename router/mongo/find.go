@@ -1,11 +1,13 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -51,7 +53,7 @@ func (c *call) query(ctx context.Context, collection string) *engine.Query {
 // filter is an error also where there is no collection.
 func (c *call) filtered(ctx context.Context, field string) (*engine.Query, error) {
 	name, err := c.target()
-	if err != nil {
+	if err = cmp.Or(err, rejectBuckets(name)); err != nil {
 		return nil, err
 	}
 	if f, err := query.ParseFilter(c.checkedMap(field), c.options().WithText()); err != nil {
@@ -106,7 +108,10 @@ func (c *call) find(ctx context.Context) (pipeline.Source, error) {
 		if err != nil {
 			return nil, err
 		}
-		if view, err := c.engine.IsView(ctx, name); !view && err == nil {
+		collated := func() bool {
+			return c.engine.DefaultCollation(name) != nil && collation.HasText(fieldOf(c.get("filter"), doc.FieldID))
+		}
+		if view, err := c.engine.IsView(ctx, name); !view && err == nil && !collated() {
 			c.reads = []string{name}
 			return c.getByID(ctx, id)
 		}
@@ -115,7 +120,23 @@ func (c *call) find(ctx context.Context) (pipeline.Source, error) {
 	if err != nil {
 		return nil, err
 	}
+	keyed, err := c.keyed(ctx, q)
+	if err != nil {
+		return nil, err
+	} else if keyed != nil {
+		keyed.Source, err = c.open(ctx, q)
+		return keyed, err
+	}
 	return c.open(ctx, q)
+}
+
+// explainedFind returns the query that a find runs.
+func (c *call) explainedFind(ctx context.Context) (*engine.Query, error) {
+	q, err := c.findQuery(ctx)
+	if err == nil {
+		_, err = c.keyed(ctx, q)
+	}
+	return q, err
 }
 
 // findQuery decodes a find.
@@ -159,7 +180,7 @@ func (c *call) refuseView(ctx context.Context) error {
 	if view {
 		return engine.NotOnView(c.namespace())
 	}
-	return err
+	return cmp.Or(err, rejectBuckets(name))
 }
 
 // refuseOptions refuses what would change the answer and is not there.
@@ -170,15 +191,8 @@ func (c *call) refuseOptions() error {
 	case c.flag("tailable"):
 		return refuse(codeBadValue, "error processing query: tailable cursor requested on non capped collection")
 	}
-	for _, name := range []string{"returnKey", "showRecordId"} {
-		if c.flag(name) {
-			return refuse(codeNotSupported, "find: %s is not supported", name)
-		}
-	}
-	for _, name := range []string{"min", "max"} {
-		if v := c.get(name); v != nil && v.Len() > 0 {
-			return refuse(codeNotSupported, "find: %s is not supported", name)
-		}
+	if c.flag("showRecordId") {
+		return refuse(codeNotSupported, "find: showRecordId is not supported")
 	}
 	return nil
 }

@@ -32,7 +32,9 @@ var idIndex = catalog.Definition(&api.IndexInfo{Spec: api.IndexSpec{Name: "_id_"
 func definitionsOf(indexes []api.IndexInfo) []doc.Raw {
 	all := []doc.Raw{idIndex}
 	for i := range indexes {
-		if indexes[i].Failed == "" && !indexes[i].Spec.IsSearch() {
+		if spec := &indexes[i].Spec; spec.Name == api.CollatedIDIndex && len(spec.Fields) == 1 && spec.Fields[0].Path == doc.FieldID {
+			all[0] = withCollation(idIndex, spec.Collation)
+		} else if indexes[i].Failed == "" && !spec.IsSearch() && spec.Name != catalog.TimeIndex {
 			all = append(all, catalog.Definition(&indexes[i]))
 		}
 	}
@@ -107,7 +109,11 @@ func runCreateIndexes(ctx context.Context, c *call, r *reply) error {
 	have, before := d.Indexes, len(definitionsOf(d.Indexes))
 	var planned []api.IndexInfo
 	for it := wanted.Iter(); it.Next(); {
-		x, exists, err := PlanIndex(have, it.Value(), c.flag("ignoreUnknownIndexOptions"))
+		definition, err := inheritedIndex(d, it.Value())
+		if err != nil {
+			return err
+		}
+		x, exists, err := PlanIndex(have, definition, c.flag("ignoreUnknownIndexOptions"))
 		if err != nil {
 			return err
 		}
@@ -197,6 +203,9 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 		return err
 	}
 	list := definitionsOf(d.Indexes)
+	if d.Policy(api.PolicyTimeSeries) != nil { // MongoDB's have no index on _id
+		list = list[1:]
+	}
 	if c.flag("includeIndexBuildInfo") {
 		if c.flag("includeBuildUUIDs") {
 			return refuse(codeInvalidOptions, "The includeBuildUUIDs flag and includeIndexBuildInfo flag cannot both be set to true")

@@ -16,6 +16,7 @@ type Merging struct {
 	// Matched is replace, keepExisting, merge, fail or pipeline; Missing is insert, discard
 	// or fail.
 	Matched, Missing string
+	Collation        doc.Raw // with which On is compared; nil: by bytes
 	// Update is the pipeline; Variables gives its variables for a document.
 	Update    doc.Raw
 	Variables func(ctx context.Context, d doc.Raw) (doc.Raw, error)
@@ -114,8 +115,8 @@ func readMerge(p *parser, spec doc.Raw) (stage, error) {
 	if m.Missing != "insert" && (m.Matched == "keepExisting" || m.Matched == "fail") {
 		return nil, bad(51181, "whenMatched %s with whenNotMatched %s writes nothing", m.Matched, m.Missing)
 	}
-	if order, err := collation.New(p.env.Query.Collation); err == nil && order != nil {
-		return nil, bad(51183, "it finds documents by a unique index, and none has a collation")
+	if !collation.Equal(p.env.Query.Collation, nil) {
+		m.Collation = p.env.Query.Collation
 	}
 	if kind := into.Kind(); kind != doc.KindString && kind != doc.KindMap {
 		return nil, bad(51178, "into is the name of a collection, or a document of db and coll, not %s", show(into))

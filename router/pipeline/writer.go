@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -120,7 +121,7 @@ func (m *merger) merge(ctx context.Context, docs Source) error {
 		return err
 	}
 	how, op := m.how, api.OpInsert
-	blind := how.byID() && how.Missing == "insert" && (how.Matched == "replace" || how.Matched == "keepExisting" || how.Matched == "fail")
+	blind := how.byID() && how.Collation == nil && how.Missing == "insert" && (how.Matched == "replace" || how.Matched == "keepExisting" || how.Matched == "fail")
 	if blind && how.Matched == "replace" {
 		op = api.OpPut
 	}
@@ -187,21 +188,24 @@ func (m *merger) wrote(ctx context.Context, n uint64) {
 
 // checkUnique rejects fields that may have the same values in several documents.
 func (m *merger) checkUnique(ctx context.Context) error {
-	if m.how.byID() {
+	if m.how.byID() && m.how.Collation == nil {
 		return nil
 	}
 	indexes, err := m.DB.ListIndexes(ctx, m.collection)
 	if err != nil && api.CodeOf(err) != api.CodeCollectionNotFound {
 		return err
+	} else if err != nil && m.how.byID() {
+		return nil
 	}
 	for _, x := range indexes {
 		other := func(f api.IndexField) bool { return !slices.Contains(m.how.On, f.Path) }
-		if s := &x.Spec; s.Unique && len(x.Building) == 0 && x.Failed == "" && len(s.Partial)+len(s.Collation) == 0 &&
+		if s := &x.Spec; s.Unique && len(x.Building) == 0 && x.Failed == "" && (len(s.Partial) == 0 || s.Name == api.CollatedIDIndex) &&
+			collation.Equal(s.Collation, m.how.Collation) &&
 			len(s.Fields) == len(m.how.On) && !slices.ContainsFunc(s.Fields, other) {
 			return nil
 		}
 	}
-	return failed(51183, "on needs a unique index of these fields: %s", strings.Join(m.how.On, ", "))
+	return failed(51183, "on needs a unique index with the collation of the pipeline, of these fields: %s", strings.Join(m.how.On, ", "))
 }
 
 // target is a filter for the document that another one is merged into.
@@ -231,7 +235,10 @@ func (m *merger) mergeOne(ctx context.Context, d doc.Raw, id string, update func
 	if err != nil {
 		return err
 	}
-	q := api.FindRequest{Collection: m.collection, Filter: target, Limit: 1, Foreign: m.Foreign, Within: m.Within}
+	q := api.FindRequest{Collection: m.collection, Filter: target, Limit: 1, Foreign: m.Foreign, Within: m.Within, Collation: collation.Simple}
+	if how.Collation != nil {
+		q.Collation = how.Collation
+	}
 	switch how.Matched {
 	case "replace":
 		q.Update = d

@@ -54,6 +54,7 @@ Examples:
   idb collection create drafts --retention 24h --keep-versions 10`,
 				Flags: clientFlags(
 					&cli.StringSliceFlag{Name: "unique", Usage: "`FIELDS`: add a unique constraint on these fields (repeatable)"},
+					&cli.StringFlag{Name: "collation", Usage: "`JSON`: default collation of queries and indexes, such as {\"locale\":\"en\",\"strength\":2}"},
 					&cli.StringFlag{Name: "separator", Usage: "`TEXT`: separator that ends the shard key within an ID"},
 					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long to keep earlier versions, or forever", DefaultText: "from the cluster"},
 					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
@@ -124,12 +125,23 @@ func (a *app) collectionCreate(c *cli.Context) error {
 	if opts.RetentionSeconds, err = retentionOf(c); err != nil {
 		return err
 	}
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		info, err := db.CreateCollection(ctx, c.Args().First(), opts)
+	collation, err := queryWord(c.String("collation"), "--collation", `'{"locale":"en","strength":2}'`)
+	if err != nil {
+		return err
+	}
+	return a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
+		var info client.CollectionInfo
+		if collation != nil {
+			info, err = db.CreateCollatedCollection(ctx, c.Args().First(), opts, collation)
+		} else {
+			info, err = db.CreateCollection(ctx, c.Args().First(), opts)
+		}
 		if err != nil {
 			return err
 		}
-		return a.line(newCollectionView(info))
+		view := newCollectionView(info)
+		view.Collation = jsonOf(collation)
+		return a.line(view)
 	})
 }
 
@@ -173,16 +185,17 @@ func (a *app) collectionAlter(c *cli.Context) error {
 
 // collectionView is a collection as JSON.
 type collectionView struct {
-	Name          string   `json:"name"`
-	ID            uint32   `json:"id"`
-	Separator     string   `json:"separator,omitempty"`
-	Retention     string   `json:"retention,omitempty"` // empty: the cluster's
-	KeepVersions  uint32   `json:"keepVersions,omitempty"`
-	Unique        []string `json:"unique,omitempty"`
-	CreatedAt     string   `json:"createdAt"`
-	Dropping      bool     `json:"dropping,omitempty"`
-	Documents     *uint64  `json:"documents,omitempty"`
-	DocumentBytes *uint64  `json:"documentBytes,omitempty"`
+	Name          string          `json:"name"`
+	ID            uint32          `json:"id"`
+	Separator     string          `json:"separator,omitempty"`
+	Retention     string          `json:"retention,omitempty"` // empty: the cluster's
+	KeepVersions  uint32          `json:"keepVersions,omitempty"`
+	Unique        []string        `json:"unique,omitempty"`
+	Collation     json.RawMessage `json:"collation,omitempty"`
+	CreatedAt     string          `json:"createdAt"`
+	Dropping      bool            `json:"dropping,omitempty"`
+	Documents     *uint64         `json:"documents,omitempty"`
+	DocumentBytes *uint64         `json:"documentBytes,omitempty"`
 }
 
 func newCollectionView(info client.CollectionInfo) collectionView {
@@ -337,6 +350,9 @@ func (a *app) collectionShow(c *cli.Context) error {
 			return err
 		}
 		v.Documents, v.DocumentBytes = &stats.Documents, &stats.Bytes
+		if collation, _ := db.Collection(info.Name).DefaultCollation(ctx); collation != nil { // an older server has none
+			v.Collation = jsonOf(collation)
+		}
 		return a.line(v)
 	})
 }

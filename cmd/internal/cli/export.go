@@ -283,6 +283,9 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 			e.report("%s: index %s is skipped because its build failed", collection, x.Name)
 			continue
 		}
+		if x.Name == api.CollatedIDIndex && x.Collation != nil { // the default collation creates it
+			continue
+		}
 		wire := x.Wire()
 		if wire.Spec.IsSearch() { // MongoDB's tools know no search indexes
 			file.Native = append(file.Native, nativeIndexOf(x.Index))

@@ -18,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
+	"github.com/impossibledb/idb/router/catalog"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
@@ -259,6 +260,9 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 			unique = slices.Delete(unique, i, i+1)
 			continue
 		}
+		m.indexes = append(m.indexes, index)
+	}
+	if index := catalog.TimeIndexOf(options); index != nil {
 		m.indexes = append(m.indexes, index)
 	}
 	return m, nil

@@ -13,7 +13,10 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router/catalog"
+	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
 // This file carries schemas and other policies through exports and imports.
@@ -49,7 +52,11 @@ func (e *exportRun) exportedPolicies(ctx context.Context) (options doc.Raw, othe
 	options = doc.EmptyMap()
 	for _, p := range slices.DeleteFunc(chosen, func(p api.Policy) bool { return len(p.Body) == 0 }) {
 		if p.Kind == api.PolicySchema && validator.MongoOptions(p.Body).Equal(p.Body) {
-			options = p.Body
+			for it := doc.Raw(p.Body).Iter(); it.Next(); {
+				options = catalog.WithOption(options, string(it.Key()), it.Value())
+			}
+		} else if p.Kind == api.PolicyCollation {
+			options = catalog.WithOption(options, "collation", p.Body)
 		} else {
 			others = append(others, filePolicy{p.Kind, string(jsonOf(doc.Raw(p.Body)))})
 		}
@@ -66,6 +73,7 @@ func exportTime(c *cli.Context) time.Time {
 // parsePolicies reads the policies of a metadata file.
 func parsePolicies(file doc.Raw) (all []api.PolicyChange, err error) {
 	options, _ := doc.Field(file, "options")
+	all = mongodb.Policies(options)
 	if body := validator.MongoOptions(options); body != nil {
 		all = append(all, api.PolicyChange{Kind: api.PolicySchema, Body: body})
 	}
@@ -118,7 +126,7 @@ func (m *importer) setPolicy(ctx context.Context, p importedPolicy) error {
 	if old := api.FindPolicy(have, p.Kind); err == nil && old == nil {
 		p.Conditional = true
 		_, err = coll.SetPolicy(ctx, p.PolicyChange)
-	} else if err == nil && doc.Compare(old.Body, p.Body) != 0 {
+	} else if err == nil && doc.Compare(old.Body, p.Body) != 0 && !(p.Kind == api.PolicyCollation && collation.Equal(old.Body, p.Body)) {
 		err = errors.New("the collection has a different one")
 	}
 	return err

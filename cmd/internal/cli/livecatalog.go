@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/router/catalog"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
@@ -91,12 +92,19 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 			if err := m.db.ReplaceView(ctx, importedView(c.name, options)); err != nil {
 				problems = append(problems, fmt.Sprintf("view %s was not created: %s", c.name, oneLine(err)))
 			}
-		case "collection":
+		default:
 			if names := mongodb.UnsupportedOptions(options); len(names) > 0 {
 				problems = append(problems, c.name+": "+unsupportedOptionsText(names))
 			}
 			if m.parts[c.name] == nil {
 				if err := m.takeOver(ctx, m.add(c, liveState{})); err != nil {
+					return err
+				}
+			}
+			for _, policy := range mongodb.Policies(options) {
+				if _, err := m.store(m.parts[c.name]).SetPolicy(ctx, policy); hasCode(err, api.CodeCollectionExists) || hasCode(err, api.CodeUnsupported) {
+					problems = append(problems, fmt.Sprintf("%s: the option %s was not imported: %s", c.name, policy.Kind, oneLine(err)))
+				} else if err != nil {
 					return err
 				}
 			}
@@ -110,8 +118,6 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 					return err
 				}
 			}
-		default:
-			problems = append(problems, c.name+" was not imported: a time series has no change stream (use mongoexport and idb import)")
 		}
 	}
 	m.setProblems(&m.problems, problems)
@@ -135,6 +141,10 @@ func (m *liveCopy) dropView(ctx context.Context, name string) error {
 // that is already active, which saves rebuilding the index.
 func (m *liveCopy) wantedIndexes(ctx context.Context, p *livePart) ([]doc.Raw, error) {
 	defined, err := m.from.indexes(ctx, p.liveCollection)
+	options, _ := bson.Read(p.options) // settleCollections has read them
+	if index := catalog.TimeIndexOf(options); index != nil {
+		defined = append(defined, index)
+	}
 	p.deferredTTL = false
 	for i, index := range defined {
 		if _, ttl := doc.Field(index, "expireAfterSeconds"); !ttl || m.cutOver {

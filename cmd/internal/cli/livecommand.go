@@ -21,7 +21,7 @@ type liveSummary struct {
 	Refused     int64   `json:"refused"`
 	Compared    int64   `json:"compared"`
 	Different   int64   `json:"different"`
-	Missing     int     `json:"missingDefinitions"` // indexes, views, options and time series
+	Missing     int     `json:"missingDefinitions"` // indexes, views and options
 	Seconds     float64 `json:"seconds"`
 }
 

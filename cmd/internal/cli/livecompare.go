@@ -38,6 +38,9 @@ func (p *livePart) addDifference(id string, d liveDifference) {
 // application may already write to the target. The exception is a document that the target expired too early.
 func (m *liveCopy) compare(ctx context.Context, p *livePart) error {
 	p.differences, p.unlisted = map[string]liveDifference{}, 0
+	if p.isSeries() && !m.once { // no event would explain a difference
+		return nil
+	}
 	cur, err := m.from.documents(ctx, p.liveCollection, nil)
 	if err != nil {
 		return err
@@ -61,7 +64,7 @@ func (m *liveCopy) compare(ctx context.Context, p *livePart) error {
 		m.compared.Add(int64(len(documents)))
 	}
 	total, err := m.store(p).Count(ctx)
-	if err == nil && total != shared {
+	if err == nil && total != shared && !p.isSeries() { // the source may have expired documents since an earlier run
 		err = m.onlyInTarget(ctx, p, func(ids []string) error {
 			for _, id := range ids {
 				p.addDifference(id, extraInTarget)

@@ -316,11 +316,14 @@ func (m *liveCopy) plan(ctx context.Context, known map[string]liveState) error {
 	var there []string
 	for _, c := range list {
 		there = append(there, c.name)
-		if c.kind != "collection" { // settle creates views, and reports time series
+		if c.kind == "view" { // settle creates it
 			continue
 		}
 		state, begun := known[c.name]
 		delete(known, c.name)
+		if c.isSeries() {
+			state.Copied = false
+		}
 		p := m.add(c, state)
 		if begun {
 			continue
@@ -483,6 +486,9 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 		if err := m.prune(ctx, p); err != nil {
 			return err
 		}
+	}
+	if p.isSeries() && !m.once {
+		m.report("%s is a time series, which has no change stream: the run with --once copies it again", p.name)
 	}
 	p.state.Copied, p.state.After = true, nil
 	n := m.documents.Load() - before

@@ -224,7 +224,7 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.must(nil, m.source.CreateCollection(ctx, "series", options.CreateCollection().SetTimeSeriesOptions(options.TimeSeries().SetTimeField("at"))))
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", strings.Repeat("x", 600))))
 		for range 2 {
-			m.once(exitIncomplete, "capped", "time series", `_id "xxx`, "1 document rejected")
+			m.once(exitIncomplete, "capped", `_id "xxx`, "1 document rejected")
 		}
 		m.must(m.source.Collection("c").DeleteMany(ctx, bsonOf()))
 		m.must(nil, m.source.Collection("checked").Drop(ctx))

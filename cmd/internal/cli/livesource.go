@@ -198,6 +198,9 @@ func (s *liveSource) collections(ctx context.Context, wanted func(name string) b
 	return list, nil
 }
 
+// isSeries reports whether the collection is a time series. It has no change stream, so every run copies it.
+func (c liveCollection) isSeries() bool { return c.kind == "timeseries" }
+
 // ownDatabaseOf says that a database is the server's own: MongoDB's, or that of idb.
 func ownDatabaseOf(db string) bool {
 	return db == "admin" || db == "config" || db == "local" || db == "system"

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -86,9 +87,13 @@ func (a *app) aggregateInTx(c *cli.Context, stages doc.Raw, format string) error
 	return a.withTx(c, func(ctx context.Context, coll *client.TxCollection) error {
 		store := &txStore{tx: a.tx}
 		env := &pipeline.Env{Query: query.Options{Now: time.Now()}, Store: store, Budget: memory.NewPool(maxTxPipelineBytes)}
-		if collation, _ := queryWord(c.String("collation"), "", ""); collation != nil { // queryOptions has checked it
-			env.Query.Collation, store.opts = collation.(doc.Raw), []client.ReadOption{client.Collation(collation)}
+		env.Query.Collation = collation.Simple                              // other collections are not read with their own defaults
+		if own, _ := queryWord(c.String("collation"), "", ""); own != nil { // queryOptions has checked it
+			env.Query.Collation = own.(doc.Raw)
+		} else if inherited, _ := coll.DefaultCollation(ctx); inherited != nil { // the reads report an error
+			env.Query.Collation = inherited
 		}
+		store.opts = []client.ReadOption{client.Collation(env.Query.Collation)}
 		if c.Bool("explain") {
 			return usagef("idb aggregate: --explain cannot be used in a transaction")
 		}

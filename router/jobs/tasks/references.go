@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
@@ -104,7 +105,7 @@ func (j referenceJob) exist(ctx context.Context, collection string, targets map[
 		return false, nil
 	}
 	for some := range slices.Chunk(slices.Collect(maps.Values(targets)), checkDocuments) {
-		req := &api.FindRequest{Collection: collection, Want: api.WantCount, Filter: reference.In(doc.FieldID, some), AtTime: at}
+		req := &api.FindRequest{Collection: collection, Want: api.WantCount, Filter: reference.In(doc.FieldID, some), AtTime: at, Collation: collation.Simple}
 		if page, e := j.r.commits.FindEach(ctx, req, nil); e != nil || page.Count < uint64(len(some)) {
 			return false, e
 		}

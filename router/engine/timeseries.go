@@ -1,0 +1,44 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/hook"
+)
+
+func checkTimeSeriesPolicy(_ context.Context, _ *Session, _ *placement.View, name string, body doc.Raw) *api.Error {
+	if len(body) > 0 && catalog.TimeField(body) == "" {
+		return api.Refuse(api.CodeBadPolicy, "%s: a time series needs the name of its timeField", name)
+	}
+	return nil
+}
+
+// timeSeriesHook rejects a document without a time, which would never expire.
+type timeSeriesHook struct{}
+
+func (timeSeriesHook) Applies(c *placement.Collection) bool {
+	return c.Policy(api.PolicyTimeSeries) != nil
+}
+
+func (timeSeriesHook) Passes(_ context.Context, c *placement.Collection, id string, body doc.Raw) bool {
+	name := catalog.TimeField(c.Policy(api.PolicyTimeSeries).Body)
+	at, _ := doc.Field(body, name)
+	if name == doc.FieldID {
+		at, _ = doc.IDValue(id)
+	}
+	return body == nil || at.Kind() == doc.KindTime
+}
+
+func (h timeSeriesHook) Before(ctx context.Context, c *hook.Change) error {
+	if h.Passes(ctx, c.Collection, c.ID, c.New) {
+		return nil
+	}
+	const badValue = 2
+	name := catalog.TimeField(c.Collection.Policy(api.PolicyTimeSeries).Body)
+	return &api.Error{Code: api.CodeWriteRejected, Mongo: badValue, Message: fmt.Sprintf("a document of a time series needs a date in the field %.100q", name)}
+}
