@@ -137,7 +137,7 @@ func (s *State) setAccess(c *SetAccess) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
-	if (c.isOfKey() || c.hasSignOn()) && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
+	if (c.isOfKey() || c.hasSignOn() || c.editsRoles()) && s.Level < Level4 { // an older gateway has proposed it, and older replicas answer so
 		return unknownChange(c.Change)
 	}
 	var r *Result
@@ -148,7 +148,7 @@ func (s *State) setAccess(c *SetAccess) *Result {
 		r = s.revokeKey(c.User.Name)
 	case api.AccessCreateUser:
 		r = s.createUser(c)
-	case api.AccessSetPassword, api.AccessSetRoles:
+	case api.AccessSetPassword, api.AccessSetRoles, api.AccessGrantRoles, api.AccessRevokeRoles:
 		r = s.changeUser(c)
 	case api.AccessDropUser:
 		r = s.dropUser(c.User.Name)
@@ -202,12 +202,22 @@ func (s *State) changeUser(c *SetAccess) *Result {
 		return refuse(api.CodeBadRequest, "%s is an API key, which cannot be changed (create another one, then revoke it)", c.User.Name)
 	}
 	users := slices.Clone(s.Users)
-	if c.Change == api.AccessSetPassword {
-		users[i].Credentials = c.Credentials
-	} else {
-		users[i].Roles = c.User.Roles
+	switch u := &users[i]; c.Change {
+	case api.AccessSetPassword:
+		u.Credentials = c.Credentials
+	case api.AccessGrantRoles:
+		u.Roles = slices.Concat(u.Roles, c.User.Roles)
+	case api.AccessRevokeRoles:
+		u.Roles = slices.DeleteFunc(slices.Clone(u.Roles), func(r string) bool { return slices.Contains(c.User.Roles, r) })
+	default:
+		u.Roles = c.User.Roles
 	}
 	return s.putUser(users, i)
+}
+
+// editsRoles reports whether a command, which may be nil, grants or revokes single roles.
+func (c *SetAccess) editsRoles() bool {
+	return c != nil && (c.Change == api.AccessGrantRoles || c.Change == api.AccessRevokeRoles)
 }
 
 func noUser(name string) *Result {

@@ -204,6 +204,12 @@ func (m *Machine) record(s *State, c *Command, r *Result) {
 	if s.Level >= Level4 && c.SetAccess.isOfKey() {
 		rec.Action, rec.Detail = c.SetAccess.describeKey()
 	}
+	if s.Level >= Level4 && c.SetAccess.editsRoles() {
+		rec.Action, rec.Detail = "grant roles", fmt.Sprint(c.SetAccess.User.Name, ", roles ", c.SetAccess.User.Roles)
+		if c.SetAccess.Change == api.AccessRevokeRoles {
+			rec.Action = "revoke roles"
+		}
+	}
 	if c.Provision != nil {
 		rec.Action, rec.Detail = c.Provision.describe(&s.Directory)
 	}

@@ -67,7 +67,7 @@ func (c *Command) Requires() Level {
 		return Level4
 	case c.SetLeaders != nil && c.SetLeaders.Region != "":
 		return Level4
-	case c.Provision != nil, c.SetAccess.hasSignOn():
+	case c.Provision != nil, c.SetAccess.hasSignOn(), c.SetAccess.editsRoles():
 		return Level4
 	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0):
 		return Level4

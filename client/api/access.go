@@ -144,6 +144,9 @@ const (
 	AccessCheck        AccessChange = 15 // nothing; the reply has the Decision on Query
 
 	AccessRevokeCertificates AccessChange = 16 // adds All.Revoked to the revoked client certificates
+
+	AccessGrantRoles  AccessChange = 17 // adds User's roles to those that the user has
+	AccessRevokeRoles AccessChange = 18 // takes them away
 )
 
 // AccessState is all that lets somebody in. Credentials are in the order of Users.

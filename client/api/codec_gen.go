@@ -110,6 +110,8 @@ var kindNames = [256]string{
 	KindLoad:             "load",
 	KindRaftHeartbeats:   "raft_heartbeats",
 	KindGroupDrain:       "group_drain",
+	KindMongoHeartbeat:   "mongo_heartbeat",
+	KindMongoProfile:     "mongo_profile",
 	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
@@ -6962,7 +6964,7 @@ func (m *PullPosition) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PullReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 11)
+	dst = appendArray(dst, 13)
 	dst = msgp.AppendString(dst, m.Cluster)
 	dst = msgp.AppendString(dst, m.ClusterName)
 	dst = msgp.AppendBytes(dst, m.Batch)
@@ -6980,6 +6982,11 @@ func (m *PullReply) AppendTo(dst []byte) []byte {
 		dst = msgp.AppendString(dst, m.Warnings[i])
 	}
 	dst = msgp.AppendBool(dst, m.Oversize)
+	dst = appendArray(dst, len(m.Clusters))
+	for i := range m.Clusters {
+		dst = msgp.AppendString(dst, m.Clusters[i])
+	}
+	dst = msgp.AppendString(dst, m.Restored)
 	return dst
 }
 
@@ -7012,6 +7019,13 @@ func (m *PullReply) decode(r *reader) {
 		r.close(list)
 	}
 	m.Oversize = r.bool()
+	if list := openList(r, &m.Clusters, nil, "clusters", maxListed); m.Clusters != nil {
+		for i := range m.Clusters {
+			m.Clusters[i] = strings.Clone(r.string())
+		}
+		r.close(list)
+	}
+	m.Restored = strings.Clone(r.string())
 	r.close(outer)
 }
 

@@ -230,6 +230,14 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if own, ok := req.(*api.AccessRequest); ok && (own.Change == api.AccessList || own.Change == api.AccessSetPassword && own.User.Name == u.Name || asksAboutItself(own, u.Name)) {
 		return nil // the list shows only this user
 	}
+	if q, ok := req.(*api.AccessRequest); ok {
+		if decided, e := s.delegated(q); decided {
+			return e
+		}
+	}
+	if s.watchesOwnDatabase(req) {
+		return nil
+	}
 	all, known := requirements(kind, req)
 	if !known {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
@@ -335,13 +343,17 @@ func newNodeLogin() (placement.NodeLogin, error) {
 	return placement.NodeLogin{Password: password, Credentials: credentials}, err
 }
 
-// Access serves KindAccess. A caller without the users permission sees only its own user.
+// Access serves KindAccess. A caller without the users permission on the cluster sees only its own user, and the
+// users and roles that it administers.
 func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.AccessRequest) (*api.AccessReply, *api.Error) {
 	if req.Change != api.AccessList && req.Change != api.AccessExport {
 		for _, name := range []string{req.User.Name, req.Role.Name, req.Provider.Name} { // the cluster stores them with the result
 			if len(name) > placement.MaxAccessName {
 				return nil, api.Refuse(api.CodeBadRequest, "invalid name %.40q…: the name of a user, role or provider has at most %d bytes", name, placement.MaxAccessName)
 			}
+		}
+		if e := r.reauthorize(ctx, caller, req); e != nil {
+			return nil, e
 		}
 		nodes, err := newNodeLogin()
 		if err != nil {
@@ -362,9 +374,9 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 		return nil, r.ToReadError(err, router.Subject{})
 	}
 	if caller != nil && len(v.Users) > 0 {
-		if u, itself := caller.user(v); u != nil && !v.Allowed(u, api.RightUsers, "") {
-			return v.AccessOf(u), nil
-		} else if u == nil && !itself {
+		if s := caller.scope(v); s.user != nil && !v.Allowed(s.user, api.RightUsers, "") {
+			return s.administered(), nil
+		} else if s.user == nil && !s.all {
 			return &api.AccessReply{}, nil // a new password or the first user has ended the login
 		}
 	}

@@ -90,15 +90,21 @@ type Login struct {
 	from         string // address
 	// Protocol names the client's protocol in the audit log. Empty means the native protocol.
 	Protocol string
-	user     string // the stored name
-	key      []byte // the stored key
+	// Qualify returns another name for the user that the client names. It has priority if such a user exists. May be nil.
+	Qualify func(name string) string
+	user    string // the stored name
+	key     []byte // the stored key
 }
 
 // Begin starts a login from an address.
 func (l *Logins) Begin(from string) (*Login, error) {
 	one := &Login{all: l, from: hostOf(from)}
 	server, err := scram.SHA256.NewServer(func(name string) (scram.StoredCredentials, error) {
-		one.user = l.storedName(name)
+		if one.user = l.storedName(name); one.Qualify != nil {
+			if u, ok := l.view().User(l.storedName(one.Qualify(name))); ok {
+				one.user = u.Name
+			}
+		}
 		c := l.credentials(one.user)
 		one.key = c.StoredKey
 		return scram.StoredCredentials{KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey}, nil
@@ -114,7 +120,7 @@ func (l *Logins) Begin(from string) (*Login, error) {
 func (l *Login) Step(ctx context.Context, message string) (response string, done bool, err error) {
 	first := l.conversation.Username() == ""
 	response, err = l.conversation.Step(message)
-	who := l.conversation.Username() + "@" + l.from
+	who := l.user + "@" + l.from
 	if first {
 		if wait := l.all.wait(who); wait > 0 && !router.Pause(ctx, wait) {
 			return "", false, ctx.Err()

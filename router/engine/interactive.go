@@ -111,10 +111,14 @@ func (t *Interactive) end(ctx context.Context, state interactiveState) {
 	t.resize(0)
 }
 
-// locateRecord puts the session record beside the first document that is written.
+// locateRecord puts the session record beside the first document that is written, or where a node finds it
+// without a recovery token.
 func (t *Interactive) locateRecord(ctx context.Context, s *Session, collection, id string) (err error) {
 	if t.record != "" {
 		return nil
+	}
+	if t.ID.NoToken {
+		id = ""
 	}
 	if t.record, err = s.recordID(ctx, &t.ID, collection, id, "txn"); err != nil {
 		return err
@@ -279,6 +283,11 @@ func outcomeRecord(record string, id OperationID, committed bool) *sessionRecord
 
 // recoverOutcome finds out whether another node has committed a transaction. If not, it never will.
 func (s *Session) recoverOutcome(ctx context.Context, id OperationID, token string) (at hlc.Timestamp, err error) {
+	if token == "" && id.NoToken {
+		if token, err = s.recordID(ctx, &id, "", "", "txn"); err != nil {
+			return 0, api.Refuse(api.CodeOutcomeUnknown, "the outcome of the commit is not known yet: %v", err)
+		}
+	}
 	if prefix, rest, _ := strings.Cut(token, "/"); prefix == "" || rest != id.Key+"/txn" {
 		return 0, id.aborted()
 	}

@@ -70,6 +70,8 @@ type OperationID struct {
 	Session doc.Raw // the ID that the client has chosen for its session
 	Key     string  // SessionKey of Session
 	Number  int64   // grows with each operation of the session
+	// NoToken says that the client may repeat a commit without the recovery token, as drivers of a replica set do.
+	NoToken bool
 }
 
 // SessionKey is the name of a client's session in the cluster. Clients of two users may choose the same ID.

@@ -280,6 +280,7 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
+	list = slices.DeleteFunc(list, func(d api.Descriptor) bool { return !c.scope.UsesDatabaseOf(d.Collection.Name) })
 	var all []doc.Ordered
 	var views []*api.View
 	for _, one := range list {
@@ -338,6 +339,7 @@ func runListDatabases(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
+	list = slices.DeleteFunc(list, func(info api.CollectionInfo) bool { return !c.scope.UsesDatabaseOf(info.Name) })
 	sizes := map[string]int64{}
 	if !c.flag("nameOnly") {
 		if sizes, err = c.databaseSizes(ctx, list); err != nil {

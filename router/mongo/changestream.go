@@ -141,7 +141,11 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 	if s.feed, failed = c.engine.Subscribe(ctx, req); failed != nil {
 		return streamError(failed)
 	}
-	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: []string{req.Collection}, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
+	reads := []string{req.Collection}
+	if req.Database != "" {
+		reads = append(reads, req.Database+".") // a name that the grants on the database cover
+	}
+	cur := &cursor{ns: ns, user: c.conn.who.User, session: c.session.key, reads: reads, scope: c.scope, from: p.Over(s), run: c.run, stream: s}
 	r.document("cursor")
 	if err := cur.streamBatch(ctx, r, "firstBatch", most, 0); err != nil {
 		cur.from.Close()

@@ -64,18 +64,16 @@ func register(name string, c command, others ...string) {
 
 // instead says what does the work of MongoDB's commands that are not there.
 var instead = map[string]string{
-	"createUser": usersElsewhere, "updateUser": usersElsewhere, "dropUser": usersElsewhere, "grantRolesToUser": usersElsewhere, "revokeRolesFromUser": usersElsewhere,
-	"createRole": rolesElsewhere, "updateRole": rolesElsewhere, "dropRole": rolesElsewhere, "rolesInfo": rolesElsewhere,
-	"enableSharding": alwaysSpread, "shardCollection": alwaysSpread,
-	"listShards": stateElsewhere, "replSetGetStatus": stateElsewhere,
+	"revokeRolesFromRole": "idb stores inherited privileges with a role's own: use updateRole",
+	"enableSharding":      alwaysSpread, "shardCollection": alwaysSpread,
+	"listShards": stateElsewhere, "replSetInitiate": setElsewhere, "replSetReconfig": setElsewhere, "replSetStepDown": setElsewhere,
 	"mapReduce": "use aggregate",
 	"profile":   "idb query top lists the queries that took most",
 }
 
 const (
-	usersElsewhere = "idb user makes and changes users"
-	rolesElsewhere = "idb role makes and lists roles"
 	alwaysSpread   = "every collection is spread over the cluster from the start"
+	setElsewhere   = "the nodes with the setting mongo-replica-set form the replica set, and elect its primary"
 	stateElsewhere = "idb cluster status tells of nodes and shard groups"
 )
 

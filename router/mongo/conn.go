@@ -32,6 +32,8 @@ type conn struct {
 
 	follows bool // the client of the command that runs reads several answers
 	packer  byte // the compressor of the command that runs
+
+	streamed *setState // of the last response to the hello that runs; nil: it has had none
 }
 
 // largeFrame is the size from which on a frame counts against the server's budget.
@@ -254,7 +256,7 @@ func (c *conn) serve(f *incoming) error {
 		c.s.o.Logger.Debug("connection dropped", "client", c.nc.RemoteAddr(), "error", err)
 		return err
 	}
-	c.follows, c.packer = m.follow, f.packer
+	c.follows, c.packer, c.streamed = m.follow, f.packer, nil
 	for {
 		c.s.inFlight.Add(1)
 		more, err := c.answer(m, err, len(f.content))

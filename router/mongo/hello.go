@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/doc"
 )
 
 // What hello claims. 16 MiB are claimed whatever the limit here is: some drivers cut
@@ -38,28 +37,14 @@ func init() {
 		r.string("you", c.conn.nc.RemoteAddr().String())
 		return nil
 	}})
-	register("connectionStatus", command{fields: shapes{"connectionStatus": anything, "showPrivileges": anything}, run: func(_ context.Context, c *call, r *reply) error {
-		r.document("authInfo")
-		r.array("authenticatedUsers")
-		if c.conn.who.User != "" {
-			r.document("0")
-			r.string("user", c.conn.who.User)
-			r.string("db", "admin")
-			r.end()
-		}
-		r.end()
-		r.array("authenticatedUserRoles")
-		r.end()
-		r.end()
-		return nil
-	}})
+	register("connectionStatus", command{fields: shapes{"connectionStatus": anything, "showPrivileges": anything}, run: runConnectionStatus})
 }
 
 // unavailable returns the error with which hello sends drivers to other nodes, or nil.
 func (s *Server) unavailable() error {
 	select {
 	case <-s.leaving:
-		return &Error{Code: codeShutdown, Text: "this node is shutting down", topology: &topology{s.process, 1}}
+		return &Error{Code: codeShutdown, Text: "this node is shutting down", topology: &topology{s.process, s.set.current().version + 1}}
 	default:
 	}
 	if s.o.Unavailable != nil {
@@ -71,14 +56,16 @@ func (s *Server) unavailable() error {
 	return nil
 }
 
-// awaitUnavailable waits for at most d, and returns early if the node becomes unavailable.
-func (s *Server) awaitUnavailable(ctx context.Context, d time.Duration) error {
+// awaitChange waits for at most d, and returns early if the state is replaced or the node becomes unavailable.
+func (s *Server) awaitChange(ctx context.Context, state *setState, d time.Duration) error {
 	wait, poll := time.NewTimer(d), time.NewTicker(availabilityPoll)
 	defer wait.Stop()
 	defer poll.Stop()
 	for {
 		select {
 		case <-wait.C:
+			return s.unavailable()
+		case <-state.changed:
 			return s.unavailable()
 		case <-ctx.Done():
 			return ctx.Err()
@@ -91,8 +78,8 @@ func (s *Server) awaitUnavailable(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// runHello tells drivers what this is: a mongos, for every node takes writes. A driver
-// that repeats its last topologyVersion waits for the one possible change: the node becomes unavailable.
+// runHello tells drivers what this is: a mongos, or a member of a replica set. A driver that repeats its last
+// topologyVersion waits for a change.
 func runHello(ctx context.Context, c *call, r *reply) error {
 	if client := c.get("client"); client != nil {
 		c.conn.app, _ = fieldOf(fieldOf(client, "application"), "name").Str()
@@ -100,25 +87,34 @@ func runHello(ctx context.Context, c *call, r *reply) error {
 	if err := c.s.unavailable(); err != nil {
 		return err
 	}
-	if version := c.get("topologyVersion"); version != nil {
-		process, _ := doc.Field(version, "processId")
-		if known, _ := process.ObjectID(); known == c.s.process {
-			if err := c.s.awaitUnavailable(ctx, time.Duration(min(c.number("maxAwaitTimeMS"), 60_000))*time.Millisecond); err != nil {
+	state, version := c.s.set.current(), c.get("topologyVersion")
+	if known, _ := fieldOf(version, "processId").ObjectID(); known == c.s.process {
+		seen := wholeOf(fieldOf(version, "counter"))
+		if c.conn.streamed != nil {
+			seen = c.conn.streamed.version
+		}
+		if seen >= state.version {
+			if err := c.s.awaitChange(ctx, state, time.Duration(min(c.number("maxAwaitTimeMS"), 60_000))*time.Millisecond); err != nil {
 				return err
 			}
-			c.more = c.conn.follows
+			state = c.s.set.current()
 		}
+		c.more, c.conn.streamed = c.conn.follows, state
 	}
 	writable := "isWritablePrimary"
 	if c.list[0].name != "hello" {
 		writable = "ismaster"
 	}
 	r.bool("helloOk", true)
-	r.bool(writable, true)
-	r.string("msg", "isdbgrid")
+	if c.s.set == nil || c.flag("loadBalanced") {
+		r.bool(writable, true)
+		r.string("msg", "isdbgrid")
+	} else if err := r.fields(c.s.describeSet(state, writable)); err != nil {
+		return err
+	}
 	r.document("topologyVersion")
 	r.objectID("processId", c.s.process)
-	r.int64("counter", 0)
+	r.int64("counter", state.version)
 	r.end()
 	if c.flag("loadBalanced") {
 		r.objectID("serviceId", c.s.process)

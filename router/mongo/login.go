@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
@@ -56,7 +57,11 @@ func runSaslStart(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	login.Protocol = "mongodb"
+	login.Protocol, login.Qualify = "mongodb", func(name string) string { return accountName(c.db, name) }
+	// A script logs in as soon as it has created a user, perhaps at another node. Without a quorum the old view decides.
+	quick, cancel := context.WithTimeout(ctx, c.s.o.Engine.Opts.RoundTrip.Extend(250*time.Millisecond, 2))
+	defer cancel()
+	_, _ = c.s.o.Engine.Opts.Placement.Refresh(quick)
 	c.conn.login = login
 	return c.saslStep(ctx, r)
 }

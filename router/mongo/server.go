@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/router"
@@ -41,6 +42,14 @@ type Options struct {
 	Unavailable func() error
 	// Version is the product's, for buildInfo.
 	Version string
+
+	// ReplicaSet names the replica set that the node presents itself as a member of. Empty: it is a mongos.
+	ReplicaSet string
+	// Address is the host:port at which drivers reach this node.
+	Address string
+	// HeartbeatTimeout is how long a member may take to respond. Too short changes the primary when a node
+	// is busy; too long keeps drivers at a paused one. Zero means 1s.
+	HeartbeatTimeout time.Duration
 
 	// MaxConns is how many connections there may be; more are closed. Zero means 4096.
 	MaxConns int
@@ -96,6 +105,9 @@ func (o Options) withDefaults() Options {
 	if o.StrangerTimeout <= 0 {
 		o.StrangerTimeout = 5 * time.Minute
 	}
+	if o.HeartbeatTimeout <= 0 {
+		o.HeartbeatTimeout = time.Second
+	}
 	if o.Admit == nil {
 		o.Admit = func(net.Conn) error { return nil }
 	}
@@ -114,6 +126,7 @@ type Server struct {
 	process doc.ObjectID // names this process to drivers
 	frames  *memory.Pool // for large commands
 	cursors *cursors
+	set     *replicaSet // nil: the node is a mongos
 
 	counters counters
 
@@ -153,7 +166,20 @@ func NewServer(o Options) *Server {
 	s.counters.began = time.Now()
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.bg.Go(s.sweep)
+	if o.ReplicaSet != "" {
+		s.set = newReplicaSet(s)
+		s.bg.Go(s.set.run)
+	}
 	return s
+}
+
+// PeerHandlers returns the handlers of the requests that the servers of other nodes send.
+func (s *Server) PeerHandlers() map[api.Kind]router.PeerHandler {
+	handlers := map[api.Kind]router.PeerHandler{}
+	if s.set != nil {
+		handlers[api.KindMongoHeartbeat] = s.set.serve
+	}
+	return handlers
 }
 
 // sweep closes cursors that nobody uses.

@@ -28,7 +28,7 @@ func TestCommandsWithoutData(t *testing.T) {
 		{`{"ping":1,"$db":"admin"}`, `{"ok":1.0}`},
 		{`{"ping":1}`, `{"ok":0.0,"errmsg":"BSON field 'ping.$db' is missing but a required field","code":40414,"codeName":"Location40414"}`},
 		{`{"pong":1,"$db":"admin"}`, `{"ok":0.0,"errmsg":"no such command: 'pong'","code":59,"codeName":"CommandNotFound"}`},
-		{`{"createUser":"a","pwd":"b","roles":[],"$db":"admin"}`, `{"ok":0.0,"errmsg":"no such command: 'createUser' (idb user makes and changes users)","code":59,"codeName":"CommandNotFound"}`},
+		{`{"shardCollection":"a.b","$db":"admin"}`, `{"ok":0.0,"errmsg":"no such command: 'shardCollection' (every collection is spread over the cluster from the start)","code":59,"codeName":"CommandNotFound"}`},
 		{`{"ping":1,"x":2,"$db":"admin"}`, `{"ok":0.0,"errmsg":"BSON field 'ping.x' is an unknown field.","code":40415,"codeName":"Location40415"}`},
 		{`{"ping":1,"lsid":{"id":1},"$clusterTime":{},"comment":"c","$db":"admin"}`, `{TIMES"ok":1.0}`},
 		{`{"ping":1,"maxTimeMS":-1,"$db":"admin"}`, `{"ok":0.0,"errmsg":"-1 value for maxTimeMS is out of range [0, 2147483647]","code":2,"codeName":"BadValue"}`},

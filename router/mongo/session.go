@@ -15,6 +15,7 @@ type session struct {
 	id      doc.Raw
 	key     string // engine.SessionKey; empty: the command has none
 	number  int64  // of the transaction, or of the write
+	noToken bool   // the driver sends no recovery token, as to a replica set
 	repeats bool   // the driver repeats the write if its answer is lost
 	txn     *engine.Interactive
 	failed  bool          // a statement of the transaction has failed, which ends it
@@ -25,7 +26,7 @@ type session struct {
 const sessionMinutes = 30
 
 func (s *session) operation() engine.OperationID {
-	return engine.OperationID{Session: s.id, Key: s.key, Number: s.number}
+	return engine.OperationID{Session: s.id, Key: s.key, Number: s.number, NoToken: s.noToken}
 }
 
 // repeatable are the writes that drivers repeat.
@@ -57,6 +58,7 @@ func (c *call) readSession(name string) error {
 	if !numbered {
 		return nil
 	}
+	c.session.noToken = c.s.set != nil
 	c.session.number = c.number("txnNumber")
 	switch {
 	case c.session.number < 0 || c.session.number > engine.MaxOperationNumber:

@@ -22,9 +22,6 @@ func init() {
 	register("getParameter", command{admin: true, fields: open("getParameter"), run: runGetParameter})
 	register("getLog", command{admin: true, fields: shapes{"getLog": anything}, run: runGetLog})
 	register("listCommands", command{fields: shapes{"listCommands": anything}, run: runListCommands})
-	register("usersInfo", command{fields: shapes{
-		"usersInfo": anything, "showCredentials": flag, "showCustomData": flag, "showPrivileges": flag, "showAuthenticationRestrictions": flag, "filter": object,
-	}, run: runUsersInfo})
 }
 
 // open are the shapes of a command that takes fields of any name.
@@ -207,47 +204,6 @@ func runListCommands(_ context.Context, _ *call, r *reply) error {
 		r.bool("secondaryOk", commands[name].reads)
 		r.bool("adminOnly", commands[name].admin)
 		r.end()
-	}
-	r.end()
-	return nil
-}
-
-// runUsersInfo lists the cluster's users, or one by name. Their roles are the cluster's.
-func runUsersInfo(ctx context.Context, c *call, r *reply) error {
-	access, e := c.engine.Access(ctx, &api.AccessRequest{Change: api.AccessList})
-	if e != nil {
-		return e
-	}
-	wanted := c.list[0].value
-	name, one := wanted.Str()
-	if wanted.Kind() == doc.KindMap {
-		v, ok := doc.Field(wanted, "user")
-		name, _ = v.Str()
-		one = ok
-	}
-	r.array("users")
-	n := 0
-	for _, u := range access.Users {
-		if one && u.Name != name {
-			continue
-		}
-		r.document(itoa(n))
-		r.string("_id", "admin."+u.Name)
-		r.string("user", u.Name)
-		r.string("db", "admin")
-		r.array("roles")
-		for i, role := range u.Roles {
-			r.document(itoa(i))
-			r.string("role", role)
-			r.string("db", "admin")
-			r.end()
-		}
-		r.end()
-		r.array("mechanisms")
-		r.string("0", api.LoginSCRAM)
-		r.end()
-		r.end()
-		n++
 	}
 	r.end()
 	return nil

@@ -95,17 +95,17 @@ func program(t *testing.T, uri string, kill func(), name string, args ...string)
 }
 
 // startCluster starts three nodes. doors are their ports for MongoDB's clients.
-func startCluster(t *testing.T) (nodes []*node, doors []string) {
+func startCluster(t *testing.T, flags ...string) (nodes []*node, doors []string) {
 	t.Helper()
 	addrs := freePorts(t, 12)
 	var clients []string
 	for i := range 3 {
 		a := addrs[4*i:]
 		clients, doors = append(clients, a[0]), append(doors, a[3])
-		nodes = append(nodes, &node{args: []string{
+		nodes = append(nodes, &node{args: append([]string{
 			"node", "--id", fmt.Sprintf("n%d", i+1), "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "error",
 			"--client-addr", a[0], "--peer-addr", a[1], "--http-addr", a[2], "--mongo-addr", a[3],
-		}})
+		}, flags...)})
 		nodes[i].start(t)
 		t.Cleanup(nodes[i].kill)
 	}

@@ -318,11 +318,28 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"renameCollection":  {`{"renameCollection":"idb.secret","to":"idb.other","$db":"admin"}`, "manage"}, // and more: TestRenamePermissions
 	"usersInfo":         {`{"usersInfo":1}`, anyUser},                                                   // who may not see others hears of the own user
 	"serverStatus":      {`{"serverStatus":1}`, "operate|monitor"},
+	"replSetGetStatus":  {`{"replSetGetStatus":1,"$db":"admin"}`, "operate|monitor"},
+	"replSetGetConfig":  {`{"replSetGetConfig":1,"$db":"admin"}`, "operate|monitor"},
 	"listCommands":      {`{"listCommands":1}`, anyUser},
 	"hostInfo":          {`{"hostInfo":1,"$db":"admin"}`, "operate|monitor"},
 	"getCmdLineOpts":    {`{"getCmdLineOpts":1,"$db":"admin"}`, "operate|monitor"},
 	"getLog":            {`{"getLog":"global","$db":"admin"}`, "operate|monitor"},
 	"getParameter":      {`{"getParameter":"*","$db":"admin"}`, "operate|monitor"},
+
+	"createUser":               {`{"createUser":"none","pwd":"","roles":[]}`, "users"}, // on a database: TestDatabaseUsers
+	"updateUser":               {`{"updateUser":"none","roles":[]}`, "users"},
+	"dropUser":                 {`{"dropUser":"none"}`, "users"},
+	"dropAllUsersFromDatabase": {`{"dropAllUsersFromDatabase":1}`, "users"},
+	"grantRolesToUser":         {`{"grantRolesToUser":"none","roles":[]}`, "users"},
+	"revokeRolesFromUser":      {`{"revokeRolesFromUser":"none","roles":[]}`, "users"},
+	"createRole":               {`{"createRole":"","privileges":[],"roles":[]}`, "users"},
+	"updateRole":               {`{"updateRole":"none"}`, "users"},
+	"dropRole":                 {`{"dropRole":"none"}`, "users"},
+	"dropAllRolesFromDatabase": {`{"dropAllRolesFromDatabase":1}`, "users"},
+	"grantRolesToRole":         {`{"grantRolesToRole":"none","roles":[]}`, "users"},
+	"grantPrivilegesToRole":    {`{"grantPrivilegesToRole":"none","privileges":[]}`, "users"},
+	"revokePrivilegesFromRole": {`{"revokePrivilegesFromRole":"none","privileges":[]}`, "users"},
+	"rolesInfo":                {`{"rolesInfo":1}`, anyUser}, // the own roles
 }
 
 // destructive commands would take from the next ones what they need.

@@ -40,6 +40,10 @@ type Config struct {
 	HTTPOrigins []string
 	// MongoAddr is where to listen for MongoDB's clients, host:port. Empty: nowhere.
 	MongoAddr string
+	// MongoReplicaSet names the replica set that the node presents itself as a member of. Empty: it is a mongos.
+	MongoReplicaSet string
+	// AdvertiseMongoAddr is the address that drivers learn of this member. Zero: where the node listens.
+	AdvertiseMongoAddr string
 	// AdvertiseClientAddr, AdvertisePeerAddr and AdvertiseHTTPAddr are what
 	// others are told. Zero: where the node listens.
 	AdvertiseClientAddr, AdvertisePeerAddr, AdvertiseHTTPAddr string
@@ -206,10 +210,8 @@ func (c Config) validate() error {
 			return fmt.Errorf("--%s %q is a wildcard address that others cannot dial: also set --advertise-%s HOST:PORT", a.name, a.listen, a.name)
 		}
 	}
-	if c.MongoAddr != "" {
-		if _, _, err := net.SplitHostPort(c.MongoAddr); err != nil {
-			return fmt.Errorf("--mongo-addr %q: want HOST:PORT, for example 127.0.0.1:27017", c.MongoAddr)
-		}
+	if err := c.validateMongo(); err != nil {
+		return err
 	}
 	for id, addr := range c.Peers {
 		if !nodeIDPattern.MatchString(id) {

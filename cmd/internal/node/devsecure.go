@@ -88,11 +88,14 @@ func (d *Dev) URL() string {
 
 // MongoURL is the same for MongoDB's clients. They ask for the password.
 func (d *Dev) MongoURL() string {
-	addrs := strings.Join(d.MongoAddrs(), ",")
-	if d.secure == "" {
-		return "mongodb://" + addrs + "/"
+	user, options := "", []string{}
+	if set := d.nodes[0].cfg.MongoReplicaSet; set != "" {
+		options = append(options, "replicaSet="+set)
 	}
-	return "mongodb://" + devAdmin + "@" + addrs + "/?tls=true&tlsCAFile=" + d.file(devCerts, "ca.pem")
+	if d.secure != "" {
+		user, options = devAdmin+"@", append(options, "tls=true", "tlsCAFile="+d.file(devCerts, "ca.pem"))
+	}
+	return strings.TrimSuffix("mongodb://"+user+strings.Join(d.MongoAddrs(), ",")+"/?"+strings.Join(options, "&"), "?")
 }
 
 // file is a file of the directory, as addresses have it.

@@ -1,13 +1,42 @@
 package node
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/mongo"
 )
+
+var replicaSetPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+
+func (c Config) validateMongo() error {
+	if _, _, err := net.SplitHostPort(c.MongoAddr); err != nil && c.MongoAddr != "" {
+		return fmt.Errorf("--mongo-addr %q: want HOST:PORT, for example 127.0.0.1:27017", c.MongoAddr)
+	}
+	advertised := cmp.Or(c.AdvertiseMongoAddr, c.MongoAddr)
+	host, port, err := net.SplitHostPort(advertised)
+	switch {
+	case c.MongoReplicaSet == "" && c.AdvertiseMongoAddr != "":
+		return errors.New("--advertise-mongo-addr needs --mongo-replica-set NAME: only a replica set tells drivers its addresses")
+	case c.MongoReplicaSet == "":
+		return nil
+	case !replicaSetPattern.MatchString(c.MongoReplicaSet):
+		return fmt.Errorf("--mongo-replica-set %q: use 1 to 64 letters, digits and any of . _ -", c.MongoReplicaSet)
+	case c.MongoAddr == "":
+		return errors.New("--mongo-replica-set needs --mongo-addr HOST:PORT")
+	case err != nil || port == "":
+		return fmt.Errorf("--advertise-mongo-addr %q: want HOST:PORT, for example db1.example.com:27017", advertised)
+	case host == "" || net.ParseIP(host).IsUnspecified():
+		return fmt.Errorf("%q is a wildcard address that drivers cannot dial: set --advertise-mongo-addr HOST:PORT", advertised)
+	}
+	return nil
+}
 
 // serveMongo serves MongoDB's port, if it has an address.
 func (n *Node) serveMongo() {
@@ -30,7 +59,14 @@ func (n *Node) serveMongo() {
 		MaxConns:    n.files.mongo,
 		Running:     n.running,
 		Observe:     n.metrics.observeMongo,
+
+		ReplicaSet:       n.cfg.MongoReplicaSet,
+		Address:          cmp.Or(n.cfg.AdvertiseMongoAddr, n.MongoAddr()),
+		HeartbeatTimeout: 2 * n.cfg.ElectionTimeout,
 	})
+	for kind, handle := range n.mongo.PeerHandlers() {
+		n.peers.Handle(kind, func(ctx context.Context, _ placement.NodeID, body []byte) ([]byte, error) { return handle(ctx, body) })
+	}
 	n.bg.Go(func() {
 		if err := n.mongo.Serve(n.listeners.mongo); err != nil && !errors.Is(err, wire.ErrServerClosed) {
 			n.die(fmt.Errorf("port for MongoDB's clients failed: %w", err))
