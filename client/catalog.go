@@ -85,6 +85,11 @@ func otherOptions(refusal error, have CollectionInfo, want CollectionOptions) er
 	compare("its retention", retentionText(o.RetentionSeconds), retentionText(want.RetentionSeconds))
 	compare("the number of versions it keeps", fmt.Sprint(o.RetentionVersions), fmt.Sprint(want.RetentionVersions))
 	compare("what is unique in it", uniqueText(o.Unique), uniqueText(want.Unique))
+	if want.Order != 0 {
+		compare("its order", o.Exact().Order.String(), want.Order.String())
+	}
+	compare("its capped size", fmt.Sprint(o.CappedBytes), fmt.Sprint(want.CappedBytes))
+	compare("its capped number of documents", fmt.Sprint(o.CappedDocuments), fmt.Sprint(want.CappedDocuments))
 	if len(differ) == 0 {
 		return refusal // it was made anew meanwhile
 	}

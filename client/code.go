@@ -22,7 +22,7 @@ type (
 	// Code is the stable number of an outcome.
 	Code = api.Code
 
-	// CollectionOptions are fixed when a collection is created.
+	// CollectionOptions are set when a collection is created. AlterCollection changes some.
 	CollectionOptions = api.CollectionOptions
 	// Unique is a constraint of a collection: fields whose values no two of its
 	// documents have in common.

@@ -19,8 +19,8 @@ import (
 //	}
 //
 // The filter is MongoDB's (docs/query.md): a D, a struct, a Raw or a
-// json.RawMessage; nil matches everything. Without Sort the order is that of IDs. An
-// error ends the iteration. Options: Sort, Skip, Limit, Fields, Projection,
+// json.RawMessage; nil matches everything. Without Sort the order is that of IDs, or that of
+// insertion if the collection has it; Sort("-$natural") reverses it. An error ends the iteration. Options: Sort, Skip, Limit, Fields, Projection,
 // Collation, Let, Foreign, Prefix, AfterID, AtTime, Snapshot, Stale, FromCursor, PageSize,
 // CostTo.
 //
@@ -138,7 +138,7 @@ type query struct {
 }
 
 func (c *Collection) query(op string, filter any, r *reading) *query {
-	q := &query{c: c, op: op, ask: api.FindRequest{Collection: c.name, Prefix: r.prefix, Sort: r.sort, Skip: r.skip, AtTime: r.atTime, After: r.after, Foreign: r.foreign, NoCursor: r.noCursor, Within: r.within}}
+	q := &query{c: c, op: op, ask: api.FindRequest{Collection: c.name, Prefix: r.prefix, Sort: r.sort, Skip: r.skip, AtTime: r.atTime, After: r.after, ByID: r.byID, Foreign: r.foreign, NoCursor: r.noCursor, Within: r.within}}
 	r.indexes.add(&q.ask)
 	if similar, ok := r.rank.(VectorQuery); ok && r.limit == 0 {
 		q.bad = refused(api.CodeBadQuery, op, c.name, "", "a vector search returns documents, and needs a Limit")

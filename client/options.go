@@ -459,7 +459,8 @@ func Let(variables any) ReadOption { return ReadOption{kind: optLet, any: variab
 func Foreign() ReadOption { return ReadOption{kind: optForeign} }
 
 // AfterID has Find, and writes by a filter, look only at documents whose IDs come after
-// one. It goes with no Sort.
+// one. It goes with no Sort. The documents come in order of ID, also in a collection with insertion
+// order, and also if id is empty.
 func AfterID(id string) ReadOption { return ReadOption{kind: optAfterID, text: id} }
 
 // ArrayFilters say which elements $[name] means in an update by a filter:
@@ -522,6 +523,7 @@ type reading struct {
 	let               any
 	foreign           bool
 	after             string
+	byID              bool
 	arrayFilters      any
 	upsert, returnNew bool
 	upsertID          string
@@ -591,7 +593,7 @@ func readingOf(opts []ReadOption) reading {
 		case optForeign:
 			r.foreign = true
 		case optAfterID:
-			r.after = o.text
+			r.after, r.byID = o.text, true
 		case optArrayFilters:
 			r.arrayFilters = o.any
 		case optUpsert:

@@ -81,6 +81,11 @@ func rawOrNil(b []byte) any {
 type CollectionChanges struct {
 	RetentionSeconds  *uint64
 	RetentionVersions *uint32
+	// InsertionOrder gives the collection insertion order. Its documents are then in the order of their CreatedAt.
+	InsertionOrder bool
+	// CappedBytes caps the collection or changes its cap, unless it is 0. CappedDocuments may point to 0, for no limit.
+	CappedBytes     uint64
+	CappedDocuments *uint64
 }
 
 // AlterCollection changes options of a collection, and returns when every shard group has the change.
@@ -92,6 +97,12 @@ func (db *DB) AlterCollection(ctx context.Context, name string, c CollectionChan
 	}
 	if req.SetVersions {
 		req.Options.RetentionVersions = *c.RetentionVersions
+	}
+	if req.Options.CappedBytes = c.CappedBytes; c.InsertionOrder {
+		req.Options.Order = OrderByInsertion
+	}
+	if req.SetCappedDocuments = c.CappedDocuments != nil; req.SetCappedDocuments {
+		req.Options.CappedDocuments = *c.CappedDocuments
 	}
 	d, err := db.alter(ctx, "alter collection", req)
 	return d.Collection, err

@@ -169,7 +169,7 @@ func (x *eraser) document(e *Erasure, placeholder string) (done bool, err error)
 			remaining = at
 			break
 		}
-		x.bytes += len(doc) + len(row.Body) + x.listEntries(entries, e, row.Body)
+		x.bytes += len(doc) + len(row.Body) + x.listEntries(entries, e, &row)
 		if n.rows--; newest && !row.Deleted {
 			n.docs, n.bytes = n.docs-1, n.bytes-uint64(len(e.ID)+len(row.Body))
 		}
@@ -205,13 +205,13 @@ func hasKey(m map[versionID]string, k versionID) bool {
 }
 
 // listEntries adds the index entries of a version to a set, and returns their size.
-func (x *eraser) listEntries(entries map[string]bool, e *Erasure, body []byte) (size int) {
+func (x *eraser) listEntries(entries map[string]bool, e *Erasure, row *mvcc.Row) (size int) {
 	set := x.view.indexes.Get(e.Collection)
 	if set == nil {
 		return 0
 	}
 	for _, index := range set.list {
-		index.KeysOf(&x.room.now, e.ID, body)
+		index.KeysOfVersion(&x.room.now, e.ID, row.Body, row.Created)
 		for _, key := range x.room.now.List() {
 			entry := mvcc.AppendEntry(nil, x.m.group, index.id, key, e.Partition, e.ID)
 			entries[string(entry)], size = true, size+len(entry)

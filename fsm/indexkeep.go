@@ -32,8 +32,8 @@ func (a *applier) keepIndexes(set *indexSet, k countKey, id string, next *mvcc.R
 			}
 			looked = true
 		}
-		x.KeysOf(&a.room.old, id, old)
-		x.KeysOf(&a.room.now, id, next.Body)
+		x.KeysOfVersion(&a.room.old, id, old, was.created)
+		x.KeysOfVersion(&a.room.now, id, next.Body, next.Created)
 		if was.late {
 			lower(a.late, x.id, next.Updated)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // A read in two looks. The first look reads at any replica, without waiting, and notes what
@@ -279,11 +280,11 @@ func (l *touching) any(h *held) (bool, error) {
 		}
 		// The entries of the version that it will write, and of the one that it replaces. If
 		// that was replaced already, the change is listed.
-		if l.entries(h.partition, n.ID, n.Body) {
+		if l.entries(h.partition, n.ID, n.Body, n.Created) {
 			return true, nil
 		}
 		old, _, err := l.newest(h.partition, n.Collection, n.ID)
-		if err != nil || l.entries(h.partition, n.ID, old.Body) {
+		if err != nil || l.entries(h.partition, n.ID, old.Body, old.Created) {
 			return err == nil, err
 		}
 	}
@@ -291,13 +292,13 @@ func (l *touching) any(h *held) (bool, error) {
 }
 
 // entries says whether a version has an entry where an index was searched.
-func (l *touching) entries(p placement.PartitionID, id string, body []byte) bool {
+func (l *touching) entries(p placement.PartitionID, id string, body []byte, created hlc.Timestamp) bool {
 	for _, s := range l.seen.indexes {
 		x := l.set.find(s.id)
 		if x == nil {
 			return true // Unchanged refuses it
 		}
-		x.KeysOf(&l.keys, id, body)
+		x.KeysOfVersion(&l.keys, id, body, created)
 		if l.keys.Traits&^s.traits != 0 {
 			return true
 		}

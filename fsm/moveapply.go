@@ -249,7 +249,7 @@ func (a *applier) storeRows(p placement.PartitionID, rows []byte) (newest hlc.Ti
 				before.Body = bytes.Clone(before.Body)
 			}
 			a.key = append(a.key[:0], doc...)
-			was := prior{live: before.Version != 0 && !before.Deleted, body: before.Body}
+			was := prior{live: before.Version != 0 && !before.Deleted, body: before.Body, created: before.Created}
 			if err := a.keepIndexes(set, countKey{p, k.Collection}, k.ID, &next, &was); err != nil {
 				return err
 			}
@@ -654,7 +654,7 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 		}
 		size += len(row.Body)
 		for _, x := range set.list {
-			x.KeysOf(keys, k.ID, row.Body)
+			x.KeysOfVersion(keys, k.ID, row.Body, row.Created)
 			for _, key := range keys.List() {
 				from := mvcc.AppendEntry(nil, a.m.group, x.id, key, p, k.ID)
 				if bounded {

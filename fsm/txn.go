@@ -393,9 +393,9 @@ func (a *applier) txn(c *Command, r *Result) error {
 		if a.m.held.prepared[txnKey{t.Partition, t.ID}] == nil && (len(a.m.held.prepared) >= maxPrepared || a.m.held.bytes >= maxPreparedBytes) {
 			return refused(api.CodeOverloaded, "too many transactions wait for their decision")
 		}
-		answer, err = a.prepare(c.Time, t)
+		answer, err = a.prepare(a.reserve(c.Time, t), t)
 	case t.Decide != nil:
-		answer, err = a.decideTxn(c.Time, t)
+		answer, err = a.decideTxn(a.reserve(c.Time, t), t)
 	case t.Resolve != nil:
 		if _, staged := a.staged(txnKey{t.Partition, t.ID}); staged {
 			return refused(api.CodeBadRequest, "it is staged here, and home decides")
@@ -407,7 +407,7 @@ func (a *applier) txn(c *Command, r *Result) error {
 	case t.Settle != nil:
 		answer, err = a.settle(t)
 	case t.Commit != nil:
-		answer, err = a.commitTxn(c.Time, t)
+		answer, err = a.commitTxn(a.reserve(c.Time, t), t)
 	case t.Forget != nil:
 		answer, err = a.forget(t)
 	case t.Confirm != nil:
@@ -434,6 +434,16 @@ func (a *applier) txn(c *Command, r *Result) error {
 	}
 	a.fold(opAnswer, nil, uint64(answer.State), uint64(answer.At), code)
 	return nil
+}
+
+// reserve returns the earliest timestamp of a step. It leaves room for the positions of the step's txn.Order.
+func (a *applier) reserve(at hlc.Timestamp, t *Txn) hlc.Timestamp {
+	for _, p := range t.Parts() {
+		if o := p.Order; o.Inserts > 0 {
+			return max(at, a.meta.clock+1, o.After+1) + hlc.Timestamp(o.Inserts-1)
+		}
+	}
+	return at
 }
 
 // prepare is a participant's vote, or home's own.

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // A transaction that has searched an index depends on the keys between which it has searched
@@ -19,8 +20,8 @@ import (
 
 // keyedIn says whether a version of a document has a key in the range, or may have been left out
 // by the plan that has searched it.
-func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw) bool {
-	x.KeysOf(keys, id, body)
+func keyedIn(x *groupIndex, r *txn.Range, keys *index.Keys, id string, body doc.Raw, created hlc.Timestamp) bool {
+	x.KeysOfVersion(keys, id, body, created)
 	return keys.Traits&^index.Traits(r.Traits) != 0 ||
 		slices.ContainsFunc(keys.List(), func(key []byte) bool { return string(key) >= r.From && string(key) < r.To })
 }
@@ -106,11 +107,11 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 			if n.Collection != r.Collection || n.Nothing {
 				continue
 			}
-			if keyedIn(x, r, &a.room.now, n.ID, n.Body) {
+			if keyedIn(x, r, &a.room.now, n.ID, n.Body, n.Created) {
 				return h, n.ID, nil
 			}
-			old, err := a.storedBody(h.partition, n.Collection, n.ID)
-			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old) {
+			old, err := a.storedRow(h.partition, n.Collection, n.ID)
+			if err != nil || keyedIn(x, r, &a.room.old, n.ID, old.Body, old.Created) {
 				return h, n.ID, err
 			}
 		}
@@ -118,21 +119,25 @@ func (a *applier) writerIn(x *groupIndex, r *txn.Range, self txn.ID) (*held, str
 	return nil, "", nil
 }
 
-// storedBody is the newest version's; nil: there is none.
-func (a *applier) storedBody(p placement.PartitionID, c placement.CollectionID, id string) (doc.Raw, error) {
+// storedRow is the newest version. It has no body if there is no document.
+func (a *applier) storedRow(p placement.PartitionID, c placement.CollectionID, id string) (mvcc.Row, error) {
 	a.key = mvcc.AppendDocument(a.key[:0], a.m.group, p, c, id)
 	before, inBatch := a.docs[string(a.key)]
 	row, _, _, err := a.current(api.OpUpdate, before, inBatch) // with its body
-	return row.Body, err
+	return row, err
 }
 
 // searcher is another transaction that is prepared and has searched where a write would change the
-// keys of the document at a.key.
-func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, self txn.ID) (*held, error) {
+// keys of the document at a.key. stays: the document keeps its creation timestamp.
+func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next doc.Raw, stays bool, self txn.ID) (*held, error) {
 	if mutant.On(mutant.SearchesUnlocked) {
 		return nil, nil
 	}
 	var old doc.Raw
+	var created hlc.Timestamp
+	if stays {
+		created = was.created
+	}
 	looked := false
 	for _, h := range a.m.held.ranged {
 		for i := range h.rec.Ranges {
@@ -151,7 +156,7 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 				}
 				looked = true
 			}
-			if keyedIn(x, r, &a.room.old, id, old) || keyedIn(x, r, &a.room.now, id, next) {
+			if keyedIn(x, r, &a.room.old, id, old, was.created) || keyedIn(x, r, &a.room.now, id, next, created) {
 				return h, nil
 			}
 		}
@@ -160,15 +165,15 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 }
 
 // searcherOf is searcher of a transaction's write.
-func (a *applier) searcherOf(p placement.PartitionID, w *txn.Write, next doc.Raw, self txn.ID) (*held, error) {
+func (a *applier) searcherOf(p placement.PartitionID, n *txn.Intent, self txn.ID) (*held, error) {
 	if len(a.m.held.ranged) == 0 {
 		return nil, nil
 	}
-	old, err := a.storedBody(p, w.Collection, w.ID)
+	old, err := a.storedRow(p, n.Collection, n.ID)
 	if err != nil {
 		return nil, err
 	}
-	return a.searcher(w.Collection, w.ID, &prior{live: len(old) > 0, body: old}, next, self)
+	return a.searcher(n.Collection, n.ID, &prior{live: len(old.Body) > 0, body: old.Body, created: old.Created}, n.Body, n.Created != 0, self)
 }
 
 // heldRefusal refuses a single write until the transaction that holds the part has ended.

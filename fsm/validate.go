@@ -220,7 +220,7 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 		if no != nil || err != nil {
 			return nil, no, err
 		}
-		if h, err := a.searcherOf(p, w, n.Body, self); h != nil || err != nil {
+		if h, err := a.searcherOf(p, &n, self); h != nil || err != nil {
 			return nil, heldBy(h, w.Collection, w.ID), err
 		}
 		if a.makes(len(n.Body)); a.made-a.madeBefore > maxMade {
@@ -234,7 +234,7 @@ func (a *applier) intents(p placement.PartitionID, part *txn.Part, ts hlc.Timest
 var tooMuchDetail = fmt.Sprintf("the documents that the transaction writes have more than %d MiB together (split it)", maxMade>>20)
 
 func (a *applier) intent(p placement.PartitionID, w *txn.Write, label string, ts hlc.Timestamp) (txn.Intent, *txn.Conflict, error) {
-	n := txn.Intent{Collection: w.Collection, ID: w.ID}
+	n := txn.Intent{Collection: w.Collection, ID: w.ID, Lead: w.Lead}
 	refuse := func(code api.Code, version uint64, detail string) (txn.Intent, *txn.Conflict, error) {
 		return n, &txn.Conflict{Code: code, Collection: w.Collection, ID: w.ID, Version: version, Detail: KeptDetail(detail)}, nil
 	}
@@ -387,12 +387,12 @@ func (a *applier) realise(p placement.PartitionID, by audit.By, intents []txn.In
 		}
 		next := mvcc.Row{Version: n.Version, Created: n.Created, Updated: c, Deleted: n.Deleted, Body: n.Body, Provenance: n.Provenance}
 		if next.Created == 0 {
-			next.Created = c
+			next.Created = c - hlc.Timestamp(n.Lead)
 		}
 		if n.Event {
 			next.Body = api.StampEvent(next.Body, uint64(c))
 		}
-		was := prior{found: found, live: found && !current.Deleted, size: size, pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by}
+		was := prior{found: found, live: found && !current.Deleted, size: size, created: current.Created, pending: before, inBatch: inBatch, late: c < a.meta.clock, txn: true, by: by}
 		if err := a.install(countKey{p, n.Collection}, n.ID, &next, was); err != nil {
 			return err
 		}

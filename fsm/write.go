@@ -249,11 +249,11 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		a.makes(len(next.Body))
 	}
 
-	was := prior{found: found, live: live, size: size, pending: before, inBatch: inBatch, by: w.By}
+	was := prior{found: found, live: live, size: size, created: current.Created, pending: before, inBatch: inBatch, by: w.By}
 	if item.Op != api.OpRestore { // which has read other versions since
 		was.body = current.Body
 	}
-	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, txn.ID{}); h != nil || err != nil {
+	if h, err := a.searcher(w.Collection, w.Item.ID, &was, next.Body, live && item.RestoreCreatedAt == 0, txn.ID{}); h != nil || err != nil {
 		return heldRefusal(h), err
 	}
 
@@ -300,6 +300,7 @@ func oversize(body []byte, limit int) *refusal {
 type prior struct {
 	found, live bool
 	size        int // of the body
+	created     hlc.Timestamp
 	pending     pending
 	inBatch     bool
 	late        bool // the new version is older than the clock

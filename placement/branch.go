@@ -19,7 +19,7 @@ func (s *State) createCopy(c *CreateCopy) *Result {
 		return refuse(api.CodeUnavailable, "%s: its job is no longer running", c.Name)
 	}
 	exists := s.Collections.live.Has(c.Name)
-	if r := s.createCollection(&CreateCollection{Name: c.Name, Options: c.Options, Time: c.Time}); exists || r.Code != api.CodeOK {
+	if r := s.createCollection(&CreateCollection{Name: c.Name, Options: c.Options.Exact(), Time: c.Time}); exists || r.Code != api.CodeOK {
 		return r
 	}
 	created := s.alter(s.Collections.live.Get(c.Name))

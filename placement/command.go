@@ -283,6 +283,7 @@ func (c Command) Encode() []byte {
 			e.moreSettings(c.SetSettings.Settings)
 			e.userLimits(c.SetSettings.Settings.Limits)
 			e.auditAll(c.SetSettings.Settings.AuditAll)
+			e.defaultOrder(c.SetSettings.Settings.Order)
 		}
 		return e.b
 	case c.SetLeaders != nil:
@@ -446,6 +447,7 @@ func DecodeCommand(b []byte) (Command, error) {
 			d.moreSettings(&c.SetSettings.Settings)
 			c.SetSettings.Settings.Limits = d.userLimits()
 			c.SetSettings.Settings.AuditAll = d.auditAll()
+			c.SetSettings.Settings.Order = d.defaultOrder()
 		}
 	case kindSetLeaders:
 		c.SetLeaders = &SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs(), Region: d.leaderRegion()}
@@ -475,7 +477,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	case kindSetPolicy:
 		c.SetPolicy = d.setPolicy()
 	case kindSetOptions:
-		c.SetOptions = &SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool()}
+		c.SetOptions = &SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool(), CappedDocuments: d.bool()}
 	case kindSetView:
 		c.SetView = &SetView{Request: d.request(), View: d.view(), Replace: d.bool()}
 	case kindFold:
@@ -683,6 +685,7 @@ func encodeState(s *State) []byte {
 	e.userLimits(s.Settings.Limits)
 	e.names(all)
 	e.auditAll(s.Settings.AuditAll)
+	e.defaultOrder(s.Settings.Order)
 	e.auditAdded(all)
 	e.leaderRegion(s.LeaderRegion)
 	e.history(&s.History)
@@ -743,6 +746,7 @@ func decodeState(b []byte) (*State, error) {
 	s.Settings.Limits = d.userLimits()
 	d.names(all)
 	s.Settings.AuditAll = d.auditAll()
+	s.Settings.Order = d.defaultOrder()
 	d.auditAdded(all)
 	s.LeaderRegion = d.leaderRegion()
 	s.History = d.history()
@@ -788,6 +792,7 @@ func (e *encoder) options(o api.CollectionOptions) {
 	e.str(o.Separator)
 	e.uint(o.RetentionSeconds)
 	e.uint(uint64(o.RetentionVersions))
+	e.orderOptions(&o)
 	e.uint(uint64(len(o.Unique)))
 	for _, u := range o.Unique {
 		e.uint(uint64(len(u.Fields)))
@@ -802,6 +807,7 @@ func (d *decoder) options() api.CollectionOptions {
 	if d.version == plainVersion {
 		return o
 	}
+	d.orderOptions(&o)
 	o.Unique = decodeList(d, func() api.Unique { return api.Unique{Fields: decodeList(d, d.str)} })
 	return o
 }

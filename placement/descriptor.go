@@ -2,6 +2,7 @@ package placement
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
@@ -18,12 +19,13 @@ import (
 //
 // Only shard groups confirm a change, so a node that is down delays nothing.
 
-// SetOptions changes the retention of a collection. Under one Request it is done once.
+// SetOptions changes the retention, the order or the cap of a collection. Under one Request it is done once.
 type SetOptions struct {
 	Request             api.RequestID
 	Collection          string
 	Options             api.CollectionOptions
 	Retention, Versions bool // which of the Options it sets
+	CappedDocuments     bool // the same; it sets Order and CappedBytes unless they are 0
 }
 
 // SetView creates a view, or drops it if View.On is empty. Under one Request it is done once.
@@ -51,7 +53,7 @@ type FoldedIndex struct {
 // IndexInfos lists the built and the unbuilt indexes, oldest first.
 func (c *Collection) IndexInfos() (all []api.IndexInfo) {
 	for i := range c.Indexes {
-		if !c.Indexes[i].Dropped {
+		if !c.Indexes[i].Dropped && !c.Indexes[i].IsOrder() {
 			all = append(all, c.Indexes[i].Info())
 		}
 	}
@@ -140,14 +142,20 @@ func (s *State) setOptions(c *SetOptions) *Result {
 	if c.Versions {
 		options.RetentionVersions = c.Options.RetentionVersions
 	}
-	if err := CheckCollectionOptions(options, s.Level); err != nil {
+	err := c.changeOrder(&options)
+	if err = cmp.Or(err, CheckCollectionOptions(options, s.Level)); err != nil {
 		return refuse(api.CodeBadCollection, "%s: %v", c.Collection, err)
 	}
 	if options.Equal(have.Options) {
 		return &Result{Collection: have.Info()}
 	}
-	changed := s.alter(have)
-	changed.Options = options
+	next := *have
+	next.Options = options
+	if no := s.rejectOrder(&next); no != nil {
+		return no
+	}
+	changed := s.alter(&next)
+	s.addOrderIndex(changed)
 	return s.fence(changed)
 }
 
@@ -236,6 +244,7 @@ func (c *SetOptions) encode() []byte {
 	e.options(c.Options)
 	e.bool(c.Retention)
 	e.bool(c.Versions)
+	e.bool(c.CappedDocuments)
 	return e.b
 }
 

@@ -72,7 +72,7 @@ func (x *Index) Info() api.IndexInfo {
 
 // Index is the collection's index of that name.
 func (c *Collection) Index(name string) (*Index, bool) {
-	i := slices.IndexFunc(c.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped })
+	i := slices.IndexFunc(c.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped && !x.IsOrder() })
 	if i < 0 {
 		return nil, false
 	}
@@ -298,7 +298,7 @@ func (s *State) indexOf(collection, name string) (have *Collection, at int, no *
 	if have, no = s.collection(collection); no != nil {
 		return nil, 0, no
 	}
-	at = slices.IndexFunc(have.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped })
+	at = slices.IndexFunc(have.Indexes, func(x Index) bool { return x.Spec.Name == name && !x.Dropped && !x.IsOrder() })
 	if at < 0 {
 		return have, at, refuse(api.CodeIndexNotFound, "%s: there is no index %s (idb index list %s names those that there are)", collection, name, collection)
 	}

@@ -38,6 +38,7 @@ const (
 	// A document's version records how it was written (txn.Provenance).
 	// Descriptors have versions, index definitions and changeable options, and the catalog has views.
 	// Collections can be renamed, and dropped ones are retained.
+	// Collections can have insertion order, for which a transaction reserves timestamps (txn.Order).
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
@@ -69,7 +70,8 @@ func (c *Command) Requires() Level {
 		return Level4
 	case c.Provision != nil, c.SetAccess.hasSignOn(), c.SetAccess.editsRoles():
 		return Level4
-	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0):
+	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0),
+		c.SetSettings != nil && c.SetSettings.Settings.Order != 0, c.CreateCollection != nil && usesOrder(c.CreateCollection.Options):
 		return Level4
 	case c.StartMoves != nil, c.SetGroups != nil,
 		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -380,7 +381,7 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 			r.Collection = have.Info()
 			return r
 		}
-		if !c.Implicit && !have.Options.Equal(c.Options) {
+		if !c.Implicit && !have.Options.Equal(withOrder(c.Options, have.Options.Order)) {
 			r := refuse(api.CodeCollectionExists, "collection %s exists with other options: %s (drop it first, or create it with these)", c.Name, describeOptions(have.Options))
 			r.Collection = have.Info()
 			return r
@@ -405,13 +406,18 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 	if s.NextCollection >= maxCollectionID {
 		return refuse(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
 	}
+	options := withOrder(c.Options, s.defaultOrder(c.Name))
+	if no := s.rejectOrder(&Collection{Name: c.Name, Options: options}); no != nil {
+		return no
+	}
 	s.NextCollection++
 	if mutant.On(mutant.CollectionIDAgain) {
 		s.NextCollection = CollectionID(s.Collections.Len() + 1)
 	}
-	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: c.Options, CreatedAt: c.Time}
+	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: options, CreatedAt: c.Time}
 	s.noteCollection(c.Time, api.CatalogCreated, created)
 	s.Catalog++
+	s.addOrderIndex(created)
 	if s.Settings.Audits(c.Name) {
 		return s.fence(created)
 	}
@@ -484,6 +490,9 @@ func (s *State) setSettings(c *SetSettings) *Result {
 	if set.AuditAll > api.AuditAllOff {
 		return refuse(api.CodeBadRequest, "AuditAll is %d (use 1 for on, 2 for off, or 0 to keep it)", set.AuditAll)
 	}
+	if err := checkOrder(api.CollectionOptions{Order: set.Order}); err != nil {
+		return refuse(api.CodeBadRequest, "%v", err)
+	}
 	set.KeepUnsaid(&s.Settings)
 	switched := set.AuditAll != s.Settings.AuditAll
 	if s.Settings != set {
@@ -538,6 +547,11 @@ func describeOptions(o api.CollectionOptions) string {
 	}
 	for _, u := range o.Unique {
 		text += ", unique " + u.Name()
+	}
+	if o.Capped() {
+		text += fmt.Sprintf(", capped at %d bytes and %d documents", o.CappedBytes, cmp.Or(o.CappedDocuments, api.MaxCappedDocuments))
+	} else if o.InsertionOrder() {
+		text += ", insertion order"
 	}
 	return text
 }

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -60,7 +61,7 @@ func CheckCollectionOptions(o api.CollectionOptions, at Level) error {
 	if o.RetentionSeconds != api.RetainForever && o.RetentionSeconds > maxRetentionSeconds {
 		return fmt.Errorf("the retention of %d seconds is above the largest, %d (100 years); use for ever instead", o.RetentionSeconds, maxRetentionSeconds)
 	}
-	return checkUnique(o.Unique, at)
+	return cmp.Or(checkOrder(o), checkUnique(o.Unique, at))
 }
 
 // checkUnique refuses unique constraints that cannot be kept.

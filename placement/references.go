@@ -123,6 +123,9 @@ func (s *State) rejectReference(c *Collection, r *reference.Reference) *Result {
 	if c.Policy(api.PolicyMaterialized) != nil || missing == nil && target.Policy(api.PolicyMaterialized) != nil {
 		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a materialized view can neither have a reference nor be its target", c.Name, r.Field, r.To)
 	}
+	if missing == nil && target.Options.Capped() {
+		return refuse(api.CodeBadPolicy, "%s: the field %s cannot reference %s: a capped collection deletes its documents", c.Name, r.Field, r.To)
+	}
 	if c.ReferenceIndex(r.Field) == nil {
 		return refuse(api.CodeIndexNeeded, "%s: a reference needs an index that begins with %s and is not partial, hashed, hidden or collated (create one)", c.Name, r.Field)
 	}

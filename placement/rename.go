@@ -223,7 +223,7 @@ func (s *State) awaitGroup(g GroupID) {
 func (s *State) clone(c *Clone) *Result {
 	source, no := s.collection(c.Source)
 	if no != nil && no.Code == api.CodeCollectionNotFound && api.IsTemporary(c.Name) {
-		source, no = &Collection{Name: c.Source}, nil
+		source, no = &Collection{Name: c.Source, Options: withOrder(api.CollectionOptions{}, s.defaultOrder(c.Source))}, nil
 	}
 	if no == nil {
 		no = s.vacant(c.Name)
@@ -234,7 +234,7 @@ func (s *State) clone(c *Clone) *Result {
 	if int(s.NextIndex)+len(source.Indexes) >= maxIndexID {
 		return refuse(api.CodeBadIndex, "%s: the cluster has made all indexes that it can number", c.Name)
 	}
-	created := s.createCollection(&CreateCollection{Name: c.Name, Options: source.Options, Time: c.Time})
+	created := s.createCollection(&CreateCollection{Name: c.Name, Options: source.Options.Exact(), Time: c.Time})
 	if created.Code != api.CodeOK {
 		return created
 	}
@@ -253,6 +253,7 @@ func (s *State) clone(c *Clone) *Result {
 		}
 		clone.Indexes = append(clone.Indexes, x)
 	}
+	s.addOrderIndex(clone)
 	return s.fence(clone)
 }
 

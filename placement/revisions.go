@@ -140,6 +140,7 @@ func (s *State) settingsPart() map[string]string {
 	e.uint(uint64(s.Balance.Mode))
 	e.userLimits(s.Settings.Limits)
 	e.auditAll(s.Settings.AuditAll)
+	e.defaultOrder(s.Settings.Order)
 	return map[string]string{key: string(e.b)}
 }
 
@@ -192,6 +193,7 @@ func decodeRevision(stored revision) (api.Revision, error) {
 		r.Leaders, r.Balance = d.place(), d.balanceMode()
 		r.Settings.Limits = d.userLimits()
 		r.Settings.AuditAll = d.auditAll()
+		r.Settings.Order = d.defaultOrder()
 	case api.RevisionUser:
 		u := d.user()
 		r.Access.Users, r.Access.Credentials = []api.User{u.User}, []api.Credentials{u.Credentials}

@@ -24,6 +24,7 @@ var (
 //
 //	if it says who asked for it: byMark uvarint, by
 //	if it has a label: labelMark uvarint, label
+//	if it has an order: orderMark uvarint, inserts uvarint, after u64; each write then has a lead uvarint before its ops
 //	reads uvarint  | (collection uvarint, id, at u64) ...
 //	ranges uvarint | (collection uvarint, prefix, from, to, at u64) ...
 //	                 or, of an index (0, collection, index uvarint, traits u8, from, to, at u64) ...
@@ -35,6 +36,10 @@ var (
 // AppendPart appends a part.
 func AppendPart(dst []byte, p *Part) []byte {
 	dst = appendMarked(appendMarked(dst, byMark, string(p.By)), labelMark, p.Label)
+	if p.Order.Inserts > 0 {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, orderMark), uint64(p.Order.Inserts))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Order.After))
+	}
 	dst = appendReads(dst, p.Reads)
 	dst = appendRanges(dst, p.Ranges)
 	dst = binary.AppendUvarint(dst, uint64(len(p.Writes)))
@@ -43,6 +48,9 @@ func AppendPart(dst []byte, p *Part) []byte {
 		dst = binary.AppendUvarint(dst, uint64(w.Collection))
 		dst = field.AppendBytes(dst, w.ID)
 		dst = binary.AppendUvarint(dst, uint64(w.MaxBytes))
+		if p.Order.Inserts > 0 {
+			dst = binary.AppendUvarint(dst, uint64(w.Lead))
+		}
 		dst = binary.AppendUvarint(dst, uint64(len(w.Ops)))
 		for j := range w.Ops {
 			o := &w.Ops[j]
@@ -73,6 +81,9 @@ func AppendPart(dst []byte, p *Part) []byte {
 // PartLen is at least what AppendPart appends.
 func PartLen(p *Part) int {
 	n := 3*5 + 5 + len(p.By) + 5 + len(p.Label)
+	if p.Order.Inserts > 0 {
+		n += 2 + 5 + 8 + 3*len(p.Writes)
+	}
 	for i := range p.Reads {
 		n += 5 + 3 + len(p.Reads[i].ID) + 8
 	}
@@ -100,10 +111,11 @@ const (
 	flagEvent     = 1 << 3 // nothing: it is Op.Event
 )
 
-// A mark introduces an optional text. It stands where the number of reads would: there are never so many.
+// A mark introduces an optional field. It stands where the number of reads would: there are never so many.
 const (
 	byMark    = MaxItems + 1
 	labelMark = MaxItems + 2
+	orderMark = MaxItems + 3
 )
 
 func appendMarked(dst []byte, mark uint64, text string) []byte {
@@ -113,11 +125,19 @@ func appendMarked(dst []byte, mark uint64, text string) []byte {
 	return field.AppendBytes(binary.AppendUvarint(dst, mark), text)
 }
 
-func (r *Reader) marked(mark uint64, limit int) string {
+// takeMark consumes a mark if it comes next.
+func (r *Reader) takeMark(mark uint64) bool {
 	if v, n := binary.Uvarint(r.B); n <= 0 || v != mark {
-		return ""
+		return false
 	}
 	r.Uvarint()
+	return true
+}
+
+func (r *Reader) marked(mark uint64, limit int) string {
+	if !r.takeMark(mark) {
+		return ""
+	}
 	return r.Text(limit)
 }
 
@@ -255,6 +275,11 @@ func (p *Part) Check() error {
 // Part reads a part.
 func (r *Reader) Part() (p Part) {
 	p.By, p.Label = audit.By(r.marked(byMark, audit.MaxBy)), r.marked(labelMark, api.MaxLabelBytes)
+	if r.takeMark(orderMark) {
+		if p.Order = (Order{r.Uvarint32(), r.Time()}); p.Order.Inserts == 0 || p.Order.Inserts > MaxItems {
+			r.Fail(fmt.Errorf("an order of %d inserts", p.Order.Inserts))
+		}
+	}
 	p.Reads = r.reads(nil)
 	p.Ranges = r.ranges()
 	n := r.Count(1+1+1+1, MaxItems)
@@ -264,6 +289,11 @@ func (r *Reader) Part() (p Part) {
 	p.Writes = make([]Write, 0, n)
 	for range n {
 		w := Write{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes), MaxBytes: r.Uvarint32()}
+		if p.Order.Inserts > 0 {
+			if w.Lead = r.Uvarint32(); w.Lead >= p.Order.Inserts {
+				r.Fail(errors.New("a position outside the transaction's order"))
+			}
+		}
 		ops := r.Count(1+1+1+1, MaxOps)
 		if ops == 0 {
 			r.Fail(errors.New("a write without an operation"))

@@ -29,7 +29,8 @@ type Intent struct {
 	Deleted bool
 	Event   bool // Op.Event
 	Version uint64
-	Created hlc.Timestamp // 0: the commit timestamp
+	Created hlc.Timestamp // 0: the commit timestamp, less Lead
+	Lead    uint32        // Write.Lead
 	Body    []byte
 	// Provenance is encoded; it is empty below cluster level 4.
 	Provenance []byte
@@ -38,7 +39,7 @@ type Intent struct {
 // PreparedRecord is a participant's yes, with everything it holds.
 //
 //	| format u8 = 1 | home uvarint | prepare timestamp, deadline, born u64 | who asked, as in a part | reads | ranges |
-//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body, with its flag: provenance) ... |
+//	  intents uvarint, (collection uvarint, id, flags u8, version uvarint, created u64, body, with their flags: provenance, lead uvarint) ... |
 //
 // Home's own yes has format 2, and after the format: participants uvarint,
 // partition uvarint ...
@@ -61,6 +62,7 @@ const (
 	intentDeleted    = 1 << 1
 	intentProvenance = 1 << 2
 	intentEvent      = 1 << 3
+	intentLead       = 1 << 4
 )
 
 // Append appends the record.
@@ -93,6 +95,9 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		if len(n.Provenance) > 0 {
 			flags |= intentProvenance
 		}
+		if n.Lead > 0 {
+			flags |= intentLead
+		}
 		dst = binary.AppendUvarint(dst, uint64(n.Collection))
 		dst = field.AppendBytes(dst, n.ID)
 		dst = append(dst, flags)
@@ -101,6 +106,9 @@ func (p *PreparedRecord) Append(dst []byte) []byte {
 		dst = field.AppendBytes(dst, n.Body)
 		if len(n.Provenance) > 0 {
 			dst = field.AppendBytes(dst, n.Provenance)
+		}
+		if n.Lead > 0 {
+			dst = binary.AppendUvarint(dst, uint64(n.Lead))
 		}
 	}
 	return dst
@@ -135,13 +143,18 @@ func (p *PreparedRecord) Decode(b []byte) error {
 		for range n {
 			t := Intent{Collection: placement.CollectionID(r.Uvarint32()), ID: r.Text(api.MaxIDBytes)}
 			flags := r.U8()
-			if flags&^(intentNothing|intentDeleted|intentProvenance|intentEvent) != 0 {
+			if flags&^(intentNothing|intentDeleted|intentProvenance|intentEvent|intentLead) != 0 {
 				r.Stop(fmt.Errorf("intent with flags %#x: %w", flags, ErrNewer))
 			}
 			t.Nothing, t.Deleted, t.Event = flags&intentNothing != 0, flags&intentDeleted != 0, flags&intentEvent != 0
 			t.Version, t.Created, t.Body = r.Uvarint(), r.Time(), r.Bytes(api.MaxFrameBytes)
 			if flags&intentProvenance != 0 {
 				t.Provenance = r.Bytes(MaxProvenance)
+			}
+			if flags&intentLead != 0 {
+				if t.Lead = r.Uvarint32(); t.Lead == 0 {
+					r.Fail(errors.New("an intent without its lead"))
+				}
 			}
 			p.Intents = append(p.Intents, t)
 		}

@@ -95,6 +95,17 @@ type Write struct {
 	ID         string
 	MaxBytes   uint32 // largest body; 0: the default
 	Ops        []Op
+	// Lead is how far the creation timestamp precedes the commit timestamp, if the write creates the document.
+	// It is below the Order.Inserts of its part, or 0.
+	Lead uint32
+}
+
+// Order gives a transaction's inserts their positions in collections with insertion order. A position is a
+// creation timestamp: the inserts get the last Inserts timestamps up to the commit timestamp. Every participant
+// skips that many, so all positions lie above its clock, and above every snapshot that lacks the transaction.
+type Order struct {
+	Inserts uint32        // 0: there are none; otherwise it needs cluster level 4
+	After   hlc.Timestamp // all positions are above it
 }
 
 // Part is what a transaction asks of one partition.
@@ -102,6 +113,7 @@ type Part struct {
 	// By is who asked for it, where that is recorded (client/audit); empty: nobody needs to know.
 	By     audit.By
 	Label  string // api.CommitRequest.Label; from cluster level 4 on
+	Order  Order  // the same in all parts
 	Reads  []Read
 	Ranges []Range
 	Writes []Write

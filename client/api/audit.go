@@ -105,6 +105,9 @@ func (m *Settings) String() string {
 	if m.AuditAll != 0 {
 		s += ", audit all " + m.AuditAll.String()
 	}
+	if m.Order != 0 {
+		s += ", order " + m.Order.String()
+	}
 	return s
 }
 
@@ -126,6 +129,9 @@ func (m *Settings) KeepUnsaid(before *Settings) {
 	}
 	if m.AuditAll = cmp.Or(m.AuditAll, before.AuditAll); m.AuditAll == AuditAllOff {
 		m.AuditAll = 0 // the same as a setting that was never on
+	}
+	if m.Order = cmp.Or(m.Order, before.Order); m.Order == OrderByID {
+		m.Order = 0
 	}
 }
 

@@ -53,6 +53,8 @@ type AlterRequest struct {
 	Rename   RenameMode `wire:"optional"`
 	Number   uint32     `wire:"optional"`
 	ToNumber uint32     `wire:"optional"` // the same for the collection that AlterRename replaces or swaps with
+	// SetCappedDocuments has AlterOptions change that option. It changes Order and CappedBytes unless they are 0.
+	SetCappedDocuments bool `wire:"optional"`
 }
 
 // AlterAction is what an AlterRequest does.

@@ -533,6 +533,12 @@ type CollectionOptions struct {
 	// Unique are the constraints that no two documents may break: at most
 	// MaxUnique.
 	Unique []Unique
+	// Order is the natural order; 0: the cluster's default. OrderByInsertion needs cluster level 4.
+	Order DocumentOrder `wire:"optional" json:",omitempty"`
+	// CappedBytes makes the collection capped: it has insertion order, and deletes its oldest documents while
+	// it has more bytes than this, or more documents than CappedDocuments unless that is 0.
+	CappedBytes     uint64 `wire:"optional" json:",omitempty"`
+	CappedDocuments uint64 `wire:"optional" json:",omitempty"`
 }
 
 // Unique says that no two documents of a collection have the same values in
@@ -557,6 +563,7 @@ func (u Unique) Name() string { return strings.Join(u.Fields, ",") }
 // Equal says whether the options are the same.
 func (o CollectionOptions) Equal(p CollectionOptions) bool {
 	return o.Separator == p.Separator && o.RetentionSeconds == p.RetentionSeconds && o.RetentionVersions == p.RetentionVersions &&
+		o.InsertionOrder() == p.InsertionOrder() && o.CappedBytes == p.CappedBytes && o.CappedDocuments == p.CappedDocuments &&
 		slices.EqualFunc(o.Unique, p.Unique, func(a, b Unique) bool { return slices.Equal(a.Fields, b.Fields) })
 }
 
@@ -627,6 +634,8 @@ type Settings struct {
 	// AuditAll audits the reads and writes of all collections, including future ones; 0: unchanged
 	// (in a response: off).
 	AuditAll AuditAll `wire:"optional" json:",omitempty"`
+	// Order is the default order of new collections; 0: unchanged (in a response: by ID).
+	Order DocumentOrder `wire:"optional" json:",omitempty"`
 }
 
 // LeadersRequest changes where the leaders of shard groups should be; under one

@@ -10,7 +10,7 @@ type FindRequest struct {
 
 	// Documents in canonical bytes (doc.Form2); empty: none.
 	Filter    []byte `wire:"shared"`
-	Sort      []byte `wire:"shared"` // empty: in order of ID
+	Sort      []byte `wire:"shared"` // empty: the natural order, which {"$natural": -1} reverses
 	Fields    []byte `wire:"shared"` // the projection
 	Collation []byte `wire:"shared"`
 
@@ -79,7 +79,14 @@ type FindRequest struct {
 	// Rank makes an index find the documents and give each a score. It is a document with one field,
 	// such as {"$vectorSearch": …}. Without a Sort the best documents come first.
 	Rank []byte `wire:"shared,optional"`
-	ByID bool   `wire:"optional"` // without a Sort, even ranked documents come in order of ID
+	ByID bool   `wire:"optional"` // without a Sort and among its ties, the order is by ID, whatever the rank or the collection's order
+	// AnyOrder says that the reader's transaction honors FindPage.Ranked. Otherwise a Narrow query is ByID.
+	AnyOrder bool `wire:"optional"`
+	// Tail reads a collection in insertion order without an end. The response's Cursor continues after its
+	// documents at a later snapshot; it has none only if a capped collection is empty and the request had none.
+	// The node waits up to WaitMillis for a document.
+	Tail       bool   `wire:"optional"`
+	WaitMillis uint32 `wire:"optional"`
 }
 
 // Level says which snapshot a query reads.
@@ -131,5 +138,5 @@ type FindPage struct {
 	// Searches are what the answer depends on beside IDs, if it is Narrow: their At is Time.
 	Narrow   bool
 	Searches []TxnSearch `wire:"items"`
-	Ranked   bool        `wire:"optional"` // Docs are in the order of their scores
+	Ranked   bool        `wire:"optional"` // Docs are in the order of their scores or of their insertion, not of their IDs
 }

@@ -61,7 +61,7 @@ func New(spec *api.IndexSpec) (*Index, error) {
 			size = len(f.Path)
 			break
 		}
-		if err := x.checkField(f.Path); err != nil && !(f.Path == everything && x.Configured()) {
+		if err := x.checkField(f.Path); err != nil && !(f.Path == everything && x.Configured()) && !x.IsOrder() {
 			return nil, err
 		}
 		if slices.ContainsFunc(spec.Fields[:i], func(o api.IndexField) bool { return o.Path == f.Path }) {

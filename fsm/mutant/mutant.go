@@ -42,6 +42,12 @@ const (
 	ScoresSeeHidden  Name = "scores-see-hidden"  // search scores use the statistics of hidden documents
 )
 
+// How collections keep their insertion order.
+const (
+	PositionByLocalClock Name = "position-by-local-clock" // an insert does not look at the clocks of the other groups
+	TailWithoutSnapshot  Name = "tail-without-snapshot"   // a tail continues from this node's clock, not from its snapshot
+)
+
 // How live queries follow changes.
 const (
 	LiveIgnoresPreImage Name = "live-ignores-pre-image" // a document that no longer has a query's value stays in its result

@@ -269,7 +269,7 @@ func (r *reckoning) least(p *Plan, stopsEarly bool) (micros float64) {
 
 // SortsByID reports whether a sort begins with _id, and whether it descends.
 func SortsByID(s *query.Sort) (ok, reverse bool) {
-	if s == nil {
+	if s == nil || s.Natural() != 0 {
 		return false, false
 	}
 	by, ok := s.Fields()

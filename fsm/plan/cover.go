@@ -32,7 +32,7 @@ type covered struct {
 // cover says how the entries answer the query; nil: they do not. Of several fields that are
 // shown a key would not tell in which order the document has them. That is of no matter to groups.
 func (q *Question) cover(x *Index) *Cover {
-	if !q.Bare {
+	if !q.Bare || q.Sort.Natural() != 0 || x.IsOrder() { // no entry has both fields and the position
 		return nil
 	}
 	if named, ok := q.stored(x); ok {
@@ -142,6 +142,21 @@ func (p *Plan) AppendSortKey(dst, entry []byte) []byte {
 		}
 	}
 	return dst
+}
+
+// HasTies reports whether the entries of an ordered plan have only the beginning of the sort key: the insertion
+// order of its ties is in the documents.
+func (p *Plan) HasTies(s *query.Sort) bool {
+	return s.Natural() != 0 && len(p.Walks) > 0 && !p.Walks[0].Index.IsOrder()
+}
+
+// EntryPart returns the part of a sort key that AppendSortKey finds in an entry.
+func (p *Plan) EntryPart(key []byte) []byte {
+	n := 0
+	for _, by := range p.Walks[0].by {
+		n += doc.OrderedKeyLen(key[n:], flipOf(by.Down))
+	}
+	return key[:n]
 }
 
 // flipOf is what the bytes of a key are XORed with.

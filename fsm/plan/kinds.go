@@ -41,7 +41,7 @@ func Register(name string, kind Kind) {
 // documents that match.
 func (q *Question) asks(indexes []Index) (ask query.Ask, whole bool, same []Index) {
 	order := q.Filter.Order()
-	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Serves(order) })
+	same = slices.DeleteFunc(slices.Clone(indexes), func(x Index) bool { return !x.Order().Serves(order) && !x.IsOrder() })
 	for i := range same {
 		if !same[i].Sorted() {
 			same[i].Stats = nil // they are about values, which these keys are not

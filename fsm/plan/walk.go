@@ -108,7 +108,11 @@ func present(x *Index, all []query.Ask) bool {
 // sorts says whether the walk has the documents in a sort's order, or in the reverse of
 // it. Fields that have a single value do not count.
 func (w *Walk) sorts(s *query.Sort) (ordered, reverse bool) {
-	if s == nil || !w.Index.Sorted() || !w.Index.whole() && !mutant.On(mutant.PlanOrderCut) {
+	if s.OnlyNatural() && w.Index.IsOrder() {
+		w.plain, w.by = true, []query.SortField{{Path: api.Natural, Down: s.Natural() < 0}}
+		return true, s.Natural() < 0
+	}
+	if s == nil || s.OnlyNatural() || !w.Index.Sorted() || !w.Index.whole() && !mutant.On(mutant.PlanOrderCut) {
 		return false, false
 	}
 	by, ok := s.FieldsIn(w.Index.Order())

@@ -145,7 +145,7 @@ func ReadSort(b []byte) (*Sort, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ParseSort(raw, opts)
+	return parseSort(raw, opts, true)
 }
 
 // Append appends the projection for another node, which reads it with

@@ -152,7 +152,7 @@ func parseMetaKey(at *place, v doc.Raw) (sortKey, error) {
 
 // ByMeta returns the name of the $meta value that is the sort's only key, or an empty string.
 func (s *Sort) ByMeta() string {
-	if len(s.keys) != 1 {
+	if len(s.keys) != 1 || s.natural != 0 {
 		return ""
 	}
 	return s.keys[0].meta

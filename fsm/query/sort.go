@@ -3,15 +3,17 @@ package query
 import (
 	"bytes"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // Sort puts documents in order. It is read only and safe for concurrent use.
 type Sort struct {
-	keys []sortKey
-	raw  doc.Raw
-	opts Options
+	keys    []sortKey
+	natural int8 // the last key is the insertion order, or with -1 its reverse; 0: it is not
+	raw     doc.Raw
+	opts    Options
 }
 
 type sortKey struct {
@@ -23,7 +25,51 @@ type sortKey struct {
 const maxSortKeys = 32 // as in MongoDB
 
 // ParseSort reads a sort: {"country": 1, "population": -1}.
-func ParseSort(raw doc.Raw, opts Options) (*Sort, error) {
+func ParseSort(raw doc.Raw, opts Options) (*Sort, error) { return parseSort(raw, opts, false) }
+
+// ParseFindSort reads the sort of a find, which may also be {"$natural": 1} or {"$natural": -1}.
+func ParseFindSort(raw doc.Raw, opts Options) (*Sort, error) {
+	if v, ok := doc.Field(raw, api.Natural); ok && (raw.Len() > 1 || NaturalDirection(v) == 0) {
+		return nil, (*place)(nil).bad(codeBadValue, "$natural must be the only field of a sort, and its direction is 1 or -1")
+	}
+	return parseSort(raw, opts, true)
+}
+
+// NaturalDirection returns the value of $natural in a sort or a hint if it is 1 or -1, and otherwise 0.
+func NaturalDirection(v doc.Raw) int8 {
+	for _, n := range []int8{1, -1} {
+		if isNumber(v) && doc.CompareOrdered(v, doc.AppendInt(nil, int64(n))) == 0 {
+			return n
+		}
+	}
+	return 0
+}
+
+// ThenNatural returns the sort with its ties in insertion order, or with -1 in the reverse of it.
+func (s *Sort) ThenNatural(direction int8) *Sort {
+	then := *s
+	then.natural, then.raw = direction, doc.AppendMapHead(nil, s.raw.Len()+1)
+	for it := s.raw.Iter(); it.Next(); {
+		then.raw = append(doc.AppendString(then.raw, string(it.Key())), it.Value()...)
+	}
+	then.raw = doc.AppendInt(doc.AppendString(then.raw, api.Natural), int64(direction))
+	return &then
+}
+
+// Natural returns 1 if the sort ends with the insertion order, -1 for its reverse, and otherwise 0. Fields and
+// Reads leave that key out. s may be nil.
+func (s *Sort) Natural() int8 {
+	if s == nil {
+		return 0
+	}
+	return s.natural
+}
+
+// OnlyNatural reports whether the sort has no other key than that of Natural. s may be nil.
+func (s *Sort) OnlyNatural() bool { return s.Natural() != 0 && len(s.keys) == 0 }
+
+// parseSort reads a sort. With natural, its last field may be $natural.
+func parseSort(raw doc.Raw, opts Options, natural bool) (*Sort, error) {
 	var top *place
 	p, err := newParser(opts)
 	if err != nil {
@@ -35,13 +81,17 @@ func ParseSort(raw doc.Raw, opts Options) (*Sort, error) {
 	if raw.Kind() != doc.KindMap {
 		return nil, top.bad(15973, `a sort is a document such as {"age": -1}, not %s`, raw.Kind().Phrase())
 	}
-	if raw.Len() > maxSortKeys {
+	if _, ends := doc.Field(raw, api.Natural); raw.Len() > maxSortKeys && !(natural && ends && raw.Len() == maxSortKeys+1) {
 		return nil, top.bad(13103, "a sort has at most %d fields, this one has %d", maxSortKeys, raw.Len())
 	}
 	s := &Sort{raw: raw, opts: p.Options}
 	for it := raw.Iter(); it.Next(); {
 		name := string(it.Key())
 		at := top.field(name)
+		if natural && name == api.Natural && it.Left() == 0 {
+			s.natural = NaturalDirection(it.Value())
+			break
+		}
 		if v := it.Value(); v.Kind() == doc.KindMap {
 			switch {
 			case firstName(v) != "$meta":
@@ -76,7 +126,7 @@ func ParseSort(raw doc.Raw, opts Options) (*Sort, error) {
 }
 
 // Empty says that the sort leaves documents as they come.
-func (s *Sort) Empty() bool { return len(s.keys) == 0 }
+func (s *Sort) Empty() bool { return len(s.keys) == 0 && s.natural == 0 }
 
 // Raw is the document that the sort was parsed from.
 func (s *Sort) Raw() doc.Raw { return s.raw }
@@ -86,6 +136,15 @@ func (s *Sort) Raw() doc.Raw { return s.raw }
 // missing field counts as null. Two arrays that do not lie in each other are an
 // error.
 func (s *Sort) AppendKey(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error) {
+	dst, err := s.appendFields(dst, body, meta)
+	if err == nil && s.natural != 0 {
+		key := sortKey{down: s.natural < 0}
+		dst = key.append(dst, doc.AppendInt(nil, int64(meta.Created))) // as index.AppendOrderKey has it
+	}
+	return dst, err
+}
+
+func (s *Sort) appendFields(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, error) {
 	m := newMatcher(body, meta, &s.opts)
 	defer m.done()
 	start := len(dst)

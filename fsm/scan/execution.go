@@ -231,7 +231,7 @@ func (x *execution) planWithIndexes() error {
 		x.useCollectionScan()
 	}
 	switch {
-	case len(x.Walks) == 0 && a.Hint != "":
+	case len(x.Walks) == 0 && a.Hint != "" && a.Hint != api.Natural:
 		return api.Refuse(api.CodeIndexNotFound, "the index %s cannot serve this query: it may lack some of the documents, or was built after the time that is read (leave the hint out)", a.Hint)
 	case len(x.Walks) == 0 && a.RequireIndex:
 		return api.Refuse(api.CodeIndexNeeded, "no index serves the query, and a collection scan is not allowed (create an index on a field of the filter)")
@@ -249,6 +249,9 @@ func (x *execution) question(docs uint64) plan.Question {
 		p.First = uint64(q.First)
 		if q.Joined > 0 { // each group has about its share of the first documents
 			p.First = uint64((q.First-1)/q.Joined + 1)
+		}
+		if q.Sort.OnlyNatural() { // a scan that sorts would be repeated for each page of a long result
+			p.First = min(p.First, MaxKeys)
 		}
 		p.InOrder = !a.Unordered && q.After == ""
 	}

@@ -25,6 +25,7 @@ const maxRun = 1024
 type sortedScan struct {
 	*execution
 	filter *plan.Cover // evaluates the filter on an entry; nil: it cannot, or need not
+	ties   bool        // plan.HasTies: a run is put in order by its documents
 	skip   int         // matches that may still be dropped
 
 	run       []candidate // with the sort key key
@@ -59,8 +60,11 @@ func (s *sortedScan) readIndex(ctx context.Context) error {
 	if !s.Decided {
 		s.filter = s.CoverFilter(s.execution.filter)
 	}
-	more := true
-	for _, r := range s.Behind(s.q.Past.Key) {
+	more, past := true, s.q.Past.Key
+	if s.ties = s.HasTies(s.q.Sort); s.ties && len(past) > 0 {
+		past, s.skip = s.EntryPart(past), 0
+	}
+	for _, r := range s.Behind(past) {
 		err := s.storage.Entries(0, s.Walks[0].Index, r, s.Reverse, func(e fsm.IndexEntry) bool {
 			more = s.visit(ctx, &e)
 			return more
@@ -95,7 +99,7 @@ func (s *sortedScan) visit(ctx context.Context, e *fsm.IndexEntry) bool {
 	}
 	c := candidate{ReadKey: s.keyOf(e), matches: s.Decided}
 	at := Position{s.key, c.ID}
-	if at.Compare(q.Past) <= 0 || s.omits(c.ID) {
+	if at.Compare(q.Past) <= 0 && !(s.ties && bytes.HasPrefix(q.Past.Key, s.key) && q.Past.ID != "") || s.omits(c.ID) {
 		return true
 	}
 	if q.Until.ID != "" && at.Compare(q.Until) >= 0 || !out.admits(at) {
@@ -150,7 +154,7 @@ func (s *sortedScan) flush(ctx context.Context) bool {
 			out.Truncated = true
 			break
 		}
-		if s.needsNoBody(c) {
+		if s.needsNoBody(c) && !s.ties {
 			out.add(Match{Position{bytes.Clone(s.key), c.ID}, api.Document{ID: c.ID}})
 			continue
 		}

@@ -45,7 +45,7 @@ func (r *references) search(ctx context.Context, from placement.Referrer, target
 		}
 	}
 	for some := range slices.Chunk(values, max(1, searchRanges/len(r.view.Groups))) {
-		req := api.FindRequest{Collection: from.Collection.Name, Filter: reference.In(from.Field, some), Fields: onlyID, Bare: true, Limit: searchPage, Narrow: true, Collation: collation.Simple}
+		req := api.FindRequest{Collection: from.Collection.Name, Filter: reference.In(from.Field, some), Fields: onlyID, Bare: true, ByID: true, Limit: searchPage, Narrow: true, Collation: collation.Simple}
 		if from.Action() == reference.Restrict {
 			req.Limit = restrictPage
 		}

@@ -376,6 +376,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	t.items = items
 	noCoordinator := true
 	var docs []*evaluatedDoc
+	var inserts []insertion
 	var everywhere []txn.Range
 	partitions, spread := 0, 0 // of everywhere
 	for i := range t.req.Collections {
@@ -453,13 +454,20 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			}
 			op := txn.OpOf(w, v.Level)
 			t.bytes += uint64(len(w.Body))
-			if n, again := at[w.ID]; again {
+			n, again := at[w.ID]
+			if !again {
+				n = len(part.Writes)
+			}
+			if coll.Options.InsertionOrder() && w.MayInsert() && (!again || w.Op == api.OpInsert) {
+				inserts = append(inserts, insertion{part, n})
+			}
+			if again {
 				if part.Writes[n].Ops = append(part.Writes[n].Ops, op); len(part.Writes[n].Ops) > txn.MaxOps {
 					return api.Refuse(api.CodeTooManyItems, "%s: more than %d operations in one transaction", router.Subject{Collection: c.Name, ID: w.ID}, txn.MaxOps)
 				}
 				continue
 			}
-			at[w.ID] = len(part.Writes)
+			at[w.ID] = n
 			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
 			t.writes++
 		}
@@ -483,7 +491,10 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 		t.rejection = e
 		return nil
 	}
-	return t.evaluateAll(ctx, docs)
+	if e := t.evaluateAll(ctx, docs); e != nil {
+		return e
+	}
+	return t.orderInserts(ctx, inserts)
 }
 
 // collection finds a collection by its number, so that a transaction has the

@@ -86,6 +86,9 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 		stored.Index, req = x, &stored
 	}
 	d, e := r.change(ctx, v, req)
+	if c, ok := v.Collection(req.Name); e == nil && ok && req.Options.Capped() && !c.Options.Capped() { // a lower cap waits for a write
+		r.evict(ctx, req.Name)
+	}
 	// MongoDB's definition is kept unbuilt if an equal index has another name, or if the cluster level
 	// does not allow the index yet. That is not enough for a unique or TTL index.
 	x := &req.Index
@@ -107,6 +110,9 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 	if err := placement.CheckCollectionOptions(req.Options, placement.LatestLevel); err != nil {
 		return nil, api.Refuse(api.CodeBadCollection, "%s: %v", name, err)
 	}
+	if req.Options.Order == api.OrderByID && v.Level < placement.Level4 { // there is no other, and older nodes cannot read it
+		req.Options.Order = 0
+	}
 	indexName := spec.Name
 	switch req.Action {
 	case api.AlterCreate, api.AlterCreateImplicitly:
@@ -117,9 +123,9 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		return r.changeName(ctx, req)
 	case api.AlterOptions:
 		if req.Options.Separator != "" || len(req.Options.Unique) > 0 {
-			return nil, api.Refuse(api.CodeBadCollection, "%s: only the retention can be changed", name)
+			return nil, api.Refuse(api.CodeBadCollection, "%s: only the retention, the order and the cap can be changed", name)
 		}
-		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions}
+		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions, CappedDocuments: req.SetCappedDocuments}
 	case api.AlterCreateIndex, api.AlterReplaceIndex:
 		x, err := checkIndex(withDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
 		if err != nil {

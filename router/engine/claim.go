@@ -87,8 +87,9 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 
 // uncontended is the attempt outside the queue. Without a sort it is first tentative: the query reads this
 // node's replicas and asks no leader, because the commit validates the document that it writes.
+// In insertion order it must be the first match, which a lagging replica may lack.
 func (c *claim) uncontended(ctx context.Context) (StatementResult, error) {
-	if contention := &c.b.s.e.contention; c.st.Sort.Len() == 0 && !contention.Has(c.st.Collection, staleReads) {
+	if contention := &c.b.s.e.contention; c.st.Sort.Len() == 0 && !contention.Has(c.st.Collection, staleReads) && !c.b.s.e.optionsOf(c.st.Collection).InsertionOrder() {
 		c.reads = new(exec.ReadSet)
 		r, err := c.attempt(ctx, "")
 		if c.reads = nil; !errors.Is(err, errStaleRead) && errorCode(err) != api.CodeTxnConflict {

@@ -20,6 +20,7 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 		r.Auth.RecordRejectedWrite(caller, req.Collection, "", "write", e)
 		return nil, e
 	}
+	r.evictAfter(ctx, req.Collection, req.Items)
 	if r.Auth.ScopeOf(caller).Restricted(req.Collection) { // cascades and unique values count
 		reply.Cost = auth.RedactCost(reply.Cost)
 	}
@@ -48,6 +49,9 @@ func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req 
 	scope := r.Auth.ScopeOf(caller)
 	reply, e := r.Commits.Commit(commit.WithSubject(hook.WithActor(ctx, r.Auth.Actor(caller)), scope.Subject()), req)
 	if e == nil {
+		for i := range req.Collections {
+			r.evictAfter(ctx, req.Collections[i].Name, req.Collections[i].Writes)
+		}
 		if slices.ContainsFunc(req.Collections, func(c api.TxnCollection) bool { return scope.Restricted(c.Name) }) {
 			reply.Cost = auth.RedactCost(reply.Cost)
 		}

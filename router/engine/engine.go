@@ -77,6 +77,7 @@ type Engine struct {
 	records      sessionRecords
 	jobKinds     sync.Map // of JobKind, by name
 	schemas      *schemaHook
+	evictions    evictions
 
 	scratchDir   string
 	openSink     func(SinkConfig) (Destination, error)

@@ -28,7 +28,7 @@ func (r *Engine) indexes(ctx context.Context, req *api.IndexesRequest) (*api.Ind
 		return nil, placement.NotFound(v, req.Collection)
 	}
 	now := *c
-	now.Indexes = slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool { return x.Dropped })
+	now.Indexes = slices.DeleteFunc(slices.Clone(c.Indexes), func(x placement.Index) bool { return x.Dropped || x.IsOrder() })
 	c = &now
 	reply := &api.IndexesReply{}
 	for _, x := range listedIndexes(c) {

@@ -77,7 +77,7 @@ func (s *Session) planSteps(ctx context.Context, req *api.PlanStepsRequest) (*ap
 	}
 	s.e.describeTrials(c, req.Steps, trials)
 	started, room := time.Now(), planSampleBytes
-	for d, err := range s.Documents(ctx, api.FindRequest{Collection: name, After: req.After, Limit: planDocs}) {
+	for d, err := range s.Documents(ctx, api.FindRequest{Collection: name, After: req.After, ByID: true, Limit: planDocs}) {
 		for i := 0; i < len(trials) && err == nil; i++ {
 			var sample *api.StepSample
 			sample, err = trials[i].try(ctx, d, s.e.Limits(v), uint64(req.Samples))

@@ -24,11 +24,13 @@ type Query struct {
 	api.FindRequest         // a count honors Skip and Limit too
 	Pipeline        doc.Raw // an array of stages, which take the place of Filter, Sort and Fields; or nil
 
-	Tx     *session.Tx     // in which it reads; nil: none
-	Now    time.Time       // $$NOW of a pipeline; zero means the node's clock
-	Run    *running.Query  // its entry in the list of running queries; may be nil
-	NoDisk bool            // a find leaves its whole sort to the shards
-	Writer pipeline.Writer // of $out and $merge; nil rejects them
+	Tx     *session.Tx    // in which it reads; nil: none
+	Now    time.Time      // $$NOW of a pipeline; zero means the node's clock
+	Run    *running.Query // its entry in the list of running queries; may be nil
+	NoDisk bool           // a find leaves its whole sort to the shards
+	// Reverse has a pipeline read its collection in the reverse of the natural order.
+	Reverse bool
+	Writer  pipeline.Writer // of $out and $merge; nil rejects them
 	// Name returns the collection that a stage names, for a protocol with databases. Nil means db.name.
 	Name func(db, name string) (string, error)
 }
@@ -167,6 +169,9 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 	}}
 	if len(q.Collation) == 0 { // other collections are not read with their own defaults
 		store.Options.Collation = collation.Simple
+	}
+	if q.Reverse {
+		store.Reversed = q.Collection
 	}
 	env.Store = viewStore{store, c}
 	env.Rereads = func() { c.snapshot.Once, c.named = false, c.named+1 }

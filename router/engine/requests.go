@@ -41,6 +41,9 @@ func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountR
 
 // Find runs a query, or continues one from its cursor.
 func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
+	if req.Tail {
+		return s.tail(ctx, req)
+	}
 	if s.readsView(ctx, req.Collection) {
 		return s.findInView(ctx, req, send)
 	}
@@ -51,6 +54,7 @@ func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Se
 func (s *Session) findForClient(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
 	if req.Narrow {
 		ctx = exec.ForClient(ctx)
+		req.ByID = req.ByID || !req.AnyOrder && s.e.optionsOf(req.Collection).InsertionOrder()
 	}
 	page, e := s.Find(ctx, req, send)
 	if e == nil {

@@ -27,7 +27,7 @@ type sortedFind struct {
 // sorted wraps the scan of a find that has a sort, and a projection that means the same as a $project.
 func (c *Cursor) sorted(scan *pipeline.Scan) pipeline.Source {
 	q := &c.query
-	if len(q.Sort) == 0 || len(q.Rank) > 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
+	if _, natural := doc.Field(q.Sort, api.Natural); natural || len(q.Sort) == 0 || len(q.Rank) > 0 || q.NoDisk || q.Explain || q.Prefix != "" || c.snapshot.InTransaction {
 		return scan
 	}
 	if bytes.Contains(q.Filter, []byte("$near")) || bytes.Contains(q.Filter, []byte("$geoNear")) { // a $match cannot have it

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // $out fills a temporary collection, with the node's permissions, after checking the user's on the target:
@@ -70,6 +71,9 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	}
 	if e := rejectReplacing(v, target); e != nil {
 		return nil, e
+	}
+	if c, ok := v.Collection(target); ok && c.Options.Capped() {
+		return nil, mongoError(17152, "%s is capped, so $out cannot replace it (use $merge)", target)
 	}
 	if ctx.Value(validationKey{}) == validateBypass { // the node writes the documents, so nothing else records it
 		d.e.Auth.RecordIntervention(d.caller, &api.WriteRequest{Collection: target, Items: []api.WriteItem{{BypassValidation: true}}})
@@ -129,6 +133,16 @@ func (t *staging) Swap() api.AlterRequest {
 
 func (t *staging) Insert(ctx context.Context, items []api.WriteItem) ([]api.WriteResult, error) {
 	node := database{Session: t.s.e.NewSession(nil), by: t.s.e.Auth.Actor(t.s.caller)}
+	if t.s.e.optionsOf(t.swap.Name).InsertionOrder() {
+		// One transaction keeps the order. If it fails, the single writes find the document that is rejected.
+		err := session.Transact(ctx, &backend{s: node.Session}, session.Options{}, func(tx *session.Tx) error {
+			_, err := tx.Write(ctx, t.swap.Name, items...)
+			return err
+		})
+		if err == nil || errorCode(err).Unknown() {
+			return make([]api.WriteResult, len(items)), err
+		}
+	}
 	return node.WriteEach(ctx, t.swap.Name, items...)
 }
 

@@ -89,7 +89,7 @@ func (st *Statement) parse() (p parsed, err error) {
 	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond), Let: st.Let, Collation: st.Collation}
 	p.filter, err = query.ParseFilter(st.Filter, options.WithText())
 	if err == nil {
-		_, err = query.ParseSort(st.Sort, options)
+		_, err = query.ParseFindSort(st.Sort, options)
 	}
 	if err == nil {
 		p.fields, err = query.ParseProjection(st.Fields, options)

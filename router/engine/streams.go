@@ -28,6 +28,7 @@ func (s *Session) createStreams(ctx context.Context, req *api.AlterRequest) (*ap
 		return nil, api.Refuse(api.CodeBadCollection, "%s: the separator of a stream collection is %s", req.Name, api.StreamSeparator)
 	}
 	create := *req
+	create.Options = create.Options.Exact() // events have their own order
 	create.Action, create.Options.Separator = api.AlterCreate, api.StreamSeparator
 	create.Policy = api.PolicyChange{Kind: api.PolicyStreams, Body: doc.EmptyMap()}
 	d, e := s.alterPolicy(ctx, &create)
@@ -196,7 +197,7 @@ func eventsQuery(req *api.ReadEventsRequest) (*api.FindRequest, *api.Error) {
 		return nil, api.Refuse(api.CodeTooManyItems, "%s: a page has at most %d events", req.Collection, api.MaxPageEvents)
 	}
 	limit := cmp.Or(req.Limit, api.DefaultPageEvents)
-	find := &api.FindRequest{Collection: req.Collection, Limit: uint64(limit), MaxDocs: limit, MaxBytes: eventPageBytes}
+	find := &api.FindRequest{Collection: req.Collection, Limit: uint64(limit), MaxDocs: limit, MaxBytes: eventPageBytes, ByID: true}
 	if req.Stream == "" {
 		find.Filter = object(api.EventPosition, object("$gt", doc.AppendString(nil, req.After)))
 		find.Sort = object(api.EventPosition, doc.AppendInt(nil, 1))

@@ -67,6 +67,9 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 			if q.Prefix != "" || q.After != "" || q.Hint != "" || len(q.Cursor) > 0 || len(q.Own) > 0 || len(q.Rank) > 0 || q.Narrow || q.Want > api.WantDistinct && q.Want != api.WantGroups {
 				return NotOnView(q.Collection)
 			}
+			if direction, natural := doc.Field(q.Sort, api.Natural); natural {
+				q.Sort, q.Reverse = nil, query.NaturalDirection(direction) < 0
+			}
 			q.Pipeline, q.Foreign, q.Name = pipeline.Array(stagesOf(&q.FindRequest)), true, relativeTo(database)
 		}
 		q.Collection = v.On

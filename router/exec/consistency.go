@@ -37,7 +37,7 @@ var (
 // enough for an optimistic one shows only while it runs.
 func chooseConsistency(q *api.FindRequest) consistency {
 	switch {
-	case q.Level != api.LevelStrict || len(q.Cursor) > 0 || q.Skip > optimisticSkip || q.Skip > optimisticDocs && len(q.Sort) == 0:
+	case q.Level != api.LevelStrict || q.Tail || len(q.Cursor) > 0 || q.Skip > optimisticSkip || q.Skip > optimisticDocs && len(q.Sort) == 0:
 		return snapshot
 	case q.Narrow:
 		return validatedAtCommit

@@ -31,6 +31,9 @@ type findExecution struct {
 	named  []string       // the only IDs that the filter admits; nil: any
 	own    []api.Document // that the reader's transaction has written, in ID order
 
+	natural  bool          // it is in insertion order; see order.go
+	tailFrom hlc.Timestamp // the position of a tail's cursor
+
 	rankIndex *placement.Index // of a ranked find; nil: it has no results
 
 	optimistic *optimisticRead // nil: the find reads a snapshot
@@ -71,10 +74,11 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 		}
 		prepared := e == nil
 		if prepared {
-			if len(req.Cursor) > 0 {
+			f.applyOrder()
+			if len(req.Cursor) > 0 && !req.Tail {
 				run.Resume(f.position(caller))
 			}
-			f.past.ID = cmp.Or(f.from.after, req.After)
+			f.past.ID = cmp.Or(f.from.after, req.After, f.past.ID)
 			var err error
 			if page, err = f.execute(ctx); err == nil {
 				r.recordQuery(req, f, page, nil)
@@ -128,12 +132,13 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		return e
 	}
 	f.hash = hashOf(q)
-	if len(q.Cursor) > 0 {
-		c, e := decodeFindCursor(q.Cursor)
-		if e != nil {
+	var c findCursor
+	if len(q.Cursor) > 0 && !q.Tail {
+		var e *api.Error
+		if c, e = decodeFindCursor(q.Cursor); e != nil {
 			return e
 		}
-		if c.query != f.hash {
+		if c.query != f.hash && c.query != f.hash^naturalHash {
 			return api.Refuse(api.CodeBadCursor, "%s: the cursor is of another query (repeat the filter, sort and projection of the first page)", router.Subject{Collection: q.Collection})
 		}
 		f.req.Cursor, f.past.Key = c.scan, c.key
@@ -150,6 +155,10 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		e = f.restrict()
 	}
 	if e == nil {
+		e = f.chooseOrder(c.query)
+	}
+	if e == nil {
+		f.applyOrder()
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {
@@ -182,6 +191,9 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 	if err := f.openRank(ctx); err != nil {
 		return nil, err
 	}
+	if err := f.placeOwn(ctx); err != nil {
+		return nil, err
+	}
 	q, root := f.want, f.newPlan()
 	defer root.Close()
 	var batch Batch
@@ -199,7 +211,7 @@ func (f *findExecution) execute(ctx context.Context) (*api.FindPage, error) {
 			page.Values = append(page.Values, batch.Docs[i].Body...)
 		}
 	default:
-		page.Docs, page.Ranked = batch.Docs, f.query.Rank != nil && f.query.Rank.InOrder
+		page.Docs, page.Ranked = batch.Docs, f.query.Rank != nil && f.query.Rank.InOrder || f.natural && len(q.Sort) == 0
 	}
 	if f.named != nil && len(f.named) <= maxDependencies {
 		page.Named, page.IDs = true, f.named
@@ -217,6 +229,8 @@ func (f *findExecution) finish(ctx context.Context, page *api.FindPage) error {
 	// An optimistic find returns no cursor at its limit. Whether it had to fall back depends on hidden data.
 	atLimit := f.want.Limit != 0 && uint64(len(page.Docs)) >= f.want.Limit
 	switch {
+	case f.want.Tail:
+		page.Cursor = f.tailCursor()
 	case !f.more, atLimit && f.query.Rules != nil && (f.want.Narrow || f.want.NoCursor):
 		f.endLeases(ctx)
 	case f.optimistic == nil:

@@ -123,13 +123,13 @@ var errSortItself = api.Refuse(api.CodeQueryTooLarge, "the sort has more than on
 // leavesSort reports whether a pass that has to continue with the open cursors ends with errSortItself.
 func (f *findExecution) leavesSort(ctx context.Context, q *scan.Request, all *scan.Accumulator, open []*shardCursor) bool {
 	limit := f.want.Limit
-	return q.Sort != nil && q.Rank == nil && !q.NoBody && !f.fetching && len(f.want.Cursor) == 0 && all.Size >= all.MaxBytes && (limit == 0 || limit > 2*uint64(len(all.Matches))) &&
+	return q.Sort != nil && !q.Sort.OnlyNatural() && q.Rank == nil && !q.NoBody && !f.fetching && len(f.want.Cursor) == 0 && all.Size >= all.MaxBytes && (limit == 0 || limit > 2*uint64(len(all.Matches))) &&
 		slices.ContainsFunc(open, func(c *shardCursor) bool { return c.result != nil && !c.result.Plan.Ordered }) && ctx.Value(sortsItselfKey{}) != nil
 }
 
 // checkSortSize estimates the size of a sort from its first batch.
 func (f *findExecution) checkSortSize(all *scan.Accumulator) error {
-	if f.query.Sort == nil || len(f.want.Cursor) > 0 || len(all.Matches) == 0 {
+	if f.query.Sort == nil || f.query.Sort.OnlyNatural() || len(f.want.Cursor) > 0 || len(all.Matches) == 0 {
 		return nil
 	}
 	wanted := min(all.Count, cmp.Or(f.want.Limit, all.Count))

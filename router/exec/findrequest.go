@@ -37,6 +37,8 @@ func (f *findExecution) checkParts() *api.Error {
 		return api.Refuse(api.CodeBadRequest, "%s: changed documents, and nothing else, have an update, and no projection", subj)
 	case q.After != "" && (len(q.Sort) != 0 || len(q.Cursor) != 0):
 		return api.Refuse(api.CodeBadRequest, "%s: only a query without a sort and a cursor begins behind an ID", subj)
+	case q.Tail && (q.Want != api.WantDocuments || len(q.Sort)+len(q.Rank)+len(q.After)+len(q.Own) > 0 || q.Level != api.LevelStrict || q.Narrow || q.ByID):
+		return api.Refuse(api.CodeBadRequest, "%s: a tail returns documents in insertion order, and has no sort, search, read level or transaction", subj)
 	case q.Level > api.LevelStale:
 		return api.Refuse(api.CodeUnsupported, "%s: this server does not know the read level %d (upgrade it)", subj, q.Level)
 	case q.Level != api.LevelStrict && q.AtTime != 0:
@@ -75,7 +77,7 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 	f.nameIDs()
 	f.query.Sort = nil // parseRank may have set it
 	if len(q.Sort) > 0 {
-		if f.query.Sort, err = query.ParseSort(q.Sort, o); err != nil {
+		if f.query.Sort, err = query.ParseFindSort(q.Sort, o); err != nil {
 			return bad("sort", err)
 		}
 		if f.query.Sort.Empty() {
@@ -163,8 +165,8 @@ func (f *findExecution) isOwn(id string) bool {
 	return ok
 }
 
-// noIndex is the hint that forces a collection scan. No index has this name.
-const noIndex = "$natural"
+// noIndex is the hint that forces a collection scan, in the natural order.
+const noIndex = api.Natural
 
 // allowedAccess lists the indexes that the query may use.
 func (f *findExecution) allowedAccess() (scan.Access, *api.Error) {
@@ -176,12 +178,12 @@ func (f *findExecution) allowedAccess() (scan.Access, *api.Error) {
 	if q.Hint == noIndex && q.RequireIndex {
 		return a, api.Refuse(api.CodeBadRequest, "%s: a query cannot both require an index and force a collection scan (omit the hint %s)", subj, noIndex)
 	}
-	if q.Hint == noIndex {
-		return a, nil
+	if q.Hint == noIndex || q.Tail {
+		return f.orderAccess(a), nil
 	}
 	a.Hint, a.RequireIndex, a.Pick = q.Hint, q.RequireIndex, f.r.Opts.AnyPlan
 	for i := range f.coll.Indexes {
-		if x := &f.coll.Indexes[i]; x.Usable() {
+		if x := &f.coll.Indexes[i]; x.Usable() && (!x.IsOrder() || f.query.Sort.OnlyNatural() && !q.RequireIndex) {
 			a.Indexes = append(a.Indexes, uint32(x.ID))
 		}
 	}

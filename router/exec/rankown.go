@@ -33,6 +33,14 @@ func (f *findExecution) countOwn(ctx context.Context, counter scan.Counter, stat
 		}
 		return nil
 	}
+	if err := f.eachReplaced(ctx, false, func(stored []api.Document) error { return add(stored, -1) }); err != nil {
+		return err
+	}
+	return add(f.own, 1)
+}
+
+// eachReplaced visits, in batches, the stored versions of the documents that the reader's transaction has written.
+func (f *findExecution) eachReplaced(ctx context.Context, noBody bool, visit func([]api.Document) error) error {
 	every, err := query.ParseFilter(nil, query.Options{})
 	if err != nil {
 		return err
@@ -44,13 +52,10 @@ func (f *findExecution) countOwn(ctx context.Context, counter scan.Counter, stat
 	}
 	stored.groups = stored.holders()
 	var batch Batch
-	for docs := (&topK{f: stored, query: stored.query, first: scan.MaxKeys, maxBytes: findBytes >> f.shrink}); !docs.done && err == nil; {
+	for docs := (&topK{f: stored, query: stored.query, first: scan.MaxKeys, maxBytes: findBytes >> f.shrink, noBody: noBody}); !docs.done && err == nil; {
 		if err = docs.Next(ctx, &batch); err == nil {
-			err = add(batch.Docs, -1)
+			err = visit(batch.Docs)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return add(f.own, 1)
+	return err
 }

@@ -12,7 +12,7 @@ func collectionRoutes() []*route {
 		endpoint("GET /v1/collections", "listCollections", "List collections and views", listCollections),
 		endpoint("GET "+collectionPath, "getCollection", "Describe a collection or a view", getCollection),
 		mutation("PUT "+collectionPath, "createCollection", "Create a collection, unless an equal one exists", createCollection),
-		mutation("PATCH "+collectionPath, "alterCollection", "Change the retention of a collection's history", alterCollection),
+		mutation("PATCH "+collectionPath, "alterCollection", "Change the retention, the order or the cap of a collection", alterCollection),
 		mutation("DELETE "+collectionPath, "dropCollection", "Drop a collection or a view", dropCollection).returns(http.StatusNoContent),
 		mutation("POST "+collectionPath+"/rename", "renameCollection", "Rename a collection", renameCollection),
 		mutation("POST "+collectionPath+"/undrop", "undropCollection", "Bring a dropped collection back", undropCollection),
@@ -41,9 +41,27 @@ func (r *retention) options() (o api.CollectionOptions, err error) {
 	return o, nil
 }
 
+type ordering struct {
+	InsertionOrder  *bool   `json:"insertionOrder,omitzero" doc:"Unsorted results are in insertion order, not by ID; by default as the cluster's setting says"`
+	CappedBytes     uint64  `json:"cappedBytes,omitzero" doc:"Delete the oldest documents beyond this size; implies insertionOrder"`
+	CappedDocuments *uint64 `json:"cappedDocuments,omitzero" doc:"In a capped collection, keep at most this many documents; 0 is no limit"`
+}
+
+func (r *ordering) addTo(o *api.CollectionOptions) {
+	if o.CappedBytes = r.CappedBytes; r.CappedDocuments != nil {
+		o.CappedDocuments = *r.CappedDocuments
+	}
+	if r.InsertionOrder != nil {
+		if o.Order = api.OrderByID; *r.InsertionOrder {
+			o.Order = api.OrderByInsertion
+		}
+	}
+}
+
 type collectionOptions struct {
 	Separator string `json:"separator,omitzero" doc:"Documents whose IDs are equal up to this text are stored together"`
 	retention
+	ordering
 	Unique    [][]string `json:"unique,omitempty" max:"8" doc:"Unique constraints, each a list of field paths"`
 	Collation object     `json:"collation,omitempty" doc:"The default collation of queries and indexes"`
 }
@@ -78,6 +96,12 @@ func describeCollection(d *api.Descriptor) *collectionInfo {
 	}
 	if o.RetentionVersions != 0 {
 		info.Versions = &o.RetentionVersions
+	}
+	if info.CappedBytes = o.CappedBytes; o.InsertionOrder() {
+		info.InsertionOrder = new(true)
+	}
+	if o.CappedDocuments != 0 {
+		info.CappedDocuments = &o.CappedDocuments
 	}
 	for _, u := range o.Unique {
 		info.Unique = append(info.Unique, u.Fields)
@@ -164,6 +188,7 @@ func createCollection(ctx context.Context, c *call, in *createCollectionRequest)
 		req.Policy = api.PolicyChange{Kind: api.PolicyCollation, Body: in.Collation}
 	}
 	req.Options.Separator = in.Separator
+	in.addTo(&req.Options)
 	for _, fields := range in.Unique {
 		req.Options.Unique = append(req.Options.Unique, api.Unique{Fields: fields})
 	}
@@ -173,13 +198,15 @@ func createCollection(ctx context.Context, c *call, in *createCollectionRequest)
 type alterCollectionRequest struct {
 	collectionChange
 	retention
+	ordering
 }
 
 func alterCollection(ctx context.Context, c *call, in *alterCollectionRequest) (_ *collectionInfo, err error) {
-	req := api.AlterRequest{Action: api.AlterOptions, SetRetention: in.Forever || in.Seconds != nil, SetVersions: in.Versions != nil}
+	req := api.AlterRequest{Action: api.AlterOptions, SetRetention: in.Forever || in.Seconds != nil, SetVersions: in.Versions != nil, SetCappedDocuments: in.CappedDocuments != nil}
 	if req.Options, err = in.options(); err != nil {
 		return nil, err
 	}
+	in.addTo(&req.Options)
 	return altered(in.alter(ctx, c, req))
 }
 

@@ -56,7 +56,7 @@ type selection struct {
 // findQuery chooses documents, their order and their fields.
 type findQuery struct {
 	selection
-	Sort       object `json:"sort,omitzero" doc:"By ID if it is missing"`
+	Sort       object `json:"sort,omitzero" doc:"By ID or in insertion order if it is missing"`
 	Projection object `json:"projection,omitzero"`
 	Search     object `json:"search,omitzero" doc:"One $search or $vectorSearch stage, which ranks the documents"`
 	Skip       uint64 `json:"skip,omitzero"`
@@ -116,6 +116,8 @@ type findRequest struct {
 	readOptions
 	Cursor  cursor `json:"cursor,omitzero" doc:"From the previous page of the same query"`
 	WithIDs bool   `json:"withIds,omitzero" doc:"Also list the IDs in the form that paths use"`
+	Tail    bool   `json:"tail,omitzero" doc:"In a collection with insertion order, the cursor continues with the documents that are inserted later"`
+	Wait    uint32 `json:"waitMillis,omitzero" max:"60000" doc:"With tail, how long to wait if there is no document"`
 }
 
 type findPage struct {
@@ -131,6 +133,10 @@ func find(ctx context.Context, c *call, in *findRequest) (*findPage, error) {
 	switch {
 	case err != nil:
 		return nil, err
+	case in.Tail:
+		req.Tail, req.WaitMillis, req.Cursor = true, in.Wait, in.Cursor
+	case in.Wait != 0:
+		return nil, badRequest("waitMillis needs tail")
 	case view:
 		err = in.pageOfView(ctx, c, &req)
 	case len(in.Sort)+len(in.Search) == 0: // a result of one page then needs no consistent snapshot

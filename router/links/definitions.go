@@ -254,7 +254,7 @@ func (p *puller) alterations(old, next *api.Descriptor) (all []api.AlterRequest)
 	case old != nil && old.View == nil: // this cluster has dropped it
 		return nil
 	default:
-		all = append(all, api.AlterRequest{Action: api.AlterCreate, Options: options})
+		all = append(all, api.AlterRequest{Action: api.AlterCreate, Options: options.Exact()})
 	}
 	if old == nil {
 		old = new(api.Descriptor)

@@ -235,7 +235,7 @@ func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.Li
 
 // readDigests reads the next documents that match the link's filter. A missing collection has none.
 func (s *Service) readDigests(ctx context.Context, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, error) {
-	find := api.FindRequest{Collection: req.Collection, After: req.After}
+	find := api.FindRequest{Collection: req.Collection, After: req.After, ByID: true}
 	for _, c := range req.Spec.Collections {
 		if c.Name == req.Collection {
 			find.Filter = c.Filter

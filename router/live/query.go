@@ -39,7 +39,7 @@ func normalize(req *api.FindRequest) (*api.FindRequest, *api.Error) {
 		{"a ranked search", len(req.Rank) > 0},
 		{"a count or distinct values (use a $group)", req.Want != api.WantDocuments && req.Want != api.WantGroups || req.Field != ""},
 		{"an update", len(req.Update) > 0 || len(req.ArrayFilters) > 0 || req.Upsert},
-		{"a cursor or a start after an ID", len(req.Cursor) > 0 || req.After != ""},
+		{"a cursor or a start after an ID", len(req.Cursor) > 0 || req.After != "" || req.Tail},
 		{"a read timestamp or a read level", req.AtTime != 0 || !isStale(req) && (req.Level != api.LevelStrict || req.MaxStale != 0)},
 		{"a transaction", len(req.Own) > 0 || req.Narrow || req.NotBefore != 0 || req.Within != ""},
 		{"explain", req.Explain || req.PlanOnly},
@@ -165,7 +165,7 @@ func (q *liveQuery) window() (needed, kept int) {
 // source returns the request for the whole documents of which a result is made.
 func (q *liveQuery) source(at uint64) api.FindRequest {
 	req := *q.find
-	req.Want, req.AtTime = api.WantDocuments, at
+	req.Want, req.AtTime, req.ByID = api.WantDocuments, at, true
 	req.Group, req.Fields, req.Skip, req.Limit = nil, nil, 0, 0
 	if _, kept := q.window(); kept > 0 {
 		req.Limit = uint64(kept) + 1 // one more shows that the result is truncated

@@ -78,6 +78,7 @@ func runAggregate(ctx context.Context, c *call, r *reply) error {
 // aggregateQuery decodes an aggregate.
 func (c *call) aggregateQuery(ctx context.Context) (q *engine.Query, err error) {
 	q = c.query(ctx, "")
+	q.Reverse = naturalHint(c.get("hint")) < 0
 	if q.Pipeline, _, err = cutOutSeries(c.get("pipeline")); err != nil {
 		return nil, err
 	}

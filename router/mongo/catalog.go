@@ -23,7 +23,7 @@ func init() {
 			"create": anything, "capped": flag, "autoIndexId": flag, "idIndex": object, "size": whole, "max": whole, "storageEngine": object, "validator": object,
 			"validationLevel": text, "validationAction": text, "indexOptionDefaults": object, "viewOn": text, "pipeline": array, "collation": object,
 			"timeseries": object, "expireAfterSeconds": anything, "clusteredIndex": object | flag, "changeStreamPreAndPostImages": object,
-			"encryptedFields": object, "flags": anything, "temp": flag, "recordIdsReplicated": flag,
+			"encryptedFields": object, "flags": anything, "temp": flag, "recordIdsReplicated": flag, "insertionOrder": boolean,
 		},
 		run: runCreate,
 	})
@@ -137,7 +137,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 			continue // as every collection is
 		}
 		switch f.name {
-		case "capped", "pipeline", "clusteredIndex", "encryptedFields", "size", "max":
+		case "pipeline", "clusteredIndex", "encryptedFields":
 			if c.has(f.name) && (f.value.Kind() != doc.KindBool || truth(f.value)) && (f.value.Kind() != doc.KindMap || f.value.Len() > 0) {
 				return refuse(codeNotSupported, "create: the option %s is not supported", f.name)
 			}
@@ -148,6 +148,9 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 	}
 	// One that exists with the same options is enough, as for MongoDB.
 	create := api.AlterRequest{Name: name, Action: api.AlterCreate}
+	if create.Options, err = c.orderOptions(); err != nil {
+		return err
+	}
 	if schema != nil {
 		create.Policy = api.PolicyChange{Kind: api.PolicySchema, Body: schema}
 	}
@@ -303,7 +306,7 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 			if p := one.Policy(api.PolicyAccess); p != nil { // not an option: tools pass those to MongoDB's create
 				info = append(info, doc.E{Name: "accessPolicy", Value: doc.Raw(p.Body)})
 			}
-			d = append(d, doc.E{Name: "options", Value: listedOptions(collectionOptions(&one), &one)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, policyBody(&one, api.PolicyCollation))})
+			d = append(d, doc.E{Name: "options", Value: WithCap(listedOptions(collectionOptions(&one), &one), one.Collection.Options)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, policyBody(&one, api.PolicyCollation))})
 		}
 		all = append(all, d)
 	}
@@ -392,7 +395,7 @@ func UnsupportedOptions(options doc.Raw) (names []string) {
 			if _, err := listedCollation(v); name == "collation" && err != nil || name != "collation" && catalog.TimeIndexOf(options) == nil {
 				names = append(names, name)
 			}
-		case "size", "max": // parameters of capped
+		case "capped", "size", "max": // OrderOptions
 		default:
 			if truth(v) && (v.Kind() != doc.KindMap || v.Len() > 0) {
 				names = append(names, name)

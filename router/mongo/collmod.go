@@ -13,7 +13,7 @@ func init() {
 	register("collMod", command{
 		writes: true, fields: shapes{
 			"collMod": anything, "index": object, "validator": object, "validationLevel": text, "validationAction": text, "viewOn": text, "pipeline": array,
-			"expireAfterSeconds": anything, "changeStreamPreAndPostImages": object, "timeseries": object, "cappedSize": anything, "cappedMax": anything, "dryRun": flag,
+			"expireAfterSeconds": anything, "changeStreamPreAndPostImages": object, "timeseries": object, "cappedSize": whole, "cappedMax": whole, "dryRun": flag,
 			"retentionSeconds": whole, "keepVersions": whole, "accessPolicy": object,
 		},
 		run: runCollMod,
@@ -27,20 +27,18 @@ func runCollMod(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
-	for _, option := range []string{"cappedSize", "cappedMax"} {
-		if c.has(option) {
-			return refuse(codeNotSupported, "collMod: the option %s is not supported", option)
-		}
-	}
 	if err := c.checkImages(); err != nil {
 		return err
 	}
 	options := api.AlterRequest{Name: name, Action: api.AlterOptions, SetRetention: c.has("retentionSeconds"), SetVersions: c.has("keepVersions")}
 	seconds, versions := c.number("retentionSeconds"), c.number("keepVersions")
 	options.Options = api.CollectionOptions{RetentionSeconds: uint64(seconds), RetentionVersions: uint32(versions)} // -1 is RetainForever
-	ofView, ofOptions := c.has("viewOn") || c.has("pipeline"), options.SetRetention || options.SetVersions
+	ofView, ofOptions := c.has("viewOn") || c.has("pipeline"), options.SetRetention || options.SetVersions || c.has("cappedSize") || c.has("cappedMax")
 	ofPolicies := c.hasValidatorOption() || c.has("accessPolicy")
 	d, err := c.describe(ctx, name)
+	if err == nil {
+		err = c.modifyCap(d, &options)
+	}
 	switch {
 	case err != nil:
 		return err

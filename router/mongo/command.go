@@ -36,12 +36,13 @@ type call struct {
 
 // command is what there is under one name.
 type command struct {
-	fields shapes // the first one has the command's own name
-	admin  bool   // only in the database admin
-	reads  bool   // it takes every read concern
-	writes bool   // it takes a write concern
-	alias  bool   // it is another spelling
-	run    func(ctx context.Context, c *call, r *reply) error
+	lenient bool   // it ignores unknown fields, as MongoDB's does
+	fields  shapes // the first one has the command's own name
+	admin   bool   // only in the database admin
+	reads   bool   // it takes every read concern
+	writes  bool   // it takes a write concern
+	alias   bool   // it is another spelling
+	run     func(ctx context.Context, c *call, r *reply) error
 }
 
 // commands are all that there are, by their names. Some files of this package add theirs.
@@ -115,6 +116,13 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		return "unknown", false, refuse(codeCommandNotFound, "%s", text)
 	}
 	c := &call{s: s, conn: conn, db: m.db}
+	if cmd.lenient {
+		m.fields = slices.DeleteFunc(m.fields, func(f field) bool {
+			_, own := cmd.fields[f.name]
+			_, common := everywhere[f.name]
+			return !own && !common
+		})
+	}
 	if c.fields, err = checkFields(name, m.fields, cmd.fields, everywhere); err != nil {
 		return name, false, err
 	}

@@ -151,7 +151,7 @@ func (c *call) hinted(ctx context.Context, hint doc.Raw, collection string, filt
 		it := hint.Iter()
 		it.Next()
 		if string(it.Key()) == "$natural" {
-			if n := wholeOf(it.Value()); !isNumber(it.Value()) || n != 1 && n != -1 {
+			if naturalHint(hint) == 0 {
 				return nil, refuse(codeBadValue, "$natural hint must be 1 or -1")
 			}
 			return filter, nil

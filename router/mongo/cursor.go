@@ -48,6 +48,7 @@ type cursor struct {
 	ended   bool
 	run     *running.Query // as people see it
 	stream  *streamEvents  // nil: it is no change stream
+	tail    *tailable      // nil: it is not tailable
 
 	// Guarded by cursors.mu.
 	ahead *readAhead // nil: it is idle, or a command uses it
@@ -80,7 +81,9 @@ func (c *cursor) batch(ctx context.Context, r *reply, name string, most int) err
 				return err
 			}
 			if d == nil {
-				c.finish()
+				if c.drained = c.tail == nil || c.tail.dead(); c.drained {
+					c.finish()
+				}
 				break
 			}
 			before := r.mark()
@@ -327,7 +330,9 @@ func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.So
 	for _, f := range c.list {
 		cur.request += len(f.value)
 	}
-	if c.of == "find" {
+	if t, ok := from.(*tailable); ok {
+		cur.tail, cur.limit = t, 0
+	} else if c.of == "find" {
 		cur.left, cur.plain = c.number("limit"), cur.txn == nil && cur.limit == 0
 	}
 	r.document("cursor")
@@ -397,6 +402,12 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	}
 	if err := c.mayDeliver(cur); err != nil {
 		return err
+	}
+	if cur.tail != nil {
+		if err := cur.tail.begin(c); err != nil {
+			ended = false
+			return err
+		}
 	}
 	if cur.run != nil {
 		cur.run.Again(c.run)

@@ -120,6 +120,9 @@ func (c *call) find(ctx context.Context) (pipeline.Source, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.flag("tailable") {
+		return c.openTail(ctx, q)
+	}
 	keyed, err := c.keyed(ctx, q)
 	if err != nil {
 		return nil, err
@@ -149,15 +152,13 @@ func (c *call) findQuery(ctx context.Context) (*engine.Query, error) {
 	if err != nil {
 		return nil, err
 	}
-	if named(c.get("sort"), "$natural") {
-		return nil, refuse(codeNotSupported, "find: a sort by $natural is not supported: documents have no order of insertion (sort by _id, or by a time)")
-	}
-	sort, err := query.ParseSort(c.get("sort"), o)
-	if err != nil {
+	if _, err := query.ParseFindSort(c.get("sort"), o); err != nil {
 		return nil, err
 	}
-	if !sort.Empty() {
-		q.Sort = c.get("sort")
+	if sort, err := naturalSort(c.get("sort"), c.get("hint")); err != nil {
+		return nil, err
+	} else if sort.Len() > 0 {
+		q.Sort = sort
 	}
 	if p := c.get("projection"); p.Len() > 0 {
 		if _, err := query.ParseProjection(p, o); err != nil {
@@ -185,11 +186,8 @@ func (c *call) refuseView(ctx context.Context) error {
 
 // refuseOptions refuses what would change the answer and is not there.
 func (c *call) refuseOptions() error {
-	switch {
-	case c.flag("awaitData") && !c.flag("tailable"):
+	if c.flag("awaitData") && !c.flag("tailable") {
 		return refuse(codeFailedToParse, "Cannot set 'awaitData' without also setting 'tailable'")
-	case c.flag("tailable"):
-		return refuse(codeBadValue, "error processing query: tailable cursor requested on non capped collection")
 	}
 	if c.flag("showRecordId") {
 		return refuse(codeNotSupported, "find: showRecordId is not supported")

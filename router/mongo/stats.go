@@ -125,8 +125,8 @@ func (c *call) collStats(ctx context.Context, collection string, scale int64) (d
 	if s.documents > 0 {
 		out = append(out, doc.E{Name: "avgObjSize", Value: doc.Long(int64(s.average()))})
 	}
-	return append(out, doc.Ordered{
-		{Name: "numOrphanDocs", Value: doc.Long(0)}, {Name: "storageSize", Value: bytes}, {Name: "freeStorageSize", Value: doc.Long(0)}, {Name: "capped", Value: false},
+	return append(append(out, c.capStats(collection, scale)...), doc.Ordered{
+		{Name: "numOrphanDocs", Value: doc.Long(0)}, {Name: "storageSize", Value: bytes}, {Name: "freeStorageSize", Value: doc.Long(0)},
 		{Name: "nindexes", Value: len(have)}, {Name: "indexBuilds", Value: []any{}}, {Name: "totalIndexSize", Value: doc.Long(0)}, {Name: "totalSize", Value: bytes},
 		{Name: "indexSizes", Value: sizes}, {Name: "scaleFactor", Value: doc.Long(scale)},
 	}...), err

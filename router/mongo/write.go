@@ -159,7 +159,9 @@ func (c *call) statement(ctx context.Context, collection string, f *fields, filt
 	if st.Filter == nil {
 		st.Filter = doc.EmptyMap()
 	}
-	st.Err = c.hintStatement(ctx, f.get("hint"), &st)
+	if st.Err = c.hintStatement(ctx, f.get("hint"), &st); st.Err == nil && !multi {
+		st.Sort, st.Err = naturalSort(st.Sort, f.get("hint"))
+	}
 	return st
 }
 

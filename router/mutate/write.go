@@ -373,6 +373,14 @@ func (b *batch) propose(ctx context.Context, g router.Group, items []int) {
 		id := b.req.Items[i].ID
 		b.r.Loads.Served(b.view, router.PartitionOf(b.view, b.coll, id), b.coll.ID, id, locality, true)
 	}
+	if b.coll.Options.InsertionOrder() && slices.ContainsFunc(items, func(i int) bool { return b.req.Items[i].MayInsert() }) {
+		if _, e := b.r.commits.PositionFloor(ctx); e != nil {
+			for _, i := range items {
+				b.results[i] = api.WriteResult{Error: api.Refuse(api.CodeUnavailable, "%s: an insert in insertion order needs all shard groups: %s", b.subject(i), e.Message)}
+			}
+			return
+		}
+	}
 	set := unique.SetOf(b.coll)
 	if len(items) == 1 {
 		b.proposeOne(ctx, g, items[0], set)

@@ -33,7 +33,7 @@ func (p *Pages) Next(ctx context.Context, out *exec.Batch) error {
 		if len(p.next.cursor) > 0 {
 			req.Cursor, req.After = p.next.cursor, ""
 		}
-		if len(req.Sort) == 0 && req.MaxDocs == 0 { // a sorted page may cost a scan, so exec sizes it
+		if _, natural := doc.Field(req.Sort, api.Natural); (natural || len(req.Sort) == 0) && req.MaxDocs == 0 { // a sorted page may cost a scan, so exec sizes it
 			// Pages grow, because each one seeks in every partition.
 			if req.MaxDocs, req.MaxBytes = 1000, 1<<20; p.next.before > 0 {
 				req.MaxDocs, req.MaxBytes = uint32(min(max(3*p.next.before, 1000), pageSize)), 4<<20

@@ -124,6 +124,8 @@ func IgnoreMissing(err error, existed bool) error {
 type Collections struct {
 	*Snapshot
 	Options api.FindRequest // what all reads share, such as Collation and Foreign
+	// Reversed is the collection, if any, whose unsorted reads are in the reverse of the natural order.
+	Reversed string
 }
 
 // request returns the request for the documents that match a filter.
@@ -141,6 +143,9 @@ const pageSize = 25_000
 func (s Collections) Find(collection string, ask Ask) Source {
 	req := s.request(collection, &ask)
 	req.Sort, req.Skip, req.Limit = ask.Sort, uint64(ask.Skip), uint64(ask.Limit)
+	if collection == s.Reversed && ask.Sort == nil && ask.Rank == nil {
+		req.Sort = object(api.Natural, int64(-1))
+	}
 	if ask.Fields != nil {
 		req.Fields, req.Bare = shownFields(ask.Fields), true
 	}

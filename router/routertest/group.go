@@ -281,7 +281,11 @@ func (g FakeReplica) Fence(_ context.Context, collections, counts []placement.Co
 	}
 	token, _, _ := core.memory.Fence(time.Now().Add(time.Minute), collections)
 	h := txn.Fenced{Term: 3, Token: token}
-	_, h.Clock = core.Machine.Undecided(collections)
+	var undecided []fsm.Holder
+	undecided, h.Clock = core.Machine.Undecided(collections)
+	for _, u := range undecided {
+		h.Undecided = append(h.Undecided, txn.Open{ID: u.ID, Home: u.Home})
+	}
 	kept := make([]shardgroup.Kept, len(counts))
 	for i, c := range counts {
 		kept[i].Bound = core.Machine.Bound(c)

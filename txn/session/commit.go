@@ -186,7 +186,7 @@ func (tx *Tx) partLocked(c *collection) api.TxnCollection {
 	// earlier than the other partitions.
 	var first *pendingDoc
 	for p := range c.writes.values() {
-		if tx.autoLock && slices.Contains(c.locked, p.id) {
+		if stored, _ := c.reads.get(p.id); tx.autoLock && stored != nil && slices.Contains(c.locked, p.id) { // inserts keep their order
 			first = p
 			part.Writes = append(part.Writes, p.items...)
 			break

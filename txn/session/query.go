@@ -111,6 +111,7 @@ func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindReq
 		return err
 	}
 	req.AtTime, req.NoCursor, req.Narrow, req.NotBefore, req.Own = uint64(tx.readAt), false, false, 0, nil
+	req.AnyOrder = true
 	if !tx.snapshot && tx.opts.At == 0 { // otherwise nothing can change the result
 		req.Narrow, req.NotBefore = true, uint64(hlc.EndOf(tx.backend.Clock().Now().Time()))
 	}

@@ -105,11 +105,16 @@ type Options struct {
 	Retention    uint64     `json:"retentionSeconds,omitempty"`
 	KeepVersions uint32     `json:"keepVersions,omitempty"`
 	Unique       [][]string `json:"unique,omitempty"`
+
+	InsertionOrder  bool   `json:"insertionOrder,omitempty"`
+	CappedBytes     uint64 `json:"cappedBytes,omitempty"`
+	CappedDocuments uint64 `json:"cappedDocuments,omitempty"`
 }
 
 // OptionsOf is the inverse of Options.Client.
 func OptionsOf(o client.CollectionOptions) Options {
 	out := Options{Separator: []byte(o.Separator), Retention: o.RetentionSeconds, KeepVersions: o.RetentionVersions}
+	out.InsertionOrder, out.CappedBytes, out.CappedDocuments = o.InsertionOrder(), o.CappedBytes, o.CappedDocuments
 	for _, u := range o.Unique {
 		out.Unique = append(out.Unique, u.Fields)
 	}
@@ -119,6 +124,9 @@ func OptionsOf(o client.CollectionOptions) Options {
 // Client are the options as the client library has them.
 func (o Options) Client() client.CollectionOptions {
 	out := client.CollectionOptions{Separator: string(o.Separator), RetentionSeconds: o.Retention, RetentionVersions: o.KeepVersions}
+	if out.CappedBytes, out.CappedDocuments = o.CappedBytes, o.CappedDocuments; o.InsertionOrder {
+		out.Order = client.OrderByInsertion
+	}
 	for _, fields := range o.Unique {
 		out.Unique = append(out.Unique, client.Unique{Fields: fields})
 	}

@@ -216,7 +216,7 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 
 // collection restores one collection: options, documents, indexes, auditing.
 func (r *restoring) collection(ctx context.Context, p *part) error {
-	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client()); err != nil {
+	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client().Exact()); err != nil {
 		return err
 	}
 	if access := api.FindPolicy(p.Policies, api.PolicyAccess); access != nil { // the documents are never without it

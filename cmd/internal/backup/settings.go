@@ -28,6 +28,7 @@ var settingNames = map[string]string{
 	"AuditBytes":          "--audit-size (bytes)",
 	"Limits":              "--user-rate, --user-requests, --user-live-queries and --limited-roles",
 	"AuditAll":            "--audit-all",
+	"Order":               "--insertion-order",
 }
 
 func denied(err error) bool {

@@ -472,6 +472,7 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 	} else if c.IsSet("audit-all") {
 		s.AuditAll = client.AuditAllOff
 	}
+	s.Order = orderOf(c)
 	return s, nil
 }
 
@@ -508,6 +509,7 @@ prints the result.
 Examples:
   idb cluster settings
   idb cluster settings --explicit-collections     # no implicit collection creation
+  idb cluster settings --insertion-order          # new collections keep insertion order
   idb cluster settings --retention 24h            # default history retention
   idb cluster settings --open-ports refuse        # require TLS and authentication
   idb cluster settings --audit-all                # audit every read and write
@@ -515,6 +517,7 @@ Examples:
   idb cluster settings --user-rate 100 --user-requests 20 --user-live-queries 200`,
 		Flags: clientFlags(
 			&cli.BoolFlag{Name: "explicit-collections", Usage: "reject writes to collections that do not exist"},
+			&cli.BoolFlag{Name: "insertion-order", Usage: "give new collections insertion order instead of ID order"},
 			&cli.DurationFlag{Name: "retention", Usage: "`DURATION`: default retention of earlier document versions"},
 			&cli.StringFlag{Name: "open-ports", Usage: "`POLICY`: allow or refuse unencrypted client connections"},
 			&cli.BoolFlag{Name: "audit-all", Usage: "audit the reads and writes of all collections, including future ones"},
@@ -542,7 +545,7 @@ Examples:
 					return err
 				}
 				if c.IsSet("explicit-collections") || c.IsSet("retention") || more.More() {
-					set.Limits, set.AuditAll = more.Limits, more.AuditAll
+					set.Limits, set.AuditAll, set.Order = more.Limits, more.AuditAll, more.Order
 					set.OpenPorts, set.AuditSeconds, set.AuditBytes = more.OpenPorts, more.AuditSeconds, more.AuditBytes
 					set.RetentionSeconds = uint64(c.Duration("retention") / time.Second) // 0: unchanged
 					if c.IsSet("explicit-collections") {
@@ -557,7 +560,7 @@ Examples:
 					"explicitCollections": set.ExplicitCollections, "retentionSeconds": set.RetentionSeconds,
 					"openPorts": set.OpenPorts.String(), "auditRetentionSeconds": uint64(age / time.Second), "auditBytes": bytes,
 					"userRate": set.Limits.Rate, "userRequests": set.Limits.Concurrent, "userLiveQueries": set.Limits.LiveQueries, "limitedRoles": cmp.Or(set.Limits.Roles, "*"),
-					"auditAll": set.AuditAll == client.AuditAllOn,
+					"auditAll": set.AuditAll == client.AuditAllOn, "insertionOrder": set.Order == client.OrderByInsertion,
 				})
 			})
 		},

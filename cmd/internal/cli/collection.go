@@ -31,9 +31,9 @@ Examples:
 			{
 				Name: "create", ArgsUsage: "COLLECTION",
 				Usage: "create a collection with options",
-				Description: `Creates a collection. Only the retention can be changed later. The command succeeds if
-the collection already exists with the same options; different options are a
-conflict.
+				Description: `Creates a collection. The separator and the unique constraints cannot be changed
+later. The command succeeds if the collection already exists with the same options;
+different options are a conflict.
 
 With --separator, the part of the ID before the separator is the shard key, so
 acme/order-1 and acme/order-2 are stored in the same partition.
@@ -46,26 +46,32 @@ retains it.
 and can be given up to 8 times. Documents that have none of the fields are exempt;
 null counts as a value.
 
+With --insertion-order, queries without a sort return documents in the order of their
+insertion. --capped-size also deletes the oldest documents beyond a size.
+
 Examples:
   idb collection create users
   idb collection create accounts --unique email --unique country,phone.number
   idb collection create orders --separator /
   idb collection create ledger --retention forever
-  idb collection create drafts --retention 24h --keep-versions 10`,
+  idb collection create drafts --retention 24h --keep-versions 10
+  idb collection create log --capped-size 64MiB --capped-documents 100000`,
 				Flags: clientFlags(
 					&cli.StringSliceFlag{Name: "unique", Usage: "`FIELDS`: add a unique constraint on these fields (repeatable)"},
 					&cli.StringFlag{Name: "collation", Usage: "`JSON`: default collation of queries and indexes, such as {\"locale\":\"en\",\"strength\":2}"},
 					&cli.StringFlag{Name: "separator", Usage: "`TEXT`: separator that ends the shard key within an ID"},
 					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long to keep earlier versions, or forever", DefaultText: "from the cluster"},
 					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
+					insertionOrderFlag(), cappedSizeFlag(), cappedDocumentsFlag(),
 				),
 				Action: a.collectionCreate,
 			},
 			{
 				Name: "alter", ArgsUsage: "COLLECTION",
-				Usage: "change how long a collection keeps earlier versions",
+				Usage: "change the retention, the order or the cap of a collection",
 				Description: `Changes the given options and keeps the others. A longer retention does not bring
-back versions that have expired.
+back versions that have expired. Insertion order and a cap cannot be removed. A new
+cap deletes the oldest documents at once, a lower one at the next write.
 
 Examples:
   idb collection alter drafts --retention 72h --keep-versions 5
@@ -73,6 +79,7 @@ Examples:
 				Flags: clientFlags(
 					&cli.StringFlag{Name: "retention", Usage: "`DURATION`: how long to keep earlier versions, forever, or default"},
 					&cli.UintFlag{Name: "keep-versions", Usage: "`N`: number of earlier versions to keep regardless of age"},
+					insertionOrderFlag(), cappedSizeFlag(), cappedDocumentsFlag(),
 				),
 				Action: a.collectionAlter,
 			},
@@ -125,6 +132,10 @@ func (a *app) collectionCreate(c *cli.Context) error {
 	if opts.RetentionSeconds, err = retentionOf(c); err != nil {
 		return err
 	}
+	if opts.CappedBytes, err = cappedSizeOf(c); err != nil {
+		return err
+	}
+	opts.Order, opts.CappedDocuments = orderOf(c), c.Uint64("capped-documents")
 	collation, err := queryWord(c.String("collation"), "--collation", `'{"locale":"en","strength":2}'`)
 	if err != nil {
 		return err
@@ -171,8 +182,17 @@ func (a *app) collectionAlter(c *cli.Context) error {
 	if c.IsSet("keep-versions") {
 		changes.RetentionVersions = new(uint32(min(c.Uint("keep-versions"), 1<<32-1)))
 	}
+	if changes.CappedBytes, err = cappedSizeOf(c); err != nil {
+		return err
+	}
+	if c.IsSet("capped-documents") {
+		changes.CappedDocuments = new(c.Uint64("capped-documents"))
+	}
+	if changes.InsertionOrder = c.Bool("insertion-order"); orderOf(c) == client.OrderByID {
+		return usagef("idb collection alter: a collection keeps its insertion order (copy the documents into another one)")
+	}
 	if changes == (client.CollectionChanges{}) {
-		return usagef("idb collection alter: give --retention or --keep-versions")
+		return usagef("idb collection alter: give --retention, --keep-versions, --insertion-order, --capped-size or --capped-documents")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		info, err := db.AlterCollection(ctx, c.Args().First(), changes)
@@ -185,23 +205,27 @@ func (a *app) collectionAlter(c *cli.Context) error {
 
 // collectionView is a collection as JSON.
 type collectionView struct {
-	Name          string          `json:"name"`
-	ID            uint32          `json:"id"`
-	Separator     string          `json:"separator,omitempty"`
-	Retention     string          `json:"retention,omitempty"` // empty: the cluster's
-	KeepVersions  uint32          `json:"keepVersions,omitempty"`
-	Unique        []string        `json:"unique,omitempty"`
-	Collation     json.RawMessage `json:"collation,omitempty"`
-	CreatedAt     string          `json:"createdAt"`
-	Dropping      bool            `json:"dropping,omitempty"`
-	Documents     *uint64         `json:"documents,omitempty"`
-	DocumentBytes *uint64         `json:"documentBytes,omitempty"`
+	Name            string          `json:"name"`
+	ID              uint32          `json:"id"`
+	Separator       string          `json:"separator,omitempty"`
+	Retention       string          `json:"retention,omitempty"` // empty: the cluster's
+	KeepVersions    uint32          `json:"keepVersions,omitempty"`
+	Unique          []string        `json:"unique,omitempty"`
+	Collation       json.RawMessage `json:"collation,omitempty"`
+	InsertionOrder  bool            `json:"insertionOrder,omitempty"`
+	CappedBytes     uint64          `json:"cappedBytes,omitempty"`
+	CappedDocuments uint64          `json:"cappedDocuments,omitempty"`
+	CreatedAt       string          `json:"createdAt"`
+	Dropping        bool            `json:"dropping,omitempty"`
+	Documents       *uint64         `json:"documents,omitempty"`
+	DocumentBytes   *uint64         `json:"documentBytes,omitempty"`
 }
 
 func newCollectionView(info client.CollectionInfo) collectionView {
 	v := collectionView{
 		Name: info.Name, ID: info.ID, Separator: info.Options.Separator, KeepVersions: info.Options.RetentionVersions,
 		CreatedAt: timeText(hlc.Timestamp(info.CreatedAt)), Dropping: info.Dropping,
+		InsertionOrder: info.Options.InsertionOrder(), CappedBytes: info.Options.CappedBytes, CappedDocuments: info.Options.CappedDocuments,
 	}
 	for _, u := range info.Options.Unique {
 		v.Unique = append(v.Unique, u.Name())

@@ -150,23 +150,29 @@ func createLike(ctx context.Context, db collectionCreator, name string, want cli
 		return err
 	case bad != nil:
 		report("%s: the collection options in the file %v; the collection keeps its own: %s", name, bad, optionsText(info.Options))
-	case !info.Options.Equal(want):
+	case !hasOptions(info.Options, want):
 		report("%s keeps its options, which differ from the exported ones: %s", name, differingOptions(info.Options, want))
 	}
 	return nil
 }
 
+// hasOptions reports whether a collection has the options of an import. It may have the cluster's default order.
+func hasOptions(has, want client.CollectionOptions) bool {
+	want.Order = cmp.Or(want.Order, has.Order)
+	return has.Equal(want)
+}
+
 // optionFacts are the options in a fixed order: the flag of idb collection
 // create, and its values.
-func optionFacts(o client.CollectionOptions) [4]struct {
+func optionFacts(o client.CollectionOptions) [7]struct {
 	flag   string
 	values []string
 } {
 	v := newCollectionView(client.CollectionInfo{Options: o})
-	facts := [4]struct {
+	facts := [7]struct {
 		flag   string
 		values []string
-	}{{flag: "unique", values: v.Unique}, {flag: "separator"}, {flag: "retention"}, {flag: "keep-versions"}}
+	}{{flag: "unique", values: v.Unique}, {flag: "separator"}, {flag: "retention"}, {flag: "keep-versions"}, {flag: "insertion-order"}, {flag: "capped-size"}, {flag: "capped-documents"}}
 	if v.Separator != "" {
 		facts[1].values = []string{v.Separator}
 	}
@@ -175,6 +181,14 @@ func optionFacts(o client.CollectionOptions) [4]struct {
 	}
 	if v.KeepVersions > 0 {
 		facts[3].values = []string{fmt.Sprint(v.KeepVersions)}
+	}
+	if v.InsertionOrder {
+		facts[4].values = []string{"true"}
+	}
+	for i, n := range []uint64{v.CappedBytes, v.CappedDocuments} {
+		if n > 0 {
+			facts[5+i].values = []string{fmt.Sprint(n)}
+		}
 	}
 	return facts
 }
@@ -214,7 +228,9 @@ func createCommand(name string, o client.CollectionOptions) string {
 	words := []string{"idb collection create", name}
 	for _, f := range optionFacts(o) {
 		for _, v := range f.values {
-			words = append(words, "--"+f.flag, shellWord(v))
+			if words = append(words, "--"+f.flag); f.flag != "insertion-order" {
+				words = append(words, shellWord(v))
+			}
 		}
 	}
 	return strings.Join(words, " ")

@@ -228,6 +228,7 @@ func (e *exporter) export(ctx context.Context, collection, path string) error {
 	if err != nil && !hasCode(err, api.CodeCollectionNotFound) { // the scan says that better
 		return err
 	}
+	run.ordered = info.Options.InsertionOrder()
 	if e.format == formatLines {
 		run.behindFirst = appendCopied(nil, info.Options)
 	}
@@ -315,6 +316,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 
 // exportRun is one collection on its way.
 type exportRun struct {
+	ordered bool // the collection has insertion order
 	*exporter
 	coll        *client.Collection
 	behindFirst []byte       // blanks with the collection's options, see copied.go

@@ -23,6 +23,9 @@ func (e *exportRun) documents(ctx context.Context) iter.Seq2[*client.Document, e
 		defer reader.Wait()
 		defer cancel()
 		it := e.coll.Iterator(e.read...)
+		if e.ordered {
+			it = e.coll.FindIterator(nil, e.read...)
+		}
 		pages := make(chan []*client.Document)
 		var failed error // valid when pages is closed
 		reader.Go(func() {

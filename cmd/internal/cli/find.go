@@ -27,8 +27,11 @@ use MongoDB's query language (see docs/query.md):
   {"age":{"$gte":21}}   $eq $ne $gt $gte $lt $lte $in $nin $exists $type $regex …
   {"$or":[…,…]}         $and $or $nor $not
 
-Results are in ID order unless --sort is given; prefix a field with "-" for
-descending order. --fields projects _id and the listed fields, or excludes fields
+Results are in ID order, or in insertion order if the collection has it, unless
+--sort is given; prefix a field with "-" for descending order. In insertion order,
+--follow goes on to print new documents until it is interrupted.
+
+--fields projects _id and the listed fields, or excludes fields
 prefixed with "-". -o table prints one column per top-level field.
 
 --near returns the nearest documents first, with the distance in meters as _distance.
@@ -52,6 +55,7 @@ Examples:
 				&cli.StringFlag{Name: "near-field", Usage: "`FIELD`: with --near, the field that has the locations", DefaultText: "the indexed one"},
 				limitFlag(), prefixFlag(),
 				&cli.StringFlag{Name: "cursor", Usage: "`CURSOR`: resume from this cursor"},
+				&cli.BoolFlag{Name: "follow", Usage: "wait for new documents of a collection in insertion order"},
 				outputFlag("json", "table"), atFlag(), snapshotFlag(), staleFlag(), collation, cost,
 				hintFlag(), requireIndexFlag(), maxCostFlag(), explainFlag(),
 			),
@@ -170,6 +174,9 @@ func (a *app) find(c *cli.Context) error {
 	opts, cost, err := queryOptions(c)
 	if err != nil {
 		return err
+	}
+	if c.Bool("follow") {
+		return a.tail(c, filter, opts)
 	}
 	results := &documentPrinter{app: a, asTable: format == "table"}
 	near, err := nearOption(c)

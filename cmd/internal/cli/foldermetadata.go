@@ -138,7 +138,7 @@ func writeMetadataFile(ctx context.Context, path string, file metadataFile, coll
 	if file.Own == nil {
 		file.Own = new(backup.Options)
 	}
-	if file.Options, err = doc.AppendExtendedJSON(nil, options, doc.Canonical); err != nil {
+	if file.Options, err = doc.AppendExtendedJSON(nil, mongodb.WithCap(options, file.Own.Client()), doc.Canonical); err != nil {
 		return refusedf("the options of %s: %w", collection, err)
 	}
 	file.Indexes = make([]json.RawMessage, len(indexes))
@@ -247,6 +247,11 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 	if m.policies, err = parsePolicies(raw); err != nil {
 		return nil, err
 	}
+	if !m.own {
+		if m.options, err = mongodb.OrderOptions(options); err != nil {
+			return nil, err
+		}
+	}
 	m.unsupported = mongodb.UnsupportedOptions(options)
 	unique := slices.Clone(m.options.Unique)
 	indexes, _ := doc.Field(raw, "indexes")
@@ -281,7 +286,7 @@ func (m *dumpMetadata) apply(ctx context.Context, db *client.DB, collection stri
 		if err != nil {
 			return missing, err
 		}
-		if !info.Options.Equal(m.options) {
+		if !hasOptions(info.Options, m.options) {
 			missing = append(missing, "the exported options were not applied (drop the collection and import again to get them)")
 		}
 	}

@@ -116,24 +116,23 @@ func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
 	}
 	blocks := make(chan block, workers)
 	var wg sync.WaitGroup
-	for range workers {
-		wg.Go(func() {
-			w := importWorker{importRun: m}
-			for b := range blocks {
-				if ctx.Err() != nil {
-					continue // drain
-				}
-				if err := w.block(ctx, b); err != nil {
-					fail(err)
-				}
+	work := func() {
+		w := importWorker{importRun: m}
+		for b := range blocks {
+			if ctx.Err() != nil {
+				continue // drain
 			}
-			if ctx.Err() == nil {
-				if err := w.flush(ctx); err != nil {
-					fail(err)
-				}
+			if err := w.block(ctx, b); err != nil {
+				fail(err)
 			}
-		})
+		}
+		if ctx.Err() == nil {
+			if err := w.flush(ctx); err != nil {
+				fail(err)
+			}
+		}
 	}
+	wg.Go(work)
 	var last block
 	var cut error
 	for ctx.Err() == nil {
@@ -149,6 +148,12 @@ func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
 			if err := m.start(ctx, b); err != nil {
 				fail(err)
 				break
+			}
+			if m.keepsOrder(ctx) { // start has created the collection
+				workers = 1
+			}
+			for ; workers > 1; workers-- {
+				wg.Go(work)
 			}
 		}
 		last = b

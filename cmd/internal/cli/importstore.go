@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -16,6 +17,8 @@ type clientStore struct {
 	db     *client.DB
 	coll   *client.Collection
 	bypass bool // the collection's schema
+
+	order atomic.Uint32 // an api.DocumentOrder; 0: not known yet
 }
 
 func newClientStore(db *client.DB, collection string) *clientStore {
@@ -31,6 +34,10 @@ func (s *clientStore) options(opts ...client.WriteOption) []client.WriteOption {
 }
 
 func (s *clientStore) insert(ctx context.Context, items []importItem) ([]error, error) {
+	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error { return c.Insert(it.id, it.whole(), s.options()...) }, s.insertEach)
+}
+
+func (s *clientStore) insertEach(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
 		b.Insert(s.coll, it.id, it.whole(), s.options()...)
@@ -39,6 +46,10 @@ func (s *clientStore) insert(ctx context.Context, items []importItem) ([]error, 
 }
 
 func (s *clientStore) put(ctx context.Context, items []importItem) ([]error, error) {
+	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error { return c.Put(it.id, it.whole(), s.options()...) }, s.putEach)
+}
+
+func (s *clientStore) putEach(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
 		b.Put(s.coll, it.id, it.whole(), s.options()...)

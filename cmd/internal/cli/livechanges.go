@@ -11,6 +11,7 @@ import (
 	driver "go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	mongodb "github.com/impossibledb/idb/router/mongo"
 )
@@ -481,6 +482,15 @@ func (m *liveCopy) overcome(ctx context.Context, reached func(driver.Timestamp) 
 
 // apply puts the items that have a body, and deletes the documents of the others.
 func (s *clientStore) apply(ctx context.Context, items []importItem) ([]error, error) {
+	return s.inOrder(ctx, items, func(c *client.TxCollection, it importItem) error {
+		if it.body == nil {
+			return c.Delete(it.id)
+		}
+		return c.Put(it.id, it.whole(), s.options()...)
+	}, s.applyEach)
+}
+
+func (s *clientStore) applyEach(ctx context.Context, items []importItem) ([]error, error) {
 	b := s.db.Bulk()
 	for _, it := range items {
 		if it.body == nil {

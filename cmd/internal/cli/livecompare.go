@@ -41,7 +41,7 @@ func (m *liveCopy) compare(ctx context.Context, p *livePart) error {
 	if p.isSeries() && !m.once { // no event would explain a difference
 		return nil
 	}
-	cur, err := m.from.documents(ctx, p.liveCollection, nil)
+	cur, err := m.from.documents(ctx, p.liveCollection, nil, false)
 	if err != nil {
 		return err
 	}

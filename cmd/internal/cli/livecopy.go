@@ -21,7 +21,9 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/fsm/validator"
+	mongodb "github.com/impossibledb/idb/router/mongo"
 )
 
 // liveCopy copies what a MongoDB server has while others write there:
@@ -382,7 +384,12 @@ func (m *liveCopy) takeOver(ctx context.Context, p *livePart) error {
 			return err
 		}
 	}
-	if err := createLike(ctx, m.db, p.name, client.CollectionOptions{}, nil, func(string, ...any) {}); err != nil {
+	options, _ := bson.Read(p.options) // settleCollections reports options that it cannot read
+	order, err := mongodb.OrderOptions(options)
+	if err != nil {
+		return fmt.Errorf("the options of %s: %w", p.name, err)
+	}
+	if err := createLike(ctx, m.db, p.name, order, nil, func(string, ...any) {}); err != nil {
 		return err
 	}
 	if m.replace {
@@ -431,7 +438,11 @@ type piece struct {
 // end of the last run before which all are written.
 func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 	started, before := time.Now(), m.documents.Load()
-	cur, err := m.from.documents(ctx, p.liveCollection, p.state.After)
+	ordered, err := p.store.ordered(ctx)
+	if err != nil {
+		return err
+	}
+	cur, err := m.from.documents(ctx, p.liveCollection, p.state.After, ordered)
 	if err != nil {
 		return err
 	}
@@ -459,6 +470,13 @@ func (m *liveCopy) copyPart(ctx context.Context, p *livePart) error {
 				close(next.done)
 				return nil
 			})
+			if ordered { // one run after the other
+				select {
+				case <-next.done:
+				case <-inner.Done():
+					return inner.Err()
+				}
+			}
 		}
 	})
 	g.Go(func() error {

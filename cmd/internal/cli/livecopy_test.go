@@ -463,7 +463,7 @@ func TestLiveCopyReadsBehindItsTime(t *testing.T) {
 	}
 	defer from.close()
 	orders := liveCollection{database: "shop", collection: "orders"}
-	cur, err := from.documents(t.Context(), orders, nil)
+	cur, err := from.documents(t.Context(), orders, nil, false)
 	if err != nil || !cur.Next(t.Context()) {
 		t.Fatalf("no document: %v", err)
 	}

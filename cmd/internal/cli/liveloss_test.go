@@ -222,9 +222,9 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m := begin(t)
 		m.must(nil, m.source.CreateCollection(ctx, "checked", options.CreateCollection().SetCapped(true).SetSizeInBytes(4096)))
 		m.must(nil, m.source.CreateCollection(ctx, "series", options.CreateCollection().SetTimeSeriesOptions(options.TimeSeries().SetTimeField("at"))))
-		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", strings.Repeat("x", 600))))
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", strings.Repeat("x", 1100))))
 		for range 2 {
-			m.once(exitIncomplete, "capped", `_id "xxx`, "1 document rejected")
+			m.once(exitIncomplete, `_id "xxx`, "1 document rejected")
 		}
 		m.must(m.source.Collection("c").DeleteMany(ctx, bsonOf()))
 		m.must(nil, m.source.Collection("checked").Drop(ctx))

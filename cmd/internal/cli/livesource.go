@@ -17,6 +17,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/x/bsonx/bsoncore"
 	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/connstring"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	mongodb "github.com/impossibledb/idb/router/mongo"
@@ -229,17 +230,20 @@ func (s *liveSource) indexes(ctx context.Context, c liveCollection) (out []doc.R
 
 // documents reads a collection in order of _id, from behind a document on. What a majority is known to have may be
 // older than the changes that are followed, and a secondary may lag by far: so it reads as of now, or later.
-func (s *liveSource) documents(ctx context.Context, c liveCollection, after driver.Raw) (*mongo.Cursor, error) {
+// In natural order it has no position to resume at, and reads from the start.
+func (s *liveSource) documents(ctx context.Context, c liveCollection, after driver.Raw, natural bool) (*mongo.Cursor, error) {
 	if _, err := s.now(ctx); err != nil {
 		return nil, err
 	}
-	filter := driver.D{}
-	if after != nil {
+	filter, order := driver.D{}, doc.FieldID
+	if natural {
+		order = api.Natural
+	} else if after != nil {
 		// $gt alone would compare with values of the same type only.
 		last := driver.D{{Key: "$literal", Value: after.Lookup(doc.FieldID)}}
 		filter = driver.D{{Key: "$expr", Value: driver.D{{Key: "$gt", Value: driver.A{"$" + doc.FieldID, last}}}}}
 	}
-	cur, err := s.collection(c).Find(mongo.NewSessionContext(ctx, s.session), filter, options.Find().SetSort(driver.D{{Key: doc.FieldID, Value: 1}}).SetBatchSize(importBatchDocs))
+	cur, err := s.collection(c).Find(mongo.NewSessionContext(ctx, s.session), filter, options.Find().SetSort(driver.D{{Key: order, Value: 1}}).SetBatchSize(importBatchDocs))
 	return cur, s.explain(err)
 }
 

@@ -167,7 +167,7 @@ func TestSession(t *testing.T) {
 		"more.ndjson":   `{"_id":"A-1","colour":"red","price":2}` + "\n" + `{"_id":{"$oid":"507f1f77bcf86cd799439011"},"__v":0}` + "\n",
 
 		"dump/shop/orders.json":          `{"_id":{"$oid":"507f1f77bcf86cd799439011"},"total":{"$numberDecimal":"1.10"}}` + "\n",
-		"dump/shop/orders.metadata.json": `{"options":{"capped":true},"indexes":[{"v":2,"key":{"_id":1},"name":"_id_"},{"v":2,"key":{"email":1},"name":"email_1","unique":true},{"v":2,"key":{"total":-1,"email":1},"name":"by total"}]}`,
+		"dump/shop/orders.metadata.json": `{"options":{"encryptedFields":{"fields":[]}},"indexes":[{"v":2,"key":{"_id":1},"name":"_id_"},{"v":2,"key":{"email":1},"name":"email_1","unique":true},{"v":2,"key":{"total":-1,"email":1},"name":"by total"}]}`,
 
 		"dump/oplog.bson":      "not looked at",
 		"dump/prelude.json":    `{"ServerVersion":"7.0.1"}`,

@@ -110,7 +110,7 @@ func TestMongoCommands(t *testing.T) {
 		{`{"listIndexes":"u"}`, `{"cursor":{"firstBatch":[{"v":2,"key":{"_id":1},"name":"_id_"},{"v":2,"key":{"e":1},"name":"e_1","unique":true,"hidden":true,"expireAfterSeconds":60}],"id":0,"ns":"shop.u"},"ok":1.0}`},
 		{`{"drop":"u"}`, `{"nIndexesWas":2,"ns":"shop.u","ok":1.0}`},
 		{`{"create":"d","clusteredIndex":{"key":{"_id":1},"unique":true}}`, `{"ok":1.0}`},
-		{`{"create":"e","capped":true,"size":1000}`, `{"ok":0.0,"errmsg":"create: the option capped is not supported","code":115,"codeName":"CommandNotSupported"}`},
+		{`{"create":"e","capped":true}`, `{"ok":0.0,"errmsg":"the 'size' field is required when 'capped' is true","code":72,"codeName":"InvalidOptions"}`},
 		{`{"create":"v","viewOn":"c","pipeline":[{"$match":{"_id":{"$gt":2}}},{"$set":{"m":{"$add":["$_id",1]}}}]}`, `{"ok":1.0}`},
 		{`{"create":"w","viewOn":"v","pipeline":[{"$project":{"m":1}}]}`, `{"ok":1.0}`},
 		{`{"create":"v"}`, `{"ok":0.0,"errmsg":"a view shop.v already exists","code":48,"codeName":"NamespaceExists"}`},

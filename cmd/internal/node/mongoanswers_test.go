@@ -90,7 +90,7 @@ func TestMongoRefusals(t *testing.T) {
 		{`{"delete":"c","deletes":[{"q":{},"limit":1},{"q":{},"limit":2}]}`, `{"ok":0.0,"errmsg":"The limit field`},
 		{`{"update":"c","updates":[{"q":{},"u":{"$set":{"a":1}}},{"q":{},"u":5}]}`, `{"ok":0.0,"errmsg":"Update argument`},
 		{`{"find":"c"}`, `[{"_id":1}]`},
-		{`{"find":"c","sort":{"$natural":-1}}`, `documents have no order of insertion`},
+		{`{"find":"c","sort":{"$natural":-1,"a":1}}`, `$natural must be the only field of a sort`},
 		{`{"createIndexes":"c","indexes":[{"key":{"a":1},"name":"*"}]}`, `"code":2,`},
 		{`{"create":"v","viewOn":"c","pipeline":[{"$match":{"a":1,"b":2}}]}`, `{"ok":1.0`},
 		{`{"create":"v","viewOn":"c","pipeline":[{"$match":{"a":1,"b":2}}]}`, `{"ok":1.0`},

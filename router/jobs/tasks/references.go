@@ -68,7 +68,7 @@ func (j referenceJob) Step(ctx context.Context, run *jobs.Run, checkpoint []byte
 	if e != nil {
 		return nil, false, e
 	}
-	req := &api.FindRequest{Collection: j.c.Name, After: string(checkpoint[1+n:]), AtTime: uint64(snapshot.At), MaxDocs: checkDocuments, MaxBytes: claimBytes}
+	req := &api.FindRequest{Collection: j.c.Name, After: string(checkpoint[1+n:]), ByID: true, AtTime: uint64(snapshot.At), MaxDocs: checkDocuments, MaxBytes: claimBytes}
 	last := req.After
 	targets := make([]map[string]doc.Raw, len(checking))
 	for i := range targets {

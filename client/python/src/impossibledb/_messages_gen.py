@@ -166,6 +166,7 @@ class AlterRequest:
     rename: int = 0
     number: int = 0
     to_number: int = 0
+    set_capped_documents: bool = False
 
 
 @dataclasses.dataclass(slots=True)
@@ -222,6 +223,9 @@ class CollectionOptions:
     retention_seconds: int = 0
     retention_versions: int = 0
     unique: list[Unique] = dataclasses.field(default_factory=list)
+    order: int = 0
+    capped_bytes: int = 0
+    capped_documents: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -438,6 +442,9 @@ class FindRequest:
     within: str = ""
     rank: bytes = b""
     by_id: bool = False
+    any_order: bool = False
+    tail: bool = False
+    wait_millis: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -930,6 +937,7 @@ class Settings:
     audit_bytes: int = 0
     limits: UserLimits = dataclasses.field(default_factory=lambda: UserLimits())
     audit_all: int = 0
+    order: int = 0
 
 
 @dataclasses.dataclass(slots=True)
@@ -1208,6 +1216,8 @@ OP_UPDATE = 3
 OP_UPSERT = 4
 OPEN_PORTS_ALLOWED = 1
 OPEN_PORTS_REFUSED = 2
+ORDER_BY_ID = 2
+ORDER_BY_INSERTION = 1
 RENAME_ONLY = 0
 RENAME_REPLACE = 1
 RENAME_SWAP = 2
@@ -1240,14 +1250,14 @@ LAYOUTS: dict[type[Any], str] = {
     AccessState: "[]User []Credentials []Role []Provider []Revocation? []DirectoryEntry?",
     AggregatePage: "bytes uint64 []StageRun",
     AggregateRequest: "string bytes bytes bytes bool uint64 bool string uint64? bool?",
-    AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32?",
+    AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32? bool?",
     BalanceInfo: "uint32 []ProposalInfo",
     CallReply: "document uint64",
     CallRequest: "string document RequestID",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",
     Claims: "[]string uint64 bytes?",
     CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string?",
-    CollectionOptions: "string uint64 uint32 []Unique",
+    CollectionOptions: "string uint64 uint32 []Unique uint8? uint64? uint64?",
     CollectionRequest: "string",
     CommitReply: "uint64 bool uint64 Cost",
     CopiesInfo: "CopySchedule uint64 uint64 uint64 string string",
@@ -1265,7 +1275,7 @@ LAYOUTS: dict[type[Any], str] = {
     EventsPage: "[]Event string bool",
     FeedEvent: "bytes uint64 uint32 bool uint32 string uint32 *CollectionInfo Document Document bool string?",
     FindPage: "[]Document bool bytes uint64 uint64 bytes bool []id bool Cost []IndexUse bool []TxnSearch bool?",
-    FindRequest: "string string uint8 bytes bytes bytes bytes string bytes bytes bool []Document uint64 uint64 id bytes uint32 uint32 uint64 string bytes bool string bool bool uint8 uint64 uint64 uint64 bool bytes bool bool uint64 bool string bytes? bool?",
+    FindRequest: "string string uint8 bytes bytes bytes bytes string bytes bytes bool []Document uint64 uint64 id bytes uint32 uint32 uint64 string bytes bool string bool bool uint8 uint64 uint64 uint64 bool bytes bool bool uint64 bool string bytes? bool? bool? bool? uint32?",
     GetReply: "[]GetResult uint64 Cost",
     GetRequest: "string uint64 bool []id uint64 uint64 bool uint32",
     GetResult: "*Error Document",
@@ -1319,7 +1329,7 @@ LAYOUTS: dict[type[Any], str] = {
     SessionQueryRequest: "RequestID FindRequest",
     SessionWriteReply: "bytes uint64 uint64 id *Document uint64 *Error id Cost uint64?",
     SessionWriteRequest: "RequestID string []WriteItem *WriteWhere RequestID *StreamAppend?",
-    Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32?",
+    Settings: "bool uint64 uint32 uint64 uint64 UserLimits? uint32? uint8?",
     StageRun: "uint32 string bool uint64 uint64 uint64 uint64 uint64 string []IndexUse",
     StreamAppend: "string uint64 bool []NewEvent",
     Topology: "string uint64 uint64 []uint32 []GroupInfo []NodeInfo []CollectionInfo Settings uint32 uint32 []ReplicaInfo []NodeInfo []string []string []RecoveryInfo CopiesInfo []MoveInfo BalanceInfo string?",

@@ -35,14 +35,14 @@ pub const CALL: u8 = 138;
 messages! {
     AggregatePage { results: Box<[u8]>, time: u64, stages: Vec<StageRun> } []
     AggregateRequest { collection: String, pipeline: Box<[u8]>, r#let: Box<[u8]>, collation: Box<[u8]>, foreign: bool, at_time: u64, explain: bool, job: String } [max_cost: u64, plan_only: bool]
-    AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32]
+    AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32, set_capped_documents: bool]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
     CallReply { result: Raw, time: u64 } []
     CallRequest { name: String, input: Raw, request_id: RequestID } []
     ChangeIndexRequest { collection: String, name: String, change: u8, request_id: RequestID, after: u64 } []
     Claims { groups: Vec<String>, until: u64 } [values: Box<[u8]>]
     CollectionInfo { id: u32, name: String, options: CollectionOptions, created_at: u64, dropping: bool, unique: bool, audited: u32 } [hash_name: String]
-    CollectionOptions { separator: String, retention_seconds: u64, retention_versions: u32, unique: Vec<Unique> } []
+    CollectionOptions { separator: String, retention_seconds: u64, retention_versions: u32, unique: Vec<Unique> } [order: u8, capped_bytes: u64, capped_documents: u64]
     CollectionRequest { name: String } []
     CommitReply { time: u64, duplicate: bool, now: u64, cost: Cost } []
     CopiesInfo { schedule: CopySchedule, set_at: u64, last_at: u64, failed_at: u64, failure: String, node: String } []
@@ -60,7 +60,7 @@ messages! {
     EventsPage { events: Vec<Event>, next: String, more: bool } []
     FeedEvent { place: Box<[u8]>, time: u64, partition: u32, more: bool, number: u32, collection: String, what: u32, info: Option<Box<CollectionInfo>>, doc: Document, was: Document, cut: bool } [from: String]
     FindPage { docs: Vec<Document>, shown: bool, cursor: Box<[u8]>, time: u64, count: u64, values: Box<[u8]>, named: bool, ids: Vec<Id>, inserts: bool, cost: Cost, uses: Vec<IndexUse>, narrow: bool, searches: Vec<TxnSearch> } [ranked: bool]
-    FindRequest { collection: String, prefix: String, want: u8, filter: Box<[u8]>, sort: Box<[u8]>, fields: Box<[u8]>, collation: Box<[u8]>, field: String, update: Box<[u8]>, array_filters: Box<[u8]>, upsert: bool, own: Vec<Document>, skip: u64, limit: u64, after: Id, cursor: Box<[u8]>, max_docs: u32, max_bytes: u32, at_time: u64, reader: String, r#let: Box<[u8]>, foreign: bool, hint: String, require_index: bool, explain: bool, level: u8, max_stale: u64, seen: u64, max_cost: u64, bare: bool, group: Box<[u8]>, no_cursor: bool, narrow: bool, not_before: u64, plan_only: bool, within: String } [rank: Box<[u8]>, by_id: bool]
+    FindRequest { collection: String, prefix: String, want: u8, filter: Box<[u8]>, sort: Box<[u8]>, fields: Box<[u8]>, collation: Box<[u8]>, field: String, update: Box<[u8]>, array_filters: Box<[u8]>, upsert: bool, own: Vec<Document>, skip: u64, limit: u64, after: Id, cursor: Box<[u8]>, max_docs: u32, max_bytes: u32, at_time: u64, reader: String, r#let: Box<[u8]>, foreign: bool, hint: String, require_index: bool, explain: bool, level: u8, max_stale: u64, seen: u64, max_cost: u64, bare: bool, group: Box<[u8]>, no_cursor: bool, narrow: bool, not_before: u64, plan_only: bool, within: String } [rank: Box<[u8]>, by_id: bool, any_order: bool, tail: bool, wait_millis: u32]
     GetReply { results: Vec<GetResult>, now: u64, cost: Cost } []
     GetRequest { collection: String, epoch: u64, direct: bool, ids: Vec<Id>, at_version: u64, at_time: u64, no_body: bool, max_bytes: u32 } []
     GetResult { error: Option<Box<Error>>, doc: Document } []
@@ -107,7 +107,7 @@ messages! {
     SessionQueryRequest { transaction: RequestID, query: FindRequest } []
     SessionWriteReply { token: Box<[u8]>, matched: u64, modified: u64, upserted_id: Id, doc: Option<Box<Document>>, time: u64, error: Option<Box<Error>>, next: Id, cost: Cost } [version: u64]
     SessionWriteRequest { transaction: RequestID, collection: String, items: Vec<WriteItem>, r#where: Option<Box<WriteWhere>>, request_id: RequestID } [append: Option<Box<StreamAppend>>]
-    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32]
+    Settings { explicit_collections: bool, retention_seconds: u64, open_ports: u32, audit_seconds: u64, audit_bytes: u64 } [limits: UserLimits, audit_all: u32, order: u8]
     StageRun { depth: u32, stage: String, shards: bool, r#in: u64, out: u64, bytes: u64, micros: u64, spilled: u64, how: String, uses: Vec<IndexUse> } []
     StreamAppend { stream: String, expected: u64, any_version: bool, events: Vec<NewEvent> } []
     Topology { cluster_id: String, epoch: u64, catalog: u64, owners: Vec<u32>, groups: Vec<GroupInfo>, nodes: Vec<NodeInfo>, collections: Vec<CollectionInfo>, settings: Settings, leaders: u32, level: u32, replicas: Vec<ReplicaInfo>, waiting: Vec<NodeInfo>, drained: Vec<String>, removed: Vec<String>, recoveries: Vec<RecoveryInfo>, copies: CopiesInfo, moves: Vec<MoveInfo>, balance: BalanceInfo } [leader_region: String]
@@ -180,6 +180,8 @@ pub const OP_UPDATE: u8 = 3;
 pub const OP_UPSERT: u8 = 4;
 pub const OPEN_PORTS_ALLOWED: u32 = 1;
 pub const OPEN_PORTS_REFUSED: u32 = 2;
+pub const ORDER_BY_ID: u8 = 2;
+pub const ORDER_BY_INSERTION: u8 = 1;
 pub const RENAME_ONLY: u8 = 0;
 pub const RENAME_REPLACE: u8 = 1;
 pub const RENAME_SWAP: u8 = 2;

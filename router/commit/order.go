@@ -1,0 +1,44 @@
+package commit
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/txn"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// PositionFloor returns a timestamp at or after the position of every acknowledged insert, and advances this
+// node's clock to it. The clocks of groups differ, so otherwise a later insert could get an earlier position.
+func (r *Committer) PositionFloor(ctx context.Context) (hlc.Timestamp, *api.Error) {
+	v := r.Opts.Placement.View()
+	if len(v.Groups) == 1 || mutant.On(mutant.PositionByLocalClock) {
+		return 0, nil
+	}
+	floor, e := r.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{})
+	r.Opts.Clock.Observe(floor)
+	return floor, e
+}
+
+// insertion is a write that may create a document of a collection in insertion order.
+type insertion struct {
+	part  *txn.Part
+	write int // index in part.Writes
+}
+
+// orderInserts gives the insertions consecutive positions, in the order of the request (see txn.Order).
+func (t *Transaction) orderInserts(ctx context.Context, all []insertion) *api.Error {
+	if len(all) == 0 || t.rejection != nil {
+		return nil
+	}
+	floor, e := t.r.PositionFloor(ctx)
+	for i, in := range all {
+		in.part.Writes[in.write].Lead = uint32(len(all) - 1 - i)
+	}
+	for _, part := range t.Parts {
+		part.Order = txn.Order{Inserts: uint32(len(all)), After: floor}
+	}
+	return e
+}

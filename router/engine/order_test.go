@@ -1,0 +1,249 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// orderedCluster has the collection "log" with some options.
+type orderedCluster struct {
+	*routertest.FakeCluster
+	t *testing.T
+}
+
+func newOrderedCluster(t *testing.T, groups int, o api.CollectionOptions) orderedCluster {
+	c := orderedCluster{routertest.NewFakeCluster(t, 3, groups), t}
+	c.alter(api.AlterRequest{Name: "log", Action: api.AlterCreate, Options: o})
+	return c
+}
+
+func (c orderedCluster) session(n int) *Session {
+	return routertest.Component[*Engine](c.Nodes[c.Ids[n%len(c.Ids)]].Router).NewSession(nil)
+}
+
+func (c orderedCluster) alter(req api.AlterRequest) {
+	c.t.Helper()
+	if _, e := c.session(0).Alter(c.t.Context(), &req); e != nil {
+		c.t.Fatal(e)
+	}
+	c.ReconcileIndexes(c.t)
+}
+
+// insert inserts documents {n: the ID's number modulo 5} with one insertMany.
+func (c orderedCluster) insert(node int, ids ...string) {
+	var all []Insertion
+	for i, id := range ids {
+		n, _ := strconv.Atoi(id)
+		all = append(all, Insertion{Index: i, ID: id, Body: routertest.Body(c.t, routertest.M{"n": n % 5})})
+	}
+	if r, err := c.session(node).Insert(c.t.Context(), BatchOptions{Ordered: true}, "log", all, nil); err != nil || int(r.Inserted) != len(ids) {
+		c.t.Errorf("inserted %d of %d: %v %v", r.Inserted, len(ids), err, r.Failures)
+	}
+}
+
+func (c orderedCluster) expect(q api.FindRequest, want []string) {
+	c.t.Helper()
+	q.Collection = "log"
+	if got, _, _ := c.All(c.t, &q); !slices.Equal(got, want) {
+		c.t.Fatalf("filter %x, sort %x, skip %d, limit %d, pages of %d, hint %q:\n got %v\nwant %v", q.Filter, q.Sort, q.Skip, q.Limit, q.MaxDocs, q.Hint, got, want)
+	}
+}
+
+func shuffledIDs(random *rand.Rand, n int) (ids []string) {
+	for _, i := range random.Perm(n) {
+		ids = append(ids, strconv.Itoa(i))
+	}
+	return ids
+}
+
+func classOf(id string) int { n, _ := strconv.Atoi(id); return n % 5 }
+
+// Random queries return what a stable sort of the inserted sequence gives, with and without indexes.
+func TestInsertionOrder(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	c := newOrderedCluster(t, 3, api.CollectionOptions{Order: api.OrderByInsertion})
+	inserted := shuffledIDs(random, 120)
+	for rest := inserted; len(rest) > 0; {
+		n := min(1+random.IntN(30), len(rest))
+		c.insert(n, rest[:n]...)
+		rest = rest[n:]
+	}
+	c.Put("n2", "log", "500", routertest.M{"n": 0})
+	c.Put("n1", "log", inserted[3], routertest.M{"n": classOf(inserted[3]), "changed": true})
+	c.One("n3", "log", api.WriteItem{Op: api.OpDelete, ID: inserted[0]})
+	c.insert(0, inserted[0])
+	inserted = append(inserted[1:], "500", inserted[0])
+
+	for round := range 240 {
+		if round == 80 {
+			c.CreateIndex(t, "log", routertest.By("n"))
+		}
+		q := api.FindRequest{MaxDocs: uint32(random.IntN(3) * 17), NoCursor: random.IntN(2) == 0}
+		want := slices.Clone(inserted)
+		if least := random.IntN(8); least < 5 {
+			q.Filter = routertest.Value(t, fmt.Sprintf(`{"n":{"$gte":%d}}`, least))
+			want = slices.DeleteFunc(want, func(id string) bool { return classOf(id) < least })
+		}
+		switch direction := 1 - 2*random.IntN(2); random.IntN(3) {
+		case 0:
+			q.Sort = routertest.Value(t, fmt.Sprintf(`{"n":%d}`, direction))
+			slices.SortStableFunc(want, func(a, b string) int { return direction * cmp.Compare(classOf(a), classOf(b)) })
+			if round >= 160 {
+				q.Hint = "n_1"
+			}
+		case 1:
+			if q.Sort = routertest.Value(t, fmt.Sprintf(`{"$natural":%d}`, direction)); direction < 0 {
+				slices.Reverse(want)
+			}
+		}
+		if random.IntN(3) == 0 {
+			q.Fields, q.Bare = routertest.Value(t, `{"n":1}`), true
+		}
+		q.Skip, q.Limit = uint64(random.IntN(2)*random.IntN(40)), uint64(random.IntN(2)*random.IntN(40))
+		if want = want[min(int(q.Skip), len(want)):]; q.Limit > 0 {
+			want = want[:min(int(q.Limit), len(want))]
+		}
+		c.expect(q, want)
+	}
+	c.expect(api.FindRequest{ByID: true}, slices.Sorted(slices.Values(inserted)))
+}
+
+// A short result reads few documents: without a sort, in reverse, and with ties in an index.
+func TestInsertionOrderCost(t *testing.T) {
+	c := newOrderedCluster(t, 3, api.CollectionOptions{Order: api.OrderByInsertion})
+	c.insert(0, shuffledIDs(rand.New(rand.NewPCG(3, 4)), 1500)...)
+	c.CreateIndex(t, "log", routertest.By("n"))
+	for sort, most := range map[string]uint64{`{}`: 15, `{"$natural":-1}`: 15, `{"n":1}`: 300} {
+		for _, optimistic := range []bool{false, true} {
+			q := api.FindRequest{Collection: "log", Sort: routertest.Value(t, sort), Limit: 5, NoCursor: optimistic}
+			docs, page, err := c.Find(t.Context(), "n1", &q)
+			if err != nil || len(docs) != 5 || page.Cost.Docs > most {
+				t.Errorf("sort %s: %d documents after reading %d (at most %d): %v", sort, len(docs), page.Cost.Docs, most, err)
+			}
+		}
+	}
+}
+
+// A transaction sees its inserts last and its updates in place, and a write of one document takes the first match.
+func TestInsertionOrderInTransaction(t *testing.T) {
+	c := newOrderedCluster(t, 3, api.CollectionOptions{Order: api.OrderByInsertion})
+	c.insert(0, "9", "4", "7")
+	ctx, body := t.Context(), routertest.Body(t, routertest.M{"n": 4})
+	tx := c.session(1).Begin(session.Options{})
+	for _, id := range []string{"8", "9", "1"} {
+		if _, err := tx.Write(ctx, "log", api.WriteItem{Op: api.OpPut, ID: id, Body: body}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := []string{"9", "4", "7", "8", "1"}
+	if page, err := tx.Query(ctx, api.FindRequest{Collection: "log"}); err != nil || !slices.Equal(routertest.IdsOf(page.Docs), want) {
+		t.Fatalf("in the transaction: %v, %v", routertest.IdsOf(page.Docs), err)
+	}
+	if _, err := tx.Commit(ctx); err != nil {
+		t.Fatal(err)
+	}
+	c.expect(api.FindRequest{}, want)
+	remove := Statement{Collection: "log", Filter: routertest.Value(t, `{"n":4}`)}
+	if _, err := c.session(2).Execute(ctx, BatchOptions{}, []Statement{remove}); err != nil {
+		t.Fatal(err)
+	}
+	c.expect(api.FindRequest{}, want[1:])
+
+	// The first document is a dependency, although its ID is not the lowest.
+	tx = c.session(1).Begin(session.Options{})
+	if _, err := tx.Query(ctx, api.FindRequest{Collection: "log", Limit: 1}); err != nil {
+		t.Fatal(err)
+	}
+	c.One("n1", "log", api.WriteItem{Op: api.OpDelete, ID: "4"})
+	if _, err := tx.Write(ctx, "log", api.WriteItem{Op: api.OpPut, ID: "2", Body: body}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tx.Commit(ctx); api.CodeOf(err) != api.CodeTxnConflict {
+		t.Errorf("the commit after its first document was deleted: %v", err)
+	}
+}
+
+func TestDefaultOrder(t *testing.T) {
+	c := newOrderedCluster(t, 1, api.CollectionOptions{})
+	if err := c.Serve("n1", api.KindSettings, &api.SettingsRequest{Settings: api.Settings{Order: api.OrderByInsertion}, RequestID: c.RequestID()}, new(api.Settings)); err != nil {
+		t.Fatal(err)
+	}
+	c.Put("n1", "implicit", "a", routertest.M{})
+	c.alter(api.AlterRequest{Name: "log", Action: api.AlterCreate})
+	c.alter(api.AlterRequest{Name: "byID", Action: api.AlterCreate, Options: api.CollectionOptions{Order: api.OrderByID}})
+	for name, want := range map[string]bool{"log": false, "implicit": true, "byID": false} {
+		reply, e := c.session(0).Describe(t.Context(), &api.DescribeRequest{Name: name, Indexes: true})
+		if e != nil || reply.Descriptors[0].Collection.Options.InsertionOrder() != want || len(reply.Descriptors[0].Indexes) > 0 {
+			t.Errorf("%s: %+v, %v", name, reply, e)
+		}
+	}
+	for _, id := range []string{"3", "1", "2"} {
+		c.insert(0, id)
+	}
+	c.expect(api.FindRequest{Sort: routertest.Value(t, `{"$natural":-1}`)}, []string{"3", "2", "1"})
+	c.alter(api.AlterRequest{Name: "log", Action: api.AlterOptions, Options: api.CollectionOptions{Order: api.OrderByInsertion}})
+	c.expect(api.FindRequest{}, []string{"3", "1", "2"})
+	if _, e := c.session(0).Alter(t.Context(), &api.AlterRequest{Name: "log", Action: api.AlterDropIndex, Index: api.IndexInfo{Spec: api.IndexSpec{Name: api.Natural}}}); e == nil || e.Code != api.CodeIndexNotFound {
+		t.Errorf("dropping the index of the order: %v", e)
+	}
+}
+
+// Concurrent writers on all nodes evict exactly the oldest documents, and a tail returns each one once, in order.
+func TestCappedAndTail(t *testing.T) {
+	for _, groups := range []int{1, 3} {
+		const writers, each, kept = 3, 40, 25
+		c := newOrderedCluster(t, groups, api.CollectionOptions{CappedBytes: 1 << 20, CappedDocuments: kept})
+		c.alter(api.AlterRequest{Name: "all", Action: api.AlterCreate, Options: api.CollectionOptions{Order: api.OrderByInsertion}})
+		var wg sync.WaitGroup
+		for w := range writers {
+			wg.Go(func() {
+				for i := 0; i < each; i += 4 {
+					err := session.Transact(t.Context(), &backend{s: c.session(w)}, session.Options{}, func(tx *session.Tx) (err error) {
+						for j := 0; j < 8 && err == nil; j++ {
+							_, err = tx.Write(t.Context(), []string{"log", "all"}[j/4], api.WriteItem{Op: api.OpInsert, ID: fmt.Sprint(w, "-", i+j%4), Body: routertest.Body(t, routertest.M{})})
+						}
+						return err
+					})
+					if err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		var tailed []string
+		for q := (api.FindRequest{Collection: "all", Tail: true, MaxDocs: 7}); len(tailed) < writers*each && !t.Failed(); {
+			page, err := c.session(len(tailed)).FindPage(t.Context(), &q)
+			if err != nil {
+				t.Fatal(err)
+			}
+			tailed, q.Cursor = append(tailed, routertest.IdsOf(page.Docs)...), page.Cursor
+		}
+		wg.Wait()
+		if all, _, _ := c.All(t, &api.FindRequest{Collection: "all"}); !slices.Equal(tailed, all) {
+			t.Fatalf("%d groups: the tail has\n%v\nand the collection\n%v", groups, tailed, all)
+		}
+		if left, _, _ := c.All(t, &api.FindRequest{Collection: "log"}); len(left) != kept {
+			t.Fatalf("%d groups: %d documents are left", groups, len(left))
+		}
+
+		page, err := c.session(0).FindPage(t.Context(), &api.FindRequest{Collection: "log", Tail: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		more := shuffledIDs(rand.New(rand.NewPCG(5, 6)), kept+1)
+		c.insert(1, more...)
+		c.expect(api.FindRequest{}, more[1:])
+		if _, err := c.session(0).FindPage(t.Context(), &api.FindRequest{Collection: "log", Tail: true, Cursor: page.Cursor}); api.CodeOf(err) != api.CodeHistoryExpired {
+			t.Errorf("a tail that would skip an evicted document: %v", err)
+		}
+	}
+}
