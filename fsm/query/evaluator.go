@@ -2,6 +2,7 @@ package query
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"time"
 
@@ -183,6 +184,10 @@ func (e *evaluator) call(x *expr) (doc.Raw, error) {
 		if arg != nil {
 			var err error
 			if v, err = e.run(arg); err != nil {
+				if e.err == nil && len(e.args) > first && nullish(e.args[first]) && x.op != nil && slices.Contains(decidedByNull, x.op.name) {
+					e.args = e.args[:first]
+					return null, nil
+				}
 				return nil, err
 			}
 		}
@@ -218,6 +223,13 @@ func (e *evaluator) call(x *expr) (doc.Raw, error) {
 	}
 	e.args = e.args[:first]
 	return v, err
+}
+
+// decidedByNull are the operators whose other arguments MongoDB does not evaluate if the first one is null, so
+// that they cannot fail.
+var decidedByNull = []string{
+	"$add", "$multiply", "$bitAnd", "$bitOr", "$bitXor", "$concat", "$concatArrays", "$setUnion", "$setIntersection",
+	"$indexOfArray", "$indexOfBytes", "$indexOfCP", "$dateAdd", "$dateSubtract", "$dateDiff", "$dateTrunc",
 }
 
 // checkString refuses a string that no document can hold.

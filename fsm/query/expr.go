@@ -327,7 +327,7 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 		return x, err
 	}
 	x.op, x.at = op, at
-	if name == "$setUnion" || name == "$setIntersection" { // MongoDB evaluates their constants last
+	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor"}, name) { // MongoDB evaluates their constants last
 		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
 	}
 	if op.varies {

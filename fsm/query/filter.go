@@ -290,6 +290,9 @@ func (p *parser) plain(at *place, where path, v doc.Raw) (*node, error) {
 	return p.comparison(at, where, opEq, "$eq", v)
 }
 
+// IsOperators reports whether a filter would take a value for a document of operators.
+func IsOperators(v doc.Raw) bool { return isOperators(v, false) }
+
 // isOperators says whether a value is a document of operators. A reference of
 // MongoDB ({"$ref": …, "$id": …}) is a value; loose: also with $id alone.
 func isOperators(v doc.Raw, loose bool) bool {

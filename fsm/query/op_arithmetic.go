@@ -551,20 +551,17 @@ func opRound(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 
 func bitwise(start int64, f func(a, b int64) int64) func(*evaluator, *expr, []doc.Raw) (doc.Raw, error) {
 	return func(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-		total, widest, empty := start, widthInt, false
+		total, widest := start, widthInt
 		for _, v := range args {
 			n, ok := numberOf(v)
 			switch {
 			case nullish(v):
-				empty = true
+				return null, nil
 			case !ok || n.width > widthLong:
 				return nil, x.at.failed(codeTypeMismatch, "%s takes ints, not %s", x.op.name, v.Kind().Phrase())
 			default:
 				total, widest = f(total, n.i), max(widest, n.width)
 			}
-		}
-		if empty {
-			return null, nil
 		}
 		return e.whole(total, widest), nil
 	}

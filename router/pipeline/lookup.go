@@ -497,7 +497,7 @@ func eachForeign(v doc.Raw, path []string, fn func(doc.Raw)) {
 func (j *joining) equal(values []doc.Raw) doc.Raw {
 	var plain, either []doc.Raw
 	for _, v := range values {
-		if v.Kind() == doc.KindRegex { // $in would take it for a pattern
+		if v.Kind() == doc.KindRegex || v.Kind() == doc.KindMap && query.IsOperators(v) { // $in would not take it for a value
 			either = append(either, object(j.path, object("$eq", v)))
 		} else {
 			plain = append(plain, v)

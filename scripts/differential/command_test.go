@@ -12,6 +12,7 @@ type operation struct {
 	writes    bool
 	multi     bool // it may write several documents
 	unordered bool
+	arguments []bson.D // commands that evaluate each part of its expression
 	open      leniency // what comparisons may ignore besides the usual
 }
 
@@ -30,7 +31,12 @@ func (g *generator) operation() (op operation) {
 	default:
 		return g.write()
 	}
-	op.command = g.collate(op.command)
+	if collation := g.collate(d()); len(collation) > 0 {
+		op.command = append(op.command, collation...)
+		for i := range op.arguments {
+			op.arguments[i] = append(op.arguments[i], collation...)
+		}
+	}
 	return op
 }
 
@@ -43,7 +49,7 @@ func (g *generator) find() operation {
 	if op.command = g.maybe(op.command, 50, "projection", g.projection(true)); g.chance(60) {
 		op.command = g.maybe(with(op.command, "sort", g.sort()), 30, "skip", int32(g.IntN(4)), "limit", int32(1+g.IntN(6)))
 	} else if op.unordered = !g.ordered; g.ordered {
-		op.command = g.maybe(op.command, 30, "skip", int32(g.IntN(4)), "limit", int32(1+g.IntN(6)), "sort", d(pick(g, "$natural", "i"), g.direction()))
+		op.command = g.maybe(op.command, 30, "skip", int32(g.IntN(4)), "limit", int32(1+g.IntN(6)), "sort", d("$natural", g.direction()))
 	}
 	if len(g.indexes) > 0 && g.chance(10) {
 		x := pick(g, g.indexes...)
@@ -84,6 +90,7 @@ func (g *generator) pipeline(stages ...any) bson.D {
 // evaluation computes an expression for one document, so that an error is that of both servers.
 func (g *generator) evaluation() (op operation) {
 	var x any
+	g.parts = nil
 	switch n := g.IntN(100); {
 	case n < 4:
 		x, op.open = g.unorderedSet(), equalValues|setOrder
@@ -95,7 +102,11 @@ func (g *generator) evaluation() (op operation) {
 	if len(g.documents) == 0 { // the servers differ in the constants that they evaluate in advance
 		return g.find()
 	}
-	op.command = g.pipeline(d("$match", d("_id", pick(g, g.documents...).Document().Lookup("_id"))), d("$project", d("set", x)))
+	match := d("$match", d("_id", pick(g, g.documents...).Document().Lookup("_id")))
+	op.command = g.pipeline(match, d("$project", d("set", x)))
+	for _, part := range g.parts {
+		op.arguments = append(op.arguments, g.pipeline(match, d("$project", d("set", a(part)))))
+	}
 	return op
 }
 
@@ -139,7 +150,7 @@ func (g *generator) aggregate() operation {
 		n := int32(2 + g.IntN(2))
 		stages = append(stages, d("$group", d("_id", d("$type", "$"+path()), "v", pick(g, d(pick(g, "$push", "$first", "$last"), g.total()),
 			d(pick(g, "$firstN", "$lastN"), d("input", g.total(), "n", n)),
-			d(pick(g, "$topN", "$bottomN"), d("output", g.total(), "n", n, "sortBy", d("r.$ref", g.direction(), "_id", g.direction())))))))
+			d(pick(g, "$topN", "$bottomN"), d("output", g.total(), "n", n, "sortBy", d(pick(g, "i", "s"), g.direction(), "_id", g.direction())))))))
 	case 7, 8:
 		join := d("from", g.other, "localField", path(), "foreignField", pick(g, "_id", "i", "s", "a", "x", "r.$id", "l.p"), "as", "set")
 		stages, op.open = append(stages, d("$lookup", join), d("$project", d("set", "$set._id"))), setOrder

@@ -1,6 +1,7 @@
 package differential
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -94,10 +95,11 @@ func (r *round) play(seed uint64, operations int) {
 	if r.collated = r.chance(15); r.collated {
 		create = with(create, "collation", r.collation())
 	}
-	r.prepare(create)
+	r.ordered = r.chance(25)
+	must(0, errors.Join(r.ours.run(with(create, "insertionOrder", r.ordered)).err(), r.theirs.run(create).err()))
 	r.prepare(d("insert", r.other, "documents", r.list(12, 12, func() any { return r.document(r.newID()) })))
 	r.ids = 0
-	size := pick(r.generator, 12, 12, 25, 60)
+	size := pick(r.generator, 8, 12, 12, 20, 50)
 	r.prepare(d("insert", r.collection, "documents", r.list(size, size, func() any { return r.document(r.newID()) })))
 	for i := range r.IntN(4) {
 		x := r.index("x" + strconv.Itoa(i))
@@ -146,13 +148,16 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 		ignored, agree = compare(op, ours, r.theirs.run(unoptimized(op.command)))
 		ignored |= mongoPlan
 	}
+	if !agree && (ours.code != 0) != (theirs.code != 0) && slices.ContainsFunc(op.arguments, r.bothReject) {
+		ignored, agree = unusedError, true
+	}
 	if !agree {
 		difference = describe(op, ours, theirs)
 	} else if theirs.code != 0 {
 		r.tally.add("operations that both servers reject")
 	}
-	if !op.writes {
-		return ignored, difference
+	if !op.writes || agree && !op.multi && ours.code != 0 && theirs.code != 0 || agree && ours.matchedNone() {
+		return ignored, difference // a change would show after the next write
 	}
 	failed := theirs.code != 0
 	ours, theirs = r.both(r.readAll())
@@ -161,6 +166,8 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	more, agree := compare(contents, ours, theirs)
 	switch r.documents = theirs.values; {
 	case difference != "":
+	case ignored == twoArrays:
+		r.load(r.documents)
 	case !agree && op.multi && failed:
 		more = partialWrite
 		r.load(r.documents)
@@ -172,6 +179,11 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	return ignored | more, difference
 }
 
+func (r *round) bothReject(command bson.D) bool {
+	ours, theirs := r.both(command)
+	return ours.code != 0 && theirs.code != 0
+}
+
 // unoptimized returns a command that MongoDB runs as a collection scan, and stage by stage.
 func unoptimized(command bson.D) bson.D {
 	if command[0].Key == "aggregate" {
@@ -180,6 +192,9 @@ func unoptimized(command bson.D) bson.D {
 			stages = append(stages, d("$_internalInhibitOptimization", d()), stage)
 		}
 		command = with(command, "pipeline", stages)
+	}
+	if slices.ContainsFunc(command, func(e bson.E) bool { return e.Key == "sort" && e.Value.(bson.D)[0].Key == "$natural" }) {
+		return command
 	}
 	return with(command, "hint", d("$natural", int32(1)))
 }

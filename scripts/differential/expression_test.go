@@ -2,6 +2,7 @@ package differential
 
 import (
 	"strings"
+	"unicode"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 )
@@ -98,7 +99,11 @@ func (g *generator) expression(kind byte, depth int) any {
 	parts := strings.Fields(pick(g, signatures[kind]...))
 	list, named := a(), d()
 	for _, part := range parts[1:] {
-		value := g.expression(part[len(part)-1], pick(g, 0, 0, depth-1))
+		below := pick(g, 0, 0, depth-1)
+		value := g.expression(part[len(part)-1], below)
+		if below > 0 && unicode.IsUpper(rune(part[len(part)-1])) {
+			g.parts = append(g.parts, value)
+		}
 		if name, _, ok := strings.Cut(part, ":"); !ok {
 			list = append(list, value)
 		} else if name, optional := strings.CutSuffix(name, "?"); !optional || g.chance(50) {

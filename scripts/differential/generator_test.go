@@ -37,6 +37,7 @@ type generator struct {
 	collection, other string
 	indexes           []bson.D        // that both servers have
 	documents         []bson.RawValue // of the collection, in MongoDB's natural order
+	parts             []any           // the operators that are arguments within the last expression
 	ids               int             // IDs below this one have been used
 	collated          bool            // the collection has a default collation
 	ordered           bool            // unsorted results are in insertion order

@@ -46,14 +46,17 @@ func start(t *testing.T, cmd *exec.Cmd, ready *regexp.Regexp) (match []string) {
 }
 
 func startIDB(t *testing.T, program string) (address string) {
-	return start(t, exec.Command(program, "dev", "--port", "0"), regexp.MustCompile(`mongodb://([^/\s]+)`))[1]
+	cmd := exec.Command(program, "dev", "--port", "0")
+	cmd.Env = append(os.Environ(), "GOGC=400")
+	return start(t, cmd, regexp.MustCompile(`mongodb://([^/\s]+)`))[1]
 }
 
 func startMongod(t *testing.T, program string) (address string) {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	l.Close()
 	port := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
-	cmd := exec.Command(program, "--dbpath", t.TempDir(), "--port", port, "--bind_ip", "127.0.0.1", "--nounixsocket", "--quiet", "--wiredTigerCacheSizeGB", "0.25")
+	cmd := exec.Command(program, "--dbpath", t.TempDir(), "--port", port, "--bind_ip", "127.0.0.1", "--nounixsocket", "--quiet",
+		"--setParameter", "diagnosticDataCollectionEnabled=false", "--wiredTigerCacheSizeGB", "0.25")
 	start(t, cmd, regexp.MustCompile(`Waiting for connections`))
 	return l.Addr().String()
 }
@@ -113,6 +116,18 @@ func (c conn) receive() (r result) {
 func (c conn) run(command bson.D) result {
 	c.send(command)
 	return c.receive()
+}
+
+// matchedNone reports whether the result is that of a write with n: 0.
+func (r result) matchedNone() bool {
+	if len(r.values) == 0 {
+		return false
+	}
+	n := r.values[0]
+	if summary, ok := n.DocumentOK(); ok { // of findAndModify
+		n = summary.Lookup("n")
+	}
+	return n.AsInt64() == 0
 }
 
 func (r result) err() error {

@@ -11,7 +11,7 @@ import (
 // shrink removes documents, their fields and parts of the command as long as a difference remains, and describes
 // what is left.
 func (r *round) shrink(op operation, documents []bson.RawValue, difference string) string {
-	attempts := 60
+	attempts := 40
 	differs := func(command bson.D, candidate []bson.RawValue) bool {
 		if attempts--; attempts < 0 {
 			return false
@@ -38,9 +38,9 @@ func (r *round) shrink(op operation, documents []bson.RawValue, difference strin
 	for _, v := range documents {
 		relevant = append(relevant, namedFields(v, show(op.command)))
 	}
-	attempts = 40
+	attempts = 25
 	differs(op.command, relevant)
-	for i := 0; attempts > 0; i++ {
+	for i := 0; attempts > 0 && op.arguments == nil; i++ { // an expression is small, and needs its arguments
 		if all := simpler(op.command, 0); i >= len(all) {
 			break
 		} else if differs(all[i].(bson.D), documents) {

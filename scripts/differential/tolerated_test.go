@@ -25,6 +25,9 @@ const (
 	lastDigits
 	fieldOrder
 	errorCode
+	unchanged
+	unusedError
+	twoArrays
 	partialWrite
 	mongoPlan
 )
@@ -37,6 +40,9 @@ var tolerated = map[leniency]string{
 	lastDigits:   "can differ in the last digits",
 	fieldOrder:   "The position of a field that an upsert",
 	errorCode:    "and so do some error codes",
+	unchanged:    "An update that leaves a document unchanged is not counted as modified",
+	unusedError:  "If an argument of an expression fails, but the result does not depend on it",
+	twoArrays:    "A compound index accepts a document with two different arrays",
 	partialWrite: "A multi-document update that fails",
 	mongoPlan:    "MongoDB's own result depends on the index",
 }
@@ -53,9 +59,11 @@ func TestToleratedDifferencesAreDocumented(t *testing.T) {
 // compare reports whether two results agree, and what it had to ignore for that.
 func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) {
 	if ours.code != 0 || theirs.code != 0 {
-		const internalError, unknownError = 1, 8
+		const internalError, unknownError, parallelArrays = 1, 8, 171
 		if ours.code == theirs.code {
 			return 0, true
+		} else if theirs.code == parallelArrays {
+			return twoArrays, true
 		}
 		return errorCode, theirs.code != 0 && !slices.Contains([]int{0, internalError, unknownError}, ours.code)
 	}
@@ -76,9 +84,10 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 		return 0, true
 	}
 	if !equal(allowed) {
-		// MongoDB also counts a document as modified if arithmetic turns 0 into -0, or NaN into NaN.
+		// MongoDB also counts a document as modified if an array was sorted already, or if arithmetic turns 0 into -0
+		// or NaN into NaN.
 		if x, y := ours.values, theirs.values; op.command != nil && op.command[0].Key == "update" && len(x) == 2 && len(y) == 2 && x[0].Equal(y[0]) {
-			return negativeZero, x[1].AsInt64() < y[1].AsInt64() && arithmetic.MatchString(show(op.command))
+			return unchanged, x[1].AsInt64() < y[1].AsInt64() && countedAnyway.MatchString(show(op.command))
 		}
 		return 0, false
 	}
@@ -90,7 +99,7 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 	return allowed, true
 }
 
-var arithmetic = regexp.MustCompile(`\$(inc|mul):`)
+var countedAnyway = regexp.MustCompile(`\$(inc|mul|sort):`)
 
 func texts(values []bson.RawValue, l leniency) []string {
 	all := make([]string, len(values))

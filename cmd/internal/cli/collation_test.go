@@ -38,6 +38,7 @@ func TestDBRefPaths(t *testing.T) {
 		pipeline(`{"$lookup":{"from":"to","localField":"l.$id","foreignField":"_id","as":"x"}},{"$project":{"x":1}}`), `[{"_id":1,"x":[{"_id":5}]},{"_id":2,"x":[]}]`,
 		pipeline(`{"$lookup":{"from":"c","localField":"l.$id","foreignField":"r.$id","as":"x"}},{"$project":{"x":"$x._id"}}`), `[{"_id":1,"x":[2]},`,
 		pipeline(`{"$lookup":{"from":"c","let":{"v":"$r.$id"},"pipeline":[{"$match":{"$expr":{"$eq":["$r.$id","$$v"]}}}],"as":"x"}},{"$project":{"x":"$x._id"}}`), `[{"_id":1,"x":[1]},{"_id":2,"x":[2]}]`,
+		pipeline(`{"$project":{"r.$id":1}},{"$lookup":{"from":"c","localField":"r","foreignField":"r","as":"x"}}`), `{"_id":1,"r":{"$id":7},"x":[]}`,
 		pipeline(`{"$group":{"_id":"$r.$ref","sum":{"$sum":"$r.$id"}}}`), `[{"_id":"to","sum":12}]`,
 		pipeline(`{"$limit":1},{"$project":{"x":{"$map":{"input":"$l","in":"$$this.$id"}}}}`), `[{"_id":1,"x":[5]}]`,
 		pipeline(`{"$project":{"x":"$r.$other"}}`), `"code":16410`,
@@ -152,7 +153,7 @@ func TestTimeSeries(t *testing.T) {
 		`{"find":"system.buckets.s"}`, `has no buckets`,
 	)
 	r.says(r.exits(exitConflict, `put shop.s a {}`), `needs a date in the field "t"`)
-	r.says(r.run("index list shop.s"), "--ttl 7s")
+	r.says(r.run("index list shop.s"), "--expire-after 7s")
 	r.run("backup create %s/b", dir)
 	r.run("export --folder %s/e --format bson shop.s", dir)
 	for _, restore := range []string{"backup restore %s/b --collection shop.s", "import --folder %s/e"} {

@@ -215,6 +215,26 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.idb(exitNotFound, []string{"schema", "get", m.target.Name() + ".c"}, "has no schema")
 	})
 
+	t.Run("a default collation and a time series", func(t *testing.T) {
+		m := begin(t)
+		caseless := &options.Collation{Locale: "en", Strength: 2}
+		m.must(nil, m.source.CreateCollection(ctx, "c", options.CreateCollection().SetCollation(caseless)))
+		m.must(nil, m.source.CreateCollection(ctx, "series", options.CreateCollection().SetExpireAfterSeconds(3600).SetTimeSeriesOptions(options.TimeSeries().SetTimeField("at").SetMetaField("m"))))
+		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "a", "s", "x")))
+		for n := range int64(2) { // no event tells of the second measurement
+			m.must(m.source.Collection("series").InsertOne(ctx, bsonOf("at", time.Now(), "m", n)))
+			m.once(exitOK)
+			if got, err := m.target.Collection("series").CountDocuments(ctx, bsonOf()); got != n+1 {
+				t.Errorf("%d measurements (%v), want %d", got, err, n+1)
+			}
+		}
+		m.must(nil, m.target.Collection("c").FindOne(ctx, bsonOf("_id", "A", "s", "X")).Err())
+		listed, err := m.target.ListCollectionNames(ctx, bsonOf("type", "timeseries", "options.expireAfterSeconds", 3600))
+		if m.must(nil, err); len(listed) != 1 {
+			t.Errorf("time series with a TTL: %v", listed)
+		}
+	})
+
 	if program == "" {
 		return
 	}
