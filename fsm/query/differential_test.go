@@ -28,11 +28,15 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$filter":{"input":"$empty","cond":true,"limit":{"$size":"$empty"}}}`, `[]`},
 		{`{"$concatArrays":["$none",{"$range":[0,"$none"]}]}`, `null`},
 		{`{"$dateAdd":{"startDate":"$none","unit":"day","amount":{"$size":"$none"}}}`, `null`},
+		{`{"$concatArrays":[{"$range":["$none",{"$size":"$none"}]}]}`, ``},
 	} {
 		var got doc.Raw
 		x, err := ParseExpression(parse(tc[0]), Options{})
 		if err == nil {
 			got, err = x.Eval(body, doc.Meta{})
+		}
+		if tc[1] == "" && err != nil {
+			continue
 		}
 		if err != nil || doc.CompareOrdered(got, parse(tc[1])) != 0 {
 			t.Errorf("%s is %s (%v), want %s", tc[0], got, err, tc[1])

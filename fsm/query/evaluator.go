@@ -179,12 +179,12 @@ func (e *evaluator) call(x *expr) (doc.Raw, error) {
 		return x.op.lazy(e, x)
 	}
 	first, size := len(e.args), 0
-	for _, arg := range x.args {
+	for i, arg := range x.args {
 		var v doc.Raw
 		if arg != nil {
 			var err error
 			if v, err = e.run(arg); err != nil {
-				if e.err == nil && len(e.args) > first && nullish(e.args[first]) && x.op != nil && slices.Contains(decidedByNull, x.op.name) {
+				if e.err == nil && i > 0 && nullish(e.args[first]) && x.op != nil && slices.Contains(decidedByNull, x.op.name) {
 					e.args = e.args[:first]
 					return null, nil
 				}
