@@ -250,3 +250,6 @@ func (m *Machine) learn(c placement.CollectionID, x *groupIndex, most int) (read
 
 // PlanStats count what the group's cache of plans did.
 func (m *Machine) PlanStats() plan.CacheStats { return m.stats.plans.Stats() }
+
+// Plans returns the replica's plan cache.
+func (m *Machine) Plans() *plan.Cache { return &m.stats.plans }

@@ -1,6 +1,9 @@
 package plan
 
-import "sync"
+import (
+	"maps"
+	"sync"
+)
 
 // Cache remembers by the shape of a query (query.Shape) which indexes served it best. The next
 // query of this shape is planned with these alone, or with none. Its values still count, by the
@@ -19,8 +22,9 @@ type Cache struct {
 }
 
 type remembered struct {
-	indexes []uint32
-	micros  float64
+	collection uint32
+	indexes    []uint32
+	micros     float64
 }
 
 const (
@@ -61,7 +65,7 @@ func (c *Cache) Choose(shape uint64, q Question, indexes []Index) Plan {
 		}
 	}
 	p := Choose(q, indexes)
-	now := remembered{indexes: []uint32{}, micros: p.Cost.Micros} // none is not nil, which would mean all
+	now := remembered{collection: q.Collection, indexes: []uint32{}, micros: p.Cost.Micros} // none is not nil, which would mean all
 	for i := range p.Walks {
 		now.indexes = append(now.indexes, p.Walks[i].Index.Number)
 	}
@@ -99,6 +103,32 @@ func (c *Cache) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.known = nil
+}
+
+// Entry is a cached plan.
+type Entry struct {
+	Shape   uint64
+	Indexes []uint32 // none: a collection scan
+	Micros  float64
+}
+
+// Entries returns the cached plans of a collection, in no order.
+func (c *Cache) Entries(collection uint32) (all []Entry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for shape, known := range c.known {
+		if known.collection == collection {
+			all = append(all, Entry{shape, known.indexes, known.micros})
+		}
+	}
+	return all
+}
+
+// Clear removes the cached plans of a collection. Lessons stay, as after Forget.
+func (c *Cache) Clear(collection uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.known, func(_ uint64, known remembered) bool { return known.collection == collection })
 }
 
 // Stats says what the cache did.

@@ -102,6 +102,8 @@ type Question struct {
 	Explain bool
 	// Narrow forbids dense walks: a transaction depends on the keys that it reads.
 	Narrow bool
+	// Collection is the ID under which a Cache lists the plan.
+	Collection uint32
 }
 
 const (

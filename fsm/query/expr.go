@@ -187,6 +187,21 @@ func (p *parser) object(at *place, v doc.Raw, depth int) (*expr, error) {
 	return x, nil
 }
 
+// clusterTime returns $$CLUSTER_TIME, or a field below it: the last timestamp in the millisecond of $$NOW,
+// in the form in which the MongoDB port reports operation times.
+func (p *parser) clusterTime(at *place, deeper bool) (*expr, error) {
+	switch {
+	case p.Deterministic:
+		return nil, at.notLive("$$CLUSTER_TIME changes without a write (pass the time as a value)")
+	case p.Now.IsZero():
+		return nil, at.bad(10071200, "$$CLUSTER_TIME is not known here")
+	case deeper:
+		return constant(nil), nil
+	}
+	millis := uint32(p.Now.Nanosecond() / 1e6)
+	return constant(doc.AppendMongoTime(nil, doc.MongoTime{Seconds: uint32(p.Now.Unix()), Counter: millis<<16 | 0xffff})), nil
+}
+
 // reference reads "$field.path" or "$$variable.path".
 func (p *parser) reference(at *place, text string) (*expr, error) {
 	x := &expr{shape: shapeField, at: at}
@@ -215,7 +230,7 @@ func (p *parser) reference(at *place, text string) (*expr, error) {
 				return x, nil
 			}
 			if name == "CLUSTER_TIME" {
-				return nil, at.bad(10071200, "$$CLUSTER_TIME is not known here")
+				return p.clusterTime(at, deeper)
 			}
 			return nil, at.bad(17276, "the variable $$%s is not defined", clip(name))
 		}

@@ -219,6 +219,7 @@ func (x *execution) planWithIndexes() error {
 		var lesson uint64
 		x.shape, lesson = q.shapes(x.filter)
 		x.cache, x.documents = x.storage.Plans(), question.Documents
+		question.Collection = uint32(q.In.Collection)
 		x.Plan = x.cache.Choose(x.shape, question, indexes)
 		x.applyLessons(lesson, &question, indexes)
 	} else if all := plan.Plans(question, indexes); len(all) > 0 {

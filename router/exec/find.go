@@ -162,6 +162,7 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		f.access, e = f.allowedAccess()
 	}
 	if e == nil {
+		f.filterIndexes(ctx)
 		e = f.checkLevel()
 	}
 	if e == nil {

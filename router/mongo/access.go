@@ -92,18 +92,3 @@ func (c *call) auditDenial(err error) {
 	rec.Collection, _ = c.target() // some commands have none
 	c.s.o.Logins.Denied(c.conn.who.User, c.conn.at, "mongodb", rec)
 }
-
-// killSessions closes a user's cursors of one session, or of all sessions if the key is empty.
-func (cs *cursors) killSessions(user, key string) {
-	var ids []int64
-	cs.mu.Lock()
-	for id, c := range cs.all {
-		if c.session != "" && (key == "" || c.session == key) {
-			ids = append(ids, id)
-		}
-	}
-	cs.mu.Unlock()
-	for _, id := range ids {
-		cs.kill(id, user)
-	}
-}

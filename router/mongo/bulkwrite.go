@@ -2,7 +2,6 @@ package mongo
 
 import (
 	"context"
-	"strings"
 
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine"
@@ -39,7 +38,10 @@ func runBulkWrite(ctx context.Context, c *call, r *reply) error {
 		if err != nil {
 			return err
 		}
-		db, name, _ := strings.Cut(f.text("ns"), ".")
+		db, name, err := splitNamespace(f.text("ns"))
+		if err != nil {
+			return err
+		}
 		space := bulkNamespace{call: *c}
 		space.db, space.list = db, []field{{"insert", doc.AppendString(nil, name)}}
 		spaces = append(spaces, space)
@@ -111,6 +113,12 @@ func (c *call) bulkStatement(ctx context.Context, index int, raw doc.Raw, spaces
 	}
 	f, err := fieldsOf("bulkWrite.ops", raw, bulkShapes[kind])
 	if err != nil {
+		return st, err
+	}
+	if hint := f.get("hint"); hint != nil && hint.Kind() != doc.KindString && hint.Kind() != doc.KindMap {
+		return st, refuse(codeFailedToParse, "Hint must be a string or an object")
+	}
+	if err := checkUpdate(f.get("updateMods")); err != nil {
 		return st, err
 	}
 	n := f.number(kind)

@@ -1,6 +1,7 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -34,7 +35,7 @@ func init() {
 		run:    runListCollections,
 	})
 	register("listDatabases", command{
-		fields: shapes{"listDatabases": anything, "filter": object, "nameOnly": flag, "authorizedDatabases": flag},
+		fields: shapes{"listDatabases": anything, "filter": object, "nameOnly": flag, "authorizedDatabases": boolean},
 		admin:  true, run: runListDatabases,
 	})
 }
@@ -116,7 +117,7 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 		return err
 	}
 	schema, err := c.schemaBody(doc.EmptyMap())
-	if err != nil {
+	if err = cmp.Or(err, c.checkLayout()); err != nil {
 		return err
 	}
 	if text, _ := c.list[0].value.Str(); strings.HasPrefix(text, "system.") {
@@ -283,6 +284,27 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 	if err != nil {
 		return err
 	}
+	all, err := c.listings(ctx, list)
+	if err != nil {
+		return err
+	}
+	var docs []doc.Raw
+	for _, v := range all {
+		raw, err := doc.Form2.Marshal(v)
+		if err != nil {
+			return err
+		}
+		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
+			return err
+		} else if ok {
+			docs = append(docs, raw)
+		}
+	}
+	return c.answer(ctx, r, c.db+".$cmd.listCollections", pipeline.List(docs), most, false)
+}
+
+// listings returns what listCollections shows of the collections and views that the user may see.
+func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Ordered, error) {
 	list = slices.DeleteFunc(list, func(d api.Descriptor) bool { return !c.scope.UsesDatabaseOf(d.Collection.Name) })
 	var all []doc.Ordered
 	var views []*api.View
@@ -297,7 +319,7 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 			if d[1].Value = "timeseries"; !c.flag("nameOnly") {
 				options, err := c.seriesOptions(ctx, one.Collection.Name)
 				if err != nil {
-					return err
+					return nil, err
 				}
 				d = append(d, doc.E{Name: "options", Value: options}, doc.E{Name: "info", Value: doc.D{"readOnly": false}})
 			}
@@ -318,19 +340,7 @@ func runListCollections(ctx context.Context, c *call, r *reply) error {
 		}
 		all = append(all, d)
 	}
-	var docs []doc.Raw
-	for _, v := range all {
-		raw, err := doc.Form2.Marshal(v)
-		if err != nil {
-			return err
-		}
-		if ok, err := filter.Match(raw, doc.Meta{}); err != nil {
-			return err
-		} else if ok {
-			docs = append(docs, raw)
-		}
-	}
-	return c.answer(ctx, r, c.db+".$cmd.listCollections", pipeline.List(docs), most, false)
+	return all, nil
 }
 
 func runListDatabases(ctx context.Context, c *call, r *reply) error {

@@ -95,10 +95,10 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 	switch {
 	case f.has("name") == f.has("keyPattern"):
 		return nil, refuse(codeInvalidOptions, "Must specify either index name or key pattern, and not both")
-	case !f.named("hidden") && !f.named("expireAfterSeconds") && !f.named("unique") && !f.named("prepareUnique"):
+	case !f.has("hidden") && !f.has("expireAfterSeconds") && !f.has("unique") && !f.has("prepareUnique"):
 		return nil, refuse(codeInvalidOptions, "no expireAfterSeconds, hidden, unique, or prepareUnique field")
-	case f.has("unique") || f.has("prepareUnique"):
-		return nil, refuse(codeNotSupported, "collMod: an index cannot become unique (drop it, and create a unique one)")
+	case f.has("unique") && !f.flag("unique"):
+		return nil, refuse(codeBadValue, "collMod: an index cannot become non-unique (drop it, and create another one)")
 	}
 	var found []doc.Raw
 	for _, index := range have {
@@ -111,8 +111,12 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 		return nil, refuse(codeIndexNotFound, "cannot find index %s%s for ns %s", f.text("name"), shown(f.get("keyPattern")), collection)
 	case len(found) > 1:
 		return nil, refuse(codeAmbiguousIndex, "index keyPattern %s matches %d indexes, must use index name", shown(f.get("keyPattern")), len(found))
+	case indexName(found[0]) == "_id_" && f.has("expireAfterSeconds"):
+		return nil, refuse(codeInvalidOptions, "the _id field does not support TTL indexes")
 	case indexName(found[0]) == "_id_":
-		return nil, refuse(codeBadValue, "can't hide or expire the _id index")
+		return nil, refuse(codeBadValue, "can't hide the _id index")
+	case f.flag("prepareUnique") || f.flag("unique") && !truth(fieldOf(found[0], "unique")):
+		return nil, refuse(codeInvalidOptions, "collMod: an index cannot become unique (create a unique one under another name, then drop this one)")
 	}
 	return found[0], nil
 }
@@ -120,7 +124,7 @@ func modified(have []doc.Raw, collection string, f *fields) (doc.Raw, error) {
 // modifyIndex changes an index, and reports the old and the new values.
 func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) error {
 	f, err := fieldsOf("collMod.index", c.get("index"), shapes{
-		"name": text, "keyPattern": object, "hidden": anything, "expireAfterSeconds": anything, "unique": anything, "prepareUnique": anything,
+		"name": text, "keyPattern": object, "hidden": flag, "expireAfterSeconds": whole, "unique": flag, "prepareUnique": flag,
 	})
 	if err != nil {
 		return err
@@ -132,23 +136,22 @@ func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) err
 	for _, one := range f.list {
 		change := api.AlterRequest{Name: d.Collection.Name, Index: api.IndexInfo{Spec: api.IndexSpec{Name: catalog.IndexName(indexName(index))}}}
 		old, there := doc.Field(index, one.name)
-		seconds, valid := expiryOf(one.value)
+		seconds := min(wholeOf(one.value), maxExpiry)
 		switch v := one.value; {
-		case one.name == "hidden" && isNull(v):
-			return refuse(codeInvalidOptions, "the field 'hidden' must not be null")
-		case one.name == "hidden" && v.Kind() != doc.KindBool && !isNumber(v):
-			return refuse(codeTypeMismatch, "BSON field 'collMod.index.hidden' is the wrong type '%s', expected types '[bool, long, int, decimal, double']", typeName(v))
+		case isNull(v):
 		case one.name == "hidden" && truth(old) != truth(v):
 			change.Action, change.Index.Spec.Hidden = api.AlterHideIndex, truth(v)
 			r.bool("hidden_old", truth(old))
 			r.bool("hidden_new", truth(v))
 		case one.name != "expireAfterSeconds":
-		case !valid:
+		case seconds < 0 || seconds == 0 && isNotFinite(v): // for MongoDB NaN is 0, which deletes all documents
 			return refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
 		case indexKey(index).Len() != 1:
 			return refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
-		case !there || wholeOf(old) != seconds:
-			change.Action, change.Index.Spec.ExpireAfter = api.AlterExpireIndex, uint64(seconds)
+		default:
+			if !there || wholeOf(old) != seconds {
+				change.Action, change.Index.Spec.ExpireAfter = api.AlterExpireIndex, uint64(seconds)
+			}
 			if there {
 				r.int64("expireAfterSeconds_old", wholeOf(old))
 			}

@@ -1,10 +1,12 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -32,6 +34,9 @@ type call struct {
 	session session
 	at      hlc.Timestamp // at which the command reads; 0: the newest
 	reads   []string      // the collections that its cursor reads; an empty name stands for all
+
+	indexHints  map[string]doc.Raw // by collection, the indexes that its query settings allow; nil: all
+	filtersUsed *atomic.Bool       // set when an index filter applies to one of its queries; may be nil
 }
 
 // command is what there is under one name.
@@ -186,7 +191,10 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		ctx, err = c.engine.BypassValidation(ctx)
 	}
 	if err == nil {
-		err = cmd.run(ctx, c, r)
+		err = c.applySettings(ctx, c.flag("explain"))
+	}
+	if err == nil {
+		err = cmd.run(c.limitIndexes(ctx), c, r)
 	}
 	if err == nil {
 		c.token(r)
@@ -204,10 +212,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 
 // checkCommon checks what all commands have in common.
 func (c *call) checkCommon(cmd *command) error {
-	if err := c.checkReadConcern(cmd); err != nil {
-		return err
-	}
-	return c.checkWriteConcern(cmd)
+	return cmp.Or(c.checkAPIVersion(), c.checkReadConcern(cmd), c.checkWriteConcern(cmd))
 }
 
 // target is the name that the command's collection has here.

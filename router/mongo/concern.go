@@ -36,6 +36,13 @@ func (c *call) checkReadConcern(cmd *command) error {
 			return refuse(codeInvalidOptions, "Command %s does not support { readConcern: { level: \"%s\" } }", c.of, f.text("level"))
 		}
 	}
+	at, _ := f.get("atClusterTime").MongoTime()
+	switch after, ok := f.get("afterClusterTime").MongoTime(); {
+	case f.has("atClusterTime") && (f.text("level") != "snapshot" || at.Seconds == 0 || ok):
+		return refuse(codeInvalidOptions, "atClusterTime needs the level snapshot and a time after 0, and excludes afterClusterTime")
+	case ok && after == doc.MongoTime{}:
+		return refuse(codeInvalidOptions, "afterClusterTime cannot be a null timestamp")
+	}
 	return checkProvenance("readConcern", &f)
 }
 

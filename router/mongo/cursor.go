@@ -35,6 +35,8 @@ type cursor struct {
 	plain   bool                // a find without a transaction or a time limit, which may read ahead
 	request int                 // bytes of the command, which the source refers to
 
+	indexHints map[string]doc.Raw // of the command that opened it
+
 	// maxTimeMS limits the time of all batches together; spent is what they have taken.
 	limit, spent time.Duration
 
@@ -327,6 +329,7 @@ func (cs *cursors) close() {
 // will ask for it.
 func (c *call) answer(ctx context.Context, r *reply, ns string, from pipeline.Source, most int, single bool) error {
 	cur := &cursor{ns: ns, user: c.conn.who.User, reads: c.reads, scope: c.scope, session: c.session.key, txn: c.session.txn, lasts: c.flag("noCursorTimeout"), from: from, run: c.run, limit: c.limit}
+	cur.indexHints = c.indexHints
 	for _, f := range c.list {
 		cur.request += len(f.value)
 	}
@@ -372,6 +375,9 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	if v := c.get("getMore"); v.Kind() != doc.KindInt || v.IntBits() != 64 {
 		return refuse(codeTypeMismatch, "BSON field 'getMore.getMore' is the wrong type '%s', expected type 'long'", typeName(v))
 	}
+	if v := c.get("term"); v != nil && (v.Kind() != doc.KindInt || v.IntBits() != 64) {
+		return refuse(codeTypeMismatch, "BSON field 'getMore.term' is the wrong type '%s', expected type 'long'", typeName(v))
+	}
 	if c.text("collection") == "" {
 		return refuse(codeInvalidNamespace, "Collection names cannot be empty")
 	}
@@ -408,6 +414,9 @@ func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 			ended = false
 			return err
 		}
+	}
+	if c.indexHints = cur.indexHints; c.indexHints != nil {
+		ctx = c.limitIndexes(ctx)
 	}
 	if cur.run != nil {
 		cur.run.Again(c.run)

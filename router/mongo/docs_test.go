@@ -27,13 +27,19 @@ var notes = map[string]string{
 	"replSetGetConfig": "With [`mongo-replica-set`](mongodb-replica-set.md).",
 	"replSetGetStatus": "With [`mongo-replica-set`](mongodb-replica-set.md).",
 	"update":           "An update that exceeds one transaction uses several.",
-	"$changeStream":    "First stage only. See the [differences](#change-stream-differences).",
+	"$changeStream":    "First stage only. See the [differences](mongodb.md#change-stream-differences).",
 	"$collStats":       "First stage only. Supports `count` and `storageStats`.",
 	"$currentOp":       "First stage only.",
 	"$merge":           "Not allowed in a transaction.",
 	"$out":             "Not allowed in a transaction.",
 	"$searchMeta":      "Use `$search` with `$count` or `$group`.",
 	"$vectorSearch":    "See [vector search](vector-search.md).",
+
+	"planCacheClear":      "Clears the collection's plans of all shapes, on this node.",
+	"planCacheSetFilter":  "See [query settings](mongodb-query-settings.md#index-filters).",
+	"setQuerySettings":    "See [query settings](mongodb-query-settings.md). `queryFramework` is rejected.",
+	"$listClusterCatalog": "First stage only. No collection has a shard key, so none is reported as `sharded`.",
+	"$querySettings":      "First stage only.",
 }
 
 // gaps describe commands and stages that are partially supported.
@@ -46,6 +52,8 @@ var gaps = map[string]string{
 	"find":             "No `showRecordId`.",
 	"getCmdLineOpts":   "Returns no settings.",
 	"getLog":           "Returns no log lines.",
+	"killAllSessions":  "Aborts transactions and closes cursors on this node.",
+	"$planCacheStats":  "First stage only. Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
 	"validate":         "Only counts documents. Use `idb check` to compare replicas.",
 	"$indexStats":      "First stage only. Has no usage counts.",
 	"$search":          "The operators and options of [full-text search](text-search.md).",
@@ -62,13 +70,13 @@ var manual = strings.Fields(`abortTransaction aggregate buildInfo bulkWrite coll
 
 // manualStages are MongoDB's stages.
 var manualStages = strings.Fields(`$addFields $bucket $bucketAuto $changeStream $collStats $count $currentOp $densify $documents $facet $fill
-	$geoNear $graphLookup $group $indexStats $limit $listSearchIndexes $listSessions $lookup $match $merge $out $project $rankFusion $redact $replaceRoot $replaceWith $sample
+	$geoNear $graphLookup $group $indexStats $limit $listClusterCatalog $listSearchIndexes $listSessions $lookup $match $merge $out $planCacheStats $project $querySettings $rankFusion $redact $replaceRoot $replaceWith $sample
 	$search $searchMeta $set $setWindowFields $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch`)
 
 // stageExists asks the parser of pipelines.
 func stageExists(t *testing.T, name string) bool {
 	switch name {
-	case "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listSearchIndexes", "$listSessions": // of this package (changestream.go, stats.go)
+	case "$changeStream", "$collStats", "$currentOp", "$indexStats", "$listSearchIndexes", "$listSessions", "$listClusterCatalog", "$planCacheStats", "$querySettings": // of this package
 		return true
 	}
 	raw, err := doc.Form2.Marshal([]any{doc.Ordered{{Name: name, Value: 1}}})

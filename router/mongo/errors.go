@@ -46,6 +46,7 @@ const (
 	codeBadValue             = 2
 	codeHostUnreachable      = 6
 	codeFailedToParse        = 9
+	codeUnsupportedFormat    = 12
 	codeUnauthorized         = 13
 	codeAuthentication       = 18
 	codeTypeMismatch         = 14
@@ -96,12 +97,18 @@ const (
 	codeIndexOptionsDiffer   = 85
 	codeAmbiguousIndex       = 181
 	codeProjectionComputes   = 51271
+	codeCommandFailed        = 125
+	codeAPIVersion           = 322
+	codeAPIStrict            = 323
+	codeQueryRejected        = 411
 	codeInterrupted          = 11601
 	codeReauthenticate       = 391 // drivers then log in again, and repeat the command
 )
 
 // codeNames are those of MongoDB. A code without a name is "Location" and the number.
 var codeNames = map[int32]string{
+	codeUnsupportedFormat: "UnsupportedFormat", codeCommandFailed: "CommandFailed", codeInvalidUUID: "InvalidUUID",
+	codeAPIVersion: "APIVersionError", codeAPIStrict: "APIStrictError", codeQueryRejected: "QueryRejectedBySettings",
 	codeInternal: "InternalError", codeBadValue: "BadValue", codeHostUnreachable: "HostUnreachable",
 	codeFailedToParse: "FailedToParse", codeUnauthorized: "Unauthorized", codeAuthentication: "AuthenticationFailed", codeTypeMismatch: "TypeMismatch",
 	codeOverflow: "Overflow", codeInvalidLength: "InvalidLength", codeIllegalOperation: "IllegalOperation", codeInvalidBSON: "InvalidBSON",

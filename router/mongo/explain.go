@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -28,6 +29,7 @@ type explanation struct {
 	engine.Explanation
 
 	filter, sort doc.Raw
+	filtered     atomic.Bool        // an index filter has applied
 	top          string             // the stage above the plan; empty: none
 	found        uint64             // documents
 	took         time.Duration      // all together
@@ -71,8 +73,12 @@ func runExplain(ctx context.Context, c *call, r *reply) error {
 // explain answers for the command that is explained.
 func (c *call) explain(ctx context.Context, r *reply, only bool, command doc.Raw) error {
 	e := &explanation{only: only, keys: map[string]doc.Raw{}}
+	if err := c.applySettings(ctx, true); err != nil {
+		return err
+	}
+	c.filtersUsed = &e.filtered
 	start := time.Now()
-	if err := e.run(ctx, c); err != nil {
+	if err := e.run(c.limitIndexes(ctx), c); err != nil {
 		return err
 	}
 	e.took = time.Since(start)
@@ -207,7 +213,7 @@ func (e *explanation) findKeys(ctx context.Context, c *call) error {
 // plan is the first of its stages.
 func (e *explanation) answer(namespace string) doc.Ordered {
 	planned := doc.Ordered{{Name: "queryPlanner", Value: doc.Ordered{
-		{Name: "namespace", Value: namespace}, {Name: "indexFilterSet", Value: false}, {Name: "parsedQuery", Value: e.filterOr()},
+		{Name: "namespace", Value: namespace}, {Name: "indexFilterSet", Value: e.filtered.Load()}, {Name: "parsedQuery", Value: e.filterOr()},
 		{Name: "winningPlan", Value: e.tree(false)}, {Name: "rejectedPlans", Value: e.rejected()},
 	}}}
 	found := e.found

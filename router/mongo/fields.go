@@ -213,6 +213,9 @@ func wholeOf(v doc.Raw) int64 {
 	return 0
 }
 
+// isWhole reports whether a number is an integer of 64 bits, whatever its type.
+func isWhole(v doc.Raw) bool { return doc.Compare(doc.AppendInt(nil, wholeOf(v)), v) == 0 }
+
 func clampFloat(f float64) int64 {
 	switch {
 	case f != f:
@@ -280,7 +283,7 @@ func timeLimit(name string, v doc.Raw) (time.Duration, error) {
 		return 0, refuse(codeTypeMismatch, "BSON field '%s' is the wrong type '%s', expected types '[long, int, decimal, double]'", name, typeName(v))
 	}
 	ms := wholeOf(v)
-	if back := doc.AppendInt(nil, ms); doc.Compare(back, v) != 0 {
+	if !isWhole(v) {
 		return 0, refuse(codeFailedToParse, "%s has a fraction, or is no number of 64 bits", name)
 	}
 	if ms < 0 || ms > math.MaxInt32 {

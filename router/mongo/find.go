@@ -3,6 +3,7 @@ package mongo
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -25,7 +26,7 @@ func init() {
 		run: runFind,
 	})
 	register("count", command{
-		reads: true, fields: shapes{"count": anything, "query": object, "limit": whole, "skip": count, "hint": anything, "collation": object, "fields": anything, "queryOptions": anything},
+		reads: true, fields: shapes{"count": anything, "query": object, "limit": anything, "skip": count, "hint": anything, "collation": object, "fields": anything, "queryOptions": anything},
 		run: runCount,
 	})
 	register("distinct", command{
@@ -259,6 +260,11 @@ func (c *call) countQuery(ctx context.Context) (*engine.Query, error) {
 		return nil, err
 	}
 	limit := c.number("limit")
+	if v := c.get("limit"); v != nil && (!isNumber(v) || limit == math.MinInt64 && isWhole(v)) {
+		return nil, refuse(codeBadValue, "limit value is not a valid number: %s", shown(v))
+	} else if v != nil && !isWhole(v) {
+		return nil, refuse(codeFailedToParse, "limit has a fraction, or is no number of 64 bits: %s", shown(v))
+	}
 	q.Want, q.Skip, q.Limit = api.WantCount, uint64(c.number("skip")), uint64(max(limit, -limit))
 	return q, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
@@ -58,6 +59,8 @@ type Options struct {
 	MaxMemory int64
 	// Running has the queries that this node answers; nil: nobody sees those of this server.
 	Running *running.Set
+	// PlanCaches returns the plan caches of the node's replicas by shard group. Nil: it has none.
+	PlanCaches func() map[string]*plan.Cache
 	// MaxCursors is how many cursors may be open; a command that needs one more is
 	// rejected. Zero means 100,000.
 	MaxCursors int
@@ -128,6 +131,8 @@ type Server struct {
 	cursors *cursors
 	set     *replicaSet // nil: the node is a mongos
 
+	filters  indexFilters
+	settings querySettings
 	counters counters
 
 	ids atomic.Int32 // of messages

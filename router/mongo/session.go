@@ -78,8 +78,7 @@ func init() {
 	}
 	register("refreshSessions", sessions("refreshSessions"))
 	register("endSessions", sessions("endSessions"))
-	register("killSessions", sessions("killSessions"))
-	register("startSession", command{fields: shapes{"startSession": anything}, run: func(_ context.Context, _ *call, r *reply) error {
+	register("startSession", command{fields: shapes{"startSession": anything, "*": anything}, run: func(_ context.Context, _ *call, r *reply) error {
 		var id doc.UUID
 		_, _ = rand.Read(id[:]) // never fails
 		id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80
@@ -89,9 +88,6 @@ func init() {
 
 // runSessions rolls back the transactions of sessions that end, and keeps the cursors of others.
 func runSessions(ctx context.Context, c *call, _ *reply) error {
-	if c.of == "killSessions" && c.list[0].value.Len() == 0 {
-		c.s.cursors.killSessions(c.conn.who.User, "")
-	}
 	for it := c.list[0].value.Iter(); it.Next(); {
 		id, ok := doc.Field(it.Value(), "id")
 		if !ok {
@@ -101,20 +97,7 @@ func runSessions(ctx context.Context, c *call, _ *reply) error {
 			c.s.cursors.refresh(key, time.Now())
 		} else {
 			c.engine.EndSession(ctx, key)
-			if c.of == "killSessions" {
-				c.s.cursors.killSessions(c.conn.who.User, key)
-			}
 		}
 	}
 	return nil
-}
-
-// listSessions returns the user's sessions that have a transaction on this node, as $listSessions does.
-func (c *call) listSessions() (out []any) {
-	for _, t := range c.s.o.Engine.Interactives() {
-		if t.ID.Key == engine.SessionKey(c.conn.who.User, t.ID.Session) {
-			out = append(out, doc.Ordered{{Name: doc.FieldID, Value: doc.Ordered{{Name: "id", Value: t.ID.Session}}}, {Name: "lastUse", Value: t.Began}})
-		}
-	}
-	return out
 }

@@ -218,6 +218,9 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 	}
 	var docs []any
 	name, options := string(it.Key()), it.Value()
+	if err := c.checkNodeStage(first, name); err != nil {
+		return nil, false, err
+	}
 	switch {
 	case name == "$currentOp" && collection == "":
 		out, err = c.currentOpStage(ctx, steps)
@@ -229,7 +232,13 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 	case name == "$listSearchIndexes" && collection != "":
 		docs, err = c.listSearchIndexesStage(ctx, options, collection)
 	case name == "$listSessions", name == "$listLocalSessions":
-		docs = c.listSessions()
+		docs, err = c.listSessionsStage(name, options)
+	case name == "$listClusterCatalog":
+		docs, err = c.clusterCatalogStage(ctx, options, collection)
+	case name == "$querySettings":
+		docs, err = c.querySettingsStage(ctx, options)
+	case name == "$planCacheStats" && collection != "":
+		docs, err = c.planCacheStatsStage(ctx, options, collection)
 	default:
 		return steps, false, nil
 	}

@@ -57,7 +57,7 @@ func init() {
 
 func (c *call) checkEnds() error {
 	if !c.has("autocommit") || c.has("startTransaction") {
-		return refuse(codeInvalidOptions, "%s must be run within a transaction", c.list[0].name)
+		return refuse(codeCommandFailed, "%s must be run within a transaction", c.list[0].name)
 	}
 	return nil
 }

@@ -183,6 +183,9 @@ var reporting = []string{
 	"$searchMeta",
 }
 
+// collectionless are those of reporting that cannot be in a pipeline over a collection.
+var collectionless = []string{"$currentOp", "$listLocalSessions", "$listSessions"}
+
 func init() {
 	stages = map[string]stageReader{
 		"$match": {read: readMatch}, "$project": {read: readProject}, "$addFields": {read: readSet}, "$set": {read: readSet}, "$unset": {read: readUnset},
@@ -293,6 +296,12 @@ func (p *parser) stage(step doc.Raw, last bool) (stage, error) {
 	r, ok := stages[name]
 	if !ok && p.facet && slices.Contains(reporting, name) {
 		return nil, bad(40600, "%s is not allowed within $facet", name)
+	}
+	if p.collection != "" && slices.Contains(collectionless, name) {
+		return nil, bad(73, "%s must be run against a database with {aggregate: 1}, not a collection", name)
+	}
+	if p.step > 0 && slices.Contains(reporting, name) && name != "$changeStreamSplitLargeEvent" {
+		return nil, bad(40602, "%s can only be the first stage", name)
 	}
 	if !ok {
 		return nil, bad(40324, "%q is no stage that is supported", name)

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"cmp"
 	"context"
+	"math"
 	"math/rand/v2"
 	"strings"
 
@@ -385,6 +386,9 @@ func redactValue(ctx context.Context, x *query.Expression, v doc.Raw) (doc.Raw, 
 	return v, nil
 }
 
+// maxSample is a size above that of any collection.
+const maxSample = 1 << 53
+
 func readSample(_ *parser, spec doc.Raw) (stage, error) {
 	if spec.Kind() != doc.KindMap {
 		return nil, bad(28745, `expected a document such as {"size": 5}, not %s`, show(spec))
@@ -399,10 +403,17 @@ func readSample(_ *parser, spec doc.Raw) (stage, error) {
 	if !isNumber(size) {
 		return nil, bad(28746, "size is a number, not %s", show(size))
 	}
-	n := int64(floatOf(size))
-	if n <= 0 {
+	f := floatOf(size)
+	if size.Kind() == doc.KindDecimal {
+		f = math.RoundToEven(f)
+	}
+	if doc.Compare(size, doc.AppendInt(nil, maxSample)) > 0 {
+		f = maxSample
+	}
+	if !(f >= 1) {
 		return nil, bad(28747, "size must be above 0, not %s", show(size))
 	}
+	n := int64(f)
 	return func(env *Env, from Source) Source {
 		return &sorted{from: from, sorter: sorter{memory: stageMemory{env: env}, most: n}, key: func(context.Context, doc.Raw) ([]byte, error) {
 			var b [8]byte

@@ -305,6 +305,15 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"currentOp":           {`{"currentOp":1,"$db":"admin"}`, "operate|monitor"},
 	"killOp":              {`{"killOp":1,"op":"n1-1","$db":"admin"}`, "operate"},
 
+	"killAllSessions":       {`{"killAllSessions":[{"user":"absent","db":"admin"}]}`, "operate"},
+	"planCacheClear":        {`{"planCacheClear":"secret"}`, "manage"},
+	"planCacheClearFilters": {`{"planCacheClearFilters":"secret"}`, "manage"},
+	"planCacheListFilters":  {`{"planCacheListFilters":"secret"}`, "manage"},
+	"planCacheSetFilter":    {`{"planCacheSetFilter":"secret"}`, "manage"},
+	"setQuerySettings":      {`{"setQuerySettings":"00","settings":{},"$db":"admin"}`, "operate"},
+	"removeQuerySettings":   {`{"removeQuerySettings":"00","$db":"admin"}`, "operate"},
+	"validateDBMetadata":    {`{"validateDBMetadata":1,"apiParameters":{"version":"1","strict":true}}`, anyUser}, // of what the user may read
+
 	"abortTransaction":  {`{"abortTransaction":1,"$db":"admin"}`, anyUser}, // the own one
 	"commitTransaction": {`{"commitTransaction":1,"$db":"admin"}`, anyUser},
 	"startSession":      {`{"startSession":1}`, anybody},

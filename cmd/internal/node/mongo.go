@@ -9,6 +9,7 @@ import (
 	"regexp"
 
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/mongo"
 )
@@ -58,6 +59,7 @@ func (n *Node) serveMongo() {
 		Version:     Version,
 		MaxConns:    n.files.mongo,
 		Running:     n.running,
+		PlanCaches:  n.planCaches,
 		Observe:     n.metrics.observeMongo,
 
 		ReplicaSet:       n.cfg.MongoReplicaSet,
@@ -72,6 +74,15 @@ func (n *Node) serveMongo() {
 			n.die(fmt.Errorf("port for MongoDB's clients failed: %w", err))
 		}
 	})
+}
+
+// planCaches returns the plan caches of the node's replicas by shard group.
+func (n *Node) planCaches() map[string]*plan.Cache {
+	caches := map[string]*plan.Cache{}
+	for _, g := range n.host.Groups() {
+		caches[g.ID().String()] = g.Machine().Plans()
+	}
+	return caches
 }
 
 // MongoAddr is where MongoDB's clients connect; empty: nowhere.
