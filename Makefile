@@ -136,6 +136,10 @@ dumps: build ## mongodump and mongorestore carry 100,000 documents from a real M
 specs: ## PyMongo's runner of the specification tests of MongoDB's drivers (a quarter of an hour)
 	@GO=$(GO) bash scripts/specs.sh
 
+.PHONY: functional
+functional: $(if $(IDB),,build) ## DocumentDB's functional tests in the checkout SUITE, on MONGOD and on idb (IDB=another build; FLAGS: see scripts/functional/run.py)
+	@bash scripts/functional.sh --suite $(SUITE) --mongod $(MONGOD) --idb $(or $(IDB),bin/idb) $(FLAGS)
+
 .PHONY: race
 race: ## all tests under the race detector (slow)
 	$(GO) test -race -timeout 60m ./...
