@@ -388,8 +388,6 @@ func (db *DB) controlNamed(ctx context.Context, op, collection string, kind api.
 		if q.Action.Alters() {
 			mode = route.Write
 		}
-	case *api.CallRequest:
-		mode = route.Write
 	case *api.PluginsRequest:
 		if q.Action.Alters() {
 			mode = route.Write

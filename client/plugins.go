@@ -1,12 +1,14 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/route"
 )
 
 // Errors of plugins.
@@ -114,13 +116,24 @@ func (db *DB) PluginLogs(ctx context.Context, name string, after Timestamp) (lin
 // Call runs the stored procedure PLUGIN.PROCEDURE as one transaction on the server, and decodes its result
 // into result unless that is nil. The server retries conflicts, and a retried request is applied once.
 func (db *DB) Call(ctx context.Context, name string, input, result any) error {
-	raw, err := encode(input)
-	if err != nil {
-		return refused(api.CodeBadDocument, "call", "", "", "the input of %s: %v", name, err)
+	return db.call(ctx, api.CallRequest{Name: name}, input, result)
+}
+
+// Call is DB.Call at the leader of a document that the procedure writes, which is faster.
+func (c *Collection) Call(ctx context.Context, id, name string, input, result any) error {
+	return c.db.call(ctx, api.CallRequest{Name: name, Collection: c.name, ID: id}, input, result)
+}
+
+func (db *DB) call(ctx context.Context, req api.CallRequest, input, result any) (err error) {
+	if req.Input, err = encode(input); err != nil {
+		return refused(api.CodeBadDocument, "call", "", "", "the input of %s: %v", req.Name, err)
 	}
-	reply, err := request[api.CallReply](ctx, db, "call", api.KindCall, &api.CallRequest{Name: name, Input: raw, RequestID: db.NewRequestID()})
-	if err != nil {
-		return err
+	ctx, cancel := db.bound(ctx)
+	defer cancel()
+	req.RequestID = db.NewRequestID()
+	var reply api.CallReply
+	if err := db.c.Do(ctx, api.KindCall, route.Write, &call{control{&req, &reply}, &req}); err != nil {
+		return ofFailure(err, "call", "", "")
 	}
 	db.c.Clock().Observe(reply.Time)
 	if result == nil {
@@ -131,3 +144,19 @@ func (db *DB) Call(ctx context.Context, name string, input, result any) error {
 	}
 	return doc.Raw(reply.Result).Decode(result)
 }
+
+// call is the exchange of a procedure.
+type call struct {
+	control
+	req *api.CallRequest
+}
+
+func (x *call) Place(v *route.View) (uint32, bool) {
+	if x.req.ID == "" {
+		return 0, false
+	}
+	return v.Partition(x.req.Collection, x.req.ID)
+}
+
+// Read copies the body, because the result points into it.
+func (x *call) Read(body []byte, more bool) error { return x.control.Read(bytes.Clone(body), more) }

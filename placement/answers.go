@@ -84,6 +84,8 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 		return c.SetGroups.Request, kindSetGroups, "", true
 	case c.SetConsumer != nil:
 		return c.SetConsumer.Request, kindSetConsumer, c.SetConsumer.Name, true
+	case c.SetPlugin != nil:
+		return c.SetPlugin.Request, kindSetPlugin, "", true
 	case c.SetLinks != nil:
 		return c.SetLinks.Request, kindSetLinks, "", true
 	case c.SubmitJob != nil:

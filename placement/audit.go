@@ -258,6 +258,8 @@ func (c *Command) describe() (action, collection, detail string) {
 		return "audit collection", c.SetAudit.Collection, c.SetAudit.Audit.String()
 	case c.SetSettings != nil:
 		return "change settings", "", c.SetSettings.Settings.String()
+	case c.SetPlugin != nil:
+		return c.SetPlugin.Action, "", c.SetPlugin.Detail
 	case c.SetLinks != nil:
 		return c.SetLinks.Action, "", c.SetLinks.Detail
 	case c.SetConsumer != nil:

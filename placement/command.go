@@ -70,6 +70,7 @@ type Command struct {
 	EndJob      *EndJob
 	SetConsumer *SetConsumer
 	SetLinks    *SetLinks
+	SetPlugin   *SetPlugin
 	CreateCopy  *CreateCopy
 
 	// By is who asked for it, where a person did, and At when: it is recorded with its outcome.
@@ -358,6 +359,8 @@ func (c Command) Encode() []byte {
 		return c.CreateCopy.encode()
 	case c.EndJob != nil:
 		return c.EndJob.encode()
+	case c.SetPlugin != nil:
+		return c.SetPlugin.encode()
 	case c.SetLinks != nil:
 		return c.SetLinks.encode()
 	case c.SetConsumer != nil:
@@ -514,6 +517,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.CreateCopy = d.createCopy()
 	case kindEndJob:
 		c.EndJob = &EndJob{Run: d.request(), Outcome: d.outcome()}
+	case kindSetPlugin:
+		c.SetPlugin = d.setPlugin()
 	case kindSetLinks:
 		c.SetLinks = &SetLinks{Request: d.request(), Action: d.str(), Detail: d.str(), Links: d.links()}
 	case kindSetConsumer:
@@ -682,6 +687,7 @@ func encodeState(s *State) []byte {
 	e.jobs(s)
 	e.consumers(s)
 	e.linksOf(s)
+	e.plugins(s)
 	e.userLimits(s.Settings.Limits)
 	e.names(all)
 	e.auditAll(s.Settings.AuditAll)
@@ -743,6 +749,7 @@ func decodeState(b []byte) (*State, error) {
 	d.jobs(s)
 	d.consumers(s)
 	d.linksOf(s, all)
+	d.plugins(s, all)
 	s.Settings.Limits = d.userLimits()
 	d.names(all)
 	s.Settings.AuditAll = d.auditAll()

@@ -62,7 +62,7 @@ func (l Level) Brings() string {
 // applied at every level.
 func (c *Command) Requires() Level {
 	switch {
-	case c.ReferencesChecked != nil, c.SetConsumer != nil, c.SetLinks != nil:
+	case c.ReferencesChecked != nil, c.SetConsumer != nil, c.SetLinks != nil, c.SetPlugin != nil:
 		return Level4
 	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
 		return Level4

@@ -147,7 +147,7 @@ func (s *State) within(c Command) *Result {
 // grows says that a command may add much to the state, by a client's wish.
 func (c *Command) grows() bool {
 	return c.Clone != nil || c.Undrop != nil || c.CreateCollection != nil || c.CreateIndex != nil || c.SetAccess != nil || c.SetView != nil || c.Fold != nil ||
-		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0 || c.Provision != nil || c.SetLinks != nil
+		c.SetPolicy != nil && len(c.SetPolicy.Change.Body) > 0 || c.Provision != nil || c.SetLinks != nil || c.SetPlugin != nil
 }
 
 // Snapshot is the state's bytes and what was answered to requests.
@@ -274,6 +274,8 @@ func (s *State) step(c Command) *Result {
 		return s.createCopy(c.CreateCopy)
 	case c.EndJob != nil:
 		return s.endJob(c.EndJob)
+	case c.SetPlugin != nil:
+		return s.setPlugin(c.SetPlugin)
 	case c.SetLinks != nil:
 		return s.setLinks(c.SetLinks)
 	case c.SetConsumer != nil:
@@ -427,7 +429,7 @@ func (s *State) createCollection(c *CreateCollection) *Result {
 // put stores a new descriptor, or the changed copy of one. It must not be modified afterwards.
 func (s *State) put(c *Collection) *Result {
 	old := s.Collections.byID.Get(c.ID)
-	c.Replica = s.Links.isReplica(c)
+	c.Replica, c.Hooked = s.Links.isReplica(c), s.IsHooked(c.Name)
 	s.Collections = s.Collections.with(c.ID, c)
 	s.fenceTargets(old, c)
 	return &Result{Collection: c.Info()}

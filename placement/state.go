@@ -43,6 +43,9 @@ func (s *State) size() int {
 		n += c.size()
 	}
 	n += s.Links.size()
+	for _, p := range s.Plugins {
+		n += p.size()
+	}
 	if s.guarded() {
 		var e encoder
 		e.access(s)
@@ -151,6 +154,8 @@ type Collection struct {
 	references []reference.Reference
 	// Replica says that only links may write. It is derived from State.Links when the descriptor is stored.
 	Replica bool
+	// Hooked says that plugins have write hooks on its name. It is derived from State.Plugins in the same way.
+	Hooked bool
 
 	Unbuilt []api.IndexInfo // definitions that no index serves, oldest first
 	Version uint64          // counts changes; see descriptor.go
@@ -226,6 +231,7 @@ type State struct {
 	Jobs      []*Job      // submitted ones, in the order of their last change; see jobs.go
 	Consumers []*Consumer // by name; see consumers.go
 	Links     Links
+	Plugins   []*Plugin // by name; see plugins.go
 
 	Moves    []Move // of partitions, by number; see move.go
 	NextMove uint64 // the last number given

@@ -115,6 +115,7 @@ var kindNames = [256]string{
 	KindRewrite:          "rewrite",
 	KindGroupStored:      "group_stored",
 	KindGroupErase:       "group_erase",
+	KindPluginPeer:       "plugin_peer",
 	KindIndexAdvice:      "index_advice",
 	KindInsights:         "insights",
 	KindMetricHistory:    "metric_history",
@@ -687,6 +688,8 @@ func (m *AggregateRequest) decode(r *reader) {
 func (m *AlterRequest) AppendTo(dst []byte) []byte {
 	n := 8
 	switch {
+	case m.SetCappedDocuments:
+		n = 14
 	case m.ToNumber != 0:
 		n = 13
 	case m.Number != 0:
@@ -730,6 +733,10 @@ func (m *AlterRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.ToNumber))
+	if n == 13 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.SetCappedDocuments)
 	return dst
 }
 
@@ -754,6 +761,7 @@ func (m *AlterRequest) decode(r *reader) {
 	m.Rename = RenameMode(r.uint8())
 	m.Number = r.uint32()
 	m.ToNumber = r.uint32()
+	m.SetCappedDocuments = r.bool()
 	r.close(outer)
 }
 
@@ -932,10 +940,25 @@ func (m *CallReply) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *CallRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 3)
+	n := 3
+	switch {
+	case len(m.ID) != 0:
+		n = 5
+	case len(m.Collection) != 0:
+		n = 4
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Name)
 	dst = appendDocument(dst, m.Input)
 	dst = m.RequestID.AppendTo(dst)
+	if n == 3 {
+		return dst
+	}
+	dst = msgp.AppendString(dst, m.Collection)
+	if n == 4 {
+		return dst
+	}
+	dst = appendID(dst, m.ID)
 	return dst
 }
 
@@ -950,6 +973,8 @@ func (m *CallRequest) decode(r *reader) {
 	m.Name = strings.Clone(r.string())
 	m.Input = r.document()
 	m.RequestID.decode(r)
+	m.Collection = strings.Clone(r.string())
+	m.ID = strings.Clone(r.id())
 	r.close(outer)
 }
 
@@ -1517,7 +1542,16 @@ func (m *CollectionInfo) DecodeMsgpack(dec *msgpack.Decoder) error { return deco
 
 // AppendTo appends the encoding.
 func (m *CollectionOptions) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	n := 4
+	switch {
+	case m.CappedDocuments != 0:
+		n = 7
+	case m.CappedBytes != 0:
+		n = 6
+	case m.Order != 0:
+		n = 5
+	}
+	dst = appendArray(dst, n)
 	dst = msgp.AppendString(dst, m.Separator)
 	dst = msgp.AppendUint64(dst, m.RetentionSeconds)
 	dst = msgp.AppendUint64(dst, uint64(m.RetentionVersions))
@@ -1525,6 +1559,18 @@ func (m *CollectionOptions) AppendTo(dst []byte) []byte {
 	for i := range m.Unique {
 		dst = m.Unique[i].AppendTo(dst)
 	}
+	if n == 4 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Order))
+	if n == 5 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.CappedBytes)
+	if n == 6 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, m.CappedDocuments)
 	return dst
 }
 
@@ -1545,6 +1591,9 @@ func (m *CollectionOptions) decode(r *reader) {
 		}
 		r.close(list)
 	}
+	m.Order = DocumentOrder(r.uint8())
+	m.CappedBytes = r.uint64()
+	m.CappedDocuments = r.uint64()
 	r.close(outer)
 }
 
@@ -2904,6 +2953,12 @@ func (m *FindPage) decode(r *reader) {
 func (m *FindRequest) AppendTo(dst []byte) []byte {
 	n := 36
 	switch {
+	case m.WaitMillis != 0:
+		n = 41
+	case m.Tail:
+		n = 40
+	case m.AnyOrder:
+		n = 39
 	case m.ByID:
 		n = 38
 	case len(m.Rank) != 0:
@@ -2957,6 +3012,18 @@ func (m *FindRequest) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendBool(dst, m.ByID)
+	if n == 38 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.AnyOrder)
+	if n == 39 {
+		return dst
+	}
+	dst = msgp.AppendBool(dst, m.Tail)
+	if n == 40 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.WaitMillis))
 	return dst
 }
 
@@ -3011,6 +3078,9 @@ func (m *FindRequest) decode(r *reader) {
 	m.Within = strings.Clone(r.string())
 	m.Rank = r.bytes()
 	m.ByID = r.bool()
+	m.AnyOrder = r.bool()
+	m.Tail = r.bool()
+	m.WaitMillis = r.uint32()
 	r.close(outer)
 }
 
@@ -6507,7 +6577,7 @@ func (m *PluginOrigin) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PluginRelease) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	dst = appendArray(dst, 9)
 	dst = m.Manifest.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.ModuleHash)
 	dst = msgp.AppendUint64(dst, m.ModuleBytes)
@@ -6519,6 +6589,7 @@ func (m *PluginRelease) AppendTo(dst []byte) []byte {
 	dst = m.Origin.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.User)
 	dst = msgp.AppendUint64(dst, m.Time)
+	dst = msgp.AppendUint64(dst, m.StoredAt)
 	return dst
 }
 
@@ -6543,6 +6614,7 @@ func (m *PluginRelease) decode(r *reader) {
 	m.Origin.decode(r)
 	m.User = strings.Clone(r.string())
 	m.Time = r.uint64()
+	m.StoredAt = r.uint64()
 	r.close(outer)
 }
 
@@ -6647,7 +6719,7 @@ func (m *PluginValue) decode(r *reader) {
 
 // AppendTo appends the encoding.
 func (m *PluginsReply) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 4)
+	dst = appendArray(dst, 3)
 	dst = appendArray(dst, len(m.Plugins))
 	for i := range m.Plugins {
 		dst = m.Plugins[i].AppendTo(dst)
@@ -6660,7 +6732,6 @@ func (m *PluginsReply) AppendTo(dst []byte) []byte {
 	for i := range m.Missing {
 		dst = msgp.AppendString(dst, m.Missing[i])
 	}
-	dst = msgp.AppendBytes(dst, m.Module)
 	return dst
 }
 
@@ -6690,20 +6761,18 @@ func (m *PluginsReply) decode(r *reader) {
 		}
 		r.close(list)
 	}
-	m.Module = bytes.Clone(r.bytes())
 	r.close(outer)
 }
 
 // AppendTo appends the encoding.
 func (m *PluginsRequest) AppendTo(dst []byte) []byte {
-	dst = appendArray(dst, 8)
+	dst = appendArray(dst, 7)
 	dst = msgp.AppendUint64(dst, uint64(m.Action))
 	dst = msgp.AppendString(dst, m.Name)
 	dst = m.Spec.AppendTo(dst)
 	dst = m.RequestID.AppendTo(dst)
 	dst = msgp.AppendString(dst, m.Trigger)
 	dst = msgp.AppendUint64(dst, m.After)
-	dst = msgp.AppendString(dst, m.Hash)
 	dst = msgp.AppendBool(dst, m.Disabled)
 	return dst
 }
@@ -6726,7 +6795,6 @@ func (m *PluginsRequest) decode(r *reader) {
 	m.RequestID.decode(r)
 	m.Trigger = strings.Clone(r.string())
 	m.After = r.uint64()
-	m.Hash = strings.Clone(r.string())
 	m.Disabled = r.bool()
 	r.close(outer)
 }
@@ -8158,6 +8226,8 @@ func (m *SetAuditRequest) DecodeMsgpack(dec *msgpack.Decoder) error { return dec
 func (m *Settings) AppendTo(dst []byte) []byte {
 	n := 5
 	switch {
+	case m.Order != 0:
+		n = 8
 	case m.AuditAll != 0:
 		n = 7
 	case m.Limits.Rate != 0 ||
@@ -8180,6 +8250,10 @@ func (m *Settings) AppendTo(dst []byte) []byte {
 		return dst
 	}
 	dst = msgp.AppendUint64(dst, uint64(m.AuditAll))
+	if n == 7 {
+		return dst
+	}
+	dst = msgp.AppendUint64(dst, uint64(m.Order))
 	return dst
 }
 
@@ -8198,6 +8272,7 @@ func (m *Settings) decode(r *reader) {
 	m.AuditBytes = r.uint64()
 	m.Limits.decode(r)
 	m.AuditAll = AuditAll(r.uint32())
+	m.Order = DocumentOrder(r.uint8())
 	r.close(outer)
 }
 

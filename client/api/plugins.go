@@ -1,10 +1,15 @@
 package api
 
+import "fmt"
+
 // Kinds of plugins. They need cluster level 4.
 const (
 	KindPlugins Kind = 137 // PluginsRequest → PluginsReply: lists and changes plugins, and reads their logs
 	KindCall    Kind = 138 // CallRequest → CallReply: runs a stored procedure
 )
+
+// KindPluginPeer is between nodes: it waits until a node runs a change of a plugin, or reads its logs.
+const KindPluginPeer Kind = 126
 
 // PluginRecords is the collection that has the modules of plugins and the positions of their triggers.
 const PluginRecords = "system.plugins"
@@ -17,34 +22,29 @@ type PluginsAction uint8
 
 // Actions on plugins.
 const (
-	PluginsList     PluginsAction = 0  // with a Name: only that plugin
-	PluginsInstall  PluginsAction = 1  // it is done if the plugin is installed with an equal Spec
-	PluginsUpgrade  PluginsAction = 2  // replaces the version, the settings or the grant
-	PluginsRollback PluginsAction = 3  // exchanges the current release and the previous one
-	PluginsDisable  PluginsAction = 4  // hooks stop, calls fail, and triggers keep their positions
-	PluginsEnable   PluginsAction = 5  // reverses PluginsDisable
-	PluginsRemove   PluginsAction = 6  // also removes the modules and the positions of triggers
-	PluginsSkip     PluginsAction = 7  // makes the failing trigger Trigger skip the change at which it fails
-	PluginsLogs     PluginsAction = 8  // reads the recent log lines of all nodes
-	PluginsExport   PluginsAction = 9  // for a backup: lists the releases with their secrets; with Hash: reads that module
-	PluginsRestore  PluginsAction = 10 // PluginsInstall, with Disabled
+	PluginsList     PluginsAction = 0 // with a Name: only that plugin
+	PluginsInstall  PluginsAction = 1 // it is done if the plugin is installed with an equal Spec
+	PluginsUpgrade  PluginsAction = 2 // replaces the version, the settings or the grant
+	PluginsRollback PluginsAction = 3 // exchanges the current release and the previous one
+	PluginsDisable  PluginsAction = 4 // hooks stop, calls fail, and triggers keep their positions
+	PluginsEnable   PluginsAction = 5 // reverses PluginsDisable
+	PluginsRemove   PluginsAction = 6 // also removes the modules and the positions of triggers
+	PluginsSkip     PluginsAction = 7 // makes the failing trigger Trigger skip the change at which it fails
+	PluginsLogs     PluginsAction = 8 // reads the recent log lines of all nodes
 )
 
 // Alters reports whether the action changes a plugin. Under one RequestID it does so once.
-func (a PluginsAction) Alters() bool {
-	return a >= PluginsInstall && a <= PluginsSkip || a == PluginsRestore
-}
+func (a PluginsAction) Alters() bool { return a >= PluginsInstall && a <= PluginsSkip }
 
 // PluginsRequest lists or changes plugins.
 type PluginsRequest struct {
 	Action    PluginsAction
 	Name      string     // to install or upgrade, it may be empty if Spec has a manifest
-	Spec      PluginSpec `wire:"nullable"` // to install, upgrade or restore
+	Spec      PluginSpec `wire:"nullable"` // to install or upgrade
 	RequestID RequestID  // zero: a new one
 	Trigger   string     // to skip
 	After     uint64     // for logs: only lines with a later Time
-	Hash      string     // to export a module
-	Disabled  bool       // to restore
+	Disabled  bool       // to install it disabled
 }
 
 // PluginSpec is what an administrator installs.
@@ -64,7 +64,8 @@ type PluginSpec struct {
 type PluginValue struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// Secret is set in responses, which then omit the Value.
+	// Secret is set in responses, which then omit the Value. Such a value in an upgrade keeps the secret.
+	// In an installation it is missing, and the plugin cannot be enabled until an upgrade sets it.
 	Secret bool `json:"secret,omitempty"`
 }
 
@@ -84,7 +85,6 @@ type PluginsReply struct {
 	Plugins []PluginInfo    `json:"plugins"`
 	Logs    []PluginLogLine `json:"logs,omitempty"`        // oldest first
 	Missing []string        `json:"unreachable,omitempty"` // the nodes whose logs are missing
-	Module  []byte          `json:"-"`                     // of an export
 }
 
 // PluginInfo describes an installed plugin.
@@ -105,13 +105,31 @@ type PluginRelease struct {
 	Grant       PluginCapabilities `json:"grant"`
 	Origin      PluginOrigin       `json:"origin"`
 	User        string             `json:"user,omitempty"` // who installed it
-	Time        uint64             `json:"time,string"`    // when
+	Time        uint64             `json:"time,string"`    // when it became the current release
+	StoredAt    uint64             `json:"-"`              // when the module was stored
+}
+
+// PluginChunkBytes is how much of a module one document of PluginRecords has, in its field "data".
+const PluginChunkBytes = 32 << 10
+
+// ModulePrefix begins the IDs of the module's documents. Each upload has its own, so the removal of an unused
+// module cannot interfere with an installation of an equal one.
+func (r *PluginRelease) ModulePrefix() string {
+	return fmt.Sprintf("%016x/module/%s/", r.StoredAt, r.ModuleHash)
+}
+
+// ModuleIDs lists the module's documents, in order.
+func (r *PluginRelease) ModuleIDs() (ids []string) {
+	for offset := uint64(0); offset < min(r.ModuleBytes, MaxPluginModuleBytes); offset += PluginChunkBytes {
+		ids = append(ids, fmt.Sprintf("%s%08x", r.ModulePrefix(), offset))
+	}
+	return ids
 }
 
 // States of triggers.
 const (
 	TriggerActive   = "active"
-	TriggerWaiting  = "waiting" // its collection does not exist, or is read-only
+	TriggerWaiting  = "waiting" // its collection does not exist
 	TriggerDisabled = "disabled"
 	TriggerFailing  = "failing" // it retries one change, and the later ones wait
 )
@@ -143,6 +161,10 @@ type CallRequest struct {
 	Input []byte `wire:"document"` // any value; nil: null
 	// RequestID makes a retry return the result of the attempt that has committed. Zero: the client never retries.
 	RequestID RequestID
+	// Collection and ID may name a document that the procedure writes. The result is then recorded in its
+	// partition, which saves a participant of the commit. Every retry must name the same one.
+	Collection string `wire:"optional"`
+	ID         string `wire:"id,optional"`
 }
 
 // CallReply is the result of a stored procedure.

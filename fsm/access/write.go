@@ -37,6 +37,8 @@ type Guard struct {
 	rules  *Rules // nil: everything is allowed
 	stored api.Document
 	next   api.Document // the system fields of the new version
+
+	written, merged doc.Raw // what Merge got and returned, if it has restored concealed fields
 }
 
 // Guard begins a write at a timestamp. stored has no body if the document does not exist.
@@ -80,8 +82,32 @@ func (g *Guard) Merge(next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
 	if e == nil && len(merged) > maxBytes {
 		e = api.Refuse(api.CodeDocumentTooLarge, "with its hidden and masked fields, the document would have more than %d bytes", maxBytes)
 	}
+	g.written, g.merged = next, merged
 	return merged, e
 }
+
+// Known returns what the user knows of a body that is about to be stored: the visible fields, and what the
+// user has written.
+func (g *Guard) Known(body doc.Raw) doc.Raw {
+	switch {
+	case !g.rules.ConcealsFields() || g.Visible.Body == nil || body == nil:
+		return body
+	case body.Equal(g.merged):
+		return g.written
+	}
+	return g.rules.Redact(body)
+}
+
+// Complete puts the concealed fields of a body back into a changed version of what Known has returned.
+func (g *Guard) Complete(body, changed doc.Raw) (doc.Raw, *api.Error) {
+	if !g.rules.ConcealsFields() || g.Visible.Body == nil {
+		return changed, nil
+	}
+	return g.rules.concealed.restore("", body, g.Known(body), changed)
+}
+
+// Reads identifies what the user may read; nil is everything.
+func (g *Guard) Reads() doc.Raw { return g.rules.EncodeReads() }
 
 // unchangeable returns the hidden and read-only paths, and the masked ones that contain such a path.
 func (r *Rules) unchangeable() []string {

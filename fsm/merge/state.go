@@ -89,6 +89,17 @@ func (s State) Clock() Clock {
 	return clock
 }
 
+// Common returns the writes that every version of the state has seen.
+func (s State) Common() Clock {
+	common := s.Clock()
+	for cluster := range common {
+		for _, v := range s.versions {
+			common[cluster] = min(common[cluster], v.clock[cluster])
+		}
+	}
+	return common
+}
+
 func (s State) fullClock() Clock {
 	clock := Clock{}
 	for _, v := range s.versions {

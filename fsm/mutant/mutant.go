@@ -371,6 +371,9 @@ const (
 	ViewCheckpointLate Name = "view-checkpoint-late" // a view resumes before changes that it has applied
 )
 
+// TriggerPositionApart is a defect of plugins: a trigger stores its position after the commit of its writes.
+const TriggerPositionApart Name = "trigger-position-apart"
+
 // Names are all of them.
 func Names() []Name {
 	return []Name{
@@ -407,6 +410,7 @@ func Names() []Name {
 		RenameUnfenced,
 		FilterSeesHidden, ScoresSeeHidden,
 		AppendRepeated, ViewCheckpointLate,
+		TriggerPositionApart,
 		EraseTooFar, EraseUnannounced,
 		LinkEcho, LinkTombstoneEarly, LinkDuplicate,
 		FeedShowsHidden, ReplaceErasesHidden,

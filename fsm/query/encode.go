@@ -19,9 +19,9 @@ var (
 
 // A query on its way to another node:
 //
-//	version u8 | kind u8 | flags u8 | now, Unix milliseconds i64 | query | variables | collation | array filters
+//	version u8 | kind u8 | flags u8 | now, Unix milliseconds i64 | query | variables | collation | token | array filters
 //
-// The last four are canonical values; of three of them a flag says whether they are there.
+// The last five are canonical values; of four of them a flag says whether they are there.
 const (
 	encodingVersion = 1
 	encodingHead    = 11
@@ -33,6 +33,7 @@ const (
 	flagSet     = 1 << 4 // a pipeline's $set
 	flagCollate = 1 << 5
 	flagArrays  = 1 << 6 // an update's array filters
+	flagToken   = 1 << 7 // see Functions
 
 	kindFilter     = 'f'
 	kindSort       = 's'
@@ -57,8 +58,12 @@ func appendQuery(dst []byte, kind, flags byte, raw doc.Raw, opts *Options) []byt
 	if opts.Collation != nil {
 		flags |= flagCollate
 	}
+	token := opts.token(raw)
+	if token != nil {
+		flags |= flagToken
+	}
 	dst = binary.BigEndian.AppendUint64(append(dst, encodingVersion, kind, flags), uint64(now))
-	return append(append(append(dst, raw...), opts.Let...), opts.Collation...)
+	return append(append(append(append(dst, raw...), opts.Let...), opts.Collation...), token...)
 }
 
 // readQuery takes one apart, whose documents lie inside b.
@@ -83,7 +88,7 @@ func readWhole(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Optio
 		return damaged(fmt.Sprintf("it is of kind %q, not %q", b[1], kind))
 	}
 	flags = b[2]
-	known := byte(flagForeign | flagNow | flagLet | flagCollate)
+	known := byte(flagForeign | flagNow | flagLet | flagCollate | flagToken)
 	if kind == kindProjection {
 		known |= flagStage | flagSet
 	}
@@ -108,11 +113,15 @@ func readWhole(b []byte, kind byte) (raw, arrays doc.Raw, flags byte, opts Optio
 		return v
 	}
 	raw, opts.Let, opts.Collation = take(true), take(flags&flagLet != 0), take(flags&flagCollate != 0)
+	token := take(flags&flagToken != 0)
+	if token != nil {
+		opts.Functions = sentFunctions(token)
+	}
 	arrays = take(flags&flagArrays != 0)
 	if len(b) > 0 {
 		return damaged("something follows it")
 	}
-	for _, v := range []doc.Raw{raw, opts.Let, opts.Collation, arrays} {
+	for _, v := range []doc.Raw{raw, opts.Let, opts.Collation, token, arrays} {
 		if v == nil {
 			continue
 		}

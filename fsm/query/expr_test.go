@@ -114,7 +114,7 @@ func TestOperators(t *testing.T) {
 	var out strings.Builder
 	body := parse(t, fixture)
 	opts := Options{Foreign: true, Now: time.UnixMilli(1767323045678)}
-	seen := map[string]bool{"$rand": true, "$meta": true} // which have no answer without chance or a search
+	seen := map[string]bool{"$rand": true, "$meta": true, "$plugin": true} // which have no answer without chance, a search or a plugin
 	for _, text := range calls {
 		call := parse(t, strings.ReplaceAll(text, "&", " "))
 		seen[firstName(call)] = true

@@ -35,6 +35,8 @@ type Options struct {
 	Deterministic bool
 	// MaxSteps replaces the limit on the operators that are computed for one document, unless it is 0.
 	MaxSteps int
+	// Functions resolves $plugin. Nil rejects it.
+	Functions Functions
 
 	collator  *collation.Order // Collation, parsed
 	allowance *allowance       // see Shared

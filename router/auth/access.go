@@ -205,6 +205,9 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if caller == nil || isPublic(kind) {
 		return nil
 	}
+	if changesPluginRecords(req) {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: only the cluster writes to %s (use idb plugin)", api.PluginRecords)
+	}
 	v := r.Opts.Placement.View()
 	if len(v.Users) == 0 {
 		return nil

@@ -136,7 +136,7 @@ func filterPrefix(q *api.FindRequest, prefixes []string) string {
 	if len(q.Filter) == 0 {
 		return ""
 	}
-	f, err := query.ParseFilter(q.Filter, query.Options{Collation: q.Collation, Let: q.Let, Foreign: q.Foreign, Text: true})
+	f, err := query.ParseFilter(q.Filter, query.Options{Collation: q.Collation, Let: q.Let, Foreign: q.Foreign, Text: true, Functions: query.Unresolved})
 	if err != nil {
 		return "" // the executor reports the error
 	}

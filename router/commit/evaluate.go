@@ -115,6 +115,8 @@ func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll
 	exists := existingIn(c)
 	for _, d := range docs {
 		d.exists = exists
+		// A plugin's hook may give another attempt other unique values, and so other participants.
+		t.exclusive = t.exclusive || d.set != nil && coll.Hooked
 		known := d.read || d.items[0].Op == api.OpInsert // an insert fails unless there was no document
 		switch {
 		case d.set == nil:
@@ -267,7 +269,7 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 		return nil
 	}
 	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
-		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body, Exists: d.exists}
+		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body, Guard: new(guard), Exists: d.exists}
 		change.Bypass = !d.changed && d.items[len(d.items)-1].BypassValidation
 		rejection, err := d.hooks.Run(ctx, &change, limits)
 		if err != nil {

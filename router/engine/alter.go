@@ -279,7 +279,7 @@ func checkView(name string, v *api.View) *api.Error {
 			return mongoError(167, "The aggregation stage %s in the pipeline is not allowed in a view", first.Key())
 		}
 	}
-	_, err = pipeline.Parse(v.Pipeline, &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: v.Collation}, Collection: relativeTo(database)}, v.On)
+	_, err = pipeline.Parse(v.Pipeline, &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: v.Collation, Functions: query.Unresolved}, Collection: relativeTo(database)}, v.On)
 	if bad, ok := errors.AsType[*query.Error](err); ok {
 		return &api.Error{Code: bad.Code, Mongo: uint32(bad.Mongo), Message: bad.Error()}
 	} else if err != nil {

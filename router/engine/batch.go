@@ -121,6 +121,7 @@ func (b *batch) execute(ctx context.Context, st *Statement, index int) (Statemen
 	if st.Multi && b.Retry != nil {
 		return StatementResult{}, cmp.Or(st.Err, sessionError(mongoInvalidOptions, "Cannot use (or request) retryable writes with multi=true"))
 	}
+	st.functions = b.s.Functions()
 	p, err := st.parse()
 	if err != nil {
 		return StatementResult{}, err
@@ -186,6 +187,7 @@ func (b *batch) tryRun(ctx context.Context, first int, run []Statement) (results
 		}
 		var r StatementResult
 		before := tx.Written()
+		run[i].functions = b.s.Functions()
 		p, err := run[i].parse()
 		if err == nil {
 			r, err = b.apply(ctx, tx, &run[i], p, shared)

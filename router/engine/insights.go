@@ -165,7 +165,7 @@ func (s *Session) insightCollections(v *placement.View) map[placement.Collection
 func addViewSources(sources map[string]bool, view api.View) {
 	sources[view.On] = true
 	database, _ := catalog.Namespace(view.Name)
-	env := &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: view.Collation}}
+	env := &pipeline.Env{Query: query.Options{Foreign: true, Now: time.Now(), Collation: view.Collation, Functions: query.Unresolved}}
 	env.Collection = func(db, name string) (string, error) {
 		name, err := relativeTo(database)(db, name)
 		sources[name] = true

@@ -155,7 +155,7 @@ func (c *Cursor) env(ctx context.Context, foreign bool, name func(db, name strin
 		q.Now = e.Opts.Clock.Now().Time()
 	}
 	c.snapshot.OnRead = c.history.from
-	env := &pipeline.Env{Query: query.Options{Now: q.Now, Foreign: foreign}, Writer: q.Writer, Budget: e.Memory.Operators, Dir: e.scratchDir, EncryptFiles: e.pipelineJobs.EncryptFiles}
+	env := &pipeline.Env{Query: query.Options{Now: q.Now, Foreign: foreign, Functions: c.session.Functions()}, Writer: q.Writer, Budget: e.Memory.Operators, Dir: e.scratchDir, EncryptFiles: e.pipelineJobs.EncryptFiles}
 	env.PushUnwind = e.Opts.Placement.View().Level >= placement.Level4
 	if len(q.Let) > 0 {
 		env.Query.Let = q.Let

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
@@ -89,7 +90,7 @@ func (s *Session) Write(ctx context.Context, req *api.WriteRequest) (*api.WriteR
 
 // Commit validates the reads of a transaction and commits its writes.
 func (s *Session) Commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
-	if e := s.confineRanges(req); e != nil {
+	if e := cmp.Or(s.confineRanges(req), s.checkLabel(req)); e != nil {
 		return nil, e
 	}
 	return s.commit(ctx, req)

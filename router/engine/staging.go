@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -69,7 +70,7 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	} else if _, hidden := v.Collection(target); !hidden && v.ViewNamed(target) != nil {
 		return nil, &api.Error{Code: api.CodeBadCollection, Mongo: placement.MongoIsView, Message: placement.IsView(target)}
 	}
-	if e := rejectReplacing(v, target); e != nil {
+	if e := cmp.Or(rejectReplacing(v, target), rejectHooked(v, target)); e != nil {
 		return nil, e
 	}
 	if c, ok := v.Collection(target); ok && c.Options.Capped() {

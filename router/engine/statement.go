@@ -33,6 +33,8 @@ type Statement struct {
 
 	// Err is why the protocol has rejected the statement. The statement fails with it in its turn.
 	Err error
+
+	functions query.Functions // of the session that executes it
 }
 
 // StatementResult is what a statement did.
@@ -87,6 +89,9 @@ func (st *Statement) parse() (p parsed, err error) {
 		return p, st.Err
 	}
 	options := query.Options{Foreign: true, Now: time.Now().UTC().Truncate(time.Millisecond), Let: st.Let, Collation: st.Collation}
+	if options.Functions = st.functions; st.functions == nil {
+		options.Functions = query.Unresolved
+	}
 	p.filter, err = query.ParseFilter(st.Filter, options.WithText())
 	if err == nil {
 		_, err = query.ParseFindSort(st.Sort, options)

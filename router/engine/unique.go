@@ -28,7 +28,7 @@ func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *
 	}
 	reply := new(api.UniqueValuesReply)
 	set := unique.SetOf(c)
-	if set == nil {
+	if set == nil || c.Hooked { // a plugin's hook may change the values, so only the commit can check them
 		return reply, nil
 	}
 	// Redacted documents have other values than the stored ones, so only the commit can check those.

@@ -7,9 +7,11 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/commit"
 )
 
@@ -26,10 +28,26 @@ type Executor struct {
 
 	// CheckVaultRead rejects a read that would return a deleted key. The engine sets it.
 	CheckVaultRead func(ctx context.Context, c *placement.Collection, at uint64, ids []string) *api.Error
+	// Plugins runs $plugin. Package plugins sets it.
+	Plugins Plugins
 
 	regional regional
 	queries  queryLog
 	parts    atomic.Pointer[mapParts] // nil: no read has needed them
+}
+
+// Plugins has the functions of the installed plugins.
+type Plugins interface {
+	query.Resolver
+	Functions(caller *auth.Principal) query.Functions
+}
+
+// Functions returns the functions that a caller's queries can call.
+func (r *Executor) Functions(caller *auth.Principal) query.Functions {
+	if r.Plugins == nil {
+		return nil
+	}
+	return r.Plugins.Functions(caller)
 }
 
 // NewExecutor returns the executor of a node, and registers its peer requests.
@@ -93,7 +111,7 @@ func (r *Executor) serveFind(ctx context.Context, g router.Group, q *findRequest
 		return nil, err
 	}
 	defer s.Close()
-	res, err := scan.Run(ctx, &q.Request, s)
+	res, err := scan.Run(query.WithResolver(ctx, r.Plugins), &q.Request, s)
 	if err != nil || len(q.Keys) == 0 && len(q.In.Partitions) > 4 { // moving a partition would not move that load
 		return res, err
 	}

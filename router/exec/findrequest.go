@@ -52,7 +52,7 @@ func (f *findExecution) checkParts() *api.Error {
 // parse reads the parts of the query.
 func (f *findExecution) parse(now time.Time) *api.Error {
 	q, subj := f.want, router.Subject{Collection: f.want.Collection}
-	o := query.Options{Now: now, Collation: q.Collation, Let: q.Let, Foreign: q.Foreign}
+	o := query.Options{Now: now, Collation: q.Collation, Let: q.Let, Foreign: q.Foreign, Functions: f.r.Functions(f.caller)}
 	form := doc.Limits{Form: doc.Form2, MaxBytes: doc.Form2.MaxBytes(), MaxDepth: doc.Form2.MaxDepth()}
 	for _, part := range []struct {
 		name string
@@ -66,6 +66,9 @@ func (f *findExecution) parse(now time.Time) *api.Error {
 		}
 	}
 	bad := func(what string, err error) *api.Error {
+		if e, ok := errors.AsType[*api.Error](err); ok { // of a plugin
+			return e
+		}
 		e := api.Refuse(api.CodeBadQuery, "%s: the %s: %v", subj, what, err)
 		e.Mongo = MongoCode(err)
 		return e

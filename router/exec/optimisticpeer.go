@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/field"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -65,7 +66,7 @@ func (r *Executor) serveOptimistic(ctx context.Context, body []byte) ([]byte, er
 		if e != nil {
 			return nil, e
 		}
-		res, seen, err := readTracked(ctx, g, &q)
+		res, seen, err := readTracked(query.WithResolver(ctx, r.Plugins), g, &q)
 		if errors.Is(err, fsm.ErrGlance) {
 			return nil, api.Refuse(api.CodeQueryTooLarge, "%v", err)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -53,7 +54,7 @@ func (q *boundRequest) Fields(c *router.Codec) {
 func (r *Executor) registerRegional() {
 	r.regional.demands, r.regional.avoided = map[placement.GroupID]demand{}, map[placement.NodeID]time.Time{}
 	r.regional.times = router.NewReplicaCall(r.Router, api.KindReplicaResolved, r.serveReplicaResolved)
-	r.regional.finds = router.NewReplicaCall(r.Router, api.KindReplicaFind, findAtReplica)
+	r.regional.finds = router.NewReplicaCall(r.Router, api.KindReplicaFind, r.findAtReplica)
 }
 
 func (r *Executor) serveReplicaResolved(ctx context.Context, g router.Group, q *boundRequest) (*resolvedTime, error) {
@@ -62,13 +63,13 @@ func (r *Executor) serveReplicaResolved(ctx context.Context, g router.Group, q *
 }
 
 // findAtReplica runs a find at a replica that has everything up to its timestamp.
-func findAtReplica(ctx context.Context, g router.Group, q *findRequest) (*scan.Result, error) {
+func (r *Executor) findAtReplica(ctx context.Context, g router.Group, q *findRequest) (*scan.Result, error) {
 	s, ok := g.SnapshotHere(q.At, q.Footprint())
 	if !ok {
 		return nil, router.NotLeaderHere(q.Group, "", router.Subject{})
 	}
 	defer s.Close()
-	return scan.Run(ctx, &q.Request, s)
+	return scan.Run(query.WithResolver(ctx, r.Plugins), &q.Request, s)
 }
 
 // StaleTimestamp returns a timestamp within the bound, in microseconds, that this region's replicas of all
@@ -116,7 +117,7 @@ func (r *Executor) resolvedNearby(ctx context.Context, v *placement.View, id pla
 // findNearby runs a find at this node's replica, or else at a neighbor's. It returns false if that fails.
 func (r *Executor) findNearby(ctx context.Context, v *placement.View, q *findRequest) (*scan.Result, bool) {
 	if g, ok := r.Opts.Groups.Group(q.Group); ok {
-		res, err := findAtReplica(ctx, g, q)
+		res, err := r.findAtReplica(ctx, g, q)
 		return res, err == nil
 	}
 	n := r.neighbor(v, q.Group)

@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
@@ -51,6 +52,8 @@ type Change struct {
 	New        doc.Raw // the next body; nil: a delete. A hook may replace a body, but not modify its bytes
 	Bypass     bool    // the writer has asked to skip the collection's schema, and has the permission
 	Restored   bool    // the document is from a backup
+	// Guard is of the writer's access policy. A hook that runs a user's code shows it only what that allows.
+	Guard *access.Guard
 	// Exists reports whether the transaction has read or inserts another document of the collection, and does
 	// not write it otherwise. It is nil outside a transaction.
 	Exists func(id string) bool

@@ -225,7 +225,7 @@ func (p *puller) joinChange(b *batch, c *change, g *group) (bool, error) {
 		}
 		e.Collection, e.ID, e.At, e.remove = c.Collection, []byte(c.Document), 0, false
 		for _, conflict := range joined.ConflictsSince(before) {
-			b.addConflict(c.Collection, c.Document, conflict)
+			b.addConflict(c.Collection, c.Document, conflict, joined.Common())
 		}
 	}
 	switch same := bytes.Equal(e.State, c.State); {

@@ -137,7 +137,7 @@ func (b *batch) commit(ctx context.Context) error {
 	}
 	req := &api.CommitRequest{
 		ID: cmp.Or(b.id, r.db.NewRequestID()), Born: r.born, Attempt: 1, Locked: b.id != api.RequestID{},
-		Label: []byte(api.JobLabel("link")), Collections: append([]api.TxnCollection{records}, b.documents...),
+		Label: []byte(engine.LinkLabel), Collections: append([]api.TxnCollection{records}, b.documents...),
 	}
 	if writes := b.stateWrites(); len(writes) > 0 {
 		req.Collections = append(req.Collections, api.TxnCollection{Name: api.LinkStates, Number: uint32(r.states.ID), Writes: writes})

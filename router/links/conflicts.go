@@ -15,7 +15,7 @@ import (
 )
 
 // addConflict stores a losing value until an operator resolves it. Its ID is the same in every cluster.
-func (b *batch) addConflict(collection, id string, c merge.Conflict) {
+func (b *batch) addConflict(collection, id string, c merge.Conflict, common merge.Clock) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %s", collection, id, c.Path, c.Loser.Cluster, []byte(c.Loser.Value)))
 	side := func(s merge.Side) api.ConflictSide {
 		return api.ConflictSide{Cluster: clusterName(b.r.links, b.r.cluster, s.Cluster), Time: s.Time, Value: s.Value}
@@ -24,7 +24,7 @@ func (b *batch) addConflict(collection, id string, c merge.Conflict) {
 		ID: fmt.Sprintf("%016x%x", c.Loser.Time, sum[:6]), Collection: collection, Document: id, Path: c.Path,
 		Time: b.r.now(), Winner: side(c.Winner), Loser: side(c.Loser),
 	}
-	b.records[conflictPrefix+conflict.ID] = encode(&conflictRecord{collection, []byte(id), api.Append(nil, &conflict)})
+	b.records[conflictPrefix+conflict.ID] = encode(&conflictRecord{collection, []byte(id), api.Append(nil, &conflict), common})
 }
 
 func clusterName(all *placement.Links, self, cluster string) string {

@@ -121,6 +121,8 @@ type conflictRecord struct {
 	Collection string `json:"collection"`
 	ID         []byte `json:"id"`
 	Conflict   []byte `json:"conflict"`
+	// Common has the writes that all sides had seen, by which a merge function gets their ancestor.
+	Common map[string]uint64 `json:"common"`
 }
 
 // parkedRecord is one change of a parked transaction.

@@ -17,6 +17,7 @@ import (
 var notes = map[string]string{
 	"aggregate":        "See the stages below.",
 	"bulkWrite":        "Each operation behaves like the corresponding command.",
+	"callProcedure":    "Only in idb: runs the [stored procedure](plugins.md#stored-procedures) of a plugin.",
 	"createUser":       "See [users and roles](mongodb-users.md).",
 	"currentOp":        "Lists operations on all nodes. An `opid` is a string such as `n1:17`.",
 	"delete":           "A delete that exceeds one transaction uses several.",

@@ -37,7 +37,7 @@ func init() {
 
 // options are those of the command's expressions.
 func (c *call) options() query.Options {
-	return query.Options{Foreign: true, Now: now(), Let: c.get("let"), Collation: c.get("collation")}
+	return query.Options{Foreign: true, Now: now(), Let: c.get("let"), Collation: c.get("collation"), Functions: c.engine.Functions()}
 }
 
 // query returns what all queries of a command have in common.

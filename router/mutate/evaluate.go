@@ -315,7 +315,7 @@ func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old 
 		return nil, rejected, err
 	}
 	if body, w.rejection = guard.Merge(body, limits.MaxBytes); w.rejection == nil && len(w.hooks) > 0 {
-		change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
+		change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Guard: new(guard), Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
 		if w.rejection, err = w.hooks.Run(ctx, &change, limits); err != nil {
 			return nil, nil, err
 		}

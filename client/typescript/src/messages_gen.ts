@@ -136,7 +136,7 @@ export interface AggregateRequest { collection: string; pipeline: Uint8Array; le
 export interface AlterRequest { name: string; action: number; requestId: RequestID; options: CollectionOptions; setRetention: boolean; setVersions: boolean; index: IndexInfo; view: View; policy: PolicyChange; to: string; rename: number; number: number; toNumber: number; setCappedDocuments: boolean }
 export interface BalanceInfo { balance: number; proposals: Array<ProposalInfo> }
 export interface CallReply { result: Uint8Array | null; time: bigint }
-export interface CallRequest { name: string; input: Uint8Array | null; requestId: RequestID }
+export interface CallRequest { name: string; input: Uint8Array | null; requestId: RequestID; collection: string; id: string | Uint8Array }
 export interface ChangeIndexRequest { collection: string; name: string; change: number; requestId: RequestID; after: bigint }
 export interface Claims { groups: Array<string>; until: bigint; values: Uint8Array }
 export interface CollectionInfo { id: number; name: string; options: CollectionOptions; createdAt: bigint; dropping: boolean; unique: boolean; audited: number; hashName: string }
@@ -230,7 +230,7 @@ export const layouts: Record<string, Field[]> = {
   AlterRequest: [{ name: "name", type: "string" }, { name: "action", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "options", type: "CollectionOptions" }, { name: "setRetention", type: "bool" }, { name: "setVersions", type: "bool" }, { name: "index", type: "IndexInfo" }, { name: "view", type: "View" }, { name: "policy", type: "PolicyChange", optional: true }, { name: "to", type: "string", optional: true }, { name: "rename", type: "uint8", optional: true }, { name: "number", type: "uint32", optional: true }, { name: "toNumber", type: "uint32", optional: true }, { name: "setCappedDocuments", type: "bool", optional: true }],
   BalanceInfo: [{ name: "balance", type: "uint32" }, { name: "proposals", type: "ProposalInfo", list: true }],
   CallReply: [{ name: "result", type: "document" }, { name: "time", type: "uint64" }],
-  CallRequest: [{ name: "name", type: "string" }, { name: "input", type: "document" }, { name: "requestId", type: "RequestID" }],
+  CallRequest: [{ name: "name", type: "string" }, { name: "input", type: "document" }, { name: "requestId", type: "RequestID" }, { name: "collection", type: "string", optional: true }, { name: "id", type: "id", optional: true }],
   ChangeIndexRequest: [{ name: "collection", type: "string" }, { name: "name", type: "string" }, { name: "change", type: "uint8" }, { name: "requestId", type: "RequestID" }, { name: "after", type: "uint64" }],
   Claims: [{ name: "groups", type: "string", list: true }, { name: "until", type: "uint64" }, { name: "values", type: "bytes", optional: true }],
   CollectionInfo: [{ name: "id", type: "uint32" }, { name: "name", type: "string" }, { name: "options", type: "CollectionOptions" }, { name: "createdAt", type: "uint64" }, { name: "dropping", type: "bool" }, { name: "unique", type: "bool" }, { name: "audited", type: "uint32" }, { name: "hashName", type: "string", optional: true }],

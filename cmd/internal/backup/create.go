@@ -29,6 +29,7 @@ type Source interface {
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
 	Policies(ctx context.Context, collection string) ([]api.Policy, error)
 	Views(ctx context.Context) ([]client.View, error)
+	Plugins(ctx context.Context) ([]client.PluginInfo, error)
 	NewRequestID() api.RequestID
 	// ExportAccess gives users, roles and providers, to who may administer them.
 	ExportAccess(ctx context.Context) (*api.AccessState, error)
@@ -286,7 +287,10 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 			m.undo(&r)
 		}
 	}
-	if len(m.Views) > 0 || slices.ContainsFunc(m.Collections, func(x Collection) bool {
+	if err := c.plugins(ctx); err != nil {
+		return err
+	}
+	if len(m.Views)+len(m.Plugins) > 0 || slices.ContainsFunc(m.Collections, func(x Collection) bool {
 		return len(x.Policies) > 0 || slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
 	}) {
 		m.Format = viewsFormat

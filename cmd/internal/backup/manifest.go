@@ -42,6 +42,8 @@ type Copy struct {
 	Collections []Collection    `json:"collections"`
 	// Views is empty below cluster level 4, where system.views is among the collections.
 	Views []api.View `json:"views,omitempty"`
+	// Plugins lack the values of their secret settings. Their modules are documents of api.PluginRecords.
+	Plugins []Plugin `json:"plugins,omitempty"`
 	// Dropped are the collections that were dropped since the previous backup, with their last changes.
 	Dropped []Collection `json:"dropped,omitempty"`
 	// Operations is nil in backups of earlier releases.
@@ -164,7 +166,7 @@ func (c *Copy) collection(id uint32) *Collection {
 const (
 	copyFormat    = 1
 	privateFormat = 2 // with a part that is encrypted
-	viewsFormat   = 3 // with views, policies or unbuilt indexes, which a reader of the others would lose
+	viewsFormat   = 3 // with views, plugins, policies or unbuilt indexes, which a reader of the others would lose
 	copies        = "copies"
 	unfinished    = "unfinished.json"
 )

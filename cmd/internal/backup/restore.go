@@ -26,6 +26,7 @@ type Target interface {
 	Topology(ctx context.Context) (*client.Topology, error)
 	Indexes(ctx context.Context, collection string) ([]client.IndexInfo, error)
 	CreateView(ctx context.Context, v client.View) error
+	PluginRequest(ctx context.Context, req api.PluginsRequest) (*api.PluginsReply, error)
 	Policies(ctx context.Context, collection string) ([]api.Policy, error)
 	SetPolicy(ctx context.Context, collection string, p api.Policy) error
 	SetAudit(ctx context.Context, collection string, a client.Audited) error
@@ -143,6 +144,7 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 		}
 	}
 	rejected := restorePolicies(ctx, to, p.parts) // as is a reference without its index or its target
+	rejected = errors.Join(rejected, r.plugins(ctx, all))
 	for _, v := range p.views {
 		if err := to.CreateView(ctx, client.ViewOf(v)); err != nil {
 			return r.out, errors.Join(rejected, err)

@@ -95,6 +95,9 @@ Permissions on collections:
   manage     create, change and drop collections and indexes
   replicate  pull all documents over a link, regardless of access policies
 
+Permission on plugins (--on PLUGIN):
+  execute    call its functions and stored procedures
+
 Permissions on the cluster (--on '*'):
   operate    manage nodes, settings, scheduled backups and other users' queries
   monitor    view metrics, queries and transactions

@@ -266,6 +266,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.query(n.engine.Reads.QueryStats())
 	out.consumers(n)
 	out.linkedClusters(n)
+	out.plugins(n)
 	out.live(n.engine.Live.Stats())
 	out.log(n.host.LogMetrics())
 	if m, err := n.host.StateEngine().Metrics(); err == nil { // not closed meanwhile

@@ -31,6 +31,7 @@ import (
 	clusterlinks "github.com/impossibledb/idb/router/links"
 	"github.com/impossibledb/idb/router/mongo"
 	"github.com/impossibledb/idb/router/native"
+	"github.com/impossibledb/idb/router/plugins"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/shardgroup/transport"
@@ -75,6 +76,7 @@ type Node struct {
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
 
 	clusterLinks *clusterlinks.Service
+	plugins      *plugins.Service
 
 	listeners ports
 	httpAPI   *httpapi.Server
@@ -329,6 +331,8 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.history = openMetricHistory(n)
 	n.queries = openQueryHistory(n)
 	n.clusterLinks = clusterlinks.New(n.engine, n.dialLink)
+	n.plugins = plugins.New(n.engine, sink.Dial)
+	n.clusterLinks.RunMerges(n.plugins.Merge)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
@@ -372,6 +376,7 @@ func (n *Node) serve() {
 	n.bg.Go(func() { n.reassign(ctx) })
 	n.bg.Go(func() { n.queries.run(ctx) })
 	n.bg.Go(func() { n.engine.ExpireRecords(ctx) })
+	n.bg.Go(func() { n.plugins.Run(ctx) })
 	n.bg.Go(func() { n.engine.ReclaimCollections(ctx, n.host.DiskFull) })
 	if n.cfg.Traces.To != "" {
 		n.bg.Go(func() { n.sendTraces(ctx) })

@@ -28,6 +28,11 @@ func Open(c engine.SinkConfig, getenv func(string) string) (engine.Destination, 
 	return open(c, getenv, newDialer(c.AllowLinkLocal).DialContext)
 }
 
+// Dial connects as a sink does by default: to any address but a link-local one.
+func Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return newDialer(false).DialContext(ctx, network, address)
+}
+
 // open is Open with the function that makes every connection.
 func open(c engine.SinkConfig, getenv func(string) string, dial dialFunc) (engine.Destination, error) {
 	switch scheme, _, _ := strings.Cut(c.Destination, "://"); {

@@ -1,14 +1,23 @@
 package wasmtest
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"testing"
 )
 
+// T is what Go needs of a test. The workloads of idb verify use this package, so it does not import testing.
+type T interface {
+	Helper()
+	TempDir() string
+	Context() context.Context
+	Fatal(args ...any)
+	Fatalf(format string, args ...any)
+}
+
 // Go builds a guest from the source of a main package, which can import client/plugin/go/idb.
-func Go(t testing.TB, source string) []byte {
+func Go(t T, source string) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	main, module := filepath.Join(dir, "main.go"), filepath.Join(dir, "plugin.wasm")

@@ -186,6 +186,8 @@ class CallRequest:
     name: str = ""
     input: Any = None
     request_id: RequestID = dataclasses.field(default_factory=lambda: RequestID())
+    collection: str = ""
+    id: str | bytes = ""
 
 
 @dataclasses.dataclass(slots=True)
@@ -1253,7 +1255,7 @@ LAYOUTS: dict[type[Any], str] = {
     AlterRequest: "string uint8 RequestID CollectionOptions bool bool IndexInfo View PolicyChange? string? uint8? uint32? uint32? bool?",
     BalanceInfo: "uint32 []ProposalInfo",
     CallReply: "document uint64",
-    CallRequest: "string document RequestID",
+    CallRequest: "string document RequestID string? id?",
     CatalogChange: "uint64 uint32 CollectionInfo Settings string? bool?",
     Claims: "[]string uint64 bytes?",
     CollectionInfo: "uint32 string CollectionOptions uint64 bool bool uint32 string?",

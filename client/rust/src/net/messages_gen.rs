@@ -38,7 +38,7 @@ messages! {
     AlterRequest { name: String, action: u8, request_id: RequestID, options: CollectionOptions, set_retention: bool, set_versions: bool, index: IndexInfo, view: View } [policy: PolicyChange, to: String, rename: u8, number: u32, to_number: u32, set_capped_documents: bool]
     BalanceInfo { balance: u32, proposals: Vec<ProposalInfo> } []
     CallReply { result: Raw, time: u64 } []
-    CallRequest { name: String, input: Raw, request_id: RequestID } []
+    CallRequest { name: String, input: Raw, request_id: RequestID } [collection: String, id: Id]
     ChangeIndexRequest { collection: String, name: String, change: u8, request_id: RequestID, after: u64 } []
     Claims { groups: Vec<String>, until: u64 } [values: Box<[u8]>]
     CollectionInfo { id: u32, name: String, options: CollectionOptions, created_at: u64, dropping: bool, unique: bool, audited: u32 } [hash_name: String]

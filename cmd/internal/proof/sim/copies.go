@@ -354,6 +354,11 @@ func (r *restored) Policies(context.Context, string) ([]api.Policy, error) { ret
 // SetPolicy implements backup.Target.
 func (r *restored) SetPolicy(context.Context, string, api.Policy) error { return nil }
 
+// PluginRequest implements backup.Target.
+func (r *restored) PluginRequest(context.Context, api.PluginsRequest) (*api.PluginsReply, error) {
+	return &api.PluginsReply{}, nil
+}
+
 // CreateView implements backup.Target.
 func (r *restored) CreateView(context.Context, client.View) error { return nil }
 

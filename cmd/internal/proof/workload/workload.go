@@ -151,15 +151,16 @@ var makers = []struct {
 	{"mongo-retry", "commands that fail halfway, and retried inserts without _id", newMongoRetry, true},
 	{"mongo-first", "transactions that begin with a write, or read collections that do not exist", newMongoFirst, true},
 	{"mongo-drop", "reads whose collection is dropped, and resume tokens of another cluster", newMongoDrop, true},
+	{"plugin", "a trigger, a hook and a procedure during upgrades (only if it is named)", newPlugins, false},
 }
 
 // Names are those of all workloads that speak idb's own protocol.
 func Names() []string { return names(false) }
 
 // DefaultNames are the Names that run if none is chosen. An erasure also strips the stored results of other
-// clients' requests.
+// clients' requests, and a plugin needs the operate permission.
 func DefaultNames() []string {
-	return slices.DeleteFunc(Names(), func(name string) bool { return name == "erase" })
+	return slices.DeleteFunc(Names(), func(name string) bool { return name == "erase" || name == "plugin" })
 }
 
 // MongoNames are those of the workloads that speak MongoDB's protocol, by its makers' driver.

@@ -1,0 +1,164 @@
+package placement
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+const (
+	// maxTriggers leaves most history leases of a shard group to other readers.
+	maxPlugins, maxTriggers = 256, 256
+
+	kindSetPlugin = 137
+	// pluginsSection follows the links in the record of a state that has plugins.
+	pluginsSection = 137
+)
+
+// Plugin is an installed plugin, with the values of its secret settings. Its module is stored in shard groups.
+// Plugins are not part of the catalog's history, and a published one is never modified.
+type Plugin struct {
+	api.PluginInfo
+	Revision uint64   // State.Catalog at its last change
+	Hooked   []string // the collections on which it has write hooks; none while it is disabled
+	Feeds    []TriggerFeed
+}
+
+// TriggerFeed is a trigger on one collection.
+type TriggerFeed struct {
+	Trigger, Collection string
+	Start               uint64 // it gets the changes after this timestamp
+}
+
+// SetPlugin replaces a plugin, if that is still at Plugin.Revision. 0 stands for none. Under one Request it is
+// done once.
+type SetPlugin struct {
+	Request        api.RequestID
+	Action, Detail string // for the audit log
+	Remove         bool
+	Plugin         Plugin
+}
+
+// Plugin returns the plugin with a name, or nil.
+func (s *State) Plugin(name string) *Plugin {
+	if i, found := s.searchPlugin(name); found {
+		return s.Plugins[i]
+	}
+	return nil
+}
+
+func (s *State) searchPlugin(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Plugins, name, func(p *Plugin, name string) int { return strings.Compare(p.Name, name) })
+}
+
+// PluginNotFound is the error for a name that no plugin has.
+func PluginNotFound(name string) *api.Error {
+	return api.Refuse(api.CodePluginNotFound, "plugin %.100q is not installed (see idb plugin list)", name)
+}
+
+// IsHooked reports whether a plugin has a write hook on the collection of a name.
+func (s *State) IsHooked(collection string) bool {
+	return slices.ContainsFunc(s.Plugins, func(p *Plugin) bool { return slices.Contains(p.Hooked, collection) })
+}
+
+// setPlugin fences the collections on which the plugin had or has hooks.
+func (s *State) setPlugin(c *SetPlugin) *Result {
+	next := c.Plugin
+	i, found := s.searchPlugin(next.Name)
+	all, have := slices.Clone(s.Plugins), new(Plugin)
+	if found {
+		have = all[i]
+		all = slices.Delete(all, i, i+1)
+	}
+	triggers := len(next.Feeds)
+	for _, p := range all {
+		triggers += len(p.Feeds)
+	}
+	switch {
+	case c.Remove && !found:
+		return refuse(api.CodePluginNotFound, "%s", PluginNotFound(next.Name).Message)
+	case have.Revision != next.Revision:
+		return refuse(api.CodeVersionConflict, "plugin %s was changed meanwhile (check it, and repeat the request)", next.Name)
+	case c.Remove:
+	case len(all) >= maxPlugins || triggers > maxTriggers:
+		return refuse(api.CodeTooManyItems, "a cluster can have %d plugins and %d triggers (remove a plugin)", maxPlugins, maxTriggers)
+	default:
+		all = slices.Insert(all, i, &next)
+	}
+	if s.Plugins = all; len(all) == 0 {
+		s.Plugins = nil
+	}
+	s.Catalog++
+	next.Revision = s.Catalog
+	for coll := range s.Collections.All() {
+		switch {
+		case !slices.Contains(have.Hooked, coll.Name) && !slices.Contains(next.Hooked, coll.Name):
+		case coll.Dropping():
+			dropped := *coll
+			s.put(&dropped)
+		default:
+			s.fence(s.alter(coll))
+		}
+	}
+	return &Result{}
+}
+
+func (p *Plugin) size() int {
+	var e encoder
+	e.plugin(p)
+	return len(e.b)
+}
+
+func (c *SetPlugin) encode() []byte {
+	e := newAccessEncoder(kindSetPlugin)
+	e.request(c.Request)
+	e.str(c.Action)
+	e.str(c.Detail)
+	e.bool(c.Remove)
+	e.plugin(&c.Plugin)
+	return e.b
+}
+
+func (d *decoder) setPlugin() *SetPlugin {
+	return &SetPlugin{Request: d.request(), Action: d.str(), Detail: d.str(), Remove: d.bool(), Plugin: *d.plugin()}
+}
+
+func (e *encoder) plugin(p *Plugin) {
+	e.uint(p.Revision)
+	encodeList(e, p.Hooked, func(name *string) { e.str(*name) })
+	encodeList(e, p.Feeds, func(f *TriggerFeed) {
+		e.str(f.Trigger)
+		e.str(f.Collection)
+		e.uint(f.Start)
+	})
+	e.str(string(api.Append(nil, &p.PluginInfo)))
+}
+
+func (d *decoder) plugin() *Plugin {
+	p := &Plugin{Revision: d.Uvarint(), Hooked: decodeList(d, d.str), Feeds: decodeList(d, func() TriggerFeed {
+		return TriggerFeed{d.str(), d.str(), d.Uvarint()}
+	})}
+	if err := api.Decode(d.bytes(), &p.PluginInfo); err != nil {
+		d.Fail(err)
+	}
+	return p
+}
+
+func (e *encoder) plugins(s *State) {
+	if len(s.Plugins) > 0 {
+		e.b = append(e.b, pluginsSection)
+		encodeList(e, s.Plugins, func(p **Plugin) { e.plugin(*p) })
+	}
+}
+
+func (d *decoder) plugins(s *State, all []Collection) {
+	if len(d.B) == 0 || d.B[0] != pluginsSection {
+		return
+	}
+	d.U8()
+	s.Plugins = decodeList(d, d.plugin)
+	for i := range all {
+		all[i].Hooked = s.IsHooked(all[i].Name)
+	}
+}
