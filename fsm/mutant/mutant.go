@@ -226,10 +226,11 @@ const (
 
 // What retries and transactions of MongoDB's clients rest on.
 const (
-	RetryUnguarded  Name = "retry-unguarded"   // a repeated write does not find the record of the first one in its way
-	EndUnrecorded   Name = "end-unrecorded"    // a transaction's commit leaves no record for who asks another node
-	CommitLeftOpen  Name = "commit-left-open"  // a commit is said not to be done, and may still be
-	SnapshotByClock Name = "snapshot-by-clock" // a transaction reads at the time of its node's clock, and its reads are not proved
+	RetryUnguarded   Name = "retry-unguarded"    // a repeated write does not find the record of the first one in its way
+	EndUnrecorded    Name = "end-unrecorded"     // a transaction's commit leaves no record for who asks another node
+	CommitLeftOpen   Name = "commit-left-open"   // a commit is said not to be done, and may still be
+	CommitNeedsToken Name = "commit-needs-token" // a replica set's next primary does not find the record of a commit
+	SnapshotByClock  Name = "snapshot-by-clock"  // a transaction reads at the time of its node's clock, and its reads are not proved
 
 	PartlyDoneRetried Name = "partly-done-retried"  // the error of a command that has committed some writes permits a retry
 	RecordByNewID     Name = "record-by-new-id"     // the session record of an insert is placed by an _id that the server generated
@@ -395,7 +396,7 @@ func Names() []Name {
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
 		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,
 		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
-		RetryUnguarded, EndUnrecorded, CommitLeftOpen, SnapshotByClock,
+		RetryUnguarded, EndUnrecorded, CommitLeftOpen, CommitNeedsToken, SnapshotByClock,
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut, LiveIgnoresPreImage, LiveWindowUnbounded,
 		ConsumerSkipsTakeover,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,

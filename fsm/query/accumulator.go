@@ -114,7 +114,7 @@ func (p *parser) accumulation(at *place, name string, v doc.Raw) (*Accumulator, 
 		return nil, at.bad(codeUnary, "%s takes one expression here, not an array of them", clip(name))
 	}
 	if op == nil {
-		return nil, at.bad(codeUnknownGroup, "%s is no accumulator that is supported", clip(name))
+		return nil, at.unknown(codeUnknownGroup, name, "accumulator")
 	}
 	a := &Accumulator{op: op, at: at, opts: p.Options}
 	if op.parse != nil {

@@ -81,3 +81,18 @@ func (p *place) bad(mongo int32, format string, args ...any) *Error {
 func (p *place) failed(mongo int32, format string, args ...any) *Error {
 	return &Error{Code: api.CodeQueryFailed, Mongo: mongo, Path: p.String(), Text: fmt.Sprintf(format, args...)}
 }
+
+// withoutJavaScript has the alternatives to the operators that run JavaScript.
+var withoutJavaScript = map[string]string{
+	"$where":       "$expr with aggregation operators",
+	"$function":    "aggregation operators such as $switch, $map and $reduce, or a plugin's function",
+	"$accumulator": "built-in accumulators, or $push and then $reduce",
+}
+
+// unknown is the error for an operator that does not exist here. what names its kind.
+func (p *place) unknown(code int32, name, what string) error {
+	if instead := withoutJavaScript[name]; instead != "" {
+		return p.bad(code, "%s is not supported, because server-side JavaScript is not (use %s)", name, instead)
+	}
+	return p.bad(code, "%s is no %s that is supported", clip(name), what)
+}

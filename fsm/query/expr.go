@@ -326,7 +326,7 @@ func (p *parser) variable(name string) (int, bool) {
 func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, error) {
 	op := operators[name]
 	if op == nil {
-		return nil, at.bad(codeUnknownOperator, "%s is no operator of expressions that is supported", clip(name))
+		return nil, at.unknown(codeUnknownOperator, name, "operator of expressions")
 	}
 	if op.varies && p.Deterministic {
 		return nil, at.notLive(name + " does not follow from the document, so its value cannot be kept up to date")

@@ -240,7 +240,7 @@ func (p *parser) condition(at *place, name string, v doc.Raw, depth int) (*node,
 	case "$ref", "$id", "$db": // fields of a DBRef
 		return p.field(at, name, v, depth)
 	case "$where", "$function":
-		return nil, at.bad(codeBadValue, "%s is not supported", name)
+		return nil, at.unknown(codeBadValue, name, "")
 	}
 	return nil, at.bad(codeBadValue, "%s is no operator at the top of a filter: expected a field, $and, $or, $nor, $expr, $jsonSchema or $comment", name)
 }

@@ -267,7 +267,7 @@ func TestFilterErrors(t *testing.T) {
 	}{
 		{`[]`, 2, `a filter is a document such as {"age": {"$gt": 21}}, not an array`},
 		{`{"$foo":1}`, 2, `$foo: $foo is no operator at the top of a filter`},
-		{`{"$where":"x"}`, 2, `$where: $where is not supported`},
+		{`{"$where":"x"}`, 2, `$where: $where is not supported, because server-side JavaScript is not (use $expr with aggregation operators)`},
 		{`{"$and":[]}`, 2, `$and: $and wants an array of at least one filter, not []`},
 		{`{"$and":[{"a":1},5]}`, 2, `$and[1]: $and wants filters, which are documents, not an int`},
 		{`{"$and":[{"a":1},{"age":{"$gtt":5}}]}`, 2, `$and[1].age.$gtt: "$gtt" is no operator of a field`},

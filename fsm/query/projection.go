@@ -237,7 +237,7 @@ func (b *projectionParser) field(at *place, name string, v doc.Raw, depth int) e
 	if first := firstName(v); kind == doc.KindMap && v.Len() > 1 {
 		return at.bad(16410, "an expression has one operator; %s stands beside other fields", clip(first))
 	} else if kind == doc.KindMap && operators[first] == nil && first != "$elemMatch" {
-		return at.field(first).bad(31325, "%s is no operator of expressions that is supported", clip(first))
+		return at.field(first).unknown(31325, first, "operator of expressions")
 	}
 	meta := firstName(v) == "$meta" // it fits both modes
 	if b.mode == treatExclude && !meta {

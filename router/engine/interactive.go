@@ -117,7 +117,7 @@ func (t *Interactive) locateRecord(ctx context.Context, s *Session, collection, 
 	if t.record != "" {
 		return nil
 	}
-	if t.ID.NoToken {
+	if t.ID.NoToken && !mutant.On(mutant.CommitNeedsToken) {
 		id = ""
 	}
 	if t.record, err = s.recordID(ctx, &t.ID, collection, id, "txn"); err != nil {

@@ -78,6 +78,23 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 	return nil
 }
 
+// Over makes a query read some documents in place of its collection.
+func (q *Query) Over(docs []any) error {
+	if direction, natural := doc.Field(q.Sort, api.Natural); natural {
+		q.Sort, q.Reverse = nil, query.NaturalDirection(direction) < 0
+	}
+	if q.Reverse {
+		slices.Reverse(docs)
+	}
+	stages := pipeline.Elements(q.Pipeline)
+	if q.Pipeline == nil {
+		stages = stagesOf(&q.FindRequest)
+	}
+	source, err := doc.Form2.Marshal(doc.D{"$documents": doc.D{"$literal": append([]any{}, docs...)}})
+	q.Collection, q.Pipeline = "", pipeline.Array(append([]doc.Raw{source}, stages...))
+	return err
+}
+
 // stagesOf returns stages that do what a request does. The first is always a $match.
 func stagesOf(req *api.FindRequest) []doc.Raw {
 	stages := []doc.Raw{pipeline.Stage("$match", doc.EmptyMap())}

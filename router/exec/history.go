@@ -87,6 +87,9 @@ func (r *Executor) QueryHistory(collection placement.CollectionID) *shapes.Histo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := &shapes.History{Since: l.since, Forgot: l.forgot}
+	if uses := l.uses[collection]; uses != nil {
+		h.Uses.Add(uses)
+	}
 	for e := l.recent.Front(); e != nil; e = e.Next() {
 		if entry := e.Value.(*shapeEntry); collection == 0 || entry.Usage.Collection == uint32(collection) {
 			s := entry.Entry

@@ -30,6 +30,8 @@ type queryLog struct {
 	stats  QueryStats                 // guarded by mu
 	since  uint64                     // guarded by mu; time of the first query
 	forgot time.Time                  // guarded by mu; the last use of the last shape that was evicted
+
+	uses map[placement.CollectionID]*shapes.Uses // guarded by mu
 }
 
 type queryKey struct{ collection, what, shape string }
@@ -106,6 +108,7 @@ func (r *Executor) recordQuery(q *api.FindRequest, f *findExecution, page *api.F
 	s.Keys, s.Docs, s.Bytes, s.Found = s.Keys+f.cost.Keys, s.Docs+f.cost.Docs, s.Bytes+f.cost.Bytes, s.Found+found
 	s.Plan, s.Last = f.plan, uint64(r.Opts.Clock.Now())
 	s.observe(f, found, e != nil && e.Code == api.CodeIndexNeeded)
+	r.countUsesLocked(f)
 	l.stats.Plans[how]++
 	l.stats.Docs += f.cost.Docs
 	l.stats.Found += found

@@ -43,6 +43,14 @@ func TokenTime(v *placement.View, token []byte) (hlc.Timestamp, *api.Error) {
 	return readUpTo(p), e
 }
 
+// PositionTime returns the timestamp of the change that a subscription's token follows, or up to which it has all.
+func PositionTime(token []byte) hlc.Timestamp {
+	if _, position := splitToken(token); len(position) >= timeEnd {
+		return hlc.Timestamp(binary.BigEndian.Uint64(position[1:]))
+	}
+	return 0
+}
+
 // splitToken separates the head, which a bare position lacks, from the position.
 func splitToken(token []byte) (head, position []byte) {
 	if len(token) > tokenHead && token[0] == tokenVersion {

@@ -16,7 +16,10 @@ var changing = map[string]api.Rights{
 }
 
 // watching has the commands that tell of the server, and need the right to monitor or operate it.
-var watching = map[string]bool{"serverStatus": true, "hostInfo": true, "getCmdLineOpts": true, "getLog": true, "getParameter": true, "replSetGetStatus": true, "replSetGetConfig": true}
+var watching = map[string]bool{
+	"serverStatus": true, "hostInfo": true, "getCmdLineOpts": true, "getLog": true, "getParameter": true, "replSetGetStatus": true, "replSetGetConfig": true,
+	"listShards": true, "balancerStatus": true,
+}
 
 // strangers has the commands of clients that have not logged in, or whose login has ended. Those on cursors
 // and sessions find only the caller's own.

@@ -10,7 +10,7 @@ import (
 
 // findsID is the ID of the document that a find asks for, if a get answers it; else it is empty.
 func (c *call) findsID() string {
-	if c.at != 0 {
+	if c.at != 0 || c.isComputed() {
 		return ""
 	}
 	for _, f := range c.list[1:] {
@@ -50,6 +50,7 @@ func (c *call) getByID(ctx context.Context, id string) (*single, error) {
 	d, err := c.document(ctx, collection, id)
 	if err == nil {
 		c.engine.ObserveGet(collection, id)
+		c.s.o.Engine.Reads.CountGet(collection)
 	}
 	switch {
 	case d != nil:

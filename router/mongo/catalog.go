@@ -176,6 +176,9 @@ func (c *call) defineView(ctx context.Context, action api.AlterAction, v api.Vie
 }
 
 func runDrop(ctx context.Context, c *call, r *reply) error {
+	if c.subject() == profileCollection && c.isComputed() {
+		return c.dropProfile(ctx)
+	}
 	name, err := c.target()
 	if err != nil {
 		return err

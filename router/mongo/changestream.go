@@ -6,10 +6,12 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -100,7 +102,7 @@ func (c *call) openStream(ctx context.Context, r *reply, steps doc.Raw, most int
 				return err
 			}
 			if drop != nil && !isNumber(c.list[0].value) {
-				s.drop, s.last = drop, tokenOf(tokenDrop, drop.Time, drop.Place)
+				s.drop, s.last = drop, s.tokenOf(tokenDrop, drop.Time, drop.Place)
 			}
 		}
 	}
@@ -248,7 +250,7 @@ func (s *streamEvents) token() doc.Raw {
 	if s.over || s.drop != nil {
 		return s.last
 	}
-	return tokenOf(tokenPlace, 0, s.feed.Token())
+	return s.tokenOf(tokenPlace, 0, s.feed.Token())
 }
 
 // streamError tells drivers whether another try can help.
@@ -311,7 +313,7 @@ func (s *streamEvents) head(e *feed.Change, what string, fields int) doc.Raw {
 	} else if s.drop != nil {
 		kind = tokenDrop
 	}
-	s.last = tokenOf(kind, e.Time, e.Place)
+	s.last = s.tokenOf(kind, e.Time, e.Place)
 	d := doc.AppendMapHead(nil, fields)
 	d = append(doc.AppendString(d, "_id"), s.last...)
 	d = doc.AppendString(doc.AppendString(d, "operationType"), what)
@@ -445,19 +447,27 @@ func parseTransactionLabel(label []byte) (lsid doc.Raw, number int64) {
 
 // A resume token is hexadecimal digits:
 //
-//	kind u8 | of tokenDrop only: the time of the drop u64 | a subscription's token
+//	tokenTime u8 | cluster time u64 | kind u8 | of tokenDrop only: the time of the drop u64 | a subscription's token
+//
+// The first two are as in MongoDB's tokens, for connectors that read the time. Below cluster level 4 a token
+// begins with its kind, because older nodes read no other.
 const (
+	tokenTime  byte = 0x82
 	tokenPlace byte = 1 // the stream goes on
 	tokenEnd   byte = 2 // of the invalidate event
 	tokenDrop  byte = 3 // the stream's collection was dropped, and the invalidate event follows
 )
 
-func tokenOf(kind byte, at uint64, position []byte) doc.Raw {
-	b := []byte{kind}
-	if kind == tokenDrop {
+func (s *streamEvents) tokenOf(kind byte, at uint64, position []byte) doc.Raw {
+	var b []byte
+	if s.s.o.Engine.Opts.Placement.View().Level >= placement.Level4 {
+		t := toMongoTime(feed.PositionTime(position))
+		b = binary.BigEndian.AppendUint64([]byte{tokenTime}, uint64(t.Seconds)<<32|uint64(t.Counter))
+	}
+	if b = append(b, kind); kind == tokenDrop {
 		b = binary.BigEndian.AppendUint64(b, at)
 	}
-	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), hex.EncodeToString(append(b, position...)))
+	return doc.AppendString(doc.AppendString(doc.AppendMapHead(nil, 1), "_data"), fmt.Sprintf("%X", append(b, position...)))
 }
 
 // parseToken reads a resume token. drop is the event of a tokenDrop.
@@ -465,8 +475,15 @@ func parseToken(token doc.Raw, afterEnd bool) (position []byte, drop *feed.Chang
 	v, _ := doc.Field(token, "_data")
 	text, ok := v.Str()
 	b, err := hex.DecodeString(text)
+	if len(b) > 9 && b[0] == tokenTime {
+		b = b[9:]
+	}
 	switch {
-	case !ok || err != nil || len(b) < 2:
+	case !ok:
+		return nil, nil, refuse(40647, "Bad resume token: _data of missing or of wrong type")
+	case text == "":
+		return nil, nil, refuse(40649, "Invalid empty resume token")
+	case err != nil || len(b) < 2:
 	case b[0] == tokenEnd && !afterEnd:
 		return nil, nil, refuse(codeInvalidToken, "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification.")
 	case b[0] == tokenPlace, b[0] == tokenEnd:

@@ -72,15 +72,15 @@ func register(name string, c command, others ...string) {
 var instead = map[string]string{
 	"revokeRolesFromRole": "idb stores inherited privileges with a role's own: use updateRole",
 	"enableSharding":      alwaysSpread, "shardCollection": alwaysSpread,
-	"listShards": stateElsewhere, "replSetInitiate": setElsewhere, "replSetReconfig": setElsewhere, "replSetStepDown": setElsewhere,
-	"mapReduce": "use aggregate",
-	"profile":   "idb query top lists the queries that took most",
+	"replSetInitiate": setElsewhere, "replSetReconfig": setElsewhere, "replSetStepDown": setElsewhere,
+	"mapReduce": noMapReduce, "mapreduce": noMapReduce, "applyOps": noOplog,
 }
 
 const (
-	alwaysSpread   = "every collection is spread over the cluster from the start"
-	setElsewhere   = "the nodes with the setting mongo-replica-set form the replica set, and elect its primary"
-	stateElsewhere = "idb cluster status tells of nodes and shard groups"
+	alwaysSpread = "every collection is spread over the cluster from the start"
+	setElsewhere = "the nodes with the setting mongo-replica-set form the replica set, and elect its primary"
+	noMapReduce  = "server-side JavaScript is not supported: use aggregate with $group, and $out or $merge"
+	noOplog      = "idb has no oplog: use a change stream to follow changes, and idb backup for a consistent dump"
 )
 
 // Commands lists the names of all commands, without those that are other spellings.
@@ -183,7 +183,7 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if err != nil {
 		return name, false, c.labelled(err)
 	}
-	begun := r.mark()
+	begun, started := r.mark(), time.Now()
 	if err = c.evaluateLet(ctx); err == nil && cmd.reads {
 		err = c.readPast(ctx)
 	}
@@ -205,6 +205,11 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 		r.undo(begun)
 		err = c.labelled(err)
 	}
+	if cmd.reads || cmd.writes || name == "getMore" {
+		took := time.Since(started)
+		s.latencies.record(c, cmd, took)
+		s.profiler.record(c, took, r.b[begun.size:], err)
+	}
 	c.tellTime(r)
 	c.leave(ctx, err)
 	return name, c.more && err == nil, err
@@ -222,7 +227,19 @@ func (c *call) target() (string, error) {
 	if !ok {
 		return "", refuse(codeInvalidNamespace, "collection name has invalid type %s", typeName(v))
 	}
+	if c.db == "local" && name == "oplog.rs" {
+		return "", refuse(codeNotSupported, "%s", noOplog)
+	}
 	return collectionName(c.db, name)
+}
+
+// subject is the name of the collection that the command is about, unchecked, or "$cmd".
+func (c *call) subject() string {
+	name, _ := c.list[0].value.Str()
+	if c.of == "getMore" {
+		name = c.text("collection")
+	}
+	return cmp.Or(name, "$cmd")
 }
 
 // namespace is how MongoDB's clients name the command's collection.
@@ -270,8 +287,8 @@ func mongoName(name string) (db, collection string, ok bool) {
 func now() time.Time { return time.Now().UTC().Truncate(time.Millisecond) }
 
 // checkedMap gives a field that is a document, or an empty one.
-func (c *call) checkedMap(name string) doc.Raw {
-	if v := c.get(name); v != nil {
+func (f *fields) checkedMap(name string) doc.Raw {
+	if v := f.get(name); v != nil {
 		return v
 	}
 	return doc.EmptyMap()

@@ -29,7 +29,9 @@ var notes = map[string]string{
 	"replSetGetStatus": "With [`mongo-replica-set`](mongodb-replica-set.md).",
 	"update":           "An update that exceeds one transaction uses several.",
 	"$changeStream":    "First stage only. See the [differences](mongodb.md#change-stream-differences).",
-	"$collStats":       "First stage only. Supports `count` and `storageStats`.",
+	"$collStats":       "First stage only. See [statistics](mongodb-monitoring.md#statistics).",
+	"$indexStats":      "First stage only. See [statistics](mongodb-monitoring.md#statistics).",
+	"profile":          "See [the profiler](mongodb-monitoring.md#the-profiler).",
 	"$currentOp":       "First stage only.",
 	"$merge":           "Not allowed in a transaction.",
 	"$out":             "Not allowed in a transaction.",
@@ -56,7 +58,6 @@ var gaps = map[string]string{
 	"killAllSessions":  "Aborts transactions and closes cursors on this node.",
 	"$planCacheStats":  "First stage only. Lists the indexes and the cost of each [cached plan](query-planner.md#plan-cache) on this node.",
 	"validate":         "Only counts documents. Use `idb check` to compare replicas.",
-	"$indexStats":      "First stage only. Has no usage counts.",
 	"$search":          "The operators and options of [full-text search](text-search.md).",
 	"$listSessions":    "First stage only. Lists sessions with a transaction on this node.",
 }

@@ -69,6 +69,15 @@ func (c *call) filtered(ctx context.Context, field string) (*engine.Query, error
 
 // open returns the cursor of a query.
 func (c *call) open(ctx context.Context, q *engine.Query) (*engine.Cursor, error) {
+	if q.Collection != "" && c.isComputed() {
+		docs, err := c.computed(ctx)
+		if err == nil {
+			err = q.Over(docs)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
 	cur, err := c.engine.Query(ctx, q)
 	if err == nil {
 		c.reads = cur.Reads()

@@ -72,25 +72,26 @@ func namespaceOf(collection, what string) string {
 	return collection
 }
 
+// operationKind is MongoDB's "op" of a command.
+func operationKind(command string) string {
+	kinds := map[string]string{"find": "query", "getMore": "getmore", "update": "update", "delete": "remove", "insert": "insert"}
+	return cmp.Or(kinds[command], "command")
+}
+
 // operations are what runs now on any node, as MongoDB tells it.
 func (c *call) operations(ctx context.Context) ([]any, error) {
 	running, e := c.engine.Running(ctx, &api.RunningRequest{})
 	if e != nil {
 		return nil, e
 	}
-	kinds := map[string]string{"find": "query", "getMore": "getmore", "update": "update", "delete": "remove", "insert": "insert"}
 	all := []any{}
 	for _, n := range running.Nodes {
 		for _, q := range n.Queries {
-			kind := kinds[q.What]
-			if kind == "" {
-				kind = "command"
-			}
 			namespace := namespaceOf(q.Collection, q.What)
 			_, address, _ := strings.Cut(q.Client, " at ")
 			all = append(all, doc.Ordered{
 				{Name: "type", Value: "op"}, {Name: "host", Value: n.Node}, {Name: "desc", Value: q.Client}, {Name: "client", Value: address}, {Name: "active", Value: !q.Waiting},
-				{Name: "opid", Value: q.ID}, {Name: "secs_running", Value: q.Micros / 1e6}, {Name: "microsecs_running", Value: q.Micros}, {Name: "op", Value: kind}, {Name: "ns", Value: namespace},
+				{Name: "opid", Value: q.ID}, {Name: "secs_running", Value: q.Micros / 1e6}, {Name: "microsecs_running", Value: q.Micros}, {Name: "op", Value: operationKind(q.What)}, {Name: "ns", Value: namespace},
 				{Name: "command", Value: doc.Ordered{{Name: q.What, Value: q.Collection}, {Name: "shape", Value: q.Shape}}},
 				{Name: "docsExamined", Value: q.Docs}, {Name: "nreturned", Value: q.Found},
 			})

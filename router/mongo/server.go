@@ -131,9 +131,11 @@ type Server struct {
 	cursors *cursors
 	set     *replicaSet // nil: the node is a mongos
 
-	filters  indexFilters
-	settings querySettings
-	counters counters
+	filters   indexFilters
+	settings  querySettings
+	counters  counters
+	latencies latencies
+	profiler  profiler
 
 	ids atomic.Int32 // of messages
 
@@ -168,7 +170,7 @@ func NewServer(o Options) *Server {
 		cursors: newCursors(o.MaxCursors, int(o.MaxMemory), o.CursorTimeout),
 		conns:   make(map[*conn]struct{}), leaving: make(chan struct{}),
 	}
-	s.counters.began = time.Now()
+	s.counters.began, s.profiler.of = time.Now(), map[string]*profile{}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.bg.Go(s.sweep)
 	if o.ReplicaSet != "" {
@@ -180,7 +182,7 @@ func NewServer(o Options) *Server {
 
 // PeerHandlers returns the handlers of the requests that the servers of other nodes send.
 func (s *Server) PeerHandlers() map[api.Kind]router.PeerHandler {
-	handlers := map[api.Kind]router.PeerHandler{}
+	handlers := map[api.Kind]router.PeerHandler{api.KindMongoProfile: s.profiler.serve}
 	if s.set != nil {
 		handlers[api.KindMongoHeartbeat] = s.set.serve
 	}

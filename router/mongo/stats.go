@@ -1,7 +1,9 @@
 package mongo
 
 import (
+	"cmp"
 	"context"
+	"math"
 
 	"golang.org/x/sync/errgroup"
 
@@ -59,14 +61,14 @@ func (c *call) databaseSizes(ctx context.Context, list []api.CollectionInfo) (ma
 
 func (s *size) average() float64 { return float64(s.bytes) / float64(max(s.documents, 1)) }
 
-func (c *call) scale() (int64, error) {
-	if !c.has("scale") {
+func (f *fields) scale() (int64, error) {
+	if !f.has("scale") {
 		return 1, nil
 	}
-	if n := c.number("scale"); n > 0 {
-		return n, nil
+	if n := f.number("scale"); n > 0 {
+		return min(n, math.MaxInt32), nil
 	}
-	return 0, refuse(codeBadValue, "BSON field 'scale' value must be >= 1, actual value '%d'", c.number("scale"))
+	return 0, refuse(codeBadValue, "BSON field 'scale' value must be >= 1, actual value '%d'", f.number("scale"))
 }
 
 func runDBStats(ctx context.Context, c *call, r *reply) error {
@@ -97,16 +99,16 @@ func runDBStats(ctx context.Context, c *call, r *reply) error {
 	r.int64("views", int64(len(views)))
 	r.int64("objects", int64(all.documents))
 	r.double("avgObjSize", all.average())
-	r.double("dataSize", float64(int64(all.bytes)/scale))
-	r.double("storageSize", float64(int64(all.bytes)/scale))
+	r.double("dataSize", float64(all.bytes)/float64(scale))
+	r.double("storageSize", float64(all.bytes)/float64(scale))
 	r.int64("indexes", int64(all.indexes))
 	r.double("indexSize", 0)
-	r.double("totalSize", float64(int64(all.bytes)/scale))
+	r.double("totalSize", float64(all.bytes)/float64(scale))
 	r.int64("scaleFactor", scale)
 	return nil
 }
 
-// collStats are the fields that collStats and $collStats have in common.
+// collStats are the fields that collStats and $collStats have in common. Numbers have 32 bits if they fit.
 func (c *call) collStats(ctx context.Context, collection string, scale int64) (doc.Ordered, error) {
 	s, err := c.sizeOf(ctx, collection)
 	if err != nil {
@@ -118,17 +120,17 @@ func (c *call) collStats(ctx context.Context, collection string, scale int64) (d
 	}
 	sizes := doc.Ordered{}
 	for _, index := range have {
-		sizes = append(sizes, doc.E{Name: indexName(index), Value: doc.Long(0)})
+		sizes = append(sizes, doc.E{Name: indexName(index), Value: 0})
 	}
-	bytes := doc.Long(int64(s.bytes) / scale)
-	out := doc.Ordered{{Name: "size", Value: bytes}, {Name: "count", Value: doc.Long(s.documents)}}
+	bytes := int64(s.bytes) / scale
+	out := doc.Ordered{{Name: "size", Value: bytes}, {Name: "count", Value: int64(s.documents)}}
 	if s.documents > 0 {
-		out = append(out, doc.E{Name: "avgObjSize", Value: doc.Long(int64(s.average()))})
+		out = append(out, doc.E{Name: "avgObjSize", Value: int64(s.average())})
 	}
 	return append(append(out, c.capStats(collection, scale)...), doc.Ordered{
-		{Name: "numOrphanDocs", Value: doc.Long(0)}, {Name: "storageSize", Value: bytes}, {Name: "freeStorageSize", Value: doc.Long(0)},
-		{Name: "nindexes", Value: len(have)}, {Name: "indexBuilds", Value: []any{}}, {Name: "totalIndexSize", Value: doc.Long(0)}, {Name: "totalSize", Value: bytes},
-		{Name: "indexSizes", Value: sizes}, {Name: "scaleFactor", Value: doc.Long(scale)},
+		{Name: "numOrphanDocs", Value: 0}, {Name: "storageSize", Value: bytes}, {Name: "freeStorageSize", Value: 0},
+		{Name: "nindexes", Value: len(have)}, {Name: "indexBuilds", Value: []any{}}, {Name: "totalIndexSize", Value: 0}, {Name: "totalSize", Value: bytes},
+		{Name: "indexSizes", Value: sizes}, {Name: "scaleFactor", Value: scale},
 	}...), err
 }
 
@@ -139,6 +141,9 @@ func runCollStats(ctx context.Context, c *call, r *reply) error {
 	}
 	scale, err := c.scale()
 	if err != nil {
+		return err
+	}
+	if err := c.refuseView(ctx); err != nil {
 		return err
 	}
 	stats, err := c.collStats(ctx, name, scale)
@@ -228,7 +233,7 @@ func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out 
 	case name == "$collStats" && collection != "":
 		docs, err = c.collStatsStage(ctx, options, collection)
 	case name == "$indexStats" && collection != "":
-		docs, err = c.indexStatsStage(ctx, collection)
+		docs, err = c.indexStatsStage(ctx, options, collection)
 	case name == "$listSearchIndexes" && collection != "":
 		docs, err = c.listSearchIndexesStage(ctx, options, collection)
 	case name == "$listSessions", name == "$listLocalSessions":
@@ -262,17 +267,37 @@ func withDocuments(steps doc.Raw, docs []any) (doc.Raw, error) {
 }
 
 func (c *call) collStatsStage(ctx context.Context, options doc.Raw, collection string) ([]any, error) {
-	f, err := fieldsOf("$collStats", options, shapes{"latencyStats": object, "storageStats": object, "count": object, "queryExecStats": object})
+	if options.Kind() != doc.KindMap {
+		return nil, refuse(5447000, "$collStats must take a nested object but found: %s", typeName(options))
+	}
+	f, err := fieldsOf("$collStats", options, shapes{"latencyStats": object, "storageStats": object, "count": object, "queryExecStats": object, "targetAllNodes": boolean})
 	if err != nil {
 		return nil, err
 	}
-	if d, err := c.describe(ctx, collection); d == nil && err == nil {
-		return nil, refuse(codeNamespaceNotFound, "PlanExecutor error during aggregation :: caused by :: Collection [%s] not found.", c.namespace())
-	} else if err != nil {
+	latency, err := fieldsOf("$collStats.latencyStats", f.checkedMap("latencyStats"), shapes{"histograms": boolean | own})
+	if err != nil {
 		return nil, err
 	}
-	out := doc.Ordered{{Name: "ns", Value: c.namespace()}, {Name: "localTime", Value: now()}}
-	stats, err := c.collStats(ctx, collection, max(wholeOf(fieldOf(f.get("storageStats"), "scale")), 1))
+	storage, err := fieldsOf("$collStats.storageStats", f.checkedMap("storageStats"), shapes{"scale": whole, "verbose": flag, "waitForLock": flag, "numericOnly": flag, "*": anything})
+	scale, badScale := storage.scale()
+	if err = cmp.Or(err, badScale, c.needs(api.RightRead|api.RightManage, collection)); err != nil {
+		return nil, err
+	}
+	if f.get("count").Len()+f.get("queryExecStats").Len() > 0 {
+		return nil, refuse(31170, "$collStats: count and queryExecStats take an empty object")
+	}
+	out := doc.Ordered{{Name: "ns", Value: c.namespace()}, {Name: "host", Value: c.conn.nc.LocalAddr().String()}, {Name: "localTime", Value: now()}}
+	if f.has("latencyStats") {
+		out = append(out, doc.E{Name: "latencyStats", Value: c.latencyStats(collection, latency.flag("histograms"))})
+	}
+	if !f.has("storageStats") && !f.has("count") && !f.has("queryExecStats") {
+		return []any{out}, nil
+	}
+	d, err := c.existing(ctx, "Collection not found: ")
+	if err != nil {
+		return nil, err
+	}
+	stats, err := c.collStats(ctx, collection, scale)
 	if err != nil {
 		return nil, err
 	}
@@ -282,22 +307,14 @@ func (c *call) collStatsStage(ctx context.Context, options doc.Raw, collection s
 	if f.has("count") {
 		out = append(out, doc.E{Name: "count", Value: stats[1].Value})
 	}
+	if f.has("queryExecStats") {
+		scans := doc.Long(c.uses(ctx, d).Scans)
+		out = append(out, doc.E{Name: "queryExecStats", Value: doc.D{"collectionScans": doc.Ordered{{Name: "total", Value: scans}, {Name: "nonTailable", Value: scans}}}})
+	}
 	return []any{out}, nil
 }
 
 func fieldOf(d doc.Raw, name string) doc.Raw {
 	v, _ := doc.Field(d, name)
 	return v
-}
-
-// indexStatsStage lists the indexes. How often queries use one is not counted.
-func (c *call) indexStatsStage(ctx context.Context, collection string) (out []any, err error) {
-	have, err := c.indexesOf(ctx, collection)
-	for _, index := range have {
-		out = append(out, doc.Ordered{
-			{Name: "name", Value: indexName(index)}, {Name: "key", Value: indexKey(index)}, {Name: "host", Value: c.conn.nc.LocalAddr().String()},
-			{Name: "accesses", Value: doc.Ordered{{Name: "ops", Value: doc.Long(0)}, {Name: "since", Value: c.s.counters.began}}}, {Name: "spec", Value: index},
-		})
-	}
-	return out, err
 }

@@ -60,18 +60,31 @@ func runServerStatus(_ context.Context, c *call, r *reply) error {
 	up := time.Since(k.began)
 	r.string("host", host)
 	r.string("version", mongoVersion)
-	r.string("process", "mongos")
+	if c.s.set == nil {
+		r.string("process", "mongos")
+	} else if err := r.fields(doc.Ordered{{Name: "process", Value: "mongod"}, {Name: "repl", Value: c.s.describeSet(c.s.set.current(), "isWritablePrimary")}}); err != nil {
+		return err
+	}
 	r.int64("pid", int64(os.Getpid()))
-	r.double("uptime", up.Seconds())
+	r.double("uptime", up.Truncate(time.Second).Seconds())
 	r.int64("uptimeMillis", up.Milliseconds())
 	r.int64("uptimeEstimate", int64(up.Seconds()))
 	r.date("localTime", time.Now().UnixMilli())
 	r.document("connections")
 	r.int32("current", stats.Conns)
 	r.int32("available", stats.MaxConns-stats.Conns)
-	r.int64("totalCreated", int64(c.s.accepted.Load()))
-	r.int64("active", stats.InFlight)
+	r.count("totalCreated", c.s.accepted.Load())
+	r.count("rejected", stats.Refused)
+	r.int32("active", int(stats.InFlight))
 	r.end()
+	clients := func(n int64) doc.Ordered {
+		return doc.Ordered{{Name: "total", Value: n}, {Name: "readers", Value: 0}, {Name: "writers", Value: 0}}
+	}
+	if err := r.fields(doc.Ordered{{Name: "globalLock", Value: doc.Ordered{ // no command waits for one, or holds it
+		{Name: "totalTime", Value: doc.Long(up.Microseconds())}, {Name: "currentQueue", Value: clients(0)}, {Name: "activeClients", Value: clients(stats.InFlight)},
+	}}}); err != nil {
+		return err
+	}
 	r.document("network")
 	r.int64("bytesIn", k.bytesIn.Load())
 	r.int64("bytesOut", k.bytesOut.Load())

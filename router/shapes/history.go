@@ -37,6 +37,23 @@ type History struct {
 	Since   uint64    // the timestamp of its first query
 	Forgot  time.Time // it lacks shapes that were last used until then
 	Shapes  []Entry   // most recently used first
+	Uses    Uses      `json:",omitzero"` // if it is the history of one collection
+}
+
+// Uses counts a collection's queries by their plans, since the node's start.
+type Uses struct {
+	ByID, Scans uint64
+	Indexes     map[uint32]uint64 // by number
+}
+
+// Add adds other counters.
+func (u *Uses) Add(other *Uses) {
+	if u.ByID, u.Scans = u.ByID+other.ByID, u.Scans+other.Scans; u.Indexes == nil {
+		u.Indexes = map[uint32]uint64{}
+	}
+	for index, n := range other.Indexes {
+		u.Indexes[index] += n
+	}
 }
 
 // Entry is the statistics of queries that differ only in their values.

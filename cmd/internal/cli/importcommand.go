@@ -48,6 +48,8 @@ last changes, compares both sides, activates TTL indexes and exits. Every run
 resumes the previous one and retries the rejected documents. Target collections
 must be empty, or --replace makes them equal to the source. The password can come
 from --from-password-file, IDB_FROM_PASSWORD_FILE or IDB_FROM_PASSWORD.
+--check needs no cluster: it tries the source's collections, indexes, views and
+profiled commands on a temporary node, and reports those that fail.
 
 A missing collection is created, with the options recorded by idb export. An
 existing collection keeps its options, and the differences are reported.
@@ -77,6 +79,7 @@ Examples:
 			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: import the collections and views in it"},
 			&cli.StringFlag{Name: "from", Usage: "`URI`: connection string of the source, mongodb://HOST:PORT/"},
 			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE`: has the password of the user in --from; - is standard input"},
+			&cli.BoolFlag{Name: "check", Usage: "with --from: report what would not work on idb; copy nothing"},
 			&cli.BoolFlag{Name: "once", Usage: "with --from: catch up, compare, activate TTL indexes and exit"},
 			&cli.BoolFlag{Name: "skip-compare", Usage: "with --from: do not compare both sides"},
 			&cli.StringFlag{Name: "id", Usage: "`FIELD`: use its value as the document's ID", DefaultText: "_id"},
@@ -236,7 +239,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	if c.String("from") != "" {
 		return a.liveImport(c, &m)
 	}
-	for _, flag := range []string{"once", "skip-compare", "from-password-file"} {
+	for _, flag := range []string{"check", "once", "skip-compare", "from-password-file"} {
 		if c.IsSet(flag) {
 			return usagef("idb import: --%s requires --from", flag)
 		}

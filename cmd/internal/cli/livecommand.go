@@ -32,6 +32,11 @@ func (a *app) liveImport(c *cli.Context, m *importer) (err error) {
 			return usagef("idb import: --%s applies to files, not to --from", flag)
 		}
 	}
+	for _, flag := range []string{"once", "replace", "skip-compare", "rejects", "bypass-validation"} {
+		if c.IsSet(flag) && c.Bool("check") {
+			return usagef("idb import: --check copies nothing, so it cannot have --%s", flag)
+		}
+	}
 	uri, err := a.sourceURI(c)
 	if err != nil {
 		return err
@@ -41,6 +46,11 @@ func (a *app) liveImport(c *cli.Context, m *importer) (err error) {
 		return err
 	}
 	defer from.close()
+	if c.Bool("check") {
+		return a.checkSource(c, m, from)
+	} else if from.standalone {
+		return refusedf("the source %s %s", from.hosts, standaloneText)
+	}
 	closing, err := m.open(c)
 	defer func() { err = errors.Join(err, closing()) }()
 	if err != nil {

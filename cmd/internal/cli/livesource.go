@@ -25,9 +25,10 @@ import (
 
 // liveSource is the MongoDB server that a live copy reads.
 type liveSource struct {
-	client   *mongo.Client
-	hosts    string // for people, without a password
-	database string // the only one to copy; empty: all
+	client     *mongo.Client
+	hosts      string // for people, without a password
+	database   string // the only one to copy; empty: all
+	standalone bool
 	// session has reads of documents wait until the member that answers has all that was there at the last now.
 	// It serves one request at a time.
 	session *mongo.Session
@@ -41,7 +42,10 @@ type liveCollection struct {
 	options              driver.Raw
 }
 
-// openLiveSource connects to the server and finds out whether it can be copied.
+// standaloneText says why a live copy rejects a source.
+const standaloneText = "is a standalone server, which has no change streams: convert it to a one-member replica set (start it with --replSet, then run rs.initiate()), or import a dump with idb import --folder"
+
+// openLiveSource connects to the server.
 func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*liveSource, error) {
 	parsed, err := connstring.ParseAndValidate(uri)
 	if err != nil {
@@ -63,9 +67,7 @@ func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*l
 		Message string `bson:"msg"`
 	}
 	err = s.client.Database("admin").RunCommand(ctx, driver.D{{Key: "hello", Value: 1}}).Decode(&hello)
-	if err == nil && hello.SetName == "" && hello.Message != "isdbgrid" {
-		err = refusedf("the source %s is a standalone server, which has no change streams: convert it to a one-member replica set (start it with --replSet, then run rs.initiate()), or import a dump with idb import --folder", s.hosts)
-	}
+	s.standalone = hello.SetName == "" && hello.Message != "isdbgrid"
 	if err != nil {
 		s.close()
 		return nil, s.explain(err)
@@ -370,10 +372,10 @@ func (s *liveSource) changes(ctx context.Context, token driver.Raw, since driver
 //
 //	82 | seconds u32 | counter u32 | …   as hexadecimal digits
 //
-// Others answer false.
+// Others answer false. So do those of idb, which continue with a zero digit: their time lags while the stream is idle.
 func timeOfToken(token driver.Raw) (t driver.Timestamp, ok bool) {
 	text, isText := token.Lookup("_data").StringValueOK()
-	if !isText || len(text) < 18 || !strings.HasPrefix(text, "82") {
+	if !isText || len(text) <= 18 || !strings.HasPrefix(text, "82") || text[18] == '0' {
 		return t, false
 	}
 	n, err := fmt.Sscanf(text[2:18], "%08x%08x", &t.T, &t.I)

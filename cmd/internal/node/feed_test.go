@@ -196,7 +196,7 @@ func TestChangeStream(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
-	changing := regexp.MustCompile(`\{"_data":"([0-9a-f]*)"\}|"clusterTime":\{"\$timestamp":\{[^}]*\}\}|"wallTime":\{"\$date":"[^"]*"\}`)
+	changing := regexp.MustCompile(`\{"_data":"([0-9A-F]*)"\}|"clusterTime":\{"\$timestamp":\{[^}]*\}\}|"wallTime":\{"\$date":"[^"]*"\}`)
 	plain := func(s string) string { return changing.ReplaceAllString(s, "…") }
 	cursorID := regexp.MustCompile(`"id":(\d+)`)
 	first := ask(`{"aggregate":"c","pipeline":[{"$changeStream":{"fullDocument":"updateLookup","fullDocumentBeforeChange":"whenAvailable"}},{"$match":{"operationType":{"$ne":"delete"}}}],"cursor":{},"$db":"shop"}`)

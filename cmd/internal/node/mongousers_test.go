@@ -87,7 +87,7 @@ func TestDatabaseUsers(t *testing.T) {
 		`{"aggregate":"c","pipeline":[{"$changeStream":{}}],"cursor":{}}`, `{"aggregate":"c","pipeline":[{"$out":"copy"}],"cursor":{}}`,
 		`{"aggregate":"c","pipeline":[{"$merge":"merged"}],"cursor":{}}`, `{"create":"v","viewOn":"c","pipeline":[]}`, `{"find":"v"}`,
 		`{"renameCollection":"shop.copy","to":"shop.merged","dropTarget":true,"$db":"admin"}`, `{"dropIndexes":"c","index":"n"}`, `{"drop":"merged"}`,
-		`{"dbStats":1}`, `{"collStats":"c"}`, `{"explain":{"find":"c"}}`,
+		`{"dbStats":1}`, `{"collStats":"c"}`, `{"explain":{"find":"c"}}`, `{"profile":2}`, `{"find":"system.profile"}`,
 	} {
 		app(command, ok)
 	}
@@ -102,6 +102,8 @@ func TestDatabaseUsers(t *testing.T) {
 		`{"aggregate":1,"pipeline":[{"$changeStream":{}}],"cursor":{},"$db":"bank"}`, `{"aggregate":1,"pipeline":[{"$changeStream":{"allChangesForCluster":true}}],"cursor":{},"$db":"admin"}`,
 		`{"aggregate":"c","pipeline":[{"$out":{"db":"bank","coll":"c"}}],"cursor":{}}`, `{"renameCollection":"shop.c","to":"bank.c","$db":"admin"}`,
 		`{"createUser":"x","pwd":"p","roles":[]}`, `{"updateUser":"app","roles":["dbOwner"]}`, `{"updateUser":"app","roles":[]}`, `{"updateUser":"owner","pwd":"x"}`,
+		`{"profile":2,"$db":"bank"}`, `{"find":"system.profile","$db":"bank"}`, `{"find":"databases","$db":"config"}`,
+		`{"aggregate":"secret","pipeline":[{"$collStats":{"latencyStats":{}}}],"cursor":{},"$db":"bank"}`, `{"aggregate":"secret","pipeline":[{"$indexStats":{}}],"cursor":{},"$db":"bank"}`,
 	} {
 		app(command, denied)
 	}
@@ -131,6 +133,9 @@ func TestDatabaseUsers(t *testing.T) {
 			t.Errorf("%+v: code %d", req, got)
 		}
 	}
+
+	root(`{"find":"system.profile","filter":{"command.createUser":"x"}}`, `"user":"clerk@shop"`, "!pwd")
+	clerk(`{"find":"system.profile"}`, denied)
 
 	x := as("x", "p", "shop")
 	const insert, writes = `{"insert":"c","documents":[{"n":1}]}`, `"privileges":[{"resource":{"db":"shop","collection":"c"},"actions":["insert","update","remove"]}]`

@@ -63,6 +63,7 @@ var (
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
+	nextPrimary     = catcher{ring: "unit", pkg: "router/mongo", run: "^TestCommitWithoutToken$", seconds: 10}
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	tentativeClaim  = catcher{ring: "unit", pkg: "router/engine", run: "^TestTentativeClaim$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
@@ -186,6 +187,7 @@ var table = []row{
 	{mutant.RetryUnguarded, "a write that MongoDB's driver repeats does not find the record of the first one", lostAnswers, `duplicate|refused write took effect|aborted read`, 20},
 	{mutant.EndUnrecorded, "a commit leaves no record for who asks another node", lostAnswers, `refused write took effect|aborted read`, 20},
 	{mutant.CommitLeftOpen, "a commit is said not to be done, and may still be", lostAnswers, `refused write took effect|aborted read`, 20},
+	{mutant.CommitNeedsToken, "a replica set's next primary does not find the record of a commit", nextPrimary, `NoSuchTransaction`, 1},
 	{mutant.SnapshotByClock, "a transaction of MongoDB's clients reads by its node's clock, and its reads are not proved", simDriver, `wrong total|G-single|stale read|no documents`, 20},
 	{mutant.PartlyDoneRetried, "the error of a command that has committed some writes permits a retry", partlyDone, `one statement was committed`, 1},
 	{mutant.RecordByNewID, "the session record of an insert is placed by an _id that the server generated", driverEdges, `applied twice`, 5},
