@@ -84,8 +84,8 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 		return 0, true
 	}
 	if !equal(allowed) {
-		// MongoDB also counts a document as modified if an array was sorted already, or if arithmetic turns 0 into -0
-		// or NaN into NaN.
+		// MongoDB also counts a document as modified if an array was sorted already, an unset element was null, or
+		// arithmetic turns 0 into -0 or NaN into NaN.
 		if x, y := ours.values, theirs.values; op.command != nil && op.command[0].Key == "update" && len(x) == 2 && len(y) == 2 && x[0].Equal(y[0]) {
 			return unchanged, x[1].AsInt64() < y[1].AsInt64() && countedAnyway.MatchString(show(op.command))
 		}
@@ -99,7 +99,7 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 	return allowed, true
 }
 
-var countedAnyway = regexp.MustCompile(`\$(inc|mul|sort):`)
+var countedAnyway = regexp.MustCompile(`\$(inc|mul|sort|unset):`)
 
 func texts(values []bson.RawValue, l leniency) []string {
 	all := make([]string, len(values))
