@@ -87,6 +87,7 @@ func TestDefaultCollation(t *testing.T) {
 		t.Errorf("UpdateWhere matches %d documents", done.Matched)
 	}
 	r.says(r.run(`count shop.c {"s":"b"}`), "2")
+	r.says(r.run(`count shop.c {"s":"b"} --collation {"locale":"simple"}`), "1")
 	r.says(r.run(`aggregate shop.c [{"$limit":9},{"$match":{"s":"b"}},{"$count":"n"}]`), "2")
 	r.says(r.run("collection show shop.c"), `"strength":2`)
 

@@ -172,7 +172,7 @@ Examples:
   idb count cities
   idb count cities --prefix NZ/
   idb count cities '{"region":"Otago"}'`,
-			Flags:  clientFlags(append(planFlags(), prefixFlag())...),
+			Flags:  clientFlags(append(planFlags(), prefixFlag(), collationFlag())...),
 			Action: a.count,
 		},
 	}
@@ -704,6 +704,12 @@ func (a *app) count(c *cli.Context) error {
 	filter, err := filterWord(c, 1)
 	if err != nil {
 		return err
+	}
+	collation, err := queryWord(c.String("collation"), "--collation", `'{"locale":"en","strength":1}'`)
+	if err != nil {
+		return err
+	} else if collation != nil && filter != nil {
+		opts = append(opts, client.Collation(collation))
 	}
 	if a.tx != nil {
 		return a.countInTx(c, filter, opts)

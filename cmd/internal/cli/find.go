@@ -93,7 +93,7 @@ func staleFlag() cli.Flag {
 }
 
 func collationFlag() cli.Flag {
-	return &cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation, such as {\"locale\":\"en\",\"strength\":1}", DefaultText: "binary"}
+	return &cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation, such as {\"locale\":\"en\",\"strength\":1}", DefaultText: "inherited"}
 }
 
 // filterWord reads a filter from the command line; nil: there is none.

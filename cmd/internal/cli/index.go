@@ -76,7 +76,7 @@ Examples:
 					&cli.BoolFlag{Name: "unique", Aliases: []string{"no-duplicates"}, Usage: "reject duplicate values; a missing field counts as null"},
 					&cli.BoolFlag{Name: "global", Usage: "partition the index by its first field"},
 					&cli.DurationFlag{Name: "ttl", Aliases: []string{"expire-after"}, Usage: "`DURATION`: delete documents this long after the date in the field", DefaultText: "never"},
-					&cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation", DefaultText: "binary"},
+					&cli.StringFlag{Name: "collation", Usage: "`JSON`: string collation", DefaultText: "inherited"},
 					&cli.StringFlag{Name: "project", Usage: "`JSON`: paths that a wildcard index includes or excludes", DefaultText: "all"},
 					&cli.BoolFlag{Name: "geo", Usage: "index the last field as a location on the earth"},
 					&cli.BoolFlag{Name: "hidden", Usage: "maintain the index, but hide it from the query planner"},

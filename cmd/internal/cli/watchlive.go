@@ -16,7 +16,7 @@ func liveFlags() []cli.Flag {
 		&cli.StringFlag{Name: "fields", Usage: "`FIELDS`: with --live, the projection, such as name,address.city", DefaultText: "all"},
 		&cli.UintFlag{Name: "skip", Usage: "`N`: with --live, the number of results to skip"},
 		&cli.StringFlag{Name: "group", Usage: "`JSON`: with --live, a $group with $sum, $count and $avg"},
-		&cli.StringFlag{Name: "collation", Usage: "`JSON`: with --live, the string collation", DefaultText: "binary"},
+		&cli.StringFlag{Name: "collation", Usage: "`JSON`: with --live, the string collation", DefaultText: "inherited"},
 		&cli.UintFlag{Name: "updates", Usage: "`N`: with --live, exit after N updates, including the first result", DefaultText: "never"},
 	}
 }
