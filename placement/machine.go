@@ -446,6 +446,9 @@ func (s *State) dropCollection(c *DropCollection) *Result {
 	if no := s.rejectIfReferenced(have); no != nil {
 		return no
 	}
+	if c.Name == api.PluginRecords && len(s.Plugins) > 0 {
+		return refuse(api.CodeBadCollection, "%s has the modules of the installed plugins (remove them first, with idb plugin remove)", c.Name)
+	}
 	if c.Retain {
 		return s.keptDrop(have, c.Request.Time)
 	}

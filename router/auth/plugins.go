@@ -7,10 +7,10 @@ import (
 )
 
 // changesPluginRecords reports whether a request would change the modules of plugins or the positions of their
-// triggers. No client may, even in a cluster without users.
+// triggers. No client may, even in a cluster without users. The placement group decides on a drop.
 func changesPluginRecords(req api.Message) bool {
 	switch q := req.(type) {
-	case *api.WriteRequest, *api.LockRequest, *api.DropCollectionRequest, *api.CreateIndexRequest:
+	case *api.WriteRequest, *api.LockRequest, *api.CreateIndexRequest:
 		name, _ := collectionOf(req)
 		return name == api.PluginRecords
 	case *api.CommitRequest:
@@ -18,7 +18,7 @@ func changesPluginRecords(req api.Message) bool {
 	case *api.CreateCollectionRequest:
 		return q.Name == api.PluginRecords
 	case *api.AlterRequest:
-		return q.Name == api.PluginRecords || q.To == api.PluginRecords
+		return q.Name == api.PluginRecords && q.Action != api.AlterDrop && q.Action != api.AlterPurge || q.To == api.PluginRecords
 	}
 	return false
 }

@@ -232,6 +232,7 @@ type Transaction struct {
 	// exclusive: its parts depend on stored data, so another attempt under its ID may derive others. See
 	// txn.Spec.Exclusive.
 	exclusive bool
+	readEpoch placement.Epoch // see WithReadEpoch; 0: none
 }
 
 // NewTransaction returns an empty transaction of this node, with a new ID. born is its age in conflicts;
@@ -256,6 +257,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	}
 	t.By, _ = audit.Of(ctx)
 	t.span = trace.Of(ctx)
+	t.readEpoch, _ = ctx.Value(readEpochKey{}).(placement.Epoch)
 	var a txn.Answer
 	e := t.build(ctx)
 	defer func() {

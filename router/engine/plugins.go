@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -68,7 +70,8 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 	var outcome StatementResult
 	var last *session.Tx
 	// The first transaction does not read the record: its commit fails if there is one.
-	err := s.Transact(ctx, session.Options{}, func(tx *session.Tx) (err error) {
+	local := &localBackend{backend: backend{s: s}}
+	err := session.Transact(ctx, local, session.Options{}, func(tx *session.Tx) (err error) {
 		last = tx
 		if outcome.Document, err = fn(tx); err != nil || record.id == "" {
 			return err
@@ -76,7 +79,10 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		record.results = []doc.Raw{outcome.encode(0)}
 		return record.write(ctx, tx, 1, s.e.Opts.Clock.Now())
 	})
-	if e, _ := errors.AsType[*api.Error](err); record.id != "" && e != nil && e.Code < api.CodeNotLeader && !isConflict(e.Code) && ctx.Err() == nil {
+	if err = cmp.Or(local.unvalidated, err); err != nil && ctx.Err() != nil && !errorCode(err).Unknown() {
+		return nil, ctx.Err() // a rejection could be neither validated nor recorded
+	}
+	if e, _ := errors.AsType[*api.Error](err); record.id != "" && e != nil && e.Code < api.CodeNotLeader && !isConflict(e.Code) {
 		err = s.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
 			last = tx
 			stored, err := readRecord(ctx, tx, record.id)
@@ -105,6 +111,51 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		outcome.Timestamp = max(hlc.Timestamp(last.Result().Time), last.Timestamp())
 	}
 	return &api.CallReply{Result: outcome.Document, Time: uint64(outcome.Timestamp)}, nil
+}
+
+// localBackend lets the first attempt of a transaction get documents from this node's replicas, without a request
+// to their leaders. It may see outdated versions. So the attempt counts only if its commit succeeds, or the
+// validation that session.Transact makes after an error of the transaction's function.
+type localBackend struct {
+	backend
+	ended       bool            // by a lock or a commit
+	epoch       placement.Epoch // of the attempt's first local read; 0: there was none
+	unvalidated error           // why that validation has no result
+}
+
+func (b *localBackend) Get(ctx context.Context, collection string, ids []string, at hlc.Timestamp) ([]*api.Document, error) {
+	if !b.ended && len(ids) == 1 {
+		v, req := b.s.e.Opts.Placement.View(), &api.GetRequest{Collection: collection, IDs: ids, AtTime: uint64(at)}
+		if d, ok := b.s.e.Reads.GetLocal(ctx, b.s.caller, v, req); ok {
+			b.epoch = cmp.Or(b.epoch, v.Epoch)
+			if _, e := run(ctx, b.s, api.KindGet, req, infallible(func(context.Context, *api.GetRequest) *api.Document { return &d })); e != nil {
+				return nil, e
+			}
+			return []*api.Document{&d}, nil
+		}
+	}
+	return b.backend.Get(ctx, collection, ids, at)
+}
+
+func (b *localBackend) Lock(ctx context.Context, req *api.LockRequest) (api.LockReply, error) {
+	b.ended = true
+	return b.backend.Lock(ctx, req)
+}
+
+func (b *localBackend) Commit(ctx context.Context, req *api.CommitRequest, repeat bool) (api.CommitReply, error) {
+	epoch := b.epoch
+	if b.ended, b.epoch = true, 0; epoch == 0 {
+		return b.backend.Commit(ctx, req, repeat)
+	}
+	reply, err := b.backend.Commit(commit.WithReadEpoch(ctx, epoch), req, repeat)
+	switch code := errorCode(err); {
+	case err == nil || isConflict(code) || code == api.CodeOutcomeExpired:
+	case code != api.CodeOK && code < api.CodeNotLeader: // a hook, for example, may have rejected an outdated value
+		err = api.Refuse(api.CodeTxnConflict, "%v", err)
+	default:
+		b.unvalidated = err
+	}
+	return reply, err
 }
 
 // Call runs a stored procedure.

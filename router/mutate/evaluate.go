@@ -143,7 +143,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 			return fail(err)
 		}
 	}
-	old, since, body, rejection, err := w.read(ctx)
+	old, since, body, rejection, err := w.read(ctx, first && w.b.coll.Hooked && w.item.Op != api.OpRestore)
 	if err != nil {
 		return fail(err)
 	}
@@ -249,18 +249,30 @@ func (w *evaluatedWrite) transaction() *commit.Transaction {
 
 // read returns the newest version of the document (zero: none), and its next body (nil: a delete) or the
 // reason to reject the write. Any later write has a timestamp above since.
-func (w *evaluatedWrite) read(ctx context.Context) (old api.Document, since hlc.Timestamp, body []byte, rejection *fsm.Refused, err error) {
-	s, err := w.g.Snapshot(ctx, 0, fsm.Footprint{Documents: []fsm.ReadKey{w.key}})
-	if err != nil {
+//
+// An optimistic read saves the leadership confirmation, because the commit validates the version. It has no
+// since, without which the rejection of a missing document cannot be validated.
+func (w *evaluatedWrite) read(ctx context.Context, optimistic bool) (old api.Document, since hlc.Timestamp, body []byte, rejection *fsm.Refused, err error) {
+	var s fsm.Snapshot
+	if of := (fsm.Footprint{Documents: []fsm.ReadKey{w.key}}); optimistic {
+		s = w.g.Glance(of)
+	} else if s, err = w.g.Snapshot(ctx, 0, of); err != nil {
 		return old, 0, nil, nil, err
+	} else {
+		since = s.Clock()
 	}
-	since = s.Clock()
 	item := *w.item
 	w.rejection = nil
 	old, rejection, err = w.load(s, &item)
 	s.Close()
+	if optimistic && err != nil {
+		return w.read(ctx, false)
+	}
 	if err == nil && rejection == nil {
 		body, rejection, err = w.evaluate(ctx, &item, &old)
+	}
+	if optimistic && rejection != nil && old.Body == nil {
+		return w.read(ctx, false)
 	}
 	if rejection != nil && (w.rejection != nil || w.b.rules != nil) && !w.b.r.commits.IsCurrent(ctx, w.b.coll) {
 		rejection, err = nil, &api.Error{Code: api.CodeStaleEpoch}

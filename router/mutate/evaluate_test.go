@@ -41,7 +41,7 @@ func TestRefusalOfWhatCameAndWent(t *testing.T) {
 			w := &evaluatedWrite{b: b, g: g, item: &api.WriteItem{ID: id, Op: api.OpPut, RequestID: c.RequestID()}, key: fsm.ReadKey{
 				Partition: p, Epoch: v.Epoch, Collection: users.ID, ID: id,
 			}}
-			seen, since, _, _, err := w.read(t.Context())
+			seen, since, _, _, err := w.read(t.Context(), false)
 			if err != nil || (seen.Version != 0) != tc.comesFirst {
 				t.Fatalf("read: %+v %v", seen, err)
 			}

@@ -379,10 +379,7 @@ func (s *Service) triggerInfos(ctx context.Context, p *placement.Plugin, scope a
 		info := &all[i]
 		*info = api.TriggerInfo{Name: t.Trigger, Collection: t.Collection, State: api.TriggerActive, Processed: at.Processed, Skipped: at.Skipped}
 		if err == nil {
-			var page *feed.Page
-			if page, err = t.read(ctx, &at, api.WatchRequest{MaxEvents: 1, NoBody: true}); err == nil && len(page.Events) > 0 {
-				info.LagMillis = max(1, uint64(s.since(page.Events[0].Time).Milliseconds()))
-			}
+			info.LagMillis, err = t.lagMillis(ctx, at)
 		}
 		switch _, exists := s.view().Collection(t.Collection); {
 		case p.Disabled:
@@ -399,6 +396,22 @@ func (s *Service) triggerInfos(ctx context.Context, p *placement.Plugin, scope a
 		}
 	})
 	return all
+}
+
+// lagMillis is 0 only if there is no change after a position. A page may end before the first one.
+func (t trigger) lagMillis(ctx context.Context, at position) (uint64, error) {
+	for {
+		page, err := t.read(ctx, &at, api.WatchRequest{MaxEvents: batchChanges, NoBody: true})
+		switch {
+		case err != nil:
+			return 0, err
+		case len(page.Events) > 0:
+			return max(1, uint64(t.s.since(page.Events[0].Time).Milliseconds())), nil
+		case !page.More:
+			return 0, nil
+		}
+		at.moveTo(page.Time, page.Until)
+	}
 }
 
 func (t trigger) changeLease(ctx context.Context, of placement.CollectionID, at uint64, seconds uint32) error {

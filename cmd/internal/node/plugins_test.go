@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -123,6 +124,9 @@ func (t pluginTest) trigger(plugin string, ok func(api.TriggerInfo) bool) (info 
 	routertest.Until(t.T, "the state of the trigger of "+plugin, func() bool {
 		p, err := t.db.Plugin(t.Context(), plugin)
 		t.ok(nil, err)
+		if info != p.Triggers[0] && info.LagMillis == 0 {
+			t.Log(p.Triggers[0])
+		}
 		info = p.Triggers[0]
 		return ok(info)
 	})
@@ -209,7 +213,7 @@ func testPluginAdministration(t pluginTest) {
 	t.is(fmt.Sprint(t.records()), "1")
 
 	t.fails(t.put(api.PluginRecords+"/x", `{}`), api.CodeNotAllowed, "only the cluster")
-	t.fails(t.db.DropCollection(ctx, api.PluginRecords), api.CodeNotAllowed, "only the cluster")
+	t.fails(t.db.DropCollection(ctx, api.PluginRecords), api.CodeBadCollection, "remove them first")
 	t.fails(t.db.Transact(ctx, func(tx *client.Tx) error { return tx.Collection(api.PluginRecords).Put("x", client.D{}) }), api.CodeNotAllowed, "only the cluster")
 	if _, text := get(t.T, "http://"+t.dev.Nodes()[0].HTTPAddr()+"/metrics"); !strings.Contains(text, `idb_plugin_calls_total{plugin="admin",point="procedure"}`) {
 		t.Error("the metrics lack the calls")
@@ -220,6 +224,7 @@ func testPluginAdministration(t pluginTest) {
 	t.fails(t.db.RemovePlugin(ctx, "admin"), api.CodePluginNotFound, "not installed")
 	t.fails(errorOf(t.call("admin.p", nil)), api.CodePluginNotFound, "not installed")
 	t.is(fmt.Sprint(t.records()), "0")
+	t.ok(nil, t.db.DropCollection(ctx, api.PluginRecords))
 	page, err := t.db.AuditPage(ctx, 0, 0, 0)
 	t.ok(nil, err)
 	for _, want := range []string{"install plugin", "upgrade plugin", "capabilities: read more", "roll back plugin", "disable plugin", "remove plugin"} {
@@ -424,6 +429,15 @@ func testPluginProcedures(t pluginTest) {
 	}
 	t.is(t.body("bank.accounts/taken"), `{"n":14}`)
 
+	// A procedure first reads the node's own replica, which may lag. It still sees every acknowledged write.
+	for i := range 30 {
+		id, conn := fmt.Sprint("fresh", i), connect(t.T, t.dev.Addrs()[i%3], "")
+		t.ok(nil, errors.Join(t.put("bank.accounts/"+id, `{"n": 0}`), t.put("bank.accounts/"+id, `{"n": 1}`)))
+		if code, reply := responseOf(conn, api.KindCall, &api.CallRequest{Name: "bank.take", Input: doc.AppendString(nil, id)}); code != api.CodeOK {
+			t.Error(reply)
+		}
+	}
+
 	do := mongoClient(t.T, t.dev.MongoAddrs()[2])
 	if got := do(`{"callProcedure":"bank.get","input":{"collection":"bank.accounts","id":"a"},"$db":"bank"}`); !strings.Contains(got, `"result":{"_id":"a","n":0}`) {
 		t.Error(got)
@@ -599,7 +613,9 @@ func TestPluginBackup(test *testing.T) {
 	t.ok(t.db.InstallPlugin(ctx, large))
 	t.ok(nil, errors.Join(t.put("users/a", `{"name": "ann"}`), t.put("posts/a", `{}`)))
 	t.becomes("counts/insert", `{"n":1}`)
-	t.ok(backup.Create(ctx, backup.Cluster{DB: t.db}, store, backup.CreateOptions{}))
+	first, err := backup.Create(ctx, backup.Cluster{DB: t.db}, store, backup.CreateOptions{})
+	t.ok(nil, err)
+	routertest.Until(test, "a later time for the next backup", func() bool { return time.Since(first.Clock) > time.Millisecond })
 	t.ok(t.db.UpgradePlugin(ctx, "stamp", t.spec("stamp", stampParts, stamp(2))))
 	t.ok(backup.Create(ctx, backup.Cluster{DB: t.db}, store, backup.CreateOptions{}))
 

@@ -289,6 +289,11 @@ func (c *Cluster) CheckReclaimed(ctx context.Context, db *client.DB) error {
 	if err != nil {
 		return err
 	}
+	for _, p := range c.newest().Plugins {
+		if err := db.RemovePlugin(ctx, p.Name); err != nil {
+			return fmt.Errorf("remove plugin %s: %w", p.Name, err)
+		}
+	}
 	for _, info := range list {
 		if err := db.DropCollection(ctx, info.Name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			return fmt.Errorf("drop %s: %w", info.Name, err)
