@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Errors of plugins.
@@ -130,10 +131,17 @@ func (db *DB) call(ctx context.Context, req api.CallRequest, input, result any) 
 	}
 	ctx, cancel := db.bound(ctx)
 	defer cancel()
-	req.RequestID = db.NewRequestID()
 	var reply api.CallReply
-	if err := db.c.Do(ctx, api.KindCall, route.Write, &call{control{&req, &reply}, &req}); err != nil {
-		return ofFailure(err, "call", "", "")
+	for newIDs := 0; ; newIDs++ {
+		req.RequestID = db.NewRequestID()
+		err := db.c.Do(ctx, api.KindCall, route.Write, &call{control{&req, &reply}, &req})
+		if err == nil {
+			break
+		}
+		// If no attempt was lost, an expired ID only means that the client's clock was behind.
+		if f, ok := errors.AsType[*route.Failure](err); !ok || !f.Final() || f.Refusal.Code != api.CodeOutcomeExpired || newIDs == session.MaxNewIDs {
+			return ofFailure(err, "call", "", "")
+		}
 	}
 	db.c.Clock().Observe(reply.Time)
 	if result == nil {

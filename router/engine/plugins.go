@@ -58,6 +58,9 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 	record := sessionRecord{guard: 1}
 	if req.RequestID != (api.RequestID{}) {
 		if s.e.Opts.Clock.Now().Time().Sub(hlc.Timestamp(req.RequestID.Time).Time()).Abs() > RecordRetention/4 {
+			if !s.e.Reads.KnowsTime() {
+				return nil, api.Refuse(api.CodeUnavailable, "node %s has just started, and does not know the time yet (retry)", s.e.Opts.Self)
+			}
 			return nil, api.Refuse(api.CodeOutcomeExpired, "the request ID is not from the last %s, and this attempt changed nothing (read to check earlier attempts)", RecordRetention/4)
 		}
 		key := SessionKey(s.e.Auth.ScopeOf(s.caller).User(), req.RequestID.AppendTo(nil))

@@ -114,7 +114,7 @@ const maxStale = 3600 * 1e6
 // A node that has just started does not know what is recent, and reads strictly.
 func (s *scanExecution) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.Error) {
 	subj := router.Subject{Collection: s.req.Collection}
-	if s.level == api.LevelStrict || !s.r.knowsTime() {
+	if s.level == api.LevelStrict || !s.r.KnowsTime() {
 		return s.r.commits.ReadTimestamp(ctx, s.view, s.groupIDs(), s.coll.ID, subj)
 	}
 	now := s.r.Opts.Clock.Now()

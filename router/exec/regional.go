@@ -76,7 +76,7 @@ func (r *Executor) findAtReplica(ctx context.Context, g router.Group, q *findReq
 // groups can serve. It returns false if there is none.
 func (r *Executor) StaleTimestamp(ctx context.Context, micros uint64) (hlc.Timestamp, bool) {
 	v := r.Opts.Placement.View()
-	if !r.knowsTime() {
+	if !r.KnowsTime() {
 		return 0, false
 	}
 	return r.resolved(ctx, v, router.GroupIDs(v), r.Opts.Clock.Now(), time.Duration(min(micros, maxStale))*time.Microsecond)

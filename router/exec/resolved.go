@@ -46,8 +46,8 @@ func (r *Executor) resolvedAt(ctx context.Context, v *placement.View, id placeme
 	return g.Resolved()
 }
 
-// knowsTime is false on a node that has just started.
-func (r *Executor) knowsTime() bool {
+// KnowsTime is false on a node that has just started.
+func (r *Executor) KnowsTime() bool {
 	select {
 	case <-r.Opts.Settled:
 		return true

@@ -124,9 +124,6 @@ func (t pluginTest) trigger(plugin string, ok func(api.TriggerInfo) bool) (info 
 	routertest.Until(t.T, "the state of the trigger of "+plugin, func() bool {
 		p, err := t.db.Plugin(t.Context(), plugin)
 		t.ok(nil, err)
-		if info != p.Triggers[0] && info.LagMillis == 0 {
-			t.Log(p.Triggers[0])
-		}
 		info = p.Triggers[0]
 		return ok(info)
 	})
@@ -461,21 +458,21 @@ func testPluginTriggers(t pluginTest) {
 	}
 
 	t.ok(nil, t.db.DisablePlugin(ctx, "counter"))
-	t.ok(nil, errors.Join(t.put("posts/b", `{}`), t.put("posts/c", `{"poison": true}`), t.put("posts/d", `{}`)))
+	t.ok(nil, errors.Join(t.put("posts/b", `{}`), t.put("posts/b", `{"poison": true}`), t.put("posts/b", `{"n": 1}`)))
 	t.trigger("counter", func(i api.TriggerInfo) bool { return i.State == api.TriggerDisabled && i.LagMillis > 0 })
 	t.fails(t.db.SkipTriggerChange(ctx, "counter", "t"), api.CodePluginNotFound, "no failing trigger")
 	t.ok(nil, t.db.EnablePlugin(ctx, "counter"))
 	info := t.trigger("counter", func(i api.TriggerInfo) bool { return i.State == api.TriggerFailing })
-	t.is(fmt.Sprint(info.Error, ", ", info.Processed, t.body("counts/insert")), `plugin counter: poisoned, 4{"n":2}`)
+	t.is(fmt.Sprint(info.Error, ", ", info.Processed, t.body("counts/insert"), t.body("counts/update")), `plugin counter: poisoned, 4{"n":2}{"n":1}`)
 	t.ok(nil, t.db.SkipTriggerChange(ctx, "counter", "t"))
-	t.becomes("counts/insert", `{"n":3}`)
+	t.becomes("counts/update", `{"n":2}`)
 
 	// The trigger stays with the name.
 	t.ok(t.db.RenameCollection(ctx, "posts", "archive"))
 	t.trigger("counter", func(i api.TriggerInfo) bool { return i.State == api.TriggerWaiting })
 	t.ok(nil, errors.Join(t.put("archive/e", `{}`), t.put("posts/f", `{}`), t.db.DropCollection(ctx, "posts"), t.put("posts/g", `{}`)))
 	info = t.trigger("counter", func(i api.TriggerInfo) bool { return i.Processed >= 7 })
-	t.is(fmt.Sprint(info.State, info.Processed, info.Skipped, t.body("counts/insert")), `active7 1{"n":5}`)
+	t.is(fmt.Sprint(info.State, info.Processed, info.Skipped, t.body("counts/insert")), `active7 1{"n":4}`)
 
 	t.install("loop", `"triggers": [{"name": "t", "collection": "loops"}], "capabilities": {"write": ["loops"]}`, guest.Handlers{"trigger/t": {increment("loops", "a", 1)}})
 	t.ok(nil, t.put("loops/a", `{"n": 0}`))
