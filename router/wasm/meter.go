@@ -21,10 +21,12 @@ const (
 	opSelect       = 0x1b
 	opTypedSelect  = 0x1c
 	opLocalGet     = 0x20
+	opLocalSet     = 0x21
 	opLocalTee     = 0x22
 	opGlobalGet    = 0x23
 	opGlobalSet    = 0x24
 	opFirstLoad    = 0x28
+	opFirstStore   = 0x36
 	opLastStore    = 0x3e
 	opMemorySize   = 0x3f
 	opMemoryGrow   = 0x40
@@ -75,6 +77,8 @@ type label struct {
 	uncharged int // the most that a branch to it has not paid
 	atEntry   int // what was unpaid before an if, and so before its else
 	chargeAt  int // for a loop: the offset of its charge's operand in the output
+	operands  int // on the stack at its start
+	results   int
 }
 
 // functionMeter rewrites one function.
@@ -94,6 +98,8 @@ type functionMeter struct {
 	locals    int
 	uncharged int
 	joins     int // branches and calls
+	blocks    int // about as many as the compiler will make
+	operands  int // on the stack; meaningless in unreachable code
 }
 
 func (w *rewriter) code() {
@@ -124,16 +130,18 @@ func (m *functionMeter) function(sig signature) []byte {
 	if m.locals > maxLocals {
 		m.fail("the module has %d locals in a function; the limit is %d", m.locals, maxLocals)
 	}
-	instructions := 0
+	instructions, maxOperands := 0, 0
 	for ; len(m.labels) > 0 && m.err == nil; instructions++ {
 		if m.uncharged >= maxUncharged {
 			m.body, m.uncharged = m.adjust(m.body, globalFuel, opI32Sub, m.uncharged), 0
 		}
 		m.instruction()
+		maxOperands = max(maxOperands, m.operands)
 	}
-	complexity := m.joins * (m.locals + m.globals + 1)
+	complexity := m.joins * (m.locals + m.globals + maxOperands + 1)
 	m.complexity += complexity
-	if complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity {
+	m.squaredBlocks += m.blocks * m.blocks
+	if complexity > maxFunctionComplexity || m.complexity > maxModuleComplexity || m.squaredBlocks > maxSquaredBlocks {
 		m.fail("the module is too complex to compile; split its largest functions, or build it with optimization")
 	}
 
@@ -157,6 +165,7 @@ func (m *functionMeter) instruction() {
 	if op != opBlock { // Go opens hundreds at once, and they cost nothing
 		m.uncharged++
 	}
+	m.operands += stackEffect(op)
 	switch {
 	case op >= opFirstNumeric && op <= opLastNumeric, op == opUnreachable, op == opNop, op == opDrop, op == opSelect:
 		m.emit(op)
@@ -177,12 +186,13 @@ func (m *functionMeter) instruction() {
 	case op == opTypedSelect:
 		m.emit(op, m.atMost(1, "types in a select"), int(m.valueType()))
 	case op == opCall:
-		_, index := m.rewriter.function()
-		m.joins++
+		callee, index := m.rewriter.function()
+		m.call(callee)
 		m.emit(op, index)
 	case op == opCallIndirect:
-		m.joins++
-		m.emit(op, m.index(len(m.types), "type"), m.index(1, "table"))
+		callee, index := m.typeUse()
+		m.call(callee)
+		m.emit(op, index, m.index(1, "table"))
 	case op == opPrefix:
 		m.prefixed()
 	default:
@@ -190,11 +200,17 @@ func (m *functionMeter) instruction() {
 	}
 }
 
+func (m *functionMeter) call(callee signature) {
+	m.joins++
+	m.operands += len(callee.results) - len(callee.params)
+}
+
 func (m *functionMeter) control(op byte) {
 	m.joins++
 	top := &m.labels[len(m.labels)-1]
 	if op != opBlock {
 		m.uncharged += m.locals / 32 // where paths meet, variables are moved
+		m.blocks++
 	}
 	switch op {
 	case opBlock:
@@ -202,6 +218,7 @@ func (m *functionMeter) control(op byte) {
 	case opIf:
 		m.open(op, label{uncharged: m.uncharged, atEntry: m.uncharged})
 	case opLoop:
+		m.blocks += 2
 		m.open(op, label{uncharged: m.uncharged})
 		m.body = append(m.global(m.body, opGlobalGet, globalFuel), opI32Const)
 		m.labels[len(m.labels)-1].chargeAt = len(m.body)
@@ -212,6 +229,7 @@ func (m *functionMeter) control(op byte) {
 			m.fail("the module has an else without an if")
 		}
 		top.uncharged, m.uncharged = max(top.uncharged, m.uncharged), top.atEntry
+		m.operands = top.operands
 		m.emit(op)
 	case opEnd:
 		if at := top.chargeAt; at != 0 { // two bytes hold any charge
@@ -219,7 +237,7 @@ func (m *functionMeter) control(op byte) {
 		} else {
 			m.uncharged = max(m.uncharged, top.uncharged)
 		}
-		m.labels = m.labels[:len(m.labels)-1]
+		m.operands, m.labels = top.operands+top.results, m.labels[:len(m.labels)-1]
 		m.emit(op)
 	case opBrIf:
 		m.emit(op, m.branch(m.index(len(m.labels), "label")))
@@ -231,7 +249,7 @@ func (m *functionMeter) control(op byte) {
 		m.uncharged = 0
 	case opBrTable:
 		n := m.count(maxFunctionBytes, "branch targets")
-		m.joins += n
+		m.joins, m.blocks = m.joins+n, m.blocks+n
 		m.emit(op, n)
 		for range n + 1 {
 			m.body = appendUint(m.body, m.branch(m.index(len(m.labels), "label")))
@@ -246,6 +264,9 @@ func (m *functionMeter) open(op byte, l label) {
 	result := m.byte()
 	if result != typeNone && (result < typeF64 || result > typeI32) {
 		m.unsupported("blocks with multiple values, vectors or references")
+	}
+	if l.operands = m.operands; result != typeNone {
+		l.results = 1
 	}
 	m.body, m.labels = append(m.body, op, result), append(m.labels, l)
 }
@@ -280,7 +301,8 @@ func (m *functionMeter) prefixed() {
 // chargeLength pays for the length on top of the operand stack, and leaves it there.
 func (m *functionMeter) chargeLength() {
 	m.uncharged += 16
-	m.joins += 3
+	m.joins, m.blocks = m.joins+3, m.blocks+2
+	m.operands -= 3
 	b := m.global(m.body, opGlobalSet, globalScratch)
 	b = m.global(m.global(b, opGlobalGet, globalFuel), opGlobalGet, globalScratch)
 	b = m.global(append(appendConst(b, bytesPerFuelShift), opI32ShrU, opI32Sub), opGlobalSet, globalFuel)
@@ -306,6 +328,24 @@ func (m *functionMeter) adjust(dst []byte, global int, op byte, amount int) []by
 
 func (m *functionMeter) tickIfNegative(dst []byte) []byte {
 	return append(appendUint(append(dst, opI32Const, 0, opI32LtS, opIf, typeNone, opCall), m.imports), opEnd)
+}
+
+// stackEffect is how an instruction changes the number of operands, without a callee's share.
+func stackEffect(op byte) int {
+	within := func(first, last byte) bool { return op >= first && op <= last }
+	switch {
+	case op == opLocalGet, op == opGlobalGet, op == opMemorySize, within(opI32Const, opF64Const):
+		return 1
+	case op == opIf, op == opBrIf, op == opCallIndirect, op == opDrop, op == opLocalSet, op == opGlobalSet:
+		return -1
+	case within(0x46, 0x4f), within(0x51, 0x66): // comparisons
+		return -1
+	case within(0x6a, 0x78), within(0x7c, 0x8a), within(0x92, 0x98), within(0xa0, 0xa6): // binary arithmetic
+		return -1
+	case op == opSelect, op == opTypedSelect, within(opFirstStore, opLastStore):
+		return -2
+	}
+	return 0
 }
 
 // featureOf names the proposal that an unsupported opcode belongs to.

@@ -19,9 +19,11 @@ const (
 	maxSegments      = 200_000
 	maxFunctionBytes = 1 << 20
 	maxLocals        = 10_000
-	// A function's complexity is its branches and calls times its variables.
+	// A function's complexity is its branches and calls times its variables and operands.
 	maxFunctionComplexity = 5_000_000
 	maxModuleComplexity   = 100_000_000
+	// Register allocation takes up to 20 ns times the square of a function's blocks. This bounds their sum.
+	maxSquaredBlocks = 1_500_000_000
 )
 
 const (
@@ -85,14 +87,15 @@ type rewriter struct {
 	reader
 	out map[byte]*section
 
-	types        []signature
-	functions    []signature // the imports first
-	imports      int
-	globals      int
-	tableEntries int
-	memoryBytes  int // at the start
-	complexity   int
-	exported     map[string]bool
+	types         []signature
+	functions     []signature // the imports first
+	imports       int
+	globals       int
+	tableEntries  int
+	memoryBytes   int // at the start
+	complexity    int
+	squaredBlocks int
+	exported      map[string]bool
 }
 
 // rewritten is a metered module.
@@ -153,7 +156,10 @@ func (w *rewriter) section(id byte) {
 	case sectionImport:
 		w.copyList(id, maxImports, "imports", w.functionImport)
 	case sectionFunction:
-		w.copyList(id, maxFunctions, "functions", func() { w.functions = append(w.functions, w.typeUse()) })
+		w.copyList(id, maxFunctions, "functions", func() {
+			sig, _ := w.typeUse()
+			w.functions = append(w.functions, sig)
+		})
 	case sectionTable:
 		w.copyList(id, 1, "tables", func() {
 			if w.byte() != typeFunc {
@@ -212,11 +218,11 @@ func (w *rewriter) functionType() {
 	w.types = append(w.types, signature{string(lists[0]), string(lists[1])})
 }
 
-func (w *rewriter) typeUse() signature {
+func (w *rewriter) typeUse() (signature, int) {
 	if i := w.index(len(w.types), "type"); w.err == nil {
-		return w.types[i]
+		return w.types[i], i
 	}
-	return signature{}
+	return signature{}, 0
 }
 
 func (w *rewriter) functionImport() {
@@ -225,7 +231,7 @@ func (w *rewriter) functionImport() {
 	if w.byte() != externFunction || !known {
 		w.fail("the module imports %.80q, which is not part of the plugin ABI", module+"."+name)
 	}
-	if w.typeUse() != host.signature {
+	if sig, _ := w.typeUse(); sig != host.signature {
 		w.fail("the module imports %s.%s with the wrong type", module, name)
 	}
 	w.functions = append(w.functions, host.signature)

@@ -75,6 +75,8 @@ func TestRejectedModules(t *testing.T) {
 		{withCode("add"), "not valid WebAssembly"},
 		{minimal("\x01\xff\xff\xff\x7f\x7f", ""), "locals in a function"},
 		{minimal("\x01\x88\x27\x7f", strings.Repeat("\x02\x40\x0b", 1000)), "too complex"},
+		{minimal("\x00", strings.Repeat("\x03\x40\x0b", 20_000)), "too complex"},
+		{withCode(strings.Repeat("const 1 ", 3000) + strings.Repeat("call $recurse ", 3000) + "return"), "too complex"},
 	} {
 		_, err := r.Compile(t.Context(), tc.code)
 		if e := (*Error)(nil); !errors.As(err, &e) || e.Reason != Invalid || !strings.Contains(e.Message, tc.want) {
