@@ -96,6 +96,15 @@ erasure: ## erases a person while a node is killed, and searches the files of al
 httpcost: build ## the servers' CPU time for a get over HTTP and over the native protocol
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestHTTPGetCost$$' -http.gets 30000
 
+.PHONY: plugins
+plugins: $(if $(IDB_TEST_BINARY),,build) ## build and test the example plugins, and publish them in the registry dist/plugins
+	@$(MAKE) --no-print-directory -C client/plugin templates registry IDB=$(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb)
+
+.PHONY: plugincost
+plugincost: $(if $(IDB_TEST_BINARY),,build) ## what a function, a hook and a procedure cost, and what runaway plugins do to other clients
+	@$(MAKE) --no-print-directory -C client/plugin probes IDB=$(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb)
+	$(GO) test -count 1 -v ./cmd/internal/proof/chaos -run '^TestPluginCost$$' -idb $(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb) -plugin.round $(or $(ROUND),2s)
+
 .PHONY: policycost
 policycost: build ## the servers' CPU time for queries under an access policy, and with its filter written by hand
 	IDB_TEST_BINARY=$(CURDIR)/bin/idb $(GO) test -count 1 -v ./cmd/internal/node -run '^TestPolicyCost$$' -policy.queries 2000

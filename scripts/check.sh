@@ -21,6 +21,8 @@ fi
 
 step go vet
 go vet ./... || fail "go vet found something"
+guests=(./client/plugin/go/... ./client/plugin/examples/...)
+GOOS=wasip1 GOARCH=wasm go vet "${guests[@]}" || fail "go vet found something in the plugins"
 
 # The tools are pinned in a module of their own, so that they are no part of
 # the product's go.mod.
@@ -39,6 +41,7 @@ have() {
 step staticcheck
 if have honnef.co/go/tools/cmd/staticcheck; then
     "$tools/staticcheck" ./... || fail "staticcheck found something"
+    GOOS=wasip1 GOARCH=wasm "$tools/staticcheck" "${guests[@]}" || fail "staticcheck found something in the plugins"
 fi
 
 # The types of Kubernetes are in a module of their own too.

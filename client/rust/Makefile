@@ -12,6 +12,7 @@ setup:
 check: setup
 	cargo fmt --check
 	$(CARGO) clippy --quiet --all-targets -- -D warnings
+	$(MAKE) --no-print-directory -C ../plugin check-rust
 
 test: setup
 	$(CARGO) test --quiet

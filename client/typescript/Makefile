@@ -17,6 +17,7 @@ build: setup
 check: build
 	biome ci --colors=off --error-on-warnings
 	tsc -p tsconfig.tools.json --noEmit
+	$(MAKE) --no-print-directory -C ../plugin check-assemblyscript
 
 format: setup
 	biome check --write

@@ -18,6 +18,7 @@ procedures or merge functions to a cluster. See docs/plugins.md and docs/marketp
 Examples:
   idb plugin list`,
 		Subcommands: slices.Concat(
+			a.pluginProjectCommands(),
 			a.pluginInstallCommands(),
 			a.pluginManageCommands(),
 		),

@@ -21,7 +21,7 @@ func Function(name string, h Handler) { handlers["function/"+name] = h }
 // store, or nil to leave the write unchanged.
 func Hook(name string, h Handler) { handlers["hook/"+name] = h }
 
-// Trigger registers a trigger. Its input is {collection, id, op, old, new}.
+// Trigger registers a trigger. Its input is {collection, id, op, old, new, key}.
 func Trigger(name string, h Handler) { handlers["trigger/"+name] = h }
 
 // Procedure registers a stored procedure. Its input is the caller's argument.
