@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/registry"
+	"github.com/impossibledb/idb/router/wasm"
 )
 
 func (a *app) pluginInstallCommands() []*cli.Command {
@@ -75,6 +76,9 @@ func (a *app) pluginPublish(c *cli.Context) error {
 	p, err := registry.ReadProject(c.Args().First())
 	if err != nil {
 		return err
+	}
+	if err := wasm.Check(p.Module); err != nil { // a published version cannot be corrected
+		return api.Refuse(api.CodeBadPlugin, "%s: %v", registry.ModuleFile, err)
 	}
 	h, err := registry.OpenHost(c.Args().Get(1), a.getenv)
 	if err != nil {

@@ -110,8 +110,8 @@ func (p *Package) pack() ([]byte, error) {
 	return archive.Bytes(), err
 }
 
-// Needs returns the capabilities that a manifest needs with some settings, beyond those of the installed
-// release, which may be nil. An upgrade keeps the settings that it does not name.
+// Needs returns all capabilities that a manifest needs with some settings, and those that the installed
+// release, which may be nil, lacks. An upgrade keeps the settings that it does not name.
 func Needs(m *api.PluginManifest, settings []api.PluginValue, installed *api.PluginRelease) (all, more api.PluginCapabilities, err error) {
 	var values []api.PluginValue
 	if installed == nil {
@@ -119,7 +119,7 @@ func Needs(m *api.PluginManifest, settings []api.PluginValue, installed *api.Plu
 	}
 	for _, v := range installed.Settings {
 		s := m.Setting(v.Name)
-		if s == nil {
+		if s == nil || v.Secret && !s.Secret {
 			continue
 		}
 		if v.Secret { // its value is hidden, and no capability can depend on it

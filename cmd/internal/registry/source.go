@@ -113,10 +113,16 @@ func readFile(path string, limit int64) ([]byte, error) {
 	return readAtMost(f, limit)
 }
 
-func (s *Source) path(name string) string { return s.Location + "/" + name }
+// path names a file in a message.
+func (s *Source) path(name string) string { return Printable(s.Location + "/" + name) }
+
+// fileTimeout bounds the download of one file, also for callers without a deadline.
+const fileTimeout = 10 * time.Minute
 
 // read returns a file of at most limit bytes. A missing one has CodeNotFound.
 func (s *Source) read(ctx context.Context, name string, limit int64) (content []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, fileTimeout)
+	defer cancel()
 	r, err := s.open(ctx, name)
 	if err == nil {
 		content, err = readAtMost(r, limit)
@@ -131,7 +137,7 @@ func (s *Source) read(ctx context.Context, name string, limit int64) (content []
 	case errors.Is(err, errTooLarge):
 		return nil, tampered(s.path(name), fmt.Sprintf("it has more than %d bytes", limit))
 	}
-	return nil, api.Refuse(api.CodeUnavailable, "cannot read %s: %v", s.path(name), err)
+	return nil, api.Refuse(api.CodeUnavailable, "cannot read %s: %s", s.path(name), Printable(err.Error()))
 }
 
 // Index returns the verified index. seen is the highest serial number that the caller knows.
