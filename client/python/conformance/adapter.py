@@ -151,6 +151,8 @@ class Adapter:
                 expected = request.get("expectedVersion")
                 result = await done(streams.append(request["stream"], new_events(request), expected_version=expected))
                 return result.version
+            case "call":
+                return await done(self.client.call(request["name"], request["value"]))
             case "readStream":
                 events = await done(streams.read(request["stream"], from_version=request["from"]).to_list())
                 return [{"sequence": event.version, "type": event.type, "data": event.data} for event in events]

@@ -59,6 +59,7 @@ impl Adapter {
         let (collection, events) = (client.collection(collection), client.events(collection));
         match op {
             _ if request["masterKeys"].is_array() => return encrypted(client, &collection, request).await,
+            "call" => return Ok(to_json(client.call(name, &value(&request["value"])).await?)),
             "transaction" => return transaction(client, request).await,
             "watch" => _ = self.subscriptions.insert(name.into(), Subscription::Feed(collection.watch().await?)),
             "live" => {

@@ -63,8 +63,8 @@ impl Client {
     /// Runs the stored procedure `PLUGIN.PROCEDURE` as one transaction on the server. A retry is applied once.
     pub async fn call<T: DeserializeOwned>(&self, name: &str, input: &impl Serialize) -> Result<T> {
         let (input, request_id) = (Raw(encode(to_value(input)?)), self.request_id().to_wire());
-        let response = self.write(msg::CALL, &msg::CallRequest { name: name.into(), input, request_id }).await?;
-        let reply: msg::CallReply = response.single().map_err(Error::into_unknown)?;
+        let request = msg::CallRequest { name: name.into(), input, request_id, ..Default::default() };
+        let reply: msg::CallReply = self.write(msg::CALL, &request).await?.single().map_err(Error::into_unknown)?;
         self.cluster.clock().observe(reply.time);
         from_bytes(if reply.result.0.is_empty() { &[0xc0] } else { &reply.result.0 })
     }

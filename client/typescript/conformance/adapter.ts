@@ -196,6 +196,8 @@ async function execute(r: Request): Promise<unknown> {
       return collection.dropIndex(r.name);
     case "indexes":
       return (await collection.indexes()).map(({ name }) => name);
+    case "call":
+      return db.call(r.name, r.value);
     case "readStream":
       return collect(db.streams(r.collection).read(r.stream, { from: r.from }), ({ version, type, data }) => ({
         sequence: version,

@@ -107,8 +107,7 @@ export class Cluster {
     convert = (pages: Pages<R>): T => pages as T,
   ): Promise<T> {
     const attempts = new WriteAttempts();
-    const transacts = kind.number === Kind.SessionWrite.number || kind.number === Kind.Call.number;
-    const decisive = transacts ? DECISIVE_FOR_SESSION_WRITE : undefined;
+    const decisive = kind.number === Kind.SessionWrite.number ? DECISIVE_FOR_SESSION_WRITE : undefined;
     const run = async (options: CallOptions = {}): Promise<T> => {
       const operation = this.operation(options);
       const attempt: Attempt<Pages<R>> = (connection) => {

@@ -76,7 +76,8 @@ export function configure(urls: string | readonly string[], options: ClientOptio
   if (Object.keys(config.tlsFiles).length > 0) config.tls ||= options.tls ?? true;
 
   if (overHttp && config.tls) throw invalid("TLS options need an idb:// URL; https:// uses the runtime's certificates");
-  if (overHttp && config.region) throw invalid("the option region needs an idb:// URL; over HTTP, list that region's nodes");
+  if (overHttp && config.region)
+    throw invalid("the option region needs an idb:// URL; over HTTP, list that region's nodes");
   if (!overHttp && options.transport) throw invalid("the option transport needs an http:// or https:// URL");
   if (!overHttp && !platform.tcp) throw invalid("this runtime has no TCP, so it needs an http:// or https:// URL");
   if (!config.user !== (config.password === undefined)) throw invalid("a user needs a password, and a password a user");

@@ -10,9 +10,11 @@ const MAX_NEW_IDS = 3;
 const INVALID = [100, 102, 103, 104, 105, 106, 108, 109, 110, 111, 120, 400, 401, 403];
 /** Rejections that the log decided under the request ID. */
 const LOGGED = [200, 202, 203, 204, 220, 300, 301, 302, 303, 305, 306, 307, 308, 309, 310, 312, 316, 330, 331];
-const DECISIVE = new Set([...INVALID, ...LOGGED, 407, 408, 409]);
+/** Rejections that a procedure recorded under the request ID. */
+const OF_PLUGINS = [230, 231, 317, 318];
+const DECISIVE = new Set([...INVALID, ...LOGGED, ...OF_PLUGINS, 407, 408, 409]);
 
-/** Most rejections of a write by filter, an append or a call are not recorded, so an earlier attempt may commit. */
+/** Most rejections of a write by filter or an append are not recorded, so an earlier attempt may still commit. */
 export const DECISIVE_FOR_SESSION_WRITE = new Set([...INVALID, Code.VersionConflict]);
 
 /** Reports whether another attempt may succeed. */

@@ -282,10 +282,10 @@ class Handle:
         return reply
 
     async def call(self, request: wire.CallRequest, write: RequestId | None, timeout: float) -> object:
-        """Runs a stored procedure, whose rejections are not recorded either."""
+        """Runs a stored procedure. The server records its rejections under the request ID."""
         cluster, write = self.get(), write or RequestId()
         request.request_id = write._wire
-        [reply] = await cluster.request(wire.KIND_CALL, request, Retry(timeout), write, INVALID)
+        [reply] = await cluster.request(wire.KIND_CALL, request, Retry(timeout), write, DECISIVE)
         cluster.observe(reply.time)
         return reply.result
 

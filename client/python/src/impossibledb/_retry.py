@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 # and the log decides the second under the request ID.
 INVALID = frozenset({100, 102, 103, 104, 105, 106, 108, 109, 110, 111, 120, 400, 401, 403})
 DECISIVE = INVALID | {200, 202, 203, 204, 220, 300, 301, 302, 303, 305, 306, 307, 308, 309, 310, 312, 316, 330, 331}
+DECISIVE |= {230, 231, 317, 318}  # of plugins
 
 _MAX_FAULTS = 3
 _MAX_RENEWALS = 3

@@ -98,8 +98,7 @@ impl<'a> Call<'a> {
             };
             in_doubt |= mode == Mode::Write && error.leaves_doubt();
             if !error.is_transient() || !self.back_off(&error).await {
-                let transacts = matches!(kind, msg::SESSION_WRITE | msg::CALL);
-                let undecided = in_doubt && transacts && !error.is_decisive_for_session_write();
+                let undecided = in_doubt && kind == msg::SESSION_WRITE && !error.is_decisive_for_session_write();
                 return Err(if undecided { error.into_unknown() } else { error.conclude(in_doubt) });
             }
         }

@@ -8,8 +8,10 @@ import (
 	"strconv"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/encryption"
+	"github.com/impossibledb/idb/router/wasm/wasmtest"
 )
 
 type object = map[string]any
@@ -165,6 +167,12 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 	case "readStream":
 		events := a.db.Streams(q.Collection).Read(ctx, client.EventQuery{Stream: q.Stream, FromVersion: q.From})
 		return collect(events, func(e *client.StreamEvent) any { return event{e.Version, e.Type, value(e.Data)} })
+	case "installPlugin":
+		return nil, a.installPlugin(ctx, q.Collection)
+	case "call":
+		var result doc.Raw
+		err := a.db.Call(ctx, q.Name, doc.Raw(q.Value), &result)
+		return value(result), err
 	case "live":
 		a.live(q)
 		return nil, nil
@@ -179,6 +187,25 @@ func (a *adapter) run(ctx context.Context, q *request) (any, error) {
 		return nil, nil
 	}
 	return nil, fmt.Errorf("unknown op %q", q.Op)
+}
+
+// installPlugin installs a plugin with the name of the collection that it writes.
+func (a *adapter) installPlugin(ctx context.Context, name string) error {
+	spec := client.PluginSpec{Grant: api.PluginCapabilities{Read: []string{name}, Write: []string{name}}}
+	spec.Manifest = api.PluginManifest{
+		Name: name, Version: "1.0.0", ABI: api.PluginABI, Capabilities: spec.Grant, Procedures: []api.PluginHandler{{Name: "echo"}, {Name: "add"}},
+	}
+	spec.Module = wasmtest.Module(wasmtest.Handlers{
+		"procedure/echo": {wasmtest.Return(wasmtest.Input(""))},
+		"procedure/add": {
+			wasmtest.Host("update", doc.D{"collection": name, "id": "sum", "update": doc.D{"$inc": doc.D{"n": wasmtest.Input("")}}, "upsert": true}),
+			wasmtest.If(wasmtest.Input(""), 13, wasmtest.Fail("unlucky")),
+			wasmtest.Host("get", doc.D{"collection": name, "id": "sum"}),
+			wasmtest.Return(wasmtest.Reply("n")),
+		},
+	})
+	_, err := a.db.InstallPlugin(ctx, spec)
+	return err
 }
 
 func (a *adapter) encrypted(ctx context.Context, c *client.Collection, q *request) (any, error) {
