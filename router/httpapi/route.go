@@ -27,7 +27,7 @@ type route struct {
 func routes() []*route {
 	return slices.Concat(
 		documentRoutes(), queryRoutes(), writeRoutes(), collectionRoutes(), indexRoutes(), indexingRoutes(), changeRoutes(),
-		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), linkRoutes(), policyRoutes(), insightRoutes(),
+		streamRoutes(), viewRoutes(), consumerRoutes(), erasureRoutes(), linkRoutes(), policyRoutes(), insightRoutes(), pluginRoutes(),
 		[]*route{
 			rawEndpoint("GET /v1/openapi.json", "getOpenAPI", "This document", jsonType, serveOpenAPI).public(),
 		},

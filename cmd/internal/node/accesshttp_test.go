@@ -92,6 +92,18 @@ var httpDecisions = map[string]httpDecision{
 	"getConflict":     {"GET /v1/conflicts/0", anyUser, false},
 	"resolveConflict": {`POST /v1/conflicts/0/resolve {"keep":"loser"}`, anyUser, false},
 
+	"listPlugins":       {"GET /v1/plugins", anyUser, false},
+	"getPlugin":         {"GET /v1/plugins/none", anyUser, false}, // others' do not exist
+	"getPluginLogs":     {"GET /v1/plugins/none/logs", "operate", false},
+	"callProcedure":     {"POST /v1/plugins/none/procedures/p {}", "execute", false},
+	"installPlugin":     {"PUT /v1/plugins/none {}", "operate", false},
+	"upgradePlugin":     {"POST /v1/plugins/none/upgrade {}", "operate", false},
+	"rollbackPlugin":    {"POST /v1/plugins/none/rollback {}", "operate", false},
+	"disablePlugin":     {"POST /v1/plugins/none/disable {}", "operate", false},
+	"enablePlugin":      {"POST /v1/plugins/none/enable {}", "operate", false},
+	"skipTriggerChange": {"POST /v1/plugins/none/triggers/t/skip {}", "operate", false},
+	"removePlugin":      {"DELETE /v1/plugins/none", "operate", false},
+
 	"listConsumers":      {"GET /v1/consumers", anyUser, false},
 	"getConsumer":        {"GET /v1/consumers/group", anyUser, false}, // others' do not exist
 	"createConsumer":     {`PUT /v1/consumers/group {"collection":"secret","keepSeconds":600}`, "read", false},
