@@ -278,6 +278,7 @@ dashboard-test: build ## type check, lint, and the dashboard in a browser on a r
 	cd $(WEB) && node --test test/dashboard.test.js
 	cd $(WEB) && node --test test/ask.test.js
 	cd $(WEB) && node --test test/links.test.js
+	cd $(WEB) && node --test test/plugins.test.js
 
 .PHONY: sso
 sso: build ## idb login, PyMongo and scim2-tester against a real identity provider (needs npm, Python and Chromium)

@@ -81,6 +81,10 @@ var operations = map[string]operation{
 	"resumeJob": with(resumeJob),
 	"cancelJob": with(cancelJob),
 
+	"pluginCatalog": with(pluginCatalog),
+	"pluginNeeds":   with(pluginNeeds),
+	"installPlugin": with(installPlugin),
+
 	"work":        with(work),
 	"cancel":      with(cancelQuery),
 	"transaction": with(transaction),

@@ -14,6 +14,7 @@
     { name: 'migrations', title: 'Migrations' },
     { name: 'jobs', title: 'Jobs' },
     { name: 'links', title: 'Links' },
+    { name: 'plugins', title: 'Plugins' },
     { name: 'backups', title: 'Backups' },
     { name: 'security', title: 'Security', was: 'care' },
     { name: 'settings', title: 'Settings' },
@@ -89,6 +90,8 @@
       {#await import('./pages/Jobs.svelte') then page}<page.default />{/await}
     {:else if now.name === 'links'}
       {#await import('./pages/Links.svelte') then page}<page.default />{/await}
+    {:else if now.name === 'plugins'}
+      {#await import('./pages/Plugins.svelte') then page}<page.default />{/await}
     {:else}
       {#key now.name}{#await import('./pages/Care.svelte') then page}<page.default section={now.name} />{/await}{/key}
     {/if}

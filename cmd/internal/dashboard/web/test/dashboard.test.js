@@ -460,7 +460,7 @@ test('the other pages, and the documentation', async () => {
   await page.goto(cluster.url() + '#/security')
   await page.getByText('Authentication is disabled').waitFor()
   await browser.look(page, 'security')
-  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Insights', 'Migrations', 'Jobs', 'Links', 'Backups', 'Security', 'Settings', 'Docs'])
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Overview', 'Data', 'Queries', 'Insights', 'Migrations', 'Jobs', 'Links', 'Plugins', 'Backups', 'Security', 'Settings', 'Docs'])
   await page.getByRole('link', { name: 'Backups' }).click()
   await page.getByText('No backups are scheduled').waitFor()
   await browser.look(page, 'backups-none')
