@@ -5,6 +5,8 @@ mkdir bin tmp
 ln -s "$PROGRAM" bin/idb
 ln -s "$ROOT/testdata" testdata
 ln -s "$DRIVERS/node_modules" node_modules
+# Plugins in Go are built with the caches of the real home directory.
+export GOCACHE=${GOCACHE:-$(go env GOCACHE)} GOMODCACHE=${GOMODCACHE:-$(go env GOMODCACHE)}
 export PATH=$PWD/bin:$PATH TMPDIR=$PWD/tmp HOME=$PWD/tmp DO_NOT_TRACK=1
 WORK=$PWD
 declare -A pids commands
