@@ -84,8 +84,11 @@ func (h *host) serve(ctx context.Context, op string, args doc.Raw) (doc.Raw, err
 		return doc.AppendBool(nil, true), h.write(ctx, &a, api.WriteItem{Op: api.OpUpsert, ID: id, Body: a.Update})
 	}
 	d, err := h.tx.Get(ctx, a.Collection, id)
+	if codeOf(err) == api.CodeCollectionNotFound {
+		err = h.tx.CreateWritten(ctx, a.Collection)
+	}
 	switch {
-	case err != nil && codeOf(err) != api.CodeCollectionNotFound:
+	case err != nil:
 		return nil, err
 	case d == nil && op == "update":
 		return doc.AppendBool(nil, false), nil
@@ -139,7 +142,7 @@ func (h *host) find(ctx context.Context, a *arguments) (doc.Raw, error) {
 	}
 	cursor, err := h.tx.Find(ctx, req)
 	if codeOf(err) == api.CodeCollectionNotFound {
-		return doc.AppendArrayHead(nil, 0), nil
+		return doc.AppendArrayHead(nil, 0), h.tx.CreateWritten(ctx, a.Collection)
 	} else if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,22 @@ func (tx *Tx) missingLocked(op string, c *collection, err error) error {
 	return err
 }
 
+// CreateWritten is for a caller that takes a missing collection for an empty one, which would hide the
+// transaction's own writes to it. If there are any, it creates the collection and returns a conflict.
+func (tx *Tx) CreateWritten(ctx context.Context, name string) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	c := tx.collectionLocked(name)
+	if c.writes.len() == 0 {
+		return nil
+	}
+	b := Binding{Name: name, Creates: true, First: tx.id}
+	if err := b.Resolve(ctx, tx.backend); err != nil {
+		return tx.backend.Error(c.op("get", ""), nil, err)
+	}
+	return reject(tx.backend, api.CodeTxnConflict, c.op("get", ""), "the collection was created during the transaction (run the transaction again)")
+}
+
 // dependOnMissingLocked adds the collections that were missing to the read set.
 func (tx *Tx) dependOnMissingLocked(ctx context.Context) error {
 	// A session record is invisible to applications, so it orders the transaction before nothing.
