@@ -206,6 +206,9 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 	if d.Policy(api.PolicyTimeSeries) != nil { // MongoDB's have no index on _id
 		list = list[1:]
 	}
+	for i := range list {
+		list[i] = listedIndex(list[i])
+	}
 	if c.flag("includeIndexBuildInfo") {
 		if c.flag("includeBuildUUIDs") {
 			return refuse(codeInvalidOptions, "The includeBuildUUIDs flag and includeIndexBuildInfo flag cannot both be set to true")
@@ -259,8 +262,7 @@ func chosen(have []doc.Raw, v doc.Raw) (names []string, err error) {
 	}
 	want, _ := v.Str()
 	for _, index := range have {
-		isText := slices.Contains(kindsOf(index), "text")
-		is := indexName(index) == want || v.Kind() == doc.KindMap && !isText && indexKey(index).Equal(v)
+		is := indexName(index) == want || v.Kind() == doc.KindMap && indexKey(listedIndex(index)).Equal(v)
 		switch {
 		case want == "*" && indexName(index) != "_id_":
 			names = append(names, indexName(index))

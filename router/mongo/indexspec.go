@@ -21,7 +21,7 @@ var indexOptions = shapes{
 }
 
 // ignoredOptions have had a meaning once.
-var ignoredOptions = []string{"v", "ns", "background", "dropDups"}
+var ignoredOptions = []string{"v", "ns", "dropDups"}
 
 // indexKinds are what a field of an index may have instead of a direction.
 var indexKinds = []string{"hashed", "text", "2d", "2dsphere", "2dsphere_bucket"}
@@ -51,7 +51,7 @@ func checkIndex(index doc.Raw, lenient bool) (doc.Raw, error) {
 			}
 			return nil, refuse(197, "The field '%s' is not valid for an index specification. Specification: %s", name, shown(index))
 		}
-		if isNull(it.Value()) && name != "expireAfterSeconds" && !slices.Contains(ignoredOptions, name) {
+		if isNull(it.Value()) && name != "expireAfterSeconds" && name != "background" && !slices.Contains(ignoredOptions, name) {
 			return nil, refuse(codeTypeMismatch, "The field '%s' must not be null. Specification: %s", name, shown(index))
 		}
 		list = append(list, field{name, it.Value()})
@@ -397,7 +397,7 @@ func (s *indexSpec) kept() (doc.Raw, error) {
 				continue
 			}
 			value = true
-		case "unique", "sparse":
+		case "unique", "sparse", "background":
 			value = truth(one.value)
 		case "expireAfterSeconds":
 			seconds, _ := expiryOf(one.value)

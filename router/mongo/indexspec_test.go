@@ -25,7 +25,7 @@ func TestCheckIndex(t *testing.T) {
 		kept  string
 	}{
 		{`{"key":{"a":1},"name":"a_1"}`, 0, `{"v":2,"key":{"a":1},"name":"a_1"}`},
-		{`{"key":{"a":1},"name":"a","unique":1,"hidden":false,"sparse":true,"background":true,"ns":"x.y"}`, 0, `{"v":2,"key":{"a":1},"name":"a","unique":true,"sparse":true}`},
+		{`{"key":{"a":1},"name":"a","unique":1,"hidden":false,"sparse":true,"background":true,"ns":"x.y"}`, 0, `{"v":2,"key":{"a":1},"name":"a","unique":true,"sparse":true,"background":true}`},
 		{`{"key":{"a":1},"name":"a","expireAfterSeconds":3600.9}`, 0, `{"v":2,"key":{"a":1},"name":"a","expireAfterSeconds":3600}`},
 		{`{"key":{"a":1},"name":"a","expireAfterSeconds":{"$numberDecimal":"3600.5"}}`, 0, `{"v":2,"key":{"a":1},"name":"a","expireAfterSeconds":3600}`},
 		{`{"key":{"a":1},"name":"a","collation":{"locale":"simple"}}`, 0, `{"v":2,"key":{"a":1},"name":"a"}`},

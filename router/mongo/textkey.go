@@ -35,6 +35,42 @@ func (s *indexSpec) checkText() error {
 	return nil
 }
 
+// listedIndex returns a definition as MongoDB lists it. Object mappers recognize a text index by the key
+// {_fts: "text", _ftsx: 1}, and read its fields from the weights.
+func listedIndex(definition doc.Raw) doc.Raw {
+	fields, weights := splitTextKey(definition)
+	if weights == nil {
+		return definition
+	}
+	var key, all doc.Raw
+	for _, f := range fields {
+		if key = catalog.WithOption(key, f.name, f.value); f.name == "_fts" {
+			key = catalog.WithOption(key, "_ftsx", doc.AppendInt(nil, 1))
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(weights)) {
+		all = catalog.WithOption(all, path, doc.AppendInt(nil, weights[path]))
+	}
+	var out doc.Raw
+	for it := definition.Iter(); it.Next(); {
+		value := it.Value()
+		if string(it.Key()) == "key" {
+			value = key
+		}
+		out = catalog.WithOption(out, string(it.Key()), value)
+	}
+	out = catalog.WithOption(out, "weights", all)
+	for _, option := range []field{
+		{"default_language", doc.AppendString(nil, "english")}, {"language_override", doc.AppendString(nil, "language")}, {"textIndexVersion", doc.AppendInt(nil, 3)},
+	} {
+		if given := fieldOf(definition, option.name); given != nil {
+			option.value = given
+		}
+		out = catalog.WithOption(out, option.name, option.value)
+	}
+	return out
+}
+
 // sameIndexKey reports whether two definitions have the same key. A client creates a text index with the key
 // {title: "text"}, but MongoDB lists it, and so dumps have it, as {_fts: "text", _ftsx: 1} with weights.
 func sameIndexKey(a, b doc.Raw) bool {
@@ -61,6 +97,9 @@ func splitTextKey(index doc.Raw) (key []field, weights map[string]int64) {
 		if name != "_fts" {
 			weights[name] = 1
 		}
+	}
+	if all, _ := fieldOf(index, "weights").Str(); weights != nil && all == wildcardPath {
+		weights[wildcardPath] = 1
 	}
 	for it := fieldOf(index, "weights").Iter(); weights != nil && it.Next(); {
 		weights[string(it.Key())] = wholeOf(it.Value())

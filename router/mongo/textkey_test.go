@@ -27,3 +27,27 @@ func TestImportedTextIndexExists(t *testing.T) {
 		}
 	}
 }
+
+// The listings are those of MongoDB 8.3. Each one names the same index as its definition.
+func TestListedTextIndex(t *testing.T) {
+	const defaults = `"default_language":"english","language_override":"language","textIndexVersion":3}`
+	for definition, want := range map[string]string{
+		`{"key":{"a":1},"name":"t"}`:                      `{"key":{"a":1},"name":"t"}`,
+		`{"key":{"$**":"text"},"name":"t"}`:               `{"key":{"_fts":"text","_ftsx":1},"name":"t","weights":{"$**":1},` + defaults,
+		`{"key":{"a":"text"},"name":"t","weights":"$**"}`: `{"key":{"_fts":"text","_ftsx":1},"name":"t","weights":{"$**":1,"a":1},` + defaults,
+		`{"key":{"shop":1,"title":"text","body":"text","at":-1},"name":"t","weights":{"title":5},"default_language":"german"}`: `{"key":{"shop":1,"_fts":"text","_ftsx":1,"at":-1},"name":"t",` +
+			`"weights":{"body":1,"title":5},"default_language":"german","language_override":"language","textIndexVersion":3}`,
+	} {
+		have := []doc.Raw{parsed(t, definition)}
+		got := listedIndex(have[0])
+		if doc.CompareOrdered(got, parsed(t, want)) != 0 || doc.CompareOrdered(listedIndex(got), got) != 0 {
+			t.Errorf("%s is listed as %s, want %s", definition, shown(got), want)
+		}
+		if exists, err := conflicts(have, got); !exists {
+			t.Errorf("creating %s again: %v", want, err)
+		}
+		if names, err := chosen(have, indexKey(got)); len(names) != 1 {
+			t.Errorf("dropping %s by its key: %v", want, err)
+		}
+	}
+}

@@ -34,7 +34,7 @@ func TestTextSearchCommands(t *testing.T) {
 	idb(exitRefused, `analyzer "lucene.elvish" is not supported`, "index", "create", "m.c", "t", "--search", "--language", "elvish")
 	idb(exitOK, `"kind":"search"`, "index", "create", "m.c", "t,o.b", "--search", "--language", "english", "--wait", "2m")
 
-	command(`{"listIndexes":"c"}`, `"key":{"t":"text","o.b":"text"},"name":"words","weights":{"t":5}`)
+	command(`{"listIndexes":"c"}`, `"key":{"_fts":"text","_ftsx":1},"name":"words","weights":{"o.b":1,"t":5}`)
 	command(`{"count":"c","query":{"$text":{"$search":"coffee"}}}`, `"n":2`)
 	command(`{"update":"c","updates":[{"q":{"$text":{"$search":"coffee -tea"}},"u":{"$set":{"n":1}},"multi":true}]}`, `"nModified":1`)
 	command(`{"update":"c","updates":[{"q":{"_id":"c","$text":{"$search":"coffee"}},"u":{"$set":{"n":2}}}]}`, `"n":0`)

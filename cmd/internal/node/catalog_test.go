@@ -48,7 +48,7 @@ func TestOneCatalog(t *testing.T) {
 		})
 		must(nil, db.Collection("shop.c").HideIndex(ctx, "at", true))
 		mongoAnswers(t, other, []answer{
-			{`{"listIndexes":"c"}`, `{"v":2,"key":{"a":1,"b":-1},"name":"a_1_b_-1","sparse":true},{"v":2,"key":{"t":"text"},"name":"text"},{"v":2,"key":{"at":1},"name":"at","hidden":true}]`},
+			{`{"listIndexes":"c"}`, `{"v":2,"key":{"a":1,"b":-1},"name":"a_1_b_-1","sparse":true},{"v":2,"key":{"_fts":"text","_ftsx":1},"name":"text","weights":{"t":1},"default_language":"english","language_override":"language","textIndexVersion":3},{"v":2,"key":{"at":1},"name":"at","hidden":true}]`},
 			{`{"listCollections":1,"filter":{"name":"native"}}`, `"type":"view","options":{"viewOn":"c","pipeline":[{"$limit":1}]}`},
 			{`{"dropIndexes":"c","index":"a_1_b_-1"}`, ok},
 		})
