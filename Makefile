@@ -76,6 +76,14 @@ schemas: ## the JSON Schema test suite in the folder SUITE, a check of all citie
 drivers: build ## MongoDB's drivers for Go, Python and Node.js use a cluster while a node is killed
 	@GO=$(GO) bash scripts/drivers.sh
 
+.PHONY: apps
+apps: $(if $(IDB_TEST_BINARY),,build) ## 17 applications and frameworks use a cluster while a node is killed (APPS=a,b selects; SERVERS=mongodb runs them on MONGOD)
+	@GO=$(GO) bash scripts/apps.sh apps
+
+.PHONY: suites
+suites: $(if $(IDB_TEST_BINARY),,build) ## the test suites of MongoEngine, Beanie and Mongoose on MONGOD and on idb (SUITES=a,b selects)
+	@GO=$(GO) bash scripts/apps.sh suites
+
 .PHONY: mcp
 mcp: build ## the Model Context Protocol's conformance scenarios against idb mcp (needs Node.js 22)
 	@bash scripts/assistants.sh mcp

@@ -1,11 +1,12 @@
 // Package drivers has applications use a cluster by MongoDB's own drivers for Go, Python and
 // Node.js, while a node is killed. It is a module of its own: the product does not depend on the
 // drivers. `make drivers` runs it; IDB_TEST_DRIVERS names a directory in which PyMongo and the
-// driver for Node.js are installed.
+// driver for Node.js are installed. `make apps` and `make suites` run whole applications the same way.
 package drivers
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -37,7 +38,7 @@ func (n *node) kill() {
 }
 
 func idb() string {
-	path, _ := filepath.Abs("../../bin/idb")
+	path, _ := filepath.Abs(cmp.Or(os.Getenv("IDB_TEST_BINARY"), "../../bin/idb"))
 	return path
 }
 
@@ -63,10 +64,10 @@ func freePorts(t *testing.T, n int) []string {
 	return addrs
 }
 
-// program runs a client that says "kill" in the middle of a transaction, and "done" at its end.
-func program(t *testing.T, uri string, kill func(), name string, args ...string) {
-	cmd := exec.Command(name, args...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "URI="+uri), os.Stderr
+// program runs a client that prints "kill" to have a node killed, waits for the line "killed", and
+// prints "done" if it has succeeded. Its other lines are logged.
+func program(t *testing.T, uri string, kill func(), cmd *exec.Cmd) {
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), "URI="+uri), os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -78,6 +79,7 @@ func program(t *testing.T, uri string, kill func(), name string, args ...string)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	defer func() { _ = cmd.Process.Kill() }() // if kill fails the test
 	defer time.AfterFunc(3*time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
 	done := false
 	for lines := bufio.NewScanner(out); lines.Scan(); {
@@ -87,27 +89,34 @@ func program(t *testing.T, uri string, kill func(), name string, args ...string)
 			_, _ = fmt.Fprintln(in, "killed")
 		case "done":
 			done = true
+		default:
+			t.Log(lines.Text())
 		}
 	}
 	if err := cmd.Wait(); err != nil || !done {
-		t.Fatalf("%s ended before its end: %v", name, err)
+		t.Fatalf("%s did not succeed: %v", cmd, err)
 	}
 }
 
-// startCluster starts three nodes. doors are their ports for MongoDB's clients.
-func startCluster(t *testing.T, flags ...string) (nodes []*node, doors []string) {
+// startCluster starts nodes with more flags, in which {id} stands for a node's ID. doors are their ports
+// for MongoDB's clients.
+func startCluster(t *testing.T, size int, flags ...string) (nodes []*node, doors []string) {
 	t.Helper()
-	addrs := freePorts(t, 12)
+	addrs := freePorts(t, 4*size)
 	var clients []string
-	for i := range 3 {
-		a := addrs[4*i:]
+	for i := range size {
+		a, id := addrs[4*i:], fmt.Sprintf("n%d", i+1)
 		clients, doors = append(clients, a[0]), append(doors, a[3])
-		nodes = append(nodes, &node{args: append([]string{
-			"node", "--id", fmt.Sprintf("n%d", i+1), "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "error",
+		n := &node{args: []string{
+			"node", "--id", id, "--data", filepath.Join(t.TempDir(), "data"), "--log-level", "error",
 			"--client-addr", a[0], "--peer-addr", a[1], "--http-addr", a[2], "--mongo-addr", a[3],
-		}, flags...)})
-		nodes[i].start(t)
-		t.Cleanup(nodes[i].kill)
+		}}
+		for _, flag := range flags {
+			n.args = append(n.args, strings.ReplaceAll(flag, "{id}", id))
+		}
+		nodes = append(nodes, n)
+		n.start(t)
+		t.Cleanup(n.kill)
 	}
 	all := strings.Join(clients, ",")
 	t.Setenv("IDB_ADDR", all)
@@ -121,7 +130,7 @@ func TestDrivers(t *testing.T) {
 	if installed == "" {
 		t.Skip("IDB_TEST_DRIVERS names no directory with drivers (make drivers)")
 	}
-	nodes, doors := startCluster(t)
+	nodes, doors := startCluster(t, 3)
 	// The clients know two of the nodes, and the third one is killed.
 	uri := "mongodb://" + strings.Join(doors[:2], ",") + "/"
 	for _, one := range []struct {
@@ -130,10 +139,10 @@ func TestDrivers(t *testing.T) {
 	}{
 		{"Go", func(t *testing.T, kill func()) { useGo(t, uri, kill) }},
 		{"Python", func(t *testing.T, kill func()) {
-			program(t, uri, kill, filepath.Join(installed, "python/bin/python"), "clients/check.py")
+			program(t, uri, kill, exec.Command(filepath.Join(installed, "python/bin/python"), "clients/check.py"))
 		}},
 		{"Node", func(t *testing.T, kill func()) {
-			program(t, uri, kill, "node", filepath.Join(installed, "check.mjs"))
+			program(t, uri, kill, exec.Command("node", filepath.Join(installed, "check.mjs")))
 		}},
 	} {
 		t.Run(one.name, func(t *testing.T) {
@@ -152,6 +161,6 @@ func TestDrivers(t *testing.T) {
 	t.Run("FieldEncryption", func(t *testing.T) {
 		run(t, "cluster", "status", "--wait", "60s")
 		run(t, "vault", "create", "--vault", "marked.keys")
-		program(t, uri, nil, filepath.Join(installed, "python/bin/python"), "clients/field_encryption.py", "plain", "marked")
+		program(t, uri, nil, exec.Command(filepath.Join(installed, "python/bin/python"), "clients/field_encryption.py", "plain", "marked"))
 	})
 }

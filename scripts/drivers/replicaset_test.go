@@ -21,7 +21,7 @@ func TestReplicaSet(t *testing.T) {
 	if os.Getenv("IDB_TEST_DRIVERS") == "" {
 		t.Skip("make drivers runs it")
 	}
-	nodes, addrs := startCluster(t, "--mongo-replica-set", "rs0")
+	nodes, addrs := startCluster(t, 3, "--mongo-replica-set", "rs0")
 	client, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + addrs[2] + "/?replicaSet=rs0"))
 	if err != nil {
 		t.Fatal(err)

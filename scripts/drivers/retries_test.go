@@ -20,7 +20,7 @@ func TestRetriesUnderKills(t *testing.T) {
 	if os.Getenv("IDB_TEST_DRIVERS") == "" {
 		t.Skip("make drivers runs it")
 	}
-	nodes, doors := startCluster(t)
+	nodes, doors := startCluster(t, 3)
 	client, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + strings.Join(doors, ",") + "/").SetServerSelectionTimeout(10 * time.Second))
 	if err != nil {
 		t.Fatal(err)
