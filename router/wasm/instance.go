@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -221,8 +222,13 @@ func (in *instance) Reallocate(size uint64) []byte {
 		if err := in.key.module.runtime.pool.reserve(in, capacity-cap(old)); err != nil {
 			in.abort(err)
 		}
-		in.memory = append(make([]byte, 0, capacity), old...)
-		in.charge(capacity >> bytesPerFuelShift)
+		// One large copy could not be preempted, and would delay a garbage collection and with it the process.
+		grown := make([]byte, 0, capacity)
+		for chunk := range slices.Chunk(old, pageBytes) {
+			grown = append(grown, chunk...)
+			in.charge(len(chunk) >> bytesPerFuelShift)
+		}
+		in.memory = grown
 	}
 	in.memory = in.memory[:size]
 	return in.memory
