@@ -8,11 +8,11 @@ dir=$PWD/bin/drivers
 mkdir -p "$dir"
 cp scripts/drivers/clients/check.mjs scripts/drivers/clients/package.json "$dir"
 [ -x "$dir/python/bin/python" ] || python3 -m venv "$dir/python"
-"$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check -r scripts/requirements.txt 'pymongocrypt==1.21.4' 'ruff==0.17.8' 'mypy==2.5.0'
+"$dir/python/bin/python" -m pip install --quiet --disable-pip-version-check -r scripts/requirements.txt 'pymongocrypt==1.21.4' 'pytest==9.2.0' 'ruff==0.17.8' 'mypy==2.5.0'
 (
     cd scripts
-    "$dir/python/bin/ruff" check --no-cache apps ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients suites
-    "$dir/python/bin/ruff" format --no-cache --diff apps ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients suites
+    "$dir/python/bin/ruff" check --no-cache apps ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients functional suites
+    "$dir/python/bin/ruff" format --no-cache --diff apps ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients functional suites
     "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
 )
 (cd "$dir" && npm install --silent --no-audit --no-fund --no-package-lock)

@@ -51,6 +51,9 @@ func OrderOptions(options doc.Raw) (o api.CollectionOptions, err error) {
 	if has("max") && err == nil {
 		o.CappedDocuments, err = cappedMax("max", fieldOf(options, "max"))
 	}
+	if fieldOf(options, "clusteredIndex").Kind() == doc.KindMap && !has("size") {
+		o.Order = api.OrderByID
+	}
 	if has("insertionOrder") {
 		if o.Order = api.OrderByID; truth(fieldOf(options, "insertionOrder")) {
 			o.Order = api.OrderByInsertion

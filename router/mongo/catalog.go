@@ -134,11 +134,8 @@ func runCreate(ctx context.Context, c *call, _ *reply) error {
 		return c.defineView(ctx, api.AlterCreateView, api.View{Name: name, Collation: c.get("collation")})
 	}
 	for _, f := range c.list[1:] {
-		if f.name == "clusteredIndex" && doc.CompareOrdered(fieldOf(f.value, "key"), idKey) == 0 {
-			continue // as every collection is
-		}
 		switch f.name {
-		case "pipeline", "clusteredIndex", "encryptedFields":
+		case "pipeline", "encryptedFields":
 			if c.has(f.name) && (f.value.Kind() != doc.KindBool || truth(f.value)) && (f.value.Kind() != doc.KindMap || f.value.Len() > 0) {
 				return refuse(codeNotSupported, "create: the option %s is not supported", f.name)
 			}

@@ -146,6 +146,8 @@ func (c *call) modifyIndex(ctx context.Context, r *reply, d *api.Descriptor) err
 		case one.name != "expireAfterSeconds":
 		case seconds < 0 || seconds == 0 && isNotFinite(v): // for MongoDB NaN is 0, which deletes all documents
 			return refuse(codeInvalidOptions, "TTL index 'expireAfterSeconds' option must be a number from 0 to %d", maxExpiry)
+		case kindsOf(index)[0] != "":
+			return refuse(codeInvalidOptions, "a text, geospatial or hashed index cannot be a TTL index (create a separate TTL index)")
 		case indexKey(index).Len() != 1:
 			return refuse(codeInvalidOptions, "TTL indexes are single-field indexes, compound indexes do not support TTL")
 		default:

@@ -183,12 +183,14 @@ func TestOptionChecks(t *testing.T) {
 	value := func(expression string) string {
 		return `{"aggregate":1,"pipeline":[{"$documents":[{"v":` + expression + `}]}],"cursor":{}}`
 	}
-	_, k := indexedCluster(t, 1)
+	cluster, k := indexedCluster(t, 1)
 	k.steps(
 		step{`{"create":"a","clusteredIndex":true}`, failsWith(5979703)},
 		step{`{"create":"a","clusteredIndex":{"key":{"x":1},"unique":true}}`, failsWith(197)},
 		step{`{"create":"a","clusteredIndex":{"key":{"_id":1},"unique":false}}`, failsWith(5979700)},
 		step{`{"create":"a","clusteredIndex":{"key":{"_id":1},"unique":true}}`, succeeds},
+		step{`{"create":"log","insertionOrder":true}`, succeeds},
+		step{`{"create":"plain","clusteredIndex":0}`, succeeds},
 		step{`{"create":"b","idIndex":{"key":{"x":1},"name":"_id_"}}`, failsWith(2)},
 		step{`{"create":"b","idIndex":{"key":{"_id":1},"name":"_id_","sparse":true}}`, failsWith(197)},
 		step{`{"create":"b","storageEngine":{"other":{}}}`, failsWith(72)},
@@ -212,8 +214,11 @@ func TestOptionChecks(t *testing.T) {
 			`[{"db":"d","type":"collection","shards":["g1"]}]`},
 		step{`{"aggregate":"c","pipeline":[{"$listClusterCatalog":{}}],"cursor":{}}`, failsWith(9621301)},
 		step{`{"aggregate":"c","pipeline":[{"$sample":{"size":1e300}},{"$count":"n"}],"cursor":{}}`, `[{"n":2}]`},
+		step{`{"aggregate":"c","pipeline":[{"$bucketAuto":{"groupBy":"$a","buckets":1,"granularity":"1-2-5","output":{}}}],"cursor":{}}`, `[{"_id":{"min":0.5,"max":5.0},"count":2}]`},
 		step{value(`{"$type":"$$CLUSTER_TIME"}`), `"v":"timestamp"`},
 		step{value(`{"$lt":[{"$subtract":["$$NOW",{"$toDate":"$$CLUSTER_TIME"}]},1000]}`), `"v":true`},
 		step{value(`{"$year":{"$toDate":"\n2024-06-15T12:30:45Z\n"}}`), `"v":2024`},
 	)
+	cluster.ReconcileIndexes(t)
+	k.steps(step{`{"explain":{"find":"log"}}`, `"winningPlan":{"stage":"COLLSCAN"`})
 }

@@ -308,6 +308,8 @@ func (e *explanation) branch(u *api.IndexUse, node func(name string, rows, micro
 	for _, s := range u.Steps {
 		sorted = sorted || strings.HasSuffix(s.What, plan.AndSort)
 		switch {
+		case s.Index == api.Natural: // clients do not know the index of the insertion order
+			name = "COLLSCAN"
 		case s.Index != "":
 			scans = append(scans, node("IXSCAN", s.Rows, 0, doc.E{Name: "keyPattern", Value: e.keys[s.Index]}, doc.E{Name: "indexName", Value: s.Index},
 				doc.E{Name: "direction", Value: "forward"}, doc.E{Name: "range", Value: s.What}, doc.E{Name: "keysExamined", Value: s.Rows}))

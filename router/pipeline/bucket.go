@@ -189,6 +189,9 @@ func readBucketAuto(p *parser, spec doc.Raw) (stage, error) {
 	if b.by, err = query.ParseExpression(by, p.env.Query); err != nil {
 		return nil, err
 	}
+	if output.Len() == 0 { // unlike in $bucket
+		output = nil
+	}
 	group, err := withOutput(doc.AppendNull(nil), output)
 	if err != nil {
 		return nil, err
@@ -425,7 +428,7 @@ func (s series) near(v doc.Raw, up bool) doc.Raw {
 		}
 		out = at(i)
 	}
-	if v.Kind() != doc.KindFloat && out == math.Trunc(out) && math.Abs(out) < 1<<53 {
+	if len(s) == 0 && v.Kind() != doc.KindFloat && out == math.Trunc(out) && math.Abs(out) < 1<<53 {
 		return doc.AppendInt(nil, int64(out))
 	}
 	return doc.AppendFloat(nil, out)

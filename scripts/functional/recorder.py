@@ -1,7 +1,8 @@
 """A pytest plugin that run.py loads into the suite: it selects tests and records their results.
 
 FUNCTIONAL_TESTS names a JSON file that maps test files to test IDs (null: all of them).
-FUNCTIONAL_RESULTS names the file that gets one JSON line for each test.
+FUNCTIONAL_RESULTS names the file that gets one JSON line for each test. Tests that it has are skipped.
+If the server has crashed, pytest exits with code 2, and run.py continues on a new one.
 """
 
 import gc
@@ -37,7 +38,9 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    done = {json.loads(line)["id"] for line in results.read_text().splitlines()}
     items[:] = [item for item in items if (ids := wanted[str(item.path)]) is None or item.nodeid in ids]
+    items[:] = [item for item in items if item.nodeid not in done]
 
 
 @pytest.hookimpl(wrapper=True)
@@ -45,9 +48,15 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
+    if call.excinfo and call.excinfo.typename in ("ServerSelectionTimeoutError", "ConnectionError"):
+        item.session.shouldstop = "the server has crashed"
+        if item is not item.session.items[0]:  # an earlier test may be the cause
+            return report
     if call.when == "call" or call.when == "setup" and not report.passed:
         result = {"id": item.nodeid, "outcome": report.outcome if call.excinfo else "passed"}
-        if call.excinfo and report.failed:
+        if item.get_closest_marker("xfail"):  # a known defect of MongoDB
+            result["outcome"] = "skipped"
+        elif call.excinfo and report.failed:
             result["error"] = f"{call.excinfo.typename}: {call.excinfo.value}"[:2500]
             parameters = item.callspec.params if hasattr(item, "callspec") else {}
             result["case"] = repr([v for name, v in parameters.items() if name != "engine_client"])[:2500]

@@ -16,7 +16,7 @@ import sys
 import tempfile
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -27,6 +27,7 @@ import pymongo
 CORE = "compatibility/tests/core/"
 BATCH_FILES = 100
 TARGET = 0.95
+MEMORY = "/dev/shm" if os.path.isdir("/dev/shm") else None
 UNUSED_PLUGINS = "cacheprovider faulthandler logging threadexception tmpdir unittest unraisableexception warnings"
 
 Results = dict[str, dict[str, str]]  # by test ID
@@ -45,7 +46,7 @@ def process(command: list[str], log: Path) -> Iterator[None]:
         server.kill()
         server.wait()
         if ended is not None:
-            raise RuntimeError(f"{command[0]} exited with code {ended}:\n{log.read_text()[-8000:]}")
+            print(f"{command[0]} exited with code {ended}:", log.read_text()[-4000:], sep="\n", file=sys.stderr)
 
 
 def wait_for(condition: Callable[[], object]) -> None:
@@ -100,26 +101,38 @@ def read(path: Path) -> Results:
     return {result["id"]: result for result in map(json.loads, lines)}
 
 
+def run_pytest(suite: Path, uri: str, selection: Selection, results: Path) -> bool:
+    """Runs the selected tests that have no result yet. Returns False if the server crashed before the last."""
+    tests = results.with_name("tests.json")
+    tests.write_text(json.dumps({str(suite / file): ids for file, ids in selection.items()}))
+    env = {"FUNCTIONAL_TESTS": str(tests), "FUNCTIONAL_RESULTS": str(results)}
+    env["PYTHONPATH"] = os.pathsep.join([str(Path(__file__).resolve().parent), str(suite.parent)])
+    command = [sys.executable, "-m", "pytest", "-p", "recorder"]
+    command += [f"-pno:{plugin}" for plugin in UNUSED_PLUGINS.split()]
+    command += ["-o", "addopts=", "-o", "timeout=120", "-o", "timeout_method=signal"]
+    command += ["-qq", "--tb=no", "-rN", "--assert=plain", "--capture=no", "--disable-warnings"]
+    command += ["--engine-name=mongodb", f"--connection-string={uri}serverSelectionTimeoutMS=5000"]
+    before = results.stat().st_size
+    done = subprocess.run(command + sorted(selection), cwd=suite, env=os.environ | env, capture_output=True)
+    if done.returncode == 2 and results.stat().st_size > before:
+        return False
+    if done.returncode not in (0, 1, 5):  # passed, failed, nothing selected
+        raise RuntimeError(f"pytest failed:\n{(done.stdout + done.stderr).decode()[-8000:]}")
+    return True
+
+
 def run(suite: Path, server: Server, selection: Selection, results: Path, jobs: int) -> None:
     """Runs the selected tests, and appends their results to a file."""
 
     def run_batch(files: list[str]) -> None:
-        memory = "/dev/shm" if os.path.isdir("/dev/shm") else None
-        with tempfile.TemporaryDirectory(prefix="functional-", dir=memory) as name, server(Path(name)) as uri:
-            tests, out = Path(name, "tests.json"), Path(name, "results")
-            tests.write_text(json.dumps({str(suite / file): selection[file] for file in files}))
-            env = {"FUNCTIONAL_TESTS": str(tests), "FUNCTIONAL_RESULTS": str(out)}
-            env["PYTHONPATH"] = os.pathsep.join([str(Path(__file__).resolve().parent), str(suite.parent)])
-            command = [sys.executable, "-m", "pytest", "-p", "recorder"]
-            command += [f"-pno:{plugin}" for plugin in UNUSED_PLUGINS.split()]
-            command += ["-o", "addopts=", "-o", "timeout=120", "-o", "timeout_method=signal"]
-            command += ["-qq", "--tb=no", "-rN", "--assert=plain", "--capture=no", "--disable-warnings"]
-            command += ["--engine-name=mongodb", f"--connection-string={uri}serverSelectionTimeoutMS=5000"]
-            done = subprocess.run(command + sorted(files), cwd=suite, env=os.environ | env, capture_output=True)
-            if done.returncode not in (0, 1, 5):  # passed, failed, nothing selected
-                raise RuntimeError(f"pytest failed:\n{(done.stdout + done.stderr).decode()[-8000:]}")
+        with tempfile.TemporaryDirectory(prefix="functional-", dir=MEMORY) as name:
+            out, complete = Path(name, "results"), False
+            out.touch()
+            while not complete:
+                with tempfile.TemporaryDirectory(dir=name) as data, server(Path(data)) as uri:
+                    complete = run_pytest(suite, uri, {file: selection[file] for file in files}, out)
             with results.open("ab", buffering=0) as all_results:
-                all_results.write(out.read_bytes() if out.exists() else b"")
+                all_results.write(out.read_bytes())
 
     files = sorted(selection)
     random.Random(0).shuffle(files)
@@ -129,7 +142,7 @@ def run(suite: Path, server: Server, selection: Selection, results: Path, jobs: 
             print(f"{results.name}: batch {i + 1} of {len(batches)}", file=sys.stderr)
 
 
-def select(ids: list[str]) -> Selection:
+def select(ids: Iterable[str]) -> Selection:
     files: defaultdict[str, list[str]] = defaultdict(list)
     for test in ids:
         files[test.split("::")[0]].append(test)
@@ -147,7 +160,7 @@ def cause(result: dict[str, str]) -> str:
     folder = result["id"].split("::")[0].removeprefix(CORE).rsplit("/", 1)[0]
     if re.search(r"\$where|\$function|\$accumulator|mapReduce", error + result.get("case", "")):
         return "server-side JavaScript"
-    if "oplog" in result["id"].lower():
+    if "oplog" in (error + result["id"]).lower():
         return "the oplog"
     if "[UNEXPECTED_SUCCESS]" in error:
         return f"no error in {folder}"
@@ -181,6 +194,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=2, help="batches that run at once")
     parser.add_argument("--only", default="", help="a regular expression for the paths of test files")
     parser.add_argument("--failed", action="store_true", help="repeat only the tests that idb failed last time")
+    parser.add_argument("--quick", action="store_true", help="assume that MongoDB passes the tests that idb passes")
     args = parser.parse_args()
 
     suite = args.suite.resolve() / "documentdb_tests"
@@ -192,17 +206,23 @@ def main() -> None:
     for path in paths:
         digest.update(path.read_bytes())
     args.out.mkdir(parents=True, exist_ok=True)
-    baseline, results = args.out / f"mongodb-{digest.hexdigest()[:12]}.jsonl", args.out / "idb.jsonl"
+    results = args.out / "idb.jsonl"
+    baseline = args.out / f"mongodb-{digest.hexdigest()[:12]}{'-quick' if args.quick else ''}.jsonl"
 
-    missing = files - select(list(read(baseline))).keys()
-    run(suite, mongod_server(args.mongod), dict.fromkeys(missing), baseline, args.jobs)
-    mongodb = {test: result for test, result in read(baseline).items() if test.split("::")[0] in files}
+    def read_selected(path: Path) -> Results:
+        return {test: result for test, result in read(path).items() if test.split("::")[0] in files}
+
+    def failures() -> set[str]:
+        return {test for test, result in read_selected(results).items() if result["outcome"] == "failed"}
+
     if not args.failed:
         results.unlink(missing_ok=True)
-    before = read(results)
-    tests = [t for t, r in mongodb.items() if r["outcome"] == "passed" != before.get(t, {}).get("outcome")]
-    run(suite, idb_server(args.idb), select(tests), results, args.jobs)
-    sys.exit(0 if report(mongodb, read(results)) else 1)
+    run(suite, idb_server(args.idb), select(failures()) if args.failed else dict.fromkeys(files), results, args.jobs)
+    idb, known = read_selected(results), read(baseline).keys()
+    missing = select(failures() - known) if args.quick else dict.fromkeys(files - select(known).keys())
+    run(suite, mongod_server(args.mongod), missing, baseline, args.jobs)
+    mongodb = (idb if args.quick else {}) | read_selected(baseline)
+    sys.exit(0 if report(mongodb, idb) else 1)
 
 
 if __name__ == "__main__":
