@@ -485,7 +485,7 @@ func opRound(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	v := args[0]
 	n, ok := numberOf(v)
 	switch {
-	case nullish(v) || len(args) > 1 && nullish(args[1]):
+	case nullish(v) || ok && len(args) > 1 && nullish(args[1]):
 		return null, nil
 	case !ok:
 		return nil, x.at.failed(51081, "%s takes a number, not %s", x.op.name, v.Kind().Phrase())
@@ -516,7 +516,7 @@ func opRound(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		if err := roundedAt(z, n.d, int32(-places), how); err != nil {
 			return nil, x.at.failed(codeOverflow, "%v", err)
 		}
-		if zeros := int64(z.Exponent) + places; z.Form == apd.Finite && places > 0 && zeros > 0 && z.NumDigits()+zeros <= 34 {
+		if zeros := int64(z.Exponent) + places; z.Form == apd.Finite && zeros > 0 && z.NumDigits()+zeros <= 34 {
 			_, _ = decimals.Quantize(z, z, int32(-places))
 		}
 		return e.number(number{width: widthDecimal, d: z}), nil

@@ -351,7 +351,7 @@ func opDateFromParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	n := [10]int{0, 1, 1, 0, 1, 1}
 	names := []string{"year", "month", "day", "isoWeekYear", "isoWeek", "isoDayOfWeek", "hour", "minute", "second", "millisecond"}
 	empty := false
-	for i := range n {
+	for _, i := range []int{6, 7, 8, 9, 0, 1, 2, 3, 4, 5} { // in MongoDB's order, for the first null or error decides
 		if x.args[i] == nil {
 			continue
 		}

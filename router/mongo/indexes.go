@@ -143,6 +143,9 @@ func runCreateIndexes(ctx context.Context, c *call, r *reply) error {
 			return err
 		}
 	}
+	if d.Policy(api.PolicyTimeSeries) != nil { // MongoDB's have no index on _id
+		before--
+	}
 	r.int32("numIndexesBefore", before)
 	r.int32("numIndexesAfter", before+len(added))
 	r.bool("createdCollectionAutomatically", created)

@@ -2,6 +2,7 @@ package differential
 
 import (
 	"slices"
+	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 )
@@ -97,14 +98,16 @@ func (g *generator) evaluation() (op operation) {
 	case n < 9:
 		x, op.open = g.inexact(), lastDigits
 	default:
-		x = g.expression('X', 2)
+		if x = g.expression('X', 2); strings.Contains(show(x), "$unsetField") {
+			op.open = fieldOrder
+		}
 	}
 	if len(g.documents) == 0 { // the servers differ in the constants that they evaluate in advance
 		return g.find()
 	}
 	match := d("$match", d("_id", pick(g, g.documents...).Document().Lookup("_id")))
 	op.command = g.pipeline(match, d("$project", d("set", x)))
-	for _, part := range g.parts {
+	for _, part := range append(g.parts, x) {
 		op.arguments = append(op.arguments, g.pipeline(match, d("$project", d("set", a(part)))))
 	}
 	return op
@@ -175,7 +178,7 @@ func (g *generator) aggregate() operation {
 	default:
 		stages, op.open = append(stages, d("$sortByCount", "$"+path())), equalValues
 	}
-	if len(stages) > 2 {
+	if len(stages) > 1 && strings.Contains(show(stages), "$set:") {
 		op.open |= fieldOrder
 	}
 	op.command = g.pipeline(stages...)

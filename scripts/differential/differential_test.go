@@ -148,8 +148,11 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 		ignored, agree = compare(op, ours, r.theirs.run(unoptimized(op.command)))
 		ignored |= mongoPlan
 	}
-	if !agree && (ours.code != 0) != (theirs.code != 0) && slices.ContainsFunc(op.arguments, r.bothReject) {
+	if !agree && (ours.code != 0) != (theirs.code != 0) && slices.ContainsFunc(op.arguments, r.hidesError) {
 		ignored, agree = unusedError, true
+	}
+	if !agree && slices.ContainsFunc(op.arguments, r.isNegativeZero) {
+		ignored, agree = negativeZero, true
 	}
 	if !agree {
 		difference = describe(op, ours, theirs)
@@ -179,9 +182,19 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	return ignored | more, difference
 }
 
-func (r *round) bothReject(command bson.D) bool {
+// hidesError reports whether a part of an expression fails on both servers, or fails on one and is null on the other.
+func (r *round) hidesError(command bson.D) bool {
 	ours, theirs := r.both(command)
-	return ours.code != 0 && theirs.code != 0
+	if ours.code == 0 {
+		ours, theirs = theirs, ours
+	}
+	return ours.code != 0 && (theirs.code != 0 || len(theirs.values) == 1 && theirs.values[0].Document().Lookup("set", "0").Type == bson.TypeNull)
+}
+
+// isNegativeZero reports whether an argument is -0 in MongoDB, which a conversion to a string reveals.
+func (r *round) isNegativeZero(command bson.D) bool {
+	values := r.theirs.run(command).values
+	return !slices.Equal(texts(values, 0), texts(values, negativeZero))
 }
 
 // unoptimized returns a command that MongoDB runs as a collection scan, and stage by stage.

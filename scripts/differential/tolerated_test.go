@@ -41,7 +41,7 @@ var tolerated = map[leniency]string{
 	fieldOrder:   "The position of a field that an upsert",
 	errorCode:    "and so do some error codes",
 	unchanged:    "An update that leaves a document unchanged is not counted as modified",
-	unusedError:  "If an argument of an expression fails, but the result does not depend on it",
+	unusedError:  "If an argument of an expression is invalid or fails",
 	twoArrays:    "A compound index accepts a document with two different arrays",
 	partialWrite: "A multi-document update that fails",
 	mongoPlan:    "MongoDB's own result depends on the index",
