@@ -328,18 +328,22 @@ var mongoDecisions = map[string]struct{ command, right string }{
 	"validate":          {`{"validate":"secret"}`, "read"},
 	"dbStats":           {`{"dbStats":1}`, "read"},
 	"renameCollection":  {`{"renameCollection":"idb.secret","to":"idb.other","$db":"admin"}`, "manage"}, // and more: TestRenamePermissions
-	"usersInfo":         {`{"usersInfo":1}`, anyUser},                                                   // who may not see others hears of the own user
-	"serverStatus":      {`{"serverStatus":1}`, "operate|monitor"},
-	"replSetGetStatus":  {`{"replSetGetStatus":1,"$db":"admin"}`, "operate|monitor"},
-	"replSetGetConfig":  {`{"replSetGetConfig":1,"$db":"admin"}`, "operate|monitor"},
-	"listShards":        {`{"listShards":1,"$db":"admin"}`, "operate|monitor"},
-	"balancerStatus":    {`{"balancerStatus":1,"$db":"admin"}`, "operate|monitor"},
-	"profile":           {`{"profile":-1}`, "manage"},
-	"listCommands":      {`{"listCommands":1}`, anyUser},
-	"hostInfo":          {`{"hostInfo":1,"$db":"admin"}`, "operate|monitor"},
-	"getCmdLineOpts":    {`{"getCmdLineOpts":1,"$db":"admin"}`, "operate|monitor"},
-	"getLog":            {`{"getLog":"global","$db":"admin"}`, "operate|monitor"},
-	"getParameter":      {`{"getParameter":"*","$db":"admin"}`, "operate|monitor"},
+
+	"convertToCapped":         {`{"convertToCapped":"secret","size":4096}`, "manage"},
+	"cloneCollectionAsCapped": {`{"cloneCollectionAsCapped":"secret","toCollection":"other","size":4096}`, "manage"},
+
+	"usersInfo":        {`{"usersInfo":1}`, anyUser}, // who may not see others hears of the own user
+	"serverStatus":     {`{"serverStatus":1}`, "operate|monitor"},
+	"replSetGetStatus": {`{"replSetGetStatus":1,"$db":"admin"}`, "operate|monitor"},
+	"replSetGetConfig": {`{"replSetGetConfig":1,"$db":"admin"}`, "operate|monitor"},
+	"listShards":       {`{"listShards":1,"$db":"admin"}`, "operate|monitor"},
+	"balancerStatus":   {`{"balancerStatus":1,"$db":"admin"}`, "operate|monitor"},
+	"profile":          {`{"profile":-1}`, "manage"},
+	"listCommands":     {`{"listCommands":1}`, anyUser},
+	"hostInfo":         {`{"hostInfo":1,"$db":"admin"}`, "operate|monitor"},
+	"getCmdLineOpts":   {`{"getCmdLineOpts":1,"$db":"admin"}`, "operate|monitor"},
+	"getLog":           {`{"getLog":"global","$db":"admin"}`, "operate|monitor"},
+	"getParameter":     {`{"getParameter":"*","$db":"admin"}`, "operate|monitor"},
 
 	"createUser":               {`{"createUser":"none","pwd":"","roles":[]}`, "users"}, // on a database: TestDatabaseUsers
 	"updateUser":               {`{"updateUser":"none","roles":[]}`, "users"},
@@ -358,7 +362,7 @@ var mongoDecisions = map[string]struct{ command, right string }{
 }
 
 // destructive commands would take from the next ones what they need.
-var destructive = []string{"renameCollection", "delete", "drop", "dropDatabase", "dropIndexes", "deleteIndexes"}
+var destructive = []string{"renameCollection", "delete", "drop", "dropDatabase", "dropIndexes", "deleteIndexes", "convertToCapped", "cloneCollectionAsCapped"}
 
 // askMongo has every role send every command; refusals: only what it may not send.
 func askMongo(t *testing.T, addr string, roles []matrixRole, refusals bool) (asked int) {
@@ -373,7 +377,7 @@ func askMongo(t *testing.T, addr string, roles []matrixRole, refusals bool) (ask
 		for _, name := range mongo.Commands() {
 			decision, ok := mongoDecisions[name]
 			if !ok {
-				t.Fatalf("nobody has decided who may send the command %s", name)
+				t.Errorf("nobody has decided who may send the command %s", name)
 			}
 			want := wanted(r, decision.right)
 			if decision.command == "" || want == api.CodeOK && (refusals || slices.Contains(destructive, name)) {
@@ -385,6 +389,9 @@ func askMongo(t *testing.T, addr string, roles []matrixRole, refusals bool) (ask
 			}
 			asked++
 			got := do(command)
+			if name == "cloneCollectionAsCapped" && r.name == "restricted" { // it may copy what its policy shows
+				want, got = api.CodeOK, got+do(`{"find":"other","$db":"idb"}`)
+			}
 			r.checkResponse(t, name, got)
 			if refused := strings.Contains(got, `"code":13,`) || strings.Contains(got, `"code":13}`); refused != (want != api.CodeOK) {
 				t.Errorf("%q sends %s to %s: %s; allowed: %t", r.name, name, addr, got, want == api.CodeOK)
