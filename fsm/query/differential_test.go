@@ -32,6 +32,7 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$dateAdd":{"startDate":"$none","unit":"day","amount":{"$size":"$none"}}}`, `null`},
 		{`{"$concatArrays":[{"$range":["$none",{"$size":"$none"}]}]}`, ``}, // an error
 		{`{"$round":["$empty","$none"]}`, ``},
+		{`{"$slice":["$t",5,"$none"]}`, ``},
 	} {
 		var got doc.Raw
 		x, err := ParseExpression(parse(tc[0]), Options{})

@@ -214,7 +214,7 @@ func opReverse(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opSlice(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	if anyNullish(args) {
+	if anyNullish(args[:2]) {
 		return null, nil
 	}
 	array := args[0]
@@ -223,6 +223,9 @@ func opSlice(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	}
 	var n [2]int64
 	for i, v := range args[1:] {
+		if nullish(v) {
+			return null, nil
+		}
 		if !isNumber(v) {
 			return nil, x.at.failed(28725+int32(2*i), "$slice takes numbers behind the array, not %s", v.Kind().Phrase())
 		}
