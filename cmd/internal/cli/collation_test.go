@@ -89,6 +89,14 @@ func TestDefaultCollation(t *testing.T) {
 	r.says(r.run(`count shop.c {"s":"b"}`), "2")
 	r.says(r.run(`count shop.c {"s":"b"} --collation {"locale":"simple"}`), "1")
 	r.says(r.run(`aggregate shop.c [{"$limit":9},{"$match":{"s":"b"}},{"$count":"n"}]`), "2")
+	r.says(r.run(`watch shop.c --filter {"s":"A"} --live --updates 1`), `"event":"enter"`)
+	r.must(r.db.Transact(ctx, func(tx *client.Tx) error {
+		n, err := tx.Collection("shop.c").CountWhere(ctx, matches)
+		if err == nil && n != 2 {
+			t.Errorf("a transaction counts %d documents", n)
+		}
+		return err
+	}))
 	r.says(r.run("collection show shop.c"), `"strength":2`)
 
 	// References compare bytes: a delete must not cascade to the documents of another target.
@@ -104,14 +112,18 @@ func TestDefaultCollation(t *testing.T) {
 	r.says(r.run(`count orders {"note":"X"}`), "1")
 
 	_, address, _ := strings.Cut(r.dev.errOut.String(), "http://")
-	post := func(path, body string) string {
-		response, err := http.Post("http://"+strings.TrimRight(strings.Fields(address)[0], "/")+"/v1/"+path, "application/json", strings.NewReader(body))
+	send := func(method, path, body string) string {
+		request, err := http.NewRequest(method, "http://"+strings.TrimRight(strings.Fields(address)[0], "/")+"/v1/"+path, strings.NewReader(body))
+		r.must(err)
+		request.Header.Set("Content-Type", "application/json")
+		response, err := http.DefaultClient.Do(request)
 		r.must(err)
 		defer response.Body.Close()
 		text, _ := io.ReadAll(response.Body)
 		return string(text)
 	}
-	r.says(post("collections/shop.c/count", `{"filter":{"s":"b"}}`), `"count":2`)
+	r.says(send("POST", "collections/shop.c/count", `{"filter":{"s":"b"}}`), `"count":2`)
+	r.says(send("PUT", "collections/web", `{`+caseless+`}`), caseless)
 
 	r.run("backup create %s/b", dir)
 	r.run("export --folder %s/e --format bson shop.c", dir)
