@@ -147,15 +147,16 @@ func (s *Service) change(ctx context.Context, v *placement.View, scope auth.Scop
 	}
 	if changed {
 		if err := s.propose(ctx, scope, set, req); err != nil {
+			if codeOf(err) == api.CodeVersionConflict && len(req.Spec.Module) > 0 { // another change came first
+				s.sweep(ctx, s.view(), &placement.Plugin{PluginInfo: api.PluginInfo{Current: next.Current}})
+			}
 			return nil, err
 		}
 	}
 	if v, err = s.awaitChange(ctx, name); err != nil {
 		return nil, err
 	}
-	if err := s.sweep(ctx, v, have); err != nil {
-		s.e.Log.Warn("unused plugin records remain until the next change", "plugin", name, "error", err)
-	}
+	s.sweep(ctx, v, have, next)
 	reply := new(api.PluginsReply)
 	if p := v.Plugin(name); p != nil {
 		reply.Plugins = append(reply.Plugins, describe(p))

@@ -1,12 +1,12 @@
 package plugins
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -179,20 +179,28 @@ func usedPrefixes(all ...*placement.Plugin) map[string]bool {
 	return used
 }
 
-// sweep deletes the records that a plugin used before a change and no longer does, and those that an
-// interrupted change has left. A record that has left the catalog never returns to it.
-func (s *Service) sweep(ctx context.Context, v *placement.View, before *placement.Plugin) error {
-	used, formerly, horizon := usedPrefixes(v.Plugins...), usedPrefixes(before), s.e.Opts.Clock.Now().Add(-orphanAge)
+// sweep deletes the records of some former states of a plugin that the catalog no longer has. They never return to
+// it. Any other unused record may belong to a change in progress, until this node has seen it for orphanAge.
+func (s *Service) sweep(ctx context.Context, v *placement.View, former ...*placement.Plugin) {
+	used, obsolete, orphans := usedPrefixes(v.Plugins...), usedPrefixes(former...), map[string]time.Time{}
 	var items []api.WriteItem
+	var failed error
+	seen, _ := s.orphans.Load().(map[string]time.Time)
 	for d, err := range s.node.Backend().Scan(ctx, api.ScanRequest{Collection: api.PluginRecords, NoBody: true}) {
-		if err != nil {
-			return err
+		if failed = err; err != nil {
+			break
 		}
 		prefix := d.ID[:strings.LastIndexByte(d.ID, '/')+1]
-		began, _ := strconv.ParseUint(d.ID[:min(len(d.ID), 16)], 16, 64)
-		if !used[prefix] && (formerly[prefix] || hlc.Timestamp(began) < horizon) {
+		switch since, known := seen[prefix]; {
+		case used[prefix]:
+		case obsolete[prefix] || known && time.Since(since) > orphanAge:
 			items = append(items, api.WriteItem{Op: api.OpDelete, ID: d.ID})
+		default:
+			orphans[prefix] = cmp.Or(since, time.Now())
 		}
 	}
-	return s.writeRecords(ctx, items)
+	s.orphans.Store(orphans)
+	if err := cmp.Or(failed, s.writeRecords(ctx, items)); err != nil {
+		s.e.Log.Warn("unused records of plugins remain until a later change", "error", err)
+	}
 }

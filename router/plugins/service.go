@@ -32,7 +32,8 @@ type Service struct {
 	runtime   *wasm.Runtime
 	transport *http.Transport
 
-	prepared sync.Map // of *plugin, by revision
+	prepared sync.Map     // of *plugin, by revision
+	orphans  atomic.Value // of map[string]time.Time: when sweep first saw a prefix unused
 
 	mu         sync.Mutex
 	modules    map[string]*module   // guarded by mu; by api.PluginRelease.ModulePrefix
