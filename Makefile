@@ -64,6 +64,10 @@ rolling: ## nodes restarted one by one under load with this build, the latest re
 apidiff: ## programs that use the client packages of the latest release still compile
 	@bash scripts/apidiff.sh
 
+.PHONY: largetxn
+largetxn: ## MongoDB transactions that insert and update 100,000 documents with a unique index; prints their times
+	$(GO) test -count 1 -v ./cmd/internal/node -run '^TestMongoLargeTransaction$$' -large.documents 100000
+
 .PHONY: mongotools
 mongotools: build ## MongoDB's own tools write what idb imports, and read what it exports
 	cd scripts/mongotools && $(GO) test -count 1 ./...

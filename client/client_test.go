@@ -99,7 +99,7 @@ func TestConditions(t *testing.T) {
 		{"inc of a text", func() error { _, err := users.Update(ctx, "text", client.Inc("n", 1)); return err }, client.ErrUpdateFailed, 1, ""},
 		{"restore of no version", func() error { _, err := users.Restore(ctx, "u1", 7); return err }, client.ErrVersionNotFound, 2, ""},
 		{"empty ID", func() error { _, err := users.Update(ctx, "", client.Inc("n", 1)); return err }, client.ErrBadRequest, 0, "give one"},
-		{"long ID", func() error { _, err := users.Get(ctx, strings.Repeat("x", 513)); return err }, client.ErrBadRequest, 0, "512"},
+		{"long ID", func() error { _, err := users.Get(ctx, strings.Repeat("x", 1025)); return err }, client.ErrBadRequest, 0, "1024"},
 		{"ID that is not text", func() error { _, err := users.Get(ctx, "\xff"); return err }, client.ErrBadRequest, 0, "UTF-8"},
 		{"two IDs", func() error { _, err := users.Put(ctx, "a", client.D{"_id": "b"}); return err }, client.ErrBadRequest, 0, `"b"`},
 		{"reserved name", func() error { _, err := users.Put(ctx, "a", client.D{"_version": "mine"}); return err }, client.ErrBadRequest, 0, `"$_version"`},

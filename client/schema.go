@@ -184,7 +184,7 @@ func (c *Collection) CheckSchema(ctx context.Context, s Schema, limit int, opts 
 		}
 		for _, d := range r.Documents {
 			found := Validation{Omitted: d.Omitted}
-			found.ID, _ = doc.IDOf(d.ID) // of a stored document
+			found.ID, _ = doc.StoredID(d.ID) // of a stored document
 			for _, v := range d.Violations {
 				found.Violations = append(found.Violations, Violation{Path: v.Path, Rule: v.Rule, Location: v.Location, Message: v.Message, Value: v.Value})
 			}

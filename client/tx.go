@@ -10,8 +10,9 @@ import (
 // Bounds of a transaction: what it reads and writes is kept here until its
 // commit, which is one request.
 const (
-	MaxTxItems = session.MaxItems
-	MaxTxBytes = session.MaxBytes
+	MaxTxDocuments = session.MaxDocuments // that it writes
+	MaxTxItems     = session.MaxItems     // reads, ranges and writes
+	MaxTxBytes     = session.MaxBytes
 	// DefaultTxTimeout is how long a transaction may last from Begin.
 	DefaultTxTimeout = session.DefaultTimeout
 )

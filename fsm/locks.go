@@ -221,9 +221,11 @@ func (t *lockTable) intentIn(p placement.PartitionID, r *txn.Range, self txn.ID)
 	}
 	var first *held
 	var at string
-	for k, h := range t.excl {
-		if k.partition == p && k.collection == r.Collection && h.id != self && r.Contains(k.id) && (first == nil || k.id < at) {
-			first, at = h, k.id // the first, so that every replica names the same
+	for _, h := range t.prepared {
+		for i := 0; h.partition == p && h.id != self && i < len(h.rec.Intents); i++ {
+			if n := &h.rec.Intents[i]; n.Collection == r.Collection && r.Contains(n.ID) && (first == nil || n.ID < at) {
+				first, at = h, n.ID // the first, so that every replica names the same
+			}
 		}
 	}
 	return first, at

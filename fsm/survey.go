@@ -522,7 +522,7 @@ func (r *run) version(p placement.PartitionID, k *mvcc.DocumentKey, row *mvcc.Ro
 		if err := doc.CheckBody(row.Body, limits(api.MaxDocumentBytes, r.view.level)); err != nil {
 			r.fault(p, k.Collection, k.ID, "version %d is no document: %v", row.Version, err)
 		} else if v, ok := doc.BodyID(row.Body); ok {
-			if id, err := doc.IDOf(v); err != nil || id != k.ID {
+			if id, err := doc.StoredID(v); err != nil || id != k.ID {
 				r.fault(p, k.Collection, k.ID, "version %d is the document of another ID, %s", row.Version, v)
 			}
 		}

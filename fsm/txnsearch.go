@@ -140,9 +140,9 @@ func (a *applier) searcher(c placement.CollectionID, id string, was *prior, next
 	}
 	looked := false
 	for _, h := range a.m.held.ranged {
-		for i := range h.rec.Ranges {
+		for i := 0; h.id != self && i < len(h.rec.Ranges); i++ {
 			r := &h.rec.Ranges[i]
-			if r.Index == 0 || r.Collection != c || h.id == self {
+			if r.Index == 0 || r.Collection != c {
 				continue
 			}
 			x := a.view.indexes.Get(c).find(r.Index)

@@ -135,14 +135,21 @@ func malformed(w *api.WriteItem, at placement.Level) (api.Code, string) {
 
 // checkID says what is wrong with a document's ID; empty: nothing.
 func checkID(id string, at placement.Level) string {
+	switch {
+	case at >= placement.Level4 || at < placement.Level2:
+	case len(id) > at.MaxIDBytes(): // with the words of the released build, which are replicated
+		return fmt.Sprintf("the document's ID has %d bytes, the limit is %d", len(id), at.MaxIDBytes())
+	case id == doc.EmptyID:
+		return "the document's ID is not valid UTF-8, nor an ID of another kind"
+	}
 	if at >= placement.Level2 {
 		if err := doc.CheckID(id); err != nil {
 			return err.Error()
 		}
 		return ""
 	}
-	if id == "" || len(id) > api.MaxIDBytes || !utf8.ValidString(id) {
-		return fmt.Sprintf("an ID is 1 to %d bytes of UTF-8", api.MaxIDBytes)
+	if id == "" || len(id) > at.MaxIDBytes() || !utf8.ValidString(id) {
+		return fmt.Sprintf("an ID is 1 to %d bytes of UTF-8", at.MaxIDBytes())
 	}
 	return ""
 }

@@ -319,8 +319,8 @@ func (s *State) setRole(c *SetAccess) *Result {
 	for i := range c.Role.Grants {
 		if g := &c.Role.Grants[i]; g.Rights == 0 || g.On == "" || len(g.On) > api.MaxCollectionBytes+2 {
 			return refuse(api.CodeBadRequest, "a grant of role %s has no rights, or is on nothing (name a collection, shop.* or *)", c.Role.Name)
-		} else if g.Prefix != "" && (g.Rights&^(api.RightRead|api.RightWrite) != 0 || len(g.Prefix) > api.MaxIDBytes || !utf8.ValidString(g.Prefix)) {
-			return refuse(api.CodeBadRequest, "a grant of role %s on the documents %q can be of read and write, and the prefix has at most %d bytes of UTF-8", c.Role.Name, g.Prefix, api.MaxIDBytes)
+		} else if g.Prefix != "" && (g.Rights&^(api.RightRead|api.RightWrite) != 0 || len(g.Prefix) > oldMaxIDBytes || !utf8.ValidString(g.Prefix)) {
+			return refuse(api.CodeBadRequest, "a grant of role %s on the documents %q can be of read and write, and the prefix has at most %d bytes of UTF-8", c.Role.Name, g.Prefix, oldMaxIDBytes)
 		}
 	}
 	i, there := findRole(s.Roles, c.Role.Name)

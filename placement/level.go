@@ -39,6 +39,7 @@ const (
 	// Descriptors have versions, index definitions and changeable options, and the catalog has views.
 	// Collections can be renamed, and dropped ones are retained.
 	// Collections can have insertion order, for which a transaction reserves timestamps (txn.Order).
+	// An ID may have 1,024 bytes or be doc.EmptyID, and a transaction may be larger (txn.Limits).
 	Level4 Level = 4
 
 	// LatestLevel is the newest level that this build reads.
@@ -88,6 +89,17 @@ func (c *Command) Requires() Level {
 
 // orFirst reads a level that a record of an older build does not have.
 func (l Level) orFirst() Level { return max(l, Level1) }
+
+// oldMaxIDBytes bounds an ID below Level4.
+const oldMaxIDBytes = 512
+
+// MaxIDBytes bounds the IDs that entries may name.
+func (l Level) MaxIDBytes() int {
+	if l >= Level4 {
+		return api.MaxIDBytes
+	}
+	return oldMaxIDBytes
+}
 
 // Form is the form of documents that entries may bring.
 func (l Level) Form() doc.Form {

@@ -22,6 +22,11 @@ func CheckID(collection, id string) *api.Error {
 	return nil
 }
 
+// OldLevelID rejects an ID that the log of a cluster below level 4 cannot have.
+func OldLevelID(s Subject) *api.Error {
+	return api.Refuse(api.CodeBadID, "%s: an ID that is empty or longer than %d bytes needs cluster level 4 (idb cluster finalize)", s, placement.Level3.MaxIDBytes())
+}
+
 // CheckName rejects a collection name that is invalid at every cluster level; the placement group checks the
 // current level. Most names are valid, so callers search the view first.
 func CheckName(name string) *api.Error {
@@ -46,6 +51,8 @@ func (r *Router) CheckItem(ctx context.Context, v *placement.View, collection st
 
 func (r *Router) checkItemAt(v *placement.View, collection string, it *api.WriteItem) *api.Error {
 	switch s := (Subject{collection, it.ID}); {
+	case v.Level < placement.Level4 && (it.ID == doc.EmptyID || len(it.ID) > v.Level.MaxIDBytes() && len(it.ID) <= api.MaxIDBytes):
+		return OldLevelID(s)
 	case it.RestoreCreatedAt == 0:
 	case v.Level < placement.Level4:
 		return api.Refuse(api.CodeUnsupported, "%s: restoring a document's version needs cluster level 4 (idb cluster finalize)", s)
@@ -154,7 +161,7 @@ func CheckBody(id string, body doc.Raw, lim doc.Limits) *api.Error {
 		return api.Refuse(code, "%v", err)
 	}
 	if own, ok := doc.BodyID(body); ok {
-		if have, err := doc.IDOf(own); err != nil || have != id {
+		if have, err := doc.StoredID(own); err != nil || have != id {
 			return api.Refuse(api.CodeBadDocument, "the document's _id is %s (leave it out, or write to that ID)", own)
 		}
 	}

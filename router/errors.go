@@ -32,7 +32,7 @@ var errorTable = []errorRow{
 	{api.CodeBadVersion, "BadVersion", "The client and the server have no protocol version in common.", "Upgrade the older one."},
 	{api.CodeBadDocument, "BadDocument", "The value is not a document, or contains a value that cannot be stored.", "Correct the path that the message names."},
 	{api.CodeBadUpdate, "BadUpdate", "The update operators are invalid, or two of them modify the same path.", "Correct the path that the message names."},
-	{api.CodeBadID, "BadID", "The document ID is empty, longer than 512 bytes, or not valid UTF-8.", "Use a valid ID."},
+	{api.CodeBadID, "BadID", "The document ID is missing, longer than 1,024 bytes, or not valid UTF-8.", "Use a valid ID."},
 	{api.CodeBadCollection, "BadCollection", "The collection name or options are invalid.", "Correct the name or the options."},
 	{api.CodeBadCursor, "BadCursor", "The cursor is corrupt, or belongs to another query or cluster.", "Restart the query without a cursor."},
 	{api.CodeBadClusterRequest, "BadClusterRequest", "The request to initialize or change the cluster is invalid.", "Correct the nodes or counts that the message names."},

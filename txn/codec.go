@@ -111,11 +111,13 @@ const (
 	flagEvent     = 1 << 3 // nothing: it is Op.Event
 )
 
-// A mark introduces an optional field. It stands where the number of reads would: there are never so many.
+// A mark introduces an optional field. It stands where the number of reads would, which is at most OldMaxItems.
 const (
-	byMark    = MaxItems + 1
-	labelMark = MaxItems + 2
-	orderMark = MaxItems + 3
+	byMark    = OldMaxItems + 1
+	labelMark = OldMaxItems + 2
+	orderMark = OldMaxItems + 3
+	// manyMark is followed by a number of reads above OldMaxItems.
+	manyMark = OldMaxItems + 4
 )
 
 func appendMarked(dst []byte, mark uint64, text string) []byte {
@@ -142,6 +144,9 @@ func (r *Reader) marked(mark uint64, limit int) string {
 }
 
 func appendReads(dst []byte, reads []Read) []byte {
+	if len(reads) > OldMaxItems {
+		dst = binary.AppendUvarint(dst, manyMark)
+	}
 	dst = binary.AppendUvarint(dst, uint64(len(reads)))
 	for i := range reads {
 		dst = binary.AppendUvarint(dst, uint64(reads[i].Collection))
@@ -222,7 +227,12 @@ func AppendPartitions(dst []byte, ps []placement.PartitionID) []byte {
 }
 
 func (r *Reader) reads(room []Read) []Read {
+	many := r.takeMark(manyMark)
 	n := r.Count(1+1+8, MaxItems)
+	if many != (n > OldMaxItems) {
+		r.Fail(fmt.Errorf("%d reads in the wrong form", n))
+		return nil
+	}
 	if n == 0 {
 		return nil
 	}

@@ -144,3 +144,18 @@ func FuzzRecords(f *testing.F) {
 		a.Decode(&r)
 	})
 }
+
+// The numbers of reads that equal a mark, and the order of inserts, survive a round trip.
+func TestLargeAndOrderedPart(t *testing.T) {
+	for reads := OldMaxItems; reads <= manyMark+1; reads++ {
+		p := Part{Reads: make([]Read, reads), Writes: []Write{{ID: "a", Ops: []Op{{Op: api.OpDelete}}}}}
+		if reads%2 == 0 {
+			p.Order, p.Writes[0].Lead = Order{Inserts: 3, After: 9}, 2
+		}
+		b := AppendPart(nil, &p)
+		r := NewReader(b)
+		if got := r.Part(); r.End() != nil || len(b) > PartLen(&p) || len(got.Reads) != reads || got.Order != p.Order || got.Writes[0].Lead != p.Writes[0].Lead {
+			t.Errorf("%d reads: got %d and %+v: %v", reads, len(got.Reads), got.Order, r.Err())
+		}
+	}
+}

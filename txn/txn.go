@@ -12,15 +12,27 @@ import (
 
 // Bounds of one transaction.
 const (
-	// MaxItems is how many documents and ranges it may read and write.
-	MaxItems = 10_000
+	// MaxItems is how many documents, ranges and unique values it may read and write. That is enough to read
+	// and write 100,000 documents, and to change a unique value of each.
+	MaxItems = api.MaxTxItems
 	// MaxBytes is what it may write and name, in all its partitions together.
-	MaxBytes = 18 << 20
+	MaxBytes = 64 << 20
+	// OldMaxItems and oldMaxBytes apply below cluster level 4.
+	OldMaxItems = 10_000
+	oldMaxBytes = 18 << 20
 	// MaxParticipants is how many partitions it may touch.
 	MaxParticipants = 1 << 16
 	// MaxOps is how many operations on one document it may hold.
 	MaxOps = 1_000
 )
+
+// Limits returns MaxItems and MaxBytes at a cluster level.
+func Limits(at placement.Level) (items, bytes int) {
+	if at >= placement.Level4 {
+		return MaxItems, MaxBytes
+	}
+	return OldMaxItems, oldMaxBytes
+}
 
 // ID names a transaction for ever. It is the request ID of its commit, so that
 // a commit that is sent again takes part in the same transaction.

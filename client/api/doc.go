@@ -20,6 +20,7 @@
 //	document  the bytes are one canonical value, spliced in as they are; nil if empty; always shared
 //	shared    the decoded string or bytes point into the frame; without it they are copied
 //	items     the list has at most MaxItems entries; without it, at most 65,536
+//	txitems   the list has at most MaxTxItems entries
 //	reuse     decoding into a used message reuses the list's memory
 //	optional  the field is omitted while it and all later fields are zero
 //	nullable  a decoder accepts nil in place of the message

@@ -17,8 +17,9 @@ const (
 	DefaultDocumentSize = 1 << 20  // what it accepts by default
 	MaxDepth            = 64       // nesting of arrays and maps in a document of protocol 1
 	MaxItems            = 10_000   // items of one bulk write or IDs of one get
+	MaxTxItems          = 500_000  // reads, ranges and writes of one transaction
 	MaxElements         = 4 << 20  // entries of all lists of one message; those in documents do not count
-	MaxIDBytes          = 512
+	MaxIDBytes          = 1024
 	MaxCollectionBytes  = 255
 	MaxRestoreVersion   = 1 << 53 // of a restored document; larger numbers are not exact in JSON
 	MaxInFlight         = 1024    // requests of one connection
@@ -275,16 +276,16 @@ type CommitRequest struct {
 // TxnCollection is a transaction's part in one collection.
 type TxnCollection struct {
 	Name   string     `wire:"shared"`
-	Reads  []TxnRead  `wire:"items"`
-	Ranges []TxnRange `wire:"items"`
+	Reads  []TxnRead  `wire:"txitems"`
+	Ranges []TxnRange `wire:"txitems"`
 	// Writes have no request IDs of their own, and restore nothing. Several of
 	// one document are done in their order and make one version.
-	Writes []WriteItem `wire:"items"`
+	Writes []WriteItem `wire:"txitems"`
 	// Number is the collection's, as WriteRequest.Number. A list of documents
 	// to unlock has none.
 	Number uint32
 
-	Searches []TxnSearch `wire:"items"` // of indexes
+	Searches []TxnSearch `wire:"txitems"` // of indexes
 }
 
 // TxnRead is a document that was read: At is its UpdatedAt, 0 if there was none.

@@ -25,7 +25,7 @@ type FindRequest struct {
 
 	// Own are documents as the reader's transaction has written them. They stand in
 	// for those with their IDs; one without a body does not exist.
-	Own []Document `wire:"items"`
+	Own []Document `wire:"txitems"`
 
 	Skip   uint64 // documents before the first one that is answered; a cursor has them behind it
 	Limit  uint64 // documents that are wanted in all, of this answer and those that follow; 0: all

@@ -76,6 +76,9 @@ func split(raw Raw, foreign bool) (id string, body Raw, err error) {
 			if id, err = IDOf(it.Value()); err != nil {
 				return "", nil, err
 			}
+			if foreign && id == "" { // otherwise a program has left its ID field unset
+				id = EmptyID
+			}
 			forgotten = !foreign && it.Value().IsNull()
 			if IsTypedID(id) {
 				if value, _ := IDValue(id); !value.Equal(it.Value()) {

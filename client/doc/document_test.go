@@ -21,7 +21,7 @@ func documentTrip(t testing.TB, r Raw) {
 		if err := CheckBody(body, Limits{Form: Form2, MaxBytes: maxBuild}); err != nil {
 			t.Fatalf("%s, %s: the body %s is none: %v", r, name, body, err)
 		}
-		if id == "" {
+		if id == "" || id == EmptyID { // which SplitMeta takes for an unset field
 			id = "é\"x"
 		}
 		m := Meta{ID: id, Version: 7, Created: hlc.FromMillis(1e12), Updated: hlc.FromMillis(2e12)}
@@ -69,7 +69,7 @@ func TestSplitForm2(t *testing.T) {
 		{`{"$_id":1}`, ``, ``, `names beginning with "$" are operators`},
 		{`{"_id":null}`, ``, ``, `_id must be a string, a number, an object ID, bytes, a timestamp, a bool or a map, not null`},
 		{`{"_id":[1]}`, ``, ``, `not an array`},
-		{`{"_id":"` + strings.Repeat("x", 513) + `"}`, ``, ``, `513 bytes, the limit is 512`},
+		{`{"_id":"` + strings.Repeat("x", 1025) + `"}`, ``, ``, `1025 bytes, the limit is 1024`},
 		{`[1]`, ``, ``, `must be a map of fields, not an array`},
 	} {
 		r := raw2(t, c.in)
@@ -191,8 +191,8 @@ func TestIDs(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"": `no ID`, ":": `behind the colon`, ":x": `the string itself is written :":x"`, ":507f1f77bcf86cd79943901": `24 hexadecimal digits`,
-		":[1]": `not an array`, `:""`: `no ID`, "\xff": `not valid UTF-8`, "\xf8\x48": `not valid UTF-8`, "\xf8\x28a\x00\x01": `not valid UTF-8`, last: `not valid UTF-8`,
-		`:"` + strings.Repeat("x", 513) + `"`: `the limit is 512`, `:{"$bytes":"` + strings.Repeat("AAAA", 200) + `"}`: `the limit is 512`,
+		":[1]": `not an array`, "\xff": `not valid UTF-8`, "\xf8\x48": `not valid UTF-8`, "\xf8\x28a\x00\x01": `not valid UTF-8`, last: `not valid UTF-8`,
+		`:"` + strings.Repeat("x", 1025) + `"`: `the limit is 1024`, `:{"$bytes":"` + strings.Repeat("AAAA", 400) + `"}`: `the limit is 1024`,
 	} {
 		if id, err := ParseID(text); !errors.Is(err, ErrBadID) || !strings.Contains(err.Error(), want) {
 			t.Errorf("ParseID(%.40q) = %q, %v; want %s", text, id, err, want)

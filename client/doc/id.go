@@ -10,14 +10,17 @@ import (
 // A document's ID is a string of bytes, also where it stands for another value:
 //
 //	a string      its UTF-8, as ever
-//	another value f8 | AppendOrderedKey of it
+//	another value f8 | AppendOrderedKey of it; also the empty string (EmptyID)
 //
 // No UTF-8 begins with f8, so no two values share an ID; 1 and 1.0 are one
 // value. IDs of one kind are in the order of CompareOrdered, behind all strings.
 const idMark = 0xf8
 
 // MaxIDBytes bounds a document's ID.
-const MaxIDBytes = 512
+const MaxIDBytes = 1024
+
+// EmptyID is the ID of a document whose _id is the empty string. An ID without bytes means that there is none.
+const EmptyID = "\xf8\x28\x00\x01"
 
 // CheckID refuses an ID that is empty, too long, or neither UTF-8 nor one that
 // IDOf makes.
@@ -61,6 +64,15 @@ func IDOf(v Raw) (string, error) {
 	return id, nil
 }
 
+// StoredID is IDOf, but it returns EmptyID for the empty string.
+func StoredID(v Raw) (string, error) {
+	id, err := IDOf(v)
+	if id == "" && err == nil {
+		return EmptyID, nil
+	}
+	return id, err
+}
+
 func notID(kind Kind) error {
 	return errorf(ErrBadID, "", "_id must be a string, a number, an object ID, bytes, a timestamp, a bool or a map, not %s", kind.Phrase())
 }
@@ -73,7 +85,7 @@ func IDValue(id string) (Raw, error) {
 	}
 	v, rest, err := DecodeOrderedKey([]byte(id[1:]))
 	if err == nil && len(rest) == 0 {
-		if again, err := IDOf(v); err == nil && again == id {
+		if again, err := StoredID(v); err == nil && again == id {
 			return v, nil
 		}
 	}
@@ -88,7 +100,7 @@ func IDValue(id string) (Raw, error) {
 //	:c8edabc3-f738-4ca3-b68d-ab92a91478a3  a UUID
 //	:2026-01-02T03:04:05.678Z              a timestamp
 //	:{"country":"AD","number":3}           a map, or any other value as Form2.AppendJSON writes it
-//	:":5"                                  a string that begins with a colon, as JSON
+//	:":5"                                  a string that is empty or begins with a colon, as JSON
 func FormatID(id string) string {
 	if !IsTypedID(id) {
 		if strings.HasPrefix(id, ":") {
@@ -127,11 +139,7 @@ func ParseID(text string) (string, error) {
 		return "", errorf(ErrBadID, "", `%s is no ID: behind the colon stands 24 hexadecimal digits, a UUID, a time such as 2026-01-02T03:04:05Z, or JSON such as 5, true or {"a":1} (the string itself is written :%s)`,
 			quotePath(text), appendJSONString(nil, []byte(strings.ToValidUTF8(text, "\uFFFD"))))
 	}
-	id, err := IDOf(v)
-	if err == nil && id == "" {
-		err = CheckID("")
-	}
-	return id, err
+	return StoredID(v)
 }
 
 func parseTypedID(text string) (Raw, error) {

@@ -21,7 +21,7 @@ func TestSplitMeta(t *testing.T) {
 		{`{"_id":"","a":1}`, ``, `{"a":1}`, ``},
 		{`{"_id":5}`, ``, ``, `_id must be a string, not an int`},
 		{`{"_id":null}`, ``, ``, `_id must be a string, not null`},
-		{`{"_id":"` + strings.Repeat("x", 513) + `"}`, ``, ``, `513 bytes, the limit is 512`},
+		{`{"_id":"` + strings.Repeat("x", 1025) + `"}`, ``, ``, `1025 bytes, the limit is 1024`},
 		{`{"_x":1}`, ``, ``, `field "_x": names beginning with "_" are reserved`},
 		{`{"_":1}`, ``, ``, `field "_": names beginning with "_" are reserved`},
 		{`{"_iD":1,"_id":"x"}`, ``, ``, `field "_iD"`},
@@ -50,8 +50,8 @@ func TestSplitMeta(t *testing.T) {
 }
 
 func TestCheckID(t *testing.T) {
-	for id, ok := range map[string]bool{"": false, "a": true, "é/😀 \x00": true, strings.Repeat("x", 512): true,
-		strings.Repeat("x", 513): false, "\xff": false} {
+	for id, ok := range map[string]bool{"": false, "a": true, "é/😀 \x00": true, strings.Repeat("x", 1024): true,
+		strings.Repeat("x", 1025): false, "\xff": false} {
 		if err := CheckID(id); (err == nil) != ok || err != nil && !errors.Is(err, ErrBadID) {
 			t.Errorf("CheckID(%.20q) = %v", id, err)
 		}

@@ -188,7 +188,7 @@ func (u *Update) sameID(id, after, body doc.Raw, meta doc.Meta) (doc.Raw, error)
 		}
 		return after, nil
 	}
-	if text, err := doc.IDOf(id); err != nil || text != meta.ID {
+	if text, err := doc.StoredID(id); err != nil || text != meta.ID {
 		m := newMatcher(body, meta, &u.opts)
 		defer m.done()
 		old, _ := m.kept(keptID)

@@ -18,11 +18,12 @@ func (r idRange) has(id string) bool { return r.after < id && id < r.before }
 // sortedIDs divides the IDs into ranges, in the order of a sort by _id. Storage has all strings first, and
 // a sort has them between the numbers and the objects. Within a range, both have the same order.
 var sortedIDs = func() [3]idRange {
-	null, _ := doc.IDOf(doc.AppendNull(nil))
-	typed := null[:1]
-	strings := typed + string(doc.AppendOrderedKey(nil, doc.AppendString(nil, ""))[:1])
+	typed, strings := doc.EmptyID[:1], emptyString.before
 	return [3]idRange{{typed, strings}, {"", typed}, {strings, "\xff"}}
 }()
+
+// emptyString has the only string that is stored among the other types, at its place in the sort.
+var emptyString = idRange{doc.EmptyID[:len(doc.EmptyID)-1], doc.EmptyID + "\x00"}
 
 // boundKinds are those of the values that are only compared with values of their own range.
 var boundKinds = []doc.Kind{doc.KindInt, doc.KindFloat, doc.KindDecimal, doc.KindString, doc.KindObjectID, doc.KindTime}
@@ -49,10 +50,17 @@ func narrowIDs(ranges []idRange, a *query.Ask) []idRange {
 	default:
 		r.after = id[:n] + string([]byte{id[n] - 1, 0xff})
 	}
-	for i := range ranges {
-		ranges[i] = idRange{max(ranges[i].after, r.after), min(ranges[i].before, r.before)}
+	admitted := []idRange{r}
+	if upper && !doc.IsTypedID(id) {
+		admitted = append(admitted, emptyString)
 	}
-	return slices.DeleteFunc(ranges, func(r idRange) bool { return r.after >= r.before })
+	var both []idRange
+	for _, have := range ranges {
+		for _, r := range admitted {
+			both = append(both, idRange{max(have.after, r.after), min(have.before, r.before)})
+		}
+	}
+	return slices.DeleteFunc(both, func(r idRange) bool { return r.after >= r.before })
 }
 
 func rangeOf(id string) int {

@@ -46,17 +46,21 @@ func (x *execution) scanByID(ctx context.Context) error {
 	}
 	if len(x.Walks) == 0 && x.q.Keys == nil {
 		ask, _ := x.q.Filter.Ask()
-		ids := narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask)
-		if len(ids) == 0 {
-			return nil
-		}
-		return x.storage.Iterate(0, ids[0].after, false, func(d api.Document) bool {
-			if !ids[0].has(d.ID) {
-				return false
+		more := true
+		for _, ids := range narrowIDs([]idRange{{x.q.After, "\xff"}}, &ask) {
+			err := x.storage.Iterate(0, ids.after, false, func(d api.Document) bool {
+				if !ids.has(d.ID) {
+					return false
+				}
+				x.ran.Docs++
+				more = x.withinBudget() && x.pushByID(ctx, d)
+				return more
+			})
+			if err != nil || !more {
+				return err
 			}
-			x.ran.Docs++
-			return x.withinBudget() && x.pushByID(ctx, d)
-		})
+		}
+		return nil
 	}
 	if truncated && x.q.Optimistic && (x.q.Sort != nil || x.q.aggregates()) {
 		return fsm.ErrGlance

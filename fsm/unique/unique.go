@@ -325,6 +325,6 @@ func Holder(body doc.Raw) (string, bool) {
 	if !ok || body.Len() != 1 {
 		return "", false
 	}
-	id, err := doc.IDOf(v)
+	id, err := doc.StoredID(v)
 	return id, err == nil && id != ""
 }

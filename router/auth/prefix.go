@@ -173,7 +173,7 @@ func WantedIDs(f *query.Filter) []string {
 	}
 	ids := make([]string, 0, len(values))
 	for _, v := range values {
-		if id, err := doc.IDOf(v); err == nil && id != "" { // other values cannot be IDs
+		if id, err := doc.StoredID(v); err == nil { // other values cannot be IDs
 			ids = append(ids, id)
 		}
 	}

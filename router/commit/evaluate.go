@@ -290,8 +290,8 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	}
 	t.refs.inspect(d, old.Body, next.Body)
 	if logsResult {
-		if size.Add(int64(len(next.Body))) > txn.MaxBytes {
-			d.rejection = api.Refuse(api.CodeFrameTooLarge, "the documents that the transaction writes have more than %d bytes (split it)", txn.MaxBytes)
+		if _, most := t.r.limits(); size.Add(int64(len(next.Body))) > int64(most) {
+			d.rejection = api.Refuse(api.CodeFrameTooLarge, "the documents that the transaction writes have more than %d bytes (split it)", most)
 			return nil
 		}
 		d.ops = d.resultOps(&old, next.Body, &how)

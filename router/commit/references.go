@@ -175,8 +175,8 @@ func (r *references) inspect(d *evaluatedDoc, old, next doc.Raw) {
 			switch l := (link{d.key, docKey{ref.To, reference.Target(value)}, ref}); {
 			case l.to.id == "":
 				d.invalid = fmt.Sprintf("%s references %s, and its value, %s, cannot be an ID there", ref.Field, ref.To, value.Kind().Phrase())
-			case len(d.added) > txn.MaxItems:
-				d.invalid = fmt.Sprintf("the write adds more than %d values to references (split it)", txn.MaxItems)
+			case len(d.added) > txn.OldMaxItems:
+				d.invalid = fmt.Sprintf("the write adds more than %d values to references (split it)", txn.OldMaxItems)
 			case !known[l.to.id]:
 				d.added, known[l.to.id] = append(d.added, l), true
 			case r != nil && r.deleted[l.to] != docKey{}:
@@ -377,9 +377,10 @@ func (r *references) requireTargets() error {
 			part := r.t.Part(router.PartitionOf(r.view, target, l.to.id))
 			part.Reads = append(part.Reads, txn.Read{Collection: target.ID, ID: l.to.id, At: txn.Exists})
 			read[l.to], r.required[l.to], r.t.names[target.ID] = true, l, target.Name
-			if r.t.items++; r.t.items > txn.MaxItems {
+			most, _ := r.t.r.limits()
+			if r.t.items++; r.t.items > most {
 				return &Violation{Subject: d.subject(), Code: api.CodeTooManyItems, Detail: fmt.Sprintf(
-					"with the documents that it references, the transaction reads and writes more than %d (split it)", txn.MaxItems)}
+					"with the documents that it references, the transaction reads and writes more than %d (split it)", most)}
 			}
 		}
 	}

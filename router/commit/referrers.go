@@ -24,7 +24,7 @@ const (
 	searchPage, restrictPage = 500, 4
 	prefetchBytes            = 4 << 20
 	// maxSearches is how many ranges a transaction keeps apart. Beyond it, those of one index become one range.
-	maxSearches = txn.MaxItems / 2
+	maxSearches = txn.OldMaxItems / 2
 )
 
 // search is a range that a query for referencing documents depends on.
@@ -151,7 +151,7 @@ func (r *references) widenSearches() {
 
 // addSearches adds the searches to the read set. A rejection does not depend on them.
 func (r *references) addSearches() {
-	if r.t.items+3*r.affected+len(r.searches) > txn.MaxItems {
+	if most, _ := r.t.r.limits(); r.t.items+3*r.affected+len(r.searches) > most {
 		r.widenSearches()
 	}
 	for _, s := range r.searches {

@@ -345,6 +345,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	if _, e := r.ReadyView(); e != nil {
 		return e
 	}
+	maxItems, maxBytes := r.limits()
 	if t.req.ID == (api.RequestID{}) {
 		return api.Refuse(api.CodeBadRequest, "the transaction has no ID")
 	}
@@ -366,10 +367,10 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 		}
 	}
 	switch {
-	case items > txn.MaxItems:
-		return api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents and ranges, at most %d are allowed (split it)", items, txn.MaxItems)
-	case size > txn.MaxBytes:
-		return api.Refuse(api.CodeFrameTooLarge, "the transaction has %d bytes, at most %d are allowed (split it)", size, txn.MaxBytes)
+	case items > maxItems:
+		return api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents and ranges, at most %d are allowed (split it)", items, maxItems)
+	case size > maxBytes:
+		return api.Refuse(api.CodeFrameTooLarge, "the transaction has %d bytes, at most %d are allowed (split it)", size, maxBytes)
 	}
 	if len(t.req.Label) > api.MaxLabelBytes {
 		return api.Refuse(api.CodeBadRequest, "the transaction's label has %d bytes, at most %d are allowed", len(t.req.Label), api.MaxLabelBytes)
@@ -399,13 +400,16 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			if e := router.CheckID(c.Name, c.Reads[j].ID); e != nil {
 				return e
 			}
+			if len(c.Reads[j].ID) > v.Level.MaxIDBytes() {
+				return router.OldLevelID(router.Subject{Collection: c.Name, ID: c.Reads[j].ID})
+			}
 			part := t.Part(router.PartitionOf(v, coll, c.Reads[j].ID))
 			part.Reads = append(part.Reads, txn.Read{Collection: coll.ID, ID: c.Reads[j].ID, At: hlc.Timestamp(c.Reads[j].At)})
 		}
 		for j := range c.Ranges {
 			g := &c.Ranges[j]
-			if len(g.Prefix) > api.MaxIDBytes || len(g.From) > api.MaxIDBytes || len(g.To) > api.MaxIDBytes || !utf8.ValidString(g.Prefix) {
-				return api.Refuse(api.CodeBadID, "%s: a range's bounds are longer than %d bytes or not UTF-8", c.Name, api.MaxIDBytes)
+			if max(len(g.Prefix), len(g.From), len(g.To)) > v.Level.MaxIDBytes() || !utf8.ValidString(g.Prefix) {
+				return api.Refuse(api.CodeBadID, "%s: a range's bounds are longer than %d bytes or not UTF-8", c.Name, v.Level.MaxIDBytes())
 			}
 			rg := txn.Range{Collection: coll.ID, Prefix: g.Prefix, From: g.From, To: g.To, At: hlc.Timestamp(g.At)}
 			if g.From == g.To && g.From != "" { // a single document that did not exist
@@ -498,6 +502,9 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 	}
 	return t.orderInserts(ctx, inserts)
 }
+
+// limits returns the most items and bytes of a transaction.
+func (r *Committer) limits() (items, bytes int) { return txn.Limits(r.Opts.Placement.View().Level) }
 
 // collection finds a collection by its number, so that a transaction has the
 // same participants in every attempt.

@@ -55,8 +55,8 @@ func (t *Transaction) addEntries(docs []*evaluatedDoc) {
 			}
 		}
 	}
-	if len(t.entries)+t.items > txn.MaxItems {
-		t.rejection = api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents, ranges and unique values, at most %d are allowed (split it)", len(t.entries)+t.items, txn.MaxItems)
+	if most, _ := t.r.limits(); len(t.entries)+t.items > most {
+		t.rejection = api.Refuse(api.CodeTooManyItems, "the transaction reads and writes %d documents, ranges and unique values, at most %d are allowed (split it)", len(t.entries)+t.items, most)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -61,7 +62,8 @@ func (s *Session) Insert(ctx context.Context, o BatchOptions, collection string,
 	check := false // whether IDs exist, at once
 	if b.Tx != nil {
 		items, _ := b.Tx.tx.Size()
-		check = items+2*len(all) < session.MaxItems // each read counts; otherwise the commit checks
+		most, _ := txn.Limits(s.e.Opts.Placement.View().Level)
+		check = items+2*len(all) < most // each read counts; otherwise the commit checks
 	}
 	fail := func(in *Insertion, err error) { out.Failures = append(out.Failures, InsertFailure{in, b.bounded(err)}) }
 	for most := maxInsertDocuments; len(all) > 0 && !(b.Ordered && len(out.Failures) > 0); {

@@ -129,7 +129,7 @@ func filterID(filter doc.Raw) string {
 	if !ok || v.Kind() == doc.KindMap || v.Kind() == doc.KindRegex || v.Kind() == doc.KindArray {
 		return ""
 	}
-	id, err := doc.IDOf(v)
+	id, err := doc.StoredID(v)
 	if err != nil {
 		return ""
 	}
@@ -208,7 +208,7 @@ func (b *batch) filterWrite(st *Statement) *session.FilterWrite {
 		w.Query.Limit = 1
 	}
 	if st.Upsert {
-		w.UpsertID, _ = doc.IDOf(doc.AppendObjectID(nil, doc.NewObjectID())) // an object ID is valid
+		w.UpsertID, _ = doc.StoredID(doc.AppendObjectID(nil, doc.NewObjectID())) // an object ID is valid
 	}
 	return w
 }
@@ -228,7 +228,7 @@ func (st *Statement) result(did session.Result, err error) (StatementResult, err
 		return r, nil
 	}
 	r.Upserted = st.NewID()
-	if id, err := doc.IDOf(r.Upserted); err != nil || id != did.UpsertedID {
+	if id, err := doc.StoredID(r.Upserted); err != nil || id != did.UpsertedID {
 		if r.Upserted, err = doc.IDValue(did.UpsertedID); err != nil {
 			r.Upserted = doc.AppendString(nil, did.UpsertedID)
 		}
@@ -285,7 +285,7 @@ func (st *Statement) evaluate(ctx context.Context, p parsed, old *api.Document) 
 	case old == nil:
 		item.Op = api.OpInsert
 		if r.Upserted, item.Body, err = p.update.InsertContext(ctx); err == nil {
-			item.ID, err = doc.IDOf(r.Upserted)
+			item.ID, err = doc.StoredID(r.Upserted)
 		}
 	case p.update == nil:
 		item.Op = api.OpDelete

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -244,6 +245,12 @@ func (b *backend) Error(_ session.Op, status *api.Error, cause error) error {
 
 // Bound leaves ctx as it is: a query may take long, and retryTime bounds the wait for a leader.
 func (b *backend) Bound(ctx context.Context) (context.Context, context.CancelFunc) { return ctx, nil }
+
+// MaxTransactionBytes implements session.Large.
+func (b *backend) MaxTransactionBytes() int {
+	_, bytes := txn.Limits(b.s.e.Opts.Placement.View().Level)
+	return bytes
+}
 
 func (b *backend) Contention() *session.Contention { return &b.s.e.contention }
 func (b *backend) Clock() session.Clock            { return b }

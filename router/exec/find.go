@@ -264,7 +264,7 @@ func (f *findExecution) upsert(ctx context.Context, page *api.FindPage) error {
 	}
 	one := api.Document{Body: body}
 	if id != nil {
-		if one.ID, err = doc.IDOf(id); err != nil {
+		if one.ID, err = doc.StoredID(id); err != nil {
 			return api.Refuse(api.CodeBadID, "%s: the _id of the document to insert: %v", f.want.Collection, err)
 		}
 	}

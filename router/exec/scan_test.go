@@ -321,7 +321,7 @@ func TestHostileCursors(t *testing.T) {
 		"cut":                 {api.ScanRequest{Collection: "docs", Prefix: "a", Cursor: good[:len(good)-1]}, api.CodeBadCursor},
 		"one byte":            {api.ScanRequest{Collection: "docs", Prefix: "a", Cursor: []byte{1}}, api.CodeBadCursor},
 		"a megabyte":          {api.ScanRequest{Collection: "docs", Prefix: "a", Cursor: make([]byte, 1<<20)}, api.CodeBadCursor},
-		"prefix too long":     {api.ScanRequest{Collection: "docs", Prefix: strings.Repeat("a", 600)}, api.CodeBadID},
+		"prefix too long":     {api.ScanRequest{Collection: "docs", Prefix: strings.Repeat("a", 1100)}, api.CodeBadID},
 		"prefix not UTF-8":    {api.ScanRequest{Collection: "docs", Prefix: "\xff"}, api.CodeBadID},
 		"time in the future":  {api.ScanRequest{Collection: "docs", AtTime: uint64(c.Clock.Now().Add(time.Hour))}, api.CodeFutureTime},
 		"nothing by the name": {api.ScanRequest{Collection: "dcos"}, api.CodeCollectionNotFound},

@@ -62,7 +62,7 @@ func (id *documentID) UnmarshalJSON(text []byte) error {
 	if err != nil {
 		return err
 	}
-	return id.set(doc.IDOf(raw))
+	return id.set(doc.StoredID(raw))
 }
 
 func (id *documentID) set(stored string, err error) error {

@@ -13,6 +13,7 @@ var changing = map[string]api.Rights{
 	"insert": api.RightWrite, "update": api.RightWrite, "delete": api.RightWrite, "findAndModify": api.RightWrite, "findandmodify": api.RightWrite,
 	"collMod": api.RightManage, "createIndexes": api.RightManage, "dropIndexes": api.RightManage, "deleteIndexes": api.RightManage, "drop": api.RightManage,
 	"convertToCapped": api.RightManage, "createSearchIndexes": api.RightManage, "updateSearchIndex": api.RightManage, "dropSearchIndex": api.RightManage,
+	"cloneCollectionAsCapped": api.RightRead, // the right to create the copy is checked later
 }
 
 // watching has the commands that tell of the server, and need the right to monitor or operate it.

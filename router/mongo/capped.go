@@ -51,7 +51,8 @@ func OrderOptions(options doc.Raw) (o api.CollectionOptions, err error) {
 	if has("max") && err == nil {
 		o.CappedDocuments, err = cappedMax("max", fieldOf(options, "max"))
 	}
-	if fieldOf(options, "clusteredIndex").Kind() == doc.KindMap && !has("size") {
+	clustered := has("clusteredIndex") && truth(fieldOf(options, "clusteredIndex"))
+	if clustered && !has("timeseries") {
 		o.Order = api.OrderByID
 	}
 	if has("insertionOrder") {
@@ -63,7 +64,7 @@ func OrderOptions(options doc.Raw) (o api.CollectionOptions, err error) {
 	case err != nil:
 	case has("timeseries") && (capped || has("size") || has("max")):
 		err = refuse(codeInvalidOptions, "'timeseries' is not allowed with 'capped', 'size' or 'max'")
-	case has("clusteredIndex") && truth(fieldOf(options, "clusteredIndex")) && has("size"):
+	case clustered && has("size"):
 		err = refuse(6049200, "'size' field for capped collections is not allowed on clustered collections")
 	case capped && !has("size"):
 		err = refuse(codeInvalidOptions, "the 'size' field is required when 'capped' is true")

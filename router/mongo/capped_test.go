@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -64,5 +65,39 @@ func TestCappedCommands(t *testing.T) {
 			cursor = m[1]
 		}
 		c.ReconcileIndexes(t)
+	}
+}
+
+// An _id may be long or the empty string, which sorts and compares as a string although it is stored apart.
+func TestIDLimits(t *testing.T) {
+	long := strings.Repeat("x", 1024)
+	for level, steps := range map[placement.Level][][2]string{
+		placement.Level3: {
+			{`"insert":"c","documents":[{"_id":""}]`, `needs cluster level 4`},
+			{`"insert":"c","documents":[{"_id":"` + long[:513] + `"}]`, `needs cluster level 4`},
+		},
+		placement.Level4: {
+			{`"insert":"c","documents":[{"_id":"b"},{"_id":"","n":1},{"_id":5},{"_id":{"a":1}},{"_id":"` + long + `"}]`, `{"n":5,"ok"`},
+			{`"insert":"c","documents":[{"_id":"` + long + `x"}]`, `the limit is 1024`},
+			{`"insert":"c","documents":[{"_id":""}]`, `"code":11000`},
+			{`"find":"c","sort":{"_id":1}`, `[{"_id":5},{"_id":"","n":1},{"_id":"b"},{"_id":"` + long + `"},{"_id":{"a":1}}]`},
+			{`"find":"c","filter":{"_id":{"$lt":"c"}}`, `[{"_id":"b"},{"_id":"","n":1}]`},
+			{`"find":"c","filter":{"_id":{"$lt":"c"}},"sort":{"_id":1}`, `[{"_id":"","n":1},{"_id":"b"}]`},
+			{`"count":"c","query":{"_id":{"$gte":""}}`, `"n":3`},
+			{`"update":"c","updates":[{"q":{"_id":""},"u":{"$inc":{"n":1}}},{"q":{"n":2},"u":{"_id":"","n":3}}]`, `"nModified":2`},
+			{`"find":"c","filter":{"_id":{"$in":["",7]}}`, `[{"_id":"","n":3}]`},
+			{`"delete":"c","deletes":[{"q":{"_id":""},"limit":1},{"q":{"_id":"` + long + `"},"limit":1}]`, `"n":2`},
+			{`"update":"c","updates":[{"q":{"_id":"","n":4},"u":{"$set":{"m":1}},"upsert":true}]`, `"upserted":[{"index":0,"_id":""}]`},
+			{`"find":"c","filter":{"_id":""}`, `[{"_id":"","n":4,"m":1}]`},
+		},
+	} {
+		c := routertest.NewClusterAtLevel(t, 1, 2, level)
+		_, addr := serve(t, Options{Engine: routertest.Component[*engine.Engine](c.Nodes["n1"].Router)})
+		k := dial(t, addr)
+		for _, step := range steps {
+			if got := k.ask(`{` + step[0] + `,"$db":"d"}`); !strings.Contains(got, step[1]) {
+				t.Errorf("level %d: %.100s:\n got %s\nwant %s", level, step[0], got, step[1])
+			}
+		}
 	}
 }

@@ -108,12 +108,9 @@ func checkKey(key doc.Raw) (string, error) {
 			}
 		}
 	}
-	id, err := doc.IDOf(key)
+	id, err := doc.StoredID(key)
 	if err != nil {
 		return "", refuse(codeInvalidID, "%v", err)
-	}
-	if id == "" {
-		return "", refuse(codeInvalidID, "_id cannot be the empty string here")
 	}
 	return id, nil
 }

@@ -81,7 +81,7 @@ func TestWriteRefusals(t *testing.T) {
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, M{"b": strings.Repeat("x", 70<<10)})}, api.CodeDocumentTooLarge, "users/u17: "},
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: nested(110)}, api.CodeTooDeep, "nested deeper"},
 		{api.WriteItem{Op: api.OpPut, ID: "", Body: doc}, api.CodeBadID, "users: the document ID is empty"},
-		{api.WriteItem{Op: api.OpPut, ID: strings.Repeat("i", 513), Body: doc}, api.CodeBadID, "513 bytes"},
+		{api.WriteItem{Op: api.OpPut, ID: strings.Repeat("i", 1025), Body: doc}, api.CodeBadID, "1025 bytes"},
 		{api.WriteItem{Op: api.OpPut, ID: "a\xff", Body: doc}, api.CodeBadID, "not UTF-8"},
 		{api.WriteItem{Op: api.OpPut, ID: "u17", Body: Body(t, M{"_id": 5.0})}, api.CodeBadDocument, "users/u17: the document's _id is 5.0"},
 		{api.WriteItem{Op: 99, ID: "u17", Body: doc}, api.CodeBadRequest, "unknown write operation 99"},

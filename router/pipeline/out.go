@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -193,8 +194,8 @@ func (w *CollectionWriter) readAll(ctx context.Context, run *jobs.Run, docs Sour
 			return nil, nil, failed(11000, "two documents have the _id %s", doc.FormatID(put.ID))
 		case size > maxFound:
 			return nil, nil, failed(10334, "$out writes at most %d MiB below cluster level 4 (use $merge for more, or run idb cluster finalize)", maxFound>>20)
-		case len(puts) == session.MaxItems:
-			return nil, nil, failed(10334, "$out writes fewer than %d documents below cluster level 4 (use $merge for more, or run idb cluster finalize)", session.MaxItems)
+		case len(puts) == txn.OldMaxItems:
+			return nil, nil, failed(10334, "$out writes fewer than %d documents below cluster level 4 (use $merge for more, or run idb cluster finalize)", txn.OldMaxItems)
 		}
 		puts, ids[put.ID] = append(puts, put), true
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/jobs"
-	"github.com/impossibledb/idb/txn/session"
+	"github.com/impossibledb/idb/txn"
 )
 
 // A message shows an _id as people write it, and not its bytes, which are no text.
@@ -23,7 +23,7 @@ func TestOutTwice(t *testing.T) {
 // $out says when its results are more than a transaction holds.
 func TestOutTooMany(t *testing.T) {
 	var all []doc.Raw
-	for i := range session.MaxItems + 1 {
+	for i := range txn.OldMaxItems + 1 {
 		all = append(all, object(doc.FieldID, int64(i)))
 	}
 	if _, _, err := (&CollectionWriter{}).readAll(t.Context(), new(jobs.Run), List(all)); err == nil || !strings.Contains(err.Error(), "use $merge for more") {

@@ -235,6 +235,8 @@ func (s *schema) parseField(v *types.Var, tag string) (field, error) {
 			f.shared = true
 		case option == "items" && f.List:
 			f.limit = "MaxItems"
+		case option == "txitems" && f.List:
+			f.limit = "MaxTxItems"
 		case option == "reuse" && f.List:
 			f.reuse = true
 		case option == "nullable" && f.message:

@@ -141,11 +141,14 @@ func (tx *Tx) readUniqueLocked(ctx context.Context) error {
 	return nil
 }
 
+// itemTime is how much each read or write extends the timeout of a commit.
+const itemTime = 250 * time.Microsecond
+
 // requestLocked builds the commit request. Its first write determines the coordinator partition.
 func (tx *Tx) requestLocked() api.CommitRequest {
 	req := api.CommitRequest{
 		ID: tx.id, Born: uint64(tx.born), Attempt: tx.attempt, Locked: tx.locksLocked() > 0, Label: []byte(tx.opts.Label),
-		TimeoutMillis: uint32(min(tx.remaining(), 10*time.Second).Milliseconds()),
+		TimeoutMillis: uint32(min(tx.remaining(), 10*time.Second+time.Duration(tx.items)*itemTime).Milliseconds()),
 	}
 	if tx.locksLocked() == 0 { // a lock may have read before readAt
 		req.ReadAt = uint64(tx.readAt)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // TestContention: a document is locked for a while after a conflict, for longer if
@@ -59,7 +61,7 @@ func TestAutoLock(t *testing.T) {
 	tx.autoLock = true
 	k := tx.collectionLocked("c")
 	for _, id := range []string{"read", "both", "hot"} {
-		k.reads.add(id, nil)
+		k.reads.add(id, &api.Document{ID: id, Version: 1})
 	}
 	for _, id := range []string{"both", "blind", "hot"} {
 		if err := put(tx, "c", id, nil); err != nil {

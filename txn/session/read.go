@@ -62,9 +62,11 @@ func (tx *Tx) Depend(name string, d *api.Document) error {
 
 // fetchLocked reads those documents that are neither in the read set nor replaced by a write.
 func (tx *Tx) fetchLocked(ctx context.Context, c *collection, ids []string) error {
+	var wanted orderedMap[struct{}]
 	unread := make([]string, 0, len(ids))
 	for _, id := range ids {
-		if p, written := c.writes.get(id); !c.reads.has(id) && (!written || !p.replaces()) && !slices.Contains(unread, id) {
+		if p, written := c.writes.get(id); !c.reads.has(id) && (!written || !p.replaces()) && !wanted.has(id) {
+			wanted.add(id, struct{}{})
 			unread = append(unread, id)
 		}
 	}

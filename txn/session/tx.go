@@ -12,9 +12,10 @@ import (
 
 // Limits of a transaction. Its read set and its writes must fit in one commit request.
 const (
-	MaxItems = 10_000
-	MaxBytes = 18 << 20
-	maxOps   = 1000 // on one document; consecutive puts count once
+	MaxDocuments = 100_000        // that it writes
+	MaxItems     = api.MaxTxItems // reads, ranges and writes
+	MaxBytes     = 18 << 20       // unless the backend is a Large one
+	maxOps       = 1000           // on one document; consecutive puts count once
 
 	DefaultTimeout = 30 * time.Second
 )
@@ -74,6 +75,7 @@ type Tx struct {
 	cursors     []*Cursor               // open ones
 	writeCount  uint32                  // orders the change events
 	items       int
+	documents   int // that count against MaxDocuments
 	bytes       int
 
 	request api.CommitRequest // as sent; it has no collections before
@@ -204,13 +206,23 @@ func (tx *Tx) writableLocked(op Op) error {
 
 // growLocked counts items and bytes against the limits. What it rejects is not part of the transaction.
 func (tx *Tx) growLocked(op Op, items, bytes int) error {
-	switch {
+	switch most := tx.maxBytes(); {
 	case tx.items+items > MaxItems:
 		return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has reached the limit of %d documents and ranges (split it)", MaxItems)
-	case tx.bytes+bytes > MaxBytes:
-		return reject(tx.backend, api.CodeFrameTooLarge, op, "the transaction would have %d bytes, and the limit is %d (split it)", tx.bytes+bytes, MaxBytes)
+	case tx.bytes+bytes > most:
+		return reject(tx.backend, api.CodeFrameTooLarge, op, "the transaction would have %d bytes, and the limit is %d (split it)", tx.bytes+bytes, most)
 	}
 	tx.items += items
 	tx.bytes += bytes
 	return nil
+}
+
+// Large is a Backend whose commit need not fit into one frame.
+type Large interface{ MaxTransactionBytes() int }
+
+func (tx *Tx) maxBytes() int {
+	if b, ok := tx.backend.(Large); ok {
+		return b.MaxTransactionBytes()
+	}
+	return MaxBytes
 }

@@ -73,11 +73,11 @@ func TestTxBounds(t *testing.T) {
 		t.Errorf("a small write after one that was too large: %v", err)
 	}
 	many := Begin(offline{}, Options{})
-	for n, err = 0, nil; err == nil && n <= MaxItems; n++ {
+	for n, err = 0, nil; err == nil && n <= MaxDocuments; n++ {
 		err = write(many, "c", api.WriteItem{Op: api.OpDelete, ID: fmt.Sprint("a", n)}, nil)
 	}
-	if items, _ := many.Size(); !IsTooLarge(api.CodeOf(err)) || items != MaxItems {
-		t.Errorf("%d of %d items: %v", items, MaxItems, err)
+	if items, _ := many.Size(); !IsTooLarge(api.CodeOf(err)) || items != MaxDocuments {
+		t.Errorf("%d of %d items: %v", items, MaxDocuments, err)
 	}
 	late := Begin(offline{}, Options{})
 	late.deadline = time.Now().Add(-time.Second)
@@ -111,7 +111,7 @@ func TestTxRewrites(t *testing.T) {
 	if err := write(tx, "c", api.WriteItem{Op: api.OpPut, ID: "a", Cond: api.CondAbsent}, map[string]any{"n": -1}); err != nil { // which has to hold
 		t.Fatal(err)
 	}
-	for n := range 2 * MaxItems {
+	for n := range 20_000 {
 		if err := put(tx, "c", "a", map[string]any{"n": n}); err != nil {
 			t.Fatalf("put %d: %v", n, err)
 		}

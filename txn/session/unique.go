@@ -20,6 +20,9 @@ func (tx *Tx) checkUniqueLocked(ctx context.Context, c *collection, items []api.
 	return len(items), nil
 }
 
+// claimDocs is how many documents one request for unique values has.
+const claimDocs = 500
+
 // claimLocked replaces the unique values that the written documents hold within the transaction.
 func (tx *Tx) claimLocked(ctx context.Context, c *collection, items []api.WriteItem) (int, error) {
 	if err := c.binding.Bind(ctx, tx.backend); err != nil || !c.binding.unique {
@@ -48,17 +51,22 @@ func (tx *Tx) claimLocked(ctx context.Context, c *collection, items []api.WriteI
 			req.Docs, positions = append(req.Docs, api.Document{ID: id, Body: d.Body}), append(positions, i)
 		}
 	}
-	if len(req.Docs) == 0 {
-		return 0, nil
-	}
-	reply, err := tx.backend.UniqueValues(ctx, &req)
-	if err != nil {
-		return 0, err
+	var values []api.UniqueValue
+	for from := 0; from < len(req.Docs); from += claimDocs {
+		some := api.UniqueValuesRequest{Collection: c.name, Docs: req.Docs[from:min(from+claimDocs, len(req.Docs))]}
+		reply, err := tx.backend.UniqueValues(ctx, &some)
+		if err != nil {
+			return 0, err
+		}
+		for _, v := range reply.Values {
+			v.Doc += uint32(from)
+			values = append(values, v)
+		}
 	}
 	if c.claims == nil {
 		c.claims = map[string]string{}
 	}
-	for _, v := range reply.Values {
+	for _, v := range values {
 		i := positions[v.Doc]
 		id, op := ids[i], c.op(opNames[items[i].Op], ids[i])
 		switch other, claimed := c.claims[v.Key]; {

@@ -213,8 +213,8 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 		return nil, false, err
 	}
 	docs = cur.takePage()
-	for size := bodyBytes(docs); err == nil && !oneBatch && cur.hasNextPage() && len(docs) <= MaxItems; {
-		if size > MaxBytes {
+	for size := bodyBytes(docs); err == nil && !oneBatch && cur.hasNextPage() && len(docs) <= MaxDocuments; {
+		if size > tx.maxBytes() {
 			err = tx.suggestBatches(tx.growLocked(cur.c.op(op, ""), 0, size))
 			break
 		}
@@ -222,8 +222,8 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 		page := cur.takePage()
 		docs, size = append(docs, page...), size+bodyBytes(page)
 	}
-	if len(docs) > MaxItems {
-		err = tx.suggestBatches(reject(tx.backend, api.CodeTooManyItems, cur.c.op(op, ""), "more than %d documents match, which is the most that a transaction can write", MaxItems))
+	if len(docs) > MaxDocuments {
+		err = tx.suggestBatches(reject(tx.backend, api.CodeTooManyItems, cur.c.op(op, ""), "more than %d documents match, which is the most that a transaction can write", MaxDocuments))
 	}
 	done.Cost, done.QueryCost, done.Uses = cur.cost, cur.cost, cur.uses
 	if upsert = cur.page.Inserts; !upsert {
@@ -232,7 +232,7 @@ func (tx *Tx) matchLocked(ctx context.Context, op string, req api.FindRequest, o
 	if oneBatch && len(cur.page.Cursor) > 0 {
 		done.Next = cur.last
 	}
-	if req.Limit > 0 && len(req.Sort) == 0 && !cur.page.Ranked && done.Matched == req.Limit && req.Limit <= MaxItems/2 { // any matches would do
+	if req.Limit > 0 && len(req.Sort) == 0 && !cur.page.Ranked && done.Matched == req.Limit && req.Limit <= batchDocs { // any matches would do
 		cur.page = api.FindPage{Named: true, Narrow: cur.page.Narrow}
 		for i := range docs {
 			cur.page.IDs = append(cur.page.IDs, docs[i].ID)

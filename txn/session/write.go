@@ -73,8 +73,15 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 			return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has %d operations on the document already, which is the most (put the document as it is to be)", maxOps)
 		}
 	}
+	counts := !written && c.name != api.SessionRecords
+	if counts && tx.documents == MaxDocuments {
+		return reject(tx.backend, api.CodeTooManyItems, op, "the transaction has reached the limit of %d written documents (split it)", MaxDocuments)
+	}
 	if err := tx.growLocked(op, 1, len(item.ID)+len(item.Body)+len(item.Paths)+len(item.ArrayFilters)+32); err != nil {
 		return err
+	}
+	if counts {
+		tx.documents++
 	}
 	if !written {
 		p = &pendingDoc{id: item.ID}

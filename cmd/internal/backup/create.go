@@ -291,7 +291,7 @@ func (c *creating) begin(ctx context.Context, cluster, recovery string, last *Co
 		return err
 	}
 	if len(m.Views)+len(m.Plugins) > 0 || slices.ContainsFunc(m.Collections, func(x Collection) bool {
-		return len(x.Policies) > 0 || slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
+		return len(x.Policies) > 0 || x.Options.InsertionOrder || slices.ContainsFunc(x.Indexes, func(x Index) bool { return x.Unbuilt })
 	}) {
 		m.Format = viewsFormat
 	}
@@ -589,14 +589,16 @@ func (c *creating) write(ctx context.Context, x *Collection, records []Record, c
 	return c.save(ctx)
 }
 
-func (c *creating) record(d *client.Document) (Record, error) {
+func (c *creating) record(x *Collection, d *client.Document) (Record, error) {
 	r := Record{ID: d.ID, Time: uint64(d.UpdatedAt), Deleted: d.Deleted}
 	if !d.Deleted {
 		var whole doc.Raw
 		if err := d.Decode(&whole); err != nil {
 			return r, err
 		}
-		r.Body = whole
+		if r.Body = whole; x.Options.InsertionOrder {
+			r.Position = uint64(d.CreatedAt)
+		}
 	}
 	c.Progress.Records.Add(1)
 	return r, nil
@@ -618,7 +620,7 @@ func (c *creating) whole(ctx context.Context, x *Collection) error {
 				break
 			}
 			for _, d := range page.Documents {
-				r, err := c.record(d)
+				r, err := c.record(x, d)
 				if err != nil {
 					return err
 				}
@@ -656,7 +658,7 @@ func (c *creating) changes(ctx context.Context, x *Collection) error {
 				if change.Collection != x.ID {
 					return client.ErrCollectionNotFound // the name is another collection's by now
 				}
-				r, err := c.record(change.Document)
+				r, err := c.record(x, change.Document)
 				if err != nil {
 					return err
 				}

@@ -166,7 +166,7 @@ func (c *Copy) collection(id uint32) *Collection {
 const (
 	copyFormat    = 1
 	privateFormat = 2 // with a part that is encrypted
-	viewsFormat   = 3 // with views, plugins, policies or unbuilt indexes, which a reader of the others would lose
+	viewsFormat   = 3 // with views, plugins, policies, insertion order or unbuilt indexes, which a reader of the others would lose
 	copies        = "copies"
 	unfinished    = "unfinished.json"
 )

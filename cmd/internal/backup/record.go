@@ -18,12 +18,18 @@ type Record struct {
 	Time    uint64 // when it was written
 	Deleted bool
 	Body    doc.Raw // with _id and the other fields of the database; empty: a deletion
+	// Position is the exact creation timestamp, of which Body has the milliseconds. Only a collection in insertion
+	// order has it.
+	Position uint64
 }
 
 // origin returns the document's _version and _createdAt.
 func (r *Record) origin() (version uint64, createdAt hlc.Timestamp) {
 	v, _ := doc.Field(r.Body, doc.FieldVersion)
 	n, _ := v.Int()
+	if r.Position != 0 {
+		return uint64(n), hlc.Timestamp(r.Position)
+	}
 	v, _ = doc.Field(r.Body, doc.FieldCreatedAt)
 	t, _ := v.Time()
 	return uint64(n), hlc.FromMillis(t.UnixMilli())
@@ -50,6 +56,7 @@ func (r *Record) compare(o *Record) int {
 //	| 1 | time u64 | length uvarint, ID | length uvarint, document | ...
 //	| 2 | time u64 | length uvarint, ID | ...                          a deletion
 //	| 3 | records u64 |                                                the end
+//	| 4 | time u64 | position u64 | and the rest as in 1
 const (
 	recordMagic   = "idbcopy\n"
 	recordVersion = 1
@@ -57,6 +64,7 @@ const (
 	recordLive    = 1
 	recordDeleted = 2
 	recordEnd     = 3
+	recordPlaced  = 4
 
 	// maxBody is the largest document with what the database adds to it.
 	maxBody = api.MaxDocumentBytes + 4<<10
@@ -85,8 +93,13 @@ func (w *recordWriter) write(r *Record) error {
 	kind := byte(recordLive)
 	if r.Deleted {
 		kind = recordDeleted
+	} else if r.Position != 0 {
+		kind = recordPlaced
 	}
 	w.b = binary.BigEndian.AppendUint64(append(w.b[:0], kind), r.Time)
+	if kind == recordPlaced {
+		w.b = binary.BigEndian.AppendUint64(w.b, r.Position)
+	}
 	w.b = append(binary.AppendUvarint(w.b, uint64(len(r.ID))), r.ID...)
 	if !r.Deleted {
 		w.b = append(binary.AppendUvarint(w.b, uint64(len(r.Body))), r.Body...)
@@ -153,7 +166,7 @@ func (r *recordReader) head() (*Record, error) {
 	}
 	number := binary.BigEndian.Uint64(head[1:])
 	switch head[0] {
-	case recordLive, recordDeleted:
+	case recordLive, recordDeleted, recordPlaced:
 	case recordEnd:
 		if _, err := r.r.ReadByte(); number != r.n || !errors.Is(err, io.EOF) {
 			return nil, fmt.Errorf("it has %d records and says %d: %w", r.n, number, ErrDamaged)
@@ -163,6 +176,14 @@ func (r *recordReader) head() (*Record, error) {
 		return nil, fmt.Errorf("record %d is of the unknown kind %d: %w", r.n, head[0], ErrDamaged)
 	}
 	x := Record{Time: number, Deleted: head[0] == recordDeleted}
+	if head[0] == recordPlaced {
+		if _, err := io.ReadFull(r.r, head[1:]); err != nil {
+			return nil, short(err)
+		}
+		if x.Position = binary.BigEndian.Uint64(head[1:]); x.Position == 0 {
+			return nil, fmt.Errorf("record %d has no position: %w", r.n, ErrDamaged)
+		}
+	}
 	id, err := r.bytes(api.MaxIDBytes)
 	if err != nil {
 		return nil, err

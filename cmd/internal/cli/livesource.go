@@ -298,7 +298,7 @@ func (k liveKey) id() (id string, valid bool) {
 	raw, err := bson.Read(k)
 	if err == nil {
 		v, _ := doc.Field(raw, doc.FieldID)
-		id, err = doc.IDOf(v)
+		id, err = doc.StoredID(v)
 	}
 	if err != nil || doc.CheckID(id) != nil {
 		return "\xff\xff" + string(k), false

@@ -255,7 +255,7 @@ func TestSession(t *testing.T) {
 	step("put", "users", "big", "--file", "FILES/big.json")
 	step("put", "users", "", "{}")
 	step("put", "users", "deep", "--file", "FILES/deep.json")
-	step("put", "users", strings.Repeat("i", 513), "{}")
+	step("put", "users", strings.Repeat("i", 1025), "{}")
 	step("put", "_private", "a", "{}")
 	step("count", "user")
 	step("get", "no#such", "a")

@@ -109,7 +109,7 @@ func TestAPI(t *testing.T) {
 	for name, test := range map[string]func(*apiClient){
 		"documents": testAPIDocuments, "types": testAPITypes, "queries": testAPIQueries, "writes": testAPIWrites,
 		"transactions": testAPITransactions, "catalog": testAPICatalog, "changes": testAPIChanges, "streams": testAPIStreams,
-		"consumers": testAPIConsumers, "bad input": testAPIBadInput, "keys": testAPIIdempotencyKeys,
+		"consumers": testAPIConsumers, "bad input": testAPIBadInput, "keys": testAPIIdempotencyKeys, "order": testAPIOrder,
 	} {
 		t.Run(name, func(t *testing.T) { test(newAPIClient(t, d.Nodes()[0])) })
 	}
@@ -354,6 +354,20 @@ func testAPIConsumers(a *apiClient) {
 	a.want("GET /v1/consumers/archive", `404 …"code":206}`)
 }
 
+func testAPIOrder(a *apiClient) {
+	a.want(`PUT capped {"cappedBytes":4096,"cappedDocuments":2}`, `200 …"insertionOrder":true,"cappedBytes":4096,"cappedDocuments":2…`)
+	for _, id := range []string{"c", "b", ":%22%22"} {
+		a.want("PUT capped/documents/"+id+" {}", "20…")
+	}
+	first := a.want(`POST capped/find {"tail":true}`, `200 {"documents":[{"_id":"b",…},{"_id":"",…}],"cursor":"…"}`)
+	next := `POST capped/find {"tail":true,"waitMillis":10,"cursor":"` + first.member("cursor") + `"}`
+	a.want(next, `200 {"documents":[],"cursor":"…"}`)
+	a.want("PUT capped/documents/a {}", "20…")
+	a.want(next, `200 {"documents":[{"_id":"a",…}],"cursor":"…"}`)
+	a.want(`PATCH capped {"cappedDocuments":0}`, `200 …"cappedBytes":4096}`)
+	a.want(`PATCH capped {"insertionOrder":false}`, `400 …keeps its insertion order…`)
+}
+
 func testAPIBadInput(a *apiClient) {
 	a.want("PUT bad", "200 …")
 	for body, want := range map[string]string{
@@ -374,7 +388,7 @@ func testAPIBadInput(a *apiClient) {
 	a.want("PUT bad/documents/a", `400 …unexpected EOF…`)
 	a.want("PUT bad/documents/a "+strings.Repeat(`{"a":`, 101)+"1"+strings.Repeat("}", 101), `422 …"code":401}`)
 	a.want("PUT bad/documents/a "+strings.Repeat("[", 20_000), `400 …depth…`)
-	a.want("PUT bad/documents/"+strings.Repeat("x", 513)+" {}", `400 …"code":104}`)
+	a.want("PUT bad/documents/"+strings.Repeat("x", 1025)+" {}", `400 …"code":104}`)
 	a.want(`POST bad/bulk {"operations":[`+strings.Repeat(`{"delete":{"id":1}},`, 10_001)+`]}`, `413 …more than 10000 items…`)
 	a.want("PUT bad/documents/a {}", "415 …", "Content-Type: text/plain")
 	a.want("GET bad/documents?limt=1", `400 …unknown field \"limt\"…`)

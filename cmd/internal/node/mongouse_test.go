@@ -1,6 +1,7 @@
 package node
 
 import (
+	"flag"
 	"fmt"
 	"regexp"
 	"strings"
@@ -115,30 +116,35 @@ func TestMongoCountOfAll(t *testing.T) {
 	}
 }
 
-// TestMongoLargeTransaction: a transaction inserts up to 10,000 documents. If it has many, an _id that is
-// taken shows at the commit.
+var largeTransaction = flag.Int("large.documents", 10_500, "the size of TestMongoLargeTransaction")
+
+// TestMongoLargeTransaction: one transaction inserts many documents, and another one changes a unique value of each.
 func TestMongoLargeTransaction(t *testing.T) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
-	ask := mongoClient(t, d.MongoAddrs()[0])
-	in := func(number int, command, db string) string {
-		return operationTime.ReplaceAllString(ask(session(command, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"},"autocommit":false`, number))), "")
+	ask, n := mongoClient(t, d.MongoAddrs()[0]), *largeTransaction
+	expect := func(number int, command, db, want string) {
+		t.Helper()
+		began := time.Now()
+		if got := ask(session(command, db, fmt.Sprintf(`,"txnNumber":{"$numberLong":"%d"},"autocommit":false`, number))); !strings.Contains(got, want) {
+			t.Fatalf("%.50s: got %.500s, want %s", command, got, want)
+		}
+		t.Logf("%.30s: %v", command, time.Since(began))
 	}
+	ask(`{"createIndexes":"c","indexes":[{"key":{"k":1},"name":"k","unique":true}],"$db":"shop"}`)
 	var many strings.Builder
-	for i := range 9000 {
-		fmt.Fprintf(&many, `{"_id":%d},`, i)
+	for i := range n {
+		fmt.Fprintf(&many, `{"_id":%d,"k":%d},`, i, i)
 	}
 	insert := `{"insert":"c","documents":[` + strings.TrimSuffix(many.String(), ",") + `],"startTransaction":true}`
-	for number, want := range []string{`{"ok":1.0}`, `"code":11000`} {
+	update := fmt.Sprintf(`{"update":"c","updates":[{"q":{},"u":{"$inc":{"k":%d}},"multi":true}],"startTransaction":true}`, n)
+	for number, command := range []string{insert, update} {
 		awaitResolved(t, d)
-		if got := in(number, insert, "shop"); !strings.HasPrefix(got, `{"n":9000,`) || strings.Contains(got, "writeErrors") {
-			t.Fatalf("%.500s", got)
-		}
-		if got := in(number, `{"commitTransaction":1}`, "admin"); !strings.Contains(got, want) {
-			t.Errorf("got %s, want %s", got, want)
-		}
+		expect(number, command, "shop", fmt.Sprintf(`{"n":%d,`, n))
+		expect(number, `{"commitTransaction":1}`, "admin", `"ok":1.0`)
 	}
-	if got := ask(`{"count":"c","$db":"shop"}`); got != `{"n":9000,"ok":1.0}` {
+	expect(2, insert, "shop", `"code":11000`)
+	if got := ask(fmt.Sprintf(`{"count":"c","query":{"k":{"$gte":%d}},"$db":"shop"}`, n)); got != fmt.Sprintf(`{"n":%d,"ok":1.0}`, n) {
 		t.Error(got)
 	}
 }

@@ -306,7 +306,7 @@ func TestUpsertWithoutUniqueField(t *testing.T) {
 // transaction holds.
 func TestBuildBesideGrowingDocuments(t *testing.T) {
 	c := NewFakeCluster(t, 2, 1)
-	const documents = 2*txn.MaxItems/index.MaxKeys + 1
+	const documents = 2*txn.OldMaxItems/index.MaxKeys + 1
 	var old []claimed
 	for i := range documents {
 		var own []string

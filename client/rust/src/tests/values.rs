@@ -35,7 +35,7 @@ fn ids_match_the_vectors() {
         count += 1;
     }
     assert!(count > 50, "{count}");
-    for invalid in ["".into(), vec![1].into(), Value::from(doc! { "a": "x".repeat(512) })] {
+    for invalid in ["".into(), vec![1].into(), Value::from(doc! { "a": "x".repeat(1024) })] {
         assert!(id::encode(&invalid).is_err());
     }
 }

@@ -5,7 +5,7 @@ use super::{BINARY, BSON, DATE_TIME, NAN, OBJECT_ID};
 use crate::net::codec::Id;
 use crate::{Code, Decimal, Document, Error, Result, Value};
 
-const MAX_BYTES: usize = 512;
+const MAX_BYTES: usize = 1024;
 const END: u8 = 0;
 const NULL: u8 = 0x18;
 const NUMBER: u8 = 0x20;
@@ -25,7 +25,7 @@ pub(crate) fn encode(value: &Value) -> Result<Id> {
         Value::Array(_) => None,
         other => key(other).map(|key| [&[Id::MARK][..], &key].concat()),
     };
-    let invalid = || Error::new(Code::BAD_ID, "an ID has 1 to 512 bytes, and is no array or regular expression");
+    let invalid = || Error::new(Code::BAD_ID, "an ID has 1 to 1,024 bytes, and is no array or regular expression");
     bytes.filter(|bytes| (1..=MAX_BYTES).contains(&bytes.len())).map(Id).ok_or_else(invalid)
 }
 

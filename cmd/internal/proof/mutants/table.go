@@ -72,6 +72,7 @@ var (
 	driverEdges     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-edge-cases$", seconds: 30}
 	lostAnswers     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^driver-loses-its-answers$", seconds: 30}
 	simStream       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "stream"}, seconds: 60}
+	simTail         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "tail"}, seconds: 60}
 	simLinks        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestLinkSeeds$", seeds: "-linkseeds", seconds: 120}
 	simErase        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "erase"}, seconds: 60}
 	simPlugin       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "plugin"}, seconds: 120}
@@ -440,6 +441,8 @@ var table = []row{
 	{mutant.FeedShowsHidden, "a feed's pre-image has the fields that a policy hides", twoClusters, `interferes with feed`, 1},
 	{mutant.ReplaceErasesHidden, "a write under a policy stores only the fields that its user sees", twoClusters, `changes the hidden fields`, 1},
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
+	{mutant.PositionByLocalClock, "an insert in insertion order does not look at the clocks of the other groups", simTail, `out of order`, 10},
+	{mutant.TailWithoutSnapshot, "a tail continues from its node's clock, not from its snapshot", simTail, `skipped document`, 10},
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},
 

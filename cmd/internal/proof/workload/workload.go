@@ -142,6 +142,7 @@ var makers = []struct {
 	{"vector", "vector searches beside transactions that move what they find", newVectors, false},
 	{"session", "transactions and writes by filter through session messages, resent to other nodes", newSessions, false},
 	{"stream", "appends to event streams, and readers that follow all streams in commit order", newStreams, false},
+	{"tail", "inserts in insertion order and into a capped collection, and readers that tail them", newTails, false},
 	{"view", "materialized views of changing documents, compared with their pipelines", newViews, false},
 	{"migrate", "migrations that several deployments apply at once, during writes of both shapes", newMigrations, false},
 	{"rename", "reads and writes of collections that are swapped, replaced and undropped", newRenames, false},
