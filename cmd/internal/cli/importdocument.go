@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -92,7 +91,8 @@ func (d *documentReader) document(r record) (importItem, error) {
 	}
 	if item.id == "" {
 		if _, ok := doc.Field(raw, doc.FieldID); ok {
-			return item, errors.New("_id must not be the empty string (omit the field to get a generated ID)")
+			item.id = doc.EmptyID
+			return item, nil
 		}
 		item.made = true
 		if d.file != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/doc"
 )
 
 func (r *restoreRig) wantOrder(collection, after string, want []string) {
@@ -36,8 +37,8 @@ func TestInsertionOrderSurvives(t *testing.T) {
 		want = append(want, fmt.Sprint("d", n))
 		fmt.Fprintf(&lines, "{\"_id\":\"d%d\"}\n", n)
 	}
-	want = append(want, strings.Repeat("x", 1024))
-	fmt.Fprintf(&lines, "{\"_id\":%q}\n", want[len(want)-1])
+	want = append(want, doc.EmptyID, strings.Repeat("x", 1024))
+	fmt.Fprintf(&lines, "{\"_id\":\"\"}\n{\"_id\":%q}\n", want[len(want)-1])
 	r.must(os.WriteFile(dir+"/in.json", []byte(lines.String()), 0o600))
 	r.run("import shop.new %s/in.json", dir)
 	r.wantOrder("shop.new", "the import", want)
