@@ -144,7 +144,7 @@ func cityLines(n int) string {
 
 func TestImportLines(t *testing.T) {
 	s := newMemoryStore()
-	m, lines, err := importText(t, s, "\xef\xbb\xbf"+`{"_id":"a","n":1}`+"\r\n\n   \n"+`{"_id":"b","n":1} `+"\nnot json\n"+`{"_id":[7]}`+"\n[1]\n"+`{"_id":"c"`+"\n"+`{"_id":"d","$set":1}`+"\n"+`{"_id":""}`+"\n"+`{"_id":"last"}`, nil)
+	m, lines, err := importText(t, s, "\xef\xbb\xbf"+`{"_id":"a","n":1}`+"\r\n\n   \n"+`{"_id":"b","n":1} `+"\nnot json\n"+`{"_id":[7]}`+"\n[1]\n"+`{"_id":"c"`+"\n"+`{"_id":"d","$set":1}`+"\n"+`{"_id":[]}`+"\n"+`{"_id":"last"}`, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
