@@ -23,6 +23,9 @@ var required = map[string]float64{"mongoengine": 98, "beanie": 98, "mongoose": 9
 // needsJavaScript matches the errors with which idb rejects server-side JavaScript.
 var needsJavaScript = regexp.MustCompile(`JavaScript|\$where|\$function|mapReduce`)
 
+// controls matches the control characters that Mocha can write into a report, and that XML forbids.
+var controls = regexp.MustCompile(`&#x([0-8BCEF]|1[0-9A-F]);|[\x00-\x08\x0b\x0c\x0e-\x1f]`)
+
 // runSuite runs a package's own tests against the server at addr, and writes a report in JUnit's format.
 func runSuite(t *testing.T, dir, addr, report string) {
 	t.Helper()
@@ -52,7 +55,7 @@ func runSuite(t *testing.T, dir, addr, report string) {
 func outcomes(t *testing.T, report string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	d := xml.NewDecoder(bytes.NewReader(read(t, report)))
+	d := xml.NewDecoder(bytes.NewReader(controls.ReplaceAll(read(t, report), nil)))
 	for {
 		token, err := d.Token()
 		if errors.Is(err, io.EOF) {

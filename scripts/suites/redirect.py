@@ -30,3 +30,8 @@ sys.addaudithook(guard)
 
 # MongoEngine's tests expect a client to stay at the address that it was given, as it does with a standalone server.
 pymongo.MongoClient.__init__ = partialmethod(pymongo.MongoClient.__init__, directConnection=True)
+
+
+def pytest_collection_modifyitems(items):
+    """Runs the tests that create users last: the first user turns on idb's authentication for all later tests."""
+    items.sort(key=lambda item: item.name in ("test_connect_uri", "test_connect_uri_with_authsource"))
