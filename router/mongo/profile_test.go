@@ -88,6 +88,7 @@ func TestStatistics(t *testing.T) {
 		{1, `{"explain":{"find":"c","filter":{"b":1}}}`, ok},
 		{0, stage("c", `{"$indexStats":{}},{"$project":{"key":1,"n":"$accesses.ops"}}`), `[{"key":{"_id":1},"n":1},{"key":{"a":1},"n":2},{"key":{"b":1},"n":0}]`},
 		{0, stage("c", `{"$indexStats":1}`), "28803"},
+		{0, stage("c", `{"$indexStats":{},"$limit":1}`), "40323"},
 		{2, stage("c", `{"$collStats":{"latencyStats":{"histograms":true},"queryExecStats":{}}}`), `"reads":{"latency":…,"ops":2,"histogram":[{"micros":…"writes":{"latency":0,"ops":0,…"collectionScans":{"total":1,`},
 		{0, stage("c", `{"$collStats":{"count":{},"storageStats":{"scale":2}}},{"$project":{"t":[{"$type":"$count"},{"$type":"$storageStats.size"},{"$type":"$storageStats.scaleFactor"}]}}`), `["int","int","int"]`},
 		{0, stage("none", `{"$collStats":{"count":{}}}`), "NamespaceNotFound"},

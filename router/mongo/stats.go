@@ -218,7 +218,7 @@ func runValidate(ctx context.Context, c *call, r *reply) error {
 func (c *call) told(ctx context.Context, steps doc.Raw, collection string) (out doc.Raw, ok bool, err error) {
 	first, _ := doc.Element(steps, 0)
 	it := first.Iter()
-	if first.Kind() != doc.KindMap || !it.Next() {
+	if first.Kind() != doc.KindMap || first.Len() > 1 || !it.Next() { // the pipeline's parser rejects those
 		return steps, false, nil
 	}
 	var docs []any
