@@ -18,7 +18,7 @@ type Options struct {
 	// with Busy. Zero means 512 MiB.
 	MemoryBytes int
 	// CPUShare is the fraction of the cores that long calls get in total. Too little slows them down; too
-	// much lets endless loops delay other requests. Zero means 0.125.
+	// much lets endless loops delay other requests. Zero means 1/16.
 	CPUShare float64
 }
 
@@ -45,7 +45,7 @@ func NewRuntime(opts Options) *Runtime {
 	r := &Runtime{compiling: make(chan struct{}, 1), modules: map[*Module]bool{}}
 	r.pool.freeBytes = cmp.Or(opts.MemoryBytes, 512<<20)
 	r.pool.idle = map[poolKey][]*instance{}
-	r.pacer.cores = cmp.Or(opts.CPUShare, 0.125) * float64(runtime.GOMAXPROCS(0))
+	r.pacer.cores = cmp.Or(opts.CPUShare, 1.0/16) * float64(runtime.GOMAXPROCS(0))
 	return r
 }
 

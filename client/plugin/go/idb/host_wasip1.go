@@ -91,6 +91,7 @@ func read(n int32) Value {
 	return message
 }
 
+//lint:ignore U1000 the host calls it
 //go:wasmexport idb_call
 func call(n int32) {
 	defer func() {
