@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"slices"
+
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
@@ -72,10 +74,30 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 }
 
 // estimate completes a walk with what it is expected to read.
-func (r *reckoning) estimate(w Walk) Walk {
+func (r *reckoning) estimate(w Walk, all []query.Ask) Walk {
 	w.Rows = r.rows(&w)
 	r.spread(&w)
+	if r.Narrow && w.isShared(all) {
+		w.Rows += sharedRows
+	}
 	return w
+}
+
+// sharedRows stands for the entries that concurrent transactions add to a shared range. It decides
+// between indexes with equal estimates, as in a new collection.
+const sharedRows = 2
+
+// isShared reports whether a walk fixes no field, or only booleans. Unrelated documents are then likely to
+// enter its range, and a transaction that has read the range conflicts with those that write them.
+func (w *Walk) isShared(all []query.Ask) bool {
+	for _, f := range w.Index.Spec().Fields[:w.Fixed] {
+		if !slices.ContainsFunc(all, func(a query.Ask) bool {
+			return a.Kind == query.AskEqual && a.Path == f.Path && a.In[0].Kind() == doc.KindBool
+		}) {
+			return false
+		}
+	}
+	return true
 }
 
 // spread corrects the estimate of a walk with many ranges, and decides whether it is dense.

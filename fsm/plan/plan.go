@@ -232,10 +232,10 @@ func (r *reckoning) walks(out []Walk, all []query.Ask) []Walk {
 		if !ok {
 			continue
 		}
-		out = append(out, r.estimate(w))
+		out = append(out, r.estimate(w, all))
 		if len(w.Keys) > 1 && slices.ContainsFunc(all, isNegation) {
 			if wider, ok := walk(x, slices.DeleteFunc(slices.Clone(all), isNegation)); ok && len(wider.Keys) < len(w.Keys) {
-				out = append(out, r.estimate(wider))
+				out = append(out, r.estimate(wider, all))
 			}
 		}
 	}

@@ -95,7 +95,9 @@ func chooseGeoIndex(spec doc.Raw, indexes []placement.Index, _ query.Options) (*
 	i := slices.IndexFunc(indexes, func(x placement.Index) bool { return geoField(near, &x.Spec) >= 0 })
 	if i < 0 {
 		kind := map[bool]string{true: index.Sphere, false: index.Plane}[near.Spherical]
-		return needed(291, "a search for the nearest documents needs a %s index on %s that is complete and has all documents of the filter", kind, near.Path)
+		// Parse Server creates the index when it finds MongoDB's words in the message.
+		return needed(291, "a search for the nearest documents needs a %s index on %s that is complete and has all documents of the filter "+
+			"(unable to find index for $geoNear query)", kind, near.Path)
 	}
 	best := &indexes[i]
 	if grid := index.GeoOf(&best.Spec).Grid; !near.Spherical && !near.Inside(grid) {
