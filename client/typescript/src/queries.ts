@@ -166,7 +166,7 @@ export class Queries<T> {
     return (await this.executor.query(request, options).catch(unlessMissing)).at(-1);
   }
 
-  /** Updates all matching documents, or `limit` of them, atomically. At most 10,000 can change. */
+  /** Updates all matching documents, or `limit` of them, atomically. At most 100,000 can change. */
   async updateMany(
     filter: Filter<T>,
     update: Update<T>,

@@ -203,14 +203,14 @@ class AsyncQueries(Generic[T]):
         request_id: RequestId | None = None,
         **options: Unpack[MatchOptions],
     ) -> UpdateResult:
-        """Updates the matching documents atomically: at most 10,000."""
+        """Updates the matching documents atomically: at most 100,000."""
         query = _with_update(match_request(filter, **options), update, upsert, array_filters)
         return await self._write_many(wire.WriteWhere(query), request_id)
 
     async def delete_many(
         self, filter: Fields, *, request_id: RequestId | None = None, **options: Unpack[MatchOptions]
     ) -> UpdateResult:
-        """Deletes the matching documents atomically: at most 10,000."""
+        """Deletes the matching documents atomically: at most 100,000."""
         return await self._write_many(wire.WriteWhere(match_request(filter, **options), delete=True), request_id)
 
     async def find_one_and_update(

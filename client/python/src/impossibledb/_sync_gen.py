@@ -189,7 +189,7 @@ class Queries(Generic[T]):
         request_id: RequestId | None = None,
         **options: Unpack[MatchOptions],
     ) -> UpdateResult:
-        """Updates the matching documents atomically: at most 10,000."""
+        """Updates the matching documents atomically: at most 100,000."""
         return run(
             self._inner.update_many(
                 filter, update, upsert=upsert, array_filters=array_filters, request_id=request_id, **options
@@ -199,7 +199,7 @@ class Queries(Generic[T]):
     def delete_many(
         self, filter: Fields, *, request_id: RequestId | None = None, **options: Unpack[MatchOptions]
     ) -> UpdateResult:
-        """Deletes the matching documents atomically: at most 10,000."""
+        """Deletes the matching documents atomically: at most 100,000."""
         return run(self._inner.delete_many(filter, request_id=request_id, **options))
 
     def find_one_and_update(
