@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -62,7 +63,7 @@ func (w *CollectionWriter) stored(op api.WriteOp, d doc.Raw) (item api.WriteItem
 	if err != nil {
 		return item, failed(2, "a document cannot be written: %v", err)
 	}
-	item.Op, item.Body = op, bytes.Clone(item.Body)
+	item.Op, item.ID, item.Body = op, cmp.Or(item.ID, doc.EmptyID), bytes.Clone(item.Body)
 	return item, nil
 }
 
