@@ -100,7 +100,7 @@ func (w *mongoDrop) foreignToken(ctx context.Context) error {
 	defer stream.Close(ctx)
 	data, _ := stream.ResumeToken().Lookup("_data").StringValueOK()
 	// The token is: kind | version 2 | cluster | position. Before an upgrade is finalized it names no cluster.
-	token, _ := hex.DecodeString(data)
+	token, _ := untimedToken(data)
 	if len(token) < 3 || token[1] != 2 {
 		return nil
 	}

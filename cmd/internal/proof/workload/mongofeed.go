@@ -82,6 +82,15 @@ func (w *mongoFeed) Final(ctx context.Context, db *client.DB) error {
 	return w.feed.Final(ctx, db)
 }
 
+// untimedToken decodes a resume token, without the cluster time that it begins with from level 4 on.
+func untimedToken(data string) ([]byte, error) {
+	token, err := hex.DecodeString(data)
+	if len(token) > 9 && token[0] == 0x82 {
+		token = token[9:]
+	}
+	return token, err
+}
+
 // follow reads a change stream behind the last event that the follower has.
 func (w *mongoFeed) follow(ctx context.Context, f *follower, most int, wait time.Duration) history.Outcome {
 	// A resume token is the place of a feed, behind a byte that says that the stream goes on.
@@ -95,7 +104,7 @@ func (w *mongoFeed) follow(ctx context.Context, f *follower, most int, wait time
 		if !stream.TryNext(ctx) {
 			// The token of an empty batch is after a whole commit, so a native feed accepts it too.
 			data, _ := stream.ResumeToken().Lookup("_data").StringValueOK()
-			if token, err := hex.DecodeString(data); err == nil && len(token) > 1 && stream.Err() == nil {
+			if token, err := untimedToken(data); err == nil && len(token) > 1 && stream.Err() == nil {
 				f.token = token[1:]
 			}
 			break
@@ -112,7 +121,7 @@ func (w *mongoFeed) follow(ctx context.Context, f *follower, most int, wait time
 			At       bson.Timestamp `bson:"clusterTime"`
 		}
 		err := stream.Decode(&e)
-		place, bad := hex.DecodeString(e.ID.Data)
+		place, bad := untimedToken(e.ID.Data)
 		if err != nil || bad != nil || len(place) < 2 {
 			w.report("a change stream's event: %v, %v", err, stream.Current)
 			return history.Unknown
