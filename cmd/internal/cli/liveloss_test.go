@@ -229,7 +229,7 @@ func TestLiveImportLosesNothing(t *testing.T) {
 			}
 		}
 		m.must(nil, m.target.Collection("c").FindOne(ctx, bsonOf("_id", "A", "s", "X")).Err())
-		listed, err := m.target.ListCollectionNames(ctx, bsonOf("type", "timeseries", "options.expireAfterSeconds", 3600))
+		listed, err := m.target.ListCollectionSpecifications(ctx, bsonOf("type", "timeseries", "options.expireAfterSeconds", 3600))
 		if m.must(nil, err); len(listed) != 1 {
 			t.Errorf("time series with a TTL: %v", listed)
 		}
