@@ -210,7 +210,7 @@ func runListIndexes(ctx context.Context, c *call, r *reply) error {
 		list = list[1:]
 	}
 	for i := range list {
-		list[i] = listedIndex(list[i])
+		list[i] = ListedIndex(list[i])
 	}
 	if c.flag("includeIndexBuildInfo") {
 		if c.flag("includeBuildUUIDs") {
@@ -265,7 +265,7 @@ func chosen(have []doc.Raw, v doc.Raw) (names []string, err error) {
 	}
 	want, _ := v.Str()
 	for _, index := range have {
-		is := indexName(index) == want || v.Kind() == doc.KindMap && indexKey(listedIndex(index)).Equal(v)
+		is := indexName(index) == want || v.Kind() == doc.KindMap && indexKey(ListedIndex(index)).Equal(v)
 		switch {
 		case want == "*" && indexName(index) != "_id_":
 			names = append(names, indexName(index))

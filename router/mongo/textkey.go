@@ -35,9 +35,9 @@ func (s *indexSpec) checkText() error {
 	return nil
 }
 
-// listedIndex returns a definition as MongoDB lists it. Object mappers recognize a text index by the key
+// ListedIndex returns a definition as MongoDB lists it. Object mappers recognize a text index by the key
 // {_fts: "text", _ftsx: 1}, and read its fields from the weights.
-func listedIndex(definition doc.Raw) doc.Raw {
+func ListedIndex(definition doc.Raw) doc.Raw {
 	fields, weights := splitTextKey(definition)
 	if weights == nil {
 		return definition

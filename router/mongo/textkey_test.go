@@ -39,8 +39,8 @@ func TestListedTextIndex(t *testing.T) {
 			`"weights":{"body":1,"title":5},"default_language":"german","language_override":"language","textIndexVersion":3}`,
 	} {
 		have := []doc.Raw{parsed(t, definition)}
-		got := listedIndex(have[0])
-		if doc.CompareOrdered(got, parsed(t, want)) != 0 || doc.CompareOrdered(listedIndex(got), got) != 0 {
+		got := ListedIndex(have[0])
+		if doc.CompareOrdered(got, parsed(t, want)) != 0 || doc.CompareOrdered(ListedIndex(got), got) != 0 {
 			t.Errorf("%s is listed as %s, want %s", definition, shown(got), want)
 		}
 		if exists, err := conflicts(have, got); !exists {

@@ -110,7 +110,7 @@ func (c *call) indexStatsStage(ctx context.Context, options doc.Raw, collection 
 			ops, created, building = uses.Indexes[x.ID], x.CreatedAt, len(x.Building) > 0
 		}
 		since := time.UnixMilli(max(hlc.Timestamp(created).Millis(), c.s.counters.began.UnixMilli()))
-		index = listedIndex(index)
+		index = ListedIndex(index)
 		one := doc.Ordered{
 			{Name: "name", Value: indexName(index)}, {Name: "key", Value: indexKey(index)}, {Name: "host", Value: c.conn.nc.LocalAddr().String()},
 			{Name: "accesses", Value: doc.Ordered{{Name: "ops", Value: doc.Long(ops)}, {Name: "since", Value: since}}}, {Name: "spec", Value: index},

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/mongo"
 )
 
 // Random collections, options, indexes and views come back equal from a backup, an export and a live import.
@@ -94,7 +95,11 @@ func (r *restoreRig) descriptors(native bool) string {
 		for _, x := range indexes {
 			wire := x.Wire()
 			options := map[string]string{} // their order means nothing, unlike that of a key
-			for it := catalog.Definition(&wire).Iter(); it.Next(); {
+			definition := catalog.Definition(&wire)
+			if !native { // a live import receives a text index in the form that listIndexes gives it
+				definition = mongo.ListedIndex(definition)
+			}
+			for it := definition.Iter(); it.Next(); {
 				options[string(it.Key())] = it.Value().String()
 			}
 			line := fmt.Sprint(c.Name, options, x.Unbuilt, x.Building, x.ExpireAfter)
