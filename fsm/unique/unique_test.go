@@ -103,7 +103,7 @@ func TestBody(t *testing.T) {
 		}
 		return id
 	}
-	for _, id := range []string{"u1", strings.Repeat("x", 512), "\x00", "ä", typed("5"), typed("1.5"), typed(`{"$oid":"507f1f77bcf86cd799439011"}`), typed(`{"b":1,"a":"x"}`), typed("null")} {
+	for _, id := range []string{"u1", strings.Repeat("x", doc.MaxIDBytes), doc.EmptyID, "\x00", "ä", typed("5"), typed("1.5"), typed(`{"$oid":"507f1f77bcf86cd799439011"}`), typed(`{"b":1,"a":"x"}`), typed("null")} {
 		b := Body(id)
 		form := doc.Form1
 		if doc.IsTypedID(id) {
@@ -116,7 +116,7 @@ func TestBody(t *testing.T) {
 			t.Errorf("%q came back as %q, %v", id, holder, ok)
 		}
 	}
-	for _, b := range []doc.Raw{nil, raw(t, doc.D{}), raw(t, doc.D{"holder": []any{1}}), raw(t, doc.D{"holder": ""}), raw(t, doc.D{"holder": "x", "y": 1})} {
+	for _, b := range []doc.Raw{nil, raw(t, doc.D{}), raw(t, doc.D{"holder": []any{1}}), raw(t, doc.D{"holder": "x", "y": 1})} {
 		if holder, ok := Holder(b); ok {
 			t.Errorf("% x names %q", b, holder)
 		}

@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 
@@ -70,13 +71,18 @@ func TestTransactionReads(t *testing.T) {
 		t.Error(err)
 	}
 
-	ids := make([]string, 9999)
+	// Reads of 1 KiB each and one write leave no room for the range of a query.
+	ids := make([]string, 18<<10-1)
 	for i := range ids {
-		ids[i] = fmt.Sprint("none", i)
+		ids[i] = fmt.Sprintf("%01008d", i)
 	}
 	tx := db.Begin()
-	_, err = tx.Collection("a").GetMany(ctx, ids)
-	if err := errors.Join(err, tx.Collection("b").Put("out", client.D{"n": 1})); err != nil {
+	for some := range slices.Chunk(ids, 5000) {
+		if _, err := tx.Collection("a").GetMany(ctx, some); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := tx.Collection("b").Put(ids[0][:980], client.D{"n": 1}); err != nil {
 		t.Fatal(err)
 	}
 	for range tx.Collection("a").Find(ctx, client.D{"n": 2}) {
