@@ -372,8 +372,10 @@ const (
 	ViewCheckpointLate Name = "view-checkpoint-late" // a view resumes before changes that it has applied
 )
 
-// TriggerPositionApart is a defect of plugins: a trigger stores its position after the commit of its writes.
-const TriggerPositionApart Name = "trigger-position-apart"
+// Defects of plugins.
+const (
+	TriggerPositionApart Name = "trigger-position-apart" // a trigger stores its position after the commit of its writes
+)
 
 // Names are all of them.
 func Names() []Name {
