@@ -3046,7 +3046,7 @@ func (m *FindRequest) decode(r *reader) {
 	m.Update = r.bytes()
 	m.ArrayFilters = r.bytes()
 	m.Upsert = r.bool()
-	if list := openList(r, &m.Own, nil, "own", MaxItems); m.Own != nil {
+	if list := openList(r, &m.Own, nil, "own", MaxTxItems); m.Own != nil {
 		for i := range m.Own {
 			m.Own[i].decode(r)
 		}
@@ -8839,26 +8839,26 @@ func (m *TxnCollection) decodeFrom(body []byte) error {
 func (m *TxnCollection) decode(r *reader) {
 	outer := r.open()
 	m.Name = r.string()
-	if list := openList(r, &m.Reads, nil, "reads", MaxItems); m.Reads != nil {
+	if list := openList(r, &m.Reads, nil, "reads", MaxTxItems); m.Reads != nil {
 		for i := range m.Reads {
 			m.Reads[i].decode(r)
 		}
 		r.close(list)
 	}
-	if list := openList(r, &m.Ranges, nil, "ranges", MaxItems); m.Ranges != nil {
+	if list := openList(r, &m.Ranges, nil, "ranges", MaxTxItems); m.Ranges != nil {
 		for i := range m.Ranges {
 			m.Ranges[i].decode(r)
 		}
 		r.close(list)
 	}
-	if list := openList(r, &m.Writes, nil, "writes", MaxItems); m.Writes != nil {
+	if list := openList(r, &m.Writes, nil, "writes", MaxTxItems); m.Writes != nil {
 		for i := range m.Writes {
 			m.Writes[i].decode(r)
 		}
 		r.close(list)
 	}
 	m.Number = r.uint32()
-	if list := openList(r, &m.Searches, nil, "searches", MaxItems); m.Searches != nil {
+	if list := openList(r, &m.Searches, nil, "searches", MaxTxItems); m.Searches != nil {
 		for i := range m.Searches {
 			m.Searches[i].decode(r)
 		}

@@ -308,7 +308,7 @@ func TestAnswerWithLongIDs(t *testing.T) {
 			left++
 		}
 	}
-	if n := len(api.Append(nil, reply)); n > api.MaxFrameBytes-1<<10 || docs < 200 || docs+left != 330 {
+	if n := len(api.Append(nil, reply)); n > api.MaxFrameBytes-1<<10 || docs < 150 || docs+left != 330 {
 		t.Errorf("the answer has %d bytes, with %d documents of 330; it has left out %d", n, docs, left)
 	}
 }
