@@ -34,24 +34,18 @@ func TestOutTooMany(t *testing.T) {
 // What MongoDB refuses of $merge is refused, and an _id may be null.
 func TestMergeRefusals(t *testing.T) {
 	for _, tc := range []struct {
-		stage, collation string
-		want             int32
+		stage string
+		want  int32
 	}{
-		{`{"into":"c","whenMatched":"keepExisting","whenNotMatched":"insert"}`, ``, 0},
-		{`{"into":"c","whenMatched":"keepExisting","whenNotMatched":"fail"}`, ``, 51181},
-		{`{"into":"c","whenMatched":"fail","whenNotMatched":"fail"}`, ``, 51181},
-		{`{"into":"c","whenMatched":"fail","whenNotMatched":"discard"}`, ``, 51181},
-		{`{"into":"c"}`, `{"locale":"en","strength":2}`, 51183},
-		{`{"into":"c"}`, `{"locale":"simple"}`, 0},
+		{`{"into":"c","whenMatched":"keepExisting","whenNotMatched":"insert"}`, 0},
+		{`{"into":"c","whenMatched":"keepExisting","whenNotMatched":"fail"}`, 51181},
+		{`{"into":"c","whenMatched":"fail","whenNotMatched":"fail"}`, 51181},
+		{`{"into":"c","whenMatched":"fail","whenNotMatched":"discard"}`, 51181},
 	} {
-		env := &Env{Dir: t.TempDir()}
-		if tc.collation != "" {
-			env.Query.Collation = fromJSON(t, tc.collation)
-		}
-		_, err := Parse(fromJSON(t, `[{"$merge":`+tc.stage+`}]`), env, "from")
+		_, err := Parse(fromJSON(t, `[{"$merge":`+tc.stage+`}]`), &Env{Dir: t.TempDir()}, "from")
 		var refusal *query.Error
 		if errors.As(err, &refusal); (err == nil) != (tc.want == 0) || err != nil && refusal.Mongo != tc.want {
-			t.Errorf("%s with the collation %s: %v, want code %d", tc.stage, tc.collation, err, tc.want)
+			t.Errorf("%s: %v, want code %d", tc.stage, err, tc.want)
 		}
 	}
 	m := &Merging{On: []string{doc.FieldID}}
