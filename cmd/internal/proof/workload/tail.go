@@ -129,7 +129,12 @@ func (w *tails) Judge() []history.Verdict {
 	}
 	for reader, seen := range w.seen {
 		if len(seen) > len(w.order) || !slices.Equal(seen, w.order[:len(seen)]) {
-			w.anomaly("skipped document", "the %d documents that client %d has tailed are not the first in insertion order", len(seen), reader)
+			i := 0
+			for i < min(len(seen), len(w.order)) && seen[i] == w.order[i] {
+				i++
+			}
+			around := func(ids []string) []string { return ids[max(i-3, 0):min(i+5, len(ids))] }
+			w.anomaly("skipped document", "client %d has tailed %v, and the insertion order is %v", reader, around(seen), around(w.order))
 		}
 	}
 	if want := min(transactions+1, cappedDocuments); int(w.kept) != want {
