@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/exec"
@@ -202,24 +203,49 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 	deadline, next := pollDeadline(ctx, req.WaitMillis), *req
 	next.MaxDocs = min(cmp.Or(req.MaxDocs, tailPage), tailPage)
 	for {
-		var docs []api.Document
-		page, e := stream(ctx, s, api.KindFind, new(next), func(m api.Message) error {
-			docs = append(docs, m.(*api.FindPage).Docs...)
-			return nil
-		}, s.e.Reads.Find)
+		page, closed, e := s.readTail(ctx, next)
 		if e != nil {
 			return nil, e
 		}
-		page.Docs = append(docs, page.Docs...)
 		if e := s.checkTail(ctx, &next, page); e != nil || len(page.Docs) > 0 || time.Until(deadline) < time.Millisecond {
 			return page, e
 		}
-		watch := api.WatchRequest{Collection: req.Collection, After: page.Time, NoBody: true, MaxEvents: 1, WaitMillis: uint32(max(time.Until(deadline).Milliseconds(), 0))}
+		watch := api.WatchRequest{Collection: req.Collection, After: closed, NoBody: true, MaxEvents: 1, WaitMillis: uint32(max(time.Until(deadline).Milliseconds(), 0))}
 		if changes, e := s.Watch(ctx, &watch); e != nil || len(changes.Events) == 0 {
 			return page, e
 		}
 		next.Cursor = page.Cursor
 	}
+}
+
+// readTail returns the next documents whose positions are at most a closed timestamp. It reads them at a later
+// one, because the positions of a transaction precede its commit timestamp: one that has been prepared already
+// may have positions on both sides of the closed timestamp.
+func (s *Session) readTail(ctx context.Context, req api.FindRequest) (page *api.FindPage, closed uint64, e *api.Error) {
+	now, e := s.e.Feeds.Now(ctx)
+	if e != nil {
+		return nil, 0, e
+	}
+	v := s.e.Opts.Placement.View()
+	latest, e := s.e.Commits.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{Collection: req.Collection})
+	if e != nil {
+		return nil, 0, e
+	}
+	from := req.Cursor
+	req.AtTime = uint64(max(now, latest))
+	var docs []api.Document
+	page, e = stream(ctx, s, api.KindFind, &req, func(m api.Message) error {
+		docs = append(docs, m.(*api.FindPage).Docs...)
+		return nil
+	}, s.e.Reads.Find)
+	if e != nil {
+		return nil, 0, e
+	}
+	page.Docs = slices.DeleteFunc(append(docs, page.Docs...), func(d api.Document) bool { return d.CreatedAt > uint64(now) })
+	if !mutant.On(mutant.TailWithoutSnapshot) {
+		page.Cursor = exec.LimitTail(from, page.Cursor, now)
+	}
+	return page, uint64(now), nil
 }
 
 // checkTail fails if a capped collection may have evicted documents that a tail has not returned: as in MongoDB,

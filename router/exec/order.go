@@ -94,8 +94,8 @@ func (f *findExecution) placeOwn(ctx context.Context) error {
 	return err
 }
 
-// A tail reads each page at a new consistent snapshot. Every insert that a snapshot lacks gets a later position
-// (txn.Order), so the position after a page neither skips nor repeats a document. Its cursor is a findCursor with
+// A tail reads each page at a new timestamp, and the engine keeps the positions that no later insert can precede
+// (txn.Order). So the position after a page neither skips nor repeats a document. Its cursor is a findCursor with
 //
 //	| collection u32 | creation timestamp u64 | ID |
 //
@@ -140,6 +140,21 @@ func (f *findExecution) tailCursor() []byte {
 		created, _ := v.Int()
 		at, id = hlc.Timestamp(created), f.past.ID
 	}
-	position := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(f.coll.ID)), uint64(at))
+	return encodeTail(uint32(f.coll.ID), at, id)
+}
+
+// LimitTail moves the cursor after a page back to the end of a timestamp, but not before from, where the page began.
+func LimitTail(from, after []byte, limit hlc.Timestamp) []byte {
+	if _, at, _, e := TailPosition(from); e == nil && at > limit {
+		return from
+	}
+	if collection, at, _, e := TailPosition(after); e == nil && at > limit {
+		return encodeTail(collection, limit, afterAllIDs)
+	}
+	return after
+}
+
+func encodeTail(collection uint32, at hlc.Timestamp, id string) []byte {
+	position := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, collection), uint64(at))
 	return findCursor{query: naturalHash, scan: slices.Concat(position, []byte(id))}.encode()
 }
