@@ -76,6 +76,9 @@ func (r *reckoning) fraction(a *query.Ask) float64 {
 // estimate completes a walk with what it is expected to read.
 func (r *reckoning) estimate(w Walk, all []query.Ask) Walk {
 	w.Rows = r.rows(&w)
+	if w.Index.IsOrder() && len(all) > 0 { // as for a collection scan; see fewDocuments
+		w.Rows = max(w.Rows, r.docs)
+	}
 	r.spread(&w)
 	if r.Narrow && w.isShared(all) {
 		w.Rows += sharedRows

@@ -185,6 +185,10 @@ func reckon(q *Question, indexes []Index, some []uint32) *reckoning {
 	r.whole = !dropLongLists(&ask, int(most)) && whole
 	r.all = conjunction(nil, &ask)
 	walks := r.walks(nil, r.all)
+	if slices.ContainsFunc(walks, func(w Walk) bool { return w.Bound > 0 && w.Index.Stats == nil }) {
+		// A guess is no reason to search the whole collection in insertion order.
+		walks = slices.DeleteFunc(walks, func(w Walk) bool { return w.Index.IsOrder() })
+	}
 	for i := range walks {
 		r.match = min(r.match, max(walks[i].Rows, 1))
 	}

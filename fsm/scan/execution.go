@@ -309,7 +309,7 @@ func (q *Request) shapes(filter *query.Filter) (static, lesson uint64) {
 	}
 	lesson = h.Sum64()
 	magnitude := uint64(bits.Len(uint(q.First)) / 3)
-	return lesson ^ (magnitude<<1 | uint64(packFlags(q.After != ""))), lesson
+	return lesson ^ (magnitude<<2 | uint64(packFlags(q.After != "", q.inTransaction()))), lesson
 }
 
 // report completes the result with the plan and its cost, and informs the plan cache.
