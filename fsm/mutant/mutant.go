@@ -46,6 +46,7 @@ const (
 const (
 	PositionByLocalClock Name = "position-by-local-clock" // an insert does not look at the clocks of the other groups
 	TailWithoutSnapshot  Name = "tail-without-snapshot"   // a tail continues from this node's clock, not from its snapshot
+	TailAtClosed         Name = "tail-at-closed"          // a tail reads at the closed timestamp, which may be among a transaction's positions
 )
 
 // How live queries follow changes.
@@ -393,7 +394,7 @@ func Names() []Name {
 		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
 		ResidentStale, ResidentTimeless,
 		MigrationUnreceipted,
-		PositionByLocalClock, TailWithoutSnapshot,
+		PositionByLocalClock, TailWithoutSnapshot, TailAtClosed,
 		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced, BranchReadsLatest,
 		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
 		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -203,14 +204,18 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 	deadline, next := pollDeadline(ctx, req.WaitMillis), *req
 	next.MaxDocs = min(cmp.Or(req.MaxDocs, tailPage), tailPage)
 	for {
-		page, closed, e := s.readTail(ctx, next)
+		closed, e := s.e.Feeds.Now(ctx)
+		if e != nil {
+			return nil, e
+		}
+		page, e := s.readTail(ctx, next, closed)
 		if e != nil {
 			return nil, e
 		}
 		if e := s.checkTail(ctx, &next, page); e != nil || len(page.Docs) > 0 || time.Until(deadline) < time.Millisecond {
 			return page, e
 		}
-		watch := api.WatchRequest{Collection: req.Collection, After: closed, NoBody: true, MaxEvents: 1, WaitMillis: uint32(max(time.Until(deadline).Milliseconds(), 0))}
+		watch := api.WatchRequest{Collection: req.Collection, After: uint64(closed), NoBody: true, MaxEvents: 1, WaitMillis: uint32(max(time.Until(deadline).Milliseconds(), 0))}
 		if changes, e := s.Watch(ctx, &watch); e != nil || len(changes.Events) == 0 {
 			return page, e
 		}
@@ -221,31 +226,30 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 // readTail returns the next documents whose positions are at most a closed timestamp. It reads them at a later
 // one, because the positions of a transaction precede its commit timestamp: one that has been prepared already
 // may have positions on both sides of the closed timestamp.
-func (s *Session) readTail(ctx context.Context, req api.FindRequest) (page *api.FindPage, closed uint64, e *api.Error) {
-	now, e := s.e.Feeds.Now(ctx)
-	if e != nil {
-		return nil, 0, e
-	}
+func (s *Session) readTail(ctx context.Context, req api.FindRequest, closed hlc.Timestamp) (*api.FindPage, *api.Error) {
 	v := s.e.Opts.Placement.View()
 	latest, e := s.e.Commits.LargestClock(ctx, v, router.GroupIDs(v), router.Subject{Collection: req.Collection})
 	if e != nil {
-		return nil, 0, e
+		return nil, e
 	}
 	from := req.Cursor
-	req.AtTime = uint64(max(now, latest))
+	req.AtTime = uint64(max(closed, latest))
+	if mutant.On(mutant.TailAtClosed) {
+		req.AtTime = uint64(closed)
+	}
 	var docs []api.Document
-	page, e = stream(ctx, s, api.KindFind, &req, func(m api.Message) error {
+	page, e := stream(ctx, s, api.KindFind, &req, func(m api.Message) error {
 		docs = append(docs, m.(*api.FindPage).Docs...)
 		return nil
 	}, s.e.Reads.Find)
 	if e != nil {
-		return nil, 0, e
+		return nil, e
 	}
-	page.Docs = slices.DeleteFunc(append(docs, page.Docs...), func(d api.Document) bool { return d.CreatedAt > uint64(now) })
+	page.Docs = slices.DeleteFunc(append(docs, page.Docs...), func(d api.Document) bool { return d.CreatedAt > uint64(closed) })
 	if !mutant.On(mutant.TailWithoutSnapshot) {
-		page.Cursor = exec.LimitTail(from, page.Cursor, now)
+		page.Cursor = exec.LimitTail(from, page.Cursor, closed)
 	}
-	return page, uint64(now), nil
+	return page, nil
 }
 
 // checkTail fails if a capped collection may have evicted documents that a tail has not returned: as in MongoDB,

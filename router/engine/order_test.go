@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -244,6 +245,50 @@ func TestCappedAndTail(t *testing.T) {
 		c.expect(api.FindRequest{}, more[1:])
 		if _, err := c.session(0).FindPage(t.Context(), &api.FindRequest{Collection: "log", Tail: true, Cursor: page.Cursor}); api.CodeOf(err) != api.CodeHistoryExpired {
 			t.Errorf("a tail that would skip an evicted document: %v", err)
+		}
+	}
+}
+
+// A page of a tail may end at any position of a transaction, although all but the last precede its commit.
+func TestTailWithinTransaction(t *testing.T) {
+	c := newOrderedCluster(t, 3, api.CollectionOptions{Order: api.OrderByInsertion})
+	want := []string{"5", "3", "4", "1", "2"}
+	c.insert(0, want...)
+	all, err := c.session(0).FindPage(t.Context(), &api.FindRequest{Collection: "log"})
+	if err != nil || len(all.Docs) != len(want) {
+		t.Fatal(all, err)
+	}
+	q := api.FindRequest{Collection: "log", Tail: true}
+	for i, d := range all.Docs {
+		page, e := c.session(i).readTail(t.Context(), q, hlc.Timestamp(d.CreatedAt))
+		if e != nil {
+			t.Fatal(e)
+		}
+		if got := routertest.IdsOf(page.Docs); !slices.Equal(got, want[i:i+1]) {
+			t.Errorf("at the position of %s, the tail has %v", d.ID, got)
+		}
+		q.Cursor = page.Cursor
+	}
+}
+
+// A small collection uses the index of a filter too. Otherwise a transaction would depend on unrelated documents.
+func TestInsertionOrderPrefersFilterIndex(t *testing.T) {
+	for _, field := range []string{"n", "$**"} {
+		c := newOrderedCluster(t, 1, api.CollectionOptions{Order: api.OrderByInsertion})
+		c.CreateIndex(t, "log", routertest.By(field))
+		q := api.FindRequest{Collection: "log", Filter: routertest.Value(t, `{"n":3}`), Limit: 1}
+		c.expect(q, nil) // the statistics are those of the empty collection
+		c.insert(0, "1", "2", "3")
+		if _, _, uses := c.All(t, &api.FindRequest{Collection: "log", Filter: q.Filter, Limit: 1, Explain: true}); len(uses) != 1 || uses[0].Index != field+"_1" {
+			t.Errorf("with an index on %s, the plan is %+v", field, uses)
+		}
+		tx := c.session(0).Begin(session.Options{})
+		if page, err := tx.Query(t.Context(), q); err != nil || len(page.Docs) != 1 {
+			t.Fatal(page, err)
+		}
+		c.Put("n1", "log", "1", routertest.M{"n": 1, "changed": true})
+		if _, err := tx.Commit(t.Context()); err != nil {
+			t.Errorf("with an index on %s: %v", field, err)
 		}
 	}
 }

@@ -62,6 +62,7 @@ var (
 	simDriver       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "mongo-append,mongo-bank"}, seconds: 60}
 	searchList      = catcher{ring: "unit", pkg: "fsm", run: "^TestSearchValidatedByList$", seconds: 30}
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
+	splitTail       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTailWithinTransaction$", seconds: 10}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
 	nextPrimary     = catcher{ring: "unit", pkg: "router/mongo", run: "^TestCommitWithoutToken$", seconds: 10}
 	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
@@ -443,6 +444,7 @@ var table = []row{
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
 	{mutant.PositionByLocalClock, "an insert in insertion order does not look at the clocks of the other groups", simTail, `out of order`, 10},
 	{mutant.TailWithoutSnapshot, "a tail continues from its node's clock, not from its snapshot", simTail, `skipped document`, 10},
+	{mutant.TailAtClosed, "a tail reads at the closed timestamp, which may be among a transaction's positions", splitTail, `the tail has`, 1},
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},
 	{mutant.EraseUnannounced, "a feed silently skips the deletion of an erased ID", simErase, `deletion missed`, 3},
 
