@@ -312,7 +312,7 @@ func TestGuardedStatements(t *testing.T) {
 		// A statement in a transaction is validated with the hidden field that the schema requires.
 		synctest.Wait() // the last commit releases its locks after its response
 		id := OperationID{Key: "k", Number: 1}
-		tx, err := c.ada.BeginInteractive(t.Context(), id, true, nil)
+		tx, err := c.ada.BeginInteractive(t.Context(), id, "", nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -48,10 +47,9 @@ type Interactive struct {
 	ID    OperationID
 	Began time.Time
 
-	memory *memory.Pool
-	strict bool // it reads a consistent snapshot, which needs no validation
-	// invalidated says that it has only read, and has failed validation. The session's next one is strict.
-	invalidated atomic.Bool
+	memory    *memory.Pool
+	strict    bool   // it reads a consistent snapshot, which needs no validation
+	firstRead string // see BeginInteractive
 
 	// busy is a mutex for the fields below, whose holder may wait for other nodes. The simulator's clock
 	// advances while a goroutine waits for a channel, and not while one waits for a sync.Mutex.
@@ -128,6 +126,8 @@ func (t *Interactive) locateRecord(ctx context.Context, s *Session, collection, 
 
 // interactives are the transactions that a node holds.
 type interactives struct {
+	readers readerHistory
+
 	mu sync.Mutex
 	of map[string]*Interactive // guarded by mu; by OperationID.Key
 }
@@ -183,14 +183,14 @@ func (id *OperationID) aborted() error {
 	return api.Refuse(api.CodeTxnAborted, "Given transaction number %d does not match any in-progress transactions.", id.Number)
 }
 
-// BeginInteractive begins and acquires a session's next transaction, and aborts the one before. reads says that
-// the first request is a read. label is session.Options.Label.
-func (s *Session) BeginInteractive(ctx context.Context, id OperationID, reads bool, label []byte) (*Interactive, error) {
+// BeginInteractive begins and acquires a session's next transaction, and aborts the one before. firstRead
+// describes the first request without its values, and is empty if that is a write. label is session.Options.Label.
+func (s *Session) BeginInteractive(ctx context.Context, id OperationID, firstRead string, label []byte) (*Interactive, error) {
 	ts := &s.e.interactives
 	id.Session = slices.Clone(id.Session)
-	t := &Interactive{ID: id, memory: s.e.Memory.Transactions, busy: make(chan struct{}, 1)}
-	last, byClock := ts.latest(id.Key), mutant.On(mutant.SnapshotByClock)
-	t.strict = reads && (last != nil && last.invalidated.Load() || byClock)
+	t := &Interactive{ID: id, firstRead: firstRead, memory: s.e.Memory.Transactions, busy: make(chan struct{}, 1)}
+	reads, byClock := firstRead != "", mutant.On(mutant.SnapshotByClock)
+	t.strict = reads && (ts.readers.mayOnlyRead(firstRead) || byClock)
 	options := session.Options{Timeout: InteractiveTimeout, CheckUnique: true, Label: string(label)}
 	// Writes read too: their results say what matched.
 	if !byClock && (reads || !mutant.On(mutant.FirstWriteByClock)) {
@@ -243,6 +243,9 @@ func (s *Session) CommitInteractive(ctx context.Context, id OperationID, token s
 		return s.recoverOutcome(ctx, id, token)
 	}
 	defer t.unlock()
+	if t.state == stateOpen && t.firstRead != "" {
+		s.e.interactives.readers.record(t.firstRead, t.record != "")
+	}
 	switch {
 	case t.state == stateAborted:
 		return 0, id.aborted()
@@ -258,7 +261,6 @@ func (s *Session) CommitInteractive(ctx context.Context, id OperationID, token s
 	t.state = stateCommitting
 	written := t.tx.Written()
 	reply, err := t.tx.Commit(context.WithoutCancel(ctx)) // a client that disconnects may ask again
-	t.invalidated.Store(err != nil && t.record == "")
 	switch code := errorCode(err); {
 	case err == nil:
 		if written > 1 { // more than the record

@@ -2,6 +2,7 @@ package mongo
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -23,7 +24,11 @@ func (c *call) join(ctx context.Context, name string, reads bool) (err error) {
 	case c.has("writeConcern"):
 		err = refuse(codeInvalidOptions, "writeConcern is not allowed within a multi-statement transaction")
 	case c.flag("startTransaction"):
-		c.session.txn, err = c.engine.BeginInteractive(ctx, c.session.operation(), reads, transactionLabel(c.session.id, c.conn.who.User, c.session.number))
+		var firstRead string
+		if reads {
+			firstRead = fmt.Sprintf("%s %.255s %s", name, c.namespace(), shapeOf(&c.fields))
+		}
+		c.session.txn, err = c.engine.BeginInteractive(ctx, c.session.operation(), firstRead, transactionLabel(c.session.id, c.conn.who.User, c.session.number))
 	case c.has("readConcern"):
 		err = refuse(codeInvalidOptions, "Only the first command in a transaction may specify a readConcern")
 	default:

@@ -134,6 +134,12 @@ func TestMongoTransactions(t *testing.T) {
 	check(other(`{"count":"c","$db":"shop"}`), `{"n":2,`)
 	check(one(in(9, `{"find":"c"}`)), `NoSuchTransaction`)
 	check(one(begin(5, `{"find":"c"}`)), `TransactionTooOld`)
+
+	// A transaction that only reads keeps its snapshot, and does not conflict.
+	check(one(begin(10, `{"distinct":"c","key":"_id"}`)), `"values":[1,2]`)
+	check(other(`{"insert":"c","documents":[{"_id":3}],"$db":"shop"}`), `{"n":1,`)
+	check(one(in(10, `{"distinct":"c","key":"_id"}`)), `"values":[1,2]`)
+	check(one(in(10, commit)), `{"ok":1.0}`)
 }
 
 // TestMongoCounters: of writes by _id at the same time none is lost, and findAndModify answers with

@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// A transaction that only reads commits beside writers, and those that write stop taking snapshots.
+func TestReadOnlyInteractive(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		ctx, id := t.Context(), OperationID{Key: "k"}
+		run := func(firstRead string, writes bool) (snapshot bool, err error) {
+			synctest.Wait()
+			id.Number++
+			tx, err := c.admin.BeginInteractive(ctx, id, firstRead, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := tx.Tx().Query(ctx, api.FindRequest{Collection: "tasks"}); err != nil {
+				t.Fatal(err)
+			}
+			update := Statement{Collection: "tasks", Filter: c.value(`{"_id":"first"}`), Update: c.value(`{"$inc":{"n":1}}`)}
+			if !writes {
+				c.store("concurrent", `{}`)
+			} else if _, err := c.admin.Execute(ctx, BatchOptions{Tx: tx}, []Statement{update}); err != nil {
+				t.Fatal(err)
+			}
+			tx.Release(ctx, false)
+			_, err = c.admin.CommitInteractive(ctx, id, "")
+			return tx.strict, err
+		}
+		for i := range 2 * untriedSnapshots {
+			if snapshot, err := run("transfer", true); err != nil || snapshot != (i < untriedSnapshots) {
+				t.Fatalf("transfer %d: snapshot %t, %v", i, snapshot, err)
+			}
+			if _, err := run("report", false); err != nil {
+				t.Fatalf("report %d: %v", i, err)
+			}
+		}
+		if _, err := run("transfer", false); errorCode(err) != api.CodeTxnConflict {
+			t.Errorf("outdated reads without a snapshot: %v", err)
+		}
+		if _, err := run("transfer", false); err != nil {
+			t.Errorf("its retry: %v", err)
+		}
+	})
+}
