@@ -32,6 +32,9 @@ func TestPluginCost(t *testing.T) {
 	}
 	c := start(t, Options{})
 	p := pluginBench{t: t, c: c, db: dial(t, c)}
+	p.fill("posts", post)
+	p.fill("accounts", func(int) client.D { return client.D{"balance": initialBalance} })
+	p.fill("hooked", post)
 	for dir, settings := range map[string][]api.PluginValue{
 		"examples/normalize": {{Name: "collections", Value: "hooked"}},
 		"testdata/probe":     nil,
@@ -45,15 +48,18 @@ func TestPluginCost(t *testing.T) {
 			"procedure/garbage":  {wasmtest.Garbage()},
 			"procedure/trespass": {wasmtest.Host("get", client.D{"collection": "accounts", "id": "0"})},
 		}), nil)
-	p.function()
-	p.hook()
-	p.procedure()
-	p.runaways()
+	for _, part := range []struct {
+		name string
+		run  func(pluginBench)
+	}{{"function", pluginBench.function}, {"hook", pluginBench.hook}, {"procedure", pluginBench.procedure}, {"runaways", pluginBench.runaways}} {
+		t.Run(part.name, func(t *testing.T) { part.run(pluginBench{t, c, p.db}) })
+	}
 }
 
 const (
-	pluginRounds    = 5
+	pluginRounds    = 15
 	pluginDocuments = 10_000
+	initialBalance  = 1_000_000
 )
 
 type pluginBench struct {
@@ -83,6 +89,19 @@ func (p pluginBench) fill(collection string, document func(i int) client.D) {
 	}
 	_, err := bulk.Do(p.t.Context())
 	p.must(err)
+}
+
+// warm reads a collection into the leaders' caches, which short rounds would not fill.
+func (p pluginBench) warm(collection string) {
+	var g errgroup.Group
+	g.SetLimit(64)
+	for i := range pluginDocuments {
+		g.Go(func() error {
+			_, err := p.db.Collection(collection).Get(p.t.Context(), fmt.Sprint(i))
+			return err
+		})
+	}
+	p.must(g.Wait())
 }
 
 // round repeats an operation in several clients. It returns the servers' CPU time in µs per operation, and
@@ -127,7 +146,6 @@ func anyID() string { return fmt.Sprint(rand.IntN(pluginDocuments)) }
 
 // function compares a pipeline that returns the slug of each title with one that returns the title.
 func (p pluginBench) function() {
-	p.fill("posts", post)
 	cost := func(expression any, prefix string) float64 {
 		micros, _ := p.round(1, func(ctx context.Context) error {
 			n := 0
@@ -167,24 +185,24 @@ func (p pluginBench) hook() {
 		})
 		return micros
 	}
-	p.fill("hooked", post)
+	p.warm("posts")
+	p.warm("hooked")
 	p.t.Logf("HOOK: it adds %.1f %% of CPU per write (target: at most 20)", medianOfRounds(func() float64 {
 		plain, with := cost("posts"), cost("hooked")
 		p.t.Logf("per put: %.1f µs, with the hook %.1f", plain, with)
 		return 100 * (with/plain - 1)
 	}))
-	if n, err := p.db.Collection("hooked").CountWhere(p.t.Context(), client.D{"slug": client.D{"$exists": true}}); err != nil || n != pluginDocuments {
-		p.t.Errorf("%d documents have a slug, %v", n, err)
+	missed := client.D{"_version": client.D{"$gt": 1}, "slug": client.D{"$exists": false}}
+	if n, err := p.db.Collection("hooked").CountWhere(p.t.Context(), missed); err != nil || n > 0 {
+		p.t.Errorf("%d written documents have no slug, %v", n, err)
 	}
 }
 
 // procedure compares a transfer of two gets and two puts, in the server and in the client.
 func (p pluginBench) procedure() {
-	const initial = 1_000_000
 	type account struct {
 		Balance int64 `json:"balance"`
 	}
-	p.fill("accounts", func(int) client.D { return client.D{"balance": initial} })
 	rate := func(transfer func(ctx context.Context, from, to string) error) float64 {
 		_, rate := p.round(16, func(ctx context.Context) error {
 			from := rand.IntN(pluginDocuments)
@@ -205,6 +223,7 @@ func (p pluginBench) procedure() {
 	inServer := func(ctx context.Context, from, to string) error {
 		return p.db.Collection("accounts").Call(ctx, from, "probe.transfer", client.D{"from": from, "to": to, "amount": 1}, nil)
 	}
+	p.warm("accounts")
 	p.t.Logf("PROCEDURE: it has %.2f times the rate of the client's transaction (target: at least 1.5)", medianOfRounds(func() float64 {
 		transaction, procedure := rate(inClient), rate(inServer)
 		p.t.Logf("transfers per second: %.0f in the client, %.0f as a procedure", transaction, procedure)
@@ -217,7 +236,7 @@ func (p pluginBench) procedure() {
 		p.must(d.Decode(&a))
 		total += a.Balance
 	}
-	if total != initial*pluginDocuments {
+	if total != initialBalance*pluginDocuments {
 		p.t.Errorf("the accounts have %d in total", total)
 	}
 }
