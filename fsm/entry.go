@@ -23,7 +23,8 @@ import (
 //	write    partition, epoch, collection, max bytes uvarint | op u8 | flags u8 |
 //	         if-version, restore-version uvarint | request time u64 | random 16 |
 //	         id length uvarint, id | body length uvarint, body | with its flag: who, as length uvarint and text |
-//	         with its flag: creation time uvarint | with its flag: paths length uvarint, paths
+//	         with its flag: creation time uvarint | with its flag: paths length uvarint, paths |
+//	         with its flag: base u64
 //	own      epoch uvarint | n uvarint | partition uvarint ...
 //	ceiling  to u64
 //	promise  to u64 | epoch uvarint | n uvarint | partition uvarint ...
@@ -130,6 +131,7 @@ const (
 	flagBy        = 1 << 6 // it says who writes
 	flagRestored  = 1 << 5 // it has a creation time; from cluster level 4 on
 	flagPaths     = 1 << 4 // from cluster level 4 on
+	flagEvaluated = 1 << 3 // it has a base; from cluster level 4 on
 	condFlags     = flagAbsent | flagPresent
 
 	flagMarkState = 1 << 0
@@ -197,7 +199,7 @@ func (c *Command) EncodedLen() int {
 	const varints = 10
 	switch {
 	case c.Write != nil:
-		return minWrite + 10*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By) + len(c.Write.Paths)
+		return minWrite + 11*varints + len(c.Write.Item.ID) + len(c.Write.Item.Body) + len(c.Write.By) + len(c.Write.Paths)
 	case c.Own != nil:
 		return commandHead + 2*varints + 5*len(c.Own.Partitions)
 	case c.Promise != nil:
@@ -260,6 +262,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		if w.Paths != "" {
 			flags |= flagPaths
 		}
+		if w.Evaluated {
+			flags |= flagEvaluated
+		}
 		dst = binary.AppendUvarint(dst, uint64(w.Partition))
 		dst = binary.AppendUvarint(dst, uint64(w.Epoch))
 		dst = binary.AppendUvarint(dst, uint64(w.Collection))
@@ -279,6 +284,9 @@ func appendCommand(dst []byte, c *Command) ([]byte, error) {
 		}
 		if w.Paths != "" {
 			dst = field.AppendBytes(dst, w.Paths)
+		}
+		if w.Evaluated {
+			dst = binary.BigEndian.AppendUint64(dst, uint64(w.Base))
 		}
 	case c.Own != nil:
 		head(kindOwn)
@@ -525,7 +533,7 @@ func (d *entryDecoder) write(w *Write) {
 	w.Collection = placement.CollectionID(d.Uvarint32())
 	w.MaxBytes = d.Uvarint32()
 	op, flags := d.U8(), d.U8()
-	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy|flagRestored|flagPaths) != 0 {
+	if api.WriteOp(op) > api.OpRestore || flags&^(condFlags|flagReturnDoc|flagBy|flagRestored|flagPaths|flagEvaluated) != 0 {
 		d.Stop(fmt.Errorf("write with operation %d and flags %#x: %w", op, flags, ErrNewer))
 		return
 	}
@@ -549,6 +557,9 @@ func (d *entryDecoder) write(w *Write) {
 		if w.Paths = d.Text(api.MaxPathsBytes); w.Paths == "" {
 			d.Fail(errors.New("an update without paths"))
 		}
+	}
+	if flags&flagEvaluated != 0 {
+		w.Evaluated, w.Base = true, d.Time()
 	}
 }
 

@@ -238,7 +238,7 @@ func TestEntryRefuses(t *testing.T) {
 		{"a count beyond the entry", []byte{1, 0xff, 0xff, 0xff, 0x7f}, ErrDamaged},
 		{"newer kind", change(kindAt, 99), ErrNewer},
 		{"newer operation", change(opAt, 77), ErrNewer},
-		{"newer flag", change(opAt+1, 1<<3), ErrNewer},
+		{"newer flag", change(opAt+1, 1<<2), ErrNewer},
 		{"bytes after the end", append(bytes.Clone(good), 0), ErrDamaged},
 		{"a longer form of a number", append([]byte{1, 0x81, 0x00}, good[2:]...), ErrDamaged},
 	} {

@@ -99,3 +99,29 @@ func TestProvenanceOfTransactions(t *testing.T) {
 		}
 	}
 }
+
+// An evaluated write applies only to its base. A conflict leaves its request ID free for the next attempt.
+func TestEvaluatedWrite(t *testing.T) {
+	r := raisedRig(t)
+	r.do(0, Command{Raise: &Raise{To: placement.Level3}})
+	r.do(0, Command{Raise: &Raise{To: placement.Level4}})
+	for i, c := range []struct {
+		request uint64
+		op      api.WriteOp
+		base    hlc.Timestamp
+		version uint64 // 0: a conflict
+	}{
+		{1, api.OpPut, 99, 0}, {1, api.OpPut, 0, 1}, {1, api.OpPut, 0, 1},
+		{2, api.OpDelete, 0, 0}, {2, api.OpDelete, 99, 0}, {2, api.OpDelete, 101, 2},
+		{3, api.OpPut, 101, 0}, {3, api.OpPut, 105, 0}, {3, api.OpPut, 0, 3},
+	} {
+		w := &Write{Epoch: 1, Collection: 1, Evaluated: true, Base: c.base, Item: api.WriteItem{RequestID: request(c.request, 1), Op: c.op, ID: "a"}}
+		if c.op == api.OpPut {
+			w.Item.Body = body(t, `{}`)
+		}
+		got := r.do(hlc.Timestamp(100+i), Command{Write: w}).Wire
+		if got.Version != c.version || c.version == 0 && got.Error.Code != api.CodeTxnConflict {
+			t.Errorf("step %d: %+v", i, got)
+		}
+	}
+}

@@ -66,6 +66,11 @@ type Write struct {
 	// Paths is Item.Paths from cluster level 4 on. The log carries only this field, so a proposer below that
 	// level cannot write an entry that older builds reject.
 	Paths string
+	// Evaluated says that the leader has computed the item from the version with the timestamp Base, or from a
+	// missing document if that is 0. If the document has changed since, the result is api.CodeTxnConflict, which is
+	// not recorded under the request ID. From cluster level 4 on.
+	Evaluated bool
+	Base      hlc.Timestamp
 }
 
 // Own gives the group partitions, from an epoch on. It is the group's first

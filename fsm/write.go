@@ -110,7 +110,7 @@ func (a *applier) decide(c *Command, r *Result) (remember, keepDoc bool, err err
 	if refused != nil {
 		no(refused.code, refused.version, refused.detail)
 		r.Rival = refused.rival
-		return refused.code != api.CodeLocked, false, nil
+		return refused.code != api.CodeLocked && refused.code != api.CodeTxnConflict, false, nil
 	}
 	return true, !bodyInRequest, nil
 }
@@ -212,6 +212,9 @@ func (a *applier) effect(c *Command, r *Result) (*refusal, error) {
 		return nil, err
 	}
 	live := found && !current.Deleted
+	if w.Evaluated && differs(&txn.Read{At: w.Base}, &current, live) != nil && !mutant.On(mutant.BaseUnchecked) {
+		return &refusal{code: api.CodeTxnConflict}, nil
+	}
 	if no := conditions(item, live, current.Version); no != nil {
 		return no, nil
 	}

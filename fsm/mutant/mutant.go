@@ -376,6 +376,7 @@ const (
 // Defects of plugins.
 const (
 	TriggerPositionApart Name = "trigger-position-apart" // a trigger stores its position after the commit of its writes
+	BaseUnchecked        Name = "base-unchecked"         // the result of a hook replaces a version that the hook has not seen
 )
 
 // Names are all of them.
@@ -415,7 +416,7 @@ func Names() []Name {
 		RenameUnfenced,
 		FilterSeesHidden, ScoresSeeHidden,
 		AppendRepeated, ViewCheckpointLate,
-		TriggerPositionApart,
+		TriggerPositionApart, BaseUnchecked,
 		EraseTooFar, EraseUnannounced,
 		LinkEcho, LinkTombstoneEarly, LinkDuplicate,
 		FeedShowsHidden, ReplaceErasesHidden,

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/unique"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/hook"
@@ -30,7 +31,7 @@ import (
 //	        └── rejected ◄──────┘ duplicate value
 //	               └──► commit the rejection, if the document is unchanged
 //
-// Each attempt is a transaction of its own. The attempts share the request ID, under which the result is
+// Each attempt is a transaction or a single write. The attempts share the request ID, under which the result is
 // recorded (fsm.Request). So at most one has an effect, and a retry cannot succeed after a rejection.
 type evaluatedWrite struct {
 	b     *batch
@@ -196,6 +197,9 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 			return w.violated(ctx, t, &still, err)
 		}
 	}
+	if len(w.hooks) > 0 && w.fitsOneCommand(t) {
+		return w.propose(ctx, &op, read.At)
+	}
 	// A transaction that holds no lock and needs one other partition cannot deadlock, so it may wait.
 	t.Ordered = !t.LocksFirst && len(t.Parts) <= 2
 	a, e := t.Run(ctx)
@@ -227,6 +231,24 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 	default:
 		return w.reject(ctx, t, &still, &fsm.Refused{Code: c.Code, Version: c.Version, Detail: c.Detail})
 	}
+}
+
+// fitsOneCommand reports whether an attempt needs nothing of a transaction but the validation of its document.
+func (w *evaluatedWrite) fitsOneCommand(t *commit.Transaction) bool {
+	part := t.Part(t.Coordinator)
+	alone := len(t.Parts) == 1 && len(part.Reads) == 1 && len(part.Writes) == 1 && len(part.Ranges) == 0
+	return alone && !t.LocksFirst && !w.item.ReturnDoc && w.item.RestoreCreatedAt == 0 && w.b.view.Level >= placement.Level4
+}
+
+// propose logs the result as a single write, on the condition that the document is still at the version base.
+func (w *evaluatedWrite) propose(ctx context.Context, op *txn.Op, base hlc.Timestamp) (o shardgroup.Outcome, again bool) {
+	c := w.b.command(w.i)
+	c.Write.Item = api.WriteItem{RequestID: w.item.RequestID, ID: w.item.ID, Op: op.Op, Body: op.Body}
+	c.Write.Paths, c.Write.Evaluated, c.Write.Base = op.Paths, true, base
+	w.g.AwaitWrite(ctx, &c)
+	o.Result, o.Err = w.g.Propose(ctx, c)
+	e := o.Result.Wire.Error
+	return o, e != nil && (e.Code == api.CodeTxnConflict || e.Code == api.CodeLocked)
 }
 
 // violated ends an attempt that references do not allow.

@@ -452,6 +452,7 @@ var table = []row{
 	{mutant.LinkTombstoneEarly, "a tombstone is collected before every peer has passed it", simLinks, `resurrected document`, 20},
 	{mutant.LinkDuplicate, "increments that arrive by two paths are counted twice", simLinks, `repeated increment`, 3},
 	{mutant.TriggerPositionApart, "a trigger stores its position after the commit of its writes", simPlugin, `repeated trigger`, 30},
+	{mutant.BaseUnchecked, "the result of a hook replaces a version that the hook has not seen", simPlugin, `lost update`, 10},
 	{mutant.ViewCheckpointLate, "a materialized view resumes before changes that it has applied", simView, `view differs|view failed|partial transaction`, 5},
 	{mutant.SessionOfAnyUser, "a transaction serves the next user of its connection", sessionMessages, `the transaction of another user`, 3},
 	{mutant.LockTrusted, "what a transaction has locked is taken to stay as it is", lostLocks, `which has changed since`, 3},

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -20,33 +21,39 @@ import (
 
 // plugins inserts events, directly and through a procedure, while their plugin is upgraded and rolled back. A
 // hook marks each event, and a trigger counts it. The procedure chooses a new ID in every run, so a call that is
-// applied twice leaves two events.
+// applied twice leaves two events. Clients also increment one document, into which a hook copies its previous value.
 type plugins struct {
 	*scratch
 	outcomes sync.Map // of history.Outcome, by the name of an event
 	compared int
+	// added and maybeAdded count the increments that were acknowledged, and those with an unknown outcome.
+	added, maybeAdded atomic.Int64
 }
 
 // triggerPatience is how long the trigger gets to catch up in a whole cluster.
 const triggerPatience = 2 * time.Minute
 
-func newPlugins(o Options) Workload { return &plugins{scratch: newScratch("plugin", o, "", "counts")} }
+func newPlugins(o Options) Workload {
+	return &plugins{scratch: newScratch("plugin", o, "", "counts", "total")}
+}
 
 func (w *plugins) plugin() string {
 	return fmt.Sprintf("verify-%08x", crc32.ChecksumIEEE([]byte(w.o.Prefix)))
 }
 
 func (w *plugins) spec(version int) client.PluginSpec {
-	events, counts, event := w.full(""), w.full("counts"), wasmtest.Input("new.event")
+	events, counts, total, event := w.full(""), w.full("counts"), w.full("total"), wasmtest.Input("new.event")
 	return client.PluginSpec{
 		Manifest: api.PluginManifest{
 			Name: w.plugin(), Version: fmt.Sprint("1.0.", version), ABI: api.PluginABI,
-			Hooks: []api.PluginHandler{{Name: "mark", Collection: events}}, Triggers: []api.PluginHandler{{Name: "count", Collection: events}},
+			Hooks:      []api.PluginHandler{{Name: "mark", Collection: events}, {Name: "copy", Collection: total}},
+			Triggers:   []api.PluginHandler{{Name: "count", Collection: events}},
 			Procedures: []api.PluginHandler{{Name: "add"}}, Capabilities: api.PluginCapabilities{Write: []string{counts}},
 		},
-		Grant: api.PluginCapabilities{Read: []string{events}, Write: []string{events, counts}},
+		Grant: api.PluginCapabilities{Read: []string{events, total}, Write: []string{events, counts, total}},
 		Module: wasmtest.Module(wasmtest.Handlers{
 			"hook/mark":     {wasmtest.Return(doc.D{"event": event, "mark": version})},
+			"hook/copy":     {wasmtest.Return(doc.D{"n": wasmtest.Input("new.n"), "was": wasmtest.Input("old.n")})},
 			"trigger/count": {wasmtest.Host("update", doc.D{"collection": counts, "id": event, "update": doc.D{"$inc": doc.D{"n": 1}}, "upsert": true})},
 			"procedure/add": {wasmtest.Host("insert", doc.D{"collection": events, "document": doc.D{"event": wasmtest.Input("")}})},
 		}),
@@ -55,6 +62,9 @@ func (w *plugins) spec(version int) client.PluginSpec {
 
 func (w *plugins) Setup(ctx context.Context, db *client.DB) error {
 	err := w.scratch.Setup(ctx, db)
+	if err == nil {
+		_, err = db.Collection(w.full("total")).Put(ctx, "total", client.D{"n": 0, "was": -1})
+	}
 	if err == nil {
 		_, err = db.InstallPlugin(ctx, w.spec(1))
 	}
@@ -74,6 +84,8 @@ func (w *plugins) Client(s Session) Step {
 			err = s.DB.Call(ctx, w.plugin()+".add", event, nil)
 		case n < 50:
 			err = s.DB.Collection(w.full("counts")).Call(ctx, event, w.plugin()+".add", event, nil)
+		case n < 75:
+			return w.increment(ctx, s)
 		default:
 			_, err = s.DB.Collection(w.full("")).Insert(ctx, event, client.D{"event": event})
 		}
@@ -84,6 +96,46 @@ func (w *plugins) Client(s Session) Step {
 		w.outcomes.Store(event, outcome)
 		return outcome
 	}
+}
+
+// increment uses both kinds of writes, because the single ones of a document wait for each other.
+func (w *plugins) increment(ctx context.Context, s Session) history.Outcome {
+	var err error
+	if s.Rng.IntN(2) == 0 {
+		_, err = s.DB.Collection(w.full("total")).Update(ctx, "total", client.Inc("n", 1))
+	} else {
+		err = s.DB.Transact(ctx, func(tx *client.Tx) error { return tx.Collection(w.full("total")).Update("total", client.Inc("n", 1)) })
+	}
+	if err == nil {
+		w.added.Add(1)
+		return history.Done
+	}
+	outcome := w.outcome("increment the total", err)
+	if outcome != history.Refused {
+		w.maybeAdded.Add(1)
+	}
+	return outcome
+}
+
+func (w *plugins) checkTotal(ctx context.Context, db *client.DB) error {
+	var total struct {
+		N   int64 `json:"n"`
+		Was int64 `json:"was"`
+	}
+	d, err := db.Collection(w.full("total")).Get(ctx, "total")
+	if err == nil {
+		err = d.Decode(&total)
+	}
+	switch least, most := w.added.Load(), w.added.Load()+w.maybeAdded.Load(); {
+	case err != nil:
+	case total.N < least:
+		w.anomaly("lost update", "the total is %d after at least %d increments", total.N, least)
+	case total.N > most:
+		w.anomaly("repeated update", "the total is %d after at most %d increments", total.N, most)
+	case total.Was != total.N-1:
+		w.anomaly("missed hook", "the total is %d, and its hook has seen %d before", total.N, total.Was)
+	}
+	return err
 }
 
 func (w *plugins) change(ctx context.Context, s Session) history.Outcome {
@@ -141,7 +193,7 @@ func (w *plugins) Final(ctx context.Context, db *client.DB) error {
 		}
 	}
 	w.compared = len(stored)
-	return nil
+	return w.checkTotal(ctx, db)
 }
 
 // awaitTrigger also ends if the trigger never gets there, which the comparison then reports.
