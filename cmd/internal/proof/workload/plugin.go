@@ -84,7 +84,7 @@ func (w *plugins) Client(s Session) Step {
 			err = s.DB.Call(ctx, w.plugin()+".add", event, nil)
 		case n < 50:
 			err = s.DB.Collection(w.full("counts")).Call(ctx, event, w.plugin()+".add", event, nil)
-		case n < 75:
+		case n < 60:
 			return w.increment(ctx, s)
 		default:
 			_, err = s.DB.Collection(w.full("")).Insert(ctx, event, client.D{"event": event})
@@ -98,14 +98,20 @@ func (w *plugins) Client(s Session) Step {
 	}
 }
 
-// increment uses both kinds of writes, because the single ones of a document wait for each other.
+// increment sends a single write while a transaction commits. Two single writes would wait for each other.
 func (w *plugins) increment(ctx context.Context, s Session) history.Outcome {
-	var err error
-	if s.Rng.IntN(2) == 0 {
-		_, err = s.DB.Collection(w.full("total")).Update(ctx, "total", client.Inc("n", 1))
-	} else {
-		err = s.DB.Transact(ctx, func(tx *client.Tx) error { return tx.Collection(w.full("total")).Update("total", client.Inc("n", 1)) })
-	}
+	var transaction sync.WaitGroup
+	defer transaction.Wait()
+	transaction.Go(func() {
+		w.count(s.DB.Transact(ctx, func(tx *client.Tx) error { return tx.Collection(w.full("total")).Update("total", client.Inc("n", 1)) }))
+	})
+	router.Pause(ctx, time.Duration(s.Rng.Int64N(int64(5*time.Millisecond))))
+	_, err := s.DB.Collection(w.full("total")).Update(ctx, "total", client.Inc("n", 1))
+	return w.count(err)
+}
+
+// count records the outcome of an increment.
+func (w *plugins) count(err error) history.Outcome {
 	if err == nil {
 		w.added.Add(1)
 		return history.Done
