@@ -47,9 +47,9 @@ var accumulations = map[string]*accumulation{}
 
 func init() {
 	for _, op := range []accumulation{
-		{name: "$sum", begin: func(*Accumulator, int) tally { return &sumTally{total: newTotal()} }, small: true},
-		{name: "$avg", begin: func(*Accumulator, int) tally { return &sumTally{total: newTotal(), mean: true} }, small: true},
-		{name: "$count", parse: parseCount, begin: func(*Accumulator, int) tally { return &sumTally{total: newTotal()} }, small: true},
+		{name: "$sum", begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true},
+		{name: "$avg", begin: func(*Accumulator, int) tally { return &sumTally{mean: true} }, small: true},
+		{name: "$count", parse: parseCount, begin: func(*Accumulator, int) tally { return &sumTally{} }, small: true},
 		{name: "$min", begin: func(*Accumulator, int) tally { return &extremeTally{sign: -1} }, small: true},
 		{name: "$max", begin: func(*Accumulator, int) tally { return &extremeTally{sign: 1} }, small: true},
 		{name: "$first", begin: func(*Accumulator, int) tally { return &endTally{} }, small: true},

@@ -119,6 +119,9 @@ var dateLayouts = []string{
 // ordinal is a day such as 4th.
 var ordinal = regexp.MustCompile(`(\d)(?:st|nd|rd|th)\b`)
 
+// weekDate is an ISO 8601 week date such as 2020-W53-4.
+var weekDate = regexp.MustCompile(`^(\d{4})-?W(0[1-9]|[1-4]\d|5[0-3])(?:-?([0-7]))?$`)
+
 var clockLayouts = []string{"", "15:04:05", "15:04", "150405", "1504", "3:04pm", "3:04 pm", "3:04:05pm", "3:04:05 pm", "3pm", "3 pm"}
 
 // readDate reads a date, a time behind it if there is one, and a time zone.
@@ -157,6 +160,10 @@ func readDate(text string, loc *time.Location) (t time.Time, hasZone bool, err e
 		date, hasZone, loc = date[:last], true, time.UTC
 	}
 	date, clock = ordinal.ReplaceAllString(date, "$1"), strings.ToLower(clock)
+	if m := weekDate.FindStringSubmatch(date); m != nil {
+		day, _, _ := scanDate(m[1]+m[2]+cmp.Or(m[3], "1"), "%G%V%u", time.UTC)
+		date = day.Format(time.DateOnly)
+	}
 	for _, layout := range dateLayouts {
 		if _, err := time.Parse(layout, date); err != nil {
 			continue

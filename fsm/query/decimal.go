@@ -72,7 +72,7 @@ func fromAPD(d *apd.Decimal) doc.Decimal {
 func decimalInt(v doc.Raw) (int64, bool) {
 	d, _ := v.Decimal()
 	x := toAPD(d)
-	if x.Form != apd.Finite || x.NumDigits()+int64(x.Exponent) > 19 {
+	if x.Form != apd.Finite || x.NumDigits()+int64(x.Exponent) > 19 && !x.IsZero() {
 		return 0, false
 	}
 	if x.IsZero() {

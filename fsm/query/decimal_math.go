@@ -28,6 +28,21 @@ func log10(x float64) float64 {
 	return power
 }
 
+// intPower is the double nearest to a power. math.Pow rounds after each multiplication.
+func intPower(base, exponent int64) float64 {
+	f := math.Pow(float64(base), float64(exponent))
+	if f == 0 || math.IsInf(f, 0) { // this bounds the size of n
+		return f
+	}
+	n, _ := big.NewFloat(float64(base)).Int(nil)
+	exact := new(big.Rat).SetInt(n.Exp(n, new(big.Int).SetUint64(magnitude(exponent)), nil))
+	if exponent < 0 {
+		exact.Inv(exact)
+	}
+	f, _ = exact.Float64()
+	return f
+}
+
 // wide has room for digits that are rounded away at the end.
 var wide = apd.Context{Precision: 45, MaxExponent: apd.MaxExponent, MinExponent: apd.MinExponent, Rounding: apd.RoundHalfEven}
 
@@ -158,8 +173,9 @@ func decimalSigmoid(z, x *apd.Decimal) error {
 // quotient has the exponent that IEEE 754 prefers, where it is exact.
 func quotient(a, b *apd.Decimal) *apd.Decimal {
 	d := new(apd.Decimal)
-	_, _ = decimals.Quo(d, a, b)
-	shorten(d, a.Exponent-b.Exponent)
+	if result, _ := decimals.Quo(d, a, b); !result.Inexact() && b.Form == apd.Finite {
+		shorten(d, a.Exponent-b.Exponent)
+	}
 	return d
 }
 

@@ -2,7 +2,6 @@ package query
 
 import (
 	"cmp"
-	"slices"
 	"strconv"
 	"time"
 
@@ -184,11 +183,10 @@ func (e *evaluator) call(x *expr) (doc.Raw, error) {
 		if arg != nil {
 			var err error
 			if v, err = e.run(arg); err != nil {
-				if e.err == nil && i > 0 && nullish(e.args[first]) && x.op != nil && slices.Contains(decidedByNull, x.op.name) {
-					e.args = e.args[:first]
-					return null, nil
+				if e.err != nil || !x.decidedByNull(e.args[first:first+i]) {
+					return nil, err
 				}
-				return nil, err
+				v, e.args = null, e.args[:first+i]
 			}
 		}
 		e.args = append(e.args, v)
@@ -225,11 +223,26 @@ func (e *evaluator) call(x *expr) (doc.Raw, error) {
 	return v, err
 }
 
-// decidedByNull are the operators whose other arguments MongoDB does not evaluate if the first one is null, so
-// that they cannot fail.
-var decidedByNull = []string{
-	"$add", "$multiply", "$bitAnd", "$bitOr", "$bitXor", "$concat", "$concatArrays", "$setUnion", "$setIntersection",
-	"$indexOfArray", "$indexOfBytes", "$indexOfCP", "$dateAdd", "$dateSubtract", "$dateDiff", "$dateTrunc",
+// decidedByNull reports whether MongoDB stops at a null among the first arguments of a call. It does not evaluate
+// the next argument then, so that one cannot fail.
+func (x *expr) decidedByNull(first []doc.Raw) bool {
+	if x.op == nil || len(first) == 0 {
+		return false
+	}
+	switch x.op.name {
+	case "$indexOfArray", "$indexOfBytes", "$indexOfCP", "$round", "$trunc", "$trim", "$ltrim", "$rtrim", "$dateTrunc":
+		return nullish(first[0])
+	case "$slice":
+		return len(first) == 2 && anyNullish(first)
+	case "$add", "$multiply", "$bitAnd", "$bitOr", "$bitXor", "$concat", "$concatArrays", "$setUnion", "$setIntersection",
+		"$setField", "$dateAdd", "$dateSubtract", "$dateDiff", "$dateFromParts":
+		for i, v := range first {
+			if x.args[i] != nil && nullish(v) {
+				return true
+			}
+		}
+	}
+	return dateParts[x.op.name] != nil && nullish(first[0])
 }
 
 // checkString refuses a string that no document can hold.

@@ -38,6 +38,7 @@ const (
 // expr is a part of an expression.
 type expr struct {
 	shape shape
+	late  bool // a constant that MongoDB computes only when a document needs it
 	value doc.Raw
 	path  path
 	slot  int
@@ -331,6 +332,10 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 	if op.varies && p.Deterministic {
 		return nil, at.notLive(name + " does not follow from the document, so its value cannot be kept up to date")
 	}
+	if slices.Contains(lateWithArguments, name) {
+		p.late++
+		defer func() { p.late-- }()
+	}
 	var x *expr
 	var err error
 	if op.parse != nil {
@@ -342,7 +347,7 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 		return x, err
 	}
 	x.op, x.at = op, at
-	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor"}, name) { // MongoDB evaluates their constants last
+	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor", "$min", "$max"}, name) { // MongoDB evaluates their constants last
 		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
 	}
 	if op.varies {
@@ -465,14 +470,24 @@ func (p *parser) fold(x *expr) (*expr, error) {
 	e.limit = max(p.allowance.constants, smallValue/4)
 	v, err := e.run(x)
 	p.allowance.constants -= min(e.used, e.limit)
-	if err == errNotConstant || err != nil && p.late > 0 {
+	late := x.op != nil && slices.Contains(lateOperators, x.op.name) || slices.ContainsFunc(x.args, func(arg *expr) bool { return arg != nil && arg.late })
+	if err == errNotConstant || err != nil && (late || p.late > 0) {
 		return x, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return constant(v), nil
+	return &expr{shape: shapeValue, value: v, late: late}, nil
 }
+
+// MongoDB does not compute lateOperators in advance, so they cannot fail in an unused branch. For some, that also
+// holds for their arguments.
+var (
+	lateWithArguments = []string{"$firstN", "$lastN", "$minN", "$maxN", "$getField", "$setField", "$unsetField"}
+	lateOperators     = append([]string{
+		"$map", "$filter", "$reduce", "$zip", "$sortArray", "$regexMatch", "$regexFind", "$regexFindAll", "$replaceOne", "$replaceAll",
+	}, lateWithArguments...)
+)
 
 func plural(n int, what string) string {
 	if n == 1 {

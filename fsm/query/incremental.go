@@ -201,7 +201,7 @@ func (s *GroupState) Result() doc.Raw {
 // totalOf adds subtotals exactly, and rounds once for each type.
 func totalOf(subtotals map[scale]*subtotal) total {
 	const exactBits = 2300 // the range of doubles, and 2^64 of them
-	t := newTotal()
+	var t total
 	ints, floats := new(big.Int), new(big.Float).SetPrec(exactBits)
 	var nonFinite []number
 	count := 0

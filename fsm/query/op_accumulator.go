@@ -44,13 +44,8 @@ func spread(args []doc.Raw) iter.Seq[doc.Raw] {
 	}
 }
 
-// newTotal is a sum that counts doubles among decimals with all their digits.
-func newTotal() total {
-	return total{exact: true, decimals: 1}
-}
-
 func opSum(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
-	t := newTotal()
+	var t total
 	for v := range spread(args) {
 		if n, ok := numberOf(v); ok {
 			t.add(n)
@@ -60,7 +55,7 @@ func opSum(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
 }
 
 func opAvg(e *evaluator, _ *expr, args []doc.Raw) (doc.Raw, error) {
-	t := newTotal()
+	var t total
 	for v := range spread(args) {
 		if n, ok := numberOf(v); ok {
 			if n.width == widthLong { // counts with the digits of a double

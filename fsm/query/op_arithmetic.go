@@ -37,16 +37,14 @@ func init() {
 	})
 }
 
-// total adds numbers of any types.
+// total adds numbers of any types. A double among decimals counts with all its digits.
 type total struct {
 	widest   width
 	count    int // of all numbers
 	ints     int64
 	overflow bool // some of the ints are in floats
 	floats   sum
-	decimals int // how many there were
 	decimal  apd.Decimal
-	exact    bool // a double among decimals counts with all its digits
 }
 
 func (t *total) add(n number) {
@@ -56,10 +54,6 @@ func (t *total) add(n number) {
 	case widthFloat:
 		t.floats.add(n.f)
 	case widthDecimal:
-		if t.decimals++; t.decimals == 1 {
-			t.decimal.Set(n.d) // with its exponent
-			return
-		}
 		_, _ = decimals.Add(&t.decimal, &t.decimal, n.d)
 	default:
 		next := t.ints + n.i
@@ -78,12 +72,9 @@ func (t *total) number() number {
 	case t.widest == widthDecimal:
 		d := new(apd.Decimal).Set(&t.decimal)
 		if t.floats.high != 0 || t.floats.low != 0 {
-			f := floatDecimal(t.floats.value(), 15)
-			if t.exact {
-				f = floatDecimal(t.floats.high, 34)
-				_, _ = decimals.Add(f, f, floatDecimal(t.floats.low, 34))
-				shorten(f, 0)
-			}
+			f := floatDecimal(t.floats.high, 34)
+			_, _ = decimals.Add(f, f, floatDecimal(t.floats.low, 34))
+			shorten(f, 0)
 			_, _ = decimals.Add(d, d, f)
 		}
 		if t.ints != 0 {
@@ -106,7 +97,7 @@ func (t *total) number() number {
 // whole is a sum of ints that left the 64 bits on the way and has come back. So the sum is the same
 // whatever the order of the ints is. false: there were other numbers, or it does not fit.
 func (t *total) whole() (int64, bool) {
-	if t.widest == widthFloat || !t.exact || math.IsInf(t.floats.high, 0) {
+	if t.widest == widthFloat || math.IsInf(t.floats.high, 0) {
 		return 0, false
 	}
 	high, _ := new(big.Float).SetFloat64(t.floats.high).Int(nil)
@@ -115,8 +106,23 @@ func (t *total) whole() (int64, bool) {
 	return high.Int64(), high.IsInt64()
 }
 
+// plus adds two numbers in the wider of their types. Ints that overflow 64 bits become a double.
+func plus(a, b number) number {
+	widest := max(a.width, b.width)
+	if widest == widthDecimal {
+		d := new(apd.Decimal)
+		_, _ = decimals.Add(d, a.decimal(), b.decimal())
+		return number{width: widthDecimal, d: d}
+	}
+	if i := a.i + b.i; widest < widthFloat && (i > a.i) == (b.i > 0) {
+		return number{width: widest, i: i}
+	}
+	return number{width: widthFloat, f: a.float() + b.float()}
+}
+
+// opAdd rounds after each argument, unlike $sum.
 func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	var t total
+	var t number
 	var date doc.Raw
 	for _, v := range args {
 		n, ok := numberOf(v)
@@ -126,12 +132,11 @@ func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		case v.Kind() == doc.KindTime && date != nil:
 			return nil, x.at.failed(16612, "$add takes one timestamp at most")
 		case v.Kind() == doc.KindTime:
-			by, ok := nearest(t.number())
+			by, ok := nearest(t)
 			if !ok {
 				return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
 			}
-			date, t = v, total{}
-			t.add(number{width: widthLong, i: by})
+			date, t = v, number{width: widthLong, i: by}
 		case !ok:
 			return nil, x.at.failed(codeTypeMismatch, "$add takes numbers and one timestamp, not %s", v.Kind().Phrase())
 		default:
@@ -141,13 +146,13 @@ func opAdd(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 				}
 				n.width = widthLong
 			}
-			t.add(n)
+			t = plus(t, n)
 		}
 	}
 	if date == nil {
-		return e.number(t.number()), nil
+		return e.number(t), nil
 	}
-	by, ok := nearest(t.number())
+	by, ok := nearest(t)
 	if !ok {
 		return nil, x.at.failed(codeOverflow, "the timestamp would be out of range")
 	}
@@ -350,7 +355,7 @@ func opPow(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		return e.float(math.Pow(a.float(), b.float())), nil
 	default:
 		if b.i < 0 && a.i != 1 && a.i != -1 {
-			return e.float(math.Pow(float64(a.i), float64(b.i))), nil
+			return e.float(intPower(a.i, b.i)), nil
 		}
 		if a.i == 1 || a.i == -1 || a.i == 0 {
 			n := a.i
@@ -364,7 +369,7 @@ func opPow(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 			n.Exp(big.NewInt(a.i), big.NewInt(b.i), nil)
 		}
 		if b.i >= 64 || !n.IsInt64() {
-			return e.float(math.Pow(float64(a.i), float64(b.i))), nil
+			return e.float(intPower(a.i, b.i)), nil
 		}
 		return e.whole(n.Int64(), widest), nil
 	}
@@ -516,8 +521,10 @@ func opRound(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		if err := roundedAt(z, n.d, int32(-places), how); err != nil {
 			return nil, x.at.failed(codeOverflow, "%v", err)
 		}
-		if zeros := int64(z.Exponent) + places; z.Form == apd.Finite && zeros > 0 && z.NumDigits()+zeros <= 34 {
-			_, _ = decimals.Quantize(z, z, int32(-places))
+		if z.IsZero() {
+			z.Exponent = int32(-places)
+		} else if zeros := min(int64(z.Exponent)+places, 34-z.NumDigits()); z.Form == apd.Finite && zeros > 0 {
+			_, _ = decimals.Quantize(z, z, z.Exponent-int32(zeros))
 		}
 		return e.number(number{width: widthDecimal, d: z}), nil
 	case widthFloat:

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -23,20 +24,22 @@ func init() {
 		{name: "$tsSecond", min: 1, max: 1, run: opMongoTime},
 		{name: "$tsIncrement", min: 1, max: 1, run: opMongoTime},
 	}
-	for name, part := range map[string]func(time.Time) int{
-		"$year": time.Time.Year, "$dayOfMonth": time.Time.Day, "$hour": time.Time.Hour, "$minute": time.Time.Minute, "$second": time.Time.Second,
-		"$dayOfYear":    time.Time.YearDay,
-		"$month":        func(t time.Time) int { return int(t.Month()) },
-		"$millisecond":  func(t time.Time) int { return t.Nanosecond() / 1e6 },
-		"$dayOfWeek":    func(t time.Time) int { return int(t.Weekday()) + 1 },
-		"$isoDayOfWeek": isoWeekday,
-		"$week":         weekOfYear,
-		"$isoWeek":      func(t time.Time) int { _, week := t.ISOWeek(); return week },
-		"$isoWeekYear":  func(t time.Time) int { year, _ := t.ISOWeek(); return year },
-	} {
+	for name, part := range dateParts {
 		group = append(group, datePart(name, part))
 	}
 	register(group)
+}
+
+var dateParts = map[string]func(time.Time) int{
+	"$year": time.Time.Year, "$dayOfMonth": time.Time.Day, "$hour": time.Time.Hour, "$minute": time.Time.Minute, "$second": time.Time.Second,
+	"$dayOfYear":    time.Time.YearDay,
+	"$month":        func(t time.Time) int { return int(t.Month()) },
+	"$millisecond":  func(t time.Time) int { return t.Nanosecond() / 1e6 },
+	"$dayOfWeek":    func(t time.Time) int { return int(t.Weekday()) + 1 },
+	"$isoDayOfWeek": isoWeekday,
+	"$week":         weekOfYear,
+	"$isoWeek":      func(t time.Time) int { _, week := t.ISOWeek(); return week },
+	"$isoWeekYear":  func(t time.Time) int { year, _ := t.ISOWeek(); return year },
 }
 
 func isoWeekday(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }
@@ -326,32 +329,35 @@ func opDateToParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	return e.object(names, values), nil
 }
 
+// dateFields are in the order in which MongoDB evaluates them, because the first null or error decides.
+var dateFields = []parameter{
+	{"hour", 0}, {"minute", 0}, {"second", 0}, {"millisecond", 0},
+	{"year", 0}, {"month", 0}, {"day", 0}, {"isoWeekYear", 0}, {"isoWeek", 0}, {"isoDayOfWeek", 0}, {"timezone", 0},
+}
+
+// Positions in dateFields.
+const atMillisecond, atYear, atISOYear, atTimezone = 3, 4, 7, 10
+
 func parseDateFromParts(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
-	x, err := p.named(at, v, depth, parameters{notMap: 40519, unknown: 40518, list: []parameter{
-		{"year", 0}, {"month", 0}, {"day", 0}, {"isoWeekYear", 0}, {"isoWeek", 0}, {"isoDayOfWeek", 0},
-		{"hour", 0}, {"minute", 0}, {"second", 0}, {"millisecond", 0}, {"timezone", 0},
-	}})
+	x, err := p.named(at, v, depth, parameters{notMap: 40519, unknown: 40518, list: dateFields})
 	if err != nil {
 		return nil, err
 	}
-	calendar := x.args[0] != nil || x.args[1] != nil || x.args[2] != nil
-	iso := x.args[3] != nil || x.args[4] != nil || x.args[5] != nil
+	calendar, iso := x.args[atYear:atISOYear], x.args[atISOYear:atTimezone]
 	switch {
-	case x.args[0] == nil && x.args[3] == nil:
+	case calendar[0] == nil && iso[0] == nil:
 		return nil, at.bad(40516, "$dateFromParts needs year or isoWeekYear")
-	case x.args[0] != nil && iso:
+	case calendar[0] != nil && cmp.Or(iso...) != nil:
 		return nil, at.bad(40489, "year cannot stand beside parts of ISO weeks")
-	case x.args[3] != nil && calendar:
+	case iso[0] != nil && cmp.Or(calendar...) != nil:
 		return nil, at.bad(40525, "isoWeekYear cannot stand beside month or day")
 	}
 	return x, nil
 }
 
 func opDateFromParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	n := [10]int{0, 1, 1, 0, 1, 1}
-	names := []string{"year", "month", "day", "isoWeekYear", "isoWeek", "isoDayOfWeek", "hour", "minute", "second", "millisecond"}
-	empty := false
-	for _, i := range []int{6, 7, 8, 9, 0, 1, 2, 3, 4, 5} { // in MongoDB's order, for the first null or error decides
+	n := [atTimezone]int{atYear: 0, 1, 1, atISOYear: 0, 1, 1}
+	for i, field := range dateFields[:atTimezone] {
 		if x.args[i] == nil {
 			continue
 		}
@@ -360,33 +366,30 @@ func opDateFromParts(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 		}
 		v, ok := wholeNumber(args[i])
 		if !ok {
-			return nil, x.at.failed(40515, "%s must be a whole number, not %s", names[i], show(args[i]))
+			return nil, x.at.failed(40515, "%s must be a whole number, not %s", field.name, show(args[i]))
 		}
-		if (i == 0 || i == 3) && (v < 1 || v > 9999) {
-			return nil, x.at.failed(40523, "%s must be from 1 to 9999, not %d", names[i], v)
+		if (i == atYear || i == atISOYear) && (v < 1 || v > 9999) {
+			return nil, x.at.failed(40523, "%s must be from 1 to 9999, not %d", field.name, v)
 		}
-		if most := int64(32767); (i < 9) && (v < -most-1 || v > most) {
-			return nil, x.at.failed(31034, "%s must be from %d to %d, not %d", names[i], -most-1, most, v)
+		if most := int64(32767); i != atMillisecond && (v < -most-1 || v > most) {
+			return nil, x.at.failed(31034, "%s must be from %d to %d, not %d", field.name, -most-1, most, v)
 		}
 		n[i] = int(v)
 	}
-	if x.args[10] != nil && nullish(args[10]) {
-		empty = true
-	}
-	if empty {
+	if x.args[atTimezone] != nil && nullish(args[atTimezone]) {
 		return null, nil
 	}
-	loc, err := zone(x, args[10])
+	loc, err := zone(x, args[atTimezone])
 	if err != nil {
 		return nil, err
 	}
 	var t time.Time
-	if x.args[3] != nil {
-		t = isoDate(n[3], n[4], n[5], n[6], n[7], n[8], 0, loc)
+	if x.args[atISOYear] != nil {
+		t = isoDate(n[atISOYear], n[atISOYear+1], n[atISOYear+2], n[0], n[1], n[2], 0, loc)
 	} else {
-		t = time.Date(n[0], time.Month(n[1]), n[2], n[6], n[7], n[8], 0, loc)
+		t = time.Date(n[atYear], time.Month(n[atYear+1]), n[atYear+2], n[0], n[1], n[2], 0, loc)
 	}
-	return e.millis(x, t.UnixMilli(), int64(n[9]))
+	return e.millis(x, t.UnixMilli(), int64(n[atMillisecond]))
 }
 
 // units of time, as operators name them.

@@ -136,6 +136,7 @@ func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 	if err != nil {
 		return nil, err
 	}
+	slices.Reverse(x.args[1:]) // the input is evaluated before the value
 	switch name := x.args[0]; {
 	case name.shape != shapeValue:
 		return nil, at.field("field").bad(4161106, "the name of a field is the same for all documents")
@@ -150,7 +151,7 @@ func parseSetField(p *parser, at *place, v doc.Raw, depth int) (*expr, error) {
 }
 
 func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
-	input := args[len(args)-1]
+	input := args[1]
 	switch {
 	case nullish(input):
 		return null, nil
@@ -167,7 +168,7 @@ func opSetField(e *evaluator, x *expr, args []doc.Raw) (doc.Raw, error) {
 	name, _ := args[0].Text()
 	var value doc.Raw // missing: the field is taken away
 	if len(args) == 3 {
-		value = args[1]
+		value = args[2]
 	}
 	out.set(name, value)
 	return out.make(e), nil
