@@ -60,6 +60,7 @@ func TestFoundByDifferential(t *testing.T) {
 		{`{"$pow":[366,20]}`, `1.860465872280481e+51`},
 		{`{"$type":{"$min":[1000.0,{"$toLong":"$t"}]}}`, `"long"`},
 		{`{"$setField":{"field":"p","input":"$none","value":{"$divide":[1,0]}}}`, `null`},
+		{`{"$toString":{"$sum":[[3.75,{"$numberDecimal":"-3.5"},1e-7,4]]}}`, `"4.250000099999999999999995474811183"`},
 	} {
 		var got doc.Raw
 		x, err := ParseExpression(parse(tc[0]), Options{})

@@ -71,14 +71,15 @@ func (t *total) number() number {
 	switch {
 	case t.widest == widthDecimal:
 		d := new(apd.Decimal).Set(&t.decimal)
-		if t.floats.high != 0 || t.floats.low != 0 {
-			f := floatDecimal(t.floats.high, 34)
-			_, _ = decimals.Add(f, f, floatDecimal(t.floats.low, 34))
+		all := t.floats
+		addInt(&all, t.ints)
+		floats := sum{high: all.high}
+		floats.add(all.low) // so that high is the nearest double
+		if floats.high != 0 || floats.low != 0 {
+			f := floatDecimal(floats.high, 34)
+			_, _ = decimals.Add(f, f, floatDecimal(floats.low, 34))
 			shorten(f, 0)
 			_, _ = decimals.Add(d, d, f)
-		}
-		if t.ints != 0 {
-			_, _ = decimals.Add(d, d, apd.New(t.ints, 0))
 		}
 		return number{width: widthDecimal, d: d}
 	case t.widest == widthFloat || t.overflow:
