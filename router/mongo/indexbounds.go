@@ -26,8 +26,8 @@ type keyedFind struct {
 	directions []int
 	index      *keys.Index // nil: that of _id
 	order      *collation.Order
-	min, max   []doc.Raw
-	inOrder    bool // documents come in the order of their least keys
+	min, max   []doc.Raw // both or neither
+	inOrder    bool      // documents come in the order of their least keys
 	returnKey  bool
 	conditions map[string]*query.Filter // by path; they choose among the keys of a document
 	filter     *query.Filter
@@ -94,7 +94,10 @@ func (c *call) keyedIndex(have []doc.Raw) (best doc.Raw, err error) {
 			if !ordered {
 				return nil, refuse(51174, "min, max and returnKey need an index with ascending or descending fields, unlike %s", indexName(x))
 			}
-			return x, nil
+			if best != nil {
+				return nil, refuse(codeIndexNotFound, "The hint matches the indexes %s and %s (use the name of one)", indexName(best), indexName(x))
+			}
+			best = x
 		}
 		n := 0
 		for it := indexKey(x).Iter(); it.Next() && (named(c.get("filter"), string(it.Key())) || named(c.get("sort"), string(it.Key()))); {
@@ -104,7 +107,7 @@ func (c *call) keyedIndex(have []doc.Raw) (best doc.Raw, err error) {
 			best, most = x, n
 		}
 	}
-	if c.hasBounds() {
+	if c.hasBounds() && (!hinted || best == nil) {
 		return nil, refuse(291, "When using min()/max() a hint of which index to use must be provided")
 	}
 	return best, nil
@@ -137,17 +140,37 @@ func (k *keyedFind) readBounds(lower, upper doc.Raw, sameOrder bool) error {
 	var lowerPaths, upperPaths []string
 	lowerPaths, k.min = read(lower)
 	upperPaths, k.max = read(upper)
-	switch both := k.min != nil && k.max != nil; {
-	case both && !slices.Equal(lowerPaths, upperPaths):
+	switch {
+	case k.min == nil && k.max == nil:
+		return nil
+	case k.min != nil && k.max != nil && !slices.Equal(lowerPaths, upperPaths):
 		return refuse(51176, "min and max must have the same field names")
 	case k.min != nil && !slices.Equal(lowerPaths, k.paths), k.max != nil && !slices.Equal(upperPaths, k.paths):
 		return refuse(51174, "The index chosen is not compatible with min/max: they must have its fields")
 	case !sameOrder && slices.ContainsFunc(slices.Concat(k.min, k.max), collation.HasText):
 		return refuse(51174, "The index chosen is not compatible with min/max: it must have the collation of the query")
-	case both && k.compare(k.min, k.max) >= 0:
+	}
+	if k.min == nil {
+		k.min = k.extreme(-1)
+	} else if k.max == nil {
+		k.max = k.extreme(1) // exclusive too, as in MongoDB
+	}
+	if k.compare(k.min, k.max) >= 0 {
 		return refuse(51175, "The value provided for min() does not come before the value provided for max() in the hinted index")
 	}
 	return nil
+}
+
+// extreme returns the last possible key of the index, or with -1 the first.
+func (k *keyedFind) extreme(end int) (key []doc.Raw) {
+	for _, direction := range k.directions {
+		if direction == end {
+			key = append(key, doc.AppendMaxKey(nil))
+		} else {
+			key = append(key, doc.AppendMinKey(nil))
+		}
+	}
+	return key
 }
 
 // typeOrder has the $type names in the order of values, from the first one that narrowing supports.
@@ -156,16 +179,11 @@ var typeOrder = []string{"number", "string", "object", "array", "binData", "obje
 // narrowing returns a filter that all documents within the bounds match and an index can serve, or nil. Unlike a
 // bound, a comparison matches only values of its own type.
 func (k *keyedFind) narrowing() any {
-	var low, high doc.Raw
-	if k.min != nil {
-		low = k.min[0]
-	}
-	if k.max != nil {
-		high = k.max[0]
-	}
-	if len(k.paths) == 0 || strings.ContainsAny(k.paths[0][strings.IndexByte(k.paths[0]+".", '.'):], "0123456789") {
+	if k.min == nil || strings.ContainsAny(k.paths[0][strings.IndexByte(k.paths[0]+".", '.'):], "0123456789") {
 		return nil
-	} else if k.directions[0] < 0 {
+	}
+	low, high := k.min[0], k.max[0]
+	if k.directions[0] < 0 {
 		low, high = high, low
 	}
 	rank := func(v doc.Raw) int {
@@ -243,7 +261,7 @@ func (k *keyedFind) Next(ctx context.Context) (doc.Raw, error) {
 			return nil, err
 		}
 		all = slices.DeleteFunc(all, func(key []doc.Raw) bool {
-			return k.min != nil && k.compare(key, k.min) < 0 || k.max != nil && k.compare(key, k.max) >= 0
+			return k.min != nil && (k.compare(key, k.min) < 0 || k.compare(key, k.max) >= 0)
 		})
 		if len(all) == 0 {
 			continue

@@ -196,5 +196,11 @@ func TestMinMaxAndReturnKey(t *testing.T) {
 		`{"find":"m","hint":"all","min":{"a":2}}`, `"code":51174`,
 		`{"find":"m","hint":"a","min":{"a":3},"max":{"a":5}}`, `"code":51175`,
 		`{"find":"m","hint":"a","min":{"a":3},"max":{"b":5}}`, `"code":51176`,
+		`{"find":"m","hint":"a","min":{"a":{"$minKey":1}}}`, `"code":51175`,
+		`{"find":"m","hint":"a","max":{"a":{"$maxKey":1}}}`, `"code":51175`,
+		`{"insert":"m","documents":[{"_id":7,"a":{"$minKey":1}}]}`, `"n":1`,
+		`{"find":"m","hint":"a","min":{"a":0}`+ids, `[{"_id":3},{"_id":5}]`,
+		`{"createIndexes":"m","indexes":[{"key":{"a":-1},"name":"sparse","sparse":true}]}`, `"ok":1`,
+		`{"find":"m","hint":{"a":-1},"min":{"a":0}}`, `"code":27`,
 	)
 }
