@@ -160,6 +160,11 @@ func (st *Statement) byID() string {
 	if st.Multi || st.Fields.Len() > 0 {
 		return ""
 	}
+	return st.onlyID()
+}
+
+// onlyID returns the ID of the only document that the filter can match if it has no other condition, or "".
+func (st *Statement) onlyID() string {
 	if id, _ := doc.Field(st.Filter, doc.FieldID); st.Collation != nil && collation.HasText(id) {
 		return ""
 	}
@@ -195,7 +200,7 @@ func (b *batch) filterWrite(st *Statement) *session.FilterWrite {
 		Collection: st.Collection, Filter: st.Filter, Update: st.Update, Upsert: st.Upsert,
 		Collation: st.Collation, Let: st.Let, Foreign: true, Within: b.Within,
 	}}
-	if st.Sort.Len() > 0 {
+	if st.Sort.Len() > 0 && st.onlyID() == "" { // a needless sort could fail
 		w.Query.Sort = st.Sort
 	}
 	if st.Fields.Len() > 0 {

@@ -49,7 +49,7 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 		if v == nil || err != nil {
 			return err
 		}
-		if depth == 0 && len(q.Collation) == 0 {
+		if depth == 0 && collation.Omitted(q.Collation) {
 			q.Collation = v.Collation
 		}
 		if db, _ := catalog.Namespace(q.Collection); db != database || q.Pipeline != nil && q.Name == nil {

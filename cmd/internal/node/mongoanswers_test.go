@@ -31,6 +31,10 @@ func TestMongoViews(t *testing.T) {
 		{`{"create":"x","viewOn":"c","pipeline":[],"collation":{"locale":"en","strength":2}}`, `"ok":1.0`},
 		{`{"aggregate":"c","pipeline":[{"$unionWith":"x"}],"cursor":{}}`, `"code":167`},
 		{`{"aggregate":"c","pipeline":[{"$unionWith":"x"},{"$count":"n"}],"collation":{"locale":"en","strength":2},"cursor":{}}`, `"firstBatch":[{"n":6}]`},
+		{`{"count":"x","query":{"$expr":{"$eq":["a","A"]}},"collation":{}}`, `"n":3`},
+		// MongoDB rejects another collation than the view's, but programs for release 0.2.0 can depend on it.
+		{`{"count":"x","query":{"$expr":{"$eq":["a","A"]}},"collation":{"locale":"simple"}}`, `"n":0`},
+		{`{"count":"v","query":{"$expr":{"$eq":["a","A"]}},"collation":{"locale":"en","strength":2}}`, `"n":2`},
 
 		{`{"create":"one","viewOn":"c","pipeline":[{"$unionWith":"other"}]}`, `"ok":1.0`},
 		{`{"create":"other","viewOn":"c","pipeline":[{"$unionWith":"one"}]}`, `"ok":1.0`},
@@ -60,6 +64,16 @@ func mongoAnswers(t *testing.T, ask func(string) string, all []answer) {
 			t.Errorf("%s\n got  %s\n want %s", a.ask, got, a.want)
 		}
 	}
+}
+
+// TestMongoSortByID: a write by _id does not compute its sort key, which two arrays would make invalid.
+func TestMongoSortByID(t *testing.T) {
+	d := startDev(t, t.TempDir(), 1)
+	defer stopDev(t, d)
+	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
+		{`{"insert":"c","documents":[{"_id":1,"a":[1],"b":[2]}]}`, `{"n":1,`},
+		{`{"findAndModify":"c","query":{"_id":1},"sort":{"a":1,"b":1},"update":{"$set":{"z":1}},"fields":{"a":1}}`, `"value":{"_id":1,"a":[1]}`},
+	})
 }
 
 // TestMongoTaken: whatever finds that an _id is taken tells which one, in the fields that programs read.
