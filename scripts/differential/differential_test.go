@@ -7,12 +7,15 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 )
@@ -148,8 +151,11 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 		ignored, agree = compare(op, ours, r.theirs.run(unoptimized(op.command)))
 		ignored |= mongoPlan
 	}
-	if !agree && (ours.code != 0) != (theirs.code != 0) && slices.ContainsFunc(op.arguments, r.hidesError) {
+	if !agree && ours.code == 0 && theirs.failedInAdvance() && slices.ContainsFunc(op.arguments, r.hidesError) {
 		ignored, agree = unusedError, true
+	}
+	if !agree && ours.code == 0 && slices.ContainsFunc(op.arguments, r.splitsCharacter) {
+		ignored, agree = splitCharacter, true
 	}
 	if !agree && slices.ContainsFunc(op.arguments, r.isNegativeZero) {
 		ignored, agree = negativeZero, true
@@ -182,13 +188,23 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	return ignored | more, difference
 }
 
-// hidesError reports whether a part of an expression fails on both servers, or fails on one and is null on the other.
+// hidesError reports whether a part of an expression has an invalid constant, which idb also rejects when it
+// evaluates that part. A $dateTrunc of null does not evaluate its binSize.
 func (r *round) hidesError(command bson.D) bool {
+	const binSizeType, binSizeRange = 5439017, 5439018
 	ours, theirs := r.both(command)
-	if ours.code == 0 {
-		ours, theirs = theirs, ours
+	if len(ours.values) == 1 && (theirs.code == binSizeType || theirs.code == binSizeRange) {
+		return ours.values[0].Document().Lookup("set", "0").Type == bson.TypeNull
 	}
-	return ours.code != 0 && (theirs.code != 0 || len(theirs.values) == 1 && theirs.values[0].Document().Lookup("set", "0").Type == bson.TypeNull)
+	return ours.code != 0 && theirs.failedInAdvance()
+}
+
+// splitsCharacter reports whether a $replaceAll returns invalid UTF-8 in MongoDB.
+func (r *round) splitsCharacter(command bson.D) bool {
+	return strings.Contains(show(command), "set: [{$replaceAll:") && slices.ContainsFunc(r.theirs.run(command).values, func(v bson.RawValue) bool {
+		s, _ := v.Document().Lookup("set", "0").StringValueOK()
+		return !utf8.ValidString(s)
+	})
 }
 
 // isNegativeZero reports whether an argument is -0 in MongoDB, which a conversion to a string reveals.
@@ -199,6 +215,9 @@ func (r *round) isNegativeZero(command bson.D) bool {
 
 // unoptimized returns a command that MongoDB runs as a collection scan, and stage by stage.
 func unoptimized(command bson.D) bson.D {
+	if m := nestedPaths.FindStringSubmatch(show(command)); m != nil && m[1] == m[2] {
+		command = asPipeline(command)
+	}
 	if command[0].Key == "aggregate" {
 		stages := a()
 		for _, stage := range command[1].Value.(bson.A) {
@@ -210,6 +229,25 @@ func unoptimized(command bson.D) bson.D {
 		return command
 	}
 	return with(command, "hint", d("$natural", int32(1)))
+}
+
+// nestedPaths finds the top-level fields within which a find projects and sorts. MongoDB can apply the projection
+// first, although that changes the sort key if they are the same array.
+var nestedPaths = regexp.MustCompile(`^{find: .*projection: {(\w+)\.[^{]*sort: {(\w+)\.`)
+
+// asPipeline returns the aggregate command that is equivalent to a find.
+func asPipeline(find bson.D) bson.D {
+	options, stages := raw(find).Document(), a()
+	for _, e := range d("filter", "$match", "sort", "$sort", "skip", "$skip", "limit", "$limit", "projection", "$project") {
+		if v, err := options.LookupErr(e.Key); err == nil {
+			stages = append(stages, d(e.Value, v))
+		}
+	}
+	command := d("aggregate", find[0].Value, "pipeline", stages, "cursor", d())
+	if v, err := options.LookupErr("collation"); err == nil {
+		command = with(command, "collation", v)
+	}
+	return command
 }
 
 // describe shows two results without the values that they have in common.

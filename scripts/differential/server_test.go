@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -128,6 +129,11 @@ func (r result) matchedNone() bool {
 		n = summary.Lookup("n")
 	}
 	return n.AsInt64() == 0
+}
+
+// failedInAdvance reports whether MongoDB rejected a constant of a pipeline before it read a document.
+func (r result) failedInAdvance() bool {
+	return strings.HasPrefix(r.message, "Failed to optimize pipeline")
 }
 
 func (r result) err() error {

@@ -27,6 +27,7 @@ const (
 	errorCode
 	unchanged
 	unusedError
+	splitCharacter
 	twoArrays
 	partialWrite
 	mongoPlan
@@ -34,17 +35,18 @@ const (
 
 // tolerated has a sentence of the manual for each difference.
 var tolerated = map[leniency]string{
-	negativeZero: "There is no negative zero",
-	equalValues:  "Of values that compare equal",
-	setOrder:     "The order of groups, of the elements of a set",
-	lastDigits:   "can differ in the last digits",
-	fieldOrder:   "The position of a field that an upsert",
-	errorCode:    "and so do some error codes",
-	unchanged:    "An update that leaves a document unchanged is not counted as modified",
-	unusedError:  "If an argument of an expression is invalid or fails",
-	twoArrays:    "A compound index accepts a document with two different arrays",
-	partialWrite: "A multi-document update that fails",
-	mongoPlan:    "MongoDB's own result depends on the index",
+	negativeZero:   "There is no negative zero",
+	equalValues:    "Of values that compare equal",
+	setOrder:       "The order of groups, of the elements of a set",
+	lastDigits:     "can differ in the last digits",
+	fieldOrder:     "The position of a field that an upsert",
+	errorCode:      "and so do some error codes",
+	unchanged:      "An update that leaves a document unchanged is not counted as modified",
+	unusedError:    "MongoDB's optimizer rejects some invalid constants",
+	splitCharacter: "`$replaceAll` with an empty `find`",
+	twoArrays:      "A compound index accepts a document with two different arrays",
+	partialWrite:   "A multi-document update that fails",
+	mongoPlan:      "MongoDB's own result depends on the index",
 }
 
 func TestToleratedDifferencesAreDocumented(t *testing.T) {
@@ -84,8 +86,8 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 		return 0, true
 	}
 	if !equal(allowed) {
-		// MongoDB also counts a document as modified if an array was sorted already, an unset element was null, or
-		// arithmetic turns 0 into -0 or NaN into NaN.
+		// MongoDB also counts a document as modified if an array was sorted already, $slice drops what was pushed,
+		// an unset element was null, or arithmetic turns 0 into -0 or NaN into NaN.
 		if x, y := ours.values, theirs.values; op.command != nil && op.command[0].Key == "update" && len(x) == 2 && len(y) == 2 && x[0].Equal(y[0]) {
 			return unchanged, x[1].AsInt64() < y[1].AsInt64() && countedAnyway.MatchString(show(op.command))
 		}
@@ -99,7 +101,7 @@ func compare(op *operation, ours, theirs result) (ignored leniency, agree bool) 
 	return allowed, true
 }
 
-var countedAnyway = regexp.MustCompile(`\$(inc|mul|sort|unset):`)
+var countedAnyway = regexp.MustCompile(`\$(inc|mul|slice|sort|unset):`)
 
 func texts(values []bson.RawValue, l leniency) []string {
 	all := make([]string, len(values))
