@@ -14,7 +14,8 @@ for dir in $(grep -rlE '^func Fuzz[A-Z]' --include='*_test.go' . | xargs -n1 dir
     fi
     for target in $(grep -rhoE '^func Fuzz[A-Za-z0-9_]+' "$dir"/*_test.go | cut -d' ' -f2 | sort -u); do
         echo "== $dir $target"
-        go test -run '^$' -fuzz "^$target\$" -fuzztime "$time" "$dir"
+        # By default, minimizing one new input can take a whole minute.
+        go test -run '^$' -fuzz "^$target\$" -fuzztime "$time" -fuzzminimizetime 100x "$dir"
         found=$((found + 1))
     done
 done
