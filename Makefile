@@ -115,7 +115,7 @@ plugins: $(if $(IDB_TEST_BINARY),,build) ## build and test the example plugins, 
 .PHONY: plugincost
 plugincost: $(if $(IDB_TEST_BINARY),,build) ## what a function, a hook and a procedure cost, and what runaway plugins do to other clients
 	@$(MAKE) --no-print-directory -C client/plugin probes IDB=$(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb)
-	$(GO) test -count 1 -v ./cmd/internal/proof/chaos -run '^TestPluginCost$$' -idb $(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb) -plugin.round $(or $(ROUND),1s)
+	$(GO) test -count 1 -v ./cmd/internal/proof/chaos -run '^TestPluginCost$$' -idb $(or $(IDB_TEST_BINARY),$(CURDIR)/bin/idb) -plugin.round $(or $(ROUND),2s)
 
 .PHONY: policycost
 policycost: build ## the servers' CPU time for queries under an access policy, and with its filter written by hand

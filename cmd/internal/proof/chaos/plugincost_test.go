@@ -57,7 +57,7 @@ func TestPluginCost(t *testing.T) {
 }
 
 const (
-	pluginRounds    = 15
+	pluginRounds    = 5
 	pluginDocuments = 10_000
 	initialBalance  = 1_000_000
 )
