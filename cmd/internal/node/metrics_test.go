@@ -33,20 +33,16 @@ func TestLoadWithoutWaits(t *testing.T) {
 func TestMongoCountedOnce(t *testing.T) {
 	d := startStable(t)
 	defer stopDev(t, d)
-	answered := func() (total uint64) {
-		for _, n := range d.Nodes() {
-			total += n.metrics.answered.Load()
-		}
-		return total
-	}
-	before := answered()
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
 		{`{"insert":"c","documents":[{"_id":1}]}`, `{"n":1,`}, {`{"find":"c"}`, `[{"_id":1}]`}, {`{"find":"c","filter":{"_id":1}}`, `[{"_id":1}]`},
 	})
-	total, kinds := answered()-before, ""
+	total, kinds := uint64(0), ""
 	for _, n := range d.Nodes() {
+		total += n.metrics.answered.Load()
 		for _, k := range n.metrics.kinds() {
-			if k.Kind != api.KindNodeStatus.String() { // the start has asked for it
+			if k.Kind == api.KindNodeStatus.String() { // of the start, which may return before they are counted
+				total -= k.Requests
+			} else {
 				kinds += fmt.Sprintf("%s %d; ", k.Kind, k.Requests)
 			}
 		}
