@@ -90,6 +90,21 @@ type Group interface {
 
 	// AuditRecords reads this replica's audit log.
 	AuditRecords(from uint64, maxBytes int) (*fsm.AuditPage, error)
+
+	// ClockAgo returns the group's clock of at least age ago, in elapsed time, or 0.
+	ClockAgo(age time.Duration) hlc.Timestamp
+}
+
+// ClockAgo returns a timestamp that was current at least age ago, in elapsed time, or 0 if no local replica
+// knows one. Data that a guarantee needs for some time must expire by it: the clock may have jumped.
+func (r *Router) ClockAgo(age time.Duration) hlc.Timestamp {
+	var latest hlc.Timestamp // the clock of an idle group stands still
+	for _, id := range GroupIDs(r.Opts.Placement.View()) {
+		if g, ok := r.Opts.Groups.Group(id); ok {
+			latest = max(latest, g.ClockAgo(age))
+		}
+	}
+	return latest
 }
 
 // Transactions lists a replica's transactions and their waiters. It does not confirm leadership.

@@ -318,6 +318,16 @@ func (k *maintenance) raiseHorizons(ctx context.Context) {
 	}
 }
 
+// ClockAgo returns the group's clock of at least age ago, in elapsed time, or 0 if the group has not run so
+// long. Subtracting age from a timestamp does not give that, because the wall clocks may have jumped.
+func (g *Group) ClockAgo(age time.Duration) hlc.Timestamp {
+	if mutant.On(mutant.RecordsByWall) {
+		return g.host.cfg.Clock.Now().Add(-age)
+	}
+	past, _ := leader.Past(g.machine.Moments(), g.ran.elapsed(), age)
+	return past.Clock
+}
+
 // running is how long a group has run: what the last moment says, and
 // this process's own time since the replica has it. So nothing counts that this
 // process cannot have measured, and the sum can only be too small.

@@ -207,6 +207,7 @@ const (
 	TailUntold          Name = "tail-untold"           // readers are not told what the last entries have decided
 	ExpiredRuns         Name = "expired-runs"          // a request ID below the horizon is run
 	HorizonByWall       Name = "horizon-by-wall"       // what is old enough to be forgotten is told by timestamps, not by elapsed time
+	RecordsByWall       Name = "records-by-wall"       // the records of retryable writes and jobs expire by timestamps
 	HorizonAhead        Name = "horizon-ahead"         // request IDs are forgotten up to a time that nothing was written at
 	VersionUnchecked    Name = "version-unchecked"     // a write's condition on the version is ignored
 	EpochUnchecked      Name = "epoch-unchecked"       // a partition that is not owned is written
@@ -405,7 +406,7 @@ func Names() []Name {
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut, LiveIgnoresPreImage, LiveWindowUnbounded,
 		ConsumerSkipsTakeover,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
-		HorizonAhead, HorizonByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
+		HorizonAhead, HorizonByWall, RecordsByWall, VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain, HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,
 		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
 		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,

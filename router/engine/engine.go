@@ -89,7 +89,10 @@ type Engine struct {
 func New(o Options) *Engine {
 	r := router.New(o.Router)
 	e := &Engine{Router: r, Auth: auth.NewAuthorizer(r, o.Logins), scratchDir: o.ScratchDir, diskReserve: o.DiskReserve}
-	e.pipelineJobs = &pipeline.Jobs{Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, Budget: r.Memory.Operators, Dir: o.ScratchDir, EncryptFiles: o.EncryptScratch}
+	e.pipelineJobs = &pipeline.Jobs{
+		Own: e.NewSession(nil).Database(), Clock: r.Opts.Clock, ClockAgo: r.ClockAgo,
+		Budget: r.Memory.Operators, Dir: o.ScratchDir, EncryptFiles: o.EncryptScratch,
+	}
 	e.schemas = &schemaHook{r: r, validators: hook.NewCollectionCache(api.PolicySchema, parseValidator)}
 	e.Commits = commit.NewCommitter(r, slices.Concat(o.Hooks, withExpansion(e.policyHooks())))
 	e.Reads = exec.NewExecutor(r, e.Commits)

@@ -30,7 +30,7 @@ import (
 //	guard 131073             the latest statement: its operation number and its index
 //	txn   1                  the latest operation number
 //	done  [{i: 0, n: 1}]     the results of its statements
-//	at    date               of the write, by which old records are deleted
+//	at    date               of the write; the records of jobs do not have it
 
 const (
 	// SessionTimeout is how long a client may keep a session that it does not use.
@@ -168,12 +168,15 @@ func (r *Engine) ExpireRecords(ctx context.Context) {
 	}
 }
 
-// DeleteOldRecords deletes the session records that are older than RecordRetention.
+// DeleteOldRecords deletes the session records that are older than RecordRetention, in elapsed time.
 func (r *Engine) DeleteOldRecords(ctx context.Context) error {
 	if !r.hasCollection(api.SessionRecords) {
 		return nil
 	}
-	filter, err := doc.Form2.Marshal(map[string]any{"at": map[string]any{"$lt": r.Opts.Clock.Now().Time().Add(-RecordRetention)}})
+	filter, err := doc.Form2.Marshal(map[string]any{
+		"at":         map[string]any{"$exists": true},
+		"_updatedAt": map[string]any{"$lte": r.ClockAgo(RecordRetention).Time()},
+	})
 	if err == nil {
 		_, err = r.SessionOf(auth.Itself(ctx)).WriteWhere(ctx, &session.FilterWrite{Query: api.FindRequest{Collection: api.SessionRecords, Filter: filter}, Delete: true, Batched: true})
 	}

@@ -29,7 +29,7 @@ import (
 const (
 	// JobPrefix is how the IDs of jobs' records begin, in api.SessionRecords.
 	JobPrefix = "job/"
-	// jobsKept is how long a record is kept after its last write, at least.
+	// jobsKept is how long a record is kept after its last write, at least, in elapsed time.
 	jobsKept = 24 * time.Hour
 	// A node deletes up to cleanRecords old records when it begins a job, once in cleanSeconds.
 	cleanRecords = 10_000
@@ -121,6 +121,8 @@ type Jobs struct {
 	Dir    string
 
 	EncryptFiles bool // as in Env
+	// ClockAgo returns a timestamp that was current at least so long ago, in elapsed time.
+	ClockAgo func(time.Duration) hlc.Timestamp
 
 	cleaned atomic.Int64 // when old records of jobs were deleted last, in Unix seconds
 }
@@ -175,7 +177,7 @@ func (s *Jobs) prepare(ctx context.Context) error {
 	}
 	// No transaction: it would depend on the records that other jobs write meanwhile.
 	var deletes []api.WriteItem
-	old := object("used", object("$lt", doc.AppendTime(nil, now.Add(-jobsKept))))
+	old := object("_updatedAt", object("$lte", doc.AppendTime(nil, s.ClockAgo(jobsKept).Time())))
 	for d, err := range s.Own.Documents(ctx, api.FindRequest{Collection: api.SessionRecords, Filter: old, Prefix: JobPrefix, Limit: cleanRecords}) {
 		if err != nil {
 			return err

@@ -266,6 +266,8 @@ func (g FakeReplica) AuditRecords(from uint64, maxBytes int) (*fsm.AuditPage, er
 	return g.Core.Machine.AuditRecords(from, maxBytes)
 }
 
+func (g FakeReplica) ClockAgo(age time.Duration) hlc.Timestamp { return g.Core.clock.Now().Add(-age) }
+
 func (g FakeReplica) IndexProgress(c placement.CollectionID, id placement.IndexID) (fsm.IndexProgress, error) {
 	return g.Core.Machine.IndexProgress(c, id)
 }
