@@ -87,7 +87,7 @@ func (w *taxis) Client(s Session) Step {
 		default:
 			err = w.search(ctx, s.DB, s.Rng.IntN(stands*standSpacing), []int{3, 100}[s.Rng.IntN(2)])
 		}
-		if errors.Is(err, client.ErrTxConflict) { // its retries have run out of time
+		if errors.Is(err, client.ErrTxConflict) || errors.Is(err, client.ErrTxAborted) { // its retries have run out of time
 			return history.Refused
 		}
 		if err != nil {
