@@ -37,9 +37,6 @@ func (d *draft) replace(body []byte) error {
 	if problem != nil {
 		return *problem
 	}
-	if _, stated := attributes["active"]; !stated && d.attributes["active"] == false {
-		attributes["active"] = false // an omission does not reactivate a user
-	}
 	d.attributes = attributes
 	return d.editMembers("replace", path{}, attributes["members"])
 }
@@ -92,8 +89,6 @@ func (d *draft) edit(op, target string, value any) error {
 		return invalid(scimerrors.ScimTypeInvalidPath, "unknown or unsupported path %.200q", target)
 	case p.attribute == "members":
 		return d.editMembers(op, p, value)
-	case op != "remove" && value == nil && p.attribute == "active" && d.attributes["active"] == false:
-		return nil // as in a PUT, a missing value does not reactivate a user
 	case op != "remove" && value == nil:
 		return d.edit("remove", target, nil)
 	case op == "remove" && attribute.Required():

@@ -98,12 +98,14 @@ func (t *resourceType) attributesOf(x *api.DirectoryEntry) object {
 func (t *resourceType) store(attributes object, x *api.DirectoryEntry) {
 	x.Name, _ = attributes[t.nameAttribute].(string)
 	x.ExternalID, _ = attributes["externalId"].(string)
-	x.Status, x.Profile = 0, ""
-	switch attributes["active"] {
-	case true:
+	x.Profile = ""
+	switch active := attributes["active"]; {
+	case active == true:
 		x.Status = api.DirectoryActive
-	case false:
+	case active == false:
 		x.Status = api.DirectoryInactive
+	case x.Status != api.DirectoryInactive: // only an explicit true reactivates a user
+		x.Status = 0
 	}
 	for _, name := range []string{t.nameAttribute, "externalId", "active", "members"} {
 		delete(attributes, name)

@@ -94,6 +94,8 @@ func TestUsers(t *testing.T) {
 		{patch(ada, `{"op":"replace","path":"active","value":true},{"op":"replace","path":"activ","value":true}`), "=400", "invalidPath"},
 		{patch(ada, `{"op":"replace","path":"active","value":"perhaps"}`), "=400"},
 		{patch(ada, `{"op":"replace","value":{"active":null}},{"op":"add","path":"active"}`), "=200", `"active":false`},
+		{patch(ada, `{"op":"remove","path":"active"}`), "=200", `"active":false`},
+		{patch(ada, `{"op":"replace","path":"active","value":"False"},{"op":"add","path":"active"}`), `"active":false`},
 		{patch(ada, `{"op":"remove","path":"userName"}`), "=400", "mutability"},
 		{`PUT ` + ada + ` {` + userSchema + `,"userName":"lovelace"}`, "=200", `"active":false`, "!givenName"},
 		{filter(`userName eq "ada"`), `"totalResults":0`},
