@@ -19,7 +19,7 @@ func (f *field) restore(path string, stored, seen, next doc.Raw) (doc.Raw, *api.
 		return stored, nil
 	case f.masked:
 		// Any mask counts, because the real value may have changed since the user read it.
-		if text, _ := next.Text(); bytes.HasPrefix(text, []byte(stars)) {
+		if isMask(next) {
 			return stored, nil
 		}
 		return next, nil
@@ -83,22 +83,17 @@ func (f *field) restoreObject(path string, stored, seen, next doc.Raw) (doc.Raw,
 // restoreArray pairs elements by position. They have no identity, so one that moved would get the concealed
 // fields of another.
 func (f *field) restoreArray(path string, stored, seen, next doc.Raw) (doc.Raw, *api.Error) {
-	objects := map[string]bool{}
-	for it := seen.Iter(); it.Next(); {
-		if holdsObjects(it.Value()) {
-			objects[string(it.Value())] = true
-		}
-	}
-	moved := len(objects) > 0 && next.Len() < seen.Len()
 	out := doc.AppendArrayHead(nil, next.Len())
+	moved := movesObjects(seen, next)
 	for old, was, is := stored.Iter(), seen.Iter(), next.Iter(); !moved && is.Next(); {
 		value := is.Value()
 		if old.Next() && was.Next() {
-			moved = objects[string(value)] && !value.Equal(was.Value())
 			var e *api.Error
 			if value, e = f.restore(path, old.Value(), was.Value(), value); e != nil {
 				return nil, e
 			}
+		} else {
+			moved = f.holdsMask(value) // a new element has no stored value that a mask could stand for
 		}
 		out = append(out, value...)
 	}
@@ -106,6 +101,64 @@ func (f *field) restoreArray(path string, stored, seen, next doc.Raw) (doc.Raw, 
 		return nil, denied("protects fields in the elements of %s, so they cannot be removed or moved", path)
 	}
 	return out, nil
+}
+
+// movesObjects reports whether a write shortens an array of objects, or puts one of them at another position.
+// An appended copy is no move if its original stays.
+func movesObjects(seen, next doc.Raw) bool {
+	// Drivers preserve neither the order of fields nor the types of numbers.
+	keys := func(array doc.Raw) (all []string) {
+		for it := array.Iter(); it.Next(); {
+			var key []byte
+			if holdsObjects(it.Value()) {
+				key = doc.AppendKey(nil, doc.Sorted(it.Value()))
+			}
+			all = append(all, string(key))
+		}
+		return all
+	}
+	if next.Len() < seen.Len() {
+		return holdsObjects(seen)
+	}
+	if next.Equal(seen) {
+		return false
+	}
+	was, is := keys(seen), keys(next)
+	displaced := map[string]bool{} // for each object: whether one of its positions has another value now
+	for i, key := range was {
+		if key != "" {
+			displaced[key] = displaced[key] || is[i] != key
+		}
+	}
+	for i, key := range is {
+		left, known := displaced[key]
+		if i < len(was) && known && key != was[i] || i >= len(was) && left {
+			return true
+		}
+	}
+	return false
+}
+
+// holdsMask reports whether a value has a mask in a masked field.
+func (f *field) holdsMask(v doc.Raw) bool {
+	if f.masked {
+		return isMask(v)
+	}
+	for it := v.Iter(); it.Next(); {
+		inner := f
+		if v.Kind() != doc.KindArray {
+			inner = f.inside[string(it.Key())]
+		}
+		if inner != nil && inner.holdsMask(it.Value()) {
+			return true
+		}
+	}
+	return false
+}
+
+func isMask(v doc.Raw) bool {
+	text, _ := v.Text()
+	return bytes.HasPrefix(text, []byte(stars))
 }
 
 // holdsObjects reports whether a value is an object, or an array that contains one at any depth.

@@ -55,6 +55,25 @@ func denied(format string, args ...any) *api.Error {
 	return api.Refuse(api.CodeNotAllowed, "permission denied: the access policy "+format+" (see idb access why)", args...)
 }
 
+// CheckUpdate rejects a $push with $slice on an array whose elements have concealed fields. It can put a new
+// element in the place of a removed one, which Merge cannot tell from an edit. r may be nil.
+func (r *Rules) CheckUpdate(update doc.Raw) *api.Error {
+	if !r.ConcealsFields() {
+		return nil
+	}
+	push, _ := doc.Field(update, "$push")
+	for it := push.Iter(); push.Kind() == doc.KindMap && it.Next(); {
+		names := strings.Split(string(it.Key()), ".")
+		names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, "$") }) // positional
+		path := strings.Join(names, ".")
+		_, sliced := doc.Field(it.Value(), "$slice")
+		if sliced && r.Conceals(path) {
+			return denied("protects fields in the elements of %.200s, so $slice cannot remove them", path)
+		}
+	}
+	return nil
+}
+
 // Merge returns the body to store when the user turns the visible document into next. A nil body is a delete.
 func (g *Guard) Merge(next doc.Raw, maxBytes int) (doc.Raw, *api.Error) {
 	r := g.rules

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
@@ -93,7 +94,42 @@ func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restr
 	if q, ok := req.(*api.IndexesRequest); ok {
 		q.Progress = false // progress counts all documents
 	}
-	return true, nil
+	return true, checkUpdates(rules, name, req)
+}
+
+// checkUpdates checks the update operators that a request applies to a collection.
+func checkUpdates(rules *access.Rules, collection string, req api.Message) *api.Error {
+	var items []api.WriteItem
+	switch q := req.(type) {
+	case *api.FindRequest:
+		return rules.CheckUpdate(q.Update)
+	case *api.WriteRequest:
+		items = q.Items
+	case *api.CommitRequest:
+		for _, c := range q.Collections {
+			if c.Name == collection {
+				items = append(items, c.Writes...)
+			}
+		}
+	}
+	for _, item := range items {
+		if item.Op != api.OpUpdate && item.Op != api.OpUpsert {
+			continue
+		}
+		if e := rules.CheckUpdate(item.Body); e != nil {
+			return e
+		}
+	}
+	return nil
+}
+
+// CheckUpdate is Rules.CheckUpdate for an update that the gateway evaluates, and sends on as a replacement.
+func (s Scope) CheckUpdate(collection string, update doc.Raw) *api.Error {
+	if len(update) == 0 {
+		return nil
+	}
+	_, rules := s.policyRules(collection)
+	return rules.CheckUpdate(update)
 }
 
 // retainedRules returns the rules of a policy that restricts the scope in a dropped collection which a request

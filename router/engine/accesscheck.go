@@ -138,6 +138,9 @@ func (s *Session) decide(ctx context.Context, q *api.AccessQuery, rules *access.
 	case q.Operation == api.AccessReplace:
 		next = q.Change
 	default:
+		if denial := rules.CheckUpdate(q.Change); denial != nil {
+			return nil, denial, nil
+		}
 		update := api.WriteItem{Op: api.OpUpdate, ID: id, Body: q.Change}
 		updated, e := s.e.Commits.Evaluate(ctx, &api.EvaluateRequest{Collection: q.Collection, Document: guard.Visible, Items: []api.WriteItem{update}})
 		if e != nil {

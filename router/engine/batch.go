@@ -77,6 +77,9 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 		if st := &all[i]; st.Insert == nil && collation.Omitted(st.Collation) {
 			st.Collation = s.DefaultCollation(st.Collection)
 		}
+		if e := s.e.Auth.ScopeOf(s.caller).CheckUpdate(all[i].Collection, all[i].Update); e != nil {
+			all[i].Err = e
+		}
 	}
 	out := make([]StatementResult, 0, len(all))
 	var unknown error // of a statement that may have committed

@@ -427,3 +427,40 @@ func TestGuardedStream(t *testing.T) {
 		}
 	})
 }
+
+func TestGuardedPush(t *testing.T) {
+	const stored = `{"items":[{"sku":"A","cost":1},{"sku":"C","cost":3}]}`
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.setRule("tasks", `{"hidden":["items.cost"]}`)
+		paths := c.paths()
+		paths["statement"] = func(item api.WriteItem) error {
+			st := Statement{Collection: "tasks", Filter: c.value(`{"_id":"d"}`), Update: item.Body}
+			results, err := c.ada.Execute(t.Context(), BatchOptions{}, []Statement{st})
+			if err != nil {
+				return err
+			}
+			return results[0].Err
+		}
+		paths["filter"] = func(item api.WriteItem) error {
+			query := api.FindRequest{Collection: "tasks", Filter: c.value(`{"items.sku":"A"}`), Update: item.Body}
+			_, err := session.WriteWhere(t.Context(), c.ada.Backend(), &session.FilterWrite{Query: query})
+			return err
+		}
+		for path, write := range paths {
+			for modifiers, want := range map[string]api.Code{
+				`"$position":2`:                api.CodeOK,
+				`"$position":1`:                api.CodeNotAllowed,
+				`"$sort":{"sku":1}`:            api.CodeNotAllowed,
+				`"$sort":{"sku":1},"$slice":2`: api.CodeNotAllowed,
+			} {
+				c.store("d", stored)
+				push := c.value(`{"$push":{"items":{"$each":[{"sku":"B"}],` + modifiers + `}}}`)
+				err := write(api.WriteItem{Op: api.OpUpdate, ID: "d", Body: push})
+				got := c.bodies("tasks", 0)["d"]
+				if errorCode(err) != want || !strings.Contains(got, `{"sku":"C","cost":3}`) {
+					t.Errorf("%s: %s: %v, and it stores %s; want code %d", path, modifiers, err, got, want)
+				}
+			}
+		}
+	})
+}
