@@ -15,26 +15,35 @@ import (
 
 // Bind returns the rules of a user in a collection, or nil if nothing restricts the user there. The ID prefixes
 // are those of the grants on name. c is nil if the collection does not exist. A nil subject is unrestricted.
+//
+// In a read of the past, name may belong to another collection by now. The policies of both then apply.
 func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *Rules {
 	if s == nil {
 		return nil
 	}
 	g := grants{v, name}
-	r, p := Rules{ReadPrefixes: g.prefixes(s.Roles, api.RightRead), WritePrefixes: g.prefixes(s.Roles, api.RightWrite)}, policyOf(c)
-	if p != nil && p.exempts(v, c, s) {
-		p = nil
+	r := Rules{ReadPrefixes: g.prefixes(s.Roles, api.RightRead), WritePrefixes: g.prefixes(s.Roles, api.RightWrite)}
+	applying := [2]*Policy{policyFor(v, c, s)}
+	if current, ok := v.Collection(name); ok && c != nil && current.ID != c.ID {
+		applying[1] = policyFor(v, current, s)
 	}
-	if p == nil && r.ReadPrefixes == nil && r.WritePrefixes == nil {
+	if applying == [2]*Policy{} && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 		return nil
 	}
-	key := binding{policy: p, name: strings.Clone(name), subject: string(s.Encode())}
+	key := binding{policies: applying, name: strings.Clone(name), subject: string(s.Encode())}
 	if len(v.Roles) > 0 {
 		key.roles = &v.Roles[0]
 	}
 	return bindings.get(key, func() (*Rules, int) {
 		bound := &rule{}
-		if p != nil {
-			bound, r.Roles, r.Policy = p.combine(g, s)
+		for _, p := range applying {
+			if p == nil {
+				continue
+			}
+			one, roles, restricts := p.combine(g, s)
+			bound.narrow(one)
+			r.Roles = append(r.Roles, roles...)
+			r.Policy = r.Policy || restricts
 		}
 		if !r.Policy && r.ReadPrefixes == nil && r.WritePrefixes == nil {
 			return nil, len(key.subject)
@@ -47,7 +56,7 @@ func Bind(v *placement.View, name string, c *placement.Collection, s *Subject) *
 
 // binding is all that a user's rules depend on.
 type binding struct {
-	policy        *Policy
+	policies      [2]*Policy
 	roles         *api.Role // the first of the cluster's, which views share until one changes
 	name, subject string
 }
@@ -56,6 +65,15 @@ var (
 	policies = cache[*byte, *Policy]{} // by the address of the body, which views share until it changes
 	bindings = cache[binding, *Rules]{}
 )
+
+// policyFor returns a collection's policy, or nil if it has none or exempts the user.
+func policyFor(v *placement.View, c *placement.Collection, s *Subject) *Policy {
+	p := policyOf(c)
+	if p == nil || p.exempts(v, c, s) {
+		return nil
+	}
+	return p
+}
 
 // policyOf returns a collection's policy, or nil. One that this build cannot read has no rules.
 func policyOf(c *placement.Collection) *Policy {
@@ -151,6 +169,26 @@ func (p *Policy) combine(g grants, s *Subject) (all *rule, roles []string, restr
 	return all, roles, true
 }
 
+// narrow adds the restrictions of another rule.
+func (r *rule) narrow(other *rule) {
+	r.read = allOf(r.read, other.read)
+	r.write = allOf(r.write, other.write)
+	r.hidden = append(r.hidden, other.hidden...)
+	r.readOnly = append(r.readOnly, other.readOnly...)
+	r.masks = append(r.masks, other.masks...)
+}
+
+// allOf returns the conjunction of two filters, where nil stands for all documents.
+func allOf(a, b doc.Raw) doc.Raw {
+	switch {
+	case a == nil:
+		return b
+	case b == nil:
+		return a
+	}
+	return object("$and", array(a, b))
+}
+
 // anyOf returns the disjunction of filters, where nil stands for all documents.
 func anyOf(filters []doc.Raw) doc.Raw {
 	if slices.ContainsFunc(filters, func(f doc.Raw) bool { return f == nil }) {
@@ -174,10 +212,7 @@ func within(prefixes []string, filter doc.Raw) doc.Raw {
 	for _, p := range prefixes {
 		each = append(each, object(doc.FieldID, object("$regex", doc.AppendString(nil, "^"+regexp.QuoteMeta(p)))))
 	}
-	if filter == nil {
-		return anyOf(each)
-	}
-	return object("$and", array(anyOf(each), filter))
+	return allOf(anyOf(each), filter)
 }
 
 // Confine adds ID prefixes to a user's filter, for nodes that know no rules. A filter evaluates its $and

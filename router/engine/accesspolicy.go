@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
@@ -20,6 +21,28 @@ func checkAccessPolicy(_ context.Context, s *Session, v *placement.View, collect
 		return api.Refuse(api.CodeBadPolicy, "%s: the access policy is invalid: %v", collection, err)
 	}
 	return checkBothShapes(collection, body, policyBody(v, collection, api.PolicyExpansion))
+}
+
+// checkReplacement rejects a rename that takes the access policy from a name and puts other documents there.
+// Grants stay with the name, so they would apply without the policy's limits.
+func checkReplacement(v *placement.View, req *api.AlterRequest) *api.Error {
+	check := func(from, to string) *api.Error {
+		policy := policyBody(v, to, api.PolicyAccess)
+		_, exists := v.Collection(from) // not for the retry of a completed replacement
+		if !exists || policy == nil || policy.Equal(policyBody(v, from, api.PolicyAccess)) {
+			return nil
+		}
+		return api.Refuse(api.CodeCollectionExists, "collection %s has an access policy that %s lacks, "+
+			"and would lose it (give both the same policy with idb policy set, or remove it first)", to, from)
+	}
+	switch {
+	case req.Action != api.AlterRename:
+	case req.Rename == api.RenameReplace:
+		return check(req.Name, req.To)
+	case req.Rename == api.RenameSwap:
+		return cmp.Or(check(req.Name, req.To), check(req.To, req.Name))
+	}
+	return nil
 }
 
 // checkBothShapes rejects an expansion that copies a field to a name with weaker rules, or removes one

@@ -73,7 +73,7 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 		v, e = r.catalogToChange(ctx, req.Name)
 	}
 	if e == nil {
-		e = checkReadOnly(v, req)
+		e = cmp.Or(checkReadOnly(v, req), checkReplacement(v, req))
 	}
 	if e != nil {
 		return nil, e
