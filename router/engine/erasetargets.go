@@ -215,7 +215,7 @@ func (x *erasure) findCopies(ctx context.Context, cutoff hlc.Timestamp) ([]*hit,
 	}
 	for _, name := range []string{api.LinkRecords, api.LinkStates} {
 		if c, ok := now.Collection(name); ok {
-			targets[c.ID] = &target{Collection: c, matches: x.isLinkCopy, replace: deleteDocument}
+			targets[c.ID] = &target{Collection: c, matches: x.isLinkCopy, replace: x.eraseLinkCopy}
 		}
 	}
 	if err := x.checkpointGroups(ctx); err != nil {

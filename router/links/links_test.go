@@ -528,6 +528,60 @@ func TestErasureOfAParkedChange(t *testing.T) {
 	})
 }
 
+// erase erases the documents of a collection whose field by has a value.
+func (c *cluster) erase(collection, by string) {
+	c.t.Helper()
+	digest := api.ValueDigest("erase", doc.AppendString(nil, by))
+	selector := api.Selector{Collection: collection, Path: "by", Digests: [][]byte{digest}}
+	args := encode(api.EraseArgs{Selectors: []api.Selector{selector}, KeepFiles: true})
+	_, e := c.node.SubmitJob(c.t.Context(), &api.JobSubmission{ID: "erase", Kind: api.JobErase, Args: args})
+	c.must(e)
+	info, e := c.node.Job(c.t.Context(), "erase", 30*time.Second)
+	c.must(e)
+	if info.State != api.JobSucceeded {
+		c.t.Fatalf("%s: %+v", c.name, info)
+	}
+}
+
+func TestErasureSparesOtherPeople(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/a {"by":"u17"}`, `items/b {"by":"u170"}`, `items/c {"by":"u170"}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		us.setSchema("items", `{"validator":{"n":{"$ne":-1}}}`)
+		us.write(`items/c {"by":"u170","n":"call u170"}`)
+		eu.write(`items/c {"by":"u170","n":2}`)
+		// The reason for parking both changes names the person's document.
+		eu.must(eu.transact(`items/b {"by":"u170","n":1}`, `items/of-u17. {"by":"u17","n":-1}`))
+		w.settle()
+		us.erase("items", "u17")
+		parked := us.do(api.LinksRequest{Action: api.LinksParked, Name: "eu"}).Parked
+		conflicts := us.do(api.LinksRequest{Action: api.LinksConflicts}).Conflicts
+		if len(parked) != 1 || len(conflicts) != 1 || us.stores("of-u17.") {
+			t.Errorf("parked: %+v; conflicts: %+v; the ID is stored: %v", parked, conflicts, us.stores("of-u17."))
+		}
+		us.do(api.LinksRequest{Action: api.LinksRetry, Name: "eu"})
+		if b := us.bodies("items")["b"]; b != `{"by":"u170","n":1}` {
+			t.Errorf("after the retry: %s", b)
+		}
+	})
+}
+
+func TestErasureAfterARename(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/a {"by":"ann","text":"planted"}`)
+		us.pullFrom(eu, api.LinkSpec{All: true})
+		eu.must(eu.alter(api.AlterRequest{Name: "items", Action: api.AlterRename, To: "things"}))
+		w.settle()
+		eu.erase("things", "ann")
+		if eu.stores("planted") {
+			t.Error("a merge state under the former name has the text")
+		}
+	})
+}
+
 func FuzzBatch(f *testing.F) {
 	f.Add(api.Append(nil, &api.PullBatch{Changes: []api.PullChange{{Collection: "items", Key: stateKey("items", "a"), State: []byte(`{"eu":1}`)}}}))
 	p := &puller{link: &placement.Link{Spec: api.LinkSpec{All: true}}}
