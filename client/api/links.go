@@ -12,6 +12,13 @@ const (
 	LinkStates  = "system.links.states" // the merge state or the tombstone of each linked document
 )
 
+// Links do not replicate the records of migrations. So the promotion of a standby writes the document
+// PromotionRecord in MigrationRecords, and migrations are rejected until its field verified is true.
+const (
+	MigrationRecords = "system.migrations" // also the prefix of other applications' records
+	PromotionRecord  = "promotion"
+)
+
 // LinksAction is what a LinksRequest does.
 type LinksAction uint8
 

@@ -33,6 +33,8 @@ type references struct {
 	view *placement.View
 	size *atomic.Int64 // see Transaction.evaluate
 
+	limits ActionLimits
+
 	docs    []*evaluatedDoc // the request's, then those that references have affected
 	byKey   map[docKey]*evaluatedDoc
 	written map[docKey]bool // by the request
@@ -47,6 +49,38 @@ type references struct {
 
 	required  map[docKey]link                                  // the targets in the read set
 	consulted map[placement.CollectionID]*placement.Collection // the collections whose references were used
+}
+
+// ActionLimits keep the deletes of a commit from changing the documents that reference them.
+type ActionLimits struct {
+	// Restrict rejects a delete that would cascade or set a value to null.
+	Restrict bool
+	// SkipReplicas runs no action in a read-only collection, whose owner runs it and sends the result.
+	SkipReplicas bool
+}
+
+type actionLimitsKey struct{}
+
+// LimitActions returns a context for commits with limits. No request has them, so only a node can set them.
+func LimitActions(ctx context.Context, limits ActionLimits) context.Context {
+	return context.WithValue(ctx, actionLimitsKey{}, limits)
+}
+
+// noAction is the action of a reference that the commit's deletes ignore.
+const noAction reference.Action = ""
+
+// actionOf returns what the commit's deletes do to the documents of a collection. r may be nil.
+func (r *references) actionOf(c *placement.Collection, ref *reference.Reference) reference.Action {
+	action := ref.Action()
+	switch {
+	case r == nil || action == reference.Restrict:
+		return action
+	case r.limits.SkipReplicas && c.Replica:
+		return noAction
+	case r.limits.Restrict:
+		return reference.Restrict
+	}
+	return action
 }
 
 type docKey struct{ collection, id string }
@@ -137,7 +171,8 @@ func (r *references) act(d *evaluatedDoc, old, next doc.Raw) doc.Raw {
 	all := d.coll.References()
 	for i := range all {
 		ref := &all[i]
-		if ref.Action() == reference.Restrict || r.findDeleted(d, ref, old) == nil {
+		action := r.actionOf(d.coll, ref)
+		if action == reference.Restrict || action == noAction || r.findDeleted(d, ref, old) == nil {
 			continue
 		}
 		stored := targetsOf(ref, old)
@@ -148,7 +183,8 @@ func (r *references) act(d *evaluatedDoc, old, next doc.Raw) doc.Raw {
 		if slices.Equal(cleared, next) {
 			continue
 		}
-		if d.changed = true; ref.Action() == reference.Cascade {
+		d.changed = true
+		if action == reference.Cascade {
 			d.cascaded = r.findDeleted(d, ref, next)
 			return nil
 		}
@@ -179,7 +215,7 @@ func (r *references) inspect(d *evaluatedDoc, old, next doc.Raw) {
 				d.invalid = fmt.Sprintf("the write adds more than %d values to references (split it)", txn.OldMaxItems)
 			case !known[l.to.id]:
 				d.added, known[l.to.id] = append(d.added, l), true
-			case r != nil && r.deleted[l.to] != docKey{}:
+			case r != nil && r.deleted[l.to] != docKey{} && r.actionOf(d.coll, ref) != noAction:
 				d.dangling = &l
 			}
 		}
@@ -218,6 +254,7 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 		t: t, view: v, size: size, docs: docs, byKey: map[docKey]*evaluatedDoc{}, written: map[docKey]bool{}, deleted: map[docKey]docKey{},
 		searched: map[string]bool{}, required: map[docKey]link{}, consulted: map[placement.CollectionID]*placement.Collection{},
 	}
+	r.limits, _ = ctx.Value(actionLimitsKey{}).(ActionLimits)
 	t.refs = r
 	for _, d := range docs {
 		r.byKey[d.key] = d
@@ -303,7 +340,7 @@ func (r *references) visit(ctx context.Context, deleted []docKey, action referen
 	}
 	for _, name := range names {
 		for _, from := range r.view.Collections.Referrers(name) {
-			if from.Action() != action {
+			if r.actionOf(from.Collection, from.Reference) != action {
 				continue
 			}
 			c := from.Collection

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // closeTimeout bounds the attempt to tell a source that its link was dropped.
@@ -76,7 +77,7 @@ func (s *Service) administer(ctx context.Context, user *engine.Session, req *api
 	case api.LinksResume:
 		err = s.setState(ctx, "resume link", req.Name, placement.LinkActive)
 	case api.LinksPromote:
-		err = s.setStandby(ctx, "promote cluster", false)
+		err = s.promote(ctx, v)
 	case api.LinksDemote:
 		err = s.setStandby(ctx, "demote cluster", true)
 	case api.LinksRetry:
@@ -200,6 +201,7 @@ func (s *Service) add(ctx context.Context, link placement.Link, dryRun bool) (*p
 		return nil, err
 	}
 	link.ID = s.e.NewRequestID()
+	link.ID.Time = max(link.ID.Time, v.Journal.Latest()) // see droppedWhileUnlinked
 	change := func(all *placement.Links) error { return addLink(v, all, link) }
 	command, err := s.edit(v, "", "", change)
 	if err != nil {
@@ -277,6 +279,27 @@ func (s *Service) release(ctx context.Context, self string, link *placement.Link
 		req := &api.PullRequest{Protocol: api.LinkProtocol, Action: api.PullClose, Cluster: self, Source: link.Cluster, Link: link.Name}
 		_ = conn.Call(ctx, api.KindPull, req, new(api.PullReply))
 	}
+}
+
+// promote makes the cluster writable. If it has followed a primary, it first notes that its documents may have
+// had migrations that its records lack.
+func (s *Service) promote(ctx context.Context, v *placement.View) error {
+	follows := func(l placement.Link) bool { return l.Spec.Standby && !l.Outgoing }
+	if v.Links.Standby && slices.ContainsFunc(v.Links.All, follows) {
+		_, e := s.node.Alter(ctx, &api.AlterRequest{Name: api.MigrationRecords, Action: api.AlterCreate})
+		if e != nil && e.Code != api.CodeCollectionExists {
+			return e
+		}
+		unverified := writeOf(api.PromotionRecord, encode(map[string]bool{"verified": false}))
+		err := s.node.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
+			_, err := tx.Write(ctx, api.MigrationRecords, unverified)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return s.setStandby(ctx, "promote cluster", false)
 }
 
 func (s *Service) setStandby(ctx context.Context, action string, standby bool) error {

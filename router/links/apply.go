@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -73,7 +74,8 @@ func afterRejection(t transaction, err error) []transaction {
 func (p *puller) applyTogether(ctx context.Context, all []transaction, finish func(*batch)) error {
 	return p.inTurn(ctx, func() (err error) {
 		if len(all) > 0 {
-			if err := p.captureThrough(ctx, 1); err != nil { // completes a scan
+			// This completes a scan, and forgets the states of a copy that was dropped before the link.
+			if err := p.captureThrough(ctx, max(p.link.ID.Time, 1)); err != nil {
 				return err
 			}
 		}
@@ -133,7 +135,11 @@ func (p *puller) attempt(ctx context.Context, all []transaction, finish func(*ba
 		}
 	}
 	finish(b)
-	return targets, p.commit(ctx, b)
+	// Only the delete of a document cascades to this cluster's own collections, not its removal by the filter. A
+	// promoted standby gets the results of the source's actions, perhaps in a later part of their transaction.
+	removes := slices.ContainsFunc(targets, func(t *target) bool { return t.remove })
+	limits := commit.ActionLimits{SkipReplicas: true, Restrict: removes || p.link.Spec.Standby}
+	return targets, p.commit(commit.LimitActions(ctx, limits), b)
 }
 
 func (p *puller) lock(ctx context.Context, id api.RequestID, targets []*target) error {

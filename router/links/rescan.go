@@ -2,9 +2,12 @@ package links
 
 import (
 	"context"
+	"math"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -100,11 +103,54 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 		if err != nil && codeOf(err) != api.CodeCollectionNotFound {
 			return err
 		}
+		before := droppedWhileUnlinked(b.r.view(), collection)
 		for i, id := range ids {
-			if err != nil || docs[i] == nil {
-				b.record(stateKey(collection, id), collection, id, merge.Write{Dot: merge.Dot{Time: at}}, at, b.newGroup())
+			key := stateKey(collection, id)
+			switch {
+			case err == nil && docs[i] != nil:
+			case b.entries[key].accounted < before:
+				b.forget(key)
+			default:
+				b.record(key, collection, id, merge.Write{Dot: merge.Dot{Time: at}}, at, b.newGroup())
 			}
 		}
 	}
 	return nil
+}
+
+// droppedWhileUnlinked returns a timestamp before which the states of a name are those of a copy that was
+// dropped, renamed or replaced while no link covered it, or 0. Its missing documents are no deletes: as
+// tombstones they would empty the cluster that the copy came from.
+func droppedWhileUnlinked(v *placement.View, name string) uint64 {
+	isCopy := false
+	linked := uint64(math.MaxUint64) // since when a link covers the name
+	for i := range v.Links.All {
+		link := &v.Links.All[i]
+		if _, covered := link.Settings(name); !covered {
+			continue
+		}
+		isCopy = isCopy || !link.Outgoing
+		if link.Exists() {
+			linked = min(linked, link.ID.Time)
+		}
+	}
+	replaces := func(c api.CatalogChange) bool {
+		return c.From == name || c.Collection.Name == name && (c.What == api.CatalogDropped || c.From != "")
+	}
+	if !isCopy || slices.ContainsFunc(v.Journal.Since(linked), replaces) {
+		return 0
+	}
+	if c, exists := v.Collection(name); exists {
+		return max(c.CreatedAt, c.NamedAt)
+	}
+	return math.MaxUint64
+}
+
+// forget removes a state without a tombstone, so that the next snapshot of a source brings the document back.
+func (b *batch) forget(key string) {
+	e := b.change(key, b.newGroup())
+	e.remove = true
+	if e.Oversize {
+		b.progress.Oversize--
+	}
 }
