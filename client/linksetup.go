@@ -210,11 +210,21 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 	if err == nil {
 		err = checkStandby(link, o)
 	}
+	var copied bool
+	if err == nil {
+		copied, err = db.copyMigrationRecords(ctx, primary)
+	}
 	if err == nil {
 		err = db.Promote(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; both clusters may be read-only now: repeat the switchover, or promote one of them", err)
+	}
+	if copied {
+		_, err := db.Collection(api.MigrationRecords).Put(ctx, api.PromotionRecord, D{"verified": true})
+		if err != nil {
+			return fmt.Errorf("the standby is now the primary (repeat the switchover, then see idb migrate up): %w", err)
+		}
 	}
 	reverse := link.Spec
 	reverse.SourceName, reverse.TargetName = reverse.TargetName, reverse.SourceName
@@ -223,6 +233,76 @@ func (db *DB) Switchover(ctx context.Context, primary *DB, name string, o Switch
 		return fmt.Errorf("the standby is now the primary, but the former primary may not follow it (repeat the switchover): %w", err)
 	}
 	return nil
+}
+
+// copyMigrationRecords gives a standby the primary's records of migrations, which no link replicates. It
+// reports whether they are known to be complete.
+func (db *DB) copyMigrationRecords(ctx context.Context, primary *DB) (complete bool, err error) {
+	status, err := db.Links(ctx)
+	if err != nil || !status.Standby { // a promoted cluster may have newer records
+		return false, err
+	}
+	var promotion struct {
+		Verified bool `idb:"verified"`
+	}
+	err = primary.Collection(api.MigrationRecords).GetInto(ctx, api.PromotionRecord, &promotion)
+	switch {
+	case errors.Is(err, ErrNotFound):
+	case failedWith(err, api.CodeNotAllowed):
+		return false, nil
+	case err != nil || !promotion.Verified:
+		return false, err
+	}
+	all, err := primary.Collections(ctx)
+	if err != nil {
+		return false, err
+	}
+	for _, c := range all {
+		if !strings.HasPrefix(c.Name, api.MigrationRecords) {
+			continue
+		}
+		if err := db.copyRecords(ctx, primary.Collection(c.Name), c.Name); err != nil {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// copyRecords replaces the documents of a small collection with those of another cluster, in one transaction.
+func (db *DB) copyRecords(ctx context.Context, source *Collection, name string) error {
+	records := map[string]Raw{}
+	for d, err := range source.Scan(ctx) {
+		if err != nil {
+			return err
+		}
+		records[d.ID] = d.Body()
+	}
+	_, err := db.CreateCollection(ctx, name, CollectionOptions{})
+	if err != nil && !failedWith(err, api.CodeCollectionExists) {
+		return err
+	}
+	return db.Transact(ctx, func(tx *Tx) error {
+		target := tx.Collection(name)
+		for d, err := range target.Scan(ctx) {
+			if err == nil && records[d.ID] == nil {
+				err = target.Delete(d.ID)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		for id, body := range records {
+			if err := target.Put(id, body); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func failedWith(err error, code api.Code) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == code
 }
 
 // checkStandby rejects a link whose target would lack some of the source's data.

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 )
 
@@ -17,7 +19,8 @@ import (
 //	head             changes with every record, so that all transitions have one order
 //	migration/NUMBER a record
 //	receipt/JOB      api.MigrationUpdate.Receipt
-const DefaultRecords = "system.migrations"
+//	promotion        api.PromotionRecord
+const DefaultRecords = api.MigrationRecords
 
 const headID, recordPrefix, receiptPrefix = "head", "migration/", "receipt/"
 
@@ -165,6 +168,27 @@ func (m *Migrator) read(ctx context.Context, collection string, at ...client.Rea
 	return l, nil
 }
 
+// checkPromotion returns when the cluster has last been promoted from a standby, or 0. It fails if the records
+// may lack migrations of the former primary. Links replicate those in an ordinary collection.
+func (m *Migrator) checkPromotion(ctx context.Context) (client.Timestamp, error) {
+	var promotion struct {
+		Verified bool             `idb:"verified"`
+		At       client.Timestamp `idb:"_updatedAt"`
+	}
+	err := m.db.Collection(api.MigrationRecords).GetInto(ctx, api.PromotionRecord, &promotion)
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		return 0, nil
+	case err != nil:
+		return 0, unless(err, api.CodeNotAllowed) // the user of other records need not read these
+	case !promotion.Verified && strings.HasPrefix(m.Records, "system."):
+		return 0, conflict("this cluster was promoted without the migration records of its former primary, so a step "+
+			"could run twice (copy %s from there or from a backup, then run idb put %s %s '{\"verified\":true}')",
+			m.Records, api.MigrationRecords, api.PromotionRecord)
+	}
+	return promotion.At, nil
+}
+
 func (l *ledger) record(number uint64) *record {
 	if i, ok := slices.BinarySearchFunc(l.records, number, func(r *record, n uint64) int { return cmp.Compare(r.Number, n) }); ok {
 		return l.records[i]
@@ -174,6 +198,9 @@ func (l *ledger) record(number uint64) *record {
 
 // save stores a record, or deletes it if all its steps are pending. It fails with errStale.
 func (l *ledger) save(ctx context.Context, r *record, down bool) error {
+	if _, err := l.m.checkPromotion(ctx); err != nil {
+		return err
+	}
 	m, next := l.m, head{Format: recordFormat, Token: client.NewID(), Down: down}
 	r.UpdatedAt = m.db.Now().Time()
 	write := func(tx *client.Tx) error {
