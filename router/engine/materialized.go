@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
@@ -82,8 +83,13 @@ func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.
 		}
 		change.Action, d.Rebuilt = api.AlterSetPolicy, max(req.RequestID.Time, d.Rebuilt+1)
 	}
-	if len(view.Collation) > 0 || len(req.Options.Unique) > 0 {
+	simple := collation.Simple.Equal(view.Collation)
+	if len(view.Collation) > 0 && !simple || len(req.Options.Unique) > 0 {
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view has no collation and no unique fields", req.Name)
+	}
+	if v.DefaultCollation(view.On) != nil && view.On != d.On && !simple {
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view compares strings by their bytes, and %s has "+
+			`a default collation (give the view the collation {"locale":"simple"} to accept that)`, req.Name, view.On)
 	}
 	if e := checkView(req.Name, &view); e != nil {
 		return nil, e

@@ -56,8 +56,9 @@ type migrationUpdate struct {
 	update *query.Update
 }
 
-// parseMigrationUpdate also returns the key of the step that an error is in.
-func parseMigrationUpdate(args doc.Raw) (u *migrationUpdate, key string, err error) {
+// parseMigrationUpdate takes the collection's default collation. It also returns the key of the step that an
+// error is in.
+func parseMigrationUpdate(args, collation doc.Raw) (u *migrationUpdate, key string, err error) {
 	u = &migrationUpdate{}
 	if err := args.Decode(&u.MigrationUpdate); err != nil {
 		return nil, "", err
@@ -65,10 +66,12 @@ func parseMigrationUpdate(args doc.Raw) (u *migrationUpdate, key string, err err
 	if u.Records == api.SessionRecords { // a job may write there, for its checkpoint
 		return nil, "", fmt.Errorf("%s cannot hold the records of migrations", u.Records)
 	}
-	if u.filter, err = ParseJobFilter(u.Filter, false, u.Now); err != nil {
+	options := query.Options{Now: u.Now, Collation: collation}
+	if u.filter, err = ParseJobFilter(u.Filter, options); err != nil {
 		return nil, "filter", fmt.Errorf("filter: %w", err)
 	}
-	if u.update, err = query.ParseUpdate(query.UpdateSpec{Update: u.Update, ArrayFilters: u.ArrayFilters}, u.filter, query.Options{Now: u.Now}); err != nil {
+	spec := query.UpdateSpec{Update: u.Update, ArrayFilters: u.ArrayFilters}
+	if u.update, err = query.ParseUpdate(spec, u.filter, options); err != nil {
 		return nil, "update", fmt.Errorf("update: %w", err)
 	}
 	return u, "", nil
@@ -90,7 +93,7 @@ func (u *migrationUpdate) apply(ctx context.Context, d *api.Document) (doc.Raw, 
 // change each document once; the receipt does the same for a job that is submitted again after the cluster
 // has forgotten it.
 func runMigrationUpdate(ctx context.Context, j *Job) error {
-	u, _, err := parseMigrationUpdate(j.Args)
+	u, _, err := parseMigrationUpdate(j.Args, j.Session.DefaultCollation(collectionArgument(j.Args)))
 	if err != nil {
 		return api.Refuse(api.CodeBadMigration, "%v", err)
 	}

@@ -104,7 +104,7 @@ func (s *Session) parseTrial(ctx context.Context, v *placement.View, collection 
 	}
 	switch check := policyKinds[step.Kind]; {
 	case step.Kind == api.JobMigrateUpdate:
-		t.update, t.Key, err = parseMigrationUpdate(step.Body)
+		t.update, t.Key, err = parseMigrationUpdate(step.Body, v.DefaultCollation(collection))
 	case step.Kind == api.PolicyExpansion:
 		t.expansion, err = expand.Parse(step.Body)
 		if bad, ok := errors.AsType[*expand.Error](err); ok {
@@ -124,10 +124,10 @@ func (s *Session) parseTrial(ctx context.Context, v *placement.View, collection 
 	return err
 }
 
-// describeTrials gives each step the policies that it will find. A schema step has only its own.
+// describeTrials gives each step the policies that it will find. A schema step has only its own, and the collation.
 func (r *Engine) describeTrials(c *placement.Collection, steps []api.PlannedStep, trials []trial) {
 	policies := map[string][]byte{}
-	for _, kind := range []string{api.PolicyExpansion, api.PolicySchema} {
+	for _, kind := range []string{api.PolicyExpansion, api.PolicySchema, api.PolicyCollation} {
 		if p := c.Policy(kind); p != nil {
 			policies[kind] = p.Body
 		}
@@ -139,7 +139,7 @@ func (r *Engine) describeTrials(c *placement.Collection, steps []api.PlannedStep
 			policies[step.Kind] = step.Body
 		}
 		for kind, body := range policies {
-			if len(body) > 0 && (step.Kind != api.PolicySchema || kind == step.Kind) {
+			if len(body) > 0 && (step.Kind != api.PolicySchema || kind != api.PolicyExpansion) {
 				during.Policies = append(during.Policies, api.Policy{Kind: kind, Body: body})
 			}
 		}

@@ -4,20 +4,27 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // maxExchange bounds the documents that one transaction restores because they hold each other's unique values.
 const maxExchange = 2000
 
+// maxRounds bounds how often a revert visits a collection that references itself.
+const maxRounds = 20
+
 // reversion is a job that undoes the changes between a timestamp and its own start. It skips a document
-// that is written after its start, so it loses no write that it was not asked to undo.
+// that is written after its start, so it loses no write that it was not asked to undo. For the same reason its
+// deletes run no actions of references: it skips a document that others still reference.
 type reversion struct {
 	api.RevertArgs
 	j      *Job
@@ -54,7 +61,7 @@ func checkRevert(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	if err != nil {
 		return "", "", err
 	}
-	if _, err := ParseJobFilter(args.Where, false, time.Now()); err != nil {
+	if _, err := ParseJobFilter(args.Where, query.Options{Now: time.Now()}); err != nil {
 		return "", "", err
 	}
 	since := args.To
@@ -84,7 +91,7 @@ func runRevert(ctx context.Context, j *Job) (err error) {
 	if err := decodeArgs(j.Args, &r.RevertArgs); err != nil {
 		return err
 	}
-	if r.filter, err = ParseJobFilter(r.Where, false, hlc.Timestamp(j.entry.SubmittedAt).Time()); err != nil {
+	if r.filter, err = ParseJobFilter(r.Where, j.queryOptions(r.Collection)); err != nil {
 		return err
 	}
 	to := hlc.Timestamp(r.To)
@@ -106,13 +113,47 @@ func runRevert(ctx context.Context, j *Job) (err error) {
 		return err
 	}
 	r.start = hlc.Timestamp(j.Value("startedAt"))
+	ctx = commit.LimitActions(ctx, commit.ActionLimits{Restrict: true})
 	if r.Job != "" {
-		return j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.undoWrites, Rejected: skipRejected, source: r.readWrites})
+		// A rejected document fails the job. If it were skipped, the migration would count as undone.
+		return j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.undoWrites, source: r.readWrites})
 	}
-	if err := j.Visit(ctx, Visit{Collection: r.Collection, At: r.start, Batch: r.revertExisting, Rejected: skipRejected}); err != nil {
-		return err
+	for round := 1; ; round++ {
+		err := j.Visit(ctx, Visit{Collection: r.Collection, At: r.start, Batch: r.revertExisting, Rejected: skipRejected})
+		if err != nil {
+			return err
+		}
+		err = j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.revertDeleted, Rejected: skipRejected})
+		if err != nil || !r.repeats(round) {
+			return err
+		}
+		if err := j.Step(ctx, retrySkipped); err != nil {
+			return err
+		}
 	}
-	return j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.revertDeleted, Rejected: skipRejected})
+}
+
+// repeats reports whether another round follows. If a collection references itself, a document may have been
+// skipped only because another one was not reverted yet. Rounds follow while they skip fewer.
+func (r *reversion) repeats(round int) bool {
+	j := r.j
+	if j.progress.Steps > j.calls { // an earlier attempt has begun the next round
+		return true
+	}
+	skipped := j.Value("skipped")
+	if r.DryRun || skipped == 0 || round == maxRounds || round > 1 && skipped >= j.Value("retried") {
+		return false
+	}
+	referrers := j.e.Opts.Placement.View().Collections.Referrers(r.Collection)
+	return slices.ContainsFunc(referrers, func(from placement.Referrer) bool { return from.Collection.Name == r.Collection })
+}
+
+// retrySkipped forgets the skipped documents, which the next round finds again.
+func retrySkipped(_ context.Context, b *Batch) error {
+	b.next.Values["retried"] = b.next.Values["skipped"]
+	delete(b.next.Values, "skipped")
+	b.next.Skipped = nil
+	return nil
 }
 
 // skipRejected lists a document whose earlier version the collection's current rules do not allow.

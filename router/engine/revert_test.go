@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -191,4 +192,58 @@ func TestRevertOneJob(t *testing.T) {
 	want[first], want[later] = `{"n":10}`, `{"n":20}`
 	c.revert(api.RevertArgs{Collection: "items", To: job.SubmittedAt, Job: "j"}, "599 0 0 1")
 	c.checkBodies("items", want)
+}
+
+func (c *consumerCluster) reference(from, field, to string, action reference.Action) {
+	c.createIndex(from, field)
+	body := reference.Encode([]reference.Reference{{Field: field, To: to, OnDelete: action}})
+	change := api.PolicyChange{Kind: api.PolicyReferences, Body: body}
+	c.alter(api.AlterRequest{Name: from, Action: api.AlterSetPolicy, Policy: change})
+	routertest.Until(c.t, "the reference is valid", func() bool {
+		c.ReconcileIndexes(c.t)
+		coll, _ := c.Places.View().Collection(from)
+		return coll.References()[0].State == reference.Valid
+	})
+}
+
+// The files are moved into new, nested folders, and their old folder is deleted.
+func TestRevertOfATree(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		moveFiles := func(parent string) {
+			for i := range 10 {
+				c.Put("n1", "tree", fmt.Sprint("file", i), routertest.M{"parent": parent})
+			}
+		}
+		c.Put("n1", "tree", "old", routertest.M{})
+		moveFiles("old")
+		c.reference("tree", "parent", "tree", reference.Cascade)
+		to, before := c.now(), c.bodies("tree", 0)
+		c.Put("n1", "tree", "a", routertest.M{})
+		c.Put("n1", "tree", "b", routertest.M{"parent": "a"})
+		c.Put("n1", "tree", "c", routertest.M{"parent": "b"})
+		moveFiles("c")
+		c.remove("tree", "old")
+		c.revert(api.RevertArgs{Collection: "tree", To: to}, "10 1 3 0")
+		c.checkBodies("tree", before)
+	})
+}
+
+func TestRevertChangesNoOtherCollection(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		for _, action := range []reference.Action{reference.Cascade, reference.SetNull} {
+			name := "orders-" + string(action)
+			c.Put("n1", name, "o", routertest.M{"item": "d1"})
+			c.reference(name, "item", "items", action)
+			to := c.now()
+			c.Put("n1", "items", name, routertest.M{})
+			c.Put("n1", name, "o", routertest.M{"item": name})
+			info := c.revert(api.RevertArgs{Collection: "items", To: to}, "0 0 0 1")
+			if len(info.Skipped) != 1 || !strings.Contains(info.Skipped[0].Reason, "item of "+name) {
+				t.Errorf("skipped: %v", info.Skipped)
+			}
+			c.checkBodies(name, map[string]string{"o": `{"item":"` + name + `"}`})
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
@@ -249,7 +250,7 @@ func (s *sink) mayRead() error {
 // scan returns the next documents of the snapshot, which the history lease retains.
 func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
 	at, name := hlc.Timestamp(s.Start), s.collection()
-	filter, err := ParseJobFilter(s.spec.Filter, false, at.Time())
+	filter, err := ParseJobFilter(s.spec.Filter, query.Options{Now: at.Time()}) // by bytes, as in the feed
 	if err = cmp.Or(err, s.mayRead()); err != nil {
 		return nil, err
 	}

@@ -163,14 +163,14 @@ func rejectsDocument(code api.Code) bool {
 }
 
 // ParseJobFilter validates the filter of a Visit. It returns nil for an empty one.
-func ParseJobFilter(raw []byte, foreign bool, now time.Time) (*query.Filter, error) {
+func ParseJobFilter(raw []byte, options query.Options) (*query.Filter, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
 	if err := checkValue(raw, api.MaxJobArgsBytes); err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
 	}
-	filter, err := query.ParseFilter(raw, query.Options{Foreign: foreign, Now: now})
+	filter, err := query.ParseFilter(raw, options)
 	if err != nil {
 		return nil, err
 	}
@@ -180,9 +180,16 @@ func ParseJobFilter(raw []byte, foreign bool, now time.Time) (*query.Filter, err
 	return filter, nil
 }
 
+// queryOptions returns those of a query of a collection at the time of the job's submission.
+func (j *Job) queryOptions(collection string) query.Options {
+	return query.Options{Now: hlc.Timestamp(j.entry.SubmittedAt).Time(), Collation: j.Session.DefaultCollation(collection)}
+}
+
 func (x *visitor) start(ctx context.Context) (err error) {
 	j := x.j
-	if x.filter, err = ParseJobFilter(x.Filter, x.Foreign, hlc.Timestamp(j.entry.SubmittedAt).Time()); err != nil {
+	options := j.queryOptions(x.Collection)
+	options.Foreign = x.Foreign
+	if x.filter, err = ParseJobFilter(x.Filter, options); err != nil {
 		return err
 	}
 	if x.At != 0 {

@@ -593,3 +593,16 @@ func FuzzBatch(f *testing.F) {
 		_, _, _ = p.decodeBatch(compress(b))
 	})
 }
+
+func TestFilterUsesTheDefaultCollation(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		collation := api.PolicyChange{Kind: api.PolicyCollation, Body: routertest.Value(t, `{"locale":"en","strength":2}`)}
+		eu.must(eu.alter(api.AlterRequest{Name: "items", Action: api.AlterCreate, Policy: collation}))
+		eu.write(`items/a {"level":"Secret"}`, `items/b {"level":"public"}`)
+		spec := items(api.LinkCollection{Owner: "eu", Filter: routertest.Value(t, `{"level":{"$ne":"secret"}}`)})
+		us.pullFrom(eu, spec)
+		w.settle()
+		us.has("items", `b {"level":"public"}`)
+	})
+}

@@ -385,7 +385,8 @@ func (w *sender) matches(ctx context.Context, c api.LinkCollection, id string, s
 		}
 	}
 	if w.filters[c.Name] == nil {
-		filter, err := engine.ParseJobFilter(c.Filter, false, time.Now())
+		options := query.Options{Now: time.Now(), Collation: w.view().DefaultCollation(c.Name)}
+		filter, err := engine.ParseJobFilter(c.Filter, options)
 		if err != nil {
 			return false, fmt.Errorf("the filter of %s: %w", c.Name, err)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
@@ -60,7 +61,7 @@ func checkLink(link *placement.Link) error {
 		if _, err := merge.ParseRules(c.Rules); err != nil {
 			return api.Refuse(api.CodeBadRequest, "link %s: %s: %v", link.Name, c.Name, err)
 		}
-		if _, err := engine.ParseJobFilter(c.Filter, false, time.Now()); err != nil {
+		if _, err := engine.ParseJobFilter(c.Filter, query.Options{Now: time.Now()}); err != nil {
 			return api.Refuse(api.CodeBadQuery, "link %s: the filter of %s: %v", link.Name, c.Name, err)
 		}
 		if c.Owner != "" {

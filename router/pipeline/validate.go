@@ -11,7 +11,7 @@ import (
 // readValidate reads $validate, whose value is the body of a schema policy. For each document that violates
 // it, the stage returns the _id and the violations.
 func readValidate(p *parser, spec doc.Raw) (stage, error) {
-	v, err := validator.Parse(spec)
+	v, err := validator.ParseCollated(spec, p.env.Query.Collation)
 	if err != nil {
 		return nil, err
 	}

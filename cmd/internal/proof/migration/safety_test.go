@@ -1,0 +1,103 @@
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/migrate"
+)
+
+func TestDownStopsAtARejectedDocument(t *testing.T) {
+	f := newFixture(t, 3)
+	files := f.files(`- setSchema: {collection: "@.users", validator: {n: {$gt: 0}}}` + "\n" + increment)
+	f.must(nil, f.up(files))
+	_, err := f.m.Down(f.ctx)
+	f.fails(err, api.CodeWriteRejected, "step 2")
+	f.fails(f.up(files), api.CodeMigrationConflict, "partly undone")
+	f.must(nil, f.users.RemoveSchema(f.ctx))
+	f.must(f.m.Down(f.ctx))
+	f.count(f.users, `{"n":0}`, 3)
+	f.states(files, "pending")
+}
+
+func TestDownOfAPartialStepWithoutHistory(t *testing.T) {
+	f := newFixture(t, 1)
+	f.must(f.users.Put(f.ctx, "0", client.D{"n": "text"}))
+	f.fails(f.up(f.files(increment)), api.CodeUpdateFailed, "step 1")
+	f.must(nil, f.db.DropCollection(f.ctx, f.users.Name())) // as a restore creates it again
+	f.must(f.users.Put(f.ctx, "0", client.D{"n": "text"}))
+	_, err := f.m.Down(f.ctx)
+	f.fails(err, api.CodeHistoryExpired, "complete the step")
+}
+
+func TestJobsUseTheDefaultCollation(t *testing.T) {
+	f := newFixture(t, 0)
+	f.must(f.db.CreateCollatedCollection(f.ctx, f.users.Name(), client.CollectionOptions{}, client.D{"locale": "en", "strength": 2}))
+	f.must(f.users.Put(f.ctx, "1", client.D{"role": "Admin", "tags": []string{"OLD"}}))
+	f.must(f.users.Put(f.ctx, "2", client.D{"role": "guest", "tags": []string{"OLD"}}))
+	before, err := f.db.StrictNow(f.ctx)
+	f.must(nil, err)
+
+	files := f.files(`- setSchema: {collection: "@.users", validator: {role: {$in: [admin, guest]}}}
+- update: {collection: "@.users", filter: {role: admin}, update: {$pull: {tags: old}}}`)
+	plan, err := f.m.Plan(f.ctx, files, migrate.PlanOptions{})
+	if err != nil || plan[0].Failed != 0 || plan[1].Changed != 1 {
+		t.Errorf("the plan: %+v, %v", plan, err)
+	}
+	f.must(nil, f.up(files))
+	f.count(f.users, `{"_id":"1","tags":[]}`, 1)
+	f.count(f.users, `{"tags":[]}`, 1)
+
+	job, err := f.users.Revert(f.ctx, client.RevertOptions{To: before, Where: client.D{"role": "admin"}})
+	f.must(nil, err)
+	f.must(f.db.WaitJob(f.ctx, job.ID, nil))
+	f.count(f.users, `{"tags":[]}`, 0)
+
+	for d, err := range f.users.Aggregate(f.ctx, json.RawMessage(`[{"$validate":{"validator":{"role":{"$in":["admin","guest"]}}}}]`)) {
+		t.Errorf("the schema check reports %v, %v", d, err)
+	}
+
+	view := client.View{Name: f.database + ".roles", On: f.users.Name(), Pipeline: json.RawMessage(`[{"$group":{"_id":"$role"}}]`)}
+	f.fails(f.db.CreateMaterializedView(f.ctx, view), api.CodeBadRequest, "default collation")
+	view.Collation = client.D{"locale": "simple"}
+	f.must(nil, f.db.CreateMaterializedView(f.ctx, view))
+	f.must(nil, f.db.RebuildView(f.ctx, client.View{Name: view.Name}))
+}
+
+func TestMigrationsAfterAPromotion(t *testing.T) {
+	t.Parallel()
+	var both []*fixture
+	for range 2 {
+		d, err := startNode(t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { d.Shutdown(context.Background()) })
+		both = append(both, fixtureOn(t, d, 1))
+	}
+	primary, standby := both[0], both[1]
+	standby.database, standby.users = primary.database, standby.db.Collection(primary.users.Name())
+	standby.m = standby.migrator(nil)
+	ctx, files := t.Context(), primary.files(increment, increment)
+	primary.must(nil, standby.db.LinkFrom(ctx, primary.db, "dr", client.LinkSpec{All: true, Standby: true}))
+	primary.must(standby.db.AwaitLink(ctx, primary.db, "dr"))
+	primary.must(nil, primary.up(files[:1]))
+
+	standby.must(nil, standby.db.Switchover(ctx, primary.db, "dr", client.SwitchoverOptions{}))
+	standby.must(nil, standby.up(files[:1]))
+	standby.count(standby.users, `{"n":1}`, 1)
+	_, err := standby.m.Down(ctx) // the link has written the documents, not the step's job
+	standby.fails(err, api.CodeHistoryExpired, "add a reverse")
+	standby.must(nil, standby.up(files))
+
+	// A promotion without a switchover copies no records.
+	primary.must(primary.db.AwaitLink(ctx, standby.db, "dr"))
+	primary.must(nil, primary.db.Promote(ctx))
+	primary.fails(primary.up(files), api.CodeMigrationConflict, "promoted")
+	_, err = primary.m.Down(ctx)
+	primary.fails(err, api.CodeMigrationConflict, "promoted")
+	primary.count(primary.users, `{"n":2}`, 1)
+}
