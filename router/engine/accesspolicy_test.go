@@ -66,7 +66,8 @@ func TestPastOfAReplacedCollection(t *testing.T) {
 			}
 			found = append(found, doc.Raw(d.Body).String())
 		}
-		reply, e := c.ada.Get(t.Context(), &api.GetRequest{Collection: "tasks", IDs: []string{"mine", "theirs"}, AtTime: at})
+		get := &api.GetRequest{Collection: "tasks", IDs: []string{"mine", "theirs"}, AtTime: at}
+		reply, e := c.ada.Get(t.Context(), get)
 		if e != nil {
 			t.Fatal(e)
 		}

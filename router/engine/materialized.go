@@ -88,8 +88,9 @@ func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view has no collation and no unique fields", req.Name)
 	}
 	if v.DefaultCollation(view.On) != nil && view.On != d.On && !simple {
-		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view compares strings by their bytes, and %s has "+
-			`a default collation (give the view the collation {"locale":"simple"} to accept that)`, req.Name, view.On)
+		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view compares strings by their bytes, "+
+			`and %s has a default collation (give the view the collation {"locale":"simple"} to accept that)`,
+			req.Name, view.On)
 	}
 	if e := checkView(req.Name, &view); e != nil {
 		return nil, e

@@ -118,13 +118,13 @@ func runRevert(ctx context.Context, j *Job) (err error) {
 		// A rejected document fails the job. If it were skipped, the migration would count as undone.
 		return j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.undoWrites, source: r.readWrites})
 	}
+	existing := Visit{Collection: r.Collection, At: r.start, Batch: r.revertExisting, Rejected: skipRejected}
+	deleted := Visit{Collection: r.Collection, At: to, Batch: r.revertDeleted, Rejected: skipRejected}
 	for round := 1; ; round++ {
-		err := j.Visit(ctx, Visit{Collection: r.Collection, At: r.start, Batch: r.revertExisting, Rejected: skipRejected})
-		if err != nil {
+		if err := j.Visit(ctx, existing); err != nil {
 			return err
 		}
-		err = j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.revertDeleted, Rejected: skipRejected})
-		if err != nil || !r.repeats(round) {
+		if err := j.Visit(ctx, deleted); err != nil || !r.repeats(round) {
 			return err
 		}
 		if err := j.Step(ctx, retrySkipped); err != nil {
@@ -144,8 +144,8 @@ func (r *reversion) repeats(round int) bool {
 	if r.DryRun || skipped == 0 || round == maxRounds || round > 1 && skipped >= j.Value("retried") {
 		return false
 	}
-	referrers := j.e.Opts.Placement.View().Collections.Referrers(r.Collection)
-	return slices.ContainsFunc(referrers, func(from placement.Referrer) bool { return from.Collection.Name == r.Collection })
+	isOwn := func(from placement.Referrer) bool { return from.Collection.Name == r.Collection }
+	return slices.ContainsFunc(j.e.Opts.Placement.View().Collections.Referrers(r.Collection), isOwn)
 }
 
 // retrySkipped forgets the skipped documents, which the next round finds again.

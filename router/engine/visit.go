@@ -182,7 +182,8 @@ func ParseJobFilter(raw []byte, options query.Options) (*query.Filter, error) {
 
 // queryOptions returns those of a query of a collection at the time of the job's submission.
 func (j *Job) queryOptions(collection string) query.Options {
-	return query.Options{Now: hlc.Timestamp(j.entry.SubmittedAt).Time(), Collation: j.Session.DefaultCollation(collection)}
+	now := hlc.Timestamp(j.entry.SubmittedAt).Time()
+	return query.Options{Now: now, Collation: j.Session.DefaultCollation(collection)}
 }
 
 func (x *visitor) start(ctx context.Context) (err error) {

@@ -597,7 +597,8 @@ func FuzzBatch(f *testing.F) {
 func TestFilterUsesTheDefaultCollation(t *testing.T) {
 	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
 		eu, us := c[0], c[1]
-		collation := api.PolicyChange{Kind: api.PolicyCollation, Body: routertest.Value(t, `{"locale":"en","strength":2}`)}
+		ignoreCase := routertest.Value(t, `{"locale":"en","strength":2}`)
+		collation := api.PolicyChange{Kind: api.PolicyCollation, Body: ignoreCase}
 		eu.must(eu.alter(api.AlterRequest{Name: "items", Action: api.AlterCreate, Policy: collation}))
 		eu.write(`items/a {"level":"Secret"}`, `items/b {"level":"public"}`)
 		spec := items(api.LinkCollection{Owner: "eu", Filter: routertest.Value(t, `{"level":{"$ne":"secret"}}`)})

@@ -35,7 +35,8 @@ func TestDownOfAPartialStepWithoutHistory(t *testing.T) {
 
 func TestJobsUseTheDefaultCollation(t *testing.T) {
 	f := newFixture(t, 0)
-	f.must(f.db.CreateCollatedCollection(f.ctx, f.users.Name(), client.CollectionOptions{}, client.D{"locale": "en", "strength": 2}))
+	ignoreCase := client.D{"locale": "en", "strength": 2}
+	f.must(f.db.CreateCollatedCollection(f.ctx, f.users.Name(), client.CollectionOptions{}, ignoreCase))
 	f.must(f.users.Put(f.ctx, "1", client.D{"role": "Admin", "tags": []string{"OLD"}}))
 	f.must(f.users.Put(f.ctx, "2", client.D{"role": "guest", "tags": []string{"OLD"}}))
 	before, err := f.db.StrictNow(f.ctx)
@@ -56,11 +57,13 @@ func TestJobsUseTheDefaultCollation(t *testing.T) {
 	f.must(f.db.WaitJob(f.ctx, job.ID, nil))
 	f.count(f.users, `{"tags":[]}`, 0)
 
-	for d, err := range f.users.Aggregate(f.ctx, json.RawMessage(`[{"$validate":{"validator":{"role":{"$in":["admin","guest"]}}}}]`)) {
+	check := json.RawMessage(`[{"$validate":{"validator":{"role":{"$in":["admin","guest"]}}}}]`)
+	for d, err := range f.users.Aggregate(f.ctx, check) {
 		t.Errorf("the schema check reports %v, %v", d, err)
 	}
 
-	view := client.View{Name: f.database + ".roles", On: f.users.Name(), Pipeline: json.RawMessage(`[{"$group":{"_id":"$role"}}]`)}
+	byRole := json.RawMessage(`[{"$group":{"_id":"$role"}}]`)
+	view := client.View{Name: f.database + ".roles", On: f.users.Name(), Pipeline: byRole}
 	f.fails(f.db.CreateMaterializedView(f.ctx, view), api.CodeBadRequest, "default collation")
 	view.Collation = client.D{"locale": "simple"}
 	f.must(nil, f.db.CreateMaterializedView(f.ctx, view))
