@@ -287,6 +287,18 @@ func (v *View) Rebound(name string, at uint64) bool {
 	})
 }
 
+// Replaced reports whether a name has lost its collection after a time, or has got one that existed before.
+// The end of a drop counts, because it is after every read of the collection.
+func (v *View) Replaced(name string, at uint64) bool {
+	if c, ok := v.Collection(name); ok && c.CreatedAt > at && !v.Journal.Reaches(at) {
+		return true // the journal may have forgotten a drop
+	}
+	dropped := slices.ContainsFunc(api.ChangesAfter(v.Journal.Changes, at), func(x api.CatalogChange) bool {
+		return x.What == api.CatalogGone && x.Collection.Name == name
+	})
+	return dropped && !mutant.On(mutant.NameUnbound) || v.Rebound(name, at)
+}
+
 func (c *Rename) describe() (action, collection, detail string) {
 	for _, n := range c.Names {
 		detail += ", " + n.From + " to " + n.To

@@ -268,7 +268,7 @@ func (s *Service) Lookup(ctx context.Context, name string) (*View, *Collection, 
 	if c, ok := v.Collection(name); ok {
 		return v, c, nil
 	}
-	return v, nil, NotFound(v, name)
+	return v, nil, lookupFailed(v, name)
 }
 
 // LookupNumber finds the live collection of that name and number. If this node
@@ -299,7 +299,7 @@ func (s *Service) lookupNumber(ctx context.Context, name string, number Collecti
 		}
 		var ok bool
 		if c, ok = v.Collection(name); !ok {
-			return v, nil, NotFound(v, name)
+			return v, nil, lookupFailed(v, name)
 		}
 		if c.ID == number {
 			return v, c, nil
@@ -321,8 +321,18 @@ func NotFound(v *View, name string) *api.Error {
 	return e
 }
 
+// lookupFailed is NotFound for a read or a write. Callers that take a missing collection for an empty one can
+// tell that the name is a view's.
+func lookupFailed(v *View, name string) *api.Error {
+	e := NotFound(v, name)
+	if v.ViewNamed(name) != nil {
+		e.Mongo = MongoIsView
+	}
+	return e
+}
+
 // MongoIsView is MongoDB's code for IsView.
-const MongoIsView = 166
+const MongoIsView = api.MongoIsView
 
 // IsView is the message for a request that needs a collection and names a view.
 func IsView(name string) string {

@@ -65,6 +65,9 @@ func LastDrop(v *placement.View) hlc.Timestamp {
 			return hlc.Timestamp(changes[i].Time)
 		}
 	}
+	if !v.Journal.Reaches(0) { // it may have forgotten one
+		return hlc.Timestamp(v.Journal.From)
+	}
 	return 0
 }
 
@@ -140,14 +143,18 @@ func InDatabase(database, collection string) bool {
 	return db == database
 }
 
-// CheckForwarded rejects a read that another node has forwarded before it knew the collection's access policy.
-// The group cannot, because this node routes the request anew.
+// CheckForwarded rejects a read that another node has forwarded before it knew the collection's access policy or
+// default collation. The group cannot, because this node routes the request anew.
 func (r *Router) CheckForwarded(fromNode bool, name string, epoch uint64) *api.Error {
 	if !fromNode || epoch == 0 {
 		return nil
 	}
-	if c, ok := r.Opts.Placement.View().Collection(name); ok && placement.Epoch(epoch) < c.Bound && c.Policy(api.PolicyAccess) != nil {
+	switch c, ok := r.Opts.Placement.View().Collection(name); {
+	case !ok:
+	case placement.Epoch(epoch) < c.Bound && c.Policy(api.PolicyAccess) != nil:
 		return api.Refuse(api.CodeStaleEpoch, "%s: the access policy has changed since the request was routed (retry)", name)
+	case placement.Epoch(epoch) < c.Epoch && c.Policy(api.PolicyCollation) != nil:
+		return api.Refuse(api.CodeStaleEpoch, "%s: the collection has changed since the request was routed (retry)", name)
 	}
 	return nil
 }

@@ -10,6 +10,9 @@ import (
 // the read's timestamp and was dropped since. Error.Version is the timestamp of the drop.
 const MongoQueryKilled = 175
 
+// MongoIsView is Error.Mongo of a request that needs a collection and names a view.
+const MongoIsView = 166
+
 // NotExecuted is how an error message says that a request had no effect.
 const NotExecuted = ": not executed"
 

@@ -231,8 +231,8 @@ type Transaction struct {
 	refs    *references             // nil: they were not needed
 	// exclusive: its parts depend on stored data, so another attempt under its ID may derive others. See
 	// txn.Spec.Exclusive.
-	exclusive bool
-	readEpoch placement.Epoch // see WithReadEpoch; 0: none
+	exclusive   bool
+	readCatalog *placement.View // see WithReadCatalog; may be nil
 }
 
 // NewTransaction returns an empty transaction of this node, with a new ID. born is its age in conflicts;
@@ -257,7 +257,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 	}
 	t.By, _ = audit.Of(ctx)
 	t.span = trace.Of(ctx)
-	t.readEpoch, _ = ctx.Value(readEpochKey{}).(placement.Epoch)
+	t.readCatalog, _ = ctx.Value(readCatalogKey{}).(*placement.View)
 	var a txn.Answer
 	e := t.build(ctx)
 	defer func() {
@@ -290,6 +290,7 @@ func (r *Committer) Commit(ctx context.Context, req *api.CommitRequest) (*api.Co
 		}
 	}
 	if e == nil {
+		t.refreshAfter(ctx, a.Conflict)
 		if a.State == txn.Expired {
 			t.ObserveClocks(ctx)
 		}
@@ -776,6 +777,7 @@ func (t *Transaction) Verify(ctx context.Context) *api.Error {
 			if errs[i] != nil {
 				e = errs[i]
 			} else if conflict := answers[i].Conflict; conflict != nil {
+				t.refreshAfter(ctx, conflict)
 				return t.conflict(conflict)
 			}
 		}

@@ -174,6 +174,11 @@ func (r *Engine) proposeChange(ctx context.Context, req *api.AlterRequest, index
 			left = len(now.Unheard)
 		case c.DropCollection != nil:
 			left = len(now.Pending)
+		case c.SetView != nil: // until then a lagging node could read the collection that had the name
+			left = 0
+			if dropped, ok := v.Dropped(req.Name); ok {
+				left = len(dropped.Pending) + len(dropped.Unheard)
+			}
 		case c.CreateCollection != nil, c.CreateIndex != nil, now.Dropping(), mutant.On(mutant.DescriptorUnconfirmed):
 			left = 0
 		default:

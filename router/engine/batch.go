@@ -75,7 +75,7 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 	}
 	for i := range all {
 		if st := &all[i]; st.Insert == nil && collation.Omitted(st.Collation) {
-			st.Collation = s.DefaultCollation(st.Collection)
+			st.Collation, st.inherits = s.DefaultCollation(st.Collection), true
 		}
 		if e := s.e.Auth.ScopeOf(s.caller).CheckUpdate(all[i].Collection, all[i].Update); e != nil {
 			all[i].Err = e

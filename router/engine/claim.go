@@ -108,7 +108,7 @@ func unserved(ctx context.Context) error { return cmp.Or(ctx.Err(), errUnserved)
 func (c *claim) serves(other *claim) bool {
 	e, a, b := c.b.s.e, &c.st, &other.st
 	return !other.alone && a.Collection == b.Collection && bytes.Equal(a.Filter, b.Filter) && bytes.Equal(a.Sort, b.Sort) &&
-		bytes.Equal(a.Collation, b.Collation) && bytes.Equal(a.Let, b.Let) &&
+		bytes.Equal(a.Collation, b.Collation) && a.inherits == b.inherits && bytes.Equal(a.Let, b.Let) &&
 		e.Auth.ScopeOf(c.b.s.caller) == e.Auth.ScopeOf(other.b.s.caller) && !e.Opts.Placement.View().Audits()
 }
 
@@ -116,13 +116,14 @@ func (c *claim) serves(other *claim) bool {
 // waiting claims as it can. They must have arrived before the query, whose result may be all that they get.
 func (c *claim) attempt(ctx context.Context, key string) (StatementResult, error) {
 	s, options := c.b.s, session.Options{Timeout: statementTimeout}
-	tx, others := s.Begin(options), s.e.queues.peek(key, c.serves)
+	runner := &backend{s: s, catalog: s.e.Opts.Placement.View()}
+	tx, others := session.Begin(runner, options), s.e.queues.peek(key, c.serves)
 	docs, err := c.find(ctx, tx, 1+len(others))
 	if err == nil && len(docs) > len(others) && c.st.Sort.Len() > 0 {
 		// The query has waited for the previous turn's locks, and its workers have returned meanwhile.
 		// Another query costs less than another commit in every shard group.
 		if more := s.e.queues.peek(key, c.serves); len(more) > len(others) {
-			tx, others = s.Begin(options), more
+			tx, others = session.Begin(runner, options), more
 			docs, err = c.find(ctx, tx, 1+len(others))
 		}
 	}
@@ -179,9 +180,9 @@ func (c *claim) find(ctx context.Context, tx *session.Tx, n int) (docs []api.Doc
 		if req.NoCursor = true; c.reads != nil {
 			ctx = c.reads.With(ctx)
 		}
-		page, err = (&backend{s: c.b.s}).Find(ctx, &req)
+		page, err = findPage(ctx, &req, c.b.s.findInCollection)
 	}
-	if err == nil && len(page.Docs) == 0 && len(page.Cursor) > 0 {
+	if err == nil && (len(page.Docs) == 0 && len(page.Cursor) > 0 || st.collationOutdated(c.b.s)) {
 		err = unserved(ctx)
 	}
 	return page.Docs, err

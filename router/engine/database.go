@@ -35,7 +35,16 @@ func (d database) ListIndexes(ctx context.Context, collection string) ([]api.Ind
 	return reply.Indexes, err
 }
 
+func (d database) Pin(ctx context.Context, collection string) (session.Pin, error) {
+	info, err := (&backend{s: d.Session}).Collection(ctx, collection)
+	return session.Pin{Name: collection, Number: info.ID}, unlessMissing(err)
+}
+
 func (d database) WriteEach(ctx context.Context, collection string, items ...api.WriteItem) ([]api.WriteResult, error) {
+	return d.WritePinned(ctx, session.Pin{Name: collection}, items...)
+}
+
+func (d database) WritePinned(ctx context.Context, to session.Pin, items ...api.WriteItem) ([]api.WriteResult, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -43,12 +52,16 @@ func (d database) WriteEach(ctx context.Context, collection string, items ...api
 	b := &backend{s: d.Session}
 	for i := range items {
 		items[i].RequestID = b.NewRequestID()
-		if err := b.Inspect(ctx, collection, &items[i]); err != nil {
+		if err := b.Inspect(ctx, to.Name, &items[i]); err != nil {
 			return nil, err
 		}
 	}
-	binding := session.Binding{Name: collection, Creates: session.Creates(items[0].Op), First: items[0].RequestID}
-	return d.writeItems(ctx, &binding, api.WriteRequest{Items: items, By: string(d.by)}, false)
+	binding := session.Binding{Name: to.Name, Number: to.Number, Creates: session.Creates(items[0].Op), First: items[0].RequestID}
+	results, err := d.writeItems(ctx, &binding, api.WriteRequest{Items: items, By: string(d.by)}, to.Number != 0)
+	if to.Number != 0 && errorCode(err) == api.CodeCollectionNotFound {
+		err = to.Lost()
+	}
+	return results, err
 }
 
 // writeItems sends a write until every item is decided. It repeats only the undecided items, because after a

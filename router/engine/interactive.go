@@ -55,6 +55,7 @@ type Interactive struct {
 	// advances while a goroutine waits for a channel, and not while one waits for a sync.Mutex.
 	busy      chan struct{}
 	tx        *session.Tx // nil: it has ended
+	views     txViews
 	state     interactiveState
 	record    string        // the ID of the session record; empty: nothing was written yet
 	timestamp hlc.Timestamp // of the commit
@@ -104,7 +105,7 @@ func (t *Interactive) resize(bytes int) bool {
 func (t *Interactive) end(ctx context.Context, state interactiveState) {
 	if t.tx != nil {
 		t.tx.Rollback(ctx) // it has no effect after a commit
-		t.state, t.tx = state, nil
+		t.state, t.tx, t.views = state, nil, txViews{}
 	}
 	t.resize(0)
 }
@@ -189,6 +190,7 @@ func (s *Session) BeginInteractive(ctx context.Context, id OperationID, firstRea
 	ts := &s.e.interactives
 	id.Session = slices.Clone(id.Session)
 	t := &Interactive{ID: id, firstRead: firstRead, memory: s.e.Memory.Transactions, busy: make(chan struct{}, 1)}
+	t.views = txViews{s: s, before: s.e.Opts.Placement.View()}
 	reads, byClock := firstRead != "", mutant.On(mutant.SnapshotByClock)
 	t.strict = reads && (ts.readers.mayOnlyRead(firstRead) || byClock)
 	options := session.Options{Timeout: InteractiveTimeout, CheckUnique: true, Label: string(label)}
@@ -254,6 +256,12 @@ func (s *Session) CommitInteractive(ctx context.Context, id OperationID, token s
 		return t.timestamp, nil
 	case t.state == stateOpen && t.record != "" && !mutant.On(mutant.EndUnrecorded):
 		if err := outcomeRecord(t.record, id, true).write(ctx, t.tx, id.guard(0), s.e.Opts.Clock.Now()); err != nil {
+			t.end(ctx, stateAborted)
+			return 0, err
+		}
+	}
+	if t.state == stateOpen {
+		if err := t.views.validate(ctx); err != nil {
 			t.end(ctx, stateAborted)
 			return 0, err
 		}

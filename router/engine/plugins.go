@@ -122,7 +122,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 type localBackend struct {
 	backend
 	ended       bool            // by a lock or a commit
-	epoch       placement.Epoch // of the attempt's first local read; 0: there was none
+	first       *placement.View // of the attempt's first local read; nil: there was none
 	unvalidated error           // why that validation has no result
 }
 
@@ -130,7 +130,7 @@ func (b *localBackend) Get(ctx context.Context, collection string, ids []string,
 	if !b.ended && len(ids) == 1 {
 		v, req := b.s.e.Opts.Placement.View(), &api.GetRequest{Collection: collection, IDs: ids, AtTime: uint64(at)}
 		if d, ok := b.s.e.Reads.GetLocal(ctx, b.s.caller, v, req); ok {
-			b.epoch = cmp.Or(b.epoch, v.Epoch)
+			b.first = cmp.Or(b.first, v)
 			if _, e := run(ctx, b.s, api.KindGet, req, infallible(func(context.Context, *api.GetRequest) *api.Document { return &d })); e != nil {
 				return nil, e
 			}
@@ -146,11 +146,12 @@ func (b *localBackend) Lock(ctx context.Context, req *api.LockRequest) (api.Lock
 }
 
 func (b *localBackend) Commit(ctx context.Context, req *api.CommitRequest, repeat bool) (api.CommitReply, error) {
-	epoch := b.epoch
-	if b.ended, b.epoch = true, 0; epoch == 0 {
+	first := b.first
+	b.ended, b.first = true, nil
+	if first == nil {
 		return b.backend.Commit(ctx, req, repeat)
 	}
-	reply, err := b.backend.Commit(commit.WithReadEpoch(ctx, epoch), req, repeat)
+	reply, err := b.backend.Commit(commit.WithReadCatalog(ctx, first), req, repeat)
 	switch code := errorCode(err); {
 	case err == nil || isConflict(code) || code == api.CodeOutcomeExpired:
 	case code != api.CodeOK && code < api.CodeNotLeader: // a hook, for example, may have rejected an outdated value

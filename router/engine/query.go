@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"slices"
 	"time"
@@ -33,6 +34,8 @@ type Query struct {
 	Writer  pipeline.Writer // of $out and $merge; nil rejects them
 	// Name returns the collection that a stage names, for a protocol with databases. Nil means db.name.
 	Name func(db, name string) (string, error)
+
+	interactive *Interactive // that Tx belongs to; may be nil
 }
 
 // Cursor returns the results of a Query: whole documents, or one integer for a count, or one array for a
@@ -57,24 +60,60 @@ type Cursor struct {
 	observer resultObserver
 
 	inheritsFrom string // the collection whose default collation the query has, until its first result
+	request      *Query // as it was given, while the cursor may start over; else nil
 }
 
 // Query checks a query and returns its cursor, which must be closed. The first Next begins to read.
 // Errors of both are *api.Error, *query.Error, or those of q's functions.
 func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
-	c := &Cursor{session: s, owner: s.caller, query: *q, history: historyLease{hold: s.holdInBackground}, scope: s.e.Auth.ScopeOf(s.caller)}
+	c, before := &Cursor{session: s, owner: s.caller}, s.e.Opts.Placement.View()
+	if err := c.start(ctx, q); err != nil {
+		return nil, err
+	}
+	c.request = new(*q)
+	if !c.writes {
+		return c, nil
+	}
+	// A pipeline that writes cannot start over once it runs, so its names must be current beforehand.
+	now, err := retryRead(ctx, func() (*placement.View, *api.Error) { return s.e.refresh(ctx, q.Collection) })
+	if err == nil && now.Catalog != before.Catalog {
+		err = c.restart(ctx)
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	c.request = nil
+	return c, nil
+}
+
+// restart resolves the query's names again, in a catalog that has changed. It does so once.
+func (c *Cursor) restart(ctx context.Context) error {
+	c.Source.Close()
+	c.history.close()
+	err := c.start(ctx, c.request)
+	if err != nil {
+		c.Source = &singleResult{}
+	}
+	return err
+}
+
+// start gives the cursor a query.
+func (c *Cursor) start(ctx context.Context, q *Query) error {
+	s := c.session
+	*c = Cursor{session: s, owner: c.owner, query: *q, history: historyLease{hold: s.holdInBackground}, scope: s.e.Auth.ScopeOf(s.caller)}
 	c.snapshot = pipeline.Snapshot{Reader: &sessionReader{backend{s: s}}, At: q.AtTime, Once: true, Run: q.Run}
 	if c.snapshot.InTransaction = q.Tx != nil; q.Tx != nil {
 		c.snapshot.Reader = txReader{q.Tx}
 	}
 	c.query.Within = q.Run.ID()
 	if err := c.open(ctx); err != nil {
-		return nil, err
+		return err
 	}
 	if o := s.observeQuery(q); c.named == 0 { // otherwise its results have field names of other collections
 		c.observer = o
 	}
-	return c, nil
+	return nil
 }
 
 func (c *Cursor) open(ctx context.Context) error {
@@ -225,7 +264,7 @@ func (c *Cursor) counted(n uint64) doc.Raw {
 // Next returns the next result, or nil at the end. The result is valid until the next call. It may have
 // been read earlier, so Next fails if the principal has lost a read permission since the cursor was opened.
 func (c *Cursor) Next(ctx context.Context) (doc.Raw, error) {
-	d, err := c.Source.Next(ctx)
+	d, err := c.next(ctx)
 	if err != nil || c.writes { // its writes have happened, and it returns nothing
 		return d, err
 	}
@@ -243,6 +282,24 @@ func (c *Cursor) Next(ctx context.Context) (doc.Raw, error) {
 	}
 	c.observer.add(d)
 	return d, nil
+}
+
+// next starts over if the first reads show that a name has become a view, which this node's catalog had missed.
+func (c *Cursor) next(ctx context.Context) (doc.Raw, error) {
+	d, err := c.Source.Next(ctx)
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Mongo == api.MongoIsView {
+		if c.request != nil {
+			if err := c.restart(ctx); err != nil {
+				return nil, err
+			}
+			return c.next(ctx)
+		}
+		if e.Code == api.CodeCollectionNotFound && !c.writes {
+			err = api.Refuse(api.CodeUnavailable, "a collection of the query was replaced by a view (retry): %s", e.Message)
+		}
+	}
+	c.request = nil
+	return d, err
 }
 
 // Close releases the cursor's memory, files and history lease. It may be called more than once.
@@ -322,7 +379,7 @@ func (s *Session) Documents(ctx context.Context, req api.FindRequest) iter.Seq2[
 type sessionReader struct{ backend }
 
 func (r *sessionReader) Find(ctx context.Context, req *api.FindRequest) (*api.FindPage, error) {
-	return pageOf(r.backend.Find(ctx, req))
+	return pageOf(findPage(ctx, req, r.s.findInCollection))
 }
 
 func (r *sessionReader) StrictNow(ctx context.Context) (uint64, error) {

@@ -30,24 +30,42 @@ func (s *Session) Scan(ctx context.Context, req *api.ScanRequest, send router.Se
 
 // Count counts documents.
 func (s *Session) Count(ctx context.Context, req *api.CountRequest) (*api.CountReply, *api.Error) {
-	if s.readsView(ctx, req.Collection) {
-		page, e := s.findInView(ctx, &api.FindRequest{Collection: req.Collection, Prefix: req.Prefix, Want: api.WantCount}, nil)
-		if e != nil {
-			return nil, e
+	if !s.readsView(ctx, req.Collection) {
+		reply, e := runAs(ctx, s, api.KindCount, req, s.e.Reads.Count)
+		if !s.becameView(ctx, req.Collection, e) {
+			return reply, e
 		}
-		return &api.CountReply{Count: page.Count}, nil
 	}
-	return runAs(ctx, s, api.KindCount, req, s.e.Reads.Count)
+	page, e := s.findInView(ctx, &api.FindRequest{Collection: req.Collection, Prefix: req.Prefix, Want: api.WantCount}, nil)
+	if e != nil {
+		return nil, e
+	}
+	return &api.CountReply{Count: page.Count}, nil
 }
+
+// becameView reports whether a read has failed because this node's catalog had missed a view.
+func (s *Session) becameView(ctx context.Context, name string, e *api.Error) bool {
+	return e != nil && e.Mongo == api.MongoIsView && s.readsView(ctx, name)
+}
+
+type findFunc func(context.Context, *api.FindRequest, router.Send) (*api.FindPage, *api.Error)
 
 // Find runs a query, or continues one from its cursor.
 func (s *Session) Find(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
 	if req.Tail {
 		return s.tail(ctx, req)
 	}
-	if s.readsView(ctx, req.Collection) {
-		return s.findInView(ctx, req, send)
+	if !s.readsView(ctx, req.Collection) {
+		page, e := s.findInCollection(ctx, req, send)
+		if len(req.Cursor) > 0 || !s.becameView(ctx, req.Collection, e) {
+			return page, e
+		}
 	}
+	return s.findInView(ctx, req, send)
+}
+
+// findInCollection is Find for a name that the caller has resolved to a collection.
+func (s *Session) findInCollection(ctx context.Context, req *api.FindRequest, send router.Send) (*api.FindPage, *api.Error) {
 	return stream(ctx, s, api.KindFind, req, send, s.e.Reads.Find)
 }
 

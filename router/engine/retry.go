@@ -98,8 +98,10 @@ func (b *batch) commit(ctx context.Context, record *sessionRecord, index int, wr
 	var last *session.Tx
 	unchanged := false // the write has changed nothing, and its reads need no validation
 	recordOnly := false
+	runner := &backend{s: b.s}
 	body := func(tx *session.Tx) (err error) {
 		last, unchanged = tx, false
+		runner.catalog = b.s.e.Opts.Placement.View()
 		fresh := tx.Fresh()
 		var first int64
 		if record != nil {
@@ -137,11 +139,11 @@ func (b *batch) commit(ctx context.Context, record *sessionRecord, index int, wr
 		return next.write(ctx, tx, first, b.s.e.Opts.Clock.Now())
 	}
 	options := session.Options{Timeout: statementTimeout, Born: b.born}
-	err = b.s.Transact(ctx, options, body)
+	err = session.Transact(ctx, runner, options, body)
 	recordOnly = errors.Is(err, errRollback) && unchanged && record != nil
 	if recordOnly {
 		// A transaction of its own records the result, so that it depends on nothing that others write.
-		err = b.s.Transact(ctx, options, body)
+		err = session.Transact(ctx, runner, options, body)
 	}
 	switch {
 	case err == nil:

@@ -147,6 +147,9 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 			return err
 		}
 		v, coll, err := t.s.e.Opts.Placement.LookupNumber(ctx, c.Name, placement.CollectionID(c.Number))
+		if errorCode(err) == api.CodeCollectionNotFound {
+			return errRebound(c.Name)
+		}
 		if err != nil {
 			return t.s.e.ToReadError(err, router.Subject{Collection: c.Name})
 		}

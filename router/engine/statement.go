@@ -1,8 +1,8 @@
 package engine
 
 import (
+	"bytes"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -35,6 +36,7 @@ type Statement struct {
 	Err error
 
 	functions query.Functions // of the session that executes it
+	inherits  bool            // Collation is the collection's default, by a catalog that may be outdated
 }
 
 // StatementResult is what a statement did.
@@ -200,6 +202,9 @@ func (b *batch) filterWrite(st *Statement) *session.FilterWrite {
 		Collection: st.Collection, Filter: st.Filter, Update: st.Update, Upsert: st.Upsert,
 		Collation: st.Collation, Let: st.Let, Foreign: true, Within: b.Within,
 	}}
+	if st.inherits {
+		w.Query.Collation = nil // the query inherits that of the collection which it reads
+	}
 	if st.Sort.Len() > 0 && st.onlyID() == "" { // a needless sort could fail
 		w.Query.Sort = st.Sort
 	}
@@ -242,12 +247,13 @@ func (st *Statement) result(did session.Result, err error) (StatementResult, err
 }
 
 // unlessMissing returns err, or nil if it says that the collection does not exist. A collection that was
-// dropped during the statement remains an error.
-func unlessMissing(err error) error {
-	if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.CodeCollectionNotFound && e.Mongo != api.MongoQueryKilled {
-		return nil
-	}
-	return err
+// dropped during the statement remains an error, and so does a view.
+func unlessMissing(err error) error { return pipeline.IgnoreMissing(err, false) }
+
+// collationOutdated reports whether the statement was parsed with the default collation of an earlier collection.
+// It is called after a read, which has refreshed an outdated catalog unless another node has served it.
+func (st *Statement) collationOutdated(s *Session) bool {
+	return st.inherits && !bytes.Equal(st.Collation, s.DefaultCollation(st.Collection))
 }
 
 // applyByID reads a document with a get and evaluates the update on this node.
@@ -264,15 +270,23 @@ func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, p 
 			old, err = tx.Get(ctx, st.Collection, id)
 		}
 	}
+	if err == nil && st.collationOutdated(b.s) {
+		return st.result(tx.WriteWhere(ctx, b.filterWrite(st)))
+	}
 	if err = unlessMissing(err); err != nil || old == nil && !st.Upsert {
 		return StatementResult{byGet: !outside}, err
 	}
 	r, item, err := st.evaluate(ctx, p, old)
+	if err == nil && outside && r.Written() == 0 && st.inherits && st.Collation != nil {
+		// No commit will confirm that the collection still has this collation, and a forwarded get has not.
+		return st.result(tx.WriteWhere(ctx, b.filterWrite(st)))
+	}
 	if r.byGet = !outside; err != nil || r.Written() == 0 {
 		return r, err
 	}
 	if outside && old != nil {
 		item.IfVersion = old.Version
+		tx.Found(st.Collection)
 	}
 	_, err = tx.Write(ctx, st.Collection, item)
 	return r, err

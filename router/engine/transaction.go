@@ -10,7 +10,9 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/commit"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -38,6 +40,8 @@ func (s *Session) WriteWhere(ctx context.Context, w *session.FilterWrite) (sessi
 type backend struct {
 	s    *Session
 	held *heldTx // pays for the documents that the transaction keeps; may be nil
+	// catalog is this node's before the transaction began, if it reads without a timestamp; else nil.
+	catalog *placement.View
 }
 
 const (
@@ -87,6 +91,9 @@ func (b *backend) Commit(ctx context.Context, req *api.CommitRequest, repeat boo
 		return api.CommitReply{}, api.Refuse(api.CodeQueryEnded, "%v", jobs.ErrCanceled)
 	}
 	ctx = jobs.Uninterrupted(ctx)
+	if b.catalog != nil {
+		ctx = commit.WithReadCatalog(ctx, b.catalog)
+	}
 	writes := len(req.Collections) > 0 && len(req.Collections[0].Writes) > 0
 	return retryRequest(ctx, writes, writes && repeat, func() (*api.CommitReply, *api.Error) {
 		reply, e := b.s.commit(ctx, req)
@@ -172,10 +179,15 @@ func (b *backend) Scan(ctx context.Context, req api.ScanRequest) iter.Seq2[api.D
 }
 
 func (b *backend) Find(ctx context.Context, req *api.FindRequest) (api.FindPage, error) {
+	return findPage(ctx, req, b.s.Find)
+}
+
+// findPage joins the parts of one response, and retries transient errors.
+func findPage(ctx context.Context, req *api.FindRequest, find findFunc) (api.FindPage, error) {
 	return retryRead(ctx, func() (*api.FindPage, *api.Error) {
 		var docs []api.Document
 		attempt := *req // the permission check may narrow it
-		last, e := b.s.Find(ctx, &attempt, func(part api.Message) error {
+		last, e := find(ctx, &attempt, func(part api.Message) error {
 			docs = append(docs, part.(*api.FindPage).Docs...)
 			return nil
 		})

@@ -25,13 +25,21 @@ var errViewDepth = mongoError(165, "View depth limit exceeded; maximum depth is 
 
 // NotOnView is the error of an operation that needs a collection.
 func NotOnView(name string) *api.Error {
-	return mongoError(166, "Namespace %s is a view, not a collection", name)
+	return mongoError(api.MongoIsView, "Namespace %s is a view, not a collection", name)
 }
 
 // IsView reports whether a name is that of a view.
 func (s *Session) IsView(ctx context.Context, name string) (bool, error) {
 	v, err := s.View(ctx, name)
 	return v != nil, err
+}
+
+// view returns the definition of a view for the cursor's query, or nil.
+func (c *Cursor) view(ctx context.Context, name string) (*api.View, error) {
+	if t := c.query.interactive; t != nil {
+		return t.View(ctx, name)
+	}
+	return c.session.View(ctx, name)
 }
 
 // relativeTo resolves the names in the stages of a database's views.
@@ -45,7 +53,7 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 	q := &c.query
 	database, _ := catalog.Namespace(q.Collection)
 	for depth := 0; q.Collection != ""; depth++ {
-		v, err := c.session.View(ctx, q.Collection)
+		v, err := c.view(ctx, q.Collection)
 		if v == nil || err != nil {
 			return err
 		}
@@ -176,7 +184,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 	if c.views[name] != nil || slices.Contains(c.reads, name) {
 		return nil
 	}
-	v, err := c.session.View(ctx, name)
+	v, err := c.view(ctx, name)
 	switch {
 	case err != nil:
 		return err

@@ -151,6 +151,9 @@ func find(ctx context.Context, c *call, in *findRequest) (*findPage, error) {
 	if err != nil {
 		return nil, err
 	}
+	if now, _ := c.session.IsView(ctx, string(in.Collection)); now && !view { // this node's catalog was outdated
+		return find(ctx, c, in)
+	}
 	out := &findPage{Documents: foundIn(page), Cursor: page.Cursor, Explain: explained}
 	if view && uint64(len(page.Docs)) == req.Limit {
 		out.Cursor = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, page.Time), req.Skip+req.Limit)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -25,6 +26,18 @@ func (c *call) findsID() string {
 		}
 	}
 	return engine.OnlyID(c.get("filter"))
+}
+
+// getServes reports whether a get finds what a query by ID would: not in a view, and not under a collation.
+func (c *call) getServes(ctx context.Context, name string) bool {
+	lookUp := c.engine.View
+	if t := c.session.txn; t != nil {
+		lookUp = t.View
+	}
+	if view, err := lookUp(ctx, name); view != nil || err != nil {
+		return false
+	}
+	return c.engine.DefaultCollation(name) == nil || !collation.HasText(fieldOf(c.get("filter"), doc.FieldID))
 }
 
 // saysNothing is whether an option is as if it were left out.

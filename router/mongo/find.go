@@ -8,7 +8,6 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/pipeline"
@@ -45,7 +44,7 @@ func (c *call) query(ctx context.Context, collection string) *engine.Query {
 	q := &engine.Query{Now: now(), Run: c.run, Name: c.stageCollection}
 	q.Collection, q.Foreign, q.Let, q.Collation, q.AtTime = collection, true, c.get("let"), c.get("collation"), uint64(c.at)
 	if c.session.txn != nil {
-		q.Tx = c.session.txn.Tx()
+		c.session.txn.Include(q)
 	}
 	return q
 }
@@ -118,12 +117,12 @@ func (c *call) find(ctx context.Context) (pipeline.Source, error) {
 		if err != nil {
 			return nil, err
 		}
-		collated := func() bool {
-			return c.engine.DefaultCollation(name) != nil && collation.HasText(fieldOf(c.get("filter"), doc.FieldID))
-		}
-		if view, err := c.engine.IsView(ctx, name); !view && err == nil && !collated() {
+		if c.getServes(ctx, name) {
 			c.reads = []string{name}
-			return c.getByID(ctx, id)
+			found, err := c.getByID(ctx, id)
+			if err != nil || c.getServes(ctx, name) { // the get has brought this node's catalog up to date
+				return found, err
+			}
 		}
 	}
 	q, err := c.findQuery(ctx)

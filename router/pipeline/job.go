@@ -99,6 +99,8 @@ type job struct {
 	record  jobRecord
 	version uint64 // of the record; 0: there is none yet
 	tried   bool   // the attempt has begun a transaction
+
+	target session.Pin // of $merge
 }
 
 // jobID names a record: several users may choose one name.
@@ -226,7 +228,7 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx
 		record.Op, record.IfVersion = api.OpPut, 0
 	}
 	j.tried = true
-	failure := j.DB.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
+	failure := j.DB.Transact(ctx, session.Options{Pin: j.target}, func(tx *session.Tx) error {
 		if write != nil {
 			if err := write(tx); err != nil {
 				return err
@@ -255,9 +257,10 @@ func (j *job) commit(ctx context.Context, next jobRecord, write func(*session.Tx
 func (j *job) Merge(ctx context.Context, collection string, how *Merging, docs Source) error {
 	return j.attached(ctx, "merge", collection, func(ctx context.Context, run *jobs.Run) error {
 		m := &merger{CollectionWriter: j.CollectionWriter, collection: collection, how: how}
-		if err := m.checkUnique(ctx); err != nil {
+		if err := m.begin(ctx); err != nil {
 			return err
 		}
+		j.target = m.pin
 		results := &sorted{from: docs, sorter: sorter{memory: stageMemory{env: j.env}}, key: how.key}
 		defer results.Close()
 		x, err := j.skip(ctx, results)

@@ -106,13 +106,16 @@ func (s *Snapshot) record(page *api.FindPage, uses *[]api.IndexUse) {
 }
 
 // IgnoreMissing returns nil if err says that a collection does not exist. If the query has read the
-// collection before, it was dropped, and the error stands.
+// collection before, it was dropped, and the error stands. So does that of a view, which is not empty.
 func IgnoreMissing(err error, existed bool) error {
 	var e *api.Error
 	if !errors.As(err, &e) || e.Code != api.CodeCollectionNotFound || e.Mongo == api.MongoQueryKilled {
 		return err
 	}
-	if !existed {
+	switch {
+	case !existed && e.Mongo == api.MongoIsView:
+		return err
+	case !existed:
 		return nil
 	}
 	dropped := *e

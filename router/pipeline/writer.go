@@ -21,6 +21,10 @@ type Database interface {
 	WriteWhere(ctx context.Context, w *session.FilterWrite) (session.Result, error)
 	// WriteEach writes items independently of each other. With an error, the results may still be there.
 	WriteEach(ctx context.Context, collection string, items ...api.WriteItem) ([]api.WriteResult, error)
+	// Pin returns the collection that has a name now. It has no number if there is none.
+	Pin(ctx context.Context, collection string) (session.Pin, error)
+	// WritePinned is WriteEach that does not follow the name to another collection.
+	WritePinned(ctx context.Context, to session.Pin, items ...api.WriteItem) ([]api.WriteResult, error)
 	// Document returns nil if the document does not exist.
 	Document(ctx context.Context, collection, id string) (*api.Document, error)
 	Documents(ctx context.Context, req api.FindRequest) iter.Seq2[*api.Document, error]
@@ -115,10 +119,21 @@ type merger struct {
 	how        *Merging
 	run        *jobs.Run
 	written    uint64
+	pin        session.Pin
+}
+
+// begin binds and checks the target, before the pipeline reads anything. Otherwise documents that it has read
+// from the target could be written to a collection that has replaced it.
+func (m *merger) begin(ctx context.Context) (err error) {
+	m.pin, err = m.DB.Pin(ctx, m.collection)
+	if err != nil {
+		return err
+	}
+	return m.checkUnique(ctx)
 }
 
 func (m *merger) merge(ctx context.Context, docs Source) error {
-	if err := m.checkUnique(ctx); err != nil {
+	if err := m.begin(ctx); err != nil {
 		return err
 	}
 	how, op := m.how, api.OpInsert
@@ -166,7 +181,7 @@ func (m *merger) write(ctx context.Context, items ...api.WriteItem) error {
 	if len(items) == 0 {
 		return nil
 	}
-	results, err := m.DB.WriteEach(ctx, m.collection, items...)
+	results, err := m.DB.WritePinned(ctx, m.pin, items...)
 	written := uint64(0)
 	for _, r := range results {
 		switch {
@@ -253,9 +268,9 @@ func (m *merger) mergeOne(ctx context.Context, d doc.Raw, id string, update func
 			return err
 		}
 	}
-	done, err := update(ctx, &session.FilterWrite{Query: q})
+	done, err := update(ctx, &session.FilterWrite{Query: q, Number: m.pin.Number})
 	switch {
-	case err != nil && api.CodeOf(err) != api.CodeCollectionNotFound:
+	case IgnoreMissing(err, false) != nil:
 		return err
 	case done.Matched > 0 && how.Matched == "fail":
 		return failed(11000, "a document with %s exists", show(target))

@@ -141,7 +141,9 @@ func (h *host) find(ctx context.Context, a *arguments) (doc.Raw, error) {
 		}
 	}
 	cursor, err := h.tx.Find(ctx, req)
-	if codeOf(err) == api.CodeCollectionNotFound {
+	if e, ok := errors.AsType[*api.Error](err); ok && e.Mongo == api.MongoIsView {
+		return nil, h.fail("%s is a view, which plugins cannot read", a.Collection)
+	} else if codeOf(err) == api.CodeCollectionNotFound {
 		return doc.AppendArrayHead(nil, 0), h.tx.CreateWritten(ctx, a.Collection)
 	} else if err != nil {
 		return nil, err

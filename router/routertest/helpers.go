@@ -364,6 +364,29 @@ func (c *FakeCluster) Late(t *testing.T) (*placement.Service, *lossyPeers) {
 	return late, peers
 }
 
+// refreshPeers answers refreshes, and no long poll.
+type refreshPeers struct{ placement.Peers }
+
+func (p refreshPeers) Call(ctx context.Context, to placement.NodeID, kind api.Kind, body []byte) ([]byte, error) {
+	if deadline, _ := ctx.Deadline(); time.Until(deadline) > time.Hour {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return p.Peers.Call(ctx, to, kind, body)
+}
+
+// Lagging returns a placement service that learns of changes only when it refreshes.
+func (c *FakeCluster) Lagging(t *testing.T) *placement.Service {
+	t.Helper()
+	s := placement.NewService(placement.Options{Self: "n3", Peers: refreshPeers{c.Nodes["n3"]}, PollTimeout: 2 * time.Hour})
+	t.Cleanup(s.Close)
+	s.StartFollower([]placement.NodeID{"n1"})
+	if _, err := s.Refresh(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
 // GoBy makes n3 route by the view of s.
 func (c *FakeCluster) GoBy(s *placement.Service) {
 	n := c.Nodes["n3"]

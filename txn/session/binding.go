@@ -32,6 +32,22 @@ type Binding struct {
 	rebinds int
 }
 
+// Pin ties a name to one collection for all transactions of an operation. Once the name has lost that collection,
+// they fail with CodeCollectionNotFound. A Pin without a number ties nothing.
+type Pin struct {
+	Name   string
+	Number uint32
+}
+
+func (p Pin) holds(name string) bool { return p.Number != 0 && p.Name == name }
+
+// Lost is the error of an operation whose collection has lost its name.
+func (p Pin) Lost() *api.Error {
+	e := api.Refuse(api.CodeCollectionNotFound, "collection %s was dropped, renamed or replaced during the operation", p.Name)
+	e.Mongo = api.MongoQueryKilled
+	return e
+}
+
 // MaxRebinds is how often a write follows a name to a collection that was created again.
 const MaxRebinds = 16
 
@@ -84,6 +100,62 @@ func (b *Binding) Rebind(ctx context.Context, c Catalog, cause error) (bool, err
 
 func (b *Binding) set(info *api.CollectionInfo) {
 	b.Number, b.unique = info.ID, len(info.Options.Unique) > 0 || info.Unique
+}
+
+// Found records that the caller has read a document of a collection outside the transaction. The commit
+// then conflicts with a drop, and does not create the collection again.
+func (tx *Tx) Found(name string) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.collectionLocked(name).found = true
+}
+
+// hasReads reports whether the read set has anything of the collection.
+func (c *collection) hasReads() bool { return c.reads.len()+len(c.ranges)+len(c.searches) > 0 }
+
+// existed reports whether the transaction has seen that the collection exists.
+func (c *collection) existed() bool { return c.found || c.hasReads() }
+
+// bindLocked gives a collection its number, once. The commit checks that the name has had this number since the
+// transaction's first read.
+func (tx *Tx) bindLocked(ctx context.Context, c *collection) error {
+	if c.binding.Number != 0 {
+		return nil
+	}
+	b, pin := c.binding, tx.opts.Pin
+	pinned := pin.holds(c.name)
+	b.Creates = b.Creates && !pinned && !c.existed()
+	err := b.Bind(ctx, tx.backend)
+	if err == nil && pinned && b.Number != pin.Number {
+		err = b.Resolve(ctx, tx.backend) // the cache may be stale
+	}
+	missing := codeOf(tx.backend, err) == api.CodeCollectionNotFound
+	switch {
+	case pinned && (missing || err == nil && b.Number != pin.Number):
+		return tx.backend.Error(c.op("commit", ""), pin.Lost(), nil)
+	case missing && c.existed():
+		return tx.conflictLocked(err, "collection "+c.name+" was dropped")
+	}
+	b.Creates = c.binding.Creates
+	c.binding = b
+	return err
+}
+
+// checkPin does for Options.Pin what a commit would.
+func (tx *Tx) checkPin(ctx context.Context) error {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.opts.Pin.Number == 0 {
+		return nil
+	}
+	return tx.bindLocked(ctx, tx.collectionLocked(tx.opts.Pin.Name))
+}
+
+// number returns the number that a name is bound to, or 0.
+func (tx *Tx) number(name string) uint32 {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return tx.collectionLocked(name).binding.Number
 }
 
 // creationID derives the request ID of an implicit creation from the write's, so that a retried write

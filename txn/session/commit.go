@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // Commit ends the transaction. After CodeOutcomeUnknown it may be called again, and sends the same request.
@@ -51,7 +52,7 @@ func (tx *Tx) Coordinator(ctx context.Context) (Binding, string, error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	c := tx.coordinator
-	err := c.binding.Bind(ctx, tx.backend)
+	err := tx.bindLocked(ctx, c)
 	return c.binding, c.writes.all[0].key, err
 }
 
@@ -80,7 +81,7 @@ func (tx *Tx) endLocked(ctx context.Context) {
 
 // used reports whether the commit has anything to validate or write in the collection.
 func (c *collection) used() bool {
-	return c.reads.len()+len(c.ranges)+len(c.searches)+c.writes.len() > 0
+	return c.hasReads() || c.writes.len() > 0
 }
 
 // finishReadsLocked completes the read set, and returns an error if the transaction cannot commit.
@@ -105,7 +106,8 @@ func (tx *Tx) sendLocked(ctx context.Context) (api.CommitReply, error) {
 			if !c.used() {
 				continue
 			}
-			if err := c.binding.Bind(ctx, tx.backend); err != nil {
+			c.found = c.found || c.binding.Number != 0 // by a write
+			if err := tx.bindLocked(ctx, c); err != nil {
 				return api.CommitReply{}, err
 			}
 		}
@@ -150,9 +152,7 @@ func (tx *Tx) requestLocked() api.CommitRequest {
 		ID: tx.id, Born: uint64(tx.born), Attempt: tx.attempt, Locked: tx.locksLocked() > 0, Label: []byte(tx.opts.Label),
 		TimeoutMillis: uint32(min(tx.remaining(), 10*time.Second+time.Duration(tx.items)*itemTime).Milliseconds()),
 	}
-	if tx.locksLocked() == 0 { // a lock may have read before readAt
-		req.ReadAt = uint64(tx.readAt)
-	}
+	req.ReadAt = uint64(earliest(tx.readAt, tx.lockRead))
 	if tx.lockedCollectionLocked() {
 		req.Attempt = 1 // other writers wait, so the partitions need not prepare in order
 	}
@@ -166,6 +166,9 @@ func (tx *Tx) requestLocked() api.CommitRequest {
 	}
 	return req
 }
+
+// earliest returns the earlier of two timestamps, of which 0 is none.
+func earliest(a, b hlc.Timestamp) hlc.Timestamp { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // partLocked builds one collection's part of the commit request.
 func (tx *Tx) partLocked(c *collection) api.TxnCollection {
@@ -206,8 +209,8 @@ func (tx *Tx) partLocked(c *collection) api.TxnCollection {
 // remaining is the time left until the transaction's timeout, and at least a second.
 func (tx *Tx) remaining() time.Duration { return max(time.Until(tx.deadline), time.Second) }
 
-// droppedLocked turns the error of a commit whose collection was dropped into a conflict, if a retry can
-// use the name.
+// droppedLocked turns the error of a commit whose collection was dropped into a conflict, unless a retry would
+// fail in the same way.
 func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 	if codeOf(tx.backend, err) != api.CodeCollectionNotFound {
 		return err
@@ -219,7 +222,8 @@ func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 		}
 		current := Binding{Name: c.name}
 		code := codeOf(tx.backend, current.Resolve(ctx, tx.backend))
-		if code == api.CodeOK && current.Number != c.binding.Number || code == api.CodeCollectionNotFound && c.binding.Creates {
+		replaced := code == api.CodeOK && current.Number != c.binding.Number
+		if replaced || code == api.CodeCollectionNotFound && (c.binding.Creates || c.existed()) {
 			return tx.conflictLocked(err, "collection "+c.name+" was dropped")
 		}
 		found = found && code == api.CodeOK

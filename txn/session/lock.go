@@ -68,6 +68,7 @@ func (tx *Tx) lockLocked(ctx context.Context, c *collection, id string, ttl time
 	}
 	c.reads.add(id, d)
 	asOf := hlc.Timestamp(reply.AsOf)
+	tx.lockRead = earliest(tx.lockRead, asOf)
 	if tx.readAt != 0 && d != nil && asOf >= tx.readAt {
 		return nil // its interval includes the read timestamp
 	}

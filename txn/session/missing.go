@@ -17,11 +17,14 @@ func (tx *Tx) missingLocked(op string, c *collection, err error) error {
 	if status == nil || status.Code != api.CodeCollectionNotFound || tx.opts.At != 0 {
 		return err
 	}
-	if isDropped(status) || c.reads.len()+len(c.ranges)+len(c.searches) > 0 {
+	if isDropped(status) || c.existed() {
 		tx.backend.Clock().Observe(status.Version) // the next attempt reads after the drop
 		return reject(tx.backend, api.CodeTxnConflict, c.op(op, ""), "the collection was dropped during the transaction (run the transaction again)")
 	}
-	c.missing = !missingUnread
+	if tx.opts.Pin.holds(c.name) {
+		return tx.backend.Error(c.op(op, ""), tx.opts.Pin.Lost(), nil)
+	}
+	c.missing = c.missing || status.Mongo != api.MongoIsView && !missingUnread
 	return err
 }
 
@@ -55,9 +58,13 @@ func (tx *Tx) dependOnMissingLocked(ctx context.Context) error {
 		}
 		op := c.op("commit", "")
 		b := Binding{Name: c.name, Creates: writes, First: tx.id}
-		if err := b.Resolve(ctx, tx.backend); codeOf(tx.backend, err) == api.CodeCollectionNotFound && !writes {
+		err := b.Resolve(ctx, tx.backend)
+		switch status := tx.backend.Status(err); {
+		case codeOf(tx.backend, err) == api.CodeCollectionNotFound && !writes:
 			continue
-		} else if err != nil {
+		case status != nil && status.Mongo == api.MongoIsView:
+			return tx.conflictLocked(err, "view "+c.name+" was created")
+		case err != nil:
 			return amend(tx.backend, tx.backend.Error(op, nil, err), func(e *api.Error) {
 				if e.Code.Unknown() { // of the creation: the commit was not sent
 					e.Code = api.CodeUnavailable

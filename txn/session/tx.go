@@ -45,6 +45,8 @@ type Options struct {
 	Label string
 	// CheckUnique reports a duplicate unique value at the write, which fails the transaction.
 	CheckUnique bool
+	// Pin is the collection of an operation that takes several transactions.
+	Pin Pin
 }
 
 // Tx is a transaction. It reads at one timestamp and sees its own writes, which it buffers until Commit.
@@ -69,6 +71,7 @@ type Tx struct {
 	byClock  bool          // readAt is from the local clock, and may be before acknowledged writes
 	narrow   bool          // a query's result is strictly serializable only if the commit validates it
 	lockedAt time.Time     // when the first document was locked
+	lockRead hlc.Timestamp // the earliest timestamp at which a lock has read; 0: none has
 
 	collections orderedMap[*collection] // in order of first use
 	coordinator *collection             // the first one written, which has the coordinator partition
@@ -93,6 +96,7 @@ type collection struct {
 	claims   map[string]string // by unique value, the written document that holds it; see unique.go
 	locked   []string          // an empty ID is the whole collection
 	missing  bool              // a read found no collection
+	found    bool              // it existed during the transaction, even if the read set has nothing of it
 	// unsettled has the documents that were read under a lock and not yet at the read timestamp, each with
 	// the time up to which it is known to be unchanged. See lock.go.
 	unsettled map[string]hlc.Timestamp
@@ -166,6 +170,9 @@ func (tx *Tx) NeedsValidation() bool {
 // Create creates a collection if it is missing, so that queries in it see the transaction's own writes.
 // The collection remains after a rollback.
 func (tx *Tx) Create(ctx context.Context, name string) error {
+	if tx.opts.Pin.holds(name) {
+		return nil
+	}
 	b := Binding{Name: name, Creates: true, First: tx.id}
 	if err := b.Bind(ctx, tx.backend); err != nil {
 		return tx.backend.Error(Op{Name: "create collection", Collection: name}, nil, err)

@@ -25,7 +25,7 @@ const claimDocs = 500
 
 // claimLocked replaces the unique values that the written documents hold within the transaction.
 func (tx *Tx) claimLocked(ctx context.Context, c *collection, items []api.WriteItem) (int, error) {
-	if err := c.binding.Bind(ctx, tx.backend); err != nil || !c.binding.unique {
+	if err := tx.bindLocked(ctx, c); err != nil || !c.binding.unique {
 		return 0, err
 	}
 	ids := make([]string, len(items))
@@ -56,7 +56,7 @@ func (tx *Tx) claimLocked(ctx context.Context, c *collection, items []api.WriteI
 		some := api.UniqueValuesRequest{Collection: c.name, Docs: req.Docs[from:min(from+claimDocs, len(req.Docs))]}
 		reply, err := tx.backend.UniqueValues(ctx, &some)
 		if err != nil {
-			return 0, err
+			return 0, tx.droppedLocked(ctx, err)
 		}
 		for _, v := range reply.Values {
 			v.Doc += uint32(from)

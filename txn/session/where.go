@@ -26,6 +26,8 @@ type FilterWrite struct {
 	Batched bool
 	// BetweenBatches is called with the number of documents modified so far. It may be nil.
 	BetweenBatches func(modified uint64)
+	// Number pins the collection (see Pin). With 0, the first batch chooses it.
+	Number uint32
 }
 
 // Return selects the version of the document that a FilterWrite returns.
@@ -48,6 +50,8 @@ type Result struct {
 	Cost       api.Cost      // of the queries and the commits
 	QueryCost  api.Cost
 	Uses       []api.IndexUse
+
+	number uint32 // of the collection, if the commit has bound it
 }
 
 // batchDocs is the most documents in a batch. The response has fewer if they are large.
@@ -71,6 +75,9 @@ func WriteWhere(ctx context.Context, b Backend, w *FilterWrite) (total Result, e
 	for total.Next = w.Query.After; ; {
 		batch.Query.After = total.Next
 		done, err := transactWhere(ctx, b, &batch)
+		if err == nil && done.Next != "" && batch.Number == 0 {
+			batch.Number, err = done.collection(ctx, b, w.Query.Collection)
+		}
 		switch {
 		case IsTooLarge(codeOf(b, err)) && batch.Query.MaxDocs > 1:
 			batch.Query.MaxDocs /= 2 // entries of unique and global indexes count too
@@ -101,6 +108,15 @@ func WriteWhere(ctx context.Context, b Backend, w *FilterWrite) (total Result, e
 	}
 }
 
+// collection returns the number of the collection that a batch has read.
+func (r *Result) collection(ctx context.Context, c Catalog, name string) (uint32, error) {
+	if r.number != 0 {
+		return r.number, nil
+	}
+	info, err := c.Collection(ctx, name)
+	return info.ID, err
+}
+
 // transactWhere executes w in one transaction, which may last as long as ctx.
 func transactWhere(ctx context.Context, b Backend, w *FilterWrite) (done Result, err error) {
 	ctx, cancel := b.Bound(ctx)
@@ -112,18 +128,21 @@ func transactWhere(ctx context.Context, b Backend, w *FilterWrite) (done Result,
 		timeout = time.Until(deadline)
 	}
 	var last *Tx
-	err = Transact(ctx, b, Options{Timeout: timeout}, func(tx *Tx) (err error) {
+	pin := Pin{Name: w.Query.Collection, Number: w.Number}
+	err = Transact(ctx, b, Options{Timeout: timeout, Pin: pin}, func(tx *Tx) (err error) {
 		last = tx
 		fresh := tx.Fresh()
-		if done, err = tx.WriteWhere(ctx, w); err == nil && fresh && !tx.NeedsValidation() && tx.Written() == 0 {
-			return errNoWrite
+		done, err = tx.WriteWhere(ctx, w)
+		if err != nil || !fresh || tx.NeedsValidation() || tx.Written() > 0 {
+			return err
 		}
-		return err
+		return cmp.Or(tx.checkPin(ctx), errNoWrite)
 	})
 	if err != nil && !errors.Is(err, errNoWrite) {
 		return Result{}, err
 	}
 	commit := last.Result()
+	done.number = last.number(pin.Name)
 	done.Timestamp = hlc.Timestamp(commit.Time)
 	done.Cost.Add(commit.Cost)
 	return done, nil
