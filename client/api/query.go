@@ -24,7 +24,8 @@ type FindRequest struct {
 	Upsert       bool
 
 	// Own are documents as the reader's transaction has written them. They stand in
-	// for those with their IDs; one without a body does not exist.
+	// for those with their IDs; one without a body does not exist. New ones are in the order of their
+	// inserts. One that was deleted and inserted again has a CreatedAt of UpdatedAt + 1.
 	Own []Document `wire:"txitems"`
 
 	Skip   uint64 // documents before the first one that is answered; a cursor has them behind it

@@ -350,6 +350,8 @@ func (d *evaluatedDoc) resultOps(old *api.Document, body []byte, how *txn.Proven
 		return []txn.Op{insert}
 	case body == nil:
 		return []txn.Op{op(api.OpDelete, nil, "")}
+	case slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return w.Op == api.OpDelete }):
+		return []txn.Op{op(api.OpDelete, nil, ""), op(api.OpInsert, body, "")} // it gets a new creation timestamp
 	}
 	return []txn.Op{op(api.OpPut, body, how.Paths)}
 }

@@ -1,7 +1,10 @@
 package commit
 
 import (
+	"cmp"
 	"context"
+	"math"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
@@ -25,10 +28,28 @@ func (r *Committer) PositionFloor(ctx context.Context) (hlc.Timestamp, *api.Erro
 // insertion is a write that may create a document of a collection in insertion order.
 type insertion struct {
 	part  *txn.Part
-	write int // index in part.Writes
+	write int    // index in part.Writes
+	order uint32 // api.WriteItem.Order
+	again bool   // it follows a delete of the document
 }
 
-// orderInserts gives the insertions consecutive positions, in the order of the request (see txn.Order).
+func endsDeleted(ops []txn.Op) bool { return ops[len(ops)-1].Op == api.OpDelete }
+
+// sortInsertions puts one collection's insertions into the order of the transaction's statements. A request lists
+// each document's writes together, so those that follow a delete come too early. The others keep their order:
+// a client may have given a put the Order of a later one that has replaced it.
+func sortInsertions(all []insertion) {
+	next := uint32(math.MaxUint32)
+	for i := len(all) - 1; i >= 0; i-- {
+		if in := &all[i]; !in.again {
+			in.order = min(in.order, next)
+			next = in.order
+		}
+	}
+	slices.SortStableFunc(all, func(a, b insertion) int { return cmp.Compare(a.order, b.order) })
+}
+
+// orderInserts gives the insertions consecutive positions (see txn.Order).
 func (t *Transaction) orderInserts(ctx context.Context, all []insertion) *api.Error {
 	if len(all) == 0 || t.rejection != nil {
 		return nil

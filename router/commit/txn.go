@@ -440,6 +440,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			})
 		}
 		at := map[string]int{} // index of each document's write in its part
+		earlier := len(inserts)
 		for j := range c.Writes {
 			w := &c.Writes[j]
 			check := *w
@@ -465,8 +466,8 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			if !again {
 				n = len(part.Writes)
 			}
-			if coll.Options.InsertionOrder() && w.MayInsert() && (!again || w.Op == api.OpInsert) {
-				inserts = append(inserts, insertion{part, n})
+			if coll.Options.InsertionOrder() && w.MayInsert() && (!again || endsDeleted(part.Writes[n].Ops)) {
+				inserts = append(inserts, insertion{part: part, write: n, order: w.Order, again: again})
 			}
 			if again {
 				if part.Writes[n].Ops = append(part.Writes[n].Ops, op); len(part.Writes[n].Ops) > txn.MaxOps {
@@ -478,6 +479,7 @@ func (t *Transaction) build(ctx context.Context) *api.Error {
 			part.Writes = append(part.Writes, txn.Write{Collection: coll.ID, ID: w.ID, MaxBytes: uint32(r.Limits(v).MaxBytes), Ops: []txn.Op{op}})
 			t.writes++
 		}
+		sortInsertions(inserts[earlier:])
 		more, e := t.evaluatedDocs(ctx, v, coll, rules, c, at)
 		if e != nil {
 			return e

@@ -292,3 +292,51 @@ func TestInsertionOrderPrefersFilterIndex(t *testing.T) {
 		}
 	}
 }
+
+// In a transaction and after its commit, the documents are in the order of the writes that created them.
+func TestInsertionOrderFollowsStatements(t *testing.T) {
+	routertest.InVirtualTime(t, testInsertionOrderFollowsStatements)
+}
+
+func testInsertionOrderFollowsStatements(t *testing.T) {
+	ctx, random := t.Context(), rand.New(rand.NewPCG(3, 4))
+	for _, evaluated := range []bool{false, true} {
+		c := newOrderedCluster(t, 2, api.CollectionOptions{CappedBytes: 1 << 20, CappedDocuments: 5})
+		if evaluated { // the coordinator replaces the operations with their result
+			c.alter(api.AlterRequest{Name: "log", Action: api.AlterSetPolicy, Policy: api.PolicyChange{
+				Kind: api.PolicySchema, Body: rawJSON(t, `{"validator":{"n":{"$gte":0}}}`),
+			}})
+		}
+		var want []string
+		for range 30 {
+			var steps []string
+			tx := c.session(0).Begin(session.Options{})
+			for range 8 {
+				item := api.WriteItem{Op: api.OpPut, ID: strconv.Itoa(random.IntN(7)), Body: routertest.Body(t, routertest.M{"n": 1})}
+				switch at := slices.Index(want, item.ID); {
+				case at < 0:
+					item.Op = []api.WriteOp{api.OpPut, api.OpInsert}[random.IntN(2)]
+					want = append(want, item.ID)
+				case random.IntN(2) == 0:
+					item.Op, item.Body = api.OpDelete, nil
+					want = slices.Delete(want, at, at+1)
+				case random.IntN(2) == 0:
+					item.Op, item.Body, item.FullLanguage = api.OpUpdate, rawJSON(t, `{"$inc":{"n":1}}`), evaluated
+				}
+				steps = append(steps, fmt.Sprint(item.Op, ":", item.ID))
+				if _, err := tx.Write(ctx, "log", item); err != nil {
+					t.Fatal(err)
+				}
+			}
+			page, err := tx.Query(ctx, api.FindRequest{Collection: "log"})
+			if got := routertest.IdsOf(page.Docs); err != nil || !slices.Equal(got, want) {
+				t.Errorf("after %v the transaction sees %v, %v; want %v", steps, got, err, want)
+			}
+			if _, err := tx.Commit(ctx); err != nil {
+				t.Fatal(err)
+			}
+			want = want[max(len(want)-5, 0):]
+			c.expect(api.FindRequest{}, want)
+		}
+	}
+}

@@ -73,18 +73,26 @@ func (f *findExecution) orderAccess(a scan.Access) scan.Access {
 }
 
 // placeOwn gives the documents that the reader's transaction has written their positions: that of the stored
-// document, or one after the snapshot, in the order of the writes.
+// document, or one after the snapshot, in the order of the writes. A document that was deleted and inserted again
+// is a new one.
 func (f *findExecution) placeOwn(ctx context.Context) error {
 	if !f.natural || len(f.own) == 0 {
 		return nil
 	}
 	positions := make(map[string]uint64, len(f.own))
+	recreated := map[string]bool{}
 	for i := range f.want.Own {
-		positions[f.want.Own[i].ID] = uint64(f.from.time) + 1 + uint64(i)
+		d := &f.want.Own[i]
+		positions[d.ID] = uint64(f.from.time) + 1 + uint64(i)
+		if d.CreatedAt == d.UpdatedAt+1 {
+			recreated[d.ID] = true
+		}
 	}
 	err := f.eachReplaced(ctx, true, func(stored []api.Document) error {
 		for i := range stored {
-			positions[stored[i].ID] = stored[i].CreatedAt
+			if !recreated[stored[i].ID] {
+				positions[stored[i].ID] = stored[i].CreatedAt
+			}
 		}
 		return nil
 	})

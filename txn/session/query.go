@@ -95,13 +95,15 @@ func (tx *Tx) openLocked(ctx context.Context, op string, req api.FindRequest) (*
 
 // prepareLocked gives a query the read timestamp and the transaction's own writes.
 func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindRequest) error {
-	var own []string
+	var own []*pendingDoc
+	var ids []string
 	for p := range c.writes.values() {
 		if strings.HasPrefix(p.id, req.Prefix) {
-			own = append(own, p.id)
+			own, ids = append(own, p), append(ids, p.id)
 		}
 	}
-	if err := tx.fetchLocked(ctx, c, own); err != nil {
+	slices.SortFunc(own, func(a, b *pendingDoc) int { return cmp.Compare(a.position, b.position) })
+	if err := tx.fetchLocked(ctx, c, ids); err != nil {
 		return err
 	}
 	if err := tx.snapshotLocked(ctx); err != nil {
@@ -113,17 +115,21 @@ func (tx *Tx) prepareLocked(ctx context.Context, c *collection, req *api.FindReq
 	req.AtTime, req.NoCursor, req.Narrow, req.NotBefore, req.Own = uint64(tx.readAt), false, false, 0, nil
 	req.AnyOrder = true
 	if !tx.snapshot && tx.opts.At == 0 { // otherwise nothing can change the result
-		req.Narrow, req.NotBefore = true, uint64(hlc.EndOf(tx.backend.Clock().Now().Time()))
+		req.Narrow, req.NotBefore = true, uint64(tx.backend.Clock().Now().Soon())
 	}
-	for _, id := range own {
-		d, err := tx.visibleLocked(ctx, c, id)
+	for _, p := range own {
+		d, err := tx.visibleLocked(ctx, c, p.id)
 		if err != nil {
 			return err
 		}
-		if d == nil {
-			d = &api.Document{ID: id}
+		sent := api.Document{ID: p.id}
+		if d != nil {
+			sent = *d
 		}
-		req.Own = append(req.Own, *d)
+		if p.recreated && d != nil {
+			sent.CreatedAt = sent.UpdatedAt + 1 // see FindRequest.Own
+		}
+		req.Own = append(req.Own, sent)
 	}
 	return nil
 }

@@ -97,6 +97,8 @@ type collection struct {
 	locked   []string          // an empty ID is the whole collection
 	missing  bool              // a read found no collection
 	found    bool              // it existed during the transaction, even if the read set has nothing of it
+	// recreates says that a document was deleted and written again.
+	recreates bool
 	// unsettled has the documents that were read under a lock and not yet at the read timestamp, each with
 	// the time up to which it is known to be unchanged. See lock.go.
 	unsettled map[string]hlc.Timestamp

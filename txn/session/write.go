@@ -20,6 +20,9 @@ type pendingDoc struct {
 	items []api.WriteItem
 	first [1]api.WriteItem // backs items, because most documents are written once
 
+	position  uint32 // the order of the write that places it in insertion order, if it is new
+	recreated bool   // that write follows a delete
+
 	claims    []string // its keys in collection.claims
 	evaluated bool
 	value     *api.Document // the result of items; nil: the document does not exist
@@ -63,6 +66,9 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 	if written {
 		if last := &p.items[len(p.items)-1]; isPlainPut(&item) && isPlainPut(last) {
 			item.Paths = joinPaths(last.Paths, item.Paths)
+			if c.recreates { // the coordinator then needs the order of the put that has created the document
+				item.Order = last.Order
+			}
 			err := tx.growLocked(op, 0, len(item.Body)+len(item.Paths)-len(last.Body)-len(last.Paths))
 			if err == nil {
 				*last, p.evaluated = item, false
@@ -84,9 +90,11 @@ func (tx *Tx) bufferLocked(c *collection, opName string, item api.WriteItem) err
 		tx.documents++
 	}
 	if !written {
-		p = &pendingDoc{id: item.ID}
+		p = &pendingDoc{id: item.ID, position: item.Order}
 		p.items = p.first[:0]
 		c.writes.add(item.ID, p)
+	} else if p.items[len(p.items)-1].Op == api.OpDelete {
+		p.position, p.recreated, c.recreates = item.Order, true, true
 	}
 	if tx.coordinator == nil {
 		tx.coordinator = c
