@@ -82,6 +82,7 @@ type Conn struct {
 
 	sendLimit atomic.Int64 // largest frame the server takes
 	protocol1 atomic.Bool  // what the server speaks
+	canceled  atomic.Bool  // a Cancel frame was queued at some time
 
 	mu      sync.Mutex
 	slots   []slot
@@ -230,9 +231,26 @@ func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
 // Close ends the connection, and every call on it with ErrConnClosed, and
 // waits for its goroutines.
 func (c *Conn) Close() error {
+	c.flushCancels()
 	c.fail(ErrConnClosed)
 	c.bg.Wait()
 	return nil
+}
+
+// cancelGrace is how long Close waits for Cancel frames to be sent.
+const cancelGrace = 100 * time.Millisecond
+
+// flushCancels lets Cancel frames out, because the end of the connection alone does not stop a write.
+func (c *Conn) flushCancels() {
+	if !c.canceled.Load() {
+		return
+	}
+	if drained := c.out.drained(); drained != nil {
+		select {
+		case <-drained:
+		case <-time.After(cancelGrace):
+		}
+	}
 }
 
 // Do is Call with messages: it encodes request (nil: an empty body) and
@@ -554,7 +572,8 @@ func (c *Conn) abandon(id uint64) bool {
 
 // cancel asks the server to stop. The answer still comes, and frees the slot.
 func (c *Conn) cancel(id uint64) {
-	_, _ = c.out.send(&Frame{Kind: api.KindCancel, Request: id}) // a failed connection cancels everything
+	c.canceled.Store(true)
+	_, _ = c.out.send(&Frame{Kind: api.KindCancel, Request: id}) // a failed connection cannot deliver it
 }
 
 // read takes frames until the connection fails.

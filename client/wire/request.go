@@ -16,7 +16,8 @@ import (
 // Handler answers requests. ServeWire runs in a goroutine of its own for each
 // request and answers through resp before it returns: Reply or Fail once, with
 // Sends before it for a streaming answer. Its context ends when the client
-// cancels, when the request's time is up, or when the connection is gone.
+// cancels, when the request's time is up, or when the connection is gone
+// (but see Finisher).
 //
 // A panic is not caught: it is a bug, and a node that goes on with half of a
 // change in memory is worse than one that starts again.
@@ -62,6 +63,14 @@ type Ender interface {
 	// EndWire runs once for every connection that had said hello, after its last
 	// request was served. The connection is closed when it returns at the latest.
 	EndWire(conn *ConnInfo)
+}
+
+// Finisher is a Handler whose writes run to their end after a client's connection has ended. A Cancel
+// frame, the request's timeout and Server.Close still end them.
+type Finisher interface {
+	Handler
+	// Finishes reports whether a request is such a write. It may run while the request is served.
+	Finishes(req *Request) bool
 }
 
 // Handover gives a request that StartWire has taken to ServeWire, in a

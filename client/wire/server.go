@@ -160,12 +160,13 @@ func (o ServerOptions) withDefaults() ServerOptions {
 // timer is touched on the way of a request.
 //
 // Life of a server: NewServer, Serve on one or more listeners (or ServeConn),
-// Drain to let go of the work in hand, Close.
+// Drain and FinishWrites to let go of the work in hand, Close.
 type Server struct {
-	o       ServerOptions
-	starter Starter // the handler, if it is one
-	ender   Ender   // the handler, if it is one
-	workers *workers.Pool[task]
+	o        ServerOptions
+	starter  Starter  // the handler, if it is one
+	ender    Ender    // the handler, if it is one
+	finisher Finisher // the handler, if it is one
+	workers  *workers.Pool[task]
 
 	requestBytes atomic.Int64  // bodies in service
 	answers      pressure      // bytes of answers that wait for their clients
@@ -200,6 +201,7 @@ func NewServer(o ServerOptions) *Server {
 	}
 	s.starter, _ = o.Handler.(Starter)
 	s.ender, _ = o.Handler.(Ender)
+	s.finisher, _ = o.Handler.(Finisher)
 	s.bg.Go(s.watch)
 	return s
 }
@@ -297,6 +299,30 @@ func (s *Server) Drain(ctx context.Context) error {
 	return nil
 }
 
+// finishPoll is how often FinishWrites checks for running writes.
+const finishPoll = 20 * time.Millisecond
+
+// FinishWrites waits until no write of a Finisher is in service, or for ctx. Call it after Drain.
+func (s *Server) FinishWrites(ctx context.Context) error {
+	poll := time.NewTicker(finishPoll)
+	defer poll.Stop()
+	for _, ss := range s.open() {
+		for _, r := range ss.requests() {
+			if !ss.finishes(r) {
+				continue
+			}
+			for ss.isOpen(r) {
+				select {
+				case <-poll.C:
+				case <-ctx.Done():
+					return ctx.Err()
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // Dismiss ends the connections so that every client knows what became of its requests. It
 // cancels those that are still in service, and waits for their answers. Then it sends
 // ShuttingDown with request ID 0: no request without an answer was begun. It returns when the
@@ -357,6 +383,7 @@ func (s *Server) Close() error {
 	s.listeners.Close()
 	for _, ss := range s.open() {
 		ss.end(errServerStops)
+		ss.cancelAll()
 	}
 	s.bg.Wait()
 	s.workers.Close()

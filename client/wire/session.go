@@ -91,6 +91,11 @@ func (ss *session) run() {
 	}
 	ss.end(err)
 	ss.serving.Wait()
+	ss.mu.Lock()
+	if ss.expiry != nil && ss.expiry.Stop() {
+		ss.bg.Done()
+	}
+	ss.mu.Unlock()
 	if ss.server.ender != nil && ss.greeted.Load() {
 		ss.server.ender.EndWire(&ss.info)
 	}
@@ -564,12 +569,28 @@ func (ss *session) cancel(id uint64) {
 	}
 }
 
+// requests lists the requests in service.
+func (ss *session) requests() []*inFlight {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	return slices.Collect(maps.Values(ss.open))
+}
+
+func (ss *session) isOpen(r *inFlight) bool {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	return ss.open[r.request.ID] == r
+}
+
+// finishes reports whether a request outlives its connection. That of another node does not: the gateway
+// retries it.
+func (ss *session) finishes(r *inFlight) bool {
+	return ss.server.finisher != nil && !ss.info.Peer && ss.server.finisher.Finishes(&r.request)
+}
+
 // cancelAll cancels the requests in service. Each still gets its answer.
 func (ss *session) cancelAll() {
-	ss.mu.Lock()
-	open := slices.Collect(maps.Values(ss.open))
-	ss.mu.Unlock()
-	for _, r := range open {
+	for _, r := range ss.requests() {
 		r.lifetime.end(context.Canceled)
 	}
 }
@@ -612,7 +633,7 @@ func (ss *session) expire() {
 			next = d
 		}
 	}
-	if !next.IsZero() && ss.err == nil {
+	if !next.IsZero() {
 		ss.armLocked(next)
 	}
 	ss.mu.Unlock()
@@ -621,7 +642,7 @@ func (ss *session) expire() {
 	}
 }
 
-// end ends the connection and every request on it. It does not wait for them.
+// end ends the connection, and every request on it but the writes of a Finisher. It does not wait for them.
 func (ss *session) end(err error) {
 	if err == nil || err == io.EOF {
 		err = errClientGone
@@ -632,23 +653,22 @@ func (ss *session) end(err error) {
 		return
 	}
 	ss.err = err
-	open := make([]*inFlight, 0, len(ss.open))
-	for _, r := range ss.open {
-		open = append(open, r)
-	}
-	never := ss.pace.waiting // begun by nobody
+	waiting := ss.pace.waiting
 	ss.pace.waiting = nil
-	if ss.expiry != nil && ss.expiry.Stop() {
-		ss.bg.Done()
-	}
 	close(ss.gone)
 	ss.mu.Unlock()
 	_ = ss.nc.Close() // nothing can be lost that was not lost already
 	ss.out.fail(err)
-	for _, r := range open {
-		r.lifetime.end(context.Canceled)
+	for _, r := range ss.requests() {
+		if !ss.finishes(r) {
+			r.lifetime.end(context.Canceled)
+		}
 	}
-	for _, r := range never {
+	for _, r := range waiting {
+		if ss.finishes(r) {
+			ss.server.workers.Run(task{r: r})
+			continue
+		}
 		ss.finished(len(r.request.Body))
 		ss.serving.Done()
 	}

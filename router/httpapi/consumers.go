@@ -14,7 +14,8 @@ func consumerRoutes() []*route {
 		endpoint("GET "+consumerPath, "getConsumer", "Describe a consumer group or a sink", getConsumer),
 		mutation("PUT "+consumerPath, "createConsumer", "Create a consumer group, unless an equal one exists", createConsumer).returns(http.StatusNoContent),
 		mutation("DELETE "+consumerPath, "dropConsumer", "Drop a consumer group or a sink", changeConsumer(api.ConsumersDrop)).returns(http.StatusNoContent),
-		endpoint("POST "+consumerPath+"/consume", "consume", "Commit a worker's last changes, and fetch its next ones", consume),
+		endpoint("POST "+consumerPath+"/consume", "consume", "Commit a worker's last changes, and fetch its next ones", consume).
+			reads(),
 		mutation("PUT "+sinkPath, "createSink", "Create a sink, or replace its definition", createSink).returns(http.StatusNoContent),
 		mutation("POST "+sinkPath+"/pause", "pauseSink", "Pause a sink", changeConsumer(api.ConsumersPause)).returns(http.StatusNoContent),
 		mutation("POST "+sinkPath+"/resume", "resumeSink", "Resume a sink", changeConsumer(api.ConsumersResume)).returns(http.StatusNoContent),

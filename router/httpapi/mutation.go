@@ -25,9 +25,13 @@ type idempotent struct {
 }
 
 func (i idempotent) idempotencyKey() string { return i.Key }
+func (idempotent) writes() bool             { return true }
 
-// mutationRequest is a request that may change something. It returns no key if it turns out not to.
-type mutationRequest interface{ idempotencyKey() string }
+// mutationRequest is a request that may change something.
+type mutationRequest interface {
+	idempotencyKey() string
+	writes() bool
+}
 
 // mutation is endpoint for a route that honors Idempotency-Key. The handler makes its changes under the
 // request ID of call.attempt, or with transact.
@@ -42,7 +46,13 @@ func mutation[In mutationRequest, Out any](pattern, id, summary string, handle f
 		if err != nil {
 			return err
 		}
-		return c.mutate(ctx, (*in).idempotencyKey(), func() ([]byte, error) { return encode(handle(ctx, c, in)) })
+		run := func(ctx context.Context, key string) error {
+			return c.mutate(ctx, key, func() ([]byte, error) { return encode(handle(ctx, c, in)) })
+		}
+		if !(*in).writes() {
+			return run(ctx, "")
+		}
+		return c.server.write(ctx, func(ctx context.Context) error { return run(ctx, (*in).idempotencyKey()) })
 	}
 	return r
 }

@@ -14,7 +14,8 @@ func policyRoutes() []*route {
 		endpoint("GET "+policyPath, "getPolicy", "Read the access policy of a collection", getPolicy),
 		mutation("PUT "+policyPath, "setPolicy", "Set or replace the access policy", setPolicy),
 		mutation("DELETE "+policyPath, "removePolicy", "Remove the access policy", removePolicy).returns(http.StatusNoContent),
-		endpoint("POST "+collectionPath+"/access", "checkAccess", "Check whether an operation is allowed, without running it", checkAccess),
+		endpoint("POST "+collectionPath+"/access", "checkAccess", "Check whether an operation is allowed, without running it", checkAccess).
+			reads(),
 	}
 }
 

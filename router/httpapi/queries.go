@@ -21,9 +21,9 @@ const (
 func queryRoutes() []*route {
 	return []*route{
 		endpoint("GET "+collectionPath+"/documents", "listDocuments", "Find documents, with the query in the URL", find),
-		endpoint("POST "+collectionPath+"/find", "find", "Find documents", find),
-		endpoint("POST "+collectionPath+"/count", "count", "Count documents", count),
-		endpoint("POST "+collectionPath+"/distinct", "distinct", "List the distinct values of a field", distinct),
+		endpoint("POST "+collectionPath+"/find", "find", "Find documents", find).reads(),
+		endpoint("POST "+collectionPath+"/count", "count", "Count documents", count).reads(),
+		endpoint("POST "+collectionPath+"/distinct", "distinct", "List the distinct values of a field", distinct).reads(),
 		mutation("POST "+collectionPath+"/aggregate", "aggregate", "Run an aggregation pipeline", aggregate),
 	}
 }
@@ -255,13 +255,6 @@ func (in aggregateRequest) writes() bool {
 	_, out := doc.Field(last, "$out")
 	_, merge := doc.Field(last, "$merge")
 	return out || merge
-}
-
-func (in aggregateRequest) idempotencyKey() string {
-	if in.writes() {
-		return in.Key
-	}
-	return ""
 }
 
 type aggregateResult struct {

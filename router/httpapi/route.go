@@ -19,6 +19,7 @@ type route struct {
 
 	anonymous bool // the request is not authenticated, and call.session is nil
 	streaming bool // Server.Drain cancels the handler's context
+	readOnly  bool // the handler's context ends when the client leaves
 
 	serve func(context.Context, *call) error
 }
@@ -57,14 +58,25 @@ func endpoint[In, Out any](pattern, id, summary string, handle func(context.Cont
 func rawEndpoint[In any](pattern, id, summary, mediaType string, handle func(context.Context, *call, *In) error) *route {
 	method, path, _ := strings.Cut(pattern, " ")
 	shape := newRequestShape(reflect.TypeFor[In](), method != http.MethodGet && method != http.MethodDelete)
-	serve := func(ctx context.Context, c *call) error {
+	r := &route{method: method, path: path, id: id, summary: summary, request: shape, mediaType: mediaType}
+	r.readOnly = method == http.MethodGet
+	r.serve = func(ctx context.Context, c *call) error {
 		in, err := decodeRequest[In](ctx, c, shape)
 		if err != nil {
 			return err
 		}
-		return handle(ctx, c, in)
+		if r.readOnly || r.streaming {
+			return handle(ctx, c, in)
+		}
+		return c.server.write(ctx, func(ctx context.Context) error { return handle(ctx, c, in) })
 	}
-	return &route{method: method, path: path, id: id, summary: summary, request: shape, mediaType: mediaType, serve: serve}
+	return r
+}
+
+// reads marks a route whose method is not GET, but which has no work to finish if the client leaves.
+func (r *route) reads() *route {
+	r.readOnly = true
+	return r
 }
 
 // public makes the route skip authentication.

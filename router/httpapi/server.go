@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/web"
 )
@@ -43,6 +45,11 @@ type Server struct {
 	closing context.Context // done when the node shuts down
 	stop    context.CancelFunc
 
+	aborted   context.Context // done when running writes must end
+	abort     context.CancelFunc
+	writing   atomic.Int64 // running writes
+	finishing atomic.Bool  // FinishWrites was called
+
 	requests sync.RWMutex // every request holds a read lock
 	closed   bool         // guarded by requests
 }
@@ -51,6 +58,7 @@ type Server struct {
 func New(o Options) *Server {
 	s := &Server{o: o, mux: http.NewServeMux(), origin: http.NewCrossOriginProtection()}
 	s.closing, s.stop = context.WithCancel(context.Background())
+	s.aborted, s.abort = context.WithCancel(context.Background())
 	all := routes()
 	s.openAPI = sync.OnceValue(func() []byte { return openAPIDocument(all, o.Version) })
 	resources := map[string]resource{}
@@ -67,16 +75,30 @@ func New(o Options) *Server {
 	return s
 }
 
-// Drain ends the streaming requests. Other requests end with the http.Server.
+// FinishWrites rejects later writes, and waits until none runs, or for ctx.
+func (s *Server) FinishWrites(ctx context.Context) error {
+	s.finishing.Store(true)
+	for s.writing.Load() > 0 {
+		if !router.Pause(ctx, 5*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Drain ends the streaming requests. Reads end with the http.Server.
 func (s *Server) Drain() { s.stop() }
 
-// Close waits for all requests, and rejects later ones.
+// Close cancels the writes, waits for all requests, and rejects later ones.
 func (s *Server) Close() {
 	s.stop()
+	s.abort()
 	s.requests.Lock()
 	defer s.requests.Unlock()
 	s.closed = true
 }
+
+var errShuttingDown = api.Refuse(api.CodeShuttingDown, "the node is shutting down")
 
 // resource is the routes of one path, by method.
 type resource map[string]*route
@@ -104,7 +126,7 @@ func (s *Server) dispatch(c *call, res resource) error {
 	s.requests.RLock()
 	defer s.requests.RUnlock()
 	if s.closed {
-		return api.Refuse(api.CodeShuttingDown, "the node is shutting down")
+		return errShuttingDown
 	}
 	if err := c.checkOrigin(); err != nil {
 		return err
@@ -147,4 +169,17 @@ func (s *Server) stream(c *call, route *route) error {
 		defer context.AfterFunc(s.closing, func() { _ = conn.SetDeadline(time.Now().Add(time.Second)) })()
 	}
 	return route.serve(ctx, c)
+}
+
+// write runs a write to its end, also if the client leaves.
+func (s *Server) write(ctx context.Context, do func(context.Context) error) error {
+	s.writing.Add(1) // before finishing is read: FinishWrites sees this write, or it sees FinishWrites
+	defer s.writing.Add(-1)
+	if s.finishing.Load() {
+		return errShuttingDown
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(s.aborted, cancel)()
+	return do(ctx)
 }

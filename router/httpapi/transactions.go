@@ -19,12 +19,9 @@ type transactionRequest struct {
 	Operations []operation `json:"operations" min:"1" max:"10000" example:"[{\"collection\": \"books\", \"get\": {\"id\": \"dune\"}}]"`
 }
 
-func (in transactionRequest) idempotencyKey() string {
+func (in transactionRequest) writes() bool {
 	writes := func(o operation) bool { return o.Get == nil && o.Find == nil && o.Count == nil && o.Require == nil }
-	if slices.ContainsFunc(in.Operations, writes) {
-		return in.Key
-	}
-	return ""
+	return slices.ContainsFunc(in.Operations, writes)
 }
 
 // operation is one step of a transaction. It sees the writes of the steps before it.

@@ -150,6 +150,12 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	if name == "getMore" {
 		c.limit = 0 // maxTimeMS is how long it waits for events
 	}
+	writes := c.writes(cmd)
+	if writes {
+		ctx = conn.writeCtx
+		s.writing.Add(1) // before finishing is read: FinishWrites sees this write, or it sees FinishWrites
+		defer s.endWrite(m.silent)
+	}
 	var cancel context.CancelFunc
 	if ctx = auth.As(ctx, conn.who); c.limit > 0 {
 		c.began = time.Now()
@@ -165,6 +171,9 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	}
 	if err := c.readSession(name); err != nil {
 		return name, false, err
+	}
+	if writes && !m.silent && s.finishing.Load() {
+		return name, false, c.labelled(s.unavailable())
 	}
 	if isLimited(name) {
 		done, e := s.o.Engine.Auth.Admit(c.engine.Principal())
@@ -213,6 +222,18 @@ func (s *Server) run(ctx context.Context, conn *conn, m *message, r *reply) (nam
 	c.tellTime(r)
 	c.leave(ctx, err)
 	return name, c.more && err == nil, err
+}
+
+// writes reports whether the command changes something by itself. A statement of a transaction does not.
+func (c *call) writes(cmd *command) bool {
+	switch {
+	case c.has("autocommit"):
+		return c.of == "commitTransaction"
+	case c.of == "aggregate":
+		steps := c.get("pipeline")
+		return steps.Len() > 0 && writesOut(steps)
+	}
+	return cmd.writes
 }
 
 // checkCommon checks what all commands have in common.

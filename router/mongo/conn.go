@@ -20,8 +20,10 @@ type conn struct {
 	at  string          // the client's address
 	ctx context.Context // ends when the client leaves or the server closes
 	end context.CancelFunc
-	id  uint64
-	out reply // memory of answers
+	// writeCtx ends only when the server closes: a write runs to its end if its client leaves.
+	writeCtx context.Context
+	id       uint64
+	out      reply // memory of answers
 
 	readEnd time.Time // the time limit of reads; zero: there is none
 
@@ -52,7 +54,8 @@ const keepAnswer = 64 << 10
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{s: s, nc: nc, at: nc.RemoteAddr().String()}
-	c.ctx, c.end = context.WithCancel(auth.Via(s.ctx, "mongodb", c.at))
+	c.writeCtx = auth.Via(s.ctx, "mongodb", c.at)
+	c.ctx, c.end = context.WithCancel(c.writeCtx)
 	return c
 }
 
@@ -137,7 +140,7 @@ func (c *conn) run() {
 // stranger says that the client has not logged in, and has to for almost everything.
 func (c *conn) stranger() bool { return c.who.User == "" && c.s.o.Logins.Needed() }
 
-// watch notices that the client has left while a command runs, which ends the command. Until it
+// watch notices that the client has left while a command runs, which ends a read. Until it
 // does, the goroutine that serves the connection is the only one, for most commands are shorter.
 type watch struct {
 	c     *conn

@@ -121,9 +121,9 @@ func (o Options) withDefaults() Options {
 }
 
 // Server serves MongoDB's clients. Each connection has a goroutine that serves command after
-// command. While one takes long, another looks whether its client has left, which ends it.
+// command. While one takes long, another looks whether its client has left, which ends a read.
 //
-// Life of a server: NewServer, Serve, Drain to let go of the work in hand, Close.
+// Life of a server: NewServer, Serve, Drain and FinishWrites to let go of the work in hand, Close.
 type Server struct {
 	o       Options
 	process doc.ObjectID // names this process to drivers
@@ -141,6 +141,10 @@ type Server struct {
 
 	accepted, refused, dropped atomic.Uint64
 	inFlight                   atomic.Int64
+
+	writing        atomic.Int64 // the commands of inFlight that write
+	unacknowledged atomic.Int64 // when the last write without a response ended, in Unix nanoseconds
+	finishing      atomic.Bool  // FinishWrites was called
 
 	listeners wire.Listeners
 
@@ -245,6 +249,29 @@ func (s *Server) Drain(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// queueGap is how long after an unacknowledged write FinishWrites expects another one. Their clients do not
+// wait, so a connection may have many in its buffers.
+const queueGap = 500 * time.Millisecond
+
+// FinishWrites waits until no write runs, or for ctx. Call it after Drain. Later writes are rejected, unless
+// they are unacknowledged: their clients would not learn of it.
+func (s *Server) FinishWrites(ctx context.Context) error {
+	s.finishing.Store(true)
+	for s.writing.Load() > 0 || time.Since(time.Unix(0, s.unacknowledged.Load())) < queueGap {
+		if !router.Pause(ctx, 5*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+func (s *Server) endWrite(silent bool) {
+	if silent {
+		s.unacknowledged.Store(time.Now().UnixNano())
+	}
+	s.writing.Add(-1)
 }
 
 // Close ends every connection, cancels the commands in service and waits for every

@@ -34,6 +34,21 @@ func (r *Server) EndWire(conn *wire.ConnInfo) {
 	}
 }
 
+// Finishes reports whether a request is a write, which runs to its end if its client leaves.
+func (r *Server) Finishes(req *wire.Request) bool {
+	switch req.Kind {
+	case api.KindAggregate:
+		var aggregate api.AggregateRequest
+		return api.Decode(req.Body, &aggregate) == nil && aggregate.Job != ""
+	case api.KindSessionWrite: // the end of the connection rolls a transaction back
+		var write api.SessionWriteRequest
+		return api.Decode(req.Body, &write) == nil && write.Transaction == (api.RequestID{})
+	case api.KindConsume, api.KindRecord: // they wait for something to send to the client
+		return false
+	}
+	return req.Kind.Mutates()
+}
+
 // Stranger reports whether a connection has not logged in although the cluster has users.
 func (r *Server) Stranger(conn *wire.ConnInfo) bool {
 	return r.Auth.Stranger(r.session(conn).Principal())

@@ -61,7 +61,7 @@ spec:
     metadata:
       labels: {app: idb}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 40
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:

@@ -18,7 +18,7 @@ import (
 
 // shutdownPatience is how long a node may take to hand its leaderships over and
 // finish what it has begun. Past it the process ends, which is safe.
-const shutdownPatience = 15 * time.Second
+const shutdownPatience = 30 * time.Second
 
 func (a *app) nodeCommands() []*cli.Command {
 	return []*cli.Command{

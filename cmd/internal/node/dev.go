@@ -224,8 +224,12 @@ func (d *Dev) Shutdown(ctx context.Context) error {
 	d.bg.Wait()
 	errs := make([]error, len(d.nodes))
 	var all sync.WaitGroup
-	for i, n := range d.nodes {
+	for _, n := range d.nodes {
 		n.stopping.Store(true)
+		all.Go(func() { n.drain(ctx) })
+	}
+	all.Wait() // a write on one node needs the replicas of the others
+	for i, n := range d.nodes {
 		all.Go(func() { errs[i] = n.close(ctx) })
 	}
 	all.Wait()

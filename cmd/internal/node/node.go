@@ -95,6 +95,8 @@ type Node struct {
 	ended    error          // of close; read after ending
 	bg       sync.WaitGroup // the goroutines that serve clients
 	keepers  sync.WaitGroup // the job runner, which ends before the engine
+
+	stopBackground context.CancelFunc // ends the goroutines of bg and keepers; nil until the node serves
 }
 
 // ports are the listeners, open from the start so that a port that is
@@ -364,6 +366,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 
 func (n *Node) serve() {
 	ctx, stop := context.WithCancel(context.Background())
+	n.stopBackground = stop
 	n.bg.Go(func() { n.cfg.TLS.closeRevoked(ctx) })
 	n.bg.Go(func() { n.renegotiate(ctx) })
 	n.bg.Go(func() { n.warnOpen(ctx) })
@@ -385,7 +388,6 @@ func (n *Node) serve() {
 		n.bg.Go(func() { n.join(ctx) })
 	}
 	n.bg.Go(func() {
-		defer stop()
 		if err := n.clients.Serve(n.listeners.client); err != nil && !errors.Is(err, wire.ErrServerClosed) {
 			n.die(fmt.Errorf("client port failed: %w", err))
 		}
@@ -538,8 +540,49 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return errors.New("node: already stopping")
 	}
-	n.handOver(ctx)
+	if len(n.places.View().Nodes) > 1 { // a single node keeps its reconciler for the writes that change the catalog
+		n.handOver(ctx)
+	}
+	n.drain(ctx)
 	return n.close(ctx)
+}
+
+const (
+	// readGrace is how long a port waits for all its requests at a shutdown.
+	readGrace = 2 * time.Second
+	// writeGrace is how long all ports together wait for running writes. Too short leaves a large write partly
+	// done; too long gets the process killed by its supervisor (scripts/deploy).
+	writeGrace = 20 * time.Second
+)
+
+// drain stops accepting connections, and waits for the running requests.
+func (n *Node) drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, writeGrace)
+	defer cancel()
+	briefly := func(drain func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(ctx, readGrace)
+		defer cancel()
+		_ = drain(ctx) // close cancels the reads that are left
+	}
+	ports := []func(context.Context) error{n.clients.FinishWrites}
+	if n.mongo != nil {
+		briefly(n.mongo.Drain)
+		ports = append(ports, n.mongo.FinishWrites)
+	}
+	n.own.close()
+	briefly(n.clients.Drain)
+	if n.http != nil {
+		ports = append(ports, n.httpAPI.FinishWrites)
+	}
+	var all sync.WaitGroup
+	for _, finish := range ports {
+		all.Go(func() {
+			if errors.Is(finish(ctx), context.DeadlineExceeded) {
+				n.log.Warn("shutdown cancels running writes, which may be partly done", "waited", writeGrace)
+			}
+		})
+	}
+	all.Wait()
 }
 
 // handOver gives every leadership to somebody else, in parallel. A group that
@@ -562,17 +605,14 @@ func (n *Node) close(ctx context.Context) error {
 func (n *Node) closeOnce(ctx context.Context) (err error) {
 	n.clocks.stop()
 	n.stopReconciler()
-	if n.mongo != nil { // first: it is a client of this node
-		drain, cancel := context.WithTimeout(ctx, 2*time.Second)
-		_ = n.mongo.Drain(drain)
-		cancel()
+	if n.stopBackground != nil {
+		n.stopBackground()
+	}
+	if n.mongo != nil {
 		err = errors.Join(err, n.mongo.Close())
 	}
 	n.own.close()
 	if n.clients != nil {
-		drain, cancel := context.WithTimeout(ctx, 2*time.Second)
-		_ = n.clients.Drain(drain)
-		cancel()
 		dismiss, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		_ = n.clients.Dismiss(dismiss) // a client that misses it repeats its requests
 		cancel()

@@ -154,7 +154,7 @@ var KillAll = Fault{"kill all", Kill, func(ctx context.Context, c *Cluster, _ *r
 // handed over and nobody should notice much.
 var StopOne = Fault{"stop one", Kill, func(ctx context.Context, c *Cluster, rng *rand.Rand, progress Progress) (string, error) {
 	n := c.victim(rng)
-	bounded, cancel := context.WithTimeout(ctx, 20*time.Second)
+	bounded, cancel := context.WithTimeout(ctx, 40*time.Second)
 	defer cancel()
 	if err := n.Stop(bounded); err != nil {
 		return n.ID, err
@@ -190,7 +190,7 @@ var RestartAll = Fault{"rolling restart", Restart, func(ctx context.Context, c *
 // restart shuts the node down gracefully, starts it and waits until it is ready. The end
 // of ctx does not turn the shutdown into a kill.
 func (n *Node) restart(ctx context.Context) error {
-	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 40*time.Second)
 	defer cancel()
 	if err := n.Stop(bounded); err != nil {
 		return err

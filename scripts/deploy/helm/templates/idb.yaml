@@ -60,7 +60,7 @@ spec:
     metadata:
       labels: {{ toJson $labels }}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 40
       enableServiceLinks: false
       automountServiceAccountToken: false
       {{- with .Values.imagePullSecrets }}
