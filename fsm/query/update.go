@@ -204,3 +204,12 @@ func withOwnID(id, body doc.Raw) doc.Raw {
 	out = append(doc.AppendString(out, doc.FieldID), id...)
 	return append(out, body[it.End():]...)
 }
+
+// IsReplacement reports whether an update is an object without operators, which replaces a document.
+func IsReplacement(update doc.Raw) bool {
+	return update.Kind() == doc.KindMap && !strings.HasPrefix(firstName(update), "$")
+}
+
+// ReplacesMany describes a replacement that is not limited to one document.
+const ReplacesMany = "an update without operators replaces every matching document " +
+	"(use $set to change fields, or limit the update to one document)"

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -293,6 +294,8 @@ func filterWrite(req *api.SessionWriteRequest) (*session.FilterWrite, *api.Error
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a batched write has no transaction and no request ID", req.Collection)
 	case w.Query.Collection != "" || w.Query.Want != 0 || len(w.Query.Cursor) > 0 || w.Query.Explain || w.Return > uint8(session.ReturnNew):
 		return nil, api.Refuse(api.CodeBadRequest, "%s: the query of a write has no Collection, Want, Cursor or Explain, and Return is 0, 1 or 2", req.Collection)
+	case query.IsReplacement(w.Query.Update) && w.Query.Limit != 1 && w.Return == 0:
+		return nil, api.Refuse(api.CodeBadUpdate, "%s: %s", req.Collection, query.ReplacesMany)
 	}
 	w := &session.FilterWrite{Query: req.Where.Query, Delete: req.Where.Delete, UpsertID: req.Where.UpsertID, Return: session.Return(req.Where.Return), Batched: req.Where.Batched}
 	w.Query.Collection = req.Collection

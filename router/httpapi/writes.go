@@ -37,7 +37,7 @@ func (w *filterWrite) deletion() *api.WriteWhere {
 
 type filterUpdate struct {
 	filterWrite
-	Update value `json:"update" example:"{\"$set\": {\"soldOut\": true}}" doc:"Update operators, a replacement or a pipeline"`
+	Update value `json:"update" example:"{\"$set\": {\"soldOut\": true}}" doc:"Update operators or a pipeline; with limit 1 or return, also a replacement"`
 	updateOptions
 }
 

@@ -76,3 +76,29 @@ func TestWriteOutlivesClient(t *testing.T) {
 		})
 	}
 }
+
+// The SDKs send the same request to the engine.
+func TestReplacementNeedsOneDocument(t *testing.T) {
+	s, _ := newTestServer(t)
+	const path = "collections/c/update"
+	for _, tc := range []struct{ path, body string }{
+		{path, `{"filter":{},"update":{}}`},
+		{path, `{"filter":{},"update":{"plan":"pro"}}`},
+		{path, `{"filter":{},"update":{"plan":"pro"},"limit":2}`},
+		{path, `{"filter":{},"update":{"plan":"pro"},"upsert":true}`},
+		{path, `{"filter":{},"update":{"plan":"pro"},"inParts":true}`},
+		{"transactions", `{"operations":[{"collection":"c","updateWhere":{"filter":{},"update":{}}}]}`},
+		{"transactions", `{"operations":[{"collection":"c","update":{"id":"a","update":{"plan":"pro"}}}]}`},
+		{"collections/c/bulk", `{"operations":[{"update":{"id":"a","update":{"plan":"pro"}}}]}`},
+	} {
+		if w := post(t.Context(), s, tc.path, tc.body); !strings.Contains(w.Body.String(), `"status":400`) {
+			t.Errorf("%s: %d %s", tc.body, w.Code, w.Body)
+		}
+	}
+	for _, one := range []string{`"limit":1`, `"return":"new"`} {
+		w := post(t.Context(), s, path, `{"filter":{"n":0},"update":{"plan":"pro"},`+one+`}`)
+		if !strings.Contains(w.Body.String(), `"modified":1`) {
+			t.Errorf("%s: %d %s", one, w.Code, w.Body)
+		}
+	}
+}

@@ -95,7 +95,7 @@ impl<T: DeserializeOwned + Send + 'static> Find<T> {
         Ok(self.collection.scope.query(&query).await?.last().map_or(0, |page| page.count))
     }
 
-    /// Updates the documents atomically, with operators, a replacement, or a pipeline as a `Vec`.
+    /// Updates the documents atomically, with operators or a pipeline as a `Vec`. A replacement needs `limit(1)`.
     pub async fn update(mut self, update: impl Into<Value>) -> Result<Modified> {
         self.query.update = encode(update);
         self.write(false).await

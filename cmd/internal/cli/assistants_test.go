@@ -118,6 +118,7 @@ func TestAssistants(t *testing.T) {
 	}
 	r.omits(r.run("collection list"), "copy")
 	s := r.mcp("--allow-writes")
+	r.says(r.call(s, "update", `"filter":{},"update":{},"many":true`), "replaces every matching document")
 	for _, w := range mcpWrites {
 		r.says(r.call(s, w.tool, w.arguments), w.result)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 // whereFlags are those of writes by a filter. limit stands for any so many documents.
@@ -72,6 +73,9 @@ func (a *app) updateWhere(c *cli.Context) error {
 	update, err := a.input(c, c.Args().Get(1))
 	if err != nil {
 		return err
+	}
+	if query.IsReplacement(update) && c.Uint("limit") != 1 {
+		a.say("warning: %s", query.ReplacesMany)
 	}
 	filters, err := arrayFilters(c)
 	if err != nil {

@@ -4,8 +4,10 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/assist"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 type insertArguments struct {
@@ -61,6 +63,9 @@ func (a *deleteArguments) options() []client.ReadOption {
 }
 
 func (s *server) update(ctx context.Context, a updateArguments, page *assist.Page) error {
+	if a.Many && query.IsReplacement(a.Update.Raw) {
+		return api.Refuse(api.CodeBadUpdate, "%s: %s", a.Collection, query.ReplacesMany)
+	}
 	changed, err := s.db.Collection(a.Collection).UpdateWhere(ctx, a.Filter.Raw, a.Update.Raw, a.options()...)
 	if err != nil {
 		return err
