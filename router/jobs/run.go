@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -116,7 +117,10 @@ func (r *Run) Yield(ctx context.Context) {
 	r.yielded = time.Now()
 }
 
-// step takes one step. After an error the checkpoint is unchanged.
+// afterPanic is when a step that has panicked is repeated.
+const afterPanic = time.Minute
+
+// step takes one step. After an error or a panic the checkpoint is unchanged.
 func (r *Run) step(ctx context.Context, checkpoint []byte) (next []byte, done bool, err error) {
 	ctx, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
@@ -125,6 +129,14 @@ func (r *Run) step(ctx context.Context, checkpoint []byte) (next []byte, done bo
 	r.interrupt, r.wait, r.yielded = interrupt, 0, time.Now()
 	r.state = api.JobRunning
 	r.runner.mu.Unlock()
+	defer func() {
+		// A job has no replicated state in memory, and would end every node that takes it over.
+		if p := recover(); p != nil {
+			r.runner.router.Log.Error("job step panicked", "job", r.spec.ID, "panic", p, "stack", string(debug.Stack()))
+			r.Wait(api.JobRetrying, afterPanic)
+			next, done, err = checkpoint, false, fmt.Errorf("internal error (the node's log has details): %v", p)
+		}
+	}()
 	if next, done, err = job.Step(ctx, r, checkpoint); err != nil {
 		return checkpoint, false, err
 	}

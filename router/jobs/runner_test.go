@@ -247,3 +247,26 @@ func newCluster(t *testing.T, nodes, shards int) *FakeCluster {
 	}
 	return c
 }
+
+func TestPanicFailsOnlyTheStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		var steps atomic.Int32
+		step := func(context.Context) error {
+			steps.Add(1)
+			panic("too many columns")
+		}
+		runnerOf(c, "n1").Register("test", func(*placement.View) []jobs.Job {
+			return []jobs.Job{funcJob{jobs.Spec{ID: "broken", Groups: []placement.GroupID{1}}, step}}
+		})
+		defer run(t, c)()
+		time.Sleep(90 * time.Second)
+		reply, err := request(c, "")
+		if err != nil || len(reply.Jobs) != 1 || reply.Jobs[0].State != api.JobRetrying {
+			t.Fatalf("%+v (%v)", reply, err)
+		}
+		if got := reply.Jobs[0].Tasks[0].Error; !strings.Contains(got, "too many columns") || steps.Load() != 2 {
+			t.Errorf("after %d steps: %q", steps.Load(), got)
+		}
+	})
+}
