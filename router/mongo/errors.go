@@ -68,6 +68,7 @@ const (
 	codeInvalidOptions       = 72
 	codeInvalidNamespace     = 73
 	codeShutdown             = 91
+	codeRecovering           = 13436
 	codeWriteConflict        = 112
 	codeNotSupported         = 115
 	codeValidationFailure    = 121
@@ -130,6 +131,7 @@ var codeNames = map[int32]string{
 	codeConflictingOperation: "ConflictingOperationInProgress", codeNotInTransaction: "OperationNotSupportedInTransaction",
 	codeInterrupted: "Interrupted", codeOutOfDisk: "OutOfDiskSpace", codeAmbiguousIndex: "AmbiguousIndexKeyPattern",
 	codeReauthenticate: "ReauthenticationRequired", api.MongoQueryKilled: "QueryPlanKilled",
+	codeRecovering: "NotPrimaryOrSecondary",
 }
 
 // CodeName is MongoDB's name of a code.

@@ -50,7 +50,8 @@ func (s *Server) unavailable() error {
 	if s.o.Unavailable != nil {
 		if err := s.o.Unavailable(); err != nil {
 			// Without a topologyVersion: after a higher one, drivers would ignore the node's recovery.
-			return refuse(codeHostUnreachable, "%v", err)
+			// A driver that has not noticed yet gets this in the handshake for an operation, which it then retries.
+			return &Error{Code: codeRecovering, Text: err.Error(), Labels: []string{labelRepeat}}
 		}
 	}
 	return nil
