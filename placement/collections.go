@@ -184,6 +184,9 @@ func (s *Collections) Rehashed() bool { return s.rehashed > 0 }
 // Len counts the collections, including those being dropped.
 func (s Collections) Len() int { return s.byID.Len() }
 
+// WithID returns the collection that has a number, in any state, or nil.
+func (s Collections) WithID(id CollectionID) *Collection { return s.byID.Get(id) }
+
 // All yields the collections by ID, including those being dropped.
 func (s Collections) All() iter.Seq[*Collection] {
 	return func(yield func(*Collection) bool) {

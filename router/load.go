@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/router/topk"
 )
 
-// Loads counts the requests that local leaders serve, by partition and by locality of origin. Package balance
+// Loads counts the requests that local replicas serve, by partition and by locality of origin. Package balance
 // compares the counts of all nodes.
 type Loads struct {
 	// OnSample receives a random sample of the served documents, each of which stands for weight requests. It

@@ -196,6 +196,7 @@ func (d *txnDriver) send(out []inFlight, attempt int) {
 		x.s.route(v)
 		id := v.Owner(x.m.To)
 		if g, _ := r.Locate(v, id, attempt); g != nil && x.s.start(g, func() { d.take(x) }) {
+			r.countSteps(r.txns.ctx, []*step{x.s})
 			continue
 		}
 		size := (&fsm.Command{Txn: x.s.x}).EncodedLen()

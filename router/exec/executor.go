@@ -112,16 +112,32 @@ func (r *Executor) serveFind(ctx context.Context, g router.Group, q *findRequest
 	}
 	defer s.Close()
 	res, err := scan.Run(query.WithResolver(ctx, r.Plugins), &q.Request, s)
-	if err != nil || len(q.Keys) == 0 && len(q.In.Partitions) > 4 { // moving a partition would not move that load
-		return res, err
+	if err == nil {
+		r.countFind(ctx, &q.Request, res)
 	}
+	return res, err
+}
+
+// countFind adds a find in one shard group to the load counters.
+func (r *Executor) countFind(ctx context.Context, q *scan.Request, res *scan.Result) {
 	v := r.Opts.Placement.View()
 	locality := r.Locality(ctx, v)
 	for _, k := range q.Keys {
 		r.Loads.Served(v, k.Partition, k.Collection, k.ID, locality, false)
 	}
+	if len(q.Keys) == 0 && (q.Joined > 1 || len(q.In.Partitions) > 4) {
+		// Moving a partition would not move the search in the whole group, only the reads of its documents.
+		c := v.Collections.WithID(q.In.Collection)
+		if c == nil || res.Examined > optimisticDocs {
+			return
+		}
+		for i := range res.Matches {
+			id := res.Matches[i].ID
+			r.Loads.Served(v, router.PartitionOf(v, c, id), c.ID, id, locality, false)
+		}
+		return
+	}
 	for _, p := range q.In.Partitions {
 		r.Loads.Add(v, p, locality, 1+res.Examined/examinedPerRead/uint64(len(q.In.Partitions)), 0)
 	}
-	return res, nil
 }

@@ -185,6 +185,7 @@ func (f *findExecution) readLocal(ctx context.Context, template *scan.Request, c
 		if err != nil {
 			return err
 		}
+		f.r.countFind(ctx, &q, res)
 		f.optimistic.add(c, res, seen)
 	}
 	return nil
@@ -219,6 +220,7 @@ func (f *findExecution) readJointly(ctx context.Context, template *scan.Request,
 	if err != nil {
 		return err
 	}
+	f.r.countFind(ctx, &q, res)
 	f.optimistic.reads = slices.Grow(f.optimistic.reads, len(cursors))
 	for i, c := range cursors {
 		f.optimistic.add(c, nil, views[i].Seen())

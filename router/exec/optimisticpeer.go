@@ -73,6 +73,7 @@ func (r *Executor) serveOptimistic(ctx context.Context, body []byte) ([]byte, er
 		if err != nil {
 			return nil, r.ToReadError(err, router.Subject{})
 		}
+		r.countFind(ctx, &q, res)
 		out = seen.Append(field.AppendBytes(out, res.AppendPeer(nil)))
 	}
 	if bad := router.Malformed(d.End(), "query"); bad != nil {

@@ -69,7 +69,11 @@ func (r *Executor) findAtReplica(ctx context.Context, g router.Group, q *findReq
 		return nil, router.NotLeaderHere(q.Group, "", router.Subject{})
 	}
 	defer s.Close()
-	return scan.Run(query.WithResolver(ctx, r.Plugins), &q.Request, s)
+	res, err := scan.Run(query.WithResolver(ctx, r.Plugins), &q.Request, s)
+	if err == nil {
+		r.countFind(ctx, &q.Request, res)
+	}
+	return res, err
 }
 
 // StaleTimestamp returns a timestamp within the bound, in microseconds, that this region's replicas of all
