@@ -56,7 +56,7 @@ func (e *Engine) rewrite(ctx context.Context, spanBytes float64, rest func(time.
 	if err := e.db.Flush(); err != nil {
 		return err
 	}
-	_, newest, err := e.fileNumbers("")
+	newest, err := e.newestFile("")
 	if err != nil {
 		return err
 	}
@@ -141,22 +141,22 @@ func usesFileUpTo(t pebble.SSTableInfo, number uint64) bool {
 // deleted tables.
 //
 // Pebble has no call for that. It begins a manifest when the last one has manifestBytes and lists as many
-// changes as there are tables, and it keeps one old manifest. So this adds and removes a table of one key.
+// changes as there are tables. So this adds and removes a table of one key.
 func (e *Engine) replaceManifests(ctx context.Context) error {
-	_, present, err := e.fileNumbers("MANIFEST-")
+	present, err := e.newestFile("MANIFEST-")
 	if err != nil {
 		return err
 	}
-	for current, padded := present, 0; ctx.Err() == nil; padded++ {
-		oldest, newest, err := e.fileNumbers("MANIFEST-")
+	for padded := 0; ctx.Err() == nil; padded++ {
+		described, err := pebble.Peek(e.dir, e.opts.FS)
 		if err != nil {
 			return err
 		}
-		if oldest > present {
+		if current, _ := fileNumber(e.opts.FS.PathBase(described.ManifestFilename), "MANIFEST-"); current > present {
+			if err := e.removeManifests(present); err != nil {
+				return err
+			}
 			return e.db.Excise(ctx, pebble.KeyRange{Start: fillerStart, End: fillerEnd})
-		}
-		if newest != current {
-			current, padded = newest, 0
 		}
 		key := fillerStart
 		if padded < 4 { // the manifest stores the key twice
@@ -167,6 +167,28 @@ func (e *Engine) replaceManifests(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// removeManifests deletes the manifests up to a number, which is below the current one's. Pebble would keep
+// the previous manifest, and never deletes one that a crash has left unfinished.
+func (e *Engine) removeManifests(last uint64) error {
+	fs := e.opts.FS
+	if err := vfs.SyncDir(fs, e.dir); err != nil { // the marker of the current manifest
+		return err
+	}
+	names, err := fs.List(e.dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if n, ok := fileNumber(name, "MANIFEST-"); !ok || n > last {
+			continue
+		}
+		if err := fs.Remove(fs.PathJoin(e.dir, name)); err != nil && !isNotExist(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (e *Engine) ingestFiller(ctx context.Context, key []byte) error {
@@ -222,20 +244,23 @@ func (e *Engine) awaitDeletions(ctx context.Context) error {
 	}
 }
 
-// fileNumbers are the lowest and the highest number among the tables and value files, or with a prefix among
-// the files of that name.
-func (e *Engine) fileNumbers(prefix string) (oldest, newest uint64, _ error) {
+// newestFile is the highest number among the tables and value files, or with a prefix among the files of
+// that name.
+func (e *Engine) newestFile(prefix string) (newest uint64, _ error) {
 	names, err := e.opts.FS.List(e.dir)
 	for _, name := range names {
-		name, found := strings.CutPrefix(name, prefix)
-		digits, _, _ := strings.Cut(name, ".")
-		if n, err := strconv.ParseUint(digits, 10, 64); found && err == nil {
-			if newest = max(newest, n); oldest == 0 || n < oldest {
-				oldest = n
-			}
+		if n, ok := fileNumber(name, prefix); ok {
+			newest = max(newest, n)
 		}
 	}
-	return oldest, newest, err
+	return newest, err
+}
+
+func fileNumber(name, prefix string) (uint64, bool) {
+	name, found := strings.CutPrefix(name, prefix)
+	digits, _, _ := strings.Cut(name, ".")
+	n, err := strconv.ParseUint(digits, 10, 64)
+	return n, found && err == nil
 }
 
 func pause(ctx context.Context, d time.Duration) error {

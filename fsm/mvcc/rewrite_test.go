@@ -134,3 +134,32 @@ func countRows(t *testing.T, e *Engine) (n int) {
 	}
 	return n
 }
+
+// A crash while Pebble begins a manifest leaves a file that it never deletes.
+func TestRewriteAfterUnfinishedManifest(t *testing.T) {
+	disk := pvfs.NewMem()
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	e, err := OpenEngine("state", EngineOptions{FS: disk})
+	must(err)
+	fill(t, e, 1, 10, 1, 10, 1)
+	must(e.Flush(), e.Close())
+	const unfinished = "state/MANIFEST-000900"
+	must(vfs.WriteFile(disk, unfinished, []byte("the key of a deleted row")))
+
+	e, err = OpenEngine("state", EngineOptions{FS: disk})
+	must(err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	must(e.Rewrite(ctx, noRest), e.Rewrite(ctx, noRest), e.Close())
+	if _, err := disk.Stat(unfinished); !isNotExist(err) {
+		t.Errorf("the unfinished manifest is kept (%v)", err)
+	}
+	e, err = OpenEngine("state", EngineOptions{FS: disk})
+	must(err)
+	must(e.Close())
+}
