@@ -3,6 +3,7 @@ package parquet
 import (
 	"encoding/hex"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/parquet-go/parquet-go"
@@ -32,6 +33,13 @@ const (
 // maxNames is how many fields a map may have that has a column for each.
 const maxNames = 1000
 
+// maxColumns bounds the fields of all maps together. The writer has buffers for each column, and parquet-go
+// panics beyond 65,535. Each column repeats its path, so a field counts once more for each pathUnit bytes of that.
+const (
+	maxColumns = 5000
+	pathUnit   = 256
+)
+
 // Schema has a column for every field of some documents. A map's fields are columns of their own.
 // Whatever has no type in common, and arrays, are strings of JSON.
 type Schema struct {
@@ -45,6 +53,7 @@ type field struct {
 	kinds kind
 	inner []*field // in the order in which they were met
 	by    map[string]*field
+	cost  int // of inner and all fields below, toward maxColumns
 
 	// Set for a column, not for a group.
 	column int
@@ -54,20 +63,21 @@ type field struct {
 // Add learns of a document.
 func (s *Schema) Add(d doc.Raw) {
 	s.rows++
-	s.root.add(d)
+	s.root.add(d, 0)
 }
 
-func (f *field) add(v doc.Raw) {
+// add learns of a value. path is the length of the field's path, which is 0 for the root.
+func (f *field) add(v doc.Raw, path int) {
 	f.kinds |= kindOf(v)
 	if v.Kind() != doc.KindMap || f.kinds&isCrowds != 0 {
 		return
 	}
 	for it := v.Iter(); it.Next(); {
 		name := string(it.Key())
-		one := f.by[name]
+		one, innerPath := f.by[name], path+len(name)+16
 		if one == nil {
 			if len(f.inner) == maxNames {
-				f.kinds |= isCrowds
+				f.collapse()
 				return
 			}
 			if f.by == nil {
@@ -75,9 +85,27 @@ func (f *field) add(v doc.Raw) {
 			}
 			one = &field{name: name}
 			f.by[name], f.inner = one, append(f.inner, one)
+			f.cost += 1 + path/pathUnit
 		}
-		one.add(it.Value())
+		before := one.cost
+		one.add(it.Value(), innerPath)
+		f.cost += one.cost - before
+		if f.cost > maxColumns && path > 0 {
+			f.collapse()
+			return
+		}
+		for f.cost > maxColumns { // the root must stay a group
+			largest := slices.MaxFunc(f.inner, func(a, b *field) int { return a.cost - b.cost })
+			f.cost -= largest.cost
+			largest.collapse()
+		}
 	}
+}
+
+// collapse makes a map one column of JSON.
+func (f *field) collapse() {
+	f.kinds |= isCrowds
+	f.inner, f.by, f.cost = nil, nil, 0
 }
 
 // kindOf is 0 for null.

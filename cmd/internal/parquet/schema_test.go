@@ -1,0 +1,53 @@
+package parquet
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/impossibledb/idb/client/doc"
+)
+
+// Maps whose fields are too many together become JSON, and the other fields keep their columns.
+func TestColumnsAreBounded(t *testing.T) {
+	object := func(fields int, value any) map[string]any {
+		m := map[string]any{}
+		for i := range fields {
+			m[fmt.Sprint("f", i)] = value
+		}
+		return m
+	}
+	for name, fields := range map[string]map[string]any{
+		"one map of maps": {"views": object(300, object(250, 1))},
+		"many maps":       object(80, object(900, 1)),
+		"a long path":     {strings.Repeat("p", 64<<10): object(900, 1)},
+	} {
+		fields["small"] = map[string]any{"n": 1}
+		d, err := doc.Form2.Marshal(fields)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var s Schema
+		s.Add(d)
+		var file bytes.Buffer
+		w, err := NewWriter(&file, &s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Write(d); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Close(); err != nil || file.Len() > 4<<20 || !s.root.by["small"].group() {
+			t.Fatalf("%s: %d bytes, small is a group: %v (%v)", name, file.Len(), s.root.by["small"].group(), err)
+		}
+		r, err := NewReader(bytes.NewReader(file.Bytes()), int64(file.Len()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := r.Next(); err != nil || !bytes.Equal(got, d) {
+			t.Errorf("%s: the document has changed (%v)", name, err)
+		}
+		_ = r.Close()
+	}
+}
