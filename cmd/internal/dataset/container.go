@@ -57,14 +57,33 @@ func openContainer(input io.Reader, info Info, o Options) (_ *Reader, err error)
 	return out, nil
 }
 
-// spool copies the input to a temporary file without a name.
-func (r *Reader) spool(input io.Reader) (*io.SectionReader, error) {
+// temporary is a file without a name, whose write errors say where it is.
+type temporary struct{ file *os.File }
+
+func (t temporary) ReadAt(b []byte, offset int64) (int, error) { return t.file.ReadAt(b, offset) }
+
+func (t temporary) Write(b []byte) (int, error) {
+	n, err := t.file.Write(b)
+	if err != nil {
+		err = fmt.Errorf("a temporary file cannot be written (TMPDIR names another directory): %w", err)
+	}
+	return n, err
+}
+
+// temporaryFile returns a file that lasts until r is closed.
+func (r *Reader) temporaryFile() (temporary, error) {
 	f, err := os.CreateTemp("", "idb-import-")
 	if err != nil {
-		return nil, fmt.Errorf("a temporary file is needed: %v", err)
+		return temporary{}, fmt.Errorf("a temporary file is needed: %v", err)
 	}
 	r.closers = append(r.closers, f)
-	if err := os.Remove(f.Name()); err != nil {
+	return temporary{f}, os.Remove(f.Name())
+}
+
+// spool copies the input to a temporary file.
+func (r *Reader) spool(input io.Reader) (*io.SectionReader, error) {
+	f, err := r.temporaryFile()
+	if err != nil {
 		return nil, err
 	}
 	size, err := io.Copy(f, io.LimitReader(input, maxSpoolBytes))

@@ -2,7 +2,6 @@ package dataset
 
 import (
 	"encoding/xml"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -27,31 +26,33 @@ const (
 	formulaCell // without a stored result
 )
 
-// sheetRows streams the rows of a worksheet. excelize's iterator returns the values, with shared strings resolved,
-// but it drops the cells' types and ends silently at damaged XML. So a second decoder reads ahead of it for both.
+// sheetRows streams the rows of a worksheet. excelize's iterator drops the cells' types, and ends silently at
+// damaged XML.
 type sheetRows struct {
 	*workbook
-	values  *excelize.Rows
 	part    io.ReadCloser
 	limited *io.LimitedReader // reset for each row
 	decoder *xml.Decoder
 	max     int64
 
 	line    int        // of the last row that decoder has read
-	visited int        // rows that values has passed
 	kinds   []cellKind // of the last row
 	formats map[int]cellKind
 }
 
-// sheetRow is the XML of a row, without the text of its cells.
+// sheetRow is the XML of a row.
 type sheetRow struct {
-	Number int `xml:"r,attr"`
-	Cells  []struct {
-		Name    string  `xml:"r,attr"`
-		Style   int     `xml:"s,attr"`
-		Type    string  `xml:"t,attr"`
-		Formula *string `xml:"f"`
-	} `xml:"c"`
+	Number int         `xml:"r,attr"`
+	Cells  []sheetCell `xml:"c"`
+}
+
+type sheetCell struct {
+	Name    string    `xml:"r,attr"`
+	Style   int       `xml:"s,attr"`
+	Type    string    `xml:"t,attr"`
+	Formula *string   `xml:"f"`
+	Value   string    `xml:"v"`
+	Inline  *richText `xml:"is"`
 }
 
 func (w *workbook) rows(sheet string, maxRow int) (*sheetRows, error) {
@@ -61,14 +62,10 @@ func (w *workbook) rows(sheet string, maxRow int) (*sheetRows, error) {
 	}
 	s := &sheetRows{workbook: w, part: part, limited: &io.LimitedReader{R: part}, max: int64(maxRow), formats: map[int]cellKind{}}
 	s.decoder = xml.NewDecoder(s.limited)
-	if s.values, err = w.file.Rows(sheet); err != nil {
-		part.Close()
-		return nil, fmt.Errorf("sheet %q cannot be read: %v", sheet, err)
-	}
 	return s, nil
 }
 
-func (s *sheetRows) Close() error { return errors.Join(s.values.Close(), s.part.Close()) }
+func (s *sheetRows) Close() error { return s.part.Close() }
 
 // nextRow decodes the next row element.
 func (s *sheetRows) nextRow() (row sheetRow, err error) {
@@ -107,37 +104,50 @@ func (s *sheetRows) read() (cells []string, line int, err error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		for ; s.visited < row.Number; s.visited++ {
-			if !s.values.Next() {
-				return nil, 0, fmt.Errorf("line %d: the worksheet is damaged", row.Number)
-			}
-			if cells, err = s.values.Columns(); err != nil {
-				return nil, 0, fmt.Errorf("line %d: the worksheet is damaged: %v", row.Number, err)
-			}
-		}
-		s.kinds = make([]cellKind, len(cells))
-		column, size := 0, 0
-		for _, c := range row.Cells {
-			column++
-			if c.Name != "" {
-				column, _, _ = excelize.CellNameToCoordinates(c.Name) // Columns has checked it
-			}
-			if column < 1 || column > len(cells) {
-				continue
-			}
-			cell, kind := &cells[column-1], &s.kinds[column-1]
-			if *cell == "" && c.Formula != nil && c.Type != "str" {
-				*cell, *kind = "="+*c.Formula, formulaCell
-			} else if *cell != "" {
-				*cell, *kind = s.canonical(*cell, c.Type, c.Style)
-			}
-			size += len(*cell)
-		}
-		if int64(size) > s.max { // cells can repeat one shared string
-			return nil, 0, fmt.Errorf("line %d: the row is longer than %d MiB", s.line, max(s.max>>20, 1))
+		if cells, err = s.cellsOf(row); err != nil {
+			return nil, 0, fmt.Errorf("line %d: %w", s.line, err)
 		}
 	}
 	return cells, s.line, nil
+}
+
+// cellsOf returns the values of a row up to the last one that is not empty, and sets kinds.
+func (s *sheetRows) cellsOf(row sheetRow) (cells []string, err error) {
+	s.kinds = nil
+	column, size := 0, 0
+	for _, c := range row.Cells {
+		column++
+		if c.Name != "" {
+			if column, _, err = excelize.CellNameToCoordinates(c.Name); err != nil {
+				return nil, fmt.Errorf("the worksheet is damaged: %v", err)
+			}
+		}
+		value, kind := c.Value, textCell
+		if c.Type == "s" && value != "" {
+			if value, err = s.strings.at(value); err != nil {
+				return nil, err
+			}
+		} else if c.Type == "inlineStr" && c.Inline != nil {
+			value = c.Inline.String()
+		}
+		switch {
+		case value != "":
+			value, kind = s.canonical(value, c.Type, c.Style)
+		case c.Formula == nil:
+			continue
+		case c.Type != "str":
+			value, kind = "="+*c.Formula, formulaCell
+		}
+		size += len(value)
+		if int64(size) > s.max { // cells can repeat one shared string
+			return nil, fmt.Errorf("the row is longer than %d MiB", max(s.max>>20, 1))
+		}
+		for len(cells) < column {
+			cells, s.kinds = append(cells, ""), append(s.kinds, textCell)
+		}
+		cells[column-1], s.kinds[column-1] = value, kind
+	}
+	return cells, nil
 }
 
 // canonical interprets a stored value by the cell's type attribute and style.

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"archive/zip"
+	"bytes"
 	"encoding/xml"
 	"errors"
 	"fmt"
@@ -14,20 +15,21 @@ import (
 	"github.com/xuri/excelize/v2"
 )
 
-// Limits of a workbook. excelize keeps the compressed file and its small parts in memory, and large worksheets
-// and shared strings in temporary files.
+// Limits of a workbook. Worksheets are streamed, large shared strings go to a temporary file, and excelize
+// keeps the other parts in memory.
 const (
 	maxWorkbookBytes = 512 << 20 // compressed
 	maxUnzippedBytes = 4 << 30
 	maxResidentBytes = 256 << 20 // of the parts in memory
 	maxStringsBytes  = 512 << 20
-	spillBytes       = 4 << 20 // a larger worksheet goes to a temporary file
+	spillBytes       = 4 << 20 // larger shared strings go to a temporary file
 )
 
 // workbook is an open .xlsx file.
 type workbook struct {
 	zip      *zip.Reader
 	file     *excelize.File
+	strings  sharedStrings
 	date1904 bool
 }
 
@@ -36,17 +38,41 @@ type workbook struct {
 func checkSizes(z *zip.Reader) error {
 	var total, resident uint64
 	for _, f := range z.File {
-		name, size := strings.ToLower(f.Name), min(f.UncompressedSize64, maxUnzippedBytes+1)
-		sharedStrings := name == "xl/sharedstrings.xml"
+		size := min(f.UncompressedSize64, maxUnzippedBytes+1)
 		total += size
-		if size <= spillBytes || !sharedStrings && !strings.HasPrefix(name, "xl/worksheets/sheet") {
+		if size <= spillBytes || !isStreamed(f) {
 			resident += size
 		}
-		if total > maxUnzippedBytes || resident > maxResidentBytes || sharedStrings && size > maxStringsBytes {
+		if total > maxUnzippedBytes || resident > maxResidentBytes || isStrings(f) && size > maxStringsBytes {
 			return fmt.Errorf("the workbook is too large when extracted (the limits are %d GiB in total, %d MiB of strings and %d MiB of other parts): save the sheet as CSV", maxUnzippedBytes>>30, maxStringsBytes>>20, maxResidentBytes>>20)
 		}
 	}
 	return nil
+}
+
+func isStrings(f *zip.File) bool { return strings.EqualFold(f.Name, "xl/sharedStrings.xml") }
+
+func isStreamed(f *zip.File) bool {
+	return isStrings(f) || strings.HasPrefix(strings.ToLower(f.Name), "xl/worksheets/sheet")
+}
+
+// openMetadata opens the workbook without its cells. excelize would copy them to temporary files, and ignores
+// the errors of those writes.
+func openMetadata(z *zip.Reader) (*excelize.File, error) {
+	var archive bytes.Buffer
+	w := zip.NewWriter(&archive)
+	for _, f := range z.File {
+		if isStreamed(f) {
+			continue
+		}
+		if err := w.Copy(f); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return excelize.OpenReader(&archive, excelize.Options{UnzipSizeLimit: maxUnzippedBytes})
 }
 
 // openWorkbook makes r read one worksheet as a table.
@@ -65,12 +91,14 @@ func (r *Reader) openWorkbook(file *io.SectionReader, o Options) (err error) {
 	if err := checkSizes(w.zip); err != nil {
 		return err
 	}
-	w.file, err = excelize.OpenReader(file, excelize.Options{RawCellValue: true, UnzipSizeLimit: maxUnzippedBytes, UnzipXMLSizeLimit: spillBytes})
-	if w.file != nil {
-		defer func() { r.closers = append(r.closers, w.file) }() // after the readers of its temporary files
-	}
-	if err != nil {
+	if w.file, err = openMetadata(w.zip); err != nil {
 		return fmt.Errorf("the workbook is damaged: %w", err)
+	}
+	r.closers = append(r.closers, w.file)
+	if i := slices.IndexFunc(w.zip.File, isStrings); i >= 0 {
+		if err := r.loadStrings(w, w.zip.File[i]); err != nil {
+			return err
+		}
 	}
 	properties, err := w.file.GetWorkbookProps()
 	if err != nil {
