@@ -152,3 +152,18 @@ test("loaders run again when a query changes, and only then", async (t) => {
   await until(() => assert.equal(container.textContent, "3 orders"));
   assert.equal(loads, 2);
 });
+
+test("clients are shared only among equal credentials, and their number is bounded", async (t) => {
+  const url = "idb://127.0.0.1:1"; // Nothing connects before its first use.
+  const clients = new Set();
+  t.after(() => Promise.all([...clients].map((client) => client.close())));
+  const secret = (token) => () => token;
+  const all = [undefined, { token: "ada" }, { token: "bob" }, { token: secret("ada") }, { token: secret("bob") }];
+  all.push({ user: "ada", password: "a" }, { user: "bob", password: "a" }, { user: "bob", password: "b" });
+  all.push({ tls: { cert: "ada" } }, { tls: { cert: "bob" } });
+  for (const options of [...all, ...all]) clients.add(router.sharedClient(url, options && { ...options }));
+  assert.equal(clients.size, all.length);
+  assert.throws(() => {
+    for (let i = 0; i < 100; i++) clients.add(router.sharedClient(url, { token: String(i) }));
+  }, /create a Client/);
+});

@@ -197,3 +197,35 @@ test("an optimistic update ends when the write fails or changes nothing", async 
   await view.shows("c=1");
   assert.ok(view.seen.includes(8));
 });
+
+test("an undefined condition is an error until it has a value", async (t) => {
+  const notes = db.collection("owned");
+  await notes.put("a", { owner: "ada", n: 1 });
+  await notes.put("b", { owner: "bob", n: 2 });
+  function View({ owner, id }) {
+    const plain = idb.useQuery({ collection: "owned", filter: { owner } });
+    const nested = idb.useQuery({ collection: "owned", filter: { $or: [{ owner }] } });
+    const one = idb.useDocument("owned", id);
+    return `${[plain, nested].map(({ data, error }) => error?.code ?? show(data))},${one.error?.code ?? one.data?.n}`;
+  }
+  const view = render(t, h(View, {}));
+  await view.shows(`${Code.BadQuery},${Code.BadQuery},${Code.BadQuery}`);
+  view.update(h(View, { owner: "ada", id: "a" }));
+  await view.shows("a=1,a=1,1");
+
+  const query = { collection: "owned", filter: { owner: undefined } };
+  const Suspending = () => show(idb.useSuspenseQuery(query));
+  assert.throws(() => renderToString(provide(db, h(Suspending))), { code: Code.BadQuery });
+  await assert.rejects(idb.preload(db, query), { code: Code.BadQuery });
+});
+
+test("updateMany rejects a replacement, also in a transaction", async () => {
+  const users = db.collection("replaced");
+  await users.put("a", { n: 1 });
+  await assert.rejects(users.updateMany({}, {}), { code: Code.BadUpdate });
+  await assert.rejects(
+    db.transaction((tx) => tx.collection("replaced").updateMany({}, { plan: "pro" })),
+    { code: Code.BadUpdate },
+  );
+  assert.equal((await users.get("a")).n, 1);
+});

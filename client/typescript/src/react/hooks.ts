@@ -10,7 +10,7 @@ import {
   useSyncExternalStore,
 } from "react";
 import type { Client, Document, IdOf, Stored } from "../index.js";
-import { documentQuery, keyOf, type Preloaded, type Query, snapshotOf } from "./query.js";
+import { documentQuery, errorOfKey, keyOf, type Preloaded, type Query, snapshotOf } from "./query.js";
 import { Store } from "./store.js";
 
 // The stores belong to the clients, because React discards the state of a tree that suspends before it mounts.
@@ -59,9 +59,10 @@ export function useQuery<T>(source: Query<T> | Preloaded<T>): QueryState<readonl
   const key = keyOf(source);
   const result = "result" in source ? source.result : undefined;
   const initial = useMemo(() => (result === undefined ? undefined : snapshotOf(result)), [result]);
+  const invalid = useMemo(() => errorOfKey(key), [key]);
   const subscribe = useCallback(
-    (listener: () => void) => store.subscribe(key, initial, listener),
-    [store, key, initial],
+    (listener: () => void) => (invalid ? () => {} : store.subscribe(key, initial, listener)),
+    [store, key, initial, invalid],
   );
   // The server renders only what was preloaded. It never reads the store, which its requests could share.
   const data = useSyncExternalStore(
@@ -74,14 +75,15 @@ export function useQuery<T>(source: Query<T> | Preloaded<T>): QueryState<readonl
     () => store.error(key),
     () => undefined,
   );
-  return { data, error };
+  return { data, error: invalid ?? error };
 }
 
 /** Like `useQuery`, but suspends until the first result arrives, and throws errors to the nearest error boundary. */
 export function useSuspenseQuery<T = Document>(source: Query<T> | Preloaded<T>): readonly Stored<T>[] {
   const store = useStore();
   const state = useQuery(source);
-  if (state.data && !state.error) return state.data;
+  if (state.error) throw state.error;
+  if (state.data) return state.data;
   if (typeof window === "undefined") {
     // React sends the Suspense fallback, and renders the component in the browser.
     throw new Error("useSuspenseQuery cannot wait on the server (pass it the result of preload)");

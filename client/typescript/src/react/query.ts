@@ -1,5 +1,7 @@
 // Queries as plain data, which both servers and browsers can use. This module does not import React.
 
+import { encodeQuery } from "../documents.js";
+import { errorOf, messageOf } from "../errors.js";
 import {
   type CallOptions,
   type Client,
@@ -62,12 +64,25 @@ export function draft<T>(document: T & { _id: IdOf<T> }): Stored<T> {
   return { ...document, _version: 0, _createdAt: now, _updatedAt: now };
 }
 
-/** The text that identifies a query. `queryOf` reverses it. */
+/** Begins the key of a query that cannot be sent. The reason follows. */
+const INVALID = "!";
+
+/** The text that identifies a query. `queryOf` reverses it, unless `errorOfKey` returns an error. */
 export function keyOf<T>(source: Query<T> | Preloaded<T>): string {
   if ("key" in source) return source.key;
   const { collection, filter = {}, sort, projection, limit } = source;
+  try {
+    // JSON would omit an undefined condition, and the filter would match more than intended.
+    for (const part of [filter, sort, projection]) encodeQuery(part);
+  } catch (error) {
+    return INVALID + messageOf(error);
+  }
   const fields = Object.entries({ collection, filter, sort, projection, limit });
   return encode(Object.fromEntries(fields.filter(([, value]) => value !== undefined)));
+}
+
+export function errorOfKey(key: string): Error | undefined {
+  return key.startsWith(INVALID) ? errorOf(Code.BadQuery, key.slice(INVALID.length)) : undefined;
 }
 
 export function queryOf(key: string): Query {

@@ -1,20 +1,35 @@
+import { errorOf } from "../errors.js";
 import * as sdk from "../index.js";
 
-const CLIENTS = Symbol.for("impossibledb.clients");
-const scope = globalThis as { [CLIENTS]?: Map<string, sdk.Client> };
+interface Shared {
+  /** The URL and the credentials. */
+  identity: unknown[];
+  client: sdk.Client;
+}
+
+const CLIENTS = Symbol.for("impossibledb.sharedClients");
+const scope = globalThis as { [CLIENTS]?: Shared[] };
+/** Shared clients stay open, so one for each user of an application would exhaust the nodes' connections. */
+const MAX_CLIENTS_PER_URL = 100;
 
 /**
- * Returns this process's client for a URL. Hot reloads and separately bundled routes all get the same one, with the
- * options of the first call. It connects at its first use, so a build or a cold start does not wait for the database.
+ * Returns this process's client for a URL and credentials. Hot reloads and separately bundled routes all get the same
+ * one, with the other options of the first call. A function as a token or password equals only itself. The client
+ * connects at its first use, so a build or a cold start does not wait for the database.
  */
-export function sharedClient(url: string, options?: sdk.ClientOptions): sdk.Client {
+export function sharedClient(url: string, options: sdk.ClientOptions = {}): sdk.Client {
   shareClasses();
-  scope[CLIENTS] ??= new Map();
-  const client = scope[CLIENTS].get(url);
-  if (client && client.state !== "closed") return client;
-  const created = new sdk.Client(url, options);
-  scope[CLIENTS].set(url, created);
-  return created;
+  const identity = [url, options.user, options.password, options.token, JSON.stringify(options.tls)];
+  const open = (scope[CLIENTS] ?? []).filter(({ client }) => client.state !== "closed");
+  const found = open.find((shared) => shared.identity.every((part, i) => part === identity[i]));
+  if (found) return found.client;
+  if (open.filter((shared) => shared.identity[0] === url).length >= MAX_CLIENTS_PER_URL) {
+    const advice = "for a request's own token, create a Client and close it";
+    throw errorOf(sdk.Code.BadRequest, `sharedClient has ${MAX_CLIENTS_PER_URL} clients for this URL (${advice})`);
+  }
+  const client = new sdk.Client(url, options);
+  scope[CLIENTS] = [...open, { identity, client }];
+  return client;
 }
 
 /**
