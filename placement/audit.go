@@ -364,8 +364,9 @@ func (m *Machine) Audit(from uint64, maxBytes int) *api.AuditPage {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	l := &m.audit
+	kept, head := l.kept, l.head // copies: the page is encoded while Apply goes on
 	page := &api.AuditPage{
-		Kept: l.kept.Number, KeptHash: l.kept.Hash[:], Last: l.head.Number, LastHash: l.head.Hash[:], Bytes: l.bytes,
+		Kept: kept.Number, KeptHash: kept.Hash[:], Last: head.Number, LastHash: head.Hash[:], Bytes: l.bytes,
 	}
 	if from <= l.kept.Number {
 		from = l.kept.Number + 1
