@@ -311,7 +311,6 @@ const (
 
 	RenameUnfenced Name = "rename-unfenced" // groups serve reads that were routed by a collection's old name
 	NameUnbound    Name = "name-unbound"    // a commit does not check that its names have kept their collections
-	JournalAhead   Name = "journal-ahead"   // a catalog change beside a feed takes a timestamp in the future
 
 	DescriptorUnfenced    Name = "descriptor-unfenced"    // groups take writes that have not seen a change of the descriptor
 	DescriptorUnconfirmed Name = "descriptor-unconfirmed" // a change of the descriptor is acknowledged before the groups have it
@@ -416,7 +415,7 @@ func Names() []Name {
 		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
 		AuditUnconfirmed,
 		GeoCoarseUnread,
-		RenameUnfenced, NameUnbound, JournalAhead,
+		RenameUnfenced, NameUnbound,
 		FilterSeesHidden, ScoresSeeHidden,
 		AppendRepeated, ViewCheckpointLate,
 		TriggerPositionApart, BaseUnchecked,

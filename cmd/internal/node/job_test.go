@@ -62,7 +62,8 @@ func runJob(t *testing.T, db *client.DB, text string, opts ...client.ReadOption)
 
 // runMonday runs the job "monday" over sales, and writes through db.
 func runMonday(t *testing.T, d *Dev, db pipeline.Database, clock *hlc.Clock, stages string) *api.Error {
-	jobs := &pipeline.Jobs{Own: db, Clock: clock, ClockAgo: d.nodes[0].engine.ClockAgo, Dir: t.TempDir()}
+	ago := func(age time.Duration) hlc.Timestamp { return clock.Now().Add(-age) } // this clock does not jump
+	jobs := &pipeline.Jobs{Own: db, Clock: clock, ClockAgo: ago, Dir: t.TempDir()}
 	req := &api.AggregateRequest{Collection: "sales", Pipeline: stagesOf(t, stages), Job: "monday"}
 	_, e := jobs.Run(t.Context(), db, "", req, func(w pipeline.Writer, at uint64, now time.Time) (pipeline.Results, error) {
 		q := &engine.Query{FindRequest: api.FindRequest{Collection: req.Collection, AtTime: at}, Pipeline: req.Pipeline, Writer: w, Now: now}
