@@ -7,15 +7,11 @@ dir=$(bash scripts/released.sh latest)
 go build -C scripts/tools -o ../../bin/tools/ golang.org/x/exp/cmd/apidiff
 apidiff=$PWD/bin/tools/apidiff
 
-# Limits that have been raised since. A program that uses them still compiles.
-raised='^- (MaxIDBytes: value changed from 512 to 1024|MaxTxItems: value changed from 10000 to 500000)$'
-
 failed=0
 for package in $(go list -C "$dir" ./client/...); do
     export_data=$dir/${package//\//_}.api
     [ -s "$export_data" ] || (cd "$dir" && "$apidiff" -w "$export_data" "$package")
     changes=$("$apidiff" -incompatible "$export_data" "$package")
-    changes=$(grep -Ev "$raised" <<<"$changes" || true)
     if [ -n "$changes" ]; then
         printf '%s\n%s\n' "$package" "$changes"
         failed=1

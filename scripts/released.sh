@@ -6,7 +6,8 @@ cd "$(dirname "$0")/.."
 
 case $1 in
 0.1.0) revision=0153f17e3c3c2fe863b1e227e09dac9aade5b12e ;; # format 7
-0.2.0 | latest) revision=e818b4baa81dd285b85d30efdf4dacf11ed40237 ;; # format 8
+0.2.0) revision=e818b4baa81dd285b85d30efdf4dacf11ed40237 ;; # format 8
+0.3.0 | latest) revision=6aeefc8afc85d0f36a3fa5b2213a57ec8b96155b ;; # formats 8 and 9, cluster level 4
 *) revision=$1 ;;
 esac
 commit=$(git rev-parse --verify --quiet "$revision^{commit}") || {

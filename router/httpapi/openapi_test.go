@@ -71,6 +71,23 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 	}
 }
 
+// Every route of a release still exists, under its operation ID.
+func TestReleasedRoutes(t *testing.T) {
+	released, err := os.ReadFile("../../testdata/formats/routes-v9.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := map[string]bool{}
+	for _, r := range routes() {
+		served[r.method+" "+strings.ReplaceAll(r.path, "...}", "}")+" "+r.id] = true
+	}
+	for route := range strings.Lines(string(released)) {
+		if !served[strings.TrimSpace(route)] {
+			t.Errorf("this route was released, and is gone: %s", route)
+		}
+	}
+}
+
 func TestParseOrigins(t *testing.T) {
 	if got, err := ParseOrigins("https://App.example, http://localhost:3000,*"); err != nil || !slices.Equal(got, []string{"https://app.example", "http://localhost:3000", "*"}) {
 		t.Errorf("got %q, %v", got, err)

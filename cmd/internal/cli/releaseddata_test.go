@@ -25,7 +25,7 @@ const (
 	fixturePassword = "fixture-password"
 )
 
-// releasedCluster is a cluster that holds, or is about to hold, the data of format 8.
+// releasedCluster is a cluster that holds, or is about to hold, the data of a release.
 type releasedCluster struct {
 	t        *testing.T
 	dev      *node.Dev
@@ -44,10 +44,14 @@ func unpackFormat(t *testing.T, name string) string {
 // startReleasedCluster starts nodes whose clocks are just past the time when the files were written.
 func startReleasedCluster(t *testing.T, dir string) *releasedCluster {
 	t.Helper()
-	written, begun := time.Date(2026, 12, 26, 2, 5, 0, 0, time.UTC), time.Now()
-	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: dir, Node: node.Config{
-		Now: func() time.Time { return written.Add(time.Since(begun)) },
-	}}, nil)
+	return startClusterAt(t, dir, time.Date(2026, 12, 26, 2, 5, 0, 0, time.UTC), node.Config{})
+}
+
+func startClusterAt(t *testing.T, dir string, now time.Time, config node.Config) *releasedCluster {
+	t.Helper()
+	begun := time.Now()
+	config.Now = func() time.Time { return now.Add(time.Since(begun)) }
+	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: dir, Node: config}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,13 +38,16 @@ func TestReleasedCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	released, err := os.ReadFile("../../../testdata/formats/commands-v8.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(released)) {
-		if line = strings.TrimSpace(line); !slices.Contains(have, line) {
-			t.Errorf("%s was released, and is gone", line)
+	for _, file := range []string{"commands-v8.txt", "commands-v9.txt"} {
+		released, err := os.ReadFile(formatsDir + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(released)) {
+			line = strings.TrimSpace(line)
+			if !slices.Contains(have, line) {
+				t.Errorf("%s was released, and is gone", line)
+			}
 		}
 	}
 }

@@ -14,9 +14,9 @@ import (
 var before = flag.String("before", "", "the idb command of the build before this one, for TestRollingUpgrade")
 
 // TestRollingUpgrade restarts the nodes of a cluster under load, one after the other, with
-// this build, then with the one before it, and with this one again. Then it ends the
-// upgrade, after which a node with the older build is refused. Every operation of the
-// clients has an answer, and the answers are true.
+// this build, then with the one before it, and with this one again. If this build has a new
+// cluster level, it ends the upgrade, after which a node with the older build is refused. Every
+// operation of the clients has an answer, and the answers are true.
 func TestRollingUpgrade(t *testing.T) {
 	if *before == "" {
 		t.Skip("make rolling runs it: it needs the command of the build before this one")
@@ -64,58 +64,66 @@ func TestRollingUpgrade(t *testing.T) {
 		progress(100)
 	}
 
+	db := dial(t, c)
+	formed, err := db.Status(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	raisesLevel := formed.Topology.Level < uint32(placement.LatestLevel)
+
 	progress(300)
 	for _, way := range []string{current, *before, current} {
 		for i, n := range c.Nodes {
 			restart(n, way)
-			if i == 0 && way == current {
+			if i == 0 && way == current && raisesLevel {
 				idb("n2, n3: still running an older version", true, "cluster", "finalize")
 			}
 		}
 	}
-	idb("idb cluster finalize enables", false, "cluster", "status")
-	idb("", false, "put", "items", "a", "{}")
-	idb("idb cluster finalize", true, "index", "create", "items", "n", "--where", `{"n":{"$in":[1,2]}}`)
-	idb("the cluster is at level", false, "cluster", "finalize")
-	db := dial(t, c)
-	for {
-		status, err := db.Status(ctx)
-		if err != nil {
+	if raisesLevel {
+		idb("idb cluster finalize enables", false, "cluster", "status")
+		idb("", false, "put", "items", "a", "{}")
+		idb("idb cluster finalize", true, "index", "create", "items", "n", "--where", `{"n":{"$in":[1,2]}}`)
+		idb("the cluster is at level", false, "cluster", "finalize")
+		for {
+			status, err := db.Status(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if status.Topology.Level == uint32(placement.LatestLevel) {
+				break
+			}
+			progress(10)
+		}
+		progress(300)
+
+		// There is no way back any more.
+		late := c.Nodes[1]
+		if err := late.Stop(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if status.Topology.Level == uint32(placement.LatestLevel) {
-			break
+		c.Use(*before)
+		if err := late.Start(); err != nil {
+			t.Fatal(err)
 		}
-		progress(10)
-	}
-	progress(300)
-
-	// There is no way back any more.
-	late := c.Nodes[1]
-	if err := late.Stop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	c.Use(*before)
-	if err := late.Start(); err != nil {
-		t.Fatal(err)
-	}
-	for {
-		if running, err := late.Running(); !running {
-			// It meets the new level, or first an index that was created at that level.
-			if err == nil || !strings.Contains(err.Error(), "cluster level") && !strings.Contains(err.Error(), "written by a newer version") {
-				t.Fatalf("a node with an older build ended and did not say why: %v", err)
+		for {
+			if running, err := late.Running(); !running {
+				// It meets the new level, or first an index that was created at that level.
+				if err == nil || !strings.Contains(err.Error(), "cluster level") && !strings.Contains(err.Error(), "written by a newer version") {
+					t.Fatalf("a node with an older build ended and did not say why: %v", err)
+				}
+				t.Log(late.LogTail(2))
+				break
 			}
-			t.Log(late.LogTail(2))
-			break
+			progress(10)
 		}
-		progress(10)
+		late.Kill()
+		c.Use(current)
+		if err := c.Heal(ctx); err != nil {
+			t.Fatal(err)
+		}
+		progress(300)
 	}
-	late.Kill()
-	c.Use(current)
-	if err := c.Heal(ctx); err != nil {
-		t.Fatal(err)
-	}
-	progress(300)
 	load.Stop()
 	for name, n := range load.Counts() {
 		if n.Unknown != 0 {
