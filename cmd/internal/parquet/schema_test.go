@@ -38,7 +38,12 @@ func TestColumnsAreBounded(t *testing.T) {
 		if err := w.Write(d); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Close(); err != nil || file.Len() > 4<<20 || !s.root.by["small"].group() {
+		if n := countColumns(&s.root); n > maxColumns {
+			t.Errorf("%s: %d columns", name, n)
+		}
+		// A column has up to 1 KiB of metadata, and its statistics repeat its value.
+		limit := maxColumns<<10 + 8*len(d)
+		if err := w.Close(); err != nil || file.Len() > limit || !s.root.by["small"].group() {
 			t.Fatalf("%s: %d bytes, small is a group: %v (%v)", name, file.Len(), s.root.by["small"].group(), err)
 		}
 		r, err := NewReader(bytes.NewReader(file.Bytes()), int64(file.Len()))
@@ -50,4 +55,15 @@ func TestColumnsAreBounded(t *testing.T) {
 		}
 		_ = r.Close()
 	}
+}
+
+func countColumns(f *field) int {
+	if !f.group() {
+		return 1
+	}
+	n := 0
+	for _, inner := range f.inner {
+		n += countColumns(inner)
+	}
+	return n
 }
