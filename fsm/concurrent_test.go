@@ -20,9 +20,6 @@ import (
 // whoever has seen an applied index must find what it did. Short documents are
 // read from memory, where they are remembered; the long ones are not.
 func TestReadersBesideWriter(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	t.Run("long", func(t *testing.T) { readersBesideWriter(t, 1000, 150) })
 	t.Run("short", func(t *testing.T) { readersBesideWriter(t, 10, 1000) })
 }

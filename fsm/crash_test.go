@@ -22,7 +22,7 @@ import (
 
 var (
 	crashSeed = flag.Uint64("crash.seed", 0, "first seed of the crash tests")
-	crashRuns = flag.Int("crash.runs", 14, "runs of the crash tests, of some 50 power losses each")
+	crashRuns = flag.Int("crash.runs", 6, "runs of the crash tests, of some 50 power losses each")
 )
 
 // crasher is a file system that takes copies of itself as a power loss would

@@ -156,9 +156,6 @@ func TestEndsSurvive(t *testing.T) {
 // commits, seals, and now and then is replaced by a copy: what was answered once
 // is never unknown again, and nothing is shown that is not there.
 func TestDecisionsBesideWriter(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	r, twin := newReplica(t, nil), newReplica(t, nil)
 	own := mustEntry(t, 1, Command{Own: &Own{Epoch: 1, Partitions: []placement.PartitionID{0, 1}}})
 	r.mustApply(own)

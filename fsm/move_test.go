@@ -272,7 +272,11 @@ func (m *mover) move(p placement.PartitionID, abort int) bool {
 // what is stored, and requests keep their answers.
 func TestMoves(t *testing.T) {
 	moved, again := 0, 0
-	for seed := range uint64(48) {
+	seeds := 48
+	if testing.Short() {
+		seeds = 12
+	}
+	for seed := range uint64(seeds) {
 		m := newMover(t, seed)
 		m.works[0].big = seed%2 == 1
 		m.work(60)
@@ -295,7 +299,7 @@ func TestMoves(t *testing.T) {
 		}
 		again += m.again
 	}
-	if moved < 240 || again < 120 {
+	if moved < 5*seeds || 2*again < 5*seeds {
 		t.Errorf("%d moves and %d answers that came along are too few to say anything", moved, again)
 	}
 }

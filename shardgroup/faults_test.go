@@ -935,9 +935,6 @@ func TestLeadsAgainBeforeTheTransferEnds(t *testing.T) {
 // Leadership that is offered again and again to a member that does not answer
 // does not keep the leader from being one later.
 func TestTransferToNobody(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	c := seeded(t, 3, 1, nil)
 	body := raw(t, map[string]any{"v": 1})
 	g := c.leadBy(1, "n1")

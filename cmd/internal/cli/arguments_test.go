@@ -19,6 +19,7 @@ func testTree() *cli.Command {
 }
 
 func TestArrange(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name, args, want, err string
 	}{
@@ -58,6 +59,7 @@ func TestArrange(t *testing.T) {
 }
 
 func TestArrangeHelp(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"help":                   "idb",
 		"--help":                 "idb",
@@ -81,6 +83,7 @@ func TestArrangeHelp(t *testing.T) {
 // TestFlagsAgree keeps what arrange rests on: a flag's name takes a value
 // everywhere or nowhere.
 func TestFlagsAgree(t *testing.T) {
+	t.Parallel()
 	first := map[string]bool{}
 	seen := map[string]string{}
 	var walk func(path string, c *cli.Command)
@@ -108,6 +111,7 @@ func TestFlagsAgree(t *testing.T) {
 }
 
 func TestNearest(t *testing.T) {
+	t.Parallel()
 	words := []string{"put", "get", "update", "delete", "count"}
 	for word, want := range map[string]string{
 		"gte": "get", "updaet": "update", "delet": "delete", "coutn": "count", "xyzzy": "", "remove": "",
@@ -121,6 +125,7 @@ func TestNearest(t *testing.T) {
 // A word that is empty, as of a variable that is not set, does not stand for standard input: that may
 // have what the next command reads.
 func TestEmptyJSON(t *testing.T) {
+	t.Parallel()
 	for _, words := range [][]string{{"put", "users", "ada", ""}, {"update", "users", "ada", ""}, {"update", "users", "--where", "{}", ""}} {
 		code, _, errOut := runCLI(t, `{"$set":{"a":1}}`, nil, append(words, "--addr", "127.0.0.1:1", "--timeout", "1ms")...)
 		if code != exitRefused || !strings.Contains(errOut, "is a shell variable unset?") {
@@ -131,6 +136,7 @@ func TestEmptyJSON(t *testing.T) {
 
 // Some editors begin a file with a mark.
 func TestMarkedFiles(t *testing.T) {
+	t.Parallel()
 	if b, err := readAll(strings.NewReader("\ufeff{}")); err != nil || string(b) != "{}" {
 		t.Errorf("a document: %q, %v", b, err)
 	}
@@ -141,6 +147,7 @@ func TestMarkedFiles(t *testing.T) {
 
 // Some editors begin a file of commands with a mark, too.
 func TestMarkedShell(t *testing.T) {
+	t.Parallel()
 	if code, out, errOut := runCLI(t, "\ufeffversion\r\nversion", nil, "shell"); code != exitOK || strings.Count(out, "idb ") != 2 {
 		t.Errorf("exit code %d, %s%s", code, out, errOut)
 	}
@@ -148,6 +155,7 @@ func TestMarkedShell(t *testing.T) {
 
 // An error of a commit has the place of its operation, whatever kind of ID the document has.
 func TestPlaced(t *testing.T) {
+	t.Parallel()
 	ops, err := parseScript(`insert users ada {"n":1}; insert users :5 {"n":1}`, true)
 	if err != nil {
 		t.Fatal(err)
@@ -161,6 +169,7 @@ func TestPlaced(t *testing.T) {
 
 // The reason why nobody answers takes nothing else away: neither the exit code nor what is to be done.
 func TestBecause(t *testing.T) {
+	t.Parallel()
 	e := &client.Error{Code: api.CodeUnavailable, Message: "put users/ada: not executed; timed out after 3 attempts and 1s; last: g2 has no leader (safe to retry)"}
 	const why = "g2 has no majority: n2 and n3 are down"
 	for want, err := range map[string]error{
@@ -178,6 +187,7 @@ func TestBecause(t *testing.T) {
 
 // Unavailable means that nothing was done: a command that has done a part says so.
 func TestPartly(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		code client.Code
 		done bool

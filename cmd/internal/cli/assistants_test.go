@@ -66,6 +66,7 @@ func (r assistantRig) omits(out string, secrets ...string) {
 }
 
 func TestAssistants(t *testing.T) {
+	t.Parallel()
 	model := &scriptedModel{}
 	server := httptest.NewServer(model)
 	defer server.Close()

@@ -11,6 +11,7 @@ import (
 
 // TestAudit is an auditor's day: records are listed, exported, and a changed one is named.
 func TestAudit(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	run := func(want int, words ...string) (out string) {
 		t.Helper()

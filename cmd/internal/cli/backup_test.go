@@ -23,6 +23,7 @@ func devCluster(t *testing.T, flags ...string) (db *running, addr string) {
 // TestOperationsCopies backs a cluster up, restores one collection beside itself, loses the
 // cluster, and restores all of it into a new one.
 func TestOperationsCopies(t *testing.T) {
+	t.Parallel()
 	const script = `backup create /backup/shop --keep 26h
 backup list /backup/shop
 backup verify /backup/shop
@@ -98,6 +99,7 @@ check --addr NEW`
 
 // Every kind of index is in a copy, and a restored collection has it.
 func TestCopiesHaveIndexes(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	_, fresh := devCluster(t)
 	run := func(at string, want int, args ...string) string {
@@ -143,6 +145,7 @@ func TestCopiesHaveIndexes(t *testing.T) {
 
 // What cannot be done says what to do, with an exit code.
 func TestBackupRefuses(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	dir := t.TempDir()
 	folder, key, wrong := filepath.Join(dir, "copies"), filepath.Join(dir, "key"), filepath.Join(dir, "wrong")

@@ -25,6 +25,7 @@ func (r *restoreRig) prints(got string, want ...string) {
 }
 
 func TestBranchDiffAndRevert(t *testing.T) {
+	t.Parallel()
 	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
 	r.run(`put shop.users ada {"city":"London","email":"a"}`)
 	r.run(`put shop.users bob {"city":"Rome","email":"b"}`)

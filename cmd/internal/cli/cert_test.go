@@ -11,6 +11,7 @@ import (
 
 // TestCertRenewalKeepsHosts: unless --host names others.
 func TestCertRenewalKeepsHosts(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for _, step := range []struct{ args, want string }{
 		{"cluster n1 --host db1.example.com,10.0.0.1", "db1.example.com,10.0.0.1"},
@@ -33,6 +34,7 @@ func TestCertRenewalKeepsHosts(t *testing.T) {
 
 // TestCert makes certificates, renews one, and refuses what would hurt.
 func TestCert(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "certs")
 	run := func(want int, says string, args ...string) {
 		t.Helper()

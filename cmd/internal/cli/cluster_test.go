@@ -36,6 +36,7 @@ func threeProcesses(t *testing.T) (nodes []*running, addrs string) {
 // three nodes gone a command says first that there is no majority, then who is
 // missing. (Nodes that stay away for long are a warning, so the log is read first.)
 func TestLifeOfThreeNodes(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes its time")
 	}

@@ -26,6 +26,7 @@ func (r *restoreRig) commands(pairs ...string) {
 }
 
 func TestDBRefPaths(t *testing.T) {
+	t.Parallel()
 	r := newRestoreRig(t)
 	pipeline := func(stages string) string { return `{"aggregate":"c","pipeline":[` + stages + `],"cursor":{}}` }
 	r.commands(
@@ -49,6 +50,7 @@ func TestDBRefPaths(t *testing.T) {
 }
 
 func TestDefaultCollation(t *testing.T) {
+	t.Parallel()
 	r, ctx, dir := newRestoreRig(t), t.Context(), t.TempDir()
 	const caseless, simple, listed = `"collation":{"locale":"en","strength":2}`, `"collation":{"locale":"simple"}`, `"collation":{"locale":"en","caseLevel":false,"caseFirst":"off","strength":2,`
 	r.commands(
@@ -140,6 +142,7 @@ func TestDefaultCollation(t *testing.T) {
 }
 
 func TestTimeSeries(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	const series, future = `"timeseries":{"timeField":"t","metaField":"m"`, `{"$date":"2999-01-01T00:00:00Z"}`
 	const list = `{"listCollections":1,"filter":{"type":"timeseries","name":"s"}}`
@@ -178,6 +181,7 @@ func TestTimeSeries(t *testing.T) {
 
 // The results are those of MongoDB 8.3.
 func TestMinMaxAndReturnKey(t *testing.T) {
+	t.Parallel()
 	const ids = `,"projection":{"_id":1}}`
 	newRestoreRig(t).commands(
 		`{"insert":"m","documents":[{"_id":1,"a":3,"b":"x"},{"_id":2,"a":[1,5,7],"b":"y"},{"_id":3},{"_id":4,"a":"s","b":{"c":1}},{"_id":5,"a":[]},{"_id":6,"a":5.0,"b":"z"}]}`, `"n":6`,

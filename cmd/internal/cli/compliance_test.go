@@ -43,9 +43,6 @@ type company struct {
 func newCompany(t *testing.T) *company { return newCompanyWith(t, node.Config{}) }
 
 func newCompanyWith(t *testing.T, config node.Config) *company {
-	if testing.Short() {
-		t.Skip("starts a node")
-	}
 	c := &company{t: t, dir: t.TempDir()}
 	dev, err := node.StartDev(t.Context(), node.DevConfig{Dir: t.TempDir(), Shards: 2, Partitions: 31, Node: config}, nil)
 	c.must(err)
@@ -150,6 +147,7 @@ func (c *company) same(what string, got, want []string) {
 
 // Every way to create a collection is audited from the first write on.
 func TestAuditAll(t *testing.T) {
+	t.Parallel()
 	c, ctx := newCompany(t), t.Context()
 	c.done(c.root.Collection("shop.old").Put(ctx, "a", client.D{"n": 1}))
 	backups := filepath.Join(c.dir, "backups")
@@ -201,6 +199,7 @@ func TestAuditAll(t *testing.T) {
 const hostileName = `"><script>alert(1)</script><img src=x>`
 
 func TestReportOfADay(t *testing.T) {
+	t.Parallel()
 	c, ctx := newCompany(t), t.Context()
 	root, orders, backups := c.root, "shop.orders", filepath.Join(c.dir, "backups")
 	provider := httptest.NewServer(http.NotFoundHandler())
@@ -358,6 +357,7 @@ func TestReportOfADay(t *testing.T) {
 }
 
 func TestReportOfErasureAndEncryption(t *testing.T) {
+	t.Parallel()
 	key := filepath.Join(t.TempDir(), "master.key")
 	if err := os.WriteFile(key, bytes.Repeat([]byte("5a"), 32), 0o600); err != nil {
 		t.Fatal(err)

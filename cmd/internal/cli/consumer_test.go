@@ -20,6 +20,7 @@ import (
 )
 
 func TestConsumerCommands(t *testing.T) {
+	t.Parallel()
 	r := newRestoreRig(t)
 	r.run(`put orders old {"n":1}`)
 	r.run(`consumer create billing orders --previous --filter {"n":1}`)
@@ -49,6 +50,7 @@ func TestConsumerCommands(t *testing.T) {
 }
 
 func TestSinkCommandsKeepSecrets(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	var status atomic.Int64
 	status.Store(http.StatusServiceUnavailable)

@@ -16,6 +16,7 @@ import (
 )
 
 func TestCopiedOptions(t *testing.T) {
+	t.Parallel()
 	document := []byte(`{"_id":"a/1","email":"x"}`)
 	for _, o := range []client.CollectionOptions{
 		{},
@@ -63,6 +64,7 @@ func TestCopiedOptions(t *testing.T) {
 
 // TestStrayOptions: two exports in one file, or one that was sorted.
 func TestStrayOptions(t *testing.T) {
+	t.Parallel()
 	blanks := string(appendCopied(nil, client.CollectionOptions{Separator: "/"}))
 	_, lines, err := importText(t, newMemoryStore(), `{"_id":"a"}`+blanks+"\n"+`{"_id":"b"}`+blanks+"\n"+`{"_id":"c"}`+strings.Repeat(" ", 80)+"\n", nil)
 	if want := "f:2: collection options (separator /) were not applied: they do not follow the first document"; err != nil || len(lines) != 1 || lines[0] != want {
@@ -94,6 +96,7 @@ func (c *racedCatalog) Settings(context.Context) (client.Settings, error) {
 }
 
 func TestRestoreOptionsRace(t *testing.T) {
+	t.Parallel()
 	line := appendCopied([]byte(`{}`), client.CollectionOptions{Separator: "/"})
 	var said []string
 	err := restoreOptions(t.Context(), &racedCatalog{has: client.CollectionOptions{Separator: "|"}}, "c", line, func(format string, args ...any) {
@@ -106,6 +109,7 @@ func TestRestoreOptionsRace(t *testing.T) {
 
 // TestCopyKeepsOptions exports, drops and imports, as people make a copy.
 func TestCopyKeepsOptions(t *testing.T) {
+	t.Parallel()
 	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")

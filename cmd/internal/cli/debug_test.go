@@ -21,6 +21,7 @@ import (
 
 // TestErrorsHaveNoPasswords: wherever a URL with a password is given instead of an address.
 func TestErrorsHaveNoPasswords(t *testing.T) {
+	t.Parallel()
 	const address = "idb://ada:SE/CR@ET@127.0.0.1:1"
 	for _, args := range [][]string{
 		{"get", "c", "a", "--addr", address},
@@ -39,6 +40,7 @@ func TestErrorsHaveNoPasswords(t *testing.T) {
 
 // TestDebugBundleHidesHotDocuments: the status in a bundle says that a document is hot, but not which.
 func TestDebugBundleHidesHotDocuments(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	db, err := client.Dial(t.Context(), addr)
 	if err != nil {
@@ -70,6 +72,7 @@ func TestDebugBundleHidesHotDocuments(t *testing.T) {
 // TestDebugBundle plants documents and secrets in a cluster that has logs, plans and locks of them,
 // and looks for them in the file.
 func TestDebugBundle(t *testing.T) {
+	t.Parallel()
 	const planted = "plantedx7f3a"
 	collector := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(collector.Close)

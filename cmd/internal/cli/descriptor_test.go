@@ -19,6 +19,7 @@ import (
 // Random collections, options, indexes and views come back equal from a backup, an export and a live import.
 // IDB_TEST_SEED selects another catalog.
 func TestDescriptorsComeBack(t *testing.T) {
+	t.Parallel()
 	seed, _ := strconv.ParseUint(os.Getenv("IDB_TEST_SEED"), 10, 64)
 	source, ctx := newRestoreRig(t), t.Context()
 	source.randomCatalog(rand.New(rand.NewPCG(seed, 1)))

@@ -36,6 +36,7 @@ func docsCommands(page string) (blocks, inline []string) {
 // TestDocsCommands parses every command line in the documentation: its commands and flags exist, and
 // it has as many words as the command takes.
 func TestDocsCommands(t *testing.T) {
+	t.Parallel()
 	pages, err := filepath.Glob("../../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
@@ -81,6 +82,7 @@ func TestDocsCommands(t *testing.T) {
 
 // The example of a settings file has settings that exist.
 func TestDocsSettings(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../../docs/configuration.md")
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 )
 
 func TestJudgeUsers(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		users []client.User
 		want  []string
@@ -34,6 +35,7 @@ func TestJudgeUsers(t *testing.T) {
 }
 
 func TestJudgeRoles(t *testing.T) {
+	t.Parallel()
 	on := func(name string, on ...string) client.Role {
 		r := client.Role{Name: name}
 		for _, c := range on {
@@ -67,6 +69,7 @@ func TestJudgeRoles(t *testing.T) {
 
 // TestOwnSecrets finds a password that others may read.
 func TestOwnSecrets(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	file := filepath.Join(t.TempDir(), "password")
 	if err := errors.Join(os.WriteFile(file, []byte("p"), 0o600), os.Chmod(file, 0o644)); err != nil {
@@ -79,6 +82,7 @@ func TestOwnSecrets(t *testing.T) {
 
 // TestDoctor looks at a fresh cluster, which is open.
 func TestDoctor(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, "doctor")
 	if code != exitFault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "not checked for known vulnerabilities") {

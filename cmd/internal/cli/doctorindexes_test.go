@@ -12,6 +12,7 @@ import (
 // TestDoctorIndexes: the doctor names indexes to rebuild and those without effect. A restore and an
 // import keep the version of an index, whose documents a later version may reject.
 func TestDoctorIndexes(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	db, err := client.Dial(t.Context(), addr)
 	if err != nil {

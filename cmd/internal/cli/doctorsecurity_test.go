@@ -32,6 +32,7 @@ func expectWarnings(t *testing.T, k *checkup, want ...string) {
 }
 
 func TestStaleAccounts(t *testing.T) {
+	t.Parallel()
 	var access api.AccessState
 	for _, name := range []string{"active", "idle", "new", "silent"} {
 		access.Users, access.Credentials = append(access.Users, api.User{Name: name}), append(access.Credentials, api.Credentials{})
@@ -67,6 +68,7 @@ func TestStaleAccounts(t *testing.T) {
 }
 
 func TestJudgeEncryption(t *testing.T) {
+	t.Parallel()
 	old, fresh := uint64(daysAgo(400).UnixMilli()), api.DataKey{Active: true, CreatedAt: uint64(daysAgo(1).UnixMilli())}
 	k := &checkup{now: checkupDay, rotateAfter: 365 * 24 * time.Hour}
 	for _, n := range []client.NodeEncryption{
@@ -83,6 +85,7 @@ func TestJudgeEncryption(t *testing.T) {
 }
 
 func TestOnlyStrictFailsOnWarnings(t *testing.T) {
+	t.Parallel()
 	k := new(checkup)
 	k.add(rulePlainNode, finding{})
 	if k.failed(false) || !k.failed(true) || new(checkup).failed(true) {
@@ -94,6 +97,7 @@ func TestOnlyStrictFailsOnWarnings(t *testing.T) {
 }
 
 func TestDoctorWarnings(t *testing.T) {
+	t.Parallel()
 	c, ctx := newCompany(t), t.Context()
 	for id, d := range map[string]client.D{"a": {"card": "4111 1111 1111 1111"}, "m": {"iban": "GB82WEST12345698765432"}, "z": {"login": client.D{"password": "letmein"}}} {
 		c.done(c.root.Collection("people").Put(ctx, id, d))

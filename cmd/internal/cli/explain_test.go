@@ -10,6 +10,7 @@ import (
 
 // TestExplained: groups with one plan share its tree, and what was read is added up.
 func TestExplained(t *testing.T) {
+	t.Parallel()
 	use := func(group uint32, n uint64) client.IndexUse {
 		return client.IndexUse{
 			Group: group, Index: "country_1", How: "one country (1 range)", Keys: 2 * n, Docs: n, Found: n - 1, Bytes: 100 * n, Micros: 20 * n, Cost: 15 * n,
@@ -49,6 +50,7 @@ Plans rejected by g2:
 
 // TestTopOf: shapes of all nodes are put together, or told apart, and sorted as is wanted.
 func TestTopOf(t *testing.T) {
+	t.Parallel()
 	shape := func(name string, calls, micros, docs, last uint64) client.QueryShape {
 		return client.QueryShape{Collection: "users", What: "find", Shape: name, Calls: calls, Micros: micros, MaxMicros: micros, Docs: docs, Found: 1, Plan: name + " by " + strings.Repeat("i", int(last)), Last: last}
 	}
@@ -79,6 +81,7 @@ func TestTopOf(t *testing.T) {
 
 // TestStagesText: a pipeline is drawn as it ran, and then how its documents were found.
 func TestStagesText(t *testing.T) {
+	t.Parallel()
 	stages := []client.StageRun{
 		{Stage: "cities: $match", Shards: true, In: 171075, Out: 17343, Bytes: 1 << 20, Micros: 250_000, Uses: []client.IndexUse{{Group: 1, How: "all documents", Keys: 171075, Docs: 171075, Found: 17343}}},
 		{Stage: "$lookup", In: 17343, Out: 17343, Bytes: 3 << 20, Micros: 90_000, How: "read countries once"},
@@ -107,6 +110,7 @@ g1     171,075    171,075  17,343    0 B  0 µs  -
 
 // TestRunningText: how far each query is, and then what it is.
 func TestRunningText(t *testing.T) {
+	t.Parallel()
 	nodes := []client.NodeRunning{{Node: "n1"}, {Node: "n2", Queries: []client.RunningQuery{
 		{ID: "n2:17", Client: ownName + " at 10.0.0.7:50122", Collection: "orders", What: "aggregate", Shape: `[{"$match":{"total":{"$gt":?}}}]`, Micros: 12_400_000, Docs: 4_310_000},
 		{ID: "n2:18", Client: "shop at 10.0.0.8:50100", Collection: "orders", What: "find", Shape: "{}", Micros: 900, Docs: 5000, Found: 5000, Waiting: true},

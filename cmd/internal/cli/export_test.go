@@ -10,6 +10,7 @@ import (
 
 // An export goes on when its cluster was away for longer than a request may take.
 func TestExportOutlastsRestart(t *testing.T) {
+	t.Parallel()
 	const documents = 5000
 	dir, port := t.TempDir(), strconv.Itoa(freePorts(t, 3))
 	run := func() *running {
@@ -53,6 +54,7 @@ func TestExportOutlastsRestart(t *testing.T) {
 
 // Strings that a spreadsheet would run as formulas are escaped in CSV, and return unchanged.
 func TestExportCSVFormulas(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	m := &migration{T: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}}
 	m.idb(exitOK, []string{"put", "a", "+1", `{"@h":"=SUM(A1)","n":-5,"s":"-5","q":"'=x"}`})

@@ -10,6 +10,7 @@ import (
 // Status says which builds run, what idb cluster finalize would enable, and which node is
 // in its way.
 func TestUpgradeFacts(t *testing.T) {
+	t.Parallel()
 	type node struct {
 		version    string // empty: it does not answer
 		registered uint32

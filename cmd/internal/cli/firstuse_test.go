@@ -14,6 +14,7 @@ import (
 
 // TestFirstUse runs what a new user tries first against an empty database.
 func TestFirstUse(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}
 	run := func(t *testing.T, want int, stdin string, args ...string) string {
@@ -145,6 +146,7 @@ distinct cities country
 }
 
 func TestVersionNamesCommit(t *testing.T) {
+	t.Parallel()
 	if _, out, _ := runCLI(t, "", nil, "version"); !regexp.MustCompile(`^idb \d+\.\d+\.\d+\S* \w+/\w+ go.* commit \S+\n$`).MatchString(out) {
 		t.Errorf("idb version: %q", out)
 	}
@@ -166,6 +168,7 @@ func relaxedCases(t testing.TB) (cases []struct {
 }
 
 func TestStrictJSON(t *testing.T) {
+	t.Parallel()
 	for _, c := range relaxedCases(t) {
 		words, _, err := shellWords(c.Typed)
 		var got any

@@ -13,6 +13,7 @@ import (
 
 // A folder has files as people and other systems leave them.
 func TestFolderJobs(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	for name, text := range map[string]string{
 		"SALES.CSV":         "a,b\n1,2\n",
@@ -42,6 +43,7 @@ func TestFolderJobs(t *testing.T) {
 // Where files that differ in case are one, each collection still has a file of its own, and is imported from it
 // under its name.
 func TestFolderIgnoresCase(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	names := []string{"Shop.a", "USERS", "Users", "shop.a", "shop.b", "übung%A", "übung%a", "users"}
 	for range 2 { // the second time into the same files
@@ -84,6 +86,7 @@ func TestFolderIgnoresCase(t *testing.T) {
 
 // A collection that is dropped while others are exported ends nothing, and what nodes note stays where it is.
 func TestExportFolderBesideDrop(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=30s"}
 	run := func(input string, args ...string) {
@@ -128,6 +131,7 @@ func TestExportFolderBesideDrop(t *testing.T) {
 
 // A time series in a dump is not left out without a word.
 func TestFolderWithTimeSeries(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	for name, text := range map[string]string{"weather.metadata.json": "{}", "system.buckets.weather.bson": "\x05\x00\x00\x00\x00", "system.views.bson": ""} {
 		if err := os.MkdirAll(filepath.Join(folder, "shop"), 0o700); err != nil {
@@ -145,6 +149,7 @@ func TestFolderWithTimeSeries(t *testing.T) {
 
 // The indexes of a dump may take longer to build than a write may take.
 func TestImportBuildsIndexes(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	file := filepath.Join(t.TempDir(), "orders.json")
 	indexes := []string{`{"v":2,"key":{"_id":1},"name":"_id_"}`}
@@ -163,6 +168,7 @@ func TestImportBuildsIndexes(t *testing.T) {
 
 // Every collection comes back from a folder under its name, also where MongoDB has databases and files of its own.
 func TestFolderKeepsNames(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=30s"}
 	names := []string{"admin.users", "config.flags", "idb.fs.files", "local.notes", "prelude", "shop.b", "shop.b.metadata", "shop.system.b", "users"}

@@ -18,6 +18,7 @@ import (
 
 // An export and an import of a folder keep every index, view and option.
 func TestFolderCarriesCatalog(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	type side struct {
 		*migration
@@ -91,6 +92,7 @@ func TestFolderCarriesCatalog(t *testing.T) {
 
 // The import of a mongodump folder creates real unique indexes and views, and fails for what it cannot create.
 func TestImportDumpCatalog(t *testing.T) {
+	t.Parallel()
 	addr, uri := devWithMongo(t)
 	m := &migration{T: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}, target: mongoClient(t, uri).Database("shop")}
 	load := func(code int, files map[string]string, want ...string) {
@@ -134,6 +136,7 @@ func TestImportDumpCatalog(t *testing.T) {
 
 // A field that is added to client.Index must be added to the metadata file too.
 func TestNativeIndexHasEveryField(t *testing.T) {
+	t.Parallel()
 	for field := range reflect.TypeFor[client.Index]().Fields() {
 		// An import builds an index by the current rules, whatever its version was.
 		if _, ok := reflect.TypeFor[nativeIndex]().FieldByName(field.Name); !ok && field.Name != "Version" && field.Name != "Definition" && field.Name != "Unbuilt" { // those two are in "indexes"

@@ -28,6 +28,7 @@ var (
 )
 
 func TestGeoCommands(t *testing.T) {
+	t.Parallel()
 	addr, uri := devWithMongo(t)
 	idb := func(want int, input, says string, args ...string) {
 		t.Helper()

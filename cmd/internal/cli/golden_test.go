@@ -75,6 +75,7 @@ func everyCommand(visit func(path []string, c *cli.Command)) {
 }
 
 func TestHelp(t *testing.T) {
+	t.Parallel()
 	var all strings.Builder
 	everyCommand(func(path []string, c *cli.Command) {
 		code, out, errOut := runCLI(t, "", nil, append(path, "--help")...)
@@ -97,6 +98,7 @@ func TestHelp(t *testing.T) {
 // TestReference keeps docs/cli.md and docs/configuration.md in step with the
 // program: what lies between their markers is written from it.
 func TestReference(t *testing.T) {
+	t.Parallel()
 	var commands, codes, settings strings.Builder
 	everyCommand(func(path []string, c *cli.Command) {
 		if len(path) == 0 || len(c.Subcommands) > 0 && c.Action == nil {

@@ -42,9 +42,7 @@ func (h *rejectBad) Before(_ context.Context, c *hook.Change) error {
 
 // One hook holds for every way to write, although none of them knows about it.
 func TestHookStopsEveryWrite(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts three nodes")
-	}
+	t.Parallel()
 	ctx, h := t.Context(), &rejectBad{}
 	must := func(err error) {
 		t.Helper()

@@ -9,6 +9,7 @@ import (
 
 // An import that loses the cluster when a part is loaded does not say that nothing was done.
 func TestImportLosesCluster(t *testing.T) {
+	t.Parallel()
 	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")

@@ -143,6 +143,7 @@ func cityLines(n int) string {
 }
 
 func TestImportLines(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	m, lines, err := importText(t, s, "\xef\xbb\xbf"+`{"_id":"a","n":1}`+"\r\n\n   \n"+`{"_id":"b","n":1} `+"\nnot json\n"+`{"_id":[7]}`+"\n[1]\n"+`{"_id":"c"`+"\n"+`{"_id":"d","$set":1}`+"\n"+`{"_id":[]}`+"\n"+`{"_id":"last"}`, nil)
 	if err != nil {
@@ -163,6 +164,7 @@ func TestImportLines(t *testing.T) {
 
 // TestImportResumes kills an import at many points and runs it again.
 func TestImportResumes(t *testing.T) {
+	t.Parallel()
 	const n = 4000
 	text := cityLines(n)
 	for _, die := range []int{1, 499, 500, 1234, 3999} {
@@ -189,6 +191,7 @@ func TestImportResumes(t *testing.T) {
 
 // TestImportAgainReads: repeating an import must not go through the log again.
 func TestImportAgainReads(t *testing.T) {
+	t.Parallel()
 	const n = 40_000
 	s := newMemoryStore()
 	if _, _, err := importText(t, s, cityLines(n), nil); err != nil {
@@ -210,6 +213,7 @@ func TestImportAgainReads(t *testing.T) {
 // TestImportAgainCompares: a worker that reads first still sees what differs,
 // and inserts what is missing.
 func TestImportAgainCompares(t *testing.T) {
+	t.Parallel()
 	const n = 10_000
 	for _, conflict := range []conflict{conflictFail, conflictReplace} {
 		s := newMemoryStore()
@@ -234,6 +238,7 @@ func TestImportAgainCompares(t *testing.T) {
 
 // Small rows may be merged into large documents, or be compared with them. Few of these are in memory at a time.
 func TestImportIntoLargeDocuments(t *testing.T) {
+	t.Parallel()
 	const n, size = 4000, 64 << 10
 	large, err := doc.Form2.FromJSON(fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", size)))
 	if err != nil {
@@ -259,6 +264,7 @@ func TestImportIntoLargeDocuments(t *testing.T) {
 }
 
 func TestImportWithoutIDs(t *testing.T) {
+	t.Parallel()
 	text := "{\"a\":1}\n{\"a\":1}\n{\"b\":2}\n"
 	s := newMemoryStore()
 	for range 2 {
@@ -301,6 +307,7 @@ func TestImportWithoutIDs(t *testing.T) {
 }
 
 func TestImportConflict(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	if _, _, err := importText(t, s, `{"_id":"a","n":1}`+"\n"+`{"_id":"b","n":1}`+"\n", nil); err != nil {
 		t.Fatal(err)
@@ -331,6 +338,7 @@ func TestImportConflict(t *testing.T) {
 // TestImportSameID: lines with the same ID take effect in the order of the file, also when it is
 // imported again. The store gives no order to the items of one write, as a cluster.
 func TestImportSameID(t *testing.T) {
+	t.Parallel()
 	text := ""
 	for i := range 5 {
 		text += fmt.Sprintf(`{"_id":"a","n":%d}`+"\n"+`{"_id":"b%d"}`+"\n", i, i)
@@ -372,6 +380,7 @@ func (s unorderedStore) put(ctx context.Context, items []importItem) ([]error, e
 // TestImportGoesOnAfterRelease: the first release sorted the fields of documents, and
 // made other IDs.
 func TestImportGoesOnAfterRelease(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	sorted, err := doc.FromJSON([]byte(`{"z":1,"a":2}`))
 	if err != nil {
@@ -388,6 +397,7 @@ func TestImportGoesOnAfterRelease(t *testing.T) {
 }
 
 func TestImportStopOnError(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	m, _, err := importText(t, s, "{\"_id\":\"a\"}\nbad\n"+cityLines(100_000), func(m *importRun) { m.stopOnError = true })
 	if !errors.Is(err, errStopped) {
@@ -399,6 +409,7 @@ func TestImportStopOnError(t *testing.T) {
 }
 
 func TestImportRefusedByServer(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	s.refuse = map[string]error{"c/00007": &api.Error{Code: api.CodeDocumentTooLarge, Message: "c/c/00007: too large"}}
 	m, lines, err := importText(t, s, cityLines(10), nil)
@@ -417,6 +428,7 @@ func TestImportRefusedByServer(t *testing.T) {
 }
 
 func TestImportShowsSomeBadLines(t *testing.T) {
+	t.Parallel()
 	var rejects bytes.Buffer
 	m, lines, err := importText(t, newMemoryStore(), strings.Repeat("bad\n", 200), func(m *importRun) { m.rejects = &rejects })
 	if err != nil || m.bad.Load() != 200 {
@@ -434,6 +446,7 @@ func TestImportShowsSomeBadLines(t *testing.T) {
 }
 
 func TestBlocks(t *testing.T) {
+	t.Parallel()
 	var text strings.Builder
 	for i := range 40_000 {
 		fmt.Fprintf(&text, "line %d %s\n", i+1, strings.Repeat("x", i%37))
@@ -474,6 +487,7 @@ func TestBlocks(t *testing.T) {
 
 // Files that begin with a mark may have been put together.
 func TestImportMarks(t *testing.T) {
+	t.Parallel()
 	s := newMemoryStore()
 	m, lines, err := importText(t, s, "\ufeff{\"_id\":\"a\"}\n{\"_id\":\"b\"}\n\ufeff{\"_id\":\"c\"}\n", nil)
 	if got := counts(m); err != nil || got != "inserted 3 replaced 0 unchanged 0 conflicts 0 bad 0" {
@@ -482,6 +496,7 @@ func TestImportMarks(t *testing.T) {
 }
 
 func TestBlocksLongLine(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("y", 3*blockBytes)
 	read := func(max int, text string) (out []string, err error) {
 		b := newBlockReader(strings.NewReader(text), func() int64 { return 0 })
@@ -523,6 +538,7 @@ func packed(t *testing.T, text string) []byte {
 }
 
 func TestOpenSource(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	zip := packed(t, "{}\n")
 	for name, data := range map[string][]byte{"a.ndjson": []byte("{}\n"), "a.ndjson.gz": zip, "cut.gz": packed(t, cityLines(50_000))[:90_000], "no.gz": []byte("{}\n"), "gz.ndjson": zip, "padded.gz": append(slices.Clone(zip), make([]byte, 512)...), "empty": nil, "empty.gz": nil} {

@@ -9,6 +9,7 @@ import (
 
 // TestIndexTable: the list of indexes has the options as one types them.
 func TestIndexTable(t *testing.T) {
+	t.Parallel()
 	info := client.IndexInfo{Index: client.Index{Name: "by-shop", Fields: []string{"shop", "-day"}, Include: []string{"total", "buyer.country"}, Sparse: true}}
 	var b strings.Builder
 	list := indexTable([]indexView{newIndexView(&info)})

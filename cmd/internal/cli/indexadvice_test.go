@@ -11,6 +11,7 @@ import (
 )
 
 func TestIndexAdvice(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	r := &restoreRig{t: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}}
 	var orders strings.Builder

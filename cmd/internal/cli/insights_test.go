@@ -15,6 +15,7 @@ import (
 
 // A shell splits each suggested command, and the real command line runs it.
 func TestInsightCommandsRun(t *testing.T) {
+	t.Parallel()
 	r := newRestoreRig(t)
 	const field = "it's \"$(x)\"\x1b"
 	ids := []string{"-x 'y' $(z)", "a\n\x1b[2J\u202e"}

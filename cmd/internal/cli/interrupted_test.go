@@ -13,6 +13,7 @@ import (
 // A scan that is interrupted while its next page waits says so. Else a copy would note that it has the whole
 // collection, and go on with the next one when it is taken up again.
 func TestInterruptedScans(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	const documents = 20_000
 	var rows strings.Builder

@@ -11,6 +11,7 @@ import (
 
 // TestLiveImportCheck checks idb, or the MongoDB whose program IDB_TEST_MONGOD names (make livecopy).
 func TestLiveImportCheck(t *testing.T) {
+	t.Parallel()
 	var uri string
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program != "" {

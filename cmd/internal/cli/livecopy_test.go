@@ -104,6 +104,7 @@ func contents(t *testing.T, db *mongo.Database) map[string][]string {
 // TestLiveCopy copies a server while it changes. The server is idb, or the MongoDB whose program
 // IDB_TEST_MONGOD names (make livecopy).
 func TestLiveCopy(t *testing.T) {
+	t.Parallel()
 	var uri string
 	if program := os.Getenv("IDB_TEST_MONGOD"); program != "" {
 		uri = mongod(t, program)
@@ -236,6 +237,7 @@ func TestLiveCopy(t *testing.T) {
 
 // TestLiveCopyRefuses has what cannot be copied.
 func TestLiveCopyRefuses(t *testing.T) {
+	t.Parallel()
 	addr, uri := devWithMongo(t)
 	for _, tc := range []struct {
 		args []string
@@ -258,6 +260,7 @@ func TestLiveCopyRefuses(t *testing.T) {
 // TestLiveCopyUnderLoad copies a real MongoDB server while four writers change it, and stops the copy
 // again and again.
 func TestLiveCopyUnderLoad(t *testing.T) {
+	t.Parallel()
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program == "" {
 		t.Skip("IDB_TEST_MONGOD names no MongoDB server (make livecopy)")
@@ -407,6 +410,7 @@ func cutOnce(t *testing.T, server string, after int64) (addr string, cut *atomic
 
 // A connection that breaks while a collection is copied does not end the copy.
 func TestLiveCopyCut(t *testing.T) {
+	t.Parallel()
 	_, uri := devWithMongo(t)
 	addr, _ := devWithMongo(t)
 	var docs []any
@@ -431,6 +435,7 @@ func TestLiveCopyCut(t *testing.T) {
 // A member of a replica set may lag behind the time from which the copy follows the changes. Every read of documents
 // asks for all that was there at that time, or what was written right before would be in neither.
 func TestLiveCopyReadsBehindItsTime(t *testing.T) {
+	t.Parallel()
 	_, uri := devWithMongo(t)
 	if _, err := mongoClient(t, uri).Database("shop").Collection("orders").InsertOne(t.Context(), driver.D{{Key: "_id", Value: 1}}); err != nil {
 		t.Fatal(err)
@@ -490,6 +495,7 @@ func TestLiveCopyReadsBehindItsTime(t *testing.T) {
 // With --replace a collection that the server makes while the copy follows is as it is there, too: what was here
 // under its name goes.
 func TestLiveCopyReplacesNewCollection(t *testing.T) {
+	t.Parallel()
 	_, uri := devWithMongo(t)
 	addr, copied := devWithMongo(t)
 	server, here := mongoClient(t, uri).Database("shop"), mongoClient(t, copied).Database("shop")

@@ -82,6 +82,7 @@ func bsonOf(pairs ...any) (d driver.D) {
 
 // TestLiveImportLosesNothing uses idb as the source, or the MongoDB server that IDB_TEST_MONGOD names.
 func TestLiveImportLosesNothing(t *testing.T) {
+	t.Parallel()
 	var uri string
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program != "" {
@@ -256,6 +257,7 @@ func TestLiveImportLosesNothing(t *testing.T) {
 
 // TestLiveImportFromShards needs mongos in the directory of IDB_TEST_MONGOD, and MongoDB 8.0 or later.
 func TestLiveImportFromShards(t *testing.T) {
+	t.Parallel()
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program == "" {
 		t.Skip("IDB_TEST_MONGOD names no MongoDB server (make livecopy)")
@@ -317,6 +319,7 @@ func TestLiveImportFromShards(t *testing.T) {
 
 // TestLiveImportPassword logs in to a source with users, and checks that no error shows a password.
 func TestLiveImportPassword(t *testing.T) {
+	t.Parallel()
 	const password = "s3cr3t p@ss/%:+word"
 	sourceAddr, uri := devWithMongo(t)
 	addr, _ := devWithMongo(t)
@@ -357,6 +360,7 @@ func TestLiveImportPassword(t *testing.T) {
 
 // When a shard key changes, the delete on the old shard can follow the insert on the new one.
 func TestLiveImportDeleteAfterInsert(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	_, uri := devWithMongo(t)
 	_, addr := devCluster(t)

@@ -50,6 +50,7 @@ func deviceProvider(t *testing.T) (issuer string, refreshes, revocations *atomic
 }
 
 func TestLoginAndRevocation(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	home := t.TempDir()
 	password := filepath.Join(home, "password")

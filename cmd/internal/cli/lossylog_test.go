@@ -13,6 +13,7 @@ import (
 // A node logs to somebody who does not read: it goes on, and says how many lines
 // were lost once they are read again.
 func TestLogThatNobodyReads(t *testing.T) {
+	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

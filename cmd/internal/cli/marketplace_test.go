@@ -97,6 +97,7 @@ func (r *marketRig) login(user, role string) (env []string, header string) {
 }
 
 func TestMarketplace(t *testing.T) {
+	t.Parallel()
 	r := newMarketRig(t)
 	r.publish("team", "1.0.0")
 	r.must(os.WriteFile(r.dir+"/plugin.wasm", []byte("\x00asm"), 0o600))
@@ -176,6 +177,7 @@ func TestMarketplace(t *testing.T) {
 }
 
 func TestPluginsOverHTTP(t *testing.T) {
+	t.Parallel()
 	r := &marketRig{newRestoreRig(t), t.TempDir()}
 	const path = " /v1/plugins/tally"
 	spec := func(version, grant string) string {

@@ -34,6 +34,7 @@ func (r *restoreRig) equalsPipeline(name string, rows int) {
 const totalsByKind = `[{"$group":{"_id":"$kind","total":{"$sum":"$n"},"mean":{"$avg":"$n"}}}]`
 
 func TestMaterializedViews(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.exits(exitNotFound, "view create totals items %s --materialized", totalsByKind)
 	r.run(`put items a {"kind":"x","n":1}`)
@@ -125,6 +126,7 @@ func TestMaterializedViews(t *testing.T) {
 }
 
 func TestMaterializedViewPermissions(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.run(`put secret a {"kind":"x","n":1}`)
 	r.must(r.db.CreateUser(ctx, "root", "p", "admin"))

@@ -10,6 +10,7 @@ import (
 
 // Status says how far every replica is that moves, and about how long it takes.
 func TestMovingReplicas(t *testing.T) {
+	t.Parallel()
 	joining := func(g uint32, n string, generation uint64) api.ReplicaInfo {
 		return api.ReplicaInfo{Group: g, Node: n, Generation: generation, Joining: true}
 	}

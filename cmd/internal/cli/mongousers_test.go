@@ -10,6 +10,7 @@ import (
 
 // TestReportOfMongoUsers: a user that a driver creates logs in at its database, and is in the compliance report.
 func TestReportOfMongoUsers(t *testing.T) {
+	t.Parallel()
 	c := newCompany(t)
 	c.must(c.mongo("root").RunCommand(t.Context(), bson.D{{Key: "createUser", Value: "app"}, {Key: "pwd", Value: "p"}, {Key: "roles", Value: bson.A{"readWrite"}}}).Err())
 	c.done(mongoClient(t, "mongodb://app:p@"+c.node.MongoAddr()+"/shop").Database("shop").Collection("orders").InsertOne(t.Context(), bson.M{}))

@@ -14,6 +14,7 @@ import (
 
 // TestTop compares two answers of a cluster: a node was started again in between.
 func TestTop(t *testing.T) {
+	t.Parallel()
 	at := time.Date(2026, 12, 23, 15, 0, 0, 0, time.UTC)
 	s := threeNodes()
 	s.Nodes[0].Status.Load = api.NodeLoad{Requests: 100, RequestMicros: 1e6, Kinds: []api.RequestLoad{{Kind: "get", Requests: 100, Micros: 1e6, Spread: []uint64{90, 10}}}}
@@ -53,6 +54,7 @@ func TestTop(t *testing.T) {
 
 // TestTopOnce asks a real cluster.
 func TestTopOnce(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr}
 	if code, out, errOut := runCLI(t, "", env, "top", "--every", "100ms"); code != exitOK || !strings.Contains(out, "\nn1    ready") {
@@ -66,6 +68,7 @@ func TestTopOnce(t *testing.T) {
 }
 
 func TestRecentLog(t *testing.T) {
+	t.Parallel()
 	var passed bytes.Buffer
 	l := &recentLog{to: &passed}
 	for i := range 20_000 {

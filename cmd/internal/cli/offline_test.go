@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 // TestWrongCommandLines shows every refusal that needs no cluster, as a
 // transcript.
 func TestWrongCommandLines(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"bad.yaml": "id: n1\nclient-adr: x\n", "bad.json": `{"a":`, "empty.json": " \n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
@@ -135,6 +136,7 @@ func TestWrongCommandLines(t *testing.T) {
 
 // TestUnreachable: nobody listens, or somebody who never answers.
 func TestUnreachable(t *testing.T) {
+	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -160,6 +162,7 @@ func TestUnreachable(t *testing.T) {
 }
 
 func TestInterrupted(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out, errOut strings.Builder
@@ -170,6 +173,7 @@ func TestInterrupted(t *testing.T) {
 }
 
 func TestExitCodes(t *testing.T) {
+	t.Parallel()
 	for code, want := range map[api.Code]int{
 		api.CodeBadRequest: exitRefused, api.CodeBadDocument: exitRefused, api.CodeBadClusterRequest: exitRefused,
 		api.CodeNotFound: exitNotFound, api.CodeCollectionNotFound: exitNotFound, api.CodeHistoryExpired: exitNotFound,
@@ -203,6 +207,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestComplete(t *testing.T) {
+	t.Parallel()
 	var b strings.Builder
 	for _, words := range [][]string{
 		{""}, {"c"}, {"cluster", ""}, {"cluster", "init", "--"}, {"cluster", "init", "--leaders", ""}, {"cluster", "leaders", ""}, {"get", "--a"}, {"cluster", "status", "-o", ""}, {"cluster", "status", "-o", "j"},
@@ -219,6 +224,7 @@ func TestComplete(t *testing.T) {
 
 // TestBashCompletion runs the script in a real bash, which splits words at ":".
 func TestBashCompletion(t *testing.T) {
+	t.Parallel()
 	bash, err := exec.LookPath("bash")
 	if err != nil {
 		t.Skip("no bash here")

@@ -18,6 +18,7 @@ import (
 
 // What idb cluster recover will not do says what to do.
 func TestRecoverRefuses(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	db, err := client.Dial(t.Context(), addr)
 	if err != nil {
@@ -83,6 +84,7 @@ func TestRecoverRefuses(t *testing.T) {
 // The status says for ever that the cluster was recovered, and which node is lost; an
 // overdue copy, and a failed one, are problems.
 func TestStatusOperated(t *testing.T) {
+	t.Parallel()
 	now := time.Date(2026, 12, 23, 15, 0, 0, 0, time.UTC)
 	at := func(ago time.Duration) uint64 { return uint64(now.Add(-ago).UnixMilli()) }
 	s := threeNodes()

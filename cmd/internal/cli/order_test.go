@@ -28,6 +28,7 @@ func (r *restoreRig) wantOrder(collection, after string, want []string) {
 
 // The order of an imported file survives everything that copies or moves documents.
 func TestInsertionOrderSurvives(t *testing.T) {
+	t.Parallel()
 	r, ctx, dir := newRestoreRig(t), t.Context(), t.TempDir()
 	r.run(`put shop.plain a {}`)
 	r.says(r.run("cluster settings --insertion-order"), `"insertionOrder":true`)

@@ -22,6 +22,7 @@ func (w *firstWrite) Write(p []byte) (int, error) {
 // Between the two readings of a collection for a table the servers keep its history, however short its
 // retention is.
 func TestTableKeepsHistory(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	db, err := client.Dial(t.Context(), addr)
 	if err != nil {

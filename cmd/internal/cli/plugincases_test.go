@@ -44,6 +44,7 @@ func TestPluginNew(t *testing.T) {
 }
 
 func TestPluginCases(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

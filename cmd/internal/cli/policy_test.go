@@ -9,6 +9,7 @@ import (
 )
 
 func TestPolicyCommands(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	file := func(text string) string {
 		path := filepath.Join(dir, "file.json")

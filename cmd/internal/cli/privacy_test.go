@@ -16,6 +16,7 @@ import (
 
 // A deleted key cannot be had again by any of the features that keep earlier versions.
 func TestKeyVault(t *testing.T) {
+	t.Parallel()
 	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
 	vault, keys := r.db.Collection("keyvault"), filepath.Join(dir, "keys.ndjson")
 	r.run("vault create")
@@ -139,6 +140,7 @@ func TestKeyVault(t *testing.T) {
 }
 
 func TestPrivacyCommands(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	fields := filepath.Join(dir, "fields")
 	if err := os.WriteFile(fields, []byte("\ufeff# the customer\r\nusers:_id\r\n\r\ncustomer"), 0o600); err != nil {

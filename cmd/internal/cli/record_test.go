@@ -10,6 +10,7 @@ import (
 // TestRecordAndReplay records a session and plays it against an empty cluster, which answers the
 // same, and then once more, where everything is there already.
 func TestRecordAndReplay(t *testing.T) {
+	t.Parallel()
 	_, from := devCluster(t)
 	_, to := devCluster(t)
 	dir := t.TempDir()

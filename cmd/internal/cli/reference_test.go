@@ -19,6 +19,7 @@ func (r *restoreRig) shopWithReference() {
 }
 
 func TestReferenceHoldsForEveryWrite(t *testing.T) {
+	t.Parallel()
 	r, ctx, dir := newRestoreRig(t), t.Context(), t.TempDir()
 	r.run(`put shop.source bad {"customer":"bob"}`)
 	r.shopWithReference()
@@ -74,6 +75,7 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 }
 
 func TestReferenceIsCarried(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	r.shopWithReference()
 	r.run("reference add shop.orders replaces shop.orders")
@@ -101,6 +103,7 @@ func TestReferenceIsCarried(t *testing.T) {
 }
 
 func TestReferenceForNarrowRoles(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.shopWithReference()
 	r.run("put shop.customers bob {}")
@@ -140,6 +143,7 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 }
 
 func TestSchemaInferAndTypes(t *testing.T) {
+	t.Parallel()
 	r := newRestoreRig(t)
 	r.run(`put shop.users a {"name":"Ada","born":{"$date":"1815-12-10T00:00:00Z"}}`)
 	r.run(`put shop.users b {"name":"Bob"}`)

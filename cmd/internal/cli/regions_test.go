@@ -8,6 +8,7 @@ import (
 )
 
 func TestStatusOfRegions(t *testing.T) {
+	t.Parallel()
 	s := api.ClusterStatus{Members: []string{"n1", "n3", "n4"}}
 	s.Topology = api.Topology{ClusterID: "c", LeaderRegion: "eu", Groups: []api.GroupInfo{{ID: 1, Replicas: []string{"n1", "n3", "n4"}}}}
 	for _, n := range []api.NodeInfo{{ID: "n1", Region: "eu"}, {ID: "n2", Region: "eu"}, {ID: "n3", Region: "us"}, {ID: "n4", Region: "ap"}} {

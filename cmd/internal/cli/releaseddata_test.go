@@ -144,6 +144,7 @@ func (c *releasedCluster) check(restored bool) {
 
 // The data directories of release 0.2.0 open whole, before and after the upgrade is finalized.
 func TestReleasedDirectoryV8(t *testing.T) {
+	t.Parallel()
 	c := startReleasedCluster(t, unpackFormat(t, "datadir-v8.tar.gz"))
 	c.check(false)
 	c.idb("admin", exitOK, "cluster", "finalize")
@@ -157,6 +158,7 @@ func TestReleasedDirectoryV8(t *testing.T) {
 }
 
 func TestReleasedBackupV8(t *testing.T) {
+	t.Parallel()
 	dir := unpackFormat(t, "backup-v8.tar.gz")
 	c := startReleasedCluster(t, t.TempDir())
 	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))

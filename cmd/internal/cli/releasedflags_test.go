@@ -32,6 +32,7 @@ func commandLines(path string, c *cli.Command) (lines []string) {
 
 // Every command and flag of a release still exists. For a new release, IDB_TEST_COMMANDS names the file to write.
 func TestReleasedCommands(t *testing.T) {
+	t.Parallel()
 	have := commandLines("", testTree())
 	if file := os.Getenv("IDB_TEST_COMMANDS"); file != "" {
 		if err := os.WriteFile(file, []byte(strings.Join(have, "\n")+"\n"), 0o644); err != nil {

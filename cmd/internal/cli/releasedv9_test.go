@@ -73,10 +73,12 @@ func (c *releasedCluster) replayV9(restored bool) {
 }
 
 func TestReleasedDirectoryV9(t *testing.T) {
+	t.Parallel()
 	startClusterAt(t, unpackFormat(t, "datadir-v9.tar.gz"), writtenV9, node.Config{}).replayV9(false)
 }
 
 func TestReleasedEncryptedDirectoryV9(t *testing.T) {
+	t.Parallel()
 	dir := unpackFormat(t, "datadir-v9-encrypted.tar.gz")
 	var config node.Config
 	config.MasterKey.File = filepath.Join(dir, "master.key")
@@ -86,6 +88,7 @@ func TestReleasedEncryptedDirectoryV9(t *testing.T) {
 }
 
 func TestReleasedBackupV9(t *testing.T) {
+	t.Parallel()
 	dir := unpackFormat(t, "backup-v9.tar.gz")
 	c := startClusterAt(t, t.TempDir(), writtenV9, node.Config{})
 	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))

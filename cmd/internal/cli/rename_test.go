@@ -57,6 +57,7 @@ func (r *restoreRig) fillNumbers(name string, n int) {
 
 // Every moment between backups has its own names, and a rename copies no document again.
 func TestRenameInBackups(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	r.run(`put a x {"n":1,"u":1}`)
 	r.run(`put b x {"n":2}`)
@@ -104,6 +105,7 @@ func TestRenameInBackups(t *testing.T) {
 }
 
 func TestRenameInFeeds(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	m := r.mongo()
 	r.run(`put shop.a old {}`)
@@ -155,6 +157,7 @@ func TestRenameInFeeds(t *testing.T) {
 
 // $out writes more than a transaction holds, and a failure changes nothing.
 func TestOutBySwap(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.run(`put shop.target old {"n":1,"u":1}`)
 	r.run("index create shop.target u --no-duplicates --wait 30s")
@@ -189,6 +192,7 @@ func TestOutBySwap(t *testing.T) {
 }
 
 func TestRenamePermissions(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.run(`put secret x {}`)
 	r.run(`put own x {}`)

@@ -93,6 +93,7 @@ func (r *restoreRig) mongo(opts ...*options.ClientOptions) *mongo.Database {
 
 // Every moment between two backups has its own indexes, audit flags, settings, roles and users.
 func TestRestoreCatalogOfTheMoment(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	key, password := filepath.Join(dir, "key"), filepath.Join(dir, "password")
 	if err := os.WriteFile(password, []byte("correct horse battery"), 0o600); err != nil {
@@ -159,6 +160,7 @@ func TestRestoreCatalogOfTheMoment(t *testing.T) {
 
 // MongoDB's clients see the index definitions and views of the restored moment, also of a single collection.
 func TestRestoreDefinitions(t *testing.T) {
+	t.Parallel()
 	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
 	shop := r.mongo()
 	check := func(_ any, err error) {
@@ -207,6 +209,7 @@ func TestRestoreDefinitions(t *testing.T) {
 
 // A restore to just before a drop has the last writes, or exits with 9.
 func TestRestoreBeforeDrop(t *testing.T) {
+	t.Parallel()
 	for _, keep := range []string{"", "--keep 1h", "--keep 1h --full", "--keep 0s"} {
 		r, dir := newRestoreRig(t), t.TempDir()
 		r.run("put orders 1 {}")
@@ -238,6 +241,7 @@ func TestRestoreBeforeDrop(t *testing.T) {
 
 // Documents keep _version and _createdAt, and a version never goes back in a collection that has used it.
 func TestRestoreKeepsVersions(t *testing.T) {
+	t.Parallel()
 	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
 	r.run("collection create unique --unique n") // whose writes are transactions
 	names := []string{"plain", "unique"}
@@ -308,6 +312,7 @@ func errOf[T any](_ T, err error) error { return err }
 // A role that may write cannot choose _version and _createdAt, nor read earlier credentials. One that
 // manages a single collection can restore it.
 func TestRestorePermissions(t *testing.T) {
+	t.Parallel()
 	r, dir, ctx := newRestoreRig(t), t.TempDir(), t.Context()
 	const password = "correct horse battery"
 	addr := strings.TrimPrefix(r.env[0], "IDB_ADDR=")
@@ -353,6 +358,7 @@ func TestRestorePermissions(t *testing.T) {
 
 // A TTL index that has emptied a collection does not get to delete what is restored into it.
 func TestRestoreUnderLaterTTL(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	r.run(`put events e1 {"at":{"$date":"2020-01-01T00:00:00Z"}}`)
 	r.run("backup create %s", dir)
@@ -367,6 +373,7 @@ func TestRestoreUnderLaterTTL(t *testing.T) {
 
 // A backup without --keep retains changes for as long as the previous one did.
 func TestBackupInheritsKeep(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	r.run("put orders 1 {}")
 	r.run("backup create %s --keep 26h", dir)

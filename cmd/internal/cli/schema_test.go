@@ -38,6 +38,7 @@ func (r *restoreRig) says(out string, want ...string) {
 
 // Every way to write observes the schema, and names the path, the rule and the value.
 func TestSchemaHoldsForEveryWrite(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.run(`put shop.c old {"n":-1}`)
 	r.run(`put shop.c old {"n":1}`)
@@ -139,6 +140,7 @@ func TestSchemaHoldsForEveryWrite(t *testing.T) {
 
 // Backups and exports have the schema of their time, and the documents from before it.
 func TestSchemaIsCarried(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	r.run(`put shop.c old {"n":-1}`)
 	r.run("backup create %s/b", dir)
@@ -168,6 +170,7 @@ func TestSchemaIsCarried(t *testing.T) {
 
 // A bypass needs the manage permission and is audited. A user who may only write learns no stored value.
 func TestSchemaPermissions(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.run(`put c a {"n":-4711}`)
 	r.run("schema set c " + positiveSchema)

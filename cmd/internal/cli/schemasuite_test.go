@@ -29,6 +29,7 @@ var (
 // TestSchemaSuite runs the required cases of JSON-Schema-Test-Suite for 2020-12 through a collection. An
 // instance need not be an object, so it is the field v of a document, and its schema an embedded resource.
 func TestSchemaSuite(t *testing.T) {
+	t.Parallel()
 	folder := os.Getenv("IDB_TEST_JSON_SCHEMA_SUITE")
 	if folder == "" {
 		t.Skip("IDB_TEST_JSON_SCHEMA_SUITE names no checkout of JSON-Schema-Test-Suite")
@@ -86,6 +87,7 @@ const citySchema = `{"type":"object","required":["name","country","location"],"a
 	"location":{"properties":{"type":{"const":"Point"},"coordinates":{"prefixItems":[{"minimum":-180,"maximum":180},{"minimum":-90,"maximum":90}],"items":false}}}}}`
 
 func TestSchemaCheckNamesPlanted(t *testing.T) {
+	t.Parallel()
 	r, dir := newRestoreRig(t), t.TempDir()
 	f, err := os.Open("../../../testdata/cities.ndjson.gz")
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 )
 
 func TestTextSearchCommands(t *testing.T) {
+	t.Parallel()
 	addr, uri := devWithMongo(t)
 	idb := func(want int, says string, args ...string) {
 		t.Helper()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -100,12 +100,16 @@ func (r *running) end(t *testing.T) int {
 	}
 }
 
+// portsTried counts the ports that freePorts has tried, so that parallel tests get different ones.
+var portsTried atomic.Int32
+
 // freePorts finds n ports in a row that nobody listens on. No connection takes them meanwhile: the
 // system gives those higher ones.
 func freePorts(t *testing.T, n int) int {
 	t.Helper()
 	for range 100 {
-		port := 20_000 + rand.IntN(12_000)
+		offset := int(portsTried.Add(int32(n))) - n
+		port := 20_000 + (os.Getpid()*100+offset)%12_000
 		var open []net.Listener
 		for i := range n {
 			l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port+i))
@@ -148,6 +152,7 @@ var changing = []struct {
 // TestSession is a whole session with a database of one node, as a transcript,
 // and then again after a restart.
 func TestSession(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var env []string
 	open := func() *running {
@@ -400,9 +405,7 @@ func TestSession(t *testing.T) {
 // TestThreeNodes is a cluster in one process: its status, an import that is
 // interrupted and run again, and a node that is asked alone.
 func TestThreeNodes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	db := start(t, "dev", "--nodes", "3", "--port", "0", "--data", t.TempDir())
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addrs, _ := strings.Cut(db.errOut.String(), "IDB_ADDR=")
@@ -483,6 +486,7 @@ func TestThreeNodes(t *testing.T) {
 
 // TestNodeThatCannotStart: one clear line and exit code 10.
 func TestNodeThatCannotStart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	port := freePorts(t, 9)
 	addrs := func(p int) []string {

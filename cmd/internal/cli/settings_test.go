@@ -22,6 +22,7 @@ func writeFile(t *testing.T, name, text string) string {
 }
 
 func TestSettingsPrecedence(t *testing.T) {
+	t.Parallel()
 	file := writeFile(t, "idb.yaml", "id: from-file\ndata: /file\nzone: zf # a comment\nregion: rf\nmax-document: 2MiB\nmax-client-conns: 10\ntrace-to: http://ada:secret@h:4318\n")
 	s, err := loadNodeSettings(settingsSource{
 		file:    file,
@@ -55,6 +56,7 @@ func TestSettingsPrecedence(t *testing.T) {
 
 // What 0 turns off is off, and not as if nothing had been said.
 func TestReadCacheNone(t *testing.T) {
+	t.Parallel()
 	for value, want := range map[string]int64{"0": -1, "1MiB": 1 << 20} {
 		s, err := loadNodeSettings(settingsSource{flags: map[string]string{"id": "n1", "data": "d", "read-cache": value}})
 		if err != nil || s.NewestBytes != want {
@@ -67,6 +69,7 @@ func TestReadCacheNone(t *testing.T) {
 }
 
 func TestSettingsPeers(t *testing.T) {
+	t.Parallel()
 	load := func(v string) (nodeSettings, error) {
 		return loadNodeSettings(settingsSource{environ: []string{"IDB_PEERS=" + v}, flags: map[string]string{"id": "n1", "data": "d"}})
 	}
@@ -86,6 +89,7 @@ func TestSettingsPeers(t *testing.T) {
 // TestSettingsEveryKey sets every key of the table in each source alone and
 // sees that it arrives: a key that is listed and not wired cannot pass.
 func TestSettingsEveryKey(t *testing.T) {
+	t.Parallel()
 	values := map[string]string{"SIZE": "5MiB", "N": "7", "DURATION": "5s", "LEVEL": "error", "FORMAT": "json", "MODE": "accept", "POLICY": "certified", "VERSION": "1.2", "HOST:PORT": "127.0.0.9:1", "HOST:PORT,...": "127.0.0.9:1", "NAME": "name-x", "DIR": "/dir-x", "COMMAND": "kms", "FILE": writeFile(t, "file-x", "key"), "NAME=HOST:PORT,...": "n2=127.0.0.9:1", "URL": "http://127.0.0.9:1", "RATIO": "0.5", "ORIGIN,...": "https://app.example"}
 	base, err := loadNodeSettings(settingsSource{flags: map[string]string{"id": "n1", "data": "d"}})
 	if err != nil {
@@ -119,6 +123,7 @@ func TestSettingsEveryKey(t *testing.T) {
 }
 
 func TestSettingsRefused(t *testing.T) {
+	t.Parallel()
 	node := map[string]string{"id": "n1", "data": "d"}
 	for _, tc := range []struct {
 		name    string
@@ -166,6 +171,7 @@ func TestSettingsRefused(t *testing.T) {
 }
 
 func TestSettingsFileMissing(t *testing.T) {
+	t.Parallel()
 	_, err := loadNodeSettings(settingsSource{environ: []string{"IDB_CONFIG=/nonexistent/idb.yaml"}})
 	if err == nil || err.Error() != "settings file /nonexistent/idb.yaml cannot be read: no such file or directory" {
 		t.Errorf("error %v", err)
@@ -174,6 +180,7 @@ func TestSettingsFileMissing(t *testing.T) {
 
 // TestForeignVariables lets pass what is not ours to judge.
 func TestForeignVariables(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{
 		"IDB_ADDR", "IDB_TIMEOUT",
 		"IDB_SERVICE_HOST", "IDB_SERVICE_PORT", "IDB_SERVICE_PORT_CLIENT", "IDB_PORT", "IDB_PORT_7400_TCP", "IDB_PORT_7400_TCP_ADDR",
@@ -191,6 +198,7 @@ func TestForeignVariables(t *testing.T) {
 }
 
 func TestSettingsFileNeverPanics(t *testing.T) {
+	t.Parallel()
 	for _, s := range []string{"", "#", "---", "null", "~", "&a [*a]", "a: &x {b: *x}", "? [a]\n: b", "\x00", "zone:", "{}", "!!binary x", "zone: *nope"} {
 		_, _ = parseSettings("f", []byte(s))
 	}
@@ -201,6 +209,7 @@ func TestSettingsFileNeverPanics(t *testing.T) {
 }
 
 func TestParseSize(t *testing.T) {
+	t.Parallel()
 	for s, want := range map[string]int64{
 		"4096": 4096, "1k": 1024, "1KiB": 1024, "1KB": 1000, "64 MiB": 64 << 20, "2g": 2 << 30, "1TiB": 1 << 40, "10b": 10, "10MB": 10e6,
 		"": 0, "0": 0, "-1": 0, "1.5G": 0, "1 XiB": 0, "10iB": 0, "999999999999999T": 0, "KiB": 0,
@@ -215,6 +224,7 @@ func TestParseSize(t *testing.T) {
 // idb dev takes what idb node does, and refuses by name what makes no sense in
 // one process, wherever it was set.
 func TestDevSettings(t *testing.T) {
+	t.Parallel()
 	file := writeFile(t, "idb.yaml", "max-document: 2MiB\nlog-size: 64MiB\n")
 	s, err := loadNodeSettings(settingsSource{dev: true, file: file, environ: []string{"IDB_DATA=/env", "IDB_LOG_SIZE=128MiB"}, flags: map[string]string{"election-timeout": "1s"}})
 	if err != nil || s.MaxDocumentBytes != 2<<20 || s.LogBytes != 128<<20 || s.DataDir != "/env" || s.ElectionTimeout != time.Second || s.logLevel != hclog.Error {

@@ -34,6 +34,7 @@ func newTerminal(t *testing.T) (keys, tty *os.File) {
 
 // Whoever types in a shell is asked before a collection goes, as at any prompt.
 func TestShellAsks(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}
 	if code, _, errOut := runCLI(t, "", env, "put", "orders", "x", "{}"); code != exitOK {

@@ -10,6 +10,7 @@ import (
 )
 
 func TestShellWords(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string][]string{
 		`find cities {"a": {"b": [1, 2]}} --sort -age`: {"find", "cities", `{"a": {"b": [1, 2]}}`, "--sort", "-age"},
 		`put users 'two words' '{"a":1}' # a comment`:  {"put", "users", "two words", `{"a":1}`},
@@ -63,6 +64,7 @@ func TestShellReadsLines(t *testing.T) {
 
 // A shell runs commands line by line, and a transaction among them.
 func TestShell(t *testing.T) {
+	t.Parallel()
 	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
@@ -106,6 +108,7 @@ count users
 
 // A transaction in a shell may read for as long as it likes: what is printed is not kept.
 func TestShellReadsMuch(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}
 	if code, _, errOut := runCLI(t, `{"text":"`+strings.Repeat("x", 15<<20)+`"}`, env, "put", "c", "large"); code != exitOK {

@@ -50,6 +50,7 @@ func threeNodes() api.ClusterStatus {
 }
 
 func TestStatusTable(t *testing.T) {
+	t.Parallel()
 	var b strings.Builder
 	if err := newStatusView(threeNodes()).writeTable(&b); err != nil {
 		t.Fatal(err)
@@ -58,6 +59,7 @@ func TestStatusTable(t *testing.T) {
 }
 
 func TestStatusJSON(t *testing.T) {
+	t.Parallel()
 	b, err := json.MarshalIndent(newStatusView(threeNodes()), "", "  ")
 	if err != nil {
 		t.Fatal(err)
@@ -67,6 +69,7 @@ func TestStatusJSON(t *testing.T) {
 
 // A group that is not led by who should lead it is named.
 func TestLeadersAway(t *testing.T) {
+	t.Parallel()
 	v := newStatusView(threeNodes())
 	if got := strings.Join(v.away(), ", "); got != "g1 is led by n1 instead of n3, g2 has no leader" {
 		t.Errorf("away: %q", got)
@@ -79,6 +82,7 @@ func TestLeadersAway(t *testing.T) {
 
 // TestStatusOfAnything: any part of the answer may be missing.
 func TestStatusOfAnything(t *testing.T) {
+	t.Parallel()
 	whole := threeNodes()
 	for name, s := range map[string]api.ClusterStatus{
 		"nothing":     {},
@@ -103,6 +107,7 @@ func TestStatusOfAnything(t *testing.T) {
 // Nodes that are no cluster yet are no empty cluster: the command says what they
 // are and what to do, and fails.
 func TestStatusBeforeInit(t *testing.T) {
+	t.Parallel()
 	port := freePorts(t, 3)
 	at := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
 	n := start(t, "node", "--id", "n1", "--data", t.TempDir(), "--client-addr", at(0), "--peer-addr", at(1), "--http-addr", at(2))
@@ -136,6 +141,7 @@ func TestStatusBeforeInit(t *testing.T) {
 }
 
 func TestProgressText(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		bytes, total, docs int64
 		elapsed            time.Duration
@@ -157,6 +163,7 @@ func TestProgressText(t *testing.T) {
 }
 
 func TestNumbersForEyes(t *testing.T) {
+	t.Parallel()
 	for n, want := range map[int64]string{0: "0", 7: "7", 999: "999", 1000: "1,000", 171075: "171,075", 1234567: "1,234,567", -1234: "-1,234"} {
 		if got := thousands(n); got != want {
 			t.Errorf("thousands(%d) = %s, want %s", n, got, want)
@@ -185,6 +192,7 @@ func TestNumbersForEyes(t *testing.T) {
 // Long reads are one line each, whatever the number of groups that keep history
 // for them.
 func TestStatusLongReads(t *testing.T) {
+	t.Parallel()
 	at := func(seconds int64) uint64 { return uint64(hlc.FromMillis(1_767_323_045_000 + 1000*seconds)) }
 	s := threeNodes()
 	s.Nodes[0].Status.Now = at(100)

@@ -42,6 +42,7 @@ func (r *restoreRig) login(user string) (db *client.DB) {
 }
 
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
 	r.says(r.exits(exitNotFound, `stream append shop.log a {"type":"t"}`), "idb stream create")
 	r.run(`put shop.plain x {}`)

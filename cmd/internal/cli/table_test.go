@@ -27,6 +27,7 @@ func tooWide(text string) string {
 // Whatever the cells are, a table is 80 columns wide at most, and all of them
 // are in it.
 func TestTableFits(t *testing.T) {
+	t.Parallel()
 	words := strings.Repeat("accounts.country,phone ", 6)
 	for name, tc := range map[string]table{
 		"narrow":          {head: []string{"A", "B"}, rows: [][]string{{"1", "x"}, {"22", ""}}},
@@ -58,6 +59,7 @@ func TestTableFits(t *testing.T) {
 // TestTablesFit prints every table of the program with names as people give
 // them, on three machines and with much in them.
 func TestTablesFit(t *testing.T) {
+	t.Parallel()
 	s := threeNodes()
 	rename := strings.NewReplacer("n1", "db-1", "n2", "db-2", "n3", "db-3").Replace
 	for i := range s.Topology.Nodes {
@@ -121,6 +123,7 @@ func TestTablesFit(t *testing.T) {
 
 // Readers of CSV skip empty lines: a column with an empty cell keeps its rows.
 func TestCSVRow(t *testing.T) {
+	t.Parallel()
 	for want, cells := range map[string][]string{"\"\"\n": {""}, ",\n": {"", ""}, "a\n": {"a"}} {
 		if got := string(csvRow(nil, cells)); got != want {
 			t.Errorf("%q is %q, want %q", cells, got, want)
@@ -130,6 +133,7 @@ func TestCSVRow(t *testing.T) {
 
 // Results in columns have values as exported CSV has them: a date is one for a spreadsheet, too.
 func TestColumnsOfValues(t *testing.T) {
+	t.Parallel()
 	result, err := doc.Form2.FromJSON([]byte(`{"_id":null,"when":{"$date":"2026-01-02T03:04:05Z"},"n":{"$numberDecimal":"1.50"},"o":{"$oid":"507f1f77bcf86cd799439011"},"l":[1]}`))
 	if err != nil {
 		t.Fatal(err)

@@ -86,6 +86,7 @@ func (d files) list() string {
 }
 
 func TestWriteTarget(t *testing.T) {
+	t.Parallel()
 	failed := errors.New("the cluster is gone")
 	for _, tc := range []struct {
 		name    string
@@ -137,6 +138,7 @@ func TestWriteTarget(t *testing.T) {
 }
 
 func TestWriteTargetRefuses(t *testing.T) {
+	t.Parallel()
 	d := newFiles(t)
 	d.link("loop", "loop")
 	d.write("file", "OLD", 0o600)
@@ -155,6 +157,7 @@ func TestWriteTargetRefuses(t *testing.T) {
 
 // TestWriteTargetPipe: a pipe gets the bytes, whenever its reader comes.
 func TestWriteTargetPipe(t *testing.T) {
+	t.Parallel()
 	d := newFiles(t)
 	pipe := d.path("pipe")
 	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
@@ -209,6 +212,7 @@ func TestWriteTargetPipe(t *testing.T) {
 // TestWriteTargetClosedDirectory: the file may be written, its directory not.
 // A process of root may write everywhere, so root tests the last step alone.
 func TestWriteTargetClosedDirectory(t *testing.T) {
+	t.Parallel()
 	d := newFiles(t)
 	d.write("old", "A LONGER OLD ONE", 0o600)
 	if os.Getuid() != 0 {
@@ -265,6 +269,7 @@ func (d fullDisk) Write(p []byte) (int, error) {
 }
 
 func TestOverwriteOnFullDisk(t *testing.T) {
+	t.Parallel()
 	d := newFiles(t)
 	d.write("old", "OLD", 0o600)
 	d.write("new", strings.Repeat("NEW", 100), 0o600)

@@ -13,6 +13,7 @@ import (
 
 // TestTraces follows a write and a transaction of a traced client to the disks of three nodes.
 func TestTraces(t *testing.T) {
+	t.Parallel()
 	type span struct {
 		TraceID, SpanID, ParentSpanID, Name string
 		Status                              struct{ Message string }

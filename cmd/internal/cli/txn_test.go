@@ -47,6 +47,7 @@ func aLook() *client.TransactionList {
 }
 
 func TestTxnTables(t *testing.T) {
+	t.Parallel()
 	var b strings.Builder
 	v := newTxnListView(aLook())
 	if err := v.writeTable(&b); err != nil {
@@ -94,6 +95,7 @@ func (noSpace) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // Who cannot read the output hears that the write was done, and does not do it again.
 func TestOutputIntoFullDisk(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	const done = "no space left on device (the command completed, but its output was lost)"
 	for _, c := range []struct{ want, line string }{

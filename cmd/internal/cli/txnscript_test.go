@@ -35,6 +35,7 @@ func describe(op *scriptOp) string {
 }
 
 func TestScript(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		script string
 		counts bool
@@ -74,6 +75,7 @@ func TestScript(t *testing.T) {
 }
 
 func TestScriptIsRefused(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct{ script, want string }{
 		{"", "the script is empty (example: get accounts ada)"},
 		{"# nothing\n;;\n", "the script is empty (example: get accounts ada)"},

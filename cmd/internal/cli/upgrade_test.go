@@ -9,6 +9,7 @@ import (
 
 // TestUpgradeCheck looks at a running node, and at directories and settings of other versions.
 func TestUpgradeCheck(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	db := start(t, "dev", "--data", dir, "--port", "0")
 	t.Cleanup(func() { db.end(t) })

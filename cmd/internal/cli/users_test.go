@@ -9,6 +9,7 @@ import (
 
 // TestFewRights has a user with rights on one collection.
 func TestFewRights(t *testing.T) {
+	t.Parallel()
 	_, addr := devCluster(t)
 	dir := t.TempDir()
 	password := filepath.Join(dir, "password")
@@ -46,6 +47,7 @@ func TestFewRights(t *testing.T) {
 
 // Nobody can type a password with marks that an editor or a shell has put into its file.
 func TestPasswordFiles(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "password")
 	for _, text := range []string{"\xef\xbb\xbfsecret\r\n", "\xff\xfes\x00e\x00c\x00\r\x00\n\x00", "s\x00e\x00c\x00\n\x00"} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

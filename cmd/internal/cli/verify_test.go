@@ -15,6 +15,7 @@ import (
 // TestVerify runs against a cluster of one node: it passes, it leaves nothing
 // behind, interrupted or not, and it finds and removes what others have left.
 func TestVerify(t *testing.T) {
+	t.Parallel()
 	db := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	db.waitFor(t, "Ctrl-C ends it")
 	_, addr, _ := strings.Cut(db.errOut.String(), "clients connect to ")
@@ -94,6 +95,7 @@ func TestVerify(t *testing.T) {
 // TestVerifyMongo has MongoDB's driver work on a cluster from its first second on, when the clocks of its
 // shard groups differ most.
 func TestVerifyMongo(t *testing.T) {
+	t.Parallel()
 	addr, uri := devWithMongo(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, "verify", "--protocol", "mongo", "--mongo", uri, "--duration", "1s", "--clients", "9")
 	if code != exitOK || strings.Count(out, "operations answered") != len(workload.MongoNames())+1 {

@@ -15,6 +15,7 @@ const someVulnerabilities = `
 {"id":"GO-3","withdrawn":"2026-01-01","affected":[{"package":{"name":"stdlib","ecosystem":"Go"},"ranges":[{"type":"SEMVER","events":[{"introduced":"0"}]}]}]}`
 
 func TestVulnerabilities(t *testing.T) {
+	t.Parallel()
 	plain, packed := filepath.Join(t.TempDir(), "list.json"), filepath.Join(t.TempDir(), "vulndb.zip")
 	if err := os.WriteFile(plain, []byte(someVulnerabilities), 0o600); err != nil {
 		t.Fatal(err)

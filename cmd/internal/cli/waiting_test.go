@@ -36,6 +36,7 @@ func (s fullStore) insert(ctx context.Context, items []importItem) ([]error, err
 
 // TestImportWaitsForSpace: the clock is the bubble's, so that minutes pass at once.
 func TestImportWaitsForSpace(t *testing.T) {
+	t.Parallel()
 	const n = 10_000
 	for _, tc := range []struct {
 		name    string

@@ -14,6 +14,7 @@ import (
 )
 
 func TestLiveQueries(t *testing.T) {
+	t.Parallel()
 	r := newRestoreRig(t)
 	put := func(collection, id string, body client.D) client.Timestamp {
 		result, err := r.db.Collection(collection).Put(t.Context(), id, body)

@@ -151,6 +151,7 @@ var decisions = map[api.Kind]struct {
 
 // TestAccess has every role, and nobody, send every kind of request, MongoDB command and HTTP route to every node.
 func TestAccess(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()
@@ -471,6 +472,7 @@ func responseOf(c *wire.Conn, kind api.Kind, req api.Message) (api.Code, string)
 
 // TestLogins: what ends a login, and what strangers hear.
 func TestLogins(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()
@@ -534,6 +536,7 @@ func TestLogins(t *testing.T) {
 
 // TestMongoLogin: MongoDB's clients log in as the same users, with the same rights.
 func TestMongoLogin(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()
@@ -634,6 +637,7 @@ func mongoCode(answer string) string {
 // TestMongoCertificate: MongoDB's clients log in by their certificates (MONGODB-X509), as the user that it
 // names, and nobody does without one.
 func TestMongoCertificate(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 1, Secure: true}, nil)
 	if err != nil {
@@ -699,6 +703,7 @@ func TestMongoCertificate(t *testing.T) {
 
 // A cluster without users takes those of another one, with their passwords, and keeps its own.
 func TestAccessRestored(t *testing.T) {
+	t.Parallel()
 	d, fresh := startDev(t, t.TempDir(), 1), startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	defer stopDev(t, fresh)

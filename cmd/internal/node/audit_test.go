@@ -55,6 +55,7 @@ func auditLog(t *testing.T, db *client.DB) (all []audit.Stored) {
 // TestAuditedWrites has clients write in every way while leaders change: the log then has each version
 // of each document once, and nothing else.
 func TestAuditedWrites(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -133,6 +134,7 @@ func TestAuditedWrites(t *testing.T) {
 
 // TestAuditedPeople: the log names who did, tried and read what, by either protocol.
 func TestAuditedPeople(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -217,6 +219,7 @@ func TestAuditedPeople(t *testing.T) {
 // TestAuditedDashboard: the log says from where somebody has changed the cluster at the dashboard, also
 // while no collection is audited.
 func TestAuditedDashboard(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	a := newAsking(t, d.Nodes()[0])
@@ -248,6 +251,7 @@ func TestAuditedDashboard(t *testing.T) {
 // TestAuditedMongoAdministration: the log says from where a client of MongoDB's has changed the catalog,
 // also by a first write and while no collection is audited.
 func TestAuditedMongoAdministration(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

@@ -66,6 +66,7 @@ func (c *capturedConn) Write(p []byte) (int, error) {
 // TestCapture: somebody who records all that goes over the network reads no document, name or password,
 // where connections are encrypted. Where they are not, the same record has them.
 func TestCapture(t *testing.T) {
+	t.Parallel()
 	for _, secure := range []bool{true, false} {
 		seen := &capture{}
 		dir := t.TempDir()

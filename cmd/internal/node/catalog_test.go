@@ -18,6 +18,7 @@ import (
 )
 
 func TestOneCatalog(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	ctx, db := t.Context(), dial(t, d)

@@ -40,6 +40,7 @@ func startEncrypted(t *testing.T) (d *Dev, admin *client.DB, ca certs.Pair, dir 
 
 // TestCertificateLoginsAreAudited: on MongoDB's port and on the HTTP port.
 func TestCertificateLoginsAreAudited(t *testing.T) {
+	t.Parallel()
 	d, admin, ca, dir := startEncrypted(t)
 	if err := admin.CreateUser(t.Context(), "bob", "p", "reader"); err != nil {
 		t.Fatal(err)
@@ -67,6 +68,7 @@ func TestCertificateLoginsAreAudited(t *testing.T) {
 
 // TestFailedCertificateReload: the node keeps its certificate, and its status names the file.
 func TestFailedCertificateReload(t *testing.T) {
+	t.Parallel()
 	d, _, ca, dir := startEncrypted(t)
 	base := filepath.Join(dir, "n1")
 	issue := func(node string, valid time.Duration) certs.Pair {

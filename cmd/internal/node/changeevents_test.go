@@ -58,6 +58,7 @@ func streamOf(t *testing.T, ask func(string) string, options string) func(n int)
 
 // Every kind of write arrives in a change stream as the statement that it was.
 func TestChangeEventsDescribeStatements(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	ask, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[1])

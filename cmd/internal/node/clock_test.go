@@ -14,9 +14,7 @@ import (
 // A wall clock that is wrong by itself changes nothing, and its node says so.
 // When all were wrong, timestamps stay ahead, and every node says by how much.
 func TestWrongClocks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	var off [3]atomic.Int64
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 3, now: func(i int) func() time.Time {
 		return func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
@@ -82,6 +80,7 @@ func TestWrongClocks(t *testing.T) {
 }
 
 func TestClockFile(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "clock")
 	for _, tc := range []struct {
 		text string

@@ -19,6 +19,7 @@ import (
 // The cluster copies itself by its schedule. When the node that does it is gone, another
 // one goes on in the same folder. A failure says what to do.
 func TestScheduledCopies(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "key")
 	key, err := backup.NewKey()
@@ -98,6 +99,7 @@ func (s locked) Remove(ctx context.Context, names ...string) error {
 
 // Old copies cannot be removed. Those that are made count, and the schedule goes on.
 func TestCopiesStay(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 1, Node: Config{
 		Copies: func(to string) (backup.Store, error) { return locked{backup.OpenDir(to)}, nil },
@@ -128,6 +130,7 @@ func TestCopiesStay(t *testing.T) {
 
 // Most clocks were ahead for a while, and timestamps still are. Copies are made as often as before.
 func TestCopiesAfterWrongClocks(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := startDev(t, filepath.Join(dir, "data"), 1)
 	defer stopDev(t, d)

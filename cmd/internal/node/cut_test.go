@@ -20,9 +20,7 @@ type numbered struct {
 // Scans, counts and read-only transactions see the second only with the first,
 // and what was acknowledged before they began; nobody is kept from his work.
 func TestCutsAmongWriters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	const writers, least = 6, 20
 	skews := []time.Duration{0, 2 * time.Second, -2 * time.Second}
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 3, now: func(i int) func() time.Time {

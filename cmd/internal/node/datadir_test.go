@@ -16,6 +16,7 @@ import (
 )
 
 func TestDataDirKeepsIdentity(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	d, err := openDataDir(vfs.OS(), dir, "n1")
 	if err != nil {
@@ -40,6 +41,7 @@ func TestDataDirKeepsIdentity(t *testing.T) {
 
 // Every way in which a directory can be the wrong one has a line of its own.
 func TestDataDirRefusals(t *testing.T) {
+	t.Parallel()
 	make1 := func(t *testing.T, dir string) *dataDir {
 		d, err := openDataDir(vfs.OS(), dir, "n1")
 		if err != nil {
@@ -117,6 +119,7 @@ func TestDataDirRefusals(t *testing.T) {
 }
 
 func TestConfigRefusals(t *testing.T) {
+	t.Parallel()
 	good := Config{ID: "n1", DataDir: "x"}
 	tests := []struct {
 		name string
@@ -152,6 +155,7 @@ func TestConfigRefusals(t *testing.T) {
 // What systems and editors leave in a directory is in nobody's way, before the
 // node's first start and after it, and is named once.
 func TestLitterIsLeftAlone(t *testing.T) {
+	t.Parallel()
 	litter := []string{".DS_Store", "._x", "Thumbs.db", "desktop.ini", "lost+found", "notes.txt~", ".IDENTITY.swp"}
 	dir := t.TempDir()
 	put := func(sub string) {
@@ -188,6 +192,7 @@ func TestLitterIsLeftAlone(t *testing.T) {
 
 // Only its owner reads a data directory, also one that others could read before.
 func TestDataDirIsPrivate(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	config := Config{ID: "n1", DataDir: dir, ClientAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", HTTPAddr: "127.0.0.1:0"}
 	for range 2 {
@@ -222,6 +227,7 @@ func TestDataDirIsPrivate(t *testing.T) {
 
 // TestDiskUsedBehindLink: systemd makes the data directory a link.
 func TestDiskUsedBehindLink(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	link := filepath.Join(dir, "link")
 	if err := errors.Join(os.Mkdir(filepath.Join(dir, "data"), 0o700), os.Symlink("data", link)); err != nil {

@@ -10,9 +10,7 @@ import (
 // A directory is opened with as many nodes as it was made with. Another number
 // is refused at once, and so is the directory of a single node.
 func TestDevDirectory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	dir := t.TempDir()
 	if n, err := DevNodes(dir, 0); n != 1 || err != nil {
 		t.Errorf("a new directory: %d nodes, %v", n, err)
@@ -39,6 +37,7 @@ func TestDevDirectory(t *testing.T) {
 
 // The advice for a port that is taken is a flag that the command has.
 func TestDevPortInUse(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

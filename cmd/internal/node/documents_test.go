@@ -13,6 +13,7 @@ import (
 
 // TestLargestDocuments writes documents of the largest size in every way there is.
 func TestLargestDocuments(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
@@ -96,6 +97,7 @@ func TestLargestDocuments(t *testing.T) {
 
 // TestTypedIDs goes through every request that names documents, with IDs of every kind.
 func TestTypedIDs(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

@@ -41,6 +41,7 @@ func fileSums(dir string) map[string][32]byte {
 
 // Without its key, neither a node nor an offline tool changes an encrypted directory.
 func TestEncryptedDirectoryNeedsItsKey(t *testing.T) {
+	t.Parallel()
 	root, key := t.TempDir(), newMasterKey(t)
 	d, err := StartDev(t.Context(), DevConfig{Dir: root, Shards: 1, Node: Config{MasterKey: key}}, nil)
 	if err != nil {

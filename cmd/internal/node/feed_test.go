@@ -45,6 +45,7 @@ func describeEvent(e *client.Event) string {
 // A feed tells what happened in its order: documents with what they were before, transactions as one,
 // and where a collection begins and ends. From any of its tokens another one goes on.
 func TestFeed(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -148,6 +149,7 @@ insert users/eve {"age":30}
 // Nothing is missing in a feed, double or out of order, while clients write, the node that it asks
 // goes away, and leaders move.
 func TestFeedOutlivesNode(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -193,6 +195,7 @@ func TestFeedOutlivesNode(t *testing.T) {
 
 // TestChangeStream is a session of MongoDB's clients.
 func TestChangeStream(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -259,6 +262,7 @@ func TestChangeStream(t *testing.T) {
 // Every change of the catalog that a feed sees takes the clocks ahead, for a moment: however many there
 // are, they stay near the time of day.
 func TestFeedsLeaveClocksNear(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -279,6 +283,7 @@ func TestFeedsLeaveClocksNear(t *testing.T) {
 
 // A feed that is closed when its program ends holds no history any more.
 func TestFeedClosedLate(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -310,6 +315,7 @@ func TestFeedClosedLate(t *testing.T) {
 // An update of a document that does not fit into an answer twice is told without the document before,
 // and the feed goes on.
 func TestFeedOfLargeDocuments(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()

@@ -15,6 +15,7 @@ import (
 
 // Connections leave storage what it needs, whatever the limit is.
 func TestShareFiles(t *testing.T) {
+	t.Parallel()
 	const logBytes = 512 << 20
 	for limit, clients := range map[int]int{110: 16, 256: 37, 1024: 371, 4096: 2457, 1 << 20: 4096} {
 		f := shareFiles(limit, 4096, logBytes)
@@ -35,6 +36,7 @@ func TestShareFiles(t *testing.T) {
 // A request on a connection too many is told so, and more connections are
 // closed; those that were there go on.
 func TestTooManyHTTPConnections(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

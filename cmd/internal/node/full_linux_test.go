@@ -122,6 +122,7 @@ func accepted(t *testing.T, db *client.DB) {
 // A disk that has no byte left from one moment to the next does not end a node
 // that is being written to. It starts on that disk, too, and serves reads.
 func TestDiskIsFullAtOnce(t *testing.T) {
+	t.Parallel()
 	disk := smallDisk(t, "size=256m")
 	dir, ballast := filepath.Join(disk, "data"), filepath.Join(disk, "ballast")
 	var ports []string
@@ -188,6 +189,7 @@ func TestDiskIsFullAtOnce(t *testing.T) {
 
 // Inodes can be used up while bytes are free.
 func TestNoInodesAreLeft(t *testing.T) {
+	t.Parallel()
 	disk := smallDisk(t, "size=256m,nr_inodes=2000")
 	d := startOnSmallDisk(t, filepath.Join(disk, "data"), new([]string))
 	db := dial(t, d)

@@ -14,6 +14,7 @@ import (
 // TestGlobalIndex: whatever writes a document keeps the index's entries, and queries for one value
 // find what a look at all documents finds.
 func TestGlobalIndex(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)

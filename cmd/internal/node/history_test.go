@@ -16,6 +16,7 @@ import (
 )
 
 func TestMetricHistoryFile(t *testing.T) {
+	t.Parallel()
 	root, key := t.TempDir(), newMasterKey(t)
 	path := filepath.Join(root, "n1", fileMetrics)
 	const marker = 424242
@@ -68,6 +69,7 @@ func TestMetricHistoryFile(t *testing.T) {
 
 // The Go client's gets take the fast path. Only a user who may read everything sees the field.
 func TestInsightPermissions(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	ctx, tasks := t.Context(), s.admin.Collection("tasks")
 	for i := range 40 {

@@ -57,6 +57,7 @@ func (a *asking) do(method, path, body string, headers ...string) (int, string) 
 
 // TestHTTPLogin: who gets in at the HTTP port, and what ends a session.
 func TestHTTPLogin(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()

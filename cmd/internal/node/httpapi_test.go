@@ -104,6 +104,7 @@ func (a *apiClient) wantHeader(r apiResponse, name, value string) {
 }
 
 func TestAPI(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	for name, test := range map[string]func(*apiClient){

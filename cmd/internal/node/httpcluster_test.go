@@ -22,6 +22,7 @@ import (
 // Every request goes to all nodes at once under one key, and is retried until it succeeds. One node is killed
 // while its attempts run.
 func TestAPIExactlyOnce(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	var nodes []*apiClient
@@ -80,6 +81,7 @@ func TestAPIExactlyOnce(t *testing.T) {
 
 // An attempt that wrote and then lost its node has left no response, only its request ID.
 func TestAPIUnfinishedAttempt(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	a, s := newAPIClient(t, d.Nodes()[0]), d.Nodes()[0].engine.NewSession(nil)
@@ -110,6 +112,7 @@ func TestAPIUnfinishedAttempt(t *testing.T) {
 }
 
 func TestAPIReadsOwnWrites(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	writer, reader := newAPIClient(t, d.Nodes()[0]), newAPIClient(t, d.Nodes()[1])
@@ -137,6 +140,7 @@ func TestAPIReadsOwnWrites(t *testing.T) {
 }
 
 func TestAPIAccess(t *testing.T) {
+	t.Parallel()
 	const page = "https://app.example"
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1, Node: Config{HTTPOrigins: []string{page}}}, nil)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 // TestIndexSurvives: an index is built beside writes, nodes are stopped while that is under way
 // and started again, and then it serves queries with all that was written.
 func TestIndexSurvives(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := startDev(t, dir, 3)
 	db := dial(t, d)

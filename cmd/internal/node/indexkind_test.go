@@ -39,6 +39,7 @@ func (lengths) Ranges(x *index.Index, all []query.Ask) ([]index.Range, bool) {
 }
 
 func TestRegisteredIndexKind(t *testing.T) {
+	t.Parallel()
 	dir, ctx := t.TempDir(), t.Context()
 	d := startDev(t, dir, 1)
 	c := dial(t, d).Collection("words")

@@ -12,6 +12,7 @@ import (
 // TestIndexVersions: an index keeps the rules of its version, also after a restart, and the current
 // version can be built beside it.
 func TestIndexVersions(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := startDev(t, dir, 1)
 	items := dial(t, d).Collection("items")
@@ -63,6 +64,7 @@ func TestIndexVersions(t *testing.T) {
 // TestUnbuiltIndexes: definitions that an earlier release stored without an index are found, and
 // createIndexes builds those that it can.
 func TestUnbuiltIndexes(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ask := dial(t, d), mongoClient(t, d.MongoAddrs()[0])

@@ -105,6 +105,7 @@ func attempt(t *testing.T, d *Dev, between func() error) *api.Error {
 // TestJobGoesOn: a job that was interrupted goes on at another node, with the documents as they were when it
 // began. A job that is done does nothing.
 func TestJobGoesOn(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -128,6 +129,7 @@ func TestJobGoesOn(t *testing.T) {
 
 // TestJobIsOvertaken: an attempt that seemed lost writes nothing that another one has written meanwhile.
 func TestJobIsOvertaken(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -140,6 +142,7 @@ func TestJobIsOvertaken(t *testing.T) {
 
 // TestJobCanceled: a canceled $merge says how much it has written, and resumes under its name.
 func TestJobCanceled(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -160,6 +163,7 @@ func TestJobCanceled(t *testing.T) {
 
 // TestJobOut: $out replaces a collection, once in the day that the job is remembered.
 func TestJobOut(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -184,6 +188,7 @@ func TestJobOut(t *testing.T) {
 
 // TestJobCopies: $merge writes a result's fields, and not the version and times of the document that it was.
 func TestJobCopies(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -205,6 +210,7 @@ func TestJobCopies(t *testing.T) {
 
 // TestJobRefused: what a job may not do, and what a user needs for one.
 func TestJobRefused(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()

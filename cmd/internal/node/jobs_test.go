@@ -50,6 +50,7 @@ func (s stalledStore) Lock(ctx context.Context) (context.Context, func() error, 
 
 // TestJobs: users see and cancel the jobs that their roles allow, on any node, and the audit log says so.
 func TestJobs(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var entered, left atomic.Int32
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 3, Node: Config{

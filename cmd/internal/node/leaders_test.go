@@ -82,6 +82,7 @@ func restart(t *testing.T, d *Dev, i int) {
 // Leaders go to one node and back, stand by when it is lost, and return when it
 // is back, while clients write into every group and none of them is told of it.
 func TestLeadersTogether(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes its time")
 	}

@@ -8,6 +8,7 @@ import (
 )
 
 func TestRoundTripMeasurement(t *testing.T) {
+	t.Parallel()
 	type round = map[placement.NodeID]time.Duration
 	both, near := []placement.NodeID{"near", "far"}, []placement.NodeID{"near"}
 	var l links

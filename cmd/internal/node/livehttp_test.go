@@ -136,6 +136,7 @@ func putN(t *testing.T, db *client.DB, collection, id string, n int) {
 const topTwo = `"id":1,"collection":"scores","sort":{"n":-1},"limit":2`
 
 func TestLiveSocket(t *testing.T) {
+	t.Parallel()
 	d := startWeb(t, Config{})
 	stop := sync.OnceFunc(func() { stopDev(t, d) })
 	defer stop()
@@ -245,6 +246,7 @@ func openEvents(t *testing.T, address, lastEventID string) func() map[string]str
 }
 
 func TestLiveEvents(t *testing.T) {
+	t.Parallel()
 	d := startWeb(t, Config{})
 	stop := sync.OnceFunc(func() { stopDev(t, d) })
 	defer stop()

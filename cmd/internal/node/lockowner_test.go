@@ -14,9 +14,7 @@ import (
 // What a client has locked up front goes with its connection, long before its
 // time is up, whether it was connected to the leader or to another node.
 func TestLocksGoWithConnection(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)

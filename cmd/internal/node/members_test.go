@@ -17,6 +17,7 @@ import (
 // A replica that differs from its leader stops. The operator has it rebuilt from
 // the others while its node goes on.
 func TestRepair(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: 3, Shards: 2, Node: Config{Host: func(c *shardgroup.Config) { c.DigestEvery = 5 }}}, nil)
 	if err != nil {
@@ -119,6 +120,7 @@ func TestRepair(t *testing.T) {
 
 // Every request that cannot be granted says why, and what to do.
 func TestMembersRefused(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer func() { _ = d.Shutdown(t.Context()) }()
 	db, err := client.Dial(t.Context(), strings.Join(d.Addrs(), ","))
@@ -166,6 +168,7 @@ func TestMembersRefused(t *testing.T) {
 
 // The placement service hears which commands were certainly not proposed, and by whom they can be.
 func TestUnproposed(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		err    error
 		code   api.Code

@@ -11,6 +11,7 @@ import (
 // of its own measures it: in this one the other tests' memory goes back to the
 // system meanwhile.
 func TestResidentMemory(t *testing.T) {
+	t.Parallel()
 	const alone = "IDB_TEST_RESIDENT_MEMORY"
 	if os.Getenv(alone) == "" {
 		c := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestResidentMemory$")

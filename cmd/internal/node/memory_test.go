@@ -15,6 +15,7 @@ import (
 // What Go and the state engines may take is less than the limit, unless the
 // user wants more or the limit is too small for a node.
 func TestDivideMemory(t *testing.T) {
+	t.Parallel()
 	const mib = 1 << 20
 	for _, c := range []struct {
 		name         string
@@ -40,6 +41,7 @@ func TestDivideMemory(t *testing.T) {
 }
 
 func TestReadCache(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		total int64
 		nodes int

@@ -12,6 +12,7 @@ import (
 
 // What a node has done does not count requests that wait for news: an idle cluster would look slow.
 func TestLoadWithoutWaits(t *testing.T) {
+	t.Parallel()
 	m := newMetrics(&Node{})
 	m.observe(wire.Observation{Kind: api.KindGet, Took: 2 * time.Microsecond})
 	m.observeMongo(mongo.Observation{Command: "find", Took: 3 * time.Microsecond})
@@ -31,6 +32,7 @@ func TestLoadWithoutWaits(t *testing.T) {
 // TestMongoCountedOnce: a command of MongoDB's clients is one request, however many the door sends for it
 // and to whichever node.
 func TestMongoCountedOnce(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{

@@ -12,6 +12,7 @@ import (
 
 // That a collection does not exist is a read like any other: the commit depends on it.
 func TestTransactionReadsMissingCollection(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()
@@ -58,6 +59,7 @@ func TestTransactionReadsMissingCollection(t *testing.T) {
 
 // A read that began before its collection was dropped fails. One that begins afterwards finds nothing.
 func TestReadOfDroppedCollection(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	conn := mongoClient(t, d.MongoAddrs()[0])
@@ -108,6 +110,7 @@ func TestReadOfDroppedCollection(t *testing.T) {
 
 // A resume token and a scan's cursor are valid only in the cluster that issued them.
 func TestPositionOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	fill := func(d *Dev) *client.Collection {
 		c := dial(t, d).Collection("orders")
@@ -156,6 +159,7 @@ func TestPositionOfAnotherCluster(t *testing.T) {
 
 // An error of a transaction's function is not returned if it comes from an outdated read.
 func TestTransactionErrorFromOutdatedRead(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, other, ctx := dial(t, d), dial(t, d).Collection("accounts"), t.Context()

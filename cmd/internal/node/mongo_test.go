@@ -71,6 +71,7 @@ func mongoClientOver(t *testing.T, conn net.Conn) func(command string) string {
 
 // TestMongoCommands is a session of one client with a database of its own.
 func TestMongoCommands(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -166,6 +167,7 @@ func TestMongoCommands(t *testing.T) {
 
 // TestMongoNames: a collection without a dot is in the database idb.
 func TestMongoNames(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])

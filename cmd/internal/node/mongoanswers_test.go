@@ -9,6 +9,7 @@ import (
 
 // TestMongoViews: stages read views as they read collections, and nothing takes a view's name.
 func TestMongoViews(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	const onView = `"code":166`
@@ -68,6 +69,7 @@ func mongoAnswers(t *testing.T, ask func(string) string, all []answer) {
 
 // TestMongoSortByID: a write by _id does not compute its sort key, which two arrays would make invalid.
 func TestMongoSortByID(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
@@ -78,6 +80,7 @@ func TestMongoSortByID(t *testing.T) {
 
 // TestMongoTaken: whatever finds that an _id is taken tells which one, in the fields that programs read.
 func TestMongoTaken(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	const taken = `"keyPattern":{"_id":1},"keyValue":{"_id":1}`
@@ -97,6 +100,7 @@ func TestMongoTaken(t *testing.T) {
 
 // TestMongoRefusals: what is no statement is found before the first one runs, and names mean one thing.
 func TestMongoRefusals(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
@@ -116,6 +120,7 @@ func TestMongoRefusals(t *testing.T) {
 // TestMongoHints: a hint of a sparse or partial index leaves out what the index lacks, also of what is
 // changed or deleted.
 func TestMongoHints(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
@@ -137,6 +142,7 @@ func TestMongoHints(t *testing.T) {
 
 // TestMongoCursors: a cursor ends with its limit, and belongs to its session and transaction.
 func TestMongoCursors(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

@@ -9,6 +9,7 @@ import (
 
 // TestMongoExplain: MongoDB's tools read plans and what they took, and nothing is written.
 func TestMongoExplain(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

@@ -10,6 +10,7 @@ import (
 
 // TestMongoUniqueForms has the results of MongoDB 8.3: it accepts all documents of a case but the last.
 func TestMongoUniqueForms(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -61,6 +62,7 @@ func TestMongoUniqueForms(t *testing.T) {
 
 // TestMongoIndexesRejected: an index whose option cannot be honored is not created.
 func TestMongoIndexesRejected(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	var all []answer
@@ -79,6 +81,7 @@ func TestMongoIndexesRejected(t *testing.T) {
 
 // TestMongoIndexUse: a query reads few documents if an index was accepted for it.
 func TestMongoIndexUse(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

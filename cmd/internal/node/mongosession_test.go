@@ -18,6 +18,7 @@ var operationTime = regexp.MustCompile(`"operationTime":\{"\$timestamp":\{[^}]*\
 // TestMongoRetries: a write that is repeated at another node has its effect once, and the answer of
 // the first time.
 func TestMongoRetries(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
@@ -64,6 +65,7 @@ func TestMongoRetries(t *testing.T) {
 // TestMongoTransactions: commands in a transaction see its writes, others do not; what became of a
 // commit is known at every node.
 func TestMongoTransactions(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
@@ -145,6 +147,7 @@ func TestMongoTransactions(t *testing.T) {
 // TestMongoCounters: of writes by _id at the same time none is lost, and findAndModify answers with
 // a different document each time.
 func TestMongoCounters(t *testing.T) {
+	t.Parallel()
 	const clients, each = 8, 10
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)

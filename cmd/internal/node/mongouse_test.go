@@ -30,6 +30,7 @@ func openStream(t *testing.T, ask func(string) string, stages string) func(wait 
 
 // TestChangeStreamOfFew: a change stream answers in time while it goes through much that its pipeline leaves out.
 func TestChangeStreamOfFew(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -45,6 +46,7 @@ func TestChangeStreamOfFew(t *testing.T) {
 
 // TestChangeStreamKeys: events name documents by their _id as it was written.
 func TestChangeStreamKeys(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -64,6 +66,7 @@ func TestChangeStreamKeys(t *testing.T) {
 
 // TestMongoIndexNames: an index may have a long name, as drivers make one of all its fields.
 func TestMongoIndexNames(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask, c := mongoClient(t, d.MongoAddrs()[0]), dial(t, d).Collection("shop.c")
@@ -88,6 +91,7 @@ func TestMongoIndexNames(t *testing.T) {
 
 // TestMongoIndexesAgain: createIndexes makes an index that is gone, although its definition has stayed.
 func TestMongoIndexesAgain(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask, db := mongoClient(t, d.MongoAddrs()[0]), dial(t, d)
@@ -105,6 +109,7 @@ func TestMongoIndexesAgain(t *testing.T) {
 
 // TestMongoCountOfAll: a count of a whole collection reads no documents.
 func TestMongoCountOfAll(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{
@@ -120,6 +125,7 @@ var largeTransaction = flag.Int("large.documents", 10_500, "the size of TestMong
 
 // TestMongoLargeTransaction: one transaction inserts many documents, and another one changes a unique value of each.
 func TestMongoLargeTransaction(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask, n := mongoClient(t, d.MongoAddrs()[0]), *largeTransaction
@@ -152,6 +158,7 @@ func TestMongoLargeTransaction(t *testing.T) {
 // TestMongoTransactionByIDs: a command that names a document by its _id does not send along all that the
 // transaction has written.
 func TestMongoTransactionByIDs(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -190,6 +197,7 @@ func TestMongoTransactionByIDs(t *testing.T) {
 
 // TestChangeStreamAfterDrop: a stream that is resumed from the drop of its collection ends with invalidate.
 func TestChangeStreamAfterDrop(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -235,6 +243,7 @@ func requests(t *testing.T, d *Dev, kind api.Kind) (n int) {
 
 // TestMongoReadsHere: MongoDB's port reads by ID without a request to its own node.
 func TestMongoReadsHere(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -264,6 +273,7 @@ func list(format string, first, last int) string {
 // TestMongoRuns: the statements of a command share transactions. Each has its own answer and its own
 // error, and its effect once if the driver repeats the command.
 func TestMongoRuns(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	one, other := mongoClient(t, d.MongoAddrs()[0]), mongoClient(t, d.MongoAddrs()[2])
@@ -308,6 +318,7 @@ func TestMongoRuns(t *testing.T) {
 
 // TestMongoRunsKeepVersions: each statement that writes a document leaves a version of it.
 func TestMongoRunsKeepVersions(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	mongoAnswers(t, mongoClient(t, d.MongoAddrs()[0]), []answer{

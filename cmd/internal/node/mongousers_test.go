@@ -13,6 +13,7 @@ import (
 // TestDatabaseUsers: users that MongoDB's commands create do what applications do in their database, and nothing
 // in another.
 func TestDatabaseUsers(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	const ok, denied = `"ok":1.0`, `"code":13,`

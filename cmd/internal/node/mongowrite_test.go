@@ -79,6 +79,7 @@ func (s *driverSession) send(node int, command, more string) string {
 }
 
 func TestMongoWrites(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	s := &driverSession{t: t, dev: d}

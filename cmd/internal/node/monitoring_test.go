@@ -10,6 +10,7 @@ import (
 // TestMonitoring compares the metrics of the alert rules and of the Grafana dashboard with those
 // that a node has.
 func TestMonitoring(t *testing.T) {
+	t.Parallel()
 	source, err := os.ReadFile("metrics.go")
 	if err != nil {
 		t.Fatal(err)

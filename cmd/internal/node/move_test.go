@@ -15,6 +15,7 @@ import (
 // documents in a transaction, and query by an index. No client is told of it, and nothing is lost
 // or doubled.
 func TestMovesUnderLoad(t *testing.T) {
+	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 3, Shards: 2}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -164,6 +165,7 @@ func pauseFor(ctx context.Context, d time.Duration) bool {
 // A shard group that is taken away leaves its documents with the others. Whoever listed it before
 // finds no audit records there; a group that never was is an error.
 func TestGroupGoes(t *testing.T) {
+	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1, Shards: 3}, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -103,6 +103,7 @@ func outcomes(t *testing.T, body string) map[uint64]api.Code {
 }
 
 func TestNativeOverHTTP(t *testing.T) {
+	t.Parallel()
 	d := startWeb(t, Config{})
 	stop := sync.OnceFunc(func() { stopDev(t, d) })
 	defer stop()
@@ -196,6 +197,7 @@ func TestNativeOverHTTP(t *testing.T) {
 
 // A client certificate logs in through the tunnel, but not for a page of another origin.
 func TestNativeSocketWithCertificate(t *testing.T) {
+	t.Parallel()
 	files := certified(t)
 	d := startWeb(t, Config{TLS: TLS{Files: files["n1"], Mode: TLSAccept}})
 	defer stopDev(t, d)

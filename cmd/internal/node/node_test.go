@@ -123,6 +123,7 @@ func TestDevClusterKeepsDocuments(t *testing.T) {
 }
 
 func TestPortInUse(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -137,6 +138,7 @@ func TestPortInUse(t *testing.T) {
 
 // A node that belongs to no cluster says so, and is alive.
 func TestNodeWithoutCluster(t *testing.T) {
+	t.Parallel()
 	n, err := Start(t.Context(), Config{ID: "n1", DataDir: t.TempDir(), ClientAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", HTTPAddr: "127.0.0.1:0"}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -158,6 +160,7 @@ func TestNodeWithoutCluster(t *testing.T) {
 
 // Every family of metrics that the documentation names is there.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -205,6 +208,7 @@ func get(t *testing.T, url string) (int, string) {
 // Raft's loops tell of new leaders while the disk may hold up a start: what
 // they call must not wait for it.
 func TestKickWaitsForNothing(t *testing.T) {
+	t.Parallel()
 	n := new(Node)
 	n.mu.Lock() // as StartPlacement has it while it opens its store
 	defer n.mu.Unlock()

@@ -106,6 +106,7 @@ func (s *securedDev) withToken(token string) (*client.DB, error) {
 // TestWithdrawnSigningKey: a key stops being valid after the key set's max-age, and when the provider is
 // set again. Logins with it end. An outage of the provider ends none.
 func TestWithdrawnSigningKey(t *testing.T) {
+	t.Parallel()
 	for _, maxAge := range []int{0, 3600} {
 		s, p, ctx := startSecured(t), startRotatingProvider(t, maxAge), t.Context()
 		s.must(s.admin.SetProvider(ctx, p.setting()))
@@ -134,6 +135,7 @@ func TestWithdrawnSigningKey(t *testing.T) {
 
 // TestUnverifiedEmail: an address names a user only if the provider has verified it.
 func TestUnverifiedEmail(t *testing.T) {
+	t.Parallel()
 	s, p := startSecured(t), startRotatingProvider(t, 3600)
 	setting := p.setting()
 	setting.User = "email"
@@ -148,6 +150,7 @@ func TestUnverifiedEmail(t *testing.T) {
 // TestCursorsSurviveTokenRenewal: cursors, change streams and transactions belong to the user, not to the
 // token. A token with fewer groups does not inherit them.
 func TestCursorsSurviveTokenRenewal(t *testing.T) {
+	t.Parallel()
 	s, p := startSecured(t), startRotatingProvider(t, 3600)
 	s.must(s.admin.SetProvider(t.Context(), p.setting()))
 	s.put("orders", "a", client.D{})

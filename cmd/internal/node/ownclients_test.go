@@ -11,6 +11,7 @@ import (
 
 // TestOwnClientsRest: clients of users who have gone do not stay connected.
 func TestOwnClientsRest(t *testing.T) {
+	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +54,7 @@ func TestOwnClientsRest(t *testing.T) {
 
 // TestOwnClients has one user more than clients are kept: the work of all others goes on.
 func TestOwnClients(t *testing.T) {
+	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1}, nil)
 	if err != nil {
 		t.Fatal(err)

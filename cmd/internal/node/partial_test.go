@@ -43,6 +43,7 @@ func (c beforeRequest) Deadline() (time.Time, bool) {
 
 // A write that fails after some of its transactions have committed says how much it wrote.
 func TestPartlyDone(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -75,6 +76,7 @@ func TestPartlyDone(t *testing.T) {
 
 // A retried insert stores each document once, also if the server generates its _id.
 func TestRetriedInsertWithoutID(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -104,6 +106,7 @@ func TestRetriedInsertWithoutID(t *testing.T) {
 
 // A write of one document returns that document, and does not depend on other matches.
 func TestWriteOfOneDocument(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	conn := mongoClient(t, d.MongoAddrs()[0])

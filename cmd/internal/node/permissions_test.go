@@ -120,6 +120,7 @@ func readGrant(on, prefix string) client.Grant {
 // TestPrefixRoleLearnsNothingOfOthers: errors, costs, resume tokens and index status have no ID or value
 // of a document outside the role's prefixes, and such a document causes no error.
 func TestPrefixRoleLearnsNothingOfOthers(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	begin := s.admin.Now()
 	s.put("orders", "DE/1", client.D{"status": "open", "amount": "12", "code": 1})
@@ -226,6 +227,7 @@ func (c *interruptedConn) Read(p []byte) (int, error) {
 // TestPermissionsOfEveryBatch: a read that is in flight when its user loses a permission delivers
 // nothing more that needs it.
 func TestPermissionsOfEveryBatch(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	s.put("orders", "DE/0", client.D{"pad": strings.Repeat("x", 20_000)})
 	s.put("orders", "US/0", client.D{})
@@ -294,6 +296,7 @@ func TestPermissionsOfEveryBatch(t *testing.T) {
 // TestConsumersBelongToUsers: the same consumer name of two users is two consumers. An operator can
 // still forget the consumer of another user.
 func TestConsumersBelongToUsers(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	s.put("pay", "a", client.D{})
 	etl, intern := s.user("etl", readGrant("*", "")), s.user("intern", readGrant("*", ""))
@@ -322,6 +325,7 @@ func TestConsumersBelongToUsers(t *testing.T) {
 // TestOperatorCannotEraseOrExport: the operate permission neither shortens the audit log nor obtains
 // documents through an unencrypted backup.
 func TestOperatorCannotEraseOrExport(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	operator := s.user("night", client.Grant{Rights: api.RightOperate, On: "*"})
 	for _, tc := range []struct {
@@ -382,6 +386,7 @@ func awaitAudit(t *testing.T, db *client.DB, want ...string) (have []string) {
 // TestDenialsAreAudited: on every port, with the client's address and protocol. What is allowed leaves
 // no denial.
 func TestDenialsAreAudited(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	s.put("orders", "US/1", client.D{})
 	s.put("pay", "a", client.D{})
@@ -422,6 +427,7 @@ func TestDenialsAreAudited(t *testing.T) {
 
 // TestClusterInitIsAuditedWithItsTime: a node has no agreed time of day before it belongs to a cluster.
 func TestClusterInitIsAuditedWithItsTime(t *testing.T) {
+	t.Parallel()
 	cfg := Config{ID: "n1", DataDir: t.TempDir(), ClientAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", HTTPAddr: "127.0.0.1:0"}
 	n, err := Start(t.Context(), cfg, nil)
 	if err != nil {
@@ -450,6 +456,7 @@ func TestClusterInitIsAuditedWithItsTime(t *testing.T) {
 // TestUniqueIndexKeepsDenials: a unique index neither turns a denial into another error nor makes an
 // insert need the read permission.
 func TestUniqueIndexKeepsDenials(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -482,6 +489,7 @@ func TestUniqueIndexKeepsDenials(t *testing.T) {
 
 // TestKillSessionsClosesCursors: those of the named sessions, or of all the user's.
 func TestKillSessionsClosesCursors(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	s.put("orders", "a", client.D{})
 	s.user("other", readGrant("orders", ""))
@@ -501,6 +509,7 @@ func TestKillSessionsClosesCursors(t *testing.T) {
 
 // TestDecomposedUserName: the client normalizes a name (SASLprep) before it sends it.
 func TestDecomposedUserName(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	s.put("orders", "a", client.D{})
 	_, err := s.user("zoe\u0308", readGrant("orders", "")).Collection("orders").Get(t.Context(), "a")
@@ -510,6 +519,7 @@ func TestDecomposedUserName(t *testing.T) {
 // TestRestoringNeedsManageEveryTime: that a connection may write, which it remembers, does not let it set a
 // document's creation time.
 func TestRestoringNeedsManageEveryTime(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	s.put("orders", "a", client.D{})
 	s.user("app", client.Grant{Rights: api.RightWrite, On: "orders"})

@@ -32,6 +32,7 @@ func (a *asked) Next(ctx context.Context) (doc.Raw, error) {
 // TestMergeBatches: $merge gathers no more than some MiB, and writes a document before another one with
 // its _id.
 func TestMergeBatches(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -84,6 +85,7 @@ func TestMergeBatches(t *testing.T) {
 
 // TestMergeTogether: two that merge by a unique field meet the same new values, and both succeed.
 func TestMergeTogether(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -125,6 +127,7 @@ func TestMergeTogether(t *testing.T) {
 
 // TestPipelineHolds: history is held for a pipeline that has read for some seconds, until it is over.
 func TestPipelineHolds(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

@@ -156,6 +156,7 @@ func forward(op string) []guest.Step {
 }
 
 func TestPlugins(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)

@@ -18,6 +18,7 @@ import (
 const tasksPolicy = `{"roles":{"member":{"read":{"owner":"$$user.id"},"write":{"owner":"$$user.id","done":false},"hidden":["notes"]}}}`
 
 func TestPolicySurface(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	s.put("tasks", "mine", client.D{"owner": "member", "done": false, "notes": "x"})
 	s.put("tasks", "theirs", client.D{"owner": "bob", "done": false})

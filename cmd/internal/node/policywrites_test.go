@@ -13,6 +13,7 @@ import (
 
 // TestWritesUnderPolicy writes and follows changes through each protocol.
 func TestWritesUnderPolicy(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSecured(t), t.Context()
 	ada := s.user("ada", client.Grant{Rights: api.RightRead | api.RightWrite, On: "tasks"})
 	s.put("tasks", "a", client.D{"owner": "ada", "n": 1, "note": "secret", "card": "secret"})

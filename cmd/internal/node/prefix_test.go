@@ -15,6 +15,7 @@ import (
 
 // TestPrefixes: somebody whose role is for IDs with a prefix finds no other document on any way.
 func TestPrefixes(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	open, ctx := dial(t, d), t.Context()

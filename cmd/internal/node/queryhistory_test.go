@@ -11,6 +11,7 @@ import (
 )
 
 func TestQueryHistoryFile(t *testing.T) {
+	t.Parallel()
 	root, key := t.TempDir(), newMasterKey(t)
 	path := filepath.Join(root, "n1", fileQueries)
 	must := func(_ any, err error) {

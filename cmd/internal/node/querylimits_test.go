@@ -13,6 +13,7 @@ import (
 
 // TestLargeRequestsAreServed: requests within MongoDB's limits are served, and those past them have its codes.
 func TestLargeRequestsAreServed(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -40,6 +41,7 @@ func TestLargeRequestsAreServed(t *testing.T) {
 
 // TestLargeSortScansTwice: a find that sorts without an index does not scan the collection for every page.
 func TestLargeSortScansTwice(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])
@@ -115,6 +117,7 @@ func awaitEvaluation(t *testing.T, what string, running bool) {
 // TestLongExpressionIsInterrupted: a time limit, killOp and a client that leaves stop an expression that
 // would take minutes for one document, wherever it runs.
 func TestLongExpressionIsInterrupted(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	ask := mongoClient(t, d.MongoAddrs()[0])

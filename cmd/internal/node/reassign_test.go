@@ -79,6 +79,7 @@ func shifted(ctx context.Context, n *Node, p placement.PartitionID, from, to pla
 // After a recovery every partition has one owner again, whatever the map and the groups know of its last
 // move, and no document is lost.
 func TestReassignAfterRecovery(t *testing.T) {
+	t.Parallel()
 	d, err := StartDev(t.Context(), DevConfig{Dir: t.TempDir(), Nodes: 1, Shards: 3}, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -21,6 +21,7 @@ func (w waits) Done() <-chan struct{} {
 
 // A fetch that waits while its recording ends and another begins takes nothing of that one.
 func TestFetchOfEndedRecording(t *testing.T) {
+	t.Parallel()
 	n := &Node{}
 	r := &n.recorder
 	r.last, r.began, r.some, r.expiry = 1, time.Now(), make(chan struct{}, 1), time.NewTimer(time.Hour)

@@ -19,6 +19,7 @@ import (
 // An administrator looks at the data of a node that runs as another user. The node can open it
 // afterwards: everything is still its own.
 func TestStoppedStaysWithItsOwner(t *testing.T) {
+	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("only the superuser opens what belongs to others")
 	}
@@ -55,6 +56,7 @@ func TestStoppedStaysWithItsOwner(t *testing.T) {
 // had, and writes on. Copies of the lost directories are refused when they come back, also
 // together, where they would be a majority.
 func TestRecoverAlone(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	at := func(id string) string { return filepath.Join(dir, id) }
 	d := startDev(t, dir, 3)

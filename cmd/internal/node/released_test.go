@@ -80,6 +80,7 @@ func startReleased(t *testing.T, dir string) *Dev {
 // write that was acknowledged. It stays so when the cluster level rises, and at
 // the next start.
 func TestReleasedDirectory(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	unpackReleased(t, dir)
 	for _, round := range []string{"migrated", "started again"} {
@@ -295,6 +296,7 @@ func harmless(name string) bool {
 // of an earlier day, ends the start with a line that names the file or its
 // directory. Once it is put back, the node starts.
 func TestEveryPartIsMissed(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
@@ -430,6 +432,7 @@ func (f watchedFile) WriteAt(b []byte, at int64) (int, error) {
 // A node that is killed at any step of its first start on a directory of the
 // released build starts again, and until the last step that build would, too.
 func TestMigrationIsKilled(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes its time")
 	}
@@ -487,6 +490,7 @@ func TestMigrationIsKilled(t *testing.T) {
 // A copy of the votes that was made since the last start has the right stamp.
 // The log tells that they are old once there was an election.
 func TestVotesAreOlderThanTheLog(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	unpackReleased(t, root)
 	d := startReleased(t, root)

@@ -19,6 +19,7 @@ const slow = `{"$match":{"secret":{"$ne":4711},"$expr":{"$gte":[{"$sum":{"$range
 // TestRunningQueries: every node lists what runs on any of them, and ends it there within a
 // second of two cores, with all its parts.
 func TestRunningQueries(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)

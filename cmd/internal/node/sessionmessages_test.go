@@ -108,6 +108,7 @@ func (tx *thinTx) commit() error {
 }
 
 func TestSessionMessages(t *testing.T) {
+	t.Parallel()
 	s := &securedDev{Dev: startStable(t), t: t}
 	t.Cleanup(func() { stopDev(t, s.Dev) })
 	ctx := t.Context()

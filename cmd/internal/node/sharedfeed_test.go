@@ -28,6 +28,7 @@ func peerRequests(t *testing.T, d *Dev, kinds ...api.Kind) (total int) {
 
 // A hundred identical feeds cause at most twice the peer reads of one.
 func TestFeedsShareReads(t *testing.T) {
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)

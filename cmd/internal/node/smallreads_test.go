@@ -25,6 +25,7 @@ func appliedEntries(d *Dev) (sum uint64) {
 }
 
 func TestSmallReads(t *testing.T) {
+	t.Parallel()
 	d, ctx := startStable(t), t.Context()
 	defer stopDev(t, d)
 	db, ask := dial(t, d), mongoClient(t, d.MongoAddrs()[0])

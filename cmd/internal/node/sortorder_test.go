@@ -14,6 +14,7 @@ import (
 
 // TestSortAsMapWarns: each sort that is a Go map of several keys is reported once, and still runs.
 func TestSortAsMapWarns(t *testing.T) {
+	t.Parallel()
 	type D = client.D
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)

@@ -37,6 +37,7 @@ func (s *securedDev) saslOIDC(step, message string) string {
 }
 
 func TestSingleSignOn(t *testing.T) {
+	t.Parallel()
 	s, p := startSecured(t), startRotatingProvider(t, 3600)
 	s.put("orders", "a", client.D{})
 	setting := p.setting()
@@ -184,6 +185,7 @@ func TestSingleSignOn(t *testing.T) {
 // TestRevokedCertificate: its connections end and new ones are rejected, on all ports. Another certificate of
 // the same client goes on.
 func TestRevokedCertificate(t *testing.T) {
+	t.Parallel()
 	d, admin, ca, dir := startEncrypted(t)
 	ctx, n := t.Context(), d.Nodes()[0]
 	must := func(err error) {

@@ -39,6 +39,7 @@ func certified(t testing.TB) map[string]certs.Files {
 }
 
 func TestTLSSettings(t *testing.T) {
+	t.Parallel()
 	files := certified(t)
 	n1 := files["n1"]
 	for _, tc := range []struct {
@@ -72,6 +73,7 @@ func TestTLSSettings(t *testing.T) {
 
 // TestTLSMinVersion: TLS 1.2 is accepted only if the setting allows it, and nothing older ever.
 func TestTLSMinVersion(t *testing.T) {
+	t.Parallel()
 	files := certified(t)
 	for setting, oldest := range map[string]uint16{"": tls.VersionTLS13, "1.3": tls.VersionTLS13, "1.2": tls.VersionTLS12} {
 		server := Config{ID: "n1", DataDir: "d", TLS: TLS{Files: files["n1"], MinVersion: setting}}.withDefaults()
@@ -106,6 +108,7 @@ func TestTLSMinVersion(t *testing.T) {
 
 // TestTLSAdmission: who shows what, and is taken for a node or a client.
 func TestTLSAdmission(t *testing.T) {
+	t.Parallel()
 	files := certified(t)
 	server := Config{ID: "n1", DataDir: "d", TLS: TLS{Files: files["n1"]}}.withDefaults()
 	if err := server.encrypt(); err != nil {
@@ -183,6 +186,7 @@ func TestTLSAdmission(t *testing.T) {
 }
 
 func TestOnlyHere(t *testing.T) {
+	t.Parallel()
 	for addr, want := range map[string]bool{"127.0.0.1:1": true, "[::1]:1": true, "localhost:1": true, "10.0.0.1:1": false, ":1": false, "db1:1": false} {
 		if got := onlyHere("127.0.0.1:2", addr); got != want {
 			t.Errorf("%s: %t", addr, got)

@@ -69,6 +69,7 @@ func tokenOf(t *testing.T, issuer, audience, user string) string {
 
 // TestTokens: users of an OpenID Connect provider log in on every port, with the rights of their groups.
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	open, ctx := dial(t, d), t.Context()

@@ -49,6 +49,7 @@ func (j toyJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
 // TestToyJob: a kind of job needs one registration to be run once in the cluster, listed, resumed from its
 // checkpoint by another node, and canceled.
 func TestToyJob(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer func() { _ = d.Shutdown(t.Context()) }()
 	db, ctx := dial(t, d), t.Context()

@@ -50,6 +50,7 @@ func TestBank(t *testing.T) { bank(t, -1) }
 // TestBankLosesNode is the same, and in its middle one of three nodes, which
 // coordinates, leads and is asked, is gone from one moment to the next.
 func TestBankLosesNode(t *testing.T) {
+	t.Parallel()
 	bank(t, 1)
 }
 
@@ -173,6 +174,7 @@ func bank(t *testing.T, lost int) {
 // TestTransactionSees: a transaction sees its own writes and one timestamp, and
 // is refused for what has changed.
 func TestTransactionSees(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -294,9 +296,7 @@ func TestTransactionSees(t *testing.T) {
 
 // TestLockUpFront: increments of one hot document, locked first, do not conflict.
 func TestLockUpFront(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -349,6 +349,7 @@ func TestLockUpFront(t *testing.T) {
 // and made anew before its commit, by a client that the first has not heard of.
 // What was read is of the old one, so the work is done again, in the new one.
 func TestTransactionMeetsDrop(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, other := dial(t, d), dial(t, d)
@@ -411,9 +412,7 @@ func TestTransactionMeetsDrop(t *testing.T) {
 // TestTransactLocks: increments of two hot documents, which nobody locks
 // himself, conflict a few times, and then wait for their turns.
 func TestTransactLocks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -494,9 +493,7 @@ func loseLocks(t *testing.T, ctx context.Context, d *Dev) {
 // A transaction whose locks are lost sees one instant, or a conflict: never what
 // was before and what was after another.
 func TestLostLockShowsOneInstant(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -569,6 +566,7 @@ func TestLostLockShowsOneInstant(t *testing.T) {
 
 // Locks that are kept cost nothing: others may write what is locked afterwards.
 func TestLocksTakeWhatIsNewest(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

@@ -71,9 +71,7 @@ func (p *pair) prepare(ttl time.Duration) txn.ID {
 // any node; one transaction is shown with what it holds, and with its end when
 // it is over; and an abort says what it came to.
 func TestLookAtTransactions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	open := d.Nodes()
 	defer func() {

@@ -44,9 +44,7 @@ func scrape(t *testing.T, d *Dev) map[string]float64 {
 // TestTransactionMetrics: what transactions do moves the numbers that the
 // documentation names.
 func TestTransactionMetrics(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

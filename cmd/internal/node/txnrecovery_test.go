@@ -19,9 +19,7 @@ import (
 // TestLeftBehind: coordinators that vanish between any two of their messages.
 // Nobody but the leaders and whoever meets the intents is left to settle it.
 func TestLeftBehind(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startStable(t)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -140,6 +138,7 @@ func TestLeftBehind(t *testing.T) {
 // prepare and resolve here, stage, confirm and forget there, and nothing else.
 // The first of each come at once, and before the answer.
 func TestCostOfCommit(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

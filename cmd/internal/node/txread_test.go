@@ -13,6 +13,7 @@ import (
 // TestTransactionReads: what transactions read is as of one moment and proved, also where a document
 // is missing, beside the loop over a query, and after a loop that was left.
 func TestTransactionReads(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db, ctx := dial(t, d), t.Context()

@@ -104,6 +104,7 @@ func checkEntries(t *testing.T, nodes []*Node, name string) (entries int) {
 
 // The rules, one write after the other.
 func TestUnique(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -224,9 +225,7 @@ func TestUnique(t *testing.T) {
 
 // Concurrent writes of one document each get their own result.
 func TestUniqueContendedDocument(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -259,9 +258,7 @@ func TestUniqueContendedDocument(t *testing.T) {
 
 // In a transaction the commit as a whole is judged.
 func TestUniqueTransactions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -338,9 +335,7 @@ func TestUniqueTransactions(t *testing.T) {
 // Many clients, through all nodes, want few values for few documents, by single
 // writes and by transactions, and some of them under one request ID twice.
 func TestUniqueConcurrently(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -389,9 +384,7 @@ func TestUniqueConcurrently(t *testing.T) {
 // TestUniqueLosesNode: in its middle one of three nodes, which leads,
 // coordinates and is asked, is gone from one moment to the next.
 func TestUniqueLosesNode(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 3)
 	lost, left := d.Nodes()[1], []*Node{d.Nodes()[0], d.Nodes()[2]}
 	defer func() {
@@ -498,6 +491,7 @@ func uniqueWorkers(ctx context.Context, t *testing.T, d *Dev) {
 // TestManyUniqueValues: parts of a large write by a filter get smaller until they fit with their unique
 // values. A refusal is clear also if its text is longer than what is remembered.
 func TestManyUniqueValues(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

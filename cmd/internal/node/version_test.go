@@ -6,6 +6,7 @@ import (
 )
 
 func TestIdentifyBuild(t *testing.T) {
+	t.Parallel()
 	const revision = "924ec9e6a1b2c3d4e5f60718293a4b5c6d7e8f90"
 	for _, c := range []struct{ name, described, module, revision, modified, version, commit string }{
 		{"make, no tag", "924ec9e6", "(devel)", "", "", nextRelease + "+924ec9e6", "924ec9e6"},

@@ -12,6 +12,7 @@ import (
 
 // The Go client queries a view as MongoDB's clients do.
 func TestNativeReadsOfViews(t *testing.T) {
+	t.Parallel()
 	s := startSecured(t)
 	ask, db, ctx := s.mongo("admin"), s.admin, t.Context()
 	for _, command := range []string{

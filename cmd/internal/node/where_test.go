@@ -25,6 +25,7 @@ func find(t *testing.T, c *client.Collection, filter any, opts ...client.ReadOpt
 
 // Writes by a filter do what they say, and say what they did.
 func TestWhere(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -104,6 +105,7 @@ func TestWhere(t *testing.T) {
 // A transaction's queries see what it has written, and it fails if what they answered
 // would be another answer now.
 func TestQueriesInTransactions(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -169,6 +171,7 @@ func TestQueriesInTransactions(t *testing.T) {
 // An update of all documents comes to its end while others never stop writing them, and
 // no increment is lost.
 func TestWhereAmongWrites(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)
@@ -219,6 +222,7 @@ func TestWhereAmongWrites(t *testing.T) {
 
 // TestThousandsByFilter: what names or finds thousands of documents works as what finds a few.
 func TestThousandsByFilter(t *testing.T) {
+	t.Parallel()
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
 	db := dial(t, d)

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	os.Exit(func() int {
-		if *command != "" || testing.Short() {
+		if *command != "" {
 			return m.Run()
 		}
 		dir, err := os.MkdirTemp("", "idb-chaos-")
@@ -51,11 +51,18 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
+// start starts a cluster for a test of the long tier.
 func start(t *testing.T, o Options) *Cluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("a cluster of processes takes its time")
 	}
+	return startSmoke(t, o)
+}
+
+// startSmoke starts a cluster for a test that make test runs too.
+func startSmoke(t *testing.T, o Options) *Cluster {
+	t.Helper()
 	o.Binary, o.Dir = *command, t.TempDir()
 	c, err := Start(within(t, 2*time.Minute), o)
 	if err != nil {
@@ -93,8 +100,16 @@ func choices(t *testing.T) *rand.Rand {
 // TestFaults runs every fault once, in random order, below clients that share
 // documents, and judges what the clients saw.
 func TestFaults(t *testing.T) {
+	surviveFaults(t, start(t, Options{}), Faults)
+}
+
+// TestKills is the smoke test of real processes: one node of three is killed under load, and so are all.
+func TestKills(t *testing.T) {
+	surviveFaults(t, startSmoke(t, Options{}), []Fault{KillOne, KillAll})
+}
+
+func surviveFaults(t *testing.T, c *Cluster, faults []Fault) {
 	rng := choices(t)
-	c := start(t, Options{})
 	ctx := within(t, 3*time.Minute)
 	load, err := StartLoad(ctx, c.URL(), LoadOptions{Seed: rng.Uint64(), Pace: time.Millisecond})
 	if err != nil {
@@ -104,7 +119,7 @@ func TestFaults(t *testing.T) {
 	if err := load.Progress(ctx, 300); err != nil {
 		t.Fatal(err)
 	}
-	faults := slices.Clone(Faults)
+	faults = slices.Clone(faults)
 	rng.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
 	for _, f := range faults {
 		ctx := within(t, 3*time.Minute) // for each: there are many

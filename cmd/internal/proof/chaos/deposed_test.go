@@ -12,7 +12,7 @@ import (
 // their sockets when they go on. They may refuse, or answer with what is true
 // now; never with what was true when they fell asleep.
 func TestDeposedLeader(t *testing.T) {
-	c := start(t, Options{})
+	c := startSmoke(t, Options{})
 	ctx := within(t, 3*time.Minute)
 	// Quick to give a silent node up, so that there is time for more rounds.
 	db, err := client.Dial(ctx, c.URL(), client.WithSilence(200*time.Millisecond))

@@ -4,7 +4,9 @@
 // survives its budget, if a catcher fails without a mistake, or if a mistake
 // has no row in the table.
 //
-//	go run ./cmd/internal/proof/mutants [-only name,...] [-jobs 2]
+// With -short, each catcher runs once as make test runs it, and two thirds of the mutants must be caught.
+//
+//	go run ./cmd/internal/proof/mutants [-only name,...] [-share 1/4] [-short] [-jobs 2]
 package main
 
 import (
@@ -31,8 +33,10 @@ import (
 func main() {
 	only := flag.String("only", "", "mutants to run, separated by commas; empty: all")
 	jobs := flag.Int("jobs", 2, "how many run at a time")
+	share := flag.String("share", "1/1", "i/n: run the i-th of n shares of the mutants")
+	short := flag.Bool("short", false, "count the mutants that make test catches")
 	flag.Parse()
-	if err := run(*only, *jobs); err != nil {
+	if err := run(*only, *share, *short, *jobs); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
 		os.Exit(1)
 	}
@@ -48,10 +52,17 @@ type outcome struct {
 	err    error
 }
 
-func run(only string, jobs int) error {
+func run(only, share string, short bool, jobs int) error {
 	rows, err := choose(only)
 	if err != nil {
 		return err
+	}
+	rows, err = shareOf(rows, share)
+	if err != nil {
+		return err
+	}
+	if short {
+		rows = shorten(rows)
 	}
 	root, err := rootDir()
 	if err != nil {
@@ -93,6 +104,9 @@ func run(only string, jobs int) error {
 		return err
 	}
 	fmt.Printf("%d mutants, %d catchers, %v\n", len(rows), len(results)-len(rows), time.Since(began).Round(time.Second))
+	if short {
+		return judgeShort(results[:len(results)-len(rows)], results[len(results)-len(rows):])
+	}
 	if failed == 0 {
 		return nil
 	}
@@ -219,6 +233,8 @@ func (b *bench) build(rows []row) error {
 	return nil
 }
 
+var errNoTest = errors.New("there is no such test")
+
 // once runs a catcher; failed says that its test did, with what it printed.
 func (b *bench) once(c catcher, m mutant.Name, within int) (output string, failed bool, err error) {
 	limit := time.Duration(10*c.seconds+60) * time.Second
@@ -239,7 +255,7 @@ func (b *bench) once(c catcher, m mutant.Name, within int) (output string, faile
 	switch {
 	case err == nil:
 		if strings.Contains(out.String(), "no tests to run") {
-			return "", false, fmt.Errorf("%s has no test %s", c.pkg, c.run)
+			return "", false, fmt.Errorf("%s %s: %w", c.pkg, c.run, errNoTest)
 		}
 		return out.String(), false, nil
 	case errors.As(err, &exit):

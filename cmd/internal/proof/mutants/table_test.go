@@ -25,12 +25,16 @@ func TestTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	tests := map[string]string{} // by package
 	for _, r := range rows {
 		if _, err := regexp.Compile(r.says); err != nil || r.says == "" || r.what == "" || r.within < 1 {
 			t.Errorf("%s: the row is not complete (%v)", r.mutant, err)
 		}
 		test, _, _ := strings.Cut(strings.Trim(r.by.run, "^"), "$")
-		if !inFolder(t, filepath.Join(root, r.by.pkg), "_test.go", "func "+test+"(t *testing.T)") {
+		if tests[r.by.pkg] == "" {
+			tests[r.by.pkg] = readAll(t, filepath.Join(root, r.by.pkg), "_test.go")
+		}
+		if !strings.Contains(tests[r.by.pkg], "func "+test+"(t *testing.T)") {
 			t.Errorf("%s: %s has no test %s", r.mutant, r.by.pkg, test)
 		}
 	}
@@ -42,43 +46,67 @@ func TestTable(t *testing.T) {
 	if len(consts) != len(mutant.Names()) {
 		t.Errorf("%d names are declared, Names has %d", len(consts), len(mutant.Names()))
 	}
+	var product string
+	for _, folder := range []string{"client", "txn", "fsm", "placement", "router", "shardgroup", "cmd/internal"} {
+		product += readAll(t, filepath.Join(root, folder), ".go")
+	}
 	for _, c := range consts {
-		used := false
-		for _, folder := range []string{"client", "txn", "fsm", "placement", "router", "shardgroup", "cmd/internal/backup", "cmd/internal/node"} {
-			used = used || inFolder(t, filepath.Join(root, folder), ".go", "mutant.On(mutant."+c[1]+")")
-		}
-		if !used {
+		if !strings.Contains(product, "mutant.On(mutant."+c[1]+")") {
 			t.Errorf("%s (%s) is nowhere in the product", c[2], c[1])
 		}
 	}
 }
 
-// inFolder says whether a file below the folder holds the text.
-func inFolder(t *testing.T, folder, suffix, text string) (found bool) {
+// readAll concatenates the files below the folder whose names end with suffix.
+func readAll(t *testing.T, folder, suffix string) string {
 	t.Helper()
+	var text strings.Builder
 	err := filepath.WalkDir(folder, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, suffix) {
 			return err
 		}
 		b, err := os.ReadFile(path)
-		found = found || strings.Contains(string(b), text)
+		text.Write(b)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return found
+	return text.String()
 }
 
 // TestOff: a program that was built without the tag cannot be broken.
 func TestOff(t *testing.T) {
 	if mutant.Enabled {
-		t.Skip("built with -tags mutants")
+		return
 	}
 	t.Setenv("IDB_TEST_MUTANT", string(mutant.ReadUnconfirmed))
 	for _, n := range mutant.Names() {
 		if mutant.On(n) {
 			t.Errorf("%s is on", n)
+		}
+	}
+}
+
+func TestSharesHoldEveryMutantOnce(t *testing.T) {
+	seen := map[mutant.Name]int{}
+	for _, share := range []string{"1/3", "2/3", "3/3"} {
+		rows, err := shareOf(table, share)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, r := range rows {
+			seen[r.mutant]++
+		}
+	}
+	for _, r := range table {
+		if seen[r.mutant] != 1 {
+			t.Errorf("%s is in %d shares", r.mutant, seen[r.mutant])
+		}
+	}
+	for _, share := range []string{"", "0/3", "4/3", "a/b"} {
+		if _, err := shareOf(table, share); err == nil {
+			t.Errorf("share %q is accepted", share)
 		}
 	}
 }

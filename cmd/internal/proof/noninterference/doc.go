@@ -5,6 +5,6 @@
 // visible and hidden data. Results and errors must be equal, apart from the channels that docs/policies.md lists:
 // version numbers and timestamps are not compared, and the user's inserts avoid the IDs of hidden documents.
 //
-//	make noninterference
+//	make test-all PARTS=noninterference
 //	go test ./cmd/internal/proof/noninterference -run 'TestNoninterference/seed=17$' -seeds 17
 package noninterference

@@ -38,7 +38,7 @@ func play(t *testing.T, g ring, enough int, meet ...string) {
 	}
 	runs := cmp.Or(*seeds, enough)
 	if testing.Short() {
-		runs = min(runs, 50)
+		runs = min(runs, 300)
 	}
 	// Machines are large and short-lived; what lives on is small.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
@@ -113,9 +113,6 @@ func TestLooks(t *testing.T) {
 
 // TestTransactionMistakes breaks each rule of the protocol, and sees it caught.
 func TestTransactionMistakes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	for m := noMistake + 1; m < lastMistake; m++ {
 		t.Run(mistakeNames[m], func(t *testing.T) {
 			t.Parallel()

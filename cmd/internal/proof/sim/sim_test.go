@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -196,11 +197,14 @@ func again(seed uint64) string {
 	return s
 }
 
+// shortScenarios are the scenarios of make test.
+var shortScenarios = []string{
+	"all-clocks-jump-by-years", "disk-full-and-power-lost", "disks-lost-one-after-the-other", "driver-edge-cases",
+	"driver-loses-its-answers", "erasures-and-moves", "one-node-loses-power", "only-machine-replaced",
+}
+
 // TestScenarios runs the plans that were written down.
 func TestScenarios(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	const dir = "../../../../testdata/scenarios"
 	files, err := filepath.Glob(dir + "/*.txt")
 	if err != nil || len(files) == 0 {
@@ -208,6 +212,9 @@ func TestScenarios(t *testing.T) {
 	}
 	for _, file := range files {
 		name := filepath.Base(file[:len(file)-len(".txt")])
+		if testing.Short() && !slices.Contains(shortScenarios, name) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			text, err := os.ReadFile(file)

@@ -20,9 +20,6 @@ const year = 365 * 24 * time.Hour
 // TestHistoryIsKeptByElapsedTime: whatever wall clocks do, an old version is there
 // for the retention, by true time, and is collected soon after.
 func TestHistoryIsKeptByElapsedTime(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes its time")
-	}
 	together := func(c *Cluster, by time.Duration) {
 		for _, n := range c.Nodes {
 			n.Jump(by)

@@ -120,7 +120,11 @@ func TestHealthy(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := t.Context()
-	l, err := Start(ctx, dbs, LoadOptions{Operations: 80, Impatience: 0.05, Seed: 3}, ws...)
+	operations := 80
+	if testing.Short() {
+		operations = 24
+	}
+	l, err := Start(ctx, dbs, LoadOptions{Operations: operations, Impatience: 0.05, Seed: 3}, ws...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +138,7 @@ func TestHealthy(t *testing.T) {
 	t.Log("\n" + Text(verdicts))
 	unknown := int64(0)
 	for _, v := range verdicts {
-		if v.Counts.Answered < 180 {
+		if v.Counts.Answered < int64(operations*9/4) {
 			t.Errorf("%s: only %d answers", v.Workload, v.Counts.Answered)
 		}
 		unknown += v.Counts.Unknown
