@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-dir=$(bash scripts/released.sh latest)
+dir=$(bash scripts/released.sh latest --source)
 go build -C scripts/tools -o ../../bin/tools/ golang.org/x/exp/cmd/apidiff
 apidiff=$PWD/bin/tools/apidiff
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a commit of this repository's history once, and prints a directory that has its
-# source and its program, idb. A release can be named by its number.
+# source and its program, idb. A release can be named by its number. With --source, nothing is built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,9 +15,12 @@ commit=$(git rev-parse --verify --quiet "$revision^{commit}") || {
     exit 1
 }
 dir=$PWD/bin/_released/$commit # Go ignores directories that begin with _
-if [ ! -x "$dir/idb" ]; then
-    mkdir -p "$dir"
-    git archive "$commit" | tar -x -C "$dir"
+if [ ! -d "$dir" ]; then
+    mkdir -p "$dir.part"
+    git archive "$commit" | tar -x -C "$dir.part"
+    mv "$dir.part" "$dir"
+fi
+if [ ! -x "$dir/idb" ] && [ "${2:-}" != --source ]; then
     go build -C "$dir" -trimpath -buildvcs=false -ldflags "-X github.com/impossibledb/idb/cmd/internal/node.Version=${commit:0:7}" -o idb ./cmd/idb
 fi
 echo "$dir"

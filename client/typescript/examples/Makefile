@@ -1,4 +1,4 @@
-# The task boards. The root Makefile builds bin/idb and runs `test` as `make board`.
+# The task boards. In the root, bin/idb is built and `test` is run by `make test-all PARTS=board`.
 export PATH := $(abspath ../../../bin):$(PATH)
 APPS = next-board react-router-board browser-board
 NPM_CI = npm ci --ignore-scripts --no-audit --no-fund

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Lints the Python, JavaScript, Java and shell files in scripts, and the workflow files.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=scripts/prerequisites.sh
+source scripts/prerequisites.sh
+
+bash scripts/drivers.sh install
+dir=$PWD/bin/drivers
+python=(apps ask compare/orders compare/sdks.py compare/text compare/vectors drivers/clients functional suites)
+(
+    cd scripts
+    "$dir/python/bin/ruff" check --no-cache "${python[@]}"
+    "$dir/python/bin/ruff" format --no-cache --diff "${python[@]}"
+    "$dir/python/bin/mypy" --cache-dir "$dir/mypy"
+    "$dir/node_modules/.bin/biome" ci --error-on-warnings apps suites
+)
+if command -v mvn >/dev/null || [ -n "${CI:-}" ]; then
+    cp -r scripts/apps/spring "$dir"
+    mvn --quiet --batch-mode -f "$dir/spring" checkstyle:check
+fi
+
+need_package shellcheck shellcheck
+shellcheck --external-sources .ci/run scripts/{lint,parts,prerequisites,test-parts,bench-parts}.sh
+need_package actionlint actionlint
+actionlint

@@ -1,0 +1,118 @@
+#!/usr/bin/env bash
+# Runs the parts of make test-all or make bench-all, and prints one table.
+#
+#   parts.sh test|bench            runs the parts that have not yet passed on these sources
+#   parts.sh test|bench a,b        runs these parts, even if they have passed
+#   parts.sh test|bench list       describes the parts
+#
+# A part is a function part_NAME in test-parts.sh or bench-parts.sh. Its log and result are kept in bin/parts.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+tier=${1:?usage: parts.sh test|bench [PART,…|list]}
+selection=${2:-}
+definitions=scripts/$tier-parts.sh
+export GO=${GO:-go}
+
+# Variables of the calling make would override those that a part gives to its own.
+unset MAKEFLAGS MAKELEVEL PARTS
+
+if [ "$selection" = --execute ]; then
+    # shellcheck source=scripts/prerequisites.sh
+    source scripts/prerequisites.sh
+    # shellcheck source=/dev/null
+    source "$definitions"
+    "part_$3"
+    exit
+fi
+
+# describe prints the name of each part, and the comment above it.
+describe() {
+    awk '/^part_.*\(\) \{/ { sub(/^part_/, ""); sub(/\(.*/, ""); printf "%-18s%s\n", $0, comment }
+        { comment = substr($0, 3) }' "$definitions"
+}
+
+if [ "$selection" = list ]; then
+    describe
+    exit
+fi
+
+parts=$(describe | cut -d' ' -f1)
+for part in ${selection//,/ }; do
+    grep -qxF -- "$part" <<<"$parts" || {
+        echo "there is no part $part (make $tier-all PARTS=list names them)" >&2
+        exit 2
+    }
+done
+
+# Results belong to a commit, and to the changes that are not yet committed.
+sources=$(git rev-parse --short=8 HEAD)
+if [ -n "$(git status --porcelain)" ]; then
+    changes=$({ git diff HEAD && git ls-files -o --exclude-standard | git hash-object --stdin-paths; } | git hash-object --stdin)
+    sources+=+${changes:0:8}
+fi
+results=bin/parts/$tier/$sources
+mkdir -p "$results"
+
+limit=30m
+[ "$tier" = test ] || limit=4h
+
+# left_out PART prints the Go tests that name this part in their skip message, but did not pass in it.
+left_out() {
+    local mark="PARTS=$1)" log=$results/$1.log test
+    [ "$tier" = test ] || return 0
+    grep -F "$mark" "$log" || true
+    git ls-files -z '*_test.go' |
+        xargs -0 awk -v mark="$mark" '/^func / { name = $2; sub(/\(.*/, "", name) }
+            name ~ /^Test/ && /\.Skipf?\(/ && index($0, mark) { print name }' |
+        while read -r test; do
+            grep -qF -- "--- PASS: $test " "$log" || echo "$test did not run"
+        done
+}
+
+run() {
+    local part=$1 log=$results/$1.log began=$SECONDS status=0 result skipped
+    echo "== $part"
+    rm -f "$results/$part.result"
+    timeout --kill-after 30s "$limit" bash scripts/parts.sh "$tier" --execute "$part" </dev/null >"$log" 2>&1 &
+    # timeout has its own process group, which Ctrl-C does not reach.
+    trap 'kill $!; wait; exit 130' INT TERM
+    wait $! || status=$?
+    trap - INT TERM
+    case $status in
+    0) result=passed ;;
+    124 | 137) result=TIMEOUT ;;
+    *) result=FAILED ;;
+    esac
+    skipped=$(left_out "$part")
+    if [ $result = passed ] && [ -n "$skipped" ]; then
+        result=SKIPPED
+        printf 'This part must run these tests:\n%s\n' "$skipped" >>"$log"
+    fi
+    echo "$result $((SECONDS - began))" >"$results/$part.result"
+    if [ "$tier" = bench ]; then
+        cat "$log"
+    elif [ $result != passed ]; then
+        tail -n 30 "$log"
+    fi
+}
+
+passed() { grep -qs '^passed ' "$results/$1.result"; }
+
+if [ -n "$selection" ]; then
+    for part in ${selection//,/ }; do run "$part"; done
+else
+    for part in $parts; do passed "$part" || run "$part"; done
+fi
+
+printf '\nmake %s-all on %s; the logs are in %s\n%-18s%-9s%s\n' "$tier" "$sources" "$results" PART RESULT TIME
+for part in $parts; do
+    if [ -e "$results/$part.result" ]; then
+        read -r result seconds <"$results/$part.result"
+        printf '%-18s%-9s%d:%02d\n' "$part" "$result" $((seconds / 60)) $((seconds % 60))
+    else
+        printf '%-18s%s\n' "$part" "not run"
+    fi
+done
+required=${selection:-$parts}
+for part in ${required//,/ }; do passed "$part" || exit 1; done

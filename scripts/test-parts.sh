@@ -1,0 +1,234 @@
+# shellcheck shell=bash
+# The parts of make test-all, which parts.sh runs. Each takes less than 30 minutes on two cores.
+#
+# A Go test that make test leaves out skips under testing.Short(), and runs in the part long, chaos or scenarios.
+# A test that needs more names its part in its skip message, as in "needs mongod (make test-all PARTS=geo)".
+
+gotest() { GOGC=400 "$GO" test -count 1 -vet=off -v -timeout 29m "$@"; }
+
+proof=./cmd/internal/proof
+
+# the Go tests that make test shortens or leaves out, except those of the next two parts
+part_long() {
+    local packages
+    mapfile -t packages < <("$GO" list ./... | grep -vE '/proof/(chaos|sim)$')
+    IDB_TEST_BINARY=$PWD/bin/idb gotest -p 3 -parallel 3 -skip '^TestManual$' "${packages[@]}"
+}
+
+# real processes under faults
+part_chaos() {
+    gotest $proof/chaos -idb "$PWD/bin/idb" -outage 1m
+}
+
+# the simulator's written scenarios, and wrong clocks beside each workload
+part_scenarios() {
+    GODEBUG=tracebacklabels=1 gotest $proof/sim
+}
+
+race() {
+    local packages
+    mapfile -t packages < <("$GO" list "$@")
+    GOGC=200 "$GO" test -count 1 -vet=off -race -short -p 2 -timeout 29m "${packages[@]}"
+}
+
+# make test under the race detector: storage and replication
+part_race-storage() { race ./fsm/... ./shardgroup/... ./placement/... ./txn/...; }
+
+# make test under the race detector: the router and the Go client
+part_race-router() { race ./router/... ./client/... ./docs/... ./scripts/...; }
+
+# make test under the race detector: the node, the command line and their packages
+part_race-node() {
+    # shellcheck disable=SC2046
+    race $("$GO" list ./cmd/... | grep -v /proof/)
+}
+
+# make test under the race detector: the simulator, the workloads and real processes
+part_race-proof() { race $proof/...; }
+
+# the first quarter of the mutants
+part_mutants-1() { make mutants SHARE=1/4; }
+
+# the second quarter
+part_mutants-2() { make mutants SHARE=2/4; }
+
+# the third quarter
+part_mutants-3() { make mutants SHARE=3/4; }
+
+# the last quarter
+part_mutants-4() { make mutants SHARE=4/4; }
+
+# make test alone detects two thirds of the mutants
+part_mutants-short() { make mutants SHORT=1; }
+
+# the fuzz targets of storage and replication
+part_fuzz-storage() { FUZZTIME=${FUZZTIME:-15s} make fuzz DIRS='fsm shardgroup placement txn'; }
+
+# the other fuzz targets
+part_fuzz-router() { FUZZTIME=${FUZZTIME:-10s} make fuzz DIRS='router client cmd'; }
+
+# random failure scenarios in virtual time
+part_sim() { make sim; }
+
+# the same while partitions move
+part_sim-moves() { make sim MOVES=1 FIRST=10001 SEEDS=200; }
+
+# the same with index builds, restores, resizing and idb check
+part_sim-maintenance() { make sim MAINTENANCE=1 SEEDS=20; }
+
+# random failure scenarios of three linked clusters
+part_linksim() { make linksim; }
+
+# state machines and leaders stepped over plain logs
+part_rules() { make rules; }
+
+# power losses of state machines and logs, also encrypted ones
+part_crashes() {
+    gotest ./fsm -run '^TestCrashes' -crash.runs 90
+    gotest ./shardgroup/seglog ./shardgroup -run 'CrashEncrypted$' -count 10
+}
+
+# random queries with random indexes: every plan finds what a full scan finds
+part_queries() {
+    gotest ./fsm/plan -run 'FindWhatMatches|PartialFilterMatches' -queries "${QUERIES:-200000}"
+    gotest ./router/exec -run FindByIndex -index-queries $((${QUERIES:-200000} / 20))
+}
+
+# two clusters that differ only in hidden data give the same results for 100,000 random requests
+part_noninterference() { gotest $proof/noninterference -seeds 200; }
+
+# real nodes under mixed load and random kills for ten minutes
+part_soak() { make soak; }
+
+# data directories of each release, killed under load and opened by this build
+part_upgrade() { make upgrade; }
+
+# a rolling upgrade and rollback with the latest release
+part_rolling() { make rolling; }
+
+# the SDKs' own tests, and the conformance suite
+part_sdks() {
+    need npm python3 cargo
+    make sdk-test conformance
+}
+
+# each bug that is planted in an SDK fails its scenario
+part_sdk-mutants() {
+    need npm python3 cargo
+    make conformance PLANTED=1
+}
+
+# each SDK installs from its package and from git, and runs its README's example
+part_sdk-install() {
+    need npm python3 cargo
+    bash scripts/sdks.sh install-test
+}
+
+# the example task boards in a browser, while a node is killed
+part_board() {
+    need_node22
+    need_chromium
+    make -C client/typescript/examples test
+}
+
+# the project templates and the example plugins
+part_plugins() {
+    need_wasm_target
+    make plugins
+}
+
+# the dashboard in a browser, and the search of the static manual
+part_dashboard() {
+    need_chromium
+    make dashboard-check dashboard-test site
+    gotest ./cmd/internal/dashboard -run '^TestStaticSearch$'
+}
+
+# the samples of the README and the manual
+part_manual() {
+    need_mongod
+    bash scripts/drivers.sh install
+    make manual
+}
+
+# MongoDB's drivers for Go, Python and Node.js, while nodes are killed
+part_drivers() { make drivers; }
+
+# the specification tests of MongoDB's drivers
+part_specs() { bash scripts/specs.sh; }
+
+# applications and frameworks, while a node is killed
+part_apps() {
+    need_node22
+    make apps
+}
+
+# the test suites of MongoEngine, Beanie and Mongoose, on MongoDB and on idb
+part_suites() {
+    need_node22
+    need_mongod
+    make suites
+}
+
+# random operations on MongoDB and on idb
+part_differential() {
+    need_mongod
+    make differential
+}
+
+# DocumentDB's functional tests (FUNCTIONAL_TESTS names a local clone)
+part_functional() {
+    local suite
+    need_mongod
+    suite=$(checkout functional "${FUNCTIONAL_TESTS:-https://github.com/documentdb/functional-tests}" 935605ab)
+    make functional SUITE="$suite" FLAGS=--quick
+}
+
+# MongoDB's tools, dumps, and live imports from a real server
+part_mongotools() {
+    need_mongod
+    (cd scripts/mongotools && gotest ./...)
+    gotest ./cmd/internal/cli -run 'TestLive(Copy|Import)'
+}
+
+# random areas by index, by brute force and on MongoDB
+part_geo() {
+    need_mongod
+    gotest ./cmd/internal/cli -run '^TestGeoCities$' -geo-cities "$PWD/testdata/cities.ndjson.gz"
+}
+
+# JSON-Schema-Test-Suite (JSON_SCHEMA_TESTS names a local clone), and a check of all cities
+part_schemas() {
+    local suite
+    suite=$(checkout json-schema "${JSON_SCHEMA_TESTS:-https://github.com/json-schema-org/JSON-Schema-Test-Suite}" 44401e0c)
+    IDB_TEST_JSON_SCHEMA_SUITE=$suite gotest ./cmd/internal/cli -run '^TestSchema(Suite|CheckNamesPlanted)$' -schema.cities 0
+}
+
+# schemathesis tests the HTTP API against its OpenAPI document
+part_openapi() { bash scripts/openapi.sh; }
+
+# idb login, PyMongo and scim2-tester against a real identity provider
+part_sso() {
+    need_chromium
+    make cmd/internal/dashboard/web/node_modules/.package-lock.json
+    bash scripts/sso.sh
+}
+
+# the conformance scenarios of the Model Context Protocol
+part_mcp() {
+    need_node22
+    bash scripts/assistants.sh mcp
+}
+
+# idb ask with a small model on a real llama.cpp server
+part_ask() { bash scripts/assistants.sh ask; }
+
+# the packages for Debian, Red Hat, PyPI, npm and crates.io
+part_packages() { make package; }
+
+# the deployment files with Helm and systemd, and the tests of the comparison tool; needs root
+part_deploy() {
+    need_package helm kubernetes-helm
+    (cd scripts/deploy && gotest ./...)
+    (cd scripts/compare && gotest ./...)
+}
