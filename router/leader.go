@@ -3,9 +3,11 @@ package router
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -162,8 +164,13 @@ func (r *Router) NoteLeaderError(id placement.GroupID, err error) {
 	r.NoteLeader(id, "")
 }
 
+// MaxAhead is how far a read timestamp may be ahead of a node's clock. The read advances the group's clock
+// to that timestamp, so the limit is a plausible clock skew.
+const MaxAhead = 5 * time.Second
+
 // LargestClock returns the largest clock of the groups' leaders. No write that was acknowledged before the
-// call has a later timestamp. Zero means that nothing was ever written.
+// call has a later timestamp, and no closed timestamp is more than MaxAhead later. Zero means that nothing
+// was ever written or closed.
 func (r *Router) LargestClock(ctx context.Context, v *placement.View, groups []placement.GroupID, s Subject) (hlc.Timestamp, *api.Error) {
 	clocks := make([]*clockResponse, len(groups))
 	errs := make([]*api.Error, len(groups))
@@ -181,9 +188,15 @@ func (r *Router) LargestClock(ctx context.Context, v *placement.View, groups []p
 // clockResponse is a group's clock, in eight bytes.
 type clockResponse struct{ now hlc.Timestamp }
 
+// groupClock covers closed timestamps too: only writes advance the machine's clock, and the node that chose such
+// a timestamp may have restarted with an earlier time of day. It stays MaxAhead below them, or each read of the
+// near future would let the next one go further.
 func groupClock(ctx context.Context, g Group, _ *GroupOnly) (*clockResponse, error) {
 	state, err := g.Look(ctx, []placement.CollectionID{})
-	return &clockResponse{state.Clock}, err
+	if mutant.On(mutant.ClosedIsFuture) {
+		state.Floor = 0
+	}
+	return &clockResponse{max(state.Clock, state.Floor.Add(-MaxAhead))}, err
 }
 
 func (a *clockResponse) Fields(c *Codec) { Fixed64(c, &a.now) }

@@ -126,7 +126,9 @@ func (g *Group) Look(ctx context.Context, collections []placement.CollectionID) 
 	if err := g.ReadIndex(ctx); err != nil {
 		return txn.Fenced{}, err
 	}
-	return g.undecided(collections), nil
+	state := g.undecided(collections)
+	state.Floor = g.writer.floor()
+	return state, nil
 }
 
 // Verify says whether what a transaction has read in these partitions is still the

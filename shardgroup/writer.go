@@ -235,6 +235,13 @@ func (w *writer) promise(ts hlc.Timestamp, keys []fsm.ReadKey) (<-chan error, er
 	return done, nil
 }
 
+// floor is Scheduler.Floor.
+func (w *writer) floor() hlc.Timestamp {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.sched.Floor()
+}
+
 // queued is how much waits.
 func (w *writer) queued() (commands, bytes int) {
 	w.mu.Lock()

@@ -64,6 +64,9 @@ type Fenced struct {
 	Term, Token uint64
 	Clock       hlc.Timestamp
 	Undecided   []Open
+	// Floor is the largest timestamp that the leader has assigned or closed. Only a look at the group sets it, and
+	// it is not sent to other nodes.
+	Floor hlc.Timestamp
 }
 
 // Cut finds a timestamp at which several groups can be read as if at one

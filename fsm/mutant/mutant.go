@@ -262,6 +262,9 @@ const (
 	ChangesUntilLast    Name = "changes-until-last"    // changes are read as far as one group has come, not all
 	DropUnheld          Name = "drop-unheld"           // a dropped collection's last changes go although a hold keeps them
 	JournalOpen         Name = "journal-open"          // the catalog may change at a time that a feed has passed
+	JournalAhead        Name = "journal-ahead"         // a catalog change beside a feed takes a timestamp in the future
+	CeilingAhead        Name = "ceiling-ahead"         // a new leader writes at its predecessor's ceiling, in the future
+	ClosedIsFuture      Name = "closed-is-future"      // a closed timestamp without a later write counts as future
 	FeedWakeLost        Name = "feed-wake-lost"        // who waits for changes begins to wait after it has looked
 	FeedBufferGap       Name = "feed-buffer-gap"       // a subscriber is served from a shared buffer that begins after its position
 	FeedTimeCut         Name = "feed-time-cut"         // a feed goes on behind all changes of a time of which it has given a part
@@ -407,7 +410,7 @@ func Names() []Name {
 		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut, LiveIgnoresPreImage, LiveWindowUnbounded,
 		ConsumerSkipsTakeover,
 		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
-		HorizonAhead, HorizonByWall, RecordsByWall,
+		HorizonAhead, HorizonByWall, RecordsByWall, JournalAhead, CeilingAhead, ClosedIsFuture,
 		VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain,
 		HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
 		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,

@@ -109,7 +109,7 @@ func (f *findExecution) readForCommit(ctx context.Context) (*api.FindPage, error
 	if f.from.time == 0 {
 		f.from.time = max(now, hlc.Timestamp(f.want.NotBefore))
 	}
-	if f.from.time > now.Add(maxAhead) || f.ids == nil && len(f.access.Indexes) == 0 {
+	if f.from.time > now.Add(router.MaxAhead) || f.ids == nil && len(f.access.Indexes) == 0 {
 		return nil, errTooLarge // a scan depends on its whole range
 	}
 	page, err := f.execute(ctx)

@@ -15,15 +15,11 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// maxAhead is how far a read timestamp may be ahead of this node's clock. The read advances the group's clock
-// to that timestamp, so the limit is a plausible clock skew.
-const maxAhead = 5 * time.Second
-
 // CheckTime rejects a timestamp in the future. It may come from a node whose clock is far ahead, so CheckTime
 // reads the groups' clocks before it rejects.
 func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
 	now := r.Opts.Clock.Now()
-	if hlc.Timestamp(at) <= now.Add(maxAhead) {
+	if hlc.Timestamp(at) <= now.Add(router.MaxAhead) {
 		return nil
 	}
 	groups := router.GroupIDs(v)
@@ -31,8 +27,10 @@ func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, 
 	if e != nil {
 		return e
 	}
-	r.Opts.Clock.Observe(most)
-	if now = r.Opts.Clock.Now(); hlc.Timestamp(at) <= now.Add(maxAhead) {
+	// A feed whose scope has no collection closes only the journal.
+	r.Opts.Clock.Observe(max(most, hlc.Timestamp(v.Journal.Closed).Add(-router.MaxAhead)))
+	now = r.Opts.Clock.Now()
+	if hlc.Timestamp(at) <= now.Add(router.MaxAhead) {
 		return nil
 	}
 	future := api.Refuse(api.CodeFutureTime, "%s: the time %s is in the future; the current time is %s (read at an earlier time)",

@@ -175,6 +175,9 @@ func (s *Scheduler) tell(p *Proposal, r fsm.Result, err error) {
 // Term is the term that is served; 0: none.
 func (s *Scheduler) Term() uint64 { return s.memory.Term() }
 
+// Floor is the largest timestamp that this leader or an earlier one may have assigned or closed.
+func (s *Scheduler) Floor() hlc.Timestamp { return s.memory.Floor() }
+
 // Open begins a term with the machine's clock and ceiling.
 func (s *Scheduler) Open(term uint64, clock, ceiling hlc.Timestamp) {
 	s.memory.Open(term, clock, ceiling)

@@ -101,6 +101,7 @@ var (
 	updates         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestUpdatesAgainstNaive$", seconds: 10}
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
 	retryRecords    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestRetryRecordsAreKeptByElapsedTime$", seconds: 10}
+	deliveredTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestDeliveredTimestampSurvivesRestart$", seconds: 10}
 	replacedWrites  = catcher{ring: "unit", pkg: "router/engine", run: "^TestWritesAcrossReplacement$", seconds: 10}
 	arranged        = catcher{ring: "unit", pkg: "placement", run: "^TestArrangeRefused$", seconds: 10}
 	healed          = catcher{ring: "unit", pkg: "placement", run: "^TestRecoveredClusterHeals$", seconds: 30}
@@ -291,6 +292,7 @@ var table = []row{
 	{mutant.ExpiredRuns, "a request ID below the horizon runs", ruleShard, `the model says refused with code 601`, 5000},
 	{mutant.HorizonAhead, "request IDs are forgotten up to a time that no clock has reached", ruleShard, `ahead of the clock`, 5000},
 	{mutant.NameUnbound, "a commit does not check that its names have kept their collections", replacedWrites, `after read \d+: .*"price":1`, 1},
+	{mutant.ClosedIsFuture, "a closed timestamp without a later write counts as future", deliveredTime, `is in the future`, 1},
 	{mutant.RecordsByWall, "the records of retryable writes and jobs expire by timestamps", retryRecords, `was applied 2 times`, 1},
 	{mutant.HorizonByWall, "timestamps tell what is old enough to be forgotten", jumps, `is gone, which was replaced`, 3},
 	{mutant.ClockBelieved, "a node believes its own wall clock", jumps, `the timestamp is off by`, 3},

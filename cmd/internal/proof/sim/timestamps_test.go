@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/impossibledb/idb/client"
+)
+
+// inCluster runs a test in virtual time, with a formed cluster and a client.
+func inCluster(t *testing.T, nodes int, test func(*testing.T, context.Context, *Cluster, *client.DB)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		c := NewCluster(ClusterOptions{Nodes: nodes, Shards: 1, Log: testLog()})
+		defer c.Close()
+		succeed(t, c.Form(ctx))
+		db, err := c.Dial(ctx, clientMachine)
+		succeed(t, err)
+		defer db.Close()
+		test(t, ctx, c, db)
+	})
+}
+
+func succeed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A timestamp that a live query has delivered stays readable, also if no write has followed it, the wall clock
+// has gone back, and the node has lost its memory.
+func TestDeliveredTimestampSurvivesRestart(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, ctx context.Context, c *Cluster, db *client.DB) {
+		orders, n := db.Collection("orders"), c.Nodes[0]
+		_, err := orders.Put(ctx, "a", client.D{})
+		succeed(t, err)
+		n.Jump(8 * time.Hour)
+		time.Sleep(5 * time.Second) // the node adopts the new time
+		set := db.Live()
+		defer set.Close()
+		set.Find("orders", client.D{})
+		_, err = set.Next(ctx)
+		succeed(t, err)
+		delivered := set.Time()
+		if time.Until(delivered.Time()) < time.Hour {
+			t.Fatalf("the timestamp %s has not followed the clock", delivered)
+		}
+
+		n.PowerOff(0)
+		n.SetClock()
+		n.Start()
+		succeed(t, c.AwaitReady(ctx))
+		docs, err := client.Collect(orders.Find(ctx, client.D{}, client.AtTimestamp(delivered)))
+		if err != nil || len(docs) != 1 {
+			t.Fatalf("a query at the delivered timestamp has %d documents: %v", len(docs), err)
+		}
+		set.Find("orders", client.D{"n": 1})
+		_, err = set.Next(ctx)
+		if err != nil || set.Time() < delivered {
+			t.Fatalf("the set resumes at %s, after %s: %v", set.Time(), delivered, err)
+		}
+	})
+}
