@@ -28,6 +28,7 @@ func (c *Collection) Get(ctx context.Context, id string, opts ...ReadOption) (*D
 	x.req = api.GetRequest{Collection: c.name, IDs: x.ids[:], AtVersion: r.atVersion, AtTime: r.atTime, NoBody: r.noBody}
 
 	ctx, cancel := c.db.bound(ctx)
+	x.clock.Await(ctx, r.atTime)
 	err := c.db.c.Do(ctx, api.KindGet, route.Read, x)
 	cancel()
 	addCost(r.cost, &x.reply.Cost)
@@ -174,6 +175,7 @@ func (m *manyGets) ask(ctx context.Context, part []int, mixed bool) error {
 	x := &getMany{c: c, docs: m.docs, left: part, ids: m.ids, mixed: mixed}
 	x.req = api.GetRequest{Collection: c.name, AtVersion: r.atVersion, AtTime: r.atTime, NoBody: r.noBody}
 	asked := len(part)
+	c.db.c.Clock().Await(ctx, r.atTime)
 	err := c.db.c.Do(ctx, api.KindGet, route.Read, x)
 	for err == nil && len(x.left) > 0 { // those that had no room in the answer
 		err = c.db.c.Do(ctx, api.KindGet, route.Read, x)

@@ -273,6 +273,7 @@ func (it *Iterator) fetch(ctx context.Context, at position) answer {
 	}
 	ctx, cancel := it.c.db.bound(ctx)
 	defer cancel()
+	it.c.db.c.Clock().Await(ctx, it.r.atTime)
 	if err := it.c.db.c.Do(ctx, api.KindScan, route.Read, &x); err != nil {
 		return answer{err: ofFailure(err, "scan", it.c.name, "")}
 	}

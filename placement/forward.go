@@ -39,7 +39,7 @@ func (s *Service) Propose(ctx context.Context, c Command) (*Result, error) {
 	for turn := 0; ; turn++ {
 		node, local := s.target(turn)
 		if node != "" || local {
-			r, sent, err := s.try(ctx, node, local, data)
+			r, sent, err := s.try(ctx, node, local, &c, data)
 			if err == nil {
 				if c.EndMove != nil && c.EndMove.Commit {
 					// Clients of the partition wait. This node's own replica may hear of it late.
@@ -116,12 +116,14 @@ func (s *Service) attemptTimeout() time.Duration {
 
 // try makes one attempt. sent says that the command may have been proposed
 // although err is not nil.
-func (s *Service) try(ctx context.Context, node NodeID, local bool, data []byte) (r *Result, sent bool, err error) {
+func (s *Service) try(
+	ctx context.Context, node NodeID, local bool, c *Command, data []byte,
+) (r *Result, sent bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.attemptTimeout())
 	defer cancel()
 	if local {
 		log, _ := s.member()
-		r, err := proposeTo(ctx, log, data)
+		r, err := s.proposeInTurn(ctx, log, c, data)
 		var refusal *api.Error
 		return r, !errors.As(err, &refusal), err
 	}
@@ -365,14 +367,15 @@ func (s *Service) ask(ctx context.Context, node NodeID, q question) (*View, erro
 
 // HandlePlacement serves KindPlacement: a command from another node.
 func (s *Service) HandlePlacement(ctx context.Context, from NodeID, body []byte) ([]byte, error) {
-	if _, err := DecodeCommand(body); err != nil {
+	c, err := DecodeCommand(body)
+	if err != nil {
 		return nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("placement command from %s: %v", from, err)}
 	}
 	log, err := s.leading()
 	if err != nil {
 		return nil, err
 	}
-	r, err := proposeTo(ctx, log, body)
+	r, err := s.proposeInTurn(ctx, log, &c, body)
 	var refusal *api.Error
 	if errors.As(err, &refusal) {
 		return nil, refusal

@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/vfs"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 // Log is the replicated log of the placement group on a member. The Machine
@@ -54,6 +55,8 @@ type Options struct {
 	// Observe is told the time of the catalog's last change before this node sees it. So a clock that
 	// is moved there gives documents of a new collection later times than its creation has. Nil: nobody.
 	Observe func(time uint64)
+	// Now reads that clock, so that the leader can keep changes from being dated in the future. Nil: it does not.
+	Now func() hlc.Timestamp
 
 	// RoundTrip extends AttemptTimeout between distant nodes.
 	RoundTrip RoundTrip
@@ -105,6 +108,7 @@ type Service struct {
 	closed  bool // guarded by mu
 
 	refresh refreshGate
+	turns   journalTurns
 	encoded encodedState
 	caching chan struct{} // of capacity 1; full while the cache file is written
 

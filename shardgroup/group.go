@@ -241,6 +241,7 @@ func (g *Group) Machine() *fsm.Machine { return g.machine }
 // anything is served in it.
 func (g *Group) becomeLeader(term uint64) {
 	g.promise.reset()
+	g.promise.awaitCeiling(g.host.ctx) // or its writes would be dated in the future
 	g.writer.open(term, g.machine.Clock(), g.machine.Ceiling())
 	g.maintenance.begin(term)
 }

@@ -427,20 +427,20 @@ func (h *Host) fatal(err error) {
 // a stop that clients do not notice. It does what it can until ctx ends.
 func (h *Host) HandOver(ctx context.Context) {
 	var wg sync.WaitGroup
-	hand := func(r *replica, to placement.NodeID) {
+	hand := func(r *replica, transfer func(context.Context, placement.NodeID) error, to placement.NodeID) {
 		wg.Go(func() {
-			if err := r.TransferLeadership(ctx, to); err != nil {
+			if err := transfer(ctx, to); err != nil {
 				r.log.Info("leadership was not handed over", "error", err)
 			}
 		})
 	}
 	for _, g := range h.Groups() {
 		if to := g.bestFollower(); g.IsLeader() && to != "" {
-			hand(&g.replica, to)
+			hand(&g.replica, g.TransferLeadership, to)
 		}
 	}
 	if p := h.Placement(); p != nil && p.IsLeader() && len(p.servers()) > 1 {
-		hand(&p.replica, "")
+		hand(&p.replica, p.TransferLeadership, "")
 	}
 	wg.Wait()
 }

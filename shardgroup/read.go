@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/fsm"
@@ -264,19 +265,20 @@ func (g *Group) resolveIntent(ctx context.Context, r Resolver, h *fsm.Holder, at
 // holds says whether what a transaction has prepared is still unresolved here.
 func (g *Group) holds(h *fsm.Holder) bool { return g.machine.Prepared(h.Partition, h.ID) }
 
-// ceilingLead is how far above the present a ceiling is set, so that one entry
-// serves the reads of some time. A new leader's timestamps begin above the
-// ceiling. Many leaders one soon after the other would drive the clocks ahead of
-// the wall by so much each: where they are ahead already it is less, down to
-// leastLead.
+// A ceiling is set above the present, so that one entry serves the reads of some
+// time. A new leader's timestamps begin above the ceiling, so it waits until that
+// time has come. The lead is no longer than an election takes, so that a failover
+// rarely waits.
 const (
-	ceilingLead = 2 * time.Second
-	leastLead   = 100 * time.Millisecond
+	ceilingLead  = 500 * time.Millisecond // at most, round trips excluded
+	leastLead    = 100 * time.Millisecond // where the clock is ahead already
+	handoverLead = 20 * time.Millisecond  // while the leader hands over
 )
 
 // promises raises the ceiling for readers.
 type promises struct {
-	g *Group
+	g         *Group
+	handovers atomic.Int32 // in progress
 
 	mu      sync.Mutex
 	raising *raise // guarded by mu; nil: none on its way
@@ -321,7 +323,49 @@ func (p *promises) used(ts hlc.Timestamp) {
 }
 
 func (p *promises) lead() time.Duration {
-	return max(ceilingLead-p.g.host.cfg.Clock.Ahead(), leastLead)
+	if p.handovers.Load() > 0 {
+		return handoverLead
+	}
+	return max(p.fullLead()-p.g.host.cfg.Clock.Ahead(), leastLead)
+}
+
+// fullLead allows for the round trips of an election: the pre-vote, the vote and the first entry.
+func (p *promises) fullLead() time.Duration {
+	cfg := &p.g.host.cfg
+	return max(cfg.RoundTrip.Extend(min(cfg.Timing.Heartbeat, ceilingLead), 3), leastLead)
+}
+
+// awaitCeiling returns when the clock has reached the ceiling, including a raise in flight. It does not wait
+// for a ceiling that is far ahead, which comes from a wrong clock.
+func (p *promises) awaitCeiling(ctx context.Context) {
+	ceiling := p.g.machine.Ceiling()
+	p.mu.Lock()
+	if p.raising != nil {
+		ceiling = max(ceiling, p.raising.to)
+	}
+	p.mu.Unlock()
+	wait := ceiling.Time().Sub(p.g.host.cfg.Clock.Now().Time())
+	if wait <= 0 || wait > 2*p.fullLead() || mutant.On(mutant.CeilingAhead) {
+		return
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	case <-p.g.stop:
+	}
+}
+
+// TransferLeadership is that of the replica. The leader first serves until the ceiling has passed, so that its
+// successor need not keep the clients waiting.
+func (g *Group) TransferLeadership(ctx context.Context, to placement.NodeID) error {
+	g.promise.handovers.Add(1)
+	defer g.promise.handovers.Add(-1)
+	if g.IsLeader() {
+		g.promise.awaitCeiling(ctx)
+	}
+	return g.replica.TransferLeadership(ctx, to)
 }
 
 // start proposes a higher ceiling unless one is on its way.

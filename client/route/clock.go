@@ -1,6 +1,7 @@
 package route
 
 import (
+	"context"
 	"math"
 	"sync/atomic"
 	"time"
@@ -13,8 +14,10 @@ import (
 // way, so the largest one was delayed least.
 type Clock struct {
 	start time.Time
-	// ahead is the servers' Unix milliseconds minus the milliseconds since start.
+	// ahead is the servers' Unix time minus the time since start. It is in microseconds: a rounded estimate could
+	// be ahead of the servers, whose clocks would follow its reads.
 	ahead atomic.Int64
+	last  atomic.Uint64 // the largest reading
 }
 
 func newClock() *Clock {
@@ -29,13 +32,39 @@ func (k *Clock) Now() hlc.Timestamp {
 	if ahead == math.MinInt64 {
 		return 0
 	}
-	return hlc.FromMillis(ahead + time.Since(k.start).Milliseconds())
+	estimate := hlc.FromMillis(time.UnixMicro(ahead).Add(time.Since(k.start)).UnixMilli())
+	return max(estimate, hlc.Timestamp(k.last.Load()))
+}
+
+// Await returns when a time of day in the near future has passed, or when ctx ends. A read at that time would
+// advance the servers' clocks, and date the following writes in the future. It ignores any other timestamp.
+func (k *Clock) Await(ctx context.Context, ts uint64) {
+	at := hlc.Timestamp(ts)
+	if !at.IsTimeOfDay() {
+		return
+	}
+	wait := (at + 1).Time().Sub(k.Now().Time())
+	if wait <= 0 || wait > hlc.Tolerance { // the servers reject a later one
+		return
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+// offset is the value of ahead for a reading that has just arrived.
+func (k *Clock) offset(ts hlc.Timestamp) int64 {
+	return ts.Time().Add(-time.Since(k.start)).UnixMicro()
 }
 
 // Correct takes the word of a server that the estimate is ahead of all clocks
 // that count: it came from a node whose wall clock is wrong.
 func (k *Clock) Correct(ts hlc.Timestamp) {
-	k.ahead.Store(ts.Millis() - time.Since(k.start).Milliseconds())
+	k.ahead.Store(k.offset(ts))
+	k.last.Store(uint64(ts))
 }
 
 // Observe takes a reading that has just arrived; zero is none.
@@ -43,11 +72,11 @@ func (k *Clock) Observe(ts uint64) {
 	if ts == 0 {
 		return
 	}
-	ahead := hlc.Timestamp(ts).Millis() - time.Since(k.start).Milliseconds()
-	for {
-		old := k.ahead.Load()
-		if ahead <= old || k.ahead.CompareAndSwap(old, ahead) {
-			return
-		}
+	for old := k.last.Load(); ts > old && !k.last.CompareAndSwap(old, ts); {
+		old = k.last.Load()
+	}
+	ahead := k.offset(hlc.Timestamp(ts))
+	for old := k.ahead.Load(); ahead > old && !k.ahead.CompareAndSwap(old, ahead); {
+		old = k.ahead.Load()
 	}
 }

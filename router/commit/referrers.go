@@ -70,7 +70,7 @@ func (r *references) search(ctx context.Context, from placement.Referrer, target
 
 // find runs one query up to its limit.
 func (r *references) find(ctx context.Context, coll *placement.Collection, req api.FindRequest) (ids []string, page *api.FindPage, _ error) {
-	req.NotBefore = uint64(hlc.EndOf(r.t.r.Opts.Clock.Now().Time()))
+	req.NotBefore = uint64(r.t.r.Opts.Clock.Now().Soon())
 	for page == nil || len(page.Cursor) > 0 && uint64(len(ids)) < req.Limit {
 		if page != nil {
 			req.Cursor, req.After = page.Cursor, ""

@@ -15,9 +15,28 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// CheckTime rejects a timestamp in the future. It may come from a node whose clock is far ahead, so CheckTime
-// reads the groups' clocks before it rejects.
+// CheckTime rejects a timestamp in the future, and waits for a time of day in the near future.
 func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
+	if e := r.rejectFuture(ctx, v, at, s); e != nil {
+		return e
+	}
+	return r.awaitTimeOfDay(ctx, hlc.Timestamp(at), s)
+}
+
+// awaitTimeOfDay keeps a client's wall clock from advancing the clocks of the groups, which would date the
+// following writes in the future.
+func (r *Executor) awaitTimeOfDay(ctx context.Context, at hlc.Timestamp, s router.Subject) *api.Error {
+	wait := (at + 1).Time().Sub(r.Opts.Clock.Now().Time())
+	if at.IsTimeOfDay() && wait > 0 && !router.Pause(ctx, wait) {
+		return api.Refuse(api.CodeTimeout, "%s: the request ended before its time %s had come (retry)",
+			s, at.Time().Format(time.RFC3339Nano))
+	}
+	return nil
+}
+
+// rejectFuture rejects a timestamp beyond MaxAhead. It may come from a node whose clock is far ahead, so
+// rejectFuture reads the groups' clocks before it rejects.
+func (r *Executor) rejectFuture(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
 	now := r.Opts.Clock.Now()
 	if hlc.Timestamp(at) <= now.Add(router.MaxAhead) {
 		return nil
@@ -39,9 +58,10 @@ func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, 
 	return future
 }
 
-// checkReadTime checks a timestamp that a client has chosen to read some documents (nil: any).
+// checkReadTime checks a timestamp that a client has chosen to read some documents (nil: any). It does not wait:
+// the transactions of Go clients up to release 0.3.0 read at a time of day, by an estimate that may stay ahead.
 func (r *Executor) checkReadTime(ctx context.Context, v *placement.View, c *placement.Collection, at uint64, ids []string) *api.Error {
-	if e := r.CheckTime(ctx, v, at, router.Subject{Collection: c.Name}); e != nil || c.Policy(api.PolicyKeyVault) == nil {
+	if e := r.rejectFuture(ctx, v, at, router.Subject{Collection: c.Name}); e != nil || c.Policy(api.PolicyKeyVault) == nil {
 		return e
 	}
 	return r.CheckVaultRead(ctx, c, at, ids)
@@ -94,6 +114,9 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 		e = r.checkReadTime(ctx, v, c, req.AtTime, req.IDs)
 	} else if req.AtVersion != 0 {
 		e = router.RejectVault(v, req.Collection, "reading versions")
+	}
+	if e == nil && req.AtTime != 0 && req.Epoch == 0 { // only nodes and Go clients name an epoch; see checkReadTime
+		e = r.awaitTimeOfDay(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
 	}
 	if e != nil {
 		return nil, e

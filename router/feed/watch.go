@@ -32,9 +32,9 @@ const (
 	// coalesceDelay is the pause between a signal and the next read, because changes arrive in bursts.
 	coalesceDelay = 5 * time.Millisecond
 	// journalLead is how far in the future the journal is closed, so that one log entry serves many reads. A
-	// catalog change in that interval gets a future timestamp and advances the clocks. The lead therefore
-	// shrinks, down to zero, when the clock is already ahead.
-	journalLead = time.Second
+	// catalog change waits for the end of that interval. The lead therefore shrinks, down to zero, right after
+	// a change, which others tend to follow, and when the clock is already ahead.
+	journalLead = 250 * time.Millisecond
 
 	// maxIdle is how old the position of a waiting feed may get. A feed without changes advances too, or
 	// the history would expire at its position.
@@ -419,7 +419,8 @@ func (r *Reader) closeJournal(ctx context.Context, to hlc.Timestamp) (*placement
 	}
 	ctx, cancel := r.WithDeadline(ctx)
 	defer cancel()
-	lead := max(journalLead-r.Opts.Clock.Ahead(), 0)
+	quiet := to.Time().Sub(hlc.Timestamp(v.Journal.Latest()).Time())
+	lead := max(min(journalLead, quiet)-r.Opts.Clock.Ahead(), 0)
 	err := router.Propose(ctx, r.Opts.Placement, placement.Command{CloseJournal: &placement.CloseJournal{To: uint64(to.Add(lead))}})
 	if v = r.Opts.Placement.View(); err == nil && v.Journal.Closed < uint64(to) {
 		v, err = r.Opts.Placement.Refresh(ctx)

@@ -112,7 +112,10 @@ func newCluster(t testing.TB, clusterID string, nodes, shards, apart int, partit
 	}
 	for _, id := range c.Ids {
 		n := &FakeHost{c: c, id: id}
-		n.Places = placement.NewService(placement.Options{Self: id, Peers: n, AttemptTimeout: 200 * time.Millisecond})
+		n.Places = placement.NewService(placement.Options{
+			Self: id, Peers: n, AttemptTimeout: 200 * time.Millisecond,
+			Observe: func(time uint64) { c.Clock.Observe(hlc.Timestamp(time)) }, Now: c.Clock.Now,
+		})
 		n.Places.StartMember(FakeLog{c, id}, c.Places)
 		t.Cleanup(n.Places.Close)
 		n.Router = NewFakeNode(router.Options{

@@ -44,6 +44,7 @@ type Backend interface {
 
 // Clock estimates the cluster's time.
 type Clock interface {
+	// Now is at or after every timestamp that the clock has observed.
 	Now() hlc.Timestamp
 	// Observe advances the estimate to a timestamp that a node has reported.
 	Observe(ts uint64)

@@ -124,8 +124,7 @@ func (tx *Tx) getLocked(ctx context.Context, c *collection, ids []string) ([]*ap
 // readAtLocked returns the read timestamp, which the first call chooses.
 func (tx *Tx) readAtLocked() hlc.Timestamp {
 	if tx.readAt == 0 {
-		// The end of the millisecond is after every timestamp that the clock has observed.
-		tx.readAt, tx.byClock = hlc.EndOf(tx.backend.Clock().Now().Time()), true
+		tx.readAt, tx.byClock = tx.backend.Clock().Now().Soon(), true
 	}
 	return tx.readAt
 }
@@ -158,7 +157,7 @@ func (tx *Tx) moveTimestampLocked(err error) bool {
 		tx.readAt = at
 	case status.Code == api.CodeFutureTime && at != 0 && at < tx.readAt:
 		tx.backend.Clock().Correct(at)
-		tx.readAt = hlc.EndOf(at.Time())
+		tx.readAt = at.Soon()
 	default:
 		return false
 	}

@@ -301,7 +301,7 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 	n.places = placement.NewService(placement.Options{
 		Self: n.self, Peers: n.peers, Heard: n.peers.Heard, RoundTrip: n.links.roundTrip, Logger: log.Named("placement"),
 		FS: keys.FS(n.cfg.FS), Path: filepath.Join(n.cfg.DataDir, fileTopology), Cluster: n.clusterID(),
-		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) },
+		Observe: func(time uint64) { n.clock.Observe(hlc.Timestamp(time)) }, Now: n.clock.Now,
 	})
 	n.cfg.TLS.places = n.places
 	n.logins = auth.NewLogins(n.places.View)

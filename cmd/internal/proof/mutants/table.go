@@ -102,6 +102,7 @@ var (
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
 	retryRecords    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestRetryRecordsAreKeptByElapsedTime$", seconds: 10}
 	deliveredTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestDeliveredTimestampSurvivesRestart$", seconds: 10}
+	newLeaderTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestNewLeaderWritesAtTimeOfDay$", seconds: 10}
 	replacedWrites  = catcher{ring: "unit", pkg: "router/engine", run: "^TestWritesAcrossReplacement$", seconds: 10}
 	arranged        = catcher{ring: "unit", pkg: "placement", run: "^TestArrangeRefused$", seconds: 10}
 	healed          = catcher{ring: "unit", pkg: "placement", run: "^TestRecoveredClusterHeals$", seconds: 30}
@@ -142,6 +143,7 @@ var (
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
 	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
+	timeOfDay       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTimestampsFollowTimeOfDay$", seconds: 10}
 	laggingRename   = catcher{ring: "unit", pkg: "router/engine", run: "^TestRenameReachesLaggingNode$", seconds: 10}
 	auditedFirst    = catcher{ring: "unit", pkg: "router/mutate", run: "^TestFirstWriteAwaitsAudit$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
@@ -293,6 +295,7 @@ var table = []row{
 	{mutant.HorizonAhead, "request IDs are forgotten up to a time that no clock has reached", ruleShard, `ahead of the clock`, 5000},
 	{mutant.NameUnbound, "a commit does not check that its names have kept their collections", replacedWrites, `after read \d+: .*"price":1`, 1},
 	{mutant.ClosedIsFuture, "a closed timestamp without a later write counts as future", deliveredTime, `is in the future`, 1},
+	{mutant.CeilingAhead, "a new leader writes at its predecessor's ceiling, in the future", newLeaderTime, `in the future`, 1},
 	{mutant.RecordsByWall, "the records of retryable writes and jobs expire by timestamps", retryRecords, `was applied 2 times`, 1},
 	{mutant.HorizonByWall, "timestamps tell what is old enough to be forgotten", jumps, `is gone, which was replaced`, 3},
 	{mutant.ClockBelieved, "a node believes its own wall clock", jumps, `the timestamp is off by`, 3},
@@ -343,6 +346,7 @@ var table = []row{
 	{mutant.IndexBuildShort, "a build ends before the last documents have entries", indexes, `index .* of collection`, 3},
 	{mutant.IndexTimeless, "a read at a time reads the index as it is now", indexes, `index .* of collection`, 3},
 	{mutant.UniqueUnheard, "groups take writes that do not know a unique index", uniqueUnheard, `a write of before`, 3},
+	{mutant.JournalAhead, "a catalog change beside a feed takes a timestamp in the future", timeOfDay, `beside a feed, a write's timestamp`, 1},
 	{mutant.RenameUnfenced, "groups serve reads that were routed by a collection's old name", laggingRename, `by an old name gives`, 3},
 	{mutant.DescriptorUnfenced, "groups take writes that have not seen a change of the descriptor", laggingNode, `before any group has it`, 3},
 	{mutant.DescriptorUnconfirmed, "a change of the descriptor is acknowledged before the groups have it", laggingNode, `before any group has it`, 3},

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,6 +64,35 @@ func TestDeliveredTimestampSurvivesRestart(t *testing.T) {
 		_, err = set.Next(ctx)
 		if err != nil || set.Time() < delivered {
 			t.Fatalf("the set resumes at %s, after %s: %v", set.Time(), delivered, err)
+		}
+	})
+}
+
+// A new leader writes above the timestamps that its predecessor may have closed, and yet not in the future.
+func TestNewLeaderWritesAtTimeOfDay(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, ctx context.Context, c *Cluster, db *client.DB) {
+		orders := db.Collection("orders")
+		_, err := orders.Put(ctx, "a", client.D{})
+		succeed(t, err)
+		for _, x := range []struct {
+			what string
+			end  func(*Node)
+		}{{"a shutdown", (*Node).Stop}, {"a kill", (*Node).Kill}} {
+			time.Sleep(5 * time.Second)
+			leader := c.Nodes[slices.IndexFunc(c.Nodes, func(n *Node) bool { return n.Leads(1) })]
+			_, err := orders.Get(ctx, "a", client.AtTime(time.Now()))
+			succeed(t, err)
+			begun := time.Now()
+			x.end(leader)
+			written, err := orders.Put(ctx, "a", client.D{})
+			succeed(t, err)
+			t.Logf("%s and a write took %v", x.what, time.Since(begun))
+			// The nodes' time of day is rounded to milliseconds.
+			if ahead := time.Until(written.Timestamp.Time()); ahead > 2*time.Millisecond {
+				t.Errorf("after %s, a write's timestamp is %v in the future", x.what, ahead)
+			}
+			leader.Start()
+			succeed(t, c.AwaitReady(ctx))
 		}
 	})
 }

@@ -1,0 +1,67 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	. "github.com/impossibledb/idb/router/routertest"
+	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/txn/session"
+)
+
+// A read as of a time of day has every write that was acknowledged by then, whatever came before the write.
+func TestTimestampsFollowTimeOfDay(t *testing.T) { InVirtualTime(t, testTimestampsFollowTimeOfDay) }
+
+func testTimestampsFollowTimeOfDay(t *testing.T) {
+	c := newBindingCluster(t)
+	ctx := t.Context()
+	c.fill("d", map[string]int{"orders": 1, "a": 1, "b": 1})
+	beforeFeed := func(change api.AlterRequest) func() error {
+		return func() error {
+			if _, e := c.gateway.Watch(ctx, &api.WatchRequest{Collection: "orders"}); e != nil {
+				return e
+			}
+			c.alter(change)
+			return nil
+		}
+	}
+	for i, x := range []struct {
+		what string
+		do   func() error
+	}{
+		{"a creation beside a feed", beforeFeed(api.AlterRequest{Name: "c", Action: api.AlterCreate})},
+		{"a rename beside a feed", beforeFeed(renaming("a", "b", api.RenameReplace))},
+		{"a drop beside a feed", beforeFeed(api.AlterRequest{Name: "b", Action: api.AlterDrop})},
+		{"an undrop beside a feed", beforeFeed(api.AlterRequest{Name: "b", Action: api.AlterUndrop})},
+		{"a drop by a client whose clock is ahead", func() error {
+			id := api.RequestID{Time: uint64(hlc.FromTime(time.Now().Add(time.Second))), Random: [16]byte{1}}
+			c.alter(api.AlterRequest{Name: "b", Action: api.AlterDrop, RequestID: id})
+			return nil
+		}},
+		{"a query as of the near future", func() error {
+			soon := hlc.EndOf(time.Now().Add(time.Second))
+			_, err := c.gateway.FindPage(ctx, &api.FindRequest{Collection: "orders", AtTime: uint64(soon)})
+			return err
+		}},
+		{"several transactions in one millisecond", func() (err error) {
+			for n := 0; n < 20 && err == nil; n++ {
+				err = c.admin.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
+					_, err := tx.Get(ctx, "orders", "d")
+					return err
+				})
+			}
+			return err
+		}},
+	} {
+		time.Sleep(time.Minute)
+		if err := x.do(); err != nil {
+			t.Fatalf("%s: %v", x.what, err)
+		}
+		written := hlc.Timestamp(c.Put("n1", "orders", fmt.Sprint(i), M{}).Time)
+		if written > hlc.EndOf(time.Now()) {
+			t.Errorf("after %s, a write's timestamp is %v in the future", x.what, time.Until(written.Time()))
+		}
+	}
+}
