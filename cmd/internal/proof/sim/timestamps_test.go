@@ -84,6 +84,9 @@ func TestNewLeaderWritesAtTimeOfDay(t *testing.T) {
 			succeed(t, err)
 			begun := time.Now()
 			x.end(leader)
+			for leader.Up() {
+				time.Sleep(time.Millisecond) // a graceful shutdown goes on in the background
+			}
 			written, err := orders.Put(ctx, "a", client.D{})
 			succeed(t, err)
 			t.Logf("%s and a write took %v", x.what, time.Since(begun))
