@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 	"github.com/impossibledb/idb/cmd/internal/proof/report"
@@ -96,7 +98,7 @@ Examples:
 func workloadHelp(names []string) string {
 	var b strings.Builder
 	for _, name := range names {
-		fmt.Fprintf(&b, "  %-12s %s\n", name, workload.About(name))
+		fmt.Fprintf(&b, "  %-13s %s\n", name, workload.About(name))
 	}
 	return b.String()
 }
@@ -229,6 +231,7 @@ func (a *app) verify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	f.SharedClock = allLoopback(status.Topology.Nodes)
 	out, err := a.runVerify(c.Context, f.Options)
 	if err != nil {
 		return err
@@ -238,6 +241,14 @@ func (a *app) verify(c *cli.Context) error {
 		{Name: "Program", Value: "idb " + node.Version},
 	}, out.Facts...)
 	return a.tellVerdict(f, out)
+}
+
+// allLoopback reports whether all nodes run on this machine.
+func allLoopback(nodes []api.NodeInfo) bool {
+	return !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool {
+		addr, err := netip.ParseAddrPort(n.ClientAddr)
+		return err != nil || !addr.Addr().IsLoopback()
+	})
 }
 
 // connectLinked connects to another cluster, as the same user.

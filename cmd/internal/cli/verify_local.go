@@ -134,6 +134,7 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		Binary: self, Dir: dir, Nodes: f.nodes, Shards: localShards, Replicas: 3, Site: site,
 		Clocks: slices.Contains(f.faults, chaos.ClockKind), NodeArgs: []string{"--log-level", "info"}, Mongo: f.protocol == "mongo" || f.maintenance,
 	}
+	f.SharedClock = !o.Clocks
 	if f.maintenance {
 		o.NodeArgs = append(o.NodeArgs, "--read-cache", "1MiB") // small, so that entries are evicted
 	}

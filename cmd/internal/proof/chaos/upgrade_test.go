@@ -134,6 +134,9 @@ func TestReleasedClient(t *testing.T) {
 // releasedWorkloads are those that the older build can serve.
 func releasedWorkloads() []string {
 	return slices.DeleteFunc(workload.Names(), func(name string) bool {
+		if name == "replace" || name == "moment" {
+			return true
+		}
 		return name == "plugin" || name == "live" || name == "branch" || name == "erase" || name == "consumer" || name == "session" || name == "stream" || name == "tail" || name == "view" || name == "rename" || name == "migrate" || name == "vector" || name == "text" || name == "geo" || name == "reference" || name == "schema" || *firstRelease && (name == "query" || name == "where" || name == "audit")
 	})
 }

@@ -255,7 +255,9 @@ func RandomPlan(seed uint64, workloads []string, moves bool) *Plan {
 		n.majority()
 	}
 	// Drawn last, so that the rest of a seed's plan does not depend on them.
-	if mongo := workload.MongoNames(); slices.Equal(workloads, workload.DefaultNames()) && rng.IntN(6) == 0 {
+	// A longer list would change the plans of known seeds. The workload mongo-replace runs if it is named.
+	mongo := slices.DeleteFunc(workload.MongoNames(), func(name string) bool { return name == "mongo-replace" })
+	if slices.Equal(workloads, workload.DefaultNames()) && rng.IntN(6) == 0 {
 		p.Load = append(p.Load, mongo[rng.IntN(len(mongo))])
 	}
 	if rng.IntN(3) == 0 && !p.has("recover without") {

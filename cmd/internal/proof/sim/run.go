@@ -97,9 +97,9 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 		defer func() { _ = driver.Disconnect(context.WithoutCancel(ctx)) }()
 	}
 	ws, err := workload.New(workload.Options{
-		EraseIDs: true,
-		Mongo:    driver,
-		Start:    time.Now(), Documents: 4, PerDocument: 100, Timeout: 10 * time.Second, Tolerate: p.tolerated(),
+		EraseIDs: true, SharedClock: !p.has("jump clock", "drift clock"),
+		Mongo: driver, Backups: newVault(rand.New(rand.NewPCG(seed, 8))).open(nil),
+		Start: time.Now(), Documents: 4, PerDocument: 100, Timeout: 10 * time.Second, Tolerate: p.tolerated(),
 		// No plan lasts as long. Would it be for ever, no clock could end it early.
 		Retention: 2 * maxPlanTime,
 	}, p.Load...)

@@ -60,6 +60,8 @@ type Options struct {
 	AtRest func(ctx context.Context, db *client.DB) []history.Verdict
 	// Tolerate are codes of refusals that the breaker explains.
 	Tolerate []client.Code
+	// SharedClock says that the nodes and this process read one wall clock, which does not jump.
+	SharedClock bool
 	// Mongo has the clients speak MongoDB's protocol. Nil: idb's own.
 	Mongo *mongo.Client
 	// Links are the clusters of the linked workload, including this one. May be nil.
@@ -237,6 +239,7 @@ func (r *run) clean(ctx context.Context) error {
 func (r *run) round(ctx context.Context, n int) error {
 	ws, err := workload.New(workload.Options{
 		Prefix: fmt.Sprintf("%s-%d", r.prefix, n), Start: r.start, Tolerate: r.o.Tolerate, Mongo: r.o.Mongo, Links: r.o.Links,
+		SharedClock: r.o.SharedClock,
 	}, r.o.Workloads...)
 	if err != nil {
 		return err

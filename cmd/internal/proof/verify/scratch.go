@@ -62,6 +62,11 @@ func Remove(ctx context.Context, db *client.DB, names []string) error {
 				failed = append(failed, err)
 			}
 		}
+		if stem, ok := strings.CutSuffix(name, "-replace-base"); ok { // that workload may leave a view of it
+			if err := db.DropView(ctx, stem+"-replace-live"); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
+				failed = append(failed, err)
+			}
+		}
 		if err := db.DropCollection(ctx, name); err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			failed = append(failed, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
 )
 
@@ -80,6 +81,10 @@ type Options struct {
 	Released bool
 	// EraseIDs lets erasures remove IDs too, which leaves a gap in the cluster's point-in-time restores.
 	EraseIDs bool
+	// SharedClock says that the nodes and the clients read one wall clock, which does not jump.
+	SharedClock bool
+	// Backups is an empty destination for the workload moment. Nil: a temporary directory.
+	Backups backup.Store
 	// Mongo is for the workloads of MongoNames.
 	Mongo *mongo.Client
 	// Links are the clusters of the workload LinkedName.
@@ -152,16 +157,21 @@ var makers = []struct {
 	{"mongo-retry", "commands that fail halfway, and retried inserts without _id", newMongoRetry, true},
 	{"mongo-first", "transactions that begin with a write, or read collections that do not exist", newMongoFirst, true},
 	{"mongo-drop", "reads whose collection is dropped, and resume tokens of another cluster", newMongoDrop, true},
+	{"mongo-replace", "statements and transactions while a name passes between collections and views", newMongoReplacements, true},
 	{"plugin", "a trigger, a hook and a procedure during upgrades (only if it is named)", newPlugins, false},
+	{"replace", "requests while a name passes between collections and views (only if it is named)", newReplacements, false},
+	{"moment", "reads, restores and a revert to random times of day (only if it is named)", newMoments, false},
 }
 
 // Names are those of all workloads that speak idb's own protocol.
 func Names() []string { return names(false) }
 
 // DefaultNames are the Names that run if none is chosen. An erasure also strips the stored results of other
-// clients' requests, and a plugin needs the operate permission.
+// clients' requests, and a plugin needs the operate permission. The workloads replace and moment change the
+// catalog all the time, and moment makes backups.
 func DefaultNames() []string {
-	return slices.DeleteFunc(Names(), func(name string) bool { return name == "erase" || name == "plugin" })
+	onlyNamed := []string{"erase", "plugin", "replace", "moment"}
+	return slices.DeleteFunc(Names(), func(name string) bool { return slices.Contains(onlyNamed, name) })
 }
 
 // MongoNames are those of the workloads that speak MongoDB's protocol, by its makers' driver.
