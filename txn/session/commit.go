@@ -215,7 +215,7 @@ func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 	if codeOf(tx.backend, err) != api.CodeCollectionNotFound {
 		return err
 	}
-	found := true // all names stand for their collections again, as after a second swap
+	missing := false // otherwise the names have their collections again, as after a second swap, or a lookup failed
 	for c := range tx.collections.values() {
 		if c.binding.Number == 0 {
 			continue
@@ -226,10 +226,10 @@ func (tx *Tx) droppedLocked(ctx context.Context, err error) error {
 		if replaced || code == api.CodeCollectionNotFound && (c.binding.Creates || c.existed()) {
 			return tx.conflictLocked(err, "collection "+c.name+" was dropped")
 		}
-		found = found && code == api.CodeOK
+		missing = missing || code == api.CodeCollectionNotFound
 	}
-	if found {
-		return tx.conflictLocked(err, "a collection was renamed")
+	if !missing {
+		return tx.conflictLocked(err, "a collection was renamed or dropped")
 	}
 	return err
 }

@@ -182,3 +182,25 @@ func TestWriteOrderAndPaths(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
+
+// replacedUnseen is a backend whose collection was replaced, and whose catalog cannot be reached.
+type replacedUnseen struct{ lostCommit }
+
+func (replacedUnseen) Commit(context.Context, *api.CommitRequest, bool) (api.CommitReply, error) {
+	return api.CommitReply{}, &api.Error{Code: api.CodeCollectionNotFound}
+}
+
+func (replacedUnseen) Collection(context.Context, string) (api.CollectionInfo, error) {
+	return api.CollectionInfo{}, &api.Error{Code: api.CodeUnavailable}
+}
+
+// A commit whose collection is gone conflicts, also if its name cannot be looked up just then.
+func TestDroppedWhileCatalogIsUnavailable(t *testing.T) {
+	tx := Begin(replacedUnseen{}, Options{})
+	if err := put(tx, "c", "a", nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tx.Commit(t.Context()); api.CodeOf(err) != api.CodeTxnConflict {
+		t.Errorf("the commit gives the code %d", api.CodeOf(err))
+	}
+}
