@@ -130,6 +130,8 @@ type Machine struct {
 	gone     map[countKey]uint64 // largest versions of the documents of which nothing is left
 	decoder  entryDecoder
 	scratch  scratch
+
+	measuring sync.Mutex // held by IndexWork, which needs as much memory as Apply does for a document
 }
 
 // Open opens a group's state where it was left, or empty.

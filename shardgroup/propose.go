@@ -31,11 +31,28 @@ func (g *Group) newProposal(c fsm.Command, now time.Time, done func(fsm.Result, 
 	if err := g.machine.Fits(&c); err != nil {
 		return nil, err
 	}
+	work, err := g.machine.IndexWork(&c)
+	if err != nil {
+		return nil, err
+	}
+	if work.TooLarge != nil {
+		c, done = rejecting(fsm.Rejection{Of: c, Reason: work.TooLarge}, done)
+	}
 	size := c.EncodedLen()
 	if size > MaxCommandBytes {
 		return nil, fmt.Errorf("shardgroup: command of %d bytes cannot be proposed, %d are possible", size, MaxCommandBytes)
 	}
-	return &leader.Proposal{Command: c, Size: size, Since: now, Done: done}, nil
+	return &leader.Proposal{Command: c, Size: size, IndexBytes: work.Bytes, Since: now, Done: done}, nil
+}
+
+// rejecting returns the command of a rejection, and a callback that gives done the rejected command's result.
+func rejecting(r fsm.Rejection, done func(fsm.Result, error)) (fsm.Command, func(fsm.Result, error)) {
+	return r.Command(), func(res fsm.Result, err error) {
+		if err == nil {
+			res, err = r.Result(res)
+		}
+		done(res, err)
+	}
 }
 
 // single is one command that a caller waits for.
@@ -109,6 +126,7 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 	done := make(chan struct{})
 	props := make([]*leader.Proposal, 0, len(cs))
 	now, span := time.Now(), g.spanOf(ctx)
+	mostIndexBytes := 0
 	for i := range cs {
 		end := func(r fsm.Result, err error) {
 			outs[i] = Outcome{r, err}
@@ -122,6 +140,11 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 			continue
 		}
 		p.Span = span
+		if p.IndexBytes > 0 {
+			// The command was measured without those before it, whose index entries it may remove.
+			mostIndexBytes = max(mostIndexBytes, p.IndexBytes)
+			p.IndexBytes = mostIndexBytes
+		}
 		props = append(props, p)
 	}
 	g.writer.add(props, false)

@@ -26,6 +26,10 @@ func (x *Index) Configured() bool {
 	return ok
 }
 
+// Analyzer is a Kind with an entry for each term of a text, whose entries can be thousands of times as large
+// as their document. The leader bounds them before it proposes a write.
+type Analyzer interface{ Analyzes() }
+
 // checkConfigurable rejects the options that no Configurable kind has.
 func (x *Index) checkConfigurable() error {
 	s := &x.spec
@@ -63,6 +67,9 @@ type added struct{ start, payload, end int }
 // of another one, and all lie in All. Of equal keys, the lowest payload is kept. MaxKeys does not apply.
 func (k *Keys) Add(key, payload []byte) {
 	start := len(k.buf)
+	if k.Limit > 0 && start > k.Limit {
+		return
+	}
 	k.buf = append(append(k.buf, key...), payload...)
 	k.added = append(k.added, added{start, start + len(key), len(k.buf)})
 }

@@ -127,12 +127,14 @@ type Keys struct {
 	Traits Traits
 	// Stored is the part of the document that each of its entries stores; empty: none.
 	Stored doc.Raw
-	buf    []byte
-	list   [][]byte
-	part   []byte // memory of Stored
-	whole  []byte // memory of the body with its _id
-	added  []added
-	exact  bool
+	// Limit makes Add drop the keys that come after so many bytes, for a caller that only measures. 0: no limit.
+	Limit int
+	buf   []byte
+	list  [][]byte
+	part  []byte // memory of Stored
+	whole []byte // memory of the body with its _id
+	added []added
+	exact bool
 }
 
 // List is the keys. It is valid until the next call of KeysOf.

@@ -219,6 +219,9 @@ func (s *searchIndex) analyze(body doc.Raw) *analyzed {
 	return a
 }
 
+// Analyzes implements index.Analyzer.
+func (*searchIndex) Analyzes() {}
+
 func (s *searchIndex) Keys(_ *index.Index, k *index.Keys, body doc.Raw) {
 	a := s.analyze(body)
 	for key := range a.keys {

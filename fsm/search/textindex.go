@@ -183,6 +183,9 @@ func fieldKeys(x *index.Index, k *index.Keys, body doc.Raw, from, to int) (keys 
 	return keys, ""
 }
 
+// Analyzes implements index.Analyzer.
+func (*textIndex) Analyzes() {}
+
 func (t *textIndex) Keys(x *index.Index, k *index.Keys, body doc.Raw) {
 	prefix, _ := fieldKeys(x, k, body, 0, t.prefix)
 	var suffix, key, payload []byte

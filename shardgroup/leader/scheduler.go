@@ -72,6 +72,8 @@ const (
 	// maxCompared is how many documents of commands in flight are compared with
 	// what is read, to find whether a reader has to wait for them.
 	maxCompared = 2048
+	// maxIndexBytes bounds the sum of Proposal.IndexBytes in an entry with several commands.
+	maxIndexBytes = 32 << 20
 )
 
 // Proposal is one command on its way into the log.
@@ -79,6 +81,8 @@ type Proposal struct {
 	Command fsm.Command
 	Size    int       // its EncodedLen
 	Since   time.Time // when it came
+	// IndexBytes is the size of the entries that the command changes in text and search indexes.
+	IndexBytes int
 	// Done is told the outcome, once.
 	Done func(fsm.Result, error)
 	// Span is what the command is for; nil: nobody traces it.
@@ -247,7 +251,9 @@ func (s *Scheduler) Defer(p *Proposal) bool {
 	if s.Term() == 0 {
 		return false
 	}
-	if s.deferred = append(s.deferred, p); s.urgent > 0 || len(s.deferred) >= s.limits.Commands/2 {
+	s.deferred = append(s.deferred, p)
+	// All deferred commands share an entry, so one with much index work cannot stay among them.
+	if s.urgent > 0 || len(s.deferred) >= s.limits.Commands/2 || p.IndexBytes > maxIndexBytes/s.limits.Commands {
 		s.Hurry()
 	}
 	return true
@@ -329,9 +335,10 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 	}
 	joins, _ := s.rounds.open(now)
 	e := &Entry{Term: s.Term(), Since: now}
-	size := 0
+	size, indexBytes := 0, 0
 	for _, p := range s.deferred {
 		size += p.Size
+		indexBytes += p.IndexBytes
 	}
 	erases := s.queue[0].Command.Erase != nil // it needs an entry of its own
 	if len(s.deferred) < s.limits.Commands && size < s.limits.Bytes && !erases {
@@ -340,12 +347,16 @@ func (s *Scheduler) Next(now time.Time, clock func() hlc.Timestamp) *Entry {
 		}
 		e.Proposals, s.deferred = s.deferred, nil
 	} else {
-		size = 0
+		size, indexBytes = 0, 0
 	}
 	n := 0
 	builds, moves := false, false
 	for _, p := range s.queue {
 		if len(e.Proposals) > 0 && (len(e.Proposals) == s.limits.Commands || size+p.Size > s.limits.Bytes || erases || p.Command.Erase != nil) {
+			break
+		}
+		indexBytes += p.IndexBytes
+		if len(e.Proposals) > 0 && indexBytes > maxIndexBytes {
 			break
 		}
 		// Both read the rows from before their entry, so neither would see what the other does to an index.
