@@ -347,6 +347,7 @@ func (p *parser) call(at *place, name string, v doc.Raw, depth int) (*expr, erro
 		return x, err
 	}
 	x.op, x.at = op, at
+	p.noteCall(x)
 	if slices.Contains([]string{"$setUnion", "$setIntersection", "$bitAnd", "$bitOr", "$bitXor", "$min", "$max"}, name) { // MongoDB evaluates their constants last
 		x.args = slices.Concat(slices.DeleteFunc(slices.Clone(x.args), (*expr).isConstant), slices.DeleteFunc(x.args, func(arg *expr) bool { return !arg.isConstant() }))
 	}

@@ -424,6 +424,7 @@ func (p *parser) comparison(at *place, where path, op op, name string, v doc.Raw
 	case kind == doc.KindRegex && op != opEq:
 		return nil, at.bad(codeBadValue, "%s takes no regular expression", name)
 	}
+	p.noteText(containsText(v))
 	return &node{op: op, path: where, value: p.collated(v), class: classOf(v)}, nil
 }
 

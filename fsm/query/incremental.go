@@ -33,6 +33,9 @@ func ParseIncremental(raw doc.Raw, opts Options) (*Incremental, error) {
 			return nil, a.at.notLive(name + " cannot be kept up to date (use $sum, $count or $avg)")
 		}
 	}
+	if by.id.mayCollide() {
+		by.opts.allowance.comparesText = true
+	}
 	return &Incremental{by}, nil
 }
 

@@ -40,6 +40,7 @@ func (p *parser) in(at *place, where path, name string, v doc.Raw) (*node, error
 		default:
 			l.hasNull = l.hasNull || kind == doc.KindNull
 			l.values = append(l.values, p.collated(v))
+			p.noteText(containsText(v))
 		}
 	}
 	slices.SortFunc(l.values, doc.CompareOrdered)

@@ -218,6 +218,8 @@ func (e *evaluator) items(v doc.Raw) []doc.Raw {
 type allowance struct {
 	constants int // bytes of folded constants
 	members   int // values in the lookup tables of $in
+
+	comparesText bool // see Options.ComparesText
 }
 
 // Shared returns options whose parsers have one allowance for precomputed values between them. It is

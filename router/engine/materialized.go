@@ -50,6 +50,17 @@ func (d *viewDefinition) principal() *auth.Principal {
 	return auth.PrincipalOf(auth.As(context.Background(), who))
 }
 
+// equals reports whether a view has this source and this pipeline.
+func (d *viewDefinition) equals(view *api.View) bool {
+	return d.On == view.On && d.Pipeline.Equal(view.Pipeline)
+}
+
+// comparesText reports whether a collation may change a pipeline's result. Later checks reject an invalid one.
+func comparesText(steps doc.Raw) bool {
+	p, err := pipeline.ParseIncremental(steps)
+	return err == nil && p.ComparesText
+}
+
 func isMaterialized(v *placement.View, name string) bool {
 	c, exists := v.Collection(name)
 	return exists && c.Policy(api.PolicyMaterialized) != nil
@@ -87,13 +98,13 @@ func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.
 	if len(view.Collation) > 0 && !simple || len(req.Options.Unique) > 0 {
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view has no collation and no unique fields", req.Name)
 	}
-	if v.DefaultCollation(view.On) != nil && view.On != d.On && !simple {
-		return nil, api.Refuse(api.CodeBadRequest, "%s: a materialized view compares strings by their bytes, "+
-			`and %s has a default collation (give the view the collation {"locale":"simple"} to accept that)`,
-			req.Name, view.On)
-	}
 	if e := checkView(req.Name, &view); e != nil {
 		return nil, e
+	}
+	if v.DefaultCollation(view.On) != nil && !simple && !d.equals(&view) && comparesText(view.Pipeline) {
+		return nil, api.Refuse(api.CodeBadRequest, "%s: the pipeline may compare strings, which a materialized view "+
+			"does by their bytes, and %s has a default collation "+
+			`(give the view the collation {"locale":"simple"} to accept that)`, req.Name, view.On)
 	}
 	d.On, d.Pipeline = view.On, view.Pipeline
 	d.setUser(ctx, s)

@@ -16,6 +16,8 @@ type Incremental struct {
 	// Before are the stages before the group, or all stages if there is none. After are those after it.
 	Before, After DocumentStages
 	Group         *query.Incremental // nil: each result has the _id of its source document
+	// ComparesText is false if the result is the same under every collation.
+	ComparesText bool
 }
 
 // DocumentStages are stages that make at most one document of each document.
@@ -51,6 +53,7 @@ func ParseIncremental(steps doc.Raw) (*Incremental, error) {
 			x.After = append(x.After, s)
 		}
 	}
+	x.ComparesText = env.Query.ComparesText()
 	return x, nil
 }
 

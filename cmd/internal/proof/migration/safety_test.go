@@ -62,7 +62,13 @@ func TestJobsUseTheDefaultCollation(t *testing.T) {
 		t.Errorf("the schema check reports %v, %v", d, err)
 	}
 
+	total := json.RawMessage(`[{"$match":{"age":{"$gt":17}}},{"$group":{"_id":null,"n":{"$sum":1}}}]`)
+	adults := client.View{Name: f.database + ".adults", On: f.users.Name(), Pipeline: total}
+	f.must(nil, f.db.CreateMaterializedView(f.ctx, adults))
+
 	byRole := json.RawMessage(`[{"$group":{"_id":"$role"}}]`)
+	adults.Pipeline = byRole
+	f.fails(f.db.RebuildView(f.ctx, adults), api.CodeBadRequest, "default collation")
 	view := client.View{Name: f.database + ".roles", On: f.users.Name(), Pipeline: byRole}
 	f.fails(f.db.CreateMaterializedView(f.ctx, view), api.CodeBadRequest, "default collation")
 	view.Collation = client.D{"locale": "simple"}
