@@ -51,6 +51,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/scim+json")
 	w.Header().Set("Cache-Control", "no-store")
 	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+	if r.Method != http.MethodGet { // a change runs to its end if the client leaves; each step has a deadline
+		r = r.WithContext(context.WithoutCancel(r.Context()))
+	}
 	if err := s.serve(w, r); err != nil {
 		problem := problemOf(err)
 		respond(w, problem.Status, problem)

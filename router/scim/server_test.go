@@ -1,6 +1,7 @@
 package scim
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -165,4 +166,14 @@ func FuzzPatch(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestChangeOutlivesClient(t *testing.T) {
+	p := newProvider(t)
+	ada := "/Users/" + p.user("ada")
+	gone, leave := context.WithCancel(t.Context())
+	leave()
+	r := httptest.NewRequestWithContext(gone, http.MethodDelete, Prefix+"corp"+ada, nil)
+	p.server.ServeHTTP(httptest.NewRecorder(), r)
+	p.want("GET "+ada, "=404")
 }

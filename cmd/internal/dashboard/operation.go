@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -101,6 +103,11 @@ var operations = map[string]operation{
 	"copies":   with(copies),
 }
 
+// writes are the operations that change something. They run to their end if the browser leaves.
+var writes = strings.Fields(`write import create drop createIndex changeIndex setSchema removeSchema addReference
+	dropReference revert createBranch dropBranch runMigrations resumeJob cancelJob installPlugin cancel abort
+	user role settings leaders members copies`)
+
 // answer is what every operation answers with.
 type answer struct {
 	OK    any      `json:"ok,omitempty"`
@@ -150,6 +157,9 @@ func (d *Dashboard) operate(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		reply(w, nil, api.Refuse(api.CodeBadRequest, "incomplete request: %v", err))
 		return
+	}
+	if slices.Contains(writes, name) {
+		ctx = context.WithoutCancel(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -46,3 +46,29 @@ func TestImportTime(t *testing.T) {
 		}
 	}
 }
+
+func TestWritesOutliveTheBrowser(t *testing.T) {
+	var canceled bool
+	d := New(Options{
+		Who: func(r *http.Request) (context.Context, string, error) { return r.Context(), "ada", nil },
+		Connect: func(ctx context.Context) (*client.DB, error) {
+			canceled = ctx.Err() != nil
+			return nil, errors.New("that is all")
+		},
+	})
+	gone, leave := context.WithCancel(t.Context())
+	leave()
+	for operation, want := range map[string]bool{"query": true, "ask": true, "import": false, "runMigrations": false} {
+		r := httptest.NewRequestWithContext(gone, http.MethodPost, "/ui/api/"+operation, strings.NewReader("{}"))
+		r.Header.Set("Content-Type", "application/json")
+		d.ServeHTTP(httptest.NewRecorder(), r)
+		if canceled != want {
+			t.Errorf("%s is canceled: %v, want %v", operation, canceled, want)
+		}
+	}
+	for _, name := range writes {
+		if operations[name] == nil {
+			t.Errorf("there is no operation %s", name)
+		}
+	}
+}
