@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client"
@@ -60,62 +61,81 @@ func (s *clientStore) putEach(ctx context.Context, items []importItem) ([]error,
 // maxMetaBytes is how much of a document its ID, version and times are.
 const maxMetaBytes = 1 << 10
 
-// merge puts what merged makes of the stored documents and these, and again where
-// somebody else wrote in between.
+// merge adds the fields of items to the stored documents. It reads and writes them in one transaction, or in
+// halves if that is rejected. A condition on the version would not notice a replacement of the collection.
 func (s *clientStore) merge(ctx context.Context, items []importItem) ([]error, error) {
-	out := make([]error, len(items))
-	left := make([]int, len(items))
-	for i := range left {
-		left[i] = i
+	var results []error
+	err := s.db.Transact(ctx, func(tx *client.Tx) (err error) {
+		results, err = s.mergeIn(ctx, tx.Collection(s.coll.Name()), items)
+		return err
+	})
+	switch {
+	case err == nil:
+		return results, nil
+	case len(items) == 1 || !isRejection(ctx, err):
+		return slices.Repeat([]error{err}, len(items)), nil
 	}
-	for len(left) > 0 {
-		ids := make([]string, len(left))
-		for k, i := range left {
-			ids[k] = items[i].id
-		}
-		docs, err := s.coll.GetMany(ctx, ids)
-		if err != nil {
-			return nil, err
-		}
-		b := s.db.Bulk()
-		var sent []int
-		for k, i := range left {
-			if docs[k] == nil { // deleted since
-				b.Insert(s.coll, items[i].id, items[i].whole(), s.options()...)
-				sent = append(sent, i)
-				continue
-			}
-			var stored doc.Raw // with its _id, which Body has not, as it was written
-			if err := docs[k].Decode(&stored); err != nil {
+	first, err := s.merge(ctx, items[:len(items)/2])
+	if err != nil {
+		return nil, err
+	}
+	second, err := s.merge(ctx, items[len(items)/2:])
+	return append(first, second...), err
+}
+
+// mergeIn buffers the writes of a merge, and returns the result that each item has if they are committed.
+func (s *clientStore) mergeIn(ctx context.Context, c *client.TxCollection, items []importItem) ([]error, error) {
+	docs, err := c.GetMany(ctx, idsOf(items))
+	if err != nil {
+		return nil, err
+	}
+	results := make([]error, len(items))
+	written := map[string]bool{}
+	for i, it := range items {
+		d := docs[i]
+		if written[it.id] { // an earlier item has the same ID
+			d, err = c.Get(ctx, it.id)
+			if err != nil {
 				return nil, err
 			}
-			whole := merged(stored, doc.Shown(items[i].body))
+		}
+		whole := it.whole()
+		if d != nil { // unless it was deleted since
+			var stored doc.Raw // with its _id, which Body has not, as it was written
+			if err := d.Decode(&stored); err != nil {
+				return nil, err
+			}
+			whole = merged(stored, doc.Shown(it.body))
 			if bytes.Equal(whole, stored) {
-				out[i] = errUnchanged
+				results[i] = errUnchanged
 				continue
 			}
-			if len(whole) > api.MaxDocumentBytes+maxMetaBytes {
-				out[i] = withCode(exitLimit, fmt.Errorf("%s would have %d bytes with these fields, the limit is %d", doc.FormatID(items[i].id), len(whole), api.MaxDocumentBytes))
-				continue
-			}
-			b.Put(s.coll, items[i].id, whole, s.options(client.IfVersion(docs[k].Version))...)
-			sent = append(sent, i)
 		}
-		left = left[:0]
-		if len(sent) == 0 {
-			break
+		if len(whole) > api.MaxDocumentBytes+maxMetaBytes {
+			results[i] = withCode(exitLimit, fmt.Errorf("%s would have %d bytes with these fields, the limit is %d",
+				doc.FormatID(it.id), len(whole), api.MaxDocumentBytes))
+			continue
 		}
-		results, err := bulkErrors(b.Do(ctx))
-		if err != nil {
+		if err := c.Put(it.id, whole, s.options()...); err != nil {
 			return nil, err
 		}
-		for k, i := range sent {
-			if out[i] = results[k]; hasCode(results[k], api.CodeVersionConflict) || hasCode(results[k], api.CodeAlreadyExists) {
-				left = append(left, i)
-			}
-		}
+		written[it.id] = true
 	}
-	return out, nil
+	return results, nil
+}
+
+// isRejection reports whether a transaction had no effect, and would fail again.
+func isRejection(ctx context.Context, err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return ok && !e.Code.Retryable() && !errors.Is(err, client.ErrOutcomeUnknown) && ctx.Err() == nil
+}
+
+func idsOf(items []importItem) []string {
+	ids := make([]string, len(items))
+	for i, it := range items {
+		ids[i] = it.id
+	}
+	return ids
 }
 
 func bulkErrors(res *client.BulkResult, err error) ([]error, error) {
@@ -130,11 +150,7 @@ func bulkErrors(res *client.BulkResult, err error) ([]error, error) {
 }
 
 func (s *clientStore) read(ctx context.Context, items []importItem) ([]doc.Raw, error) {
-	ids := make([]string, len(items))
-	for i, it := range items {
-		ids[i] = it.id
-	}
-	docs, err := s.coll.GetMany(ctx, ids)
+	docs, err := s.coll.GetMany(ctx, idsOf(items))
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -105,12 +106,8 @@ func (s *clientStore) inOrder(ctx context.Context, items []importItem, write fun
 		}
 		return nil
 	})
-	results := make([]error, len(items))
-	if e, ok := errors.AsType[*client.Error](err); !ok || e.Code.Retryable() || errors.Is(err, client.ErrOutcomeUnknown) || ctx.Err() != nil {
-		for i := range results {
-			results[i] = err
-		}
-		return results, nil
+	if !isRejection(ctx, err) {
+		return slices.Repeat([]error{err}, len(items)), nil
 	}
 	first, err := s.inOrder(ctx, items[:len(items)/2], write, alone)
 	if err != nil {
