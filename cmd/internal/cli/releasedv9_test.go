@@ -2,13 +2,20 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/router/routertest"
@@ -69,7 +76,46 @@ func (c *releasedCluster) replayV9(restored bool) {
 		totals := c.idb("admin", exitOK, "find", "totals")
 		return strings.Contains(totals, "saga") && !strings.Contains(totals, "bob")
 	})
+	c.checkProvisionedUser()
+	if !restored {
+		c.checkQuerySettings()
+	}
 	c.idb("admin", exitOK, "check")
+}
+
+// checkQuerySettings sends the query whose shape the release was told to reject.
+func (c *releasedCluster) checkQuerySettings() {
+	t := c.t
+	admin := options.Credential{Username: "admin", Password: fixturePassword}
+	driver, err := mongo.Connect(options.Client().SetHosts(c.dev.MongoAddrs()).SetAuth(admin))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer driver.Disconnect(t.Context())
+	_, err = driver.Database("shop").Collection("orders").Find(t.Context(), bson.M{"total": 20})
+	if e, _ := errors.AsType[mongo.CommandError](err); e.Name != "QueryRejectedBySettings" {
+		t.Errorf("the query settings do not reject the query: %v", err)
+	}
+}
+
+// checkProvisionedUser looks for the user that a provider has created by SCIM.
+func (c *releasedCluster) checkProvisionedUser() {
+	t := c.t
+	users := "http://" + c.dev.Nodes()[0].HTTPAddr() + "/scim/v2/corp/Users"
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, users, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.SetBasicAuth("admin", fixturePassword)
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	if err != nil || !strings.Contains(string(body), `"userName":"ada@example.org"`) {
+		t.Errorf("the provisioned users are %s (%v)", body, err)
+	}
 }
 
 func TestReleasedDirectoryV9(t *testing.T) {

@@ -11,10 +11,10 @@ import (
 )
 
 // nextRelease is the version of a build that no tag names.
-const nextRelease = "0.3.0-dev"
+const nextRelease = "0.4.0-dev"
 
 var (
-	// Version identifies this build: "0.2.0" for a release, "0.3.0-dev+924ec9e6" otherwise.
+	// Version identifies this build: "0.3.0" for a release, "0.4.0-dev+924ec9e6" otherwise.
 	// The linker may preset it to the output of git describe.
 	Version string
 	// Commit is the abbreviated commit of this build. It is empty if Go recorded none, as for

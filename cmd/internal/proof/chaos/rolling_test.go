@@ -26,7 +26,10 @@ func TestRollingUpgrade(t *testing.T) {
 	c := start(t, Options{})
 	*command = current
 	ctx := within(t, 9*time.Minute) // a busy machine takes half of that
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: releasedWorkloads(), Seed: choices(t).Uint64(), Pace: 5 * time.Millisecond, Patient: true, Patience: time.Minute})
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{
+		Workloads: releasedWorkloads(t, c), Seed: choices(t).Uint64(),
+		Pace: 5 * time.Millisecond, Patient: true, Patience: time.Minute,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,8 +85,10 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	if raisesLevel {
 		idb("idb cluster finalize enables", false, "cluster", "status")
-		idb("", false, "put", "items", "a", "{}")
-		idb("idb cluster finalize", true, "index", "create", "items", "n", "--where", `{"n":{"$in":[1,2]}}`)
+		if formed.Topology.Level < uint32(placement.Level4) {
+			idb("", false, "put", "items", "a", "{}")
+			idb("idb cluster finalize", true, "index", "create", "items", "n", "--where", `{"n":{"$in":[1,2]}}`)
+		}
 		idb("the cluster is at level", false, "cluster", "finalize")
 		for {
 			status, err := db.Status(ctx)

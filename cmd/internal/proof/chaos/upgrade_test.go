@@ -2,12 +2,10 @@ package chaos
 
 import (
 	"flag"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -32,7 +30,9 @@ func TestUpgrade(t *testing.T) {
 	*command = current
 	rng := choices(t)
 	ctx := within(t, 4*time.Minute)
-	load, err := StartLoad(ctx, c.URL(), LoadOptions{Workloads: releasedWorkloads(), Seed: rng.Uint64(), Pace: time.Millisecond, Released: *firstRelease})
+	load, err := StartLoad(ctx, c.URL(), LoadOptions{
+		Workloads: releasedWorkloads(t, c), Seed: rng.Uint64(), Pace: time.Millisecond, Released: *firstRelease,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,12 +131,22 @@ func TestReleasedClient(t *testing.T) {
 	}
 }
 
-// releasedWorkloads are those that the older build can serve.
-func releasedWorkloads() []string {
-	return slices.DeleteFunc(workload.Names(), func(name string) bool {
-		if name == "replace" || name == "moment" {
-			return true
-		}
-		return name == "plugin" || name == "live" || name == "branch" || name == "erase" || name == "consumer" || name == "session" || name == "stream" || name == "tail" || name == "view" || name == "rename" || name == "migrate" || name == "vector" || name == "text" || name == "geo" || name == "reference" || name == "schema" || *firstRelease && (name == "query" || name == "where" || name == "audit")
-	})
+// releasedWorkloads are those that a new cluster of the older build can serve.
+func releasedWorkloads(t *testing.T, c *Cluster) []string {
+	t.Helper()
+	names := strings.Fields("register counter set bulk scan history aged catalog feed bank append skew unique")
+	if *firstRelease {
+		return names
+	}
+	names = append(names, "query", "where", "audit")
+	status, err := dial(t, c).Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if status.Topology.Level < uint32(placement.Level4) { // 0.2.0
+		return names
+	}
+	// Not erase, which strips the stored results of the other workloads' requests.
+	return append(names, strings.Fields(`text consumer live branch schema reference geo vector session stream tail
+		view migrate rename plugin`)...)
 }
