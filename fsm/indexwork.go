@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
@@ -112,9 +113,16 @@ func isAnalyzed(x *groupIndex) bool {
 	return ok
 }
 
+// measureRooms spares a bulk write the growth of large buffers for each of its documents.
+var measureRooms = sync.Pool{New: func() any {
+	return &keysRoom{old: index.Keys{Limit: maxDocumentIndexBytes}, now: index.Keys{Limit: maxDocumentIndexBytes}}
+}}
+
 // measure stops at the first write that exceeds a limit.
 func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
-	before, after := index.Keys{Limit: maxDocumentIndexBytes}, index.Keys{Limit: maxDocumentIndexBytes}
+	room := measureRooms.Get().(*keysRoom)
+	defer measureRooms.Put(room)
+	before, after := &room.old, &room.now
 	for i := range x.writes {
 		w := &x.writes[i]
 		row, _, err := stored.newest(w.partition, w.Collection, w.ID)
@@ -128,9 +136,9 @@ func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
 			if !isAnalyzed(analyzed) || documentBytes > maxDocumentIndexBytes {
 				continue
 			}
-			analyzed.KeysOf(&before, w.ID, row.Body)
-			analyzed.KeysOf(&after, w.ID, body)
-			all, changed := entryBytes(&before, &after, len(w.ID)+indexEntryOverhead)
+			analyzed.KeysOf(before, w.ID, row.Body)
+			analyzed.KeysOf(after, w.ID, body)
+			all, changed := entryBytes(before, after, len(w.ID)+indexEntryOverhead)
 			documentBytes += all
 			work.Bytes += changed
 		}

@@ -134,6 +134,10 @@ func (g *Group) ProposeMany(ctx context.Context, cs []fsm.Command) []Outcome {
 				close(done)
 			}
 		}
+		if ctx.Err() != nil { // measuring the index work of the commands before may have taken long
+			end(fsm.Result{}, ErrTimeout)
+			continue
+		}
 		p, err := g.newProposal(cs[i], now, end)
 		if err != nil {
 			end(fsm.Result{}, err)

@@ -152,10 +152,12 @@ type analyzed struct {
 	fields               map[string]*fieldTerms
 	keys                 map[string]bool // without a payload
 	entries, occurrences int
+	bytes, maxBytes      int // of the terms and their fields' names; maxBytes is index.Keys.Limit
 }
 
 func (a *analyzed) full() bool {
-	return a.entries+len(a.keys) > maxEntries || a.occurrences > maxOccurrences
+	return a.entries+len(a.keys) > maxEntries || a.occurrences > maxOccurrences ||
+		a.maxBytes > 0 && a.bytes > a.maxBytes
 }
 
 func (a *analyzed) addText(field string, t *textField, text string) {
@@ -177,6 +179,7 @@ func (a *analyzed) addText(field string, t *textField, text string) {
 			o = &occurrences{}
 			f.terms[term] = o
 			a.entries++
+			a.bytes += len(field) + min(len(term), maxTermBytes)
 		}
 		if o.count == 0 || o.last != position {
 			o.count, o.last, o.distances = o.count+1, position, binary.AppendUvarint(o.distances, uint64(position-o.last))
@@ -193,8 +196,9 @@ func (a *analyzed) addText(field string, t *textField, text string) {
 	})
 }
 
-func (s *searchIndex) analyze(body doc.Raw) *analyzed {
+func (s *searchIndex) analyze(body doc.Raw, maxBytes int) *analyzed {
 	a := &analyzed{fields: map[string]*fieldTerms{}, keys: map[string]bool{string(keyDocument): true}}
+	a.maxBytes = maxBytes
 	s.walk(body, "", s.root, func(v doc.Raw, path string, m *mapping) {
 		if a.full() {
 			return
@@ -223,7 +227,7 @@ func (s *searchIndex) analyze(body doc.Raw) *analyzed {
 func (*searchIndex) Analyzes() {}
 
 func (s *searchIndex) Keys(_ *index.Index, k *index.Keys, body doc.Raw) {
-	a := s.analyze(body)
+	a := s.analyze(body, k.Limit)
 	for key := range a.keys {
 		k.Add([]byte(key), nil)
 	}
@@ -242,7 +246,7 @@ func (s *searchIndex) Keys(_ *index.Index, k *index.Keys, body doc.Raw) {
 }
 
 func (s *searchIndex) Check(_ *index.Index, body doc.Raw) *index.Misfit {
-	if len(body)*s.expansion > maxEntries && s.analyze(body).full() {
+	if len(body)*s.expansion > maxEntries && s.analyze(body, 0).full() {
 		return tooManyEntries
 	}
 	return nil

@@ -34,8 +34,10 @@ func TestIndexWorkIsBounded(t *testing.T) {
 	_, addr := devCluster(t)
 	env, field := []string{"IDB_ADDR=" + addr}, strings.Repeat("t", 500)
 	mapping := `{"mappings":{"fields":{"` + field + `":{"type":"autocomplete","tokenization":"nGram","maxGrams":64}}}}`
+	runCLI(t, "", env, "collection", "create", "genes", "--separator", "/") // keeps g/* in one shard group
 	runCLI(t, "", env, "put", "genes", "first", "{}")
-	if code, _, errOut := runCLI(t, "", env, "index", "create", "genes", mapping, "--search", "--wait", "1m"); code != exitOK {
+	code, _, errOut := runCLI(t, "", env, "index", "create", "genes", mapping, "--search", "--wait", "1m")
+	if code != exitOK {
 		t.Fatal(errOut)
 	}
 	db, err := client.Dial(t.Context(), addr)
@@ -66,7 +68,7 @@ func TestIndexWorkIsBounded(t *testing.T) {
 	wantRejected(err, "the document needs more than 64 MiB")
 	err = db.Transact(t.Context(), func(tx *client.Tx) error {
 		for i := range 25 {
-			if err := tx.Collection("genes").Put(fmt.Sprint("g", i), gene(1)); err != nil {
+			if err := tx.Collection("genes").Put(fmt.Sprint("g/", i), gene(1)); err != nil {
 				return err
 			}
 		}
