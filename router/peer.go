@@ -58,6 +58,10 @@ func (r *Router) Call(ctx context.Context, node placement.NodeID, kind api.Kind,
 	if err == nil {
 		return response, nil
 	}
+	if api.CodeOf(err) == api.CodeNotInitialised {
+		// The node has lost its disk, and counts as down until its groups have other leaders.
+		err = errors.New("it belongs to no cluster (its data directory may have been replaced)")
+	}
 	var apiErr *api.Error
 	var lost *api.ConnError
 	if !errors.As(err, &apiErr) && !errors.As(err, &lost) {
