@@ -40,7 +40,8 @@ func TestLoadOfCommitsAndSmallQueries(t *testing.T) {
 		}
 		for filter, want := range map[string]uint64{`{"_id":"d3"}`: 1, `{"_id":{"$in":["d1","d2","d7"]}}`: 3, `{"k":1}`: 5} {
 			before, _ := served(c)
-			if _, _, err := c.Find(t.Context(), "n1", &api.FindRequest{Collection: "c", Filter: Value(t, filter)}); err != nil {
+			optimistic := &api.FindRequest{Collection: "c", Filter: Value(t, filter), NoCursor: true}
+			if _, _, err := c.Find(t.Context(), "n1", optimistic); err != nil {
 				t.Fatal(err)
 			}
 			if reads, _ := served(c); reads-before < want {
