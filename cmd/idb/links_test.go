@@ -30,9 +30,9 @@ import (
 )
 
 var (
-	linkPartition = flag.Duration("link-partition", 0, "how long TestLinkLag cuts the link; 0 skips it")
-	linkSteady    = flag.Duration("link-steady", 30*time.Second, "how long TestLinkLag measures the lag")
-	linkRate      = flag.Int("link-rate", 500, "writes per second in TestLinkLag")
+	linkPartition = flag.Duration("link-partition", 10*time.Minute, "how long BenchmarkLinkLag cuts the link")
+	linkSteady    = flag.Duration("link-steady", 30*time.Second, "how long BenchmarkLinkLag measures the lag")
+	linkRate      = flag.Int("link-rate", 500, "writes per second in BenchmarkLinkLag")
 )
 
 // devProcess is a one-node cluster in a process of its own.
@@ -43,7 +43,7 @@ type devProcess struct {
 	dir             string
 }
 
-func startDevProcess(t *testing.T, flags ...string) *devProcess {
+func startDevProcess(t testing.TB, flags ...string) *devProcess {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("starts clusters")
@@ -65,7 +65,7 @@ func startDevProcess(t *testing.T, flags ...string) *devProcess {
 	return p
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func must(t *testing.T, err error) {
 }
 
 // says runs a command at the cluster, and checks its exit code and output.
-func (p *devProcess) says(t *testing.T, code int, pattern string, args ...string) {
+func (p *devProcess) says(t testing.TB, code int, pattern string, args ...string) {
 	t.Helper()
 	cmd := idb(t, append(args, "--addr", p.url)...)
 	out, _ := cmd.CombinedOutput()
@@ -101,14 +101,14 @@ func (p *devProcess) serves(t *testing.T, method, path, body, pattern string) st
 }
 
 // proxy returns an address at which the cluster is a round trip away.
-func (p *devProcess) proxy(t *testing.T, roundTrip time.Duration) *delay.Proxy {
+func (p *devProcess) proxy(t testing.TB, roundTrip time.Duration) *delay.Proxy {
 	proxy, err := delay.Listen("127.0.0.1:0", p.addr, roundTrip/2, roundTrip/2)
 	must(t, err)
 	t.Cleanup(proxy.Close)
 	return proxy
 }
 
-func eventually(t *testing.T, what string, limit time.Duration, ok func() bool) {
+func eventually(t testing.TB, what string, limit time.Duration, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(limit); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -274,25 +274,22 @@ func TestVerifyLinked(t *testing.T) {
 	}
 }
 
-// TestLinkLag measures the lag at a reader of the target, and the recovery from a partition.
-func TestLinkLag(t *testing.T) {
-	if *linkPartition == 0 {
-		t.Skip("run make linklag")
-	}
+// BenchmarkLinkLag measures the lag at a reader of the target, and the recovery from a partition.
+func BenchmarkLinkLag(b *testing.B) {
 	const roundTrip, writers, maxResidentMiB = 100 * time.Millisecond, 25, 1024
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(b.Context())
 	var background sync.WaitGroup
-	source, target := startDevProcess(t, "--secure"), startDevProcess(t, "--secure")
+	source, target := startDevProcess(b, "--secure"), startDevProcess(b, "--secure")
 	defer background.Wait()
 	defer cancel()
-	proxy := source.proxy(t, roundTrip)
+	proxy := source.proxy(b, roundTrip)
 	_, err := source.CreateCollection(ctx, "c", client.CollectionOptions{})
-	must(t, err)
-	must(t, target.LinkFrom(ctx, source.DB, "l", client.LinkSpec{All: true, Source: client.LinkSource{Addresses: []string{proxy.Addr()}}}))
+	must(b, err)
+	must(b, target.LinkFrom(ctx, source.DB, "l", client.LinkSpec{All: true, Source: client.LinkSource{Addresses: []string{proxy.Addr()}}}))
 	_, err = target.AwaitLink(ctx, source.DB, "l")
-	must(t, err)
+	must(b, err)
 	feed, err := target.Collection("c").Watch(ctx, client.OnlyIDs())
-	must(t, err)
+	must(b, err)
 
 	// An ID has the time before the write was sent, so the lag includes its commit.
 	var written, arrived atomic.Int64
@@ -303,7 +300,7 @@ func TestLinkLag(t *testing.T) {
 		for event, err := range feed.All(ctx) {
 			if err != nil {
 				if ctx.Err() == nil {
-					t.Error(err)
+					b.Error(err)
 				}
 				return
 			}
@@ -324,7 +321,7 @@ func TestLinkLag(t *testing.T) {
 				if _, err := source.Collection("c").Put(ctx, id, client.D{"n": n, "text": strings.Repeat(id, 10)}); err == nil {
 					written.Add(1)
 				} else if ctx.Err() == nil {
-					t.Error(err)
+					b.Error(err)
 				}
 			}
 		})
@@ -334,33 +331,33 @@ func TestLinkLag(t *testing.T) {
 	steady := slices.Sorted(slices.Values(lags))
 	mu.Unlock()
 	if len(steady) == 0 {
-		t.Fatal("nothing has arrived")
+		b.Fatal("nothing has arrived")
 	}
 	p99, rate := steady[len(steady)*99/100], float64(written.Load())/linkSteady.Seconds()
-	t.Logf("%.0f writes/s: lag p50 %v, p99 %v, max %v", rate, steady[len(steady)/2], p99, steady[len(steady)-1])
+	b.Logf("%.0f writes/s: lag p50 %v, p99 %v, max %v", rate, steady[len(steady)/2], p99, steady[len(steady)-1])
 	if p99 >= roundTrip+500*time.Millisecond || rate < 0.95*float64(*linkRate) {
-		t.Errorf("want %d writes/s, and a p99 below one round trip plus 500 ms", *linkRate)
+		b.Errorf("want %d writes/s, and a p99 below one round trip plus 500 ms", *linkRate)
 	}
 
 	proxy.Cut()
 	time.Sleep(*linkPartition)
 	backlog, healed := written.Load()-arrived.Load(), time.Now()
 	proxy.Heal()
-	eventually(t, "the link to catch up", 2**linkPartition+time.Minute, func() bool { return written.Load()-arrived.Load() < int64(*linkRate)/2 })
+	eventually(b, "the link to catch up", 2**linkPartition+time.Minute, func() bool { return written.Load()-arrived.Load() < int64(*linkRate)/2 })
 	took := time.Since(healed)
-	t.Logf("a backlog of %d writes from %v was gone after %v: %.1f times as fast", backlog, *linkPartition, took, linkPartition.Seconds()/took.Seconds())
+	b.Logf("a backlog of %d writes from %v was gone after %v: %.1f times as fast", backlog, *linkPartition, took, linkPartition.Seconds()/took.Seconds())
 	if took > *linkPartition/2 {
-		t.Error("want at least twice as fast")
+		b.Error("want at least twice as fast")
 	}
 	cancel()
 	background.Wait()
-	target.says(t, 0, ": 0 differences\n$", "link", "verify", "l", "--timeout", "1m")
+	target.says(b, 0, ": 0 differences\n$", "link", "verify", "l", "--timeout", "1m")
 	for name, p := range map[string]*devProcess{"source": source, "target": target} {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
-		must(t, err)
+		must(b, err)
 		kib, _ := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s+(\d+)`).FindSubmatch(status)[1]))
-		if t.Logf("%s: peak RSS %d MiB", name, kib>>10); kib>>10 > maxResidentMiB {
-			t.Errorf("want at most %d MiB", maxResidentMiB)
+		if b.Logf("%s: peak RSS %d MiB", name, kib>>10); kib>>10 > maxResidentMiB {
+			b.Errorf("want at most %d MiB", maxResidentMiB)
 		}
 	}
 }

@@ -35,13 +35,13 @@ func TestMain(m *testing.M) {
 }
 
 // idb is a command line that is not started yet. The process ends with the test.
-func idb(t *testing.T, args ...string) *exec.Cmd {
+func idb(t testing.TB, args ...string) *exec.Cmd {
 	t.Helper()
 	return program(t, os.Args[0], args...)
 }
 
 // program is any program that may become idb.
-func program(t *testing.T, name string, args ...string) *exec.Cmd {
+func program(t testing.TB, name string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(name, args...)
 	cmd.Env = append(os.Environ(), runsMain+"=1", "TMPDIR="+t.TempDir())
@@ -63,7 +63,7 @@ func nodeArgs(t *testing.T, more ...string) []string {
 }
 
 // lineWith reads lines until one has the text.
-func lineWith(t *testing.T, r *bufio.Reader, text string) string {
+func lineWith(t testing.TB, r *bufio.Reader, text string) string {
 	t.Helper()
 	for {
 		line, err := r.ReadString('\n')

@@ -20,14 +20,14 @@ import (
 	. "github.com/impossibledb/idb/router/routertest"
 )
 
-var learnRounds = flag.Int("learn-rounds", 0, "how many rounds TestLearningCost measures")
+var learnRounds = flag.Int("learn-rounds", 4000, "how many rounds BenchmarkLearningCost measures")
 
 const orderCount = 6000
 
 // orders is a cluster whose collection misleads the estimates.
 type orders struct {
 	*FakeCluster
-	t       *testing.T
+	t       testing.TB
 	indexes []string
 }
 
@@ -45,7 +45,7 @@ func order(i int) M {
 	return M{"created": i, "status": status, "stage": i / 600, "city": i % 10, "region": i % 10, "batch": i, "user": i % 300}
 }
 
-func newOrders(t *testing.T, fields ...string) *orders {
+func newOrders(t testing.TB, fields ...string) *orders {
 	slice := scan.TimeSlice
 	t.Cleanup(func() { scan.TimeSlice = slice })
 	scan.TimeSlice = time.Hour // counts must not depend on the machine
@@ -136,7 +136,7 @@ func planStats(c *FakeCluster) (sum plan.CacheStats) {
 	return sum
 }
 
-func setLearning(t *testing.T, p plan.Policy) {
+func setLearning(t testing.TB, p plan.Policy) {
 	before := plan.Learning
 	t.Cleanup(func() { plan.Learning = before })
 	plan.Learning = p
@@ -455,18 +455,18 @@ func TestFindByIndexWhileLearning(t *testing.T) {
 	}
 }
 
-// TestLearningCost compares the CPU time of queries with and without learning, in short alternating rounds.
+// BenchmarkLearningCost compares the CPU time of queries with and without learning, in short alternating rounds.
 // There is neither a network nor Raft, so the share of the bookkeeping is larger than in a server.
-func TestLearningCost(t *testing.T) {
-	if *learnRounds == 0 {
-		t.Skip("it needs -learn-rounds: make learncost")
+func BenchmarkLearningCost(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
-	c, on := newOrders(t, "created", "status", "batch", "user"), plan.Learning
-	setLearning(t, on)
+	c, on := newOrders(b, "created", "status", "batch", "user"), plan.Learning
+	setLearning(b, on)
 	cpu := func() time.Duration {
 		var u syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
@@ -488,28 +488,28 @@ func TestLearningCost(t *testing.T) {
 			plan.Learning = p
 			before := cpu()
 			for range test.times {
-				if _, _, err := c.Find(t.Context(), "n1", &test.q); err != nil {
-					t.Fatal(err)
+				if _, _, err := c.Find(b.Context(), "n1", &test.q); err != nil {
+					b.Fatal(err)
 				}
 			}
 			return float64(cpu()-before) / float64(time.Microsecond) / float64(test.times)
 		}
 		var ratios, without []float64
 		for i := range *learnRounds {
-			var a, b float64
+			var plain, learning float64
 			if i%2 == 0 {
-				a, b = round(plan.Policy{}), round(on)
+				plain, learning = round(plan.Policy{}), round(on)
 			} else {
-				b, a = round(on), round(plan.Policy{})
+				learning, plain = round(on), round(plan.Policy{})
 			}
-			ratios, without = append(ratios, b/a), append(without, a)
+			ratios, without = append(ratios, learning/plain), append(without, plain)
 		}
 		slices.Sort(ratios)
 		slices.Sort(without)
 		extra := 100 * (ratios[len(ratios)/2] - 1)
-		t.Logf("%s: %.1f µs of CPU without learning, and %+.2f %% with it", test.name, without[len(without)/2], extra)
+		b.Logf("%s: %.1f µs of CPU without learning, and %+.2f %% with it", test.name, without[len(without)/2], extra)
 		if extra > 2 {
-			t.Errorf("%s: want at most 2 %%", test.name)
+			b.Errorf("%s: want at most 2 %%", test.name)
 		}
 	}
 }

@@ -299,7 +299,7 @@ func InVirtualTime(t *testing.T, test func(*testing.T)) {
 	})
 }
 
-func Until(t *testing.T, what string, ok func() bool) {
+func Until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(60 * time.Second); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

@@ -10,7 +10,7 @@ import (
 )
 
 // devCluster runs a cluster in this process and answers its address.
-func devCluster(t *testing.T, flags ...string) (db *running, addr string) {
+func devCluster(t testing.TB, flags ...string) (db *running, addr string) {
 	t.Helper()
 	db = start(t, append([]string{"dev", "--data", t.TempDir(), "--port", "0"}, flags...)...)
 	t.Cleanup(func() { db.end(t) }) // before its folder goes

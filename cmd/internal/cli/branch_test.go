@@ -1,13 +1,13 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 
@@ -118,12 +118,21 @@ func (r *restoreRig) branchPermissions(dir, before string) {
 	r.prints(records, `"submit job"`, `"insert"`)
 }
 
-// TestJobsAtSize branches and reverts IDB_TEST_DOCUMENTS documents. With -v it shows how long each takes.
-func TestJobsAtSize(t *testing.T) {
-	n, err := strconv.Atoi(cmp.Or(os.Getenv("IDB_TEST_DOCUMENTS"), "1000"))
-	if err != nil {
-		t.Fatal(err)
+var jobDocuments = flag.Int("jobs.documents", 1_000_000, "the size of BenchmarkJobsAtSize")
+
+func TestJobsAtSize(t *testing.T) { branchAndRevert(t, 1000) }
+
+func BenchmarkJobsAtSize(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
+	for step, took := range branchAndRevert(b, *jobDocuments) {
+		b.ReportMetric(took.Seconds(), "s/"+step)
+	}
+}
+
+// branchAndRevert branches, changes, compares and reverts n documents. It returns the time of each step.
+func branchAndRevert(t testing.TB, n int) map[string]time.Duration {
 	r, file := newRestoreRig(t), t.TempDir()+"/items.jsonl"
 	r.env = append(r.env, "IDB_TIMEOUT=1h")
 	var lines []byte
@@ -136,8 +145,12 @@ func TestJobsAtSize(t *testing.T) {
 	r.run("import items %s", file)
 	r.run("index create items n --wait 1h")
 	before := r.moment()
+	took := map[string]time.Duration{}
 	step := func(name, want, format string, args ...any) {
-		t.Run(name, func(*testing.T) { r.prints(r.run(format, args...), want) })
+		t.Helper()
+		began := time.Now()
+		r.prints(r.run(format, args...), want)
+		took[name] = time.Since(began)
 	}
 	all := thousands(int64(n))
 	step("branch", all+" copied", "branch create trial")
@@ -145,4 +158,5 @@ func TestJobsAtSize(t *testing.T) {
 	step("diff", all+" changed", "diff items trial.items --summary")
 	step("revert", all+" restored", "collection revert items --to %s", before)
 	step("equal", "0 changed", "diff items trial.items --summary --exit-code")
+	return took
 }

@@ -23,8 +23,8 @@ import (
 )
 
 var (
-	geoCities = flag.String("geo-cities", "", "the cities for TestGeoCities, as gzipped JSON lines; empty: it is skipped")
-	geoShapes = flag.Int("geo-shapes", 10_000, "how many random shapes it compares; MongoDB gets every 20th")
+	geoCities = flag.String("geo-cities", "../../../testdata/cities.ndjson.gz", "the cities, as gzipped JSON lines")
+	geoShapes = flag.Int("geo-shapes", 500, "how many random shapes TestGeoCities compares; MongoDB gets every 20th")
 )
 
 func TestGeoCommands(t *testing.T) {
@@ -74,7 +74,7 @@ func unitVector(lng, lat float64) [3]float64 {
 	return [3]float64{math.Cos(lng) * math.Cos(lat), math.Sin(lng) * math.Cos(lat), math.Sin(lat)}
 }
 
-func readCities(t *testing.T) (cities []city, docs []any) {
+func readCities(t testing.TB) (cities []city, docs []any) {
 	f, err := os.Open(*geoCities)
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func readCities(t *testing.T) (cities []city, docs []any) {
 	return cities, docs
 }
 
-func bsonOfJSON(t *testing.T, text string) (d driver.D) {
+func bsonOfJSON(t testing.TB, text string) (d driver.D) {
 	if err := driver.UnmarshalExtJSON([]byte(text), false, &d); err != nil {
 		t.Fatal(err)
 	}
@@ -128,10 +128,10 @@ func randomArea(r *rand.Rand, lng, lat, radius float64) string {
 	return fmt.Sprintf(`{%q:{"$geometry":{"type":"MultiPolygon","coordinates":[[%s,%s],[%s]]}}}`, operator, ring(0.8, 1), ring(0.4, 0.6), ring(0.1, 0.3))
 }
 
-// TestGeoCities compares an index with brute force and, if IDB_TEST_MONGOD is set, with MongoDB (make geo).
-func TestGeoCities(t *testing.T) {
-	if *geoCities == "" {
-		t.Skip("needs -geo-cities")
+// loadCities stores and indexes the cities in idb and, if IDB_TEST_MONGOD is set, in MongoDB.
+func loadCities(t testing.TB) (cities []city, servers []*mongo.Collection) {
+	if testing.Short() {
+		t.Skip("loads all cities")
 	}
 	cities, docs := readCities(t)
 	_, uri := devWithMongo(t)
@@ -139,7 +139,6 @@ func TestGeoCities(t *testing.T) {
 	if program := os.Getenv("IDB_TEST_MONGOD"); program != "" {
 		uris = append(uris, mongod(t, program))
 	}
-	var servers []*mongo.Collection
 	for _, uri := range uris {
 		c := mongoClient(t, uri).Database("world").Collection("cities")
 		if _, err := c.InsertMany(t.Context(), docs, options.InsertMany().SetOrdered(false)); err != nil {
@@ -150,19 +149,27 @@ func TestGeoCities(t *testing.T) {
 		}
 		servers = append(servers, c)
 	}
-	find := func(c *mongo.Collection, filter string, o *options.FindOptionsBuilder) (found []struct {
-		ID string `bson:"_id"`
-	}) {
-		cur, err := c.Find(t.Context(), bsonOfJSON(t, filter), o)
-		if err == nil {
-			err = cur.All(t.Context(), &found)
-		}
-		if err != nil {
-			t.Fatalf("%s: %v", filter, err)
-		}
-		return found
-	}
+	return cities, servers
+}
 
+var cityServers = []string{"idb", "MongoDB"}
+
+func findCities(t testing.TB, c *mongo.Collection, filter string, o *options.FindOptionsBuilder) (found []struct {
+	ID string `bson:"_id"`
+}) {
+	cur, err := c.Find(t.Context(), bsonOfJSON(t, filter), o)
+	if err == nil {
+		err = cur.All(t.Context(), &found)
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", filter, err)
+	}
+	return found
+}
+
+// TestGeoCities compares each server's index with brute force.
+func TestGeoCities(t *testing.T) {
+	cities, servers := loadCities(t)
 	r, results := rand.New(rand.NewPCG(38, 1)), 0
 	for i := range *geoShapes {
 		center, radius := cities[r.IntN(len(cities))].Location.Coordinates, 0.01*math.Pow(500, r.Float64())
@@ -190,30 +197,35 @@ func TestGeoCities(t *testing.T) {
 				break
 			}
 			var got []string
-			for _, d := range find(c, filter, options.Find().SetProjection(bsonOf("_id", 1)).SetHint("location_2dsphere")) {
+			for _, d := range findCities(t, c, filter, options.Find().SetProjection(bsonOf("_id", 1)).SetHint("location_2dsphere")) {
 				got = append(got, d.ID)
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
-				t.Errorf("%s finds %d cities, brute force %d: %s", uris[server], len(got), len(want), filter)
+				t.Errorf("%s finds %d cities, brute force %d: %s", cityServers[server], len(got), len(want), filter)
 			}
 		}
 	}
 	t.Logf("%d shapes with %d of %d cities compared, on %d servers", *geoShapes, results, len(cities), len(servers))
+}
 
+// BenchmarkGeoNearest times queries for the 20 nearest cities on each server.
+func BenchmarkGeoNearest(b *testing.B) {
+	cities, servers := loadCities(b)
+	r := rand.New(rand.NewPCG(38, 2))
 	times := make([][]time.Duration, len(servers))
 	for range 300 {
 		at := cities[r.IntN(len(cities))].Location.Coordinates
 		filter := fmt.Sprintf(`{"location":{"$near":{"$geometry":{"type":"Point","coordinates":[%v,%v]}}}}`, at[0], at[1])
 		for server, c := range servers {
 			begin := time.Now()
-			if found := find(c, filter, options.Find().SetLimit(20)); len(found) != 20 {
-				t.Fatalf("%s: %d cities", filter, len(found))
+			if found := findCities(b, c, filter, options.Find().SetLimit(20)); len(found) != 20 {
+				b.Fatalf("%s: %d cities", filter, len(found))
 			}
 			times[server] = append(times[server], time.Since(begin))
 		}
 	}
 	for server, all := range times {
 		slices.Sort(all)
-		t.Logf("the 20 nearest on %s: median %v, 99th percentile %v", []string{"idb", "MongoDB"}[server], all[len(all)/2], all[len(all)*99/100])
+		b.Logf("the 20 nearest on %s: median %v, 99th percentile %v", cityServers[server], all[len(all)/2], all[len(all)*99/100])
 	}
 }

@@ -53,7 +53,7 @@ func firstDifference(got, want string) string {
 }
 
 // runCLI is one command line without a cluster.
-func runCLI(t *testing.T, stdin string, env []string, args ...string) (code int, out, errOut string) {
+func runCLI(t testing.TB, stdin string, env []string, args ...string) (code int, out, errOut string) {
 	t.Helper()
 	var o, e strings.Builder
 	code = Main(t.Context(), Process{Args: args, Environ: env, In: strings.NewReader(stdin), Out: &o, Err: &e})

@@ -22,7 +22,7 @@ import (
 )
 
 // devWithMongo starts idb dev. It answers the addresses for idb's clients and for MongoDB's.
-func devWithMongo(t *testing.T) (addr, uri string) {
+func devWithMongo(t testing.TB) (addr, uri string) {
 	t.Helper()
 	dev := start(t, "dev", "--data", t.TempDir(), "--port", "0")
 	dev.waitFor(t, "Ctrl-C ends it")
@@ -34,7 +34,7 @@ func devWithMongo(t *testing.T) (addr, uri string) {
 	return addr, "mongodb://" + strings.Fields(uri)[0]
 }
 
-func mongoClient(t *testing.T, uri string) *mongo.Client {
+func mongoClient(t testing.TB, uri string) *mongo.Client {
 	t.Helper()
 	c, err := mongo.Connect(options.Client().ApplyURI(uri))
 	if err != nil {
@@ -45,7 +45,7 @@ func mongoClient(t *testing.T, uri string) *mongo.Client {
 }
 
 // mongod starts a MongoDB server, a replica set of one.
-func mongod(t *testing.T, program string) (uri string) {
+func mongod(t testing.TB, program string) (uri string) {
 	t.Helper()
 	port := fmt.Sprint(freePorts(t, 1))
 	cmd := exec.Command(program, "--dbpath", t.TempDir(), "--port", port, "--bind_ip", "127.0.0.1", "--replSet", "rs", "--wiredTigerCacheSizeGB", "0.25")

@@ -3,10 +3,9 @@ package cli
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -228,20 +227,21 @@ func TestRenamePermissions(t *testing.T) {
 	r.must(errorOf(db.UndropCollection(ctx, "secret", client.UndropOptions{})), out("own2"), db.SwapCollections(ctx, "own", "own2"))
 }
 
-// TestRenameTime prints how long a rename takes with 1,000 documents and with IDB_TEST_RENAME_DOCUMENTS (make rename).
-func TestRenameTime(t *testing.T) {
-	most, _ := strconv.Atoi(os.Getenv("IDB_TEST_RENAME_DOCUMENTS"))
-	if most == 0 {
-		t.Skip("IDB_TEST_RENAME_DOCUMENTS is not set")
+var renameDocuments = flag.Int("rename.documents", 1_000_000, "the larger size of BenchmarkRenameTime")
+
+// BenchmarkRenameTime prints how long a rename takes with 1,000 documents and with many.
+func BenchmarkRenameTime(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
-	r, sizes := newRestoreRig(t), []int{1000, most}
+	r, sizes := newRestoreRig(b), []int{1000, *renameDocuments}
 	for which, n := range sizes {
 		r.fillNumbers(fmt.Sprint("c", which, "-0"), n)
 	}
 	var took [2][]time.Duration
 	for i := range 21 {
 		for which := range sizes {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 			began := time.Now()
 			r.must(errorOf(r.db.RenameCollection(ctx, fmt.Sprint("c", which, "-", i), fmt.Sprint("c", which, "-", i+1))))
 			took[which] = append(took[which], time.Since(began))
@@ -250,6 +250,6 @@ func TestRenameTime(t *testing.T) {
 	}
 	for which, n := range sizes {
 		slices.Sort(took[which])
-		t.Logf("%d documents: median %v, slowest %v", n, took[which][10], took[which][20])
+		b.Logf("%d documents: median %v, slowest %v", n, took[which][10], took[which][20])
 	}
 }

@@ -23,13 +23,13 @@ import (
 
 // restoreRig is a cluster that tests of restores type commands at.
 type restoreRig struct {
-	t   *testing.T
+	t   testing.TB
 	db  *client.DB
 	dev *running
 	env []string
 }
 
-func newRestoreRig(t *testing.T) *restoreRig {
+func newRestoreRig(t testing.TB) *restoreRig {
 	dev, addr := devCluster(t)
 	db, err := client.Dial(t.Context(), addr)
 	if err != nil {

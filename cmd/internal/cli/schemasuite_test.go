@@ -23,7 +23,7 @@ import (
 
 var (
 	schemaCities  = flag.Int("schema.cities", 1000, "how many cities TestSchemaCheckNamesPlanted loads; 0: all")
-	schemaInserts = flag.Int("schema.inserts", 0, "how many documents each round of TestSchemaInsertCost inserts")
+	schemaInserts = flag.Int("schema.inserts", 30_000, "inserts in each round of BenchmarkSchemaInsertCost")
 )
 
 // TestSchemaSuite runs the required cases of JSON-Schema-Test-Suite for 2020-12 through a collection. An
@@ -135,13 +135,13 @@ func TestSchemaCheckNamesPlanted(t *testing.T) {
 	}
 }
 
-// TestSchemaInsertCost compares the CPU time of this process, which has the node and its clients, for inserts
+// BenchmarkSchemaInsertCost compares the CPU time of this process, which has the node and its clients, for inserts
 // with and without a schema of ten fields. The rounds alternate, and the median of their ratios counts.
-func TestSchemaInsertCost(t *testing.T) {
-	if *schemaInserts == 0 {
-		t.Skip("it needs -schema.inserts and a quiet machine")
+func BenchmarkSchemaInsertCost(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
-	r, ctx := newRestoreRig(t), t.Context()
+	r, ctx := newRestoreRig(b), b.Context()
 	r.run("collection create plain")
 	r.run("collection create checked")
 	schema := json.RawMessage(`{"type":"object","additionalProperties":false,"required":["name","email","age","score","active","status","joined","tags","city","visits"],"properties":{
@@ -154,7 +154,7 @@ func TestSchemaInsertCost(t *testing.T) {
 		_, err = r.db.Collection("checked").SetSchema(ctx, client.Schema{JSONSchema: schema})
 	}
 	if err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	cpu := func() time.Duration {
 		var u syscall.Rusage
@@ -174,18 +174,19 @@ func TestSchemaInsertCost(t *testing.T) {
 			})
 		}
 		if err := g.Wait(); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		return (cpu() - before) / time.Duration(*schemaInserts)
 	}
 	var ratios []float64
 	for round := range rounds {
 		plain, checked := cost("plain", round), cost("checked", round)
-		t.Logf("CPU per insert: %v without the schema, %v with it", plain, checked)
+		b.Logf("CPU per insert: %v without the schema, %v with it", plain, checked)
 		ratios = append(ratios, float64(checked)/float64(plain))
 	}
 	slices.Sort(ratios)
-	if t.Logf("the schema costs %+.1f %%", 100*(ratios[rounds/2]-1)); ratios[rounds/2] > 1.15 {
-		t.Error("that is more than 15 %")
+	b.ReportMetric(ratios[rounds/2], "schema/plain")
+	if ratios[rounds/2] > 1.15 {
+		b.Errorf("the schema costs %.2f times the CPU time, want at most 1.15", ratios[rounds/2])
 	}
 }

@@ -52,12 +52,12 @@ type running struct {
 	code   chan int
 }
 
-func start(t *testing.T, args ...string) *running {
+func start(t testing.TB, args ...string) *running {
 	t.Helper()
 	return startEnv(t, nil, args...)
 }
 
-func startEnv(t *testing.T, env []string, args ...string) *running {
+func startEnv(t testing.TB, env []string, args ...string) *running {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{errOut: newWatched(), stop: cancel, code: make(chan int, 1)}
@@ -73,7 +73,7 @@ func startEnv(t *testing.T, env []string, args ...string) *running {
 }
 
 // waitFor waits until text is on standard error.
-func (r *running) waitFor(t *testing.T, text string) {
+func (r *running) waitFor(t testing.TB, text string) {
 	t.Helper()
 	late := time.After(30 * time.Second)
 	for !strings.Contains(r.errOut.String(), text) {
@@ -87,7 +87,7 @@ func (r *running) waitFor(t *testing.T, text string) {
 	}
 }
 
-func (r *running) end(t *testing.T) int {
+func (r *running) end(t testing.TB) int {
 	t.Helper()
 	r.stop()
 	select {
@@ -105,7 +105,7 @@ var portsTried atomic.Int32
 
 // freePorts finds n ports in a row that nobody listens on. No connection takes them meanwhile: the
 // system gives those higher ones.
-func freePorts(t *testing.T, n int) int {
+func freePorts(t testing.TB, n int) int {
 	t.Helper()
 	for range 100 {
 		offset := int(portsTried.Add(int32(n))) - n

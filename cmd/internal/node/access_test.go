@@ -430,7 +430,7 @@ func mongoLogIn(t *testing.T, do func(string) string, user, password string) str
 }
 
 // connect opens a connection and logs in; without a name it does not.
-func connect(t *testing.T, addr, user string) *wire.Conn {
+func connect(t testing.TB, addr, user string) *wire.Conn {
 	t.Helper()
 	nc, err := certs.TCP(t.Context(), addr)
 	if err != nil {

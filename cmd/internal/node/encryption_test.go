@@ -21,7 +21,7 @@ import (
 	"github.com/impossibledb/idb/fsm/crypt"
 )
 
-func newMasterKey(t *testing.T) crypt.Master {
+func newMasterKey(t testing.TB) crypt.Master {
 	path := filepath.Join(t.TempDir(), "master.key")
 	if err := os.WriteFile(path, fmt.Appendf(nil, "%x\n", sha256.Sum256([]byte(rand.Text()))), 0o600); err != nil {
 		t.Fatal(err)
@@ -116,30 +116,30 @@ func TestEncryptedDirectoryNeedsItsKey(t *testing.T) {
 	refused(key, "its KEYS file is missing")
 }
 
-var encryptionOps = flag.Int("encryption.ops", 0, "operations in each round of TestEncryptionCost")
+var encryptionOps = flag.Int("encryption.ops", 30_000, "operations in each round of BenchmarkEncryptionCost")
 
-// TestEncryptionCost compares the CPU time of two clusters of three nodes, one of them encrypted. Each runs in
-// a process of its own (IDB_TEST_BINARY). A round writes and reads random incompressible documents of 1 KiB,
+// BenchmarkEncryptionCost compares the CPU time of two clusters of three nodes, one of them encrypted. Each runs in
+// a process of its own. A round writes and reads random incompressible documents of 1 KiB,
 // with caches so small that most reads decrypt. The rounds alternate, and the median ratio counts.
-func TestEncryptionCost(t *testing.T) {
-	if *encryptionOps == 0 {
-		t.Skip("it needs -encryption.ops and a quiet machine: make encryptioncost")
+func BenchmarkEncryptionCost(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
 	const clients, rounds = 32, 7
 	small := []string{"--state-cache", "1MiB", "--read-cache", "0"}
 	var dbs []*client.DB
-	for _, args := range [][]string{small, append(small, "--encryption-key-file", newMasterKey(t).File)} {
-		db, err := client.Dial(t.Context(), startDevProcess(t, "3", args...))
+	for _, args := range [][]string{small, append(small, "--encryption-key-file", newMasterKey(b).File)} {
+		db, err := client.Dial(b.Context(), startDevProcess(b, "3", args...))
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		defer db.Close()
 		dbs = append(dbs, db)
 	}
 	cpu := func(db *client.DB) float64 {
-		s, err := db.NodeStatus(t.Context())
+		s, err := db.NodeStatus(b.Context())
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		return float64(s.Load.CPUMicros)
 	}
@@ -152,15 +152,15 @@ func TestEncryptionCost(t *testing.T) {
 				rng, body := mathrand.New(mathrand.NewPCG(uint64(round), uint64(w))), make([]byte, 1024)
 				for i := round * each; i < (round+1)*each && err == nil; i++ {
 					_, _ = rand.Read(body)
-					if _, err = c.Put(t.Context(), fmt.Sprint(w, "-", i), client.D{"body": body}); err == nil {
-						_, err = c.Get(t.Context(), fmt.Sprint(w, "-", rng.IntN(i+1)))
+					if _, err = c.Put(b.Context(), fmt.Sprint(w, "-", i), client.D{"body": body}); err == nil {
+						_, err = c.Get(b.Context(), fmt.Sprint(w, "-", rng.IntN(i+1)))
 					}
 				}
 				return err
 			})
 		}
 		if err := g.Wait(); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		return (cpu(db) - before) / float64(2*each*clients)
 	}
@@ -171,12 +171,12 @@ func TestEncryptionCost(t *testing.T) {
 			side := (round + i) % 2
 			costs[side] = cost(dbs[side], round)
 		}
-		t.Logf("server CPU per operation: plain %.1f µs, encrypted %.1f µs (%.3f times)", costs[0], costs[1], costs[1]/costs[0])
+		b.Logf("server CPU per operation: plain %.1f µs, encrypted %.1f µs (%.3f times)", costs[0], costs[1], costs[1]/costs[0])
 		ratios = append(ratios, costs[1]/costs[0])
 	}
 	slices.Sort(ratios)
-	t.Logf("median: %.3f times", ratios[rounds/2])
+	b.ReportMetric(ratios[rounds/2], "encrypted/plain")
 	if ratios[rounds/2] > 1.10 {
-		t.Error("encryption costs more than 1.10 times")
+		b.Error("encryption costs more than 1.10 times")
 	}
 }

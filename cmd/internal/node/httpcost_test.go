@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,32 +23,32 @@ import (
 	"github.com/impossibledb/idb/client/login"
 )
 
-var httpGets = flag.Int("http.gets", 0, "gets in each round of TestHTTPGetCost")
+var httpGets = flag.Int("http.gets", 30_000, "gets in each round of BenchmarkHTTPGetCost")
 
-// TestHTTPGetCost compares the CPU time that the servers spend on a get over HTTP and over the native protocol.
+// BenchmarkHTTPGetCost compares the CPU time that the servers spend on a get over HTTP and over the native protocol.
 //
-// The nodes run in another process (IDB_TEST_BINARY), whose CPU time is measured. Both protocols read the same
+// The nodes run in another process, whose CPU time is measured. Both protocols read the same
 // random documents of ten fields with an API key, over the same number of connections, which are spread evenly
 // over the nodes and have one request in flight each. The rounds alternate, and the median ratio counts.
 //
 // The Go client is reported too. It shares one connection per node and sends each get to its leader, which an
 // HTTP client cannot do.
-func TestHTTPGetCost(t *testing.T) {
-	if *httpGets == 0 {
-		t.Skip("it needs -http.gets and a quiet machine: make httpcost")
+func BenchmarkHTTPGetCost(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
 	for _, nodes := range []string{"3", "1"} {
-		t.Run("nodes="+nodes, func(t *testing.T) { compareGetCost(t, startDevProcess(t, nodes)) })
+		b.Run("nodes="+nodes, func(b *testing.B) { compareGetCost(b, startDevProcess(b, nodes)) })
 	}
 }
 
-func compareGetCost(t *testing.T, addr string) {
+func compareGetCost(b *testing.B, addr string) {
 	const connections, documents, rounds = 12, 1000, 5
-	ctx := t.Context()
+	ctx := b.Context()
 	must := func(err error) {
-		t.Helper()
+		b.Helper()
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 	}
 	open, err := client.Dial(ctx, addr)
@@ -79,7 +80,7 @@ func compareGetCost(t *testing.T, addr string) {
 	var native, web, goClient []func(id string) error
 	for i := range connections {
 		node := status.Topology.Nodes[i%len(status.Topology.Nodes)]
-		conn := connect(t, node.ClientAddr, "")
+		conn := connect(b, node.ClientAddr, "")
 		must(login.Token(ctx, conn, token))
 		native = append(native, func(id string) error {
 			var reply api.GetReply
@@ -134,16 +135,24 @@ func compareGetCost(t *testing.T, addr string) {
 	var ratios []float64
 	for range rounds {
 		n, h, c := cost(native), cost(web), cost(goClient)
-		t.Logf("server CPU per get: native %.1f µs, HTTP %.1f µs (%.2f times); the Go client %.1f µs", n, h, h/n, c)
+		b.Logf("server CPU per get: native %.1f µs, HTTP %.1f µs (%.2f times); the Go client %.1f µs", n, h, h/n, c)
 		ratios = append(ratios, h/n)
 	}
 	slices.Sort(ratios)
-	t.Logf("median: %.2f times", ratios[rounds/2])
+	b.ReportMetric(ratios[rounds/2], "http/native")
 }
 
-// startDevProcess runs idb dev, and returns a client address.
-func startDevProcess(t *testing.T, nodes string, flags ...string) string {
-	cmd := exec.Command(os.Getenv("IDB_TEST_BINARY"), append([]string{"dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir()}, flags...)...)
+// startDevProcess runs idb dev, and returns a client address. The program is IDB_TEST_BINARY, or a new build.
+func startDevProcess(t testing.TB, nodes string, flags ...string) string {
+	program := os.Getenv("IDB_TEST_BINARY")
+	if program == "" {
+		program = filepath.Join(t.TempDir(), "idb")
+		out, err := exec.Command("go", "build", "-o", program, "../../idb").CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	cmd := exec.Command(program, append([]string{"dev", "--nodes", nodes, "--port", "0", "--data", t.TempDir()}, flags...)...)
 	out, in, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

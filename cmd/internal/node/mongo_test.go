@@ -16,7 +16,7 @@ import (
 )
 
 // mongoClient sends commands as MongoDB's drivers do.
-func mongoClient(t *testing.T, addr string) func(command string) string {
+func mongoClient(t testing.TB, addr string) func(command string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -26,7 +26,7 @@ func mongoClient(t *testing.T, addr string) func(command string) string {
 }
 
 // mongoFrame is a command as a driver sends it.
-func mongoFrame(t *testing.T, command string) []byte {
+func mongoFrame(t testing.TB, command string) []byte {
 	t.Helper()
 	raw, err := doc.FromExtendedJSON([]byte(command), false)
 	if err != nil {
@@ -41,7 +41,7 @@ func mongoFrame(t *testing.T, command string) []byte {
 	return b
 }
 
-func mongoClientOver(t *testing.T, conn net.Conn) func(command string) string {
+func mongoClientOver(t testing.TB, conn net.Conn) func(command string) string {
 	t.Cleanup(func() { _ = conn.Close() })
 	return func(command string) string {
 		t.Helper()

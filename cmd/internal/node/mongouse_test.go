@@ -121,14 +121,26 @@ func TestMongoCountOfAll(t *testing.T) {
 	}
 }
 
-var largeTransaction = flag.Int("large.documents", 10_500, "the size of TestMongoLargeTransaction")
+var largeTransaction = flag.Int("large.documents", 100_000, "the size of BenchmarkMongoLargeTransaction")
 
-// TestMongoLargeTransaction: one transaction inserts many documents, and another one changes a unique value of each.
 func TestMongoLargeTransaction(t *testing.T) {
 	t.Parallel()
+	largeTransactions(t, 10_500)
+}
+
+// BenchmarkMongoLargeTransaction prints the time of each command.
+func BenchmarkMongoLargeTransaction(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
+	}
+	largeTransactions(b, *largeTransaction)
+}
+
+// largeTransactions inserts n documents in one transaction, and changes a unique value of each in another one.
+func largeTransactions(t testing.TB, n int) {
 	d := startDev(t, t.TempDir(), 1)
 	defer stopDev(t, d)
-	ask, n := mongoClient(t, d.MongoAddrs()[0]), *largeTransaction
+	ask := mongoClient(t, d.MongoAddrs()[0])
 	expect := func(number int, command, db, want string) {
 		t.Helper()
 		began := time.Now()

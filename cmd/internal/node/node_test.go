@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/router/routertest"
 )
 
-func startDev(t *testing.T, dir string, nodes int) *Dev {
+func startDev(t testing.TB, dir string, nodes int) *Dev {
 	t.Helper()
 	d, err := StartDev(t.Context(), DevConfig{Dir: dir, Nodes: nodes}, nil)
 	if err != nil {
@@ -37,7 +37,7 @@ func startStable(t *testing.T) *Dev {
 
 // awaitResolved waits until no transaction is prepared. A commit over several shard groups is acknowledged
 // before it releases its locks, and the next transaction may conflict with them.
-func awaitResolved(t *testing.T, d *Dev) {
+func awaitResolved(t testing.TB, d *Dev) {
 	t.Helper()
 	routertest.Until(t, "the release of all locks", func() bool {
 		for _, n := range d.nodes {
@@ -51,7 +51,7 @@ func awaitResolved(t *testing.T, d *Dev) {
 	})
 }
 
-func stopDev(t *testing.T, d *Dev) {
+func stopDev(t testing.TB, d *Dev) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()

@@ -16,29 +16,29 @@ import (
 	"github.com/impossibledb/idb/router/routertest"
 )
 
-var policyQueries = flag.Int("policy.queries", 0, "queries in each round of TestPolicyCost")
+var policyQueries = flag.Int("policy.queries", 2000, "queries in each round of BenchmarkPolicyCost")
 
-// TestPolicyCost compares the servers' CPU time for queries under the policy {"owner": "$$user.id"}, with an index
-// on owner, and for the same queries with that condition written by hand, by a user whom no policy restricts.
+// BenchmarkPolicyCost compares the servers' CPU time for queries under the policy {"owner": "$$user.id"}, with an
+// index on owner, and for the same queries with that condition written by hand, by a user whom no policy restricts.
 //
-// Three nodes run in another process (IDB_TEST_BINARY), whose CPU time is measured. The rounds alternate, and the
+// Three nodes run in another process, whose CPU time is measured. The rounds alternate, and the
 // median ratio counts.
-func TestPolicyCost(t *testing.T) {
-	if *policyQueries == 0 {
-		t.Skip("it needs -policy.queries and a quiet machine: make policycost")
+func BenchmarkPolicyCost(b *testing.B) {
+	if testing.Short() {
+		b.Skip("not a microbenchmark")
 	}
 	const owners, each, rounds, workers = 100, 100, 7, 8
-	ctx, addr := t.Context(), startDevProcess(t, "3")
+	ctx, addr := b.Context(), startDevProcess(b, "3")
 	must := func(_ any, err error) {
-		t.Helper()
+		b.Helper()
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 	}
 	dial := func(options ...client.Option) *client.DB {
 		db, err := client.Dial(ctx, addr, options...)
 		must(nil, err)
-		t.Cleanup(func() { _ = db.Close() })
+		b.Cleanup(func() { _ = db.Close() })
 		return db
 	}
 	open := dial()
@@ -75,7 +75,7 @@ func TestPolicyCost(t *testing.T) {
 	} {
 		cost := func(db *client.DB, text string) float64 {
 			var g errgroup.Group
-			before, c, filter := cpu(), db.Collection("tasks"), client.Raw(routertest.Value(t, text))
+			before, c, filter := cpu(), db.Collection("tasks"), client.Raw(routertest.Value(b, text))
 			g.SetLimit(workers)
 			for range *policyQueries {
 				g.Go(func() error {
@@ -96,9 +96,9 @@ func TestPolicyCost(t *testing.T) {
 		}
 		slices.Sort(ratios)
 		slices.Sort(byHand)
-		t.Logf("%s: %.0f µs of server CPU by hand; under the policy %.2f times that (%.2f to %.2f)", q.name, byHand[rounds/2], ratios[rounds/2], ratios[0], ratios[rounds-1])
+		b.Logf("%s: %.0f µs of server CPU by hand; under the policy %.2f times that (%.2f to %.2f)", q.name, byHand[rounds/2], ratios[rounds/2], ratios[0], ratios[rounds-1])
 		if ratios[rounds/2] > 1.15 {
-			t.Errorf("%s: want at most 1.15 times", q.name)
+			b.Errorf("%s: want at most 1.15 times", q.name)
 		}
 	}
 }

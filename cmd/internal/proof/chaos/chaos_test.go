@@ -45,14 +45,14 @@ func TestMain(m *testing.M) {
 }
 
 // within is a context that ends before the test's own deadline would.
-func within(t *testing.T, d time.Duration) context.Context {
+func within(t testing.TB, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // start starts a cluster for a test of the long tier.
-func start(t *testing.T, o Options) *Cluster {
+func start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("a cluster of processes takes its time")
@@ -61,7 +61,7 @@ func start(t *testing.T, o Options) *Cluster {
 }
 
 // startSmoke starts a cluster for a test that make test runs too.
-func startSmoke(t *testing.T, o Options) *Cluster {
+func startSmoke(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Binary, o.Dir = *command, t.TempDir()
 	c, err := Start(within(t, 2*time.Minute), o)
@@ -77,7 +77,7 @@ func startSmoke(t *testing.T, o Options) *Cluster {
 	return c
 }
 
-func dial(t *testing.T, c *Cluster) *client.DB {
+func dial(t testing.TB, c *Cluster) *client.DB {
 	t.Helper()
 	db, err := client.Dial(within(t, time.Minute), c.URL())
 	if err != nil {
@@ -144,9 +144,23 @@ func surviveFaults(t *testing.T, c *Cluster, faults []Fault) {
 	t.Log(report)
 }
 
-// TestFailover times the first write after kill -9 of a leader, and of all
-// nodes. The bounds are generous: a test's machine is shared.
-func TestFailover(t *testing.T) {
+// TestFailover kills a leader, and then all nodes, under load. Each group that the dead node led accepts a
+// write while that node is still down.
+func TestFailover(t *testing.T) { failOver(t, 1) }
+
+// BenchmarkFailover times the first write after kill -9 of a leader, and of all nodes.
+func BenchmarkFailover(b *testing.B) {
+	leaders, restart := failOver(b, 3)
+	median := slices.Sorted(slices.Values(leaders))[1]
+	b.ReportMetric(median.Seconds(), "s/failover")
+	b.ReportMetric(restart.Seconds(), "s/restart")
+	if median > 10*time.Second {
+		b.Errorf("the median failover took %v", median)
+	}
+}
+
+// failOver returns the time to the first write after each kill of a leader, and after the restart of all nodes.
+func failOver(t testing.TB, kills int) (leaders []time.Duration, restart time.Duration) {
 	c := start(t, Options{Shards: 8})
 	db := dial(t, c)
 	ctx := within(t, 2*time.Minute)
@@ -155,8 +169,7 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer load.Stop()
-	var firsts []time.Duration
-	for range 3 {
+	for range kills {
 		if err := load.Progress(ctx, 500); err != nil {
 			t.Fatal(err)
 		}
@@ -166,15 +179,10 @@ func TestFailover(t *testing.T) {
 		}
 		t.Logf("%s killed: it led %d groups; first write after %v, all of them after %v", f.Node, len(f.Groups),
 			f.First().Round(time.Millisecond), f.Last().Round(time.Millisecond))
-		firsts = append(firsts, f.First())
+		leaders = append(leaders, f.First())
 		if err := c.Heal(ctx); err != nil {
 			t.Fatal(err)
 		}
-	}
-	slices.Sort(firsts)
-	t.Logf("median of 3: %v", firsts[1].Round(time.Millisecond))
-	if firsts[1] > 10*time.Second {
-		t.Errorf("the median fail-over took %v", firsts[1])
 	}
 
 	c.KillAll()
@@ -188,15 +196,17 @@ func TestFailover(t *testing.T) {
 	if _, err := probe.Put(ctx, "again", client.D{"v": "again"}); err != nil {
 		t.Fatal(err)
 	}
-	first := time.Since(began)
+	restart = time.Since(began)
 	if err := c.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("all killed: first write after %v, all ready after %v", first.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+	t.Logf("all killed: first write after %v, all ready after %v",
+		restart.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
 	load.Stop()
 	report, err := load.Judge(ctx, t.ArtifactDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Log(report)
+	return leaders, restart
 }

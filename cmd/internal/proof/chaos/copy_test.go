@@ -20,73 +20,100 @@ import (
 )
 
 var (
-	copied = flag.Int("copied", 4, "thousands of documents of 1 KiB that TestCopyCost copies")
-	pairs  = flag.Int("pairs", 1, "how many copies TestCopyCost measures, with the times between them")
+	copied = flag.Int("copied", 1000, "thousands of documents of 1 KiB that BenchmarkCopyCost backs up")
+	pairs  = flag.Int("pairs", 3, "how many pairs of a full and an incremental backup BenchmarkCopyCost measures")
 )
 
-// TestCopyCost copies a cluster while clients replace its documents as fast as they can. It
-// prints how long a copy takes, and the servers' CPU time for 1,000 writes without a copy and
-// beside one. `make copies` runs it with 1 GB.
-func TestCopyCost(t *testing.T) {
+// TestBackupUnderLoad: a backup has every document, although clients replace them as fast as they can.
+func TestBackupUnderLoad(t *testing.T) {
+	ctx := within(t, 5*time.Minute)
+	c, w := startFilled(ctx, t, 4000)
+	stop := w.start(ctx, 64)
+	defer stop()
+	to := t.TempDir()
+	_, full := w.backUp(ctx, t, c, to)
+	if err := w.progress(ctx, w.n/10); err != nil {
+		t.Fatal(err)
+	}
+	_, changed := w.backUp(ctx, t, c, to)
+	if full != w.n || changed == 0 {
+		t.Errorf("the full backup has %d of %d documents, and the incremental one %d changes", full, w.n, changed)
+	}
+	if err := stop(); err != nil {
+		t.Error(err)
+	}
+}
+
+// startFilled starts a cluster that has n documents.
+func startFilled(ctx context.Context, t testing.TB, n int) (*Cluster, *writers) {
 	c := start(t, Options{Shards: 8})
 	db := dial(t, c)
-	ctx := within(t, time.Hour)
-	w := &writers{docs: db.Collection("docs"), n: 1000 * *copied, pad: randomText(1 << 20)}
+	w := &writers{docs: db.Collection("docs"), n: n, pad: randomText(1 << 20)}
 	if err := w.fill(ctx, db); err != nil {
 		t.Fatal(err)
 	}
-	// copied makes a copy in a folder and says what it has.
-	copied := func(to string) (s span, records int) {
-		t.Helper()
-		s, err := w.during(c, func() error {
-			_, err := c.Command(ctx, "backup", "create", to)
-			return err
-		})
-		var list string
-		if err == nil {
-			list, err = c.Command(ctx, "backup", "list", to, "-o", "json")
-		}
-		var last struct{ Records int }
-		for line := range strings.Lines(list) {
-			err = errors.Join(err, json.Unmarshal([]byte(line), &last))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s, last.Records
+	return c, w
+}
+
+// backUp adds a backup to a folder, and returns its cost and its number of records.
+func (w *writers) backUp(ctx context.Context, t testing.TB, c *Cluster, to string) (s span, records int) {
+	t.Helper()
+	s, err := w.during(c, func() error {
+		_, err := c.Command(ctx, "backup", "create", to)
+		return err
+	})
+	var list string
+	if err == nil {
+		list, err = c.Command(ctx, "backup", "list", to, "-o", "json")
 	}
-	idle, n := copied(filepath.Join(t.TempDir(), "idle"))
-	t.Logf("nobody writes, a copy of %d documents: %.1f s, servers' CPU %.1f s", n, idle.took.Seconds(), idle.servers.Seconds())
+	var last struct{ Records int }
+	for line := range strings.Lines(list) {
+		err = errors.Join(err, json.Unmarshal([]byte(line), &last))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, last.Records
+}
+
+// BenchmarkCopyCost backs a cluster up while clients replace its documents as fast as they can. It prints
+// how long a backup takes, and the servers' CPU time for 1,000 writes without a backup and beside one.
+func BenchmarkCopyCost(b *testing.B) {
+	ctx := within(b, time.Hour)
+	c, w := startFilled(ctx, b, 1000**copied)
+	idle, n := w.backUp(ctx, b, c, filepath.Join(b.TempDir(), "idle"))
+	b.Logf("without writes, a backup of %d documents: %.1f s, servers' CPU %.1f s",
+		n, idle.took.Seconds(), idle.servers.Seconds())
 
 	stop := w.start(ctx, 64)
 	defer stop()
 	alone := func() span {
-		t.Helper()
+		b.Helper()
 		s, err := w.during(c, func() error { return w.progress(ctx, w.n/10) })
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
-		t.Logf("no copy: %s", s)
+		b.Logf("no copy: %s", s)
 		return s
 	}
 	// What a write costs changes with what was written before, so a copy is compared with the
 	// times before and after it.
 	before := alone()
 	for pair := range *pairs {
-		to := filepath.Join(t.TempDir(), fmt.Sprint(pair))
-		whole, n := copied(to)
+		to := filepath.Join(b.TempDir(), fmt.Sprint(pair))
+		whole, n := w.backUp(ctx, b, c, to)
 		if n != w.n {
-			t.Errorf("the copy has %d documents of %d", n, w.n)
+			b.Errorf("the copy has %d documents of %d", n, w.n)
 		}
-		changes, changed := copied(to)
+		changes, changed := w.backUp(ctx, b, c, to)
 		after := alone()
 		usual := (before.perWrite() + after.perWrite()) / 2
-		t.Logf("a copy of %d documents: %s (%+.0f %%)", n, whole, 100*(whole.perWrite()/usual-1))
-		t.Logf("a copy of %d changes: %s (%+.0f %%)", changed, changes, 100*(changes.perWrite()/usual-1))
+		b.Logf("a copy of %d documents: %s (%+.0f %%)", n, whole, 100*(whole.perWrite()/usual-1))
+		b.Logf("a copy of %d changes: %s (%+.0f %%)", changed, changes, 100*(changes.perWrite()/usual-1))
 		before = after
 	}
 	if err := stop(); err != nil {
-		t.Error(err)
+		b.Error(err)
 	}
 }
 

@@ -3,7 +3,6 @@ package chaos
 import (
 	"bytes"
 	"crypto/rand"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -23,8 +22,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-var erasure = flag.Bool("erasure", false, "run TestErasure")
-
 // filesWith lists the files below a directory that have the middle of a random text. Compression of blocks and
 // of key prefixes leaves its first occurrence in a block as it is.
 func filesWith(dir, text string) (found []string) {
@@ -40,9 +37,6 @@ func filesWith(dir, text string) (found []string) {
 // TestErasure plants a different text in each place that keeps a person's data, and kills the node that runs
 // the erasure. Afterwards no file has any of the texts, and the data of others is as it was.
 func TestErasure(t *testing.T) {
-	if !*erasure {
-		t.Skip("make erasure runs it")
-	}
 	c := start(t, Options{Shards: 2, Mongo: true, NodeArgs: []string{"--election-timeout", "500ms"}})
 	ctx, db := within(t, 6*time.Minute), dial(t, c)
 	must := func(_ any, err error) {

@@ -18,38 +18,35 @@ import (
 	"github.com/impossibledb/idb/client/api"
 )
 
-var growthRate = flag.Int("growth", 0, "writes a second beside which TestGrowthWait changes the cluster; 0: it does not run")
+var growthRate = flag.Int("growth", 400, "writes a second beside which BenchmarkGrowthWait changes the cluster")
 
-// TestGrowthWait loads the cities and has clients update them at a steady pace. Meanwhile the
-// cluster goes from 8 to 12 shard groups, from 3 to 5 nodes, and to 6 groups. The test prints
-// how long the clients waited in each phase, and fails if one of them got an error. `make growth`
-// runs it. With -artifacts it keeps the nodes' logs, which tell what happened at a long wait.
-func TestGrowthWait(t *testing.T) {
-	if *growthRate == 0 {
-		t.Skip("make growth runs it: it is a measurement")
-	}
-	c := start(t, Options{Shards: 8})
-	ctx := within(t, 20*time.Minute)
+// BenchmarkGrowthWait loads the cities and has clients update them at a steady pace. Meanwhile the
+// cluster goes from 8 to 12 shard groups, from 3 to 5 nodes, and to 6 groups. It prints
+// how long the clients waited in each phase, and fails if one of them got an error.
+// With -artifacts it keeps the nodes' logs, which tell what happened at a long wait.
+func BenchmarkGrowthWait(b *testing.B) {
+	c := start(b, Options{Shards: 8})
+	ctx := within(b, 20*time.Minute)
 	idb := func(args ...string) {
-		t.Helper()
+		b.Helper()
 		if _, err := c.Command(ctx, args...); err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 	}
 	idb("import", "cities", filepath.Join("..", "..", "..", "..", "testdata", "cities.ndjson.gz"))
-	db := dial(t, c)
+	db := dial(b, c)
 	var ids []string
 	for d, err := range db.Collection("cities").Scan(ctx, client.NoBody()) {
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		ids = append(ids, d.ID)
 	}
 	topology := func() *client.Topology {
-		t.Helper()
+		b.Helper()
 		now, err := db.Topology(ctx)
 		if err != nil {
-			t.Fatal(err)
+			b.Fatal(err)
 		}
 		return now
 	}
@@ -58,18 +55,18 @@ func TestGrowthWait(t *testing.T) {
 	defer stop()
 	// writes returns when the clients have done the writes of so many seconds.
 	writes := func(seconds int) {
-		t.Helper()
+		b.Helper()
 		if err := w.progress(ctx, seconds**growthRate); err != nil {
-			t.Fatal(errors.Join(err, stop()))
+			b.Fatal(errors.Join(err, stop()))
 		}
 	}
 	phase := func(name string, change func()) {
-		t.Helper()
+		b.Helper()
 		was, began := topology(), time.Now()
 		change()
 		took := time.Since(began)
 		writes(2) // leaders move after the command has ended
-		t.Logf("%s: %.1f s%s\n\t%s", name, took.Seconds(), movedShare(ids, was, topology()), w.take())
+		b.Logf("%s: %.1f s%s\n\t%s", name, took.Seconds(), movedShare(ids, was, topology()), w.take())
 	}
 	writes(3)
 	w.take() // the nodes compact what the import has written
@@ -82,7 +79,7 @@ func TestGrowthWait(t *testing.T) {
 				err = c.AwaitJoining(ctx, n)
 			}
 			if err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 			idb("cluster", "add", n.ID, "--wait", "5m")
 		}
@@ -90,15 +87,15 @@ func TestGrowthWait(t *testing.T) {
 	phase("12 to 6 groups", func() { idb("cluster", "groups", "--set", "6", "--wait", "5m") })
 	phase("no change", func() { writes(8) })
 	if err := stop(); err != nil {
-		t.Error(err)
+		b.Error(err)
 	}
 	for _, n := range c.Nodes {
 		log, err := os.ReadFile(n.log)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(t.ArtifactDir(), n.ID+".log"), log, 0o644)
+			err = os.WriteFile(filepath.Join(b.ArtifactDir(), n.ID+".log"), log, 0o644)
 		}
 		if err != nil {
-			t.Error(err)
+			b.Error(err)
 		}
 	}
 }

@@ -7,35 +7,36 @@ import (
 	"time"
 )
 
-var idleTime = flag.Duration("idle", 0, "how long TestIdleCost measures; 0: it does not run")
+var idleTime = flag.Duration("idle", 30*time.Second, "how long BenchmarkIdleCost measures")
 
-// TestIdleCost prints the CPU that a node takes in a cluster of 5 nodes and 64 shard groups
-// without clients, for this build and for the last release. `make idle` runs it. The two clusters
-// run at the same time, because the cost of a wake-up depends on what else the machine does.
-func TestIdleCost(t *testing.T) {
-	if *idleTime == 0 || *released == "" {
-		t.Skip("make idle runs it: it is a measurement, and needs the command of the last release")
+// BenchmarkIdleCost reports the CPU that a node takes in a cluster of 5 nodes and 64 shard groups without
+// clients, for this build and for the one that -released names. The two clusters run at the same time, because
+// the cost of a wake-up depends on what else the machine does.
+func BenchmarkIdleCost(b *testing.B) {
+	o := Options{Nodes: 5, Shards: 64}
+	clusters := map[string]*Cluster{"%core/node": start(b, o)}
+	if *released != "" {
+		current := *command
+		*command = *released
+		clusters["%core/released-node"] = start(b, o)
+		*command = current
 	}
-	current := *command
-	*command = *released
-	old := start(t, Options{Nodes: 5, Shards: 64})
-	*command = current
-	c := start(t, Options{Nodes: 5, Shards: 64})
-	ctx := within(t, time.Hour)
+	ctx := within(b, time.Hour)
 	pause(ctx, 20*time.Second) // a new cluster moves leaders and compares digests in its first seconds
 
-	var nobody writers
-	var was span
-	now, err := nobody.during(c, func() (err error) {
-		was, err = nobody.during(old, func() error {
-			pause(ctx, *idleTime)
-			return errors.Join(old.Died(), c.Died())
-		})
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
+	cpuTime := func(c *Cluster) time.Duration {
+		used, err := c.cpuTime()
+		if err != nil || c.Died() != nil {
+			b.Fatal(errors.Join(err, c.Died()))
+		}
+		return used
 	}
-	percent := func(s span) float64 { return 100 * s.servers.Seconds() / s.took.Seconds() / float64(len(c.Nodes)) }
-	t.Logf("a node takes %.2f %% of a core, one of the last release %.2f %%: a ratio of %.2f", percent(now), percent(was), percent(now)/percent(was))
+	before, began := map[*Cluster]time.Duration{}, time.Now()
+	for _, c := range clusters {
+		before[c] = cpuTime(c)
+	}
+	pause(ctx, *idleTime)
+	for unit, c := range clusters {
+		b.ReportMetric(100*(cpuTime(c)-before[c]).Seconds()/time.Since(began).Seconds()/float64(o.Nodes), unit)
+	}
 }

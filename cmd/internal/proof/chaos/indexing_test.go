@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	indexingName  = flag.String("indexing", "", "the workload of TestAutomaticIndexing")
+	indexingName  = flag.String("indexing", "shop", "the workload of BenchmarkAutomaticIndexing: shop or helpdesk")
 	indexingDocs  = flag.Int("indexing.docs", 12_000, "its documents")
 	indexingRate  = flag.Int("indexing.rate", 40, "its operations per second")
 	indexingQuiet = flag.Duration("indexing.quiet", 10*time.Minute, "how long it must make no decision")
@@ -49,15 +49,15 @@ type indexOperation struct {
 // indexWorkloads is filled by the files that define them.
 var indexWorkloads = map[string]*indexWorkload{}
 
-// TestAutomaticIndexing runs a workload at a fixed rate on two clusters: one in the mode auto, and one with
+// BenchmarkAutomaticIndexing runs a workload at a fixed rate on two clusters: one in the mode auto, and one with
 // hand-picked indexes. Their CPU time is compared over the same period. While the first must then stay as
 // it is, the second gets the mode auto, a shift of the load, and a harmful index.
-func TestAutomaticIndexing(t *testing.T) {
+func BenchmarkAutomaticIndexing(b *testing.B) {
 	w := indexWorkloads[*indexingName]
 	if w == nil {
-		t.Skip("it needs -indexing and a workload: make advisor")
+		b.Fatalf("there is no workload %q", *indexingName)
 	}
-	auto, manual := newIndexRun(t, w), newIndexRun(t, w)
+	auto, manual := newIndexRun(b, w), newIndexRun(b, w)
 	for _, text := range w.best {
 		manual.create(text, false)
 	}
@@ -74,11 +74,11 @@ func TestAutomaticIndexing(t *testing.T) {
 	measuring.Go(func() { best = manual.cpuPerOperation(time.Minute) })
 	after := auto.cpuPerOperation(time.Minute)
 	measuring.Wait()
-	t.Logf("CPU per operation: %.0f µs without indexes, %.0f µs in auto (%.1f times less; last decision after %v), %.0f µs hand-picked (auto is %.2f times that)",
+	b.Logf("CPU per operation: %.0f µs without indexes, %.0f µs in auto (%.1f times less; last decision after %v), %.0f µs hand-picked (auto is %.2f times that)",
 		before, after, before/after, took.Round(time.Second), best, after/best)
-	t.Logf("automatic indexes: %q", auto.indexes())
+	b.Logf("automatic indexes: %q", auto.indexes())
 	if before < 5*after || after > 1.3*best || took > 5*time.Minute {
-		t.Error("auto must take a fifth of the CPU time within five minutes, and at most 1.3 times that of the hand-picked indexes")
+		b.Error("auto must take a fifth of the CPU time within five minutes, and at most 1.3 times that of the hand-picked indexes")
 	}
 	quietUntil := time.Now().Add(*indexingQuiet - time.Minute)
 
@@ -86,9 +86,9 @@ func TestAutomaticIndexing(t *testing.T) {
 
 	time.Sleep(time.Until(quietUntil))
 	if later := auto.decisions()[decided:]; len(later) > 0 {
-		t.Errorf("decisions under a steady load: %+v", later)
+		b.Errorf("decisions under a steady load: %+v", later)
 	} else {
-		t.Logf("no decision in %v", max(*indexingQuiet, time.Since(quietUntil)+*indexingQuiet).Round(time.Second))
+		b.Logf("no decision in %v", max(*indexingQuiet, time.Since(quietUntil)+*indexingQuiet).Round(time.Second))
 	}
 }
 
@@ -129,7 +129,7 @@ func (r *indexRun) shift(initial []client.IndexInfo) {
 }
 
 type indexRun struct {
-	t          *testing.T
+	t          testing.TB
 	w          *indexWorkload
 	c          *Cluster
 	coll       *client.Collection
@@ -138,7 +138,7 @@ type indexRun struct {
 	faulty     atomic.Bool // nodes have been killed, so operations may fail
 }
 
-func newIndexRun(t *testing.T, w *indexWorkload) *indexRun {
+func newIndexRun(t testing.TB, w *indexWorkload) *indexRun {
 	r := &indexRun{t: t, w: w, c: start(t, Options{})}
 	db, rng := dial(t, r.c), rand.New(rand.NewPCG(1, 0))
 	r.coll = db.Collection("c")

@@ -15,8 +15,8 @@ import (
 )
 
 var (
-	fanOutFilters = flag.Int("filters", 0, "distinct filters of TestLiveFanOut, each with five subscribers; 0: it does not run")
-	fanOutPhase   = flag.Duration("phase", 8*time.Second, "how long TestLiveFanOut measures each figure")
+	fanOutFilters = flag.Int("filters", 1000, "distinct filters of BenchmarkLiveFanOut, each with five subscribers")
+	fanOutPhase   = flag.Duration("phase", 8*time.Second, "how long BenchmarkLiveFanOut measures each figure")
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 // fanOut writes documents that each match one filter, and follows them.
 type fanOut struct {
 	writers
-	t  *testing.T
+	t  testing.TB
 	c  *Cluster
 	db *client.DB
 
@@ -36,17 +36,14 @@ type fanOut struct {
 	delays    []time.Duration // guarded by mu; from sending a write to a subscriber's patch
 }
 
-// TestLiveFanOut prints what live queries cost on three nodes. `make live` runs it.
-func TestLiveFanOut(t *testing.T) {
-	if *fanOutFilters == 0 {
-		t.Skip("make live runs it: it is a measurement")
-	}
-	c := start(t, Options{})
-	f := &fanOut{t: t, c: c, db: dial(t, c)}
+// BenchmarkLiveFanOut prints what live queries cost on three nodes.
+func BenchmarkLiveFanOut(b *testing.B) {
+	c := start(b, Options{})
+	f := &fanOut{t: b, c: c, db: dial(b, c)}
 	f.docs, f.n, f.pad = f.db.Collection("messages"), *fanOutFilters*documentsPerFilter, randomText(200)
-	ctx := within(t, time.Hour)
+	ctx := within(b, time.Hour)
 	if _, err := f.docs.CreateIndex(ctx, client.Index{Fields: []string{"room"}}); err != nil {
-		t.Fatal(err)
+		b.Fatal(err)
 	}
 	f.unthrottled(ctx) // warms up, and creates the documents
 	alone := f.unthrottled(ctx)
@@ -57,7 +54,7 @@ func TestLiveFanOut(t *testing.T) {
 	defer stop()
 	before := f.memory(ctx)
 	f.subscribe(following, subscribers, 1, func(i int) int { return i % *fanOutFilters })
-	t.Logf("%d subscribers, each with its own connection: %.1f KiB of the servers' heap and stacks each", subscribers, (f.memory(ctx)-before)/float64(subscribers)/1024)
+	b.Logf("%d subscribers, each with its own connection: %.1f KiB of the servers' heap and stacks each", subscribers, (f.memory(ctx)-before)/float64(subscribers)/1024)
 
 	few := f.paced(ctx)
 	loaded := f.unthrottled(ctx)
@@ -65,15 +62,15 @@ func TestLiveFanOut(t *testing.T) {
 	const perSet = 500
 	idle := 9 * subscribers / perSet
 	f.subscribe(following, idle, perSet, func(i int) int { return *fanOutFilters + i })
-	t.Logf("with %d more subscriptions that match no write:", idle*perSet)
+	b.Logf("with %d more subscriptions that match no write:", idle*perSet)
 	many := f.paced(ctx)
-	t.Logf("CPU per write with ten times as many subscriptions: a ratio of %.2f", many.perWrite()/few.perWrite())
+	b.Logf("CPU per write with ten times as many subscriptions: a ratio of %.2f", many.perWrite()/few.perWrite())
 
 	stop()
 	f.following.Wait()
 	again := f.unthrottled(ctx)
 	rate := func(s span) float64 { return float64(s.writes) / s.took.Seconds() }
-	t.Logf("unthrottled writers keep %.2f of the rate that they had before and after the subscribers", 2*rate(loaded)/(rate(alone)+rate(again)))
+	b.Logf("unthrottled writers keep %.2f of the rate that they had before and after the subscribers", 2*rate(loaded)/(rate(alone)+rate(again)))
 }
 
 func (f *fanOut) put(ctx context.Context, i int) {

@@ -20,8 +20,8 @@ import (
 )
 
 var (
-	migratedDocuments = flag.Int("documents", 0, "how many documents TestMigrationUnderLoad migrates; 0: it does not run")
-	migrationRate     = flag.Int("migration-rate", 400, "foreground operations a second in TestMigrationUnderLoad")
+	migratedDocuments = flag.Int("documents", 1_000_000, "how many documents BenchmarkMigrationUnderLoad migrates")
+	migrationRate     = flag.Int("migration-rate", 400, "foreground operations a second during a migration")
 )
 
 const splitName = `steps:
@@ -38,80 +38,106 @@ const addToScore = `steps:
   - update: {collection: people, update: {$inc: {score: 1}}}
 `
 
-// TestMigrationUnderLoad renames and splits a field while old and new clients read and write, kills the job's
-// node five times, and undoes the migration. It checks every document after each stage. The foreground's p99 is
-// measured until the first kill, after which it is that of an election. Up to 100,000 documents it also
-// finishes the expansion, and applies and undoes an update that is not idempotent. `make migration` runs it.
+// TestMigrationUnderLoad renames and splits a field while old and new clients read and write, and undoes that.
+// Then it finishes the expansion, and applies and undoes an update that is not idempotent. It kills the jobs'
+// nodes, and checks every document after each stage.
 func TestMigrationUnderLoad(t *testing.T) {
-	if *migratedDocuments == 0 {
-		t.Skip("make migration runs it: it is a measurement")
-	}
-	c, ctx, dir := start(t, Options{Shards: 8}), within(t, 175*time.Minute), t.TempDir()
-	p := &people{db: dial(t, c), names: make([]int, *migratedDocuments)}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	// migrate runs a command while the clients work, and returns how long their operations took
-	// before the first kill.
-	migrate := func(kills int, args ...string) waits {
-		t.Helper()
-		began, stop := time.Now(), p.start(ctx)
-		defer stop()
-		done, over := context.WithCancel(ctx)
-		var killer sync.WaitGroup
-		var killed []time.Time
-		var killing error
-		killer.Go(func() { killed, killing = killJobs(done, ctx, c, p.db, kills) })
-		out, err := c.Command(ctx, slices.Concat([]string{"migrate"}, args, []string{"--dir", dir, "--timeout", "2m"})...)
-		over()
-		killer.Wait()
-		taken, failed := stop()
-		must(errors.Join(err, killing, failed))
-		if len(killed) < kills {
-			t.Fatalf("the job ended after %d of %d kills: use more documents", len(killed), kills)
-		}
-		summary, _, _ := strings.Cut(taken.String(), "\n")
-		t.Logf("%s with %d kills: %.1f s\n\t%s\n\t%s", args[0], len(killed), time.Since(began).Seconds(), strings.TrimSpace(out), summary)
-		return slices.DeleteFunc(taken, func(w wait) bool { return kills > 0 && w.began.Add(w.took).After(killed[0]) })
-	}
+	m := newMigration(t, 10_000)
+	m.split(2)
+	m.undoSplit()
+
+	m.migrate(0, "up")
+	m.onlyNew.Store(true)
+	m.migrate(0, "finish")
+	m.must(m.check(t.Context(), false, true, 0))
+	m.readOnly.Store(true) // down keeps a document that was changed
+	m.must(os.WriteFile(filepath.Join(m.dir, "2_add_to_score.yaml"), []byte(addToScore), 0o644))
+	m.migrate(1, "up")
+	m.must(m.check(t.Context(), false, true, 1))
+	m.migrate(1, "down", "--to", "0")
+	m.must(m.check(t.Context(), true, false, 0))
+}
+
+// BenchmarkMigrationUnderLoad compares the foreground's p99 with and without a migration, whose node is killed
+// five times. It measures until the first kill, after which the p99 is that of an election.
+func BenchmarkMigrationUnderLoad(b *testing.B) {
+	m := newMigration(b, *migratedDocuments)
 	baseline := func() waits {
-		stop := p.start(ctx)
-		pause(ctx, 20*time.Second)
+		stop := m.start(b.Context())
+		pause(b.Context(), 20*time.Second)
 		taken, err := stop()
-		must(err)
+		m.must(err)
 		return taken
 	}
-	must(p.load(ctx))
-	must(os.WriteFile(filepath.Join(dir, "1_split_name.yaml"), []byte(splitName), 0o644))
 	baseline() // the nodes compact what the load has written
 	before := baseline()
-	p.useNew.Store(true) // on the documents that have that shape
-	during := migrate(5, "up")
-	t.Logf("foreground p99: %v before, %v during the job until the first kill (%d operations): ratio %.2f",
+	during := m.split(5)
+	b.Logf("foreground p99: %v before, %v during the job until the first kill (%d operations): ratio %.2f",
 		before.p99(), during.p99(), len(during), float64(during.p99())/float64(before.p99()))
-	must(p.check(ctx, true, true, 0))
-	t.Logf("with both shapes and no job: p99 %v", baseline().p99())
-	p.useNew.Store(false)
-	migrate(0, "down")
-	must(p.check(ctx, true, false, 0))
-	t.Logf("%d writes of the old shape and %d of the new one", p.oldWrites.Load(), p.newWrites.Load())
-	if len(p.names) > 100_000 {
-		return
-	}
+	b.Logf("with both shapes and no job: p99 %v", baseline().p99())
+	m.undoSplit()
+}
 
-	migrate(0, "up")
-	p.onlyNew.Store(true)
-	migrate(0, "finish")
-	must(p.check(ctx, false, true, 0))
-	p.readOnly.Store(true) // down keeps a document that was changed
-	must(os.WriteFile(filepath.Join(dir, "2_add_to_score.yaml"), []byte(addToScore), 0o644))
-	migrate(2, "up")
-	must(p.check(ctx, false, true, 1))
-	migrate(2, "down", "--to", "0")
-	must(p.check(ctx, true, false, 0))
+// migration is a cluster with people, and a folder of migrations for them.
+type migration struct {
+	*people
+	t   testing.TB
+	c   *Cluster
+	dir string
+}
+
+func newMigration(t testing.TB, documents int) *migration {
+	c := start(t, Options{Shards: 8})
+	m := &migration{&people{db: dial(t, c), names: make([]int, documents)}, t, c, t.TempDir()}
+	m.must(m.load(t.Context()))
+	m.must(os.WriteFile(filepath.Join(m.dir, "1_split_name.yaml"), []byte(splitName), 0o644))
+	return m
+}
+
+func (m *migration) must(err error) {
+	m.t.Helper()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+func (m *migration) split(kills int) waits {
+	m.useNew.Store(true) // on the documents that have that shape
+	during := m.migrate(kills, "up")
+	m.must(m.check(m.t.Context(), true, true, 0))
+	return during
+}
+
+func (m *migration) undoSplit() {
+	m.useNew.Store(false)
+	m.migrate(0, "down")
+	m.must(m.check(m.t.Context(), true, false, 0))
+	m.t.Logf("%d writes of the old shape and %d of the new one", m.oldWrites.Load(), m.newWrites.Load())
+}
+
+// migrate runs a command while the clients work, and returns how long their operations took before the first kill.
+func (m *migration) migrate(kills int, args ...string) waits {
+	m.t.Helper()
+	ctx := within(m.t, 3*time.Hour)
+	began, stop := time.Now(), m.start(ctx)
+	defer stop()
+	done, over := context.WithCancel(ctx)
+	var killer sync.WaitGroup
+	var killed []time.Time
+	var killing error
+	killer.Go(func() { killed, killing = killJobs(done, ctx, m.c, m.db, kills) })
+	out, err := m.c.Command(ctx, slices.Concat([]string{"migrate"}, args, []string{"--dir", m.dir, "--timeout", "2m"})...)
+	over()
+	killer.Wait()
+	taken, failed := stop()
+	m.must(errors.Join(err, killing, failed))
+	if len(killed) < kills {
+		m.t.Fatalf("the job ended after %d of %d kills: use more documents", len(killed), kills)
+	}
+	summary, _, _ := strings.Cut(taken.String(), "\n")
+	m.t.Logf("%s with %d kills: %.1f s\n\t%s\n\t%s",
+		args[0], len(killed), time.Since(began).Seconds(), strings.TrimSpace(out), summary)
+	return slices.DeleteFunc(taken, func(w wait) bool { return kills > 0 && w.began.Add(w.took).After(killed[0]) })
 }
 
 func (ws waits) p99() time.Duration {

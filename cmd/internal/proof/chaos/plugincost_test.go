@@ -22,16 +22,14 @@ import (
 	"github.com/impossibledb/idb/router/wasm/wasmtest"
 )
 
-var pluginRound = flag.Duration("plugin.round", 0, "the duration of each round of TestPluginCost; 0: it does not run")
+var pluginRound = flag.Duration("plugin.round", 2*time.Second, "the duration of each round of BenchmarkPluginCost")
 
-// TestPluginCost measures plugins in Rust on three nodes. Rounds with and without the plugin alternate, and
+// BenchmarkPluginCost measures plugins in Rust on three nodes. Rounds with and without the plugin alternate, and
 // the median counts. It prints the figures, and fails only for a wrong result or a leader change.
-func TestPluginCost(t *testing.T) {
-	if *pluginRound == 0 {
-		t.Skip("make plugincost runs it: it is a measurement, and needs a quiet machine")
-	}
-	c := start(t, Options{})
-	p := pluginBench{t: t, c: c, db: dial(t, c)}
+// `make -C client/plugin probes` builds the plugins.
+func BenchmarkPluginCost(b *testing.B) {
+	c := start(b, Options{})
+	p := pluginBench{t: b, c: c, db: dial(b, c)}
 	p.fill("posts", post)
 	p.fill("accounts", func(int) client.D { return client.D{"balance": initialBalance} })
 	p.fill("hooked", post)
@@ -52,7 +50,7 @@ func TestPluginCost(t *testing.T) {
 		name string
 		run  func(pluginBench)
 	}{{"function", pluginBench.function}, {"hook", pluginBench.hook}, {"procedure", pluginBench.procedure}, {"runaways", pluginBench.runaways}} {
-		t.Run(part.name, func(t *testing.T) { part.run(pluginBench{t, c, p.db}) })
+		b.Run(part.name, func(b *testing.B) { part.run(pluginBench{b, c, p.db}) })
 	}
 }
 
@@ -63,7 +61,7 @@ const (
 )
 
 type pluginBench struct {
-	t  *testing.T
+	t  testing.TB
 	c  *Cluster
 	db *client.DB
 }

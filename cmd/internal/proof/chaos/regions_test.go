@@ -12,14 +12,20 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/delay"
 )
 
-var regionsFor = flag.Duration("regions", 0, "the length of each idb verify in TestRegions; 0: it does not run")
+var regionsFor = flag.Duration("regions", 20*time.Second, "the length of each idb verify in TestRegions")
 
-// TestRegions runs five nodes in three regions behind delaying proxies. The clients are in eu.
-func TestRegions(t *testing.T) {
-	if *regionsFor == 0 {
-		t.Skip("make regions runs it")
-	}
-	const nearest = 80 * time.Millisecond
+// nearest is the round trip from eu to its nearest majority.
+const nearest = 80 * time.Millisecond
+
+// regionCluster has five nodes in three regions behind delaying proxies. The leaders and the clients are in eu.
+type regionCluster struct {
+	*Cluster
+	t        testing.TB
+	eu       string                    // client addresses
+	crossing map[string][]*delay.Proxy // by region: its links to the others
+}
+
+func startRegions(t testing.TB) *regionCluster {
 	regions := []string{"us", "us", "ap", "eu", "eu"}
 	trips := map[string]time.Duration{"euus": nearest, "apus": 150 * time.Millisecond, "apeu": 250 * time.Millisecond}
 	crossing := map[string][]*delay.Proxy{}
@@ -51,19 +57,44 @@ func TestRegions(t *testing.T) {
 	for _, p := range advertised {
 		p.Close()
 	}
-	ctx := within(t, 25*time.Minute)
-	eu := c.Nodes[3].ClientAddr + "," + c.Nodes[4].ClientAddr
-	idb := func(args ...string) {
-		t.Helper()
-		out, err := c.Command(ctx, append(args, "--addr", eu)...)
-		if t.Log(out); err != nil {
-			t.Error(err)
-		}
-	}
-	idb("cluster", "leaders", "spread", "--region", "eu", "--wait", "2m")
-	db, err := client.Dial(ctx, "idb://"+eu)
+	r := &regionCluster{c, t, c.Nodes[3].ClientAddr + "," + c.Nodes[4].ClientAddr, crossing}
+	r.idb("cluster", "leaders", "spread", "--region", "eu", "--wait", "2m")
+	return r
+}
+
+func (r *regionCluster) idb(args ...string) {
+	r.t.Helper()
+	out, err := r.Command(within(r.t, *regionsFor+10*time.Minute), append(args, "--addr", r.eu)...)
+	r.t.Log(out)
 	if err != nil {
-		t.Fatal(err)
+		r.t.Error(err)
+	}
+}
+
+// TestRegions runs idb verify across three regions, and again while one of them is cut off.
+func TestRegions(t *testing.T) {
+	r := startRegions(t)
+	r.idb("cluster", "status")
+	verify := func() { // with four clients for each workload, so that feeds and live queries have readers
+		r.idb("verify", "--duration", regionsFor.String(), "--clients", "128", "--pace", "300ms", "--timeout", "30s")
+	}
+	verify()
+	for _, p := range r.crossing["us"] { // every majority is now 250 ms away
+		p.Cut()
+	}
+	verify()
+	for _, p := range r.crossing["us"] {
+		p.Heal()
+	}
+	r.idb("cluster", "leaders", "spread", "--wait", "2m")
+}
+
+// BenchmarkRegions measures the latency of writes, in round trips to the nearest majority.
+func BenchmarkRegions(b *testing.B) {
+	r, ctx := startRegions(b), within(b, 5*time.Minute)
+	db, err := client.Dial(ctx, "idb://"+r.eu)
+	if err != nil {
+		b.Fatal(err)
 	}
 	defer db.Close()
 	measure := func(name string, most float64, do func(i int) error) {
@@ -71,15 +102,15 @@ func TestRegions(t *testing.T) {
 		for i := range 41 {
 			began := time.Now()
 			if err := do(i); err != nil {
-				t.Fatal(err)
+				b.Fatal(err)
 			}
 			took = append(took, time.Since(began))
 		}
 		slices.Sort(took)
 		median := float64(took[20]) / float64(nearest)
-		t.Logf("%s: median %v (%.2f round trips), p90 %v", name, took[20], median, took[36])
+		b.Logf("%s: median %v (%.2f round trips), p90 %v", name, took[20], median, took[36])
 		if median < 1 || median > most {
-			t.Errorf("%s: want 1 to %.1f round trips", name, most)
+			b.Errorf("%s: want 1 to %.1f round trips", name, most)
 		}
 	}
 	measure("write", 1.3, func(i int) error {
@@ -96,17 +127,4 @@ func TestRegions(t *testing.T) {
 			return nil
 		})
 	})
-	idb("cluster", "status")
-	verify := func() { // with four clients for each workload, so that feeds and live queries have readers
-		idb("verify", "--duration", regionsFor.String(), "--clients", "128", "--pace", "300ms", "--timeout", "30s")
-	}
-	verify()
-	for _, p := range crossing["us"] { // every majority is now 250 ms away
-		p.Cut()
-	}
-	verify()
-	for _, p := range crossing["us"] {
-		p.Heal()
-	}
-	idb("cluster", "leaders", "spread", "--wait", "2m")
 }

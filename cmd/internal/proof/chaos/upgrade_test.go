@@ -11,7 +11,7 @@ import (
 
 // scripts/upgrade.sh builds the releases, and sets these.
 var (
-	released     = flag.String("released", "", "the idb command of a release, for TestUpgrade and TestIdleCost")
+	released     = flag.String("released", "", "the idb command of a release, for TestUpgrade and BenchmarkIdleCost")
 	firstRelease = flag.Bool("first-release", false, "-released is 0.1.0, which has no queries and no audit log")
 )
 
