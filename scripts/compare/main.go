@@ -86,7 +86,7 @@ func main() {
 	switch *fWork {
 	case "open": // connect only; a peer may set its schema up by mode
 	case "preload":
-		preload(ctx, p)
+		preload(context.WithoutCancel(ctx), p) // millions of documents take longer
 	case "accounts":
 		if err := need[Transferer](p).SetupAccounts(ctx, *fAcct); err != nil {
 			log.Fatal(err)

@@ -1,4 +1,4 @@
-//! The handlers that `make plugincost` measures, beside those of the example normalize.
+//! The handlers that `make bench-all PARTS=plugincost` measures, beside those of the example normalize.
 
 use idb::{Result, Value, object};
 
