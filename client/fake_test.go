@@ -24,6 +24,7 @@ import (
 type cluster struct {
 	store *store
 	nodes []*server
+	pipes *pipes // nil: real sockets
 
 	mu          sync.Mutex
 	id          string // empty: not initialised
@@ -90,7 +91,13 @@ const testPartitions = 7
 
 func newCluster(t testing.TB, nodes, groups int) *cluster {
 	t.Helper()
+	return newClusterOver(t, nil, nodes, groups)
+}
+
+func newClusterOver(t testing.TB, p *pipes, nodes, groups int) *cluster {
+	t.Helper()
 	c := &cluster{
+		pipes: p,
 		store: newStore(), id: "c1", epoch: 1, catalog: 1,
 		leaders: make(map[uint32]string), believed: make(map[uint32]string), changed: make(chan struct{}),
 		answers: make(map[api.RequestID]api.CollectionInfo),
@@ -131,7 +138,11 @@ func (c *cluster) number(collection, id, field string) string {
 
 func (n *server) start(t testing.TB, addr string) {
 	t.Helper()
-	l, err := net.Listen("tcp", addr)
+	listen := net.Listen
+	if n.c.pipes != nil {
+		listen = n.c.pipes.listen
+	}
+	l, err := listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -259,6 +270,9 @@ func (c *cluster) url() string {
 
 func (c *cluster) dial(t testing.TB, opts ...client.Option) *client.DB {
 	t.Helper()
+	if c.pipes != nil {
+		opts = append(opts, client.WithDialer(c.pipes.dial))
+	}
 	db, err := client.Dial(t.Context(), c.url(), opts...)
 	if err != nil {
 		t.Fatal(err)

@@ -592,8 +592,9 @@ func TestCancel(t *testing.T) {
 }
 
 // An operation without a deadline ends all the same.
-func TestDefaultTimeout(t *testing.T) {
-	c := newCluster(t, 1, 1)
+func TestDefaultTimeout(t *testing.T) { inVirtualTime(t, 1, 1, testDefaultTimeout) }
+
+func testDefaultTimeout(t *testing.T, c *cluster) {
 	db := c.dial(t, client.WithTimeout(800*time.Millisecond))
 	docs := db.Collection("docs")
 	must(docs.Put(context.Background(), "x", client.D{}))(t)
@@ -633,8 +634,9 @@ func TestPatience(t *testing.T) {
 
 // The leader dies; the first write follows the election at once, and the wait
 // for it costs the living few requests, however many callers there are.
-func TestDeadLeader(t *testing.T) {
-	c := newCluster(t, 3, 1)
+func TestDeadLeader(t *testing.T) { inVirtualTime(t, 3, 1, testDeadLeader) }
+
+func testDeadLeader(t *testing.T, c *cluster) {
 	db := c.dial(t)
 	docs := db.Collection("docs")
 	must(docs.Put(t.Context(), "x", client.D{}))(t)
@@ -655,7 +657,7 @@ func TestDeadLeader(t *testing.T) {
 				select {
 				case <-stop:
 					return
-				default:
+				case <-time.After(time.Millisecond): // virtual time passes only while all wait
 				}
 				if _, err := docs.Upsert(t.Context(), "k"+strconv.Itoa(w), client.Inc("n", 1)); err != nil {
 					t.Error(err)
@@ -698,8 +700,9 @@ func TestDeadLeader(t *testing.T) {
 
 // A stopped leader keeps its sockets open. Its requests go elsewhere after a
 // while of silence, and it is used again when it wakes up.
-func TestStoppedLeader(t *testing.T) {
-	c := newCluster(t, 3, 1)
+func TestStoppedLeader(t *testing.T) { inVirtualTime(t, 3, 1, testStoppedLeader) }
+
+func testStoppedLeader(t *testing.T, c *cluster) {
 	db := c.dial(t, client.WithSilence(100*time.Millisecond))
 	docs := db.Collection("docs")
 	must(docs.Put(t.Context(), "x", client.D{}))(t)
@@ -763,8 +766,9 @@ func TestDetour(t *testing.T) {
 }
 
 // All nodes die and come back.
-func TestRestart(t *testing.T) {
-	c := newCluster(t, 3, 2)
+func TestRestart(t *testing.T) { inVirtualTime(t, 3, 2, testRestart) }
+
+func testRestart(t *testing.T, c *cluster) {
 	db := c.dial(t)
 	docs := db.Collection("docs")
 	must(docs.Put(t.Context(), "x", client.D{}))(t)
@@ -830,10 +834,9 @@ func TestNotInitialised(t *testing.T) {
 	c.id = ""
 	c.mu.Unlock()
 	db := c.dial(t)
-	began := time.Now()
 	_, err := db.Collection("docs").Put(t.Context(), "x", client.D{})
-	if !errors.Is(err, client.ErrNotInitialised) || errors.Is(err, client.ErrOutcomeUnknown) || time.Since(began) > 3*time.Second {
-		t.Errorf("%v after %s", err, time.Since(began))
+	if !errors.Is(err, client.ErrNotInitialised) || errors.Is(err, client.ErrOutcomeUnknown) {
+		t.Error(err)
 	}
 	// The answer to the first attempt is lost; the second finds the cluster formed.
 	var n atomic.Int64
@@ -852,6 +855,26 @@ func TestNotInitialised(t *testing.T) {
 	must(db.Collection("docs").Put(t.Context(), "x", client.D{}))(t)
 }
 
+// Neither an uninitialized cluster nor a missing one keeps the caller waiting.
+func TestFailsEarly(t *testing.T) {
+	inVirtualTime(t, 3, 2, func(t *testing.T, c *cluster) {
+		c.change(func() { c.id = "" })
+		db, began := c.dial(t), time.Now()
+		_, err := db.Collection("docs").Put(t.Context(), "x", client.D{})
+		if took := time.Since(began); !errors.Is(err, client.ErrNotInitialised) || took > 3*time.Second {
+			t.Errorf("%v after %s", err, took)
+		}
+
+		const timeout = 150 * time.Millisecond
+		c.quiesce()
+		began = time.Now()
+		_, err = client.Dial(t.Context(), c.url(), client.WithDialer(c.pipes.dial), client.WithConnectTimeout(timeout))
+		if took := time.Since(began); !errors.Is(err, client.ErrUnavailable) || took > timeout {
+			t.Errorf("%v after %s", err, took)
+		}
+	})
+}
+
 func TestUnreachable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -859,13 +882,9 @@ func TestUnreachable(t *testing.T) {
 	}
 	addr := l.Addr().String()
 	_ = l.Close()
-	began := time.Now()
 	_, err = client.Dial(t.Context(), addr, client.WithConnectTimeout(150*time.Millisecond))
 	if !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), addr) || !strings.Contains(err.Error(), "refused") {
 		t.Errorf("%v", err)
-	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("took %s", took)
 	}
 	// The time is up within a later attempt: what the first one heard is the reason.
 	var attempts atomic.Int64

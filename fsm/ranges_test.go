@@ -3,9 +3,9 @@ package fsm
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -24,22 +24,22 @@ func TestManySingleRanges(t *testing.T) {
 		}
 		return p
 	}
-	expect(t, "prepare", r.step(95, prepare(1, 1, part("prepared", 0))), txn.Prepared, 95)
+	preparing := testutil.CPUTime(func() {
+		expect(t, "prepare", r.step(95, prepare(1, 1, part("prepared", 0))), txn.Prepared, 95)
+	})
 	var entries []Entry
 	for i, missed := range []int{0, 9000, 9000} {
 		r.index++
 		p := []PartitionPart{{Partition: 2, Part: part(fmt.Sprint("written", i, "-"), missed)}}
 		entries = append(entries, mustEntry(t, r.index, Command{Time: hlc.Timestamp(100 + i), Txn: &Txn{ID: txnID(uint64(10 + i)), Partition: 2, Epoch: 1, Commit: &Commit{Parts: p}}}))
 	}
-	begin := time.Now()
-	for i, res := range r.mustApply(entries...) {
-		if a := res[0].Txn; a == nil || a.State != txn.Committed {
-			t.Fatalf("commit %d: %+v", i, res[0])
+	testutil.CostsAtMost(t, 30, preparing, "three commits", func() {
+		for i, res := range r.mustApply(entries...) {
+			if a := res[0].Txn; a == nil || a.State != txn.Committed {
+				t.Fatalf("commit %d: %+v", i, res[0])
+			}
 		}
-	}
-	if took := time.Since(begin); took > 3*time.Second {
-		t.Errorf("three commits took %v", took)
-	}
+	})
 	// The ranges still say what has come into them.
 	p := txn.Part{Ranges: []txn.Range{{Collection: 1, From: "written0-7", To: "written0-7", At: 99}}}
 	expect(t, "a document that came", r.step(200, prepare(2, 2, p)), txn.Refused, 0)

@@ -16,6 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/crypt"
+	"github.com/impossibledb/idb/fsm/testutil"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup/transport"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -124,8 +125,7 @@ func TestHostCrash(t *testing.T) {
 func TestHostCrashEncrypted(t *testing.T) { testHostCrash(t, 16, crypt.NewKeyring()) }
 
 func testHostCrash(t *testing.T, points int, keys *crypt.Keyring) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testutil.Seed(t)
 	const counters = 4
 	mem := vfs.NewCrashableMem()
 	stable := newMemStable()

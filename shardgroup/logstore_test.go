@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/impossibledb/idb/fsm/testutil"
 	files "github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/shardgroup/seglog"
@@ -125,8 +126,7 @@ func TestLogStoreCrash(t *testing.T) {
 	if testing.Short() {
 		points = 100
 	}
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testutil.Seed(t)
 	const groups = 3
 	mem := vfs.NewCrashableMem()
 

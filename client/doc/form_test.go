@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 // raw2 reads JSON of Form2.
@@ -375,11 +377,13 @@ func TestManyNamesInNoOrder(t *testing.T) {
 		t.Errorf("one name twice among 170,001: %v", err)
 	}
 	empty := append(AppendMapHead(nil, 1<<20), bytes.Repeat([]byte{0xa0, 0xc0}, 1<<20)...)
+	baseline := testutil.CPUTime(func() { _ = Check(b, lim) })
 	for name, b := range map[string][]byte{"a million empty names": empty, "after others": append([]byte{0x83, 0xa1, 'b', 0xc0, 0xa1, 'a', 0xc0, 0xa0}, empty...)} {
-		start := time.Now()
-		if err := Check(b, lim); err == nil || time.Since(start) > 20*time.Second {
-			t.Errorf("%s: %v after %v", name, err, time.Since(start))
-		}
+		testutil.CostsAtMost(t, 200, baseline, name, func() {
+			if Check(b, lim) == nil {
+				t.Errorf("%s: no error", name)
+			}
+		})
 	}
 	small := raw2(t, `{"name":"Ada","age":36,"tags":["a","b"],"address":{"zip":"E1","city":"London"}}`)
 	for name, f := range map[string]func(){

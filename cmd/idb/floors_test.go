@@ -25,6 +25,7 @@ var floors = map[string]int{
 	"fsm/crypt":     0,
 	"fsm/field":     0,
 	"fsm/mutant":    0,
+	"fsm/testutil":  0,
 	"fsm/vfs":       0,
 	"txn":           1,
 	"placement":     1,

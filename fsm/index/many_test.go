@@ -1,10 +1,12 @@
 package index
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 // TestLongArray: an array may have nearly twice as many values as a document has keys, and any number of elements
@@ -15,6 +17,7 @@ func TestLongArray(t *testing.T) {
 		t.Fatal(err)
 	}
 	const elements = 200_000
+	var baseline time.Duration // of the first case, in which few values are sorted
 	for _, tc := range []struct{ values, alike int }{{MaxKeys, 0}, {MaxKeys + 1, 0}, {2*MaxKeys - 1, 0}, {2*MaxKeys - 1, elements - 1}, {2 * MaxKeys, 2*MaxKeys + 1}, {2 * MaxKeys, 2 * MaxKeys}} {
 		body := doc.AppendArrayHead(doc.AppendText(doc.AppendMapHead(nil, 1), []byte("a")), elements)
 		for i := range elements {
@@ -25,11 +28,10 @@ func TestLongArray(t *testing.T) {
 			}
 		}
 		var k Keys
-		begin := time.Now()
-		x.KeysOf(&k, "x", body)
-		if took := time.Since(begin); took > 5*time.Second {
-			t.Errorf("%d elements with %d values took %v", elements, tc.values, took)
+		if baseline == 0 {
+			baseline = testutil.CPUTime(func() { x.KeysOf(new(Keys), "x", body) })
 		}
+		testutil.CostsAtMost(t, 20, baseline, fmt.Sprint(tc.values, " values"), func() { x.KeysOf(&k, "x", body) })
 		keys, traits := tc.values, Many
 		if tc.values > MaxKeys {
 			keys, traits = 1, Many|Wild

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 var (
@@ -568,15 +568,19 @@ func TestLongLists(t *testing.T) {
 		}
 		return `{"a":{"$in":[` + strings.Join(values, ",") + `]}}`
 	}
-	filter, err := query.ParseFilter(raw(t, `{"$and":[`+list(0)+`,`+list(29_990)+`]}`), query.Options{})
+	var filter *query.Filter
+	parsing := testutil.CPUTime(func() {
+		filter, err = query.ParseFilter(raw(t, `{"$and":[`+list(0)+`,`+list(29_990)+`]}`), query.Options{})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	begin := time.Now()
-	p := Choose(Question{Filter: filter, Must: true}, []Index{{Number: 1, Index: x}})
-	if took := time.Since(begin); len(p.Walks) != 1 || len(p.Walks[0].Keys) != 10 || took > 5*time.Second {
-		t.Errorf("after %v: %s", took, &p)
-	}
+	testutil.CostsAtMost(t, 20, parsing, "planning", func() {
+		p := Choose(Question{Filter: filter, Must: true}, []Index{{Number: 1, Index: x}})
+		if len(p.Walks) != 1 || len(p.Walks[0].Keys) != 10 {
+			t.Error(&p)
+		}
+	})
 }
 
 // TestListsByIndex: an index finds the documents of a list of some thousand values.

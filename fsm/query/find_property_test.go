@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 var finds = flag.Int("query.finds", 5_000, "how many queries TestFindsAgainstNaive makes")
@@ -299,11 +300,7 @@ func (q *find) answer(t *testing.T, all []row) (out []doc.Raw, refused error) {
 
 // Every query finds, orders, cuts and shows documents as the naive evaluator does.
 func TestFindsAgainstNaive(t *testing.T) {
-	if *seed == 0 {
-		*seed = rand.Uint64()
-	}
-	t.Logf("again: -query.seed=%d", *seed)
-	m := maker{rand.New(rand.NewPCG(*seed, 3))}
+	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 3))}
 	const perCollection = 20
 	shown := 0
 	for range *finds / perCollection {

@@ -12,12 +12,10 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
-var (
-	queries = flag.Int("query.n", 20_000, "how many queries TestAgainstNaive makes")
-	seed    = flag.Uint64("query.seed", 0, "seed of TestAgainstNaive; 0: a new one")
-)
+var queries = flag.Int("query.n", 20_000, "how many queries TestAgainstNaive makes")
 
 // maker makes documents and filters from few names and values, so that they meet.
 type maker struct{ *rand.Rand }
@@ -124,11 +122,7 @@ func (m maker) operators(depth int) doc.Ordered {
 
 // Every answer of the package is the naive evaluator's, for filters and sorts.
 func TestAgainstNaive(t *testing.T) {
-	if *seed == 0 {
-		*seed = rand.Uint64()
-	}
-	t.Logf("again: -query.seed=%d", *seed)
-	m := maker{rand.New(rand.NewPCG(*seed, 0))}
+	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 0))}
 	marshal := func(v any) doc.Raw {
 		raw, err := doc.Form2.Marshal(v)
 		if err != nil {
@@ -222,12 +216,7 @@ func (m maker) expression(calls []doc.Ordered, depth int) any {
 // No expression panics, and each makes a value that can be stored, or an error that
 // has a text and a number.
 func TestRandomExpressions(t *testing.T) {
-	s := *seed
-	if s == 0 {
-		s = rand.Uint64()
-	}
-	t.Logf("again: -query.seed=%d", s)
-	m := maker{rand.New(rand.NewPCG(s, 1))}
+	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 1))}
 	var table []doc.Ordered
 	for _, text := range calls {
 		var call doc.Ordered

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 var updates = flag.Int("query.updates", 20_000, "how many updates TestUpdatesAgainstNaive makes")
@@ -142,11 +143,7 @@ func marshal(t testing.TB, v any) doc.Raw {
 // Every update makes the document that the naive updater makes, or fails where it
 // does.
 func TestUpdatesAgainstNaive(t *testing.T) {
-	if *seed == 0 {
-		*seed = rand.Uint64()
-	}
-	t.Logf("again: -query.seed=%d", *seed)
-	m := maker{rand.New(rand.NewPCG(*seed, 2))}
+	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 2))}
 	count := map[string]int{}
 	for range *updates {
 		before := m.document(3)
@@ -206,11 +203,7 @@ func TestUpdatesAgainstNaive(t *testing.T) {
 // A document that an upsert inserts is what the naive updater makes of the filter's
 // values.
 func TestInsertsAgainstNaive(t *testing.T) {
-	if *seed == 0 {
-		*seed = rand.Uint64()
-	}
-	t.Logf("again: -query.seed=%d", *seed)
-	m := maker{rand.New(rand.NewPCG(*seed, 4))}
+	m := maker{rand.New(rand.NewPCG(testutil.Seed(t), 4))}
 	made := 0
 	for range *updates / 4 {
 		// Values that the filter says are there, and how it says so.

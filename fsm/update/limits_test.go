@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 func TestLimits(t *testing.T) {
@@ -147,25 +147,24 @@ func hostileUpdates(t testing.TB) map[string][2]doc.Raw {
 // The costliest updates stay within a multiple of the document, in memory and
 // in time. The bound of time is loose: a quadratic loop takes hours.
 func TestHostileUpdates(t *testing.T) {
-	for name, c := range hostileUpdates(t) {
-		start := time.Now()
+	updates := hostileUpdates(t)
+	run := func(c [2]doc.Raw) error {
+		u, err := Parse(c[1], doc.Form1)
+		if err == nil {
+			_, err = u.Apply(c[0], testNow, doc.Limits{})
+		}
+		return err
+	}
+	onePass := testutil.CPUTime(func() { _ = run(updates["push to a million"]) })
+	for name, c := range updates {
 		var err error
-		n := allocated(func() {
-			var u *Update
-			if u, err = Parse(c[1], doc.Form1); err == nil {
-				_, err = u.Apply(c[0], testNow, doc.Limits{})
-			}
-		})
+		var n uint64
+		testutil.CostsAtMost(t, 2000, onePass, name, func() { n = allocated(func() { err = run(c) }) })
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if most := uint64(100 * (len(c[0]) + len(c[1]))); n > most {
 			t.Errorf("%s allocates %d MiB for %d KiB", name, n>>20, (len(c[0])+len(c[1]))>>10)
-		}
-		took := time.Since(start)
-		t.Logf("%-24s %6.1f MiB, %v", name, float64(n)/(1<<20), took.Round(time.Millisecond))
-		if took > 2*time.Minute {
-			t.Errorf("%s takes %v", name, took)
 		}
 	}
 }
@@ -220,16 +219,17 @@ func TestManyRenames(t *testing.T) {
 		old = doc.AppendInt(doc.AppendString(old, fmt.Sprintf("f%05d", i)), 1)
 		renames = doc.AppendString(doc.AppendString(renames, fmt.Sprintf("f%05d", i)), fmt.Sprintf("g%05d", i))
 	}
-	u, err := Parse(append(doc.AppendString(doc.AppendMapHead(nil, 1), "$rename"), renames...), doc.Form2)
+	var u *Update
+	var err error
+	parsing := testutil.CPUTime(func() {
+		u, err = Parse(append(doc.AppendString(doc.AppendMapHead(nil, 1), "$rename"), renames...), doc.Form2)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	begin := time.Now()
-	after, err := u.Apply(old, testNow, doc.Limits{})
+	var after doc.Raw
+	testutil.CostsAtMost(t, 20, parsing, "renaming", func() { after, err = u.Apply(old, testNow, doc.Limits{}) })
 	if _, ok := doc.Field(after, "g59999"); err != nil || after.Len() != n || !ok {
 		t.Errorf("%d fields, %v", after.Len(), err)
-	}
-	if took := time.Since(begin); took > 5*time.Second {
-		t.Errorf("%d fields took %v", n, took)
 	}
 }

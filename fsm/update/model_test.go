@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/big"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 // The model says what operators mean in the plainest way: on Go values, one
@@ -438,13 +438,7 @@ func TestModel(t *testing.T) {
 		names = append(names, op)
 	}
 	slices.Sort(names)
-	seed := rand.Uint64()
-	if s := os.Getenv("IDB_TEST_SEED"); s != "" {
-		var err error
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
+	seed := testutil.Seed(t)
 	runs := 60_000
 	if testing.Short() {
 		runs = 10_000

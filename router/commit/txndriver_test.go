@@ -255,7 +255,9 @@ func TestCloseSilencesDrivers(t *testing.T) {
 }
 
 // Close does not wait for a transaction in one group that waits for its turn.
-func TestCloseEndsCommitInOneGroup(t *testing.T) {
+func TestCloseEndsCommitInOneGroup(t *testing.T) { InVirtualTime(t, testCloseEndsCommitInOneGroup) }
+
+func testCloseEndsCommitInOneGroup(t *testing.T) {
 	c := NewFakeCluster(t, 1, 1)
 	c.Put("n1", "users", "a", M{})
 	req := several(c)
@@ -269,7 +271,7 @@ func TestCloseEndsCommitInOneGroup(t *testing.T) {
 	if e := <-ended; e == nil {
 		t.Error("who waits was told that it is committed")
 	}
-	if took := time.Since(began); took > maxTxnTimeout/2 {
+	if took := time.Since(began); took > time.Second {
 		t.Errorf("Close took %s", took)
 	}
 }

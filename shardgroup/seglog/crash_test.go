@@ -10,12 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/impossibledb/idb/fsm/crypt"
+	"github.com/impossibledb/idb/fsm/testutil"
 	files "github.com/impossibledb/idb/fsm/vfs"
 )
 
@@ -175,8 +175,7 @@ func TestCrashEncrypted(t *testing.T) {
 }
 
 func testCrash(t *testing.T, points int, small Options) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testutil.Seed(t)
 	const groups = 3
 	mem := vfs.NewCrashableMem()
 	type pair struct{ now, next model } // acknowledged, and with what is on its way

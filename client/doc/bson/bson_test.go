@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/testutil"
 	judge "go.mongodb.org/mongo-driver/v2/bson"
 )
 
@@ -172,7 +173,7 @@ func randomValue(rng *rand.Rand, depth int) any {
 // Any document comes back as the same bytes, once the forms that mean the same
 // are gone: the second way round starts from our own.
 func TestRandomDocuments(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := testutil.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	for range 3000 {
 		in, err := judge.Marshal(random(rng, 0))

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -142,6 +141,25 @@ func TestUnreachable(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+	// connections counts those that the silent listener has received since the last call. One of its own marks
+	// the end of the queue.
+	connections := func() int {
+		marker, err := net.Dial("tcp", silent.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer marker.Close()
+		for n := 0; ; n++ {
+			conn, err := silent.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn.Close()
+			if conn.RemoteAddr().String() == marker.LocalAddr().String() {
+				return n
+			}
+		}
+	}
 	gone, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -149,13 +167,13 @@ func TestUnreachable(t *testing.T) {
 	gone.Close()
 	for _, addr := range []string{gone.Addr().String(), silent.Addr().String()} {
 		for _, args := range []string{"get users u1", "put users u1 {}", "cluster status", "count users", "scan users", "export users", "collection list", "check", "verify", "import users ../../../testdata/earthquakes.ndjson", "cluster init --nodes " + addr} {
-			started := time.Now()
 			code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=120ms"}, strings.Fields(args)...)
 			if code != exitUnavailable || out != "" || !strings.Contains(errOut, addr) {
 				t.Errorf("idb %s: exit code %d, %q, %q; want %d and the address %s", args, code, out, errOut, exitUnavailable, addr)
 			}
-			if took := time.Since(started); took > 5*time.Second {
-				t.Errorf("idb %s took %v with a timeout of 120ms", args, took)
+			// A command that ignored its timeout would abandon the handshake after two seconds, and connect again.
+			if n := connections(); n > 1 {
+				t.Errorf("idb %s connected %d times with a timeout of 120ms", args, n)
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func TestVerify(t *testing.T) {
 	}
 
 	page := filepath.Join(t.TempDir(), "out.html")
-	code, out, errOut := runCLI(t, "", env, "verify", "--duration", "1s", "--clients", "8", "--report", page, "-o", "json")
+	code, out, errOut := runCLI(t, "", env, "verify", "--seed", "1", "--duration", "1s", "--clients", "8", "--report", page, "-o", "json")
 	var verdict struct {
 		Passed    bool
 		Workloads []struct {
@@ -59,7 +59,7 @@ func TestVerify(t *testing.T) {
 	}
 
 	// Interrupted in the middle.
-	r := start(t, "verify", "--duration", "1h", "--workload", "register,set", "--addr", addr, "--timeout", "5s")
+	r := start(t, "verify", "--seed", "1", "--duration", "1h", "--workload", "register,set", "--addr", addr, "--timeout", "5s")
 	for late := time.Now().Add(30 * time.Second); !strings.Contains(collections(), verify.ScratchPrefix); {
 		if time.Now().After(late) {
 			t.Fatalf("it never began:\n%s", r.errOut)
@@ -97,7 +97,7 @@ func TestVerify(t *testing.T) {
 func TestVerifyMongo(t *testing.T) {
 	t.Parallel()
 	addr, uri := devWithMongo(t)
-	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, "verify", "--protocol", "mongo", "--mongo", uri, "--duration", "1s", "--clients", "9")
+	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, "verify", "--protocol", "mongo", "--mongo", uri, "--seed", "1", "--duration", "1s", "--clients", "9")
 	if code != exitOK || strings.Count(out, "operations answered") != len(workload.MongoNames())+1 {
 		t.Errorf("exit code %d, %s\n%s", code, errOut, out)
 	}

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,8 +16,7 @@ import (
 // slow takes a few milliseconds for every document, at the shard groups.
 const slow = `{"$match":{"secret":{"$ne":4711},"$expr":{"$gte":[{"$sum":{"$range":["$n",20000]}},0]}}}`
 
-// TestRunningQueries: every node lists what runs on any of them, and ends it there within a
-// second of two cores, with all its parts.
+// TestRunningQueries: every node lists what runs on any of them, and ends it there with all its parts.
 func TestRunningQueries(t *testing.T) {
 	t.Parallel()
 	d := startStable(t)
@@ -86,16 +85,23 @@ func TestRunningQueries(t *testing.T) {
 		if q.What != name || q.Collection != "things" || q.Within != "" || !strings.Contains(q.Client, "127.0.0.1") || !strings.Contains(q.Shape, `"secret":{"$ne":?}`) || strings.Contains(q.Shape, "4711") {
 			t.Errorf("%+v", q)
 		}
-		start := cpuTime(t)
 		if ended, err := db.CancelQuery(t.Context(), q.ID); err != nil || ended == nil {
 			t.Fatalf("%s: %v %v", q.ID, ended, err)
 		}
+		var examined []uint64 // by the query and its parts, at each listing after the cancellation
+		until("it goes on", func(all []client.RunningQuery) bool {
+			var docs uint64
+			for _, q := range all {
+				docs += q.Docs
+			}
+			examined = append(examined, docs)
+			return len(all) == 0
+		})
+		if more := slices.Max(examined) - examined[0]; more > 500 {
+			t.Errorf("%s examined %d documents after its cancellation", name, more)
+		}
 		if err := <-failed; !errors.Is(err, client.ErrQueryEnded) {
 			t.Errorf("%s: %v", name, err)
-		}
-		until("it goes on", func(all []client.RunningQuery) bool { return len(all) == 0 })
-		if took := cpuTime(t) - start; took > 2*time.Second {
-			t.Errorf("%s ended after %v of CPU time", name, took)
 		}
 	}
 	if q, err := db.CancelQuery(t.Context(), "n1:99999"); q != nil || err != nil {
@@ -125,15 +131,6 @@ func TestRunningQueries(t *testing.T) {
 }
 
 // cpuTime is what this process has used. Other processes do not change it.
-func cpuTime(t *testing.T) time.Duration {
-	t.Helper()
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		t.Fatal(err)
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
 func mustElement(t *testing.T, v doc.Raw, i int) doc.Raw {
 	t.Helper()
 	e, ok := doc.Element(v, i)

@@ -11,14 +11,11 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
-var (
-	// command is what the nodes run: built once for all tests, or given (built
-	// with -race, for example).
-	command = flag.String("idb", os.Getenv("IDB_TEST_BINARY"), "the idb command to test; empty: build it")
-	seed    = flag.Uint64("seed", 0, "choices of clients and faults; 0: from the clock")
-)
+// command is what the nodes run: built once for all tests, or given (built with -race, for example).
+var command = flag.String("idb", os.Getenv("IDB_TEST_BINARY"), "the idb command to test; empty: build it")
 
 func TestMain(m *testing.M) {
 	if ran, err := Stub(os.Args[1:]); ran {
@@ -87,15 +84,7 @@ func dial(t testing.TB, c *Cluster) *client.DB {
 	return db
 }
 
-// choices prints the seed, so that a failure says how to run it again.
-func choices(t *testing.T) *rand.Rand {
-	s := *seed
-	if s == 0 {
-		s = uint64(time.Now().UnixNano())
-	}
-	t.Logf("again: go test ./cmd/internal/proof/chaos -run '^%s$' -seed %d", t.Name(), s)
-	return rand.New(rand.NewPCG(s, 0))
-}
+func choices(t *testing.T) *rand.Rand { return rand.New(rand.NewPCG(testutil.Seed(t), 0)) }
 
 // TestFaults runs every fault once, in random order, below clients that share
 // documents, and judges what the clients saw.

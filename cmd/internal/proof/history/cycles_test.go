@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/impossibledb/idb/fsm/testutil"
 )
 
 func TestTransactions(t *testing.T) {
@@ -96,7 +98,7 @@ func TestTransactionText(t *testing.T) {
 	}
 }
 
-// TestManyTransactions: tens of thousands are judged in seconds, and one stale
+// TestManyTransactions: tens of thousands are judged in linear time, and one stale
 // read among them is found and shown by itself.
 func TestManyTransactions(t *testing.T) {
 	const n, clients = 60_000, 40
@@ -124,21 +126,18 @@ func TestManyTransactions(t *testing.T) {
 		}
 		txns = append(txns, x)
 	}
-	began := time.Now()
-	if err := (StrictSerializability{}).Check(txns).Err(); err != nil {
-		t.Fatal(err)
+	check := func(txns []Transaction) {
+		if err := (StrictSerializability{}).Check(txns).Err(); err != nil {
+			t.Fatal(err)
+		}
 	}
-	took := time.Since(began)
-	t.Logf("%d transactions in %v", n, took)
-	if took > 20*time.Second {
-		t.Errorf("%d transactions took %v", n, took)
-	}
+	// A quadratic check would take 900 times as long as that of a thirtieth.
+	few := testutil.CPUTime(func() { check(txns[:n/30]) })
+	testutil.CostsAtMost(t, 300, few, "all transactions", func() { check(txns) })
 	victim := &txns[n/2+1001]
 	list := victim.Parts[0].Output.List
 	victim.Parts[0].Output.List = list[:len(list)-40]
-	began = time.Now()
 	v := StrictSerializability{}.Check(txns)
-	t.Logf("with a stale read in %v", time.Since(began))
 	if len(v.Anomalies) != 1 || v.Anomalies[0].Name != "stale read" || len(v.Anomalies[0].Cycle) != 2 {
 		t.Fatalf("want one stale read of two transactions, got %v", v.Err())
 	}
