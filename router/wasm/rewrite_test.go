@@ -140,6 +140,8 @@ func TestDamagedModules(t *testing.T) {
 	}
 }
 
+// FuzzModule needs -fuzzminimizetime 100x, as scripts/fuzz.sh passes. By default Go spends a minute on shrinking
+// each input that reaches new code, and does not count those executions.
 func FuzzModule(f *testing.F) {
 	for _, code := range seedModules {
 		f.Add(code)

@@ -171,8 +171,8 @@ func TestUnreachable(t *testing.T) {
 			if code != exitUnavailable || out != "" || !strings.Contains(errOut, addr) {
 				t.Errorf("idb %s: exit code %d, %q, %q; want %d and the address %s", args, code, out, errOut, exitUnavailable, addr)
 			}
-			// A command that ignored its timeout would abandon the handshake after two seconds, and connect again.
-			if n := connections(); n > 1 {
+			// A command that ignored its timeout would connect again every two seconds. cluster init probes first.
+			if n := connections(); n > 2 {
 				t.Errorf("idb %s connected %d times with a timeout of 120ms", args, n)
 			}
 		}

@@ -41,8 +41,8 @@ func TestFailoverTime(t *testing.T) {
 		writeAll()
 		took := time.Since(killed)
 		t.Logf("the writes took %v", took)
-		if took > 10*time.Second {
-			t.Error("want at most 10s")
+		if took > 5*time.Second {
+			t.Error("want at most 5s")
 		}
 	})
 }
