@@ -21,7 +21,7 @@ import (
 
 var (
 	migratedDocuments = flag.Int("documents", 1_000_000, "how many documents BenchmarkMigrationUnderLoad migrates")
-	migrationRate     = flag.Int("migration-rate", 400, "foreground operations a second during a migration")
+	migrationRate     = flag.Int("migration-rate", 400, "foreground operations a second in BenchmarkMigrationUnderLoad")
 )
 
 const splitName = `steps:
@@ -42,7 +42,7 @@ const addToScore = `steps:
 // Then it finishes the expansion, and applies and undoes an update that is not idempotent. It kills the jobs'
 // nodes, and checks every document after each stage.
 func TestMigrationUnderLoad(t *testing.T) {
-	m := newMigration(t, 10_000)
+	m := newMigration(t, 4000, 50) // jobs yield to the foreground, so a higher rate makes the test much longer
 	m.split(2)
 	m.undoSplit()
 
@@ -61,7 +61,7 @@ func TestMigrationUnderLoad(t *testing.T) {
 // BenchmarkMigrationUnderLoad compares the foreground's p99 with and without a migration, whose node is killed
 // five times. It measures until the first kill, after which the p99 is that of an election.
 func BenchmarkMigrationUnderLoad(b *testing.B) {
-	m := newMigration(b, *migratedDocuments)
+	m := newMigration(b, *migratedDocuments, *migrationRate)
 	baseline := func() waits {
 		stop := m.start(b.Context())
 		pause(b.Context(), 20*time.Second)
@@ -86,9 +86,9 @@ type migration struct {
 	dir string
 }
 
-func newMigration(t testing.TB, documents int) *migration {
+func newMigration(t testing.TB, documents, rate int) *migration {
 	c := start(t, Options{Shards: 8})
-	m := &migration{&people{db: dial(t, c), names: make([]int, documents)}, t, c, t.TempDir()}
+	m := &migration{&people{db: dial(t, c), rate: rate, names: make([]int, documents)}, t, c, t.TempDir()}
 	m.must(m.load(t.Context()))
 	m.must(os.WriteFile(filepath.Join(m.dir, "1_split_name.yaml"), []byte(splitName), 0o644))
 	return m
@@ -168,6 +168,7 @@ func killJobs(done, ctx context.Context, c *Cluster, db *client.DB, kills int) (
 // people has clients that each own some documents, so the last acknowledged name of each is known.
 type people struct {
 	db                        *client.DB
+	rate                      int   // operations a second
 	names                     []int // by document: how often it was renamed
 	useNew, onlyNew, readOnly atomic.Bool
 	oldWrites, newWrites      atomic.Int64
@@ -194,7 +195,7 @@ func (p *people) load(ctx context.Context) error {
 func (p *people) start(ctx context.Context) (stop func() (waits, error)) {
 	const clients = 16
 	running, cancel := context.WithCancel(ctx)
-	every := time.Second * clients / time.Duration(*migrationRate)
+	every := time.Second * clients / time.Duration(p.rate)
 	taken, errs := make([]waits, clients), make([]error, clients)
 	var wg sync.WaitGroup
 	for n := range clients {
