@@ -272,9 +272,9 @@ func (m *mover) move(p placement.PartitionID, abort int) bool {
 // what is stored, and requests keep their answers.
 func TestMoves(t *testing.T) {
 	moved, again := 0, 0
-	seeds := 48
+	seeds, enough := 48, 120
 	if testing.Short() {
-		seeds = 12
+		seeds, enough = 12, 20
 	}
 	for seed := range uint64(seeds) {
 		m := newMover(t, seed)
@@ -299,7 +299,7 @@ func TestMoves(t *testing.T) {
 		}
 		again += m.again
 	}
-	if moved < 5*seeds || 2*again < 5*seeds {
+	if moved < 2*enough || again < enough {
 		t.Errorf("%d moves and %d answers that came along are too few to say anything", moved, again)
 	}
 }

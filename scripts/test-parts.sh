@@ -73,6 +73,9 @@ part_sim() { make sim; }
 # the same while partitions move
 part_sim-moves() { make sim MOVES=1 FIRST=10001 SEEDS=200; }
 
+# the same with the workloads that replace collections and restore to times of day
+part_sim-names() { make sim LOAD=replace,mongo-replace,moment SEEDS=100; }
+
 # the same with index builds, restores, resizing and idb check
 part_sim-maintenance() { make sim MAINTENANCE=1 SEEDS=20; }
 
@@ -194,7 +197,7 @@ part_mongotools() {
 # random areas by index, by brute force and on MongoDB
 part_geo() {
     need_mongod
-    gotest ./cmd/internal/cli -run '^TestGeoCities$' -geo-cities "$PWD/testdata/cities.ndjson.gz"
+    gotest ./cmd/internal/cli -run '^TestGeoCities$' -geo-shapes 10000
 }
 
 # JSON-Schema-Test-Suite (JSON_SCHEMA_TESTS names a local clone), and a check of all cities

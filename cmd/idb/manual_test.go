@@ -80,7 +80,7 @@ func prepareNetwork(t *testing.T) {
 	for _, port := range []string{"7400", "7410", "7420", "7430", "7500", "17400", "27017"} {
 		l, err := net.Listen("tcp", "127.0.0.1:"+port)
 		if err != nil {
-			t.Skipf("a documented port is in use, and network namespaces are not available: %v", err)
+			t.Fatalf("a documented port is in use, and network namespaces are not available: %v", err)
 		}
 		l.Close()
 	}
@@ -99,7 +99,7 @@ type terminal struct {
 func openTerminal(t *testing.T, root string) *terminal {
 	term := &terminal{dir: t.TempDir(), drivers: os.Getenv("IDB_TEST_DRIVERS")}
 	if term.drivers == "" {
-		term.drivers = filepath.Join(root, "bin", "drivers") // where make drivers installs them
+		term.drivers = filepath.Join(root, "bin", "drivers") // where scripts/drivers.sh installs them
 	}
 	self, err := os.Executable()
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router/routertest"
@@ -335,6 +336,7 @@ func testInsertionOrderFollowsStatements(t *testing.T) {
 			if _, err := tx.Commit(ctx); err != nil {
 				t.Fatal(err)
 			}
+			synctest.Wait() // a commit is acknowledged before its locks are released
 			want = want[max(len(want)-5, 0):]
 			c.expect(api.FindRequest{}, want)
 		}

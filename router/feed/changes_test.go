@@ -353,7 +353,7 @@ func TestWatchThroughMove(t *testing.T) {
 	for _, e := range page.Events {
 		ids = append(ids, e.Doc.ID)
 	}
-	if want := []string{"ada"}; !slices.Equal(ids, want) {
+	if want := []string{"", "ada"}; !slices.Equal(ids, want) { // the collection's creation, and the write
 		t.Errorf("the feed tells of %q, want %q", ids, want)
 	}
 }

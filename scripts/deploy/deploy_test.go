@@ -112,7 +112,7 @@ func TestKubernetes(t *testing.T) {
 func TestChart(t *testing.T) {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
-		t.Skip("helm is not installed")
+		t.Skip("needs helm (make test-all PARTS=deploy)")
 	}
 	objects := func(text []byte) map[string]any {
 		out := map[string]any{}
@@ -169,7 +169,7 @@ func TestChart(t *testing.T) {
 func TestChartInitAndBackups(t *testing.T) {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
-		t.Skip("helm is not installed")
+		t.Skip("needs helm (make test-all PARTS=deploy)")
 	}
 	render := func(args ...string) []byte {
 		out, err := exec.Command(helm, append([]string{"template", "idb", "helm"}, args...)...).CombinedOutput()
@@ -217,7 +217,7 @@ func TestChartInitAndBackups(t *testing.T) {
 func TestSystemdUser(t *testing.T) {
 	for _, tool := range []string{"systemd-sysusers", "systemd-tmpfiles"} {
 		if _, err := exec.LookPath(tool); err != nil || os.Geteuid() != 0 {
-			t.Skipf("it needs root and %s", tool)
+			t.Skipf("needs root and %s (make test-all PARTS=deploy)", tool)
 		}
 	}
 	root := t.TempDir()
@@ -254,7 +254,7 @@ func TestSystemdUser(t *testing.T) {
 func TestSystemd(t *testing.T) {
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Skip("systemd-analyze is not installed")
+		t.Skip("needs systemd-analyze (make test-all PARTS=deploy)")
 	}
 	unit, err := os.ReadFile("idb.service")
 	if err != nil {

@@ -47,7 +47,7 @@ func (t *tally) add(what string) {
 func TestDifferential(t *testing.T) {
 	mongod, idb := os.Getenv("IDB_TEST_MONGOD"), os.Getenv("IDB_TEST_BINARY")
 	if mongod == "" || idb == "" {
-		t.Skip("IDB_TEST_MONGOD and IDB_TEST_BINARY name the two servers (make differential)")
+		t.Skip("needs IDB_TEST_MONGOD and IDB_TEST_BINARY (make test-all PARTS=differential)")
 	}
 	ours, theirs, began := startIDB(t, idb), startMongod(t, mongod), time.Now()
 	total := &tally{counts: map[string]int{}}

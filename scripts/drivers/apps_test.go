@@ -80,7 +80,7 @@ func read(t *testing.T, path string) []byte {
 func installed(t *testing.T) (dir string, names []string) {
 	dir = os.Getenv("IDB_TEST_PACKAGES")
 	if dir == "" {
-		t.Skip("IDB_TEST_PACKAGES names no directory with packages (make apps, make suites)")
+		t.Skip("needs IDB_TEST_PACKAGES (make test-all PARTS=apps)")
 	}
 	return dir, strings.Fields(os.Getenv("IDB_TEST_NAMES"))
 }
@@ -116,10 +116,10 @@ func TestApps(t *testing.T) {
 			root := connect(t, d.uri("root", "admin"))
 			t.Setenv("ADMIN_URI", d.uri("root", "admin")) // for the tools that also show the server's status
 			for i, name := range names {
+				if name == "payload" && server == "mongos" {
+					continue // Payload uses transactions only with a replica set
+				}
 				t.Run(name, func(t *testing.T) {
-					if name == "payload" && server == "mongos" {
-						t.Skip("Payload uses transactions only with a replica set")
-					}
 					db := strings.ReplaceAll(name, "-", "_")
 					command(t, root.Database(db), fmt.Sprintf(`{"createUser": %q, "pwd": %q, "roles": ["dbOwner"]}`, db, password))
 					foreign := connect(t, d.uri(db, db)).Database("foreign").Collection("c")

@@ -128,7 +128,7 @@ func startCluster(t *testing.T, size int, flags ...string) (nodes []*node, doors
 func TestDrivers(t *testing.T) {
 	installed := os.Getenv("IDB_TEST_DRIVERS")
 	if installed == "" {
-		t.Skip("IDB_TEST_DRIVERS names no directory with drivers (make drivers)")
+		t.Skip("needs IDB_TEST_DRIVERS (make test-all PARTS=drivers)")
 	}
 	nodes, doors := startCluster(t, 3)
 	// The clients know two of the nodes, and the third one is killed.

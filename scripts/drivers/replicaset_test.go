@@ -19,7 +19,7 @@ import (
 // killed, each of its writes and transactions has its effect once.
 func TestReplicaSet(t *testing.T) {
 	if os.Getenv("IDB_TEST_DRIVERS") == "" {
-		t.Skip("make drivers runs it")
+		t.Skip("needs IDB_TEST_DRIVERS (make test-all PARTS=drivers)")
 	}
 	nodes, addrs := startCluster(t, 3, "--mongo-replica-set", "rs0")
 	client, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + addrs[2] + "/?replicaSet=rs0"))

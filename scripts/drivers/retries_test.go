@@ -18,7 +18,7 @@ import (
 // other is killed. Each has its effect once.
 func TestRetriesUnderKills(t *testing.T) {
 	if os.Getenv("IDB_TEST_DRIVERS") == "" {
-		t.Skip("make drivers runs it")
+		t.Skip("needs IDB_TEST_DRIVERS (make test-all PARTS=drivers)")
 	}
 	nodes, doors := startCluster(t, 3)
 	client, err := mongo.Connect(options.Client().ApplyURI("mongodb://" + strings.Join(doors, ",") + "/").SetServerSelectionTimeout(10 * time.Second))

@@ -63,7 +63,7 @@ func restore(t *testing.T, uri, from, to, folder string, documents int) {
 func TestDumps(t *testing.T) {
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program == "" {
-		t.Skip("IDB_TEST_MONGOD names no MongoDB server (make dumps)")
+		t.Skip("needs IDB_TEST_MONGOD (make test-all PARTS=mongotools)")
 	}
 	const documents = 100_000
 	theirs := mongod(t, program)

@@ -1,6 +1,6 @@
 // Package mongotools has MongoDB's own tools write what idb imports, and read what it
 // exports. They are built from their Go module, which is why this is a module of its
-// own: the product does not depend on them. `make mongotools` runs it.
+// own: the product does not depend on them. `make test-all PARTS=mongotools` runs it.
 //
 // mongodump, mongoexport, mongoimport and mongorestore want a server. So the test
 // calls the parts of them that write and read files.

@@ -9,7 +9,7 @@ import (
 	driver "go.mongodb.org/mongo-driver/v2/bson"
 )
 
-// TestLiveImportCheck checks idb, or the MongoDB whose program IDB_TEST_MONGOD names (make livecopy).
+// TestLiveImportCheck checks idb, or the MongoDB whose program IDB_TEST_MONGOD names (make test-all PARTS=mongotools).
 func TestLiveImportCheck(t *testing.T) {
 	t.Parallel()
 	var uri string

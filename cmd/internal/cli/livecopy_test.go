@@ -102,7 +102,7 @@ func contents(t *testing.T, db *mongo.Database) map[string][]string {
 }
 
 // TestLiveCopy copies a server while it changes. The server is idb, or the MongoDB whose program
-// IDB_TEST_MONGOD names (make livecopy).
+// IDB_TEST_MONGOD names (make test-all PARTS=mongotools).
 func TestLiveCopy(t *testing.T) {
 	t.Parallel()
 	var uri string
@@ -263,7 +263,7 @@ func TestLiveCopyUnderLoad(t *testing.T) {
 	t.Parallel()
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program == "" {
-		t.Skip("IDB_TEST_MONGOD names no MongoDB server (make livecopy)")
+		t.Skip("needs IDB_TEST_MONGOD (make test-all PARTS=mongotools)")
 	}
 	uri := mongod(t, program)
 	addr, copied := devWithMongo(t)

@@ -260,7 +260,7 @@ func TestLiveImportFromShards(t *testing.T) {
 	t.Parallel()
 	program := os.Getenv("IDB_TEST_MONGOD")
 	if program == "" {
-		t.Skip("IDB_TEST_MONGOD names no MongoDB server (make livecopy)")
+		t.Skip("needs IDB_TEST_MONGOD (make test-all PARTS=mongotools)")
 	}
 	ctx := t.Context()
 	start := func(program string, flags ...string) (addr string) {

@@ -245,7 +245,7 @@ func TestBashCompletion(t *testing.T) {
 	t.Parallel()
 	bash, err := exec.LookPath("bash")
 	if err != nil {
-		t.Skip("no bash here")
+		t.Skip("needs bash (make test-all PARTS=long)")
 	}
 	dir := t.TempDir()
 	self, err := os.Executable()

@@ -32,7 +32,7 @@ func TestSchemaSuite(t *testing.T) {
 	t.Parallel()
 	folder := os.Getenv("IDB_TEST_JSON_SCHEMA_SUITE")
 	if folder == "" {
-		t.Skip("IDB_TEST_JSON_SCHEMA_SUITE names no checkout of JSON-Schema-Test-Suite")
+		t.Skip("needs IDB_TEST_JSON_SCHEMA_SUITE (make test-all PARTS=schemas)")
 	}
 	files, _ := filepath.Glob(filepath.Join(folder, "tests", "draft2020-12", "*.json"))
 	r, ctx := newRestoreRig(t), t.Context()

@@ -77,7 +77,7 @@ func TestSearch(t *testing.T) {
 // TestStaticSearch runs the static site's search in Node.js and compares it with a node's.
 func TestStaticSearch(t *testing.T) {
 	if _, err := exec.LookPath("node"); err != nil {
-		t.Skip("Node.js is not installed")
+		t.Skip("needs Node.js (make test-all PARTS=dashboard)")
 	}
 	index := loadManual(true).index
 	script, err := index.script()

@@ -116,7 +116,7 @@ func openSpill(ctx context.Context, c *Cluster) *os.File {
 // planted text, which the same search finds in every kind of file before.
 func TestEncryptionAtRest(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("it reads /proc")
+		t.Skip("needs /proc (make test-all PARTS=chaos)")
 	}
 	c := start(t, Options{Shards: 2, NodeArgs: []string{"--election-timeout", "200ms"}})
 	ctx := within(t, 5*time.Minute)

@@ -25,7 +25,7 @@ func TestNamespaces(t *testing.T) {
 		var out bytes.Buffer
 		code, err := Isolate(within(t, time.Minute), []string{"-test.run=^TestNamespaces$", "-test.v", "-test.short"}, nil, &out, &out)
 		if err != nil {
-			t.Skipf("no namespaces here: %v", err)
+			t.Skipf("needs network namespaces (make test-all PARTS=chaos): %v", err)
 		}
 		if code != 0 || !strings.Contains(out.String(), "--- PASS: TestNamespaces") {
 			t.Fatalf("inside: exit code %d\n%s", code, &out)

@@ -19,7 +19,7 @@ var before = flag.String("before", "", "the idb command of the build before this
 // operation of the clients has an answer, and the answers are true.
 func TestRollingUpgrade(t *testing.T) {
 	if *before == "" {
-		t.Skip("make rolling runs it: it needs the command of the build before this one")
+		t.Skip("needs -before (make test-all PARTS=rolling)")
 	}
 	current := *command
 	*command = *before

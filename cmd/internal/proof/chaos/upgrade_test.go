@@ -22,7 +22,7 @@ var (
 // upgraded cluster.
 func TestUpgrade(t *testing.T) {
 	if *released == "" {
-		t.Skip("make upgrade runs it: it needs the command of the last release")
+		t.Skip("needs -released (make test-all PARTS=upgrade)")
 	}
 	current := *command
 	*command = *released
@@ -94,7 +94,7 @@ func TestUpgrade(t *testing.T) {
 // this build's.
 func TestReleasedClient(t *testing.T) {
 	if !*firstRelease {
-		t.Skip("make upgrade runs it: it needs the command of the first release")
+		t.Skip("needs -first-release (make test-all PARTS=upgrade)")
 	}
 	c := start(t, Options{})
 	ctx := within(t, time.Minute)

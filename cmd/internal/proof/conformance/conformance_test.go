@@ -140,7 +140,7 @@ type bug struct{ Name, File, Old, New string }
 // TestPlantedBugs checks that each bug that is planted in a client's source fails the scenario for it.
 func TestPlantedBugs(t *testing.T) {
 	if !*planted {
-		t.Skip("make conformance PLANTED=1 runs it")
+		t.Skip("needs -planted (make test-all PARTS=sdk-mutants)")
 	}
 	scenarios := slices.DeleteFunc(loadScenarios(t), func(s scenario) bool { return s.Catches == "" })
 	eachClient(t, func(t *testing.T, c client) {

@@ -1,0 +1,170 @@
+package main
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// These tests fail if a test or a verifying target belongs to no tier: neither make test, nor .ci/run, nor a part
+// of make test-all or make bench-all runs it.
+
+var repository = os.DirFS("../..")
+
+// unverifying are the Make targets that check nothing, and the tiers themselves.
+var unverifying = []string{"clean", "help", "generate", "golden", "dashboard", "test-all", "bench-all"}
+
+func readSource(t *testing.T, name string) string {
+	t.Helper()
+	text, err := fs.ReadFile(repository, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// commands returns a script or Makefile without its comments.
+func commands(t *testing.T, name string) string {
+	t.Helper()
+	return regexp.MustCompile(`(?m)(^|\s)#.*$`).ReplaceAllString(readSource(t, name), "")
+}
+
+func tierCommands(t *testing.T) string {
+	t.Helper()
+	return commands(t, ".ci/run") + commands(t, "scripts/test-parts.sh") + commands(t, "scripts/bench-parts.sh")
+}
+
+// sourceFiles lists the files whose paths match, without built and installed ones.
+func sourceFiles(t *testing.T, pattern string) (names []string) {
+	t.Helper()
+	matches := regexp.MustCompile(pattern).MatchString
+	built := []string{".git", ".venv", ".next", "bin", "dist", "node_modules", "target"}
+	err := fs.WalkDir(repository, ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains(built, entry.Name()):
+			return fs.SkipDir
+		case !entry.IsDir() && matches(name):
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil || len(names) == 0 {
+		t.Fatalf("no file matches %s: %v", pattern, err)
+	}
+	return names
+}
+
+func TestEveryTargetHasTier(t *testing.T) {
+	called := slices.Clone(unverifying)
+	for _, call := range regexp.MustCompile(`\bmake((?: [a-z][a-z-]*)+)`).FindAllStringSubmatch(tierCommands(t), -1) {
+		called = append(called, strings.Fields(call[1])...)
+	}
+	for _, rule := range regexp.MustCompile(`(?m)^([a-z][a-z-]*):`).FindAllStringSubmatch(readSource(t, "Makefile"), -1) {
+		if !slices.Contains(called, rule[1]) {
+			t.Errorf("neither .ci/run nor scripts/test-parts.sh calls make %s", rule[1])
+		}
+	}
+}
+
+// Scripts and other modules run only if something names them.
+func TestEveryScriptAndModuleHasTier(t *testing.T) {
+	callers := tierCommands(t) + commands(t, "Makefile")
+	scripts := sourceFiles(t, `^scripts/[^/]*\.sh$`)
+	for _, script := range scripts {
+		callers += commands(t, script)
+	}
+	for _, script := range scripts {
+		if !strings.Contains(callers, script) && !strings.HasSuffix(script, "-parts.sh") {
+			t.Errorf("no tier calls %s", script)
+		}
+	}
+	for _, file := range sourceFiles(t, `./go\.mod$`) {
+		dir := path.Dir(file)
+		tests, _ := fs.Glob(repository, dir+"/*_test.go")
+		tested := regexp.MustCompile(`cd ` + dir + ` &&.*test |test -C ` + dir + ` `)
+		if len(tests) > 0 && !tested.MatchString(callers) {
+			t.Errorf("no tier tests the module %s", dir)
+		}
+	}
+}
+
+// Python's and Rust's test runners find their tests. Node's gets a list.
+func TestEveryJavaScriptTestHasTier(t *testing.T) {
+	runners := map[string]string{
+		"cmd/internal/dashboard/web": "Makefile",
+		"client/typescript":          "client/typescript/Makefile",
+		"client/typescript/examples": "client/typescript/examples/Makefile",
+		"scripts":                    "scripts/sso.sh",
+	}
+	var patterns []string
+	for dir, runner := range runners {
+		for _, pattern := range regexp.MustCompile(`\S+\.test\.m?js`).FindAllString(commands(t, runner), -1) {
+			patterns = append(patterns, path.Join(dir, pattern))
+		}
+	}
+	for _, file := range sourceFiles(t, `\.test\.m?[jt]s$`) {
+		runs := func(pattern string) bool {
+			matched, _ := path.Match(pattern, file)
+			return matched
+		}
+		if !slices.ContainsFunc(patterns, runs) {
+			t.Errorf("no tier runs %s", file)
+		}
+	}
+}
+
+// A Go test can skip under testing.Short(), because make test-all runs every package without -short. Any other skip
+// names the part that runs the test, and that part fails unless the test passes in it.
+func TestEveryGoTestHasTier(t *testing.T) {
+	parts := readSource(t, "scripts/test-parts.sh")
+	namesPart := regexp.MustCompile(`\(make test-all PARTS=([a-z0-9-]+)\)`)
+	constraint := regexp.MustCompile(`(?m)^//go:build (.*)`)
+	for _, name := range sourceFiles(t, `_test\.go$`) {
+		text := readSource(t, name)
+		tags := constraint.FindStringSubmatch(text)
+		if tags != nil && !slices.Contains([]string{"linux", "unix", "!wasip1"}, tags[1]) {
+			t.Errorf("%s: no tier builds with %q", name, tags[1])
+		}
+		for _, skip := range skips(t, name, text) {
+			part := namesPart.FindStringSubmatch(skip)
+			if part == nil || !strings.Contains(parts, "\npart_"+part[1]+"() {") {
+				t.Errorf("%s: %s names no part, as in (make test-all PARTS=long)", name, skip)
+			}
+		}
+	}
+}
+
+// skips returns the calls of t.Skip in a file that do not depend on testing.Short() alone.
+func skips(t *testing.T, name, text string) (calls []string) {
+	t.Helper()
+	if !strings.Contains(text, ".Skip") {
+		return nil
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := func(n ast.Node) string { return text[n.Pos()-file.FileStart : n.End()-file.FileStart] }
+	isSkip := regexp.MustCompile(`^(t|tb|f)\.Skip(f|Now)?$`).MatchString
+	ast.Inspect(file, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.IfStmt:
+			return source(n.Cond) != "testing.Short()" || n.Else != nil
+		case *ast.CallExpr:
+			if isSkip(source(n.Fun)) {
+				calls = append(calls, source(n))
+			}
+		}
+		return true
+	})
+	return calls
+}
