@@ -9,6 +9,7 @@ measure() {
 }
 
 # on_compare_cluster COMMAND runs a command beside three new nodes, with `idb` and `load` set up for them.
+# shellcheck disable=SC2329 # the command calls the two functions
 on_compare_cluster() (
     dir=${WORKDIR:-$PWD/scripts/compare}
     export IDB_ADDR=127.0.0.1:17401,127.0.0.1:17402,127.0.0.1:17403 IDB_TIMEOUT=1h
@@ -150,6 +151,7 @@ large_reads() {
     load "${documents[@]}" -workload preload -c 16
     load "${documents[@]}" -workload W -label alone
     for run in grp:8s owner:60s; do # the field to group by, and how long to measure the updates beside that
+        # shellcheck disable=SC2016 # the $ are the pipeline's
         time idb aggregate docs '[{"$group":{"_id":"$'"${run%:*}"'","n":{"$sum":1}}},{"$sort":{"n":-1}}]' >/dev/null &
         load "${documents[@]}" -workload W -label "beside groups by ${run%:*}" -warm 0s -dur "${run#*:}"
         wait $!

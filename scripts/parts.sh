@@ -62,6 +62,7 @@ left_out() {
     local mark="PARTS=$1)" log=$results/$1.log test
     [ "$tier" = test ] || return 0
     grep -F "$mark" "$log" || true
+    # shellcheck disable=SC2016 # the $ are awk's
     git ls-files -z '*_test.go' |
         xargs -0 awk -v mark="$mark" '/^func / { name = $2; sub(/\(.*/, "", name) }
             name ~ /^Test/ && /\.Skipf?\(/ && index($0, mark) { print name }' |
