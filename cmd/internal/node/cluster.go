@@ -310,6 +310,9 @@ func (l local) Propose(ctx context.Context, id placement.GroupID, c fsm.Command)
 
 // Transfer hands the leadership of a group to another node.
 func (l local) Transfer(ctx context.Context, id placement.GroupID, to placement.NodeID) error {
+	if l.n.stopping.Load() { // the shutdown hands every leadership over
+		return shardgroup.ErrStopped
+	}
 	g, err := l.led(id)
 	if err != nil {
 		return err

@@ -540,10 +540,10 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		return errors.New("node: already stopping")
 	}
-	if len(n.places.View().Nodes) > 1 { // a single node keeps its reconciler for the writes that change the catalog
+	if len(n.places.View().Nodes) > 1 {
 		n.handOver(ctx)
 	}
-	n.drain(ctx)
+	n.drain(ctx) // the reconciler still runs: catalog changes wait for it in the groups that nobody took over
 	return n.close(ctx)
 }
 
@@ -590,7 +590,6 @@ func (n *Node) drain(ctx context.Context) {
 func (n *Node) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second+4*n.links.roundTrip())
 	defer cancel()
-	n.stopReconciler() // or it would hand them back
 	n.host.HandOver(ctx)
 }
 
