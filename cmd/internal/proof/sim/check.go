@@ -312,9 +312,21 @@ func (c *Cluster) CheckReclaimed(ctx context.Context, db *client.DB) error {
 				}
 			}
 		}
-		if left == nil || time.Now().After(deadline) {
-			return left
+		if left == nil {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			now, err := db.Collections(ctx)
+			return errors.Join(fmt.Errorf("%w; the collections were %v, and are %v", left, collectionNames(list), collectionNames(now)), err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+}
+
+func collectionNames(collections []client.CollectionInfo) []string {
+	var list []string
+	for _, c := range collections {
+		list = append(list, fmt.Sprintf("%s (%d)", c.Name, c.ID))
+	}
+	return list
 }
