@@ -101,8 +101,8 @@ type Reconciler struct {
 	bg   sync.WaitGroup
 }
 
-// StartReconciler starts the loop. Close it before leaderships are handed over
-// for a shutdown, or it may hand them back.
+// StartReconciler starts the loop. During a shutdown Local.Transfer must fail, or the loop
+// may undo the handover of leaderships.
 func StartReconciler(o ReconcilerOptions) *Reconciler {
 	ctx, stop := context.WithCancel(context.Background())
 	r := &Reconciler{
