@@ -307,26 +307,14 @@ func (c *Cluster) CheckReclaimed(ctx context.Context, db *client.DB) error {
 		for id, rs := range c.replicas() {
 			for _, r := range rs {
 				s := r.group.Machine().Stats()
-				if s.Rows != 0 || s.Documents != 0 || s.Bytes != 0 {
+				if left == nil && (s.Rows != 0 || s.Documents != 0 || s.Bytes != 0) {
 					left = fmt.Errorf("every collection was dropped, and %s on %s still has %d documents in %d rows and %d bytes, held are %+v", id, r.node.ID, s.Documents, s.Rows, s.Bytes, r.group.Machine().Leases())
 				}
 			}
 		}
-		if left == nil {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			now, err := db.Collections(ctx)
-			return errors.Join(fmt.Errorf("%w; the collections were %v, and are %v", left, collectionNames(list), collectionNames(now)), err)
+		if left == nil || time.Now().After(deadline) {
+			return left
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-}
-
-func collectionNames(collections []client.CollectionInfo) []string {
-	var list []string
-	for _, c := range collections {
-		list = append(list, fmt.Sprintf("%s (%d)", c.Name, c.ID))
-	}
-	return list
 }

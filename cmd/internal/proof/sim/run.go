@@ -202,7 +202,10 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 	}
 	res.State = append(res.State, stage.letGo(reading)...)
 	if len(stage.recoveries) == 0 { // else nobody may know some collections any more that groups have rows of
-		if err := c.CheckReclaimed(reading, dbs[0]); err != nil {
+		// Hundreds of collections are dropped and purged one by one, before reclaimWithin begins.
+		dropping, cancel := context.WithTimeout(ctx, 5*time.Minute)
+		defer cancel()
+		if err := c.CheckReclaimed(dropping, dbs[0]); err != nil {
 			res.State = append(res.State, err)
 		}
 	}
