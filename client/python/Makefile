@@ -2,7 +2,7 @@
 
 PYTHON ?= python3
 IDB    ?= ../../bin/idb
-RUN    := IDB_TEST_BINARY=$(abspath $(IDB)) PYTHONPATH=src .venv/bin/python
+VENV   := IDB_TEST_BINARY=$(abspath $(IDB)) PYTHONPATH=src .venv/bin/python
 
 .PHONY: setup check test adapter package install-test bench
 
@@ -14,22 +14,22 @@ setup:
 		cp requirements-dev.txt .venv; } >&2
 
 check: setup
-	$(RUN) -m ruff format --diff --quiet .
-	$(RUN) -m ruff check --quiet .
-	$(RUN) tools/generate_sync.py --check
-	$(RUN) -m mypy
+	$(VENV) -m ruff format --diff --quiet .
+	$(VENV) -m ruff check --quiet .
+	$(VENV) tools/generate_sync.py --check
+	$(VENV) -m mypy
 
 test: setup
-	$(RUN) -m pytest -q
+	$(VENV) -m pytest -q
 
 adapter: setup
-	@$(RUN) conformance/adapter.py
+	@$(VENV) conformance/adapter.py
 
 package: setup
-	$(RUN) -m hatchling build --target wheel --directory ../../dist
+	$(VENV) -m hatchling build --target wheel --directory ../../dist
 
 install-test: package
-	$(RUN) -m pytest -q tests/install.py
+	$(VENV) -m pytest -q tests/install.py
 
 bench: setup
-	$(RUN) tools/bench.py
+	$(VENV) tools/bench.py
