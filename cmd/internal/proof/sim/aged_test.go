@@ -58,7 +58,7 @@ func TestAbandonedScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		c := NewCluster(ClusterOptions{Shards: 2, Log: testLog(), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Second }})
+		c := NewCluster(ClusterOptions{Shards: 2, Log: testLog(t), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Second }})
 		defer c.Close()
 		if err := c.Form(ctx); err != nil {
 			t.Fatal(err, c.Notes())

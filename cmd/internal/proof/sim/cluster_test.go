@@ -4,31 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
 	"github.com/impossibledb/idb/client"
 )
-
-func testLog() hclog.Logger {
-	if os.Getenv("IDB_TEST_SIM_LOG") == "" {
-		return nil
-	}
-	return hclog.New(&hclog.LoggerOptions{Level: hclog.LevelFromString(os.Getenv("IDB_TEST_SIM_LOG")), Output: os.Stderr,
-		TimeFormat: "05.000", TimeFn: time.Now})
-}
 
 // TestCluster: three machines form a cluster, write, read, and end.
 func TestCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c := NewCluster(ClusterOptions{Log: testLog()})
+		c := NewCluster(ClusterOptions{Log: testLog(t)})
 		defer c.Close()
 		if err := c.Form(ctx); err != nil {
 			t.Fatal(err, c.Notes())

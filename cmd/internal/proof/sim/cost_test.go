@@ -63,7 +63,7 @@ func TestCostInSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		c := NewCluster(ClusterOptions{Shards: 2, Log: testLog()})
+		c := NewCluster(ClusterOptions{Shards: 2, Log: testLog(t)})
 		defer c.Close()
 		if err := c.Form(ctx); err != nil {
 			t.Fatal(err, c.Notes())

@@ -20,7 +20,7 @@ import (
 
 // formed returns a running cluster and a client. Both end with the test.
 func formed(t *testing.T, o ClusterOptions, roundTrip time.Duration) (*Cluster, *client.DB) {
-	o.Log = testLog()
+	o.Log = testLog(t)
 	c := NewCluster(o)
 	t.Cleanup(c.Close)
 	for _, a := range c.Nodes {

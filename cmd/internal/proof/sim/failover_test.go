@@ -13,7 +13,7 @@ import (
 func TestFailoverTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
-		c := NewCluster(ClusterOptions{Log: testLog(), Shards: 3})
+		c := NewCluster(ClusterOptions{Log: testLog(t), Shards: 3})
 		defer c.Close()
 		if err := c.Form(ctx); err != nil {
 			t.Fatal(err, c.Notes())

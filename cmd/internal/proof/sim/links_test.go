@@ -17,7 +17,7 @@ func TestLinkSeeds(t *testing.T) {
 		for seed := *firstFlag; seed < *firstFlag+uint64(*linkSeedsFlag); seed++ {
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
 				t.Parallel()
-				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog()) })
+				res := simulate(t, "linked clusters", func(ctx context.Context) (*Result, error) { return RunLinked(ctx, seed, testLog(t)) })
 				if err := res.Err(); err != nil {
 					t.Errorf("%s\n%v\nto run it again: make linksim SEEDS=1 FIRST=%d", res, err, seed)
 				} else if testing.Verbose() {

@@ -16,7 +16,7 @@ func TestNear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
-		c := NewCluster(ClusterOptions{Log: testLog(), Shards: 3, Zones: true})
+		c := NewCluster(ClusterOptions{Log: testLog(t), Shards: 3, Zones: true})
 		defer c.Close()
 		if err := c.Form(ctx); err != nil {
 			t.Fatal(err, c.Notes())

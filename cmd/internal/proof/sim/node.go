@@ -137,22 +137,9 @@ func (n *Node) run(l *life) {
 		}
 	} else {
 		l.mount.started.Store(true)
-		select {
-		case err := <-started.Fatal():
-			if n.current() == l { // or it finds that it was killed
-				n.c.note("%s ends itself: %v", n.ID, err)
-				n.c.fatal(n, err)
-			}
-		case <-l.stop:
-			// When it is killed meanwhile it goes on in peace; nobody sees it.
-			l.mount.quick.Store(true)
-			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			if err := started.Shutdown(ctx); err != nil && n.current() == l {
-				n.c.note("%s shuts down: %v", n.ID, err)
-			}
-			cancel()
-			started = nil // closed
-		case <-l.over:
+		if err := n.serve(l); err != nil && n.current() == l { // or it finds that it was killed
+			n.c.note("%s ends itself: %v", n.ID, err)
+			n.c.fatal(n, err)
 		}
 	}
 	ended := n.end(l, true, 0, false)
@@ -169,6 +156,35 @@ func (n *Node) run(l *life) {
 	defer n.mu.Unlock()
 	if !n.held && !n.c.closing() {
 		n.startLocked()
+	}
+}
+
+// serve returns when the process ends, and with the error that ends it. Like idb node, it does not wait for a
+// shutdown after such an error.
+func (n *Node) serve(l *life) error {
+	select {
+	case err := <-l.node.Fatal():
+		return err
+	case <-l.over:
+		return nil
+	case <-l.stop:
+	}
+	// When it is killed meanwhile it goes on in peace; nobody sees it.
+	l.mount.quick.Store(true)
+	done := make(chan struct{})
+	n.c.bg.Go(func() {
+		defer close(done)
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		if err := l.node.Shutdown(ctx); err != nil && n.current() == l {
+			n.c.note("%s shuts down: %v", n.ID, err)
+		}
+	})
+	select {
+	case err := <-l.node.Fatal():
+		return err
+	case <-done:
+		return nil
 	}
 }
 

@@ -27,7 +27,7 @@ func TestRetryRecordsAreKeptByElapsedTime(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c := NewCluster(ClusterOptions{Nodes: 1, Log: testLog(), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Minute }})
+		c := NewCluster(ClusterOptions{Nodes: 1, Log: testLog(t), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Minute }})
 		defer c.Close()
 		must(c.Form(ctx))
 		db, err := c.Dial(ctx, clientMachine)

@@ -23,13 +23,14 @@ import (
 )
 
 var (
-	seedFlag  = flag.Uint64("seed", 0, "run this seed only")
+	seedFlag  = flag.Uint64("seed", 0, "run this seed only, until it fails")
+	triesFlag = flag.Int("tries", 100, "how often -seed is run at most")
 	seedsFlag = flag.Int("seeds", 24, "how many seeds to run")
 	firstFlag = flag.Uint64("first", 1, "the first of them")
 	movesFlag = flag.Bool("moves", false, "partitions move in half of the runs")
 	maintFlag = flag.Bool("maintenance", false, "run plans with index builds, restores, resizing and idb check")
 	loadFlag  = flag.String("load", "", "workloads to choose from, separated by commas; empty: all")
-	outFlag   = flag.String("out", filepath.Join(os.TempDir(), "idb-sim"), "where the plan and the pictures of a failure go")
+	outFlag   = flag.String("out", filepath.Join(os.TempDir(), "idb-sim"), "where the pictures and the logs of a failure go")
 )
 
 // standstill is for how long in real time virtual time may stand still. A
@@ -40,7 +41,7 @@ const standstill = 2 * time.Minute
 // play runs a plan in a bubble of its own and judges it.
 func play(t *testing.T, p *Plan, seed uint64) *Result {
 	t.Helper()
-	return simulate(t, p.String(), func(ctx context.Context) (*Result, error) { return Run(ctx, p, seed, testLog()) })
+	return simulate(t, p.String(), func(ctx context.Context) (*Result, error) { return Run(ctx, p, seed, testLog(t)) })
 }
 
 // simulate calls run in a bubble of its own and judges the result.
@@ -137,9 +138,8 @@ func (s *sum) String() string {
 // fail prints a failure at once and leaves what helps to understand it.
 func fail(t *testing.T, p *Plan, res *Result, again string) {
 	t.Fail()
-	name := filepath.Base(t.Name())
 	text := fmt.Sprintf("\n%s fails\n%s", t.Name(), res.Report(p, again))
-	path := filepath.Join(*outFlag, name+".html")
+	path := evidence(t, ".html")
 	var page bytes.Buffer
 	err := errors.Join(res.Page(p, t.Name(), again).WriteHTML(&page), os.MkdirAll(*outFlag, 0o755))
 	if err = errors.Join(err, os.WriteFile(path, page.Bytes(), 0o644)); err != nil {
@@ -170,16 +170,30 @@ func TestSeeds(t *testing.T) {
 				if *maintFlag {
 					p = MaintenancePlan(seed)
 				}
-				res := play(t, p, seed)
-				if res.Err() != nil {
+				if *seedFlag != 0 {
+					repeat(t, p, seed)
+				} else if res := play(t, p, seed); res.Err() != nil {
 					fail(t, p, res, again(seed))
-				} else if *seedFlag != 0 {
-					t.Logf("\n%s\n%s", p, res)
 				}
 			})
 		}
 	})
 	fmt.Println("simulated so far:", &totals)
+}
+
+// repeat runs a plan until it fails. A seed fixes the faults and the clients' choices, but not the order in which
+// Go runs goroutines.
+func repeat(t *testing.T, p *Plan, seed uint64) {
+	for try := 1; try <= *triesFlag && !t.Failed(); try++ {
+		t.Run(fmt.Sprint("try", try), func(t *testing.T) {
+			res := play(t, p, seed)
+			if res.Err() != nil {
+				fail(t, p, res, again(seed))
+			} else if try == 1 {
+				t.Logf("\n%s\n%s", p, res)
+			}
+		})
+	}
 }
 
 // again says how a seed is run again.

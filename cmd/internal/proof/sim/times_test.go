@@ -103,7 +103,7 @@ func keepHistory(t *testing.T, misled bool, at map[int]func(*Cluster)) {
 	)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
-	c := NewCluster(ClusterOptions{Log: testLog(), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Second }})
+	c := NewCluster(ClusterOptions{Log: testLog(t), Host: func(h *shardgroup.Config) { h.SweepInterval = time.Second }})
 	defer c.Close()
 	if err := c.Form(ctx); err != nil {
 		t.Fatal(err, c.Notes())
