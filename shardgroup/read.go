@@ -271,6 +271,7 @@ func (g *Group) holds(h *fsm.Holder) bool { return g.machine.Prepared(h.Partitio
 // rarely waits.
 const (
 	ceilingLead  = 500 * time.Millisecond // at most, round trips excluded
+	longestLead  = 2 * time.Second        // round trips included; a successor may measure shorter ones
 	leastLead    = 100 * time.Millisecond // where the clock is ahead already
 	handoverLead = 20 * time.Millisecond  // while the leader hands over
 )
@@ -332,11 +333,12 @@ func (p *promises) lead() time.Duration {
 // fullLead allows for the round trips of an election: the pre-vote, the vote and the first entry.
 func (p *promises) fullLead() time.Duration {
 	cfg := &p.g.host.cfg
-	return max(cfg.RoundTrip.Extend(min(cfg.Timing.Heartbeat, ceilingLead), 3), leastLead)
+	lead := cfg.RoundTrip.Extend(min(cfg.Timing.Heartbeat, ceilingLead), 3)
+	return min(max(lead, leastLead), longestLead)
 }
 
 // awaitCeiling returns when the clock has reached the ceiling, including a raise in flight. It does not wait
-// for a ceiling that is far ahead, which comes from a wrong clock.
+// for a ceiling beyond the longest lead, which comes from a wrong clock.
 func (p *promises) awaitCeiling(ctx context.Context) {
 	ceiling := p.g.machine.Ceiling()
 	p.mu.Lock()
@@ -345,7 +347,7 @@ func (p *promises) awaitCeiling(ctx context.Context) {
 	}
 	p.mu.Unlock()
 	wait := ceiling.Time().Sub(p.g.host.cfg.Clock.Now().Time())
-	if wait <= 0 || wait > 2*p.fullLead() || mutant.On(mutant.CeilingAhead) {
+	if wait <= 0 || wait > longestLead+leastLead || mutant.On(mutant.CeilingAhead) {
 		return
 	}
 	timer := time.NewTimer(wait)

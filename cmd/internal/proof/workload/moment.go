@@ -151,6 +151,9 @@ func (w *moments) increment(ctx context.Context, c *client.Collection, id string
 	if !w.o.SharedClock {
 		ack.by = r.Timestamp.Time()
 	}
+	if lead := r.Timestamp.Time().Sub(ack.by); lead > 0 {
+		w.anomaly("future timestamp", "a write to %s has the timestamp %s, %v after its acknowledgement", id, r.Timestamp, lead)
+	}
 	b, err := decode(r.Doc)
 	ack.count = b.Count
 	w.state.Lock()
