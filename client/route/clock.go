@@ -36,14 +36,13 @@ func (k *Clock) Now() hlc.Timestamp {
 	return max(estimate, hlc.Timestamp(k.last.Load()))
 }
 
-// Await returns when a time of day in the near future has passed, or when ctx ends. A read at that time would
-// advance the servers' clocks, and date the following writes in the future. It ignores any other timestamp.
+// Await returns when a timestamp in the near future has passed, or when ctx ends. A read at that time would
+// advance the servers' clocks, and date the following writes in the future.
 func (k *Clock) Await(ctx context.Context, ts uint64) {
-	at := hlc.Timestamp(ts)
-	if !at.IsTimeOfDay() {
+	if ts == 0 {
 		return
 	}
-	wait := (at + 1).Time().Sub(k.Now().Time())
+	wait := hlc.Timestamp(ts + 1).Time().Sub(k.Now().Time())
 	if wait <= 0 || wait > hlc.Tolerance { // the servers reject a later one
 		return
 	}

@@ -232,6 +232,7 @@ func (s *Session) readTail(ctx context.Context, req api.FindRequest, closed hlc.
 	if e != nil {
 		return nil, e
 	}
+	s.e.Opts.Clock.Observe(latest) // or the find would wait for it
 	from := req.Cursor
 	req.AtTime = uint64(max(closed, latest))
 	if mutant.On(mutant.TailAtClosed) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/feed"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -27,6 +28,13 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 			return nil
 		}
 	}
+	inSecond := func() hlc.Timestamp { return hlc.FromTime(time.Now().Add(time.Second)) }
+	errorOf := func(e *api.Error) error {
+		if e == nil {
+			return nil
+		}
+		return e
+	}
 	for i, x := range []struct {
 		what string
 		do   func() error
@@ -45,6 +53,31 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 			_, err := c.gateway.FindPage(ctx, &api.FindRequest{Collection: "orders", AtTime: uint64(soon)})
 			return err
 		}},
+		{"a query at a timestamp of the near future", func() error {
+			_, err := c.gateway.FindPage(ctx, &api.FindRequest{Collection: "orders", AtTime: uint64(inSecond())})
+			return err
+		}},
+		{"a get at a timestamp of the near future", func() error {
+			_, e := c.gateway.Get(ctx, &api.GetRequest{Collection: "orders", IDs: []string{"d"}, AtTime: uint64(inSecond())})
+			return errorOf(e)
+		}},
+		{"a feed from the near future", func() error {
+			_, e := c.gateway.Watch(ctx, &api.WatchRequest{Collection: "orders", After: uint64(inSecond())})
+			return errorOf(e)
+		}},
+		{"a feed that resumes in the near future", func() error {
+			token := feed.TokenAfter(c.gateway.e.Opts.Placement.View(), inSecond())
+			_, e := c.gateway.Watch(ctx, &api.WatchRequest{Collection: "orders", From: token})
+			return errorOf(e)
+		}},
+		{"a feed that resumes next year", func() error {
+			token := feed.TokenAfter(c.gateway.e.Opts.Placement.View(), inSecond().Add(365*24*time.Hour))
+			_, e := c.gateway.Watch(ctx, &api.WatchRequest{Collection: "orders", From: token})
+			if e == nil || e.Code != api.CodeFutureTime {
+				return fmt.Errorf("%v, want FutureTime", e)
+			}
+			return nil
+		}},
 		{"several transactions in one millisecond", func() (err error) {
 			for n := 0; n < 20 && err == nil; n++ {
 				err = c.admin.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
@@ -57,7 +90,7 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 	} {
 		time.Sleep(time.Minute)
 		if err := x.do(); err != nil {
-			t.Fatalf("%s: %v", x.what, err)
+			t.Errorf("%s: %v", x.what, err)
 		}
 		written := hlc.Timestamp(c.Put("n1", "orders", fmt.Sprint(i), M{}).Time)
 		if written > hlc.EndOf(time.Now()) {

@@ -126,5 +126,5 @@ func (s *scanExecution) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.
 	if s.seen <= now {
 		return now, nil
 	}
-	return s.seen, s.r.CheckTime(ctx, s.view, uint64(s.seen), subj)
+	return s.seen, s.r.rejectFuture(ctx, s.view, uint64(s.seen), subj)
 }

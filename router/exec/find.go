@@ -70,7 +70,7 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 			e = f.fixTimestamp(ctx)
 		}
 		if e == nil && !req.Narrow { // see checkReadTime
-			e = r.awaitTimeOfDay(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
+			e = r.awaitTime(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
 		}
 		if e == nil { // all pages of a query have one $$NOW
 			e = f.parse(f.from.time.Time())

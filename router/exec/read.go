@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/memory"
@@ -15,23 +16,27 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// CheckTime rejects a timestamp in the future, and waits for a time of day in the near future.
+// CheckTime rejects a timestamp in the future, and waits for one in the near future.
 func (r *Executor) CheckTime(ctx context.Context, v *placement.View, at uint64, s router.Subject) *api.Error {
 	if e := r.rejectFuture(ctx, v, at, s); e != nil {
 		return e
 	}
-	return r.awaitTimeOfDay(ctx, hlc.Timestamp(at), s)
+	return r.awaitTime(ctx, hlc.Timestamp(at), s)
 }
 
-// awaitTimeOfDay keeps a client's wall clock from advancing the clocks of the groups, which would date the
-// following writes in the future.
-func (r *Executor) awaitTimeOfDay(ctx context.Context, at hlc.Timestamp, s router.Subject) *api.Error {
-	wait := (at + 1).Time().Sub(r.Opts.Clock.Now().Time())
-	if at.IsTimeOfDay() && wait > 0 && !router.Pause(ctx, wait) {
-		return api.Refuse(api.CodeTimeout, "%s: the request ended before its time %s had come (retry)",
-			s, at.Time().Format(time.RFC3339Nano))
+// awaitTime keeps a client's timestamp from advancing the clocks of the groups, which would date the following
+// writes in the future. It may wait more than once, because a clock that is ahead stands still.
+func (r *Executor) awaitTime(ctx context.Context, at hlc.Timestamp, s router.Subject) *api.Error {
+	for {
+		wait := (at + 1).Time().Sub(r.Opts.Clock.Now().Time())
+		if wait <= 0 {
+			return nil
+		}
+		if !router.Pause(ctx, wait) {
+			return api.Refuse(api.CodeTimeout, "%s: the request ended before its time %s had come (retry)",
+				s, at.Time().Format(time.RFC3339Nano))
+		}
 	}
-	return nil
 }
 
 // rejectFuture rejects a timestamp beyond MaxAhead. It may come from a node whose clock is far ahead, so
@@ -47,7 +52,10 @@ func (r *Executor) rejectFuture(ctx context.Context, v *placement.View, at uint6
 		return e
 	}
 	// A feed whose scope has no collection closes only the journal.
-	r.Opts.Clock.Observe(max(most, hlc.Timestamp(v.Journal.Closed).Add(-router.MaxAhead)))
+	if !mutant.On(mutant.ClosedIsFuture) {
+		most = max(most, hlc.Timestamp(v.Journal.Closed).Add(-router.MaxAhead))
+	}
+	r.Opts.Clock.Observe(most)
 	now = r.Opts.Clock.Now()
 	if hlc.Timestamp(at) <= now.Add(router.MaxAhead) {
 		return nil
@@ -116,7 +124,7 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 		e = router.RejectVault(v, req.Collection, "reading versions")
 	}
 	if e == nil && req.AtTime != 0 && req.Epoch == 0 { // only nodes and Go clients name an epoch; see checkReadTime
-		e = r.awaitTimeOfDay(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
+		e = r.awaitTime(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
 	}
 	if e != nil {
 		return nil, e

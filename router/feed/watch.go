@@ -206,7 +206,11 @@ func (w *watch) begin(ctx context.Context) (from fsm.ChangePosition, e *api.Erro
 		if e != nil {
 			return from, e
 		}
-		return decodeToken(v, w.req.From)
+		from, e = decodeToken(v, w.req.From)
+		if e != nil {
+			return from, e
+		}
+		return from, w.r.reads.CheckTime(ctx, v, uint64(from.Time), w.subj)
 	}
 	var p router.Backoff
 	for {

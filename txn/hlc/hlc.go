@@ -35,9 +35,6 @@ func FromTime(t time.Time) Timestamp { return FromMillis(t.UnixMilli()) }
 // everything that was written in it.
 func EndOf(t time.Time) Timestamp { return FromMillis(t.UnixMilli()+1) - 1 }
 
-// IsTimeOfDay reports whether a timestamp comes from EndOf, and so from a wall clock.
-func (t Timestamp) IsTimeOfDay() bool { return uint16(t) == 1<<counterBits-1 }
-
 // Soon is a read timestamp for a clock that shows t. It is above most timestamps that other clocks have given out
 // in this millisecond. The end of the millisecond would be above all, but the next write would then be in the next
 // one, and fast transactions would drive the clocks ahead.
