@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
@@ -87,14 +88,26 @@ func (w *streams) append(ctx context.Context, s Session, stream string, expected
 		req := &api.SessionWriteRequest{Collection: w.full(""), RequestID: s.DB.NewRequestID(), Append: &api.StreamAppend{
 			Stream: stream, AnyVersion: true, Events: slices.Repeat([]api.NewEvent{{Type: marker}}, eventsPerAppend),
 		}}
-		var reply api.SessionWriteReply
-		if err := errors.Join(resend(ctx, s, api.KindSessionWrite, req, &reply), resend(ctx, s, api.KindSessionWrite, req, &reply)); err != nil {
-			return 0, &client.Error{Code: api.CodeOutcomeUnknown}
-		}
-		return int64(reply.Version), nil
+		return sendTwice(ctx, s, req)
 	}
 	done, err := s.DB.Streams(w.full("")).Append(ctx, stream, expected, events...)
 	return done.Version, err
+}
+
+// sendTwice returns the second response to a request. A patient client retries, for example if a node restarts.
+func sendTwice(ctx context.Context, s Session, req *api.SessionWriteRequest) (version int64, err error) {
+	var reply api.SessionWriteReply
+	for responses := 0; responses < 2; {
+		switch {
+		case resend(ctx, s, api.KindSessionWrite, req, &reply) == nil:
+			responses++
+		case s.Patient && ctx.Err() == nil:
+			time.Sleep(50 * time.Millisecond)
+		default:
+			return 0, &client.Error{Code: api.CodeOutcomeUnknown}
+		}
+	}
+	return int64(reply.Version), nil
 }
 
 // follow reads all streams from where the client stopped, through any connection.
