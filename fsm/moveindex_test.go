@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
@@ -196,4 +197,18 @@ func TestCheckBeforeFence(t *testing.T) {
 	if len(*found) != 1 || len((*found)[0].Faults) > 0 {
 		t.Errorf("%d surveys, faults: %+v", len(*found), (*found)[0].Faults)
 	}
+}
+
+// The engine treats a batch differently from half the size of its memory table on.
+func TestMoveSendsTheRowsOfALargeBatch(t *testing.T) {
+	a, b := indexedGroups(t)
+	x := beginTransfer(a, b, 1)
+	x.sendRows()
+	a.writeBody(1, api.OpPut, "large", `{"s":"`+strings.Repeat("x", a.opts.MemTableBytes)+`"}`)
+	x.fence()
+	x.finish()
+	if _, err := b.Get(ReadKey{Partition: 1, Epoch: 1, Collection: 1, ID: "large"}, At{}, false); err != nil {
+		t.Errorf("the target lacks the document: %v", err)
+	}
+	b.requireConsistent("after the move")
 }

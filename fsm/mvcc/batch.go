@@ -2,12 +2,15 @@ package mvcc
 
 import (
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
 )
 
 // Batch is a set of changes that becomes visible, and later durable, as one.
 type Batch struct {
 	e *Engine
 	b *pebble.Batch
+	// committed has the changes after Commit. Pebble's batch gives up those that exceed half a memory table.
+	committed batchrepr.Reader
 }
 
 // NewBatch starts a batch of about this many bytes.
@@ -58,6 +61,7 @@ func (b *Batch) Commit(freed uint64) error {
 	}
 	defer b.e.release()
 	rows := uint64(b.b.Count())
+	b.committed = b.b.Reader()
 	if err := b.b.Commit(pebble.NoSync); err != nil {
 		return err
 	}

@@ -49,11 +49,11 @@ func (r *Reader) EachBack(start, end []byte, fn func(key, value []byte) (more bo
 	return r.it.Error()
 }
 
-// Changed calls fn with the key of every row that the batch sets or deletes, and with both
+// Changed calls fn with the key of every row that the committed batch sets or deletes, and with both
 // ends of every range that it removes; end is nil for a single row. They are the batch's
 // memory. size is that of key and value.
 func (b *Batch) Changed(fn func(start, end []byte, size int)) error {
-	for r := b.b.Reader(); ; {
+	for r := b.committed; ; {
 		kind, key, value, ok, err := r.Next()
 		if err != nil || !ok {
 			return err
