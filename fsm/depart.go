@@ -38,6 +38,9 @@ type Departure struct {
 	sizes   map[string]int // of sets
 	left    int            // the sum of those that are left
 
+	// indexBytes is what the rows of one call of Next change in the target's text and search indexes.
+	indexBytes int
+
 	broken atomic.Bool // the rows were replaced
 
 	mu      sync.Mutex
@@ -97,6 +100,9 @@ func (d *Departure) Backlog() int {
 	return d.left + d.fresh
 }
 
+// moveIndexBytes ends the rows of a step, once they change so many bytes in text and search indexes.
+const moveIndexBytes = 8 << 20
+
 // Next is the next rows for MoveRows, of about so many bytes; nil: there is nothing to send
 // now.
 func (d *Departure) Next(most int) (rows []byte, err error) {
@@ -111,6 +117,7 @@ func (d *Departure) Next(most int) (rows []byte, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+	d.indexBytes = 0
 	if len(d.kinds) == 0 {
 		return d.changes(r, most)
 	}
@@ -135,12 +142,13 @@ func (d *Departure) walk(r *mvcc.Reader, rows []byte, most int) ([]byte, error) 
 	}
 	full := false
 	err := r.EachBack(start, end, func(key, value []byte) (bool, error) {
-		if full = len(rows) > 0 && len(rows)+len(key)+len(value) > most; full {
+		full = d.isFull(rows, len(key)+len(value), most)
+		if full {
 			return false, nil
 		}
 		d.end = append(d.end[:0:0], key...)
 		rows = (&moveRow{opSet, d.sentKey(string(key[groupBytes:])), value}).append(rows)
-		return true, nil
+		return true, d.measure(key, value)
 	})
 	if err == nil && !full {
 		d.kinds, d.end = d.kinds[1:], nil
@@ -178,8 +186,11 @@ func (d *Departure) changes(r *mvcc.Reader, most int) (rows []byte, err error) {
 			d.left -= d.sizes[rest]
 			continue
 		}
-		if len(rows) > 0 && len(rows)+len(key)+len(value) > most {
+		if d.isFull(rows, len(key)+len(value), most) {
 			return rows, nil
+		}
+		if err := d.measure(key, value); err != nil {
+			return nil, err
 		}
 		rows = (&moveRow{opSet, d.sentKey(rest), value}).append(rows)
 		d.left -= d.sizes[rest]
@@ -188,6 +199,46 @@ func (d *Departure) changes(r *mvcc.Reader, most int) (rows []byte, err error) {
 		rows = (&moveRow{op: opDelete, key: d.sentKey(d.deletes[0])}).append(rows)
 	}
 	return rows, nil
+}
+
+// isFull reports whether a row of a size must wait for the next step.
+func (d *Departure) isFull(rows []byte, size, most int) bool {
+	return len(rows) > 0 && (len(rows)+size > most || d.indexBytes >= moveIndexBytes)
+}
+
+// measure adds a row to indexBytes, if it is a version of a document.
+func (d *Departure) measure(key, value []byte) (err error) {
+	if mvcc.Kind(key[groupBytes]) != mvcc.KindDocument {
+		return nil
+	}
+	k, err := mvcc.DecodeDocument(key[groupBytes:])
+	if err != nil {
+		return err
+	}
+	set := d.m.view.Load().indexes.Get(k.Collection)
+	if set == nil || !slices.ContainsFunc(set.list, isAnalyzed) {
+		return nil
+	}
+	row, err := mvcc.DecodeRow(value)
+	if err != nil {
+		return err
+	}
+	r, err := d.m.reader() // the caller's reader must keep its position
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	before, _, err := r.AtTime(key[:len(key)-8], k.Time-1)
+	if err != nil {
+		return err
+	}
+	all, changed := measureVersion(set.list, k.ID, before.Body, row.Body)
+	isBuilding := func(x *groupIndex) bool { return isAnalyzed(x) && !x.built }
+	if all > maxDocumentIndexBytes && slices.ContainsFunc(set.list, isBuilding) {
+		return errOversized // the target's CheckBuild may be over, so the build here must see the document
+	}
+	d.indexBytes += changed
+	return nil
 }
 
 // importedIndex marks the log index at the end of a key that another group's log has given:

@@ -28,15 +28,9 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 	docs, size := 0, 0
 	keys := &a.room.now
 	for _, p := range a.view.resident() {
-		start, end := mvcc.CollectionSpan(a.m.group, p, c.Collection)
-		if x.done != nil {
-			after := mvcc.AppendEnd(nil, append(start[:groupBytes:groupBytes], x.done...))
-			if bytes.Compare(after, end) >= 0 {
-				continue
-			}
-			if bytes.Compare(after, start) > 0 {
-				start = after
-			}
+		start, end := spanAfter(a.m.group, p, c.Collection, x.done)
+		if bytes.Compare(start, end) >= 0 {
+			continue
 		}
 		full := false
 		err := reader.EachNewest(start, end, func(doc []byte, id string, row mvcc.Row) (bool, error) {
@@ -82,12 +76,30 @@ func (a *applier) buildIndex(c *BuildIndex) error {
 	return a.storeIndexes(c.Collection, set.with(&next))
 }
 
+// spanAfter returns the keys of a collection in a partition that follow a document, whose key is without the
+// group. If there are none, start is not below end.
+func spanAfter(g placement.GroupID, p placement.PartitionID, c placement.CollectionID, key []byte) (start, end []byte) {
+	start, end = mvcc.CollectionSpan(g, p, c)
+	if key == nil {
+		return start, end
+	}
+	after := mvcc.AppendEnd(nil, append(start[:groupBytes:groupBytes], key...))
+	if bytes.Compare(after, start) > 0 {
+		start = after
+	}
+	return start, end
+}
+
 // noteMisfit counts a document that does not fit, in a copy of the index that is not published yet.
 func (x *groupIndex) noteMisfit(id, why string) {
 	if x.misfits++; x.misfits == 1 {
-		// %+q, because the result of %q depends on the Unicode version of the build.
-		x.firstMisfit = fmt.Sprintf("document %+.80q %s", doc.FormatID(id), why)
+		x.firstMisfit = describeMisfit(id, why)
 	}
+}
+
+func describeMisfit(id, why string) string {
+	// %+q, because the result of %q depends on the Unicode version of the build.
+	return fmt.Sprintf("document %+.80q %s", doc.FormatID(id), why)
 }
 
 // failure is why the finished build has failed.
@@ -104,7 +116,7 @@ const (
 	buildBytes     = 1 << 20
 )
 
-// NextBuild is the next step of building an index, nil if all are built.
+// NextBuild is the next step of building an index, nil if all are built. It is proposed once CheckBuild passes.
 func (m *Machine) NextBuild() *BuildIndex {
 	v := m.view.Load()
 	for c := range v.building.All() {

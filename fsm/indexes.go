@@ -326,6 +326,10 @@ func (m *Machine) IndexSet(c placement.CollectionID) (set placement.IndexSet) {
 			} else if x.built {
 				set.Built = append(set.Built, x.id)
 			}
+			why := m.checks.get(x).failure
+			if !x.built && why != "" {
+				set.Failed = append(set.Failed, placement.IndexFailed{Collection: c, Index: x.id, Reason: why})
+			}
 		}
 	}
 	return set

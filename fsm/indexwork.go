@@ -120,9 +120,6 @@ var measureRooms = sync.Pool{New: func() any {
 
 // measure stops at the first write that exceeds a limit.
 func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
-	room := measureRooms.Get().(*keysRoom)
-	defer measureRooms.Put(room)
-	before, after := &room.old, &room.now
 	for i := range x.writes {
 		w := &x.writes[i]
 		row, _, err := stored.newest(w.partition, w.Collection, w.ID)
@@ -130,18 +127,8 @@ func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
 			return work, err
 		}
 		body := x.bodyAfter(&w.Write, row.Body)
-		work.Bytes += indexEntryOverhead
-		documentBytes := 0
-		for _, analyzed := range x.view.indexes.Get(w.Collection).list {
-			if !isAnalyzed(analyzed) || documentBytes > maxDocumentIndexBytes {
-				continue
-			}
-			analyzed.KeysOf(before, w.ID, row.Body)
-			analyzed.KeysOf(after, w.ID, body)
-			all, changed := entryBytes(before, after, len(w.ID)+indexEntryOverhead)
-			documentBytes += all
-			work.Bytes += changed
-		}
+		documentBytes, changed := measureVersion(x.view.indexes.Get(w.Collection).list, w.ID, row.Body, body)
+		work.Bytes += indexEntryOverhead + changed
 		var detail string
 		switch {
 		case x.decided:
@@ -157,6 +144,24 @@ func (x *indexMeter) measure(stored *newestReader) (work IndexWork, err error) {
 		return IndexWork{TooLarge: tooLarge}, nil
 	}
 	return work, nil
+}
+
+// measureVersion returns the size of a version's entries in the text and search indexes of a list, and of the
+// entries that change from the version before. It stops once the first size exceeds maxDocumentIndexBytes.
+func measureVersion(indexes []*groupIndex, id string, before, after doc.Raw) (all, changed int) {
+	room := measureRooms.Get().(*keysRoom)
+	defer measureRooms.Put(room)
+	for _, x := range indexes {
+		if !isAnalyzed(x) || all > maxDocumentIndexBytes {
+			continue
+		}
+		x.KeysOf(&room.old, id, before)
+		x.KeysOf(&room.now, id, after)
+		size, difference := entryBytes(&room.old, &room.now, len(id)+indexEntryOverhead)
+		all += size
+		changed += difference
+	}
+	return all, changed
 }
 
 // bodyAfter returns what a write makes of a stored body. It ignores the write's conditions.

@@ -132,6 +132,7 @@ type Machine struct {
 	scratch  scratch
 
 	measuring sync.Mutex // held by IndexWork, which needs as much memory as Apply does for a document
+	checks    buildChecks
 }
 
 // Open opens a group's state where it was left, or empty.

@@ -603,6 +603,10 @@ func (a *applier) moveDiscard(m *Move) (api.Code, string, error) {
 	return api.CodeOK, "", a.setMove(p, partitionMove{number: m.Number, group: s.group, at: s.at})
 }
 
+// maxAbsentEntries bounds the keys without an entry that removeDocuments remembers, only to save seeks. Versions
+// from before a build have no entries, so the step's size does not bound their keys.
+const maxAbsentEntries = 16 << 10
+
 // removeDocuments removes the first versions of a partition's documents; more: some are left.
 // From level 3 on a step may end within a document, whose versions and entries may be many, and
 // each row of an index is removed once.
@@ -657,12 +661,10 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 			x.KeysOfVersion(keys, k.ID, row.Body, row.Created)
 			for _, key := range keys.List() {
 				from := mvcc.AppendEntry(nil, a.m.group, x.id, key, p, k.ID)
-				if bounded {
-					if _, again := done[string(from)]; again {
-						continue
-					}
-					done[string(from)] = struct{}{}
+				if _, again := done[string(from)]; again {
+					continue
 				}
+				removedBefore := removed
 				err := entries.EachLazy(from, mvcc.AppendEnd(nil, from), func(entry []byte, _ func() ([]byte, error)) (bool, error) {
 					if bounded {
 						if more = removed >= int(d.Bytes); more { // the next step looks at the version again
@@ -674,6 +676,9 @@ func (a *applier) removeDocuments(p placement.PartitionID, d *MoveDiscard) (more
 				})
 				if err != nil {
 					return false, err
+				}
+				if bounded && (removed > removedBefore || len(done) < maxAbsentEntries) {
+					done[string(from)] = struct{}{}
 				}
 				if more {
 					rest = mvcc.AppendTime(bytes.Clone(v.Doc), v.Time)

@@ -45,7 +45,7 @@ func (k *maintenance) build(ctx context.Context) {
 	}
 }
 
-// buildStep does one step when it is the group's turn.
+// buildStep does one step, or a part of the check before the first one, when it is the group's turn.
 func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool {
 	h := k.g.host
 	select {
@@ -55,7 +55,11 @@ func (k *maintenance) buildStep(ctx context.Context, step *fsm.BuildIndex) bool 
 		return false
 	}
 	begin := time.Now()
-	if !k.own(ctx, fsm.Command{BuildIndex: step}) {
+	passed, err := k.g.machine.CheckBuild(step)
+	if err != nil {
+		return false
+	}
+	if passed && !k.own(ctx, fsm.Command{BuildIndex: step}) {
 		return false
 	}
 	if !h.cfg.Unpaced && h.elastic.others(time.Now()) {

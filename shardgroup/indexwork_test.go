@@ -16,27 +16,13 @@ import (
 // A word of 200 letters has 10,000 terms, and each entry has the field's name: about 6 MiB together.
 func TestBulkIntoNGramsIsSplit(t *testing.T) {
 	c := seeded(t, 1, 1, nil)
-	field := strings.Repeat("t", 500)
-	mapping, err := doc.FromJSON([]byte(`{"mappings":{"fields":{"` + field +
-		`":{"type":"autocomplete","tokenization":"nGram","maxGrams":64}}}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	spec := api.IndexSpec{
-		Name: "s", Kind: "search", Version: index.Version2, Fields: []api.IndexField{{Path: "$**"}}, Options: mapping,
-	}
 	c.must(1, fsm.Command{Raise: &fsm.Raise{To: placement.LatestLevel}})
-	indexes := []fsm.IndexDefinition{{ID: 1, Spec: spec}}
-	c.must(1, fsm.Command{SetIndexes: &fsm.SetIndexes{Collection: 1, At: 1, Indexes: indexes}})
+	c.must(1, nGramIndex(t))
 	l := c.leader(1)
 	eventually(t, "the index is built", func() bool { return l.machine.NextBuild() == nil })
 
-	random, word := rand.New(rand.NewPCG(1, 2)), make([]byte, 200)
-	for i := range word {
-		word[i] = "acgt"[random.IntN(4)]
-	}
 	// A delete counts as much as the put before it, so five commands fit in an entry.
-	bulk := []fsm.Command{write(api.OpPut, "a", raw(t, map[string]string{field: string(word)}))}
+	bulk := []fsm.Command{write(api.OpPut, "a", nGramDocument(t, 200))}
 	for range 29 {
 		bulk = append(bulk, write(api.OpDelete, "a", nil))
 	}
@@ -50,4 +36,42 @@ func TestBulkIntoNGramsIsSplit(t *testing.T) {
 	if entries := l.machine.Applied() - before; entries < 6 {
 		t.Errorf("the bulk write has %d log entries, want 6", entries)
 	}
+}
+
+func TestLeaderChecksABuild(t *testing.T) {
+	c := seeded(t, 1, 1, nil)
+	c.must(1, fsm.Command{Raise: &fsm.Raise{To: placement.LatestLevel}})
+	c.must(1, write(api.OpPut, strings.Repeat("a", 500), nGramDocument(t, 1400))) // each entry has the ID
+	c.must(1, nGramIndex(t))
+	m := c.leader(1).machine
+	eventually(t, "the build has ended", func() bool { return m.NextBuild() == nil || len(m.IndexSet(1).Failed) > 0 })
+	progress, err := m.IndexProgress(1, 1)
+	if err != nil || progress.Built || progress.Done != 0 {
+		t.Errorf("the build has taken the document: %+v, %v", progress, err)
+	}
+}
+
+// nGramField is long, so that few terms make large entries.
+var nGramField = strings.Repeat("t", 500)
+
+func nGramIndex(t *testing.T) fsm.Command {
+	mapping, err := doc.FromJSON([]byte(`{"mappings":{"fields":{"` + nGramField +
+		`":{"type":"autocomplete","tokenization":"nGram","maxGrams":64}}}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	spec := api.IndexSpec{
+		Name: "s", Kind: "search", Version: index.Version2, Fields: []api.IndexField{{Path: "$**"}}, Options: mapping,
+	}
+	indexes := []fsm.IndexDefinition{{ID: 1, Spec: spec}}
+	return fsm.Command{SetIndexes: &fsm.SetIndexes{Collection: 1, At: 1, Indexes: indexes}}
+}
+
+// nGramDocument returns a document with one random word.
+func nGramDocument(t *testing.T, letters int) doc.Raw {
+	random, word := rand.New(rand.NewPCG(1, 2)), make([]byte, letters)
+	for i := range word {
+		word[i] = "acgt"[random.IntN(4)]
+	}
+	return raw(t, map[string]string{nGramField: string(word)})
 }

@@ -42,6 +42,11 @@ func (x *Index) Misfit(id string, body doc.Raw) string {
 	if m == nil {
 		return ""
 	}
+	return x.MisfitText(m)
+}
+
+// MisfitText formats the result of Misfit. Clients recognize a failed build by its first words.
+func (x *Index) MisfitText(m *Misfit) string {
 	text := fmt.Sprintf("does not fit the index %.48s: %s", x.spec.Name, m.Reason)
 	if len(text) > maxMisfitText {
 		text = strings.ToValidUTF8(text[:maxMisfitText], "")
