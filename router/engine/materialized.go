@@ -31,6 +31,11 @@ type viewDefinition struct {
 	Groups []string `json:"groups"` // of that user's token
 	// Rebuilt is the timestamp of the last request to rebuild it.
 	Rebuilt uint64 `json:"rebuilt"`
+	// Simple says that the view was given the simple collation.
+	Simple bool `json:"simple,omitempty"`
+	// NeedsBytes says that it was not, and may compare strings, so its source cannot have a default collation.
+	// A definition from 0.3.0 has neither field.
+	NeedsBytes bool `json:"needsBytes,omitempty"`
 }
 
 // setUser makes the view run with a session's permissions.
@@ -90,7 +95,7 @@ func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.
 			return nil, notMaterialized(req.Name)
 		}
 		if view.On == "" && len(view.Pipeline) == 0 {
-			view = api.View{On: d.On, Pipeline: d.Pipeline}
+			view.On, view.Pipeline = d.On, d.Pipeline
 		}
 		change.Action, d.Rebuilt = api.AlterSetPolicy, max(req.RequestID.Time, d.Rebuilt+1)
 	}
@@ -101,10 +106,9 @@ func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.
 	if e := checkView(req.Name, &view); e != nil {
 		return nil, e
 	}
-	if v.DefaultCollation(view.On) != nil && !simple && !d.equals(&view) && comparesText(view.Pipeline) {
-		return nil, api.Refuse(api.CodeBadRequest, "%s: the pipeline may compare strings, which a materialized view "+
-			"does by their bytes, and %s has a default collation "+
-			`(give the view the collation {"locale":"simple"} to accept that)`, req.Name, view.On)
+	if simple || !d.equals(&view) {
+		d.Simple = simple
+		d.NeedsBytes = !simple && comparesText(view.Pipeline)
 	}
 	d.On, d.Pipeline = view.On, view.Pipeline
 	d.setUser(ctx, s)
@@ -158,6 +162,10 @@ func (r *Engine) sourceOf(v *placement.View, name string, d *viewDefinition) (*p
 		return nil, api.Refuse(api.CodeBadCollection, "%s: the source of a materialized view cannot be a system collection or an ordinary view", name)
 	case !exists:
 		return nil, placement.NotFound(v, d.On)
+	case d.NeedsBytes && source.Policy(api.PolicyCollation) != nil:
+		return nil, api.Refuse(api.CodeBadRequest, "%s: the pipeline may compare strings, which a materialized view "+
+			"does by their bytes, and %s has a default collation "+
+			`(give the view the collation {"locale":"simple"} to accept that)`, name, d.On)
 	}
 	if e := router.RejectVault(v, d.On, "materialized views"); e != nil {
 		return nil, e
@@ -246,6 +254,9 @@ func (s *Session) describeView(ctx context.Context, name string, now hlc.Timesta
 		return info, err
 	}
 	info = api.MaterializedView{View: api.View{Name: name, On: d.On, Pipeline: d.Pipeline}, User: d.User, State: api.ViewBuilding, Time: checkpoint.Time}
+	if d.Simple {
+		info.View.Collation = collation.Simple
+	}
 	source, blocked := s.e.sourceOf(v, name, &d)
 	switch {
 	case blocked != nil:

@@ -3,6 +3,7 @@ package migration
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/client"
@@ -74,6 +75,43 @@ func TestJobsUseTheDefaultCollation(t *testing.T) {
 	view.Collation = client.D{"locale": "simple"}
 	f.must(nil, f.db.CreateMaterializedView(f.ctx, view))
 	f.must(nil, f.db.RebuildView(f.ctx, client.View{Name: view.Name}))
+}
+
+func TestViewOfASourceThatGetsACollation(t *testing.T) {
+	f := newFixture(t, 1)
+	byRole := json.RawMessage(`[{"$group":{"_id":"$role"}}]`)
+	count := json.RawMessage(`[{"$group":{"_id":null,"n":{"$sum":1}}}]`)
+	simple := client.D{"locale": "simple"}
+	roles := client.View{Name: f.database + ".roles", On: f.users.Name(), Pipeline: byRole}
+	accepted := client.View{Name: f.database + ".accepted", On: f.users.Name(), Pipeline: byRole, Collation: simple}
+	total := client.View{Name: f.database + ".total", On: f.users.Name(), Pipeline: count}
+	for _, view := range []client.View{roles, accepted, total} {
+		f.must(nil, f.db.CreateMaterializedView(f.ctx, view))
+	}
+	f.must(nil, f.db.RebuildView(f.ctx, client.View{Name: accepted.Name})) // which keeps its collation
+
+	f.must(nil, f.db.DropCollection(f.ctx, f.users.Name()))
+	ignoreCase := client.D{"locale": "en", "strength": 2}
+	f.must(f.db.CreateCollatedCollection(f.ctx, f.users.Name(), client.CollectionOptions{}, ignoreCase))
+	describe := func(view client.View) client.MaterializedView {
+		all, err := f.db.MaterializedViews(f.ctx, view.Name)
+		f.must(nil, err)
+		return all[0]
+	}
+	if got := describe(roles); got.State != api.ViewFailed || !strings.Contains(got.Error, "default collation") {
+		t.Errorf("the view that compares strings is %s: %q", got.State, got.Error)
+	}
+	if got := describe(accepted); got.State == api.ViewFailed || len(got.View.Collation) == 0 {
+		t.Errorf("the view with the simple collation is %+v", got)
+	}
+	if got := describe(total); got.State == api.ViewFailed {
+		t.Errorf("the view without strings has failed: %s", got.Error)
+	}
+
+	f.fails(f.db.RebuildView(f.ctx, client.View{Name: roles.Name}), api.CodeBadRequest, "default collation")
+	roles.Collation = simple
+	f.must(nil, f.db.RebuildView(f.ctx, roles))
+	f.must(f.db.AwaitView(f.ctx, roles.Name))
 }
 
 func TestMigrationsAfterAPromotion(t *testing.T) {
