@@ -100,6 +100,8 @@ func TestDefaultCollation(t *testing.T) {
 		return err
 	}))
 	r.says(r.run("collection show shop.c"), `"strength":2`)
+	r.says(r.run("collection list"), `--collation {"locale":"en"`)
+	r.says(r.run("collection list -o json"), `"collation":{"locale":"en"`)
 
 	// References compare bytes: a delete must not cascade to the documents of another target.
 	r.run(`collection create orders --collation {"locale":"en","strength":2}`)

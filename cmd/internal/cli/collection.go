@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -286,9 +287,25 @@ func (a *app) collectionList(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
+		collations := defaultCollations(ctx, db) // first, because the counts may use up the time
 		views := a.sizes(ctx, db, infos)
+		for i := range views {
+			views[i].Collation = collations[views[i].Name]
+		}
 		return printList(a, c, views, collectionTable(views))
 	})
+}
+
+// defaultCollations returns those that the user may see, by collection.
+func defaultCollations(ctx context.Context, db *client.DB) map[string]json.RawMessage {
+	descriptors, _ := db.Describe(ctx, api.DescribeRequest{Policies: true}) // an older server has none
+	collations := map[string]json.RawMessage{}
+	for i := range descriptors {
+		if p := descriptors[i].Policy(api.PolicyCollation); p != nil {
+			collations[descriptors[i].Collection.Name] = jsonOf(client.Raw(p.Body))
+		}
+	}
+	return collations
 }
 
 func collectionTable(views []collectionView) table {
@@ -357,6 +374,7 @@ func (v collectionView) optionsText() string {
 	for _, u := range v.Unique {
 		add("unique", u)
 	}
+	add("collation", string(v.Collation))
 	return orDash(strings.Join(out, " "))
 }
 
