@@ -88,9 +88,10 @@ func (x Index) Client() client.Index {
 	return out
 }
 
-// restoreIndexes gives a restored collection its indexes, and waits until queries use them.
+// indexes gives a restored collection its indexes, and waits until queries use them.
 // That is faster than to keep them while the documents are written.
-func restoreIndexes(ctx context.Context, to Target, p *part, say func(string, ...any)) error {
+func (r *restoring) indexes(ctx context.Context, p *part) error {
+	to, say := r.to, r.Say
 	for i := range p.Indexes {
 		if err := to.CreateIndex(ctx, p.Name, p.Indexes[i].Client()); err != nil {
 			return err
@@ -99,6 +100,9 @@ func restoreIndexes(ctx context.Context, to Target, p *part, say func(string, ..
 	for i := range p.Indexes {
 		x := &p.Indexes[i]
 		err := to.AwaitIndex(ctx, p.Name, x.Name)
+		if errors.Is(err, client.ErrWriteRejected) {
+			r.out.FailedIndexes = append(r.out.FailedIndexes, x.Name+" of "+p.Name)
+		}
 		if errors.Is(err, client.ErrDuplicate) || errors.Is(err, client.ErrWriteRejected) {
 			// The index was not complete at the restored moment, was dropped before it, or was only a definition.
 			say("%s: not restored: %v", p.Name, err)

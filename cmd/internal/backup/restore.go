@@ -66,6 +66,8 @@ type Restored struct {
 	Documents   int64
 	// Incomplete are the collections whose writes up to At are not all in the backups.
 	Incomplete []string
+	// FailedIndexes are the indexes that a restored document does not fit.
+	FailedIndexes []string
 }
 
 // MomentError rejects a time or a collection that the backups do not cover.
@@ -233,7 +235,7 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 		r.out.Documents += n
 	}
 	if err == nil && !r.NoIndexes {
-		err = restoreIndexes(ctx, r.to, p, r.Say)
+		err = r.indexes(ctx, p)
 	}
 	if err == nil && p.Audited != 0 {
 		err = restoreAudit(ctx, r.to, p, r.Say)

@@ -293,6 +293,10 @@ func (a *app) backupRestore(c *cli.Context) error {
 		if len(done.Incomplete) > 0 {
 			return withCode(exitIncomplete, fmt.Errorf("the backups lack writes to dropped collections: %s (idb backup create --keep preserves them; everything else was restored)", strings.Join(done.Incomplete, ", ")))
 		}
+		if len(done.FailedIndexes) > 0 {
+			return withCode(exitIncomplete, fmt.Errorf("these indexes were not restored: %s "+
+				"(change the named documents, then create the indexes again)", strings.Join(done.FailedIndexes, ", ")))
+		}
 		return nil
 	})
 }
