@@ -78,6 +78,8 @@ type Config struct {
 
 	// CacheBytes is the state engine's block cache. Zero: its own default.
 	CacheBytes int64
+	// MemTableBytes is the size of one of the state engine's memory tables. Zero: its own default.
+	MemTableBytes int
 	// MaxOpenTables is how many of its tables the state engine keeps open. Zero:
 	// its own default.
 	MaxOpenTables int

@@ -129,6 +129,7 @@ func (h *Host) openStores() (err error) {
 		h.state, err = mvcc.OpenEngine(cfg.path("state"), mvcc.EngineOptions{
 			FS:            cfg.Keys.FS(cfg.FS),
 			CacheBytes:    cfg.CacheBytes,
+			MemTableBytes: cfg.MemTableBytes,
 			MaxOpenTables: cfg.MaxOpenTables,
 			NewestBytes:   cfg.NewestBytes,
 			Logger:        cfg.Logger.Named("state"),

@@ -387,6 +387,7 @@ const (
 // Names are all of them.
 func Names() []Name {
 	return []Name{
+		MoveLargeBatchLost,
 		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
 		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
 		ReferenceTargetUnread, ReferrersUnprotected, AttemptsMixed,
@@ -446,6 +447,7 @@ func Once(n int) bool { return rand.IntN(n) == 0 }
 const (
 	MoveFenceServes    Name = "move-fence-serves"    // the source goes on serving what it has fenced
 	MoveChangesLost    Name = "move-changes-lost"    // what is written while rows are sent stays behind
+	MoveLargeBatchLost Name = "move-large-batch"     // only the changes of a large batch stay behind
 	MoveIntentsLeft    Name = "move-intents-left"    // prepared transactions stay behind
 	MoveRequestsUnseen Name = "move-requests-unseen" // the target takes retries of what the source has done for new requests
 	MoveClockLeft      Name = "move-clock-left"      // the target writes below what the source has promised

@@ -3,6 +3,8 @@ package mvcc
 import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/batchrepr"
+
+	"github.com/impossibledb/idb/fsm/mutant"
 )
 
 // Batch is a set of changes that becomes visible, and later durable, as one.
@@ -64,6 +66,9 @@ func (b *Batch) Commit(freed uint64) error {
 	b.committed = b.b.Reader()
 	if err := b.b.Commit(pebble.NoSync); err != nil {
 		return err
+	}
+	if mutant.On(mutant.MoveLargeBatchLost) {
+		b.committed = b.b.Reader()
 	}
 	b.e.rows.Add(rows)
 	if freed > 0 && b.e.freed.Add(freed) >= reclaimBytes {

@@ -115,6 +115,7 @@ var (
 	moves           = catcher{ring: "unit", pkg: "fsm", run: "^TestMoves$", seconds: 30}
 	movesSearch     = catcher{ring: "unit", pkg: "fsm", run: "^TestMoveBesideSearch$", seconds: 10}
 	movesTold       = catcher{ring: "unit", pkg: "placement", run: "^TestTranscripts$", seconds: 10}
+	simLargeBatches = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^moves-beside-large-batches$", seconds: 60}
 	simMoves        = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^partitions-move$", seconds: 60}
 	simMajority     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestScenarios$/^majority-lost-for-good$", seconds: 60}
 	fileRefused     = catcher{ring: "unit", pkg: "cmd/internal/backup", run: "^TestFileRefused$", seconds: 10}
@@ -415,6 +416,7 @@ var table = []row{
 
 	{mutant.MoveFenceServes, "the source of a partition's move goes on serving what it has fenced", moves, `owns the partition|the rows differ`, 3},
 	{mutant.MoveChangesLost, "what is written while rows are sent stays behind", moves, `the rows differ`, 3},
+	{mutant.MoveLargeBatchLost, "the changes of a large batch stay behind", simLargeBatches, `lost|missing|differ|stale`, 3},
 	{mutant.MoveIntentsLeft, "prepared transactions stay behind", moves, `memory is not what is stored`, 3},
 	{mutant.MoveRequestsUnseen, "the target takes retries for new requests", moves, `answers request`, 3},
 	{mutant.MoveClockLeft, "the target writes below what the source has promised", moves, `the clock of the target`, 3},

@@ -38,6 +38,9 @@ type Plan struct {
 	// them being kept, so that whoever was away is sent a snapshot. 0: as in
 	// production, which is never within a run.
 	Snapshots int
+	// MemTable is the size of the storage engine's memory tables in bytes. The engine treats a batch of half
+	// that size differently. 0: as in production, where no batch of a workload is that large.
+	MemTable int
 	// Crashes is at how many of a hundred steps by which nodes and replicas come and
 	// go a machine dies.
 	Crashes int
@@ -120,6 +123,8 @@ func (p *Plan) line(line string) (err error) {
 		return number(&p.Clients)
 	case "snapshots":
 		return number(&p.Snapshots)
+	case "memtable":
+		return number(&p.MemTable)
 	case "spares":
 		return number(&p.Spares)
 	case "crashes":
@@ -189,6 +194,9 @@ func (p *Plan) String() string {
 		p.Nodes, p.Shards, strings.Join(p.Load, " "), p.Clients, p.Pace, short(p.Lasts))
 	if p.Snapshots > 0 {
 		fmt.Fprintf(&b, "snapshots %d\n", p.Snapshots)
+	}
+	if p.MemTable > 0 {
+		fmt.Fprintf(&b, "memtable %d\n", p.MemTable)
 	}
 	if p.Spares > 0 {
 		fmt.Fprintf(&b, "spares %d\n", p.Spares)

@@ -224,6 +224,7 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 func (p *Plan) host(c *shardgroup.Config) {
 	c.DigestEvery = 64
 	c.SweepInterval = time.Second
+	c.MemTableBytes = p.MemTable
 	if p.Snapshots > 0 {
 		c.SnapshotEntries = uint64(p.Snapshots)
 		c.TrailingEntries = uint64(p.Snapshots)/2 + 1
