@@ -416,7 +416,7 @@ var table = []row{
 
 	{mutant.MoveFenceServes, "the source of a partition's move goes on serving what it has fenced", moves, `owns the partition|the rows differ`, 3},
 	{mutant.MoveChangesLost, "what is written while rows are sent stays behind", moves, `the rows differ`, 3},
-	{mutant.MoveLargeBatchLost, "the changes of a large batch stay behind", simLargeBatches, `lost|missing|differ|stale`, 3},
+	{mutant.MoveLargeBatchLost, "the changes of a large batch stay behind", simLargeBatches, `the count is|lost`, 3},
 	{mutant.MoveIntentsLeft, "prepared transactions stay behind", moves, `memory is not what is stored`, 3},
 	{mutant.MoveRequestsUnseen, "the target takes retries for new requests", moves, `answers request`, 3},
 	{mutant.MoveClockLeft, "the target writes below what the source has promised", moves, `the clock of the target`, 3},
