@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Has PyMongo's runner hold the port for MongoDB's clients against the drivers' specification tests.
-# SPECS names other files of PyMongo's tests. docs/mongodb.md explains those that fail.
+# Runs the drivers' specification tests with PyMongo's runner against the MongoDB port. It fails unless exactly
+# the tests of specs-failures.txt fail. SPECS names other files of PyMongo's tests, whose results are only printed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 version=4.20.3
@@ -8,6 +8,7 @@ specs=${SPECS:-test/test_crud_unified.py test/test_transactions_unified.py test/
     test/test_retryable_writes_unified.py test/test_retryable_reads_unified.py test/test_collection_management.py
     test/test_run_command.py test/test_gridfs_spec.py}
 dir=$PWD/bin/specs
+known=$PWD/scripts/specs-failures.txt
 mkdir -p "$dir"
 "${GO:-go}" build -trimpath -tags mongofailpoints -o "$dir/idb" ./cmd/idb
 [ -x "$dir/python/bin/python" ] || python3 -m venv "$dir/python"
@@ -27,5 +28,12 @@ for _ in $(seq 120); do
 done
 port=$(sed -n 's|.*mongodb://127.0.0.1:\([0-9]*\)/.*|\1|p' "$dir/log")
 cd "$dir/pymongo-$version"
+status=0
 # shellcheck disable=SC2086
-DB_IP=127.0.0.1 DB_PORT=$port "$dir/python/bin/python" -m pytest $specs -q -p no:cacheprovider --tb=line
+DB_IP=127.0.0.1 DB_PORT=$port "$dir/python/bin/python" -m pytest $specs -q -p no:cacheprovider --tb=line -rfE |
+    tee "$dir/results" || status=$?
+if [ -n "${SPECS:-}" ] || [ $status -gt 1 ]; then # 1: tests have failed
+    exit $status
+fi
+sed -nE 's/^(FAILED|ERROR) [^ ]*::([^ :]+::[^ ]+).*/\2/p' "$dir/results" | sort -u >"$dir/failures"
+grep -vE '^(#|$)' "$known" | sort | diff -u --label "known failures" --label "failures" - "$dir/failures"
