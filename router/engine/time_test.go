@@ -61,6 +61,11 @@ func testTimestampsFollowTimeOfDay(t *testing.T) {
 			_, e := c.gateway.Get(ctx, &api.GetRequest{Collection: "orders", IDs: []string{"d"}, AtTime: uint64(inSecond())})
 			return errorOf(e)
 		}},
+		{"a query with a commit token of the near future", func() error {
+			req := &api.FindRequest{Collection: "orders", Level: api.LevelSnapshot, NotBefore: uint64(inSecond())}
+			_, err := c.gateway.FindPage(ctx, req)
+			return err
+		}},
 		{"a feed from the near future", func() error {
 			_, e := c.gateway.Watch(ctx, &api.WatchRequest{Collection: "orders", After: uint64(inSecond())})
 			return errorOf(e)

@@ -126,5 +126,8 @@ func (s *scanExecution) readTimestamp(ctx context.Context) (hlc.Timestamp, *api.
 	if s.seen <= now {
 		return now, nil
 	}
+	if s.seen == hlc.Timestamp(s.notBefore) { // the application has chosen it
+		return s.seen, s.r.CheckTime(ctx, s.view, s.notBefore, subj)
+	}
 	return s.seen, s.r.rejectFuture(ctx, s.view, uint64(s.seen), subj)
 }

@@ -4,7 +4,7 @@ import enum
 import json
 import re
 from dataclasses import dataclass, field
-from datetime import date, datetime, timezone
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 
 import pydantic
@@ -101,6 +101,14 @@ def test_ids_keep_their_type(docs):
         found = docs.get(id)
         assert (repr(found.id), type(found.id), found.data) == (repr(id), type(id), {"n": 1})
     assert docs.get(1) is not None
+
+
+def test_get_waits_for_the_near_future(docs):
+    docs.put("a", {})
+    docs.get("a")
+    soon = datetime.now(timezone.utc) + timedelta(milliseconds=300)
+    docs.get("a", at=soon)
+    assert datetime.now(timezone.utc) >= soon - timedelta(milliseconds=5)
 
 
 def test_cursors_read_one_snapshot(docs):

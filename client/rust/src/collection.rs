@@ -33,7 +33,11 @@ impl Scope {
         request.collection = self.name.to_string();
         let mut call = self.client.attempts();
         loop {
-            request.epoch = call.route(if let [id] = &request.ids[..] { Some((&self.name, id)) } else { None });
+            // A node waits for a time in the near future only if the request is not direct.
+            request.epoch = call.route(match &request.ids[..] {
+                [id] if request.at_time == 0 => Some((&self.name, id)),
+                _ => None,
+            });
             request.direct = request.epoch != 0;
             let reply = call.attempt(msg::GET, &request).await.and_then(|(response, _)| response.single());
             let error = match reply {

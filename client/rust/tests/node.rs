@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::{env, fs, time::Duration};
+use std::time::{Duration, SystemTime};
+use std::{env, fs};
 
 use futures_util::FutureExt;
 use impossibledb::*;
@@ -233,6 +234,9 @@ async fn read_levels(client: Client) -> Result<()> {
             n as u64
         );
     }
+    let soon = SystemTime::now() + Duration::from_millis(300);
+    log.get(1).at(DateTime(soon.into())).await?;
+    assert!(SystemTime::now() + Duration::from_millis(5) >= soon, "a get waits for a time in the near future");
     Ok(())
 }
 

@@ -79,8 +79,10 @@ export class Collection<T = Document> extends Queries<T> {
   private async read(ids: WireId[], options: GetOptions, operation: Operation): Promise<(Stored<T> | null)[]> {
     const collection = this.name;
     const atTime = timestampOf(options.at);
-    const route = ids.length === 1 ? { collection, id: ids[0] as WireId } : undefined;
-    const isPostponed = (result?: wire.GetResult): boolean => !route && result?.error?.code === Code.FrameTooLarge;
+    // A node waits for a time in the near future only if the request is not direct.
+    const route = ids.length === 1 && !atTime ? { collection, id: ids[0] as WireId } : undefined;
+    const isPostponed = (result?: wire.GetResult): boolean =>
+      ids.length > 1 && result?.error?.code === Code.FrameTooLarge;
     const attempt = async (connection: Connection, epoch: bigint): Promise<wire.GetResult[]> => {
       const request = { collection, epoch, direct: epoch > 0n, ids, atVersion: options.version, atTime };
       const [{ results }] = await connection.call(Kind.Get, request, operation);

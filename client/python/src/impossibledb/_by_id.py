@@ -182,7 +182,9 @@ async def get_batch(cluster: Cluster, request: wire.GetRequest, retry: Retry) ->
     while pending:
         batch, pending = pending[:_BATCH_ITEMS], pending[_BATCH_ITEMS:]
         request.ids = [keys[index] for index in batch]
-        connection, group = await cluster.route(request.collection, keys[0] if len(keys) == 1 else None, retry)
+        # A node waits for a time in the near future only if the request is not direct.
+        only = keys[0] if len(keys) == 1 and not request.at_time else None
+        connection, group = await cluster.route(request.collection, only, retry)
         request.direct = group is not None
         request.epoch = cluster.epoch if request.direct else 0
         errors: list[tuple[int, Error]] = []
