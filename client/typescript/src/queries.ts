@@ -206,6 +206,7 @@ export class Queries<T> {
   ): Promise<R> {
     // On the wire, 0 means all documents.
     if (options.limit === 0) throw errorOf(Code.BadRequest, "the limit of a write must be at least 1");
+    if (lacksOperands(change.update)) throw errorOf(Code.BadUpdate, "every operator of the update is undefined");
     const query = {
       ...findRequest(filter, options),
       update: change.delete ? undefined : encode(change.update, Code.BadUpdate),
@@ -221,4 +222,10 @@ function summaryOf<T>({ matched, modified, upsertedId, time }: wire.SessionWrite
   const result: FilterWriteResult<T> = { matched: Number(matched), modified: Number(modified), time };
   if (upsertedId) result.upsertedId = decodeId(upsertedId) as IdOf<T>;
   return result;
+}
+
+/** Encoding omits undefined values, which would turn such an update into a replacement. */
+function lacksOperands(update: object | undefined): boolean {
+  const operators = Object.entries(update ?? {}).filter(([name]) => name.startsWith("$"));
+  return operators.length > 0 && operators.every(([, operand]) => operand === undefined);
 }

@@ -165,6 +165,23 @@ test("large documents that exceed one response together", async () => {
   );
 });
 
+test("a get at a time in the near future waits for it", async () => {
+  const c = db.collection("soon");
+  await c.put("a", {});
+  await c.get("a");
+  const at = new Date(Date.now() + 300);
+  await c.get("a", { at });
+  assert.ok(Date.now() >= at.getTime() - 5);
+});
+
+test("an update whose operators are all undefined replaces nothing", async () => {
+  const c = db.collection("undefined-operators");
+  await c.put("a", { n: 1 });
+  await assert.rejects(c.findOneAndUpdate({}, { $set: undefined }), { code: Code.BadUpdate });
+  await c.findOneAndUpdate({}, { $set: undefined, $inc: { n: 1 } });
+  assert.equal((await c.get("a")).n, 2);
+});
+
 test("writes by filter and pipelines", async () => {
   const c = db.collection("filtered");
   const { upsertedId } = await c.updateMany({ n: 1 }, { $set: { list: [1, 5] } }, { upsert: true });
