@@ -84,3 +84,50 @@ func TestLinkingAgainAfterDroppingTheCopy(t *testing.T) {
 		})
 	}
 }
+
+// A drop at the target of a one-way link is no delete for the source, whatever link follows.
+func TestDroppingTheCopyBeforeItsLink(t *testing.T) {
+	for name, change := range map[string]api.AlterRequest{
+		"drop":   {Name: "items", Action: api.AlterDrop},
+		"rename": {Name: "items", Action: api.AlterRename, To: "old"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+				eu, us := c[0], c[1]
+				eu.write(`items/a {}`, `items/b {"n":1}`)
+				us.pullFrom(eu, items(api.LinkCollection{}))
+				w.settle()
+				us.must(us.alter(change))
+				w.settle()
+				eu.write(`items/b {"$set":{"m":2}}`)
+				w.settle()
+				us.has("items", `b {"n":1,"m":2}`)
+
+				us.do(api.LinksRequest{Action: api.LinksDrop, Name: "eu"})
+				twoWay(us, eu, items(api.LinkCollection{}))
+				w.settle()
+				eu.has("items", `a {}`, `b {"n":1,"m":2}`)
+				us.has("items", `a {}`, `b {"n":1,"m":2}`)
+			})
+		})
+	}
+}
+
+// Release 0.3.0 has recorded the drop of a copy as deletes.
+func TestLinkingAgainWithTombstonesOfTheCopy(t *testing.T) {
+	inWorld(t, "eu us", func(t *testing.T, w *world, c ...*cluster) {
+		eu, us := c[0], c[1]
+		eu.write(`items/a {}`, `items/b {}`)
+		us.pullFrom(eu, items(api.LinkCollection{}))
+		w.settle()
+		us.write(`items/a`, `items/b`)
+		w.settle()
+		us.do(api.LinksRequest{Action: api.LinksDrop, Name: "eu"})
+		w.settle()
+		us.must(us.alter(api.AlterRequest{Name: "items", Action: api.AlterDrop}))
+		twoWay(us, eu, items(api.LinkCollection{}))
+		w.settle()
+		eu.has("items", `a {}`, `b {}`)
+		us.has("items", `a {}`, `b {}`)
+	})
+}

@@ -89,13 +89,26 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 	scan.Cursor = cursor
 	at := b.progress.Captured
 	ids := map[string][]string{}
+	dropped := map[string]uint64{}
+	droppedAt := func(name string) uint64 {
+		if _, known := dropped[name]; !known {
+			dropped[name] = copyDroppedAt(b.r.view(), name)
+		}
+		return dropped[name]
+	}
 	for i := range records {
 		e, err := entryOf(&records[i])
 		if err != nil {
 			return err
 		}
-		if scan.Coverage.has(e.Collection) && e.accounted < at && (e.state.Body() != nil || e.Oversize) {
+		switch {
+		case !scan.Coverage.has(e.Collection) || e.accounted >= at:
+		case e.state.Body() != nil || e.Oversize:
 			b.entries[records[i].ID], ids[e.Collection] = e, append(ids[e.Collection], string(e.ID))
+		case e.state.Clock()[b.r.cluster] != 0 && e.accounted < droppedAt(e.Collection):
+			// This cluster's deletes were dropped with the copy. Release 0.3.0 has recorded drops as such deletes.
+			b.entries[records[i].ID] = e
+			b.forget(records[i].ID)
 		}
 	}
 	for collection, ids := range ids {
@@ -103,12 +116,11 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 		if err != nil && codeOf(err) != api.CodeCollectionNotFound {
 			return err
 		}
-		before := droppedWhileUnlinked(b.r.view(), collection)
 		for i, id := range ids {
 			key := stateKey(collection, id)
 			switch {
 			case err == nil && docs[i] != nil:
-			case b.entries[key].accounted < before:
+			case b.entries[key].accounted < droppedAt(collection):
 				b.forget(key)
 			default:
 				b.record(key, collection, id, merge.Write{Dot: merge.Dot{Time: at}}, at, b.newGroup())
@@ -118,19 +130,19 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 	return nil
 }
 
-// droppedWhileUnlinked returns a timestamp before which the states of a name are those of a copy that was
-// dropped, renamed or replaced while no link covered it, or 0. Its missing documents are no deletes: as
-// tombstones they would empty the cluster that the copy came from.
-func droppedWhileUnlinked(v *placement.View, name string) uint64 {
+// copyDroppedAt returns a timestamp before which the states of a name are those of a copy that was dropped,
+// renamed or replaced while no outgoing link covered it, or 0. Its missing documents are no deletes: as
+// tombstones they would empty the cluster that the copy came from, once a link goes there.
+func copyDroppedAt(v *placement.View, name string) uint64 {
 	isCopy := false
-	linked := uint64(math.MaxUint64) // since when a link covers the name
+	linked := uint64(math.MaxUint64) // since when an outgoing link covers the name
 	for i := range v.Links.All {
 		link := &v.Links.All[i]
 		if _, covered := link.Settings(name); !covered {
 			continue
 		}
 		isCopy = isCopy || !link.Outgoing
-		if link.Exists() {
+		if link.Exists() && link.Outgoing {
 			linked = min(linked, link.ID.Time)
 		}
 	}
