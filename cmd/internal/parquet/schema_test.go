@@ -2,6 +2,8 @@ package parquet
 
 import (
 	"bytes"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -66,4 +68,27 @@ func countColumns(f *field) int {
 		n += countColumns(inner)
 	}
 	return n
+}
+
+// Readers limit the header of a page to a few megabytes, so it cannot have copies of a value.
+func TestLongValueIsNotInPageHeader(t *testing.T) {
+	value := strings.Repeat("x", 1<<20)
+	d, err := doc.Form2.Marshal(map[string]any{"s": value})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var s Schema
+	s.Add(d)
+	var file bytes.Buffer
+	w, err := NewWriter(&file, &s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(w.Write(d), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	footer := int(binary.LittleEndian.Uint32(file.Bytes()[file.Len()-8:]))
+	if pages := file.Len() - footer; pages > len(value)/10 {
+		t.Errorf("the pages of a compressible value of %d bytes have %d", len(value), pages)
+	}
 }
