@@ -93,12 +93,31 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 	// does not allow the index yet. That is not enough for a unique or TTL index.
 	x := &req.Index
 	if e != nil && (e.Code == api.CodeIndexExists || e.Code == api.CodeBadClusterRequest) && x.Definition != nil && x.Spec.Version == 0 && !x.Unbuilt && !x.Spec.Unique && !x.Spec.Expires {
+		if failed := failedEqual(r.Opts.Placement.View(), req.Name, x.Spec); failed != "" {
+			return nil, api.Refuse(api.CodeIndexExists, "%s: index %s is the same under another name, "+
+				"and its build has failed (drop it first)", req.Name, failed)
+		}
 		unbuilt := *req
 		unbuilt.Index.Unbuilt = true
 		unbuilt.RequestID.Random[0]++
 		return r.change(ctx, v, &unbuilt)
 	}
 	return d, e
+}
+
+// failedEqual returns the name of a failed index that differs from spec only by its name, or "".
+func failedEqual(v *placement.View, collection string, spec api.IndexSpec) string {
+	c, ok := v.Collection(collection)
+	if !ok {
+		return ""
+	}
+	for _, x := range c.Indexes {
+		spec.Name = x.Spec.Name
+		if x.Failed != "" && !x.Dropped && x.Spec.Equal(&spec) {
+			return x.Spec.Name
+		}
+	}
+	return ""
 }
 
 func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
