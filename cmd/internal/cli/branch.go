@@ -57,13 +57,17 @@ func (a *app) confirmed(c *cli.Context, question, word string) bool {
 }
 
 // timestampOf reads a flag with a time, or with a duration before the servers' time. It is 0 if the flag is not set.
-func timestampOf(c *cli.Context, db *client.DB, flag string) (client.Timestamp, error) {
+func (a *app) timestampOf(c *cli.Context, db *client.DB, flag string) (client.Timestamp, error) {
 	t, set, err := readTimeOf(c, flag, time.Now())
-	if ago, relative := longAgo(c, flag); relative && err == nil {
-		t = db.Now().Time().Add(-ago)
-	}
 	if !set || err != nil {
 		return 0, err
+	}
+	lead := time.Until(db.Now().Time())
+	if ago, relative := longAgo(c, flag); relative {
+		t = db.Now().Time().Add(-ago)
+	} else if lead > hlc.Tolerance {
+		a.say("warning: the cluster's timestamps are %v ahead of this machine's clock, so --%s %s may miss writes "+
+			"that were acknowledged before it (use a duration such as 10m)", lead.Round(time.Second), flag, c.String(flag))
 	}
 	if t.UnixMilli() <= 0 {
 		return 0, usagef("%s: --%s %s: the time is before 1970", c.Command.HelpName, flag, c.String(flag))
@@ -106,7 +110,7 @@ func (a *app) collectionRevert(c *cli.Context) (err error) {
 		return err
 	}
 	return a.runJob(c, func(ctx context.Context, db *client.DB) (job client.JobInfo, err error) {
-		if o.To, err = timestampOf(c, db, "to"); err != nil {
+		if o.To, err = a.timestampOf(c, db, "to"); err != nil {
 			return job, err
 		}
 		if job, err = db.Collection(c.Args().First()).Revert(ctx, o); err == nil {
@@ -164,7 +168,7 @@ Examples:
 func (a *app) branchCreate(c *cli.Context) error {
 	o := client.BranchOptions{Collections: c.Args().Tail(), Database: c.String("database"), ID: c.String("job-id")}
 	return a.runJob(c, func(ctx context.Context, db *client.DB) (job client.JobInfo, err error) {
-		if o.At, err = timestampOf(c, db, "at"); err != nil {
+		if o.At, err = a.timestampOf(c, db, "at"); err != nil {
 			return job, err
 		}
 		return db.CreateBranch(ctx, c.Args().First(), o)

@@ -43,11 +43,11 @@ Examples:
 }
 
 // diffSides returns what the command line compares.
-func diffSides(ctx context.Context, c *cli.Context, db *client.DB) (from, to client.DiffSide, err error) {
-	if from.At, err = timestampOf(c, db, "from"); err != nil {
+func (a *app) diffSides(ctx context.Context, c *cli.Context, db *client.DB) (from, to client.DiffSide, err error) {
+	if from.At, err = a.timestampOf(c, db, "from"); err != nil {
 		return from, to, err
 	}
-	if to.At, err = timestampOf(c, db, "to"); err != nil {
+	if to.At, err = a.timestampOf(c, db, "to"); err != nil {
 		return from, to, err
 	}
 	first, second := c.Args().First(), c.Args().Get(c.NArg()-1)
@@ -69,7 +69,7 @@ func diffSides(ctx context.Context, c *cli.Context, db *client.DB) (from, to cli
 
 func (a *app) diff(c *cli.Context) error {
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		from, to, err := diffSides(ctx, c, db)
+		from, to, err := a.diffSides(ctx, c, db)
 		if err != nil {
 			return err
 		}
