@@ -131,18 +131,22 @@ func (n *Node) run(l *life) {
 	started, err := node.Start(context.Background(), n.config(l), &stepLog{n.c.log.Named(n.ID), n, l})
 	l.node = started
 	close(l.ready)
+	ctx, cancel := context.WithCancel(context.Background())
+	var shutdown sync.WaitGroup
 	if err != nil {
 		if n.current() == l {
 			n.c.note("%s cannot start: %v", n.ID, err)
 		}
 	} else {
 		l.mount.started.Store(true)
-		if err := n.serve(l); err != nil && n.current() == l { // or it finds that it was killed
+		if err := n.serve(ctx, l, &shutdown); err != nil && n.current() == l { // or it finds that it was killed
 			n.c.note("%s ends itself: %v", n.ID, err)
 			n.c.fatal(n, err)
 		}
 	}
 	ended := n.end(l, true, 0, false)
+	cancel()
+	shutdown.Wait() // Close would wait for it on a mutex, which stops virtual time
 	if started != nil {
 		// Its disk is a copy without faults by now. What it says about its end
 		// is of no interest; that it ends is.
@@ -161,7 +165,7 @@ func (n *Node) run(l *life) {
 
 // serve returns when the process ends, and with the error that ends it. Like idb node, it does not wait for a
 // shutdown after such an error.
-func (n *Node) serve(l *life) error {
+func (n *Node) serve(ctx context.Context, l *life, shutdown *sync.WaitGroup) error {
 	select {
 	case err := <-l.node.Fatal():
 		return err
@@ -172,9 +176,9 @@ func (n *Node) serve(l *life) error {
 	// When it is killed meanwhile it goes on in peace; nobody sees it.
 	l.mount.quick.Store(true)
 	done := make(chan struct{})
-	n.c.bg.Go(func() {
+	shutdown.Go(func() {
 		defer close(done)
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		if err := l.node.Shutdown(ctx); err != nil && n.current() == l {
 			n.c.note("%s shuts down: %v", n.ID, err)
