@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -187,7 +188,7 @@ func TestCostInSeries(t *testing.T) {
 			do   func() error
 			// syncs are of all nodes: an entry is synced by the leader and two
 			// followers. -1: not counted, for reads at a timestamp have their
-			// groups raise a ceiling every few seconds.
+			// groups raise a ceiling.
 			syncs int64
 			calls string
 		}{
@@ -200,6 +201,9 @@ func TestCostInSeries(t *testing.T) {
 				t.Errorf("%s: %d syncs of all nodes and calls %s, docs/transactions.md says %d and %s", x.what, syncs, called, x.syncs, x.calls)
 			}
 		}
+		twice := func(do func() error) func() error {
+			return func() error { return errors.Join(do(), do()) }
+		}
 		var took time.Duration
 		for _, x := range []struct {
 			what            string
@@ -210,7 +214,8 @@ func TestCostInSeries(t *testing.T) {
 			{"a single write", func() error { _, err := things.Put(ctx, a, client.D{"n": 1}); return err }, nil, 2, 1},
 			{"a commit within one group", put(a), nil, 2, 1},
 			{"a commit over two groups", put(a, b), nil, 4, 1}, // both entries share each node's sync
-			{"a read-only transaction over two groups", read(true, &took), &took, 4, 0},
+			{"a read-only transaction over two idle groups", read(true, &took), &took, 6, 1}, // it raises their ceilings
+			{"a read-only transaction over two groups", twice(read(true, &took)), &took, 4, 0},
 			{"the end of a read-only transaction over two groups", read(false, &took), &took, 4, 0},
 		} {
 			// The groups' own entries and heartbeats come between now and then, and on a
