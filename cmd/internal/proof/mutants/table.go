@@ -101,7 +101,7 @@ var (
 	updates         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestUpdatesAgainstNaive$", seconds: 10}
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
 	retryRecords    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestRetryRecordsAreKeptByElapsedTime$", seconds: 10}
-	deliveredTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "TimestampSurvivesRestart$", seconds: 10}
+	deliveredTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestDeliveredTimestampSurvivesRestart$|^TestReadTimestampSurvivesRestart$", seconds: 10}
 	newLeaderTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestNewLeaderWritesAtTimeOfDay$", seconds: 10}
 	replacedWrites  = catcher{ring: "unit", pkg: "router/engine", run: "^TestWritesAcrossReplacement$", seconds: 10}
 	arranged        = catcher{ring: "unit", pkg: "placement", run: "^TestArrangeRefused$", seconds: 10}
