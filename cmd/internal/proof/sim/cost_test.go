@@ -213,7 +213,7 @@ func TestCostInSeries(t *testing.T) {
 		}{
 			{"a single write", func() error { _, err := things.Put(ctx, a, client.D{"n": 1}); return err }, nil, 2, 1},
 			{"a commit within one group", put(a), nil, 2, 1},
-			{"a commit over two groups", put(a, b), nil, 4, 1}, // both entries share each node's sync
+			{"a commit over two groups", put(a, b), nil, 4, 1},                               // both entries share each node's sync
 			{"a read-only transaction over two idle groups", read(true, &took), &took, 6, 1}, // it raises their ceilings
 			{"a read-only transaction over two groups", twice(read(true, &took)), &took, 4, 0},
 			{"the end of a read-only transaction over two groups", read(false, &took), &took, 4, 0},
