@@ -123,7 +123,8 @@ func (r *Executor) Get(ctx context.Context, req *api.GetRequest) (*api.GetReply,
 	} else if req.AtVersion != 0 {
 		e = router.RejectVault(v, req.Collection, "reading versions")
 	}
-	if e == nil && req.AtTime != 0 && req.Epoch == 0 { // only nodes and Go clients name an epoch; see checkReadTime
+	// A request with an epoch may be a read of a Go client's transaction, which must not wait; see checkReadTime.
+	if e == nil && req.AtTime != 0 && req.Epoch == 0 {
 		e = r.awaitTime(ctx, hlc.Timestamp(req.AtTime), router.Subject{Collection: req.Collection})
 	}
 	if e != nil {

@@ -26,27 +26,14 @@ func TestColumnsAreBounded(t *testing.T) {
 		"a long path":     {strings.Repeat("p", 64<<10): object(900, 1)},
 	} {
 		fields["small"] = map[string]any{"n": 1}
-		d, err := doc.Form2.Marshal(fields)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var s Schema
-		s.Add(d)
-		var file bytes.Buffer
-		w, err := NewWriter(&file, &s)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Write(d); err != nil {
-			t.Fatal(err)
-		}
+		d, s, file := writeOne(t, fields)
 		if n := countColumns(&s.root); n > maxColumns {
 			t.Errorf("%s: %d columns", name, n)
 		}
 		// A column has up to 1 KiB of metadata, and its statistics repeat its value.
 		limit := maxColumns<<10 + 8*len(d)
-		if err := w.Close(); err != nil || file.Len() > limit || !s.root.by["small"].group() {
-			t.Fatalf("%s: %d bytes, small is a group: %v (%v)", name, file.Len(), s.root.by["small"].group(), err)
+		if file.Len() > limit || !s.root.by["small"].group() {
+			t.Fatalf("%s: %d bytes, small is a group: %v", name, file.Len(), s.root.by["small"].group())
 		}
 		r, err := NewReader(bytes.NewReader(file.Bytes()), int64(file.Len()))
 		if err != nil {
@@ -73,22 +60,28 @@ func countColumns(f *field) int {
 // Readers limit the header of a page to a few megabytes, so it cannot have copies of a value.
 func TestLongValueIsNotInPageHeader(t *testing.T) {
 	value := strings.Repeat("x", 1<<20)
-	d, err := doc.Form2.Marshal(map[string]any{"s": value})
+	_, _, file := writeOne(t, map[string]any{"s": value})
+	footer := int(binary.LittleEndian.Uint32(file.Bytes()[file.Len()-8:]))
+	if pages := file.Len() - footer; pages > len(value)/10 {
+		t.Errorf("the pages of a compressible value of %d bytes have %d", len(value), pages)
+	}
+}
+
+// writeOne writes a file with one document.
+func writeOne(t *testing.T, fields map[string]any) (doc.Raw, *Schema, *bytes.Buffer) {
+	t.Helper()
+	d, err := doc.Form2.Marshal(fields)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var s Schema
+	s, file := new(Schema), new(bytes.Buffer)
 	s.Add(d)
-	var file bytes.Buffer
-	w, err := NewWriter(&file, &s)
+	w, err := NewWriter(file, s)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(w.Write(d), w.Close()); err != nil {
 		t.Fatal(err)
 	}
-	footer := int(binary.LittleEndian.Uint32(file.Bytes()[file.Len()-8:]))
-	if pages := file.Len() - footer; pages > len(value)/10 {
-		t.Errorf("the pages of a compressible value of %d bytes have %d", len(value), pages)
-	}
+	return d, s, file
 }

@@ -41,7 +41,7 @@ func NewWriter(w io.Writer, s *Schema) (*Writer, error) {
 		parquet.Compression(&parquet.Zstd), parquet.KeyValueMetadata(typesKey, string(text)),
 		// The first version of pages and plain values are what every reader knows.
 		parquet.DataPageVersion(1), parquet.DefaultEncoding(&parquet.Plain),
-		// They repeat whole values in a page's header, whose size readers limit. The column index has the bounds.
+		// Statistics repeat whole values in a page's header, whose size readers limit.
 		parquet.DataPageStatistics(false),
 	)}, nil
 }

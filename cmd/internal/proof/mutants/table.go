@@ -26,6 +26,11 @@ type catcher struct {
 
 // The catchers.
 var (
+	deliveredTime = catcher{
+		ring: "simulator", pkg: "cmd/internal/proof/sim", seconds: 10,
+		run: "^TestDeliveredTimestampSurvivesRestart$|^TestReadTimestampSurvivesRestart$",
+	}
+
 	ruleShard     = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestShard$", seeds: "-rules.seeds", seconds: 60}
 	rulePlacement = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestPlacement$", seeds: "-rules.seeds", seconds: 60}
 
@@ -101,7 +106,6 @@ var (
 	updates         = catcher{ring: "unit", pkg: "fsm/query", run: "^TestUpdatesAgainstNaive$", seconds: 10}
 	jumps           = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestHistoryIsKeptByElapsedTime$", seconds: 60}
 	retryRecords    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestRetryRecordsAreKeptByElapsedTime$", seconds: 10}
-	deliveredTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestDeliveredTimestampSurvivesRestart$|^TestReadTimestampSurvivesRestart$", seconds: 10}
 	newLeaderTime   = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestNewLeaderWritesAtTimeOfDay$", seconds: 10}
 	replacedWrites  = catcher{ring: "unit", pkg: "router/engine", run: "^TestWritesAcrossReplacement$", seconds: 10}
 	arranged        = catcher{ring: "unit", pkg: "placement", run: "^TestArrangeRefused$", seconds: 10}
