@@ -5,6 +5,7 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
 NODE = node --experimental-websocket --no-warnings
 
 .PHONY: setup build check format test adapter package install-test bench
+.DELETE_ON_ERROR:
 
 setup: node_modules/.package-lock.json
 
@@ -25,11 +26,17 @@ format: setup
 test: build
 	$(NODE) --test test/*.test.js
 
-# No dependency on setup's timestamps: a copy of this directory shares node_modules with the original.
-adapter:
+# tsc rewrites every file, so it must not run while another adapter loads them. No dependency on setup's
+# timestamps: a copy of this directory shares node_modules with the original.
+dist/index.js: $(shell find src -name '*.ts') tsconfig.json
 	@test -d node_modules || $(MAKE) -s setup
-	@tsc >&2 && tsc -p tsconfig.tools.json >&2
-	@$(NODE) build/conformance/adapter.js
+	@tsc >&2
+
+build/conformance/adapter.js: dist/index.js $(wildcard conformance/*.ts) tsconfig.tools.json
+	@tsc -p tsconfig.tools.json >&2
+
+adapter: build/conformance/adapter.js
+	@$(NODE) $<
 
 package: build
 	mkdir -p ../../dist

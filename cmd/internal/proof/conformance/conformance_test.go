@@ -92,6 +92,10 @@ func eachClient(t *testing.T, test func(*testing.T, client)) {
 		if !slices.ContainsFunc(clients, func(c client) bool { return c.sdk == sdk }) {
 			t.Fatalf("unknown client %q", sdk)
 		}
+		// The clients of one SDK share its built files. Without input, an adapter is built and exits.
+		if out, err := (client{sdk: sdk}).command(filepath.Join(root, "client", sdk)).CombinedOutput(); err != nil {
+			t.Fatalf("building the adapter of %s: %v\n%s", sdk, err, out)
+		}
 		for _, c := range clients {
 			if c.sdk == sdk {
 				t.Run(c.name, func(t *testing.T) { t.Parallel(); test(t, c) })
