@@ -30,6 +30,8 @@ type Process struct {
 	In      io.Reader
 	Out     io.Writer
 	Err     io.Writer
+	// Dial opens the connections of the Go client and of a live import. Nil means TCP.
+	Dial certs.Dialer
 
 	password string    // of IDB_USER, once it is known; a shell's commands have it from the shell
 	keyboard io.Reader // where a shell's commands, whose In is empty, get answers to their questions
@@ -367,6 +369,9 @@ func (a *app) connect(ctx context.Context, addr string, opts ...client.Option) (
 // transport returns the connection options that do not depend on the user.
 func (a *app) transport() []client.Option {
 	opts := []client.Option{client.WithName(ownName)}
+	if a.Dial != nil {
+		opts = append(opts, client.WithDialer(a.Dial))
+	}
 	if f := a.certificates(); !f.None() {
 		opts = append(opts, client.WithTLS(f))
 	}

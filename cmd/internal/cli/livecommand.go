@@ -41,7 +41,7 @@ func (a *app) liveImport(c *cli.Context, m *importer) (err error) {
 	if err != nil {
 		return err
 	}
-	from, err := openLiveSource(c.Context, uri, m.patience)
+	from, err := openLiveSource(c.Context, uri, m.patience, a.Dial)
 	if err != nil {
 		return err
 	}

@@ -462,7 +462,7 @@ func TestLiveCopyReadsBehindItsTime(t *testing.T) {
 			go func() { _, _ = io.Copy(io.MultiWriter(asked, far), near); far.Close() }()
 		}
 	}()
-	from, err := openLiveSource(t.Context(), "mongodb://"+l.Addr().String()+"/shop", 20*time.Second)
+	from, err := openLiveSource(t.Context(), "mongodb://"+l.Addr().String()+"/shop", 20*time.Second, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

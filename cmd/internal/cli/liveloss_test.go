@@ -366,7 +366,7 @@ func TestLiveImportDeleteAfterInsert(t *testing.T) {
 	_, addr := devCluster(t)
 	m := &migration{T: t}
 	m.must(mongoClient(t, uri).Database("shop").Collection("c").InsertOne(ctx, bsonOf("_id", "a", "region", "us")))
-	from, err := openLiveSource(ctx, uri, time.Minute)
+	from, err := openLiveSource(ctx, uri, time.Minute, nil)
 	m.must(nil, err)
 	defer from.close()
 	db, err := client.Dial(ctx, addr)

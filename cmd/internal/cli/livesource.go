@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/x/mongo/driver/connstring"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	mongodb "github.com/impossibledb/idb/router/mongo"
@@ -45,8 +47,16 @@ type liveCollection struct {
 // standaloneText says why a live copy rejects a source.
 const standaloneText = "is a standalone server, which has no change streams: convert it to a one-member replica set (start it with --replSet, then run rs.initiate()), or import a dump with idb import --folder"
 
+// DriverDialer is a dialer for MongoDB's driver.
+type DriverDialer certs.Dialer
+
+// DialContext implements options.ContextDialer.
+func (d DriverDialer) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
+	return d(ctx, addr)
+}
+
 // openLiveSource connects to the server.
-func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*liveSource, error) {
+func openLiveSource(ctx context.Context, uri string, patience time.Duration, dial certs.Dialer) (*liveSource, error) {
 	parsed, err := connstring.ParseAndValidate(uri)
 	if err != nil {
 		return nil, usagef("idb import: --from: %s (expected mongodb://[USER@]HOST:PORT/[DATABASE])", uriProblem(uri))
@@ -55,6 +65,9 @@ func openLiveSource(ctx context.Context, uri string, patience time.Duration) (*l
 	o := options.Client().ApplyURI(uri).SetAppName("idb import").SetReadConcern(readconcern.Majority())
 	if parsed.ServerSelectionTimeout == 0 {
 		o.SetServerSelectionTimeout(min(patience, 30*time.Second))
+	}
+	if dial != nil {
+		o.SetDialer(DriverDialer(dial))
 	}
 	if s.client, err = mongo.Connect(o); err != nil {
 		return nil, usagef("idb import: --from: %v", err)

@@ -1,0 +1,224 @@
+package matrix
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/cli"
+	"github.com/impossibledb/idb/cmd/internal/proof/sim"
+)
+
+const (
+	password   = "a password for the matrix"
+	partitions = 3
+)
+
+// Exit codes of idb.
+const (
+	exitRejected   = 3
+	exitLimit      = 6
+	exitIncomplete = 9
+)
+
+// cluster is one simulated node with two shard groups.
+type cluster struct {
+	w    *world
+	sim  *sim.Cluster
+	name string
+	dial func(context.Context, string) (net.Conn, error)
+	db   *client.DB
+	user string // empty: the cluster has no users
+}
+
+func (w *world) newCluster() *cluster {
+	name := []string{"eu", "us"}[len(w.clusters)]
+	c := &cluster{w: w, name: name, dial: w.net.Join("client-" + name).Dial}
+	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: partitions, Net: w.net, Prefix: name + "-"})
+	w.clusters = append(w.clusters, c)
+	w.check(c.sim.Form(w.ctx))
+
+	login := []client.Option{client.WithDialer(c.dial)}
+	if w.needsUsers() {
+		w.check(os.WriteFile(w.dir+"/password", []byte(password), 0o600))
+		c.must("user create admin --role admin --password-file " + w.dir + "/password")
+		c.user = "admin"
+		c.must("user create ada --role reader --role writer --password-file " + w.dir + "/password")
+		login = append(login, client.WithUser(c.user, password))
+	}
+	var err error
+	c.db, err = client.Dial(w.ctx, c.addr(), login...)
+	w.check(err)
+	return c
+}
+
+func (c *cluster) close() {
+	if c.db != nil {
+		_ = c.db.Close()
+	}
+	c.sim.Close()
+}
+
+func (c *cluster) addr() string { return c.sim.Addrs()[0] }
+
+func (c *cluster) mongoURL(database string) string {
+	host := c.name + "-n1:7403/" + database
+	if c.user != "" {
+		return "mongodb://admin:" + strings.ReplaceAll(password, " ", "%20") + "@" + host + "?authSource=admin"
+	}
+	return "mongodb://" + host
+}
+
+// result is what a command has done.
+type result struct {
+	code           int
+	output, errors string
+}
+
+func (r result) text() string { return strings.TrimSpace(r.output + r.errors) }
+
+func resultOf(output string, err error) result {
+	if err != nil {
+		return result{code: exitRejected, errors: err.Error()}
+	}
+	return result{output: output}
+}
+
+var word = regexp.MustCompile(`'[^']*'|\S+`)
+
+// run runs a command of sample.Step.
+func (c *cluster) run(user, database, collection, command, input string) result {
+	args := word.FindAllString(command, -1)
+	for i := range args {
+		args[i] = strings.Trim(args[i], "'")
+	}
+	switch {
+	case args[0] == "mongo":
+		return resultOf(c.mongo(database, args[1]))
+	case args[0] == "policy" && strings.HasPrefix(args[2], "{"):
+		return resultOf("", c.setPolicy(collection, args[1], args[2]))
+	case args[0] == "clone":
+		_, err := c.db.CloneCollection(c.w.ctx, args[1], args[2])
+		return resultOf("", err)
+	case args[0] == "write":
+		c.w.check(os.MkdirAll(filepath.Dir(args[1]), 0o700))
+		return resultOf("", os.WriteFile(args[1], []byte(input), 0o600))
+	case args[0] == "read":
+		return resultOf(readAll(args[1]))
+	}
+	environ := []string{"IDB_ADDR=" + c.addr()}
+	if user != "" {
+		environ = append(environ, "IDB_USER="+user, "IDB_PASSWORD_FILE="+c.w.dir+"/password")
+	}
+	var output, errors bytes.Buffer
+	process := cli.Process{Args: args, Environ: environ, In: strings.NewReader(input), Out: &output, Err: &errors, Dial: c.dial}
+	code := cli.Main(c.w.ctx, process)
+	return result{code, output.String(), errors.String()}
+}
+
+// must runs a command of idb that is no part of the operation, and returns its output.
+func (c *cluster) must(command string) string {
+	r := c.run(c.user, "", "", command, "")
+	if r.code != 0 {
+		c.w.stop(failed, "%s: exit code %d: %s", command, r.code, r.text())
+	}
+	return r.output
+}
+
+func (c *cluster) mongo(database, text string) (string, error) {
+	var command bson.D
+	c.w.check(bson.UnmarshalExtJSON([]byte(text), false, &command))
+	driver, err := mongo.Connect(options.Client().ApplyURI(c.mongoURL("")).SetDialer(cli.DriverDialer(c.dial)))
+	c.w.check(err)
+	defer driver.Disconnect(c.w.ctx)
+	reply, err := driver.Database(database).RunCommand(c.w.ctx, command).Raw()
+	return reply.String(), err
+}
+
+func (c *cluster) setPolicy(collection, kind, text string) error {
+	body, err := doc.FromJSON([]byte(text))
+	c.w.check(err)
+	_, err = c.db.Collection(collection).SetPolicy(c.w.ctx, api.PolicyChange{Kind: kind, Body: body})
+	return err
+}
+
+func readAll(dir string) (all string, err error) {
+	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		all += string(text)
+		return err
+	})
+	return all, err
+}
+
+// document is a document without the fields that the cluster maintains.
+type document map[string]any
+
+func (d document) String() string {
+	text, _ := json.Marshal(map[string]any(d))
+	return string(text)
+}
+
+// find returns the documents that match a filter, in the collection's natural order.
+func (c *cluster) find(collection, filter string) (all []document) {
+	ignored := []string{"_version", "_createdAt", "_updatedAt"}
+	for _, s := range c.w.samples {
+		ignored = append(ignored, s.Derived...)
+	}
+	parsed, err := doc.FromJSON([]byte(filter))
+	c.w.check(err)
+	for found, err := range c.db.Collection(collection).Find(c.w.ctx, parsed) {
+		c.w.check(err)
+		var d document
+		c.w.check(json.Unmarshal(found.JSON(), &d))
+		for _, name := range ignored {
+			delete(d, name)
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+// collections returns the descriptors of the users' collections.
+func (c *cluster) collections() (all []api.Descriptor) {
+	descriptors, err := c.db.Describe(c.w.ctx, api.DescribeRequest{Indexes: true, Policies: true})
+	c.w.check(err)
+	for _, d := range descriptors {
+		if d.View == nil && !strings.HasPrefix(d.Collection.Name, "system.") {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// state prints the definitions and documents that a rejected command must leave as they are.
+func (c *cluster) state() string {
+	var text strings.Builder
+	for _, d := range c.collections() {
+		fmt.Fprintln(&text, d.Collection.Name, d.Collection.Options, d.Collection.Audited, d.Policies)
+		for _, x := range d.Indexes {
+			fmt.Fprintln(&text, x.Spec)
+		}
+		if d.Policy(api.PolicyMaterialized) == nil { // its job may be running
+			fmt.Fprintln(&text, c.find(d.Collection.Name, "{}"))
+		}
+	}
+	return text.String()
+}
