@@ -158,3 +158,17 @@ func (r *Router) CheckForwarded(fromNode bool, name string, epoch uint64) *api.E
 	}
 	return nil
 }
+
+// CurrentView returns a placement view with every change that was acknowledged before the call.
+func (r *Router) CurrentView(ctx context.Context, name string) (*placement.View, *api.Error) {
+	if _, e := r.ReadyView(); e != nil {
+		return nil, e
+	}
+	ctx, cancel := r.WithDeadline(ctx)
+	defer cancel()
+	v, err := r.Opts.Placement.Refresh(ctx)
+	if err != nil {
+		return nil, r.ToReadError(err, Subject{Collection: name})
+	}
+	return v, nil
+}

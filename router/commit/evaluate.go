@@ -65,13 +65,24 @@ func (d *evaluatedDoc) subject() router.Subject {
 
 // logsResult reports whether the log must carry the result instead of the operations.
 func (d *evaluatedDoc) logsResult() bool {
-	return len(d.hooks) > 0 || d.rules != nil || slices.ContainsFunc(d.items, func(w *api.WriteItem) bool { return w.FullLanguage })
+	return len(d.hooks) > 0 || d.rules != nil || slices.ContainsFunc(d.items, func(w *api.WriteItem) bool {
+		return w.FullLanguage || d.takesTime(w)
+	})
+}
+
+// takesTime reports whether a write makes the current time a unique value, which must be the evaluated one.
+func (d *evaluatedDoc) takesTime(w *api.WriteItem) bool {
+	if d.set == nil || w.Op != api.OpUpdate && w.Op != api.OpUpsert {
+		return false
+	}
+	u, err := update.Parse(w.Body, doc.Form2)
+	return err == nil && u.UsesTime() && d.set.Touches(u.Paths())
 }
 
 // evaluatedDocs lists the documents of one collection that have to be evaluated. writes has the index of
 // each document in its part.
 func (t *Transaction) evaluatedDocs(ctx context.Context, v *placement.View, coll *placement.Collection, rules *access.Rules, c *api.TxnCollection, writes map[string]int) ([]*evaluatedDoc, *api.Error) {
-	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll)
+	set, hooks := unique.SetOf(coll), t.r.Hooks.For(coll, hook.WriterOf(ctx).Origin)
 	reachable := t.relate(v, coll, c)
 	var docs []*evaluatedDoc
 	var byID map[string]*evaluatedDoc
@@ -229,67 +240,44 @@ func (t *Transaction) evaluate(ctx context.Context, d *evaluatedDoc, size *atomi
 	if e != nil || d.rejection != nil {
 		return e
 	}
-	limits, s := t.r.Limits(d.view), d.subject()
+	s := d.subject()
 	d.links, d.ops, d.gives, d.takes = links{}, nil, nil, nil
-	logsResult := d.logsResult()
-	guard := d.rules.Guard(d.id(), old, t.ID.Time)
-	next := guard.Visible
 	var how txn.Provenance
-	for _, w := range d.items {
-		op := txn.OpOf(w, d.view.Level)
-		how.Add(&op, next.Body != nil)
-		body, rejection, err := router.Evaluate(ctx, w, &next, hlc.Timestamp(t.ID.Time), limits)
-		if err != nil {
-			return t.r.ToError(err, s)
-		}
-		if rejection != nil {
-			d.rejection = t.r.Describe(&api.Error{Code: rejection.Code, Version: rejection.Version}, s, rejection.Detail)
-			if d.rules != nil && !t.r.IsCurrent(ctx, d.coll) {
-				d.rejection = outdatedRules(s)
-			}
-			return nil
-		}
-		next.Body, next.Version = body, guard.Visible.Version+1
-		if d.set != nil && !logsResult && (w.Op == api.OpUpdate || w.Op == api.OpUpsert) {
-			// A unique value that is the current time has to be the one that is evaluated here.
-			u, err := update.Parse(w.Body, doc.Form2)
-			logsResult = err == nil && u.UsesTime() && d.set.Touches(u.Paths())
-		}
+	evaluation := hook.Evaluation{
+		Writer: hook.WriterOf(ctx), Collection: d.coll, Rules: d.rules, Hooks: d.hooks,
+		Now: hlc.Timestamp(t.ID.Time), Limits: t.r.Limits(d.view),
+		ID: d.id(), Old: old, Items: d.items, Exists: d.exists,
+		Applying: func(w *api.WriteItem, exists bool) {
+			op := txn.OpOf(w, d.view.Level)
+			how.Add(&op, exists)
+		},
+		Act: func(body []byte) ([]byte, bool) {
+			body = t.refs.act(d, old.Body, body)
+			return body, d.changed
+		},
 	}
-	if next.Body, e = guard.Merge(next.Body, limits.MaxBytes); e != nil {
-		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), e)
+	next, err := evaluation.Run(ctx)
+	switch refused := next.Refused; {
+	case err != nil:
+		return t.r.ToError(err, s)
+	case refused != nil && d.rules != nil && !t.r.IsCurrent(ctx, d.coll):
+		d.rejection = outdatedRules(s)
 		return nil
-	}
-	if next.Body = t.refs.act(d, old.Body, next.Body); d.changed {
-		if logsResult = true; len(d.items) == 0 || how.Kind == txn.Updated {
-			how.Paths = api.UnknownPaths
-		}
-	} else if len(d.items) == 0 {
-		t.refs.inspect(d, old.Body, next.Body)
+	case refused != nil:
+		d.rejection = t.r.Describe(&api.Error{Code: refused.Code, Version: refused.Version}, s, refused.Detail)
 		return nil
-	}
-	if len(d.hooks) > 0 && (old.Body != nil || next.Body != nil) {
-		change := hook.Change{Collection: d.coll, Actor: hook.ActorOf(ctx), ID: d.id(), Old: old.Body, New: next.Body, Guard: new(guard), Exists: d.exists}
-		change.Bypass = !d.changed && d.items[len(d.items)-1].BypassValidation
-		rejection, err := d.hooks.Run(ctx, &change, limits)
-		if err != nil {
-			return t.r.ToError(err, s)
-		}
-		if rejection != nil {
-			d.rejection = t.r.Rejected(ctx, d.coll, d.id(), rejection)
-			return nil
-		}
-		if !bytes.Equal(change.New, next.Body) && how.Kind == txn.Updated {
-			how.Paths = api.UnknownPaths
-		}
-		next.Body = change.New
-	}
-	if e := guard.Admit(next.Body); e != nil {
-		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), e)
+	case next.Rejection != nil:
+		d.rejection = t.r.Rejected(ctx, d.coll, d.id(), next.Rejection)
 		return nil
 	}
 	t.refs.inspect(d, old.Body, next.Body)
-	if logsResult {
+	if len(d.items) == 0 && !d.changed {
+		return nil
+	}
+	if len(d.items) == 0 || how.Kind == txn.Updated && (d.changed || next.Rewritten) {
+		how.Paths = api.UnknownPaths
+	}
+	if d.changed || d.logsResult() {
 		if _, most := t.r.limits(); size.Add(int64(len(next.Body))) > int64(most) {
 			d.rejection = api.Refuse(api.CodeFrameTooLarge, "the documents that the transaction writes have more than %d bytes (split it)", most)
 			return nil

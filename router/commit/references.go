@@ -33,7 +33,7 @@ type references struct {
 	view *placement.View
 	size *atomic.Int64 // see Transaction.evaluate
 
-	limits ActionLimits
+	origin hook.Origin
 
 	docs    []*evaluatedDoc // the request's, then those that references have affected
 	byKey   map[docKey]*evaluatedDoc
@@ -51,21 +51,6 @@ type references struct {
 	consulted map[placement.CollectionID]*placement.Collection // the collections whose references were used
 }
 
-// ActionLimits keep the deletes of a commit from changing the documents that reference them.
-type ActionLimits struct {
-	// Restrict rejects a delete that would cascade or set a value to null.
-	Restrict bool
-	// SkipReplicas runs no action in a read-only collection, whose owner runs it and sends the result.
-	SkipReplicas bool
-}
-
-type actionLimitsKey struct{}
-
-// LimitActions returns a context for commits with limits. No request has them, so only a node can set them.
-func LimitActions(ctx context.Context, limits ActionLimits) context.Context {
-	return context.WithValue(ctx, actionLimitsKey{}, limits)
-}
-
 // noAction is the action of a reference that the commit's deletes ignore.
 const noAction reference.Action = ""
 
@@ -75,9 +60,9 @@ func (r *references) actionOf(c *placement.Collection, ref *reference.Reference)
 	switch {
 	case r == nil || action == reference.Restrict:
 		return action
-	case r.limits.SkipReplicas && c.Replica:
+	case r.origin.IsLink() && c.Replica: // the collection's owner runs the action, and sends the result
 		return noAction
-	case r.limits.Restrict:
+	case r.origin == hook.Mirror, r.origin == hook.Revert:
 		return reference.Restrict
 	}
 	return action
@@ -254,7 +239,7 @@ func (t *Transaction) enforceReferences(ctx context.Context, v *placement.View, 
 		t: t, view: v, size: size, docs: docs, byKey: map[docKey]*evaluatedDoc{}, written: map[docKey]bool{}, deleted: map[docKey]docKey{},
 		searched: map[string]bool{}, required: map[docKey]link{}, consulted: map[placement.CollectionID]*placement.Collection{},
 	}
-	r.limits, _ = ctx.Value(actionLimitsKey{}).(ActionLimits)
+	r.origin = hook.WriterOf(ctx).Origin
 	t.refs = r
 	for _, d := range docs {
 		r.byKey[d.key] = d
@@ -357,7 +342,7 @@ func (r *references) visit(ctx context.Context, deleted []docKey, action referen
 // evaluate computes the next versions of documents that a search has found.
 func (r *references) evaluate(ctx context.Context, from placement.Referrer, cause docKey, ids []string, then func(*evaluatedDoc) error) error {
 	coll := from.Collection
-	set, hooks := unique.SetOf(coll), r.t.r.Hooks.For(coll)
+	set, hooks := unique.SetOf(coll), r.t.r.Hooks.For(coll, r.origin)
 	var docs []*evaluatedDoc
 	for _, id := range ids {
 		key := docKey{coll.Name, id}
@@ -525,7 +510,7 @@ func (t *Transaction) asRejection(err error) *api.Error {
 func (t *Transaction) addAffected(ctx context.Context, d *evaluatedDoc) {
 	d.part = t.Part(router.PartitionOf(d.view, d.coll, d.id()))
 	if d.coll.Audit.Audited&api.AuditWrites != 0 {
-		d.part.By = hook.ActorOf(ctx)
+		d.part.By = hook.WriterOf(ctx).Actor
 	}
 	if t.req != nil {
 		d.part.Label = string(t.req.Label)

@@ -21,7 +21,7 @@ func (s *Session) checkAccess(ctx context.Context, req *api.AccessRequest) (*api
 		return nil, api.Refuse(api.CodeBadRequest, "the access check has no query")
 	}
 	q := *req.Query
-	v, e := s.e.refresh(ctx, q.Collection)
+	v, e := s.e.CurrentView(ctx, q.Collection)
 	if e != nil {
 		return nil, e
 	}

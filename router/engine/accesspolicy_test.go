@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -28,7 +29,7 @@ func TestReplacementKeepsThePolicy(t *testing.T) {
 			c.rename("open", "tasks", api.RenameSwap),
 			c.rename("tasks", "open", api.RenameSwap),
 		} {
-			if errorCode(err) != api.CodeCollectionExists {
+			if router.CodeOf(err) != api.CodeCollectionExists {
 				t.Fatalf("a rename that weakens the policy: %v", err)
 			}
 		}

@@ -41,7 +41,7 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 
 // clone requires the permission to add the references that the new collection gets.
 func (s *Session) clone(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
-	v, e := s.e.refresh(ctx, req.To)
+	v, e := s.e.CurrentView(ctx, req.To)
 	if e != nil {
 		return nil, e
 	}

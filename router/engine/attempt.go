@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -68,7 +69,7 @@ func (s *Session) NewAttempt(ctx context.Context, request Idempotency) (*Attempt
 		}
 		return a.store(ctx, tx, nil)
 	})
-	if errorCode(err).Unknown() { // of the record; the request itself has not begun
+	if router.CodeOf(err).Unknown() { // of the record; the request itself has not begun
 		err = api.Refuse(api.CodeUnavailable, "the idempotency key could not be recorded, and this attempt changed nothing (retry): %v", err)
 	}
 	return a, err
@@ -178,7 +179,7 @@ func (a *Attempt) Write(ctx context.Context, collection string, items []api.Writ
 		pinned = true
 	}
 	results, err := a.s.writeItems(ctx, &binding, api.WriteRequest{Items: items, Ordered: ordered}, pinned)
-	if pinned && errorCode(err) == api.CodeCollectionNotFound {
+	if pinned && router.CodeOf(err) == api.CodeCollectionNotFound {
 		return nil, api.Refuse(api.CodeOutcomeExpired, "%s was dropped or renamed since the first attempt, whose outcome is unknown", collection)
 	}
 	return results, err

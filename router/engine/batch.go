@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -62,7 +63,7 @@ func (s *Session) newBatch(o BatchOptions) *batch {
 
 // interrupts reports whether an error ends the batch, and not only a statement: the client can retry it.
 func (b *batch) interrupts(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || (b.Retry != nil || b.Tx != nil) && transient(err)
+	return ctx.Err() != nil || (b.Retry != nil || b.Tx != nil) && clientMayRetry(err)
 }
 
 // Execute runs statements in their order, and returns a result for each one that ran. An error ends the batch;
@@ -112,7 +113,7 @@ func (s *Session) Execute(ctx context.Context, o BatchOptions, all []Statement) 
 			return out, cmp.Or(unknown, err)
 		case b.Ordered:
 			return out, nil
-		case errorCode(err).Unknown():
+		case router.CodeOf(err).Unknown():
 			unknown = err
 		}
 	}

@@ -59,7 +59,7 @@ func checkBranch(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	case len(args.Collections) == 0 || len(args.Collections) > api.MaxBranchCollections:
 		return "", "", api.Refuse(api.CodeTooManyItems, "a branch copies 1 to %d collections, not %d", api.MaxBranchCollections, len(args.Collections))
 	}
-	v, e := s.e.refresh(ctx, "")
+	v, e := s.e.CurrentView(ctx, "")
 	if e == nil {
 		e = s.e.Reads.CheckTime(ctx, v, args.At, router.Subject{Collection: args.Name})
 	}
@@ -210,7 +210,7 @@ func (b *branching) step(ctx context.Context, name string, do func(context.Conte
 		defer cancel()
 		c := &copying{target: b.temporary(name), batch: batch}
 		var e *api.Error
-		if c.view, e = b.e.refresh(ctx, name); e != nil {
+		if c.view, e = b.e.CurrentView(ctx, name); e != nil {
 			return e
 		}
 		if c.source, e = collectionSince(c.view, name, b.At); e != nil {
@@ -330,7 +330,7 @@ func (b *branching) copies(v *placement.View) (all []*placement.Collection) {
 
 // publish gives the copies their names when their indexes are built and their references are checked.
 func (b *branching) publish(ctx context.Context) error {
-	if _, e := b.e.refresh(ctx, ""); e != nil {
+	if _, e := b.e.CurrentView(ctx, ""); e != nil {
 		return e
 	}
 	v, err := b.e.Opts.Placement.WaitFor(ctx, func(v *placement.View) bool {
@@ -383,7 +383,7 @@ func abortBranch(ctx context.Context, j *Job) error {
 	if err != nil {
 		return nil // the job has failed with this error, before it made anything
 	}
-	v, e := b.e.refresh(ctx, "")
+	v, e := b.e.CurrentView(ctx, "")
 	if e != nil {
 		return e
 	}

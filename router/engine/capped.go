@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -77,7 +78,7 @@ func (r *Engine) evict(ctx context.Context, name string) {
 		}
 		all.mu.Unlock()
 		if other == nil {
-			own.complete = r.NewSession(nil).evictExcess(auth.Itself(ctx), name) == nil
+			own.complete = r.NewSession(nil).WithOrigin(hook.TTL).evictExcess(auth.Itself(ctx), name) == nil
 			all.mu.Lock()
 			delete(all.running, name)
 			all.mu.Unlock()

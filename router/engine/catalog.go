@@ -17,7 +17,7 @@ func (r *Engine) collectionInfo(ctx context.Context, req *api.CollectionRequest)
 	if e := router.CheckName(req.Name); e != nil {
 		return nil, e
 	}
-	v, e := r.refresh(ctx, req.Name)
+	v, e := r.CurrentView(ctx, req.Name)
 	if e != nil {
 		return nil, e
 	}
@@ -132,7 +132,7 @@ func (r *Engine) topology(ctx context.Context, req *api.TopologyRequest) (*api.T
 	v := r.Opts.Placement.View()
 	if req.Fresh {
 		var e *api.Error
-		if v, e = r.refresh(ctx, "the catalog"); e != nil {
+		if v, e = r.CurrentView(ctx, "the catalog"); e != nil {
 			return nil, e
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -59,7 +60,7 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 		if r, err = c.uncontended(ctx); err == nil || final(ctx, err) {
 			return r, err
 		}
-		if errorCode(err) != api.CodeTxnConflict {
+		if router.CodeOf(err) != api.CodeTxnConflict {
 			return general()
 		}
 		e.contention.Record(st.Collection, key)
@@ -72,7 +73,7 @@ func (b *batch) claim(ctx context.Context, st *Statement, p parsed, general func
 		if shared == nil {
 			break
 		}
-		if r, err = shared.await(ctx, c); err == nil || errorCode(err).Unknown() {
+		if r, err = shared.await(ctx, c); err == nil || router.CodeOf(err).Unknown() {
 			return r, err
 		}
 		c.alone = true
@@ -92,7 +93,7 @@ func (c *claim) uncontended(ctx context.Context) (StatementResult, error) {
 	if contention := &c.b.s.e.contention; c.st.Sort.Len() == 0 && !contention.Has(c.st.Collection, staleReads) && !c.b.s.e.optionsOf(c.st.Collection).InsertionOrder() {
 		c.reads = new(exec.ReadSet)
 		r, err := c.attempt(ctx, "")
-		if c.reads = nil; !errors.Is(err, errStaleRead) && errorCode(err) != api.CodeTxnConflict {
+		if c.reads = nil; !errors.Is(err, errStaleRead) && router.CodeOf(err) != api.CodeTxnConflict {
 			return r, err
 		}
 		contention.Record(c.st.Collection, staleReads)
@@ -260,7 +261,7 @@ func (sc *sharedCommit) buffer(ctx context.Context, validate bool) error {
 
 func (sc *sharedCommit) commit(ctx context.Context) {
 	sc.reply, sc.err = sc.tx.Commit(ctx)
-	sc.pending = errorCode(sc.err).Unknown() && ctx.Err() != nil
+	sc.pending = router.CodeOf(sc.err).Unknown() && ctx.Err() != nil
 }
 
 // await returns the result of a claim that another one has served.

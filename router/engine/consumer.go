@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/feed"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -74,7 +75,7 @@ func (r *Engine) openConsumer(entry *placement.Consumer) (*consumer, error) {
 func (r *Engine) findConsumer(ctx context.Context, name string) (*consumer, error) {
 	entry := r.Opts.Placement.View().Consumer(name)
 	if entry == nil {
-		v, e := r.refresh(ctx, "")
+		v, e := r.CurrentView(ctx, "")
 		if e != nil {
 			return nil, e
 		}
@@ -169,7 +170,7 @@ func (c *consumer) transact(ctx context.Context, change func(*consumerState) err
 		}
 		return err
 	})
-	if isConflict(codeOf(err)) { // until the deadline
+	if router.IsConflict(router.CodeOf(err)) { // until the deadline
 		err = api.Refuse(api.CodeUnavailable, "consumer %s: its position is contended (retry)", c.Name)
 	}
 	return st, err

@@ -45,7 +45,7 @@ func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*ap
 	}
 	ctx, cancel := s.e.WithDeadline(ctx)
 	defer cancel()
-	v, e := s.e.refresh(ctx, "")
+	v, e := s.e.CurrentView(ctx, "")
 	switch {
 	case e != nil:
 		return nil, e
@@ -83,7 +83,7 @@ func (s *Session) consumers(ctx context.Context, req *api.ConsumersRequest) (*ap
 		cleanup, cancel := s.e.WithDeadline(context.WithoutCancel(ctx))
 		defer cancel()
 		// A repeated request has dropped an earlier consumer of the name, and not this one.
-		if v, e := s.e.refresh(cleanup, ""); e == nil && c.droppedIn(v) {
+		if v, e := s.e.CurrentView(cleanup, ""); e == nil && c.droppedIn(v) {
 			_ = c.release(cleanup) // the lease expires, and records that stay are never read again
 		}
 	}
@@ -193,7 +193,7 @@ func (c *consumer) ensureLease(ctx context.Context, force bool) error {
 		err = c.retain(ctx, st)
 	}
 	if err != nil {
-		if e := c.e.ToError(err, router.Subject{}); isTransient(e.Code) {
+		if e := c.e.ToError(err, router.Subject{}); router.JobRetries(e.Code) {
 			return api.Refuse(api.CodeOutcomeUnknown, "consumer %s exists, but may not retain its history yet: %s (repeat the request)", c.Name, e.Message)
 		}
 	}
@@ -321,11 +321,11 @@ func (c *consumer) describe(ctx context.Context, viewer *Session) (api.ConsumerI
 	}
 	page, err := c.read(ctx, viewer, api.WatchRequest{From: st.oldest(allSlots), NoBody: true})
 	if err != nil {
-		if ctx.Err() != nil || isTransient(codeOf(err)) {
+		if ctx.Err() != nil || router.JobRetries(router.CodeOf(err)) {
 			return info, err
 		}
 		info.State, info.Error = api.ConsumerFailed, err.Error()
-		if codeOf(err) == api.CodeQueryFailed {
+		if router.CodeOf(err) == api.CodeQueryFailed {
 			info.Error = cmp.Or(redacted, info.Error)
 		}
 		return info, nil

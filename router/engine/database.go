@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/route"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/session"
@@ -58,7 +59,7 @@ func (d database) WritePinned(ctx context.Context, to session.Pin, items ...api.
 	}
 	binding := session.Binding{Name: to.Name, Number: to.Number, Creates: session.Creates(items[0].Op), First: items[0].RequestID}
 	results, err := d.writeItems(ctx, &binding, api.WriteRequest{Items: items, By: string(d.by)}, to.Number != 0)
-	if to.Number != 0 && errorCode(err) == api.CodeCollectionNotFound {
+	if to.Number != 0 && router.CodeOf(err) == api.CodeCollectionNotFound {
 		err = to.Lost()
 	}
 	return results, err

@@ -112,20 +112,6 @@ func (s *Session) AwaitIndex(ctx context.Context, collection, name string) (x ap
 	return x, e
 }
 
-// refresh returns a placement view with every change that was acknowledged before the call.
-func (r *Engine) refresh(ctx context.Context, name string) (*placement.View, *api.Error) {
-	if _, e := r.ReadyView(); e != nil {
-		return nil, e
-	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, r.ToReadError(err, router.Subject{Collection: name})
-	}
-	return v, nil
-}
-
 func listedIndexes(c *placement.Collection) []api.IndexInfo { return withKeyFields(c.IndexInfos()) }
 
 // withKeyFields gives unbuilt indexes the fields of their definitions.

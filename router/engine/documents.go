@@ -45,9 +45,11 @@ func (r *Engine) writeAudited(ctx context.Context, caller *auth.Principal, req *
 }
 
 // commitAudited serves KindCommit. It records a rejection once per collection, under the first written document.
-func (r *Engine) commitAudited(ctx context.Context, caller *auth.Principal, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+func (s *Session) commitAudited(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
+	r, caller := s.e, s.caller
 	scope := r.Auth.ScopeOf(caller)
-	reply, e := r.Commits.Commit(commit.WithSubject(hook.WithActor(ctx, r.Auth.Actor(caller)), scope.Subject()), req)
+	writing := hook.WithWriter(ctx, hook.Writer{Actor: r.Auth.Actor(caller), Origin: s.origin})
+	reply, e := r.Commits.Commit(commit.WithSubject(writing, scope.Subject()), req)
 	if e == nil {
 		for i := range req.Collections {
 			r.evictAfter(ctx, req.Collections[i].Name, req.Collections[i].Writes)

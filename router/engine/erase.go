@@ -51,9 +51,6 @@ type documentKey struct {
 	id         string
 }
 
-// erasingKey marks the context of the commits that may replace events.
-type erasingKey struct{}
-
 func checkErase(_ context.Context, s *Session, raw doc.Raw) (collection, description string, err error) {
 	var args api.EraseArgs
 	err = cmp.Or(s.Require(api.RightRead, ""), s.Require(api.RightWrite, ""), s.Require(api.RightManage, ""), decodeArgs(raw, &args))
@@ -198,7 +195,7 @@ func (x *erasure) erase(ctx context.Context) error {
 		return err
 	}
 	// The other group of a move has rows of the partition until the move is forgotten.
-	v, e := x.e.refresh(ctx, "")
+	v, e := x.e.CurrentView(ctx, "")
 	if e != nil {
 		return e
 	}
@@ -214,17 +211,18 @@ func (x *erasure) erase(ctx context.Context) error {
 // views and feeds follow. A reference may restrict a delete until a later batch has removed its source.
 func (x *erasure) replaceCurrent(ctx context.Context, hits []*hit) error {
 	hits = slices.DeleteFunc(slices.Clone(hits), func(h *hit) bool { return !h.current || h.replace == nil || h.Dropping() })
-	ctx = hook.WithActor(audit.With(context.WithValue(ctx, erasingKey{}, true), x.j.entry.By, 0), x.j.entry.By)
+	ctx = audit.With(ctx, x.j.entry.By, 0)
+	node := x.e.NewSession(nil).WithOrigin(hook.Erasure)
 	for size := eraseBatch; len(hits) > 0; size = 1 {
 		var rejected []*hit
 		var code api.Code
 		for batch := range slices.Chunk(hits, size) {
 			x.j.run.Yield(ctx)
-			err := x.e.NewSession(nil).Transact(ctx, session.Options{Label: api.JobLabel(x.j.ID)}, func(tx *session.Tx) error { return replaceIn(ctx, tx, batch) })
-			if rejectsDocument(codeOf(err)) && !isConflict(codeOf(err)) {
-				rejected, code = append(rejected, batch...), codeOf(err)
+			err := node.Transact(ctx, session.Options{Label: api.JobLabel(x.j.ID)}, func(tx *session.Tx) error { return replaceIn(ctx, tx, batch) })
+			if router.RejectsDocument(router.CodeOf(err)) && !router.IsConflict(router.CodeOf(err)) {
+				rejected, code = append(rejected, batch...), router.CodeOf(err)
 			} else if err != nil { // its text may name a document, and is logged
-				return api.Refuse(api.CodeUnavailable, "a delete failed with error %d, and is retried", codeOf(err))
+				return api.Refuse(api.CodeUnavailable, "a delete failed with error %d, and is retried", router.CodeOf(err))
 			}
 		}
 		if size == 1 && len(rejected) == len(hits) {
@@ -298,7 +296,7 @@ func (x *erasure) awaitReaders(ctx context.Context) (hlc.Timestamp, error) {
 // checkCatalog fails the attempt if a collection was renamed, dropped or undropped since the search, because
 // the deletes went by name. A new branch or view may have copied what the search found.
 func (x *erasure) checkCatalog(ctx context.Context) error {
-	v, e := x.e.refresh(ctx, "")
+	v, e := x.e.CurrentView(ctx, "")
 	if e != nil {
 		return e
 	}

@@ -36,7 +36,7 @@ func (x *erasure) findDocuments(ctx context.Context) (err error) {
 		return nil
 	}
 	var e *api.Error
-	if x.view, e = x.e.refresh(ctx, ""); e != nil {
+	if x.view, e = x.e.CurrentView(ctx, ""); e != nil {
 		return e
 	}
 	x.targets, x.texts, x.times = map[placement.CollectionID]*target{}, map[string]bool{}, map[hlc.Timestamp]bool{}

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
@@ -86,7 +87,7 @@ func (c *guardedCluster) store(id, body string) {
 	if body == "" {
 		item.Op = api.OpDelete
 	}
-	if _, err := c.write(c.admin, item); err != nil && errorCode(err) != api.CodeNotFound {
+	if _, err := c.write(c.admin, item); err != nil && router.CodeOf(err) != api.CodeNotFound {
 		c.t.Fatal(err)
 	}
 }
@@ -162,7 +163,7 @@ func TestGuardedWrites(t *testing.T) {
 				c.store(id, tc.stored)
 				item := api.WriteItem{Op: tc.op, ID: id, Body: c.value(tc.body)}
 				err := write(item)
-				if got := c.bodies("tasks", 0)[id]; errorCode(err) != tc.code || got != tc.want {
+				if got := c.bodies("tasks", 0)[id]; router.CodeOf(err) != tc.code || got != tc.want {
 					t.Errorf("%s: %s over %s: %v, and it stores %s; want code %d and %s", path, tc.body, tc.stored, err, got, tc.code, tc.want)
 				}
 				if e, ok := err.(*api.Error); ok && (e.Version != 0 || strings.Contains(e.Message, "secret")) {
@@ -184,7 +185,7 @@ func TestGuardedRetryAndRestore(t *testing.T) {
 		c.store("a", `{"owner":"bob","n":1}`)
 		c.store("a", `{"owner":"ada","n":2,"note":"old"}`)
 		c.store("a", `{"owner":"ada","n":3,"note":"secret"}`)
-		if _, err := c.write(c.ada, api.WriteItem{Op: api.OpRestore, ID: "a", RestoreVersion: 1}); errorCode(err) != api.CodeVersionNotFound {
+		if _, err := c.write(c.ada, api.WriteItem{Op: api.OpRestore, ID: "a", RestoreVersion: 1}); router.CodeOf(err) != api.CodeVersionNotFound {
 			t.Errorf("a hidden version: %v", err)
 		}
 		r, err := c.write(c.ada, api.WriteItem{Op: api.OpRestore, ID: "a", RestoreVersion: 2, ReturnDoc: true})
@@ -224,14 +225,14 @@ func TestGuardedCommitReads(t *testing.T) {
 			t.Errorf("a hidden document that was read as absent: %v", err)
 		}
 		hit, miss := commit(api.TxnCollection{Ranges: []api.TxnRange{{Prefix: "s", At: before}}}), commit(api.TxnCollection{Ranges: []api.TxnRange{{Prefix: "x", At: before}}})
-		if errorCode(hit) != api.CodeTxnConflict || errorCode(miss) != api.CodeTxnConflict || strings.Contains(hit.Error(), "secret") {
+		if router.CodeOf(hit) != api.CodeTxnConflict || router.CodeOf(miss) != api.CodeTxnConflict || strings.Contains(hit.Error(), "secret") {
 			t.Errorf("ranges tell hidden IDs: %v; %v", hit, miss)
 		}
-		if err := commit(api.TxnCollection{Searches: []api.TxnSearch{{Index: 1, At: before}}}); errorCode(err) != api.CodeNotAllowed {
+		if err := commit(api.TxnCollection{Searches: []api.TxnSearch{{Index: 1, At: before}}}); router.CodeOf(err) != api.CodeNotAllowed {
 			t.Errorf("a range of an index: %v", err)
 		}
 		c.store("secret", `{"owner":"ada"}`)
-		if err := commit(absent); errorCode(err) != api.CodeTxnConflict {
+		if err := commit(absent); router.CodeOf(err) != api.CodeTxnConflict {
 			t.Errorf("a document that has become visible: %v", err)
 		}
 	})
@@ -246,7 +247,7 @@ func TestGuardedErrors(t *testing.T) {
 		c.store("a", `{"owner":"ada","note":"secret","n":2}`)
 		update := api.WriteItem{Op: api.OpUpdate, ID: "a", Body: c.value(`{"$set":{"n":1}}`)}
 		for path, write := range c.paths() {
-			if err := write(update); errorCode(err) != api.CodeDuplicateValue || strings.Contains(err.Error(), "secret") {
+			if err := write(update); router.CodeOf(err) != api.CodeDuplicateValue || strings.Contains(err.Error(), "secret") {
 				t.Errorf("%s: a duplicate: %v", path, err)
 			}
 		}
@@ -270,7 +271,7 @@ func TestGuardedExpansion(t *testing.T) {
 		c.setPolicy("tasks", api.PolicyExpansion, `{"migration":"m","forward":{"finished":"$done"},"reverse":{"done":"$finished"},"keep":"both"}`)
 		for path, write := range c.paths() {
 			c.store(path, `{"owner":"ada","done":false,"note":"secret"}`)
-			if err := write(api.WriteItem{Op: api.OpUpdate, ID: path, Body: c.value(`{"$set":{"finished":true}}`)}); errorCode(err) != api.CodeNotAllowed {
+			if err := write(api.WriteItem{Op: api.OpUpdate, ID: path, Body: c.value(`{"$set":{"finished":true}}`)}); router.CodeOf(err) != api.CodeNotAllowed {
 				t.Errorf("%s: %v", path, err)
 			}
 			err := write(api.WriteItem{Op: api.OpPut, ID: path, Body: c.value(`{"owner":"ada","done":false}`)})
@@ -387,7 +388,7 @@ func TestCopiesKeepThePolicy(t *testing.T) {
 				t.Errorf("action %d: %v", req.Action, e)
 			}
 		}
-		if err := c.aggregate(`[{"$out":"tasks"}]`); errorCode(err) != api.CodeNotAllowed {
+		if err := c.aggregate(`[{"$out":"tasks"}]`); router.CodeOf(err) != api.CodeNotAllowed {
 			t.Errorf("$out: %v", err)
 		}
 
@@ -418,7 +419,7 @@ func TestGuardedStream(t *testing.T) {
 		if err := cmp.Or(add(c.ada, "ada"), add(c.ada, "ada"), add(c.bob, "bob")); err != nil {
 			t.Fatal(err)
 		}
-		if err := add(c.ada, "bob"); errorCode(err) != api.CodeNotAllowed {
+		if err := add(c.ada, "bob"); router.CodeOf(err) != api.CodeNotAllowed {
 			t.Errorf("another user's stream: %v", err)
 		}
 		page, e := c.ada.ReadEvents(t.Context(), &api.ReadEventsRequest{Collection: "log"})
@@ -457,7 +458,7 @@ func TestGuardedPush(t *testing.T) {
 				push := c.value(`{"$push":{"items":{"$each":[{"sku":"B"}],` + modifiers + `}}}`)
 				err := write(api.WriteItem{Op: api.OpUpdate, ID: "d", Body: push})
 				got := c.bodies("tasks", 0)["d"]
-				if errorCode(err) != want || !strings.Contains(got, `{"sku":"C","cost":3}`) {
+				if router.CodeOf(err) != want || !strings.Contains(got, `{"sku":"C","cost":3}`) {
 					t.Errorf("%s: %s: %v, and it stores %s; want code %d", path, modifiers, err, got, want)
 				}
 			}

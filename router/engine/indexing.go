@@ -19,7 +19,7 @@ func (r *Engine) indexAdvice(ctx context.Context, req *api.IndexAdviceRequest) (
 	if e := router.CheckName(req.Collection); e != nil {
 		return nil, e
 	}
-	v, e := r.refresh(ctx, req.Collection)
+	v, e := r.CurrentView(ctx, req.Collection)
 	if e != nil {
 		return nil, e
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -139,7 +140,7 @@ func (b *batch) insert(ctx context.Context, tx *session.Tx, collection string, s
 			ids[i] = some[i].ID
 		}
 		// A user who may only write learns of an existing ID from the commit.
-		if stored, err = tx.GetMany(ctx, collection, ids); unlessMissing(err) != nil && errorCode(err) != api.CodeNotAllowed {
+		if stored, err = tx.GetMany(ctx, collection, ids); unlessMissing(err) != nil && router.CodeOf(err) != api.CodeNotAllowed {
 			return r, err
 		}
 	}

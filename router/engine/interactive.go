@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -269,7 +270,7 @@ func (s *Session) CommitInteractive(ctx context.Context, id OperationID, token s
 	t.state = stateCommitting
 	written := t.tx.Written()
 	reply, err := t.tx.Commit(context.WithoutCancel(ctx)) // a client that disconnects may ask again
-	switch code := errorCode(err); {
+	switch code := router.CodeOf(err); {
 	case err == nil:
 		if written > 1 { // more than the record
 			t.timestamp = hlc.Timestamp(reply.Time)
@@ -320,7 +321,7 @@ func (s *Session) recoverOutcome(ctx context.Context, id OperationID, token stri
 		return outcomeRecord(token, id, false).write(ctx, tx, 0, s.e.Opts.Clock.Now())
 	})
 	switch {
-	case transient(err) || errorCode(err) == api.CodeTxnAborted:
+	case clientMayRetry(err) || router.CodeOf(err) == api.CodeTxnAborted:
 		return 0, api.Refuse(api.CodeOutcomeUnknown, "the outcome of the commit is not known yet: %v", err)
 	case err != nil && !errors.Is(err, errRollback):
 		return 0, err

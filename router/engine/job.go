@@ -3,7 +3,6 @@ package engine
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -161,7 +160,7 @@ func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
 }
 
 func (r *Engine) snapshotNow(ctx context.Context) (hlc.Timestamp, *api.Error) {
-	v, e := r.refresh(ctx, "")
+	v, e := r.CurrentView(ctx, "")
 	if e != nil {
 		return 0, e
 	}
@@ -185,7 +184,7 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 	if err := j.claim(ctx); err != nil {
 		return err
 	}
-	v, e := j.e.refresh(ctx, "")
+	v, e := j.e.CurrentView(ctx, "")
 	if e != nil {
 		return e
 	}
@@ -242,28 +241,13 @@ func (j *Job) decide(ctx context.Context, state string, err error) error {
 	next.State = api.JobSucceeded
 	if err != nil {
 		e := pipeline.APIError(ctx, "job "+j.ID, err)
-		if ctx.Err() != nil || isTransient(e.Code) {
+		if ctx.Err() != nil || router.JobRetries(e.Code) {
 			return err
 		}
 		next.State, next.Code, next.Message = state, e.Code, audit.Clean(e.Message, 2000)
 	}
 	return j.store(ctx, next)
 }
-
-// isTransient reports whether a job goes on after an error.
-func isTransient(code api.Code) bool {
-	return code.Retryable() || code.Unknown() || isConflict(code) || code == api.CodeOutcomeExpired || code == api.CodeDiskFull || code == api.CodeFutureTime
-}
-
-// codeOf is the code of an *api.Error, and CodeOK for any other error.
-func codeOf(err error) api.Code {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e.Code
-	}
-	return api.CodeOK
-}
-
-func isConflict(code api.Code) bool { return code == api.CodeTxnConflict || code == api.CodeTxnAborted }
 
 // end moves the decided outcome to the catalog.
 func (j *Job) end(ctx context.Context, kind JobKind) error {

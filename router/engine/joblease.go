@@ -47,7 +47,7 @@ func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timesta
 	if j.renewals[lease] != nil {
 		return nil
 	}
-	if err := j.changeLease(ctx, lease, jobLeaseSeconds); codeOf(err) == api.CodeHistoryExpired {
+	if err := j.changeLease(ctx, lease, jobLeaseSeconds); router.CodeOf(err) == api.CodeHistoryExpired {
 		return historyGone(collection, at)
 	} else if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (r *Engine) leaseEverywhere(ctx context.Context, collection string, lease f
 	errs := make([]error, len(v.Groups))
 	r.Parallel(len(errs), func(i int) {
 		e := r.Reads.ChangeLease(ctx, v, v.Groups[i].ID, router.Subject{Collection: collection}, command)
-		if _, exists := r.Opts.Placement.View().Group(v.Groups[i].ID); e != nil && exists && (lease.Seconds > 0 || isTransient(e.Code)) {
+		if _, exists := r.Opts.Placement.View().Group(v.Groups[i].ID); e != nil && exists && (lease.Seconds > 0 || router.JobRetries(e.Code)) {
 			errs[i] = e
 		}
 	})

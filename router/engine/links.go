@@ -42,31 +42,14 @@ func (r *Engine) ChangeLease(ctx context.Context, lease fsm.Lease) error {
 	return r.leaseEverywhere(ctx, "", lease)
 }
 
-type replicatingKey struct{}
-
-// Replicating marks the context of a link's commits, which may write to read-only collections and streams.
-func Replicating(ctx context.Context) context.Context {
-	return context.WithValue(ctx, replicatingKey{}, true)
-}
-
-func isReplicating(ctx context.Context) bool { return ctx.Value(replicatingKey{}) != nil }
-
 // replicaHook rejects every write to a read-only collection but those of links.
 type replicaHook struct{ r *Engine }
 
 func (replicaHook) Applies(c *placement.Collection) bool { return c.Replica }
 
-// SeesRestores implements hook.RestoreCheck.
-func (replicaHook) SeesRestores() {}
+func (replicaHook) Sees(o hook.Origin) bool { return !o.IsLink() }
 
-func (replicaHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
-	return isReplicating(ctx)
-}
-
-func (h replicaHook) Before(ctx context.Context, c *hook.Change) error {
-	if isReplicating(ctx) {
-		return nil
-	}
+func (h replicaHook) Before(_ context.Context, c *hook.Change) error {
 	// If the reason is gone, the descriptor has changed, and the caller discards the rejection.
 	rejection := api.Refuse(api.CodeWriteRejected, "%s", h.r.Opts.Placement.View().Links.ReadOnly(c.Collection.Name))
 	rejection.Mongo = mongoIllegalOperation

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -63,7 +64,7 @@ func viewStateName(view placement.CollectionID) string { return fmt.Sprint(viewS
 func (r *Engine) loadViewCheckpoint(ctx context.Context, view *placement.Collection) (c viewCheckpoint, storedAt uint64, err error) {
 	d, err := r.pipelineJobs.Own.Document(ctx, viewStateName(view.ID), viewCheckpointID)
 	switch {
-	case codeOf(err) == api.CodeCollectionNotFound:
+	case router.CodeOf(err) == api.CodeCollectionNotFound:
 		return c, 0, nil
 	case d == nil:
 		return c, 0, err
@@ -112,7 +113,7 @@ func (j *viewJob) current() (view, source *placement.Collection, err error) {
 
 // Step builds the view, or follows its source until an error occurs.
 func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
-	if _, e := j.e.refresh(ctx, j.name); e != nil {
+	if _, e := j.e.CurrentView(ctx, j.name); e != nil {
 		return nil, false, e
 	}
 	view, source, err := j.current()
@@ -131,7 +132,7 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 	if built {
 		err = j.follow(ctx, run, w, source)
 	}
-	if !built || codeOf(err) == api.CodeHistoryExpired {
+	if !built || router.CodeOf(err) == api.CodeHistoryExpired {
 		err = j.build(ctx, run, view, source)
 	}
 	if err == nil || ctx.Err() != nil {
@@ -149,10 +150,10 @@ func (j *viewJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bo
 
 // failsView reports whether an error comes from the data, so that another step would meet it again.
 func failsView(code api.Code) bool {
-	if isConflict(code) || code == api.CodeCollectionExists { // the view got an index during its build
+	if router.IsConflict(code) || code == api.CodeCollectionExists { // the view got an index during its build
 		return false
 	}
-	return rejectsDocument(code) || code == api.CodeBadID || code == api.CodeNotFound
+	return router.RejectsDocument(code) || code == api.CodeBadID || code == api.CodeNotFound
 }
 
 // open returns a writer of the view's collection, or of its temporary clone.
@@ -167,7 +168,7 @@ func (j *viewJob) open(ctx context.Context, view *placement.Collection) (w *view
 	if e != nil {
 		return nil, e
 	}
-	w = &viewWriter{node: &backend{s: j.e.NewSession(nil)}, view: view, state: state}
+	w = &viewWriter{node: &backend{s: j.e.NewSession(nil).WithOrigin(hook.View)}, view: view, state: state}
 	w.reset()
 	if w.stages, err = pipeline.ParseIncremental(j.definition.Pipeline); err != nil {
 		return nil, err

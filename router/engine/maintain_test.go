@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -37,7 +38,7 @@ func TestReplacedViewRunnerCommitsNothing(t *testing.T) {
 		writers = append(writers, w)
 	}
 	first, second := writers[0].commit(t.Context(), viewCheckpoint{Time: 1}), writers[1].commit(t.Context(), viewCheckpoint{Time: 1})
-	if first != nil || codeOf(second) != api.CodeTxnConflict {
+	if first != nil || router.CodeOf(second) != api.CodeTxnConflict {
 		t.Errorf("two runners committed one batch: %v, %v", first, second)
 	}
 	c.checkBodies("sums", map[string]string{"all": `{"sum":5}`})

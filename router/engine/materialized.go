@@ -80,7 +80,7 @@ func definitionOf(c *placement.Collection) (d viewDefinition) {
 
 // materialize serves AlterMaterialize and AlterRebuildView. The view then runs as the session's user.
 func (s *Session) materialize(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
-	v, e := s.e.refresh(ctx, req.Name)
+	v, e := s.e.CurrentView(ctx, req.Name)
 	if e != nil {
 		return nil, e
 	}
@@ -192,7 +192,7 @@ func (s *Session) Views(ctx context.Context, req *api.ViewsRequest) (*api.ViewsR
 		if req.Name != "" && !scope.SeesDefinitions(req.Name) {
 			return nil, auth.Denial(scope.User(), api.RightRead|api.RightManage, req.Name)
 		}
-		v, e := s.e.refresh(ctx, req.Name)
+		v, e := s.e.CurrentView(ctx, req.Name)
 		if e != nil {
 			return nil, e
 		}
@@ -217,7 +217,7 @@ func (s *Session) Views(ctx context.Context, req *api.ViewsRequest) (*api.ViewsR
 		}
 		for _, name := range names {
 			info, err := s.awaitView(ctx, name, now, deadline)
-			if req.Name == "" && codeOf(err) == api.CodeCollectionNotFound {
+			if req.Name == "" && router.CodeOf(err) == api.CodeCollectionNotFound {
 				continue
 			}
 			if err != nil {
@@ -274,7 +274,7 @@ func (s *Session) describeView(ctx context.Context, name string, now hlc.Timesta
 	req := checkpoint.watch(d.On)
 	req.NoBody, req.MaxEvents = true, 1
 	page, err := retryRead(ctx, func() (*api.WatchPage, *api.Error) { return s.e.NewSession(nil).Watch(ctx, &req) })
-	if codeOf(err) == api.CodeHistoryExpired {
+	if router.CodeOf(err) == api.CodeHistoryExpired {
 		return info, nil // the job rebuilds it
 	}
 	info.State, info.Time = api.ViewCurrent, page.Time

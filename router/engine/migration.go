@@ -56,9 +56,8 @@ type migrationUpdate struct {
 	update *query.Update
 }
 
-// parseMigrationUpdate takes the collection's default collation. It also returns the key of the step that an
-// error is in.
-func parseMigrationUpdate(args, collation doc.Raw) (u *migrationUpdate, key string, err error) {
+// parseMigrationUpdate also returns the key of the step that an error is in.
+func parseMigrationUpdate(v *placement.View, collection string, args doc.Raw) (u *migrationUpdate, key string, err error) {
 	u = &migrationUpdate{}
 	if err := args.Decode(&u.MigrationUpdate); err != nil {
 		return nil, "", err
@@ -66,8 +65,8 @@ func parseMigrationUpdate(args, collation doc.Raw) (u *migrationUpdate, key stri
 	if u.Records == api.SessionRecords { // a job may write there, for its checkpoint
 		return nil, "", fmt.Errorf("%s cannot hold the records of migrations", u.Records)
 	}
-	options := query.Options{Now: u.Now, Collation: collation}
-	if u.filter, err = ParseJobFilter(u.Filter, options); err != nil {
+	options := query.Options{Now: u.Now, Collation: router.Collation(v, collection, nil)}
+	if u.filter, err = ParseJobFilter(v, collection, u.Filter, options); err != nil {
 		return nil, "filter", fmt.Errorf("filter: %w", err)
 	}
 	spec := query.UpdateSpec{Update: u.Update, ArrayFilters: u.ArrayFilters}
@@ -93,7 +92,7 @@ func (u *migrationUpdate) apply(ctx context.Context, d *api.Document) (doc.Raw, 
 // change each document once; the receipt does the same for a job that is submitted again after the cluster
 // has forgotten it.
 func runMigrationUpdate(ctx context.Context, j *Job) error {
-	u, _, err := parseMigrationUpdate(j.Args, j.Session.DefaultCollation(collectionArgument(j.Args)))
+	u, _, err := parseMigrationUpdate(j.e.Opts.Placement.View(), collectionArgument(j.Args), j.Args)
 	if err != nil {
 		return api.Refuse(api.CodeBadMigration, "%v", err)
 	}
@@ -163,7 +162,7 @@ func writeChanged(ctx context.Context, b *Batch, collection string, items []api.
 // unchanged, and the hooks convert them.
 func runReshape(ctx context.Context, j *Job) error {
 	name := collectionArgument(j.Args)
-	if _, e := j.e.refresh(ctx, name); e != nil {
+	if _, e := j.e.CurrentView(ctx, name); e != nil {
 		return e
 	}
 	expansions := hook.NewCache(api.PolicyExpansion, expand.Parse)
@@ -211,6 +210,8 @@ func withExpansion(checks hook.Chain) hook.Chain {
 func (expansionHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyExpansion) != nil
 }
+
+func (expansionHook) Sees(o hook.Origin) bool { return o != hook.Restore }
 
 func (expansionHook) Passes(_ context.Context, _ *placement.Collection, _ string, body doc.Raw) bool {
 	return body == nil

@@ -45,7 +45,7 @@ func (s *Session) planSteps(ctx context.Context, req *api.PlanStepsRequest) (*ap
 	if e := router.CheckName(name); e != nil {
 		return nil, e
 	}
-	v, e := s.e.refresh(ctx, name)
+	v, e := s.e.CurrentView(ctx, name)
 	switch {
 	case e != nil:
 		return nil, e
@@ -104,7 +104,7 @@ func (s *Session) parseTrial(ctx context.Context, v *placement.View, collection 
 	}
 	switch check := policyKinds[step.Kind]; {
 	case step.Kind == api.JobMigrateUpdate:
-		t.update, t.Key, err = parseMigrationUpdate(step.Body, v.DefaultCollation(collection))
+		t.update, t.Key, err = parseMigrationUpdate(v, collection, step.Body)
 	case step.Kind == api.PolicyExpansion:
 		t.expansion, err = expand.Parse(step.Body)
 		if bad, ok := errors.AsType[*expand.Error](err); ok {
@@ -143,7 +143,7 @@ func (r *Engine) describeTrials(c *placement.Collection, steps []api.PlannedStep
 				during.Policies = append(during.Policies, api.Policy{Kind: kind, Body: body})
 			}
 		}
-		if t.collection, t.hooks = during, withExpansion(r.policyHooks()).For(during); t.expansion != nil && t.expansion.Keep != api.KeepBoth {
+		if t.collection, t.hooks = during, withExpansion(r.policyHooks()).For(during, hook.User); t.expansion != nil && t.expansion.Keep != api.KeepBoth {
 			delete(policies, api.PolicyExpansion)
 		}
 	}

@@ -11,7 +11,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -24,20 +26,12 @@ const MaxResultBytes = maxRecordedDocument
 // TriggerLabel begins the labels of the transactions of triggers.
 const TriggerLabel = "trigger:"
 
-// LinkLabel is the label of the transactions that apply the changes of another cluster.
-var LinkLabel = api.JobLabel("link")
-
 // Functions returns the functions of plugins for the session's queries.
 func (s *Session) Functions() query.Functions { return s.e.Reads.Functions(s.caller) }
 
-// SkipsPlugins reports whether a write comes from a link or an erasure, which no plugin may change or reject.
-func SkipsPlugins(ctx context.Context) bool {
-	return isReplicating(ctx) || ctx.Value(erasingKey{}) != nil
-}
-
 // checkLabel keeps a client from hiding its writes from triggers.
 func (s *Session) checkLabel(req *api.CommitRequest) *api.Error {
-	if s.caller != nil && (bytes.HasPrefix(req.Label, []byte(TriggerLabel)) || string(req.Label) == LinkLabel) {
+	if s.caller != nil && (bytes.HasPrefix(req.Label, []byte(TriggerLabel)) || string(req.Label) == hook.Link.Label()) {
 		return api.Refuse(api.CodeBadRequest, "the label %.70q is reserved for the cluster's own transactions", req.Label)
 	}
 	return nil
@@ -82,10 +76,10 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		record.results = []doc.Raw{outcome.encode(0)}
 		return record.write(ctx, tx, 1, s.e.Opts.Clock.Now())
 	})
-	if err = cmp.Or(local.unvalidated, err); err != nil && ctx.Err() != nil && !errorCode(err).Unknown() {
+	if err = cmp.Or(local.unvalidated, err); err != nil && ctx.Err() != nil && !router.CodeOf(err).Unknown() {
 		return nil, ctx.Err() // a rejection could be neither validated nor recorded
 	}
-	if e, _ := errors.AsType[*api.Error](err); record.id != "" && e != nil && e.Code < api.CodeNotLeader && !isConflict(e.Code) {
+	if e, _ := errors.AsType[*api.Error](err); record.id != "" && e != nil && e.Code < api.CodeNotLeader && !router.IsConflict(e.Code) {
 		err = s.Transact(ctx, session.Options{}, func(tx *session.Tx) error {
 			last = tx
 			stored, err := readRecord(ctx, tx, record.id)
@@ -102,7 +96,7 @@ func (s *Session) TransactOnce(ctx context.Context, req *api.CallRequest, fn fun
 		})
 	}
 	switch {
-	case isConflict(errorCode(err)): // not final, because another attempt may still commit
+	case router.IsConflict(router.CodeOf(err)): // not final, because another attempt may still commit
 		return nil, api.Refuse(api.CodeLocked, "%s: too much contention (retry): %v", req.Name, err)
 	case err != nil:
 		return nil, err
@@ -152,8 +146,8 @@ func (b *localBackend) Commit(ctx context.Context, req *api.CommitRequest, repea
 		return b.backend.Commit(ctx, req, repeat)
 	}
 	reply, err := b.backend.Commit(commit.WithReadCatalog(ctx, first), req, repeat)
-	switch code := errorCode(err); {
-	case err == nil || isConflict(code) || code == api.CodeOutcomeExpired:
+	switch code := router.CodeOf(err); {
+	case err == nil || router.IsConflict(code) || code == api.CodeOutcomeExpired:
 	case code != api.CodeOK && code < api.CodeNotLeader: // a hook, for example, may have rejected an outdated value
 		err = api.Refuse(api.CodeTxnConflict, "%v", err)
 	default:

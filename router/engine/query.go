@@ -75,7 +75,7 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 		return c, nil
 	}
 	// A pipeline that writes cannot start over once it runs, so its names must be current beforehand.
-	now, err := retryRead(ctx, func() (*placement.View, *api.Error) { return s.e.refresh(ctx, q.Collection) })
+	now, err := retryRead(ctx, func() (*placement.View, *api.Error) { return s.e.CurrentView(ctx, q.Collection) })
 	if err == nil && now.Catalog != before.Catalog {
 		err = c.restart(ctx)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 )
 
 // A transaction that only reads commits beside writers, and those that write stop taking snapshots.
@@ -39,7 +40,7 @@ func TestReadOnlyInteractive(t *testing.T) {
 				t.Fatalf("report %d: %v", i, err)
 			}
 		}
-		if _, err := run("transfer", false); errorCode(err) != api.CodeTxnConflict {
+		if _, err := run("transfer", false); router.CodeOf(err) != api.CodeTxnConflict {
 			t.Errorf("outdated reads without a snapshot: %v", err)
 		}
 		if _, err := run("transfer", false); err != nil {

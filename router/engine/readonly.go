@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/hook"
@@ -22,14 +21,16 @@ func (appendOnlyHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyStreams) != nil
 }
 
-// SeesRestores implements hook.RestoreCheck: a restore can add events, but not change them.
-func (appendOnlyHook) SeesRestores() {}
+// Sees includes restores, which can add events but not change them.
+func (appendOnlyHook) Sees(hook.Origin) bool { return true }
 
-func (appendOnlyHook) Before(ctx context.Context, c *hook.Change) error {
+func (appendOnlyHook) Before(_ context.Context, c *hook.Change) error {
 	stream, version, ok := api.ParseEventID(c.ID)
 	ok = ok && session.CheckStreamName(stream) == nil
 	switch {
-	case c.Restored && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)), ctx.Value(erasingKey{}) != nil && c.New != nil, isReplicating(ctx):
+	case c.Origin == hook.Restore && ok && (c.Old == nil || bytes.Equal(c.Old, c.New)):
+		return nil
+	case c.Origin == hook.Erasure && c.New != nil, c.Origin.IsLink():
 		return nil
 	case c.Old != nil:
 		return hook.Reject("the events of a stream collection cannot be changed or deleted (append another event)")
@@ -45,9 +46,6 @@ func (appendOnlyHook) Before(ctx context.Context, c *hook.Change) error {
 	return nil
 }
 
-// maintainerKey marks the context of the commits that maintain a materialized view.
-type maintainerKey struct{}
-
 // materializedHook rejects every write to a materialized view but those of its job.
 type materializedHook struct{}
 
@@ -55,18 +53,11 @@ func (materializedHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyMaterialized) != nil
 }
 
-// SeesRestores implements hook.RestoreCheck. A restore writes the rows before it sets the policy.
-func (materializedHook) SeesRestores() {}
+// Sees includes restores, which write the rows before they set the policy.
+func (materializedHook) Sees(o hook.Origin) bool { return o != hook.View }
 
-func (materializedHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
-	return ctx.Value(maintainerKey{}) != nil
-}
-
-func (materializedHook) Before(ctx context.Context, _ *hook.Change) error {
-	if ctx.Value(maintainerKey{}) == nil {
-		return hook.Reject("a materialized view is read-only (write to its source)")
-	}
-	return nil
+func (materializedHook) Before(context.Context, *hook.Change) error {
+	return hook.Reject("a materialized view is read-only (write to its source)")
 }
 
 // rejectReplacing returns an error if a name is that of a stream collection or a materialized view, whose

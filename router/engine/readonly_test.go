@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -72,7 +73,7 @@ func TestOnlyAppendsAreStamped(t *testing.T) {
 	if stored, copied := c.bodies("log", 0)[id], c.bodies("items", 0)[id]; stored == "" || stored == body.String() || copied != body.String() {
 		t.Errorf("the event is %s, and its copy %s", stored, copied)
 	}
-	if err := appendAndCopy("alike"); codeOf(err) != api.CodeWriteRejected {
+	if err := appendAndCopy("alike"); router.CodeOf(err) != api.CodeWriteRejected {
 		t.Errorf("an append to an ordinary collection: %v", err)
 	}
 }

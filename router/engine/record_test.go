@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/memory"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -66,7 +67,7 @@ func TestInteractiveLimit(t *testing.T) {
 			}
 		}
 	}
-	if err := add("one more", stateOpen); errorCode(err) != api.CodeOverloaded || ts.latest("0") == nil {
+	if err := add("one more", stateOpen); router.CodeOf(err) != api.CodeOverloaded || ts.latest("0") == nil {
 		t.Errorf("beside %d open transactions: %v", len(ts.all()), err)
 	}
 }

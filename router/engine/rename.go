@@ -164,7 +164,7 @@ func (r *Engine) PurgeExpired(ctx context.Context, now time.Time, droppedAfter h
 	if len(expired(r.Opts.Placement.View())) == 0 {
 		return
 	}
-	v, e := r.refresh(ctx, "") // the retention may be longer by now
+	v, e := r.CurrentView(ctx, "") // the retention may be longer by now
 	if e != nil {
 		return
 	}

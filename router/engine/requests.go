@@ -116,7 +116,7 @@ func (s *Session) Commit(ctx context.Context, req *api.CommitRequest) (*api.Comm
 
 // commit is Commit for a transaction whose reads this node has recorded itself.
 func (s *Session) commit(ctx context.Context, req *api.CommitRequest) (*api.CommitReply, *api.Error) {
-	return runAs(ctx, s, api.KindCommit, req, s.e.commitAudited)
+	return run(ctx, s, api.KindCommit, req, s.commitAudited)
 }
 
 // Lock takes a pessimistic lock on a document or a collection.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -21,23 +22,15 @@ var errRollback = errors.New("engine: nothing to commit")
 // writeFunc is the write of one statement in a transaction. It may be called several times.
 type writeFunc func(tx *session.Tx, how attempt) (StatementResult, error)
 
-// errorCode returns the code of the *api.Error in the chain of err, or api.CodeOK.
-func errorCode(err error) api.Code {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e.Code
-	}
-	return api.CodeOK
-}
-
-// transient reports whether a retry by the client may succeed, perhaps on another node.
-func transient(err error) bool {
-	code := errorCode(err)
+// clientMayRetry reports whether a retry by the client may succeed, perhaps on another node.
+func clientMayRetry(err error) bool {
+	code := router.CodeOf(err)
 	return code.Retryable() || code.Unknown() || code == api.CodeTxnConflict || code == api.CodeVersionConflict || errors.Is(err, context.DeadlineExceeded)
 }
 
 // final reports whether this node must not make another attempt after err.
 func final(ctx context.Context, err error) bool {
-	code := errorCode(err)
+	code := router.CodeOf(err)
 	return code.Retryable() || code.Unknown() || ctx.Err() != nil
 }
 
@@ -60,7 +53,7 @@ func (b *batch) run(ctx context.Context, collection, id string, index int, write
 		}
 	}
 	r, err = b.commit(ctx, record, index, write, optimistic)
-	if errorCode(err) == api.CodeVersionConflict {
+	if router.CodeOf(err) == api.CodeVersionConflict {
 		b.s.e.contention.Record(collection, id)
 		r, err = b.commit(ctx, record, index, write, optimistic)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -61,7 +61,8 @@ func checkRevert(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	if err != nil {
 		return "", "", err
 	}
-	if _, err := ParseJobFilter(args.Where, query.Options{Now: time.Now()}); err != nil {
+	v := s.e.Opts.Placement.View() // refreshed by the submission
+	if _, err := ParseJobFilter(v, name, args.Where, query.Options{Now: time.Now()}); err != nil {
 		return "", "", err
 	}
 	since := args.To
@@ -73,7 +74,6 @@ func checkRevert(ctx context.Context, s *Session, raw doc.Raw) (collection, desc
 	case args.Job != "": // a migration may have renamed the collection and renamed it back
 		since = 0
 	}
-	v := s.e.Opts.Placement.View() // refreshed by the submission
 	if e := router.RejectVault(v, name, "reverts"); e != nil {
 		return "", "", e
 	}
@@ -91,7 +91,7 @@ func runRevert(ctx context.Context, j *Job) (err error) {
 	if err := decodeArgs(j.Args, &r.RevertArgs); err != nil {
 		return err
 	}
-	if r.filter, err = ParseJobFilter(r.Where, j.queryOptions(r.Collection)); err != nil {
+	if r.filter, err = j.ParseFilter(r.Collection, r.Where, false); err != nil {
 		return err
 	}
 	to := hlc.Timestamp(r.To)
@@ -113,7 +113,7 @@ func runRevert(ctx context.Context, j *Job) (err error) {
 		return err
 	}
 	r.start = hlc.Timestamp(j.Value("startedAt"))
-	ctx = commit.LimitActions(ctx, commit.ActionLimits{Restrict: true})
+	j.Session = j.Session.WithOrigin(hook.Revert)
 	if r.Job != "" {
 		// A rejected document fails the job. If it were skipped, the migration would count as undone.
 		return j.Visit(ctx, Visit{Collection: r.Collection, At: to, Batch: r.undoWrites, source: r.readWrites})

@@ -30,7 +30,7 @@ func (j *Job) rewrite(ctx context.Context, rotate bool) error {
 	if j.finished() {
 		return nil
 	}
-	v, e := j.e.refresh(ctx, "")
+	v, e := j.e.CurrentView(ctx, "")
 	if e != nil {
 		return e
 	}

@@ -54,6 +54,8 @@ type schemaHook struct {
 
 func (h *schemaHook) Applies(c *placement.Collection) bool { return c.Policy(api.PolicySchema) != nil }
 
+func (*schemaHook) Sees(o hook.Origin) bool { return o != hook.Restore }
+
 // Passes implements hook.Precheck: a valid document is accepted at every level.
 func (h *schemaHook) Passes(ctx context.Context, c *placement.Collection, id string, body doc.Raw) bool {
 	v, err := h.validators.Get(c)
@@ -119,7 +121,7 @@ const (
 // BypassValidation returns a context whose statements and pipelines skip the schemas of the collections that
 // they write. Where there is a schema, that needs the manage permission.
 func (s *Session) BypassValidation(ctx context.Context) (context.Context, error) {
-	if _, e := s.e.refresh(ctx, "the catalog"); e != nil {
+	if _, e := s.e.CurrentView(ctx, "the catalog"); e != nil {
 		return ctx, e
 	}
 	return context.WithValue(ctx, validationKey{}, validateBypass), nil
@@ -150,7 +152,7 @@ func (b *backend) Inspect(ctx context.Context, collection string, item *api.Writ
 	}
 	// Another hook may change the document, and a moderate schema needs the stored one.
 	v, err := e.schemas.validators.Get(c)
-	if err != nil || v.Warn || item.Op != api.OpInsert && (item.Op != api.OpPut || v.Moderate) || len(e.Commits.Hooks.For(c)) > 1 {
+	if err != nil || v.Warn || item.Op != api.OpInsert && (item.Op != api.OpPut || v.Moderate) || len(e.Commits.Hooks.For(c, hook.User)) > 1 {
 		return err
 	}
 	scope := e.Auth.ScopeOf(b.s.caller)

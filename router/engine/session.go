@@ -6,6 +6,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/live"
 )
 
@@ -18,6 +19,7 @@ import (
 type Session struct {
 	e      *Engine
 	caller *auth.Principal // nil: another node
+	origin hook.Origin     // of its commits
 	held   heldSet
 	live   live.Sets
 
@@ -29,6 +31,11 @@ func (r *Engine) NewSession(p *auth.Principal) *Session { return &Session{e: r, 
 
 // SessionOf returns a session of the user that a context names (auth.As), or of this node if it names none.
 func (r *Engine) SessionOf(ctx context.Context) *Session { return r.NewSession(auth.PrincipalOf(ctx)) }
+
+// WithOrigin returns another session of the same principal, whose transactions have an origin.
+func (s *Session) WithOrigin(o hook.Origin) *Session {
+	return &Session{e: s.e, caller: s.caller, origin: o}
+}
 
 // Principal is the identity of the session.
 func (s *Session) Principal() *auth.Principal { return s.caller }

@@ -148,7 +148,7 @@ func (t *heldTx) write(ctx context.Context, req *api.SessionWriteRequest, reply 
 			return err
 		}
 		v, coll, err := t.s.e.Opts.Placement.LookupNumber(ctx, c.Name, placement.CollectionID(c.Number))
-		if errorCode(err) == api.CodeCollectionNotFound {
+		if router.CodeOf(err) == api.CodeCollectionNotFound {
 			return errRebound(c.Name)
 		}
 		if err != nil {

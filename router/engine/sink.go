@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -145,11 +146,11 @@ func (j sinkJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, boo
 		owner := auth.As(context.Background(), auth.Identity{User: c.User, Claims: c.Claims})
 		s.session = j.e.NewSession(auth.PrincipalOf(auth.Via(owner, "sink", c.Name)))
 	}
-	if err = s.work(ctx); ctx.Err() == nil && !isTransient(codeOf(err)) {
+	if err = s.work(ctx); ctx.Err() == nil && !router.JobRetries(router.CodeOf(err)) {
 		s.report(ctx, err)
 		run.Wait(api.JobRetrying, maxSinkRetry)
 	}
-	if codeOf(err) == api.CodeQueryFailed { // it quotes a document, and listing jobs needs no read permission
+	if router.CodeOf(err) == api.CodeQueryFailed { // it quotes a document, and listing jobs needs no read permission
 		err = api.Refuse(api.CodeQueryFailed, "the filter of sink %s has failed (see idb sink list)", c.Name)
 	}
 	return nil, false, err
@@ -250,7 +251,8 @@ func (s *sink) mayRead() error {
 // scan returns the next documents of the snapshot, which the history lease retains.
 func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
 	at, name := hlc.Timestamp(s.Start), s.collection()
-	filter, err := ParseJobFilter(s.spec.Filter, query.Options{Now: at.Time()}) // by bytes, as in the feed
+	options := query.Options{Now: at.Time(), Collation: collation.Simple} // as in the feed
+	filter, err := ParseJobFilter(s.e.Opts.Placement.View(), name, s.spec.Filter, options)
 	if err = cmp.Or(err, s.mayRead()); err != nil {
 		return nil, err
 	}

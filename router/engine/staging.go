@@ -58,7 +58,7 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	if e := router.CheckName(target); e != nil {
 		return nil, e
 	}
-	v, e := d.e.refresh(ctx, target)
+	v, e := d.e.CurrentView(ctx, target)
 	if e == nil && v.Level < placement.Level4 {
 		return nil, pipeline.ErrNoStaging
 	}
@@ -140,7 +140,7 @@ func (t *staging) Insert(ctx context.Context, items []api.WriteItem) ([]api.Writ
 			_, err := tx.Write(ctx, t.swap.Name, items...)
 			return err
 		})
-		if err == nil || errorCode(err).Unknown() {
+		if err == nil || router.CodeOf(err).Unknown() {
 			return make([]api.WriteResult, len(items)), err
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // currentCatalog is refresh with the stored definitions of one name, or of all.
 func (r *Engine) currentCatalog(ctx context.Context, name string, indexes bool) (*placement.View, *api.Error) {
 	for {
-		v, e := r.refresh(ctx, name)
+		v, e := r.CurrentView(ctx, name)
 		if e != nil || catalog.IsStored(name) {
 			return v, e
 		}
@@ -38,7 +38,7 @@ func (r *Engine) currentCatalog(ctx context.Context, name string, indexes bool) 
 // catalogToChange returns the catalog that a change of one name starts from.
 func (r *Engine) catalogToChange(ctx context.Context, name string) (*placement.View, *api.Error) {
 	for {
-		v, e := r.refresh(ctx, name)
+		v, e := r.CurrentView(ctx, name)
 		if e != nil {
 			return nil, e
 		}
@@ -216,7 +216,7 @@ func (r *Engine) store(ctx context.Context, source, id string, body doc.Raw) *ap
 		e = reply.Results[0].Error
 	}
 	// A fold reads the documents after the level has risen, so it has every write that came before.
-	v, unknown := r.refresh(ctx, source)
+	v, unknown := r.CurrentView(ctx, source)
 	if unknown != nil || v.Level >= placement.Level4 {
 		return api.Refuse(api.CodeOutcomeUnknown, "%s: the cluster may have been finalized during the change (repeat it)", id)
 	}
@@ -229,7 +229,7 @@ func (r *Engine) buildStored(ctx context.Context, reply *api.MembersReply) *api.
 	if _, e := r.catalogToChange(ctx, "the catalog"); e != nil {
 		return e
 	}
-	v, e := r.refresh(ctx, "the catalog") // with what was folded
+	v, e := r.CurrentView(ctx, "the catalog") // with what was folded
 	if e != nil {
 		return e
 	}

@@ -59,7 +59,7 @@ func (r *Engine) checkStreams(ctx context.Context, name string) *api.Error {
 	if c, exists := r.Opts.Placement.View().Collection(name); exists && c.Policy(api.PolicyStreams) != nil {
 		return nil
 	}
-	v, e := r.refresh(ctx, name)
+	v, e := r.CurrentView(ctx, name)
 	if e != nil {
 		return e
 	}

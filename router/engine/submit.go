@@ -132,7 +132,7 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 	if e := checkJobID(sub.ID); e != nil {
 		return nil, e
 	}
-	v, e := r.refresh(ctx, "")
+	v, e := r.CurrentView(ctx, "")
 	if e != nil {
 		return nil, e
 	}
@@ -176,7 +176,7 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 	if _, e := r.ProposeCatalog(r.Auth.WithActor(ctx, caller, api.KindAlter), router.Subject{Collection: job.Collection}, job.Run, submit); e != nil {
 		return nil, e
 	}
-	if v, e = r.refresh(ctx, ""); e != nil || v.Job(job.ID) == nil {
+	if v, e = r.CurrentView(ctx, ""); e != nil || v.Job(job.ID) == nil {
 		return nil, api.Refuse(api.CodeOutcomeUnknown, "job %s was submitted, but its state is not available (see idb job show)", job.ID)
 	}
 	return jobInfo(scope, v.Job(job.ID)), nil
@@ -196,7 +196,7 @@ func equalJob(v *placement.View, scope auth.Scope, sub *api.JobSubmission) *api.
 
 // awaitJob describes a job, after it has ended or the time has passed.
 func (r *Engine) awaitJob(ctx context.Context, caller *auth.Principal, id string, wait time.Duration) (*api.JobInfo, *api.Error) {
-	if _, e := r.refresh(ctx, ""); e != nil {
+	if _, e := r.CurrentView(ctx, ""); e != nil {
 		return nil, e
 	}
 	waiting, cancel := context.WithTimeout(ctx, min(wait, maxJobWait))

@@ -25,6 +25,8 @@ func (timeSeriesHook) Applies(c *placement.Collection) bool {
 	return c.Policy(api.PolicyTimeSeries) != nil
 }
 
+func (timeSeriesHook) Sees(o hook.Origin) bool { return o != hook.Restore }
+
 func (timeSeriesHook) Passes(_ context.Context, c *placement.Collection, id string, body doc.Raw) bool {
 	name := catalog.TimeField(c.Policy(api.PolicyTimeSeries).Body)
 	at, _ := doc.Field(body, name)

@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/pipeline"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
@@ -188,7 +189,7 @@ func TestVectorSearchInTransaction(t *testing.T) {
 		if m.vectors = before; rival {
 			m.One("n1", "c", m.put(300, q))
 		}
-		if _, err := tx.Commit(ctx); rival != (errorCode(err) == api.CodeTxnConflict) || !rival && err != nil {
+		if _, err := tx.Commit(ctx); rival != (router.CodeOf(err) == api.CodeTxnConflict) || !rival && err != nil {
 			t.Errorf("with another write %v, the commit says %v", rival, err)
 		}
 	}

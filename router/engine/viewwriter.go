@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -239,7 +240,7 @@ func (w *viewWriter) commit(ctx context.Context, next viewCheckpoint) error {
 	}
 	next.Format = checkpointFormat
 	body, _ := doc.Form2.Marshal(&next) // its strings are valid UTF-8, and its numbers below 2^63
-	req := &api.CommitRequest{ID: w.node.NewRequestID(), Attempt: 1, Label: []byte(api.JobLabel("view")), Collections: []api.TxnCollection{{
+	req := &api.CommitRequest{ID: w.node.NewRequestID(), Attempt: 1, Label: []byte(hook.View.Label()), Collections: []api.TxnCollection{{
 		Name: w.state.Name, Number: uint32(w.state.ID), Reads: []api.TxnRead{{ID: viewCheckpointID, At: w.storedAt}},
 		Writes: append([]api.WriteItem{{Op: api.OpPut, ID: viewCheckpointID, Body: body}}, states...),
 	}}}
@@ -257,7 +258,7 @@ func (w *viewWriter) commit(ctx context.Context, next viewCheckpoint) error {
 	// The previous commit may still hold its locks, and a younger transaction would not wait for them.
 	w.born = cmp.Or(w.born, req.ID.Time)
 	req.Born = w.born
-	reply, err := w.node.Commit(context.WithValue(ctx, maintainerKey{}, true), req, false)
+	reply, err := w.node.Commit(ctx, req, false)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/exec"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -135,11 +136,11 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 		read, err := x.batch(ctx)
 		e, _ := errors.AsType[*api.Error](err)
 		_, failedQuery := errors.AsType[*query.Error](err)
-		conflict := e != nil && isConflict(e.Code)
+		conflict := e != nil && router.IsConflict(e.Code)
 		switch {
 		case err == nil:
 			x.size, x.lock, x.rejection, backoff = min(2*x.size, visitDocs), false, nil, router.Backoff{}
-		case read == 0 || !conflict && !failedQuery && (e == nil || !rejectsDocument(e.Code)):
+		case read == 0 || !conflict && !failedQuery && (e == nil || !router.RejectsDocument(e.Code)):
 			return err
 		case read > 1:
 			x.size, x.rejection = read/2, nil
@@ -157,20 +158,16 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 	return nil
 }
 
-// rejectsDocument reports whether an error may be caused by one document of a batch, or by its size.
-func rejectsDocument(code api.Code) bool {
-	return code >= api.CodeVersionConflict && code <= api.CodeTooManyItems || code == api.CodeBadDocument || code == api.CodeBadUpdate
-}
-
-// ParseJobFilter validates the filter of a Visit. It returns nil for an empty one.
-func ParseJobFilter(raw []byte, options query.Options) (*query.Filter, error) {
+// ParseJobFilter validates the filter of background work on a collection, as router.ParseFilter does. It returns
+// nil for an empty one.
+func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Options) (*query.Filter, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
 	if err := checkValue(raw, api.MaxJobArgsBytes); err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
 	}
-	filter, err := query.ParseFilter(raw, options)
+	filter, err := router.ParseFilter(v, collection, raw, o)
 	if err != nil {
 		return nil, err
 	}
@@ -180,17 +177,15 @@ func ParseJobFilter(raw []byte, options query.Options) (*query.Filter, error) {
 	return filter, nil
 }
 
-// queryOptions returns those of a query of a collection at the time of the job's submission.
-func (j *Job) queryOptions(collection string) query.Options {
-	now := hlc.Timestamp(j.entry.SubmittedAt).Time()
-	return query.Options{Now: now, Collation: j.Session.DefaultCollation(collection)}
+// ParseFilter is ParseJobFilter at the time of the job's submission.
+func (j *Job) ParseFilter(collection string, raw []byte, foreign bool) (*query.Filter, error) {
+	options := query.Options{Now: hlc.Timestamp(j.entry.SubmittedAt).Time(), Foreign: foreign}
+	return ParseJobFilter(j.e.Opts.Placement.View(), collection, raw, options)
 }
 
 func (x *visitor) start(ctx context.Context) (err error) {
 	j := x.j
-	options := j.queryOptions(x.Collection)
-	options.Foreign = x.Foreign
-	if x.filter, err = ParseJobFilter(x.Filter, options); err != nil {
+	if x.filter, err = j.ParseFilter(x.Collection, x.Filter, x.Foreign); err != nil {
 		return err
 	}
 	if x.At != 0 {
@@ -201,7 +196,7 @@ func (x *visitor) start(ctx context.Context) (err error) {
 	if j.progress.Number != 0 {
 		return nil
 	}
-	v, e := j.e.refresh(ctx, x.Collection)
+	v, e := j.e.CurrentView(ctx, x.Collection)
 	if e != nil {
 		return e
 	}
@@ -296,7 +291,7 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 			return nil
 		})
 	})
-	switch code := codeOf(err); {
+	switch code := router.CodeOf(err); {
 	case code == api.CodeBadCursor:
 		err = replaced
 	case code == api.CodeHistoryExpired && x.At != 0:

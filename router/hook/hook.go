@@ -13,7 +13,6 @@ import (
 	"fmt"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
@@ -25,6 +24,9 @@ type Hook interface {
 	// Applies reports whether the hook wants the writes of a collection. It must depend only on the
 	// descriptor. Writes to a collection without hooks need no read and are one log entry.
 	Applies(*placement.Collection) bool
+	// Sees reports whether the hook wants the writes of an origin. One that sees Restore must not change them.
+	// A cascade is seen if the write that causes it is.
+	Sees(Origin) bool
 	// Before runs before a write is logged: at the leader of the document's partition, or at the
 	// coordinator of its transaction. It runs again when the write is retried, and must then make the same
 	// change. An error of Reject, or one with a code from 310 to 319, is the write's final result;
@@ -39,19 +41,14 @@ type Precheck interface {
 	Passes(ctx context.Context, coll *placement.Collection, id string, body doc.Raw) bool
 }
 
-// RestoreCheck is a Hook that also sees the documents of a backup, which bypass other hooks. It must not
-// change them.
-type RestoreCheck interface{ SeesRestores() }
-
 // Change is the write of one document. The operations of a transaction on one document are one Change.
 type Change struct {
+	Writer
 	Collection *placement.Collection
-	Actor      audit.By // the user, address and protocol; empty: the cluster itself, as for a TTL delete
 	ID         string
 	Old        doc.Raw // the stored body; nil: the document does not exist
 	New        doc.Raw // the next body; nil: a delete. A hook may replace a body, but not modify its bytes
 	Bypass     bool    // the writer has asked to skip the collection's schema, and has the permission
-	Restored   bool    // the document is from a backup
 	// Guard is of the writer's access policy. A hook that runs a user's code shows it only what that allows.
 	Guard *access.Guard
 	// Exists reports whether the transaction has read or inserts another document of the collection, and does
@@ -64,43 +61,21 @@ func Reject(format string, args ...any) error {
 	return api.Refuse(api.CodeWriteRejected, format, args...)
 }
 
-type actorKey struct{}
-
-// WithActor names the actor of a transaction in its context.
-func WithActor(ctx context.Context, actor audit.By) context.Context {
-	return context.WithValue(ctx, actorKey{}, actor)
-}
-
-// ActorOf returns what WithActor has set.
-func ActorOf(ctx context.Context) audit.By {
-	actor, _ := ctx.Value(actorKey{}).(audit.By)
-	return actor
-}
-
 // Chain is a list of hooks, which run in order.
 type Chain []Hook
 
-// For returns the hooks that apply to a collection. The system database has none, but for temporary collections.
-func (c Chain) For(coll *placement.Collection) (applying Chain) {
+// For returns the hooks that see the writes of an origin to a collection. The system database has none, but for
+// temporary collections.
+func (c Chain) For(coll *placement.Collection, origin Origin) (applying Chain) {
 	if len(c) == 0 || !router.InDatabase("", coll.Name) && !api.IsTemporary(coll.Name) {
 		return nil
 	}
 	for _, h := range c {
-		if h.Applies(coll) {
+		if h.Applies(coll) && h.Sees(origin) {
 			applying = append(applying, h)
 		}
 	}
 	return applying
-}
-
-// ForRestore returns the hooks that see documents from a backup.
-func (c Chain) ForRestore() (seeing Chain) {
-	for _, h := range c {
-		if _, ok := h.(RestoreCheck); ok {
-			seeing = append(seeing, h)
-		}
-	}
-	return seeing
 }
 
 // Passes reports whether a write needs none of the hooks, whatever is stored.

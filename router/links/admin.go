@@ -144,7 +144,7 @@ func (s *Service) awaitFences(ctx context.Context, version uint64) (*placement.V
 func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksRequest) error {
 	link := placement.Link{Name: req.Name, Spec: req.Spec}
 	link.Spec.TargetName = cmp.Or(link.Spec.TargetName, ownName(v))
-	if err := checkLink(&link); err != nil {
+	if err := checkLink(s.view(), &link); err != nil {
 		return err
 	}
 	if len(link.Spec.Source.Addresses) == 0 {
@@ -183,7 +183,7 @@ func (s *Service) create(ctx context.Context, v *placement.View, req *api.LinksR
 
 // sourceError names the source in its error. Codes of the connection must not look like this cluster's.
 func sourceError(link *placement.Link, err error) error {
-	code, advice := codeOf(err), ""
+	code, advice := router.CodeOf(err), ""
 	if code == api.CodeUnsupported {
 		advice = " (its version does not support links)"
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/commit"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -28,7 +28,7 @@ var errUncaptured = api.Refuse(api.CodeTxnConflict, "a linked document is conten
 
 // isRejection reports whether this cluster's rules or limits reject a commit.
 func isRejection(err error) bool {
-	switch code := codeOf(err); code {
+	switch code := router.CodeOf(err); code {
 	case api.CodeWriteRejected, api.CodeDuplicateValue, api.CodeReferenceViolation, api.CodeBadDocument, api.CodeBadID, api.CodeBadCollection:
 		return true
 	default:
@@ -60,7 +60,7 @@ func (p *puller) apply(ctx context.Context, all []transaction, finish func(*batc
 
 // afterRejection marks a transaction for parking, or splits it if it is too large for a commit.
 func afterRejection(t transaction, err error) []transaction {
-	tooLarge := codeOf(err) == api.CodeTooManyItems || codeOf(err) == api.CodeFrameTooLarge
+	tooLarge := router.CodeOf(err) == api.CodeTooManyItems || router.CodeOf(err) == api.CodeFrameTooLarge
 	if half := len(t.changes) / 2; half > 0 && (tooLarge || t.parkFor != "") {
 		return []transaction{{t.changes[:half], t.parkFor}, {t.changes[half:], t.parkFor}}
 	}
@@ -81,7 +81,7 @@ func (p *puller) applyTogether(ctx context.Context, all []transaction, finish fu
 		}
 		var contended []*target
 		for attempt := range maxAttempts {
-			if contended, err = p.attempt(ctx, all, finish, contended); !isConflict(err) {
+			if contended, err = p.attempt(ctx, all, finish, contended); !router.IsConflict(router.CodeOf(err)) {
 				return err
 			}
 			router.Pause(ctx, time.Duration(attempt)*5*time.Millisecond)
@@ -138,8 +138,10 @@ func (p *puller) attempt(ctx context.Context, all []transaction, finish func(*ba
 	// Only the delete of a document cascades to this cluster's own collections, not its removal by the filter. A
 	// promoted standby gets the results of the source's actions, perhaps in a later part of their transaction.
 	removes := slices.ContainsFunc(targets, func(t *target) bool { return t.remove })
-	limits := commit.ActionLimits{SkipReplicas: true, Restrict: removes || p.link.Spec.Standby}
-	return targets, p.commit(commit.LimitActions(ctx, limits), b)
+	if removes || p.link.Spec.Standby {
+		b.origin = hook.Mirror
+	}
+	return targets, p.commit(ctx, b)
 }
 
 func (p *puller) lock(ctx context.Context, id api.RequestID, targets []*target) error {
@@ -148,7 +150,7 @@ func (p *puller) lock(ctx context.Context, id api.RequestID, targets []*target) 
 	for _, t := range targets {
 		locks.Go(func() error {
 			_, err := p.db.Lock(ctx, &api.LockRequest{ID: id, Born: p.born, Collection: t.Collection, Document: string(t.ID), TTLMillis: uint32(lockTTL.Milliseconds())})
-			if codeOf(err) == api.CodeCollectionNotFound {
+			if router.CodeOf(err) == api.CodeCollectionNotFound {
 				return nil
 			}
 			return err

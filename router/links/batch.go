@@ -8,7 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/hook"
 )
 
 // A commit ends after the transaction that reaches batchDocs or batchBytes, and within one at maxDocs or
@@ -51,6 +51,7 @@ type batch struct {
 	entries  map[string]*entry // by stateKey
 
 	// The next commit.
+	origin    hook.Origin   // Link or Mirror
 	id        api.RequestID // zero: a new one; otherwise it holds locks
 	changed   []string      // keys of entries
 	bytes     int
@@ -60,7 +61,7 @@ type batch struct {
 }
 
 func (r *runner) newBatch() *batch {
-	return &batch{r: r, progress: r.progress.clone(), entries: map[string]*entry{}, records: map[string][]byte{}}
+	return &batch{r: r, origin: hook.Link, progress: r.progress.clone(), entries: map[string]*entry{}, records: map[string][]byte{}}
 }
 
 // load reads the entries of some keys.
@@ -137,12 +138,12 @@ func (b *batch) commit(ctx context.Context) error {
 	}
 	req := &api.CommitRequest{
 		ID: cmp.Or(b.id, r.db.NewRequestID()), Born: r.born, Attempt: 1, Locked: b.id != api.RequestID{},
-		Label: []byte(engine.LinkLabel), Collections: append([]api.TxnCollection{records}, b.documents...),
+		Label: []byte(b.origin.Label()), Collections: append([]api.TxnCollection{records}, b.documents...),
 	}
 	if writes := b.stateWrites(); len(writes) > 0 {
 		req.Collections = append(req.Collections, api.TxnCollection{Name: api.LinkStates, Number: uint32(r.states.ID), Writes: writes})
 	}
-	reply, err := r.db.Commit(engine.Replicating(ctx), req, false)
+	reply, err := r.node.WithOrigin(b.origin).Backend().Commit(ctx, req, false)
 	if err != nil {
 		return err
 	}

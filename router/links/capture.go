@@ -150,7 +150,7 @@ func (r *runner) captureStep(ctx context.Context) (more bool, err error) {
 	} else {
 		more, err = b.feedStep(ctx)
 	}
-	if code := codeOf(err); code != api.CodeHistoryExpired && code != api.CodeBadCursor {
+	if code := router.CodeOf(err); code != api.CodeHistoryExpired && code != api.CodeBadCursor {
 		return more, err
 	}
 	// Without the history, the differences between the documents and their states are the writes.
@@ -268,7 +268,7 @@ func (s *Service) capturedThrough(ctx context.Context) (uint64, error) {
 		return 0, err
 	}
 	page, err := s.readFeed(ctx, &p, api.WatchRequest{MaxEvents: 1, NoBody: true})
-	if codeOf(err) == api.CodeHistoryExpired || err == nil && len(page.Events) > 0 {
+	if router.CodeOf(err) == api.CodeHistoryExpired || err == nil && len(page.Events) > 0 {
 		return p.Captured, nil
 	} else if err != nil {
 		return 0, err

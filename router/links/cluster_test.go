@@ -246,7 +246,7 @@ func (c *cluster) bodies(collection string) map[string]string {
 	c.t.Helper()
 	all := map[string]string{}
 	for d, err := range c.db.Scan(c.t.Context(), api.ScanRequest{Collection: collection}) {
-		if codeOf(err) == api.CodeCollectionNotFound {
+		if router.CodeOf(err) == api.CodeCollectionNotFound {
 			break
 		}
 		c.must(err)

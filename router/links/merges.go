@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -139,7 +140,7 @@ func (j mergeJob) try(ctx context.Context, run *jobs.Run, stored *api.Document) 
 		_, err = tx.Write(ctx, api.LinkRecords, writeOf(stored.ID, nil))
 		return err
 	})
-	if code := codeOf(err); code != api.CodeOK && code < api.CodeNotLeader && code != api.CodeDiskFull && !isConflict(err) {
+	if code := router.CodeOf(err); code != api.CodeOK && code < api.CodeNotLeader && code != api.CodeDiskFull && !router.IsConflict(router.CodeOf(err)) {
 		j.e.Log.Info("a conflict was not merged", "plugin", j.plugin.Name, "conflict", c.ID, "code", code)
 		return nil
 	}

@@ -53,8 +53,8 @@ func (p *puller) run(ctx context.Context) error {
 		}
 		p.disconnect()
 		// This commit also fails if an earlier one with an unknown outcome has succeeded.
-		if message := audit.Clean(err.Error(), 500); message != p.stored.Error || codeOf(err).Unknown() || isConflict(err) {
-			if err := p.store(ctx, func(s *pullProgress) { s.Error, s.Code = message, codeOf(err) }); err != nil {
+		if message := audit.Clean(err.Error(), 500); message != p.stored.Error || router.CodeOf(err).Unknown() || router.IsConflict(router.CodeOf(err)) {
+			if err := p.store(ctx, func(s *pullProgress) { s.Error, s.Code = message, router.CodeOf(err) }); err != nil {
 				return err
 			}
 		}

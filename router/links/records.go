@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 // The documents of api.LinkRecords. LINK is the ID of a link, and KEY that of a stateRecord.
@@ -160,7 +161,7 @@ func decode(d *api.Document, record any) error {
 func (s *Service) load(ctx context.Context, id string, record any) (uint64, error) {
 	docs, err := s.db.Get(ctx, api.LinkRecords, []string{id}, 0)
 	switch {
-	case codeOf(err) == api.CodeCollectionNotFound:
+	case router.CodeOf(err) == api.CodeCollectionNotFound:
 		return 0, nil
 	case err != nil || docs[0] == nil:
 		return 0, err

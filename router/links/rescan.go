@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -56,7 +57,7 @@ func (r *runner) nextCollection(scan *rescan) string {
 func (b *batch) scanDocuments(ctx context.Context, scan *rescan) error {
 	at := b.progress.Captured
 	docs, cursor, err := b.r.scanPage(ctx, api.ScanRequest{Collection: scan.Name, AtTime: at, Cursor: scan.Cursor, AnyOrder: true})
-	if err != nil && codeOf(err) != api.CodeCollectionNotFound { // the feed has a later creation or drop
+	if err != nil && router.CodeOf(err) != api.CodeCollectionNotFound { // the feed has a later creation or drop
 		return err
 	}
 	scan.Cursor = cursor
@@ -113,7 +114,7 @@ func (b *batch) scanStates(ctx context.Context, scan *rescan) error {
 	}
 	for collection, ids := range ids {
 		docs, err := b.r.db.Get(ctx, collection, ids, hlc.Timestamp(at))
-		if err != nil && codeOf(err) != api.CodeCollectionNotFound {
+		if err != nil && router.CodeOf(err) != api.CodeCollectionNotFound {
 			return err
 		}
 		for i, id := range ids {

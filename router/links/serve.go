@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -114,7 +115,7 @@ func mayReplicate(user *engine.Session, spec *api.LinkSpec) error {
 func (s *Service) open(ctx context.Context, user *engine.Session, req *api.PullRequest) (*api.PullReply, error) {
 	link := placement.Link{Name: req.Link, Outgoing: true, Cluster: req.Cluster, Spec: req.Spec}
 	link.Spec.Source = api.LinkSource{}
-	if err := cmp.Or(mayReplicate(user, &link.Spec), checkName("cluster ID", req.Cluster), checkLink(&link)); err != nil {
+	if err := cmp.Or(mayReplicate(user, &link.Spec), checkName("cluster ID", req.Cluster), checkLink(s.view(), &link)); err != nil {
 		return nil, err
 	}
 	ctx, cancel := s.e.WithDeadline(ctx)
@@ -186,7 +187,7 @@ func (s *Service) changes(ctx context.Context, user *engine.Session, link *place
 	var err error
 	if from.Time != 0 && !w.reply.Resync {
 		err = w.resume(ctx, peer, req)
-		w.reply.Resync = codeOf(err) == api.CodeHistoryExpired || codeOf(err) == api.CodeBadCursor
+		w.reply.Resync = router.CodeOf(err) == api.CodeHistoryExpired || router.CodeOf(err) == api.CodeBadCursor
 	}
 	if from.Time == 0 || w.reply.Resync {
 		err = w.begin(ctx, peer)
@@ -385,8 +386,7 @@ func (w *sender) matches(ctx context.Context, c api.LinkCollection, id string, s
 		}
 	}
 	if w.filters[c.Name] == nil {
-		options := query.Options{Now: time.Now(), Collation: w.view().DefaultCollation(c.Name)}
-		filter, err := engine.ParseJobFilter(c.Filter, options)
+		filter, err := engine.ParseJobFilter(w.view(), c.Name, c.Filter, query.Options{Now: time.Now()})
 		if err != nil {
 			return false, fmt.Errorf("the filter of %s: %w", c.Name, err)
 		}

@@ -2,12 +2,10 @@ package links
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -83,20 +81,6 @@ func (s *Service) view() *placement.View { return s.e.Opts.Placement.View() }
 
 func (s *Service) now() uint64 { return uint64(s.e.Opts.Clock.Now()) }
 
-// refresh returns a view with every acknowledged change of the catalog.
-func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
-	if _, e := s.e.ReadyView(); e != nil {
-		return nil, e
-	}
-	ctx, cancel := s.e.WithDeadline(ctx)
-	defer cancel()
-	v, err := s.e.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, s.e.ToReadError(err, router.Subject{})
-	}
-	return v, nil
-}
-
 // snapshot returns a timestamp that follows every acknowledged write.
 func (s *Service) snapshot(ctx context.Context) (uint64, error) {
 	at, e := s.e.Feeds.Now(ctx)
@@ -142,14 +126,11 @@ func incoming(all *placement.Links, name string) (*placement.Link, error) {
 	return &all.All[i], nil
 }
 
-// codeOf is the code of an *api.Error, and CodeOK for any other error.
-func codeOf(err error) api.Code {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e.Code
+// refresh returns a view with every acknowledged change of the catalog.
+func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
+	v, e := s.e.CurrentView(ctx, "")
+	if e != nil {
+		return nil, e
 	}
-	return api.CodeOK
-}
-
-func isConflict(err error) bool {
-	return codeOf(err) == api.CodeTxnConflict || codeOf(err) == api.CodeTxnAborted
+	return v, nil
 }

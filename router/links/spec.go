@@ -35,8 +35,8 @@ func ownName(v *placement.View) string {
 	return cmp.Or(v.Links.Name, v.ClusterID[:min(len(v.ClusterID), 8)])
 }
 
-// checkLink validates a definition by itself.
-func checkLink(link *placement.Link) error {
+// checkLink validates a definition by itself, without regard to other links.
+func checkLink(v *placement.View, link *placement.Link) error {
 	spec := &link.Spec
 	if err := cmp.Or(checkName("link", link.Name), checkName("cluster", spec.TargetName), checkName("cluster", cmp.Or(spec.SourceName, "unnamed"))); err != nil {
 		return err
@@ -61,7 +61,7 @@ func checkLink(link *placement.Link) error {
 		if _, err := merge.ParseRules(c.Rules); err != nil {
 			return api.Refuse(api.CodeBadRequest, "link %s: %s: %v", link.Name, c.Name, err)
 		}
-		if _, err := engine.ParseJobFilter(c.Filter, query.Options{Now: time.Now()}); err != nil {
+		if _, err := engine.ParseJobFilter(v, c.Name, c.Filter, query.Options{Now: time.Now()}); err != nil {
 			return api.Refuse(api.CodeBadQuery, "link %s: the filter of %s: %v", link.Name, c.Name, err)
 		}
 		if c.Owner != "" {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 )
 
 const listedRecords = 100
@@ -113,7 +114,7 @@ func (s *Service) listRecords(ctx context.Context, prefix, after string) (docs [
 	}
 	filter := encode(map[string]any{"_id": map[string]any{"$gt": prefix + after}})
 	page, err := s.db.Find(ctx, &api.FindRequest{Collection: api.LinkRecords, Prefix: prefix, Filter: filter, Limit: listedRecords, MaxBytes: maxBytes})
-	if codeOf(err) == api.CodeCollectionNotFound {
+	if router.CodeOf(err) == api.CodeCollectionNotFound {
 		return nil, "", nil
 	}
 	if n := len(page.Docs); n == listedRecords || n > 0 && len(page.Cursor) > 0 {

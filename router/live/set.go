@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -154,11 +154,8 @@ func (s *set) add(ctx context.Context, queries []api.LiveQuery, now hlc.Timestam
 // attached to that one. now caches the current timestamp for several calls.
 func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *api.Error {
 	m, narrowed := s.m, *sub.find
-	if collation.Omitted(narrowed.Collation) { // the reads must agree with the evaluation, also if the catalog changes
-		if narrowed.Collation = m.Opts.Placement.View().DefaultCollation(narrowed.Collection); narrowed.Collation == nil {
-			narrowed.Collation = collation.Simple
-		}
-	}
+	// The reads must agree with the evaluation, also if the catalog changes.
+	narrowed.Collation = router.Collation(m.Opts.Placement.View(), narrowed.Collection, narrowed.Collation)
 	rules, e := s.access.Narrow(&narrowed)
 	if e != nil {
 		return e

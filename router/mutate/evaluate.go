@@ -2,7 +2,6 @@ package mutate
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,12 +45,21 @@ type evaluatedWrite struct {
 	rejection *api.Error
 }
 
-// hooksFor returns the hooks that see a write. A document from a backup is loaded unchanged.
+// hooksFor returns the hooks that see a write.
 func (b *batch) hooksFor(item *api.WriteItem) hook.Chain {
 	if item.RestoreCreatedAt != 0 {
-		return b.hooks.ForRestore()
+		return b.r.commits.Hooks.For(b.coll, hook.Restore)
 	}
 	return b.hooks
+}
+
+// writer returns the writer of an item.
+func (b *batch) writer(item *api.WriteItem) hook.Writer {
+	w := hook.Writer{Actor: b.actor(), Origin: b.origin}
+	if item.RestoreCreatedAt != 0 {
+		w.Origin = hook.Restore
+	}
+	return w
 }
 
 // needsEvaluation reports whether the leader has to compute the result of a write.
@@ -193,7 +201,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		}
 	}
 	if w.b.concernsReferences(w.item) || len(w.hooks) > 0 {
-		if err := t.EnforceReferences(hook.WithActor(ctx, w.b.actor()), w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
+		if err := t.EnforceReferences(hook.WithWriter(ctx, hook.Writer{Actor: w.b.actor(), Origin: w.b.origin}), w.b.view, w.b.coll, w.key.ID, old.Body, body); err != nil {
 			return w.violated(ctx, t, &still, err)
 		}
 	}
@@ -339,29 +347,28 @@ func (w *evaluatedWrite) load(s fsm.Snapshot, item *api.WriteItem) (old api.Docu
 
 // evaluate computes the next body, and runs the access policy and the hooks.
 func (w *evaluatedWrite) evaluate(ctx context.Context, item *api.WriteItem, old *api.Document) ([]byte, *fsm.Refused, error) {
-	limits, now := w.b.r.Limits(w.b.view), w.b.r.Opts.Clock.Now()
-	guard := w.b.rules.Guard(item.ID, *old, uint64(now))
-	body, rejected, err := router.Evaluate(ctx, item, &guard.Visible, now, limits)
-	if w.paths = item.Paths; item.Op == api.OpUpdate || item.Op == api.OpUpsert {
-		w.paths = api.ChangedPaths(item.Body)
+	b := w.b
+	evaluation := hook.Evaluation{
+		Writer: b.writer(item), Collection: b.coll, Rules: b.rules, Hooks: w.hooks,
+		Now: b.r.Opts.Clock.Now(), Limits: b.r.Limits(b.view),
+		ID: item.ID, Old: *old, Items: []*api.WriteItem{item},
 	}
-	if rejected != nil || err != nil {
-		return nil, rejected, err
+	next, err := evaluation.Run(ctx)
+	if next.Refused != nil || err != nil {
+		return nil, next.Refused, err
 	}
-	if body, w.rejection = guard.Merge(body, limits.MaxBytes); w.rejection == nil && len(w.hooks) > 0 {
-		change := hook.Change{Collection: w.b.coll, Actor: w.b.actor(), ID: item.ID, Old: old.Body, New: body, Guard: new(guard), Bypass: item.BypassValidation, Restored: item.RestoreCreatedAt != 0}
-		if w.rejection, err = w.hooks.Run(ctx, &change, limits); err != nil {
-			return nil, nil, err
-		}
-		if w.paths != "" && !bytes.Equal(change.New, body) {
-			w.paths = api.UnknownPaths
-		}
-		body = change.New
-	}
-	if w.rejection = cmp.Or(w.rejection, guard.Admit(body)); w.rejection != nil {
+	w.rejection = next.Rejection
+	if w.rejection != nil {
 		return nil, &fsm.Refused{Code: w.rejection.Code, Detail: w.rejection.Message}, nil
 	}
-	return body, nil, nil
+	w.paths = item.Paths
+	if item.Op == api.OpUpdate || item.Op == api.OpUpsert {
+		w.paths = api.ChangedPaths(item.Body)
+	}
+	if w.paths != "" && next.Rewritten {
+		w.paths = api.UnknownPaths
+	}
+	return next.Body, nil, nil
 }
 
 // unchanged validates that the document is still at the version that was read. If there was none (at is

@@ -326,3 +326,5 @@ func TestRejectionTakesOverLock(t *testing.T) {
 		t.Errorf("%v, after %d blocked commits", e, g.blocked)
 	}
 }
+
+func (hookFunc) Sees(o hook.Origin) bool { return o != hook.Restore }

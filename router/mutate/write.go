@@ -44,6 +44,7 @@ type batch struct {
 	caller  *auth.Principal // nil: a forwarded or internal write
 	view    *placement.View
 	coll    *placement.Collection
+	origin  hook.Origin
 	hooks   hook.Chain      // that apply to coll
 	user    *access.Subject // nil: no access policy applies
 	rules   *access.Rules   // of user in coll; nil: none
@@ -76,7 +77,7 @@ func (r *Writer) Write(ctx context.Context, caller *auth.Principal, req *api.Wri
 	if e != nil {
 		return nil, e
 	}
-	b := &batch{r: r, req: req, caller: caller, results: make([]api.WriteResult, len(req.Items)), share: memory.Response{Pool: r.Memory.Writes, Max: MaxReturnedBytes}}
+	b := &batch{r: r, req: req, caller: caller, origin: hook.WriterOf(ctx).Origin, results: make([]api.WriteResult, len(req.Items)), share: memory.Response{Pool: r.Memory.Writes, Max: MaxReturnedBytes}}
 	defer b.share.Release()
 	if b.user, e = r.subjectOf(caller, req); e != nil {
 		return nil, e
@@ -163,7 +164,7 @@ func (b *batch) resolve(ctx context.Context, stale []placement.PartitionID) *api
 			return b.r.ToReadError(err, s)
 		}
 	}
-	b.view, b.coll, b.hooks = v, c, b.r.commits.Hooks.For(c)
+	b.view, b.coll, b.hooks = v, c, b.r.commits.Hooks.For(c, b.origin)
 	b.rules = access.ForWrites(v, c, b.user)
 	return nil
 }

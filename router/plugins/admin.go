@@ -147,7 +147,7 @@ func (s *Service) change(ctx context.Context, v *placement.View, scope auth.Scop
 	}
 	if changed {
 		if err := s.propose(ctx, scope, set, req); err != nil {
-			if codeOf(err) == api.CodeVersionConflict && len(req.Spec.Module) > 0 { // another change came first
+			if router.CodeOf(err) == api.CodeVersionConflict && len(req.Spec.Module) > 0 { // another change came first
 				s.sweep(ctx, s.view(), &placement.Plugin{PluginInfo: api.PluginInfo{Current: next.Current}})
 			}
 			return nil, err

@@ -113,16 +113,13 @@ func (writeHook) Applies(c *placement.Collection) bool {
 	return c.Hooked && c.Policy(api.PolicyMaterialized) == nil
 }
 
-// Passes implements hook.Precheck.
-func (writeHook) Passes(ctx context.Context, _ *placement.Collection, _ string, _ doc.Raw) bool {
-	return engine.SkipsPlugins(ctx)
+// Sees leaves out the writes that no plugin may change or reject.
+func (writeHook) Sees(o hook.Origin) bool {
+	return o != hook.Restore && o != hook.Erasure && !o.IsLink()
 }
 
 // Before uses the node's newest catalog, which is not older than the descriptor that the shard group checks.
 func (w writeHook) Before(ctx context.Context, c *hook.Change) error {
-	if engine.SkipsPlugins(ctx) {
-		return nil
-	}
 	name, user, known := c.Collection.Name, c.Actor.User(), c.Guard.Known(c.New)
 	body := known
 	for _, p := range w.s.view().Plugins {
@@ -187,7 +184,7 @@ func (h *handler) bodyOf(id string, document doc.Raw) (doc.Raw, error) {
 func (s *Service) Merge(ctx context.Context, p *placement.Plugin, name string, input doc.Raw) (doc.Raw, error) {
 	h := s.prepare(p).handler(api.PluginMerge, name, "")
 	merged, err := h.run(ctx, input, nil)
-	if codeOf(err) == api.CodePluginRejected {
+	if router.CodeOf(err) == api.CodePluginRejected {
 		h.log(err.Error(), false)
 	}
 	return merged, err

@@ -84,7 +84,7 @@ func (h *host) serve(ctx context.Context, op string, args doc.Raw) (doc.Raw, err
 		return doc.AppendBool(nil, true), h.write(ctx, &a, api.WriteItem{Op: api.OpUpsert, ID: id, Body: a.Update})
 	}
 	d, err := h.tx.Get(ctx, a.Collection, id)
-	if codeOf(err) == api.CodeCollectionNotFound {
+	if router.CodeOf(err) == api.CodeCollectionNotFound {
 		err = h.tx.CreateWritten(ctx, a.Collection)
 	}
 	switch {
@@ -143,7 +143,7 @@ func (h *host) find(ctx context.Context, a *arguments) (doc.Raw, error) {
 	cursor, err := h.tx.Find(ctx, req)
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Mongo == api.MongoIsView {
 		return nil, h.fail("%s is a view, which plugins cannot read", a.Collection)
-	} else if codeOf(err) == api.CodeCollectionNotFound {
+	} else if router.CodeOf(err) == api.CodeCollectionNotFound {
 		return doc.AppendArrayHead(nil, 0), h.tx.CreateWritten(ctx, a.Collection)
 	} else if err != nil {
 		return nil, err

@@ -15,7 +15,6 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/hook"
@@ -107,20 +106,6 @@ func (s *Service) prune() {
 func (s *Service) view() *placement.View { return s.e.Opts.Placement.View() }
 
 func (s *Service) now() uint64 { return uint64(s.e.Opts.Clock.Now()) }
-
-// refresh returns a view with every acknowledged change of the catalog.
-func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
-	if _, e := s.e.ReadyView(); e != nil {
-		return nil, e
-	}
-	ctx, cancel := s.e.WithDeadline(ctx)
-	defer cancel()
-	v, err := s.e.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, s.e.ToReadError(err, router.Subject{})
-	}
-	return v, nil
-}
 
 // plugin is one revision of a plugin, prepared for calls.
 type plugin struct {
@@ -276,10 +261,11 @@ func idValue(id string) doc.Raw {
 	return v
 }
 
-// codeOf is the code of an *api.Error, and CodeOK for any other error.
-func codeOf(err error) api.Code {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e.Code
+// refresh returns a view with every acknowledged change of the catalog.
+func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
+	v, e := s.e.CurrentView(ctx, "")
+	if e != nil {
+		return nil, e
 	}
-	return api.CodeOK
+	return v, nil
 }

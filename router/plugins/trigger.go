@@ -22,6 +22,7 @@ import (
 	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -253,7 +254,7 @@ func (t trigger) process(ctx context.Context, at *position, page *feed.Page) (pa
 				}
 				event := &page.Events[end]
 				switch {
-				case event.What != 0 || page.Provenance[end].Label == engine.LinkLabel: // the cluster of the write runs its triggers
+				case event.What != 0 || page.Provenance[end].Label == hook.Link.Label(): // the cluster of the write runs its triggers
 				case depth >= maxDepth:
 					next.Skipped++
 					h.log(fmt.Sprintf("skipped a change of %s, which %d triggers in a row have caused", t.Collection, depth), true)
@@ -307,7 +308,7 @@ func (t trigger) fire(ctx context.Context, h *host, event *api.FeedEvent) error 
 
 // isTransient reports whether an error is the cluster's rather than the trigger's.
 func isTransient(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || codeOf(err).Retryable() || codeOf(err).Unknown()
+	return ctx.Err() != nil || router.CodeOf(err).Retryable() || router.CodeOf(err).Unknown()
 }
 
 // noteFailure stores why a trigger cannot go on, and delays its next attempt by as long as it has been failing.

@@ -146,3 +146,5 @@ func TestHookStopsEveryWrite(t *testing.T) {
 		t.Errorf("an update after the restore: %v", err)
 	}
 }
+
+func (*rejectBad) Sees(o hook.Origin) bool { return o != hook.Restore }

@@ -17,6 +17,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/hook"
 	"github.com/impossibledb/idb/router/jobs"
 )
 
@@ -123,6 +124,7 @@ type expiring struct {
 
 // remove says how many documents it has deleted.
 func (e *expiring) remove(ctx context.Context, items []api.WriteItem) (n int, err error) {
+	ctx = hook.WithWriter(ctx, hook.Writer{Origin: hook.TTL})
 	if unique.SetOf(e.c) != nil {
 		// Each document would be a transaction, so one takes them all. If others write one of
 		// them, each is deleted for itself.

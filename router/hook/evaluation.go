@@ -1,0 +1,97 @@
+package hook
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/access"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// Evaluation computes the next version of one document, for a single write or for a commit:
+//
+//  1. The conditions and operators of each item see the document as the access policy shows it.
+//  2. The policy puts back what it has concealed.
+//  3. The actions of references change the result.
+//  4. The hooks change or reject it.
+//  5. The policy checks the final version.
+type Evaluation struct {
+	Writer
+	Collection *placement.Collection
+	Rules      *access.Rules // of the writer; nil: no policy restricts it
+	Hooks      Chain
+	Now        hlc.Timestamp
+	Limits     doc.Limits
+
+	ID    string
+	Old   api.Document     // its body is nil if the document does not exist
+	Items []*api.WriteItem // none: only a reference may change the document
+
+	// A commit sets the following.
+	Exists func(id string) bool // see Change
+	// Applying is called before each item. exists says that the earlier items have left a document.
+	Applying func(item *api.WriteItem, exists bool)
+	// Act is step 3. It reports whether a reference has changed the body.
+	Act func(body []byte) (next []byte, changed bool)
+}
+
+// Result is the outcome of an Evaluation. At most one of Refused and Rejection is set.
+type Result struct {
+	Body      []byte       // nil: the document no longer exists
+	Refused   *fsm.Refused // by a condition or an operator
+	Rejection *api.Error   // by the access policy or a hook
+	Rewritten bool         // a hook has changed the body
+}
+
+// Run evaluates the write. An error fails only this attempt.
+func (e *Evaluation) Run(ctx context.Context) (r Result, err error) {
+	guard := e.Rules.Guard(e.ID, e.Old, uint64(e.Now))
+	next := guard.Visible
+	for _, item := range e.Items {
+		if e.Applying != nil {
+			e.Applying(item, next.Body != nil)
+		}
+		r.Body, r.Refused, err = router.Evaluate(ctx, item, &next, e.Now, e.Limits)
+		if r.Refused != nil || err != nil {
+			return r, err
+		}
+		next.Body = r.Body
+		next.Version = guard.Visible.Version + 1
+	}
+	r.Body, r.Rejection = guard.Merge(next.Body, e.Limits.MaxBytes)
+	if r.Rejection != nil {
+		return r, nil
+	}
+
+	acted := false
+	if e.Act != nil {
+		r.Body, acted = e.Act(r.Body)
+	}
+	if !acted && len(e.Items) == 0 {
+		return r, nil
+	}
+
+	if len(e.Hooks) > 0 && (e.Old.Body != nil || r.Body != nil) {
+		change := Change{
+			Writer: e.Writer, Collection: e.Collection, ID: e.ID, Old: e.Old.Body, New: r.Body,
+			Guard: new(guard), Exists: e.Exists,
+			Bypass: !acted && e.Items[len(e.Items)-1].BypassValidation,
+		}
+		if len(e.Items) == 0 && e.Origin == User {
+			change.Origin = Cascade
+		}
+		r.Rejection, err = e.Hooks.Run(ctx, &change, e.Limits)
+		if r.Rejection != nil || err != nil {
+			return r, err
+		}
+		r.Rewritten = !bytes.Equal(change.New, r.Body)
+		r.Body = change.New
+	}
+	r.Rejection = guard.Admit(r.Body)
+	return r, nil
+}
