@@ -10,7 +10,7 @@ import (
 )
 
 // Partitions move between shard groups while clients read and write. This group decides how
-// each move ends; the leaders of the two groups do the work (router/move.go).
+// each move ends; the leaders of the two groups do the work (router/engine/jobs/tasks/move.go).
 //
 //	StartMoves ─► Copying: the target has the rows, and the source is fenced
 //	               ├─ EndMove, Commit ─► Committed: the map gives the partition to the target

@@ -233,7 +233,7 @@ part_largetxn() {
 
 # the CPU time of small queries with and without the planner's learning (LEARN_ROUNDS)
 part_learncost() {
-    measure router/exec LearningCost ${LEARN_ROUNDS:+-learn-rounds "$LEARN_ROUNDS"}
+    measure router/engine/exec LearningCost ${LEARN_ROUNDS:+-learn-rounds "$LEARN_ROUNDS"}
 }
 
 # the microbenchmarks of all packages

@@ -21,7 +21,7 @@ fi
 
 step go vet
 go vet ./... || fail "go vet found something"
-go vet -tags mongofailpoints ./router/mongo || fail "go vet found something in the fail points"
+go vet -tags mongofailpoints ./router/protocol/mongo || fail "go vet found something in the fail points"
 guests=(./client/plugin/go/... ./client/plugin/examples/...)
 GOOS=wasip1 GOARCH=wasm go vet "${guests[@]}" || fail "go vet found something in the plugins"
 

@@ -94,7 +94,7 @@ part_crashes() {
 # random queries with random indexes: every plan finds what a full scan finds
 part_queries() {
     gotest ./fsm/plan -run 'FindWhatMatches|PartialFilterMatches' -queries "${QUERIES:-200000}"
-    gotest ./router/exec -run FindByIndex -index-queries $((${QUERIES:-200000} / 20))
+    gotest ./router/engine/exec -run FindByIndex -index-queries $((${QUERIES:-200000} / 20))
 }
 
 # two clusters that differ only in hidden data give the same results for 100,000 random requests

@@ -88,7 +88,7 @@ const (
 	KindSetAudit Kind = 55 // SetAuditRequest → CollectionInfo: says which uses of a collection are recorded
 )
 
-// Kinds of small queries (router/exec/optimisticpeer.go).
+// Kinds of small queries (router/engine/exec/optimisticpeer.go).
 const (
 	KindGlance    Kind = 105 // between nodes: what groups find of a query, as far as their leaders have applied
 	KindUnchanged Kind = 106 // between nodes: whether what was found has changed since

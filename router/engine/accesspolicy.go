@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/expand"
+	"github.com/impossibledb/idb/router/engine/expand"
 )
 
 // checkAccessPolicy validates the row and field rules of a collection.

@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/router/routertest"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // Alter changes the catalog, and returns when the shard groups have the change. It does not wait for the

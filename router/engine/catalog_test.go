@@ -5,8 +5,8 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/commit"
-	"github.com/impossibledb/idb/router/mutate"
+	"github.com/impossibledb/idb/router/engine/commit"
+	"github.com/impossibledb/idb/router/engine/mutate"
 	. "github.com/impossibledb/idb/router/routertest"
 )
 

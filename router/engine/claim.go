@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/engine/exec"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )

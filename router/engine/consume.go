@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm/field"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/engine/feed"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
 )

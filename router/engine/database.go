@@ -7,8 +7,8 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/route"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/jobs"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/jobs"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/session"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/commit"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/commit"
+	"github.com/impossibledb/idb/router/engine/hook"
 )
 
 // writeAudited serves KindWrite.

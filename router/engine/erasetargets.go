@@ -11,7 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )

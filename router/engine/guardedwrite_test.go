@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/engine/jobs"
 )
 
 const (

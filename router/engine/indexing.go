@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/advisor"
+	"github.com/impossibledb/idb/router/feature/advisor"
 )
 
 // IndexAdvice reports the indexes that a collection should gain and lose, and the decisions of the mode auto.

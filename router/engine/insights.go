@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/insight"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/insight"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 const (

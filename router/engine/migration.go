@@ -13,8 +13,8 @@ import (
 	"github.com/impossibledb/idb/fsm/scan"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/expand"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/expand"
+	"github.com/impossibledb/idb/router/engine/hook"
 )
 
 // The cluster's part of a migration is the jobs of its data steps, and the hooks of an expansion. Package

@@ -4,7 +4,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/insight"
+	"github.com/impossibledb/idb/router/engine/insight"
 )
 
 // observed returns the number of a collection, unless the session's requests do not count for insights: those

@@ -12,8 +12,8 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/commit"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/commit"
+	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )

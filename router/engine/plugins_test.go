@@ -5,7 +5,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/hook"
 )
 
 // policyCheck validates the body of a policy before it is proposed. An empty body is a removal. The

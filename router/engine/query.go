@@ -12,9 +12,9 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/router/running"
 	"github.com/impossibledb/idb/txn/session"
 )

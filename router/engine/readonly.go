@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/session"
 )
 

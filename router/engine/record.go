@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )

@@ -6,7 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/exec"
+	"github.com/impossibledb/idb/router/engine/exec"
 )
 
 // Get reads documents by ID.

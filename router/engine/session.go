@@ -5,9 +5,9 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/hook"
-	"github.com/impossibledb/idb/router/live"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/hook"
+	"github.com/impossibledb/idb/router/engine/live"
 )
 
 // Session runs the requests of one principal. Every protocol decodes a request and calls a method of a

@@ -15,9 +15,9 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 

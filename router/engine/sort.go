@@ -9,8 +9,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
-	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // sortedFind is a find with a sort. If no index has the order, the shards scan the collection for every

@@ -13,8 +13,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/session"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/jobs"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/jobs"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // JobKind defines a kind of submitted job. All nodes must register the same kinds.

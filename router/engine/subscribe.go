@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/engine/feed"
 )
 
 // subscriptionLease is for how many seconds the history of an abandoned subscription is retained.

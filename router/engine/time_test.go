@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/engine/feed"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"

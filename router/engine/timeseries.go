@@ -8,7 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/hook"
 )
 
 func checkTimeSeriesPolicy(_ context.Context, _ *Session, _ *placement.View, name string, body doc.Raw) *api.Error {

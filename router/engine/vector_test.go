@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	. "github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/session"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // A view is a named pipeline. It runs with the permissions of the session that reads it. Its stages have

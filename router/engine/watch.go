@@ -9,8 +9,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/feed"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/feed"
 )
 
 // watchFor serves KindWatch, with the changes that the client may read.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 func main() {

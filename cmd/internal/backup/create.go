@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/mutant"
-	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/engine/jobs"
 )
 
 // Source is the cluster that is copied. *client.DB is one (ClusterSource).

@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/unique"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/engine/jobs"
 )
 
 // Unique is what was found of one collection's unique fields, or of an index with entries by value.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/router/catalog"
-	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // Random collections, options, indexes and views come back equal from a backup, an export and a live import.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 func (a *app) queryCommands() []*cli.Command {

@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/dataset"
 	"github.com/impossibledb/idb/router/catalog"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // metadataFile is NAME.metadata.json as idb export writes it: mongodump's fields, and some of its own.

@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // This file carries schemas and other policies through exports and imports.

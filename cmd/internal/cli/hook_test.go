@@ -18,7 +18,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/hook"
 )
 
 // rejectBad rejects documents that have {bad: true}.

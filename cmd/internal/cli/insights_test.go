@@ -9,7 +9,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/insight"
+	"github.com/impossibledb/idb/router/engine/insight"
 	"github.com/impossibledb/idb/router/routertest"
 )
 

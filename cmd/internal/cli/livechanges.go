@@ -13,7 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // liveChange is what has become of one document.

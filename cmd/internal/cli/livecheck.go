@@ -17,7 +17,7 @@ import (
 
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/router/catalog"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // liveCheck finds what a MongoDB server has that would not work on idb. It has no list of features: it repeats the

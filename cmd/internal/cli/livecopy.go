@@ -23,7 +23,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
 	"github.com/impossibledb/idb/fsm/validator"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // liveCopy copies what a MongoDB server has while others write there:

@@ -22,7 +22,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
-	mongodb "github.com/impossibledb/idb/router/mongo"
+	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // liveSource is the MongoDB server that a live copy reads.

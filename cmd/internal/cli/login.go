@@ -15,7 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 func (a *app) loginCommands() []*cli.Command {

@@ -22,7 +22,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // storedLogin is the file that idb login writes for one cluster. Any server can claim a cluster's ID, so the

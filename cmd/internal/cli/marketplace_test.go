@@ -13,7 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 // marketRig is a cluster with the registry team, whose publisher is acme.

@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 )
 
 // What idb cluster recover will not do says what to do.

@@ -20,7 +20,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/registry"
-	"github.com/impossibledb/idb/router/wasm"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 )
 
 const (

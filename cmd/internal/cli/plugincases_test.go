@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
-	w "github.com/impossibledb/idb/router/wasm/wasmtest"
+	w "github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 // expectOutput runs idb plugin without a cluster.

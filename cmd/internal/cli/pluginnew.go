@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/plugin"
 	"github.com/impossibledb/idb/cmd/internal/registry"
-	"github.com/impossibledb/idb/router/wasm"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 )
 
 func (a *app) pluginProjectCommands() []*cli.Command {

@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 )
 
 func (a *app) clusterRecover() *cli.Command {

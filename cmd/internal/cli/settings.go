@@ -20,7 +20,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/assist"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
-	"github.com/impossibledb/idb/router/httpapi"
+	"github.com/impossibledb/idb/router/protocol/httpapi"
 )
 
 // nodeSettings is what `idb node` needs to know.

@@ -15,8 +15,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/router/memory"
-	"github.com/impossibledb/idb/router/pipeline"
 )
 
 // This file runs queries in the shell's open transaction. They see its writes, and its commit

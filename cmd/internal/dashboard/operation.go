@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/assist"
-	"github.com/impossibledb/idb/router/web"
+	"github.com/impossibledb/idb/router/protocol/web"
 )
 
 // maxAsk bounds the body of an operation: a document of the largest size, written as JSON.

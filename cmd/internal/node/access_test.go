@@ -21,7 +21,7 @@ import (
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // Who may send a request.
@@ -115,7 +115,7 @@ var decisions = map[api.Kind]struct {
 	api.KindCopies:           {&api.CopiesRequest{}, "operate"},
 	api.KindChanges:          {&api.ChangesRequest{Collection: "secret"}, "read"},
 	api.KindWatch:            {&api.WatchRequest{Collection: "secret"}, "read"},
-	api.KindLive:             {&api.LiveRequest{}, anyUser}, // each query: TestPermissions in router/live
+	api.KindLive:             {&api.LiveRequest{}, anyUser}, // each query: TestPermissions in router/engine/live
 	api.KindLiveInterrupt:    {&api.LiveInterruptRequest{}, anyUser},
 	api.KindConsume:          {&api.ConsumeRequest{}, anyUser}, // each group: TestConsumerPermissions
 	api.KindConsumers:        {&api.ConsumersRequest{}, anyUser},

@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 	"github.com/impossibledb/idb/shardgroup"
 )
 

@@ -20,7 +20,7 @@ import (
 	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement/balance"
-	"github.com/impossibledb/idb/router/hook"
+	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/shardgroup"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/dashboard"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/web"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/protocol/web"
 )
 
 // dashboard makes the pages of the HTTP port. They are a client of this node's own client port.

@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/fsm/vfs"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 )
 
 // DevConfig of a cluster in one process.

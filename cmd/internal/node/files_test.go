@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/impossibledb/idb/router/web"
+	"github.com/impossibledb/idb/router/protocol/web"
 )
 
 // Connections leave storage what it needs, whatever the limit is.

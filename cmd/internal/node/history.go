@@ -10,7 +10,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/insight"
+	"github.com/impossibledb/idb/router/engine/insight"
 )
 
 // historySaveInterval bounds the metric history that a crash loses.

@@ -14,10 +14,10 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/httpapi"
-	"github.com/impossibledb/idb/router/scim"
-	"github.com/impossibledb/idb/router/web"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/protocol/httpapi"
+	"github.com/impossibledb/idb/router/protocol/scim"
+	"github.com/impossibledb/idb/router/protocol/web"
 )
 
 // httpServer serves /healthz (the process answers) and /readyz (it can do its

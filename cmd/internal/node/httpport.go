@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router/httpapi"
+	"github.com/impossibledb/idb/router/protocol/httpapi"
 )
 
 // httpPort bounds the connections of the HTTP port. As on the other ports, some

@@ -14,8 +14,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/backup"
-	"github.com/impossibledb/idb/router/auth"
-	"github.com/impossibledb/idb/router/jobs"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/router/routertest"
 )
 

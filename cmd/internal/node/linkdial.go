@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/login"
 	"github.com/impossibledb/idb/client/wire"
-	clusterlinks "github.com/impossibledb/idb/router/links"
+	clusterlinks "github.com/impossibledb/idb/router/feature/links"
 )
 
 // linkDialTime bounds the connection, the TLS handshake and the login at one address of a link's source.

@@ -17,9 +17,9 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mvcc"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/commit"
-	"github.com/impossibledb/idb/router/exec"
-	"github.com/impossibledb/idb/router/live"
+	"github.com/impossibledb/idb/router/engine/commit"
+	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/live"
 	"github.com/impossibledb/idb/shardgroup"
 	"github.com/impossibledb/idb/shardgroup/seglog"
 )

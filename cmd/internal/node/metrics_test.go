@@ -7,7 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/wire"
-	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 // What a node has done does not count requests that wait for news: an idle cluster would look slow.

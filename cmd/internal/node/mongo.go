@@ -11,7 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/mongo"
+	"github.com/impossibledb/idb/router/protocol/mongo"
 )
 
 var replicaSetPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)

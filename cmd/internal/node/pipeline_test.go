@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm"
-	"github.com/impossibledb/idb/router/pipeline"
+	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
 // asked gives documents, and calls a function before each one and before the end.

@@ -19,8 +19,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	guest "github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 	"github.com/impossibledb/idb/router/routertest"
-	guest "github.com/impossibledb/idb/router/wasm/wasmtest"
 )
 
 // pluginTest is a client of a cluster, with short forms for the tests of plugins.

@@ -10,8 +10,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/auth"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/routertest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/shapes"
+	"github.com/impossibledb/idb/router/engine/shapes"
 )
 
 // querySaveInterval bounds the query history that a crash loses.

@@ -13,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 )
 
 // An administrator looks at the data of a node that runs as another user. The node can open it

@@ -9,7 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router/auth"
+	"github.com/impossibledb/idb/router/engine/auth"
 )
 
 // Registry is a registry that a cluster trusts: a document of auth.Registries, whose ID is the name.

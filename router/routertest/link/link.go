@@ -8,8 +8,8 @@ import (
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
-	"github.com/impossibledb/idb/router/jobs"
-	"github.com/impossibledb/idb/router/native"
+	"github.com/impossibledb/idb/router/engine/jobs"
+	"github.com/impossibledb/idb/router/protocol/native"
 	"github.com/impossibledb/idb/router/routertest"
 )
 

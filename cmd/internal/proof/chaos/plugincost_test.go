@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/registry"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 var pluginRound = flag.Duration("plugin.round", 2*time.Second, "the duration of each round of BenchmarkPluginCost")

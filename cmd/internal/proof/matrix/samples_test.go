@@ -3,7 +3,7 @@ package matrix
 import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/router/engine/sample"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 type steps = []sample.Step

@@ -53,9 +53,9 @@ var (
 	learners        = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadIgnoresLearners$", seconds: 30}
 	heartbeat       = catcher{ring: "cluster", pkg: "shardgroup/transport", run: "^TestHeartbeatCannotDiverge$", seconds: 60}
 	idleGroup       = catcher{ring: "unit", pkg: "shardgroup/transport", run: "^TestIdleGroupSendsNothing$", seconds: 20}
-	scanPages       = catcher{ring: "unit", pkg: "router/exec", run: "^TestScanPages$", seconds: 30}
-	scanSnapshot    = catcher{ring: "unit", pkg: "router/exec", run: "^TestScanSnapshot$", seconds: 30}
-	finds           = catcher{ring: "unit", pkg: "router/exec", run: "^TestFind$", seconds: 30}
+	scanPages       = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanPages$", seconds: 30}
+	scanSnapshot    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestScanSnapshot$", seconds: 30}
+	finds           = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFind$", seconds: 30}
 	clientFaults    = catcher{ring: "unit", pkg: "client", run: "^TestExactlyOnce$", seconds: 60}
 	simulator       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", seconds: 60}
 	inherited       = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestNewLeaderKnowsWhatItInherited$", seconds: 30}
@@ -69,8 +69,8 @@ var (
 	indexGaps       = catcher{ring: "unit", pkg: "fsm", run: "^TestScansSkipDeletedEntries$|^TestScansSkipDeletedRuns$", seconds: 30}
 	splitTail       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTailWithinTransaction$", seconds: 10}
 	retriedBatch    = catcher{ring: "unit", pkg: "router/engine", run: "^TestRetriedBatch$", seconds: 10}
-	nextPrimary     = catcher{ring: "unit", pkg: "router/mongo", run: "^TestCommitWithoutToken$", seconds: 10}
-	partlyDone      = catcher{ring: "unit", pkg: "router/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
+	nextPrimary     = catcher{ring: "unit", pkg: "router/protocol/mongo", run: "^TestCommitWithoutToken$", seconds: 10}
+	partlyDone      = catcher{ring: "unit", pkg: "router/protocol/mongo", run: "^TestPartlyDoneIsNotRetryable$", seconds: 10}
 	tentativeClaim  = catcher{ring: "unit", pkg: "router/engine", run: "^TestTentativeClaim$", seconds: 10}
 	sharedClaims    = catcher{ring: "unit", pkg: "router/engine", run: "^TestSharedClaims$", seconds: 10}
 	twoClusters     = catcher{ring: "unit", pkg: "cmd/internal/proof/noninterference", run: "^TestNoninterference$", seconds: 60}
@@ -85,15 +85,15 @@ var (
 	simView         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "view"}, seconds: 120}
 	simSession      = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "session"}, seconds: 60}
 	simReference    = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "reference"}, seconds: 60}
-	lateReferrer    = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAddedAfterSearch$", seconds: 10}
-	mixedAttempts   = catcher{ring: "unit", pkg: "router/commit", run: "^TestReferenceAttemptsDoNotMix$", seconds: 10}
+	lateReferrer    = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestReferenceAddedAfterSearch$", seconds: 10}
+	mixedAttempts   = catcher{ring: "unit", pkg: "router/engine/commit", run: "^TestReferenceAttemptsDoNotMix$", seconds: 10}
 	simUnique       = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "unique"}, seconds: 60}
 	handedOver      = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestReadsBesideHandOver$", seconds: 30}
 	comesUnresolved = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestPartitionComesUnresolved$", seconds: 30}
 	resolvedBelow   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestResolvedIsBelowPrepared$", seconds: 30}
 	writesAhead     = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestLeaderWritesAhead$", seconds: 30}
 	txQueries       = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestQueriesInTransactions$", seconds: 60}
-	findOwn         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindOwn$", seconds: 30}
+	findOwn         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindOwn$", seconds: 30}
 	engineCommits   = catcher{ring: "unit", pkg: "router/engine", run: "^TestCommitRetries$", seconds: 30}
 	uniqueAtWrite   = catcher{ring: "unit", pkg: "router/engine", run: "^TestUniqueAtWrite$", seconds: 30}
 	sessionMessages = catcher{ring: "cluster", pkg: "cmd/internal/node", run: "^TestSessionMessages$", seconds: 60}
@@ -132,53 +132,53 @@ var (
 	changesBegin    = catcher{ring: "unit", pkg: "fsm", run: "^TestChangesBegin$", seconds: 10}
 	changesDrop     = catcher{ring: "unit", pkg: "fsm", run: "^TestChangesOfDropped$", seconds: 10}
 	changesWaited   = catcher{ring: "unit", pkg: "fsm", run: "^TestNotifyChanged$", seconds: 10}
-	feedMerged      = catcher{ring: "unit", pkg: "router/feed", run: "^TestMerge$", seconds: 10}
-	feedShared      = catcher{ring: "unit", pkg: "router/feed", run: "^TestSlowSubscriber$", seconds: 30}
+	feedMerged      = catcher{ring: "unit", pkg: "router/engine/feed", run: "^TestMerge$", seconds: 10}
+	feedShared      = catcher{ring: "unit", pkg: "router/engine/feed", run: "^TestSlowSubscriber$", seconds: 30}
 	journalClosed   = catcher{ring: "unit", pkg: "placement", run: "^TestJournalClosed$", seconds: 10}
 	simFeed         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "feed"}, seconds: 60}
 	simConsumer     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "consumer"}, seconds: 60}
 	simLive         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "live"}, seconds: 60}
-	liveRandom      = catcher{ring: "unit", pkg: "router/live", run: "^TestResultsEqualQueries$", seconds: 30}
-	changesMerged   = catcher{ring: "unit", pkg: "router/feed", run: "^TestChanges$", seconds: 30}
-	oldView         = catcher{ring: "unit", pkg: "router/admin", run: "^TestOldViewDiscardsNothing$", seconds: 10}
-	predecessor     = catcher{ring: "unit", pkg: "router/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
+	liveRandom      = catcher{ring: "unit", pkg: "router/engine/live", run: "^TestResultsEqualQueries$", seconds: 30}
+	changesMerged   = catcher{ring: "unit", pkg: "router/engine/feed", run: "^TestChanges$", seconds: 30}
+	oldView         = catcher{ring: "unit", pkg: "router/engine/admin", run: "^TestOldViewDiscardsNothing$", seconds: 10}
+	predecessor     = catcher{ring: "unit", pkg: "router/engine/admin", run: "^TestPredecessorIsNotReported$", seconds: 10}
 	outcomes        = catcher{ring: "unit", pkg: "shardgroup", run: "^TestProposalErrors$", seconds: 30}
 	changesClosed   = catcher{ring: "cluster", pkg: "shardgroup", run: "^TestChangesResolveIntents$", seconds: 30}
 	indexes         = catcher{ring: "unit", pkg: "fsm", run: "^TestIndexesFollowDocuments$", seconds: 30}
 	searchScores    = catcher{ring: "unit", pkg: "fsm/search", run: "^TestScoresAreClusterWide$", seconds: 20}
-	hooked          = catcher{ring: "unit", pkg: "router/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
+	hooked          = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestHookSeesReplacedVersion$", seconds: 10}
 	laggingNode     = catcher{ring: "unit", pkg: "router/engine", run: "^TestDropReachesLaggingNode$", seconds: 10}
 	timeOfDay       = catcher{ring: "unit", pkg: "router/engine", run: "^TestTimestampsFollowTimeOfDay$", seconds: 10}
 	laggingRename   = catcher{ring: "unit", pkg: "router/engine", run: "^TestRenameReachesLaggingNode$", seconds: 10}
-	auditedFirst    = catcher{ring: "unit", pkg: "router/mutate", run: "^TestFirstWriteAwaitsAudit$", seconds: 10}
+	auditedFirst    = catcher{ring: "unit", pkg: "router/engine/mutate", run: "^TestFirstWriteAwaitsAudit$", seconds: 10}
 	uniqueUnheard   = catcher{ring: "unit", pkg: "fsm", run: "^TestUniqueIndexUnheard$", seconds: 10}
-	uniqueBuilt     = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
-	globalFinds     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndex$", seconds: 30}
-	globalLooks     = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
+	uniqueBuilt     = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestUniqueIndexOnDocuments$", seconds: 10}
+	globalFinds     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndex$", seconds: 30}
+	globalLooks     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndexLooksAgain$", seconds: 10}
 	pipelineInstant = catcher{ring: "unit", pkg: "router/engine", run: "^TestPipelineOfOneInstant$", seconds: 10}
 	joinTimestamps  = catcher{ring: "unit", pkg: "router/engine", run: "^TestJoinSeesAcknowledgedWrite$", seconds: 10}
-	globalEnds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
-	expiry          = catcher{ring: "unit", pkg: "router/jobs/tasks", run: "^TestExpiryLooksAgain$", seconds: 10}
+	globalEnds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGlobalIndexEnds$", seconds: 20}
+	expiry          = catcher{ring: "unit", pkg: "router/engine/jobs/tasks", run: "^TestExpiryLooksAgain$", seconds: 10}
 	plans           = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestPlansFindWhatMatches$", seconds: 30}
 	elementPlans    = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestMultikeyPlansFindWhatMatches$", seconds: 30}
 	longOr          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestLongOr$", seconds: 30}
 	covers          = catcher{ring: "unit", pkg: "fsm/plan", run: "^TestCoverPreservesRepresentation$", seconds: 30}
-	planned         = catcher{ring: "unit", pkg: "router/exec", run: "^TestFindByIndex$", seconds: 60}
+	planned         = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestFindByIndex$", seconds: 60}
 	ruleLooks       = catcher{ring: "rules", pkg: "cmd/internal/proof/rules", run: "^TestLooks$", seeds: "-rules.seeds", seconds: 60}
 	searches        = catcher{ring: "unit", pkg: "fsm", run: "^TestSearches$", seconds: 10}
 	filled          = catcher{ring: "unit", pkg: "fsm", run: "^TestReadersFillMemory$", seconds: 10}
-	dependencies    = catcher{ring: "unit", pkg: "router/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
-	smallFinds      = catcher{ring: "unit", pkg: "router/exec", run: "^TestSmallFind", seconds: 10}
-	columnChanges   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
-	columnParts     = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
+	dependencies    = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestDependenciesAfterAWrite$", seconds: 10}
+	smallFinds      = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestSmallFind", seconds: 10}
+	columnChanges   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFollowChanges$", seconds: 10}
+	columnParts     = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsOfLargePartitions$", seconds: 10}
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
-	columnIndexes   = catcher{ring: "unit", pkg: "router/exec", run: "^TestColumnsFromIndex$", seconds: 10}
+	columnIndexes   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
 	branchSnapshot  = catcher{ring: "unit", pkg: "router/engine", run: "^TestBranch$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
 	migrationAgain  = catcher{ring: "unit", pkg: "router/engine", run: "^TestMigrationReceipt$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
-	indexUse        = catcher{ring: "unit", pkg: "router/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
+	indexUse        = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )
 
 // table is the proof. A row is one mistake; a mistake without a row fails.
@@ -340,7 +340,7 @@ var table = []row{
 	{mutant.CatalogRetryRuns, "a request to the catalog that was answered runs again", rulePlacement, `the model says`, 1000},
 	{mutant.LostStateReplayed, "a node keeps a catalog that a recovery has lost", replayed, `another state`, 3},
 
-	{mutant.GeoCoarseUnread, "a query for an area misses shapes whose cells are larger than its own", catcher{ring: "unit", pkg: "router/exec", run: "^TestGeoByIndex$", seconds: 30}, `by index .* by scan`, 1},
+	{mutant.GeoCoarseUnread, "a query for an area misses shapes whose cells are larger than its own", catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestGeoByIndex$", seconds: 30}, `by index .* by scan`, 1},
 	{mutant.IndexGoneKept, "an index entry stays when its document has the value no more", indexes, `index .* of collection`, 3},
 	{mutant.IndexStoredKept, "an index entry goes on storing fields as the document had them before", indexes, `index .* of collection`, 3},
 	{mutant.TotalOutdated, "the number of documents with a term stays as it was first counted", searchScores, `after the commit`, 1},

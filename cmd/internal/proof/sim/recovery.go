@@ -15,7 +15,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/admin"
+	"github.com/impossibledb/idb/router/engine/admin"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 

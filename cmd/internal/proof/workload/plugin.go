@@ -16,7 +16,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 // plugins inserts events, directly and through a procedure, while their plugin is upgraded and rolled back. A

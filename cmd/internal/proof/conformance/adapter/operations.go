@@ -11,7 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/encryption"
-	"github.com/impossibledb/idb/router/wasm/wasmtest"
+	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
 type object = map[string]any

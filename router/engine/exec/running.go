@@ -1,0 +1,126 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/running"
+)
+
+// begin registers a find in the list of running queries.
+func (r *Executor) begin(caller *auth.Principal, req *api.FindRequest, cancel context.CancelFunc) *running.Query {
+	q := *req
+	return r.Opts.Running.Begin(running.Info{
+		Within: q.Within, Client: auth.NameOf(caller), Collection: q.Collection, What: wants[q.Want], Shape: func() string { return shapeOf(&q) },
+	}, cancel)
+}
+
+// position identifies where the client continues the query.
+func (f *findExecution) position(caller *auth.Principal) running.Place {
+	p := running.Place{Query: f.hash, Time: uint64(f.from.time)}
+	if caller != nil {
+		p.Client = caller.Client()
+	}
+	return p
+}
+
+// pause keeps a query listed while its client is expected to continue it.
+func (f *findExecution) pause(caller *auth.Principal, page *api.FindPage) {
+	f.running.Gave(len(page.Docs))
+	if wanted := f.want.Limit; len(page.Cursor) > 0 && f.want.Within == "" && (wanted == 0 || uint64(len(page.Docs)) < wanted) {
+		f.running.Pause(f.position(caller))
+	}
+}
+
+// Canceled returns the error of a canceled query.
+func Canceled(q *running.Query) *api.Error {
+	return api.Refuse(api.CodeQueryEnded, "%s: query %s was canceled", router.Subject{Collection: q.Collection}, q.ID())
+}
+
+// ListRunning serves KindRunning.
+func (r *Executor) ListRunning(ctx context.Context, req *api.RunningRequest) *api.RunningReply {
+	if req.Cancel != "" {
+		return r.cancelQuery(ctx, req.Cancel)
+	}
+	v := r.Opts.Placement.View()
+	if req.Here || len(v.Nodes) == 0 {
+		return &api.RunningReply{Nodes: []api.NodeRunning{r.localRunning()}}
+	}
+	ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
+	defer cancel()
+	reply := &api.RunningReply{Nodes: make([]api.NodeRunning, len(v.Nodes))}
+	r.Parallel(len(v.Nodes), func(i int) { reply.Nodes[i] = r.runningAt(ctx, v.Nodes[i].ID, &api.RunningRequest{Here: true}) })
+	joinParts(reply.Nodes)
+	return reply
+}
+
+func (r *Executor) localRunning() api.NodeRunning {
+	return api.NodeRunning{Node: string(r.Opts.Self), Queries: r.Opts.Running.List()}
+}
+
+// runningAt sends the request to one node.
+func (r *Executor) runningAt(ctx context.Context, node placement.NodeID, request *api.RunningRequest) api.NodeRunning {
+	if node == r.Opts.Self {
+		return r.localRunning()
+	}
+	var reply api.RunningReply
+	body, err := r.Opts.Peers.Call(ctx, node, api.KindRunning, api.Append(nil, request))
+	if err == nil {
+		err = api.Decode(body, &reply)
+	}
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return api.NodeRunning{Node: string(node), Error: "no answer within " + queriesTimeout.String()}
+	case err != nil:
+		return api.NodeRunning{Node: string(node), Error: err.Error()}
+	case len(reply.Nodes) == 0:
+		return api.NodeRunning{Node: string(node)}
+	}
+	return reply.Nodes[0]
+}
+
+// joinParts adds the counters of subqueries to their parent, and removes them from the list.
+func joinParts(nodes []api.NodeRunning) {
+	whole := map[string]*api.RunningQuery{}
+	for i := range nodes {
+		for j := range nodes[i].Queries {
+			if q := &nodes[i].Queries[j]; q.Within == "" {
+				whole[q.ID] = q
+			}
+		}
+	}
+	for i := range nodes {
+		for _, q := range nodes[i].Queries {
+			if w := whole[q.Within]; w != nil {
+				w.Docs += q.Docs
+			}
+		}
+	}
+	for i := range nodes {
+		nodes[i].Queries = slices.DeleteFunc(nodes[i].Queries, func(q api.RunningQuery) bool { return whole[q.Within] != nil })
+	}
+}
+
+// cancelQuery ends a query at the node that its ID names.
+func (r *Executor) cancelQuery(ctx context.Context, id string) *api.RunningReply {
+	node := placement.NodeID(id[:max(strings.LastIndexByte(id, ':'), 0)])
+	reply := &api.RunningReply{}
+	v := r.Opts.Placement.View()
+	switch {
+	case node == r.Opts.Self:
+		if q, ok := r.Opts.Running.Cancel(id); ok {
+			reply.Nodes = []api.NodeRunning{{Node: string(node), Queries: []api.RunningQuery{q}}}
+		}
+	case slices.ContainsFunc(v.Nodes, func(n placement.Node) bool { return n.ID == node }):
+		ctx, cancel := context.WithTimeout(ctx, queriesTimeout)
+		defer cancel()
+		reply.Nodes = []api.NodeRunning{r.runningAt(ctx, node, &api.RunningRequest{Cancel: id})}
+	}
+	return reply
+}

@@ -1,0 +1,393 @@
+package tasks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm"
+	"github.com/impossibledb/idb/fsm/mutant"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine/jobs"
+)
+
+// The leader of the group that gives a partition away carries the move:
+//
+//	target: MoveBegin, MoveRows … until few changes are left
+//	source: MoveFence                      ┐
+//	target: the last MoveRows, MoveFinish  │ nobody serves the partition, and requests wait
+//	placement: EndMove, Commit             │
+//	target: MoveActivate                   ┘
+//
+// What follows from the end, each group's leader does by itself, as the placement group says.
+// If a step fails, or another node begins to lead, the move is aborted and begins anew: once
+// the placement group has committed it, nobody can.
+
+const (
+	// moveTick is how often a move checks whether its target is ready.
+	moveTick = 50 * time.Millisecond
+	// moveBytes is how many bytes of rows travel together.
+	moveBytes = 256 << 10
+	// moveRest is how long a move rests after each step, as a multiple of the time that the step
+	// took. Three replicas apply each step, and all nodes may move partitions at once.
+	moveRest = 3
+	// moveLag is how many bytes of changes may be left when the partition is fenced: they are
+	// sent while its clients wait.
+	moveLag = 64 << 10
+	// moveRounds is how often changes are sent, without fewer being left than ever before, until
+	// the partition is fenced all the same.
+	moveRounds = 100
+	// movePatience is how long a partition is fenced before the move is given up, besides
+	// moveRoundTrips: for the fence, the last rows, the commit and the activation.
+	movePatience   = time.Second
+	moveRoundTrips = 14
+	// moveAgain is the pause before a fence is tried again.
+	moveAgain = 5 * time.Millisecond
+	// moveRetry is the pause before an aborted move begins anew, times the number of tries.
+	moveRetry = 100 * time.Millisecond
+	// moveWait is how long a move waits for what the target lacks.
+	moveWait = 30 * time.Second
+)
+
+// moveJob is a partition's move. The source's leader copies the partition in a single step, because a
+// failed copy starts again. After the decision, both leaders settle it.
+type moveJob struct {
+	r *Tasks
+	m *placement.Move
+	// orphaned: a former leader has fenced the partition, so nobody serves it until the move is aborted.
+	orphaned bool
+	ready    bool // the target's replicas are built
+}
+
+func (r *Tasks) moveJobs(v *placement.View) (all []jobs.Job) {
+	for i := range v.Moves {
+		m := &v.Moves[i]
+		job := &moveJob{r: r, m: m, ready: v.Takes(m.To)}
+		if _, machine, err := r.replica(m.From); err == nil {
+			phase, number := machine.Moving(m.Partition)
+			_, carried := r.carried.Load(m.Number)
+			job.orphaned = phase == fsm.MoveFenced && number == m.Number && !carried
+		}
+		all = append(all, job)
+	}
+	return all
+}
+
+func (r *Tasks) replica(id placement.GroupID) (router.Group, *fsm.Machine, error) {
+	if g, ok := r.Opts.Groups.Group(id); ok {
+		if machine, ok := router.MachineOf(g); ok {
+			return g, machine, nil
+		}
+	}
+	return nil, nil, api.Refuse(api.CodeUnavailable, "this node has no replica of %s", id)
+}
+
+func (j *moveJob) Spec() jobs.Spec {
+	m := j.m
+	spec := jobs.Spec{
+		ID:          fmt.Sprint("move-", m.Partition),
+		Description: fmt.Sprintf("move partition %d from %s to %s (%s)", m.Partition, m.From, m.To, m.Phase),
+		Revision:    fmt.Sprint(m.Number),
+	}
+	switch {
+	case m.Phase != placement.MoveCopying:
+		spec.Groups = slices.DeleteFunc([]placement.GroupID{m.From, m.To}, func(id placement.GroupID) bool { return slices.Contains(m.Done, id) })
+	case j.orphaned:
+		spec.Groups, spec.Queue = []placement.GroupID{m.From}, "abort "+spec.ID
+	case j.ready:
+		spec.Groups, spec.Queue = []placement.GroupID{m.From}, "copy"
+	}
+	return spec
+}
+
+func (j *moveJob) Step(ctx context.Context, run *jobs.Run, _ []byte) (_ []byte, done bool, err error) {
+	g, machine, err := j.r.replica(run.Group)
+	if err != nil {
+		return nil, false, err
+	}
+	c := carrier{r: j.r, g: g, machine: machine, m: j.m, progress: run, turn: turn{node: j.r.turns, throttle: j.r.throttle}}
+	switch {
+	case j.m.Phase != placement.MoveCopying:
+		done, err = c.settle(ctx, run.Group)
+		return nil, done, err
+	case j.orphaned:
+		c.abort(ctx, errMoveOver)
+	default:
+		// A new leader must first apply its predecessor's fence. If it cannot, the move is listed again.
+		if _, err := g.Look(ctx, nil); err == nil {
+			j.r.carried.Store(j.m.Number, true)
+			defer j.r.carried.Delete(j.m.Number)
+			c.run(ctx)
+		}
+	}
+	return nil, true, nil
+}
+
+func (j *moveJob) Cancel(ctx context.Context, _ *api.JobInfo) (string, error) {
+	m := j.m
+	if m.Phase == placement.MoveCommitted {
+		return "", api.Refuse(api.CodeBadRequest, "the move is committed: %s owns partition %d (idb cluster move can move it back)", m.To, m.Partition)
+	}
+	if err := router.Propose(ctx, j.r.Opts.Placement, placement.Command{EndMove: &placement.EndMove{Number: m.Number, Reason: "its job was canceled"}}); err != nil {
+		return "", err
+	}
+	if now := j.r.Opts.Placement.View().MoveOf(m.Partition); now != nil && (now.Again || now.Tries > m.Tries) {
+		return "", api.Refuse(api.CodeUnavailable, "the move of partition %d is restarting after a failure (retry)", m.Partition)
+	}
+	return fmt.Sprintf("the move was aborted, and partition %d stays in %s", m.Partition, m.From), nil
+}
+
+// settle takes one step of what follows in a group from the move's commit or abort.
+func (c *carrier) settle(ctx context.Context, id placement.GroupID) (done bool, err error) {
+	m := c.m
+	committed := m.Phase == placement.MoveCommitted
+	step := func(x fsm.Move) error { return proposeMove(ctx, c.g, c.command(&x).Move) }
+	switch {
+	case committed && id == m.To:
+		err = step(fsm.Move{Activate: &fsm.MoveActivate{Epoch: m.Epoch}})
+	case !committed && id == m.From:
+		err = step(fsm.Move{Unfence: &fsm.MoveUnfence{}})
+	default:
+		if !c.turn.take(ctx) {
+			return false, ctx.Err()
+		}
+		err = step(fsm.Move{Discard: &fsm.MoveDiscard{Left: committed, Documents: 500, Bytes: 1 << 20}})
+		c.turn.rest(ctx)
+		if phase, number := c.machine.Moving(m.Partition); phase != fsm.MoveOver || number < m.Number {
+			return false, err
+		}
+	}
+	if err == nil {
+		err = router.Propose(ctx, c.r.Opts.Placement, placement.Command{MoveDone: &placement.MoveDone{Number: m.Number, Group: id}})
+	}
+	if err == nil {
+		c.r.Log.Info("partition's move settled", "partition", m.Partition, "group", id, "end", m.Phase)
+	}
+	return err == nil, err
+}
+
+// proposeMove has a group that is led here take a step.
+func proposeMove(ctx context.Context, g router.Group, x *fsm.Move) error {
+	res, err := g.Propose(ctx, fsm.Command{Move: x})
+	if err == nil {
+		err = moveRefusal(&res)
+	}
+	return err
+}
+
+func moveRefusal(res *fsm.Result) error {
+	if e := res.Wire.Error; e != nil {
+		return &api.Error{Code: e.Code, Message: res.Detail}
+	}
+	return nil
+}
+
+// carrier carries one move as the source's leader.
+type carrier struct {
+	r        *Tasks
+	g        router.Group
+	machine  *fsm.Machine
+	m        *placement.Move
+	turn     turn
+	progress *jobs.Run
+
+	out      *fsm.Departure
+	seq, sum uint64
+	bytes    int
+}
+
+// run carries the move to its end, or aborts it.
+func (c *carrier) run(ctx context.Context) {
+	if !router.Pause(ctx, moveRetry*time.Duration(min(c.m.Tries, 50))) || !c.turn.take(ctx) {
+		return
+	}
+	begin := time.Now()
+	gap, err := c.carry(ctx)
+	if err == nil {
+		c.r.Log.Info("partition moved", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To, "took", time.Since(begin).Round(time.Millisecond), "gap", gap.Round(time.Microsecond), "bytes", c.bytes)
+		c.turn.rest(ctx)
+		return
+	}
+	c.turn.give()
+	c.abort(ctx, err)
+}
+
+// abort has the move end and begin anew, unless it was committed.
+func (c *carrier) abort(ctx context.Context, why error) {
+	if ctx.Err() != nil {
+		return // another node goes on
+	}
+	abort := placement.EndMove{Number: c.m.Number, Again: true, Reason: why.Error()}
+	_, err := c.r.Opts.Placement.Propose(ctx, placement.Command{EndMove: &abort})
+	c.r.Log.Debug("partition did not move", "partition", c.m.Partition, "why", why, "error", err)
+}
+
+var errMoveOver = errors.New("another leader of the group carried the move")
+
+// carry moves the partition. gap is how long nobody served it.
+func (c *carrier) carry(ctx context.Context) (gap time.Duration, err error) {
+	if phase, number := c.machine.Moving(c.m.Partition); number == c.m.Number && phase != fsm.MoveOver {
+		return 0, errMoveOver
+	}
+	if c.out, err = c.machine.Depart(c.m.Partition); err != nil {
+		return 0, err
+	}
+	defer c.out.Close()
+	if err := c.send(ctx, &fsm.Move{Begin: &fsm.MoveBegin{From: c.m.From}}); err != nil {
+		return 0, err
+	}
+	if err := c.catchUp(ctx); err != nil {
+		return 0, err
+	}
+	if err := c.awaitTarget(ctx); err != nil {
+		return 0, err
+	}
+	return c.handOver(ctx)
+}
+
+// catchUp sends rows until the partition can be fenced.
+func (c *carrier) catchUp(ctx context.Context) error {
+	for b := (backlog{}); ; {
+		begin := time.Now()
+		_, walked := c.out.Lag()
+		if walked && b.ends(c.out.Backlog()) {
+			return nil
+		}
+		if _, err := c.rows(ctx, nil); err != nil {
+			return err
+		}
+		// Changes have to go faster than clients make them. So they wait for no other move, and rest less.
+		if walked && !router.Pause(ctx, time.Since(begin)) || !walked && !c.turn.next(ctx) {
+			return ctx.Err()
+		}
+	}
+}
+
+// backlog is what a move knows of the changes that were left before each step.
+type backlog struct {
+	least  int // bytes
+	rounds int // steps since it was least
+}
+
+// ends says whether the partition is to be fenced, with so many bytes left. A large backlog takes
+// many steps, and is no reason as long as it shrinks.
+func (b *backlog) ends(left int) bool {
+	if b.rounds++; b.rounds == 1 || left < b.least {
+		b.least, b.rounds = left, 1
+	}
+	return left <= moveLag || b.rounds > moveRounds
+}
+
+// awaitTarget waits until the target could go on with the partition.
+func (c *carrier) awaitTarget(ctx context.Context) error {
+	for begin := time.Now(); ; {
+		state, err := c.machine.MoveState(c.m.Partition)
+		if err != nil {
+			return err
+		}
+		v := c.r.Opts.Placement.View()
+		if v.BuildsValues() {
+			err = api.Refuse(api.CodeUnavailable, "a unique or global index is being built")
+		} else {
+			err = c.r.callMove(ctx, c.m.To, moveCheck, []fsm.Command{c.command(&fsm.Move{Finish: &fsm.MoveFinish{State: state}})})
+		}
+		if err == nil {
+			return nil
+		}
+		c.turn.give()
+		if time.Since(begin) > moveWait || !router.Pause(ctx, moveTick) || !c.turn.take(ctx) {
+			return err
+		}
+		if err := c.catchUp(ctx); err != nil { // what changes meanwhile
+			return err
+		}
+	}
+}
+
+// handOver fences the partition, sends what is left, and has the move committed.
+func (c *carrier) handOver(ctx context.Context) (gap time.Duration, err error) {
+	begin := time.Now()
+	fenced, cancel := context.WithTimeout(ctx, c.r.Opts.RoundTrip.Extend(movePatience, moveRoundTrips))
+	defer cancel()
+	if mutant.On(mutant.MoveCommittedEarly) {
+		if err := c.commit(fenced); err != nil {
+			return 0, err
+		}
+	}
+	x := c.command(&fsm.Move{Fence: &fsm.MoveFence{To: c.m.To}})
+	for {
+		err := proposeMove(fenced, c.g, x.Move)
+		var no *api.Error
+		if err == nil {
+			break
+		}
+		// A transaction has searched an index of the group: its end is near.
+		if !errors.As(err, &no) || no.Code != api.CodeUnavailable || !router.Pause(fenced, moveAgain) {
+			return 0, err
+		}
+		begin = time.Now()
+		if _, err := c.rows(fenced, nil); err != nil {
+			return 0, err
+		}
+	}
+	c.r.Log.Info("partition fenced", "partition", c.m.Partition, "from", c.m.From, "to", c.m.To)
+	state, err := c.machine.MoveState(c.m.Partition)
+	if err != nil {
+		return 0, err
+	}
+	for more := true; more; {
+		if more, err = c.rows(fenced, &state); err != nil {
+			return 0, err
+		}
+	}
+	if err := c.commit(fenced); err != nil {
+		return 0, err
+	}
+	// The target's leader learns it from the placement group too.
+	if m := c.r.Opts.Placement.View().MoveOf(c.m.Partition); m != nil && m.Number == c.m.Number {
+		_ = c.send(fenced, &fsm.Move{Activate: &fsm.MoveActivate{Epoch: m.Epoch}})
+	}
+	return time.Since(begin), nil
+}
+
+func (c *carrier) commit(ctx context.Context) error {
+	return router.Propose(ctx, c.r.Opts.Placement, placement.Command{EndMove: &placement.EndMove{Number: c.m.Number, Commit: true}})
+}
+
+// rows sends the next rows. With last, the partition is fenced, and the end goes with the last
+// of them; more: they were not the last.
+func (c *carrier) rows(ctx context.Context, last *fsm.MoveState) (more bool, err error) {
+	rows, err := c.out.Next(moveBytes)
+	if err != nil {
+		return false, err
+	}
+	var commands []fsm.Command
+	if rows != nil {
+		c.seq++
+		c.sum = fsm.MoveSum(c.sum, rows)
+		c.bytes += len(rows)
+		c.progress.Advance(uint64(len(rows)))
+		commands = append(commands, c.command(&fsm.Move{Rows: &fsm.MoveRows{Seq: c.seq, Rows: rows}}))
+	}
+	lag, _ := c.out.Lag()
+	if more = lag > 0; last != nil && !more {
+		commands = append(commands, c.command(&fsm.Move{Finish: &fsm.MoveFinish{Seq: c.seq, Sum: c.sum, State: *last}}))
+	}
+	if len(commands) == 0 {
+		return more, nil
+	}
+	return more, c.r.ProposeMoveSteps(ctx, c.m.To, commands)
+}
+
+func (c *carrier) command(x *fsm.Move) fsm.Command {
+	x.Partition, x.Number = c.m.Partition, c.m.Number
+	return fsm.Command{Move: x}
+}
+
+func (c *carrier) send(ctx context.Context, x *fsm.Move) error {
+	return c.r.ProposeMoveSteps(ctx, c.m.To, []fsm.Command{c.command(x)})
+}
