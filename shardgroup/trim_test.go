@@ -138,6 +138,8 @@ func TestLogHeldForLargeSnapshot(t *testing.T) {
 		}
 		return m.DiskBytes > 6*room && g.snaps.marker().index > 0
 	})
+	// The marker may be far behind the writes. What follows it counts towards the log's upper limit.
+	c.wait("a recent marker", func() bool { h.trimOnce(); return h.logs.Used() <= 2*room })
 	list, err := g.snaps.List()
 	if err != nil {
 		t.Fatal(err)
@@ -147,9 +149,7 @@ func TestLogHeldForLargeSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rd.Close()
-	for end := n + 4*room/len(random); n < end; {
-		put()
-	}
+	c.wait("a log of four times its bound", func() bool { put(); return h.logs.Used() >= 4*room })
 	c.wait("a later marker", func() bool { h.trimOnce(); return g.snaps.marker().index > meta.Index })
 	h.trimOnce()
 	if first, _ := g.logs.FirstIndex(); first > meta.Index {
