@@ -95,7 +95,7 @@ func (r *Executor) findAtSnapshot(ctx context.Context, caller *auth.Principal, r
 			}
 			e = r.ToReadError(err, router.Subject{Collection: req.Collection})
 		}
-		if !refreshed && r.lacksIndex(ctx, f.view, e) {
+		if !refreshed && (r.lacksIndex(ctx, f.view, e) || prepared && f.precedesIndex(e)) {
 			refreshed = true
 			continue
 		}
@@ -116,6 +116,13 @@ func (r *Executor) lacksIndex(ctx context.Context, v *placement.View, e *api.Err
 	}
 	now, err := r.Opts.Placement.Refresh(ctx)
 	return err == nil && now.Catalog != v.Catalog
+}
+
+// precedesIndex reports whether a new timestamp may give the query its index. A partition can move, while
+// the query runs, to a new shard group, which has built its indexes after the query's timestamp.
+func (f *findExecution) precedesIndex(e *api.Error) bool {
+	lacks := e.Code == api.CodeIndexNeeded || e.Code == api.CodeIndexNotFound
+	return lacks && f.want.AtTime == 0 && len(f.want.Cursor) == 0
 }
 
 func (r *Executor) newFind(caller *auth.Principal, req *api.FindRequest, start time.Time) *findExecution {
