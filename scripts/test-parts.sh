@@ -83,7 +83,7 @@ part_sim-maintenance() { make sim MAINTENANCE=1 SEEDS=20; }
 part_linksim() { make linksim; }
 
 # state machines and leaders stepped over plain logs
-part_rules() { make rules; }
+part_rules() { make rules RULES=10000; }
 
 # power losses of state machines and logs, also encrypted ones
 part_crashes() {

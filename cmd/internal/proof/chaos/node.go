@@ -262,7 +262,14 @@ func (n *Node) waitHTTP(ctx context.Context, path string) error {
 // fetch reads a page of the node's HTTP port; another status than 200 is an
 // error with the page's text.
 func (n *Node) fetch(ctx context.Context, path string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	return n.fetchWithin(ctx, 2*time.Second, path)
+}
+
+// profileTimeout bounds a request that collects garbage first, on a node under load.
+const profileTimeout = 30 * time.Second
+
+func (n *Node) fetchWithin(ctx context.Context, timeout time.Duration, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTPAddr+path, nil)
 	if err != nil {

@@ -31,11 +31,11 @@ func (s Sample) String() string {
 func (n *Node) Sample(ctx context.Context) (Sample, error) {
 	// The profile's own figures are taken before it is written, which makes
 	// megabytes of garbage.
-	heap, err := n.fetch(ctx, "/debug/pprof/heap?gc=1&debug=1")
+	heap, err := n.fetchWithin(ctx, profileTimeout, "/debug/pprof/heap?gc=1&debug=1")
 	if err != nil {
 		return Sample{}, fmt.Errorf("%s: /debug/pprof/heap: %w", n.ID, err)
 	}
-	page, err := n.fetch(ctx, "/metrics")
+	page, err := n.fetchWithin(ctx, profileTimeout, "/metrics")
 	if err != nil {
 		return Sample{}, fmt.Errorf("%s: /metrics: %w", n.ID, err)
 	}

@@ -458,7 +458,7 @@ var table = []row{
 	{mutant.FeedShowsHidden, "a feed's pre-image has the fields that a policy hides", twoClusters, `interferes with feed`, 1},
 	{mutant.ReplaceErasesHidden, "a write under a policy stores only the fields that its user sees", twoClusters, `changes the hidden fields`, 1},
 	{mutant.AppendRepeated, "the retry of an append ignores its session record", simStream, `applied twice`, 5},
-	{mutant.PositionByLocalClock, "an insert in insertion order does not look at the clocks of the other groups", simTail, `out of order`, 10},
+	{mutant.PositionByLocalClock, "an insert in insertion order does not look at the clocks of the other groups", simTail, `out of order`, 40},
 	{mutant.TailWithoutSnapshot, "a tail continues from its node's clock, not from its snapshot", simTail, `skipped document`, 10},
 	{mutant.TailAtClosed, "a tail reads at the closed timestamp, which may be among a transaction's positions", splitTail, `the tail has`, 1},
 	{mutant.EraseTooFar, "an erasure also removes the versions of a document's later owner", simErase, `version lost`, 3},

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
@@ -203,6 +204,25 @@ type dialer struct{ port *Port }
 
 func (d dialer) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
 	return d.port.Dial(ctx, addr)
+}
+
+// closeMongoCursors closes the cursors whose clients lost their connection. They hold history until they time out.
+func (c *Cluster) closeMongoCursors(ctx context.Context) error {
+	for _, n := range c.Nodes {
+		if !n.Up() {
+			continue
+		}
+		o := options.Client().SetHosts([]string{mongoAddr(n.ID)}).SetDirect(true)
+		driver, err := mongo.Connect(o.SetDialer(dialer{c.Net.Join(clientMachine)}))
+		if err != nil {
+			return err
+		}
+		err = driver.Database("admin").RunCommand(ctx, bson.M{"killAllSessions": bson.A{}}).Err()
+		if err := errors.Join(err, driver.Disconnect(ctx)); err != nil {
+			return fmt.Errorf("close the cursors of %s: %w", n.ID, err)
+		}
+	}
+	return nil
 }
 
 // DialMongo connects MongoDB's driver.

@@ -206,6 +206,11 @@ func Run(ctx context.Context, p *Plan, seed uint64, log hclog.Logger) (*Result, 
 		res.State = append(res.State, stage.checkCopies(reading)...)
 	}
 	res.State = append(res.State, stage.letGo(reading)...)
+	if slices.Contains(p.Load, "mongo-drop") {
+		if err := c.closeMongoCursors(reading); err != nil {
+			res.State = append(res.State, err)
+		}
+	}
 	if len(stage.recoveries) == 0 { // else nobody may know some collections any more that groups have rows of
 		// Hundreds of collections are dropped and purged one by one, before reclaimWithin begins.
 		dropping, cancel := context.WithTimeout(ctx, 5*time.Minute)
