@@ -157,6 +157,12 @@ func (r *round) check(op *operation) (ignored leniency, difference string) {
 	if !agree && ours.code == 0 && slices.ContainsFunc(op.arguments, r.splitsCharacter) {
 		ignored, agree = splitCharacter, true
 	}
+	if !agree && slices.ContainsFunc(op.arguments, r.convertsToText) {
+		ignored, agree = textOfAny, true
+	}
+	if !agree && slices.ContainsFunc(op.arguments, r.losesSecond) {
+		ignored, agree = earlyDate, true
+	}
 	if !agree && slices.ContainsFunc(op.arguments, r.isNegativeZero) {
 		ignored, agree = negativeZero, true
 	}
@@ -206,6 +212,39 @@ func (r *round) splitsCharacter(command bson.D) bool {
 		return !utf8.ValidString(s)
 	})
 }
+
+// convertsToText reports whether a part of an expression converts a value to a string that only idb can convert.
+func (r *round) convertsToText(command bson.D) bool {
+	stages := slices.Clone(command[1].Value.(bson.A))
+	part := raw(stages[1]).Document().Lookup("$project", "set", "0")
+	expression, _ := part.DocumentOK()
+	input, err := expression.LookupErr("$toString", "0")
+	if to, _ := expression.Lookup("$convert", "to").StringValueOK(); to == "string" {
+		input, err = expression.LookupErr("$convert", "input")
+	}
+	if err != nil {
+		return false
+	}
+	stages[1] = d("$project", d("set", d("$toString", a(input))))
+	return strings.Contains(r.theirs.run(with(command, "pipeline", stages)).message, "Unsupported conversion") &&
+		r.ours.run(with(command, "pipeline", stages)).code == 0
+}
+
+// losesSecond reports whether a $dateAdd or $dateSubtract is exactly one second earlier in MongoDB.
+func (r *round) losesSecond(command bson.D) bool {
+	if !addsToDate.MatchString(show(command)) {
+		return false
+	}
+	ours, theirs := r.both(command)
+	if len(ours.values) != 1 || len(theirs.values) != 1 {
+		return false
+	}
+	x, isDate := ours.values[0].Document().Lookup("set", "0").DateTimeOK()
+	y, _ := theirs.values[0].Document().Lookup("set", "0").DateTimeOK()
+	return isDate && x%1000 != 0 && x-y == 1000
+}
+
+var addsToDate = regexp.MustCompile(`set: \[{\$date(Add|Subtract):`)
 
 // isNegativeZero reports whether an argument is -0 in MongoDB, which a conversion to a string reveals.
 func (r *round) isNegativeZero(command bson.D) bool {

@@ -28,6 +28,8 @@ const (
 	unchanged
 	unusedError
 	splitCharacter
+	textOfAny
+	earlyDate
 	twoArrays
 	partialWrite
 	mongoPlan
@@ -44,6 +46,8 @@ var tolerated = map[leniency]string{
 	unchanged:      "An update that leaves a document unchanged is not counted as modified",
 	unusedError:    "MongoDB's optimizer rejects some invalid constants",
 	splitCharacter: "`$replaceAll` with an empty `find`",
+	textOfAny:      "`$toString` also converts arrays",
+	earlyDate:      "MongoDB 8.0 subtracts one more second",
 	twoArrays:      "A compound index accepts a document with two different arrays",
 	partialWrite:   "A multi-document update that fails",
 	mongoPlan:      "MongoDB's own result depends on the index",

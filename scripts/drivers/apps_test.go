@@ -141,8 +141,14 @@ func TestApps(t *testing.T) {
 							victim.start(t)
 							run(t, "cluster", "status", "--wait", "60s")
 						})
+						writer := root
+						if server == "mongos" { // the driver could spend its only retry on the killed node
+							survivors := *d
+							survivors.doors = slices.Delete(slices.Clone(d.doors), i%len(d.nodes), i%len(d.nodes)+1)
+							writer = connect(t, survivors.uri("root", "admin"))
+						}
 						// A transaction that begins before the failover can fail, on MongoDB too, and few frameworks retry it.
-						if _, err := root.Database("failover").Collection("c").InsertOne(t.Context(), bson.D{}); err != nil {
+						if _, err := writer.Database("failover").Collection("c").InsertOne(t.Context(), bson.D{}); err != nil {
 							t.Errorf("a retryable write after the kill: %v", err)
 						}
 					}, check(t, filepath.Join(dir, name)))
