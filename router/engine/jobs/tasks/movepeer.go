@@ -107,6 +107,8 @@ func (r *Tasks) serveMove(ctx context.Context, g router.Group, q *moveRequest) (
 			a.rejection = api.Refuse(api.CodeBadRequest, "only the last step of a move can be checked")
 		} else if lacks := machine.Lacks(&q.commands[0].Move.Finish.State); lacks != "" {
 			a.rejection = api.Refuse(api.CodeUnavailable, "%s", lacks)
+		} else {
+			a.rejection = r.lacksIndex(machine, q.group, q.commands[0].Move.Finish.State.Indexes)
 		}
 	default:
 		r.learnMap(ctx, q.commands)
@@ -129,4 +131,24 @@ func (r *Tasks) learnMap(ctx context.Context, commands []fsm.Command) {
 		defer cancel()
 		_, _ = r.Opts.Placement.Refresh(ctx) // the activation does not depend on it
 	}
+}
+
+// lacksIndex returns an error while a group builds an index for which the catalog does not wait, because the group is
+// newer. Searches of a partition would fail there.
+func (r *Tasks) lacksIndex(machine *fsm.Machine, group placement.GroupID, collections []fsm.MoveIndexes) *api.Error {
+	v := r.Opts.Placement.View()
+	for _, of := range collections {
+		c, exists := v.CollectionByID(of.Collection)
+		if !exists || c.Dropping() {
+			continue
+		}
+		have := machine.IndexSet(c.ID)
+		for _, x := range c.Indexes {
+			failed := x.Failed != "" || slices.ContainsFunc(have.Failed, func(f placement.IndexFailed) bool { return f.Index == x.ID })
+			if !failed && !x.Dropped && !slices.Contains(x.Building, group) && !slices.Contains(have.Built, x.ID) {
+				return api.Refuse(api.CodeUnavailable, "the group has not built the index %s of %s yet", x.Spec.Name, c.Name)
+			}
+		}
+	}
+	return nil
 }
