@@ -143,3 +143,10 @@ func (a *Agreement) State() Agreed {
 	defer a.mu.Unlock()
 	return a.state
 }
+
+// NowAndState returns the time of day together with the state that it comes from.
+func (a *Agreement) NowAndState() (time.Time, Agreed) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.Now(), a.state
+}

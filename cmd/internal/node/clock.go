@@ -168,7 +168,8 @@ const expiryCalm = 10 * time.Minute
 // day is the time of day by which documents expire; not ok: none is sure.
 func (c *clocks) day() (now time.Time, ok bool) {
 	jumped := c.jumped.Load()
-	return c.agreed.Now(), c.agreed.State().Majority && (jumped == 0 || c.elapsed()-time.Duration(jumped) > expiryCalm)
+	now, agreed := c.agreed.NowAndState()
+	return now, agreed.Majority && (jumped == 0 || c.elapsed()-time.Duration(jumped) > expiryCalm)
 }
 
 // problems are what an operator has to know of the clocks.
@@ -197,7 +198,8 @@ func (c *clocks) problems() (ps []api.NodeProblem) {
 // Time is what this node takes for the time of day, the largest timestamp that it
 // has seen, and how it came to them.
 func (n *Node) Time() (day time.Time, last hlc.Timestamp, a hlc.Agreed) {
-	return n.clocks.agreed.Now(), n.clock.Last(), n.clocks.agreed.State()
+	day, agreed := n.clocks.agreed.NowAndState()
+	return day, n.clock.Last(), agreed
 }
 
 // A node shows its wall clock to another one:

@@ -48,7 +48,8 @@ func (j backupJob) Spec() jobs.Spec {
 func (j backupJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
 	n, w := j.n, j.info.Schedule
 	run.Wait(api.JobIdle, backupCheck)
-	if !(local{n}).Leads(0) || n.stopping.Load() || !copyDue(j.info, n.clocks.agreed.Now(), n.clocks.agreed.State().Majority) {
+	now, agreed := n.clocks.agreed.NowAndState()
+	if !(local{n}).Leads(0) || n.stopping.Load() || !copyDue(j.info, now, agreed.Majority) {
 		return nil, false, nil
 	}
 	err := n.backUp(ctx, run, w)
