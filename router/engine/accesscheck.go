@@ -70,7 +70,7 @@ func splitDocuments(q *api.AccessQuery) *api.Error {
 			*d = nil
 			continue
 		}
-		if err := checkValue(*d, api.MaxDocumentBytes); err != nil {
+		if err := CheckValue(*d, api.MaxDocumentBytes); err != nil {
 			return api.Refuse(api.CodeBadDocument, "%v", err)
 		}
 		id, body, err := doc.Form2.SplitMeta(*d)

@@ -8,28 +8,27 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/placement"
-	"github.com/impossibledb/idb/router/engine/expand"
 )
 
 // checkAccessPolicy validates the row and field rules of a collection.
-func checkAccessPolicy(_ context.Context, s *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
+func checkAccessPolicy(_ context.Context, s *Session, _ *placement.View, collection string, body doc.Raw) *api.Error {
 	// The first check may have seen a catalog without the current policy.
-	if e := s.authorize(api.KindAlter, &api.AlterRequest{Name: collection, Action: api.AlterSetPolicy}); e != nil || len(body) == 0 {
+	if e := s.Authorize(api.KindAlter, &api.AlterRequest{Name: collection, Action: api.AlterSetPolicy}); e != nil || len(body) == 0 {
 		return e
 	}
 	if _, err := access.Parse(body); err != nil {
 		return api.Refuse(api.CodeBadPolicy, "%s: the access policy is invalid: %v", collection, err)
 	}
-	return checkBothShapes(collection, body, policyBody(v, collection, api.PolicyExpansion))
+	return nil
 }
 
 // checkReplacement rejects a rename that takes the access policy from a name and puts other documents there.
 // Grants stay with the name, so they would apply without the policy's limits.
 func checkReplacement(v *placement.View, req *api.AlterRequest) *api.Error {
 	check := func(from, to string) *api.Error {
-		policy := policyBody(v, to, api.PolicyAccess)
+		policy := PolicyBody(v, to, api.PolicyAccess)
 		_, exists := v.Collection(from) // not for the retry of a completed replacement
-		if !exists || policy == nil || policy.Equal(policyBody(v, from, api.PolicyAccess)) {
+		if !exists || policy == nil || policy.Equal(PolicyBody(v, from, api.PolicyAccess)) {
 			return nil
 		}
 		return api.Refuse(api.CodeCollectionExists, "collection %s has an access policy that %s lacks, "+
@@ -45,27 +44,8 @@ func checkReplacement(v *placement.View, req *api.AlterRequest) *api.Error {
 	return nil
 }
 
-// checkBothShapes rejects an expansion that copies a field to a name with weaker rules, or removes one
-// that a filter needs. Both bodies are valid or empty.
-func checkBothShapes(collection string, policy, expansion doc.Raw) *api.Error {
-	if len(policy) == 0 || len(expansion) == 0 {
-		return nil
-	}
-	p, err := access.Parse(policy)
-	if err == nil {
-		var x *expand.Expansion
-		if x, err = expand.Parse(expansion); err == nil {
-			err = x.Fits(p)
-		}
-	}
-	if err != nil {
-		return api.Refuse(api.CodeBadPolicy, "%s: %v", collection, err)
-	}
-	return nil
-}
-
-// policyBody returns the body of a collection's policy, or nil.
-func policyBody(v *placement.View, collection, kind string) doc.Raw {
+// PolicyBody returns the body of a collection's policy, or nil.
+func PolicyBody(v *placement.View, collection, kind string) doc.Raw {
 	if c, ok := v.Collection(collection); ok && c.Policy(kind) != nil {
 		return c.Policy(kind).Body
 	}

@@ -25,22 +25,18 @@ func (s *Session) Alter(ctx context.Context, req *api.AlterRequest) (*api.Descri
 		req.RequestID = s.e.NewRequestID()
 	}
 	if req.Action == api.AlterSetPolicy || req.Policy.Kind != "" {
-		return run(ctx, s, api.KindAlter, req, s.alterPolicy)
+		return run(ctx, s, api.KindAlter, req, s.AlterPolicy)
 	}
-	if req.Action == api.AlterCreateStreams {
-		return run(ctx, s, api.KindAlter, req, s.createStreams)
-	}
-	if req.Action == api.AlterMaterialize || req.Action == api.AlterRebuildView {
-		return run(ctx, s, api.KindAlter, req, s.materialize)
-	}
-	if req.Action == api.AlterClone {
-		return run(ctx, s, api.KindAlter, req, s.clone)
+	if do := s.e.alters[req.Action]; do != nil {
+		return run(ctx, s, api.KindAlter, req, func(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+			return do(ctx, s, req)
+		})
 	}
 	return run(ctx, s, api.KindAlter, req, s.e.alter)
 }
 
 // clone requires the permission to add the references that the new collection gets.
-func (s *Session) clone(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+func clone(ctx context.Context, s *Session, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
 	v, e := s.e.CurrentView(ctx, req.To)
 	if e != nil {
 		return nil, e
@@ -50,7 +46,7 @@ func (s *Session) clone(ctx context.Context, req *api.AlterRequest) (*api.Descri
 			if r.To == source.Name {
 				continue
 			}
-			if e := s.authorize(api.KindAlter, &api.AlterRequest{Name: r.To, Action: api.AlterSetPolicy}); e != nil {
+			if e := s.Authorize(api.KindAlter, &api.AlterRequest{Name: r.To, Action: api.AlterSetPolicy}); e != nil {
 				return nil, e
 			}
 		}
@@ -73,12 +69,12 @@ func (r *Engine) alter(ctx context.Context, req *api.AlterRequest) (*api.Descrip
 		v, e = r.catalogToChange(ctx, req.Name)
 	}
 	if e == nil {
-		e = cmp.Or(checkReadOnly(v, req), checkReplacement(v, req))
+		e = cmp.Or(r.checkReadOnly(v, req), checkReplacement(v, req))
 	}
 	if e != nil {
 		return nil, e
 	}
-	if req.Action == api.AlterDropView && isMaterialized(v, req.Name) {
+	if req.Action == api.AlterDropView && r.derived(v, req.Name) != "" {
 		req = &api.AlterRequest{Name: req.Name, Action: api.AlterDrop, RequestID: req.RequestID}
 	}
 	if x, ok := catalog.Buildable(&req.Index); ok && v.Level >= placement.Level4 { // from an older backup
@@ -137,7 +133,7 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 	case api.AlterCreate, api.AlterCreateImplicitly:
 		c.CreateCollection = &placement.CreateCollection{Request: id, Name: name, Options: req.Options, Time: now, Implicit: req.Action == api.AlterCreateImplicitly}
 	case api.AlterDrop:
-		c.DropCollection = &placement.DropCollection{Request: id, Name: name, Retain: v.Level >= placement.Level4 && !isSystem(name) && router.RejectVault(v, name, "undrop") == nil}
+		c.DropCollection = &placement.DropCollection{Request: id, Name: name, Retain: v.Level >= placement.Level4 && !IsSystem(name) && router.RejectVault(v, name, "undrop") == nil}
 	case api.AlterRename, api.AlterClone, api.AlterUndrop, api.AlterPurge:
 		return r.changeName(ctx, req)
 	case api.AlterOptions:
@@ -146,7 +142,7 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		}
 		c.SetOptions = &placement.SetOptions{Request: id, Collection: name, Options: req.Options, Retention: req.SetRetention, Versions: req.SetVersions, CappedDocuments: req.SetCappedDocuments}
 	case api.AlterCreateIndex, api.AlterReplaceIndex:
-		x, err := checkIndex(withDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
+		x, err := CheckIndex(withDefaultCollation(req.Index, v.DefaultCollation(name)), v.Level)
 		if err != nil {
 			return nil, BadIndex(name, err)
 		}
@@ -161,7 +157,7 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 		c.ExpireIndex = &placement.ExpireIndex{Request: id, Collection: name, Name: spec.Name, After: spec.ExpireAfter}
 	case api.AlterCreateView, api.AlterReplaceView:
 		c.SetView = &placement.SetView{Request: id, View: req.View, Replace: req.Action == api.AlterReplaceView}
-		if e := checkView(name, &c.SetView.View); e != nil {
+		if e := CheckView(name, &c.SetView.View); e != nil {
 			return nil, e
 		}
 	case api.AlterDropView:
@@ -172,11 +168,11 @@ func (r *Engine) change(ctx context.Context, v *placement.View, req *api.AlterRe
 	if v.Level < placement.Level4 && req.Action != api.AlterCreateImplicitly && !catalog.IsStored(name) {
 		return r.changeStored(ctx, v, req, indexName, c)
 	}
-	return r.proposeChange(ctx, req, indexName, c)
+	return r.ProposeChange(ctx, req, indexName, c)
 }
 
-// proposeChange commits a change, and waits until the shard groups confirm it.
-func (r *Engine) proposeChange(ctx context.Context, req *api.AlterRequest, indexName string, c placement.Command) (*api.Descriptor, *api.Error) {
+// ProposeChange commits a change, and waits until the shard groups confirm it.
+func (r *Engine) ProposeChange(ctx context.Context, req *api.AlterRequest, indexName string, c placement.Command) (*api.Descriptor, *api.Error) {
 	result, e := r.ProposeCatalog(ctx, router.Subject{Collection: req.Name}, req.RequestID, router.FixedCommand(c))
 	if v := r.Opts.Placement.View(); e != nil && e.Code == api.CodeCollectionNotFound && c.CreateCollection == nil && c.SetView == nil {
 		return nil, placement.NotFound(v, req.Name)
@@ -232,16 +228,16 @@ func changed(v *placement.View, name, indexName string) *api.Descriptor {
 	return d
 }
 
-// checkIndex validates an index and gives it its name and version. Until an upgrade is finalized the version
+// CheckIndex validates an index and gives it its name and version. Until an upgrade is finalized the version
 // is 1. A definition that needs a later version keeps it, and the catalog rejects it.
-func checkIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
+func CheckIndex(x api.IndexInfo, level placement.Level) (api.IndexInfo, error) {
 	if x.Spec.IsSearch() {
 		if err := catalog.CompleteSearch(&x.Spec); err != nil {
 			return x, err
 		}
 	}
 	if x.Definition != nil || x.Unbuilt {
-		if err := checkValue(x.Definition, api.MaxDefinitionBytes); err != nil {
+		if err := CheckValue(x.Definition, api.MaxDefinitionBytes); err != nil {
 			return x, errors.New("the definition is invalid: " + err.Error())
 		}
 		serving := catalog.Index(x.Definition).Spec
@@ -272,12 +268,13 @@ func BadIndex(collection string, why error) *api.Error {
 	return e
 }
 
-func checkValue(b []byte, maxBytes int) error {
+// CheckValue validates an encoded value of a request.
+func CheckValue(b []byte, maxBytes int) error {
 	return doc.Check(b, doc.Limits{MaxBytes: maxBytes, MaxDepth: doc.Form2.MaxDepth(), Form: doc.Form2})
 }
 
-// checkView validates a view and gives it its name.
-func checkView(name string, v *api.View) *api.Error {
+// CheckView validates a view and gives it its name.
+func CheckView(name string, v *api.View) *api.Error {
 	if v.Name = name; len(v.Pipeline) == 0 {
 		v.Pipeline = doc.AppendArrayHead(nil, 0)
 	}
@@ -288,9 +285,9 @@ func checkView(name string, v *api.View) *api.Error {
 	if other, _ := catalog.Namespace(v.On); other != database {
 		return api.Refuse(api.CodeBadCollection, "%s: the source %s is in another database (give the view a name in %s)", name, v.On, other)
 	}
-	err := checkValue(v.Pipeline, api.MaxDocumentBytes)
+	err := CheckValue(v.Pipeline, api.MaxDocumentBytes)
 	if err == nil && len(v.Collation) > 0 {
-		err = checkValue(v.Collation, api.MaxPartialBytes)
+		err = CheckValue(v.Collation, api.MaxPartialBytes)
 	}
 	if err == nil {
 		_, err = collation.New(v.Collation)

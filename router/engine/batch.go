@@ -163,7 +163,7 @@ func (b *batch) nextRun(ctx context.Context, all []Statement, first, most int) (
 	}
 	for i := range run {
 		st := &run[i]
-		if st.Err != nil || st.Multi || i >= runQueries && st.Insert == nil && st.byID() == "" || !b.s.e.hasCollection(st.Collection) {
+		if st.Err != nil || st.Multi || i >= runQueries && st.Insert == nil && st.byID() == "" || !b.s.e.HasCollection(st.Collection) {
 			return run[:i], nil
 		}
 	}

@@ -131,7 +131,7 @@ func (s *Session) evictExcess(ctx context.Context, name string) error {
 
 // oldest returns the ID and the creation timestamp of the first document of a snapshot, or nothing.
 func (s *Session) oldest(ctx context.Context, name string, at uint64) (api.Document, error) {
-	first := api.FindRequest{Collection: name, AtTime: at, Hint: api.Natural, Limit: 1, NoCursor: true, Fields: object(doc.FieldID, doc.AppendInt(nil, 1))}
+	first := api.FindRequest{Collection: name, AtTime: at, Hint: api.Natural, Limit: 1, NoCursor: true, Fields: Object(doc.FieldID, doc.AppendInt(nil, 1))}
 	for d, err := range s.Documents(ctx, first) {
 		if err != nil {
 			return api.Document{}, err
@@ -202,7 +202,7 @@ func (s *Session) tail(ctx context.Context, req *api.FindRequest) (*api.FindPage
 	if req.AtTime != 0 || s.readsView(ctx, req.Collection) {
 		return nil, api.Refuse(api.CodeBadRequest, "%s: a tail reads the present documents of a collection, not a view or a timestamp", req.Collection)
 	}
-	deadline, next := pollDeadline(ctx, req.WaitMillis), *req
+	deadline, next := PollDeadline(ctx, req.WaitMillis), *req
 	next.MaxDocs = min(cmp.Or(req.MaxDocs, tailPage), tailPage)
 	for {
 		closed, e := s.e.Feeds.Now(ctx)

@@ -128,7 +128,7 @@ func (r *Engine) placeLeaders(ctx context.Context, req *api.LeadersRequest) (*ap
 const maxTopologyWait = time.Minute
 
 // topology serves KindTopology. It fails before cluster init.
-func (r *Engine) topology(ctx context.Context, req *api.TopologyRequest) (*api.Topology, *api.Error) {
+func (r *Engine) topology(ctx context.Context, _ *auth.Principal, req *api.TopologyRequest) (*api.Topology, *api.Error) {
 	v := r.Opts.Placement.View()
 	if req.Fresh {
 		var e *api.Error

@@ -44,7 +44,7 @@ const staleReads = "$stale"
 // claims reports whether a statement is executed as a claim.
 func (b *batch) claims(st *Statement, p parsed) bool {
 	return b.Tx == nil && b.born == 0 && st.Insert == nil && !st.Multi && st.byID() == "" && !p.ranked() &&
-		(st.Fields.Len() == 0 || !p.fields.Positional()) && b.s.e.hasCollection(st.Collection)
+		(st.Fields.Len() == 0 || !p.fields.Positional()) && b.s.e.HasCollection(st.Collection)
 }
 
 // claim executes a claim. general is batch.run for its statement.

@@ -19,7 +19,7 @@ func (s *Session) DefaultCollation(collection string) doc.Raw {
 }
 
 // checkCollationPolicy accepts the policy for an existing collection too, because a restore sets it last.
-func checkCollationPolicy(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+func checkCollationPolicy(_ context.Context, s *Session, v *placement.View, name string, body doc.Raw) *api.Error {
 	order, err := collation.New(body)
 	c, exists := v.Collection(name)
 	switch old := v.DefaultCollation(name); {
@@ -29,8 +29,10 @@ func checkCollationPolicy(_ context.Context, _ *Session, v *placement.View, name
 		return api.Refuse(api.CodeCollectionExists, "collection %s exists with another default collation, which cannot be changed (copy it to a new collection)", name)
 	case order == nil:
 		return api.Refuse(api.CodeBadPolicy, "%s: a default collation needs a locale other than simple (omit it to compare strings by their bytes)", name)
-	case exists && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyKeyVault) != nil || isMaterialized(v, name)):
-		return api.Refuse(api.CodeBadCollection, "%s: a stream collection, a key vault or a materialized view cannot have a default collation", name)
+	case exists && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyKeyVault) != nil):
+		return api.Refuse(api.CodeBadCollection, "%s: a stream collection or a key vault cannot have a default collation", name)
+	case s.e.derived(v, name) != "":
+		return api.Refuse(api.CodeBadCollection, "%s: %s cannot have a default collation", name, s.e.derived(v, name))
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (d database) EnsureCollection(ctx context.Context, name string, o api.Colle
 }
 
 func (d database) ListIndexes(ctx context.Context, collection string) ([]api.IndexInfo, error) {
-	reply, err := retryRead(ctx, func() (*api.IndexesReply, *api.Error) {
+	reply, err := RetryRead(ctx, func() (*api.IndexesReply, *api.Error) {
 		return d.Indexes(ctx, &api.IndexesRequest{Collection: collection})
 	})
 	return reply.Indexes, err

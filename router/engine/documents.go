@@ -112,3 +112,16 @@ func (r *Engine) lockFor(ctx context.Context, caller *auth.Principal, req *api.L
 	}
 	return reply, nil
 }
+
+// checkLabel keeps a client from hiding its writes from the readers of feeds.
+func (s *Session) checkLabel(req *api.CommitRequest) *api.Error {
+	if s.caller == nil || len(req.Label) == 0 {
+		return nil
+	}
+	for i := range s.e.parts {
+		if reserves := s.e.parts[i].ReservesLabel; reserves != nil && reserves(string(req.Label)) {
+			return api.Refuse(api.CodeBadRequest, "the label %.70q is reserved for the cluster's own transactions", req.Label)
+		}
+	}
+	return nil
+}

@@ -27,11 +27,9 @@ const (
 )
 
 // registerInsights connects the observer, and lets other nodes read it.
-func (r *Engine) registerInsights() {
+func (r *Engine) startInsights() {
 	r.Loads.OnSample, r.Commits.OnConflict = r.Observer.Sampled, r.Observer.Conflict
 	r.Handle(api.KindObservations, func(context.Context, []byte) ([]byte, error) { return insight.Encode(r.observations()), nil })
-	r.operations[api.KindInsights] = unary((*Session).Insights)
-	r.operations[api.KindMetricHistory] = unary((*Session).MetricHistory)
 }
 
 func (r *Engine) observations() *insight.Snapshot {
@@ -144,8 +142,12 @@ func (s *Session) insightCollections(v *placement.View) map[placement.Collection
 	for _, view := range v.Views {
 		addViewSources(sources, view)
 	}
-	for c := range v.Collections.Materialized() {
-		sources[definitionOf(c).On] = true
+	for i := range s.e.parts {
+		if reads := s.e.parts[i].Reads; reads != nil {
+			for _, name := range reads(v) {
+				sources[name] = true
+			}
+		}
 	}
 	for _, c := range v.Consumers {
 		consumed[c.Collection] = true
@@ -153,7 +155,7 @@ func (s *Session) insightCollections(v *placement.View) map[placement.Collection
 	scope := s.e.Auth.ScopeOf(s.caller)
 	all := map[placement.CollectionID]insight.Collection{}
 	for c := range v.Collections.All() {
-		if _, live := v.Numbered(c.Name, c.ID); live && !isSystem(c.Name) && c.Policy(api.PolicyKeyVault) == nil {
+		if _, live := v.Numbered(c.Name, c.ID); live && !IsSystem(c.Name) && c.Policy(api.PolicyKeyVault) == nil {
 			needed := sources[c.Name] || consumed[c.ID] || len(v.Collections.Referrers(c.Name)) > 0
 			all[c.ID] = insight.Collection{Name: c.Name, Readable: scope.Has(api.RightRead, c.Name), Needed: needed}
 		}

@@ -33,7 +33,8 @@ import (
 
 const checkpointFormat = 1
 
-var errReplaced = api.Refuse(api.CodeUnavailable, "another node has taken over the job")
+// ErrReplaced ends an attempt whose job another runner has taken over.
+var ErrReplaced = api.Refuse(api.CodeUnavailable, "another node has taken over the job")
 
 // checkpoint is the progress of a job.
 type checkpoint struct {
@@ -120,11 +121,11 @@ type Job struct {
 	// Session has the submitter's principal: each request checks its current permissions, and the audit
 	// log names it.
 	Session *Session
+	Entry   *placement.Job // of the catalog
+	Run     *jobs.Run
+	Key     string // unique to the submission; the ID of the checkpoint's document
 
 	e        *Engine
-	entry    *placement.Job
-	run      *jobs.Run
-	record   string // the ID of the checkpoint's document
 	leases   []jobLease
 	renewals map[jobLease]*jobs.Lease
 
@@ -142,24 +143,31 @@ func (r *Engine) newJob(entry *placement.Job, run *jobs.Run) *Job {
 		principal = auth.PrincipalOf(auth.Via(submitter, by.Protocol(), by.Address()))
 	}
 	return &Job{
-		ID: entry.ID, Args: entry.Args, Session: r.NewSession(principal), e: r, entry: entry, run: run,
-		record: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), renewals: map[jobLease]*jobs.Lease{},
+		ID: entry.ID, Args: entry.Args, Session: r.NewSession(principal), e: r, Entry: entry, Run: run,
+		Key: fmt.Sprintf("%x%x/job", entry.Run.Time, entry.Run.Random), renewals: map[jobLease]*jobs.Lease{},
 	}
 }
+
+// Engine returns the engine that runs the job.
+func (j *Job) Engine() *Engine { return j.e }
+
+// Replays reports whether an earlier attempt has finished the next Step or Visit.
+func (j *Job) Replays() bool { return j.progress.Steps > j.calls }
 
 // Value returns a counter of the job, as the committed batches have left it.
 func (j *Job) Value(name string) uint64 { return j.progress.Values[name] }
 
 // Now returns the timestamp of a consistent snapshot that is after every acknowledged write and catalog change.
 func (j *Job) Now(ctx context.Context) (hlc.Timestamp, error) {
-	now, e := j.e.snapshotNow(ctx)
+	now, e := j.e.SnapshotNow(ctx)
 	if e != nil {
 		return 0, e
 	}
 	return now, nil
 }
 
-func (r *Engine) snapshotNow(ctx context.Context) (hlc.Timestamp, *api.Error) {
+// SnapshotNow is Job.Now for other callers.
+func (r *Engine) SnapshotNow(ctx context.Context) (hlc.Timestamp, *api.Error) {
 	v, e := r.CurrentView(ctx, "")
 	if e != nil {
 		return 0, e
@@ -176,7 +184,7 @@ func (r *Engine) snapshotNow(ctx context.Context) (hlc.Timestamp, *api.Error) {
 // the job's commits are after JobInfo.SubmittedAt, whatever the clocks of the shard groups say.
 func (j *Job) latest(ctx context.Context) (hlc.Timestamp, error) {
 	now, err := session.LatestNow(ctx, &backend{s: j.Session})
-	return max(now, hlc.Timestamp(j.entry.SubmittedAt)), err
+	return max(now, hlc.Timestamp(j.Entry.SubmittedAt)), err
 }
 
 // execute returns an error if the job has to be attempted again.
@@ -188,7 +196,7 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 	if e != nil {
 		return e
 	}
-	if active := v.ActiveJob(j.entry.Run); active != nil {
+	if active := v.ActiveJob(j.Entry.Run); active != nil {
 		if j.progress.State == "" {
 			var err error = api.Refuse(api.CodeQueryEnded, "job %s was canceled", j.ID)
 			state := api.JobCanceled
@@ -206,19 +214,19 @@ func (j *Job) execute(ctx context.Context, kind JobKind) error {
 	// A record that stays is never read again.
 	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx))
 	defer cancel()
-	_, _ = j.e.pipelineJobs.Own.WriteEach(ctx, api.SessionRecords, api.WriteItem{Op: api.OpDelete, ID: j.record})
+	_, _ = j.e.Own().WriteEach(ctx, api.SessionRecords, api.WriteItem{Op: api.OpDelete, ID: j.Key})
 	return nil
 }
 
 // claim loads the checkpoint and writes it again, which fences off earlier runners.
 func (j *Job) claim(ctx context.Context) error {
-	own := j.e.pipelineJobs.Own
-	if !j.e.hasCollection(api.SessionRecords) {
+	own := j.e.Own()
+	if !j.e.HasCollection(api.SessionRecords) {
 		if err := own.EnsureCollection(ctx, api.SessionRecords, api.SessionRecordsOptions); err != nil {
 			return err
 		}
 	}
-	d, err := own.Document(ctx, api.SessionRecords, j.record)
+	d, err := own.Document(ctx, api.SessionRecords, j.Key)
 	switch {
 	case err != nil:
 		return err
@@ -226,7 +234,7 @@ func (j *Job) claim(ctx context.Context) error {
 		j.stored = d.Body
 		j.progress, err = decodeCheckpoint(d.Body)
 	default:
-		j.progress, err = decodeCheckpoint(j.entry.Checkpoint)
+		j.progress, err = decodeCheckpoint(j.Entry.Checkpoint)
 	}
 	if err != nil {
 		return err
@@ -271,7 +279,7 @@ func (j *Job) end(ctx context.Context, kind JobKind) error {
 	o.Checkpoint = c.encode()
 	ctx, cancel := j.e.WithDeadline(context.WithoutCancel(ctx)) // the end of the job also ends ctx
 	defer cancel()
-	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: &placement.EndJob{Run: j.entry.Run, Outcome: o}})
+	return router.Propose(ctx, j.e.Opts.Placement, placement.Command{EndJob: &placement.EndJob{Run: j.Entry.Run, Outcome: o}})
 }
 
 // store commits a checkpoint alone, as the node: the submitter may have lost its permissions.
@@ -289,7 +297,7 @@ func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error
 			return err
 		}
 	}
-	if _, err := tx.Write(ctx, api.SessionRecords, api.WriteItem{Op: api.OpPut, ID: j.record, Body: body}); err != nil {
+	if _, err := tx.Write(ctx, api.SessionRecords, api.WriteItem{Op: api.OpPut, ID: j.Key, Body: body}); err != nil {
 		return err
 	}
 	reply, err := tx.Commit(ctx)
@@ -306,23 +314,37 @@ func (j *Job) commit(ctx context.Context, tx *session.Tx, next checkpoint) error
 func (j *Job) dependOnRecord(ctx context.Context, tx *session.Tx) (err error) {
 	var d *api.Document
 	if j.stored == nil {
-		if d, err = tx.Get(ctx, api.SessionRecords, j.record); err == nil && d != nil {
-			return errReplaced
+		if d, err = tx.Get(ctx, api.SessionRecords, j.Key); err == nil && d != nil {
+			return ErrReplaced
 		}
 		return err
 	}
-	if d, err = j.e.pipelineJobs.Own.Document(ctx, api.SessionRecords, j.record); err != nil {
+	if d, err = j.e.Own().Document(ctx, api.SessionRecords, j.Key); err != nil {
 		return err
 	}
 	if d == nil || !bytes.Equal(d.Body, j.stored) {
-		return errReplaced
+		return ErrReplaced
 	}
 	return tx.Depend(api.SessionRecords, d)
 }
 
 func (j *Job) advance(next checkpoint) {
 	j.progress = next
-	j.run.Progress(next.Done, max(next.Total, next.Done))
+	j.Run.Progress(next.Done, max(next.Total, next.Done))
 }
 
-func timeText(at hlc.Timestamp) string { return at.Time().UTC().Format("2006-01-02T15:04:05.000Z") }
+// TimeText formats a timestamp for a message.
+func TimeText(at hlc.Timestamp) string { return at.Time().UTC().Format("2006-01-02T15:04:05.000Z") }
+
+// LongStep is Step for work that may outlast a transaction.
+func (j *Job) LongStep(ctx context.Context, work func(context.Context) error, record func(*Batch)) error {
+	if j.calls >= j.progress.Steps {
+		if err := work(ctx); err != nil {
+			return err
+		}
+	}
+	return j.Step(ctx, func(_ context.Context, b *Batch) error {
+		record(b)
+		return nil
+	})
+}

@@ -29,6 +29,7 @@ type jobCluster struct {
 func newJobCluster(t *testing.T, docs int) *jobCluster {
 	c := &jobCluster{FakeCluster: routertest.NewFakeCluster(t, 2, 3), t: t, before: func(*Batch) error { return nil }}
 	c.kind = JobKind{
+		Name: "count",
 		Check: func(_ context.Context, s *Session, _ doc.Raw) (string, string, error) {
 			return "items", "count", s.Require(api.RightWrite, "items")
 		},
@@ -38,7 +39,9 @@ func newJobCluster(t *testing.T, docs int) *jobCluster {
 	}
 	for _, id := range c.Ids {
 		e := routertest.Component[*Engine](c.Nodes[id].Router)
-		e.RegisterJob("count", c.kind)
+		if err := e.addJob(c.kind); err != nil {
+			t.Fatal(err)
+		}
 		c.engines = append(c.engines, e)
 	}
 	for _, g := range c.Groups {
@@ -78,10 +81,9 @@ func (c *jobCluster) runJobs(node int) {
 // attempt runs one attempt of a job on a node.
 func (c *jobCluster) attempt(node int, entry *placement.Job) error {
 	e := c.engines[node]
-	kind, _ := e.jobKinds.Load(entry.Kind)
 	ctx, run := e.Jobs.Attach(c.t.Context(), api.JobInfo{Kind: "attempt"})
 	defer run.End()
-	_, _, err := submittedJob{e, kind.(JobKind), entry}.Step(ctx, run, nil)
+	_, _, err := submittedJob{e, e.jobKinds[entry.Kind], entry}.Step(ctx, run, nil)
 	return err
 }
 

@@ -18,8 +18,8 @@ import (
 const (
 	// jobLeaseSeconds is how long a history lease outlives the job's runner.
 	jobLeaseSeconds = 600
-	// jobLeaseQuota is how many bytes of old versions a shard group retains for one lease.
-	jobLeaseQuota = 8 << 30
+	// LeaseQuota is how many bytes of old versions a shard group retains for one lease of background work.
+	LeaseQuota = 8 << 30
 )
 
 // jobLease is a history lease of a submitted job, in every shard group.
@@ -59,13 +59,14 @@ func (j *Job) KeepHistory(ctx context.Context, collection string, at hlc.Timesta
 
 // changeLease places or renews a lease, or with 0 seconds ends it.
 func (j *Job) changeLease(ctx context.Context, lease jobLease, seconds uint32) error {
-	sum := sha256.Sum256(fmt.Append(nil, j.record, lease.At))
+	sum := sha256.Sum256(fmt.Append(nil, j.Key, lease.At))
 	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: placement.CollectionID(lease.Collection)}
-	return j.e.leaseEverywhere(ctx, j.entry.Collection, fsm.Lease{ID: id, At: hlc.Timestamp(lease.At), Seconds: seconds, Quota: jobLeaseQuota, Owner: api.JobLabel(j.ID)})
+	return j.e.LeaseEverywhere(ctx, j.Entry.Collection, fsm.Lease{ID: id, At: hlc.Timestamp(lease.At), Seconds: seconds, Owner: api.JobLabel(j.ID)})
 }
 
-// leaseEverywhere places or renews a history lease in every shard group, or with 0 seconds ends it.
-func (r *Engine) leaseEverywhere(ctx context.Context, collection string, lease fsm.Lease) error {
+// LeaseEverywhere places or renews a history lease in every shard group, or with 0 seconds ends it.
+func (r *Engine) LeaseEverywhere(ctx context.Context, collection string, lease fsm.Lease) error {
+	lease.Quota = LeaseQuota
 	command := fsm.Command{Lease: &lease}
 	if lease.Seconds == 0 {
 		command = fsm.Command{EndLease: &fsm.EndLease{ID: lease.ID, Why: fsm.LeaseDone}}
@@ -88,5 +89,5 @@ func (j *Job) stopRenewals() {
 }
 
 func historyGone(collection string, at hlc.Timestamp) error {
-	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, timeText(at))
+	return api.Refuse(api.CodeHistoryExpired, "%s: the history of %s is no longer retained (choose a later time, or restore from a backup)", collection, TimeText(at))
 }

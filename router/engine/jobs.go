@@ -117,7 +117,7 @@ func (c checkpoints) Load(ctx context.Context, key string) ([]byte, error) {
 	if _, ok := c.e.Opts.Placement.View().Collection(api.SessionRecords); !ok {
 		return nil, nil
 	}
-	d, err := c.e.pipelineJobs.Own.Document(ctx, api.SessionRecords, pipeline.JobPrefix+key)
+	d, err := c.e.Own().Document(ctx, api.SessionRecords, pipeline.JobPrefix+key)
 	if d == nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (c checkpoints) Load(ctx context.Context, key string) ([]byte, error) {
 }
 
 func (c checkpoints) Save(ctx context.Context, key string, checkpoint []byte) error {
-	db := c.e.pipelineJobs.Own
+	db := c.e.Own()
 	item := api.WriteItem{Op: api.OpDelete, ID: pipeline.JobPrefix + key}
 	if checkpoint != nil {
 		body := doc.AppendBytes(doc.AppendString(doc.AppendMapHead(nil, 2), "checkpoint"), checkpoint)

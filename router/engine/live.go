@@ -13,7 +13,7 @@ import (
 // the last go to send; if that is nil, the one page has everything. Patches share their documents with other
 // sessions, and must not be changed.
 func (s *Session) Live(ctx context.Context, req *api.LiveRequest, send router.Send) (*api.LivePage, *api.Error) {
-	if e := s.authorize(api.KindLive, req); e != nil {
+	if e := s.Authorize(api.KindLive, req); e != nil {
 		s.live.Interrupt(&api.LiveInterruptRequest{Set: req.Set, Close: true})
 		return nil, e
 	}
@@ -28,7 +28,7 @@ func (s *Session) Live(ctx context.Context, req *api.LiveRequest, send router.Se
 
 // LiveInterrupt ends the wait of a live set's request, or closes the set.
 func (s *Session) LiveInterrupt(_ context.Context, req *api.LiveInterruptRequest) *api.Error {
-	if e := s.authorize(api.KindLiveInterrupt, req); e != nil {
+	if e := s.Authorize(api.KindLiveInterrupt, req); e != nil {
 		return e
 	}
 	s.live.Interrupt(req)
@@ -39,7 +39,7 @@ func (s *Session) LiveInterrupt(_ context.Context, req *api.LiveInterruptRequest
 type liveAccess struct{ s *Session }
 
 func (a liveAccess) Narrow(req *api.FindRequest) (*access.Rules, *api.Error) {
-	if e := a.s.authorize(api.KindFind, req); e != nil {
+	if e := a.s.Authorize(api.KindFind, req); e != nil {
 		return nil, e
 	}
 	v := a.s.e.Opts.Placement.View()

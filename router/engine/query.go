@@ -75,7 +75,7 @@ func (s *Session) Query(ctx context.Context, q *Query) (*Cursor, error) {
 		return c, nil
 	}
 	// A pipeline that writes cannot start over once it runs, so its names must be current beforehand.
-	now, err := retryRead(ctx, func() (*placement.View, *api.Error) { return s.e.CurrentView(ctx, q.Collection) })
+	now, err := RetryRead(ctx, func() (*placement.View, *api.Error) { return s.e.CurrentView(ctx, q.Collection) })
 	if err == nil && now.Catalog != before.Catalog {
 		err = c.restart(ctx)
 	}
@@ -248,7 +248,7 @@ func (c *Cursor) count(ctx context.Context, uses *[]api.IndexUse) (doc.Raw, erro
 // Size returns the documents and bytes of a collection, which the shard groups keep count of. Both are 0
 // if it does not exist.
 func (s *Session) Size(ctx context.Context, collection string) (api.CountReply, error) {
-	reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) { return s.Count(ctx, &api.CountRequest{Collection: collection}) })
+	reply, err := RetryRead(ctx, func() (*api.CountReply, *api.Error) { return s.Count(ctx, &api.CountRequest{Collection: collection}) })
 	return reply, pipeline.IgnoreMissing(err, false)
 }
 

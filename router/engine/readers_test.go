@@ -6,30 +6,33 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/routertest"
 )
 
 // A transaction that only reads commits beside writers, and those that write stop taking snapshots.
 func TestReadOnlyInteractive(t *testing.T) {
-	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+	routertest.InVirtualTime(t, func(t *testing.T) {
+		c := newJobCluster(t, 1)
+		admin := c.engines[0].NewSession(nil)
 		ctx, id := t.Context(), OperationID{Key: "k"}
 		run := func(firstRead string, writes bool) (snapshot bool, err error) {
 			synctest.Wait()
 			id.Number++
-			tx, err := c.admin.BeginInteractive(ctx, id, firstRead, nil)
+			tx, err := admin.BeginInteractive(ctx, id, firstRead, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := tx.Tx().Query(ctx, api.FindRequest{Collection: "tasks"}); err != nil {
+			if _, err := tx.Tx().Query(ctx, api.FindRequest{Collection: "items"}); err != nil {
 				t.Fatal(err)
 			}
-			update := Statement{Collection: "tasks", Filter: c.value(`{"_id":"first"}`), Update: c.value(`{"$inc":{"n":1}}`)}
+			update := Statement{Collection: "items", Filter: routertest.Value(t, `{"_id":"d0"}`), Update: routertest.Value(t, `{"$inc":{"n":1}}`)}
 			if !writes {
-				c.store("concurrent", `{}`)
-			} else if _, err := c.admin.Execute(ctx, BatchOptions{Tx: tx}, []Statement{update}); err != nil {
+				c.Put("n1", "items", "concurrent", routertest.M{})
+			} else if _, err := admin.Execute(ctx, BatchOptions{Tx: tx}, []Statement{update}); err != nil {
 				t.Fatal(err)
 			}
 			tx.Release(ctx, false)
-			_, err = c.admin.CommitInteractive(ctx, id, "")
+			_, err = admin.CommitInteractive(ctx, id, "")
 			return tx.strict, err
 		}
 		for i := range 2 * untriedSnapshots {

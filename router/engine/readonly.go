@@ -12,7 +12,7 @@ import (
 	"github.com/impossibledb/idb/txn/session"
 )
 
-// What users cannot do to stream collections and materialized views.
+// What users cannot do to stream collections and derived collections.
 
 // appendOnlyHook rejects every write to a stream collection but the next event of a stream.
 type appendOnlyHook struct{}
@@ -46,39 +46,24 @@ func (appendOnlyHook) Before(_ context.Context, c *hook.Change) error {
 	return nil
 }
 
-// materializedHook rejects every write to a materialized view but those of its job.
-type materializedHook struct{}
-
-func (materializedHook) Applies(c *placement.Collection) bool {
-	return c.Policy(api.PolicyMaterialized) != nil
-}
-
-// Sees includes restores, which write the rows before they set the policy.
-func (materializedHook) Sees(o hook.Origin) bool { return o != hook.View }
-
-func (materializedHook) Before(context.Context, *hook.Change) error {
-	return hook.Reject("a materialized view is read-only (write to its source)")
-}
-
-// rejectReplacing returns an error if a name is that of a stream collection or a materialized view, whose
-// documents an operation would replace.
-func rejectReplacing(v *placement.View, name string) *api.Error {
-	switch c, exists := v.Collection(name); {
-	case exists && c.Policy(api.PolicyStreams) != nil:
+// RejectReplacing returns an error if users cannot replace the documents of a collection.
+func (r *Engine) RejectReplacing(v *placement.View, name string) *api.Error {
+	if PolicyBody(v, name, api.PolicyStreams) != nil {
 		return api.Refuse(api.CodeWriteRejected, "%s is a stream collection, whose events cannot be replaced (drop it first)", name)
-	case exists && c.Policy(api.PolicyMaterialized) != nil:
-		return api.Refuse(api.CodeWriteRejected, "%s is a materialized view, which is read-only (drop it first)", name)
+	}
+	if what := r.derived(v, name); what != "" {
+		return api.Refuse(api.CodeWriteRejected, "%s is %s, which is read-only (drop it first)", name, what)
 	}
 	return router.RejectVault(v, name, "being replaced")
 }
 
-// checkReadOnly rejects the catalog changes that would break a stream collection or a materialized view.
-func checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Error {
+// checkReadOnly rejects the catalog changes that would break a stream collection or a derived one.
+func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Error {
 	switch {
 	case req.Action == api.AlterRename && req.Rename == api.RenameReplace:
-		return rejectReplacing(v, req.To)
-	case req.Action == api.AlterClone && isMaterialized(v, req.To): // the clone would run as the view's user
-		return api.Refuse(api.CodeBadCollection, "%s is a materialized view, which cannot be cloned (create another view)", req.To)
+		return r.RejectReplacing(v, req.To)
+	case req.Action == api.AlterClone && r.derived(v, req.To) != "": // the clone would be computed for the original's user
+		return api.Refuse(api.CodeBadCollection, "%s is %s, which cannot be cloned (create another view)", req.To, r.derived(v, req.To))
 	}
 	c, exists := v.Collection(req.Name)
 	if !exists {
@@ -86,9 +71,9 @@ func checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Error {
 	}
 	switch spec := &req.Index.Spec; req.Action {
 	case api.AlterCreateIndex:
-		return checkReadOnlyIndex(c, spec)
+		return checkReadOnlyIndex(c, r.derived(v, c.Name), spec)
 	case api.AlterExpireIndex:
-		return checkReadOnlyIndex(c, &api.IndexSpec{Expires: true})
+		return checkReadOnlyIndex(c, r.derived(v, c.Name), &api.IndexSpec{Expires: true})
 	case api.AlterDropIndex, api.AlterHideIndex:
 		if c.Policy(api.PolicyStreams) != nil && spec.Name == positionIndex && (spec.Hidden || req.Action == api.AlterDropIndex) {
 			return api.Refuse(api.CodeBadIndex, "%s: a stream collection needs the index %s to read events in commit order", c.Name, positionIndex)
@@ -97,24 +82,24 @@ func checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Error {
 	return nil
 }
 
-func checkReadOnlyIndex(c *placement.Collection, spec *api.IndexSpec) *api.Error {
+func checkReadOnlyIndex(c *placement.Collection, derived string, spec *api.IndexSpec) *api.Error {
 	// The entries of a unique or global index are derived before the commit, when an event has no position yet.
 	byPosition := spec.ByValue() && (slices.Contains(spec.Include, api.EventPosition) || bytes.Contains(spec.Partial, []byte(api.EventPosition)) ||
 		slices.ContainsFunc(spec.Fields, func(f api.IndexField) bool { return f.Path == api.EventPosition }))
 	switch {
 	case c.Policy(api.PolicyStreams) != nil && (spec.Expires || byPosition):
 		return api.Refuse(api.CodeBadIndex, "%s: a stream collection cannot have a TTL index, nor a unique or global index on %s", c.Name, api.EventPosition)
-	case c.Policy(api.PolicyMaterialized) != nil && (spec.Expires || spec.ByValue()):
-		return api.Refuse(api.CodeBadIndex, "%s: a materialized view cannot have a TTL, unique or global index", c.Name)
+	case derived != "" && (spec.Expires || spec.ByValue()):
+		return api.Refuse(api.CodeBadIndex, "%s: %s cannot have a TTL, unique or global index", c.Name, derived)
 	}
 	return nil
 }
 
-// checkReadOnlyIndexes checks the indexes of an existing collection that is about to get a policy.
-func checkReadOnlyIndexes(c *placement.Collection, policy string) *api.Error {
+// CheckIndexes checks the indexes of an existing collection that is about to get a policy.
+func (r *Engine) CheckIndexes(c *placement.Collection, policy string) *api.Error {
 	then := &placement.Collection{Name: c.Name, Policies: []api.Policy{{Kind: policy}}}
 	for i := range c.Indexes {
-		if e := checkReadOnlyIndex(then, &c.Indexes[i].Spec); e != nil {
+		if e := checkReadOnlyIndex(then, r.policies[policy].Derived, &c.Indexes[i].Spec); e != nil {
 			return e
 		}
 	}

@@ -124,7 +124,7 @@ func (rs *sessionRecords) prefix(collection, id string, partitions int) string {
 // recordID returns the ID of a record in the partition of a document, so that both are one log entry.
 // Without a document the record is in the session's own partition. All attempts must name the same document.
 func (s *Session) recordID(ctx context.Context, op *OperationID, collection, id, suffix string) (string, error) {
-	if !s.e.hasCollection(api.SessionRecords) {
+	if !s.e.HasCollection(api.SessionRecords) {
 		node := backend{s: s.e.NewSession(nil)} // the user needs no permission, but the audit log names the user
 		create := api.CreateCollectionRequest{Name: api.SessionRecords, Options: api.SessionRecordsOptions, RequestID: node.NewRequestID()}
 		if _, err := node.CreateCollection(s.e.Auth.WithActor(ctx, s.caller, api.KindCreateCollection), &create); err != nil {
@@ -141,8 +141,8 @@ func (s *Session) recordID(ctx context.Context, op *OperationID, collection, id,
 	return s.e.records.prefix(collection, id, partitions) + "/" + op.Key + "/" + suffix, nil
 }
 
-// hasCollection reports whether this node's catalog has a collection.
-func (r *Engine) hasCollection(name string) bool {
+// HasCollection reports whether this node's catalog has a collection.
+func (r *Engine) HasCollection(name string) bool {
 	_, ok := r.Opts.Placement.View().Collection(name)
 	return ok
 }
@@ -170,7 +170,7 @@ func (r *Engine) ExpireRecords(ctx context.Context) {
 
 // DeleteOldRecords deletes the session records that are older than RecordRetention, in elapsed time.
 func (r *Engine) DeleteOldRecords(ctx context.Context) error {
-	if !r.hasCollection(api.SessionRecords) {
+	if !r.HasCollection(api.SessionRecords) {
 		return nil
 	}
 	filter, err := doc.Form2.Marshal(map[string]any{
@@ -298,4 +298,28 @@ func (r *sessionRecord) result(index int) *StatementResult {
 	}
 	out.committedAt(r.updated)
 	return out
+}
+
+
+// StripRecord removes the documents and texts from a session record. It still stops a retry from applying twice.
+func (r *Engine) StripRecord(ctx context.Context, tx *session.Tx, _ string, d *api.Document) error {
+	record, err := readRecord(ctx, tx, d.ID)
+	changed := false
+	for i, result := range record.results {
+		hasField := func(name string) bool {
+			_, ok := doc.Field(result, name)
+			return ok
+		}
+		switch {
+		case result.Kind() == doc.KindBytes && i == responseResult:
+			record.results[i], changed = doc.AppendBytes(nil, nil), true
+		case result.Kind() == doc.KindMap && slices.ContainsFunc([]string{"u", "v", "upserted", "value", "errmsg"}, hasField):
+			record.results[i], _ = doc.Form2.Marshal(map[string]any{"i": intField(result, "i"), "lost": true}) // cannot fail
+			changed = true
+		}
+	}
+	if err != nil || !changed {
+		return err
+	}
+	return record.write(ctx, tx, 0, r.Opts.Clock.Now())
 }

@@ -11,9 +11,7 @@ import (
 	"github.com/impossibledb/idb/router/catalog"
 )
 
-func init() { policyKinds[api.PolicyReferences] = checkReferences }
-
-// checkReferences is the policyCheck of references. A new or changed one needs the manage permission on its
+// checkReferences validates references. A new or changed one needs the manage permission on its
 // target too: it restricts deletes there, and reveals which documents exist.
 func checkReferences(_ context.Context, s *Session, v *placement.View, collection string, body doc.Raw) *api.Error {
 	all, err := reference.Decode(body)

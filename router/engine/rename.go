@@ -25,7 +25,7 @@ func (r *Engine) changeName(ctx context.Context, req *api.AlterRequest) (*api.De
 		if e := router.CheckName(name); e != nil {
 			return nil, e
 		}
-		if isSystem(name) && !api.IsTemporary(name) {
+		if IsSystem(name) && !api.IsTemporary(name) {
 			return nil, api.Refuse(api.CodeBadCollection, "the name %s belongs to the system database", name)
 		}
 	}
@@ -47,14 +47,14 @@ func (r *Engine) changeName(ctx context.Context, req *api.AlterRequest) (*api.De
 	default:
 		c.Purge = &placement.Purge{Request: id, Name: req.Name, Number: number}
 	}
-	return r.proposeNames(ctx, req.Name, id, c)
+	return r.ProposeNames(ctx, req.Name, id, c)
 }
 
-// isSystem reports whether a collection belongs to the nodes. It is not retained after a drop.
-func isSystem(name string) bool { return !router.InDatabase("", name) || catalog.IsStored(name) }
+// IsSystem reports whether a collection belongs to the nodes. It is not retained after a drop.
+func IsSystem(name string) bool { return !router.InDatabase("", name) || catalog.IsStored(name) }
 
-// proposeNames commits a Rename, Clone, Undrop or Purge, and waits until the shard groups have completed it.
-func (r *Engine) proposeNames(ctx context.Context, name string, id api.RequestID, c placement.Command) (*api.Descriptor, *api.Error) {
+// ProposeNames commits a Rename, Clone, Undrop or Purge, and waits until the shard groups have completed it.
+func (r *Engine) ProposeNames(ctx context.Context, name string, id api.RequestID, c placement.Command) (*api.Descriptor, *api.Error) {
 	result, e := r.ProposeCatalog(ctx, router.Subject{Collection: name}, id, router.FixedCommand(c))
 	if e != nil {
 		return nil, e

@@ -131,7 +131,7 @@ func (s *Session) Evaluate(ctx context.Context, req *api.EvaluateRequest) (*api.
 
 // Watch reads the next events of a feed.
 func (s *Session) Watch(ctx context.Context, req *api.WatchRequest) (*api.WatchPage, *api.Error) {
-	page, e := s.watch(ctx, req)
+	page, e := s.WatchByID(ctx, req, 0)
 	if e != nil {
 		return nil, e
 	}

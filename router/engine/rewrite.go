@@ -43,7 +43,7 @@ func (j *Job) rewrite(ctx context.Context, rotate bool) error {
 		if j.Value(counter) != 0 {
 			continue
 		}
-		if err := j.e.Admin.Rewrite(ctx, n.ID, fmt.Sprint(j.record, j.calls), barrier, rotate); err != nil {
+		if err := j.e.Admin.Rewrite(ctx, n.ID, fmt.Sprint(j.Key, j.calls), barrier, rotate); err != nil {
 			return err
 		}
 		b := Batch{next: j.progress.clone()}
@@ -65,7 +65,7 @@ func checkRotate(ctx context.Context, s *Session, args doc.Raw) (collection, des
 	if err := s.Require(api.RightOperate, ""); err != nil {
 		return "", "", err
 	}
-	if err := decodeArgs(args, &struct{}{}); err != nil {
+	if err := DecodeArgs(args, &struct{}{}); err != nil {
 		return "", "", err
 	}
 	nodes := s.e.Admin.Encryption(ctx, &api.EncryptionRequest{}).Nodes

@@ -19,7 +19,7 @@ import (
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
-// checkSchema is the policyCheck of api.PolicySchema.
+// checkSchema validates a policy of the kind api.PolicySchema.
 func checkSchema(_ context.Context, _ *Session, _ *placement.View, collection string, body doc.Raw) *api.Error {
 	if len(body) == 0 {
 		return nil

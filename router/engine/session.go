@@ -4,10 +4,12 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/engine/live"
+	"github.com/impossibledb/idb/txn/session"
 )
 
 // Session runs the requests of one principal. Every protocol decodes a request and calls a method of a
@@ -37,6 +39,9 @@ func (s *Session) WithOrigin(o hook.Origin) *Session {
 	return &Session{e: s.e, caller: s.caller, origin: o}
 }
 
+// Engine returns the engine of the session.
+func (s *Session) Engine() *Engine { return s.e }
+
 // Principal is the identity of the session.
 func (s *Session) Principal() *auth.Principal { return s.caller }
 
@@ -47,8 +52,8 @@ func (s *Session) Close() {
 	s.e.Commits.Disconnect(s.caller)
 }
 
-// authorize checks the permissions for a request, and audits a denial.
-func (s *Session) authorize(kind api.Kind, req api.Message) *api.Error {
+// Authorize checks the permissions for a request, and audits a denial.
+func (s *Session) Authorize(kind api.Kind, req api.Message) *api.Error {
 	e := s.e.Auth.Authorize(s.caller, kind, req)
 	if e != nil {
 		s.e.Auth.RecordDenial(s.caller, kind, req, e, "")
@@ -61,7 +66,7 @@ func (s *Session) authorize(kind api.Kind, req api.Message) *api.Error {
 // run runs a request if the principal may send it.
 func run[Q api.Message, A any](ctx context.Context, s *Session, kind api.Kind, req Q, do func(context.Context, Q) (*A, *api.Error)) (*A, *api.Error) {
 	a := s.e.Auth
-	if e := s.authorize(kind, req); e != nil {
+	if e := s.Authorize(kind, req); e != nil {
 		return nil, e
 	}
 	a.RecordIntervention(s.caller, req)
@@ -117,3 +122,9 @@ func stream[Q api.Message, A any](ctx context.Context, s *Session, kind api.Kind
 func infallible[Q, A any](do func(context.Context, Q) *A) func(context.Context, Q) (*A, *api.Error) {
 	return func(ctx context.Context, req Q) (*A, *api.Error) { return do(ctx, req), nil }
 }
+
+// Backend returns the session's requests with retries, for a caller that builds its own commits.
+func (s *Session) Backend() session.Backend { return &backend{s: s} }
+
+// Functions returns the functions of plugins for the session's queries.
+func (s *Session) Functions() query.Functions { return s.e.Reads.Functions(s.caller) }

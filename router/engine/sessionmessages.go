@@ -24,7 +24,7 @@ import (
 
 // SessionBegin begins a transaction that the session holds.
 func (s *Session) SessionBegin(ctx context.Context, req *api.SessionBeginRequest) (*api.SessionBeginReply, *api.Error) {
-	if e := s.authorize(api.KindSessionBegin, req); e != nil {
+	if e := s.Authorize(api.KindSessionBegin, req); e != nil {
 		return nil, e
 	}
 	timeout, idle := time.Duration(req.TimeoutMillis)*time.Millisecond, time.Duration(req.IdleMillis)*time.Millisecond
@@ -49,7 +49,7 @@ func (s *Session) SessionBegin(ctx context.Context, req *api.SessionBeginRequest
 
 // SessionGet reads a document in a transaction.
 func (s *Session) SessionGet(ctx context.Context, req *api.SessionGetRequest) (*api.GetResult, *api.Error) {
-	if e := s.authorize(api.KindGet, &api.GetRequest{Collection: req.Collection, IDs: []string{req.ID}}); e != nil {
+	if e := s.Authorize(api.KindGet, &api.GetRequest{Collection: req.Collection, IDs: []string{req.ID}}); e != nil {
 		return nil, e
 	}
 	if e := router.CheckID(req.Collection, req.ID); e != nil {
@@ -76,7 +76,7 @@ const queryPageBytes = 1 << 20
 
 // SessionQuery runs a query in a transaction. Pages but the last go to send.
 func (s *Session) SessionQuery(ctx context.Context, req *api.SessionQueryRequest, send router.Send) (*api.FindPage, *api.Error) {
-	if e := cmp.Or(s.authorize(api.KindSessionQuery, req), checkSessionQuery(&req.Query)); e != nil {
+	if e := cmp.Or(s.Authorize(api.KindSessionQuery, req), checkSessionQuery(&req.Query)); e != nil {
 		return nil, e
 	}
 	var page api.FindPage
@@ -110,7 +110,7 @@ func checkSessionQuery(q *api.FindRequest) *api.Error {
 // SessionWrite buffers writes in a transaction, or commits a write by filter or an append. An error ends
 // the transaction, which may have a part of the write.
 func (s *Session) SessionWrite(ctx context.Context, req *api.SessionWriteRequest) (*api.SessionWriteReply, *api.Error) {
-	if e := s.authorize(api.KindSessionWrite, req); e != nil {
+	if e := s.Authorize(api.KindSessionWrite, req); e != nil {
 		return nil, e
 	}
 	if req.Transaction == (api.RequestID{}) {
@@ -186,7 +186,7 @@ func (s *Session) writeIn(ctx context.Context, tx *session.Tx, req *api.SessionW
 // checkItems rejects at the write what the commit would reject whatever is stored. It selects the whole
 // update language where the cluster level has it.
 func (s *Session) checkItems(ctx context.Context, req *api.SessionWriteRequest) *api.Error {
-	if e := cmp.Or(router.CheckName(req.Collection), s.authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: req.Items})); e != nil {
+	if e := cmp.Or(router.CheckName(req.Collection), s.Authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: req.Items})); e != nil {
 		return e
 	}
 	v := s.e.Opts.Placement.View()
@@ -279,7 +279,7 @@ func (s *Session) writeRecorded(ctx context.Context, id api.RequestID, collectio
 	case !errors.Is(err, errRollback):
 		return nil, err
 	case reply.Doc != nil: // the user may have lost the permission since
-		if e := s.authorize(api.KindGet, &api.GetRequest{Collection: collection, IDs: []string{reply.Doc.ID}}); e != nil {
+		if e := s.Authorize(api.KindGet, &api.GetRequest{Collection: collection, IDs: []string{reply.Doc.ID}}); e != nil {
 			return nil, e
 		}
 	}
@@ -309,7 +309,7 @@ func writeReply(r *session.Result) api.SessionWriteReply {
 // SessionCommit commits a transaction. If the session does not hold it, the token locates its coordinator
 // partition, which reports the outcome and aborts a commit that is still undecided.
 func (s *Session) SessionCommit(ctx context.Context, req *api.SessionEndRequest) (*api.CommitReply, *api.Error) {
-	if e := s.authorize(api.KindSessionCommit, req); e != nil {
+	if e := s.Authorize(api.KindSessionCommit, req); e != nil {
 		return nil, e
 	}
 	id := s.transactionID(ctx, req.Transaction)
@@ -355,7 +355,7 @@ func commitToken(id api.RequestID, p placement.PartitionID) []byte {
 
 // SessionRollback ends a transaction without effect. It does nothing after a commit.
 func (s *Session) SessionRollback(ctx context.Context, req *api.SessionEndRequest) *api.Error {
-	if e := s.authorize(api.KindSessionRollback, req); e != nil {
+	if e := s.Authorize(api.KindSessionRollback, req); e != nil {
 		return e
 	}
 	t, e := s.acquire(ctx, s.transactionID(ctx, req.Transaction))

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -47,7 +46,7 @@ func (s *Session) mayReplace(target string) error {
 			return auth.Denial(scope.User(), right, target)
 		}
 	}
-	if isSystem(target) {
+	if IsSystem(target) {
 		return api.Refuse(api.CodeBadCollection, "%s belongs to the system database", target)
 	}
 	return nil
@@ -70,8 +69,13 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	} else if _, hidden := v.Collection(target); !hidden && v.ViewNamed(target) != nil {
 		return nil, &api.Error{Code: api.CodeBadCollection, Mongo: placement.MongoIsView, Message: placement.IsView(target)}
 	}
-	if e := cmp.Or(rejectReplacing(v, target), rejectHooked(v, target)); e != nil {
+	if e := d.e.RejectReplacing(v, target); e != nil {
 		return nil, e
+	}
+	for i := range d.e.parts {
+		if reject := d.e.parts[i].RejectOut; reject != nil && reject(v, target) != nil {
+			return nil, reject(v, target)
+		}
 	}
 	if c, ok := v.Collection(target); ok && c.Options.Capped() {
 		return nil, mongoError(17152, "%s is capped, so $out cannot replace it (use $merge)", target)
@@ -79,20 +83,16 @@ func (d database) Stage(ctx context.Context, target string) (pipeline.Staging, e
 	if ctx.Value(validationKey{}) == validateBypass { // the node writes the documents, so nothing else records it
 		d.e.Auth.RecordIntervention(d.caller, &api.WriteRequest{Collection: target, Items: []api.WriteItem{{BypassValidation: true}}})
 	}
-	t, err := d.stage(ctx, target)
-	if err != nil {
-		return nil, err
-	}
-	return t, nil
+	return d.StageUnchecked(ctx, target)
 }
 
-// stage is Stage without its checks.
-func (d database) stage(ctx context.Context, target string) (*staging, error) {
-	name := fmt.Sprintf("%s%s.%s.%s", stagingPrefix, nameHash(string(d.e.Opts.Self)), rand.Text()[:12], nameHash(target))
-	t := &staging{d.Session, api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}}
-	d.e.staged.Store(name, nil)
-	clone := &placement.Clone{Request: d.e.NewRequestID(), Name: name, Source: target, Time: uint64(d.e.Opts.Clock.Now())}
-	created, err := d.changeNames(ctx, target, clone.Request, placement.Command{Clone: clone})
+// StageUnchecked creates a temporary clone of a collection, whatever the collection and the permissions are.
+func (s *Session) StageUnchecked(ctx context.Context, target string) (pipeline.Staging, error) {
+	name := fmt.Sprintf("%s%s.%s.%s", stagingPrefix, nameHash(string(s.e.Opts.Self)), rand.Text()[:12], nameHash(target))
+	t := &staging{s, api.AlterRequest{Name: name, Action: api.AlterRename, To: target, Rename: api.RenameReplace}}
+	s.e.staged.Store(name, nil)
+	clone := &placement.Clone{Request: s.e.NewRequestID(), Name: name, Source: target, Time: uint64(s.e.Opts.Clock.Now())}
+	created, err := s.ChangeNames(ctx, target, clone.Request, placement.Command{Clone: clone})
 	if err != nil {
 		t.Close(ctx)
 		if e, ok := err.(*api.Error); ok && e.Code.Unknown() {
@@ -113,16 +113,16 @@ func (d database) Publish(ctx context.Context, swap api.AlterRequest) error {
 		return api.Refuse(api.CodeBadRequest, "%s is no temporary collection of %s", swap.Name, swap.To)
 	}
 	names := []placement.NewName{{From: swap.Name, To: swap.To, Number: placement.CollectionID(swap.Number)}}
-	_, err := d.changeNames(ctx, swap.To, swap.RequestID, placement.Command{Rename: &placement.Rename{Request: swap.RequestID, Names: names, Replace: true, Alike: true}})
+	_, err := d.ChangeNames(ctx, swap.To, swap.RequestID, placement.Command{Rename: &placement.Rename{Request: swap.RequestID, Names: names, Replace: true, Alike: true}})
 	return err
 }
 
-// changeNames is proposeNames with retries. The audit log names the session's user.
-func (s *Session) changeNames(ctx context.Context, name string, id api.RequestID, c placement.Command) (api.Descriptor, error) {
+// ChangeNames is ProposeNames with retries. The audit log names the session's user.
+func (s *Session) ChangeNames(ctx context.Context, name string, id api.RequestID, c placement.Command) (api.Descriptor, error) {
 	return retryRequest(ctx, true, false, func() (*api.Descriptor, *api.Error) {
 		ctx, cancel := s.e.WithDeadline(s.e.Auth.WithActor(ctx, s.caller, api.KindAlter))
 		defer cancel()
-		return s.e.proposeNames(ctx, name, id, c)
+		return s.e.ProposeNames(ctx, name, id, c)
 	})
 }
 
@@ -154,10 +154,9 @@ func (t *staging) Close(ctx context.Context) {
 	t.s.e.DropAbandoned(ctx)
 }
 
-// DropAbandoned drops the temporary collections of $out and of materialized views that are no longer used.
+// DropAbandoned drops the temporary collections of $out and of features that are no longer used.
 // The next call repeats what fails.
 func (r *Engine) DropAbandoned(ctx context.Context) {
-	defer r.dropViewStates(ctx)
 	v := r.Opts.Placement.View()
 	for c := range v.Collections.Prefixed(stagingPrefix) {
 		of := func(n placement.NodeID) bool { return strings.HasPrefix(c.Name, stagingPrefix+nameHash(string(n))) }
@@ -167,5 +166,10 @@ func (r *Engine) DropAbandoned(ctx context.Context) {
 		}
 		drop := &placement.DropCollection{Request: r.NewRequestID(), Name: c.Name}
 		_ = router.Propose(ctx, r.Opts.Placement, placement.Command{DropCollection: drop})
+	}
+	for i := range r.parts {
+		if sweep := r.parts[i].Sweep; sweep != nil {
+			sweep(ctx)
+		}
 	}
 }

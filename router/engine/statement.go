@@ -259,7 +259,7 @@ func (st *Statement) collationOutdated(s *Session) bool {
 // applyByID reads a document with a get and evaluates the update on this node.
 func (b *batch) applyByID(ctx context.Context, tx *session.Tx, st *Statement, p parsed, id string, how attempt) (r StatementResult, err error) {
 	var old *api.Document
-	outside := how == optimistic && !(b.s.e.contention.Has(st.Collection, id) && b.s.e.hasCollection(st.Collection))
+	outside := how == optimistic && !(b.s.e.contention.Has(st.Collection, id) && b.s.e.HasCollection(st.Collection))
 	if outside {
 		old, err = b.s.Document(ctx, st.Collection, id)
 	} else {

@@ -168,7 +168,7 @@ func (r *Engine) changeStored(ctx context.Context, before *placement.View, req *
 		if c.CreateIndex != nil {
 			c.CreateIndex.Definition = nil
 		}
-		d, e = r.proposeChange(ctx, req, indexName, c)
+		d, e = r.ProposeChange(ctx, req, indexName, c)
 	}
 	switch {
 	case e == nil && c.DropCollection != nil:

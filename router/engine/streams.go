@@ -23,7 +23,7 @@ const (
 )
 
 // createStreams serves AlterCreateStreams. A retry completes a creation that was interrupted.
-func (s *Session) createStreams(ctx context.Context, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
+func createStreams(ctx context.Context, s *Session, req *api.AlterRequest) (*api.Descriptor, *api.Error) {
 	if sep := req.Options.Separator; sep != "" && sep != api.StreamSeparator {
 		return nil, api.Refuse(api.CodeBadCollection, "%s: the separator of a stream collection is %s", req.Name, api.StreamSeparator)
 	}
@@ -31,7 +31,7 @@ func (s *Session) createStreams(ctx context.Context, req *api.AlterRequest) (*ap
 	create.Options = create.Options.Exact() // events have their own order
 	create.Action, create.Options.Separator = api.AlterCreate, api.StreamSeparator
 	create.Policy = api.PolicyChange{Kind: api.PolicyStreams, Body: doc.EmptyMap()}
-	d, e := s.alterPolicy(ctx, &create)
+	d, e := s.AlterPolicy(ctx, &create)
 	if e != nil {
 		return nil, e
 	}
@@ -41,17 +41,17 @@ func (s *Session) createStreams(ctx context.Context, req *api.AlterRequest) (*ap
 }
 
 // checkStreamsPolicy accepts the policy for an existing collection too, because a restore sets it last.
-func checkStreamsPolicy(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+func checkStreamsPolicy(_ context.Context, s *Session, v *placement.View, name string, body doc.Raw) *api.Error {
 	c, exists := v.Collection(name)
 	switch {
 	case !body.Equal(doc.EmptyMap()):
 		return api.Refuse(api.CodeBadPolicy, "%s: a stream collection stays append-only until it is dropped", name)
 	case !exists:
 		return nil
-	case c.Options.Separator != api.StreamSeparator || isMaterialized(v, name):
+	case c.Options.Separator != api.StreamSeparator || s.e.derived(v, name) != "":
 		return api.Refuse(api.CodeCollectionExists, "collection %s exists, and is not a stream collection", name)
 	}
-	return checkReadOnlyIndexes(c, api.PolicyStreams)
+	return s.e.CheckIndexes(c, api.PolicyStreams)
 }
 
 // checkStreams returns an error unless a name is that of a stream collection.
@@ -77,7 +77,7 @@ func (s *Session) checkAppend(ctx context.Context, req *api.SessionWriteRequest)
 		return api.Refuse(api.CodeBadRequest, "%s: an append has no Items and no Where", req.Collection)
 	}
 	first := api.WriteItem{ID: api.EventID(req.Append.Stream, 1)}
-	if e := s.authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: []api.WriteItem{first}}); e != nil {
+	if e := s.Authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: []api.WriteItem{first}}); e != nil {
 		return e
 	}
 	if e := s.e.checkStreams(ctx, req.Collection); e != nil {
@@ -129,18 +129,18 @@ func (s *Session) ReadEvents(ctx context.Context, req *api.ReadEventsRequest) (*
 		return nil, e
 	}
 	permitted := *find // the check may narrow it
-	if e := cmp.Or(router.CheckName(req.Collection), s.authorize(api.KindFind, &permitted)); e != nil {
+	if e := cmp.Or(router.CheckName(req.Collection), s.Authorize(api.KindFind, &permitted)); e != nil {
 		return nil, e
 	}
 	if e := s.e.checkStreams(ctx, req.Collection); e != nil {
 		return nil, e
 	}
 	b := &backend{s: s}
-	deadline := pollDeadline(ctx, req.WaitMillis)
+	deadline := PollDeadline(ctx, req.WaitMillis)
 	for {
 		if req.Stream == "" || req.WaitMillis > 0 {
 			// Every commit that a consistent snapshot lacks gets a later timestamp, and so a later position.
-			now, e := s.e.snapshotNow(ctx)
+			now, e := s.e.SnapshotNow(ctx)
 			if e != nil {
 				return nil, e
 			}
@@ -164,8 +164,8 @@ func (s *Session) ReadEvents(ctx context.Context, req *api.ReadEventsRequest) (*
 	}
 }
 
-// pollDeadline is when a request stops waiting. It leaves time to respond before the request's own deadline.
-func pollDeadline(ctx context.Context, millis uint32) time.Time {
+// PollDeadline is when a request stops waiting. It leaves time to respond before the request's own deadline.
+func PollDeadline(ctx context.Context, millis uint32) time.Time {
 	wait := min(time.Duration(millis)*time.Millisecond, maxLongPoll)
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)*3/4)
@@ -177,7 +177,7 @@ func pollDeadline(ctx context.Context, millis uint32) time.Time {
 func (s *Session) awaitEvent(ctx context.Context, req *api.ReadEventsRequest, after hlc.Timestamp, deadline time.Time) *api.Error {
 	watch := api.WatchRequest{Collection: req.Collection, After: uint64(after), NoBody: true, MaxEvents: 1, WaitMillis: uint32(max(time.Until(deadline).Milliseconds(), 0))}
 	if req.Stream != "" {
-		watch.Filter = object("stream", doc.AppendString(nil, req.Stream))
+		watch.Filter = Object("stream", doc.AppendString(nil, req.Stream))
 	}
 	_, e := s.Watch(ctx, &watch)
 	return e
@@ -199,8 +199,8 @@ func eventsQuery(req *api.ReadEventsRequest) (*api.FindRequest, *api.Error) {
 	limit := cmp.Or(req.Limit, api.DefaultPageEvents)
 	find := &api.FindRequest{Collection: req.Collection, Limit: uint64(limit), MaxDocs: limit, MaxBytes: eventPageBytes, ByID: true}
 	if req.Stream == "" {
-		find.Filter = object(api.EventPosition, object("$gt", doc.AppendString(nil, req.After)))
-		find.Sort = object(api.EventPosition, doc.AppendInt(nil, 1))
+		find.Filter = Object(api.EventPosition, Object("$gt", doc.AppendString(nil, req.After)))
+		find.Sort = Object(api.EventPosition, doc.AppendInt(nil, 1))
 		return find, nil
 	}
 	if e := session.CheckStreamName(req.Stream); e != nil {
@@ -208,14 +208,14 @@ func eventsQuery(req *api.ReadEventsRequest) (*api.FindRequest, *api.Error) {
 	}
 	find.Prefix = req.Stream + api.StreamSeparator
 	if req.Reverse {
-		find.Sort = object(doc.FieldID, doc.AppendInt(nil, -1))
+		find.Sort = Object(doc.FieldID, doc.AppendInt(nil, -1))
 	}
 	from := min(req.FromVersion, api.MaxStreamVersion)
 	switch {
 	case req.Reverse && isPosition:
-		find.Filter = object(doc.FieldID, object("$lt", doc.AppendString(nil, api.EventID(req.Stream, after))))
+		find.Filter = Object(doc.FieldID, Object("$lt", doc.AppendString(nil, api.EventID(req.Stream, after))))
 	case req.Reverse && from > 0:
-		find.Filter = object(doc.FieldID, object("$lte", doc.AppendString(nil, api.EventID(req.Stream, from))))
+		find.Filter = Object(doc.FieldID, Object("$lte", doc.AppendString(nil, api.EventID(req.Stream, from))))
 	case isPosition:
 		find.After = api.EventID(req.Stream, after)
 	case from > 0:
@@ -224,7 +224,7 @@ func eventsQuery(req *api.ReadEventsRequest) (*api.FindRequest, *api.Error) {
 	return find, nil
 }
 
-// object returns an object with one field.
-func object(name string, value doc.Raw) doc.Raw {
+// Object returns an object with one field.
+func Object(name string, value doc.Raw) doc.Raw {
 	return append(doc.AppendString(doc.AppendMapHead(nil, 1), name), value...)
 }

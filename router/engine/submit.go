@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -20,8 +21,9 @@ import (
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
-// JobKind defines a kind of submitted job. All nodes must register the same kinds.
+// JobKind defines a kind of submitted job.
 type JobKind struct {
+	Name string
 	// Check validates the arguments and the permissions of the submitter, and changes nothing. Who may
 	// read or manage the collection sees the job. The description must not contain values of documents.
 	Check func(ctx context.Context, s *Session, args doc.Raw) (collection, description string, err error)
@@ -37,20 +39,20 @@ type JobKind struct {
 // maxJobWait bounds how long one request waits for a job.
 const maxJobWait = 5 * time.Second
 
-// reservedJobIDs begin the IDs of jobs that are not submitted.
-var reservedJobIDs = []string{"index", "ttl", "move", "backup", "sink", "view", "merge", "out", "update", "delete"}
-
-// RegisterJob adds a kind of submitted job.
-func (r *Engine) RegisterJob(kind string, k JobKind) {
-	r.jobKinds.Store(kind, k)
-	r.Jobs.Register(kind, func(v *placement.View) (active []jobs.Job) {
+func (r *Engine) addJob(k JobKind) error {
+	if _, taken := r.jobKinds[k.Name]; taken || k.Name == "" || k.Check == nil || k.Run == nil {
+		return fmt.Errorf("job %q needs a new Name, Check and Run", k.Name)
+	}
+	r.jobKinds[k.Name] = k
+	r.Jobs.Register(k.Name, func(v *placement.View) (active []jobs.Job) {
 		for _, j := range v.Jobs {
-			if j.Kind == kind && j.Active() {
+			if j.Kind == k.Name && j.Active() {
 				active = append(active, submittedJob{r, k, j})
 			}
 		}
 		return active
 	})
+	return nil
 }
 
 // Require returns an error unless the principal has one of the permissions on a whole collection, or on
@@ -89,8 +91,8 @@ func (s *Session) AwaitJob(ctx context.Context, id string) (*api.JobInfo, *api.E
 	}
 }
 
-// decodeArgs reads the arguments of a job. It rejects a field that the struct lacks.
-func decodeArgs(raw doc.Raw, args any) error {
+// DecodeArgs reads the arguments of a job. It rejects a field that the struct lacks.
+func DecodeArgs(raw doc.Raw, args any) error {
 	if err := raw.Decode(args); err != nil {
 		return api.Refuse(api.CodeBadRequest, "invalid arguments of a job: %v", err)
 	}
@@ -118,18 +120,18 @@ func jobNotFound(id string) *api.Error {
 	return api.Refuse(api.CodeJobNotFound, "there is no job %.200s (see idb job list --all)", id)
 }
 
-func checkJobID(id string) *api.Error {
+func (r *Engine) checkJobID(id string) *api.Error {
 	if id == "" || len(id) > api.MaxJobIDBytes || strings.ContainsFunc(id, func(c rune) bool { return c <= ' ' || c > '~' }) {
 		return api.Refuse(api.CodeBadRequest, "invalid job ID %.40q: it must have 1 to %d printable ASCII characters, and no spaces", id, api.MaxJobIDBytes)
 	}
-	if prefix, _, _ := strings.Cut(id, "-"); slices.Contains(reservedJobIDs, prefix) {
+	if prefix, _, _ := strings.Cut(id, "-"); slices.Contains(r.reservedIDs, prefix) {
 		return api.Refuse(api.CodeBadRequest, "invalid job ID %s: the prefix %s is reserved", id, prefix)
 	}
 	return nil
 }
 
 func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api.JobSubmission) (*api.JobInfo, *api.Error) {
-	if e := checkJobID(sub.ID); e != nil {
+	if e := r.checkJobID(sub.ID); e != nil {
 		return nil, e
 	}
 	v, e := r.CurrentView(ctx, "")
@@ -154,9 +156,8 @@ func (r *Engine) submitJob(ctx context.Context, caller *auth.Principal, sub *api
 		}
 		job.Kind, job.Args = have.Kind, have.Args
 	}
-	registered, known := r.jobKinds.Load(job.Kind)
-	kind, _ := registered.(JobKind)
-	switch err := checkValue(job.Args, api.MaxJobArgsBytes); {
+	kind, known := r.jobKinds[job.Kind]
+	switch err := CheckValue(job.Args, api.MaxJobArgsBytes); {
 	case !known:
 		return nil, api.Refuse(api.CodeUnsupported, "there is no kind of job %.40q", job.Kind)
 	case err != nil:

@@ -33,5 +33,5 @@ func (s *Session) Subscribe(ctx context.Context, req api.WatchRequest) (*Subscri
 func (s *Subscription) Close(ctx context.Context) { _, _ = s.session.Hold(ctx, &s.lease) }
 
 func (s *Session) watch(ctx context.Context, req *api.WatchRequest) (*feed.Page, *api.Error) {
-	return runAs(ctx, s, api.KindWatch, req, s.e.watchFor)
+	return s.WatchByID(ctx, req, 0)
 }

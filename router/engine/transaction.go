@@ -51,8 +51,8 @@ const (
 	maxFaults = 3
 )
 
-// retryRead repeats a request without effect while its error is transient.
-func retryRead[A any](ctx context.Context, attempt func() (*A, *api.Error)) (A, error) {
+// RetryRead repeats a request without effect while its error is transient.
+func RetryRead[A any](ctx context.Context, attempt func() (*A, *api.Error)) (A, error) {
 	return retryRequest(ctx, false, false, attempt)
 }
 
@@ -109,7 +109,7 @@ func (b *backend) Get(ctx context.Context, collection string, ids []string, at h
 	for len(docs) < len(ids) {
 		rest := ids[len(docs):]
 		rest = rest[:min(len(rest), api.MaxItems)]
-		results, err := retryRead(ctx, func() (*[]api.GetResult, *api.Error) { return b.getSome(ctx, collection, rest, at) })
+		results, err := RetryRead(ctx, func() (*[]api.GetResult, *api.Error) { return b.getSome(ctx, collection, rest, at) })
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +153,7 @@ func (b *backend) Scan(ctx context.Context, req api.ScanRequest) iter.Seq2[api.D
 	return func(yield func(api.Document, error) bool) {
 		for {
 			var docs []api.Document
-			last, err := retryRead(ctx, func() (*api.ScanPage, *api.Error) {
+			last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) {
 				attempt := req // the permission check may narrow it
 				docs = nil
 				return b.s.Scan(ctx, &attempt, func(part api.Message) error {
@@ -184,7 +184,7 @@ func (b *backend) Find(ctx context.Context, req *api.FindRequest) (api.FindPage,
 
 // findPage joins the parts of one response, and retries transient errors.
 func findPage(ctx context.Context, req *api.FindRequest, find findFunc) (api.FindPage, error) {
-	return retryRead(ctx, func() (*api.FindPage, *api.Error) {
+	return RetryRead(ctx, func() (*api.FindPage, *api.Error) {
 		var docs []api.Document
 		attempt := *req // the permission check may narrow it
 		last, e := find(ctx, &attempt, func(part api.Message) error {
@@ -199,12 +199,12 @@ func findPage(ctx context.Context, req *api.FindRequest, find findFunc) (api.Fin
 }
 
 func (b *backend) Evaluate(ctx context.Context, req *api.EvaluateRequest) (api.EvaluateReply, error) {
-	reply, err := retryRead(ctx, func() (*api.EvaluateReply, *api.Error) { return b.s.Evaluate(ctx, req) })
+	reply, err := RetryRead(ctx, func() (*api.EvaluateReply, *api.Error) { return b.s.Evaluate(ctx, req) })
 	return reply, cmp.Or(err, b.held.charge(len(reply.Body)))
 }
 
 func (b *backend) Lock(ctx context.Context, req *api.LockRequest) (api.LockReply, error) {
-	reply, err := retryRead(ctx, func() (*api.LockReply, *api.Error) {
+	reply, err := RetryRead(ctx, func() (*api.LockReply, *api.Error) {
 		reply, e := b.s.Lock(ctx, req)
 		if e != nil {
 			return nil, e
@@ -232,7 +232,7 @@ func (b *backend) CachedCollection(name string) *api.CollectionInfo {
 }
 
 func (b *backend) Collection(ctx context.Context, name string) (api.CollectionInfo, error) {
-	return retryRead(ctx, func() (*api.CollectionInfo, *api.Error) {
+	return RetryRead(ctx, func() (*api.CollectionInfo, *api.Error) {
 		return b.s.Collection(ctx, &api.CollectionRequest{Name: name})
 	})
 }

@@ -18,7 +18,7 @@ func (s *Session) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest
 }
 
 func (b *backend) UniqueValues(ctx context.Context, req *api.UniqueValuesRequest) (api.UniqueValuesReply, error) {
-	return retryRead(ctx, func() (*api.UniqueValuesReply, *api.Error) { return b.s.UniqueValues(ctx, req) })
+	return RetryRead(ctx, func() (*api.UniqueValuesReply, *api.Error) { return b.s.UniqueValues(ctx, req) })
 }
 
 func (e *Engine) uniqueValues(ctx context.Context, caller *auth.Principal, req *api.UniqueValuesRequest) (*api.UniqueValuesReply, *api.Error) {

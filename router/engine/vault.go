@@ -9,13 +9,15 @@ import (
 	"github.com/impossibledb/idb/placement"
 )
 
-func checkVaultPolicy(_ context.Context, _ *Session, v *placement.View, name string, body doc.Raw) *api.Error {
+func checkVaultPolicy(_ context.Context, s *Session, v *placement.View, name string, body doc.Raw) *api.Error {
 	c, exists := v.Collection(name)
 	switch {
 	case !body.Equal(doc.EmptyMap()):
 		return api.Refuse(api.CodeBadPolicy, "%s: a key vault stays one until it is dropped", name)
-	case exists && (c.Policy(api.PolicyStreams) != nil || c.Policy(api.PolicyMaterialized) != nil):
-		return api.Refuse(api.CodeBadCollection, "%s: a stream collection or a materialized view cannot be a key vault", name)
+	case exists && c.Policy(api.PolicyStreams) != nil:
+		return api.Refuse(api.CodeBadCollection, "%s: a stream collection cannot be a key vault", name)
+	case s.e.derived(v, name) != "":
+		return api.Refuse(api.CodeBadCollection, "%s: %s cannot be a key vault", name, s.e.derived(v, name))
 	}
 	return nil
 }

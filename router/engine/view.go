@@ -18,10 +18,10 @@ import (
 // A view is a named pipeline. It runs with the permissions of the session that reads it. Its stages have
 // MongoDB's meaning on every protocol, and name collections relative to the view's database.
 
-// maxViews is how deep views may be nested.
-const maxViews = 20
+// MaxViews is how deep views may be nested.
+const MaxViews = 20
 
-var errViewDepth = mongoError(165, "View depth limit exceeded; maximum depth is %d", maxViews)
+var errViewDepth = mongoError(165, "View depth limit exceeded; maximum depth is %d", MaxViews)
 
 // NotOnView is the error of an operation that needs a collection.
 func NotOnView(name string) *api.Error {
@@ -68,7 +68,7 @@ func (c *Cursor) inlineView(ctx context.Context) error {
 				return nil
 			}
 		}
-		if depth == maxViews {
+		if depth == MaxViews {
 			return errViewDepth
 		}
 		if q.Pipeline == nil {
@@ -193,7 +193,7 @@ func (c *Cursor) note(ctx context.Context, name string) error {
 		return nil
 	case len(v.Collation) > 0 && !collation.Equal(v.Collation, c.query.Collation):
 		return mongoError(167, "Cannot override a view's default collation: %s", name)
-	case c.depth == maxViews:
+	case c.depth == MaxViews:
 		return errViewDepth
 	}
 	c.snapshot.Once = false // a large sort reads its input twice

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
@@ -18,9 +19,9 @@ import (
 )
 
 const (
-	// visitDocs and visitBytes bound a batch. Foreground writes of its documents wait while it commits.
-	visitDocs  = 256
-	visitBytes = 1 << 20
+	// VisitDocs and VisitBytes bound a batch. Foreground writes of its documents wait while it commits.
+	VisitDocs  = 256
+	VisitBytes = 1 << 20
 	// busyVisitDocs bounds a batch while the node serves clients.
 	busyVisitDocs = 32
 	// visitSaveEvery is how often batches that write nothing store the checkpoint.
@@ -45,9 +46,9 @@ type Visit struct {
 	// or a unique index does. If it is nil, the job fails.
 	Rejected func(ctx context.Context, b *Batch, cause *api.Error) error
 
-	// source replaces the scan, unless it is nil. It returns the documents after a position, and the next
+	// Source replaces the scan, unless it is nil. It returns the documents after a position, and the next
 	// position, which is nil at the end.
-	source func(ctx context.Context, after []byte, limit int) (docs []api.Document, next []byte, err error)
+	Source func(ctx context.Context, after []byte, limit int) (docs []api.Document, next []byte, err error)
 }
 
 // Batch is one transaction of a job. Its writes and counters take effect together, exactly once.
@@ -74,6 +75,24 @@ func (b *Batch) Skip(id, reason string) {
 	}
 }
 
+// Note lists a remark on a collection in the job's result, once.
+func (b *Batch) Note(collection, reason string) {
+	note := api.SkippedDocument{Collection: collection, Reason: reason}
+	if !slices.Contains(b.next.Skipped, note) && len(b.next.Skipped) < api.MaxSkipped {
+		b.next.Skipped = append(b.next.Skipped, note)
+	}
+}
+
+// ForgetSkipped forgets the skipped documents, and keeps their number in another counter.
+func (b *Batch) ForgetSkipped(counter string) {
+	b.next.Values[counter] = b.next.Values["skipped"]
+	delete(b.next.Values, "skipped")
+	b.next.Skipped = nil
+}
+
+// Expect adds to the number of documents that the job is going to visit.
+func (b *Batch) Expect(documents uint64) { b.next.Total += documents }
+
 // finished counts a call of Step or Visit, and reports whether an earlier attempt has finished it.
 func (j *Job) finished() bool {
 	j.calls++
@@ -94,7 +113,7 @@ func (j *Job) Step(ctx context.Context, do func(context.Context, *Batch) error) 
 	if err != nil {
 		return err
 	}
-	b := j.begin(j.entry.Collection, now)
+	b := j.begin(j.Entry.Collection, now)
 	defer b.Tx.Rollback(ctx)
 	if err := do(ctx, b); err != nil {
 		return err
@@ -121,16 +140,16 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 	if j.finished() {
 		return nil
 	}
-	x := &visitor{Visit: v, j: j, size: visitDocs}
+	x := &visitor{Visit: v, j: j, size: VisitDocs}
 	if err := x.start(ctx); err != nil {
 		return err
 	}
 	var backoff router.Backoff
 	for j.progress.Steps < j.calls {
-		if j.run.Yield(ctx); ctx.Err() != nil {
+		if j.Run.Yield(ctx); ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if j.e.Jobs.Throttle.Busy() && x.source == nil { // a page of a feed costs the same at any size
+		if j.e.Jobs.Throttle.Busy() && x.Source == nil { // a page of a feed costs the same at any size
 			x.size = min(x.size, busyVisitDocs)
 		}
 		read, err := x.batch(ctx)
@@ -139,7 +158,7 @@ func (j *Job) Visit(ctx context.Context, v Visit) error {
 		conflict := e != nil && router.IsConflict(e.Code)
 		switch {
 		case err == nil:
-			x.size, x.lock, x.rejection, backoff = min(2*x.size, visitDocs), false, nil, router.Backoff{}
+			x.size, x.lock, x.rejection, backoff = min(2*x.size, VisitDocs), false, nil, router.Backoff{}
 		case read == 0 || !conflict && !failedQuery && (e == nil || !router.RejectsDocument(e.Code)):
 			return err
 		case read > 1:
@@ -164,7 +183,7 @@ func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Op
 	if len(raw) == 0 {
 		return nil, nil
 	}
-	if err := checkValue(raw, api.MaxJobArgsBytes); err != nil {
+	if err := CheckValue(raw, api.MaxJobArgsBytes); err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
 	}
 	filter, err := router.ParseFilter(v, collection, raw, o)
@@ -179,7 +198,7 @@ func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Op
 
 // ParseFilter is ParseJobFilter at the time of the job's submission.
 func (j *Job) ParseFilter(collection string, raw []byte, foreign bool) (*query.Filter, error) {
-	options := query.Options{Now: hlc.Timestamp(j.entry.SubmittedAt).Time(), Foreign: foreign}
+	options := query.Options{Now: hlc.Timestamp(j.Entry.SubmittedAt).Time(), Foreign: foreign}
 	return ParseJobFilter(j.e.Opts.Placement.View(), collection, raw, options)
 }
 
@@ -200,11 +219,11 @@ func (x *visitor) start(ctx context.Context) (err error) {
 	if e != nil {
 		return e
 	}
-	c, e := collectionSince(v, x.Collection, 0)
+	c, e := CollectionSince(v, x.Collection, 0)
 	if e != nil {
 		return e
 	}
-	count, err := j.count(ctx, x.Collection)
+	count, err := j.Count(ctx, x.Collection)
 	next := j.progress
 	next.Number, next.Total = uint32(c.ID), max(next.Total, next.Done+count)
 	if err == nil {
@@ -213,8 +232,9 @@ func (x *visitor) start(ctx context.Context) (err error) {
 	return err
 }
 
-func (j *Job) count(ctx context.Context, collection string) (uint64, error) {
-	reply, err := retryRead(ctx, func() (*api.CountReply, *api.Error) {
+// Count returns the number of documents in a collection.
+func (j *Job) Count(ctx context.Context, collection string) (uint64, error) {
+	reply, err := RetryRead(ctx, func() (*api.CountReply, *api.Error) {
 		return j.Session.Count(ctx, &api.CountRequest{Collection: collection})
 	})
 	return reply.Count, err
@@ -264,7 +284,7 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 	return read, j.commit(ctx, b.Tx, b.next)
 }
 
-// read returns the documents after the checkpoint, as Visit.source does.
+// read returns the documents after the checkpoint, as Visit.Source does.
 func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, next []byte, err error) {
 	j, at := x.j, x.At
 	if at == 0 {
@@ -279,13 +299,13 @@ func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Docum
 	} else if e != nil || uint32(c.ID) != j.progress.Number {
 		return nil, nil, replaced
 	}
-	if x.source != nil {
-		return x.source(ctx, j.progress.After, x.size)
+	if x.Source != nil {
+		return x.Source(ctx, j.progress.After, x.size)
 	}
 	cursor := exec.PartitionCursor(j.progress.Number, string(j.progress.After), at, j.e.Opts.Clock.Now())
-	last, err := retryRead(ctx, func() (*api.ScanPage, *api.Error) {
+	last, err := RetryRead(ctx, func() (*api.ScanPage, *api.Error) {
 		docs = nil
-		req := &api.ScanRequest{Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: visitBytes}
+		req := &api.ScanRequest{Collection: x.Collection, Cursor: cursor, AtTime: uint64(at), Limit: uint32(x.size), MaxBytes: VisitBytes}
 		return j.Session.Scan(ctx, req, func(part api.Message) error {
 			docs = append(docs, part.(*api.ScanPage).Docs...)
 			return nil
@@ -320,7 +340,7 @@ func (x *visitor) lockDocument(ctx context.Context, tx *session.Tx, docs []api.D
 // process passes the matching documents to the job.
 func (x *visitor) process(ctx context.Context, b *Batch, docs []api.Document, validate bool) error {
 	for i := range docs {
-		matches, err := matchDocument(ctx, x.filter, x.Collection, &docs[i])
+		matches, err := MatchDocument(ctx, x.filter, x.Collection, &docs[i])
 		if matches && validate {
 			err = b.Tx.Depend(x.Collection, &docs[i])
 		}
@@ -340,8 +360,8 @@ func (x *visitor) process(ctx context.Context, b *Batch, docs []api.Document, va
 	return x.Batch(ctx, b)
 }
 
-// matchDocument evaluates a filter, of which nil matches every document.
-func matchDocument(ctx context.Context, filter *query.Filter, collection string, d *api.Document) (bool, error) {
+// MatchDocument evaluates a filter, of which nil matches every document.
+func MatchDocument(ctx context.Context, filter *query.Filter, collection string, d *api.Document) (bool, error) {
 	if filter == nil {
 		return true, nil
 	}
@@ -350,4 +370,18 @@ func matchDocument(ctx context.Context, filter *query.Filter, collection string,
 		err = api.Refuse(api.CodeQueryFailed, "%s: the filter: %v", router.Subject{Collection: collection, ID: d.ID}, err)
 	}
 	return matches, err
+}
+
+// CollectionSince returns a collection that has had its name since a timestamp; 0 means now.
+func CollectionSince(v *placement.View, name string, at uint64) (*placement.Collection, *api.Error) {
+	c, ok := v.Collection(name)
+	switch {
+	case !ok:
+		return nil, placement.NotFound(v, name)
+	case at != 0 && at < c.CreatedAt:
+		return nil, api.Refuse(api.CodeHistoryExpired, "%s: its history begins with its creation at %s, after %s (choose a later time)", name, TimeText(hlc.Timestamp(c.CreatedAt)), TimeText(hlc.Timestamp(at)))
+	case at != 0 && v.Rebound(name, at):
+		return nil, api.Refuse(api.CodeHistoryExpired, "%s: the collection got this name by a rename, a swap or an undrop after %s (choose a later time)", name, TimeText(hlc.Timestamp(at)))
+	}
+	return c, nil
 }

@@ -13,22 +13,21 @@ import (
 	"github.com/impossibledb/idb/router/engine/feed"
 )
 
-// watchFor serves KindWatch, with the changes that the client may read.
-func (r *Engine) watchFor(ctx context.Context, caller *auth.Principal, req *api.WatchRequest) (*feed.Page, *api.Error) {
-	return r.watchByID(ctx, caller, req, 0)
-}
-
-// watchByID is watchFor for the collection with an ID, if that is not 0. The request has its current name.
-func (r *Engine) watchByID(ctx context.Context, caller *auth.Principal, req *api.WatchRequest, id placement.CollectionID) (*feed.Page, *api.Error) {
-	q := *req
-	q.Hold = r.Auth.ScopeOf(caller).LeaseID(req.Hold)
-	page, e := r.Feeds.WatchByID(ctx, &q, id, r.viewer(caller))
-	// The user may have lost the permission while the request waited.
-	if e = cmp.Or(r.Auth.Authorize(caller, api.KindWatch, req), e); e != nil {
-		return nil, e
-	}
-	page.Cost = r.feedCost(caller, req.Collection, page.Cost)
-	return page, nil
+// WatchByID is Watch with the provenance of each event, for the collection with an ID unless that is 0. The request
+// has the collection's current name.
+func (s *Session) WatchByID(ctx context.Context, req *api.WatchRequest, id placement.CollectionID) (*feed.Page, *api.Error) {
+	r, caller := s.e, s.caller
+	return run(ctx, s, api.KindWatch, req, func(ctx context.Context, req *api.WatchRequest) (*feed.Page, *api.Error) {
+		q := *req
+		q.Hold = r.Auth.ScopeOf(caller).LeaseID(req.Hold)
+		page, e := r.Feeds.WatchByID(ctx, &q, id, r.viewer(caller))
+		// The user may have lost the permission while the request waited.
+		if e = cmp.Or(r.Auth.Authorize(caller, api.KindWatch, req), e); e != nil {
+			return nil, e
+		}
+		page.Cost = r.feedCost(caller, req.Collection, page.Cost)
+		return page, nil
+	})
 }
 
 // changesFor serves KindChanges in the same way.

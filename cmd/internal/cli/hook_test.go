@@ -18,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/hook"
 )
 
@@ -50,7 +51,10 @@ func TestHookStopsEveryWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dev, err := node.StartDev(ctx, node.DevConfig{Dir: t.TempDir(), Nodes: 3, Node: node.Config{Hooks: hook.Chain{h}}}, nil)
+	hooked := engine.Feature{Name: "hook", Start: func(*engine.Engine) engine.Parts {
+		return engine.Parts{Hooks: []engine.StagedHook{{Stage: engine.StageCustom, Hook: h}}}
+	}}
+	dev, err := node.StartDev(ctx, node.DevConfig{Dir: t.TempDir(), Nodes: 3, Node: node.Config{Features: []engine.Feature{hooked}}}, nil)
 	must(err)
 	defer func() { must(dev.Shutdown(ctx)) }()
 	addrs := strings.Join(dev.Addrs(), ",")

@@ -20,7 +20,7 @@ import (
 	"github.com/impossibledb/idb/fsm/crypt"
 	"github.com/impossibledb/idb/fsm/vfs"
 	"github.com/impossibledb/idb/placement/balance"
-	"github.com/impossibledb/idb/router/engine/hook"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/shardgroup"
 )
 
@@ -140,8 +140,8 @@ type Config struct {
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	// Host, if not nil, may change what the host of the groups is opened with.
 	Host func(*shardgroup.Config)
-	// Hooks check or change writes. All nodes of a cluster need the same ones.
-	Hooks hook.Chain
+	// Features are added to the standard ones. All nodes of a cluster need the same ones.
+	Features []engine.Feature
 	// Copies opens the destination of the cluster's copies.
 	Copies func(destination string) (backup.Store, error)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // consumerScrape bounds how long a scrape waits for the lag of consumers.
@@ -18,7 +19,7 @@ func (out samples) consumers(n *Node) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), consumerScrape)
 	defer cancel()
-	reply, e := n.engine.NewSession(nil).Consumers(ctx, &api.ConsumersRequest{})
+	reply, e := engine.Do[*api.ConsumersReply](ctx, n.engine.NewSession(nil), api.KindConsumers, &api.ConsumersRequest{})
 	if e != nil {
 		return // other metrics show that a shard group is unavailable
 	}

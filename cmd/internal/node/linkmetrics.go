@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // linkedClusters sends the state of the links whose target is this cluster. Only the placement group's leader
@@ -14,7 +15,7 @@ func (out samples) linkedClusters(n *Node) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), consumerScrape)
 	defer cancel()
-	status, e := n.clusterLinks.Links(ctx, n.engine.NewSession(nil), &api.LinksRequest{})
+	status, e := engine.Do[*api.LinksReply](ctx, n.engine.NewSession(nil), api.KindLinks, &api.LinksRequest{})
 	if e != nil {
 		return // other metrics show that a shard group is unavailable
 	}

@@ -27,7 +27,8 @@ import (
 	"github.com/impossibledb/idb/router/engine/admin"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/jobs"
-	clusterlinks "github.com/impossibledb/idb/router/feature/links"
+	"github.com/impossibledb/idb/router/feature"
+	"github.com/impossibledb/idb/router/feature/cdc"
 	"github.com/impossibledb/idb/router/feature/plugins"
 	"github.com/impossibledb/idb/router/protocol/httpapi"
 	"github.com/impossibledb/idb/router/protocol/mongo"
@@ -75,8 +76,7 @@ type Node struct {
 	logins     *auth.Logins
 	mongo      *mongo.Server // nil: this node has no port for MongoDB's clients
 
-	clusterLinks *clusterlinks.Service
-	plugins      *plugins.Service
+	plugins *plugins.Service
 
 	listeners ports
 	httpAPI   *httpapi.Server
@@ -321,20 +321,16 @@ func (n *Node) wire(log hclog.Logger) (err error) {
 		},
 		Jobs:       jobs.Options{LeadsCluster: n.leadsCluster, Throttle: throttle},
 		TimeOfDay:  n.clocks.day,
-		Hooks:      n.cfg.Hooks,
+		Features:   n.features(),
 		Logins:     n.logins,
 		ScratchDir: filepath.Join(n.cfg.DataDir, dirScratch),
-		OpenSink:   func(c engine.SinkConfig) (engine.Destination, error) { return sink.Open(c, os.Getenv) },
 
 		EncryptScratch: keys != nil,
 		DiskReserve:    n.cfg.DiskReserveBytes,
 	})
-	n.engine.Jobs.Register("backup", n.backupJobs)
 	n.history = openMetricHistory(n)
 	n.queries = openQueryHistory(n)
-	n.clusterLinks = clusterlinks.New(n.engine, n.dialLink)
-	n.plugins = plugins.New(n.engine, sink.Dial)
-	n.clusterLinks.RunMerges(n.plugins.Merge)
+	n.plugins, _ = engine.ServiceOf[*plugins.Service](n.engine)
 	n.native = native.NewServer(n.engine)
 	n.host.SetResolver(n.engine.Commits)
 	n.adopter = admin.NewAdopter(n)
@@ -645,4 +641,14 @@ func (n *Node) closeOnce(ctx context.Context) (err error) {
 	n.clocks.bg.Wait()
 	n.listeners.close()
 	return errors.Join(err, n.dir.Close())
+}
+
+// features returns the standard features, the node's scheduled backups, and those of its configuration.
+func (n *Node) features() []engine.Feature {
+	openSink := func(c cdc.SinkConfig) (cdc.Destination, error) { return sink.Open(c, os.Getenv) }
+	all := feature.All(feature.Options{OpenSink: openSink, DialLink: n.dialLink, DialPlugin: sink.Dial})
+	all = append(all, engine.Feature{Name: "backups", Start: func(*engine.Engine) engine.Parts {
+		return engine.Parts{Tasks: []engine.TaskKind{{Name: "backup", List: n.backupJobs}}}
+	}})
+	return append(all, n.cfg.Features...)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // plugins sends this node's calls of plugins. The placement group's leader adds the state of the triggers.
@@ -20,7 +21,7 @@ func (out samples) plugins(n *Node) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), consumerScrape)
 	defer cancel()
-	status, e := n.plugins.Plugins(ctx, n.engine.NewSession(nil), &api.PluginsRequest{})
+	status, e := engine.Do[*api.PluginsReply](ctx, n.engine.NewSession(nil), api.KindPlugins, &api.PluginsRequest{})
 	if e != nil {
 		return // other metrics show that a group is unavailable
 	}

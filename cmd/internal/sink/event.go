@@ -7,7 +7,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/scan"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -23,7 +23,7 @@ const (
 // operation has the names of a kind of change in CloudEvents and in Debezium.
 type operation struct{ eventType, debezium string }
 
-func operationOf(c *engine.SinkConfig, e *engine.SinkEvent) operation {
+func operationOf(c *cdc.SinkConfig, e *cdc.SinkEvent) operation {
 	switch {
 	case e.Snapshot:
 		return operation{"idb.document.snapshot", "r"}
@@ -35,7 +35,7 @@ func operationOf(c *engine.SinkConfig, e *engine.SinkEvent) operation {
 	return operation{"idb.document.updated", "u"}
 }
 
-func commitTime(e *engine.SinkEvent) time.Time { return hlc.Timestamp(e.Time).Time().UTC() }
+func commitTime(e *cdc.SinkEvent) time.Time { return hlc.Timestamp(e.Time).Time().UTC() }
 
 // withFields returns a document with its system fields. A deleted one has only those.
 func withFields(d *api.Document) doc.Raw {
@@ -48,7 +48,7 @@ func withFields(d *api.Document) doc.Raw {
 func documentJSON(d *api.Document) json.RawMessage { return doc.Form2.AppendJSON(nil, withFields(d)) }
 
 // beforeJSON returns the previous version, or nil.
-func beforeJSON(e *engine.SinkEvent) json.RawMessage {
+func beforeJSON(e *cdc.SinkEvent) json.RawMessage {
 	if len(e.Was.Body) == 0 {
 		return nil
 	}
@@ -56,7 +56,7 @@ func beforeJSON(e *engine.SinkEvent) json.RawMessage {
 }
 
 // cloudEvent returns an event in the JSON format of CloudEvents 1.0.
-func cloudEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
+func cloudEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 	type data struct {
 		Collection string          `json:"collection"`
 		Document   json.RawMessage `json:"document"`
@@ -79,7 +79,7 @@ func cloudEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
 }
 
 // debeziumEvent returns an event in Debezium's envelope, as its JSON converter writes it without schemas.
-func debeziumEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
+func debeziumEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 	before, after := beforeJSON(e), documentJSON(&e.Doc)
 	if e.Doc.Deleted {
 		if before == nil {
@@ -101,7 +101,7 @@ func debeziumEvent(c *engine.SinkConfig, e *engine.SinkEvent) ([]byte, error) {
 }
 
 // parquetRow returns the fields of a CloudEvent that vary, as a document whose values keep their types.
-func parquetRow(c *engine.SinkConfig, e *engine.SinkEvent) doc.Raw {
+func parquetRow(c *cdc.SinkConfig, e *cdc.SinkEvent) doc.Raw {
 	row := doc.AppendMapHead(nil, 7)
 	for _, text := range []string{"id", e.ID, "type", operationOf(c, e).eventType, "collection", e.Collection, "subject", doc.FormatID(e.Doc.ID)} {
 		row = doc.AppendString(row, text)

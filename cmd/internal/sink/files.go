@@ -14,7 +14,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/parquet"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 )
 
 const (
@@ -25,12 +25,12 @@ const (
 
 // files writes each batch as a file, which appears whole or not at all.
 type files struct {
-	config    engine.SinkConfig
+	config    cdc.SinkConfig
 	store     backup.Store
 	transport *http.Transport
 }
 
-func openFiles(c engine.SinkConfig, getenv func(string) string, dial dialFunc) (*files, error) {
+func openFiles(c cdc.SinkConfig, getenv func(string) string, dial dialFunc) (*files, error) {
 	if err := checkOptions(&c, "a folder or bucket", []string{formatJSONLines, formatParquet}, "flush"); err != nil {
 		return nil, err
 	}
@@ -45,16 +45,16 @@ func openFiles(c engine.SinkConfig, getenv func(string) string, dial dialFunc) (
 	return &files{c, store, transport}, err
 }
 
-func (f *files) Describe() engine.DestinationInfo {
+func (f *files) Describe() cdc.DestinationInfo {
 	flush := time.Duration(cmp.Or(f.config.FlushSeconds, defaultFlushSeconds)) * time.Second
-	return engine.DestinationInfo{Address: f.store.String(), Format: f.config.Format, Collect: flush}
+	return cdc.DestinationInfo{Address: f.store.String(), Format: f.config.Format, Collect: flush}
 }
 
 func (f *files) Close() { f.transport.CloseIdleConnections() }
 
 // Deliver names a file after the sink, its start, and the numbers of the first and last event. So names sort
 // in the order of the events, and a repeated batch replaces only a file with the same events.
-func (f *files) Deliver(ctx context.Context, events []*engine.SinkEvent) error {
+func (f *files) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
 	c := &f.config
@@ -70,7 +70,7 @@ func (f *files) Deliver(ctx context.Context, events []*engine.SinkEvent) error {
 	return err
 }
 
-func (f *files) writeLines(w io.Writer, events []*engine.SinkEvent) error {
+func (f *files) writeLines(w io.Writer, events []*cdc.SinkEvent) error {
 	out := bufio.NewWriter(w)
 	for _, e := range events {
 		line, err := cloudEvent(&f.config, e)
@@ -82,7 +82,7 @@ func (f *files) writeLines(w io.Writer, events []*engine.SinkEvent) error {
 	return out.Flush()
 }
 
-func (f *files) writeParquet(w io.Writer, events []*engine.SinkEvent) error {
+func (f *files) writeParquet(w io.Writer, events []*cdc.SinkEvent) error {
 	var schema parquet.Schema
 	rows := make([]doc.Raw, len(events))
 	for i, e := range events {

@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 )
 
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
@@ -27,7 +27,7 @@ var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 // kafka produces one record per event, with the document's ID as its key. Kafka's default partitioner keeps
 // a key in one partition, and the idempotent producer keeps the order there.
 type kafka struct {
-	config  engine.SinkConfig
+	config  cdc.SinkConfig
 	options []kgo.Opt
 	client  *kgo.Client // nil before the first delivery, and after a failed one
 	secure  *tls.Config // nil: plain TCP
@@ -36,7 +36,7 @@ type kafka struct {
 	dialError atomic.Pointer[error]
 }
 
-func openKafka(c engine.SinkConfig, dial dialFunc) (*kafka, error) {
+func openKafka(c cdc.SinkConfig, dial dialFunc) (*kafka, error) {
 	if err := checkOptions(&c, "Kafka", []string{formatCloudEvents, formatDebezium}, "secret", "TLS", "CA", "SASL"); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func openKafka(c engine.SinkConfig, dial dialFunc) (*kafka, error) {
 	return k, errors.Join(err, kgo.ValidateOpts(k.options...))
 }
 
-func saslMechanism(c *engine.SinkConfig) (sasl.Mechanism, error) {
+func saslMechanism(c *cdc.SinkConfig) (sasl.Mechanism, error) {
 	if c.User != "" && c.Secret != "" {
 		switch strings.ToLower(c.SASL) {
 		case "plain":
@@ -99,8 +99,8 @@ func (k *kafka) connect(ctx context.Context, network, address string) (conn net.
 	return secured, nil
 }
 
-func (k *kafka) Describe() engine.DestinationInfo {
-	return engine.DestinationInfo{Address: k.config.Destination, Format: k.config.Format}
+func (k *kafka) Describe() cdc.DestinationInfo {
+	return cdc.DestinationInfo{Address: k.config.Destination, Format: k.config.Format}
 }
 
 func (k *kafka) Close() {
@@ -111,7 +111,7 @@ func (k *kafka) Close() {
 }
 
 // Deliver rejects only an event that is too large by itself. A broker rejects a whole batch for its size.
-func (k *kafka) Deliver(ctx context.Context, events []*engine.SinkEvent) error {
+func (k *kafka) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 	err := k.produce(ctx, events)
 	if !isTooLarge(err) {
 		return err
@@ -120,7 +120,7 @@ func (k *kafka) Deliver(ctx context.Context, events []*engine.SinkEvent) error {
 		if e.Delivered {
 			continue
 		}
-		if err := k.produce(ctx, []*engine.SinkEvent{e}); isTooLarge(err) {
+		if err := k.produce(ctx, []*cdc.SinkEvent{e}); isTooLarge(err) {
 			e.Rejected = err.Error()
 		} else if err != nil {
 			return err
@@ -134,7 +134,7 @@ func isTooLarge(err error) bool {
 }
 
 // produce makes one attempt, and marks the events of each document up to its first failure.
-func (k *kafka) produce(ctx context.Context, events []*engine.SinkEvent) (failure error) {
+func (k *kafka) produce(ctx context.Context, events []*cdc.SinkEvent) (failure error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	if err := k.start(ctx); err != nil {
@@ -199,7 +199,7 @@ func (k *kafka) explain(ctx context.Context, err error) error {
 	return errors.New("kafka: the brokers did not acknowledge the records in time")
 }
 
-func (k *kafka) records(e *engine.SinkEvent) ([]*kgo.Record, error) {
+func (k *kafka) records(e *cdc.SinkEvent) ([]*kgo.Record, error) {
 	encode, contentType := cloudEvent, cloudEventsType
 	if k.config.Format == formatDebezium {
 		encode, contentType = debeziumEvent, "application/json"

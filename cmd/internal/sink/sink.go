@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 )
 
 // attemptTimeout bounds one connection attempt or request.
@@ -24,7 +24,7 @@ type dialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 
 // Open validates the definition of a sink and returns its destination, which connects on first use.
 // getenv has the endpoint and the credentials of buckets.
-func Open(c engine.SinkConfig, getenv func(string) string) (engine.Destination, error) {
+func Open(c cdc.SinkConfig, getenv func(string) string) (cdc.Destination, error) {
 	return open(c, getenv, newDialer(c.AllowLinkLocal).DialContext)
 }
 
@@ -34,7 +34,7 @@ func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 }
 
 // open is Open with the function that makes every connection.
-func open(c engine.SinkConfig, getenv func(string) string, dial dialFunc) (engine.Destination, error) {
+func open(c cdc.SinkConfig, getenv func(string) string, dial dialFunc) (cdc.Destination, error) {
 	switch scheme, _, _ := strings.Cut(c.Destination, "://"); {
 	case scheme == "http" || scheme == "https":
 		return openWebhook(c, dial)
@@ -48,7 +48,7 @@ func open(c engine.SinkConfig, getenv func(string) string, dial dialFunc) (engin
 
 // checkOptions rejects the formats and options that a kind of destination does not support, and sets the
 // default format, which is the first.
-func checkOptions(c *engine.SinkConfig, kind string, formats []string, supported ...string) error {
+func checkOptions(c *cdc.SinkConfig, kind string, formats []string, supported ...string) error {
 	if c.Format == "" {
 		c.Format = formats[0]
 	}
@@ -119,7 +119,7 @@ func checkIP(ip netip.Addr) error {
 }
 
 // checkHost rejects at once a host that the dialer would reject later. It resolves no name.
-func checkHost(c *engine.SinkConfig, host string) error {
+func checkHost(c *cdc.SinkConfig, host string) error {
 	if ip, err := netip.ParseAddr(host); err == nil && !c.AllowLinkLocal {
 		return checkIP(ip)
 	}

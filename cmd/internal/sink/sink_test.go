@@ -30,14 +30,14 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/parquet"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 )
 
 // signingSecret is that of the test vector of Standard Webhooks.
 const signingSecret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
-func config(spec api.SinkSpec) engine.SinkConfig {
-	return engine.SinkConfig{SinkSpec: spec, Name: "s", Cluster: "c", Start: time.Unix(0, 0)}
+func config(spec api.SinkSpec) cdc.SinkConfig {
+	return cdc.SinkConfig{SinkSpec: spec, Name: "s", Cluster: "c", Start: time.Unix(0, 0)}
 }
 
 func bucketEnv(endpoint string) func(string) string {
@@ -45,7 +45,7 @@ func bucketEnv(endpoint string) func(string) string {
 	return func(name string) string { return env[name] }
 }
 
-func mustOpen(t *testing.T, spec api.SinkSpec, endpoint string) engine.Destination {
+func mustOpen(t *testing.T, spec api.SinkSpec, endpoint string) cdc.Destination {
 	t.Helper()
 	d, err := Open(config(spec), bucketEnv(endpoint))
 	if err != nil {
@@ -56,10 +56,10 @@ func mustOpen(t *testing.T, spec api.SinkSpec, endpoint string) engine.Destinati
 }
 
 // change returns a version of a document. An empty body deletes it.
-func change(t *testing.T, id string, version uint64, body string) *engine.SinkEvent {
+func change(t *testing.T, id string, version uint64, body string) *cdc.SinkEvent {
 	t.Helper()
 	at := version * 1000 << 16
-	e := &engine.SinkEvent{ID: fmt.Sprint(id, "-", version), Sequence: version}
+	e := &cdc.SinkEvent{ID: fmt.Sprint(id, "-", version), Sequence: version}
 	e.Time, e.Collection = at, "shop.orders"
 	e.Doc = api.Document{ID: id, Version: version, CreatedAt: 1000 << 16, UpdatedAt: at, Deleted: body == ""}
 	if body != "" {
@@ -107,7 +107,7 @@ func TestEveryDestinationUsesTheDialer(t *testing.T) {
 			t.Fatal(err)
 		}
 		e := change(t, "a", 1, `{}`)
-		if err := d.Deliver(ctx, []*engine.SinkEvent{e}); err == nil || !dialed.Load() || e.Delivered || e.Rejected != "" {
+		if err := d.Deliver(ctx, []*cdc.SinkEvent{e}); err == nil || !dialed.Load() || e.Delivered || e.Rejected != "" {
 			t.Errorf("%s: %v; dialed: %v, event: %+v", spec.Destination, err, dialed.Load(), e)
 		}
 		d.Close()
@@ -204,7 +204,7 @@ func TestWebhook(t *testing.T) {
 	for code, want := range map[int64]string{200: "delivered", 400: "rejected", 422: "rejected", 0: "outage", 307: "outage", 401: "outage", 404: "outage", 429: "outage", 503: "outage"} {
 		status.Store(code)
 		bodies = nil
-		events := []*engine.SinkEvent{change(t, "a", 1, `{"n":1}`), change(t, "a", 2, "")}
+		events := []*cdc.SinkEvent{change(t, "a", 1, `{"n":1}`), change(t, "a", 2, "")}
 		err := d.Deliver(t.Context(), events)
 		mu.Lock()
 		outcome, requests := "outage", 1 // the second change waits for the first
@@ -241,7 +241,7 @@ func TestKafka(t *testing.T) {
 	}
 	noise := make([]byte, 10_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
-	events := []*engine.SinkEvent{
+	events := []*cdc.SinkEvent{
 		change(t, "a", 1, `{"n":1}`), change(t, "b", 1, fmt.Sprintf(`{"text":"%x"}`, noise)), change(t, "a", 2, `{"n":2}`),
 		change(t, "c", 1, fmt.Sprintf(`{"text":"%s"}`, strings.Repeat("x", 2<<20))), change(t, "a", 3, ""),
 	}
@@ -287,7 +287,7 @@ func TestKafka(t *testing.T) {
 }
 
 func TestFiles(t *testing.T) {
-	events := []*engine.SinkEvent{change(t, "a", 1, `{"n":1}`), change(t, "a", 2, "")}
+	events := []*cdc.SinkEvent{change(t, "a", 1, `{"n":1}`), change(t, "a", 2, "")}
 	const name = "s-19700101T000000.000Z-000000000001-000000000002"
 
 	objects := s3mem.New()

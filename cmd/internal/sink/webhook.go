@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/feature/cdc"
 )
 
 const (
@@ -35,7 +35,7 @@ const (
 
 // webhook posts each event as a CloudEvent, signed as Standard Webhooks specifies.
 type webhook struct {
-	config engine.SinkConfig
+	config cdc.SinkConfig
 	url    *url.URL
 	key    []byte
 	header http.Header
@@ -44,7 +44,7 @@ type webhook struct {
 	notBefore atomic.Int64 // Unix milliseconds, from Retry-After
 }
 
-func openWebhook(c engine.SinkConfig, dial dialFunc) (*webhook, error) {
+func openWebhook(c cdc.SinkConfig, dial dialFunc) (*webhook, error) {
 	if err := checkOptions(&c, "a webhook", []string{formatCloudEvents}, "secret", "header", "CA"); err != nil {
 		return nil, err
 	}
@@ -78,17 +78,17 @@ func openWebhook(c engine.SinkConfig, dial dialFunc) (*webhook, error) {
 }
 
 // Describe omits the user, path and query of the URL, any of which may be a secret.
-func (w *webhook) Describe() engine.DestinationInfo {
-	return engine.DestinationInfo{Address: w.url.Scheme + "://" + w.url.Host, Format: w.config.Format}
+func (w *webhook) Describe() cdc.DestinationInfo {
+	return cdc.DestinationInfo{Address: w.url.Scheme + "://" + w.url.Host, Format: w.config.Format}
 }
 
 func (w *webhook) Close() { w.transport.CloseIdleConnections() }
 
-func (w *webhook) Deliver(ctx context.Context, events []*engine.SinkEvent) error {
+func (w *webhook) Deliver(ctx context.Context, events []*cdc.SinkEvent) error {
 	if wait := time.Until(time.UnixMilli(w.notBefore.Load())); wait > 0 && !router.Pause(ctx, wait) {
 		return ctx.Err()
 	}
-	queues := map[uint64][]*engine.SinkEvent{}
+	queues := map[uint64][]*cdc.SinkEvent{}
 	for _, e := range events {
 		i := xxhash.Sum64String(e.Doc.ID) % webhookRequests
 		queues[i] = append(queues[i], e)
@@ -108,7 +108,7 @@ func (w *webhook) Deliver(ctx context.Context, events []*engine.SinkEvent) error
 }
 
 // post sends one event. Only a status that blames the event itself rejects it; all else may be an outage.
-func (w *webhook) post(ctx context.Context, e *engine.SinkEvent) error {
+func (w *webhook) post(ctx context.Context, e *cdc.SinkEvent) error {
 	body, err := cloudEvent(&w.config, e)
 	if err != nil {
 		return err

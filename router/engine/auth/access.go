@@ -23,6 +23,7 @@ type Authorizer struct {
 	logins *Logins
 	events events
 	usages usages
+	kinds  [256]kindRule // does not change once the node serves
 
 	auditCall *router.LeaderCall[*auditRequest, struct{}]
 }
@@ -52,15 +53,37 @@ func NewAuthorizer(r *router.Router, logins *Logins) *Authorizer {
 	return a
 }
 
+// kindRule says who may send requests of a kind. With the zero value, no user may.
+type kindRule struct {
+	api.Need
+	// policyAware means that it applies access policies. Otherwise it is denied to a user whom a policy
+	// restricts in a collection on which it needs a permission.
+	policyAware bool
+}
+
+// Declare says who may send requests of a kind. Call it before the node serves.
+func (r *Authorizer) Declare(kind api.Kind, need api.Need, policyAware bool) {
+	r.kinds[kind] = kindRule{need, policyAware}
+}
+
+// OfCollection is a request of a feature that needs a permission on one collection.
+type OfCollection interface{ CollectionName() string }
+
+// NamesCollections reports whether the authorizer can find the collections of a request.
+func NamesCollections(req api.Message) bool {
+	_, known := requirements(api.Need{Scope: api.OnCollection}, req)
+	return known
+}
+
 // requirement is a set of permissions on a collection (empty: on the cluster). Any one of them is sufficient.
 type requirement struct {
 	rights api.Rights
 	on     string
 }
 
-// requirements lists the permissions that a request needs. It refines api.NeedOf, which covers every kind.
-func requirements(kind api.Kind, req api.Message) (all []requirement, known bool) {
-	n, known := api.NeedOf(kind)
+// requirements lists the permissions that a request needs. It refines the need of the request's kind.
+func requirements(n api.Need, req api.Message) (all []requirement, known bool) {
+	known = n.Scope != 0
 	switch n.Scope {
 	case api.OnCluster:
 		if q, ok := req.(*api.RunningRequest); ok && q.Cancel != "" {
@@ -189,20 +212,17 @@ func collectionOf(req api.Message) (name string, ok bool) {
 		return q.Collection, true
 	case *api.ChangeIndexRequest:
 		return q.Collection, true
+	case OfCollection:
+		return q.CollectionName(), true
 	}
 	return "", false
-}
-
-// isPublic reports whether a kind of request is allowed without authentication.
-func isPublic(kind api.Kind) bool {
-	n, _ := api.NeedOf(kind)
-	return n.Scope == api.OfAnybody
 }
 
 // Authorize denies a request if the caller lacks a permission. If the permission covers only some documents,
 // it narrows a query to those.
 func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message) *api.Error {
-	if caller == nil || isPublic(kind) {
+	want := r.kinds[kind]
+	if caller == nil || want.Scope == api.OfAnybody {
 		return nil
 	}
 	if changesPluginRecords(req) {
@@ -218,7 +238,6 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if q, ok := req.(*api.WriteRequest); ok && bypasses(q.Items) {
 		simple = false
 	}
-	want, _ := api.NeedOf(kind)
 	if last := c.cacheFor(want.Rights).Load(); simple && last != nil && last.view == v && last.rights == want.Rights && last.on == on {
 		return nil
 	}
@@ -241,7 +260,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 	if s.watchesOwnDatabase(req) {
 		return nil
 	}
-	all, known := requirements(kind, req)
+	all, known := requirements(want.Need, req)
 	if !known {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: requests of kind %d are internal", kind)
 	}
@@ -267,7 +286,7 @@ func (r *Authorizer) Authorize(caller *Principal, kind api.Kind, req api.Message
 				return e
 			}
 		}
-		restricted, e := s.checkPolicy(kind, req, n)
+		restricted, e := s.checkPolicy(want.policyAware, req, n)
 		if e != nil {
 			return e
 		}

@@ -372,7 +372,7 @@ func (r *Authorizer) RecordDenial(caller *Principal, kind api.Kind, req api.Mess
 	}
 	if q, ok := req.(*api.AggregateRequest); ok {
 		rec.Collection = q.Collection
-	} else if all, _ := requirements(kind, req); len(all) > 0 {
+	} else if all, _ := requirements(r.kinds[kind].Need, req); len(all) > 0 {
 		rec.Collection, rec.Detail = all[0].on, cmp.Or(detail, all[0].rights.String())
 	}
 	r.RecordEvent(rec)

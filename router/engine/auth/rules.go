@@ -58,18 +58,9 @@ func (s Scope) Restricted(collection string) bool {
 	return rules != nil
 }
 
-// policyAware has the kinds of requests that apply access policies. Any other kind that needs a permission on a
-// collection is denied to the users whom its policy restricts.
-var policyAware = map[api.Kind]bool{
-	api.KindGet: true, api.KindScan: true, api.KindCount: true, api.KindFind: true, api.KindHistory: true, api.KindIndexes: true,
-	api.KindWrite: true, api.KindCommit: true, api.KindLock: true, api.KindUniqueValues: true, api.KindEvaluate: true,
-	api.KindWatch: true, api.KindChanges: true,
-	api.KindCreateCollection: true, api.KindAlter: true, // only for a first write: the others need manage
-}
-
 // checkPolicy denies what a permission allows and an access policy does not. It reports whether a policy
 // restricts the scope.
-func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restricted bool, e *api.Error) {
+func (s Scope) checkPolicy(policyAware bool, req api.Message, n requirement) (restricted bool, e *api.Error) {
 	if n.on == "" && n.rights&api.RightRead == 0 {
 		return false, nil
 	}
@@ -88,7 +79,7 @@ func (s Scope) checkPolicy(kind api.Kind, req api.Message, n requirement) (restr
 		return false, nil
 	case len(rules.Roles) == 0:
 		return true, api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s has no rule for the roles of user %s (add one to the policy)", name, s.user.Name)
-	case !policyAware[kind] || n.rights == api.RightManage || n.on == "" || entries || manages(req):
+	case !policyAware || n.rights == api.RightManage || n.on == "" || entries || manages(req):
 		return true, api.Refuse(api.CodeNotAllowed, "permission denied: the access policy of %s restricts user %s, and this request needs the whole collection", name, s.user.Name)
 	}
 	if q, ok := req.(*api.IndexesRequest); ok {

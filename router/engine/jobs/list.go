@@ -57,7 +57,7 @@ func (r *Runner) List(ctx context.Context) *api.JobsReply {
 
 	all := &api.JobsReply{}
 	position := map[string]int{}
-	r.each(func(kind string, job Job) {
+	r.Each(func(kind string, job Job) {
 		spec := job.Spec()
 		position[spec.ID] = len(all.Jobs)
 		all.Jobs = append(all.Jobs, infoOf(kind, &spec))
@@ -90,7 +90,7 @@ func addTask(job, task *api.JobInfo) {
 // Cancel cancels a job that List has returned, and describes the effect.
 func (r *Runner) Cancel(ctx context.Context, info *api.JobInfo) (effect string, err error) {
 	var job Job
-	r.each(func(_ string, j Job) {
+	r.Each(func(_ string, j Job) {
 		if j.Spec().ID == info.ID {
 			job = j
 		}
@@ -115,8 +115,8 @@ func (r *Runner) Cancel(ctx context.Context, info *api.JobInfo) (effect string, 
 	return effect, nil
 }
 
-// each visits the jobs that the catalog calls for.
-func (r *Runner) each(visit func(kind string, job Job)) {
+// Each visits the jobs that the catalog calls for.
+func (r *Runner) Each(visit func(kind string, job Job)) {
 	r.mu.Lock()
 	kinds := r.kinds
 	r.mu.Unlock()

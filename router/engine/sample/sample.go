@@ -16,6 +16,8 @@
 // The owner of b is bob, and its tag is RED.
 package sample
 
+import "fmt"
+
 // Sample is one use of a feature in a collection.
 type Sample struct {
 	// Name is the sample's name in the manual's table.
@@ -30,16 +32,27 @@ type Sample struct {
 	InMongoDB bool
 
 	// Create creates the collection, if the feature is one of its options. Nil means idb collection create.
-	Create []Step
+	Create Steps
 	// Fixture gives the feature to the empty collection.
-	Fixture []Step
+	Fixture Steps
 	// Insert adds the document $DOC with the ID $ID. Nil means idb put.
-	Insert []Step
+	Insert Steps
 	// Derived are the fields that the feature adds to a document. The model ignores them.
 	Derived []string
 	// Probe succeeds only if the feature acts.
-	Probe []Step
+	Probe Steps
 }
+
+// Check returns an error if a required property is unset.
+func (s *Sample) Check() error {
+	if s.Name == "" || s.Term == "" || s.Scope == 0 || len(s.Create)+len(s.Fixture) == 0 || len(s.Probe) == 0 {
+		return fmt.Errorf("sample %q needs Name, Term, Scope, Create or Fixture, and Probe", s.Name)
+	}
+	return nil
+}
+
+// Steps run in order.
+type Steps = []Step
 
 // Scope is the part of a cluster to which a definition belongs.
 type Scope int

@@ -107,7 +107,8 @@ func (r *rig) churn(n int) {
 
 func (r *rig) step() (err error) {
 	time.Sleep(advisor.Interval)
-	for _, job := range r.engine(r.leader).Advisor.Jobs(r.Places.View()) {
+	service, _ := engine.ServiceOf[*advisor.Advisor](r.engine(r.leader))
+	for _, job := range service.Jobs(r.Places.View()) {
 		_, _, err = job.Step(r.t.Context(), new(jobs.Run), nil)
 	}
 	r.ReconcileIndexes(r.t)

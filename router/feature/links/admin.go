@@ -17,11 +17,6 @@ import (
 // closeTimeout bounds the attempt to tell a source that its link was dropped.
 const closeTimeout = 3 * time.Second
 
-// Links lists and changes links, conflicts and parked changes.
-func (s *Service) Links(ctx context.Context, user *engine.Session, req *api.LinksRequest) (*api.LinksReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindLinks, req, s.administer)
-}
-
 func authorize(user *engine.Session, action api.LinksAction) error {
 	switch action {
 	case api.LinksList:

@@ -276,8 +276,8 @@ func (s *Service) capturedThrough(ctx context.Context) (uint64, error) {
 	return page.Time, nil
 }
 
-// awaitCapture waits until the states have every acknowledged write.
-func (s *Service) awaitCapture(ctx context.Context) error {
+// AwaitCapture waits until the states have every acknowledged write.
+func (s *Service) AwaitCapture(ctx context.Context) error {
 	at, err := s.snapshot(ctx)
 	if err != nil {
 		return err

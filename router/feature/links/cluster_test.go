@@ -17,7 +17,6 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/routertest"
-	_ "github.com/impossibledb/idb/router/routertest/link"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -46,7 +45,8 @@ func inWorld(t *testing.T, names string, test func(t *testing.T, w *world, c ...
 		var all []*cluster
 		for name := range strings.FieldsSeq(names) {
 			c := &cluster{FakeCluster: routertest.NewClusterWithID(t, "id-"+name, 1, 2), t: t, name: name}
-			c.Service = New(routertest.Component[*engine.Engine](c.Nodes["n1"].Router), w.dial)
+			c.Service, _ = engine.ServiceOf[*Service](routertest.Component[*engine.Engine](c.Nodes["n1"].Router))
+			c.dial = w.dial
 			w.clusters[name], all = c, append(all, c)
 		}
 		for _, c := range all {
@@ -128,6 +128,14 @@ func (c *cluster) fails(err error, code api.Code, text string) {
 	if e, _ := errors.AsType[*api.Error](err); e == nil || e.Code != code || !strings.Contains(e.Message, text) {
 		c.t.Errorf("%s: got %#v, want code %d with %q", c.name, e, code, text)
 	}
+}
+
+func (c *cluster) Links(ctx context.Context, user *engine.Session, req *api.LinksRequest) (*api.LinksReply, *api.Error) {
+	return engine.Do[*api.LinksReply](ctx, user, api.KindLinks, req)
+}
+
+func (c *cluster) Pull(ctx context.Context, user *engine.Session, req *api.PullRequest) (*api.PullReply, *api.Error) {
+	return engine.Do[*api.PullReply](ctx, user, api.KindPull, req)
 }
 
 func (c *cluster) do(req api.LinksRequest) *api.LinksReply {

@@ -154,7 +154,7 @@ func (s *Service) deleteRecords(ctx context.Context, prefix string) error {
 }
 
 func (r *runner) renewLease(ctx context.Context, req api.HoldRequest) error {
-	return r.e.ChangeLease(ctx, captureLease(cmp.Or(r.captured.Load(), r.now()), req.Seconds))
+	return r.e.LeaseEverywhere(ctx, "", captureLease(cmp.Or(r.captured.Load(), r.now()), req.Seconds))
 }
 
 // captureLease covers all collections, including future ones. It follows the present closely.

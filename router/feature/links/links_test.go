@@ -258,7 +258,7 @@ func TestCatalogChangesAndLostHistory(t *testing.T) {
 
 		eu.stop()
 		eu.write(`things/a`, `things/b {"n":2}`, `things/b {"n":3}`)
-		eu.must(eu.e.ChangeLease(t.Context(), captureLease(0, 0)))
+		eu.must(eu.e.LeaseEverywhere(t.Context(), "", captureLease(0, 0)))
 		things, _ := eu.view().Collection("things")
 		eu.Forget(things.ID)
 		eu.start()
@@ -289,7 +289,7 @@ func TestEveryReplyReportsOversizeDocuments(t *testing.T) {
 			}
 			pull.Position = reply.Position
 			eu.write(`items/` + page + ` {}`)
-			eu.must(eu.awaitCapture(t.Context()))
+			eu.must(eu.AwaitCapture(t.Context()))
 		}
 	})
 }

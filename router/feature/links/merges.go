@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -24,28 +25,29 @@ import (
 // ancestorPages bounds the search in the history of a merge state.
 const ancestorPages = 20
 
-// Merger runs the merge function of a plugin.
-type Merger func(ctx context.Context, p *placement.Plugin, name string, input doc.Raw) (doc.Raw, error)
+// merger is the service that runs the merge functions of plugins.
+type merger interface {
+	Merge(ctx context.Context, p *placement.Plugin, name string, input doc.Raw) (doc.Raw, error)
+}
 
-// RunMerges adds a job for each plugin whose merge functions are to run at this cluster.
-func (s *Service) RunMerges(merger Merger) {
-	s.e.Jobs.Register("merge", func(v *placement.View) (all []jobs.Job) {
-		if _, linked := v.Collection(api.LinkRecords); !linked {
-			return nil
+// mergeJobs has a job for each plugin whose merge functions are to run at this cluster.
+func (s *Service) mergeJobs(v *placement.View) (all []jobs.Job) {
+	plugins, ok := engine.ServiceOf[merger](s.e)
+	if _, linked := v.Collection(api.LinkRecords); !linked || !ok {
+		return nil
+	}
+	for _, p := range v.Plugins {
+		j := mergeJob{s, plugins, p, v.Links.Name}
+		if !p.Disabled && slices.ContainsFunc(p.Current.Manifest.Merges, func(h api.PluginHandler) bool { return j.names(h.Cluster, j.cluster) }) {
+			all = append(all, j)
 		}
-		for _, p := range v.Plugins {
-			j := mergeJob{s, merger, p, v.Links.Name}
-			if !p.Disabled && slices.ContainsFunc(p.Current.Manifest.Merges, func(h api.PluginHandler) bool { return j.names(h.Cluster, j.cluster) }) {
-				all = append(all, j)
-			}
-		}
-		return all
-	})
+	}
+	return all
 }
 
 type mergeJob struct {
 	*Service
-	merger  Merger
+	merger  merger
 	plugin  *placement.Plugin
 	cluster string // the name of this one
 }
@@ -127,7 +129,7 @@ func (j mergeJob) try(ctx context.Context, run *jobs.Run, stored *api.Document) 
 			return err
 		}
 		input := doc.D{"collection": c.Collection, "id": id, "field": field, "base": base, "ours": valueAt(d.Body, c.Path), "theirs": doc.Raw(c.Loser.Value)}
-		value, err := j.merger(ctx, j.plugin, all[i].Name, encode(input))
+		value, err := j.merger.Merge(ctx, j.plugin, all[i].Name, encode(input))
 		if err != nil {
 			return err
 		}

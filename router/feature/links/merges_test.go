@@ -5,7 +5,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/router/feature/plugins"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
@@ -19,8 +19,6 @@ func TestPluginsOfLinkedClusters(t *testing.T) {
 		eu.write(`items/a {"text":"base"}`)
 		w.settle()
 		for _, each := range c {
-			service := plugins.New(each.e, nil)
-			each.RunMerges(service.Merge)
 			manifest, err := api.ParseManifest([]byte(`{"name": "p", "version": "1.0.0", "abi": 1, "capabilities": {"write": ["seen"]},
 				"merges": [{"name": "m", "collection": "items", "field": "text", "cluster": "eu"}],
 				"hooks": [{"name": "h", "collection": "items"}], "triggers": [{"name": "t", "collection": "items"}]}`))
@@ -34,7 +32,7 @@ func TestPluginsOfLinkedClusters(t *testing.T) {
 				"trigger/t": {wasmtest.Host("update", doc.D{"collection": "seen", "id": wasmtest.Input("id"), "update": doc.D{"$inc": doc.D{"n": 1}}, "upsert": true})},
 			})
 			spec := api.PluginSpec{Manifest: *manifest, Module: module, Grant: api.PluginCapabilities{Read: []string{"*"}, Write: []string{"*"}}}
-			_, e := service.Plugins(t.Context(), each.node, &api.PluginsRequest{Action: api.PluginsInstall, Spec: spec})
+			_, e := engine.Do[*api.PluginsReply](t.Context(), each.node, api.KindPlugins, &api.PluginsRequest{Action: api.PluginsInstall, Spec: spec})
 			each.must(e)
 		}
 		w.cut.Store(true)

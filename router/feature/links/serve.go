@@ -48,11 +48,6 @@ func (p *peerRecord) isAway(link *placement.Link, now uint64) bool {
 	return p.Contact != 0 && elapsed(p.Contact, now) > maxAbsence(link)+confirmInterval(link)
 }
 
-// Pull serves the target of a link.
-func (s *Service) Pull(ctx context.Context, user *engine.Session, req *api.PullRequest) (*api.PullReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindPull, req, s.pull)
-}
-
 func (s *Service) pull(ctx context.Context, user *engine.Session, req *api.PullRequest) (*api.PullReply, error) {
 	if req.Action == api.PullOpen || req.Action == api.PullClose { // they change the catalog
 		ctx = s.e.Auth.WithActor(ctx, user.Principal(), api.KindLinks)
@@ -164,7 +159,7 @@ func (s *Service) changeLease(ctx context.Context, link *placement.Link, at uint
 		return e
 	}
 	id := fsm.LeaseID{Reader: link.ID.Random, Collection: states.ID}
-	return s.e.ChangeLease(ctx, fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: uint32(keep / time.Second), Owner: "link " + link.Name})
+	return s.e.LeaseEverywhere(ctx, "", fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: uint32(keep / time.Second), Owner: "link " + link.Name})
 }
 
 // sender builds the reply to one pull.

@@ -27,19 +27,6 @@ type Service struct {
 	db   session.Backend // of node
 }
 
-// New adds the requests and the job of links to an engine. It starts no goroutine.
-func New(e *engine.Engine, dial Dialer) *Service {
-	s := &Service{e: e, dial: dial, node: e.NewSession(nil)}
-	s.db = s.node.Backend()
-	engine.Register(e, api.KindLinks, s.Links)
-	engine.Register(e, api.KindPull, s.Pull)
-	engine.Register(e, api.KindLinkVerify, s.Verify)
-	engine.Register(e, api.KindLinkDigests, s.Digests)
-	e.Jobs.Register("link", s.jobs)
-	e.AwaitLinks = s.awaitCapture
-	return s
-}
-
 // Connect connects to the source of a link, and returns the link's definition. It checks no permissions.
 func (s *Service) Connect(ctx context.Context, name string) (Conn, *api.LinkSpec, error) {
 	v, err := s.refresh(ctx)

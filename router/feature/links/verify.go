@@ -60,11 +60,6 @@ type digestPage struct {
 
 func (p *digestPage) covers(id string) bool { return p.end == "" || id <= p.end }
 
-// Verify serves KindLinkVerify.
-func (s *Service) Verify(ctx context.Context, user *engine.Session, req *api.LinkVerifyRequest) (*api.LinkVerifyReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindLinkVerify, req, s.verify)
-}
-
 func (s *Service) verify(ctx context.Context, user *engine.Session, req *api.LinkVerifyRequest) (*api.LinkVerifyReply, error) {
 	conn, spec, err := s.Connect(ctx, req.Name)
 	if err != nil {
@@ -168,7 +163,7 @@ func (v *verification) read(ctx context.Context, limit uint32) (*digestPage, err
 
 // positions returns the time of each side, and how far it has applied the other's writes.
 func (v *verification) positions(ctx context.Context) (*api.LinksReply, *api.LinkDigestsReply, error) {
-	own, e := v.Links(ctx, v.node, &api.LinksRequest{Name: v.name})
+	own, e := v.administer(ctx, v.node, &api.LinksRequest{Name: v.name})
 	if e != nil {
 		return nil, nil, e
 	}
@@ -204,11 +199,6 @@ func (v *verification) settle(ctx context.Context) error {
 	}
 }
 
-// Digests serves KindLinkDigests, at the source of a link.
-func (s *Service) Digests(ctx context.Context, user *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindLinkDigests, req, s.digests)
-}
-
 func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.LinkDigestsRequest) (*api.LinkDigestsReply, error) {
 	if err := mayReplicate(user, &req.Spec); err != nil {
 		return nil, err
@@ -220,7 +210,7 @@ func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.Li
 		}
 		return s.readDigests(ctx, req)
 	}
-	status, e := s.Links(ctx, s.node, &api.LinksRequest{})
+	status, e := s.administer(ctx, s.node, &api.LinksRequest{})
 	if e != nil {
 		return nil, e
 	}

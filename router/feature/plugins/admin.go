@@ -21,11 +21,6 @@ var actionNames = map[api.PluginsAction]string{
 	api.PluginsEnable: "enable plugin", api.PluginsRemove: "remove plugin", api.PluginsSkip: "skip change of plugin",
 }
 
-// Plugins lists and changes plugins, and reads their logs.
-func (s *Service) Plugins(ctx context.Context, user *engine.Session, req *api.PluginsRequest) (*api.PluginsReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindPlugins, req, s.administer)
-}
-
 func (s *Service) administer(ctx context.Context, user *engine.Session, req *api.PluginsRequest) (*api.PluginsReply, error) {
 	if req.Action != api.PluginsList {
 		if err := user.Require(api.RightOperate, ""); err != nil {

@@ -19,11 +19,6 @@ import (
 
 // The extension points that run within a request: procedures, functions and write hooks.
 
-// Call runs a stored procedure. Its transaction has the caller's permissions, which the grant narrows.
-func (s *Service) Call(ctx context.Context, user *engine.Session, req *api.CallRequest) (*api.CallReply, *api.Error) {
-	return engine.Run(ctx, user, api.KindCall, req, s.call)
-}
-
 func (s *Service) call(ctx context.Context, user *engine.Session, req *api.CallRequest) (*api.CallReply, error) {
 	scope := s.e.Auth.ScopeOf(user.Principal())
 	if err := mayExecute(scope, req.Name); err != nil {

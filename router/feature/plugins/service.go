@@ -5,19 +5,16 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
-	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 )
 
@@ -37,22 +34,6 @@ type Service struct {
 	mu         sync.Mutex
 	modules    map[string]*module   // guarded by mu; by api.PluginRelease.ModulePrefix
 	activities map[string]*activity // guarded by mu; by name
-}
-
-// New adds the requests, the hook, the functions and the triggers of plugins to an engine that does not serve
-// yet. It starts no goroutine.
-func New(e *engine.Engine, dial Dialer) *Service {
-	s := &Service{
-		e: e, node: e.NewSession(nil), runtime: wasm.NewRuntime(wasm.Options{}), modules: map[string]*module{}, activities: map[string]*activity{},
-		transport: &http.Transport{DialContext: dial, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: 64 << 10},
-	}
-	engine.Register(e, api.KindPlugins, s.Plugins)
-	engine.Register(e, api.KindCall, s.Call)
-	e.Handle(api.KindPluginPeer, s.servePeer)
-	e.Jobs.Register("trigger", s.triggers)
-	e.Commits.Hooks = slices.Concat(hook.Chain{writeHook{s}}, e.Commits.Hooks)
-	e.Reads.Plugins = s
-	return s
 }
 
 // Run loads the modules of enabled plugins before their first call, and frees what the catalog no longer has.

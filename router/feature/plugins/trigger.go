@@ -19,7 +19,6 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
-	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/feed"
 	"github.com/impossibledb/idb/router/engine/hook"
@@ -227,7 +226,7 @@ func (t trigger) transact(ctx context.Context, at *position, label string, chang
 
 // depthOf counts the triggers that have led to a transaction with a label.
 func depthOf(label string) (depth int) {
-	if number, ok := strings.CutPrefix(label, engine.TriggerLabel); ok {
+	if number, ok := strings.CutPrefix(label, triggerLabel); ok {
 		depth, _ = strconv.Atoi(number)
 	}
 	return depth
@@ -246,7 +245,7 @@ func (t trigger) process(ctx context.Context, at *position, page *feed.Page) (pa
 			depth = depthOf(page.Provenance[first].Label)
 			t.s.e.Opts.Clock.Observe(hlc.Timestamp(page.Events[len(page.Events)-1].Time))
 		}
-		err := t.transact(ctx, at, engine.TriggerLabel+strconv.Itoa(depth+1), func(ctx context.Context, tx *session.Tx, next *position) error {
+		err := t.transact(ctx, at, triggerLabel+strconv.Itoa(depth+1), func(ctx context.Context, tx *session.Tx, next *position) error {
 			began := time.Now()
 			for end = first; end < min(first+most, len(page.Events)) && depthOf(page.Provenance[end].Label) == depth; end++ {
 				if items, size := tx.Size(); end > first && (items > batchItems || size > batchBytes || time.Since(began) > batchTime) {
@@ -418,7 +417,7 @@ func (t trigger) lagMillis(ctx context.Context, at position) (uint64, error) {
 func (t trigger) changeLease(ctx context.Context, of placement.CollectionID, at uint64, seconds uint32) error {
 	sum := sha256.Sum256([]byte(t.id()))
 	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: of}
-	return t.s.e.ChangeLease(ctx, fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: seconds, Owner: "plugin " + t.p.Name})
+	return t.s.e.LeaseEverywhere(ctx, "", fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: seconds, Owner: "plugin " + t.p.Name})
 }
 
 // keepHistory retains the changes after the stored position, in whichever collection has the name. The function

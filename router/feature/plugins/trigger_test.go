@@ -11,14 +11,13 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	guest "github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 	"github.com/impossibledb/idb/router/routertest"
-	_ "github.com/impossibledb/idb/router/routertest/link"
 )
 
 // A trigger whose unprocessed changes are gone fails, and a skip continues from the present.
 func TestTriggerWithExpiredHistory(t *testing.T) {
 	c := routertest.NewFakeCluster(t, 1, 2)
 	e := routertest.Component[*engine.Engine](c.Nodes["n1"].Router)
-	s := New(e, nil)
+	s, _ := engine.ServiceOf[*Service](e)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -27,7 +26,7 @@ func TestTriggerWithExpiredHistory(t *testing.T) {
 	request := func(req api.PluginsRequest) *api.PluginsReply {
 		t.Helper()
 		req.Name, req.RequestID = "copy", e.NewRequestID()
-		reply, failure := s.Plugins(ctx, s.node, &req)
+		reply, failure := engine.Do[*api.PluginsReply](ctx, s.node, api.KindPlugins, &req)
 		if failure != nil {
 			t.Fatal(failure)
 		}

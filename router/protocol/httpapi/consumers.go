@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 func consumerRoutes() []*route {
@@ -34,7 +35,7 @@ type consumerList struct {
 }
 
 func listConsumers(ctx context.Context, c *call, _ *struct{}) (*consumerList, error) {
-	reply, e := c.session.Consumers(ctx, &api.ConsumersRequest{})
+	reply, e := engine.Do[*api.ConsumersReply](ctx, c.session, api.KindConsumers, &api.ConsumersRequest{})
 	if e != nil {
 		return nil, e
 	}
@@ -42,7 +43,7 @@ func listConsumers(ctx context.Context, c *call, _ *struct{}) (*consumerList, er
 }
 
 func getConsumer(ctx context.Context, c *call, in *atConsumer) (*api.ConsumerInfo, error) {
-	reply, e := c.session.Consumers(ctx, &api.ConsumersRequest{Name: in.Name})
+	reply, e := engine.Do[*api.ConsumersReply](ctx, c.session, api.KindConsumers, &api.ConsumersRequest{Name: in.Name})
 	switch {
 	case e != nil:
 		return nil, e
@@ -58,7 +59,7 @@ type consumerChange struct {
 }
 
 func (in *consumerChange) change(ctx context.Context, c *call, action api.ConsumersAction, spec api.ConsumerSpec) (*noContent, error) {
-	_, e := c.session.Consumers(ctx, &api.ConsumersRequest{Action: action, Name: in.Name, Spec: spec, RequestID: c.attempt.ID})
+	_, e := engine.Do[*api.ConsumersReply](ctx, c.session, api.KindConsumers, &api.ConsumersRequest{Action: action, Name: in.Name, Spec: spec, RequestID: c.attempt.ID})
 	return c.noContent(e)
 }
 
@@ -127,7 +128,7 @@ type consumePage struct {
 
 func consume(ctx context.Context, c *call, in *consumeRequest) (*consumePage, error) {
 	action := map[string]api.ConsumeAction{"heartbeat": api.ConsumeHeartbeat, "leave": api.ConsumeLeave}[in.Action]
-	page, e := c.session.Consume(ctx, &api.ConsumeRequest{
+	page, e := engine.Do[*api.ConsumePage](ctx, c.session, api.KindConsume, &api.ConsumeRequest{
 		Group: in.Name, Worker: in.Worker, Action: action, Commit: in.Commit, TimeoutMillis: in.TimeoutMillis, WaitMillis: in.WaitMillis, MaxEvents: in.Limit,
 	})
 	if e != nil {
@@ -155,7 +156,7 @@ type deadLetterPage struct {
 
 func deadLetters(action api.ConsumersAction) func(context.Context, *call, *deadLettersRequest) (*deadLetterPage, error) {
 	return func(ctx context.Context, c *call, in *deadLettersRequest) (*deadLetterPage, error) {
-		reply, e := c.session.Consumers(ctx, &api.ConsumersRequest{Action: action, Name: in.Name, After: in.Cursor})
+		reply, e := engine.Do[*api.ConsumersReply](ctx, c.session, api.KindConsumers, &api.ConsumersRequest{Action: action, Name: in.Name, After: in.Cursor})
 		if e != nil {
 			return nil, e
 		}

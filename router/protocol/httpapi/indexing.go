@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 func indexingRoutes() []*route {
@@ -17,7 +18,7 @@ func indexingRoutes() []*route {
 }
 
 func getIndexAdvice(ctx context.Context, c *call, in *inCollection) (*api.IndexAdvice, error) {
-	advice, e := c.session.IndexAdvice(ctx, &api.IndexAdviceRequest{Collection: string(in.Collection)})
+	advice, e := engine.Do[*api.IndexAdvice](ctx, c.session, api.KindIndexAdvice, &api.IndexAdviceRequest{Collection: string(in.Collection)})
 	if e != nil {
 		return nil, e
 	}

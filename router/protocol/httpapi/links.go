@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // linkRoutes need no idempotency key, because every action on links can be repeated.
@@ -28,17 +29,13 @@ func linkRoutes() []*route {
 	}
 }
 
-// operate runs a kind of request that a package above the engine has registered.
-func operate[Reply api.Message](ctx context.Context, c *call, kind api.Kind, req api.Message) (reply Reply, err error) {
-	op, ok := c.server.o.Engine.Operation(kind)
-	if !ok {
-		return reply, api.Refuse(api.CodeUnsupported, "this node does not serve %s", kind)
-	}
-	response, e := op.Run(ctx, c.session, req, nil)
+// operate is engine.Do with an ordinary error.
+func operate[Reply api.Message](ctx context.Context, c *call, kind api.Kind, req api.Message) (Reply, error) {
+	reply, e := engine.Do[Reply](ctx, c.session, kind, req)
 	if e != nil {
 		return reply, e
 	}
-	return response.(Reply), nil
+	return reply, nil
 }
 
 type linkStatus struct {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/engine"
 )
 
 // viewRoutes manage materialized views. A view is read and dropped like a collection.
@@ -42,7 +43,7 @@ type viewList struct {
 }
 
 func describeViews(ctx context.Context, c *call, req *api.ViewsRequest) (*viewList, error) {
-	reply, e := c.session.Views(ctx, req)
+	reply, e := engine.Do[*api.ViewsReply](ctx, c.session, api.KindViews, req)
 	if e != nil {
 		return nil, e
 	}

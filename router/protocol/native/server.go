@@ -94,7 +94,7 @@ func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, bo
 	if !ok {
 		return nil, api.Refuse(api.CodeUnsupported, "request kind %d is not known here (upgrade the server)", kind)
 	}
-	if isLimited(kind) {
+	if op.Class != engine.Unlimited {
 		done, e := r.Auth.Admit(s.Principal())
 		if e != nil {
 			return nil, e
@@ -116,16 +116,6 @@ func (r *Server) serve(ctx context.Context, s *engine.Session, kind api.Kind, bo
 		return nil, e
 	}
 	return reply, nil
-}
-
-// isLimited reports whether requests of a kind count against their user's limits. Those that keep a connection
-// working or release resources do not, and live queries have their own rules.
-func isLimited(kind api.Kind) bool {
-	switch kind {
-	case api.KindPing, api.KindLogin, api.KindTopology, api.KindUnlock, api.KindSessionCommit, api.KindSessionRollback, api.KindLive, api.KindLiveInterrupt:
-		return false
-	}
-	return true
 }
 
 // wireError adds this node's time to an error. A conflicting write may be newer than the client's clock, and

@@ -9,13 +9,14 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/jobs"
+	"github.com/impossibledb/idb/router/feature"
 	"github.com/impossibledb/idb/router/protocol/native"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
 func init() {
 	routertest.NewFakeNode = func(o router.Options) *routertest.FakeNode {
-		e := engine.New(engine.Options{Router: o, Jobs: jobs.Options{LeadsCluster: func() bool { return true }}})
+		e := engine.New(engine.Options{Router: o, Features: feature.All(feature.Options{}), Jobs: jobs.Options{LeadsCluster: func() bool { return true }}})
 		server := native.NewServer(e)
 		return &routertest.FakeNode{
 			Router: e.Router, Serve: server.Serve, Close: e.Close, BuildUnique: func(ctx context.Context, v *placement.View) { buildIndexes(ctx, e, v) },

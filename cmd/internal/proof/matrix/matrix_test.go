@@ -11,7 +11,9 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/fsm/testutil"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/sample"
+	"github.com/impossibledb/idb/router/feature"
 )
 
 // maxKnownFailures is the length of testdata/known-failures.txt. Lower it with each fix, and never raise it.
@@ -42,7 +44,7 @@ func readCells(t *testing.T, name string) map[cell]outcome {
 }
 
 func TestMatrix(t *testing.T) {
-	samples := registered()
+	samples := engine.Samples(feature.All(feature.Options{}))
 	known := readCells(t, "known-failures.txt")
 	released := readCells(t, "released.txt")
 	if len(known) != maxKnownFailures {
@@ -139,7 +141,7 @@ func checkManual(t *testing.T, samples []sample.Sample, results, known map[cell]
 
 // A probe succeeds with its fixture, and fails without it.
 func TestProbes(t *testing.T) {
-	for _, s := range registered() {
+	for _, s := range engine.Samples(feature.All(feature.Options{})) {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			if o := runCell(t, nothing, s); o.verdict != works {
@@ -161,7 +163,7 @@ func TestProbes(t *testing.T) {
 
 // combine returns up to n random samples that one collection can have together.
 func combine(t *testing.T, random *rand.Rand, n int) (chosen []sample.Sample) {
-	samples := registered()
+	samples := engine.Samples(feature.All(feature.Options{}))
 	for _, i := range random.Perm(len(samples))[:n+2] {
 		s := samples[i]
 		competes := slices.ContainsFunc(chosen, func(other sample.Sample) bool {

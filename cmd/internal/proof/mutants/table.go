@@ -174,9 +174,9 @@ var (
 	vectorsExact    = catcher{ring: "unit", pkg: "router/engine", run: "^TestVectorSearchIsExact$", seconds: 20}
 	columnIndexes   = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestColumnsFromIndex$", seconds: 10}
 	jobGoesOn       = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobGoesOn$", seconds: 30}
-	branchSnapshot  = catcher{ring: "unit", pkg: "router/engine", run: "^TestBranch$", seconds: 30}
+	branchSnapshot  = catcher{ring: "unit", pkg: "router/feature", run: "^TestBranch$", seconds: 30}
 	staleRunner     = catcher{ring: "unit", pkg: "router/engine", run: "^TestStaleRunnerCommitsNothing$", seconds: 30}
-	migrationAgain  = catcher{ring: "unit", pkg: "router/engine", run: "^TestMigrationReceipt$", seconds: 30}
+	migrationAgain  = catcher{ring: "unit", pkg: "router/feature", run: "^TestMigrationReceipt$", seconds: 30}
 	jobOvertaken    = catcher{ring: "unit", pkg: "cmd/internal/node", run: "^TestJobIsOvertaken$", seconds: 30}
 	indexUse        = catcher{ring: "unit", pkg: "router/engine/exec", run: "^TestIndexIsUsedWhenComplete$", seconds: 10}
 )

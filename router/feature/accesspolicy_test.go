@@ -1,0 +1,84 @@
+package feature_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/routertest"
+)
+
+func (c *guardedCluster) rename(from, to string, mode api.RenameMode) error {
+	req := &api.AlterRequest{Name: from, Action: api.AlterRename, To: to, Rename: mode}
+	if _, e := c.admin.Alter(c.t.Context(), req); e != nil {
+		return e
+	}
+	return nil
+}
+
+func TestReplacementKeepsThePolicy(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.Put("n1", "open", "a", routertest.M{})
+		c.Put("n1", "next", "a", routertest.M{})
+		c.setRule("next", `{}`)
+		for _, err := range []error{
+			c.rename("open", "tasks", api.RenameReplace),
+			c.rename("next", "tasks", api.RenameReplace),
+			c.rename("open", "tasks", api.RenameSwap),
+			c.rename("tasks", "open", api.RenameSwap),
+		} {
+			if router.CodeOf(err) != api.CodeCollectionExists {
+				t.Fatalf("a rename that weakens the policy: %v", err)
+			}
+		}
+		c.setRule("next", ownerRule)
+		for _, err := range []error{
+			c.rename("next", "tasks", api.RenameSwap),
+			c.rename("next", "tasks", api.RenameReplace),
+			c.rename("tasks", "open", api.RenameReplace),
+		} {
+			if err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// The collection that had a name is read under its own policy, and under that of the name's current collection.
+func TestPastOfAReplacedCollection(t *testing.T) {
+	inGuardedCluster(t, func(t *testing.T, c *guardedCluster) {
+		c.setRule("tasks", `{"hidden":["old"]}`)
+		c.store("mine", `{"owner":"ada","note":"secret","old":"secret"}`)
+		c.store("theirs", `{"owner":"bob"}`)
+		at := c.now()
+		if err := c.rename("tasks", "archive", api.RenameOnly); err != nil {
+			t.Fatal(err)
+		}
+		c.store("new", `{}`)
+		c.setRule("tasks", ownerRule)
+
+		const want = `[{"owner":"ada"}]`
+		var found, got []string
+		for d, err := range c.ada.Documents(t.Context(), api.FindRequest{Collection: "tasks", AtTime: at}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			found = append(found, doc.Raw(d.Body).String())
+		}
+		get := &api.GetRequest{Collection: "tasks", IDs: []string{"mine", "theirs"}, AtTime: at}
+		reply, e := c.ada.Get(t.Context(), get)
+		if e != nil {
+			t.Fatal(e)
+		}
+		for _, result := range reply.Results {
+			if result.Error == nil {
+				got = append(got, doc.Raw(result.Doc.Body).String())
+			}
+		}
+		if fmt.Sprint(found) != want || fmt.Sprint(got) != want {
+			t.Errorf("a find returns %v and a get %v, want %s", found, got, want)
+		}
+	})
+}

@@ -1,0 +1,352 @@
+package cdc
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/fsm/collation"
+	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/jobs"
+	"github.com/impossibledb/idb/txn/hlc"
+)
+
+// A sink is a consumer whose only worker is a job at the placement group's leader:
+//
+//	read a batch ─► deliver it, with retries ─► store its dead letters ─► commit the position
+//
+// Every runner starts at a committed position and delivers in order. So even beside a runner that has been
+// replaced, the first delivery of a change follows that of the document's previous change.
+
+const (
+	// sinkBatchBytes and sinkBatchEvents end a batch that a destination collects for longer.
+	sinkBatchBytes  = 16 << 20
+	sinkBatchEvents = 100_000
+	// sinkPoll is how long one read of an idle sink waits.
+	sinkPoll = 30 * time.Second
+	// A failed delivery is repeated after minSinkRetry, and then less and less often.
+	minSinkRetry, maxSinkRetry = 100 * time.Millisecond, 10 * time.Second
+)
+
+// SinkEvent is a change of a document that a sink delivers.
+type SinkEvent struct {
+	api.FeedEvent
+	ID       string // the same in every delivery
+	Snapshot bool   // the document existed when the sink started
+	Sequence uint64 // the number of events that the sink has committed before this one
+
+	// The destination sets one of these. Rejected is why it will never accept the event.
+	Delivered bool
+	Rejected  string
+}
+
+// Destination is where a sink delivers to. Its errors and descriptions must not contain secrets.
+type Destination interface {
+	// Deliver delivers the events of each document in order, and marks them. After an error it is called
+	// again with those that it has not marked.
+	Deliver(ctx context.Context, events []*SinkEvent) error
+	Describe() DestinationInfo
+	Close()
+}
+
+// DestinationInfo describes a Destination.
+type DestinationInfo struct {
+	Address, Format string
+	Collect         time.Duration // how long to collect events for one delivery
+}
+
+// SinkConfig is what a Destination is opened with.
+type SinkConfig struct {
+	api.SinkSpec
+	Name, Cluster string
+	Start         time.Time
+	Before        bool // events have the previous version
+}
+
+func openDestination(r *engine.Engine, entry *placement.Consumer, spec *api.ConsumerSpec) (Destination, error) {
+	open, _ := engine.ServiceOf[*OpenSink](r)
+	if *open == nil {
+		return nil, api.Refuse(api.CodeUnsupported, "this node does not support sinks")
+	}
+	d, err := (*open)(SinkConfig{
+		SinkSpec: *spec.Sink, Name: entry.Name, Cluster: r.Opts.Placement.View().ClusterID, Start: hlc.Timestamp(entry.Start).Time(), Before: spec.Before,
+	})
+	if err != nil {
+		return nil, api.Refuse(api.CodeBadRequest, "sink %s: %v", entry.Name, err)
+	}
+	return d, nil
+}
+
+// checkSink validates a sink, and describes it in its entry. A destination receives documents and makes
+// the nodes connect to any address, so it needs the permission that can grant all others.
+func checkSink(s *engine.Session, entry *placement.Consumer, spec *api.ConsumerSpec) error {
+	if err := cmp.Or(s.Require(api.RightUsers, ""), s.Require(api.RightOperate, ""), s.Require(api.RightRead, spec.Collection)); err != nil {
+		return err
+	}
+	if spec.Sink.Snapshot && spec.After != 0 {
+		return api.Refuse(api.CodeBadRequest, "sink %s: it can start with a snapshot or at a time, but not both", entry.Name)
+	}
+	d, err := openDestination(s.Engine(), entry, spec)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	info := d.Describe()
+	if keep := time.Duration(cmp.Or(spec.KeepSeconds, defaultKeep)) * time.Second; keep < 4*info.Collect { // collecting does not renew the lease
+		return api.Refuse(api.CodeBadRequest, "sink %s: it must retain changes for at least four flush intervals", entry.Name)
+	}
+	entry.Destination, entry.Format = info.Address, info.Format
+	return nil
+}
+
+// sinkJob is a sink that is not paused, for the runner.
+type sinkJob struct {
+	e     *engine.Engine
+	entry *placement.Consumer
+}
+
+func sinkJobs(r *engine.Engine, v *placement.View) (active []jobs.Job) {
+	for _, c := range v.Consumers {
+		if c.IsSink() && !c.Paused {
+			active = append(active, sinkJob{r, c})
+		}
+	}
+	return active
+}
+
+func (j sinkJob) Spec() jobs.Spec {
+	c := j.entry
+	return jobs.Spec{
+		ID: "sink-" + c.Name, Description: "deliver changes to " + c.Destination, Groups: jobs.Cluster,
+		Revision: fmt.Sprint(c.ID, c.User, c.Claims, sha256.Sum256(c.Spec)),
+	}
+}
+
+func (j sinkJob) Cancel(context.Context, *api.JobInfo) (string, error) {
+	return "", api.Refuse(api.CodeBadRequest, "sink %s cannot be canceled (use idb sink pause or idb sink drop)", j.entry.Name)
+}
+
+// Step runs the sink from its committed position, until an error other than the destination's.
+func (j sinkJob) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, bool, error) {
+	c, err := openConsumer(j.e, j.entry)
+	if err != nil {
+		return nil, false, err
+	}
+	s := &sink{consumer: c, run: run, session: j.e.NewSession(nil)}
+	if c.User != "" {
+		owner := auth.As(context.Background(), auth.Identity{User: c.User, Claims: c.Claims})
+		s.session = j.e.NewSession(auth.PrincipalOf(auth.Via(owner, "sink", c.Name)))
+	}
+	if err = s.work(ctx); ctx.Err() == nil && !router.JobRetries(router.CodeOf(err)) {
+		s.report(ctx, err)
+		run.Wait(api.JobRetrying, maxSinkRetry)
+	}
+	if router.CodeOf(err) == api.CodeQueryFailed { // it quotes a document, and listing jobs needs no read permission
+		err = api.Refuse(api.CodeQueryFailed, "the filter of sink %s has failed (see idb sink list)", c.Name)
+	}
+	return nil, false, err
+}
+
+// sink is one attempt to run a sink. One goroutine uses it.
+type sink struct {
+	*consumer
+	run     *jobs.Run
+	session *engine.Session // of the owner
+	to      Destination
+	stored  *consumerState
+
+	// What has been read, which is ahead of stored by the current batch.
+	position, scanned []byte
+	inSnapshot        bool
+}
+
+func (s *sink) work(ctx context.Context) (err error) {
+	if s.to, err = openDestination(s.e, s.Consumer, &s.spec); err != nil {
+		return err
+	}
+	defer s.to.Close()
+	if s.stored, err = s.load(ctx); err != nil {
+		return err
+	}
+	s.position, s.scanned, s.inSnapshot = s.stored.Slots[0].Position, s.stored.Scanned, s.stored.InSnapshot
+	for wait := time.Duration(0); ctx.Err() == nil; wait = min(sinkPoll, time.Duration(s.keepSeconds())*time.Second/4) {
+		s.run.Progress(s.stored.Delivered, 0)
+		batch, err := s.collect(ctx, wait)
+		if err == nil {
+			err = s.deliver(ctx, batch)
+		}
+		if err == nil {
+			err = s.commit(ctx, batch)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// collect waits for events, and then reads on for as long as the destination wants.
+func (s *sink) collect(ctx context.Context, wait time.Duration) (batch []*SinkEvent, err error) {
+	var end time.Time
+	cluster := s.e.Opts.Placement.View().ClusterID
+	for size, snapshot := 0, s.inSnapshot; ; {
+		var events []api.FeedEvent
+		if snapshot {
+			events, err = s.scan(ctx)
+		} else {
+			events, err = s.changes(ctx, wait)
+		}
+		if err != nil {
+			if len(batch) > 0 && ctx.Err() == nil {
+				return batch, nil // the next read fails again, as after a drop
+			}
+			return nil, err
+		}
+		if len(batch) == 0 {
+			end = time.Now().Add(s.to.Describe().Collect)
+		}
+		for _, e := range events {
+			batch = append(batch, &SinkEvent{FeedEvent: e, ID: eventID(cluster, &e), Snapshot: snapshot, Sequence: s.stored.Delivered + uint64(len(batch))})
+			size += len(e.Doc.Body) + len(e.Was.Body)
+		}
+		wait = time.Until(end)
+		if len(batch) == 0 || wait < time.Millisecond || size >= sinkBatchBytes || len(batch) >= sinkBatchEvents || snapshot != s.inSnapshot {
+			return batch, nil
+		}
+	}
+}
+
+// eventID identifies a version of a document. IDs sort by commit timestamp.
+func eventID(cluster string, e *api.FeedEvent) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d/%s", cluster, e.Number, e.Doc.ID))
+	return fmt.Sprintf("%016x-%x", e.Time, sum[:10])
+}
+
+func (s *sink) changes(ctx context.Context, wait time.Duration) ([]api.FeedEvent, error) {
+	page, err := s.read(ctx, s.session, api.WatchRequest{From: s.position, WaitMillis: uint32(wait.Milliseconds())})
+	if err := cmp.Or(s.mayRead(), err); err != nil {
+		return nil, err
+	}
+	s.position = page.Until
+	return page.Events, nil
+}
+
+// mayRead fails unless the owner may read all documents. Otherwise the feed would silently omit some.
+func (s *sink) mayRead() error {
+	if name := s.collection(); s.session.Require(api.RightRead, name) != nil {
+		return api.Refuse(api.CodeNotAllowed, "permission denied: %s, the owner of sink %s, may no longer read %s (grant the permission, or take the sink over with idb sink create --replace)", s.User, s.Name, name)
+	}
+	return nil
+}
+
+// scan returns the next documents of the snapshot, which the history lease retains.
+func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
+	at, name := hlc.Timestamp(s.Start), s.collection()
+	options := query.Options{Now: at.Time(), Collation: collation.Simple} // as in the feed
+	filter, err := engine.ParseJobFilter(s.e.Opts.Placement.View(), name, s.spec.Filter, options)
+	if err = cmp.Or(err, s.mayRead()); err != nil {
+		return nil, err
+	}
+	var docs []api.Document
+	cursor := exec.PartitionCursor(uint32(s.Collection), string(s.scanned), at, s.e.Opts.Clock.Now())
+	req := &api.ScanRequest{Collection: s.spec.Collection, Cursor: cursor, AtTime: s.Start, Limit: defaultEvents, MaxBytes: engine.VisitBytes}
+	last, e := s.session.Scan(ctx, req, func(part api.Message) error {
+		docs = append(docs, part.(*api.ScanPage).Docs...)
+		return nil
+	})
+	if e != nil {
+		return nil, e
+	}
+	docs = append(docs, last.Docs...)
+	for i := range docs {
+		matches, err := engine.MatchDocument(ctx, filter, name, &docs[i])
+		if err != nil {
+			return nil, err
+		}
+		if matches {
+			events = append(events, api.FeedEvent{Time: docs[i].UpdatedAt, Number: uint32(s.Collection), Collection: name, Doc: docs[i]})
+		}
+	}
+	if s.inSnapshot = len(last.Cursor) > 0; len(docs) > 0 {
+		s.scanned = []byte(docs[len(docs)-1].ID)
+	}
+	s.run.Yield(ctx)
+	return events, nil
+}
+
+// deliver returns when every event has been delivered or stored as a dead letter. It outlasts any outage.
+func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
+	// One call of Deliver can take longer than the history lease lasts.
+	renew := func(ctx context.Context, _ api.HoldRequest) error {
+		_, err := s.update(ctx, func(*consumerState) error { return nil })
+		return err
+	}
+	defer jobs.KeepHistory(ctx, renew, api.HoldRequest{Seconds: minKeep}, 0).Stop()
+	left := slices.Clone(batch)
+	for delay := minSinkRetry; len(batch) > 0; delay = min(2*delay, maxSinkRetry) {
+		err := s.mayRead()
+		if err != nil {
+			return err
+		}
+		if tried := len(left); tried > 0 {
+			err = s.to.Deliver(ctx, left)
+			if left = slices.DeleteFunc(left, func(e *SinkEvent) bool { return e.Delivered || e.Rejected != "" }); len(left) < tried {
+				delay = minSinkRetry
+			}
+		}
+		if err == nil {
+			err = s.storeLetters(ctx, batch)
+		}
+		if err == nil {
+			break
+		}
+		s.report(ctx, err)
+		if !router.Pause(ctx, delay/2+rand.N(delay/2)) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// commit stores the position after a batch. An idle sink does so only to move its history lease.
+func (s *sink) commit(ctx context.Context, batch []*SinkEvent) error {
+	was := s.stored
+	if len(batch) == 0 && !was.InSnapshot && was.Error == "" && !s.renewalDue(was) {
+		return nil
+	}
+	next, err := s.update(ctx, func(st *consumerState) error {
+		if st.Generation != was.Generation {
+			return engine.ErrReplaced
+		}
+		st.Generation++
+		st.Delivered += uint64(len(batch))
+		st.Slots[0].Position, st.Scanned, st.InSnapshot, st.Error = s.position, s.scanned, s.inSnapshot, ""
+		return nil
+	})
+	if err == nil {
+		s.stored = next
+	}
+	return err
+}
+
+// report stores an error for listings on any node. A sink that keeps trying also keeps its history.
+func (s *sink) report(ctx context.Context, cause error) {
+	if ctx.Err() != nil {
+		return
+	}
+	_, _ = s.update(ctx, func(st *consumerState) error { // the next attempt reports again
+		st.Error = audit.Clean(cause.Error(), 500)
+		return nil
+	})
+}

@@ -1,0 +1,176 @@
+package feature_test
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/routertest"
+)
+
+func (c *consumerCluster) erasure(id string, args api.EraseArgs, value string, fields ...string) *api.JobSubmission {
+	for _, field := range fields {
+		collection, path, _ := strings.Cut(field, ":")
+		args.Selectors = append(args.Selectors, api.Selector{Collection: collection, Path: path, Digests: [][]byte{api.ValueDigest(id, routertest.Value(c.t, value))}})
+	}
+	raw, _ := doc.Form2.Marshal(args)
+	return &api.JobSubmission{ID: id, Kind: api.JobErase, Args: raw}
+}
+
+// stores reports whether any row of any group has a text.
+func (c *consumerCluster) stores(text string) bool {
+	var rows bytes.Buffer
+	for _, g := range c.Groups {
+		export, err := g.Machine.Snapshot()
+		if err == nil {
+			_, err = export.WriteTo(&rows)
+		}
+		if err != nil || export.Close() != nil {
+			c.t.Fatal(err)
+		}
+	}
+	return bytes.Contains(rows.Bytes(), []byte(text))
+}
+
+func TestEraseSelectsAndTellsFeeds(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.do(c.admin, api.CodeOK, createRequest("s", &api.SinkSpec{}))
+		c.set(-1, "x")
+		for id, body := range map[string]string{
+			"x1": `{"by":{"id":17},"text":"planted"}`, "x2": `{"by":[{"id":5},{"id":17.0}],"text":"planted"}`, "x3": `{"by":{"id":[17]}}`,
+			"x4": `{"by":{"id":"17"}}`, "x5": `{"by":17,"id":17}`,
+		} {
+			c.One("n1", "items", api.WriteItem{Op: api.OpPut, ID: id, Body: routertest.Value(t, body)})
+		}
+		seen := c.now()
+		c.Put("n1", "items", "x1", routertest.M{"by": routertest.M{"id": 18}})
+		defer c.runSinks(0)()
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.DeadLetters == 6 })
+
+		c.submit(*c.erasure("dry", api.EraseArgs{DryRun: true}, "17", "items:by.id"))
+		if info := c.await("dry", api.JobSucceeded); info.Value("documents in items") != 3 || info.Value("versions") != 3 || len(c.bodies("items", 0)) != 45 {
+			t.Errorf("the dry run: %+v", info)
+		}
+		c.submit(*c.erasure("real", api.EraseArgs{GraceSeconds: 5}, "17", "items:by.id"))
+		c.await("real", api.JobSucceeded)
+		left := slices.DeleteFunc(slices.Sorted(maps.Keys(c.bodies("items", 0))), func(id string) bool { return id[0] != 'x' })
+		if !slices.Equal(left, []string{"x1", "x4", "x5"}) || c.stores("planted") {
+			t.Errorf("%v are left; the text is stored: %v", left, c.stores("planted"))
+		}
+		// The second version of x1, x4, x5, and the two deletions, which have no data.
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.DeadLetters == 5 })
+
+		// The filter cannot be evaluated on what is gone, so its reader gets these changes too.
+		page, e := c.admin.Watch(t.Context(), &api.WatchRequest{Collection: "items", After: seen, Filter: routertest.Value(t, `{"text":"planted"}`), Before: true})
+		if e != nil || len(page.Events) != 3 || slices.ContainsFunc(page.Events, func(e api.FeedEvent) bool { return !e.Cut }) {
+			t.Errorf("a feed that lags: %+v, %v", page, e)
+		}
+	})
+}
+
+func TestEraseFollowsReferences(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		for i := range 40 {
+			c.Put("n1", "orders", fmt.Sprint(i), routertest.M{"item": "d7"})
+		}
+		c.createIndex("orders", "item")
+		restrict := reference.Encode([]reference.Reference{{Field: "item", To: "items", OnDelete: reference.Restrict}})
+		defer c.runSinks(0)()
+		c.alter(api.AlterRequest{Name: "orders", Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: api.PolicyReferences, Body: restrict}})
+
+		c.submit(*c.erasure("half", api.EraseArgs{}, `"d7"`, "items:_id"))
+		if info := c.await("half", api.JobFailed); info.Code != api.CodeReferenceViolation || strings.Contains(info.Error, "d7") {
+			t.Errorf("%+v", info)
+		}
+		c.submit(*c.erasure("whole", api.EraseArgs{}, `"d7"`, "items:_id", "orders:item"))
+		if c.await("whole", api.JobSucceeded); len(c.bodies("orders", 0)) != 0 || len(c.bodies("items", 0)) != 39 {
+			t.Error("documents are left")
+		}
+	})
+}
+
+// The versions are removed last, so an attempt that follows a lost response finds the rest.
+func TestEraseSurvivesFailures(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.alter(api.AlterRequest{Name: "events", Action: api.AlterCreateStreams})
+		events := []api.NewEvent{{Type: "a"}, {Type: api.ErasedEvent, Data: routertest.Value(t, `{"text":"planted"}`)}}
+		if _, e := c.admin.SessionWrite(t.Context(), &api.SessionWriteRequest{Collection: "events", Append: &api.StreamAppend{Stream: "ada", Events: events}}); e != nil {
+			t.Fatal(e)
+		}
+		c.submit(*c.erasure("e", api.EraseArgs{GraceSeconds: 10}, `"ada"`, "events:stream"))
+		stop := c.runSinks(0)
+		for i := 0; i < 60 && strings.Contains(fmt.Sprint(c.bodies("events", 0)), "planted"); i++ {
+			time.Sleep(time.Second)
+		}
+		if stop(); !c.stores("planted") {
+			t.Fatal("the history is gone before the grace period")
+		}
+		for _, g := range c.Groups {
+			g.Mu.Lock()
+			g.Lose = 3
+			g.Mu.Unlock()
+		}
+		defer c.runSinks(0)()
+		info := c.await("e", api.JobSucceeded)
+		if left := c.bodies("events", 0); c.stores("planted") || len(left) != 2 || info.Value("documents") != 2 || len(info.Skipped) != 1 {
+			t.Errorf("%v are left after %+v", left, info)
+		}
+	})
+}
+
+// A renamed collection, and so its branch, keeps the hash name of whichever collection gets its old name.
+func TestEraseSparesBranchOfAnotherCollection(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		defer c.runSinks(0)()
+		c.alter(api.AlterRequest{Action: api.AlterRename, Name: "items", To: "things"})
+		c.alter(api.AlterRequest{Action: api.AlterCreate, Name: "items"})
+		c.Put("n1", "things", "d7", routertest.M{"n": 1})
+		id := c.submitArgs(api.JobBranch, api.BranchArgs{Name: "trial", Collections: []string{"things"}})
+		routertest.Until(t, "the branch is made", func() bool {
+			c.ReconcileIndexes(t)
+			return !c.Places.View().Job(id).Active()
+		})
+		c.await(id, api.JobSucceeded)
+
+		for name, want := range map[string]uint64{"items": 0, "things": 1} {
+			c.submit(*c.erasure(name, api.EraseArgs{DryRun: true}, `"d7"`, name+":_id"))
+			if info := c.await(name, api.JobSucceeded); info.Value("documents in trial.things") != want {
+				t.Errorf("an erasure in %s: %+v", name, info)
+			}
+		}
+	})
+}
+
+func TestEraseIsChecked(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		root := c.user("root")
+		clerk := c.user("clerk", api.Grant{On: "items", Rights: api.RightRead | api.RightWrite | api.RightManage})
+		for _, tc := range []struct {
+			s     *engine.Session
+			args  api.EraseArgs
+			field string
+			want  api.Code
+		}{
+			{clerk, api.EraseArgs{}, "items:n", api.CodeNotAllowed},
+			{clerk, api.EraseArgs{DryRun: true}, "items:n", api.CodeNotAllowed},
+			{root, api.EraseArgs{}, "missing:n", api.CodeCollectionNotFound},
+			{root, api.EraseArgs{}, api.SessionRecords + ":n", api.CodeBadCollection},
+			{root, api.EraseArgs{}, "items:", api.CodeBadRequest},
+			{root, api.EraseArgs{}, "items:a..b", api.CodeBadRequest},
+			{root, api.EraseArgs{IDs: "some"}, "items:n", api.CodeBadRequest},
+			{root, api.EraseArgs{GraceSeconds: 24*3600 + 1}, "items:n", api.CodeBadRequest},
+		} {
+			if _, e := tc.s.SubmitJob(t.Context(), c.erasure("bad", tc.args, "0", tc.field)); e == nil || e.Code != tc.want {
+				t.Errorf("%+v: %v", tc, e)
+			}
+		}
+	})
+}

@@ -1,0 +1,3 @@
+package feature_test
+
+import _ "github.com/impossibledb/idb/router/routertest/link"

@@ -1,0 +1,26 @@
+package links
+
+import (
+	"context"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/hook"
+)
+
+// replicaHook rejects every write to a read-only collection but those of links.
+type replicaHook struct{ r *engine.Engine }
+
+func (replicaHook) Applies(c *placement.Collection) bool { return c.Replica }
+
+func (replicaHook) Sees(o hook.Origin) bool { return !o.IsLink() }
+
+func (h replicaHook) Before(_ context.Context, c *hook.Change) error {
+	// If the reason is gone, the descriptor has changed, and the caller discards the rejection.
+	rejection := api.Refuse(api.CodeWriteRejected, "%s", h.r.Opts.Placement.View().Links.ReadOnly(c.Collection.Name))
+	rejection.Mongo = mongoIllegalOperation
+	return rejection
+}
+
+const mongoIllegalOperation = 20

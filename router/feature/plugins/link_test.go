@@ -1,0 +1,3 @@
+package plugins_test
+
+import _ "github.com/impossibledb/idb/router/routertest/link"
