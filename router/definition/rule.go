@@ -1,6 +1,7 @@
 package definition
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/impossibledb/idb/client/api"
@@ -33,24 +34,27 @@ type Decision struct {
 type action int
 
 const (
-	carry action = iota + 1
-	carryFirst
+	carryFirst action = iota + 1
+	carry
+	carryLast
 	ignore
 	report
 	exclude
 )
 
 var (
-	// Carry copies the part after the documents, which it would otherwise change or reject.
-	Carry = Decision{action: carry}
-	// CarryFirst copies it before the documents, which must never be without it.
+	// CarryFirst copies a part before the documents, which must never be without it.
 	CarryFirst = Decision{action: carryFirst}
+	// Carry copies it after the documents.
+	Carry = Decision{action: carry}
+	// CarryLast copies it after the documents and indexes of all collections, which it could reject or need.
+	CarryLast = Decision{action: carryLast}
 	// Ignore is for a part that describes only the original, or that the source cannot have.
 	Ignore = Decision{action: ignore}
 )
 
-// Report leaves the part out, and says so. what completes "the copy lacks".
-func Report(what string) Decision { return Decision{report, what} }
+// Report leaves the part out, and says so in a message.
+func Report(message string) Decision { return Decision{report, message} }
 
 // Exclude keeps the whole collection from being copied. what completes "it is".
 func Exclude(what string) Decision { return Decision{exclude, what} }
@@ -63,9 +67,17 @@ type Rule struct {
 // Always returns the rule that has one decision for all purposes.
 func Always(d Decision) Rule { return Rule{d, d, d, d, d, d} }
 
+// Except returns the rule with another decision for one purpose.
+func (r Rule) Except(p Purpose, d Decision) Rule {
+	*r.of(p) = d
+	return r
+}
+
 // For returns the decision for a purpose.
-func (r Rule) For(p Purpose) Decision {
-	return [purposes]Decision{r.Restore, r.Import, r.LiveImport, r.Clone, r.Branch, r.Link}[p]
+func (r Rule) For(p Purpose) Decision { return *r.of(p) }
+
+func (r *Rule) of(p Purpose) *Decision {
+	return [purposes]*Decision{&r.Restore, &r.Import, &r.LiveImport, &r.Clone, &r.Branch, &r.Link}[p]
 }
 
 // Check returns an error unless the rule decides for every purpose.
@@ -76,7 +88,7 @@ func (r Rule) Check() error {
 		}
 	}
 	if a := r.Clone.action; a == ignore || a == report {
-		return fmt.Errorf("the placement group makes a clone, and cannot leave a part out")
+		return errors.New("the placement group makes a clone, and cannot leave a part out")
 	}
 	return nil
 }
@@ -84,10 +96,18 @@ func (r Rule) Check() error {
 // Rules has the rule of each kind of policy.
 type Rules map[string]Rule
 
+// decision returns that for a kind of policy. A kind of a newer release is carried, so that its server decides.
+func (r Rules) decision(kind string, p Purpose) Decision {
+	if rule, known := r[kind]; known {
+		return rule.For(p)
+	}
+	return CarryLast
+}
+
 // Excluded returns why a collection with some kinds of policies is not copied for a purpose, or "".
 func (r Rules) Excluded(policies []api.Policy, p Purpose) string {
 	for _, policy := range policies {
-		if d := r[policy.Kind].For(p); d.action == exclude {
+		if d := r.decision(policy.Kind, p); d.action == exclude {
 			return d.reason
 		}
 	}

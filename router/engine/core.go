@@ -11,14 +11,20 @@ import (
 // What the engine registers itself.
 
 func corePolicies() []PolicyKind {
+	last := definition.Always(definition.CarryLast)
+	// A branch fills its copies under temporary names, which only the nodes can read.
+	first := definition.Always(definition.CarryFirst).Except(definition.Branch, definition.CarryLast)
+	vault := last.
+		Except(definition.Branch, definition.Exclude("a key vault")).
+		Except(definition.Link, definition.Exclude("a key vault, whose keys must have no other copies (use idb vault export)"))
 	return []PolicyKind{
-		{Name: api.PolicySchema, Check: checkSchema, Copies: definition.Always(definition.Carry)},
-		{Name: api.PolicyAccess, Check: checkAccessPolicy, Copies: definition.Always(definition.CarryFirst)},
-		{Name: api.PolicyReferences, Check: checkReferences, Copies: definition.Always(definition.Carry)},
-		{Name: api.PolicyCollation, Check: checkCollationPolicy, Copies: definition.Always(definition.Carry)},
-		{Name: api.PolicyTimeSeries, Check: checkTimeSeriesPolicy, Copies: definition.Always(definition.Carry)},
-		{Name: api.PolicyStreams, Check: checkStreamsPolicy, Copies: definition.Always(definition.Carry)},
-		{Name: api.PolicyKeyVault, Check: checkVaultPolicy, Copies: definition.Always(definition.Carry)},
+		{Name: api.PolicySchema, Check: checkSchema, Copies: last},
+		{Name: api.PolicyAccess, Check: checkAccessPolicy, Copies: first},
+		{Name: api.PolicyReferences, Check: checkReferences, Copies: last},
+		{Name: api.PolicyCollation, Check: checkCollationPolicy, Copies: last},
+		{Name: api.PolicyTimeSeries, Check: checkTimeSeriesPolicy, Copies: last},
+		{Name: api.PolicyStreams, Check: checkStreamsPolicy, Copies: last},
+		{Name: api.PolicyKeyVault, Check: checkVaultPolicy, Copies: vault},
 	}
 }
 

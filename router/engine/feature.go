@@ -83,6 +83,7 @@ type registry struct {
 	operations  map[api.Kind]Operation
 	alters      map[api.AlterAction]AlterFunc
 	policies    map[string]PolicyKind
+	copyRules   definition.Rules
 	jobKinds    map[string]JobKind
 	reservedIDs []string // begin the IDs of jobs that are not submitted
 	hooks       []StagedHook
@@ -91,7 +92,7 @@ type registry struct {
 func newRegistry() registry {
 	return registry{
 		operations: map[api.Kind]Operation{}, alters: map[api.AlterAction]AlterFunc{},
-		policies: map[string]PolicyKind{}, jobKinds: map[string]JobKind{},
+		policies: map[string]PolicyKind{}, copyRules: definition.Rules{}, jobKinds: map[string]JobKind{},
 		reservedIDs: []string{"index", "ttl", "move", "merge", "out", "update", "delete"},
 	}
 }
@@ -113,14 +114,8 @@ func CopyRules(features []Feature) definition.Rules {
 	return rules
 }
 
-// CopyRules returns the rules of the registered kinds of policies.
-func (r *Engine) CopyRules() definition.Rules {
-	rules := definition.Rules{}
-	for name, p := range r.policies {
-		rules[name] = p.Copies
-	}
-	return rules
-}
+// CopyRules returns the rules of the registered kinds of policies. They must not be changed.
+func (r *Engine) CopyRules() definition.Rules { return r.copyRules }
 
 // Samples returns the engine's samples, and those of some features.
 func Samples(features []Feature) (all []sample.Sample) {

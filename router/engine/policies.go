@@ -24,7 +24,7 @@ type PolicyKind struct {
 	// Inert means that the policy changes no result of a read or a write.
 	Inert bool
 	// Derived is set if the feature computes the documents. It completes "the collection is". Such a collection
-	// cannot be replaced or cloned, has no TTL, unique or global index, and is dropped as a view.
+	// cannot be replaced, has no TTL, unique or global index, and is dropped as a view.
 	Derived string
 	// Allows, unless it is nil, returns why a collection with this policy cannot get another one.
 	Allows func(c *placement.Collection, other api.PolicyChange) *api.Error
@@ -37,7 +37,7 @@ func (r *Engine) addPolicy(p PolicyKind) error {
 	if err := p.Copies.Check(); err != nil {
 		return fmt.Errorf("policy %s: %w", p.Name, err)
 	}
-	r.policies[p.Name] = p
+	r.policies[p.Name], r.copyRules[p.Name] = p, p.Copies
 	return nil
 }
 

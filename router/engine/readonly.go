@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -62,8 +63,12 @@ func (r *Engine) checkReadOnly(v *placement.View, req *api.AlterRequest) *api.Er
 	switch {
 	case req.Action == api.AlterRename && req.Rename == api.RenameReplace:
 		return r.RejectReplacing(v, req.To)
-	case req.Action == api.AlterClone && r.derived(v, req.To) != "": // the clone would be computed for the original's user
-		return api.Refuse(api.CodeBadCollection, "%s is %s, which cannot be cloned (create another view)", req.To, r.derived(v, req.To))
+	case req.Action == api.AlterClone:
+		if source, exists := v.Collection(req.To); exists {
+			if what := r.copyRules.Excluded(source.Policies, definition.Clone); what != "" {
+				return api.Refuse(api.CodeBadCollection, "%s is %s, which cannot be cloned (create another one)", req.To, what)
+			}
+		}
 	}
 	c, exists := v.Collection(req.Name)
 	if !exists {

@@ -2,6 +2,7 @@
 package feature
 
 import (
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feature/advisor"
 	"github.com/impossibledb/idb/router/feature/branch"
@@ -33,3 +34,6 @@ func All(o Options) []engine.Feature {
 		views.Feature(),
 	}
 }
+
+// CopyRules returns the rules of all kinds of policies, for clients that copy collections.
+func CopyRules() definition.Rules { return engine.CopyRules(All(Options{})) }

@@ -88,15 +88,9 @@ func (x Index) Client() client.Index {
 	return out
 }
 
-// indexes gives a restored collection its indexes, and waits until queries use them.
-// That is faster than to keep them while the documents are written.
-func (r *restoring) indexes(ctx context.Context, p *part) error {
+// awaitIndexes waits until queries use the indexes of a restored collection.
+func (r *restoring) awaitIndexes(ctx context.Context, p *part) error {
 	to, say := r.to, r.Say
-	for i := range p.Indexes {
-		if err := to.CreateIndex(ctx, p.Name, p.Indexes[i].Client()); err != nil {
-			return err
-		}
-	}
 	for i := range p.Indexes {
 		x := &p.Indexes[i]
 		err := to.AwaitIndex(ctx, p.Name, x.Name)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/router/definition"
 )
 
 // Policies implements Source and Target.
@@ -58,13 +59,43 @@ func (c *Collection) undoPolicy(r *api.Revision) {
 	}
 }
 
-// restorePolicies comes after all documents, because a policy may name another collection. It sets all that it can.
-func restorePolicies(ctx context.Context, to Target, parts []part) error {
+// descriptor returns the definition for a plan. Its indexes have only their names, because apply has the rest.
+func (c *Collection) descriptor(noIndexes bool) *api.Descriptor {
+	d := &api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: c.Options.Client().Exact(), Audited: c.Audited}, Policies: c.Policies}
+	for i := 0; i < len(c.Indexes) && !noIndexes; i++ {
+		d.Indexes = append(d.Indexes, api.IndexInfo{Spec: api.IndexSpec{Name: c.Indexes[i].Name}})
+	}
+	return d
+}
+
+// apply makes changes of a plan, and stops at an error.
+func (r *restoring) apply(ctx context.Context, p *part, changes []definition.Change) (err error) {
+	for _, x := range changes {
+		switch x.Action {
+		case api.AlterCreate:
+			_, err = r.to.CreateCollection(ctx, p.Name, x.Options)
+		case api.AlterCreateIndex:
+			i := slices.IndexFunc(p.Indexes, func(stored Index) bool { return stored.Name == x.Index.Spec.Name })
+			err = r.to.CreateIndex(ctx, p.Name, p.Indexes[i].Client())
+		case api.AlterSetPolicy:
+			err = r.to.SetPolicy(ctx, p.Name, api.Policy{Kind: x.Policy.Kind, Body: x.Policy.Body})
+		case definition.SetAudit:
+			err = restoreAudit(ctx, r.to, p, r.Say)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish sets the policies that come after all documents. It sets all that it can.
+func (r *restoring) finish(ctx context.Context, parts []part) error {
 	var failed []error
 	for i := range parts {
-		for _, p := range parts[i].Policies {
-			if err := to.SetPolicy(ctx, parts[i].Name, p); err != nil {
-				failed = append(failed, fmt.Errorf("%s: the documents are restored, but not the %s policy: %w", parts[i].Name, p.Kind, err))
+		for _, x := range parts[i].plan.Last {
+			if err := r.apply(ctx, &parts[i], []definition.Change{x}); err != nil {
+				failed = append(failed, fmt.Errorf("%s: the documents are restored, but not the %s policy: %w", parts[i].Name, x.Policy.Kind, err))
 			}
 		}
 	}

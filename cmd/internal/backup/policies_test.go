@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router/definition"
+	"github.com/impossibledb/idb/router/feature"
 )
 
 type rejectsFirstPolicy struct {
@@ -24,10 +26,14 @@ func (x *rejectsFirstPolicy) SetPolicy(_ context.Context, collection string, _ a
 
 func TestRestoreContinuesAfterRejectedPolicy(t *testing.T) {
 	to := new(rejectsFirstPolicy)
-	err := restorePolicies(t.Context(), to, []part{
-		{Collection: Collection{Name: "orders", Policies: []api.Policy{{Kind: api.PolicyReferences}}}},
-		{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicySchema}}}},
-	})
+	parts := []part{
+		{Collection: Collection{Name: "orders", Policies: []api.Policy{{Kind: api.PolicyReferences, Body: []byte{0x80}}}}},
+		{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicySchema, Body: []byte{0x80}}}}},
+	}
+	for i := range parts {
+		parts[i].plan = feature.CopyRules().Plan(nil, parts[i].descriptor(false), definition.Restore)
+	}
+	err := (&restoring{to: to}).finish(t.Context(), parts)
 	if err == nil || !strings.HasPrefix(err.Error(), "orders: ") || !slices.Equal(to.tried, []string{"orders", "users"}) {
 		t.Errorf("%v, after the policies of %v", err, to.tried)
 	}
@@ -36,7 +42,7 @@ func TestRestoreContinuesAfterRejectedPolicy(t *testing.T) {
 // An access policy comes before the documents, so without it none is restored.
 func TestRestoreSetsAccessPolicyFirst(t *testing.T) {
 	r := &restoring{to: &rejectsFirstPolicy{Target: newTarget()}, out: new(Restored)}
-	err := r.collection(t.Context(), &part{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicyAccess}}}})
+	err := r.collection(t.Context(), &part{Collection: Collection{Name: "users", Policies: []api.Policy{{Kind: api.PolicyAccess, Body: []byte{0x80}}}}})
 	if err == nil || r.out.Collections > 0 {
 		t.Errorf("%v, after %d collections", err, r.out.Collections)
 	}

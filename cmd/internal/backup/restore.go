@@ -13,6 +13,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/definition"
+	"github.com/impossibledb/idb/router/feature"
 )
 
 // Target is the cluster that is restored into. Cluster is one.
@@ -79,6 +81,7 @@ func (e *MomentError) Error() string { return e.text }
 type part struct {
 	Collection
 	files []File
+	plan  definition.Plan
 }
 
 // LeftOut says that a restore takes a collection only if it is asked for by name. Another cluster has its
@@ -140,12 +143,14 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
 	}
+	rules := feature.CopyRules()
 	for i := range p.parts {
+		p.parts[i].plan = rules.Plan(nil, p.parts[i].descriptor(o.NoIndexes), definition.Restore)
 		if err := r.collection(ctx, &p.parts[i]); err != nil {
 			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
 		}
 	}
-	rejected := restorePolicies(ctx, to, p.parts) // as is a reference without its index or its target
+	rejected := r.finish(ctx, p.parts) // as is a reference without its index or its target
 	rejected = errors.Join(rejected, r.plugins(ctx, all))
 	for _, v := range p.views {
 		if err := to.CreateView(ctx, client.ViewOf(v)); err != nil {
@@ -218,15 +223,17 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 	return restoreSettings(ctx, r.to, p.catalog, now, empty, r.Say)
 }
 
-// collection restores one collection: options, documents, indexes, auditing.
+// collection restores one collection, except for the last phase of its definition.
 func (r *restoring) collection(ctx context.Context, p *part) error {
-	if _, err := r.to.CreateCollection(ctx, p.Name, p.Options.Client().Exact()); err != nil {
-		return err
+	if p.plan.Excluded != "" {
+		r.Say("not restored: %s, which is %s", p.Name, p.plan.Excluded)
+		return nil
 	}
-	if access := api.FindPolicy(p.Policies, api.PolicyAccess); access != nil { // the documents are never without it
-		if err := r.to.SetPolicy(ctx, p.Name, *access); err != nil {
-			return err
-		}
+	for _, omitted := range p.plan.Omitted {
+		r.Say("%s: %s", p.Name, omitted)
+	}
+	if err := r.apply(ctx, p, p.plan.First); err != nil {
+		return err
 	}
 	maintained, err := r.isMaintained(ctx, p)
 	if err == nil && !maintained {
@@ -234,11 +241,11 @@ func (r *restoring) collection(ctx context.Context, p *part) error {
 		n, err = r.documents(ctx, p)
 		r.out.Documents += n
 	}
-	if err == nil && !r.NoIndexes {
-		err = r.indexes(ctx, p)
+	if err == nil {
+		err = r.apply(ctx, p, p.plan.Then)
 	}
-	if err == nil && p.Audited != 0 {
-		err = restoreAudit(ctx, r.to, p, r.Say)
+	if err == nil && !r.NoIndexes {
+		err = r.awaitIndexes(ctx, p)
 	}
 	if err == nil {
 		r.out.Collections++

@@ -250,7 +250,7 @@ func (e *exporter) export(ctx context.Context, collection, path string) error {
 		return err
 	})
 	if err == nil && e.beside {
-		err = run.writeMetadata(ctx, path, info.Options)
+		err = run.writeMetadata(ctx, path, info.Options, info.Audited)
 	}
 	bar.Close()
 	if err != nil {
@@ -264,7 +264,7 @@ func (e *exporter) export(ctx context.Context, collection, path string) error {
 
 // writeMetadata writes a collection's options and indexes next to its data file, where mongorestore and
 // idb import look for them. A pipe or a device gets none.
-func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.CollectionOptions) error {
+func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.CollectionOptions, audited api.Audited) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
@@ -277,7 +277,7 @@ func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.Col
 	if err != nil {
 		return err
 	}
-	file := metadataFile{Type: "collection", Own: new(backup.OptionsOf(o))}
+	file := metadataFile{Type: "collection", Own: new(backup.OptionsOf(o)), Audited: audited}
 	var defined []doc.Raw
 	for _, x := range infos {
 		if x.Failed != "" {

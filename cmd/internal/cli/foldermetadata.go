@@ -35,6 +35,7 @@ type metadataFile struct {
 	Native []nativeIndex `json:"idbIndexes,omitempty"`
 	// Policies are those that Options cannot express.
 	Policies []filePolicy `json:"idbPolicies,omitempty"`
+	Audited  api.Audited  `json:"idbAudit,omitempty"`
 }
 
 // nativeIndex is a client.Index in a file. Documents are strings of idb's JSON, which keeps every type.
@@ -158,7 +159,8 @@ type dumpMetadata struct {
 	unsupported []string  // MongoDB's options
 	indexes     []doc.Raw // MongoDB's definitions
 	native      []nativeIndex
-	policies    []api.PolicyChange
+	policies    []api.Policy
+	audited     api.Audited
 }
 
 func isMetadata(path string) bool { return strings.HasSuffix(withoutPacking(path), metadataEnding) }
@@ -247,6 +249,9 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 	if m.policies, err = parsePolicies(raw); err != nil {
 		return nil, err
 	}
+	audited, _ := doc.Field(raw, "idbAudit")
+	uses, _ := audited.Int()
+	m.audited = api.Audited(uses)
 	if !m.own {
 		if m.options, err = mongodb.OrderOptions(options); err != nil {
 			return nil, err
@@ -273,35 +278,30 @@ func parseMetadata(text []byte) (*dumpMetadata, error) {
 	return m, nil
 }
 
-// apply creates the indexes, and returns a message for each index and option that the collection lacks afterwards.
-func (m *dumpMetadata) apply(ctx context.Context, db *client.DB, collection string, dryRun bool) (missing []string, err error) {
-	if len(m.unsupported) > 0 {
-		missing = append(missing, unsupportedOptionsText(m.unsupported))
-	}
-	if dryRun {
-		return missing, nil
-	}
-	if !m.options.Equal(client.CollectionOptions{}) {
-		info, err := db.DescribeCollection(ctx, collection)
-		if err != nil {
-			return missing, err
-		}
-		if !hasOptions(info.Options, m.options) {
-			missing = append(missing, "the exported options were not applied (drop the collection and import again to get them)")
-		}
-	}
+// descriptor returns the definition for a plan. Its indexes have only their names, because the target decides what
+// a definition of MongoDB becomes.
+func (m *dumpMetadata) descriptor(collection string) *api.Descriptor {
+	d := &api.Descriptor{Collection: api.CollectionInfo{Name: collection, Options: m.options, Audited: m.audited}, Policies: m.policies}
 	for _, x := range m.native {
-		if err := x.create(ctx, db.Collection(collection)); ctx.Err() != nil {
-			return missing, ctx.Err()
-		} else if err != nil {
-			missing = append(missing, fmt.Sprintf("index %s was not created: %s", x.Name, oneLine(err)))
-		}
+		d.Indexes = append(d.Indexes, api.IndexInfo{Spec: api.IndexSpec{Name: x.Name}})
 	}
-	problems, err := addIndexes(ctx, db.Collection(collection), m.indexes)
-	for _, problem := range problems {
-		missing = append(missing, oneLine(problem))
+	for _, x := range m.indexes {
+		d.Indexes = append(d.Indexes, api.IndexInfo{Spec: api.IndexSpec{Name: indexName(x)}, Definition: x})
 	}
-	return missing, err
+	return d
+}
+
+// createIndex creates an index of the descriptor, and waits for its build.
+func (m *dumpMetadata) createIndex(ctx context.Context, coll *client.Collection, x *api.IndexInfo) error {
+	if x.Definition != nil {
+		problems, err := addIndexes(ctx, coll, []doc.Raw{x.Definition})
+		return errors.Join(append(problems, err)...)
+	}
+	i := slices.IndexFunc(m.native, func(n nativeIndex) bool { return n.Name == x.Spec.Name })
+	if err := m.native[i].create(ctx, coll); err != nil {
+		return fmt.Errorf("index %s was not created: %w", x.Spec.Name, err)
+	}
+	return nil
 }
 
 // indexName is the name in MongoDB's definition of an index.

@@ -16,6 +16,8 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/validator"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
+	"github.com/impossibledb/idb/router/feature"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
@@ -70,19 +72,27 @@ func exportTime(c *cli.Context) time.Time {
 	return at
 }
 
-// parsePolicies reads the policies of a metadata file.
-func parsePolicies(file doc.Raw) (all []api.PolicyChange, err error) {
-	options, _ := doc.Field(file, "options")
-	all = mongodb.Policies(options)
-	if body := validator.MongoOptions(options); body != nil {
-		all = append(all, api.PolicyChange{Kind: api.PolicySchema, Body: body})
+// policiesOf returns the policies that MongoDB's options of a collection stand for.
+func policiesOf(options doc.Raw) (all []api.Policy) {
+	for _, p := range mongodb.Policies(options) {
+		all = append(all, api.Policy{Kind: p.Kind, Body: p.Body})
 	}
+	if body := validator.MongoOptions(options); body != nil {
+		all = append(all, api.Policy{Kind: api.PolicySchema, Body: body})
+	}
+	return all
+}
+
+// parsePolicies reads the policies of a metadata file.
+func parsePolicies(file doc.Raw) (all []api.Policy, err error) {
+	options, _ := doc.Field(file, "options")
+	all = policiesOf(options)
 	var others []filePolicy
 	if list, ok := doc.Field(file, "idbPolicies"); ok {
 		err = list.Decode(&others)
 	}
 	for i := 0; i < len(others) && err == nil; i++ {
-		all = append(all, api.PolicyChange{Kind: others[i].Kind})
+		all = append(all, api.Policy{Kind: others[i].Kind})
 		all[len(all)-1].Body, err = doc.Form2.FromJSON([]byte(others[i].Body))
 	}
 	if err != nil {
@@ -91,10 +101,56 @@ func parsePolicies(file doc.Raw) (all []api.PolicyChange, err error) {
 	return all, nil
 }
 
-// importedPolicy is a policy that an import has yet to set.
-type importedPolicy struct {
-	collection string
-	api.PolicyChange
+// define makes the changes of an import's plan that precede or follow the documents of a file. It returns a message
+// for each part that the collection lacks afterwards.
+func (m *importer) define(ctx context.Context, meta *dumpMetadata, changes []definition.Change) (missing []string, err error) {
+	for _, x := range changes {
+		switch x.Action {
+		case api.AlterCreate: // load has created the collection, unless it existed
+			err = m.checkOptions(ctx, x.Name, x.Options)
+		case api.AlterCreateIndex:
+			err = meta.createIndex(ctx, m.db.Collection(x.Name), &x.Index)
+		case api.AlterSetPolicy:
+			_ = m.setPolicy(ctx, x) // setPolicies tries again, and reports a failure
+			m.policies = append(m.policies, x)
+		case definition.SetAudit:
+			err = m.setAudit(ctx, x)
+		}
+		if ctx.Err() != nil {
+			return missing, ctx.Err()
+		}
+		if err != nil {
+			missing, err = append(missing, oneLine(err)), nil
+		}
+	}
+	return missing, nil
+}
+
+func (m *importer) checkOptions(ctx context.Context, collection string, want client.CollectionOptions) error {
+	if want.Equal(client.CollectionOptions{}) {
+		return nil
+	}
+	info, err := m.db.DescribeCollection(ctx, collection)
+	if err == nil && !hasOptions(info.Options, want) {
+		return errors.New("the exported options were not applied (drop the collection and import again to get them)")
+	}
+	return err
+}
+
+// setAudit adds the exported auditing to the collection's own. As in a restore, a user who may not is only told.
+func (m *importer) setAudit(ctx context.Context, x definition.Change) error {
+	info, err := m.db.DescribeCollection(ctx, x.Name)
+	if err == nil && x.Audited&^info.Audited != 0 {
+		err = m.db.SetAudit(ctx, x.Name, info.Audited|x.Audited)
+	}
+	if hasCode(err, api.CodeNotAllowed) {
+		m.say("%s: auditing was not imported, because this user may not turn it on (idb audit on %[1]s)", x.Name)
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("auditing was not imported: %w", err)
+	}
+	return nil
 }
 
 // setPolicies comes after all files: a dump may have documents from before its validator, and a policy may
@@ -102,13 +158,17 @@ type importedPolicy struct {
 func (m *importer) setPolicies(ctx context.Context, jobs []importJob) error {
 	missing := 0
 	for _, p := range m.policies {
-		if p.Kind == api.PolicyReferences {
+		if p.Policy.Kind == api.PolicyReferences {
 			missing += m.addReferences(ctx, p, jobs)
 			continue
 		}
-		if err := m.setPolicy(ctx, p); err != nil {
+		err := m.setPolicy(ctx, p)
+		if err == nil {
+			err = awaitPolicy(ctx, m.db.Collection(p.Name), p.Policy.Kind)
+		}
+		if err != nil {
 			missing++
-			m.say("%s: the %s was not imported: %s", p.collection, p.Kind, oneLine(err))
+			m.say("%s: the %s was not imported: %s", p.Name, p.Policy.Kind, oneLine(err))
 		}
 	}
 	if missing > 0 {
@@ -118,15 +178,15 @@ func (m *importer) setPolicies(ctx context.Context, jobs []importJob) error {
 }
 
 // setPolicy sets a policy unless the collection has one of its kind, which must then be equal.
-func (m *importer) setPolicy(ctx context.Context, p importedPolicy) error {
+func (m *importer) setPolicy(ctx context.Context, p definition.Change) error {
 	ctx, cancel := context.WithTimeout(ctx, m.patience)
 	defer cancel()
-	coll := m.db.Collection(p.collection)
+	coll := m.db.Collection(p.Name)
 	have, err := coll.Policies(ctx)
-	if old := api.FindPolicy(have, p.Kind); err == nil && old == nil {
-		p.Conditional = true
-		_, err = coll.SetPolicy(ctx, p.PolicyChange)
-	} else if err == nil && doc.Compare(old.Body, p.Body) != 0 && !(p.Kind == api.PolicyCollation && collation.Equal(old.Body, p.Body)) {
+	if old := api.FindPolicy(have, p.Policy.Kind); err == nil && old == nil {
+		p.Policy.Conditional = true
+		_, err = coll.SetPolicy(ctx, p.Policy)
+	} else if err == nil && doc.Compare(old.Body, p.Policy.Body) != 0 && !(p.Policy.Kind == api.PolicyCollation && collation.Equal(old.Body, p.Policy.Body)) {
 		err = errors.New("the collection has a different one")
 	}
 	return err
@@ -134,11 +194,11 @@ func (m *importer) setPolicy(ctx context.Context, p importedPolicy) error {
 
 // addReferences adds the references whose targets are part of the import, and returns how many are missing.
 // Another collection of a target's name may be unrelated, and must not cascade its deletes to the imported one.
-func (m *importer) addReferences(ctx context.Context, p importedPolicy, jobs []importJob) (missing int) {
-	coll := m.db.Collection(p.collection)
-	all, err := reference.Decode(p.Body)
+func (m *importer) addReferences(ctx context.Context, p definition.Change, jobs []importJob) (missing int) {
+	coll := m.db.Collection(p.Name)
+	all, err := reference.Decode(p.Policy.Body)
 	if err != nil {
-		m.say("%s: the references were not imported: %v", p.collection, err)
+		m.say("%s: the references were not imported: %v", p.Name, err)
 		return 1
 	}
 	for _, r := range all {
@@ -156,25 +216,52 @@ func (m *importer) addReferences(ctx context.Context, p importedPolicy, jobs []i
 		}
 		if err != nil {
 			missing++
-			m.say("%s: the reference of %s was not imported: %s", p.collection, r.Field, oneLine(err))
+			m.say("%s: the reference of %s was not imported: %s", p.Name, r.Field, oneLine(err))
 		}
 	}
 	return missing
 }
 
-// settleValidator makes a collection's validator equal to the source's. Without one there, a JSON Schema of
-// the target stays.
-func (m *liveCopy) settleValidator(ctx context.Context, p *livePart, options doc.Raw) error {
-	body := validator.MongoOptions(options)
-	have, err := m.store(p).Schema(ctx)
-	if body == nil && hasCode(err, api.CodeUnsupported) {
+// awaitPolicy waits until a new policy acts: a default collation needs the index by which IDs are unique.
+func awaitPolicy(ctx context.Context, coll *client.Collection, kind string) error {
+	if kind != api.PolicyCollation {
 		return nil
 	}
-	if err == nil && (body != nil || have != nil && have.JSONSchema == nil) {
-		p.store.bypass = true // the source has accepted its documents, perhaps before it had the validator
-		_, err = m.store(p).SetPolicy(ctx, api.PolicyChange{Kind: api.PolicySchema, Body: body})
+	return coll.AwaitIndex(ctx, api.CollatedIDIndex)
+}
+
+// settlePolicies makes a collection's policies equal to the source's, and returns a message for each one that the
+// target rejects. Without a validator there, a JSON Schema of the target stays.
+func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.Raw) (problems []string, err error) {
+	want := &api.Descriptor{Collection: api.CollectionInfo{Name: p.name}, Policies: policiesOf(options)}
+	have := new(api.Descriptor)
+	schema, err := m.store(p).Schema(ctx)
+	if err != nil && !hasCode(err, api.CodeUnsupported) {
+		return nil, err
 	}
-	return err
+	if schema != nil && schema.JSONSchema == nil {
+		have.Policies = []api.Policy{{Kind: api.PolicySchema, Body: doc.AppendNull(nil)}} // any other replaces it
+	}
+	plan := feature.CopyRules().Plan(have, want, definition.LiveImport)
+	for _, omitted := range plan.Omitted {
+		problems = append(problems, p.name+": "+omitted)
+	}
+	for _, x := range plan.All() {
+		what := "option " + x.Policy.Kind
+		if x.Policy.Kind == api.PolicySchema {
+			what, p.store.bypass = "validator", true // the source has accepted its documents, perhaps before it had the validator
+		}
+		if _, err = m.store(p).SetPolicy(ctx, x.Policy); err == nil {
+			err = awaitPolicy(ctx, m.store(p), x.Policy.Kind)
+		}
+		switch {
+		case hasCode(err, api.CodeCollectionExists), hasCode(err, api.CodeUnsupported), hasCode(err, api.CodeBadPolicy), errors.Is(err, client.ErrDuplicate):
+			problems = append(problems, fmt.Sprintf("%s: the %s was not imported: %s", p.name, what, oneLine(err)))
+		case err != nil:
+			return nil, err
+		}
+	}
+	return problems, nil
 }
 
 // checkSchema makes a dry run reject what the collection's schema would.

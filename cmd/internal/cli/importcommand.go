@@ -17,6 +17,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/router/definition"
+	"github.com/impossibledb/idb/router/feature"
 )
 
 func (a *app) importCommand() *cli.Command {
@@ -207,9 +209,9 @@ type importer struct {
 	stop       bool // at the first refused row
 	rejects    io.Writer
 	json       bool
-	wrote      bool // some documents
-	bypass     bool // the schemas of the collections
-	policies   []importedPolicy
+	wrote      bool                // some documents
+	bypass     bool                // the schemas of the collections
+	policies   []definition.Change // that follow all files
 }
 
 func (a *app) importAction(c *cli.Context) (err error) {
@@ -376,29 +378,35 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 		}
 		return notBegun
 	}
-	var missing []string // options and indexes
+	var missing []string // parts of the definition
+	lacks := func(texts ...string) {
+		for _, text := range texts {
+			bar.line("%s: %s", job.collection, text)
+		}
+		missing = append(missing, texts...)
+	}
+	var plan definition.Plan
 	if meta != nil {
+		if plan = feature.CopyRules().Plan(nil, meta.descriptor(job.collection), definition.Import); plan.Excluded != "" {
+			return withCode(exitIncomplete, fmt.Errorf("%s was not imported: it is %s", job.collection, plan.Excluded))
+		}
 		if err := create(ctx, func(ctx context.Context) error {
 			return createLike(ctx, m.db, job.collection, meta.options, nil, bar.line)
 		}); err != nil {
 			return err
 		}
-		for i := 0; i < len(meta.policies) && !m.dryRun; i++ {
-			m.policies = append(m.policies, importedPolicy{job.collection, meta.policies[i]})
+		if lacks(plan.Omitted...); len(meta.unsupported) > 0 {
+			lacks(unsupportedOptionsText(meta.unsupported))
+		}
+		if m.dryRun {
+			plan = definition.Plan{}
 		}
 		// Not through create: building the indexes of a large collection takes longer than a write may.
-		missing, err = meta.apply(ctx, m.db, job.collection, m.dryRun)
-		for _, text := range missing {
-			bar.line("%s: %s", job.collection, text)
-		}
-		if err != nil {
+		texts, err := m.define(ctx, meta, plan.First)
+		if lacks(texts...); err != nil {
 			return err
 		}
-		for _, p := range meta.policies {
-			if p.Kind == api.PolicyAccess && !m.dryRun { // before the documents, because the import may stop
-				_ = m.setPolicy(ctx, importedPolicy{job.collection, p}) // setPolicies tries again, and reports a failure
-			}
-		}
+		m.policies = append(m.policies, plan.Last...)
 	} else {
 		run.begin = func(ctx context.Context, blanks []byte) error {
 			return create(ctx, func(ctx context.Context) error {
@@ -407,6 +415,11 @@ func (m *importer) load(ctx context.Context, job importJob, src *source) error {
 		}
 	}
 	runErr := run.run(ctx, src, workers)
+	if runErr == nil {
+		var texts []string
+		texts, runErr = m.define(ctx, meta, plan.Then)
+		lacks(texts...)
+	}
 	for _, note := range run.notes() {
 		bar.line("%s: %s", run.source, note)
 	}

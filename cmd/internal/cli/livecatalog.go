@@ -101,18 +101,11 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 					return err
 				}
 			}
-			for _, policy := range mongodb.Policies(options) {
-				if _, err := m.store(m.parts[c.name]).SetPolicy(ctx, policy); hasCode(err, api.CodeCollectionExists) || hasCode(err, api.CodeUnsupported) {
-					problems = append(problems, fmt.Sprintf("%s: the option %s was not imported: %s", c.name, policy.Kind, oneLine(err)))
-				} else if err != nil {
-					return err
-				}
-			}
-			if err := m.settleValidator(ctx, m.parts[c.name], options); hasCode(err, api.CodeBadPolicy) || hasCode(err, api.CodeUnsupported) {
-				problems = append(problems, c.name+": the validator was not imported: "+oneLine(err))
-			} else if err != nil {
+			rejected, err := m.settlePolicies(ctx, m.parts[c.name], options)
+			if err != nil {
 				return err
 			}
+			problems = append(problems, rejected...)
 			if p := m.parts[c.name]; !p.state.Copied {
 				if err := m.copyWhole(ctx, p); err != nil {
 					return err

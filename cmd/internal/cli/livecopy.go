@@ -357,7 +357,7 @@ func (m *liveCopy) wanted(name string) bool {
 func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
 	p := &livePart{liveCollection: c, state: state, store: newClientStore(m.db, c.name), unsettled: c.kind != "", rejected: map[string]bool{}}
 	_, noValidator := c.options.LookupErr(validator.FieldValidator)
-	p.store.bypass = m.bypass || noValidator == nil // see settleValidator
+	p.store.bypass = m.bypass || noValidator == nil // see settlePolicies
 	p.run = &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}},
 		store:          p.store, source: c.name, onConflict: conflictReplace, patience: m.patience, report: m.report, rejects: m.rejects, rejectFile: c.name,

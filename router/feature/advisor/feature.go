@@ -13,9 +13,11 @@ import (
 
 // Feature returns index advice and automatic indexes. Its service is an *Advisor.
 func Feature() engine.Feature {
+	// Each linked cluster has its own queries, and the link copies the indexes.
+	copies := definition.Always(definition.CarryLast).Except(definition.Link, definition.Ignore)
 	return engine.Feature{
 		Name:     "advisor",
-		Policies: []engine.PolicyKind{{Name: api.PolicyIndexing, Check: checkIndexingPolicy, Inert: true, Copies: definition.Always(definition.Carry)}},
+		Policies: []engine.PolicyKind{{Name: api.PolicyIndexing, Check: checkIndexingPolicy, Inert: true, Copies: copies}},
 		Start: func(e *engine.Engine) engine.Parts {
 			a := New(e.Reads, e.Feeds, e.NewSession(nil))
 			return engine.Parts{

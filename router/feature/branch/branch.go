@@ -15,6 +15,7 @@ import (
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -185,8 +186,8 @@ func (b *branching) start(ctx context.Context, batch *engine.Batch) (err error) 
 type copying struct {
 	view   *placement.View
 	source *placement.Collection
-	then   placement.Definition // of the source
-	target string               // the temporary name
+	plan   definition.Plan
+	target string // the temporary name
 	batch  *engine.Batch
 }
 
@@ -203,8 +204,13 @@ func (b *branching) step(ctx context.Context, name string, do func(context.Conte
 		if c.source, e = engine.CollectionSince(c.view, name, b.At); e != nil {
 			return e
 		}
-		if c.then, e = c.source.DefinitionAt(b.At, c.view.Revisions(b.At, false)); e != nil {
+		then, e := c.source.DefinitionAt(b.At, c.view.Revisions(b.At, false))
+		if e != nil {
 			return e
+		}
+		c.plan = b.e.CopyRules().Plan(nil, b.wanted(c, then), definition.Branch)
+		if c.plan.Excluded != "" {
+			return api.Refuse(api.CodeBadCollection, "%s is %s, which a branch cannot copy", name, c.plan.Excluded)
 		}
 		if e := do(ctx, c); e != nil {
 			return e
@@ -219,11 +225,47 @@ func (b *branching) change(ctx context.Context, c *copying, id api.RequestID, co
 	return e
 }
 
+// wanted returns the definition of a copy. It has the current access policy and audit setting, so that a branch of an
+// earlier time is no way around them.
+func (b *branching) wanted(c *copying, then placement.Definition) *api.Descriptor {
+	origin, _ := doc.Form2.Marshal(&b.BranchOrigin) // it was decoded from a document
+	policies := []api.Policy{{Kind: api.PolicyBranch, Body: origin}, b.references(then.Policies)}
+	if current := c.source.Policy(api.PolicyAccess); current != nil {
+		policies = append(policies, *current)
+	}
+	return &api.Descriptor{
+		Collection: api.CollectionInfo{Name: c.target, Options: then.Options, Audited: c.source.Audit.Own()},
+		Indexes:    then.Indexes,
+		Policies:   append(policies, then.Policies...), // the first of each kind counts
+	}
+}
+
+// apply commits changes of a copy as they are, because the source's were validated.
+func (b *branching) apply(ctx context.Context, c *copying, changes []definition.Change) *api.Error {
+	for _, x := range changes {
+		id := b.e.NewRequestID()
+		var command placement.Command
+		switch x.Action {
+		case api.AlterCreate:
+			command.CreateCopy = &placement.CreateCopy{Run: b.j.Entry.Run, Name: c.target, HashName: c.source.Hash(), Options: x.Options, Time: id.Time}
+		case api.AlterCreateIndex:
+			command.CreateIndex = &placement.CreateIndex{
+				Request: id, Collection: c.target, Spec: x.Index.Spec, Time: id.Time, Definition: x.Index.Definition, Unbuilt: x.Index.Unbuilt,
+			}
+		case api.AlterSetPolicy:
+			command.SetPolicy = &placement.SetPolicy{Request: id, Collection: c.target, Change: x.Policy, Time: id.Time}
+		case definition.SetAudit:
+			command.SetAudit = &placement.SetAudit{Request: id, Collection: c.target, Audit: x.Audited}
+		}
+		if e := b.change(ctx, c, id, command); e != nil {
+			return e
+		}
+	}
+	return nil
+}
+
 func (b *branching) create(ctx context.Context, c *copying) *api.Error {
-	id := b.e.NewRequestID()
-	return b.change(ctx, c, id, placement.Command{CreateCopy: &placement.CreateCopy{
-		Run: b.j.Entry.Run, Name: c.target, HashName: c.source.Hash(), Options: c.then.Options, Time: id.Time,
-	}})
+	return b.apply(ctx, c, c.plan.First)
 }
 
 func (b *branching) insert(ctx context.Context, batch *engine.Batch, target string) error {
@@ -251,48 +293,21 @@ func (b *branching) insert(ctx context.Context, batch *engine.Batch, target stri
 }
 
 func (b *branching) copyIndexes(ctx context.Context, c *copying) *api.Error {
-	for _, x := range c.then.Indexes {
-		if x.Failed != "" {
-			continue
-		}
-		id := b.e.NewRequestID()
-		create := &placement.CreateIndex{Request: id, Collection: c.target, Spec: x.Spec, Time: id.Time, Definition: x.Definition, Unbuilt: x.Unbuilt}
-		if e := b.change(ctx, c, id, placement.Command{CreateIndex: create}); e != nil {
-			return e
-		}
-	}
 	c.batch.Add("collections", 1)
-	return nil
+	return b.apply(ctx, c, c.plan.Then)
 }
 
-// copyPolicies copies the current access policy and audit setting, so that a branch of an earlier time is no
-// way around them.
 func (b *branching) copyPolicies(ctx context.Context, c *copying) *api.Error {
-	origin, _ := doc.Form2.Marshal(&b.BranchOrigin) // it was decoded from a document
-	policies := slices.DeleteFunc(slices.Clone(c.then.Policies), func(p api.Policy) bool {
-		return p.Kind == api.PolicyBranch || p.Kind == api.PolicyReferences || p.Kind == api.PolicyMaterialized // a copy must not depend on a source
-	})
-	if current := c.source.Policy(api.PolicyAccess); current != nil {
-		policies = append(policies, *current) // it replaces that of the time
+	for _, omitted := range c.plan.Omitted {
+		c.batch.Note(c.source.Name, omitted)
 	}
-	for _, p := range append(policies, b.references(c), api.Policy{Kind: api.PolicyBranch, Body: origin}) {
-		id := b.e.NewRequestID()
-		set := &placement.SetPolicy{Request: id, Collection: c.target, Change: api.PolicyChange{Kind: p.Kind, Body: p.Body}, Time: id.Time}
-		if e := b.change(ctx, c, id, placement.Command{SetPolicy: set}); e != nil {
-			return e
-		}
-	}
-	if c.source.Audit.Own() == 0 {
-		return nil
-	}
-	id := b.e.NewRequestID()
-	return b.change(ctx, c, id, placement.Command{SetAudit: &placement.SetAudit{Request: id, Collection: c.target, Audit: c.source.Audit.Own()}})
+	return b.apply(ctx, c, c.plan.Last)
 }
 
 // references returns a source's references to the other sources, as references to their copies.
-func (b *branching) references(c *copying) api.Policy {
+func (b *branching) references(policies []api.Policy) api.Policy {
 	var kept []reference.Reference
-	for _, r := range (&placement.Collection{Policies: c.then.Policies}).AllReferences() {
+	for _, r := range (&placement.Collection{Policies: policies}).AllReferences() {
 		if r.State != reference.Failed && slices.Contains(b.Collections, r.To) {
 			r.To = b.temporary(r.To)
 			kept = append(kept, r)

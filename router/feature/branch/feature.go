@@ -8,9 +8,11 @@ import (
 
 // Feature returns branches and reverts.
 func Feature() engine.Feature {
+	// The policy says where a branch came from. A branch of it gets its own.
+	copies := definition.Always(definition.CarryLast).Except(definition.Link, definition.Ignore)
 	return engine.Feature{
 		Name:     "branch",
-		Policies: []engine.PolicyKind{{Name: api.PolicyBranch, Check: checkBranchPolicy, Inert: true, Copies: definition.Always(definition.Carry)}},
+		Policies: []engine.PolicyKind{{Name: api.PolicyBranch, Check: checkBranchPolicy, Inert: true, Copies: copies}},
 		Start: func(*engine.Engine) engine.Parts {
 			return engine.Parts{Jobs: []engine.JobKind{
 				{Name: api.JobRevert, Check: checkRevert, Run: runRevert},

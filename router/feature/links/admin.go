@@ -197,7 +197,7 @@ func (s *Service) add(ctx context.Context, link placement.Link, dryRun bool) (*p
 	}
 	link.ID = s.e.NewRequestID()
 	link.ID.Time = max(link.ID.Time, v.Journal.Latest()) // see copyDroppedAt
-	change := func(all *placement.Links) error { return addLink(v, all, link) }
+	change := func(all *placement.Links) error { return s.addLink(v, all, link) }
 	command, err := s.edit(v, "", "", change)
 	if err != nil {
 		return nil, err

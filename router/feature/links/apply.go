@@ -268,7 +268,7 @@ func (p *puller) writeDocuments(ctx context.Context, b *batch, name string, targ
 	} else if e != nil {
 		return e
 	}
-	if why := whyNotReplicated(c); why != "" {
+	if why := whyNotReplicated(p.e.CopyRules(), c); why != "" {
 		return api.Refuse(api.CodeWriteRejected, "%s is %s", name, why)
 	}
 	ids := make([]string, len(targets))

@@ -185,7 +185,7 @@ func (b *batch) feedStep(ctx context.Context) (more bool, err error) {
 			}
 		}
 		c, _ := v.CollectionByID(placement.CollectionID(event.Number))
-		return event.What != 0 || whyNotReplicated(&c) != ""
+		return event.What != 0 || whyNotReplicated(b.r.e.CopyRules(), &c) != ""
 	})
 	for i := range events {
 		keys = append(keys, stateKey(events[i].Collection, events[i].Doc.ID))

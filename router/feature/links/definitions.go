@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/reference"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/definition"
 )
 
 const (
@@ -21,21 +22,22 @@ const (
 	maxWarnings      = 20
 )
 
-var followingPolicies = []string{api.PolicyAccess, api.PolicySchema, api.PolicyStreams, api.PolicyCollation, api.PolicyTimeSeries, api.PolicyReferences}
-
 // describe returns the definitions that follow a link, and what the link does not replicate.
-func describe(v *placement.View, link *placement.Link) (all []api.Descriptor, warnings []string) {
+func describe(rules definition.Rules, v *placement.View, link *placement.Link) (all []api.Descriptor, warnings []string) {
 	for c := range v.Collections.Prefixed("") {
 		if _, covered := link.Settings(c.Name); !covered {
 			continue
 		}
-		if why := whyNotReplicated(c); why != "" {
+		if why := whyNotReplicated(rules, c); why != "" {
 			warnings = append(warnings, c.Name+" is not replicated: it is "+why)
 			continue
 		}
 		d := api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: api.CollectionOptions{Separator: c.Options.Separator}}}
 		if !link.Spec.NoDefinitions {
-			d = definitionOf(c)
+			d = definitionOf(rules, c)
+			for _, omitted := range rules.Plan(nil, &api.Descriptor{Policies: c.Policies}, definition.Link).Omitted {
+				warnings = append(warnings, c.Name+": "+omitted)
+			}
 		}
 		all = append(all, d)
 	}
@@ -48,16 +50,16 @@ func describe(v *placement.View, link *placement.Link) (all []api.Descriptor, wa
 }
 
 // definitionOf describes a collection without what differs between clusters.
-func definitionOf(c *placement.Collection) api.Descriptor {
-	d := api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: c.Options}}
+func definitionOf(rules definition.Rules, c *placement.Collection) api.Descriptor {
+	d := api.Descriptor{Collection: api.CollectionInfo{Name: c.Name, Options: c.Options, Audited: c.Audit.Own()}}
 	for _, x := range c.IndexInfos() {
 		if x.Failed == "" && (!x.Spec.Unique || len(x.Building) == 0) {
 			d.Indexes = append(d.Indexes, api.IndexInfo{Spec: x.Spec, Definition: x.Definition, Unbuilt: x.Unbuilt})
 		}
 	}
-	for _, kind := range followingPolicies {
-		if p := c.Policy(kind); p != nil && kind != api.PolicyReferences {
-			d.Policies = append(d.Policies, api.Policy{Kind: kind, Body: p.Body})
+	for _, p := range rules.Carried(c.Policies, definition.Link) {
+		if p.Kind != api.PolicyReferences {
+			d.Policies = append(d.Policies, api.Policy{Kind: p.Kind, Body: p.Body})
 		}
 	}
 	if all := slices.Clone(c.References()); len(all) > 0 {
@@ -68,22 +70,6 @@ func definitionOf(c *placement.Collection) api.Descriptor {
 	}
 	return d
 }
-
-func policyBody(d *api.Descriptor, kind string) []byte {
-	if p := d.Policy(kind); p != nil {
-		return p.Body
-	}
-	return nil
-}
-
-func indexNamed(d *api.Descriptor, name string) *api.IndexInfo {
-	if i := slices.IndexFunc(d.Indexes, func(x api.IndexInfo) bool { return x.Spec.Name == name }); i >= 0 {
-		return &d.Indexes[i]
-	}
-	return nil
-}
-
-func equal(a, b api.Message) bool { return bytes.Equal(api.Append(nil, a), api.Append(nil, b)) }
 
 // follower is the part of a puller that applies the source's changes of definitions. It compares them with
 // the definitions that it has applied before, so the target's own indexes and policies stay.
@@ -108,7 +94,7 @@ func (f *follower) warnings() []string {
 
 func (f *follower) hasSchemaOfSource(c *placement.Collection) bool {
 	own, d := c.Policy(api.PolicySchema), f.source[c.Name]
-	return own != nil && d != nil && bytes.Equal(own.Body, policyBody(d, api.PolicySchema))
+	return own != nil && d != nil && bytes.Equal(own.Body, definition.PolicyBody(d, api.PolicySchema))
 }
 
 func (p *puller) receiveDefinitions(ctx context.Context, reply *api.PullReply) error {
@@ -116,7 +102,7 @@ func (p *puller) receiveDefinitions(ctx context.Context, reply *api.PullReply) e
 	for i := range reply.Definitions {
 		d := &reply.Definitions[i]
 		if _, covered := p.link.Settings(d.Collection.Name); covered {
-			if p.source[d.Collection.Name] = d; !equal(d, withoutNewConstraints(nil, d)) {
+			if p.source[d.Collection.Name] = d; !definition.Equal(d, withoutNewConstraints(nil, d)) {
 				p.awaited = append(p.awaited, d.Collection.Name)
 			}
 		}
@@ -135,7 +121,7 @@ func (p *puller) awaitsConstraints() bool {
 	p.awaited = slices.DeleteFunc(p.awaited, func(name string) bool {
 		c, _ := v.Collection(name)
 		isBuilding := func(x api.IndexInfo) bool { return x.Spec.Unique && x.Failed == "" && len(x.Building) > 0 }
-		followed := p.failures[name] != "" || equal(p.followed[name], p.source[name])
+		followed := p.failures[name] != "" || definition.Equal(p.followed[name], p.source[name])
 		return followed && (c == nil || !slices.ContainsFunc(c.IndexInfos(), isBuilding))
 	})
 	return len(p.awaited) > 0
@@ -175,7 +161,7 @@ func (p *puller) followDefinitions(ctx context.Context, settled bool) error {
 	changed := false
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		old, next := p.followed[name], wanted[name]
-		if old != nil && equal(old, next) {
+		if old != nil && definition.Equal(old, next) {
 			continue
 		}
 		if changed = true; !settled {
@@ -204,7 +190,7 @@ func (p *puller) followDefinitions(ctx context.Context, settled bool) error {
 func withoutNewConstraints(old, next *api.Descriptor) *api.Descriptor {
 	d := *next
 	old = cmp.Or(old, new(api.Descriptor))
-	d.Indexes = slices.DeleteFunc(slices.Clone(d.Indexes), func(x api.IndexInfo) bool { return x.Spec.Unique && indexNamed(old, x.Spec.Name) == nil })
+	d.Indexes = slices.DeleteFunc(slices.Clone(d.Indexes), func(x api.IndexInfo) bool { return x.Spec.Unique && definition.IndexNamed(old, x.Spec.Name) == nil })
 	d.Policies = slices.DeleteFunc(slices.Clone(d.Policies), func(p api.Policy) bool {
 		return p.Kind == api.PolicyReferences && old.Policy(p.Kind) == nil
 	})
@@ -227,8 +213,12 @@ func (p *puller) createCollection(ctx context.Context, name string) error {
 func (p *puller) follow(ctx context.Context, old, next *api.Descriptor) error {
 	name := next.Collection.Name
 	for _, req := range p.alterations(old, next) {
-		req.Name = name
-		_, e := p.node.Alter(ctx, &req)
+		var e *api.Error
+		if req.Action == definition.SetAudit {
+			_, e = p.e.Auth.SetAudit(ctx, &api.SetAuditRequest{Collection: name, Audited: req.Audited, RequestID: p.e.NewRequestID()})
+		} else {
+			_, e = p.node.Alter(ctx, &req.AlterRequest)
+		}
 		switch {
 		case e == nil, e.Code == api.CodeIndexNotFound, e.Code == api.CodeCollectionNotFound && req.Action == api.AlterDropView:
 		case e.Code.Retryable() || e.Code.Unknown() || req.Policy.Kind == api.PolicyAccess: // no document arrives without its access policy
@@ -240,62 +230,54 @@ func (p *puller) follow(ctx context.Context, old, next *api.Descriptor) error {
 	return nil
 }
 
-func (p *puller) alterations(old, next *api.Descriptor) (all []api.AlterRequest) {
-	name, options := next.Collection.Name, next.Collection.Options
-	c, exists := p.view().Collection(name)
-	var own api.Descriptor
-	switch {
-	case next.View != nil && next.View.On == "":
-		return []api.AlterRequest{{Action: api.AlterDropView}}
-	case next.View != nil:
-		return []api.AlterRequest{{Action: api.AlterReplaceView, View: *next.View}}
-	case exists:
-		own = definitionOf(c)
-	case old != nil && old.View == nil: // this cluster has dropped it
+func (p *puller) alterations(old, next *api.Descriptor) []definition.Change {
+	name, rules := next.Collection.Name, p.e.CopyRules()
+	if next.View != nil && next.View.On == "" {
+		return []definition.Change{{AlterRequest: api.AlterRequest{Name: name, Action: api.AlterDropView}}}
+	}
+	want := *next
+	want.Collection.Options = want.Collection.Options.Exact()
+	var have *api.Descriptor
+	if c, exists := p.view().Collection(name); exists {
+		own := definitionOf(rules, c)
+		have = followedPart(old, &want, &own)
+	} else if old != nil && old.View == nil && next.View == nil { // this cluster has dropped it
 		return nil
-	default:
-		all = append(all, api.AlterRequest{Action: api.AlterCreate, Options: options.Exact()})
 	}
-	if old == nil {
-		old = new(api.Descriptor)
-	} else if was := old.Collection.Options; was.RetentionSeconds != options.RetentionSeconds || was.RetentionVersions != options.RetentionVersions {
-		retention := api.CollectionOptions{RetentionSeconds: options.RetentionSeconds, RetentionVersions: options.RetentionVersions}
-		all = append(all, api.AlterRequest{Action: api.AlterOptions, Options: retention, SetRetention: true, SetVersions: true})
-	}
-	for _, x := range next.Indexes {
-		all = append(all, indexAlterations(indexNamed(old, x.Spec.Name), indexNamed(&own, x.Spec.Name), x)...)
-	}
-	for _, kind := range followingPolicies {
-		was, is, here := policyBody(old, kind), policyBody(next, kind), policyBody(&own, kind)
-		if !bytes.Equal(was, is) && bytes.Equal(here, was) {
-			all = append(all, api.AlterRequest{Action: api.AlterSetPolicy, Policy: api.PolicyChange{Kind: kind, Body: is}})
-		}
-	}
-	for _, x := range old.Indexes { // after the references that needed them
-		if indexNamed(next, x.Spec.Name) == nil {
-			all = append(all, api.AlterRequest{Action: api.AlterDropIndex, Index: x})
-		}
-	}
-	return all
+	plan := rules.Plan(have, &want, definition.Link)
+	return plan.All()
 }
 
-// indexAlterations returns the changes that follow from an index of the source. was and own may be nil.
-func indexAlterations(was, own *api.IndexInfo, x api.IndexInfo) []api.AlterRequest {
-	create := api.AlterRequest{Action: api.AlterCreateIndex, Index: x}
-	switch {
-	case was != nil && equal(was, &x), own != nil && equal(own, &x):
-		return nil
-	case was == nil || own == nil:
-		return []api.AlterRequest{create}
+// followedPart returns what a link may change of the target's definition: what the source has changed since old,
+// unless the target has its own. In all other parts the result equals next.
+func followedPart(old, next, own *api.Descriptor) *api.Descriptor {
+	have := &api.Descriptor{Collection: next.Collection}
+	if old == nil {
+		old = new(api.Descriptor)
+	} else {
+		have.Collection.Options = old.Collection.Options
 	}
-	adjusted := own.Spec
-	adjusted.Hidden, adjusted.ExpireAfter = x.Spec.Hidden, x.Spec.ExpireAfter
-	if !equal(&adjusted, &x.Spec) {
-		return []api.AlterRequest{{Action: api.AlterDropIndex, Index: x}, create}
+	if own.Collection.Audited == old.Collection.Audited {
+		have.Collection.Audited = old.Collection.Audited
 	}
-	all := []api.AlterRequest{{Action: api.AlterHideIndex, Index: x}}
-	if x.Spec.Expires {
-		all = append(all, api.AlterRequest{Action: api.AlterExpireIndex, Index: x})
+	for _, x := range next.Indexes {
+		switch was, here := definition.IndexNamed(old, x.Spec.Name), definition.IndexNamed(own, x.Spec.Name); {
+		case was != nil && definition.Equal(was, &x), here != nil && definition.Equal(here, &x):
+			have.Indexes = append(have.Indexes, x)
+		case was != nil && here != nil:
+			have.Indexes = append(have.Indexes, *here)
+		}
 	}
-	return all
+	for _, x := range old.Indexes {
+		if definition.IndexNamed(next, x.Spec.Name) == nil {
+			have.Indexes = append(have.Indexes, x)
+		}
+	}
+	for _, p := range slices.Concat(old.Policies, next.Policies) {
+		if p.Body = definition.PolicyBody(old, p.Kind); !bytes.Equal(p.Body, definition.PolicyBody(own, p.Kind)) {
+			p.Body = definition.PolicyBody(next, p.Kind)
+		}
+		have.Policies = append(have.Policies, p)
+	}
+	return have
 }

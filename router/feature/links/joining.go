@@ -70,7 +70,7 @@ func (s *Service) restoredCollection(ctx context.Context, v *placement.View, spe
 	for c := range v.Collections.All() {
 		oldest = min(oldest, c.CreatedAt)
 	}
-	for _, name := range Collections(v, spec) {
+	for _, name := range s.Collections(v, spec) {
 		page, err := s.db.Find(ctx, &api.FindRequest{Collection: name, Limit: listedRecords, MaxBytes: maxBytes})
 		if err != nil {
 			return "", err

@@ -47,7 +47,7 @@ func (b *batch) scanStep(ctx context.Context) (err error) {
 
 func (r *runner) nextCollection(scan *rescan) string {
 	for c := range r.view().Collections.Prefixed("") {
-		if c.Name > scan.Name && scan.Coverage.has(c.Name) && whyNotReplicated(c) == "" {
+		if c.Name > scan.Name && scan.Coverage.has(c.Name) && whyNotReplicated(r.e.CopyRules(), c) == "" {
 			return c.Name
 		}
 	}

@@ -210,7 +210,7 @@ func (s *Service) changes(ctx context.Context, user *engine.Session, link *place
 	}
 	w.reply.Cluster, w.reply.ClusterName, w.reply.Catalog = v.ClusterID, v.Links.Name, v.Catalog
 	if v.Catalog > req.Catalog {
-		w.reply.Definitions, w.reply.Warnings = describe(v, link)
+		w.reply.Definitions, w.reply.Warnings = describe(w.e.CopyRules(), v, link)
 	}
 	return w.reply, nil
 }

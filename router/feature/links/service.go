@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/session"
 )
@@ -43,10 +44,10 @@ func (s *Service) Connect(ctx context.Context, name string) (Conn, *api.LinkSpec
 }
 
 // Collections returns the sorted names of the existing collections that a link replicates.
-func Collections(v *placement.View, spec *api.LinkSpec) (names []string) {
+func (s *Service) Collections(v *placement.View, spec *api.LinkSpec) (names []string) {
 	link := placement.Link{Spec: *spec}
 	for c := range v.Collections.Prefixed("") {
-		if _, covered := link.Settings(c.Name); covered && whyNotReplicated(c) == "" {
+		if _, covered := link.Settings(c.Name); covered && whyNotReplicated(s.e.CopyRules(), c) == "" {
 			names = append(names, c.Name)
 		}
 	}
@@ -54,14 +55,8 @@ func Collections(v *placement.View, spec *api.LinkSpec) (names []string) {
 }
 
 // whyNotReplicated returns the kind of a collection that no link replicates, or "".
-func whyNotReplicated(c *placement.Collection) string {
-	switch {
-	case c.Policy(api.PolicyKeyVault) != nil:
-		return "a key vault, whose keys must have no other copies (use idb vault export)"
-	case c.Policy(api.PolicyMaterialized) != nil:
-		return "a materialized view (link its source, and create the view in each cluster)"
-	}
-	return ""
+func whyNotReplicated(rules definition.Rules, c *placement.Collection) string {
+	return rules.Excluded(c.Policies, definition.Link)
 }
 
 func (s *Service) view() *placement.View { return s.e.Opts.Placement.View() }

@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -78,7 +79,7 @@ func rejected(link *placement.Link, format string, args ...any) error {
 }
 
 // addLink adds one end of a link to a copy of the links.
-func addLink(v *placement.View, all *placement.Links, link placement.Link) error {
+func (s *Service) addLink(v *placement.View, all *placement.Links, link placement.Link) error {
 	own := &link.Spec.TargetName
 	if link.Outgoing {
 		own = &link.Spec.SourceName
@@ -92,8 +93,8 @@ func addLink(v *placement.View, all *placement.Links, link placement.Link) error
 	}
 	all.Name = *own
 	for _, settings := range link.Spec.Collections {
-		if c, exists := v.Collection(settings.Name); exists && whyNotReplicated(c) != "" {
-			return rejected(&link, "%s is %s", c.Name, whyNotReplicated(c))
+		if c, exists := v.Collection(settings.Name); exists && whyNotReplicated(s.e.CopyRules(), c) != "" {
+			return rejected(&link, "%s is %s", c.Name, whyNotReplicated(s.e.CopyRules(), c))
 		}
 	}
 	for i := range all.All {
@@ -102,7 +103,7 @@ func addLink(v *placement.View, all *placement.Links, link placement.Link) error
 			source := link.Spec.Source
 			link.Spec.Source = other.Spec.Source
 			switch {
-			case other.Cluster == link.Cluster && equal(&other.Spec, &link.Spec):
+			case other.Cluster == link.Cluster && definition.Equal(&other.Spec, &link.Spec):
 				other.Spec.Source = source
 				return nil
 			case !link.Outgoing:

@@ -73,7 +73,7 @@ func (s *Service) verify(ctx context.Context, user *engine.Session, req *api.Lin
 		return nil, err
 	}
 	from, after, _ := strings.Cut(string(req.Cursor), "\x00")
-	names := append(source.Collections, Collections(s.view(), spec)...)
+	names := append(source.Collections, s.Collections(s.view(), spec)...)
 	names = slices.DeleteFunc(names, func(name string) bool { return name < from })
 	slices.Sort(names)
 	if names = slices.Compact(names); len(names) == 0 {
@@ -203,7 +203,7 @@ func (s *Service) digests(ctx context.Context, user *engine.Session, req *api.Li
 	if err := mayReplicate(user, &req.Spec); err != nil {
 		return nil, err
 	}
-	linked := Collections(s.view(), &req.Spec)
+	linked := s.Collections(s.view(), &req.Spec)
 	if req.Collection != "" {
 		if !slices.Contains(linked, req.Collection) {
 			return &api.LinkDigestsReply{}, nil

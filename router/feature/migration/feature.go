@@ -13,7 +13,8 @@ import (
 func Feature() engine.Feature {
 	policy := engine.PolicyKind{
 		Name: api.PolicyExpansion, Check: checkExpansion, Allows: allowsBothShapes,
-		Copies: definition.Always(definition.Carry),
+		Copies: definition.Always(definition.CarryLast).Except(definition.Link,
+			definition.Report("its open expansion is not replicated, so writes at the target store only one shape (finish the migration)")),
 	}
 	return engine.Feature{Name: "migration", Policies: []engine.PolicyKind{policy}, Samples: samples(), Start: start}
 }
