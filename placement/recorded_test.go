@@ -1,0 +1,109 @@
+package placement
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// fill gives a value random contents. Small numbers are valid for most enumerations.
+func fill(v reflect.Value, rng *rand.Rand) {
+	if c, nested := v.Addr().Interface().(*Command); nested {
+		c.StartMoves = new(StartMoves)
+		v = reflect.ValueOf(c.StartMoves).Elem()
+	}
+	switch {
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).CanSet() {
+				fill(v.Field(i), rng)
+			}
+		}
+	case v.Kind() == reflect.Slice, v.Kind() == reflect.Array:
+		if n := rng.IntN(3); v.Kind() == reflect.Slice && n > 0 {
+			v.Set(reflect.MakeSlice(v.Type(), n, n))
+		}
+		for i := range v.Len() {
+			fill(v.Index(i), rng)
+		}
+	case v.Kind() == reflect.Pointer && rng.IntN(2) == 0:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem(), rng)
+	case v.Kind() == reflect.String:
+		v.SetString([]string{"", "a", "b", "c"}[rng.IntN(4)])
+	case v.Kind() == reflect.Bool:
+		v.SetBool(rng.IntN(2) == 0)
+	case v.CanUint():
+		v.SetUint(rng.Uint64N([]uint64{2, 4, 16}[rng.IntN(3)]))
+	case v.CanInt():
+		v.SetInt(rng.Int64N(3))
+	}
+}
+
+// writeFacts writes what a log entry means, and reports whether it is valid.
+func writeFacts(w io.Writer, entry []byte) bool {
+	c, err := DecodeCommand(entry)
+	fmt.Fprintf(w, "%x %t %t\n", entry, errors.Is(err, ErrNewer), errors.Is(err, ErrDamaged))
+	if err != nil {
+		return false
+	}
+	id, kind, name, once := c.request()
+	fmt.Fprintf(w, "%x %d %x %d %q %t %t\n", c.Encode(), c.Requires(), id.AppendTo(nil), kind, name, once, c.grows())
+	c.By = "ada"
+	for level := Level2; level <= Level4; level++ {
+		m, s := NewMachine(), &State{Level: level}
+		m.record(s, &c, &Result{})
+		fmt.Fprintf(w, "%x\n", encodeSnapshot(s, &m.answers, &m.audit))
+	}
+	return true
+}
+
+// testdata/commands.txt was written by release 0.3.0. For each command it has one entry, and a digest of the bytes,
+// level, request ID and audit record of 300 random entries, and of how damaged ones are read.
+func TestRecordedCommands(t *testing.T) {
+	var got []string
+	for i, field := range reflect.VisibleFields(reflect.TypeFor[Command]()) {
+		if field.Type.Kind() != reflect.Pointer {
+			continue
+		}
+		rng, digest := rand.New(rand.NewChaCha8(sha256.Sum256([]byte(field.Name)))), sha256.New()
+		var example []byte
+		for range 300 {
+			var c Command
+			body := reflect.New(field.Type.Elem())
+			fill(body.Elem(), rng)
+			reflect.ValueOf(&c).Elem().Field(i).Set(body)
+			if c.SetAccess != nil {
+				c.SetAccess.All.Credentials = slices.Grow(c.SetAccess.All.Credentials, 2)[:len(c.SetAccess.All.Users)]
+			}
+			entry := c.Encode()
+			if writeFacts(digest, entry) && example == nil {
+				example = slices.Clone(entry)
+			}
+			writeFacts(digest, entry[:rng.IntN(len(entry))])
+			writeFacts(digest, append(entry, byte(rng.IntN(3))))
+			entry[rng.IntN(len(entry))] = byte(rng.IntN(10))
+			writeFacts(digest, entry)
+		}
+		if example == nil {
+			t.Errorf("no random %s is valid", field.Name)
+		}
+		got = append(got, fmt.Sprintf("%s %.8x %x", field.Name, digest.Sum(nil), example))
+	}
+	recorded, err := os.ReadFile("testdata/commands.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if all := strings.Split(strings.TrimSpace(string(recorded)), "
+"); !slices.Equal(got, all) {
+		isRecorded := func(line string) bool { return slices.Contains(all, line) }
+		t.Errorf("a released command must not change, and a new one needs its line: %q", slices.DeleteFunc(got, isRecorded))
+	}
+}
