@@ -133,7 +133,7 @@ func (s *State) grants(u *User, rights api.Rights, collection string) iter.Seq[*
 	}
 }
 
-func (s *State) setAccess(c *SetAccess) *Result {
+func (c *SetAccess) apply(s *State) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "there can be no users while some nodes run an older version (upgrade them, then retry)")
 	}
@@ -529,8 +529,12 @@ func (c *SetAccess) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) setAccess() *SetAccess {
-	c := &SetAccess{}
+func (c *SetAccess) traits() traits {
+	level := levelIf(c.isOfKey() || c.hasSignOn() || c.editsRoles(), Level4)
+	return traits{kind: kindSetAccess, level: level, request: &c.RequestID, name: c.name(), grows: true, revises: (*State).accessParts}
+}
+
+func (c *SetAccess) decode(d *decoder) {
 	c.RequestID, c.Change = d.request(), api.AccessChange(d.Uvarint32())
 	u := d.user()
 	c.User, c.Credentials, c.Role = u.User, u.Credentials, d.role()
@@ -546,5 +550,4 @@ func (d *decoder) setAccess() *SetAccess {
 		d.providerSignOn(&c.Provider)
 		c.All.Directory = decodeList(d, d.directoryEntry)
 	}
-	return c
 }

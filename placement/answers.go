@@ -36,68 +36,6 @@ type answered struct {
 	collection api.CollectionInfo
 }
 
-// request is the ID, the kind and the name of a command that is done once; ok
-// is false for those that may be done any number of times.
-func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
-	switch {
-	case c.CreateCollection != nil:
-		return c.CreateCollection.Request, kindCreateCollection, c.CreateCollection.Name, true
-	case c.DropCollection != nil:
-		return c.DropCollection.Request, kindDropCollection, c.DropCollection.Name, true
-	case c.Rename != nil:
-		return c.Rename.Request, kindRename, c.Rename.Names[0].From, true
-	case c.Clone != nil:
-		return c.Clone.Request, kindClone, c.Clone.Name, true
-	case c.Undrop != nil:
-		return c.Undrop.Request, kindUndrop, c.Undrop.Name, true
-	case c.Purge != nil:
-		return c.Purge.Request, kindPurge, c.Purge.Name, true
-	case c.SetSettings != nil:
-		return c.SetSettings.Request, kindSetSettings, "", true
-	case c.SetLeaders != nil:
-		return c.SetLeaders.Request, kindSetLeaders, "", true
-	case c.SetCopies != nil:
-		return c.SetCopies.Request, kindSetCopies, "", true
-	case c.Arrange != nil:
-		return c.Arrange.Request, kindArrange, "", true
-	case c.CreateIndex != nil:
-		return c.CreateIndex.Request, kindCreateIndex, c.CreateIndex.Collection, true
-	case c.DropIndex != nil:
-		return c.DropIndex.Request, kindDropIndex, c.DropIndex.Collection, true
-	case c.HideIndex != nil:
-		return c.HideIndex.Request, kindHideIndex, c.HideIndex.Collection, true
-	case c.ExpireIndex != nil:
-		return c.ExpireIndex.Request, kindExpireIndex, c.ExpireIndex.Collection, true
-	case c.SetPolicy != nil:
-		return c.SetPolicy.Request, kindSetPolicy, c.SetPolicy.Collection, true
-	case c.SetOptions != nil:
-		return c.SetOptions.Request, kindSetOptions, c.SetOptions.Collection, true
-	case c.SetView != nil:
-		return c.SetView.Request, kindSetView, c.SetView.View.Name, true
-	case c.SetAccess != nil:
-		return c.SetAccess.RequestID, kindSetAccess, c.SetAccess.name(), true
-	case c.Provision != nil:
-		return c.Provision.Request, kindProvision, c.Provision.Entry.ID, true
-	case c.StartMoves != nil:
-		return c.StartMoves.Request, kindStartMoves, "", true
-	case c.SetGroups != nil:
-		return c.SetGroups.Request, kindSetGroups, "", true
-	case c.SetConsumer != nil:
-		return c.SetConsumer.Request, kindSetConsumer, c.SetConsumer.Name, true
-	case c.SetPlugin != nil:
-		return c.SetPlugin.Request, kindSetPlugin, "", true
-	case c.SetLinks != nil:
-		return c.SetLinks.Request, kindSetLinks, "", true
-	case c.SubmitJob != nil:
-		return c.SubmitJob.Run, kindSubmitJob, c.SubmitJob.ID, true
-	case c.SetBalance != nil:
-		return c.SetBalance.Request, kindSetBalance, "", true
-	case c.SetAudit != nil:
-		return c.SetAudit.Request, kindSetAudit, c.SetAudit.Collection, true
-	}
-	return api.RequestID{}, 0, "", false
-}
-
 func compareRequests(a, b api.RequestID) int {
 	if c := cmp.Compare(a.Time, b.Time); c != 0 {
 		return c

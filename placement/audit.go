@@ -30,7 +30,7 @@ type SetAudit struct {
 	Audit      api.Audited
 }
 
-func (s *State) setAudit(c *SetAudit) *Result {
+func (c *SetAudit) apply(s *State) *Result {
 	old, no := s.collection(c.Collection)
 	switch {
 	case no != nil:
@@ -85,6 +85,21 @@ type auditMoment struct{ elapsed, last uint64 }
 // AgeAudit notes how many seconds the placement group's chain has been watched, and removes what is
 // older than the settings allow. The leader counts them (Service.AgeAudit).
 type AgeAudit struct{ Elapsed uint64 }
+
+func (*AgeAudit) traits() traits { return traits{kind: kindAgeAudit, level: Level1} }
+
+// apply is not reached, because the machine's step adds the command to the audit log.
+func (*AgeAudit) apply(*State) *Result { return rejectEmpty() }
+
+func (c *AgeAudit) encode() []byte {
+	e := newAccessEncoder(kindAgeAudit)
+	e.uint(c.Elapsed)
+	return e.b
+}
+
+func (c *AgeAudit) decode(d *decoder) {
+	*c = AgeAudit{Elapsed: d.Uvarint()}
+}
 
 // maxMoments bounds the moments: a sixteenth of the age lies between two, unless it was changed.
 const maxMoments = 64
@@ -191,98 +206,31 @@ func (s *Service) AgeAudit(ctx context.Context, leads func() bool) {
 	}
 }
 
+// actionOther is recorded for a command without a description.
+const actionOther = "change the catalog"
+
+// fromLevel3 describes a command that has no description of its own in the records of earlier levels.
+func fromLevel3(s *State, action, detail string) (string, string, string) {
+	if s.Level < Level3 {
+		return actionOther, "", ""
+	}
+	return action, "", detail
+}
+
 // record notes what became of a command that somebody asked for.
 func (m *Machine) record(s *State, c *Command, r *Result) {
 	if c.By == "" || s.Level < Level2 || r.Code == api.CodeUnavailable {
 		return
 	}
-	rec := audit.Record{Time: c.At, Kind: audit.Admin, By: c.By, Code: r.Code}
-	rec.Action, rec.Collection, rec.Detail = c.describe()
-	if s.Level >= Level3 {
-		rec.Action, rec.Detail = c.describeMore(rec.Action, rec.Detail)
-	}
-	if s.Level >= Level4 && c.SetAccess.isOfKey() {
-		rec.Action, rec.Detail = c.SetAccess.describeKey()
-	}
-	if s.Level >= Level4 && c.SetAccess.editsRoles() {
-		rec.Action, rec.Detail = "grant roles", fmt.Sprint(c.SetAccess.User.Name, ", roles ", c.SetAccess.User.Roles)
-		if c.SetAccess.Change == api.AccessRevokeRoles {
-			rec.Action = "revoke roles"
-		}
-	}
-	if c.Provision != nil {
-		rec.Action, rec.Detail = c.Provision.describe(&s.Directory)
-	}
-	if s.Level >= Level4 && c.SetAccess != nil && c.SetAccess.Change == api.AccessRevokeCertificates {
-		rec.Action, rec.Detail = "revoke certificate", fmt.Sprint(c.SetAccess.All.Revoked)
+	rec := audit.Record{Time: c.At, Kind: audit.Admin, By: c.By, Code: r.Code, Action: actionOther}
+	if op, ok := c.operation().(describer); ok {
+		rec.Action, rec.Collection, rec.Detail = op.describe(s)
 	}
 	rec.Collection, rec.Detail = audit.Clean(rec.Collection, api.MaxCollectionBytes), audit.Clean(rec.Detail, 1000)
 	m.audit.add(&rec, &s.Settings)
 }
 
-// describe says what a command does, without passwords.
-func (c *Command) describe() (action, collection, detail string) {
-	switch {
-	case c.CreateCollection != nil:
-		if c.CreateCollection.Implicit {
-			detail = "by writing"
-		}
-		return "create collection", c.CreateCollection.Name, detail
-	case c.DropCollection != nil:
-		return "drop collection", c.DropCollection.Name, ""
-	case c.Rename != nil:
-		return c.Rename.describe()
-	case c.Clone != nil:
-		return "create collection", c.Clone.Name, "like " + c.Clone.Source
-	case c.Undrop != nil:
-		return "undrop collection", c.Undrop.Name, c.Undrop.To
-	case c.Purge != nil:
-		return "purge collection", c.Purge.Name, ""
-	case c.CreateIndex != nil:
-		return "create index", c.CreateIndex.Collection, c.CreateIndex.Spec.Name
-	case c.DropIndex != nil:
-		return "drop index", c.DropIndex.Collection, c.DropIndex.Name
-	case c.HideIndex != nil:
-		return "hide index", c.HideIndex.Collection, fmt.Sprint(c.HideIndex.Name, ", hidden: ", c.HideIndex.Hidden)
-	case c.ExpireIndex != nil:
-		return "expire by index", c.ExpireIndex.Collection, fmt.Sprint(c.ExpireIndex.Name, ", after ", c.ExpireIndex.After, "s")
-	case c.SetPolicy != nil:
-		return c.SetPolicy.describe()
-	case c.SetOptions != nil:
-		return "alter collection", c.SetOptions.Collection, ""
-	case c.SetView != nil && c.SetView.View.On == "":
-		return "drop view", c.SetView.View.Name, ""
-	case c.SetView != nil:
-		return "define view", c.SetView.View.Name, "on " + c.SetView.View.On
-	case c.SetAudit != nil:
-		return "audit collection", c.SetAudit.Collection, c.SetAudit.Audit.String()
-	case c.SetSettings != nil:
-		return "change settings", "", c.SetSettings.Settings.String()
-	case c.SetPlugin != nil:
-		return c.SetPlugin.Action, "", c.SetPlugin.Detail
-	case c.SetLinks != nil:
-		return c.SetLinks.Action, "", c.SetLinks.Detail
-	case c.SetConsumer != nil:
-		return c.SetConsumer.describe()
-	case c.SubmitJob != nil:
-		return "submit job", c.SubmitJob.Collection, c.SubmitJob.ID + ": " + c.SubmitJob.Description
-	case c.SetLeaders != nil && c.SetLeaders.Region != "":
-		return "place leaders", "", c.SetLeaders.Leaders.String() + " in " + c.SetLeaders.Region
-	case c.SetLeaders != nil:
-		return "place leaders", "", c.SetLeaders.Leaders.String()
-	case c.SetBalance != nil:
-		return "set the balancer", "", c.SetBalance.Mode.String()
-	case c.SetCopies != nil:
-		return "schedule copies", "", fmt.Sprint("every ", c.SetCopies.Schedule.EverySeconds, "s")
-	case c.Arrange != nil:
-		return "change nodes and replicas", "", fmt.Sprintf("admitted %d, built anew %d, drained %s, removed %s", len(c.Arrange.Admit), len(c.Arrange.Rebuild), c.Arrange.Drained, c.Arrange.Removed)
-	case c.SetAccess != nil:
-		return c.SetAccess.describe()
-	}
-	return "change the catalog", "", ""
-}
-
-func (c *SetAccess) describe() (action, collection, detail string) {
+func (c *SetAccess) describeFirst() (action, collection, detail string) {
 	switch c.Change {
 	case api.AccessCreateUser:
 		return "create user", "", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
@@ -301,62 +249,6 @@ func (c *SetAccess) describe() (action, collection, detail string) {
 		return "change role", "", c.Role.Name + detail
 	}
 	return "change users", "", ""
-}
-
-// describeMore says what describe leaves open. The chain is the same on all members, so this is for a cluster
-// level from which on all know it.
-func (c *Command) describeMore(action, detail string) (string, string) {
-	switch {
-	case c.StartMoves != nil:
-		for i, m := range c.StartMoves.Moves {
-			if i > 0 {
-				detail += ", "
-			}
-			if detail += fmt.Sprintf("%d to %s", m.Partition, m.To); len(detail) > 1000 {
-				break
-			}
-		}
-		return "move partitions", detail
-	case c.EndMove != nil:
-		return "stop a move", fmt.Sprint(c.EndMove.Number)
-	case c.SetGroups != nil:
-		return "change the number of shard groups", fmt.Sprintf("new %s, to go %s", idsOf(c.SetGroups.New), c.SetGroups.Gone)
-	case c.Raise != nil:
-		return "raise the cluster level", fmt.Sprint(c.Raise.To)
-	case c.SetAccess == nil:
-		return action, detail
-	}
-	switch c.SetAccess.Change {
-	case api.AccessSetRole, api.AccessGrant, api.AccessRevoke:
-		switch c.SetAccess.Change {
-		case api.AccessGrant:
-			action = "grant rights"
-		case api.AccessRevoke:
-			action = "revoke rights"
-		}
-		detail = c.SetAccess.Role.Name
-		for _, g := range c.SetAccess.Role.Grants {
-			if detail += fmt.Sprintf(", %s on %s", g.Rights, g.On); g.Prefix != "" {
-				detail += fmt.Sprintf(" (%s…)", g.Prefix)
-			}
-		}
-	case api.AccessSetProvider:
-		p := &c.SetAccess.Provider
-		detail = fmt.Sprint(p.Name, " at ", p.Issuer)
-		if p.SCIM != "" {
-			detail += ", SCIM by " + p.SCIM
-		}
-		for _, r := range p.Roles {
-			detail += fmt.Sprintf(", %s gets %s", r.Group, r.Role)
-		}
-		return "change provider", detail
-	case api.AccessDropProvider:
-		return "drop provider", c.SetAccess.Provider.Name
-	case api.AccessRestore:
-		all := &c.SetAccess.All
-		return "restore users", fmt.Sprintf("%d users, %d roles, %d providers", len(all.Users), len(all.Roles), len(all.Providers))
-	}
-	return action, detail
 }
 
 // Audit reads the chain from a record on, up to about maxBytes.
@@ -466,6 +358,18 @@ func (c *SetAudit) encode() []byte {
 	return e.b
 }
 
+func (c *SetAudit) traits() traits {
+	return traits{kind: kindSetAudit, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+}
+
+func (c *SetAudit) describe(*State) (action, collection, detail string) {
+	return "audit collection", c.Collection, c.Audit.String()
+}
+
+func (c *SetAudit) decode(d *decoder) {
+	*c = SetAudit{Request: d.request(), Collection: d.str(), Audit: api.Audited(d.Uvarint32())}
+}
+
 func (c *Record) encode() []byte {
 	e := newAccessEncoder(kindRecord)
 	e.str(string(c.Node))
@@ -477,14 +381,18 @@ func (c *Record) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) record() *Record {
-	c := &Record{Node: NodeID(d.str()), Batch: d.Uvarint()}
+func (*Record) traits() traits { return traits{kind: kindRecord, level: Level1} }
+
+// apply is not reached, because the machine's step adds the command to the audit log.
+func (*Record) apply(*State) *Result { return rejectEmpty() }
+
+func (c *Record) decode(d *decoder) {
+	*c = Record{Node: NodeID(d.str()), Batch: d.Uvarint()}
 	for range d.count() {
 		if c.Records = append(c.Records, audit.ReadEvent(&d.Reader)); d.Err() != nil {
 			break
 		}
 	}
-	return c
 }
 
 // encodeBy is a command with the one who asked for it.
@@ -508,4 +416,59 @@ func (d *decoder) by() (c Command, err error) {
 	c, err = DecodeCommand([]byte(inner))
 	c.By, c.At = audit.By(by), at
 	return c, err
+}
+
+func (c *SetAccess) describe(s *State) (action, collection, detail string) {
+	action, collection, detail = c.describeFirst()
+	if s.Level >= Level3 {
+		action, detail = c.describeMore(action, detail)
+	}
+	switch {
+	case s.Level < Level4:
+	case c.Change == api.AccessRevokeCertificates:
+		action, detail = "revoke certificate", fmt.Sprint(c.All.Revoked)
+	case c.editsRoles():
+		action, detail = "grant roles", fmt.Sprint(c.User.Name, ", roles ", c.User.Roles)
+		if c.Change == api.AccessRevokeRoles {
+			action = "revoke roles"
+		}
+	case c.isOfKey():
+		action, detail = c.describeKey()
+	}
+	return action, collection, detail
+}
+
+// describeMore adds what records have from Level3 on.
+func (c *SetAccess) describeMore(action, detail string) (string, string) {
+	switch c.Change {
+	case api.AccessSetRole, api.AccessGrant, api.AccessRevoke:
+		switch c.Change {
+		case api.AccessGrant:
+			action = "grant rights"
+		case api.AccessRevoke:
+			action = "revoke rights"
+		}
+		detail = c.Role.Name
+		for _, g := range c.Role.Grants {
+			if detail += fmt.Sprintf(", %s on %s", g.Rights, g.On); g.Prefix != "" {
+				detail += fmt.Sprintf(" (%s…)", g.Prefix)
+			}
+		}
+	case api.AccessSetProvider:
+		p := &c.Provider
+		detail = fmt.Sprint(p.Name, " at ", p.Issuer)
+		if p.SCIM != "" {
+			detail += ", SCIM by " + p.SCIM
+		}
+		for _, r := range p.Roles {
+			detail += fmt.Sprintf(", %s gets %s", r.Group, r.Role)
+		}
+		return "change provider", detail
+	case api.AccessDropProvider:
+		return "drop provider", c.Provider.Name
+	case api.AccessRestore:
+		all := &c.All
+		return "restore users", fmt.Sprintf("%d users, %d roles, %d providers", len(all.Users), len(all.Roles), len(all.Providers))
+	}
+	return action, detail
 }

@@ -90,7 +90,7 @@ type Judge struct {
 	Gained  int64
 }
 
-func (s *State) setBalance(c *SetBalance) *Result {
+func (c *SetBalance) apply(s *State) *Result {
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "the balancer cannot work while some nodes run an older version (upgrade them, then retry)")
 	}
@@ -101,8 +101,8 @@ func (s *State) setBalance(c *SetBalance) *Result {
 	return &Result{}
 }
 
-// rebalance may be proposed twice, if the answer to the first was lost: the number tells.
-func (s *State) rebalance(c *Rebalance) *Result {
+// apply may get a proposal twice, if the answer to the first was lost: the number tells.
+func (c *Rebalance) apply(s *State) *Result {
 	p := c.Proposal
 	switch {
 	case p.Number <= s.Balance.Last:
@@ -140,7 +140,7 @@ func (s *State) remembered() []Proposal {
 	return list
 }
 
-func (s *State) judge(c *Judge) *Result {
+func (c *Judge) apply(s *State) *Result {
 	i := slices.IndexFunc(s.Balance.Proposals, func(p Proposal) bool { return p.Number == c.Number })
 	if i < 0 || s.Balance.Proposals[i].Verdict != Measuring {
 		return &Result{}
@@ -281,6 +281,18 @@ func (c *SetBalance) encode() []byte {
 	return e.b
 }
 
+func (c *SetBalance) traits() traits {
+	return traits{kind: kindSetBalance, level: Level3, request: &c.Request, revises: (*State).settingsPart}
+}
+
+func (c *SetBalance) describe(*State) (action, collection, detail string) {
+	return "set the balancer", "", c.Mode.String()
+}
+
+func (c *SetBalance) decode(d *decoder) {
+	*c = SetBalance{Request: d.request(), Mode: d.balanceMode()}
+}
+
 func (c *Rebalance) encode() []byte {
 	e := newAccessEncoder(kindRebalance)
 	e.uint(uint64(c.Epoch))
@@ -289,18 +301,22 @@ func (c *Rebalance) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) rebalance() (*Rebalance, error) {
-	c := &Rebalance{Epoch: Epoch(d.Uvarint()), Proposal: d.proposal()}
+func (*Rebalance) traits() traits { return traits{kind: kindRebalance, level: Level3} }
+
+func (c *Rebalance) decode(d *decoder) {
+	c.Epoch, c.Proposal = Epoch(d.Uvarint()), d.proposal()
 	inner := d.str()
-	if err := d.done(); err != nil {
-		return nil, err
+	if d.done() != nil {
+		return
 	}
 	if len(inner) > 1 && (inner[1] == kindRebalance || inner[1] == kindBy) {
-		return nil, fmt.Errorf("%w: a proposal within another", ErrDamaged)
+		d.Stop(fmt.Errorf("%w: a proposal within another", ErrDamaged))
+		return
 	}
 	var err error
-	c.Do, err = DecodeCommand([]byte(inner))
-	return c, err
+	if c.Do, err = DecodeCommand([]byte(inner)); err != nil {
+		d.Stop(err)
+	}
 }
 
 func (c *Judge) encode() []byte {
@@ -311,12 +327,13 @@ func (c *Judge) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) judge() *Judge {
-	c := &Judge{Number: d.Uvarint()}
+func (*Judge) traits() traits { return traits{kind: kindJudge, level: Level3} }
+
+func (c *Judge) decode(d *decoder) {
+	*c = Judge{Number: d.Uvarint()}
 	verdict := d.Uvarint()
 	if c.Gained = unsigned(d.Uvarint()); verdict > uint64(Done) {
 		d.Stop(fmt.Errorf("%w: the verdict %d", ErrNewer, verdict))
 	}
 	c.Verdict = Verdict(verdict)
-	return c
 }

@@ -14,7 +14,7 @@ type CreateCopy struct {
 	Time     uint64
 }
 
-func (s *State) createCopy(c *CreateCopy) *Result {
+func (c *CreateCopy) apply(s *State) *Result {
 	if job := s.ActiveJob(c.Run); job == nil || job.State != api.JobRunning {
 		return refuse(api.CodeUnavailable, "%s: its job is no longer running", c.Name)
 	}
@@ -37,6 +37,8 @@ func (c *CreateCopy) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) createCopy() *CreateCopy {
-	return &CreateCopy{Run: d.request(), Name: d.str(), HashName: d.str(), Options: d.options(), Time: d.Uvarint()}
+func (*CreateCopy) traits() traits { return traits{kind: kindCreateCopy, level: Level1} }
+
+func (c *CreateCopy) decode(d *decoder) {
+	*c = CreateCopy{Run: d.request(), Name: d.str(), HashName: d.str(), Options: d.options(), Time: d.Uvarint()}
 }

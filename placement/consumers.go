@@ -68,7 +68,7 @@ func ConsumerNotFound(name string) *api.Error {
 	return api.Refuse(api.CodeConsumerNotFound, "there is no consumer group or sink %.100q (see idb consumer list)", name)
 }
 
-func (s *State) setConsumer(c *SetConsumer) *Result {
+func (c *SetConsumer) apply(s *State) *Result {
 	i, found := s.searchConsumer(c.Name)
 	all, have, next := slices.Clone(s.Consumers), s.Consumer(c.Name), c.Consumer
 	creates := c.Action == api.ConsumersCreate
@@ -100,7 +100,7 @@ func (s *State) setConsumer(c *SetConsumer) *Result {
 	return &Result{}
 }
 
-func (c *SetConsumer) describe() (action, collection, detail string) {
+func (c *SetConsumer) describe(*State) (action, collection, detail string) {
 	verb := map[api.ConsumersAction]string{
 		api.ConsumersCreate: "create", api.ConsumersDrop: "drop", api.ConsumersPause: "pause", api.ConsumersResume: "resume", api.ConsumersReplace: "replace",
 	}[c.Action]
@@ -119,8 +119,12 @@ func (c *SetConsumer) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) setConsumer() *SetConsumer {
-	return &SetConsumer{Request: d.request(), Action: api.ConsumersAction(d.Uvarint32()), Source: d.str(), Consumer: *d.consumer()}
+func (c *SetConsumer) traits() traits {
+	return traits{kind: kindSetConsumer, level: Level4, request: &c.Request, name: c.Name}
+}
+
+func (c *SetConsumer) decode(d *decoder) {
+	*c = SetConsumer{Request: d.request(), Action: api.ConsumersAction(d.Uvarint32()), Source: d.str(), Consumer: *d.consumer()}
 }
 
 func (e *encoder) consumer(c *Consumer) {

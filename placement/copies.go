@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
@@ -28,7 +29,7 @@ const (
 	maxFailure   = 1000          // bytes
 )
 
-func (s *State) setCopies(c *SetCopies) *Result {
+func (c *SetCopies) apply(s *State) *Result {
 	w := c.Schedule
 	if s.Level < Level2 {
 		return refuse(api.CodeUnavailable, "copies cannot be scheduled while some nodes run an older version (upgrade them, then retry)")
@@ -58,7 +59,26 @@ func (s *State) setCopies(c *SetCopies) *Result {
 	return &Result{}
 }
 
-func (s *State) copied(c *Copied) *Result {
+func (c *SetCopies) traits() traits {
+	return traits{kind: kindSetCopies, level: Level1, request: &c.Request}
+}
+
+func (c *SetCopies) describe(*State) (action, collection, detail string) {
+	return "schedule copies", "", fmt.Sprint("every ", c.Schedule.EverySeconds, "s")
+}
+
+func (c *SetCopies) encode() []byte {
+	e := newOperationsEncoder(kindSetCopies)
+	e.request(c.Request)
+	e.schedule(&c.Schedule)
+	return e.b
+}
+
+func (c *SetCopies) decode(d *decoder) {
+	*c = SetCopies{Request: d.request(), Schedule: d.schedule()}
+}
+
+func (c *Copied) apply(s *State) *Result {
 	if c.Destination == "" || c.Destination != s.Copies.Schedule.Destination {
 		return &Result{} // the schedule has changed
 	}
@@ -70,6 +90,22 @@ func (s *State) copied(c *Copied) *Result {
 	s.Copies.Node = string(c.Node)
 	s.Catalog++
 	return &Result{}
+}
+
+func (*Copied) traits() traits { return traits{kind: kindCopied, level: Level1} }
+
+func (c *Copied) encode() []byte {
+	e := newOperationsEncoder(kindCopied)
+	e.str(c.Destination)
+	e.str(string(c.Node))
+	e.uint(c.Time)
+	e.uint(c.At)
+	e.str(c.Failure)
+	return e.b
+}
+
+func (c *Copied) decode(d *decoder) {
+	*c = Copied{Destination: d.str(), Node: NodeID(d.str()), Time: d.Uvarint(), At: d.Uvarint(), Failure: d.str()}
 }
 
 func (e *encoder) schedule(w *api.CopySchedule) {

@@ -130,7 +130,7 @@ func (s *State) descriptorHeard(c *IndexHeard) *Result {
 	return r
 }
 
-func (s *State) setOptions(c *SetOptions) *Result {
+func (c *SetOptions) apply(s *State) *Result {
 	have, no := s.collection(c.Collection)
 	if no != nil {
 		return no
@@ -171,7 +171,7 @@ func (s *State) ViewNamed(name string) *api.View {
 	return nil
 }
 
-func (s *State) setView(c *SetView) *Result {
+func (c *SetView) apply(s *State) *Result {
 	v, old := &c.View, s.ViewNamed(c.View.Name)
 	_, missing := s.collection(v.Name)
 	switch {
@@ -202,7 +202,7 @@ func (s *State) putView(v api.View) {
 	}
 }
 
-func (s *State) fold(c *Fold) *Result {
+func (c *Fold) apply(s *State) *Result {
 	source, ok := s.CollectionByID(c.Source)
 	if !ok || source.Dropping() {
 		return &Result{}
@@ -248,12 +248,39 @@ func (c *SetOptions) encode() []byte {
 	return e.b
 }
 
+func (c *SetOptions) traits() traits {
+	return traits{kind: kindSetOptions, level: Level4, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+}
+
+func (c *SetOptions) describe(*State) (action, collection, detail string) {
+	return "alter collection", c.Collection, ""
+}
+
+func (c *SetOptions) decode(d *decoder) {
+	*c = SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool(), CappedDocuments: d.bool()}
+}
+
 func (c *SetView) encode() []byte {
 	e := newIndexEncoder(kindSetView)
 	e.request(c.Request)
 	e.view(&c.View)
 	e.bool(c.Replace)
 	return e.b
+}
+
+func (c *SetView) traits() traits {
+	return traits{kind: kindSetView, level: Level4, request: &c.Request, name: c.View.Name, grows: true, revises: (*State).viewPart}
+}
+
+func (c *SetView) describe(*State) (action, collection, detail string) {
+	if c.View.On == "" {
+		return "drop view", c.View.Name, ""
+	}
+	return "define view", c.View.Name, "on " + c.View.On
+}
+
+func (c *SetView) decode(d *decoder) {
+	*c = SetView{Request: d.request(), View: d.view(), Replace: d.bool()}
 }
 
 func (c *Fold) encode() []byte {
@@ -265,9 +292,11 @@ func (c *Fold) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) fold() *Fold {
+func (*Fold) traits() traits { return traits{kind: kindFold, level: Level4, grows: true} }
+
+func (c *Fold) decode(d *decoder) {
 	index := func() FoldedIndex { return FoldedIndex{d.str(), d.indexInfo()} }
-	return &Fold{Source: CollectionID(d.Uvarint32()), Request: d.request(), Indexes: decodeList(d, index), Views: decodeList(d, d.view)}
+	*c = Fold{Source: CollectionID(d.Uvarint32()), Request: d.request(), Indexes: decodeList(d, index), Views: decodeList(d, d.view)}
 }
 
 func (e *encoder) view(v *api.View) {

@@ -188,7 +188,7 @@ func (s *State) changeIndexes(c Collection, to []Index, tell bool) *Result {
 	return s.put(&c)
 }
 
-func (s *State) createIndex(c *CreateIndex) *Result {
+func (c *CreateIndex) apply(s *State) *Result {
 	have, no := s.collection(c.Collection)
 	if no != nil {
 		return no
@@ -305,7 +305,7 @@ func (s *State) indexOf(collection, name string) (have *Collection, at int, no *
 	return have, at, nil
 }
 
-func (s *State) dropIndex(c *DropIndex) *Result {
+func (c *DropIndex) apply(s *State) *Result {
 	have, at, no := s.indexOf(c.Collection, c.Name)
 	if have != nil && have.unbuilt(c.Name) >= 0 {
 		changed := s.alter(have)
@@ -329,7 +329,7 @@ func (s *State) dropIndex(c *DropIndex) *Result {
 	return s.fence(changed)
 }
 
-func (s *State) hideIndex(c *HideIndex) *Result {
+func (c *HideIndex) apply(s *State) *Result {
 	have, at, no := s.indexOf(c.Collection, c.Name)
 	if have != nil && have.unbuilt(c.Name) >= 0 {
 		x := have.Unbuilt[have.unbuilt(c.Name)]
@@ -351,7 +351,7 @@ func (s *State) hideIndex(c *HideIndex) *Result {
 	return s.fence(changed)
 }
 
-func (s *State) expireIndex(c *ExpireIndex) *Result {
+func (c *ExpireIndex) apply(s *State) *Result {
 	have, at, no := s.indexOf(c.Collection, c.Name)
 	if no != nil {
 		return no
@@ -394,7 +394,7 @@ func (s *State) numberedIndex(collection CollectionID, id IndexID) (c Collection
 	return c, slices.Clone(c.Indexes), slices.IndexFunc(c.Indexes, func(x Index) bool { return x.ID == id })
 }
 
-func (s *State) indexFailed(c *IndexFailed) *Result {
+func (c *IndexFailed) apply(s *State) *Result {
 	have, all, at := s.numberedIndex(c.Collection, c.Index)
 	if at < 0 || len(all[at].Building) == 0 || all[at].Failed != "" {
 		return &Result{} // told before, or it was dropped
@@ -550,12 +550,41 @@ func (c *CreateIndex) encode() []byte {
 	return e.b
 }
 
+func (c *CreateIndex) traits() traits {
+	level := levelIf(c.Spec.Version >= index.Version2 || c.Definition != nil || c.Replace, Level4)
+	return traits{kind: kindCreateIndex, level: level, request: &c.Request, name: c.Collection, grows: true, revises: (*State).collectionPart}
+}
+
+func (c *CreateIndex) describe(*State) (action, collection, detail string) {
+	return "create index", c.Collection, c.Spec.Name
+}
+
+func (c *CreateIndex) decode(d *decoder) {
+	*c = CreateIndex{Request: d.request(), Collection: d.str(), Spec: d.indexSpec(), Time: d.Uvarint()}
+	if len(d.B) > 0 {
+		c.Definition, c.Unbuilt = d.bytes(), d.bool()
+		c.Replace = len(d.B) > 0 && d.bool()
+	}
+}
+
 func (c *DropIndex) encode() []byte {
 	e := newIndexEncoder(kindDropIndex)
 	e.request(c.Request)
 	e.str(c.Collection)
 	e.str(c.Name)
 	return e.b
+}
+
+func (c *DropIndex) traits() traits {
+	return traits{kind: kindDropIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+}
+
+func (c *DropIndex) describe(*State) (action, collection, detail string) {
+	return "drop index", c.Collection, c.Name
+}
+
+func (c *DropIndex) decode(d *decoder) {
+	*c = DropIndex{Request: d.request(), Collection: d.str(), Name: d.str()}
 }
 
 func (c *HideIndex) encode() []byte {
@@ -567,12 +596,32 @@ func (c *HideIndex) encode() []byte {
 	return e.b
 }
 
+func (c *HideIndex) traits() traits {
+	return traits{kind: kindHideIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+}
+
+func (c *HideIndex) describe(*State) (action, collection, detail string) {
+	return "hide index", c.Collection, fmt.Sprint(c.Name, ", hidden: ", c.Hidden)
+}
+
+func (c *HideIndex) decode(d *decoder) {
+	*c = HideIndex{Request: d.request(), Collection: d.str(), Name: d.str(), Hidden: d.bool()}
+}
+
 func (c *IndexBuilt) encode() []byte {
 	e := newIndexEncoder(kindIndexBuilt)
 	e.uint(uint64(c.Collection))
 	e.uint(uint64(c.Index))
 	e.uint(uint64(c.Group))
 	return e.b
+}
+
+func (*IndexBuilt) traits() traits { return traits{kind: kindIndexBuilt, level: Level1} }
+
+func (c *IndexBuilt) apply(s *State) *Result { return s.indexBuilt(c) }
+
+func (c *IndexBuilt) decode(d *decoder) {
+	*c = IndexBuilt{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
 }
 
 func (c *ExpireIndex) encode() []byte {
@@ -582,6 +631,18 @@ func (c *ExpireIndex) encode() []byte {
 	e.str(c.Name)
 	e.uint(c.After)
 	return e.b
+}
+
+func (c *ExpireIndex) traits() traits {
+	return traits{kind: kindExpireIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+}
+
+func (c *ExpireIndex) describe(*State) (action, collection, detail string) {
+	return "expire by index", c.Collection, fmt.Sprint(c.Name, ", after ", c.After, "s")
+}
+
+func (c *ExpireIndex) decode(d *decoder) {
+	*c = ExpireIndex{Request: d.request(), Collection: d.str(), Name: d.str(), After: d.Uvarint()}
 }
 
 func (c *IndexHeard) encode() []byte {
@@ -598,10 +659,30 @@ func (c *IndexHeard) encode() []byte {
 	return e.b
 }
 
+func (*IndexHeard) traits() traits { return traits{kind: kindIndexHeard, level: Level1} }
+
+func (c *IndexHeard) apply(s *State) *Result { return s.indexHeard(c) }
+
+func (c *IndexHeard) decode(d *decoder) {
+	*c = IndexHeard{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
+	if len(d.B) > 0 {
+		c.At = d.Uvarint()
+	}
+	if len(d.B) > 0 {
+		c.Time = d.Uvarint()
+	}
+}
+
 func (c *IndexFailed) encode() []byte {
 	e := newIndexEncoder(kindIndexFailed)
 	e.uint(uint64(c.Collection))
 	e.uint(uint64(c.Index))
 	e.str(c.Reason)
 	return e.b
+}
+
+func (*IndexFailed) traits() traits { return traits{kind: kindIndexFailed, level: Level1} }
+
+func (c *IndexFailed) decode(d *decoder) {
+	*c = IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
 }

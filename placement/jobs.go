@@ -96,7 +96,7 @@ func (s *State) findJob(match func(*Job) bool) *Job {
 	return nil
 }
 
-func (s *State) submitJob(c *SubmitJob) *Result {
+func (c *SubmitJob) apply(s *State) *Result {
 	have, job := s.Job(c.ID), c.Job
 	job.Outcome = Outcome{State: api.JobRunning}
 	active := 0
@@ -122,7 +122,7 @@ func (s *State) submitJob(c *SubmitJob) *Result {
 	return s.putJob(&job)
 }
 
-func (s *State) cancelJob(c *CancelJob) *Result {
+func (c *CancelJob) apply(s *State) *Result {
 	have := s.ActiveJob(c.Run)
 	if have == nil {
 		return refuse(api.CodeBadRequest, "the job has already ended")
@@ -132,7 +132,7 @@ func (s *State) cancelJob(c *CancelJob) *Result {
 	return s.putJob(&job)
 }
 
-func (s *State) endJob(c *EndJob) *Result {
+func (c *EndJob) apply(s *State) *Result {
 	have := s.ActiveJob(c.Run)
 	if have == nil {
 		return &Result{}
@@ -173,10 +173,28 @@ func (c *SubmitJob) encode() []byte {
 	return e.b
 }
 
+func (c *SubmitJob) traits() traits {
+	return traits{kind: kindSubmitJob, level: Level4, request: &c.Run, name: c.ID}
+}
+
+func (c *SubmitJob) describe(*State) (action, collection, detail string) {
+	return "submit job", c.Collection, c.ID + ": " + c.Description
+}
+
+func (c *SubmitJob) decode(d *decoder) {
+	*c = SubmitJob{Job: d.job(), Resume: d.bool()}
+}
+
 func (c *CancelJob) encode() []byte {
 	e := newAccessEncoder(kindCancelJob)
 	e.request(c.Run)
 	return e.b
+}
+
+func (*CancelJob) traits() traits { return traits{kind: kindCancelJob, level: Level1} }
+
+func (c *CancelJob) decode(d *decoder) {
+	*c = CancelJob{Run: d.request()}
 }
 
 func (c *EndJob) encode() []byte {
@@ -184,6 +202,12 @@ func (c *EndJob) encode() []byte {
 	e.request(c.Run)
 	e.outcome(&c.Outcome)
 	return e.b
+}
+
+func (*EndJob) traits() traits { return traits{kind: kindEndJob, level: Level1} }
+
+func (c *EndJob) decode(d *decoder) {
+	*c = EndJob{Run: d.request(), Outcome: d.outcome()}
 }
 
 func (e *encoder) job(j *Job) {

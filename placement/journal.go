@@ -30,11 +30,23 @@ type Journal struct {
 // CloseJournal raises Journal.Closed. It does not count in Catalog: clients learn nothing from it.
 type CloseJournal struct{ To uint64 }
 
-func (s *State) closeJournal(c *CloseJournal) *Result {
+func (c *CloseJournal) apply(s *State) *Result {
 	if s.Level >= Level2 && !mutant.On(mutant.JournalOpen) {
 		s.Journal.Closed = max(s.Journal.Closed, c.To)
 	}
 	return &Result{}
+}
+
+func (*CloseJournal) traits() traits { return traits{kind: kindCloseJournal, level: Level1} }
+
+func (c *CloseJournal) encode() []byte {
+	e := newOperationsEncoder(kindCloseJournal)
+	e.uint(c.To)
+	return e.b
+}
+
+func (c *CloseJournal) decode(d *decoder) {
+	*c = CloseJournal{To: d.Uvarint()}
 }
 
 // Reaches says whether every later change than a time is known.

@@ -1,9 +1,10 @@
 package placement
 
 import (
+	"fmt"
+
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm/index"
 )
 
 // Level is a cluster level: it says what an entry of a replicated log means.
@@ -59,34 +60,6 @@ func (l Level) Brings() string {
 	return "what only newer builds know"
 }
 
-// Requires says from which level on a command may be proposed. What the log has is
-// applied at every level.
-func (c *Command) Requires() Level {
-	switch {
-	case c.ReferencesChecked != nil, c.SetConsumer != nil, c.SetLinks != nil, c.SetPlugin != nil:
-		return Level4
-	case c.SetPolicy != nil, c.SubmitJob != nil, c.SetAccess.isOfKey():
-		return Level4
-	case c.SetLeaders != nil && c.SetLeaders.Region != "":
-		return Level4
-	case c.Provision != nil, c.SetAccess.hasSignOn(), c.SetAccess.editsRoles():
-		return Level4
-	case c.SetSettings != nil && (c.SetSettings.Settings.Limits != (api.UserLimits{}) || c.SetSettings.Settings.AuditAll != 0),
-		c.SetSettings != nil && c.SetSettings.Settings.Order != 0, c.CreateCollection != nil && usesOrder(c.CreateCollection.Options):
-		return Level4
-	case c.StartMoves != nil, c.SetGroups != nil,
-		c.SetBalance != nil, c.Rebalance != nil, c.Judge != nil, // older builds cannot read these
-		c.SetLeaders != nil && c.SetLeaders.Leaders == api.LeadersAuto:
-		return Level3
-	case c.Rename != nil, c.Clone != nil, c.Undrop != nil, c.Purge != nil, c.DropCollection != nil && c.DropCollection.Retain:
-		return Level4
-	case c.CreateIndex != nil && (c.CreateIndex.Spec.Version >= index.Version2 || c.CreateIndex.Definition != nil || c.CreateIndex.Replace),
-		c.SetOptions != nil, c.SetView != nil, c.Fold != nil:
-		return Level4
-	}
-	return Level1
-}
-
 // orFirst reads a level that a record of an older build does not have.
 func (l Level) orFirst() Level { return max(l, Level1) }
 
@@ -112,6 +85,26 @@ func (l Level) Form() doc.Form {
 // Raise raises the cluster level by one. Every registered node must read the
 // level, except one that is lost: one that does not would halt.
 type Raise struct{ To Level }
+
+func (*Raise) traits() traits { return traits{kind: kindRaise, level: Level1} }
+
+func (c *Raise) apply(s *State) *Result { return s.raise(c.To) }
+
+func (c *Raise) describe(s *State) (action, collection, detail string) {
+	return fromLevel3(s, "raise the cluster level", fmt.Sprint(c.To))
+}
+
+func (c *Raise) encode() []byte {
+	e := newEncoder(kindRaise)
+	e.uint(uint64(c.To))
+	return e.b
+}
+
+func (c *Raise) decode(d *decoder) {
+	if c.To = Level(d.Uvarint32()); c.To > LatestLevel {
+		d.Stop(fmt.Errorf("%w: cluster level %d, this one reads up to %d", ErrNewer, c.To, LatestLevel))
+	}
+}
 
 // raisesItself says whether the level is to rise without being asked: from that of the
 // first release, when every registered node reads the next one. Data directories of that

@@ -209,8 +209,8 @@ func (s *State) rejectLinkedPolicy(c *SetPolicy) *Result {
 	return nil
 }
 
-// setLinks fences the collections that become read-only or writable.
-func (s *State) setLinks(c *SetLinks) *Result {
+// apply fences the collections that become read-only or writable.
+func (c *SetLinks) apply(s *State) *Result {
 	if c.Links.Version != s.Links.Version {
 		return refuse(api.CodeVersionConflict, "the links have changed meanwhile (retry)")
 	}
@@ -250,6 +250,18 @@ func (c *SetLinks) encode() []byte {
 	e.str(c.Detail)
 	e.links(&c.Links)
 	return e.b
+}
+
+func (c *SetLinks) traits() traits {
+	return traits{kind: kindSetLinks, level: Level4, request: &c.Request, grows: true}
+}
+
+func (c *SetLinks) describe(*State) (action, collection, detail string) {
+	return c.Action, "", c.Detail
+}
+
+func (c *SetLinks) decode(d *decoder) {
+	*c = SetLinks{Request: d.request(), Action: d.str(), Detail: d.str(), Links: d.links()}
 }
 
 func (e *encoder) links(l *Links) {

@@ -67,6 +67,20 @@ type Settle struct {
 // Await says that a node waits to become a member of the cluster.
 type Await struct{ Node Node }
 
+func (*Await) traits() traits { return traits{kind: kindAwait, level: Level1} }
+
+func (c *Await) apply(s *State) *Result { return s.await(c.Node) }
+
+func (c *Await) encode() []byte {
+	e := newMembersEncoder(kindAwait)
+	e.node(c.Node)
+	return e.b
+}
+
+func (c *Await) decode(d *decoder) {
+	*c = Await{Node: d.node()}
+}
+
 // ReplicasOf are the nodes that should have a replica of a group, also of the
 // placement group.
 func (s *State) ReplicasOf(id GroupID) []NodeID {
@@ -391,16 +405,25 @@ func (c *Arrange) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) arrange() *Arrange {
-	c := &Arrange{Request: d.request(), Epoch: Epoch(d.Uvarint()), Admit: d.nodes()}
+func (c *Arrange) traits() traits {
+	return traits{kind: kindArrange, level: Level1, request: &c.Request}
+}
+
+func (c *Arrange) apply(s *State) *Result { return s.arrange(c) }
+
+func (c *Arrange) describe(*State) (action, collection, detail string) {
+	return "change nodes and replicas", "", fmt.Sprintf("admitted %d, built anew %d, drained %s, removed %s", len(c.Admit), len(c.Rebuild), c.Drained, c.Removed)
+}
+
+func (c *Arrange) decode(d *decoder) {
+	*c = Arrange{Request: d.request(), Epoch: Epoch(d.Uvarint()), Admit: d.nodes()}
 	for range d.count() {
 		c.Rebuild = append(c.Rebuild, ReplicaID{Group: GroupID(d.Uvarint32()), Node: NodeID(d.str())})
 		if d.Err() != nil {
-			return nil
+			return
 		}
 	}
 	c.Groups, c.Members, c.Drained, c.Removed = d.groups(), d.nodeIDs(), d.nodeIDs(), d.nodeIDs()
-	return c
 }
 
 func (c *Settle) encode() []byte {
@@ -412,6 +435,10 @@ func (c *Settle) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) settle() *Settle {
-	return &Settle{Group: GroupID(d.Uvarint32()), Node: NodeID(d.str()), Generation: d.Uvarint(), Joined: d.bool()}
+func (*Settle) traits() traits { return traits{kind: kindSettle, level: Level1} }
+
+func (c *Settle) apply(s *State) *Result { return s.settle(c) }
+
+func (c *Settle) decode(d *decoder) {
+	*c = Settle{Group: GroupID(d.Uvarint32()), Node: NodeID(d.str()), Generation: d.Uvarint(), Joined: d.bool()}
 }

@@ -141,7 +141,7 @@ func (s *State) findMove(number uint64) int {
 	return slices.IndexFunc(s.Moves, func(m Move) bool { return m.Number == number })
 }
 
-func (s *State) endMove(c *EndMove) *Result {
+func (c *EndMove) apply(s *State) *Result {
 	i := s.findMove(c.Number)
 	if i < 0 {
 		return refuse(api.CodeBadClusterRequest, "move %d has ended", c.Number)
@@ -183,7 +183,7 @@ func (s *State) endMove(c *EndMove) *Result {
 	return &Result{}
 }
 
-func (s *State) moveDone(c *MoveDone) *Result {
+func (c *MoveDone) apply(s *State) *Result {
 	i := s.findMove(c.Number)
 	if i < 0 {
 		return &Result{}
@@ -268,8 +268,26 @@ func (c *StartMoves) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) startMoves() *StartMoves {
-	return &StartMoves{Request: d.request(), Moves: d.orders()}
+func (c *StartMoves) traits() traits {
+	return traits{kind: kindStartMoves, level: Level3, request: &c.Request}
+}
+
+func (c *StartMoves) apply(s *State) *Result { return s.startMoves(c) }
+
+func (c *StartMoves) describe(s *State) (action, collection, detail string) {
+	for i, m := range c.Moves {
+		if i > 0 {
+			detail += ", "
+		}
+		if detail += fmt.Sprintf("%d to %s", m.Partition, m.To); len(detail) > 1000 {
+			break
+		}
+	}
+	return fromLevel3(s, "move partitions", detail)
+}
+
+func (c *StartMoves) decode(d *decoder) {
+	*c = StartMoves{Request: d.request(), Moves: d.orders()}
 }
 
 func (e *encoder) orders(list []MoveOrder) {
@@ -299,9 +317,25 @@ func (c *EndMove) encode() []byte {
 	return e.b
 }
 
+func (*EndMove) traits() traits { return traits{kind: kindEndMove, level: Level1} }
+
+func (c *EndMove) describe(s *State) (action, collection, detail string) {
+	return fromLevel3(s, "stop a move", fmt.Sprint(c.Number))
+}
+
+func (c *EndMove) decode(d *decoder) {
+	*c = EndMove{Number: d.Uvarint(), Commit: d.bool(), Again: d.bool(), Reason: d.str()}
+}
+
 func (c *MoveDone) encode() []byte {
 	e := newAccessEncoder(kindMoveDone)
 	e.uint(c.Number)
 	e.uint(uint64(c.Group))
 	return e.b
+}
+
+func (*MoveDone) traits() traits { return traits{kind: kindMoveDone, level: Level1} }
+
+func (c *MoveDone) decode(d *decoder) {
+	*c = MoveDone{Number: d.Uvarint(), Group: GroupID(d.Uvarint32())}
 }

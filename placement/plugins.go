@@ -62,8 +62,8 @@ func (s *State) IsHooked(collection string) bool {
 	return slices.ContainsFunc(s.Plugins, func(p *Plugin) bool { return slices.Contains(p.Hooked, collection) })
 }
 
-// setPlugin fences the collections on which the plugin had or has hooks.
-func (s *State) setPlugin(c *SetPlugin) *Result {
+// apply fences the collections on which the plugin had or has hooks.
+func (c *SetPlugin) apply(s *State) *Result {
 	next := c.Plugin
 	i, found := s.searchPlugin(next.Name)
 	all, have := slices.Clone(s.Plugins), new(Plugin)
@@ -120,8 +120,16 @@ func (c *SetPlugin) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) setPlugin() *SetPlugin {
-	return &SetPlugin{Request: d.request(), Action: d.str(), Detail: d.str(), Remove: d.bool(), Plugin: *d.plugin()}
+func (c *SetPlugin) traits() traits {
+	return traits{kind: kindSetPlugin, level: Level4, request: &c.Request, grows: true}
+}
+
+func (c *SetPlugin) describe(*State) (action, collection, detail string) {
+	return c.Action, "", c.Detail
+}
+
+func (c *SetPlugin) decode(d *decoder) {
+	*c = SetPlugin{Request: d.request(), Action: d.str(), Detail: d.str(), Remove: d.bool(), Plugin: *d.plugin()}
 }
 
 func (e *encoder) plugin(p *Plugin) {

@@ -174,7 +174,7 @@ func (s *State) policyParts(name string) map[string]string {
 	return parts
 }
 
-func (c *SetPolicy) describe() (action, collection, detail string) {
+func (c *SetPolicy) describe(*State) (action, collection, detail string) {
 	switch {
 	case c.Create:
 		return "create collection", c.Collection, "with a " + c.Change.Kind + " policy"
@@ -196,13 +196,18 @@ func (c *SetPolicy) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) setPolicy() *SetPolicy {
-	c := &SetPolicy{Request: d.request(), Collection: d.str()}
+func (c *SetPolicy) traits() traits {
+	return traits{kind: kindSetPolicy, level: Level4, request: &c.Request, name: c.Collection, grows: len(c.Change.Body) > 0, revises: (*State).policyParts}
+}
+
+func (c *SetPolicy) apply(s *State) *Result { return s.setPolicy(c) }
+
+func (c *SetPolicy) decode(d *decoder) {
+	*c = SetPolicy{Request: d.request(), Collection: d.str()}
 	p := d.policy()
 	c.Change = api.PolicyChange{Kind: p.Kind, Body: p.Body, IfVersion: p.Version, Conditional: d.bool()}
 	c.Time, c.Create, c.Options = p.Time, d.bool(), d.options()
 	c.Also = decodeList(d, func() api.PolicyChange { return api.PolicyChange{Kind: d.str(), Body: d.bytes()} })
-	return c
 }
 
 func (e *encoder) policy(p *api.Policy) {

@@ -27,7 +27,7 @@ type Provision struct {
 	Delete  bool
 }
 
-func (s *State) provision(c *Provision) *Result {
+func (c *Provision) apply(s *State) *Result {
 	x, section := &c.Entry, SectionOf(&c.Entry)
 	old := cmp.Or(s.Directory.Get(section, x.ID), &Provisioned{})
 	if old.Version != c.Version || c.Delete && c.Version == 0 {
@@ -120,8 +120,7 @@ func (s *State) restoreDirectory(all []api.DirectoryEntry) *Result {
 	return &Result{}
 }
 
-// describe is for the audit log.
-func (c *Provision) describe(d *Directory) (action, detail string) {
+func (c *Provision) describe(s *State) (action, collection, detail string) {
 	x := &c.Entry
 	action = "provision"
 	switch {
@@ -131,17 +130,17 @@ func (c *Provision) describe(d *Directory) (action, detail string) {
 		action = "deactivate"
 	}
 	if !x.Group {
-		return action + " user", fmt.Sprintf("%s:%s, external ID %q", x.Provider, x.Name, x.ExternalID)
+		return action + " user", "", fmt.Sprintf("%s:%s, external ID %q", x.Provider, x.Name, x.ExternalID)
 	}
 	detail = fmt.Sprintf("%s:%s, %d added, %d removed", x.Provider, x.Name, len(x.Members), len(c.Remove))
 	for i, ids := range [][]string{x.Members, c.Remove} {
 		for _, id := range ids[:min(len(ids), 100)] { // more do not fit in a record
-			if user := d.Get(Section{Provider: x.Provider}, id); user != nil {
+			if user := s.Directory.Get(Section{Provider: x.Provider}, id); user != nil {
 				detail += fmt.Sprintf(", %c%s", "+-"[i], user.Name)
 			}
 		}
 	}
-	return action + " group", detail
+	return action + " group", "", detail
 }
 
 func (c *Provision) encode() []byte {
@@ -154,6 +153,10 @@ func (c *Provision) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) provision() *Provision {
-	return &Provision{Request: d.request(), Entry: d.directoryEntry(), Version: d.Uvarint(), Remove: decodeList(d, d.str), Delete: d.bool()}
+func (c *Provision) traits() traits {
+	return traits{kind: kindProvision, level: Level4, request: &c.Request, name: c.Entry.ID, grows: true}
+}
+
+func (c *Provision) decode(d *decoder) {
+	*c = Provision{Request: d.request(), Entry: d.directoryEntry(), Version: d.Uvarint(), Remove: decodeList(d, d.str), Delete: d.bool()}
 }

@@ -146,6 +146,10 @@ func (c *Reassign) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) reassign() *Reassign {
-	return &Reassign{Catalog: d.Uvarint(), Epoch: Epoch(d.Uvarint()), Last: d.Uvarint(), Owners: d.orders()}
+func (*Reassign) traits() traits { return traits{kind: kindReassign, level: Level1} }
+
+func (c *Reassign) apply(s *State) *Result { return s.reassign(c) }
+
+func (c *Reassign) decode(d *decoder) {
+	*c = Reassign{Catalog: d.Uvarint(), Epoch: Epoch(d.Uvarint()), Last: d.Uvarint(), Owners: d.orders()}
 }

@@ -101,8 +101,7 @@ func TestRecordedCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if all := strings.Split(strings.TrimSpace(string(recorded)), "
-"); !slices.Equal(got, all) {
+	if all := strings.Split(strings.TrimSpace(string(recorded)), "\n"); !slices.Equal(got, all) {
 		isRecorded := func(line string) bool { return slices.Contains(all, line) }
 		t.Errorf("a released command must not change, and a new one needs its line: %q", slices.DeleteFunc(got, isRecorded))
 	}

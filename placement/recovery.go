@@ -72,9 +72,9 @@ const forgotten = 1000
 // replica makes several.
 const forgottenChanges = 1 << 20
 
-// recover notes a recovery. Each group's configuration is the one replica by now.
+// apply notes a recovery. Each group's configuration is the one replica by now.
 // Replicas that others still have are built anew from it.
-func (s *State) recover(c *Recovery) *Result {
+func (c *Recovery) apply(s *State) *Result {
 	if c.ID == "" || len(c.Lost) == 0 {
 		return refuse(api.CodeBadClusterRequest, "a recovery names itself and the nodes that are lost")
 	}
@@ -104,6 +104,18 @@ func (s *State) recover(c *Recovery) *Result {
 	}
 	s.Catalog++
 	return &Result{}
+}
+
+func (*Recovery) traits() traits { return traits{kind: kindRecover, level: Level1} }
+
+func (c *Recovery) encode() []byte {
+	e := newOperationsEncoder(kindRecover)
+	e.recovery(c)
+	return e.b
+}
+
+func (c *Recovery) decode(d *decoder) {
+	*c = *d.recovery()
 }
 
 // tellAgain has all groups hear of all indexes again. They may have heard of later changes than the state

@@ -213,7 +213,7 @@ func (s *State) resumeReferences(c *Collection, formerName string, at uint64) {
 	})
 }
 
-func (s *State) referencesChecked(c *ReferencesChecked) *Result {
+func (c *ReferencesChecked) apply(s *State) *Result {
 	have, _ := s.CollectionByID(c.Collection)
 	if p := have.Policy(api.PolicyReferences); p == nil || p.Version != c.Version || have.Dropping() {
 		return &Result{}
@@ -237,4 +237,10 @@ func (c *ReferencesChecked) encode() []byte {
 	e.uint(c.Version)
 	e.str(c.Failed)
 	return e.b
+}
+
+func (*ReferencesChecked) traits() traits { return traits{kind: kindReferencesChecked, level: Level4} }
+
+func (c *ReferencesChecked) decode(d *decoder) {
+	*c = ReferencesChecked{Collection: CollectionID(d.Uvarint32()), Version: d.Uvarint(), Failed: d.str()}
 }

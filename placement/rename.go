@@ -96,7 +96,7 @@ func (s *State) vacant(name string) *Result {
 	return s.available(name)
 }
 
-func (s *State) rename(c *Rename) *Result {
+func (c *Rename) apply(s *State) *Result {
 	var all []*Collection
 	to, targets := map[CollectionID]string{}, map[string]bool{}
 	for _, n := range c.Names {
@@ -299,7 +299,7 @@ func (v *View) Replaced(name string, at uint64) bool {
 	return dropped && !mutant.On(mutant.NameUnbound) || v.Rebound(name, at)
 }
 
-func (c *Rename) describe() (action, collection, detail string) {
+func (c *Rename) describe(*State) (action, collection, detail string) {
 	for _, n := range c.Names {
 		detail += ", " + n.From + " to " + n.To
 	}
@@ -321,15 +321,22 @@ func (c *Rename) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) rename() *Rename {
+func (c *Rename) traits() traits {
+	t := traits{kind: kindRename, level: Level4, request: &c.Request}
+	if len(c.Names) > 0 {
+		t.name = c.Names[0].From
+	}
+	return t
+}
+
+func (c *Rename) decode(d *decoder) {
 	name := func() NewName {
 		return NewName{d.str(), d.str(), CollectionID(d.Uvarint32()), CollectionID(d.Uvarint32())}
 	}
-	c := &Rename{Request: d.request(), Names: decodeList(d, name), Replace: d.bool(), Alike: d.bool()}
+	*c = Rename{Request: d.request(), Names: decodeList(d, name), Replace: d.bool(), Alike: d.bool()}
 	if len(c.Names) == 0 {
 		d.Stop(ErrDamaged)
 	}
-	return c
 }
 
 func (c *Clone) encode() []byte {
@@ -339,6 +346,20 @@ func (c *Clone) encode() []byte {
 	e.str(c.Source)
 	e.uint(c.Time)
 	return e.b
+}
+
+func (c *Clone) traits() traits {
+	return traits{kind: kindClone, level: Level4, request: &c.Request, name: c.Name, grows: true}
+}
+
+func (c *Clone) apply(s *State) *Result { return s.clone(c) }
+
+func (c *Clone) describe(*State) (action, collection, detail string) {
+	return "create collection", c.Name, "like " + c.Source
+}
+
+func (c *Clone) decode(d *decoder) {
+	*c = Clone{Request: d.request(), Name: d.str(), Source: d.str(), Time: d.Uvarint()}
 }
 
 // What renames and drops add to descriptors precedes the history in the record of a state that has any of it:

@@ -83,7 +83,7 @@ func (s *State) PlanResize(shards int, up map[NodeID]bool) (*SetGroups, error) {
 // group keeps its audit records, with nothing to add to them, as long as others do.
 type ReleaseGroup struct{ Group GroupID }
 
-func (s *State) releaseGroup(c *ReleaseGroup) *Result {
+func (c *ReleaseGroup) apply(s *State) *Result {
 	if slices.Contains(s.Ending, c.Group) && !slices.Contains(s.Vacant, c.Group) {
 		s.Vacant = append(slices.Clone(s.Vacant), c.Group)
 		s.retire()
@@ -117,7 +117,7 @@ func (s *State) nextGroup() GroupID {
 	return max(s.lastGroup(), GroupID(forgotten*len(s.Recoveries))) + 1
 }
 
-func (s *State) setGroups(c *SetGroups) *Result {
+func (c *SetGroups) apply(s *State) *Result {
 	switch {
 	case s.Level < Level2:
 		return refuse(api.CodeUnavailable, "the number of shard groups cannot change while some nodes run an older version (upgrade them, then retry)")
@@ -258,12 +258,26 @@ func (c *SetGroups) encode() []byte {
 	return e.b
 }
 
-func (d *decoder) setGroups() *SetGroups {
-	return &SetGroups{Request: d.request(), Epoch: Epoch(d.Uvarint()), New: d.groups(), Gone: d.groupIDs(), Moves: d.orders()}
+func (c *SetGroups) traits() traits {
+	return traits{kind: kindSetGroups, level: Level3, request: &c.Request}
+}
+
+func (c *SetGroups) describe(s *State) (action, collection, detail string) {
+	return fromLevel3(s, "change the number of shard groups", fmt.Sprintf("new %s, to go %s", idsOf(c.New), c.Gone))
+}
+
+func (c *SetGroups) decode(d *decoder) {
+	*c = SetGroups{Request: d.request(), Epoch: Epoch(d.Uvarint()), New: d.groups(), Gone: d.groupIDs(), Moves: d.orders()}
 }
 
 func (c *ReleaseGroup) encode() []byte {
 	e := newAccessEncoder(kindReleaseGroup)
 	e.uint(uint64(c.Group))
 	return e.b
+}
+
+func (*ReleaseGroup) traits() traits { return traits{kind: kindReleaseGroup, level: Level1} }
+
+func (c *ReleaseGroup) decode(d *decoder) {
+	*c = ReleaseGroup{Group: GroupID(d.Uvarint32())}
 }

@@ -51,31 +51,16 @@ func (s *State) revise(before *State, c *Command) {
 	if s.Level < Level4 || s.Catalog == before.Catalog {
 		return
 	}
-	id, _, name, _ := c.request()
-	at := cmp.Or(c.At, id.Time)
-	var parts func(*State) map[string]string
-	switch {
-	case c.DropCollection != nil:
-		at = s.Journal.Latest() // the collection keeps its indexes for as long as it exists
-		parts = func(s *State) map[string]string {
-			all := s.policyParts(name)
-			maps.Copy(all, s.collectionPart(name))
-			return all
-		}
-	case c.SetPolicy != nil:
-		parts = func(s *State) map[string]string { return s.policyParts(name) }
-	case c.CreateIndex != nil, c.DropIndex != nil, c.HideIndex != nil, c.ExpireIndex != nil, c.SetAudit != nil, c.SetOptions != nil:
-		parts = func(s *State) map[string]string { return s.collectionPart(name) }
-	case c.SetView != nil:
-		parts = func(s *State) map[string]string { return s.viewPart(name) }
-	case c.SetSettings != nil, c.SetLeaders != nil, c.SetBalance != nil:
-		parts = (*State).settingsPart
-	case c.SetAccess != nil:
-		parts = (*State).accessParts
-	default:
+	parts := c.traits().revises
+	if parts == nil {
 		return
 	}
-	was, is := parts(before), parts(s)
+	id, _, name, _ := c.request()
+	at := cmp.Or(c.At, id.Time)
+	if c.DropCollection != nil {
+		at = s.Journal.Latest() // the collection keeps its indexes for as long as it exists
+	}
+	was, is := parts(before, name), parts(s, name)
 	h := &s.History // see State.fork
 	for _, key := range slices.Sorted(maps.Keys(was)) {
 		if was[key] != is[key] {
@@ -131,7 +116,7 @@ func (s *State) viewPart(name string) map[string]string {
 	return map[string]string{key: string(e.b)}
 }
 
-func (s *State) settingsPart() map[string]string {
+func (s *State) settingsPart(string) map[string]string {
 	e := encoder{b: []byte{byte(api.RevisionSettings)}}
 	key := string(e.b)
 	e.settings(s.Settings)
@@ -144,7 +129,7 @@ func (s *State) settingsPart() map[string]string {
 	return map[string]string{key: string(e.b)}
 }
 
-func (s *State) accessParts() map[string]string {
+func (s *State) accessParts(string) map[string]string {
 	parts := map[string]string{}
 	add := func(kind api.RevisionKind, name string, encode func(*encoder)) {
 		e := encoder{b: []byte{byte(kind)}}
@@ -247,4 +232,10 @@ func (d *decoder) history() (h History) {
 		d.Stop(fmt.Errorf("%w: an empty history", ErrDamaged))
 	}
 	return h
+}
+
+func (s *State) droppedParts(name string) map[string]string {
+	all := s.policyParts(name)
+	maps.Copy(all, s.collectionPart(name))
+	return all
 }

@@ -66,7 +66,7 @@ func FuzzRevision(f *testing.F) {
 	s := emptyState()
 	s.Users = []User{{User: api.User{Name: "ada", Roles: []string{"admin"}}}}
 	s.Collections = NewCollections(Collection{ID: 1, Name: "c", Indexes: []Index{{Spec: api.IndexSpec{Name: "a", Fields: []api.IndexField{{Path: "a"}}}}}})
-	for _, parts := range []map[string]string{s.settingsPart(), s.accessParts(), s.collectionPart("c")} {
+	for _, parts := range []map[string]string{s.settingsPart(""), s.accessParts(""), s.collectionPart("c")} {
 		for _, record := range parts {
 			f.Add(record)
 		}
@@ -97,7 +97,7 @@ func TestRevisionHasEverySetting(t *testing.T) {
 		}
 	}
 	fill(reflect.ValueOf(&s.Settings).Elem())
-	for _, record := range s.settingsPart() {
+	for _, record := range s.settingsPart("") {
 		if r, err := decodeRevision(revision{1, record}); err != nil || r.Settings != s.Settings {
 			t.Errorf("%+v became %+v, %v", s.Settings, r.Settings, err)
 		}

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 )
 
@@ -31,7 +32,7 @@ func (s *State) SessionEnded(x EndedSession) bool {
 	})
 }
 
-func (s *State) endSession(c *EndSession) *Result {
+func (c *EndSession) apply(s *State) *Result {
 	ended := slices.DeleteFunc(slices.Clone(s.Ended), func(e EndedSession) bool { return e.Until < c.Now })
 	one, own := c.EndedSession, 0
 	for _, e := range ended {
@@ -51,6 +52,24 @@ func (s *State) endSession(c *EndSession) *Result {
 	s.Ended = slices.Compact(ended)
 	s.Catalog++
 	return &Result{}
+}
+
+func (*EndSession) traits() traits { return traits{kind: kindEndSession, level: Level1} }
+
+func (c *EndSession) encode() []byte {
+	e := newAccessEncoder(kindEndSession)
+	e.sessions([]EndedSession{c.EndedSession})
+	e.uint(c.Now)
+	return e.b
+}
+
+func (c *EndSession) decode(d *decoder) {
+	all := d.sessions()
+	if len(all) != 1 {
+		d.Stop(fmt.Errorf("%w: %d sessions end at once", ErrDamaged, len(all)))
+		return
+	}
+	*c = EndSession{all[0], d.Uvarint()}
 }
 
 func (e *encoder) sessions(all []EndedSession) {

@@ -124,7 +124,7 @@ func (s *State) retainedAs(name string, number CollectionID) (all []*Collection,
 	return all, nil
 }
 
-func (s *State) undrop(u *Undrop) *Result {
+func (u *Undrop) apply(s *State) *Result {
 	all, no := s.retainedAs(u.Name, u.Number)
 	if no == nil {
 		no = s.vacant(cmp.Or(u.To, u.Name))
@@ -143,7 +143,7 @@ func (s *State) undrop(u *Undrop) *Result {
 	return s.bind(c)
 }
 
-func (s *State) purge(p *Purge) *Result {
+func (p *Purge) apply(s *State) *Result {
 	all, r := s.retainedAs(p.Name, p.Number)
 	for _, c := range all {
 		r = s.remove(*c)
@@ -151,19 +151,43 @@ func (s *State) purge(p *Purge) *Result {
 	return r
 }
 
-func (c *Undrop) encode() []byte {
+func (u *Undrop) encode() []byte {
 	e := newIndexEncoder(kindUndrop)
-	e.request(c.Request)
-	e.str(c.Name)
-	e.uint(uint64(c.Number))
-	e.str(c.To)
+	e.request(u.Request)
+	e.str(u.Name)
+	e.uint(uint64(u.Number))
+	e.str(u.To)
 	return e.b
 }
 
-func (c *Purge) encode() []byte {
+func (u *Undrop) traits() traits {
+	return traits{kind: kindUndrop, level: Level4, request: &u.Request, name: u.Name, grows: true}
+}
+
+func (u *Undrop) describe(*State) (action, collection, detail string) {
+	return "undrop collection", u.Name, u.To
+}
+
+func (u *Undrop) decode(d *decoder) {
+	*u = Undrop{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32()), To: d.str()}
+}
+
+func (p *Purge) encode() []byte {
 	e := newIndexEncoder(kindPurge)
-	e.request(c.Request)
-	e.str(c.Name)
-	e.uint(uint64(c.Number))
+	e.request(p.Request)
+	e.str(p.Name)
+	e.uint(uint64(p.Number))
 	return e.b
+}
+
+func (p *Purge) traits() traits {
+	return traits{kind: kindPurge, level: Level4, request: &p.Request, name: p.Name}
+}
+
+func (p *Purge) describe(*State) (action, collection, detail string) {
+	return "purge collection", p.Name, ""
+}
+
+func (p *Purge) decode(d *decoder) {
+	*p = Purge{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32())}
 }

@@ -18,7 +18,7 @@ func TestUserLimitsAreStored(t *testing.T) {
 		if s, err = decodeState(encodeState(s)); err != nil || s.Settings.Limits != step.want {
 			t.Fatalf("after %+v the state has %+v, %v", step.change, s, err)
 		}
-		for _, record := range s.settingsPart() {
+		for _, record := range s.settingsPart("") {
 			if r, err := decodeRevision(revision{record: record}); err != nil || r.Settings.Limits != step.want {
 				t.Errorf("after %+v the revision has %+v, %v", step.change, r.Settings, err)
 			}

@@ -1,0 +1,238 @@
+package placement
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/fsm/mutant"
+)
+
+// CreateCollection creates a collection, or does nothing if one with the same
+// options exists. With Implicit it stands for a first write: any existing
+// collection will do, and the setting ExplicitCollections refuses it. Under one
+// Request it is done once.
+type CreateCollection struct {
+	Request  api.RequestID
+	Name     string
+	Options  api.CollectionOptions
+	Time     uint64
+	Implicit bool
+}
+
+func (c *CreateCollection) traits() traits {
+	return traits{kind: kindCreateCollection, level: levelIf(usesOrder(c.Options), Level4), request: &c.Request, name: c.Name, grows: true}
+}
+
+func (c *CreateCollection) apply(s *State) *Result { return s.createCollection(c) }
+
+func (c *CreateCollection) describe(*State) (action, collection, detail string) {
+	if c.Implicit {
+		detail = "by writing"
+	}
+	return "create collection", c.Name, detail
+}
+
+func (c *CreateCollection) encode() []byte {
+	e := newEncoder(kindCreateCollection)
+	e.request(c.Request)
+	e.str(c.Name)
+	e.options(c.Options)
+	e.uint(c.Time)
+	e.bool(c.Implicit)
+	return e.b
+}
+
+func (c *CreateCollection) decode(d *decoder) {
+	*c = CreateCollection{Request: d.request(), Name: d.str(), Options: d.options(), Time: d.Uvarint(), Implicit: d.bool()}
+}
+
+func (s *State) createCollection(c *CreateCollection) *Result {
+	if have := s.Collections.named(c.Name); have != nil && (!have.Dropping() || !mutant.On(mutant.NameReused)) {
+		if have.Dropping() {
+			r := refuse(api.CodeUnavailable, "collection %s is being dropped and cannot be created again until every shard group has confirmed (retry)", c.Name)
+			r.Collection = have.Info()
+			return r
+		}
+		if !c.Implicit && !have.Options.Equal(withOrder(c.Options, have.Options.Order)) {
+			r := refuse(api.CodeCollectionExists, "collection %s exists with other options: %s (drop it first, or create it with these)", c.Name, describeOptions(have.Options))
+			r.Collection = have.Info()
+			return r
+		}
+		return &Result{Collection: have.Info()}
+	}
+	if s.ViewNamed(c.Name) != nil {
+		return refuse(api.CodeBadCollection, "%s", IsView(c.Name))
+	}
+	if c.Implicit && s.Settings.ExplicitCollections {
+		return refuse(api.CodeCollectionNotFound, "collection %s does not exist, and this cluster creates none by writing (create it first: idb collection create %s)", c.Name, c.Name)
+	}
+	if err := CheckCollectionName(c.Name, s.Level.orFirst()); err != nil {
+		return refuse(api.CodeBadCollection, "%v", err)
+	}
+	if err := CheckCollectionOptions(c.Options, s.Level.orFirst()); err != nil {
+		return refuse(api.CodeBadCollection, "%s: %v", c.Name, err)
+	}
+	if n := s.Collections.Len() - s.Collections.retained; n >= MaxCollections {
+		return refuse(api.CodeBadCollection, "the cluster has %d collections, which is the limit (drop one first)", n)
+	}
+	if s.NextCollection >= maxCollectionID {
+		return refuse(api.CodeBadCollection, "the cluster has created %d collections in its life, which is the limit", s.NextCollection)
+	}
+	options := withOrder(c.Options, s.defaultOrder(c.Name))
+	if no := s.rejectOrder(&Collection{Name: c.Name, Options: options}); no != nil {
+		return no
+	}
+	s.NextCollection++
+	if mutant.On(mutant.CollectionIDAgain) {
+		s.NextCollection = CollectionID(s.Collections.Len() + 1)
+	}
+	created := &Collection{ID: s.NextCollection, Name: c.Name, Options: options, CreatedAt: c.Time}
+	s.noteCollection(c.Time, api.CatalogCreated, created)
+	s.Catalog++
+	s.addOrderIndex(created)
+	if s.Settings.Audits(c.Name) {
+		return s.fence(created)
+	}
+	return s.put(created)
+}
+
+// DropCollection removes a collection's name; its documents go as groups
+// confirm. Under one Request it is done once.
+type DropCollection struct {
+	Request api.RequestID
+	Name    string
+	Retain  bool // it can be undropped; see undrop.go
+}
+
+func (c *DropCollection) traits() traits {
+	return traits{kind: kindDropCollection, level: levelIf(c.Retain, Level4), request: &c.Request, name: c.Name, revises: (*State).droppedParts}
+}
+
+func (c *DropCollection) apply(s *State) *Result { return s.dropCollection(c) }
+
+func (c *DropCollection) describe(*State) (action, collection, detail string) {
+	return "drop collection", c.Name, ""
+}
+
+func (c *DropCollection) encode() []byte {
+	e := newEncoder(kindDropCollection)
+	e.request(c.Request)
+	e.str(c.Name)
+	if c.Retain {
+		e.bool(true)
+	}
+	return e.b
+}
+
+func (c *DropCollection) decode(d *decoder) {
+	*c = DropCollection{Request: d.request(), Name: d.str()}
+	if c.Retain = len(d.B) > 0; c.Retain && !d.bool() {
+		d.Fail(errors.New("a flag that is not set"))
+	}
+}
+
+func (s *State) dropCollection(c *DropCollection) *Result {
+	have := s.Collections.named(c.Name)
+	if have == nil {
+		return refuse(api.CodeCollectionNotFound, "collection %s does not exist", c.Name)
+	}
+	if have.Dropping() { // another request's drop: both wait for its end
+		return &Result{Collection: have.Info()}
+	}
+	if no := s.rejectIfReferenced(have); no != nil {
+		return no
+	}
+	if c.Name == api.PluginRecords && len(s.Plugins) > 0 {
+		return refuse(api.CodeBadCollection, "%s has the modules of the installed plugins (remove them first, with idb plugin remove)", c.Name)
+	}
+	if c.Retain {
+		return s.keptDrop(have, c.Request.Time)
+	}
+	dropped := *have
+	dropped.Pending = s.groupIDs()
+	s.noteCollection(c.Request.Time, api.CatalogDropped, &dropped)
+	s.Catalog++
+	return s.put(&dropped)
+}
+
+// FinishDrop confirms that one group has applied the drop of a collection. All changes
+// of the collection's documents there are at or below Time; zero, from cluster level 1,
+// says nothing.
+type FinishDrop struct {
+	Collection CollectionID
+	Group      GroupID
+	Time       uint64
+}
+
+func (*FinishDrop) traits() traits { return traits{kind: kindFinishDrop, level: Level1} }
+
+func (c *FinishDrop) apply(s *State) *Result { return s.finishDrop(c) }
+
+func (c *FinishDrop) encode() []byte {
+	e := newEncoder(kindFinishDrop)
+	e.uint(uint64(c.Collection))
+	e.uint(uint64(c.Group))
+	if c.Time != 0 {
+		e.uint(c.Time)
+	}
+	return e.b
+}
+
+func (c *FinishDrop) decode(d *decoder) {
+	*c = FinishDrop{Collection: CollectionID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
+	if len(d.B) > 0 {
+		if c.Time = d.Uvarint(); c.Time == 0 {
+			d.Fail(errors.New("a drop that ended at no time"))
+		}
+	}
+}
+
+func (s *State) finishDrop(c *FinishDrop) *Result {
+	have, _ := s.CollectionByID(c.Collection)
+	at := slices.Index(have.Pending, c.Group)
+	if at < 0 {
+		return &Result{} // confirmed before
+	}
+	have.Pending = slices.Delete(slices.Clone(have.Pending), at, at+1)
+	s.Catalog++
+	if s.Level >= Level2 { // the collection ends after its last change in every group
+		s.Journal.Closed = max(s.Journal.Closed, c.Time)
+	}
+	if len(have.Pending) > 0 {
+		s.put(&have)
+		return &Result{}
+	}
+	s.Collections = s.Collections.with(have.ID, nil)
+	if have.DroppedAt == 0 { // the end of a retained one was noted before
+		s.noteCollection(c.Time, api.CatalogGone, &have)
+	}
+	return &Result{}
+}
+
+// describeOptions names what a creation with the same options would have to say.
+func describeOptions(o api.CollectionOptions) string {
+	retention := "the cluster's retention"
+	switch o.RetentionSeconds {
+	case 0:
+	case api.RetainForever:
+		retention = "retention for ever"
+	default:
+		retention = fmt.Sprintf("retention %ds", o.RetentionSeconds)
+	}
+	text := fmt.Sprintf("separator %q, %s", o.Separator, retention)
+	if o.RetentionVersions > 0 {
+		text += fmt.Sprintf(", at least %d versions", o.RetentionVersions)
+	}
+	for _, u := range o.Unique {
+		text += ", unique " + u.Name()
+	}
+	if o.Capped() {
+		text += fmt.Sprintf(", capped at %d bytes and %d documents", o.CappedBytes, cmp.Or(o.CappedDocuments, api.MaxCappedDocuments))
+	} else if o.InsertionOrder() {
+		text += ", insertion order"
+	}
+	return text
+}

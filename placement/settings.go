@@ -1,0 +1,139 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/impossibledb/idb/client/api"
+)
+
+// SetSettings replaces the settings; a retention of zero keeps the present one.
+// Under one Request it is done once.
+type SetSettings struct {
+	Request  api.RequestID
+	Settings api.Settings
+}
+
+func (c *SetSettings) traits() traits {
+	level := levelIf(c.Settings.Limits != (api.UserLimits{}) || c.Settings.AuditAll != 0 || c.Settings.Order != 0, Level4)
+	return traits{kind: kindSetSettings, level: level, request: &c.Request, revises: (*State).settingsPart}
+}
+
+func (c *SetSettings) apply(s *State) *Result { return s.setSettings(c) }
+
+func (c *SetSettings) describe(*State) (action, collection, detail string) {
+	return "change settings", "", c.Settings.String()
+}
+
+func (c *SetSettings) encode() []byte {
+	e := newEncoder(kindSetSettings)
+	e.request(c.Request)
+	e.settings(c.Settings)
+	if c.Settings.More() {
+		e.b[0] = accessVersion
+		e.moreSettings(c.Settings)
+		e.userLimits(c.Settings.Limits)
+		e.auditAll(c.Settings.AuditAll)
+		e.defaultOrder(c.Settings.Order)
+	}
+	return e.b
+}
+
+func (c *SetSettings) decode(d *decoder) {
+	*c = SetSettings{Request: d.request(), Settings: d.settings()}
+	if d.version >= accessVersion {
+		d.moreSettings(&c.Settings)
+		c.Settings.Limits = d.userLimits()
+		c.Settings.AuditAll = d.auditAll()
+		c.Settings.Order = d.defaultOrder()
+	}
+}
+
+func (s *State) setSettings(c *SetSettings) *Result {
+	set := c.Settings
+	if set.RetentionSeconds == 0 {
+		set.RetentionSeconds = s.Settings.RetentionSeconds
+	}
+	if set.RetentionSeconds != api.RetainForever && set.RetentionSeconds > maxRetentionSeconds {
+		return refuse(api.CodeBadRequest, "a retention of %d seconds is above the largest, %d (100 years); use for ever instead", set.RetentionSeconds, maxRetentionSeconds)
+	}
+	if set.OpenPorts == api.OpenPortsRefused && len(s.Users) == 0 {
+		return refuse(api.CodeBadRequest, "there are no users, so nobody could connect any more (idb user create NAME --role admin)")
+	}
+	if set.AuditAll > api.AuditAllOff {
+		return refuse(api.CodeBadRequest, "AuditAll is %d (use 1 for on, 2 for off, or 0 to keep it)", set.AuditAll)
+	}
+	if err := checkOrder(api.CollectionOptions{Order: set.Order}); err != nil {
+		return refuse(api.CodeBadRequest, "%v", err)
+	}
+	set.KeepUnsaid(&s.Settings)
+	switched := set.AuditAll != s.Settings.AuditAll
+	if s.Settings != set {
+		s.Settings = set
+		s.note(c.Request.Time, api.CatalogChange{What: api.CatalogSettings, Settings: set.First()})
+		s.Catalog++
+	}
+	if switched {
+		s.applyAuditAll()
+	}
+	return &Result{}
+}
+
+// SetLeaders changes where the leaders of shard groups should be. Preferred is
+// planned by the proposer (PlanLeaders), for every group in the order of their
+// IDs. Under one Request it is done once.
+type SetLeaders struct {
+	Request   api.RequestID
+	Leaders   api.Leaders
+	Preferred []NodeID
+	Region    string // State.LeaderRegion
+}
+
+func (c *SetLeaders) apply(s *State) *Result {
+	if c.Leaders == api.LeadersAuto && s.Level < Level2 {
+		return refuse(api.CodeUnavailable, "leaders cannot follow the load while some nodes run an older version (upgrade them, then retry)")
+	}
+	// The groups may have changed since the proposer planned. That is no answer
+	// to the request: it is to be planned again.
+	again := len(c.Preferred) != len(s.Groups)
+	for i := 0; i < len(s.Groups) && !again; i++ {
+		again = !s.Groups[i].Has(c.Preferred[i])
+	}
+	if again {
+		return refuse(api.CodeUnavailable, "the shard groups changed while their leaders were planned (retry)")
+	}
+	groups := slices.Clone(s.Groups)
+	for i := range groups {
+		groups[i].Preferred = c.Preferred[i]
+	}
+	same := slices.EqualFunc(groups, s.Groups, func(a, b Group) bool { return a.Preferred == b.Preferred })
+	if !same || s.Leaders != c.Leaders || s.LeaderRegion != c.Region {
+		s.Groups, s.Leaders, s.LeaderRegion = groups, c.Leaders, c.Region
+		s.Catalog++
+	}
+	return &Result{}
+}
+
+func (c *SetLeaders) traits() traits {
+	level := max(levelIf(c.Region != "", Level4), levelIf(c.Leaders == api.LeadersAuto, Level3))
+	return traits{kind: kindSetLeaders, level: level, request: &c.Request, revises: (*State).settingsPart}
+}
+
+func (c *SetLeaders) describe(*State) (action, collection, detail string) {
+	if c.Region != "" {
+		detail = " in " + c.Region
+	}
+	return "place leaders", "", c.Leaders.String() + detail
+}
+
+func (c *SetLeaders) encode() []byte {
+	e := newEncoder(kindSetLeaders)
+	e.request(c.Request)
+	e.uint(uint64(c.Leaders))
+	e.nodeIDs(c.Preferred)
+	e.leaderRegion(c.Region)
+	return e.b
+}
+
+func (c *SetLeaders) decode(d *decoder) {
+	*c = SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs(), Region: d.leaderRegion()}
+}
