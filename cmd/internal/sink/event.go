@@ -91,25 +91,36 @@ func debeziumEvent(c *cdc.SinkConfig, e *cdc.SinkEvent) ([]byte, error) {
 	if e.Snapshot {
 		snapshot = "true"
 	}
-	return json.Marshal(map[string]any{
+	envelope := map[string]any{
 		"before": before, "after": after, "op": operationOf(c, e).debezium, "ts_ms": time.Now().UnixMilli(),
 		"source": map[string]any{
 			"connector": "idb", "name": c.Name, "db": api.DatabaseOf(e.Collection), "collection": e.Collection,
 			"ts_ms": commitTime(e).UnixMilli(), "snapshot": snapshot, "event_id": e.ID,
 		},
-	})
+	}
+	if e.Cut {
+		envelope["cut"] = true
+	}
+	return json.Marshal(envelope)
 }
 
 // parquetRow returns the fields of a CloudEvent that vary, as a document whose values keep their types.
 func parquetRow(c *cdc.SinkConfig, e *cdc.SinkEvent) doc.Raw {
-	row := doc.AppendMapHead(nil, 7)
+	fields := 7
+	if e.Cut {
+		fields++
+	}
+	row := doc.AppendMapHead(nil, fields)
 	for _, text := range []string{"id", e.ID, "type", operationOf(c, e).eventType, "collection", e.Collection, "subject", doc.FormatID(e.Doc.ID)} {
 		row = doc.AppendString(row, text)
 	}
 	row = doc.AppendTime(doc.AppendString(row, "time"), commitTime(e))
 	row = append(doc.AppendString(row, "document"), withFields(&e.Doc)...)
-	if row = doc.AppendString(row, "before"); len(e.Was.Body) == 0 {
-		return doc.AppendNull(row)
+	if row = doc.AppendString(row, "before"); len(e.Was.Body) > 0 {
+		return append(row, withFields(&e.Was)...)
 	}
-	return append(row, withFields(&e.Was)...)
+	if row = doc.AppendNull(row); e.Cut {
+		row = doc.AppendBool(doc.AppendString(row, "cut"), true)
+	}
+	return row
 }

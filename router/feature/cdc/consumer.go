@@ -190,9 +190,13 @@ func (c *consumer) update(ctx context.Context, change func(*consumerState) error
 	return st, err
 }
 
+// renewal is how often an active consumer renews its history lease.
+func (c *consumer) renewal() time.Duration {
+	return min(time.Duration(c.keepSeconds())*time.Second/4, consumerRenewal)
+}
+
 func (c *consumer) renewalDue(st *consumerState) bool {
-	every := min(time.Duration(c.keepSeconds())*time.Second/4, consumerRenewal)
-	return c.e.Opts.Clock.Now() >= hlc.Timestamp(st.Renewed).Add(every)
+	return c.e.Opts.Clock.Now() >= hlc.Timestamp(st.Renewed).Add(c.renewal())
 }
 
 // retain moves the history lease to the oldest position of a stored state.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/hex"
 	"regexp"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -14,7 +13,7 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
-	"github.com/impossibledb/idb/txn/hlc"
+	"github.com/impossibledb/idb/router/engine/follow"
 )
 
 const (
@@ -324,7 +323,7 @@ func (c *consumer) describe(ctx context.Context, viewer *engine.Session) (api.Co
 	for i := range page.Events {
 		if event := &page.Events[i]; st.isPending(event, allSlots) {
 			info.Pending++
-			age := max(now.Time().Sub(hlc.Timestamp(event.Time).Time()), time.Millisecond)
+			age := follow.Age(event.Time, c.e.Opts.Clock)
 			info.LagMillis = max(info.LagMillis, uint64(age.Milliseconds()))
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -18,6 +17,8 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/exec"
+	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -29,15 +30,8 @@ import (
 // Every runner starts at a committed position and delivers in order. So even beside a runner that has been
 // replaced, the first delivery of a change follows that of the document's previous change.
 
-const (
-	// sinkBatchBytes and sinkBatchEvents end a batch that a destination collects for longer.
-	sinkBatchBytes  = 16 << 20
-	sinkBatchEvents = 100_000
-	// sinkPoll is how long one read of an idle sink waits.
-	sinkPoll = 30 * time.Second
-	// A failed delivery is repeated after minSinkRetry, and then less and less often.
-	minSinkRetry, maxSinkRetry = 100 * time.Millisecond, 10 * time.Second
-)
+// maxSinkRetry is the longest pause before a failed delivery is repeated.
+const maxSinkRetry = 10 * time.Second
 
 // SinkEvent is a change of a document that a sink delivers.
 type SinkEvent struct {
@@ -165,10 +159,6 @@ type sink struct {
 	session *engine.Session // of the owner
 	to      Destination
 	stored  *consumerState
-
-	// What has been read, which is ahead of stored by the current batch.
-	position, scanned []byte
-	inSnapshot        bool
 }
 
 func (s *sink) work(ctx context.Context) (err error) {
@@ -179,50 +169,60 @@ func (s *sink) work(ctx context.Context) (err error) {
 	if s.stored, err = s.load(ctx); err != nil {
 		return err
 	}
-	s.position, s.scanned, s.inSnapshot = s.stored.Slots[0].Position, s.stored.Scanned, s.stored.InSnapshot
-	for wait := time.Duration(0); ctx.Err() == nil; wait = min(sinkPoll, time.Duration(s.keepSeconds())*time.Second/4) {
-		s.run.Progress(s.stored.Delivered, 0)
-		batch, err := s.collect(ctx, wait)
-		if err == nil {
-			err = s.deliver(ctx, batch)
-		}
-		if err == nil {
-			err = s.commit(ctx, batch)
-		}
-		if err != nil {
+	s.run.Progress(s.stored.Delivered, 0)
+	lease := &follow.Lease{
+		Engine: s.e, Reader: s.ID.Random, Owner: "consumer " + s.Name, Seconds: s.keepSeconds(), Renewal: s.renewal(),
+		Source:   func() placement.CollectionID { return s.Collection },
+		Obsolete: func() bool { return s.droppedIn(s.e.Opts.Placement.View()) },
+	}
+	_ = lease.Keep(ctx, s.needs()) // the feed reports lost history
+	defer lease.End()
+	for s.stored.InSnapshot {
+		if err := s.deliverSnapshot(ctx); err != nil {
 			return err
 		}
 	}
-	return ctx.Err()
+	follower := follow.Follower{
+		Read: s.changes, Commit: s.deliverChanges, Lease: lease,
+		Collect: s.to.Describe().Collect, SaveEvery: s.renewal(), Failing: s.stored.Error != "",
+	}
+	if s.spec.Before {
+		follower.Previous = s.session
+	}
+	return follower.Run(ctx, follow.Position{Token: s.stored.Slots[0].Position})
 }
 
-// collect waits for events, and then reads on for as long as the destination wants.
-func (s *sink) collect(ctx context.Context, wait time.Duration) (batch []*SinkEvent, err error) {
-	var end time.Time
-	cluster := s.e.Opts.Placement.View().ClusterID
-	for size, snapshot := 0, s.inSnapshot; ; {
-		var events []api.FeedEvent
-		if snapshot {
-			events, err = s.scan(ctx)
-		} else {
-			events, err = s.changes(ctx, wait)
-		}
+// needs returns the timestamp from which on the stored position needs history.
+func (s *sink) needs() uint64 {
+	at, _ := feed.TokenTime(s.e.Opts.Placement.View(), s.stored.Slots[0].Position) // the feed rejects a bad one
+	return uint64(at)
+}
+
+func (s *sink) changes(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
+	page, err := s.read(ctx, s.session, req)
+	return page, cmp.Or(s.mayRead(), err)
+}
+
+func (s *sink) deliverChanges(ctx context.Context, page *feed.Page) (stored uint64, err error) {
+	err = s.deliver(ctx, page.Events, func(st *consumerState) { st.Slots[0].Position = page.Until })
+	return s.needs(), err
+}
+
+// deliverSnapshot delivers the next documents of the snapshot, which it collects as the follower does.
+func (s *sink) deliverSnapshot(ctx context.Context) error {
+	var batch []api.FeedEvent
+	end, size := time.Now().Add(s.to.Describe().Collect), 0
+	for scanned := s.stored.Scanned; ; {
+		events, last, more, err := s.scan(ctx, scanned)
 		if err != nil {
-			if len(batch) > 0 && ctx.Err() == nil {
-				return batch, nil // the next read fails again, as after a drop
-			}
-			return nil, err
+			return err
 		}
-		if len(batch) == 0 {
-			end = time.Now().Add(s.to.Describe().Collect)
+		for i := range events {
+			size += len(events[i].Doc.Body)
 		}
-		for _, e := range events {
-			batch = append(batch, &SinkEvent{FeedEvent: e, ID: eventID(cluster, &e), Snapshot: snapshot, Sequence: s.stored.Delivered + uint64(len(batch))})
-			size += len(e.Doc.Body) + len(e.Was.Body)
-		}
-		wait = time.Until(end)
-		if len(batch) == 0 || wait < time.Millisecond || size >= sinkBatchBytes || len(batch) >= sinkBatchEvents || snapshot != s.inSnapshot {
-			return batch, nil
+		batch, scanned = append(batch, events...), last
+		if !more || time.Until(end) <= 0 || size >= follow.MaxBatchBytes || len(batch) >= follow.MaxBatchEvents {
+			return s.deliver(ctx, batch, func(st *consumerState) { st.Scanned, st.InSnapshot = scanned, more })
 		}
 	}
 }
@@ -233,15 +233,6 @@ func eventID(cluster string, e *api.FeedEvent) string {
 	return fmt.Sprintf("%016x-%x", e.Time, sum[:10])
 }
 
-func (s *sink) changes(ctx context.Context, wait time.Duration) ([]api.FeedEvent, error) {
-	page, err := s.read(ctx, s.session, api.WatchRequest{From: s.position, WaitMillis: uint32(wait.Milliseconds())})
-	if err := cmp.Or(s.mayRead(), err); err != nil {
-		return nil, err
-	}
-	s.position = page.Until
-	return page.Events, nil
-}
-
 // mayRead fails unless the owner may read all documents. Otherwise the feed would silently omit some.
 func (s *sink) mayRead() error {
 	if name := s.collection(); s.session.Require(api.RightRead, name) != nil {
@@ -250,51 +241,72 @@ func (s *sink) mayRead() error {
 	return nil
 }
 
-// scan returns the next documents of the snapshot, which the history lease retains.
-func (s *sink) scan(ctx context.Context) (events []api.FeedEvent, err error) {
+// scan returns the documents of the snapshot that follow an ID, and the last ID that it has read.
+func (s *sink) scan(ctx context.Context, after []byte) (events []api.FeedEvent, scanned []byte, more bool, err error) {
 	at, name := hlc.Timestamp(s.Start), s.collection()
 	options := query.Options{Now: at.Time(), Collation: collation.Simple} // as in the feed
 	filter, err := engine.ParseJobFilter(s.e.Opts.Placement.View(), name, s.spec.Filter, options)
 	if err = cmp.Or(err, s.mayRead()); err != nil {
-		return nil, err
+		return nil, nil, false, err
 	}
 	var docs []api.Document
-	cursor := exec.PartitionCursor(uint32(s.Collection), string(s.scanned), at, s.e.Opts.Clock.Now())
+	cursor := exec.PartitionCursor(uint32(s.Collection), string(after), at, s.e.Opts.Clock.Now())
 	req := &api.ScanRequest{Collection: s.spec.Collection, Cursor: cursor, AtTime: s.Start, Limit: defaultEvents, MaxBytes: engine.VisitBytes}
 	last, e := s.session.Scan(ctx, req, func(part api.Message) error {
 		docs = append(docs, part.(*api.ScanPage).Docs...)
 		return nil
 	})
 	if e != nil {
-		return nil, e
+		return nil, nil, false, e
 	}
 	docs = append(docs, last.Docs...)
 	for i := range docs {
 		matches, err := engine.MatchDocument(ctx, filter, name, &docs[i])
 		if err != nil {
-			return nil, err
+			return nil, nil, false, err
 		}
 		if matches {
 			events = append(events, api.FeedEvent{Time: docs[i].UpdatedAt, Number: uint32(s.Collection), Collection: name, Doc: docs[i]})
 		}
 	}
-	if s.inSnapshot = len(last.Cursor) > 0; len(docs) > 0 {
-		s.scanned = []byte(docs[len(docs)-1].ID)
+	if scanned = after; len(docs) > 0 {
+		scanned = []byte(docs[len(docs)-1].ID)
 	}
 	s.run.Yield(ctx)
-	return events, nil
+	return events, scanned, len(last.Cursor) > 0, nil
 }
 
-// deliver returns when every event has been delivered or stored as a dead letter. It outlasts any outage.
-func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
-	// One call of Deliver can take longer than the history lease lasts.
-	renew := func(ctx context.Context, _ api.HoldRequest) error {
-		_, err := s.update(ctx, func(*consumerState) error { return nil })
+// deliver sends a batch, and then commits the position after it, unless another runner has committed one.
+func (s *sink) deliver(ctx context.Context, events []api.FeedEvent, advance func(*consumerState)) error {
+	was, cluster := s.stored, s.e.Opts.Placement.View().ClusterID
+	batch := make([]*SinkEvent, len(events))
+	for i, e := range events {
+		batch[i] = &SinkEvent{FeedEvent: e, ID: eventID(cluster, &e), Snapshot: was.InSnapshot, Sequence: was.Delivered + uint64(i)}
+	}
+	if err := s.send(ctx, batch); err != nil {
 		return err
 	}
-	defer jobs.KeepHistory(ctx, renew, api.HoldRequest{Seconds: minKeep}, 0).Stop()
-	left := slices.Clone(batch)
-	for delay := minSinkRetry; len(batch) > 0; delay = min(2*delay, maxSinkRetry) {
+	next, err := s.transact(ctx, func(st *consumerState) error {
+		if st.Generation != was.Generation {
+			return engine.ErrReplaced
+		}
+		st.Generation++
+		st.Delivered += uint64(len(batch))
+		st.Error = ""
+		advance(st)
+		return nil
+	})
+	if err == nil {
+		s.stored = next
+		s.run.Progress(next.Delivered, 0)
+	}
+	return err
+}
+
+// send returns when every event has been delivered or stored as a dead letter. It outlasts any outage.
+func (s *sink) send(ctx context.Context, batch []*SinkEvent) error {
+	left, progressed := slices.Clone(batch), time.Now()
+	for len(batch) > 0 {
 		err := s.mayRead()
 		if err != nil {
 			return err
@@ -302,7 +314,7 @@ func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
 		if tried := len(left); tried > 0 {
 			err = s.to.Deliver(ctx, left)
 			if left = slices.DeleteFunc(left, func(e *SinkEvent) bool { return e.Delivered || e.Rejected != "" }); len(left) < tried {
-				delay = minSinkRetry
+				progressed = time.Now()
 			}
 		}
 		if err == nil {
@@ -312,35 +324,14 @@ func (s *sink) deliver(ctx context.Context, batch []*SinkEvent) error {
 			break
 		}
 		s.report(ctx, err)
-		if !router.Pause(ctx, delay/2+rand.N(delay/2)) {
+		if !router.Pause(ctx, follow.RetryDelay(time.Since(progressed), maxSinkRetry)) {
 			return ctx.Err()
 		}
 	}
 	return nil
 }
 
-// commit stores the position after a batch. An idle sink does so only to move its history lease.
-func (s *sink) commit(ctx context.Context, batch []*SinkEvent) error {
-	was := s.stored
-	if len(batch) == 0 && !was.InSnapshot && was.Error == "" && !s.renewalDue(was) {
-		return nil
-	}
-	next, err := s.update(ctx, func(st *consumerState) error {
-		if st.Generation != was.Generation {
-			return engine.ErrReplaced
-		}
-		st.Generation++
-		st.Delivered += uint64(len(batch))
-		st.Slots[0].Position, st.Scanned, st.InSnapshot, st.Error = s.position, s.scanned, s.inSnapshot, ""
-		return nil
-	})
-	if err == nil {
-		s.stored = next
-	}
-	return err
-}
-
-// report stores an error for listings on any node. A sink that keeps trying also keeps its history.
+// report stores an error for listings on any node. A sink that fails before its lease is placed also keeps its history.
 func (s *sink) report(ctx context.Context, cause error) {
 	if ctx.Err() != nil {
 		return

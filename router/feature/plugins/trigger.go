@@ -8,19 +8,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/access"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -46,11 +45,12 @@ const (
 	rest = 10 * time.Millisecond
 	// saveEvery is how often an idle trigger stores its position, so that its history lease advances.
 	saveEvery = 10 * time.Minute
-	// leaseSeconds is how long the unprocessed changes outlive the job's runner. It renews them five times in
-	// renewalSeconds.
-	leaseSeconds, renewalSeconds = 24 * 3600, 500
-	maxRetryPause                = 30 * time.Second
-	statusTimeout                = 2 * time.Second
+	// leaseSeconds is how long the unprocessed changes outlive the job's runner, and firstLeaseSeconds how long they wait
+	// for its start.
+	leaseSeconds, firstLeaseSeconds = 24 * 3600, 500
+	renewal                         = 100 * time.Second
+	maxRetryPause                   = 30 * time.Second
+	statusTimeout                   = 2 * time.Second
 )
 
 var errMoved = api.Refuse(api.CodeUnavailable, "another runner has moved the trigger's position")
@@ -115,7 +115,7 @@ func (s *Service) feedsOf(ctx context.Context, p *placement.Plugin) (all []place
 			}
 			t := trigger{placement.TriggerFeed{Trigger: h.Name, Collection: name, Start: uint64(now)}, s, p}
 			if c, exists := s.view().Collection(name); exists { // until the job starts
-				if err := t.changeLease(ctx, c.ID, t.Start, renewalSeconds); err != nil {
+				if err := t.lease().Place(ctx, c.ID, t.Start, firstLeaseSeconds); err != nil {
 					return nil, err
 				}
 			}
@@ -144,39 +144,31 @@ func (t trigger) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, boo
 	if err != nil {
 		return nil, false, err
 	}
-	var stored atomic.Uint64
-	stored.Store(at.Time)
-	defer t.keepHistory(ctx, &stored)()
+	lease := t.lease()
+	_ = lease.Keep(ctx, at.Time) // the feed reports lost history
+	defer lease.End()
 	if t.p.Disabled {
 		<-ctx.Done()
 		return nil, false, nil
 	}
-	for next, savedAt := at, time.Now(); ; {
-		page, err := t.read(ctx, &next, api.WatchRequest{Before: true, WaitMillis: uint32(time.Minute.Milliseconds())})
-		var past []byte
-		if err == nil && (len(page.Events) > 0 || at.Error != "" || time.Since(savedAt) > saveEvery) {
-			past, err = t.process(ctx, &at, page)
-			savedAt = time.Now()
-			stored.Store(at.Time)
-			run.Progress(at.Processed, 0)
-		}
-		if err != nil {
-			return nil, false, t.noteFailure(ctx, run, &at, past, err)
-		}
-		next.moveTo(page.Time, page.Until)
-		if !page.More && !router.Pause(ctx, rest) {
-			return nil, false, ctx.Err()
-		}
+	var past []byte
+	commit := func(ctx context.Context, page *feed.Page) (stored uint64, err error) {
+		past, err = t.process(ctx, &at, page)
+		run.Progress(at.Processed, 0)
+		return at.Time, err
 	}
+	follower := follow.Follower{Read: t.read, Commit: commit, Lease: lease, Previous: t.s.node, Rest: rest, SaveEvery: saveEvery, Failing: at.Error != ""}
+	err = follower.Run(ctx, follow.Position{Time: at.Time, Token: at.Token})
+	return nil, false, t.noteFailure(ctx, run, &at, past, err)
 }
 
-func (t trigger) read(ctx context.Context, from *position, req api.WatchRequest) (*feed.Page, error) {
-	req.Collection, req.From, req.After = t.Collection, from.Token, from.Time
+func (t trigger) read(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
+	req.Collection = t.Collection
 	page, e := t.s.e.Feeds.Watch(ctx, &req, func() *access.Subject { return nil })
 	if e != nil {
 		return nil, e
 	}
-	return page, ctx.Err()
+	return page, nil
 }
 
 func (t trigger) decode(d *api.Document, err error) (position, error) {
@@ -284,24 +276,15 @@ func (t trigger) process(ctx context.Context, at *position, page *feed.Page) (pa
 
 // fire runs the guest for one change.
 func (t trigger) fire(ctx context.Context, h *host, event *api.FeedEvent) error {
-	op, old := "update", event.Was.Body
+	op := "update"
 	if event.Doc.Deleted {
 		op = "delete"
 	} else if event.Was.Version == 0 {
 		op = "insert"
 	}
-	if event.Cut {
-		docs, err := t.s.node.Backend().Get(ctx, t.Collection, []string{event.Doc.ID}, hlc.Timestamp(event.Time-1))
-		if err != nil {
-			return err
-		}
-		if docs[0] != nil { // or it was erased
-			old = docs[0].Body
-		}
-	}
 	key := fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%s %d %s", t.id(), event.Time, event.Doc.ID)))
 	_, err := h.run(ctx, object(field{"collection", text(t.Collection)}, field{"id", idValue(event.Doc.ID)}, field{"op", text(op)},
-		field{"old", old}, field{"new", event.Doc.Body}, field{"key", text(key)}), h)
+		field{"old", event.Was.Body}, field{"new", event.Doc.Body}, field{"key", text(key)}), h)
 	return err
 }
 
@@ -326,12 +309,8 @@ func (t trigger) noteFailure(ctx context.Context, run *jobs.Run, at *position, p
 			return err
 		}
 	}
-	run.Wait(api.JobRetrying, min(max(t.s.since(at.Failing), 100*time.Millisecond), maxRetryPause))
+	run.Wait(api.JobRetrying, follow.RetryDelay(follow.Age(at.Failing, t.s.e.Opts.Clock), maxRetryPause))
 	return api.Refuse(api.CodePluginFailed, "the trigger is failing (see idb plugin show %s)", t.p.Name) // the reason may quote a document
-}
-
-func (s *Service) since(at uint64) time.Duration {
-	return max(0, s.e.Opts.Clock.Now().Time().Sub(hlc.Timestamp(at).Time()))
 }
 
 // skip moves the failing positions of a trigger past their next change, or to now if the changes are lost.
@@ -379,7 +358,9 @@ func (s *Service) triggerInfos(ctx context.Context, p *placement.Plugin, scope a
 		info := &all[i]
 		*info = api.TriggerInfo{Name: t.Trigger, Collection: t.Collection, State: api.TriggerActive, Processed: at.Processed, Skipped: at.Skipped}
 		if err == nil {
-			info.LagMillis, err = t.lagMillis(ctx, at)
+			var lag time.Duration
+			_, lag, err = follow.Lag(ctx, t.read, follow.Position{Time: at.Time, Token: at.Token}, s.e.Opts.Clock)
+			info.LagMillis = uint64(lag.Milliseconds())
 		}
 		switch _, exists := s.view().Collection(t.Collection); {
 		case p.Disabled:
@@ -398,53 +379,20 @@ func (s *Service) triggerInfos(ctx context.Context, p *placement.Plugin, scope a
 	return all
 }
 
-// lagMillis is 0 only if there is no change after a position. A page may end before the first one.
-func (t trigger) lagMillis(ctx context.Context, at position) (uint64, error) {
-	for {
-		page, err := t.read(ctx, &at, api.WatchRequest{MaxEvents: batchChanges, NoBody: true})
-		switch {
-		case err != nil:
-			return 0, err
-		case len(page.Events) > 0:
-			return max(1, uint64(t.s.since(page.Events[0].Time).Milliseconds())), nil
-		case !page.More:
-			return 0, nil
-		}
-		at.moveTo(page.Time, page.Until)
-	}
-}
-
-func (t trigger) changeLease(ctx context.Context, of placement.CollectionID, at uint64, seconds uint32) error {
+// lease retains the changes after the stored position, in whichever collection has the name.
+func (t trigger) lease() *follow.Lease {
 	sum := sha256.Sum256([]byte(t.id()))
-	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: of}
-	return t.s.e.LeaseEverywhere(ctx, "", fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: seconds, Owner: "plugin " + t.p.Name})
-}
-
-// keepHistory retains the changes after the stored position, in whichever collection has the name. The function
-// that it returns leaves the lease to the job's next step or runner, if there will be one.
-func (t trigger) keepHistory(ctx context.Context, stored *atomic.Uint64) (stop func()) {
-	var held placement.CollectionID
-	change := func(ctx context.Context, req api.HoldRequest) error {
-		var next placement.CollectionID
-		if c, exists := t.s.view().Collection(t.Collection); exists && req.Seconds > 0 {
-			next = c.ID
-		}
-		if held != 0 && held != next {
-			_ = t.changeLease(ctx, held, 0, 0) // otherwise it expires
-		}
-		if held = next; held == 0 {
-			return nil
-		}
-		return t.changeLease(ctx, held, stored.Load(), leaseSeconds)
-	}
-	req := api.HoldRequest{Seconds: renewalSeconds}
-	_ = change(ctx, req) // the feed reports lost history
-	lease := jobs.KeepHistory(ctx, change, req, 0)
-	return func() {
-		if p := t.s.view().Plugin(t.p.Name); p == nil || !slices.Contains(p.Feeds, t.TriggerFeed) {
-			lease.Release()
-		} else {
-			lease.Stop()
-		}
+	return &follow.Lease{
+		Engine: t.s.e, Reader: [16]byte(sum[:]), Owner: "plugin " + t.p.Name, Seconds: leaseSeconds, Renewal: renewal,
+		Source: func() placement.CollectionID {
+			if c, exists := t.s.view().Collection(t.Collection); exists {
+				return c.ID
+			}
+			return 0
+		},
+		Obsolete: func() bool {
+			p := t.s.view().Plugin(t.p.Name)
+			return p == nil || !slices.Contains(p.Feeds, t.TriggerFeed)
+		},
 	}
 }

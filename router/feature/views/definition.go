@@ -13,6 +13,8 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -270,17 +272,17 @@ func describeView(ctx context.Context, s *engine.Session, name string, now hlc.T
 		}
 		return info, nil
 	}
-	req := checkpoint.watch(d.On)
-	req.NoBody, req.MaxEvents = true, 1
-	page, err := engine.RetryRead(ctx, func() (*api.WatchPage, *api.Error) { return s.Engine().NewSession(nil).Watch(ctx, &req) })
+	node := s.Engine().NewSession(nil)
+	read := func(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
+		req.Collection = d.On
+		page, err := engine.RetryRead(ctx, func() (*feed.Page, *api.Error) { return node.WatchByID(ctx, &req, 0) })
+		return &page, err
+	}
+	reached, lag, err := follow.Lag(ctx, read, checkpoint.position(), s.Engine().Opts.Clock)
 	if router.CodeOf(err) == api.CodeHistoryExpired {
 		return info, nil // the job rebuilds it
 	}
-	info.State, info.Time = api.ViewCurrent, page.Time
-	if len(page.Events) > 0 {
-		oldest := hlc.Timestamp(page.Events[0].Time)
-		info.Time, info.LagMillis = uint64(oldest-1), uint64(max(s.Engine().Opts.Clock.Now().Time().Sub(oldest.Time()).Milliseconds(), 1))
-	}
+	info.State, info.Time, info.LagMillis = api.ViewCurrent, reached, uint64(lag.Milliseconds())
 	if info.Time < uint64(now) {
 		info.State = api.ViewBehind
 	}

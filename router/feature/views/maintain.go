@@ -4,17 +4,17 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
 	"github.com/impossibledb/idb/client/doc"
-	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/mutant"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
+	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -56,8 +56,8 @@ type viewCheckpoint struct {
 	Error  string `json:"error"` // why it cannot go on with this basis
 }
 
-func (c *viewCheckpoint) watch(source string) api.WatchRequest {
-	return api.WatchRequest{Collection: source, From: c.Token, After: c.Time}
+func (c *viewCheckpoint) position() follow.Position {
+	return follow.Position{Time: c.Time, Token: c.Token}
 }
 
 // StateName returns the name of the collection with a view's checkpoint and the sums of its groups.
@@ -196,11 +196,11 @@ func (j *viewJob) build(ctx context.Context, run *jobs.Run, view, source *placem
 	if e != nil {
 		return e
 	}
-	lease, err := j.keepHistory(ctx, source, at)
-	if err != nil {
+	lease := j.lease(source)
+	defer lease.End()
+	if err := lease.Keep(ctx, uint64(at)); err != nil {
 		return err
 	}
-	defer lease.end()
 	reader := j.e.NewSession(j.definition.principal()).Backend()
 	next := viewCheckpoint{Basis: j.basis, Time: uint64(at)}
 	run.Progress(0, 0)
@@ -235,43 +235,39 @@ func (j *viewJob) build(ctx context.Context, run *jobs.Run, view, source *placem
 
 // follow applies the source's changes, page by page.
 func (j *viewJob) follow(ctx context.Context, run *jobs.Run, w *viewWriter, source *placement.Collection) error {
-	lease, err := j.keepHistory(ctx, source, hlc.Timestamp(w.checkpoint.Time))
-	if err != nil {
+	lease := j.lease(source)
+	defer lease.End()
+	if err := lease.Keep(ctx, w.checkpoint.Time); err != nil {
 		return err
 	}
-	defer lease.end()
-	reader := j.e.NewSession(j.definition.principal())
-	next, savedAt := w.checkpoint, time.Now()
+	reader, next := j.e.NewSession(j.definition.principal()), w.checkpoint
 	if mutant.On(mutant.ViewCheckpointLate) {
 		next.Time, next.Token = uint64(hlc.Timestamp(next.Time).Add(-time.Second)), nil
 	}
-	for {
-		req := next.watch(source.Name)
-		req.Before, req.MaxEvents, req.WaitMillis = true, viewPageEvents, uint32(time.Minute.Milliseconds())
-		page, e := reader.Watch(ctx, &req)
+	read := func(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
+		req.Collection, req.MaxEvents = source.Name, viewPageEvents
+		page, e := reader.WatchByID(ctx, &req, 0)
 		if view, _, err := j.current(); err != nil || view.ID != w.view.ID {
-			return errViewChanged // the page may be of another collection, or lack documents
+			return nil, errViewChanged // the page may be of another collection, or lack documents
 		}
 		if e != nil {
-			return e
+			return nil, e
 		}
-		dropPartialCommit(page)
-		if err := w.addPage(ctx, page, next); err != nil {
-			return err
+		dropPartialCommit(&page.WatchPage)
+		return page, nil
+	}
+	commit := func(ctx context.Context, page *feed.Page) (stored uint64, err error) {
+		if err = w.addPage(ctx, &page.WatchPage, next); err == nil {
+			next.Time, next.Token = page.Time, page.Until
+			err = w.commit(ctx, next)
 		}
-		next.Time, next.Token = page.Time, page.Until
-		if len(page.Events) > 0 || time.Since(savedAt) > viewSaveEvery {
-			if err := w.commit(ctx, next); err != nil {
-				return err
-			}
-			savedAt = time.Now()
-			lease.at.Store(next.Time)
+		if err == nil {
 			run.Advance(uint64(len(page.Events)))
 		}
-		if !page.More && !router.Pause(ctx, viewRest) {
-			return ctx.Err()
-		}
+		return w.checkpoint.Time, err
 	}
+	follower := follow.Follower{Read: read, Commit: commit, Lease: lease, Previous: j.e.NewSession(nil), Rest: viewRest, SaveEvery: viewSaveEvery}
+	return follower.Run(ctx, next.position())
 }
 
 // dropPartialCommit shortens a page that ends within a commit, unless that is its only one. The commit may fit
@@ -287,36 +283,17 @@ func dropPartialCommit(page *api.WatchPage) {
 	}
 }
 
-// viewLease is the history lease of a view on its source.
-type viewLease struct {
-	*jobs.Lease
-	job *viewJob
-	at  atomic.Uint64 // to which the next renewal moves it
-}
-
-func (j *viewJob) keepHistory(ctx context.Context, source *placement.Collection, at hlc.Timestamp) (*viewLease, error) {
-	l := &viewLease{job: j}
-	l.at.Store(uint64(at))
+// lease is the history lease of the view on its source.
+func (j *viewJob) lease(source *placement.Collection) *follow.Lease {
 	sum := sha256.Sum256([]byte(viewStatePrefix + j.name + " " + j.basis))
-	id := fsm.LeaseID{Reader: [16]byte(sum[:]), Collection: source.ID}
-	change := func(ctx context.Context, req api.HoldRequest) error {
-		lease := fsm.Lease{ID: id, At: hlc.Timestamp(l.at.Load()), Seconds: req.Seconds, Owner: audit.Clean("view "+j.name, 100)}
-		return j.e.LeaseEverywhere(ctx, source.Name, lease)
-	}
-	req := api.HoldRequest{Seconds: viewLeaseSeconds}
-	if err := change(ctx, req); err != nil {
-		return nil, err
-	}
-	l.Lease = jobs.KeepHistory(ctx, change, req, 0)
-	return l, nil
-}
-
-// end leaves the lease to the job's next step or runner, if there will be one.
-func (l *viewLease) end() {
-	if _, _, err := l.job.current(); err != nil {
-		l.Release()
-	} else {
-		l.Stop()
+	return &follow.Lease{
+		Engine: j.e, Reader: [16]byte(sum[:]), Owner: audit.Clean("view "+j.name, 100),
+		Seconds: viewLeaseSeconds, Renewal: viewLeaseSeconds * time.Second / 5,
+		Source: func() placement.CollectionID { return source.ID },
+		Obsolete: func() bool {
+			_, _, err := j.current()
+			return err != nil
+		},
 	}
 }
 

@@ -95,12 +95,9 @@ func TestViewHistory(t *testing.T) {
 	if catchUp(2) != built {
 		t.Error("the view was rebuilt in spite of its lease")
 	}
-	now, _ := c.engines[0].SnapshotNow(t.Context())
-	lease, err := job.keepHistory(t.Context(), source, now)
-	if err != nil {
+	if err := job.lease(source).Place(t.Context(), source.ID, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	lease.Release()
 	if catchUp(3) == built {
 		t.Error("the view was not rebuilt without its history")
 	}

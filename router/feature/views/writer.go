@@ -16,7 +16,6 @@ import (
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/hook"
 	"github.com/impossibledb/idb/router/engine/pipeline"
-	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
 )
 
@@ -67,12 +66,11 @@ func (w *viewWriter) fuller(divisor, bytes int) bool {
 func (w *viewWriter) addPage(ctx context.Context, page *api.WatchPage, at viewCheckpoint) error {
 	for i := range page.Events {
 		event := &page.Events[i]
+		if event.Cut { // the view is built again
+			return api.Refuse(api.CodeHistoryExpired, "%s: an earlier version was erased", event.Collection)
+		}
 		if event.What == 0 {
-			before, err := w.preImage(ctx, event)
-			if err == nil {
-				err = w.add(ctx, before, &event.Doc, at)
-			}
-			if err != nil {
+			if err := w.add(ctx, &event.Was, &event.Doc, at); err != nil {
 				return err
 			}
 		}
@@ -84,21 +82,6 @@ func (w *viewWriter) addPage(ctx context.Context, page *api.WatchPage, at viewCh
 		}
 	}
 	return nil
-}
-
-// preImage returns the document before a change, or nil.
-func (w *viewWriter) preImage(ctx context.Context, event *api.FeedEvent) (*api.Document, error) {
-	if !event.Cut {
-		return &event.Was, nil
-	}
-	docs, err := w.node.Get(ctx, event.Collection, []string{event.Doc.ID}, hlc.Timestamp(event.Time-1))
-	if err != nil {
-		return nil, err
-	}
-	if docs[0] == nil { // the view is built again
-		return nil, api.Refuse(api.CodeHistoryExpired, "%s: an earlier version was erased", event.Collection)
-	}
-	return docs[0], nil
 }
 
 // add adds the change of a source document to the batch. If the batch is full, it first commits that with
