@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
 )
 
@@ -132,7 +133,7 @@ func (a *app) providerSet(c *cli.Context) error {
 	for _, r := range c.StringSlice("role") {
 		i := strings.LastIndexByte(r, '=')
 		if i < 1 || i == len(r)-1 {
-			return usagef("--role %q: expected GROUP=ROLE", r)
+			return exit.Usagef("--role %q: expected GROUP=ROLE", r)
 		}
 		p.Roles = append(p.Roles, api.GroupRole{Group: r[:i], Role: r[i+1:]})
 	}
@@ -168,7 +169,7 @@ func (a *app) providerList(c *cli.Context) error {
 func (a *app) accessWhy(c *cli.Context) (err error) {
 	q := client.AccessQuery{User: c.Args().First(), Operation: c.Args().Get(1), Groups: c.StringSlice("group"), Roles: c.StringSlice("role")}
 	if err := oversight.CheckOperation(q.Operation); err != nil {
-		return usagef("%w", err)
+		return exit.Usagef("%w", err)
 	}
 	if q.Collection, q.ID, _ = strings.Cut(c.Args().Get(2), "/"); q.ID != "" {
 		if q.ID, err = readID(q.ID); err != nil {
@@ -180,7 +181,7 @@ func (a *app) accessWhy(c *cli.Context) (err error) {
 			continue
 		}
 		if *value, err = doc.Form2.FromJSON([]byte(c.String(flag))); err != nil {
-			return refusedf("--%s: %w", flag, err)
+			return exit.Refusedf("--%s: %w", flag, err)
 		}
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
@@ -194,7 +195,7 @@ func (a *app) accessWhy(c *cli.Context) (err error) {
 		}
 		fmt.Fprintln(a.out, text)
 		if !allowed {
-			return &saidError{exitFault}
+			return &exit.Said{Code: exit.Fault}
 		}
 		return nil
 	})

@@ -14,6 +14,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) accessTestCommand() *cli.Command {
@@ -76,7 +78,7 @@ func parseAccessCases(raw doc.Raw) ([]accessCase, error) {
 		Collection string
 		Tests      []json.RawMessage
 	}
-	if err := decodeKnown(jsonOf(raw), &file); err != nil {
+	if err := decodeKnown(display.JSON(raw), &file); err != nil {
 		return nil, err
 	}
 	if len(file.Tests) == 0 {
@@ -109,7 +111,7 @@ func (t *accessCase) run(ctx context.Context, db *client.DB) (miss string, err e
 	}
 	if t.ID != nil {
 		if q.ID, err = doc.IDOf(doc.Raw(t.ID)); err != nil {
-			return "", withCode(docExit(err), err)
+			return "", exit.With(docExit(err), err)
 		}
 	}
 	d, err := db.CheckAccess(ctx, q)
@@ -130,7 +132,7 @@ func (t *accessCase) run(ctx context.Context, db *client.DB) (miss string, err e
 	case t.Fields != nil && !slices.Equal(fields, t.Fields):
 		return fmt.Sprintf("the visible fields are %q, expected %q", fields, t.Fields), nil
 	case t.Sees != nil && doc.Compare(seen, doc.Raw(t.Sees)) != 0:
-		return fmt.Sprintf("the user sees %s, expected %s", jsonOf(seen), jsonOf(doc.Raw(t.Sees))), nil
+		return fmt.Sprintf("the user sees %s, expected %s", display.JSON(seen), display.JSON(doc.Raw(t.Sees))), nil
 	}
 	return "", nil
 }
@@ -143,7 +145,7 @@ func (a *app) accessTest(c *cli.Context) error {
 	}
 	cases, err := parseAccessCases(raw)
 	if err != nil {
-		return refusedf("%s: %w", file, err)
+		return exit.Refusedf("%s: %w", file, err)
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		failed := 0
@@ -160,7 +162,7 @@ func (a *app) accessTest(c *cli.Context) error {
 		}
 		fmt.Fprintf(a.out, "%d passed, %d failed\n", len(cases)-failed, failed)
 		if failed > 0 {
-			return &saidError{exitFault}
+			return &exit.Said{Code: exit.Fault}
 		}
 		return nil
 	})

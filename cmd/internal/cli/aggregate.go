@@ -12,6 +12,9 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 func (a *app) aggregateCommand() *cli.Command {
@@ -43,16 +46,16 @@ Examples:
 
 func (a *app) aggregate(c *cli.Context) error {
 	format := c.String("output")
-	if _, screen := terminal(a.Out); screen && format == "parquet" {
-		return usagef("idb aggregate: cannot write Parquet to a terminal (redirect it: > results.parquet)")
+	if _, screen := display.Terminal(a.Out); screen && format == "parquet" {
+		return exit.Usagef("idb aggregate: cannot write Parquet to a terminal (redirect it: > results.parquet)")
 	}
 	text := strings.TrimSpace(c.Args().Get(1))
 	if !strings.HasPrefix(text, "[") {
-		return refusedf("the pipeline is not a JSON array: it starts with %q (example: %s)", firstWord([]byte(text+" ?")), `'[{"$sortByCount":"$country"}]'`)
+		return exit.Refusedf("the pipeline is not a JSON array: it starts with %q (example: %s)", firstWord([]byte(text+" ?")), `'[{"$sortByCount":"$country"}]'`)
 	}
 	pipeline, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
-		return withCode(docExit(err), err)
+		return exit.With(docExit(err), err)
 	}
 	opts, _, err := queryOptions(c)
 	if err != nil {
@@ -98,14 +101,14 @@ func (a *app) columns(format string, all []client.Raw) error {
 		return nil
 	}
 	if format == "parquet" {
-		return writeParquet(a.out, slices.Values(all))
+		return transfer.WriteParquet(a.out, slices.Values(all))
 	}
 	if len(all) == 0 {
 		return nil
 	}
 	if format == "csv" {
 		for _, row := range columnsOf(all, "").lines() {
-			if _, err := a.out.Write(csvRow(nil, row)); err != nil {
+			if _, err := a.out.Write(transfer.CSVRow(nil, row)); err != nil {
 				return err
 			}
 		}
@@ -113,7 +116,7 @@ func (a *app) columns(format string, all []client.Raw) error {
 	}
 	t := columnsOf(all, "null")
 	if len(t.head) == 0 {
-		a.say("%s without fields", plural(len(all), "result"))
+		a.say("%s without fields", display.Plural(len(all), "result"))
 		return nil
 	}
 	for _, row := range t.lines() {
@@ -148,7 +151,7 @@ func columnsOf(all []client.Raw, null string) table {
 			if !ok {
 				continue
 			}
-			if row[i] = cellText(v); v.IsNull() {
+			if row[i] = transfer.CellText(v); v.IsNull() {
 				row[i] = null
 			}
 			switch v.Kind() {

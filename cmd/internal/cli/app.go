@@ -7,17 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 )
@@ -61,15 +60,15 @@ func Main(ctx context.Context, p Process) int {
 	a := &app{Process: p, out: bufio.NewWriterSize(p.Out, 64<<10)}
 	err := a.run(ctx)
 	if flushErr := a.out.Flush(); err == nil && flushErr != nil {
-		err = fmt.Errorf("standard output: %w (the command completed, but its output was lost)", bare(flushErr))
+		err = fmt.Errorf("standard output: %w (the command completed, but its output was lost)", exit.Bare(flushErr))
 	}
-	code := exitCode(err)
-	saidNothing := code != exitInterrupted || err != nil && err.Error() == context.Canceled.Error()
-	if err != nil && ctx.Err() != nil && code != exitUnknown && code != exitIncomplete && saidNothing {
-		err, code = errInterrupted, exitInterrupted
+	code := exit.Code(err)
+	saidNothing := code != exit.Interrupted || err != nil && err.Error() == context.Canceled.Error()
+	if err != nil && ctx.Err() != nil && code != exit.Unknown && code != exit.Incomplete && saidNothing {
+		err, code = errInterrupted, exit.Interrupted
 	}
-	if said := (*saidError)(nil); err != nil && !errors.As(err, &said) {
-		fmt.Fprintln(p.Err, withName(oneLine(err)))
+	if said := (*exit.Said)(nil); err != nil && !errors.As(err, &said) {
+		fmt.Fprintln(p.Err, withName(exit.OneLine(err)))
 	}
 	return code
 }
@@ -104,7 +103,7 @@ func (a *app) run(ctx context.Context) error {
 	case l.help || len(l.path) == 0 && len(a.Args) == 0:
 		return writeHelp(a.out, l)
 	case len(l.cmd.Subcommands) > 0 && l.cmd.Action == nil:
-		return usagef("%s: missing subcommand (see %s --help)", l.name(), l.name())
+		return exit.Usagef("%s: missing subcommand (see %s --help)", l.name(), l.name())
 	}
 	if err := checkWords(l); err != nil {
 		return err
@@ -198,9 +197,9 @@ func usageError(c *cli.Context, err error, _ bool) error {
 		if why == "value out of range" {
 			want = why
 		}
-		return usagef("%s: --%s %s: %s", c.Command.HelpName, flag, value, want)
+		return exit.Usagef("%s: --%s %s: %s", c.Command.HelpName, flag, value, want)
 	}
-	return usagef("%s: %s", c.Command.HelpName, msg)
+	return exit.Usagef("%s: %s", c.Command.HelpName, msg)
 }
 
 func wantOf(f cli.Flag) string {
@@ -236,9 +235,9 @@ func checkWords(l line) error {
 	usage := strings.TrimSpace(l.name() + " " + l.cmd.ArgsUsage)
 	switch {
 	case missing != "":
-		return usagef("%s: %s is missing (usage: %s)", l.name(), missing, usage)
+		return exit.Usagef("%s: %s is missing (usage: %s)", l.name(), missing, usage)
 	case len(l.words) > most:
-		return usagef("%s: unexpected argument %q (usage: %s; quote arguments that contain spaces)", l.name(), l.words[most], usage)
+		return exit.Usagef("%s: unexpected argument %q (usage: %s; quote arguments that contain spaces)", l.name(), l.words[most], usage)
 	}
 	return nil
 }
@@ -256,19 +255,6 @@ func (a *app) getenv(name string) string {
 // say writes a line for eyes.
 func (a *app) say(format string, args ...any) {
 	fmt.Fprintf(a.Err, format+"\n", args...)
-}
-
-// terminal says whether a stream is one, and its width.
-func terminal(stream any) (columns int, ok bool) {
-	f, isFile := stream.(*os.File)
-	if !isFile || !term.IsTerminal(int(f.Fd())) {
-		return 0, false
-	}
-	columns, _, err := term.GetSize(int(f.Fd()))
-	if err != nil || columns < 20 {
-		columns = 80
-	}
-	return columns, true
 }
 
 const defaultTimeout = 15 * time.Second
@@ -292,12 +278,12 @@ func (a *app) timeout(c *cli.Context, def time.Duration) (time.Duration, error) 
 		if d := c.Duration("timeout"); d > 0 {
 			return d, nil
 		}
-		return 0, usagef("%s: --timeout %v: must be greater than 0", c.Command.HelpName, c.Duration("timeout"))
+		return 0, exit.Usagef("%s: --timeout %v: must be greater than 0", c.Command.HelpName, c.Duration("timeout"))
 	}
 	if v := a.getenv("IDB_TIMEOUT"); v != "" {
 		d, err := time.ParseDuration(v)
 		if err != nil || d <= 0 {
-			return 0, usagef("environment: IDB_TIMEOUT %q is not a duration (for example 10s)", v)
+			return 0, exit.Usagef("environment: IDB_TIMEOUT %q is not a duration (for example 10s)", v)
 		}
 		return d, nil
 	}
@@ -391,7 +377,7 @@ func (a *app) dialer() (certs.Dialer, error) {
 	}
 	store, err := certs.Open(f)
 	if err != nil {
-		return nil, usagef("%w", err)
+		return nil, exit.Usagef("%w", err)
 	}
 	return store.Dial(certs.TCP, true), nil
 }
@@ -406,11 +392,11 @@ func (a *app) dialTo(ctx context.Context, c *cli.Context, addr string, opts ...c
 	if err == nil {
 		return db, nil
 	}
-	if exitCode(err) == exitFault { // the address itself: Dial answers a plain error
-		return nil, usagef("%s", strings.TrimPrefix(err.Error(), "client: "))
+	if exit.Code(err) == exit.Fault { // the address itself: Dial answers a plain error
+		return nil, exit.Usagef("%s", strings.TrimPrefix(err.Error(), "client: "))
 	}
 	switch {
-	case exitCode(err) != exitUnavailable: // a node has responded, so the address is right
+	case exit.Code(err) != exit.Unavailable: // a node has responded, so the address is right
 	case c.String("addr") == "" && a.getenv("IDB_ADDR") == "":
 		err = fmt.Errorf("%w; set --addr or IDB_ADDR to connect to another cluster, or start a local one with idb dev", err)
 	case !strings.Contains(addr, ","):

@@ -6,7 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // line is a command line taken apart: which command, which flags, which words.
@@ -50,7 +51,7 @@ func arrange(root *cli.Command, args []string) (line, error) {
 		}
 		if takes && !hasValue {
 			if i+1 == len(args) {
-				return l, usagef("%s: flag --%s requires a value", l.name(), name)
+				return l, exit.Usagef("%s: flag --%s requires a value", l.name(), name)
 			}
 			i++
 			value, hasValue = args[i], true
@@ -152,10 +153,10 @@ func unknownFlag(l line, shown, name string) error {
 			}
 		}
 	}
-	if best := nearest(name, names); best != "" {
-		return usagef("%s: unknown flag %s, did you mean --%s? (see %s --help; put arguments that start with - after --)", l.name(), shown, best, l.name())
+	if best := display.Nearest(name, names); best != "" {
+		return exit.Usagef("%s: unknown flag %s, did you mean --%s? (see %s --help; put arguments that start with - after --)", l.name(), shown, best, l.name())
 	}
-	return usagef("%s: unknown flag %s (see %s --help; put arguments that start with - after --)", l.name(), shown, l.name())
+	return exit.Usagef("%s: unknown flag %s (see %s --help; put arguments that start with - after --)", l.name(), shown, l.name())
 }
 
 func unknownCommand(l line) error {
@@ -165,19 +166,8 @@ func unknownCommand(l line) error {
 			names = append(names, c.Name)
 		}
 	}
-	if best := nearest(l.words[0], names); best != "" {
-		return usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
+	if best := display.Nearest(l.words[0], names); best != "" {
+		return exit.Usagef("%s: unknown command %q, did you mean %s %s? (see %s --help)", l.name(), l.words[0], l.name(), best, l.name())
 	}
-	return usagef("%s: unknown command %q (see %s --help)", l.name(), l.words[0], l.name())
-}
-
-// nearest is the candidate within an edit distance worth suggesting, or "".
-func nearest(word string, candidates []string) string {
-	best, bound := "", 1+len(word)/3
-	for _, c := range candidates {
-		if d := placement.Edits(word, c); d <= bound {
-			best, bound = c, d-1
-		}
-	}
-	return best
+	return exit.Usagef("%s: unknown command %q (see %s --help)", l.name(), l.words[0], l.name())
 }

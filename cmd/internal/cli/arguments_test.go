@@ -10,6 +10,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func testTree() *cli.Command {
@@ -47,8 +49,8 @@ func TestArrange(t *testing.T) {
 			switch {
 			case tc.err != "" && (err == nil || err.Error() != tc.err):
 				t.Errorf("error\n got  %v\n want %v", err, tc.err)
-			case tc.err != "" && exitCode(err) != exitUsage:
-				t.Errorf("exit code %d, want %d", exitCode(err), exitUsage)
+			case tc.err != "" && exit.Code(err) != exit.Usage:
+				t.Errorf("exit code %d, want %d", exit.Code(err), exit.Usage)
 			case tc.err == "" && err != nil:
 				t.Errorf("error %v", err)
 			case tc.err == "" && strings.Join(l.argv(), " ") != tc.want:
@@ -116,8 +118,8 @@ func TestNearest(t *testing.T) {
 	for word, want := range map[string]string{
 		"gte": "get", "updaet": "update", "delet": "delete", "coutn": "count", "xyzzy": "", "remove": "",
 	} {
-		if got := nearest(word, words); got != want {
-			t.Errorf("nearest(%q) = %q, want %q", word, got, want)
+		if got := display.Nearest(word, words); got != want {
+			t.Errorf("display.Nearest(%q) = %q, want %q", word, got, want)
 		}
 	}
 }
@@ -128,7 +130,7 @@ func TestEmptyJSON(t *testing.T) {
 	t.Parallel()
 	for _, words := range [][]string{{"put", "users", "ada", ""}, {"update", "users", "ada", ""}, {"update", "users", "--where", "{}", ""}} {
 		code, _, errOut := runCLI(t, `{"$set":{"a":1}}`, nil, append(words, "--addr", "127.0.0.1:1", "--timeout", "1ms")...)
-		if code != exitRefused || !strings.Contains(errOut, "is a shell variable unset?") {
+		if code != exit.Refused || !strings.Contains(errOut, "is a shell variable unset?") {
 			t.Errorf("%q: exit code %d, %s", words, code, errOut)
 		}
 	}
@@ -148,7 +150,7 @@ func TestMarkedFiles(t *testing.T) {
 // Some editors begin a file of commands with a mark, too.
 func TestMarkedShell(t *testing.T) {
 	t.Parallel()
-	if code, out, errOut := runCLI(t, "\ufeffversion\r\nversion", nil, "shell"); code != exitOK || strings.Count(out, "idb ") != 2 {
+	if code, out, errOut := runCLI(t, "\ufeffversion\r\nversion", nil, "shell"); code != exit.OK || strings.Count(out, "idb ") != 2 {
 		t.Errorf("exit code %d, %s%s", code, out, errOut)
 	}
 }
@@ -174,10 +176,10 @@ func TestBecause(t *testing.T) {
 	const why = "g2 has no majority: n2 and n3 are down"
 	for want, err := range map[string]error{
 		"put users/ada: not executed; " + why + "; timed out after 3 attempts and 1s (safe to retry)":                  e,
-		"put users/ada: not executed; " + why + "; timed out after 3 attempts and 1s (safe to retry) (a part is here)": withCode(exitIncomplete, fmt.Errorf("%w (a part is here)", e)),
+		"put users/ada: not executed; " + why + "; timed out after 3 attempts and 1s (safe to retry) (a part is here)": exit.With(exit.Incomplete, fmt.Errorf("%w (a part is here)", e)),
 	} {
-		if got := because(err, e, why); got.Error() != want || exitCode(got) != exitCode(err) {
-			t.Errorf("exit code %d, want %d:\n%s\nwant\n%s", exitCode(got), exitCode(err), got, want)
+		if got := because(err, e, why); got.Error() != want || exit.Code(got) != exit.Code(err) {
+			t.Errorf("exit code %d, want %d:\n%s\nwant\n%s", exit.Code(got), exit.Code(err), got, want)
 		}
 		if got := because(err, e, ""); got != err {
 			t.Errorf("without a reason: %v", got)
@@ -192,9 +194,9 @@ func TestPartly(t *testing.T) {
 		code client.Code
 		done bool
 		want int
-	}{{api.CodeUnavailable, false, exitUnavailable}, {api.CodeUnavailable, true, exitIncomplete}, {api.CodeOutcomeUnknown, true, exitUnknown}} {
+	}{{api.CodeUnavailable, false, exit.Unavailable}, {api.CodeUnavailable, true, exit.Incomplete}, {api.CodeOutcomeUnknown, true, exit.Unknown}} {
 		e := &client.Error{Code: tc.code}
-		if got := exitCode(partly(e, tc.done)); got != tc.want {
+		if got := exit.Code(exit.Partly(e, tc.done)); got != tc.want {
 			t.Errorf("code %d, done %v: exit code %d, want %d", tc.code, tc.done, got, tc.want)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/assist"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 const (
@@ -47,7 +48,7 @@ Examples:
 func resultLimit(c *cli.Context) (int, error) {
 	n := c.Uint("limit")
 	if n == 0 || n > maxAssistantResults {
-		return 0, usagef("%s: --limit %d: must be from 1 to %d", c.Command.HelpName, n, maxAssistantResults)
+		return 0, exit.Usagef("%s: --limit %d: must be from 1 to %d", c.Command.HelpName, n, maxAssistantResults)
 	}
 	return int(n), nil
 }
@@ -63,7 +64,7 @@ func (a *app) askModel(c *cli.Context) (err error) {
 		return err
 	}
 	if q.MaxCost <= 0 {
-		return usagef("idb ask: --max-cost %v: must be greater than 0", q.MaxCost)
+		return exit.Usagef("idb ask: --max-cost %v: must be greater than 0", q.MaxCost)
 	}
 	limit, err := a.timeout(c, assist.DefaultTimeout)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // scriptedModel is a chat completions endpoint that replies with given pipelines, and repeats the last one.
@@ -76,7 +77,7 @@ func TestAssistants(t *testing.T) {
 		&restoreRig{t: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s", "IDB_ASK_URL=" + server.URL}},
 		model, regexp.MustCompile(`http://[0-9.:]+`).FindString(dev.errOut.String()),
 	}
-	r.says(r.exits(exitNotFound, "ask anything"), "no collection")
+	r.says(r.exits(exit.NotFound, "ask anything"), "no collection")
 	var orders strings.Builder
 	for i := range 30 {
 		fmt.Fprintf(&orders, `{"_id":"o%02d","n":%d,"odd":%d,"status":"shipped","pay":777000,"votes":{"voter%c":1},"margin":"classified"}`+"\n", i, i, i%2, 'a'+i%3)
@@ -143,19 +144,19 @@ func (r assistantRig) ask() {
 	r.says(out, "o29", "o28", "truncated at the limit of 2 results")
 	r.omits(out+r.model.script(`[{"$sort":{"n":-1}}]`), "o27", "bonus")
 	r.omits(r.run("ask all --dry-run"), "o29")
-	r.says(r.exits(exitLimit, "ask all --max-cost 1us"), "needs about")
+	r.says(r.exits(exit.Limit, "ask all --max-cost 1us"), "needs about")
 	r.model.script(`"none"`)
-	r.says(r.exits(exitFault, "ask all"), "no usable pipeline in 3 attempts")
+	r.says(r.exits(exit.Fault, "ask all"), "no usable pipeline in 3 attempts")
 	if n := strings.Count(r.model.script(), "\n") + 1; n != 3 {
 		r.t.Errorf("%d requests, want 3", n)
 	}
 
 	denying := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
-	r.says(r.exits(exitRefused, "ask all --ask-url %s", denying.URL), "HTTP 401")
+	r.says(r.exits(exit.Refused, "ask all --ask-url %s", denying.URL), "HTTP 401")
 	denying.Close()
-	r.says(r.exits(exitUnavailable, "ask all --ask-url %s", denying.URL), "is unreachable")
+	r.says(r.exits(exit.Unavailable, "ask all --ask-url %s", denying.URL), "is unreachable")
 	r.env = append(r.env, "IDB_ASK_URL=")
-	r.says(r.exits(exitUsage, "ask all"), "no language model is configured")
+	r.says(r.exits(exit.Usage, "ask all"), "no language model is configured")
 }
 
 func (r assistantRig) askKeepsValues() {
@@ -192,14 +193,14 @@ func (r assistantRig) askUnderPolicy() {
 	r.says(out, "o01", "withheld by an access policy")
 	r.says(page, "o01", `"costKnown":false`)
 	r.omits(out+page+r.model.script(`[{"$unionWith":"salaries"}]`), "margin", "classified", "o02", "bonus")
-	r.says(r.exits(exitRefused, "ask all"), "permission denied")
+	r.says(r.exits(exit.Refused, "ask all"), "permission denied")
 }
 
 func (r assistantRig) cannotWrite() {
 	s := r.mcp()
 	for _, pipeline := range []string{`[{"$out":"copy"}]`, `[{"$set":{"n":0}},{"$merge":"orders"}]`, `[{"$facet":{"a":[{"$out":"copy"}]}}]`} {
 		r.model.script(pipeline)
-		r.says(r.exits(exitFault, "ask write"), "not allowed")
+		r.says(r.exits(exit.Fault, "ask write"), "not allowed")
 		r.says(r.askDashboard(), `"code":712`)
 		r.says(r.call(s, "aggregate", `"pipeline":`+pipeline), "Error 110", "not allowed")
 		r.says(r.call(s, "explain", `"run":true,"pipeline":`+pipeline), "Error 110", "not allowed")
@@ -322,7 +323,7 @@ func (r assistantRig) mcpOverHTTP() {
 			r.t.Errorf("%s: %s gives HTTP %d, want %d", tc.header, tc.value, response.StatusCode, tc.status)
 		}
 	}
-	r.says(r.exits(exitUsage, "mcp --http --listen :0"), "--token-file is required")
-	r.says(r.exits(exitUsage, "mcp --http --token-file %s", writeFile(r.t, "short", "abc")), "at least 16")
-	r.says(r.exits(exitUsage, "mcp --listen 127.0.0.1:0"), "need --http")
+	r.says(r.exits(exit.Usage, "mcp --http --listen :0"), "--token-file is required")
+	r.says(r.exits(exit.Usage, "mcp --http --token-file %s", writeFile(r.t, "short", "abc")), "at least 16")
+	r.says(r.exits(exit.Usage, "mcp --listen 127.0.0.1:0"), "need --http")
 }

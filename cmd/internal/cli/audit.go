@@ -15,7 +15,10 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -134,7 +137,7 @@ func (a *app) auditList(c *cli.Context) (err error) {
 	f := oversight.Filter{User: c.String("user"), Collection: c.String("collection")}
 	if kind := c.String("kind"); kind != "" {
 		if f.Kind, err = audit.ParseKind(kind); err != nil {
-			return usagef("idb audit list: --kind: %w", err)
+			return exit.Usagef("idb audit list: --kind: %w", err)
 		}
 	}
 	for flag, at := range map[string]*hlc.Timestamp{"since": &f.Since, "until": &f.Until} {
@@ -211,10 +214,10 @@ func (a *app) auditExport(c *cli.Context) error {
 		if path == "" || path == "-" {
 			return write(a.out)
 		}
-		if err := writeTarget(ctx, path, write); err != nil {
+		if err := transfer.WriteTarget(ctx, path, write); err != nil {
 			return err
 		}
-		a.say("%s exported to %s", plural(records, "audit record"), path)
+		a.say("%s exported to %s", display.Plural(records, "audit record"), path)
 		return nil
 	})
 }
@@ -243,7 +246,7 @@ func (a *app) auditVerify(c *cli.Context) error {
 		if len(all) > 0 {
 			a.writeAudit(all[:len(all)-1]) // the last one is not whole
 		}
-		return withCode(exitFault, fmt.Errorf("%s: %w", path, err))
+		return exit.With(exit.Fault, fmt.Errorf("%s: %w", path, err))
 	}
 	if !c.Bool("cluster") {
 		return a.sayAudit(all)
@@ -256,7 +259,7 @@ func (a *app) auditVerify(c *cli.Context) error {
 		for i := range all {
 			x := &all[i]
 			if x.Cluster != cluster {
-				return refusedf("%s was exported from cluster %s, but this is cluster %s", path, x.Cluster, cluster)
+				return exit.Refusedf("%s was exported from cluster %s, but this is cluster %s", path, x.Cluster, cluster)
 			}
 			at := slices.IndexFunc(chains, func(c oversight.Chain) bool { return c.String() == x.Name })
 			if at < 0 {
@@ -315,7 +318,7 @@ func readAuditFile(path string) ([]audit.Chain, error) {
 // sayAudit prints the chains and says whether all is well.
 func (a *app) sayAudit(all []audit.Chain) error {
 	if a.writeAudit(all) > 0 {
-		return &saidError{exitFault}
+		return &exit.Said{Code: exit.Fault}
 	}
 	a.say("all records are intact")
 	return nil

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestAudit is an auditor's day: records are listed, exported, and a changed one is named.
@@ -21,11 +23,11 @@ func TestAudit(t *testing.T) {
 		}
 		return out + errOut
 	}
-	run(exitOK, "put", "audited", "ada", `{"secret":1}`)
-	run(exitOK, "audit", "on", "audited", "--reads")
-	run(exitOK, "put", "audited", "ada", `{"secret":2}`)
-	run(exitOK, "find", "audited", `{"secret":2}`)
-	run(exitOK, "delete", "audited", "ada")
+	run(exit.OK, "put", "audited", "ada", `{"secret":1}`)
+	run(exit.OK, "audit", "on", "audited", "--reads")
+	run(exit.OK, "put", "audited", "ada", `{"secret":2}`)
+	run(exit.OK, "find", "audited", `{"secret":2}`)
+	run(exit.OK, "delete", "audited", "ada")
 	for _, tc := range []struct {
 		words string
 		want  string // lines, without the time
@@ -36,7 +38,7 @@ func TestAudit(t *testing.T) {
 		{"list --collection audited --until 24h", ""},
 		{"list --collection audited --user nobody", ""},
 	} {
-		out := run(exitOK, strings.Fields("audit "+tc.words)...)
+		out := run(exit.OK, strings.Fields("audit "+tc.words)...)
 		out, _, _ = strings.Cut(out, "showing the newest")
 		lines := strings.Split(strings.TrimSpace(out), "\n")[1:]
 		for i := range lines {
@@ -46,15 +48,15 @@ func TestAudit(t *testing.T) {
 			t.Errorf("%s:\n%s\nwant\n%s", tc.words, got, tc.want)
 		}
 	}
-	if out := run(exitOK, "audit", "list", "-o", "json"); strings.Contains(out, `secret":2`) {
+	if out := run(exit.OK, "audit", "list", "-o", "json"); strings.Contains(out, `secret":2`) {
 		t.Errorf("the log has values: %s", out)
 	}
 	file := filepath.Join(t.TempDir(), "log.jsonl")
-	run(exitOK, "audit", "export", "--file", file)
-	run(exitOK, "audit", "export", "--file", file+".gz")
-	run(exitOK, "audit", "verify")
-	run(exitOK, "audit", "verify", file+".gz")
-	run(exitOK, "audit", "verify", file, "--cluster")
+	run(exit.OK, "audit", "export", "--file", file)
+	run(exit.OK, "audit", "export", "--file", file+".gz")
+	run(exit.OK, "audit", "verify")
+	run(exit.OK, "audit", "verify", file+".gz")
+	run(exit.OK, "audit", "verify", file, "--cluster")
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +72,7 @@ func TestAudit(t *testing.T) {
 			if err := os.WriteFile(file, []byte(strings.Join(lines, "")), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if out := run(exitFault, "audit", "verify", file); !strings.Contains(out, "record "+number+": "+want) {
+			if out := run(exit.Fault, "audit", "verify", file); !strings.Contains(out, "record "+number+": "+want) {
 				t.Errorf("a record %s: %s", want, out)
 			}
 		}
@@ -94,19 +96,19 @@ func TestAudit(t *testing.T) {
 		if err := os.WriteFile(file, []byte(strings.Join(part, "")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		run(exitOK, "audit", "verify", file)
+		run(exit.OK, "audit", "verify", file)
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, "audit", "verify", file, "--cluster")
-		if !strings.Contains(out+errOut, want) || (code == exitFault) != strings.Contains(want, "missing") {
+		if !strings.Contains(out+errOut, want) || (code == exit.Fault) != strings.Contains(want, "missing") {
 			t.Errorf("exit code %d, want %s:\n%s%s", code, want, out, errOut)
 		}
 	}
 	if err := os.WriteFile(file, text[:len(text)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := run(exitFault, "audit", "verify", file); strings.Contains(out, "every record is") {
+	if out := run(exit.Fault, "audit", "verify", file); strings.Contains(out, "every record is") {
 		t.Errorf("half a file: %s", out)
 	}
-	run(exitOK, "audit", "off", "audited")
-	run(exitUsage, "audit", "list", "--kind", "thing")
-	run(exitNotFound, "audit", "on", "nothing")
+	run(exit.OK, "audit", "off", "audited")
+	run(exit.Usage, "audit", "list", "--kind", "thing")
+	run(exit.NotFound, "audit", "on", "nothing")
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -163,12 +165,12 @@ func backupKeyOf(c *cli.Context) (*backup.Key, error) {
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, refusedf("--key-file %s cannot be read: %w", path, bare(err))
+		return nil, exit.Refusedf("--key-file %s cannot be read: %w", path, exit.Bare(err))
 	}
 	defer f.Close()
 	key, err := backup.ParseKey(f)
 	if err != nil {
-		return nil, refusedf("--key-file %s: %w", path, err)
+		return nil, exit.Refusedf("--key-file %s: %w", path, err)
 	}
 	return key, nil
 }
@@ -177,7 +179,7 @@ func backupKeyOf(c *cli.Context) (*backup.Key, error) {
 func (a *app) copies(c *cli.Context) (backup.Store, error) {
 	store, err := backup.Open(c.Args().First(), a.getenv)
 	if err != nil {
-		return nil, usagef("%s: %w", c.Command.HelpName, err)
+		return nil, exit.Usagef("%s: %w", c.Command.HelpName, err)
 	}
 	return store, nil
 }
@@ -192,18 +194,18 @@ func backupError(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, &moment), errors.Is(err, backup.ErrNone):
-		return withCode(exitNotFound, err)
+		return exit.With(exit.NotFound, err)
 	case errors.As(err, &occupied), errors.As(err, &index), errors.Is(err, backup.ErrInUse), errors.Is(err, backup.ErrForeign):
-		return withCode(exitConflict, err)
+		return exit.With(exit.Conflict, err)
 	case errors.As(err, &key), errors.Is(err, backup.ErrNewer):
-		return withCode(exitRefused, err)
+		return exit.With(exit.Refused, err)
 	}
 	return err
 }
 
 // copyProgress shows the progress of a backup or a restore.
-func (a *app) copyProgress(label string, p *backup.Progress) *progress {
-	return startProgress(a.Err, label, 0, func() (int64, int64) { return 0, p.Records.Load() })
+func (a *app) copyProgress(label string, p *backup.Progress) *display.Progress {
+	return display.StartProgress(a.Err, label, 0, func() (int64, int64) { return 0, p.Records.Load() })
 }
 
 func (a *app) backupCreate(c *cli.Context) error {
@@ -213,7 +215,7 @@ func (a *app) backupCreate(c *cli.Context) error {
 	}
 	keep := c.Duration("keep")
 	if keep < 0 || keep > 240*time.Hour {
-		return usagef("idb backup create: --keep %v: want up to 240h", keep)
+		return exit.Usagef("idb backup create: --keep %v: want up to 240h", keep)
 	}
 	store, err := a.copies(c)
 	if err != nil {
@@ -223,13 +225,13 @@ func (a *app) backupCreate(c *cli.Context) error {
 		started, p := time.Now(), new(backup.Progress)
 		bar := a.copyProgress("backup", p)
 		defer bar.Close()
-		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key, Full: c.Bool("full"), Keep: keep, DefaultKeep: !c.IsSet("keep"), Progress: p, Say: bar.line})
+		made, err := backup.Create(ctx, backup.Cluster{DB: db}, store, backup.CreateOptions{Key: key, Full: c.Bool("full"), Keep: keep, DefaultKeep: !c.IsSet("keep"), Progress: p, Say: bar.Line})
 		bar.Close()
 		if err != nil {
 			return backupError(err)
 		}
 		size, records := made.Sum()
-		a.say("%s: %s backup of %s as of %s, %s and %s in %.1f s", store, backupType(made), plural(len(made.Collections), "collection"), made.Clock.Format(time.RFC3339Nano), copiedText(made, records), bytesText(uint64(size)), time.Since(started).Seconds())
+		a.say("%s: %s backup of %s as of %s, %s and %s in %.1f s", store, backupType(made), display.Plural(len(made.Collections), "collection"), made.Clock.Format(time.RFC3339Nano), copiedText(made, records), display.Bytes(uint64(size)), time.Since(started).Seconds())
 		return nil
 	})
 }
@@ -250,7 +252,7 @@ func copiedText(c *backup.Copy, records uint64) string {
 	if records == 1 {
 		what = strings.TrimSuffix(what, "s")
 	}
-	return thousands(int64(records)) + " " + what
+	return display.Thousands(int64(records)) + " " + what
 }
 
 func (a *app) backupRestore(c *cli.Context) error {
@@ -260,14 +262,14 @@ func (a *app) backupRestore(c *cli.Context) error {
 	}
 	o := backup.RestoreOptions{Key: key, Collections: c.StringSlice("collection"), Into: c.String("into"), Again: c.Bool("again"), NoIndexes: c.Bool("no-indexes"), NoUsers: c.Bool("no-users"), Progress: new(backup.Progress)}
 	if o.Into != "" && len(o.Collections) != 1 {
-		return usagef("idb backup restore: --into needs one --collection")
+		return exit.Usagef("idb backup restore: --into needs one --collection")
 	}
 	at, set, err := readTime(c, time.Now())
 	if err != nil {
 		return err
 	}
 	if _, ago := longAgo(c, "at"); o.Again && (ago || !set) {
-		return usagef("idb backup restore: --again needs --at with the time that the interrupted restore printed, such as 2026-12-23T14:59:00.000Z")
+		return exit.Usagef("idb backup restore: --again needs --at with the time that the interrupted restore printed, such as 2026-12-23T14:59:00.000Z")
 	}
 	if set {
 		o.At = hlc.EndOf(at)
@@ -280,21 +282,21 @@ func (a *app) backupRestore(c *cli.Context) error {
 		started := time.Now()
 		bar := a.copyProgress("restore", o.Progress)
 		defer bar.Close()
-		o.Say = bar.line
+		o.Say = bar.Line
 		done, err := backup.Restore(ctx, store, backup.Cluster{DB: db}, o)
 		bar.Close()
 		if err != nil {
 			if done != nil && done.Documents > 0 {
-				return withCode(exitIncomplete, fmt.Errorf("%w (partly restored; resume with the same command and --again --at %s)", err, done.At.Time().Format(time.RFC3339Nano)))
+				return exit.With(exit.Incomplete, fmt.Errorf("%w (partly restored; resume with the same command and --again --at %s)", err, done.At.Time().Format(time.RFC3339Nano)))
 			}
 			return backupError(err)
 		}
-		a.say("%s: %s and %s restored as of %s in %.1f s", store, plural(done.Collections, "collection"), plural(int(done.Documents), "document"), done.At.Time().UTC().Format(time.RFC3339Nano), time.Since(started).Seconds())
+		a.say("%s: %s and %s restored as of %s in %.1f s", store, display.Plural(done.Collections, "collection"), display.Plural(int(done.Documents), "document"), done.At.Time().UTC().Format(time.RFC3339Nano), time.Since(started).Seconds())
 		if len(done.Incomplete) > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("the backups lack writes to dropped collections: %s (idb backup create --keep preserves them; everything else was restored)", strings.Join(done.Incomplete, ", ")))
+			return exit.With(exit.Incomplete, fmt.Errorf("the backups lack writes to dropped collections: %s (idb backup create --keep preserves them; everything else was restored)", strings.Join(done.Incomplete, ", ")))
 		}
 		if len(done.FailedIndexes) > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("these indexes were not restored: %s "+
+			return exit.With(exit.Incomplete, fmt.Errorf("these indexes were not restored: %s "+
 				"(change the named documents, then create the indexes again)", strings.Join(done.FailedIndexes, ", ")))
 		}
 		return nil
@@ -347,7 +349,7 @@ func (a *app) backupList(c *cli.Context) error {
 		if len(v.Whole) > 0 {
 			note = "backed up in full, changes had expired: " + strings.Join(v.Whole, ", ")
 		}
-		t.rows = append(t.rows, []string{v.Clock.Format(time.RFC3339Nano), backupType(all[i]), thousands(int64(v.Collections)), copiedText(all[i], v.Records), bytesText(uint64(v.Bytes)), note})
+		t.rows = append(t.rows, []string{v.Clock.Format(time.RFC3339Nano), backupType(all[i]), display.Thousands(int64(v.Collections)), copiedText(all[i], v.Records), display.Bytes(uint64(v.Bytes)), note})
 	}
 	return a.printTable(t)
 }
@@ -362,20 +364,20 @@ func (a *app) backupVerify(c *cli.Context) error {
 		return err
 	}
 	p, started, wrong := new(backup.Progress), time.Now(), 0
-	bar := startProgress(a.Err, "verify", 0, func() (int64, int64) { return 0, p.Records.Load() })
+	bar := display.StartProgress(a.Err, "verify", 0, func() (int64, int64) { return 0, p.Records.Load() })
 	defer bar.Close()
 	all, files, err := backup.Verify(c.Context, store, key, p, func(err error) {
 		wrong++
-		bar.line("%v", err)
+		bar.Line("%v", err)
 	})
 	bar.Close()
 	if err != nil {
 		return backupError(err)
 	}
 	if wrong > 0 {
-		return withCode(exitFault, fmt.Errorf("%s: %d of %s are damaged or missing", store, wrong, plural(files, "file")))
+		return exit.With(exit.Fault, fmt.Errorf("%s: %d of %s are damaged or missing", store, wrong, display.Plural(files, "file")))
 	}
-	a.say("%s: %s in %s, all checksums match (%s in %.1f s)", store, plural(len(all), "backup"), plural(files, "file"), bytesText(uint64(p.Bytes.Load())), time.Since(started).Seconds())
+	a.say("%s: %s in %s, all checksums match (%s in %.1f s)", store, display.Plural(len(all), "backup"), display.Plural(files, "file"), display.Bytes(uint64(p.Bytes.Load())), time.Since(started).Seconds())
 	return nil
 }
 
@@ -385,7 +387,7 @@ func (a *app) backupExpire(c *cli.Context) error {
 		return err
 	}
 	if !set {
-		return usagef("idb backup expire: --before is missing: the earliest point that stays restorable, for example --before 720h")
+		return exit.Usagef("idb backup expire: --before is missing: the earliest point that stays restorable, for example --before 720h")
 	}
 	store, err := a.copies(c)
 	if err != nil {
@@ -412,10 +414,10 @@ func (a *app) backupKey(c *cli.Context) error {
 	}
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, os.ErrExist) {
-		return withCode(exitConflict, fmt.Errorf("%s exists, and may be the only key to a backup (choose another name)", path))
+		return exit.With(exit.Conflict, fmt.Errorf("%s exists, and may be the only key to a backup (choose another name)", path))
 	}
 	if err != nil {
-		return refusedf("%s cannot be written: %w", path, bare(err))
+		return exit.Refusedf("%s cannot be written: %w", path, exit.Bare(err))
 	}
 	_, err = fmt.Fprintf(f, "# public key: %s\n%s\n", key.Public(), key)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // written is one acknowledged version; n < 0: a deletion.
@@ -33,7 +34,7 @@ func TestCopiesUnderLoad(t *testing.T) {
 	run := func(at string, args ...string) string {
 		t.Helper()
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + at, "IDB_TIMEOUT=60s"}, args...)
-		if code != exitOK {
+		if code != exit.OK {
 			t.Fatalf("idb %s: exit code %d\n%s%s", strings.Join(args, " "), code, out, errOut)
 		}
 		return out

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // devCluster runs a cluster in this process and answers its address.
@@ -38,7 +40,7 @@ check --addr NEW`
 	run := func(at string, args ...string) string {
 		t.Helper()
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + at, "IDB_TIMEOUT=30s"}, args...)
-		if code != exitOK {
+		if code != exit.OK {
 			t.Fatalf("idb %s: exit code %d\n%s%s", strings.Join(args, " "), code, out, errOut)
 		}
 		return out + errOut
@@ -62,7 +64,7 @@ check --addr NEW`
 			for _, c := range []string{"users", "orders"} {
 				kept[c] = run(addr, "export", c)
 			}
-			if old.end(t) != exitOK {
+			if old.end(t) != exit.OK {
 				t.Fatalf("the old cluster: %s", old.errOut)
 			}
 			start(t, "node", "--id", "n1", "--data", t.TempDir(), "--client-addr", fresh, "--peer-addr", "127.0.0.1:"+strconv.Itoa(port+1), "--http-addr", "127.0.0.1:"+strconv.Itoa(port+2))
@@ -110,7 +112,7 @@ func TestCopiesHaveIndexes(t *testing.T) {
 		}
 		return out
 	}
-	run(addr, exitOK, "put", "users", "ada", `{"email":"ada@example.com","seen":{"$date":"2999-01-01T00:00:00Z"}}`)
+	run(addr, exit.OK, "put", "users", "ada", `{"email":"ada@example.com","seen":{"$date":"2999-01-01T00:00:00Z"}}`)
 	for _, index := range [][]string{
 		{"country,-population"},
 		{"address.city", "--name", "by-city", "--sparse"},
@@ -126,19 +128,19 @@ func TestCopiesHaveIndexes(t *testing.T) {
 		{"owner", "--global"},
 		{"team", "--include", "email,country"},
 	} {
-		run(addr, exitOK, append([]string{"index", "create", "users", "--wait", "30s"}, index...)...)
+		run(addr, exit.OK, append([]string{"index", "create", "users", "--wait", "30s"}, index...)...)
 	}
-	want := run(addr, exitOK, "index", "list", "users")
+	want := run(addr, exit.OK, "index", "list", "users")
 	dir := t.TempDir()
-	run(addr, exitOK, "backup", "create", dir)
-	run(fresh, exitOK, "backup", "restore", dir)
-	if got := run(fresh, exitOK, "index", "list", "users"); got != want || strings.Count(got, "complete") != 13 {
+	run(addr, exit.OK, "backup", "create", dir)
+	run(fresh, exit.OK, "backup", "restore", dir)
+	if got := run(fresh, exit.OK, "index", "list", "users"); got != want || strings.Count(got, "complete") != 13 {
 		t.Errorf("the indexes were\n%s\nand are\n%s", want, got)
 	}
-	run(fresh, exitConflict, "put", "users", "bob", `{"email":"ada@example.com"}`)
+	run(fresh, exit.Conflict, "put", "users", "bob", `{"email":"ada@example.com"}`)
 
-	run(fresh, exitOK, "backup", "restore", dir, "--collection", "users", "--into", "plain", "--no-indexes")
-	if got := run(fresh, exitOK, "index", "list", "plain"); strings.Count(got, "\n") != 1 {
+	run(fresh, exit.OK, "backup", "restore", dir, "--collection", "users", "--into", "plain", "--no-indexes")
+	if got := run(fresh, exit.OK, "index", "list", "plain"); strings.Count(got, "\n") != 1 {
 		t.Errorf("without indexes there are\n%s", got)
 	}
 }
@@ -157,36 +159,36 @@ func TestBackupRefuses(t *testing.T) {
 		code int
 		says string
 	}{
-		{"backup list " + folder + " -o yaml", exitUsage, "choose table or json"},
-		{"backup list " + folder, exitNotFound, "idb backup create makes one"},
-		{"backup verify " + folder, exitNotFound, "idb backup create makes one"},
-		{"backup verify s3://copies", exitUsage, "AWS_ENDPOINT_URL is missing"},
-		{"backup restore " + folder, exitNotFound, "idb backup create makes one"},
-		{"backup key " + key, exitOK, "encrypted for age1"},
-		{"backup key " + key, exitConflict, "may be the only key"},
-		{"put users ada {\"n\":1}", exitOK, ""},
-		{"backup create " + folder + " --key-file " + wrong, exitRefused, "idb backup key makes one"},
-		{"backup create " + folder + " --keep 999h", exitUsage, "up to 240h"},
-		{"backup create " + folder + " --key-file " + key, exitOK, "1 document and"},
-		{"backup restore " + folder, exitRefused, "give its key with --key-file"},
-		{"backup restore " + folder + " --key-file " + key, exitConflict, "restore it under another name with --into"},
-		{"backup restore " + folder + " --into x", exitUsage, "--into needs one --collection"},
-		{"backup restore " + folder + " --at 24h", exitNotFound, "the backups cover the time from"},
-		{"backup restore " + folder + " --at noon", exitUsage, "a time such as"},
-		{"backup restore " + folder + " --key-file " + key + " --collection nobody", exitNotFound, "the backups have no collection nobody"},
-		{"backup restore " + folder + " --key-file " + key + " --collection users --into users2", exitOK, "1 collection and 1 document"},
-		{"backup restore " + folder + " --key-file " + key + " --again", exitUsage, "needs --at with the time"},
-		{"backup restore " + folder + " --key-file " + key + " --again --at 24h", exitUsage, "needs --at with the time"},
-		{"backup restore " + folder + " --key-file " + key + " --at 24h --again --at 2026-01-01T00:00:00Z", exitNotFound, "and not 2026-01-01T00:00:00.000Z"},
-		{"backup verify " + folder, exitOK, "all checksums match"},
-		{"backup schedule", exitOK, "no backups are scheduled"},
-		{"backup schedule copies --every 1h", exitUsage, "give an absolute path"},
-		{"backup schedule --every 1h", exitUsage, "FOLDER is missing"},
-		{"backup schedule " + folder + " --every 1ms", exitUsage, "want 1s or more"},
-		{"backup schedule " + folder + " --every 999h", exitRefused, "choose 1 second to 7 days"},
-		{"backup schedule " + folder + " --off", exitUsage, "takes no folder"},
-		{"backup expire " + folder, exitUsage, "--before is missing"},
-		{"backup expire " + folder + " --before 1h", exitOK, "--full starts a new chain"},
+		{"backup list " + folder + " -o yaml", exit.Usage, "choose table or json"},
+		{"backup list " + folder, exit.NotFound, "idb backup create makes one"},
+		{"backup verify " + folder, exit.NotFound, "idb backup create makes one"},
+		{"backup verify s3://copies", exit.Usage, "AWS_ENDPOINT_URL is missing"},
+		{"backup restore " + folder, exit.NotFound, "idb backup create makes one"},
+		{"backup key " + key, exit.OK, "encrypted for age1"},
+		{"backup key " + key, exit.Conflict, "may be the only key"},
+		{"put users ada {\"n\":1}", exit.OK, ""},
+		{"backup create " + folder + " --key-file " + wrong, exit.Refused, "idb backup key makes one"},
+		{"backup create " + folder + " --keep 999h", exit.Usage, "up to 240h"},
+		{"backup create " + folder + " --key-file " + key, exit.OK, "1 document and"},
+		{"backup restore " + folder, exit.Refused, "give its key with --key-file"},
+		{"backup restore " + folder + " --key-file " + key, exit.Conflict, "restore it under another name with --into"},
+		{"backup restore " + folder + " --into x", exit.Usage, "--into needs one --collection"},
+		{"backup restore " + folder + " --at 24h", exit.NotFound, "the backups cover the time from"},
+		{"backup restore " + folder + " --at noon", exit.Usage, "a time such as"},
+		{"backup restore " + folder + " --key-file " + key + " --collection nobody", exit.NotFound, "the backups have no collection nobody"},
+		{"backup restore " + folder + " --key-file " + key + " --collection users --into users2", exit.OK, "1 collection and 1 document"},
+		{"backup restore " + folder + " --key-file " + key + " --again", exit.Usage, "needs --at with the time"},
+		{"backup restore " + folder + " --key-file " + key + " --again --at 24h", exit.Usage, "needs --at with the time"},
+		{"backup restore " + folder + " --key-file " + key + " --at 24h --again --at 2026-01-01T00:00:00Z", exit.NotFound, "and not 2026-01-01T00:00:00.000Z"},
+		{"backup verify " + folder, exit.OK, "all checksums match"},
+		{"backup schedule", exit.OK, "no backups are scheduled"},
+		{"backup schedule copies --every 1h", exit.Usage, "give an absolute path"},
+		{"backup schedule --every 1h", exit.Usage, "FOLDER is missing"},
+		{"backup schedule " + folder + " --every 1ms", exit.Usage, "want 1s or more"},
+		{"backup schedule " + folder + " --every 999h", exit.Refused, "choose 1 second to 7 days"},
+		{"backup schedule " + folder + " --off", exit.Usage, "takes no folder"},
+		{"backup expire " + folder, exit.Usage, "--before is missing"},
+		{"backup expire " + folder + " --before 1h", exit.OK, "--full starts a new chain"},
 	} {
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, strings.Fields(x.line)...)
 		if code != x.code || !strings.Contains(out+errOut, x.says) {

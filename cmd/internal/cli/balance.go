@@ -11,6 +11,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -40,14 +42,14 @@ Examples:
 			if c.Bool("dry-run") && mode == "" {
 				mode = client.BalanceDryRun.String()
 			} else if c.Bool("dry-run") {
-				return usagef("idb cluster balance: --dry-run and %s are mutually exclusive", mode)
+				return exit.Usagef("idb cluster balance: --dry-run and %s are mutually exclusive", mode)
 			}
 			if mode == "" {
 				return a.showBalance(c, format)
 			}
 			want, err := api.ParseBalance(mode)
 			if err != nil {
-				return usagef("idb cluster balance: %w", err)
+				return exit.Usagef("idb cluster balance: %w", err)
 			}
 			return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 				reply, err := db.ChangeMembers(ctx, client.MembersRequest{Act: client.ActBalance, Group: uint32(want)})
@@ -76,7 +78,7 @@ func (a *app) showBalance(c *cli.Context, format string) error {
 		return err
 	}
 	if !view.health.Formed {
-		return withCode(exitUnavailable, errors.New(view.Problems[0]))
+		return exit.With(exit.Unavailable, errors.New(view.Problems[0]))
 	}
 	if format == "json" {
 		return a.printJSON(view.Balance)
@@ -199,7 +201,7 @@ func (v *balanceView) write(b *strings.Builder) {
 	if len(v.Groups) > 0 {
 		t := table{head: []string{"GROUP", "READS/S", "WRITES/S", "DOCUMENTS", "SIZE"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true}}
 		for _, g := range v.Groups {
-			t.rows = append(t.rows, []string{g.Group, fmt.Sprintf("%.1f", g.Reads), fmt.Sprintf("%.1f", g.Writes), thousands(int64(g.Documents)), columnBytes(g.Bytes)})
+			t.rows = append(t.rows, []string{g.Group, fmt.Sprintf("%.1f", g.Reads), fmt.Sprintf("%.1f", g.Writes), display.Thousands(int64(g.Documents)), columnBytes(g.Bytes)})
 		}
 		b.WriteByte('\n')
 		t.write(b)

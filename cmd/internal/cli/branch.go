@@ -9,6 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -47,7 +49,7 @@ func (a *app) printSubmitted(c *cli.Context, job *client.JobInfo, err error) err
 
 // confirmed asks on a terminal for a word, unless --yes is given.
 func (a *app) confirmed(c *cli.Context, question, word string) bool {
-	if _, asks := terminal(a.answers()); !asks || c.Bool("yes") {
+	if _, asks := display.Terminal(a.answers()); !asks || c.Bool("yes") {
 		return true
 	}
 	fmt.Fprint(a.Err, question)
@@ -70,7 +72,7 @@ func (a *app) timestampOf(c *cli.Context, db *client.DB, flag string) (client.Ti
 			"that were acknowledged before it (use a duration such as 10m)", lead.Round(time.Second), flag, c.String(flag))
 	}
 	if t.UnixMilli() <= 0 {
-		return 0, usagef("%s: --%s %s: the time is before 1970", c.Command.HelpName, flag, c.String(flag))
+		return 0, exit.Usagef("%s: --%s %s: the time is before 1970", c.Command.HelpName, flag, c.String(flag))
 	}
 	return hlc.EndOf(t), nil
 }
@@ -101,9 +103,9 @@ Examples:
 func (a *app) collectionRevert(c *cli.Context) (err error) {
 	switch {
 	case c.String("to") == "":
-		return usagef("idb collection revert: --to is missing (for example --to 10m)")
+		return exit.Usagef("idb collection revert: --to is missing (for example --to 10m)")
 	case c.IsSet("where") && c.String("where") == "":
-		return usagef("idb collection revert: --where is empty (omit it to revert all documents)")
+		return exit.Usagef("idb collection revert: --where is empty (omit it to revert all documents)")
 	}
 	o := client.RevertOptions{DryRun: c.Bool("dry-run"), ID: c.String("job-id")}
 	if o.Where, err = queryWord(c.String("where"), "the filter", `'{"city":"London"}'`); err != nil {
@@ -200,7 +202,7 @@ func (a *app) branchList(c *cli.Context) error {
 func (a *app) branchDrop(c *cli.Context) error {
 	name := c.Args().First()
 	if !a.confirmed(c, "drop the branch "+name+" with all its collections? Type its name to confirm: ", name) {
-		return usagef("idb branch drop: that is not %q; nothing was dropped", name)
+		return exit.Usagef("idb branch drop: that is not %q; nothing was dropped", name)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		if err := db.DropBranch(ctx, name); err != nil {

@@ -13,6 +13,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (r *restoreRig) prints(got string, want ...string) {
@@ -37,7 +39,7 @@ func TestBranchDiffAndRevert(t *testing.T) {
 	before := r.moment()
 	r.prints(r.run("branch create trial shop.users --job-id copy"), "3 copied")
 	r.run("branch create trial shop.users --job-id copy")
-	r.exits(exitConflict, "branch create trial shop.users")
+	r.exits(exit.Conflict, "branch create trial shop.users")
 	r.run("diff --branches trial --exit-code")
 	r.run("diff --branches shop trial --exit-code")
 
@@ -46,10 +48,10 @@ func TestBranchDiffAndRevert(t *testing.T) {
 	if _, err := users.UpdateOne(ctx, bson.M{"_id": 7}, bson.M{"$set": bson.M{"n": 1}}); err != nil {
 		t.Fatal(err)
 	}
-	r.exits(exitConflict, `put trial.users eve {"email":"a"}`)
+	r.exits(exit.Conflict, `put trial.users eve {"email":"a"}`)
 	r.run("delete trial.users bob")
 	r.run("index create trial.users city --wait 1m")
-	r.prints(r.exits(exitConflict, "diff --branches trial --exit-code"),
+	r.prints(r.exits(exit.Conflict, "diff --branches trial --exit-code"),
 		`+ trial.users index city_1: {"fields":["city"]}`, `- trial.users/bob: {"city":"Rome","email":"b"}`, "    + n: 1\n", "1 added, 1 removed, 1 changed")
 	r.prints(r.run("diff shop.users trial.users -o json"), `"change":"changed","id":7,"fields":[{"path":"n","new":1}]`)
 
@@ -57,12 +59,12 @@ func TestBranchDiffAndRevert(t *testing.T) {
 	r.run(`update shop.users bob {"$set":{"email":"a"}}`)
 	r.run(`put shop.users eve {"email":"b"}`)
 	r.prints(r.run("collection revert shop.users --to %s --dry-run", before), "1 deleted, 2 restored")
-	r.prints(r.exits(exitIncomplete, `collection revert shop.users --to %s --where {"_id":"ada"}`, before), "1 skipped", "is held by bob")
+	r.prints(r.exits(exit.Incomplete, `collection revert shop.users --to %s --where {"_id":"ada"}`, before), "1 skipped", "is held by bob")
 	r.prints(r.run("collection revert shop.users --to %s --job-id undo", before), "1 deleted, 2 restored")
 	r.run("diff shop.users --from %s --exit-code", before)
 	r.prints(r.run("job show undo"), "succeeded")
-	r.exits(exitNotFound, "collection revert shop.users --to 2020-01-01T00:00:00Z")
-	r.exits(exitNotFound, "branch drop shop")
+	r.exits(exit.NotFound, "collection revert shop.users --to 2020-01-01T00:00:00Z")
+	r.exits(exit.NotFound, "branch drop shop")
 
 	restored := newRestoreRig(t)
 	r.run("backup create %s/b", dir)
@@ -100,12 +102,12 @@ func (r *restoreRig) branchPermissions(dir, before string) {
 		}
 	}
 	as("tenant")
-	r.exits(exitRefused, "collection revert shop.users --to %s", before)
-	r.exits(exitRefused, "branch create test shop.users")
-	r.exits(exitNotFound, "job wait undo")
+	r.exits(exit.Refused, "collection revert shop.users --to %s", before)
+	r.exits(exit.Refused, "branch create test shop.users")
+	r.exits(exit.NotFound, "job wait undo")
 	as("tester")
-	r.exits(exitRefused, "collection revert shop.users --to %s", before)
-	r.exits(exitRefused, "branch create other shop.users")
+	r.exits(exit.Refused, "collection revert shop.users --to %s", before)
+	r.exits(exit.Refused, "branch create other shop.users")
 	r.run("collection revert shop.users --to %s --dry-run", before)
 	r.run("branch create test --database shop")
 	r.run("diff --branches test --exit-code")
@@ -152,7 +154,7 @@ func branchAndRevert(t testing.TB, n int) map[string]time.Duration {
 		r.prints(r.run(format, args...), want)
 		took[name] = time.Since(began)
 	}
-	all := thousands(int64(n))
+	all := display.Thousands(int64(n))
 	step("branch", all+" copied", "branch create trial")
 	step("update", "", `update items {"$inc":{"n":1}} --where {} --in-parts`)
 	step("diff", all+" changed", "diff items trial.items --summary")

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // Files of the authority in the folder of certificates.
@@ -144,7 +145,7 @@ func (a *app) certAuthority(c *cli.Context) error {
 func (a *app) newAuthority(dir string, valid time.Duration) error {
 	for _, name := range []string{authorityCert, authorityKey} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return withCode(exitConflict, fmt.Errorf("%s already exists, and nodes may trust it (use another --dir for another cluster)", filepath.Join(dir, name)))
+			return exit.With(exit.Conflict, fmt.Errorf("%s already exists, and nodes may trust it (use another --dir for another cluster)", filepath.Join(dir, name)))
 		}
 	}
 	pair, err := certs.NewAuthority(valid)
@@ -175,7 +176,7 @@ func nodeSigner(c *cli.Context) signer {
 			kept, err = certs.Pair{Cert: old}.Hosts()
 		}
 		if err != nil {
-			return certs.Pair{}, fmt.Errorf("cannot read the host names in %s.pem: %w (set them with --host)", name, bare(err))
+			return certs.Pair{}, fmt.Errorf("cannot read the host names in %s.pem: %w (set them with --host)", name, exit.Bare(err))
 		}
 		return authority.NewNode(name, kept, valid)
 	}
@@ -202,7 +203,7 @@ var certName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
 func checkCertName(what, name string) error {
 	if !certName.MatchString(name) || name == "ca" {
-		return usagef("idb cert %s: invalid name %q (use letters, digits, dots and dashes; ca is reserved)", what, name)
+		return exit.Usagef("idb cert %s: invalid name %q (use letters, digits, dots and dashes; ca is reserved)", what, name)
 	}
 	return nil
 }
@@ -214,11 +215,11 @@ func (a *app) certOf(c *cli.Context, what, name string, valid time.Duration, sig
 		authority.Key, err = os.ReadFile(filepath.Join(dir, authorityKey))
 	}
 	if err != nil {
-		return refusedf("cannot read the certificate authority: %w (create one with idb cert authority, or set --dir)", err)
+		return exit.Refusedf("cannot read the certificate authority: %w (create one with idb cert authority, or set --dir)", err)
 	}
 	pair, err := sign(authority, name, valid)
 	if err != nil {
-		return refusedf("%s: %w", dir, err)
+		return exit.Refusedf("%s: %w", dir, err)
 	}
 	return a.writePair(dir, name, what+" "+name, pair)
 }
@@ -226,7 +227,7 @@ func (a *app) certOf(c *cli.Context, what, name string, valid time.Duration, sig
 func validity(c *cli.Context) (time.Duration, error) {
 	days := c.Int("days")
 	if days < 1 || days > 36500 {
-		return 0, usagef("--days %d: must be 1 to 36500", days)
+		return 0, exit.Usagef("--days %d: must be 1 to 36500", days)
 	}
 	return time.Duration(days) * 24 * time.Hour, nil
 }
@@ -234,11 +235,11 @@ func validity(c *cli.Context) (time.Duration, error) {
 // writePair writes a certificate and its key.
 func (a *app) writePair(dir, name, of string, pair certs.Pair) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return refusedf("cannot create %s: %w", dir, bare(err))
+		return exit.Refusedf("cannot create %s: %w", dir, exit.Bare(err))
 	}
 	base := filepath.Join(dir, name)
 	if err := pair.Save(base); err != nil {
-		return refusedf("%w", err)
+		return exit.Refusedf("%w", err)
 	}
 	a.say("wrote the certificate %s.pem and the key %s.key for %s", base, base, of)
 	if _, serial, err := pair.Client(); err == nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestCertRenewalKeepsHosts: unless --host names others.
@@ -19,7 +20,7 @@ func TestCertRenewalKeepsHosts(t *testing.T) {
 		{"node n1 --host db2", "db2"},
 		{"node n1", "db2"},
 	} {
-		if code, _, errOut := runCLI(t, "", nil, append(strings.Fields("cert "+step.args), "--dir", dir)...); code != exitOK {
+		if code, _, errOut := runCLI(t, "", nil, append(strings.Fields("cert "+step.args), "--dir", dir)...); code != exit.OK {
 			t.Fatal(errOut)
 		}
 		cert, err := os.ReadFile(filepath.Join(dir, "n1.pem"))
@@ -43,26 +44,26 @@ func TestCert(t *testing.T) {
 			t.Errorf("idb cert %s: %d %q; want %d and %q", strings.Join(args, " "), code, errOut, want, says)
 		}
 	}
-	run(exitRefused, "create one with idb cert authority", "node", "n1")
-	run(exitOK, "ca.key for the certificate authority", "authority")
-	run(exitConflict, "already exists", "authority")
-	run(exitOK, "for node n1", "node", "n1", "--host", "db1, 10.0.0.1")
+	run(exit.Refused, "create one with idb cert authority", "node", "n1")
+	run(exit.OK, "ca.key for the certificate authority", "authority")
+	run(exit.Conflict, "already exists", "authority")
+	run(exit.OK, "for node n1", "node", "n1", "--host", "db1, 10.0.0.1")
 	first, err := os.ReadFile(filepath.Join(dir, "n1.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(exitOK, "for node n1", "node", "n1")
+	run(exit.OK, "for node n1", "node", "n1")
 	if second, err := os.ReadFile(filepath.Join(dir, "n1.pem")); err != nil || string(second) == string(first) {
 		t.Errorf("the certificate is not renewed: %v", err)
 	}
-	run(exitOK, "for client reports", "client", "reports")
-	run(exitUsage, "use letters", "node", "ca")
-	run(exitUsage, "must be 1 to 36500", "client", "x", "--days", "0")
-	run(exitConflict, "already exists", "cluster", "n1")
-	run(exitUsage, "NODE is missing", "cluster")
+	run(exit.OK, "for client reports", "client", "reports")
+	run(exit.Usage, "use letters", "node", "ca")
+	run(exit.Usage, "must be 1 to 36500", "client", "x", "--days", "0")
+	run(exit.Conflict, "already exists", "cluster", "n1")
+	run(exit.Usage, "NODE is missing", "cluster")
 	dir += "2"
-	run(exitUsage, "use letters", "cluster", "n1", "a b")
-	run(exitOK, "for client ada", "cluster", "n1", "n2", "--client", "ada")
+	run(exit.Usage, "use letters", "cluster", "n1", "a b")
+	run(exit.OK, "for client ada", "cluster", "n1", "n2", "--client", "ada")
 	if info, err := os.Stat(filepath.Join(dir, "ca.key")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("ca.key: %v, %v", info.Mode(), err)
 	}

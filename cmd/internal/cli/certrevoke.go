@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) certRevokeCommand() *cli.Command {
@@ -56,22 +57,22 @@ func (a *app) certRevoke(c *cli.Context) error {
 
 func revocationOf(file, serial string) (api.Revocation, error) {
 	if (file == "") == (serial == "") {
-		return api.Revocation{}, usagef("idb cert revoke: specify either FILE or --serial")
+		return api.Revocation{}, exit.Usagef("idb cert revoke: specify either FILE or --serial")
 	}
 	if file == "" {
 		n, ok := new(big.Int).SetString(strings.ReplaceAll(serial, ":", ""), 16)
 		if !ok || n.Sign() < 0 {
-			return api.Revocation{}, usagef("--serial %q: expected hexadecimal digits", serial)
+			return api.Revocation{}, exit.Usagef("--serial %q: expected hexadecimal digits", serial)
 		}
 		return api.Revocation{Serial: n.Text(16)}, nil
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return api.Revocation{}, usagef("cannot read %s: %w", file, bare(err))
+		return api.Revocation{}, exit.Usagef("cannot read %s: %w", file, exit.Bare(err))
 	}
 	name, serial, err := certs.Pair{Cert: text}.Client()
 	if err != nil {
-		return api.Revocation{}, usagef("%s: %w", file, err)
+		return api.Revocation{}, exit.Usagef("%s: %w", file, err)
 	}
 	return api.Revocation{Serial: serial, Client: name}, nil
 }

@@ -15,6 +15,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/check"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/health"
 )
 
@@ -66,12 +68,12 @@ func (a *app) check(c *cli.Context) (err error) {
 	format := c.String("output")
 	var o check.Options
 	if o.Groups, err = groupList(c.String("group")); err != nil {
-		return usagef("idb check: --group %q: %w", c.String("group"), err)
+		return exit.Usagef("idb check: --group %q: %w", c.String("group"), err)
 	}
 	if v := c.String("rate"); v != "" {
 		n, err := parseSize(v)
 		if err != nil || n < 64<<10 || n>>10 > 1<<31 {
-			return usagef("idb check: --rate %q: choose 64KiB or more, for example 8MiB", v)
+			return exit.Usagef("idb check: --rate %q: choose 64KiB or more, for example 8MiB", v)
 		}
 		o.RateKiB = uint32(n >> 10)
 	}
@@ -87,8 +89,8 @@ func (a *app) check(c *cli.Context) (err error) {
 	defer db.Close()
 	report, err := a.runCheck(c.Context, db, o)
 	if err != nil {
-		if report == nil && !errors.Is(err, context.Canceled) && exitCode(err) == exitFault {
-			return usagef("idb check: %w", err) // a group that there is not
+		if report == nil && !errors.Is(err, context.Canceled) && exit.Code(err) == exit.Fault {
+			return exit.Usagef("idb check: %w", err) // a group that there is not
 		}
 		return err
 	}
@@ -118,8 +120,8 @@ func (a *app) runCheck(ctx context.Context, db *client.DB, o check.Options) (*ch
 			}
 		}
 	}
-	if _, onTerminal := terminal(a.Err); onTerminal || total > 1<<30 {
-		bar := startProgress(a.Err, "checking", total, func() (int64, int64) { return bytes.Load(), documents.Load() })
+	if _, onTerminal := display.Terminal(a.Err); onTerminal || total > 1<<30 {
+		bar := display.StartProgress(a.Err, "checking", total, func() (int64, int64) { return bytes.Load(), documents.Load() })
 		defer bar.Close()
 	}
 	return check.Run(ctx, db, o)
@@ -129,9 +131,9 @@ func (a *app) runCheck(ctx context.Context, db *client.DB, o check.Options) (*ch
 func checkError(r *check.Report) error {
 	switch r.Verdict() {
 	case check.Wrong:
-		return withCode(exitFault, fmt.Errorf("check: the cluster is inconsistent: %s", firstOf(r)))
+		return exit.With(exit.Fault, fmt.Errorf("check: the cluster is inconsistent: %s", firstOf(r)))
 	case check.Incomplete:
-		return withCode(exitIncomplete, errors.New("check: no fault was found, but not everything could be compared"))
+		return exit.With(exit.Incomplete, errors.New("check: no fault was found, but not everything could be compared"))
 	}
 	return nil
 }
@@ -171,7 +173,7 @@ func writeCheck(w io.Writer, r *check.Report) error {
 				replicas = append(replicas, x.Node)
 			}
 		}
-		row := []string{fmt.Sprintf("g%d", g.ID), fmt.Sprint(g.Partitions), thousands(int64(g.Documents)), thousands(int64(g.Versions)),
+		row := []string{fmt.Sprintf("g%d", g.ID), fmt.Sprint(g.Partitions), display.Thousands(int64(g.Documents)), display.Thousands(int64(g.Versions)),
 			columnBytes(g.Bytes), strings.Join(replicas, " "), g.Verdict()}
 		if g.Error != "" {
 			row = []string{row[0], "-", "-", "-", "-", orDash(row[5]), g.Verdict()}
@@ -204,7 +206,7 @@ func writeCheck(w io.Writer, r *check.Report) error {
 		}
 	}
 	if found > listed {
-		wrong = append(wrong, fmt.Sprintf("and %s more", thousands(int64(found-listed))))
+		wrong = append(wrong, fmt.Sprintf("and %s more", display.Thousands(int64(found-listed))))
 	}
 	section("Wrong", wrong)
 	section("Not compared", r.Incompletes())

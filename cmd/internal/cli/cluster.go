@@ -18,6 +18,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
 )
@@ -51,7 +53,7 @@ func outputFlag(def string, others ...string) cli.Flag {
 		Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT`: " + strings.Join(allowed[:last], ", ") + " or " + allowed[last], Value: def,
 		Action: func(c *cli.Context, format string) error {
 			if !slices.Contains(allowed, format) {
-				return usagef("%s: --output %q: choose %s", c.Command.HelpName, format, strings.Join(allowed, " or "))
+				return exit.Usagef("%s: --output %q: choose %s", c.Command.HelpName, format, strings.Join(allowed, " or "))
 			}
 			return nil
 		},
@@ -101,14 +103,14 @@ func (a *app) clusterInitAction(c *cli.Context) error {
 	format := c.String("output")
 	nodes, err := addressList(c.String("nodes"))
 	if err != nil {
-		return usagef("idb cluster init: --nodes: %w", err)
+		return exit.Usagef("idb cluster init: --nodes: %w", err)
 	}
 	req := client.InitRequest{Nodes: nodes, Shards: uint32(c.Uint("shards")), Replicas: uint32(c.Uint("replicas")), Partitions: uint32(c.Uint("partitions"))}
 	if !c.IsSet("replicas") {
 		req.Replicas = uint32(min(3, len(nodes)))
 	}
 	if req.Leaders, err = api.ParseLeaders(c.String("leaders")); err != nil {
-		return usagef("idb cluster init: --leaders %w", err)
+		return exit.Usagef("idb cluster init: --leaders %w", err)
 	}
 	limit, err := a.timeout(c, initPatience)
 	if err != nil {
@@ -137,7 +139,7 @@ func (a *app) clusterInitAction(c *cli.Context) error {
 		verb = "completed (an earlier init was interrupted)"
 	}
 	_, err = fmt.Fprintf(a.out, "cluster %s %s: %s, %s, %s, leaders %s\n", reply.ClusterID, verb,
-		plural(len(t.Nodes), "node"), plural(shardGroups(t), "shard group"), plural(len(t.Owners), "partition"), t.Leaders)
+		display.Plural(len(t.Nodes), "node"), display.Plural(shardGroups(t), "shard group"), display.Plural(len(t.Owners), "partition"), t.Leaders)
 	if all := strings.Join(nodes, ","); err == nil && a.getenv("IDB_ADDR") != all {
 		if err = a.out.Flush(); err != nil {
 			return err
@@ -193,14 +195,14 @@ func (a *app) waitForNodes(ctx context.Context, addrs []string) error {
 				break
 			}
 			if ctx.Err() != nil {
-				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(err)))
+				return exit.With(exit.Unavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(err)))
 			}
 			if !said {
 				a.say("waiting for %s", addr)
 				said = true
 			}
 			if !router.Pause(ctx, waitPoll) {
-				return withCode(exitUnavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(ctx.Err())))
+				return exit.With(exit.Unavailable, fmt.Errorf("node %s is not responding: %s (check that it is running and that this is its client address)", addr, dialText(ctx.Err())))
 			}
 		}
 	}
@@ -274,10 +276,10 @@ func (a *app) clusterStatusAction(c *cli.Context) error {
 		err = view.writeTable(a.out)
 	}
 	if err == nil && !view.health.Formed {
-		return withCode(exitUnavailable, errors.New(view.Problems[0]))
+		return exit.With(exit.Unavailable, errors.New(view.Problems[0]))
 	}
 	if err == nil && c.Bool("check") && len(view.Problems) > 0 {
-		return withCode(exitUnavailable, fmt.Errorf("cluster status: %s", strings.Join(view.Problems, "; ")))
+		return exit.With(exit.Unavailable, fmt.Errorf("cluster status: %s", strings.Join(view.Problems, "; ")))
 	}
 	return err
 }
@@ -357,7 +359,7 @@ func (a *app) clusterLeadersAction(c *cli.Context) error {
 	format := c.String("output")
 	place, err := api.ParseLeaders(c.Args().First())
 	if err != nil {
-		return usagef("idb cluster leaders: %w", err)
+		return exit.Usagef("idb cluster leaders: %w", err)
 	}
 	var t *client.Topology
 	err = a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
@@ -399,7 +401,7 @@ func (a *app) awaitLeaders(c *cli.Context, place client.Leaders) error {
 			if err != nil {
 				return err
 			}
-			return withCode(exitUnavailable, fmt.Errorf("leader placement is now %s, but after %v %s (transfers continue; see idb cluster status)",
+			return exit.With(exit.Unavailable, fmt.Errorf("leader placement is now %s, but after %v %s (transfers continue; see idb cluster status)",
 				place, c.Duration("wait"), strings.Join(away, ", ")))
 		}
 		if !router.Pause(c.Context, waitPoll) {
@@ -432,7 +434,7 @@ func newLeadersView(t api.Topology) leadersView {
 func (v leadersView) String() string {
 	var shares []string
 	for _, n := range slices.Sorted(maps.Keys(v.Preferred)) {
-		shares = append(shares, fmt.Sprintf("%s on %s", plural(len(v.Preferred[n]), "shard group"), n))
+		shares = append(shares, fmt.Sprintf("%s on %s", display.Plural(len(v.Preferred[n]), "shard group"), n))
 	}
 	policy, advice := v.Leaders.String(), ""
 	if v.Region != "" {
@@ -453,17 +455,17 @@ func moreSettings(c *cli.Context) (s client.Settings, err error) {
 	case "refuse":
 		s.OpenPorts = api.OpenPortsRefused
 	default:
-		return s, usagef("idb cluster settings: --open-ports %q: choose allow or refuse", v)
+		return s, exit.Usagef("idb cluster settings: --open-ports %q: choose allow or refuse", v)
 	}
 	if c.IsSet("audit-retention") {
 		if s.AuditSeconds = uint64(c.Duration("audit-retention") / time.Second); s.AuditSeconds == 0 {
-			return s, usagef("idb cluster settings: --audit-retention %v: must be at least 1s", c.Duration("audit-retention"))
+			return s, exit.Usagef("idb cluster settings: --audit-retention %v: must be at least 1s", c.Duration("audit-retention"))
 		}
 	}
 	if v := c.String("audit-size"); v != "" {
 		bytes, err := parseSize(v)
 		if err != nil || bytes < 1<<20 {
-			return s, usagef("idb cluster settings: --audit-size %q: expected a size of at least 1MiB, such as 4GiB", v)
+			return s, exit.Usagef("idb cluster settings: --audit-size %q: expected a size of at least 1MiB, such as 4GiB", v)
 		}
 		s.AuditBytes = uint64(bytes)
 	}
@@ -484,7 +486,7 @@ func changedLimits(c *cli.Context, limits client.UserLimits) (client.UserLimits,
 	}
 	for flag, limit := range map[string]*uint32{"user-rate": &limits.Rate, "user-requests": &limits.Concurrent, "user-live-queries": &limits.LiveQueries} {
 		if c.Uint(flag) > math.MaxInt32 {
-			return limits, usagef("idb cluster settings: --%s %d: must be at most %d", flag, c.Uint(flag), math.MaxInt32)
+			return limits, exit.Usagef("idb cluster settings: --%s %d: must be at most %d", flag, c.Uint(flag), math.MaxInt32)
 		}
 		if c.IsSet(flag) {
 			*limit, changed = uint32(c.Uint(flag)), true
@@ -494,7 +496,7 @@ func changedLimits(c *cli.Context, limits client.UserLimits) (client.UserLimits,
 		return client.UserLimits{}, nil
 	}
 	if limits.Roles = cmp.Or(limits.Roles, "*"); c.IsSet("limited-roles") && limits.Roles != "*" && limits.None() {
-		return limits, usagef("idb cluster settings: --limited-roles needs --user-rate, --user-requests or --user-live-queries")
+		return limits, exit.Usagef("idb cluster settings: --limited-roles needs --user-rate, --user-requests or --user-live-queries")
 	}
 	return limits, nil
 }
@@ -530,7 +532,7 @@ Examples:
 		),
 		Action: func(c *cli.Context) error {
 			if c.IsSet("retention") && c.Duration("retention") < time.Second {
-				return usagef("idb cluster settings: --retention %v: must be at least 1s", c.Duration("retention"))
+				return exit.Usagef("idb cluster settings: --retention %v: must be at least 1s", c.Duration("retention"))
 			}
 			more, err := moreSettings(c)
 			if err != nil {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -44,7 +45,7 @@ func TestLifeOfThreeNodes(t *testing.T) {
 	env := []string{"IDB_ADDR=" + addrs, "IDB_TIMEOUT=30s"}
 	must := func(args ...string) {
 		t.Helper()
-		if code, out, errOut := runCLI(t, "", env, args...); code != exitOK {
+		if code, out, errOut := runCLI(t, "", env, args...); code != exit.OK {
 			t.Fatalf("%v: exit code %d, %s%s", args, code, out, errOut)
 		}
 	}
@@ -52,7 +53,7 @@ func TestLifeOfThreeNodes(t *testing.T) {
 	must("cluster", "status", "--check", "--wait", "30s")
 	must("put", "users", "ada", `{"name":"Ada"}`)
 	for i, n := range nodes[:2] {
-		if code := n.end(t); code != exitOK {
+		if code := n.end(t); code != exit.OK {
 			t.Errorf("n%d ended with exit code %d", i+1, code)
 		}
 	}
@@ -73,24 +74,24 @@ func TestLifeOfThreeNodes(t *testing.T) {
 	for _, args := range [][]string{{"get", "users", "ada"}, {"put", "users", "ada", "{}"}, {"collection", "list"}} {
 		commands.Go(func() {
 			code, _, errOut := runCLI(t, "", env, append(args, "--timeout", "2s")...)
-			outcome, exit := "not executed", exitUnavailable
-			if args[0] == "put" && code == exitUnknown {
+			outcome, wanted := "not executed", exit.Unavailable
+			if args[0] == "put" && code == exit.Unknown {
 				// A stalled node did not reject the last attempt in time. TestRejectedWriteIsNotInDoubt in
 				// client/route has the case of a node that does, in virtual time.
-				outcome, exit = "outcome unknown: the request may have been applied", exitUnknown
+				outcome, wanted = "outcome unknown: the request may have been applied", exit.Unknown
 			}
 			want := fmt.Sprintf("%s; no leader for placement, g1, g2 and 6 others: n1 (%s) and n2 (%s) are not responding; timed out", outcome, first[0], first[1])
-			if code != exit || !strings.Contains(errOut, want) || strings.Contains(errOut, "last:") {
+			if code != wanted || !strings.Contains(errOut, want) || strings.Contains(errOut, "last:") {
 				t.Errorf("%v: exit code %d, %q, want %q", args, code, errOut, want)
 			}
 		})
 	}
 	commands.Wait()
 	want := fmt.Sprintf("placement has no leader: n1 (%s) and n2 (%s) are not responding", first[0], first[1])
-	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--check"); code != exitUnavailable || !strings.Contains(errOut, want) || strings.Contains(out, "group g1 has") {
+	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--check"); code != exit.Unavailable || !strings.Contains(errOut, want) || strings.Contains(out, "group g1 has") {
 		t.Errorf("status: exit code %d, %q, want %q\n%s", code, errOut, want, out)
 	}
-	if code := nodes[2].end(t); code != exitOK {
+	if code := nodes[2].end(t); code != exit.OK {
 		t.Errorf("n3 ended with exit code %d", code)
 	}
 }

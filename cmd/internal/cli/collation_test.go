@@ -9,6 +9,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // commands runs pairs of a MongoDB command in the database shop, and a part of its response.
@@ -170,7 +171,7 @@ func TestTimeSeries(t *testing.T) {
 		`{"count":"o"}`, `"n":1`,
 		`{"find":"system.buckets.s"}`, `has no buckets`,
 	)
-	r.says(r.exits(exitConflict, `put shop.s a {}`), `needs a date in the field "t"`)
+	r.says(r.exits(exit.Conflict, `put shop.s a {}`), `needs a date in the field "t"`)
 	r.says(r.run("index list shop.s"), "--expire-after 7s")
 	r.run("backup create %s/b", dir)
 	r.run("export --folder %s/e --format bson shop.s", dir)

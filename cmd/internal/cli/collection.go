@@ -14,6 +14,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -152,7 +154,7 @@ func (a *app) collectionCreate(c *cli.Context) error {
 			return err
 		}
 		view := newCollectionView(info)
-		view.Collation = jsonOf(collation)
+		view.Collation = display.JSON(collation)
 		return a.line(view)
 	})
 }
@@ -168,7 +170,7 @@ func retentionOf(c *cli.Context) (uint64, error) {
 	case err == nil && d >= time.Second:
 		return uint64(d / time.Second), nil
 	}
-	return 0, usagef("idb collection %s: --retention %q: expected forever or a duration of at least 1s, such as 720h", c.Command.Name, v)
+	return 0, exit.Usagef("idb collection %s: --retention %q: expected forever or a duration of at least 1s, such as 720h", c.Command.Name, v)
 }
 
 func (a *app) collectionAlter(c *cli.Context) error {
@@ -190,10 +192,10 @@ func (a *app) collectionAlter(c *cli.Context) error {
 		changes.CappedDocuments = new(c.Uint64("capped-documents"))
 	}
 	if changes.InsertionOrder = c.Bool("insertion-order"); orderOf(c) == client.OrderByID {
-		return usagef("idb collection alter: a collection keeps its insertion order (copy the documents into another one)")
+		return exit.Usagef("idb collection alter: a collection keeps its insertion order (copy the documents into another one)")
 	}
 	if changes == (client.CollectionChanges{}) {
-		return usagef("idb collection alter: give --retention, --keep-versions, --insertion-order, --capped-size or --capped-documents")
+		return exit.Usagef("idb collection alter: give --retention, --keep-versions, --insertion-order, --capped-size or --capped-documents")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		info, err := db.AlterCollection(ctx, c.Args().First(), changes)
@@ -231,26 +233,10 @@ func newCollectionView(info client.CollectionInfo) collectionView {
 	for _, u := range info.Options.Unique {
 		v.Unique = append(v.Unique, u.Name())
 	}
-	switch s := info.Options.RetentionSeconds; s {
-	case 0:
-	case client.RetainForever:
-		v.Retention = "forever"
-	default:
-		v.Retention = shortDuration(time.Duration(min(s, 1<<32)) * time.Second)
+	if s := info.Options.RetentionSeconds; s != 0 {
+		v.Retention = display.Retention(s)
 	}
 	return v
-}
-
-// shortDuration writes 720h for 720h0m0s.
-func shortDuration(d time.Duration) string {
-	s := d.String()
-	if strings.HasSuffix(s, "m0s") {
-		s = strings.TrimSuffix(s, "0s")
-	}
-	if strings.HasSuffix(s, "h0m") {
-		s = strings.TrimSuffix(s, "0m")
-	}
-	return s
 }
 
 // printList prints one JSON object a line, or the table, as --output says.
@@ -302,7 +288,7 @@ func defaultCollations(ctx context.Context, db *client.DB) map[string]json.RawMe
 	collations := map[string]json.RawMessage{}
 	for i := range descriptors {
 		if p := descriptors[i].Policy(api.PolicyCollation); p != nil {
-			collations[descriptors[i].Collection.Name] = jsonOf(client.Raw(p.Body))
+			collations[descriptors[i].Collection.Name] = display.JSON(client.Raw(p.Body))
 		}
 	}
 	return collations
@@ -313,7 +299,7 @@ func collectionTable(views []collectionView) table {
 	for _, v := range views {
 		documents, size := "?", "?"
 		if v.Documents != nil {
-			documents, size = thousands(int64(*v.Documents)), columnBytes(*v.DocumentBytes)
+			documents, size = display.Thousands(int64(*v.Documents)), columnBytes(*v.DocumentBytes)
 		}
 		t.rows = append(t.rows, []string{v.Name, documents, size, v.CreatedAt[:len("2026-05-01T12:00")], v.optionsText()})
 	}
@@ -353,7 +339,7 @@ func (a *app) sizes(ctx context.Context, db *client.DB, infos []client.Collectio
 		}
 	}
 	if missing > 0 {
-		a.say("could not count the documents of %s: %s", plural(missing, "collection"), oneLine(last))
+		a.say("could not count the documents of %s: %s", display.Plural(missing, "collection"), exit.OneLine(last))
 	}
 	return views
 }
@@ -393,7 +379,7 @@ func (a *app) collectionShow(c *cli.Context) error {
 		}
 		v.Documents, v.DocumentBytes = &stats.Documents, &stats.Bytes
 		if collation, _ := db.Collection(info.Name).DefaultCollation(ctx); collation != nil { // an older server has none
-			v.Collation = jsonOf(collation)
+			v.Collation = display.JSON(collation)
 		}
 		return a.line(v)
 	})
@@ -401,12 +387,12 @@ func (a *app) collectionShow(c *cli.Context) error {
 
 func (a *app) collectionDrop(c *cli.Context) error {
 	name := c.Args().First()
-	if _, asks := terminal(a.answers()); asks && !c.Bool("yes") {
+	if _, asks := display.Terminal(a.answers()); asks && !c.Bool("yes") {
 		fmt.Fprintf(a.Err, "drop %s with all its documents and history? Type its name to confirm: ", name)
 		var typed string
 		_, _ = fmt.Fscanln(a.answers(), &typed)
 		if typed != name {
-			return usagef("idb collection drop: %q is not %q; nothing was dropped", typed, name)
+			return exit.Usagef("idb collection drop: %q is not %q; nothing was dropped", typed, name)
 		}
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {

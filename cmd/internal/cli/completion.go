@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 	"github.com/impossibledb/idb/cmd/internal/proof/workload"
@@ -153,7 +154,7 @@ Examples:
 		Action: func(c *cli.Context) error {
 			script, ok := completionScripts[c.Args().First()]
 			if !ok {
-				return usagef("idb completion: no script for %q (bash, zsh or fish)", c.Args().First())
+				return exit.Usagef("idb completion: no script for %q (bash, zsh or fish)", c.Args().First())
 			}
 			_, err := a.out.WriteString(script)
 			return err

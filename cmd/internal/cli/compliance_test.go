@@ -26,6 +26,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/compliance"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
 	"github.com/impossibledb/idb/fsm/crypt"
@@ -151,17 +152,17 @@ func TestAuditAll(t *testing.T) {
 	c, ctx := newCompany(t), t.Context()
 	c.done(c.root.Collection("shop.old").Put(ctx, "a", client.D{"n": 1}))
 	backups := filepath.Join(c.dir, "backups")
-	c.cli("root", exitOK, "backup", "create", backups)
+	c.cli("root", exit.OK, "backup", "create", backups)
 	c.must(c.root.CreateUser(ctx, "otto", "p", "operator"))
-	if _, said := c.cli("otto", exitRefused, "cluster", "settings", "--audit-all"); !strings.Contains(said, "audit permission") {
+	if _, said := c.cli("otto", exit.Refused, "cluster", "settings", "--audit-all"); !strings.Contains(said, "audit permission") {
 		t.Error(said)
 	}
-	if out, _ := c.cli("root", exitOK, "cluster", "settings", "--audit-all"); !strings.Contains(out, `"auditAll":true`) {
+	if out, _ := c.cli("root", exit.OK, "cluster", "settings", "--audit-all"); !strings.Contains(out, `"auditAll":true`) {
 		t.Error(out)
 	}
-	c.cli("otto", exitOK, "cluster", "settings", "--retention", "2h")
-	c.cli("otto", exitRefused, "cluster", "settings", "--audit-all=false")
-	c.cli("root", exitRefused, "audit", "off", "shop.old")
+	c.cli("otto", exit.OK, "cluster", "settings", "--retention", "2h")
+	c.cli("otto", exit.Refused, "cluster", "settings", "--audit-all=false")
+	c.cli("root", exit.Refused, "audit", "off", "shop.old")
 
 	c.done(c.root.Collection("shop.old").Get(ctx, "a"))
 	c.done(c.root.Collection("shop.native").Put(ctx, "a", client.D{}))
@@ -175,8 +176,8 @@ func TestAuditAll(t *testing.T) {
 	c.http(key, 201, "PUT", "collections/shop.http/documents/a", "{}")
 	c.done(c.root.RenameCollection(ctx, "shop.native", "shop.renamed"))
 	c.done(c.root.Collection("shop.renamed").Put(ctx, "a", client.D{"n": 2}))
-	c.cli("root", exitOK, "branch", "create", "copy", "--database", "shop")
-	c.cli("root", exitOK, "backup", "restore", backups, "--collection", "shop.old", "--into", "shop.restored")
+	c.cli("root", exit.OK, "branch", "create", "copy", "--database", "shop")
+	c.cli("root", exit.OK, "backup", "restore", backups, "--collection", "shop.old", "--into", "shop.restored")
 	c.done(c.root.Collection("copy.old").Delete(ctx, "a"))
 	c.await("root idb audit all", "root idb get shop.old", "root idb insert shop.native", "root idb insert shop.txn",
 		"root mongodb insert shop.mongo", "root mongodb find shop.txn", "root mongodb delete shop.out", "key/web http insert shop.http",
@@ -189,9 +190,9 @@ func TestAuditAll(t *testing.T) {
 		}
 	}
 
-	c.cli("root", exitOK, "cluster", "settings", "--audit-all=false")
+	c.cli("root", exit.OK, "cluster", "settings", "--audit-all=false")
 	c.done(c.root.Collection("shop.later").Put(ctx, "a", client.D{}))
-	if out, _ := c.cli("root", exitOK, "audit", "list", "--collection", "shop.later", "--kind", "write", "-o", "json"); out != "" {
+	if out, _ := c.cli("root", exit.OK, "audit", "list", "--collection", "shop.later", "--kind", "write", "-o", "json"); out != "" {
 		t.Errorf("recorded after the setting was turned off: %s", out)
 	}
 }
@@ -222,7 +223,7 @@ func TestReportOfADay(t *testing.T) {
 	c.done(c.mongo("root").Collection("orders").InsertOne(ctx, bson.M{"_id": "retryable"}))
 	setPolicy(`{"clerk":{"read":{"v":1}}}`)
 	setPolicy(`{"clerk":{"read":{"v":2}}}`)
-	c.cli("root", exitOK, "backup", "create", backups)
+	c.cli("root", exit.OK, "backup", "create", backups)
 	since := c.boundary("root idb login", "root mongodb login")
 
 	// The day.
@@ -263,7 +264,7 @@ func TestReportOfADay(t *testing.T) {
 		return out
 	}
 	var r compliance.Report
-	c.must(json.Unmarshal([]byte(report("root", exitOK, "--backups", backups, "-o", "json")), &r))
+	c.must(json.Unmarshal([]byte(report("root", exit.OK, "--backups", backups, "-o", "json")), &r))
 	part := func(s compliance.Span) string {
 		return map[bool]string{true: "start", false: "later"}[s.From.Equal(since)] + "-" + map[bool]string{true: "end", false: "earlier"}[s.Until.Equal(until)]
 	}
@@ -315,7 +316,7 @@ func TestReportOfADay(t *testing.T) {
 		}
 	}
 
-	page := report("root", exitOK, "--backups", backups)
+	page := report("root", exit.OK, "--backups", backups)
 	tree, err := html.Parse(strings.NewReader(page))
 	c.must(err)
 	text := ""
@@ -330,28 +331,28 @@ func TestReportOfADay(t *testing.T) {
 		t.Errorf("the page says:\n%s", text)
 	}
 
-	if page := report("ada", exitIncomplete); strings.Count(page, "Missing evidence.") != 4 || !strings.Contains(page, "shop.large") {
+	if page := report("ada", exit.Incomplete); strings.Count(page, "Missing evidence.") != 4 || !strings.Contains(page, "shop.large") {
 		t.Errorf("an auditor without other permissions gets:\n%s", page)
 	}
-	if page := report("newcomer", exitIncomplete); strings.Count(page, "lacks the audit permission") != 4 {
+	if page := report("newcomer", exit.Incomplete); strings.Count(page, "lacks the audit permission") != 4 {
 		t.Errorf("a reader gets:\n%s", page)
 	}
-	if _, said := c.cli("root", exitOK, "report", "--file", filepath.Join(c.dir, "r.json")); strings.Count(said, "not all operations were audited") != 2 {
+	if _, said := c.cli("root", exit.OK, "report", "--file", filepath.Join(c.dir, "r.json")); strings.Count(said, "not all operations were audited") != 2 {
 		t.Error(said)
 	}
 	if written, err := os.ReadFile(filepath.Join(c.dir, "r.json")); err != nil || !json.Valid(written) {
 		t.Errorf("%v: %s", err, written)
 	}
-	c.cli("root", exitUsage, "report", "--since", "1h", "--until", "2h")
+	c.cli("root", exit.Usage, "report", "--since", "1h", "--until", "2h")
 
 	forged, err := compliance.Build(ctx, forgedLog{root}, compliance.Options{Since: since})
 	c.must(err)
-	if err := reportOutcome(forged, io.Discard); exitCode(err) != exitFault || !strings.Contains(fmt.Sprint(forged.Integrity.Chains), audit.Changed) {
+	if err := reportOutcome(forged, io.Discard); exit.Code(err) != exit.Fault || !strings.Contains(fmt.Sprint(forged.Integrity.Chains), audit.Changed) {
 		t.Errorf("a forged log: %v, %+v", err, forged.Integrity)
 	}
 	files, _ := filepath.Glob(filepath.Join(backups, "data", "*", "*"))
 	c.must(os.Truncate(files[0], 1))
-	if page := report("root", exitFault, "--backups", backups); !strings.Contains(page, "Backups are damaged") {
+	if page := report("root", exit.Fault, "--backups", backups); !strings.Contains(page, "Backups are damaged") {
 		t.Error(page)
 	}
 }
@@ -363,11 +364,11 @@ func TestReportOfErasureAndEncryption(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := newCompanyWith(t, node.Config{MasterKey: crypt.Master{File: key}})
-	c.cli("root", exitOK, "cluster", "settings", "--audit-all")
-	c.cli("root", exitOK, "put", "people", "person-17", "{}")
-	c.cli("root", exitOK, "privacy", "erase", "person-17", "--field", "people:_id", "--grace", "1ms", "--keep-files")
+	c.cli("root", exit.OK, "cluster", "settings", "--audit-all")
+	c.cli("root", exit.OK, "put", "people", "person-17", "{}")
+	c.cli("root", exit.OK, "privacy", "erase", "person-17", "--field", "people:_id", "--grace", "1ms", "--keep-files")
 	c.boundary("root idb erase")
-	out, _ := c.cli("root", exitOK, "report", "-o", "json")
+	out, _ := c.cli("root", exit.OK, "report", "-o", "json")
 	var r compliance.Report
 	c.must(json.Unmarshal([]byte(out), &r))
 	if e := r.Erasures.Events; len(e) != 1 || e[0].User != "root" || !strings.Contains(e[0].Detail, "1 document") || strings.Contains(out, "person-17") {
@@ -376,7 +377,7 @@ func TestReportOfErasureAndEncryption(t *testing.T) {
 	if n := r.Encryption.Nodes[0]; !n.Encrypted || n.MasterKey == "" || n.OldestKey.IsZero() {
 		t.Errorf("%+v", n)
 	}
-	if out, _ := c.cli("root", exitFault, "doctor"); strings.Contains(out, "warning") {
+	if out, _ := c.cli("root", exit.Fault, "doctor"); strings.Contains(out, "warning") {
 		t.Error(out)
 	}
 }

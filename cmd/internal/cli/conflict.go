@@ -10,6 +10,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
 )
 
 func (a *app) conflictCommand() *cli.Command {
@@ -69,11 +70,11 @@ func conflictJSON(c *client.LinkConflict) map[string]any {
 
 // conflictPlace names the document and the field of a conflict.
 func conflictPlace(c *client.LinkConflict) (document, field string) {
-	document = printable(c.Collection + "/" + doc.FormatID(c.Document))
+	document = display.Printable(c.Collection + "/" + doc.FormatID(c.Document))
 	if len(c.Path) == 0 {
 		return document, "(all)"
 	}
-	return document, printable(strings.Join(c.Path, "."))
+	return document, display.Printable(strings.Join(c.Path, "."))
 }
 
 func (a *app) conflictList(c *cli.Context) error {

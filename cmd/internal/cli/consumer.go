@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
 )
 
 func (a *app) consumerCommand() *cli.Command {
@@ -156,7 +157,7 @@ func (a *app) listConsumers(c *cli.Context, only string, head []string, columns 
 		t := table{head: append([]string{"NAME", "COLLECTION", "STATE", "DELIVERED", "PENDING", "LAG", "RETAINED"}, head...)}
 		for _, i := range all {
 			lag := (time.Duration(i.LagMillis) * time.Millisecond).Round(100 * time.Millisecond)
-			row := []string{i.Name, i.Collection, i.State, thousands(int64(i.Delivered)), thousands(int64(i.Pending)), lag.String(), columnBytes(i.RetainedBytes)}
+			row := []string{i.Name, i.Collection, i.State, display.Thousands(int64(i.Delivered)), display.Thousands(int64(i.Pending)), lag.String(), columnBytes(i.RetainedBytes)}
 			t.rows = append(t.rows, append(row, columns(&i)...))
 		}
 		err = printList(a, c, all, t)

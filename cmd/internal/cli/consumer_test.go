@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -24,7 +25,7 @@ func TestConsumerCommands(t *testing.T) {
 	r := newRestoreRig(t)
 	r.run(`put orders old {"n":1}`)
 	r.run(`consumer create billing orders --previous --filter {"n":1}`)
-	r.exits(exitConflict, "consumer create billing orders")
+	r.exits(exit.Conflict, "consumer create billing orders")
 	for _, id := range []string{"old", "a", "b", "c"} {
 		r.run(`put orders %s {"n":1}`, id)
 	}
@@ -46,7 +47,7 @@ func TestConsumerCommands(t *testing.T) {
 	}
 	r.prints(r.run("consumer read billing --limit 1"), `"event":"insert"`)
 	r.run("consumer drop billing")
-	r.exits(exitNotFound, "consumer read billing")
+	r.exits(exit.NotFound, "consumer read billing")
 }
 
 func TestSinkCommandsKeepSecrets(t *testing.T) {
@@ -69,7 +70,7 @@ func TestSinkCommandsKeepSecrets(t *testing.T) {
 
 	shown := r.run("sink list") + r.run("consumer list -o json") + r.run("job list -o json") + r.run("job show sink-hook") + r.run("cluster status") + r.run("audit list")
 	r.prints(shown, "retrying", receiver.URL, "create sink")
-	shown += r.exits(exitConflict, "sink create hook orders %s", url) + r.exits(exitRefused, "sink create other orders %s --format jsonl", url)
+	shown += r.exits(exit.Conflict, "sink create hook orders %s", url) + r.exits(exit.Refused, "sink create other orders %s --format jsonl", url)
 	r.run("debug bundle %s/bundle.zip --profile 100ms", dir)
 	bundle, err := zip.OpenReader(filepath.Join(dir, "bundle.zip"))
 	if err != nil {
@@ -105,7 +106,7 @@ func TestSinkCommandsKeepSecrets(t *testing.T) {
 	status.Store(http.StatusUnprocessableEntity)
 	await(`"deadLetters":1`)
 	r.prints(r.run("sink dead-letters hook"), `"_id":"a"`, "422")
-	r.exits(exitIncomplete, "sink dead-letters hook --retry")
+	r.exits(exit.Incomplete, "sink dead-letters hook --retry")
 	status.Store(http.StatusOK)
 	r.prints(r.run("sink dead-letters hook --retry"), "delivered 1")
 
@@ -125,5 +126,5 @@ func TestSinkCommandsKeepSecrets(t *testing.T) {
 		t.Errorf("the restored cluster has:\n%s", out)
 	}
 	r.run("sink drop hook")
-	r.exits(exitNotFound, "sink pause hook")
+	r.exits(exit.NotFound, "sink pause hook")
 }

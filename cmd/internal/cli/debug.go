@@ -15,6 +15,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
 
@@ -80,7 +82,7 @@ func (b *bundle) addJSON(name string, v any) {
 func (b *bundle) missing(what string, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.gaps = append(b.gaps, what+": "+oneLine(err))
+	b.gaps = append(b.gaps, what+": "+exit.OneLine(err))
 }
 
 // nodeParts are the files of a node's folder.
@@ -96,7 +98,7 @@ var nodeParts = []struct{ part, file string }{
 func (a *app) debugBundle(c *cli.Context) error {
 	length := c.Duration("profile")
 	if length < 0 || length > time.Minute {
-		return usagef("idb debug bundle: --profile %v: must be 0s to 1m", length)
+		return exit.Usagef("idb debug bundle: --profile %v: must be 0s to 1m", length)
 	}
 	limit, err := a.timeout(c, defaultTimeout)
 	if err != nil {
@@ -114,7 +116,7 @@ func (a *app) debugBundle(c *cli.Context) error {
 		return a.explain(c, err)
 	}
 	if len(status.Topology.Nodes) == 0 {
-		return withCode(exitUnavailable, errors.New(newStatusView(*status).Problems[0]))
+		return exit.With(exit.Unavailable, errors.New(newStatusView(*status).Problems[0]))
 	}
 	if _, err := db.Report(ctx, "", api.ReportSettings, 0); err != nil { // whether we may, before there is a file
 		return err
@@ -126,21 +128,21 @@ func (a *app) debugBundle(c *cli.Context) error {
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return usagef("cannot write %s: %w", path, bare(err))
+		return exit.Usagef("cannot write %s: %w", path, exit.Bare(err))
 	}
 	b.zip = zip.NewWriter(file)
-	a.say("collecting from %s, for about %v", plural(len(status.Topology.Nodes), "node"), max(length, time.Second))
+	a.say("collecting from %s, for about %v", display.Plural(len(status.Topology.Nodes), "node"), max(length, time.Second))
 	b.collect(ctx, db, status, length)
 	err = errors.Join(b.err, b.zip.Close(), file.Close())
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("%s is incomplete: %w", path, bare(err))
+		return fmt.Errorf("%s is incomplete: %w", path, exit.Bare(err))
 	}
 	fmt.Fprintln(a.out, path)
 	if len(b.gaps) > 0 {
-		return withCode(exitIncomplete, fmt.Errorf("%s lacks %s", path, strings.Join(b.gaps, "; ")))
+		return exit.With(exit.Incomplete, fmt.Errorf("%s lacks %s", path, strings.Join(b.gaps, "; ")))
 	}
 	return nil
 }

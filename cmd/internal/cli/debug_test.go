@@ -17,6 +17,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestErrorsHaveNoPasswords: wherever a URL with a password is given instead of an address.
@@ -32,7 +33,7 @@ func TestErrorsHaveNoPasswords(t *testing.T) {
 		{"shell", address},
 		{address},
 	} {
-		if code, out, errOut := runCLI(t, "", nil, args...); code == exitOK || strings.Contains(out+errOut, "CR@ET") {
+		if code, out, errOut := runCLI(t, "", nil, args...); code == exit.OK || strings.Contains(out+errOut, "CR@ET") {
 			t.Errorf("idb %s: exit code %d: %s%s", strings.Join(args, " "), code, out, errOut)
 		}
 	}
@@ -91,15 +92,15 @@ func TestDebugBundle(t *testing.T) {
 		}
 		return out + errOut
 	}
-	run(exitOK, "put", "users", planted, `{"name":"`+planted+`","n":1}`)
-	run(exitOK, "put", "users", planted+"-2", `{"name":"`+planted+`","n":1}`)
-	run(exitConflict, "put", "users", planted, `{"name":"`+planted+`"}`, "--if-version", "9")
-	run(exitOK, "index", "create", "users", "n", "--where", `{"name":"`+planted+`"}`)
+	run(exit.OK, "put", "users", planted, `{"name":"`+planted+`","n":1}`)
+	run(exit.OK, "put", "users", planted+"-2", `{"name":"`+planted+`","n":1}`)
+	run(exit.Conflict, "put", "users", planted, `{"name":"`+planted+`"}`, "--if-version", "9")
+	run(exit.OK, "index", "create", "users", "n", "--where", `{"name":"`+planted+`"}`)
 	run(-1, "index", "create", "users", "name", "--unique") // two have the same name
-	run(exitOK, "find", "users", `{"name":"`+planted+`","n":1}`, "--sort", "n")
+	run(exit.OK, "find", "users", `{"name":"`+planted+`","n":1}`, "--sort", "n")
 	run(-1, "find", "users", `{"name":{"$regex":"(`+planted+`"}}`)
-	run(exitOK, "aggregate", "users", `[{"$match":{"name":"`+planted+`"}},{"$group":{"_id":"`+planted+`"}}]`)
-	run(exitOK, "user", "create", "ada", "--role", "admin", "--password-file", password)
+	run(exit.OK, "aggregate", "users", `[{"$match":{"name":"`+planted+`"}},{"$group":{"_id":"`+planted+`"}}]`)
+	run(exit.OK, "user", "create", "ada", "--role", "admin", "--password-file", password)
 	env = append(env, "IDB_USER=ada", "IDB_PASSWORD_FILE="+password)
 	db, err := client.Dial(t.Context(), addr, client.WithUser("ada", planted+"-password"))
 	if err != nil {
@@ -116,7 +117,7 @@ func TestDebugBundle(t *testing.T) {
 	}
 
 	file := filepath.Join(dir, "bundle.zip")
-	run(exitOK, "debug", "bundle", file, "--profile", "100ms")
+	run(exit.OK, "debug", "bundle", file, "--profile", "100ms")
 	z, err := zip.OpenReader(file)
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/protocol/mongo"
 )
@@ -40,7 +41,7 @@ func TestDescriptorsComeBack(t *testing.T) {
 		if err := target.mongo().Drop(ctx); err != nil {
 			t.Fatal(err)
 		}
-		_ = target.db.DropCollection(ctx, liveStates)
+		_ = target.db.DropCollection(ctx, transfer.LiveStates)
 	}
 }
 

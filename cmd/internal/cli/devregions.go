@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/delay"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
 
@@ -30,7 +31,7 @@ var devRegionName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,29}$`)
 func devRegionNames(c *cli.Context) ([]string, error) {
 	if !c.IsSet("regions") {
 		if c.IsSet("delay") {
-			return nil, usagef("idb dev: --delay needs --regions")
+			return nil, exit.Usagef("idb dev: --delay needs --regions")
 		}
 		return nil, nil
 	}
@@ -39,11 +40,11 @@ func devRegionNames(c *cli.Context) ([]string, error) {
 	invalid := slices.ContainsFunc(names, func(name string) bool { return !devRegionName.MatchString(name) })
 	switch {
 	case invalid || distinct != len(names) || distinct < 2 || distinct > maxDevRegions:
-		return nil, usagef("idb dev: --regions %s: expected 2 to %d different lowercase names, such as eu,us", c.String("regions"), maxDevRegions)
+		return nil, exit.Usagef("idb dev: --regions %s: expected 2 to %d different lowercase names, such as eu,us", c.String("regions"), maxDevRegions)
 	case c.Duration("delay") < 0 || c.Duration("delay") > 500*time.Millisecond:
-		return nil, usagef("idb dev: --delay %v: expected a round trip from 0 to 500ms", c.Duration("delay"))
+		return nil, exit.Usagef("idb dev: --delay %v: expected a round trip from 0 to 500ms", c.Duration("delay"))
 	case c.Int("port")+regionPorts*len(names) > 65535:
-		return nil, usagef("idb dev: --port %d: each region needs %d ports below 65536", c.Int("port"), regionPorts)
+		return nil, exit.Usagef("idb dev: --port %d: each region needs %d ports below 65536", c.Int("port"), regionPorts)
 	}
 	return names, nil
 }
@@ -67,7 +68,7 @@ func (a *app) runDevRegions(c *cli.Context, names []string, cfg node.DevConfig, 
 	cfg.Node.FitMemory(len(names)*max(cfg.Nodes, 1), log)
 	d := &devRegions{fatal: make(chan error, len(names)), done: make(chan struct{})}
 	if err := d.start(c.Context, names, cfg, c.Duration("delay"), log); err != nil {
-		return withCode(exitStart, errors.Join(err, a.shutdown(d)))
+		return exit.With(exit.Start, errors.Join(err, a.shutdown(d)))
 	}
 	a.say("idb dev: ready: %d linked clusters, %v apart (round trip), data in %s (%s)\n", len(names), c.Duration("delay"), cfg.Dir, kept)
 	for _, r := range d.regions {

@@ -5,14 +5,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) diffCommand() *cli.Command {
@@ -54,7 +54,7 @@ func (a *app) diffSides(ctx context.Context, c *cli.Context, db *client.DB) (fro
 	alone := c.NArg() == 1 && from.At == 0
 	switch {
 	case !c.Bool("branches") && alone:
-		err = usagef("idb diff: give a second collection, or the earlier time with --from")
+		err = exit.Usagef("idb diff: give a second collection, or the earlier time with --from")
 	case !c.Bool("branches"):
 		from.Collection, to.Collection = first, second
 	case alone:
@@ -89,7 +89,7 @@ func (a *app) diff(c *cli.Context) error {
 				return err
 			}
 		}
-		summary := fmt.Sprintf("%s added, %s removed, %s changed", thousands(counts["added"]), thousands(counts["removed"]), thousands(counts["changed"]))
+		summary := fmt.Sprintf("%s added, %s removed, %s changed", display.Thousands(counts["added"]), display.Thousands(counts["removed"]), display.Thousands(counts["changed"]))
 		switch {
 		case !c.Bool("summary"):
 			err = a.out.Flush()
@@ -100,7 +100,7 @@ func (a *app) diff(c *cli.Context) error {
 			_, err = fmt.Fprintln(a.out, summary)
 		}
 		if err == nil && c.Bool("exit-code") && counts["added"]+counts["removed"]+counts["changed"] > 0 {
-			return &saidError{exitConflict}
+			return &exit.Said{Code: exit.Conflict}
 		}
 		return err
 	})
@@ -108,12 +108,12 @@ func (a *app) diff(c *cli.Context) error {
 
 // differenceText is a line for a difference, and an indented one for each changed field.
 func differenceText(d *client.Difference) string {
-	subject := printable(d.Collection)
+	subject := display.Printable(d.Collection)
 	switch d.Kind {
 	case client.DiffDocument:
-		subject += "/" + printable(doc.FormatID(d.ID))
+		subject += "/" + display.Printable(doc.FormatID(d.ID))
 	case client.DiffIndex:
-		subject += " index " + printable(d.ID)
+		subject += " index " + display.Printable(d.ID)
 	default:
 		subject += " " + d.Kind
 	}
@@ -127,7 +127,7 @@ func differenceText(d *client.Difference) string {
 	var b strings.Builder
 	b.WriteString("~ " + subject + "\n")
 	for _, f := range d.Fields() {
-		b.WriteString("    " + changeText(printable(cmp.Or(f.Path, "(field order)")), f.Old, f.New) + "\n")
+		b.WriteString("    " + changeText(display.Printable(cmp.Or(f.Path, "(field order)")), f.Old, f.New) + "\n")
 	}
 	return b.String()
 }
@@ -140,14 +140,6 @@ func changeText(subject string, old, now doc.Raw) string {
 		return fmt.Sprintf("- %s: %s", subject, valueJSON(old))
 	}
 	return fmt.Sprintf("~ %s: %s -> %s", subject, valueJSON(old), valueJSON(now))
-}
-
-// printable quotes a name that would break the line or control the terminal.
-func printable(name string) string {
-	if strings.ContainsFunc(name, unicode.IsControl) {
-		return strconv.Quote(name)
-	}
-	return name
 }
 
 func valueJSON(v doc.Raw) json.RawMessage {

@@ -1,5 +1,5 @@
 // Package cli is the idb command line: commands, flags, settings, help, shell
-// completion, exit codes, tables, import and export.
+// completion and tables.
 //
 // It owns what a person types and sees. It does not know sockets, frames or
 // Raft: data goes through package client, nodes through package node.

@@ -17,6 +17,8 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/health"
 )
 
@@ -127,7 +129,7 @@ func (a *app) doctor(c *cli.Context) error {
 	for flag, d := range map[string]*time.Duration{"unused-after": &k.unusedAfter, "rotate-after": &k.rotateAfter} {
 		var ok bool
 		if *d, ok = parseLifetime(c.String(flag)); !ok {
-			return usagef("idb doctor: --%s %q: expected a duration of at least 1s, such as 12h or 90d", flag, c.String(flag))
+			return exit.Usagef("idb doctor: --%s %q: expected a duration of at least 1s, such as 12h or 90d", flag, c.String(flag))
 		}
 	}
 	k.add(ruleFiles, a.ownSecrets()...)
@@ -155,9 +157,9 @@ func (a *app) doctor(c *cli.Context) error {
 	case len(k.found) == 0:
 		a.say("no problems found")
 	case k.failed(c.Bool("strict")):
-		return &saidError{exitFault}
+		return &exit.Said{Code: exit.Fault}
 	default:
-		a.say("no problems found, apart from %s (--strict fails on warnings)", plural(len(k.found), "warning"))
+		a.say("no problems found, apart from %s (--strict fails on warnings)", display.Plural(len(k.found), "warning"))
 	}
 	return nil
 }
@@ -253,9 +255,9 @@ func judgeRoles(users []client.User, roles []client.Role, collections []client.C
 		for i := range r.Grants {
 			g := &r.Grants[i]
 			if !slices.ContainsFunc(collections, func(c client.CollectionInfo) bool { return g.Covers(c.Name) }) && !g.Covers("") {
-				revoke := fmt.Sprintf("idb role revoke %s %s --on %s", r.Name, g.Rights, shellWord(g.On))
+				revoke := fmt.Sprintf("idb role revoke %s %s --on %s", r.Name, g.Rights, display.ShellWord(g.On))
 				if g.Prefix != "" {
-					revoke += " --prefix " + shellWord(g.Prefix)
+					revoke += " --prefix " + display.ShellWord(g.Prefix)
 				}
 				all = append(all, finding{
 					fmt.Sprintf("the role %s has permissions on %s, which does not exist: they will apply to any collection created with that name", r.Name, g.On),

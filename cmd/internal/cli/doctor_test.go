@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestJudgeUsers(t *testing.T) {
@@ -85,7 +86,7 @@ func TestDoctor(t *testing.T) {
 	t.Parallel()
 	_, addr := devCluster(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, "doctor")
-	if code != exitFault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "not checked for known vulnerabilities") {
+	if code != exit.Fault || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, "not checked for known vulnerabilities") {
 		t.Errorf("%d, %q", code, errOut)
 	}
 	for _, want := range []string{"there are no users", "connections that are not encrypted", "no backups are scheduled", "    idb user create NAME --role admin\n"} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 )
@@ -46,7 +47,7 @@ func judgeIndexes(collection string, built []client.IndexInfo) (all []finding) {
 		if why := index.Outdated(&spec); why != "" && built[i].Failed == "" && !built[i].Unbuilt {
 			all = append(all, finding{
 				fmt.Sprintf("index %s of %s should be rebuilt: %s", spec.Name, collection, why),
-				fmt.Sprintf("after idb cluster finalize: idb index drop %s %s, then create it again", shellWord(collection), shellWord(spec.Name)),
+				fmt.Sprintf("after idb cluster finalize: idb index drop %s %s, then create it again", display.ShellWord(collection), display.ShellWord(spec.Name)),
 			})
 		}
 	}

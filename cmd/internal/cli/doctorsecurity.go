@@ -10,6 +10,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/oversight"
 	"github.com/impossibledb/idb/cmd/internal/sensitive"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -22,7 +24,7 @@ func (k *checkup) skip(what string, err error) {
 	if notAllowed(err) {
 		do = "run idb doctor as a user with that permission"
 	}
-	k.add(ruleSkipped, finding{what + " not checked: " + oneLine(err), do})
+	k.add(ruleSkipped, finding{what + " not checked: " + exit.OneLine(err), do})
 }
 
 func day(t time.Time) string { return t.UTC().Format(time.DateOnly) }
@@ -72,11 +74,11 @@ func (k *checkup) judgeAccounts(access *api.AccessState, history *loginHistory) 
 	cutoff, unknown := k.now.Add(-k.unusedAfter), 0
 	for i := range access.Credentials {
 		name := access.Users[i].Name
-		r, subject, remove := ruleStaleUser, "user "+name, "idb user drop "+shellWord(name)
+		r, subject, remove := ruleStaleUser, "user "+name, "idb user drop "+display.ShellWord(name)
 		if key, isKey := api.KeyOf(&access.Users[i], &access.Credentials[i]); isKey {
-			r, subject, remove = ruleStaleKey, "API key "+key.Name, "idb key revoke "+shellWord(key.Name)
+			r, subject, remove = ruleStaleKey, "API key "+key.Name, "idb key revoke "+display.ShellWord(key.Name)
 			if expires := time.Unix(int64(key.Expires), 0); key.Expires == 0 {
-				k.add(r, finding{subject + " never expires", fmt.Sprintf("idb key create NAME --role %s --expires 90d, then %s", shellWord(key.Role), remove)})
+				k.add(r, finding{subject + " never expires", fmt.Sprintf("idb key create NAME --role %s --expires 90d, then %s", display.ShellWord(key.Role), remove)})
 			} else if expires.Before(k.now) {
 				k.add(r, finding{subject + " expired on " + day(expires), remove})
 				continue
@@ -97,7 +99,7 @@ func (k *checkup) judgeAccounts(access *api.AccessState, history *loginHistory) 
 	}
 	if unknown > 0 {
 		k.add(ruleSkipped, finding{
-			fmt.Sprintf("the audit log has no login of %s, but it does not reach back to %s", plural(unknown, "account"), day(cutoff)),
+			fmt.Sprintf("the audit log has no login of %s, but it does not reach back to %s", display.Plural(unknown, "account"), day(cutoff)),
 			"retain more of it: idb cluster settings --audit-retention DURATION",
 		})
 	}
@@ -128,7 +130,7 @@ func (k *checkup) judgeEncryption(n *client.NodeEncryption) {
 	case !n.Enabled:
 		k.add(rulePlainNode, finding{"node " + n.Node + " does not encrypt its files", "restart it with --encryption-key-file FILE, then " + rotate})
 	case n.PlainBytes > 0:
-		k.add(rulePlainNode, finding{fmt.Sprintf("node %s still has %s of unencrypted files", n.Node, bytesText(n.PlainBytes)), rotate})
+		k.add(rulePlainNode, finding{fmt.Sprintf("node %s still has %s of unencrypted files", n.Node, display.Bytes(n.PlainBytes)), rotate})
 	}
 	for _, key := range n.Keys { // oldest first
 		if created := time.UnixMilli(int64(key.CreatedAt)); (key.Active || key.Bytes > 0) && k.now.Sub(created) > k.rotateAfter {
@@ -157,7 +159,7 @@ func (k *checkup) checkDocuments(ctx context.Context, db *client.DB, collections
 		}
 	}
 	if denied > 0 {
-		k.add(ruleSkipped, finding{"the documents of " + plural(denied, "collection") + " were not checked: permission denied", "run idb doctor as a user with the read permission"})
+		k.add(ruleSkipped, finding{"the documents of " + display.Plural(denied, "collection") + " were not checked: permission denied", "run idb doctor as a user with the read permission"})
 	}
 }
 
@@ -169,7 +171,7 @@ func (k *checkup) judgeField(collection string, f sensitive.Finding) {
 	if f.Path == "_id" || strings.HasSuffix(f.Path, "*") {
 		do = "IDs and field names cannot be encrypted: use generated ones, and move the values into an encrypted field (docs/field-encryption.md)"
 	}
-	k.add(r, finding{fmt.Sprintf("field %q of %s contains unencrypted %s (%s in the sample)", f.Path, collection, f.Kind.Name, plural(f.Values, "value")), do})
+	k.add(r, finding{fmt.Sprintf("field %q of %s contains unencrypted %s (%s in the sample)", f.Path, collection, f.Kind.Name, display.Plural(f.Values, "value")), do})
 }
 
 // sampleBytes ends a part of the sample early if the documents are large.

@@ -11,6 +11,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -80,7 +82,7 @@ func TestJudgeEncryption(t *testing.T) {
 	} {
 		k.judgeEncryption(&n)
 	}
-	expectWarnings(t, k, "stale-key: node n2 uses an encryption key that was created on 2025-03-27", "unencrypted-node: node n3 still has "+bytesText(100)+" of unencrypted files",
+	expectWarnings(t, k, "stale-key: node n2 uses an encryption key that was created on 2025-03-27", "unencrypted-node: node n3 still has "+display.Bytes(100)+" of unencrypted files",
 		"unencrypted-node: node n4 does not encrypt its files", "not-checked: the encryption of node n5 was not checked: no response")
 }
 
@@ -105,7 +107,7 @@ func TestDoctorWarnings(t *testing.T) {
 	c.done(c.root.CreateKey(ctx, "web", "reader", time.Time{}))
 	c.done(c.root.ScheduleCopies(ctx, client.CopySchedule{Destination: filepath.Join(t.TempDir(), "backups"), EverySeconds: 3600}))
 
-	text, _ := c.cli("root", exitFault, "doctor", "--sample", "2")
+	text, _ := c.cli("root", exit.Fault, "doctor", "--sample", "2")
 	for part, want := range map[string]bool{
 		`warning: field "card" of people contains unencrypted payment card numbers (1 value in the sample)`: true,
 		`warning: field "login.password" of people contains unencrypted passwords`:                          true,
@@ -116,7 +118,7 @@ func TestDoctorWarnings(t *testing.T) {
 			t.Errorf("contains %q: %t\n%s", part, !want, text)
 		}
 	}
-	out, _ := c.cli("root", exitFault, "doctor", "-o", "sarif")
+	out, _ := c.cli("root", exit.Fault, "doctor", "-o", "sarif")
 	var log struct {
 		Version string
 		Runs    []struct {
@@ -140,8 +142,8 @@ func TestDoctorWarnings(t *testing.T) {
 		t.Error(out)
 	}
 	c.must(c.root.CreateUser(ctx, "otto", "p", "auditor"))
-	if out, _ := c.cli("otto", exitFault, "doctor", "-o", "json"); !strings.Contains(out, `"rule":"not-checked","level":"warning"`) || strings.Contains(out, "card") {
+	if out, _ := c.cli("otto", exit.Fault, "doctor", "-o", "json"); !strings.Contains(out, `"rule":"not-checked","level":"warning"`) || strings.Contains(out, "card") {
 		t.Error(out)
 	}
-	c.cli("root", exitUsage, "doctor", "--unused-after", "soon")
+	c.cli("root", exit.Usage, "doctor", "--unused-after", "soon")
 }

@@ -18,6 +18,9 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 const documents = "Documents"
@@ -207,7 +210,7 @@ func readTimeOf(c *cli.Context, flag string, now time.Time) (t time.Time, set bo
 	if t, err := time.Parse(time.RFC3339Nano, v); err == nil {
 		return t, true, nil
 	}
-	return t, false, usagef("%s: --%s %q: expected a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, flag, v)
+	return t, false, exit.Usagef("%s: --%s %q: expected a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, flag, v)
 }
 
 // longAgo is a flag's time as how long ago, if it is one.
@@ -238,34 +241,34 @@ func (a *app) inputFrom(c *cli.Context, word, file string) (doc.Raw, error) {
 	var name string
 	switch {
 	case word != "" && file != "":
-		return nil, usagef("%s: the JSON was given both as an argument and with --file", c.Command.HelpName)
+		return nil, exit.Usagef("%s: the JSON was given both as an argument and with --file", c.Command.HelpName)
 	case word != "" && word != "-":
 		text, name = []byte(word), "the JSON"
 	case file != "" && file != "-":
 		f, err := os.Open(file)
 		if err != nil {
-			return nil, refusedf("%s cannot be read: %w", file, bare(err))
+			return nil, exit.Refusedf("%s cannot be read: %w", file, exit.Bare(err))
 		}
 		defer f.Close()
 		if text, err = readAll(f); err != nil {
-			return nil, refusedf("%s: %w", file, bare(err))
+			return nil, exit.Refusedf("%s: %w", file, exit.Bare(err))
 		}
 		name = file
 	default:
 		if file == "" && c.Args().Get(c.NArg()-1) == "" {
-			return nil, refusedf("the JSON argument is empty (is a shell variable unset?)")
+			return nil, exit.Refusedf("the JSON argument is empty (is a shell variable unset?)")
 		}
-		if _, isTerminal := terminal(a.In); isTerminal && word == "" && file == "" {
-			return nil, usagef("%s: missing JSON (pass it as the last argument, with --file, or on standard input; usage: %s %s)", c.Command.HelpName, c.Command.HelpName, c.Command.ArgsUsage)
+		if _, isTerminal := display.Terminal(a.In); isTerminal && word == "" && file == "" {
+			return nil, exit.Usagef("%s: missing JSON (pass it as the last argument, with --file, or on standard input; usage: %s %s)", c.Command.HelpName, c.Command.HelpName, c.Command.ArgsUsage)
 		}
 		var err error
 		if text, err = readAll(a.In); err != nil {
-			return nil, refusedf("standard input: %w", bare(err))
+			return nil, exit.Refusedf("standard input: %w", exit.Bare(err))
 		}
 		name = "standard input"
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
-		return nil, refusedf("%s is empty: expected a JSON object", name)
+		return nil, exit.Refusedf("%s is empty: expected a JSON object", name)
 	}
 	raw, err := doc.Form2.FromJSON(text)
 	if err != nil && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
@@ -273,10 +276,10 @@ func (a *app) inputFrom(c *cli.Context, word, file string) (doc.Raw, error) {
 		if c.Command.Name == "update" {
 			example = `'{"$set":{"name":"Ada"}}'`
 		}
-		return nil, refusedf("%s is not a JSON object: it starts with %q (example: %s)", name, firstWord(text), example)
+		return nil, exit.Refusedf("%s is not a JSON object: it starts with %q (example: %s)", name, firstWord(text), example)
 	}
 	if err != nil {
-		return nil, withCode(docExit(err), fmt.Errorf("%s: %w", name, err))
+		return nil, exit.With(docExit(err), fmt.Errorf("%s: %w", name, err))
 	}
 	return raw, nil
 }
@@ -293,9 +296,9 @@ var byteOrderMark = []byte("\xef\xbb\xbf")
 
 // readAll reads one document's text.
 func readAll(r io.Reader) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, maxLineBytes+1))
-	if err == nil && len(b) > maxLineBytes {
-		err = fmt.Errorf("larger than %s", bytesText(maxLineBytes))
+	b, err := io.ReadAll(io.LimitReader(r, transfer.MaxLineBytes+1))
+	if err == nil && len(b) > transfer.MaxLineBytes {
+		err = fmt.Errorf("larger than %s", display.Bytes(transfer.MaxLineBytes))
 	}
 	if err == nil && (bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff"))) { // as PowerShell writes files
 		return utf16.UTF16(utf16.LittleEndian, utf16.ExpectBOM).NewDecoder().Bytes(b)
@@ -307,12 +310,12 @@ func readAll(r io.Reader) ([]byte, error) {
 func conditions(c *cli.Context) (opts []client.WriteOption, err error) {
 	if c.IsSet("if-version") {
 		if c.Uint64("if-version") == 0 {
-			return nil, usagef("%s: --if-version 0: versions start at 1 (use --if-absent to require a new document)", c.Command.HelpName)
+			return nil, exit.Usagef("%s: --if-version 0: versions start at 1 (use --if-absent to require a new document)", c.Command.HelpName)
 		}
 		opts = append(opts, client.IfVersion(c.Uint64("if-version")))
 	}
 	if c.Bool("if-absent") && (c.Bool("if-present") || c.IsSet("if-version")) {
-		return nil, usagef("%s: --if-absent cannot be combined with another condition", c.Command.HelpName)
+		return nil, exit.Usagef("%s: --if-absent cannot be combined with another condition", c.Command.HelpName)
 	}
 	if c.Bool("if-absent") {
 		opts = append(opts, client.IfAbsent())
@@ -329,11 +332,11 @@ func conditions(c *cli.Context) (opts []client.WriteOption, err error) {
 // readID reads an ID as people write it.
 func readID(text string) (string, error) {
 	if text == "" {
-		return "", refusedf("the ID argument is empty (is a shell variable unset?)")
+		return "", exit.Refusedf("the ID argument is empty (is a shell variable unset?)")
 	}
 	id, err := doc.ParseID(text)
 	if err != nil {
-		return "", withCode(docExit(err), err)
+		return "", exit.With(docExit(err), err)
 	}
 	return id, nil
 }
@@ -367,18 +370,18 @@ func (a *app) put(c *cli.Context) error {
 	}
 	own, _, err := doc.Form2.SplitMeta(raw)
 	if err != nil {
-		return withCode(docExit(err), fmt.Errorf("the document: %w", err))
+		return exit.With(docExit(err), fmt.Errorf("the document: %w", err))
 	}
 	made := id == "" && own == ""
 	switch {
 	case made && (c.IsSet("if-version") || c.Bool("if-present")):
-		return usagef("idb put: --if-version and --if-present require an ID (pass it before the document, or as _id)")
+		return exit.Usagef("idb put: --if-version and --if-present require an ID (pass it before the document, or as _id)")
 	case made:
 		id = client.NewID()
 	case id == "":
 		id = own
 	case own != "" && own != id:
-		return refusedf("the document's _id %s does not match the ID argument %s (omit one, or make them equal)", doc.FormatID(own), doc.FormatID(id))
+		return exit.Refusedf("the document's _id %s does not match the ID argument %s (omit one, or make them equal)", doc.FormatID(own), doc.FormatID(id))
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		do := db.Collection(c.Args().First()).Put
@@ -401,7 +404,7 @@ func (a *app) update(c *cli.Context) error {
 		return err
 	}
 	if c.Args().Len() < 2 {
-		return usagef("%s: ID is missing (usage: %s COLLECTION ID [OPERATORS], or --where FILTER instead of the ID)", c.Command.HelpName, c.Command.HelpName)
+		return exit.Usagef("%s: ID is missing (usage: %s COLLECTION ID [OPERATORS], or --where FILTER instead of the ID)", c.Command.HelpName, c.Command.HelpName)
 	}
 	collection := c.Args().Get(0)
 	id, err := readID(c.Args().Get(1))
@@ -444,7 +447,7 @@ func (a *app) restore(c *cli.Context) error {
 	}
 	version, err := strconv.ParseUint(c.Args().Get(2), 10, 64)
 	if err != nil || version == 0 {
-		return usagef("idb restore: version %q: expected an integer of at least 1 (idb history %s %s lists the versions)", c.Args().Get(2), collection, c.Args().Get(1))
+		return exit.Usagef("idb restore: version %q: expected an integer of at least 1 (idb history %s %s lists the versions)", c.Args().Get(2), collection, c.Args().Get(1))
 	}
 	opts, err := conditions(c)
 	if err != nil {
@@ -467,7 +470,7 @@ func (a *app) delete(c *cli.Context) error {
 		return err
 	}
 	if c.Args().Len() < 2 {
-		return usagef("%s: ID is missing (usage: %s COLLECTION ID..., or --where FILTER instead of IDs)", c.Command.HelpName, c.Command.HelpName)
+		return exit.Usagef("%s: ID is missing (usage: %s COLLECTION ID..., or --where FILTER instead of IDs)", c.Command.HelpName, c.Command.HelpName)
 	}
 	ids, err := readIDs(c.Args().Slice()[1:])
 	if err != nil {
@@ -478,7 +481,7 @@ func (a *app) delete(c *cli.Context) error {
 		return err
 	}
 	if len(ids) > 1 && c.IsSet("if-version") {
-		return usagef("idb delete: --if-version requires exactly one ID")
+		return exit.Usagef("idb delete: --if-version requires exactly one ID")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		coll := db.Collection(c.Args().First())
@@ -488,7 +491,7 @@ func (a *app) delete(c *cli.Context) error {
 			res, err := coll.Delete(ctx, id, opts...)
 			if err != nil {
 				if err := failed.add(a, err, len(ids)); err != nil {
-					return partly(err, done)
+					return exit.Partly(err, done)
 				}
 				continue
 			}
@@ -507,21 +510,13 @@ type many struct{ errs []error }
 // add notes a failure of one document. A failure that the next document would
 // meet too is answered: the command ends.
 func (m *many) add(a *app, err error, of int) error {
-	switch exitCode(err) {
-	case exitNotFound, exitConflict, exitRefused, exitLimit:
+	switch exit.Code(err) {
+	case exit.NotFound, exit.Conflict, exit.Refused, exit.Limit:
 		m.errs = append(m.errs, err)
 		if of > 1 {
-			a.say("%s", withName(oneLine(err)))
+			a.say("%s", withName(exit.OneLine(err)))
 		}
 		return nil
-	}
-	return err
-}
-
-// partly is an error that ended a command. Unavailable would say that nothing was done.
-func partly(err error, done bool) error {
-	if done && exitCode(err) == exitUnavailable {
-		return withCode(exitIncomplete, err)
 	}
 	return err
 }
@@ -534,13 +529,13 @@ func (m *many) result(of int) error {
 	case of == 1:
 		return m.errs[0]
 	}
-	code := exitCode(m.errs[0])
+	code := exit.Code(m.errs[0])
 	for _, err := range m.errs[1:] {
-		if exitCode(err) != code {
-			code = exitIncomplete
+		if exit.Code(err) != code {
+			code = exit.Incomplete
 		}
 	}
-	return withCode(code, fmt.Errorf("%d of %d failed", len(m.errs), of))
+	return exit.With(code, fmt.Errorf("%d of %d failed", len(m.errs), of))
 }
 
 func (a *app) get(c *cli.Context) error {
@@ -578,10 +573,10 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	}
 	if c.IsSet("version") {
 		if set {
-			return nil, usagef("%s: --version and --at are mutually exclusive", c.Command.HelpName)
+			return nil, exit.Usagef("%s: --version and --at are mutually exclusive", c.Command.HelpName)
 		}
 		if c.Uint64("version") == 0 {
-			return nil, usagef("%s: --version 0: versions start at 1", c.Command.HelpName)
+			return nil, exit.Usagef("%s: --version 0: versions start at 1", c.Command.HelpName)
 		}
 		opts = append(opts, client.AtVersion(c.Uint64("version")))
 	}
@@ -590,7 +585,7 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	}
 	if c.IsSet("limit") {
 		if c.Uint("limit") == 0 {
-			return nil, usagef("%s: --limit 0: must be at least 1", c.Command.HelpName)
+			return nil, exit.Usagef("%s: --limit 0: must be at least 1", c.Command.HelpName)
 		}
 		opts = append(opts, client.Limit(int(min(c.Uint("limit"), 1<<31-1))))
 	}
@@ -606,7 +601,7 @@ func readOptions(c *cli.Context) (opts []client.ReadOption, err error) {
 	if v := c.String("cursor"); v != "" {
 		raw, err := base64.RawURLEncoding.DecodeString(v)
 		if err != nil {
-			return nil, refusedf("--cursor: invalid cursor (pass the complete cursor that the previous command printed)")
+			return nil, exit.Refusedf("--cursor: invalid cursor (pass the complete cursor that the previous command printed)")
 		}
 		opts = append(opts, client.FromCursor(raw))
 	}
@@ -627,7 +622,7 @@ func (a *app) getSome(ctx context.Context, coll *client.Collection, ids []string
 	}
 	for i, d := range docs {
 		if d == nil {
-			missing := withCode(exitNotFound, fmt.Errorf("%s/%s: not found", coll.Name(), doc.FormatID(ids[i])))
+			missing := exit.With(exit.NotFound, fmt.Errorf("%s/%s: not found", coll.Name(), doc.FormatID(ids[i])))
 			if err := failed.add(a, missing, of); err != nil {
 				return err
 			}

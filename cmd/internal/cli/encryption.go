@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/crypt"
 )
 
@@ -73,7 +74,7 @@ func (a *app) encryptionStatus(c *cli.Context) error {
 			err = a.printTable(encryptionTable(nodes, time.Now()))
 		}
 		if err == nil && len(missing) > 0 {
-			err = withCode(exitIncomplete, errors.New("these nodes did not report: "+strings.Join(missing, "; ")))
+			err = exit.With(exit.Incomplete, errors.New("these nodes did not report: "+strings.Join(missing, "; ")))
 		}
 		return err
 	})

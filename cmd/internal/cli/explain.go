@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
 )
 
 // planFlags are of all commands that put a query.
@@ -83,7 +84,7 @@ func explained(uses []client.IndexUse) string {
 	t := table{head: []string{"GROUP", "KEYS", "DOCUMENTS", "FOUND", "BYTES", "TIME", "INDEX"}, right: map[int]bool{1: true, 2: true, 3: true, 4: true, 5: true}}
 	for _, u := range groups {
 		t.rows = append(t.rows, []string{
-			fmt.Sprintf("g%d", u.Group), thousands(int64(u.Keys)), thousands(int64(u.Docs)), thousands(int64(u.Found)),
+			fmt.Sprintf("g%d", u.Group), display.Thousands(int64(u.Keys)), display.Thousands(int64(u.Docs)), display.Thousands(int64(u.Found)),
 			columnBytes(u.Bytes), microsText(u.Micros), orDash(u.Index),
 		})
 	}
@@ -101,7 +102,7 @@ func explained(uses []client.IndexUse) string {
 			if s.Index != "" {
 				what = strings.Repeat("· ", int(min(s.Depth, 20))) + s.Index + ": " + s.What
 			}
-			steps.rows = append(steps.rows, []string{thousands(int64(s.Expected)), thousands(int64(s.Rows)), what})
+			steps.rows = append(steps.rows, []string{display.Thousands(int64(s.Expected)), display.Thousands(int64(s.Rows)), what})
 		}
 		steps.write(&b)
 		for j, o := range u.Others {
@@ -130,7 +131,7 @@ func stagesText(stages []client.StageRun) string {
 		if s.How != "" {
 			name += " (" + s.How + ")"
 		}
-		t.rows = append(t.rows, []string{where, thousands(int64(s.In)), thousands(int64(s.Out)), columnBytes(s.Bytes), microsText(s.Micros), spilled, strings.Repeat("· ", int(min(s.Depth, 20))) + name})
+		t.rows = append(t.rows, []string{where, display.Thousands(int64(s.In)), display.Thousands(int64(s.Out)), columnBytes(s.Bytes), microsText(s.Micros), spilled, strings.Repeat("· ", int(min(s.Depth, 20))) + name})
 	}
 	var b strings.Builder
 	t.write(&b)

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // An export goes on when its cluster was away for longer than a request may take.
@@ -24,7 +26,7 @@ func TestExportOutlastsRestart(t *testing.T) {
 	for i := range documents {
 		fmt.Fprintf(&rows, "{\"_id\":\"d%04d\",\"text\":%q}\n", i, strings.Repeat("x", 1000))
 	}
-	if code, _, said := runCLI(t, rows.String(), env, "import", "big", "-", "--timeout", "1m"); code != exitOK {
+	if code, _, said := runCLI(t, rows.String(), env, "import", "big", "-", "--timeout", "1m"); code != exit.OK {
 		t.Fatal(said)
 	}
 	in, out := io.Pipe() // which holds the export back until it is read
@@ -46,7 +48,7 @@ func TestExportOutlastsRestart(t *testing.T) {
 	exporting.waitFor(t, "retrying for up to")
 	db = run()
 	text := <-read
-	if code := <-exporting.code; code != exitOK || strings.Count(text, "\n") != documents || !strings.Contains(text, `{"_id":"d4999",`) {
+	if code := <-exporting.code; code != exit.OK || strings.Count(text, "\n") != documents || !strings.Contains(text, `{"_id":"d4999",`) {
 		t.Errorf("exit code %d, %d lines\n%s", code, strings.Count(text, "\n"), exporting.errOut)
 	}
 	db.end(t)
@@ -57,15 +59,15 @@ func TestExportCSVFormulas(t *testing.T) {
 	t.Parallel()
 	_, addr := devCluster(t)
 	m := &migration{T: t, env: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=60s"}}
-	m.idb(exitOK, []string{"put", "a", "+1", `{"@h":"=SUM(A1)","n":-5,"s":"-5","q":"'=x"}`})
+	m.idb(exit.OK, []string{"put", "a", "+1", `{"@h":"=SUM(A1)","n":-5,"s":"-5","q":"'=x"}`})
 	file := t.TempDir() + "/a.csv"
 	export := []string{"export", "a", "--format", "csv", "--fields", "_id,@h,n,s,q"}
-	if got, want := m.idb(exitOK, export), "_id,'@h,n,s,q\n'+1,'=SUM(A1),-5,'-5,''=x\n"; got != want {
+	if got, want := m.idb(exit.OK, export), "_id,'@h,n,s,q\n'+1,'=SUM(A1),-5,'-5,''=x\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	m.idb(exitOK, append(export, "--file", file))
-	m.idb(exitOK, []string{"import", "b", file}, "4 cells such as")
-	if a, b := m.idb(exitOK, []string{"export", "a"}), m.idb(exitOK, []string{"export", "b"}); a != b {
+	m.idb(exit.OK, append(export, "--file", file))
+	m.idb(exit.OK, []string{"import", "b", file}, "4 cells such as")
+	if a, b := m.idb(exit.OK, []string{"export", "a"}), m.idb(exit.OK, []string{"export", "b"}); a != b {
 		t.Errorf("exported %s, imported %s", a, b)
 	}
 }

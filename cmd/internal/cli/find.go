@@ -12,6 +12,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -106,11 +108,11 @@ func queryWord(text, what, example string) (any, error) {
 		return nil, nil
 	}
 	if !strings.HasPrefix(strings.TrimSpace(text), "{") {
-		return nil, refusedf("%s is not a JSON object: it starts with %q (example: %s)", what, firstWord([]byte(text+" ?")), example)
+		return nil, exit.Refusedf("%s is not a JSON object: it starts with %q (example: %s)", what, firstWord([]byte(text+" ?")), example)
 	}
 	raw, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
-		return nil, withCode(docExit(err), fmt.Errorf("%s: %w", what, err))
+		return nil, exit.With(docExit(err), fmt.Errorf("%s: %w", what, err))
 	}
 	return raw, nil
 }
@@ -131,9 +133,9 @@ func queryOptions(c *cli.Context) ([]client.ReadOption, *client.Cost, error) {
 	}
 	switch most := c.Duration("stale"); {
 	case c.Bool("snapshot") && c.IsSet("stale"), (c.Bool("snapshot") || c.IsSet("stale")) && c.String("at") != "":
-		return nil, nil, usagef("%s: --at, --snapshot and --stale are mutually exclusive", c.Command.HelpName)
+		return nil, nil, exit.Usagef("%s: --at, --snapshot and --stale are mutually exclusive", c.Command.HelpName)
 	case c.IsSet("stale") && most <= 0:
-		return nil, nil, usagef("%s: --stale %s: expected a positive duration such as 5s", c.Command.HelpName, most)
+		return nil, nil, exit.Usagef("%s: --stale %s: expected a positive duration such as 5s", c.Command.HelpName, most)
 	case c.IsSet("stale"):
 		opts = append(opts, client.Stale(most))
 	case c.Bool("snapshot"):
@@ -161,7 +163,7 @@ func (a *app) tellCost(c *cli.Context, cost *client.Cost) error {
 	if err := a.out.Flush(); err != nil {
 		return err
 	}
-	a.say("examined %s documents (%s)", thousands(int64(cost.Docs)), bytesText(cost.Bytes))
+	a.say("examined %s documents (%s)", display.Thousands(int64(cost.Docs)), display.Bytes(cost.Bytes))
 	return nil
 }
 
@@ -197,7 +199,7 @@ func (a *app) find(c *cli.Context) error {
 		stop := a.follow(ctx, db)
 		defer stop()
 		it := db.Collection(c.Args().First()).FindIterator(filter, opts...)
-		_, screen := terminal(a.Out)
+		_, screen := display.Terminal(a.Out)
 		for it.Next(ctx) {
 			if screen {
 				stop()

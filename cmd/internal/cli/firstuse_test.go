@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestFirstUse runs what a new user tries first against an empty database.
@@ -45,7 +46,7 @@ func TestFirstUse(t *testing.T) {
 		if exists, err := missing.Exists(t.Context(), "a"); exists || err != nil {
 			t.Errorf("Exists: %v, %v", exists, err)
 		}
-		run(t, exitNotFound, "", "get", "missing", "a")
+		run(t, exit.NotFound, "", "get", "missing", "a")
 
 		// Two transactions find a counter missing and create it. Only one may commit.
 		first, second := db.Begin(), db.Begin()
@@ -68,37 +69,37 @@ func TestFirstUse(t *testing.T) {
 
 	t.Run("index flags", func(t *testing.T) {
 		for name, flags := range map[string][2]string{"new": {"--unique", "--ttl"}, "old": {"--no-duplicates", "--expire-after"}} {
-			run(t, exitOK, "", "index", "create", flags[0], name, "email", "--wait", "60s") // creates the collection
-			run(t, exitOK, "", "index", "create", name, "seen", flags[1], "30m")
-			run(t, exitOK, "", "put", name, "a", `{"email":"x"}`)
-			run(t, exitConflict, "", "put", name, "b", `{"email":"x"}`)
-			if list := run(t, exitOK, "", "index", "list", name); !strings.Contains(list, "--unique") || !strings.Contains(list, "--expire-after 30m") {
+			run(t, exit.OK, "", "index", "create", flags[0], name, "email", "--wait", "60s") // creates the collection
+			run(t, exit.OK, "", "index", "create", name, "seen", flags[1], "30m")
+			run(t, exit.OK, "", "put", name, "a", `{"email":"x"}`)
+			run(t, exit.Conflict, "", "put", name, "b", `{"email":"x"}`)
+			if list := run(t, exit.OK, "", "index", "list", name); !strings.Contains(list, "--unique") || !strings.Contains(list, "--expire-after 30m") {
 				t.Errorf("%v created\n%s", flags, list)
 			}
 		}
-		if out := run(t, exitOK, "", "--unique", "email", "collection", "create", "accounts"); !strings.Contains(out, `"unique":["email"]`) {
+		if out := run(t, exit.OK, "", "--unique", "email", "collection", "create", "accounts"); !strings.Contains(out, `"unique":["email"]`) {
 			t.Errorf("--unique before collection create: %s", out)
 		}
-		run(t, exitRefused, "", "index", "create", "invalid", "a,a")
-		run(t, exitNotFound, "", "collection", "show", "invalid")
+		run(t, exit.Refused, "", "index", "create", "invalid", "a,a")
+		run(t, exit.NotFound, "", "collection", "show", "invalid")
 	})
 
 	t.Run("table", func(t *testing.T) {
-		run(t, exitOK, "", "put", "towns", "a", `{"name":"Vík","people":750}`)
-		run(t, exitOK, "", "put", "towns", "b", `{"name":"two\nlines","port":true}`)
-		equal(t, run(t, exitOK, "", "find", "towns", "-o", "table"), "_id  name          people  port\na    Vík              750\nb    \"two\\nlines\"          true\n")
-		equal(t, run(t, exitOK, "", "find", "towns", "--fields", "people", "--limit", "1", "-o", "table"), "_id  people\na       750\n")
-		equal(t, run(t, exitOK, "", "find", "towns", `{"people":1}`, "-o", "table"), "")
-		equal(t, run(t, exitOK, "", "aggregate", "towns", `[{"$project":{"_id":0,"none":1}}]`, "-o", "table"), "")
-		run(t, exitUsage, "", "find", "towns", "-o", "xml")
+		run(t, exit.OK, "", "put", "towns", "a", `{"name":"Vík","people":750}`)
+		run(t, exit.OK, "", "put", "towns", "b", `{"name":"two\nlines","port":true}`)
+		equal(t, run(t, exit.OK, "", "find", "towns", "-o", "table"), "_id  name          people  port\na    Vík              750\nb    \"two\\nlines\"          true\n")
+		equal(t, run(t, exit.OK, "", "find", "towns", "--fields", "people", "--limit", "1", "-o", "table"), "_id  people\na       750\n")
+		equal(t, run(t, exit.OK, "", "find", "towns", `{"people":1}`, "-o", "table"), "")
+		equal(t, run(t, exit.OK, "", "aggregate", "towns", `[{"$project":{"_id":0,"none":1}}]`, "-o", "table"), "")
+		run(t, exit.Usage, "", "find", "towns", "-o", "xml")
 	})
 
 	t.Run("shell", func(t *testing.T) {
-		run(t, exitOK, "put cities a {country: 'IS', note: '}',}\nput cities b {country: \"NZ\"}", "shell")
+		run(t, exit.OK, "put cities a {country: 'IS', note: '}',}\nput cities b {country: \"NZ\"}", "shell")
 		for _, word := range []string{"exit", "quit", " exit; "} {
-			equal(t, run(t, exitOK, "count cities {country: \"IS\"}\nbegin\ndelete cities a\n"+word+"\ncommit\n", "shell"), "1\n")
+			equal(t, run(t, exit.OK, "count cities {country: \"IS\"}\nbegin\ndelete cities a\n"+word+"\ncommit\n", "shell"), "1\n")
 		}
-		equal(t, run(t, exitOK, `begin
+		equal(t, run(t, exit.OK, `begin
 put cities c {country: "IS"}
 delete cities b
 find cities {country: "IS"} --fields country --sort -_id
@@ -118,13 +119,13 @@ distinct cities country
 "IS"
 "NZ"
 `)
-		run(t, exitUsage, "begin\nfind cities --stale 5s", "shell")
-		run(t, exitRefused, "begin\naggregate cities [{$out: 'other'}]", "shell")
+		run(t, exit.Usage, "begin\nfind cities --stale 5s", "shell")
+		run(t, exit.Refused, "begin\naggregate cities [{$out: 'other'}]", "shell")
 	})
 
 	t.Run("a commit validates the shell's queries", func(t *testing.T) {
 		for _, query := range []string{"find stock", "count stock", "distinct stock n", "aggregate stock [{$limit: 100}]"} {
-			run(t, exitOK, "", "put", "stock", `{"n":1}`)
+			run(t, exit.OK, "", "put", "stock", `{"n":1}`)
 			var out strings.Builder
 			s := &shell{app: &app{Process: Process{Environ: env, Err: &out}}, addr: addr, screen: &out}
 			for _, line := range []string{"begin", query, "put orders a {}"} {
@@ -132,7 +133,7 @@ distinct cities country
 					t.Fatalf("%s: %v: %s", line, err, &out)
 				}
 			}
-			run(t, exitOK, "", "put", "stock", `{"n":2}`)
+			run(t, exit.OK, "", "put", "stock", `{"n":2}`)
 			if err := s.run(t.Context(), "commit"); !errors.Is(err, client.ErrTxConflict) {
 				t.Errorf("%s, then a concurrent insert: commit returned %v", query, err)
 			}
@@ -140,8 +141,8 @@ distinct cities country
 	})
 
 	t.Run("explicit collections", func(t *testing.T) {
-		run(t, exitOK, "", "cluster", "settings", "--explicit-collections")
-		run(t, exitNotFound, "", "index", "create", "unplanned", "a")
+		run(t, exit.OK, "", "cluster", "settings", "--explicit-collections")
+		run(t, exit.NotFound, "", "index", "create", "unplanned", "a")
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // An export and an import of a folder keep every index, view and option.
@@ -70,10 +71,10 @@ func TestFolderCarriesCatalog(t *testing.T) {
 	wantIndexes, wantOptions := catalog(from)
 	for _, args := range [][]string{{"--format", "bson"}, {"shop.c", "shop.emails"}} {
 		folder := t.TempDir()
-		from.idb(exitOK, append([]string{"export", "--folder", folder}, args...))
+		from.idb(exit.OK, append([]string{"export", "--folder", folder}, args...))
 		to.must(nil, to.source.Drop(ctx))
 		for range 2 {
-			to.idb(exitOK, []string{"import", "--folder", folder})
+			to.idb(exit.OK, []string{"import", "--folder", folder})
 		}
 		if indexes, o := catalog(to); !reflect.DeepEqual(indexes, wantIndexes) || !o.Equal(wantOptions) {
 			t.Errorf("%v: got  %+v, %+v\nwant %+v, %+v", args, indexes, o, wantIndexes, wantOptions)
@@ -106,7 +107,7 @@ func TestImportDumpCatalog(t *testing.T) {
 		m.idb(code, []string{"import", "--folder", folder}, want...)
 	}
 	const view = `{"type":"view","options":{"viewOn":"users","pipeline":[{"$project":{"tags":1,"at":"$$NOW"}}]}}`
-	load(exitOK, map[string]string{
+	load(exit.OK, map[string]string{
 		"shop/users.json":          `{"_id":1,"tags":["a","b"]}`,
 		"shop/users.metadata.json": `{"indexes":[{"v":2,"key":{"tags":1},"name":"tags_1","unique":true}]}`,
 		"shop/tags.metadata.json":  view,
@@ -130,17 +131,6 @@ func TestImportDumpCatalog(t *testing.T) {
 		"system.users": {"shop/g.json": "{}", "admin/system.users.bson": "\x05\x00\x00\x00\x00"},
 		"separator":    {"shop/users.json": "", "shop/users.metadata.json": `{"idb":{"separator":"Lw=="}}`},
 	} {
-		load(exitIncomplete, files, want)
-	}
-}
-
-// A field that is added to client.Index must be added to the metadata file too.
-func TestNativeIndexHasEveryField(t *testing.T) {
-	t.Parallel()
-	for field := range reflect.TypeFor[client.Index]().Fields() {
-		// An import builds an index by the current rules, whatever its version was.
-		if _, ok := reflect.TypeFor[nativeIndex]().FieldByName(field.Name); !ok && field.Name != "Version" && field.Name != "Definition" && field.Name != "Unbuilt" { // those two are in "indexes"
-			t.Errorf("nativeIndex lacks the field %s", field.Name)
-		}
+		load(exit.Incomplete, files, want)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // distanceField is the field in which idb find --near prints the distance in meters.
@@ -17,7 +18,7 @@ const distanceField = "_distance"
 func nearOption(c *cli.Context) ([]client.ReadOption, error) {
 	if !c.IsSet("near") {
 		if c.IsSet("within") || c.IsSet("near-field") {
-			return nil, usagef("%s: --within and --near-field require --near", c.Command.HelpName)
+			return nil, exit.Usagef("%s: --within and --near-field require --near", c.Command.HelpName)
 		}
 		return nil, nil
 	}
@@ -25,11 +26,11 @@ func nearOption(c *cli.Context) ([]client.ReadOption, error) {
 	longitude, latitude, _ := strings.Cut(c.String("near"), ",")
 	from.Longitude, from.Latitude = floatOrNaN(longitude), floatOrNaN(latitude)
 	if !(math.Abs(from.Longitude) <= 180 && math.Abs(from.Latitude) <= 90) {
-		return nil, usagef("%s: --near %q: expected LONGITUDE,LATITUDE in degrees, up to 180 and 90, such as 13.40,52.52", c.Command.HelpName, c.String("near"))
+		return nil, exit.Usagef("%s: --near %q: expected LONGITUDE,LATITUDE in degrees, up to 180 and 90, such as 13.40,52.52", c.Command.HelpName, c.String("near"))
 	}
 	if c.IsSet("within") {
 		if from.MaxMeters = metersOf(c.String("within")); !(from.MaxMeters > 0) {
-			return nil, usagef("%s: --within %q: expected a positive distance with the unit m, km or mi, such as 50km", c.Command.HelpName, c.String("within"))
+			return nil, exit.Usagef("%s: --within %q: expected a positive distance with the unit m, km or mi, such as 50km", c.Command.HelpName, c.String("within"))
 		}
 	}
 	return []client.ReadOption{client.Near(from)}, nil

@@ -19,6 +19,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -39,15 +40,15 @@ func TestGeoCommands(t *testing.T) {
 	feature := func(id, position string) string {
 		return fmt.Sprintf(`{"type":"Feature","id":%q,"geometry":{"type":"Point","coordinates":%s}}`, id, position)
 	}
-	idb(exitOK, `{"type":"FeatureCollection","features":[`+feature("a", "[0,0]")+","+feature("b", "[-3,0]")+","+feature("c", "[0,95]")+`]}`, "GeoJSON", "import", "m.p", "-", "--id", "id")
-	idb(exitConflict, "", "idb index create --geo", "find", "m.p", "--near", "0,0")
-	idb(exitConflict, "", `document "c" does not fit`, "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
-	idb(exitOK, "", "", "delete", "m.p", "c")
-	idb(exitOK, "", "geometry_2dsphere", "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
-	idb(exitConflict, "", "latitude 95 is out of bounds", "put", "m.p", "c", feature("c", "[0,95]"))
-	idb(exitOK, "", `"_distance":111318.84502145034}`, "find", "m.p", "--near", "-1,0", "--within", "200km")
-	idb(exitUsage, "", "LONGITUDE,LATITUDE", "find", "m.p", "--near", "52,130")
-	idb(exitOK, "", "", "check")
+	idb(exit.OK, `{"type":"FeatureCollection","features":[`+feature("a", "[0,0]")+","+feature("b", "[-3,0]")+","+feature("c", "[0,95]")+`]}`, "GeoJSON", "import", "m.p", "-", "--id", "id")
+	idb(exit.Conflict, "", "idb index create --geo", "find", "m.p", "--near", "0,0")
+	idb(exit.Conflict, "", `document "c" does not fit`, "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
+	idb(exit.OK, "", "", "delete", "m.p", "c")
+	idb(exit.OK, "", "geometry_2dsphere", "index", "create", "m.p", "geometry", "--geo", "--wait", "2m")
+	idb(exit.Conflict, "", "latitude 95 is out of bounds", "put", "m.p", "c", feature("c", "[0,95]"))
+	idb(exit.OK, "", `"_distance":111318.84502145034}`, "find", "m.p", "--near", "-1,0", "--within", "200km")
+	idb(exit.Usage, "", "LONGITUDE,LATITUDE", "find", "m.p", "--near", "52,130")
+	idb(exit.OK, "", "", "check")
 
 	var pipeline struct{ Stages []driver.D }
 	if err := driver.UnmarshalExtJSON([]byte(`{"stages":[{"$geoNear":{"near":{"type":"Point","coordinates":[-2,0]},"distanceField":"d.km","distanceMultiplier":0.001}},

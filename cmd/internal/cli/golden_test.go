@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // rewrite is set by `make golden`.
@@ -79,7 +81,7 @@ func TestHelp(t *testing.T) {
 	var all strings.Builder
 	everyCommand(func(path []string, c *cli.Command) {
 		code, out, errOut := runCLI(t, "", nil, append(path, "--help")...)
-		if code != exitOK || errOut != "" {
+		if code != exit.OK || errOut != "" {
 			t.Errorf("%v --help: exit code %d, %q", path, code, errOut)
 		}
 		if len(path) > 0 && !strings.Contains(out, "Examples:\n  ") {

@@ -4,542 +4,308 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
+	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
+	"unicode/utf8"
 
-	"github.com/impossibledb/idb/client/api"
+	"github.com/urfave/cli/v2"
+
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/dataset"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
-const (
-	// A bulk write is spread over the shard groups, and each group's part
-	// becomes about one log entry, which holds 256 documents or 512 KiB.
-	importBatchDocs  = 2000
-	importBatchBytes = 4 << 20
-	importPatience   = time.Minute // for one bulk write, retries included
-	importWorkers    = 4
-	shownBadLines    = 50 // on the screen; the rest are counted, and in --rejects
-	firstLook        = 32 // stored documents that a worker asks for at first: each may have 16 MiB
-)
+func (a *app) importCommand() *cli.Command {
+	return &cli.Command{
+		Name: "import", Category: "Collections", ArgsUsage: "[COLLECTION] [FILE...]",
+		UsageText: "idb import COLLECTION FILE... [flags]\nidb import --folder FOLDER [COLLECTION...] [flags]\nidb import --from mongodb://HOST:PORT/[DATABASE] [COLLECTION...] [flags]",
+		Usage:     "import files of documents, or migrate a running MongoDB deployment",
+		Description: `Reads each FILE (- is standard input) and inserts the documents that do not exist
+yet. The format is detected: JSON in any layout, MongoDB Extended JSON, BSON from
+mongodump, CSV, TSV, Excel (.xlsx) or Parquet; compressed with gzip, zstd or bzip2;
+in UTF-8, UTF-16 or the code page that --encoding names. If a file is ambiguous,
+the error names the line, the value and the flag that decides. A GeoJSON
+FeatureCollection becomes one document per feature.
 
-// importItem is one document of the input, on its way into the collection.
-type importItem struct {
-	line int
-	id   string
-	made bool // the ID: the input has none
-	body doc.Raw
+In CSV, the first rows determine each column's type: text, number, boolean or date.
+Numbers that a double would change, such as 1.10, become decimals. Dates without a
+time zone are UTC. Empty cells are omitted; n/a and similar markers are omitted and
+counted. A column address.city becomes a field of the object address. The cells of
+a workbook and the columns of a Parquet file keep their own types. --types sets a
+column to text, number, double, decimal, boolean, date, dmy, mdy, objectid or json.
+
+--folder imports a folder written by mongodump or idb export, with its indexes,
+schemas and views. A file in the subfolder shop goes to the collection shop.NAME.
+
+--from migrates a running replica set or sharded cluster. It copies collections, indexes,
+validators and views, compares both sides, and follows changes until Ctrl-C. To cut
+over, stop the application and run the same command with --once: it applies the
+last changes, compares both sides, activates TTL indexes and exits. Every run
+resumes the previous one and retries the rejected documents. Target collections
+must be empty, or --replace makes them equal to the source. The password can come
+from --from-password-file, IDB_FROM_PASSWORD_FILE or IDB_FROM_PASSWORD.
+--check needs no cluster: it tries the source's collections, indexes, views and
+profiled commands on a temporary node, and reports those that fail.
+
+A missing collection is created, with the options recorded by idb export. An
+existing collection keeps its options, and the differences are reported.
+
+A document's ID is its _id, or the field that --id names. Without one, the ID is
+derived from the file's name and folder, the line number and the content.
+
+Running the same import again resumes it: identical documents are counted and left
+unchanged. --on-conflict decides about a document that exists with other content.
+
+An invalid row is reported with its line number, and the other rows are imported.
+The exit code is 9 if any row, index, view or option was not imported. --dry-run
+writes nothing and shows each field's types and the rows that would be rejected.
+
+Examples:
+  idb import cities testdata/cities.ndjson.gz
+  idb import products products.csv --id sku --dry-run
+  idb import products products.csv --id sku --types zip=text,added=dmy
+  idb import sales q1.csv q2.csv --encoding windows-1252 --decimal ,
+  idb import sales report.xlsx --sheet 2024
+  idb import trips trips.parquet
+  idb import users users.ndjson --on-conflict merge --rejects bad.ndjson
+  zcat events.ndjson.gz | idb import events -
+  idb import --folder dump
+  idb import --from mongodb://ann@db1:27017/shop --from-password-file ann.txt`,
+		Flags: clientFlags(
+			&cli.StringFlag{Name: "folder", Usage: "`FOLDER`: import the collections and views in it"},
+			&cli.StringFlag{Name: "from", Usage: "`URI`: connection string of the source, mongodb://HOST:PORT/"},
+			&cli.StringFlag{Name: "from-password-file", Usage: "`FILE`: has the password of the user in --from; - is standard input"},
+			&cli.BoolFlag{Name: "check", Usage: "with --from: report what would not work on idb; copy nothing"},
+			&cli.BoolFlag{Name: "once", Usage: "with --from: catch up, compare, activate TTL indexes and exit"},
+			&cli.BoolFlag{Name: "skip-compare", Usage: "with --from: do not compare both sides"},
+			&cli.StringFlag{Name: "id", Usage: "`FIELD`: use its value as the document's ID", DefaultText: "_id"},
+			&cli.StringFlag{Name: "on-conflict", Usage: "`ACTION`: for a changed document: fail, skip, replace or merge", DefaultText: "fail"},
+			&cli.BoolFlag{Name: "replace", Usage: "the same as --on-conflict replace"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "write nothing; show the fields and rejected rows"},
+			&cli.BoolFlag{Name: "stop-on-error", Usage: "stop at the first rejected row"},
+			&cli.BoolFlag{Name: "bypass-validation", Usage: "write documents that violate the schema; needs the manage permission"},
+			&cli.StringFlag{Name: "rejects", Usage: "`FILE`: write rejected rows with line and reason, as JSON"},
+			&cli.StringFlag{Name: "format", Usage: "`FORMAT`: " + strings.Join(transfer.ImportFormats, "|"), DefaultText: "detected"},
+			&cli.StringFlag{Name: "encoding", Usage: "`NAME`: text encoding, such as windows-1252", DefaultText: "UTF-8 or UTF-16"},
+			&cli.StringFlag{Name: "delimiter", Usage: "`CHARACTER`: cell delimiter of CSV, or tab"},
+			&cli.StringFlag{Name: "sheet", Usage: "`SHEET`: name or number of the worksheet"},
+			&cli.StringFlag{Name: "header", Usage: "`ROW`: number of the header row, none, or the column names: sku,name"},
+			&cli.StringFlag{Name: "decimal", Usage: "`MARK`: decimal separator, . or ,"},
+			&cli.StringSliceFlag{Name: "types", Usage: "`COLUMN=TYPE,...`: column types, such as zip=text"},
+			&cli.IntFlag{Name: "parallel", Usage: "`N`: concurrent bulk writes", Value: transfer.DefaultWorkers},
+			outputFlag("none"),
+		),
+		Action: a.importAction,
+	}
 }
 
-// errUnchanged is the answer to a merge that would change nothing.
-var errUnchanged = errors.New("unchanged")
-
-// importStore is what import needs of a collection. The slices answered are
-// as long as the items; the error beside them is one that ends the import.
-type importStore interface {
-	// insert writes what is absent. A nil error is written; an error with
-	// CodeAlreadyExists is there already.
-	insert(ctx context.Context, items []importItem) ([]error, error)
-	// put creates or replaces.
-	put(ctx context.Context, items []importItem) ([]error, error)
-	// merge writes the items' fields into the stored documents. The error of one
-	// that has them already is errUnchanged.
-	merge(ctx context.Context, items []importItem) ([]error, error)
-	// read answers the stored bodies, nil where there is none.
-	read(ctx context.Context, items []importItem) ([]doc.Raw, error)
-}
-
-// importRun is one import.
-//
-// Invariant: every line of the input ends in exactly one of the counts, unless
-// the run was stopped.
-type importRun struct {
-	documentReader
-	store       importStore
-	source      string // for messages: the file's name
-	place       string // see placeOf
-	onConflict  conflict
-	stopOnError bool
-	patience    time.Duration                    // for one request, and for writes that wait for space
-	report      func(format string, args ...any) // a line for eyes
-	rejects     io.Writer                        // if not nil, gets every refused line
-	rejectFile  string                           // named there, where there are several
-	// begin, if not nil, gets the blanks behind the first document before anything
-	// is written.
-	begin  func(ctx context.Context, blanks []byte) error
-	survey *survey // if not nil, learns what the documents have
-
-	firstLine int    // that has a document; known before any is written
-	wrapped   string // see wrapped, of the first document
-
-	// Counts of documents, and how far the source is done.
-	inserted, replaced, merged, unchanged, skipped, conflicts, bad atomic.Int64
-	doneBytes                                                      atomic.Int64
-
-	flow flow
-
-	mu    sync.Mutex
-	shown int   // refused lines on the screen
-	err   error // the first error that ends the run
-}
-
-// conflict is what becomes of a document whose ID is taken by other content.
-type conflict string
-
-const (
-	conflictFail    conflict = "fail"    // it is refused; also the zero value
-	conflictSkip    conflict = "skip"    // it is left out
-	conflictReplace conflict = "replace" // it takes the other's place
-	conflictMerge   conflict = "merge"   // its fields are written into the other
-)
-
-// errStopped ends a run after a refused line with --stop-on-error.
-var errStopped = errors.New("stopped at the first rejected line (--stop-on-error)")
-
-// run reads all of r with some workers. It answers an error that ended it
-// early; refused lines are counted, not answered.
-func (m *importRun) run(ctx context.Context, r blockSource, workers int) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	fail := func(err error) {
-		m.mu.Lock()
-		if m.err == nil {
-			m.err = err
-		}
-		m.mu.Unlock()
-		cancel()
+func (a *app) importAction(c *cli.Context) (err error) {
+	m := transfer.Importer{
+		Console: a.console(), Workers: c.Int("parallel"), OnConflict: transfer.Conflict(c.String("on-conflict")), DryRun: c.Bool("dry-run"),
+		Stop: c.Bool("stop-on-error"), Bypass: c.Bool("bypass-validation"), Rejects: c.String("rejects"),
 	}
-	blocks := make(chan block, workers)
-	var wg sync.WaitGroup
-	work := func() {
-		w := importWorker{importRun: m}
-		for b := range blocks {
-			if ctx.Err() != nil {
-				continue // drain
-			}
-			if err := w.block(ctx, b); err != nil {
-				fail(err)
-			}
-		}
-		if ctx.Err() == nil {
-			if err := w.flush(ctx); err != nil {
-				fail(err)
-			}
-		}
-	}
-	wg.Go(work)
-	var last block
-	var cut error
-	for ctx.Err() == nil {
-		b, err := r.next()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			cut = &cutError{source: m.source, line: last.end(), err: bare(err)} // what was read before is loaded
-			break
-		}
-		if last.line == 0 {
-			if err := m.start(ctx, b); err != nil {
-				fail(err)
-				break
-			}
-			if m.keepsOrder(ctx) { // start has created the collection
-				workers = 1
-			}
-			for ; workers > 1; workers-- {
-				wg.Go(work)
-			}
-		}
-		last = b
-		select {
-		case blocks <- b:
-		case <-ctx.Done():
-		}
-	}
-	close(blocks)
-	wg.Wait()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.err != nil {
-		return m.err
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	return cut
-}
-
-// cutError is a file that cannot be read to its end.
-type cutError struct {
-	source string
-	line   int // the last one that was read
-	err    error
-}
-
-func (e *cutError) Error() string {
-	text := e.err.Error()
-	for _, place := range []string{"line ", "after line ", "document ", "no BSON document "} {
-		if strings.HasPrefix(text, place) {
-			return fmt.Sprintf("%s: %s", e.source, text)
-		}
-	}
-	return fmt.Sprintf("%s: after line %d: %s", e.source, e.line, text)
-}
-
-func (e *cutError) Unwrap() error { return e.err }
-
-// errEnough ends a look at the first records.
-var errEnough = errors.New("enough")
-
-// start sees the first block before anything is written.
-func (m *importRun) start(ctx context.Context, b block) error {
-	var blanks []byte
-	_ = b.each(func(r record) error {
-		if m.firstLine > 0 {
-			m.wrapped = "" // by a document that is not alone
-			return errEnough
-		}
-		blanks, m.firstLine = r.blanks, r.line
-		if raw, err := m.value(r); r.err == nil && err == nil {
-			m.wrapped = wrapped(raw)
-		}
-		return nil
-	})
-	if m.begin != nil {
-		if err := m.begin(ctx, blanks); err != nil {
-			return err
-		}
-	}
-	return m.identify(ctx, b)
-}
-
-// identify gives documents without an ID one that no other file's have, see
-// documentReader.file. It leaves the file alone if a released idb has begun to
-// import it: then its first documents are there under the IDs of those.
-func (m *importRun) identify(ctx context.Context, b block) error {
-	const looked = 100
-	var items []importItem
-	var start []byte
-	_ = b.each(func(r record) error {
-		if start == nil {
-			start = slices.Concat(r.json, r.bson, r.value)
-		}
-		if item, err := m.document(r); err == nil && item.made {
-			items = append(items, item)
-		}
-		if len(items) == looked {
-			return errEnough
-		}
-		return nil
-	})
-	if len(items) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, m.patience)
+	m.Connect = func(ctx context.Context) (*client.DB, error) {
+		ctx, cancel := context.WithTimeout(ctx, min(m.Patience, defaultTimeout))
 		defer cancel()
-		stored, err := m.store.read(ctx, items)
-		if err != nil && !hasCode(err, api.CodeCollectionNotFound) {
-			return err
+		return a.dial(ctx, c)
+	}
+	m.Summarize = func(s *transfer.Summary) (err error) {
+		if c.String("output") == "json" {
+			return json.NewEncoder(a.out).Encode(s)
 		}
-		known := err == nil
-		for i, body := range stored {
-			known = known && items[i].same(body)
-		}
-		if known {
-			return nil
+		_, err = a.out.WriteString(surveyTable(s))
+		return err
+	}
+	if m.Workers < 1 || m.Workers > 64 {
+		return exit.Usagef("idb import: --parallel %d: choose 1 to 64", m.Workers)
+	}
+	switch {
+	case c.Bool("replace") && m.OnConflict != "" && m.OnConflict != transfer.ConflictReplace:
+		return exit.Usagef("idb import: --replace and --on-conflict %s are mutually exclusive", m.OnConflict)
+	case c.Bool("replace"):
+		m.OnConflict = transfer.ConflictReplace
+	case !slices.Contains([]transfer.Conflict{"", transfer.ConflictFail, transfer.ConflictSkip, transfer.ConflictReplace, transfer.ConflictMerge}, m.OnConflict):
+		return exit.Usagef("idb import: --on-conflict %q: choose fail, skip, replace or merge", m.OnConflict)
+	}
+	if m.Patience, err = a.timeout(c, transfer.DefaultPatience); err != nil {
+		return err
+	}
+	for _, word := range append(c.Args().Slice(), c.String("folder")) {
+		if strings.HasPrefix(word, "mongodb://") || strings.HasPrefix(word, "mongodb+srv://") { // other errors would print its password
+			return exit.Usagef("idb import: a connection string must follow --from")
 		}
 	}
-	m.file = fileMark(m.place, start)
-	return nil
-}
-
-// refuse counts a line that cannot be stored, and says so.
-func (m *importRun) refuse(count *atomic.Int64, line int, text []byte, err error) error {
-	count.Add(1)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	switch m.shown++; {
-	case m.shown <= shownBadLines && line == 0:
-		m.report("%s: %s", m.source, oneLine(err))
-	case m.shown <= shownBadLines:
-		m.report("%s:%d: %s", m.source, line, oneLine(err))
-	case m.shown == shownBadLines+1:
-		m.report("%s: further rejected records are counted but not shown (--rejects FILE writes them all)", m.source)
+	if c.String("from") != "" {
+		return a.liveImport(c, &m)
 	}
-	if m.rejects != nil {
-		fields := map[string]any{"line": line, "error": oneLine(err), "text": string(text)}
-		if m.rejectFile != "" {
-			fields["file"] = m.rejectFile
-		}
-		r, _ := json.Marshal(fields)
-		if _, err := m.rejects.Write(append(r, '\n')); err != nil {
-			return fmt.Errorf("--rejects: %w", bare(err))
+	for _, flag := range []string{"check", "once", "skip-compare", "from-password-file"} {
+		if c.IsSet(flag) {
+			return exit.Usagef("idb import: --%s requires --from", flag)
 		}
 	}
-	if m.stopOnError {
-		return errStopped
+	if m.FileOptions, err = importOptionsOf(c); err != nil {
+		return err
 	}
-	return nil
-}
-
-// importWorker turns lines into bulk writes. It belongs to one goroutine.
-type importWorker struct {
-	*importRun
-	batch []importItem
-	size  int
-	// readFirst: most of the last batch was there already, so ask before writing.
-	readFirst bool
-	// fits is how many stored documents have about importBatchBytes, as far as was seen. They may be much larger
-	// than the lines.
-	fits int
-	// onReject, if not nil, handles the items that the cluster rejects.
-	onReject func(importItem, error) error
-}
-
-func (w *importWorker) block(ctx context.Context, b block) error {
-	err := b.each(func(r record) error {
-		if r.line > w.firstLine && len(r.blanks) >= 8*copiedOverhead {
-			w.strayOptions(r.line, r.blanks)
-		}
-		if len(r.json)+len(r.bson)+len(r.value) == 0 && r.err == nil {
-			return nil
-		}
-		item, err := w.document(r)
-		if err != nil {
-			return w.refuse(&w.bad, r.line, r.text(), err)
-		}
-		if w.survey != nil {
-			w.survey.add(item)
-		}
-		return w.add(ctx, item)
-	})
-	if err == nil || b.long {
-		w.advance(b.done)
-	}
-	return err
-}
-
-// strayOptions says that the options of a collection were found where import does
-// not look for them: the file was sorted, or several exports were put together.
-func (w *importWorker) strayOptions(line int, text []byte) {
-	o, found, err := parseCopied(text)
-	if !found || err != nil {
-		return
-	}
-	w.report("%s:%d: collection options (%s) were not applied: they do not follow the first document", w.source, line, optionsText(o))
-}
-
-// advance moves the progress forward; blocks end in any order.
-func (w *importWorker) advance(to int64) {
-	for {
-		at := w.doneBytes.Load()
-		if at >= to || w.doneBytes.CompareAndSwap(at, to) {
-			return
-		}
+	const usage = "usage: idb import COLLECTION FILE..."
+	switch words := c.Args().Slice(); {
+	case c.String("folder") != "":
+		return m.Folder(c.Context, c.String("folder"), words)
+	case len(words) == 0:
+		return exit.Usagef("idb import: COLLECTION is missing (%s)", usage)
+	case len(words) == 1:
+		return exit.Usagef("idb import: FILE is missing (%s)", usage)
+	default:
+		return m.Files(c.Context, words[0], words[1:])
 	}
 }
 
-func (w *importWorker) add(ctx context.Context, item importItem) error {
-	if len(w.batch) > 0 && w.size+len(item.body) > importBatchBytes {
-		if err := w.flush(ctx); err != nil {
-			return err
-		}
+// importOptionsOf reads them.
+func importOptionsOf(c *cli.Context) (o transfer.FileOptions, err error) {
+	bad := func(flag, want string) (transfer.FileOptions, error) {
+		return o, exit.Usagef("idb import: --%s %q: want %s", flag, c.String(flag), want)
 	}
-	w.batch = append(w.batch, item)
-	w.size += len(item.body)
-	if len(w.batch) == importBatchDocs {
-		return w.flush(ctx)
+	if o.IDField = c.String("id"); o.IDField == doc.FieldID {
+		o.IDField = ""
 	}
-	return nil
-}
-
-// flush writes the batch. A bulk write has no order, so a line whose ID another one
-// before it has comes in a write of its own, behind that one's. Where what is there
-// stays, one such write is enough: the first line has decided.
-func (w *importWorker) flush(ctx context.Context) error {
-	batch := w.batch
-	w.batch, w.size = w.batch[:0], 0
-	overwrites := w.onConflict == conflictReplace || w.onConflict == conflictMerge
-	for first := true; len(batch) > 0; first = false {
-		once, later := batch, []importItem(nil)
-		if first || overwrites {
-			once, later = apart(batch)
+	o.File.Table.ID = cmp.Or(o.IDField, doc.FieldID)
+	o.File.Encoding, o.File.Sheet = c.String("encoding"), c.String("sheet")
+	switch f := c.String("format"); f {
+	case "":
+	case "extjson":
+		o.Dialect = transfer.DialectMongo
+	case "extjson1":
+		o.Dialect = transfer.DialectMongoV1
+	default:
+		if !slices.Contains(transfer.ImportFormats, f) {
+			return bad("format", strings.Join(transfer.ImportFormats, ", "))
 		}
-		if err := w.settle(ctx, once); err != nil {
-			return err
-		}
-		batch = later
+		o.File.Format = dataset.Format(f)
 	}
-	return nil
-}
-
-// apart takes out the items whose ID one before them has.
-func apart(items []importItem) (once, later []importItem) {
-	seen := make(map[string]bool, len(items))
-	for i, item := range items {
-		switch {
-		case seen[item.id]:
-			if later == nil {
-				once = slices.Clone(items[:i])
+	if d := c.String("delimiter"); d == "tab" || d == `\t` {
+		o.File.Table.Delimiter = '\t'
+	} else if d != "" {
+		r, n := utf8.DecodeRuneInString(d)
+		if n != len(d) || strings.ContainsRune("\"\r\n", r) || r == utf8.RuneError {
+			return bad("delimiter", "one character, or tab")
+		}
+		o.File.Table.Delimiter = r
+	}
+	if h := c.String("header"); h == "none" {
+		o.File.Table.Header = dataset.NoHeader
+	} else if n, err := strconv.Atoi(h); err == nil && n > 0 {
+		o.File.Table.Header = n
+	} else if h != "" {
+		if err == nil {
+			return bad("header", "the number of a row from 1, none, or names with commas between them")
+		}
+		o.File.Table.Header, o.File.Table.Columns = dataset.NoHeader, strings.Split(h, ",")
+	}
+	switch d := c.String("decimal"); d {
+	case "":
+	case ".", ",":
+		o.File.Table.Decimal = rune(d[0])
+	default:
+		return bad("decimal", ". or ,")
+	}
+	for _, list := range c.StringSlice("types") {
+		parts := strings.Split(list, ",")
+		if slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(p, "=") }) {
+			parts = []string{list} // a column's name has a comma
+		}
+		for _, p := range parts {
+			at := strings.LastIndexByte(p, '=')
+			if at < 1 {
+				return o, exit.Usagef("idb import: --types %q: want COLUMN=TYPE, for example zip=text", p)
 			}
-			later = append(later, item)
-		case later != nil:
-			once = append(once, item)
+			if o.File.Table.Types == nil {
+				o.File.Table.Types = map[string]dataset.Type{}
+			}
+			o.File.Table.Types[p[:at]] = dataset.Type(p[at+1:])
 		}
-		seen[item.id] = true
 	}
-	if later == nil {
-		return items, nil
-	}
-	return once, later
+	return o, nil
 }
 
-// settle writes a batch and gives every item of it its count.
-func (w *importWorker) settle(ctx context.Context, batch []importItem) error {
-	var there []importItem // exist, to be compared
-	absent := batch
-	total := len(batch)
-	if w.readFirst {
-		missing, differ, err := w.compare(ctx, batch)
-		if err != nil {
-			return err
-		}
-		absent = missing
-		w.readFirst = 2*(total-len(absent)) >= total
-		if err := w.settleDiffering(ctx, differ); err != nil {
-			return err
-		}
-	}
-	if len(absent) > 0 {
-		results, err := w.write(ctx, absent, w.store.insert)
-		if err != nil {
-			return err
-		}
-		for i, err := range results {
-			switch {
-			case err == nil:
-				w.inserted.Add(1)
-			case err == errUnchanged:
-				w.unchanged.Add(1)
-			case hasCode(err, api.CodeAlreadyExists):
-				there = append(there, absent[i])
-			default:
-				if err := w.settleError(absent[i], err); err != nil {
-					return err
-				}
+// surveyTable shows the fields of a dry run.
+func surveyTable(s *transfer.Summary) string {
+	t := table{head: []string{"FIELD", "DOCUMENTS", "TYPES", "EXAMPLE"}, right: map[int]bool{1: true}}
+	for _, f := range s.Fields {
+		types := make([]string, len(f.Types))
+		for i, k := range f.Types {
+			if types[i] = k.Type; len(f.Types) > 1 {
+				types[i] = fmt.Sprintf("%s %s", display.Thousands(int64(k.Count)), k.Type)
 			}
 		}
+		t.rows = append(t.rows, []string{f.Field, display.Thousands(int64(f.Documents)), strings.Join(types, ", "), f.Example})
 	}
-	if len(there) == 0 {
-		return nil
+	var b strings.Builder
+	if len(t.rows) > 0 {
+		t.write(&b)
 	}
-	if 2*len(there) >= total {
-		w.readFirst = true
+	if s.MoreFields {
+		fmt.Fprintf(&b, "more than %d fields; the others are not shown\n", transfer.MaxSurveyed)
 	}
-	missing, differ, err := w.compare(ctx, there)
+	return b.String()
+}
+
+// liveImport is idb import --from.
+func (a *app) liveImport(c *cli.Context, m *transfer.Importer) error {
+	for _, flag := range []string{"folder", "id", "on-conflict", "dry-run", "stop-on-error", "format", "encoding", "delimiter", "header", "decimal", "types", "sheet"} {
+		if c.IsSet(flag) {
+			return exit.Usagef("idb import: --%s applies to files, not to --from", flag)
+		}
+	}
+	for _, flag := range []string{"once", "replace", "skip-compare", "rejects", "bypass-validation"} {
+		if c.IsSet(flag) && c.Bool("check") {
+			return exit.Usagef("idb import: --check copies nothing, so it cannot have --%s", flag)
+		}
+	}
+	uri, err := a.sourceURI(c)
 	if err != nil {
 		return err
 	}
-	return w.settleDiffering(ctx, append(differ, missing...)) // some were deleted since
-}
-
-// compare counts the items that are stored as they are, and gives those that are not stored, and those that are with
-// other content.
-func (w *importWorker) compare(ctx context.Context, items []importItem) (absent, differ []importItem, err error) {
-	for len(items) > 0 {
-		part := items[:min(cmp.Or(w.fits, firstLook), len(items))]
-		items = items[len(part):]
-		stored, err := w.read(ctx, part)
-		if err != nil {
-			return nil, nil, err
-		}
-		found, size := 0, 0
-		for i, item := range part {
-			if stored[i] == nil {
-				absent = append(absent, item)
-				continue
+	asJSON := c.String("output") == "json"
+	o := transfer.LiveOptions{
+		URI: uri, Dial: a.Dial, Names: c.Args().Slice(), Once: c.Bool("once"), Replace: c.Bool("replace"), SkipCompare: c.Bool("skip-compare"),
+		Summarize: func(s *transfer.LiveSummary) error {
+			if !asJSON {
+				return nil
 			}
-			if item.same(stored[i]) {
-				w.unchanged.Add(1)
-			} else {
-				differ = append(differ, item)
-			}
-			found, size = found+1, size+len(stored[i])
-		}
-		if found > 0 {
-			w.fits = min(max(found*importBatchBytes/max(size, 1), 1), importBatchDocs)
-		}
+			return json.NewEncoder(a.out).Encode(s)
+		},
 	}
-	return absent, differ, nil
-}
-
-// read asks for what is stored, within the run's patience.
-func (w *importWorker) read(ctx context.Context, items []importItem) ([]doc.Raw, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.patience)
-	defer cancel()
-	return w.store.read(ctx, items)
-}
-
-// settleDiffering deals with documents whose ID is taken by other content.
-func (w *importWorker) settleDiffering(ctx context.Context, items []importItem) error {
-	if len(items) == 0 {
-		return nil
+	if !c.Bool("check") {
+		return m.Live(c.Context, o)
 	}
-	do, count := w.store.put, &w.replaced
-	switch w.onConflict {
-	case conflictSkip:
-		w.skipped.Add(int64(len(items)))
-		return nil
-	case conflictReplace:
-	case conflictMerge:
-		do, count = w.store.merge, &w.merged
-	default:
-		for _, item := range items {
-			err := fmt.Errorf("%s exists with other content (--replace overwrites it)", doc.FormatID(item.id))
-			if err := w.refuse(&w.conflicts, item.line, w.itemText(item), err); err != nil {
-				return err
+	return m.Check(c.Context, o, func(report *transfer.CheckReport) error {
+		if asJSON {
+			return a.printJSON(report)
+		}
+		for _, p := range report.Problems {
+			if p.Count > 1 {
+				p.What += fmt.Sprintf(" (%d times)", p.Count)
 			}
+			fmt.Fprintln(a.out, display.Printable(p.Namespace+": "+p.What+": "+p.Error))
 		}
 		return nil
-	}
-	part := len(items)
-	if w.onConflict == conflictMerge { // which reads them once more
-		part = cmp.Or(w.fits, firstLook)
-	}
-	for items := range slices.Chunk(items, part) {
-		results, err := w.write(ctx, items, do)
-		if err != nil {
-			return err
-		}
-		for i, err := range results {
-			if err == nil {
-				count.Add(1)
-			} else if err == errUnchanged {
-				w.unchanged.Add(1)
-			} else if err := w.settleError(items[i], err); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	})
 }
 
-// settleError tells an item that is at fault, which is counted, from a cluster
-// that is, which ends the run.
-func (w *importWorker) settleError(item importItem, err error) error {
-	switch exitCode(err) {
-	case exitRefused, exitConflict, exitLimit:
-		if hasCode(err, api.CodeBadCollection) {
-			break
+// sourceURI returns --from with the password from a file or from the environment.
+func (a *app) sourceURI(c *cli.Context) (uri string, err error) {
+	password := a.getenv("IDB_FROM_PASSWORD")
+	if file := cmp.Or(c.String("from-password-file"), a.getenv("IDB_FROM_PASSWORD_FILE")); file != "" {
+		if password, err = a.readPassword(file); err != nil {
+			return "", err
 		}
-		if w.onReject != nil {
-			return w.onReject(item, err)
-		}
-		return w.refuse(&w.bad, item.line, w.itemText(item), err)
 	}
-	return err
+	if password == "" {
+		return c.String("from"), nil
+	}
+	return transfer.WithPassword(c.String("from"), password)
 }

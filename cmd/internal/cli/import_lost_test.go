@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // An import that loses the cluster when a part is loaded does not say that nothing was done.
@@ -25,7 +27,7 @@ func TestImportLosesCluster(t *testing.T) {
 			if i < 20_000 || stopped {
 				continue
 			}
-			for code := -1; code != exitOK; {
+			for code := -1; code != exit.OK; {
 				code, _, _ = runCLI(t, "", env, "get", "big", "d1")
 			}
 			db.stop()
@@ -37,7 +39,7 @@ func TestImportLosesCluster(t *testing.T) {
 	var said strings.Builder
 	code := Main(t.Context(), Process{Args: []string{"import", "big", "-"}, Environ: env, In: in, Out: io.Discard, Err: &said})
 	in.Close()
-	if code != exitIncomplete || !strings.Contains(said.String(), "did not finish") {
-		t.Errorf("exit code %d, want %d\n%s", code, exitIncomplete, &said)
+	if code != exit.Incomplete || !strings.Contains(said.String(), "did not finish") {
+		t.Errorf("exit code %d, want %d\n%s", code, exit.Incomplete, &said)
 	}
 }

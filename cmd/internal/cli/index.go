@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) indexCommands() []*cli.Command {
@@ -168,7 +170,7 @@ func (a *app) indexCreate(c *cli.Context) error {
 		return err
 	}
 	if c.Bool("geo") && x.Kind != "" {
-		return usagef("%s: --geo cannot be combined with another type of index", c.Command.HelpName)
+		return exit.Usagef("%s: --geo cannot be combined with another type of index", c.Command.HelpName)
 	}
 	if c.Bool("geo") {
 		x.Kind = client.Geo2dsphere
@@ -243,8 +245,8 @@ func newIndexView(i *client.IndexInfo) indexView {
 	if i.Expire {
 		v.Expires = i.ExpireAfter.String()
 	}
-	v.Where, v.Collation, v.Project, v.Unbuilt = jsonOf(i.Where), jsonOf(i.Collation), jsonOf(i.Project), i.Unbuilt
-	v.Kind, v.Options, v.Automatic = i.Kind, jsonOf(i.Options), i.Automatic
+	v.Where, v.Collation, v.Project, v.Unbuilt = display.JSON(i.Where), display.JSON(i.Collation), display.JSON(i.Project), i.Unbuilt
+	v.Kind, v.Options, v.Automatic = i.Kind, display.JSON(i.Options), i.Automatic
 	return v
 }
 
@@ -334,9 +336,9 @@ func progressTable(views []indexView) table {
 	t := table{head: []string{"NAME", "GROUP", "STATE", "DOCUMENTS", "NOTES"}, right: map[int]bool{3: true}}
 	for i := range views {
 		for _, g := range views[i].progress {
-			state, documents := "complete", thousands(int64(g.Documents))
+			state, documents := "complete", display.Thousands(int64(g.Documents))
 			if !g.Built {
-				state, documents = "building", thousands(int64(g.Done))+" of "+documents
+				state, documents = "building", display.Thousands(int64(g.Done))+" of "+documents
 			}
 			if g.Error != "" {
 				state, documents = g.Error, "?"
@@ -376,7 +378,7 @@ func (a *app) indexHide(c *cli.Context) error {
 func (a *app) indexExpire(c *cli.Context) error {
 	after, err := time.ParseDuration(c.Args().Get(2))
 	if err != nil {
-		return usagef("%q is not a duration (example: 30m)", c.Args().Get(2))
+		return exit.Usagef("%q is not a duration (example: 30m)", c.Args().Get(2))
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		if err := db.Collection(c.Args().First()).ExpireIndex(ctx, c.Args().Get(1), after); err != nil {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) indexAdviceCommands() []*cli.Command {
@@ -77,8 +79,8 @@ func (a *app) indexAdvise(c *cli.Context) error {
 		for _, name := range names {
 			advice, err := db.Collection(name).IndexAdvice(ctx)
 			switch {
-			case !c.Args().Present() && (hasCode(err, api.CodeNotAllowed) || hasCode(err, api.CodeCollectionNotFound)):
-				a.say("%s was skipped: %s", name, oneLine(err))
+			case !c.Args().Present() && (exit.HasCode(err, api.CodeNotAllowed) || exit.HasCode(err, api.CodeCollectionNotFound)):
+				a.say("%s was skipped: %s", name, exit.OneLine(err))
 			case err == nil && c.String("output") == "json":
 				if err := a.line(advice); err != nil {
 					return err
@@ -96,7 +98,7 @@ func (a *app) indexAdvise(c *cli.Context) error {
 
 func writeAdvice(b *strings.Builder, advice *client.IndexAdvice) {
 	fmt.Fprintf(b, "%s (mode %s): %s, %s\n", advice.Collection, advice.Indexing.Mode,
-		plural(len(advice.Proposals), "proposal"), plural(len(advice.Removals), "removal"))
+		display.Plural(len(advice.Proposals), "proposal"), display.Plural(len(advice.Removals), "removal"))
 	if len(advice.Missing) > 0 {
 		fmt.Fprintf(b, "  incomplete: no response from %s\n", strings.Join(advice.Missing, ", "))
 	}
@@ -115,7 +117,7 @@ func writeAdvice(b *strings.Builder, advice *client.IndexAdvice) {
 			words = append(words, strings.Join(r.Fields, ","))
 		}
 		for i := range words {
-			words[i] = shellWord(words[i])
+			words[i] = display.ShellWord(words[i])
 		}
 		fmt.Fprintf(b, "\n  %s\n", strings.Join(words, " "))
 		writeEvidence(b, &r)
@@ -135,10 +137,10 @@ func writeEvidence(b *strings.Builder, r *client.IndexReport) {
 		fmt.Fprintf(b, "    gain:  %s%s of CPU per hour, %s\n", sign, microsText(uint64(max(r.GainMicros, -r.GainMicros))), how)
 	}
 	if r.Bytes > 0 {
-		fmt.Fprintf(b, "    cost:  %s of CPU and %s entries per hour; about %s\n", microsText(r.WriteMicros), thousands(int64(r.Entries)), bytesText(r.Bytes))
+		fmt.Fprintf(b, "    cost:  %s of CPU and %s entries per hour; about %s\n", microsText(r.WriteMicros), display.Thousands(int64(r.Entries)), display.Bytes(r.Bytes))
 	}
 	for _, q := range r.Queries {
-		fmt.Fprintf(b, "    query: %s %s: %s calls per hour, %s without it, %s with it\n", q.What, q.Shape, thousands(int64(q.Calls)), microsText(q.WithoutMicros), microsText(q.WithMicros))
+		fmt.Fprintf(b, "    query: %s %s: %s calls per hour, %s without it, %s with it\n", q.What, q.Shape, display.Thousands(int64(q.Calls)), microsText(q.WithoutMicros), microsText(q.WithMicros))
 	}
 }
 
@@ -166,18 +168,18 @@ func (a *app) indexDecisions(c *cli.Context) error {
 func (a *app) indexMode(c *cli.Context) error {
 	mode := c.Args().Get(1)
 	if !slices.Contains([]string{"", client.IndexingOff, client.IndexingAdvise, client.IndexingAuto}, mode) {
-		return usagef("idb index mode: %q: expected off, advise or auto", mode)
+		return exit.Usagef("idb index mode: %q: expected off, advise or auto", mode)
 	}
 	space, err := parseSize(c.String("max-space"))
 	if c.IsSet("max-space") && (err != nil || space < 0) {
-		return usagef("idb index mode: --max-space %q: expected a size, such as 2GiB", c.String("max-space"))
+		return exit.Usagef("idb index mode: --max-space %q: expected a size, such as 2GiB", c.String("max-space"))
 	}
 	unused, ok := parseLifetime(c.String("unused-after"))
 	if c.IsSet("unused-after") && !ok {
-		return usagef("idb index mode: --unused-after %q: expected a duration of at least 1s, such as 12h or 30d", c.String("unused-after"))
+		return exit.Usagef("idb index mode: --unused-after %q: expected a duration of at least 1s, such as 12h or 30d", c.String("unused-after"))
 	}
 	if c.Uint("max-indexes") > api.MaxIndexes {
-		return usagef("idb index mode: --max-indexes: a collection has at most %d indexes", api.MaxIndexes)
+		return exit.Usagef("idb index mode: --max-indexes: a collection has at most %d indexes", api.MaxIndexes)
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		coll := db.Collection(c.Args().First())

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -27,7 +28,7 @@ func TestIndexAdvice(t *testing.T) {
 	r.says(r.run("%s", command[1]), `"name":"n_-1"`)
 	r.says(r.run("index advise orders"), "0 proposals")
 
-	r.says(r.exits(exitUsage, "index mode orders sometimes"), "expected off, advise or auto")
+	r.says(r.exits(exit.Usage, "index mode orders sometimes"), "expected off, advise or auto")
 	r.run("index mode orders --max-space 1MiB --unused-after 2d")
 	const settings = `{"mode":"auto","maxBytes":1048576,"unusedSeconds":172800}`
 	name := (&api.IndexSpec{Fields: []api.IndexField{{Path: "odd"}}}).AutomaticName()

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) insightsCommand() *cli.Command {
@@ -33,7 +34,7 @@ Examples:
 
 func (a *app) insights(c *cli.Context) error {
 	if c.NArg() > 1 || c.NArg() == 1 && c.Args().First() == "" {
-		return usagef("idb insights: expected the name of one collection, or none")
+		return exit.Usagef("idb insights: expected the name of one collection, or none")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		report, err := db.Insights(ctx, c.Args().First())
@@ -53,7 +54,7 @@ func (a *app) insights(c *cli.Context) error {
 		for _, n := range report.Missing {
 			missing = append(missing, fmt.Sprintf("%s (%s)", n.Node, n.Error))
 		}
-		return withCode(exitIncomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
+		return exit.With(exit.Incomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
 	})
 }
 

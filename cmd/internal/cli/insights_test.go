@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/insight"
 	"github.com/impossibledb/idb/router/routertest"
@@ -34,7 +35,7 @@ func TestInsightCommandsRun(t *testing.T) {
 	if got := r.run("insights -o json"); !strings.HasPrefix(got, `{"insights":[{"kind":"deep-paging","collection":"c"`) {
 		t.Errorf("as JSON: %s", got)
 	}
-	r.exits(exitNotFound, "insights absent")
+	r.exits(exit.NotFound, "insights absent")
 
 	node := &insight.Snapshot{}
 	node.History.Idle = map[placement.CollectionID]time.Duration{1: 1000 * time.Hour}
@@ -81,7 +82,7 @@ func TestInsightCommandsRun(t *testing.T) {
 		words, err := exec.Command("sh", "-c", `idb() { printf '%s\n' "$@"; }; `+x.Command).Output()
 		r.must(err)
 		code, out, errOut := runCLI(t, "", r.env, strings.Split(strings.TrimSpace(string(words)), "\n")...)
-		if code != exitOK || x.Kind == api.InsightHotDocument && out == "" {
+		if code != exit.OK || x.Kind == api.InsightHotDocument && out == "" {
 			t.Errorf("%s: exit code %d\n%s%s", x.Command, code, out, errOut)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -92,12 +94,12 @@ func (a *app) jobList(c *cli.Context) error {
 		}
 		var incomplete error
 		if len(unreachable) > 0 {
-			incomplete = withCode(exitIncomplete, errors.New("tasks of these nodes are missing: "+strings.Join(unreachable, "; ")))
+			incomplete = exit.With(exit.Incomplete, errors.New("tasks of these nodes are missing: "+strings.Join(unreachable, "; ")))
 		}
 		if id := c.Args().First(); c.Args().Present() {
 			jobs = slices.DeleteFunc(jobs, func(j client.JobInfo) bool { return j.ID != id })
 			if len(jobs) == 0 {
-				return errors.Join(incomplete, withCode(exitNotFound, fmt.Errorf("there is no job %s (see idb job list)", id)))
+				return errors.Join(incomplete, exit.With(exit.NotFound, fmt.Errorf("there is no job %s (see idb job list)", id)))
 			}
 		}
 		if format == "table" {
@@ -145,7 +147,7 @@ func jobsText(jobs []client.JobInfo, withTasks bool) string {
 }
 
 func jobProgress(kind string, done, total uint64) string {
-	amount := func(n uint64) string { return thousands(int64(n)) }
+	amount := func(n uint64) string { return display.Thousands(int64(n)) }
 	if kind == "move" {
 		amount = columnBytes
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // jobWait waits for the job that the argument names. `idb job resume` first resumes it.
@@ -34,7 +36,7 @@ func (a *app) awaitJob(ctx context.Context, db *client.DB, id string) (client.Jo
 		first, last client.JobInfo // the rate is measured since the first progress seen
 		since       time.Time
 	)
-	bar := startBrief(a.Err, func(columns int) string {
+	bar := display.StartBrief(a.Err, func(columns int) string {
 		mu.Lock()
 		defer mu.Unlock()
 		return jobProgressText(id, first.Done, &last, time.Since(since), columns)
@@ -50,7 +52,7 @@ func (a *app) awaitJob(ctx context.Context, db *client.DB, id string) (client.Jo
 			first, since = j, time.Now()
 		}
 	})
-	if err != nil && !job.Ended() && !hasCode(err, api.CodeJobNotFound) && !hasCode(err, api.CodeBadRequest) {
+	if err != nil && !job.Ended() && !exit.HasCode(err, api.CodeJobNotFound) && !exit.HasCode(err, api.CodeBadRequest) {
 		err = fmt.Errorf("job %s continues (idb job wait %s, or idb job cancel %s): %w", id, id, id, err)
 	}
 	return job, err
@@ -66,7 +68,7 @@ func jobProgressText(label string, before uint64, j *client.JobInfo, elapsed tim
 	}
 	// The time that all documents so far would have taken at the measured rate.
 	whole := time.Duration(float64(elapsed) * float64(j.Done) / float64(j.Done-before))
-	return progressText(label, int64(j.Done), int64(j.Total), int64(j.Done), whole, columns)
+	return display.ProgressText(label, int64(j.Done), int64(j.Total), int64(j.Done), whole, columns)
 }
 
 // printJobResult prints a job that has ended, and returns the command's error.
@@ -82,7 +84,7 @@ func (a *app) printJobResult(c *cli.Context, job *client.JobInfo, failure error)
 		return failure
 	}
 	if n := job.Value("skipped"); err == nil && n > 0 {
-		return withCode(exitIncomplete, fmt.Errorf("job %s skipped %s of the documents", job.ID, thousands(int64(n))))
+		return exit.With(exit.Incomplete, fmt.Errorf("job %s skipped %s of the documents", job.ID, display.Thousands(int64(n))))
 	}
 	return err
 }
@@ -93,7 +95,7 @@ func jobResultText(j *client.JobInfo) string {
 	separator := ":"
 	for _, v := range j.Values {
 		if !strings.HasSuffix(v.Name, "At") { // a timestamp
-			fmt.Fprintf(&b, "%s %s %s", separator, thousands(int64(v.Value)), v.Name)
+			fmt.Fprintf(&b, "%s %s %s", separator, display.Thousands(int64(v.Value)), v.Name)
 			separator = ","
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) keyCommand() *cli.Command {
@@ -65,7 +66,7 @@ func (a *app) keyCreate(c *cli.Context) error {
 	if text := c.String("expires"); c.IsSet("expires") {
 		lifetime, ok := parseLifetime(text)
 		if !ok {
-			return usagef("--expires %q: expected a duration of at least 1s, such as 12h or 90d", text)
+			return exit.Usagef("--expires %q: expected a duration of at least 1s, such as 12h or 90d", text)
 		}
 		expires = time.Now().Add(lifetime)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -87,7 +88,7 @@ func writeLeases(b *strings.Builder, views []leaseView) {
 		if v.Ended != "" {
 			ends = "expired"
 		}
-		t.rows = append(t.rows, []string{v.Owner, v.Collection, secondsText(v.now.Sub(v.Placed)), bytesText(v.Bytes), ends})
+		t.rows = append(t.rows, []string{v.Owner, v.Collection, secondsText(v.now.Sub(v.Placed)), display.Bytes(v.Bytes), ends})
 	}
 	b.WriteByte('\n')
 	t.write(b)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) linkCommand() *cli.Command {
@@ -89,7 +90,7 @@ former primary its standby. No acknowledged write is lost. If it is interrupted,
 func (a *app) withBoth(c *cli.Context, def time.Duration, f func(ctx context.Context, db, source *client.DB) error) error {
 	addr := c.String("source")
 	if addr == "" {
-		return usagef("%s: --source is missing: give the address of the other cluster", c.Command.HelpName)
+		return exit.Usagef("%s: --source is missing: give the address of the other cluster", c.Command.HelpName)
 	}
 	limit, err := a.timeout(c, def)
 	if err != nil {
@@ -133,11 +134,11 @@ func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 	absence, ok := parseLifetime(c.String("max-absence"))
 	switch {
 	case !ok:
-		return spec, usagef("%s: --max-absence %q: expected a duration of at least 1s, such as 12h or 7d", c.Command.HelpName, c.String("max-absence"))
+		return spec, exit.Usagef("%s: --max-absence %q: expected a duration of at least 1s, such as 12h or 7d", c.Command.HelpName, c.String("max-absence"))
 	case spec.Standby && c.Bool("two-way"):
-		return spec, usagef("%s: --standby and --two-way are mutually exclusive", c.Command.HelpName)
+		return spec, exit.Usagef("%s: --standby and --two-way are mutually exclusive", c.Command.HelpName)
 	case c.IsSet("target-addr") && !c.Bool("two-way"):
-		return spec, usagef("%s: --target-addr needs --two-way", c.Command.HelpName)
+		return spec, exit.Usagef("%s: --target-addr needs --two-way", c.Command.HelpName)
 	}
 	spec.MaxAbsenceSeconds = uint32(min(absence/time.Second, 1<<31))
 	for _, name := range names {
@@ -146,7 +147,7 @@ func linkSpec(c *cli.Context) (client.LinkSpec, error) {
 	for _, flag := range []string{"rule", "owner", "filter"} {
 		for _, text := range c.StringSlice(flag) {
 			if err := setLinkCollection(&spec, flag, text); err != nil {
-				return spec, usagef("%s: --%s %s: %v", c.Command.HelpName, flag, text, err)
+				return spec, exit.Usagef("%s: --%s %s: %v", c.Command.HelpName, flag, text, err)
 			}
 		}
 	}
@@ -193,7 +194,7 @@ func (a *app) linkCreate(c *cli.Context) error {
 			spec.SourceName, spec.TargetName = spec.TargetName, spec.SourceName
 			spec.Source.Addresses = splitAddresses(c.String("target-addr"))
 			if err := source.LinkFrom(ctx, db, name, spec); err != nil {
-				return withCode(exitIncomplete, fmt.Errorf("link %s exists in one direction only (repeat the command): %w", name, err))
+				return exit.With(exit.Incomplete, fmt.Errorf("link %s exists in one direction only (repeat the command): %w", name, err))
 			}
 		}
 		a.say("created link %s", name)

@@ -14,6 +14,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // linkLagWarning is the lag from which idb doctor reports a link.
@@ -55,7 +57,7 @@ func (a *app) linkList(c *cli.Context) error {
 		t := table{head: []string{"NAME", "SOURCE", "STATE", "LAG", "CHANGES", "PARKED", "ERROR"}}
 		for _, l := range status.Links {
 			source := cmp.Or(l.Spec.SourceName, l.SourceCluster)
-			t.rows = append(t.rows, []string{l.Name, source, l.State, linkLag(&l).String(), thousands(int64(l.Changes)), thousands(int64(l.Parked)), l.Error})
+			t.rows = append(t.rows, []string{l.Name, source, l.State, linkLag(&l).String(), display.Thousands(int64(l.Changes)), display.Thousands(int64(l.Parked)), l.Error})
 		}
 		return printList(a, c, status.Links, t)
 	})
@@ -69,7 +71,7 @@ func (a *app) linkStatus(c *cli.Context) error {
 		}
 		if name := c.Args().First(); name != "" {
 			if status.Links = slices.DeleteFunc(status.Links, func(l client.LinkInfo) bool { return l.Name != name }); len(status.Links) == 0 {
-				return withCode(exitNotFound, fmt.Errorf("this cluster is not the target of a link %q (see idb link list)", name))
+				return exit.With(exit.NotFound, fmt.Errorf("this cluster is not the target of a link %q (see idb link list)", name))
 			}
 		}
 		if c.String("output") == "json" {
@@ -91,7 +93,7 @@ func (a *app) linkStatus(c *cli.Context) error {
 			fmt.Fprintln(a.out)
 			show("link", "%s, %s, lag %v", l.Name, l.State, linkLag(&l))
 			show("source", "%s at %s", cmp.Or(l.Spec.SourceName, l.SourceCluster), strings.Join(l.Addresses, ","))
-			show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), plural(int(l.Changes), "change"), l.Parked)
+			show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), display.Plural(int(l.Changes), "change"), l.Parked)
 			if l.Spec.All {
 				show("collection", "all")
 			}
@@ -99,10 +101,10 @@ func (a *app) linkStatus(c *cli.Context) error {
 				show("collection", "%s", linkCollectionText(collection))
 			}
 			for _, warning := range l.Warnings {
-				show("WARNING", "%s", printable(warning))
+				show("WARNING", "%s", display.Printable(warning))
 			}
 			if l.Error != "" {
-				show("ERROR", "%s", printable(l.Error))
+				show("ERROR", "%s", display.Printable(l.Error))
 			}
 		}
 		return nil
@@ -110,7 +112,7 @@ func (a *app) linkStatus(c *cli.Context) error {
 }
 
 func linkCollectionText(c client.LinkCollection) string {
-	parts := append([]string{printable(c.Name)}, c.Rules...)
+	parts := append([]string{display.Printable(c.Name)}, c.Rules...)
 	if c.Owner != "" {
 		parts = append(parts, "owned by "+c.Owner)
 	}
@@ -137,7 +139,7 @@ func (a *app) linkParked(c *cli.Context) error {
 			}
 		}
 		if left > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("still parked: %s", plural(int(left), "change")))
+			return exit.With(exit.Incomplete, fmt.Errorf("still parked: %s", display.Plural(int(left), "change")))
 		}
 		return nil
 	})
@@ -157,12 +159,12 @@ func (a *app) linkVerify(c *cli.Context) error {
 				}
 			}
 		}
-		a.say("compared %s: %s", plural(compared, "document"), plural(different, "difference"))
+		a.say("compared %s: %s", display.Plural(compared, "document"), display.Plural(different, "difference"))
 		if changing > 0 {
-			a.say("skipped %s that kept changing", plural(changing, "document"))
+			a.say("skipped %s that kept changing", display.Plural(changing, "document"))
 		}
 		if different > 0 {
-			return &saidError{exitFault}
+			return &exit.Said{Code: exit.Fault}
 		}
 		return nil
 	})
@@ -187,10 +189,10 @@ func (k *checkup) checkLinks(ctx context.Context, db *client.DB, collections []c
 			k.add(ruleLinks, finding{fmt.Sprintf("link %s is %v behind its source", l.Name, linkLag(&l).Round(time.Second)), "idb link status " + l.Name})
 		}
 		if l.Parked > 0 {
-			k.add(ruleLinks, finding{fmt.Sprintf("link %s has %s", l.Name, plural(int(l.Parked), "parked change")), "idb link parked " + l.Name})
+			k.add(ruleLinks, finding{fmt.Sprintf("link %s has %s", l.Name, display.Plural(int(l.Parked), "parked change")), "idb link parked " + l.Name})
 		}
 	}
 	if status.ConflictCount > 0 {
-		k.add(ruleLinks, finding{"the cluster has " + plural(int(status.ConflictCount), "unresolved conflict"), "idb conflict list"})
+		k.add(ruleLinks, finding{"the cluster has " + display.Plural(int(status.ConflictCount), "unresolved conflict"), "idb conflict list"})
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	driver "go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 // TestLiveImportCheck checks idb, or the MongoDB whose program IDB_TEST_MONGOD names (make test-all PARTS=mongotools).
@@ -44,15 +47,15 @@ func TestLiveImportCheck(t *testing.T) {
 	send(`{"create":"orders","validator":{"n":{"$gte":0}},"collation":{"locale":"de"}}`, `{"insert":"orders","documents":[{"n":1}]}`,
 		`{"createIndexes":"orders","indexes":[{"key":{"n":1},"name":"n","unique":true},{"key":{"t":"text"},"name":"t","collation":{"locale":"simple"}}]}`,
 		`{"create":"series","timeseries":{"timeField":"at","metaField":"m"}}`, `{"create":"cheap","viewOn":"orders","pipeline":[{"$match":{"n":1}}]}`)
-	check(exitOK, "has no profiler entries")
-	check(exitUsage, "--check", "--once")
-	check(exitRefused, "no collections", "shop.none")
+	check(exit.OK, "has no profiler entries")
+	check(exit.Usage, "--check", "--once")
+	check(exit.Refused, "no collections", "shop.none")
 
 	send(`{"profile":2}`, `{"find":"orders","filter":{"n":1},"hint":"n"}`, `{"find":"orders","filter":{"$wrong":1}}`, `{"insert":"orders","documents":[{"n":2}]}`,
 		`{"update":"orders","updates":[{"q":{"n":2},"u":{"$inc":{"n":1}}}]}`, `{"delete":"orders","deletes":[{"q":{"n":3},"limit":1}]}`,
 		`{"findAndModify":"orders","query":{},"update":{"$set":{"a":1}}}`, `{"aggregate":"cheap","pipeline":[{"$count":"n"}],"cursor":{}}`,
 		`{"create":"brief"}`, `{"drop":"brief"}`, `{"find":"orders","comment":"`+strings.Repeat("x", 200_000)+`","filter":{"a":"`+strings.Repeat("x", 200_000)+`"}}`)
-	if out := check(exitOK, "1 command of shop, which the profiler has truncated"); out != "" {
+	if out := check(exit.OK, "1 command of shop, which the profiler has truncated"); out != "" {
 		t.Errorf("problems: %s", out)
 	}
 	if program == "" {
@@ -64,15 +67,15 @@ func TestLiveImportCheck(t *testing.T) {
 		`{"mapReduce":"orders","map":"function() { emit(1, 1) }","reduce":"function() { return 1 }","out":{"inline":1}}`, `{"profile":0}`,
 		`{"create":"scripted","viewOn":"orders","pipeline":[{"$set":{"f":`+function+`}}]}`, `{"create":"a#b"}`,
 		`{"createIndexes":"orders","indexes":[{"key":{"h":"hashed"},"name":"h","expireAfterSeconds":5}]}`)
-	out := check(exitIncomplete, "7 problems")
+	out := check(exit.Incomplete, "7 problems")
 	t.Log(out)
 	for _, want := range []string{"shop.orders: find (2 times): ", "shop.orders: update: ", "shop.orders: delete: ", "shop.orders: mapReduce: ", "shop.scripted: view: ", "shop.a#b: name: ", "shop.orders: index h: ", "use $expr"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the report lacks %q", want)
 		}
 	}
-	var report checkReport
-	if err := json.Unmarshal([]byte(check(exitIncomplete, "1 problem", "-o", "json", "shop.scripted")), &report); err != nil || report.Collections != 1 || len(report.Problems) != 1 {
+	var report transfer.CheckReport
+	if err := json.Unmarshal([]byte(check(exit.Incomplete, "1 problem", "-o", "json", "shop.scripted")), &report); err != nil || report.Collections != 1 || len(report.Problems) != 1 {
 		t.Errorf("%+v, %v", report, err)
 	}
 }

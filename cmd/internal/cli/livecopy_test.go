@@ -19,6 +19,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // devWithMongo starts idb dev. It answers the addresses for idb's clients and for MongoDB's.
@@ -166,7 +168,7 @@ func TestLiveCopy(t *testing.T) {
 	must(shop.Collection("old").InsertOne(ctx, id(1)))
 	must(nil, shop.CreateView(ctx, "cheap", "orders", mongo.Pipeline{{{Key: "$match", Value: d{{Key: "n", Value: 1}}}}}))
 
-	run(exitOK, "3,004 documents and 0 changes copied", "--once")
+	run(exit.OK, "3,004 documents and 0 changes copied", "--once")
 	equal("after the copy")
 
 	// While nobody copies: values of a unique index change hands, once in a circle.
@@ -179,7 +181,7 @@ func TestLiveCopy(t *testing.T) {
 	must(orders.ReplaceOne(ctx, id(8), d{{Key: "code", Value: "new"}}))
 	must(nil, shop.Collection("old").Drop(ctx))
 	must(shop.Collection("young").InsertOne(ctx, id(1)))
-	run(exitOK, "resuming the import from ", "--once")
+	run(exit.OK, "resuming the import from ", "--once")
 	equal("after changes")
 
 	// While the copy follows.
@@ -194,36 +196,36 @@ func TestLiveCopy(t *testing.T) {
 			t.Fatalf("a change did not come: %d documents, %v\n%s", n, err, following.errOut)
 		}
 	}
-	if code := following.end(t); code != exitOK {
+	if code := following.end(t); code != exit.OK {
 		t.Fatalf("a copy that is stopped: exit code %d\n%s", code, following.errOut)
 	}
-	run(exitOK, "copied in", "--once")
+	run(exit.OK, "copied in", "--once")
 	equal("after following")
 
 	// Anew: what is only here goes.
 	must(here.Database("shop").Collection("orders").InsertOne(ctx, append(id("mine"), driver.E{Key: "code", Value: "mine"})))
 	must(here.Database("shop").Collection("orders").UpdateOne(ctx, id(10), set("code", "x")))
 	must(here.Database("shop").Collection("orders").UpdateOne(ctx, id(2000), set("code", "c10")))
-	run(exitOK, "copied in", "--once", "--replace")
+	run(exit.OK, "copied in", "--once", "--replace")
 	equal("after a new copy")
 	must(here.Database("shop").Collection("orders").InsertOne(ctx, append(id("mine"), driver.E{Key: "code", Value: "mine"})))
-	if code, _, errOut := runCLI(t, "", env, "update", "system.imports", "--where", `{"copied":true}`, `{"$set":{"copied":false}}`); code != exitOK {
+	if code, _, errOut := runCLI(t, "", env, "update", "system.imports", "--where", `{"copied":true}`, `{"$set":{"copied":false}}`); code != exit.OK {
 		t.Fatal(errOut) // as if it had been interrupted
 	}
-	run(exitOK, "copied in", "--once")
+	run(exit.OK, "copied in", "--once")
 	equal("after a new copy that was interrupted")
-	run(exitOK, "0 documents and ", "--once", "shop.cheap")
-	run(exitConflict, "shop.items already has documents that this import did not write (--replace", "--once", "shop.items")
-	run(exitNotFound, "has no collection shop.none (write it as DATABASE.COLLECTION)", "--once", "shop.none")
+	run(exit.OK, "0 documents and ", "--once", "shop.cheap")
+	run(exit.Conflict, "shop.items already has documents that this import did not write (--replace", "--once", "shop.items")
+	run(exit.NotFound, "has no collection shop.none (write it as DATABASE.COLLECTION)", "--once", "shop.none")
 	if os.Getenv("IDB_TEST_MONGOD") != "" { // idb has no such names
 		must(shop.Collection("a#b").InsertOne(ctx, id(1)))
-		run(exitRefused, "(list the other collections as arguments)", "--once")
-		run(exitOK, "0 documents and ", "--once", "shop.cheap")
+		run(exit.Refused, "(list the other collections as arguments)", "--once")
+		run(exit.OK, "0 documents and ", "--once", "shop.cheap")
 	}
 
 	// Other clients than MongoDB's drop a collection. Its indexes can be made again.
 	for _, command := range []string{"collection drop shop.orders --yes", "index drop shop.orders code_1"} {
-		if code, _, errOut := runCLI(t, "", env, strings.Fields(command)...); code != exitOK {
+		if code, _, errOut := runCLI(t, "", env, strings.Fields(command)...); code != exit.OK {
 			t.Fatal(errOut)
 		}
 		for _, field := range []string{"n", "code"} {
@@ -244,11 +246,11 @@ func TestLiveCopyRefuses(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"--from", uri}, exitUsage, "--from names the target cluster itself"},
-		{[]string{"--from", "mongodb:/a:secret@h/x"}, exitUsage, `--from: error parsing uri: scheme must be "mongodb"`},
-		{[]string{"--from", uri, "--id", "x"}, exitUsage, "--id applies to files, not to --from"},
-		{[]string{"c", "f", "--once"}, exitUsage, "--once requires --from"},
-		{[]string{"--from", "mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=50"}, exitUnavailable, "the source 127.0.0.1:1 is unreachable: "},
+		{[]string{"--from", uri}, exit.Usage, "--from names the target cluster itself"},
+		{[]string{"--from", "mongodb:/a:secret@h/x"}, exit.Usage, `--from: error parsing uri: scheme must be "mongodb"`},
+		{[]string{"--from", uri, "--id", "x"}, exit.Usage, "--id applies to files, not to --from"},
+		{[]string{"c", "f", "--once"}, exit.Usage, "--once requires --from"},
+		{[]string{"--from", "mongodb://127.0.0.1:1/?serverSelectionTimeoutMS=50"}, exit.Unavailable, "the source 127.0.0.1:1 is unreachable: "},
 	} {
 		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, append([]string{"import"}, tc.args...)...)
 		if code != tc.code || !strings.Contains(errOut, tc.want) || strings.Contains(errOut, "secret") {
@@ -336,7 +338,7 @@ func TestLiveCopyUnderLoad(t *testing.T) {
 		}
 		code := following.end(t)
 		t.Logf("exit code %d\n%s", code, following.errOut)
-		if i == 3 && code == exitInterrupted {
+		if i == 3 && code == exit.Interrupted {
 			t.Error("the import has not caught up with the writers")
 		}
 	}
@@ -346,7 +348,7 @@ func TestLiveCopyUnderLoad(t *testing.T) {
 	}
 	code, _, errOut := runCLI(t, "", env, "import", "--from", uri, "--once")
 	t.Logf("%d writes meanwhile; the last run:\n%s", writes.Load(), errOut)
-	if code != exitOK {
+	if code != exit.OK {
 		t.Fatalf("exit code %d", code)
 	}
 	was, is := contents(t, shop), contents(t, mongoClient(t, copied).Database("shop"))
@@ -424,71 +426,11 @@ func TestLiveCopyCut(t *testing.T) {
 	via, cut := cutOnce(t, server, 3<<20) // in the second batch: the driver asks for the first one again
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}
 	code, _, errOut := runCLI(t, "", env, "import", "--from", "mongodb://"+via+"/shop", "--once", "--replace")
-	if code != exitOK || !cut.Load() {
+	if code != exit.OK || !cut.Load() {
 		t.Fatalf("exit code %d, cut %v\n%s", code, cut.Load(), errOut)
 	}
 	if _, n, _ := runCLI(t, "", env, "count", "shop.orders"); n != "5000\n" {
 		t.Errorf("%s documents are here\n%s", n, errOut)
-	}
-}
-
-// A member of a replica set may lag behind the time from which the copy follows the changes. Every read of documents
-// asks for all that was there at that time, or what was written right before would be in neither.
-func TestLiveCopyReadsBehindItsTime(t *testing.T) {
-	t.Parallel()
-	_, uri := devWithMongo(t)
-	if _, err := mongoClient(t, uri).Database("shop").Collection("orders").InsertOne(t.Context(), driver.D{{Key: "_id", Value: 1}}); err != nil {
-		t.Fatal(err)
-	}
-	server, _, _ := strings.Cut(strings.TrimPrefix(uri, "mongodb://"), "/")
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	asked := newWatched()
-	go func() {
-		for {
-			near, err := l.Accept()
-			if err != nil {
-				return
-			}
-			far, err := net.Dial("tcp", server)
-			if err != nil {
-				near.Close()
-				return
-			}
-			go func() { _, _ = io.Copy(near, far); near.Close() }()
-			go func() { _, _ = io.Copy(io.MultiWriter(asked, far), near); far.Close() }()
-		}
-	}()
-	from, err := openLiveSource(t.Context(), "mongodb://"+l.Addr().String()+"/shop", 20*time.Second, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer from.close()
-	orders := liveCollection{database: "shop", collection: "orders"}
-	cur, err := from.documents(t.Context(), orders, nil, false)
-	if err != nil || !cur.Next(t.Context()) {
-		t.Fatalf("no document: %v", err)
-	}
-	key := keyOfDocument(cur.Current)
-	if err := cur.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	found := 0
-	err = from.find(t.Context(), orders, []liveKey{key}, true, func(driver.Raw) error { found++; return nil })
-	if err != nil || found != 1 {
-		t.Fatalf("%d documents, %v", found, err)
-	}
-	finds := strings.Split(asked.String(), "\x02find\x00")[1:]
-	if len(finds) != 2 {
-		t.Fatalf("%d finds, want 2", len(finds))
-	}
-	for i, find := range finds {
-		if !strings.Contains(find, "afterClusterTime") {
-			t.Errorf("find %d takes what its member happens to have: %q", i+1, find)
-		}
 	}
 }
 
@@ -526,7 +468,7 @@ func TestLiveCopyReplacesNewCollection(t *testing.T) {
 	if n, err := here.Collection("carts").CountDocuments(t.Context(), driver.D{}); err != nil || n != 1 {
 		t.Errorf("%d documents are here, and one there: %v", n, err)
 	}
-	if code := following.end(t); code != exitOK {
+	if code := following.end(t); code != exit.OK {
 		t.Errorf("exit code %d\n%s", code, following.errOut)
 	}
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,7 +14,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // migration is one database at a source and at the cluster that imports it.
@@ -97,13 +96,13 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m := begin(t)
 		c := m.source.Collection("c")
 		m.must(c.InsertOne(ctx, bsonOf("_id", -1)))
-		m.once(exitOK)
+		m.once(exit.OK)
 		var docs []any
 		for i := range 300 {
 			docs = append(docs, bsonOf("_id", i))
 		}
 		m.must(c.InsertMany(ctx, docs))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
 	})
 
@@ -112,29 +111,29 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		c := m.source.Collection("c")
 		m.must(c.Indexes().CreateOne(ctx, mongo.IndexModel{Keys: bsonOf("email", 1), Options: unique}))
 		m.must(c.InsertMany(ctx, []any{bsonOf("_id", 1, "email", "a"), bsonOf("_id", 2, "email", "b")}))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.must(nil, c.Indexes().DropOne(ctx, "email_1"))
 		m.must(c.InsertOne(ctx, bsonOf("_id", 3, "email", "a")))
 		m.must(c.UpdateByID(ctx, 1, bsonOf("$set", bsonOf("email", "b"))))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
 	})
 
 	t.Run("a rejected document is reported until it is imported", func(t *testing.T) {
 		m := begin(t)
 		c, name := m.source.Collection("c"), m.source.Name()+".c"
-		m.idb(exitOK, []string{"collection", "create", name, "--unique", "email"})
+		m.idb(exit.OK, []string{"collection", "create", name, "--unique", "email"})
 		m.must(c.InsertOne(ctx, bsonOf("_id", "first", "email", "a")))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.must(c.InsertOne(ctx, bsonOf("_id", "second", "email", "a")))
-		m.once(exitIncomplete, `_id "second"`)
+		m.once(exit.Incomplete, `_id "second"`)
 		rejects := filepath.Join(t.TempDir(), "rejects")
-		m.idb(exitIncomplete, append(m.args[:3:3], "--once", "--rejects", rejects), `_id "second"`, "1 document rejected")
+		m.idb(exit.Incomplete, append(m.args[:3:3], "--once", "--rejects", rejects), `_id "second"`, "1 document rejected")
 		if text, err := os.ReadFile(rejects); err != nil || strings.Count(string(text), "\n") != 1 {
 			t.Errorf("--rejects has %q, %v", text, err)
 		}
 		m.must(c.UpdateByID(ctx, "first", bsonOf("$set", bsonOf("email", "b")))) // no event names the rejected document
-		m.once(exitOK)
+		m.once(exit.OK)
 		if n, err := m.target.Collection("c").CountDocuments(ctx, bsonOf()); n != 2 {
 			t.Errorf("%d documents, %v", n, err)
 		}
@@ -143,16 +142,16 @@ func TestLiveImportLosesNothing(t *testing.T) {
 	t.Run("differences are reported and not overwritten", func(t *testing.T) {
 		m := begin(t)
 		m.must(m.source.Collection("c").InsertMany(ctx, []any{bsonOf("_id", 1), bsonOf("_id", 2), bsonOf("_id", 3)}))
-		m.once(exitOK)
+		m.once(exit.OK)
 		c := m.target.Collection("c")
 		m.must(c.DeleteOne(ctx, bsonOf("_id", 1)))
 		m.must(c.UpdateByID(ctx, 2, bsonOf("$set", bsonOf("n", 1))))
 		m.must(c.InsertOne(ctx, bsonOf("_id", 4)))
 		for range 2 {
-			m.once(exitIncomplete, "_id 1: missing in the target", "_id 2: differs from the source", "_id 4: exists only in the target", "3 documents different")
+			m.once(exit.Incomplete, "_id 1: missing in the target", "_id 2: differs from the source", "_id 4: exists only in the target", "3 documents different")
 		}
-		m.idb(exitOK, append(m.args[:3:3], "--once", "--skip-compare"))
-		m.idb(exitOK, append(m.args[:3:3], "--once", "--replace"))
+		m.idb(exit.OK, append(m.args[:3:3], "--once", "--skip-compare"))
+		m.idb(exit.OK, append(m.args[:3:3], "--once", "--replace"))
 		m.equal()
 	})
 
@@ -162,12 +161,12 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		for _, name := range []string{"gone", "reused"} {
 			m.must(nil, m.source.CreateView(ctx, name, "c", mongo.Pipeline{}))
 		}
-		m.once(exitOK)
+		m.once(exit.OK)
 		for _, name := range []string{"gone", "reused"} {
 			m.must(nil, m.source.Collection(name).Drop(ctx))
 		}
 		m.must(m.source.Collection("reused").InsertOne(ctx, bsonOf("_id", 2)))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
 	})
 
@@ -177,22 +176,22 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.must(c.Indexes().CreateOne(ctx, mongo.IndexModel{Keys: bsonOf("at", 1), Options: options.Index().SetExpireAfterSeconds(86400)}))
 		m.must(c.InsertOne(ctx, bsonOf("_id", 1, "at", time.Now().Add(-time.Hour))))
 		expires := func() bool {
-			return strings.Contains(m.idb(exitOK, []string{"index", "list", name, "-o", "json"}), "expireAfter")
+			return strings.Contains(m.idb(exit.OK, []string{"index", "list", name, "-o", "json"}), "expireAfter")
 		}
 		for range 2 {
 			following := startEnv(t, m.env, m.args...)
 			following.waitFor(t, "everything is copied")
-			if code := following.end(t); code != exitOK || expires() {
+			if code := following.end(t); code != exit.OK || expires() {
 				t.Fatalf("exit code %d; the TTL index deletes before the cut-over: %v", code, expires())
 			}
-			if m.once(exitOK); !expires() {
+			if m.once(exit.OK); !expires() {
 				t.Fatal("the TTL index is inactive after the cut-over")
 			}
 		}
 		// The target expires a document that the source keeps.
 		m.must(nil, m.target.RunCommand(ctx, bsonOf("collMod", "c", "index", bsonOf("name", "at_1", "expireAfterSeconds", 60))).Err())
 		m.must(m.target.Collection("c").DeleteOne(ctx, bsonOf("_id", 1)))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
 	})
 
@@ -203,17 +202,17 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		}
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "older")))
 		validate(bsonOf("n", 1))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "bypassed"), options.InsertOne().SetBypassDocumentValidation(true)))
-		m.once(exitOK)
+		m.once(exit.OK)
 		if _, err := m.target.Collection("c").InsertOne(ctx, bsonOf("_id", "new")); err == nil {
 			t.Error("the target has no validator")
 		}
 		validate(bsonOf())
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "later")))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
-		m.idb(exitNotFound, []string{"schema", "get", m.target.Name() + ".c"}, "has no schema")
+		m.idb(exit.NotFound, []string{"schema", "get", m.target.Name() + ".c"}, "has no schema")
 	})
 
 	t.Run("a default collation and a time series", func(t *testing.T) {
@@ -224,7 +223,7 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", "a", "s", "x")))
 		for n := range int64(2) { // no event tells of the second measurement
 			m.must(m.source.Collection("series").InsertOne(ctx, bsonOf("at", time.Now(), "m", n)))
-			m.once(exitOK)
+			m.once(exit.OK)
 			if got, err := m.target.Collection("series").CountDocuments(ctx, bsonOf()); got != n+1 {
 				t.Errorf("%d measurements (%v), want %d", got, err, n+1)
 			}
@@ -245,12 +244,12 @@ func TestLiveImportLosesNothing(t *testing.T) {
 		m.must(nil, m.source.CreateCollection(ctx, "series", options.CreateCollection().SetTimeSeriesOptions(options.TimeSeries().SetTimeField("at"))))
 		m.must(m.source.Collection("c").InsertOne(ctx, bsonOf("_id", strings.Repeat("x", 1100))))
 		for range 2 {
-			m.once(exitIncomplete, `_id "xxx`, "1 document rejected")
+			m.once(exit.Incomplete, `_id "xxx`, "1 document rejected")
 		}
 		m.must(m.source.Collection("c").DeleteMany(ctx, bsonOf()))
 		m.must(nil, m.source.Collection("checked").Drop(ctx))
 		m.must(nil, m.source.Collection("series").Drop(ctx))
-		m.once(exitOK)
+		m.once(exit.OK)
 		m.equal()
 	})
 }
@@ -295,7 +294,7 @@ func TestLiveImportFromShards(t *testing.T) {
 	admin(router, "split", name, "middle", bsonOf("region", "m"))
 	admin(router, "moveChunk", name, "find", bsonOf("region", "us"), "to", "b")
 	m.must(c.InsertMany(ctx, []any{bsonOf("_id", 0, "region", "eu"), bsonOf("_id", 1, "region", "eu")}))
-	m.once(exitOK)
+	m.once(exit.OK)
 
 	// The stream delivers the insert on the new shard before the delete on the old one.
 	session, err := router.StartSession()
@@ -306,14 +305,14 @@ func TestLiveImportFromShards(t *testing.T) {
 	m.must(c.UpdateOne(inside, bsonOf("_id", 0, "region", "eu"), bsonOf("$set", bsonOf("n", 1))))
 	m.must(c.UpdateOne(inside, bsonOf("_id", 1, "region", "eu"), bsonOf("$set", bsonOf("region", "us"))))
 	m.must(nil, session.CommitTransaction(ctx))
-	m.once(exitOK)
+	m.once(exit.OK)
 	m.equal()
 
 	m.must(c.InsertMany(ctx, []any{bsonOf("_id", 7, "region", "eu"), bsonOf("_id", 7, "region", "us")}))
-	m.once(exitIncomplete, "_id 7: several shards")
-	m.idb(exitIncomplete, append(m.args[:3:3], "--once", "--replace"), "_id 7: several shards")
+	m.once(exit.Incomplete, "_id 7: several shards")
+	m.idb(exit.Incomplete, append(m.args[:3:3], "--once", "--replace"), "_id 7: several shards")
 	m.must(c.DeleteOne(ctx, bsonOf("_id", 7, "region", "us")))
-	m.once(exitOK)
+	m.once(exit.OK)
 	m.equal()
 }
 
@@ -328,7 +327,7 @@ func TestLiveImportPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{{"put", "shop.c", "a", "{}"}, {"user", "create", "ann", "--role", "admin", "--password-file", file}} {
-		if code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + sourceAddr}, args...); code != exitOK {
+		if code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=" + sourceAddr}, args...); code != exit.OK {
 			t.Fatal(errOut)
 		}
 	}
@@ -339,49 +338,21 @@ func TestLiveImportPassword(t *testing.T) {
 		args []string
 		code int
 	}{
-		{"", []string{"--from", from, "--from-password-file", file}, exitOK},
-		{"IDB_FROM_PASSWORD_FILE=" + file, []string{"--from", from}, exitOK},
-		{"IDB_FROM_PASSWORD=" + password, []string{"--from", from}, exitOK},
-		{"IDB_FROM_PASSWORD=s3cr3t", []string{"--from", from}, exitRefused},
-		{"", []string{"--from", uri, "--from-password-file", file}, exitUsage},
-		{"", []string{"--from", "mongodb://ann:s3cr3t@" + host, "--from-password-file", file}, exitUsage},
-		{"", []string{"--from", "mongodb://ann:" + password + "@" + host}, exitUsage},
-		{"", []string{"--from", "mongodb://ann:a%s3cr3t@" + host}, exitUsage},
-		{"", []string{"--from", "mongodb://ann:s3cr3t"}, exitUsage},
-		{"", []string{"--from", "ann:s3cr3t@" + host}, exitUsage},
-		{"", []string{"c", "mongodb://ann:s3cr3t@" + host}, exitUsage},
+		{"", []string{"--from", from, "--from-password-file", file}, exit.OK},
+		{"IDB_FROM_PASSWORD_FILE=" + file, []string{"--from", from}, exit.OK},
+		{"IDB_FROM_PASSWORD=" + password, []string{"--from", from}, exit.OK},
+		{"IDB_FROM_PASSWORD=s3cr3t", []string{"--from", from}, exit.Refused},
+		{"", []string{"--from", uri, "--from-password-file", file}, exit.Usage},
+		{"", []string{"--from", "mongodb://ann:s3cr3t@" + host, "--from-password-file", file}, exit.Usage},
+		{"", []string{"--from", "mongodb://ann:" + password + "@" + host}, exit.Usage},
+		{"", []string{"--from", "mongodb://ann:a%s3cr3t@" + host}, exit.Usage},
+		{"", []string{"--from", "mongodb://ann:s3cr3t"}, exit.Usage},
+		{"", []string{"--from", "ann:s3cr3t@" + host}, exit.Usage},
+		{"", []string{"c", "mongodb://ann:s3cr3t@" + host}, exit.Usage},
 	} {
 		code, out, errOut := runCLI(t, "", []string{tc.env, "IDB_ADDR=" + addr}, append([]string{"import", "--once"}, tc.args...)...)
 		if code != tc.code || strings.Contains(out+errOut, "s3") {
 			t.Errorf("%s %v: exit code %d, want %d\n%s", tc.env, tc.args, code, tc.code, errOut)
 		}
 	}
-}
-
-// When a shard key changes, the delete on the old shard can follow the insert on the new one.
-func TestLiveImportDeleteAfterInsert(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	_, uri := devWithMongo(t)
-	_, addr := devCluster(t)
-	m := &migration{T: t}
-	m.must(mongoClient(t, uri).Database("shop").Collection("c").InsertOne(ctx, bsonOf("_id", "a", "region", "us")))
-	from, err := openLiveSource(ctx, uri, time.Minute, nil)
-	m.must(nil, err)
-	defer from.close()
-	db, err := client.Dial(ctx, addr)
-	m.must(nil, err)
-	defer db.Close()
-	live := &liveCopy{db: db, from: from, id: "test", patience: time.Minute, report: t.Logf, parts: map[string]*livePart{}}
-	for _, event := range []driver.D{
-		bsonOf("operationType", "insert", "documentKey", bsonOf("region", "us", "_id", "a"), "fullDocument", bsonOf("_id", "a", "region", "us")),
-		bsonOf("operationType", "delete", "documentKey", bsonOf("region", "eu", "_id", "a")),
-	} {
-		raw, err := driver.Marshal(append(event, bsonOf("ns", bsonOf("db", "shop", "coll", "c"))...))
-		m.must(nil, err)
-		var e liveEvent
-		var batch liveBatch
-		m.must(nil, errors.Join(driver.Unmarshal(raw, &e), live.event(ctx, &e, &batch), live.apply(ctx, &batch)))
-	}
-	m.must(db.Collection("shop.c").Get(ctx, "a"))
 }

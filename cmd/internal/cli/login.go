@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/engine/auth"
 )
 
@@ -56,7 +57,7 @@ func (a *app) logIn(c *cli.Context) error {
 	s := &storedLogin{}
 	var usable bool
 	if s.Addresses, s.Trust, usable = a.endpoints(addr); !usable || a.stateDir() == "" {
-		return usagef("idb login needs a home directory, and no other credentials (unset IDB_USER and IDB_TOKEN_FILE, and use an address without them)")
+		return exit.Usagef("idb login needs a home directory, and no other credentials (unset IDB_USER and IDB_TOKEN_FILE, and use an address without them)")
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
@@ -87,7 +88,7 @@ func (a *app) logIn(c *cli.Context) error {
 		s.Addresses = append(s.Addresses, n.ClientAddr)
 	}
 	if err := s.save(); err != nil {
-		return refusedf("cannot store the login: %w", err)
+		return exit.Refusedf("cannot store the login: %w", err)
 	}
 	a.say("logged in to cluster %s", cluster)
 	return nil
@@ -102,9 +103,9 @@ func chooseProvider(all []api.Provider, name string) (api.Provider, error) {
 		names = append(names, p.Name)
 	}
 	if len(all) == 0 {
-		return api.Provider{}, withCode(exitNotFound, errors.New("the cluster has no provider with a client ID (idb provider set --client-id)"))
+		return api.Provider{}, exit.With(exit.NotFound, errors.New("the cluster has no provider with a client ID (idb provider set --client-id)"))
 	}
-	return api.Provider{}, usagef("idb login: name one of the cluster's providers: %s", strings.Join(names, ", "))
+	return api.Provider{}, exit.Usagef("idb login: name one of the cluster's providers: %s", strings.Join(names, ", "))
 }
 
 // deviceFlow gets the first tokens of a login (RFC 8628).
@@ -145,7 +146,7 @@ func (a *app) logOut(c *cli.Context) error {
 	}
 	for _, s := range logins {
 		if err := os.Remove(s.path); err != nil {
-			return refusedf("cannot delete the login: %w", err)
+			return exit.Refusedf("cannot delete the login: %w", err)
 		}
 		if err := s.revoke(); err != nil {
 			a.say("provider %s did not revoke the refresh token: %v", s.Provider.Name, err)

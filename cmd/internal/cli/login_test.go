@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // deviceProvider confirms every device login at once. Its first token is about to expire. scripts/sso has a real
@@ -68,14 +70,14 @@ func TestLoginAndRevocation(t *testing.T) {
 		return strings.TrimSpace(errOut)
 	}
 	issuer, refreshes, revocations := deviceProvider(t)
-	run(person, "user create admin --role admin --password-file "+password, exitOK, "")
-	run(person, "login", exitNotFound, "--client-id")
-	run(admin, "provider set corp --issuer "+issuer+" --audience idb --client-id idb --role *=reader", exitOK, "")
-	run(person, "login other", exitUsage, "corp")
-	run(person, "login", exitOK, "WXYZ")
-	run(person, "user list", exitOK, "corp:ada")
-	run(person, "user list", exitOK, "corp:ada")
-	run(admin, "user list", exitOK, "admin")
+	run(person, "user create admin --role admin --password-file "+password, exit.OK, "")
+	run(person, "login", exit.NotFound, "--client-id")
+	run(admin, "provider set corp --issuer "+issuer+" --audience idb --client-id idb --role *=reader", exit.OK, "")
+	run(person, "login other", exit.Usage, "corp")
+	run(person, "login", exit.OK, "WXYZ")
+	run(person, "user list", exit.OK, "corp:ada")
+	run(person, "user list", exit.OK, "corp:ada")
+	run(admin, "user list", exit.OK, "admin")
 	a := &app{Process: Process{Environ: person}}
 	s := a.storedLogins(addr)[0]
 	if info, err := os.Stat(s.path); err != nil || info.Mode().Perm() != 0o600 || refreshes.Load() != 1 {
@@ -91,19 +93,19 @@ func TestLoginAndRevocation(t *testing.T) {
 	if err := s.save(); err != nil {
 		t.Fatal(err)
 	}
-	run(person, "user list", exitRefused, "authentication required")
-	run(admin, "logout", exitOK, "logged out")
-	run(person, "logout", exitOK, "not logged in")
+	run(person, "user list", exit.Refused, "authentication required")
+	run(admin, "logout", exit.OK, "logged out")
+	run(person, "logout", exit.OK, "not logged in")
 	if revocations.Load() != 1 {
 		t.Errorf("%d revocations", revocations.Load())
 	}
 
-	words := strings.Fields(run(nil, "cert cluster n1 --client bob --dir "+home, exitOK, "serial number"))
-	run(admin, "cert revoke "+filepath.Join(home, "bob.pem"), exitOK, words[len(words)-1])
-	run(admin, "cert revoke --serial 00:AB:CD", exitOK, "")
-	run(admin, "cert revoked -o json", exitOK, `{"client":"bob","serial":"`+words[len(words)-1])
-	run(admin, "cert revoked", exitOK, "abcd")
+	words := strings.Fields(run(nil, "cert cluster n1 --client bob --dir "+home, exit.OK, "serial number"))
+	run(admin, "cert revoke "+filepath.Join(home, "bob.pem"), exit.OK, words[len(words)-1])
+	run(admin, "cert revoke --serial 00:AB:CD", exit.OK, "")
+	run(admin, "cert revoked -o json", exit.OK, `{"client":"bob","serial":"`+words[len(words)-1])
+	run(admin, "cert revoked", exit.OK, "abcd")
 	for _, wrong := range []string{"", "--serial xyz", filepath.Join(home, "n1.pem"), filepath.Join(home, "ca.pem"), filepath.Join(home, "bob.key")} {
-		run(admin, "cert revoke "+wrong, exitUsage, "")
+		run(admin, "cert revoke "+wrong, exit.Usage, "")
 	}
 }

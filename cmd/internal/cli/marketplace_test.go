@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
@@ -101,18 +102,18 @@ func TestMarketplace(t *testing.T) {
 	r := newMarketRig(t)
 	r.publish("team", "1.0.0")
 	r.must(os.WriteFile(r.dir+"/plugin.wasm", []byte("\x00asm"), 0o600))
-	r.says(r.exits(exitRefused, "plugin publish %s %[1]s/team --key %[1]s/k.key", r.dir), "plugin.wasm: ")
+	r.says(r.exits(exit.Refused, "plugin publish %s %[1]s/team --key %[1]s/k.key", r.dir), "plugin.wasm: ")
 	r.says(r.run("plugin search adds"), "team/tally", `\u202enumbers`)
 	r.lacks(r.run("plugin search absent"), "tally")
-	r.exits(exitNotFound, "plugin install absent")
-	r.exits(exitNotFound, "plugin install tally@9.0.0")
-	r.says(r.exits(exitRefused, "plugin install tally --grant"), "token is required")
-	r.says(r.exits(exitRefused, "plugin install tally --set token=hunter2"), "not granted: read sums; write sums")
-	r.says(r.exits(exitRefused, "plugin install tally --set token=hunter2 --allow-read *"), "not granted: write sums")
+	r.exits(exit.NotFound, "plugin install absent")
+	r.exits(exit.NotFound, "plugin install tally@9.0.0")
+	r.says(r.exits(exit.Refused, "plugin install tally --grant"), "token is required")
+	r.says(r.exits(exit.Refused, "plugin install tally --set token=hunter2"), "not granted: read sums; write sums")
+	r.says(r.exits(exit.Refused, "plugin install tally --set token=hunter2 --allow-read *"), "not granted: write sums")
 	r.lacks(r.run("plugin list"), "tally")
 	r.lacks(r.run("plugin install tally --set token=hunter2 --allow-read * --allow-write sums"), "\u202e", "hunter2")
 	r.says(r.run("plugin call tally add 2"), `"n":2`)
-	r.says(r.exits(exitConflict, "plugin call tally add"), "no number")
+	r.says(r.exits(exit.Conflict, "plugin call tally add"), "no number")
 	r.says(r.run("plugin logs tally"), "procedure add: version 1.0.0")
 	r.says(r.run("plugin upgrade tally"), "up to date")
 
@@ -122,40 +123,40 @@ func TestMarketplace(t *testing.T) {
 	old, err := os.ReadFile(r.dir + "/team/index.signed")
 	r.must(err)
 	r.publish("team", "1.1.0", "audit")
-	r.says(r.exits(exitRefused, "plugin install tally"), "other/tally or team/tally")
-	r.says(r.exits(exitRefused, "plugin upgrade tally --set also=posts"), "not granted: read posts (")
+	r.says(r.exits(exit.Refused, "plugin install tally"), "other/tally or team/tally")
+	r.says(r.exits(exit.Refused, "plugin upgrade tally --set also=posts"), "not granted: read posts (")
 	r.says(r.run("plugin upgrade tally --set also=posts --grant"), "to 1.0.0")
-	r.says(r.exits(exitRefused, "plugin upgrade tally"), "not granted: write audit (")
+	r.says(r.exits(exit.Refused, "plugin upgrade tally"), "not granted: write audit (")
 	r.says(r.run("plugin upgrade tally --allow-write audit"), "from 1.0.0 to 1.1.0")
 	r.says(r.run("plugin show tally"), "by acme, from registry team", "read posts, sums; write audit, sums", "token: (secret)", "previous version: 1.0.0")
 
 	r.run("registry yank %s/team tally@1.1.0 --key %[1]s/k.key --advisory=bad\x1b[2J", r.dir)
-	r.says(r.exits(exitFault, "doctor --sample 0"), `plugin tally 1.1.0 was yanked by registry team: bad\u001b[2J`)
-	r.lacks(r.exits(exitRefused, "plugin upgrade tally")+r.exits(exitRefused, "plugin install team/tally@1.1.0"), "\x1b")
+	r.says(r.exits(exit.Fault, "doctor --sample 0"), `plugin tally 1.1.0 was yanked by registry team: bad\u001b[2J`)
+	r.lacks(r.exits(exit.Refused, "plugin upgrade tally")+r.exits(exit.Refused, "plugin install team/tally@1.1.0"), "\x1b")
 	r.run("plugin rollback tally")
-	r.lacks(r.exits(exitFault, "doctor --sample 0"), "yanked")
+	r.lacks(r.exits(exit.Fault, "doctor --sample 0"), "yanked")
 	r.run("plugin disable tally")
 	r.says(r.run("plugin list"), "disabled")
-	r.exits(exitNotFound, "plugin call tally add 1")
+	r.exits(exit.NotFound, "plugin call tally add 1")
 	r.run("plugin enable tally")
 	r.says(r.run("plugin call tally add 1"), `"by":"1.0.0"`)
 
 	// The serial number survives adding the registry again, and a restore.
 	r.run("backup create %s/backup", r.dir)
 	r.must(os.WriteFile(r.dir+"/team/index.signed", old, 0o600))
-	r.says(r.exits(exitRefused, "registry add team %s/team --public-key %[1]s/k.pub", r.dir), "index rollback")
+	r.says(r.exits(exit.Refused, "registry add team %s/team --public-key %[1]s/k.pub", r.dir), "index rollback")
 	r.run("collection drop system.registries --yes")
-	r.says(r.exits(exitNotFound, "plugin search"), "no registries")
+	r.says(r.exits(exit.NotFound, "plugin search"), "no registries")
 	r.run("backup restore %s/backup --collection system.registries", r.dir)
-	r.says(r.exits(exitRefused, "plugin search"), "other/tally", "index rollback")
-	r.says(r.exits(exitFault, "doctor --sample 0"), "advisories of registry team were not checked")
+	r.says(r.exits(exit.Refused, "plugin search"), "other/tally", "index rollback")
+	r.says(r.exits(exit.Fault, "doctor --sample 0"), "advisories of registry team were not checked")
 	r.run("registry build %s/team --key %[1]s/k.key --min-serial 100", r.dir)
 	r.run("plugin search")
 	r.says(r.run("registry list -o json"), `"serial":100`)
 
 	r.run("plugin remove tally")
 	r.run("plugin install %s --set token=x --grant", r.dir)
-	r.says(r.exits(exitRefused, "plugin upgrade tally"), "did not come from a registry")
+	r.says(r.exits(exit.Refused, "plugin upgrade tally"), "did not come from a registry")
 
 	// Write access to all collections does not let a user choose where nodes connect.
 	admin, _ := r.login("root", "admin")
@@ -167,13 +168,13 @@ func TestMarketplace(t *testing.T) {
 		"registry add mine " + r.dir + "/team --public-key " + r.dir + "/k.pub", "registry remove team", `update system.registries team {"$set":{"serial":0}}`,
 		"collection drop system.registries --yes", "collection rename mine system.registries", `aggregate mine [{"$merge":"system.registries"}]`,
 	} {
-		r.exits(exitRefused, "%s", denied)
+		r.exits(exit.Refused, "%s", denied)
 	}
 	r.run("registry build %s/team --key %[1]s/k.key", r.dir)
 	r.says(r.run("plugin search"), "team/tally")
 	r.env = admin
 	r.run("registry remove team")
-	r.exits(exitNotFound, "registry remove team")
+	r.exits(exit.NotFound, "registry remove team")
 }
 
 func TestPluginsOverHTTP(t *testing.T) {

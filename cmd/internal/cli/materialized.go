@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func noBuildWaitFlag() cli.Flag {
@@ -84,7 +85,7 @@ func (a *app) viewStatus(c *cli.Context) error {
 	}
 	name, wait := c.Args().First(), c.Duration("wait")
 	if wait > 0 && name == "" {
-		return usagef("%s: --wait needs the name of a view", c.Command.HelpName)
+		return exit.Usagef("%s: --wait needs the name of a view", c.Command.HelpName)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		if wait > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -36,16 +37,16 @@ const totalsByKind = `[{"$group":{"_id":"$kind","total":{"$sum":"$n"},"mean":{"$
 func TestMaterializedViews(t *testing.T) {
 	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
-	r.exits(exitNotFound, "view create totals items %s --materialized", totalsByKind)
+	r.exits(exit.NotFound, "view create totals items %s --materialized", totalsByKind)
 	r.run(`put items a {"kind":"x","n":1}`)
 	r.run(`put items b {"kind":"y","n":2.5}`)
 	for _, bad := range []string{
 		`[{"$sort":{"n":1}}]`, `[{"$project":{"_id":0}}]`, `[{"$unset":"_id"}]`, `[{"$set":{"r":{"$rand":{}}}}]`, `[{"$set":{"t":"$$NOW"}}]`,
 		`[{"$group":{"_id":1,"m":{"$max":"$n"}}}]`, `[{"$group":{"_id":1}},{"$group":{"_id":1}}]`, `[{"$match":{"$text":{"$search":"a"}}}]`, `[1]`,
 	} {
-		r.exits(exitRefused, "view create bad items %s --materialized", bad)
+		r.exits(exit.Refused, "view create bad items %s --materialized", bad)
 	}
-	r.exits(exitRefused, "view create items items [] --materialized")
+	r.exits(exit.Refused, "view create items items [] --materialized")
 	r.run("view create totals items %s --materialized", totalsByKind)
 	r.run("view create totals items %s --materialized", totalsByKind)
 	r.run(`view create large totals [{"$match":{"total":{"$gt":2}}},{"$project":{"total":1}}] --materialized`)
@@ -69,10 +70,10 @@ func TestMaterializedViews(t *testing.T) {
 	r.equalsPipeline("rows", 2)
 
 	for _, change := range []string{`put totals x {}`, `delete totals x`, `aggregate items [{"$out":"totals"}]`, `collection rename rows totals --replace`} {
-		r.exits(exitConflict, "%s", change)
+		r.exits(exit.Conflict, "%s", change)
 	}
-	r.exits(exitRefused, "index create totals mean --no-duplicates")
-	r.exits(exitRefused, "view create totals large [] --materialized --replace")
+	r.exits(exit.Refused, "index create totals mean --no-duplicates")
+	r.exits(exit.Refused, "view create totals large [] --materialized --replace")
 
 	// A transaction that is too large for one commit of the view.
 	r.must(r.db.Transact(ctx, func(tx *client.Tx) (err error) {
@@ -86,9 +87,9 @@ func TestMaterializedViews(t *testing.T) {
 	r.equalsPipeline("totals", 3)
 
 	r.run(`put items bad {"kind":""}`)
-	r.says(r.exits(exitConflict, "view status totals --wait 30s"), "the source document bad")
+	r.says(r.exits(exit.Conflict, "view status totals --wait 30s"), "the source document bad")
 	r.says(r.run("view status"), "failed")
-	r.exits(exitConflict, "view rebuild totals")
+	r.exits(exit.Conflict, "view rebuild totals")
 	r.says(r.run("count totals"), "3")
 	r.run(`delete items bad`)
 	r.run("view rebuild totals")
@@ -121,7 +122,7 @@ func TestMaterializedViews(t *testing.T) {
 	fresh.equalsPipeline("balances", 2)
 	fresh.run("backup restore %s --collection balances --again --at %s", dir, strings.Fields(at)[0])
 	fresh.equalsPipeline("balances", 2)
-	fresh.exits(exitConflict, "delete balances ada")
+	fresh.exits(exit.Conflict, "delete balances ada")
 	r.run("check")
 }
 

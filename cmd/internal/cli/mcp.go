@@ -14,6 +14,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/assist"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/mcpserver"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
@@ -53,7 +54,7 @@ func (a *app) serveMCP(c *cli.Context) (err error) {
 	}
 	size, err := parseSize(c.String("max-bytes"))
 	if err != nil {
-		return usagef("idb mcp: --max-bytes: %w", err)
+		return exit.Usagef("idb mcp: --max-bytes: %w", err)
 	}
 	o.MaxBytes = int(size)
 	serve := a.serveStdio
@@ -68,9 +69,9 @@ func (a *app) serveMCP(c *cli.Context) (err error) {
 			return a.serveHTTP(ctx, listener, mcpserver.Handler(s, token))
 		}
 	case c.IsSet("listen") || c.IsSet("token-file"):
-		return usagef("idb mcp: --listen and --token-file need --http")
+		return exit.Usagef("idb mcp: --listen and --token-file need --http")
 	case a.getenv("IDB_PASSWORD_FILE") == "-":
-		return usagef("idb mcp: IDB_PASSWORD_FILE cannot be standard input, which carries the protocol")
+		return exit.Usagef("idb mcp: IDB_PASSWORD_FILE cannot be standard input, which carries the protocol")
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		if err := serve(ctx, mcpserver.New(db, o)); ctx.Err() == nil {
@@ -92,21 +93,21 @@ func (unclosedWriter) Close() error { return nil }
 func listenForMCP(c *cli.Context) (_ net.Listener, token string, err error) {
 	addr, err := net.ResolveTCPAddr("tcp", c.String("listen"))
 	if err != nil {
-		return nil, "", usagef("idb mcp: --listen: %w", err)
+		return nil, "", exit.Usagef("idb mcp: --listen: %w", err)
 	}
 	if c.IsSet("token-file") {
 		if token, err = assist.ReadKey(c.String("token-file")); err != nil {
-			return nil, "", usagef("idb mcp: --token-file: %w", err)
+			return nil, "", exit.Usagef("idb mcp: --token-file: %w", err)
 		}
 		if len(token) < minTokenLength {
-			return nil, "", usagef("idb mcp: --token-file: the token needs at least %d characters (create one with openssl rand -hex 32)", minTokenLength)
+			return nil, "", exit.Usagef("idb mcp: --token-file: the token needs at least %d characters (create one with openssl rand -hex 32)", minTokenLength)
 		}
 	} else if !addr.IP.IsLoopback() {
-		return nil, "", usagef("idb mcp: --listen %s is not a loopback address, so --token-file is required", c.String("listen"))
+		return nil, "", exit.Usagef("idb mcp: --listen %s is not a loopback address, so --token-file is required", c.String("listen"))
 	}
 	listener, err := net.Listen("tcp", addr.String())
 	if err != nil {
-		return nil, "", withCode(exitStart, fmt.Errorf("idb mcp: %w", err))
+		return nil, "", exit.With(exit.Start, fmt.Errorf("idb mcp: %w", err))
 	}
 	return listener, token, nil
 }

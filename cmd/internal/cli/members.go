@@ -11,6 +11,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router"
@@ -96,7 +98,7 @@ func (a *app) changeMembers(c *cli.Context, act api.MemberAct) error {
 	req := client.MembersRequest{Act: act, Nodes: c.Args().Slice(), With: c.String("with")}
 	if g := c.String("group"); g != "" {
 		if _, err := fmt.Sscanf(g, "g%d", &req.Group); err != nil || placement.GroupID(req.Group).String() != g {
-			return usagef("idb cluster %s: --group %q: expected a shard group such as g2", c.Command.Name, g)
+			return exit.Usagef("idb cluster %s: --group %q: expected a shard group such as g2", c.Command.Name, g)
 		}
 	}
 	return a.sendMembers(c, req, "replica", func(v statusView) (int, []string) { return len(v.Moving), v.movingForEyes() })
@@ -145,11 +147,11 @@ func (a *app) awaitMoves(c *cli.Context, catalog uint64, kind string, moving fun
 			if err == nil {
 				err = errors.New(strings.Join(each, "; "))
 			}
-			return withCode(exitUnavailable, fmt.Errorf("after %v, %ss are still moving: %w (the moves continue; see idb cluster status)", c.Duration("wait"), kind, err))
+			return exit.With(exit.Unavailable, fmt.Errorf("after %v, %ss are still moving: %w (the moves continue; see idb cluster status)", c.Duration("wait"), kind, err))
 		}
 		if left > 0 && time.Since(told) > 5*time.Second {
 			told = time.Now()
-			a.say("%s left", plural(left, kind))
+			a.say("%s left", display.Plural(left, kind))
 		}
 		if !router.Pause(c.Context, waitPoll) {
 			return c.Context.Err()
@@ -212,12 +214,12 @@ func (m movingView) String() string {
 	text := fmt.Sprintf("%s on %s: %s", m.Group, m.Node, m.State)
 	switch {
 	case m.State == "building":
-		text += fmt.Sprintf(", %d %% of %s", 100*m.Received/m.Expected, bytesText(m.Expected))
+		text += fmt.Sprintf(", %d %% of %s", 100*m.Received/m.Expected, display.Bytes(m.Expected))
 		if m.Left > 0 {
 			text += ", " + upText(m.Left) + " left"
 		}
 	case m.State == "catching up":
-		text += fmt.Sprintf(", log entries behind: %s", thousands(int64(m.Lag)))
+		text += fmt.Sprintf(", log entries behind: %s", display.Thousands(int64(m.Lag)))
 	case m.State == "waiting":
 		text += " for its node"
 	}

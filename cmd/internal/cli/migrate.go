@@ -17,6 +17,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/migrate"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) migrateCommand() *cli.Command {
@@ -139,7 +141,7 @@ func (a *app) migrateNew(c *cli.Context) error {
 	dir, description := c.String("dir"), strings.Join(strings.Fields(c.Args().First()), " ")
 	name := strings.Trim(regexp.MustCompile(`[^\pL\pN]+`).ReplaceAllString(strings.ToLower(description), "_"), "_")
 	if name == "" || len(name) > 100 {
-		return usagef("NAME needs a letter or digit, and has at most 100 bytes")
+		return exit.Usagef("NAME needs a letter or digit, and has at most 100 bytes")
 	}
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
@@ -174,7 +176,7 @@ func (localFiles) Open(name string) (fs.File, error) { return os.Open(name) }
 func loadMigrations(c *cli.Context) ([]migrate.Migration, error) {
 	dir := filepath.ToSlash(c.String("dir"))
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return nil, withCode(exitNotFound, fmt.Errorf("there is no directory %s (name it with --dir, or create a migration with idb migrate new)", dir))
+		return nil, exit.With(exit.NotFound, fmt.Errorf("there is no directory %s (name it with --dir, or create a migration with idb migrate new)", dir))
 	}
 	return migrate.Load(localFiles{}, dir)
 }
@@ -187,7 +189,7 @@ func migrationNumber(text string) (uint64, error) {
 	if n := migrate.NumberOf(filepath.Base(text) + ".yaml"); n != 0 {
 		return n, nil
 	}
-	return 0, usagef("%q is not the number of a migration", text)
+	return 0, exit.Usagef("%q is not the number of a migration", text)
 }
 
 // positiveNumber is migrationNumber for an optional argument. It returns 0 if the text is empty.
@@ -197,7 +199,7 @@ func positiveNumber(text string) (uint64, error) {
 	}
 	n, err := migrationNumber(text)
 	if n == 0 && err == nil {
-		err = usagef("migrations are numbered from 1")
+		err = exit.Usagef("migrations are numbered from 1")
 	}
 	return n, err
 }
@@ -264,7 +266,7 @@ func (a *app) migrateAccept(c *cli.Context) error {
 	}
 	i := slices.IndexFunc(files, func(m migrate.Migration) bool { return m.Number == number })
 	if i < 0 {
-		return withCode(exitNotFound, fmt.Errorf("%s has no migration with the number %d", c.String("dir"), number))
+		return exit.With(exit.NotFound, fmt.Errorf("%s has no migration with the number %d", c.String("dir"), number))
 	}
 	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
 		err := m.Accept(ctx, files[i], c.Bool("complete"))
@@ -284,12 +286,14 @@ func (a *app) migratePlan(c *cli.Context) error {
 		return err
 	}
 	if c.Uint("samples") > api.MaxPlanSamples {
-		return usagef("--samples is at most %d", api.MaxPlanSamples)
+		return exit.Usagef("--samples is at most %d", api.MaxPlanSamples)
 	}
 	return a.withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
 		line := a.startStatusLine()
 		plan, err := m.Plan(ctx, files, migrate.PlanOptions{UpOptions: o, Samples: int(c.Uint("samples")), Progress: func(collection string, examined uint64) {
-			line.set(func(int) string { return collection + "   " + thousands(int64(examined)) + " documents examined" })
+			line.set(func(int) string {
+				return collection + "   " + display.Thousands(int64(examined)) + " documents examined"
+			})
 		}})
 		if line.Close(); err != nil {
 			return err

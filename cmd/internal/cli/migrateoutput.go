@@ -14,18 +14,20 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/migrate"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // statusLine is a progress line whose text is replaced.
 type statusLine struct {
-	*progress
+	*display.Progress
 	text atomic.Pointer[func(columns int) string]
 }
 
 func (a *app) startStatusLine() *statusLine {
 	l := &statusLine{}
 	l.set(func(int) string { return "checking the migrations" })
-	l.progress = startBrief(a.Err, func(columns int) string { return (*l.text.Load())(columns) })
+	l.Progress = display.StartBrief(a.Err, func(columns int) string { return (*l.text.Load())(columns) })
 	return l
 }
 
@@ -72,7 +74,7 @@ func (a *app) runSteps(c *cli.Context, nothing string, do func(context.Context, 
 		case err != nil:
 			return err
 		case skipped > 0:
-			return withCode(exitIncomplete, fmt.Errorf("%s of the documents kept their current version", thousands(int64(skipped))))
+			return exit.With(exit.Incomplete, fmt.Errorf("%s of the documents kept their current version", display.Thousands(int64(skipped))))
 		case len(events) == 0:
 			a.say("%s", nothing)
 		}
@@ -89,7 +91,7 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 	job := cmp.Or(e.Job, &client.JobInfo{})
 	for _, v := range job.Values {
 		if !strings.HasSuffix(v.Name, "At") { // a timestamp
-			fmt.Fprintf(&b, ", %s %s", thousands(int64(v.Value)), v.Name)
+			fmt.Fprintf(&b, ", %s %s", display.Thousands(int64(v.Value)), v.Name)
 		}
 	}
 	b.WriteString("\n")
@@ -97,7 +99,7 @@ func (a *app) printStep(c *cli.Context, label string, e *migrate.Event) (err err
 		fmt.Fprintf(&b, "  %q: %s\n", d.ID, d.Reason)
 	}
 	if more := job.Value("skipped") - uint64(len(job.Skipped)); more > 0 {
-		fmt.Fprintf(&b, "  and %s more\n", thousands(int64(more)))
+		fmt.Fprintf(&b, "  and %s more\n", display.Thousands(int64(more)))
 	}
 	_, err = a.out.WriteString(b.String())
 	return errors.Join(err, a.out.Flush())
@@ -122,15 +124,15 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 		fmt.Fprintf(&b, "%s, step %d: %s", s.Migration, s.Step, s.What)
 		count := func(n uint64, what string) {
 			if n > 0 {
-				fmt.Fprintf(&b, ", %s %s", thousands(int64(n)), what)
+				fmt.Fprintf(&b, ", %s %s", display.Thousands(int64(n)), what)
 			}
 		}
 		switch {
 		case !s.Counted:
 		case s.Kind == migrate.SetSchema:
-			fmt.Fprintf(&b, ": %s checked, %s invalid", thousands(int64(s.Matched)), thousands(int64(s.Failed)))
+			fmt.Fprintf(&b, ": %s checked, %s invalid", display.Thousands(int64(s.Matched)), display.Thousands(int64(s.Failed)))
 		default:
-			fmt.Fprintf(&b, ": %s matched, %s would change", thousands(int64(s.Matched)), thousands(int64(s.Changed)))
+			fmt.Fprintf(&b, ": %s matched, %s would change", display.Thousands(int64(s.Matched)), display.Thousands(int64(s.Changed)))
 			count(s.Failed, "would fail")
 			count(s.Lossy, "would not be restored exactly by the reverse")
 		}
@@ -149,7 +151,7 @@ func (a *app) printPlan(c *cli.Context, plan []migrate.PlannedStep) (err error) 
 		_, err = a.out.WriteString(cmp.Or(b.String(), "no pending migrations\n"))
 	}
 	if i := slices.IndexFunc(plan, func(s migrate.PlannedStep) bool { return s.Failed > 0 && s.Kind != migrate.SetSchema }); i >= 0 && err == nil {
-		return withCode(exitConflict, fmt.Errorf("%s, step %d would fail (correct the documents or the step)", plan[i].Migration, plan[i].Step))
+		return exit.With(exit.Conflict, fmt.Errorf("%s, step %d would fail (correct the documents or the step)", plan[i].Migration, plan[i].Step))
 	}
 	return err
 }
@@ -172,5 +174,5 @@ func (a *app) printMigrations(c *cli.Context, all []migrate.Status) error {
 			problems = append(problems, errors.New(s.Advice()))
 		}
 	}
-	return cmp.Or(printList(a, c, all, t), withCode(exitConflict, errors.Join(problems...)))
+	return cmp.Or(printList(a, c, all, t), exit.With(exit.Conflict, errors.Join(problems...)))
 }

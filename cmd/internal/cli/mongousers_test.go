@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestReportOfMongoUsers: a user that a driver creates logs in at its database, and is in the compliance report.
@@ -14,7 +16,7 @@ func TestReportOfMongoUsers(t *testing.T) {
 	c := newCompany(t)
 	c.must(c.mongo("root").RunCommand(t.Context(), bson.D{{Key: "createUser", Value: "app"}, {Key: "pwd", Value: "p"}, {Key: "roles", Value: bson.A{"readWrite"}}}).Err())
 	c.done(mongoClient(t, "mongodb://app:p@"+c.node.MongoAddr()+"/shop").Database("shop").Collection("orders").InsertOne(t.Context(), bson.M{}))
-	out, _ := c.cli("root", exitOK, "report", "-o", "json")
+	out, _ := c.cli("root", exit.OK, "report", "-o", "json")
 	if out = strings.Join(strings.Fields(out), ""); !regexp.MustCompile(`"shop.app"[^}]*"shop.readWrite"[^}]*"read,write,manage"[^}]*"shop.\*"`).MatchString(out) {
 		t.Errorf("the report lacks the user's permissions: %s", out)
 	}

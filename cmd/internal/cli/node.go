@@ -13,6 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/urfave/cli/v2"
 
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
 
@@ -100,7 +102,7 @@ func (a *app) node(c *cli.Context) error {
 	s.FitMemory(1, log)
 	n, err := node.Start(c.Context, s.Config, log)
 	if err != nil {
-		return withCode(exitStart, err)
+		return exit.With(exit.Start, err)
 	}
 	select {
 	case <-c.Context.Done():
@@ -109,7 +111,7 @@ func (a *app) node(c *cli.Context) error {
 	case err := <-n.Fatal():
 		// No orderly end: what failed may fail it too, and a late write must
 		// not land.
-		return withCode(exitStopped, fmt.Errorf("node %s stopped: %w", s.ID, err))
+		return exit.With(exit.Stopped, fmt.Errorf("node %s stopped: %w", s.ID, err))
 	}
 }
 
@@ -127,11 +129,11 @@ func (a *app) shutdown(s stopper) error {
 	select {
 	case err := <-done:
 		if err != nil && !errors.Is(err, context.Canceled) {
-			return withCode(exitStopped, fmt.Errorf("stopping: %w", err))
+			return exit.With(exit.Stopped, fmt.Errorf("stopping: %w", err))
 		}
 		return nil
 	case err := <-s.Fatal():
-		return withCode(exitStopped, fmt.Errorf("while stopping: %w", err))
+		return exit.With(exit.Stopped, fmt.Errorf("while stopping: %w", err))
 	}
 }
 
@@ -142,10 +144,10 @@ func (a *app) dev(c *cli.Context) (err error) {
 	}
 	nodes, port := c.Int("nodes"), c.Int("port")
 	if c.IsSet("nodes") && nodes != 1 && nodes != 3 {
-		return usagef("idb dev: --nodes %d: choose 1 or 3", nodes)
+		return exit.Usagef("idb dev: --nodes %d: choose 1 or 3", nodes)
 	}
 	if port < 0 || port > 65535-23 {
-		return usagef("idb dev: --port %d: choose 1 to %d, or 0 for ports that are free", port, 65535-23)
+		return exit.Usagef("idb dev: --port %d: choose 1 to %d, or 0 for ports that are free", port, 65535-23)
 	}
 	regions, err := devRegionNames(c)
 	if err != nil {
@@ -155,12 +157,12 @@ func (a *app) dev(c *cli.Context) (err error) {
 	if dir == "" {
 		kept = "temporary, deleted on exit"
 		if dir, err = os.MkdirTemp("", "idb-dev."); err != nil {
-			return withCode(exitStart, fmt.Errorf("cannot create a temporary directory: %w (use --data DIR)", bare(err)))
+			return exit.With(exit.Start, fmt.Errorf("cannot create a temporary directory: %w (use --data DIR)", exit.Bare(err)))
 		}
 		defer os.RemoveAll(dir)
 	}
 	if nodes, err = node.DevNodes(dir, nodes); err != nil {
-		return withCode(exitStart, err)
+		return exit.With(exit.Start, err)
 	}
 	started := time.Now()
 	log, recent := a.newLogger(s.logLevel, s.logJSON)
@@ -173,10 +175,10 @@ func (a *app) dev(c *cli.Context) (err error) {
 	cfg.Node.FitMemory(nodes, log)
 	d, err := node.StartDev(c.Context, cfg, log)
 	if err != nil {
-		return withCode(exitStart, err)
+		return exit.With(exit.Start, err)
 	}
 	addrs := strings.Join(d.Addrs(), ",")
-	a.say("idb dev: ready in %.1f s: %s, data in %s (%s)", time.Since(started).Seconds(), plural(nodes, "node"), dir, kept)
+	a.say("idb dev: ready in %.1f s: %s, data in %s (%s)", time.Since(started).Seconds(), display.Plural(nodes, "node"), dir, kept)
 	a.say("")
 	if at := d.URL(); at != addrs {
 		a.say("  export IDB_ADDR='%s'", at)
@@ -196,6 +198,6 @@ func (a *app) serveDev(c *cli.Context, d stopper) error {
 	case <-c.Context.Done():
 		return a.shutdown(d)
 	case err := <-d.Fatal():
-		return withCode(exitStopped, err)
+		return exit.With(exit.Stopped, err)
 	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -103,9 +105,9 @@ func (a *app) showNow(c *cli.Context) error {
 	format := c.String("output")
 	every := c.Duration("every")
 	if every < 100*time.Millisecond {
-		return usagef("idb top: --every %v: must be at least 100ms", every)
+		return exit.Usagef("idb top: --every %v: must be at least 100ms", every)
 	}
-	_, onTerminal := terminal(a.Out)
+	_, onTerminal := display.Terminal(a.Out)
 	once := c.Bool("once") || format == "table" && !onTerminal
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		before, err := lookNow(ctx, db)
@@ -151,7 +153,7 @@ func newNowView(before, now *look) *nowView {
 		v.Jobs = []string{}
 	}
 	for _, l := range status.LongReads {
-		v.Jobs = append(v.Jobs, fmt.Sprintf("%s has been reading %s for %s and retains %s of history", l.Owner, l.Collection, secondsText(l.now.Sub(l.Placed)), bytesText(l.Bytes)))
+		v.Jobs = append(v.Jobs, fmt.Sprintf("%s has been reading %s for %s and retains %s of history", l.Owner, l.Collection, secondsText(l.now.Sub(l.Placed)), display.Bytes(l.Bytes)))
 	}
 	v.addLoad(before.status, &status, took)
 	v.Shapes = append(v.Shapes, topOf(sinceThen(before.queries, now.queries), false, topOrders["total"], 8)...)
@@ -302,7 +304,7 @@ func (v *nowView) String() string {
 	if len(v.Shapes) > 0 {
 		t := table{head: []string{"CALLS", "TIME", "MEAN", "EXAMINED", "FOUND", "QUERY"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true}}
 		for _, q := range v.Shapes {
-			t.rows = append(t.rows, []string{thousands(int64(q.Calls)), microsText(q.Micros), microsText(q.mean()), thousands(int64(q.Documents)), thousands(int64(q.Found)), q.What + " " + q.Collection + " " + q.Query})
+			t.rows = append(t.rows, []string{display.Thousands(int64(q.Calls)), microsText(q.Micros), microsText(q.mean()), display.Thousands(int64(q.Documents)), display.Thousands(int64(q.Found)), q.What + " " + q.Collection + " " + q.Query})
 		}
 		b.WriteByte('\n')
 		t.write(&b)
@@ -321,7 +323,7 @@ func (v *nowView) String() string {
 	}
 	var queries, waits []string
 	for _, q := range v.Queries {
-		queries = append(queries, fmt.Sprintf("%s for %s, %s documents examined: %s %s %s", q.ID, microsText(q.Micros), thousands(int64(q.Documents)), q.What, q.Collection, q.Query))
+		queries = append(queries, fmt.Sprintf("%s for %s, %s documents examined: %s %s %s", q.ID, microsText(q.Micros), display.Thousands(int64(q.Documents)), q.What, q.Collection, q.Query))
 	}
 	for i := range v.Waits {
 		waits = append(waits, v.Waits[i].String())
@@ -338,5 +340,5 @@ func rate(perSecond float64) string {
 	if perSecond > 0 && perSecond < 9.95 {
 		return fmt.Sprintf("%.1f", perSecond)
 	}
-	return thousands(int64(perSecond + 0.5))
+	return display.Thousands(int64(perSecond + 0.5))
 }

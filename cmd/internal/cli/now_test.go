@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestTop compares two answers of a cluster: a node was started again in between.
@@ -57,7 +58,7 @@ func TestTopOnce(t *testing.T) {
 	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr}
-	if code, out, errOut := runCLI(t, "", env, "top", "--every", "100ms"); code != exitOK || !strings.Contains(out, "\nn1    ready") {
+	if code, out, errOut := runCLI(t, "", env, "top", "--every", "100ms"); code != exit.OK || !strings.Contains(out, "\nn1    ready") {
 		t.Errorf("exit code %d\n%s%s", code, out, errOut)
 	}
 	var v nowView

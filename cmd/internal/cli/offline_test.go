@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestMain lets the test binary be idb, for what needs a process.
@@ -126,7 +127,7 @@ func TestWrongCommandLines(t *testing.T) {
 		args := strings.Fields(strings.ReplaceAll(c.args, "DIR", dir))
 		code, out, errOut := runCLI(t, c.stdin, nil, args...)
 		fmt.Fprintf(&b, "$ idb %s\n%s%s(exit code %d)\n\n", c.args, out, strings.ReplaceAll(errOut, dir, "DIR"), code)
-		if code == exitOK || out != "" || strings.Count(errOut, "\n") != 1 {
+		if code == exit.OK || out != "" || strings.Count(errOut, "\n") != 1 {
 			t.Errorf("idb %s: exit code %d, %q on standard output, %q on standard error; want an error of one line", c.args, code, out, errOut)
 		}
 	}
@@ -168,8 +169,8 @@ func TestUnreachable(t *testing.T) {
 	for _, addr := range []string{gone.Addr().String(), silent.Addr().String()} {
 		for _, args := range []string{"get users u1", "put users u1 {}", "cluster status", "count users", "scan users", "export users", "collection list", "check", "verify", "import users ../../../testdata/earthquakes.ndjson", "cluster init --nodes " + addr} {
 			code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=120ms"}, strings.Fields(args)...)
-			if code != exitUnavailable || out != "" || !strings.Contains(errOut, addr) {
-				t.Errorf("idb %s: exit code %d, %q, %q; want %d and the address %s", args, code, out, errOut, exitUnavailable, addr)
+			if code != exit.Unavailable || out != "" || !strings.Contains(errOut, addr) {
+				t.Errorf("idb %s: exit code %d, %q, %q; want %d and the address %s", args, code, out, errOut, exit.Unavailable, addr)
 			}
 			// A command that ignored its timeout would connect again every two seconds. cluster init probes first.
 			if n := connections(); n > 2 {
@@ -185,33 +186,33 @@ func TestInterrupted(t *testing.T) {
 	cancel()
 	var out, errOut strings.Builder
 	code := Main(ctx, Process{Args: []string{"get", "users", "u1", "--addr", "127.0.0.1:1"}, In: strings.NewReader(""), Out: &out, Err: &errOut})
-	if code != exitInterrupted || errOut.String() != "idb: interrupted\n" {
-		t.Errorf("exit code %d, %q; want %d and one word", code, errOut.String(), exitInterrupted)
+	if code != exit.Interrupted || errOut.String() != "idb: interrupted\n" {
+		t.Errorf("exit code %d, %q; want %d and one word", code, errOut.String(), exit.Interrupted)
 	}
 }
 
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[api.Code]int{
-		api.CodeBadRequest: exitRefused, api.CodeBadDocument: exitRefused, api.CodeBadClusterRequest: exitRefused,
-		api.CodeNotFound: exitNotFound, api.CodeCollectionNotFound: exitNotFound, api.CodeHistoryExpired: exitNotFound,
-		api.CodeVersionConflict: exitConflict, api.CodeAlreadyExists: exitConflict, api.CodeClusterExists: exitConflict,
-		api.CodeDocumentTooLarge: exitLimit, api.CodeDiskFull: exitLimit,
-		api.CodeUnavailable: exitUnavailable, api.CodeTimeout: exitUnavailable, api.CodeNotInitialised: exitUnavailable, api.CodeWrongCluster: exitUnavailable,
-		api.CodeOutcomeUnknown: exitUnknown, api.CodeOutcomeExpired: exitUnknown,
-		api.CodeInternal: exitFault,
+		api.CodeBadRequest: exit.Refused, api.CodeBadDocument: exit.Refused, api.CodeBadClusterRequest: exit.Refused,
+		api.CodeNotFound: exit.NotFound, api.CodeCollectionNotFound: exit.NotFound, api.CodeHistoryExpired: exit.NotFound,
+		api.CodeVersionConflict: exit.Conflict, api.CodeAlreadyExists: exit.Conflict, api.CodeClusterExists: exit.Conflict,
+		api.CodeDocumentTooLarge: exit.Limit, api.CodeDiskFull: exit.Limit,
+		api.CodeUnavailable: exit.Unavailable, api.CodeTimeout: exit.Unavailable, api.CodeNotInitialised: exit.Unavailable, api.CodeWrongCluster: exit.Unavailable,
+		api.CodeOutcomeUnknown: exit.Unknown, api.CodeOutcomeExpired: exit.Unknown,
+		api.CodeInternal: exit.Fault,
 	} {
 		for _, err := range []error{&client.Error{Code: code}, &api.Error{Code: code}, fmt.Errorf("around: %w", &client.Error{Code: code})} {
-			if got := exitCode(err); got != want {
+			if got := exit.Code(err); got != want {
 				t.Errorf("code %d (%T): exit code %d, want %d", code, err, got, want)
 			}
 		}
 	}
 	for err, want := range map[error]int{
-		nil: exitOK, errors.New("x"): exitFault, usagef("x"): exitUsage, context.DeadlineExceeded: exitUnavailable,
-		withCode(exitIncomplete, &client.Error{Code: api.CodeNotFound}): exitIncomplete,
+		nil: exit.OK, errors.New("x"): exit.Fault, exit.Usagef("x"): exit.Usage, context.DeadlineExceeded: exit.Unavailable,
+		exit.With(exit.Incomplete, &client.Error{Code: api.CodeNotFound}): exit.Incomplete,
 	} {
-		if got := exitCode(err); got != want {
+		if got := exit.Code(err); got != want {
 			t.Errorf("%v: exit code %d, want %d", err, got, want)
 		}
 	}
@@ -232,7 +233,7 @@ func TestComplete(t *testing.T) {
 		{"node", "--log-level", ""}, {"completion", ""}, {"help", "col"}, {"get", "users", ""}, {"put", "--", "--"}, {"nonsense", ""},
 	} {
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=127.0.0.1:1"}, append([]string{completeCommand, "--"}, words...)...)
-		if code != exitOK || errOut != "" {
+		if code != exit.OK || errOut != "" {
 			t.Errorf("%q: exit code %d, %q", words, code, errOut)
 		}
 		fmt.Fprintf(&b, "%q\n%s\n", words, out)

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/admin"
 )
@@ -68,11 +69,11 @@ func TestRecoverRefuses(t *testing.T) {
 		code int
 		says string
 	}{
-		{"cluster recover", exitUsage, "DIR is missing"},
-		{"cluster recover " + dir + " --lost n2", exitStart, "is not the data directory of a node"},
-		{"cluster recover " + report, exitUsage, "--lost is required: list the permanently lost nodes; the cluster has n1, n2"},
-		{"cluster recover " + report + " --lost n3", exitRefused, "n3 is no node of this cluster"},
-		{"cluster recover " + report + " --lost n2", exitConflict, "no group has a loss of quorum"},
+		{"cluster recover", exit.Usage, "DIR is missing"},
+		{"cluster recover " + dir + " --lost n2", exit.Start, "is not the data directory of a node"},
+		{"cluster recover " + report, exit.Usage, "--lost is required: list the permanently lost nodes; the cluster has n1, n2"},
+		{"cluster recover " + report + " --lost n3", exit.Refused, "n3 is no node of this cluster"},
+		{"cluster recover " + report + " --lost n2", exit.Conflict, "no group has a loss of quorum"},
 	} {
 		code, out, errOut := runCLI(t, "", nil, strings.Fields(x.line)...)
 		if code != x.code || !strings.Contains(out+errOut, x.says) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (r *restoreRig) wantOrder(collection, after string, want []string) {
@@ -81,6 +82,6 @@ func TestInsertionOrderSurvives(t *testing.T) {
 	if !slices.Equal(tailed, append(slices.Clone(want[len(want)-3:]), "a")) {
 		t.Errorf("tailed %.300s", fmt.Sprint(tailed))
 	}
-	r.exits(exitRefused, "find shop.plain --follow")
+	r.exits(exit.Refused, "find shop.plain --follow")
 	r.run("check")
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 )
 
@@ -24,7 +26,7 @@ Examples:
 		Flags: clientFlags(&cli.UintFlag{Name: "set", Usage: "`N`: the new number of shard groups", DefaultText: "none"}, wait, outputFlag("text")),
 		Action: func(c *cli.Context) error {
 			if c.Uint("set") == 0 {
-				return usagef("idb cluster groups: expected --set with a positive number, and no arguments")
+				return exit.Usagef("idb cluster groups: expected --set with a positive number, and no arguments")
 			}
 			return a.movePartitions(c, client.MembersRequest{Act: client.ActGroups, Group: uint32(c.Uint("set"))})
 		},
@@ -47,18 +49,18 @@ Examples:
 			if !c.Bool("stop") {
 				req.Act = client.ActMove
 				if len(args) < 2 {
-					return usagef("idb cluster move: expected one or more partitions and the target shard group, such as 17 g3")
+					return exit.Usagef("idb cluster move: expected one or more partitions and the target shard group, such as 17 g3")
 				}
 				g := args[len(args)-1]
 				args = args[:len(args)-1]
 				if _, err := fmt.Sscanf(g, "g%d", &req.Group); err != nil || placement.GroupID(req.Group).String() != g {
-					return usagef("idb cluster move: %q: the last argument must be a shard group such as g3 (idb cluster status lists them)", g)
+					return exit.Usagef("idb cluster move: %q: the last argument must be a shard group such as g3 (idb cluster status lists them)", g)
 				}
 			}
 			for _, arg := range args {
 				p, err := strconv.ParseUint(arg, 10, 16)
 				if err != nil {
-					return usagef("idb cluster move: %q: expected a partition number (0 or greater)", arg)
+					return exit.Usagef("idb cluster move: %q: expected a partition number (0 or greater)", arg)
 				}
 				req.Partitions = append(req.Partitions, uint32(p))
 			}
@@ -98,7 +100,7 @@ func (v statusView) partitionsForEyes() (out []string) {
 		}
 		line := fmt.Sprintf("partition %d from %s to %s: %s", p.Partition, p.From, p.To, p.State)
 		if p.Tries > 0 {
-			line += fmt.Sprintf(", %s failed: %s", plural(int(p.Tries), "attempt"), p.Reason)
+			line += fmt.Sprintf(", %s failed: %s", display.Plural(int(p.Tries), "attempt"), p.Reason)
 		}
 		out = append(out, line)
 	}

@@ -18,6 +18,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/registry"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm"
@@ -68,7 +70,7 @@ func parsePluginCases(raw doc.Raw) (settings []api.PluginValue, cases []pluginCa
 		Settings map[string]string
 		Cases    []json.RawMessage
 	}
-	if err := decodeKnown(jsonOf(raw), &file); err != nil {
+	if err := decodeKnown(display.JSON(raw), &file); err != nil {
 		return nil, nil, err
 	}
 	if len(file.Cases) == 0 {
@@ -124,7 +126,7 @@ func (t *pluginCase) verdict(result doc.Raw, err error) string {
 	case err == nil && t.Fails != nil:
 		return fmt.Sprintf("it succeeds, expected the error %q", *t.Fails)
 	case t.Returns != nil && doc.Compare(result, doc.Raw(t.Returns)) != 0:
-		return fmt.Sprintf("it returns %s, expected %s", jsonOf(result), jsonOf(doc.Raw(t.Returns)))
+		return fmt.Sprintf("it returns %s, expected %s", display.JSON(result), display.JSON(doc.Raw(t.Returns)))
 	}
 	return ""
 }
@@ -142,21 +144,21 @@ func (a *app) pluginTest(c *cli.Context) (err error) {
 	}
 	settings, cases, err := parsePluginCases(raw)
 	if err != nil {
-		return refusedf("%s: %w", file, err)
+		return exit.Refusedf("%s: %w", file, err)
 	}
 	spec := api.PluginSpec{Manifest: p.Manifest, Module: p.Module, Settings: settings}
 	if spec.Grant, err = p.Manifest.Needs(settings); err != nil {
-		return refusedf("the settings of %s: %s", file, oneLine(err))
+		return exit.Refusedf("the settings of %s: %s", file, exit.OneLine(err))
 	}
 
 	data, err := os.MkdirTemp("", "idb-plugin-test.")
 	if err != nil {
-		return withCode(exitStart, fmt.Errorf("cannot create a temporary directory: %w", bare(err)))
+		return exit.With(exit.Start, fmt.Errorf("cannot create a temporary directory: %w", exit.Bare(err)))
 	}
 	defer os.RemoveAll(data)
 	dev, err := node.StartDev(c.Context, node.DevConfig{Dir: data}, hclog.NewNullLogger())
 	if err != nil {
-		return withCode(exitStart, err)
+		return exit.With(exit.Start, err)
 	}
 	defer func() { err = cmp.Or(err, dev.Shutdown(context.WithoutCancel(c.Context))) }()
 	db, err := client.Dial(c.Context, dev.Addrs()[0])
@@ -196,7 +198,7 @@ func (a *app) runPluginCases(ctx context.Context, run *pluginTestRun, cases []pl
 	}
 	a.say("%d passed, %d failed", passed, failed)
 	if failed > 0 {
-		return &saidError{exitFault}
+		return &exit.Said{Code: exit.Fault}
 	}
 	return nil
 }

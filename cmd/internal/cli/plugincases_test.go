@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	w "github.com/impossibledb/idb/router/feature/plugins/wasm/wasmtest"
 )
 
@@ -29,18 +30,18 @@ func expectOutput(t *testing.T, code int, args []string, want ...string) {
 // TestPluginNew needs no toolchain. The manual builds a project in Go, and make plugins one in each language.
 func TestPluginNew(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "my projects", "hello")
-	expectOutput(t, exitUsage, []string{"new", dir}, "go, rust, assemblyscript")
-	expectOutput(t, exitRefused, []string{"new", dir + " World", "--lang", "go"}, "invalid plugin name")
-	expectOutput(t, exitRefused, []string{"test", dir}, "idb plugin new")
-	expectOutput(t, exitOK, []string{"new", dir, "--lang", "rust"}, "created plugin hello")
-	expectOutput(t, exitConflict, []string{"new", dir, "--lang", "go"}, "is not empty")
+	expectOutput(t, exit.Usage, []string{"new", dir}, "go, rust, assemblyscript")
+	expectOutput(t, exit.Refused, []string{"new", dir + " World", "--lang", "go"}, "invalid plugin name")
+	expectOutput(t, exit.Refused, []string{"test", dir}, "idb plugin new")
+	expectOutput(t, exit.OK, []string{"new", dir, "--lang", "rust"}, "created plugin hello")
+	expectOutput(t, exit.Conflict, []string{"new", dir, "--lang", "go"}, "is not empty")
 	for _, name := range []string{".gitignore", "Cargo.toml", "cases.json", "plugin.json", "idb/src/value.rs"} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); err != nil || bytes.Contains(text, []byte("PLUGIN_NAME")) {
 			t.Errorf("%s: %v\n%s", name, err, text)
 		}
 	}
 	t.Setenv("PATH", "")
-	expectOutput(t, exitFault, []string{"build", dir}, "cargo is needed")
+	expectOutput(t, exit.Fault, []string{"build", dir}, "cargo is needed")
 }
 
 func TestPluginCases(t *testing.T) {
@@ -60,7 +61,7 @@ func TestPluginCases(t *testing.T) {
 		"functions": [{"name": "first"}], "procedures": [{"name": "echo"}], "hooks": [{"name": "h", "collection": "$on"}],
 		"triggers": [{"name": "t", "collection": "$on"}]}`)
 	write("plugin.wasm", "\x00asm\x01\x00\x00\x00")
-	test("", exitRefused, `does not export "idb_call"`)
+	test("", exit.Refused, `does not export "idb_call"`)
 	write("plugin.wasm", string(w.Module(w.Handlers{
 		"function/first": {w.Return(w.Input("0"))},
 		"procedure/echo": {w.Log("echo\x1b"), w.Return(w.Input(""))},
@@ -77,15 +78,15 @@ func TestPluginCases(t *testing.T) {
 		`{"put": "posts", "id": "a"}`:           "put needs a document",
 		`{"get": "posts"}`:                      "need an id",
 	} {
-		test(cases, exitRefused, want)
+		test(cases, exit.Refused, want)
 	}
 	test(`{"function": "first", "input": ["$a"], "returns": "$a"}, {"function": "first", "returns": null},
 		{"procedure": "echo", "input": {"a": [1]}, "returns": {"a": [1.0]}}, {"merge": "m", "input": {"ours": 1}, "returns": [1, "posts"]},
 		{"get": "totals", "id": 1, "returns": null}, {"put": "posts", "id": "a", "document": {"bad": true}, "fails": "too bad"},
 		{"put": "posts", "id": "a", "document": {}}, {"delete": "posts", "id": "a"}, {"get": "totals", "id": 1, "returns": {"n": 2}}`,
-		exitOK, "9 passed, 0 failed")
+		exit.OK, "9 passed, 0 failed")
 	test(`{"name": "null", "procedure": "echo", "input": 1, "returns": null}, {"procedure": "echo", "fails": ""}, {"procedure": "none"},
 		{"put": "posts", "id": "a", "document": {"bad": true}, "fails": "other"}, {"put": "posts", "id": "trap", "document": {}}`,
-		exitFault, "FAIL case 1 (null): it returns 1, expected null", "FAIL case 2 (procedure echo): it succeeds", "FAIL case 3",
+		exit.Fault, "FAIL case 1 (null): it returns 1, expected null", "FAIL case 2 (procedure echo): it succeeds", "FAIL case 3",
 		`expected "other"`, "FAIL trigger t is failing", "log of procedure echo: echo \n", "1 passed, 5 failed")
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/registry"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 )
@@ -132,7 +134,7 @@ func (a *app) pluginSearch(c *cli.Context) error {
 func (a *app) pluginInstall(c *cli.Context, upgrade bool) error {
 	allowed := api.PluginCapabilities{Read: c.StringSlice("allow-read"), Write: c.StringSlice("allow-write"), Hosts: c.StringSlice("allow-host")}
 	if c.Bool("grant") && !allowed.None() {
-		return usagef("%s: --grant and the --allow flags are mutually exclusive", c.Command.HelpName)
+		return exit.Usagef("%s: --grant and the --allow flags are mutually exclusive", c.Command.HelpName)
 	}
 	settings, err := a.pluginSettings(c)
 	if err != nil {
@@ -203,7 +205,7 @@ func (a *app) fetchPlugin(ctx context.Context, catalog registry.Catalog, ref reg
 	sameOrigin := installed != nil && ref.Registry == ""
 	if sameOrigin {
 		if ref.Registry = installed.Origin.Registry; ref.Registry == "" {
-			return nil, refusedf("plugin %s did not come from a registry (name its directory, or REGISTRY/%[1]s)", ref.Name)
+			return nil, exit.Refusedf("plugin %s did not come from a registry (name its directory, or REGISTRY/%[1]s)", ref.Name)
 		}
 	}
 	l, r, err := catalog.Find(ctx, ref)
@@ -228,7 +230,7 @@ func (a *app) pluginSettings(c *cli.Context) (all []api.PluginValue, err error) 
 		for _, word := range c.StringSlice(flag) {
 			name, value, ok := strings.Cut(word, "=")
 			if !ok {
-				return nil, usagef("%s: --%s needs a name, an equals sign and a value", c.Command.HelpName, flag)
+				return nil, exit.Usagef("%s: --%s needs a name, an equals sign and a value", c.Command.HelpName, flag)
 			}
 			if flag == "set-file" {
 				if value, err = a.readSecret("setting "+name, value); err != nil {
@@ -243,7 +245,7 @@ func (a *app) pluginSettings(c *cli.Context) (all []api.PluginValue, err error) 
 
 // granted asks at a terminal. Without one, nothing is granted.
 func (a *app) granted(capabilities api.PluginCapabilities) bool {
-	if _, asks := terminal(a.answers()); !asks {
+	if _, asks := display.Terminal(a.answers()); !asks {
 		return false
 	}
 	fmt.Fprintf(a.Err, "Allow the plugin to %s? Type yes: ", registry.Printable(capabilities.String()))

@@ -12,6 +12,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/registry"
 )
 
@@ -132,7 +134,7 @@ func (a *app) pluginShow(c *cli.Context) error {
 		}
 		add("state: %s", pluginState(p))
 		add("capabilities: %s", r.Grant)
-		add("module: %s, SHA-256 %s", bytesText(r.ModuleBytes), r.ModuleHash)
+		add("module: %s, SHA-256 %s", display.Bytes(r.ModuleBytes), r.ModuleHash)
 		add("installed: %s by %s", client.Timestamp(r.Time).Time().UTC().Format(time.RFC3339), cmp.Or(r.User, "an anonymous user"))
 		if p.Previous != nil {
 			add("previous version: %s", p.Previous.Manifest.Version)
@@ -173,7 +175,7 @@ func (a *app) pluginLogs(c *cli.Context) error {
 			fmt.Fprintln(a.out, registry.Printable(fmt.Sprintf("%s %s %s: %s", at, l.Node, l.Handler, l.Message)))
 		}
 		if err == nil && len(unreachable) > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("the lines of these nodes are missing: %s", strings.Join(unreachable, ", ")))
+			return exit.With(exit.Incomplete, fmt.Errorf("the lines of these nodes are missing: %s", strings.Join(unreachable, ", ")))
 		}
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/plugin"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/registry"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm"
 )
@@ -60,7 +61,7 @@ func (a *app) pluginNew(c *cli.Context) error {
 	name := filepath.Base(absolute)
 	files := plugin.Project(c.String("lang"), name)
 	if files == nil {
-		return usagef("%s: --lang must be one of %s", c.Command.HelpName, strings.Join(plugin.Languages, ", "))
+		return exit.Usagef("%s: --lang must be one of %s", c.Command.HelpName, strings.Join(plugin.Languages, ", "))
 	}
 	probe := api.PluginManifest{Name: name, Version: "0.1.0", ABI: api.PluginABI, Functions: []api.PluginHandler{{Name: "f"}}}
 	if err := probe.Validate(); err != nil {
@@ -68,10 +69,10 @@ func (a *app) pluginNew(c *cli.Context) error {
 	}
 	entries, err := os.ReadDir(absolute)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return refusedf("%s cannot be used: %w", dir, bare(err))
+		return exit.Refusedf("%s cannot be used: %w", dir, exit.Bare(err))
 	}
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != ".git" }) {
-		return withCode(exitConflict, errors.New(absolute+" is not empty (name a new directory)"))
+		return exit.With(exit.Conflict, errors.New(absolute+" is not empty (name a new directory)"))
 	}
 	for path, text := range files {
 		path = filepath.Join(absolute, filepath.FromSlash(path))
@@ -139,7 +140,7 @@ func (a *app) buildRustPlugin(ctx context.Context, dir string) error {
 		}
 	}
 	if module == "" {
-		return refusedf(`cargo has built no module (Cargo.toml needs crate-type = ["cdylib"] under [lib])`)
+		return exit.Refusedf(`cargo has built no module (Cargo.toml needs crate-type = ["cdylib"] under [lib])`)
 	}
 	code, err := os.ReadFile(module)
 	if err != nil {
@@ -160,7 +161,7 @@ func (a *app) runToolchain(ctx context.Context, dir string, out io.Writer, tool 
 	case errors.Is(err, exec.ErrNotFound):
 		return errors.New(tool + " is needed to build this plugin, and is not in PATH")
 	case err != nil:
-		return refusedf("the build has failed: %s %s: %w", tool, strings.Join(args, " "), err)
+		return exit.Refusedf("the build has failed: %s %s: %w", tool, strings.Join(args, " "), err)
 	}
 	return nil
 }

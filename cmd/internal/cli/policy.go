@@ -8,6 +8,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) policyCommand() *cli.Command {
@@ -89,10 +91,10 @@ func (a *app) policyGet(c *cli.Context) error {
 		case err != nil:
 			return err
 		case policy == nil:
-			return withCode(exitNotFound, fmt.Errorf("%s has no access policy", c.Args().First()))
+			return exit.With(exit.NotFound, fmt.Errorf("%s has no access policy", c.Args().First()))
 		case c.String("output") == "json":
-			return a.line(map[string]any{"version": version, "policy": jsonOf(policy)})
+			return a.line(map[string]any{"version": version, "policy": display.JSON(policy)})
 		}
-		return a.printJSON(jsonOf(policy))
+		return a.printJSON(display.JSON(policy))
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestPolicyCommands(t *testing.T) {
@@ -18,12 +19,12 @@ func TestPolicyCommands(t *testing.T) {
 	}
 	const policy = `{"roles":{"member":{"read":{"team":"$$user.claims.team"},"write":false,"masked":["card"]}}}`
 	r.run(`put tasks :5 {"team":"red","card":"1234"}`)
-	r.exits(exitNotFound, "policy get tasks")
+	r.exits(exit.NotFound, "policy get tasks")
 	r.says(r.run("policy set tasks --file %s", file("\xef\xbb\xbf"+policy+"\r\n")), "version 1", "no effect until")
-	r.says(r.exits(exitRefused, `policy set tasks {"roles":{"member":{"hiden":["card"]}}}`), "hiden")
-	r.exits(exitConflict, "policy set tasks --if-version 0 %s", policy)
+	r.says(r.exits(exit.Refused, `policy set tasks {"roles":{"member":{"hiden":["card"]}}}`), "hiden")
+	r.exits(exit.Conflict, "policy set tasks --if-version 0 %s", policy)
 	r.says(r.run("policy get tasks -o json"), `{"policy":`+policy+`,"version":1}`)
-	r.says(r.exits(exitRefused, "access test %s", file(`{"tests":[{"collection":"tasks","operation":"read","allowed":true}]}`)), "no users")
+	r.says(r.exits(exit.Refused, "access test %s", file(`{"tests":[{"collection":"tasks","operation":"read","allowed":true}]}`)), "no users")
 
 	password := filepath.Join(dir, "password")
 	r.must(os.WriteFile(password, []byte("p"), 0o600))
@@ -32,11 +33,11 @@ func TestPolicyCommands(t *testing.T) {
 	r.run("role grant member read,write --on tasks")
 	const red = `--role member --claims {"team":"red"}`
 	r.says(r.run("access why ada find tasks/:5 "+red), "yes: role member grants", "masked: card", `the user sees {"team":"red","card":"****"}`)
-	r.says(r.exits(exitFault, "access why ada get tasks/:5 --role member"), "no: the access policy hides the document", "read: no documents")
-	r.says(r.exits(exitFault, "access why ada write tasks "+red), "no: the access policy allows it for no document")
-	r.says(r.exits(exitFault, "access why ada hold --role reader"), "no: the access policy of tasks has no rule")
+	r.says(r.exits(exit.Fault, "access why ada get tasks/:5 --role member"), "no: the access policy hides the document", "read: no documents")
+	r.says(r.exits(exit.Fault, "access why ada write tasks "+red), "no: the access policy allows it for no document")
+	r.says(r.exits(exit.Fault, "access why ada hold --role reader"), "no: the access policy of tasks has no rule")
 	r.says(r.run("access why admin write tasks/absent"), "yes: role admin")
-	r.exits(exitNotFound, "access why ada read tasks")
+	r.exits(exit.NotFound, "access why ada read tasks")
 
 	const who = `{"roles":["member"],"claims":{"team":"red"},`
 	for _, tc := range []struct {
@@ -45,27 +46,27 @@ func TestPolicyCommands(t *testing.T) {
 		says  string
 	}{
 		{who + `"operation":"read","id":5,"allowed":true,"fields":["team","card"],"sees":{"card":"****","team":"red"}},` +
-			who + `"operation":"delete","document":{"team":"red"},"allowed":false}`, exitOK, "2 passed, 0 failed"},
-		{who + `"name":"cards","operation":"read","id":5,"allowed":true,"fields":["team"]}`, exitFault, `FAIL test 1 (cards): the visible fields are ["card" "team"]`},
-		{who + `"operation":"read","id":5,"allowed":true,"sees":{"card":"1234","team":"red"}}`, exitFault, "the user sees"},
-		{who + `"operation":"read","id":5,"allowed":false}`, exitFault, "it is allowed"},
-		{who + `"operation":"read","document":{"team":"blue"},"allowed":true}`, exitFault, "it is denied: the access policy hides"},
+			who + `"operation":"delete","document":{"team":"red"},"allowed":false}`, exit.OK, "2 passed, 0 failed"},
+		{who + `"name":"cards","operation":"read","id":5,"allowed":true,"fields":["team"]}`, exit.Fault, `FAIL test 1 (cards): the visible fields are ["card" "team"]`},
+		{who + `"operation":"read","id":5,"allowed":true,"sees":{"card":"1234","team":"red"}}`, exit.Fault, "the user sees"},
+		{who + `"operation":"read","id":5,"allowed":false}`, exit.Fault, "it is allowed"},
+		{who + `"operation":"read","document":{"team":"blue"},"allowed":true}`, exit.Fault, "it is denied: the access policy hides"},
 		// A mistake in a test must not let it pass.
-		{who + `"operation":"read","id":6,"allowed":false}`, exitNotFound, "test 1"},
-		{who + `"operation":"raed","allowed":false}`, exitRefused, "unknown operation"},
-		{who + `"operation":"read","id":5,"allowed":true,"feilds":[]}`, exitRefused, `test 1: unknown field "feilds"`},
-		{who + `"operation":"read","id":5,"allowed":"no"}`, exitRefused, "cannot be a JSON string"},
-		{who + `"operation":"read","id":5}`, exitRefused, "allowed: true or false"},
-		{who + `"operation":"read","allowed":true,"fields":[]}`, exitRefused, "fields and sees need"},
-		{`{"roles":["membr"],"operation":"read","allowed":false}`, exitNotFound, "membr"},
-		{``, exitRefused, "no tests"},
+		{who + `"operation":"read","id":6,"allowed":false}`, exit.NotFound, "test 1"},
+		{who + `"operation":"raed","allowed":false}`, exit.Refused, "unknown operation"},
+		{who + `"operation":"read","id":5,"allowed":true,"feilds":[]}`, exit.Refused, `test 1: unknown field "feilds"`},
+		{who + `"operation":"read","id":5,"allowed":"no"}`, exit.Refused, "cannot be a JSON string"},
+		{who + `"operation":"read","id":5}`, exit.Refused, "allowed: true or false"},
+		{who + `"operation":"read","allowed":true,"fields":[]}`, exit.Refused, "fields and sees need"},
+		{`{"roles":["membr"],"operation":"read","allowed":false}`, exit.NotFound, "membr"},
+		{``, exit.Refused, "no tests"},
 	} {
 		r.says(r.exits(tc.code, "access test %s", file(`{"collection":"tasks","tests":[`+tc.tests+`]}`)), tc.says)
 	}
 	r.run("policy remove tasks")
-	r.exits(exitNotFound, "policy get tasks")
+	r.exits(exit.NotFound, "policy get tasks")
 
-	r.exits(exitUsage, "cluster settings --limited-roles member")
+	r.exits(exit.Usage, "cluster settings --limited-roles member")
 	r.run("cluster settings --user-rate 5 --limited-roles member")
 	r.says(r.run("cluster settings --user-requests 3"), `"limitedRoles":"member"`, `"userRate":5`, `"userRequests":3`)
 	r.says(r.run("cluster settings --user-rate 0 --user-requests 0"), `"limitedRoles":"*"`, `"userRate":0`)

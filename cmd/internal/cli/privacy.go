@@ -15,6 +15,9 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 func personFlags(more ...cli.Flag) []cli.Flag {
@@ -83,7 +86,7 @@ func selectorsOf(c *cli.Context) (selectors []client.Selector, err error) {
 	if path := c.String("fields-file"); path != "" {
 		text, err := os.ReadFile(path)
 		if err != nil {
-			return nil, refusedf("%s cannot be read: %w", path, bare(err))
+			return nil, exit.Refusedf("%s cannot be read: %w", path, exit.Bare(err))
 		}
 		for line := range strings.Lines(strings.TrimPrefix(string(text), "\ufeff")) {
 			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
@@ -97,12 +100,12 @@ func selectorsOf(c *cli.Context) (selectors []client.Selector, err error) {
 			collection, path = "", field
 		}
 		if path == "" || found && collection == "" || strings.ContainsFunc(field, func(r rune) bool { return r < ' ' || r == '\ufffd' }) {
-			return nil, usagef("%s: %.80q is not a field, such as users:_id or customer.email", c.Command.HelpName, field)
+			return nil, exit.Usagef("%s: %.80q is not a field, such as users:_id or customer.email", c.Command.HelpName, field)
 		}
 		selectors = append(selectors, client.Selector{Collection: collection, Path: path, Values: values})
 	}
 	if len(selectors) == 0 {
-		return nil, usagef("%s: --field is missing (for example --field users:_id --field orders:customer)", c.Command.HelpName)
+		return nil, exit.Usagef("%s: --field is missing (for example --field users:_id --field orders:customer)", c.Command.HelpName)
 	}
 	return selectors, nil
 }
@@ -110,7 +113,7 @@ func selectorsOf(c *cli.Context) (selectors []client.Selector, err error) {
 func identifierOf(c *cli.Context, word string) (doc.Raw, error) {
 	id, err := doc.ParseID(word)
 	if err != nil {
-		return nil, usagef("%s: %w", c.Command.HelpName, err)
+		return nil, exit.Usagef("%s: %w", c.Command.HelpName, err)
 	}
 	return doc.IDValue(id)
 }
@@ -120,7 +123,7 @@ func (a *app) writeOutput(ctx context.Context, path string, write func(io.Writer
 	if path == "" || path == "-" {
 		return write(a.out)
 	}
-	return writeTarget(ctx, path, write)
+	return transfer.WriteTarget(ctx, path, write)
 }
 
 func (a *app) privacyExport(c *cli.Context) error {
@@ -154,13 +157,13 @@ func (a *app) privacyErase(c *cli.Context) error {
 		vault, name, _ := strings.Cut(key, "/")
 		id, err := identifierOf(c, name)
 		if err != nil || vault == "" {
-			return usagef("idb privacy erase: --key %.80q: write the vault and the key's name, such as keyvault/u17", key)
+			return exit.Usagef("idb privacy erase: --key %.80q: write the vault and the key's name, such as keyvault/u17", key)
 		}
 		selectors = append(selectors, client.Selector{Collection: vault, Path: doc.FieldID, Values: []any{id}})
 	}
 	o := client.EraseOptions{IDs: c.String("ids"), Grace: c.Duration("grace"), KeepFiles: c.Bool("keep-files"), DryRun: c.Bool("dry-run"), ID: c.String("job-id")}
 	if !o.DryRun && !a.confirmed(c, "erase the person's documents and history for good? Type erase to confirm: ", "erase") {
-		return usagef("idb privacy erase: not confirmed; nothing was erased")
+		return exit.Usagef("idb privacy erase: not confirmed; nothing was erased")
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		job, err := db.Erase(ctx, selectors, o)
@@ -186,7 +189,7 @@ func (a *app) printErasure(job *client.JobInfo, dryRun bool) error {
 	t := table{head: []string{"COLLECTION", "DOCUMENTS", "VERSIONS"}, right: map[int]bool{1: true, 2: true}}
 	for _, v := range job.Values {
 		if name, ok := strings.CutPrefix(v.Name, "documents in "); ok {
-			t.rows = append(t.rows, []string{name, thousands(int64(v.Value)), thousands(int64(job.Value("versions in " + name)))})
+			t.rows = append(t.rows, []string{name, display.Thousands(int64(v.Value)), display.Thousands(int64(job.Value("versions in " + name)))})
 		}
 	}
 	if len(t.rows) > 0 {
@@ -198,7 +201,7 @@ func (a *app) printErasure(job *client.JobInfo, dryRun bool) error {
 	if dryRun {
 		verb = "would erase"
 	}
-	_, err := fmt.Fprintf(a.out, "job %s %s %s with %s\n", job.ID, verb, plural(int(job.Value("documents")), "document"), plural(int(job.Value("versions")), "version"))
+	_, err := fmt.Fprintf(a.out, "job %s %s %s with %s\n", job.ID, verb, display.Plural(int(job.Value("documents")), "document"), display.Plural(int(job.Value("versions")), "version"))
 	for _, kept := range job.Skipped {
 		a.say("not removed: %s: %s", kept.Collection, kept.Reason)
 	}
@@ -225,7 +228,7 @@ func (a *app) sayBackups(ctx context.Context, db *client.DB, destinations []stri
 			all, err = backup.List(ctx, store, nil)
 		}
 		if err != nil {
-			unlisted = withCode(exitIncomplete, fmt.Errorf("the job succeeded, but the backups in %s cannot be listed: %w", destination, err))
+			unlisted = exit.With(exit.Incomplete, fmt.Errorf("the job succeeded, but the backups in %s cannot be listed: %w", destination, err))
 			continue
 		}
 		if len(all) == 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // A deleted key cannot be had again by any of the features that keep earlier versions.
@@ -64,14 +65,14 @@ func TestKeyVault(t *testing.T) {
 		"a revert":       errOf(vault.Revert(ctx, client.RevertOptions{To: written.Timestamp})),
 		"a named branch": errOf(r.db.CreateBranch(ctx, "trial", client.BranchOptions{Collections: []string{"keyvault"}})),
 	} {
-		if !hasCode(err, api.CodeKeyVault) {
+		if !exit.HasCode(err, api.CodeKeyVault) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for _, command := range []string{"consumer create c keyvault", "view create v keyvault [] --materialized", "watch keyvault --live", "collection rename users keyvault --replace"} {
-		r.prints(r.exits(exitRefused, "%s", command), "is a key vault")
+		r.prints(r.exits(exit.Refused, "%s", command), "is a key vault")
 	}
-	if _, err := vault.SetPolicy(ctx, api.PolicyChange{Kind: api.PolicyKeyVault}); !hasCode(err, api.CodeBadPolicy) {
+	if _, err := vault.SetPolicy(ctx, api.PolicyChange{Kind: api.PolicyKeyVault}); !exit.HasCode(err, api.CodeBadPolicy) {
 		t.Errorf("removing the mark: %v", err)
 	}
 	r.prints(r.run("branch create all"), "1 copied")
@@ -101,7 +102,7 @@ func TestKeyVault(t *testing.T) {
 	clusterWide("after the deletion")
 	want := r.run("vault export")
 	r.run("collection drop keyvault --yes")
-	r.exits(exitNotFound, "collection undrop keyvault")
+	r.exits(exit.NotFound, "collection undrop keyvault")
 	clusterWide("after the drop")
 
 	// A restore has the vault, empty and marked, and the export fills it.
@@ -116,14 +117,14 @@ func TestKeyVault(t *testing.T) {
 			t.Errorf("imported %s, exported %s", got, want)
 		}
 		r.run(`update keyvault {"$set":{"masterKey":"3"}} --where {}`)
-		r.prints(r.exits(exitIncomplete, "vault import %s", keys), "another key of this name")
+		r.prints(r.exits(exit.Incomplete, "vault import %s", keys), "another key of this name")
 		r.run("collection drop keyvault --yes")
 	}
 	if err := os.WriteFile(keys, []byte("\n[1]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.prints(r.exits(exitRefused, "vault import %s", keys), "keys.ndjson:2: not a key")
-	r.prints(r.exits(exitRefused, "vault export --vault users"), "not a key vault")
+	r.prints(r.exits(exit.Refused, "vault import %s", keys), "keys.ndjson:2: not a key")
+	r.prints(r.exits(exit.Refused, "vault export --vault users"), "not a key vault")
 
 	// The vault of MongoDB's drivers is marked after its creation.
 	theirs := r.mongo().Collection("__keyVault")
@@ -160,10 +161,10 @@ func TestPrivacyCommands(t *testing.T) {
 	if r.prints(out, `{"collection":"orders","current":true,"document":{"_id":"o1"`, `"Ada<L>"`, `"current":false`); strings.Count(out, "\n") != 3 {
 		t.Errorf("the export with history: %s", out)
 	}
-	r.exits(exitNotFound, "privacy export :17 --field user:_id")
-	r.exits(exitNotFound, "privacy erase :17 --field user:_id")
+	r.exits(exit.NotFound, "privacy export :17 --field user:_id")
+	r.exits(exit.NotFound, "privacy erase :17 --field user:_id")
 	for _, bad := range []string{":17", ":x --field a", ":17 --field users:", ":17 --field :a", ":17 --field a --key ada"} {
-		r.exits(exitUsage, "privacy erase %s", bad)
+		r.exits(exit.Usage, "privacy erase %s", bad)
 	}
 
 	r.run("audit on orders")
@@ -172,14 +173,14 @@ func TestPrivacyCommands(t *testing.T) {
 	r.prints(r.run("%s --dry-run", erase), "would erase 3 documents with 5 versions")
 	r.run("get users :17")
 	r.prints(r.run("%s --keep-files", erase), "erased 3 documents", "not removed: orders: the audit log", "may still have the data: the full backup of", "files have the data")
-	r.exits(exitNotFound, "history users :17")
-	r.exits(exitNotFound, "get keyvault ada")
+	r.exits(exit.NotFound, "history users :17")
+	r.exits(exit.NotFound, "get keyvault ada")
 	r.run("get users 17")
 	r.prints(r.run("%s --keep-files", erase), "erased 0 documents")
 
 	// An incremental backup cannot have the deletion of an erased ID, so it has the whole collection.
 	r.prints(r.run("backup create %s/b", dir), "users: some changes")
 	r.run("backup restore %s/b --collection users --into restored", dir)
-	r.exits(exitNotFound, "get restored :17")
+	r.exits(exit.NotFound, "get restored :17")
 	r.run("check")
 }

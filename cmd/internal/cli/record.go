@@ -12,6 +12,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/replay"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -46,14 +48,14 @@ Examples:
 func (a *app) record(c *cli.Context) error {
 	most, err := parseSize(c.String("max"))
 	if err != nil {
-		return usagef("idb record: --max: %w", err)
+		return exit.Usagef("idb record: --max: %w", err)
 	}
 	if most > maxReplayed {
-		return usagef("idb record: --max %s: a replay can load at most %s into memory", c.String("max"), bytesText(maxReplayed))
+		return exit.Usagef("idb record: --max %s: a replay can load at most %s into memory", c.String("max"), display.Bytes(maxReplayed))
 	}
 	length := c.Duration("for")
 	if length <= 0 || length > 24*time.Hour {
-		return usagef("idb record: --for %v: must be positive and at most 24h", length)
+		return exit.Usagef("idb record: --for %v: must be positive and at most 24h", length)
 	}
 	path := c.Args().First()
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
@@ -67,14 +69,14 @@ func (a *app) record(c *cli.Context) error {
 		}
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if err != nil {
-			return usagef("%s cannot be written: %w", path, bare(err))
+			return exit.Usagef("%s cannot be written: %w", path, exit.Bare(err))
 		}
 		w, err := replay.NewWriter(f, head)
 		if err != nil {
 			return errors.Join(err, f.Close())
 		}
 		lost, took, err := replay.Capture(ctx, db, head.Nodes, w, replay.Limits{For: length, Bytes: most, Begun: func() {
-			a.say("recording %s for %v; press Ctrl-C to stop", plural(len(head.Nodes), "node"), length)
+			a.say("recording %s for %v; press Ctrl-C to stop", display.Plural(len(head.Nodes), "node"), length)
 		}})
 		end, closing := w.Close(lost, took)
 		if err = errors.Join(err, closing, f.Close()); err != nil {
@@ -83,9 +85,9 @@ func (a *app) record(c *cli.Context) error {
 			}
 			return err
 		}
-		a.say("%s: recorded %s in %s", path, plural(int(end.Requests), "request"), secondsText(took))
+		a.say("%s: recorded %s in %s", path, display.Plural(int(end.Requests), "request"), secondsText(took))
 		if lost > 0 {
-			return withCode(exitIncomplete, fmt.Errorf("%s is incomplete: %s arrived too fast or exceeded --max", path, plural(int(lost), "request")))
+			return exit.With(exit.Incomplete, fmt.Errorf("%s is incomplete: %s arrived too fast or exceeded --max", path, display.Plural(int(lost), "request")))
 		}
 		return nil
 	})
@@ -135,17 +137,17 @@ const (
 func (a *app) replay(c *cli.Context) error {
 	format := c.String("output")
 	if s := c.Float64("speed"); s < 0 || s != s {
-		return usagef("idb replay: --speed %v: must be 0 or greater", s)
+		return exit.Usagef("idb replay: --speed %v: must be 0 or greater", s)
 	}
 	path := c.Args().First()
 	f, err := os.Open(path)
 	if err != nil {
-		return usagef("%s cannot be read: %w", path, bare(err))
+		return exit.Usagef("%s cannot be read: %w", path, exit.Bare(err))
 	}
 	rec, err := replay.Read(f, maxReplayed+lastRecorded)
 	_ = f.Close()
 	if err != nil {
-		return withCode(exitRefused, fmt.Errorf("%s: %w", path, err))
+		return exit.With(exit.Refused, fmt.Errorf("%s: %w", path, err))
 	}
 	if !rec.Whole {
 		a.say("%s is truncated: the recording was interrupted", path)
@@ -156,7 +158,7 @@ func (a *app) replay(c *cli.Context) error {
 			return err
 		}
 		if t.ClusterID == rec.Head.Cluster && !c.Bool("into-origin") {
-			return usagef("idb replay: this is the recorded cluster, and a replay would modify its documents (use --addr for another cluster, or --into-origin to proceed)")
+			return exit.Usagef("idb replay: this is the recorded cluster, and a replay would modify its documents (use --addr for another cluster, or --into-origin to proceed)")
 		}
 		o := replay.Options{Connect: db.Connect, Now: func() uint64 { return uint64(db.Now()) }, Speed: c.Float64("speed")}
 		show := uint64(c.Uint("show"))
@@ -189,7 +191,7 @@ func (a *app) replay(c *cli.Context) error {
 			_, err = a.out.WriteString(replayText(report))
 		}
 		if err == nil && report.Different > 0 {
-			return &saidError{exitFault}
+			return &exit.Said{Code: exit.Fault}
 		}
 		return err
 	})
@@ -199,7 +201,7 @@ func (a *app) replay(c *cli.Context) error {
 func (a *app) saveReplay(path string, t *client.Topology, o *replay.Options) (end func(time.Duration) error, err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, usagef("%s cannot be written: %w", path, bare(err))
+		return nil, exit.Usagef("%s cannot be written: %w", path, exit.Bare(err))
 	}
 	head := replay.Head{Cluster: t.ClusterID, Version: node.Version, Began: hlc.Timestamp(o.Now()).Time().UTC()}
 	w, err := replay.NewWriter(f, head)
@@ -219,7 +221,7 @@ func replayText(r *replay.Report) string {
 		t.right[i+1] = true
 	}
 	for _, k := range r.Kinds {
-		t.rows = append(t.rows, []string{k.Kind, thousands(int64(k.Requests)), thousands(int64(k.Different)),
+		t.rows = append(t.rows, []string{k.Kind, display.Thousands(int64(k.Requests)), display.Thousands(int64(k.Different)),
 			microsText(k.Before.Mean), microsText(k.Now.Mean), microsText(k.Before.P50), microsText(k.Now.P50), microsText(k.Before.P99), microsText(k.Now.P99)})
 	}
 	b := new(strings.Builder)
@@ -227,9 +229,9 @@ func replayText(r *replay.Report) string {
 		b.WriteByte('\n')
 	}
 	t.write(b)
-	fmt.Fprintf(b, "\n%s in %.1f s, %s of the responses differ", plural(int(r.Requests), "request"), r.Seconds, thousands(int64(r.Different)))
+	fmt.Fprintf(b, "\n%s in %.1f s, %s of the responses differ", display.Plural(int(r.Requests), "request"), r.Seconds, display.Thousands(int64(r.Different)))
 	if r.LeftOut > 0 {
-		fmt.Fprintf(b, "; skipped %s that had failed with a transient error", plural(int(r.LeftOut), "request"))
+		fmt.Fprintf(b, "; skipped %s that had failed with a transient error", display.Plural(int(r.LeftOut), "request"))
 	}
 	b.WriteByte('\n')
 	return b.String()

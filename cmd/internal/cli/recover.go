@@ -14,6 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client/certs"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/admin"
@@ -77,35 +79,35 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
 			b, err := os.ReadFile(path)
 			if err != nil {
-				return refusedf("%s cannot be read: %w", path, bare(err))
+				return exit.Refusedf("%s cannot be read: %w", path, exit.Bare(err))
 			}
 			r, err := admin.DecodeReport(b)
 			if err != nil {
-				return refusedf("%s: %w", path, err)
+				return exit.Refusedf("%s: %w", path, err)
 			}
 			reports = append(reports, r)
 			continue
 		}
 		stopped, err := node.Config{DataDir: path, MasterKey: a.masterKey(c)}.OpenStopped()
 		if err != nil {
-			return withCode(exitStart, err)
+			return exit.With(exit.Start, err)
 		}
 		here = append(here, leftNode{Stopped: stopped, dir: path})
 		if here[len(here)-1].report, err = stopped.Report(); err != nil {
-			return withCode(exitStart, err)
+			return exit.With(exit.Start, err)
 		}
 		reports = append(reports, here[len(here)-1].report)
 	}
 	if path := c.String("report"); path != "" {
 		if len(here) != 1 || len(reports) != 1 {
-			return usagef("idb cluster recover: --report requires exactly one data directory")
+			return exit.Usagef("idb cluster recover: --report requires exactly one data directory")
 		}
 		b, err := here[0].report.Encode()
 		if err == nil {
 			err = os.WriteFile(path, b, 0o600)
 		}
 		if err != nil {
-			return refusedf("%s cannot be written: %w", path, bare(err))
+			return exit.Refusedf("%s cannot be written: %w", path, exit.Bare(err))
 		}
 		a.say("%s: wrote the report of %s (pass it to idb cluster recover instead of a directory)", path, here[0].report.Node)
 		return nil
@@ -117,24 +119,24 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		}
 	}
 	if len(lost) == 0 {
-		return usagef("idb cluster recover: --lost is required: list the permanently lost nodes; the cluster has %s", knownNodes(reports))
+		return exit.Usagef("idb cluster recover: --lost is required: list the permanently lost nodes; the cluster has %s", knownNodes(reports))
 	}
 	plan, err := admin.PlanRecovery(reports, lost)
 	if err != nil {
-		return refusedf("%w", err)
+		return exit.Refusedf("%w", err)
 	}
 	dial, err := a.dialer()
 	if err != nil {
 		return err
 	}
 	if err := stillThere(c.Context, dial, plan.Lost, a.say); err != nil {
-		return withCode(exitConflict, err)
+		return exit.With(exit.Conflict, err)
 	}
 	if len(plan.Groups) == 0 {
-		return withCode(exitConflict, fmt.Errorf("no group has a loss of quorum that recovery can fix: start the surviving nodes%s", nothingLeft(plan.Gone)))
+		return exit.With(exit.Conflict, fmt.Errorf("no group has a loss of quorum that recovery can fix: start the surviving nodes%s", nothingLeft(plan.Gone)))
 	}
 	if code := c.String("confirm"); code != "" && code != plan.Code {
-		return withCode(exitConflict, fmt.Errorf("--confirm %s does not match this data and these nodes (run the command without --confirm and review the plan)", code))
+		return exit.With(exit.Conflict, fmt.Errorf("--confirm %s does not match this data and these nodes (run the command without --confirm and review the plan)", code))
 	}
 	if c.String("confirm") == "" {
 		a.writeRecovery(plan)
@@ -149,7 +151,7 @@ func (a *app) clusterRecoverAction(c *cli.Context) (err error) {
 		fmt.Fprintf(a.out, "%s: %s was recovered without %s (start it, then restore redundancy with idb cluster add)\n", n.dir, n.report.Node, lostNames(plan.Lost))
 	}
 	if len(here) == 0 {
-		return usagef("idb cluster recover: only reports were given: confirm on each machine with its data directory")
+		return exit.Usagef("idb cluster recover: only reports were given: confirm on each machine with its data directory")
 	}
 	return nil
 }
@@ -178,7 +180,7 @@ What would be lost:
   Parts of cross-shard transactions committed after that entry.
 `, b.String())
 	if prepared > 0 {
-		fmt.Fprintf(a.out, "  The outcome of up to %s in the prepared state.\n", plural(prepared, "transaction"))
+		fmt.Fprintf(a.out, "  The outcome of up to %s in the prepared state.\n", display.Plural(prepared, "transaction"))
 	}
 	if len(p.Gone) > 0 {
 		fmt.Fprintf(a.out, "  All documents of %s, because no replica survives. Restore them from a backup.\n", groupNames(p.Gone))
@@ -247,7 +249,7 @@ func stillThere(ctx context.Context, dial certs.Dialer, lost []admin.Member, say
 	all.Wait()
 	for i, m := range lost {
 		if doubts[i] != nil {
-			say("is %s really lost? An unidentified server accepts connections at %s: %s (if the nodes use TLS, set IDB_TLS_CA; recovering while the node runs causes split brain)", m.ID, m.ClientAddr, oneLine(doubts[i]))
+			say("is %s really lost? An unidentified server accepts connections at %s: %s (if the nodes use TLS, set IDB_TLS_CA; recovering while the node runs causes split brain)", m.ID, m.ClientAddr, exit.OneLine(doubts[i]))
 		}
 	}
 	return errors.Join(errs...)

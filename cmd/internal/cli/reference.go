@@ -12,6 +12,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/reference"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) referenceCommand() *cli.Command {
@@ -128,7 +130,7 @@ func (a *app) referenceCheck(c *cli.Context) error {
 		var dangling int64
 		for d, err := range db.Collection(c.Args().First()).DanglingValues(ctx, r) {
 			if err == nil {
-				err = a.line(line{doc.FormatID(d.ID), jsonOf(d.Value)})
+				err = a.line(line{doc.FormatID(d.ID), display.JSON(d.Value)})
 			}
 			if err != nil {
 				return err
@@ -136,7 +138,7 @@ func (a *app) referenceCheck(c *cli.Context) error {
 			dangling++
 		}
 		if dangling > 0 {
-			return withCode(exitConflict, fmt.Errorf("%s: values of %s without a target in %s: %s", c.Args().First(), r.Field, r.To, thousands(dangling)))
+			return exit.With(exit.Conflict, fmt.Errorf("%s: values of %s without a target in %s: %s", c.Args().First(), r.Field, r.To, display.Thousands(dangling)))
 		}
 		a.say("%s: every value of %s has its target in %s", c.Args().First(), r.Field, r.To)
 		return nil

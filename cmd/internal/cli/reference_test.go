@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (r *restoreRig) shopWithReference() {
@@ -23,12 +24,12 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 	r, ctx, dir := newRestoreRig(t), t.Context(), t.TempDir()
 	r.run(`put shop.source bad {"customer":"bob"}`)
 	r.shopWithReference()
-	r.says(r.exits(exitConflict, "reference check shop.source customer shop.customers"), `{"id":"bad","value":"bob"}`)
-	r.says(r.exits(exitConflict, "reference add shop.source customer shop.customers"), "not enforced")
+	r.says(r.exits(exit.Conflict, "reference check shop.source customer shop.customers"), `{"id":"bad","value":"bob"}`)
+	r.says(r.exits(exit.Conflict, "reference add shop.source customer shop.customers"), "not enforced")
 	r.says(r.run("reference list shop.customers"), "cascade    valid", "restrict   failed")
 	r.run("reference drop shop.source customer")
-	r.exits(exitNotFound, "reference drop shop.source customer")
-	r.exits(exitRefused, "reference add shop.source customer shop.customers --on-delete nothing")
+	r.exits(exit.NotFound, "reference drop shop.source customer")
+	r.exits(exit.Refused, "reference add shop.source customer shop.customers --on-delete nothing")
 
 	orders, bad := r.db.Collection("shop.orders"), client.D{"customer": "bob"}
 	pipeline := func(stage client.D) (err error) {
@@ -53,7 +54,7 @@ func TestReferenceHoldsForEveryWrite(t *testing.T) {
 	}
 	r.run("reference check shop.orders customer shop.customers")
 	r.must(os.WriteFile(dir+"/o.json", []byte(`{"_id":"imported","customer":"bob"}`), 0o600))
-	r.says(r.exits(exitIncomplete, "import shop.orders %s/o.json", dir), "shop.customers/bob")
+	r.says(r.exits(exit.Incomplete, "import shop.orders %s/o.json", dir), "shop.customers/bob")
 
 	m := r.mongo()
 	for name, err := range map[string]error{
@@ -82,7 +83,7 @@ func TestReferenceIsCarried(t *testing.T) {
 	want := r.run("reference list -o json")
 	r.run("branch create trial shop.customers shop.orders")
 	r.run("delete trial.customers ada")
-	r.exits(exitNotFound, "get trial.orders o1")
+	r.exits(exit.NotFound, "get trial.orders o1")
 	r.run("get shop.orders o1")
 	r.run("branch drop trial --yes")
 	r.run("backup create %s/b", dir)
@@ -99,7 +100,7 @@ func TestReferenceIsCarried(t *testing.T) {
 	}
 	r.says(r.run("backup restore %s/b --collection shop.orders --into copy", dir), "does not get the reference of customer")
 	r.says(r.run("reference list copy -o json"), `{"collection":"copy","field":"replaces","to":"copy",`)
-	r.says(r.exits(exitIncomplete, "import other %s/dump/shop.orders.bson", dir), "shop.customers is not part of this import")
+	r.says(r.exits(exit.Incomplete, "import other %s/dump/shop.orders.bson", dir), "shop.customers is not part of this import")
 }
 
 func TestReferenceForNarrowRoles(t *testing.T) {
@@ -123,12 +124,12 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 	r.must(root.SetRole(ctx, client.Role{Name: "clerk", Grants: grants}), root.CreateUser(ctx, "clerk", password, "clerk"))
 	clerk := login("clerk")
 
-	if err := clerk.Collection("shop.items").AddReference(ctx, client.Reference{Field: "buyer", To: "shop.customers"}); !hasCode(err, api.CodeNotAllowed) {
+	if err := clerk.Collection("shop.items").AddReference(ctx, client.Reference{Field: "buyer", To: "shop.customers"}); !exit.HasCode(err, api.CodeNotAllowed) {
 		t.Errorf("a reference without manage on its target: %v", err)
 	}
 	r.must(root.SetRole(ctx, client.Role{Name: "cloner", Grants: []client.Grant{{Rights: api.RightRead, On: "shop.*"}, {Rights: api.RightManage, On: "mine"}}}))
 	r.must(root.CreateUser(ctx, "cloner", password, "cloner"))
-	if err := errorOf(login("cloner").CloneCollection(ctx, "shop.orders", "mine")); !hasCode(err, api.CodeNotAllowed) || !strings.Contains(err.Error(), "shop.customers") {
+	if err := errorOf(login("cloner").CloneCollection(ctx, "shop.orders", "mine")); !exit.HasCode(err, api.CodeNotAllowed) || !strings.Contains(err.Error(), "shop.customers") {
 		t.Errorf("a clone without manage on the target of its reference: %v", err)
 	}
 	if err := errorOf(clerk.Collection("shop.customers").Delete(ctx, "bob")); !errors.Is(err, client.ErrReferenceViolation) || strings.Contains(err.Error(), "secret") {
@@ -138,7 +139,7 @@ func TestReferenceForNarrowRoles(t *testing.T) {
 	file := t.TempDir() + "/password"
 	r.must(os.WriteFile(file, []byte(password), 0o600))
 	r.env = append(r.env, "IDB_USER=root", "IDB_PASSWORD_FILE="+file)
-	r.exits(exitNotFound, "get shop.orders o1")
+	r.exits(exit.NotFound, "get shop.orders o1")
 	r.says(r.run("audit list --collection shop.orders --user clerk"), "o1")
 }
 
@@ -148,7 +149,7 @@ func TestSchemaInferAndTypes(t *testing.T) {
 	r.run(`put shop.users a {"name":"Ada","born":{"$date":"1815-12-10T00:00:00Z"}}`)
 	r.run(`put shop.users b {"name":"Bob"}`)
 	_, schema, _ := runCLI(t, "", r.env, "schema", "infer", "shop.users")
-	if code, _, errOut := runCLI(t, schema, r.env, "schema", "set", "shop.users", "--file", "-"); code != exitOK {
+	if code, _, errOut := runCLI(t, schema, r.env, "schema", "set", "shop.users", "--file", "-"); code != exit.OK {
 		t.Fatal(errOut)
 	}
 	r.run("schema check shop.users")
@@ -156,5 +157,5 @@ func TestSchemaInferAndTypes(t *testing.T) {
 	_, source, _ := runCLI(t, schema, nil, "schema", "types", "--file", "-", "--language", "python")
 	r.says(source, "class Document(TypedDict):", "    name: str\n")
 	r.says(r.run(`schema infer shop.users {"name":"Bob"}`), "from 1 document")
-	r.exits(exitRefused, "schema types shop.users --language cobol")
+	r.exits(exit.Refused, "schema types shop.users --language cobol")
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/health"
 )
 
@@ -13,7 +14,7 @@ import (
 func survivalText(r *health.Regions) string {
 	nodes := "no further node failure"
 	if r.NodeFailures > 0 {
-		nodes = "the failure of any " + plural(r.NodeFailures, "node")
+		nodes = "the failure of any " + display.Plural(r.NodeFailures, "node")
 	}
 	if slices.ContainsFunc(r.List, func(x health.Region) bool { return len(x.Stops) > 0 }) {
 		return nodes + "; not the loss of every region (see docs/regions.md)"

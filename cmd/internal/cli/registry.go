@@ -11,6 +11,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/registry"
 )
 
@@ -109,10 +111,10 @@ Examples:
 			Flags: signingFlags(advisoryFlag()),
 			Action: a.updating(func(_ context.Context, c *cli.Context, _ *registry.Host, x *registry.Index) (string, error) {
 				if strings.TrimSpace(c.String("advisory")) == "" {
-					return "", usagef("%s: --advisory is missing", c.Command.HelpName)
+					return "", exit.Usagef("%s: --advisory is missing", c.Command.HelpName)
 				}
 				n, err := x.RemovePublisher(c.Args().Get(1), c.String("advisory"))
-				return "yanked " + plural(n, "version") + "\n", err
+				return "yanked " + display.Plural(n, "version") + "\n", err
 			}),
 		}},
 	}, {
@@ -148,7 +150,7 @@ Examples:
 			name, version, _ := strings.Cut(c.Args().Get(1), "@")
 			advisory := strings.TrimSpace(c.String("advisory"))
 			if version == "" || c.Bool("undo") != (advisory == "") {
-				return "", usagef("%s: expected NAME@VERSION, and either --advisory or --undo", c.Command.HelpName)
+				return "", exit.Usagef("%s: expected NAME@VERSION, and either --advisory or --undo", c.Command.HelpName)
 			}
 			return "", h.Yank(ctx, x, name, version, advisory)
 		}),
@@ -188,7 +190,7 @@ func advisoryFlag() cli.Flag {
 // keyOf reads the key that a required flag names.
 func keyOf[Key any](c *cli.Context, flag string, read func(string) (Key, error)) (key Key, err error) {
 	if c.String(flag) == "" {
-		return key, usagef("%s: --%s is missing (idb registry keygen creates keys)", c.Command.HelpName, flag)
+		return key, exit.Usagef("%s: --%s is missing (idb registry keygen creates keys)", c.Command.HelpName, flag)
 	}
 	return read(c.String(flag))
 }
@@ -206,7 +208,7 @@ func (a *app) signing(sign func(*cli.Context, *registry.Host, registry.Signing) 
 		if c.IsSet("valid-for") {
 			var ok bool
 			if s.Lifetime, ok = parseLifetime(c.String("valid-for")); !ok {
-				return usagef("%s: --valid-for %q: expected a duration of at least 1s, such as 12h or 90d", c.Command.HelpName, c.String("valid-for"))
+				return exit.Usagef("%s: --valid-for %q: expected a duration of at least 1s, such as 12h or 90d", c.Command.HelpName, c.String("valid-for"))
 			}
 		}
 		h, err := registry.OpenHost(c.Args().First(), a.getenv)
@@ -237,7 +239,7 @@ func (a *app) updating(change func(context.Context, *cli.Context, *registry.Host
 }
 
 func indexSummary(x *registry.Index) string {
-	return fmt.Sprintf("index %d with %s, valid until %s", x.Serial, plural(len(x.Search()), "plugin"), x.Expires.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("index %d with %s, valid until %s", x.Serial, display.Plural(len(x.Search()), "plugin"), x.Expires.UTC().Format(time.RFC3339))
 }
 
 func (a *app) registryMirror(c *cli.Context) error {
@@ -255,7 +257,7 @@ func (a *app) registryMirror(c *cli.Context) error {
 	}
 	x, copied, err := to.Mirror(c.Context, from, key, time.Now())
 	if err == nil {
-		a.say("copied %s, and %s", plural(copied, "package"), indexSummary(x))
+		a.say("copied %s, and %s", display.Plural(copied, "package"), indexSummary(x))
 	}
 	return err
 }
@@ -327,7 +329,7 @@ const advisoryTimeout = 5 * time.Second
 // checkPlugins reports the installed plugins whose version was yanked.
 func (k *checkup) checkPlugins(ctx context.Context, catalog registry.Catalog) {
 	installed, err := catalog.DB.Plugins(ctx)
-	if hasCode(err, api.CodeUnsupported) || err == nil && len(installed) == 0 {
+	if exit.HasCode(err, api.CodeUnsupported) || err == nil && len(installed) == 0 {
 		return
 	}
 	var registries []registry.Registry

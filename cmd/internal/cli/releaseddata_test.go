@@ -16,6 +16,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 )
 
@@ -96,7 +97,7 @@ func (c *releasedCluster) check(restored bool) {
 		if restored && args[0] == "history" {
 			continue
 		}
-		got := strings.FieldsFunc(c.idb("admin", exitOK, args...), func(r rune) bool { return r == '\n' })
+		got := strings.FieldsFunc(c.idb("admin", exit.OK, args...), func(r rune) bool { return r == '\n' })
 		if lines[0] == "index\tlist\tshop.orders\t-o\tjson" { // the release did not list its text and geospatial definitions
 			all := len(got)
 			got = slices.DeleteFunc(got, func(line string) bool {
@@ -122,11 +123,11 @@ func (c *releasedCluster) check(restored bool) {
 			}
 		}
 	}
-	c.idb("admin", exitConflict, "put", "items", "DE/99", `{"email":"u1@example.org"}`)
-	c.idb("admin", exitConflict, "put", "accounts", "eve", `{"email":"ada@example.org"}`)
-	c.idb("admin", exitOK, "check")
-	c.idb("saga", exitOK, "get", "items", "IS/2")
-	c.idb("saga", exitRefused, "get", "items", "FR/1")
+	c.idb("admin", exit.Conflict, "put", "items", "DE/99", `{"email":"u1@example.org"}`)
+	c.idb("admin", exit.Conflict, "put", "accounts", "eve", `{"email":"ada@example.org"}`)
+	c.idb("admin", exit.OK, "check")
+	c.idb("saga", exit.OK, "get", "items", "IS/2")
+	c.idb("saga", exit.Refused, "get", "items", "FR/1")
 
 	driver, err := mongo.Connect(options.Client().SetHosts(c.dev.MongoAddrs()).SetAuth(options.Credential{Username: "admin", Password: fixturePassword}))
 	if err != nil {
@@ -147,21 +148,21 @@ func TestReleasedDirectoryV8(t *testing.T) {
 	t.Parallel()
 	c := startReleasedCluster(t, unpackFormat(t, "datadir-v8.tar.gz"))
 	c.check(false)
-	c.idb("admin", exitOK, "cluster", "finalize")
+	c.idb("admin", exit.OK, "cluster", "finalize")
 	c.checkGeoIndex()
 	c.check(false)
 
 	// A write removes the index entries that the release made.
-	c.idb("admin", exitOK, "put", "items", "IS/10", `{"email":"other@example.org"}`)
-	c.idb("admin", exitOK, "put", "items", "DE/99", `{"email":"u10@example.org","phone":10}`)
-	c.idb("admin", exitOK, "check")
+	c.idb("admin", exit.OK, "put", "items", "IS/10", `{"email":"other@example.org"}`)
+	c.idb("admin", exit.OK, "put", "items", "DE/99", `{"email":"u10@example.org","phone":10}`)
+	c.idb("admin", exit.OK, "check")
 }
 
 func TestReleasedBackupV8(t *testing.T) {
 	t.Parallel()
 	dir := unpackFormat(t, "backup-v8.tar.gz")
 	c := startReleasedCluster(t, t.TempDir())
-	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
+	c.idb("", exit.OK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
 	c.checkGeoIndex()
 	c.check(true)
 }
@@ -169,9 +170,9 @@ func TestReleasedBackupV8(t *testing.T) {
 // checkGeoIndex waits for the index that the release had only stored the definition of.
 func (c *releasedCluster) checkGeoIndex() {
 	c.t.Helper()
-	if out := c.idb("admin", exitOK, "index", "list", "shop.orders", "-o", "json"); !strings.Contains(out, `"kind":"2dsphere"`) {
+	if out := c.idb("admin", exit.OK, "index", "list", "shop.orders", "-o", "json"); !strings.Contains(out, `"kind":"2dsphere"`) {
 		c.t.Fatalf("the geospatial index is not built:\n%s", out)
 	}
-	c.idb("admin", exitOK, "index", "create", "shop.orders", "place", "--geo", "--wait", "2m")
-	c.idb("admin", exitOK, "find", "shop.orders", "--near", "0,0")
+	c.idb("admin", exit.OK, "index", "create", "shop.orders", "place", "--geo", "--wait", "2m")
+	c.idb("admin", exit.OK, "find", "shop.orders", "--near", "0,0")
 }

@@ -17,6 +17,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/router/routertest"
 )
@@ -48,7 +49,7 @@ func (c *releasedCluster) replayV9(restored bool) {
 			user = "admin"
 		}
 		ignored["at"], ignored["n"] = args[0] == "audit", args[0] == "audit"
-		code := exitOK
+		code := exit.OK
 		if _, err := fmt.Sscanf(lines[len(lines)-1], "exit %d", &code); err == nil {
 			want = want[:len(want)-1]
 		}
@@ -70,17 +71,17 @@ func (c *releasedCluster) replayV9(restored bool) {
 		}
 	}
 	routertest.Until(t, "the trigger to count the new document", func() bool {
-		return strings.Contains(c.idb("admin", exitOK, "get", "sums", "triggers"), `"n":2`)
+		return strings.Contains(c.idb("admin", exit.OK, "get", "sums", "triggers"), `"n":2`)
 	})
 	routertest.Until(t, "the materialized view to follow the cascade", func() bool {
-		totals := c.idb("admin", exitOK, "find", "totals")
+		totals := c.idb("admin", exit.OK, "find", "totals")
 		return strings.Contains(totals, "saga") && !strings.Contains(totals, "bob")
 	})
 	c.checkProvisionedUser()
 	if !restored {
 		c.checkQuerySettings()
 	}
-	c.idb("admin", exitOK, "check")
+	c.idb("admin", exit.OK, "check")
 }
 
 // checkQuerySettings sends the query whose shape the release was told to reject.
@@ -129,7 +130,7 @@ func TestReleasedEncryptedDirectoryV9(t *testing.T) {
 	var config node.Config
 	config.MasterKey.File = filepath.Join(dir, "master.key")
 	c := startClusterAt(t, dir, writtenV9, config)
-	c.idb("admin", exitOK, "get", "encrypted", "e1")
+	c.idb("admin", exit.OK, "get", "encrypted", "e1")
 	c.replayV9(false)
 }
 
@@ -137,6 +138,6 @@ func TestReleasedBackupV9(t *testing.T) {
 	t.Parallel()
 	dir := unpackFormat(t, "backup-v9.tar.gz")
 	c := startClusterAt(t, t.TempDir(), writtenV9, node.Config{})
-	c.idb("", exitOK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
+	c.idb("", exit.OK, "backup", "restore", filepath.Join(dir, "backup"), "--key-file", filepath.Join(dir, "key"))
 	c.replayV9(true)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // renameCommands are the subcommands of idb collection that change names.
@@ -61,7 +62,7 @@ Examples:
 func (a *app) collectionRename(c *cli.Context) error {
 	from, to := c.Args().Get(0), c.Args().Get(1)
 	if c.Bool("replace") && c.Bool("swap") {
-		return usagef("idb collection rename: give --replace or --swap, not both")
+		return exit.Usagef("idb collection rename: give --replace or --swap, not both")
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) (err error) {
 		done := "renamed %s to %s"
@@ -84,7 +85,7 @@ func (a *app) collectionRename(c *cli.Context) error {
 func droppedID(c *cli.Context) (uint32, error) {
 	id := c.Uint("id")
 	if c.IsSet("id") && (id == 0 || uint(uint32(id)) != id) {
-		return 0, usagef("idb collection %s: --id %d is not the ID of a collection", c.Command.Name, id)
+		return 0, exit.Usagef("idb collection %s: --id %d is not the ID of a collection", c.Command.Name, id)
 	}
 	return uint32(id), nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -76,8 +77,8 @@ func TestRenameInBackups(t *testing.T) {
 		}
 		moments[r.moment()] = r.contents()
 	}
-	r.exits(exitConflict, `put c z {"n":1,"u":2}`)
-	r.exits(exitConflict, `put c z {"n":-1}`)
+	r.exits(exit.Conflict, `put c z {"n":1,"u":2}`)
+	r.exits(exit.Conflict, `put c z {"n":-1}`)
 	r.run("backup create %s", dir)
 	r.run("collection drop c --yes")
 	r.run("backup create %s", dir)
@@ -99,7 +100,7 @@ func TestRenameInBackups(t *testing.T) {
 		for name := range strings.FieldsSeq(fresh.names()) {
 			fresh.run("collection drop %s --yes", name)
 			fresh.run("collection purge %s", name)
-			fresh.exits(exitNotFound, "collection undrop %s", name)
+			fresh.exits(exit.NotFound, "collection undrop %s", name)
 		}
 	}
 }
@@ -172,7 +173,7 @@ func TestOutBySwap(t *testing.T) {
 		`{"$set":{"n":{"$divide":[1,0]}}}`:                "zero",
 	} {
 		code, _, said := runCLI(t, "", r.env, "aggregate", "shop.source", `[`+stages+`,{"$out":"shop.target"}]`)
-		if code == exitOK || !strings.Contains(said, want) || strings.Contains(said, api.TemporaryPrefix) {
+		if code == exit.OK || !strings.Contains(said, want) || strings.Contains(said, api.TemporaryPrefix) {
 			t.Errorf("%s: exit code %d, %s", stages, code, said)
 		}
 		routertest.Until(t, "the temporary collection is dropped", func() bool { return r.names() == "shop.source shop.target" })
@@ -184,8 +185,8 @@ func TestOutBySwap(t *testing.T) {
 	var pipeline struct{ Stages bson.A }
 	r.must(bson.UnmarshalExtJSON([]byte(`{"stages":[`+many+`{"$set":{"u":"$_id"}},{"$match":{"n":{"$lt":2}}},{"$out":"target"}]}`), false, &pipeline))
 	r.must(errorOf(r.mongo().Collection("source").Aggregate(ctx, pipeline.Stages)))
-	r.exits(exitConflict, `put shop.target new {"n":1,"u":1}`)
-	r.exits(exitConflict, `put shop.target new {"n":-1}`)
+	r.exits(exit.Conflict, `put shop.target new {"n":1,"u":1}`)
+	r.exits(exit.Conflict, `put shop.target new {"n":-1}`)
 	r.run(`aggregate shop.source [` + many + `{"$out":"shop.large"}]`)
 	r.run("collection undrop shop.target --as shop.old")
 	r.says(r.run("count shop.target")+r.run("count shop.large")+r.run("count shop.old"), "200\n10100\n1\n")

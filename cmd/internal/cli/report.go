@@ -13,7 +13,9 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/compliance"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 func (a *app) reportCommand() *cli.Command {
@@ -56,14 +58,14 @@ func (a *app) reportOptions(c *cli.Context) (o compliance.Options, err error) {
 		return o, err
 	}
 	if o.Since.After(now) || !o.Until.IsZero() && !o.Since.Before(o.Until) {
-		return o, usagef("idb report: the period is empty: --since must be in the past, and before --until")
+		return o, exit.Usagef("idb report: the period is empty: --since must be in the past, and before --until")
 	}
 	if folder := c.String("backups"); folder != "" {
 		if o.Backups, err = backup.Open(folder, a.getenv); err != nil {
-			return o, usagef("idb report: --backups: %w", err)
+			return o, exit.Usagef("idb report: --backups: %w", err)
 		}
 	} else if c.IsSet("key-file") {
-		return o, usagef("idb report: --key-file needs --backups")
+		return o, exit.Usagef("idb report: --key-file needs --backups")
 	}
 	o.BackupKey, err = backupKeyOf(c)
 	return o, err
@@ -86,7 +88,7 @@ func (a *app) complianceReport(c *cli.Context) error {
 		if path == "" || path == "-" {
 			err = write(a.out)
 		} else {
-			err = writeTarget(ctx, path, write)
+			err = transfer.WriteTarget(ctx, path, write)
 		}
 		if err != nil {
 			return err
@@ -108,7 +110,7 @@ func reportOutcome(r *compliance.Report, messages io.Writer) error {
 	case len(r.Backups.Damaged) > 0:
 		return errors.New("backups are damaged: the report names the files")
 	case r.Unreadable():
-		return withCode(exitIncomplete, errors.New("the report is incomplete, because some evidence could not be read"))
+		return exit.With(exit.Incomplete, errors.New("the report is incomplete, because some evidence could not be read"))
 	}
 	return nil
 }

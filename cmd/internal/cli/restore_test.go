@@ -18,6 +18,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/certs"
 	"github.com/impossibledb/idb/client/wire"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -51,7 +52,7 @@ func (r *restoreRig) exits(want int, format string, args ...any) string {
 
 func (r *restoreRig) run(format string, args ...any) string {
 	r.t.Helper()
-	return r.exits(exitOK, format, args...)
+	return r.exits(exit.OK, format, args...)
 }
 
 // moment returns a time after everything so far and before everything that follows. It lets the
@@ -227,7 +228,7 @@ func TestRestoreBeforeDrop(t *testing.T) {
 		r.run("backup verify %s", dir)
 		r.run("collection drop orders --yes")
 		if keep == "--keep 0s" {
-			if said := r.exits(exitIncomplete, "backup restore %s --at %s", dir, good); !strings.Contains(said, "brief, orders") {
+			if said := r.exits(exit.Incomplete, "backup restore %s --at %s", dir, good); !strings.Contains(said, "brief, orders") {
 				t.Error(said)
 			}
 			continue
@@ -364,7 +365,7 @@ func TestRestoreUnderLaterTTL(t *testing.T) {
 	r.run("backup create %s", dir)
 	r.run("delete events e1")
 	r.run("index create events at --expire-after 1h --wait 30s")
-	if said := r.exits(exitConflict, "backup restore %s", dir); !strings.Contains(said, "idb index drop events at_1") {
+	if said := r.exits(exit.Conflict, "backup restore %s", dir); !strings.Contains(said, "idb index drop events at_1") {
 		t.Error(said)
 	}
 	r.run("index drop events at_1")

@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router"
 )
 
@@ -84,7 +86,7 @@ func (a *app) runningList(c *cli.Context) error {
 			}
 		}
 		if missing != nil {
-			return withCode(exitIncomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
+			return exit.With(exit.Incomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
 		}
 		return nil
 	})
@@ -100,7 +102,7 @@ func runningText(nodes []client.NodeRunning) string {
 			if q.Waiting {
 				who += " (idle cursor)"
 			}
-			t.rows = append(t.rows, []string{q.ID, microsText(q.Micros), thousands(int64(q.Docs)), thousands(int64(q.Found)), who})
+			t.rows = append(t.rows, []string{q.ID, microsText(q.Micros), display.Thousands(int64(q.Docs)), display.Thousands(int64(q.Found)), who})
 			fmt.Fprintf(&what, "\n%s  %s %s %s\n", q.ID, q.What, q.Collection, q.Shape)
 		}
 	}
@@ -120,7 +122,7 @@ func (a *app) runningCancel(c *cli.Context) error {
 			return err
 		}
 		if q == nil {
-			return withCode(exitNotFound, fmt.Errorf("query %s is not running (see idb query list)", id))
+			return exit.With(exit.NotFound, fmt.Errorf("query %s is not running (see idb query list)", id))
 		}
 		a.say("canceled %s: %s %s %s, after %s", q.ID, q.What, q.Collection, q.Shape, microsText(q.Micros))
 		return nil
@@ -133,7 +135,7 @@ var ownName = fmt.Sprintf("%s %d", clientName, os.Getpid())
 // follow shows on a terminal how far this process's queries are, once they take longer than a
 // second. stop erases the line.
 func (a *app) follow(ctx context.Context, db *client.DB) (stop func()) {
-	if _, ok := terminal(a.Err); !ok {
+	if _, ok := display.Terminal(a.Err); !ok {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -142,8 +144,8 @@ func (a *app) follow(ctx context.Context, db *client.DB) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for router.Pause(ctx, quietTime/2) {
-			if time.Since(start) < quietTime {
+		for router.Pause(ctx, display.QuietTime/2) {
+			if time.Since(start) < display.QuietTime {
 				continue
 			}
 			nodes, err := db.Running(ctx)
@@ -153,12 +155,12 @@ func (a *app) follow(ctx context.Context, db *client.DB) (stop func()) {
 			looked.Store(lookedBy(nodes, ownName))
 		}
 	}()
-	line := startBrief(a.Err, func(int) string {
+	line := display.StartBrief(a.Err, func(int) string {
 		took := time.Since(start)
 		if looked.Load() == 0 { // or this user may not see what runs
 			return fmt.Sprintf("%.0f s", took.Seconds())
 		}
-		return fmt.Sprintf("%s documents examined   %s/s   %.0f s", thousands(int64(looked.Load())), thousands(int64(float64(looked.Load())/took.Seconds())), took.Seconds())
+		return fmt.Sprintf("%s documents examined   %s/s   %.0f s", display.Thousands(int64(looked.Load())), display.Thousands(int64(float64(looked.Load())/took.Seconds())), took.Seconds())
 	})
 	return func() {
 		cancel()

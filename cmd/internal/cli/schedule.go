@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) backupSchedule() *cli.Command {
@@ -53,15 +54,15 @@ func (a *app) backupScheduleAction(c *cli.Context) error {
 	set := folder != "" || c.Bool("off")
 	switch {
 	case folder != "" && c.Bool("off"):
-		return usagef("idb backup schedule: --off takes no folder")
+		return exit.Usagef("idb backup schedule: --off takes no folder")
 	case !set && (c.IsSet("every") || c.IsSet("full-every") || c.IsSet("expire") || c.IsSet("key-file")):
-		return usagef("idb backup schedule: FOLDER is missing (usage: idb backup schedule FOLDER --every 1h)")
+		return exit.Usagef("idb backup schedule: FOLDER is missing (usage: idb backup schedule FOLDER --every 1h)")
 	case folder != "" && !strings.HasPrefix(folder, "s3://") && !filepath.IsAbs(folder):
-		return usagef("idb backup schedule: %s: give an absolute path, because the nodes have other working directories", folder)
+		return exit.Usagef("idb backup schedule: %s: give an absolute path, because the nodes have other working directories", folder)
 	}
 	for _, name := range []string{"every", "full-every", "expire"} {
 		if d := c.Duration(name); c.IsSet(name) && d < time.Second {
-			return usagef("idb backup schedule: --%s %v: want 1s or more", name, d)
+			return exit.Usagef("idb backup schedule: --%s %v: want 1s or more", name, d)
 		}
 	}
 	s := client.CopySchedule{Destination: folder}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) schemaCommand() *cli.Command {
@@ -109,7 +111,7 @@ func (a *app) givenSchema(c *cli.Context) (s client.Schema, err error) {
 	}
 	for _, name := range []string{"$jsonSchema", "$and", "$or", "$nor", "$expr"} {
 		if _, ok := doc.Field(raw, name); ok {
-			return s, usagef("%s: %s belongs to a MongoDB validator (add --validator)", c.Command.HelpName, name)
+			return s, exit.Usagef("%s: %s belongs to a MongoDB validator (add --validator)", c.Command.HelpName, name)
 		}
 	}
 	return client.Schema{JSONSchema: raw}, err
@@ -147,7 +149,7 @@ type schemaLine struct {
 }
 
 func schemaLineOf(s client.Schema) schemaLine {
-	l := schemaLine{s.Version, s.Time.UTC(), s.Removed, s.Level, s.Action, jsonOf(s.JSONSchema), jsonOf(s.Validator)}
+	l := schemaLine{s.Version, s.Time.UTC(), s.Removed, s.Level, s.Action, display.JSON(s.JSONSchema), display.JSON(s.Validator)}
 	if l.Level == "" && !s.Removed {
 		l.Level = "strict"
 	}
@@ -177,9 +179,9 @@ func storedSchema(ctx context.Context, coll *client.Collection, version uint64) 
 		}
 	}
 	if version != 0 {
-		return client.Schema{}, withCode(exitNotFound, fmt.Errorf("%s has no schema of version %d (see idb schema history)", coll.Name(), version))
+		return client.Schema{}, exit.With(exit.NotFound, fmt.Errorf("%s has no schema of version %d (see idb schema history)", coll.Name(), version))
 	}
-	return client.Schema{}, withCode(exitNotFound, fmt.Errorf("%s has no schema", coll.Name()))
+	return client.Schema{}, exit.With(exit.NotFound, fmt.Errorf("%s has no schema", coll.Name()))
 }
 
 func (a *app) schemaGet(c *cli.Context) error {
@@ -231,7 +233,7 @@ func (a *app) schemaCheck(c *cli.Context) (err error) {
 		}
 	}
 	if c.Int("limit") < 1 {
-		return usagef("idb schema check: --limit must be at least 1")
+		return exit.Usagef("idb schema check: --limit must be at least 1")
 	}
 	const patience = time.Hour // it reads the whole collection
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
@@ -256,11 +258,11 @@ func (a *app) schemaCheck(c *cli.Context) (err error) {
 			a.say("%s: all documents satisfy the schema", coll.Name())
 			return nil
 		}
-		text := fmt.Sprintf("%s: the schema rejects %s", coll.Name(), plural(int(report.Invalid), "document"))
+		text := fmt.Sprintf("%s: the schema rejects %s", coll.Name(), display.Plural(int(report.Invalid), "document"))
 		if report.Invalid > uint64(len(report.Documents)) {
 			text += fmt.Sprintf("; the first %d are listed (raise --limit)", len(report.Documents))
 		}
-		return withCode(exitConflict, errors.New(text))
+		return exit.With(exit.Conflict, errors.New(text))
 	})
 }
 
@@ -286,11 +288,11 @@ func (a *app) printSchemaReport(c *cli.Context, report *client.SchemaReport) err
 	documents, rules := table{head: []string{"ID", "VIOLATION"}}, table{head: []string{"DOCUMENTS", "LOCATION", "RULE"}}
 	for _, d := range report.Documents {
 		id, _ := doc.IDValue(d.ID)
-		line := document{ID: jsonOf(id), Omitted: d.Omitted}
+		line := document{ID: display.JSON(id), Omitted: d.Omitted}
 		for _, v := range d.Violations {
 			x := violation{Path: v.Path, Rule: v.Rule, Location: v.Location, Message: v.Message}
 			if len(v.Value) > 0 {
-				x.Value = jsonOf(doc.Raw(v.Value))
+				x.Value = display.JSON(doc.Raw(v.Value))
 			}
 			line.Violations, documents.rows = append(line.Violations, x), append(documents.rows, []string{doc.FormatID(d.ID), v.String()})
 		}
@@ -298,7 +300,7 @@ func (a *app) printSchemaReport(c *cli.Context, report *client.SchemaReport) err
 	}
 	for _, r := range report.Rules {
 		out.Rules = append(out.Rules, violation{Path: r.Path, Rule: r.Rule, Location: r.Location, Message: r.Message, Documents: r.Documents})
-		rules.rows = append(rules.rows, []string{thousands(int64(r.Documents)), orDash(r.Location), (&client.Violation{Path: r.Path, Rule: r.Rule, Message: r.Message}).String()})
+		rules.rows = append(rules.rows, []string{display.Thousands(int64(r.Documents)), orDash(r.Location), (&client.Violation{Path: r.Path, Rule: r.Rule, Message: r.Message}).String()})
 	}
 	switch {
 	case c.String("output") == "json":

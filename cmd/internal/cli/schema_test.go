@@ -13,6 +13,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -97,8 +98,8 @@ func TestSchemaHoldsForEveryWrite(t *testing.T) {
 
 	dir := t.TempDir()
 	r.must(os.WriteFile(dir+"/c.json", []byte(`{"_id":"imported","n":-1}`), 0o600))
-	r.says(r.exits(exitIncomplete, "import shop.c %s/c.json --dry-run", dir), "n must be at least 0")
-	r.says(r.exits(exitIncomplete, "import shop.c %s/c.json", dir), "n must be at least 0")
+	r.says(r.exits(exit.Incomplete, "import shop.c %s/c.json --dry-run", dir), "n must be at least 0")
+	r.says(r.exits(exit.Incomplete, "import shop.c %s/c.json", dir), "n must be at least 0")
 	r.run("import shop.c %s/c.json --bypass-validation", dir)
 	r.must(
 		errorOf(c.Put(ctx, "put", bad, client.BypassValidation())),
@@ -107,13 +108,13 @@ func TestSchemaHoldsForEveryWrite(t *testing.T) {
 		errorOf(m.Collection("c").UpdateOne(ctx, bsonOf("n", 0), bsonOf("$set", bsonOf("n", -1)), options.UpdateOne().SetBypassDocumentValidation(true))),
 		errorOf(m.Collection("source").Aggregate(ctx, merge, options.Aggregate().SetBypassDocumentValidation(true))),
 	)
-	r.says(r.exits(exitConflict, "schema check shop.c --limit 2"), "rejects 6 documents; the first 2 are listed", "bad ", "/$defs/n/minimum")
+	r.says(r.exits(exit.Conflict, "schema check shop.c --limit 2"), "rejects 6 documents; the first 2 are listed", "bad ", "/$defs/n/minimum")
 
-	r.exits(exitConflict, `update shop.c put {"$set":{"x":1}}`)
+	r.exits(exit.Conflict, `update shop.c put {"$set":{"x":1}}`)
 	r.run("schema set shop.c --level moderate --if-version 1 " + positiveSchema)
 	r.run(`update shop.c put {"$set":{"x":1}}`)
-	r.exits(exitConflict, `update shop.c old {"$set":{"n":-1}}`)
-	r.exits(exitConflict, "schema set shop.c --if-version 1 {}")
+	r.exits(exit.Conflict, `update shop.c old {"$set":{"n":-1}}`)
+	r.exits(exit.Conflict, "schema set shop.c --if-version 1 {}")
 	r.must(m.RunCommand(ctx, bsonOf("collMod", "c", "validationAction", "warn")).Err())
 	r.run(`update shop.c old {"$set":{"n":-987654}}`)
 	r.says(r.run("schema get shop.c -o json"), `"version":3`, `"level":"moderate","action":"warn","jsonSchema":`+positiveSchema)
@@ -121,7 +122,7 @@ func TestSchemaHoldsForEveryWrite(t *testing.T) {
 		t.Errorf("the log has a value:\n%s", log)
 	}
 	r.run("schema remove shop.c")
-	r.exits(exitNotFound, "schema get shop.c")
+	r.exits(exit.NotFound, "schema get shop.c")
 	r.says(r.run("schema history shop.c"), "moderate", "removed")
 
 	// A bad schema names the place, and changes nothing.
@@ -131,7 +132,7 @@ func TestSchemaHoldsForEveryWrite(t *testing.T) {
 		`{"$ref":"other.json"}`:                          "nothing is loaded",
 		`{"title":"` + strings.Repeat("x", 1<<18) + `"}`: "262144",
 	} {
-		r.says(r.exits(exitRefused, "schema set shop.c %s", schema), want)
+		r.says(r.exits(exit.Refused, "schema set shop.c %s", schema), want)
 	}
 	if history, err := c.SchemaHistory(ctx); err != nil || len(history) != 4 {
 		t.Errorf("%d versions, %v", len(history), err)
@@ -191,7 +192,7 @@ func TestSchemaPermissions(t *testing.T) {
 		errorOf(ann.Collection("c").Schema(ctx)),
 		ann.Collection("c").RemoveSchema(ctx),
 	} {
-		if !hasCode(err, api.CodeNotAllowed) {
+		if !exit.HasCode(err, api.CodeNotAllowed) {
 			t.Errorf("%v, want a denial", err)
 		}
 	}

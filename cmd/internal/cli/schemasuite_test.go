@@ -19,6 +19,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 var (
@@ -122,7 +123,7 @@ func TestSchemaCheckNamesPlanted(t *testing.T) {
 			Documents int
 		}
 	}
-	if err := json.NewDecoder(strings.NewReader(r.exits(exitConflict, "schema check cities --file %s/schema.json -o json", dir))).Decode(&report); err != nil {
+	if err := json.NewDecoder(strings.NewReader(r.exits(exit.Conflict, "schema check cities --file %s/schema.json -o json", dir))).Decode(&report); err != nil {
 		t.Fatal(err)
 	}
 	var named []string

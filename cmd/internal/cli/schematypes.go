@@ -11,6 +11,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/typegen"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) schemaInferCommand() *cli.Command {
@@ -35,15 +37,15 @@ func (a *app) schemaInfer(c *cli.Context) error {
 		return err
 	}
 	if c.IsSet("limit") && c.Int("limit") < 1 {
-		return usagef("idb schema infer: --limit must be at least 1")
+		return exit.Usagef("idb schema infer: --limit must be at least 1")
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		schema, n, err := db.Collection(c.Args().First()).InferSchema(ctx, filter, client.Limit(c.Int("limit")))
 		if err != nil {
 			return err
 		}
-		a.say("%s: inferred from %s", c.Args().First(), plural(int(n), "document"))
-		return a.printJSON(jsonOf(schema))
+		a.say("%s: inferred from %s", c.Args().First(), display.Plural(int(n), "document"))
+		return a.printJSON(display.JSON(schema))
 	})
 }
 
@@ -71,16 +73,16 @@ func (a *app) schemaTypes(c *cli.Context) error {
 	generate := func(schema doc.Raw, name string) error {
 		source, err := typegen.Generate(schema, c.String("language"), typegen.Options{Name: cmp.Or(c.String("name"), name), Package: c.String("package")})
 		if err != nil {
-			return refusedf("%w", err)
+			return exit.Refusedf("%w", err)
 		}
 		_, err = a.out.Write(source)
 		return err
 	}
 	switch name := c.Args().First(); {
 	case c.IsSet("package") && c.String("language") != "go":
-		return usagef("idb schema types: --package applies only to Go")
+		return exit.Usagef("idb schema types: --package applies only to Go")
 	case (name == "") == (c.String("file") == ""):
-		return usagef("idb schema types: name either a collection or --file")
+		return exit.Usagef("idb schema types: name either a collection or --file")
 	case name != "":
 		return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 			s, err := storedSchema(ctx, db.Collection(name), 0)

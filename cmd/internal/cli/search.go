@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // searchResults is how many results idb search prints by default.
@@ -67,7 +68,7 @@ func (a *app) search(c *cli.Context) error {
 		return err
 	}
 	if !hasWords && similar == nil {
-		return usagef("%s: the query is missing", c.Command.HelpName)
+		return exit.Usagef("%s: the query is missing", c.Command.HelpName)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		coll := db.Collection(c.Args().First())
@@ -116,7 +117,7 @@ func searchedIndex(ctx context.Context, c *cli.Context, coll *client.Collection)
 			return &all[i], nil
 		}
 	}
-	return nil, withCode(exitNotFound, fmt.Errorf("%s has no text or search index%s (create one with idb index create --search or --text)", c.Args().First(), strings.TrimSuffix(" "+name, " ")))
+	return nil, exit.With(exit.NotFound, fmt.Errorf("%s has no text or search index%s (create one with idb index create --search or --text)", c.Args().First(), strings.TrimSuffix(" "+name, " ")))
 }
 
 // textQuery is a search for words: the filter and the options of a find, or the stages of a pipeline.
@@ -143,7 +144,7 @@ func textSearch(ctx context.Context, c *cli.Context, coll *client.Collection, fi
 	words := c.Args().Get(1)
 	isJSON := strings.HasPrefix(strings.TrimSpace(words), "{")
 	if (isJSON || x.Kind == api.TextIndex) && (c.IsSet("path") || c.Bool("fuzzy") || c.Bool("highlight")) || isJSON && x.Kind == api.TextIndex {
-		return nil, usagef("%s: --path, --fuzzy and --highlight need a search index and a query of words, and a JSON query needs a search index", c.Command.HelpName)
+		return nil, exit.Usagef("%s: --path, --fuzzy and --highlight need a search index and a query of words, and a JSON query needs a search index", c.Command.HelpName)
 	}
 	if x.Kind == api.TextIndex {
 		text := client.Text(words)
@@ -236,18 +237,18 @@ func applyTextIndexFlags(c *cli.Context, x *client.Index) error {
 	case err != nil:
 		return err
 	case c.Bool("text") && c.Bool("search") || (c.Bool("text") || c.Bool("search")) && x.Kind != "":
-		return usagef("%s: an index has only one kind", c.Command.HelpName)
+		return exit.Usagef("%s: an index has only one kind", c.Command.HelpName)
 	case c.Bool("text"):
 		if x.Kind = api.TextIndex; language != "" {
 			with("default_language", language)
 		}
 		return nil
 	case language != "" && (isJSON || !c.Bool("search")):
-		return usagef("%s: --language needs --text, or --search with a list of fields", c.Command.HelpName)
+		return exit.Usagef("%s: --language needs --text, or --search with a list of fields", c.Command.HelpName)
 	case !c.Bool("search"):
 		return nil
 	case options != nil:
-		return usagef("%s: a search index takes its definition in place of FIELDS, not --options", c.Command.HelpName)
+		return exit.Usagef("%s: a search index takes its definition in place of FIELDS, not --options", c.Command.HelpName)
 	case isJSON:
 		x.Options, err = queryWord(fields, "the definition", "")
 	default:

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	driver "go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestTextSearchCommands(t *testing.T) {
@@ -29,11 +31,11 @@ func TestTextSearchCommands(t *testing.T) {
 		}
 	}
 	command(`{"insert":"c","documents":[{"_id":"a","t":"Cold brew","o":{"b":"coffee in water"}},{"_id":"b","t":"Tea","o":{"b":"brewing coffees"}},{"_id":"c","t":"Milk"},{"_id":"d","t":"Juice"}]}`, `"n":4`)
-	idb(exitNotFound, "has no text or search index", "search", "m.c", "tea")
-	idb(exitOK, `"kind":"text"`, "index", "create", "m.c", "t,o.b", "--text", "--options", `{"weights":{"t":5}}`, "--name", "words", "--wait", "2m")
-	idb(exitUsage, "need a search index", "search", "m.c", "tea", "--fuzzy")
-	idb(exitRefused, `analyzer "lucene.elvish" is not supported`, "index", "create", "m.c", "t", "--search", "--language", "elvish")
-	idb(exitOK, `"kind":"search"`, "index", "create", "m.c", "t,o.b", "--search", "--language", "english", "--wait", "2m")
+	idb(exit.NotFound, "has no text or search index", "search", "m.c", "tea")
+	idb(exit.OK, `"kind":"text"`, "index", "create", "m.c", "t,o.b", "--text", "--options", `{"weights":{"t":5}}`, "--name", "words", "--wait", "2m")
+	idb(exit.Usage, "need a search index", "search", "m.c", "tea", "--fuzzy")
+	idb(exit.Refused, `analyzer "lucene.elvish" is not supported`, "index", "create", "m.c", "t", "--search", "--language", "elvish")
+	idb(exit.OK, `"kind":"search"`, "index", "create", "m.c", "t,o.b", "--search", "--language", "english", "--wait", "2m")
 
 	command(`{"listIndexes":"c"}`, `"key":{"_fts":"text","_ftsx":1},"name":"words","weights":{"o.b":1,"t":5}`)
 	command(`{"count":"c","query":{"$text":{"$search":"coffee"}}}`, `"n":2`)
@@ -50,18 +52,18 @@ func TestTextSearchCommands(t *testing.T) {
 		command(`{"aggregate":"c","cursor":{},"pipeline":[{"$lookup":{"from":"c","as":"l","localField":"n","foreignField":"n","pipeline":[`+first+`]}},{"$project":{"l":"$l._id"}}]}`,
 			`[{"_id":"a","l":[]},{"_id":"b","l":["b"]},{"_id":"c","l":[]}]`)
 	}
-	idb(exitOK, "", "check")
+	idb(exit.OK, "", "check")
 
 	backup, export := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "export")
-	idb(exitOK, "", "backup", "create", backup)
-	idb(exitOK, "", "export", "--folder", export)
+	idb(exit.OK, "", "backup", "create", backup)
+	idb(exit.OK, "", "export", "--folder", export)
 	for _, load := range [][]string{nil, {"backup", "restore", backup}, {"import", "--folder", export}} {
 		if load != nil {
 			_, addr = devCluster(t)
-			idb(exitOK, "", load...)
+			idb(exit.OK, "", load...)
 		}
-		idb(exitOK, `{"_id":"b","_score":5.5,"t":"Tea"}`, "search", "m.c", "tea", "--index", "words", "--fields", "t")
-		idb(exitOK, `{"value":"coffees","type":"hit"}`, "search", "m.c", "cofee", "--fuzzy", "--highlight", "--filter", `{"n":3}`)
-		idb(exitOK, "$search by index", "search", "m.c", `{"phrase":{"path":"t","query":"cold brewing"}}`, "--explain")
+		idb(exit.OK, `{"_id":"b","_score":5.5,"t":"Tea"}`, "search", "m.c", "tea", "--index", "words", "--fields", "t")
+		idb(exit.OK, `{"value":"coffees","type":"hit"}`, "search", "m.c", "cofee", "--fuzzy", "--highlight", "--filter", `{"n":3}`)
+		idb(exit.OK, "$search by index", "search", "m.c", `{"phrase":{"path":"t","query":"cold brewing"}}`, "--explain")
 	}
 }

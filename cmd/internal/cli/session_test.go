@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/cmd/internal/check"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -217,7 +219,7 @@ func TestSession(t *testing.T) {
 			text = c.find.ReplaceAllString(text, c.replace)
 		}
 		fmt.Fprintf(&b, "%s\n%s", strings.Join(shown, " "), text)
-		if code != exitOK {
+		if code != exit.OK {
 			fmt.Fprintf(&b, "(exit code %d)\n", code)
 		}
 		b.WriteByte('\n')
@@ -388,7 +390,7 @@ func TestSession(t *testing.T) {
 	note("completion")
 	step("__complete", "--", "get", "o")
 
-	if code := db.end(t); code != exitOK {
+	if code := db.end(t); code != exit.OK {
 		t.Fatalf("idb dev ended with exit code %d:\n%s", code, db.errOut)
 	}
 	db = open()
@@ -396,7 +398,7 @@ func TestSession(t *testing.T) {
 	step("count", "orders")
 	step("get", "users", "ada")
 	step("history", "users", "bob")
-	if code := db.end(t); code != exitOK {
+	if code := db.end(t); code != exit.OK {
 		t.Fatalf("idb dev ended with exit code %d:\n%s", code, db.errOut)
 	}
 	golden(t, "session", b.String())
@@ -417,7 +419,7 @@ func TestThreeNodes(t *testing.T) {
 
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + last, "IDB_TIMEOUT=20s"}, "cluster", "status", "--check", "--wait", "20s", "-o", "json")
 	var v statusView
-	if err := json.Unmarshal([]byte(out), &v); err != nil || code != exitOK {
+	if err := json.Unmarshal([]byte(out), &v); err != nil || code != exit.OK {
 		t.Fatalf("cluster status: exit code %d, %v, %s", code, err, errOut)
 	}
 	if len(v.Nodes) != 3 || len(v.Groups) != 4 || v.Groups[1].Leader == "" || len(v.Groups[1].Replicas) != 3 {
@@ -427,7 +429,7 @@ func TestThreeNodes(t *testing.T) {
 	for _, place := range []string{"together", "spread"} {
 		env := []string{"IDB_ADDR=" + last, "IDB_TIMEOUT=20s"}
 		code, out, errOut = runCLI(t, "", env, "cluster", "leaders", place, "--wait", "30s")
-		if code != exitOK || !strings.HasPrefix(out, "leader placement is now "+place+": ") {
+		if code != exit.OK || !strings.HasPrefix(out, "leader placement is now "+place+": ") {
 			t.Errorf("cluster leaders %s: exit code %d, %q, %q", place, code, out, errOut)
 		}
 		_, out, _ = runCLI(t, "", env, "cluster", "status", "-o", "json")
@@ -449,13 +451,13 @@ func TestThreeNodes(t *testing.T) {
 	interrupt()
 	var e strings.Builder
 	process := Process{Args: []string{"import", "quakes", file, "--addr", addrs}, Environ: []string{"IDB_TIMEOUT=20s"}, In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: &e}
-	if code := Main(ctx, process); code != exitInterrupted {
+	if code := Main(ctx, process); code != exit.Interrupted {
 		t.Errorf("an interrupted import: exit code %d, %q", code, e.String())
 	}
 	for round := range 2 {
 		code, out, errOut = runCLI(t, "", []string{"IDB_ADDR=" + addrs, "IDB_TIMEOUT=20s"}, "import", "quakes", file, "-o", "json", "--parallel", "2")
-		var sum importSummary
-		if err := json.Unmarshal([]byte(out), &sum); err != nil || code != exitOK {
+		var sum transfer.Summary
+		if err := json.Unmarshal([]byte(out), &sum); err != nil || code != exit.OK {
 			t.Fatalf("import: exit code %d, %v, %s", code, err, errOut)
 		}
 		if want := []int64{lines, 0}[round]; sum.Inserted != want || sum.Unchanged != lines-want {
@@ -467,19 +469,19 @@ func TestThreeNodes(t *testing.T) {
 		check.Report
 		Verdict string
 	}
-	if err := json.Unmarshal([]byte(out), &found); err != nil || code != exitOK || found.Verdict != check.Equal || len(found.Groups) != 3 {
+	if err := json.Unmarshal([]byte(out), &found); err != nil || code != exit.OK || found.Verdict != check.Equal || len(found.Groups) != 3 {
 		t.Errorf("check: exit code %d, %v, %s\n%s", code, err, errOut, out)
 	}
-	if code, out, errOut = runCLI(t, "", []string{"IDB_ADDR=" + last}, "check", "--group", "g2"); code != exitOK || strings.Contains(out, "\ng1") || !strings.Contains(out, "\ng2 ") || !strings.HasPrefix(out[strings.LastIndex(out, "\n\n")+2:], "OK: ") {
+	if code, out, errOut = runCLI(t, "", []string{"IDB_ADDR=" + last}, "check", "--group", "g2"); code != exit.OK || strings.Contains(out, "\ng1") || !strings.Contains(out, "\ng2 ") || !strings.HasPrefix(out[strings.LastIndex(out, "\n\n")+2:], "OK: ") {
 		t.Errorf("check of g2: exit code %d, %s\n%s", code, errOut, out)
 	}
-	if code, _, errOut = runCLI(t, "", []string{"IDB_ADDR=" + last}, "check", "--group", "9"); code != exitUsage || !strings.Contains(errOut, "there is no group g9") {
+	if code, _, errOut = runCLI(t, "", []string{"IDB_ADDR=" + last}, "check", "--group", "9"); code != exit.Usage || !strings.Contains(errOut, "there is no group g9") {
 		t.Errorf("check of g9: exit code %d, %s", code, errOut)
 	}
 	if _, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + last, "IDB_TIMEOUT=20s"}, "count", "quakes"); strings.TrimSpace(out) != strconv.Itoa(lines) {
 		t.Errorf("count %q, %s; want %d", out, errOut, lines)
 	}
-	if code := db.end(t); code != exitOK {
+	if code := db.end(t); code != exit.OK {
 		t.Errorf("idb dev ended with exit code %d:\n%s", code, db.errOut)
 	}
 }
@@ -530,12 +532,12 @@ func TestNodeThatCannotStart(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			code, out, errOut := runCLI(t, "", nil, append([]string{"node", "--id", "n1", "--data", filepath.Join(dir, tc.dir)}, append(addrs(tc.port), "--log-level", "error")...)...)
-			if code != exitStart || out != "" || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, tc.want) {
-				t.Errorf("exit code %d, %q, %q; want %d and one line with %q", code, out, errOut, exitStart, tc.want)
+			if code != exit.Start || out != "" || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, tc.want) {
+				t.Errorf("exit code %d, %q, %q; want %d and one line with %q", code, out, errOut, exit.Start, tc.want)
 			}
 		})
 	}
-	if code := first.end(t); code != exitOK {
+	if code := first.end(t); code != exit.OK {
 		t.Errorf("the first node ended with exit code %d:\n%s", code, first.errOut)
 	}
 }

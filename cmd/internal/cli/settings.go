@@ -18,6 +18,8 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/impossibledb/idb/cmd/internal/assist"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/otlp"
 	"github.com/impossibledb/idb/router/protocol/httpapi"
@@ -162,10 +164,10 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 			if where == variableName(k.key) && slices.Contains(clientVariables, where) {
 				continue // it is for clients, of another cluster perhaps
 			}
-			return s, usagef("%s is not supported by idb dev: %s", where, why)
+			return s, exit.Usagef("%s is not supported by idb dev: %s", where, why)
 		}
 		if err := k.set(&s, value); err != nil {
-			return s, usagef("%s: %w", where, err)
+			return s, exit.Usagef("%s: %w", where, err)
 		}
 		if k.key == "trace-to" {
 			value = otlp.Redact(value) // idb debug bundle has the settings
@@ -179,10 +181,10 @@ func loadNodeSettings(src settingsSource) (nodeSettings, error) {
 		return s, nil
 	}
 	if s.ID == "" {
-		return s, usagef("a node name is required (use --id NAME, for example --id n1)")
+		return s, exit.Usagef("a node name is required (use --id NAME, for example --id n1)")
 	}
 	if s.DataDir == "" {
-		return s, usagef("a data directory is required (use --data DIR)")
+		return s, exit.Usagef("a data directory is required (use --data DIR)")
 	}
 	return s, nil
 }
@@ -225,10 +227,10 @@ func settingVariables(environ []string) (map[string]string, error) {
 		if slices.Contains(otherVariables, name) || foreignVariables.MatchString(name) {
 			continue
 		}
-		if best := nearest(name, names); best != "" {
-			return nil, usagef("environment: unknown setting %s, did you mean %s?", name, best)
+		if best := display.Nearest(name, names); best != "" {
+			return nil, exit.Usagef("environment: unknown setting %s, did you mean %s?", name, best)
 		}
-		return nil, usagef("environment: unknown setting %s (unset it; idb node --help lists the settings)", name)
+		return nil, exit.Usagef("environment: unknown setting %s (unset it; idb node --help lists the settings)", name)
 	}
 	return out, nil
 }
@@ -246,15 +248,15 @@ const maxSettingsFile = 1 << 20
 func readSettingsFile(path string) (map[string]fileValue, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, usagef("settings file %s cannot be read: %w", path, bare(err))
+		return nil, exit.Usagef("settings file %s cannot be read: %w", path, exit.Bare(err))
 	}
 	defer f.Close()
 	raw, err := io.ReadAll(io.LimitReader(f, maxSettingsFile+1))
 	if err != nil {
-		return nil, usagef("settings file %s cannot be read: %w", path, bare(err))
+		return nil, exit.Usagef("settings file %s cannot be read: %w", path, exit.Bare(err))
 	}
 	if len(raw) > maxSettingsFile {
-		return nil, usagef("settings file %s is larger than %d bytes: is it the right file?", path, maxSettingsFile)
+		return nil, exit.Usagef("settings file %s is larger than %d bytes: is it the right file?", path, maxSettingsFile)
 	}
 	return parseSettings(path, raw)
 }
@@ -269,10 +271,10 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 	case errors.Is(err, io.EOF):
 		return out, nil // empty, or comments only
 	case err != nil:
-		return nil, usagef("settings file %s is not valid YAML: %w", path, trimPrefix(err, "yaml: "))
+		return nil, exit.Usagef("settings file %s is not valid YAML: %w", path, trimPrefix(err, "yaml: "))
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, usagef("settings file %s contains more than one YAML document", path)
+		return nil, exit.Usagef("settings file %s contains more than one YAML document", path)
 	}
 	var keys []string
 	for _, k := range nodeSettingsTable {
@@ -283,21 +285,21 @@ func parseSettings(path string, raw []byte) (map[string]fileValue, error) {
 		return out, nil
 	}
 	if top.Kind != yaml.MappingNode {
-		return nil, usagef("%s:%d: expected lines of the form setting: value", path, top.Line)
+		return nil, exit.Usagef("%s:%d: expected lines of the form setting: value", path, top.Line)
 	}
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		key, value := top.Content[i], top.Content[i+1]
 		if !slices.Contains(keys, key.Value) {
-			if best := nearest(key.Value, keys); best != "" {
-				return nil, usagef("%s:%d: unknown setting %q, did you mean %q?", path, key.Line, key.Value, best)
+			if best := display.Nearest(key.Value, keys); best != "" {
+				return nil, exit.Usagef("%s:%d: unknown setting %q, did you mean %q?", path, key.Line, key.Value, best)
 			}
-			return nil, usagef("%s:%d: unknown setting %q (known: %s)", path, key.Line, key.Value, strings.Join(keys, ", "))
+			return nil, exit.Usagef("%s:%d: unknown setting %q (known: %s)", path, key.Line, key.Value, strings.Join(keys, ", "))
 		}
 		if value.Kind != yaml.ScalarNode {
-			return nil, usagef("%s:%d: %s: expected a single value, not a list or a mapping", path, value.Line, key.Value)
+			return nil, exit.Usagef("%s:%d: %s: expected a single value, not a list or a mapping", path, value.Line, key.Value)
 		}
 		if first, twice := out[key.Value]; twice {
-			return nil, usagef("%s:%d: %s is set twice (first in line %d)", path, key.Line, key.Value, first.line)
+			return nil, exit.Usagef("%s:%d: %s is set twice (first in line %d)", path, key.Line, key.Value, first.line)
 		}
 		if value.Tag == "!!null" {
 			continue
@@ -486,14 +488,6 @@ func parseSize(v string) (int64, error) {
 		return 0, fmt.Errorf("%q: must be greater than 0", v)
 	}
 	return n, nil
-}
-
-// bare drops the "open /path:" that the message around it already says.
-func bare(err error) error {
-	if pe := (*os.PathError)(nil); errors.As(err, &pe) {
-		return pe.Err
-	}
-	return err
 }
 
 // trimPrefix drops a library's prefix from an error's text.

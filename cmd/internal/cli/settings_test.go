@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func writeFile(t testing.TB, name, text string) string {
@@ -163,8 +165,8 @@ func TestSettingsRefused(t *testing.T) {
 			if got != tc.want {
 				t.Errorf("\n got  %s\n want %s", got, tc.want)
 			}
-			if exitCode(err) != exitUsage {
-				t.Errorf("exit code %d, want %d", exitCode(err), exitUsage)
+			if exit.Code(err) != exit.Usage {
+				t.Errorf("exit code %d, want %d", exit.Code(err), exit.Usage)
 			}
 		})
 	}
@@ -246,7 +248,7 @@ func TestDevSettings(t *testing.T) {
 				}
 				continue
 			}
-			if exitCode(err) != exitUsage || !strings.Contains(err.Error(), where) {
+			if exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), where) {
 				t.Errorf("%s: %v", where, err)
 			}
 		}

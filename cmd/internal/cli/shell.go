@@ -19,6 +19,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) shellCommand() *cli.Command {
@@ -65,7 +67,7 @@ type shell struct {
 func (a *app) shell(c *cli.Context) error {
 	s := &shell{app: a, addr: a.addr(c), screen: a.Out, fields: map[string][]string{}}
 	defer s.end(c.Context)
-	if _, ok := terminal(a.In); ok {
+	if _, ok := display.Terminal(a.In); ok {
 		if _, err := a.login(); err != nil { // commands have no terminal to ask for the password
 			return err
 		}
@@ -135,7 +137,7 @@ func shellWords(text string) (words []string, whole bool, err error) {
 		switch text[0] {
 		case '{', '[', '"':
 			if end, err = jsonEnd(text); err != nil {
-				return words, errors.Is(err, errOpenQuote), refusedf("%w", err)
+				return words, errors.Is(err, errOpenQuote), exit.Refusedf("%w", err)
 			}
 			word := text[:end]
 			if plain := ""; word[0] == '"' {
@@ -149,7 +151,7 @@ func shellWords(text string) (words []string, whole bool, err error) {
 			words = append(words, word)
 		case '\'':
 			if end = strings.IndexByte(text[1:], '\''); end < 0 {
-				return words, false, refusedf("%w", &openError{"'", "unterminated quote: " + firstLine(text)})
+				return words, false, exit.Refusedf("%w", &openError{"'", "unterminated quote: " + firstLine(text)})
 			}
 			words = append(words, text[1:1+end])
 			end += 2
@@ -178,7 +180,7 @@ func (s *shell) run(ctx context.Context, text string) error {
 	case "commit", "rollback":
 		return s.decide(ctx, words[0] == "commit")
 	case "shell":
-		return usagef("already in the shell")
+		return exit.Usagef("already in the shell")
 	case `\explain`:
 		words = append(words[1:], "--explain")
 	case `\history`:
@@ -206,18 +208,18 @@ func (s *shell) command(ctx context.Context, words []string) error {
 		p.tx = s.tx.tx
 	}
 	if code := Main(ctx, p); code != 0 {
-		return &saidError{code}
+		return &exit.Said{Code: code}
 	}
 	return nil
 }
 
 func (s *shell) watch(ctx context.Context, words []string) error {
 	if len(words) < 2 {
-		return usagef(`\watch: expected a duration and a command, as in \watch 2s count cities`)
+		return exit.Usagef(`\watch: expected a duration and a command, as in \watch 2s count cities`)
 	}
 	every, err := time.ParseDuration(words[0])
 	if err != nil || every <= 0 {
-		return usagef(`\watch %s: expected a duration such as 2s`, words[0])
+		return exit.Usagef(`\watch %s: expected a duration such as 2s`, words[0])
 	}
 	for ctx.Err() == nil {
 		if err := s.command(ctx, words[1:]); err != nil && ctx.Err() == nil {
@@ -233,7 +235,7 @@ func (s *shell) watch(ctx context.Context, words []string) error {
 
 func (s *shell) begin(ctx context.Context) error {
 	if s.tx != nil {
-		return usagef("a transaction is already open (use commit or rollback)")
+		return exit.Usagef("a transaction is already open (use commit or rollback)")
 	}
 	db, err := s.app.connect(ctx, s.addr)
 	if err != nil {
@@ -265,7 +267,7 @@ func (s *shell) operate(ctx context.Context, text string) error {
 
 func (s *shell) decide(ctx context.Context, commit bool) error {
 	if s.tx == nil {
-		return usagef("no transaction is open (use begin)")
+		return exit.Usagef("no transaction is open (use begin)")
 	}
 	tx := s.tx.tx
 	s.tx = nil
@@ -314,7 +316,7 @@ func (s *shell) talk(ctx context.Context) error {
 		default:
 			t.SetPrompt("idb> ")
 		}
-		if columns, ok := terminal(in); ok {
+		if columns, ok := display.Terminal(in); ok {
 			_ = t.SetSize(columns, 24) // only the width counts
 		}
 		old, err := term.MakeRaw(int(in.Fd()))
@@ -332,8 +334,8 @@ func (s *shell) talk(ctx context.Context) error {
 		}()
 		begun := time.Now()
 		err := s.run(ctx, text)
-		if said := (*saidError)(nil); err != nil && !errors.As(err, &said) {
-			fmt.Fprintln(s.app.Err, withName(oneLine(err)))
+		if said := (*exit.Said)(nil); err != nil && !errors.As(err, &said) {
+			fmt.Fprintln(s.app.Err, withName(exit.OneLine(err)))
 		}
 		if took := time.Since(begun); err == nil && strings.TrimSpace(text) != "" {
 			s.app.say("(%s)", took.Round(100*time.Microsecond))

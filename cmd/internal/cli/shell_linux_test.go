@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // newTerminal opens a terminal: what is written to keys is typed there.
@@ -37,7 +39,7 @@ func TestShellAsks(t *testing.T) {
 	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}
-	if code, _, errOut := runCLI(t, "", env, "put", "orders", "x", "{}"); code != exitOK {
+	if code, _, errOut := runCLI(t, "", env, "put", "orders", "x", "{}"); code != exit.OK {
 		t.Fatal(errOut)
 	}
 	keys, tty := newTerminal(t)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestShellWords(t *testing.T) {
@@ -86,8 +88,8 @@ aggregate users [{"$project": {"age": 1}}]
 find users {"age": } 
 count users
 `, []string{"IDB_ADDR=127.0.0.1:1", "IDB_TIMEOUT=20s"}, "shell", "--addr", addr)
-	if code != exitRefused || !strings.Contains(errOut, "bad JSON") || strings.Contains(out, "\n1\n") {
-		t.Errorf("exit code %d, want %d at the line that is wrong; standard error:\n%s", code, exitRefused, errOut)
+	if code != exit.Refused || !strings.Contains(errOut, "bad JSON") || strings.Contains(out, "\n1\n") {
+		t.Errorf("exit code %d, want %d at the line that is wrong; standard error:\n%s", code, exit.Refused, errOut)
 	}
 	for _, want := range []string{`"name":"Ada","langs":["go"],"age":36}`, `{"_id":"ada","age":37}`, `{"_id":"ada","name":"Ada"}`} {
 		if !strings.Contains(out, want) {
@@ -111,11 +113,11 @@ func TestShellReadsMuch(t *testing.T) {
 	t.Parallel()
 	_, addr := devCluster(t)
 	env := []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}
-	if code, _, errOut := runCLI(t, `{"text":"`+strings.Repeat("x", 15<<20)+`"}`, env, "put", "c", "large"); code != exitOK {
+	if code, _, errOut := runCLI(t, `{"text":"`+strings.Repeat("x", 15<<20)+`"}`, env, "put", "c", "large"); code != exit.OK {
 		t.Fatal(errOut)
 	}
 	code, out, errOut := runCLI(t, "begin\n"+strings.Repeat("get c large\n", 5)+"commit\n", env, "shell")
-	if n := strings.Count(out, `"_id":"large"`); code != exitOK || n != 5 {
+	if n := strings.Count(out, `"_id":"large"`); code != exit.OK || n != 5 {
 		t.Errorf("exit code %d, read %d times: %s", code, n, errOut)
 	}
 }

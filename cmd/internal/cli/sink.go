@@ -14,6 +14,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) sinkCommand() *cli.Command {
@@ -69,7 +71,7 @@ Examples:
 				Flags: clientFlags(outputFlag("table")),
 				Action: func(c *cli.Context) error {
 					return a.listConsumers(c, api.ConsumerSink, []string{"DEAD LETTERS", "DESTINATION"}, func(i *client.ConsumerInfo) []string {
-						return []string{thousands(int64(i.DeadLetters)), i.Destination}
+						return []string{display.Thousands(int64(i.DeadLetters)), i.Destination}
 					})
 				},
 			},
@@ -97,7 +99,7 @@ Examples:
 func (a *app) sinkCreate(c *cli.Context) (err error) {
 	flush := c.Duration("flush")
 	if c.IsSet("flush") && (flush < time.Second || flush > time.Hour) {
-		return usagef("%s: --flush %s: expected a duration from 1s to 1h", c.Command.HelpName, flush)
+		return exit.Usagef("%s: --flush %s: expected a duration from 1s to 1h", c.Command.HelpName, flush)
 	}
 	sink := &client.SinkSpec{
 		Destination: c.Args().Get(2), Format: c.String("format"), Snapshot: c.Bool("snapshot"), Headers: c.StringSlice("header"),
@@ -114,7 +116,7 @@ func (a *app) sinkCreate(c *cli.Context) (err error) {
 	if file := c.String("ca-file"); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
-			return usagef("cannot read the CA certificates: %w", bare(err))
+			return exit.Usagef("cannot read the CA certificates: %w", exit.Bare(err))
 		}
 		sink.CA = string(pem)
 	}
@@ -127,7 +129,7 @@ func (a *app) sinkCreate(c *cli.Context) (err error) {
 		return a.defineConsumer(c, sink)
 	}
 	if c.Bool("replace") {
-		return usagef("%s: --replace needs --secret-file for a webhook, so that its secret does not change unnoticed", c.Command.HelpName)
+		return exit.Usagef("%s: --replace needs --secret-file for a webhook, so that its secret does not change unnoticed", c.Command.HelpName)
 	}
 	key := make([]byte, 32)
 	rand.Read(key)
@@ -143,7 +145,7 @@ func (a *app) sinkDeadLetters(c *cli.Context) error {
 	retry, each := c.Bool("retry"), (*client.DB).DeadLetters
 	switch {
 	case retry && c.Bool("discard"):
-		return usagef("%s: --retry and --discard are mutually exclusive", c.Command.HelpName)
+		return exit.Usagef("%s: --retry and --discard are mutually exclusive", c.Command.HelpName)
 	case retry:
 		each = (*client.DB).RetryDeadLetters
 	case c.Bool("discard"):
@@ -166,7 +168,7 @@ func (a *app) sinkDeadLetters(c *cli.Context) error {
 		}
 		switch {
 		case retry && failed > 0:
-			return withCode(exitIncomplete, fmt.Errorf("%d of %d dead letters were not delivered, and stay", failed, total))
+			return exit.With(exit.Incomplete, fmt.Errorf("%d of %d dead letters were not delivered, and stay", failed, total))
 		case retry:
 			a.say("delivered %d dead letters", total)
 		}

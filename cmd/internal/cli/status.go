@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/health"
 )
 
@@ -122,8 +123,8 @@ type fact struct{ about, text string }
 func (v statusView) facts() []fact {
 	out := []fact{
 		{"cluster", fmt.Sprintf("%s, map epoch %d", v.ClusterID, v.Epoch)},
-		{"groups", fmt.Sprintf("%s on %s, %s, leaders %s", plural(max(0, len(v.Groups)-1), "shard group"), plural(len(v.Nodes), "node"), plural(v.Partitions, "partition"), v.Leaders)},
-		{"data", fmt.Sprintf("%s in %s", plural(int(v.Documents), "document"), plural(v.Collections, "collection"))},
+		{"groups", fmt.Sprintf("%s on %s, %s, leaders %s", display.Plural(max(0, len(v.Groups)-1), "shard group"), display.Plural(len(v.Nodes), "node"), display.Plural(v.Partitions, "partition"), v.Leaders)},
+		{"data", fmt.Sprintf("%s in %s", display.Plural(int(v.Documents), "document"), display.Plural(v.Collections, "collection"))},
 	}
 	if r := v.Regions; r != nil {
 		out = append(out, fact{"regions", fmt.Sprintf("%d, leaders in %s", len(r.List), cmp.Or(r.Leader, "any"))}, fact{"survives", survivalText(r)})
@@ -190,7 +191,7 @@ func (v statusView) nodeTable() table {
 func (v statusView) groupTable() table {
 	t := table{head: []string{"GROUP", "LEADER", "APPLIED", "PARTITIONS", "DOCUMENTS", "SIZE", "REPLICAS (LAG)"}, right: map[int]bool{2: true, 3: true, 4: true, 5: true}}
 	for _, g := range v.Groups {
-		row := []string{g.Name, cmp.Or(g.Leader, "none"), fmt.Sprint(g.Applied), fmt.Sprint(g.Partitions), thousands(int64(g.Documents)), columnBytes(g.Bytes), replicasText(g.Replicas)}
+		row := []string{g.Name, cmp.Or(g.Leader, "none"), fmt.Sprint(g.Applied), fmt.Sprint(g.Partitions), display.Thousands(int64(g.Documents)), columnBytes(g.Bytes), replicasText(g.Replicas)}
 		if g.ID == 0 {
 			row[3], row[4], row[5] = "-", "-", "-"
 		}
@@ -223,13 +224,6 @@ func placeText(region, zone string) string {
 		return "-"
 	}
 	return strings.Trim(region+"/"+zone, "/")
-}
-
-func plural(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return thousands(int64(n)) + " " + what + "s"
 }
 
 // upText is a duration in its two largest units: "3d4h", "12m5s".

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -115,7 +117,7 @@ func TestStatusBeforeInit(t *testing.T) {
 	env := []string{"IDB_ADDR=" + at(0), "IDB_TIMEOUT=20s"}
 	for _, args := range [][]string{{"cluster", "status"}, {"cluster", "status", "--check"}, {"cluster", "status", "-o", "json"}} {
 		code, out, errOut := runCLI(t, "", env, args...)
-		if code != exitUnavailable || !strings.HasPrefix(errOut, "idb: the cluster is not initialized: node n1 at "+at(0)) || !strings.Contains(errOut, "idb cluster init") {
+		if code != exit.Unavailable || !strings.HasPrefix(errOut, "idb: the cluster is not initialized: node n1 at "+at(0)) || !strings.Contains(errOut, "idb cluster init") {
 			t.Errorf("%v: exit code %d, %q", args, code, errOut)
 		}
 		if args[len(args)-1] != "json" {
@@ -129,13 +131,13 @@ func TestStatusBeforeInit(t *testing.T) {
 			t.Errorf("%v: %v: %s", args, err, out)
 		}
 	}
-	if code, _, errOut := runCLI(t, "", env, "cluster", "init", "--nodes", at(0)); code != exitOK {
+	if code, _, errOut := runCLI(t, "", env, "cluster", "init", "--nodes", at(0)); code != exit.OK {
 		t.Fatalf("cluster init: exit code %d, %s", code, errOut)
 	}
-	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--wait", "20s", "--check"); code != exitOK || !strings.HasPrefix(out, "cluster ") {
+	if code, out, errOut := runCLI(t, "", env, "cluster", "status", "--wait", "20s", "--check"); code != exit.OK || !strings.HasPrefix(out, "cluster ") {
 		t.Errorf("after init: exit code %d, %s%s", code, out, errOut)
 	}
-	if code := n.end(t); code != exitOK {
+	if code := n.end(t); code != exit.OK {
 		t.Errorf("the node ended with exit code %d:\n%s", code, n.errOut)
 	}
 }
@@ -156,7 +158,7 @@ func TestProgressText(t *testing.T) {
 		{50, 0, 10, time.Second, 100, "cities   10 documents   10/s"},
 		{999, 100, 10, time.Second, 80, "cities  ████████████████  100%   10 documents   10/s"},
 	} {
-		if got := progressText("cities", tc.bytes, tc.total, tc.docs, tc.elapsed, tc.columns); got != tc.want {
+		if got := display.ProgressText("cities", tc.bytes, tc.total, tc.docs, tc.elapsed, tc.columns); got != tc.want {
 			t.Errorf("\n got  %s\n want %s", got, tc.want)
 		}
 	}
@@ -165,13 +167,13 @@ func TestProgressText(t *testing.T) {
 func TestNumbersForEyes(t *testing.T) {
 	t.Parallel()
 	for n, want := range map[int64]string{0: "0", 7: "7", 999: "999", 1000: "1,000", 171075: "171,075", 1234567: "1,234,567", -1234: "-1,234"} {
-		if got := thousands(n); got != want {
-			t.Errorf("thousands(%d) = %s, want %s", n, got, want)
+		if got := display.Thousands(n); got != want {
+			t.Errorf("display.Thousands(%d) = %s, want %s", n, got, want)
 		}
 	}
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 1 << 20: "1.0 MiB", 1<<20 - 1: "1.0 MiB", 5 << 30: "5.0 GiB", 1<<64 - 1: "16384.0 PiB"} {
-		if got := bytesText(n); got != want {
-			t.Errorf("bytesText(%d) = %s, want %s", n, got, want)
+		if got := display.Bytes(n); got != want {
+			t.Errorf("display.Bytes(%d) = %s, want %s", n, got, want)
 		}
 	}
 	for n, want := range map[uint64]string{5: "5s", 65: "1m5s", 3725: "1h2m", 90000: "1d1h"} {
@@ -183,8 +185,8 @@ func TestNumbersForEyes(t *testing.T) {
 		time.Second: "1s", 10 * time.Second: "10s", time.Minute: "1m", 10 * time.Minute: "10m", 90 * time.Second: "1m30s",
 		time.Hour: "1h", 720 * time.Hour: "720h", 90 * time.Minute: "1h30m", time.Hour + 10*time.Second: "1h0m10s",
 	} {
-		if got := shortDuration(d); got != want {
-			t.Errorf("shortDuration(%v) = %s, want %s", d, got, want)
+		if got := display.Duration(d); got != want {
+			t.Errorf("display.Duration(%v) = %s, want %s", d, got, want)
 		}
 	}
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) streamCommand() *cli.Command {
@@ -101,7 +103,7 @@ func parseEvents(raw doc.Raw) (events []client.NewEvent, err error) {
 	for all := raw.Iter(); all.Next(); {
 		var e client.NewEvent
 		if all.Value().Kind() != doc.KindMap {
-			return nil, refusedf(`event %d is not a JSON object (example: '{"type":"opened","data":{"by":"ada"}}')`, len(events)+1)
+			return nil, exit.Refusedf(`event %d is not a JSON object (example: '{"type":"opened","data":{"by":"ada"}}')`, len(events)+1)
 		}
 		for it := all.Value().Iter(); it.Next(); {
 			switch string(it.Key()) {
@@ -112,7 +114,7 @@ func parseEvents(raw doc.Raw) (events []client.NewEvent, err error) {
 			case "metadata":
 				e.Metadata = it.Value()
 			default:
-				return nil, refusedf("event %d has the field %.40q: an event has type, data and metadata (put the field into data)", len(events)+1, it.Key())
+				return nil, exit.Refusedf("event %d has the field %.40q: an event has type, data and metadata (put the field into data)", len(events)+1, it.Key())
 			}
 		}
 		events = append(events, e)
@@ -139,9 +141,9 @@ func (a *app) streamRead(c *cli.Context) error {
 	}
 	switch {
 	case c.NArg() == 2 && q.Stream == "":
-		return refusedf("the name of the stream is empty (is a shell variable unset?)")
+		return exit.Refusedf("the name of the stream is empty (is a shell variable unset?)")
 	case q.After != "" && c.IsSet("from"):
-		return usagef("%s: --after and --from are mutually exclusive", c.Command.HelpName)
+		return exit.Usagef("%s: --after and --from are mutually exclusive", c.Command.HelpName)
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
 		printed := uint(0)
@@ -149,9 +151,9 @@ func (a *app) streamRead(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			line := eventLine{Stream: e.Stream, Version: e.Version, Type: e.Type, Data: jsonOf(e.Data), Time: timeText(e.Time), Position: e.Position}
+			line := eventLine{Stream: e.Stream, Version: e.Version, Type: e.Type, Data: display.JSON(e.Data), Time: timeText(e.Time), Position: e.Position}
 			if e.Metadata != nil {
-				line.Metadata = jsonOf(e.Metadata)
+				line.Metadata = display.JSON(e.Metadata)
 			}
 			if err = a.line(line); err == nil && q.Follow {
 				err = a.out.Flush()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/routertest"
 )
 
@@ -27,7 +28,7 @@ func (r *restoreRig) events(db *client.DB, collection string, q client.EventQuer
 
 func (r *restoreRig) fails(code api.Code, what string, err error) {
 	r.t.Helper()
-	if !hasCode(err, code) {
+	if !exit.HasCode(err, code) {
 		r.t.Errorf("%s: %v, want code %d", what, err, code)
 	}
 }
@@ -44,23 +45,23 @@ func (r *restoreRig) login(user string) (db *client.DB) {
 func TestStreams(t *testing.T) {
 	t.Parallel()
 	r, ctx := newRestoreRig(t), t.Context()
-	r.says(r.exits(exitNotFound, `stream append shop.log a {"type":"t"}`), "idb stream create")
+	r.says(r.exits(exit.NotFound, `stream append shop.log a {"type":"t"}`), "idb stream create")
 	r.run(`put shop.plain x {}`)
-	r.exits(exitRefused, `stream append shop.plain a {"type":"t"}`)
-	r.exits(exitConflict, "stream create shop.plain")
+	r.exits(exit.Refused, `stream append shop.plain a {"type":"t"}`)
+	r.exits(exit.Conflict, "stream create shop.plain")
 	r.run("stream create shop.log")
 	r.run("stream create shop.log")
 	r.says(r.run(`stream append shop.log t/b [{"type":"t","data":{"n":1}},{"type":"u","metadata":{"by":"ada"}}] --if-version 0`), `"version":2`)
 	r.run(`stream append shop.log a {"type":"t"}`)
-	r.says(r.exits(exitConflict, `stream append shop.log t/b {"type":"t"} --if-version 1`), "is at version 2")
-	r.exits(exitConflict, `stream append shop.log t/b {"type":"t"} --if-version 3`)
+	r.says(r.exits(exit.Conflict, `stream append shop.log t/b {"type":"t"} --if-version 1`), "is at version 2")
+	r.exits(exit.Conflict, `stream append shop.log t/b {"type":"t"} --if-version 3`)
 	r.run(`stream append shop.log t/b {"type":"t"} --if-version 2`)
 	for _, bad := range []string{`a []`, `a {}`, `a {"type":"t","n":1}`, `a {"type":"t","data":1}`, `a [1]`, `a#1 {"type":"t"}`} {
-		r.exits(exitRefused, "stream append shop.log %s", bad)
+		r.exits(exit.Refused, "stream append shop.log %s", bad)
 	}
 	r.says(r.run("stream read shop.log t/b --from 2 --limit 1"), `"version":2,"type":"u","data":{},"metadata":{"by":"ada"}`)
-	r.exits(exitRefused, "stream read shop.log --after nonsense")
-	r.exits(exitRefused, "stream read shop.log --reverse")
+	r.exits(exit.Refused, "stream read shop.log --after nonsense")
+	r.exits(exit.Refused, "stream read shop.log --reverse")
 
 	event := client.NewEvent{Type: "t"}
 	rollback := errors.New("rollback")
@@ -100,16 +101,16 @@ func TestStreams(t *testing.T) {
 			`aggregate shop.plain [{"$out":"shop.log"}]`, `aggregate shop.plain [{"$match":{"no":1}},{"$out":"shop.log"}]`,
 			`aggregate shop.plain [{"$merge":"shop.log"}]`, `collection rename shop.plain shop.log --replace`,
 		} {
-			r.exits(exitConflict, "%s", change)
+			r.exits(exit.Conflict, "%s", change)
 		}
 		before := r.moment()
 		r.run(`stream append shop.log c {"type":"u"}`)
 		order = append(order, "c1")
-		if code, out, _ := runCLI(t, "", r.env, "collection", "revert", "shop.log", "--to", before); code == exitOK || code == exitUsage {
+		if code, out, _ := runCLI(t, "", r.env, "collection", "revert", "shop.log", "--to", before); code == exit.OK || code == exit.Usage {
 			t.Errorf("a revert: exit code %d, %s", code, out)
 		}
-		r.exits(exitRefused, "index create shop.log data.at --ttl 1s")
-		r.exits(exitRefused, "index drop shop.log position_1")
+		r.exits(exit.Refused, "index create shop.log data.at --ttl 1s")
+		r.exits(exit.Refused, "index drop shop.log position_1")
 		r.fails(api.CodeBadPolicy, "removing the policy", errorOf(log.SetPolicy(ctx, api.PolicyChange{Kind: api.PolicyStreams})))
 		r.fails(api.CodeWriteRejected, "a restored write", errorOf(log.Put(ctx, first, client.D{}, client.Restored(1, 1))))
 		body := func(version uint64) client.Raw { return (&api.NewEvent{Type: "t"}).Body("a", version) }
@@ -192,7 +193,7 @@ func TestStreams(t *testing.T) {
 		if got := r.run("stream read copy"); got != want {
 			t.Errorf("restored:\n%s\nwant:\n%s", got, want)
 		}
-		r.exits(exitConflict, "delete copy %s", api.EventID("a", 1))
+		r.exits(exit.Conflict, "delete copy %s", api.EventID("a", 1))
 		r.run("collection rename copy renamed")
 		r.run(`stream append renamed t/b {"type":"t"} --if-version 3`)
 		if got := r.events(r.db, "renamed", client.EventQuery{}); !slices.Equal(got, append(order, "t/b4")) {

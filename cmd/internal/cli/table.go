@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/impossibledb/idb/cmd/internal/display"
 )
 
 // tableWidth is the width of a terminal that nobody has made wider.
@@ -99,8 +101,8 @@ func wrap(text string, width int) (lines []string) {
 	return lines
 }
 
-// columnBytes is bytesText in at most 8 characters.
-func columnBytes(n uint64) string { return decimalOfHundreds.ReplaceAllString(bytesText(n), "$1 ") }
+// columnBytes is display.Bytes in at most 8 characters.
+func columnBytes(n uint64) string { return decimalOfHundreds.ReplaceAllString(display.Bytes(n), "$1 ") }
 
 var decimalOfHundreds = regexp.MustCompile(`^([0-9]{3,})\.[0-9] `)
 

@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/check"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 // tooWide is the first line that a terminal of 80 columns would break.
@@ -125,7 +126,7 @@ func TestTablesFit(t *testing.T) {
 func TestCSVRow(t *testing.T) {
 	t.Parallel()
 	for want, cells := range map[string][]string{"\"\"\n": {""}, ",\n": {"", ""}, "a\n": {"a"}} {
-		if got := string(csvRow(nil, cells)); got != want {
+		if got := string(transfer.CSVRow(nil, cells)); got != want {
 			t.Errorf("%q is %q, want %q", cells, got, want)
 		}
 	}

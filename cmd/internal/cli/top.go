@@ -12,6 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) queryTop() *cli.Command {
@@ -122,7 +124,7 @@ func (a *app) top(c *cli.Context) error {
 	format := c.String("output")
 	by, ok := topOrders[cmp.Or(c.String("by"), "total")]
 	if !ok {
-		return usagef("idb query top: --by %s: expected total, calls, mean, max or examined", c.String("by"))
+		return exit.Usagef("idb query top: --by %s: expected total, calls, mean, max or examined", c.String("by"))
 	}
 	most := 10
 	if c.IsSet("limit") {
@@ -149,7 +151,7 @@ func (a *app) top(c *cli.Context) error {
 			}
 		}
 		if missing != nil {
-			return withCode(exitIncomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
+			return exit.With(exit.Incomplete, errors.New("these nodes did not respond: "+strings.Join(missing, ", ")))
 		}
 		return nil
 	})
@@ -162,7 +164,7 @@ func topText(all []*topView) string {
 	}
 	t := table{head: []string{"", "CALLS", "TOTAL", "MEAN", "MAX", "EXAMINED", "FOUND"}, right: map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true, 5: true, 6: true}}
 	for i, v := range all {
-		t.rows = append(t.rows, []string{fmt.Sprint(i + 1), thousands(int64(v.Calls)), microsText(v.Micros), microsText(v.mean()), microsText(v.MaxMicros), thousands(int64(v.Documents)), thousands(int64(v.Found))})
+		t.rows = append(t.rows, []string{fmt.Sprint(i + 1), display.Thousands(int64(v.Calls)), microsText(v.Micros), microsText(v.mean()), microsText(v.MaxMicros), display.Thousands(int64(v.Documents)), display.Thousands(int64(v.Found))})
 	}
 	var b strings.Builder
 	t.write(&b)

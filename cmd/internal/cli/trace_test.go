@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestTraces follows a write and a transaction of a traced client to the disks of three nodes.
@@ -48,7 +50,7 @@ func TestTraces(t *testing.T) {
 	_, addr := devCluster(t, "--nodes", "3", "--trace-to", collector.URL)
 	run := func(parent string, words ...string) {
 		t.Helper()
-		if code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "TRACEPARENT=" + parent}, words...); code != exitOK {
+		if code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "TRACEPARENT=" + parent}, words...); code != exit.OK {
 			t.Fatalf("idb %v: exit code %d: %s%s", words, code, out, errOut)
 		}
 	}

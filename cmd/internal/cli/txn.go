@@ -12,6 +12,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/txn/hlc"
 )
@@ -87,9 +89,9 @@ Examples:
 				v := newTxnListView(list)
 				if len(list.Txns) == 0 {
 					if err := v.incomplete(); err != nil {
-						return withCode(exitUnavailable, fmt.Errorf("transaction %s was not found, but %w", id, err))
+						return exit.With(exit.Unavailable, fmt.Errorf("transaction %s was not found, but %w", id, err))
 					}
-					return withCode(exitNotFound, fmt.Errorf("transaction %s was not found: it never started, left no record, or its record has expired", id))
+					return exit.With(exit.NotFound, fmt.Errorf("transaction %s was not found: it never started, left no record, or its record has expired", id))
 				}
 				if format == "json" {
 					err = a.printJSON(struct {
@@ -135,7 +137,7 @@ Examples:
 				}
 				v := newAbortView(reply)
 				if reply.State == api.TxnUnknown {
-					return withCode(exitNotFound, errors.New(v.sentence()))
+					return exit.With(exit.NotFound, errors.New(v.sentence()))
 				}
 				if format == "json" {
 					err = a.printJSON(v)
@@ -143,7 +145,7 @@ Examples:
 					_, err = fmt.Fprintln(a.out, v.sentence())
 				}
 				if err == nil && reply.State == api.TxnCommitted {
-					err = &saidError{exitConflict}
+					err = &exit.Said{Code: exit.Conflict}
 				}
 				return err
 			})
@@ -296,7 +298,7 @@ func (v *txnListView) incomplete() error {
 	for i := range names {
 		names[i] = v.Missing[i].Group
 	}
-	return withCode(exitIncomplete, fmt.Errorf("%s did not respond, so the list is incomplete", strings.Join(names, ", ")))
+	return exit.With(exit.Incomplete, fmt.Errorf("%s did not respond, so the list is incomplete", strings.Join(names, ", ")))
 }
 
 // span is a duration in milliseconds, for eyes.
@@ -335,7 +337,7 @@ func holdsText(writes, reads, locks uint32) string {
 		what string
 	}{{writes, "write"}, {reads, "read"}, {locks, "lock"}} {
 		if x.n > 0 {
-			out = append(out, plural(int(x.n), x.what))
+			out = append(out, display.Plural(int(x.n), x.what))
 		}
 	}
 	return orDash(strings.Join(out, ", "))
@@ -356,7 +358,7 @@ func (v *txnListView) writeTable(w io.Writer) error {
 	}
 	writeSection(&b, "Waits", v.Waits)
 	if v.LeftOut > 0 {
-		fmt.Fprintf(&b, "\nand %s more (not listed)\n", thousands(int64(v.LeftOut)))
+		fmt.Fprintf(&b, "\nand %s more (not listed)\n", display.Thousands(int64(v.LeftOut)))
 	}
 	writeSection(&b, "Not responding", v.Missing)
 	_, err := io.WriteString(w, b.String())
@@ -496,10 +498,10 @@ func (v *abortView) sentence() string {
 	}
 	var more []string
 	if v.Resolved > 0 {
-		more = append(more, plural(int(v.Resolved), "partition")+" resolved")
+		more = append(more, display.Plural(int(v.Resolved), "partition")+" resolved")
 	}
 	if v.Unlocked > 0 {
-		more = append(more, plural(int(v.Unlocked), "lock")+" released")
+		more = append(more, display.Plural(int(v.Unlocked), "lock")+" released")
 	}
 	for _, m := range v.Missing {
 		more = append(more, m.Group+" did not respond")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -83,7 +84,7 @@ func TestTxnTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	golden(t, "txn-json", string(j)+"\n")
-	if err := v.incomplete(); exitCode(err) != exitIncomplete || !strings.HasPrefix(err.Error(), "g5 did not respond") {
+	if err := v.incomplete(); exit.Code(err) != exit.Incomplete || !strings.HasPrefix(err.Error(), "g5 did not respond") {
 		t.Errorf("a list without g5 ends with %v", err)
 	}
 }
@@ -109,7 +110,7 @@ func TestOutputIntoFullDisk(t *testing.T) {
 		}
 		var errOut strings.Builder
 		code := Main(t.Context(), Process{Args: args, Environ: []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, In: strings.NewReader(""), Out: noSpace{}, Err: &errOut})
-		if code != exitFault || !strings.Contains(errOut.String(), c.want) {
+		if code != exit.Fault || !strings.Contains(errOut.String(), c.want) {
 			t.Errorf("idb %s: exit code %d, %s", c.line, code, errOut.String())
 		}
 	}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -29,7 +31,7 @@ const maxTxPipelineBytes = 256 << 20
 func (a *app) withTx(c *cli.Context, f func(context.Context, *client.TxCollection) error) error {
 	for _, name := range []string{"addr", "at", "snapshot", "stale", "cursor", "job"} {
 		if c.IsSet(name) {
-			return usagef("%s: --%s cannot be used in a transaction", c.Command.HelpName, name)
+			return exit.Usagef("%s: --%s cannot be used in a transaction", c.Command.HelpName, name)
 		}
 	}
 	limit, err := a.timeout(c, defaultTimeout)
@@ -95,11 +97,11 @@ func (a *app) aggregateInTx(c *cli.Context, stages doc.Raw, format string) error
 		}
 		store.opts = []client.ReadOption{client.Collation(env.Query.Collation)}
 		if c.Bool("explain") {
-			return usagef("idb aggregate: --explain cannot be used in a transaction")
+			return exit.Usagef("idb aggregate: --explain cannot be used in a transaction")
 		}
 		p, err := pipeline.Parse(stages, env, coll.Name())
 		if err != nil {
-			return withCode(exitRefused, err)
+			return exit.With(exit.Refused, err)
 		}
 		if p.Writes() {
 			return errWritingPipeline
@@ -117,11 +119,11 @@ func (a *app) aggregateInTx(c *cli.Context, stages doc.Raw, format string) error
 			}
 			all, size = append(all, slices.Clone(d)), size+len(d)
 		}
-		return withCode(exitLimit, fmt.Errorf("the results exceed %s (add a $limit stage)", bytesText(maxTxPipelineBytes)))
+		return exit.With(exit.Limit, fmt.Errorf("the results exceed %s (add a $limit stage)", display.Bytes(maxTxPipelineBytes)))
 	})
 }
 
-var errWritingPipeline = refusedf("$out and $merge cannot be used in a transaction")
+var errWritingPipeline = exit.Refusedf("$out and $merge cannot be used in a transaction")
 
 // txStore is a pipeline.Store that reads in a transaction.
 type txStore struct {

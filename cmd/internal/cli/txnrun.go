@@ -15,6 +15,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/txn/hlc"
 )
 
@@ -76,20 +78,20 @@ func (a *app) scriptText(c *cli.Context) (text string, numbered bool, err error)
 	file := c.String("file")
 	switch {
 	case c.IsSet("execute") && file != "":
-		return "", false, usagef("idb txn: the script was given with both --execute and --file")
+		return "", false, exit.Usagef("idb txn: the script was given with both --execute and --file")
 	case c.IsSet("execute"):
 		return c.String("execute"), !strings.Contains(strings.TrimSpace(c.String("execute")), "\n"), nil
 	case file != "" && file != "-":
 		f, err := os.Open(file)
 		if err != nil {
-			return "", false, refusedf("%s cannot be read: %w", file, bare(err))
+			return "", false, exit.Refusedf("%s cannot be read: %w", file, exit.Bare(err))
 		}
 		defer f.Close()
 		text, err = readScript(f)
 		return text, false, wrapRefused(file, err)
 	}
-	if _, isTerminal := terminal(a.In); isTerminal && file == "" {
-		return "", false, usagef("idb txn: missing script (pass it with --execute, with --file, or on standard input; see idb txn --help)")
+	if _, isTerminal := display.Terminal(a.In); isTerminal && file == "" {
+		return "", false, exit.Usagef("idb txn: missing script (pass it with --execute, with --file, or on standard input; see idb txn --help)")
 	}
 	text, err = readScript(a.In)
 	return text, false, wrapRefused("standard input", err)
@@ -99,13 +101,13 @@ func wrapRefused(name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return refusedf("%s: %w", name, bare(err))
+	return exit.Refusedf("%s: %w", name, exit.Bare(err))
 }
 
 func readScript(r io.Reader) (string, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxScript+1))
 	if err == nil && len(b) > maxScript {
-		err = fmt.Errorf("larger than %s", bytesText(maxScript))
+		err = fmt.Errorf("larger than %s", display.Bytes(maxScript))
 	}
 	return string(bytes.TrimPrefix(b, byteOrderMark)), err
 }
@@ -134,7 +136,7 @@ func (a *app) txnRun(c *cli.Context) error {
 	}
 	if past || c.Bool("read-only") {
 		if c.Bool("lock") {
-			return usagef("idb txn: --lock cannot be used in a read-only transaction")
+			return exit.Usagef("idb txn: --lock cannot be used in a read-only transaction")
 		}
 		for i := range ops {
 			if op := &ops[i]; op.writes() || op.verb == "get-for-update" {
@@ -173,7 +175,7 @@ func (a *app) txnRun(c *cli.Context) error {
 			return placed(err, ops)
 		}
 		if err = a.writeScript(format, run, attempts, id); err != nil && run.tx.Result().Timestamp != 0 {
-			err = fmt.Errorf("the transaction committed, but its output could not be written: %w", bare(err))
+			err = fmt.Errorf("the transaction committed, but its output could not be written: %w", exit.Bare(err))
 		}
 		return err
 	})
@@ -259,7 +261,7 @@ func (r *scriptRun) do(ctx context.Context, op *scriptOp) error {
 	c := r.tx.Collection(op.collection)
 	keep := func(d *client.Document) error {
 		if r.bytes += len(d.Body()) + len(d.ID) + 100; r.bytes > maxScriptOutput {
-			return withCode(exitLimit, fmt.Errorf("the script's output exceeds %s", bytesText(maxScriptOutput)))
+			return exit.With(exit.Limit, fmt.Errorf("the script's output exceeds %s", display.Bytes(maxScriptOutput)))
 		}
 		res.Documents = append(res.Documents, d)
 		return nil
@@ -349,7 +351,7 @@ func (op *scriptOp) hold(ctx context.Context, c *client.TxCollection) error {
 	}
 	name := op.collection + "/" + doc.FormatID(op.ids[0])
 	not := func(format string, args ...any) error {
-		return withCode(exitConflict, fmt.Errorf("%s: %s (nothing was changed)", name, fmt.Sprintf(format, args...)))
+		return exit.With(exit.Conflict, fmt.Errorf("%s: %s (nothing was changed)", name, fmt.Sprintf(format, args...)))
 	}
 	if op.path == "" {
 		switch {

@@ -11,6 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // A script of a transaction is operations, one a line, or several with ";"
@@ -88,7 +90,7 @@ func (op *scriptOp) writes() bool {
 }
 
 func (op *scriptOp) refusef(format string, args ...any) error {
-	return refusedf("%s: %s", op.where, fmt.Sprintf(format, args...))
+	return exit.Refusedf("%s: %s", op.where, fmt.Sprintf(format, args...))
 }
 
 // parseScript reads a script. numbered says that operations are counted, where
@@ -100,7 +102,7 @@ func parseScript(text string, numbered bool) ([]scriptOp, error) {
 // parse reads all operations.
 func (s *scriptReader) parse() ([]scriptOp, error) {
 	if !utf8.ValidString(s.rest) {
-		return nil, refusedf("the script is not valid UTF-8")
+		return nil, exit.Refusedf("the script is not valid UTF-8")
 	}
 	var ops []scriptOp
 	for {
@@ -119,11 +121,11 @@ func (s *scriptReader) parse() ([]scriptOp, error) {
 			return nil, err
 		}
 		if ops = append(ops, op); len(ops) > maxScriptOps {
-			return nil, withCode(exitLimit, fmt.Errorf("%s: more than %d operations in one transaction (split it)", op.where, maxScriptOps))
+			return nil, exit.With(exit.Limit, fmt.Errorf("%s: more than %d operations in one transaction (split it)", op.where, maxScriptOps))
 		}
 	}
 	if len(ops) == 0 {
-		return nil, refusedf("the script is empty (example: get accounts ada)")
+		return nil, exit.Refusedf("the script is empty (example: get accounts ada)")
 	}
 	return ops, nil
 }
@@ -172,7 +174,7 @@ func (s *scriptReader) operation() (words []scriptWord, line int, err error) {
 			}
 			w, err := s.word(r)
 			if err != nil {
-				return nil, line, refusedf("%s: %w", s.place(line, s.seen+1), err)
+				return nil, line, exit.Refusedf("%s: %w", s.place(line, s.seen+1), err)
 			}
 			words = append(words, w)
 		}
@@ -278,7 +280,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 		for _, v := range scriptVerbs {
 			names = append(names, v.verb)
 		}
-		if best := nearest(op.verb, names); best != "" {
+		if best := display.Nearest(op.verb, names); best != "" {
 			return op.refusef("unknown operation %q, did you mean %s?", firstLine(op.verb), best)
 		}
 		return op.refusef("unknown operation %q (valid operations: %s)", firstLine(op.verb), strings.Join(names, ", "))
@@ -338,7 +340,7 @@ func (op *scriptOp) parse(words []scriptWord) error {
 			return bad("missing %s for %s: expected a JSON object", what, op.verb)
 		}
 		if op.raw, err = doc.Form2.FromJSON([]byte(left[0].text)); err != nil {
-			return withCode(docExit(err), fmt.Errorf("%s: the %s: %w", op.where, what, err))
+			return exit.With(docExit(err), fmt.Errorf("%s: the %s: %w", op.where, what, err))
 		}
 		left = left[1:]
 		if what == "document" {
@@ -409,7 +411,7 @@ func (op *scriptOp) ownID() error {
 	own, _, err := doc.Form2.SplitMeta(op.raw)
 	switch {
 	case err != nil:
-		return withCode(docExit(err), fmt.Errorf("%s: the document: %w", op.where, err))
+		return exit.With(docExit(err), fmt.Errorf("%s: the document: %w", op.where, err))
 	case len(op.ids) == 0 && own == "":
 		return op.refusef("the document has no ID (pass it before the document, or as _id)")
 	case len(op.ids) == 0:
@@ -470,7 +472,7 @@ func (op *scriptOp) parseTest(left *[]scriptWord, bad func(string, ...any) error
 		text = string(quoted)
 	}
 	if op.value, err = doc.Form2.FromJSON([]byte(text)); err != nil {
-		return withCode(docExit(err), fmt.Errorf("%s: the value: %w", op.where, err))
+		return exit.With(docExit(err), fmt.Errorf("%s: the value: %w", op.where, err))
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // describe is an operation in one line, for the tables below.
@@ -106,19 +107,19 @@ func TestScriptIsRefused(t *testing.T) {
 		{"get a \xff", "the script is not valid UTF-8"},
 	} {
 		_, err := parseScript(tc.script, false)
-		if err == nil || !strings.HasPrefix(err.Error(), tc.want) || exitCode(err) != exitRefused {
-			t.Errorf("%q: %v (exit code %d), want %q", tc.script, err, exitCode(err), tc.want)
+		if err == nil || !strings.HasPrefix(err.Error(), tc.want) || exit.Code(err) != exit.Refused {
+			t.Errorf("%q: %v (exit code %d), want %q", tc.script, err, exit.Code(err), tc.want)
 		}
 	}
 	_, err := parseScript(`put a x {"n":}`, false)
-	if err == nil || !strings.HasPrefix(err.Error(), "line 1: the document: ") || exitCode(err) != exitRefused {
+	if err == nil || !strings.HasPrefix(err.Error(), "line 1: the document: ") || exit.Code(err) != exit.Refused {
 		t.Errorf("broken JSON: %v", err)
 	}
 	_, err = parseScript("get a x;"+strings.Repeat("get a x;", maxScriptOps), true)
-	if err == nil || exitCode(err) != exitLimit {
+	if err == nil || exit.Code(err) != exit.Limit {
 		t.Errorf("too many operations: %v", err)
 	}
-	if _, err := parseScript("put a x "+strings.Repeat(`{"a":`, 101)+"1"+strings.Repeat("}", 101), false); !errors.Is(err, doc.ErrTooDeep) || exitCode(err) != exitLimit {
+	if _, err := parseScript("put a x "+strings.Repeat(`{"a":`, 101)+"1"+strings.Repeat("}", 101), false); !errors.Is(err, doc.ErrTooDeep) || exit.Code(err) != exit.Limit {
 		t.Errorf("too deep: %v", err)
 	}
 }
@@ -131,8 +132,8 @@ func FuzzScript(f *testing.F) {
 	f.Fuzz(func(t *testing.T, script string, counts bool) {
 		ops, err := parseScript(script, counts)
 		if err != nil {
-			if err.Error() == "" || exitCode(err) != exitRefused && exitCode(err) != exitLimit {
-				t.Fatalf("%v, exit code %d", err, exitCode(err))
+			if err.Error() == "" || exit.Code(err) != exit.Refused && exit.Code(err) != exit.Limit {
+				t.Fatalf("%v, exit code %d", err, exit.Code(err))
 			}
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/health"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/placement"
@@ -64,7 +65,7 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 	for _, dir := range c.Args().Slice() {
 		u, err := node.CheckUpgrade(c.Context, dir, a.masterKey(c))
 		if err != nil {
-			return withCode(exitNotFound, err)
+			return exit.With(exit.NotFound, err)
 		}
 		v.Directories = append(v.Directories, u)
 		if u.Refused != "" {
@@ -98,9 +99,9 @@ func (a *app) upgradeCheck(c *cli.Context) error {
 	case err != nil:
 		return err
 	case len(v.Refused) > 0:
-		return withCode(exitRefused, fmt.Errorf("cannot upgrade to idb %s: %s", v.Version, strings.Join(v.Refused, "; ")))
+		return exit.With(exit.Refused, fmt.Errorf("cannot upgrade to idb %s: %s", v.Version, strings.Join(v.Refused, "; ")))
 	case len(v.NotNow) > 0:
-		return withCode(exitUnavailable, fmt.Errorf("not safe to upgrade now: %s", strings.Join(v.NotNow, "; ")))
+		return exit.With(exit.Unavailable, fmt.Errorf("not safe to upgrade now: %s", strings.Join(v.NotNow, "; ")))
 	}
 	return nil
 }

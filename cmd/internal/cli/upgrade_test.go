@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestUpgradeCheck looks at a running node, and at directories and settings of other versions.
@@ -32,13 +34,13 @@ func TestUpgradeCheck(t *testing.T) {
 		code  int
 		says  string
 	}{
-		{[]string{filepath.Join(dir, "n1")}, exitOK, "No format change is needed."},
-		{[]string{filepath.Join(dir, "n1")}, exitOK, ". Restart one node at a time"},
-		{[]string{"--offline", fake(`{"format":7,"node":"n3","incarnation":"x"}`)}, exitOK, "The first start upgrades it to format 8."},
-		{[]string{"--offline", fake(`{"format":6,"node":"n3","incarnation":"x"}`)}, exitRefused, "this idb reads from 7 on"},
-		{[]string{"--offline", fake(`{"format":99,"node":"n3","incarnation":"x"}`)}, exitRefused, "a newer idb wrote the directory"},
-		{[]string{"--offline", "--config", settings}, exitRefused, `unknown setting "warp-speed"`},
-		{[]string{"--offline", t.TempDir()}, exitNotFound, "is not the data directory of a node"},
+		{[]string{filepath.Join(dir, "n1")}, exit.OK, "No format change is needed."},
+		{[]string{filepath.Join(dir, "n1")}, exit.OK, ". Restart one node at a time"},
+		{[]string{"--offline", fake(`{"format":7,"node":"n3","incarnation":"x"}`)}, exit.OK, "The first start upgrades it to format 8."},
+		{[]string{"--offline", fake(`{"format":6,"node":"n3","incarnation":"x"}`)}, exit.Refused, "this idb reads from 7 on"},
+		{[]string{"--offline", fake(`{"format":99,"node":"n3","incarnation":"x"}`)}, exit.Refused, "a newer idb wrote the directory"},
+		{[]string{"--offline", "--config", settings}, exit.Refused, `unknown setting "warp-speed"`},
+		{[]string{"--offline", t.TempDir()}, exit.NotFound, "is not the data directory of a node"},
 	} {
 		code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr}, append([]string{"upgrade-check"}, tc.words...)...)
 		if code != tc.code || !strings.Contains(out+errOut, tc.says) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) userCommands() []*cli.Command {
@@ -224,11 +225,11 @@ func (a *app) listAccess(c *cli.Context, head []string, list func([]client.User,
 // changeRole gives a role rights, or takes them.
 func (a *app) changeRole(c *cli.Context, change func(db *client.DB, ctx context.Context, role string, grants ...client.Grant) error) error {
 	if c.Args().Len() != 2 {
-		return usagef("idb role %s: expected ROLE and PERMISSION,...", c.Command.Name)
+		return exit.Usagef("idb role %s: expected ROLE and PERMISSION,...", c.Command.Name)
 	}
 	rights, err := api.ParseRights(c.Args().Get(1))
 	if err != nil {
-		return usagef("%w", err)
+		return exit.Usagef("%w", err)
 	}
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
 		return change(db, ctx, c.Args().First(), client.Grant{Rights: rights, On: c.String("on"), Prefix: c.String("prefix")})
@@ -266,7 +267,7 @@ func (a *app) newPassword(c *cli.Context) (string, error) {
 	if file := c.String("password-file"); file != "" {
 		password, err := a.readPassword(file)
 		if err == nil && (strings.HasPrefix(password, string(byteOrderMark)) || !utf8.ValidString(password) || strings.Contains(password, "\x00")) {
-			return "", usagef("the first line of %s is not a valid password: save the file as UTF-8 without a byte order mark", file)
+			return "", exit.Usagef("the first line of %s is not a valid password: save the file as UTF-8 without a byte order mark", file)
 		}
 		return password, err
 	}
@@ -279,7 +280,7 @@ func (a *app) newPassword(c *cli.Context) (string, error) {
 		return "", err
 	}
 	if first != again {
-		return "", usagef("the passwords do not match")
+		return "", exit.Usagef("the passwords do not match")
 	}
 	return first, nil
 }
@@ -292,17 +293,17 @@ func (a *app) readSecret(what, file string) (string, error) {
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return "", usagef("cannot read the %s: %w", what, bare(err))
+			return "", exit.Usagef("cannot read the %s: %w", what, exit.Bare(err))
 		}
 		defer f.Close()
 		from = f
 	}
 	line, err := bufio.NewReader(io.LimitReader(from, 16<<10)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", usagef("cannot read the %s: %w", what, bare(err))
+		return "", exit.Usagef("cannot read the %s: %w", what, exit.Bare(err))
 	}
 	if line = strings.TrimRight(line, "\r\n"); line == "" {
-		return "", usagef("%s has no %s in its first line", file, what)
+		return "", exit.Usagef("%s has no %s in its first line", file, what)
 	}
 	return line, nil
 }
@@ -310,7 +311,7 @@ func (a *app) readSecret(what, file string) (string, error) {
 func (a *app) askPassword(question string) (string, error) {
 	f, ok := a.answers().(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
-		return "", usagef("cannot prompt for the password without a terminal (use --password-file or IDB_PASSWORD_FILE; - is standard input)")
+		return "", exit.Usagef("cannot prompt for the password without a terminal (use --password-file or IDB_PASSWORD_FILE; - is standard input)")
 	}
 	fmt.Fprint(a.Err, question)
 	answer, err := term.ReadPassword(int(f.Fd()))
@@ -319,7 +320,7 @@ func (a *app) askPassword(question string) (string, error) {
 		return "", err
 	}
 	if len(answer) == 0 {
-		return "", usagef("the password is empty")
+		return "", exit.Usagef("the password is empty")
 	}
 	return string(answer), nil
 }

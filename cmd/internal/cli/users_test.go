@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // TestFewRights has a user with rights on one collection.
@@ -23,20 +25,20 @@ func TestFewRights(t *testing.T) {
 			t.Fatalf("idb %s: exit code %d, want %d and %q\n%s", strings.Join(words, " "), code, want, text, errOut)
 		}
 	}
-	run(exitOK, "", "put", "shop.orders", "a", "{}")
-	run(exitOK, "", "put", "system.indexes", "shop.orders/n_1", `{"definition":"{\"key\":{\"n\":1},\"name\":\"n_1\"}"}`)
-	run(exitOK, "", "put", "other", "a", "{}")
-	run(exitOK, "", "user", "create", "ada", "--role", "admin", "--password-file", password)
+	run(exit.OK, "", "put", "shop.orders", "a", "{}")
+	run(exit.OK, "", "put", "system.indexes", "shop.orders/n_1", `{"definition":"{\"key\":{\"n\":1},\"name\":\"n_1\"}"}`)
+	run(exit.OK, "", "put", "other", "a", "{}")
+	run(exit.OK, "", "user", "create", "ada", "--role", "admin", "--password-file", password)
 	env = append(env, "IDB_PASSWORD_FILE="+password, "IDB_USER=ada")
-	run(exitOK, "", "role", "grant", "sales", "read,write,manage", "--on", "shop.orders")
-	run(exitNotFound, "the role sale has no grant of read with ", "role", "revoke", "sale", "read", "--on", "shop.orders")
-	run(exitNotFound, "the role sales has no grant of read with ", "role", "revoke", "sales", "read", "--on", "shop")
-	run(exitOK, "", "user", "create", "bob", "--role", "sales", "--password-file", password)
+	run(exit.OK, "", "role", "grant", "sales", "read,write,manage", "--on", "shop.orders")
+	run(exit.NotFound, "the role sale has no grant of read with ", "role", "revoke", "sale", "read", "--on", "shop.orders")
+	run(exit.NotFound, "the role sales has no grant of read with ", "role", "revoke", "sales", "read", "--on", "shop")
+	run(exit.OK, "", "user", "create", "bob", "--role", "sales", "--password-file", password)
 
 	env = append(env, "IDB_USER=bob")
-	run(exitOK, "exported", "export", "shop.orders", "--folder", dir, "--format", "bson")
-	run(exitOK, "", "import", "--folder", dir, "shop.orders")
-	run(exitOK, "", "collection", "drop", "shop.orders", "--yes")
+	run(exit.OK, "exported", "export", "shop.orders", "--folder", dir, "--format", "bson")
+	run(exit.OK, "", "import", "--folder", dir, "shop.orders")
+	run(exit.OK, "", "collection", "drop", "shop.orders", "--yes")
 
 	var said strings.Builder
 	s := &shell{app: &app{Process: Process{Environ: []string{"IDB_USER=ada"}, Err: &said, password: "secret"}}, addr: addr, screen: &said}
@@ -54,7 +56,7 @@ func TestPasswordFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		code, _, errOut := runCLI(t, "", []string{"IDB_ADDR=127.0.0.1:1"}, "user", "create", "ada", "--role", "admin", "--password-file", file)
-		if code != exitUsage || !strings.Contains(errOut, "save the file as UTF-8 without a byte order mark") {
+		if code != exit.Usage || !strings.Contains(errOut, "save the file as UTF-8 without a byte order mark") {
 			t.Errorf("%q: exit code %d, %s", text, code, errOut)
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) vaultCommand() *cli.Command {
@@ -81,7 +83,7 @@ func (a *app) vaultExport(c *cli.Context) error {
 		vault := db.Collection(c.String("vault"))
 		marked, err := isVault(ctx, vault)
 		if err == nil && !marked {
-			err = refusedf("%s is not a key vault (mark it with idb vault create)", vault.Name())
+			err = exit.Refusedf("%s is not a key vault (mark it with idb vault create)", vault.Name())
 		}
 		if err != nil {
 			return err
@@ -105,7 +107,7 @@ func (a *app) vaultImport(c *cli.Context) error {
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
-			return refusedf("%s cannot be read: %w", path, bare(err))
+			return exit.Refusedf("%s cannot be read: %w", path, exit.Bare(err))
 		}
 		defer f.Close()
 		in = f
@@ -126,14 +128,14 @@ func (a *app) vaultImport(c *cli.Context) error {
 			switch err := importKey(ctx, vault, line); {
 			case errors.Is(err, client.ErrAlreadyExists):
 				a.say("%s:%d: the vault has another key of this name, and keeps it", path, n)
-				differing = withCode(exitIncomplete, errors.New("some keys were not imported"))
+				differing = exit.With(exit.Incomplete, errors.New("some keys were not imported"))
 			case err != nil:
 				return fmt.Errorf("%s:%d: %w", path, n, err)
 			default:
 				keys++
 			}
 		}
-		a.say("%s: imported %s", vault.Name(), plural(keys, "key"))
+		a.say("%s: imported %s", vault.Name(), display.Plural(keys, "key"))
 		return cmp.Or(lines.Err(), differing)
 	})
 }
@@ -142,11 +144,11 @@ func (a *app) vaultImport(c *cli.Context) error {
 func importKey(ctx context.Context, vault *client.Collection, line []byte) error {
 	whole, err := doc.Form2.FromJSON(line)
 	if err != nil {
-		return refusedf("not a key that idb vault export has written: %w", err)
+		return exit.Refusedf("not a key that idb vault export has written: %w", err)
 	}
 	id, body, err := doc.SplitForeign(whole)
 	if err != nil || id == "" {
-		return refusedf("not a key that idb vault export has written: it needs an _id")
+		return exit.Refusedf("not a key that idb vault export has written: it needs an _id")
 	}
 	if _, err = vault.Insert(ctx, id, body); errors.Is(err, client.ErrAlreadyExists) {
 		if d, getErr := vault.Get(ctx, id); getErr != nil || d.Body().Equal(body) {

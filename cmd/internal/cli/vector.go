@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // fusedResults is how many results of each search a hybrid search fuses, unless it is to print more.
@@ -27,11 +28,11 @@ func vectorIndexFlags() []cli.Flag {
 func applyVectorIndexFlags(c *cli.Context, x *client.Index) error {
 	switch {
 	case !c.IsSet("vector") && c.IsSet("similarity"):
-		return usagef("%s: --similarity needs --vector", c.Command.HelpName)
+		return exit.Usagef("%s: --similarity needs --vector", c.Command.HelpName)
 	case !c.IsSet("vector"):
 		return nil
 	case x.Kind != "" || x.Options != nil || len(x.Fields) != 1:
-		return usagef("%s: --vector takes one field, and no other kind of index (name filter fields with --include)", c.Command.HelpName)
+		return exit.Usagef("%s: --vector takes one field, and no other kind of index (name filter fields with --include)", c.Command.HelpName)
 	}
 	field := client.VectorField{Path: x.Fields[0], Dimensions: int(min(c.Uint("vector"), 1<<31-1)), Similarity: c.String("similarity")}
 	vector := client.VectorIndex(cmp.Or(x.Name, field.Path+"_vector"), field, x.Include...)
@@ -63,7 +64,7 @@ func vectorQuery(c *cli.Context, hybrid bool) (*client.VectorQuery, error) {
 		}
 	}
 	if err != nil || len(q.Vector) == 0 || len(q.Vector) < len(numbers) {
-		return nil, refusedf("--vector is not a JSON array of 32-bit numbers (example: '[0.1,0.5,-0.2]')")
+		return nil, exit.Refusedf("--vector is not a JSON array of 32-bit numbers (example: '[0.1,0.5,-0.2]')")
 	}
 	if hybrid {
 		return q, rejectFlags(c, "cannot be used in a hybrid search", "prefix", "snapshot", "stale", "cost", "max-cost")
@@ -77,7 +78,7 @@ func vectorQuery(c *cli.Context, hybrid bool) (*client.VectorQuery, error) {
 func rejectFlags(c *cli.Context, why string, names ...string) error {
 	for _, name := range names {
 		if c.IsSet(name) {
-			return usagef("%s: --%s %s", c.Command.HelpName, name, why)
+			return exit.Usagef("%s: --%s %s", c.Command.HelpName, name, why)
 		}
 	}
 	return nil

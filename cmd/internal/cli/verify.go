@@ -20,6 +20,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 	"github.com/impossibledb/idb/cmd/internal/proof/report"
@@ -119,7 +121,7 @@ type verifyFlags struct {
 
 func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	usage := func(format string, args ...any) (verifyFlags, error) {
-		return f, usagef("idb verify: "+format, args...)
+		return f, exit.Usagef("idb verify: "+format, args...)
 	}
 	f.format = c.String("output")
 	f.Duration, f.Clients, f.Pace, f.Seed = c.Duration("duration"), c.Int("clients"), c.Duration("pace"), c.Uint64("seed")
@@ -146,7 +148,7 @@ func (a *app) verifyFlags(c *cli.Context) (f verifyFlags, err error) {
 	for name := range strings.FieldsFuncSeq(c.String("workload"), func(r rune) bool { return r == ',' || r == ' ' }) {
 		if !slices.Contains(names, name) {
 			hint := ""
-			if best := nearest(name, names); best != "" {
+			if best := display.Nearest(name, names); best != "" {
 				hint = ", did you mean " + best + "?"
 			}
 			return usage("--workload: there is no workload %q%s (there are %s)", name, hint, strings.Join(names, ", "))
@@ -226,7 +228,7 @@ func (a *app) verify(c *cli.Context) error {
 		return a.removeLeftovers(c.Context, db, left, c.Bool("yes"))
 	}
 	a.mentionLeftovers(left)
-	a.say("verify: %s for %v", plural(f.Clients, "client"), f.Duration)
+	a.say("verify: %s for %v", display.Plural(f.Clients, "client"), f.Duration)
 	status, err := db.Status(c.Context)
 	if err != nil {
 		return err
@@ -237,7 +239,7 @@ func (a *app) verify(c *cli.Context) error {
 		return err
 	}
 	out.Facts = append([]report.Fact{
-		{Name: "Cluster", Value: fmt.Sprintf("%s, %s, %s", status.Topology.ClusterID, plural(len(status.Topology.Nodes), "node"), plural(len(status.Topology.Groups), "shard group"))},
+		{Name: "Cluster", Value: fmt.Sprintf("%s, %s, %s", status.Topology.ClusterID, display.Plural(len(status.Topology.Nodes), "node"), display.Plural(len(status.Topology.Groups), "shard group"))},
 		{Name: "Program", Value: "idb " + node.Version},
 	}, out.Facts...)
 	return a.tellVerdict(f, out)
@@ -262,7 +264,7 @@ func (a *app) connectLinked(ctx context.Context, addr string, timeout time.Durat
 func (f *verifyFlags) dialMongo(ctx context.Context, uri string) (closing func(), err error) {
 	o := options.Client().ApplyURI(uri).SetServerSelectionTimeout(f.Patience)
 	if f.Mongo, err = mongo.Connect(o); err != nil {
-		return nil, usagef("idb verify: --mongo: %v", err)
+		return nil, exit.Usagef("idb verify: --mongo: %v", err)
 	}
 	closing = func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
@@ -271,7 +273,7 @@ func (f *verifyFlags) dialMongo(ctx context.Context, uri string) (closing func()
 	}
 	if err := f.Mongo.Ping(ctx, nil); err != nil {
 		closing()
-		return nil, withCode(exitUnavailable, fmt.Errorf("verify: no response at %s: %w (were the nodes started with --mongo-addr?)", strings.Join(o.Hosts, ","), err))
+		return nil, exit.With(exit.Unavailable, fmt.Errorf("verify: no response at %s: %w (were the nodes started with --mongo-addr?)", strings.Join(o.Hosts, ","), err))
 	}
 	return closing, nil
 }
@@ -285,7 +287,7 @@ func (a *app) runVerify(ctx context.Context, o verify.Options) (*report.Report, 
 		defer mu.Unlock()
 		now = p
 	}
-	bar := startLine(a.Err, func(int) string {
+	bar := display.StartLine(a.Err, func(int) string {
 		mu.Lock()
 		defer mu.Unlock()
 		return verifyLine(now, o.Duration)
@@ -307,9 +309,9 @@ func verifyLine(p verify.Progress, of time.Duration) string {
 		rate = float64(p.Counts.Answered) / s
 	}
 	line := fmt.Sprintf("verify  %v of %v  %-11s  %s operations  %s/s  %s unknown", p.Worked.Truncate(time.Second), of, p.Phase,
-		thousands(p.Counts.Answered), thousands(int64(rate)), thousands(p.Counts.Unknown))
+		display.Thousands(p.Counts.Answered), display.Thousands(int64(rate)), display.Thousands(p.Counts.Unknown))
 	if p.Findings > 0 {
-		line += "  " + strings.ToUpper(plural(p.Findings, "anomaly found"))
+		line += "  " + strings.ToUpper(display.Plural(p.Findings, "anomaly found"))
 	}
 	if p.Fault != "" {
 		line += "  " + p.Fault
@@ -332,7 +334,7 @@ func (a *app) tellVerdict(f verifyFlags, out *report.Report) error {
 		return err
 	}
 	if n := out.Anomalies(); n > 0 {
-		return withCode(exitFault, fmt.Errorf("verify: %s; the first: %s", anomaliesText(n), firstAnomaly(out)))
+		return exit.With(exit.Fault, fmt.Errorf("verify: %s; the first: %s", anomaliesText(n), firstAnomaly(out)))
 	}
 	return nil
 }
@@ -341,7 +343,7 @@ func anomaliesText(n int) string {
 	if n == 1 {
 		return "1 anomaly"
 	}
-	return thousands(int64(n)) + " anomalies"
+	return display.Thousands(int64(n)) + " anomalies"
 }
 
 // writeReport writes the page, and the JSON beside it.
@@ -358,7 +360,7 @@ func writeReport(path string, out *report.Report) error {
 			return fmt.Errorf("the report: %w", err)
 		}
 		if err := os.WriteFile(w.path, b.Bytes(), 0o644); err != nil {
-			return fmt.Errorf("the report %s: %w", w.path, bare(err))
+			return fmt.Errorf("the report %s: %w", w.path, exit.Bare(err))
 		}
 	}
 	return nil
@@ -422,7 +424,7 @@ func faultsText(faults []report.Fault) string {
 func (a *app) mentionLeftovers(left []verify.Leftover) {
 	old := slices.DeleteFunc(slices.Clone(left), func(l verify.Leftover) bool { return l.InUse })
 	if len(old) > 0 {
-		a.say("an interrupted run has left %s (%s, …): idb verify --clean removes them", plural(len(old), "collection"), old[0].Name)
+		a.say("an interrupted run has left %s (%s, …): idb verify --clean removes them", display.Plural(len(old), "collection"), old[0].Name)
 	}
 }
 
@@ -446,9 +448,9 @@ func (a *app) removeLeftovers(ctx context.Context, db *client.DB, left []verify.
 		}
 		return fmt.Errorf("not everything was removed: %w", err)
 	}
-	a.say("%s removed", plural(len(names), "collection"))
+	a.say("%s removed", display.Plural(len(names), "collection"))
 	if kept > 0 {
-		a.say("%s created in the last 15 minutes may belong to an active run; --yes removes them too", plural(kept, "collection"))
+		a.say("%s created in the last 15 minutes may belong to an active run; --yes removes them too", display.Plural(kept, "collection"))
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/cmd/internal/backup"
 	"github.com/impossibledb/idb/cmd/internal/check"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/node"
 	"github.com/impossibledb/idb/cmd/internal/proof/chaos"
 	"github.com/impossibledb/idb/cmd/internal/proof/history"
@@ -36,21 +38,21 @@ func (f *verifyFlags) local(c *cli.Context) error {
 	if !c.Bool("local") {
 		for _, name := range []string{"nodes", "faults", "maintenance"} {
 			if c.IsSet(name) {
-				return usagef("idb verify: --%s requires --local", name)
+				return exit.Usagef("idb verify: --%s requires --local", name)
 			}
 		}
 		return nil
 	}
 	for _, name := range []string{"addr", "clean"} {
 		if c.IsSet(name) {
-			return usagef("idb verify: --%s cannot be combined with --local, which starts its own cluster", name)
+			return exit.Usagef("idb verify: --%s cannot be combined with --local, which starts its own cluster", name)
 		}
 	}
 	if f.nodes = localNodes; c.IsSet("nodes") {
 		f.nodes = c.Int("nodes")
 	}
 	if f.nodes < 3 || f.nodes > 9 {
-		return usagef("idb verify: --nodes %d: choose 3 to 9", f.nodes)
+		return exit.Usagef("idb verify: --nodes %d: choose 3 to 9", f.nodes)
 	}
 	switch v := strings.ReplaceAll(c.String("faults"), " ", ""); v {
 	case "", "all":
@@ -61,10 +63,10 @@ func (f *verifyFlags) local(c *cli.Context) error {
 		for kind := range strings.SplitSeq(v, ",") {
 			if !slices.Contains(chaos.Kinds, kind) {
 				hint := ""
-				if best := nearest(kind, chaos.Kinds); best != "" {
+				if best := display.Nearest(kind, chaos.Kinds); best != "" {
 					hint = ", did you mean " + best + "?"
 				}
-				return usagef("idb verify: --faults: there is no kind %q%s (there are %s; or all, or none)", kind, hint, strings.Join(chaos.Kinds, ", "))
+				return exit.Usagef("idb verify: --faults: there is no kind %q%s (there are %s; or all, or none)", kind, hint, strings.Join(chaos.Kinds, ", "))
 			}
 			if !slices.Contains(f.faults, kind) {
 				f.faults = append(f.faults, kind)
@@ -76,7 +78,7 @@ func (f *verifyFlags) local(c *cli.Context) error {
 		n := len(f.faults)
 		f.faults = slices.DeleteFunc(f.faults, func(kind string) bool { return kind == chaos.Move || kind == chaos.Replace })
 		if f.asked && len(f.faults) < n {
-			return usagef("idb verify: --faults move and replace cannot be combined with --maintenance, which moves partitions and replicas itself")
+			return exit.Usagef("idb verify: --faults move and replace cannot be combined with --maintenance, which moves partitions and replicas itself")
 		}
 	}
 	return nil
@@ -88,24 +90,24 @@ func (a *app) verifyLocal(ctx context.Context, f verifyFlags) error {
 	if !chaos.Isolated() {
 		var code int
 		if code, why = chaos.Isolate(ctx, a.Args, a.In, a.Out, a.Err); why == nil {
-			if code == exitOK {
+			if code == exit.OK {
 				return nil
 			}
-			return &saidError{code}
+			return &exit.Said{Code: code}
 		}
 	}
 	site := chaos.Loopback()
 	if chaos.Isolated() {
 		n, err := chaos.Namespaces(ctx, f.nodes)
 		if err != nil {
-			return withCode(exitStart, fmt.Errorf("verify: cannot set up the network namespaces: %w", err))
+			return exit.With(exit.Start, fmt.Errorf("verify: cannot set up the network namespaces: %w", err))
 		}
 		site = n
 	}
 	dir, lock, err := localDirectory()
 	if err != nil {
 		_ = site.Close()
-		return withCode(exitStart, err)
+		return exit.With(exit.Start, err)
 	}
 	defer lock.Close()
 	keep, err := a.verifyIn(ctx, f, site, dir, why)
@@ -126,7 +128,7 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		return false, err
 	}
 	_, network := site.Network()
-	a.say("verify: starting %s: %s", plural(f.nodes, "node"), network)
+	a.say("verify: starting %s: %s", display.Plural(f.nodes, "node"), network)
 	if why != nil {
 		a.say("verify: no namespaces: %v", why)
 	}
@@ -149,7 +151,7 @@ func (a *app) verifyIn(ctx context.Context, f verifyFlags, site chaos.Site, dir 
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		return true, withCode(exitStart, fmt.Errorf("verify: the cluster failed to start: %w", err))
+		return true, exit.With(exit.Start, fmt.Errorf("verify: the cluster failed to start: %w", err))
 	}
 	defer c.Close()
 	if f.protocol == "mongo" {
@@ -245,7 +247,7 @@ func (a *app) possible(c *chaos.Cluster, f verifyFlags) (kinds, left []string, e
 		case can:
 			kinds = append(kinds, kind)
 		case f.asked:
-			return nil, nil, usagef("idb verify: --faults %s is not possible here: %s", kind, why)
+			return nil, nil, exit.Usagef("idb verify: --faults %s is not possible here: %s", kind, why)
 		default:
 			left = append(left, fmt.Sprintf("no %s: %s", kind, why))
 			a.say("verify: no %s faults: %s", kind, why)
@@ -294,10 +296,10 @@ func localDirectory() (dir string, lock *os.File, err error) {
 		}
 	}
 	if dir, err = os.MkdirTemp("", localPrefix); err != nil {
-		return "", nil, fmt.Errorf("no temporary directory: %w", bare(err))
+		return "", nil, fmt.Errorf("no temporary directory: %w", exit.Bare(err))
 	}
 	if lock, err = lockFile(filepath.Join(dir, localLock), os.O_RDWR|os.O_CREATE); err != nil {
-		return "", nil, errors.Join(fmt.Errorf("%s: %w", dir, bare(err)), os.RemoveAll(dir))
+		return "", nil, errors.Join(fmt.Errorf("%s: %w", dir, exit.Bare(err)), os.RemoveAll(dir))
 	}
 	return dir, lock, nil
 }

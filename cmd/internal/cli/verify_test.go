@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/proof/verify"
 	"github.com/impossibledb/idb/cmd/internal/proof/workload"
 )
@@ -24,7 +25,7 @@ func TestVerify(t *testing.T) {
 	collections := func() string {
 		t.Helper()
 		code, out, errOut := runCLI(t, "", env, "collection", "list")
-		if code != exitOK {
+		if code != exit.OK {
 			t.Fatalf("exit code %d: %s", code, errOut)
 		}
 		return out
@@ -39,7 +40,7 @@ func TestVerify(t *testing.T) {
 			Answered int64
 		}
 	}
-	if err := json.Unmarshal([]byte(out), &verdict); err != nil || code != exitOK || !verdict.Passed || len(verdict.Workloads) < 3 {
+	if err := json.Unmarshal([]byte(out), &verdict); err != nil || code != exit.OK || !verdict.Passed || len(verdict.Workloads) < 3 {
 		t.Fatalf("exit code %d, %v, %s\n%s", code, err, errOut, out)
 	}
 	for _, w := range verdict.Workloads {
@@ -65,7 +66,7 @@ func TestVerify(t *testing.T) {
 			t.Fatalf("it never began:\n%s", r.errOut)
 		}
 	}
-	if code := r.end(t); code != exitInterrupted {
+	if code := r.end(t); code != exit.Interrupted {
 		t.Errorf("interrupted: exit code %d\n%s", code, r.errOut)
 	}
 	if left := collections(); strings.Contains(left, verify.ScratchPrefix) {
@@ -74,20 +75,20 @@ func TestVerify(t *testing.T) {
 
 	// What a crash would leave.
 	for _, name := range []string{verify.ScratchPrefix + "t0-1-set", "users"} {
-		if code, _, errOut := runCLI(t, "", env, "collection", "create", name); code != exitOK {
+		if code, _, errOut := runCLI(t, "", env, "collection", "create", name); code != exit.OK {
 			t.Fatal(errOut)
 		}
 	}
-	if code, _, errOut := runCLI(t, "", env, "verify", "--clean"); code != exitOK || !strings.Contains(errOut, "0 collections removed") || !strings.Contains(errOut, "--yes") {
+	if code, _, errOut := runCLI(t, "", env, "verify", "--clean"); code != exit.OK || !strings.Contains(errOut, "0 collections removed") || !strings.Contains(errOut, "--yes") {
 		t.Errorf("exit code %d: %s", code, errOut)
 	}
-	if code, _, errOut := runCLI(t, "", env, "verify", "--clean", "--yes"); code != exitOK || !strings.Contains(errOut, "1 collection removed") {
+	if code, _, errOut := runCLI(t, "", env, "verify", "--clean", "--yes"); code != exit.OK || !strings.Contains(errOut, "1 collection removed") {
 		t.Errorf("exit code %d: %s", code, errOut)
 	}
 	if left := collections(); strings.Contains(left, verify.ScratchPrefix) || !strings.Contains(left, "users") {
 		t.Errorf("left behind, or too much removed:\n%s", left)
 	}
-	if code := db.end(t); code != exitOK {
+	if code := db.end(t); code != exit.OK {
 		t.Errorf("idb dev ended with exit code %d:\n%s", code, db.errOut)
 	}
 }
@@ -98,7 +99,7 @@ func TestVerifyMongo(t *testing.T) {
 	t.Parallel()
 	addr, uri := devWithMongo(t)
 	code, out, errOut := runCLI(t, "", []string{"IDB_ADDR=" + addr, "IDB_TIMEOUT=20s"}, "verify", "--protocol", "mongo", "--mongo", uri, "--seed", "1", "--duration", "1s", "--clients", "9")
-	if code != exitOK || strings.Count(out, "operations answered") != len(workload.MongoNames())+1 {
+	if code != exit.OK || strings.Count(out, "operations answered") != len(workload.MongoNames())+1 {
 		t.Errorf("exit code %d, %s\n%s", code, errOut, out)
 	}
 }

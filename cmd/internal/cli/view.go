@@ -8,7 +8,8 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) viewCommand() *cli.Command {
@@ -101,7 +102,7 @@ func (a *app) viewList(c *cli.Context) error {
 		}
 		ordinary := len(views)
 		stored, err := db.MaterializedViews(ctx, "")
-		if err != nil && !hasCode(err, api.CodeUnsupported) { // an older server has none
+		if err != nil && !exit.HasCode(err, api.CodeUnsupported) { // an older server has none
 			return err
 		}
 		for _, v := range stored {
@@ -110,7 +111,7 @@ func (a *app) viewList(c *cli.Context) error {
 		var lines []line
 		t := table{head: []string{"NAME", "SOURCE", "PIPELINE", "COLLATION"}}
 		for i, v := range views {
-			l := line{v.Name, v.On, jsonOf(v.Pipeline), jsonOf(v.Collation), i >= ordinary}
+			l := line{v.Name, v.On, display.JSON(v.Pipeline), display.JSON(v.Collation), i >= ordinary}
 			name := l.Name
 			if l.Materialized {
 				name += " (materialized)"
@@ -119,12 +120,4 @@ func (a *app) viewList(c *cli.Context) error {
 		}
 		return printList(a, c, lines, t)
 	})
-}
-
-// jsonOf converts an option that is a doc.Raw or nil.
-func jsonOf(v any) json.RawMessage {
-	if raw, ok := v.(doc.Raw); ok {
-		return doc.Form2.AppendJSON(nil, raw)
-	}
-	return nil
 }

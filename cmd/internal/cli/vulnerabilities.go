@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"golang.org/x/mod/semver"
+
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // A vulnerability as OSV files have it (https://ossf.github.io/osv-schema), as far as it is needed.
@@ -121,7 +123,7 @@ func vulnerabilities(file string, build []module) (all []finding, err error) {
 				err = errors.Join(look(io.LimitReader(r, 16<<20)), r.Close())
 			}
 			if err != nil {
-				return nil, refusedf("%s: %s: %w", file, f.Name, err)
+				return nil, exit.Refusedf("%s: %s: %w", file, f.Name, err)
 			}
 		}
 	} else {
@@ -131,11 +133,11 @@ func vulnerabilities(file string, build []module) (all []finding, err error) {
 		}
 		defer f.Close()
 		if err := look(f); err != nil {
-			return nil, refusedf("%s: %w (expected OSV entries as JSON, or a zip file of them)", file, err)
+			return nil, exit.Refusedf("%s: %w (expected OSV entries as JSON, or a zip file of them)", file, err)
 		}
 	}
 	if seen == 0 {
-		return nil, refusedf("%s lists no vulnerabilities (expected OSV entries as JSON, or a zip file of them)", file)
+		return nil, exit.Refusedf("%s lists no vulnerabilities (expected OSV entries as JSON, or a zip file of them)", file)
 	}
 	slices.SortFunc(all, func(a, b finding) int { return strings.Compare(a.What, b.What) })
 	return all, nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func (a *app) watchCommand() *cli.Command {
@@ -69,7 +70,7 @@ func (a *app) watch(c *cli.Context) error {
 		opts, err = append(opts, client.ResumeFrom(token)), nil
 	}
 	if err != nil {
-		return usagef("%s: --from %q: expected a resume token, a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, place)
+		return exit.Usagef("%s: --from %q: expected a resume token, a time such as 2026-05-01T12:00:00Z, or a duration ago such as 10m", c.Command.HelpName, place)
 	}
 	filter, err := queryWord(c.String("filter"), "--filter", `'{"age":{"$gt":21}}'`)
 	if err != nil {
@@ -89,13 +90,13 @@ func (a *app) watch(c *cli.Context) error {
 	}
 	if name := c.String("database"); name != "" {
 		if c.Args().Present() {
-			return usagef("%s: --database and a collection are mutually exclusive", c.Command.HelpName)
+			return exit.Usagef("%s: --database and a collection are mutually exclusive", c.Command.HelpName)
 		}
 		opts = append(opts, client.InDatabase(name))
 	}
 	if name := c.String("consumer"); name != "" {
 		if c.Duration("keep") < time.Second {
-			return usagef("%s: --keep %s: expected a duration of at least 1s, such as 24h", c.Command.HelpName, c.Duration("keep"))
+			return exit.Usagef("%s: --keep %s: expected a duration of at least 1s, such as 24h", c.Command.HelpName, c.Duration("keep"))
 		}
 		opts = append(opts, client.AsConsumer(name, c.Duration("keep"), 0))
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 // liveFlags are the flags of idb watch that need --live.
@@ -25,16 +26,16 @@ func liveFlags() []cli.Flag {
 func checkWatchFlags(c *cli.Context) error {
 	for _, name := range []string{"from", "previous", "no-body", "database", "consumer", "keep"} {
 		if c.Bool("live") && c.IsSet(name) {
-			return usagef("%s: --live and --%s are mutually exclusive", c.Command.HelpName, name)
+			return exit.Usagef("%s: --live and --%s are mutually exclusive", c.Command.HelpName, name)
 		}
 	}
 	for _, flag := range liveFlags() {
 		if name := flag.Names()[0]; !c.Bool("live") && c.IsSet(name) {
-			return usagef("%s: --%s requires --live", c.Command.HelpName, name)
+			return exit.Usagef("%s: --%s requires --live", c.Command.HelpName, name)
 		}
 	}
 	if c.Bool("live") && !c.Args().Present() {
-		return usagef("%s: --live requires a collection", c.Command.HelpName)
+		return exit.Usagef("%s: --live requires a collection", c.Command.HelpName)
 	}
 	return nil
 }

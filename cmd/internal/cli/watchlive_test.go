@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestLiveQueries(t *testing.T) {
@@ -35,10 +36,10 @@ func TestLiveQueries(t *testing.T) {
 		if out = regexp.MustCompile(`,"time":"[^"]+"`).ReplaceAllString(out, ""); out != want {
 			t.Errorf("got\n%s", out)
 		}
-		r.says(r.exits(exitUsage, "watch tasks --sort due"), "--sort requires --live")
-		r.says(r.exits(exitUsage, "watch tasks --live --from 1m"), "mutually exclusive")
-		r.says(r.exits(exitUsage, "watch --live"), "requires a collection")
-		r.says(r.exits(exitRefused, `watch tasks --live --group {"_id":null,"n":{"$max":"$due"}}`), "$max cannot be kept up to date")
+		r.says(r.exits(exit.Usage, "watch tasks --sort due"), "--sort requires --live")
+		r.says(r.exits(exit.Usage, "watch tasks --live --from 1m"), "mutually exclusive")
+		r.says(r.exits(exit.Usage, "watch --live"), "requires a collection")
+		r.says(r.exits(exit.Refused, `watch tasks --live --group {"_id":null,"n":{"$max":"$due"}}`), "$max cannot be kept up to date")
 	})
 
 	t.Run("patches", func(t *testing.T) {
@@ -137,7 +138,7 @@ func TestLiveQueries(t *testing.T) {
 		for _, filter := range []any{make(chan int), client.D{"$no": 1}} {
 			bad := set.Find("later", filter)
 			changed, err = set.Next(t.Context())
-			if only("an invalid query", bad, changed, err); !hasCode(bad.Err(), api.CodeBadQuery) {
+			if only("an invalid query", bad, changed, err); !exit.HasCode(bad.Err(), api.CodeBadQuery) {
 				t.Errorf("the filter %v: %v", filter, bad.Err())
 			}
 		}

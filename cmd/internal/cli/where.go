@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/query"
 )
 
@@ -25,14 +26,14 @@ func byWhere(c *cli.Context, others ...string) (bool, error) {
 	if !c.IsSet("where") {
 		for _, name := range []string{"limit", "prefix", "collation", "cost", "in-parts", "after"} {
 			if c.IsSet(name) {
-				return false, usagef("%s: --%s requires --where", c.Command.HelpName, name)
+				return false, exit.Usagef("%s: --%s requires --where", c.Command.HelpName, name)
 			}
 		}
 		return false, nil
 	}
 	for _, name := range others {
 		if c.IsSet(name) {
-			return false, usagef("%s: --%s cannot be combined with --where", c.Command.HelpName, name)
+			return false, exit.Usagef("%s: --%s cannot be combined with --where", c.Command.HelpName, name)
 		}
 	}
 	return true, nil
@@ -44,7 +45,7 @@ func whereOptions(c *cli.Context) (filter any, opts []client.ReadOption, cost *c
 		return nil, nil, nil, err
 	}
 	if filter == nil {
-		return nil, nil, nil, usagef(`%s: --where is empty (use --where '{}' to match all documents)`, c.Command.HelpName)
+		return nil, nil, nil, exit.Usagef(`%s: --where is empty (use --where '{}' to match all documents)`, c.Command.HelpName)
 	}
 	if opts, cost, err = queryOptions(c); err != nil {
 		return nil, nil, nil, err
@@ -64,7 +65,7 @@ func whereOptions(c *cli.Context) (filter any, opts []client.ReadOption, cost *c
 
 func (a *app) updateWhere(c *cli.Context) error {
 	if c.Args().Len() > 2 {
-		return usagef("%s: an ID cannot be combined with --where (usage: %s COLLECTION --where FILTER [UPDATE])", c.Command.HelpName, c.Command.HelpName)
+		return exit.Usagef("%s: an ID cannot be combined with --where (usage: %s COLLECTION --where FILTER [UPDATE])", c.Command.HelpName, c.Command.HelpName)
 	}
 	filter, opts, cost, err := whereOptions(c)
 	if err != nil {
@@ -95,7 +96,7 @@ func (a *app) updateWhere(c *cli.Context) error {
 
 func (a *app) deleteWhere(c *cli.Context) error {
 	if c.Args().Len() > 1 {
-		return usagef("%s: an ID cannot be combined with --where", c.Command.HelpName)
+		return exit.Usagef("%s: an ID cannot be combined with --where", c.Command.HelpName)
 	}
 	filter, opts, cost, err := whereOptions(c)
 	if err != nil {
@@ -131,7 +132,7 @@ func (a *app) writtenWhere(c *cli.Context, done client.Changed, cost *client.Cos
 		if done.Next != "" {
 			a.say("documents up to %s were processed; resume with --after %s", doc.FormatID(done.Next), doc.FormatID(done.Next))
 		}
-		return partly(failed, done.Modified > 0)
+		return exit.Partly(failed, done.Modified > 0)
 	}
 	return a.tellCost(c, cost)
 }
@@ -144,7 +145,7 @@ func arrayFilters(c *cli.Context) (filters []any, err error) {
 	}
 	list, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil || list.Kind() != doc.KindArray {
-		return nil, refusedf(`--array-filters: expected a JSON array such as '[{"low.grade":{"$lt":50}}]'`)
+		return nil, exit.Refusedf(`--array-filters: expected a JSON array such as '[{"low.grade":{"$lt":50}}]'`)
 	}
 	for it := list.Iter(); it.Next(); {
 		filters = append(filters, it.Value())

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
 func TestReplacingManyWarns(t *testing.T) {
@@ -23,7 +24,7 @@ func TestReplacingManyWarns(t *testing.T) {
 		{[]string{`{"$set":{"plan":"pro"}}`}, false},
 	} {
 		code, _, errOut := runCLI(t, "", env, append([]string{"update", "users", "--where", "{}"}, tc.words...)...)
-		if code != exitOK || strings.Contains(errOut, "warning: an update without operators") != tc.warns {
+		if code != exit.OK || strings.Contains(errOut, "warning: an update without operators") != tc.warns {
 			t.Errorf("%q: exit %d: %s", tc.words, code, errOut)
 		}
 	}
@@ -37,7 +38,7 @@ func TestIndexWorkIsBounded(t *testing.T) {
 	runCLI(t, "", env, "collection", "create", "genes", "--separator", "/") // keeps g/* in one shard group
 	runCLI(t, "", env, "put", "genes", "first", "{}")
 	code, _, errOut := runCLI(t, "", env, "index", "create", "genes", mapping, "--search", "--wait", "1m")
-	if code != exitOK {
+	if code != exit.OK {
 		t.Fatal(errOut)
 	}
 	db, err := client.Dial(t.Context(), addr)

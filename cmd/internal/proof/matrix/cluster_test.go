@@ -21,6 +21,7 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/cli"
 	"github.com/impossibledb/idb/cmd/internal/proof/sim"
+	"github.com/impossibledb/idb/cmd/internal/transfer"
 )
 
 const (
@@ -142,7 +143,7 @@ func (c *cluster) must(command string) string {
 func (c *cluster) mongo(database, text string) (string, error) {
 	var command bson.D
 	c.w.check(bson.UnmarshalExtJSON([]byte(text), false, &command))
-	driver, err := mongo.Connect(options.Client().ApplyURI(c.mongoURL("")).SetDialer(cli.DriverDialer(c.dial)))
+	driver, err := mongo.Connect(options.Client().ApplyURI(c.mongoURL("")).SetDialer(transfer.DriverDialer(c.dial)))
 	c.w.check(err)
 	defer driver.Disconnect(c.w.ctx)
 	reply, err := driver.Database(database).RunCommand(c.w.ctx, command).Raw()
