@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -41,11 +44,15 @@ var floors = map[string]int{
 	"fsm/merge":     1,
 	"fsm":           2, // and fsm/mvcc
 	"shardgroup":    3,
-	"router":        4,
-	"docs":          5,
-	"cmd":           5,
-	"scripts":       5,
-	"cmd/internal":  5,
+	"router":        4, // and router/engine
+
+	"router/feature":         5,
+	"router/protocol":        6,
+	"router/routertest/link": 6,
+
+	"docs":    7,
+	"cmd":     7,
+	"scripts": 7,
 }
 
 // clientThirdParty is what an application that uses the client gets with it.
@@ -88,6 +95,46 @@ func TestFloors(t *testing.T) {
 	if len(pkgs) < 10 {
 		t.Errorf("go list found %d packages: the test is not looking at the whole module", len(pkgs))
 	}
+	for _, p := range pkgs {
+		if p.ImportPath == module+"/cmd/internal/transfer" && slices.Contains(p.Imports, "github.com/urfave/cli/v2") {
+			t.Error("package transfer must not read flags")
+		}
+	}
+}
+
+// registered matches what a feature registers: kinds of requests, policies and jobs, and catalog changes.
+var registered = regexp.MustCompile(`\bapi\.(Kind|Policy|Job|Alter)[A-Z]\w*\b`)
+
+// The engine's own package mentions nothing that a feature registers, and each feature has a package comment.
+func TestEngineNamesNoFeature(t *testing.T) {
+	mentions := func(pattern string) map[string]string {
+		names := map[string]string{}
+		files, _ := filepath.Glob(pattern)
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, name := range registered.FindAllString(string(text), -1) {
+				if !strings.HasSuffix(file, "_test.go") && name != "api.AlterAction" {
+					names[name] = file
+				}
+			}
+		}
+		return names
+	}
+	inEngine, inFeatures := mentions("../../router/engine/*.go"), mentions("../../router/feature/*/feature.go")
+	if len(inEngine) < 50 || len(inFeatures) < 20 {
+		t.Fatalf("found %d names in the engine, and %d in features", len(inEngine), len(inFeatures))
+	}
+	for name, file := range inFeatures {
+		if inEngine[name] != "" {
+			t.Errorf("%s registers %s, which %s names", file, name, inEngine[name])
+		}
+		if _, err := os.Stat(filepath.Join(filepath.Dir(file), "doc.go")); err != nil {
+			t.Error(err)
+		}
+	}
 }
 
 // TestFloorsCatches plants one fault of each kind.
@@ -101,6 +148,10 @@ func TestFloorsCatches(t *testing.T) {
 			"placement (floor 1) imports shardgroup (floor 3): a package imports its own floor or a lower one"},
 		{"deep upwards", listed{ImportPath: module + "/fsm/update", Imports: []string{module + "/fsm/mvcc"}},
 			"fsm/update (floor 1) imports fsm/mvcc (floor 2): a package imports its own floor or a lower one"},
+		{"engine to feature", listed{ImportPath: module + "/router/engine/exec", Imports: []string{module + "/router/feature/views"}},
+			"router/engine/exec (floor 4) imports router/feature/views (floor 5): a package imports its own floor or a lower one"},
+		{"feature to protocol", listed{ImportPath: module + "/router/feature/cdc", Imports: []string{module + "/router/protocol/mongo"}},
+			"router/feature/cdc (floor 5) imports router/protocol/mongo (floor 6): a package imports its own floor or a lower one"},
 		{"homeless", listed{ImportPath: module + "/util"},
 			"util has no floor: give it one in cmd/idb/floors_test.go"},
 		{"client out of its floor", listed{ImportPath: module + "/client", Imports: []string{module + "/placement"}},

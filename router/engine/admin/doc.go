@@ -8,6 +8,6 @@
 //
 // Life of a cluster init: Init on the node that was asked, Adopt on every
 // node, InitCluster in the placement group, Reconciler on every node until all
-// shard groups serve, FinishInit. See router/DESIGN.md for why each step may
+// shard groups serve, FinishInit. See DESIGN.md for why each step may
 // be interrupted and repeated.
 package admin

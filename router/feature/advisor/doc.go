@@ -14,4 +14,22 @@
 //
 // Each transition is stored with its evidence before the catalog is changed (record.go), so a new leader
 // completes it.
+//
+// Samples stay where they were taken (exec/history.go). A node sends its shapes with value-free patterns. The advisor
+// asks that node to replay a shape, and gets two costs back. A replay names the indexes that it may use, so it can
+// use a hidden one, and it runs under the sampled user's access rules.
+//
+// Writes are not instrumented (profile.go). The advisor reads some changes and the versions before them, and derives
+// their entries as a replica would.
+//
+// Ownership is in the name (api.IndexSpec.IsAutomatic), so everything that copies an index keeps it. The mode is a
+// policy. An automatic index never makes a user's equal index fail.
+//
+// A decision is stored before it is carried out (record.go, tuner.go), on the condition of the record's version. So a
+// replaced leader decides nothing, and the next one completes a pending change. Any other difference between the
+// record and the catalog is a user's change, which prevails.
+//
+// Stability comes from gaps between thresholds. An index is tried at twice its cost in writes, and reverted only when
+// its losses have reached the cost of a rebuild. Each reversal quadruples that allowance and the pause before another
+// trial.
 package advisor

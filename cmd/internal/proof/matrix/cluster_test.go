@@ -49,7 +49,7 @@ type cluster struct {
 func (w *world) newCluster() *cluster {
 	name := []string{"eu", "us"}[len(w.clusters)]
 	c := &cluster{w: w, name: name, dial: w.net.Join("client-" + name).Dial}
-	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: partitions, Net: w.net, Prefix: name + "-"})
+	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: partitions, Net: w.net, Prefix: name + "-", Features: testFeatures})
 	w.clusters = append(w.clusters, c)
 	w.check(c.sim.Form(w.ctx))
 

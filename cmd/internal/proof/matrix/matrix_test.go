@@ -21,6 +21,13 @@ const maxKnownFailures = 41
 
 const manualPage = "../../../../docs/compatibility.md"
 
+// testFeatures are registered in addition to those of a node. The manual omits them.
+var testFeatures = []engine.Feature{toy}
+
+func allSamples() []sample.Sample {
+	return engine.Samples(append(feature.All(feature.Options{}), testFeatures...))
+}
+
 type cell struct{ operation, sample string }
 
 // readCells reads a file with lines of the form: operation | sample | verdict | explanation.
@@ -44,7 +51,7 @@ func readCells(t *testing.T, name string) map[cell]outcome {
 }
 
 func TestMatrix(t *testing.T) {
-	samples := engine.Samples(feature.All(feature.Options{}))
+	samples := allSamples()
 	known := readCells(t, "known-failures.txt")
 	released := readCells(t, "released.txt")
 	if len(known) != maxKnownFailures {
@@ -55,7 +62,7 @@ func TestMatrix(t *testing.T) {
 	results := map[cell]outcome{}
 	t.Cleanup(func() {
 		if len(results) == len(operations)*len(samples) && !t.Failed() {
-			checkManual(t, samples, results, known)
+			checkManual(t, engine.Samples(feature.All(feature.Options{})), results, known)
 		}
 	})
 	for _, op := range operations {
@@ -141,7 +148,7 @@ func checkManual(t *testing.T, samples []sample.Sample, results, known map[cell]
 
 // A probe succeeds with its fixture, and fails without it.
 func TestProbes(t *testing.T) {
-	for _, s := range engine.Samples(feature.All(feature.Options{})) {
+	for _, s := range allSamples() {
 		t.Run(s.Name, func(t *testing.T) {
 			t.Parallel()
 			if o := runCell(t, nothing, s); o.verdict != works {
@@ -163,7 +170,7 @@ func TestProbes(t *testing.T) {
 
 // combine returns up to n random samples that one collection can have together.
 func combine(t *testing.T, random *rand.Rand, n int) (chosen []sample.Sample) {
-	samples := engine.Samples(feature.All(feature.Options{}))
+	samples := allSamples()
 	for _, i := range random.Perm(len(samples))[:n+2] {
 		s := samples[i]
 		competes := slices.ContainsFunc(chosen, func(other sample.Sample) bool {

@@ -19,16 +19,18 @@ import (
 	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/fsm/crypt"
+	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/shardgroup"
 )
 
 // ClusterOptions shape a cluster. The zero value works.
 type ClusterOptions struct {
-	Nodes      int // 1 to 7; zero means 3
-	Spares     int // machines beside them that ask to join
-	Shards     int // shard groups; zero means 1
-	Replicas   int // of each group; zero means all nodes, at most 5
-	Partitions int // a prime; zero means 7
+	Features   []engine.Feature // in addition to the standard ones
+	Nodes      int              // 1 to 7; zero means 3
+	Spares     int              // machines beside them that ask to join
+	Shards     int              // shard groups; zero means 1
+	Replicas   int              // of each group; zero means all nodes, at most 5
+	Partitions int              // a prime; zero means 7
 	// Zones puts every machine into a zone of its own, named after it.
 	Zones bool
 	// Regions has the region of each machine, by its name.

@@ -1,0 +1,3 @@
+package matrix
+
+import _ "github.com/impossibledb/idb/router/routertest/link"
