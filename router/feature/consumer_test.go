@@ -541,3 +541,37 @@ func TestDeadLetterOfLargestDocument(t *testing.T) {
 		}
 	})
 }
+
+// Both versions of a large document do not fit into one event of the feed. Each follower reads the previous one.
+func TestFollowersGetLargePreviousVersion(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		large := strings.Repeat("x", 10<<20)
+		c.Put("n1", "items", "d0", routertest.M{"n": 1, "text": large})
+		sink := createRequest("s", &api.SinkSpec{})
+		sink.Spec.Before = true
+		c.do(c.admin, api.CodeOK, sink)
+		sums := api.View{On: "items", Pipeline: routertest.Value(t, `[{"$group":{"_id":"all","sum":{"$sum":"$n"}}}]`)}
+		c.alter(api.AlterRequest{Name: "sums", Action: api.AlterMaterialize, View: sums})
+		defer c.runSinks(0)()
+		awaitView := func() (id uint32) {
+			routertest.Until(t, "the view is current", func() bool {
+				c.ReconcileIndexes(t)
+				reply, e := engine.Do[*api.ViewsReply](t.Context(), c.admin, api.KindViews, &api.ViewsRequest{Name: "sums"})
+				return e == nil && reply.Views[0].State == api.ViewCurrent
+			})
+			view, _ := c.Places.View().Collection("sums")
+			return uint32(view.ID)
+		}
+		built := awaitView()
+
+		c.Put("n1", "items", "d0", routertest.M{"n": 5, "text": large})
+		c.awaitInfo("s", func(i api.ConsumerInfo) bool { return i.Delivered == 1 })
+		if event := c.received[0]; event.Cut || len(event.Was.Body) < len(large) {
+			t.Errorf("the sink got a previous version of %d bytes, cut: %t", len(event.Was.Body), event.Cut)
+		}
+		if awaitView() != built {
+			t.Error("the view was rebuilt")
+		}
+		c.checkBodies("sums", map[string]string{"all": `{"sum":5}`})
+	})
+}

@@ -2,6 +2,8 @@
 package feature
 
 import (
+	"sync"
+
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/feature/advisor"
@@ -35,5 +37,5 @@ func All(o Options) []engine.Feature {
 	}
 }
 
-// CopyRules returns the rules of all kinds of policies, for clients that copy collections.
-func CopyRules() definition.Rules { return engine.CopyRules(All(Options{})) }
+// CopyRules returns the rules of all kinds of policies, for clients that copy collections. They must not be changed.
+var CopyRules = sync.OnceValue(func() definition.Rules { return engine.CopyRules(All(Options{})) })

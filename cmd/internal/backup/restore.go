@@ -143,9 +143,7 @@ func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restor
 	if err := r.prepare(ctx, p); err != nil {
 		return nil, err
 	}
-	rules := feature.CopyRules()
 	for i := range p.parts {
-		p.parts[i].plan = rules.Plan(nil, p.parts[i].descriptor(o.NoIndexes), definition.Restore)
 		if err := r.collection(ctx, &p.parts[i]); err != nil {
 			return r.out, fmt.Errorf("%s: %w", p.parts[i].Name, err)
 		}
@@ -225,6 +223,7 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 
 // collection restores one collection, except for the last phase of its definition.
 func (r *restoring) collection(ctx context.Context, p *part) error {
+	p.plan = feature.CopyRules().Plan(nil, p.descriptor(r.NoIndexes), definition.Restore)
 	if p.plan.Excluded != "" {
 		r.Say("not restored: %s, which is %s", p.Name, p.plan.Excluded)
 		return nil

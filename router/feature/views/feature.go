@@ -17,7 +17,7 @@ func Feature() engine.Feature {
 		Name: api.PolicyMaterialized, Check: checkMaterializedPolicy, Derived: "a materialized view",
 		Copies: definition.Always(definition.CarryLast).
 			Except(definition.Clone, definition.Exclude("a materialized view")). // it would run as the view's user
-			Except(definition.Branch, definition.Report("the copy of the materialized view is an ordinary collection")).
+			Except(definition.Branch, definition.Report("the copy of the materialized view is not maintained, and is an ordinary collection")).
 			Except(definition.Link, definition.Exclude("a materialized view (link its source, and create the view in each cluster)")),
 	}
 	return engine.Feature{Name: "views", Policies: []engine.PolicyKind{policy}, Samples: samples(), Start: start}
