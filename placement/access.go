@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"iter"
@@ -408,57 +407,24 @@ func badAccessName(what, name string) *Result {
 	return nil
 }
 
-func (e *encoder) user(u *User) {
-	e.str(u.Name)
-	e.uint(uint64(len(u.Roles)))
-	for _, r := range u.Roles {
-		e.str(r)
-	}
-	e.credentials(&u.Credentials)
+func (f *codec) user(u *api.User, c *api.Credentials) {
+	f.text(&u.Name)
+	f.texts(&u.Roles)
+	f.credentials(c)
 }
 
-func (e *encoder) credentials(c *api.Credentials) {
-	e.str(string(c.Salt))
-	e.uint(uint64(c.Iterations))
-	e.str(string(c.StoredKey))
-	e.str(string(c.ServerKey))
+func (f *codec) credentials(c *api.Credentials) {
+	f.bytes(&c.Salt)
+	number(f, &c.Iterations)
+	f.bytes(&c.StoredKey, &c.ServerKey)
 }
 
-func (d *decoder) credentials() api.Credentials {
-	return api.Credentials{
-		Salt: bytes.Clone(d.Bytes(len(d.B))), Iterations: d.Uvarint32(), StoredKey: bytes.Clone(d.Bytes(len(d.B))), ServerKey: bytes.Clone(d.Bytes(len(d.B))),
-	}
-}
-
-func (d *decoder) user() (u User) {
-	u.Name = d.str()
-	for range d.count() {
-		if u.Roles = append(u.Roles, d.str()); d.Err() != nil {
-			return u
-		}
-	}
-	u.Credentials = d.credentials()
-	return u
-}
-
-func (e *encoder) role(r *api.Role) {
-	e.str(r.Name)
-	e.uint(uint64(len(r.Grants)))
-	for _, g := range r.Grants {
-		e.uint(uint64(g.Rights))
-		e.str(g.On)
-		e.str(g.Prefix)
-	}
-}
-
-func (d *decoder) role() (r api.Role) {
-	r.Name = d.str()
-	for range d.count() {
-		if r.Grants = append(r.Grants, api.Grant{Rights: api.Rights(d.Uvarint32()), On: d.str(), Prefix: d.str()}); d.Err() != nil {
-			return r
-		}
-	}
-	return r
+func (f *codec) role(r *api.Role) {
+	f.text(&r.Name)
+	each(f, &r.Grants, func(g *api.Grant) {
+		number(f, &g.Rights)
+		f.text(&g.On, &g.Prefix)
+	})
 }
 
 // guarded says that there is something for access to encode.
@@ -466,53 +432,23 @@ func (s *State) guarded() bool {
 	return len(s.Users)+len(s.Roles)+len(s.Providers)+len(s.Ended) > 0 || s.NodeLogin.Password != ""
 }
 
-func (e *encoder) access(s *State) {
-	e.uint(uint64(len(s.Users)))
-	for i := range s.Users {
-		e.user(&s.Users[i])
-	}
-	e.uint(uint64(len(s.Roles)))
-	for i := range s.Roles {
-		e.role(&s.Roles[i])
-	}
-	e.str(s.NodeLogin.Password)
-	e.credentials(&s.NodeLogin.Credentials)
-	e.uint(uint64(len(s.Providers)))
-	for i := range s.Providers {
-		e.provider(&s.Providers[i])
-	}
-	e.sessions(s.Ended)
+func (f *codec) access(s *State) {
+	each(f, &s.Users, func(u *User) { f.user(&u.User, &u.Credentials) })
+	each(f, &s.Roles, f.role)
+	f.text(&s.NodeLogin.Password)
+	f.credentials(&s.NodeLogin.Credentials)
+	each(f, &s.Providers, f.provider)
+	each(f, &s.Ended, f.session)
 }
 
-func (d *decoder) access(s *State) {
-	for range d.count() {
-		if s.Users = append(s.Users, d.user()); d.Err() != nil {
-			return
-		}
-	}
-	for range d.count() {
-		if s.Roles = append(s.Roles, d.role()); d.Err() != nil {
-			return
-		}
-	}
-	s.NodeLogin = NodeLogin{d.str(), d.credentials()}
-	for range d.count() {
-		if s.Providers = append(s.Providers, d.provider()); d.Err() != nil {
-			return
-		}
-	}
-	s.Ended = d.sessions()
-}
-
-func (c *SetAccess) encode() []byte {
-	e := newAccessEncoder(kindSetAccess)
-	e.request(c.RequestID)
-	e.uint(uint64(c.Change))
-	e.user(&User{c.User, c.Credentials})
-	e.role(&c.Role)
-	e.str(c.Nodes.Password)
-	e.credentials(&c.Nodes.Credentials)
-	e.provider(&c.Provider)
+func (c *SetAccess) fields(f *codec) {
+	f.request(&c.RequestID)
+	number(f, &c.Change)
+	f.user(&c.User, &c.Credentials)
+	f.role(&c.Role)
+	f.text(&c.Nodes.Password)
+	f.credentials(&c.Nodes.Credentials)
+	f.provider(&c.Provider)
 	all := State{Roles: c.All.Roles, Providers: c.All.Providers}
 	for i, u := range c.All.Users {
 		all.Users = append(all.Users, User{User: u})
@@ -520,34 +456,25 @@ func (c *SetAccess) encode() []byte {
 			all.Users[i].Credentials = c.All.Credentials[i]
 		}
 	}
-	e.access(&all)
-	if c.hasSignOn() {
-		e.signOn(c.All.Providers, c.All.Revoked)
-		e.providerSignOn(&c.Provider)
-		encodeList(e, c.All.Directory, e.directoryEntry)
+	f.access(&all)
+	if f.decoding {
+		c.All = api.AccessState{Roles: all.Roles, Providers: all.Providers}
+		for _, u := range all.Users {
+			c.All.Users = append(c.All.Users, u.User)
+			c.All.Credentials = append(c.All.Credentials, u.Credentials)
+		}
 	}
-	return e.b
+	if f.section(signOnSection, c.hasSignOn()) {
+		f.signOn(c.All.Providers, &c.All.Revoked)
+		f.providerSignOn(&c.Provider)
+		each(f, &c.All.Directory, f.directoryEntry)
+	}
 }
 
 func (c *SetAccess) traits() traits {
 	level := levelIf(c.isOfKey() || c.hasSignOn() || c.editsRoles(), Level4)
-	return traits{kind: kindSetAccess, level: level, request: &c.RequestID, name: c.name(), grows: true, revises: (*State).accessParts}
-}
-
-func (c *SetAccess) decode(d *decoder) {
-	c.RequestID, c.Change = d.request(), api.AccessChange(d.Uvarint32())
-	u := d.user()
-	c.User, c.Credentials, c.Role = u.User, u.Credentials, d.role()
-	c.Nodes = NodeLogin{d.str(), d.credentials()}
-	c.Provider = d.provider()
-	var all State
-	d.access(&all)
-	c.All = api.AccessState{Roles: all.Roles, Providers: all.Providers}
-	for _, u := range all.Users {
-		c.All.Users, c.All.Credentials = append(c.All.Users, u.User), append(c.All.Credentials, u.Credentials)
-	}
-	if d.signOn(c.All.Providers, &c.All.Revoked) {
-		d.providerSignOn(&c.Provider)
-		c.All.Directory = decodeList(d, d.directoryEntry)
+	return traits{
+		kind: kindSetAccess, version: accessVersion, level: level,
+		request: &c.RequestID, name: c.name(), grows: true, revises: (*State).accessParts,
 	}
 }

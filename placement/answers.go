@@ -3,8 +3,6 @@ package placement
 import (
 	"bytes"
 	"cmp"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -83,64 +81,34 @@ func (a *answers) keep(id api.RequestID, kind byte, name string, r *Result) {
 	}
 }
 
-func (e *encoder) answers(a *answers) {
-	e.uint(a.horizon)
-	e.uint(uint64(len(a.list)))
-	for i := range a.list {
-		x := &a.list[i]
-		e.request(x.id)
-		e.b = append(e.b, x.kind)
-		e.str(x.name)
-		e.uint(uint64(x.code))
-		e.str(x.message)
-		e.collection(x.collection)
+func (f *codec) answers(a *answers) {
+	number(f, &a.horizon)
+	each(f, &a.list, func(x *answered) {
+		f.request(&x.id)
+		f.byte(&x.kind)
+		f.text(&x.name)
+		number(f, &x.code)
+		f.text(&x.message)
+		f.collection(&x.collection)
+	})
+	f.require(len(a.list) <= MaxAnswers, "too many answers")
+	for i := 1; i < len(a.list); i++ {
+		f.require(compareRequests(a.list[i-1].id, a.list[i].id) < 0, "answers out of order")
 	}
-}
-
-func (d *decoder) answers() (a answers) {
-	a.horizon = d.Uvarint()
-	n := d.count()
-	if n > MaxAnswers {
-		d.Fail(fmt.Errorf("%d answers, at most %d", n, MaxAnswers))
-		return a
-	}
-	for range n {
-		a.list = append(a.list, answered{
-			id: d.request(), kind: d.U8(), name: d.str(), code: api.Code(d.Uvarint32()), message: d.str(), collection: d.collection(),
-		})
-		if d.Err() != nil {
-			return answers{}
-		}
-		if n := len(a.list); n > 1 && compareRequests(a.list[n-2].id, a.list[n-1].id) >= 0 {
-			d.Fail(errors.New("answers out of order"))
-			return answers{}
-		}
-	}
-	return a
 }
 
 // request is an ID as its time and 16 bytes.
-func (e *encoder) request(id api.RequestID) {
-	e.uint(id.Time)
-	e.b = append(e.b, id.Random[:]...)
-}
-
-func (d *decoder) request() (id api.RequestID) {
-	id.Time = d.Uvarint()
-	copy(id.Random[:], d.Take(len(id.Random)))
-	return id
-}
-
-func (e *encoder) collection(c api.CollectionInfo) {
-	e.uint(uint64(c.ID))
-	e.str(c.Name)
-	e.options(c.Options)
-	e.uint(c.CreatedAt)
-	e.bool(c.Dropping)
-}
-
-func (d *decoder) collection() api.CollectionInfo {
-	return api.CollectionInfo{
-		ID: d.Uvarint32(), Name: d.str(), Options: d.options(), CreatedAt: d.Uvarint(), Dropping: d.bool(),
+func (f *codec) request(id *api.RequestID) {
+	number(f, &id.Time)
+	for i := range id.Random {
+		f.byte(&id.Random[i])
 	}
+}
+
+func (f *codec) collection(c *api.CollectionInfo) {
+	number(f, &c.ID)
+	f.text(&c.Name)
+	f.options(&c.Options)
+	number(f, &c.CreatedAt)
+	f.bool(&c.Dropping)
 }

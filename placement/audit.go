@@ -86,20 +86,14 @@ type auditMoment struct{ elapsed, last uint64 }
 // older than the settings allow. The leader counts them (Service.AgeAudit).
 type AgeAudit struct{ Elapsed uint64 }
 
-func (*AgeAudit) traits() traits { return traits{kind: kindAgeAudit, level: Level1} }
+func (*AgeAudit) traits() traits {
+	return traits{kind: kindAgeAudit, version: accessVersion, level: Level1}
+}
 
 // apply is not reached, because the machine's step adds the command to the audit log.
 func (*AgeAudit) apply(*State) *Result { return rejectEmpty() }
 
-func (c *AgeAudit) encode() []byte {
-	e := newAccessEncoder(kindAgeAudit)
-	e.uint(c.Elapsed)
-	return e.b
-}
-
-func (c *AgeAudit) decode(d *decoder) {
-	*c = AgeAudit{Elapsed: d.Uvarint()}
-}
+func (c *AgeAudit) fields(f *codec) { number(f, &c.Elapsed) }
 
 // maxMoments bounds the moments: a sixteenth of the age lies between two, unless it was changed.
 const maxMoments = 64
@@ -271,67 +265,41 @@ func (m *Machine) Audit(from uint64, maxBytes int) *api.AuditPage {
 
 // The chain ends the record of a snapshot that has one: kept, head, the nodes' batches,
 // the moments, and the records.
-func (e *encoder) auditLog(l *auditLog) {
-	if l.head.Number == 0 {
+func (f *codec) auditLog(l *auditLog) {
+	if !f.since(accessVersion, l.head.Number != 0) {
 		return
 	}
-	e.b[0] = accessVersion
-	e.b = audit.AppendHead(audit.AppendHead(e.b, l.kept), l.head)
-	e.uint(uint64(len(l.batches)))
-	for _, b := range l.batches {
-		e.str(string(b.node))
-		e.uint(b.batch)
+	appendHead := func(dst []byte, h *audit.Head) []byte { return audit.AppendHead(dst, *h) }
+	custom(f, &l.kept, appendHead, audit.ReadHead)
+	custom(f, &l.head, appendHead, audit.ReadHead)
+	each(f, &l.batches, func(b *nodeBatch) {
+		f.nodeID(&b.node)
+		number(f, &b.batch)
+	})
+	each(f, &l.moments, func(m *auditMoment) { number(f, &m.elapsed, &m.last) })
+	for _, stored := range l.list {
+		f.out = append(f.out, stored...)
 	}
-	e.uint(uint64(len(l.moments)))
-	for _, m := range l.moments {
-		e.uint(m.elapsed)
-		e.uint(m.last)
-	}
-	for i := range l.list {
-		e.b = append(e.b, l.list[i]...)
-	}
-}
-
-func (d *decoder) auditLog() (l auditLog) {
-	if d.version < accessVersion {
-		return l
-	}
-	l.kept, l.head = audit.ReadHead(&d.Reader), audit.ReadHead(&d.Reader)
-	for range d.count() {
-		l.batches = append(l.batches, nodeBatch{NodeID(d.str()), d.Uvarint()})
-	}
-	for range d.count() {
-		l.moments = append(l.moments, auditMoment{d.Uvarint(), d.Uvarint()})
-	}
-	for len(d.B) > 0 {
-		_, rest, err := audit.ReadStored(d.B)
+	for len(f.in.B) > 0 {
+		_, rest, err := audit.ReadStored(f.in.B)
 		if err != nil {
-			d.Stop(fmt.Errorf("%w: %w", ErrDamaged, err))
-			return auditLog{}
+			f.in.Fail(err)
+			return
 		}
-		stored := slices.Clone(d.B[:len(d.B)-len(rest)])
-		l.list, l.bytes = append(l.list, stored), l.bytes+uint64(len(stored))
-		d.B = rest
+		stored := slices.Clone(f.in.Take(len(f.in.B) - len(rest)))
+		l.list = append(l.list, stored)
+		l.bytes += uint64(len(stored))
 	}
-	return l
 }
 
-// audit is what a state has on the audit of collections, and of the settings what the first releases
+// audits is what a state has on the audit of collections, and of the settings what the first releases
 // had not. It follows users and roles.
-func (e *encoder) audits(s *State) {
-	e.moreSettings(s.Settings)
-	for c := range s.Collections.All() {
-		e.uint(uint64(c.Audit.Audited))
-		e.uint(uint64(c.Epoch))
-		e.groupIDs(c.Unheard)
-	}
-}
-
-func (d *decoder) audits(s *State, all []Collection) {
-	d.moreSettings(&s.Settings)
-	for i := range all {
-		c := &all[i]
-		c.Audit.Audited, c.Epoch, c.Unheard = api.Audited(d.Uvarint32()), Epoch(d.Uvarint()), d.groupIDs()
+func (f *codec) audits(s *State, all []*Collection) {
+	f.moreSettings(&s.Settings)
+	for _, c := range all {
+		number(f, &c.Audit.Audited)
+		number(f, &c.Epoch)
+		f.groupIDs(&c.Unheard)
 	}
 }
 
@@ -340,83 +308,53 @@ func (s *State) audited(all []*Collection) bool {
 	return s.Settings.More() || slices.ContainsFunc(all, func(c *Collection) bool { return c.Audit.Audited != 0 || c.Epoch != 0 || len(c.Unheard) > 0 })
 }
 
-func (e *encoder) moreSettings(s api.Settings) {
-	e.uint(uint64(s.OpenPorts))
-	e.uint(s.AuditSeconds)
-	e.uint(s.AuditBytes)
+func (f *codec) moreSettings(s *api.Settings) {
+	number(f, &s.OpenPorts)
+	number(f, &s.AuditSeconds, &s.AuditBytes)
 }
 
-func (d *decoder) moreSettings(s *api.Settings) {
-	s.OpenPorts, s.AuditSeconds, s.AuditBytes = api.OpenPorts(d.Uvarint32()), d.Uvarint(), d.Uvarint()
-}
-
-func (c *SetAudit) encode() []byte {
-	e := newAccessEncoder(kindSetAudit)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.uint(uint64(c.Audit))
-	return e.b
+func (c *SetAudit) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection)
+	number(f, &c.Audit)
 }
 
 func (c *SetAudit) traits() traits {
-	return traits{kind: kindSetAudit, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+	return traits{
+		kind: kindSetAudit, version: accessVersion, level: Level1,
+		request: &c.Request, name: c.Collection, revises: (*State).collectionPart,
+	}
 }
 
 func (c *SetAudit) describe(*State) (action, collection, detail string) {
 	return "audit collection", c.Collection, c.Audit.String()
 }
 
-func (c *SetAudit) decode(d *decoder) {
-	*c = SetAudit{Request: d.request(), Collection: d.str(), Audit: api.Audited(d.Uvarint32())}
+func (c *Record) fields(f *codec) {
+	f.nodeID(&c.Node)
+	number(f, &c.Batch)
+	each(f, &c.Records, func(r *audit.Record) { custom(f, r, audit.AppendEvent, audit.ReadEvent) })
 }
 
-func (c *Record) encode() []byte {
-	e := newAccessEncoder(kindRecord)
-	e.str(string(c.Node))
-	e.uint(c.Batch)
-	e.uint(uint64(len(c.Records)))
-	for i := range c.Records {
-		e.b = audit.AppendEvent(e.b, &c.Records[i])
-	}
-	return e.b
+// attributed visits a command with the one who asked for it.
+func (f *codec) attributed(c *Command) {
+	by, at, inner := string(c.By), c.At, *c
+	inner.By = ""
+	f.since(accessVersion, true)
+	f.text(&by)
+	number(f, &at)
+	f.require(by != "", "a command of nobody")
+	f.nested(&inner, kindBy)
+	inner.By, inner.At = audit.By(by), at
+	set(f, c, inner)
 }
 
-func (*Record) traits() traits { return traits{kind: kindRecord, level: Level1} }
+func (*Record) traits() traits {
+	return traits{kind: kindRecord, version: accessVersion, level: Level1}
+}
 
 // apply is not reached, because the machine's step adds the command to the audit log.
 func (*Record) apply(*State) *Result { return rejectEmpty() }
-
-func (c *Record) decode(d *decoder) {
-	*c = Record{Node: NodeID(d.str()), Batch: d.Uvarint()}
-	for range d.count() {
-		if c.Records = append(c.Records, audit.ReadEvent(&d.Reader)); d.Err() != nil {
-			break
-		}
-	}
-}
-
-// encodeBy is a command with the one who asked for it.
-func (c Command) encodeBy() []byte {
-	e := newAccessEncoder(kindBy)
-	e.str(string(c.By))
-	e.uint(c.At)
-	c.By = ""
-	e.str(string(c.Encode()))
-	return e.b
-}
-
-func (d *decoder) by() (c Command, err error) {
-	by, at, inner := d.str(), d.Uvarint(), d.str()
-	if err := d.done(); err != nil {
-		return c, err
-	}
-	if len(inner) > 1 && inner[1] == kindBy || by == "" {
-		return c, fmt.Errorf("%w: a command of nobody, or of two", ErrDamaged)
-	}
-	c, err = DecodeCommand([]byte(inner))
-	c.By, c.At = audit.By(by), at
-	return c, err
-}
 
 func (c *SetAccess) describe(s *State) (action, collection, detail string) {
 	action, collection, detail = c.describeFirst()

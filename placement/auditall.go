@@ -71,42 +71,20 @@ const (
 	auditAddedSection = 121
 )
 
-func (e *encoder) auditAll(a api.AuditAll) {
-	if a != 0 {
-		e.b = append(e.b, auditAllSection)
-		e.uint(uint64(a))
+func (f *codec) auditAll(a *api.AuditAll) {
+	if f.section(auditAllSection, *a != 0) {
+		number(f, a)
+		f.require(*a != 0, "an audit of nothing")
 	}
 }
 
-func (d *decoder) auditAll() api.AuditAll {
-	if len(d.B) == 0 || d.B[0] != auditAllSection {
-		return 0
-	}
-	d.U8()
-	a := api.AuditAll(d.Uvarint32())
-	if a == 0 {
-		d.Stop(ErrDamaged)
-	}
-	return a
-}
-
-func (e *encoder) auditAdded(all []*Collection) {
-	if !slices.ContainsFunc(all, func(c *Collection) bool { return c.Audit.Added != 0 || c.Audit.Unconfirmed }) {
+func (f *codec) auditAdded(all []*Collection) {
+	isAdded := func(c *Collection) bool { return c.Audit.Added != 0 || c.Audit.Unconfirmed }
+	if !f.section(auditAddedSection, slices.ContainsFunc(all, isAdded)) {
 		return
 	}
-	e.b = append(e.b, auditAddedSection)
 	for _, c := range all {
-		e.uint(uint64(c.Audit.Added))
-		e.bool(c.Audit.Unconfirmed)
-	}
-}
-
-func (d *decoder) auditAdded(all []Collection) {
-	if len(d.B) == 0 || d.B[0] != auditAddedSection {
-		return
-	}
-	d.U8()
-	for i := range all {
-		all[i].Audit.Added, all[i].Audit.Unconfirmed = api.Audited(d.Uvarint32()), d.bool()
+		number(f, &c.Audit.Added)
+		f.bool(&c.Audit.Unconfirmed)
 	}
 }

@@ -1,8 +1,6 @@
 package placement
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -193,147 +191,70 @@ const balanceSection = 65
 // known says that there is something to write.
 func (b *Balance) known() bool { return b.Mode != api.BalanceOff || b.Last != 0 }
 
-func (e *encoder) balance(b *Balance) {
-	if !b.known() {
-		return
-	}
-	e.b = append(e.b, balanceSection)
-	e.uint(uint64(b.Mode))
-	e.uint(b.Last)
-	e.uint(uint64(len(b.Proposals)))
-	for i := range b.Proposals {
-		e.proposal(&b.Proposals[i])
+func (f *codec) balance(b *Balance) {
+	if f.finalSection(balanceSection, b.known()) {
+		f.balanceMode(&b.Mode)
+		number(f, &b.Last)
+		f.require(b.known(), "a balancer that never was")
+		each(f, &b.Proposals, f.proposal)
 	}
 }
 
-func (d *decoder) balance(b *Balance) {
-	if len(d.B) == 0 {
-		return
-	}
-	if v := d.U8(); v != balanceSection {
-		d.Stop(fmt.Errorf("%w: a section %d at the end of the state", ErrNewer, v))
-		return
-	}
-	b.Mode, b.Last = d.balanceMode(), d.Uvarint()
-	if !b.known() {
-		d.Fail(errors.New("a balancer that never was"))
-	}
-	for range d.count() {
-		if b.Proposals = append(b.Proposals, d.proposal()); d.Err() != nil {
-			return
-		}
-	}
+func (f *codec) balanceMode(m *api.Balance) {
+	number(f, m)
+	f.known(m.Known(), "balancer", uint64(*m))
 }
 
-func (d *decoder) balanceMode() api.Balance {
-	m := api.Balance(d.Uvarint32())
-	if !m.Known() {
-		d.Stop(fmt.Errorf("%w: balancer %d", ErrNewer, m))
-	}
-	return m
+func (f *codec) proposal(p *Proposal) {
+	number(f, &p.Number, &p.At)
+	number(f, &p.What)
+	f.text(&p.Reason)
+	each(f, &p.Moves, func(m *ProposedMove) {
+		number(f, &m.Partition)
+		number(f, &m.From, &m.To)
+	})
+	number(f, &p.Count, &p.Before, &p.Predicted, &p.Requests)
+	f.verdict(&p.Verdict, &p.Gained)
+	f.known(p.What <= ProposeReplicas, "a proposal of kind", uint64(p.What))
 }
 
-func (e *encoder) proposal(p *Proposal) {
-	e.uint(p.Number)
-	e.uint(p.At)
-	e.uint(uint64(p.What))
-	e.str(p.Reason)
-	e.uint(uint64(len(p.Moves)))
-	for _, m := range p.Moves {
-		e.uint(uint64(m.Partition))
-		e.uint(uint64(m.From))
-		e.uint(uint64(m.To))
-	}
-	for _, v := range [...]uint64{p.Count, p.Before, p.Predicted, p.Requests, uint64(p.Verdict), signed(p.Gained)} {
-		e.uint(v)
-	}
+func (f *codec) verdict(v *Verdict, gained *int64) {
+	number(f, v)
+	zigzag := uint64(*gained)<<1 ^ uint64(*gained>>63)
+	number(f, &zigzag)
+	set(f, gained, int64(zigzag>>1)^-int64(zigzag&1))
+	f.known(*v <= Done, "the verdict", uint64(*v))
 }
 
-func (d *decoder) proposal() (p Proposal) {
-	p.Number, p.At = d.Uvarint(), d.Uvarint()
-	what := d.Uvarint()
-	p.Reason = d.str()
-	for range d.count() {
-		p.Moves = append(p.Moves, ProposedMove{PartitionID(d.Uvarint32()), GroupID(d.Uvarint32()), GroupID(d.Uvarint32())})
-		if d.Err() != nil {
-			return Proposal{}
-		}
-	}
-	p.Count, p.Before, p.Predicted, p.Requests = d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()
-	verdict := d.Uvarint()
-	p.Gained = unsigned(d.Uvarint())
-	if what > uint64(ProposeReplicas) || verdict > uint64(Done) {
-		d.Stop(fmt.Errorf("%w: a proposal of kind %d with the verdict %d", ErrNewer, what, verdict))
-		return Proposal{}
-	}
-	p.What, p.Verdict = ProposalKind(what), Verdict(verdict)
-	return p
-}
-
-// signed has small numbers of either sign in few bytes; unsigned is the reverse.
-func signed(v int64) uint64   { return uint64(v)<<1 ^ uint64(v>>63) }
-func unsigned(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }
-
-func (c *SetBalance) encode() []byte {
-	e := newAccessEncoder(kindSetBalance)
-	e.request(c.Request)
-	e.uint(uint64(c.Mode))
-	return e.b
+func (c *SetBalance) fields(f *codec) {
+	f.request(&c.Request)
+	f.balanceMode(&c.Mode)
 }
 
 func (c *SetBalance) traits() traits {
-	return traits{kind: kindSetBalance, level: Level3, request: &c.Request, revises: (*State).settingsPart}
+	return traits{
+		kind: kindSetBalance, version: accessVersion, level: Level3,
+		request: &c.Request, revises: (*State).settingsPart,
+	}
 }
 
 func (c *SetBalance) describe(*State) (action, collection, detail string) {
 	return "set the balancer", "", c.Mode.String()
 }
 
-func (c *SetBalance) decode(d *decoder) {
-	*c = SetBalance{Request: d.request(), Mode: d.balanceMode()}
+func (c *Rebalance) fields(f *codec) {
+	number(f, &c.Epoch)
+	f.proposal(&c.Proposal)
+	f.nested(&c.Do, kindRebalance, kindBy)
 }
 
-func (c *Rebalance) encode() []byte {
-	e := newAccessEncoder(kindRebalance)
-	e.uint(uint64(c.Epoch))
-	e.proposal(&c.Proposal)
-	e.str(string(c.Do.Encode()))
-	return e.b
+func (*Rebalance) traits() traits {
+	return traits{kind: kindRebalance, version: accessVersion, level: Level3}
 }
 
-func (*Rebalance) traits() traits { return traits{kind: kindRebalance, level: Level3} }
-
-func (c *Rebalance) decode(d *decoder) {
-	c.Epoch, c.Proposal = Epoch(d.Uvarint()), d.proposal()
-	inner := d.str()
-	if d.done() != nil {
-		return
-	}
-	if len(inner) > 1 && (inner[1] == kindRebalance || inner[1] == kindBy) {
-		d.Stop(fmt.Errorf("%w: a proposal within another", ErrDamaged))
-		return
-	}
-	var err error
-	if c.Do, err = DecodeCommand([]byte(inner)); err != nil {
-		d.Stop(err)
-	}
+func (c *Judge) fields(f *codec) {
+	number(f, &c.Number)
+	f.verdict(&c.Verdict, &c.Gained)
 }
 
-func (c *Judge) encode() []byte {
-	e := newAccessEncoder(kindJudge)
-	e.uint(c.Number)
-	e.uint(uint64(c.Verdict))
-	e.uint(signed(c.Gained))
-	return e.b
-}
-
-func (*Judge) traits() traits { return traits{kind: kindJudge, level: Level3} }
-
-func (c *Judge) decode(d *decoder) {
-	*c = Judge{Number: d.Uvarint()}
-	verdict := d.Uvarint()
-	if c.Gained = unsigned(d.Uvarint()); verdict > uint64(Done) {
-		d.Stop(fmt.Errorf("%w: the verdict %d", ErrNewer, verdict))
-	}
-	c.Verdict = Verdict(verdict)
-}
+func (*Judge) traits() traits { return traits{kind: kindJudge, version: accessVersion, level: Level3} }

@@ -27,18 +27,13 @@ func (c *CreateCopy) apply(s *State) *Result {
 	return s.fence(created)
 }
 
-func (c *CreateCopy) encode() []byte {
-	e := newAccessEncoder(kindCreateCopy)
-	e.request(c.Run)
-	e.str(c.Name)
-	e.str(c.HashName)
-	e.options(c.Options)
-	e.uint(c.Time)
-	return e.b
+func (c *CreateCopy) fields(f *codec) {
+	f.request(&c.Run)
+	f.text(&c.Name, &c.HashName)
+	f.options(&c.Options)
+	number(f, &c.Time)
 }
 
-func (*CreateCopy) traits() traits { return traits{kind: kindCreateCopy, level: Level1} }
-
-func (c *CreateCopy) decode(d *decoder) {
-	*c = CreateCopy{Run: d.request(), Name: d.str(), HashName: d.str(), Options: d.options(), Time: d.Uvarint()}
+func (*CreateCopy) traits() traits {
+	return traits{kind: kindCreateCopy, version: accessVersion, level: Level1}
 }

@@ -44,21 +44,14 @@ func (c *InitCluster) apply(s *State) *Result {
 
 func (*InitCluster) traits() traits { return traits{kind: kindInitCluster, level: Level1} }
 
-func (c *InitCluster) encode() []byte {
-	e := newLevelsEncoder(kindInitCluster, c.Nodes...)
-	e.str(c.ClusterID)
-	e.nodeIDs(c.Members)
-	e.nodes(c.Nodes)
-	e.groups(c.Groups)
-	e.groupIDs(c.Owners)
-	e.leaders(c.Leaders)
-	return e.b
-}
-
-func (c *InitCluster) decode(d *decoder) {
-	*c = InitCluster{
-		ClusterID: d.str(), Members: d.nodeIDs(), Nodes: d.nodes(), Groups: d.groups(), Owners: d.groupIDs(), Leaders: d.leaders(),
-	}
+func (c *InitCluster) fields(f *codec) {
+	f.since(levelsVersion, slices.ContainsFunc(c.Nodes, hasLevel))
+	f.text(&c.ClusterID)
+	f.nodeIDs(&c.Members)
+	each(f, &c.Nodes, f.node)
+	each(f, &c.Groups, f.group)
+	f.groupIDs(&c.Owners)
+	f.leaders(&c.Leaders)
 }
 
 // FinishInit records that every shard group leads and owns its partitions.
@@ -77,15 +70,7 @@ func (c *FinishInit) apply(s *State) *Result {
 
 func (*FinishInit) traits() traits { return traits{kind: kindFinishInit, level: Level1} }
 
-func (c *FinishInit) encode() []byte {
-	e := newEncoder(kindFinishInit)
-	e.str(c.ClusterID)
-	return e.b
-}
-
-func (c *FinishInit) decode(d *decoder) {
-	*c = FinishInit{ClusterID: d.str()}
-}
+func (c *FinishInit) fields(f *codec) { f.text(&c.ClusterID) }
 
 // UpsertNode registers a node's present addresses and labels. A node that is
 // known under another incarnation is refused.
@@ -95,14 +80,9 @@ func (*UpsertNode) traits() traits { return traits{kind: kindUpsertNode, level: 
 
 func (c *UpsertNode) apply(s *State) *Result { return s.upsertNode(c.Node) }
 
-func (c *UpsertNode) encode() []byte {
-	e := newLevelsEncoder(kindUpsertNode, c.Node)
-	e.node(c.Node)
-	return e.b
-}
-
-func (c *UpsertNode) decode(d *decoder) {
-	*c = UpsertNode{Node: d.node()}
+func (c *UpsertNode) fields(f *codec) {
+	f.since(levelsVersion, hasLevel(c.Node))
+	f.node(&c.Node)
 }
 
 func (s *State) upsertNode(n Node) *Result {

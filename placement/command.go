@@ -1,8 +1,8 @@
 package placement
 
 import (
-	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/audit"
@@ -80,8 +80,7 @@ type Command struct {
 // operation is one kind of command.
 type operation interface {
 	traits() traits
-	encode() []byte
-	decode(*decoder)
+	fields(*codec)
 	apply(*State) *Result
 }
 
@@ -93,8 +92,9 @@ type describer interface {
 
 // traits are the properties of an operation. kind and level are required.
 type traits struct {
-	kind  byte
-	level Level // from which it may be proposed
+	kind    byte
+	version byte  // of its record, if above uniqueVersion
+	level   Level // from which it may be proposed
 
 	request *api.RequestID // under which it is done once; nil: it may be done any number of times
 	name    string         // of what the request changes
@@ -162,35 +162,50 @@ func (c Command) request() (id api.RequestID, kind byte, name string, ok bool) {
 // Encode is the command's log entry. An empty command has no bytes, which DecodeCommand rejects.
 func (c Command) Encode() []byte {
 	if c.By != "" {
-		return c.encodeBy()
+		return encodeRecord(kindBy, func(f *codec) { f.attributed(&c) })
 	}
-	if op := c.operation(); op != nil {
-		return op.encode()
+	op := c.operation()
+	if op == nil {
+		return nil
 	}
-	return nil
+	t := op.traits()
+	return encodeRecord(t.kind, func(f *codec) {
+		f.since(t.version, true)
+		op.fields(f)
+	})
 }
 
 // DecodeCommand reads a log entry. The errors are ErrNewer and ErrDamaged; both
 // must stop a replica, for skipping an entry would make it differ.
 func DecodeCommand(b []byte) (c Command, err error) {
-	d, kind, err := newDecoder(b)
+	kind := kindOf(b)
+	err = decodeRecord(b, kind, func(f *codec) {
+		field, known := commandFields[kind]
+		f.known(known || kind == kindBy, "command of kind", uint64(kind))
+		if kind == kindBy {
+			f.attributed(&c)
+		} else if known {
+			op := reflect.New(field.Type.Elem())
+			op.Interface().(operation).fields(f)
+			reflect.ValueOf(&c).Elem().FieldByIndex(field.Index).Set(op)
+		}
+	})
 	if err != nil {
-		return c, err
+		return Command{}, err
 	}
-	if kind == kindBy {
-		return d.by()
-	}
-	field, known := commandFields[kind]
-	if !known {
-		return c, fmt.Errorf("%w: command of kind %d", ErrNewer, kind)
-	}
-	op := reflect.New(field.Type.Elem())
-	op.Interface().(operation).decode(d)
-	if err := d.done(); err != nil {
-		return c, err
-	}
-	reflect.ValueOf(&c).Elem().FieldByIndex(field.Index).Set(op)
 	return c, nil
+}
+
+// nested visits a command that ends another. It must not be of the excluded kinds.
+func (f *codec) nested(c *Command, excluded ...byte) {
+	entry := c.Encode()
+	f.bytes(&entry)
+	f.require(!slices.Contains(excluded, kindOf(entry)), "a command within one of its kind")
+	if f.decoding && f.in.End() == nil {
+		inner, err := DecodeCommand(entry)
+		*c = inner
+		f.in.Stop(err)
+	}
 }
 
 // Kinds of records. Numbers are on disk and never change meaning.
@@ -272,30 +287,19 @@ func (r *Result) Err() error {
 	return &api.Error{Code: r.Code, Message: r.Message, Epoch: uint64(r.Epoch)}
 }
 
-// Encode is the result's bytes, as sent back by the node that proposed.
-func (r *Result) Encode() []byte {
-	e := newEncoder(kindResult)
-	e.uint(uint64(r.Code))
-	e.str(r.Message)
-	e.str(r.ClusterID)
-	e.collection(r.Collection)
-	e.uint(uint64(r.Epoch))
-	e.uint(r.Catalog)
-	return e.b
+func (r *Result) fields(f *codec) {
+	number(f, &r.Code)
+	f.text(&r.Message, &r.ClusterID)
+	f.collection(&r.Collection)
+	number(f, &r.Epoch)
+	number(f, &r.Catalog)
 }
+
+// Encode is the result's bytes, as sent back by the node that proposed.
+func (r *Result) Encode() []byte { return encodeRecord(kindResult, r.fields) }
 
 // DecodeResult reads them.
 func DecodeResult(b []byte) (*Result, error) {
-	d, kind, err := newDecoder(b)
-	if err != nil {
-		return nil, err
-	}
-	if kind != kindResult {
-		return nil, fmt.Errorf("%w: kind %d is no result", ErrDamaged, kind)
-	}
-	r := &Result{
-		Code: api.Code(d.Uvarint32()), Message: d.str(), ClusterID: d.str(),
-		Collection: d.collection(), Epoch: Epoch(d.Uvarint()), Catalog: d.Uvarint(),
-	}
-	return r, d.done()
+	r := new(Result)
+	return r, decodeRecord(b, kindResult, r.fields)
 }

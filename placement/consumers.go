@@ -45,11 +45,7 @@ type SetConsumer struct {
 // IsSink reports whether the cluster itself delivers the consumer's events.
 func (c *Consumer) IsSink() bool { return c.Destination != "" }
 
-func (c *Consumer) size() int {
-	var e encoder
-	e.consumer(c)
-	return len(e.b)
-}
+func (c *Consumer) size() int { return encodedSize((*codec).consumer, c) }
 
 // Consumer returns the consumer with a name, or nil.
 func (s *State) Consumer(name string) *Consumer {
@@ -110,53 +106,25 @@ func (c *SetConsumer) describe(*State) (action, collection, detail string) {
 	return verb + " consumer group", c.Source, c.Name
 }
 
-func (c *SetConsumer) encode() []byte {
-	e := newAccessEncoder(kindSetConsumer)
-	e.request(c.Request)
-	e.uint(uint64(c.Action))
-	e.str(c.Source)
-	e.consumer(&c.Consumer)
-	return e.b
+func (c *SetConsumer) fields(f *codec) {
+	f.request(&c.Request)
+	number(f, &c.Action)
+	f.text(&c.Source)
+	f.consumer(&c.Consumer)
 }
 
 func (c *SetConsumer) traits() traits {
-	return traits{kind: kindSetConsumer, level: Level4, request: &c.Request, name: c.Name}
+	return traits{kind: kindSetConsumer, version: accessVersion, level: Level4, request: &c.Request, name: c.Name}
 }
 
-func (c *SetConsumer) decode(d *decoder) {
-	*c = SetConsumer{Request: d.request(), Action: api.ConsumersAction(d.Uvarint32()), Source: d.str(), Consumer: *d.consumer()}
-}
-
-func (e *encoder) consumer(c *Consumer) {
-	for _, text := range []string{c.Name, string(c.Spec), c.Destination, c.Format, c.User} {
-		e.str(text)
-	}
-	e.request(c.ID)
-	e.uint(uint64(c.Collection))
-	e.uint(c.Start)
-	encodeList(e, c.Claims.Groups, func(group *string) { e.str(*group) })
-	e.uint(c.Claims.Until)
-	e.bool(c.Paused)
-}
-
-func (d *decoder) consumer() *Consumer {
-	return &Consumer{
-		Name: d.str(), Spec: d.bytes(), Destination: d.str(), Format: d.str(), User: d.str(),
-		ID: d.request(), Collection: CollectionID(d.Uvarint32()), Start: d.Uvarint(),
-		Claims: api.Claims{Groups: decodeList(d, d.str), Until: d.Uvarint()}, Paused: d.bool(),
-	}
-}
-
-func (e *encoder) consumers(s *State) {
-	if len(s.Consumers) > 0 {
-		e.b = append(e.b, consumersSection)
-		encodeList(e, s.Consumers, func(c **Consumer) { e.consumer(*c) })
-	}
-}
-
-func (d *decoder) consumers(s *State) {
-	if len(d.B) > 0 && d.B[0] == consumersSection {
-		d.U8()
-		s.Consumers = decodeList(d, d.consumer)
-	}
+func (f *codec) consumer(c *Consumer) {
+	f.text(&c.Name)
+	f.bytes(&c.Spec)
+	f.text(&c.Destination, &c.Format, &c.User)
+	f.request(&c.ID)
+	number(f, &c.Collection)
+	number(f, &c.Start)
+	f.texts(&c.Claims.Groups)
+	number(f, &c.Claims.Until)
+	f.bool(&c.Paused)
 }

@@ -60,22 +60,16 @@ func (c *SetCopies) apply(s *State) *Result {
 }
 
 func (c *SetCopies) traits() traits {
-	return traits{kind: kindSetCopies, level: Level1, request: &c.Request}
+	return traits{kind: kindSetCopies, version: operationsVersion, level: Level1, request: &c.Request}
 }
 
 func (c *SetCopies) describe(*State) (action, collection, detail string) {
 	return "schedule copies", "", fmt.Sprint("every ", c.Schedule.EverySeconds, "s")
 }
 
-func (c *SetCopies) encode() []byte {
-	e := newOperationsEncoder(kindSetCopies)
-	e.request(c.Request)
-	e.schedule(&c.Schedule)
-	return e.b
-}
-
-func (c *SetCopies) decode(d *decoder) {
-	*c = SetCopies{Request: d.request(), Schedule: d.schedule()}
+func (c *SetCopies) fields(f *codec) {
+	f.request(&c.Request)
+	f.schedule(&c.Schedule)
 }
 
 func (c *Copied) apply(s *State) *Result {
@@ -92,43 +86,25 @@ func (c *Copied) apply(s *State) *Result {
 	return &Result{}
 }
 
-func (*Copied) traits() traits { return traits{kind: kindCopied, level: Level1} }
-
-func (c *Copied) encode() []byte {
-	e := newOperationsEncoder(kindCopied)
-	e.str(c.Destination)
-	e.str(string(c.Node))
-	e.uint(c.Time)
-	e.uint(c.At)
-	e.str(c.Failure)
-	return e.b
+func (*Copied) traits() traits {
+	return traits{kind: kindCopied, version: operationsVersion, level: Level1}
 }
 
-func (c *Copied) decode(d *decoder) {
-	*c = Copied{Destination: d.str(), Node: NodeID(d.str()), Time: d.Uvarint(), At: d.Uvarint(), Failure: d.str()}
+func (c *Copied) fields(f *codec) {
+	f.text(&c.Destination)
+	f.nodeID(&c.Node)
+	number(f, &c.Time, &c.At)
+	f.text(&c.Failure)
 }
 
-func (e *encoder) schedule(w *api.CopySchedule) {
-	e.str(w.Destination)
-	e.uint(w.EverySeconds)
-	e.uint(w.FullSeconds)
-	e.uint(w.KeepSeconds)
-	e.str(w.Key)
+func (f *codec) schedule(w *api.CopySchedule) {
+	f.text(&w.Destination)
+	number(f, &w.EverySeconds, &w.FullSeconds, &w.KeepSeconds)
+	f.text(&w.Key)
 }
 
-func (d *decoder) schedule() api.CopySchedule {
-	return api.CopySchedule{Destination: d.str(), EverySeconds: d.Uvarint(), FullSeconds: d.Uvarint(), KeepSeconds: d.Uvarint(), Key: d.str()}
-}
-
-func (e *encoder) copies(c *api.CopiesInfo) {
-	e.schedule(&c.Schedule)
-	e.uint(c.SetAt)
-	e.uint(c.LastAt)
-	e.uint(c.FailedAt)
-	e.str(c.Failure)
-	e.str(c.Node)
-}
-
-func (d *decoder) copies() api.CopiesInfo {
-	return api.CopiesInfo{Schedule: d.schedule(), SetAt: d.Uvarint(), LastAt: d.Uvarint(), FailedAt: d.Uvarint(), Failure: d.str(), Node: d.str()}
+func (f *codec) copies(c *api.CopiesInfo) {
+	f.schedule(&c.Schedule)
+	number(f, &c.SetAt, &c.LastAt, &c.FailedAt)
+	f.text(&c.Failure, &c.Node)
 }

@@ -2,7 +2,6 @@ package placement
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -23,7 +22,10 @@ type CreateCollection struct {
 }
 
 func (c *CreateCollection) traits() traits {
-	return traits{kind: kindCreateCollection, level: levelIf(usesOrder(c.Options), Level4), request: &c.Request, name: c.Name, grows: true}
+	return traits{
+		kind: kindCreateCollection, level: levelIf(usesOrder(c.Options), Level4),
+		request: &c.Request, name: c.Name, grows: true,
+	}
 }
 
 func (c *CreateCollection) apply(s *State) *Result { return s.createCollection(c) }
@@ -35,18 +37,12 @@ func (c *CreateCollection) describe(*State) (action, collection, detail string) 
 	return "create collection", c.Name, detail
 }
 
-func (c *CreateCollection) encode() []byte {
-	e := newEncoder(kindCreateCollection)
-	e.request(c.Request)
-	e.str(c.Name)
-	e.options(c.Options)
-	e.uint(c.Time)
-	e.bool(c.Implicit)
-	return e.b
-}
-
-func (c *CreateCollection) decode(d *decoder) {
-	*c = CreateCollection{Request: d.request(), Name: d.str(), Options: d.options(), Time: d.Uvarint(), Implicit: d.bool()}
+func (c *CreateCollection) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Name)
+	f.options(&c.Options)
+	number(f, &c.Time)
+	f.bool(&c.Implicit)
 }
 
 func (s *State) createCollection(c *CreateCollection) *Result {
@@ -108,7 +104,10 @@ type DropCollection struct {
 }
 
 func (c *DropCollection) traits() traits {
-	return traits{kind: kindDropCollection, level: levelIf(c.Retain, Level4), request: &c.Request, name: c.Name, revises: (*State).droppedParts}
+	return traits{
+		kind: kindDropCollection, level: levelIf(c.Retain, Level4),
+		request: &c.Request, name: c.Name, revises: (*State).droppedParts,
+	}
 }
 
 func (c *DropCollection) apply(s *State) *Result { return s.dropCollection(c) }
@@ -117,20 +116,12 @@ func (c *DropCollection) describe(*State) (action, collection, detail string) {
 	return "drop collection", c.Name, ""
 }
 
-func (c *DropCollection) encode() []byte {
-	e := newEncoder(kindDropCollection)
-	e.request(c.Request)
-	e.str(c.Name)
-	if c.Retain {
-		e.bool(true)
-	}
-	return e.b
-}
-
-func (c *DropCollection) decode(d *decoder) {
-	*c = DropCollection{Request: d.request(), Name: d.str()}
-	if c.Retain = len(d.B) > 0; c.Retain && !d.bool() {
-		d.Fail(errors.New("a flag that is not set"))
+func (c *DropCollection) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Name)
+	if f.more(c.Retain) {
+		f.bool(&c.Retain)
+		f.require(c.Retain, "a flag that is not set")
 	}
 }
 
@@ -171,22 +162,12 @@ func (*FinishDrop) traits() traits { return traits{kind: kindFinishDrop, level: 
 
 func (c *FinishDrop) apply(s *State) *Result { return s.finishDrop(c) }
 
-func (c *FinishDrop) encode() []byte {
-	e := newEncoder(kindFinishDrop)
-	e.uint(uint64(c.Collection))
-	e.uint(uint64(c.Group))
-	if c.Time != 0 {
-		e.uint(c.Time)
-	}
-	return e.b
-}
-
-func (c *FinishDrop) decode(d *decoder) {
-	*c = FinishDrop{Collection: CollectionID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
-	if len(d.B) > 0 {
-		if c.Time = d.Uvarint(); c.Time == 0 {
-			d.Fail(errors.New("a drop that ended at no time"))
-		}
+func (c *FinishDrop) fields(f *codec) {
+	number(f, &c.Collection)
+	number(f, &c.Group)
+	if f.more(c.Time != 0) {
+		number(f, &c.Time)
+		f.require(c.Time != 0, "a drop that ended at no time")
 	}
 }
 

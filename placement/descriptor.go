@@ -237,39 +237,35 @@ func (c *Collection) withoutUnbuilt(name string) []api.IndexInfo {
 	return append([]api.IndexInfo(nil), slices.DeleteFunc(slices.Clone(c.Unbuilt), func(x api.IndexInfo) bool { return x.Spec.Name == name })...)
 }
 
-func (c *SetOptions) encode() []byte {
-	e := newIndexEncoder(kindSetOptions)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.options(c.Options)
-	e.bool(c.Retention)
-	e.bool(c.Versions)
-	e.bool(c.CappedDocuments)
-	return e.b
+func (c *SetOptions) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection)
+	f.options(&c.Options)
+	f.bool(&c.Retention, &c.Versions, &c.CappedDocuments)
 }
 
 func (c *SetOptions) traits() traits {
-	return traits{kind: kindSetOptions, level: Level4, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+	return traits{
+		kind: kindSetOptions, version: indexesVersion, level: Level4,
+		request: &c.Request, name: c.Collection, revises: (*State).collectionPart,
+	}
 }
 
 func (c *SetOptions) describe(*State) (action, collection, detail string) {
 	return "alter collection", c.Collection, ""
 }
 
-func (c *SetOptions) decode(d *decoder) {
-	*c = SetOptions{Request: d.request(), Collection: d.str(), Options: d.options(), Retention: d.bool(), Versions: d.bool(), CappedDocuments: d.bool()}
-}
-
-func (c *SetView) encode() []byte {
-	e := newIndexEncoder(kindSetView)
-	e.request(c.Request)
-	e.view(&c.View)
-	e.bool(c.Replace)
-	return e.b
+func (c *SetView) fields(f *codec) {
+	f.request(&c.Request)
+	f.view(&c.View)
+	f.bool(&c.Replace)
 }
 
 func (c *SetView) traits() traits {
-	return traits{kind: kindSetView, level: Level4, request: &c.Request, name: c.View.Name, grows: true, revises: (*State).viewPart}
+	return traits{
+		kind: kindSetView, version: indexesVersion, level: Level4,
+		request: &c.Request, name: c.View.Name, grows: true, revises: (*State).viewPart,
+	}
 }
 
 func (c *SetView) describe(*State) (action, collection, detail string) {
@@ -279,47 +275,32 @@ func (c *SetView) describe(*State) (action, collection, detail string) {
 	return "define view", c.View.Name, "on " + c.View.On
 }
 
-func (c *SetView) decode(d *decoder) {
-	*c = SetView{Request: d.request(), View: d.view(), Replace: d.bool()}
+func (c *Fold) fields(f *codec) {
+	number(f, &c.Source)
+	f.request(&c.Request)
+	each(f, &c.Indexes, func(x *FoldedIndex) {
+		f.text(&x.Collection)
+		f.indexInfo(&x.IndexInfo)
+	})
+	each(f, &c.Views, f.view)
 }
 
-func (c *Fold) encode() []byte {
-	e := newIndexEncoder(kindFold)
-	e.uint(uint64(c.Source))
-	e.request(c.Request)
-	encodeList(e, c.Indexes, func(x *FoldedIndex) { e.str(x.Collection); e.indexInfo(&x.IndexInfo) })
-	encodeList(e, c.Views, e.view)
-	return e.b
+func (*Fold) traits() traits {
+	return traits{kind: kindFold, version: indexesVersion, level: Level4, grows: true}
 }
 
-func (*Fold) traits() traits { return traits{kind: kindFold, level: Level4, grows: true} }
-
-func (c *Fold) decode(d *decoder) {
-	index := func() FoldedIndex { return FoldedIndex{d.str(), d.indexInfo()} }
-	*c = Fold{Source: CollectionID(d.Uvarint32()), Request: d.request(), Indexes: decodeList(d, index), Views: decodeList(d, d.view)}
+func (f *codec) view(v *api.View) {
+	f.text(&v.Name, &v.On)
+	f.bytes(&v.Pipeline, &v.Collation)
 }
 
-func (e *encoder) view(v *api.View) {
-	for _, part := range []string{v.Name, v.On, string(v.Pipeline), string(v.Collation)} {
-		e.str(part)
-	}
-}
-
-func (d *decoder) view() api.View {
-	return api.View{Name: d.str(), On: d.str(), Pipeline: d.bytes(), Collation: d.bytes()}
-}
-
-// indexInfo encodes an index without its number and the state of its build.
-func (e *encoder) indexInfo(x *api.IndexInfo) {
-	e.indexSpec(&x.Spec)
-	e.uint(x.CreatedAt)
-	e.str(x.Failed)
-	e.str(string(x.Definition))
-	e.bool(x.Unbuilt)
-}
-
-func (d *decoder) indexInfo() api.IndexInfo {
-	return api.IndexInfo{Spec: d.indexSpec(), CreatedAt: d.Uvarint(), Failed: d.str(), Definition: d.bytes(), Unbuilt: d.bool()}
+// indexInfo visits an index without its number and the state of its build.
+func (f *codec) indexInfo(x *api.IndexInfo) {
+	f.indexSpec(&x.Spec)
+	number(f, &x.CreatedAt)
+	f.text(&x.Failed)
+	f.bytes(&x.Definition)
+	f.bool(&x.Unbuilt)
 }
 
 // What Level4 adds to descriptors precedes the history in the record of a state that has any of it:
@@ -327,33 +308,17 @@ func (d *decoder) indexInfo() api.IndexInfo {
 //	| 67 | for each collection: version, the definition of each index, unbuilt indexes | views |
 const descriptorsSection = 67
 
-func (e *encoder) descriptors(s *State, all []*Collection) {
-	if len(s.Views) == 0 && !slices.ContainsFunc(all, func(c *Collection) bool { return c.Version != 0 }) {
+func (f *codec) descriptors(s *State, all []*Collection) {
+	hasVersion := func(c *Collection) bool { return c.Version != 0 }
+	if !f.section(descriptorsSection, len(s.Views) > 0 || slices.ContainsFunc(all, hasVersion)) {
 		return
 	}
-	e.b = append(e.b, descriptorsSection)
 	for _, c := range all {
-		e.uint(c.Version)
+		number(f, &c.Version)
 		for j := range c.Indexes {
-			e.str(string(c.Indexes[j].Definition))
+			f.bytes(&c.Indexes[j].Definition)
 		}
-		encodeList(e, c.Unbuilt, e.indexInfo)
+		each(f, &c.Unbuilt, f.indexInfo)
 	}
-	encodeList(e, s.Views, e.view)
-}
-
-func (d *decoder) descriptors(s *State, all []Collection) {
-	if len(d.B) == 0 || d.B[0] != descriptorsSection {
-		return
-	}
-	d.U8()
-	for i := range all {
-		c := &all[i]
-		c.Version = d.Uvarint()
-		for j := range c.Indexes {
-			c.Indexes[j].Definition = d.bytes()
-		}
-		c.Unbuilt = decodeList(d, d.indexInfo)
-	}
-	s.Views = decodeList(d, d.view)
+	each(f, &s.Views, f.view)
 }

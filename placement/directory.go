@@ -190,52 +190,36 @@ func (d *Directory) removeProvider(name string) {
 	}
 }
 
-func (e *encoder) directoryEntry(x *api.DirectoryEntry) {
-	for _, text := range []string{x.Provider, x.ID, x.Name, x.ExternalID, x.Profile} {
-		e.str(text)
-	}
-	e.bool(x.Group)
-	e.uint(uint64(x.Status))
-	e.strs(x.Members)
+func (f *codec) directoryEntry(x *api.DirectoryEntry) {
+	f.text(&x.Provider, &x.ID, &x.Name, &x.ExternalID, &x.Profile)
+	f.bool(&x.Group)
+	number(f, &x.Status)
+	f.texts(&x.Members)
 }
-
-func (d *decoder) directoryEntry() api.DirectoryEntry {
-	return api.DirectoryEntry{
-		Provider: d.str(), ID: d.str(), Name: d.str(), ExternalID: d.str(), Profile: d.str(),
-		Group: d.bool(), Status: api.DirectoryStatus(d.Uvarint32()), Members: decodeList(d, d.str),
-	}
-}
-
-func (e *encoder) strs(all []string) { encodeList(e, all, func(s *string) { e.str(*s) }) }
 
 // directorySection precedes the history in the record of a state that has a directory.
 const directorySection = 102
 
-func (e *encoder) directory(dir *Directory) {
-	if dir.entries.Len() == 0 {
+func (f *codec) directory(dir *Directory) {
+	if !f.section(directorySection, dir.entries.Len() > 0) {
 		return
 	}
-	e.b = append(e.b, directorySection)
-	e.uint(uint64(dir.entries.Len()))
+	all := make([]Provisioned, 0, dir.entries.Len())
 	for _, x := range dir.entries.All() {
-		e.directoryEntry(new(dir.withMembers(x)))
-		e.uint(x.Version)
-		e.uint(x.Activated)
+		all = append(all, Provisioned{dir.withMembers(x), x.Version, x.Activated})
 	}
-}
-
-func (d *decoder) directory() (dir Directory) {
-	if len(d.B) == 0 || d.B[0] != directorySection {
-		return dir
+	each(f, &all, func(x *Provisioned) {
+		f.directoryEntry(&x.DirectoryEntry)
+		number(f, &x.Version, &x.Activated)
+	})
+	if !f.decoding {
+		return
 	}
-	d.U8()
-	all := decodeList(d, func() Provisioned { return Provisioned{d.directoryEntry(), d.Uvarint(), d.Uvarint()} })
 	for _, x := range slices.Backward(all) { // users before groups
 		if dir.badEntry(&x.DirectoryEntry) != nil {
-			d.Stop(ErrDamaged)
-			break
+			f.in.Stop(ErrDamaged)
+			return
 		}
 		dir.put(x)
 	}
-	return dir
 }

@@ -318,31 +318,21 @@ type question struct {
 // maxWait bounds how long a member holds a question.
 const maxWait = time.Minute
 
-func (q question) encode() []byte {
-	e := newEncoder(kindWait)
-	e.uint(q.have)
-	e.uint(uint64(q.wait.Milliseconds()))
-	e.bool(q.fresh)
-	if q.catalog != 0 {
-		e.uint(q.catalog)
+func (q *question) fields(f *codec) {
+	wait := uint64(q.wait.Milliseconds())
+	number(f, &q.have, &wait)
+	set(f, &q.wait, time.Duration(min(wait, uint64(maxWait.Milliseconds())))*time.Millisecond)
+	f.bool(&q.fresh)
+	if f.more(q.catalog != 0) {
+		number(f, &q.catalog)
 	}
-	return e.b
 }
 
-func decodeQuestion(b []byte) (question, error) {
-	d, kind, err := newDecoder(b)
-	if err != nil {
-		return question{}, err
-	}
-	if kind != kindWait {
-		return question{}, fmt.Errorf("%w: kind %d is no question", ErrDamaged, kind)
-	}
-	q := question{have: d.Uvarint()}
-	q.wait = time.Duration(min(d.Uvarint(), uint64(maxWait.Milliseconds()))) * time.Millisecond
-	if q.fresh = d.bool(); len(d.B) > 0 {
-		q.catalog = d.Uvarint()
-	}
-	return q, d.done()
+func (q question) encode() []byte { return encodeRecord(kindWait, q.fields) }
+
+func decodeQuestion(b []byte) (q question, err error) {
+	err = decodeRecord(b, kindWait, q.fields)
+	return q, err
 }
 
 // ask puts a question to a member; the answer nil is "nothing newer".

@@ -489,200 +489,143 @@ func (v *View) indexSteps(g GroupID, r *Replica) (steps []IndexStep, checked uin
 	return steps, checked
 }
 
-// Records of indexes have a version of their own.
-func newIndexEncoder(kind byte) *encoder { return &encoder{b: []byte{indexesVersion, kind}} }
+func (f *codec) indexSpec(s *api.IndexSpec) { custom(f, s, index.AppendSpec, index.ReadSpec) }
 
-func (e *encoder) indexSpec(s *api.IndexSpec) { e.b = index.AppendSpec(e.b, s) }
-
-func (d *decoder) indexSpec() api.IndexSpec { return index.ReadSpec(&d.Reader) }
-
-// indexes follow everything else in a state that has had one: for each collection
-//
-//	IndexesAt, number of indexes, (ID, created, spec, groups that build it, epoch, groups that do not know it, why it failed, and whether it was dropped) …
-func (e *encoder) indexes(s *State) {
-	e.uint(uint64(s.NextIndex))
-	for c := range s.Collections.All() {
-		e.uint(c.IndexesAt)
-		e.uint(uint64(len(c.Indexes)))
-		for j := range c.Indexes {
-			x := &c.Indexes[j]
-			e.uint(uint64(x.ID))
-			e.uint(x.CreatedAt)
-			e.indexSpec(&x.Spec)
-			e.groupIDs(x.Building)
-			e.uint(uint64(x.Epoch))
-			e.groupIDs(x.Unheard)
-			e.str(x.Failed)
-			e.bool(x.Dropped)
-		}
+// indexes follow the members in a state that has had an index.
+func (f *codec) indexes(s *State, all []*Collection) {
+	number(f, &s.NextIndex)
+	for _, c := range all {
+		number(f, &c.IndexesAt)
+		each(f, &c.Indexes, f.index)
 	}
 }
 
-func (d *decoder) indexes(s *State, all []Collection) {
-	s.NextIndex = IndexID(d.Uvarint32())
-	for i := range all {
-		c := &all[i]
-		c.IndexesAt = d.Uvarint()
-		for range d.count() {
-			x := Index{ID: IndexID(d.Uvarint32()), CreatedAt: d.Uvarint(), Spec: d.indexSpec(), Building: d.groupIDs(), Epoch: Epoch(d.Uvarint()), Unheard: d.groupIDs(), Failed: d.str(), Dropped: d.bool()}
-			if d.Err() != nil {
-				return
-			}
-			x.parse()
-			c.Indexes = append(c.Indexes, x)
-		}
+func (f *codec) index(x *Index) {
+	number(f, &x.ID)
+	number(f, &x.CreatedAt)
+	f.indexSpec(&x.Spec)
+	f.groupIDs(&x.Building)
+	number(f, &x.Epoch)
+	f.groupIDs(&x.Unheard)
+	f.text(&x.Failed)
+	f.bool(&x.Dropped)
+	if f.decoding && f.in.Err() == nil {
+		x.parse()
 	}
 }
 
-func (c *CreateIndex) encode() []byte {
-	e := newIndexEncoder(kindCreateIndex)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.indexSpec(&c.Spec)
-	e.uint(c.Time)
-	if c.Definition != nil || c.Unbuilt || c.Replace {
-		e.str(string(c.Definition))
-		e.bool(c.Unbuilt)
+func (c *CreateIndex) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection)
+	f.indexSpec(&c.Spec)
+	number(f, &c.Time)
+	if f.more(c.Definition != nil || c.Unbuilt || c.Replace) {
+		f.bytes(&c.Definition)
+		f.bool(&c.Unbuilt)
 	}
-	if c.Replace {
-		e.bool(true)
+	if f.more(c.Replace) {
+		f.bool(&c.Replace)
 	}
-	return e.b
 }
 
 func (c *CreateIndex) traits() traits {
 	level := levelIf(c.Spec.Version >= index.Version2 || c.Definition != nil || c.Replace, Level4)
-	return traits{kind: kindCreateIndex, level: level, request: &c.Request, name: c.Collection, grows: true, revises: (*State).collectionPart}
+	return traits{
+		kind: kindCreateIndex, version: indexesVersion, level: level,
+		request: &c.Request, name: c.Collection, grows: true, revises: (*State).collectionPart,
+	}
 }
 
 func (c *CreateIndex) describe(*State) (action, collection, detail string) {
 	return "create index", c.Collection, c.Spec.Name
 }
 
-func (c *CreateIndex) decode(d *decoder) {
-	*c = CreateIndex{Request: d.request(), Collection: d.str(), Spec: d.indexSpec(), Time: d.Uvarint()}
-	if len(d.B) > 0 {
-		c.Definition, c.Unbuilt = d.bytes(), d.bool()
-		c.Replace = len(d.B) > 0 && d.bool()
-	}
-}
-
-func (c *DropIndex) encode() []byte {
-	e := newIndexEncoder(kindDropIndex)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.str(c.Name)
-	return e.b
+func (c *DropIndex) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection, &c.Name)
 }
 
 func (c *DropIndex) traits() traits {
-	return traits{kind: kindDropIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+	return traits{
+		kind: kindDropIndex, version: indexesVersion, level: Level1,
+		request: &c.Request, name: c.Collection, revises: (*State).collectionPart,
+	}
 }
 
 func (c *DropIndex) describe(*State) (action, collection, detail string) {
 	return "drop index", c.Collection, c.Name
 }
 
-func (c *DropIndex) decode(d *decoder) {
-	*c = DropIndex{Request: d.request(), Collection: d.str(), Name: d.str()}
-}
-
-func (c *HideIndex) encode() []byte {
-	e := newIndexEncoder(kindHideIndex)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.str(c.Name)
-	e.bool(c.Hidden)
-	return e.b
+func (c *HideIndex) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection, &c.Name)
+	f.bool(&c.Hidden)
 }
 
 func (c *HideIndex) traits() traits {
-	return traits{kind: kindHideIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+	return traits{
+		kind: kindHideIndex, version: indexesVersion, level: Level1,
+		request: &c.Request, name: c.Collection, revises: (*State).collectionPart,
+	}
 }
 
 func (c *HideIndex) describe(*State) (action, collection, detail string) {
 	return "hide index", c.Collection, fmt.Sprint(c.Name, ", hidden: ", c.Hidden)
 }
 
-func (c *HideIndex) decode(d *decoder) {
-	*c = HideIndex{Request: d.request(), Collection: d.str(), Name: d.str(), Hidden: d.bool()}
+func (c *IndexBuilt) fields(f *codec) {
+	number(f, &c.Collection)
+	number(f, &c.Index)
+	number(f, &c.Group)
 }
 
-func (c *IndexBuilt) encode() []byte {
-	e := newIndexEncoder(kindIndexBuilt)
-	e.uint(uint64(c.Collection))
-	e.uint(uint64(c.Index))
-	e.uint(uint64(c.Group))
-	return e.b
+func (*IndexBuilt) traits() traits {
+	return traits{kind: kindIndexBuilt, version: indexesVersion, level: Level1}
 }
-
-func (*IndexBuilt) traits() traits { return traits{kind: kindIndexBuilt, level: Level1} }
 
 func (c *IndexBuilt) apply(s *State) *Result { return s.indexBuilt(c) }
 
-func (c *IndexBuilt) decode(d *decoder) {
-	*c = IndexBuilt{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
-}
-
-func (c *ExpireIndex) encode() []byte {
-	e := newIndexEncoder(kindExpireIndex)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.str(c.Name)
-	e.uint(c.After)
-	return e.b
+func (c *ExpireIndex) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection, &c.Name)
+	number(f, &c.After)
 }
 
 func (c *ExpireIndex) traits() traits {
-	return traits{kind: kindExpireIndex, level: Level1, request: &c.Request, name: c.Collection, revises: (*State).collectionPart}
+	return traits{
+		kind: kindExpireIndex, version: indexesVersion, level: Level1,
+		request: &c.Request, name: c.Collection, revises: (*State).collectionPart,
+	}
 }
 
 func (c *ExpireIndex) describe(*State) (action, collection, detail string) {
 	return "expire by index", c.Collection, fmt.Sprint(c.Name, ", after ", c.After, "s")
 }
 
-func (c *ExpireIndex) decode(d *decoder) {
-	*c = ExpireIndex{Request: d.request(), Collection: d.str(), Name: d.str(), After: d.Uvarint()}
+func (c *IndexHeard) fields(f *codec) {
+	number(f, &c.Collection)
+	number(f, &c.Index)
+	number(f, &c.Group)
+	if f.more(c.At != 0 || c.Time != 0) {
+		number(f, &c.At)
+	}
+	if f.more(c.Time != 0) {
+		number(f, &c.Time)
+	}
 }
 
-func (c *IndexHeard) encode() []byte {
-	e := newIndexEncoder(kindIndexHeard)
-	e.uint(uint64(c.Collection))
-	e.uint(uint64(c.Index))
-	e.uint(uint64(c.Group))
-	if c.At != 0 || c.Time != 0 {
-		e.uint(c.At)
-	}
-	if c.Time != 0 {
-		e.uint(c.Time)
-	}
-	return e.b
+func (*IndexHeard) traits() traits {
+	return traits{kind: kindIndexHeard, version: indexesVersion, level: Level1}
 }
-
-func (*IndexHeard) traits() traits { return traits{kind: kindIndexHeard, level: Level1} }
 
 func (c *IndexHeard) apply(s *State) *Result { return s.indexHeard(c) }
 
-func (c *IndexHeard) decode(d *decoder) {
-	*c = IndexHeard{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Group: GroupID(d.Uvarint32())}
-	if len(d.B) > 0 {
-		c.At = d.Uvarint()
-	}
-	if len(d.B) > 0 {
-		c.Time = d.Uvarint()
-	}
+func (c *IndexFailed) fields(f *codec) {
+	number(f, &c.Collection)
+	number(f, &c.Index)
+	f.text(&c.Reason)
 }
 
-func (c *IndexFailed) encode() []byte {
-	e := newIndexEncoder(kindIndexFailed)
-	e.uint(uint64(c.Collection))
-	e.uint(uint64(c.Index))
-	e.str(c.Reason)
-	return e.b
-}
-
-func (*IndexFailed) traits() traits { return traits{kind: kindIndexFailed, level: Level1} }
-
-func (c *IndexFailed) decode(d *decoder) {
-	*c = IndexFailed{Collection: CollectionID(d.Uvarint32()), Index: IndexID(d.Uvarint32()), Reason: d.str()}
+func (*IndexFailed) traits() traits {
+	return traits{kind: kindIndexFailed, version: indexesVersion, level: Level1}
 }

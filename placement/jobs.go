@@ -166,91 +166,49 @@ func (s *State) putJob(job *Job) *Result {
 	return &Result{}
 }
 
-func (c *SubmitJob) encode() []byte {
-	e := newAccessEncoder(kindSubmitJob)
-	e.job(&c.Job)
-	e.bool(c.Resume)
-	return e.b
+func (c *SubmitJob) fields(f *codec) {
+	f.job(&c.Job)
+	f.bool(&c.Resume)
 }
 
 func (c *SubmitJob) traits() traits {
-	return traits{kind: kindSubmitJob, level: Level4, request: &c.Run, name: c.ID}
+	return traits{kind: kindSubmitJob, version: accessVersion, level: Level4, request: &c.Run, name: c.ID}
 }
 
 func (c *SubmitJob) describe(*State) (action, collection, detail string) {
 	return "submit job", c.Collection, c.ID + ": " + c.Description
 }
 
-func (c *SubmitJob) decode(d *decoder) {
-	*c = SubmitJob{Job: d.job(), Resume: d.bool()}
+func (c *CancelJob) fields(f *codec) { f.request(&c.Run) }
+
+func (*CancelJob) traits() traits {
+	return traits{kind: kindCancelJob, version: accessVersion, level: Level1}
 }
 
-func (c *CancelJob) encode() []byte {
-	e := newAccessEncoder(kindCancelJob)
-	e.request(c.Run)
-	return e.b
+func (c *EndJob) fields(f *codec) {
+	f.request(&c.Run)
+	f.outcome(&c.Outcome)
 }
 
-func (*CancelJob) traits() traits { return traits{kind: kindCancelJob, level: Level1} }
-
-func (c *CancelJob) decode(d *decoder) {
-	*c = CancelJob{Run: d.request()}
+func (*EndJob) traits() traits {
+	return traits{kind: kindEndJob, version: accessVersion, level: Level1}
 }
 
-func (c *EndJob) encode() []byte {
-	e := newAccessEncoder(kindEndJob)
-	e.request(c.Run)
-	e.outcome(&c.Outcome)
-	return e.b
+func (f *codec) job(j *Job) {
+	f.text(&j.ID, &j.Kind, &j.Collection, &j.Description)
+	f.bytes(&j.Args)
+	f.request(&j.Run)
+	number(f, &j.SubmittedAt)
+	f.text((*string)(&j.By))
+	f.texts(&j.Claims.Groups)
+	number(f, &j.Claims.Until)
+	f.outcome(&j.Outcome)
 }
 
-func (*EndJob) traits() traits { return traits{kind: kindEndJob, level: Level1} }
-
-func (c *EndJob) decode(d *decoder) {
-	*c = EndJob{Run: d.request(), Outcome: d.outcome()}
-}
-
-func (e *encoder) job(j *Job) {
-	for _, text := range []string{j.ID, j.Kind, j.Collection, j.Description, string(j.Args)} {
-		e.str(text)
-	}
-	e.request(j.Run)
-	e.uint(j.SubmittedAt)
-	e.str(string(j.By))
-	encodeList(e, j.Claims.Groups, func(group *string) { e.str(*group) })
-	e.uint(j.Claims.Until)
-	e.outcome(&j.Outcome)
-}
-
-func (d *decoder) job() Job {
-	return Job{
-		ID: d.str(), Kind: d.str(), Collection: d.str(), Description: d.str(), Args: d.bytes(), Run: d.request(), SubmittedAt: d.Uvarint(),
-		By: audit.By(d.str()), Claims: api.Claims{Groups: decodeList(d, d.str), Until: d.Uvarint()}, Outcome: d.outcome(),
-	}
-}
-
-func (e *encoder) outcome(o *Outcome) {
-	e.str(o.State)
-	e.uint(o.EndedAt)
-	e.uint(uint64(o.Code))
-	e.str(o.Message)
-	e.str(string(o.Checkpoint))
-}
-
-func (d *decoder) outcome() Outcome {
-	return Outcome{State: d.str(), EndedAt: d.Uvarint(), Code: api.Code(d.Uvarint32()), Message: d.str(), Checkpoint: d.bytes()}
-}
-
-func (e *encoder) jobs(s *State) {
-	if len(s.Jobs) > 0 {
-		e.b = append(e.b, jobsSection)
-		encodeList(e, s.Jobs, func(j **Job) { e.job(*j) })
-	}
-}
-
-func (d *decoder) jobs(s *State) {
-	if len(d.B) > 0 && d.B[0] == jobsSection {
-		d.U8()
-		s.Jobs = decodeList(d, func() *Job { j := d.job(); return &j })
-	}
+func (f *codec) outcome(o *Outcome) {
+	f.text(&o.State)
+	number(f, &o.EndedAt)
+	number(f, &o.Code)
+	f.text(&o.Message)
+	f.bytes(&o.Checkpoint)
 }

@@ -1,8 +1,6 @@
 package placement
 
 import (
-	"errors"
-	"fmt"
 	"math"
 	"slices"
 
@@ -37,17 +35,11 @@ func (c *CloseJournal) apply(s *State) *Result {
 	return &Result{}
 }
 
-func (*CloseJournal) traits() traits { return traits{kind: kindCloseJournal, level: Level1} }
-
-func (c *CloseJournal) encode() []byte {
-	e := newOperationsEncoder(kindCloseJournal)
-	e.uint(c.To)
-	return e.b
+func (*CloseJournal) traits() traits {
+	return traits{kind: kindCloseJournal, version: operationsVersion, level: Level1}
 }
 
-func (c *CloseJournal) decode(d *decoder) {
-	*c = CloseJournal{To: d.Uvarint()}
-}
+func (c *CloseJournal) fields(f *codec) { number(f, &c.To) }
 
 // Reaches says whether every later change than a time is known.
 func (j *Journal) Reaches(t uint64) bool {
@@ -118,63 +110,37 @@ const (
 	journalVersion     = 2
 )
 
-func (e *encoder) journal(j *Journal) {
-	if j.From == 0 && len(j.Changes) == 0 && j.Closed == 0 {
+func (f *codec) journal(j *Journal) {
+	if !f.more(j.From != 0 || len(j.Changes) > 0 || j.Closed != 0) || f.isNext(movesSection) {
 		return
 	}
-	if j.Closed == 0 {
-		e.b = append(e.b, openJournalVersion)
-		e.uint(j.From)
-	} else {
-		e.b = append(e.b, journalVersion)
-		e.uint(j.From)
-		e.uint(j.Closed)
+	version := byte(openJournalVersion)
+	if j.Closed != 0 {
+		version = journalVersion
 	}
-	e.uint(uint64(len(j.Changes)))
-	for i := range j.Changes {
-		c := &j.Changes[i]
-		e.uint(c.Time)
-		if c.From == "" {
-			e.uint(uint64(c.What))
-		} else {
-			e.uint(uint64(c.What | changeRenames))
-			e.str(c.From)
-			e.bool(c.More)
-		}
-		e.collection(c.Collection)
-		e.settings(c.Settings)
+	f.byte(&version)
+	f.known(version == openJournalVersion || version == journalVersion, "a journal of version", uint64(version))
+	number(f, &j.From)
+	if version == journalVersion {
+		number(f, &j.Closed)
+		f.require(j.Closed != 0, "a journal that is closed at no time")
 	}
+	each(f, &j.Changes, f.catalogChange)
+	f.require(len(j.Changes) <= maxJournal, "a journal of too many changes")
 }
 
-func (d *decoder) journal() (j Journal) {
-	if len(d.B) == 0 || d.B[0] == movesSection {
-		return j
+func (f *codec) catalogChange(c *api.CatalogChange) {
+	what := c.What
+	if c.From != "" {
+		what |= changeRenames
 	}
-	v := d.U8()
-	if v != openJournalVersion && v != journalVersion {
-		d.Stop(fmt.Errorf("%w: a journal of version %d", ErrNewer, v))
-		return j
+	number(f, &c.Time)
+	number(f, &what)
+	set(f, &c.What, what&^changeRenames)
+	if what&changeRenames != 0 {
+		f.text(&c.From)
+		f.bool(&c.More)
 	}
-	if j.From = d.Uvarint(); v == journalVersion {
-		if j.Closed = d.Uvarint(); j.Closed == 0 {
-			d.Fail(errors.New("a journal that is closed at no time"))
-		}
-	}
-	n := d.count()
-	if n > maxJournal {
-		d.Fail(fmt.Errorf("a journal of %d changes, at most %d", n, maxJournal))
-		return Journal{}
-	}
-	for range n {
-		c := api.CatalogChange{Time: d.Uvarint(), What: api.CatalogEvent(d.Uvarint32())}
-		if c.What&changeRenames != 0 {
-			c.What, c.From, c.More = c.What&^changeRenames, d.str(), d.bool()
-		}
-		c.Collection, c.Settings = d.collection(), d.settings()
-		j.Changes = append(j.Changes, c)
-		if d.Err() != nil {
-			return Journal{}
-		}
-	}
-	return j
+	f.collection(&c.Collection)
+	f.settings(&c.Settings)
 }

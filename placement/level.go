@@ -94,15 +94,10 @@ func (c *Raise) describe(s *State) (action, collection, detail string) {
 	return fromLevel3(s, "raise the cluster level", fmt.Sprint(c.To))
 }
 
-func (c *Raise) encode() []byte {
-	e := newEncoder(kindRaise)
-	e.uint(uint64(c.To))
-	return e.b
-}
-
-func (c *Raise) decode(d *decoder) {
-	if c.To = Level(d.Uvarint32()); c.To > LatestLevel {
-		d.Stop(fmt.Errorf("%w: cluster level %d, this one reads up to %d", ErrNewer, c.To, LatestLevel))
+func (c *Raise) fields(f *codec) {
+	number(f, &c.To)
+	if f.decoding && c.To > LatestLevel {
+		f.in.Stop(fmt.Errorf("%w: cluster level %d, this one reads up to %d", ErrNewer, c.To, LatestLevel))
 	}
 }
 

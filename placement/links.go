@@ -236,75 +236,47 @@ func (c *SetLinks) apply(s *State) *Result {
 }
 
 func (l *Links) size() int {
-	var e encoder
-	if l.Version > 0 {
-		e.links(l)
+	if l.Version == 0 {
+		return 0
 	}
-	return len(e.b)
+	return encodedSize((*codec).links, l)
 }
 
-func (c *SetLinks) encode() []byte {
-	e := newAccessEncoder(kindSetLinks)
-	e.request(c.Request)
-	e.str(c.Action)
-	e.str(c.Detail)
-	e.links(&c.Links)
-	return e.b
+func (c *SetLinks) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Action, &c.Detail)
+	f.links(&c.Links)
 }
 
 func (c *SetLinks) traits() traits {
-	return traits{kind: kindSetLinks, level: Level4, request: &c.Request, grows: true}
+	return traits{kind: kindSetLinks, version: accessVersion, level: Level4, request: &c.Request, grows: true}
 }
 
 func (c *SetLinks) describe(*State) (action, collection, detail string) {
 	return c.Action, "", c.Detail
 }
 
-func (c *SetLinks) decode(d *decoder) {
-	*c = SetLinks{Request: d.request(), Action: d.str(), Detail: d.str(), Links: d.links()}
-}
-
-func (e *encoder) links(l *Links) {
-	e.uint(l.Version)
-	e.str(l.Name)
-	e.bool(l.Standby)
-	encodeList(e, l.All, func(link *Link) {
-		e.str(link.Name)
-		e.request(link.ID)
-		e.bool(link.Outgoing)
-		e.str(link.Cluster)
-		e.uint(uint64(link.State))
-		e.uint(link.Retries)
-		e.str(string(api.Append(nil, &link.Spec)))
+func (f *codec) links(l *Links) {
+	number(f, &l.Version)
+	f.text(&l.Name)
+	f.bool(&l.Standby)
+	each(f, &l.All, func(link *Link) {
+		f.text(&link.Name)
+		f.request(&link.ID)
+		f.bool(&link.Outgoing)
+		f.text(&link.Cluster)
+		number(f, &link.State)
+		number(f, &link.Retries)
+		f.message(&link.Spec)
 	})
 }
 
-func (d *decoder) links() Links {
-	return Links{Version: d.Uvarint(), Name: d.str(), Standby: d.bool(), All: decodeList(d, d.link)}
-}
-
-func (d *decoder) link() Link {
-	l := Link{Name: d.str(), ID: d.request(), Outgoing: d.bool(), Cluster: d.str(), State: LinkState(d.Uvarint32()), Retries: d.Uvarint()}
-	if err := api.Decode(d.bytes(), &l.Spec); err != nil {
-		d.Fail(err)
-	}
-	return l
-}
-
-func (e *encoder) linksOf(s *State) {
-	if s.Links.Version > 0 {
-		e.b = append(e.b, linksSection)
-		e.links(&s.Links)
-	}
-}
-
-func (d *decoder) linksOf(s *State, all []Collection) {
-	if len(d.B) == 0 || d.B[0] != linksSection {
+func (f *codec) linksOf(s *State, all []*Collection) {
+	if !f.section(linksSection, s.Links.Version > 0) {
 		return
 	}
-	d.U8()
-	s.Links = d.links()
-	for i := range all {
-		all[i].Replica = s.Links.isReplica(&all[i])
+	f.links(&s.Links)
+	for _, c := range all {
+		set(f, &c.Replica, s.Links.isReplica(c))
 	}
 }

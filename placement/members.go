@@ -67,19 +67,11 @@ type Settle struct {
 // Await says that a node waits to become a member of the cluster.
 type Await struct{ Node Node }
 
-func (*Await) traits() traits { return traits{kind: kindAwait, level: Level1} }
+func (*Await) traits() traits { return traits{kind: kindAwait, version: membersVersion, level: Level1} }
 
 func (c *Await) apply(s *State) *Result { return s.await(c.Node) }
 
-func (c *Await) encode() []byte {
-	e := newMembersEncoder(kindAwait)
-	e.node(c.Node)
-	return e.b
-}
-
-func (c *Await) decode(d *decoder) {
-	*c = Await{Node: d.node()}
-}
+func (c *Await) fields(f *codec) { f.node(&c.Node) }
 
 // ReplicasOf are the nodes that should have a replica of a group, also of the
 // placement group.
@@ -360,53 +352,32 @@ func (s *State) changed() bool {
 	return s.Generation != 0 || len(s.Waiting) > 0 || len(s.Drained) > 0
 }
 
-func (e *encoder) members(s *State) {
-	e.uint(s.Generation)
-	e.uint(uint64(len(s.Replicas)))
-	for _, r := range s.Replicas {
-		e.uint(uint64(r.Group))
-		e.str(string(r.Node))
-		e.uint(r.Generation)
-		e.bool(r.Leaving)
-		e.bool(r.Joining)
-	}
-	e.nodes(s.Waiting)
-	e.nodeIDs(s.Drained)
-	e.nodeIDs(s.Removed)
+func (f *codec) members(s *State) {
+	number(f, &s.Generation)
+	each(f, &s.Replicas, func(r *ReplicaState) {
+		number(f, &r.Group)
+		f.nodeID(&r.Node)
+		number(f, &r.Generation)
+		f.bool(&r.Leaving, &r.Joining)
+	})
+	each(f, &s.Waiting, f.node)
+	f.nodeIDs(&s.Drained, &s.Removed)
 }
 
-func (d *decoder) members(s *State) {
-	s.Generation = d.Uvarint()
-	for range d.count() {
-		s.Replicas = append(s.Replicas, ReplicaState{
-			Group: GroupID(d.Uvarint32()), Node: NodeID(d.str()), Generation: d.Uvarint(), Leaving: d.bool(), Joining: d.bool(),
-		})
-		if d.Err() != nil {
-			return
-		}
-	}
-	s.Waiting, s.Drained, s.Removed = d.nodes(), d.nodeIDs(), d.nodeIDs()
-}
-
-func (c *Arrange) encode() []byte {
-	e := newMembersEncoder(kindArrange)
-	e.request(c.Request)
-	e.uint(uint64(c.Epoch))
-	e.nodes(c.Admit)
-	e.uint(uint64(len(c.Rebuild)))
-	for _, r := range c.Rebuild {
-		e.uint(uint64(r.Group))
-		e.str(string(r.Node))
-	}
-	e.groups(c.Groups)
-	e.nodeIDs(c.Members)
-	e.nodeIDs(c.Drained)
-	e.nodeIDs(c.Removed)
-	return e.b
+func (c *Arrange) fields(f *codec) {
+	f.request(&c.Request)
+	number(f, &c.Epoch)
+	each(f, &c.Admit, f.node)
+	each(f, &c.Rebuild, func(r *ReplicaID) {
+		number(f, &r.Group)
+		f.nodeID(&r.Node)
+	})
+	each(f, &c.Groups, f.group)
+	f.nodeIDs(&c.Members, &c.Drained, &c.Removed)
 }
 
 func (c *Arrange) traits() traits {
-	return traits{kind: kindArrange, level: Level1, request: &c.Request}
+	return traits{kind: kindArrange, version: membersVersion, level: Level1, request: &c.Request}
 }
 
 func (c *Arrange) apply(s *State) *Result { return s.arrange(c) }
@@ -415,30 +386,15 @@ func (c *Arrange) describe(*State) (action, collection, detail string) {
 	return "change nodes and replicas", "", fmt.Sprintf("admitted %d, built anew %d, drained %s, removed %s", len(c.Admit), len(c.Rebuild), c.Drained, c.Removed)
 }
 
-func (c *Arrange) decode(d *decoder) {
-	*c = Arrange{Request: d.request(), Epoch: Epoch(d.Uvarint()), Admit: d.nodes()}
-	for range d.count() {
-		c.Rebuild = append(c.Rebuild, ReplicaID{Group: GroupID(d.Uvarint32()), Node: NodeID(d.str())})
-		if d.Err() != nil {
-			return
-		}
-	}
-	c.Groups, c.Members, c.Drained, c.Removed = d.groups(), d.nodeIDs(), d.nodeIDs(), d.nodeIDs()
+func (c *Settle) fields(f *codec) {
+	number(f, &c.Group)
+	f.nodeID(&c.Node)
+	number(f, &c.Generation)
+	f.bool(&c.Joined)
 }
 
-func (c *Settle) encode() []byte {
-	e := newMembersEncoder(kindSettle)
-	e.uint(uint64(c.Group))
-	e.str(string(c.Node))
-	e.uint(c.Generation)
-	e.bool(c.Joined)
-	return e.b
+func (*Settle) traits() traits {
+	return traits{kind: kindSettle, version: membersVersion, level: Level1}
 }
-
-func (*Settle) traits() traits { return traits{kind: kindSettle, level: Level1} }
 
 func (c *Settle) apply(s *State) *Result { return s.settle(c) }
-
-func (c *Settle) decode(d *decoder) {
-	*c = Settle{Group: GroupID(d.Uvarint32()), Node: NodeID(d.str()), Generation: d.Uvarint(), Joined: d.bool()}
-}

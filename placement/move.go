@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -213,63 +212,40 @@ func (c *MoveDone) apply(s *State) *Result {
 //	| last ID of a group uvarint | groups that are to go | groups that hold nothing |
 const movesSection = 64 // no version of the journal, which comes before and may be missing
 
-func (e *encoder) moves(s *State) {
-	if s.NextMove == 0 && s.NextGroup == 0 && !s.Balance.known() {
+func (f *codec) moves(s *State) {
+	if !f.finalSection(movesSection, s.NextMove != 0 || s.NextGroup != 0 || s.Balance.known()) {
 		return
 	}
-	e.b = append(e.b, movesSection)
-	e.uint(s.NextMove)
-	e.uint(uint64(len(s.Moves)))
-	for i := range s.Moves {
-		m := &s.Moves[i]
-		for _, v := range [...]uint64{m.Number, uint64(m.Partition), uint64(m.From), uint64(m.To), uint64(m.Phase), uint64(m.Epoch)} {
-			e.uint(v)
-		}
-		e.groupIDs(m.Done)
-		e.bool(m.Again)
-		e.uint(m.Tries)
-		e.str(m.Reason)
-	}
-	e.uint(uint64(s.NextGroup))
-	e.groupIDs(s.Ending)
-	e.groupIDs(s.Vacant)
+	number(f, &s.NextMove)
+	each(f, &s.Moves, func(m *Move) {
+		number(f, &m.Number)
+		number(f, &m.Partition)
+		number(f, &m.From, &m.To)
+		number(f, &m.Phase)
+		number(f, &m.Epoch)
+		f.groupIDs(&m.Done)
+		f.bool(&m.Again)
+		number(f, &m.Tries)
+		f.text(&m.Reason)
+		f.known(m.Phase <= MoveAborted, "a move in phase", uint64(m.Phase))
+		f.require(m.Phase != 0 && s.NextMove != 0, "a move without a phase, or a number")
+	})
+	number(f, &s.NextGroup)
+	f.groupIDs(&s.Ending, &s.Vacant)
 }
 
-func (d *decoder) moves(s *State) {
-	if len(d.B) == 0 {
-		return
-	}
-	if v := d.U8(); v != movesSection {
-		d.Stop(fmt.Errorf("%w: a section %d at the end of the state", ErrNewer, v))
-		return
-	}
-	s.NextMove = d.Uvarint()
-	for range d.count() {
-		m := Move{Number: d.Uvarint(), Partition: PartitionID(d.Uvarint32()), From: GroupID(d.Uvarint32()), To: GroupID(d.Uvarint32())}
-		phase := d.Uvarint()
-		m.Phase, m.Epoch, m.Done, m.Again, m.Tries, m.Reason = MovePhase(phase), Epoch(d.Uvarint()), d.groupIDs(), d.bool(), d.Uvarint(), d.str()
-		if phase > uint64(MoveAborted) {
-			d.Stop(fmt.Errorf("%w: a move in phase %d", ErrNewer, phase))
-		} else if phase == 0 || s.NextMove == 0 {
-			d.Fail(errors.New("a move without a phase, or a number"))
-		}
-		if d.Err() != nil {
-			return
-		}
-		s.Moves = append(s.Moves, m)
-	}
-	s.NextGroup, s.Ending, s.Vacant = GroupID(d.Uvarint32()), d.groupIDs(), d.groupIDs()
+func (c *StartMoves) fields(f *codec) {
+	f.request(&c.Request)
+	each(f, &c.Moves, f.moveOrder)
 }
 
-func (c *StartMoves) encode() []byte {
-	e := newAccessEncoder(kindStartMoves)
-	e.request(c.Request)
-	e.orders(c.Moves)
-	return e.b
+func (f *codec) moveOrder(o *MoveOrder) {
+	number(f, &o.Partition)
+	number(f, &o.To)
 }
 
 func (c *StartMoves) traits() traits {
-	return traits{kind: kindStartMoves, level: Level3, request: &c.Request}
+	return traits{kind: kindStartMoves, version: accessVersion, level: Level3, request: &c.Request}
 }
 
 func (c *StartMoves) apply(s *State) *Result { return s.startMoves(c) }
@@ -286,56 +262,25 @@ func (c *StartMoves) describe(s *State) (action, collection, detail string) {
 	return fromLevel3(s, "move partitions", detail)
 }
 
-func (c *StartMoves) decode(d *decoder) {
-	*c = StartMoves{Request: d.request(), Moves: d.orders()}
+func (c *EndMove) fields(f *codec) {
+	number(f, &c.Number)
+	f.bool(&c.Commit, &c.Again)
+	f.text(&c.Reason)
 }
 
-func (e *encoder) orders(list []MoveOrder) {
-	e.uint(uint64(len(list)))
-	for _, o := range list {
-		e.uint(uint64(o.Partition))
-		e.uint(uint64(o.To))
-	}
+func (*EndMove) traits() traits {
+	return traits{kind: kindEndMove, version: accessVersion, level: Level1}
 }
-
-func (d *decoder) orders() (list []MoveOrder) {
-	for range d.count() {
-		list = append(list, MoveOrder{Partition: PartitionID(d.Uvarint32()), To: GroupID(d.Uvarint32())})
-		if d.Err() != nil {
-			return nil
-		}
-	}
-	return list
-}
-
-func (c *EndMove) encode() []byte {
-	e := newAccessEncoder(kindEndMove)
-	e.uint(c.Number)
-	e.bool(c.Commit)
-	e.bool(c.Again)
-	e.str(c.Reason)
-	return e.b
-}
-
-func (*EndMove) traits() traits { return traits{kind: kindEndMove, level: Level1} }
 
 func (c *EndMove) describe(s *State) (action, collection, detail string) {
 	return fromLevel3(s, "stop a move", fmt.Sprint(c.Number))
 }
 
-func (c *EndMove) decode(d *decoder) {
-	*c = EndMove{Number: d.Uvarint(), Commit: d.bool(), Again: d.bool(), Reason: d.str()}
+func (c *MoveDone) fields(f *codec) {
+	number(f, &c.Number)
+	number(f, &c.Group)
 }
 
-func (c *MoveDone) encode() []byte {
-	e := newAccessEncoder(kindMoveDone)
-	e.uint(c.Number)
-	e.uint(uint64(c.Group))
-	return e.b
-}
-
-func (*MoveDone) traits() traits { return traits{kind: kindMoveDone, level: Level1} }
-
-func (c *MoveDone) decode(d *decoder) {
-	*c = MoveDone{Number: d.Uvarint(), Group: GroupID(d.Uvarint32())}
+func (*MoveDone) traits() traits {
+	return traits{kind: kindMoveDone, version: accessVersion, level: Level1}
 }

@@ -99,48 +99,17 @@ const (
 	orderSection = 122
 )
 
-func (e *encoder) orderOptions(o *api.CollectionOptions) {
-	if usesOrder(*o) {
-		e.b = append(e.b, orderMark)
-		e.uint(uint64(o.Order))
-		e.uint(o.CappedBytes)
-		e.uint(o.CappedDocuments)
+func (f *codec) orderOptions(o *api.CollectionOptions) {
+	if f.section(orderMark, usesOrder(*o)) {
+		number(f, &o.Order)
+		number(f, &o.CappedBytes, &o.CappedDocuments)
+		f.require(usesOrder(*o), "options without an order")
 	}
 }
 
-func (d *decoder) orderOptions(o *api.CollectionOptions) {
-	if len(d.B) == 0 || d.B[0] != orderMark {
-		return
+func (f *codec) defaultOrder(o *api.DocumentOrder) {
+	if f.section(orderSection, *o != 0) {
+		number(f, o)
+		f.require(*o != 0, "an empty default order")
 	}
-	d.U8()
-	if o.Order, o.CappedBytes, o.CappedDocuments = d.order(), d.Uvarint(), d.Uvarint(); !usesOrder(*o) {
-		d.Stop(ErrDamaged)
-	}
-}
-
-func (d *decoder) order() api.DocumentOrder {
-	o := d.Uvarint()
-	if o > 0xff {
-		d.Stop(ErrDamaged)
-	}
-	return api.DocumentOrder(o)
-}
-
-func (e *encoder) defaultOrder(o api.DocumentOrder) {
-	if o != 0 {
-		e.b = append(e.b, orderSection)
-		e.uint(uint64(o))
-	}
-}
-
-func (d *decoder) defaultOrder() api.DocumentOrder {
-	if len(d.B) == 0 || d.B[0] != orderSection {
-		return 0
-	}
-	d.U8()
-	o := d.order()
-	if o == 0 {
-		d.Stop(ErrDamaged)
-	}
-	return o
 }

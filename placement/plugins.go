@@ -104,69 +104,39 @@ func (c *SetPlugin) apply(s *State) *Result {
 	return &Result{}
 }
 
-func (p *Plugin) size() int {
-	var e encoder
-	e.plugin(p)
-	return len(e.b)
-}
+func (p *Plugin) size() int { return encodedSize((*codec).plugin, p) }
 
-func (c *SetPlugin) encode() []byte {
-	e := newAccessEncoder(kindSetPlugin)
-	e.request(c.Request)
-	e.str(c.Action)
-	e.str(c.Detail)
-	e.bool(c.Remove)
-	e.plugin(&c.Plugin)
-	return e.b
+func (c *SetPlugin) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Action, &c.Detail)
+	f.bool(&c.Remove)
+	f.plugin(&c.Plugin)
 }
 
 func (c *SetPlugin) traits() traits {
-	return traits{kind: kindSetPlugin, level: Level4, request: &c.Request, grows: true}
+	return traits{kind: kindSetPlugin, version: accessVersion, level: Level4, request: &c.Request, grows: true}
 }
 
 func (c *SetPlugin) describe(*State) (action, collection, detail string) {
 	return c.Action, "", c.Detail
 }
 
-func (c *SetPlugin) decode(d *decoder) {
-	*c = SetPlugin{Request: d.request(), Action: d.str(), Detail: d.str(), Remove: d.bool(), Plugin: *d.plugin()}
-}
-
-func (e *encoder) plugin(p *Plugin) {
-	e.uint(p.Revision)
-	encodeList(e, p.Hooked, func(name *string) { e.str(*name) })
-	encodeList(e, p.Feeds, func(f *TriggerFeed) {
-		e.str(f.Trigger)
-		e.str(f.Collection)
-		e.uint(f.Start)
+func (f *codec) plugin(p *Plugin) {
+	number(f, &p.Revision)
+	f.texts(&p.Hooked)
+	each(f, &p.Feeds, func(feed *TriggerFeed) {
+		f.text(&feed.Trigger, &feed.Collection)
+		number(f, &feed.Start)
 	})
-	e.str(string(api.Append(nil, &p.PluginInfo)))
+	f.message(&p.PluginInfo)
 }
 
-func (d *decoder) plugin() *Plugin {
-	p := &Plugin{Revision: d.Uvarint(), Hooked: decodeList(d, d.str), Feeds: decodeList(d, func() TriggerFeed {
-		return TriggerFeed{d.str(), d.str(), d.Uvarint()}
-	})}
-	if err := api.Decode(d.bytes(), &p.PluginInfo); err != nil {
-		d.Fail(err)
-	}
-	return p
-}
-
-func (e *encoder) plugins(s *State) {
-	if len(s.Plugins) > 0 {
-		e.b = append(e.b, pluginsSection)
-		encodeList(e, s.Plugins, func(p **Plugin) { e.plugin(*p) })
-	}
-}
-
-func (d *decoder) plugins(s *State, all []Collection) {
-	if len(d.B) == 0 || d.B[0] != pluginsSection {
+func (f *codec) plugins(s *State, all []*Collection) {
+	if !f.section(pluginsSection, len(s.Plugins) > 0) {
 		return
 	}
-	d.U8()
-	s.Plugins = decodeList(d, d.plugin)
-	for i := range all {
-		all[i].Hooked = s.IsHooked(all[i].Name)
+	eachPointer(f, &s.Plugins, f.plugin)
+	for _, c := range all {
+		set(f, &c.Hooked, s.IsHooked(c.Name))
 	}
 }

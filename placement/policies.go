@@ -164,12 +164,11 @@ func (s *State) policyParts(name string) map[string]string {
 		return parts
 	}
 	for i := range c.Policies {
-		e := encoder{b: []byte{byte(api.RevisionPolicy)}}
-		e.str(c.Policies[i].Kind)
-		e.uint(uint64(c.ID))
-		key := string(e.b)
-		e.policy(&c.Policies[i])
-		parts[key] = string(e.b)
+		f := newRevision(api.RevisionPolicy, c.Policies[i].Kind)
+		number(f, &c.ID)
+		key := string(f.out)
+		f.policy(&c.Policies[i])
+		parts[key] = string(f.out)
 	}
 	return parts
 }
@@ -184,41 +183,32 @@ func (c *SetPolicy) describe(*State) (action, collection, detail string) {
 	return "set policy", c.Collection, c.Change.Kind
 }
 
-func (c *SetPolicy) encode() []byte {
-	e := newIndexEncoder(kindSetPolicy)
-	e.request(c.Request)
-	e.str(c.Collection)
-	e.policy(&api.Policy{Kind: c.Change.Kind, Version: c.Change.IfVersion, Time: c.Time, Body: c.Change.Body})
-	e.bool(c.Change.Conditional)
-	e.bool(c.Create)
-	e.options(c.Options)
-	encodeList(e, c.Also, func(p *api.PolicyChange) { e.str(p.Kind); e.str(string(p.Body)) })
-	return e.b
+func (c *SetPolicy) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Collection, &c.Change.Kind)
+	number(f, &c.Change.IfVersion, &c.Time)
+	f.bytes(&c.Change.Body)
+	f.bool(&c.Change.Conditional, &c.Create)
+	f.options(&c.Options)
+	each(f, &c.Also, func(p *api.PolicyChange) {
+		f.text(&p.Kind)
+		f.bytes(&p.Body)
+	})
 }
 
 func (c *SetPolicy) traits() traits {
-	return traits{kind: kindSetPolicy, level: Level4, request: &c.Request, name: c.Collection, grows: len(c.Change.Body) > 0, revises: (*State).policyParts}
+	return traits{
+		kind: kindSetPolicy, version: indexesVersion, level: Level4,
+		request: &c.Request, name: c.Collection, grows: len(c.Change.Body) > 0, revises: (*State).policyParts,
+	}
 }
 
 func (c *SetPolicy) apply(s *State) *Result { return s.setPolicy(c) }
 
-func (c *SetPolicy) decode(d *decoder) {
-	*c = SetPolicy{Request: d.request(), Collection: d.str()}
-	p := d.policy()
-	c.Change = api.PolicyChange{Kind: p.Kind, Body: p.Body, IfVersion: p.Version, Conditional: d.bool()}
-	c.Time, c.Create, c.Options = p.Time, d.bool(), d.options()
-	c.Also = decodeList(d, func() api.PolicyChange { return api.PolicyChange{Kind: d.str(), Body: d.bytes()} })
-}
-
-func (e *encoder) policy(p *api.Policy) {
-	e.str(p.Kind)
-	e.uint(p.Version)
-	e.uint(p.Time)
-	e.str(string(p.Body))
-}
-
-func (d *decoder) policy() api.Policy {
-	return api.Policy{Kind: d.str(), Version: d.Uvarint(), Time: d.Uvarint(), Body: d.bytes()}
+func (f *codec) policy(p *api.Policy) {
+	f.text(&p.Kind)
+	number(f, &p.Version, &p.Time)
+	f.bytes(&p.Body)
 }
 
 // Policies follow the descriptors in the record of a state that has any:
@@ -226,23 +216,13 @@ func (d *decoder) policy() api.Policy {
 //	| 70 | for each collection: its policies, their earlier versions |
 const policiesSection = 70
 
-func (e *encoder) policies(all []*Collection) {
-	if !slices.ContainsFunc(all, func(c *Collection) bool { return len(c.Policies)+len(c.PolicyHistory) > 0 }) {
+func (f *codec) policies(all []*Collection) {
+	hasPolicies := func(c *Collection) bool { return len(c.Policies)+len(c.PolicyHistory) > 0 }
+	if !f.section(policiesSection, slices.ContainsFunc(all, hasPolicies)) {
 		return
 	}
-	e.b = append(e.b, policiesSection)
 	for _, c := range all {
-		encodeList(e, c.Policies, e.policy)
-		encodeList(e, c.PolicyHistory, e.policy)
-	}
-}
-
-func (d *decoder) policies(all []Collection) {
-	if len(d.B) == 0 || d.B[0] != policiesSection {
-		return
-	}
-	d.U8()
-	for i := range all {
-		all[i].Policies, all[i].PolicyHistory = decodeList(d, d.policy), decodeList(d, d.policy)
+		each(f, &c.Policies, f.policy)
+		each(f, &c.PolicyHistory, f.policy)
 	}
 }

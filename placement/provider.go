@@ -164,25 +164,7 @@ func confidentialURL(s string) bool {
 	return false
 }
 
-func (e *encoder) provider(p *api.Provider) {
-	for _, text := range []string{p.Name, p.Issuer, p.Audience, p.User, p.Groups} {
-		e.str(text)
-	}
-	e.uint(uint64(len(p.Roles)))
-	for _, r := range p.Roles {
-		e.str(r.Group)
-		e.str(r.Role)
-	}
-}
-
-func (d *decoder) provider() (p api.Provider) {
-	for _, text := range []*string{&p.Name, &p.Issuer, &p.Audience, &p.User, &p.Groups} {
-		*text = d.str()
-	}
-	for range d.count() {
-		if p.Roles = append(p.Roles, api.GroupRole{Group: d.str(), Role: d.str()}); d.Err() != nil {
-			return p
-		}
-	}
-	return p
+func (f *codec) provider(p *api.Provider) {
+	f.text(&p.Name, &p.Issuer, &p.Audience, &p.User, &p.Groups)
+	each(f, &p.Roles, func(r *api.GroupRole) { f.text(&r.Group, &r.Role) })
 }

@@ -143,20 +143,17 @@ func (c *Provision) describe(s *State) (action, collection, detail string) {
 	return action + " group", "", detail
 }
 
-func (c *Provision) encode() []byte {
-	e := newAccessEncoder(kindProvision)
-	e.request(c.Request)
-	e.directoryEntry(&c.Entry)
-	e.uint(c.Version)
-	e.strs(c.Remove)
-	e.bool(c.Delete)
-	return e.b
+func (c *Provision) fields(f *codec) {
+	f.request(&c.Request)
+	f.directoryEntry(&c.Entry)
+	number(f, &c.Version)
+	f.texts(&c.Remove)
+	f.bool(&c.Delete)
 }
 
 func (c *Provision) traits() traits {
-	return traits{kind: kindProvision, level: Level4, request: &c.Request, name: c.Entry.ID, grows: true}
-}
-
-func (c *Provision) decode(d *decoder) {
-	*c = Provision{Request: d.request(), Entry: d.directoryEntry(), Version: d.Uvarint(), Remove: decodeList(d, d.str), Delete: d.bool()}
+	return traits{
+		kind: kindProvision, version: accessVersion, level: Level4,
+		request: &c.Request, name: c.Entry.ID, grows: true,
+	}
 }

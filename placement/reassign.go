@@ -137,19 +137,15 @@ func (s *State) reassign(c *Reassign) *Result {
 	return &Result{}
 }
 
-func (c *Reassign) encode() []byte {
-	e := newAccessEncoder(kindReassign)
-	e.uint(c.Catalog)
-	e.uint(uint64(c.Epoch))
-	e.uint(c.Last)
-	e.orders(c.Owners)
-	return e.b
+func (c *Reassign) fields(f *codec) {
+	number(f, &c.Catalog)
+	number(f, &c.Epoch)
+	number(f, &c.Last)
+	each(f, &c.Owners, f.moveOrder)
 }
 
-func (*Reassign) traits() traits { return traits{kind: kindReassign, level: Level1} }
+func (*Reassign) traits() traits {
+	return traits{kind: kindReassign, version: accessVersion, level: Level1}
+}
 
 func (c *Reassign) apply(s *State) *Result { return s.reassign(c) }
-
-func (c *Reassign) decode(d *decoder) {
-	*c = Reassign{Catalog: d.Uvarint(), Epoch: Epoch(d.Uvarint()), Last: d.Uvarint(), Owners: d.orders()}
-}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/impossibledb/idb/client/api"
 )
 
 // fill gives a value random contents. Small numbers are valid for most enumerations.
@@ -104,5 +106,69 @@ func TestRecordedCommands(t *testing.T) {
 	if all := strings.Split(strings.TrimSpace(string(recorded)), "\n"); !slices.Equal(got, all) {
 		isRecorded := func(line string) bool { return slices.Contains(all, line) }
 		t.Errorf("a released command must not change, and a new one needs its line: %q", slices.DeleteFunc(got, isRecorded))
+	}
+}
+
+// visitLeaves calls visit for each value that is not zero, so that a new field changes nothing.
+func visitLeaves(v reflect.Value, path string, visit func(path string, value reflect.Value)) {
+	switch kind := v.Kind(); {
+	case v.IsZero():
+	case kind == reflect.Pointer:
+		visitLeaves(v.Elem(), path, visit)
+	case kind == reflect.Struct:
+		for field, value := range v.Fields() {
+			if field.IsExported() {
+				visitLeaves(value, path+"."+field.Name, visit)
+			}
+		}
+	case kind == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
+		for i := range v.Len() {
+			visitLeaves(v.Index(i), path, visit)
+		}
+	default:
+		visit(path, v)
+	}
+}
+
+// stateContents is a state with the parts that reflection does not reach.
+func stateContents(s *State) reflect.Value {
+	all := struct {
+		State       *State
+		Collections []*Collection
+		Directory   []Provisioned
+		Revisions   []api.Revisions
+	}{s, slices.Collect(s.Collections.All()), nil, []api.Revisions{s.Revisions(0, false), s.Revisions(0, true)}}
+	for _, x := range s.Directory.entries.All() {
+		all.Directory = append(all.Directory, Provisioned{s.Directory.withMembers(x), x.Version, x.Activated})
+	}
+	return reflect.ValueOf(all)
+}
+
+func stateDigest(s *State) string {
+	digest := sha256.New()
+	visitLeaves(stateContents(s), "", func(path string, value reflect.Value) { fmt.Fprintf(digest, "%s %#v\n", path, value) })
+	return fmt.Sprintf("%.8x", digest.Sum(nil))
+}
+
+// One function encodes and decodes a state, so a round trip cannot show that its format has changed.
+// testdata/states.txt has states in the released format, each with a digest of its values.
+func TestRecordedStates(t *testing.T) {
+	recorded, err := os.ReadFile("testdata/states.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, line := range strings.Split(strings.TrimSpace(string(recorded)), "\n") {
+		var digest string
+		var record []byte
+		if _, err := fmt.Sscanf(line, "%s %x", &digest, &record); err != nil {
+			t.Fatal(err)
+		}
+		s, err := decodeState(record)
+		if err != nil {
+			t.Fatalf("line %d: %v", i+1, err)
+		}
+		if stateDigest(s) != digest || !slices.Equal(encodeState(s), record) {
+			t.Errorf("line %d has other values or bytes than in the release", i+1)
+		}
 	}
 }

@@ -106,16 +106,22 @@ func (c *Recovery) apply(s *State) *Result {
 	return &Result{}
 }
 
-func (*Recovery) traits() traits { return traits{kind: kindRecover, level: Level1} }
-
-func (c *Recovery) encode() []byte {
-	e := newOperationsEncoder(kindRecover)
-	e.recovery(c)
-	return e.b
+func (*Recovery) traits() traits {
+	return traits{kind: kindRecover, version: operationsVersion, level: Level1}
 }
 
-func (c *Recovery) decode(d *decoder) {
-	*c = *d.recovery()
+func (c *Recovery) fields(f *codec) {
+	f.text(&c.ID)
+	number(f, &c.Time)
+	each(f, &c.Groups, func(g *RecoveredGroup) {
+		number(f, &g.ID)
+		f.nodeID(&g.Node)
+		number(f, &g.Index)
+	})
+	each(f, &c.Lost, func(n *LostNode) {
+		f.nodeID(&n.ID)
+		f.text(&n.Incarnation)
+	})
 }
 
 // tellAgain has all groups hear of all indexes again. They may have heard of later changes than the state
@@ -128,39 +134,6 @@ func (s *State) tellAgain() {
 			s.put(&changed)
 		}
 	}
-}
-
-func (e *encoder) recovery(r *Recovery) {
-	e.str(r.ID)
-	e.uint(r.Time)
-	e.uint(uint64(len(r.Groups)))
-	for _, g := range r.Groups {
-		e.uint(uint64(g.ID))
-		e.str(string(g.Node))
-		e.uint(g.Index)
-	}
-	e.uint(uint64(len(r.Lost)))
-	for _, n := range r.Lost {
-		e.str(string(n.ID))
-		e.str(n.Incarnation)
-	}
-}
-
-func (d *decoder) recovery() *Recovery {
-	r := &Recovery{ID: d.str(), Time: d.Uvarint()}
-	for range d.count() {
-		r.Groups = append(r.Groups, RecoveredGroup{GroupID(d.Uvarint32()), NodeID(d.str()), d.Uvarint()})
-		if d.Err() != nil {
-			return r
-		}
-	}
-	for range d.count() {
-		r.Lost = append(r.Lost, LostNode{NodeID(d.str()), d.str()})
-		if d.Err() != nil {
-			return r
-		}
-	}
-	return r
 }
 
 // Info is the recovery as clients see it.

@@ -231,16 +231,12 @@ func (c *ReferencesChecked) apply(s *State) *Result {
 	return s.fence(changed)
 }
 
-func (c *ReferencesChecked) encode() []byte {
-	e := newIndexEncoder(kindReferencesChecked)
-	e.uint(uint64(c.Collection))
-	e.uint(c.Version)
-	e.str(c.Failed)
-	return e.b
+func (c *ReferencesChecked) fields(f *codec) {
+	number(f, &c.Collection)
+	number(f, &c.Version)
+	f.text(&c.Failed)
 }
 
-func (*ReferencesChecked) traits() traits { return traits{kind: kindReferencesChecked, level: Level4} }
-
-func (c *ReferencesChecked) decode(d *decoder) {
-	*c = ReferencesChecked{Collection: CollectionID(d.Uvarint32()), Version: d.Uvarint(), Failed: d.str()}
+func (*ReferencesChecked) traits() traits {
+	return traits{kind: kindReferencesChecked, version: indexesVersion, level: Level4}
 }

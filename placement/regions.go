@@ -131,21 +131,9 @@ func idsAt(nodes []Node, positions []int) []NodeID {
 //	| 124 | the region, unless it is empty |
 const leaderRegionSection = 124
 
-func (e *encoder) leaderRegion(region string) {
-	if region != "" {
-		e.b = append(e.b, leaderRegionSection)
-		e.str(region)
+func (f *codec) leaderRegion(region *string) {
+	if f.section(leaderRegionSection, *region != "") {
+		f.text(region)
+		f.require(*region != "", "an empty region")
 	}
-}
-
-func (d *decoder) leaderRegion() string {
-	if len(d.B) == 0 || d.B[0] != leaderRegionSection {
-		return ""
-	}
-	d.U8()
-	region := d.str()
-	if region == "" {
-		d.Stop(ErrDamaged)
-	}
-	return region
 }

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 	"slices"
 
@@ -312,44 +313,35 @@ func (c *Rename) describe(*State) (action, collection, detail string) {
 	return "rename collection", collection, detail[2:]
 }
 
-func (c *Rename) encode() []byte {
-	e := newIndexEncoder(kindRename)
-	e.request(c.Request)
-	encodeList(e, c.Names, func(n *NewName) { e.str(n.From); e.str(n.To); e.uint(uint64(n.Number)); e.uint(uint64(n.ToNumber)) })
-	e.bool(c.Replace)
-	e.bool(c.Alike)
-	return e.b
+func (c *Rename) fields(f *codec) {
+	f.request(&c.Request)
+	each(f, &c.Names, func(n *NewName) {
+		f.text(&n.From, &n.To)
+		number(f, &n.Number, &n.ToNumber)
+	})
+	f.bool(&c.Replace, &c.Alike)
+	f.require(len(c.Names) > 0, "a rename without names")
 }
 
 func (c *Rename) traits() traits {
-	t := traits{kind: kindRename, level: Level4, request: &c.Request}
+	t := traits{kind: kindRename, version: indexesVersion, level: Level4, request: &c.Request}
 	if len(c.Names) > 0 {
 		t.name = c.Names[0].From
 	}
 	return t
 }
 
-func (c *Rename) decode(d *decoder) {
-	name := func() NewName {
-		return NewName{d.str(), d.str(), CollectionID(d.Uvarint32()), CollectionID(d.Uvarint32())}
-	}
-	*c = Rename{Request: d.request(), Names: decodeList(d, name), Replace: d.bool(), Alike: d.bool()}
-	if len(c.Names) == 0 {
-		d.Stop(ErrDamaged)
-	}
-}
-
-func (c *Clone) encode() []byte {
-	e := newIndexEncoder(kindClone)
-	e.request(c.Request)
-	e.str(c.Name)
-	e.str(c.Source)
-	e.uint(c.Time)
-	return e.b
+func (c *Clone) fields(f *codec) {
+	f.request(&c.Request)
+	f.text(&c.Name, &c.Source)
+	number(f, &c.Time)
 }
 
 func (c *Clone) traits() traits {
-	return traits{kind: kindClone, level: Level4, request: &c.Request, name: c.Name, grows: true}
+	return traits{
+		kind: kindClone, version: indexesVersion, level: Level4,
+		request: &c.Request, name: c.Name, grows: true,
+	}
 }
 
 func (c *Clone) apply(s *State) *Result { return s.clone(c) }
@@ -358,45 +350,25 @@ func (c *Clone) describe(*State) (action, collection, detail string) {
 	return "create collection", c.Name, "like " + c.Source
 }
 
-func (c *Clone) decode(d *decoder) {
-	*c = Clone{Request: d.request(), Name: d.str(), Source: d.str(), Time: d.Uvarint()}
-}
-
 // What renames and drops add to descriptors precedes the history in the record of a state that has any of it:
 //
 //	| 77 | for each collection: hash name, bound, named at, dropped at | renaming: 0, or catalog, time, to |
 const namesSection = 77
 
-func (e *encoder) names(all []*Collection) {
-	if !slices.ContainsFunc(all, func(c *Collection) bool { return c.Bound != 0 || c.HashName != "" }) {
+func (f *codec) names(all []*Collection) {
+	isRenamed := func(c *Collection) bool { return c.Bound != 0 || c.HashName != "" }
+	if !f.section(namesSection, slices.ContainsFunc(all, isRenamed)) {
 		return
 	}
-	e.b = append(e.b, namesSection)
 	for _, c := range all {
-		e.str(c.HashName)
-		e.uint(uint64(c.Bound))
-		e.uint(c.NamedAt)
-		e.uint(c.DroppedAt)
-		if c.Renaming == nil {
-			e.uint(0)
-			continue
-		}
-		e.uint(c.Renaming.Catalog)
-		e.uint(c.Renaming.Time)
-		e.str(c.Renaming.To)
-	}
-}
-
-func (d *decoder) names(all []Collection) {
-	if len(d.B) == 0 || d.B[0] != namesSection {
-		return
-	}
-	d.U8()
-	for i := range all {
-		c := &all[i]
-		c.HashName, c.Bound, c.NamedAt, c.DroppedAt = d.str(), Epoch(d.Uvarint()), d.Uvarint(), d.Uvarint()
-		if began := d.Uvarint(); began != 0 {
-			c.Renaming = &Renaming{Catalog: began, Time: d.Uvarint(), To: d.str()}
+		f.text(&c.HashName)
+		number(f, &c.Bound)
+		renaming := cmp.Or(c.Renaming, new(Renaming))
+		number(f, &c.NamedAt, &c.DroppedAt, &renaming.Catalog)
+		if renaming.Catalog != 0 {
+			number(f, &renaming.Time)
+			f.text(&renaming.To)
+			set(f, &c.Renaming, renaming)
 		}
 	}
 }

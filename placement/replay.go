@@ -39,6 +39,13 @@ func (m *Machine) remember(before *State, index uint64, c *Command, data []byte)
 	m.recent = m.recent[max(0, len(m.recent)-maxRecent):]
 }
 
+func (f *codec) entries(all *[]recentEntry) {
+	each(f, all, func(x *recentEntry) {
+		number(f, &x.index)
+		f.bytes(&x.data)
+	})
+}
+
 // entriesAfter encodes the entries that follow a state, or returns nil if some are no longer kept.
 func (m *Machine) entriesAfter(applied, catalog uint64) []byte {
 	m.mu.Lock()
@@ -47,19 +54,16 @@ func (m *Machine) entriesAfter(applied, catalog uint64) []byte {
 	if i < 0 {
 		return nil
 	}
-	e := newEncoder(kindEntries)
-	encodeList(e, m.recent[i:], func(x *recentEntry) { e.uint(x.index); e.str(string(x.data)) })
-	return e.b
+	return encodeRecord(kindEntries, func(f *codec) { f.entries(new(m.recent[i:])) })
 }
 
 // updated returns the state that a member's response describes: a whole one, or entries that follow s.
 func (s *State) updated(response []byte) (*State, error) {
-	d, kind, err := newDecoder(response)
-	if err != nil || kind != kindEntries {
+	if kindOf(response) != kindEntries {
 		return decodeState(response)
 	}
-	entries := decodeList(d, func() recentEntry { return recentEntry{index: d.Uvarint(), data: d.bytes()} })
-	if err := d.done(); err != nil {
+	var entries []recentEntry
+	if err := decodeRecord(response, kindEntries, func(f *codec) { f.entries(&entries) }); err != nil {
 		return nil, err
 	}
 	next := s.fork()

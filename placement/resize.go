@@ -248,36 +248,24 @@ func (s *State) retire() {
 	}
 }
 
-func (c *SetGroups) encode() []byte {
-	e := newAccessEncoder(kindSetGroups)
-	e.request(c.Request)
-	e.uint(uint64(c.Epoch))
-	e.groups(c.New)
-	e.groupIDs(c.Gone)
-	e.orders(c.Moves)
-	return e.b
+func (c *SetGroups) fields(f *codec) {
+	f.request(&c.Request)
+	number(f, &c.Epoch)
+	each(f, &c.New, f.group)
+	f.groupIDs(&c.Gone)
+	each(f, &c.Moves, f.moveOrder)
 }
 
 func (c *SetGroups) traits() traits {
-	return traits{kind: kindSetGroups, level: Level3, request: &c.Request}
+	return traits{kind: kindSetGroups, version: accessVersion, level: Level3, request: &c.Request}
 }
 
 func (c *SetGroups) describe(s *State) (action, collection, detail string) {
 	return fromLevel3(s, "change the number of shard groups", fmt.Sprintf("new %s, to go %s", idsOf(c.New), c.Gone))
 }
 
-func (c *SetGroups) decode(d *decoder) {
-	*c = SetGroups{Request: d.request(), Epoch: Epoch(d.Uvarint()), New: d.groups(), Gone: d.groupIDs(), Moves: d.orders()}
-}
+func (c *ReleaseGroup) fields(f *codec) { number(f, &c.Group) }
 
-func (c *ReleaseGroup) encode() []byte {
-	e := newAccessEncoder(kindReleaseGroup)
-	e.uint(uint64(c.Group))
-	return e.b
-}
-
-func (*ReleaseGroup) traits() traits { return traits{kind: kindReleaseGroup, level: Level1} }
-
-func (c *ReleaseGroup) decode(d *decoder) {
-	*c = ReleaseGroup{Group: GroupID(d.Uvarint32())}
+func (*ReleaseGroup) traits() traits {
+	return traits{kind: kindReleaseGroup, version: accessVersion, level: Level1}
 }

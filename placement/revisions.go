@@ -2,7 +2,6 @@ package placement
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -82,26 +81,38 @@ func (s *State) revise(before *State, c *Command) {
 	}
 }
 
-// The record of a revision begins with a key that names the part. A key alone says that the part
+// newRevision begins the record of a revision with a key that names the part. A key alone says that the part
 // did not exist.
 //
 //	| 1 | collection | audited | options | n | indexes |
 //	| 2 | settings | leaders | balancer mode | audit all, if it is on |
 //	| 3, 4 or 5 | name | the user, role or provider |
 //	| 6 | name | the view |
+func newRevision(kind api.RevisionKind, name ...string) *codec {
+	f := &codec{version: codecVersion, out: []byte{byte(kind)}}
+	for i := range name {
+		f.text(&name[i])
+	}
+	return f
+}
+
 func (s *State) collectionPart(name string) map[string]string {
 	c, missing := s.collection(name)
 	if missing != nil {
 		return nil
 	}
 	live := slices.DeleteFunc(c.IndexInfos(), func(x api.IndexInfo) bool { return x.Failed != "" })
-	e := encoder{b: []byte{byte(api.RevisionCollection)}}
-	e.uint(uint64(c.ID))
-	key := string(e.b)
-	e.uint(uint64(c.Audit.Own()))
-	e.options(c.Options)
-	encodeList(&e, live, e.indexInfo)
-	return map[string]string{key: string(e.b)}
+	f := newRevision(api.RevisionCollection)
+	number(f, &c.ID)
+	key := string(f.out)
+	f.collectionRevision(&api.Revision{Audited: c.Audit.Own(), Options: c.Options, Indexes: live})
+	return map[string]string{key: string(f.out)}
+}
+
+func (f *codec) collectionRevision(r *api.Revision) {
+	number(f, &r.Audited)
+	f.options(&r.Options)
+	each(f, &r.Indexes, f.indexInfo)
 }
 
 func (s *State) viewPart(name string) map[string]string {
@@ -109,88 +120,92 @@ func (s *State) viewPart(name string) map[string]string {
 	if v == nil {
 		return nil
 	}
-	e := encoder{b: []byte{byte(api.RevisionView)}}
-	e.str(name)
-	key := string(e.b)
-	e.view(v)
-	return map[string]string{key: string(e.b)}
+	f := newRevision(api.RevisionView, name)
+	key := string(f.out)
+	f.view(v)
+	return map[string]string{key: string(f.out)}
 }
 
 func (s *State) settingsPart(string) map[string]string {
-	e := encoder{b: []byte{byte(api.RevisionSettings)}}
-	key := string(e.b)
-	e.settings(s.Settings)
-	e.moreSettings(s.Settings)
-	e.uint(uint64(s.Leaders))
-	e.uint(uint64(s.Balance.Mode))
-	e.userLimits(s.Settings.Limits)
-	e.auditAll(s.Settings.AuditAll)
-	e.defaultOrder(s.Settings.Order)
-	return map[string]string{key: string(e.b)}
+	f := newRevision(api.RevisionSettings)
+	key := string(f.out)
+	f.settingsRevision(&api.Revision{Settings: s.Settings, Leaders: s.Leaders, Balance: s.Balance.Mode})
+	return map[string]string{key: string(f.out)}
+}
+
+func (f *codec) settingsRevision(r *api.Revision) {
+	f.settings(&r.Settings)
+	f.moreSettings(&r.Settings)
+	f.place(&r.Leaders)
+	f.balanceMode(&r.Balance)
+	f.optionalSettings(&r.Settings)
 }
 
 func (s *State) accessParts(string) map[string]string {
 	parts := map[string]string{}
-	add := func(kind api.RevisionKind, name string, encode func(*encoder)) {
-		e := encoder{b: []byte{byte(kind)}}
-		e.str(name)
-		key := string(e.b)
-		encode(&e)
-		parts[key] = string(e.b)
+	add := func(kind api.RevisionKind, name string, fields func(*codec)) {
+		f := newRevision(kind, name)
+		key := string(f.out)
+		fields(f)
+		parts[key] = string(f.out)
 	}
-	for i := range s.Users {
-		add(api.RevisionUser, s.Users[i].Name, func(e *encoder) { e.user(&s.Users[i]) })
+	for _, u := range s.Users {
+		add(api.RevisionUser, u.Name, func(f *codec) { f.user(&u.User, &u.Credentials) })
 	}
-	for i := range s.Roles {
-		add(api.RevisionRole, s.Roles[i].Name, func(e *encoder) { e.role(&s.Roles[i]) })
+	for _, r := range s.Roles {
+		add(api.RevisionRole, r.Name, func(f *codec) { f.role(&r) })
 	}
-	for i := range s.Providers {
-		add(api.RevisionProvider, s.Providers[i].Name, func(e *encoder) {
-			e.provider(&s.Providers[i])
-			e.providerSignOn(&s.Providers[i])
+	for _, p := range s.Providers {
+		add(api.RevisionProvider, p.Name, func(f *codec) {
+			f.provider(&p)
+			f.providerSignOn(&p)
 		})
 	}
 	return parts
 }
 
-func decodeRevision(stored revision) (api.Revision, error) {
-	d := &decoder{version: codecVersion, size: len(stored.record)}
-	d.B = []byte(stored.record)
-	r := api.Revision{Time: stored.time, Kind: api.RevisionKind(d.U8())}
+func decodeRevision(stored revision) (r api.Revision, err error) {
+	r.Time = stored.time
+	err = decodeFields([]byte(stored.record), 0, codecVersion, func(f *codec) { f.readRevision(&r) })
+	return r, err
+}
+
+func (f *codec) readRevision(r *api.Revision) {
+	r.Kind = api.RevisionKind(f.in.U8())
 	if r.Kind.IsAccess() || r.Kind == api.RevisionView {
-		if r.Name = d.str(); len(d.B) == 0 {
-			return r, d.done()
+		f.text(&r.Name)
+		if len(f.in.B) == 0 {
+			return
 		}
 	}
 	switch r.Kind {
 	case api.RevisionCollection:
-		r.Collection, r.Audited = d.Uvarint32(), api.Audited(d.Uvarint32())
-		r.Options, r.Indexes = d.options(), decodeList(d, d.indexInfo)
+		number(f, &r.Collection)
+		f.collectionRevision(r)
 	case api.RevisionPolicy:
-		if r.Name, r.Collection = d.str(), d.Uvarint32(); len(d.B) > 0 {
-			r.Policy = new(d.policy())
+		f.text(&r.Name)
+		number(f, &r.Collection)
+		if len(f.in.B) > 0 {
+			r.Policy = new(api.Policy)
+			f.policy(r.Policy)
 		}
 	case api.RevisionView:
-		r.View = d.view()
+		f.view(&r.View)
 	case api.RevisionSettings:
-		r.Settings = d.settings()
-		d.moreSettings(&r.Settings)
-		r.Leaders, r.Balance = d.place(), d.balanceMode()
-		r.Settings.Limits = d.userLimits()
-		r.Settings.AuditAll = d.auditAll()
-		r.Settings.Order = d.defaultOrder()
+		f.settingsRevision(r)
 	case api.RevisionUser:
-		u := d.user()
-		r.Access.Users, r.Access.Credentials = []api.User{u.User}, []api.Credentials{u.Credentials}
+		r.Access = api.AccessState{Users: make([]api.User, 1), Credentials: make([]api.Credentials, 1)}
+		f.user(&r.Access.Users[0], &r.Access.Credentials[0])
 	case api.RevisionRole:
-		r.Access.Roles = []api.Role{d.role()}
+		r.Access.Roles = make([]api.Role, 1)
+		f.role(&r.Access.Roles[0])
 	case api.RevisionProvider:
-		r.Access.Providers = []api.Provider{d.provider()}
-		d.providerSignOn(&r.Access.Providers[0])
+		r.Access.Providers = make([]api.Provider, 1)
+		f.provider(&r.Access.Providers[0])
+		f.providerSignOn(&r.Access.Providers[0])
 	default:
-		d.Stop(fmt.Errorf("%w: a revision of kind %d", ErrNewer, r.Kind))
+		f.known(false, "a revision of kind", uint64(r.Kind))
 	}
-	return r, d.done()
 }
 
 // The history precedes the journal in the record of a state that has one:
@@ -198,40 +213,21 @@ func decodeRevision(stored revision) (api.Revision, error) {
 //	| 66 | forgotten | n | that many: time, record |
 const historySection = 66
 
-func (e *encoder) history(h *History) {
-	if h.forgotten == 0 && len(h.list) == 0 {
+func (f *codec) history(h *History) {
+	if !f.section(historySection, h.forgotten != 0 || len(h.list) > 0) {
 		return
 	}
-	e.b = append(e.b, historySection)
-	e.uint(h.forgotten)
-	e.uint(uint64(len(h.list)))
-	for _, r := range h.list {
-		e.uint(r.time)
-		e.str(r.record)
-	}
-}
-
-func (d *decoder) history() (h History) {
-	if len(d.B) == 0 || d.B[0] != historySection {
-		return h
-	}
-	d.U8()
-	h.forgotten = d.Uvarint()
-	for range d.Count(2, maxRevisions) {
-		r := revision{d.Uvarint(), d.str()}
-		if d.Err() != nil {
-			return History{}
+	number(f, &h.forgotten)
+	each(f, &h.list, func(r *revision) {
+		number(f, &r.time)
+		f.text(&r.record)
+		if f.decoding {
+			_, err := decodeRevision(*r)
+			f.in.Stop(err)
 		}
-		if _, err := decodeRevision(r); err != nil {
-			d.Stop(err)
-			return History{}
-		}
-		h.list = append(h.list, r)
-	}
-	if h.forgotten == 0 && len(h.list) == 0 {
-		d.Stop(fmt.Errorf("%w: an empty history", ErrDamaged))
-	}
-	return h
+	})
+	f.require(h.forgotten != 0 || len(h.list) > 0, "an empty history")
+	f.require(len(h.list) <= maxRevisions, "too many revisions")
 }
 
 func (s *State) droppedParts(name string) map[string]string {

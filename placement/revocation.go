@@ -58,36 +58,22 @@ func (c *SetAccess) hasSignOn() bool {
 	return c != nil && (c.Change == api.AccessRevokeCertificates || needsLevel4(c.Provider) || len(c.All.Directory) > 0 || hasSignOn(c.All.Providers, c.All.Revoked))
 }
 
-func (e *encoder) signOn(providers []api.Provider, revoked []api.Revocation) {
-	e.b = append(e.b, signOnSection)
+func (f *codec) signOnOf(s *State) {
+	if f.section(signOnSection, hasSignOn(s.Providers, s.Revoked)) {
+		f.signOn(s.Providers, &s.Revoked)
+	}
+}
+
+// signOn visits the section that completes the providers.
+func (f *codec) signOn(providers []api.Provider, revoked *[]api.Revocation) {
 	for i := range providers {
-		e.providerSignOn(&providers[i])
+		f.providerSignOn(&providers[i])
 	}
-	encodeList(e, revoked, func(r *api.Revocation) {
-		e.str(r.Serial)
-		e.str(r.Client)
-	})
+	each(f, revoked, func(r *api.Revocation) { f.text(&r.Serial, &r.Client) })
 }
 
-// signOn completes the providers. It reports whether the section is present.
-func (d *decoder) signOn(providers []api.Provider, revoked *[]api.Revocation) bool {
-	if len(d.B) == 0 || d.B[0] != signOnSection {
-		return false
-	}
-	d.U8()
-	for i := range providers {
-		d.providerSignOn(&providers[i])
-	}
-	*revoked = decodeList(d, func() api.Revocation { return api.Revocation{Serial: d.str(), Client: d.str()} })
-	return true
-}
-
-func (e *encoder) providerSignOn(p *api.Provider) {
-	e.str(p.ClientID)
-	e.strs(p.Scopes)
-	e.str(p.SCIM)
-}
-
-func (d *decoder) providerSignOn(p *api.Provider) {
-	p.ClientID, p.Scopes, p.SCIM = d.str(), decodeList(d, d.str), d.str()
+func (f *codec) providerSignOn(p *api.Provider) {
+	f.text(&p.ClientID)
+	f.texts(&p.Scopes)
+	f.text(&p.SCIM)
 }

@@ -2,7 +2,6 @@ package placement
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 )
 
@@ -54,38 +53,19 @@ func (c *EndSession) apply(s *State) *Result {
 	return &Result{}
 }
 
-func (*EndSession) traits() traits { return traits{kind: kindEndSession, level: Level1} }
-
-func (c *EndSession) encode() []byte {
-	e := newAccessEncoder(kindEndSession)
-	e.sessions([]EndedSession{c.EndedSession})
-	e.uint(c.Now)
-	return e.b
+func (*EndSession) traits() traits {
+	return traits{kind: kindEndSession, version: accessVersion, level: Level1}
 }
 
-func (c *EndSession) decode(d *decoder) {
-	all := d.sessions()
-	if len(all) != 1 {
-		d.Stop(fmt.Errorf("%w: %d sessions end at once", ErrDamaged, len(all)))
-		return
-	}
-	*c = EndSession{all[0], d.Uvarint()}
+func (c *EndSession) fields(f *codec) {
+	count := uint64(1)
+	number(f, &count)
+	f.require(count == 1, "not exactly one session ends")
+	f.session(&c.EndedSession)
+	number(f, &c.Now)
 }
 
-func (e *encoder) sessions(all []EndedSession) {
-	e.uint(uint64(len(all)))
-	for i := range all {
-		e.str(all[i].User)
-		e.str(all[i].ID)
-		e.uint(all[i].Until)
-	}
-}
-
-func (d *decoder) sessions() (all []EndedSession) {
-	for range d.count() {
-		if all = append(all, EndedSession{d.str(), d.str(), d.Uvarint()}); d.Err() != nil {
-			break
-		}
-	}
-	return all
+func (f *codec) session(s *EndedSession) {
+	f.text(&s.User, &s.ID)
+	number(f, &s.Until)
 }

@@ -24,28 +24,19 @@ func (c *SetSettings) describe(*State) (action, collection, detail string) {
 	return "change settings", "", c.Settings.String()
 }
 
-func (c *SetSettings) encode() []byte {
-	e := newEncoder(kindSetSettings)
-	e.request(c.Request)
-	e.settings(c.Settings)
-	if c.Settings.More() {
-		e.b[0] = accessVersion
-		e.moreSettings(c.Settings)
-		e.userLimits(c.Settings.Limits)
-		e.auditAll(c.Settings.AuditAll)
-		e.defaultOrder(c.Settings.Order)
+func (c *SetSettings) fields(f *codec) {
+	f.request(&c.Request)
+	f.settings(&c.Settings)
+	if f.since(accessVersion, c.Settings.More()) {
+		f.moreSettings(&c.Settings)
+		f.optionalSettings(&c.Settings)
 	}
-	return e.b
 }
 
-func (c *SetSettings) decode(d *decoder) {
-	*c = SetSettings{Request: d.request(), Settings: d.settings()}
-	if d.version >= accessVersion {
-		d.moreSettings(&c.Settings)
-		c.Settings.Limits = d.userLimits()
-		c.Settings.AuditAll = d.auditAll()
-		c.Settings.Order = d.defaultOrder()
-	}
+func (f *codec) optionalSettings(s *api.Settings) {
+	f.userLimits(&s.Limits)
+	f.auditAll(&s.AuditAll)
+	f.defaultOrder(&s.Order)
 }
 
 func (s *State) setSettings(c *SetSettings) *Result {
@@ -125,15 +116,9 @@ func (c *SetLeaders) describe(*State) (action, collection, detail string) {
 	return "place leaders", "", c.Leaders.String() + detail
 }
 
-func (c *SetLeaders) encode() []byte {
-	e := newEncoder(kindSetLeaders)
-	e.request(c.Request)
-	e.uint(uint64(c.Leaders))
-	e.nodeIDs(c.Preferred)
-	e.leaderRegion(c.Region)
-	return e.b
-}
-
-func (c *SetLeaders) decode(d *decoder) {
-	*c = SetLeaders{Request: d.request(), Leaders: d.place(), Preferred: d.nodeIDs(), Region: d.leaderRegion()}
+func (c *SetLeaders) fields(f *codec) {
+	f.request(&c.Request)
+	f.place(&c.Leaders)
+	f.nodeIDs(&c.Preferred)
+	f.leaderRegion(&c.Region)
 }

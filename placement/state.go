@@ -47,16 +47,9 @@ func (s *State) size() int {
 		n += p.size()
 	}
 	if s.guarded() {
-		var e encoder
-		e.access(s)
-		n += len(e.b)
+		n += encodedSize((*codec).access, s)
 	}
-	if hasSignOn(s.Providers, s.Revoked) {
-		var e encoder
-		e.signOn(s.Providers, s.Revoked)
-		n += len(e.b)
-	}
-	return n + s.Directory.bytes
+	return n + encodedSize((*codec).signOnOf, s) + s.Directory.bytes
 }
 
 const (

@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
@@ -10,179 +9,116 @@ import (
 
 // encodeSnapshot is all that a machine knows. Equal ones are equal bytes.
 func encodeSnapshot(s *State, a *answers, l *auditLog) []byte {
-	e := newEncoder(kindSnapshot)
-	e.str(string(encodeState(s)))
-	e.answers(a)
-	e.auditLog(l)
-	return e.b
+	state := encodeState(s)
+	return encodeRecord(kindSnapshot, func(f *codec) { f.snapshot(&state, a, l) })
 }
 
-func decodeSnapshot(b []byte) (*State, answers, auditLog, error) {
-	d, kind, err := newDecoder(b)
-	if err != nil {
-		return nil, answers{}, auditLog{}, err
+func decodeSnapshot(b []byte) (s *State, a answers, l auditLog, err error) {
+	var state []byte
+	err = decodeRecord(b, kindSnapshot, func(f *codec) { f.snapshot(&state, &a, &l) })
+	if err == nil {
+		s, err = decodeState(state)
 	}
-	if kind != kindSnapshot {
-		return nil, answers{}, auditLog{}, fmt.Errorf("%w: kind %d is no snapshot", ErrDamaged, kind)
-	}
-	state, a, l := d.str(), d.answers(), d.auditLog()
-	if err := d.done(); err != nil {
-		return nil, answers{}, auditLog{}, err
-	}
-	s, err := decodeState([]byte(state))
 	return s, a, l, err
 }
 
-// encodeState is the state's bytes. Equal states are equal bytes.
-func encodeState(s *State) []byte {
-	e, all := newLevelsEncoder(kindState, s.Nodes...), slices.Collect(s.Collections.All())
-	switch {
-	case s.changed():
-		e.b[0] = membersVersion
-	case s.Level != 0:
-		e.b[0] = levelsVersion
-	}
-	if s.NextIndex != 0 {
-		e.b[0] = indexesVersion
-	}
-	if len(s.Recoveries) > 0 || s.Copies != (api.CopiesInfo{}) {
-		e.b[0] = operationsVersion
-	}
-	if s.guarded() || s.audited(all) {
-		e.b[0] = accessVersion
-	}
-	e.uint(s.Applied)
-	e.str(s.ClusterID)
-	e.bool(s.Ready)
-	e.nodeIDs(s.Members)
-	e.uint(uint64(s.Epoch))
-	e.groups(s.Groups)
-	e.groupIDs(s.Owners)
-	e.uint(s.Catalog)
-	e.nodes(s.Nodes)
-	e.uint(uint64(len(all)))
-	for _, c := range all {
-		e.uint(uint64(c.ID))
-		e.str(c.Name)
-		e.options(c.Options)
-		e.uint(c.CreatedAt)
-		e.groupIDs(c.Pending)
-	}
-	e.uint(uint64(s.NextCollection))
-	e.settings(s.Settings)
-	e.leaders(s.Leaders)
-	if e.b[0] >= levelsVersion {
-		e.uint(uint64(s.Level))
-	}
-	if e.b[0] >= membersVersion {
-		e.members(s)
-	}
-	if e.b[0] >= indexesVersion {
-		e.indexes(s)
-	}
-	if e.b[0] >= operationsVersion {
-		e.uint(uint64(len(s.Recoveries)))
-		for i := range s.Recoveries {
-			e.recovery(&s.Recoveries[i])
-		}
-		e.copies(&s.Copies)
-	}
-	if e.b[0] >= accessVersion {
-		e.access(s)
-		e.audits(s)
-	}
-	e.descriptors(s, all)
-	e.policies(all)
-	if hasSignOn(s.Providers, s.Revoked) {
-		e.signOn(s.Providers, s.Revoked)
-	}
-	e.directory(&s.Directory)
-	e.jobs(s)
-	e.consumers(s)
-	e.linksOf(s)
-	e.plugins(s)
-	e.userLimits(s.Settings.Limits)
-	e.names(all)
-	e.auditAll(s.Settings.AuditAll)
-	e.defaultOrder(s.Settings.Order)
-	e.auditAdded(all)
-	e.leaderRegion(s.LeaderRegion)
-	e.history(&s.History)
-	e.journal(&s.Journal)
-	e.moves(s)
-	e.balance(&s.Balance)
-	return e.b
+func (f *codec) snapshot(state *[]byte, a *answers, l *auditLog) {
+	f.bytes(state)
+	f.answers(a)
+	f.auditLog(l)
 }
 
+// encodeState is the state's bytes. Equal states are equal bytes.
+func encodeState(s *State) []byte { return encodeRecord(kindState, s.fields) }
+
 func decodeState(b []byte) (*State, error) {
-	d, kind, err := newDecoder(b)
-	if err != nil {
+	s := new(State)
+	if err := decodeRecord(b, kindState, s.fields); err != nil {
 		return nil, err
 	}
-	if kind != kindState {
-		return nil, fmt.Errorf("%w: kind %d is no state", ErrDamaged, kind)
-	}
-	s := &State{
-		Applied: d.Uvarint(), ClusterID: d.str(), Ready: d.bool(), Members: d.nodeIDs(),
-		Epoch: Epoch(d.Uvarint()), Groups: d.groups(), Owners: d.groupIDs(),
-		Catalog: d.Uvarint(), Nodes: d.nodes(),
-	}
-	all := decodeList(d, func() Collection {
-		return Collection{ID: CollectionID(d.Uvarint32()), Name: d.str(), Options: d.options(), CreatedAt: d.Uvarint(), Pending: d.groupIDs()}
-	})
-	s.NextCollection = CollectionID(d.Uvarint32())
-	s.Settings = d.settings()
-	s.Leaders = d.leaders()
-	if d.version >= levelsVersion {
-		s.Level = Level(d.Uvarint32())
-	}
-	if d.version >= membersVersion {
-		d.members(s)
-	}
-	if d.version >= indexesVersion {
-		d.indexes(s, all)
-	}
-	if d.version >= operationsVersion {
-		for range d.count() {
-			s.Recoveries = append(s.Recoveries, *d.recovery())
-			if d.Err() != nil {
-				break
-			}
-		}
-		s.Copies = d.copies()
-	}
-	if d.version >= accessVersion {
-		d.access(s)
-		d.audits(s, all)
-	}
-	d.descriptors(s, all)
-	d.policies(all)
-	d.signOn(s.Providers, &s.Revoked)
-	s.Directory = d.directory()
-	d.jobs(s)
-	d.consumers(s)
-	d.linksOf(s, all)
-	d.plugins(s, all)
-	s.Settings.Limits = d.userLimits()
-	d.names(all)
-	s.Settings.AuditAll = d.auditAll()
-	s.Settings.Order = d.defaultOrder()
-	d.auditAdded(all)
-	s.LeaderRegion = d.leaderRegion()
-	s.History = d.history()
-	s.Journal = d.journal()
-	d.moves(s)
-	d.balance(&s.Balance)
-	if err := d.done(); err != nil {
-		return nil, err
-	}
-	for i := 1; i < len(all); i++ {
-		if all[i-1].ID >= all[i].ID {
-			return nil, fmt.Errorf("%w: collections out of order at %d", ErrDamaged, all[i].ID)
-		}
-	}
-	s.Collections = NewCollections(all...)
 	return s, s.check()
+}
+
+// fields visits a state, in the lowest version that holds it.
+func (s *State) fields(f *codec) {
+	all := slices.Collect(s.Collections.All())
+	f.since(levelsVersion, s.Level != 0 || slices.ContainsFunc(s.Nodes, hasLevel))
+	f.since(membersVersion, s.changed())
+	f.since(indexesVersion, s.NextIndex != 0)
+	f.since(operationsVersion, len(s.Recoveries) > 0 || s.Copies != api.CopiesInfo{})
+	f.since(accessVersion, s.guarded() || s.audited(all))
+
+	number(f, &s.Applied)
+	f.text(&s.ClusterID)
+	f.bool(&s.Ready)
+	f.nodeIDs(&s.Members)
+	number(f, &s.Epoch)
+	each(f, &s.Groups, f.group)
+	f.groupIDs(&s.Owners)
+	number(f, &s.Catalog)
+	each(f, &s.Nodes, f.node)
+	eachPointer(f, &all, func(c *Collection) {
+		number(f, &c.ID)
+		f.text(&c.Name)
+		f.options(&c.Options)
+		number(f, &c.CreatedAt)
+		f.groupIDs(&c.Pending)
+	})
+	for i := 1; i < len(all); i++ {
+		f.require(all[i-1].ID < all[i].ID, "collections out of order")
+	}
+	number(f, &s.NextCollection)
+	f.settings(&s.Settings)
+	f.leaders(&s.Leaders)
+	if f.version >= levelsVersion {
+		number(f, &s.Level)
+	}
+	if f.version >= membersVersion {
+		f.members(s)
+	}
+	if f.version >= indexesVersion {
+		f.indexes(s, all)
+	}
+	if f.version >= operationsVersion {
+		each(f, &s.Recoveries, func(r *Recovery) { r.fields(f) })
+		f.copies(&s.Copies)
+	}
+	if f.version >= accessVersion {
+		f.access(s)
+		f.audits(s, all)
+	}
+	f.sections(s, all)
+	if f.decoding && f.in.Err() == nil {
+		for _, c := range all {
+			s.Collections.replace(nil, c)
+		}
+	}
+}
+
+// sections visits the optional parts that end a state.
+func (f *codec) sections(s *State, all []*Collection) {
+	f.descriptors(s, all)
+	f.policies(all)
+	f.signOnOf(s)
+	f.directory(&s.Directory)
+	if f.section(jobsSection, len(s.Jobs) > 0) {
+		eachPointer(f, &s.Jobs, f.job)
+	}
+	if f.section(consumersSection, len(s.Consumers) > 0) {
+		eachPointer(f, &s.Consumers, f.consumer)
+	}
+	f.linksOf(s, all)
+	f.plugins(s, all)
+	f.userLimits(&s.Settings.Limits)
+	f.names(all)
+	f.auditAll(&s.Settings.AuditAll)
+	f.defaultOrder(&s.Settings.Order)
+	f.auditAdded(all)
+	f.leaderRegion(&s.LeaderRegion)
+	f.history(&s.History)
+	f.journal(&s.Journal)
+	f.moves(s)
+	f.balance(&s.Balance)
 }
 
 // check refuses a decoded state that breaks an invariant on which indexing rests.
@@ -208,136 +144,62 @@ func (s *State) check() error {
 	return s.checkMembers()
 }
 
-func (e *encoder) options(o api.CollectionOptions) {
-	e.str(o.Separator)
-	e.uint(o.RetentionSeconds)
-	e.uint(uint64(o.RetentionVersions))
-	e.orderOptions(&o)
-	e.uint(uint64(len(o.Unique)))
-	for _, u := range o.Unique {
-		e.uint(uint64(len(u.Fields)))
-		for _, path := range u.Fields {
-			e.str(path)
-		}
+func (f *codec) options(o *api.CollectionOptions) {
+	f.text(&o.Separator)
+	number(f, &o.RetentionSeconds)
+	number(f, &o.RetentionVersions)
+	if f.version != plainVersion {
+		f.orderOptions(o)
+		each(f, &o.Unique, func(u *api.Unique) { f.texts(&u.Fields) })
 	}
 }
 
-func (d *decoder) options() api.CollectionOptions {
-	o := api.CollectionOptions{Separator: d.str(), RetentionSeconds: d.Uvarint(), RetentionVersions: d.Uvarint32()}
-	if d.version == plainVersion {
-		return o
-	}
-	d.orderOptions(&o)
-	o.Unique = decodeList(d, func() api.Unique { return api.Unique{Fields: decodeList(d, d.str)} })
-	return o
-}
-
-func (e *encoder) settings(s api.Settings) {
-	e.bool(s.ExplicitCollections)
-	e.uint(s.RetentionSeconds)
-}
-
-func (d *decoder) settings() api.Settings {
-	return api.Settings{ExplicitCollections: d.bool(), RetentionSeconds: d.Uvarint()}
+func (f *codec) settings(s *api.Settings) {
+	f.bool(&s.ExplicitCollections)
+	number(f, &s.RetentionSeconds)
 }
 
 // leaders follows everything that a record had before there were any. Before
-// levelsVersion spread ones are not written.
-func (e *encoder) leaders(l api.Leaders) {
-	switch {
-	case e.b[0] >= levelsVersion:
-		e.uint(uint64(l))
-	case l != api.LeadersSpread:
-		e.b[0] = leadersVersion
-		e.uint(uint64(l))
+// levelsVersion spread ones, the zero value, are not written.
+func (f *codec) leaders(l *api.Leaders) {
+	if f.since(leadersVersion, *l != api.LeadersSpread) {
+		f.place(l)
+		f.require(*l != api.LeadersSpread || f.version > leadersVersion, "spread leaders, which are not written")
 	}
 }
 
-func (d *decoder) leaders() api.Leaders {
-	if d.version < leadersVersion {
-		return api.LeadersSpread
-	}
-	l := d.place()
-	if l == api.LeadersSpread && d.version == leadersVersion {
-		d.Fail(errors.New("spread leaders, which are not written"))
-	}
-	return l
+func (f *codec) place(l *api.Leaders) {
+	number(f, l)
+	f.known(l.Known(), "place of leaders", uint64(*l))
 }
 
-// place reads where leaders should be. One that is not known here is of a newer
-// version: a replica that took it for something else would differ.
-func (d *decoder) place() api.Leaders {
-	l := api.Leaders(d.Uvarint32())
-	if !l.Known() {
-		d.Stop(fmt.Errorf("%w: place of leaders %d", ErrNewer, l))
-	}
-	return l
-}
+// hasLevel reports whether a node needs a record of levelsVersion.
+func hasLevel(n Node) bool { return n.Level != 0 }
 
-func (e *encoder) node(n Node) {
-	e.str(string(n.ID))
-	e.str(n.ClientAddr)
-	e.str(n.PeerAddr)
-	e.str(n.HTTPAddr)
-	e.str(n.Region)
-	e.str(n.Zone)
-	e.str(n.Incarnation)
-	if e.b[0] >= levelsVersion {
-		e.uint(uint64(n.Level))
+func (f *codec) node(n *Node) {
+	f.nodeID(&n.ID)
+	f.text(&n.ClientAddr, &n.PeerAddr, &n.HTTPAddr, &n.Region, &n.Zone, &n.Incarnation)
+	if f.version >= levelsVersion {
+		number(f, &n.Level)
 	}
 }
 
-func (d *decoder) node() Node {
-	n := Node{
-		ID: NodeID(d.str()), ClientAddr: d.str(), PeerAddr: d.str(), HTTPAddr: d.str(),
-		Region: d.str(), Zone: d.str(), Incarnation: d.str(),
-	}
-	if d.version >= levelsVersion {
-		n.Level = Level(d.Uvarint32())
-	}
-	return n
-}
+func (f *codec) nodeID(id *NodeID) { f.text((*string)(id)) }
 
-func (e *encoder) nodes(ns []Node) {
-	e.uint(uint64(len(ns)))
-	for _, n := range ns {
-		e.node(n)
+func (f *codec) nodeIDs(lists ...*[]NodeID) {
+	for _, ids := range lists {
+		each(f, ids, f.nodeID)
 	}
 }
 
-func (d *decoder) nodes() []Node { return decodeList(d, d.node) }
+func (f *codec) group(g *Group) {
+	number(f, &g.ID)
+	f.nodeIDs(&g.Replicas)
+	f.nodeID(&g.Preferred)
+}
 
-func (e *encoder) nodeIDs(ids []NodeID) {
-	e.uint(uint64(len(ids)))
-	for _, id := range ids {
-		e.str(string(id))
+func (f *codec) groupIDs(lists ...*[]GroupID) {
+	for _, ids := range lists {
+		each(f, ids, func(id *GroupID) { number(f, id) })
 	}
-}
-
-func (d *decoder) nodeIDs() []NodeID { return decodeList(d, func() NodeID { return NodeID(d.str()) }) }
-
-func (e *encoder) groups(gs []Group) {
-	e.uint(uint64(len(gs)))
-	for _, g := range gs {
-		e.uint(uint64(g.ID))
-		e.nodeIDs(g.Replicas)
-		e.str(string(g.Preferred))
-	}
-}
-
-func (d *decoder) groups() []Group {
-	return decodeList(d, func() Group {
-		return Group{ID: GroupID(d.Uvarint32()), Replicas: d.nodeIDs(), Preferred: NodeID(d.str())}
-	})
-}
-
-func (e *encoder) groupIDs(ids []GroupID) {
-	e.uint(uint64(len(ids)))
-	for _, id := range ids {
-		e.uint(uint64(id))
-	}
-}
-
-func (d *decoder) groupIDs() []GroupID {
-	return decodeList(d, func() GroupID { return GroupID(d.Uvarint32()) })
 }

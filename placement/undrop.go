@@ -151,43 +151,34 @@ func (p *Purge) apply(s *State) *Result {
 	return r
 }
 
-func (u *Undrop) encode() []byte {
-	e := newIndexEncoder(kindUndrop)
-	e.request(u.Request)
-	e.str(u.Name)
-	e.uint(uint64(u.Number))
-	e.str(u.To)
-	return e.b
+func (u *Undrop) fields(f *codec) {
+	f.request(&u.Request)
+	f.text(&u.Name)
+	number(f, &u.Number)
+	f.text(&u.To)
 }
 
 func (u *Undrop) traits() traits {
-	return traits{kind: kindUndrop, level: Level4, request: &u.Request, name: u.Name, grows: true}
+	return traits{
+		kind: kindUndrop, version: indexesVersion, level: Level4,
+		request: &u.Request, name: u.Name, grows: true,
+	}
 }
 
 func (u *Undrop) describe(*State) (action, collection, detail string) {
 	return "undrop collection", u.Name, u.To
 }
 
-func (u *Undrop) decode(d *decoder) {
-	*u = Undrop{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32()), To: d.str()}
-}
-
-func (p *Purge) encode() []byte {
-	e := newIndexEncoder(kindPurge)
-	e.request(p.Request)
-	e.str(p.Name)
-	e.uint(uint64(p.Number))
-	return e.b
+func (p *Purge) fields(f *codec) {
+	f.request(&p.Request)
+	f.text(&p.Name)
+	number(f, &p.Number)
 }
 
 func (p *Purge) traits() traits {
-	return traits{kind: kindPurge, level: Level4, request: &p.Request, name: p.Name}
+	return traits{kind: kindPurge, version: indexesVersion, level: Level4, request: &p.Request, name: p.Name}
 }
 
 func (p *Purge) describe(*State) (action, collection, detail string) {
 	return "purge collection", p.Name, ""
-}
-
-func (p *Purge) decode(d *decoder) {
-	*p = Purge{Request: d.request(), Name: d.str(), Number: CollectionID(d.Uvarint32())}
 }

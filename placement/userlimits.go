@@ -6,21 +6,9 @@ import "github.com/impossibledb/idb/client/api"
 // keeps its released bytes.
 const userLimitsSection = 110
 
-func (e *encoder) userLimits(l api.UserLimits) {
-	if l == (api.UserLimits{}) {
-		return
+func (f *codec) userLimits(l *api.UserLimits) {
+	if f.section(userLimitsSection, *l != api.UserLimits{}) {
+		number(f, &l.Rate, &l.Concurrent, &l.LiveQueries)
+		f.text(&l.Roles)
 	}
-	e.b = append(e.b, userLimitsSection)
-	e.uint(uint64(l.Rate))
-	e.uint(uint64(l.Concurrent))
-	e.uint(uint64(l.LiveQueries))
-	e.str(l.Roles)
-}
-
-func (d *decoder) userLimits() api.UserLimits {
-	if len(d.B) == 0 || d.B[0] != userLimitsSection {
-		return api.UserLimits{}
-	}
-	d.U8()
-	return api.UserLimits{Rate: d.Uvarint32(), Concurrent: d.Uvarint32(), LiveQueries: d.Uvarint32(), Roles: d.str()}
 }
