@@ -2,6 +2,7 @@ package matrix
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/impossibledb/idb/router/engine/sample"
 )
@@ -76,7 +77,43 @@ func migrations() (all []operation) {
 	for _, step := range migrationSteps {
 		all = append(all, operation{"migration: " + step.name, step.up}, operation{"migration: " + step.name + ", down", step.down})
 	}
+	for _, step := range fieldRenames {
+		all = append(all, operation{"migration: " + step.name, step.renameFields})
+	}
 	return all
+}
+
+// fieldRenames rename two fields on which samples depend.
+var fieldRenames = []migrationStep{
+	{name: "update that renames fields", text: `update: {collection: $C, update: {$rename: {code: code2, secret: secret2}}}`},
+	{
+		name:  "expand that renames fields",
+		text:  `expand: {collection: $C, forward: {code2: $code, secret2: $secret}, reverse: {code: $code2, secret: $secret2}}`,
+		flags: "--finish",
+	},
+}
+
+// renameFields expects that a sample follows its field.
+func (step migrationStep) renameFields(w *world) {
+	c := w.start()
+	m := c.snapshot()
+	step.apply(c)
+	for _, d := range m.documents {
+		for _, name := range []string{"code", "secret"} {
+			if value, ok := d[name]; ok {
+				d[name+"2"] = value
+				delete(d, name)
+			}
+		}
+	}
+	w.samples = slices.Clone(w.samples)
+	for i, s := range w.samples {
+		w.samples[i].Probe = slices.Clone(s.Probe)
+		for j, probe := range s.Probe {
+			w.samples[i].Probe[j].Command = strings.ReplaceAll(probe.Command, `"code"`, `"code2"`)
+		}
+	}
+	c.expect(m)
 }
 
 func (step migrationStep) apply(c collection) {

@@ -33,6 +33,8 @@ var operations = slices.Concat([]operation{
 	{"branch", branch},
 	{"standby and switchover", switchover},
 	{"two-way link", twoWayLink},
+	{"two-way link with a filter", filteredLink},
+	{"paused two-way link", pausedLink},
 	{"creation under a two-way link", createUnderLink},
 	{"erasure", erase},
 	{"partition move", move},
@@ -244,6 +246,45 @@ func twoWayLink(w *world) {
 	us := w.newCluster().items()
 	us.link(eu, "--two-way")
 	exchange(eu, us)
+}
+
+// filteredLink takes a document out of a link's filter. Nothing else may change at its source.
+func filteredLink(w *world) {
+	eu := w.start()
+	us := w.newCluster().items()
+	collections, owners := "$C", " --owner $C:eu"
+	for name := range eu.snapshot().others {
+		collections += " $DB." + name
+		owners += " --owner $DB." + name + ":eu"
+	}
+	us.link(eu, collections+owners+` --two-way --filter $C:{"gone":{"$ne":true}}`)
+	us.catchUp(eu)
+	time.Sleep(10 * time.Second) // the copy's references become valid
+	m := eu.snapshot()
+	eu.operate(`update $C --where {"n":1} {"$set":{"gone":true}}`)
+	m.documents = eu.snapshot().documents
+	time.Sleep(10 * time.Second)
+	eu.expect(m)
+}
+
+// pausedLink postpones a document's end while the other cluster does not hear of it.
+func pausedLink(w *world) {
+	eu := w.start()
+	us := w.newCluster().items()
+	us.link(eu, "--two-way")
+	endIn := func(d time.Duration) {
+		eu.operate(`update $C --where {"n":1} {"$set":{"ends":{"$date":"` + time.Now().Add(d).UTC().Format(time.RFC3339) + `"}}}`)
+	}
+	endIn(3 * time.Second)
+	time.Sleep(time.Second)
+	us.operate("link pause link")
+	endIn(time.Hour)
+	m := eu.snapshot()
+	time.Sleep(15 * time.Second)
+	us.operate("link resume link")
+	us.catchUp(eu)
+	time.Sleep(5 * time.Second)
+	eu.expect(m)
 }
 
 // createUnderLink runs the fixtures as the operation.
