@@ -300,7 +300,6 @@ func (r *sessionRecord) result(index int) *StatementResult {
 	return out
 }
 
-
 // StripRecord removes the documents and texts from a session record. It still stops a retry from applying twice.
 func (r *Engine) StripRecord(ctx context.Context, tx *session.Tx, _ string, d *api.Document) error {
 	record, err := readRecord(ctx, tx, d.ID)
