@@ -70,8 +70,10 @@ func (r Rules) Plan(have, want *api.Descriptor, purpose Purpose) (plan Plan) {
 	if have == nil {
 		have = new(api.Descriptor)
 		plan.add(CarryFirst, change(api.AlterRequest{Action: api.AlterCreate, Options: options}))
-	} else if retention := retentionOf(options); !retention.Equal(retentionOf(have.Collection.Options)) {
-		plan.add(CarryFirst, change(api.AlterRequest{Action: api.AlterOptions, Options: retention, SetRetention: true, SetVersions: true}))
+	} else {
+		for _, req := range optionChanges(have.Collection.Options, options) {
+			plan.add(CarryFirst, change(req))
+		}
 	}
 
 	for _, x := range want.Indexes {
@@ -104,9 +106,18 @@ func (r Rules) Carried(policies []api.Policy, purpose Purpose) []api.Policy {
 	})
 }
 
-// retentionOf returns the options that a copy changes in an existing collection.
-func retentionOf(o api.CollectionOptions) api.CollectionOptions {
-	return api.CollectionOptions{RetentionSeconds: o.RetentionSeconds, RetentionVersions: o.RetentionVersions}
+// optionChanges returns the changes of those options that an existing collection can change.
+func optionChanges(have, want api.CollectionOptions) (all []api.AlterRequest) {
+	if have.RetentionSeconds != want.RetentionSeconds || have.RetentionVersions != want.RetentionVersions {
+		retention := api.CollectionOptions{RetentionSeconds: want.RetentionSeconds, RetentionVersions: want.RetentionVersions}
+		all = append(all, api.AlterRequest{Action: api.AlterOptions, Options: retention, SetRetention: true, SetVersions: true})
+	}
+	sameCap := have.CappedBytes == want.CappedBytes && have.CappedDocuments == want.CappedDocuments
+	if want.InsertionOrder() && !(have.InsertionOrder() && sameCap) {
+		order := api.CollectionOptions{Order: api.OrderByInsertion, CappedBytes: want.CappedBytes, CappedDocuments: want.CappedDocuments}
+		all = append(all, api.AlterRequest{Action: api.AlterOptions, Options: order, SetCappedDocuments: true})
+	}
+	return all
 }
 
 // indexChanges returns the changes that turn an index, which may be nil, into another one of the same name.

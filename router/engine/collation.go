@@ -37,6 +37,14 @@ func checkCollationPolicy(_ context.Context, s *Session, v *placement.View, name
 	return nil
 }
 
+// withStoredCollation gives a change that repeats a collection's default collation the stored spelling.
+func withStoredCollation(v *placement.View, name string, change api.PolicyChange) api.PolicyChange {
+	if old := v.DefaultCollation(name); change.Kind == api.PolicyCollation && old != nil && collation.Equal(old, change.Body) {
+		change.Body = old
+	}
+	return change
+}
+
 // indexCollatedIDs creates the index by which string IDs are unique and are found under a default collation.
 // Other IDs have no entries, so their writes need no second partition.
 func (s *Session) indexCollatedIDs(ctx context.Context, req *api.AlterRequest, body doc.Raw) *api.Error {

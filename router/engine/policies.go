@@ -121,6 +121,7 @@ func (s *Session) alterPolicies(ctx context.Context, req *api.AlterRequest, also
 	if v.Level < placement.Level4 {
 		return nil, api.Refuse(api.CodeUnsupported, "%s: a %s policy needs cluster level 4 (upgrade all nodes, then run idb cluster finalize)", name, change.Kind)
 	}
+	change = withStoredCollation(v, name, change)
 	for _, p := range append([]api.PolicyChange{change}, also...) {
 		if e := s.CheckPolicy(ctx, v, name, p); e != nil {
 			return nil, e

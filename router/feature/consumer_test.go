@@ -354,6 +354,27 @@ func TestConsumerPermissions(t *testing.T) {
 	})
 }
 
+// A restriction that begins and ends while the sink waits for changes must not hide one.
+func TestSinkOmitsNothingUnderShortRestriction(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.user("bob")
+		ada := c.user("ada")
+		c.user("tenant", api.Grant{Rights: api.RightRead, On: "items", Prefix: "other"})
+		c.do(ada, api.CodeOK, createRequest("s", &api.SinkSpec{}))
+		defer c.runSinks(0)()
+		for _, role := range []string{"tenant", "admin"} {
+			time.Sleep(time.Second)
+			c.access(api.AccessRequest{Change: api.AccessSetRoles, User: api.User{Name: "ada", Roles: []string{role}}})
+			time.Sleep(time.Second)
+			c.touch("items", 5)
+		}
+		time.Sleep(5 * time.Minute)
+		if delivered := c.info("s").Delivered; delivered != 10 {
+			t.Errorf("%d of 10 changes were delivered", delivered)
+		}
+	})
+}
+
 func TestSinkOutlastsOutageAndTakeover(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
 		const docs = 1500 // two batches

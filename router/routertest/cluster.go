@@ -79,7 +79,19 @@ func NewClusterWithID(t testing.TB, id string, nodes, shards int) *FakeCluster {
 	return newCluster(t, id, nodes, shards, 1, FakePartitions, placement.LatestLevel)
 }
 
+// NewFormingCluster returns a cluster of one node whose init has not finished.
+func NewFormingCluster(t testing.TB) *FakeCluster {
+	return formCluster(t, "test", 1, 1, 1, FakePartitions, placement.LatestLevel)
+}
+
 func newCluster(t testing.TB, clusterID string, nodes, shards, apart int, partitions uint32, level placement.Level) *FakeCluster {
+	t.Helper()
+	c := formCluster(t, clusterID, nodes, shards, apart, partitions, level)
+	c.Place(placement.Command{FinishInit: &placement.FinishInit{ClusterID: clusterID}})
+	return c
+}
+
+func formCluster(t testing.TB, clusterID string, nodes, shards, apart int, partitions uint32, level placement.Level) *FakeCluster {
 	t.Helper()
 	c := &FakeCluster{
 		T: t, Clock: hlc.NewClock(nil), Nodes: map[placement.NodeID]*FakeHost{}, Groups: map[placement.GroupID]*FakeGroup{},

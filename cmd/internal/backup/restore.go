@@ -223,7 +223,13 @@ func (r *restoring) prepare(ctx context.Context, p *restorePlan) error {
 
 // collection restores one collection, except for the last phase of its definition.
 func (r *restoring) collection(ctx context.Context, p *part) error {
-	p.plan = feature.CopyRules().Plan(nil, p.descriptor(r.NoIndexes), definition.Restore)
+	d := p.descriptor(r.NoIndexes)
+	if r.NoIndexes && d.Policy(api.PolicyReferences) != nil {
+		isReferences := func(p api.Policy) bool { return p.Kind == api.PolicyReferences }
+		d.Policies = slices.DeleteFunc(slices.Clone(d.Policies), isReferences)
+		r.Say("%s: the references were not restored, because they need indexes (add them with idb reference add)", p.Name)
+	}
+	p.plan = feature.CopyRules().Plan(nil, d, definition.Restore)
 	if p.plan.Excluded != "" {
 		r.Say("not restored: %s, which is %s", p.Name, p.plan.Excluded)
 		return nil

@@ -176,13 +176,49 @@ func (m *Importer) setPolicy(ctx context.Context, p definition.Change) error {
 	defer cancel()
 	coll := m.db.Collection(p.Name)
 	have, err := coll.Policies(ctx)
-	if old := api.FindPolicy(have, p.Policy.Kind); err == nil && old == nil {
+	switch old := api.FindPolicy(have, p.Policy.Kind); {
+	case err != nil:
+	case old == nil:
 		p.Policy.Conditional = true
 		_, err = coll.SetPolicy(ctx, p.Policy)
-	} else if err == nil && doc.Compare(old.Body, p.Policy.Body) != 0 && !(p.Policy.Kind == api.PolicyCollation && collation.Equal(old.Body, p.Policy.Body)) {
+	case p.Policy.Kind == api.PolicyCollation && collation.Equal(old.Body, p.Policy.Body): // builds a failed index again
+		_, err = coll.SetPolicy(ctx, api.PolicyChange{Kind: old.Kind, Body: old.Body})
+	case doc.Compare(old.Body, p.Policy.Body) != 0:
 		err = errors.New("the collection has a different one")
 	}
 	return err
+}
+
+// conversions names the policies that give a collection's documents another meaning, or replace them.
+var conversions = map[string]string{
+	api.PolicyMaterialized: "a materialized view",
+	api.PolicyTimeSeries:   "a time series",
+	api.PolicyStreams:      "a stream collection",
+	api.PolicyCollation:    "a collection with a default collation",
+}
+
+// queuePolicies adds the last changes of a collection's plan to those of setPolicies. It leaves out a conversion, and
+// says so, if the collection has documents that are not from the file.
+func (m *Importer) queuePolicies(ctx context.Context, changes []definition.Change, imported int64) (missing []string, err error) {
+	for _, x := range changes {
+		if what := conversions[x.Policy.Kind]; what != "" {
+			coll := m.db.Collection(x.Name)
+			have, err := coll.Policies(ctx)
+			if err != nil {
+				return missing, err
+			}
+			n, err := coll.Count(ctx)
+			if err != nil {
+				return missing, err
+			}
+			if api.FindPolicy(have, x.Policy.Kind) == nil && int64(n) > imported {
+				missing = append(missing, "it has other documents, and so has not become "+what+" (import into an empty collection)")
+				continue
+			}
+		}
+		m.policies = append(m.policies, x)
+	}
+	return missing, nil
 }
 
 // addReferences adds the references whose targets are part of the import, and returns how many are missing.

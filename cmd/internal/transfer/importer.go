@@ -50,6 +50,11 @@ func (m *importRun) summary(collection string, took time.Duration) Summary {
 	return s
 }
 
+// stored returns how many rows are documents of the collection so far.
+func (m *importRun) stored() int64 {
+	return m.inserted.Load() + m.replaced.Load() + m.merged.Load() + m.unchanged.Load()
+}
+
 // rows is how many documents the file had.
 func (s Summary) rows() int64 {
 	return s.Inserted + s.Replaced + s.Merged + s.Unchanged + s.Skipped + s.Conflicts + s.Bad
@@ -232,7 +237,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 
 	started := time.Now()
 	bar := display.StartProgress(m.Err, job.collection, src.size, func() (int64, int64) {
-		return run.doneBytes.Load(), run.inserted.Load() + run.replaced.Load() + run.merged.Load() + run.unchanged.Load()
+		return run.doneBytes.Load(), run.stored()
 	})
 	defer bar.Close()
 	run.report = bar.Line
@@ -281,7 +286,6 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		if lacks(texts...); err != nil {
 			return err
 		}
-		m.policies = append(m.policies, plan.Last...)
 	} else {
 		run.begin = func(ctx context.Context, blanks []byte) error {
 			return create(ctx, func(ctx context.Context) error {
@@ -294,6 +298,11 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		var texts []string
 		texts, runErr = m.define(ctx, meta, plan.Then)
 		lacks(texts...)
+	}
+	if ctx.Err() == nil {
+		texts, err := m.queuePolicies(ctx, plan.Last, run.stored()+run.skipped.Load())
+		lacks(texts...)
+		runErr = cmp.Or(runErr, err)
 	}
 	for _, note := range run.notes() {
 		bar.Line("%s: %s", run.source, note)

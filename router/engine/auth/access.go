@@ -377,6 +377,9 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 		if e := r.reauthorize(ctx, caller, req); e != nil {
 			return nil, e
 		}
+		if v := r.Opts.Placement.View(); v.ClusterID != "" && !v.Ready && len(v.Users) == 0 { // a login would lock cluster init out
+			return nil, api.Refuse(api.CodeUnavailable, "the cluster is still being formed (retry, or repeat idb cluster init)")
+		}
 		nodes, err := newNodeLogin()
 		if err != nil {
 			return nil, r.ToError(err, router.Subject{})

@@ -32,7 +32,8 @@ type Position struct {
 	Token []byte // empty: after Time
 }
 
-// Reader reads a page of a feed, with the permissions of the follower's owner.
+// Reader reads a page of a feed, with the permissions of the follower's owner. It fails unless the owner may read all
+// documents afterwards.
 type Reader func(context.Context, api.WatchRequest) (*feed.Page, error)
 
 // Follower is one attempt of a job to follow a feed.
@@ -107,8 +108,8 @@ func sizeOf(events []api.FeedEvent) (size int) {
 }
 
 func (f *Follower) page(ctx context.Context, from Position, wait time.Duration) (*feed.Page, error) {
-	page, err := f.Read(ctx, api.WatchRequest{From: from.Token, After: from.Time, Before: f.Previous != nil, WaitMillis: uint32(wait.Milliseconds())})
-	if err = cmp.Or(ctx.Err(), err); err != nil { // without a context, the feed returns empty pages at once
+	page, err := f.read(ctx, api.WatchRequest{From: from.Token, After: from.Time, Before: f.Previous != nil, WaitMillis: uint32(wait.Milliseconds())})
+	if err != nil {
 		return nil, err
 	}
 	for i := 0; i < len(page.Events) && f.Previous != nil; i++ {
@@ -117,6 +118,23 @@ func (f *Follower) page(ctx context.Context, from Position, wait time.Duration) 
 		}
 	}
 	return page, nil
+}
+
+// read repeats a read during which the catalog has changed. The owner may have been restricted for a part of it, and
+// the feed then omits changes without an error.
+func (f *Follower) read(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
+	catalog := f.Lease.Engine.Opts.Placement
+	for {
+		before := catalog.View()
+		page, err := f.Read(ctx, req)
+		if err = cmp.Or(ctx.Err(), err); err != nil { // without a context, the feed returns empty pages at once
+			return nil, err
+		}
+		if after := catalog.View(); after.Catalog == before.Catalog || len(after.Users)+len(after.Providers) == 0 {
+			return page, nil
+		}
+		req.WaitMillis = 0
+	}
 }
 
 // Uncut reads the previous version of an event that is Cut. The event stays Cut if that version is gone.

@@ -1,0 +1,89 @@
+package matrix
+
+import (
+	"testing"
+
+	"github.com/impossibledb/idb/router/engine/sample"
+)
+
+// These tests copy a definition to a collection that exists, or copy only a part of it.
+
+func runScenario(t *testing.T, scenario func(*world), names ...string) {
+	t.Parallel()
+	for _, name := range names {
+		for _, s := range allSamples() {
+			if s.Name != name {
+				continue
+			}
+			if o := runCell(t, scenario, s); o.verdict != works {
+				t.Errorf("%s: %s: %s", name, o.verdict, o.detail)
+			}
+		}
+	}
+}
+
+func TestImportDoesNotConvertOtherDocuments(t *testing.T) {
+	runScenario(t, func(w *world) {
+		w.start().operate("export --folder $DIR/export")
+		target := w.newCluster().items()
+		target.script(sample.Steps{
+			sample.Run(`put $C mine {"precious":1}`),
+			sample.Fails("import --folder $DIR/export", "has other documents"),
+			sample.Prints("get $C mine", "precious"),
+			sample.Run(`put $C MINE {}`),
+		})
+	}, "materialized view", "time series", "stream", "default collation")
+}
+
+func TestImportResumesConversion(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		source.operate("export --folder $DIR/export")
+		target := w.newCluster().items()
+		target.operate("import $C $DIR/export/shop/items.ndjson")
+		target.operate("import --folder $DIR/export")
+		target.expect(source.snapshot())
+	}, "time series", "default collation")
+}
+
+func TestImportedCollationEqualsOriginal(t *testing.T) {
+	runScenario(t, func(w *world) {
+		w.start().operate("export --folder $DIR/export")
+		target := w.newCluster().items()
+		target.operate("import --folder $DIR/export")
+		target.define(all)
+		target.script(sample.Steps{
+			sample.Run("index drop $C _id_"),
+			sample.Run("put $C A {}"),
+			sample.Fails("import --folder $DIR/export", "is held by"),
+			sample.Run(`delete $C --where {"n":null}`),
+			sample.Run("import --folder $DIR/export"),
+		})
+		target.script(w.samples[0].Probe)
+	}, "default collation")
+}
+
+func TestRestoreWithoutIndexes(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		source.operate("backup create $DIR/backup")
+		target := w.newCluster().items()
+		target.script(sample.Steps{sample.Prints("backup restore $DIR/backup --no-indexes", "references were not restored")})
+		target.has(source.snapshot())
+	}, "reference", "target of a reference")
+}
+
+func TestChangedCapFollowsLink(t *testing.T) {
+	runScenario(t, func(w *world) {
+		primary := w.start()
+		standby := w.newCluster().items()
+		standby.link(primary, "--standby")
+		primary.operate("collection alter $C --capped-documents 100")
+		for _, id := range []string{"d", "e", "f", "g"} {
+			primary.insert(put, id, 8, "ada", "blue")
+		}
+		standby.operate("link switchover link --source " + primary.addr())
+		standby.insert(put, "h", 8, "ada", "blue")
+		standby.script(sample.Steps{sample.Prints("count $C", `\b12\b`)})
+	}, "capped collection")
+}
