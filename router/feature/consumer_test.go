@@ -566,6 +566,9 @@ func TestDeadLetterOfLargestDocument(t *testing.T) {
 // Both versions of a large document do not fit into one event of the feed. Each follower reads the previous one.
 func TestFollowersGetLargePreviousVersion(t *testing.T) {
 	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		for _, e := range c.engines {
+			e.Opts.MaxDocument = api.MaxDocumentBytes
+		}
 		large := strings.Repeat("x", 10<<20)
 		c.Put("n1", "items", "d0", routertest.M{"n": 1, "text": large})
 		sink := createRequest("s", &api.SinkSpec{})
