@@ -211,7 +211,7 @@ func (d dialer) DialContext(ctx context.Context, _, addr string) (net.Conn, erro
 // closeMongoCursors closes the cursors whose clients lost their connection. They hold history until they time out.
 func (c *Cluster) closeMongoCursors(ctx context.Context) error {
 	for _, n := range c.Nodes {
-		if !n.Up() {
+		if running := n.Running(); running == nil || running.Identity() == nil { // it has served no client
 			continue
 		}
 		o := options.Client().SetHosts([]string{mongoAddr(n.ID)}).SetDirect(true)
