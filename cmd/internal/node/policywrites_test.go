@@ -50,14 +50,21 @@ func TestWritesUnderPolicy(t *testing.T) {
 	mongo(`{"update":"tasks","updates":[{"q":{"_id":"b"},"u":{"$set":{"owner":"ada"}},"upsert":true}],"$db":"idb"}`, `"code":11000`)
 	mongo(`{"findAndModify":"tasks","query":{"n":2},"update":{"owner":"ada","n":3,"card":"****"},"new":true,"$db":"idb"}`, `"n":3`, `"card":"****"`)
 
+	// An attempt may read the earlier version that ada owned. It then fails its validation, and is repeated.
+	var hidden error
 	s.must(ada.Transact(ctx, func(tx *client.Tx) error {
 		tasks := tx.Collection("tasks")
-		if _, err := tasks.Get(ctx, "b"); !errors.Is(err, client.ErrNotFound) {
-			t.Errorf("a hidden document in a transaction: %v", err)
+		var b *client.Document
+		b, hidden = tasks.Get(ctx, "b")
+		if hidden == nil && !strings.HasSuffix(b.String(), `"owner":"ada"}`) {
+			t.Errorf("an attempt has read %s", b)
 		}
 		_, err := tasks.UpdateWhere(ctx, client.D{"n": 3}, client.D{"$inc": client.D{"n": 1}})
 		return err
 	}))
+	if !errors.Is(hidden, client.ErrNotFound) {
+		t.Errorf("a hidden document in a transaction: %v", hidden)
+	}
 
 	web := newAPIClient(t, s.Nodes()[0], "Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte("ada:p")))
 	web.want(`PUT tasks/documents/a {"owner":"bob"}`, `403 …access policy…`)
