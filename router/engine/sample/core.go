@@ -43,6 +43,11 @@ func Core() []Sample {
 			},
 		},
 		{
+			Name: "history retention", Term: "retention", Scope: Collection,
+			Fixture: Steps{Run("collection alter $C --retention 100h")},
+			Probe:   Steps{Prints("collection show $C", `"retention":"100h`)},
+		},
+		{
 			Name: "time series", Term: "time ?series", Scope: Collection, InMongoDB: true,
 			Create: Steps{Run(`mongo {"create":"$NAME","timeseries":{"timeField":"at"}}`)},
 			Probe:  Steps{Fails(`put $C $ID {"owner":"ada"}`, "time series")},

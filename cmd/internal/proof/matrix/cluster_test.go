@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
@@ -46,11 +47,15 @@ type cluster struct {
 	user string // empty: the cluster has no users
 }
 
-func (w *world) newCluster() *cluster {
+func (w *world) newCluster() *cluster { return w.newClusterWithClock(0) }
+
+// newClusterWithClock returns a cluster whose wall clock is off from its start on.
+func (w *world) newClusterWithClock(offset time.Duration) *cluster {
 	name := []string{"eu", "us"}[len(w.clusters)]
 	c := &cluster{w: w, name: name, dial: w.net.Join("client-" + name).Dial}
 	c.sim = sim.NewCluster(sim.ClusterOptions{Nodes: 1, Shards: 2, Partitions: partitions, Net: w.net, Prefix: name + "-", Features: testFeatures})
 	w.clusters = append(w.clusters, c)
+	c.sim.Node(name + "-n1").Jump(offset)
 	w.check(c.sim.Form(w.ctx))
 
 	login := []client.Option{client.WithDialer(c.dial)}
@@ -140,11 +145,16 @@ func (c *cluster) must(command string) string {
 	return r.output
 }
 
+func (c *cluster) connectMongo() *mongo.Client {
+	driver, err := mongo.Connect(options.Client().ApplyURI(c.mongoURL("")).SetDialer(transfer.DriverDialer(c.dial)))
+	c.w.check(err)
+	return driver
+}
+
 func (c *cluster) mongo(database, text string) (string, error) {
 	var command bson.D
 	c.w.check(bson.UnmarshalExtJSON([]byte(text), false, &command))
-	driver, err := mongo.Connect(options.Client().ApplyURI(c.mongoURL("")).SetDialer(transfer.DriverDialer(c.dial)))
-	c.w.check(err)
+	driver := c.connectMongo()
 	defer driver.Disconnect(c.w.ctx)
 	reply, err := driver.Database(database).RunCommand(c.w.ctx, command).Raw()
 	return reply.String(), err

@@ -75,10 +75,10 @@ var migrationSteps = []migrationStep{
 // migrations returns two operations for each step: the step, and the step with its undoing.
 func migrations() (all []operation) {
 	for _, step := range migrationSteps {
-		all = append(all, operation{"migration: " + step.name, step.up}, operation{"migration: " + step.name + ", down", step.down})
+		all = append(all, operation{"migration: " + step.name, step.up, nil}, operation{"migration: " + step.name + ", down", step.down, nil})
 	}
 	for _, step := range fieldRenames {
-		all = append(all, operation{"migration: " + step.name, step.renameFields})
+		all = append(all, operation{"migration: " + step.name, step.renameFields, nil})
 	}
 	return all
 }

@@ -14,31 +14,36 @@ import (
 type operation struct {
 	name string
 	run  func(*world)
+	only []string // the names of its samples; nil: all
+}
+
+func (op operation) concerns(sample string) bool {
+	return op.only == nil || slices.Contains(op.only, sample)
 }
 
 var operations = slices.Concat([]operation{
-	{"restore", restore},
-	{"point-in-time restore", restorePointInTime},
-	{"export and import", exportAndImport},
-	{"live import", liveImport},
-	{"clone", clone},
-	{"rename", func(w *world) { rename(w, "") }},
-	{"rename over another", func(w *world) { rename(w, "--replace") }},
-	{"replace", replace},
-	{"swap", swap},
-	{"$out", out},
-	{"undrop", undrop},
-	{"drop and re-create", recreate},
-	{"revert", revert},
-	{"branch", branch},
-	{"standby and switchover", switchover},
-	{"two-way link", twoWayLink},
-	{"two-way link with a filter", filteredLink},
-	{"paused two-way link", pausedLink},
-	{"creation under a two-way link", createUnderLink},
-	{"erasure", erase},
-	{"partition move", move},
-}, migrations())
+	{"restore", restore, nil},
+	{"point-in-time restore", restorePointInTime, nil},
+	{"export and import", exportAndImport, nil},
+	{"live import", liveImport, nil},
+	{"clone", clone, nil},
+	{"rename", func(w *world) { rename(w, "") }, nil},
+	{"rename over another", func(w *world) { rename(w, "--replace") }, nil},
+	{"replace", replace, nil},
+	{"swap", swap, nil},
+	{"$out", out, nil},
+	{"undrop", undrop, nil},
+	{"drop and re-create", recreate, nil},
+	{"revert", revert, nil},
+	{"branch", branch, nil},
+	{"standby and switchover", switchover, nil},
+	{"two-way link", twoWayLink, nil},
+	{"two-way link with a filter", filteredLink, nil},
+	{"paused two-way link", pausedLink, nil},
+	{"creation under a two-way link", createUnderLink, nil},
+	{"erasure", erase, nil},
+	{"partition move", move, nil},
+}, migrations(), circumstances)
 
 // nothing checks the samples themselves.
 func nothing(w *world) {
@@ -230,6 +235,23 @@ func (c collection) catchUp(source collection) {
 	c.w.addReports(c.must("link status"))
 }
 
+// awaitLink waits until a cluster has applied or parked all that the source of its link has committed.
+func (c collection) awaitLink(source collection) {
+	now := source.db.Now()
+	c.w.eventually(func() {
+		status, err := c.db.Links(c.w.ctx)
+		c.w.check(err)
+		if status.Links[0].Applied < uint64(now) {
+			c.w.stop(failed, "the link is %s: %s", status.Links[0].State, status.Links[0].Error)
+		}
+	})
+}
+
+// awaitReferences waits until no reference of a cluster is being checked.
+func (c collection) awaitReferences() {
+	c.script(sample.Steps{{Command: "reference list", Omits: "checking", Await: true}})
+}
+
 func switchover(w *world) {
 	primary := w.start()
 	standby := w.newCluster().items()
@@ -259,11 +281,12 @@ func filteredLink(w *world) {
 	}
 	us.link(eu, collections+owners+` --two-way --filter $C:{"gone":{"$ne":true}}`)
 	us.catchUp(eu)
-	time.Sleep(10 * time.Second) // the copy's references become valid
+	us.awaitReferences()
 	m := eu.snapshot()
 	eu.operate(`update $C --where {"n":1} {"$set":{"gone":true}}`)
 	m.documents = eu.snapshot().documents
-	time.Sleep(10 * time.Second)
+	us.awaitLink(eu)
+	eu.awaitLink(us)
 	eu.expect(m)
 }
 
@@ -276,14 +299,14 @@ func pausedLink(w *world) {
 		eu.operate(`update $C --where {"n":1} {"$set":{"ends":{"$date":"` + time.Now().Add(d).UTC().Format(time.RFC3339) + `"}}}`)
 	}
 	endIn(3 * time.Second)
-	time.Sleep(time.Second)
+	us.awaitLink(eu)
 	us.operate("link pause link")
 	endIn(time.Hour)
 	m := eu.snapshot()
-	time.Sleep(15 * time.Second)
+	time.Sleep(15 * time.Second) // beyond the first end
 	us.operate("link resume link")
 	us.catchUp(eu)
-	time.Sleep(5 * time.Second)
+	eu.awaitLink(us)
 	eu.expect(m)
 }
 
