@@ -16,6 +16,8 @@ import (
 	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
+	"github.com/impossibledb/idb/router/engine/feed"
+	"github.com/impossibledb/idb/router/engine/follow"
 	"github.com/impossibledb/idb/router/feature/cdc"
 	"github.com/impossibledb/idb/router/routertest"
 	"github.com/impossibledb/idb/txn/hlc"
@@ -371,6 +373,26 @@ func TestSinkOmitsNothingUnderShortRestriction(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		if delivered := c.info("s").Delivered; delivered != 10 {
 			t.Errorf("%d of 10 changes were delivered", delivered)
+		}
+	})
+}
+
+// A follower that cannot read between two catalog changes fails, so that its job reports that and pauses.
+func TestFollowerUnderConstantCatalogChanges(t *testing.T) {
+	inConsumerCluster(t, func(t *testing.T, c *consumerCluster) {
+		c.user("ada")
+		reads := 0
+		f := follow.Follower{Lease: &follow.Lease{Engine: c.engines[0]}, SaveEvery: time.Minute}
+		f.Read = func(context.Context, api.WatchRequest) (*feed.Page, error) {
+			reads++
+			if reads > 100 {
+				t.Fatal("the follower reads without an end")
+			}
+			c.alter(api.AlterRequest{Name: fmt.Sprint("other", reads), Action: api.AlterCreate})
+			return new(feed.Page), nil
+		}
+		if err := f.Run(t.Context(), follow.Position{}); router.CodeOf(err) != api.CodeUnavailable {
+			t.Errorf("after %d reads: %v", reads, err)
 		}
 	})
 }

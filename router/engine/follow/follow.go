@@ -24,6 +24,8 @@ const (
 	MaxBatchEvents = 100_000
 	// minRetry is the shortest pause after a failure.
 	minRetry = 100 * time.Millisecond
+	// maxReads bounds the attempts to read one page while the catalog changes.
+	maxReads = 20
 )
 
 // Position is where a feed goes on.
@@ -124,7 +126,7 @@ func (f *Follower) page(ctx context.Context, from Position, wait time.Duration) 
 // the feed then omits changes without an error.
 func (f *Follower) read(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
 	catalog := f.Lease.Engine.Opts.Placement
-	for {
+	for range maxReads {
 		before := catalog.View()
 		page, err := f.Read(ctx, req)
 		if err = cmp.Or(ctx.Err(), err); err != nil { // without a context, the feed returns empty pages at once
@@ -135,6 +137,7 @@ func (f *Follower) read(ctx context.Context, req api.WatchRequest) (*feed.Page, 
 		}
 		req.WaitMillis = 0
 	}
+	return nil, api.Refuse(api.CodeUnavailable, "the catalog changed during each of %d reads of the feed (retry)", maxReads)
 }
 
 // Uncut reads the previous version of an event that is Cut. The event stays Cut if that version is gone.
