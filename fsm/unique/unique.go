@@ -263,6 +263,8 @@ func (s *Set) Text(constraint int, body doc.Raw) string {
 		b.WriteByte(' ')
 		if v, ok := doc.Get(body, path); ok {
 			b.WriteString(text(v))
+		} else if path == doc.FieldID { // no body has it
+			b.WriteString("(this ID)")
 		} else {
 			b.WriteString("(missing)")
 		}

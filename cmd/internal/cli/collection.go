@@ -218,6 +218,7 @@ type collectionView struct {
 	InsertionOrder  bool            `json:"insertionOrder,omitempty"`
 	CappedBytes     uint64          `json:"cappedBytes,omitempty"`
 	CappedDocuments uint64          `json:"cappedDocuments,omitempty"`
+	Audited         string          `json:"audited,omitempty"`
 	CreatedAt       string          `json:"createdAt"`
 	Dropping        bool            `json:"dropping,omitempty"`
 	Documents       *uint64         `json:"documents,omitempty"`
@@ -232,6 +233,9 @@ func newCollectionView(info client.CollectionInfo) collectionView {
 	}
 	for _, u := range info.Options.Unique {
 		v.Unique = append(v.Unique, u.Name())
+	}
+	if info.Audited != 0 {
+		v.Audited = info.Audited.String()
 	}
 	if s := info.Options.RetentionSeconds; s != 0 {
 		v.Retention = display.Retention(s)

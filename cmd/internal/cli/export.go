@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/cmd/internal/transfer"
+	"github.com/impossibledb/idb/txn/hlc"
 )
 
 func (a *app) transferCommands() []*cli.Command {
@@ -63,7 +63,7 @@ Examples:
 
 func (a *app) export(c *cli.Context) error {
 	names, folder := c.Args().Slice(), c.String("folder")
-	e := transfer.Exporter{Console: a.console(), Format: c.String("format"), Metadata: c.Bool("metadata"), At: exportTime(c)}
+	e := transfer.Exporter{Console: a.console(), Format: c.String("format"), Metadata: c.Bool("metadata")}
 	if f := c.String("fields"); f != "" {
 		e.Fields = strings.Split(f, ",")
 	}
@@ -88,18 +88,16 @@ func (a *app) export(c *cli.Context) error {
 		return err
 	}
 	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		e.DB, e.Read = db, byServers(c, db, opts)
+		e.DB, e.Read = db, opts
+		if at, set, _ := readTimeOf(c, "at", db.Now().Time()); set { // readOptions has reported an error
+			e.At = hlc.EndOf(at)
+			e.Read = append(opts, client.AtTimestamp(e.At))
+		}
 		if folder == "" {
 			return e.Export(ctx, names[0], c.String("file"))
 		}
 		return e.ExportFolder(ctx, folder, names)
 	})
-}
-
-// exportTime returns the time that --at names, or zero.
-func exportTime(c *cli.Context) time.Time {
-	at, _, _ := readTimeOf(c, "at", time.Now()) // the read options have reported an error
-	return at
 }
 
 func (a *app) console() transfer.Console {

@@ -110,7 +110,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 		Stop: c.Bool("stop-on-error"), Bypass: c.Bool("bypass-validation"), Rejects: c.String("rejects"),
 	}
 	m.Connect = func(ctx context.Context) (*client.DB, error) {
-		ctx, cancel := context.WithTimeout(ctx, min(m.Patience, defaultTimeout))
+		ctx, cancel := context.WithTimeout(ctx, min(m.Timeout, defaultTimeout))
 		defer cancel()
 		return a.dial(ctx, c)
 	}
@@ -132,7 +132,7 @@ func (a *app) importAction(c *cli.Context) (err error) {
 	case !slices.Contains([]transfer.Conflict{"", transfer.ConflictFail, transfer.ConflictSkip, transfer.ConflictReplace, transfer.ConflictMerge}, m.OnConflict):
 		return exit.Usagef("idb import: --on-conflict %q: choose fail, skip, replace or merge", m.OnConflict)
 	}
-	if m.Patience, err = a.timeout(c, transfer.DefaultPatience); err != nil {
+	if m.Timeout, err = a.timeout(c, transfer.DefaultTimeout); err != nil {
 		return err
 	}
 	for _, word := range append(c.Args().Slice(), c.String("folder")) {

@@ -145,7 +145,7 @@ func createLike(ctx context.Context, db collectionCreator, name string, want cli
 		if !exit.HasCode(err, api.CodeCollectionExists) {
 			return err
 		}
-		info, err = db.DescribeCollection(ctx, name) // somebody was faster
+		info, err = db.DescribeCollection(ctx, name) // another client has created it
 	}
 	switch {
 	case err != nil:

@@ -70,7 +70,7 @@ func TestStrayOptions(t *testing.T) {
 	}
 }
 
-// racedCatalog has no collection until somebody else creates it, just before the
+// racedCatalog has no collection until another client creates it, just before the
 // import does.
 type racedCatalog struct {
 	has     client.CollectionOptions

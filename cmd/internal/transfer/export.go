@@ -84,6 +84,7 @@ func (e *Exporter) ExportFolder(ctx context.Context, folder string, names []stri
 	}
 	written := map[string]string{} // files and their collections
 	files := newFolderNames(folder)
+	var changed []string // the names that had another collection at e.At
 	for _, name := range names {
 		view := views[name]
 		if all && view == nil {
@@ -115,13 +116,33 @@ func (e *Exporter) ExportFolder(ctx context.Context, folder string, names []stri
 		} else {
 			err = e.Export(ctx, name, path)
 		}
-		if all && exit.HasCode(err, api.CodeCollectionNotFound) {
-			e.say("%s was dropped during the export, and is skipped", name)
-		} else if err != nil {
+		switch {
+		case err == nil:
+		case !all || !exit.HasCode(err, api.CodeCollectionNotFound):
 			return err
+		case e.At == 0:
+			e.say("%s was dropped during the export, and is skipped", name)
+		default:
+			changed = append(changed, name)
 		}
 	}
-	return incomplete
+	if e.At == 0 {
+		return incomplete
+	}
+	dropped, err := e.DB.DroppedCollections(ctx)
+	for _, d := range dropped {
+		if client.Timestamp(d.CreatedAt) <= e.At && e.At < d.DroppedAt && (all || slices.Contains(names, d.Name)) {
+			changed = append(changed, d.Name)
+		}
+	}
+	if len(changed) > 0 {
+		const format = "%s: dropped, renamed or replaced since that time, and so missing or exported with another's definition (restore a backup with --at)"
+		return exit.With(exit.Incomplete, errors.Join(incomplete, fmt.Errorf(format, strings.Join(changed, ", "))))
+	}
+	if exit.HasCode(err, api.CodeUnsupported) {
+		return incomplete
+	}
+	return cmp.Or(err, incomplete)
 }
 
 // Exporter writes collections.
@@ -132,7 +153,7 @@ type Exporter struct {
 	Fields   []string // of CSV
 	Metadata bool
 	Read     []client.ReadOption
-	At       time.Time // of --at; zero: now
+	At       client.Timestamp // of --at; zero: now
 
 	inFolder bool
 	answered bool // by servers, something of this export
@@ -141,17 +162,17 @@ type Exporter struct {
 // Export writes one collection to a file, or to standard output.
 func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 	run := exportRun{Exporter: e, coll: e.DB.Collection(collection), report: e.say}
-	var info client.CollectionInfo
+	var d api.Descriptor
 	err := run.ask(ctx, func() (err error) {
-		info, err = e.DB.DescribeCollection(ctx, collection)
+		d, err = e.describe(ctx, collection, e.At)
 		return err
 	})
 	if err != nil && !exit.HasCode(err, api.CodeCollectionNotFound) { // the scan says that better
 		return err
 	}
-	run.ordered = info.Options.InsertionOrder()
+	run.ordered = d.Collection.Options.InsertionOrder()
 	if e.Format == FormatLines {
-		run.behindFirst = appendCopied(nil, info.Options)
+		run.behindFirst = appendCopied(nil, d.Collection.Options)
 	}
 	if path == "" || path == "-" {
 		if e.OutIsTerminal {
@@ -171,7 +192,7 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 		return err
 	})
 	if err == nil && (e.inFolder || !slices.Contains([]string{FormatLines, FormatCSV, FormatParquet}, e.Format)) {
-		err = run.writeMetadata(ctx, path, info.Options, info.Audited)
+		err = run.writeMetadata(ctx, path, &d)
 	}
 	bar.Close()
 	if err != nil {
@@ -183,59 +204,7 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 	return nil
 }
 
-// writeMetadata writes a collection's options and indexes next to its data file, where mongorestore and
-// idb import look for them. A pipe or a device gets none.
-func (e *exportRun) writeMetadata(ctx context.Context, path string, o client.CollectionOptions, audited api.Audited) error {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	collection := e.coll.Name()
-	var infos []client.IndexInfo
-	err := e.ask(ctx, func() (err error) {
-		infos, err = e.coll.Indexes(ctx)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	file := metadataFile{Type: "collection", Own: new(backup.OptionsOf(o)), Audited: audited}
-	var defined []doc.Raw
-	for _, x := range infos {
-		if x.Failed != "" {
-			e.report("%s: index %s is skipped because its build failed", collection, x.Name)
-			continue
-		}
-		if x.Name == api.CollatedIDIndex && x.Collation != nil { // the default collation creates it
-			continue
-		}
-		wire := x.Wire()
-		if wire.Spec.IsSearch() { // MongoDB's tools know no search indexes
-			file.Native = append(file.Native, nativeIndexOf(x.Index))
-			continue
-		}
-		index := catalog.Definition(&wire)
-		defined = append(defined, index)
-		// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
-		if !catalog.Defined(&wire) || slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) }) {
-			file.Native = append(file.Native, nativeIndexOf(x.Index))
-		}
-	}
-	unique, err := uniqueFieldIndexes(o.Unique, defined)
-	if err != nil {
-		return err
-	}
-	name := metadataPath(path)
-	if strings.HasSuffix(path, ".gz") {
-		name += ".gz"
-	}
-	var options doc.Raw
-	if options, file.Policies, err = e.exportedPolicies(ctx); err != nil {
-		return err
-	}
-	return writeMetadataFile(ctx, name, file, collection, options, append(unique, defined...))
-}
-
-// exportRun is one collection on its way.
+// exportRun is the export of one collection.
 type exportRun struct {
 	ordered bool // the collection has insertion order
 	*Exporter

@@ -13,9 +13,9 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 )
 
-// exportPatience is how long an export asks for the same again. It may have run for hours, and servers under
+// exportRetryLimit is how long an export asks for the same again. It may have run for hours, and servers under
 // full load, or one that starts again, may take longer than a client waits for an answer.
-const exportPatience = 5 * time.Minute
+const exportRetryLimit = 5 * time.Minute
 
 // documents are those of the collection, in order. The next ones are fetched while these are worked on.
 func (e *exportRun) documents(ctx context.Context) iter.Seq2[*client.Document, error] {
@@ -90,8 +90,8 @@ func (e *exportRun) ask(ctx context.Context, fn func() error) error {
 			return err
 		case silent.IsZero():
 			silent = time.Now()
-			e.report("%s: retrying for up to %s: %s", e.coll.Name(), display.Duration(exportPatience), exit.OneLine(err))
-		case time.Since(silent) > exportPatience:
+			e.report("%s: retrying for up to %s: %s", e.coll.Name(), display.Duration(exportRetryLimit), exit.OneLine(err))
+		case time.Since(silent) > exportRetryLimit:
 			return err
 		}
 		select {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,55 +15,17 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/validator"
-	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/feature"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
-// This file carries schemas and other policies through exports and imports.
+// This file gives imported collections their schemas and other policies.
 
 // filePolicy is a policy that MongoDB's options cannot express, in a metadata file. Body is idb's JSON.
 type filePolicy struct {
 	Kind string `json:"kind" idb:"kind"`
 	Body string `json:"body" idb:"body"`
-}
-
-// exportedPolicies returns the collection's policies as of the export's time: a validator as MongoDB's options.
-func (e *exportRun) exportedPolicies(ctx context.Context) (options doc.Raw, others []filePolicy, err error) {
-	var history, chosen []api.Policy
-	err = e.ask(ctx, func() (err error) {
-		if history, err = e.coll.PolicyHistory(ctx, ""); exit.HasCode(err, api.CodeUnsupported) { // an older server has none
-			return nil
-		}
-		return err
-	})
-	for _, p := range history {
-		later, have := !e.At.IsZero() && client.Timestamp(p.Time).Time().After(e.At), api.FindPolicy(chosen, p.Kind)
-		switch {
-		case have != nil && !later:
-			*have = p
-		case have == nil && later && p.Version == 1:
-			chosen = append(chosen, api.Policy{Kind: p.Kind})
-		case have == nil:
-			if chosen = append(chosen, p); later {
-				e.report("%s: the %s of that time is no longer kept; the export has version %d", e.coll.Name(), p.Kind, p.Version)
-			}
-		}
-	}
-	options = doc.EmptyMap()
-	for _, p := range slices.DeleteFunc(chosen, func(p api.Policy) bool { return len(p.Body) == 0 }) {
-		if p.Kind == api.PolicySchema && validator.MongoOptions(p.Body).Equal(p.Body) {
-			for it := doc.Raw(p.Body).Iter(); it.Next(); {
-				options = catalog.WithOption(options, string(it.Key()), it.Value())
-			}
-		} else if p.Kind == api.PolicyCollation {
-			options = catalog.WithOption(options, "collation", p.Body)
-		} else {
-			others = append(others, filePolicy{p.Kind, string(display.JSON(doc.Raw(p.Body)))})
-		}
-	}
-	return options, others, err
 }
 
 // policiesOf returns the policies that MongoDB's options of a collection stand for.
@@ -161,7 +124,7 @@ func (m *Importer) setPolicies(ctx context.Context, jobs []importJob) error {
 		}
 		if err != nil {
 			missing++
-			m.say("%s: the %s was not imported: %s", p.Name, p.Policy.Kind, exit.OneLine(err))
+			m.say("%s: the %s was not imported: %s", p.Name, policyName(p.Policy.Kind), exit.OneLine(err))
 		}
 	}
 	if missing > 0 {
@@ -170,9 +133,16 @@ func (m *Importer) setPolicies(ctx context.Context, jobs []importJob) error {
 	return nil
 }
 
+func policyName(kind string) string {
+	if kind == api.PolicySchema || kind == api.PolicyCollation {
+		return kind
+	}
+	return kind + " policy"
+}
+
 // setPolicy sets a policy unless the collection has one of its kind, which must then be equal.
 func (m *Importer) setPolicy(ctx context.Context, p definition.Change) error {
-	ctx, cancel := context.WithTimeout(ctx, m.Patience)
+	ctx, cancel := context.WithTimeout(ctx, m.Timeout)
 	defer cancel()
 	coll := m.db.Collection(p.Name)
 	have, err := coll.Policies(ctx)
@@ -259,11 +229,18 @@ func awaitPolicy(ctx context.Context, coll *client.Collection, kind string) erro
 	return coll.AwaitIndex(ctx, api.CollatedIDIndex)
 }
 
-// settlePolicies makes a collection's policies equal to the source's, and returns a message for each one that the
+// settlePolicies makes a collection's policies and cap equal to the source's, and returns a message for each one that the
 // target rejects. Without a validator there, a JSON Schema of the target stays.
 func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.Raw) (problems []string, err error) {
-	want := &api.Descriptor{Collection: api.CollectionInfo{Name: p.name}, Policies: policiesOf(options)}
 	have := new(api.Descriptor)
+	if have.Collection, err = m.db.DescribeCollection(ctx, p.name); err != nil {
+		return nil, err
+	}
+	want := &api.Descriptor{Collection: have.Collection, Policies: policiesOf(options)}
+	if order, _ := mongodb.OrderOptions(options); order.CappedBytes > 0 && have.Collection.Options.CappedBytes > 0 {
+		want.Collection.Options.CappedBytes = order.CappedBytes
+		want.Collection.Options.CappedDocuments = order.CappedDocuments
+	}
 	schema, err := m.store(p).Schema(ctx)
 	if err != nil && !exit.HasCode(err, api.CodeUnsupported) {
 		return nil, err
@@ -276,11 +253,11 @@ func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.
 		problems = append(problems, p.name+": "+omitted)
 	}
 	for _, x := range plan.All() {
-		what := "option " + x.Policy.Kind
+		what := "option " + cmp.Or(x.Policy.Kind, "capped")
 		if x.Policy.Kind == api.PolicySchema {
 			what, p.store.bypass = "validator", true // the source has accepted its documents, perhaps before it had the validator
 		}
-		if _, err = m.store(p).SetPolicy(ctx, x.Policy); err == nil {
+		if _, err = m.db.Alter(ctx, x.AlterRequest); err == nil {
 			err = awaitPolicy(ctx, m.store(p), x.Policy.Kind)
 		}
 		switch {

@@ -23,13 +23,13 @@ const (
 	// becomes about one log entry, which holds 256 documents or 512 KiB.
 	importBatchDocs  = 2000
 	importBatchBytes = 4 << 20
-	DefaultPatience  = time.Minute // for one bulk write, retries included
+	DefaultTimeout   = time.Minute // for one bulk write, retries included
 	DefaultWorkers   = 4
 	shownBadLines    = 50 // on the screen; the rest are counted, and in --rejects
 	firstLook        = 32 // stored documents that a worker asks for at first: each may have 16 MiB
 )
 
-// importItem is one document of the input, on its way into the collection.
+// importItem is one document of the input.
 type importItem struct {
 	line int
 	id   string
@@ -66,7 +66,7 @@ type importRun struct {
 	place       string // see placeOf
 	onConflict  Conflict
 	stopOnError bool
-	patience    time.Duration                    // for one request, and for writes that wait for space
+	timeout     time.Duration                    // for one request, and for writes that wait for space
 	report      func(format string, args ...any) // a line for eyes
 	rejects     io.Writer                        // if not nil, gets every refused line
 	rejectFile  string                           // named there, where there are several
@@ -241,7 +241,7 @@ func (m *importRun) identify(ctx context.Context, b block) error {
 		return nil
 	})
 	if len(items) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, m.patience)
+		ctx, cancel := context.WithTimeout(ctx, m.timeout)
 		defer cancel()
 		stored, err := m.store.read(ctx, items)
 		if err != nil && !exit.HasCode(err, api.CodeCollectionNotFound) {
@@ -479,9 +479,9 @@ func (w *importWorker) compare(ctx context.Context, items []importItem) (absent,
 	return absent, differ, nil
 }
 
-// read asks for what is stored, within the run's patience.
+// read asks for what is stored, within the run's timeout.
 func (w *importWorker) read(ctx context.Context, items []importItem) ([]doc.Raw, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.patience)
+	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	return w.store.read(ctx, items)
 }

@@ -114,7 +114,7 @@ func importText(t *testing.T, s importStore, text string, change func(*importRun
 	var mu sync.Mutex
 	var lines []string
 	m := &importRun{
-		store: s, source: "f", patience: time.Minute,
+		store: s, source: "f", timeout: time.Minute,
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: 1 << 20, Form: doc.Form2}},
 		report: func(format string, args ...any) {
 			mu.Lock()
@@ -418,7 +418,7 @@ func TestImportRefusedByServer(t *testing.T) {
 		t.Errorf("error %v, %s, %q", err, counts(m), lines)
 	}
 	for _, code := range []api.Code{api.CodeDiskFull, api.CodeUnavailable, api.CodeOutcomeUnknown, api.CodeBadCollection, api.CodeInternal} {
-		synctest.Test(t, func(t *testing.T) { // a full disk is waited for, up to the run's patience
+		synctest.Test(t, func(t *testing.T) { // a full disk is waited for, up to the run's timeout
 			s := newMemoryStore()
 			s.refuse = map[string]error{"c/00007": &api.Error{Code: code, Message: "no"}}
 			if _, _, err := importText(t, s, cityLines(10), nil); err == nil {
@@ -599,7 +599,7 @@ func TestOpenSource(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.close()
-	m := &importRun{store: newMemoryStore(), source: "cut.gz", patience: time.Minute, report: t.Logf}
+	m := &importRun{store: newMemoryStore(), source: "cut.gz", timeout: time.Minute, report: t.Logf}
 	err = m.run(t.Context(), r, 2)
 	if err == nil || !strings.Contains(err.Error(), "the compressed file ends early") {
 		t.Errorf("error %v", err)

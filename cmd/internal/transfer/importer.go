@@ -103,7 +103,7 @@ type Importer struct {
 	Connect    func(context.Context) (*client.DB, error)
 	Summarize  func(*Summary) error // is called after each file
 	Workers    int
-	Patience   time.Duration
+	Timeout    time.Duration
 	OnConflict Conflict
 	DryRun     bool
 	Stop       bool   // at the first rejected row
@@ -218,7 +218,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 	}
 	run := &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}, dialect: m.Dialect, idField: m.IDField},
-		source:         sourceName(job.path), place: placeOf(job.path), onConflict: m.OnConflict, stopOnError: m.Stop, patience: m.Patience, rejects: m.rejects,
+		source:         sourceName(job.path), place: placeOf(job.path), onConflict: m.OnConflict, stopOnError: m.Stop, timeout: m.Timeout, rejects: m.rejects,
 	}
 	if m.several {
 		run.rejectFile = job.path
@@ -300,7 +300,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		lacks(texts...)
 	}
 	if ctx.Err() == nil {
-		texts, err := m.queuePolicies(ctx, plan.Last, run.stored()+run.skipped.Load())
+		texts, err := m.queuePolicies(ctx, plan.Last, run.stored())
 		lacks(texts...)
 		runErr = cmp.Or(runErr, err)
 	}
@@ -335,7 +335,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 	m.say("%s", sum)
 	switch {
 	case runErr != nil && ctx.Err() != nil:
-		// What was under way may have been written or not: the next run settles it.
+		m.say("%s: the documents that were in flight are not counted, and may have been stored", job.collection)
 		return exit.With(exit.Interrupted, errors.New("interrupted; run the same command again to resume"))
 	case errors.Is(runErr, errStopped):
 		return exit.With(exit.Incomplete, runErr)

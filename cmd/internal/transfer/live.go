@@ -39,13 +39,16 @@ type LiveOptions struct {
 
 // Live copies a running MongoDB deployment, and follows its changes.
 func (m *Importer) Live(ctx context.Context, o LiveOptions) (err error) {
-	from, err := openLiveSource(ctx, o.URI, m.Patience, o.Dial)
+	from, err := openLiveSource(ctx, o.URI, m.Timeout, o.Dial)
 	if err != nil {
 		return err
 	}
 	defer from.close()
 	if from.standalone {
 		return exit.Refusedf("the source %s %s", from.hosts, standaloneText)
+	}
+	if from.isIDB(ctx) {
+		m.say("the source is idb: access policies, references, auditing and other features that MongoDB lacks are not imported (idb link create copies them)")
 	}
 	closing, err := m.open(ctx)
 	defer func() { err = errors.Join(err, closing()) }()
@@ -54,7 +57,7 @@ func (m *Importer) Live(ctx context.Context, o LiveOptions) (err error) {
 	}
 	live := &liveCopy{
 		db: m.db, from: from, names: o.Names, once: o.Once, replace: o.Replace,
-		bypass: m.Bypass, compares: !o.SkipCompare, workers: m.Workers, patience: m.Patience, rejects: m.rejects,
+		bypass: m.Bypass, compares: !o.SkipCompare, workers: m.Workers, timeout: m.Timeout, rejects: m.rejects,
 	}
 	started := time.Now()
 	bar := display.StartLine(m.Err, func(int) string { return live.progress(time.Since(started)) })

@@ -102,7 +102,7 @@ func TestLiveImportDeleteAfterInsert(t *testing.T) {
 	}
 	defer from.close()
 	_, db := devCluster(t)
-	live := &liveCopy{db: db, from: from, id: "test", patience: time.Minute, report: t.Logf, parts: map[string]*livePart{}}
+	live := &liveCopy{db: db, from: from, id: "test", timeout: time.Minute, report: t.Logf, parts: map[string]*livePart{}}
 	for _, event := range []string{
 		`"operationType": "insert", "documentKey": {"region": "us", "_id": "a"}, "fullDocument": {"_id": "a", "region": "us"}`,
 		`"operationType": "delete", "documentKey": {"region": "eu", "_id": "a"}`,

@@ -45,6 +45,15 @@ func (m *liveCopy) settle(ctx context.Context) error {
 		for _, err := range failures {
 			problems = append(problems, p.name+": "+exit.OneLine(err))
 		}
+		have, err := listIndexes(ctx, m.store(p))
+		if err != nil && !exit.HasCode(err, api.CodeCollectionNotFound) {
+			return err
+		}
+		for _, name := range m.from.searchIndexes(ctx, p.liveCollection) {
+			if !slices.ContainsFunc(have, func(x api.IndexInfo) bool { return x.Spec.Name == name }) {
+				problems = append(problems, fmt.Sprintf("%s: the search index %s was not imported (create it with createSearchIndex)", p.name, name))
+			}
+		}
 		m.setProblems(&p.problems, problems)
 		p.unsettled = false
 	}

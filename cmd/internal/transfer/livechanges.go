@@ -50,7 +50,7 @@ func (b *liveBatch) add(c liveChange) {
 }
 
 // follow applies changes until ctx ends or, with catchUp, until it has applied all that precede the call.
-// It retries for m.patience while the source is unreachable.
+// It retries for m.timeout while the source is unreachable.
 func (m *liveCopy) follow(ctx context.Context, catchUp bool) error {
 	var until driver.Timestamp
 	err := m.retry(ctx, func(ctx context.Context) (err error) {

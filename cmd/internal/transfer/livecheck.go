@@ -48,7 +48,7 @@ type CheckProblem struct {
 
 // Check reports what a MongoDB deployment has that would not work on idb. It passes the report to show.
 func (m *Importer) Check(ctx context.Context, o LiveOptions, show func(*CheckReport) error) error {
-	from, err := openLiveSource(ctx, o.URI, m.Patience, o.Dial)
+	from, err := openLiveSource(ctx, o.URI, m.Timeout, o.Dial)
 	if err != nil {
 		return err
 	}

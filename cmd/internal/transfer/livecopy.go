@@ -45,7 +45,7 @@ type liveCopy struct {
 	compares bool     // both sides after catching up
 	bypass   bool     // the schemas that the target has of its own
 	workers  int
-	patience time.Duration
+	timeout  time.Duration
 	rejects  io.Writer
 	report   func(format string, args ...any)
 
@@ -60,7 +60,6 @@ type liveCopy struct {
 	// settled: the views are as at the server.
 	settled  bool
 	problems []string // why views, collections or their options were not imported
-	complete bool     // the import has caught up, and has compared both sides
 	cutOver  bool     // TTL indexes may delete documents
 
 	documents, changes, compared atomic.Int64
@@ -131,7 +130,6 @@ func (m *liveCopy) run(ctx context.Context) error {
 	if err := m.converge(ctx); err != nil {
 		return err
 	}
-	m.complete = true
 	if m.once {
 		m.cutOver = true
 		for _, p := range m.parts {
@@ -187,7 +185,7 @@ func (m *liveCopy) converge(ctx context.Context) error {
 	return m.reportDifferences()
 }
 
-// retry calls do until it succeeds, fails for another reason than an unreachable source, or m.patience has passed.
+// retry calls do until it succeeds, fails for another reason than an unreachable source, or m.timeout has passed.
 func (m *liveCopy) retry(ctx context.Context, do func(context.Context) error) error {
 	for failing := (time.Time{}); ; {
 		err := do(ctx)
@@ -219,15 +217,15 @@ func (m *liveCopy) copyWhole(ctx context.Context, p *livePart) error {
 }
 
 // again waits and answers nil if an error is the server's silence, which failing knows since when, and if
-// that is not longer than m.patience.
+// that is not longer than m.timeout.
 func (m *liveCopy) again(ctx context.Context, err error, failing *time.Time) error {
 	if exit.Code(err) != exit.Unavailable || !errors.As(err, new(*exit.Error)) {
 		return err
 	}
 	if failing.IsZero() {
 		*failing = time.Now()
-		m.report("%s; retrying for up to %s", exit.OneLine(err), display.Duration(m.patience))
-	} else if time.Since(*failing) > m.patience {
+		m.report("%s; retrying for up to %s", exit.OneLine(err), display.Duration(m.timeout))
+	} else if time.Since(*failing) > m.timeout {
 		return err
 	}
 	select {
@@ -361,7 +359,7 @@ func (m *liveCopy) add(c liveCollection, state liveState) *livePart {
 	p.store.bypass = m.bypass || noValidator == nil // see settlePolicies
 	p.run = &importRun{
 		documentReader: documentReader{limits: doc.Limits{MaxBytes: api.MaxDocumentBytes, Form: doc.Form2}},
-		store:          p.store, source: c.name, onConflict: ConflictReplace, patience: m.patience, report: m.report, rejects: m.rejects, rejectFile: c.name,
+		store:          p.store, source: c.name, onConflict: ConflictReplace, timeout: m.timeout, report: m.report, rejects: m.rejects, rejectFile: c.name,
 	}
 	m.parts[c.name] = p
 	return p

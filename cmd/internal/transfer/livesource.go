@@ -57,7 +57,7 @@ func (d DriverDialer) DialContext(ctx context.Context, _, addr string) (net.Conn
 }
 
 // openLiveSource connects to the server.
-func openLiveSource(ctx context.Context, uri string, patience time.Duration, dial certs.Dialer) (*liveSource, error) {
+func openLiveSource(ctx context.Context, uri string, timeout time.Duration, dial certs.Dialer) (*liveSource, error) {
 	parsed, err := connstring.ParseAndValidate(uri)
 	if err != nil {
 		return nil, exit.Usagef("idb import: --from: %s (expected mongodb://[USER@]HOST:PORT/[DATABASE])", uriProblem(uri))
@@ -65,7 +65,7 @@ func openLiveSource(ctx context.Context, uri string, patience time.Duration, dia
 	s := &liveSource{hosts: strings.Join(parsed.Hosts, ","), database: parsed.Database}
 	o := options.Client().ApplyURI(uri).SetAppName("idb import").SetReadConcern(readconcern.Majority())
 	if parsed.ServerSelectionTimeout == 0 {
-		o.SetServerSelectionTimeout(min(patience, 30*time.Second))
+		o.SetServerSelectionTimeout(min(timeout, 30*time.Second))
 	}
 	if dial != nil {
 		o.SetDialer(DriverDialer(dial))
@@ -242,6 +242,29 @@ func (s *liveSource) indexes(ctx context.Context, c liveCollection) (out []doc.R
 		out = append(out, index)
 	}
 	return out, s.explain(cur.Err())
+}
+
+// searchIndexes returns the names of a collection's search and vector indexes. Most servers reject the request.
+func (s *liveSource) searchIndexes(ctx context.Context, c liveCollection) (names []string) {
+	cur, err := s.collection(c).SearchIndexes().List(ctx, nil)
+	if err != nil {
+		return nil
+	}
+	defer cur.Close(ctx)
+	for cur.Next(ctx) {
+		name, _ := cur.Current.Lookup("name").StringValueOK()
+		names = append(names, name)
+	}
+	return names
+}
+
+// isIDB reports whether the source is the MongoDB port of an idb cluster.
+func (s *liveSource) isIDB(ctx context.Context) bool {
+	var build struct {
+		Engines []string `bson:"storageEngines"`
+	}
+	err := s.client.Database("admin").RunCommand(ctx, driver.D{{Key: "buildInfo", Value: 1}}).Decode(&build)
+	return err == nil && slices.Contains(build.Engines, "idb")
 }
 
 // documents reads a collection in order of _id, from behind a document on. What a majority is known to have may be

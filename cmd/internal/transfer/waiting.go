@@ -74,9 +74,9 @@ func (m *importRun) write(ctx context.Context, items []importItem, do func(conte
 	}
 }
 
-// request bounds one request by the run's patience.
+// request bounds one request by the run's timeout.
 func (m *importRun) request(ctx context.Context, items []importItem, do func(context.Context, []importItem) ([]error, error)) ([]error, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.patience)
+	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
 	return do(ctx, items)
 }
@@ -101,12 +101,12 @@ func (m *importRun) progressed(now, began time.Time, done bool, full error) erro
 	if m.flow.through.After(since) {
 		since = m.flow.through
 	}
-	if idle := now.Sub(since); idle >= m.patience {
+	if idle := now.Sub(since); idle >= m.timeout {
 		return fmt.Errorf("no write succeeded for %s: %w", display.Duration(idle.Round(time.Second)), full)
 	}
 	if now.Sub(began) >= quietWait && !m.flow.waiting {
 		m.flow.waiting = true
-		m.report("writes are paused for up to %s: %s", display.Duration(m.patience), exit.OneLine(full))
+		m.report("writes are paused for up to %s: %s", display.Duration(m.timeout), exit.OneLine(full))
 	}
 	return nil
 }

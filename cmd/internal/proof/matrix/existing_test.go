@@ -55,7 +55,7 @@ func TestImportedCollationEqualsOriginal(t *testing.T) {
 		target.script(sample.Steps{
 			sample.Run("index drop $C _id_"),
 			sample.Run("put $C A {}"),
-			sample.Fails("import --folder $DIR/export", "is held by"),
+			{Command: "import --folder $DIR/export", Fails: true, Prints: "is held by", Omits: "missing"},
 			sample.Run(`delete $C --where {"n":null}`),
 			sample.Run("import --folder $DIR/export"),
 		})
@@ -86,4 +86,78 @@ func TestChangedCapFollowsLink(t *testing.T) {
 		standby.insert(put, "h", 8, "ada", "blue")
 		standby.script(sample.Steps{sample.Prints("count $C", `\b12\b`)})
 	}, "capped collection")
+}
+
+func TestImportDoesNotConvertSkippedDocuments(t *testing.T) {
+	runScenario(t, func(w *world) {
+		w.start().operate("export --folder $DIR/export")
+		w.newCluster().items().script(sample.Steps{
+			sample.Run(`put $C a {"precious":1}`),
+			sample.Fails("import --folder $DIR/export --on-conflict skip", "has other documents"),
+			sample.Prints("get $C a", "precious"),
+		})
+	}, "materialized view")
+}
+
+func TestExportHasDefinitionOfItsTime(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		m := source.snapshot()
+		at := moment()
+		source.script(sample.Steps{
+			sample.Run("collection alter $C --capped-size 1MiB --capped-documents 100"),
+			sample.Run("index create $C size --name later --wait 1m"),
+			sample.Run("export --folder $DIR/export --at " + at),
+			{Command: "read $DIR/export", Omits: `later|"100"`},
+		})
+		target := w.newCluster().items()
+		target.operate("import --folder $DIR/export")
+		target.expect(m)
+	}, "capped collection", "unique index")
+}
+
+func TestExportReportsNamesThatHaveChanged(t *testing.T) {
+	for _, change := range []string{"drop $C --yes", "rename $C $DB.items2", "rename $DB.bystander $C --replace"} {
+		t.Run(change, func(t *testing.T) {
+			runScenario(t, func(w *world) {
+				c := w.start()
+				c.script(sample.Steps{sample.Run("put $DB.early a {}"), sample.Run("collection drop $DB.early --yes")})
+				at := moment()
+				c.script(sample.Steps{
+					sample.Run("put $DB.late a {}"),
+					sample.Run("collection drop $DB.late --yes"),
+					sample.Run("export --folder $DIR/whole --at " + at),
+					sample.Run("collection " + change),
+					{Command: "export --folder $DIR/part --at " + at, Fails: true, Prints: `shop\.items.* since that time`, Omits: "early|late"},
+				})
+			}, "index")
+		})
+	}
+}
+
+func TestLiveImportFollowsCap(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		target := w.newCluster().items()
+		command := "import --once --from " + source.mongoURL(source.database)
+		target.operate(command)
+		source.operate("collection alter $C --capped-documents 100")
+		target.operate(command)
+		target.script(sample.Steps{sample.Prints("collection show $C", `"cappedDocuments":100`)})
+	}, "capped collection")
+}
+
+func TestLiveImportReportsWhatItCannotCopy(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		w.newCluster().items().script(sample.Steps{
+			sample.Fails("import --once --from "+source.mongoURL(source.database), `(?s)source is idb.*search index \S+ was not imported`),
+		})
+	}, "search index", "vector index")
+}
+
+func TestCollectionShowsAuditing(t *testing.T) {
+	runScenario(t, func(w *world) {
+		w.start().script(sample.Steps{sample.Prints("collection show $C", `"audited":"writes"`)})
+	}, "audit")
 }

@@ -1,0 +1,86 @@
+package transfer
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/cmd/internal/backup"
+	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
+	"github.com/impossibledb/idb/fsm/validator"
+	"github.com/impossibledb/idb/router/catalog"
+)
+
+// describe returns a collection's definition at a time, or now if at is zero.
+func (e *Exporter) describe(ctx context.Context, name string, at client.Timestamp) (d api.Descriptor, err error) {
+	all, err := e.DB.Describe(ctx, api.DescribeRequest{Name: name, Indexes: true, Policies: true, AtTime: uint64(at)})
+	switch {
+	case at != 0 && exit.HasCode(err, api.CodeHistoryExpired):
+		e.say("%s: the definition of that time is no longer kept; the export has the current one", name)
+		return e.describe(ctx, name, 0)
+	case exit.HasCode(err, api.CodeUnsupported): // the server predates descriptors
+		if d.Collection, err = e.DB.DescribeCollection(ctx, name); err == nil {
+			d.Indexes, err = listIndexes(ctx, e.DB.Collection(name))
+		}
+	case len(all) > 0:
+		d = all[0]
+	}
+	return d, err
+}
+
+// writeMetadata writes a collection's definition next to its data file, where mongorestore and idb import look for
+// it. A pipe or a device gets none.
+func (e *exportRun) writeMetadata(ctx context.Context, path string, d *api.Descriptor) error {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	collection, o := e.coll.Name(), d.Collection.Options
+	if d.Redacted {
+		return api.Refuse(api.CodeNotAllowed, "%s: its indexes and policies need the permission read or manage", collection)
+	}
+	file := metadataFile{Type: "collection", Own: new(backup.OptionsOf(o)), Audited: d.Collection.Audited}
+	var defined []doc.Raw
+	for _, x := range d.Indexes {
+		switch {
+		case x.Failed != "":
+			e.report("%s: index %s is skipped because its build failed", collection, x.Spec.Name)
+		case x.Spec.Name == api.CollatedIDIndex && x.Spec.Collation != nil: // the default collation creates it
+		case x.Spec.IsSearch(): // MongoDB's tools know no search indexes
+			file.Native = append(file.Native, nativeIndexOf(client.IndexOf(x)))
+		default:
+			index := catalog.Definition(&x)
+			defined = append(defined, index)
+			// The import would take a definition that equals a unique field for that field, so such an index goes as a native one.
+			if !catalog.Defined(&x) || slices.ContainsFunc(o.Unique, func(u client.Unique) bool { return describesUniqueField(index, u) }) {
+				file.Native = append(file.Native, nativeIndexOf(client.IndexOf(x)))
+			}
+		}
+	}
+	unique, err := uniqueFieldIndexes(o.Unique, defined)
+	if err != nil {
+		return err
+	}
+	options := doc.EmptyMap()
+	for _, p := range d.Policies {
+		switch {
+		case p.Kind == api.PolicySchema && validator.MongoOptions(p.Body).Equal(p.Body):
+			for it := doc.Raw(p.Body).Iter(); it.Next(); {
+				options = catalog.WithOption(options, string(it.Key()), it.Value())
+			}
+		case p.Kind == api.PolicyCollation:
+			options = catalog.WithOption(options, "collation", p.Body)
+		default:
+			file.Policies = append(file.Policies, filePolicy{p.Kind, string(display.JSON(doc.Raw(p.Body)))})
+		}
+	}
+	name := metadataPath(path)
+	if strings.HasSuffix(path, ".gz") {
+		name += ".gz"
+	}
+	return writeMetadataFile(ctx, name, file, collection, options, append(unique, defined...))
+}
