@@ -17,6 +17,7 @@ unformatted=$(git ls-files -co --exclude-standard '*.go' | xargs gofmt -l)
 if [ -n "$unformatted" ]; then
     printf '%s\n' "$unformatted"
     fail "these files are not gofmt-ed (run gofmt -w on them)"
+    exit 1
 fi
 
 step go vet
