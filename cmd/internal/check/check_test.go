@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/impossibledb/idb/client"
@@ -136,7 +137,9 @@ func TestCheckBesideMove(t *testing.T) {
 }
 
 // A group may have much more to read than its status says: long histories, and entries of indexes.
-func TestCheckOfMuch(t *testing.T) {
+func TestCheckOfMuch(t *testing.T) { synctest.Test(t, testCheckOfMuch) }
+
+func testCheckOfMuch(t *testing.T) {
 	const patience = 20 * time.Millisecond
 	usual := readForNobody
 	defer func() { readForNobody = usual }()

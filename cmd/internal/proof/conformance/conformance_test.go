@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	idb      = flag.String("idb", "", "the idb command; empty: build it")
+	idb      = flag.String("idb", os.Getenv("IDB_TEST_BINARY"), "the idb command; empty: build it")
 	selected = flag.String("clients", "go", "the clients to test, separated by spaces or commas")
 	planted  = flag.Bool("planted", false, "run TestPlantedBugs")
 
@@ -53,9 +53,6 @@ var clients = []client{
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if testing.Short() {
-		return
-	}
 	dir, err := os.MkdirTemp("", "idb-conformance-")
 	if err == nil {
 		defer os.RemoveAll(dir)
@@ -114,13 +111,16 @@ func (c client) command(dir string) *exec.Cmd {
 	return cmd
 }
 
+// shortFiles have the scenarios that make test runs.
+var shortFiles = []string{"documents", "queries", "values"}
+
 func TestConformance(t *testing.T) {
 	scenarios := loadScenarios(t)
 	eachClient(t, func(t *testing.T, c client) {
 		s := startSite(t, c.overHTTP)
 		var a *adapter
 		for _, sc := range scenarios {
-			if sc.TCPOnly && c.overHTTP {
+			if sc.TCPOnly && c.overHTTP || testing.Short() && !slices.Contains(shortFiles, sc.file) {
 				continue
 			}
 			owner := t

@@ -80,6 +80,9 @@ const (
 
 // TestConformanceOfEncryption runs the Go client and all selected SDKs on the same encrypted documents.
 func TestConformanceOfEncryption(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts real clusters")
+	}
 	single := chaos.Options{Nodes: 1, Shards: 2, Replicas: 1}
 	cluster, dir := startCluster(t, single), t.TempDir()
 	run := func(c *chaos.Cluster, args ...string) string {

@@ -20,6 +20,9 @@ func (r inRegions) Command(node int, path string, args ...string) *exec.Cmd {
 
 // A client that is given only a node elsewhere sends its queries to its region, and leaves it when that fails.
 func TestConformanceOfRegion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts real clusters")
+	}
 	n := newNetwork()
 	t.Cleanup(n.workers.Wait)
 	proxies := &proxied{Site: chaos.Loopback(), t: t, network: n}
