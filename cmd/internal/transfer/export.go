@@ -84,7 +84,6 @@ func (e *Exporter) ExportFolder(ctx context.Context, folder string, names []stri
 	}
 	written := map[string]string{} // files and their collections
 	files := newFolderNames(folder)
-	var changed []string // the names that had another collection at e.At
 	for _, name := range names {
 		view := views[name]
 		if all && view == nil {
@@ -123,26 +122,10 @@ func (e *Exporter) ExportFolder(ctx context.Context, folder string, names []stri
 		case e.At == 0:
 			e.say("%s was dropped during the export, and is skipped", name)
 		default:
-			changed = append(changed, name)
+			e.say("%s is skipped: %s", name, exit.OneLine(err))
 		}
 	}
-	if e.At == 0 {
-		return incomplete
-	}
-	dropped, err := e.DB.DroppedCollections(ctx)
-	for _, d := range dropped {
-		if client.Timestamp(d.CreatedAt) <= e.At && e.At < d.DroppedAt && (all || slices.Contains(names, d.Name)) {
-			changed = append(changed, d.Name)
-		}
-	}
-	if len(changed) > 0 {
-		const format = "%s: dropped, renamed or replaced since that time, and so missing or exported with another's definition (restore a backup with --at)"
-		return exit.With(exit.Incomplete, errors.Join(incomplete, fmt.Errorf(format, strings.Join(changed, ", "))))
-	}
-	if exit.HasCode(err, api.CodeUnsupported) {
-		return incomplete
-	}
-	return cmp.Or(err, incomplete)
+	return errors.Join(incomplete, e.checkNames(ctx, func(name string) bool { return all || slices.Contains(names, name) }))
 }
 
 // Exporter writes collections.
@@ -191,7 +174,8 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 		size, err = run.write(ctx, w)
 		return err
 	})
-	if err == nil && (e.inFolder || !slices.Contains([]string{FormatLines, FormatCSV, FormatParquet}, e.Format)) {
+	hasMetadata := e.inFolder || !slices.Contains([]string{FormatLines, FormatCSV, FormatParquet}, e.Format)
+	if err == nil && hasMetadata {
 		err = run.writeMetadata(ctx, path, &d)
 	}
 	bar.Close()
@@ -201,6 +185,9 @@ func (e *Exporter) Export(ctx context.Context, collection, path string) error {
 	run.sayCut()
 	what := map[string]string{FormatCSV: "CSV", FormatParquet: "Parquet", FormatBSON: "BSON"}[e.Format]
 	e.say("%s: %s, %s of %s, exported to %s in %.1f s", collection, display.Plural(int(run.docs.Load()), "document"), display.Bytes(uint64(size)), cmp.Or(what, "JSON"), path, time.Since(started).Seconds())
+	if hasMetadata && !e.inFolder {
+		return e.checkNames(ctx, func(name string) bool { return name == collection })
+	}
 	return nil
 }
 

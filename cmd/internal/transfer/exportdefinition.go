@@ -2,6 +2,8 @@ package transfer
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -31,6 +33,38 @@ func (e *Exporter) describe(ctx context.Context, name string, at client.Timestam
 		d = all[0]
 	}
 	return d, err
+}
+
+// checkNames returns an error if an exported name no longer has the collection that it had at the export's time.
+// Documents are read by the names of that time, but definitions by today's.
+func (e *Exporter) checkNames(ctx context.Context, exported func(name string) bool) error {
+	if e.At == 0 {
+		return nil
+	}
+	at := uint64(e.At)
+	held, err := e.DB.Hold(ctx, client.HoldRequest{Hold: e.DB.NewRequestID(), Seconds: 1, Owner: "idb export", Since: at})
+	if err == nil && held.CatalogFrom > at {
+		err = errors.New("the cluster has no record of that time")
+	}
+	if err != nil {
+		e.say("not checked whether collections were dropped, renamed or replaced since: %s", exit.OneLine(err))
+		return ctx.Err()
+	}
+	var changed []string
+	later := api.ChangesAfter(held.Catalog, at)
+	for _, c := range later {
+		if c.Collection.CreatedAt > at || c.What != api.CatalogDropped && c.From == "" {
+			continue
+		}
+		if name, _ := api.NameBefore(later, c.Collection.ID); name != "" && exported(name) && !slices.Contains(changed, name) {
+			changed = append(changed, name)
+		}
+	}
+	if len(changed) == 0 {
+		return nil
+	}
+	const text = "dropped, renamed or replaced since that time; the export lacks it, or lacks its indexes and policies"
+	return exit.With(exit.Incomplete, fmt.Errorf("%s: %s (restore a backup with --at)", strings.Join(changed, ", "), text))
 }
 
 // writeMetadata writes a collection's definition next to its data file, where mongorestore and idb import look for

@@ -24,10 +24,7 @@ func (e *exportRun) documents(ctx context.Context) iter.Seq2[*client.Document, e
 		var reader sync.WaitGroup
 		defer reader.Wait()
 		defer cancel()
-		it := e.coll.Iterator(e.Read...)
-		if e.ordered {
-			it = e.coll.FindIterator(nil, e.Read...)
-		}
+		it := e.iterator(e.Read)
 		pages := make(chan []*client.Document)
 		var failed error // valid when pages is closed
 		reader.Go(func() {
@@ -61,6 +58,14 @@ func (e *exportRun) documents(ctx context.Context) iter.Seq2[*client.Document, e
 			yield(nil, failed)
 		}
 	}
+}
+
+// iterator reads the collection in insertion order if it has one, or else by ID.
+func (e *exportRun) iterator(read []client.ReadOption) *client.Iterator {
+	if e.ordered {
+		return e.coll.FindIterator(nil, read...)
+	}
+	return e.coll.Iterator(read...)
 }
 
 // next steps to the next document, and asks for it again while servers do not answer.

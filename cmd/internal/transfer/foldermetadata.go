@@ -21,6 +21,7 @@ import (
 	"github.com/impossibledb/idb/cmd/internal/display"
 	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
 	mongodb "github.com/impossibledb/idb/router/protocol/mongo"
 )
 
@@ -163,6 +164,7 @@ type dumpMetadata struct {
 	native      []nativeIndex
 	policies    []api.Policy
 	audited     api.Audited
+	timeIndex   *api.IndexInfo // of a time series; descriptor sets it
 }
 
 func isMetadata(path string) bool { return strings.HasSuffix(withoutPacking(path), metadataEnding) }
@@ -289,6 +291,18 @@ func (m *dumpMetadata) descriptor(collection string) *api.Descriptor {
 	}
 	for _, x := range m.indexes {
 		d.Indexes = append(d.Indexes, api.IndexInfo{Spec: api.IndexSpec{Name: indexName(x)}, Definition: x})
+	}
+	if x := definition.IndexNamed(d, catalog.TimeIndex); x != nil {
+		m.timeIndex = new(*x)
+		d.Indexes = slices.DeleteFunc(d.Indexes, func(x api.IndexInfo) bool { return x.Spec.Name == catalog.TimeIndex })
+	}
+	if p := d.Policy(api.PolicyMaterialized); p != nil { // its source is in the database that it is imported to
+		on, _ := doc.Field(p.Body, "on")
+		source, _ := on.Str()
+		database, _ := catalog.Namespace(collection)
+		if exported, name := catalog.Namespace(source); exported != database {
+			p.Body = catalog.WithOption(p.Body, "on", doc.AppendString(nil, catalog.Name(database, name)))
+		}
 	}
 	return d
 }

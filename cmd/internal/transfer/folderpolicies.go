@@ -1,7 +1,6 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -169,10 +168,10 @@ var conversions = map[string]string{
 
 // queuePolicies adds the last changes of a collection's plan to those of setPolicies. It leaves out a conversion, and
 // says so, if the collection has documents that are not from the file.
-func (m *Importer) queuePolicies(ctx context.Context, changes []definition.Change, imported int64) (missing []string, err error) {
+func (m *Importer) queuePolicies(ctx context.Context, meta *dumpMetadata, changes []definition.Change, imported int64) (missing []string, err error) {
 	for _, x := range changes {
+		coll := m.db.Collection(x.Name)
 		if what := conversions[x.Policy.Kind]; what != "" {
-			coll := m.db.Collection(x.Name)
 			have, err := coll.Policies(ctx)
 			if err != nil {
 				return missing, err
@@ -184,6 +183,11 @@ func (m *Importer) queuePolicies(ctx context.Context, changes []definition.Chang
 			if api.FindPolicy(have, x.Policy.Kind) == nil && int64(n) > imported {
 				missing = append(missing, "it has other documents, and so has not become "+what+" (import into an empty collection)")
 				continue
+			}
+		}
+		if x.Policy.Kind == api.PolicyTimeSeries && meta.timeIndex != nil { // it may delete documents
+			if err := meta.createIndex(ctx, coll, meta.timeIndex); err != nil {
+				missing = append(missing, exit.OneLine(err))
 			}
 		}
 		m.policies = append(m.policies, x)
@@ -229,18 +233,11 @@ func awaitPolicy(ctx context.Context, coll *client.Collection, kind string) erro
 	return coll.AwaitIndex(ctx, api.CollatedIDIndex)
 }
 
-// settlePolicies makes a collection's policies and cap equal to the source's, and returns a message for each one that the
+// settlePolicies makes a collection's policies equal to the source's, and returns a message for each one that the
 // target rejects. Without a validator there, a JSON Schema of the target stays.
 func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.Raw) (problems []string, err error) {
 	have := new(api.Descriptor)
-	if have.Collection, err = m.db.DescribeCollection(ctx, p.name); err != nil {
-		return nil, err
-	}
-	want := &api.Descriptor{Collection: have.Collection, Policies: policiesOf(options)}
-	if order, _ := mongodb.OrderOptions(options); order.CappedBytes > 0 && have.Collection.Options.CappedBytes > 0 {
-		want.Collection.Options.CappedBytes = order.CappedBytes
-		want.Collection.Options.CappedDocuments = order.CappedDocuments
-	}
+	want := &api.Descriptor{Collection: api.CollectionInfo{Name: p.name}, Policies: policiesOf(options)}
 	schema, err := m.store(p).Schema(ctx)
 	if err != nil && !exit.HasCode(err, api.CodeUnsupported) {
 		return nil, err
@@ -253,11 +250,11 @@ func (m *liveCopy) settlePolicies(ctx context.Context, p *livePart, options doc.
 		problems = append(problems, p.name+": "+omitted)
 	}
 	for _, x := range plan.All() {
-		what := "option " + cmp.Or(x.Policy.Kind, "capped")
+		what := "option " + x.Policy.Kind
 		if x.Policy.Kind == api.PolicySchema {
 			what, p.store.bypass = "validator", true // the source has accepted its documents, perhaps before it had the validator
 		}
-		if _, err = m.db.Alter(ctx, x.AlterRequest); err == nil {
+		if _, err = m.store(p).SetPolicy(ctx, x.Policy); err == nil {
 			err = awaitPolicy(ctx, m.store(p), x.Policy.Kind)
 		}
 		switch {

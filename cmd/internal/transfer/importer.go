@@ -300,7 +300,7 @@ func (m *Importer) load(ctx context.Context, job importJob, src *source) error {
 		lacks(texts...)
 	}
 	if ctx.Err() == nil {
-		texts, err := m.queuePolicies(ctx, plan.Last, run.stored())
+		texts, err := m.queuePolicies(ctx, meta, plan.Last, run.stored())
 		lacks(texts...)
 		runErr = cmp.Or(runErr, err)
 	}

@@ -47,7 +47,8 @@ func (m *Importer) Live(ctx context.Context, o LiveOptions) (err error) {
 	if from.standalone {
 		return exit.Refusedf("the source %s %s", from.hosts, standaloneText)
 	}
-	if from.isIDB(ctx) {
+	fromIDB := from.isIDB(ctx)
+	if fromIDB {
 		m.say("the source is idb: access policies, references, auditing and other features that MongoDB lacks are not imported (idb link create copies them)")
 	}
 	closing, err := m.open(ctx)
@@ -56,7 +57,7 @@ func (m *Importer) Live(ctx context.Context, o LiveOptions) (err error) {
 		return err
 	}
 	live := &liveCopy{
-		db: m.db, from: from, names: o.Names, once: o.Once, replace: o.Replace,
+		db: m.db, from: from, fromIDB: fromIDB, names: o.Names, once: o.Once, replace: o.Replace,
 		bypass: m.Bypass, compares: !o.SkipCompare, workers: m.Workers, timeout: m.Timeout, rejects: m.rejects,
 	}
 	started := time.Now()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/impossibledb/idb/client"
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
@@ -50,7 +51,7 @@ func (m *liveCopy) settle(ctx context.Context) error {
 			return err
 		}
 		for _, name := range m.from.searchIndexes(ctx, p.liveCollection) {
-			if !slices.ContainsFunc(have, func(x api.IndexInfo) bool { return x.Spec.Name == name }) {
+			if !slices.ContainsFunc(have, func(x api.IndexInfo) bool { return x.Spec.Name == name && x.Spec.IsSearch() && x.Failed == "" }) {
 				problems = append(problems, fmt.Sprintf("%s: the search index %s was not imported (create it with createSearchIndex)", p.name, name))
 			}
 		}
@@ -111,6 +112,9 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 					return err
 				}
 			}
+			if err := m.followCap(ctx, c); err != nil {
+				return err
+			}
 			rejected, err := m.settlePolicies(ctx, m.parts[c.name], options)
 			if err != nil {
 				return err
@@ -124,6 +128,20 @@ func (m *liveCopy) settleCollections(ctx context.Context) error {
 		}
 	}
 	m.setProblems(&m.problems, problems)
+	return nil
+}
+
+// followCap gives a collection the source's cap. It also precedes the changes, which a smaller cap would evict.
+func (m *liveCopy) followCap(ctx context.Context, c liveCollection) error {
+	options, _ := bson.Read(c.options) // settleCollections reports options that it cannot read
+	want, _ := mongodb.OrderOptions(options)
+	if want.CappedBytes == 0 {
+		return nil
+	}
+	changes := client.CollectionChanges{InsertionOrder: true, CappedBytes: want.CappedBytes, CappedDocuments: &want.CappedDocuments}
+	if _, err := m.db.AlterCollection(ctx, c.name, changes); !exit.HasCode(err, api.CodeCollectionNotFound) {
+		return err
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -23,6 +24,7 @@ type liveChange struct {
 	item importItem // without a body the document is deleted
 	// reread, if not nil, says that the event does not tell the document's state, so the source is queried.
 	reread liveKey
+	order  int // of the document's first change in its batch
 }
 
 // lateChange is a write that failed because another document holds its value in a unique index. Documents arrive
@@ -37,15 +39,19 @@ type lateChange struct {
 
 // liveBatch are changes that are written together: of each document the last one.
 type liveBatch struct {
-	of   map[string]liveChange // by collection and ID
-	size int
+	of      map[string]liveChange // by collection and ID
+	size    int
+	changes int
 }
 
 func (b *liveBatch) add(c liveChange) {
 	if b.of == nil {
 		b.of = map[string]liveChange{}
 	}
-	b.of[c.part.name+"\x00"+c.item.id] = c
+	key := c.part.name + "\x00" + c.item.id
+	b.changes++
+	c.order = cmp.Or(b.of[key].order, b.changes)
+	b.of[key] = c
 	b.size += len(c.item.body) + len(c.reread)
 }
 
@@ -181,7 +187,8 @@ func (m *liveCopy) event(ctx context.Context, e *liveEvent, batch *liveBatch) er
 	if e.Kind == "dropDatabase" {
 		name, err = e.Of.Database+".", nil
 	}
-	if err != nil || ownDatabaseOf(e.Of.Database) || strings.HasPrefix(e.Of.Collection, "system.") || e.Kind != "dropDatabase" && e.Kind != "rename" && !m.wanted(name) {
+	ignored := err != nil || ownDatabaseOf(e.Of.Database) || strings.HasPrefix(e.Of.Collection, "system.")
+	if e.Kind != "rename" && (ignored || e.Kind != "dropDatabase" && !m.wanted(name)) { // $out renames a collection of its own
 		return nil
 	}
 	p := m.parts[name]
@@ -225,11 +232,17 @@ func (m *liveCopy) event(ctx context.Context, e *liveEvent, batch *liveBatch) er
 	switch e.Kind {
 	case "create":
 		if p == nil {
-			_, err = m.created(ctx, e.Of.Database, e.Of.Collection, name)
+			p, err = m.created(ctx, e.Of.Database, e.Of.Collection, name)
+			if err == nil && m.fromIDB { // an undropped collection has documents
+				err = m.copyWhole(ctx, p)
+			}
 		}
 	case "createIndexes", "dropIndexes", "modify":
 		if p != nil {
 			p.unsettled = true
+		}
+		if p != nil && e.Kind == "modify" {
+			err = m.modified(ctx, p)
 		}
 	case "drop":
 		if p == nil {
@@ -261,6 +274,14 @@ func (m *liveCopy) created(ctx context.Context, database, collection, name strin
 	return p, m.takeOver(ctx, p)
 }
 
+func (m *liveCopy) modified(ctx context.Context, p *livePart) error {
+	list, err := m.from.collections(ctx, func(name string) bool { return name == p.name })
+	if len(list) == 0 {
+		return err
+	}
+	return m.followCap(ctx, list[0])
+}
+
 func (m *liveCopy) dropped(ctx context.Context, p *livePart) error {
 	if p == nil {
 		return nil
@@ -287,7 +308,7 @@ func (m *liveCopy) renamed(ctx context.Context, p *livePart, e *liveEvent) error
 		return err
 	}
 	name, err := mongodb.CollectionName(e.To.Database, e.To.Collection)
-	if err != nil || !m.wanted(name) {
+	if err != nil || !m.wanted(name) || ownDatabaseOf(e.To.Database) || strings.HasPrefix(e.To.Collection, "system.") {
 		return nil
 	}
 	if err := m.dropped(ctx, m.parts[name]); err != nil {
@@ -313,6 +334,7 @@ func (m *liveCopy) apply(ctx context.Context, batch *liveBatch) error {
 	}
 	late := map[string]lateChange{}
 	for p, changes := range of {
+		slices.SortFunc(changes, func(a, b liveChange) int { return a.order - b.order }) // for insertion order
 		items, err := m.resolve(ctx, p, changes)
 		if err != nil {
 			return err

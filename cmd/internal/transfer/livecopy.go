@@ -39,6 +39,7 @@ import (
 type liveCopy struct {
 	db       *client.DB
 	from     *liveSource
+	fromIDB  bool     // the source is an idb cluster
 	names    []string // of the collections that are wanted; empty: all
 	once     bool     // end when everything is here that was there at the start
 	replace  bool     // begin anew, and overwrite
@@ -327,9 +328,11 @@ func (m *liveCopy) plan(ctx context.Context, known map[string]liveState) error {
 		}
 		p := m.add(c, state)
 		if begun {
-			continue
+			err = m.followCap(ctx, c)
+		} else {
+			err = m.takeOver(ctx, p)
 		}
-		if err := m.takeOver(ctx, p); err != nil {
+		if err != nil {
 			return err
 		}
 	}

@@ -81,7 +81,7 @@ func (e *exportRun) writeTable(ctx context.Context, w io.Writer) (int64, error) 
 
 // rows calls fn with all documents and the instant that they are read at, and gives the instant.
 func (e *exportRun) rows(ctx context.Context, read []client.ReadOption, fn func(doc.Raw, client.Timestamp) error) (client.Timestamp, error) {
-	it := e.coll.Iterator(read...)
+	it := e.iterator(read)
 	for e.next(ctx, it) {
 		var whole doc.Raw
 		if err := it.Decode(&whole); err != nil {

@@ -83,8 +83,35 @@ type follower struct {
 	unsettled bool                       // constraints and parked changes wait for the link to catch up
 }
 
-func (f *follower) warnings() []string {
-	all := slices.Concat(f.omitted, slices.Sorted(maps.Values(f.failures)))
+// differences names the rules of the source that do not hold here, because no change can give them to the
+// collection, or because this cluster has its own.
+func (p *puller) differences() (all []string) {
+	v := p.view()
+	for name, d := range p.source {
+		c, exists := v.Collection(name)
+		if !exists || d.View != nil || p.link.Spec.NoDefinitions {
+			continue
+		}
+		fixed := func(o api.CollectionOptions) api.CollectionOptions {
+			return api.CollectionOptions{Unique: o.Unique, Separator: o.Separator}
+		}
+		if !fixed(c.Options).Equal(fixed(d.Collection.Options)) {
+			all = append(all, name+" does not have the source's unique fields and separator, which cannot change")
+		}
+		own := c.Policy(api.PolicyAccess)
+		if want := d.Policy(api.PolicyAccess); want != nil && (own == nil || !bytes.Equal(own.Body, want.Body)) {
+			all = append(all, name+" does not have the source's access policy, because this cluster has changed its own")
+		}
+		if d.Collection.Audited&^c.Audit.Own() != 0 {
+			all = append(all, name+" is not audited as at the source, because this cluster has changed its own setting")
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+func (p *puller) warnings() []string {
+	all := slices.Concat(p.omitted, slices.Sorted(maps.Values(p.failures)), p.differences())
 	all = all[:min(len(all), maxWarnings)]
 	for i := range all {
 		all[i] = audit.Clean(all[i], 500)

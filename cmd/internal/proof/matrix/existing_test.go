@@ -1,6 +1,8 @@
 package matrix
 
 import (
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/impossibledb/idb/router/engine/sample"
@@ -117,34 +119,122 @@ func TestExportHasDefinitionOfItsTime(t *testing.T) {
 }
 
 func TestExportReportsNamesThatHaveChanged(t *testing.T) {
-	for _, change := range []string{"drop $C --yes", "rename $C $DB.items2", "rename $DB.bystander $C --replace"} {
-		t.Run(change, func(t *testing.T) {
+	for _, changes := range [][]string{
+		{"collection drop $C --yes"},
+		{"collection drop $C --yes", "collection purge $C"},
+		{"collection rename $C $DB.other"},
+		{"collection rename $C $DB.other", "put $C a {}"},
+		{"collection rename $DB.bystander $C --replace"},
+		{"collection rename $DB.bystander $C --swap"},
+	} {
+		t.Run(strings.Join(changes, ", "), func(t *testing.T) {
 			runScenario(t, func(w *world) {
 				c := w.start()
 				c.script(sample.Steps{sample.Run("put $DB.early a {}"), sample.Run("collection drop $DB.early --yes")})
 				at := moment()
 				c.script(sample.Steps{
 					sample.Run("put $DB.late a {}"),
-					sample.Run("collection drop $DB.late --yes"),
+					sample.Run("collection rename $DB.late $DB.later"),
 					sample.Run("export --folder $DIR/whole --at " + at),
-					sample.Run("collection " + change),
-					{Command: "export --folder $DIR/part --at " + at, Fails: true, Prints: `shop\.items.* since that time`, Omits: "early|late"},
+				})
+				for _, change := range changes {
+					c.operate(change)
+				}
+				c.script(sample.Steps{
+					{Command: "export --folder $DIR/part --at " + at, Fails: true, Prints: `shop\.items.* since that time`, Omits: "(early|late).* since"},
+					sample.Fails("export $C --format bson --file $DIR/items.bson --at "+at, ""),
 				})
 			}, "index")
 		})
 	}
 }
 
-func TestLiveImportFollowsCap(t *testing.T) {
+func TestLiveImportFollowsCapAndOrder(t *testing.T) {
 	runScenario(t, func(w *world) {
 		source := w.start()
 		target := w.newCluster().items()
 		command := "import --once --from " + source.mongoURL(source.database)
-		target.operate(command)
+		target.script(sample.Steps{sample.Run(command)})
 		source.operate("collection alter $C --capped-documents 100")
-		target.operate(command)
-		target.script(sample.Steps{sample.Prints("collection show $C", `"cappedDocuments":100`)})
+		for _, id := range strings.Fields("w v u t s q p o n m") {
+			source.insert(put, id, 8, "ada", "blue")
+		}
+		target.script(sample.Steps{sample.Run(command), sample.Prints("collection show $C", `"cappedDocuments":100`)})
+		target.has(source.snapshot())
 	}, "capped collection")
+}
+
+func TestLiveImportFollowsReplacements(t *testing.T) {
+	for _, changes := range [][]string{
+		{`aggregate $C [{"$set":{"out":true}},{"$out":"$C"}]`},
+		{"collection drop $C --yes", "collection undrop $C"},
+	} {
+		t.Run(changes[0], func(t *testing.T) {
+			runScenario(t, func(w *world) {
+				source := w.start()
+				target := w.newCluster().items()
+				command := sample.Run("import --once --skip-compare --from " + source.mongoURL(source.database))
+				target.script(sample.Steps{command})
+				for _, change := range changes {
+					source.operate(change)
+				}
+				target.script(sample.Steps{command})
+				target.expect(source.snapshot())
+			}, "index")
+		})
+	}
+}
+
+func TestImportThatDoesNotConvertExpiresNothing(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		source.operate(`mongo {"collMod":"$NAME","expireAfterSeconds":3600}`)
+		source.operate("export --folder $DIR/export")
+		w.newCluster().items().script(sample.Steps{
+			sample.Run(`put $C mine {"at":{"$date":"1990-01-01T00:00:00Z"}}`),
+			sample.Fails("import --folder $DIR/export", "has other documents"),
+			{Command: "index list $C", Omits: "expire"},
+			sample.Run("delete $C mine"),
+			sample.Run("import --folder $DIR/export"),
+			sample.Prints("index list $C", "expire"),
+		})
+	}, "time series")
+}
+
+func TestImportedViewFollowsItsDatabase(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		source.operate("export --folder $DIR/export")
+		w.check(os.Rename(w.dir+"/export/shop", w.dir+"/export/moved"))
+		target := collection{w.newCluster(), "moved", source.name}
+		target.operate("import --folder $DIR/export")
+		target.expect(source.snapshot())
+	}, "materialized view", "source of a materialized view")
+}
+
+func TestParquetKeepsInsertionOrder(t *testing.T) {
+	runScenario(t, func(w *world) {
+		source := w.start()
+		source.operate("export --folder $DIR/export --format parquet")
+		w.newCluster().items().script(sample.Steps{
+			sample.Run("import --folder $DIR/export"),
+			sample.Prints("find $C --fields n", `(?s)"root".*"z".*"c".*"a"`),
+		})
+	}, "insertion order")
+}
+
+func TestSwitchoverAfterRecreation(t *testing.T) {
+	runScenario(t, func(w *world) {
+		primary := w.newCluster().items()
+		primary.fill(put)
+		standby := w.newCluster().items()
+		standby.link(primary, "--standby")
+		primary.operate("collection drop $C --yes")
+		primary.define(all)
+		primary.fill(put)
+		standby.awaitLink(primary)
+		standby.script(sample.Steps{sample.Fails("link switchover link --source "+primary.addr(), "unique fields")})
+	}, "unique constraint")
 }
 
 func TestLiveImportReportsWhatItCannotCopy(t *testing.T) {
