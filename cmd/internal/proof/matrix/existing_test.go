@@ -41,8 +41,9 @@ func TestImportResumesConversion(t *testing.T) {
 	runScenario(t, func(w *world) {
 		source := w.start()
 		source.operate("export --folder $DIR/export")
+		source.operate("export $C --file $DIR/documents.ndjson")
 		target := w.newCluster().items()
-		target.operate("import $C $DIR/export/shop/items.ndjson")
+		target.operate("import $C $DIR/documents.ndjson")
 		target.operate("import --folder $DIR/export")
 		target.expect(source.snapshot())
 	}, "time series", "default collation")
@@ -249,5 +250,16 @@ func TestLiveImportReportsWhatItCannotCopy(t *testing.T) {
 func TestCollectionShowsAuditing(t *testing.T) {
 	runScenario(t, func(w *world) {
 		w.start().script(sample.Steps{sample.Prints("collection show $C", `"audited":"writes"`)})
+	}, "audit")
+}
+
+func TestLinkWarnsOfOwnAuditSetting(t *testing.T) {
+	runScenario(t, func(w *world) {
+		eu := w.start()
+		us := w.newCluster().items()
+		us.link(eu, "$C")
+		us.script(sample.Steps{{Command: "link status", Omits: "audit"}, sample.Run("audit off $C")})
+		eu.insert(put, "late", 8, "ada", "blue")
+		us.script(sample.Steps{{Command: "link status", Prints: "not audited", Await: true}})
 	}, "audit")
 }
