@@ -198,7 +198,7 @@ func (w *linkedClusters) compareAtRest(ctx context.Context) (*history.Anomaly, e
 	for i, c := range w.o.Links.Clusters {
 		documents, err := w.documents(ctx, c.DB)
 		if err != nil {
-			return nil, err
+			return nil, errors.Join(errBefore, err) // the wait may have used up the time
 		}
 		if i == 0 {
 			w.final = documents
