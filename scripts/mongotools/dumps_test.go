@@ -68,8 +68,7 @@ func TestDumps(t *testing.T) {
 	const documents = 100_000
 	theirs := mongod(t, program)
 	_, ours := start(t)
-	ctx := t.Context()
-	_, there := connect(t, theirs)
+	ctx, there := connect(t, theirs)
 	_, here := connect(t, ours)
 	orders := there.Database("shop").Collection("orders")
 	for from := 0; from < documents; from += 10_000 {

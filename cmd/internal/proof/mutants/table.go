@@ -130,12 +130,12 @@ var (
 	lateChange      = catcher{ring: "unit", pkg: "fsm", run: "^TestLateChange$", seconds: 10}
 	auditedTxn      = catcher{ring: "unit", pkg: "fsm", run: "^TestAuditTxn$", seconds: 10}
 	changesBegin    = catcher{ring: "unit", pkg: "fsm", run: "^TestChangesBegin$", seconds: 10}
-	heldDrop        = catcher{ring: "unit", pkg: "fsm", run: "^TestUnheldDropKeepsNothing$", seconds: 10}
 	changesDrop     = catcher{ring: "unit", pkg: "fsm", run: "^TestChangesOfDropped$", seconds: 10}
 	changesWaited   = catcher{ring: "unit", pkg: "fsm", run: "^TestNotifyChanged$", seconds: 10}
 	feedMerged      = catcher{ring: "unit", pkg: "router/engine/feed", run: "^TestMerge$", seconds: 10}
 	feedShared      = catcher{ring: "unit", pkg: "router/engine/feed", run: "^TestSlowSubscriber$", seconds: 30}
 	journalClosed   = catcher{ring: "unit", pkg: "placement", run: "^TestJournalClosed$", seconds: 10}
+	simFeed         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "feed"}, seconds: 60}
 	simConsumer     = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "consumer"}, seconds: 60}
 	simLive         = catcher{ring: "simulator", pkg: "cmd/internal/proof/sim", run: "^TestSeeds$", seeds: "-seeds", args: []string{"-load", "live"}, seconds: 60}
 	liveRandom      = catcher{ring: "unit", pkg: "router/engine/live", run: "^TestResultsEqualQueries$", seconds: 30}
@@ -321,7 +321,7 @@ var table = []row{
 	{mutant.ChangesTimeCut, "of changes at one time those behind the end of a page are lost", changesBegin, `changes_test.go:\d+: \[\], <nil>`, 3},
 	{mutant.ChangesLateEnds, "a late change ends the search for others", lateChange, `from 0 to 114: , want`, 3},
 	{mutant.ChangesOutlive, "changes of a dropped collection are still read", changesDrop, `has no version of a document`, 3},
-	{mutant.DropUnheld, "a dropped collection's last changes go although a hold keeps them", heldDrop, `unheld false`, 1},
+	{mutant.DropUnheld, "a dropped collection's last changes go although a hold keeps them", simFeed, `gap in feed`, 30},
 	{mutant.JournalOpen, "the catalog changes at a time that a feed has passed", journalClosed, `the journal is`, 3},
 	{mutant.FeedWakeLost, "who waits for changes is not told of those that came before", changesWaited, `wakes the wrong one`, 3},
 	{mutant.FeedBufferGap, "a subscriber skips the changes between its position and the shared buffer", feedShared, `gap`, 3},
