@@ -148,7 +148,11 @@ func TestApps(t *testing.T) {
 							writer = connect(t, survivors.uri("root", "admin"))
 						}
 						// A transaction that begins before the failover can fail, on MongoDB too, and few frameworks retry it.
-						if _, err := writer.Database("failover").Collection("c").InsertOne(t.Context(), bson.D{}); err != nil {
+						err := retryPausedPool(func() error {
+							_, err := writer.Database("failover").Collection("c").InsertOne(t.Context(), bson.D{})
+							return err
+						})
+						if err != nil {
 							t.Errorf("a retryable write after the kill: %v", err)
 						}
 					}, check(t, filepath.Join(dir, name)))

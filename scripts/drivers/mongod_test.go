@@ -2,6 +2,7 @@ package drivers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/x/mongo/driver"
 )
 
 // replicaSet is the name of the replica set, for MongoDB and for idb.
@@ -75,4 +77,16 @@ func primary(t *testing.T, c *mongo.Client) string {
 			t.Fatalf("no node accepts writes: %v", err)
 		}
 	}
+}
+
+// retryPausedPool repeats a write that found its server's connection pool paused, and so sent nothing. The
+// specification of retryable writes requires this retry. The Go driver (2.9.0) omits it, because it wraps the error
+// before testing its type. That happens if it notices a dead server between selecting it and taking a connection.
+func retryPausedPool(write func() error) error {
+	err := write()
+	var paused driver.RetryablePoolError
+	if errors.As(err, &paused) && paused.Retryable() {
+		return write()
+	}
+	return err
 }

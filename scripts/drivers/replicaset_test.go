@@ -67,7 +67,10 @@ func TestReplicaSet(t *testing.T) {
 			for !stop.Load() && ctx.Err() == nil {
 				var err error
 				if i%2 == 0 {
-					_, err = increment(ctx)
+					err = retryPausedPool(func() error {
+						_, err := increment(ctx)
+						return err
+					})
 				} else {
 					_, err = session.WithTransaction(ctx, increment)
 				}
