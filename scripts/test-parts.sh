@@ -113,6 +113,7 @@ part_rolling() { make rolling; }
 part_sdks() {
     need npm python3 cargo
     make sdk-test conformance
+    gotest $proof/conformance -run '^TestFrameworkBindings$' -idb "$PWD/bin/idb"
 }
 
 # each bug that is planted in an SDK fails its scenario

@@ -4,13 +4,18 @@ export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
 # Node 20 has its WebSocket client behind a flag.
 NODE = node --experimental-websocket --no-warnings
 
-.PHONY: setup build check format test adapter package install-test bench
+.PHONY: setup toolchain build check format test frameworks-test adapter package install-test bench
 .DELETE_ON_ERROR:
 
 setup: node_modules/.package-lock.json
 
 node_modules/.package-lock.json: package-lock.json
 	npm ci --ignore-scripts --no-audit --no-fund >&2
+
+# Fails at once without Node.js 20, and after one attempt without a registry.
+toolchain:
+	node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'
+	npm_config_fetch_retries=0 npm_config_fetch_timeout=30000 $(MAKE) -s setup
 
 build: setup
 	tsc >&2
@@ -25,6 +30,9 @@ format: setup
 
 test: build
 	$(NODE) --test test/*.test.js
+
+frameworks-test: dist/index.js
+	$(NODE) --test test/react.test.js test/frameworks.test.js
 
 # tsc rewrites every file, so it must not run while another adapter loads them. No dependency on setup's
 # timestamps: a copy of this directory shares node_modules with the original.
