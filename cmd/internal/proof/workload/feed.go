@@ -33,8 +33,13 @@ type feed struct {
 	read   bool
 }
 
-// feedDocuments are shared by all writers.
-const feedDocuments = 8
+const (
+	// feedDocuments are shared by all writers.
+	feedDocuments = 8
+	// A follower stalls after one of feedStalls reads, long enough that a collection is purged with unread changes.
+	feedStalls = 20
+	feedStall  = 2 * time.Second
+)
 
 func newFeed(o Options) Workload { return feedNamed("feed", o) }
 
@@ -67,7 +72,14 @@ func (w *feed) Client(s Session) Step {
 	if s.Number%4 == 0 && !w.o.Released {
 		f := w.follower(s)
 		return func(ctx context.Context) history.Outcome {
-			return f.follow(ctx, s.other(), 1+s.Rng.IntN(40), time.Duration(s.Rng.IntN(300))*time.Millisecond)
+			outcome := f.follow(ctx, s.other(), 1+s.Rng.IntN(40), time.Duration(s.Rng.IntN(300))*time.Millisecond)
+			if outcome == history.Done && s.Rng.IntN(feedStalls) == 0 { // its history lease is placed
+				select {
+				case <-time.After(feedStall):
+				case <-ctx.Done():
+				}
+			}
+			return outcome
 		}
 	}
 	n := 0
