@@ -384,59 +384,6 @@ const (
 	BaseUnchecked        Name = "base-unchecked"         // the result of a hook replaces a version that the hook has not seen
 )
 
-// Names are all of them.
-func Names() []Name {
-	return []Name{
-		MoveLargeBatchLost,
-		MoveFenceServes, MoveChangesLost, MoveIntentsLeft, MoveRequestsUnseen, MoveClockLeft, MoveIndexesUnkept, MoveUnfenceLate, MoveCommittedEarly, MoveBesideSearch, MoveBesideValues,
-		RetryUnderNewID, UnknownIsRefused, CursorSkips, ScanTimesDiffer, FindTimesDiffer, FindEndsEarly, PreparedResolved, ResolvedAhead, ComesUnseen, MovedHalfSeen, ComesResolved, RefusalForgotten, LockTrusted, QueryUnbound, OwnUnseen,
-		ReferenceTargetUnread, ReferrersUnprotected, AttemptsMixed,
-		EngineRetriesUnderNewID, EngineForgetsDoubt, ReleasedValueHeld, SessionOutcomeAssumed, SessionKeepsFailedWrite, SessionOfAnyUser, SessionWriteRepeated, IdempotencyKeyIgnored,
-		AckBeforeCommit, NoBarrier, ReadUnconfirmed, LearnersConfirm, OldAnswersConfirm,
-		PromiseForgotten, PromiseUnkept, PromiseTooEarly, PromiseBesideLost, PrepareUnawaited, VoidApplied, ResolvedElsewhere, DurabilityUnawaited, OfferedAgain, FormUnasked,
-		MajorityRebuilt, SettledLate, EmptyVotes, StrangerRefused, PromotedEarly, OldViewTrusted, FormerStays, LostVotes, LostWelcome, LesserKept, CopyNotedEarly, OthersKept, PartReassigned,
-		PlanOutdated, AnotherAdmitted, DrainedChosen, LeftEarly, LoneLeft, JoinedEarly, BuiltBeside, DiscardedEarly, DismissedEarly, LeaversUnasked,
-		MembersMistaken, MajorityLeft, StateReadLast, PredecessorWhole, WholeForgotten, VoteForgotten, ClearedUnmarked,
-		CutUnfenced, CutUnbroken, CutAskedOnce, CutRaisesNothing,
-		LookNotedLate, LookStagedUnread, LookRangesUnseen, LookEntriesUnlisted, LookTraitsUnread, GapStale, GapAddedLate, SearchListEndless, LookListEndless, LookFailedOnly, KeyRemembered, ScanPartlyValidated, OwnReadUnbound,
-		ResidentStale, ResidentTimeless,
-		MigrationUnreceipted,
-		PositionByLocalClock, TailWithoutSnapshot, TailAtClosed,
-		JointTraitsOfFirst, JointUnmerged, ColumnsForwardOnly, ColumnsChangesCut, ColumnOfPart, ColumnOfSome, JobReadsAnew, JobUnguarded, VisitUnfenced, BranchReadsLatest,
-		LogUnsynced, LogCutTooFar, MarkerUnflushed, InstallUnfinished, PartUnchecked, HeartbeatFastPath, CommitUntold, SilenceIsConsent, ClockBelieved,
-		AppliedApart, AppliedAgain, ApplyReadsClock, ApplyRandom, RetryRuns, RequestsLost, TailUnread, SealedUnread, TailDeletesUnread, SealForgetsPrepared, SealForgetsEnds, TailDroppedEarly, TailUntold, ExpiredRuns,
-		LateChangeUnnoted, LateChangeMisplaced, ChangesGapUnseen, ChangesCutEarly, ChangesUnclosed,
-		ChangesUnbegun, ChangesTailUnread, ChangesCutUnsaid, ChangesTimeCut, ChangesLateEnds, ChangesOutlive, ChangesUntilLast,
-		RetryUnguarded, EndUnrecorded, CommitLeftOpen, CommitNeedsToken, SnapshotByClock,
-		DropUnheld, JournalOpen, FeedWakeLost, FeedBufferGap, FeedTimeCut, LiveIgnoresPreImage, LiveWindowUnbounded,
-		ConsumerSkipsTakeover,
-		PartlyDoneRetried, RecordByNewID, RunGuardsLast, ClaimSkipsMatch, ClaimUnvalidated, RecordNotAwaited, MissingUnread, FirstWriteByClock, DropEndsRead, TokenOfAnyCluster,
-		HorizonAhead, HorizonByWall, RecordsByWall, JournalAhead, CeilingAhead, ClosedIsFuture,
-		VersionUnchecked, EpochUnchecked, DeleteCounted, CollectAboveLine, VersionAgain,
-		HorizonPassesLease, HorizonUnread, NewestUndated, NewestFilledLate, NewestOutlives, DropLeavesRows,
-		NameReused, CollectionIDAgain, CatalogRetryRuns, LostStateReplayed,
-		EvaluatedUnread, UniqueUntaken, UniqueKept, UniqueGivenEarly,
-		QueryMissing, QueryClasses, QueryOrder, QueryArrayWhole, QueryNumberRound, QuerySortFirst, QueryShowsMore, UpdateWraps, UpdateSetBytes, UpdateFirst,
-		IndexGoneKept, IndexStoredKept, TotalOutdated, SearchSkipsTooMuch, IndexTxnUnkept, AuditTxnLost, IndexBuildShort, IndexUsedEarly, IndexTimeless, UniqueUnheard, UniqueUnread, ExpiryUnchecked,
-		GlobalUntaken, GlobalLookedOnce, ReadSetLastOnly, JoinAtFirstClock, GlobalEndsEarly, DescriptorUnfenced, DescriptorUnconfirmed, PolicyUnfenced,
-		AuditUnconfirmed,
-		GeoCoarseUnread,
-		RenameUnfenced, NameUnbound,
-		FilterSeesHidden, ScoresSeeHidden,
-		AppendRepeated, ViewCheckpointLate,
-		TriggerPositionApart, BaseUnchecked,
-		EraseTooFar, EraseUnannounced,
-		LinkEcho, LinkTombstoneEarly, LinkDuplicate,
-		FeedShowsHidden, ReplaceErasesHidden,
-		PlanUnionShort, PlanBothShort, PlanRangeOpen, PlanCoverWrites, PlanOrderCut, PlanCountsTwice, SkipSplitsTies,
-		PlanElementFields, QueryBranchArray,
-		DecidedEarly, CommitTooLow, ResolvedEarly, ForgottenEarly, AbortedAlone, ClockUnraised, LocksUnlooked,
-		ReadsUnlocked, ReadsUnvalidated, AbsenceUnvalidated, RangesUnvalidated, SearchesUnvalidated, SearchesUnlocked, AbortUnwritten, LatePrepare,
-		CommitUnrecorded, IntentsUnread, AskRaisesNothing, NewestUnverified,
-		StageUncounted, StagedAborted, DenyUnwritten, PollRaisesNothing,
-	}
-}
-
 // Millis is the wall clock, for mistakes in packages that must not know it.
 func Millis() int64 { return time.Now().UnixMilli() }
 

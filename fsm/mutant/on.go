@@ -3,9 +3,10 @@
 package mutant
 
 import (
+	_ "embed"
 	"fmt"
 	"os"
-	"slices"
+	"strings"
 )
 
 // Enabled says whether this program can be broken.
@@ -14,10 +15,13 @@ const Enabled = true
 // Variable names the mistake that this process makes.
 const Variable = "IDB_TEST_MUTANT"
 
+//go:embed mutant.go
+var declarations string
+
 var active = func() Name {
 	n := Name(os.Getenv(Variable))
-	if n != "" && !slices.Contains(Names(), n) {
-		fmt.Fprintf(os.Stderr, "%s=%s: there is no such mutant; there are %v\n", Variable, n, Names())
+	if n != "" && !strings.Contains(declarations, fmt.Sprintf("Name = %q", n)) {
+		fmt.Fprintf(os.Stderr, "%s=%s: there is no such mutant (fsm/mutant/mutant.go declares them)\n", Variable, n)
 		os.Exit(2)
 	}
 	return n

@@ -118,7 +118,7 @@ func run(only, share string, short bool, jobs int) error {
 	return fmt.Errorf("%d of %d are not as they have to be", failed, len(results))
 }
 
-// choose picks the rows to run, and checks that the table is whole.
+// choose picks the rows to run. TestTable checks that every mutant has one.
 func choose(only string) ([]row, error) {
 	have := map[mutant.Name]row{}
 	for _, r := range table {
@@ -127,20 +127,14 @@ func choose(only string) ([]row, error) {
 		}
 		have[r.mutant] = r
 	}
-	var errs error
-	for _, n := range mutant.Names() {
-		if _, ok := have[n]; !ok {
-			errs = errors.Join(errs, fmt.Errorf("%s has no row in table.go: say who catches it", n))
-		}
-	}
-	if errs != nil || only == "" {
-		return table, errs
+	if only == "" {
+		return table, nil
 	}
 	var rows []row
 	for _, n := range strings.Split(only, ",") {
 		r, ok := have[mutant.Name(n)]
 		if !ok {
-			return nil, fmt.Errorf("there is no mutant %q; there are %v", n, mutant.Names())
+			return nil, fmt.Errorf("there is no mutant %q (table.go lists them)", n)
 		}
 		rows = append(rows, r)
 	}

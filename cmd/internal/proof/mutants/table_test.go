@@ -43,14 +43,17 @@ func TestTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	consts := regexp.MustCompile(`(?m)^\t(\w+) +Name = "([a-z0-9-]+)"`).FindAllStringSubmatch(string(names), -1)
-	if len(consts) != len(mutant.Names()) {
-		t.Errorf("%d names are declared, Names has %d", len(consts), len(mutant.Names()))
+	if len(consts) != len(rows) {
+		t.Errorf("%d names are declared, and the table has %d rows", len(consts), len(rows))
 	}
 	var product string
 	for _, folder := range []string{"client", "txn", "fsm", "placement", "router", "shardgroup", "cmd/internal"} {
 		product += readAll(t, filepath.Join(root, folder), ".go")
 	}
 	for _, c := range consts {
+		if _, err := choose(c[2]); err != nil {
+			t.Errorf("%s has no row in table.go: say who catches it", c[2])
+		}
 		if !strings.Contains(product, "mutant.On(mutant."+c[1]+")") {
 			t.Errorf("%s (%s) is nowhere in the product", c[2], c[1])
 		}
@@ -81,9 +84,9 @@ func TestOff(t *testing.T) {
 		return
 	}
 	t.Setenv("IDB_TEST_MUTANT", string(mutant.ReadUnconfirmed))
-	for _, n := range mutant.Names() {
-		if mutant.On(n) {
-			t.Errorf("%s is on", n)
+	for _, r := range table {
+		if mutant.On(r.mutant) {
+			t.Errorf("%s is on", r.mutant)
 		}
 	}
 }
