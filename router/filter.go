@@ -1,26 +1,30 @@
 package router
 
 import (
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
 )
 
-// Collation returns the collation of a query or a job on a collection: its own, or else the collection's default.
-// It is never omitted, so a later step that uses it inherits no other.
-func Collation(v *placement.View, collection string, own doc.Raw) doc.Raw {
-	if !collation.Omitted(own) {
+// Collation returns the collation of a query or a job: its own, or else the default of its collection, which may be
+// nil. It is never omitted, so a later step that uses it inherits no other.
+func Collation(c *placement.Collection, own doc.Raw) doc.Raw {
+	switch {
+	case !collation.Omitted(own):
 		return own
-	}
-	if inherited := v.DefaultCollation(collection); inherited != nil {
-		return inherited
+	case c != nil && c.Policy(api.PolicyCollation) != nil:
+		return c.Policy(api.PolicyCollation).Body
 	}
 	return collation.Simple
 }
 
 // ParseFilter parses a filter for the documents of a collection, with its Collation.
-func ParseFilter(v *placement.View, collection string, raw []byte, o query.Options) (*query.Filter, error) {
-	o.Collation = Collation(v, collection, o.Collation)
+func ParseFilter(c *placement.Collection, raw []byte, o query.Options) (*query.Filter, error) {
+	o.Collation = Collation(c, o.Collation)
+	if collation.Simple.Equal(o.Collation) {
+		o.Collation = nil // as in an index without a collation
+	}
 	return query.ParseFilter(raw, o)
 }

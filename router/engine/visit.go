@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -186,7 +187,8 @@ func ParseJobFilter(v *placement.View, collection string, raw []byte, o query.Op
 	if err := CheckValue(raw, api.MaxJobArgsBytes); err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "the filter is invalid: %v", err)
 	}
-	filter, err := router.ParseFilter(v, collection, raw, o)
+	c, _ := v.Collection(collection)
+	filter, err := router.ParseFilter(c, raw, o)
 	if err != nil {
 		return nil, err
 	}
@@ -287,9 +289,7 @@ func (x *visitor) batch(ctx context.Context) (read int, err error) {
 // read returns the documents after the checkpoint, as Visit.Source does.
 func (x *visitor) read(ctx context.Context, now hlc.Timestamp) (docs []api.Document, next []byte, err error) {
 	j, at := x.j, x.At
-	if at == 0 {
-		at = now
-	}
+	at = cmp.Or(at, now)
 	if err := j.Session.Require(api.RightRead, x.Collection); err != nil {
 		return nil, nil, err
 	}

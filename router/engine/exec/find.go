@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -153,12 +154,9 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 		}
 		f.req.Cursor, f.past.Key = c.scan, c.key
 	}
-	if collation.Simple.Equal(q.Collation) {
-		f.setCollation(nil)
-	}
+	f.setCollation(router.Collation(nil, q.Collation))
 	e := f.parseAndLocate(ctx, usePrefix)
-	if e == nil && collation.Omitted(q.Collation) && f.coll.Policy(api.PolicyCollation) != nil {
-		f.setCollation(f.coll.Policy(api.PolicyCollation).Body)
+	if e == nil && f.setCollation(router.Collation(f.coll, q.Collation)) {
 		e = f.parseAndLocate(ctx, usePrefix)
 	}
 	if e == nil {
@@ -181,10 +179,19 @@ func (f *findExecution) prepare(ctx context.Context, usePrefix bool) *api.Error 
 	return e
 }
 
-// setCollation leaves the caller's request unchanged, because another attempt may find another collection.
-func (f *findExecution) setCollation(c []byte) {
+// setCollation reports whether the collation has changed. It leaves the caller's request unchanged, because another
+// attempt may find another collection.
+func (f *findExecution) setCollation(c doc.Raw) (changed bool) {
+	if collation.Simple.Equal(c) {
+		c = nil
+	}
+	if bytes.Equal(c, f.want.Collation) {
+		return false
+	}
 	want := *f.want
-	want.Collation, f.want, f.req.Prefix = c, &want, want.Prefix
+	want.Collation = c
+	f.want, f.req.Prefix = &want, want.Prefix
+	return true
 }
 
 func (f *findExecution) parseAndLocate(ctx context.Context, usePrefix bool) *api.Error {
@@ -264,8 +271,7 @@ func (f *findExecution) upsert(ctx context.Context, page *api.FindPage) error {
 	}
 	if err != nil {
 		code := api.CodeBadQuery
-		var failed *query.Error
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*query.Error](err); ok {
 			code = failed.Code
 		}
 		e := api.Refuse(code, "%s: the update: %v", f.want.Collection, err)

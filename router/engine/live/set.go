@@ -155,7 +155,8 @@ func (s *set) add(ctx context.Context, queries []api.LiveQuery, now hlc.Timestam
 func (s *set) bind(ctx context.Context, sub *subscription, now *hlc.Timestamp) *api.Error {
 	m, narrowed := s.m, *sub.find
 	// The reads must agree with the evaluation, also if the catalog changes.
-	narrowed.Collation = router.Collation(m.Opts.Placement.View(), narrowed.Collection, narrowed.Collation)
+	source, _ := m.Opts.Placement.View().Collection(narrowed.Collection)
+	narrowed.Collation = router.Collation(source, narrowed.Collation)
 	rules, e := s.access.Narrow(&narrowed)
 	if e != nil {
 		return e

@@ -58,7 +58,8 @@ func parseMigrationUpdate(v *placement.View, collection string, args doc.Raw) (u
 	if u.Records == api.SessionRecords { // a job may write there, for its checkpoint
 		return nil, "", fmt.Errorf("%s cannot hold the records of migrations", u.Records)
 	}
-	options := query.Options{Now: u.Now, Collation: router.Collation(v, collection, nil)}
+	source, _ := v.Collection(collection)
+	options := query.Options{Now: u.Now, Collation: router.Collation(source, nil)}
 	if u.filter, err = engine.ParseJobFilter(v, collection, u.Filter, options); err != nil {
 		return nil, "filter", fmt.Errorf("filter: %w", err)
 	}
