@@ -42,10 +42,12 @@ func TestImportResumesConversion(t *testing.T) {
 		source := w.start()
 		source.operate("export --folder $DIR/export")
 		source.operate("export $C --file $DIR/documents.ndjson")
-		target := w.newCluster().items()
-		target.operate("import $C $DIR/documents.ndjson")
-		target.operate("import --folder $DIR/export")
-		target.expect(source.snapshot())
+		for _, onConflict := range []string{"fail", "skip"} {
+			target := w.newCluster().items()
+			target.operate("import $C $DIR/documents.ndjson")
+			target.operate("import --folder $DIR/export --on-conflict " + onConflict)
+			target.expect(source.snapshot())
+		}
 	}, "time series", "default collation")
 }
 
