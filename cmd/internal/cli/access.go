@@ -106,7 +106,7 @@ Examples:
   idb provider list
   idb provider list -o json`,
 					Flags:  clientFlags(outputFlag("table")),
-					Action: a.providerList,
+					Action: a.onDB(a.providerList),
 				},
 				{
 					Name: "drop", ArgsUsage: "NAME", Usage: "remove a provider",
@@ -140,30 +140,28 @@ func (a *app) providerSet(c *cli.Context) error {
 	return a.withDB(c, func(ctx context.Context, db *client.DB) error { return db.SetProvider(ctx, p) })
 }
 
-func (a *app) providerList(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		reply, err := db.Access(ctx)
-		if err != nil {
-			return err
+func (a *app) providerList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	reply, err := db.Access(ctx)
+	if err != nil {
+		return err
+	}
+	var rows [][]string
+	var lines []any
+	for _, p := range reply.Providers {
+		roles := map[string][]string{}
+		for _, r := range p.Roles {
+			roles[r.Group] = append(roles[r.Group], r.Role)
+			rows = append(rows, []string{p.Name, p.Issuer, p.Audience, r.Group, r.Role})
 		}
-		var rows [][]string
-		var lines []any
-		for _, p := range reply.Providers {
-			roles := map[string][]string{}
-			for _, r := range p.Roles {
-				roles[r.Group] = append(roles[r.Group], r.Role)
-				rows = append(rows, []string{p.Name, p.Issuer, p.Audience, r.Group, r.Role})
-			}
-			if len(p.Roles) == 0 {
-				rows = append(rows, []string{p.Name, p.Issuer, p.Audience, "", ""})
-			}
-			lines = append(lines, map[string]any{
-				"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles,
-				"clientId": p.ClientID, "scopes": append([]string{}, p.Scopes...), "scim": p.SCIM,
-			})
+		if len(p.Roles) == 0 {
+			rows = append(rows, []string{p.Name, p.Issuer, p.Audience, "", ""})
 		}
-		return printList(a, c, lines, table{head: []string{"PROVIDER", "ISSUER", "AUDIENCE", "GROUP", "ROLE"}, rows: rows})
-	})
+		lines = append(lines, map[string]any{
+			"name": p.Name, "issuer": p.Issuer, "audience": p.Audience, "user": p.User, "groups": p.Groups, "roles": roles,
+			"clientId": p.ClientID, "scopes": append([]string{}, p.Scopes...), "scim": p.SCIM,
+		})
+	}
+	return printList(a, c, lines, table{head: []string{"PROVIDER", "ISSUER", "AUDIENCE", "GROUP", "ROLE"}, rows: rows})
 }
 
 func (a *app) accessWhy(c *cli.Context) (err error) {

@@ -322,6 +322,23 @@ func (a *app) withStream(c *cli.Context, f func(ctx context.Context, db *client.
 	return a.explain(c, f(c.Context, db))
 }
 
+// dbAction is a command that checks nothing before it connects.
+type dbAction func(context.Context, *cli.Context, *client.DB) error
+
+// onDB runs a command under withDB.
+func (a *app) onDB(f dbAction) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		return a.withDB(c, func(ctx context.Context, db *client.DB) error { return f(ctx, c, db) })
+	}
+}
+
+// onStream runs a command under withStream.
+func (a *app) onStream(f dbAction) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		return a.withStream(c, func(ctx context.Context, db *client.DB) error { return f(ctx, c, db) })
+	}
+}
+
 const (
 	// clientName is how the command line presents itself to servers.
 	clientName = "idb-cli"

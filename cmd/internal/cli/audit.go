@@ -66,7 +66,7 @@ Examples:
   idb audit export --file audit-2026-05.jsonl
   idb audit export --file audit-2026-05.jsonl.gz`,
 				Flags:  clientFlags(&cli.StringFlag{Name: "file", Usage: "`FILE` to write, compressed if it ends in .gz", DefaultText: "standard output"}),
-				Action: a.auditExport,
+				Action: a.onStream(a.auditExport),
 			},
 			{
 				Name: "verify", ArgsUsage: "[FILE]", Usage: "detect modified, removed or reordered records",
@@ -188,38 +188,36 @@ func (a *app) printAudit(all []audit.Line, format string) error {
 	return a.printTable(t)
 }
 
-func (a *app) auditExport(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		chains, cluster, err := oversight.Chains(ctx, db)
-		if err != nil {
-			return err
-		}
-		records := 0
-		write := func(out io.Writer) error {
-			w := audit.NewWriter(out)
-			for _, chain := range chains {
-				_, err := chain.Each(ctx,
-					func(kept audit.Head) error { return w.Begin(cluster, chain.String(), kept) },
-					func(s *audit.Stored) error { records++; return w.Add(s) })
-				if err == nil {
-					err = w.End()
-				}
-				if err != nil {
-					return err
-				}
+func (a *app) auditExport(ctx context.Context, c *cli.Context, db *client.DB) error {
+	chains, cluster, err := oversight.Chains(ctx, db)
+	if err != nil {
+		return err
+	}
+	records := 0
+	write := func(out io.Writer) error {
+		w := audit.NewWriter(out)
+		for _, chain := range chains {
+			_, err := chain.Each(ctx,
+				func(kept audit.Head) error { return w.Begin(cluster, chain.String(), kept) },
+				func(s *audit.Stored) error { records++; return w.Add(s) })
+			if err == nil {
+				err = w.End()
 			}
-			return nil
+			if err != nil {
+				return err
+			}
 		}
-		path := c.String("file")
-		if path == "" || path == "-" {
-			return write(a.out)
-		}
-		if err := transfer.WriteTarget(ctx, path, write); err != nil {
-			return err
-		}
-		a.say("%s exported to %s", display.Plural(records, "audit record"), path)
 		return nil
-	})
+	}
+	path := c.String("file")
+	if path == "" || path == "-" {
+		return write(a.out)
+	}
+	if err := transfer.WriteTarget(ctx, path, write); err != nil {
+		return err
+	}
+	a.say("%s exported to %s", display.Plural(records, "audit record"), path)
+	return nil
 }
 
 func (a *app) auditVerify(c *cli.Context) error {

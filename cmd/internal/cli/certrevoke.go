@@ -37,7 +37,7 @@ func (a *app) certRevokedCommand() *cli.Command {
 Examples:
   idb cert revoked`,
 		Flags:  clientFlags(outputFlag("table")),
-		Action: a.certRevoked,
+		Action: a.onDB(a.certRevoked),
 	}
 }
 
@@ -77,18 +77,16 @@ func revocationOf(file, serial string) (api.Revocation, error) {
 	return api.Revocation{Serial: serial, Client: name}, nil
 }
 
-func (a *app) certRevoked(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		reply, err := db.Access(ctx)
-		if err != nil {
-			return err
-		}
-		var rows [][]string
-		var lines []any
-		for _, r := range reply.Revoked {
-			rows = append(rows, []string{r.Serial, r.Client})
-			lines = append(lines, map[string]any{"serial": r.Serial, "client": r.Client})
-		}
-		return printList(a, c, lines, table{head: []string{"SERIAL", "CLIENT"}, rows: rows})
-	})
+func (a *app) certRevoked(ctx context.Context, c *cli.Context, db *client.DB) error {
+	reply, err := db.Access(ctx)
+	if err != nil {
+		return err
+	}
+	var rows [][]string
+	var lines []any
+	for _, r := range reply.Revoked {
+		rows = append(rows, []string{r.Serial, r.Client})
+		lines = append(lines, map[string]any{"serial": r.Serial, "client": r.Client})
+	}
+	return printList(a, c, lines, table{head: []string{"SERIAL", "CLIENT"}, rows: rows})
 }

@@ -96,7 +96,7 @@ Examples:
   idb collection list -o json | jq -r .name
   idb collection list --dropped`,
 				Flags:  clientFlags(outputFlag("table"), &cli.BoolFlag{Name: "dropped", Usage: "list the dropped collections that can be undropped"}),
-				Action: a.collectionList,
+				Action: a.onDB(a.collectionList),
 			},
 			{
 				Name: "show", ArgsUsage: "COLLECTION",
@@ -106,7 +106,7 @@ Examples:
 Examples:
   idb collection show users`,
 				Flags:  clientFlags(),
-				Action: a.collectionShow,
+				Action: a.onDB(a.collectionShow),
 			},
 			a.revertCommand(),
 			{
@@ -268,22 +268,20 @@ func jsonLines[T any](a *app, all []T) error {
 	return nil
 }
 
-func (a *app) collectionList(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		if c.Bool("dropped") {
-			return a.listDropped(ctx, c, db)
-		}
-		infos, err := db.Collections(ctx)
-		if err != nil {
-			return err
-		}
-		collations := defaultCollations(ctx, db) // first, because the counts may use up the time
-		views := a.sizes(ctx, db, infos)
-		for i := range views {
-			views[i].Collation = collations[views[i].Name]
-		}
-		return printList(a, c, views, collectionTable(views))
-	})
+func (a *app) collectionList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	if c.Bool("dropped") {
+		return a.listDropped(ctx, c, db)
+	}
+	infos, err := db.Collections(ctx)
+	if err != nil {
+		return err
+	}
+	collations := defaultCollations(ctx, db) // first, because the counts may use up the time
+	views := a.sizes(ctx, db, infos)
+	for i := range views {
+		views[i].Collation = collations[views[i].Name]
+	}
+	return printList(a, c, views, collectionTable(views))
 }
 
 // defaultCollations returns those that the user may see, by collection.
@@ -370,23 +368,21 @@ func (v collectionView) optionsText() string {
 
 func orDash(s string) string { return cmp.Or(s, "-") }
 
-func (a *app) collectionShow(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		info, err := db.DescribeCollection(ctx, c.Args().First())
-		if err != nil {
-			return err
-		}
-		v := newCollectionView(info)
-		stats, err := db.Collection(info.Name).Stats(ctx)
-		if err != nil {
-			return err
-		}
-		v.Documents, v.DocumentBytes = &stats.Documents, &stats.Bytes
-		if collation, _ := db.Collection(info.Name).DefaultCollation(ctx); collation != nil { // an older server has none
-			v.Collation = display.JSON(collation)
-		}
-		return a.line(v)
-	})
+func (a *app) collectionShow(ctx context.Context, c *cli.Context, db *client.DB) error {
+	info, err := db.DescribeCollection(ctx, c.Args().First())
+	if err != nil {
+		return err
+	}
+	v := newCollectionView(info)
+	stats, err := db.Collection(info.Name).Stats(ctx)
+	if err != nil {
+		return err
+	}
+	v.Documents, v.DocumentBytes = &stats.Documents, &stats.Bytes
+	if collation, _ := db.Collection(info.Name).DefaultCollation(ctx); collation != nil { // an older server has none
+		v.Collation = display.JSON(collation)
+	}
+	return a.line(v)
 }
 
 func (a *app) collectionDrop(c *cli.Context) error {

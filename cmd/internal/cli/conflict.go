@@ -28,14 +28,14 @@ Examples:
 
 Examples:
   idb conflict list posts -o json`,
-			Flags: clientFlags(outputFlag("table")), Action: a.conflictList,
+			Flags: clientFlags(outputFlag("table")), Action: a.onStream(a.conflictList),
 		}, {
 			Name: "show", ArgsUsage: "ID", Usage: "show both sides of a conflict",
 			Description: `Prints the cluster, the time and the value of the winning and the losing write.
 
 Examples:
   idb conflict show 1f3a9c27`,
-			Flags: clientFlags(outputFlag("text")), Action: a.conflictShow,
+			Flags: clientFlags(outputFlag("text")), Action: a.onDB(a.conflictShow),
 		}, {
 			Name: "resolve", ArgsUsage: "ID SIDE", Usage: "keep one side of a conflict",
 			Description: `SIDE is winner, loser or the name of a cluster; that value is written to the document, and
@@ -45,11 +45,9 @@ removed from this cluster.
 Examples:
   idb conflict resolve 1f3a9c27 loser`,
 			Flags: clientFlags(),
-			Action: func(c *cli.Context) error {
-				return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-					return db.ResolveConflict(ctx, c.Args().First(), c.Args().Get(1))
-				})
-			},
+			Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+				return db.ResolveConflict(ctx, c.Args().First(), c.Args().Get(1))
+			}),
 		}},
 	}
 }
@@ -77,46 +75,42 @@ func conflictPlace(c *client.LinkConflict) (document, field string) {
 	return document, display.Printable(strings.Join(c.Path, "."))
 }
 
-func (a *app) conflictList(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		asJSON := c.String("output") == "json"
-		t := table{head: []string{"ID", "DOCUMENT", "FIELD", "WINNER", "LOSER"}}
-		for conflict, err := range db.Conflicts(ctx, c.Args().First()) {
-			if err != nil {
-				return err
-			}
-			if !asJSON {
-				document, field := conflictPlace(&conflict)
-				t.rows = append(t.rows, []string{conflict.ID, document, field, conflict.Winner.Cluster, conflict.Loser.Cluster})
-			} else if err := a.line(conflictJSON(&conflict)); err != nil {
-				return err
-			}
-		}
-		if asJSON {
-			return nil
-		}
-		return a.printTable(t)
-	})
-}
-
-func (a *app) conflictShow(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		conflict, err := db.Conflict(ctx, c.Args().First())
+func (a *app) conflictList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	asJSON := c.String("output") == "json"
+	t := table{head: []string{"ID", "DOCUMENT", "FIELD", "WINNER", "LOSER"}}
+	for conflict, err := range db.Conflicts(ctx, c.Args().First()) {
 		if err != nil {
 			return err
 		}
-		if c.String("output") == "json" {
-			return a.printJSON(conflictJSON(conflict))
+		if !asJSON {
+			document, field := conflictPlace(&conflict)
+			t.rows = append(t.rows, []string{conflict.ID, document, field, conflict.Winner.Cluster, conflict.Loser.Cluster})
+		} else if err := a.line(conflictJSON(&conflict)); err != nil {
+			return err
 		}
-		side := func(s api.ConflictSide) string {
-			value := "deleted"
-			if len(s.Value) > 0 {
-				value = string(valueJSON(s.Value))
-			}
-			return fmt.Sprintf("%s at %s: %s", s.Cluster, linkTime(s.Time), value)
-		}
-		document, field := conflictPlace(conflict)
-		_, err = fmt.Fprintf(a.out, "document  %s\nfield     %s\nwinner    %s\nloser     %s\n", document, field, side(conflict.Winner), side(conflict.Loser))
+	}
+	if asJSON {
+		return nil
+	}
+	return a.printTable(t)
+}
+
+func (a *app) conflictShow(ctx context.Context, c *cli.Context, db *client.DB) error {
+	conflict, err := db.Conflict(ctx, c.Args().First())
+	if err != nil {
 		return err
-	})
+	}
+	if c.String("output") == "json" {
+		return a.printJSON(conflictJSON(conflict))
+	}
+	side := func(s api.ConflictSide) string {
+		value := "deleted"
+		if len(s.Value) > 0 {
+			value = string(valueJSON(s.Value))
+		}
+		return fmt.Sprintf("%s at %s: %s", s.Cluster, linkTime(s.Time), value)
+	}
+	document, field := conflictPlace(conflict)
+	_, err = fmt.Fprintf(a.out, "document  %s\nfield     %s\nwinner    %s\nloser     %s\n", document, field, side(conflict.Winner), side(conflict.Loser))
+	return err
 }

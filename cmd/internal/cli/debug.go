@@ -2,6 +2,7 @@ package cli
 
 import (
 	"archive/zip"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -123,9 +124,7 @@ func (a *app) debugBundle(c *cli.Context) error {
 	}
 	b := &bundle{folder: "idb-debug-" + time.Now().UTC().Format("20060102-150405")}
 	path := c.Args().First()
-	if path == "" {
-		path = b.folder + ".zip"
-	}
+	path = cmp.Or(path, b.folder+".zip")
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return exit.Usagef("cannot write %s: %w", path, exit.Bare(err))
@@ -206,9 +205,7 @@ func (b *bundle) collect(ctx context.Context, db *client.DB, status *client.Clus
 	b.mu.Lock()
 	gaps := strings.Join(b.gaps, "\n  ")
 	b.mu.Unlock()
-	if gaps == "" {
-		gaps = "nothing"
-	}
+	gaps = cmp.Or(gaps, "nothing")
 	b.add("README.txt", fmt.Appendf(nil, `Diagnostics of an ImpossibleDB cluster, collected at %s by idb %s.
 
 status.*           nodes, groups, settings, problems

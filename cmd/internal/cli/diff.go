@@ -38,7 +38,7 @@ Examples:
 			&cli.BoolFlag{Name: "exit-code", Usage: "exit with 5 if there are differences"},
 			outputFlag("text"),
 		),
-		Action: a.diff,
+		Action: a.onStream(a.diff),
 	}
 }
 
@@ -67,43 +67,41 @@ func (a *app) diffSides(ctx context.Context, c *cli.Context, db *client.DB) (fro
 	return from, to, err
 }
 
-func (a *app) diff(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		from, to, err := a.diffSides(ctx, c, db)
+func (a *app) diff(ctx context.Context, c *cli.Context, db *client.DB) error {
+	from, to, err := a.diffSides(ctx, c, db)
+	if err != nil {
+		return err
+	}
+	counts, asJSON := map[string]int64{"added": 0, "removed": 0, "changed": 0}, c.String("output") == "json"
+	for d, err := range db.Diff(ctx, from, to) {
 		if err != nil {
 			return err
 		}
-		counts, asJSON := map[string]int64{"added": 0, "removed": 0, "changed": 0}, c.String("output") == "json"
-		for d, err := range db.Diff(ctx, from, to) {
-			if err != nil {
-				return err
-			}
-			switch counts[d.Change()]++; {
-			case c.Bool("summary"):
-			case asJSON:
-				err = a.line(newDifferenceView(d))
-			default:
-				_, err = a.out.WriteString(differenceText(d))
-			}
-			if err != nil {
-				return err
-			}
-		}
-		summary := fmt.Sprintf("%s added, %s removed, %s changed", display.Thousands(counts["added"]), display.Thousands(counts["removed"]), display.Thousands(counts["changed"]))
-		switch {
-		case !c.Bool("summary"):
-			err = a.out.Flush()
-			a.say("%s", summary)
+		switch counts[d.Change()]++; {
+		case c.Bool("summary"):
 		case asJSON:
-			err = a.line(counts)
+			err = a.line(newDifferenceView(d))
 		default:
-			_, err = fmt.Fprintln(a.out, summary)
+			_, err = a.out.WriteString(differenceText(d))
 		}
-		if err == nil && c.Bool("exit-code") && counts["added"]+counts["removed"]+counts["changed"] > 0 {
-			return &exit.Said{Code: exit.Conflict}
+		if err != nil {
+			return err
 		}
-		return err
-	})
+	}
+	summary := fmt.Sprintf("%s added, %s removed, %s changed", display.Thousands(counts["added"]), display.Thousands(counts["removed"]), display.Thousands(counts["changed"]))
+	switch {
+	case !c.Bool("summary"):
+		err = a.out.Flush()
+		a.say("%s", summary)
+	case asJSON:
+		err = a.line(counts)
+	default:
+		_, err = fmt.Fprintln(a.out, summary)
+	}
+	if err == nil && c.Bool("exit-code") && counts["added"]+counts["removed"]+counts["changed"] > 0 {
+		return &exit.Said{Code: exit.Conflict}
+	}
+	return err
 }
 
 // differenceText is a line for a difference, and an indented one for each changed field.

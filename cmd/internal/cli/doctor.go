@@ -186,7 +186,7 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 	k.add(ruleIndexes, indexes...)
 	access, err := db.ExportAccess(ctx)
 	switch {
-	case notAllowed(err):
+	case exit.HasCode(err, api.CodeNotAllowed):
 		k.add(rulePermissions, finding{"users and roles were not checked: " + err.Error(), "run idb doctor as a user with the users permission"})
 	case err != nil:
 		return err
@@ -200,11 +200,6 @@ func (a *app) examine(ctx context.Context, db *client.DB, k *checkup) error {
 	k.checkDocuments(ctx, db, topology.Collections)
 	k.checkPlugins(ctx, a.catalog(db))
 	return nil
-}
-
-func notAllowed(err error) bool {
-	e, ok := errors.AsType[*client.Error](err)
-	return ok && e.Code == api.CodeNotAllowed
 }
 
 func (a *app) printCheckup(k *checkup, format string) error {

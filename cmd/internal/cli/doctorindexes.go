@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client"
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/cmd/internal/display"
+	"github.com/impossibledb/idb/cmd/internal/exit"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/router/catalog"
 )
@@ -22,7 +24,7 @@ func checkIndexes(ctx context.Context, db *client.DB, collections []client.Colle
 			continue
 		}
 		built, err := db.Collection(c.Name).Indexes(ctx)
-		if notAllowed(err) {
+		if exit.HasCode(err, api.CodeNotAllowed) {
 			denied++
 		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			return nil, err

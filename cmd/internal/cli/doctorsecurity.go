@@ -21,7 +21,7 @@ import (
 
 func (k *checkup) skip(what string, err error) {
 	do := "run idb doctor again, with a longer --timeout if it ran out of time"
-	if notAllowed(err) {
+	if exit.HasCode(err, api.CodeNotAllowed) {
 		do = "run idb doctor as a user with that permission"
 	}
 	k.add(ruleSkipped, finding{what + " not checked: " + exit.OneLine(err), do})
@@ -148,7 +148,7 @@ func (k *checkup) checkDocuments(ctx context.Context, db *client.DB, collections
 			continue
 		}
 		found, err := sampleFields(ctx, db.Collection(c.Name), k.sample)
-		if notAllowed(err) {
+		if exit.HasCode(err, api.CodeNotAllowed) {
 			denied++
 		} else if err != nil && !errors.Is(err, client.ErrCollectionNotFound) {
 			k.skip("the documents of "+c.Name+" and of the remaining collections were", err)

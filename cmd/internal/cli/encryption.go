@@ -33,7 +33,7 @@ Examples:
   idb encryption status
   idb encryption status -o json`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.encryptionStatus,
+			Action: a.onDB(a.encryptionStatus),
 		}, {
 			Name:  "rotate",
 			Usage: "replace the data keys, and rewrite all files",
@@ -55,29 +55,27 @@ Examples:
 	}
 }
 
-func (a *app) encryptionStatus(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		nodes, err := db.EncryptionStatus(ctx)
-		if err != nil {
-			return err
-		}
-		var missing []string
-		for _, n := range nodes {
-			if n.Error != "" {
-				missing = append(missing, n.Node+": "+n.Error)
-			}
-			if c.String("output") == "json" {
-				err = errors.Join(err, a.line(n))
-			}
-		}
-		if c.String("output") != "json" {
-			err = a.printTable(encryptionTable(nodes, time.Now()))
-		}
-		if err == nil && len(missing) > 0 {
-			err = exit.With(exit.Incomplete, errors.New("these nodes did not report: "+strings.Join(missing, "; ")))
-		}
+func (a *app) encryptionStatus(ctx context.Context, c *cli.Context, db *client.DB) error {
+	nodes, err := db.EncryptionStatus(ctx)
+	if err != nil {
 		return err
-	})
+	}
+	var missing []string
+	for _, n := range nodes {
+		if n.Error != "" {
+			missing = append(missing, n.Node+": "+n.Error)
+		}
+		if c.String("output") == "json" {
+			err = errors.Join(err, a.line(n))
+		}
+	}
+	if c.String("output") != "json" {
+		err = a.printTable(encryptionTable(nodes, time.Now()))
+	}
+	if err == nil && len(missing) > 0 {
+		err = exit.With(exit.Incomplete, errors.New("these nodes did not report: "+strings.Join(missing, "; ")))
+	}
+	return err
 }
 
 func encryptionTable(nodes []client.NodeEncryption, now time.Time) table {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -69,9 +70,7 @@ func writeCommands(b *strings.Builder, cmds []*cli.Command) {
 	}
 	for _, category := range order {
 		title := category
-		if title == "" {
-			title = "Commands"
-		}
+		title = cmp.Or(title, "Commands")
 		fmt.Fprintf(b, "\n%s:\n", title)
 		writeRows(b, rows[category])
 	}

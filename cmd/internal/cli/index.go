@@ -119,7 +119,7 @@ Examples:
   idb index hide cities country_1
   idb index hide cities country_1 --off`,
 				Flags:  clientFlags(&cli.BoolFlag{Name: "off", Usage: "unhide the index"}),
-				Action: a.indexHide,
+				Action: a.onDB(a.indexHide),
 			},
 			{
 				Name: "expire", ArgsUsage: "COLLECTION INDEX DURATION",
@@ -140,7 +140,7 @@ Examples:
 Examples:
   idb index drop cities country_1`,
 				Flags:  clientFlags(),
-				Action: a.indexDrop,
+				Action: a.onDB(a.indexDrop),
 			},
 		}, a.indexAdviceCommands()...),
 	}}
@@ -360,19 +360,17 @@ func traitsText(traits uint32) string {
 	return strings.Join(out, ", ")
 }
 
-func (a *app) indexHide(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		name, hidden := c.Args().Get(1), !c.Bool("off")
-		if err := db.Collection(c.Args().First()).HideIndex(ctx, name, hidden); err != nil {
-			return err
-		}
-		if hidden {
-			a.say("index %s is hidden from queries and is still maintained", name)
-		} else {
-			a.say("index %s is visible to queries", name)
-		}
-		return nil
-	})
+func (a *app) indexHide(ctx context.Context, c *cli.Context, db *client.DB) error {
+	name, hidden := c.Args().Get(1), !c.Bool("off")
+	if err := db.Collection(c.Args().First()).HideIndex(ctx, name, hidden); err != nil {
+		return err
+	}
+	if hidden {
+		a.say("index %s is hidden from queries and is still maintained", name)
+	} else {
+		a.say("index %s is visible to queries", name)
+	}
+	return nil
 }
 
 func (a *app) indexExpire(c *cli.Context) error {
@@ -389,12 +387,10 @@ func (a *app) indexExpire(c *cli.Context) error {
 	})
 }
 
-func (a *app) indexDrop(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		if err := db.Collection(c.Args().First()).DropIndex(ctx, c.Args().Get(1)); err != nil {
-			return err
-		}
-		a.say("dropped index %s", c.Args().Get(1))
-		return nil
-	})
+func (a *app) indexDrop(ctx context.Context, c *cli.Context, db *client.DB) error {
+	if err := db.Collection(c.Args().First()).DropIndex(ctx, c.Args().Get(1)); err != nil {
+		return err
+	}
+	a.say("dropped index %s", c.Args().Get(1))
+	return nil
 }

@@ -28,7 +28,7 @@ Examples:
   idb index advise
   idb index advise cities -o json`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.indexAdvise,
+			Action: a.onDB(a.indexAdvise),
 		},
 		{
 			Name: "mode", ArgsUsage: "COLLECTION [MODE]",
@@ -56,44 +56,42 @@ Examples:
 Examples:
   idb index decisions cities`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.indexDecisions,
+			Action: a.onDB(a.indexDecisions),
 		},
 	}
 }
 
-func (a *app) indexAdvise(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		names := c.Args().Slice()
-		if len(names) == 0 {
-			all, err := db.Collections(ctx)
-			if err != nil {
-				return err
-			}
-			for _, info := range all {
-				if !api.IsBookkeeping(info.Name) && !api.IsTemporary(info.Name) {
-					names = append(names, info.Name)
-				}
+func (a *app) indexAdvise(ctx context.Context, c *cli.Context, db *client.DB) error {
+	names := c.Args().Slice()
+	if len(names) == 0 {
+		all, err := db.Collections(ctx)
+		if err != nil {
+			return err
+		}
+		for _, info := range all {
+			if !api.IsBookkeeping(info.Name) && !api.IsTemporary(info.Name) {
+				names = append(names, info.Name)
 			}
 		}
-		var text strings.Builder
-		for _, name := range names {
-			advice, err := db.Collection(name).IndexAdvice(ctx)
-			switch {
-			case !c.Args().Present() && (exit.HasCode(err, api.CodeNotAllowed) || exit.HasCode(err, api.CodeCollectionNotFound)):
-				a.say("%s was skipped: %s", name, exit.OneLine(err))
-			case err == nil && c.String("output") == "json":
-				if err := a.line(advice); err != nil {
-					return err
-				}
-			case err == nil:
-				writeAdvice(&text, advice)
-			default:
+	}
+	var text strings.Builder
+	for _, name := range names {
+		advice, err := db.Collection(name).IndexAdvice(ctx)
+		switch {
+		case !c.Args().Present() && (exit.HasCode(err, api.CodeNotAllowed) || exit.HasCode(err, api.CodeCollectionNotFound)):
+			a.say("%s was skipped: %s", name, exit.OneLine(err))
+		case err == nil && c.String("output") == "json":
+			if err := a.line(advice); err != nil {
 				return err
 			}
+		case err == nil:
+			writeAdvice(&text, advice)
+		default:
+			return err
 		}
-		_, err := fmt.Fprint(a.out, text.String())
-		return err
-	})
+	}
+	_, err := fmt.Fprint(a.out, text.String())
+	return err
 }
 
 func writeAdvice(b *strings.Builder, advice *client.IndexAdvice) {
@@ -144,25 +142,23 @@ func writeEvidence(b *strings.Builder, r *client.IndexReport) {
 	}
 }
 
-func (a *app) indexDecisions(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		advice, err := db.Collection(c.Args().First()).IndexAdvice(ctx)
-		switch {
-		case err != nil:
-			return err
-		case c.String("output") == "json":
-			return jsonLines(a, advice.Decisions)
-		case len(advice.Decisions) == 0:
-			a.say("no decisions; the mode is %s", advice.Indexing.Mode)
-		}
-		var text strings.Builder
-		for _, r := range advice.Decisions {
-			fmt.Fprintf(&text, "%s  %s %s\n", time.UnixMilli(int64(r.UnixMilli)).UTC().Format(time.RFC3339), r.Action, r.Name)
-			writeEvidence(&text, &r)
-		}
-		_, err = fmt.Fprint(a.out, text.String())
+func (a *app) indexDecisions(ctx context.Context, c *cli.Context, db *client.DB) error {
+	advice, err := db.Collection(c.Args().First()).IndexAdvice(ctx)
+	switch {
+	case err != nil:
 		return err
-	})
+	case c.String("output") == "json":
+		return jsonLines(a, advice.Decisions)
+	case len(advice.Decisions) == 0:
+		a.say("no decisions; the mode is %s", advice.Indexing.Mode)
+	}
+	var text strings.Builder
+	for _, r := range advice.Decisions {
+		fmt.Fprintf(&text, "%s  %s %s\n", time.UnixMilli(int64(r.UnixMilli)).UTC().Format(time.RFC3339), r.Action, r.Name)
+		writeEvidence(&text, &r)
+	}
+	_, err = fmt.Fprint(a.out, text.String())
+	return err
 }
 
 func (a *app) indexMode(c *cli.Context) error {

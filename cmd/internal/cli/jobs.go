@@ -65,7 +65,7 @@ code is that of the job's error, or 9 if it skipped documents. Ctrl-C leaves the
 Examples:
   idb job wait revert-4fz2kq7mxa`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.jobWait,
+			Action: a.onStream(a.jobWait),
 		}, {
 			Name: "resume", ArgsUsage: "ID",
 			Usage: "continue a failed or canceled job",
@@ -75,7 +75,7 @@ processed twice.
 Examples:
   idb job resume revert-4fz2kq7mxa`,
 			Flags:  clientFlags(outputFlag("table")),
-			Action: a.jobWait,
+			Action: a.onStream(a.jobWait),
 		}},
 	}}
 }

@@ -16,17 +16,15 @@ import (
 )
 
 // jobWait waits for the job that the argument names. `idb job resume` first resumes it.
-func (a *app) jobWait(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		id := c.Args().First()
-		if c.Command.Name == "resume" {
-			if _, err := db.ResumeJob(ctx, id); err != nil {
-				return err
-			}
+func (a *app) jobWait(ctx context.Context, c *cli.Context, db *client.DB) error {
+	id := c.Args().First()
+	if c.Command.Name == "resume" {
+		if _, err := db.ResumeJob(ctx, id); err != nil {
+			return err
 		}
-		job, err := a.awaitJob(ctx, db, id)
-		return a.printJobResult(c, &job, err)
-	})
+	}
+	job, err := a.awaitJob(ctx, db, id)
+	return a.printJobResult(c, &job, err)
 }
 
 // awaitJob waits for a submitted job, with a progress bar and the time remaining.

@@ -44,7 +44,7 @@ Examples:
 Examples:
   idb key list -o json`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.keyList,
+				Action: a.onDB(a.keyList),
 			},
 			{
 				Name: "revoke", ArgsUsage: "NAME", Usage: "remove a key",
@@ -89,24 +89,22 @@ func parseLifetime(text string) (time.Duration, bool) {
 	return d, err == nil && d >= time.Second
 }
 
-func (a *app) keyList(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		keys, err := db.Keys(ctx)
-		if err != nil {
-			return err
-		}
-		var rows [][]string
-		var lines []any
-		for _, k := range keys {
-			expires, line := "never", map[string]any{"name": k.Name, "role": k.Role, "expires": nil}
-			if !k.Expires.IsZero() {
-				expires = k.Expires.UTC().Format(time.RFC3339)
-				if line["expires"] = expires; k.Expires.Before(time.Now()) {
-					expires += " (expired)"
-				}
+func (a *app) keyList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	keys, err := db.Keys(ctx)
+	if err != nil {
+		return err
+	}
+	var rows [][]string
+	var lines []any
+	for _, k := range keys {
+		expires, line := "never", map[string]any{"name": k.Name, "role": k.Role, "expires": nil}
+		if !k.Expires.IsZero() {
+			expires = k.Expires.UTC().Format(time.RFC3339)
+			if line["expires"] = expires; k.Expires.Before(time.Now()) {
+				expires += " (expired)"
 			}
-			rows, lines = append(rows, []string{k.Name, k.Role, expires}), append(lines, line)
 		}
-		return printList(a, c, lines, table{head: []string{"KEY", "ROLE", "EXPIRES"}, rows: rows})
-	})
+		rows, lines = append(rows, []string{k.Name, k.Role, expires}), append(lines, line)
+	}
+	return printList(a, c, lines, table{head: []string{"KEY", "ROLE", "EXPIRES"}, rows: rows})
 }

@@ -57,9 +57,9 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 				targetAddr(),
 				&cli.DurationFlag{Name: "wait", Usage: "`DURATION`: wait for the initial copy; exit with 7 on timeout", DefaultText: "no wait"}),
 			command("list", "", "list the links, with their state and lag",
-				"Lists the links whose target is this cluster.", "-o json", a.linkList, outputFlag("table")),
+				"Lists the links whose target is this cluster.", "-o json", a.onDB(a.linkList), outputFlag("table")),
 			command("status", "[NAME]", "describe the links, and the clusters that pull from this one",
-				"Shows whether this cluster is a standby, each link's definition, lag and last error, and the peers.", "", a.linkStatus, outputFlag("text")),
+				"Shows whether this cluster is a standby, each link's definition, lag and last error, and the peers.", "", a.onDB(a.linkStatus), outputFlag("text")),
 			command("pause", "NAME", "pause a link",
 				"Stops pulling changes. After --max-absence, the link resynchronizes when it resumes.", "shop", a.withName((*client.DB).PauseLink)),
 			command("resume", "NAME", "resume a paused link", "Continues after the last applied change.", "shop", a.withName((*client.DB).ResumeLink)),
@@ -68,20 +68,20 @@ A rule is merge, lww or prefer:CLUSTER; for a field also counter, set, min or ma
 			command("forget", "CLUSTER", "stop keeping tombstones for a cluster",
 				"Use it for a cluster that is gone for good. That cluster cannot link to this one again.", "eu", a.withName((*client.DB).ForgetCluster)),
 			command("parked", "NAME", "list or retry the changes that this cluster has rejected",
-				"Prints one line of JSON for each parked change. With --retry, the exit code is 9 if some stay.", "shop --retry", a.linkParked,
+				"Prints one line of JSON for each parked change. With --retry, the exit code is 9 if some stay.", "shop --retry", a.onStream(a.linkParked),
 				&cli.BoolFlag{Name: "retry", Usage: "first apply those that are now accepted"}),
 			command("verify", "NAME", "compare the documents of both sides",
 				`Compares the linked documents by digests, while both clusters accept writes. Prints one line
-of JSON for each document that is missing here, extra or different; the exit code is then 1.`, "shop", a.linkVerify),
+of JSON for each document that is missing here, extra or different; the exit code is then 1.`, "shop", a.onStream(a.linkVerify)),
 			command("switchover", "NAME", "exchange the roles of this standby and its primary",
 				`Makes the primary read-only, waits for its last write, promotes this cluster, and makes the
 former primary its standby. No acknowledged write is lost. If it is interrupted, run it again.`,
 				"dr --source 10.1.0.1:7400", a.linkSwitchover, source(), targetAddr(),
 				&cli.BoolFlag{Name: "ignore-warnings", Usage: "proceed although the link does not replicate everything"}),
 			command("promote", "", "make this standby writable at once",
-				"Use it when the primary is lost. Writes that have not arrived are missing until it returns.", "", a.linkPromote),
+				"Use it when the primary is lost. Writes that have not arrived are missing until it returns.", "", a.onDB(a.linkPromote)),
 			command("demote", "", "make this cluster read-only",
-				"The cluster rejects all writes, except those of its links, until it is promoted.", "", a.linkDemote),
+				"The cluster rejects all writes, except those of its links, until it is promoted.", "", a.onDB(a.linkDemote)),
 		},
 	}
 }
@@ -234,26 +234,22 @@ func (a *app) linkSwitchover(c *cli.Context) error {
 	})
 }
 
-func (a *app) linkPromote(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		if err := db.Promote(ctx); err != nil {
-			return err
-		}
-		a.say("this cluster now accepts writes")
-		status, err := db.Links(ctx)
-		if err != nil {
-			return err
-		}
-		for _, link := range status.Links {
-			a.say("link %s has delivered the source's writes up to %s", link.Name, linkTime(link.Applied))
-		}
-		return nil
-	})
+func (a *app) linkPromote(ctx context.Context, _ *cli.Context, db *client.DB) error {
+	if err := db.Promote(ctx); err != nil {
+		return err
+	}
+	a.say("this cluster now accepts writes")
+	status, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	for _, link := range status.Links {
+		a.say("link %s has delivered the source's writes up to %s", link.Name, linkTime(link.Applied))
+	}
+	return nil
 }
 
-func (a *app) linkDemote(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		_, err := db.Demote(ctx)
-		return err
-	})
+func (a *app) linkDemote(ctx context.Context, _ *cli.Context, db *client.DB) error {
+	_, err := db.Demote(ctx)
+	return err
 }

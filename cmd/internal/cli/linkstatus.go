@@ -48,67 +48,63 @@ func optionalJSON(value []byte) json.RawMessage {
 	return valueJSON(value)
 }
 
-func (a *app) linkList(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		status, err := db.Links(ctx)
-		if err != nil {
-			return err
-		}
-		t := table{head: []string{"NAME", "SOURCE", "STATE", "LAG", "CHANGES", "PARKED", "ERROR"}}
-		for _, l := range status.Links {
-			source := cmp.Or(l.Spec.SourceName, l.SourceCluster)
-			t.rows = append(t.rows, []string{l.Name, source, l.State, linkLag(&l).String(), display.Thousands(int64(l.Changes)), display.Thousands(int64(l.Parked)), l.Error})
-		}
-		return printList(a, c, status.Links, t)
-	})
+func (a *app) linkList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	status, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	t := table{head: []string{"NAME", "SOURCE", "STATE", "LAG", "CHANGES", "PARKED", "ERROR"}}
+	for _, l := range status.Links {
+		source := cmp.Or(l.Spec.SourceName, l.SourceCluster)
+		t.rows = append(t.rows, []string{l.Name, source, l.State, linkLag(&l).String(), display.Thousands(int64(l.Changes)), display.Thousands(int64(l.Parked)), l.Error})
+	}
+	return printList(a, c, status.Links, t)
 }
 
-func (a *app) linkStatus(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		status, err := db.Links(ctx)
-		if err != nil {
-			return err
+func (a *app) linkStatus(ctx context.Context, c *cli.Context, db *client.DB) error {
+	status, err := db.Links(ctx)
+	if err != nil {
+		return err
+	}
+	if name := c.Args().First(); name != "" {
+		if status.Links = slices.DeleteFunc(status.Links, func(l client.LinkInfo) bool { return l.Name != name }); len(status.Links) == 0 {
+			return exit.With(exit.NotFound, fmt.Errorf("this cluster is not the target of a link %q (see idb link list)", name))
 		}
-		if name := c.Args().First(); name != "" {
-			if status.Links = slices.DeleteFunc(status.Links, func(l client.LinkInfo) bool { return l.Name != name }); len(status.Links) == 0 {
-				return exit.With(exit.NotFound, fmt.Errorf("this cluster is not the target of a link %q (see idb link list)", name))
-			}
+	}
+	if c.String("output") == "json" {
+		return a.printJSON(status)
+	}
+	show := func(about, format string, args ...any) {
+		fmt.Fprintf(a.out, "%-10s %s\n", about, fmt.Sprintf(format, args...))
+	}
+	mode := "writable"
+	if status.Standby {
+		mode = "read-only standby"
+	}
+	show("cluster", "%s, %s", cmp.Or(status.ClusterName, status.Cluster), mode)
+	show("conflicts", "%d", status.ConflictCount)
+	for _, p := range status.Peers {
+		show("peer", "%s, link %s, %s, has confirmed %s", cmp.Or(p.ClusterName, p.Cluster), p.Link, p.State, linkTime(p.Passed))
+	}
+	for _, l := range status.Links {
+		fmt.Fprintln(a.out)
+		show("link", "%s, %s, lag %v", l.Name, l.State, linkLag(&l))
+		show("source", "%s at %s", cmp.Or(l.Spec.SourceName, l.SourceCluster), strings.Join(l.Addresses, ","))
+		show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), display.Plural(int(l.Changes), "change"), l.Parked)
+		if l.Spec.All {
+			show("collection", "all")
 		}
-		if c.String("output") == "json" {
-			return a.printJSON(status)
+		for _, collection := range l.Spec.Collections {
+			show("collection", "%s", linkCollectionText(collection))
 		}
-		show := func(about, format string, args ...any) {
-			fmt.Fprintf(a.out, "%-10s %s\n", about, fmt.Sprintf(format, args...))
+		for _, warning := range l.Warnings {
+			show("WARNING", "%s", display.Printable(warning))
 		}
-		mode := "writable"
-		if status.Standby {
-			mode = "read-only standby"
+		if l.Error != "" {
+			show("ERROR", "%s", display.Printable(l.Error))
 		}
-		show("cluster", "%s, %s", cmp.Or(status.ClusterName, status.Cluster), mode)
-		show("conflicts", "%d", status.ConflictCount)
-		for _, p := range status.Peers {
-			show("peer", "%s, link %s, %s, has confirmed %s", cmp.Or(p.ClusterName, p.Cluster), p.Link, p.State, linkTime(p.Passed))
-		}
-		for _, l := range status.Links {
-			fmt.Fprintln(a.out)
-			show("link", "%s, %s, lag %v", l.Name, l.State, linkLag(&l))
-			show("source", "%s at %s", cmp.Or(l.Spec.SourceName, l.SourceCluster), strings.Join(l.Addresses, ","))
-			show("applied", "up to %s; %s, %d parked", linkTime(l.Applied), display.Plural(int(l.Changes), "change"), l.Parked)
-			if l.Spec.All {
-				show("collection", "all")
-			}
-			for _, collection := range l.Spec.Collections {
-				show("collection", "%s", linkCollectionText(collection))
-			}
-			for _, warning := range l.Warnings {
-				show("WARNING", "%s", display.Printable(warning))
-			}
-			if l.Error != "" {
-				show("ERROR", "%s", display.Printable(l.Error))
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func linkCollectionText(c client.LinkCollection) string {
@@ -122,52 +118,48 @@ func linkCollectionText(c client.LinkCollection) string {
 	return strings.Join(parts, ", ")
 }
 
-func (a *app) linkParked(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) (err error) {
-		var left uint64
-		if c.Bool("retry") {
-			if left, err = db.RetryParked(ctx, c.Args().First()); err != nil {
-				return err
-			}
+func (a *app) linkParked(ctx context.Context, c *cli.Context, db *client.DB) (err error) {
+	var left uint64
+	if c.Bool("retry") {
+		if left, err = db.RetryParked(ctx, c.Args().First()); err != nil {
+			return err
 		}
-		for p, err := range db.ParkedChanges(ctx, c.Args().First()) {
-			if err == nil {
-				err = a.line(map[string]any{"transaction": p.Transaction, "collection": p.Collection, "id": idJSON(p.Document), "document": optionalJSON(p.Body), "reason": p.Reason})
-			}
-			if err != nil {
-				return err
-			}
+	}
+	for p, err := range db.ParkedChanges(ctx, c.Args().First()) {
+		if err == nil {
+			err = a.line(map[string]any{"transaction": p.Transaction, "collection": p.Collection, "id": idJSON(p.Document), "document": optionalJSON(p.Body), "reason": p.Reason})
 		}
-		if left > 0 {
-			return exit.With(exit.Incomplete, fmt.Errorf("still parked: %s", display.Plural(int(left), "change")))
+		if err != nil {
+			return err
 		}
-		return nil
-	})
+	}
+	if left > 0 {
+		return exit.With(exit.Incomplete, fmt.Errorf("still parked: %s", display.Plural(int(left), "change")))
+	}
+	return nil
 }
 
-func (a *app) linkVerify(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		var compared, changing, different int
-		for page, err := range db.VerifyLink(ctx, c.Args().First()) {
-			if err != nil {
+func (a *app) linkVerify(ctx context.Context, c *cli.Context, db *client.DB) error {
+	var compared, changing, different int
+	for page, err := range db.VerifyLink(ctx, c.Args().First()) {
+		if err != nil {
+			return err
+		}
+		compared, changing, different = compared+int(page.Compared), changing+int(page.Changing), different+len(page.Differences)
+		for _, d := range page.Differences {
+			if err := a.line(map[string]any{"collection": d.Collection, "id": idJSON(d.Document), "kind": d.Kind}); err != nil {
 				return err
 			}
-			compared, changing, different = compared+int(page.Compared), changing+int(page.Changing), different+len(page.Differences)
-			for _, d := range page.Differences {
-				if err := a.line(map[string]any{"collection": d.Collection, "id": idJSON(d.Document), "kind": d.Kind}); err != nil {
-					return err
-				}
-			}
 		}
-		a.say("compared %s: %s", display.Plural(compared, "document"), display.Plural(different, "difference"))
-		if changing > 0 {
-			a.say("skipped %s that kept changing", display.Plural(changing, "document"))
-		}
-		if different > 0 {
-			return &exit.Said{Code: exit.Fault}
-		}
-		return nil
-	})
+	}
+	a.say("compared %s: %s", display.Plural(compared, "document"), display.Plural(different, "difference"))
+	if changing > 0 {
+		a.say("skipped %s that kept changing", display.Plural(changing, "document"))
+	}
+	if different > 0 {
+		return &exit.Said{Code: exit.Fault}
+	}
+	return nil
 }
 
 // checkLinks is a part of idb doctor.

@@ -45,7 +45,7 @@ Examples:
 Examples:
   idb policy get tasks`,
 				Flags:  clientFlags(outputFlag("text")),
-				Action: a.policyGet,
+				Action: a.onDB(a.policyGet),
 			},
 			{
 				Name: "remove", ArgsUsage: "COLLECTION",
@@ -55,11 +55,9 @@ Examples:
 Examples:
   idb policy remove tasks`,
 				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-						return db.Collection(c.Args().First()).RemoveAccessPolicy(ctx)
-					})
-				},
+				Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+					return db.Collection(c.Args().First()).RemoveAccessPolicy(ctx)
+				}),
 			},
 		},
 	}
@@ -84,17 +82,15 @@ func (a *app) policySet(c *cli.Context) error {
 	})
 }
 
-func (a *app) policyGet(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		policy, version, err := db.Collection(c.Args().First()).AccessPolicy(ctx)
-		switch {
-		case err != nil:
-			return err
-		case policy == nil:
-			return exit.With(exit.NotFound, fmt.Errorf("%s has no access policy", c.Args().First()))
-		case c.String("output") == "json":
-			return a.line(map[string]any{"version": version, "policy": display.JSON(policy)})
-		}
-		return a.printJSON(display.JSON(policy))
-	})
+func (a *app) policyGet(ctx context.Context, c *cli.Context, db *client.DB) error {
+	policy, version, err := db.Collection(c.Args().First()).AccessPolicy(ctx)
+	switch {
+	case err != nil:
+		return err
+	case policy == nil:
+		return exit.With(exit.NotFound, fmt.Errorf("%s has no access policy", c.Args().First()))
+	case c.String("output") == "json":
+		return a.line(map[string]any{"version": version, "policy": display.JSON(policy)})
+	}
+	return a.printJSON(display.JSON(policy))
 }

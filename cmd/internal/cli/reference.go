@@ -70,11 +70,9 @@ Examples:
 Examples:
   idb reference drop invoices customer`,
 				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-						return db.Collection(c.Args().First()).DropReference(ctx, c.Args().Get(1))
-					})
-				},
+				Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+					return db.Collection(c.Args().First()).DropReference(ctx, c.Args().Get(1))
+				}),
 			},
 		},
 	}

@@ -42,7 +42,7 @@ Examples:
 
 Examples:
   idb registry list -o json`,
-			Flags: clientFlags(outputFlag("table")), Action: a.registryList,
+			Flags: clientFlags(outputFlag("table")), Action: a.onDB(a.registryList),
 		}, {
 			Name: "remove", ArgsUsage: "NAME", Usage: "make the cluster forget a registry",
 			Description: `Forgets its key and its serial number. Installed plugins stay, and get no advisories from it.
@@ -302,18 +302,16 @@ func (a *app) registryAdd(c *cli.Context) error {
 	})
 }
 
-func (a *app) registryList(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		all, err := a.catalog(db).Registries(ctx)
-		if err != nil {
-			return err
-		}
-		t := table{head: []string{"NAME", "SERIAL", "LOCATION", "KEY"}}
-		for _, r := range all {
-			t.rows = append(t.rows, printableRow(r.Name, strconv.FormatInt(r.Serial, 10), r.Location, string(r.PublicKey)))
-		}
-		return printList(a, c, all, t)
-	})
+func (a *app) registryList(ctx context.Context, c *cli.Context, db *client.DB) error {
+	all, err := a.catalog(db).Registries(ctx)
+	if err != nil {
+		return err
+	}
+	t := table{head: []string{"NAME", "SERIAL", "LOCATION", "KEY"}}
+	for _, r := range all {
+		t.rows = append(t.rows, printableRow(r.Name, strconv.FormatInt(r.Serial, 10), r.Location, string(r.PublicKey)))
+	}
+	return printList(a, c, all, t)
 }
 
 func printableRow(cells ...string) []string {

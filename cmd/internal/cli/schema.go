@@ -58,7 +58,7 @@ Examples:
   idb schema get members
   idb schema get members --version 1 -o json`,
 				Flags:  clientFlags(&cli.Uint64Flag{Name: "version", Usage: "`N`: print an earlier version"}, outputFlag("text")),
-				Action: a.schemaGet,
+				Action: a.onDB(a.schemaGet),
 			},
 			{
 				Name: "history", ArgsUsage: "COLLECTION",
@@ -68,7 +68,7 @@ Examples:
 Examples:
   idb schema history members`,
 				Flags:  clientFlags(outputFlag("table")),
-				Action: a.schemaHistory,
+				Action: a.onDB(a.schemaHistory),
 			},
 			{
 				Name: "check", ArgsUsage: "COLLECTION [SCHEMA]",
@@ -93,11 +93,9 @@ Examples:
 Examples:
   idb schema remove members`,
 				Flags: clientFlags(),
-				Action: func(c *cli.Context) error {
-					return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-						return db.Collection(c.Args().First()).RemoveSchema(ctx)
-					})
-				},
+				Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+					return db.Collection(c.Args().First()).RemoveSchema(ctx)
+				}),
 			},
 		},
 	}
@@ -184,44 +182,40 @@ func storedSchema(ctx context.Context, coll *client.Collection, version uint64) 
 	return client.Schema{}, exit.With(exit.NotFound, fmt.Errorf("%s has no schema", coll.Name()))
 }
 
-func (a *app) schemaGet(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		s, err := storedSchema(ctx, db.Collection(c.Args().First()), c.Uint64("version"))
-		if err != nil {
-			return err
-		}
-		l := schemaLineOf(s)
-		if c.String("output") == "json" {
-			return a.line(l)
-		}
-		if l.JSONSchema == nil {
-			a.say("this is a MongoDB validator (idb schema set --validator)")
-		}
-		return a.printJSON(l.rules())
-	})
+func (a *app) schemaGet(ctx context.Context, c *cli.Context, db *client.DB) error {
+	s, err := storedSchema(ctx, db.Collection(c.Args().First()), c.Uint64("version"))
+	if err != nil {
+		return err
+	}
+	l := schemaLineOf(s)
+	if c.String("output") == "json" {
+		return a.line(l)
+	}
+	if l.JSONSchema == nil {
+		a.say("this is a MongoDB validator (idb schema set --validator)")
+	}
+	return a.printJSON(l.rules())
 }
 
-func (a *app) schemaHistory(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		history, err := db.Collection(c.Args().First()).SchemaHistory(ctx)
-		if err != nil {
-			return err
+func (a *app) schemaHistory(ctx context.Context, c *cli.Context, db *client.DB) error {
+	history, err := db.Collection(c.Args().First()).SchemaHistory(ctx)
+	if err != nil {
+		return err
+	}
+	var lines []schemaLine
+	t := table{head: []string{"VERSION", "TIME", "LEVEL", "ACTION", "SCHEMA"}}
+	for _, s := range history {
+		l, text := schemaLineOf(s), []rune("removed")
+		if !s.Removed {
+			text = []rune(string(l.rules()))
 		}
-		var lines []schemaLine
-		t := table{head: []string{"VERSION", "TIME", "LEVEL", "ACTION", "SCHEMA"}}
-		for _, s := range history {
-			l, text := schemaLineOf(s), []rune("removed")
-			if !s.Removed {
-				text = []rune(string(l.rules()))
-			}
-			if len(text) > 60 {
-				text = append(text[:60], '…')
-			}
-			lines = append(lines, l)
-			t.rows = append(t.rows, []string{strconv.FormatUint(l.Version, 10), l.Time.Format(time.RFC3339), orDash(l.Level), orDash(l.Action), string(text)})
+		if len(text) > 60 {
+			text = append(text[:60], '…')
 		}
-		return printList(a, c, lines, t)
-	})
+		lines = append(lines, l)
+		t.rows = append(t.rows, []string{strconv.FormatUint(l.Version, 10), l.Time.Format(time.RFC3339), orDash(l.Level), orDash(l.Action), string(text)})
+	}
+	return printList(a, c, lines, t)
 }
 
 func (a *app) schemaCheck(c *cli.Context) (err error) {

@@ -62,7 +62,7 @@ Examples:
 Examples:
   idb user roles reports reader shop-writer`,
 					Flags:  clientFlags(),
-					Action: a.userRoles,
+					Action: a.onDB(a.userRoles),
 				},
 				{
 					Name: "list", Usage: "list users and their roles",
@@ -190,10 +190,8 @@ func (a *app) userPassword(c *cli.Context) error {
 	})
 }
 
-func (a *app) userRoles(c *cli.Context) error {
-	return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-		return db.SetRoles(ctx, c.Args().First(), c.Args().Tail()...)
-	})
+func (a *app) userRoles(ctx context.Context, c *cli.Context, db *client.DB) error {
+	return db.SetRoles(ctx, c.Args().First(), c.Args().Tail()...)
 }
 
 func (a *app) userDrop(c *cli.Context) error {

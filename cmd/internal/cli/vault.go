@@ -37,11 +37,9 @@ Examples:
 Examples:
   idb vault create --vault encryption.__keyVault`,
 			Flags: clientFlags(vault),
-			Action: func(c *cli.Context) error {
-				return a.withDB(c, func(ctx context.Context, db *client.DB) error {
-					return createVault(ctx, db.Collection(c.String("vault")))
-				})
-			},
+			Action: a.onDB(func(ctx context.Context, c *cli.Context, db *client.DB) error {
+				return createVault(ctx, db.Collection(c.String("vault")))
+			}),
 		}, {
 			Name: "export", ArgsUsage: "[FILE]",
 			Usage: "write the current keys, still wrapped",
@@ -50,7 +48,7 @@ Examples:
 Examples:
   idb vault export keys.ndjson`,
 			Flags:  clientFlags(vault),
-			Action: a.vaultExport,
+			Action: a.onStream(a.vaultExport),
 		}, {
 			Name: "import", ArgsUsage: "FILE",
 			Usage: "add the keys of an export (- is standard input)",
@@ -78,27 +76,25 @@ func isVault(ctx context.Context, c *client.Collection) (bool, error) {
 	return api.FindPolicy(policies, api.PolicyKeyVault) != nil, err
 }
 
-func (a *app) vaultExport(c *cli.Context) error {
-	return a.withStream(c, func(ctx context.Context, db *client.DB) error {
-		vault := db.Collection(c.String("vault"))
-		marked, err := isVault(ctx, vault)
-		if err == nil && !marked {
-			err = exit.Refusedf("%s is not a key vault (mark it with idb vault create)", vault.Name())
-		}
-		if err != nil {
-			return err
-		}
-		return a.writeOutput(ctx, c.Args().First(), func(w io.Writer) error {
-			for d, err := range vault.Scan(ctx) {
-				if err == nil {
-					_, err = w.Write(append(doc.Form2.AppendJSON(nil, d.Foreign()), '\n'))
-				}
-				if err != nil {
-					return err
-				}
+func (a *app) vaultExport(ctx context.Context, c *cli.Context, db *client.DB) error {
+	vault := db.Collection(c.String("vault"))
+	marked, err := isVault(ctx, vault)
+	if err == nil && !marked {
+		err = exit.Refusedf("%s is not a key vault (mark it with idb vault create)", vault.Name())
+	}
+	if err != nil {
+		return err
+	}
+	return a.writeOutput(ctx, c.Args().First(), func(w io.Writer) error {
+		for d, err := range vault.Scan(ctx) {
+			if err == nil {
+				_, err = w.Write(append(doc.Form2.AppendJSON(nil, d.Foreign()), '\n'))
 			}
-			return nil
-		})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 

@@ -69,9 +69,7 @@ func vectorQuery(c *cli.Context, hybrid bool) (*client.VectorQuery, error) {
 	if hybrid {
 		return q, rejectFlags(c, "cannot be used in a hybrid search", "prefix", "snapshot", "stale", "cost", "max-cost")
 	}
-	if q.Index == "" {
-		q.Index = c.String("index")
-	}
+	q.Index = cmp.Or(q.Index, c.String("index"))
 	return q, rejectFlags(c, "needs a query of words", "path", "fuzzy", "highlight")
 }
 
