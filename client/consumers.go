@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -153,9 +154,7 @@ func (db *DB) Worker(group string, o WorkerOptions) *Worker {
 	if o.Name == "" {
 		o.Name = rand.Text()[:12]
 	}
-	if o.Timeout == 0 {
-		o.Timeout = 30 * time.Second
-	}
+	o.Timeout = cmp.Or(o.Timeout, 30*time.Second)
 	timeout := uint32(min(max(o.Timeout.Milliseconds(), 1), 1<<31))
 	return &Worker{db: db, base: api.ConsumeRequest{Group: group, Worker: o.Name, TimeoutMillis: timeout, MaxEvents: uint32(min(uint(o.MaxEvents), 1<<31))}}
 }

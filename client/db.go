@@ -81,8 +81,7 @@ func Dial(ctx context.Context, target string, opts ...Option) (*DB, error) {
 	}
 	c, err := route.Open(ctx, cfg.route)
 	if err != nil {
-		var refusal *api.Error
-		if errors.As(err, &refusal) {
+		if refusal, ok := errors.AsType[*api.Error](err); ok {
 			e := ofRefusal(refusal, "dial", "", "")
 			e.Message = fmt.Sprintf("connect to %s: %v", strings.Join(cfg.route.Addrs, ", "), err)
 			return nil, e

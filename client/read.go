@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -499,9 +500,7 @@ func (c *Collection) History(ctx context.Context, id string, opts ...ReadOption)
 			}
 			for i := range x.reply.Versions {
 				d := &x.reply.Versions[i]
-				if d.ID == "" {
-					d.ID = id
-				}
+				d.ID = cmp.Or(d.ID, id)
 				if !yield(documentOf(d), nil) {
 					return
 				}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"slices"
@@ -116,12 +117,8 @@ type SweepLimits struct {
 }
 
 func (l SweepLimits) withDefaults() SweepLimits {
-	if l.Visit == 0 {
-		l.Visit = 10_000
-	}
-	if l.Find == 0 {
-		l.Find = 2_000
-	}
+	l.Visit = cmp.Or(l.Visit, 10_000)
+	l.Find = cmp.Or(l.Find, 2_000)
 	return l
 }
 

@@ -350,3 +350,15 @@ func TestWriteErrors(t *testing.T) {
 		r.shut()
 	}
 }
+
+// Durable is the applied index that a crash now would leave. It costs a read.
+func (m *Machine) Durable() (uint64, error) {
+	m.swap.RLock()
+	defer m.swap.RUnlock()
+	r, err := m.engine.DurableReader(m.group)
+	if err != nil {
+		return 0, err
+	}
+	on, err := readMeta(r, m.group)
+	return on.applied, errors.Join(err, r.Close())
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -97,9 +98,7 @@ func (t *lockTable) clone() lockTable {
 	for _, h := range t.prepared {
 		c.add(h)
 	}
-	for k, r := range t.committed {
-		c.committed[k] = r
-	}
+	maps.Copy(c.committed, t.committed)
 	return c
 }
 

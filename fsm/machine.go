@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -143,15 +144,11 @@ func Open(o Options) (*Machine, error) {
 	case o.Group == 0 || o.Group > mvcc.MaxGroup:
 		return nil, fmt.Errorf("fsm: %d cannot be a shard group's ID (1 to %d)", o.Group, mvcc.MaxGroup)
 	}
-	if o.TailEntries == 0 {
-		o.TailEntries = tailEntries
-	}
+	o.TailEntries = cmp.Or(o.TailEntries, tailEntries)
 	if o.TailEntries < 1 || o.TailEntries > tailEntries {
 		return nil, fmt.Errorf("fsm: Options.TailEntries is %d (1 to %d)", o.TailEntries, tailEntries)
 	}
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	m := &Machine{group: o.Group, engine: o.Engine, log: o.Logger.Named("fsm").With("group", o.Group.String()), onMark: o.OnMark, locate: o.Locate, tailEntries: uint64(o.TailEntries), newest: o.Engine.Newest()}
 	if err := m.load(); err != nil {
 		return nil, fmt.Errorf("opening the state of %s: %w", o.Group, err)
@@ -253,18 +250,6 @@ func (m *Machine) reader() (*mvcc.Reader, error) {
 	m.swap.RLock()
 	defer m.swap.RUnlock()
 	return m.engine.NewReader(m.group, false)
-}
-
-// Durable is the applied index that a crash now would leave. It costs a read.
-func (m *Machine) Durable() (uint64, error) {
-	m.swap.RLock()
-	defer m.swap.RUnlock()
-	r, err := m.engine.DurableReader(m.group)
-	if err != nil {
-		return 0, err
-	}
-	on, err := readMeta(r, m.group)
-	return on.applied, errors.Join(err, r.Close())
 }
 
 // Owned is the epoch of the last Own, and the partitions in order. The slice

@@ -428,8 +428,7 @@ func evaluate(body, operators []byte, now hlc.Timestamp, lim doc.Limits) ([]byte
 			return changed, nil
 		}
 	}
-	var e *update.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*update.Error](err); ok {
 		return nil, &refusal{code: e.Code, detail: e.Error()}
 	}
 	return nil, &refusal{code: api.CodeUpdateFailed, detail: err.Error()}

@@ -366,8 +366,7 @@ func (s *Service) HandlePlacement(ctx context.Context, from NodeID, body []byte)
 		return nil, err
 	}
 	r, err := s.proposeInTurn(ctx, log, &c, body)
-	var refusal *api.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*api.Error](err); ok {
 		return nil, refusal
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,12 +70,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
-	if o.FS == nil {
-		o.FS = vfs.OS()
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
+	o.FS = cmp.Or(o.FS, vfs.OS())
 	if o.AttemptTimeout <= 0 {
 		o.AttemptTimeout = 2 * time.Second
 	}

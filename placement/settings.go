@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
@@ -41,9 +42,7 @@ func (f *codec) optionalSettings(s *api.Settings) {
 
 func (s *State) setSettings(c *SetSettings) *Result {
 	set := c.Settings
-	if set.RetentionSeconds == 0 {
-		set.RetentionSeconds = s.Settings.RetentionSeconds
-	}
+	set.RetentionSeconds = cmp.Or(set.RetentionSeconds, s.Settings.RetentionSeconds)
 	if set.RetentionSeconds != api.RetainForever && set.RetentionSeconds > maxRetentionSeconds {
 		return refuse(api.CodeBadRequest, "a retention of %d seconds is above the largest, %d (100 years); use for ever instead", set.RetentionSeconds, maxRetentionSeconds)
 	}

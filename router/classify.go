@@ -33,3 +33,11 @@ func RejectsDocument(code api.Code) bool {
 	isCondition := code >= api.CodeVersionConflict && code <= api.CodeTooManyItems
 	return isCondition || code == api.CodeBadDocument || code == api.CodeBadUpdate
 }
+
+// AsError returns e as an error, which is nil if e is.
+func AsError(e *api.Error) error {
+	if e == nil {
+		return nil
+	}
+	return e
+}

@@ -156,8 +156,7 @@ func GroupIDs(v *placement.View) []placement.GroupID {
 
 // NoteLeaderError updates the leader cache from the error of a call.
 func (r *Router) NoteLeaderError(id placement.GroupID, err error) {
-	var apiErr *api.Error
-	if errors.As(err, &apiErr) && apiErr.Code == api.CodeNotLeader {
+	if apiErr, ok := errors.AsType[*api.Error](err); ok && apiErr.Code == api.CodeNotLeader {
 		r.NoteLeader(id, placement.NodeID(apiErr.Leader))
 		return
 	}

@@ -136,3 +136,20 @@ func (r *Router) RefreshFor(ctx context.Context, e *api.Error) {
 		_, _ = r.Opts.Placement.Refresh(ctx) // the next attempt reports a failure
 	}
 }
+
+// Turn is a mutex whose callers can give up. A simulated clock also advances while a goroutine waits for it.
+type Turn chan struct{}
+
+// NewTurn returns a free Turn.
+func NewTurn() Turn { return make(Turn, 1) }
+
+// Do runs a function when no other one runs, unless ctx ends first.
+func (t Turn) Do(ctx context.Context, do func() error) error {
+	select {
+	case t <- struct{}{}:
+		defer func() { <-t }()
+		return do()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -40,8 +40,7 @@ func checkUpdate(it *api.WriteItem, s Subject, lim doc.Limits) *api.Error {
 		err = frozenErr
 	}
 	code := api.CodeBadUpdate
-	var invalid *update.Error
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*update.Error](err); ok {
 		code = invalid.Code
 	}
 	return api.Refuse(code, "%s: %v", s, err)

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -210,12 +211,8 @@ func (t Timing) withDefaults() Timing {
 }
 
 func (c Config) withDefaults() Config {
-	if c.FS == nil {
-		c.FS = vfs.Default
-	}
-	if c.Logger == nil {
-		c.Logger = hclog.NewNullLogger()
-	}
+	c.FS = cmp.Or(c.FS, vfs.Default)
+	c.Logger = cmp.Or(c.Logger, hclog.NewNullLogger())
 	if c.Stable == nil {
 		c.Stable = OpenBoltStable
 	}

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -340,9 +341,7 @@ func (r *replica) Leader() (node placement.NodeID, term uint64, known bool) {
 	addr, id := r.raft.LeaderWithID()
 	term = r.raft.CurrentTerm()
 	node, _ = transport.SplitServerID(id)
-	if node == "" {
-		node = placement.NodeID(addr)
-	}
+	node = cmp.Or(node, placement.NodeID(addr))
 	return node, term, node != ""
 }
 

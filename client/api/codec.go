@@ -35,8 +35,7 @@ func Decode(body []byte, m Message) error {
 		return err
 	}
 	if err := m.decodeFrom(body); err != nil {
-		var refusal *Error
-		if errors.As(err, &refusal) {
+		if refusal, ok := errors.AsType[*Error](err); ok {
 			return refusal
 		}
 		return Refuse(CodeBadRequest, "message: %s: %v", nameOf(m), err)

@@ -113,12 +113,7 @@ func (s *IndexSpec) Equal(o *IndexSpec) bool {
 	if s.Unique != o.Unique || s.Expires != o.Expires || s.ExpireAfter != o.ExpireAfter || string(s.Projection) != string(o.Projection) || s.Global != o.Global || !slices.Equal(s.Include, o.Include) {
 		return false
 	}
-	for i := range s.Fields {
-		if s.Fields[i] != o.Fields[i] {
-			return false
-		}
-	}
-	return true
+	return slices.Equal(s.Fields, o.Fields)
 }
 
 // IndexInfo is an index of a collection.

@@ -20,8 +20,7 @@ func CodeOf(err error) Code {
 	if err == nil {
 		return CodeOK
 	}
-	var lost *ConnError
-	if errors.As(err, &lost) {
+	if lost, ok := errors.AsType[*ConnError](err); ok {
 		switch {
 		case lost.Sent:
 			return CodeOutcomeUnknown
@@ -30,8 +29,7 @@ func CodeOf(err error) Code {
 		}
 		return CodeUnavailable
 	}
-	var refusal *Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*Error](err); ok {
 		return refusal.Code
 	}
 	return CodeInternal

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -16,9 +17,7 @@ type backoff struct {
 }
 
 func (b *backoff) next() time.Duration {
-	if b.step == 0 {
-		b.step = b.min
-	}
+	b.step = cmp.Or(b.step, b.min)
 	d := b.step/2 + rand.N(b.step/2+1)
 	b.step = min(b.max, b.step+b.step/2+1)
 	return d

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -279,8 +280,7 @@ func (c *Cluster) seek(ctx context.Context) error {
 	for range c.opt.Addrs {
 		select {
 		case err := <-results:
-			var refusal *api.Error
-			if errors.As(err, &refusal) && refusal.Code == api.CodeWrongCluster {
+			if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Code == api.CodeWrongCluster {
 				return err
 			}
 			if err == nil {
@@ -333,9 +333,7 @@ func (e *seekError) Unwrap() error { return e.last }
 // adopt makes a connection that was opened by address the node's first link.
 func (c *Cluster) adopt(addr string, l *wire.Conn) {
 	id := l.Hello().NodeID
-	if id == "" {
-		id = addr
-	}
+	id = cmp.Or(id, addr)
 	if v := c.view.Load(); v != nil && v.nodes[id] == nil {
 		// It may have joined since: it tells of a newer topology then.
 		ctx, cancel := context.WithTimeout(c.base, c.opt.DialTimeout)

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -295,8 +296,7 @@ func (c *Cluster) unanswered(ctx context.Context, p place, err error, t *try) (t
 	if errors.Is(err, ErrClosed) {
 		return -1, err
 	}
-	var bad *badAnswer
-	if errors.As(err, &bad) {
+	if _, ok := errors.AsType[*badAnswer](err); ok {
 		t.lost, t.err = t.mutates, err
 		if t.faults++; t.faults >= internalTries {
 			return -1, errGarbled
@@ -477,10 +477,5 @@ func (c *Cluster) nodeCount() int {
 }
 
 func (c *Cluster) sortedLocked() []string {
-	ids := make([]string, 0, len(c.nodes))
-	for id := range c.nodes {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
+	return slices.Sorted(maps.Keys(c.nodes))
 }

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -53,30 +54,18 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Name == "" {
-		o.Name = "idb-go"
-	}
+	o.Name = cmp.Or(o.Name, "idb-go")
 	if o.Dial == nil {
 		var d net.Dialer
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}
-	if o.ConnsPerNode == 0 {
-		o.ConnsPerNode = 2
-	}
-	if o.DialTimeout == 0 {
-		o.DialTimeout = 2 * time.Second
-	}
-	if o.Silence == 0 {
-		o.Silence = time.Second
-	}
-	if o.Poll == 0 {
-		o.Poll = 30 * time.Second
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.ConnsPerNode = cmp.Or(o.ConnsPerNode, 2)
+	o.DialTimeout = cmp.Or(o.DialTimeout, 2*time.Second)
+	o.Silence = cmp.Or(o.Silence, time.Second)
+	o.Poll = cmp.Or(o.Poll, 30*time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	return o
 }
 

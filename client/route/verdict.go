@@ -162,8 +162,7 @@ func BadAnswer(err error) error {
 
 // maybeSent says that a failed call may have reached the server.
 func maybeSent(err error) bool {
-	var lost *api.ConnError
-	if errors.As(err, &lost) {
+	if lost, ok := errors.AsType[*api.ConnError](err); ok {
 		return lost.Sent
 	}
 	return !errors.Is(err, errDown)

@@ -112,8 +112,7 @@ func (c *Cluster) refresh(ctx context.Context, first *node, want uint64) error {
 			}
 		}
 		not = n
-		var refusal *api.Error
-		if errors.As(last, &refusal) && refusal.Code == api.CodeNotInitialised && !c.knowsCluster() {
+		if refusal, ok := errors.AsType[*api.Error](last); ok && refusal.Code == api.CodeNotInitialised && !c.knowsCluster() {
 			return last
 		}
 		if err := c.sleep(ctx, wait.next()); err != nil {

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,9 +53,7 @@ func (o ConnOptions) withDefaults() ConnOptions {
 	if o.MaxStream <= 0 {
 		o.MaxStream = 128 << 20
 	}
-	if o.KeepAlive == 0 {
-		o.KeepAlive = 5 * time.Second
-	}
+	o.KeepAlive = cmp.Or(o.KeepAlive, 5*time.Second)
 	return o
 }
 
@@ -170,16 +169,11 @@ func (c *Conn) Trace(of func(context.Context) (trace.Context, bool)) { c.traced 
 // takes over the server's limits.
 func (c *Conn) Handshake(ctx context.Context, hello api.Hello) (api.HelloReply, error) {
 	hello.Magic, hello.Signs = Magic, true
-	if hello.MinVersion == 0 {
-		hello.MinVersion = api.OldestVersion
-	}
-	if hello.MaxVersion == 0 {
-		hello.MaxVersion = api.ProtocolVersion
-	}
+	hello.MinVersion = cmp.Or(hello.MinVersion, api.OldestVersion)
+	hello.MaxVersion = cmp.Or(hello.MaxVersion, api.ProtocolVersion)
 	var reply api.HelloReply
 	if err := c.Do(ctx, api.KindHello, &hello, &reply); err != nil {
-		var lost *api.ConnError
-		if errors.As(err, &lost) && lost.Refusal() != nil {
+		if lost, ok := errors.AsType[*api.ConnError](err); ok && lost.Refusal() != nil {
 			return api.HelloReply{}, lost.Refusal() // a hello has no effect to be unsure of
 		}
 		return api.HelloReply{}, err

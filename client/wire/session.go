@@ -83,8 +83,7 @@ func newSession(s *Server, nc net.Conn) *session {
 func (ss *session) run() {
 	ss.bg.Go(ss.out.run)
 	err := ss.read()
-	var refused *refusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*refusedError](err); ok {
 		ss.server.dropped.Add(1)
 		ss.server.o.Logger.Debug("connection refused", "remote", ss.info.Remote, "error", err)
 		ss.refuse(refused)
@@ -146,8 +145,7 @@ func (ss *session) read() error {
 // next is the next frame, which must be a request.
 func (ss *session) next(f *Frame) error {
 	if err := ss.in.next(f); err != nil {
-		var bad *FrameError
-		if errors.As(err, &bad) {
+		if bad, ok := errors.AsType[*FrameError](err); ok {
 			return &refusedError{request: bad.Request, refusal: &api.Error{Code: bad.Code, Message: bad.Error()}}
 		}
 		return err

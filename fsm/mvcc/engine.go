@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,24 +81,12 @@ type EngineOptions struct {
 }
 
 func (o EngineOptions) withDefaults() EngineOptions {
-	if o.FS == nil {
-		o.FS = vfs.OS()
-	}
-	if o.MemTableBytes == 0 {
-		o.MemTableBytes = 16 << 20
-	}
-	if o.CacheBytes == 0 {
-		o.CacheBytes = 32 << 20
-	}
-	if o.MaxOpenTables == 0 {
-		o.MaxOpenTables = 512
-	}
-	if o.NewestBytes == 0 {
-		o.NewestBytes = 16 << 20
-	}
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
+	o.FS = cmp.Or(o.FS, vfs.OS())
+	o.MemTableBytes = cmp.Or(o.MemTableBytes, 16<<20)
+	o.CacheBytes = cmp.Or(o.CacheBytes, 32<<20)
+	o.MaxOpenTables = cmp.Or(o.MaxOpenTables, 512)
+	o.NewestBytes = cmp.Or(o.NewestBytes, 16<<20)
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	if o.OnFatal == nil {
 		o.OnFatal = func(err error) { panic(err) }
 	}

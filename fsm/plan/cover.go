@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/mutant"
@@ -185,12 +186,7 @@ func (q *Question) stored(x *Index) (named, ok bool) {
 
 // field is the place of a path among the index's fields; -1: it is not there.
 func (x *Index) field(path string) int {
-	for i, f := range x.Spec().Fields {
-		if f.Path == path {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(x.Spec().Fields, func(f api.IndexField) bool { return f.Path == path })
 }
 
 // whole says that an index has one entry for each of its documents, with whole values.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
@@ -62,12 +63,7 @@ func firstName(path string) string {
 
 // leader is the first field that begins with the same name as a path.
 func (x *Index) leader(path string) int {
-	for i, f := range x.Spec().Fields {
-		if firstName(f.Path) == firstName(path) {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(x.Spec().Fields, func(f api.IndexField) bool { return firstName(f.Path) == firstName(path) })
 }
 
 // sharedElement finds the $elemMatch that compares the most of the first paths, and how many these

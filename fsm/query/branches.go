@@ -63,9 +63,7 @@ func (m *matcher) branches(t *branchTable, object doc.Raw) []*node {
 		if array && !mutant.On(mutant.QueryBranchArray) {
 			return t.branches
 		}
-		if v == nil {
-			v = null
-		}
+		v = orNull(v)
 		key = doc.AppendOrderedKey(key, m.eval.collated(v))
 	}
 	return t.byValues[string(key)]

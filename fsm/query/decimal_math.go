@@ -55,25 +55,16 @@ func decimalSqrt(z, x *apd.Decimal) error {
 	return err
 }
 
-func decimalLn(z, x *apd.Decimal) error {
-	if x.Form == apd.Infinite {
-		z.Set(x)
-		return nil
-	}
-	if _, err := wide.Ln(z, x); err != nil {
-		return err
-	}
-	_, err := decimals.Round(z, z)
-	shortenExact(z, 0)
-	return err
-}
+func decimalLn(z, x *apd.Decimal) error { return decimalLogarithm(z, x, wide.Ln) }
 
-func decimalLog10(z, x *apd.Decimal) error {
+func decimalLog10(z, x *apd.Decimal) error { return decimalLogarithm(z, x, wide.Log10) }
+
+func decimalLogarithm(z, x *apd.Decimal, log func(z, x *apd.Decimal) (apd.Condition, error)) error {
 	if x.Form == apd.Infinite {
 		z.Set(x)
 		return nil
 	}
-	if _, err := wide.Log10(z, x); err != nil {
+	if _, err := log(z, x); err != nil {
 		return err
 	}
 	_, err := decimals.Round(z, z)

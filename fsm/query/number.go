@@ -2,6 +2,7 @@ package query
 
 import (
 	"math"
+	"slices"
 	"strconv"
 
 	"github.com/cockroachdb/apd/v3"
@@ -107,12 +108,7 @@ func (e *evaluator) number(n number) doc.Raw {
 func nullish(v doc.Raw) bool { return classOf(v) <= classNull }
 
 func anyNullish(args []doc.Raw) bool {
-	for _, v := range args {
-		if nullish(v) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(args, nullish)
 }
 
 // sum adds doubles with twice their precision, so that the order hardly matters.

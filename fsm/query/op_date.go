@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -400,10 +401,8 @@ func unitOf(x *expr, v doc.Raw, wrongType, unknown int32) (string, error) {
 	if !ok {
 		return "", x.at.failed(wrongType, "a unit is a string, not %s", phrase(v))
 	}
-	for _, unit := range units {
-		if unit == name {
-			return unit, nil
-		}
+	if slices.Contains(units, name) {
+		return name, nil
 	}
 	return "", x.at.failed(unknown, "%q is no unit: expected %s", clip(name), strings.Join(units, ", "))
 }

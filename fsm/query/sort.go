@@ -162,9 +162,7 @@ func (s *Sort) appendFields(dst []byte, body doc.Raw, meta doc.Meta) ([]byte, er
 }
 
 func (k *sortKey) append(dst []byte, v doc.Raw) []byte {
-	if v == nil {
-		v = null
-	}
+	v = orNull(v)
 	start := len(dst)
 	dst = doc.AppendOrderedKey(dst, v)
 	if k.down {

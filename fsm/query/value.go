@@ -46,12 +46,8 @@ func classOf(v doc.Raw) uint8 {
 // Compare is the order in which documents are sorted: MongoDB's over all its
 // types. A missing value (nil) counts as null.
 func Compare(a, b doc.Raw) int {
-	if a == nil {
-		a = null
-	}
-	if b == nil {
-		b = null
-	}
+	a = orNull(a)
+	b = orNull(b)
 	return doc.CompareOrdered(a, b)
 }
 

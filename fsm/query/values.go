@@ -96,9 +96,7 @@ func NewKeys(opts Options) (*Keys, error) {
 
 // Append appends the key of a value; nil counts as null.
 func (k *Keys) Append(dst []byte, v doc.Raw) []byte {
-	if v == nil {
-		v = null
-	}
+	v = orNull(v)
 	e := evaluator{collator: k.opts.collator}
 	return doc.AppendOrderedKey(dst, e.collated(v))
 }

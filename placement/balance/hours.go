@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -233,11 +234,7 @@ func (h *Hours) Record() (name string, b []byte) {
 	if x == nil || len(h.places) < 2 {
 		return "", nil
 	}
-	ids := make([]placement.PartitionID, 0, len(x.from))
-	for p := range x.from {
-		ids = append(ids, p)
-	}
-	slices.Sort(ids)
+	ids := slices.Sorted(maps.Keys(x.from))
 	if len(ids) > maxHourly {
 		slices.SortStableFunc(ids, func(p, q placement.PartitionID) int { return int(total(x.from[q]) - total(x.from[p])) })
 		ids = ids[:maxHourly]

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/client/doc"
 )
 
 // The rules of the parts that are not policies. Options are always carried first, because they create the collection.
@@ -150,12 +151,12 @@ func kindsOf(a, b *api.Descriptor) (kinds []string) {
 	return slices.Compact(kinds)
 }
 
-// PolicyBody returns the body of a descriptor's policy, or nil.
-func PolicyBody(d *api.Descriptor, kind string) []byte {
-	if p := d.Policy(kind); p != nil {
-		return p.Body
+// PolicyBody returns the body of a descriptor's policy, or nil. d may be nil.
+func PolicyBody(d *api.Descriptor, kind string) doc.Raw {
+	if d == nil || d.Policy(kind) == nil {
+		return nil
 	}
-	return nil
+	return d.Policy(kind).Body
 }
 
 // IndexNamed returns an index of a descriptor, or nil.

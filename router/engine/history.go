@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/api"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/jobs"
 )
 
@@ -33,10 +34,8 @@ func (h *historyLease) from(ctx context.Context, at uint64) {
 	req := api.HoldRequest{Hold: api.RequestID{Time: at}, At: at, Seconds: uint32(holdTime / time.Second), Owner: "a pipeline"}
 	_, _ = rand.Read(req.Hold.Random[:]) // never fails
 	h.lease = jobs.KeepHistory(ctx, func(ctx context.Context, req api.HoldRequest) error {
-		if _, e := h.hold(ctx, &req); e != nil {
-			return e
-		}
-		return nil
+		_, e := h.hold(ctx, &req)
+		return router.AsError(e)
 	}, req, holdAfter)
 }
 

@@ -80,10 +80,7 @@ func (s *Session) checkAppend(ctx context.Context, req *api.SessionWriteRequest)
 	if e := s.Authorize(api.KindWrite, &api.WriteRequest{Collection: req.Collection, Items: []api.WriteItem{first}}); e != nil {
 		return e
 	}
-	if e := s.e.checkStreams(ctx, req.Collection); e != nil {
-		return e
-	}
-	return nil
+	return router.AsError(s.e.checkStreams(ctx, req.Collection))
 }
 
 // appendAlone commits an append. Its session record is in the stream's partition, so both are one log entry.

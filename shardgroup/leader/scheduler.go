@@ -50,12 +50,8 @@ func (l Limits) withDefaults() Limits {
 	def(&l.SecondBytes, 64<<10)
 	def(&l.Queue, 32768)
 	def(&l.QueueBytes, 64<<20)
-	if l.Defer == 0 {
-		l.Defer = 10 * time.Millisecond
-	}
-	if l.Fence == 0 {
-		l.Fence = 500 * time.Millisecond
-	}
+	l.Defer = cmp.Or(l.Defer, 10*time.Millisecond)
+	l.Fence = cmp.Or(l.Fence, 500*time.Millisecond)
 	return l
 }
 

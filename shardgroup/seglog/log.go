@@ -1,6 +1,7 @@
 package seglog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -57,17 +58,11 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.MinSegment == 0 {
-		o.MinSegment = 1 << 20
-	}
-	if o.MaxSegment == 0 {
-		o.MaxSegment = 16 << 20
-	}
+	o.MinSegment = cmp.Or(o.MinSegment, 1<<20)
+	o.MaxSegment = cmp.Or(o.MaxSegment, 16<<20)
 	o.MinSegment = max(blocks(o.MinSegment), 2*block)
 	o.MaxSegment = max(blocks(o.MaxSegment), o.MinSegment)
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	return o
 }
 

@@ -185,12 +185,10 @@ func (p *Peers) Heard() []placement.NodeID {
 // refusal takes out what node held against the connection; before the hello
 // there is no request to be unsure of.
 func refusal(node placement.NodeID, err error) error {
-	var lost *api.ConnError
-	if errors.As(err, &lost) && lost.Refusal() != nil {
+	if lost, ok := errors.AsType[*api.ConnError](err); ok && lost.Refusal() != nil {
 		err = lost.Refusal()
 	}
-	var said *api.Error
-	if errors.As(err, &said) && strings.Contains(said.Message, refusedByVersion2) {
+	if said, ok := errors.AsType[*api.Error](err); ok && strings.Contains(said.Message, refusedByVersion2) {
 		return &BuildError{Node: node}
 	}
 	return err

@@ -330,8 +330,7 @@ func (p *Peers) dial(ctx context.Context, node placement.NodeID, incarnation str
 func (p *Peers) dialAt(ctx context.Context, node placement.NodeID, addr, incarnation string) (*peerConn, error) {
 	nc, err := p.o.Dial(ctx, addr)
 	if err != nil {
-		var op *net.OpError
-		if errors.As(err, &op) {
+		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err // without the address, which is said already
 		}
 		return nil, fmt.Errorf("transport: node %s at %s: %w", node, addr, err)

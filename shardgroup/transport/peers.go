@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,12 +154,8 @@ func New(o Options) (*Peers, error) {
 	if o.ClusterID == nil {
 		o.ClusterID = func() string { return "" }
 	}
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
-	if o.DialTimeout == 0 {
-		o.DialTimeout = 1500 * time.Millisecond
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
+	o.DialTimeout = cmp.Or(o.DialTimeout, 1500*time.Millisecond)
 	p := &Peers{
 		made:     time.Now(),
 		o:        o,
@@ -418,8 +415,7 @@ func (p *Peers) serveRaft(ctx context.Context, from *peerInfo, kind api.Kind, bo
 
 // asWire is an error as it is sent.
 func asWire(err error) *api.Error {
-	var w *api.Error
-	if errors.As(err, &w) {
+	if w, ok := errors.AsType[*api.Error](err); ok {
 		return w
 	}
 	code := api.CodeInternal

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -152,15 +153,9 @@ type RaftOptions struct {
 // Raft makes the transport of one group of this node. The group must not have
 // one already; Close ends it.
 func (p *Peers) Raft(g placement.GroupID, o RaftOptions) (*RaftTransport, error) {
-	if o.Timeout == 0 {
-		o.Timeout = time.Second
-	}
-	if o.AppendTimeout == 0 {
-		o.AppendTimeout = 10 * time.Second
-	}
-	if o.InstallTimeout == 0 {
-		o.InstallTimeout = 2 * time.Minute
-	}
+	o.Timeout = cmp.Or(o.Timeout, time.Second)
+	o.AppendTimeout = cmp.Or(o.AppendTimeout, 10*time.Second)
+	o.InstallTimeout = cmp.Or(o.InstallTimeout, 2*time.Minute)
 	if o.Receiver == nil {
 		o.Receiver = memoryReceiver{}
 	}

@@ -115,9 +115,7 @@ type creating struct {
 // documents, or what has changed since the last copy. A copy that was interrupted is
 // finished first, if the cluster still has what it was of.
 func Create(ctx context.Context, src Source, s Store, o CreateOptions) (made *Copy, err error) {
-	if o.Progress == nil {
-		o.Progress = new(Progress)
-	}
+	o.Progress = cmp.Or(o.Progress, new(Progress))
 	if o.Say == nil {
 		o.Say = func(string, ...any) {}
 	}

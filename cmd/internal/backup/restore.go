@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,9 +103,7 @@ const (
 // Restore writes a moment of the backups into a cluster. It verifies all files that it needs
 // first, so that nothing is written from a damaged backup.
 func Restore(ctx context.Context, s Store, to Target, o RestoreOptions) (*Restored, error) {
-	if o.Progress == nil {
-		o.Progress = new(Progress)
-	}
+	o.Progress = cmp.Or(o.Progress, new(Progress))
 	if o.Say == nil {
 		o.Say = func(string, ...any) {}
 	}

@@ -43,7 +43,9 @@ type Dir struct {
 }
 
 // OpenDir is the store in a folder, which is made when something is written.
-func OpenDir(path string) *Dir { return &Dir{path, syncDir, 0o700} }
+func OpenDir(path string) *Dir {
+	return &Dir{path, func(dir string) error { return vfs.SyncDir(vfs.OS(), dir) }, 0o700}
+}
 
 // OpenPublic is Open for files that a web server serves: other local users can read them, and objects
 // have the media type of their name.
@@ -106,14 +108,6 @@ func (d *Dir) make(folder string) error {
 		return err
 	}
 	return d.sync(above)
-}
-
-func syncDir(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // Open implements Store.

@@ -40,15 +40,9 @@ type Options struct {
 const defaultRateKiB = 32 << 10
 
 func (o Options) withDefaults() Options {
-	if o.Parallel == 0 {
-		o.Parallel = 2
-	}
-	if o.ChunkBytes == 0 {
-		o.ChunkBytes = 64 << 20
-	}
-	if o.Patience == 0 {
-		o.Patience = time.Minute
-	}
+	o.Parallel = cmp.Or(o.Parallel, 2)
+	o.ChunkBytes = cmp.Or(o.ChunkBytes, 64<<20)
+	o.Patience = cmp.Or(o.Patience, time.Minute)
 	if o.Progress == nil {
 		o.Progress = func(uint64, uint64) {}
 	}

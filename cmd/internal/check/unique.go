@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,9 +83,7 @@ func compareUnique(ctx context.Context, db *client.DB, o Options, info *client.C
 		u.Index, entries = of.Indexes[0].Spec.Name, unique.Name(info.Name, of.Indexes[0].ID)
 	}
 	rate := o.RateKiB
-	if rate == 0 {
-		rate = defaultRateKiB
-	}
+	rate = cmp.Or(rate, defaultRateKiB)
 	c := comparison{u: &u, set: unique.SetOf(of), entries: entries, db: db, bytesPerSecond: float64(rate) * 1024, began: time.Now(), progress: o.Progress}
 	c.global = len(of.Indexes) > 0 && of.Indexes[0].Spec.Global
 	err := c.run(ctx)

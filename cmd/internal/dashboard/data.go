@@ -94,9 +94,7 @@ type queryReply struct {
 
 func query(ctx context.Context, db *client.DB, q queryAsk) (any, error) {
 	text := strings.TrimSpace(q.Text)
-	if text == "" {
-		text = "{}"
-	}
+	text = cmp.Or(text, "{}")
 	parsed, err := doc.Form2.FromJSON([]byte(text))
 	if err != nil {
 		return nil, api.Refuse(api.CodeBadQuery, "%v", err)

@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"html/template"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -98,9 +99,7 @@ func WriteSite(dir string) error {
 	}
 	files := map[string][]byte{"docs.js": docsScript, "search-index.js": index}
 	pages := map[string]*page{"search": nil}
-	for name, p := range m.pages {
-		pages[name] = p
-	}
+	maps.Copy(pages, m.pages)
 	for name, to := range removedPages {
 		pages[name] = m.pages[to]
 	}

@@ -193,12 +193,10 @@ func reply(w http.ResponseWriter, ok any, err error) {
 }
 
 func failureOf(err error) *failure {
-	var e *client.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*client.Error](err); ok {
 		return &failure{uint32(e.Code), e.Code.String(), e.Message, e.Version}
 	}
-	var r *api.Error
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*api.Error](err); ok {
 		return &failure{uint32(r.Code), r.Code.String(), r.Message, r.Version}
 	}
 	return &failure{uint32(api.CodeUnavailable), api.CodeUnavailable.String(), err.Error(), 0}

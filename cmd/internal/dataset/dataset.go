@@ -220,9 +220,7 @@ func (r *Reader) Next() (Record, error) {
 
 // Open finds out what r has and reads it. An error refuses the file as a whole.
 func Open(r io.Reader, o Options) (*Reader, error) {
-	if o.MaxRecord == 0 {
-		o.MaxRecord = defaultMaxRecord
-	}
+	o.MaxRecord = cmp.Or(o.MaxRecord, defaultMaxRecord)
 	plain, packing, err := Unpack(r)
 	if err != nil {
 		return nil, err

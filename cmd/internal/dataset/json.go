@@ -3,6 +3,7 @@ package dataset
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -183,9 +184,7 @@ func (j *jsonStream) next() (rec Record, err error) {
 }
 
 func (j *jsonStream) read() (Record, error) {
-	if j.line == 0 {
-		j.line = 1
-	}
+	j.line = cmp.Or(j.line, 1)
 	for {
 		c, err := j.r.ReadByte()
 		if err == io.EOF && j.array > 0 {

@@ -2,6 +2,7 @@ package dataset
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -117,9 +118,7 @@ func newTable(text textRows, head []byte, o Options, info *TableInfo) (*table, e
 	t := &table{textRows: text, info: info}
 	whole := len(head) < sampleBytes
 	if d, size := separatorLine(head); d != 0 {
-		if o.Table.Delimiter == 0 {
-			o.Table.Delimiter = d
-		}
+		o.Table.Delimiter = cmp.Or(o.Table.Delimiter, d)
 		if _, err := t.r.Discard(size); err != nil {
 			return nil, err
 		}

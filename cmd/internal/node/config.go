@@ -164,9 +164,7 @@ func (c Config) withDefaults() Config {
 	c.openFiles = cmp.Or(c.openFiles, openFileLimit())
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 500*time.Millisecond)
 	c.SlowQuery = cmp.Or(c.SlowQuery, time.Second)
-	if c.FS == nil {
-		c.FS = vfs.OS()
-	}
+	c.FS = cmp.Or(c.FS, vfs.OS())
 	if c.FreeSpace == nil {
 		c.FreeSpace = func(dir string) (uint64, error) {
 			s, err := vfs.SpaceOf(c.FS, dir)

@@ -4,9 +4,11 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"slices"
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/cmd/internal/dashboard"
+	"github.com/impossibledb/idb/placement"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/protocol/web"
 )
@@ -60,10 +62,5 @@ func (n *Node) knownHost(host string) bool {
 	if is(n.info().HTTPAddr) {
 		return true
 	}
-	for _, other := range n.places.View().Nodes {
-		if is(other.HTTPAddr) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.places.View().Nodes, func(other placement.Node) bool { return is(other.HTTPAddr) })
 }

@@ -282,8 +282,7 @@ func canWrite(fs vfs.FS, dir string) bool {
 
 // cause drops the "open /path:" that the message around it already says.
 func cause(err error) error {
-	var pe *os.PathError
-	if errors.As(err, &pe) {
+	if pe, ok := errors.AsType[*os.PathError](err); ok {
 		return pe.Err
 	}
 	return err

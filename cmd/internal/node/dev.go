@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,12 +88,8 @@ func StartDev(ctx context.Context, cfg DevConfig, log hclog.Logger) (_ *Dev, err
 	if cfg.Nodes, err = DevNodes(cfg.Dir, cfg.Nodes); err != nil {
 		return nil, err
 	}
-	if cfg.Shards == 0 {
-		cfg.Shards = 3
-	}
-	if cfg.Partitions == 0 {
-		cfg.Partitions = 271
-	}
+	cfg.Shards = cmp.Or(cfg.Shards, 3)
+	cfg.Partitions = cmp.Or(cfg.Partitions, 271)
 	d := &Dev{fatal: make(chan error, 1), done: make(chan struct{})}
 	defer func() {
 		if err != nil {

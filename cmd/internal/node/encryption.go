@@ -63,8 +63,8 @@ func (d *dataDir) encrypt(ctx context.Context, master crypt.Master) (err error) 
 // nodeFiles rewrites the files of a node (admin.Files).
 type nodeFiles struct {
 	n        *Node
-	turn     chan struct{} // of capacity 1; full during a rewrite
-	rotation string        // guarded by turn; the last one that has created a key
+	turn     router.Turn // is held during a rewrite
+	rotation string      // guarded by turn; the last one that has created a key
 }
 
 func (f *nodeFiles) Barrier(ctx context.Context) (shardgroup.Barrier, error) {
@@ -76,7 +76,7 @@ func (f *nodeFiles) AwaitBarrier(ctx context.Context, b shardgroup.Barrier) erro
 }
 
 func (f *nodeFiles) Rewrite(ctx context.Context, b shardgroup.Barrier) error {
-	return f.inTurn(ctx, func() error {
+	return f.turn.Do(ctx, func() error {
 		if _, err := f.n.places.Refresh(ctx); err != nil { // for the copy of the catalog
 			return err
 		}
@@ -89,7 +89,7 @@ func (f *nodeFiles) Rotate(ctx context.Context, id string) error {
 	if keys == nil {
 		return nil
 	}
-	return f.inTurn(ctx, func() error {
+	return f.turn.Do(ctx, func() error {
 		if f.rotation != id {
 			if err := keys.Rotate(ctx, time.Now()); ctx.Err() != nil {
 				return ctx.Err()
@@ -107,7 +107,7 @@ func (f *nodeFiles) Rotate(ctx context.Context, id string) error {
 func (f *nodeFiles) finish(ctx context.Context) {
 	keys := f.n.dir.keyFile
 	for attempt := 0; keys != nil && keys.Contents().Rewriting && ctx.Err() == nil; attempt++ {
-		err := f.inTurn(ctx, func() error {
+		err := f.turn.Do(ctx, func() error {
 			if !keys.Contents().Rewriting {
 				return nil
 			}
@@ -119,16 +119,6 @@ func (f *nodeFiles) finish(ctx context.Context) {
 			}
 			router.Pause(ctx, rewriteRetry)
 		}
-	}
-}
-
-func (f *nodeFiles) inTurn(ctx context.Context, do func() error) error {
-	select {
-	case f.turn <- struct{}{}:
-		defer func() { <-f.turn }()
-		return do()
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -16,30 +16,37 @@ import (
 // historySaveInterval bounds the metric history that a crash loses.
 const historySaveInterval = 5 * time.Minute
 
-// metricHistory samples a node's metrics for its insight.Observer, and keeps their history in a file. No
-// failure of that file affects anything else.
-type metricHistory struct {
+// historyFile keeps one of a node's histories across restarts. No failure of it affects anything else.
+type historyFile struct {
 	n    *Node
 	fs   vfs.FS
 	path string
-	turn chan struct{} // of capacity 1; full while the file is written
+	turn router.Turn // is held while the file is written
 }
 
-// openMetricHistory restores the history of the node's last run.
-func openMetricHistory(n *Node) *metricHistory {
-	h := &metricHistory{n: n, fs: n.dir.keyFile.Keyring().FS(n.cfg.FS), path: filepath.Join(n.cfg.DataDir, fileMetrics), turn: make(chan struct{}, 1)}
-	data, err := vfs.ReadFile(h.fs, h.path, insight.MaxEncodedBytes)
-	var stored *insight.History
+// openHistoryFile restores the history of the node's last run, or discards it.
+func openHistoryFile[T any](n *Node, what, name string, maxBytes int64, decode func([]byte) (*T, error), restore func(*T)) historyFile {
+	h := historyFile{n, n.dir.keyFile.Keyring().FS(n.cfg.FS), filepath.Join(n.cfg.DataDir, name), router.NewTurn()}
+	data, err := vfs.ReadFile(h.fs, h.path, maxBytes)
+	var stored *T
 	if err == nil {
-		stored, err = insight.Decode[insight.History](data)
+		stored, err = decode(data)
 	}
 	if err == nil {
-		n.engine.Observer.Restore(stored)
+		restore(stored)
 	} else if !errors.Is(err, os.ErrNotExist) {
-		n.log.Warn("discarding the metric history", "error", err)
+		n.log.Warn("discarding the "+what+" history", "error", err)
 		_ = h.fs.Remove(h.path) // or the next save replaces it
 	}
 	return h
+}
+
+// metricHistory samples a node's metrics for its insight.Observer, and keeps their history.
+type metricHistory struct{ historyFile }
+
+func openMetricHistory(n *Node) *metricHistory {
+	decode, restore := insight.Decode[insight.History], n.engine.Observer.Restore
+	return &metricHistory{openHistoryFile(n, "metric", fileMetrics, insight.MaxEncodedBytes, decode, restore)}
 }
 
 // run records samples until ctx ends.
@@ -80,20 +87,16 @@ func (h *metricHistory) record(before, now api.NodeLoad, took time.Duration) (wo
 
 // save replaces the file, under the active data key.
 func (h *metricHistory) save(ctx context.Context) error {
-	select {
-	case h.turn <- struct{}{}:
-		defer func() { <-h.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	history := &h.n.engine.Observer.Snapshot().History
-	switch {
-	case len(history.Fine) == 0:
-		return nil
-	case h.n.host.DiskFull():
-		return errors.New("the disk is full")
-	}
-	return vfs.WriteFile(h.fs, h.path, insight.Encode(history))
+	return h.turn.Do(ctx, func() error {
+		history := &h.n.engine.Observer.Snapshot().History
+		switch {
+		case len(history.Fine) == 0:
+			return nil
+		case h.n.host.DiskFull():
+			return errors.New("the disk is full")
+		}
+		return vfs.WriteFile(h.fs, h.path, insight.Encode(history))
+	})
 }
 
 // rewrite makes sure that the file uses no older data key.

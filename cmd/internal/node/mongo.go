@@ -11,6 +11,7 @@ import (
 	"github.com/impossibledb/idb/client/wire"
 	"github.com/impossibledb/idb/fsm/plan"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/protocol/mongo"
 )
 
@@ -48,10 +49,7 @@ func (n *Node) serveMongo() {
 	n.mongo = mongo.NewServer(mongo.Options{
 		Engine: n.engine,
 		Admit: func(nc net.Conn) error {
-			if no := n.admit(nc); no != nil {
-				return no
-			}
-			return nil
+			return router.AsError(n.admit(nc))
 		},
 		Unavailable: n.unavailable,
 		Logins:      n.logins,

@@ -121,14 +121,11 @@ func listen(cfg Config) (p ports, err error) {
 		}
 		p.close()
 		advice := cfg.otherPorts
-		if advice == "" {
-			advice = "another with --" + l.name + "-addr"
-		}
+		advice = cmp.Or(advice, "another with --"+l.name+"-addr")
 		if errors.Is(err, syscall.EADDRINUSE) {
 			return ports{}, fmt.Errorf("%s port %s is in use (stop what uses it, perhaps another idb, or choose %s)", l.name, l.addr, advice)
 		}
-		var op *net.OpError
-		if errors.As(err, &op) {
+		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err
 		}
 		return ports{}, fmt.Errorf("cannot listen on %s address %s: %w (choose %s)", l.name, l.addr, err, advice)
@@ -156,9 +153,7 @@ func Start(ctx context.Context, cfg Config, log hclog.Logger) (_ *Node, err erro
 	if err := cfg.encrypt(); err != nil {
 		return nil, err
 	}
-	if log == nil {
-		log = hclog.NewNullLogger()
-	}
+	log = cmp.Or(log, hclog.NewNullLogger())
 	dir, err := openDataDir(cfg.FS, cfg.DataDir, cfg.ID)
 	if err != nil {
 		return nil, err
@@ -172,7 +167,7 @@ func Start(ctx context.Context, cfg Config, log hclog.Logger) (_ *Node, err erro
 		running:   running.New(cfg.ID),
 	}
 	n.inside = newInside()
-	n.rewrites = nodeFiles{n: n, turn: make(chan struct{}, 1)}
+	n.rewrites = nodeFiles{n: n, turn: router.NewTurn()}
 	cfg.TLS.logReloads(n.log)
 	n.own.dial, n.own.view = n.dialOwn, func() *placement.View { return n.places.View() }
 	n.clocks = newClocks(n, cfg.Now)
@@ -519,9 +514,7 @@ func (n *Node) Retention(id placement.CollectionID) (shardgroup.Retention, bool)
 		return shardgroup.Retention{}, false // perhaps newer than this view
 	}
 	seconds := c.Options.RetentionSeconds
-	if seconds == 0 {
-		seconds = v.Settings.RetentionSeconds
-	}
+	seconds = cmp.Or(seconds, v.Settings.RetentionSeconds)
 	r := shardgroup.Retention{Versions: c.Options.RetentionVersions, Forever: seconds == api.RetainForever}
 	if !r.Forever {
 		const most = 200 * 365 * 24 * 3600 // what a Duration holds, with room

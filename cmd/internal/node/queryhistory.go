@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,30 +16,15 @@ import (
 // querySaveInterval bounds the query history that a crash loses.
 const querySaveInterval = time.Minute
 
-// queryHistory keeps a node's query shapes in a file. No failure of that file affects anything else.
+// queryHistory keeps a node's query shapes.
 type queryHistory struct {
-	n     *Node
-	fs    vfs.FS
-	path  string
-	turn  chan struct{} // of capacity 1; full while the file is written
-	saved uint64        // guarded by turn; the timestamp of the newest query in the file
+	historyFile
+	saved uint64 // guarded by turn; the timestamp of the newest query in the file
 }
 
-// openQueryHistory restores the history of the node's last run.
 func openQueryHistory(n *Node) *queryHistory {
-	h := &queryHistory{n: n, fs: n.dir.keyFile.Keyring().FS(n.cfg.FS), path: filepath.Join(n.cfg.DataDir, fileQueries), turn: make(chan struct{}, 1)}
-	data, err := vfs.ReadFile(h.fs, h.path, shapes.MaxEncodedBytes)
-	var stored *shapes.History
-	if err == nil {
-		stored, err = shapes.Decode(data)
-	}
-	if err == nil {
-		n.engine.Reads.RestoreHistory(stored)
-	} else if !errors.Is(err, os.ErrNotExist) {
-		n.log.Warn("discarding the query history", "error", err)
-		_ = h.fs.Remove(h.path) // or the next save replaces it
-	}
-	return h
+	file := openHistoryFile(n, "query", fileQueries, shapes.MaxEncodedBytes, shapes.Decode, n.engine.Reads.RestoreHistory)
+	return &queryHistory{historyFile: file}
 }
 
 // run saves the history until ctx ends.
@@ -57,12 +41,10 @@ func (h *queryHistory) run(ctx context.Context) {
 // save replaces the file if there are new queries, or with rewrite in any case. The node's own queries
 // are left out, so an idle node writes nothing.
 func (h *queryHistory) save(ctx context.Context, rewrite bool) error {
-	select {
-	case h.turn <- struct{}{}:
-		defer func() { <-h.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return h.turn.Do(ctx, func() error { return h.write(rewrite) })
+}
+
+func (h *queryHistory) write(rewrite bool) error {
 	if rewrite { // if the new file cannot be written, none must be left under an older key
 		h.saved = 0
 		if err := h.fs.Remove(h.path); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,9 +35,7 @@ type Stopped struct {
 // node runs. Of the configuration it needs DataDir, MasterKey, FS and Host.
 func (c Config) OpenStopped() (_ *Stopped, err error) {
 	path, fs := c.DataDir, c.FS
-	if fs == nil {
-		fs = vfs.OS()
-	}
+	fs = cmp.Or(fs, vfs.OS())
 	id, err := whose(fs, path)
 	if err != nil {
 		return nil, err

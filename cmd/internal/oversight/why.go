@@ -1,6 +1,7 @@
 package oversight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -151,9 +152,7 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 		collection, id = "", ""
 	}
 	on := collection
-	if on == "" {
-		on = "the cluster"
-	}
+	on = cmp.Or(on, "the cluster")
 	var partly, has []string
 	for _, name := range u.Roles {
 		r, ok := s.Role(name)
@@ -185,9 +184,7 @@ func why(s *placement.State, u *placement.User, need api.Need, operation, collec
 		has = []string{"the user has no permissions"}
 	}
 	star := collection
-	if star == "" {
-		star = "'*'"
-	}
+	star = cmp.Or(star, "'*'")
 	first, _, _ := strings.Cut(need.Rights.String(), ",")
 	return false, fmt.Sprintf("no: this requires the %s permission on %s, and %s\n    idb role grant ROLE %s --on %s, then idb user roles %s ROLE...", right, on, strings.Join(has, "; "), first, star, u.Name)
 }

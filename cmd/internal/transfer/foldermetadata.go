@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -139,9 +140,7 @@ func describesUniqueField(index doc.Raw, u client.Unique) bool {
 // writeMetadataFile completes file with MongoDB's fields, and writes it.
 func writeMetadataFile(ctx context.Context, path string, file metadataFile, collection string, options doc.Raw, indexes []doc.Raw) (err error) {
 	_, file.Name = splitName(collection)
-	if file.Own == nil {
-		file.Own = new(backup.Options)
-	}
+	file.Own = cmp.Or(file.Own, new(backup.Options))
 	if file.Options, err = doc.AppendExtendedJSON(nil, mongodb.WithCap(options, file.Own.Client()), doc.Canonical); err != nil {
 		return exit.Refusedf("the options of %s: %w", collection, err)
 	}

@@ -54,9 +54,7 @@ type InitOptions struct {
 }
 
 func (o InitOptions) withDefaults() InitOptions {
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	if o.NewClusterID == nil {
 		o.NewClusterID = newClusterID
 	}
@@ -299,8 +297,7 @@ func (in *Initialiser) adopt(ctx context.Context, n placement.Node, body []byte)
 }
 
 func (in *Initialiser) adoptError(n placement.Node, err error) error {
-	var refusal *api.Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*api.Error](err); ok {
 		return refusal
 	}
 	return api.Refuse(api.CodeUnavailable, "node %s at %s did not answer: %v (repeat the request to complete the cluster)", n.ID, n.PeerAddr, err)

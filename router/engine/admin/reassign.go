@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -58,9 +59,7 @@ func (r *Service) Reassign(ctx context.Context) (agreed bool, lost []placement.P
 func followMap(v *placement.View, p placement.PartitionID, id placement.GroupID, x placement.Holding) []fsm.Command {
 	step := func(m fsm.Move) fsm.Command {
 		m.Partition = p
-		if m.Number == 0 {
-			m.Number = x.Number
-		}
+		m.Number = cmp.Or(m.Number, x.Number)
 		return fsm.Command{Move: &m}
 	}
 	discard := &fsm.MoveDiscard{Left: x.Held == placement.HeldFenced, Documents: 500, Bytes: 1 << 20}

@@ -68,9 +68,7 @@ type ReconcilerOptions struct {
 }
 
 func (o ReconcilerOptions) withDefaults() ReconcilerOptions {
-	if o.Logger == nil {
-		o.Logger = hclog.NewNullLogger()
-	}
+	o.Logger = cmp.Or(o.Logger, hclog.NewNullLogger())
 	o.Interval = cmp.Or(o.Interval, time.Second)
 	o.StepTimeout = cmp.Or(o.StepTimeout, 5*time.Second)
 	o.TransferPause = cmp.Or(o.TransferPause, 250*time.Millisecond)

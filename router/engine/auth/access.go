@@ -341,11 +341,9 @@ func (r *Authorizer) allowChange(ctx context.Context, caller *Principal, right a
 	case s.user == nil:
 		return errNotLoggedIn
 	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return r.ToReadError(err, router.Subject{})
+	v, e := r.CurrentView(ctx, "")
+	if e != nil {
+		return e
 	}
 	if sensitive(v) {
 		return api.Refuse(api.CodeNotAllowed, "permission denied: %s needs the %s permission on the cluster, which user %s lacks (grant it with idb role grant)", what, right, s.user.Name)
@@ -389,14 +387,9 @@ func (r *Authorizer) Access(ctx context.Context, caller *Principal, req *api.Acc
 			return nil, e
 		}
 	}
-	if _, e := r.ReadyView(); e != nil {
+	v, e := r.CurrentView(ctx, "")
+	if e != nil {
 		return nil, e
-	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	v, err := r.Opts.Placement.Refresh(ctx)
-	if err != nil {
-		return nil, r.ToReadError(err, router.Subject{})
 	}
 	if caller != nil && len(v.Users) > 0 {
 		if s := caller.scope(v); s.user != nil && !v.Allowed(s.user, api.RightUsers, "") {

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/impossibledb/idb/client/api"
-	"github.com/impossibledb/idb/router"
 )
 
 // Users and roles belong to a database by their names, as collections do: shop.ada. The users permission on shop.*
@@ -90,10 +89,8 @@ func (r *Authorizer) reauthorize(ctx context.Context, caller *Principal, req *ap
 	if r.ScopeOf(caller).Has(api.RightUsers, "") {
 		return nil
 	}
-	ctx, cancel := r.WithDeadline(ctx)
-	defer cancel()
-	if _, err := r.Opts.Placement.Refresh(ctx); err != nil {
-		return r.ToReadError(err, router.Subject{})
+	if _, e := r.CurrentView(ctx, ""); e != nil {
+		return e
 	}
 	return r.Authorize(caller, api.KindAccess, req)
 }

@@ -594,9 +594,7 @@ func (t *Transaction) conflict(c *txn.Conflict) *api.Error {
 	if c.Rival != (txn.ID{}) {
 		why = fmt.Sprintf("is held by transaction %s", c.Rival)
 	}
-	if why == "" {
-		why = "is needed by another transaction"
-	}
+	why = cmp.Or(why, "is needed by another transaction")
 	return &api.Error{Code: api.CodeTxnConflict, Version: c.Version, Message: fmt.Sprintf("%s: %s (run the transaction again)", s, why)}
 }
 
@@ -841,8 +839,7 @@ func (r *Committer) Lock(ctx context.Context, caller *auth.Principal, req *api.L
 				}
 				defer snap.Close()
 				d, err := snap.Get(key, 0)
-				var none *fsm.Error
-				if errors.As(err, &none) && none.Code == api.CodeVersionNotFound {
+				if none, ok := errors.AsType[*fsm.Error](err); ok && none.Code == api.CodeVersionNotFound {
 					reply.Result, err = api.GetResult{Error: r.ToReadError(&fsm.Error{Code: api.CodeNotFound}, s)}, nil
 				} else {
 					d.Body = bytes.Clone(d.Body)

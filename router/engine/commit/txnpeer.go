@@ -79,8 +79,7 @@ func (r *Committer) steps(ctx context.Context, v *placement.View, steps []*step,
 	}
 	r.NoteLeader(id, node)
 	for _, s := range steps {
-		var rejection *api.Error
-		if errors.As(s.err, &rejection) && rejection.Code == api.CodeNotLeader {
+		if rejection, ok := errors.AsType[*api.Error](s.err); ok && rejection.Code == api.CodeNotLeader {
 			r.NoteLeader(id, placement.NodeID(rejection.Leader))
 		}
 	}

@@ -1,6 +1,7 @@
 package commit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -87,9 +88,7 @@ func (t *Transaction) entryConflict(c *txn.Conflict) *api.Error {
 	e := t.entries[entryName(&unique.Held{In: c.Collection, Entry: c.ID})]
 	s := router.Subject{Collection: t.names[c.Collection], ID: e.id}
 	value := e.text
-	if value == "" {
-		value = "an indexed value"
-	}
+	value = cmp.Or(value, "an indexed value")
 	switch c.Code {
 	case api.CodeTxnConflict:
 		return api.Refuse(c.Code, "%s: %s is held by transaction %s (run the transaction again)", s, value, c.Rival)

@@ -283,8 +283,7 @@ func (o *partialGroups) Next(ctx context.Context, out *Batch) error {
 		}
 		before := all
 		err := f.gather(ctx, scan.Request{Query: f.query}, &all)
-		var e *api.Error
-		if errors.As(err, &e) && e.Code == api.CodeQueryTooLarge && f.ids == nil && (to > next+1 || before.Size > 0) {
+		if e, ok := errors.AsType[*api.Error](err); ok && e.Code == api.CodeQueryTooLarge && f.ids == nil && (to > next+1 || before.Size > 0) {
 			// The documents may be in few partitions. Read them one by one, and leave the rest for the next batch.
 			all, step = before, 1
 			if to == next+1 {

@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"strings"
@@ -74,9 +75,7 @@ func (s *scanExecution) keepHistory(ctx context.Context) *api.Error {
 // long before that and need no lease.
 func (s *scanExecution) leaseDue() bool {
 	seconds := s.coll.Options.RetentionSeconds
-	if seconds == 0 {
-		seconds = s.view.Settings.RetentionSeconds
-	}
+	seconds = cmp.Or(seconds, s.view.Settings.RetentionSeconds)
 	if seconds == api.RetainForever || s.view.Level < placement.Level2 || s.unleased {
 		return false
 	}
@@ -100,9 +99,7 @@ func (s *scanExecution) leaseID() fsm.LeaseID {
 
 func (s *scanExecution) placeLease(ctx context.Context, id placement.GroupID) *api.Error {
 	owner := s.req.Reader
-	if owner == "" {
-		owner = "a scan"
-	}
+	owner = cmp.Or(owner, "a scan")
 	if len(owner) > MaxReader {
 		owner = strings.ToValidUTF8(owner[:MaxReader], "")
 	}

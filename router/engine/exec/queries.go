@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -152,9 +153,7 @@ func (r *Executor) QueryStats() QueryStats {
 	defer l.mu.Unlock()
 	s := l.stats
 	s.Plans = make(map[string]uint64, len(l.stats.Plans))
-	for how, n := range l.stats.Plans {
-		s.Plans[how] = n
-	}
+	maps.Copy(s.Plans, l.stats.Plans)
 	s.Shapes = l.recent.Len()
 	return s
 }

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -492,9 +493,7 @@ func (r *Executor) History(ctx context.Context, req *api.HistoryRequest) (*api.H
 		return nil, e
 	}
 	limit := min(int(req.Limit), maxVersions)
-	if limit == 0 {
-		limit = defaultVersions
-	}
+	limit = cmp.Or(limit, defaultVersions)
 	s := router.Subject{Collection: req.Collection, ID: req.ID}
 	share := memory.Response{Pool: r.Memory.Reads, Max: router.HistoryBytes + r.MaxDocument()}
 	defer share.Release()

@@ -47,8 +47,7 @@ func KeepHistory(ctx context.Context, hold HoldFunc, req api.HoldRequest, delay 
 		if l.timer == nil {
 			return
 		}
-		var denied *api.Error
-		if errors.As(l.send(req.Seconds), &denied) && denied.Code == api.CodeNotAllowed {
+		if denied, ok := errors.AsType[*api.Error](l.send(req.Seconds)); ok && denied.Code == api.CodeNotAllowed {
 			return
 		}
 		l.placed = true

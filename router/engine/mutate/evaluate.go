@@ -144,8 +144,7 @@ func (w *evaluatedWrite) attempt(ctx context.Context, first bool) (o shardgroup.
 		t.LocksFirst = true
 		defer w.g.Unlock(t.ID)
 		err := w.g.Lock(ctx, t.ID, t.Born, w.key, t.Timeout, true)
-		var back *shardgroup.StepBack
-		if errors.As(err, &back) {
+		if _, ok := errors.AsType[*shardgroup.StepBack](err); ok {
 			return o, true
 		}
 		if err != nil {

@@ -227,7 +227,7 @@ func (r *ranking) Next(ctx context.Context) (doc.Raw, error) {
 	if r.seen++; r.seen == 1 || key == nil || !bytes.Equal(key, r.key) {
 		r.rank, r.key = r.seen, key
 	}
-	return query.WithMeta(d, merged(query.MetaValues(d), object(metaInput, int64(r.input), metaRank, r.rank))), nil
+	return query.WithMeta(d, Merged(query.MetaValues(d), object(metaInput, int64(r.input), metaRank, r.rank))), nil
 }
 
 func (r *ranking) Close() {
@@ -235,8 +235,8 @@ func (r *ranking) Close() {
 	r.Source.Close()
 }
 
-// merged returns the fields of two documents. Those of the second win. The first may be nil.
-func merged(first, second doc.Raw) doc.Raw {
+// Merged returns the fields of two documents. Those of the second win. The first may be nil.
+func Merged(first, second doc.Raw) doc.Raw {
 	if first == nil {
 		return second
 	}
@@ -274,7 +274,7 @@ func (f *fusing) Next(ctx context.Context) (doc.Raw, error) {
 		rank, _ := query.MetaValue(f.next.doc, metaRank).Int()
 		in := &f.of.inputs[at]
 		score += in.weight / float64(rankConstant+rank)
-		meta = merged(meta, bytes.Clone(query.MetaValues(f.next.doc)))
+		meta = Merged(meta, bytes.Clone(query.MetaValues(f.next.doc)))
 		if f.of.details {
 			details[at] = object("inputPipelineName", in.name, "rank", rank, "weight", doc.AppendFloat(nil, in.weight),
 				"value", query.MetaValue(f.next.doc, "score"), "details", []doc.Raw{})

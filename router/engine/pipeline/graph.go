@@ -46,10 +46,7 @@ func readGraphLookup(p *parser, spec doc.Raw) (stage, error) {
 			g.to, _ = v.Str()
 			return path("connectToField", &g.join.foreign)(v)
 		},
-		"startWith": func(v doc.Raw) (err error) {
-			g.start, err = query.ParseExpression(v, p.env.Query)
-			return err
-		},
+		"startWith": p.keepExpression(&g.start),
 		"maxDepth": func(v doc.Raw) error {
 			n, ok := wholeOf(v)
 			switch {

@@ -49,8 +49,7 @@ func (o *optimistic) open(ctx context.Context) (Source, error) {
 		reads := &exec.ReadSet{AtLeaders: atLeaders}
 		o.snapshot.reads = reads
 		results, err := o.run(ctx)
-		var rejected *api.Error
-		if errors.As(err, &rejected) || ctx.Err() != nil && err != nil {
+		if _, ok := errors.AsType[*api.Error](err); ok || ctx.Err() != nil && err != nil {
 			return nil, err
 		}
 		if err != nil || reads.Failed() { // the error of a stage may come from inconsistent reads

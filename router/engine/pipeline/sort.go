@@ -2,6 +2,7 @@ package pipeline
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 
@@ -54,9 +55,7 @@ type storeSorted struct {
 
 func (p *Pipeline) inOrder(ask Ask, trace *Trace) Source {
 	first := ask
-	if first.Limit == 0 {
-		first.Limit = pageSize
-	}
+	first.Limit = cmp.Or(first.Limit, pageSize)
 	return &storeSorted{Source: p.env.Store.Find(p.collection, first), p: p, ask: ask, trace: trace}
 }
 

@@ -324,3 +324,11 @@ func text(name string, to *string, code int32) func(doc.Raw) error {
 func keep(to *doc.Raw) func(doc.Raw) error {
 	return func(v doc.Raw) error { *to = v; return nil }
 }
+
+// keepExpression returns the reader of an option that is an expression.
+func (p *parser) keepExpression(to **query.Expression) func(doc.Raw) error {
+	return func(v doc.Raw) (err error) {
+		*to, err = query.ParseExpression(v, p.env.Query)
+		return err
+	}
+}

@@ -60,10 +60,7 @@ func readWindows(p *parser, spec doc.Raw) (stage, error) {
 	w := &windows{}
 	var output doc.Raw
 	err := readOptions(spec, 40415, map[string]func(doc.Raw) error{
-		"partitionBy": func(v doc.Raw) (err error) {
-			w.partition, err = query.ParseExpression(v, p.env.Query)
-			return err
-		},
+		"partitionBy": p.keepExpression(&w.partition),
 		"sortBy": func(v doc.Raw) (err error) {
 			if v.Kind() != doc.KindMap {
 				return bad(14, "sortBy is a document such as {\"age\": 1}, not %s", show(v))

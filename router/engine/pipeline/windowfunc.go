@@ -76,11 +76,8 @@ func readShift(w *windows, p *parser, name string, arg doc.Raw, _ frame, bounded
 	var x *query.Expression
 	var by, other doc.Raw
 	err := readOptions(arg, 9, map[string]func(doc.Raw) error{
-		"output": func(v doc.Raw) (err error) {
-			x, err = query.ParseExpression(v, p.env.Query)
-			return err
-		},
-		"by": keep(&by),
+		"output": p.keepExpression(&x),
+		"by":     keep(&by),
 		"default": func(v doc.Raw) (err error) {
 			other, err = p.constant(v, 9)
 			return err
@@ -122,10 +119,7 @@ func readMoving(w *windows, p *parser, name string, arg doc.Raw, _ frame, bounde
 	var x *query.Expression
 	alpha, given := 0.0, 0
 	err := readOptions(arg, 9, map[string]func(doc.Raw) error{
-		"input": func(v doc.Raw) (err error) {
-			x, err = query.ParseExpression(v, p.env.Query)
-			return err
-		},
+		"input": p.keepExpression(&x),
 		"N": func(v doc.Raw) error {
 			n, ok := wholeOf(v)
 			if given++; !ok || n <= 0 {
@@ -194,10 +188,7 @@ func readSlope(w *windows, p *parser, name string, arg doc.Raw, f frame, bounded
 	var x *query.Expression
 	unit := 0.0
 	err := readOptions(arg, 9, map[string]func(doc.Raw) error{
-		"input": func(v doc.Raw) (err error) {
-			x, err = query.ParseExpression(v, p.env.Query)
-			return err
-		},
+		"input": p.keepExpression(&x),
 		"unit": func(v doc.Raw) error {
 			name, _ := v.Str()
 			if unit = unitMillis(name); unit == 0 {

@@ -212,10 +212,7 @@ func (b *branching) step(ctx context.Context, name string, do func(context.Conte
 		if c.plan.Excluded != "" {
 			return api.Refuse(api.CodeBadCollection, "%s is %s, which a branch cannot copy", name, c.plan.Excluded)
 		}
-		if e := do(ctx, c); e != nil {
-			return e
-		}
-		return nil
+		return router.AsError(do(ctx, c))
 	})
 }
 

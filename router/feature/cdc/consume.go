@@ -78,10 +78,7 @@ func mayWork(s *engine.Session, c *consumer) error {
 	case c.IsSink():
 		return api.Refuse(api.CodeBadRequest, "%s is a sink, which has no workers", c.Name)
 	case c.ownedBy(s.Engine().Auth.ScopeOf(s.Principal())):
-		if e := s.Authorize(api.KindWatch, &api.WatchRequest{Collection: name}); e != nil {
-			return e
-		}
-		return nil
+		return router.AsError(s.Authorize(api.KindWatch, &api.WatchRequest{Collection: name}))
 	default:
 		return cmp.Or(s.Require(api.RightRead, name), s.Require(api.RightManage, name))
 	}

@@ -106,10 +106,8 @@ func mayChange(s *engine.Session, c *consumer, action api.ConsumersAction) error
 func proposeConsumer(ctx context.Context, s *engine.Session, req *api.ConsumersRequest, c placement.Consumer) error {
 	source, _ := s.Engine().Opts.Placement.View().CollectionByID(c.Collection)
 	change := &placement.SetConsumer{Request: cmp.Or(req.RequestID, s.Engine().NewRequestID()), Action: req.Action, Source: source.Name, Consumer: c}
-	if _, e := s.Engine().ProposeCatalog(ctx, router.Subject{}, change.Request, router.FixedCommand(placement.Command{SetConsumer: change})); e != nil {
-		return e
-	}
-	return nil
+	_, e := s.Engine().ProposeCatalog(ctx, router.Subject{}, change.Request, router.FixedCommand(placement.Command{SetConsumer: change}))
+	return router.AsError(e)
 }
 
 // defineConsumer validates a definition and the permissions for it. It changes nothing.

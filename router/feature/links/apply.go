@@ -72,7 +72,7 @@ func afterRejection(t transaction, err error) []transaction {
 // A state must have the local writes of its document before it is joined. If it lacks one, the next attempt
 // locks the documents and lets the capture catch up. That also keeps local transactions whole for peers.
 func (p *puller) applyTogether(ctx context.Context, all []transaction, finish func(*batch)) error {
-	return p.inTurn(ctx, func() (err error) {
+	return p.turn.Do(ctx, func() (err error) {
 		if len(all) > 0 {
 			// This completes a scan, and forgets the states of a copy that was dropped before the link.
 			if err := p.captureThrough(ctx, max(p.link.ID.Time, 1)); err != nil {

@@ -75,10 +75,7 @@ func (p *progress) through() uint64 {
 func (s *Service) readFeed(ctx context.Context, p *progress, req api.WatchRequest) (*feed.Page, error) {
 	req.From, req.After = p.Token, p.Captured
 	page, e := s.e.Feeds.ReadNames(ctx, p.Coverage.feedNames(), &req)
-	if e != nil {
-		return nil, e
-	}
-	return page, nil
+	return page, router.AsError(e)
 }
 
 // capture records the local writes in the states, until an error occurs.
@@ -86,7 +83,7 @@ func (r *runner) capture(ctx context.Context) error {
 	for {
 		var more bool
 		var p progress
-		err := r.inTurn(ctx, func() (err error) {
+		err := r.turn.Do(ctx, func() (err error) {
 			more, err = r.captureStep(ctx)
 			p = r.progress
 			return err

@@ -200,7 +200,7 @@ func (p *puller) followDefinitions(ctx context.Context, settled bool) error {
 		if p.failures[name] != "" { // the next change of the source's catalog tries again
 			continue
 		}
-		err := p.inTurn(ctx, func() error {
+		err := p.turn.Do(ctx, func() error {
 			b := p.newBatch()
 			b.records[p.prefix+"definition/"+collectionPrefix(name)] = encode(&definitionRecord{api.Append(nil, next)})
 			return p.commit(ctx, b)

@@ -14,6 +14,7 @@ import (
 	"github.com/impossibledb/idb/fsm"
 	"github.com/impossibledb/idb/fsm/merge"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine/jobs"
 	"github.com/impossibledb/idb/txn/hlc"
 	"github.com/impossibledb/idb/txn/session"
@@ -83,8 +84,7 @@ type runner struct {
 	born     uint64
 	captured atomic.Uint64 // the stored progress.Captured, for the history lease
 
-	// turn is no mutex, because a simulated clock does not advance while a goroutine waits for one.
-	turn     chan struct{}
+	turn     router.Turn
 	progress progress               // guarded by turn
 	rules    map[string]merge.Rules // guarded by turn; by collection
 	storedAt uint64                 // guarded by turn; the timestamp of the progress record
@@ -98,7 +98,7 @@ func (s *Service) newRunner(ctx context.Context, run *jobs.Run) (*runner, error)
 	if err != nil {
 		return nil, err
 	}
-	r := &runner{Service: s, task: run, links: &v.Links, cluster: v.ClusterID, born: s.now(), turn: make(chan struct{}, 1)}
+	r := &runner{Service: s, task: run, links: &v.Links, cluster: v.ClusterID, born: s.now(), turn: router.NewTurn()}
 	var hasRecords, hasStates bool
 	r.records, hasRecords = v.Collection(api.LinkRecords)
 	r.states, hasStates = v.Collection(api.LinkStates)
@@ -161,15 +161,4 @@ func (r *runner) renewLease(ctx context.Context, req api.HoldRequest) error {
 func captureLease(at uint64, seconds uint32) fsm.Lease {
 	id := fsm.LeaseID{Reader: [16]byte([]byte("capture of links"))}
 	return fsm.Lease{ID: id, At: hlc.Timestamp(at), Seconds: seconds, Owner: "links"}
-}
-
-// inTurn runs a function that uses the progress or the states.
-func (r *runner) inTurn(ctx context.Context, do func() error) error {
-	select {
-	case r.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-r.turn }()
-	return do()
 }

@@ -88,7 +88,7 @@ func (p *puller) commit(ctx context.Context, b *batch) error {
 
 // store commits a change of the link's progress.
 func (p *puller) store(ctx context.Context, change func(*pullProgress)) error {
-	return p.inTurn(ctx, func() error {
+	return p.turn.Do(ctx, func() error {
 		b := p.newBatch()
 		p.update(b, change)
 		return p.commit(ctx, b)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/txn/session"
@@ -111,8 +112,5 @@ func incoming(all *placement.Links, name string) (*placement.Link, error) {
 // refresh returns a view with every acknowledged change of the catalog.
 func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
 	v, e := s.e.CurrentView(ctx, "")
-	if e != nil {
-		return nil, e
-	}
-	return v, nil
+	return v, router.AsError(e)
 }

@@ -68,7 +68,7 @@ func (r *runner) collectOnce(ctx context.Context) error {
 		if err != nil || len(page.Docs) == 0 && len(page.Cursor) == 0 {
 			return err
 		}
-		if err := r.inTurn(ctx, func() error { return r.collect(ctx, page.Docs, horizon) }); err != nil || len(page.Cursor) == 0 {
+		if err := r.turn.Do(ctx, func() error { return r.collect(ctx, page.Docs, horizon) }); err != nil || len(page.Cursor) == 0 {
 			return err
 		}
 		find.Cursor = page.Cursor

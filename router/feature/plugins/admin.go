@@ -301,10 +301,8 @@ func (s *Service) propose(ctx context.Context, scope auth.Scope, set *placement.
 			p.Hooked = append(p.Hooked, r.Manifest.Expand(h.Collection, r.Settings)...)
 		}
 	}
-	if _, e := s.e.ProposeCatalog(ctx, router.Subject{}, set.Request, router.FixedCommand(placement.Command{SetPlugin: set})); e != nil {
-		return e
-	}
-	return nil
+	_, e := s.e.ProposeCatalog(ctx, router.Subject{}, set.Request, router.FixedCommand(placement.Command{SetPlugin: set}))
+	return router.AsError(e)
 }
 
 // fenceTimeout bounds the wait for shard groups that have to confirm a change of hooks.

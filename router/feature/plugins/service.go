@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/feature/plugins/wasm"
@@ -245,8 +246,5 @@ func idValue(id string) doc.Raw {
 // refresh returns a view with every acknowledged change of the catalog.
 func (s *Service) refresh(ctx context.Context) (*placement.View, error) {
 	v, e := s.e.CurrentView(ctx, "")
-	if e != nil {
-		return nil, e
-	}
-	return v, nil
+	return v, router.AsError(e)
 }

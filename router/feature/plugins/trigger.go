@@ -165,10 +165,7 @@ func (t trigger) Step(ctx context.Context, run *jobs.Run, _ []byte) ([]byte, boo
 func (t trigger) read(ctx context.Context, req api.WatchRequest) (*feed.Page, error) {
 	req.Collection = t.Collection
 	page, e := t.s.e.Feeds.Watch(ctx, &req, func() *access.Subject { return nil })
-	if e != nil {
-		return nil, e
-	}
-	return page, nil
+	return page, router.AsError(e)
 }
 
 func (t trigger) decode(d *api.Document, err error) (position, error) {

@@ -12,7 +12,9 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/placement"
+	"github.com/impossibledb/idb/router"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -99,10 +101,8 @@ func (c *call) existing(ctx context.Context, missing string) (*api.Descriptor, e
 }
 
 func (c *call) alter(ctx context.Context, req api.AlterRequest) error {
-	if _, e := c.engine.Alter(ctx, &req); e != nil {
-		return e
-	}
-	return nil
+	_, e := c.engine.Alter(ctx, &req)
+	return router.AsError(e)
 }
 
 // idKey is {"_id": 1}.
@@ -328,7 +328,7 @@ func (c *call) listings(ctx context.Context, list []api.Descriptor) ([]doc.Order
 			if p := one.Policy(api.PolicyAccess); p != nil { // not an option: tools pass those to MongoDB's create
 				info = append(info, doc.E{Name: "accessPolicy", Value: doc.Raw(p.Body)})
 			}
-			d = append(d, doc.E{Name: "options", Value: WithCap(listedOptions(collectionOptions(&one), &one), one.Collection.Options)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, policyBody(&one, api.PolicyCollation))})
+			d = append(d, doc.E{Name: "options", Value: WithCap(listedOptions(collectionOptions(&one), &one), one.Collection.Options)}, doc.E{Name: "info", Value: info}, doc.E{Name: "idIndex", Value: withCollation(idIndex, definition.PolicyBody(&one, api.PolicyCollation))})
 		}
 		all = append(all, d)
 	}

@@ -7,15 +7,8 @@ import (
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/collation"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
 )
-
-// policyBody returns the body of a collection's policy, or nil. d may be nil.
-func policyBody(d *api.Descriptor, kind string) doc.Raw {
-	if d == nil || d.Policy(kind) == nil {
-		return nil
-	}
-	return d.Policy(kind).Body
-}
 
 // listedCollation validates a collation, and returns it with all its options. The simple one is nil.
 func listedCollation(v doc.Raw) (doc.Raw, error) {
@@ -39,22 +32,22 @@ func withCollation(options, v doc.Raw) doc.Raw {
 }
 
 // inheritedIndex returns the definition of a new index as its collection completes it.
-func inheritedIndex(d *api.Descriptor, definition doc.Raw) (doc.Raw, error) {
-	inherited, own := policyBody(d, api.PolicyCollation), fieldOf(definition, "collation")
+func inheritedIndex(d *api.Descriptor, index doc.Raw) (doc.Raw, error) {
+	inherited, own := definition.PolicyBody(d, api.PolicyCollation), fieldOf(index, "collation")
 	switch {
-	case indexName(definition) == catalog.TimeIndex:
+	case indexName(index) == catalog.TimeIndex:
 		return nil, refuse(codeBadValue, "The index name '%s' is reserved", catalog.TimeIndex)
-	case policyBody(d, api.PolicyTimeSeries) != nil && truth(fieldOf(definition, "unique")):
+	case definition.PolicyBody(d, api.PolicyTimeSeries) != nil && truth(fieldOf(index, "unique")):
 		return nil, refuse(codeInvalidOptions, "Unique indexes are not supported on time-series collections")
-	case inherited == nil || definition.Kind() != doc.KindMap:
-		return definition, nil
-	case doc.CompareOrdered(indexKey(definition), idKey) != 0:
+	case inherited == nil || index.Kind() != doc.KindMap:
+		return index, nil
+	case doc.CompareOrdered(indexKey(index), idKey) != 0:
 		if own == nil {
-			definition = withCollation(definition, inherited)
+			index = withCollation(index, inherited)
 		}
-		return definition, nil
+		return index, nil
 	case own != nil && !collation.Equal(own, inherited):
 		return nil, refuse(codeBadValue, "The _id index must have the same collation as the collection")
 	}
-	return catalog.WithOption(definition, "collation", nil), nil
+	return catalog.WithOption(index, "collation", nil), nil
 }

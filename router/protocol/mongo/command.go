@@ -11,6 +11,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
@@ -246,7 +247,7 @@ func (c *call) target() (string, error) {
 	v := c.list[0].value
 	name, ok := v.Str()
 	if !ok {
-		return "", refuse(codeInvalidNamespace, "collection name has invalid type %s", typeName(v))
+		return "", refuse(codeInvalidNamespace, "collection name has invalid type %s", query.TypeName(v))
 	}
 	if c.db == "local" && name == "oplog.rs" {
 		return "", refuse(codeNotSupported, "%s", noOplog)

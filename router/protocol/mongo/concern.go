@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -90,7 +91,7 @@ func (c *call) checkWriteConcern(cmd *command) error {
 			}
 		}
 	default:
-		return refuse(codeFailedToParse, "w has to be a number, string, or object; found: %s", typeName(w))
+		return refuse(codeFailedToParse, "w has to be a number, string, or object; found: %s", query.TypeName(w))
 	}
 	return checkProvenance("writeConcern", &f)
 }

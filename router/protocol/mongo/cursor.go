@@ -12,6 +12,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/client/doc/bson"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/auth"
 	"github.com/impossibledb/idb/router/engine/pipeline"
@@ -373,10 +374,10 @@ func init() {
 
 func runGetMore(ctx context.Context, c *call, r *reply) (err error) {
 	if v := c.get("getMore"); v.Kind() != doc.KindInt || v.IntBits() != 64 {
-		return refuse(codeTypeMismatch, "BSON field 'getMore.getMore' is the wrong type '%s', expected type 'long'", typeName(v))
+		return refuse(codeTypeMismatch, "BSON field 'getMore.getMore' is the wrong type '%s', expected type 'long'", query.TypeName(v))
 	}
 	if v := c.get("term"); v != nil && (v.Kind() != doc.KindInt || v.IntBits() != 64) {
-		return refuse(codeTypeMismatch, "BSON field 'getMore.term' is the wrong type '%s', expected type 'long'", typeName(v))
+		return refuse(codeTypeMismatch, "BSON field 'getMore.term' is the wrong type '%s', expected type 'long'", query.TypeName(v))
 	}
 	if c.text("collection") == "" {
 		return refuse(codeInvalidNamespace, "Collection names cannot be empty")
@@ -480,13 +481,13 @@ func (c *call) mayUse(cur *cursor) error {
 
 func runKillCursors(_ context.Context, c *call, r *reply) error {
 	if v := c.list[0].value; v.Kind() != doc.KindString {
-		return refuse(codeInvalidNamespace, "collection name has invalid type %s", typeName(v))
+		return refuse(codeInvalidNamespace, "collection name has invalid type %s", query.TypeName(v))
 	}
 	var killed, missing []int64
 	for it := c.get("cursors").Iter(); it.Next(); {
 		v := it.Value()
 		if v.Kind() != doc.KindInt || v.IntBits() != 64 {
-			return refuse(codeTypeMismatch, "BSON field 'killCursors.cursors.%d' is the wrong type '%s', expected type 'long'", len(killed)+len(missing), typeName(v))
+			return refuse(codeTypeMismatch, "BSON field 'killCursors.cursors.%d' is the wrong type '%s', expected type 'long'", len(killed)+len(missing), query.TypeName(v))
 		}
 		if id, _ := v.Int(); c.s.cursors.kill(id, c.conn.who.User) {
 			killed = append(killed, id)

@@ -201,18 +201,15 @@ var codes = map[api.Code]struct {
 
 // wordOf is an error of any package as MongoDB's clients get it.
 func wordOf(err error) *Error {
-	var partial *pipeline.PartialError
-	if errors.As(err, &partial) {
+	if partial, ok := errors.AsType[*pipeline.PartialError](err); ok {
 		e := *wordOf(partial.Err)
 		e.Text, e.Labels = api.PartlyDone(partial.Written, e.Text), nil
 		return &e
 	}
-	var own *Error
-	if errors.As(err, &own) {
+	if own, ok := errors.AsType[*Error](err); ok {
 		return own
 	}
-	var bad *query.Error
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*query.Error](err); ok {
 		if bad.Mongo == 0 {
 			return refuse(codeBadValue, "%s", bad.Error())
 		}
@@ -292,8 +289,7 @@ func (c *call) partlyDone(written uint64, err error) error {
 // write keeps a label: its retry continues from the session records.
 func (c *call) labelled(err error) error {
 	var written uint64
-	var partial *pipeline.PartialError
-	if errors.As(err, &partial) {
+	if partial, ok := errors.AsType[*pipeline.PartialError](err); ok {
 		written, err = partial.Written, partial.Err
 	}
 	e := *wordOf(err)

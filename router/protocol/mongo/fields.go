@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 )
 
 func itoa(n int) string { return strconv.Itoa(n) }
@@ -112,7 +113,7 @@ func checkFields(of string, list []field, known, also shapes) (fields, error) {
 			continue
 		}
 		if !s.fits(f.value) {
-			return fields{}, refuse(codeTypeMismatch, "BSON field '%s.%s' is the wrong type '%s', expected type '%s'", of, f.name, typeName(f.value), s)
+			return fields{}, refuse(codeTypeMismatch, "BSON field '%s.%s' is the wrong type '%s', expected type '%s'", of, f.name, query.TypeName(f.value), s)
 		}
 		if s&count != 0 && wholeOf(f.value) < 0 {
 			return fields{}, refuse(codeBadValue, "BSON field '%s' value must be >= 0, actual value '%d'", f.name, wholeOf(f.value))
@@ -135,7 +136,7 @@ func checkFields(of string, list []field, known, also shapes) (fields, error) {
 // fieldsOf checks a document inside a command.
 func fieldsOf(of string, v doc.Raw, known shapes) (fields, error) {
 	if v.Kind() != doc.KindMap {
-		return fields{}, refuse(codeTypeMismatch, "BSON field '%s' is the wrong type '%s', expected type 'object'", of, typeName(v))
+		return fields{}, refuse(codeTypeMismatch, "BSON field '%s' is the wrong type '%s', expected type 'object'", of, query.TypeName(v))
 	}
 	list := make([]field, 0, v.Len())
 	for it := v.Iter(); it.Next(); {
@@ -228,59 +229,13 @@ func clampFloat(f float64) int64 {
 	return int64(f)
 }
 
-// typeName is MongoDB's name of a value's type.
-func typeName(v doc.Raw) string {
-	switch v.Kind() {
-	case doc.KindNull:
-		return "null"
-	case doc.KindInt:
-		if v.IntBits() == 64 {
-			return "long"
-		}
-		return "int"
-	case doc.KindFloat:
-		return "double"
-	case doc.KindString:
-		return "string"
-	case doc.KindMap:
-		return "object"
-	case doc.KindArray:
-		return "array"
-	case doc.KindBytes, doc.KindBinary:
-		return "binData"
-	case doc.KindBool:
-		return "bool"
-	case doc.KindTime:
-		return "date"
-	case doc.KindDecimal:
-		return "decimal"
-	case doc.KindObjectID:
-		return "objectId"
-	case doc.KindMongoTime:
-		return "timestamp"
-	case doc.KindRegex:
-		return "regex"
-	case doc.KindCode:
-		return "javascript"
-	case doc.KindSymbol:
-		return "symbol"
-	case doc.KindDBPointer:
-		return "dbPointer"
-	case doc.KindMinKey:
-		return "minKey"
-	case doc.KindMaxKey:
-		return "maxKey"
-	}
-	return "missing"
-}
-
 // timeLimit reads maxTimeMS; 0: none.
 func timeLimit(name string, v doc.Raw) (time.Duration, error) {
 	if isNull(v) {
 		return 0, nil
 	}
 	if !isNumber(v) {
-		return 0, refuse(codeTypeMismatch, "BSON field '%s' is the wrong type '%s', expected types '[long, int, decimal, double]'", name, typeName(v))
+		return 0, refuse(codeTypeMismatch, "BSON field '%s' is the wrong type '%s', expected types '[long, int, decimal, double]'", name, query.TypeName(v))
 	}
 	ms := wholeOf(v)
 	if !isWhole(v) {

@@ -271,8 +271,7 @@ func (m *message) field(name string) (doc.Raw, bool) {
 }
 
 func badBSON(err error) *Error {
-	var e *doc.Error
-	if errors.As(err, &e) && e.Kind == doc.ErrTooDeep {
+	if e, ok := errors.AsType[*doc.Error](err); ok && e.Kind == doc.ErrTooDeep {
 		return refuse(codeOverflow, "%v", err)
 	}
 	return refuse(codeInvalidBSON, "%v", err)

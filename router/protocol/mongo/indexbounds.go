@@ -13,6 +13,7 @@ import (
 	"github.com/impossibledb/idb/fsm/collation"
 	keys "github.com/impossibledb/idb/fsm/index"
 	"github.com/impossibledb/idb/fsm/query"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
@@ -48,13 +49,13 @@ func (c *call) keyed(ctx context.Context, q *engine.Query) (*keyedFind, error) {
 	} else if d.View != nil {
 		return nil, refuse(168, "The options min, max and returnKey are not supported on a view")
 	}
-	definition, err := c.keyedIndex(definitionsOf(d.Indexes))
+	index, err := c.keyedIndex(definitionsOf(d.Indexes))
 	if err != nil {
 		return nil, err
 	}
 	o := c.options()
 	if collation.Omitted(o.Collation) {
-		o.Collation = policyBody(d, api.PolicyCollation)
+		o.Collation = definition.PolicyBody(d, api.PolicyCollation)
 	}
 	k := &keyedFind{returnKey: c.flag("returnKey"), conditions: map[string]*query.Filter{}, skip: q.Skip, left: cmp.Or(q.Limit, math.MaxUint64)}
 	if k.filter, err = query.ParseFilter(q.Filter, o.WithText()); err == nil && len(q.Fields) > 0 {
@@ -65,11 +66,11 @@ func (c *call) keyed(ctx context.Context, q *engine.Query) (*keyedFind, error) {
 	} else if bytes.Contains(q.Fields, []byte("$meta")) {
 		return nil, refuse(codeNotSupported, "find: a $meta projection cannot be combined with min, max or returnKey")
 	}
-	sort, err := k.readIndex(definition, c.checkedMap("filter"), o)
+	sort, err := k.readIndex(index, c.checkedMap("filter"), o)
 	if err != nil {
 		return nil, err
 	}
-	sameOrder := collation.Equal(fieldOf(definition, "collation"), o.Collation)
+	sameOrder := collation.Equal(fieldOf(index, "collation"), o.Collation)
 	if err := k.readBounds(c.get("min"), c.get("max"), sameOrder); err != nil {
 		return nil, err
 	}
@@ -190,7 +191,7 @@ func (k *keyedFind) narrowing() any {
 		if isNumber(v) && doc.Compare(v, doc.AppendFloat(nil, math.NaN())) != 0 {
 			return 0
 		} else if slices.Contains([]doc.Kind{doc.KindString, doc.KindObjectID, doc.KindTime}, v.Kind()) {
-			return slices.Index(typeOrder, typeName(v))
+			return slices.Index(typeOrder, query.TypeName(v))
 		}
 		return -1
 	}

@@ -40,7 +40,7 @@ type indexSpec struct {
 // checkIndex gives an index's definition as it is kept and listed.
 func checkIndex(index doc.Raw, lenient bool) (doc.Raw, error) {
 	if index.Kind() != doc.KindMap {
-		return nil, refuse(codeTypeMismatch, "BSON field 'createIndexes.indexes.0' is the wrong type '%s', expected type 'object'", typeName(index))
+		return nil, refuse(codeTypeMismatch, "BSON field 'createIndexes.indexes.0' is the wrong type '%s', expected type 'object'", query.TypeName(index))
 	}
 	var list []field
 	for it := index.Iter(); it.Next(); {
@@ -93,7 +93,7 @@ func (s *indexSpec) checkKey() error {
 		case isNumber(v) && (doc.Compare(v, doc.AppendInt(nil, 0)) == 0 || doc.Compare(v, doc.AppendFloat(nil, math.NaN())) == 0):
 			return cannot("Values in the index key pattern cannot be 0.")
 		case !isNumber(v) && !isText:
-			return cannot("Values in v:2 index key pattern cannot be of type %s. Only numbers > 0, numbers < 0, and strings are allowed.", typeName(v))
+			return cannot("Values in v:2 index key pattern cannot be of type %s. Only numbers > 0, numbers < 0, and strings are allowed.", query.TypeName(v))
 		}
 		names := strings.Split(path, ".")
 		last := len(names) - 1

@@ -8,6 +8,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -72,7 +73,7 @@ func (c *call) insertion(index int, d doc.Raw) (engine.Insertion, error) {
 // newInsertion validates a document and takes it apart.
 func newInsertion(index int, d doc.Raw) (in engine.Insertion, err error) {
 	if d.Kind() != doc.KindMap {
-		return in, refuse(codeTypeMismatch, "BSON field 'insert.documents.%d' is the wrong type '%s', expected type 'object'", index, typeName(d))
+		return in, refuse(codeTypeMismatch, "BSON field 'insert.documents.%d' is the wrong type '%s', expected type 'object'", index, query.TypeName(d))
 	}
 	key, ok := doc.Field(d, doc.FieldID)
 	if !ok {
@@ -100,7 +101,7 @@ func newInsertion(index int, d doc.Raw) (in engine.Insertion, err error) {
 func checkKey(key doc.Raw) (string, error) {
 	switch key.Kind() {
 	case doc.KindArray, doc.KindRegex, doc.KindUndefined:
-		return "", refuse(codeInvalidID, "The '_id' value cannot be of type %s", typeName(key))
+		return "", refuse(codeInvalidID, "The '_id' value cannot be of type %s", query.TypeName(key))
 	case doc.KindMap:
 		for it := key.Iter(); it.Next(); {
 			if name := it.Key(); len(name) > 0 && name[0] == '$' {

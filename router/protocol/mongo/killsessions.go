@@ -6,6 +6,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine"
 )
 
@@ -70,7 +71,7 @@ func runKillSessions(ctx context.Context, c *call, _ *reply) error {
 			return err
 		}
 		if subtype, id, _ := f.get("id").Binary(); subtype != subtypeUUID {
-			return refuse(codeTypeMismatch, "BSON field 'killSessions.id' is the wrong type '%s', expected a UUID", typeName(f.get("id")))
+			return refuse(codeTypeMismatch, "BSON field 'killSessions.id' is the wrong type '%s', expected a UUID", query.TypeName(f.get("id")))
 		} else if len(id) != len(doc.UUID{}) {
 			return refuse(codeInvalidUUID, "a UUID has 16 bytes, not %d", len(id))
 		}

@@ -161,7 +161,7 @@ func runCurrentOp(ctx context.Context, c *call, r *reply) error {
 func runKillOp(ctx context.Context, c *call, r *reply) error {
 	id, ok := c.get("op").Str()
 	if !ok {
-		return refuse(codeBadValue, "the op is a string such as \"n1:17\", as currentOp tells it, not %s", typeName(c.get("op")))
+		return refuse(codeBadValue, "the op is a string such as \"n1:17\", as currentOp tells it, not %s", query.TypeName(c.get("op")))
 	}
 	found, e := c.engine.Running(ctx, &api.RunningRequest{Cancel: id})
 	if e != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 )
 
@@ -111,7 +112,7 @@ func parsePrivileges(privileges doc.Raw) (grants []api.Grant, err error) {
 		for one := p.get("actions").Iter(); one.Next(); {
 			action, ok := one.Value().Str()
 			if !ok {
-				return nil, refuse(codeTypeMismatch, "an action must be a string, not %s", typeName(one.Value()))
+				return nil, refuse(codeTypeMismatch, "an action must be a string, not %s", query.TypeName(one.Value()))
 			}
 			actions[on] = append(actions[on], action)
 		}

@@ -330,7 +330,7 @@ func listedSettings(hash string, body doc.Raw) doc.Ordered {
 // querySettingsStage lists the cluster's query settings.
 func (c *call) querySettingsStage(ctx context.Context, options doc.Raw) (out []any, err error) {
 	if options.Kind() != doc.KindMap {
-		return nil, refuse(7746800, "$querySettings stage expects a document as argument, found: %s", typeName(options))
+		return nil, refuse(7746800, "$querySettings stage expects a document as argument, found: %s", query.TypeName(options))
 	}
 	f, err := fieldsOf("$querySettings", options, shapes{"showDebugQueryShape": boolean | own})
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 	"github.com/impossibledb/idb/router/engine"
 	"github.com/impossibledb/idb/router/engine/feed"
@@ -94,7 +95,7 @@ func (c *call) uuid(name string) ([]byte, error) {
 	subtype, id, ok := c.get(name).Binary()
 	switch {
 	case !ok || subtype != subtypeUUID && name == "collectionUUID":
-		return nil, refuse(codeTypeMismatch, "BSON field '%s.%s' is the wrong type '%s'", c.of, name, typeName(c.get(name)))
+		return nil, refuse(codeTypeMismatch, "BSON field '%s.%s' is the wrong type '%s'", c.of, name, query.TypeName(c.get(name)))
 	case subtype != subtypeUUID || len(id) != len(doc.UUID{}):
 		return nil, refuse(codeInvalidUUID, "%s must be a 16-byte binary field with UUID (4) subtype", name)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
 	"github.com/impossibledb/idb/fsm/plan"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
 )
 
@@ -44,7 +45,7 @@ func (c *call) planCacheStatsStage(ctx context.Context, options doc.Raw, collect
 	case options.Kind() != doc.KindMap || options.Len() > 1 || options.Len() == 1 && !given:
 		return nil, refuse(codeFailedToParse, "$planCacheStats takes an object that has at most the field allHosts")
 	case given && all.Kind() != doc.KindBool:
-		return nil, refuse(13111, "$planCacheStats: allHosts must be a bool, not %s", typeName(all))
+		return nil, refuse(13111, "$planCacheStats: allHosts must be a bool, not %s", query.TypeName(all))
 	case truth(all):
 		return nil, refuse(4503200, "$planCacheStats: allHosts is not supported (connect to each node)")
 	}
@@ -77,7 +78,7 @@ func (c *call) planCacheStatsStage(ctx context.Context, options doc.Raw, collect
 // clusterCatalogStage lists the collections and views of the command's database, or on admin those of all.
 func (c *call) clusterCatalogStage(ctx context.Context, options doc.Raw, collection string) (out []any, err error) {
 	if options.Kind() != doc.KindMap {
-		return nil, refuse(9621302, "$listClusterCatalog must take a nested object but found: %s", typeName(options))
+		return nil, refuse(9621302, "$listClusterCatalog must take a nested object but found: %s", query.TypeName(options))
 	}
 	f, err := fieldsOf("$listClusterCatalog", options, shapes{"shards": boolean | own, "balancingConfiguration": boolean | own})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -268,7 +269,7 @@ func withDocuments(steps doc.Raw, docs []any) (doc.Raw, error) {
 
 func (c *call) collStatsStage(ctx context.Context, options doc.Raw, collection string) ([]any, error) {
 	if options.Kind() != doc.KindMap {
-		return nil, refuse(5447000, "$collStats must take a nested object but found: %s", typeName(options))
+		return nil, refuse(5447000, "$collStats must take a nested object but found: %s", query.TypeName(options))
 	}
 	f, err := fieldsOf("$collStats", options, shapes{"latencyStats": object, "storageStats": object, "count": object, "queryExecStats": object, "targetAllNodes": boolean})
 	if err != nil {

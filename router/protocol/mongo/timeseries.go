@@ -9,7 +9,9 @@ import (
 
 	"github.com/impossibledb/idb/client/api"
 	"github.com/impossibledb/idb/client/doc"
+	"github.com/impossibledb/idb/fsm/query"
 	"github.com/impossibledb/idb/router/catalog"
+	"github.com/impossibledb/idb/router/definition"
 	"github.com/impossibledb/idb/router/engine/pipeline"
 )
 
@@ -85,7 +87,7 @@ func (c *call) seriesExpiry() (doc.Raw, error) {
 	case v == nil || c.of == "collMod" && word == "off":
 		return nil, nil
 	case !isNumber(v) && !(isText && c.of == "collMod"):
-		return nil, refuse(codeTypeMismatch, "BSON field '%s.expireAfterSeconds' is the wrong type '%s', expected a number", c.of, typeName(v))
+		return nil, refuse(codeTypeMismatch, "BSON field '%s.expireAfterSeconds' is the wrong type '%s', expected a number", c.of, query.TypeName(v))
 	case isText || seconds < 0 || seconds > min(time.Now().Unix(), maxExpiry):
 		return nil, refuse(codeInvalidOptions, "'expireAfterSeconds' must be from 0 to the number of seconds since 1970, or \"off\" for collMod")
 	default:
@@ -132,11 +134,11 @@ func Policies(options doc.Raw) (all []api.PolicyChange) {
 
 // listedOptions adds what createOptions returns to the other options of a collection. d needs its indexes.
 func listedOptions(options doc.Raw, d *api.Descriptor) doc.Raw {
-	options = withCollation(options, policyBody(d, api.PolicyCollation))
+	options = withCollation(options, definition.PolicyBody(d, api.PolicyCollation))
 	if x := timeIndex(d); x != nil && x.Spec.Expires {
 		options = catalog.WithOption(options, "expireAfterSeconds", doc.AppendInt(nil, int64(x.Spec.ExpireAfter)))
 	}
-	return catalog.WithOption(options, "timeseries", policyBody(d, api.PolicyTimeSeries))
+	return catalog.WithOption(options, "timeseries", definition.PolicyBody(d, api.PolicyTimeSeries))
 }
 
 // seriesOptions returns the options of a time series, whose TTL is that of an index.
@@ -195,7 +197,7 @@ func (c *call) addIndex(ctx context.Context, collection string, definition doc.R
 
 // modifySeries applies the options timeseries and expireAfterSeconds of collMod.
 func (c *call) modifySeries(ctx context.Context, d *api.Descriptor) error {
-	name, series := d.Collection.Name, policyBody(d, api.PolicyTimeSeries)
+	name, series := d.Collection.Name, definition.PolicyBody(d, api.PolicyTimeSeries)
 	expiry, err := c.seriesExpiry()
 	switch {
 	case err != nil:
@@ -277,7 +279,7 @@ func (c *call) writingSeries(ctx context.Context, run func() error) error {
 	collection, _ := fieldOf(fieldOf(last, "$out"), "coll").Str()
 	name, _ := c.stageCollection(db, collection)
 	d, err := c.describe(ctx, name)
-	switch have := policyBody(d, api.PolicyTimeSeries); {
+	switch have := definition.PolicyBody(d, api.PolicyTimeSeries); {
 	case err != nil:
 		return err
 	case d != nil && have == nil:

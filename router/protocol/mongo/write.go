@@ -175,20 +175,9 @@ func (c *call) updateStatement(ctx context.Context, collection string, f *fields
 	case st.Multi && st.Sort != nil:
 		st.Err = refuse(codeFailedToParse, "Cannot specify sort with multi=true")
 	case f.get(constants) != nil:
-		st.Let = merge(st.Let, f.get(constants))
+		st.Let = pipeline.Merged(st.Let, f.get(constants))
 	}
 	return st
-}
-
-// merge is a map with the fields of another one.
-func merge(a, b doc.Raw) doc.Raw {
-	if a == nil {
-		return b
-	}
-	for it := b.Iter(); it.Next(); {
-		a = pipeline.SetField(a, string(it.Key()), it.Value())
-	}
-	return a
 }
 
 func runDelete(ctx context.Context, c *call, r *reply) error {

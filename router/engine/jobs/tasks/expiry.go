@@ -152,10 +152,8 @@ func (e *expiring) together(ctx context.Context, items []api.WriteItem) error {
 		c.Writes = append(c.Writes, api.WriteItem{Op: api.OpDelete, ID: items[i].ID})
 	}
 	id := e.r.NewRequestID()
-	if _, no := e.r.commits.Commit(ctx, &api.CommitRequest{ID: id, Born: id.Time, Collections: []api.TxnCollection{c}}); no != nil {
-		return no
-	}
-	return nil
+	_, no := e.r.commits.Commit(ctx, &api.CommitRequest{ID: id, Born: id.Time, Collections: []api.TxnCollection{c}})
+	return router.AsError(no)
 }
 
 // find makes deletions of the first documents that have a date up to one.
